@@ -9,7 +9,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/reconcile"
 	"github.com/noriahq/noria/cluster/ledger"
 )
@@ -34,9 +37,9 @@ func (n *Node) Amend(ctx context.Context, plan func(now time.Time, v ledger.View
 	if err != nil {
 		return ledger.Receipt{}, err
 	}
-	l.events.AddChanges(records)
+	l.self.events.AddChanges(records)
 	for _, r := range records {
-		l.log.Info("an admin made a change", "who", r.Who, "why", r.Why, "action", r.Action, "limit", r.Limit, "for", r.For, "before", r.Before, "after", r.After)
+		l.self.log.Info("an admin made a change", "who", r.Who, "why", r.Why, "action", r.Action, "limit", r.Limit, "for", r.For, "before", r.Before, "after", r.After)
 	}
 	receipt := l.push(ctx, entries)
 	receipt.Records = records
@@ -59,7 +62,7 @@ func (l *ledgerSync) amendHere(ctx context.Context, plan func(time.Time, ledger.
 	if err != nil {
 		return nil, nil, err
 	}
-	entries, records, err := v.Prepare(a, string(l.name), now)
+	entries, records, err := v.Prepare(a, string(l.self.name), now)
 	if err != nil || len(entries) == 0 {
 		return nil, nil, err
 	}
@@ -68,7 +71,7 @@ func (l *ledgerSync) amendHere(ctx context.Context, plan func(time.Time, ledger.
 
 // checkAmendable returns an error if the node may not change the ledger at the moment.
 func (l *ledgerSync) checkAmendable() error {
-	v := l.view.Load()
+	v := l.peers.View()
 	switch {
 	case v == nil || !l.hasStarted():
 		return ErrNotReady
@@ -76,8 +79,8 @@ func (l *ledgerSync) checkAmendable() error {
 		return fmt.Errorf("%w, or is leaving: make the change on another node", ErrNotReady)
 	}
 	var older []string
-	for _, m := range v.members {
-		if !m.speaks(ledgerProtocol) {
+	for _, m := range v.Members {
+		if !m.Speaks(ledgerProtocol) {
 			older = append(older, string(m.ID))
 		}
 	}
@@ -89,11 +92,11 @@ func (l *ledgerSync) checkAmendable() error {
 
 // push sends entries to all members at once, and waits for them for at most ledgerWait. It leaves the others to run.
 func (l *ledgerSync) push(ctx context.Context, entries []ledger.Entry) ledger.Receipt {
-	v := l.view.Load()
+	v := l.peers.View()
 	if v == nil { // the node has just ended
 		return ledger.Receipt{Members: 1, Saved: l.store.dir != nil}
 	}
-	r := ledger.Receipt{Members: len(v.members), Saved: l.store.dir != nil}
+	r := ledger.Receipt{Members: len(v.Members), Saved: l.store.dir != nil}
 	if len(entries) == 0 {
 		return r
 	}
@@ -101,9 +104,9 @@ func (l *ledgerSync) push(ctx context.Context, entries []ledger.Entry) ledger.Re
 	for batch := range reconcile.Batches(slices.Values(entries)) {
 		bodies = append(bodies, (&reconcile.Message{Flags: reconcile.Confirm, Entries: batch}).Encode())
 	}
-	ctx, cancel := context.WithTimeout(l.catching(context.WithoutCancel(ctx)), ledgerWait) // the change is made, so it has to spread
+	ctx, cancel := context.WithTimeout(l.guard.Context(context.WithoutCancel(ctx)), ledgerWait) // the change is made, so it has to spread
 	defer cancel()
-	members := withLedger(v.members)
+	members := withLedger(v.Members)
 	isConfirmed, isSaved := make([]bool, len(members)), make([]bool, len(members))
 	var pushes sync.WaitGroup
 	for i, m := range members {
@@ -123,9 +126,9 @@ func (l *ledgerSync) push(ctx context.Context, entries []ledger.Entry) ledger.Re
 
 // recentlyMissing returns the names of the nodes that have disappeared from v without leaving, and still count as members. They may
 // be serving behind a network cut.
-func (l *ledgerSync) recentlyMissing(v *view) (names []string) {
-	for _, m := range l.openGossip().View().Missing {
-		if v.member(m.ID) == nil && time.Since(m.Since) < l.core.Forget {
+func (l *ledgerSync) recentlyMissing(v *peers.View) (names []string) {
+	for _, m := range l.self.openGossip().View().Missing {
+		if v.Member(m.ID) == nil && time.Since(m.Since) < driver.Read(l.driver, func(c *core.Core) time.Duration { return c.Forget }) {
 			names = append(names, string(m.ID))
 		}
 	}
@@ -133,8 +136,8 @@ func (l *ledgerSync) recentlyMissing(v *view) (names []string) {
 }
 
 // pushTo sends messages to m, one after the other, until m confirms the last or ctx ends.
-func (l *ledgerSync) pushTo(ctx context.Context, m *member, bodies [][]byte) (isConfirmed, isSaved bool) {
-	_ = l.poll(ctx, func() bool {
+func (l *ledgerSync) pushTo(ctx context.Context, m *peers.Member, bodies [][]byte) (isConfirmed, isSaved bool) {
+	_ = l.self.poll(ctx, func() bool {
 		for {
 			answer, err := l.ask(ctx, m, bodies[0])
 			switch {

@@ -10,13 +10,18 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
 // An asker sends asks to the holders of partitions. If a holder has changed, it finds the new one.
 type asker struct {
-	driver
+	self   *self
+	peers  *peers.Directory
+	driver *driver.Driver
+
 	lastHold atomic.Uint64 // the last Ask.Hold
 }
 
@@ -27,19 +32,19 @@ var errSelf = errors.New("this node is the holder")
 // ends, or q may have been carried out and cannot be repeated. It returns errSelf if this node is the holder, ctx's error if ctx
 // ends first, and otherwise an error of the Transport. If it returns ctx's error, q still belongs to the transport.
 func (a *asker) askHolder(ctx context.Context, q *Ask, p ring.Partition, s *search) error {
-	a.core.Stir() // the answer may bring a lease, which has to be renewed
+	a.driver.Stir() // the answer may bring a lease, which has to be renewed
 	var previous ring.Member
 	for q.Hop = 0; ; {
-		v := a.view.Load()
+		v := a.peers.View()
 		if v == nil {
 			return ErrNotReady
 		}
-		holder, _ := a.core.Route(p)
-		if holder == a.name {
+		holder, _ := a.driver.Route(p)
+		if holder == a.self.name {
 			return errSelf
 		}
 		var err error
-		if m := v.member(holder); m != nil {
+		if m := v.Member(holder); m != nil {
 			switch err = a.askMember(ctx, q, m, s); {
 			case err == nil && q.Answer.Status != NotHolder:
 				return protocol.AnswerError(q)
@@ -71,7 +76,7 @@ func noHolderError(ctx context.Context, p ring.Partition, err error) error {
 }
 
 // mayAskAgain reports whether q, which has ended with err at m, may be sent again within s.
-func (a *asker) mayAskAgain(q *Ask, m *member, s *search, err error) bool {
+func (a *asker) mayAskAgain(q *Ask, m *peers.Member, s *search, err error) bool {
 	switch {
 	case s.risk == riskTwice, errors.Is(err, ErrAskInvalid):
 		return false
@@ -83,15 +88,15 @@ func (a *asker) mayAskAgain(q *Ask, m *member, s *search, err error) bool {
 }
 
 // askMember sends q to m and waits until it is done, or ctx ends.
-func (a *asker) askMember(ctx context.Context, q *Ask, m *member, s *search) error {
-	a.setWaits(q, a.now(), s)
+func (a *asker) askMember(ctx context.Context, q *Ask, m *peers.Member, s *search) error {
+	a.setWaits(q, a.self.now(), s)
 	q.Answer, q.Unsent = Answer{}, false
 	risk := s.risk
 	if risk != riskNone {
 		s.prepareCharge(q, m)
 	}
 	onEnd := a.traceAsk(ctx, q, m)
-	m.peer.Ask(q)
+	m.Conn.Ask(q)
 	err := awaitAsk(ctx, q)
 	if onEnd != nil {
 		onEnd(endOf(q, err))
@@ -101,21 +106,21 @@ func (a *asker) askMember(ctx context.Context, q *Ask, m *member, s *search) err
 		return err
 	case q.Err == nil:
 		s.risk = risk
-		m.onAnswer()
+		m.OnAnswer()
 		return nil
 	case q.Unsent || errors.Is(q.Err, syscall.ECONNREFUSED):
 		s.risk = risk
 	}
-	a.onPeerError(m, q.Err)
+	a.peers.OnError(m, q.Err)
 	return q.Err
 }
 
 // newTake returns an OpTake that is sent at now as a part of s. Its Patience outlasts s, so that this node learns the answer even
 // if the caller has not waited for it.
 func (a *asker) newTake(now bucket.Instant, s *search) *Ask {
-	q := a.newAsk(OpTake)
+	q := a.peers.NewAsk(OpTake)
 	a.setWaits(q, now, s)
-	q.Patience = a.config.HolderWait
+	q.Patience = a.self.config.HolderWait
 	return q
 }
 
@@ -149,19 +154,9 @@ func awaitAskOrLate(ctx context.Context, q *Ask) (finished bool, err error) {
 	case <-q.Finished():
 		return true, nil
 	case <-q.Overdue():
-		return isFinished(q), nil
+		return peers.IsFinished(q), nil
 	case <-ctx.Done():
 		return false, ctx.Err()
-	}
-}
-
-// isFinished takes the value of q.Finished if there is one, and reports whether there was.
-func isFinished(q *Ask) bool {
-	select {
-	case <-q.Finished():
-		return true
-	default:
-		return false
 	}
 }
 
@@ -178,25 +173,25 @@ func isRepeatable(q *Ask) bool {
 // isGone reports whether err, the result of an ask to m, means that m holds nothing any more: its process has exited, or it has
 // left. The ask can then go to another member. If m has already taken tokens for it, they stay taken, and no request is admitted
 // twice.
-func (a *asker) isGone(m *member, err error) bool {
+func (a *asker) isGone(m *peers.Member, err error) bool {
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		return true
 	}
-	v := a.view.Load()
-	return errors.Is(err, ErrPeerLost) && v != nil && (m.Draining || v.member(m.ID) != m)
+	v := a.peers.View()
+	return errors.Is(err, ErrPeerLost) && v != nil && (m.Draining || v.Member(m.ID) != m)
 }
 
 // hasJustClosed reports whether err, the result of an ask to m, means that m has closed its connection less than heirWait ago. Its
 // process has probably exited, and then its heir takes over within that time.
-func (a *asker) hasJustClosed(m *member, err error) bool {
-	now := a.now()
-	return errors.Is(err, ErrPeerLost) && now.Sub(m.lostSince(now)) < heirWait
+func (a *asker) hasJustClosed(m *peers.Member, err error) bool {
+	now := a.self.now()
+	return errors.Is(err, ErrPeerLost) && now.Sub(m.LostSince(now)) < heirWait
 }
 
 // isReplaced reports whether p has another holder than m, which does not answer, and that holder is not known to be lost.
-func (a *asker) isReplaced(p ring.Partition, m *member) bool {
-	next, _ := a.core.Route(p)
-	return next != m.ID && a.answersFor(p)
+func (a *asker) isReplaced(p ring.Partition, m *peers.Member) bool {
+	next, _ := a.driver.Route(p)
+	return next != m.ID && a.driver.AnswersFor(p)
 }
 
 // onNotHolder records the answer of the given member that it does not hold all of q's partitions. The argument previous is the
@@ -206,19 +201,19 @@ func (a *asker) onNotHolder(from ring.Member, q *Ask, previous ring.Member) (isR
 	if slices.ContainsFunc(q.Checks, func(c Check) bool { return c.Partition != p }) {
 		return true // the answer does not name the missing partition, so each one is asked for on its own
 	}
-	a.stepCore(func(c *core.Core, _ bucket.Instant) {
+	a.driver.Step(func(c *core.Core, _ bucket.Instant) {
 		c.Learn(p, q.Answer.Holder, q.Answer.Term)
 		if previous != "" && previous != from && q.Answer.Holder == previous { // the two name each other: see Unlearn
 			c.Unlearn(p)
 		}
 	})
-	next, _ := a.core.Route(p)
+	next, _ := a.driver.Route(p)
 	return next != from && next != previous && next != ""
 }
 
 // onExit records, for each partition in the ask q, that m's process has exited.
 func (a *asker) onExit(m ring.Member, q *Ask) {
-	a.stepCore(func(c *core.Core, _ bucket.Instant) {
+	a.driver.Step(func(c *core.Core, _ bucket.Instant) {
 		for i := range q.Checks {
 			c.Lost(q.Checks[i].Partition, m)
 		}
@@ -235,9 +230,19 @@ type Hop struct {
 }
 
 // traceAsk calls Config.Trace before q is sent to m. It returns the function to call with the answer, or nil.
-func (a *asker) traceAsk(ctx context.Context, q *Ask, m *member) func(s AnswerStatus, err error) {
-	if a.config.Trace == nil || len(q.Checks) == 0 {
+func (a *asker) traceAsk(ctx context.Context, q *Ask, m *peers.Member) func(s AnswerStatus, err error) {
+	if a.self.config.Trace == nil || len(q.Checks) == 0 {
 		return nil
 	}
-	return a.config.Trace(ctx, Hop{Peer: m.ID, Number: int(q.Hop), Op: q.Op, Checks: len(q.Checks), Partition: q.Checks[0].Partition})
+	return a.self.config.Trace(ctx, Hop{Peer: m.ID, Number: int(q.Hop), Op: q.Op, Checks: len(q.Checks), Partition: q.Checks[0].Partition})
+}
+
+// isTooEarly reports whether dec denies a key of p only because this node is starting and no member has held p yet. In that case
+// no token of the key has been taken, so the caller gets ErrNotReady instead of a denial.
+func (a *asker) isTooEarly(p ring.Partition, dec *bucket.Decision) bool {
+	if dec.Allowed || a.self.config.Role == RoleGateway || a.self.hasServed() { // a gateway without holders follows the limits' rules
+		return false
+	}
+	_, term := a.driver.Route(p)
+	return term == 0
 }

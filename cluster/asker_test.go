@@ -9,11 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
-
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -89,8 +90,8 @@ func scriptedNode(t *testing.T, answer func(to ring.Member, a *Ask) error) (*Nod
 
 // bareNode returns a node without a configuration, whose parts are only linked to each other.
 func bareNode() *Node {
-	n := &Node{}
-	n.membership.asker, n.readiness.asker = &n.asker, &n.asker
+	n := &Node{peers: new(peers.Directory)}
+	n.membership, n.readiness = membership{self: &n.self, peers: n.peers}, readiness{self: &n.self, peers: n.peers}
 	return n
 }
 
@@ -126,31 +127,27 @@ func listen(a *Ask) error {
 // claims may come so late that n has stopped deciding and hands over nothing. Then n ticks, and the members claim again.
 func claimAll(t testing.TB, n *Node) {
 	t.Helper()
-	table := n.view.Load().table
-	self, _ := table.Index(n.name)
-	held := func() int {
-		n.coreMu.Lock()
-		defer n.coreMu.Unlock()
-		return n.core.Has()
-	}
+	table := n.peers.View().Table
+	self, _ := table.Index(n.self.name)
+	held := func() int { return driver.Read(n.driver, (*core.Core).Has) }
 	const rounds = 1000
 	for round := range uint64(rounds) {
 		if round > 0 {
-			n.stepCore((*core.Core).Tick)
+			n.driver.Step((*core.Core).Tick)
 		}
 		for i, id := range table.Members() {
-			if id == n.name {
+			if id == n.self.name {
 				continue
 			}
 			msg := &core.Message{Kind: core.Claim, Round: round + 1}
-			for p := range ring.Partition(n.core.Partitions) {
+			for p := range ring.Partition(n.driver.Partitions()) {
 				if table.TargetIndex(p) == i {
 					msg.Wanted = append(msg.Wanted, p)
 				}
 			}
-			n.stepCore(func(c *core.Core, now bucket.Instant) { c.Tell(now, id, msg) })
+			n.driver.Step(func(c *core.Core, now bucket.Instant) { c.Tell(now, id, msg) })
 		}
-		n.spawned.Wait()
+		n.guard.Wait()
 		if held() <= table.Count(self) {
 			return
 		}
@@ -215,7 +212,7 @@ func TestRedirectsInCircle(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		n.stepCore(func(c *core.Core, _ bucket.Instant) { c.Learn(place.Partition, "c", 9) })
+		n.driver.Step(func(c *core.Core, _ bucket.Instant) { c.Learn(place.Partition, "c", 9) })
 		d, err := n.Check(context.Background(), r)
 		if want := []ring.Member{"c", "d", "b"}; err != nil || d.Degraded || !slices.Equal(s.asked, want) {
 			t.Errorf("Check = %+v, %v after asking %v, want an answer after asking %v", d, err, s.asked, want)
@@ -260,7 +257,7 @@ func TestSentAgain(t *testing.T) {
 				t.Fatalf("Check = %+v, %v; want the holder's answer", d, err)
 			}
 			var refunded []uint64
-			for _, r := range n.refunds.nextBatch(n.now()) {
+			for _, r := range n.refunds.nextBatch(n.self.now()) {
 				refunded = append(refunded, r.hold)
 			}
 			want := holds[1:3]
@@ -301,7 +298,7 @@ func TestAnswerToBadAsks(t *testing.T) {
 			}
 		}
 		mine := Check{Request: r}
-		for n.view.Load().table.TargetIndex(mine.Partition) != 0 {
+		for n.peers.View().Table.TargetIndex(mine.Partition) != 0 {
 			mine.Partition++
 		}
 		asks := []Ask{{Op: 99, Checks: []Check{mine}}}
@@ -317,7 +314,7 @@ func TestRefundBeforeTake(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n, _, r := scriptedNode(t, nil)
 		c := Check{Request: r}
-		for n.view.Load().table.TargetIndex(c.Partition) != 0 {
+		for n.peers.View().Table.TargetIndex(c.Partition) != 0 {
 			c.Partition++
 		}
 		do := func(op Op, hold uint64) AnswerStatus {

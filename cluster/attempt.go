@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -16,8 +17,8 @@ import (
 // It works in rounds. Each round asks the holders of the requests that are still open. Tokens that were taken in earlier rounds
 // stay taken, so a late holder costs the others nothing.
 type jointCheck struct {
-	*checker
-	v         *view
+	checker   *checker
+	v         *peers.View
 	reqs      []bucket.Request
 	decisions bucket.Decisions
 	groups    []group
@@ -81,7 +82,7 @@ func (j *jointCheck) release() {
 // attempt makes rounds until the check is decided or its search ends. If it returns an error or true, it has given all tokens
 // back. The result again is true if another attempt has to follow.
 func (j *jointCheck) attempt(ctx context.Context) (again bool, err error) {
-	for began := j.now(); ; {
+	for began := j.checker.self.now(); ; {
 		err := j.askRound(ctx)
 		if err == nil && j.hasState(stateDenied) && j.awaitsOtherDenials(ctx) {
 			continue
@@ -97,7 +98,7 @@ func (j *jointCheck) attempt(ctx context.Context) (again bool, err error) {
 		if j.followsRedirect() {
 			continue
 		}
-		isCutOff := j.outage.isCertain.Load() && !j.hasDoubt()
+		isCutOff := j.checker.driver.Outage().IsCertain() && !j.hasDoubt()
 		if j.admitLate(isCutOff) {
 			j.keepLeased()
 			return false, nil
@@ -105,7 +106,7 @@ func (j *jointCheck) attempt(ctx context.Context) (again bool, err error) {
 		if j.mustRestart(began) {
 			mayRetry := !isCutOff && !slices.ContainsFunc(j.decisions, isUnrecorded)
 			j.giveBack(ctx)
-			if mayRetry && j.awaitNextRound(ctx) && j.now() < j.search.until {
+			if mayRetry && j.awaitNextRound(ctx) && j.checker.self.now() < j.search.until {
 				return true, nil
 			}
 		} else {
@@ -124,12 +125,12 @@ func (j *jointCheck) attempt(ctx context.Context) (again bool, err error) {
 
 // askRound asks the holders of all open requests, and waits until each has answered or is late.
 func (j *jointCheck) askRound(ctx context.Context) (err error) {
-	v := j.view.Load()
+	v := j.checker.peers.View()
 	if v == nil {
 		return ErrNotReady
 	}
 	j.v = v
-	began := j.now()
+	began := j.checker.self.now()
 	j.shortenMaxDelays(began)
 	if len(j.groups) == 0 || began < j.search.until {
 		j.regroup()
@@ -184,8 +185,8 @@ func (j *jointCheck) restoreRetryAfters() {
 // renewAfterPause begins the search again if a step that began at the given Instant has taken far longer than it can. Then this
 // node has stood still, and no holder is to blame.
 func (j *jointCheck) renewAfterPause(ctx context.Context, began bucket.Instant) {
-	if now := j.now(); now.Sub(began) > 3*j.slowWait() && j.search.isPatient {
-		j.search = j.searchAt(ctx, now)
+	if now := j.checker.self.now(); now.Sub(began) > 3*j.checker.asker.slowWait() && j.search.isPatient {
+		j.search = j.checker.asker.searchAt(ctx, now)
 	}
 }
 
@@ -196,19 +197,19 @@ func (j *jointCheck) sendAsks(ctx context.Context, now bucket.Instant) (own *gro
 		if g.state != stateNew {
 			continue
 		}
-		g.isAhead = j.hasRefunds && slices.ContainsFunc(g.reqs, func(k int) bool { return j.refunds.has(j.reqs[k].Key, math.MaxUint64) })
+		g.isAhead = j.hasRefunds && slices.ContainsFunc(g.reqs, func(k int) bool { return j.checker.refunds.has(j.reqs[k].Key, math.MaxUint64) })
 		switch {
-		case g.m.peer == nil:
+		case g.m.Conn == nil:
 			own = g
 			continue
-		case j.needsHolds || g.m.lost.Load() != 0:
+		case j.needsHolds || g.m.IsSilent():
 			j.openHold(g)
 		}
-		a := j.newTake(now, &j.search)
-		a.Epoch, a.Hop, a.Hold, a.Ticket = j.v.table.Epoch(), uint8(j.redirects), g.hold, j.search.tickets[g.m.ID]
+		a := j.checker.asker.newTake(now, &j.search)
+		a.Epoch, a.Hop, a.Hold, a.Ticket = j.v.Table.Epoch(), uint8(j.redirects), g.hold, j.search.tickets[g.m.ID]
 		a.Checks = j.appendChecks(a.Checks, g)
-		g.ask, g.sent, g.state, g.onEnd = a, now, stateAsked, j.traceAsk(ctx, a, g.m)
-		g.m.peer.Ask(a)
+		g.ask, g.sent, g.state, g.onEnd = a, now, stateAsked, j.checker.asker.traceAsk(ctx, a, g.m)
+		g.m.Conn.Ask(a)
 	}
 	return own
 }
@@ -232,20 +233,20 @@ func (j *jointCheck) awaitAnswer(ctx context.Context, g *group) error {
 	switch {
 	case g.isFinished:
 	case g.isSilent:
-		g.isFinished = isFinished(g.ask)
+		g.isFinished = peers.IsFinished(g.ask)
 	default:
 		var err error
 		if g.isFinished, err = awaitAskOrLate(ctx, g.ask); err != nil {
 			return err
 		}
 		if g.isSilent = !g.isFinished; g.isSilent {
-			j.onPeerError(g.m, ErrPeerSilent)
+			j.checker.peers.OnError(g.m, ErrPeerSilent)
 		}
 	}
 	if g.isFinished {
 		return j.onAnswer(g)
 	}
-	if slices.ContainsFunc(g.reqs, func(k int) bool { return j.isReplaced(j.partition(k), g.m) }) {
+	if slices.ContainsFunc(g.reqs, func(k int) bool { return j.checker.asker.isReplaced(j.partition(k), g.m) }) {
 		j.abandon(g)
 		g.isSilent, g.isRedirected = false, true
 	}
@@ -260,10 +261,10 @@ func (j *jointCheck) onAnswer(g *group) error {
 	if a.Err != nil {
 		return j.onAskError(g)
 	}
-	g.m.onAnswer()
+	g.m.OnAnswer()
 	switch a.Answer.Status {
 	case NotHolder:
-		j.isApart, g.isRedirected = true, j.onNotHolder(g.m.ID, a, g.previous)
+		j.isApart, g.isRedirected = true, j.checker.asker.onNotHolder(g.m.ID, a, g.previous)
 	case Invalid:
 		g.state = stateDenied
 	case Decided:
@@ -290,12 +291,12 @@ func (j *jointCheck) onAskError(g *group) error {
 		j.refundLater(g)
 	}
 	j.closeHold(g)
-	j.onPeerError(g.m, a.Err)
-	if j.isGone(g.m, a.Err) {
-		j.onExit(g.m.ID, a)
+	j.checker.peers.OnError(g.m, a.Err)
+	if j.checker.asker.isGone(g.m, a.Err) {
+		j.checker.asker.onExit(g.m.ID, a)
 	}
-	g.isRedirected = slices.ContainsFunc(g.reqs, func(k int) bool { return j.isReplaced(j.partition(k), g.m) })
-	g.isSilent = !g.isRedirected && !j.hasJustClosed(g.m, a.Err)
+	g.isRedirected = slices.ContainsFunc(g.reqs, func(k int) bool { return j.checker.asker.isReplaced(j.partition(k), g.m) })
+	g.isSilent = !g.isRedirected && !j.checker.asker.hasJustClosed(g.m, a.Err)
 	return nil
 }
 
@@ -342,13 +343,13 @@ func (j *jointCheck) hasDoubt() bool {
 // awaitsOtherDenials pauses, and reports whether a denied check makes another round. It does for a short time if a second limit
 // may deny it too, because the caller has to wait for both.
 func (j *jointCheck) awaitsOtherDenials(ctx context.Context) bool {
-	return j.hasDoubt() && j.now() < j.search.movingUntil && j.awaitNextRound(ctx)
+	return j.hasDoubt() && j.checker.self.now() < j.search.movingUntil && j.awaitNextRound(ctx)
 }
 
 // followsRedirect reports whether the next round begins at once, because this node has learned of another holder. A check that has
 // waited for long follows only one redirect, because then the members probably name each other.
 func (j *jointCheck) followsRedirect() bool {
-	if j.redirects == maxRedirects || j.redirects > 0 && j.now() >= j.search.movingUntil || !slices.ContainsFunc(j.groups, func(g group) bool { return g.isRedirected }) {
+	if j.redirects == maxRedirects || j.redirects > 0 && j.checker.self.now() >= j.search.movingUntil || !slices.ContainsFunc(j.groups, func(g group) bool { return g.isRedirected }) {
 		return false
 	}
 	j.redirects++
@@ -363,7 +364,7 @@ func (j *jointCheck) mustRestart(began bucket.Instant) bool {
 	if j.hasState(stateUnreplicated) { // a later take is replicated anew, perhaps to another heir
 		return true
 	}
-	return j.hasState(stateTaken) && (j.doubts > maxDoubts || j.now().Sub(began) > maxAttempt)
+	return j.hasState(stateTaken) && (j.doubts > maxDoubts || j.checker.self.now().Sub(began) > maxAttempt)
 }
 
 // awaitNextRound pauses, and reports whether there is time for another round. The answer of a late member ends the pause.
@@ -374,8 +375,8 @@ func (j *jointCheck) awaitNextRound(ctx context.Context) bool {
 	if i := slices.IndexFunc(j.groups, func(g group) bool { return g.state == stateAsked }); i >= 0 {
 		late, finished = &j.groups[i], j.groups[i].ask.Finished()
 	}
-	began := j.now()
-	goesOn, isFinished := j.pause(ctx, &j.search, finished)
+	began := j.checker.self.now()
+	goesOn, isFinished := j.checker.asker.pause(ctx, &j.search, finished)
 	if isFinished {
 		late.isFinished = true
 	}

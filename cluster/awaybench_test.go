@@ -7,6 +7,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -17,20 +18,20 @@ func benchAway(b *testing.B, each int) (*Node, map[ring.Member][]string) {
 	b.Helper()
 	node, _ := benchNode(b, 1, "a", "b", "c")
 	other, _ := benchNode(b, 1, "a")
-	for withCore(&other.driver, (*core.Core).Lacks) { // a node alone needs a few rounds to hold all partitions
-		other.stepCore((*core.Core).Tick)
+	for driver.Read(other.driver, (*core.Core).Lacks) { // a node alone needs a few rounds to hold all partitions
+		other.driver.Step((*core.Core).Tick)
 	}
-	node.config.Transport.(*scripted).answer = func(_ ring.Member, a *Ask) error {
+	node.self.config.Transport.(*scripted).answer = func(_ ring.Member, a *Ask) error {
 		asks := [1]Ask{*a}
 		other.Answer("a", asks[:])
 		a.Answer = asks[0].Answer
 		return nil
 	}
-	v, keys := node.view.Load(), map[ring.Member][]string{}
+	v, keys := node.peers.View(), map[ring.Member][]string{}
 	for i := 0; len(keys["a"]) < each || len(keys["b"]) < each || len(keys["c"]) < each; i++ {
 		key := "tenant:" + time.Duration(i).String()
-		p := v.table.Partition(ring.Hash(key))
-		if holder, _ := node.core.Route(p); v.table.Target(p) == holder {
+		p := v.Table.Partition(ring.Hash(key))
+		if holder, _ := node.driver.Route(p); v.Table.Target(p) == holder {
 			keys[holder] = append(keys[holder], key)
 		}
 	}

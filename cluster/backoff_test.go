@@ -24,7 +24,7 @@ func TestAgreementBacksOff(t *testing.T) {
 			began := time.Now()
 			n, s, _ := scriptedNode(t, func(_ ring.Member, a *Ask) error {
 				if time.Since(began) >= tt.agreesAfter {
-					a.Answer.Epoch = n.view.Load().table.Epoch()
+					a.Answer.Epoch = n.peers.View().Table.Epoch()
 				}
 				return nil
 			})
@@ -48,7 +48,7 @@ func TestPauseListsPartitionsOnDemand(t *testing.T) {
 			return nil
 		})
 		var members []gossip.Member
-		for _, was := range n.view.Load().members {
+		for _, was := range n.peers.View().Members {
 			m := was.Member
 			if m.ID != "e" {
 				m.Protocol = Protocol
@@ -79,7 +79,7 @@ func TestCollectWithoutTerm(t *testing.T) {
 				t.Errorf("%d charges are reported, want %d", a.Answer.Held, want)
 			}
 			time.Sleep(time.Second)
-			n.fallback.shares.Take(n.now(), 0, 5, 7, &r)
+			n.fallback.shares.Take(n.self.now(), 0, 5, 7, &r)
 		}
 	})
 }

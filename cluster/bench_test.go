@@ -37,11 +37,11 @@ func benchNodeOf(b *testing.B, c Config, n int, members ...ring.Member) (*Node, 
 		}
 	}
 	claimAll(b, node)
-	v := node.view.Load()
+	v := node.peers.View()
 	var keys []string
 	for i := 0; len(keys) < n; i++ {
 		key := fmt.Sprintf("tenant:%017d", i)
-		if p := v.table.Partition(ring.Hash(key)); v.table.Target(p) == node.name && node.core.Holds(p) { // partitions of other targets may still be here
+		if p := v.Table.Partition(ring.Hash(key)); v.Table.Target(p) == node.self.name && node.driver.Holds(p) { // partitions of other targets may still be here
 			keys = append(keys, key)
 		}
 	}
@@ -63,7 +63,7 @@ func BenchmarkHere(b *testing.B) {
 		benchTour(b, fmt.Sprintf("Floor/keys=%d", n), keys, func(key string) {
 			words.charge(ring.Hash(key), time.Since(base))
 		})
-		table := node.view.Load().table
+		table := node.peers.View().Table
 		benchTour(b, fmt.Sprintf("Take/keys=%d", n), keys, func(key string) {
 			r := bucket.Request{Key: key, Limit: limit, Cost: 1}
 			p := table.Partition(ring.Hash(key))

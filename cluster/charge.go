@@ -8,6 +8,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/share"
 	"github.com/noriahq/noria/ring"
 )
@@ -24,8 +27,8 @@ import (
 // An error wraps ErrNotReady, bucket.ErrFull, an error of bucket.Request.CheckGive, or ErrPeerLost if too many charges wait
 // already.
 func (n *Node) Charge(ctx context.Context, req bucket.Request) (err error) {
-	defer n.catch(&err)
-	v := n.view.Load()
+	defer n.guard.Catch(&err)
+	v := n.peers.View()
 	if v == nil {
 		return ErrNotReady
 	}
@@ -36,13 +39,13 @@ func (n *Node) Charge(ctx context.Context, req bucket.Request) (err error) {
 	if req.ID == "" {
 		req.ID, risk = bucket.NewCostID(), riskUnsent
 	}
-	p := v.table.Partition(ring.Hash(req.Key))
+	p := v.Table.Partition(ring.Hash(req.Key))
 	err = n.charger.chargeHolder(ctx, share.Charge{Partition: p, Request: req}, risk)
 	if err == nil || errors.Is(err, ErrAskInvalid) || errors.Is(err, bucket.ErrFull) {
 		return err
 	}
-	now := n.now()
-	if !n.fallback.shares.AddCost(now, n.lostSince(now, p), max(n.core.Counted(), 1), p, &req) {
+	now := n.self.now()
+	if !n.fallback.shares.AddCost(now, n.driver.LostSince(now, p), max(n.driver.Counted(), 1), p, &req) {
 		return errors.Join(ErrPeerLost, err)
 	}
 	signal(n.fallback.charges)
@@ -55,7 +58,15 @@ func isPastCost(r *bucket.Request) bool { return r.ID != "" && r.Reserve == 0 }
 
 // A charger sends charges to holders: for requests that were admitted without them, and for costs that have already happened.
 type charger struct {
-	*holder
+	self      *self
+	guard     *crash.Guard
+	peers     *peers.Directory
+	driver    *driver.Driver
+	asker     *asker
+	holder    *holder
+	fallback  *fallback
+	chargeNow chan struct{}
+
 	shares *share.Shares
 }
 
@@ -94,7 +105,7 @@ func (c *charger) deliverSome(ctx context.Context) (hasMore bool) {
 	all.SetLimit(chargesAtOnce)
 	for _, charge := range c.shares.TakeCharges(maxCharges, c.fallback.isChargeable) {
 		all.Go(func() error {
-			defer c.catch(nil)
+			defer c.guard.Catch(nil)
 			if c.deliver(ctx, charge) != nil {
 				c.shares.PutBack(charge)
 			}
@@ -111,7 +122,7 @@ func (c *charger) deliver(ctx context.Context, charge share.Charge) error {
 		return err
 	}
 	if s := c.shares.Delivered(charge); s != nil {
-		if _, err := c.settleAtHolders(ctx, c.newSearch(ctx), *s); err != nil {
+		if _, err := c.settleAtHolders(ctx, c.asker.newSearch(ctx), *s); err != nil {
 			return err
 		}
 		c.shares.Settled(charge)
@@ -122,21 +133,21 @@ func (c *charger) deliver(ctx context.Context, charge share.Charge) error {
 // chargeHolder charges the holder. The argument risk matters only for a cost that has already happened. If a retry could charge
 // such a cost twice, chargeHolder returns nil even without an answer.
 func (c *charger) chargeHolder(ctx context.Context, charge share.Charge, risk chargeRisk) error {
-	a := c.newAsk(OpCharge)
+	a := c.peers.NewAsk(OpCharge)
 	a.Checks = append(a.Checks, Check{Partition: charge.Partition, Request: charge.Request})
-	s := c.newSearch(ctx)
+	s := c.asker.newSearch(ctx)
 	if isPastCost(&charge.Request) {
 		s.risk = risk
 	}
-	err := c.askHolder(ctx, a, charge.Partition, &s)
+	err := c.asker.askHolder(ctx, a, charge.Partition, &s)
 	if s.risk == riskTwice {
 		return nil
 	}
 	if err == nil || errors.Is(err, errSelf) { // after other errors the transport may still use the ask
-		c.releaseAsk(a)
+		c.peers.ReleaseAsk(a)
 	}
 	if errors.Is(err, errSelf) {
-		if now := c.now(); c.isHolder(charge.Partition) && c.core.Decides(now) {
+		if now := c.self.now(); c.driver.IsHolder(charge.Partition) && c.driver.Decides(now) {
 			return c.chargeOwn(ctx, now, &charge)
 		}
 	}
@@ -145,11 +156,11 @@ func (c *charger) chargeHolder(ctx context.Context, charge share.Charge, risk ch
 
 // chargeOwn charges this node's own store, and waits for the replica if the charge needs one.
 func (c *charger) chargeOwn(ctx context.Context, now bucket.Instant, charge *share.Charge) error {
-	if err := c.chargeHere(now, charge.Partition, &charge.Request); err != nil || !isSyncCost(&charge.Request) {
+	if err := c.holder.chargeHere(now, charge.Partition, &charge.Request); err != nil || !isSyncCost(&charge.Request) {
 		return err
 	}
 	var outcome bucket.Decision
-	c.replicateAll(ctx, []replica{{part: charge.Partition, op: OpCharge, req: &charge.Request, d: &outcome, end: now + bucket.Instant(c.slowWait())}})
+	c.holder.replicateAll(ctx, []replica{{part: charge.Partition, op: OpCharge, req: &charge.Request, d: &outcome, end: now + bucket.Instant(c.asker.slowWait())}})
 	if outcome.Degraded {
 		return ErrPeerSilent // the charge is repeated under its ID
 	}
@@ -176,9 +187,9 @@ const (
 // Members that do not speak protocol 6 ignore the ID of an OpCharge and charge each one. They recognize the ID of an OpDrain, but
 // an OpDrain takes only the tokens that are there. So they get an OpCharge if the cost was not sent before, and otherwise an
 // OpDrain. If they do not answer, the cost is not sent again.
-func (s *search) prepareCharge(a *Ask, m *member) {
+func (s *search) prepareCharge(a *Ask, m *peers.Member) {
 	switch {
-	case m.speaks(6):
+	case m.Speaks(6):
 		a.Op, s.risk = OpCharge, riskKnown
 	case s.risk == riskUnsent:
 		a.Op, s.risk = OpCharge, riskTwice

@@ -69,9 +69,9 @@ func TestChargeAtOldHolders(t *testing.T) {
 			})
 			follow := func() {
 				h.old = tt.old[at] // the next holder takes over the charges and the known IDs
-				n.view.Load().member("b").Protocol = Protocol
+				n.peers.View().Member("b").Protocol = Protocol
 				if h.old {
-					n.view.Load().member("b").Protocol = 5
+					n.peers.View().Member("b").Protocol = 5
 				}
 			}
 			follow()

@@ -9,18 +9,28 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/borrow"
+	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
 
 // A checker decides on requests, on this node alone or by asking the holders.
 type checker struct {
-	asker
-	holder   holder
+	self    *self
+	guard   *crash.Guard
+	peers   *peers.Directory
+	driver  *driver.Driver
+	store   *bucket.Store
+	journal *journal
+	asker   *asker
+
+	holder   *holder
 	borrower *borrow.Borrower
-	denials  denials
-	fallback fallback
-	refunds  refunds
+	denials  *denials
+	fallback *fallback
+	refunds  *refunds
 	counts   counts
 	watches  telemetry.Watches
 	rounds   sync.Pool // of *round
@@ -41,26 +51,26 @@ func (n *Node) Check(ctx context.Context, req bucket.Request) (d bucket.Decision
 	isLocal := false
 	defer func() {
 		if !isLocal { // a check that has ended in this node's store saves the cost of recover
-			n.onRecover(recover(), &err)
+			n.guard.OnRecover(recover(), &err)
 		}
 	}()
-	v := n.view.Load()
+	v := n.peers.View()
 	if v == nil {
 		return d, ErrNotReady
 	}
 	h := ring.Hash(req.Key)
-	p := v.table.Partition(h)
-	if n.core.Holds(p) && !needsHold(&req) { // most checks end here; moving this code into decideAlone would cost 4 ns
-		if err := n.takeHere(p, &req, &d); err == nil {
-			n.counts.here.Add(d.Allowed)
-			n.recordWatched(h, &req, &d)
+	p := v.Table.Partition(h)
+	if n.driver.Holds(p) && !needsHold(&req) { // most checks end here; moving this code into decideAlone would cost 4 ns
+		if err := n.checker.takeHere(p, &req, &d); err == nil {
+			n.checker.counts.here.Add(d.Allowed)
+			n.checker.recordWatched(h, &req, &d)
 			isLocal = true
 			return d, nil
 		} else if !mustSearch(err) {
 			return d, err
 		}
 	}
-	err = n.checkElsewhere(ctx, h, p, &req, nil, &d)
+	err = n.checker.checkElsewhere(ctx, h, p, &req, nil, &d)
 	return d, err
 }
 
@@ -78,16 +88,16 @@ func (c *checker) checkElsewhere(ctx context.Context, h uint64, p ring.Partition
 	if isDecided || err != nil {
 		return err
 	}
-	k := askedCheck{hash: h, part: p, to: c.holderOf(p), sent: c.now(), turn: turn}
+	k := askedCheck{hash: h, part: p, to: c.driver.HolderOf(p), sent: c.self.now(), turn: turn}
 	if s == nil {
-		began := c.searchAt(ctx, k.sent)
+		began := c.asker.searchAt(ctx, k.sent)
 		s = &began
 	}
-	if !k.to.isHealthyPeer() {
+	if !k.to.IsHealthyPeer() {
 		return onlyDecision(d)(c.decideJointly(ctx, c.newJointCheck([]bucket.Request{*req}, s), turn))
 	}
 	c.prepareAsk(ctx, &k, req, s)
-	k.to.peer.Ask(k.ask)
+	k.to.Conn.Ask(k.ask)
 	if k.isFinished, err = awaitAskOrLate(ctx, k.ask); err != nil {
 		return c.onCallerGone(&k, err)
 	}
@@ -115,7 +125,7 @@ func onlyDecision(d *bucket.Decision) func(bucket.Decisions, error) error {
 // does not wait, and leaves such a request undecided.
 func (c *checker) decideAlone(ctx context.Context, h uint64, r *bucket.Request, d *bucket.Decision, mayWait bool) (isDecided bool, turn *denial, err error) {
 	if l := c.borrower.Find(h, r.Key); l != nil {
-		if c.borrower.Spend(c.now(), l, r, d) {
+		if c.borrower.Spend(c.self.now(), l, r, d) {
 			return true, nil, nil
 		}
 	}
@@ -127,7 +137,7 @@ func (c *checker) decideAlone(ctx context.Context, h uint64, r *bucket.Request, 
 		return true, nil, nil
 	}
 	if c.denials.find(h, r) != nil {
-		*d, isDecided, turn = c.denials.repeatDenial(ctx, h, r, c.searchAt(ctx, c.now()).until, !mayWait)
+		*d, isDecided, turn = c.denials.repeatDenial(ctx, h, r, c.asker.searchAt(ctx, c.self.now()).until, !mayWait)
 	}
 	return isDecided, turn, nil
 }
@@ -135,8 +145,8 @@ func (c *checker) decideAlone(ctx context.Context, h uint64, r *bucket.Request, 
 // takeHere decides on r, which needs no hold, in this node's own store. It writes the decision to *d. If this node cannot decide
 // at once, mustSearch is true of the error.
 func (c *checker) takeHere(p ring.Partition, r *bucket.Request, d *bucket.Decision) error {
-	now := c.now()
-	if !c.core.Decides(now) {
+	now := c.self.now()
+	if !c.driver.Decides(now) {
 		return bucket.ErrMoved
 	}
 	if err := c.store.TakeInto(now, int(p), r, d); err != nil {
@@ -145,7 +155,7 @@ func (c *checker) takeHere(p ring.Partition, r *bucket.Request, d *bucket.Decisi
 	if !d.Allowed && c.holder.ticketFor(now, p, r, d, 0) != 0 {
 		return errUncertain
 	}
-	d.Node = string(c.name)
+	d.Node = string(c.self.name)
 	return nil
 }
 
@@ -154,7 +164,7 @@ type askedCheck struct {
 	hash       uint64 // of the key
 	part       ring.Partition
 	turn       *denial // the denial that decideAlone returned, or nil
-	to         *member
+	to         *peers.Member
 	ask        *Ask
 	sent       bucket.Instant
 	isFinished bool                            // the ask is done, and not only late
@@ -163,10 +173,10 @@ type askedCheck struct {
 
 // prepareAsk makes the ask of k for req, as a part of the search s.
 func (c *checker) prepareAsk(ctx context.Context, k *askedCheck, req *bucket.Request, s *search) {
-	k.ask = c.newTake(k.sent, s)
+	k.ask = c.asker.newTake(k.sent, s)
 	k.ask.Checks = append(k.ask.Checks, Check{})
 	k.ask.Checks[0].Partition, k.ask.Checks[0].Request = k.part, *req
-	k.onEnd = c.traceAsk(ctx, k.ask, k.to)
+	k.onEnd = c.asker.traceAsk(ctx, k.ask, k.to)
 }
 
 // onCallerGone ends k, whose ask still belongs to the transport, with the error of its context.
@@ -188,12 +198,12 @@ func (c *checker) readDecision(k *askedCheck, req *bucket.Request, d *bucket.Dec
 	if k.onEnd != nil {
 		k.onEnd(Decided, nil)
 	}
-	k.to.onAnswer()
+	k.to.OnAnswer()
 	*d = a.Checks[0].Decision
 	d.Node = string(a.Answer.Holder)
 	c.counts.asked.Add(d.Allowed)
 	next := c.denials.newDenial(k.sent, k.part, req, d, &a.Answer)
-	c.releaseAsk(a)
+	c.peers.ReleaseAsk(a)
 	c.recordDemand(k.sent, k.hash, k.part, req, d)
 	if k.turn != nil || next != nil {
 		c.denials.onAnswer(k.hash, req.Key, k.sent, k.turn, next, d.Remaining)
@@ -209,7 +219,7 @@ func (c *checker) searchOn(ctx context.Context, k *askedCheck, req *bucket.Reque
 		m: k.to, reqs: []int{0}, state: stateAsked, isSilent: !k.isFinished, ask: k.ask, sent: k.sent, isFinished: k.isFinished, onEnd: k.onEnd,
 	})
 	if !k.isFinished {
-		c.onPeerError(k.to, ErrPeerSilent)
+		c.peers.OnError(k.to, ErrPeerSilent)
 	}
 	j.renewAfterPause(ctx, k.sent)
 	return onlyDecision(d)(c.decideJointly(ctx, j, k.turn))
@@ -218,18 +228,18 @@ func (c *checker) searchOn(ctx context.Context, k *askedCheck, req *bucket.Reque
 // recordDemand records the holder's decision d on r, so that a key with many checks gets a lease. The key has the hash h and is
 // in partition p.
 func (c *checker) recordDemand(now bucket.Instant, h uint64, p ring.Partition, r *bucket.Request, d *bucket.Decision) {
-	if !c.leaving.Load() {
+	if !c.self.leaving.Load() {
 		c.borrower.Record(now, h, p, r, d)
 	}
 	if c.borrower.Count() > 0 || !d.Allowed { // ticks renew leases, and reveal a pause that outdates cached denials
-		c.core.Stir()
+		c.driver.Stir()
 	}
 }
 
 // recordWatched records the decision d on r if r's key is being watched. h is the hash of the key.
 func (c *checker) recordWatched(h uint64, r *bucket.Request, d *bucket.Decision) {
 	if c.watches.Any() {
-		c.watches.Record(c.now(), h, r, d)
+		c.watches.Record(c.self.now(), h, r, d)
 	}
 }
 
@@ -262,7 +272,7 @@ func (n *Node) Wait(ctx context.Context, req bucket.Request) (bucket.Decision, e
 			return d, fmt.Errorf("%w: the wait in the queue is %v too long", ErrTooLate, d.RetryAfter)
 		}
 		if d.Allowed {
-			return d, n.sleep(ctx, d.Delay)
+			return d, n.self.sleep(ctx, d.Delay)
 		}
 		if d.RetryAfter == bucket.Never {
 			return d, fmt.Errorf("%w: the tokens will never be available", ErrTooLate)
@@ -270,7 +280,7 @@ func (n *Node) Wait(ctx context.Context, req bucket.Request) (bucket.Decision, e
 		if end, ok := ctx.Deadline(); ok && time.Until(end) < d.RetryAfter {
 			return d, fmt.Errorf("%w: %v from now", ErrTooLate, d.RetryAfter)
 		}
-		if err := n.sleep(ctx, max(d.RetryAfter, minRetry)); err != nil {
+		if err := n.self.sleep(ctx, max(d.RetryAfter, minRetry)); err != nil {
 			return d, err
 		}
 	}
@@ -297,29 +307,29 @@ const minRetry = time.Millisecond
 // not answer within Config.PeerWait: it may repeat one for up to a second. If the holder cannot be reached, the error wraps
 // ErrPeerLost or another error of the Transport. Other errors wrap ErrNotReady, bucket.ErrKey, or ctx's error.
 func (n *Node) Reset(ctx context.Context, key string) (err error) {
-	defer n.catch(&err)
-	v := n.view.Load()
+	defer n.guard.Catch(&err)
+	v := n.peers.View()
 	if v == nil {
 		return ErrNotReady
 	}
 	if err := bucket.CheckKey(key); err != nil {
 		return err
 	}
-	p := v.table.Partition(ring.Hash(key))
-	s := n.searchAt(ctx, n.now())
+	p := v.Table.Partition(ring.Hash(key))
+	s := n.asker.searchAt(ctx, n.self.now())
 	for {
-		a := n.newAsk(OpReset)
+		a := n.peers.NewAsk(OpReset)
 		a.Checks = append(a.Checks, Check{Partition: p, Request: bucket.Request{Key: key}})
-		err := n.askHolder(ctx, a, p, &s)
+		err := n.asker.askHolder(ctx, a, p, &s)
 		if err == nil {
 			n.holder.awaitDropped(ctx, n.holder.forgetDenials(p, key)) // the holder also drops the denials, but does not wait
 			return nil
 		}
 		if !errors.Is(err, errSelf) {
-			n.denials.forget(n.now(), key)
+			n.denials.forget(n.self.now(), key)
 			return err
 		}
-		n.releaseAsk(a)
+		n.peers.ReleaseAsk(a)
 		dropped, err := n.holder.resetHere(p, key)
 		if err == nil {
 			n.holder.awaitDropped(ctx, dropped)
@@ -327,7 +337,7 @@ func (n *Node) Reset(ctx context.Context, key string) (err error) {
 		if !errors.Is(err, bucket.ErrMoved) {
 			return err
 		}
-		if !n.awaitHolder(ctx, &s) {
+		if !n.asker.awaitHolder(ctx, &s) {
 			return noHolderError(ctx, p, nil)
 		}
 	}

@@ -19,11 +19,11 @@ import (
 // with the same IDs, to any node, is charged once, even if the two calls overlap. CheckAll takes at most MaxChecks requests.
 // Other errors are those of Check, and bucket.ErrConflict.
 func (n *Node) CheckAll(ctx context.Context, reqs []bucket.Request) (_ bucket.Decisions, err error) {
-	defer n.catch(&err)
+	defer n.guard.Catch(&err)
 	if len(reqs) > MaxChecks {
 		return nil, fmt.Errorf("%w: %d requests in one check, expected at most %d", bucket.ErrConflict, len(reqs), MaxChecks)
 	}
-	return n.checkAll(ctx, reqs, nil)
+	return n.checker.checkAll(ctx, reqs, nil)
 }
 
 // checkAll is CheckAll within the search s. If s is nil, a new search begins.
@@ -41,7 +41,7 @@ func (c *checker) checkAll(ctx context.Context, reqs []bucket.Request, s *search
 		return ds, nil
 	}
 	if s == nil {
-		began := c.searchAt(ctx, c.now())
+		began := c.asker.searchAt(ctx, c.self.now())
 		s = &began
 	}
 	ds, turn := c.denials.repeatAny(ctx, reqs, s.until)
@@ -94,7 +94,7 @@ func (c *checker) countAll(reqs []bucket.Request, ds bucket.Decisions) {
 		if !all && d.Allowed || d.Source != bucket.FromHolder {
 			continue // the request took nothing, or a lease, cached denial or fallback has counted it
 		}
-		if d.Node == string(c.name) {
+		if d.Node == string(c.self.name) {
 			c.counts.here.Add(d.Allowed)
 		} else {
 			c.counts.asked.Add(d.Allowed)
@@ -105,7 +105,7 @@ func (c *checker) countAll(reqs []bucket.Request, ds bucket.Decisions) {
 // hasEarlyDenial reports whether this node denied one of the requests only because it is still starting: see isTooEarly.
 func (j *jointCheck) hasEarlyDenial() bool {
 	for k := range j.decisions {
-		if d := &j.decisions[k]; d.Degraded && j.isTooEarly(j.partition(k), d) {
+		if d := &j.decisions[k]; d.Degraded && j.checker.asker.isTooEarly(j.partition(k), d) {
 			return true
 		}
 	}
@@ -126,7 +126,7 @@ func (j *jointCheck) hasKeyTwice(key string) bool {
 
 // recordDemands records the requests that other nodes have allowed, so that hot keys get leases.
 func (j *jointCheck) recordDemands() {
-	now := j.now()
+	now := j.checker.self.now()
 	for i := range j.groups {
 		g := &j.groups[i]
 		if g.ask == nil || g.state != stateTaken {
@@ -140,7 +140,7 @@ func (j *jointCheck) recordDemands() {
 
 // cacheDenials caches the denials from other members, and ends the given turn.
 func (j *jointCheck) cacheDenials(turn *denial) {
-	denials := &j.denials
+	denials := j.checker.denials
 	for i := range j.groups {
 		g := &j.groups[i]
 		if g.ask == nil || g.state != stateDenied && g.state != stateTaken {

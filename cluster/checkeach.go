@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -30,17 +31,17 @@ type SingleCheck struct {
 //
 // Requests for one key are decided in their order. The slice must not contain the same SingleCheck twice.
 func (n *Node) CheckEach(ctx context.Context, checks []*SingleCheck) {
-	r, ok := n.rounds.Get().(*round)
+	r, ok := n.checker.rounds.Get().(*round)
 	if !ok {
 		r = new(round)
 	}
-	r.Node = n
+	r.checker = &n.checker
 	r.hasWaited.Store(false)
 	defer n.catchChecks(r, checks)
 	for len(checks) > 0 {
 		checks = r.decide(ctx, checks)
 	}
-	n.rounds.Put(r)
+	n.checker.rounds.Put(r)
 }
 
 // maxAsked is the maximum number of asks of one CheckEach that are under way at once.
@@ -48,7 +49,7 @@ const maxAsked = 128
 
 // A round is a part of a CheckEach: checks whose decisions do not depend on each other.
 type round struct {
-	*Node
+	checker *checker
 	keys    []uint64 // hashes of the keys of checks that are not decided yet
 	asked   []sentCheck
 	later   []*SingleCheck // checks for the next round
@@ -66,9 +67,9 @@ type sentCheck struct {
 
 // decide decides on the given checks, and returns those that have to wait for the next round.
 func (r *round) decide(ctx context.Context, checks []*SingleCheck) (later []*SingleCheck) {
-	v := r.view.Load()
-	began := r.now()
-	s := r.searchAt(ctx, began)
+	v := r.checker.peers.View()
+	began := r.checker.self.now()
+	s := r.checker.asker.searchAt(ctx, began)
 	if r.hasWaited.Load() {
 		s.endSoon()
 	}
@@ -89,17 +90,17 @@ func (r *round) decide(ctx context.Context, checks []*SingleCheck) (later []*Sin
 			continue
 		}
 		if r.decideAtOnce(ctx, v, h, c) {
-			now := r.now()
+			now := r.checker.self.now()
 			c.Took, last = now.Sub(last), now
 			continue
 		}
 		r.keys = append(r.keys, h)
-		k := askedCheck{hash: h, part: v.table.Partition(h), sent: began}
-		if k.to = r.holderOf(k.part); !k.to.isHealthyPeer() || needsHold(&c.Request) || r.denials.find(h, &c.Request) != nil {
+		k := askedCheck{hash: h, part: v.Table.Partition(h), sent: began}
+		if k.to = r.checker.driver.HolderOf(k.part); !k.to.IsHealthyPeer() || needsHold(&c.Request) || r.checker.denials.find(h, &c.Request) != nil {
 			r.goCheck(ctx, c, k, s) // a denial found here has expired: one caller asks, and others wait
 			continue
 		}
-		r.prepareAsk(ctx, &k, &c.Request, &s)
+		r.checker.prepareAsk(ctx, &k, &c.Request, &s)
 		r.asked = append(r.asked, sentCheck{c, k})
 	}
 	r.send()
@@ -115,28 +116,28 @@ func (r *round) decide(ctx context.Context, checks []*SingleCheck) (later []*Sin
 // goCheck decides on c in another goroutine, with its own copy of the search. If k has an ask, that has brought no decision.
 func (r *round) goCheck(ctx context.Context, c *SingleCheck, k askedCheck, s search) {
 	r.running.Go(func() {
-		defer r.catch(&c.Err)
+		defer r.checker.guard.Catch(&c.Err)
 		if k.ask != nil {
-			c.Err = r.searchOn(ctx, &k, &c.Request, &s, &c.Decision)
+			c.Err = r.checker.searchOn(ctx, &k, &c.Request, &s, &c.Decision)
 		} else {
-			c.Err = r.checkElsewhere(ctx, k.hash, k.part, &c.Request, &s, &c.Decision)
+			c.Err = r.checker.checkElsewhere(ctx, k.hash, k.part, &c.Request, &s, &c.Decision)
 		}
-		if c.Took = r.now().Sub(k.sent); c.Decision.Undecided {
+		if c.Took = r.checker.self.now().Sub(k.sent); c.Decision.Undecided {
 			r.hasWaited.Store(true)
 		}
 	})
 }
 
 // decideAtOnce decides on c, whose key has the hash h, if it can do so without waiting.
-func (r *round) decideAtOnce(ctx context.Context, v *view, h uint64, c *SingleCheck) bool {
+func (r *round) decideAtOnce(ctx context.Context, v *peers.View, h uint64, c *SingleCheck) bool {
 	req, d := &c.Request, &c.Decision
 	if needsHold(req) {
 		return false
 	}
-	if p := v.table.Partition(h); r.core.Holds(p) {
-		if c.Err = r.takeHere(p, req, d); c.Err == nil {
-			r.counts.here.Add(d.Allowed)
-			r.recordWatched(h, req, d)
+	if p := v.Table.Partition(h); r.checker.driver.Holds(p) {
+		if c.Err = r.checker.takeHere(p, req, d); c.Err == nil {
+			r.checker.counts.here.Add(d.Allowed)
+			r.checker.recordWatched(h, req, d)
 		}
 		if !mustSearch(c.Err) {
 			return true
@@ -144,8 +145,8 @@ func (r *round) decideAtOnce(ctx context.Context, v *view, h uint64, c *SingleCh
 		*d = bucket.Decision{}
 	}
 	var isDecided bool
-	if isDecided, _, c.Err = r.decideAlone(ctx, h, req, d, false); isDecided {
-		r.recordWatched(h, req, d)
+	if isDecided, _, c.Err = r.checker.decideAlone(ctx, h, req, d, false); isDecided {
+		r.checker.recordWatched(h, req, d)
 	}
 	return isDecided || c.Err != nil
 }
@@ -157,7 +158,7 @@ func (r *round) send() {
 	}
 	for i := range r.asked {
 		k := &r.asked[i]
-		k.to.peer.Ask(k.ask)
+		k.to.Conn.Ask(k.ask)
 	}
 }
 
@@ -166,14 +167,14 @@ func (r *round) await(ctx context.Context, s *search) {
 	for i := range slices.Backward(r.asked) { // a member's last ask is answered last, so this goroutine waits only once for each member
 		k := &r.asked[i]
 		var err error
-		if k.isFinished = isFinished(k.ask); !k.isFinished { // takes a tenth of the time of waiting for several channels
+		if k.isFinished = peers.IsFinished(k.ask); !k.isFinished { // takes a tenth of the time of waiting for several channels
 			k.isFinished, err = awaitAskOrLate(ctx, k.ask)
 		}
 		switch {
 		case err != nil:
-			k.Err = r.onCallerGone(&k.askedCheck, err)
-		case r.readDecision(&k.askedCheck, &k.Request, &k.Decision):
-			k.Took = r.now().Sub(k.sent)
+			k.Err = r.checker.onCallerGone(&k.askedCheck, err)
+		case r.checker.readDecision(&k.askedCheck, &k.Request, &k.Decision):
+			k.Took = r.checker.self.now().Sub(k.sent)
 		default:
 			r.goCheck(ctx, k.SingleCheck, k.askedCheck, *s)
 		}

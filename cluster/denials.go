@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -20,7 +22,10 @@ import (
 // The cache is a table of sets with room for four denials each. The hash of a key selects its set. Reading takes no lock. If the
 // set is full, a new denial replaces the one that expires first.
 type denials struct {
-	*asker
+	self   *self
+	peers  *peers.Directory
+	driver *driver.Driver
+
 	hot      *telemetry.HotKeys
 	sets     atomic.Pointer[[denialSets]denialSet] // nil until the first denial is cached or dropped
 	repeated atomic.Uint64                         // checks that cached denials have denied
@@ -63,7 +68,7 @@ type denial struct {
 	maxDelay time.Duration // requests that accept a longer delay are not denied
 	part     ring.Partition
 	holder   ring.Member
-	from     *member // the holder as a member of the view
+	from     *peers.Member // the holder as a member of the view
 	term     Term
 	table    *ring.Table    // the ring when the denial was cached; its target is the holder
 	made     bucket.Instant // when the holder was asked
@@ -76,11 +81,6 @@ type denial struct {
 	hasAnswer atomic.Bool   // there is an answer
 	renewed   chan struct{} // closed when there is an answer
 	next      *denial       // the answer if it is a denial, otherwise nil; valid once renewed is closed
-}
-
-// init makes d ready.
-func (d *denials) init(a *asker, hot *telemetry.HotKeys) {
-	d.asker, d.hot = a, hot
 }
 
 // setOf returns the set for keys with the hash h. It uses high bits of h, because the low bits select the partition.
@@ -201,14 +201,14 @@ func (d *denials) newDenial(sent bucket.Instant, p ring.Partition, r *bucket.Req
 	if wait <= 0 || a.Ticket != 0 {
 		return nil
 	}
-	v := d.view.Load()
-	holder, term := d.core.Route(p)
-	if v == nil || holder != a.Holder || term > a.Term || v.table.Target(p) != holder {
+	v := d.peers.View()
+	holder, term := d.driver.Route(p)
+	if v == nil || holder != a.Holder || term > a.Term || v.Table.Target(p) != holder {
 		return nil // the partition moves, and its next holder would not tell this node when tokens are given back
 	}
 	e := &denial{
-		key: strings.Clone(r.Key), limit: r.Limit, cost: r.Cost, part: p, holder: holder, from: v.member(holder), term: a.Term, table: v.table, made: sent,
-		until: sent + bucket.Instant(wait), sure: d.now() + bucket.Instant(wait), decision: *dec, renewed: make(chan struct{}),
+		key: strings.Clone(r.Key), limit: r.Limit, cost: r.Cost, part: p, holder: holder, from: v.Member(holder), term: a.Term, table: v.Table, made: sent,
+		until: sent + bucket.Instant(wait), sure: d.self.now() + bucket.Instant(wait), decision: *dec, renewed: make(chan struct{}),
 		maxDelay: longestDelay(r),
 	}
 	e.turns.Store(1)
@@ -226,15 +226,15 @@ func (d *denials) newDenial(sent bucket.Instant, p ring.Partition, r *bucket.Req
 // And contact with that holder must have been unbroken since e was made, or this node may have missed that the key was given
 // tokens.
 func (d *denials) isCurrent(now bucket.Instant, e *denial) bool {
-	holder, term := d.core.Route(e.part)
-	v := d.view.Load()
+	holder, term := d.driver.Route(e.part)
+	v := d.peers.View()
 	if d.plant == denyMoved {
 		return true
 	}
-	if holder != e.holder || term > e.term || v == nil || v.table != e.table {
+	if holder != e.holder || term > e.term || v == nil || v.Table != e.table {
 		return false
 	}
-	return !d.core.IsLate(now) && int64(e.made) >= max(d.awake.Load(), e.from.backFrom.Load())
+	return !d.driver.IsLate(now) && int64(e.made) >= max(d.awake.Load(), int64(e.from.BackFrom()))
 }
 
 // onPause drops all denials, because this node stood still until now.
@@ -250,8 +250,8 @@ func (d *denials) repeatDenial(ctx context.Context, h uint64, r *bucket.Request,
 		return dec, false, nil
 	}
 	for e := d.find(h, r); e != nil; e = d.find(h, r) {
-		now := d.now()
-		end = min(end, now+bucket.Instant(d.config.PeerWait))
+		now := d.self.now()
+		end = min(end, now+bucket.Instant(d.self.config.PeerWait))
 		if !d.isCurrent(now, e) {
 			break
 		}
@@ -263,7 +263,7 @@ func (d *denials) repeatDenial(ctx context.Context, h uint64, r *bucket.Request,
 			break
 		}
 		if e.turns.Add(-1) >= 0 {
-			_ = d.sleep(ctx, min(e.sure, end).Sub(now)) // if ctx has ended, the ask will return its error
+			_ = d.self.sleep(ctx, min(e.sure, end).Sub(now)) // if ctx has ended, the ask will return its error
 			return dec, false, e
 		}
 		e.waiting.Add(1)
@@ -272,7 +272,7 @@ func (d *denials) repeatDenial(ctx context.Context, h uint64, r *bucket.Request,
 		}
 		if e.next != nil && e.next.covers(r) {
 			d.countRepeated(r.Key) // the holder denied it while r waited
-			return e.next.decisionOn(d.now(), r), true, nil
+			return e.next.decisionOn(d.self.now(), r), true, nil
 		}
 	}
 	return dec, false, nil
@@ -322,7 +322,7 @@ func (e *denial) awaitRenewal(ctx context.Context, most time.Duration) bool {
 // number of tokens left determines how many of the waiting callers may ask next.
 func (d *denials) onAnswer(h uint64, key string, sent bucket.Instant, turn, next *denial, left int64) {
 	keep := next
-	if now := d.now(); next != nil && next.until <= now && next.limit.Refill(next.cost) < now.Sub(sent) {
+	if now := d.self.now(); next != nil && next.until <= now && next.limit.Refill(next.cost) < now.Sub(sent) {
 		keep = nil // tokens come faster than answers, so let all callers ask
 	}
 	if turn == nil || !turn.hasAnswer.CompareAndSwap(false, true) {
@@ -353,10 +353,10 @@ func (e *denial) withTurns(turns int64) *denial {
 // asked. If no denial applies, the caller may get the turn to ask a holder again, as in repeatDenial. It never takes a second
 // turn, because callers with turns for several keys could wait for each other.
 func (d *denials) repeatAny(ctx context.Context, reqs []bucket.Request, end bucket.Instant) (ds bucket.Decisions, turn *denial) {
-	v := d.view.Load()
+	v := d.peers.View()
 	for i := range reqs {
 		h := ring.Hash(reqs[i].Key)
-		if v == nil || d.core.Holds(v.table.Partition(h)) {
+		if v == nil || d.driver.Holds(v.Table.Partition(h)) {
 			continue
 		}
 		dec, isDenied, mine := d.repeatDenial(ctx, h, &reqs[i], end, turn != nil)
@@ -380,7 +380,7 @@ func (d *denials) repeatAny(ctx context.Context, reqs []bucket.Request, end buck
 // passTurn ends the turn of a caller that will not ask, so that the next waiting caller can. turn may be nil.
 func (d *denials) passTurn(turn *denial) {
 	if turn != nil {
-		d.onAnswer(ring.Hash(turn.key), turn.key, d.now(), turn, nil, 0)
+		d.onAnswer(ring.Hash(turn.key), turn.key, d.self.now(), turn, nil, 0)
 	}
 }
 
@@ -388,6 +388,6 @@ func (d *denials) passTurn(turn *denial) {
 // one, each would wait for the same answer. turn may be nil.
 func (d *denials) releaseTurn(turn *denial) {
 	if turn != nil {
-		d.onAnswer(ring.Hash(turn.key), turn.key, d.now(), turn, nil, math.MaxInt64)
+		d.onAnswer(ring.Hash(turn.key), turn.key, d.self.now(), turn, nil, math.MaxInt64)
 	}
 }

@@ -98,7 +98,7 @@ func TestDenialsBounded(t *testing.T) {
 		}
 		for i := range 2 * denialSets * denialWays {
 			key := fmt.Sprint(i)
-			n.denials.put(ring.Hash(key), key, &denial{key: key, until: n.now()}, nil, n.now())
+			n.denials.put(ring.Hash(key), key, &denial{key: key, until: n.self.now()}, nil, n.self.now())
 		}
 		kept, sets := 0, n.denials.sets.Load()
 		for i := range sets {
@@ -172,7 +172,7 @@ func TestDenialTurnPasses(t *testing.T) {
 		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return denies(a, to, 100*time.Millisecond) })
 		n.Check(t.Context(), r)
 		time.Sleep(100 * time.Millisecond)
-		_, _, turn := n.denials.repeatDenial(t.Context(), ring.Hash(r.Key), &r, n.now()+bucket.Instant(time.Second), false)
+		_, _, turn := n.denials.repeatDenial(t.Context(), ring.Hash(r.Key), &r, n.self.now()+bucket.Instant(time.Second), false)
 		if turn == nil {
 			t.Fatal("there is no turn, though no caller asks")
 		}
@@ -202,10 +202,10 @@ func TestDenialWaitEnds(t *testing.T) {
 		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return denies(a, to, 100*time.Millisecond) })
 		n.Check(t.Context(), r)
 		time.Sleep(100 * time.Millisecond)
-		if _, _, turn := n.denials.repeatDenial(t.Context(), ring.Hash(r.Key), &r, n.now()+bucket.Instant(time.Second), false); turn == nil {
+		if _, _, turn := n.denials.repeatDenial(t.Context(), ring.Hash(r.Key), &r, n.self.now()+bucket.Instant(time.Second), false); turn == nil {
 			t.Fatal("there is no turn, though no caller asks") // the test keeps this turn and never passes it on
 		}
-		for _, most := range []time.Duration{n.config.PeerWait, 20 * time.Millisecond} {
+		for _, most := range []time.Duration{n.self.config.PeerWait, 20 * time.Millisecond} {
 			ctx, cancel := context.WithTimeout(t.Context(), most)
 			began := time.Now()
 			if d, err := n.Check(ctx, r); err != nil || d.Allowed || time.Since(began) >= most {
@@ -270,7 +270,7 @@ func TestRefundIsTold(t *testing.T) {
 		answer := func(from ring.Member, op Op, hold uint64, cost int64, key string) bucket.Decision {
 			t.Helper()
 			r.Key, r.Cost = key, cost
-			p := n.view.Load().table.Partition(ring.Hash(r.Key))
+			p := n.peers.View().Table.Partition(ring.Hash(r.Key))
 			asks := []Ask{{Op: op, Hold: hold, Wait: time.Second, Checks: []Check{{Partition: p, Request: r}}}}
 			if n.Answer(from, asks); asks[0].Answer.Status != Decided {
 				t.Fatalf("%+v", asks[0].Answer)
@@ -300,14 +300,14 @@ func TestRefundIsTold(t *testing.T) {
 // The cache is safe for concurrent use.
 func TestDenialsConcurrent(t *testing.T) {
 	n, _, r := scriptedNode(t, nil)
-	table := n.view.Load().table
+	table := n.peers.View().Table
 	var all sync.WaitGroup
 	for i := range 4 {
 		all.Go(func() {
 			r := r
 			for k := range 2000 {
 				r.Key = fmt.Sprint(k % 5)
-				h, now := ring.Hash(r.Key), n.now()
+				h, now := ring.Hash(r.Key), n.self.now()
 				e := &denial{key: r.Key, limit: r.Limit, cost: 1, table: table, until: now + bucket.Instant(i), renewed: make(chan struct{})}
 				switch (k + i) % 3 {
 				case 0:

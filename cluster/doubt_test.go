@@ -9,6 +9,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -27,9 +28,9 @@ func TestPauseDelaysOnlyFastLimits(t *testing.T) {
 		hasTold := true
 		for range 5 {
 			n.tickCore(&hasTold)
-			time.Sleep(coreTick)
+			time.Sleep(driver.Tick)
 		}
-		for i := 0; !n.core.Holds(n.view.Load().table.Partition(ring.Hash(r.Key))); i++ {
+		for i := 0; !n.driver.Holds(n.peers.View().Table.Partition(ring.Hash(r.Key))); i++ {
 			r.Key = fmt.Sprint("own/", i)
 		}
 		collects.Store(0)

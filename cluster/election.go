@@ -5,8 +5,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/roles"
 	"github.com/noriahq/noria/ring"
 )
@@ -14,7 +17,11 @@ import (
 // An election is this node's part in the choice of holders. Package roles has the rules, and an election adds the waits. Only
 // membership.watchMembers calls its methods, unless their comments say otherwise.
 type election struct {
-	*driver
+	self   *self
+	peers  *peers.Directory
+	driver *driver.Driver
+	store  *bucket.Store
+
 	due chan struct{} // makes watchMembers make a view and call review
 
 	timer       *time.Timer // signals due when a wait has passed
@@ -41,12 +48,12 @@ const (
 // withOwnStanding replaces this node's entry among the members, because the node knows its standing before gossip reports it. It
 // returns that entry.
 func (e *election) withOwnStanding(g *gossip.Gossip, members []gossip.Member) gossip.Member {
-	i := slices.IndexFunc(members, func(m gossip.Member) bool { return m.ID == e.name && m.Boot == e.boot })
+	i := slices.IndexFunc(members, func(m gossip.Member) bool { return m.ID == e.self.name && m.Boot == e.self.boot })
 	if i < 0 {
 		return gossip.Member{}
 	}
 	members[i].Standing = g.Standing()
-	members[i].Gateway = e.config.Role == RoleGateway || members[i].Candidate
+	members[i].Gateway = e.self.config.Role == RoleGateway || members[i].Candidate
 	return members[i]
 }
 
@@ -54,23 +61,23 @@ func (e *election) withOwnStanding(g *gossip.Gossip, members []gossip.Member) go
 func (e *election) begin(g *gossip.Gossip, members []gossip.Member) {
 	self := e.withOwnStanding(g, members)
 	candidates := countFunc(members, func(m gossip.Member) bool { return m.Candidate && !m.Draining })
-	if self.Candidate && !e.leaving.Load() && (hasHolder(members) || candidates == 1) && len(roles.Called(members, e.config.Holders)) == candidates {
+	if self.Candidate && !e.self.leaving.Load() && (hasHolder(members) || candidates == 1) && len(roles.Called(members, e.self.config.Holders)) == candidates {
 		e.promote(g, roles.NewSeat(members, self))
 	}
 }
 
 // review updates this node's standing for the members of its view.
 func (e *election) review(g *gossip.Gossip) {
-	v := e.followed.Load()
-	if v == nil || e.config.Role == RoleGateway {
+	v := e.peers.Followed()
+	if v == nil || e.self.config.Role == RoleGateway {
 		return
 	}
-	members := slices.Clone(v.gossiped)
+	members := slices.Clone(v.Gossiped)
 	self := e.withOwnStanding(g, members)
 	switch {
 	case self.Candidate:
 		e.reviewCandidate(g, v, members, self)
-	case e.leaving.Load():
+	case e.self.leaving.Load():
 		e.reviewRetirement(g, members, self)
 	default:
 		e.reviewNeeds(g, v, self.Standing)
@@ -82,23 +89,23 @@ func (e *election) review(g *gossip.Gossip) {
 
 // reviewCandidate makes this candidate a holder if a holder offers its seat, or if it has been called for long enough. A side of
 // a network cut without a majority calls no holders: they could not be admitted, and would be too many afterwards.
-func (e *election) reviewCandidate(g *gossip.Gossip, v *view, members []gossip.Member, self gossip.Member) {
-	if e.leaving.Load() {
+func (e *election) reviewCandidate(g *gossip.Gossip, v *peers.View, members []gossip.Member, self gossip.Member) {
+	if e.self.leaving.Load() {
 		return
 	}
 	if seat, ok := roles.Offered(members, self); ok {
 		e.promote(g, seat)
-		e.log.Info("this node holds keys from now on, as the successor of a node that leaves")
+		e.self.log.Info("this node holds keys from now on, as the successor of a node that leaves")
 		return
 	}
-	isBlocked := withCore(e.driver, func(c *core.Core) bool { return c.Size() > 0 && v.lacksMajority(c, e.now()) })
+	isBlocked := driver.Read(e.driver, func(c *core.Core) bool { return c.Size() > 0 && v.LacksMajority(c, e.self.now()) })
 	wait := callWait
 	if self.Stranded = isBlocked && !hasHolder(members); !hasHolder(members) {
 		wait = foundWait
-		isBlocked = isBlocked || slices.ContainsFunc(members, func(m gossip.Member) bool { return m.Stranded && m.ID != e.name })
+		isBlocked = isBlocked || slices.ContainsFunc(members, func(m gossip.Member) bool { return m.Stranded && m.ID != e.self.name })
 	}
 	g.SetStanding(self.Standing)
-	isCalled := !isBlocked && slices.ContainsFunc(roles.Called(members, e.config.Holders), func(m gossip.Member) bool { return m.ID == e.name })
+	isCalled := !isBlocked && slices.ContainsFunc(roles.Called(members, e.self.config.Holders), func(m gossip.Member) bool { return m.ID == e.self.name })
 	switch e.isCalled.Store(isCalled); {
 	case !isCalled:
 		e.calledSince = time.Time{}
@@ -107,7 +114,7 @@ func (e *election) reviewCandidate(g *gossip.Gossip, v *view, members []gossip.M
 		e.wakeAfter(wait)
 	case time.Since(e.calledSince) >= wait:
 		e.promote(g, roles.NewSeat(members, self))
-		e.log.Info("this node holds keys from now on, because the fleet needs another holder", "holder_count", roles.Wanted(members, e.config.Holders))
+		e.self.log.Info("this node holds keys from now on, because the fleet needs another holder", "holder_count", roles.Wanted(members, e.self.config.Holders))
 	}
 }
 
@@ -127,18 +134,18 @@ func (e *election) promote(g *gossip.Gossip, seat ring.Member) {
 
 // reviewNeeds announces how many holders the keys need. It skips the estimate while this node's partitions move. The number falls
 // only in steps of two, so that it does not change back and forth.
-func (e *election) reviewNeeds(g *gossip.Gossip, v *view, s gossip.Standing) {
-	at, isTarget := v.table.Index(e.name)
+func (e *election) reviewNeeds(g *gossip.Gossip, v *peers.View, s gossip.Standing) {
+	at, isTarget := v.Table.Index(e.self.name)
 	if !isTarget || time.Since(e.needsAt) < needsTick {
 		return
 	}
-	held := withCore(e.driver, (*core.Core).Held)
-	if held == 0 || held != v.table.Count(at) {
+	held := driver.Read(e.driver, (*core.Core).Held)
+	if held == 0 || held != v.Table.Count(at) {
 		return
 	}
 	e.needsAt = time.Now()
 	maxKeys, _ := e.store.Most()
-	needs := roles.Needs(e.store.Stats().Keys, maxKeys, float64(held)/float64(e.core.Partitions))
+	needs := roles.Needs(e.store.Stats().Keys, maxKeys, float64(held)/float64(e.driver.Partitions()))
 	if needs > s.Needs || needs+1 < s.Needs {
 		s.Needs = needs
 		g.SetStanding(s)

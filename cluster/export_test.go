@@ -19,18 +19,18 @@ func (n *Node) PlantDenials(bug int) { n.denials.plant = bug }
 
 // Lendings returns how often n has asked for a lease or given one back. The number is wrong once n has made an all-or-nothing
 // check.
-func (n *Node) Lendings() uint64 { return n.lastHold.Load() - n.boot }
+func (n *Node) Lendings() uint64 { return n.asker.lastHold.Load() - n.self.boot }
 
 // AddEvent adds ev to n's events.
-func (n *Node) AddEvent(ev Event) { n.events.Add(ev) }
+func (n *Node) AddEvent(ev Event) { n.self.events.Add(ev) }
 
 // PlantEarlyDecisions plants a bug: n decides on partitions that it takes over before it has collected the charges of the others.
 func (n *Node) PlantEarlyDecisions() {
-	n.coreMu.Lock()
-	defer n.coreMu.Unlock()
-	n.onTakeovers = func(all []core.Takeover, _ bool) {
-		n.stepCore(func(c *core.Core, _ bucket.Instant) { c.Open(all) })
-	}
+	n.driver.Inspect(func(*core.Core) {
+		n.driver.OnTakeovers = func(all []core.Takeover, _ bool) {
+			n.driver.Step(func(c *core.Core, _ bucket.Instant) { c.Open(all) })
+		}
+	})
 }
 
 // ShiftLedgerClock makes the wall clock of n's ledger differ from the true time by d.

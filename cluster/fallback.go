@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/share"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
@@ -14,7 +16,11 @@ import (
 
 // A fallback decides on requests whose holder does not answer, by their OnLost rules.
 type fallback struct {
-	*asker
+	self      *self
+	guard     *crash.Guard
+	driver    *driver.Driver
+	chargeNow chan struct{}
+
 	shares   *share.Shares
 	decided  atomic.Uint64     // counts all decisions, including those for other nodes
 	outcomes telemetry.Counter // counts the same decisions by outcome
@@ -29,8 +35,8 @@ const minLostRetry = time.Second
 
 // applyRule decides on req by its OnLost rule.
 func (f *fallback) applyRule(p ring.Partition, req *bucket.Request) bucket.Decision {
-	now := f.now()
-	lost := f.lostSince(now, p)
+	now := f.self.now()
+	lost := f.driver.LostSince(now, p)
 	d := bucket.Decision{Allowed: req.Cost == 0}
 	switch req.OnLost {
 	case bucket.Deny: // d is a denial already
@@ -54,13 +60,13 @@ func retryAfterLoss(lasted time.Duration) time.Duration {
 // takeShare decides on req by this node's share of its bucket. The argument lost is the Instant since which the holder has not
 // answered.
 func (f *fallback) takeShare(now, lost bucket.Instant, p ring.Partition, req *bucket.Request) bucket.Decision {
-	members := max(f.core.Counted(), 1)
+	members := max(f.driver.Counted(), 1)
 	if share.IsRate(&req.Limit) {
 		return f.shares.Take(now, lost, members, p, req)
 	}
 	left := int64(0)
-	if f.outage.isHalved.Load() && !f.shares.KnowsWindow(req.Key) {
-		left = f.lastKnownTokens(now, p, req)
+	if f.driver.Outage().IsHalved() && !f.shares.KnowsWindow(req.Key) {
+		left = f.driver.LastKnownTokens(now, p, req)
 	}
 	return f.shares.TakeWindow(now, lost, members, left, p, req)
 }
@@ -68,7 +74,7 @@ func (f *fallback) takeShare(now, lost bucket.Instant, p ring.Partition, req *bu
 // markDegraded marks d as a decision of this node without the holder, and counts it.
 func (f *fallback) markDegraded(d *bucket.Decision) {
 	f.decided.Add(1)
-	d.Degraded, d.Source, d.Node = true, bucket.FromDegraded, string(f.name)
+	d.Degraded, d.Source, d.Node = true, bucket.FromDegraded, string(f.self.name)
 	f.outcomes.Add(d.Allowed)
 	signal(f.charges)
 }
@@ -85,29 +91,29 @@ func (j *jointCheck) chargeOnce(g *group) {
 	if len(shared) == 0 {
 		return
 	}
-	f, m, a := &j.fallback, g.m, g.ask
-	m.abandoned.Add(1)
-	f.spawn(func() {
+	f, m, a := j.checker.fallback, g.m, g.ask
+	m.Abandoned.Add(1)
+	f.guard.Go(func() {
 		if <-a.Finished(); a.Err == nil && a.Answer.Status == Decided && isAllAllowed(a.Checks) {
 			for i := range shared {
 				f.shares.Uncharge(shared[i].Key, shared[i].Cost)
 			}
 		}
-		m.abandoned.Add(-1)
+		m.Abandoned.Add(-1)
 		signal(f.chargeNow)
 	})
 }
 
 // isChargeable reports whether this node knows the holder of p, and may send it the charges of shares.
 func (f *fallback) isChargeable(p ring.Partition) bool {
-	m := f.holderOf(p)
-	return m != nil && m.lost.Load() == 0 && m.abandoned.Load() == 0
+	m := f.driver.HolderOf(p)
+	return m != nil && !m.IsSilent() && m.Abandoned.Load() == 0
 }
 
 // admitLate reports whether the OnLost rules allow all requests that no holder has allowed, and takes their tokens if so. A rule
 // applies only once its holder is late, or if this node is cut off from the majority.
 func (j *jointCheck) admitLate(isCutOff bool) bool {
-	isLate := isCutOff || j.now() >= j.search.movingUntil
+	isLate := isCutOff || j.checker.self.now() >= j.search.movingUntil
 	var late []int
 	j.refusal = bucket.Decision{}
 	for i := range j.groups {
@@ -120,9 +126,9 @@ func (j *jointCheck) admitLate(isCutOff bool) bool {
 		}
 	}
 	for n, k := range late {
-		if j.decisions[k] = j.fallback.applyRule(j.partition(k), &j.reqs[k]); !j.decisions[k].Allowed {
+		if j.decisions[k] = j.checker.fallback.applyRule(j.partition(k), &j.reqs[k]); !j.decisions[k].Allowed {
 			for _, k := range late[:n] {
-				j.fallback.shares.Refund(&j.reqs[k])
+				j.checker.fallback.shares.Refund(&j.reqs[k])
 			}
 			j.refused, j.refusal = k, j.decisions[k]
 			return false
@@ -135,7 +141,7 @@ func (j *jointCheck) admitLate(isCutOff bool) bool {
 		}
 	}
 	for _, k := range late {
-		j.fallback.markDegraded(&j.decisions[k])
+		j.checker.fallback.markDegraded(&j.decisions[k])
 	}
 	return true
 }
@@ -152,6 +158,6 @@ func (j *jointCheck) refuse(isCutOff bool) {
 		d = j.refusal
 	}
 	j.decisions[k] = d
-	j.fallback.markDegraded(&j.decisions[k])
+	j.checker.fallback.markDegraded(&j.decisions[k])
 	j.recordRefusal(k)
 }

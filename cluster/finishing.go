@@ -3,6 +3,8 @@ package cluster
 import (
 	"slices"
 	"time"
+
+	"github.com/noriahq/noria/cluster/internal/peers"
 )
 
 // gatewayNotice is how long the last holders wait to hear from gateways that are stopping at the same time.
@@ -26,7 +28,7 @@ func BeginFinishing(n *Node) *Finishing {
 func (f *Finishing) Done() { f.announce(false) }
 
 func (f *Finishing) announce(is bool) {
-	if g := f.node.openGossip(); g != nil {
+	if g := f.node.self.openGossip(); g != nil {
 		g.SetFinishing(is)
 	}
 }
@@ -34,10 +36,10 @@ func (f *Finishing) announce(is bool) {
 // IsNeeded reports whether the node should delay Leave: all holders are leaving, and another member still needs them to settle its
 // requests.
 func (f *Finishing) IsNeeded() bool {
-	v := f.node.view.Load()
-	if v == nil || f.node.isGateway() || f.node.hasOtherHolder() {
+	v := f.node.peers.View()
+	if v == nil || f.node.self.isGateway() || f.node.peers.View().HasOtherHolder() {
 		return false
 	}
 	isEarly := time.Since(f.began) < gatewayNotice
-	return slices.ContainsFunc(v.members, func(m *member) bool { return m.peer != nil && (m.Finishing || isEarly && !m.Draining) })
+	return slices.ContainsFunc(v.Members, func(m *peers.Member) bool { return m.Conn != nil && (m.Finishing || isEarly && !m.Draining) })
 }

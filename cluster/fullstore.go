@@ -40,11 +40,11 @@ func (n *Node) logFullStore(now bucket.Instant) {
 	maxKeys, _ := n.store.Most()
 	dropped, refused := f.dropped.takeUnlogged(), f.refused.takeUnlogged()
 	if dropped > 0 {
-		n.log.Error("the spending of quotas was dropped for lack of room; raise --max-keys",
+		n.self.log.Error("the spending of quotas was dropped for lack of room; raise --max-keys",
 			"key_count", dropped, "limit", f.dropped.last.Load().String(), "max_keys", maxKeys)
 	}
 	if refused > 0 {
-		n.log.Error("new keys under quotas were refused for lack of room; raise --max-keys",
+		n.self.log.Error("new keys under quotas were refused for lack of room; raise --max-keys",
 			"request_count", refused, "limit", f.refused.last.Load().String(), "max_keys", maxKeys)
 	}
 	if dropped+refused > 0 {

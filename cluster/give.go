@@ -22,32 +22,32 @@ import (
 // is Degraded: the tokens are back, but may be lost if the holder dies soon. Other errors wrap ErrNotReady, ErrOld, an error of
 // bucket.Request.CheckGive, or ctx's error.
 func (n *Node) GiveBack(ctx context.Context, req bucket.Request) (_ bucket.Decision, err error) {
-	defer n.catch(&err)
-	return n.giveOrDrain(ctx, OpGive, &req)
+	defer n.guard.Catch(&err)
+	return n.checker.giveOrDrain(ctx, OpGive, &req)
 }
 
 // Drain takes req.Cost tokens at the holder, or all that are left if there are fewer. The Decision is Allowed if it took all of
 // req.Cost. The Cost may be more than the limit's burst. Drain is for callers that charge refused requests too. Errors are those
 // of GiveBack.
 func (n *Node) Drain(ctx context.Context, req bucket.Request) (_ bucket.Decision, err error) {
-	defer n.catch(&err)
-	return n.giveOrDrain(ctx, OpDrain, &req)
+	defer n.guard.Catch(&err)
+	return n.checker.giveOrDrain(ctx, OpDrain, &req)
 }
 
 // giveOrDrain carries out an OpGive or an OpDrain at the holder of r's key.
 func (c *checker) giveOrDrain(ctx context.Context, op Op, r *bucket.Request) (d bucket.Decision, err error) {
-	v := c.view.Load()
+	v := c.peers.View()
 	if v == nil {
 		return d, ErrNotReady
 	}
 	if err := r.CheckGive(); err != nil {
 		return d, err
 	}
-	p := v.table.Partition(ring.Hash(r.Key))
-	for s := c.searchAt(ctx, c.now()); ; {
-		a := c.newAsk(op)
+	p := v.Table.Partition(ring.Hash(r.Key))
+	for s := c.asker.searchAt(ctx, c.self.now()); ; {
+		a := c.peers.NewAsk(op)
 		a.Checks = append(a.Checks, Check{Partition: p, Request: *r})
-		err := c.askHolder(ctx, a, p, &s)
+		err := c.asker.askHolder(ctx, a, p, &s)
 		switch {
 		case err == nil:
 			d = a.Checks[0].Decision
@@ -55,18 +55,18 @@ func (c *checker) giveOrDrain(ctx context.Context, op Op, r *bucket.Request) (d 
 			if a.Answer.Denying {
 				c.holder.awaitDropped(ctx, c.holder.forgetDenials(p, r.Key))
 			} else {
-				c.denials.forget(c.now(), r.Key)
+				c.denials.forget(c.self.now(), r.Key)
 			}
-			c.releaseAsk(a)
+			c.peers.ReleaseAsk(a)
 			return d, nil
 		case !errors.Is(err, errSelf):
 			return d, err // after ctx's error the transport still uses the ask
 		}
-		c.releaseAsk(a)
+		c.peers.ReleaseAsk(a)
 		if d, err = c.giveOrDrainHere(ctx, op, p, r, &s); !errors.Is(err, bucket.ErrMoved) {
 			return d, err
 		}
-		if !c.awaitHolder(ctx, &s) {
+		if !c.asker.awaitHolder(ctx, &s) {
 			return bucket.Decision{}, noHolderError(ctx, p, nil)
 		}
 	}
@@ -74,8 +74,8 @@ func (c *checker) giveOrDrain(ctx context.Context, op Op, r *bucket.Request) (d 
 
 // giveOrDrainHere is giveOrDrain for a key that this node holds. The error wraps bucket.ErrMoved if this node may not decide.
 func (c *checker) giveOrDrainHere(ctx context.Context, op Op, p ring.Partition, r *bucket.Request, s *search) (d bucket.Decision, err error) {
-	now := c.now()
-	if !c.core.Decides(now) {
+	now := c.self.now()
+	if !c.driver.Decides(now) {
 		return d, bucket.ErrMoved
 	}
 	d, dropped, err := c.holder.giveOrDrain(now, op, p, r)
@@ -85,9 +85,9 @@ func (c *checker) giveOrDrainHere(ctx context.Context, op Op, p ring.Partition, 
 	if dropped != nil {
 		defer c.holder.awaitDropped(ctx, dropped)
 	}
-	d.Node = string(c.name)
+	d.Node = string(c.self.name)
 	if needsReplica(op, r, &d) {
-		c.holder.replicateAll(ctx, []replica{{part: p, op: op, req: r, d: &d, end: min(now+bucket.Instant(c.slowWait()), s.until)}})
+		c.holder.replicateAll(ctx, []replica{{part: p, op: op, req: r, d: &d, end: min(now+bucket.Instant(c.asker.slowWait()), s.until)}})
 	}
 	return d, nil
 }

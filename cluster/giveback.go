@@ -22,9 +22,9 @@ func (j *jointCheck) giveBack(ctx context.Context) {
 		case g.hold == 0:
 		case g.ask != nil:
 			sent = append(sent, sentRefund{g, j.sendRefund(g)})
-		case j.holder.refundHere(j.now(), attemptOf(j.name, g.hold), j.appendChecks(nil, g), g.holds):
-			if j.onRefunded(g); j.journal.files != nil {
-				replicas = j.holder.addRefunded(replicas, j.appendChecks(nil, g))
+		case j.checker.holder.refundHere(j.checker.self.now(), attemptOf(j.checker.self.name, g.hold), j.appendChecks(nil, g), g.holds):
+			if j.onRefunded(g); j.checker.journal.files != nil {
+				replicas = j.checker.holder.addRefunded(replicas, j.appendChecks(nil, g))
 			}
 		default:
 			j.refundLater(g)
@@ -33,7 +33,7 @@ func (j *jointCheck) giveBack(ctx context.Context) {
 	j.restoreDecisions()
 	j.returnToLeases()
 	if len(replicas) > 0 {
-		j.holder.replicateAll(ctx, replicas)
+		j.checker.holder.replicateAll(ctx, replicas)
 	}
 	for _, r := range sent {
 		if awaitAsk(ctx, r.ask) != nil {
@@ -45,7 +45,7 @@ func (j *jointCheck) giveBack(ctx context.Context) {
 		} else {
 			j.refundLater(r.g)
 		}
-		j.releaseAsk(r.ask)
+		j.checker.peers.ReleaseAsk(r.ask)
 	}
 	for i := range j.groups {
 		j.closeHold(&j.groups[i])
@@ -62,11 +62,11 @@ func (j *jointCheck) abandon(g *group) {
 
 // sendRefund asks the holder of g to give the tokens back.
 func (j *jointCheck) sendRefund(g *group) *Ask {
-	a := j.newAsk(OpRefund)
-	j.setWaits(a, j.now(), &search{until: j.search.until})
-	a.Hold, a.Epoch = g.hold, j.v.table.Epoch()
+	a := j.checker.peers.NewAsk(OpRefund)
+	j.checker.asker.setWaits(a, j.checker.self.now(), &search{until: j.search.until})
+	a.Hold, a.Epoch = g.hold, j.v.Table.Epoch()
 	a.Checks = j.appendChecks(a.Checks, g)
-	g.m.peer.Ask(a)
+	g.m.Conn.Ask(a)
 	return a
 }
 
@@ -78,7 +78,7 @@ func (j *jointCheck) refundLater(g *group) {
 	j.hasRefunds = true
 	for _, check := range j.appendChecks(nil, g) {
 		if check.Request.Cost > 0 {
-			j.refunds.add(j.now(), refund{hold: g.hold, check: check, holds: g.holds})
+			j.checker.refunds.add(j.checker.self.now(), refund{hold: g.hold, check: check, holds: g.holds})
 		}
 	}
 }
@@ -91,9 +91,9 @@ func (j *jointCheck) onRefunded(g *group) {
 			continue
 		}
 		done := refund{hold: g.hold, check: Check{Partition: j.partition(i), Request: *r}, holds: g.holds}
-		done.holder, done.term = j.core.Route(done.check.Partition)
+		done.holder, done.term = j.checker.driver.Route(done.check.Partition)
 		done.cloneStrings()
-		j.refunds.confirm(j.now(), done)
+		j.checker.refunds.confirm(j.checker.self.now(), done)
 	}
 }
 

@@ -2,16 +2,17 @@ package cluster
 
 import (
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
 
 // A group is the requests of a jointCheck that one member decides on.
 type group struct {
-	m        *member     // nil if this node knows no holder that decides
-	previous ring.Member // the member that was asked before m, or ""
-	only     int         // the partition of all its requests, or anyPartition
-	reqs     []int       // indexes into jointCheck.reqs
-	hold     uint64      // identifies the tokens that the group has taken, for a refund; 0 if no refund can be needed
+	m        *peers.Member // nil if this node knows no holder that decides
+	previous ring.Member   // the member that was asked before m, or ""
+	only     int           // the partition of all its requests, or anyPartition
+	reqs     []int         // indexes into jointCheck.reqs
+	hold     uint64        // identifies the tokens that the group has taken, for a refund; 0 if no refund can be needed
 	state    groupState
 
 	isSilent     bool // the member is late or cannot be reached, so OnLost may admit the requests
@@ -49,7 +50,7 @@ func (j *jointCheck) regroup() {
 	if len(j.groups) == 0 {
 		for i := range j.reqs {
 			h := ring.Hash(j.reqs[i].Key)
-			if j.core.Holds(j.v.table.Partition(h)) || !j.spendLease(i, h) {
+			if j.checker.driver.Holds(j.v.Table.Partition(h)) || !j.spendLease(i, h) {
 				j.place(i, "")
 			}
 		}
@@ -78,13 +79,13 @@ func (j *jointCheck) regroup() {
 // without a holder.
 func (j *jointCheck) place(i int, previous ring.Member) {
 	p := j.partition(i)
-	holder, _ := j.core.Route(p)
-	want := group{m: j.v.member(holder), previous: previous, only: anyPartition}
+	holder, _ := j.checker.driver.Route(p)
+	want := group{m: j.v.Member(holder), previous: previous, only: anyPartition}
 	switch {
-	case want.m == nil || want.m.peer == nil && !j.fallback.mayTake(j.now(), p, &j.reqs[i].Limit):
+	case want.m == nil || want.m.Conn == nil && !j.checker.fallback.mayTake(j.checker.self.now(), p, &j.reqs[i].Limit):
 		want.m, want.state = nil, stateOpen
-		j.core.Await(p)
-	case want.m.peer != nil && j.isApart:
+		j.checker.driver.Await(p)
+	case want.m.Conn != nil && j.isApart:
 		want.only = int(p)
 	}
 	for k := range j.groups {
@@ -104,21 +105,21 @@ func (j *jointCheck) place(i int, previous ring.Member) {
 func (j *jointCheck) clearGroup(g *group) {
 	j.closeHold(g)
 	if g.isFinished {
-		j.releaseAsk(g.ask)
+		j.checker.peers.ReleaseAsk(g.ask)
 	}
 	*g = group{reqs: g.reqs[:0]}
 }
 
 // openHold gives g a hold, under which its tokens can be given back.
 func (j *jointCheck) openHold(g *group) {
-	g.hold = j.lastHold.Add(1)
-	j.holder.openHolds.add(g.hold, openHold{j.reqs, g.reqs})
+	g.hold = j.checker.asker.lastHold.Add(1)
+	j.checker.holder.openHolds.add(g.hold, openHold{j.reqs, g.reqs})
 }
 
 // closeHold ends the hold of g, if it has one. Its tokens are spent or given back, or a refund for them is queued.
 func (j *jointCheck) closeHold(g *group) {
 	if g.hold != 0 {
-		j.holder.openHolds.remove(g.hold)
+		j.checker.holder.openHolds.remove(g.hold)
 		g.hold = 0
 	}
 }
@@ -141,5 +142,5 @@ func (j *jointCheck) appendChecks(to []Check, g *group) []Check {
 
 // partition returns the partition of request i.
 func (j *jointCheck) partition(i int) ring.Partition {
-	return j.v.table.Partition(ring.Hash(j.reqs[i].Key))
+	return j.v.Table.Partition(ring.Hash(j.reqs[i].Key))
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
@@ -13,7 +14,7 @@ import (
 
 // Hello implements Handler: it refuses nodes that do not fit this cluster.
 func (n *Node) Hello(h Hello) error {
-	mine := n.hello()
+	mine := n.self.hello()
 	switch {
 	case !protocol.HaveCommonVersion(h, mine):
 		return fmt.Errorf("%w: %s uses protocol %s, %s uses %s", ErrMismatch, h.ID, protocol.Versions(h), mine.ID, protocol.Versions(mine))
@@ -28,8 +29,8 @@ func (n *Node) Hello(h Hello) error {
 // Answer implements Handler: it decides on the asks of another node. It reads the clock once for all of them.
 func (n *Node) Answer(from ring.Member, asks []Ask) {
 	defer n.catchAnswers(asks)
-	now := n.now()
-	v := n.view.Load()
+	now := n.self.now()
+	v := n.peers.View()
 	if len(asks) > 1 && v != nil {
 		n.holder.prefetch(asks)
 	}
@@ -40,7 +41,7 @@ func (n *Node) Answer(from ring.Member, asks []Ask) {
 		switch {
 		case a.Op == OpTell:
 			a.Answer = Answer{}
-			isAwaited, isMoved := n.onTell(from, a)
+			isAwaited, isMoved := n.driver.OnTell(from, a)
 			if mustCommit = mustCommit || isAwaited || isMoved; isAwaited && n.journal.files != nil {
 				awaited = append(awaited, i)
 			}
@@ -60,7 +61,7 @@ func (n *Node) Answer(from ring.Member, asks []Ask) {
 		n.commitTells(asks, awaited)
 	}
 	if v != nil {
-		n.counts.peers.AddCount(countTakes(asks))
+		n.checker.counts.peers.AddCount(countTakes(asks))
 		n.holder.replicateAnswers(asks)
 	}
 }
@@ -76,8 +77,8 @@ func (h *holder) prefetch(asks []Ask) {
 		}
 	}
 	for i := range asks {
-		if checks := asks[i].Checks; len(checks) > 0 && int(checks[0].Partition) < h.core.Partitions {
-			h.core.Holds(checks[0].Partition) // in a short loop these loads overlap
+		if checks := asks[i].Checks; len(checks) > 0 && int(checks[0].Partition) < h.driver.Partitions() {
+			h.driver.Holds(checks[0].Partition) // in a short loop these loads overlap
 		}
 	}
 	p.Flush()
@@ -163,7 +164,7 @@ func isAllAllowed(checks []Check) bool {
 
 // replicaDeadline returns until when the answer to the given ask may wait for replicas.
 func (h *holder) replicaDeadline(a *Ask) bucket.Instant {
-	return h.now() + bucket.Instant(min(h.slowWait(), a.Wait-a.Wait/8))
+	return h.self.now() + bucket.Instant(min(h.asker.slowWait(), a.Wait-a.Wait/8))
 }
 
 // settlementOf returns the settlement that r, a request of an OpSettle, stands for.
@@ -172,21 +173,21 @@ func settlementOf(r *bucket.Request) bucket.Settlement {
 }
 
 // answerAsk decides on an ask from another node.
-func (h *holder) answerAsk(now bucket.Instant, v *view, from ring.Member, a *Ask) {
-	a.Answer = Answer{Epoch: v.table.Epoch()}
+func (h *holder) answerAsk(now bucket.Instant, v *peers.View, from ring.Member, a *Ask) {
+	a.Answer = Answer{Epoch: v.Table.Epoch()}
 	if reason := h.checkAsk(a); reason != "" {
 		a.Answer.Status, a.Answer.Reason, a.Answer.Flaw = Invalid, reason, FlawOther
 		return
 	}
 	if a.Op == OpForget {
 		for i := range a.Checks {
-			h.denials.forget(h.now(), a.Checks[i].Request.Key)
+			h.denials.forget(h.self.now(), a.Checks[i].Request.Key)
 		}
-		a.Answer.Status, a.Answer.Holder = Decided, h.name
+		a.Answer.Status, a.Answer.Holder = Decided, h.self.name
 		return
 	}
 	if a.Op == OpInquire {
-		if a.Answer.Status, a.Answer.Holder = Decided, h.name; h.mayRefund(a.Checks[0].Request.Key, a.Hold) {
+		if a.Answer.Status, a.Answer.Holder = Decided, h.self.name; h.mayRefund(a.Checks[0].Request.Key, a.Hold) {
 			a.Answer.Held = 1
 		}
 		return
@@ -197,15 +198,15 @@ func (h *holder) answerAsk(now bucket.Instant, v *view, from ring.Member, a *Ask
 	}
 	if p, ok := h.firstNotHeld(now, a); ok {
 		a.Answer.Status = NotHolder
-		if a.Answer.Holder, a.Answer.Term = h.core.Route(p); a.Answer.Holder == h.name && !h.core.Decides(now) {
+		if a.Answer.Holder, a.Answer.Term = h.driver.Route(p); a.Answer.Holder == h.self.name && !h.driver.Decides(now) {
 			a.Answer.Holder = ""
 		}
 		return
 	}
-	_, a.Answer.Term = h.core.Route(a.Checks[0].Partition)
+	_, a.Answer.Term = h.driver.Route(a.Checks[0].Partition)
 	switch err := h.doOperation(now, from, a); {
 	case err == nil:
-		a.Answer.Status, a.Answer.Holder = Decided, h.name
+		a.Answer.Status, a.Answer.Holder = Decided, h.self.name
 	case errors.Is(err, bucket.ErrMoved): // the members are changing, and the next holder will be known soon
 		a.Answer.Status = NotHolder
 	default:
@@ -270,8 +271,8 @@ func (h *holder) checkAsk(a *Ask) string {
 	}
 	for i := range a.Checks {
 		c := &a.Checks[i]
-		if int(c.Partition) >= h.core.Partitions {
-			return fmt.Sprintf("partition %d, expected 0 to %d", c.Partition, h.core.Partitions-1)
+		if int(c.Partition) >= h.driver.Partitions() {
+			return fmt.Sprintf("partition %d, expected 0 to %d", c.Partition, h.driver.Partitions()-1)
 		}
 	}
 	return ""
@@ -279,10 +280,10 @@ func (h *holder) checkAsk(a *Ask) string {
 
 // firstNotHeld returns the first of the ask's partitions on which this node may not decide, and whether there is one.
 func (h *holder) firstNotHeld(now bucket.Instant, a *Ask) (ring.Partition, bool) {
-	decides := h.core.Decides(now)
+	decides := h.driver.Decides(now)
 	for i := range a.Checks {
-		if c := &a.Checks[i]; !decides || !h.core.Holds(c.Partition) && !h.mayAnswerEarly(now, a.Op, c) {
-			h.core.Await(c.Partition)
+		if c := &a.Checks[i]; !decides || !h.driver.Holds(c.Partition) && !h.mayAnswerEarly(now, a.Op, c) {
+			h.driver.Await(c.Partition)
 			return c.Partition, true
 		}
 	}
@@ -293,11 +294,11 @@ func (h *holder) firstNotHeld(now bucket.Instant, a *Ask) (ring.Partition, bool)
 func (h *holder) mayAnswerEarly(now bucket.Instant, op Op, c *Check) bool {
 	switch op {
 	case OpCharge:
-		return h.isHolder(c.Partition)
+		return h.driver.IsHolder(c.Partition)
 	case OpTake, OpRefund:
 		return h.fallback.mayTake(now, c.Partition, &c.Request.Limit)
 	default:
-		h.resolveDoubt(c.Partition)
+		h.driver.ResolveDoubt(c.Partition)
 		return false
 	}
 }

@@ -9,15 +9,16 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
 
 // A node accepts peers that send only one version. It refuses versions that are too old or too new, and gives the reason.
 func TestHelloRefused(t *testing.T) {
 	n := bareNode()
-	n.config, n.name = Config{Name: "a", Label: "noria"}, "a"
+	n.self.config, n.self.name = Config{Name: "a", Label: "noria"}, "a"
 	say := func(oldest, newest uint32) error {
-		return n.Hello(Hello{Protocol: oldest, Newest: newest, Label: "noria", Ring: n.hello().Ring, ID: "b"})
+		return n.Hello(Hello{Protocol: oldest, Newest: newest, Label: "noria", Ring: n.self.hello().Ring, ID: "b"})
 	}
 	for _, c := range [][2]uint32{{4, 0}, {4, 5}, {4, 9}, {Protocol, Protocol + 3}} {
 		if err := say(c[0], c[1]); err != nil {
@@ -36,8 +37,8 @@ func TestHelloRefused(t *testing.T) {
 
 // A node sends another node only those operations that both know.
 func TestSpeaks(t *testing.T) {
-	old, same, newer := &member{Member: gossip.Member{Protocol: 4}}, &member{Member: gossip.Member{Protocol: Protocol}}, &member{Member: gossip.Member{Protocol: Protocol + 1}}
-	if old.speaks(5) || !old.speaks(4) || !same.speaks(Protocol) || !newer.speaks(Protocol) || newer.speaks(Protocol+1) {
+	old, same, newer := &peers.Member{Member: gossip.Member{Protocol: 4}}, &peers.Member{Member: gossip.Member{Protocol: Protocol}}, &peers.Member{Member: gossip.Member{Protocol: Protocol + 1}}
+	if old.Speaks(5) || !old.Speaks(4) || !same.Speaks(Protocol) || !newer.Speaks(Protocol) || newer.Speaks(Protocol+1) {
 		t.Error("speaks is wrong of one of three members")
 	}
 }
@@ -109,7 +110,7 @@ func TestRefundAfterCalledOffHandoff(t *testing.T) {
 		checks = append(checks, Check{Partition: p, Request: bucket.Request{Key: key, Limit: bucket.Limit{Burst: 100}, Cost: 1}})
 	}
 	answer := func(op Op, checks []Check) {
-		if err := n.holder.doOperation(n.now(), "b", &Ask{Op: op, Hold: 7, Checks: checks}); err != nil {
+		if err := n.holder.doOperation(n.self.now(), "b", &Ask{Op: op, Hold: 7, Checks: checks}); err != nil {
 			t.Fatalf("operation %d: %v", op, err)
 		}
 	}

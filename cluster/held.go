@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -128,17 +129,17 @@ func (h *holder) takeHeld(now bucket.Instant, id takenID, items []bucket.Item) (
 
 // addImported records the holds on key that came with its partition p from an earlier holder, once in each term.
 func (h *holder) addImported(now bucket.Instant, p ring.Partition, key string) {
-	t, v, hash := &h.held, h.view.Load(), ring.Hash(key)
-	_, term := h.core.Route(p)
+	t, v, hash := &h.held, h.peers.View(), ring.Hash(key)
+	_, term := h.driver.Route(p)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if k := t.find(hash); v == nil || k != nil && k.imported == term {
 		return
 	}
 	for by, tokens := range h.store.ImportedHolds(now, int(p), key) {
-		if i := slices.IndexFunc(v.members, func(m *member) bool { return attemptOf(m.ID, by.Number) == by }); i >= 0 {
+		if i := slices.IndexFunc(v.Members, func(m *peers.Member) bool { return attemptOf(m.ID, by.Number) == by }); i >= 0 {
 			t.isUsed.Store(true)
-			t.add(now, takenID{v.members[i].ID, by.Number}, hash, tokens).imported = term
+			t.add(now, takenID{v.Members[i].ID, by.Number}, hash, tokens).imported = term
 		}
 	}
 }
@@ -146,7 +147,7 @@ func (h *holder) addImported(now bucket.Instant, p ring.Partition, key string) {
 // ticketFor returns 0 if it is certain that the bucket of r cannot pay for r. The decision d was made after now, and has the
 // bucket's level. Otherwise it returns the ticket with which to ask again. The argument last is the request's earlier ticket, or 0.
 func (h *holder) ticketFor(now bucket.Instant, p ring.Partition, r *bucket.Request, d *bucket.Decision, last uint64) uint64 {
-	if int64(now) < h.importsUntil.Load() {
+	if h.driver.MayHaveImportedHolds(now) {
 		h.addImported(now, p, r.Key)
 	}
 	if !h.held.isUsed.Load() {
@@ -159,7 +160,7 @@ func (h *holder) ticketFor(now bucket.Instant, p ring.Partition, r *bucket.Reque
 	ticket, k := h.held.issueTicket(now, ring.Hash(r.Key), lack, last)
 	if k != nil {
 		check := Check{Partition: p, Request: bucket.Request{Key: strings.Clone(r.Key)}}
-		h.spawn(func() { h.inquire(k, check) })
+		h.guard.Go(func() { h.inquire(k, check) })
 	}
 	return ticket
 }
@@ -217,7 +218,7 @@ func (h *holder) inquire(k *heldKey, check Check) {
 	t.mu.Unlock()
 	for pause := pauseMin; ; pause = min(2*pause, pauseMax) {
 		askers = h.keepOpen(askers, check)
-		if len(askers) == 0 || h.isClosing() || h.now() >= end {
+		if len(askers) == 0 || h.guard.IsClosing() || h.self.now() >= end {
 			break
 		}
 		time.Sleep(pause)
@@ -230,18 +231,18 @@ func (h *holder) inquire(k *heldKey, check Check) {
 // keepOpen returns those of the given nodes that may still refund tokens of the check's key, up to their holds. A node that is
 // not a member any more sends no refund. Nodes of older releases call the inquiry invalid, and count as done.
 func (h *holder) keepOpen(askers []takenID, check Check) (open []takenID) {
-	v := h.view.Load()
+	v := h.peers.View()
 	if v == nil {
 		return nil
 	}
 	asks := make([]*Ask, len(askers))
 	for i, id := range askers {
-		switch m := v.member(id.from); {
+		switch m := v.Member(id.from); {
 		case m == nil:
-		case m.peer != nil:
-			a := h.newAsk(OpInquire)
-			a.Hold, a.Wait, a.Most, a.Checks = id.hold, h.config.PeerWait, h.slowWait(), append(a.Checks, check)
-			m.peer.Ask(a)
+		case m.Conn != nil:
+			a := h.peers.NewAsk(OpInquire)
+			a.Hold, a.Wait, a.Most, a.Checks = id.hold, h.self.config.PeerWait, h.asker.slowWait(), append(a.Checks, check)
+			m.Conn.Ask(a)
 			asks[i] = a
 		case h.mayRefund(check.Request.Key, id.hold):
 			open = append(open, id)
@@ -254,7 +255,7 @@ func (h *holder) keepOpen(askers []takenID, check Check) (open []takenID) {
 		if <-a.Finished(); a.Err != nil || a.Answer.Held > 0 {
 			open = append(open, askers[i])
 		}
-		h.releaseAsk(a)
+		h.peers.ReleaseAsk(a)
 	}
 	return open
 }

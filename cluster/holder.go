@@ -10,12 +10,23 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
 
 // A holder decides on the keys that this node holds, for its own callers and for other nodes.
 type holder struct {
-	*asker
+	self      *self
+	guard     *crash.Guard
+	peers     *peers.Directory
+	driver    *driver.Driver
+	store     *bucket.Store
+	journal   *journal
+	asker     *asker
+	chargeNow chan struct{}
+
 	denials   *denials
 	fallback  *fallback
 	refunds   *refunds
@@ -61,19 +72,19 @@ func (h *holder) newBatch() *localBatch {
 // if a partition has just moved or a denial is not certain, it returns nil and takes nothing. The caller need not check reqs, because the store does. It
 // is much cheaper than a jointCheck: see BenchmarkAllHere.
 func (h *holder) takeAllHere(reqs []bucket.Request) (bucket.Decisions, error) {
-	v := h.view.Load()
+	v := h.peers.View()
 	if v == nil || len(reqs) == 0 || len(reqs) > batchSize {
 		return nil, nil
 	}
 	var parts [batchSize]ring.Partition
 	for i := range reqs {
-		parts[i] = v.table.Partition(ring.Hash(reqs[i].Key))
-		if reqs[i].Durability == bucket.Sync || !reqs[i].Limit.Window.IsAsked() || !h.core.Holds(parts[i]) {
+		parts[i] = v.Table.Partition(ring.Hash(reqs[i].Key))
+		if reqs[i].Durability == bucket.Sync || !reqs[i].Limit.Window.IsAsked() || !h.driver.Holds(parts[i]) {
 			return nil, nil
 		}
 	}
-	now := h.now()
-	if !h.core.Decides(now) {
+	now := h.self.now()
+	if !h.driver.Decides(now) {
 		return nil, nil
 	}
 	b := h.newBatch()
@@ -89,7 +100,7 @@ func (h *holder) takeAllHere(reqs []bucket.Request) (bucket.Decisions, error) {
 	ds := make(bucket.Decisions, len(reqs))
 	for i := range items {
 		ds[i] = items[i].Decision
-		ds[i].Node = string(h.name)
+		ds[i].Node = string(h.self.name)
 	}
 	clear(items)
 	clear(b.reqs[:len(reqs)])
@@ -198,7 +209,7 @@ func (h *holder) refundHere(now bucket.Instant, by bucket.Attempt, checks []Chec
 		}
 	}
 	h.given.Add(1)
-	h.held.onRefund(h.now(), checks)
+	h.held.onRefund(h.self.now(), checks)
 	for i := range checks {
 		if c := &checks[i]; h.deniedTo.has(now, c.Request.Key) {
 			h.forgetDenials(c.Partition, c.Request.Key)
@@ -260,31 +271,31 @@ func (h *holder) giveOrDrain(now bucket.Instant, op Op, p ring.Partition, r *buc
 // The capacity of the returned channel is the number of members. The channel gets a value for each member that has dropped its
 // denial or cannot be reached. For a member that did not answer the last time, it gets the value at once.
 func (h *holder) forgetDenials(p ring.Partition, key string) (dropped <-chan struct{}) {
-	h.denials.forget(h.now(), key)
-	v := h.view.Load()
+	h.denials.forget(h.self.now(), key)
+	v := h.peers.View()
 	if v == nil {
 		return nil
 	}
 	key = strings.Clone(key) // the key may be sent after this call has returned
-	done := make(chan struct{}, len(v.members))
-	for _, m := range v.members {
-		if m.peer == nil {
+	done := make(chan struct{}, len(v.Members))
+	for _, m := range v.Members {
+		if m.Conn == nil {
 			done <- struct{}{}
 			continue
 		}
-		isSilent := m.lost.Load() != 0
-		a := h.newAsk(OpForget)
+		isSilent := m.IsSilent()
+		a := h.peers.NewAsk(OpForget)
 		a.Checks = append(a.Checks, Check{Partition: p, Request: bucket.Request{Key: key}})
 		a.Wait = maxDenial
-		isSent := h.spawn(func() {
+		isSent := h.guard.Go(func() {
 			<-a.Finished() // after an error the denial stays cached until it expires
-			h.releaseAsk(a)
+			h.peers.ReleaseAsk(a)
 			if !isSilent {
 				done <- struct{}{}
 			}
 		})
 		if isSent {
-			m.peer.Ask(a)
+			m.Conn.Ask(a)
 		}
 		if !isSent || isSilent {
 			done <- struct{}{}
@@ -296,7 +307,7 @@ func (h *holder) forgetDenials(p ring.Partition, key string) (dropped <-chan str
 // awaitDropped waits until all members have dropped their denials, for Config.PeerWait and some round trips at most. The channels come from
 // forgetDenials.
 func (h *holder) awaitDropped(ctx context.Context, all ...<-chan struct{}) {
-	end := time.NewTimer(min(h.config.PeerWait+h.view.Load().longestLag(), h.slowWait()))
+	end := time.NewTimer(min(h.self.config.PeerWait+h.peers.View().LongestLag(), h.asker.slowWait()))
 	defer end.Stop()
 	for _, dropped := range all {
 		for range cap(dropped) {

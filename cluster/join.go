@@ -21,12 +21,12 @@ func (c Config) hasFixedAddress() bool {
 
 // newJoiner returns the part of n that finds the other members.
 func newJoiner(n *Node) *members.Joiner {
-	c := n.config
+	c := n.self.config
 	return members.NewJoiner(members.JoinerConfig{
-		Self: n.name, Label: c.Label, Seeds: c.Seeds, Alone: c.Alone, SkipRefusing: c.SkipRefusing, Known: c.Known, Transport: c.Transport,
-		Log: n.log, AloneAfter: c.AloneAfter, CanFind: c.FindSeeds != nil, HasFixedAddress: c.hasFixedAddress(),
+		Self: n.self.name, Label: c.Label, Seeds: c.Seeds, Alone: c.Alone, SkipRefusing: c.SkipRefusing, Known: c.Known, Transport: c.Transport,
+		Log: n.self.log, AloneAfter: c.AloneAfter, CanFind: c.FindSeeds != nil, HasFixedAddress: c.hasFixedAddress(),
 		MayRejoin: func(id ring.Member) bool {
-			return n.view.Load() != nil && !n.leaving.Load() && !n.detector.IsIsolated(id)
+			return n.peers.View() != nil && !n.self.leaving.Load() && !n.detector.IsIsolated(id)
 		},
 	})
 }
@@ -34,7 +34,7 @@ func newJoiner(n *Node) *members.Joiner {
 // JoinErr returns the error of Run's last attempt to join, if the node has no other member. It is nil before the first attempt has
 // ended, and after one has succeeded or the node has found that it is the first.
 func (n *Node) JoinErr() error {
-	if v := n.view.Load(); v != nil && len(v.members) > 1 {
+	if v := n.peers.View(); v != nil && len(v.Members) > 1 {
 		return nil
 	}
 	return n.membership.joiner.Err()
@@ -42,7 +42,7 @@ func (n *Node) JoinErr() error {
 
 // addJoinWarnings adds to s why n has not joined its cluster, or may be in the wrong one.
 func addJoinWarnings(s *Status, n *Node) {
-	g, v := n.openGossip(), n.view.Load()
+	g, v := n.self.openGossip(), n.peers.View()
 	if g == nil {
 		return
 	}
@@ -53,11 +53,11 @@ func addJoinWarnings(s *Status, n *Node) {
 		}
 		s.Warnings = append(s.Warnings, s.JoinError)
 	}
-	if err := g.SecretErr(); err != nil && v != nil && len(v.members) == 1 {
+	if err := g.SecretErr(); err != nil && v != nil && len(v.Members) == 1 {
 		s.Warnings = append(s.Warnings, fmt.Sprintf("this node is alone, and rejected a possible peer within the last minute: %v", err))
 	}
 	if other := g.OtherProgram(); other != "" {
-		s.Warnings = append(s.Warnings, fmt.Sprintf("the programs %q and %q share this cluster; give each its own label", n.config.Program, other))
+		s.Warnings = append(s.Warnings, fmt.Sprintf("the programs %q and %q share this cluster; give each its own label", n.self.config.Program, other))
 	}
 }
 
@@ -65,19 +65,19 @@ func addJoinWarnings(s *Status, n *Node) {
 // reachable members use the ring that includes this node, but for a few seconds at most. It blocks until Run has opened the
 // node's ports. Errors wrap ErrNoSeed if none answers, ErrMismatch, ErrNameTaken, or ctx's error.
 func (n *Node) Join(ctx context.Context, seeds ...string) (err error) {
-	defer n.catch(&err)
+	defer n.guard.Catch(&err)
 	select {
 	case <-n.opened:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	g := n.openGossip()
+	g := n.self.openGossip()
 	if _, err := members.JoinSeeds(ctx, g, seeds); err != nil {
 		return err
 	}
 	n.membership.joiner.SetJoined()
 	met := g.Members()
-	if err := n.poll(ctx, func() bool { v := n.view.Load(); return v != nil && v.hasAll(met) }); err != nil {
+	if err := n.self.poll(ctx, func() bool { v := n.peers.View(); return v != nil && v.HasAll(met) }); err != nil {
 		return err
 	}
 	return n.readiness.awaitAgreement(ctx)

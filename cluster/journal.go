@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/snapshot"
 )
 
@@ -32,7 +33,7 @@ func (j *journal) record(msg *core.Message) {
 }
 
 // isFailing reports whether records are being lost, as on a full or hung disk. That lasts until the saver has written a complete
-// snapshot, which it tries every repairEvery, also on an idle node. It never waits for the disk, and the caller may hold coreMu.
+// snapshot, which it tries every repairEvery, also on an idle node. It never waits for the disk, and the caller may hold the core's lock.
 func (j *journal) isFailing() bool { return j.files != nil && j.files.Failing() }
 
 // commit returns when all records so far outlast the process, or with Config.StateSyncAlways the machine. If the disk hangs, it
@@ -59,7 +60,7 @@ func (s *saver) writeJournal(ctx context.Context) error {
 			return ctx.Err()
 		case <-s.journal.hasRecords:
 		}
-		if err := s.sleep(ctx, coreTick); err != nil {
+		if err := s.self.sleep(ctx, driver.Tick); err != nil {
 			return err
 		}
 		if signal(s.hasWritten); s.journal.files.Flush() != nil || s.journal.files.Size() > s.longJournal.Load() {
@@ -77,7 +78,7 @@ func (s *saver) syncJournal(ctx context.Context) error {
 			return ctx.Err()
 		case <-s.hasWritten:
 		}
-		if err := s.sleep(ctx, syncEvery-2*coreTick); err != nil {
+		if err := s.self.sleep(ctx, syncEvery-2*driver.Tick); err != nil {
 			return err
 		}
 		if s.journal.files.Sync() != nil {
@@ -92,13 +93,13 @@ const heirUnrecorded = "the heir cannot write its journal: "
 
 // commitTells commits the records of the messages among asks, if their senders rely on that. If the journal fails, the sender of a
 // change for which a request waits gets no reply. Partitions are taken all the same: their former holder may be leaving.
-func (d *driver) commitTells(asks []Ask, awaited []int) {
-	err := d.journal.commit()
+func (n *Node) commitTells(asks []Ask, awaited []int) {
+	err := n.journal.commit()
 	if err == nil {
 		return
 	}
 	for _, i := range awaited {
-		d.journal.refused.Add(1)
+		n.journal.refused.Add(1)
 		asks[i].Answer = Answer{Status: Invalid, Flaw: FlawOther, Reason: heirUnrecorded + err.Error()}
 	}
 }

@@ -3,11 +3,11 @@ package cluster
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/driver"
 )
 
 // Leave takes the node out of the cluster. It blocks until three things are done. The other nodes have all its partitions with
@@ -21,19 +21,19 @@ import (
 // The node answers peers and callers until Run's context ends. Status reports at once that it is not ready. Leave returns
 // ErrNotReady before Run has opened the ports, and ErrNotSaved if the last save failed.
 func (n *Node) Leave(ctx context.Context) (err error) {
-	defer n.catch(&err)
+	defer n.guard.Catch(&err)
 	if err := n.HandOver(ctx); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, n.saver.saveLast(), n.ledger.store.flush()) }() //nolint:contextcheck // the rest is saved even if ctx has ended
-	_ = n.poll(ctx, n.refunds.areDone)                                                    // refunds end by themselves
+	_ = n.self.poll(ctx, n.refunds.areDone)                                               // refunds end by themselves
 	resigning, cancel := context.WithTimeout(ctx, maxResignTime)
 	defer cancel()
-	_ = n.poll(resigning, func() (mayExit bool) { // after that time the others remove it without its vote
-		n.stepCore(func(c *core.Core, now bucket.Instant) { mayExit = c.Resign(now) })
+	_ = n.self.poll(resigning, func() (mayExit bool) { // after that time the others remove it without its vote
+		n.driver.Step(func(c *core.Core, now bucket.Instant) { mayExit = c.Resign(now) })
 		return mayExit
 	})
-	return n.openGossip().Leave(ctx)
+	return n.self.openGossip().Leave(ctx)
 }
 
 // maxResignTime is how long a node that leaves waits for its removal from the voters.
@@ -43,29 +43,29 @@ const maxResignTime = 10 * time.Second
 // from then on. It still answers its callers by asking the other nodes, so that long calls can end in the meantime. If ctx ends
 // first, it logs what is left. It returns ErrNotReady before Run has opened the ports.
 func (n *Node) HandOver(ctx context.Context) (err error) {
-	defer n.catch(&err)
-	if first := n.panicked.Load(); first != nil {
+	defer n.guard.Catch(&err)
+	if first := n.guard.Err(); first != nil {
 		return first
 	}
-	isFirst := !n.leaving.Swap(true)
-	g := n.openGossip()
+	isFirst := !n.self.leaving.Swap(true)
+	g := n.self.openGossip()
 	if g == nil {
 		return ErrNotReady
 	}
 	if isFirst {
-		n.log.Info("leaving")
+		n.self.log.Info("leaving")
 		n.saver.saveFirst(ctx)
 	}
-	n.borrower.ReturnAll(n.catching(ctx))
+	n.borrower.ReturnAll(n.guard.Context(ctx))
 	n.membership.election.awaitSuccessor(ctx)
 	g.SetDraining(true)    // so that the others claim its partitions, and do not count it as missing later
 	n.ledger.handOver(ctx) // first, because the partitions may take all the time; they move meanwhile
-	err = n.poll(ctx, n.hasNothingToHandOver)
+	err = n.self.poll(ctx, n.hasNothingToHandOver)
 	if n.membership.election.endRetirement(); err != nil {
-		n.log.Warn("leaving before all is handed over", "err", err)
+		n.self.log.Warn("leaving before all is handed over", "err", err)
 	} else if err := n.awaitReplicas(ctx); err != nil {
-		kept := withCore(&n.driver, (*core.Core).Kept)
-		n.log.Warn("leaving before the others have made all replicas anew", "replica_count", kept, "replicas", kept)
+		kept := driver.Read(n.driver, (*core.Core).Kept)
+		n.self.log.Warn("leaving before the others have made all replicas anew", "replica_count", kept, "replicas", kept)
 	}
 	return nil
 }
@@ -76,26 +76,20 @@ const maxKeepTime = 10 * time.Second
 
 // awaitReplicas waits until each replica on this node also exists elsewhere, or until all members are leaving. It waits at most
 // for maxKeepTime, and at most for half of the time until ctx ends.
-func (d *driver) awaitReplicas(ctx context.Context) error {
+func (n *Node) awaitReplicas(ctx context.Context) error {
 	wait := maxKeepTime
 	if end, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(end)/2)
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	return d.poll(ctx, func() bool { return !withCore(d, (*core.Core).Keeps) || !d.hasOtherHolder() })
+	return n.self.poll(ctx, func() bool { return !driver.Read(n.driver, (*core.Core).Keeps) || !n.peers.View().HasOtherHolder() })
 }
 
 // hasNothingToHandOver reports whether this node has no partition that another member could take.
-func (d *driver) hasNothingToHandOver() bool {
-	if d.view.Load() == nil || withCore(d, (*core.Core).Drained) {
+func (n *Node) hasNothingToHandOver() bool {
+	if n.peers.View() == nil || driver.Read(n.driver, (*core.Core).Drained) {
 		return true
 	}
-	return !d.hasOtherHolder()
-}
-
-// hasOtherHolder reports whether another member is a holder or can become one, and is not leaving.
-func (d *driver) hasOtherHolder() bool {
-	v := d.view.Load()
-	return v != nil && slices.ContainsFunc(v.members, func(m *member) bool { return m.peer != nil && !m.Draining && (!m.Gateway || m.Candidate) })
+	return !n.peers.View().HasOtherHolder()
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/reconcile"
 	"github.com/noriahq/noria/ring"
 )
@@ -32,8 +33,8 @@ func (l *ledgerSync) awaitLedger(ctx context.Context) error {
 	}
 	began := time.Now()
 	logged, silentSince, missing := began, began, missingCopies{hasEntries: map[ring.Member]bool{}}
-	return l.poll(ctx, func() bool {
-		v := l.view.Load()
+	return l.self.poll(ctx, func() bool {
+		v := l.peers.View()
 		if v == nil {
 			return false
 		}
@@ -43,7 +44,7 @@ func (l *ledgerSync) awaitLedger(ctx context.Context) error {
 		if l.complete(outcomes, hasAll && len(missing.hasEntries) == 0 || isOverdue && !l.trust.isTrusted()); l.isComplete.Load() {
 			return true
 		}
-		if l.isGateway() && slices.ContainsFunc(outcomes, func(o outcome) bool { return o.answer.Has(reconcile.Loading) && !o.member.Gateway }) {
+		if l.self.isGateway() && slices.ContainsFunc(outcomes, func(o outcome) bool { return o.answer.Has(reconcile.Loading) && !o.member.Gateway }) {
 			silentSince = time.Now()
 		}
 		switch waited := time.Since(began); {
@@ -52,11 +53,11 @@ func (l *ledgerSync) awaitLedger(ctx context.Context) error {
 		case waited >= othersWait && len(missing.hasEntries) == 0 && l.trust.needsOthers(outcomes):
 			return true
 		case time.Since(silentSince) >= maxLedgerWait && !missing.hasOwnerIn(v):
-			l.log.Warn("not all members have answered about the ledger, serving in spite of that", "err", missing.why(), "waited", waited)
+			l.self.log.Warn("not all members have answered about the ledger, serving in spite of that", "err", missing.why(), "waited", waited)
 			return true
 		case time.Since(logged) >= problemsTick:
 			logged = time.Now()
-			l.log.Warn("not ready: the ledger has not come yet", "err", missing.why(), "waited", waited)
+			l.self.log.Warn("not ready: the ledger has not come yet", "err", missing.why(), "waited", waited)
 		}
 		return false
 	})
@@ -73,7 +74,7 @@ func (l *ledgerSync) complete(outcomes []outcome, hasAll bool) {
 	l.isComplete.Store(l.trust.verify(outcomes))
 	l.completing.Unlock()
 	if wasReported && l.isComplete.Load() {
-		l.log.Info("the ledger has synced, API keys are accepted")
+		l.self.log.Info("the ledger has synced, API keys are accepted")
 	}
 }
 
@@ -107,8 +108,8 @@ func (c *missingCopies) record(outcomes []outcome) {
 }
 
 // hasOwnerIn reports whether a member of v has reported entries that have not come.
-func (c *missingCopies) hasOwnerIn(v *view) bool {
-	return slices.ContainsFunc(v.members, func(m *member) bool { return c.hasEntries[m.ID] })
+func (c *missingCopies) hasOwnerIn(v *peers.View) bool {
+	return slices.ContainsFunc(v.Members, func(m *peers.Member) bool { return c.hasEntries[m.ID] })
 }
 
 // why returns the reason why the node is not complete.
@@ -120,30 +121,30 @@ func (c *missingCopies) why() error {
 }
 
 // lacksHolder reports whether this node has the role of a gateway, and v has no holder.
-func (l *ledgerSync) lacksHolder(v *view) bool {
-	return l.config.Role == RoleGateway && len(v.holding) == 0
+func (l *ledgerSync) lacksHolder(v *peers.View) bool {
+	return l.self.config.Role == RoleGateway && len(v.Holding) == 0
 }
 
 // fetch makes one attempt to complete the node's copy, and returns its exchanges. It also reports whether the node has merged the
 // copies of all members of v that count when the whole fleet starts.
-func (l *ledgerSync) fetch(ctx context.Context, v *view) (outcomes []outcome, hasAll bool) {
+func (l *ledgerSync) fetch(ctx context.Context, v *peers.View) (outcomes []outcome, hasAll bool) {
 	if m := l.partner(v); m != nil {
-		outcomes = l.exchange(ctx, []*member{m})
+		outcomes = l.exchange(ctx, []*peers.Member{m})
 		if anyMerged(outcomes, reconcile.Complete) {
 			return outcomes, false
 		}
-		if l.isGateway() {
+		if l.self.isGateway() {
 			if outcomes[0].err == nil {
 				l.misses.Add(1) // another holder may be complete
 			}
 			return outcomes, false
 		}
 	}
-	outcomes = l.exchange(ctx, slices.DeleteFunc(withLedger(v.members), func(m *member) bool { return m.Gateway }))
+	outcomes = l.exchange(ctx, slices.DeleteFunc(withLedger(v.Members), func(m *peers.Member) bool { return m.Gateway }))
 	if anyMerged(outcomes, reconcile.Complete) { // so that a holder that joins opens no streams to gateways
 		return outcomes, false
 	}
-	older := slices.DeleteFunc(withLedger(v.members), func(m *member) bool { return !m.Gateway || m.Boot >= l.boot })
+	older := slices.DeleteFunc(withLedger(v.Members), func(m *peers.Member) bool { return !m.Gateway || m.Boot >= l.self.boot })
 	outcomes = append(outcomes, l.exchange(ctx, older)...)
 	return outcomes, !l.lacksHolder(v) && !slices.ContainsFunc(outcomes, func(o outcome) bool { return o.err != nil })
 }
@@ -169,27 +170,27 @@ func (l *ledgerSync) handOver(ctx context.Context) {
 		return
 	}
 	isKept := false
-	err := l.poll(ctx, func() (isDone bool) {
-		v := l.view.Load()
+	err := l.self.poll(ctx, func() (isDone bool) {
+		v := l.peers.View()
 		if v == nil {
 			return true
 		}
-		staying := slices.DeleteFunc(withLedger(v.members), func(m *member) bool { return m.Draining })
-		if holders := slices.DeleteFunc(slices.Clone(staying), func(m *member) bool { return m.Gateway }); len(holders) > 0 {
+		staying := slices.DeleteFunc(withLedger(v.Members), func(m *peers.Member) bool { return m.Draining })
+		if holders := slices.DeleteFunc(slices.Clone(staying), func(m *peers.Member) bool { return m.Gateway }); len(holders) > 0 {
 			staying = holders
 		}
 		isKept = slices.ContainsFunc(l.exchange(ctx, staying), func(o outcome) bool {
 			return o.answer.Has(reconcile.Covers) && !o.answer.Has(reconcile.Leaving)
 		})
-		return isKept || len(staying) == 0 && v.hasAll(l.openGossip().Members())
+		return isKept || len(staying) == 0 && v.HasAll(l.self.openGossip().Members())
 	})
 	l.hasHandedOver.Store(isKept || err != nil)
 	switch {
 	case isKept, err == nil && l.store.dir != nil, l.hasWarned.Swap(true):
 	case err != nil:
-		l.log.Warn("leaving although no member that stays has confirmed the ledger", "err", err, "saved", l.store.dir != nil)
+		l.self.log.Warn("leaving although no member that stays has confirmed the ledger", "err", err, "saved", l.store.dir != nil)
 	default:
-		l.log.Warn("no member stays and this node saves nothing: unless another node has saved them, its overrides, grants and API keys are lost",
+		l.self.log.Warn("no member stays and this node saves nothing: unless another node has saved them, its overrides, grants and API keys are lost",
 			"entry_count", l.store.entries.View().Len(), "help", "--state keeps them")
 	}
 }

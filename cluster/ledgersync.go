@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/reconcile"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/protocol"
@@ -23,7 +25,11 @@ import (
 // Amend pushes a change to all members. To repair what a push has missed, the node probes one holder every second: the two compare
 // the digests of their copies, and if these differ, each pulls from the other.
 type ledgerSync struct {
-	*driver
+	self   *self
+	guard  *crash.Guard
+	peers  *peers.Directory
+	driver *driver.Driver
+
 	store    ledgerStore
 	trust    ledgerTrust
 	load     func() error    // reads the saved ledger, once
@@ -32,7 +38,7 @@ type ledgerSync struct {
 
 	mayFetch   chan struct{} // closed when a node that starts knows the members
 	isComplete atomic.Bool   // the node has got the fleet's ledger since it started, so that a joiner may rely on its copy
-	completing sync.Mutex    // held while isComplete or the trust changes; taken before coreMu
+	completing sync.Mutex    // held while isComplete or the trust changes; taken before the core's lock
 	misses     atomic.Uint64 // counts failed probes of a gateway's partner
 
 	amending chan struct{} // has a value while Amend makes a change
@@ -65,10 +71,10 @@ const (
 	collectAfter = 10 * time.Minute
 )
 
-func (l *ledgerSync) init(d *driver, problems func() []string) {
-	l.driver, l.problems, l.mayFetch = d, problems, make(chan struct{})
-	l.store.init(d.config.State, d.log)
-	l.trust = ledgerTrust{driver: d, store: &l.store, isRestored: d.config.State != nil && d.config.State.Info().Node != ""}
+func (l *ledgerSync) init(problems func() []string) {
+	l.problems, l.mayFetch = problems, make(chan struct{})
+	l.store.init(l.self.config.State, l.self.log)
+	l.trust = ledgerTrust{self: l.self, peers: l.peers, driver: l.driver, store: &l.store, isRestored: l.self.config.State != nil && l.self.config.State.Info().Node != ""}
 	l.load = sync.OnceValue(l.trust.load)
 	l.amending, l.wake = make(chan struct{}, 1), make(chan struct{}, 1)
 	l.due, l.pulled = map[ring.Member]bool{}, map[ring.Member]ledger.Span{}
@@ -90,14 +96,14 @@ func (l *ledgerSync) run(ctx context.Context) error {
 	}
 	l.store.entries.SetLoading(false)
 	if err := l.store.entries.Distrust(); err != nil {
-		l.log.Warn("the ledger is not trusted, requests with API keys get 503", "err", err)
+		l.self.log.Warn("the ledger is not trusted, requests with API keys get 503", "err", err)
 	}
-	var warned *view
+	var warned *peers.View
 	for turn := 1; ; turn++ {
 		if err := l.awaitTurn(ctx); err != nil {
 			return err
 		}
-		v := l.view.Load()
+		v := l.peers.View()
 		if v == nil {
 			continue
 		}
@@ -126,22 +132,22 @@ func (l *ledgerSync) run(ctx context.Context) error {
 // awaitTurn returns at the next pulse, or soon after a member has reported entries that this node may lack.
 func (l *ledgerSync) awaitTurn(ctx context.Context) error {
 	if !l.trust.isTrusted() { // callers are rejected meanwhile
-		return l.sleep(ctx, 2*probePause)
+		return l.self.sleep(ctx, 2*probePause)
 	}
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-l.pulse.next():
+	case <-l.self.pulse.next():
 		return nil
 	case <-l.wake:
-		return l.sleep(ctx, probePause)
+		return l.self.sleep(ctx, probePause)
 	}
 }
 
 // collect drops old entries, once a day.
 func (l *ledgerSync) collect() {
 	before := l.store.entries.View()
-	if time.Duration(l.now()) < collectAfter || !l.store.entries.Collect(l.wallTime()) {
+	if time.Duration(l.self.now()) < collectAfter || !l.store.entries.Collect(l.wallTime()) {
 		return
 	}
 	l.peersMu.Lock()
@@ -153,30 +159,30 @@ func (l *ledgerSync) collect() {
 }
 
 // warnOfOlder logs the members of v that have no ledger, unless they were in the view old, which may be nil.
-func (l *ledgerSync) warnOfOlder(old, v *view) {
-	for _, m := range v.members {
-		if m.speaks(ledgerProtocol) {
+func (l *ledgerSync) warnOfOlder(old, v *peers.View) {
+	for _, m := range v.Members {
+		if m.Speaks(ledgerProtocol) {
 			continue
 		}
-		if old == nil || old.member(m.ID) == nil || old.member(m.ID).Boot != m.Boot {
-			l.log.Warn("a member runs an earlier release, and ignores the overrides, grants and API keys of the ledger", "member", m.ID)
+		if old == nil || old.Member(m.ID) == nil || old.Member(m.ID).Boot != m.Boot {
+			l.self.log.Warn("a member runs an earlier release, and ignores the overrides, grants and API keys of the ledger", "member", m.ID)
 		}
 	}
 }
 
 // withLedger returns those of the given members that are other nodes and have a ledger.
-func withLedger(members []*member) []*member {
-	return slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return m.peer == nil || !m.speaks(ledgerProtocol) })
+func withLedger(members []*peers.Member) []*peers.Member {
+	return slices.DeleteFunc(slices.Clone(members), func(m *peers.Member) bool { return m.Conn == nil || !m.Speaks(ledgerProtocol) })
 }
 
 // partner returns the holder to probe, or nil if there is no other. A holder picks one at random. A gateway stays with one until
 // a probe fails, which saves streams.
-func (l *ledgerSync) partner(v *view) *member {
-	switch holders := withLedger(v.holding); {
+func (l *ledgerSync) partner(v *peers.View) *peers.Member {
+	switch holders := withLedger(v.Holding); {
 	case len(holders) == 0:
 		return nil
-	case l.isGateway():
-		return holders[(ring.Hash(string(l.name))+l.misses.Load())%uint64(len(holders))]
+	case l.self.isGateway():
+		return holders[(ring.Hash(string(l.self.name))+l.misses.Load())%uint64(len(holders))]
 	default:
 		return holders[rand.IntN(len(holders))]
 	}
@@ -184,7 +190,7 @@ func (l *ledgerSync) partner(v *view) *member {
 
 // markDue has run probe a member at each turn, until that succeeds or the member is gone.
 func (l *ledgerSync) markDue(id ring.Member) {
-	if v := l.view.Load(); v != nil && v.member(id) != nil {
+	if v := l.peers.View(); v != nil && v.Member(id) != nil {
 		l.peersMu.Lock()
 		defer l.peersMu.Unlock()
 		l.due[id] = true
@@ -192,16 +198,16 @@ func (l *ledgerSync) markDue(id ring.Member) {
 }
 
 // takeDue returns and clears the members that are due. It forgets the pulls from nodes that are not members.
-func (l *ledgerSync) takeDue(v *view) (members []*member) {
+func (l *ledgerSync) takeDue(v *peers.View) (members []*peers.Member) {
 	l.peersMu.Lock()
 	defer l.peersMu.Unlock()
 	for id := range l.due {
-		if m := v.member(id); m != nil {
+		if m := v.Member(id); m != nil {
 			members = append(members, m)
 		}
 	}
 	clear(l.due)
-	maps.DeleteFunc(l.pulled, func(id ring.Member, _ ledger.Span) bool { return v.member(id) == nil })
+	maps.DeleteFunc(l.pulled, func(id ring.Member, _ ledger.Span) bool { return v.Member(id) == nil })
 	return withLedger(members)
 }
 
@@ -215,7 +221,7 @@ func (l *ledgerSync) covers(id ring.Member, theirs ledger.Span) bool {
 
 // An outcome is the result of an exchange with one member.
 type outcome struct {
-	member *member
+	member *peers.Member
 	answer reconcile.Message // to the probe; zero if there was none
 	err    error             // of the probe or the pull
 }
@@ -224,7 +230,7 @@ type outcome struct {
 func (o *outcome) hasEntries() bool { return len(o.answer.Spans) == 1 && o.answer.Spans[0].Count > 0 }
 
 // exchange probes the given members at once, and then pulls from each that has entries which this node may lack.
-func (l *ledgerSync) exchange(ctx context.Context, members []*member) []outcome {
+func (l *ledgerSync) exchange(ctx context.Context, members []*peers.Member) []outcome {
 	if len(members) == 0 {
 		return nil
 	}
@@ -234,7 +240,7 @@ func (l *ledgerSync) exchange(ctx context.Context, members []*member) []outcome 
 	for i, m := range members {
 		o := &outcomes[i]
 		o.member, o.err = m, ErrPanicked
-		crash.Go(l.catching(ctx), &probes, func() { o.answer, o.err = l.ask(ctx, m, probe) })
+		crash.Go(l.guard.Context(ctx), &probes, func() { o.answer, o.err = l.ask(ctx, m, probe) })
 	}
 	probes.Wait()
 	for i := range outcomes {
@@ -251,7 +257,7 @@ func (l *ledgerSync) exchange(ctx context.Context, members []*member) []outcome 
 }
 
 // pull fetches the entries that this node lacks from m, which has answered a probe with the given spans.
-func (l *ledgerSync) pull(ctx context.Context, m *member, spans []ledger.Span) error {
+func (l *ledgerSync) pull(ctx context.Context, m *peers.Member, spans []ledger.Span) error {
 	if len(spans) != 1 {
 		return fmt.Errorf("probe response has %d spans, expected 1", len(spans))
 	}
@@ -272,14 +278,14 @@ func (l *ledgerSync) pull(ctx context.Context, m *member, spans []ledger.Span) e
 }
 
 // ask sends an encoded message to m and returns the answer.
-func (l *ledgerSync) ask(ctx context.Context, m *member, body []byte) (reconcile.Message, error) {
-	a := l.newAsk(protocol.OpLedger)
+func (l *ledgerSync) ask(ctx context.Context, m *peers.Member, body []byte) (reconcile.Message, error) {
+	a := l.peers.NewAsk(protocol.OpLedger)
 	a.Body, a.Wait = body, ledgerWait
-	m.peer.Ask(a)
+	m.Conn.Ask(a)
 	if err := awaitAsk(ctx, a); err != nil {
 		return reconcile.Message{}, err // the transport still uses the ask
 	}
-	defer l.releaseAsk(a)
+	defer l.peers.ReleaseAsk(a)
 	if err := errors.Join(a.Err, protocol.AnswerError(a)); err != nil {
 		return reconcile.Message{}, err
 	}
@@ -306,7 +312,7 @@ func (l *ledgerSync) onLedger(from ring.Member, a *Ask) {
 	default:
 		answer = reconcile.Answer(l.store.entries.View(), m.Spans)
 	}
-	a.Answer.Status, a.Answer.Holder, a.Answer.Body = Decided, l.name, answer.Encode()
+	a.Answer.Status, a.Answer.Holder, a.Answer.Body = Decided, l.self.name, answer.Encode()
 }
 
 // onProbe answers a probe of a member whose copy has the given span. If this node may lack a part of that, it has run pull it.
@@ -318,7 +324,7 @@ func (l *ledgerSync) onProbe(from ring.Member, theirs ledger.Span) (answer recon
 	if isLoading {
 		answer.Flags |= reconcile.Loading
 	}
-	if l.leaving.Load() {
+	if l.self.leaving.Load() {
 		answer.Flags |= reconcile.Leaving
 	}
 	if l.covers(from, theirs) {

@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/reconcile"
 	"github.com/noriahq/noria/ring"
 )
@@ -28,7 +30,9 @@ var (
 //
 // Trust lasts until the run ends.
 type ledgerTrust struct {
-	driver     *driver
+	self       *self
+	peers      *peers.Directory
+	driver     *driver.Driver
 	store      *ledgerStore
 	isRestored bool // an earlier run has used Config.State
 }
@@ -67,11 +71,11 @@ func (t *ledgerTrust) flagsFor(id ring.Member) (reconcile.Flags, error) {
 	if t.isTrusted() {
 		return 0, nil
 	}
-	v := t.driver.followed.Load()
-	if v == nil || v.member(id) == nil {
+	v := t.peers.Followed()
+	if v == nil || v.Member(id) == nil {
 		return 0, errors.New("the node is starting, and has not discovered the sender yet")
 	}
-	if !v.member(id).VoterSets {
+	if !v.Member(id).VoterSets {
 		return 0, nil
 	}
 	flags := reconcile.Untrusted
@@ -84,7 +88,9 @@ func (t *ledgerTrust) flagsFor(id ring.Member) (reconcile.Flags, error) {
 	return flags, nil
 }
 
-func (t *ledgerTrust) awaitsHolders() bool { return len(withCore(t.driver, (*core.Core).Awaited)) > 0 }
+func (t *ledgerTrust) awaitsHolders() bool {
+	return len(driver.Read(t.driver, (*core.Core).Awaited)) > 0
+}
 
 // needsOthers reports whether trust depends on nodes that may start only when this one is ready.
 func (t *ledgerTrust) needsOthers(outcomes []outcome) bool {
@@ -96,7 +102,7 @@ func (t *ledgerTrust) verify(outcomes []outcome) bool {
 	if t.isTrusted() {
 		return true
 	}
-	if !withCore(t.driver, func(c *core.Core) bool { return t.areEnough(c, outcomes) }) {
+	if !driver.Read(t.driver, func(c *core.Core) bool { return t.areEnough(c, outcomes) }) {
 		return false
 	}
 	if t.store.isDamaged.Swap(false) && t.store.dir != nil {
@@ -109,9 +115,9 @@ func (t *ledgerTrust) verify(outcomes []outcome) bool {
 // areEnough applies the rules in the comment of ledgerTrust.
 func (t *ledgerTrust) areEnough(c *core.Core, outcomes []outcome) bool {
 	switch hasComplete := anyMerged(outcomes, reconcile.Complete); {
-	case t.driver.isGateway():
+	case t.self.isGateway():
 		return hasComplete
-	case len(c.Awaited()) > 0 || !c.IsDeciding(t.driver.now()):
+	case len(c.Awaited()) > 0 || !c.IsDeciding(t.self.now()):
 		return false
 	case hasComplete:
 		return true
@@ -128,15 +134,15 @@ func (t *ledgerTrust) areEnough(c *core.Core, outcomes []outcome) bool {
 			intact++
 		}
 	}
-	count(t.driver.name, !t.store.isDamaged.Load())
+	count(t.self.name, !t.store.isDamaged.Load())
 	for _, o := range outcomes {
 		if o.err == nil && !o.member.Gateway {
 			count(o.member.ID, !o.answer.Has(reconcile.Damaged) && (o.hasEntries() || !hasDamage)) // an empty copy repairs nothing
 		}
 	}
-	if v := t.driver.view.Load(); v != nil {
-		for _, m := range v.holders() {
-			if !m.speaks(ledgerProtocol) { // it has no ledger, so there is nothing to merge
+	if v := t.peers.View(); v != nil {
+		for _, m := range v.Holders() {
+			if !m.Speaks(ledgerProtocol) { // it has no ledger, so there is nothing to merge
 				count(m.ID, !hasDamage)
 			}
 		}

@@ -14,11 +14,11 @@ import (
 )
 
 // A lender connects package borrow with the holders of keys: it sends them the renewals of this node's leases.
-type lender struct{ *asker }
+type lender struct{ asker *asker }
 
-func (l lender) Now() bucket.Instant         { return l.now() }
-func (l lender) Holds(p ring.Partition) bool { return l.core.Holds(p) }
-func (l lender) NextSerial() uint64          { return l.lastHold.Add(1) }
+func (l lender) Now() bucket.Instant         { return l.asker.self.now() }
+func (l lender) Holds(p ring.Partition) bool { return l.asker.driver.Holds(p) }
+func (l lender) NextSerial() uint64          { return l.asker.lastHold.Add(1) }
 
 // Lend implements borrow.Holders.
 func (l lender) Lend(ctx context.Context, r borrow.Renewal) (borrow.Loan, error) {
@@ -27,10 +27,10 @@ func (l lender) Lend(ctx context.Context, r borrow.Renewal) (borrow.Loan, error)
 
 // askForLoan sends a new ask to the holder of its key.
 func (l lender) askForLoan(ctx context.Context, a *Ask) (borrow.Loan, error) {
-	s := l.newSearch(ctx)
-	err := l.askHolder(ctx, a, a.Checks[0].Partition, &s)
+	s := l.asker.newSearch(ctx)
+	err := l.asker.askHolder(ctx, a, a.Checks[0].Partition, &s)
 	if err == nil || ctx.Err() == nil { // else the transport may still have the ask
-		defer l.releaseAsk(a)
+		defer l.asker.peers.ReleaseAsk(a)
 	}
 	if errors.Is(err, errSelf) {
 		return borrow.Loan{}, borrow.ErrHeldHere
@@ -45,7 +45,7 @@ func (l lender) askForLoan(ctx context.Context, a *Ask) (borrow.Loan, error) {
 // name travels as the key of a second check, because older holders, which do not support such borrowers, refuse an ask with two
 // checks. With only one check, they would lend the tokens to this node.
 func (l lender) newLendAsk(outside string, r *borrow.Renewal) *Ask {
-	a := l.newAsk(OpLend)
+	a := l.asker.peers.NewAsk(OpLend)
 	a.Checks = append(a.Checks, Check{Partition: r.Partition, Request: r.Request})
 	if outside != "" {
 		a.Checks = append(a.Checks, Check{Partition: r.Partition, Request: bucket.Request{Key: outside}})
@@ -81,8 +81,8 @@ const (
 // Errors wrap ErrNotLent, ErrNotReady, bucket.ErrID for a bad name, another error of bucket.Request.Check, or ctx's error. If the
 // holder has lent tokens although Lend returns an error, they count as spent.
 func (n *Node) Lend(ctx context.Context, borrower string, r borrow.Renewal) (_ borrow.Loan, err error) {
-	defer n.catch(&err)
-	v := n.view.Load()
+	defer n.guard.Catch(&err)
+	v := n.peers.View()
 	if v == nil {
 		return borrow.Loan{}, ErrNotReady
 	}
@@ -95,8 +95,8 @@ func (n *Node) Lend(ctx context.Context, borrower string, r borrow.Renewal) (_ b
 	if err := n.store.Check(&r.Request); err != nil {
 		return borrow.Loan{}, err
 	}
-	r.Partition = v.table.Partition(ring.Hash(r.Request.Key))
-	l, s := lender{&n.asker}, n.newSearch(ctx)
+	r.Partition = v.Table.Partition(ring.Hash(r.Request.Key))
+	l, s := lender{&n.asker}, n.asker.newSearch(ctx)
 	for {
 		loan, err := l.askForLoan(ctx, l.newLendAsk(borrower, &r))
 		if errors.Is(err, borrow.ErrHeldHere) {
@@ -107,7 +107,7 @@ func (n *Node) Lend(ctx context.Context, borrower string, r borrow.Renewal) (_ b
 			return loan, nil
 		case ctx.Err() != nil:
 			return borrow.Loan{}, ctx.Err()
-		case !errors.Is(err, bucket.ErrMoved) || !n.pauseBriefly(ctx, s.movingUntil):
+		case !errors.Is(err, bucket.ErrMoved) || !n.asker.pauseBriefly(ctx, s.movingUntil):
 			return borrow.Loan{}, fmt.Errorf("%w: %w", ErrNotLent, err)
 		}
 	}
@@ -127,13 +127,13 @@ func checkRenewal(r *borrow.Renewal) error {
 // lendHere calls onLend with a new ask for a key that this node holds. The error wraps bucket.ErrMoved if this node may not
 // decide.
 func (h *holder) lendHere(a *Ask) (borrow.Loan, error) {
-	defer h.releaseAsk(a)
-	now := h.now()
-	if !h.core.Decides(now) || !h.core.Holds(a.Checks[0].Partition) {
+	defer h.peers.ReleaseAsk(a)
+	now := h.self.now()
+	if !h.driver.Decides(now) || !h.driver.Holds(a.Checks[0].Partition) {
 		return borrow.Loan{}, bucket.ErrMoved
 	}
-	a.Answer.Holder = h.name
-	if err := h.onLend(now, h.name, a); err != nil {
+	a.Answer.Holder = h.self.name
+	if err := h.onLend(now, h.self.name, a); err != nil {
 		return borrow.Loan{}, err
 	}
 	return loanOf(a), nil
@@ -160,7 +160,7 @@ func (h *holder) onLend(now bucket.Instant, from ring.Member, a *Ask) error {
 	}
 	c := &a.Checks[0]
 	ln := bucket.Lending{To: to, Serial: a.Hold, Rest: a.Rest, Back: a.Back, For: core.LeaseFor}
-	if !h.core.IsDeciding(now + bucket.Instant(core.LeaseOver(core.LeaseFor))) {
+	if !h.driver.IsDeciding(now + bucket.Instant(core.LeaseOver(core.LeaseFor))) {
 		return errors.New("the holder grants no leases without a quorum")
 	}
 	d, err := h.store.Lend(now, int(c.Partition), &c.Request, &ln)
@@ -188,12 +188,12 @@ func (h *holder) replicateLoan(p ring.Partition, r *bucket.Request, ln bucket.Le
 		h.store.Lent(int(p), key, &ln)
 		return
 	}
-	c := replica{part: p, req: &bucket.Request{Key: key}, end: h.now() + bucket.Instant(h.slowWait())}
+	c := replica{part: p, req: &bucket.Request{Key: key}, end: h.self.now() + bucket.Instant(h.asker.slowWait())}
 	if !h.sendReplica(&c) { // there is no heir
 		h.store.Lent(int(p), key, &ln)
 		return
 	}
-	h.spawn(func() {
+	h.guard.Go(func() {
 		if hasArrived, _ := h.awaitReplica(context.Background(), &c, 0); hasArrived {
 			h.store.Lent(int(p), key, &ln)
 		}

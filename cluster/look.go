@@ -14,6 +14,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -78,16 +79,16 @@ func (n *Node) Traffic() *telemetry.Traffic { return &n.traffic }
 // Look asks each member for which ask returns a Lookup, including this one, and returns their findings in order of their ids. It
 // waits half a second for a silent member, and three seconds for a scan. It returns ErrNotReady before the node has joined.
 func (n *Node) Look(ctx context.Context, ask func(ring.Member) *Lookup) (_ []Findings, err error) {
-	defer n.catch(&err)
-	v := n.view.Load()
+	defer n.guard.Catch(&err)
+	v := n.peers.View()
 	if v == nil {
 		return nil, ErrNotReady
 	}
-	all := make([]Findings, len(v.members))
+	all := make([]Findings, len(v.Members))
 	var asks sync.WaitGroup
-	for i, m := range v.members {
+	for i, m := range v.Members {
 		if l := ask(m.ID); l != nil {
-			crash.Go(n.catching(ctx), &asks, func() {
+			crash.Go(n.guard.Context(ctx), &asks, func() {
 				all[i], all[i].Err = n.awaitFindings(ctx, m, lookupAsk{Lookup: l, Scan: rand.Uint64()})
 				all[i].Node = m.ID
 				for r := range all[i].Refusals {
@@ -108,15 +109,15 @@ const MaxLevels = 256
 // Levels returns the level of each key under the limit beside it, by key. It changes nothing. It leaves out a key whose holder does
 // not answer or has just changed. It waits and fails as Look does.
 func (n *Node) Levels(ctx context.Context, keys []bucket.Match) (map[string]bucket.Level, error) {
-	v := n.view.Load()
+	v := n.peers.View()
 	if v == nil {
 		return nil, ErrNotReady
 	}
 	asks := map[ring.Member]*Lookup{}
 	for _, k := range keys {
-		p := v.table.Partition(ring.Hash(k.Key))
-		holder, _ := n.core.Route(p)
-		for _, m := range slices.Compact([]ring.Member{holder, v.table.Target(p)}) { // either may be out of date
+		p := v.Table.Partition(ring.Hash(k.Key))
+		holder, _ := n.driver.Route(p)
+		for _, m := range slices.Compact([]ring.Member{holder, v.Table.Target(p)}) { // either may be out of date
 			if asks[m] == nil {
 				asks[m] = new(Lookup)
 			}
@@ -132,13 +133,13 @@ func (n *Node) Levels(ctx context.Context, keys []bucket.Match) (map[string]buck
 }
 
 // awaitFindings asks m until it has finished q. A member answers each ask at once, because heartbeats and replicas wait behind it.
-func (n *Node) awaitFindings(ctx context.Context, m *member, q lookupAsk) (Findings, error) {
-	end := n.now() + bucket.Instant(scanWait)
+func (n *Node) awaitFindings(ctx context.Context, m *peers.Member, q lookupAsk) (Findings, error) {
+	end := n.self.now() + bucket.Instant(scanWait)
 	for pause := pollMin; ; pause = min(2*pause, pollMax) {
 		var a lookupAnswer
-		if m.peer == nil {
+		if m.Conn == nil {
 			a = n.answerLookup(q)
-		} else if _, err := n.askInJSON(ctx, m, q, &a); err != nil {
+		} else if _, err := n.asker.askInJSON(ctx, m, q, &a); err != nil {
 			return Findings{}, fmt.Errorf("it did not respond: %w", err)
 		}
 		switch {
@@ -148,10 +149,10 @@ func (n *Node) awaitFindings(ctx context.Context, m *member, q lookupAsk) (Findi
 			return Findings{}, fmt.Errorf("it is busy with %d other searches", maxScans)
 		case !a.Scanning:
 			return Findings{}, errors.New("it runs an earlier release, which cannot search")
-		case n.now() >= end:
+		case n.self.now() >= end:
 			return Findings{}, fmt.Errorf("its search timed out after %v", scanWait)
 		}
-		if err := n.sleep(ctx, pause); err != nil {
+		if err := n.self.sleep(ctx, pause); err != nil {
 			return Findings{}, err
 		}
 	}
@@ -162,7 +163,7 @@ func (n *Node) answerLookup(q lookupAsk) lookupAnswer {
 	l, f := q.Lookup, new(Findings)
 	if len(l.Patterns)+len(l.RefusedTo)+len(l.RefusedAt) > 0 {
 		var hasRoom bool
-		if f, hasRoom = n.scans.poll(n.now(), q); f == nil {
+		if f, hasRoom = n.scans.poll(n.self.now(), q); f == nil {
 			return lookupAnswer{Scanning: hasRoom, Busy: !hasRoom}
 		}
 	}
@@ -180,13 +181,13 @@ func (n *Node) answerLookup(q lookupAsk) lookupAnswer {
 
 // levelsOf returns the levels of those of the given keys that this node decides on.
 func (n *Node) levelsOf(keys []bucket.Match) map[string]bucket.Level {
-	v, now := n.view.Load(), n.now()
-	if v == nil || !n.core.IsDeciding(now) {
+	v, now := n.peers.View(), n.self.now()
+	if v == nil || !n.driver.IsDeciding(now) {
 		return nil
 	}
 	levels := make(map[string]bucket.Level, len(keys))
 	for _, k := range keys {
-		if level, err := n.store.Level(now, int(v.table.Partition(ring.Hash(k.Key))), k.Key, k.Limit); err == nil {
+		if level, err := n.store.Level(now, int(v.Table.Partition(ring.Hash(k.Key))), k.Key, k.Limit); err == nil {
 			levels[k.Key] = level
 		}
 	}

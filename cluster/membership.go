@@ -4,46 +4,36 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/members"
-	"github.com/noriahq/noria/cluster/internal/pairs"
-	"github.com/noriahq/noria/cluster/internal/roles"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
 
 // A membership makes a view of the members that gossip reports, and connects to them.
 type membership struct {
-	*asker
+	self     *self
+	guard    *crash.Guard
+	peers    *peers.Directory
+	driver   *driver.Driver
+	asker    *asker
+	detector *members.Detector
+
 	joiner    *members.Joiner
 	election  election
-	rings     rings
-	heirRings rings
 	isAllHeld bool // the core knows that each partition has had a holder; only watchMembers uses it
 }
 
 // greetWait is how long a node may take to answer Transport.Greet.
 const greetWait = members.GreetWait
-
-// newDetector returns the failure detector of the node that d drives.
-func newDetector(d *driver) *members.Detector {
-	return members.NewDetector(members.DetectorConfig{
-		Self: d.name, Transport: d.config.Transport, Core: coreReader{d}, Find: d.config.FindSeeds, Pulse: d.pulse.next, Log: d.log,
-	})
-}
-
-// A coreReader implements members.Core.
-type coreReader struct{ d *driver }
-
-func (r coreReader) Absent() []core.Run { return r.d.missingRuns() }
-
-func (r coreReader) Hears(id ring.Member) bool {
-	return withCore(r.d, func(c *core.Core) bool { return c.Hears(r.d.now(), id) })
-}
 
 // watchMembers makes a new view of each set of members on which gossip settles, until ctx ends.
 //
@@ -63,10 +53,10 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 		case members = <-g.Updates():
 		case <-m.detector.Changed():
 		case <-m.election.due:
-		case <-m.stepDown.changed:
+		case <-m.driver.StepDownChanged():
 		case <-turn.come:
 			turn.hasCome = true
-		case <-m.pulse.next(): // a node with the same name may have started, or may answer again
+		case <-m.self.pulse.next(): // a node with the same name may have started, or may answer again
 			if err := m.contestName(ctx, g.View().Conflicts); err != nil {
 				return err
 			}
@@ -83,12 +73,12 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 		if joined != nil || len(members) == 0 {
 			continue
 		}
-		if m.view.Load() == nil {
+		if m.peers.View() == nil {
 			members = g.AllMet()
 			m.election.begin(g, members)
 		}
 		m.election.withOwnStanding(g, members)
-		assessed := m.detector.Assess(members, cmp.Or(m.view.Load(), &view{}).gossiped, m.stepDown.member())
+		assessed := m.detector.Assess(members, cmp.Or(m.peers.View(), &peers.View{}).Gossiped, m.driver.SteppedDown())
 		if !turn.await(m.turnAfter(assessed.Members, assessed.Excluded)) {
 			continue
 		}
@@ -106,7 +96,7 @@ func (m *membership) reportExits(exited members.Runs) {
 	if len(exited) == 0 {
 		return
 	}
-	m.stepCore(func(c *core.Core, now bucket.Instant) {
+	m.driver.Step(func(c *core.Core, now bucket.Instant) {
 		for run := range exited {
 			c.Gone(now, run)
 		}
@@ -119,17 +109,17 @@ func (m *membership) reportExits(exited members.Runs) {
 func (m *membership) contestName(ctx context.Context, conflicts []gossip.Conflict) error {
 	for _, c := range conflicts {
 		switch {
-		case c.Newer.ID != m.name:
-		case c.Newer.Boot == m.boot && !m.hasServed():
+		case c.Newer.ID != m.self.name:
+		case c.Newer.Boot == m.self.boot && !m.self.hasServed():
 			greeting, cancel := context.WithTimeout(ctx, greetWait)
-			h, err := m.config.Transport.Greet(greeting, c.Older.Peer)
+			h, err := m.self.config.Transport.Greet(greeting, c.Older.Peer)
 			cancel()
-			if err == nil && h.ID == m.name && h.Boot == c.Older.Boot { // a dead older run that gossip has not noticed yet does not answer
-				return fmt.Errorf("%w: %q is running at %s; every node needs a unique name", ErrNameTaken, m.name, c.Older.Gossip)
+			if err == nil && h.ID == m.self.name && h.Boot == c.Older.Boot { // a dead older run that gossip has not noticed yet does not answer
+				return fmt.Errorf("%w: %q is running at %s; every node needs a unique name", ErrNameTaken, m.self.name, c.Older.Gossip)
 			}
-		case c.Older.Boot == m.boot && m.isReplacedBy(ctx, c.Newer):
+		case c.Older.Boot == m.self.boot && m.isReplacedBy(ctx, c.Newer):
 			return fmt.Errorf("%w: %q was restarted at %s while this instance was unresponsive, and is serving there; this older instance is exiting",
-				ErrNameTaken, m.name, c.Newer.Gossip)
+				ErrNameTaken, m.self.name, c.Newer.Gossip)
 		}
 	}
 	return nil
@@ -139,13 +129,13 @@ func (m *membership) contestName(ctx context.Context, conflicts []gossip.Conflic
 func (m *membership) isReplacedBy(ctx context.Context, newer gossip.Member) bool {
 	ctx, cancel := context.WithTimeout(ctx, greetWait)
 	defer cancel()
-	h, err := m.config.Transport.Greet(ctx, newer.Peer)
-	if err != nil || h.ID != m.name || h.Boot != newer.Boot {
+	h, err := m.self.config.Transport.Greet(ctx, newer.Peer)
+	if err != nil || h.ID != m.self.name || h.Boot != newer.Boot {
 		return false
 	}
-	peer := m.config.Transport.Peer(newer.ID, newer.Peer)
+	peer := m.self.config.Transport.Peer(newer.ID, newer.Peer)
 	defer peer.Close()
-	r := m.askForReport(ctx, &member{Member: newer, peer: peer}, Question{})
+	r := m.asker.askForReport(ctx, &peers.Member{Member: newer, Conn: peer}, Question{})
 	return r.Err == "" && r.Boot == newer.Boot && r.Served
 }
 
@@ -153,34 +143,34 @@ func (m *membership) isReplacedBy(ctx context.Context, newer gossip.Member) bool
 func (m *membership) followMembers(members []gossip.Member, excluded members.Runs) error {
 	began := time.Now()
 	members = slices.DeleteFunc(slices.Clone(members), func(other gossip.Member) bool {
-		return other.ID != m.name && excluded.Has(&other)
+		return other.ID != m.self.name && excluded.Has(&other)
 	})
 	m.hearAllHeld(members)
-	old := cmp.Or(m.view.Load(), &view{})
-	if slices.Equal(old.gossiped, members) && old.down == m.stepDown.member() {
+	old := cmp.Or(m.peers.View(), &peers.View{})
+	if slices.Equal(old.Gossiped, members) && old.Down == m.driver.SteppedDown() {
 		return nil
 	}
-	v, err := m.newView(old, members)
+	v, err := m.peers.NewView(old, members, m.driver.SteppedDown())
 	if err != nil {
 		return err
 	}
-	changes := old.changesTo(v)
-	if m.view.Store(v); m.panicked.Load() != nil { // onPanic may have cleared the view just before
-		m.view.Store(nil)
+	changes := old.ChangesTo(v)
+	if m.peers.SetView(v); m.guard.Err() != nil { // a panic may have cleared the view just before
+		m.peers.SetView(nil)
 	}
-	m.joiner.OnView(old.gossiped, v.gossiped)
-	m.events.AddMembers(old.gossiped, v.gossiped)
-	m.stepCore(func(c *core.Core, now bucket.Instant) {
-		c.View(now, v.forCore())
-		m.isPromoted.Store(m.config.Role == RoleAuto && !v.members[v.self].Gateway)
+	m.joiner.OnView(old.Gossiped, v.Gossiped)
+	m.self.events.AddMembers(old.Gossiped, v.Gossiped)
+	m.driver.Step(func(c *core.Core, now bucket.Instant) {
+		c.View(now, v.ForCore())
+		m.self.isPromoted.Store(m.self.config.Role == RoleAuto && !v.Members[v.Self].Gateway)
 	})
-	m.followed.Store(v)
-	changes.closeUnused()
-	logStepDown(m.log, old.steppedDown(), v.steppedDown())
-	if old == nil || !slices.Equal(old.holders(), v.holders()) { // a gateway helps no request that waits
-		m.waiters.wake()
+	m.peers.SetFollowed(v)
+	changes.CloseUnused()
+	logStepDown(m.self.log, old.SteppedDown(), v.SteppedDown())
+	if old == nil || !slices.Equal(old.Holders(), v.Holders()) { // a gateway helps no request that waits
+		m.peers.Waiters().Wake()
 	}
-	m.log.Info("members changed", append([]any{"members", len(v.members), "member_count", len(v.members), "took", time.Since(began)}, changes.logAttrs()...)...)
+	m.self.log.Info("members changed", append([]any{"members", len(v.Members), "member_count", len(v.Members), "took", time.Since(began)}, changes.LogAttrs()...)...)
 	return nil
 }
 
@@ -195,63 +185,14 @@ func (m *membership) hearAllHeld(members []gossip.Member) {
 	}
 	if isHeld && !m.isAllHeld {
 		m.isAllHeld = true
-		m.stepCore(func(c *core.Core, _ bucket.Instant) { c.HearAllHeld() })
+		m.driver.Step(func(c *core.Core, _ bucket.Instant) { c.HearAllHeld() })
 	}
-}
-
-// newView returns a view of the given members, which are sorted by ID. Those that are also in the old view keep their connections.
-func (m *membership) newView(old *view, members []gossip.Member) (*view, error) {
-	down := m.stepDown.member()
-	seats := withoutSeat(roles.Seats(members), down)
-	table, err := m.rings.table(seats)
-	if err != nil {
-		return nil, fmt.Errorf("ring of %d members: %w", len(seats), err)
-	}
-	v := &view{table: table, seats: seats, down: down, self: -1, since: m.now()}
-	v.members, v.gossiped = make([]*member, 0, len(members)), make([]gossip.Member, 0, len(members))
-	for was, is := range pairs.ByID(old.gossiped, members) {
-		switch {
-		case is < 0:
-		case was < 0:
-			v.add(m.connectMember(nil, &members[is]), &members[is])
-		case old.gossiped[was] != members[is]:
-			v.add(m.connectMember(old.members[was], &members[is]), &members[is])
-		default:
-			v.add(old.members[was], &members[is])
-		}
-	}
-	if v.self = v.index(m.name); v.self < 0 {
-		return nil, fmt.Errorf("%w: this node is not a member of its own set", ErrMismatch)
-	}
-	if v.heirs, err = m.heirRings.heirsOf(v, v.members[v.self]); err != nil {
-		return nil, err
-	}
-	return v, nil
-}
-
-// connectMember returns the member for a description from gossip. The argument was is the member of that ID in the old view, or
-// nil. Its connection is reused if it leads to the same run.
-func (m *membership) connectMember(was *member, is *gossip.Member) *member {
-	made := &member{Member: *is, driver: &m.driver}
-	if was != nil && was.Boot == is.Boot && was.Member.Peer == is.Peer {
-		made.peer = was.peer
-		if l, ok := made.peer.(interface{ Leaving() }); ok && is.Draining {
-			l.Leaving()
-		}
-		made.lostIn.Store(was.lostIn.Load())
-		made.lost.Store(was.lost.Load())
-		made.backFrom.Store(was.backFrom.Load())
-	} else if is.ID != m.name {
-		made.peer = m.config.Transport.Peer(is.ID, is.Peer)
-		m.detector.OnConnect(is)
-	}
-	return made
 }
 
 // closePeers closes the connections of the last view.
 func (m *membership) closePeers() {
-	if v := m.followed.Load(); v != nil {
-		v.changesTo(&view{}).closeUnused()
+	if v := m.peers.Followed(); v != nil {
+		v.ChangesTo(&peers.View{}).CloseUnused()
 	}
 }
 
@@ -270,16 +211,16 @@ const (
 // turnAfter returns how long this node waits before it makes a view of the given members. It does not wait if a member has
 // changed or is gone, or if one is excluded, because partitions may then be without a holder.
 func (m *membership) turnAfter(members []gossip.Member, excluded members.Runs) time.Duration {
-	v := m.view.Load()
+	v := m.peers.View()
 	switch {
 	case len(excluded) > 0:
 		return 0
 	case v == nil && len(members) > 1:
 		return turns * turnTime
-	case v == nil, !v.isPartOf(members):
+	case v == nil, !v.IsPartOf(members):
 		return 0
 	}
-	return time.Duration(v.self%turns) * turnTime
+	return time.Duration(v.Self%turns) * turnTime
 }
 
 // A turn is a timer that delays this node's switch to a new ring. The zero value waits for nothing.
@@ -307,4 +248,14 @@ func (t *turn) end() {
 		t.timer.Stop()
 	}
 	*t = turn{}
+}
+
+// logStepDown logs the difference between two views, if there is one.
+func logStepDown(log *slog.Logger, was, is ring.Member) {
+	if was != is && was != "" {
+		log.Info("a holder's step-down has ended", "peer", was)
+	}
+	if was != is && is != "" {
+		log.Warn("a holder steps down because of its disk or a broken link; the others take over its keys", "peer", is)
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/members"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -45,11 +46,11 @@ func TestTurnAfter(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := bareNode()
 			if test.known != nil {
-				v := &view{self: test.self}
+				v := &peers.View{Self: test.self}
 				for _, m := range test.known {
-					v.add(&member{Member: m}, &m)
+					v.Add(&peers.Member{Member: m}, &m)
 				}
-				n.view.Store(v)
+				n.peers.SetView(v)
 			}
 			if got := n.membership.turnAfter(test.now, test.ended); got != test.want {
 				t.Errorf("waits %v, want %v", got, test.want)

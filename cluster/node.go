@@ -38,8 +38,10 @@ import (
 	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/members"
-	"github.com/noriahq/noria/cluster/share"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -58,7 +60,27 @@ var (
 
 // A Node is one member of a cluster. Its methods are safe for concurrent use. It answers checks once Ready is closed.
 type Node struct {
-	checker    // also gives access to the core, the members and the clock
+	self      self
+	guard     *crash.Guard
+	peers     *peers.Directory
+	detector  *members.Detector
+	driver    *driver.Driver
+	store     *bucket.Store // has the buckets of the keys that this node holds
+	replicas  *bucket.Store // has replicas of buckets that other nodes hold
+	fullStore fullStore
+	journal   journal
+	voterFile voterFile
+	unknown   atomic.Pointer[unknownCount]
+
+	chargeNow chan struct{} // signaled when a silent holder answers again, or a new one asks for its charges
+
+	asker      asker
+	checker    checker
+	holder     holder
+	borrower   *borrow.Borrower
+	denials    denials
+	fallback   fallback
+	refunds    refunds
 	charger    charger
 	saver      saver
 	membership membership
@@ -72,10 +94,10 @@ type Node struct {
 
 	policy   atomic.Uint64      // the hash from SetPolicy
 	opened   chan struct{}      // closed when the ports are open
-	peer     string             // the address of the transport; guarded by mu
-	clients  string             // the address from SetClientAddr; guarded by mu
-	stop     context.CancelFunc // ends Run; guarded by mu
-	isClosed bool               // guarded by mu
+	peer     string             // the address of the transport; guarded by self.mu
+	clients  string             // the address from SetClientAddr; guarded by self.mu
+	stop     context.CancelFunc // ends Run; guarded by self.mu
+	isClosed bool               // guarded by self.mu
 }
 
 // New returns a node with the configuration c. It opens nothing; Run does. Errors wrap ErrConfig.
@@ -98,61 +120,39 @@ func New(c Config) (*Node, error) {
 	}
 	base := time.Now()
 	n := &Node{hot: telemetry.NewHotKeys(), opened: make(chan struct{})}
-	n.config, n.name, n.boot, n.log = c, name, uint64(base.UnixNano()), c.Logger.With("node", c.Name)
-	n.base, n.clock, n.ready = base, clock.New(base), make(chan struct{})
-	n.detector, n.chargeNow = newDetector(&n.driver), make(chan struct{}, 1)
-	n.events, n.crashed = telemetry.NewEvents(name), make(chan struct{})
-	n.asks.New = func() any { return NewAsk() }
-
-	partitions := empty.Params().Partitions
-	if err := n.saver.init(&n.driver); err != nil {
+	n.self.config, n.self.name, n.self.boot, n.self.log = c, name, uint64(base.UnixNano()), c.Logger.With("node", c.Name)
+	n.self.base, n.self.clock, n.self.ready = base, clock.New(base), make(chan struct{})
+	n.self.events = telemetry.NewEvents(name)
+	n.guard = crash.NewGuard(n.self.log, func() { n.peers.SetView(nil) }, ErrPanicked, ErrNotReady)
+	if err := n.saver.init(&n.self, &n.journal); err != nil {
 		return nil, err
 	}
-	n.lastHold.Store(n.boot) // above every Ask.Hold of earlier runs, which other nodes may still remember
-	if err := n.openCore(partitions, n.saver.dir != nil); err != nil {
-		return nil, err
-	}
-	if n.membership.heirRings.builder, err = ring.NewBuilder(empty.Params()); err != nil {
+	if err := n.openPeers(empty.Params()); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	n.connectParts(builder)
+	if err := n.openCore(empty.Params().Partitions, n.saver.dir != nil); err != nil {
+		return nil, err
+	}
+	n.connectRequestPath()
+	n.connectMembership()
 	if _, err := gossip.New(n.gossipConfig("127.0.0.1:0")); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
 	return n, nil
 }
 
-// connectParts links each part of the node to the parts that it uses.
-func (n *Node) connectParts(builder *ring.Builder) {
-	maxKeys, _ := n.store.Most()
-	n.denials.init(&n.asker, n.hot)
-	n.fallback.asker, n.fallback.shares, n.fallback.charges = &n.asker, share.New(n.base, maxKeys), make(chan struct{}, 1)
-	n.holder.asker, n.holder.denials, n.holder.fallback = &n.asker, &n.denials, &n.fallback
-	n.holder.taken.init()
-	n.scans.init()
-	n.holder.refunds = &n.refunds
-	n.charger.holder, n.charger.shares = &n.holder, n.fallback.shares
-	n.onTakeovers = n.charger.onTakeovers
-	n.refunds.holder, n.refunds.wake = &n.holder, make(chan struct{}, 1)
-	n.borrower = borrow.New(lender{&n.asker}, n.hot)
-	n.membership.asker, n.membership.joiner, n.membership.rings.builder = &n.asker, newJoiner(n), builder
-	n.membership.election.driver, n.membership.election.due = &n.driver, make(chan struct{}, 1)
-	n.readiness.asker, n.readiness.election, n.readiness.ledger = &n.asker, &n.membership.election, &n.ledger
-	n.ledger.init(&n.driver, n.readiness.problems)
-}
-
 // gossipConfig returns the configuration of the node's gossip. The argument peer is the address of the node's transport.
 func (n *Node) gossipConfig(peer string) gossip.Config {
-	c := n.config
+	c := n.self.config
 	if c.FindSeeds != nil {
 		c.FindSeeds = n.detector.Find
 	}
 	return gossip.Config{
-		ID: n.name, Boot: n.boot, Gateway: c.Role == RoleGateway, Bind: c.Gossip, Advertise: c.GossipAdvertise, PeerAddr: peer, Label: c.Label,
+		ID: n.self.name, Boot: n.self.boot, Gateway: c.Role == RoleGateway, Bind: c.Gossip, Advertise: c.GossipAdvertise, PeerAddr: peer, Label: c.Label,
 		Program: c.Program, SkipOtherLabels: c.AloneAfter > 0,
 		RefuseTakenID: true, Candidate: c.Role == RoleAuto, Domain: shortDomain(c.FailureDomain), Zone: shortDomain(c.Zone), VoterSets: true,
-		RingParams: n.hello().Ring, Protocol: OldestProtocol, Newest: Protocol, Transport: c.GossipTransport, Settle: c.Settle,
-		ClientAddr: n.clients, Near: c.Seeds, Find: c.FindSeeds, SkipRefusing: c.SkipRefusing, Keyring: c.GossipKeyring, Logger: n.log,
+		RingParams: n.self.hello().Ring, Protocol: OldestProtocol, Newest: Protocol, Transport: c.GossipTransport, Settle: c.Settle,
+		ClientAddr: n.clients, Near: c.Seeds, Find: c.FindSeeds, SkipRefusing: c.SkipRefusing, Keyring: c.GossipKeyring, Logger: n.self.log,
 	}
 }
 
@@ -163,10 +163,10 @@ func (n *Node) gossipConfig(peer string) gossip.Config {
 // A panic in the node does not reach the program, whether it happens in a goroutine of the node or of a caller. The node then
 // ends as if its process had crashed. Run logs the stack, and returns an error that wraps ErrPanicked.
 func (n *Node) Run(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(n.catching(ctx))
+	ctx, cancel := context.WithCancel(n.guard.Context(ctx))
 	defer cancel()
-	if n.load(ctx); n.panicked.Load() != nil {
-		return n.logPanic()
+	if n.load(ctx); n.guard.Err() != nil {
+		return n.guard.Log()
 	}
 	if err := n.ledger.load(); err != nil {
 		return err
@@ -176,12 +176,12 @@ func (n *Node) Run(ctx context.Context) error {
 		return err
 	}
 	_, peer := n.Addrs()
-	n.log.Info("opened", "gossip", g.Addr(), "peer", peer)
+	n.self.log.Info("opened", "gossip", g.Addr(), "peer", peer)
 	close(n.opened)
 	tasks, ctx := errgroup.WithContext(ctx)
 	for _, run := range []func(context.Context) error{
 		g.Run,
-		func(ctx context.Context) error { return n.config.Transport.Serve(ctx, n.hello(), n) },
+		func(ctx context.Context) error { return n.self.config.Transport.Serve(ctx, n.self.hello(), n) },
 		func(ctx context.Context) error { return n.membership.watchMembers(ctx, g) },
 		func(ctx context.Context) error { return n.membership.joiner.Join(ctx, g) },
 		func(ctx context.Context) error { return n.membership.joiner.Rejoin(ctx, g) },
@@ -190,7 +190,9 @@ func (n *Node) Run(ctx context.Context) error {
 		func(ctx context.Context) error { return n.detector.Run(ctx, g) },
 		n.readiness.run,
 		n.warnOfMinority,
-		func(ctx context.Context) error { return n.voterFile.warnOfTwoVoters(ctx, &n.pulse, &n.outage.majority) },
+		func(ctx context.Context) error {
+			return n.voterFile.warnOfTwoVoters(ctx, &n.self.pulse, n.driver.Outage().Majority)
+		},
 		n.logOutages,
 		n.fallback.logUndecided,
 		n.runCore,
@@ -200,7 +202,7 @@ func (n *Node) Run(ctx context.Context) error {
 		n.refunds.run,
 		n.saver.run,
 		func(ctx context.Context) error {
-			return n.voterFile.run(ctx, func(seq uint64) { n.stepCore(func(c *core.Core, now bucket.Instant) { c.VotersSaved(now, seq) }) })
+			return n.voterFile.run(ctx, func(seq uint64) { n.driver.Step(func(c *core.Core, now bucket.Instant) { c.VotersSaved(now, seq) }) })
 		},
 		n.saver.writeJournal,
 		n.saver.syncJournal,
@@ -210,17 +212,17 @@ func (n *Node) Run(ctx context.Context) error {
 		n.borrower.Run,
 	} {
 		tasks.Go(func() (err error) {
-			defer n.catch(&err)
+			defer n.guard.Catch(&err)
 			return run(ctx)
 		})
 	}
 	tasks.Go(func() error {
 		<-ctx.Done()
-		return n.config.Transport.Close()
+		return n.self.config.Transport.Close()
 	})
-	err = n.awaitTasks(tasks.Wait, cancel)
-	n.ended.Store(true)
-	n.view.Store(nil)
+	err = n.guard.Await(tasks.Wait, cancel)
+	n.driver.Stop()
+	n.peers.SetView(nil)
 	if errors.Is(err, context.Canceled) {
 		return nil
 	}
@@ -229,23 +231,23 @@ func (n *Node) Run(ctx context.Context) error {
 
 // load reads the buckets and the members that an earlier run has saved.
 func (n *Node) load(ctx context.Context) {
-	defer n.catch(nil)
+	defer n.guard.Catch(nil)
 	n.saver.load(ctx)
 	n.membership.joiner.LoadKnown()
 }
 
 // open opens the transport and gossip. It keeps the function stop, with which Close ends Run.
 func (n *Node) open(stop context.CancelFunc) (*gossip.Gossip, error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	n.self.mu.Lock()
+	defer n.self.mu.Unlock()
 	switch {
 	case n.isClosed:
 		return nil, ErrClosed
-	case !n.started.IsZero():
+	case !n.self.started.IsZero():
 		return nil, fmt.Errorf("%w: Run was already called", ErrClosed)
 	}
-	n.started, n.stop = time.Now(), stop
-	peer, err := n.config.Transport.Listen()
+	n.self.started, n.stop = time.Now(), stop
+	peer, err := n.self.config.Transport.Listen()
 	if err != nil {
 		return nil, err
 	}
@@ -254,9 +256,9 @@ func (n *Node) open(stop context.CancelFunc) (*gossip.Gossip, error) {
 		err = g.Start()
 	}
 	if err != nil {
-		return nil, errors.Join(err, n.config.Transport.Close())
+		return nil, errors.Join(err, n.self.config.Transport.Close())
 	}
-	n.gossip, n.peer = g, peer
+	n.self.gossip, n.peer = g, peer
 	g.SetPolicy(n.policy.Load())
 	return g, nil
 }
@@ -264,30 +266,30 @@ func (n *Node) open(stop context.CancelFunc) (*gossip.Gossip, error) {
 // Addrs returns the addresses of gossip and of the transport, with the ports that were chosen. They are empty before Run has
 // opened them.
 func (n *Node) Addrs() (gossip, peer string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.gossip == nil {
+	n.self.mu.Lock()
+	defer n.self.mu.Unlock()
+	if n.self.gossip == nil {
 		return "", ""
 	}
-	return n.gossip.Addr(), n.peer
+	return n.self.gossip.Addr(), n.peer
 }
 
 // SetPolicy sends all members the hash of this node's policy, so that Status shows where they differ. hash is 0 for none. It does
 // not block and may be called at any time.
 func (n *Node) SetPolicy(hash uint64) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	n.self.mu.Lock()
+	defer n.self.mu.Unlock()
 	n.policy.Store(hash)
-	if n.gossip != nil {
-		n.gossip.SetPolicy(hash)
+	if n.self.gossip != nil {
+		n.self.gossip.SetPolicy(hash)
 	}
 }
 
 // SetClientAddr sends all members the host:port at which this node answers clients. They show it in MemberStatus.Clients. If the
 // host is a wildcard, such as 0.0.0.0, the host of the node's peer address replaces it. It has no effect after Run has begun.
 func (n *Node) SetClientAddr(addr string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	n.self.mu.Lock()
+	defer n.self.mu.Unlock()
 	n.clients = addr
 }
 
@@ -297,13 +299,13 @@ func (n *Node) Opened() <-chan struct{} { return n.opened }
 // Ready returns a channel that is closed when the node is ready. By then it has joined the others, if there are any, and all
 // members that answer use the same ring. A gateway also waits for a holder. If the channel stays open, Status.Problems has the
 // reasons. The node starts to answer checks a little earlier.
-func (n *Node) Ready() <-chan struct{} { return n.ready }
+func (n *Node) Ready() <-chan struct{} { return n.self.ready }
 
 // Close ends Run like a crash: the node does not announce it to the others. Close does not wait. To hand over the buckets, call
 // Leave first.
 func (n *Node) Close() error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	n.self.mu.Lock()
+	defer n.self.mu.Unlock()
 	n.isClosed = true
 	if n.stop != nil {
 		n.stop()

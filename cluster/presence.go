@@ -13,6 +13,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -42,24 +43,24 @@ const (
 // Presences returns all members in order of their ids, including missing ones that still count for the majority. Before the node
 // has joined there are none.
 func (n *Node) Presences() []Presence {
-	defer n.catch(nil)
-	v := n.view.Load()
+	defer n.guard.Catch(nil)
+	v := n.peers.View()
 	if v == nil {
 		return nil
 	}
 	seen := n.membership.joiner.Known()
 	var all []Presence
-	for i, m := range v.members {
-		p := Presence{ID: m.ID, Role: roleOf(m.Member), Peer: m.Member.Peer, Gossip: m.Gossip, Domain: m.Domain, Zone: m.Zone, State: PresenceAlive, Since: seen[m.ID].Since, Self: i == v.self}
+	for i, m := range v.Members {
+		p := Presence{ID: m.ID, Role: roleOf(m.Member), Peer: m.Member.Peer, Gossip: m.Gossip, Domain: m.Domain, Zone: m.Zone, State: PresenceAlive, Since: seen[m.ID].Since, Self: i == v.Self}
 		if p.Self {
-			p.Since = n.startTime()
+			p.Since = n.self.startTime()
 		}
 		if m.Draining {
 			p.State = PresenceLeaving
 		}
 		all = append(all, p)
 	}
-	for _, run := range n.missingRuns() {
+	for _, run := range n.driver.Absent() {
 		p := Presence{ID: run.ID, State: PresenceMissing, Since: time.Now().Add(-run.For)}
 		if m, ok := seen[run.ID]; ok && m.IsGone {
 			p.Peer, p.Gossip = m.Peer, m.Gossip
@@ -79,8 +80,8 @@ func (n *Node) Presences() []Presence {
 // Missing returns the ids of members that disappeared from gossip in the last 24 hours without leaving: they are dead, cut off or
 // slow, and may come back. Before Run has opened the node's ports there are none.
 func (n *Node) Missing() []ring.Member {
-	defer n.catch(nil)
-	g := n.openGossip()
+	defer n.guard.Catch(nil)
+	g := n.self.openGossip()
 	if g == nil {
 		return nil
 	}
@@ -107,17 +108,17 @@ var (
 //
 // Errors wrap ErrAlive, ErrNotMissing, ErrUnsure or ErrNotReady. Then no member was removed.
 func (n *Node) Forget(ctx context.Context, ids []ring.Member, sure bool) (err error) {
-	defer n.catch(&err)
-	v := n.view.Load()
+	defer n.guard.Catch(&err)
+	v := n.peers.View()
 	if v == nil {
 		return fmt.Errorf("%w: if no seed will come back, restart it with --serve-alone first", ErrNotReady)
 	}
-	missing := n.missingRuns()
+	missing := n.driver.Absent()
 	for _, id := range ids {
 		switch {
 		case n.detector.IsIsolated(id):
 			return fmt.Errorf("%w: %s responds to gossip, but its peer port is unreachable; repair that, or stop it first", ErrAlive, id)
-		case v.member(id) != nil:
+		case v.Member(id) != nil:
 			return fmt.Errorf("%w: %s; stop it instead, and it will hand off its state and leave", ErrAlive, id)
 		case !slices.ContainsFunc(missing, func(r core.Run) bool { return r.ID == id }):
 			return fmt.Errorf("%w: %s", ErrNotMissing, id)
@@ -132,18 +133,18 @@ func (n *Node) Forget(ctx context.Context, ids []ring.Member, sure bool) (err er
 	}
 	n.membership.forgetMembers(ids)
 	_, _ = n.Reports(ctx, func(ring.Member) Question { return Question{Forget: ids} }) // if this is lost, a member keeps looking
-	n.log.Warn("members are forgotten, buckets that only they had are lost", "peer", ids)
+	n.self.log.Warn("members are forgotten, buckets that only they had are lost", "peer", ids)
 	return nil
 }
 
 // forgetMembers makes this node stop counting and looking for the gone members among ids. It has no effect on living members.
 func (m *membership) forgetMembers(ids []ring.Member) {
-	m.stepCore(func(c *core.Core, now bucket.Instant) {
+	m.driver.Step(func(c *core.Core, now bucket.Instant) {
 		for _, id := range ids {
 			c.ForgetMember(now, id)
 		}
 	})
-	g := m.openGossip()
+	g := m.self.openGossip()
 	for _, id := range ids {
 		m.joiner.Forget(id)
 		if g != nil {
@@ -167,10 +168,10 @@ func (m *membership) askMissing(ctx context.Context, ids []ring.Member) (unsure 
 			continue
 		}
 		tasks.Go(func() {
-			defer m.catch(&errs[i])
-			h, err := m.config.Transport.Greet(ctx, last.Peer)
+			defer m.guard.Catch(&errs[i])
+			h, err := m.self.config.Transport.Greet(ctx, last.Peer)
 			switch {
-			case err == nil && h.ID == id && h.Label == m.config.Label:
+			case err == nil && h.ID == id && h.Label == m.self.config.Label:
 				errs[i] = fmt.Errorf("%w: %s is responding at %s; stop it first, or wait until it has rejoined", ErrAlive, id, last.Peer)
 			case !errors.Is(err, syscall.ECONNREFUSED):
 				errs[i] = ErrUnsure
@@ -197,8 +198,8 @@ const (
 
 // warnOfMinority runs until ctx ends. If this node does not decide because too many members are missing, it logs that with the
 // command that helps.
-func (d *driver) warnOfMinority(ctx context.Context) error {
-	if d.config.Role == RoleGateway {
+func (n *Node) warnOfMinority(ctx context.Context) error {
+	if n.self.config.Role == RoleGateway {
 		return nil
 	}
 	var (
@@ -209,17 +210,17 @@ func (d *driver) warnOfMinority(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-d.pulse.next():
+		case <-n.self.pulse.next():
 		}
 		now := time.Now()
-		if d.view.Load() == nil || d.isGateway() || d.leaving.Load() || d.core.IsDeciding(d.now()) {
+		if n.peers.View() == nil || n.self.isGateway() || n.self.leaving.Load() || n.driver.IsDeciding(n.self.now()) {
 			since, logged = time.Time{}, time.Time{}
 			continue
 		}
 		if since.IsZero() {
 			since = now
 		}
-		missing := firstNames(d.missingRuns())
+		missing := firstNames(n.driver.Absent())
 		if now.Sub(since) < minorityWait || now.Sub(logged) < minorityRepeat && slices.Equal(missing, named) {
 			continue
 		}
@@ -227,11 +228,11 @@ func (d *driver) warnOfMinority(ctx context.Context) error {
 			continue
 		}
 		logged, named = now, missing
-		attrs := []any{"missing", missing, "silent", d.silentHolders(), "help", "start them again or, if they will not come back: " + ForgetCommand(missing)}
-		if d.outage.isJoining.Load() {
-			d.log.Warn("this node waits to be admitted: too many members are missing", attrs...)
+		attrs := []any{"missing", missing, "silent", n.peers.View().SilentHolders(), "help", "start them again or, if they will not come back: " + ForgetCommand(missing)}
+		if n.driver.Outage().IsJoining() {
+			n.self.log.Warn("this node waits to be admitted: too many members are missing", attrs...)
 		} else {
-			d.log.Warn("this node decides on nothing: too many members are missing", attrs...)
+			n.self.log.Warn("this node decides on nothing: too many members are missing", attrs...)
 		}
 	}
 }
@@ -239,7 +240,7 @@ func (d *driver) warnOfMinority(ctx context.Context) error {
 // firstNames returns the names of the first runs, for the log.
 func firstNames(runs []core.Run) []ring.Member {
 	var ids []ring.Member
-	for _, r := range runs[:min(len(runs), maxNames)] {
+	for _, r := range runs[:min(len(runs), peers.MaxNames)] {
 		ids = append(ids, r.ID)
 	}
 	return ids

@@ -12,12 +12,17 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
 
 // readiness decides when a new node is ready, and finds the problems that keep it from being ready.
 type readiness struct {
-	*asker
+	self   *self
+	peers  *peers.Directory
+	driver *driver.Driver
+
 	election *election
 	ledger   *ledgerSync
 }
@@ -44,7 +49,7 @@ func (r *readiness) run(ctx context.Context) error {
 		return err
 	}
 	mayFetch := sync.OnceFunc(func() { close(r.ledger.mayFetch) })
-	if r.config.Role == RoleGateway { // it answers by on_lost while there is no holder, and needs the ledger for that
+	if r.self.config.Role == RoleGateway { // it answers by on_lost while there is no holder, and needs the ledger for that
 		mayFetch()
 	}
 	if err := r.awaitHolder(ctx); err != nil {
@@ -64,22 +69,22 @@ func (r *readiness) run(ctx context.Context) error {
 			isSound, err = r.awaitPartitions(ctx)
 		}
 		if err == nil && isSound {
-			err = r.poll(ctx, func() bool { isSound = r.ledger.hasStarted(); return isSound || len(r.problems()) > 0 })
+			err = r.self.poll(ctx, func() bool { isSound = r.ledger.hasStarted(); return isSound || len(r.problems()) > 0 })
 		}
 		if err != nil {
 			return err
 		}
 	}
-	close(r.ready)
-	r.log.Info("serving", r.memberAttrs()...)
+	close(r.self.ready)
+	r.self.log.Info("serving", r.memberAttrs()...)
 	return r.logProblems(ctx)
 }
 
 // memberAttrs returns the number of members as log attributes. It is 0 before the node has joined.
 func (r *readiness) memberAttrs() []any {
 	count := 0
-	if v := r.view.Load(); v != nil {
-		count = len(v.members)
+	if v := r.peers.View(); v != nil {
+		count = len(v.Members)
 	}
 	return []any{"members", count, "member_count", count}
 }
@@ -88,13 +93,13 @@ func (r *readiness) memberAttrs() []any {
 // is the only member, and then it lacks no partition. awaitMembers waits at most agreeWait after the first view, because some
 // members may have gone.
 func (r *readiness) awaitMembers(ctx context.Context) error {
-	if err := r.poll(ctx, func() bool { return r.followsAll(nil) }); err != nil {
+	if err := r.self.poll(ctx, func() bool { return r.followsAll(nil) }); err != nil {
 		return err
 	}
-	g := r.openGossip()
+	g := r.self.openGossip()
 	soon, cancel := context.WithTimeout(ctx, agreeWait)
 	defer cancel()
-	err := r.poll(soon, func() bool { return r.followsAll(g.Members()) })
+	err := r.self.poll(soon, func() bool { return r.followsAll(g.Members()) })
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		return nil
 	}
@@ -103,8 +108,8 @@ func (r *readiness) awaitMembers(ctx context.Context) error {
 
 // followsAll reports whether the core has a view that contains all the given members.
 func (r *readiness) followsAll(members []gossip.Member) bool {
-	v := r.followed.Load()
-	return v != nil && v.hasAll(members)
+	v := r.peers.Followed()
+	return v != nil && v.HasAll(members)
 }
 
 // awaitRole makes a node with RoleAuto wait until it is a holder, or until other nodes hold all partitions and it is not needed.
@@ -113,11 +118,11 @@ func (r *readiness) awaitRole(ctx context.Context) error {
 	const wait = 2 * agreeWait
 	soon, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	err := r.poll(soon, func() bool {
-		return !r.isGateway() || !r.election.isCalled.Load() && withCore(&r.driver, (*core.Core).AllHeld)
+	err := r.self.poll(soon, func() bool {
+		return !r.self.isGateway() || !r.election.isCalled.Load() && driver.Read(r.driver, (*core.Core).AllHeld)
 	})
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		r.log.Warn("the fleet has no holders for all keys, serving in spite of that", "waited", wait, "took", wait)
+		r.self.log.Warn("the fleet has no holders for all keys, serving in spite of that", "waited", wait, "took", wait)
 		return nil
 	}
 	return err
@@ -125,20 +130,20 @@ func (r *readiness) awaitRole(ctx context.Context) error {
 
 // awaitHolder makes a gateway wait until it knows a holder. At a holder it returns at once.
 func (r *readiness) awaitHolder(ctx context.Context) error {
-	if r.config.Role == RoleAuto {
+	if r.self.config.Role == RoleAuto {
 		return r.awaitRole(ctx)
 	}
-	if !r.isGateway() {
+	if !r.self.isGateway() {
 		return nil
 	}
 	logged := time.Now().Add(time.Second - problemsTick)
-	return r.poll(ctx, func() bool {
-		if v := r.view.Load(); v != nil && len(v.holders()) > 0 {
+	return r.self.poll(ctx, func() bool {
+		if v := r.peers.View(); v != nil && len(v.Holders()) > 0 {
 			return true
 		}
 		if time.Since(logged) >= problemsTick {
 			logged = time.Now()
-			r.log.Warn("not ready: this node is a gateway and knows no holder", r.memberAttrs()...)
+			r.self.log.Warn("not ready: this node is a gateway and knows no holder", r.memberAttrs()...)
 		}
 		return false
 	})
@@ -151,10 +156,10 @@ func (r *readiness) awaitAgreement(ctx context.Context) error {
 	defer cancel()
 	var err error
 	for began := time.Now(); err == nil && !r.haveSameRing(soon); { // each try asks all holders, so the tries become rarer
-		err = r.sleep(soon, max(pollTick, time.Since(began)/4))
+		err = r.self.sleep(soon, max(pollTick, time.Since(began)/4))
 	}
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		r.log.Warn("other members have another ring, serving in spite of that", "waited", agreeWait, "took", agreeWait)
+		r.self.log.Warn("other members have another ring, serving in spite of that", "waited", agreeWait, "took", agreeWait)
 		return nil
 	}
 	return err
@@ -162,27 +167,27 @@ func (r *readiness) awaitAgreement(ctx context.Context) error {
 
 // haveSameRing asks all holders for the epoch of their ring. It reports whether all that answer have the same epoch as this node.
 func (r *readiness) haveSameRing(ctx context.Context) bool {
-	v := r.view.Load()
+	v := r.peers.View()
 	if v == nil {
 		return false
 	}
 	var asks []*Ask
-	for _, m := range v.holders() {
-		if m.peer == nil {
+	for _, m := range v.Holders() {
+		if m.Conn == nil {
 			continue
 		}
-		a := r.newAsk(OpTake)
-		a.Epoch, a.Wait = v.table.Epoch(), r.config.PeerWait
+		a := r.peers.NewAsk(OpTake)
+		a.Epoch, a.Wait = v.Table.Epoch(), r.self.config.PeerWait
 		a.Checks = append(a.Checks, Check{Request: bucket.Request{Key: "?", Limit: bucket.Limit{Burst: 1}}})
-		m.peer.Ask(a)
+		m.Conn.Ask(a)
 		asks = append(asks, a)
 	}
 	isSame := true
 	for _, a := range asks {
 		select {
 		case <-a.Finished():
-			isSame = isSame && (a.Err != nil || a.Answer.Epoch == v.table.Epoch())
-			r.releaseAsk(a)
+			isSame = isSame && (a.Err != nil || a.Answer.Epoch == v.Table.Epoch())
+			r.peers.ReleaseAsk(a)
 		case <-ctx.Done():
 			return false
 		}
@@ -196,17 +201,17 @@ func (r *readiness) awaitPartitions(ctx context.Context) (isSound bool, err erro
 	const wait = 2 * agreeWait
 	began := time.Now()
 	for fewest := math.MaxInt; ; {
-		missing := withCore(&r.driver, (*core.Core).Wants)
+		missing := driver.Read(r.driver, (*core.Core).Wants)
 		if missing >= fewest {
 			took := time.Since(began)
-			r.log.Warn("not all partitions have come, serving in spite of that", "waited", took, "took", took)
+			r.self.log.Warn("not all partitions have come, serving in spite of that", "waited", took, "took", took)
 			return isSound, nil
 		}
 		fewest = missing
 		soon, cancel := context.WithTimeout(ctx, wait)
-		err = r.poll(soon, func() bool {
+		err = r.self.poll(soon, func() bool {
 			isSound = len(r.problems()) == 0
-			return !isSound || withCore(&r.driver, func(c *core.Core) bool {
+			return !isSound || driver.Read(r.driver, func(c *core.Core) bool {
 				return c.IsAdmitted() && !c.Lacks() && c.Unsaved() == 0 || time.Since(began) >= othersWait && len(c.Awaited()) > 0
 			})
 		})
@@ -220,11 +225,11 @@ func (r *readiness) awaitPartitions(ctx context.Context) (isSound bool, err erro
 // awaitNoProblems returns when there are no problems. It logs them every problemsTick. It keeps the time of the last such log
 // line in *logged.
 func (r *readiness) awaitNoProblems(ctx context.Context, logged *time.Time) error {
-	return r.poll(ctx, func() bool {
+	return r.self.poll(ctx, func() bool {
 		lines := r.problems()
 		if len(lines) > 0 && time.Since(*logged) >= problemsTick {
 			*logged = time.Now()
-			r.log.Warn("not ready", "err", strings.Join(lines, "\n"))
+			r.self.log.Warn("not ready", "err", strings.Join(lines, "\n"))
 		}
 		return len(lines) == 0
 	})
@@ -241,7 +246,7 @@ func (r *readiness) logProblems(ctx context.Context) error {
 		case <-tick.C:
 		}
 		if lines := r.problems(); len(lines) > 0 {
-			r.log.Warn("not ready any more", "err", strings.Join(lines, "\n"))
+			r.self.log.Warn("not ready any more", "err", strings.Join(lines, "\n"))
 		}
 	}
 }
@@ -249,11 +254,11 @@ func (r *readiness) logProblems(ctx context.Context) error {
 // problems returns the reasons why this node runs but is not ready: a line for each node that advertises this node's address,
 // then a heading and a line for each refusal.
 func (r *readiness) problems() []string {
-	g := r.openGossip()
+	g := r.self.openGossip()
 	if g == nil {
 		return nil
 	}
-	v := r.view.Load()
+	v := r.peers.View()
 	lines := r.twinProblems(v, g.Twins())
 	if v == nil {
 		return lines
@@ -269,7 +274,7 @@ func (r *readiness) problems() []string {
 
 // refusals returns the members with which this node cannot speak because one of the two refuses the other.
 func (r *readiness) refusals() map[ring.Member]Refusal {
-	reporter, ok := r.config.Transport.(RefusalReporter)
+	reporter, ok := r.self.config.Transport.(RefusalReporter)
 	if !ok {
 		return nil
 	}
@@ -282,9 +287,9 @@ func (r *readiness) refusals() map[ring.Member]Refusal {
 
 // twinProblems returns a line for each node that advertises an address of this one. It skips a younger node if this node also has
 // other members. That way a new node with a wrong address does not stop a node that works.
-func (r *readiness) twinProblems(v *view, twins []gossip.Twin) (lines []string) {
+func (r *readiness) twinProblems(v *peers.View, twins []gossip.Twin) (lines []string) {
 	for _, t := range twins[:min(len(twins), maxProblems)] {
-		if t.Boot > r.boot && v != nil && v.hasThird(r.name, t.ID) {
+		if t.Boot > r.self.boot && v != nil && v.HasThird(r.self.name, t.ID) {
 			continue
 		}
 		lines = append(lines, fmt.Sprintf("%s advertises this node's address, %s: %s", t.ID, t.Address, gossip.TwinAdvice))
@@ -292,23 +297,13 @@ func (r *readiness) twinProblems(v *view, twins []gossip.Twin) (lines []string) 
 	return lines
 }
 
-// hasThird reports whether there is a member besides a and b.
-func (v *view) hasThird(a, b ring.Member) bool {
-	for _, m := range v.members {
-		if m.ID != a && m.ID != b {
-			return true
-		}
-	}
-	return false
-}
-
 // isolatingRefusals returns the refusals that keep this node from being ready. It returns none if this node can speak with any
 // other holder. If there is only one other holder, this node must also be at fault. If two nodes do not trust each other, the
 // younger one is at fault.
-func (r *readiness) isolatingRefusals(v *view, refusals map[ring.Member]Refusal) (all []Refusal) {
+func (r *readiness) isolatingRefusals(v *peers.View, refusals map[ring.Member]Refusal) (all []Refusal) {
 	isFaulty := false
-	for _, m := range v.holders() {
-		if m.peer == nil {
+	for _, m := range v.Holders() {
+		if m.Conn == nil {
 			continue
 		}
 		refusal, ok := refusals[m.ID]
@@ -316,7 +311,7 @@ func (r *readiness) isolatingRefusals(v *view, refusals map[ring.Member]Refusal)
 			return nil
 		}
 		all = append(all, refusal)
-		isFaulty = isFaulty || refusal.By == RefusedByMember || refusal.By == RefusedByBoth && m.Boot < r.boot
+		isFaulty = isFaulty || refusal.By == RefusedByMember || refusal.By == RefusedByBoth && m.Boot < r.self.boot
 	}
 	if !isFaulty && len(all) < 2 {
 		return nil

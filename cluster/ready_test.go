@@ -8,6 +8,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -15,17 +16,17 @@ type noPeer struct{ Peer }
 
 // viewOf returns a node named by the first argument, and a view with one holder for each letter of the second. Boots follow the
 // alphabet: "a" has boot 1.
-func viewOf(self string, names string) (*Node, *view) {
-	v := &view{}
+func viewOf(self string, names string) (*Node, *peers.View) {
+	v := &peers.View{}
 	for _, r := range names {
-		m := &member{Member: gossip.Member{ID: ring.Member(r), Boot: uint64(r-'a') + 1}}
+		m := &peers.Member{Member: gossip.Member{ID: ring.Member(r), Boot: uint64(r-'a') + 1}}
 		if string(r) != self {
-			m.peer = noPeer{}
+			m.Conn = noPeer{}
 		}
-		v.add(m, &m.Member)
+		v.Add(m, &m.Member)
 	}
 	n := bareNode()
-	n.name, n.boot = ring.Member(self), uint64(self[0]-'a')+1
+	n.self.name, n.self.boot = ring.Member(self), uint64(self[0]-'a')+1
 	return n, v
 }
 
@@ -62,15 +63,15 @@ func TestReadyFollowsAll(t *testing.T) {
 	members := []gossip.Member{{ID: "a"}, {ID: "b"}}
 	n, alone := viewOf("a", "a")
 	_, both := viewOf("a", "ab")
-	n.view.Store(both)
+	n.peers.SetView(both)
 	if n.readiness.followsAll(nil) {
 		t.Error("the core goes by a view that it was not told of")
 	}
-	n.followed.Store(alone)
+	n.peers.SetFollowed(alone)
 	if !n.readiness.followsAll(nil) || n.readiness.followsAll(members) {
 		t.Error("the core goes by a member that its view does not have")
 	}
-	n.followed.Store(both)
+	n.peers.SetFollowed(both)
 	if !n.readiness.followsAll(members) {
 		t.Error("the core does not go by its view")
 	}

@@ -10,6 +10,8 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -49,7 +51,12 @@ const (
 // refunds sends refunds after the node has answered its callers. If there are more than maxRefunds, it gives up the oldest, whose
 // tokens stay charged.
 type refunds struct {
-	*holder
+	self   *self
+	peers  *peers.Directory
+	driver *driver.Driver
+	asker  *asker
+	holder *holder
+
 	wake chan struct{} // signaled when there is a new refund
 
 	mu        sync.Mutex
@@ -190,10 +197,10 @@ func (q *refunds) repeatAtSuccessor(key string) {
 			if r.check.Request.Key != key {
 				continue
 			}
-			if holder, term := q.core.Route(r.check.Partition); holder != r.holder || term != r.term {
+			if holder, term := q.driver.Route(r.check.Partition); holder != r.holder || term != r.term {
 				r.holder, r.term = holder, term
 				again := *r
-				again.until, again.reviews = q.now()+bucket.Instant(refundFor), maxReviews
+				again.until, again.reviews = q.self.now()+bucket.Instant(refundFor), maxReviews
 				q.push(again)
 			}
 		}
@@ -211,7 +218,7 @@ func (q *refunds) countFailures() uint64 {
 func (q *refunds) run(ctx context.Context) error {
 	pause := minRefundPause
 	for {
-		batch := q.nextBatch(q.now())
+		batch := q.nextBatch(q.self.now())
 		if len(batch) == 0 {
 			pause = minRefundPause
 			select {
@@ -226,7 +233,7 @@ func (q *refunds) run(ctx context.Context) error {
 		if pause = min(2*pause, maxRefundPause); 2*len(left) <= len(batch) { // most were confirmed, so the holders keep up
 			pause = minRefundPause
 		}
-		if err := q.sleep(ctx, pause); err != nil {
+		if err := q.self.sleep(ctx, pause); err != nil {
 			return err
 		}
 	}
@@ -234,27 +241,27 @@ func (q *refunds) run(ctx context.Context) error {
 
 // sendBatch sends all refunds of batch to the holders that this node knows. It returns the refunds that were not confirmed.
 func (q *refunds) sendBatch(ctx context.Context, batch []refund) (left []refund) {
-	asks, members := make([]*Ask, len(batch)), make([]*member, len(batch))
-	v := q.view.Load()
+	asks, members := make([]*Ask, len(batch)), make([]*peers.Member, len(batch))
+	v := q.peers.View()
 	for i := range batch {
 		r := &batch[i]
-		if r.holder, r.term = q.core.Route(r.check.Partition); v == nil || r.holder == q.name || v.member(r.holder) == nil {
+		if r.holder, r.term = q.driver.Route(r.check.Partition); v == nil || r.holder == q.self.name || v.Member(r.holder) == nil {
 			continue
 		}
-		a, m := q.newAsk(OpRefund), v.member(r.holder)
-		a.Hold, a.Epoch, a.Wait, a.Most = r.hold, v.table.Epoch(), q.config.PeerWait, moveWait
+		a, m := q.peers.NewAsk(OpRefund), v.Member(r.holder)
+		a.Hold, a.Epoch, a.Wait, a.Most = r.hold, v.Table.Epoch(), q.self.config.PeerWait, moveWait
 		a.Checks = append(a.Checks, r.check)
-		m.peer.Ask(a)
+		m.Conn.Ask(a)
 		asks[i], members[i] = a, m
 	}
 	for i, a := range asks {
-		r, now, isDone := &batch[i], q.now(), false
+		r, now, isDone := &batch[i], q.self.now(), false
 		switch {
 		case a == nil:
-			isDone = r.holder == q.name && q.core.Decides(now) && q.refundHere(now, attemptOf(q.name, r.hold), []Check{r.check}, r.holds)
+			isDone = r.holder == q.self.name && q.driver.Decides(now) && q.holder.refundHere(now, attemptOf(q.self.name, r.hold), []Check{r.check}, r.holds)
 		case awaitAsk(ctx, a) == nil: // after ctx's error the transport still uses the ask
 			isDone = q.onRefundAnswer(members[i], a)
-			q.releaseAsk(a)
+			q.peers.ReleaseAsk(a)
 		}
 		if isDone {
 			q.confirm(now, *r)
@@ -266,19 +273,19 @@ func (q *refunds) sendBatch(ctx context.Context, batch []refund) (left []refund)
 }
 
 // onRefundAnswer reports whether m's answer completes the refund. If m is not the holder, it records the holder that m names.
-func (q *refunds) onRefundAnswer(m *member, a *Ask) bool {
+func (q *refunds) onRefundAnswer(m *peers.Member, a *Ask) bool {
 	p := a.Checks[0].Partition
 	switch {
 	case a.Err != nil:
-		q.onPeerError(m, a.Err)
-		if q.isGone(m, a.Err) {
-			q.stepCore(func(c *core.Core, _ bucket.Instant) { c.Lost(p, m.ID) })
+		q.peers.OnError(m, a.Err)
+		if q.asker.isGone(m, a.Err) {
+			q.driver.Step(func(c *core.Core, _ bucket.Instant) { c.Lost(p, m.ID) })
 		}
 		return errors.Is(a.Err, ErrAskInvalid)
 	case a.Answer.Status == NotHolder:
-		q.onNotHolder(m.ID, a, "")
+		q.asker.onNotHolder(m.ID, a, "")
 		return false
 	}
-	m.onAnswer()
+	m.OnAnswer()
 	return true
 }

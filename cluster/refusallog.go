@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -17,7 +18,7 @@ const undecidedRepeat = 10 * time.Second
 type undecidedCount struct {
 	mu     sync.Mutex
 	count  int           // guarded by mu
-	silent []ring.Member // their holders that were silent, at most maxNames; guarded by mu
+	silent []ring.Member // their holders that were silent, at most peers.MaxNames; guarded by mu
 }
 
 // take returns the count and the sorted names, and clears both.
@@ -34,11 +35,11 @@ func (j *jointCheck) recordRefusal(k int) {
 	if !j.decisions[k].Undecided {
 		return
 	}
-	u, m := &j.fallback.undecided, j.holderOf(j.partition(k))
+	u, m := &j.checker.fallback.undecided, j.checker.driver.HolderOf(j.partition(k))
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.count++
-	if m != nil && m.lost.Load() != 0 && len(u.silent) < maxNames && !slices.Contains(u.silent, m.ID) {
+	if m != nil && m.IsSilent() && len(u.silent) < peers.MaxNames && !slices.Contains(u.silent, m.ID) {
 		u.silent = append(u.silent, m.ID)
 	}
 }
@@ -49,14 +50,14 @@ func (f *fallback) logUndecided(ctx context.Context) error {
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done(): // the last requests are logged too
-		case <-f.pulse.next():
+		case <-f.self.pulse.next():
 			if time.Since(logged) < undecidedRepeat {
 				continue
 			}
 		}
 		if count, silent := f.undecided.take(); count > 0 {
 			logged = time.Now()
-			f.log.Warn("requests were refused as undecided: their holders did not answer in time", "request_count", count, "silent", silent)
+			f.self.log.Warn("requests were refused as undecided: their holders did not answer in time", "request_count", count, "silent", silent)
 		}
 	}
 	return ctx.Err()
@@ -66,44 +67,30 @@ func (f *fallback) logUndecided(ctx context.Context) error {
 const quietOutage = 10 * time.Second
 
 // logOutages runs until ctx ends. It logs once when this node becomes certain of an outage, and once when that outage has ended.
-func (d *driver) logOutages(ctx context.Context) error {
+func (n *Node) logOutages(ctx context.Context) error {
 	var (
 		began    bucket.Instant // of the outage that is in the log
 		isLogged bool
 	)
 	for {
-		woken := d.waiters.next() // first, so that no change is missed
-		start, isOut := d.outage.start()
+		woken := n.peers.Waiters().Next() // first, so that no change is missed
+		start, isOut := n.driver.Outage().Start()
 		if isLogged && (!isOut || start != began) {
 			isLogged = false
-			d.log.Info("this node has a majority again", "took", d.now().Sub(began))
+			n.self.log.Info("this node has a majority again", "took", n.self.now().Sub(began))
 		}
-		if !isLogged && isOut && d.outage.isCertain.Load() && !d.leaving.Load() {
+		if !isLogged && isOut && n.driver.Outage().IsCertain() && !n.self.leaving.Load() {
 			// While nodes start together, there is briefly no quorum although all of them respond.
-			if silent, missing := d.silentHolders(), firstNames(d.missingRuns()); len(silent)+len(missing) > 0 || d.now().Sub(start) >= quietOutage {
+			if silent, missing := n.peers.View().SilentHolders(), firstNames(n.driver.Absent()); len(silent)+len(missing) > 0 || n.self.now().Sub(start) >= quietOutage {
 				began, isLogged = start, true
-				d.log.Warn("this node has no majority: on_lost admits or refuses its requests", "silent", silent, "missing", missing)
+				n.self.log.Warn("this node has no majority: on_lost admits or refuses its requests", "silent", silent, "missing", missing)
 			}
 		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-woken:
-		case <-d.pulse.next():
+		case <-n.self.pulse.next():
 		}
 	}
-}
-
-// silentHolders returns the first names of the holders that are still members, but do not answer.
-func (d *driver) silentHolders() (ids []ring.Member) {
-	v := d.view.Load()
-	if v == nil {
-		return nil
-	}
-	for _, m := range v.holders() {
-		if m.lost.Load() != 0 && len(ids) < maxNames {
-			ids = append(ids, m.ID)
-		}
-	}
-	return ids
 }

@@ -9,6 +9,8 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -25,7 +27,7 @@ type replica struct {
 
 	hasHeir bool
 	out     core.Out
-	m       *member
+	m       *peers.Member
 	ask     *Ask // nil if the replica could not be sent
 }
 
@@ -47,7 +49,7 @@ func (c *replica) requestID() string {
 // done. One replica has all settlements of its key. The second result becomes Degraded if that replica does not arrive, and is nil
 // if there is none.
 func (h *holder) addSettled(all []replica, p ring.Partition, s *bucket.Settlement, end bucket.Instant) ([]replica, *bucket.Decision) {
-	if !h.store.MayBeSync(h.now(), int(p), s.Key, s.ID) {
+	if !h.store.MayBeSync(h.self.now(), int(p), s.Key, s.ID) {
 		return all, nil
 	}
 	if i := slices.IndexFunc(all, func(c replica) bool { return c.op == OpSettle && c.req.Key == s.Key }); i >= 0 {
@@ -62,7 +64,7 @@ func (h *holder) addSettled(all []replica, p ring.Partition, s *bucket.Settlemen
 func (h *holder) addRefunded(all []replica, checks []Check) []replica {
 	for i := range checks {
 		if c := &checks[i]; h.journal.files != nil && c.Request.Durability == bucket.Sync && c.Request.Cost > 0 {
-			all = append(all, replica{part: c.Partition, op: OpRefund, req: &c.Request, d: new(bucket.Decision), end: h.now() + bucket.Instant(h.config.PeerWait)})
+			all = append(all, replica{part: c.Partition, op: OpRefund, req: &c.Request, d: new(bucket.Decision), end: h.self.now() + bucket.Instant(h.self.config.PeerWait)})
 		}
 	}
 	return all
@@ -75,7 +77,7 @@ func (h *holder) addRefunded(all []replica, checks []Check) []replica {
 // these cases replicateAll sends the replica again, until heirWait after the loss, or until moveWait has passed. It overwrites
 // the given slice.
 func (h *holder) replicateAll(ctx context.Context, all []replica) {
-	fresh := h.now() + bucket.Instant(h.slowWait())
+	fresh := h.self.now() + bucket.Instant(h.asker.slowWait())
 	for pause := replicaPause; ; pause = min(pause+pause/4, maxReplicaPause) {
 		sent := all
 		for i := range sent {
@@ -95,7 +97,7 @@ func (h *holder) replicateAll(ctx context.Context, all []replica) {
 				c.isUnrecorded = true
 				h.onNoReplica(ctx, &c)
 			case hasArrived:
-			case h.now() < min(until, c.end):
+			case h.self.now() < min(until, c.end):
 				all, end, last = append(all, c), max(end, c.end), max(last, until)
 			default:
 				h.onNoReplica(ctx, &c)
@@ -104,7 +106,7 @@ func (h *holder) replicateAll(ctx context.Context, all []replica) {
 		if len(all) == 0 {
 			return
 		}
-		if !h.pauseFor(ctx, end, max(replicaPause, min(pause, last.Sub(h.now())/2))) { // the last retry must not be late
+		if !h.asker.pauseFor(ctx, end, max(replicaPause, min(pause, last.Sub(h.self.now())/2))) { // the last retry must not be late
 			break
 		}
 	}
@@ -117,25 +119,25 @@ func (h *holder) replicateAll(ctx context.Context, all []replica) {
 // the bucket could not be sent.
 func (h *holder) sendReplica(c *replica) (hasHeir bool) {
 	var out core.Out
-	ok := withCore(&h.driver, func(n *core.Core) (ok bool) {
-		out, ok = n.Copy(h.now(), c.part, c.req.Key, c.requestID(), c.op == OpGive || c.op == OpRefund)
+	ok := driver.Read(h.driver, func(n *core.Core) (ok bool) {
+		out, ok = n.Copy(h.self.now(), c.part, c.req.Key, c.requestID(), c.op == OpGive || c.op == OpRefund)
 		return ok
 	})
 	if !ok {
 		return false
 	}
 	c.out, c.m, c.ask = out, nil, nil
-	if v := h.view.Load(); v != nil {
-		c.m = v.member(out.To)
+	if v := h.peers.View(); v != nil {
+		c.m = v.Member(out.To)
 	}
-	left := c.end.Sub(h.now())
-	if c.m == nil || c.m.peer == nil || left <= 0 {
-		h.onReply(out, nil)
+	left := c.end.Sub(h.self.now())
+	if c.m == nil || c.m.Conn == nil || left <= 0 {
+		h.driver.OnReply(out, nil)
 		return true
 	}
-	c.ask = h.newAsk(OpTell)
-	c.ask.Body, c.ask.Wait, c.ask.Most = out.Msg.Append(nil), min(h.config.PeerWait, left), left
-	c.m.peer.Ask(c.ask)
+	c.ask = h.peers.NewAsk(OpTell)
+	c.ask.Body, c.ask.Wait, c.ask.Most = out.Msg.Append(nil), min(h.self.config.PeerWait, left), left
+	c.m.Conn.Ask(c.ask)
 	return true
 }
 
@@ -154,19 +156,19 @@ func (h *holder) awaitReplica(ctx context.Context, c *replica, fresh bucket.Inst
 	case <-c.ask.Finished():
 	case <-ctx.Done():
 		sent := *c // the transport still uses the ask
-		h.spawn(func() {
+		h.guard.Go(func() {
 			<-sent.ask.Finished()
-			h.onReply(sent.out, h.readReply(sent.m, sent.ask))
+			h.driver.OnReply(sent.out, h.driver.ReadReply(sent.m, sent.ask))
 		})
 		return false, 0
 	}
 	err := c.ask.Err
 	c.isUnrecorded = err == nil && strings.HasPrefix(c.ask.Answer.Reason, heirUnrecorded)
-	r := h.readReply(c.m, c.ask)
-	h.onReply(c.out, r)
+	r := h.driver.ReadReply(c.m, c.ask)
+	h.driver.OnReply(c.out, r)
 	switch {
 	case errors.Is(err, ErrPeerLost):
-		return false, c.m.lostSince(h.now()) + bucket.Instant(heirWait)
+		return false, c.m.LostSince(h.self.now()) + bucket.Instant(heirWait)
 	case r == nil:
 		return false, 0
 	}
@@ -182,7 +184,7 @@ func (h *holder) onNoReplica(ctx context.Context, c *replica) {
 	case c.req.OnLost == bucket.Allow && ctx.Err() == nil: // a caller that has gone is not admitted
 		h.fallback.markDegraded(c.d)
 	default:
-		*c.d = bucket.Decision{Degraded: true, Source: bucket.FromDegraded, RetryAfter: minLostRetry, Node: string(h.name)}
+		*c.d = bucket.Decision{Degraded: true, Source: bucket.FromDegraded, RetryAfter: minLostRetry, Node: string(h.self.name)}
 		if c.isUnrecorded {
 			c.d.RetryAfter = unrecordedRetry
 		}

@@ -64,9 +64,9 @@ func over(a *Ask, msg *core.Message) {
 func keptNode(t *testing.T, keep func(*Ask, *core.Message)) (*Node, []bucket.Request) {
 	t.Helper()
 	n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return decided(a, to) })
-	for _, m := range n.view.Load().members {
-		if p, ok := m.peer.(*scriptedPeer); ok {
-			m.peer = &keeper{p, keep}
+	for _, m := range n.peers.View().Members {
+		if p, ok := m.Conn.(*scriptedPeer); ok {
+			m.Conn = &keeper{p, keep}
 		}
 	}
 	r.Durability, r.Limit = bucket.Sync, bucket.Limit{Burst: 10} // without a refill
@@ -163,7 +163,7 @@ func TestAnswerDoesNotWait(t *testing.T) {
 			for i, most := range []time.Duration{tt.first, tt.then} {
 				var asks []Ask
 				for _, r := range reqs[:2] {
-					p := n.view.Load().table.Partition(ring.Hash(r.Key))
+					p := n.peers.View().Table.Partition(ring.Hash(r.Key))
 					asks = append(asks, Ask{Op: OpTake, Wait: tt.wait, Checks: []Check{{Partition: p, Request: r}}})
 				}
 				began := time.Now()

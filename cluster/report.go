@@ -12,6 +12,8 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -150,12 +152,12 @@ type DenialReport struct {
 
 // Report answers q. Most of the report is empty before the node has joined.
 func (n *Node) Report(q Question) Report {
-	defer n.catch(nil)
+	defer n.guard.Catch(nil)
 	s := n.Status()
 	r := Report{
-		Node: n.name, Boot: n.boot, Version: n.config.Version, Role: s.Role, Ready: s.Ready, Deciding: s.Deciding, Members: len(s.Members),
+		Node: n.self.name, Boot: n.self.boot, Version: n.self.config.Version, Role: s.Role, Ready: s.Ready, Deciding: s.Deciding, Members: len(s.Members),
 		Epoch: s.Epoch, Policy: s.Policy, Uptime: s.Uptime, Partitions: s.Partitions, Wanted: s.Wanted, Keys: s.Keys,
-		Reserved: s.Reservations, Evicted: s.Evicted, Leases: n.borrower.Count(), Decisions: n.Decisions(), Served: n.hasServed(),
+		Reserved: s.Reservations, Evicted: s.Evicted, Leases: n.borrower.Count(), Decisions: n.Decisions(), Served: n.self.hasServed(),
 	}
 	if len(q.Forget) > 0 {
 		n.membership.forgetMembers(q.Forget)
@@ -169,24 +171,24 @@ func (n *Node) Report(q Question) Report {
 	r.SteppedDown, r.RejectedReload = s.SteppedDown == s.Node, s.RejectedReload
 	r.Unknown, r.JournalFails = len(n.store.UnknownPartitions()), s.State != nil && s.State.JournalErr != ""
 	if q.Upgraded {
-		r.Upgraded = withCore(&n.driver, func(c *core.Core) int { return core.UpgradeOf(c).Merged() })
+		r.Upgraded = driver.Read(n.driver, func(c *core.Core) int { return core.UpgradeOf(c).Merged() })
 	}
 	if q.Hot > 0 {
 		r.Hot = n.hot.List(min(q.Hot, maxReportedHot))
 	}
 	if q.Holds && s.Deciding {
-		r.Holds = make([]byte, (n.core.Partitions+7)/8)
-		for p := range n.core.Partitions {
-			if n.core.Holds(ring.Partition(p)) {
+		r.Holds = make([]byte, (n.driver.Partitions()+7)/8)
+		for p := range n.driver.Partitions() {
+			if n.driver.Holds(ring.Partition(p)) {
 				r.Holds[p/8] |= 1 << (p % 8)
 			}
 		}
 	}
 	if q.Events {
-		if q.Boot == n.boot {
-			r.Events, r.Lost, _ = n.events.After(q.After, maxReportedEvents)
+		if q.Boot == n.self.boot {
+			r.Events, r.Lost, _ = n.self.events.After(q.After, maxReportedEvents)
 		} else {
-			r.Events = n.events.Latest(maxReportedEvents)
+			r.Events = n.self.events.Latest(maxReportedEvents)
 		}
 	}
 	if q.Key != "" {
@@ -198,14 +200,14 @@ func (n *Node) Report(q Question) Report {
 // reportKey reports on key, including its decisions after the given sequence number. It returns nil before the node has joined,
 // and for an invalid key.
 func (n *Node) reportKey(key string, seen uint64) *KeyReport {
-	v := n.view.Load()
+	v := n.peers.View()
 	if v == nil || bucket.CheckKey(key) != nil {
 		return nil
 	}
-	now, h := n.now(), ring.Hash(key)
-	p := v.table.Partition(h)
-	k := &KeyReport{Partition: p, Holds: n.core.Holds(p) && n.core.IsDeciding(now)}
-	k.Holder, k.Term = n.core.Route(p)
+	now, h := n.self.now(), ring.Hash(key)
+	p := v.Table.Partition(h)
+	k := &KeyReport{Partition: p, Holds: n.driver.Holds(p) && n.driver.IsDeciding(now)}
+	k.Holder, k.Term = n.driver.Route(p)
 	_, k.Replica = n.replicas.State(now, int(p), key)
 	if k.Holds {
 		k.Bucket = reportBucket(n.store, now, p, key)
@@ -218,7 +220,7 @@ func (n *Node) reportKey(key string, seen uint64) *KeyReport {
 	if e := n.denials.findKey(h, key); e != nil && now < e.until && n.denials.isCurrent(now, e) {
 		k.Denial = &DenialReport{Holder: e.holder, Limit: e.limit.String(), Cost: e.cost, For: e.until.Sub(now)}
 	}
-	k.Seen = n.watches.Watch(now, key, seen)
+	k.Seen = n.checker.watches.Watch(now, key, seen)
 	return k
 }
 
@@ -265,7 +267,7 @@ func (n *Node) onReport(a *Ask) {
 	case len(body) > MaxBody:
 		a.Answer.Status, a.Answer.Reason = Invalid, fmt.Sprintf("the report has %d bytes, expected at most %d", len(body), MaxBody)
 	default:
-		a.Answer.Status, a.Answer.Holder, a.Answer.Body = Decided, n.name, body
+		a.Answer.Status, a.Answer.Holder, a.Answer.Body = Decided, n.self.name, body
 	}
 }
 
@@ -288,19 +290,19 @@ func (n *Node) encodeReport(q Question) ([]byte, error) {
 // question for each member. If a member has not answered after half a second, or when ctx ends, its report has an Err. Reports
 // returns ErrNotReady before the node has joined.
 func (n *Node) Reports(ctx context.Context, q func(ring.Member) Question) (_ []Report, err error) {
-	defer n.catch(&err)
-	v := n.view.Load()
+	defer n.guard.Catch(&err)
+	v := n.peers.View()
 	if v == nil {
 		return nil, ErrNotReady
 	}
-	reports := make([]Report, len(v.members))
+	reports := make([]Report, len(v.Members))
 	var all sync.WaitGroup
-	for i, m := range v.members {
-		if m.peer == nil {
+	for i, m := range v.Members {
+		if m.Conn == nil {
 			reports[i] = n.Report(q(m.ID))
 			continue
 		}
-		crash.Go(n.catching(ctx), &all, func() { reports[i] = n.askForReport(ctx, m, q(m.ID)) })
+		crash.Go(n.guard.Context(ctx), &all, func() { reports[i] = n.asker.askForReport(ctx, m, q(m.ID)) })
 	}
 	all.Wait()
 	slices.SortFunc(reports, func(a, b Report) int { return cmp.Compare(a.Node, b.Node) })
@@ -308,9 +310,9 @@ func (n *Node) Reports(ctx context.Context, q func(ring.Member) Question) (_ []R
 }
 
 // askForReport returns m's answer to q.
-func (d *driver) askForReport(ctx context.Context, m *member, q Question) Report {
+func (a *asker) askForReport(ctx context.Context, m *peers.Member, q Question) Report {
 	var r Report
-	if isSilent, err := d.askInJSON(ctx, m, q, &r); err != nil {
+	if isSilent, err := a.askInJSON(ctx, m, q, &r); err != nil {
 		return Report{Node: m.ID, Role: roleOf(m.Member), Policy: telemetry.PolicyHash(m.Policy), Err: err.Error(), Silent: isSilent}
 	}
 	r.Node, r.Err, r.Silent = m.ID, "", false
@@ -319,7 +321,7 @@ func (d *driver) askForReport(ctx context.Context, m *member, q Question) Report
 
 // askInJSON sends question to m in an OpReport, and decodes the body of the answer. After an error, isSilent is false if m has
 // rejected the ask.
-func (d *driver) askInJSON(ctx context.Context, m *member, question, answer any) (isSilent bool, _ error) {
+func (a *asker) askInJSON(ctx context.Context, m *peers.Member, question, answer any) (isSilent bool, _ error) {
 	body, err := json.Marshal(question)
 	if err != nil {
 		return true, err
@@ -327,18 +329,18 @@ func (d *driver) askInJSON(ctx context.Context, m *member, question, answer any)
 	if len(body) > MaxBody {
 		return true, fmt.Errorf("the query has %d bytes, expected at most %d", len(body), MaxBody)
 	}
-	a := d.newAsk(OpReport)
-	a.Body, a.Wait = body, reportWait
-	m.peer.Ask(a)
-	if err := awaitAsk(ctx, a); err != nil {
+	ask := a.peers.NewAsk(OpReport)
+	ask.Body, ask.Wait = body, reportWait
+	m.Conn.Ask(ask)
+	if err := awaitAsk(ctx, ask); err != nil {
 		return true, err // the transport still uses the ask
 	}
-	defer d.releaseAsk(a)
+	defer a.peers.ReleaseAsk(ask)
 	switch {
-	case a.Err != nil:
-		return true, a.Err
-	case a.Answer.Status != Decided:
-		return false, fmt.Errorf("its version does not support reports: %s", a.Answer.Reason)
+	case ask.Err != nil:
+		return true, ask.Err
+	case ask.Answer.Status != Decided:
+		return false, fmt.Errorf("its version does not support reports: %s", ask.Answer.Reason)
 	}
-	return true, json.Unmarshal(a.Answer.Body, answer)
+	return true, json.Unmarshal(ask.Answer.Body, answer)
 }

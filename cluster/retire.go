@@ -8,6 +8,8 @@ import (
 
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/roles"
 )
 
@@ -72,12 +74,12 @@ func (e *election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, s
 		g.SetStanding(self.Standing)
 		return
 	}
-	next, ok := roles.Successor(members, self, e.config.Holders)
-	if !ok || e.config.Role != RoleAuto {
+	next, ok := roles.Successor(members, self, e.self.config.Holders)
+	if !ok || e.self.config.Role != RoleAuto {
 		r.isSettled.Store(true)
 		return
 	}
-	if self.Retiring = true; self.Successor != 0 || r.mayName(members, self, withCore(e.driver, (*core.Core).WasLate)) {
+	if self.Retiring = true; self.Successor != 0 || r.mayName(members, self, driver.Read(e.driver, (*core.Core).WasLate)) {
 		self.Successor = next.RunID()
 	}
 	g.SetStanding(self.Standing)
@@ -85,10 +87,10 @@ func (e *election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, s
 	case self.Successor == 0:
 		e.wakeAfter(calmAfter / 4)
 	case next.Candidate:
-	case withCore(e.driver, func(c *core.Core) bool { return c.IsJoining(next.ID) }):
-		e.wakeAfter(coreTick)
+	case driver.Read(e.driver, func(c *core.Core) bool { return c.IsJoining(next.ID) }):
+		e.wakeAfter(driver.Tick)
 	default:
-		e.log.Info("a successor takes over", "peer", next.ID)
+		e.self.log.Info("a successor takes over", "peer", next.ID)
 		r.isSettled.Store(true)
 	}
 }
@@ -98,7 +100,7 @@ func (e *election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, s
 func (e *election) awaitSuccessor(ctx context.Context) {
 	r := &e.retirement
 	defer r.isSettled.Store(true)
-	if e.config.Role != RoleAuto || e.isGateway() || !e.hasCandidate() {
+	if e.self.config.Role != RoleAuto || e.self.isGateway() || !e.peers.View().HasCandidate() {
 		return
 	}
 	wait := successorWait
@@ -108,8 +110,8 @@ func (e *election) awaitSuccessor(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	signal(e.due)
-	if e.poll(ctx, r.isSettled.Load) != nil {
-		e.log.Warn("no successor has taken over, so the other holders get this node's keys", "waited", wait, "took", wait)
+	if e.self.poll(ctx, r.isSettled.Load) != nil {
+		e.self.log.Warn("no successor has taken over, so the other holders get this node's keys", "waited", wait, "took", wait)
 	}
 }
 
@@ -119,23 +121,17 @@ func (e *election) endRetirement() {
 	signal(e.due)
 }
 
-// hasCandidate reports whether another member can become a holder.
-func (d *driver) hasCandidate() bool {
-	v := d.view.Load()
-	return v != nil && slices.ContainsFunc(v.members, func(m *member) bool { return m.peer != nil && m.Candidate && !m.Draining })
-}
-
 // awaitSuccessions makes a new node with RoleAuto wait while holders retire, for successorWait at most. It returns an error only if
 // ctx has ended.
 func (r *readiness) awaitSuccessions(ctx context.Context) error {
-	if r.config.Role != RoleAuto {
+	if r.self.config.Role != RoleAuto {
 		return nil
 	}
 	soon, cancel := context.WithTimeout(ctx, successorWait)
 	defer cancel()
-	_ = r.poll(soon, func() bool { // after that time the node serves anyway
-		v := r.view.Load()
-		return v == nil || !slices.ContainsFunc(v.holding, func(m *member) bool { return m.Retiring })
+	_ = r.self.poll(soon, func() bool { // after that time the node serves anyway
+		v := r.peers.View()
+		return v == nil || !slices.ContainsFunc(v.Holding, func(m *peers.Member) bool { return m.Retiring })
 	})
 	return ctx.Err()
 }

@@ -9,13 +9,22 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/ring"
 )
 
 // A saver saves the node's buckets in Config.State, and loads them when the node starts.
 type saver struct {
-	*driver
+	self    *self
+	guard   *crash.Guard
+	peers   *peers.Directory
+	driver  *driver.Driver
+	store   *bucket.Store
+	journal *journal
+
 	dir      *snapshot.Dir // nil for a node that saves nothing
 	wallTime func() time.Time
 
@@ -81,23 +90,22 @@ const (
 )
 
 // init prepares the saver for Config.State. It may raise d.boot, so it must be called before any other use of d.boot.
-func (s *saver) init(d *driver) error {
-	s.driver, s.dir, s.wallTime = d, d.config.State, time.Now
+func (s *saver) init(node *self, j *journal) error {
+	s.self, s.journal, s.dir, s.wallTime = node, j, node.config.State, time.Now
 	if s.dir == nil {
 		return nil
 	}
-	if d.isGateway() {
+	if s.self.isGateway() {
 		return fmt.Errorf("%w: State: a gateway has no state to persist", ErrConfig)
 	}
 	info := s.dir.Info()
-	if mine := d.config.Ring.String(); info.Ring != "" && info.Ring != mine {
+	if mine := s.self.config.Ring.String(); info.Ring != "" && info.Ring != mine {
 		return fmt.Errorf("%w: State: %s was saved with the ring %q, this node has %q", ErrConfig, s.dir.Path(), info.Ring, mine)
 	}
-	d.boot = max(d.boot, info.Boot+1) // the clock may have been set back since the last run
+	s.self.boot = max(s.self.boot, info.Boot+1) // the clock may have been set back since the last run
 	s.writing, s.hasWritten, s.saveNow = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	s.longJournal.Store(max(info.Bytes, minLongJournal))
-	j := &d.journal
-	j.files, j.isAlways, j.hasRecords = s.dir.Journal(), d.config.StateSyncAlways, make(chan struct{}, 1)
+	j.files, j.isAlways, j.hasRecords = s.dir.Journal(), s.self.config.StateSyncAlways, make(chan struct{}, 1)
 	j.wallTime = func() time.Time { return s.wallTime() }
 	s.status = StateStatus{Dir: s.dir.Path(), Skipped: len(s.dir.Skipped())}
 	return nil
@@ -111,11 +119,11 @@ func (s *saver) stateStatus() *StateStatus {
 	s.statusMu.Lock()
 	status := s.status
 	s.statusMu.Unlock()
-	s.coreMu.Lock()
-	status.Unmerged, status.Founded, status.Awaited = s.core.Unsaved(), s.core.Founded(), s.core.Awaited()
-	s.coreMu.Unlock()
+	s.driver.Inspect(func(c *core.Core) {
+		status.Unmerged, status.Founded, status.Awaited = c.Unsaved(), c.Founded(), c.Awaited()
+	})
 	status.Unknown, status.JournalBytes, status.Unrecorded = len(s.store.UnknownPartitions()), s.journal.files.Size(), s.journal.refused.Load()
-	if err := s.journal.files.Err(); err != nil && s.view.Load() != nil {
+	if err := s.journal.files.Err(); err != nil && s.peers.View() != nil {
 		status.JournalErr = err.Error()
 	}
 	return &status
@@ -126,10 +134,10 @@ func (s *saver) run(ctx context.Context) error {
 	if s.dir == nil {
 		return nil
 	}
-	if err := s.poll(ctx, func() bool { return s.view.Load() != nil }); err != nil {
+	if err := s.self.poll(ctx, func() bool { return s.peers.View() != nil }); err != nil {
 		return err
 	}
-	every, logged := s.config.StateEvery, time.Time{}
+	every, logged := s.self.config.StateEvery, time.Time{}
 	for {
 		s.writing <- struct{}{}
 		pause := max(every-s.took, every/2) // so that saves end StateEvery apart
@@ -144,17 +152,17 @@ func (s *saver) run(ctx context.Context) error {
 		if err := s.journal.files.Err(); err != nil {
 			if spread = 0; time.Since(logged) >= failureLogEvery {
 				logged = time.Now()
-				if v := s.view.Load(); v != nil && v.steppedDown() == s.name {
-					s.log.Error("cannot write the journal, so this node has stepped down until its disk works", "err", err)
+				if v := s.peers.View(); v != nil && v.SteppedDown() == s.self.name {
+					s.self.log.Error("cannot write the journal, so this node has stepped down until its disk works", "err", err)
 				} else {
-					s.log.Error("cannot write the journal: checks with the durability sync follow on_lost until there is room on the disk", "err", err)
+					s.self.log.Error("cannot write the journal: checks with the durability sync follow on_lost until there is room on the disk", "err", err)
 				}
 			}
 		} else if s.journal.files.Size() > s.longJournal.Load() {
 			spread = min(spread, time.Second)
 		}
 		if s.save(ctx, spread, false) != nil { // save logs and counts the error, and the next save tries again
-			_ = s.sleep(ctx, min(every, repairEvery)) // awaitTurn notices the end of ctx
+			_ = s.self.sleep(ctx, min(every, repairEvery)) // awaitTurn notices the end of ctx
 		}
 	}
 }
@@ -207,7 +215,7 @@ func (s *saver) saveLast() error {
 	if s.dir == nil {
 		return nil
 	}
-	s.stepCore(func(c *core.Core, now bucket.Instant) { c.Seal(now) })
+	s.driver.Step(func(c *core.Core, now bucket.Instant) { c.Seal(now) })
 	return s.save(context.Background(), 0, true)
 }
 
@@ -244,14 +252,14 @@ func (s *saver) save(ctx context.Context, spread time.Duration, isLast bool) err
 		s.status.Saved, s.status.Took, s.status.Partitions, s.status.Bytes = s.wallTime(), s.took, info.Partitions, info.Bytes
 		s.statusMu.Unlock()
 		s.longJournal.Store(max(info.Bytes, minLongJournal))
-		s.log.Debug("saved", "partition_count", info.Partitions, "partition", info.Partitions, "took", s.took)
+		s.self.log.Debug("saved", "partition_count", info.Partitions, "partition", info.Partitions, "took", s.took)
 	case ctx.Err() == nil:
 		s.statusMu.Lock()
 		s.status.Failures++
 		s.statusMu.Unlock()
 		if isLast || time.Since(s.logged) >= failureLogEvery {
 			s.logged = time.Now()
-			s.log.Error("cannot save, the buckets that were saved before stay", "err", err)
+			s.self.log.Error("cannot save, the buckets that were saved before stay", "err", err)
 		}
 		return fmt.Errorf("%w: %w", ErrNotSaved, err)
 	}
@@ -269,10 +277,10 @@ func (s *saver) write(head snapshot.Head, save func(*snapshot.Writer) error) (in
 	if head.Journal, err = s.journal.files.Rotate(head); err != nil {
 		return info, err
 	}
-	s.coreMu.Lock()
-	s.core.RecordFleet()
-	s.journal.isDirty.Store(false) // the snapshot has all that was recorded so far
-	s.coreMu.Unlock()
+	s.driver.Inspect(func(c *core.Core) {
+		c.RecordFleet()
+		s.journal.isDirty.Store(false) // the snapshot has all that was recorded so far
+	})
 	_ = s.journal.files.Sync() // after an error the journal keeps its gap, and causes another save
 	return s.dir.Write(head, save)
 }
@@ -287,9 +295,9 @@ func (s *saver) skipSave() {
 
 // head returns the header of a save.
 func (s *saver) head(isLast bool) snapshot.Head {
-	h := snapshot.Head{Ring: s.config.Ring.String(), Boot: s.boot, Written: s.wallTime(), Members: 1}
-	if v := s.view.Load(); v != nil {
-		h.Members = max(len(v.holders()), 1)
+	h := snapshot.Head{Ring: s.self.config.Ring.String(), Boot: s.self.boot, Written: s.wallTime(), Members: 1}
+	if v := s.peers.View(); v != nil {
+		h.Members = max(len(v.Holders()), 1)
 	}
 	if isLast { // if the whole cluster stops, the others may have left a moment ago, and will come back too
 		h.Members = max(h.Members, s.dir.Info().Members)
@@ -298,10 +306,10 @@ func (s *saver) head(isLast bool) snapshot.Head {
 }
 
 func (s *saver) writePartitions(ctx context.Context, w *snapshot.Writer, spread time.Duration) error {
-	count := s.core.Partitions
+	count := s.driver.Partitions()
 	for p := range count {
 		if p%(count/savePauses+1) == 0 && !s.isLeaving.Load() && !s.journal.isFailing() {
-			if err := s.sleep(ctx, spread/savePauses); err != nil {
+			if err := s.self.sleep(ctx, spread/savePauses); err != nil {
 				return err
 			}
 		}
@@ -317,11 +325,11 @@ func (s *saver) writePartitions(ctx context.Context, w *snapshot.Writer, spread 
 
 func (s *saver) writePartition(w *snapshot.Writer, p int) error {
 	var wall time.Time
-	messages := withCore(s.driver, func(c *core.Core) []*core.Message {
+	messages := driver.Read(s.driver, func(c *core.Core) []*core.Message {
 		wall = s.wallTime()
-		return c.SaveMessages(s.now(), ring.Partition(p))
+		return c.SaveMessages(s.self.now(), ring.Partition(p))
 	})
-	if first := s.panicked.Load(); first != nil { // the buckets may be wrong, so the last save stays
+	if first := s.guard.Err(); first != nil { // the buckets may be wrong, so the last save stays
 		return first
 	}
 	if len(messages) == 0 && s.isLeaving.Load() {

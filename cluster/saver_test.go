@@ -10,6 +10,9 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/ring"
 )
@@ -42,17 +45,17 @@ func stateNode(t *testing.T, dir string, wall time.Time) (n *Node, end func()) {
 	}
 	n.saver.wallTime = func() time.Time { return wall }
 	n.saver.load(t.Context())
-	table, err := n.membership.rings.builder.Table([]ring.Member{"a"})
+	v, err := n.peers.NewView(&peers.View{}, []gossip.Member{{ID: "a"}}, "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.stepCore(func(c *core.Core, now bucket.Instant) {
-		c.View(now, core.View{Members: []core.Member{{ID: "a", Boot: n.boot}}, Table: table})
+	n.driver.Step(func(c *core.Core, now bucket.Instant) {
+		c.View(now, core.View{Members: []core.Member{{ID: "a", Boot: n.self.boot}}, Table: v.Table})
 		for range 10 { // a core starts only some of the partitions in one step
 			c.Tick(now)
 		}
 	})
-	if held := n.core.Held(); held != table.Params().Partitions {
+	if held := driver.Read(n.driver, (*core.Core).Held); held != v.Table.Params().Partitions {
 		t.Fatalf("a node alone holds %d partitions", held)
 	}
 	return n, func() { _ = d.Close() }
@@ -66,7 +69,7 @@ func tokens(t *testing.T, n *Node, key, limit string, cost int64) int64 {
 		t.Fatal(err)
 	}
 	p := int(ring.Hash(key) % 16384)
-	d, err := n.store.Take(n.now(), p, &bucket.Request{Key: key, Limit: l, Cost: cost})
+	d, err := n.store.Take(n.self.now(), p, &bucket.Request{Key: key, Limit: l, Cost: cost})
 	if err != nil || cost > 0 && !d.Allowed {
 		t.Fatalf("take %d of %s: %+v, %v", cost, key, d, err)
 	}
@@ -132,8 +135,8 @@ func TestBootRises(t *testing.T) {
 	_ = d.Close()
 	n, end := stateNode(t, dir, time.Now())
 	defer end()
-	if n.boot != ahead+1 || n.hello().Boot != ahead+1 || n.core.Boot != ahead+1 {
-		t.Errorf("boot %d, want %d", n.boot, ahead+1)
+	if n.self.boot != ahead+1 || n.self.hello().Boot != ahead+1 || driver.Read(n.driver, func(c *core.Core) uint64 { return c.Boot }) != ahead+1 {
+		t.Errorf("boot %d, want %d", n.self.boot, ahead+1)
 	}
 }
 
@@ -152,7 +155,7 @@ func TestCannotSave(t *testing.T) {
 		t.Fatal(err)
 	}
 	tokens(t, n, "quota", "quota 100", 10)
-	n.stepCore((*core.Core).Tick)
+	n.driver.Step((*core.Core).Tick)
 	n.saver.save(t.Context(), 0, false)
 	if s := n.saver.stateStatus(); s.Failures != 1 || s.Partitions != 16384 {
 		t.Errorf("status %+v, want one failure and what was saved before", s)
@@ -199,12 +202,12 @@ func BenchmarkState(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	table, err := n.membership.rings.builder.Table([]ring.Member{"a"})
+	v, err := n.peers.NewView(&peers.View{}, []gossip.Member{{ID: "a"}}, "")
 	if err != nil {
 		b.Fatal(err)
 	}
-	n.stepCore(func(c *core.Core, now bucket.Instant) {
-		c.View(now, core.View{Members: []core.Member{{ID: "a", Boot: n.boot}}, Table: table})
+	n.driver.Step(func(c *core.Core, now bucket.Instant) {
+		c.View(now, core.View{Members: []core.Member{{ID: "a", Boot: n.self.boot}}, Table: v.Table})
 		for range 10 { // a core starts only some of the partitions in one step
 			c.Tick(now)
 		}
@@ -213,7 +216,7 @@ func BenchmarkState(b *testing.B) {
 	req := bucket.Request{Limit: bucket.Limit{Tokens: 1, Per: time.Hour, Burst: 1000}, Cost: 3}
 	for i := range keys {
 		req.Key = "tenant/" + time.Duration(i).String()
-		if _, err := n.store.Take(n.now(), int(ring.Hash(req.Key)%16384), &req); err != nil {
+		if _, err := n.store.Take(n.self.now(), int(ring.Hash(req.Key)%16384), &req); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -60,7 +60,7 @@ func BenchmarkCheckBesideSave(b *testing.B) {
 		name   string
 		saves  bool
 		spread time.Duration
-	}{{"Alone", false, 0}, {"Saving", true, n.config.StateEvery / 8}, {"SavingFast", true, 0}} {
+	}{{"Alone", false, 0}, {"Saving", true, n.self.config.StateEvery / 8}, {"SavingFast", true, 0}} {
 		b.Run(c.name, func(b *testing.B) {
 			ctx, stop := context.WithCancel(context.Background())
 			done, saves := make(chan struct{}), 0

@@ -7,6 +7,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/snapshot"
 )
 
@@ -20,7 +21,7 @@ func (s *saver) load(ctx context.Context) {
 	}
 	began, info := time.Now(), s.dir.Info()
 	for _, err := range s.dir.Skipped() {
-		s.log.Error("a file of saved buckets cannot be read, it is skipped", "err", err)
+		s.self.log.Error("a file of saved buckets cannot be read, it is skipped", "err", err)
 	}
 	skipped, err := s.loadFiles(ctx)
 	if ctx.Err() != nil {
@@ -31,16 +32,16 @@ func (s *saver) load(ctx context.Context) {
 	}
 	if err != nil {
 		skipped++
-		s.log.Error("some saved buckets cannot be read, they are skipped", "err", err)
+		s.self.log.Error("some saved buckets cannot be read, they are skipped", "err", err)
 	}
 	upgraded, upgradeErr := s.dir.RecordUpgrade()
 	if upgradeErr != nil {
-		s.log.Error("cannot keep the member count of state from an earlier release", "err", upgradeErr)
+		s.self.log.Error("cannot keep the member count of state from an earlier release", "err", upgradeErr)
 	}
 	beginErr := s.journal.files.Begin(s.head(false))
-	loaded := withCore(s.driver, func(c *core.Core) int {
+	loaded := driver.Read(s.driver, func(c *core.Core) int {
 		if upgraded > 0 {
-			core.UpgradeOf(c).Begin(s.now(), upgraded)
+			core.UpgradeOf(c).Begin(s.self.now(), upgraded)
 		}
 		if info.Members > 1 {
 			c.AwaitOthers()
@@ -61,7 +62,7 @@ func (s *saver) load(ctx context.Context) {
 	s.status.Skipped += skipped
 	s.statusMu.Unlock()
 	if info.Node != "" {
-		s.log.Info("loaded the saved buckets", "partition_count", loaded, "partition", loaded, "took", time.Since(began))
+		s.self.log.Info("loaded the saved buckets", "partition_count", loaded, "partition", loaded, "took", time.Since(began))
 	}
 }
 
@@ -81,14 +82,12 @@ func (s *saver) loadFiles(ctx context.Context) (damaged int, err error) {
 	err = s.dir.Read(func(p snapshot.Part) error { return load(p.Saved, p.Message) })
 	journalErr := s.dir.ReadJournal(load, func(d snapshot.Damage) {
 		if d.IsEnd {
-			s.log.Warn("the end of a journal is torn, as after a loss of power; the rest is loaded", "err", d.Err)
+			s.self.log.Warn("the end of a journal is torn, as after a loss of power; the rest is loaded", "err", d.Err)
 		} else {
 			damaged++
-			s.log.Error("a journal is damaged; its keys are unknown unless another holder has them", "err", d.Err)
+			s.self.log.Error("a journal is damaged; its keys are unknown unless another holder has them", "err", d.Err)
 		}
-		s.coreMu.Lock()
-		defer s.coreMu.Unlock()
-		s.core.LoadDamage(d.IsEnd)
+		s.driver.Inspect(func(c *core.Core) { c.LoadDamage(d.IsEnd) })
 	})
 	return damaged, errors.Join(err, journalErr, invalid)
 }
@@ -96,8 +95,8 @@ func (s *saver) loadFiles(ctx context.Context) (damaged int, err error) {
 // loadMessage passes a saved message to the core. The argument elapsed is the time since the save by the wall clock. If it is
 // negative, it counts as 0.
 func (s *saver) loadMessage(elapsed time.Duration, msg *core.Message) error {
-	s.coreMu.Lock()
-	defer s.coreMu.Unlock()
-	now := s.now()
-	return s.core.Load(now, now-bucket.Instant(min(max(elapsed, 0), maxElapsed)), msg)
+	return driver.Read(s.driver, func(c *core.Core) error {
+		now := s.self.now()
+		return c.Load(now, now-bucket.Instant(min(max(elapsed, 0), maxElapsed)), msg)
+	})
 }

@@ -71,11 +71,11 @@ func (n *Node) runScans(ctx context.Context) error {
 
 // runScan returns the findings of one scan. It leaves out the buckets of a node without a majority, because they may be stale.
 func (n *Node) runScan(ctx context.Context, one *scan) *Findings {
-	l, now := one.lookup, n.now()
+	l, now := one.lookup, n.self.now()
 	ctx, cancel := context.WithTimeout(ctx, one.until.Sub(now))
 	defer cancel()
-	f := &Findings{Partitions: n.core.Partitions}
-	if len(l.Patterns) > 0 && n.core.IsDeciding(now) {
+	f := &Findings{Partitions: n.driver.Partitions()}
+	if len(l.Patterns) > 0 && n.driver.IsDeciding(now) {
 		f.Matches, f.Searched = n.store.Find(ctx, now, l.Patterns, min(l.Most, maxScannedKeys))
 		f.Unknown = len(n.store.UnknownPartitions())
 	}

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"math/rand/v2"
-	"sync/atomic"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -54,7 +53,7 @@ type search struct {
 
 // newSearch returns a search for work that this node can repeat later. It does not wait for a silent holder.
 func (a *asker) newSearch(ctx context.Context) search {
-	s := a.searchAt(ctx, a.now())
+	s := a.searchAt(ctx, a.self.now())
 	s.endSoon()
 	return s
 }
@@ -62,7 +61,7 @@ func (a *asker) newSearch(ctx context.Context) search {
 // searchAt returns a search for a request whose caller waits. It lasts for Config.HolderWait, or for most of the time until ctx
 // ends if that is shorter. The remaining time is kept for the answer.
 func (a *asker) searchAt(ctx context.Context, now bucket.Instant) search {
-	wait := a.config.HolderWait
+	wait := a.self.config.HolderWait
 	if end, ok := ctx.Deadline(); ok {
 		left := time.Until(end)
 		wait = min(wait, left-left/8)
@@ -74,12 +73,12 @@ func (a *asker) searchAt(ctx context.Context, now bucket.Instant) search {
 func (s *search) endSoon() { s.until, s.isPatient = s.movingUntil, false }
 
 // slowWait returns how long an ask waits for a member that is slow but sends something.
-func (a *asker) slowWait() time.Duration { return max(a.config.PeerWait, moveWait) }
+func (a *asker) slowWait() time.Duration { return max(a.self.config.PeerWait, moveWait) }
 
 // setWaits sets the waits of q, which is sent at now as a part of s.
 func (a *asker) setWaits(q *Ask, now bucket.Instant, s *search) {
 	left := max(s.until.Sub(now), 1)
-	q.Wait, q.Most = min(a.config.PeerWait, left), min(a.slowWait(), left)
+	q.Wait, q.Most = min(a.self.config.PeerWait, left), min(a.slowWait(), left)
 	if s.isPatient {
 		q.Patience = left
 	}
@@ -88,19 +87,19 @@ func (a *asker) setWaits(q *Ask, now bucket.Instant, s *search) {
 // pause waits before the next ask of s, and reports whether s goes on. It returns early if a holder may have come back, or if
 // it gets a value from the channel done, which may be nil.
 func (a *asker) pause(ctx context.Context, s *search, done <-chan struct{}) (goesOn, isDone bool) {
-	now := a.now()
+	now := a.self.now()
 	if now >= s.until || ctx.Err() != nil {
 		return false, false
 	}
-	defer a.waiters.count.Add(-1)
-	if a.waiters.count.Add(1) > maxWaiting {
+	defer a.peers.Waiters().Count.Add(-1)
+	if a.peers.Waiters().Count.Add(1) > maxWaiting {
 		a.warnOfWaiters(now)
 		return false, false
 	}
 	if s.wakes == maxWakes {
 		s.woken = nil
 	} else if s.woken == nil {
-		s.woken = a.waiters.next()
+		s.woken = a.peers.Waiters().Next()
 	}
 	least := min(max(now.Sub(s.since)/4, pauseMin), pauseMax)
 	end := s.until
@@ -112,10 +111,10 @@ func (a *asker) pause(ctx context.Context, s *search, done <-chan struct{}) (goe
 	select {
 	case <-timer.C:
 	case <-done:
-		s.since, isDone = a.now(), true
+		s.since, isDone = a.self.now(), true
 	case <-s.woken:
 		s.wakes++
-		s.since, s.woken = max(s.since, a.now()-bucket.Instant(wokenAge)), a.waiters.next()
+		s.since, s.woken = max(s.since, a.self.now()-bucket.Instant(wokenAge)), a.peers.Waiters().Next()
 	case <-ctx.Done():
 		return false, false
 	}
@@ -124,11 +123,11 @@ func (a *asker) pause(ctx context.Context, s *search, done <-chan struct{}) (goe
 
 // awaitHolder is pause for a request without an OnLost rule. It does not wait long at a node that has no majority.
 func (a *asker) awaitHolder(ctx context.Context, s *search) bool {
-	if a.outage.isCertain.Load() {
+	if a.driver.Outage().IsCertain() {
 		s.endSoon()
 	}
 	goesOn, _ := a.pause(ctx, s, nil)
-	return goesOn && a.now() < s.until
+	return goesOn && a.self.now() < s.until
 }
 
 // pauseBriefly waits for a moment. It returns false if the pause would pass the given deadline.
@@ -139,40 +138,15 @@ func (a *asker) pauseBriefly(ctx context.Context, end bucket.Instant) bool {
 // pauseFor is pauseBriefly with a random pause of one to two times the given duration.
 func (a *asker) pauseFor(ctx context.Context, end bucket.Instant, least time.Duration) bool {
 	wait := least + rand.N(least)
-	if a.now()+bucket.Instant(wait) >= end {
+	if a.self.now()+bucket.Instant(wait) >= end {
 		return false
 	}
-	return a.sleep(ctx, wait) == nil
+	return a.self.sleep(ctx, wait) == nil
 }
 
 // warnOfWaiters logs that maxWaiting was reached, once in problemsTick.
 func (a *asker) warnOfWaiters(now bucket.Instant) {
-	if next := a.waiters.nextWarning.Load(); int64(now) >= next && a.waiters.nextWarning.CompareAndSwap(next, int64(now)+int64(problemsTick)) {
-		a.log.Warn("too many checks wait for holders, further ones are answered as undecided", "max_waiting", maxWaiting)
-	}
-}
-
-// waiters are the requests that pause between two asks.
-type waiters struct {
-	count       atomic.Int64
-	nextWarning atomic.Int64
-	woken       atomic.Pointer[chan struct{}] // nil if no request waits for it
-}
-
-// next returns a channel that the next call of wake closes.
-func (w *waiters) next() <-chan struct{} {
-	for {
-		if c := w.woken.Load(); c != nil {
-			return *c
-		}
-		c := make(chan struct{})
-		w.woken.CompareAndSwap(nil, &c)
-	}
-}
-
-// wake ends all pauses, because a holder may have come back or have been replaced.
-func (w *waiters) wake() {
-	if c := w.woken.Swap(nil); c != nil {
-		close(*c)
+	if next := a.peers.Waiters().NextWarning.Load(); int64(now) >= next && a.peers.Waiters().NextWarning.CompareAndSwap(next, int64(now)+int64(problemsTick)) {
+		a.self.log.Warn("too many checks wait for holders, further ones are answered as undecided", "max_waiting", maxWaiting)
 	}
 }

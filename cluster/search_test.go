@@ -125,7 +125,7 @@ func TestMovingPartition(t *testing.T) {
 func TestWaitingIsBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n, _, r := scriptedNode(t, func(_ ring.Member, a *Ask) error { a.Unsent = true; return ErrPeerSilent })
-		n.waiters.count.Store(maxWaiting - 1)
+		n.peers.Waiters().Count.Store(maxWaiting - 1)
 		go func() { _, _ = n.Check(t.Context(), r) }()
 		synctest.Wait()
 		began := time.Now()
@@ -133,7 +133,7 @@ func TestWaitingIsBounded(t *testing.T) {
 			t.Errorf("Check = %+v, %v after %v, want it undecided at once", d, err, time.Since(began))
 		}
 		time.Sleep(6 * time.Second)
-		if got := n.waiters.count.Load(); got != maxWaiting-1 {
+		if got := n.peers.Waiters().Count.Load(); got != maxWaiting-1 {
 			t.Errorf("%d checks count as waiting after both have ended, want %d", got, maxWaiting-1)
 		}
 	})

@@ -10,7 +10,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/gossip"
-	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -22,7 +22,7 @@ type self struct {
 	log    *slog.Logger
 	base   time.Time // wall time of Instant 0
 	clock  *clock.Clock
-	asks   sync.Pool // of *Ask
+	events *telemetry.Events
 	pulse  pulse
 
 	ready   chan struct{} // closed when the node serves and the others know it
@@ -101,15 +101,10 @@ func (s *self) poll(ctx context.Context, isDone func() bool) error {
 	return nil
 }
 
-// newAsk returns an empty Ask.
-func (s *self) newAsk(op Op) *Ask {
-	a := s.asks.Get().(*Ask)
-	protocol.Clear(a, op)
-	return a
-}
-
-// releaseAsk returns an ask to the pool of newAsk. The ask must be done, and nothing may use it any more.
-func (s *self) releaseAsk(a *Ask) {
-	clear(a.Checks)
-	s.asks.Put(a)
+// signal sends on the channel without blocking. It does nothing if a signal is already pending.
+func signal(to chan struct{}) {
+	select {
+	case to <- struct{}{}:
+	default:
+	}
 }

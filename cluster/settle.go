@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -24,7 +25,7 @@ import (
 // Settled. The caller may repeat these settlements. Settle takes at most MaxChecks settlements. Other errors wrap ErrNotReady,
 // an error of bucket.Settlement.Check, or ctx's error.
 func (n *Node) Settle(ctx context.Context, s ...bucket.Settlement) (_ []bucket.Settled, err error) {
-	defer n.catch(&err)
+	defer n.guard.Catch(&err)
 	if len(s) > MaxChecks {
 		return nil, fmt.Errorf("%w: %d settlements in one call, expected at most %d", bucket.ErrConflict, len(s), MaxChecks)
 	}
@@ -34,7 +35,7 @@ func (n *Node) Settle(ctx context.Context, s ...bucket.Settlement) (_ []bucket.S
 		}
 	}
 	ours := n.fallback.shares.Settle(s) // before the holders are asked, because a charge may be on its way to them
-	search := n.searchAt(ctx, n.now())
+	search := n.asker.searchAt(ctx, n.self.now())
 	if ours != nil && !slices.ContainsFunc(ours, func(s bucket.Settled) bool { return !s.Known }) {
 		search.endSoon()
 	}
@@ -59,14 +60,14 @@ func (c *charger) settleAtHolders(ctx context.Context, search search, s ...bucke
 		b.left[i] = i
 	}
 	for len(b.left) > 0 {
-		v := c.view.Load()
+		v := c.peers.View()
 		if v == nil {
 			return b.answers, ErrNotReady
 		}
-		if err := b.settleOnce(ctx, v, min(c.now()+bucket.Instant(c.slowWait()), search.until)); err != nil {
+		if err := b.settleOnce(ctx, v, min(c.self.now()+bucket.Instant(c.asker.slowWait()), search.until)); err != nil {
 			return b.answers, err
 		}
-		if len(b.left) > 0 && !c.awaitHolder(ctx, &search) {
+		if len(b.left) > 0 && !c.asker.awaitHolder(ctx, &search) {
 			if ctx.Err() != nil {
 				return b.answers, ctx.Err()
 			}
@@ -74,14 +75,14 @@ func (c *charger) settleAtHolders(ctx context.Context, search search, s ...bucke
 		}
 	}
 	if len(b.dropped) > 0 {
-		c.awaitDropped(ctx, b.dropped...)
+		c.holder.awaitDropped(ctx, b.dropped...)
 	}
 	return b.answers, nil
 }
 
 // settlements is the state of one call of settleAtHolders.
 type settlements struct {
-	*charger
+	charger  *charger
 	all      []bucket.Settlement
 	answers  []bucket.Settled
 	left     []int               // the settlements that are not done yet, as indexes into the field all
@@ -98,13 +99,13 @@ type settlementGroup struct {
 }
 
 // settleOnce sends the remaining settlements to their holders, as far as this node knows them. Unanswered ones stay in b.left.
-func (b *settlements) settleOnce(ctx context.Context, v *view, end bucket.Instant) error {
+func (b *settlements) settleOnce(ctx context.Context, v *peers.View, end bucket.Instant) error {
 	var groups []*settlementGroup
 	type place struct{ to, partition int }
 	byPlace := make(map[place]*settlementGroup)
 	for _, i := range b.left {
-		p := v.table.Partition(ring.Hash(b.all[i].Key))
-		at := place{b.holderIndex(v, p), anyPartition}
+		p := v.Table.Partition(ring.Hash(b.all[i].Key))
+		at := place{b.charger.driver.HolderIndex(v, p), anyPartition}
 		if b.isApart { // a member refuses a whole group if it lacks one of the partitions
 			at.partition = int(p)
 		}
@@ -128,53 +129,53 @@ func (b *settlements) settleOnce(ctx context.Context, v *view, end bucket.Instan
 }
 
 // sendAsk asks the member of g to settle.
-func (b *settlements) sendAsk(v *view, g *settlementGroup, end bucket.Instant) {
-	m := v.members[g.to]
-	if m.peer == nil {
+func (b *settlements) sendAsk(v *peers.View, g *settlementGroup, end bucket.Instant) {
+	m := v.Members[g.to]
+	if m.Conn == nil {
 		return
 	}
-	now := b.now()
-	g.ask = b.newAsk(OpSettle)
-	g.ask.Epoch, g.ask.Wait, g.ask.Most = v.table.Epoch(), b.config.PeerWait, max(end.Sub(now), 1)
+	now := b.charger.self.now()
+	g.ask = b.charger.peers.NewAsk(OpSettle)
+	g.ask.Epoch, g.ask.Wait, g.ask.Most = v.Table.Epoch(), b.charger.self.config.PeerWait, max(end.Sub(now), 1)
 	for _, i := range g.of {
 		s := &b.all[i]
 		g.ask.Checks = append(g.ask.Checks, Check{
-			Partition: v.table.Partition(ring.Hash(s.Key)),
+			Partition: v.Table.Partition(ring.Hash(s.Key)),
 			Request:   bucket.Request{Key: s.Key, ID: s.ID, Cost: s.Cost, Reserve: s.Renew},
 		})
 	}
-	m.peer.Ask(g.ask)
+	m.Conn.Ask(g.ask)
 }
 
 // awaitAnswer records the answers of g's member. It returns an error if a settlement is invalid, or ctx's error.
-func (b *settlements) awaitAnswer(ctx context.Context, v *view, g *settlementGroup, end bucket.Instant) error {
+func (b *settlements) awaitAnswer(ctx context.Context, v *peers.View, g *settlementGroup, end bucket.Instant) error {
 	if g.ask == nil {
 		return b.settleOwn(ctx, v, g, end)
 	}
 	if err := awaitAsk(ctx, g.ask); err != nil {
 		return err // the transport still uses the ask
 	}
-	defer b.releaseAsk(g.ask)
-	m := v.members[g.to]
+	defer b.charger.peers.ReleaseAsk(g.ask)
+	m := v.Members[g.to]
 	if err := g.ask.Err; err != nil {
-		b.onPeerError(m, err)
-		if b.isGone(m, err) {
-			b.onExit(m.ID, g.ask)
+		b.charger.peers.OnError(m, err)
+		if b.charger.asker.isGone(m, err) {
+			b.charger.asker.onExit(m.ID, g.ask)
 		}
 		b.left = append(b.left, g.of...)
 		return nil
 	}
-	m.onAnswer()
+	m.OnAnswer()
 	switch g.ask.Answer.Status {
 	case Decided:
 		for k, i := range g.of {
 			b.answers[i] = g.ask.Checks[k].Settled
 			if g.ask.Answer.Denying && b.answers[i].Charged < b.answers[i].Reserved {
-				b.dropped = append(b.dropped, b.forgetDenials(g.ask.Checks[k].Partition, b.all[i].Key))
+				b.dropped = append(b.dropped, b.charger.holder.forgetDenials(g.ask.Checks[k].Partition, b.all[i].Key))
 			}
 		}
 	case NotHolder:
-		b.onNotHolder(m.ID, g.ask, b.previous[g.of[0]])
+		b.charger.asker.onNotHolder(m.ID, g.ask, b.previous[g.of[0]])
 		if b.previous == nil {
 			b.previous = make(map[int]ring.Member)
 		}
@@ -188,16 +189,16 @@ func (b *settlements) awaitAnswer(ctx context.Context, v *view, g *settlementGro
 
 // settleOwn settles the settlements of g in this node's own store. If this node does not hold a key, or its heir is late, the
 // settlement stays in b.left. It waits for replicas until end at most.
-func (b *settlements) settleOwn(ctx context.Context, v *view, g *settlementGroup, end bucket.Instant) error {
+func (b *settlements) settleOwn(ctx context.Context, v *peers.View, g *settlementGroup, end bucket.Instant) error {
 	var replicas []replica
 	outcomes := make(map[int]*bucket.Decision) // of the replicas, by settlement
-	now := b.now()
+	now := b.charger.self.now()
 	for _, i := range g.of {
 		s := &b.all[i]
-		p, err := v.table.Partition(ring.Hash(s.Key)), bucket.ErrMoved
-		if b.core.Decides(now) {
+		p, err := v.Table.Partition(ring.Hash(s.Key)), bucket.ErrMoved
+		if b.charger.driver.Decides(now) {
 			var dropped <-chan struct{}
-			b.answers[i], dropped, err = b.settleHere(now, p, s)
+			b.answers[i], dropped, err = b.charger.holder.settleHere(now, p, s)
 			if dropped != nil {
 				b.dropped = append(b.dropped, dropped)
 			}
@@ -209,13 +210,13 @@ func (b *settlements) settleOwn(ctx context.Context, v *view, g *settlementGroup
 			return err
 		default:
 			var outcome *bucket.Decision
-			if replicas, outcome = b.addSettled(replicas, p, s, end); outcome != nil {
+			if replicas, outcome = b.charger.holder.addSettled(replicas, p, s, end); outcome != nil {
 				outcomes[i] = outcome
 			}
 		}
 	}
 	if len(replicas) > 0 {
-		b.replicateAll(ctx, replicas)
+		b.charger.holder.replicateAll(ctx, replicas)
 	}
 	for _, i := range g.of {
 		if d := outcomes[i]; d != nil && d.Degraded {

@@ -8,6 +8,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -103,66 +104,66 @@ func (s Status) Trouble() string {
 
 // Status returns the present status. Most of it is empty before the node is ready.
 func (n *Node) Status() Status {
-	defer n.catch(nil)
+	defer n.guard.Catch(nil)
 	s := Status{
-		Node: n.name, Role: RoleHolder, Label: n.config.Label, Ring: n.config.Ring.String(), Degraded: n.fallback.decided.Load(),
+		Node: n.self.name, Role: RoleHolder, Label: n.self.config.Label, Ring: n.self.config.Ring.String(), Degraded: n.fallback.decided.Load(),
 		Policy: telemetry.PolicyHash(n.policy.Load()), Policies: 1,
 		Repeated: n.denials.repeated.Load(), Leased: n.borrower.Checks(),
 	}
-	if n.isGateway() {
+	if n.self.isGateway() {
 		s.Role = RoleGateway
 	}
-	if first := n.panicked.Load(); first != nil {
+	if first := n.guard.Err(); first != nil {
 		s.Problems = []string{first.Error()}
 		return s
 	}
 	stats := n.store.Stats()
 	s.Keys, s.Evicted, s.Reservations, s.Shared = stats.Keys, stats.Evicted, stats.Reservations, stats.Shared
 	s.QuotasDropped, s.QuotasRefused = n.fullStore.dropped.count.Load(), n.fullStore.refused.count.Load()
-	if started := n.startTime(); !started.IsZero() {
+	if started := n.self.startTime(); !started.IsZero() {
 		s.Uptime = time.Since(started)
 	}
 	s.State, s.Ledger, s.Problems = n.saver.stateStatus(), n.ledger.store.status(), n.readiness.problems()
 	s.UnknownPartitions = n.unknownInFleet()
-	for _, run := range withCore(&n.driver, func(c *core.Core) []core.Run { return c.AbsentHolders(n.now()) }) {
+	for _, run := range driver.Read(n.driver, func(c *core.Core) []core.Run { return c.AbsentHolders(n.self.now()) }) {
 		s.Missing = append(s.Missing, run.ID)
 	}
-	s.Holders, s.Joining = int(n.outage.majority.Load()), n.outage.isJoining.Load()
-	if v := n.view.Load(); v != nil {
-		s.SteppedDown = v.steppedDown()
+	s.Holders, s.Joining = int(n.driver.Outage().Majority()), n.driver.Outage().IsJoining()
+	if v := n.peers.View(); v != nil {
+		s.SteppedDown = v.SteppedDown()
 	}
-	s.Impaired = impairment(withCore(&n.driver, func(*core.Core) core.Health { return n.stepDown.health }), s.SteppedDown == n.name, n.core.IsDeciding(n.now()))
-	s.Warnings = s.warnings(n.core.Partitions)
+	s.Impaired = impairment(n.driver.Health(), s.SteppedDown == n.self.name, n.driver.IsDeciding(n.self.now()))
+	s.Warnings = s.warnings(n.driver.Partitions())
 	addJoinWarnings(&s, n)
 	n.ledger.store.addProblems(&s)
-	if rejected := n.config.RejectedReload; rejected != nil {
+	if rejected := n.self.config.RejectedReload; rejected != nil {
 		if s.RejectedReload = rejected(); s.RejectedReload != "" {
 			s.Warnings = append(s.Warnings, s.RejectedReload)
 		}
 	}
-	v := n.view.Load()
+	v := n.peers.View()
 	if v == nil {
 		return s
 	}
-	s.Ready = n.hasServed() && !n.leaving.Load() && len(s.Problems) == 0
-	s.Epoch = fmt.Sprintf("%016x", v.table.Epoch())
-	held := withCore(&n.driver, func(c *core.Core) [2]int { return [2]int{c.Held(), c.Wants()} })
+	s.Ready = n.self.hasServed() && !n.self.leaving.Load() && len(s.Problems) == 0
+	s.Epoch = fmt.Sprintf("%016x", v.Table.Epoch())
+	held := driver.Read(n.driver, func(c *core.Core) [2]int { return [2]int{c.Held(), c.Wants()} })
 	s.Partitions, s.Wanted = held[0], held[1]
-	now := n.now()
-	s.Deciding = n.core.IsDeciding(now)
-	if start, ok := n.outage.start(); ok && (s.SteppedDown != n.name || n.outage.isCertain.Load()) { // otherwise it forwards all checks
+	now := n.self.now()
+	s.Deciding = n.driver.IsDeciding(now)
+	if start, ok := n.driver.Outage().Start(); ok && (s.SteppedDown != n.self.name || n.driver.Outage().IsCertain()) { // otherwise it forwards all checks
 		s.Outage = max(now.Sub(start), 1)
 	}
 	policies, refusals := map[uint64]bool{}, n.readiness.refusals()
-	for i, m := range v.members {
+	for i, m := range v.Members {
 		targets := 0
-		if at, ok := v.table.Index(m.ID); ok {
-			targets = v.table.Count(at)
+		if at, ok := v.Table.Index(m.ID); ok {
+			targets = v.Table.Count(at)
 		}
 		policies[m.Policy] = true
 		s.Members = append(s.Members, MemberStatus{
 			ID: m.ID, Role: roleOf(m.Member), Peer: m.Member.Peer, Gossip: m.Gossip, Clients: m.Clients, Partitions: targets,
-			Policy: telemetry.PolicyHash(m.Policy), Refusal: refusals[m.ID].Why, Domain: m.Domain, Zone: m.Zone, Draining: m.Draining, Self: i == v.self,
+			Policy: telemetry.PolicyHash(m.Policy), Refusal: refusals[m.ID].Why, Domain: m.Domain, Zone: m.Zone, Draining: m.Draining, Self: i == v.Self,
 		})
 	}
 	s.Policies = len(policies)
@@ -192,23 +193,23 @@ type Borrowed struct {
 // Stats returns the node's counts. It looks at all partitions and leases, which takes some 100 us: do not call it for each
 // request. After a panic in the node all counts are 0.
 func (n *Node) Stats() Stats {
-	defer n.catch(nil)
-	if n.panicked.Load() != nil {
+	defer n.guard.Catch(nil)
+	if n.guard.Err() != nil {
 		return Stats{}
 	}
-	now := n.now()
+	now := n.self.now()
 	s := Stats{
 		Buckets: n.store.Stats(), Replicas: n.replicas.Stats(), Lent: n.store.Loans(now), Unrefunded: n.refunds.countFailures(),
 	}
 	s.Borrowed.Keys, s.Borrowed.Tokens = n.borrower.Tokens(now)
 	s.MaxKeys, s.MaxReservations = n.store.Most()
-	if g := n.openGossip(); g != nil {
+	if g := n.self.openGossip(); g != nil {
 		s.Gossip = g.Health()
 	}
-	if v := n.view.Load(); v != nil && len(v.table.Members()) > 0 {
-		s.Ring = v.table.Params().Partitions
+	if v := n.peers.View(); v != nil && len(v.Table.Members()) > 0 {
+		s.Ring = v.Table.Params().Partitions
 	}
-	s.Partitions = withCore(&n.driver, func(c *core.Core) core.Standing { return c.Standing(now) })
+	s.Partitions = driver.Read(n.driver, func(c *core.Core) core.Standing { return c.Standing(now) })
 	return s
 }
 
@@ -224,19 +225,19 @@ type Place struct {
 // Where returns the place of key. It returns ErrNotReady, or an error that wraps bucket.ErrKey. It takes about a millisecond, so
 // do not call it for each request.
 func (n *Node) Where(key string) (_ Place, err error) {
-	defer n.catch(&err)
-	v := n.view.Load()
+	defer n.guard.Catch(&err)
+	v := n.peers.View()
 	if v == nil {
 		return Place{}, ErrNotReady
 	}
 	if err := bucket.CheckKey(key); err != nil {
 		return Place{}, err
 	}
-	p := v.table.Partition(ring.Hash(key))
-	target := v.table.Target(p)
+	p := v.Table.Partition(ring.Hash(key))
+	target := v.Table.Target(p)
 	place := Place{Partition: p, Target: target}
-	place.Holder, place.Term = n.core.Route(p)
-	heirs, err := n.membership.heirRings.heirsOf(v, v.member(target))
+	place.Holder, place.Term = n.driver.Route(p)
+	heirs, err := n.peers.HeirsOf(v, v.Member(target))
 	if err != nil {
 		return Place{}, err
 	}
@@ -249,13 +250,30 @@ func (n *Node) Where(key string) (_ Place, err error) {
 // Targets returns the members of the ring, and for each partition the index of its target among them. It is nil before the node
 // has joined. The caller owns both slices.
 func (n *Node) Targets() (members []ring.Member, targets []uint16) {
-	v := n.view.Load()
+	v := n.peers.View()
 	if v == nil {
 		return nil, nil
 	}
-	targets = make([]uint16, n.core.Partitions)
+	targets = make([]uint16, n.driver.Partitions())
 	for p := range targets {
-		targets[p] = uint16(max(v.table.TargetIndex(ring.Partition(p)), 0))
+		targets[p] = uint16(max(v.Table.TargetIndex(ring.Partition(p)), 0))
 	}
-	return slices.Clone(v.table.Members()), targets
+	return slices.Clone(v.Table.Members()), targets
+}
+
+// impairment returns Status.Impaired.
+func impairment(h core.Health, hasSteppedDown, isHeard bool) string {
+	switch {
+	case h.DiskFailed && hasSteppedDown:
+		return "the node has stepped down because its state directory cannot be written; check the disk"
+	case h.DiskFailed:
+		return "the state directory cannot be written; check the disk"
+	case hasSteppedDown && len(h.Unreachable) > 0:
+		return fmt.Sprintf("the node has stepped down because its link to %v is broken; check the network and firewalls", h.Unreachable)
+	case hasSteppedDown && !isHeard:
+		return "the node has stepped down because no other holder reaches its peer port; check firewalls, --advertise-peer and certificates"
+	case hasSteppedDown:
+		return "the node has stepped down, and returns by itself once its disk works and all holders have reached its peer port for a while"
+	}
+	return ""
 }

@@ -20,16 +20,16 @@ func (j *jointCheck) needsReplica(g *group) bool {
 // takeOwn decides on g, this node's own group, in its store. If the decisions need replicas, it waits for them. It returns an
 // error if a request is invalid, or if ctx has ended during that wait.
 func (j *jointCheck) takeOwn(ctx context.Context, g *group) error {
-	now := j.now()
-	mustWait := func(i int) bool { return !j.fallback.mayTake(now, j.partition(i), &j.reqs[i].Limit) }
-	if g.state = stateOpen; !j.core.Decides(now) || slices.ContainsFunc(g.reqs, mustWait) {
+	now := j.checker.self.now()
+	mustWait := func(i int) bool { return !j.checker.fallback.mayTake(now, j.partition(i), &j.reqs[i].Limit) }
+	if g.state = stateOpen; !j.checker.driver.Decides(now) || slices.ContainsFunc(g.reqs, mustWait) {
 		return nil
 	}
 	if j.needsReplica(g) || j.hasUndecided(g) {
 		j.openHold(g)
 	}
 	items := j.ownItems(g)
-	holds, err := j.holder.takeHeld(now, takenID{j.name, g.hold}, items)
+	holds, err := j.checker.holder.takeHeld(now, takenID{j.checker.self.name, g.hold}, items)
 	if err != nil {
 		if j.closeHold(g); errors.Is(err, bucket.ErrMoved) {
 			return nil
@@ -40,16 +40,16 @@ func (j *jointCheck) takeOwn(ctx context.Context, g *group) error {
 	var replicas []replica
 	for i := range items {
 		it := &items[i]
-		it.Decision.Node = string(j.name)
+		it.Decision.Node = string(j.checker.self.name)
 		if needsReplica(OpTake, it.Request, &it.Decision) {
-			replicas = append(replicas, replica{part: ring.Partition(it.Partition), req: it.Request, d: &it.Decision, end: min(now+bucket.Instant(j.slowWait()), j.search.until)})
+			replicas = append(replicas, replica{part: ring.Partition(it.Partition), req: it.Request, d: &it.Decision, end: min(now+bucket.Instant(j.checker.asker.slowWait()), j.search.until)})
 		}
 	}
 	j.copyOwnDecisions(g, items)
-	if j.onDecisions(g, j.holder.ticketForAll(now, items, j.search.tickets[j.name])); g.state != stateTaken || len(replicas) == 0 {
+	if j.onDecisions(g, j.checker.holder.ticketForAll(now, items, j.search.tickets[j.checker.self.name])); g.state != stateTaken || len(replicas) == 0 {
 		return nil
 	}
-	j.holder.replicateAll(ctx, replicas)
+	j.checker.holder.replicateAll(ctx, replicas)
 	j.copyOwnDecisions(g, items)
 	j.onDecisions(g, 0)
 	return ctx.Err()
@@ -92,11 +92,11 @@ type leasedRequest struct {
 // because only the holder compares their limits.
 func (j *jointCheck) spendLease(i int, h uint64) bool {
 	r := &j.reqs[i]
-	l := j.borrower.Find(h, r.Key)
+	l := j.checker.borrower.Find(h, r.Key)
 	if l == nil || j.hasKeyTwice(r.Key) {
 		return false
 	}
-	hold, ok := j.borrower.Hold(j.now(), l, r, &j.decisions[i])
+	hold, ok := j.checker.borrower.Hold(j.checker.self.now(), l, r, &j.decisions[i])
 	if ok {
 		j.leased = append(j.leased, leasedRequest{i, hold})
 	}

@@ -60,21 +60,21 @@ type counts struct {
 // Decisions returns how many checks the node has answered, by the source of the decision.
 func (n *Node) Decisions() Decisions {
 	return Decisions{
-		Here: n.counts.here.Sum(), Asked: n.counts.asked.Sum(), Degraded: n.fallback.outcomes.Sum(), Peers: n.counts.peers.Sum(),
+		Here: n.checker.counts.here.Sum(), Asked: n.checker.counts.asked.Sum(), Degraded: n.fallback.outcomes.Sum(), Peers: n.checker.counts.peers.Sum(),
 		Lease:  Count{Allowed: n.borrower.Checks()},
 		Denial: Count{Denied: n.denials.repeated.Load()},
 	}
 }
 
 // Events returns the events that the node keeps, up to 1,024 of them, the oldest first. It does not block.
-func (n *Node) Events() []Event { return n.events.All() }
+func (n *Node) Events() []Event { return n.self.events.All() }
 
 // AddThreshold records an event of the kind EventThreshold. A gateway calls it. It does not block.
 func (n *Node) AddThreshold(t telemetry.Threshold) {
-	n.events.Add(Event{Kind: EventThreshold, Threshold: &t})
+	n.self.events.Add(Event{Kind: EventThreshold, Threshold: &t})
 }
 
 // Follow returns a follower of the node's events. The argument back is the number of past events that the follower reads first.
 // With 0 it begins with the next event. The node does not wait for a slow follower: one that is more than 1,024 events behind
 // loses the oldest.
-func (n *Node) Follow(back int) *Follower { return n.events.Follow(back) }
+func (n *Node) Follow(back int) *Follower { return n.self.events.Follow(back) }

@@ -6,29 +6,30 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/ring"
 )
 
-// runCore makes the core tick until ctx ends, and then waits for the goroutines of spawn. It ticks every coreTick while there is
+// runCore makes the core tick until ctx ends, and then waits for the goroutines of Guard.Go. It ticks every driver.Tick while there is
 // work, and otherwise when the next beat is due.
 func (n *Node) runCore(ctx context.Context) error {
-	defer n.awaitSpawned()
-	tick := time.NewTimer(coreTick)
+	defer n.guard.Close()
+	tick := time.NewTimer(driver.Tick)
 	defer tick.Stop()
 	hasTold := false
-	for next := time.Now().Add(coreTick); ; {
+	for next := time.Now().Add(driver.Tick); ; {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-n.woken:
-			if soon := time.Now().Add(coreTick); soon.Before(next) {
+		case <-n.driver.Woken():
+			if soon := time.Now().Add(driver.Tick); soon.Before(next) {
 				next = soon
-				tick.Reset(coreTick)
+				tick.Reset(driver.Tick)
 			}
 		case <-tick.C:
 			began := time.Now()
 			rest := n.tickCore(&hasTold)
-			n.pulse.onTick(began, rest)
+			n.self.pulse.onTick(began, rest)
 			next = began.Add(rest)
 			tick.Reset(time.Until(next))
 		}
@@ -38,27 +39,18 @@ func (n *Node) runCore(ctx context.Context) error {
 // tickCore does the core's periodic work, and returns the time until the next call. hasTold records whether this node has told
 // the others that each partition has had a holder.
 func (n *Node) tickCore(hasTold *bool) (rest time.Duration) {
-	isAllHeld := false
-	n.stepCore(func(c *core.Core, now bucket.Instant) {
-		if c.IsLate(now) {
-			n.denials.onPause(now)
-		}
-		c.Tick(now)
-		n.stepDown.update(c, now, core.Health{DiskFailed: n.journal.isFailing() || n.voterFile.isFailing.Load(), Unreachable: n.detector.Unreachable()})
-		n.updateOutage(c, now)
-		isAllHeld = !n.isGateway() && c.AllHeld()
-		rest = c.Rest(now)
-	})
+	health := core.Health{DiskFailed: n.journal.isFailing() || n.voterFile.isFailing.Load(), Unreachable: n.detector.Unreachable()}
+	rest, isAllHeld := n.driver.Tick(health, n.denials.onPause)
 	if isAllHeld && !*hasTold {
 		*hasTold = true
-		if g := n.openGossip(); g != nil {
+		if g := n.self.openGossip(); g != nil {
 			g.SetAllHeld() // gossip passes it on to members that join later
 		}
 	}
 	n.borrower.RenewDue()
-	isFlushed := n.events.Flush(n.isGateway() || n.outage.isJoining.Load() || n.core.IsDeciding(n.now()))
-	if !isFlushed || n.borrower.Count() > 0 || !*hasTold && !n.isGateway() {
-		return min(rest, coreTick)
+	isFlushed := n.self.events.Flush(n.self.isGateway() || n.driver.Outage().IsJoining() || n.driver.IsDeciding(n.self.now()))
+	if !isFlushed || n.borrower.Count() > 0 || !*hasTold && !n.self.isGateway() {
+		return min(rest, driver.Tick)
 	}
 	return rest
 }
@@ -77,39 +69,39 @@ func (n *Node) runSweeps(ctx context.Context) error {
 	tick := time.NewTimer(sweepTick)
 	defer tick.Stop()
 	var fired <-chan struct{} // nil while the timer runs
-	for epoch := n.base; ; {
+	for epoch := n.self.base; ; {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-tick.C:
 		case <-fired:
 		}
-		n.sweep(n.now())
+		n.sweep(n.self.now())
 		epoch = n.followWallClock(epoch)
 		if fired = nil; n.store.Stats().Keys+n.replicas.Stats().Keys > 0 {
 			tick.Reset(sweepTick)
 		} else {
-			fired = n.pulse.next()
+			fired = n.self.pulse.next()
 		}
 	}
 }
 
 // sweep drops some full buckets, expired reservations and other memory that is not needed any more.
 func (n *Node) sweep(now bucket.Instant) {
-	each := n.core.Partitions/int(sweepTime/sweepTick) + 1
+	each := n.driver.Partitions()/int(sweepTime/sweepTick) + 1
 	n.store.Sweep(now, each)
 	if n.store.Expire(now) > 0 {
-		n.core.Stir()
+		n.driver.Stir()
 	}
 	n.replicas.Expire(now)
 	n.replicas.Sweep(now, each)
-	n.fallback.shares.Sweep(now, func(p ring.Partition) bucket.Instant { return n.lostSince(now, p) })
+	n.fallback.shares.Sweep(now, func(p ring.Partition) bucket.Instant { return n.driver.LostSince(now, p) })
 	n.holder.taken.sweep(now)
 	n.holder.held.sweep(now)
-	n.refunds.review(now, bucket.Instant(n.silence.Load()), n.core.Route)
+	n.refunds.review(now, n.peers.LastSilence(), n.driver.Route)
 	n.hot.Update(now, n.store)
 	n.traffic.Update(now)
-	n.watches.Sweep(now)
+	n.checker.watches.Sweep(now)
 	n.logFullStore(now)
 }
 
@@ -124,14 +116,14 @@ func (n *Node) followWallClock(epoch time.Time) time.Time {
 	n.store.SetEpoch(is)
 	n.replicas.SetEpoch(is)
 	n.fallback.shares.SetEpoch(is)
-	n.log.Info("wall clock was set", "step", step, "took", step)
+	n.self.log.Info("wall clock was set", "step", step, "took", step)
 	return is
 }
 
 // wallEpoch returns the wall time of Instant 0. isSure is false if reading both clocks took too long, because this goroutine had
 // to wait for a processor.
 func (n *Node) wallEpoch() (at time.Time, isSure bool) {
-	before := n.now()
+	before := n.self.now()
 	wall := time.Now().Round(0)
-	return wall.Add(-time.Duration(before)), n.now().Sub(before) < clockStep/4
+	return wall.Add(-time.Duration(before)), n.self.now().Sub(before) < clockStep/4
 }

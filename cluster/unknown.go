@@ -7,6 +7,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -16,7 +17,7 @@ import (
 // It asks all members. If a holder does not answer, the error wraps ErrPeerSilent, and the others have done their part. Other errors
 // wrap ErrNotReady.
 func (n *Node) BeginAnew(ctx context.Context) (partitions int, err error) {
-	defer n.catch(&err)
+	defer n.guard.Catch(&err)
 	reports, err := n.Reports(ctx, func(ring.Member) Question { return Question{BeginAnew: true} })
 	for i := range reports {
 		r := &reports[i]
@@ -28,10 +29,10 @@ func (n *Node) BeginAnew(ctx context.Context) (partitions int, err error) {
 }
 
 // beginAnew is this node's part of BeginAnew.
-func (d *driver) beginAnew() (partitions int) {
-	d.stepCore(func(c *core.Core, now bucket.Instant) { partitions = c.BeginAnew(now) })
-	if d.hearUnknown(0); partitions > 0 {
-		d.log.Warn("lost spending is given up, its keys begin anew", "partition_count", partitions)
+func (n *Node) beginAnew() (partitions int) {
+	n.driver.Step(func(c *core.Core, now bucket.Instant) { partitions = c.BeginAnew(now) })
+	if n.hearUnknown(0); partitions > 0 {
+		n.self.log.Warn("lost spending is given up, its keys begin anew", "partition_count", partitions)
 	}
 	return partitions
 }
@@ -53,7 +54,7 @@ func (n *Node) watchUnknown(ctx context.Context) error {
 		logged               time.Time
 	)
 	for s.dir != nil {
-		if err := s.sleep(ctx, unknownTick); err != nil {
+		if err := s.self.sleep(ctx, unknownTick); err != nil {
 			return err
 		}
 		status := s.stateStatus()
@@ -61,16 +62,16 @@ func (n *Node) watchUnknown(ctx context.Context) error {
 			total = n.announceUnknown(ctx, max(total, status.Unknown))
 		}
 		if len(status.Awaited) > 0 && len(status.Awaited) != awaited {
-			s.log.Warn("this node's files name other holders, and it decides nothing until a majority is back; "+
+			s.self.log.Warn("this node's files name other holders, and it decides nothing until a majority is back; "+
 				"if they are gone for good, run: noria members forget NAME", "peer", status.Awaited)
 		}
 		switch awaited = len(status.Awaited); {
 		case status.Unknown > 0 && (total != last || time.Since(logged) >= remindEvery):
 			logged = time.Now()
-			s.log.Error("the spending of some keys is unknown; start the nodes that have it, or run: noria state begin-anew",
-				"partition_count", total, "percent_of_keys", 100*float64(total)/float64(s.core.Partitions))
+			s.self.log.Error("the spending of some keys is unknown; start the nodes that have it, or run: noria state begin-anew",
+				"partition_count", total, "percent_of_keys", 100*float64(total)/float64(s.driver.Partitions()))
 		case status.Unknown == 0 && last > 0:
-			s.log.Info("this node holds no more keys whose spending is unknown")
+			s.self.log.Info("this node holds no more keys whose spending is unknown")
 		}
 		if status.Unknown == 0 {
 			total = 0
@@ -89,9 +90,9 @@ type unknownCount struct {
 // announceUnknown passes the last total of unknown partitions to all members, and returns the present one. Their reports also
 // show when all state of an earlier release is back: see core.Upgrade.
 func (n *Node) announceUnknown(ctx context.Context, last int) (total int) {
-	v, upgraded := n.view.Load(), []int(nil)
+	v, upgraded := n.peers.View(), []int(nil)
 	reports, _ := n.Reports(ctx, func(id ring.Member) Question { // without a view there are none
-		return Question{Unknown: last, Upgraded: v != nil && v.member(id) != nil && v.member(id).VoterSets}
+		return Question{Unknown: last, Upgraded: v != nil && v.Member(id) != nil && v.Member(id).VoterSets}
 	})
 	for i := range reports {
 		if total += reports[i].Unknown; reports[i].Upgraded > 0 {
@@ -99,19 +100,19 @@ func (n *Node) announceUnknown(ctx context.Context, last int) (total int) {
 		}
 	}
 	if len(upgraded) > 0 {
-		n.stepCore(func(c *core.Core, now bucket.Instant) { core.UpgradeOf(c).Finish(now, upgraded) })
+		n.driver.Step(func(c *core.Core, now bucket.Instant) { core.UpgradeOf(c).Finish(now, upgraded) })
 	}
 	return total
 }
 
 // hearUnknown records an announced total, or 0 after BeginAnew.
-func (d *driver) hearUnknown(partitions int) {
-	d.unknown.Store(&unknownCount{min(partitions, d.core.Partitions), d.now() + bucket.Instant(unknownTick*3/2)})
+func (n *Node) hearUnknown(partitions int) {
+	n.unknown.Store(&unknownCount{min(partitions, n.driver.Partitions()), n.self.now() + bucket.Instant(unknownTick*3/2)})
 }
 
 // unknownInFleet returns the number of unknown partitions in the fleet. It is a few seconds old.
-func (d *driver) unknownInFleet() int {
-	if c := d.unknown.Load(); c != nil && d.now() < c.until {
+func (n *Node) unknownInFleet() int {
+	if c := n.unknown.Load(); c != nil && n.self.now() < c.until {
 		return c.partitions
 	}
 	return 0
@@ -138,7 +139,7 @@ func (s Status) warnings(partitions int) (lines []string) {
 		lines = append(lines, fmt.Sprintf("this node's persisted state lists other holders, and it is waiting for a quorum: %v", s.State.Awaited))
 	} else if len(s.Missing) > 1 || len(s.Missing) == 1 && s.Missing[0] != s.SteppedDown {
 		lines = append(lines, fmt.Sprintf("holders are missing: %v; any usage they recorded without this node counts only after they return; "+
-			`start them, or see "noria members"`, s.Missing[:min(len(s.Missing), maxNames)]))
+			`start them, or see "noria members"`, s.Missing[:min(len(s.Missing), peers.MaxNames)]))
 	}
 	if s.State.JournalErr != "" && s.SteppedDown == s.Node {
 		lines = append(lines, "the journal cannot be written: "+s.State.JournalErr)

@@ -65,14 +65,14 @@ func (f *voterFile) run(ctx context.Context, onSaved func(seq uint64)) error {
 const twoVotersWarning = "budgets need three nodes: with two, a failure can stop all decisions or cause a split brain"
 
 // warnOfTwoVoters logs once if the cluster has had two voters for a minute, which is longer than a rolling restart takes for a node.
-func (f *voterFile) warnOfTwoVoters(ctx context.Context, p *pulse, voters *atomic.Int64) error {
+func (f *voterFile) warnOfTwoVoters(ctx context.Context, p *pulse, voters func() int64) error {
 	for since := time.Now(); f.dir != nil; {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-p.next():
 		}
-		if voters.Load() != 2 {
+		if voters() != 2 {
 			since = time.Now()
 		} else if time.Since(since) >= time.Minute {
 			f.log.Warn(twoVotersWarning)

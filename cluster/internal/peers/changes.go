@@ -1,4 +1,4 @@
-package cluster
+package peers
 
 import (
 	"github.com/noriahq/noria/cluster/gossip"
@@ -7,20 +7,20 @@ import (
 )
 
 // A change is a member that differs between two views. The field was is nil if it has joined, and the field is if it is gone.
-type change struct{ was, is *member }
+type change struct{ was, is *Member }
 
-// changes has the members that differ between two views, in order of their IDs. In a large fleet these are few of all.
-type changes []change
+// Changes has the members that differ between two views, in order of their IDs. In a large fleet these are few of all.
+type Changes []change
 
-// changesTo returns the members that differ between v and the next view.
-func (v *view) changesTo(next *view) (all changes) {
-	for was, is := range pairs.ByID(v.gossiped, next.gossiped) {
+// ChangesTo returns the members that differ between v and the next view.
+func (v *View) ChangesTo(next *View) (all Changes) {
+	for was, is := range pairs.ByID(v.Gossiped, next.Gossiped) {
 		var c change
 		if was >= 0 {
-			c.was = v.members[was]
+			c.was = v.Members[was]
 		}
 		if is >= 0 {
-			c.is = next.members[is]
+			c.is = next.Members[is]
 		}
 		if c.was != c.is {
 			all = append(all, c)
@@ -29,33 +29,33 @@ func (v *view) changesTo(next *view) (all changes) {
 	return all
 }
 
-// isPartOf reports whether all members of v are among the given ones, and have not changed. These are sorted by ID.
-func (v *view) isPartOf(members []gossip.Member) bool {
-	for was, is := range pairs.ByID(v.gossiped, members) {
-		if was >= 0 && (is < 0 || v.gossiped[was] != members[is]) {
+// IsPartOf reports whether all members of v are among the given ones, and have not changed. These are sorted by ID.
+func (v *View) IsPartOf(members []gossip.Member) bool {
+	for was, is := range pairs.ByID(v.Gossiped, members) {
+		if was >= 0 && (is < 0 || v.Gossiped[was] != members[is]) {
 			return false
 		}
 	}
 	return true
 }
 
-// closeUnused closes those connections of the old view that the new one does not use.
-func (all changes) closeUnused() {
+// CloseUnused closes those connections of the old view that the new one does not use.
+func (all Changes) CloseUnused() {
 	for _, c := range all {
-		if c.was != nil && c.was.peer != nil && (c.is == nil || c.is.peer != c.was.peer) {
-			c.was.peer.Close()
+		if c.was != nil && c.was.Conn != nil && (c.is == nil || c.is.Conn != c.was.Conn) {
+			c.was.Conn.Close()
 		}
 	}
 }
 
-// maxNames is how many members one line of the log names.
-const maxNames = 20
+// MaxNames is how many members one line of the log names.
+const MaxNames = 20
 
-// logAttrs returns the names of the members by their kind of change, as attributes for the log.
-func (all changes) logAttrs() (attrs []any) {
+// LogAttrs returns the names of the members by their kind of change, as attributes for the log.
+func (all Changes) LogAttrs() (attrs []any) {
 	names := map[string][]ring.Member{}
 	for _, c := range all {
-		if key, id := c.describe(); len(names[key]) < maxNames {
+		if key, id := c.describe(); len(names[key]) < MaxNames {
 			names[key] = append(names[key], id)
 		}
 	}

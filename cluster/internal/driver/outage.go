@@ -1,0 +1,68 @@
+package driver
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core"
+)
+
+// An Outage is a time in which a node has no holder for any key. At a holder it lasts until more than half of the holders hear
+// the node. At a gateway it lasts until the node sees more than half of them.
+type Outage struct {
+	since    atomic.Int64 // the Instant at which the outage began, plus 1; 0 if there is none
+	majority atomic.Int64
+
+	isJoining, isHalved, isCertain atomic.Bool
+}
+
+const (
+	// certainAfter is how long an outage lasts before a node is certain of it. A fleet that is starved of processors for a
+	// moment gets its majority back within that time.
+	certainAfter = time.Second
+)
+
+// updateOutage records whether an outage has begun or ended. The caller holds mu.
+func (d *Driver) updateOutage(c *core.Core, now bucket.Instant) {
+	o, v := &d.outage, d.config.Peers.View()
+	decides := c.IsDeciding(now)
+	if d.config.IsGateway() {
+		decides = v == nil || 2*len(v.Voters(c)) > c.Size() || c.Size() == 0 && len(v.Holders()) > 0
+	}
+	o.isJoining.Store(!c.IsAdmitted())
+	o.majority.Store(int64(c.Size()))
+	o.isHalved.Store(!decides && c.Halved(now))
+	if decides {
+		o.since.Store(0)
+	} else {
+		o.since.CompareAndSwap(0, int64(now)+1)
+	}
+	start, isOut := o.Start()
+	isCertain := isOut && v != nil && now.Sub(start) >= certainAfter && v.LacksMajority(c, now)
+	if o.isCertain.Swap(isCertain) != isCertain {
+		d.config.Peers.Waiters().Wake()
+	}
+}
+
+// Start returns when the outage began, and whether there is one.
+func (o *Outage) Start() (bucket.Instant, bool) {
+	at := o.since.Load()
+	return bucket.Instant(at - 1), at != 0
+}
+
+// Majority returns the number of holders that count. More than half of them are needed.
+func (o *Outage) Majority() int64 { return o.majority.Load() }
+
+// IsJoining reports whether this node waits for its admission.
+func (o *Outage) IsJoining() bool { return o.isJoining.Load() }
+
+// IsHalved reports whether this node sees exactly half of the holders, so that the other half does not decide either.
+func (o *Outage) IsHalved() bool { return o.isHalved.Load() }
+
+// IsCertain reports whether this node knows that it has no quorum, so that checks need not wait. It is false at a node that
+// stalled and is about to get its quorum back.
+func (o *Outage) IsCertain() bool { return o.isCertain.Load() }
+
+// Outage returns the node's outage, which d keeps up to date.
+func (d *Driver) Outage() *Outage { return &d.outage }

@@ -1,0 +1,165 @@
+package peers
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/ring"
+)
+
+// A View is the membership at one time, with the table of the partitions that each member should hold. A view never changes. When
+// the membership changes, there is a new view.
+type View struct {
+	Table    *ring.Table                 // the ring of the holders that should have partitions
+	seats    map[ring.Member]ring.Member // the seat of each member of table
+	Down     ring.Member                 // the holder that has stepped down, or ""
+	Heirs    *ring.Table                 // the ring of this node's heirs; nil if it has none
+	Members  []*Member                   // all living members, in order of their ids
+	Gossiped []gossip.Member             // the same as gossip describes them; comparing two of these lists follows no pointers
+	Holding  []*Member                   // those of members that are not gateways
+	Self     int                         // index of this node in members
+	Since    bucket.Instant              // when this node made it
+}
+
+// Member returns the member with the given id, or nil if there is none.
+func (v *View) Member(id ring.Member) *Member {
+	i := v.Index(id)
+	if i < 0 {
+		return nil
+	}
+	return v.Members[i]
+}
+
+// Index returns the index of the member with the given id, or -1 if there is none.
+func (v *View) Index(id ring.Member) int {
+	i, ok := slices.BinarySearchFunc(v.Members, id, func(m *Member, id ring.Member) int { return cmp.Compare(m.ID, id) })
+	if !ok {
+		return -1
+	}
+	return i
+}
+
+// Add appends m, whose ID is larger than those of the other members, while v is being made.
+func (v *View) Add(m *Member, is *gossip.Member) {
+	v.Members, v.Gossiped = append(v.Members, m), append(v.Gossiped, *is)
+	if !is.Gateway {
+		v.Holding = append(v.Holding, m)
+	}
+}
+
+// Holders returns the members that may hold partitions. The caller owns the result.
+func (v *View) Holders() []*Member { return slices.Clone(v.Holding) }
+
+// LongestLag returns the longest time that the transport allows a member for round trips, or 0 if it does not measure them. v may
+// be nil.
+func (v *View) LongestLag() (longest time.Duration) {
+	if v == nil {
+		return 0
+	}
+	for _, m := range v.Members {
+		if p, ok := m.Conn.(interface{ Lag() time.Duration }); ok {
+			longest = max(longest, p.Lag())
+		}
+	}
+	return longest
+}
+
+// HasAll reports whether all the given members are in v.
+func (v *View) HasAll(members []gossip.Member) bool {
+	return !slices.ContainsFunc(members, func(m gossip.Member) bool { return v.Member(m.ID) == nil })
+}
+
+// ForCore returns v in the form that a core takes.
+func (v *View) ForCore() core.View {
+	w := core.View{Table: v.Table, Heirs: v.Heirs, Members: make([]core.Member, len(v.Gossiped))}
+	for i := range v.Gossiped {
+		m := &v.Gossiped[i]
+		w.Finishing = w.Finishing || i == v.Self && m.Finishing
+		w.Members[i] = core.Member{ID: m.ID, Boot: m.Boot, Draining: m.Draining, Gateway: m.Gateway, Legacy: m.Protocol < 7, Unnumbered: !m.VoterSets}
+	}
+	return w
+}
+
+// SteppedDown returns the holder that is off the ring because it has stepped down, or "".
+func (v *View) SteppedDown() ring.Member {
+	if _, isNeeded := v.seats[v.Down]; isNeeded {
+		return ""
+	}
+	return v.Down
+}
+
+// withoutSeat returns the seats without that of id, unless a partition would then have no heir. That member's vote would
+// let the last holder confirm changes that a later quorum lacks.
+func withoutSeat(seats map[ring.Member]ring.Member, id ring.Member) map[ring.Member]ring.Member {
+	if _, ok := seats[id]; ok && len(seats) > 2 {
+		seats = maps.Clone(seats)
+		delete(seats, id)
+	}
+	return seats
+}
+
+// HasThird reports whether there is a member besides a and b.
+func (v *View) HasThird(a, b ring.Member) bool {
+	for _, m := range v.Members {
+		if m.ID != a && m.ID != b {
+			return true
+		}
+	}
+	return false
+}
+
+// HasCandidate reports whether another member can become a holder. v may be nil.
+func (v *View) HasCandidate() bool {
+	return v != nil && slices.ContainsFunc(v.Members, func(m *Member) bool { return m.Conn != nil && m.Candidate && !m.Draining })
+}
+
+// HasOtherHolder reports whether another member is a holder or can become one, and is not leaving. v may be nil.
+func (v *View) HasOtherHolder() bool {
+	return v != nil && slices.ContainsFunc(v.Members, func(m *Member) bool { return m.Conn != nil && !m.Draining && (!m.Gateway || m.Candidate) })
+}
+
+// SilentHolders returns the first names of the holders that are still members, but do not answer. v may be nil.
+func (v *View) SilentHolders() (ids []ring.Member) {
+	if v == nil {
+		return nil
+	}
+	for _, m := range v.Holders() {
+		if m.IsSilent() && len(ids) < MaxNames {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
+// silentFor is how long a member has to be silent before an outage counts it as unreachable.
+const silentFor = 250 * time.Millisecond
+
+// LacksMajority reports whether at most half of the members that count are reachable.
+func (v *View) LacksMajority(c *core.Core, now bucket.Instant) bool {
+	if c.Size() == 0 && !c.IsAdmitted() { // no member has answered this node yet
+		// Candidates count: if all holders have crashed, they are about to hold too.
+		mayHold := slices.DeleteFunc(slices.Clone(v.Members), func(m *Member) bool { return m.Gateway && !m.Candidate })
+		return countReachable(mayHold, now) <= 1
+	}
+	return 2*countReachable(v.Voters(c), now) <= c.Size()
+}
+
+// Voters returns the holders that count for the majority at c.
+func (v *View) Voters(c *core.Core) []*Member {
+	return slices.DeleteFunc(v.Holders(), func(m *Member) bool { return c.IsJoining(m.ID) })
+}
+
+// countReachable returns how many of the members have not been silent for silentFor.
+func countReachable(members []*Member, now bucket.Instant) (count int) {
+	for _, m := range members {
+		if now.Sub(m.LostSince(now)) < silentFor {
+			count++
+		}
+	}
+	return count
+}

@@ -1,0 +1,122 @@
+package cluster
+
+import (
+	"fmt"
+	"math"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/borrow"
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/members"
+	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/share"
+	"github.com/noriahq/noria/ring"
+)
+
+// openPeers makes the directory of the members.
+func (n *Node) openPeers(params ring.Params) (err error) {
+	n.chargeNow = make(chan struct{}, 1)
+	n.peers, err = peers.New(peers.Config{
+		Self: n.self.name, Ring: params, Transport: n.self.config.Transport, Now: n.self.now,
+		OnConnect: func(m *gossip.Member) { n.detector.OnConnect(m) },
+		OnError: func(m *gossip.Member, err error) {
+			n.driver.Stir()            // the next tick finds out whether this is an outage
+			n.detector.OnError(m, err) // finds out whether the process has exited, or the link is broken
+		},
+		OnAnswer: func(m *gossip.Member) {
+			n.detector.OnAnswer(m)
+			signal(n.chargeNow)
+		},
+	})
+	return err
+}
+
+// openCore makes the stores and the core. isSaving is true if the node saves its buckets.
+func (n *Node) openCore(partitions int, isSaving bool) error {
+	c := n.self.config
+	newStore := func(maxKeys, limitKeys int) (*bucket.Store, error) {
+		store, err := bucket.NewStore(bucket.StoreConfig{
+			Partitions: partitions, MaxKeys: maxKeys, LimitKeys: limitKeys, MaxReservations: c.MaxReservations, Epoch: n.self.base,
+			OnQuotaDropped: n.fullStore.dropped.add, OnQuotaRefused: n.fullStore.refused.add,
+		})
+		if err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrConfig, err)
+		}
+		return store, nil
+	}
+	var err error
+	if n.store, err = newStore(c.MaxKeys, c.LimitKeys); err != nil {
+		return err
+	}
+	// While heirs change, or if failure domains are uneven, a node is the heir of two holders.
+	maxKeys, _ := n.store.Most()
+	if n.replicas, err = newStore(2*min(maxKeys, math.MaxInt/2), 0); err != nil {
+		return err
+	}
+	config := core.Config{
+		Self: n.self.name, Boot: n.self.boot, Gateway: n.self.isGateway(), Store: n.store, Replicas: n.replicas, Partitions: partitions,
+		Founder: !c.hasSeeds() || c.Alone, Fence: c.Fence, Forget: c.ForgetAfter, Pace: c.MoveRate,
+		AwaitCharges: true, Encodes: true, Pause: c.PeerWait,
+	}
+	if isSaving {
+		config.Epoch, config.Journal = n.self.base, n.journal.record
+		config.Voters, config.SaveVoters = n.voterFile.open(c.State, n.self.log), n.voterFile.save
+		config.NewSaved = func() *bucket.Store {
+			saved, _ := newStore(3*min(maxKeys, math.MaxInt/3), 0) // for buckets and replicas; the other stores have shown that it cannot fail
+			return saved
+		}
+		config.Saved = config.NewSaved()
+	}
+	n.driver, err = driver.New(driver.Config{
+		Core: config, Peers: n.peers, Guard: n.guard, Events: n.self.events, Clock: n.self.clock, Log: n.self.log, IsGateway: n.self.isGateway,
+	})
+	return err
+}
+
+// connectRequestPath makes the parts that serve requests, and gives each the parts that it uses.
+func (n *Node) connectRequestPath() {
+	maxKeys, _ := n.store.Most()
+	shares := share.New(n.self.base, maxKeys)
+	n.asker = asker{self: &n.self, peers: n.peers, driver: n.driver}
+	n.asker.lastHold.Store(n.self.boot) // above every Ask.Hold of earlier runs, which other nodes may still remember
+	n.borrower = borrow.New(lender{&n.asker}, n.hot)
+
+	n.denials = denials{self: &n.self, peers: n.peers, driver: n.driver, hot: n.hot}
+
+	n.fallback = fallback{self: &n.self, guard: n.guard, driver: n.driver, chargeNow: n.chargeNow, shares: shares, charges: make(chan struct{}, 1)}
+	n.holder = holder{
+		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, store: n.store, journal: &n.journal, asker: &n.asker,
+		chargeNow: n.chargeNow, denials: &n.denials, fallback: &n.fallback, refunds: &n.refunds,
+	}
+	n.holder.taken.init()
+	n.refunds = refunds{self: &n.self, peers: n.peers, driver: n.driver, asker: &n.asker, holder: &n.holder, wake: make(chan struct{}, 1)}
+	n.charger = charger{
+		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, asker: &n.asker, holder: &n.holder, fallback: &n.fallback,
+		chargeNow: n.chargeNow, shares: shares,
+	}
+	n.driver.OnTakeovers = n.charger.onTakeovers
+	n.checker = checker{
+		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, store: n.store, journal: &n.journal, asker: &n.asker,
+		holder: &n.holder, borrower: n.borrower, denials: &n.denials, fallback: &n.fallback, refunds: &n.refunds,
+	}
+}
+
+// connectMembership makes the parts that join the cluster and share its state.
+func (n *Node) connectMembership() {
+	c := &n.self.config
+	n.detector = members.NewDetector(members.DetectorConfig{
+		Self: n.self.name, Transport: c.Transport, Core: n.driver, Find: c.FindSeeds, Pulse: n.self.pulse.next, Log: n.self.log,
+	})
+	n.membership = membership{
+		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, asker: &n.asker, detector: n.detector, joiner: newJoiner(n),
+		election: election{self: &n.self, peers: n.peers, driver: n.driver, store: n.store, due: make(chan struct{}, 1)},
+	}
+	n.readiness = readiness{self: &n.self, peers: n.peers, driver: n.driver, election: &n.membership.election, ledger: &n.ledger}
+
+	n.ledger = ledgerSync{self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver}
+	n.ledger.init(n.readiness.problems)
+	n.saver.guard, n.saver.peers, n.saver.driver, n.saver.store = n.guard, n.peers, n.driver, n.store
+	n.scans.init()
+}
