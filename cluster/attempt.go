@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -177,7 +178,7 @@ func (j *jointCheck) isDenied(k int) bool {
 func (j *jointCheck) restoreRetryAfters() {
 	for k := range j.decisions {
 		if d := &j.decisions[k]; d.TooLate && d.RetryAfter != bucket.Never {
-			d.RetryAfter = max(d.RetryAfter-(longestDelay(&j.original[k])-longestDelay(&j.reqs[k])), 1)
+			d.RetryAfter = max(d.RetryAfter-(denials.LongestDelay(&j.original[k])-denials.LongestDelay(&j.reqs[k])), 1)
 		}
 	}
 }

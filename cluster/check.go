@@ -10,6 +10,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/telemetry"
@@ -28,7 +29,7 @@ type checker struct {
 
 	holder   *holder
 	borrower *borrow.Borrower
-	denials  *denials
+	denials  *denials.Cache
 	fallback *fallback
 	refunds  *refunds
 	counts   counts
@@ -123,7 +124,7 @@ func onlyDecision(d *bucket.Decision) func(bucket.Decisions, error) error {
 // A cached denial that has just expired lets one caller ask the holder again, while the others wait here for its answer. If it is
 // this caller's turn, decideAlone returns that denial, and the caller passes it on with its ask. If mayWait is false, decideAlone
 // does not wait, and leaves such a request undecided.
-func (c *checker) decideAlone(ctx context.Context, h uint64, r *bucket.Request, d *bucket.Decision, mayWait bool) (isDecided bool, turn *denial, err error) {
+func (c *checker) decideAlone(ctx context.Context, h uint64, r *bucket.Request, d *bucket.Decision, mayWait bool) (isDecided bool, turn *denials.Denial, err error) {
 	if l := c.borrower.Find(h, r.Key); l != nil {
 		if c.borrower.Spend(c.self.now(), l, r, d) {
 			return true, nil, nil
@@ -136,8 +137,8 @@ func (c *checker) decideAlone(ctx context.Context, h uint64, r *bucket.Request, 
 		*d = bucket.Denial([]bucket.Request{*r})[0]
 		return true, nil, nil
 	}
-	if c.denials.find(h, r) != nil {
-		*d, isDecided, turn = c.denials.repeatDenial(ctx, h, r, c.asker.searchAt(ctx, c.self.now()).until, !mayWait)
+	if c.denials.Find(h, r) != nil {
+		*d, isDecided, turn = c.denials.Repeat(ctx, h, r, c.asker.searchAt(ctx, c.self.now()).until, !mayWait)
 	}
 	return isDecided, turn, nil
 }
@@ -163,7 +164,7 @@ func (c *checker) takeHere(p ring.Partition, r *bucket.Request, d *bucket.Decisi
 type askedCheck struct {
 	hash       uint64 // of the key
 	part       ring.Partition
-	turn       *denial // the denial that decideAlone returned, or nil
+	turn       *denials.Denial // the denial that decideAlone returned, or nil
 	to         *peers.Member
 	ask        *Ask
 	sent       bucket.Instant
@@ -184,7 +185,7 @@ func (c *checker) onCallerGone(k *askedCheck, err error) error {
 	if k.onEnd != nil {
 		k.onEnd(Decided, err)
 	}
-	c.denials.passTurn(k.turn)
+	c.denials.PassTurn(k.turn)
 	return err
 }
 
@@ -202,11 +203,11 @@ func (c *checker) readDecision(k *askedCheck, req *bucket.Request, d *bucket.Dec
 	*d = a.Checks[0].Decision
 	d.Node = string(a.Answer.Holder)
 	c.counts.asked.Add(d.Allowed)
-	next := c.denials.newDenial(k.sent, k.part, req, d, &a.Answer)
+	next := c.denials.FromAnswer(k.sent, k.part, req, d, &a.Answer)
 	c.peers.ReleaseAsk(a)
 	c.recordDemand(k.sent, k.hash, k.part, req, d)
 	if k.turn != nil || next != nil {
-		c.denials.onAnswer(k.hash, req.Key, k.sent, k.turn, next, d.Remaining)
+		c.denials.OnAnswer(k.hash, req.Key, k.sent, k.turn, next, d.Remaining)
 	}
 	c.recordWatched(k.hash, req, d)
 	return true
@@ -326,7 +327,7 @@ func (n *Node) Reset(ctx context.Context, key string) (err error) {
 			return nil
 		}
 		if !errors.Is(err, errSelf) {
-			n.denials.forget(n.self.now(), key)
+			n.denials.Forget(n.self.now(), key)
 			return err
 		}
 		n.peers.ReleaseAsk(a)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -44,7 +45,7 @@ func (c *checker) checkAll(ctx context.Context, reqs []bucket.Request, s *search
 		began := c.asker.searchAt(ctx, c.self.now())
 		s = &began
 	}
-	ds, turn := c.denials.repeatAny(ctx, reqs, s.until)
+	ds, turn := c.denials.RepeatAny(ctx, reqs, s.until)
 	if ds != nil {
 		c.countAll(reqs, ds)
 		return ds, nil
@@ -54,7 +55,7 @@ func (c *checker) checkAll(ctx context.Context, reqs []bucket.Request, s *search
 
 // decideJointly makes attempts at j until one decides, and releases j. It counts the decisions. The argument turn is the expired
 // denial that has given the caller its turn to ask, or nil.
-func (c *checker) decideJointly(ctx context.Context, j *jointCheck, turn *denial) (bucket.Decisions, error) {
+func (c *checker) decideJointly(ctx context.Context, j *jointCheck, turn *denials.Denial) (bucket.Decisions, error) {
 	defer j.release()
 	for {
 		again, err := j.attempt(ctx)
@@ -62,7 +63,7 @@ func (c *checker) decideJointly(ctx context.Context, j *jointCheck, turn *denial
 			err = ErrNotReady
 		}
 		if err != nil {
-			c.denials.passTurn(turn)
+			c.denials.PassTurn(turn)
 			return nil, err
 		}
 		if !again {
@@ -139,8 +140,7 @@ func (j *jointCheck) recordDemands() {
 }
 
 // cacheDenials caches the denials from other members, and ends the given turn.
-func (j *jointCheck) cacheDenials(turn *denial) {
-	denials := j.checker.denials
+func (j *jointCheck) cacheDenials(turn *denials.Denial) {
 	for i := range j.groups {
 		g := &j.groups[i]
 		if g.ask == nil || g.state != stateDenied && g.state != stateTaken {
@@ -148,26 +148,26 @@ func (j *jointCheck) cacheDenials(turn *denial) {
 		}
 		for _, k := range g.reqs {
 			r, d := &j.reqs[k], &j.decisions[k]
-			isTurn := turn != nil && turn.key == r.Key
+			isTurn := turn != nil && turn.Key() == r.Key
 			if !isTurn && d.Allowed || j.hasKeyTwice(r.Key) {
 				continue
 			}
 			h := ring.Hash(r.Key)
-			var next *denial
+			var next *denials.Denial
 			if !d.Allowed {
-				next = denials.newDenial(g.sent, j.partition(k), r, d, &g.ask.Answer)
+				next = j.checker.denials.FromAnswer(g.sent, j.partition(k), r, d, &g.ask.Answer)
 			}
 			if isTurn {
-				denials.onAnswer(h, r.Key, g.sent, turn, next, d.Remaining)
+				j.checker.denials.OnAnswer(h, r.Key, g.sent, turn, next, d.Remaining)
 				turn = nil
 				continue
 			}
-			denials.onAnswer(h, r.Key, g.sent, nil, next, 0)
+			j.checker.denials.OnAnswer(h, r.Key, g.sent, nil, next, 0)
 		}
 	}
 	if j.hasState(stateDenied) { // another limit has denied
-		denials.passTurn(turn)
+		j.checker.denials.PassTurn(turn)
 		return
 	}
-	denials.releaseTurn(turn)
+	j.checker.denials.ReleaseTurn(turn)
 }

@@ -96,7 +96,7 @@ func (r *round) decide(ctx context.Context, checks []*SingleCheck) (later []*Sin
 		}
 		r.keys = append(r.keys, h)
 		k := askedCheck{hash: h, part: v.Table.Partition(h), sent: began}
-		if k.to = r.checker.driver.HolderOf(k.part); !k.to.IsHealthyPeer() || needsHold(&c.Request) || r.checker.denials.find(h, &c.Request) != nil {
+		if k.to = r.checker.driver.HolderOf(k.part); !k.to.IsHealthyPeer() || needsHold(&c.Request) || r.checker.denials.Find(h, &c.Request) != nil {
 			r.goCheck(ctx, c, k, s) // a denial found here has expired: one caller asks, and others wait
 			continue
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -80,7 +81,7 @@ func TestDenialRepeated(t *testing.T) {
 	})
 }
 
-// If a denial never expires, the node still asks the holder again after a while. The table of denials never grows.
+// If a denial never expires, the node still asks the holder again after a while.
 func TestDenialsBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return denies(a, to, bucket.Never) })
@@ -92,24 +93,9 @@ func TestDenialsBounded(t *testing.T) {
 		if s.asks() != 1 {
 			t.Errorf("the holder was asked %d times, want once", s.asks())
 		}
-		time.Sleep(maxRepeat)
+		time.Sleep(denials.MaxRepeat)
 		if n.Check(t.Context(), r); s.asks() != 2 {
-			t.Errorf("the holder was asked %d times after %v, want twice", s.asks(), maxRepeat)
-		}
-		for i := range 2 * denialSets * denialWays {
-			key := fmt.Sprint(i)
-			n.denials.put(ring.Hash(key), key, &denial{key: key, until: n.self.now()}, nil, n.self.now())
-		}
-		kept, sets := 0, n.denials.sets.Load()
-		for i := range sets {
-			for k := range sets[i].ways {
-				if sets[i].ways[k].Load() != nil {
-					kept++
-				}
-			}
-		}
-		if most := denialSets * denialWays; kept > most || kept < most/2 {
-			t.Errorf("%d denials are kept, want at most %d, and many", kept, most)
+			t.Errorf("the holder was asked %d times after %v, want twice", s.asks(), denials.MaxRepeat)
 		}
 	})
 }
@@ -172,7 +158,7 @@ func TestDenialTurnPasses(t *testing.T) {
 		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return denies(a, to, 100*time.Millisecond) })
 		n.Check(t.Context(), r)
 		time.Sleep(100 * time.Millisecond)
-		_, _, turn := n.denials.repeatDenial(t.Context(), ring.Hash(r.Key), &r, n.self.now()+bucket.Instant(time.Second), false)
+		_, _, turn := n.denials.Repeat(t.Context(), ring.Hash(r.Key), &r, n.self.now()+bucket.Instant(time.Second), false)
 		if turn == nil {
 			t.Fatal("there is no turn, though no caller asks")
 		}
@@ -187,7 +173,7 @@ func TestDenialTurnPasses(t *testing.T) {
 		go n.Check(gone, r)
 		synctest.Wait()
 		cancel()
-		n.denials.passTurn(turn)
+		n.denials.PassTurn(turn)
 		first, second := <-got, <-got
 		if first.Allowed || second.Allowed || s.asks() > 3 {
 			t.Errorf("%+v and %+v after %d asks, want two denials", first, second, s.asks())
@@ -202,7 +188,7 @@ func TestDenialWaitEnds(t *testing.T) {
 		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return denies(a, to, 100*time.Millisecond) })
 		n.Check(t.Context(), r)
 		time.Sleep(100 * time.Millisecond)
-		if _, _, turn := n.denials.repeatDenial(t.Context(), ring.Hash(r.Key), &r, n.self.now()+bucket.Instant(time.Second), false); turn == nil {
+		if _, _, turn := n.denials.Repeat(t.Context(), ring.Hash(r.Key), &r, n.self.now()+bucket.Instant(time.Second), false); turn == nil {
 			t.Fatal("there is no turn, though no caller asks") // the test keeps this turn and never passes it on
 		}
 		for _, most := range []time.Duration{n.self.config.PeerWait, 20 * time.Millisecond} {
@@ -295,32 +281,4 @@ func TestRefundIsTold(t *testing.T) {
 			t.Errorf("told %q, want %q", told, want)
 		}
 	})
-}
-
-// The cache is safe for concurrent use.
-func TestDenialsConcurrent(t *testing.T) {
-	n, _, r := scriptedNode(t, nil)
-	table := n.peers.View().Table
-	var all sync.WaitGroup
-	for i := range 4 {
-		all.Go(func() {
-			r := r
-			for k := range 2000 {
-				r.Key = fmt.Sprint(k % 5)
-				h, now := ring.Hash(r.Key), n.self.now()
-				e := &denial{key: r.Key, limit: r.Limit, cost: 1, table: table, until: now + bucket.Instant(i), renewed: make(chan struct{})}
-				switch (k + i) % 3 {
-				case 0:
-					n.denials.put(h, r.Key, e, nil, now)
-				case 1:
-					n.denials.forget(now, r.Key)
-				default:
-					if got := n.denials.find(h, &r); got != nil && got.key != r.Key {
-						t.Errorf("found %q for %q", got.key, r.Key)
-					}
-				}
-			}
-		})
-	}
-	all.Wait()
 }

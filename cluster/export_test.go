@@ -5,17 +5,18 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/denials"
 )
 
 // The bugs that PlantDenials plants.
 const (
-	DenyLong  = denyLong
-	DenyKept  = denyKept
-	DenyMoved = denyMoved
+	DenyLong  = denials.DenyLong
+	DenyKept  = denials.DenyKept
+	DenyMoved = denials.DenyMoved
 )
 
 // PlantDenials plants a bug in n's cached denials.
-func (n *Node) PlantDenials(bug int) { n.denials.plant = bug }
+func (n *Node) PlantDenials(bug int) { n.denials.Plant = bug }
 
 // Lendings returns how often n has asked for a lease or given one back. The number is wrong once n has made an all-or-nothing
 // check.

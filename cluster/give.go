@@ -55,7 +55,7 @@ func (c *checker) giveOrDrain(ctx context.Context, op Op, r *bucket.Request) (d 
 			if a.Answer.Denying {
 				c.holder.awaitDropped(ctx, c.holder.forgetDenials(p, r.Key))
 			} else {
-				c.denials.forget(c.self.now(), r.Key)
+				c.denials.Forget(c.self.now(), r.Key)
 			}
 			c.peers.ReleaseAsk(a)
 			return d, nil

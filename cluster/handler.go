@@ -181,7 +181,7 @@ func (h *holder) answerAsk(now bucket.Instant, v *peers.View, from ring.Member, 
 	}
 	if a.Op == OpForget {
 		for i := range a.Checks {
-			h.denials.forget(h.self.now(), a.Checks[i].Request.Key)
+			h.denials.Forget(h.self.now(), a.Checks[i].Request.Key)
 		}
 		a.Answer.Status, a.Answer.Holder = Decided, h.self.name
 		return

@@ -11,6 +11,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
@@ -27,7 +28,7 @@ type holder struct {
 	asker     *asker
 	chargeNow chan struct{}
 
-	denials   *denials
+	denials   *denials.Cache
 	fallback  *fallback
 	refunds   *refunds
 	taken     taken
@@ -124,7 +125,7 @@ func (h *holder) onTake(now bucket.Instant, id takenID, a *Ask) error {
 	}
 	for i := range a.Checks {
 		c := &a.Checks[i]
-		wait := denialTime(&c.Request, &c.Decision)
+		wait := denials.Lifetime(&c.Request, &c.Decision)
 		if wait <= 0 {
 			continue
 		}
@@ -271,7 +272,7 @@ func (h *holder) giveOrDrain(now bucket.Instant, op Op, p ring.Partition, r *buc
 // The capacity of the returned channel is the number of members. The channel gets a value for each member that has dropped its
 // denial or cannot be reached. For a member that did not answer the last time, it gets the value at once.
 func (h *holder) forgetDenials(p ring.Partition, key string) (dropped <-chan struct{}) {
-	h.denials.forget(h.self.now(), key)
+	h.denials.Forget(h.self.now(), key)
 	v := h.peers.View()
 	if v == nil {
 		return nil
@@ -286,7 +287,7 @@ func (h *holder) forgetDenials(p ring.Partition, key string) (dropped <-chan str
 		isSilent := m.IsSilent()
 		a := h.peers.NewAsk(OpForget)
 		a.Checks = append(a.Checks, Check{Partition: p, Request: bucket.Request{Key: key}})
-		a.Wait = maxDenial
+		a.Wait = denials.MaxLifetime
 		isSent := h.guard.Go(func() {
 			<-a.Finished() // after an error the denial stays cached until it expires
 			h.peers.ReleaseAsk(a)

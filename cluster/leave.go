@@ -57,11 +57,11 @@ func (n *Node) HandOver(ctx context.Context) (err error) {
 		n.saver.saveFirst(ctx)
 	}
 	n.borrower.ReturnAll(n.guard.Context(ctx))
-	n.membership.election.awaitSuccessor(ctx)
+	n.membership.election.AwaitSuccessor(ctx, n.peers.View(), n.self.isGateway())
 	g.SetDraining(true)    // so that the others claim its partitions, and do not count it as missing later
 	n.ledger.handOver(ctx) // first, because the partitions may take all the time; they move meanwhile
 	err = n.self.poll(ctx, n.hasNothingToHandOver)
-	if n.membership.election.endRetirement(); err != nil {
+	if n.membership.election.EndRetirement(); err != nil {
 		n.self.log.Warn("leaving before all is handed over", "err", err)
 	} else if err := n.awaitReplicas(ctx); err != nil {
 		kept := driver.Read(n.driver, (*core.Core).Kept)

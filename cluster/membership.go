@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/election"
 	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
@@ -28,7 +29,7 @@ type membership struct {
 	detector *members.Detector
 
 	joiner    *members.Joiner
-	election  election
+	election  *election.Election
 	isAllHeld bool // the core knows that each partition has had a holder; only watchMembers uses it
 }
 
@@ -52,7 +53,7 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 			joined = nil // from here on the node may have a view
 		case members = <-g.Updates():
 		case <-m.detector.Changed():
-		case <-m.election.due:
+		case <-m.election.Due():
 		case <-m.driver.StepDownChanged():
 		case <-turn.come:
 			turn.hasCome = true
@@ -60,7 +61,7 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 			if err := m.contestName(ctx, g.View().Conflicts); err != nil {
 				return err
 			}
-			m.election.review(g)
+			m.election.Review(g, m.peers.Followed())
 			continue
 		}
 		if err := m.contestName(ctx, g.View().Conflicts); err != nil {
@@ -75,9 +76,9 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 		}
 		if m.peers.View() == nil {
 			members = g.AllMet()
-			m.election.begin(g, members)
+			m.election.Begin(g, members)
 		}
-		m.election.withOwnStanding(g, members)
+		m.election.WithOwnStanding(g, members)
 		assessed := m.detector.Assess(members, cmp.Or(m.peers.View(), &peers.View{}).Gossiped, m.driver.SteppedDown())
 		if !turn.await(m.turnAfter(assessed.Members, assessed.Excluded)) {
 			continue
@@ -87,7 +88,7 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 			return err
 		}
 		m.reportExits(assessed.Exited)
-		m.election.review(g)
+		m.election.Review(g, m.peers.Followed())
 	}
 }
 

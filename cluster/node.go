@@ -39,6 +39,7 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/internal/peers"
@@ -78,7 +79,7 @@ type Node struct {
 	checker    checker
 	holder     holder
 	borrower   *borrow.Borrower
-	denials    denials
+	denials    denials.Cache
 	fallback   fallback
 	refunds    refunds
 	charger    charger

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/election"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
@@ -23,7 +25,7 @@ type readiness struct {
 	peers  *peers.Directory
 	driver *driver.Driver
 
-	election *election
+	election *election.Election
 	ledger   *ledgerSync
 }
 
@@ -119,7 +121,7 @@ func (r *readiness) awaitRole(ctx context.Context) error {
 	soon, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	err := r.self.poll(soon, func() bool {
-		return !r.self.isGateway() || !r.election.isCalled.Load() && driver.Read(r.driver, (*core.Core).AllHeld)
+		return !r.self.isGateway() || !r.election.IsCalled() && driver.Read(r.driver, (*core.Core).AllHeld)
 	})
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		r.self.log.Warn("the fleet has no holders for all keys, serving in spite of that", "waited", wait, "took", wait)
@@ -317,4 +319,19 @@ func (r *readiness) isolatingRefusals(v *peers.View, refusals map[ring.Member]Re
 		return nil
 	}
 	return all[:min(len(all), maxProblems)]
+}
+
+// awaitSuccessions makes a new node with RoleAuto wait while holders retire, for election.SuccessorWait at most. It returns an error only if
+// ctx has ended.
+func (r *readiness) awaitSuccessions(ctx context.Context) error {
+	if r.self.config.Role != RoleAuto {
+		return nil
+	}
+	soon, cancel := context.WithTimeout(ctx, election.SuccessorWait)
+	defer cancel()
+	_ = r.self.poll(soon, func() bool { // after that time the node serves anyway
+		v := r.peers.View()
+		return v == nil || !slices.ContainsFunc(v.Holding, func(m *peers.Member) bool { return m.Retiring })
+	})
+	return ctx.Err()
 }

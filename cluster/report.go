@@ -217,9 +217,7 @@ func (n *Node) reportKey(key string, seen uint64) *KeyReport {
 			k.Lease = &LeaseReport{Holder: l.Holder(), Left: left, For: until.Sub(now), Spends: l.Spends()}
 		}
 	}
-	if e := n.denials.findKey(h, key); e != nil && now < e.until && n.denials.isCurrent(now, e) {
-		k.Denial = &DenialReport{Holder: e.holder, Limit: e.limit.String(), Cost: e.cost, For: e.until.Sub(now)}
-	}
+	k.Denial = (*DenialReport)(n.denials.Describe(now, h, key))
 	k.Seen = n.checker.watches.Watch(now, key, seen)
 	return k
 }

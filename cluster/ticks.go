@@ -40,7 +40,7 @@ func (n *Node) runCore(ctx context.Context) error {
 // the others that each partition has had a holder.
 func (n *Node) tickCore(hasTold *bool) (rest time.Duration) {
 	health := core.Health{DiskFailed: n.journal.isFailing() || n.voterFile.isFailing.Load(), Unreachable: n.detector.Unreachable()}
-	rest, isAllHeld := n.driver.Tick(health, n.denials.onPause)
+	rest, isAllHeld := n.driver.Tick(health, n.denials.OnPause)
 	if isAllHeld && !*hasTold {
 		*hasTold = true
 		if g := n.self.openGossip(); g != nil {

@@ -8,7 +8,9 @@ import (
 	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/election"
 	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/share"
@@ -83,7 +85,7 @@ func (n *Node) connectRequestPath() {
 	n.asker.lastHold.Store(n.self.boot) // above every Ask.Hold of earlier runs, which other nodes may still remember
 	n.borrower = borrow.New(lender{&n.asker}, n.hot)
 
-	n.denials = denials{self: &n.self, peers: n.peers, driver: n.driver, hot: n.hot}
+	n.denials = denials.Cache{Routes: n.driver, View: n.peers.View, Now: n.self.now, Hot: n.hot, PeerWait: n.self.config.PeerWait}
 
 	n.fallback = fallback{self: &n.self, guard: n.guard, driver: n.driver, chargeNow: n.chargeNow, shares: shares, charges: make(chan struct{}, 1)}
 	n.holder = holder{
@@ -111,9 +113,13 @@ func (n *Node) connectMembership() {
 	})
 	n.membership = membership{
 		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, asker: &n.asker, detector: n.detector, joiner: newJoiner(n),
-		election: election{self: &n.self, peers: n.peers, driver: n.driver, store: n.store, due: make(chan struct{}, 1)},
+		election: election.New(election.Config{
+			Self: n.self.name, Boot: n.self.boot, Auto: c.Role == RoleAuto, Gateway: c.Role == RoleGateway, Holders: c.Holders, Log: n.self.log,
+			Now: n.self.now, IsLeaving: n.self.leaving.Load, Inspect: n.driver.Inspect,
+			Keys: func() (count, most int) { most, _ = n.store.Most(); return n.store.Stats().Keys, most },
+		}),
 	}
-	n.readiness = readiness{self: &n.self, peers: n.peers, driver: n.driver, election: &n.membership.election, ledger: &n.ledger}
+	n.readiness = readiness{self: &n.self, peers: n.peers, driver: n.driver, election: n.membership.election, ledger: &n.ledger}
 
 	n.ledger = ledgerSync{self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver}
 	n.ledger.init(n.readiness.problems)

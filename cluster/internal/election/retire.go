@@ -1,8 +1,7 @@
-package cluster
+package election
 
 import (
 	"context"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/roles"
+	"github.com/noriahq/noria/cluster/internal/wait"
 )
 
 // A holder with RoleAuto retires before it leaves: it finds a successor, which takes its seat on the ring.
@@ -30,11 +30,11 @@ const (
 	// fewAtOnce is how many holders hand over to successors at the same time, if they are short of processor time.
 	fewAtOnce = 2
 
-	// successorWait is how long a holder waits for a successor in all. After that the other holders get its partitions.
-	successorWait = 12 * time.Second
+	// SuccessorWait is how long a holder waits for a successor in all. After that the other holders get its partitions.
+	SuccessorWait = 12 * time.Second
 )
 
-// A retirement is the state of this node's retirement. The fields that are not atomic belong to membership.watchMembers.
+// A retirement is the state of this node's retirement. The fields that are not atomic belong to the caller of Review.
 type retirement struct {
 	began     time.Time
 	changedAt time.Time // when a node last joined or left
@@ -67,19 +67,19 @@ func (r *retirement) mayName(members []gossip.Member, self gossip.Member, isLate
 
 // reviewRetirement names the successor of this holder, which is about to leave. The retirement is settled once the successor counts
 // for the majority, or there will be none.
-func (e *election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, self gossip.Member) {
+func (e *Election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, self gossip.Member) {
 	r := &e.retirement
 	if r.isSettled.Load() {
 		self.Retiring = self.Retiring && !r.isOver.Load()
 		g.SetStanding(self.Standing)
 		return
 	}
-	next, ok := roles.Successor(members, self, e.self.config.Holders)
-	if !ok || e.self.config.Role != RoleAuto {
+	next, ok := roles.Successor(members, self, e.config.Holders)
+	if !ok || !e.config.Auto {
 		r.isSettled.Store(true)
 		return
 	}
-	if self.Retiring = true; self.Successor != 0 || r.mayName(members, self, driver.Read(e.driver, (*core.Core).WasLate)) {
+	if self.Retiring = true; self.Successor != 0 || r.mayName(members, self, read(e, (*core.Core).WasLate)) {
 		self.Successor = next.RunID()
 	}
 	g.SetStanding(self.Standing)
@@ -87,51 +87,36 @@ func (e *election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, s
 	case self.Successor == 0:
 		e.wakeAfter(calmAfter / 4)
 	case next.Candidate:
-	case driver.Read(e.driver, func(c *core.Core) bool { return c.IsJoining(next.ID) }):
+	case read(e, func(c *core.Core) bool { return c.IsJoining(next.ID) }):
 		e.wakeAfter(driver.Tick)
 	default:
-		e.self.log.Info("a successor takes over", "peer", next.ID)
+		e.config.Log.Info("a successor takes over", "peer", next.ID)
 		r.isSettled.Store(true)
 	}
 }
 
-// awaitSuccessor returns when this node, which is about to leave, has a successor or needs none. It waits at most successorWait,
+// AwaitSuccessor returns when this node, which is about to leave, has a successor or needs none. It waits at most SuccessorWait,
 // and at most three fifths of the time until ctx ends. Any goroutine may call it.
-func (e *election) awaitSuccessor(ctx context.Context) {
+func (e *Election) AwaitSuccessor(ctx context.Context, v *peers.View, isGateway bool) {
 	r := &e.retirement
 	defer r.isSettled.Store(true)
-	if e.self.config.Role != RoleAuto || e.self.isGateway() || !e.peers.View().HasCandidate() {
+	if !e.config.Auto || isGateway || !v.HasCandidate() {
 		return
 	}
-	wait := successorWait
+	most := SuccessorWait
 	if end, ok := ctx.Deadline(); ok {
-		wait = min(wait, time.Until(end)*3/5)
+		most = min(most, time.Until(end)*3/5)
 	}
-	ctx, cancel := context.WithTimeout(ctx, wait)
+	ctx, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
-	signal(e.due)
-	if e.self.poll(ctx, r.isSettled.Load) != nil {
-		e.self.log.Warn("no successor has taken over, so the other holders get this node's keys", "waited", wait, "took", wait)
+	wait.Signal(e.due)
+	if wait.Poll(ctx, r.isSettled.Load) != nil {
+		e.config.Log.Warn("no successor has taken over, so the other holders get this node's keys", "waited", most, "took", most)
 	}
 }
 
-// endRetirement announces that this node has handed over its partitions. Any goroutine may call it.
-func (e *election) endRetirement() {
+// EndRetirement announces that this node has handed over its partitions. Any goroutine may call it.
+func (e *Election) EndRetirement() {
 	e.retirement.isOver.Store(true)
-	signal(e.due)
-}
-
-// awaitSuccessions makes a new node with RoleAuto wait while holders retire, for successorWait at most. It returns an error only if
-// ctx has ended.
-func (r *readiness) awaitSuccessions(ctx context.Context) error {
-	if r.self.config.Role != RoleAuto {
-		return nil
-	}
-	soon, cancel := context.WithTimeout(ctx, successorWait)
-	defer cancel()
-	_ = r.self.poll(soon, func() bool { // after that time the node serves anyway
-		v := r.peers.View()
-		return v == nil || !slices.ContainsFunc(v.Holding, func(m *peers.Member) bool { return m.Retiring })
-	})
-	return ctx.Err()
+	wait.Signal(e.due)
 }

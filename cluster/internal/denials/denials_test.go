@@ -1,0 +1,57 @@
+package denials
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// The table of denials never grows.
+func TestBounded(t *testing.T) {
+	var d Cache
+	for i := range 2 * denialSets * denialWays {
+		key := fmt.Sprint(i)
+		d.put(ring.Hash(key), key, &Denial{key: key}, nil, 0)
+	}
+	kept, sets := 0, d.sets.Load()
+	for i := range sets {
+		for k := range sets[i].ways {
+			if sets[i].ways[k].Load() != nil {
+				kept++
+			}
+		}
+	}
+	if most := denialSets * denialWays; kept > most || kept < most/2 {
+		t.Errorf("%d denials are kept, want at most %d, and many", kept, most)
+	}
+}
+
+// The cache is safe for concurrent use.
+func TestDenialsConcurrent(t *testing.T) {
+	var d Cache
+	var all sync.WaitGroup
+	for i := range 4 {
+		all.Go(func() {
+			r := bucket.Request{Cost: 1}
+			for k := range 2000 {
+				r.Key = fmt.Sprint(k % 5)
+				h, now := ring.Hash(r.Key), bucket.Instant(k)
+				e := &Denial{key: r.Key, limit: r.Limit, cost: 1, until: now + bucket.Instant(i), renewed: make(chan struct{})}
+				switch (k + i) % 3 {
+				case 0:
+					d.put(h, r.Key, e, nil, now)
+				case 1:
+					d.Forget(now, r.Key)
+				default:
+					if got := d.Find(h, &r); got != nil && got.key != r.Key {
+						t.Errorf("found %q for %q", got.key, r.Key)
+					}
+				}
+			}
+		})
+	}
+	all.Wait()
+}
