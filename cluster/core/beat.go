@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -50,7 +51,7 @@ func (n *Core) nextBeat(now, latest bucket.Instant) bucket.Instant {
 // Any answer moves the fence. But only beats report missing members, so one is sent in each Config.Call, and all are sent while
 // there is news.
 func (n *Core) canSkipBeat(now bucket.Instant, m *member) bool {
-	return m.heardAt > m.beatAt && now.Sub(m.heardAt) < n.Fence/5 && now.Sub(m.beatAt) < n.Call && m.epoch == n.epoch &&
+	return m.heardAt > m.beatAt && now.Sub(m.heardAt) < n.Fence/timing.HeartbeatsPerFence && now.Sub(m.beatAt) < n.Call && m.epoch == n.epoch &&
 		!n.hasNews(now) && n.agreement.IsSteady(m.id)
 }
 
@@ -77,7 +78,7 @@ func (n *Core) beatInterval(now bucket.Instant) time.Duration {
 }
 
 // steadyBeat returns the interval of beats while the members do not change. The fence outlasts three lost beats in a row.
-func (n *Core) steadyBeat() time.Duration { return max(n.Fence/5, n.Beat) }
+func (n *Core) steadyBeat() time.Duration { return max(n.Fence/timing.HeartbeatsPerFence, n.Beat) }
 
 // maxInflight bounds the cost of a silent member: if that many messages to it have no answer, this node sends it no more beats.
 const maxInflight = 16

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/core/internal/quorum"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -77,8 +77,8 @@ type Config struct {
 	// other about missing gateways. Default: 1s.
 	Call time.Duration
 
-	// Fence is how long a node keeps deciding without being heard by a majority of the members. Default: 1250ms. It
-	// must be shorter than the time in which the membership detects a dead node.
+	// Fence is how long a node keeps deciding without being heard by a majority of the members. Default: 1250ms. Unless
+	// all nodes have the same, it must be shorter than the time in which the membership detects a dead node.
 	Fence time.Duration
 
 	// Retry is how long a node waits before it claims a partition again, or repeats a message without an answer. The wait grows
@@ -103,14 +103,14 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	c.Tick = cmp.Or(c.Tick, 20*time.Millisecond)
-	c.Beat = cmp.Or(c.Beat, 100*time.Millisecond)
-	c.Call = cmp.Or(c.Call, time.Second)
-	c.Fence = cmp.Or(c.Fence, 1250*time.Millisecond)
+	c.Tick = cmp.Or(c.Tick, timing.Tick)
+	c.Beat = cmp.Or(c.Beat, timing.Heartbeat)
+	c.Call = cmp.Or(c.Call, timing.GatewayHeartbeat)
+	c.Fence = cmp.Or(c.Fence, timing.Fence)
 	c.Retry = cmp.Or(c.Retry, 50*time.Millisecond)
 	c.Found = cmp.Or(c.Found, 2*time.Second)
 	c.Pace = cmp.Or(c.Pace, 4<<20)
-	c.Forget = cmp.Or(c.Forget, quorum.DefaultForget)
+	c.Forget = cmp.Or(c.Forget, timing.ForgetAfter)
 	return c
 }
 

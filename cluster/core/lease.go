@@ -6,11 +6,12 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
 // LeaseFor is the time for which a lease may be spent, counted from its request. A lease answers with the level of its last
 // renewal, so this time must be less than the second within which an answer has to have been true.
-const LeaseFor = 500 * time.Millisecond
+const LeaseFor = timing.Lease
 
 // LongFor is the time for which holders of older releases lend the tokens of keys with few checks.
 //

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -16,7 +17,7 @@ import (
 // only if a request needs them.
 
 // DoubtFor is how long after a pause the partitions are in doubt. Members that answer deliver their charges within that time.
-const DoubtFor = 400 * time.Millisecond
+const DoubtFor = timing.DoubtFor
 
 // A doubt is the state of the partitions that are in doubt.
 type doubt struct {

@@ -3,17 +3,18 @@ package cost
 import (
 	"cmp"
 	"math"
-	"time"
+
+	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
 // Intervals of a core's regular messages: the defaults of core.Config.
 const (
-	Tick = 20 * time.Millisecond
-	Beat = 100 * time.Millisecond
-	Call = time.Second
+	Tick = timing.Tick
+	Beat = timing.Heartbeat
+	Call = timing.GatewayHeartbeat
 
 	// RestingBeat replaces Beat while nothing happens.
-	RestingBeat = 250 * time.Millisecond
+	RestingBeat = timing.Fence / timing.HeartbeatsPerFence
 )
 
 // Beats returns the most beats a second that a holder sends; other messages take the place of some.

@@ -3,11 +3,13 @@ package cost
 import (
 	"math"
 	"time"
+
+	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
 // Settings of gossip, copied from package gossip.
 const (
-	ProbeInterval  = 350 * time.Millisecond
+	ProbeInterval  = timing.ProbeInterval
 	PushPull       = 15 * time.Second
 	RetransmitMult = 8
 )

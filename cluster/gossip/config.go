@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -183,14 +184,14 @@ func (c Config) validate() (Config, error) {
 }
 
 func (c Config) withDefaults() Config {
-	c.Settle = cmp.Or(c.Settle, 75*time.Millisecond)
-	c.ProbeInterval = cmp.Or(c.ProbeInterval, 350*time.Millisecond)
-	c.ProbeTimeout = cmp.Or(c.ProbeTimeout, 140*time.Millisecond)
+	c.Settle = cmp.Or(c.Settle, timing.Settle)
+	c.ProbeInterval = cmp.Or(c.ProbeInterval, timing.ProbeInterval)
+	c.ProbeTimeout = cmp.Or(c.ProbeTimeout, timing.ProbeTimeout)
 	c.GossipInterval = cmp.Or(c.GossipInterval, 50*time.Millisecond)
 	c.PushPull = cmp.Or(c.PushPull, 15*time.Second)
 	c.StreamTimeout = cmp.Or(c.StreamTimeout, 3*time.Second)
 	c.RejoinInterval = cmp.Or(c.RejoinInterval, 10*time.Second)
-	c.SuspicionMult = cmp.Or(c.SuspicionMult, 3)
+	c.SuspicionMult = cmp.Or(c.SuspicionMult, timing.SuspicionMult)
 	c.Bind = cmp.Or(c.Bind, "127.0.0.1:7946")
 	c.Program, _, _ = strings.Cut(c.Program[:min(len(c.Program), maxProgram)], "\n")
 	if c.Boot == 0 {

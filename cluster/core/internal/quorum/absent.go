@@ -6,10 +6,11 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
-func (t *Table) forgetAfter() time.Duration { return cmp.Or(t.config.Forget, DefaultForget) }
+func (t *Table) forgetAfter() time.Duration { return cmp.Or(t.config.Forget, timing.ForgetAfter) }
 
 // Miss records runs that another member or this node's files report as missing. If they are voters there, they are voters of an
 // open set here. The earliest time stays, or else members would keep a record alive by reporting it to each other.

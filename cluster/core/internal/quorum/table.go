@@ -23,9 +23,6 @@ type Config struct {
 	Save func(record []byte, seq uint64)
 }
 
-// DefaultForget is how long a missing member counts by default, unless it is protected.
-const DefaultForget = 10 * time.Minute
-
 // maxAnnounced bounds the ended runs in each heartbeat. A member hears of another one when it reports that as missing.
 const maxAnnounced = 16
 

@@ -1,0 +1,42 @@
+package timing
+
+import (
+	"testing"
+	"time"
+)
+
+// Each duration leaves room for those that must fit into it.
+func TestInequalities(t *testing.T) {
+	const steadyHeartbeat = Fence / HeartbeatsPerFence
+	for _, c := range []struct {
+		shorter, longer time.Duration
+		otherwise       string
+	}{
+		{Tick, Heartbeat, "heartbeats are late"},
+		{MinFence, Fence, "three lost heartbeats end the fence"},
+		{steadyHeartbeat + MessageWait, Fence, "the fence ends before a member counts as silent"},
+		{Fence + Fence/32, MinDetection, "with clock drift, a member with a shorter fence replaces a holder that still decides"},
+		{MinDetection, (1 + SuspicionMult) * ProbeInterval, "gossip is quicker than the fence assumes"},
+		{(1 + SuspicionMult) * ProbeInterval, MaxDetection, "gossip is slower than checks assume"},
+		{ProbeTimeout, ProbeInterval / 2, "indirect probes have too little time"},
+		{GatewayHeartbeat + Fence, MaxReprieve, "a reprieve ends before silence could end it"},
+		{MaxReprieve, ForgetAfter, "some members forget a member that others still keep"},
+		{MaxDetection + Settle + Fence, HolderWait, "checks are rejected during the failover of a host"},
+		{MessageWait, CertainAfter, "one late response is a certain outage"},
+		{CertainAfter, HolderWait, "checks never fail fast in an outage"},
+		{ExitProbeWait + Settle + Tick, HeirWait, "on_lost admits checks during the failover of a process"},
+		{HeirWait, LinkDelay, "each failover starts link probes"},
+		{max(PeerWait, HeirWait), MoveWait, "checks wait longer for a lost holder than for a slow one"},
+		{ChargeTick + PeerWait, DoubtFor, "a holder decides after a pause without the charges of shares"},
+		{MinLostRetry + RepairEvery, JournalRetry, "a failed journal looks like a late replica, or a retry precedes its repair"},
+		{Lease + Lease/8, Fence - steadyHeartbeat - Tick, "a holder cannot lend between two heartbeats"},
+		{max(Lease, MaxRepeat), time.Second, "a response has not been true within the last second"},
+		{MaxRepeat, MaxDenial, "a cached denial survives a reset"},
+		{MaxAttempt + MaxDetection + Fence, RefundFor, "a refund does not survive a failover"},
+		{ReviewAfter, RefundFor, "a refund is reviewed after its hold has expired"},
+	} {
+		if c.shorter > c.longer {
+			t.Errorf("%v exceeds %v: %s", c.shorter, c.longer, c.otherwise)
+		}
+	}
+}
