@@ -192,8 +192,8 @@ func New(c Config) (*Core, error) {
 func (n *Core) queueMessage(now bucket.Instant, m *member, msg *Message) {
 	msg.Boot = n.Boot
 	msg.Epoch = n.epoch
-	if msg.Kind == Beat || msg.Kind == Handoff {
-		msg.Round = uint64(n.fleet)
+	if msg.hasFleet() {
+		msg.Fleet = n.fleet
 	}
 	m.inflight++
 	switch {

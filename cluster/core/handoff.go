@@ -28,7 +28,7 @@ type chunks struct {
 	cold     bool              // the partition has lost buckets before
 	lacks    bucket.Loss       // that loss, if isMerged
 	partial  bool              // the sender does not have all buckets
-	last     bool              // the stale buckets are the last ones of their holder: see lastOfHolder
+	last     bool              // the stale buckets are the last ones of their holder: see Parcel.LastOfHolder
 	whole    uint64            // of saved buckets: see takeSavedParcel
 	began    bucket.Instant    // when their first parcel arrived
 	isMerged bool              // the buckets meet others, and so are imported only when all have arrived
@@ -117,7 +117,7 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 	parcels := n.cutParcels(now, p, n.Store, first)
 	parcels[0].markCold(now, n.Store)
 	if q.sentStale && q.completeTerm < q.ownTerm {
-		parcels[0].Cold, parcels[0].ColdFor = true, incomplete
+		parcels[0].Cold, parcels[0].ColdFor, parcels[0].Incomplete = true, 0, true
 	}
 	if q.sentStale && q.hasAllOf(q.ownTerm) {
 		parcels = markLastOfHolder(parcels, first)
@@ -209,9 +209,9 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 		_ = n.Store.ImportIDs(now, p, pl.IDs)
 		q.incoming.reserved = append(q.incoming.reserved, pl.Reserved...)
 		switch {
-		case !pl.Cold && pl.ColdFor == lastOfHolder:
+		case pl.LastOfHolder:
 			q.incoming.last = true
-		case pl.Cold && pl.ColdFor == incomplete:
+		case pl.Incomplete:
 			q.incoming.partial = true
 		case pl.Cold:
 			hasAll := q.incoming.isMerged && (q.state == holding || q.completeTerm >= pl.Term)

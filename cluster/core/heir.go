@@ -19,7 +19,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (over
 			continue // the holder sent this message before it released the replica here
 		}
 		n.onOtherHolder(now, from, pl)
-		if pl.Stale && q.replicaTerm > 0 && (version{pl.Term, pl.Round}).compare(version{q.replicaTerm, q.replicaSeq}) > 0 {
+		if pl.Supersedes && q.replicaTerm > 0 && (version{pl.Term, pl.Round}).compare(version{q.replicaTerm, q.replicaSeq}) > 0 {
 			n.replicas.drop(p) // the whole replica was made after everything here, whose larger debts would undo resets and refunds
 		}
 		n.recordTerm(p, pl.Term)

@@ -27,13 +27,20 @@ type Message struct {
 	Kind  Kind
 	Boot  uint64 // the Boot of the sender
 	Epoch uint64 // the epoch of the sender's view
-	Round uint64 // the number of the sender's round in a claim or a fetch; the number of the message if it is about replicas; the identity of the fleet in a beat or a handoff
+	Round uint64 // the number of the sender's round in a claim or a fetch; the number of the message if it is about replicas
+	Fleet Term   // in a beat or a handoff: the identity of the fleet
 
 	Wanted []ring.Partition // in a claim or a fetch: the partitions asked for; in a fetch the most urgent come first
 	Missed []Run            // in a beat: dead members that still count for the majority
 	Gone   []Run            // in a beat: members that have left, or whose processes have ended
 	Gates  []Run            // in a beat: gateways and other members without a vote that disappeared without leaving
 	Parts  []Parcel         // the buckets; in a release, and in a merge that only offers buckets, the parcels have none
+
+	Awaited bool // with changes: a request waits for them; older releases ignore it
+
+	// SavesVoters marks a recorded beat of a release that also saves voter sets. After a downgrade and another upgrade, its absence
+	// shows that the saved set is outdated.
+	SavesVoters bool
 
 	// Since protocol 7.
 	Stage       Stage // of the sender's admission
@@ -42,6 +49,8 @@ type Message struct {
 
 	Quorum string // in a beat: the sender's status in the agreement on voters; "" for a Member that is Unnumbered
 }
+
+func (m *Message) hasFleet() bool { return m.Kind == Beat || m.Kind == Handoff }
 
 // A Run is one run of a member that is missing or gone.
 type Run struct {
@@ -54,16 +63,29 @@ type Run struct {
 type Parcel struct {
 	Partition ring.Partition
 	Term      Term          // in a handoff that is not stale: the receiver's new term; otherwise the term of the sender's buckets
-	Round     uint64        // in a handoff: the Round of the claim; in a whole replica: its number; in a release: the number of the heir's replica; with changes: see awaitedRound
+	Round     uint64        // in a handoff: the Round of the claim; in a whole replica: its number; in a release: the number of the heir's replica
 	Chunk     int           // the number of this parcel, from 0 to Chunks-1
 	Chunks    int           // the number of parcels for the partition; 0 if this one has only changes
-	Cold      bool          // the partition has lost buckets before
-	ColdFor   time.Duration // how long ago it lost them
-	Stale     bool          // in a handoff: another node may hold the partition, so this parcel does not make the receiver its holder; in the first parcel of a whole replica: the receiver drops its older replica; in an offer: the buckets are a replica; in a release: it is only a watermark
-	States    []bucket.State
-	Changes   []bucket.Change
-	IDs       []bucket.Remembered // request IDs; on the wire the IDs of Changes are among them
-	Reserved  []bucket.Reserved   // reservations; on the wire those of Changes are among them
+	Whole     uint64        // in a merge, without Cold: the number of the whole replica that the saved buckets include; 0 from older releases
+	ColdFor   time.Duration // with Cold: how long ago the partition lost buckets
+
+	Cold       bool // the partition has lost buckets before
+	Stale      bool // in a handoff: another node may hold the partition, so this parcel does not make the receiver its holder; in an offer: the buckets are a replica
+	Supersedes bool // in the first parcel of a whole replica: the receiver drops its older replica
+	Watermark  bool // in a release: the version is only a watermark
+
+	// Incomplete marks a stale handoff or a merge whose sender does not have all buckets of the partition. Such a handoff is also
+	// Cold, so that older nodes treat the buckets as lost.
+	Incomplete bool
+
+	// LastOfHolder, without Cold, marks a stale handoff with the buckets that a holder had when it stopped deciding. The receiver
+	// then merges no replica of that term into them: see hasAllOf. Older nodes ignore it.
+	LastOfHolder bool
+
+	States   []bucket.State
+	Changes  []bucket.Change
+	IDs      []bucket.Remembered // request IDs; on the wire the IDs of Changes are among them
+	Reserved []bucket.Reserved   // reservations; on the wire those of Changes are among them
 }
 
 // A Reply answers a Message.

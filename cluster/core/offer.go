@@ -74,9 +74,9 @@ func (n *Core) sendSaved(now bucket.Instant, m *member) {
 		n.seq++
 		parcels := n.cutParcels(now, p, n.Saved, Parcel{Partition: ring.Partition(p), Term: q.savedTerm, Round: n.seq})
 		if parcels[0].markCold(now, n.Saved); !parcels[0].Cold {
-			parcels[0].ColdFor = cmp.Or(time.Duration(q.savedWhole()), incomplete) // see takeSavedParcel
+			parcels[0].Whole, parcels[0].Incomplete = q.savedWhole(), q.savedWhole() == 0 // see takeSavedParcel
 		} else if _, isUnknown := n.Saved.Unknown(p); isUnknown {
-			parcels = appendParcel(parcels, Parcel{Partition: ring.Partition(p), Term: q.savedTerm, Round: n.seq, ColdFor: time.Duration(q.savedWhole())})
+			parcels = appendParcel(parcels, Parcel{Partition: ring.Partition(p), Term: q.savedTerm, Round: n.seq, Whole: q.savedWhole()})
 		}
 		q.savedRound, q.savedLeft = n.seq, int32(len(parcels))
 		k.add(parcels...)
@@ -132,10 +132,8 @@ func (r returningCopies) add(now bucket.Instant, from *member, pl *Parcel) *chun
 	if c.round != pl.Round || c.count != pl.Chunks || !c.add(pl.Chunk) {
 		return nil
 	}
-	if pl.Chunk == 0 && !pl.Cold && pl.ColdFor >= 0 {
-		c.whole = cmp.Or(uint64(pl.ColdFor), anyWhole)
-	} else if !pl.Cold && pl.ColdFor > 0 {
-		c.whole = uint64(pl.ColdFor)
+	if pl.Whole != 0 || pl.Chunk == 0 && !pl.Cold && !pl.Incomplete {
+		c.whole = cmp.Or(pl.Whole, anyWhole)
 	}
 	c.cold = c.cold || pl.Cold
 	c.states, c.reserved = append(c.states, pl.States...), append(c.reserved, pl.Reserved...)
@@ -151,8 +149,8 @@ func (r returningCopies) expire(now bucket.Instant) {
 }
 
 // takeSavedParcel collects a parcel of another node's saved buckets of p, which this node holds. It merges them when all have
-// arrived. Unless the first parcel is Cold, its ColdFor is replica.whole, or incomplete, or 0 from an older release. An unknown
-// copy has replica.whole in the ColdFor of an extra parcel, which older releases ignore.
+// arrived. Unless the first parcel is Cold, it has Whole or Incomplete, or neither from an older release. An unknown
+// copy has Whole in an extra parcel, which older releases ignore.
 func (n *Core) takeSavedParcel(now bucket.Instant, from *member, p int, pl *Parcel) {
 	c := n.returning.add(now, from, pl)
 	if c == nil {

@@ -39,18 +39,10 @@ func (n *Core) cutParcels(now bucket.Instant, p int, of *bucket.Store, first Par
 	return parcels
 }
 
-// incomplete is the value of ColdFor in a stale handoff if the sender does not have all buckets of the partition. Older nodes do
-// not know this value, and treat the buckets as lost.
-const incomplete = -1
-
-// lastOfHolder is the value of ColdFor, without Cold, in a stale handoff with the buckets that a holder had when it stopped
-// deciding. The receiver then merges no replica of that term into them: see hasAllOf. Older nodes ignore this value.
-const lastOfHolder = -2
-
-// markLastOfHolder adds a parcel with the mark lastOfHolder to the given ones. The argument first is their template. The mark
+// markLastOfHolder adds a parcel with the mark LastOfHolder to the given ones. The argument first is their template. The mark
 // needs a parcel of its own, because the first one may have to say that the partition is cold.
 func markLastOfHolder(parcels []Parcel, first Parcel) []Parcel {
-	first.ColdFor = lastOfHolder
+	first.LastOfHolder = true
 	return appendParcel(parcels, first)
 }
 

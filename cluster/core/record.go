@@ -14,8 +14,8 @@ import (
 //	Merge, parcels with Chunks     a copy of a partition, which replaces the earlier one; Round is replica.whole
 //	Merge, parcels without Chunks  changes to that copy; Round is the number of the holder's last message with changes
 //	Merge, a Stale one of those    the copy at that term is dropped, because its holder has merged it
-//	Release                        versions that holders have announced; Stale ones are watermarks
-//	Beat                           the other holders as Missed, and the fleet's identity as Round; Epoch is withVoterSets
+//	Release                        versions that holders have announced, and watermarks
+//	Beat                           the other holders as Missed, Fleet and SavesVoters
 //
 // The Round of a Merge itself numbers the records of a run. Snapshots have such numbers too, so Load can skip the records that a
 // snapshot includes. Copies in older snapshots have the number 0. Nothing is known about the changes that followed them.
@@ -38,15 +38,8 @@ type holdersBasis struct {
 	fleet    Term
 }
 
-// withVoterSets marks the records of a release that also saves voter sets. After a downgrade and another upgrade, its absence shows
-// that the saved set is outdated. Older releases ignore the field Epoch of a record, and could not read a new one.
-const withVoterSets = 1
-
-// awaitedRound is the Round of a parcel with changes for which a request waits. Older releases ignore it.
-const awaitedRound = 1
-
 // IsAwaited reports whether the reply to m lets the sender rely on the receiver's journal for the answer to a request.
-func (m *Message) IsAwaited() bool { return m.hasChanges() && m.Parts[0].Round == awaitedRound }
+func (m *Message) IsAwaited() bool { return m.Awaited }
 
 // HasCopies reports whether m may bring whole partitions, which other nodes drop after the reply.
 func (m *Message) HasCopies() bool { return len(m.Parts) > 0 && m.Parts[0].Chunks > 0 }
@@ -167,14 +160,14 @@ func (r *recorder) recordReleases(msg *Message) {
 // RecordFleet records everything besides buckets. The owner calls it at the beginning of each file of the journal, because
 // snapshots have only buckets.
 func (n *Core) RecordFleet() {
-	n.Journal(&Message{Kind: Beat, Epoch: withVoterSets, Round: uint64(n.recorder.fleet), Missed: n.recorder.holders})
+	n.Journal(&Message{Kind: Beat, SavesVoters: true, Fleet: n.recorder.fleet, Missed: n.recorder.holders})
 	var named []Parcel
 	for p := range n.parts {
 		if v := cmp.Or(n.parts[p].namedVersion, n.restart.named[p]); v.term > 0 {
 			named = append(named, Parcel{Partition: ring.Partition(p), Term: v.term, Round: v.round})
 		}
 		if q := &n.parts[p]; q.watermark.compare(cmp.Or(q.namedVersion, n.restart.named[p])) > 0 {
-			named = append(named, Parcel{Partition: ring.Partition(p), Term: q.watermark.term, Round: q.watermark.round, Stale: true})
+			named = append(named, Parcel{Partition: ring.Partition(p), Term: q.watermark.term, Round: q.watermark.round, Watermark: true})
 		}
 	}
 	for some := range slices.Chunk(named, maxReleases) {
@@ -203,6 +196,6 @@ func (n *Core) recordHolders() {
 	fleet := cmp.Or(n.fleet, r.fleet)
 	if r.basis = basis; fleet != r.fleet || n.restart.hasOlderFiles || !slices.Equal(runs, r.holders) {
 		r.holders, r.fleet, n.restart.hasOlderFiles = runs, fleet, false
-		n.Journal(&Message{Kind: Beat, Epoch: withVoterSets, Round: uint64(fleet), Missed: runs})
+		n.Journal(&Message{Kind: Beat, SavesVoters: true, Fleet: fleet, Missed: runs})
 	}
 }

@@ -92,10 +92,10 @@ func (n *Core) onReleaseReply(now bucket.Instant, m *member, msg *Message, hasAr
 		switch q := &n.parts[pl.Partition]; {
 		case hasArrived && pl.Term == q.ownTerm && n.Journal != nil:
 			q.announcement.onReleased(m, pl)
-		case !hasArrived && !pl.Stale:
+		case !hasArrived && !pl.Watermark:
 			m.releases = append(m.releases, pl.Partition)
 		}
-		m.watermarks.isBusy = m.watermarks.isBusy && !pl.Stale
+		m.watermarks.isBusy = m.watermarks.isBusy && !pl.Watermark
 	}
 	n.sendWatermarks(now, m)
 }
@@ -109,7 +109,7 @@ func (n *Core) onRelease(now bucket.Instant, from *member, msg *Message) {
 		pl := &msg.Parts[i]
 		p := int(pl.Partition)
 		q := &n.parts[p]
-		if pl.Stale {
+		if pl.Watermark {
 			q.watermark = q.watermark.later(version{pl.Term, pl.Round})
 			continue
 		}

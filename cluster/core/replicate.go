@@ -144,7 +144,7 @@ func (n *Core) sendReplicas(now bucket.Instant, m *member) {
 		// If m has a replica from an earlier time as the heir, it has missed the resets and refunds since. It may drop that
 		// replica if another member has a whole one, or if the new one arrives all at once.
 		if q.formerHeir != m && (q.formerHeir != nil || k.keepTogether(parcels)) {
-			parcels[0].Stale = true
+			parcels[0].Supersedes = true
 		}
 		k.add(parcels...)
 	})
@@ -252,7 +252,7 @@ func (n *Core) Copy(now bucket.Instant, p ring.Partition, key, id string, lowers
 	if m == nil && n.Journal == nil {
 		return Out{}, false
 	}
-	parcel := Parcel{Partition: p, Term: n.parts[p].ownTerm, Round: awaitedRound}
+	parcel := Parcel{Partition: p, Term: n.parts[p].ownTerm}
 	formerOnly := m != n.rings.heirOf(int(p))
 	if change, found := n.Store.TakeChange(now, int(p), key, id, lowers); found {
 		parcel.Changes = []bucket.Change{change}
@@ -269,7 +269,7 @@ func (n *Core) Copy(now bucket.Instant, p ring.Partition, key, id string, lowers
 		}
 	}
 	n.parts[p].attachLineage(now, n.Store, &parcel)
-	msg := &Message{Kind: Replicate, Boot: n.Boot, Epoch: n.epoch, Round: n.seq, Parts: []Parcel{parcel}}
+	msg := &Message{Kind: Replicate, Boot: n.Boot, Epoch: n.epoch, Round: n.seq, Awaited: true, Parts: []Parcel{parcel}}
 	n.feed.countUnconfirmed(msg)
 	return Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now, uncounted: true, formerOnly: formerOnly}, true
 }

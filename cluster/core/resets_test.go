@@ -189,7 +189,7 @@ func TestRepeatedReplicaDropsNothing(t *testing.T) {
 	l.settle()
 	var wholes []*Message
 	l.drop = func(from, to ring.Member, m *Message) bool {
-		if from == "a" && to == "b" && m.Kind == Replicate && m.Parts[0].Stale {
+		if from == "a" && to == "b" && m.Kind == Replicate && m.Parts[0].Supersedes {
 			wholes = append(wholes, m)
 		}
 		return false

@@ -50,8 +50,8 @@ func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
 		return fmt.Errorf("%w: it is not saved state of %d partitions", ErrMessage, len(n.parts))
 	}
 	if msg.Kind == Beat {
-		n.recorder.holders, n.recorder.fleet = slices.Clone(msg.Missed), Term(msg.Round)
-		n.restart.hasOlderFiles = msg.Epoch != withVoterSets
+		n.recorder.holders, n.recorder.fleet = slices.Clone(msg.Missed), msg.Fleet
+		n.restart.hasOlderFiles = !msg.SavesVoters
 	} else if n.Voters == nil && n.recorder.fleet == 0 && len(n.recorder.holders) == 0 {
 		n.restart.hasOlderFiles = true
 	}
@@ -62,7 +62,7 @@ func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
 			continue
 		}
 		q := &n.parts[pl.Partition] // also in a running fleet, this node may be the only one left that has heard of the version
-		if q.watermark = q.watermark.later(version{pl.Term, pl.Round}); pl.Stale {
+		if q.watermark = q.watermark.later(version{pl.Term, pl.Round}); pl.Watermark {
 			continue
 		}
 		if n.restart.named == nil {

@@ -26,9 +26,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	r.Known = true
 	m.answeredAt, m.epoch, m.hasSpoken = now, msg.Epoch, true
 	m.hasFiles = m.hasFiles || msg.Inherits
-	if msg.Kind == Beat || msg.Kind == Handoff {
-		n.learnFleet(Term(msg.Round))
-	}
+	n.learnFleet(msg.Fleet)
 	if msg.Kind != Beat {
 		defer n.fence.endRest()
 	}

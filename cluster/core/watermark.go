@@ -36,7 +36,7 @@ func (a *announcement) onFill(m, keeper *member, round uint64) {
 // onReleased records that m has got pl, a release or a watermark.
 func (a *announcement) onReleased(m *member, pl *Parcel) {
 	round := a.whole
-	if pl.Stale {
+	if pl.Watermark {
 		round = a.watermark
 	}
 	if round != 0 && pl.Round == round && !a.hasQuorum && !slices.Contains(a.informed, m) {
@@ -75,7 +75,7 @@ func (n *Core) awaitWatermark(now bucket.Instant, o Out, r *Reply) {
 	a.watermark = cmp.Or(a.watermark, o.Msg.Round)
 	for _, other := range n.order {
 		if !a.isInformed(other) {
-			other.watermarks.add(Parcel{Partition: pl.Partition, Term: pl.Term, Round: a.watermark, Stale: true})
+			other.watermarks.add(Parcel{Partition: pl.Partition, Term: pl.Term, Round: a.watermark, Watermark: true})
 			n.sendWatermarks(now, other)
 		}
 	}

@@ -31,8 +31,9 @@ func (m *Message) Append(b []byte) []byte {
 	b = slices.Grow(b, messageBytes+parcelBytes*len(m.Parts))
 	b = append(b, byte(m.Kind))
 	b = binary.AppendUvarint(b, m.Boot)
-	b = binary.AppendUvarint(b, m.Epoch)
-	b = binary.AppendUvarint(b, m.Round)
+	epoch, round := m.packed()
+	b = binary.AppendUvarint(b, epoch)
+	b = binary.AppendUvarint(b, round)
 	b = appendPartitions(b, m.Wanted)
 	b = appendRuns(b, m.Missed)
 	b = appendRuns(b, m.Gone)
@@ -40,7 +41,7 @@ func (m *Message) Append(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(m.Parts)))
 	var limits limitTable
 	for i := range m.Parts {
-		b = m.Parts[i].append(b, &limits)
+		b = m.Parts[i].append(b, &limits, m.Awaited && i == 0)
 	}
 	if m.Stage != Admitted || m.SeesJoining || m.Inherits || m.Quorum != "" {
 		b = appendBool(appendBool(append(b, byte(m.Stage)), m.SeesJoining), m.Inherits)
@@ -76,6 +77,7 @@ func (d *Decoder) ReadMessage(b []byte) (*Message, error) {
 	if m.Kind >= kinds {
 		r.fail("kind %d is unknown", m.Kind)
 	}
+	m.unpack()
 	return m, r.finish()
 }
 
@@ -189,15 +191,16 @@ func appendPlaces(b []byte, places []Place) []byte {
 	return b
 }
 
-func (p *Parcel) append(b []byte, limits *limitTable) []byte {
+func (p *Parcel) append(b []byte, limits *limitTable, isAwaited bool) []byte {
+	round, coldFor, stale := p.packed(isAwaited)
 	b = binary.AppendUvarint(b, uint64(p.Partition))
 	b = binary.AppendUvarint(b, uint64(p.Term))
-	b = binary.AppendUvarint(b, p.Round)
+	b = binary.AppendUvarint(b, round)
 	b = binary.AppendUvarint(b, uint64(p.Chunk))
 	b = binary.AppendUvarint(b, uint64(p.Chunks))
 	b = appendBool(b, p.Cold)
-	b = binary.AppendVarint(b, int64(p.ColdFor))
-	b = appendBool(b, p.Stale)
+	b = binary.AppendVarint(b, int64(coldFor))
+	b = appendBool(b, stale)
 	b = binary.AppendUvarint(b, uint64(len(p.States)))
 	for i := range p.States {
 		b = limits.appendState(b, &p.States[i])

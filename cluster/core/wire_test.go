@@ -1,6 +1,8 @@
 package core
 
 import (
+	"bytes"
+	"encoding/hex"
 	"errors"
 	"testing"
 	"time"
@@ -93,12 +95,17 @@ func drawPlaces(t *rapid.T, name string) []Place {
 }
 
 func drawMessage(t *rapid.T) *Message {
-	return &Message{
+	m := &Message{
 		Kind: Kind(rapid.IntRange(0, int(kinds)-1).Draw(t, "kind")), Boot: rapid.Uint64().Draw(t, "boot"),
 		Epoch: rapid.Uint64().Draw(t, "epoch"), Round: rapid.Uint64().Draw(t, "round"), Wanted: drawPartitions(t, "wanted"),
 		Missed: drawRuns(t, "missed"), Gone: drawRuns(t, "gone"), Gates: drawRuns(t, "gates"), Parts: rapid.SliceOfN(rapid.Custom(drawParcel), 0, 4).Draw(t, "parts"),
 		Quorum: rapid.String().Draw(t, "quorum"), Stage: drawStage(t), SeesJoining: rapid.Bool().Draw(t, "sees joining"), Inherits: rapid.Bool().Draw(t, "inherits"),
 	}
+	wire := m.Append(nil)
+	if m.unpack(); !bytes.Equal(m.Append(nil), wire) {
+		t.Fatalf("unpacking changes the encoding %x of %+v", wire, m)
+	}
+	return m
 }
 
 func drawStage(t *rapid.T) Stage { return Stage(rapid.IntRange(0, int(stages)-1).Draw(t, "stage")) }
@@ -115,6 +122,28 @@ func TestMessageRoundTrip(t *testing.T) {
 			t.Fatal(diff)
 		}
 	})
+}
+
+// Packed fields have the bytes that older releases read and write.
+func TestPackedFields(t *testing.T) {
+	for wire, want := range map[string]*Message{
+		"000001090000000000":                         {Kind: Beat, Fleet: 9, SavesVoters: true},
+		"000701090000000000":                         {Kind: Beat, Fleet: 9, Boot: 7, Epoch: 1},
+		"020000090000000001000000000001010100000000": {Kind: Handoff, Fleet: 9, Parts: []Parcel{{Stale: true, Cold: true, Incomplete: true}}},
+		"020000000000000001000000000000030100000000": {Kind: Handoff, Parts: []Parcel{{Stale: true, LastOfHolder: true}}},
+		"040000090000000001000001000000000000000000": {Kind: Replicate, Round: 9, Awaited: true, Parts: []Parcel{{}}},
+		"040000000000000001000001000100000100000000": {Kind: Replicate, Parts: []Parcel{{Round: 1, Chunks: 1, Supersedes: true}}},
+		"050000000000000001000000000000000100000000": {Kind: Release, Parts: []Parcel{{Watermark: true}}},
+		"060000000000000001000000000000010000000000": {Kind: Merge, Parts: []Parcel{{Incomplete: true}}},
+		"060000000000000001000000000000080000000000": {Kind: Merge, Parts: []Parcel{{Whole: 4}}},
+		"060000000000000001000000000001080000000000": {Kind: Merge, Parts: []Parcel{{Cold: true, ColdFor: 4}}},
+	} {
+		b := want.Append(nil)
+		got, err := ReadMessage(b)
+		if diff := cmp.Diff(want, got, sameMessage); hex.EncodeToString(b) != wire || err != nil || diff != "" {
+			t.Errorf("encoded as %x, expected %s; decoded with error %v:\n%s", b, wire, err, diff)
+		}
+	}
 }
 
 // ReadReply returns what Append encoded.

@@ -60,8 +60,8 @@ func bugs() map[string][]edit {
 	}
 	OLD`}},
 		"handoff-by-sender-clock": {
-			{"handoff.go", "m.bulk++", "if BUG && msg.Kind == Handoff { msg.Round = uint64(now) }\nOLD"},
-			{"handoff.go", "from.handedAt = now", "OLD\nn.sent = bucket.Instant(msg.Round)"},
+			{"handoff.go", "m.bulk++", "if BUG && msg.Kind == Handoff { msg.Fleet = Term(now) }\nOLD"},
+			{"handoff.go", "from.handedAt = now", "OLD\nn.sent = bucket.Instant(msg.Fleet)"},
 			{"handoff.go", importStates, "if BUG { _ = n.Store.Import(n.sent, p, pl.States); pl.States = nil }\nOLD"},
 		},
 		"handoff-loses-request-ids":  {{"handoff.go", "_ = n.Store.ImportIDs(now, p, pl.IDs)", "if !BUG { OLD }"}},

@@ -1,0 +1,68 @@
+package core
+
+import "time"
+
+// Older releases reject a message or a record with new fields. So some fields are packed into the place of an older one, with values
+// that those releases ignore or read safely. Only this file knows these values, and they must not change.
+const (
+	incompleteColdFor   = -1 // Parcel.Incomplete
+	lastOfHolderColdFor = -2 // Parcel.LastOfHolder
+	awaitedRound        = 1  // Message.Awaited, as the Round of the first parcel
+	voterSetsEpoch      = 1  // Message.SavesVoters
+)
+
+// packed returns what the encoding of m has in the place of Epoch and Round.
+func (m *Message) packed() (epoch, round uint64) {
+	epoch, round = m.Epoch, m.Round
+	if m.SavesVoters {
+		epoch = voterSetsEpoch
+	}
+	if m.Fleet != 0 {
+		round = uint64(m.Fleet)
+	}
+	return epoch, round
+}
+
+// packed returns what the encoding of p has in the place of Round, ColdFor and Stale.
+func (p *Parcel) packed(isAwaited bool) (round uint64, coldFor time.Duration, stale bool) {
+	round, coldFor = p.Round, p.ColdFor
+	if isAwaited {
+		round = awaitedRound
+	}
+	switch {
+	case p.Incomplete:
+		coldFor = incompleteColdFor
+	case p.LastOfHolder:
+		coldFor = lastOfHolderColdFor
+	case p.Whole != 0:
+		coldFor = time.Duration(p.Whole)
+	}
+	return round, coldFor, p.Stale || p.Supersedes || p.Watermark
+}
+
+// unpack moves the packed values of a message that was just read to their own fields.
+func (m *Message) unpack() {
+	if m.hasFleet() {
+		m.Fleet, m.Round = Term(m.Round), 0
+	}
+	if m.Kind == Beat && m.Boot == 0 && m.Epoch == voterSetsEpoch { // only a recorded beat has no Boot
+		m.SavesVoters, m.Epoch = true, 0
+	}
+	if m.hasChanges() && m.Parts[0].Round == awaitedRound {
+		m.Awaited, m.Parts[0].Round = true, 0
+	}
+	for i := range m.Parts {
+		p := &m.Parts[i]
+		switch {
+		case p.ColdFor == incompleteColdFor:
+			p.Incomplete, p.ColdFor = true, 0
+		case !p.Cold && p.ColdFor == lastOfHolderColdFor:
+			p.LastOfHolder, p.ColdFor = true, 0
+		case !p.Cold && p.ColdFor > 0:
+			p.Whole, p.ColdFor = uint64(p.ColdFor), 0
+		}
+		if p.Stale && (m.Kind == Replicate || m.Kind == Release) {
+			p.Supersedes, p.Watermark, p.Stale = m.Kind == Replicate, m.Kind == Release, false
+		}
+	}
+}
