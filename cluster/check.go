@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/persist"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -24,7 +25,7 @@ type checker struct {
 	peers   *peers.Directory
 	driver  *driver.Driver
 	store   *bucket.Store
-	journal *journal
+	journal *persist.Journal
 	asker   *asker
 
 	holder   *holder

@@ -35,4 +35,4 @@ func (n *Node) PlantEarlyDecisions() {
 }
 
 // ShiftLedgerClock makes the wall clock of n's ledger differ from the true time by d.
-func (n *Node) ShiftLedgerClock(d time.Duration) { n.ledger.skew.Store(int64(d)) }
+func (n *Node) ShiftLedgerClock(d time.Duration) { n.ledger.SetClockSkew(d) }

@@ -23,7 +23,7 @@ func (j *jointCheck) giveBack(ctx context.Context) {
 		case g.ask != nil:
 			sent = append(sent, sentRefund{g, j.sendRefund(g)})
 		case j.checker.holder.refundHere(j.checker.self.now(), attemptOf(j.checker.self.name, g.hold), j.appendChecks(nil, g), g.holds):
-			if j.onRefunded(g); j.checker.journal.files != nil {
+			if j.onRefunded(g); j.checker.journal.IsEnabled() {
 				replicas = j.checker.holder.addRefunded(replicas, j.appendChecks(nil, g))
 			}
 		default:

@@ -42,7 +42,7 @@ func (n *Node) Answer(from ring.Member, asks []Ask) {
 		case a.Op == OpTell:
 			a.Answer = Answer{}
 			isAwaited, isMoved := n.driver.OnTell(from, a)
-			if mustCommit = mustCommit || isAwaited || isMoved; isAwaited && n.journal.files != nil {
+			if mustCommit = mustCommit || isAwaited || isMoved; isAwaited && n.journal.IsEnabled() {
 				awaited = append(awaited, i)
 			}
 		case a.Op == OpReport:
@@ -50,7 +50,7 @@ func (n *Node) Answer(from ring.Member, asks []Ask) {
 			n.onReport(a)
 		case a.Op == protocol.OpLedger:
 			a.Answer = Answer{}
-			n.ledger.onLedger(from, a)
+			n.ledger.Answer(from, a)
 		case v == nil:
 			a.Answer = Answer{Status: NotHolder}
 		default:

@@ -14,6 +14,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/persist"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -24,7 +25,7 @@ type holder struct {
 	peers     *peers.Directory
 	driver    *driver.Driver
 	store     *bucket.Store
-	journal   *journal
+	journal   *persist.Journal
 	asker     *asker
 	chargeNow chan struct{}
 

@@ -25,8 +25,8 @@ func (n *Node) Leave(ctx context.Context) (err error) {
 	if err := n.HandOver(ctx); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, n.saver.saveLast(), n.ledger.store.flush()) }() //nolint:contextcheck // the rest is saved even if ctx has ended
-	_ = n.self.poll(ctx, n.refunds.areDone)                                               // refunds end by themselves
+	defer func() { err = errors.Join(err, n.saver.SaveLast(), n.ledger.Flush()) }() //nolint:contextcheck // the rest is saved even if ctx has ended
+	_ = n.self.poll(ctx, n.refunds.areDone)                                         // refunds end by themselves
 	resigning, cancel := context.WithTimeout(ctx, maxResignTime)
 	defer cancel()
 	_ = n.self.poll(resigning, func() (mayExit bool) { // after that time the others remove it without its vote
@@ -54,12 +54,12 @@ func (n *Node) HandOver(ctx context.Context) (err error) {
 	}
 	if isFirst {
 		n.self.log.Info("leaving")
-		n.saver.saveFirst(ctx)
+		n.saver.SaveFirst(ctx)
 	}
 	n.borrower.ReturnAll(n.guard.Context(ctx))
 	n.membership.election.AwaitSuccessor(ctx, n.peers.View(), n.self.isGateway())
-	g.SetDraining(true)    // so that the others claim its partitions, and do not count it as missing later
-	n.ledger.handOver(ctx) // first, because the partitions may take all the time; they move meanwhile
+	g.SetDraining(true)                     // so that the others claim its partitions, and do not count it as missing later
+	n.ledger.HandOver(n.guard.Context(ctx)) // first, because the partitions may take all the time; they move meanwhile
 	err = n.self.poll(ctx, n.hasNothingToHandOver)
 	if n.membership.election.EndRetirement(); err != nil {
 		n.self.log.Warn("leaving before all is handed over", "err", err)

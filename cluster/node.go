@@ -18,8 +18,8 @@
 //	telemetry  events, hot keys and counts for people
 //	gossip, known, discover   how nodes find each other
 //	internal/members          joining, rejoining, and the detection of exits and broken links
-//	ledger     the map of overrides and API keys that all nodes have; amend.go and ledger*.go replicate it
-//	snapshot   the files in which a node saves its buckets and the ledger
+//	ledger     the map of overrides and API keys that all nodes have; internal/ledgersync replicates it
+//	snapshot   the files of buckets and the ledger; internal/persist saves the buckets
 //
 // A Node has parts that build on each other: self, driver, asker and holder. The type of each part embeds the one before.
 package cluster
@@ -41,8 +41,10 @@ import (
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/ledgersync"
 	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/persist"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -55,7 +57,7 @@ var (
 	ErrNameTaken = gossip.ErrIDTaken
 	ErrMismatch  = members.ErrMismatch // it has another label, other ring parameters or another protocol
 	ErrNoSeed    = members.ErrNoSeed
-	ErrNotSaved  = errors.New("buckets could not be saved")              // the files of the last save stay
+	ErrNotSaved  = persist.ErrNotSaved                                   // the files of the last save stay
 	ErrTooLate   = errors.New("deadline is before the tokens are there") // Wait returns it
 )
 
@@ -69,8 +71,8 @@ type Node struct {
 	store     *bucket.Store // has the buckets of the keys that this node holds
 	replicas  *bucket.Store // has replicas of buckets that other nodes hold
 	fullStore fullStore
-	journal   journal
-	voterFile voterFile
+	journal   *persist.Journal
+	voterFile *persist.VoterFile
 	unknown   atomic.Pointer[unknownCount]
 
 	chargeNow chan struct{} // signaled when a silent holder answers again, or a new one asks for its charges
@@ -83,10 +85,10 @@ type Node struct {
 	fallback   fallback
 	refunds    refunds
 	charger    charger
-	saver      saver
+	saver      *persist.Saver
 	membership membership
 	readiness  readiness
-	ledger     ledgerSync
+	ledger     *ledgersync.Syncer
 
 	hot *telemetry.HotKeys
 
@@ -125,13 +127,13 @@ func New(c Config) (*Node, error) {
 	n.self.base, n.self.clock, n.self.ready = base, clock.New(base), make(chan struct{})
 	n.self.events = telemetry.NewEvents(name)
 	n.guard = crash.NewGuard(n.self.log, func() { n.peers.SetView(nil) }, ErrPanicked, ErrNotReady)
-	if err := n.saver.init(&n.self, &n.journal); err != nil {
+	if err := n.openState(); err != nil {
 		return nil, err
 	}
 	if err := n.openPeers(empty.Params()); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	if err := n.openCore(empty.Params().Partitions, n.saver.dir != nil); err != nil {
+	if err := n.openCore(empty.Params().Partitions); err != nil {
 		return nil, err
 	}
 	n.connectRequestPath()
@@ -169,7 +171,7 @@ func (n *Node) Run(ctx context.Context) error {
 	if n.load(ctx); n.guard.Err() != nil {
 		return n.guard.Log()
 	}
-	if err := n.ledger.load(); err != nil {
+	if err := n.ledger.Load(); err != nil {
 		return err
 	}
 	g, err := n.open(cancel)
@@ -192,7 +194,7 @@ func (n *Node) Run(ctx context.Context) error {
 		n.readiness.run,
 		n.warnOfMinority,
 		func(ctx context.Context) error {
-			return n.voterFile.warnOfTwoVoters(ctx, &n.self.pulse, n.driver.Outage().Majority)
+			return n.voterFile.WarnOfTwoVoters(ctx, n.self.pulse.next, n.driver.Outage().Majority)
 		},
 		n.logOutages,
 		n.fallback.logUndecided,
@@ -201,15 +203,15 @@ func (n *Node) Run(ctx context.Context) error {
 		n.runScans,
 		n.charger.run,
 		n.refunds.run,
-		n.saver.run,
+		n.saver.Run,
 		func(ctx context.Context) error {
-			return n.voterFile.run(ctx, func(seq uint64) { n.driver.Step(func(c *core.Core, now bucket.Instant) { c.VotersSaved(now, seq) }) })
+			return n.voterFile.Run(ctx, func(seq uint64) { n.driver.Step(func(c *core.Core, now bucket.Instant) { c.VotersSaved(now, seq) }) })
 		},
-		n.saver.writeJournal,
-		n.saver.syncJournal,
+		n.saver.WriteJournal,
+		n.saver.SyncJournal,
 		n.watchUnknown,
-		n.ledger.run,
-		n.ledger.store.run,
+		n.ledger.Run,
+		n.ledger.RunWriter,
 		n.borrower.Run,
 	} {
 		tasks.Go(func() (err error) {
@@ -233,7 +235,7 @@ func (n *Node) Run(ctx context.Context) error {
 // load reads the buckets and the members that an earlier run has saved.
 func (n *Node) load(ctx context.Context) {
 	defer n.guard.Catch(nil)
-	n.saver.load(ctx)
+	n.saver.Load(ctx)
 	n.membership.joiner.LoadKnown()
 }
 

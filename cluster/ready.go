@@ -15,6 +15,7 @@ import (
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/election"
+	"github.com/noriahq/noria/cluster/internal/ledgersync"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
@@ -26,7 +27,7 @@ type readiness struct {
 	driver *driver.Driver
 
 	election *election.Election
-	ledger   *ledgerSync
+	ledger   *ledgersync.Syncer
 }
 
 const (
@@ -50,7 +51,7 @@ func (r *readiness) run(ctx context.Context) error {
 	if err := r.awaitMembers(ctx); err != nil {
 		return err
 	}
-	mayFetch := sync.OnceFunc(func() { close(r.ledger.mayFetch) })
+	mayFetch := sync.OnceFunc(r.ledger.AllowFetch)
 	if r.self.config.Role == RoleGateway { // it answers by on_lost while there is no holder, and needs the ledger for that
 		mayFetch()
 	}
@@ -71,7 +72,7 @@ func (r *readiness) run(ctx context.Context) error {
 			isSound, err = r.awaitPartitions(ctx)
 		}
 		if err == nil && isSound {
-			err = r.self.poll(ctx, func() bool { isSound = r.ledger.hasStarted(); return isSound || len(r.problems()) > 0 })
+			err = r.self.poll(ctx, func() bool { isSound = r.ledger.HasStarted(); return isSound || len(r.problems()) > 0 })
 		}
 		if err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -63,7 +64,7 @@ func (h *holder) addSettled(all []replica, p ring.Partition, s *bucket.Settlemen
 // right after it, so that is needed only with a journal. The wait is short: if it fails, the next tick sends the change.
 func (h *holder) addRefunded(all []replica, checks []Check) []replica {
 	for i := range checks {
-		if c := &checks[i]; h.journal.files != nil && c.Request.Durability == bucket.Sync && c.Request.Cost > 0 {
+		if c := &checks[i]; h.journal.IsEnabled() && c.Request.Durability == bucket.Sync && c.Request.Cost > 0 {
 			all = append(all, replica{part: c.Partition, op: OpRefund, req: &c.Request, d: new(bucket.Decision), end: h.self.now() + bucket.Instant(h.self.config.PeerWait)})
 		}
 	}
@@ -83,7 +84,7 @@ func (h *holder) replicateAll(ctx context.Context, all []replica) {
 		for i := range sent {
 			sent[i].hasHeir = h.sendReplica(&sent[i])
 		}
-		isRecorded := h.journal.commit() == nil // while the replicas travel
+		isRecorded := h.journal.Commit() == nil // while the replicas travel
 		all = sent[:0]
 		var end, last bucket.Instant
 		for _, c := range sent {
@@ -93,7 +94,7 @@ func (h *holder) replicateAll(ctx context.Context, all []replica) {
 			}
 			switch {
 			case !isRecorded:
-				h.journal.refused.Add(1)
+				h.journal.CountRejected()
 				c.isUnrecorded = true
 				h.onNoReplica(ctx, &c)
 			case hasArrived:
@@ -193,7 +194,7 @@ func (h *holder) onNoReplica(ctx context.Context, c *replica) {
 
 // unrecordedRetry is the RetryAfter with which a holder denies a take because a journal has failed. It exceeds minLostRetry, and
 // so shows the asking node that another attempt is of no use. Older releases ignore it.
-const unrecordedRetry = minLostRetry + repairEvery
+const unrecordedRetry = minLostRetry + timing.RepairEvery
 
 // isUnrecorded reports whether d is such a denial.
 func isUnrecorded(d bucket.Decision) bool {

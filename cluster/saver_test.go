@@ -43,8 +43,8 @@ func stateNode(t *testing.T, dir string, wall time.Time) (n *Node, end func()) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.saver.wallTime = func() time.Time { return wall }
-	n.saver.load(t.Context())
+	n.journal.WallTime = func() time.Time { return wall }
+	n.saver.Load(t.Context())
 	v, err := n.peers.NewView(&peers.View{}, []gossip.Member{{ID: "a"}}, "")
 	if err != nil {
 		t.Fatal(err)
@@ -100,8 +100,8 @@ func TestWallClock(t *testing.T) {
 			n, end := stateNode(t, dir, saved)
 			tokens(t, n, "rate", "10/m burst 100", 100)
 			tokens(t, n, "quota", "quota 100", 60)
-			n.saver.saveLast()
-			if s := n.saver.stateStatus(); s.Partitions != 16384 || s.Failures > 0 || s.Bytes == 0 {
+			n.saver.SaveLast()
+			if s := n.stateStatus(); s.Partitions != 16384 || s.Failures > 0 || s.Bytes == 0 {
 				t.Fatalf("saved %+v, want all partitions", s)
 			}
 			end()
@@ -113,7 +113,7 @@ func TestWallClock(t *testing.T) {
 			if got := tokens(t, n, "quota", "quota 100", 0); got != 40 {
 				t.Errorf("%d tokens are left of a quota, want 40", got)
 			}
-			if s := n.saver.stateStatus(); s.Loaded != 16384 || s.Unmerged != 0 || s.Skipped != 0 {
+			if s := n.stateStatus(); s.Loaded != 16384 || s.Unmerged != 0 || s.Skipped != 0 {
 				t.Errorf("status %+v, want all partitions loaded and merged", s)
 			}
 		})
@@ -150,14 +150,14 @@ func TestCannotSave(t *testing.T) {
 	dir := t.TempDir()
 	n, end := stateNode(t, dir, time.Now())
 	tokens(t, n, "quota", "quota 100", 60)
-	n.saver.save(t.Context(), 0, false)
+	n.saver.Save(t.Context(), 0, false)
 	if err := os.MkdirAll(filepath.Join(dir, "buckets.new", "in the way"), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	tokens(t, n, "quota", "quota 100", 10)
 	n.driver.Step((*core.Core).Tick)
-	n.saver.save(t.Context(), 0, false)
-	if s := n.saver.stateStatus(); s.Failures != 1 || s.Partitions != 16384 {
+	n.saver.Save(t.Context(), 0, false)
+	if s := n.stateStatus(); s.Failures != 1 || s.Partitions != 16384 {
 		t.Errorf("status %+v, want one failure and what was saved before", s)
 	}
 	end()
@@ -223,9 +223,9 @@ func BenchmarkState(b *testing.B) {
 	b.Run("save", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			n.saver.save(context.Background(), 0, false)
+			n.saver.Save(context.Background(), 0, false)
 		}
-		b.ReportMetric(float64(n.saver.stateStatus().Bytes)/keys, "bytes/key")
+		b.ReportMetric(float64(n.stateStatus().Bytes)/keys, "bytes/key")
 	})
 	b.Run("load", func(b *testing.B) {
 		for b.Loop() {
@@ -233,8 +233,8 @@ func BenchmarkState(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			m.saver.load(context.Background())
-			if got := m.saver.stateStatus().Loaded; got != 16384 {
+			m.saver.Load(context.Background())
+			if got := m.stateStatus().Loaded; got != 16384 {
 				b.Fatalf("%d partitions loaded", got)
 			}
 		}

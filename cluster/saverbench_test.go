@@ -67,7 +67,7 @@ func BenchmarkCheckBesideSave(b *testing.B) {
 			go func() {
 				defer close(done)
 				for c.saves && ctx.Err() == nil {
-					n.saver.save(ctx, c.spread, false)
+					n.saver.Save(ctx, c.spread, false)
 					saves++
 				}
 			}()

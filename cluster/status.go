@@ -123,7 +123,7 @@ func (n *Node) Status() Status {
 	if started := n.self.startTime(); !started.IsZero() {
 		s.Uptime = time.Since(started)
 	}
-	s.State, s.Ledger, s.Problems = n.saver.stateStatus(), n.ledger.store.status(), n.readiness.problems()
+	s.State, s.Ledger, s.Problems = n.stateStatus(), n.ledgerStatus(), n.readiness.problems()
 	s.UnknownPartitions = n.unknownInFleet()
 	for _, run := range driver.Read(n.driver, func(c *core.Core) []core.Run { return c.AbsentHolders(n.self.now()) }) {
 		s.Missing = append(s.Missing, run.ID)
@@ -135,7 +135,7 @@ func (n *Node) Status() Status {
 	s.Impaired = impairment(n.driver.Health(), s.SteppedDown == n.self.name, n.driver.IsDeciding(n.self.now()))
 	s.Warnings = s.warnings(n.driver.Partitions())
 	addJoinWarnings(&s, n)
-	n.ledger.store.addProblems(&s)
+	n.addLedgerProblems(&s)
 	if rejected := n.self.config.RejectedReload; rejected != nil {
 		if s.RejectedReload = rejected(); s.RejectedReload != "" {
 			s.Warnings = append(s.Warnings, s.RejectedReload)

@@ -39,7 +39,7 @@ func (n *Node) runCore(ctx context.Context) error {
 // tickCore does the core's periodic work, and returns the time until the next call. hasTold records whether this node has told
 // the others that each partition has had a holder.
 func (n *Node) tickCore(hasTold *bool) (rest time.Duration) {
-	health := core.Health{DiskFailed: n.journal.isFailing() || n.voterFile.isFailing.Load(), Unreachable: n.detector.Unreachable()}
+	health := core.Health{DiskFailed: n.journal.IsFailing() || n.voterFile.IsFailing(), Unreachable: n.detector.Unreachable()}
 	rest, isAllHeld := n.driver.Tick(health, n.denials.OnPause)
 	if isAllHeld && !*hasTold {
 		*hasTold = true

@@ -8,6 +8,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/persist"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -48,30 +49,29 @@ const (
 // watchUnknown logs the share of all keys whose spending is unknown, while this node holds some of them. It also logs the holders
 // for which this node waits. It runs until ctx ends.
 func (n *Node) watchUnknown(ctx context.Context) error {
-	s := &n.saver
 	var (
 		last, total, awaited int
 		logged               time.Time
 	)
-	for s.dir != nil {
-		if err := s.self.sleep(ctx, unknownTick); err != nil {
+	for n.self.config.State != nil {
+		if err := n.self.sleep(ctx, unknownTick); err != nil {
 			return err
 		}
-		status := s.stateStatus()
+		status := n.stateStatus()
 		if status.Unknown > 0 {
 			total = n.announceUnknown(ctx, max(total, status.Unknown))
 		}
 		if len(status.Awaited) > 0 && len(status.Awaited) != awaited {
-			s.self.log.Warn("this node's files name other holders, and it decides nothing until a majority is back; "+
+			n.self.log.Warn("this node's files name other holders, and it decides nothing until a majority is back; "+
 				"if they are gone for good, run: noria members forget NAME", "peer", status.Awaited)
 		}
 		switch awaited = len(status.Awaited); {
 		case status.Unknown > 0 && (total != last || time.Since(logged) >= remindEvery):
 			logged = time.Now()
-			s.self.log.Error("the spending of some keys is unknown; start the nodes that have it, or run: noria state begin-anew",
-				"partition_count", total, "percent_of_keys", 100*float64(total)/float64(s.driver.Partitions()))
+			n.self.log.Error("the spending of some keys is unknown; start the nodes that have it, or run: noria state begin-anew",
+				"partition_count", total, "percent_of_keys", 100*float64(total)/float64(n.driver.Partitions()))
 		case status.Unknown == 0 && last > 0:
-			s.self.log.Info("this node holds no more keys whose spending is unknown")
+			n.self.log.Info("this node holds no more keys whose spending is unknown")
 		}
 		if status.Unknown == 0 {
 			total = 0
@@ -133,7 +133,7 @@ func (s Status) warnings(partitions int) (lines []string) {
 		return lines
 	}
 	if s.Holders == 2 {
-		lines = append(lines, twoVotersWarning)
+		lines = append(lines, persist.TwoVotersWarning)
 	}
 	if len(s.State.Awaited) > 0 {
 		lines = append(lines, fmt.Sprintf("this node's persisted state lists other holders, and it is waiting for a quorum: %v", s.State.Awaited))

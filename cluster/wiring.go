@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 
@@ -11,8 +12,11 @@ import (
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/election"
+	"github.com/noriahq/noria/cluster/internal/ledgersync"
 	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/persist"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/share"
 	"github.com/noriahq/noria/ring"
 )
@@ -35,8 +39,8 @@ func (n *Node) openPeers(params ring.Params) (err error) {
 	return err
 }
 
-// openCore makes the stores and the core. isSaving is true if the node saves its buckets.
-func (n *Node) openCore(partitions int, isSaving bool) error {
+// openCore makes the stores and the core.
+func (n *Node) openCore(partitions int) error {
 	c := n.self.config
 	newStore := func(maxKeys, limitKeys int) (*bucket.Store, error) {
 		store, err := bucket.NewStore(bucket.StoreConfig{
@@ -62,9 +66,9 @@ func (n *Node) openCore(partitions int, isSaving bool) error {
 		Founder: !c.hasSeeds() || c.Alone, Fence: c.Fence, Forget: c.ForgetAfter, Pace: c.MoveRate,
 		AwaitCharges: true, Encodes: true, Pause: c.PeerWait,
 	}
-	if isSaving {
-		config.Epoch, config.Journal = n.self.base, n.journal.record
-		config.Voters, config.SaveVoters = n.voterFile.open(c.State, n.self.log), n.voterFile.save
+	n.voterFile, config.Voters = persist.OpenVoterFile(c.State, n.self.log)
+	if c.State != nil {
+		config.Epoch, config.Journal, config.SaveVoters = n.self.base, n.journal.Record, n.voterFile.Save
 		config.NewSaved = func() *bucket.Store {
 			saved, _ := newStore(3*min(maxKeys, math.MaxInt/3), 0) // for buckets and replicas; the other stores have shown that it cannot fail
 			return saved
@@ -89,7 +93,7 @@ func (n *Node) connectRequestPath() {
 
 	n.fallback = fallback{self: &n.self, guard: n.guard, driver: n.driver, chargeNow: n.chargeNow, shares: shares, charges: make(chan struct{}, 1)}
 	n.holder = holder{
-		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, store: n.store, journal: &n.journal, asker: &n.asker,
+		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, store: n.store, journal: n.journal, asker: &n.asker,
 		chargeNow: n.chargeNow, denials: &n.denials, fallback: &n.fallback, refunds: &n.refunds,
 	}
 	n.holder.taken.init()
@@ -100,7 +104,7 @@ func (n *Node) connectRequestPath() {
 	}
 	n.driver.OnTakeovers = n.charger.onTakeovers
 	n.checker = checker{
-		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, store: n.store, journal: &n.journal, asker: &n.asker,
+		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, store: n.store, journal: n.journal, asker: &n.asker,
 		holder: &n.holder, borrower: n.borrower, denials: &n.denials, fallback: &n.fallback, refunds: &n.refunds,
 	}
 }
@@ -119,10 +123,16 @@ func (n *Node) connectMembership() {
 			Keys: func() (count, most int) { most, _ = n.store.Most(); return n.store.Stats().Keys, most },
 		}),
 	}
-	n.readiness = readiness{self: &n.self, peers: n.peers, driver: n.driver, election: n.membership.election, ledger: &n.ledger}
-
-	n.ledger = ledgerSync{self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver}
-	n.ledger.init(n.readiness.problems)
-	n.saver.guard, n.saver.peers, n.saver.driver, n.saver.store = n.guard, n.peers, n.driver, n.store
+	n.ledger = ledgersync.New(ledgersync.Config{
+		Core: n.driver, Peers: n.peers, Self: n.self.name, Boot: n.self.boot, GatewayOnly: c.Role == RoleGateway, Dir: c.State, Log: n.self.log,
+		ErrNotReady: ErrNotReady, ForgetAfter: cmp.Or(c.ForgetAfter, timing.ForgetAfter), OthersWait: othersWait, LogEvery: problemsTick,
+		Now: n.self.now, IsGateway: n.self.isGateway, IsLeaving: n.self.leaving.Load, Problems: n.readiness.problems, Pulse: n.self.pulse.next,
+		Gossiped: func() gossip.View { return n.self.openGossip().View() }, OnAmend: n.self.events.AddChanges,
+	})
+	n.readiness = readiness{self: &n.self, peers: n.peers, driver: n.driver, election: n.membership.election, ledger: n.ledger}
+	n.saver = persist.NewSaver(persist.Config{
+		Core: n.driver, Self: n.self.name, Dir: c.State, Ring: c.Ring.String(), Boot: n.self.boot, Every: c.StateEvery, Log: n.self.log,
+		Now: n.self.now, View: n.peers.View, Modified: n.store.Modified, PanicErr: n.guard.Err,
+	}, n.journal)
 	n.scans.init()
 }

@@ -1,4 +1,4 @@
-package cluster
+package ledgersync
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/reconcile"
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -24,40 +25,40 @@ const maxLedgerWait = 10 * time.Second
 //
 // If members stay silent for maxLedgerWait, the node goes on without them, unless one that has reported entries is still a member.
 // It waits that long even if gossip drops them earlier. It is then not complete until a later exchange makes it so.
-// A node that cannot trust its copy without absent nodes goes on after othersWait, so that an ordered start proceeds.
-func (l *ledgerSync) awaitLedger(ctx context.Context) error {
+// A node that cannot trust its copy without absent nodes goes on after Config.OthersWait, so that an ordered start proceeds.
+func (s *Syncer) awaitLedger(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-l.mayFetch:
+	case <-s.mayFetch:
 	}
 	began := time.Now()
 	logged, silentSince, missing := began, began, missingCopies{hasEntries: map[ring.Member]bool{}}
-	return l.self.poll(ctx, func() bool {
-		v := l.peers.View()
+	return wait.Poll(ctx, func() bool {
+		v := s.config.Peers.View()
 		if v == nil {
 			return false
 		}
-		outcomes, hasAll := l.fetch(ctx, v)
+		outcomes, hasAll := s.fetch(ctx, v)
 		missing.record(outcomes)
 		isOverdue := time.Since(silentSince) >= maxLedgerWait && !missing.hasOwnerIn(v)
-		if l.complete(outcomes, hasAll && len(missing.hasEntries) == 0 || isOverdue && !l.trust.isTrusted()); l.isComplete.Load() {
+		if s.complete(outcomes, hasAll && len(missing.hasEntries) == 0 || isOverdue && !s.trust.isTrusted()); s.isComplete.Load() {
 			return true
 		}
-		if l.self.isGateway() && slices.ContainsFunc(outcomes, func(o outcome) bool { return o.answer.Has(reconcile.Loading) && !o.member.Gateway }) {
+		if s.config.IsGateway() && slices.ContainsFunc(outcomes, func(o outcome) bool { return o.answer.Has(reconcile.Loading) && !o.member.Gateway }) {
 			silentSince = time.Now()
 		}
 		switch waited := time.Since(began); {
-		case len(l.problems()) > 0, l.lacksHolder(v): // the node is not ready anyway, and logs why
+		case len(s.config.Problems()) > 0, s.lacksHolder(v): // the node is not ready anyway, and logs why
 			began, logged, silentSince = time.Now(), time.Now(), time.Now()
-		case waited >= othersWait && len(missing.hasEntries) == 0 && l.trust.needsOthers(outcomes):
+		case waited >= s.config.OthersWait && len(missing.hasEntries) == 0 && s.trust.needsOthers(outcomes):
 			return true
 		case time.Since(silentSince) >= maxLedgerWait && !missing.hasOwnerIn(v):
-			l.self.log.Warn("not all members have answered about the ledger, serving in spite of that", "err", missing.why(), "waited", waited)
+			s.config.Log.Warn("not all members have answered about the ledger, serving in spite of that", "err", missing.why(), "waited", waited)
 			return true
-		case time.Since(logged) >= problemsTick:
+		case time.Since(logged) >= s.config.LogEvery:
 			logged = time.Now()
-			l.self.log.Warn("not ready: the ledger has not come yet", "err", missing.why(), "waited", waited)
+			s.config.Log.Warn("not ready: the ledger has not come yet", "err", missing.why(), "waited", waited)
 		}
 		return false
 	})
@@ -65,25 +66,25 @@ func (l *ledgerSync) awaitLedger(ctx context.Context) error {
 
 // complete marks the node's copy as complete if it can be trusted after the given exchanges. Unless one of them has merged a
 // complete copy, hasAll must be true: the node waits for no other member.
-func (l *ledgerSync) complete(outcomes []outcome, hasAll bool) {
-	if l.isComplete.Load() || !hasAll && !anyMerged(outcomes, reconcile.Complete) {
+func (s *Syncer) complete(outcomes []outcome, hasAll bool) {
+	if s.isComplete.Load() || !hasAll && !anyMerged(outcomes, reconcile.Complete) {
 		return
 	}
-	l.completing.Lock()
-	wasReported := l.store.isDamaged.Load() || l.hasStarted() && !l.trust.isTrusted()
-	l.isComplete.Store(l.trust.verify(outcomes))
-	l.completing.Unlock()
-	if wasReported && l.isComplete.Load() {
-		l.self.log.Info("the ledger has synced, API keys are accepted")
+	s.completing.Lock()
+	wasReported := s.store.isDamaged.Load() || s.HasStarted() && !s.trust.isTrusted()
+	s.isComplete.Store(s.trust.verify(outcomes))
+	s.completing.Unlock()
+	if wasReported && s.isComplete.Load() {
+		s.config.Log.Info("the ledger has synced, API keys are accepted")
 	}
 }
 
 // inherit applies a member's response to a probe to the node's trust, unless its copy is complete.
-func (l *ledgerSync) inherit(answer *reconcile.Message) {
-	l.completing.Lock()
-	defer l.completing.Unlock()
-	if !l.isComplete.Load() {
-		l.trust.inherit(answer)
+func (s *Syncer) inherit(answer *reconcile.Message) {
+	s.completing.Lock()
+	defer s.completing.Unlock()
+	if !s.isComplete.Load() {
+		s.trust.inherit(answer)
 	}
 }
 
@@ -121,57 +122,57 @@ func (c *missingCopies) why() error {
 }
 
 // lacksHolder reports whether this node has the role of a gateway, and v has no holder.
-func (l *ledgerSync) lacksHolder(v *peers.View) bool {
-	return l.self.config.Role == RoleGateway && len(v.Holding) == 0
+func (s *Syncer) lacksHolder(v *peers.View) bool {
+	return s.config.GatewayOnly && len(v.Holding) == 0
 }
 
 // fetch makes one attempt to complete the node's copy, and returns its exchanges. It also reports whether the node has merged the
 // copies of all members of v that count when the whole fleet starts.
-func (l *ledgerSync) fetch(ctx context.Context, v *peers.View) (outcomes []outcome, hasAll bool) {
-	if m := l.partner(v); m != nil {
-		outcomes = l.exchange(ctx, []*peers.Member{m})
+func (s *Syncer) fetch(ctx context.Context, v *peers.View) (outcomes []outcome, hasAll bool) {
+	if m := s.partner(v); m != nil {
+		outcomes = s.exchange(ctx, []*peers.Member{m})
 		if anyMerged(outcomes, reconcile.Complete) {
 			return outcomes, false
 		}
-		if l.self.isGateway() {
+		if s.config.IsGateway() {
 			if outcomes[0].err == nil {
-				l.misses.Add(1) // another holder may be complete
+				s.misses.Add(1) // another holder may be complete
 			}
 			return outcomes, false
 		}
 	}
-	outcomes = l.exchange(ctx, slices.DeleteFunc(withLedger(v.Members), func(m *peers.Member) bool { return m.Gateway }))
+	outcomes = s.exchange(ctx, slices.DeleteFunc(withLedger(v.Members), func(m *peers.Member) bool { return m.Gateway }))
 	if anyMerged(outcomes, reconcile.Complete) { // so that a holder that joins opens no streams to gateways
 		return outcomes, false
 	}
-	older := slices.DeleteFunc(withLedger(v.Members), func(m *peers.Member) bool { return !m.Gateway || m.Boot >= l.self.boot })
-	outcomes = append(outcomes, l.exchange(ctx, older)...)
-	return outcomes, !l.lacksHolder(v) && !slices.ContainsFunc(outcomes, func(o outcome) bool { return o.err != nil })
+	older := slices.DeleteFunc(withLedger(v.Members), func(m *peers.Member) bool { return !m.Gateway || m.Boot >= s.config.Boot })
+	outcomes = append(outcomes, s.exchange(ctx, older)...)
+	return outcomes, !s.lacksHolder(v) && !slices.ContainsFunc(outcomes, func(o outcome) bool { return o.err != nil })
 }
 
 func failures(all []outcome) []outcome {
 	return slices.DeleteFunc(all, func(o outcome) bool { return o.err == nil })
 }
 
-// handOver ends the node's changes, and waits until a member that stays has all of its ledger, or until there is no such member.
+// HandOver ends the node's changes, and waits until a member that stays has all of its ledger, or until there is no such member.
 // A later call waits again only in the second case, because a member may have joined. The node logs one warning at most.
-func (l *ledgerSync) handOver(ctx context.Context) {
-	if l.isSealed.Store(true); l.hasHandedOver.Load() {
+func (s *Syncer) HandOver(ctx context.Context) {
+	if s.isSealed.Store(true); s.hasHandedOver.Load() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxLedgerWait)
 	defer cancel()
 	select {
-	case l.amending <- struct{}{}: // a change that was under way is in the ledger
-		<-l.amending
+	case s.amending <- struct{}{}: // a change that was under way is in the ledger
+		<-s.amending
 	case <-ctx.Done():
 	}
-	if l.store.entries.View().IsEmpty() {
+	if s.store.entries.View().IsEmpty() {
 		return
 	}
 	isKept := false
-	err := l.self.poll(ctx, func() (isDone bool) {
-		v := l.peers.View()
+	err := wait.Poll(ctx, func() (isDone bool) {
+		v := s.config.Peers.View()
 		if v == nil {
 			return true
 		}
@@ -179,18 +180,18 @@ func (l *ledgerSync) handOver(ctx context.Context) {
 		if holders := slices.DeleteFunc(slices.Clone(staying), func(m *peers.Member) bool { return m.Gateway }); len(holders) > 0 {
 			staying = holders
 		}
-		isKept = slices.ContainsFunc(l.exchange(ctx, staying), func(o outcome) bool {
+		isKept = slices.ContainsFunc(s.exchange(ctx, staying), func(o outcome) bool {
 			return o.answer.Has(reconcile.Covers) && !o.answer.Has(reconcile.Leaving)
 		})
-		return isKept || len(staying) == 0 && v.HasAll(l.self.openGossip().Members())
+		return isKept || len(staying) == 0 && v.HasAll(s.config.Gossiped().Members)
 	})
-	l.hasHandedOver.Store(isKept || err != nil)
+	s.hasHandedOver.Store(isKept || err != nil)
 	switch {
-	case isKept, err == nil && l.store.dir != nil, l.hasWarned.Swap(true):
+	case isKept, err == nil && s.store.dir != nil, s.hasWarned.Swap(true):
 	case err != nil:
-		l.self.log.Warn("leaving although no member that stays has confirmed the ledger", "err", err, "saved", l.store.dir != nil)
+		s.config.Log.Warn("leaving although no member that stays has confirmed the ledger", "err", err, "saved", s.store.dir != nil)
 	default:
-		l.self.log.Warn("no member stays and this node saves nothing: unless another node has saved them, its overrides, grants and API keys are lost",
-			"entry_count", l.store.entries.View().Len(), "help", "--state keeps them")
+		s.config.Log.Warn("no member stays and this node saves nothing: unless another node has saved them, its overrides, grants and API keys are lost",
+			"entry_count", s.store.entries.View().Len(), "help", "--state keeps them")
 	}
 }

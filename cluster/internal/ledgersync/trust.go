@@ -1,12 +1,10 @@
-package cluster
+package ledgersync
 
 import (
 	"errors"
 	"slices"
 
 	"github.com/noriahq/noria/cluster/core"
-	"github.com/noriahq/noria/cluster/internal/driver"
-	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/reconcile"
 	"github.com/noriahq/noria/ring"
 )
@@ -19,7 +17,7 @@ var (
 		"if none has a copy, repeat the revocations, delete ledger.damaged in a holder's --state directory and restart that node")
 )
 
-// A ledgerTrust decides whether the node's ledger may lack revocations, and publishes that as ledger.Map.Distrust.
+// A trust decides whether the node's ledger may lack revocations, and publishes that as ledger.Map.Distrust.
 //
 // A copy from an earlier run is untrusted, and so is that of a starting node which merges an untrusted one. A gateway trusts its
 // copy once it has merged a complete one. A holder must be part of a quorum, and have merged one of these:
@@ -29,18 +27,16 @@ var (
 //   - the copies of all voters, of which at least one is intact.
 //
 // Trust lasts until the run ends.
-type ledgerTrust struct {
-	self       *self
-	peers      *peers.Directory
-	driver     *driver.Driver
-	store      *ledgerStore
-	isRestored bool // an earlier run has used Config.State
+type trust struct {
+	config     *Config
+	store      *store
+	isRestored bool // an earlier run has used Config.Dir
 }
 
-func (t *ledgerTrust) isTrusted() bool { return t.store.entries.Distrust() == nil }
+func (t *trust) isTrusted() bool { return t.store.entries.Distrust() == nil }
 
 // load reads the saved ledger, and distrusts it.
-func (t *ledgerTrust) load() error {
+func (t *trust) load() error {
 	err := t.store.load()
 	if t.isRestored || t.store.hadFile || t.store.isDamaged.Load() {
 		t.distrust()
@@ -48,7 +44,7 @@ func (t *ledgerTrust) load() error {
 	return err
 }
 
-func (t *ledgerTrust) distrust() {
+func (t *trust) distrust() {
 	if t.store.isDamaged.Load() {
 		t.store.entries.SetDistrust(errLedgerDamaged)
 	} else {
@@ -57,7 +53,7 @@ func (t *ledgerTrust) distrust() {
 }
 
 // inherit is called before a node whose copy is not complete pulls from a member that has sent the given response to a probe.
-func (t *ledgerTrust) inherit(answer *reconcile.Message) {
+func (t *trust) inherit(answer *reconcile.Message) {
 	if answer.Has(reconcile.Damaged) && !t.store.hadFile {
 		t.store.isDamaged.Store(true)
 	}
@@ -67,11 +63,11 @@ func (t *ledgerTrust) inherit(answer *reconcile.Message) {
 }
 
 // flagsFor returns the flags that describe this node's copy to a member. It fails if they matter, and the member's release is unknown.
-func (t *ledgerTrust) flagsFor(id ring.Member) (reconcile.Flags, error) {
+func (t *trust) flagsFor(id ring.Member) (reconcile.Flags, error) {
 	if t.isTrusted() {
 		return 0, nil
 	}
-	v := t.peers.Followed()
+	v := t.config.Peers.Followed()
 	if v == nil || v.Member(id) == nil {
 		return 0, errors.New("the node is starting, and has not discovered the sender yet")
 	}
@@ -88,21 +84,23 @@ func (t *ledgerTrust) flagsFor(id ring.Member) (reconcile.Flags, error) {
 	return flags, nil
 }
 
-func (t *ledgerTrust) awaitsHolders() bool {
-	return len(driver.Read(t.driver, (*core.Core).Awaited)) > 0
+func (t *trust) awaitsHolders() (awaits bool) {
+	t.config.Core.Inspect(func(c *core.Core) { awaits = len(c.Awaited()) > 0 })
+	return awaits
 }
 
 // needsOthers reports whether trust depends on nodes that may start only when this one is ready.
-func (t *ledgerTrust) needsOthers(outcomes []outcome) bool {
+func (t *trust) needsOthers(outcomes []outcome) bool {
 	return !t.isTrusted() && (t.store.isDamaged.Load() || t.awaitsHolders() || anyMerged(outcomes, reconcile.Awaiting))
 }
 
 // verify trusts the node's copy if the given exchanges allow that, and reports whether it is trusted.
-func (t *ledgerTrust) verify(outcomes []outcome) bool {
+func (t *trust) verify(outcomes []outcome) bool {
 	if t.isTrusted() {
 		return true
 	}
-	if !driver.Read(t.driver, func(c *core.Core) bool { return t.areEnough(c, outcomes) }) {
+	areEnough := false
+	if t.config.Core.Inspect(func(c *core.Core) { areEnough = t.areEnough(c, outcomes) }); !areEnough {
 		return false
 	}
 	if t.store.isDamaged.Swap(false) && t.store.dir != nil {
@@ -112,12 +110,12 @@ func (t *ledgerTrust) verify(outcomes []outcome) bool {
 	return true
 }
 
-// areEnough applies the rules in the comment of ledgerTrust.
-func (t *ledgerTrust) areEnough(c *core.Core, outcomes []outcome) bool {
+// areEnough applies the rules in the comment of trust.
+func (t *trust) areEnough(c *core.Core, outcomes []outcome) bool {
 	switch hasComplete := anyMerged(outcomes, reconcile.Complete); {
-	case t.self.isGateway():
+	case t.config.IsGateway():
 		return hasComplete
-	case len(c.Awaited()) > 0 || !c.IsDeciding(t.self.now()):
+	case len(c.Awaited()) > 0 || !c.IsDeciding(t.config.Now()):
 		return false
 	case hasComplete:
 		return true
@@ -134,13 +132,13 @@ func (t *ledgerTrust) areEnough(c *core.Core, outcomes []outcome) bool {
 			intact++
 		}
 	}
-	count(t.self.name, !t.store.isDamaged.Load())
+	count(t.config.Self, !t.store.isDamaged.Load())
 	for _, o := range outcomes {
 		if o.err == nil && !o.member.Gateway {
 			count(o.member.ID, !o.answer.Has(reconcile.Damaged) && (o.hasEntries() || !hasDamage)) // an empty copy repairs nothing
 		}
 	}
-	if v := t.peers.View(); v != nil {
+	if v := t.config.Peers.View(); v != nil {
 		for _, m := range v.Holders() {
 			if !m.Speaks(ledgerProtocol) { // it has no ledger, so there is nothing to merge
 				count(m.ID, !hasDamage)

@@ -1,4 +1,4 @@
-package cluster
+package ledgersync
 
 import (
 	"context"
@@ -13,26 +13,18 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/internal/disk"
+	"github.com/noriahq/noria/cluster/internal/persist"
 	"github.com/noriahq/noria/cluster/internal/reconcile"
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/snapshot"
 )
 
-// LedgerStatus describes a node's copy of the ledger. It is zero if the ledger is empty and trusted.
-type LedgerStatus struct {
-	Entries int    `json:"entries"`           // including those that are removed or have ended, and excluding the history
-	Digest  string `json:"digest"`            // a short hash, in hexadecimal; nodes with the same content have the same
-	Unsaved string `json:"unsaved,omitempty"` // why the node cannot write its copy to Config.State; empty if it can
-
-	// Untrusted is why the copy may lack revocations, so that the node accepts no API key. It is empty if the copy is trusted.
-	Untrusted string `json:"untrusted,omitempty"`
-}
-
-// A ledgerStore is the node's copy of the ledger, in memory and in Config.State.
+// A store is the node's copy of the ledger, in memory and in Config.Dir.
 //
 // The node's own changes go to the disk first, so that one that cannot be saved is not made. Those of other nodes go to memory
 // first, because a revocation must hold although a disk is full, and because the stream that brings them must not wait for a disk.
-type ledgerStore struct {
+type store struct {
 	entries ledger.Map
 	dir     *snapshot.Dir // nil for a node that saves nothing
 	log     *slog.Logger
@@ -68,14 +60,14 @@ const (
 type unsavedError struct{ cause error }
 
 func (e unsavedError) Error() string   { return "the ledger could not be saved: " + e.cause.Error() }
-func (e unsavedError) Unwrap() []error { return []error{ErrNotSaved, e.cause} }
+func (e unsavedError) Unwrap() []error { return []error{persist.ErrNotSaved, e.cause} }
 
-func (s *ledgerStore) init(dir *snapshot.Dir, log *slog.Logger) {
+func (s *store) init(dir *snapshot.Dir, log *slog.Logger) {
 	s.dir, s.log, s.wake, s.writing = dir, log, make(chan struct{}, 1), make(chan struct{}, 1)
 }
 
 // load reads the saved ledger before any write. It skips damaged parts. Any other error ends the node, which would else replace the file.
-func (s *ledgerStore) load() error {
+func (s *store) load() error {
 	if s.dir == nil {
 		return nil
 	}
@@ -108,7 +100,7 @@ func (s *ledgerStore) load() error {
 }
 
 // commit saves the node's own change and then merges it. An error wraps ErrNotSaved.
-func (s *ledgerStore) commit(entries []ledger.Entry) error {
+func (s *store) commit(entries []ledger.Entry) error {
 	s.writing <- struct{}{}
 	defer func() { <-s.writing }()
 	if s.dir != nil {
@@ -126,7 +118,7 @@ func (s *ledgerStore) commit(entries []ledger.Entry) error {
 }
 
 // merge merges entries of another node, and has run save those that are new.
-func (s *ledgerStore) merge(entries []ledger.Entry) {
+func (s *store) merge(entries []ledger.Entry) {
 	if len(entries) == 0 {
 		return
 	}
@@ -141,7 +133,7 @@ func (s *ledgerStore) merge(entries []ledger.Entry) {
 }
 
 // rewriteSoon has run write the file whole.
-func (s *ledgerStore) rewriteSoon() {
+func (s *store) rewriteSoon() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.isStale = true
@@ -149,15 +141,15 @@ func (s *ledgerStore) rewriteSoon() {
 }
 
 // requestFlush wakes run. The caller holds mu.
-func (s *ledgerStore) requestFlush() {
+func (s *store) requestFlush() {
 	s.isDirty = true
-	signal(s.wake)
+	wait.Signal(s.wake)
 }
 
 // confirm returns the state of the flush with the given number as an answer, without waiting. The number 0 stands for the flush
 // after which all that is merged so far is on the disk. An answer with Saving has the number, with which the asker repeats its
-// question. Without State the answer is zero.
-func (s *ledgerStore) confirm(flush int) reconcile.Message {
+// question. Without a directory the answer is zero.
+func (s *store) confirm(flush int) reconcile.Message {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if flush == 0 {
@@ -176,14 +168,14 @@ func (s *ledgerStore) confirm(flush int) reconcile.Message {
 	return reconcile.Message{Flags: reconcile.Saving, Done: flush}
 }
 
-func (s *ledgerStore) lastFailure() error {
+func (s *store) lastFailure() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.failure
 }
 
 // run writes what other nodes send, until ctx ends.
-func (s *ledgerStore) run(ctx context.Context) error {
+func (s *store) run(ctx context.Context) error {
 	for wake, retry := s.wake, (<-chan time.Time)(nil); ; {
 		select {
 		case <-ctx.Done():
@@ -202,7 +194,7 @@ func (s *ledgerStore) run(ctx context.Context) error {
 }
 
 // flush writes all that is only in memory. An error wraps ErrNotSaved.
-func (s *ledgerStore) flush() (err error) {
+func (s *store) flush() (err error) {
 	s.writing <- struct{}{}
 	defer func() { <-s.writing }()
 	s.mu.Lock()
@@ -231,7 +223,7 @@ func (s *ledgerStore) flush() (err error) {
 }
 
 // append adds entries to the file. If most of the file is out of date, it has run write it whole. The caller holds writing.
-func (s *ledgerStore) append(entries []ledger.Entry) error {
+func (s *store) append(entries []ledger.Entry) error {
 	if s.isTorn || s.isDamaged.Load() && !s.isMarked {
 		return s.rewrite(entries)
 	}
@@ -251,7 +243,7 @@ func (s *ledgerStore) append(entries []ledger.Entry) error {
 // rewrite replaces the file by one with the present content and the given entries. The caller holds writing.
 //
 // The new file has valid checksums. So the marker of a damaged ledger is set before it, and cleared only after a repaired one.
-func (s *ledgerStore) rewrite(more []ledger.Entry) error {
+func (s *store) rewrite(more []ledger.Entry) error {
 	isDamaged := s.isDamaged.Load()
 	v := s.entries.View()
 	if isDamaged = isDamaged || s.isDamaged.Load(); isDamaged { // damage may begin or end while the view is taken
@@ -286,28 +278,5 @@ func encodeBatches(entries iter.Seq[ledger.Entry]) iter.Seq[[]byte] {
 				return
 			}
 		}
-	}
-}
-
-func (s *ledgerStore) status() (status LedgerStatus) {
-	if v := s.entries.View(); !v.IsEmpty() {
-		status.Entries, status.Digest = v.Len(), fmt.Sprintf("%08x", v.Span("", "").Digest>>32)
-	}
-	if err := s.lastFailure(); err != nil {
-		status.Unsaved = err.Error()
-	}
-	if err := s.entries.Distrust(); err != nil {
-		status.Untrusted = err.Error()
-	}
-	return status
-}
-
-// addProblems adds the ledger's problems to the status of its node.
-func (s *ledgerStore) addProblems(to *Status) {
-	if s.wasDamaged.Load() {
-		to.State.Skipped++
-	}
-	if to.Ledger.Untrusted != "" && to.JoinError == "" { // its advice works only after a join
-		to.Warnings = append(to.Warnings, to.Ledger.Untrusted)
 	}
 }

@@ -1,4 +1,4 @@
-package cluster
+package ledgersync
 
 import (
 	"testing"
@@ -18,7 +18,7 @@ func TestConfirmFollowsItsOwnFlush(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer dir.Close()
-		s, began := new(ledgerStore), time.Now()
+		s, began := new(store), time.Now()
 		s.init(dir, nil)
 		want := func(flush int, flags reconcile.Flags) int {
 			t.Helper()

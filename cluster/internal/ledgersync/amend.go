@@ -1,0 +1,146 @@
+package ledgersync
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/reconcile"
+	"github.com/noriahq/noria/cluster/internal/wait"
+	"github.com/noriahq/noria/cluster/ledger"
+)
+
+// ErrOlderMembers is wrapped by the error of Amend while a member runs a release that has no ledger.
+var ErrOlderMembers = errors.New("members run an earlier release")
+
+// Amend implements cluster.Node.Amend: it makes the planned change in this node's copy, and pushes it to all members.
+func (s *Syncer) Amend(ctx context.Context, plan func(time.Time, ledger.View) (ledger.Amendment, error)) (ledger.Receipt, error) {
+	entries, records, err := s.amendLocally(ctx, plan)
+	if err != nil {
+		return ledger.Receipt{}, err
+	}
+	s.config.OnAmend(records)
+	for _, r := range records {
+		s.config.Log.Info("an admin made a change", "who", r.Who, "why", r.Why, "action", r.Action, "limit", r.Limit, "for", r.For, "before", r.Before, "after", r.After)
+	}
+	receipt := s.push(ctx, entries)
+	receipt.Records = records
+	return receipt, nil
+}
+
+// amendLocally makes the planned change in this node's copy, and returns its entries and records.
+func (s *Syncer) amendLocally(ctx context.Context, plan func(time.Time, ledger.View) (ledger.Amendment, error)) ([]ledger.Entry, []ledger.Record, error) {
+	select {
+	case s.amending <- struct{}{}:
+		defer func() { <-s.amending }()
+	case <-ctx.Done():
+		return nil, nil, ctx.Err()
+	}
+	if err := s.checkAmendable(); err != nil {
+		return nil, nil, err
+	}
+	now, v := s.wallTime(), s.store.entries.View()
+	a, err := plan(now, v)
+	if err != nil {
+		return nil, nil, err
+	}
+	entries, records, err := v.Prepare(a, string(s.config.Self), now)
+	if err != nil || len(entries) == 0 {
+		return nil, nil, err
+	}
+	return entries, records, s.store.commit(entries)
+}
+
+// checkAmendable returns an error if the node may not change the ledger at the moment.
+func (s *Syncer) checkAmendable() error {
+	v := s.config.Peers.View()
+	switch {
+	case v == nil || !s.HasStarted():
+		return s.config.ErrNotReady
+	case s.isSealed.Load():
+		return fmt.Errorf("%w, or is leaving: make the change on another node", s.config.ErrNotReady)
+	}
+	var older []string
+	for _, m := range v.Members {
+		if !m.Speaks(ledgerProtocol) {
+			older = append(older, string(m.ID))
+		}
+	}
+	if len(older) > 0 {
+		return fmt.Errorf("%w, and would ignore the change: upgrade %s first", ErrOlderMembers, strings.Join(older, ", "))
+	}
+	return nil
+}
+
+// push sends entries to all members at once, and waits for them for at most ledgerWait. It leaves the others to Run.
+func (s *Syncer) push(ctx context.Context, entries []ledger.Entry) ledger.Receipt {
+	v := s.config.Peers.View()
+	if v == nil { // the node has just ended
+		return ledger.Receipt{Members: 1, Saved: s.store.dir != nil}
+	}
+	r := ledger.Receipt{Members: len(v.Members), Saved: s.store.dir != nil}
+	if len(entries) == 0 {
+		return r
+	}
+	var bodies [][]byte
+	for batch := range reconcile.Batches(slices.Values(entries)) {
+		bodies = append(bodies, (&reconcile.Message{Flags: reconcile.Confirm, Entries: batch}).Encode())
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ledgerWait) // the change is made, so it has to spread
+	defer cancel()
+	members := withLedger(v.Members)
+	isConfirmed, isSaved := make([]bool, len(members)), make([]bool, len(members))
+	var pushes sync.WaitGroup
+	for i, m := range members {
+		crash.Go(ctx, &pushes, func() { isConfirmed[i], isSaved[i] = s.pushTo(ctx, m, bodies) })
+	}
+	pushes.Wait()
+	for i, m := range members {
+		if r.Saved = r.Saved || isSaved[i]; !isConfirmed[i] {
+			r.Missing = append(r.Missing, string(m.ID))
+			s.markDue(m.ID)
+		}
+	}
+	gone := s.recentlyMissing(v)
+	r.Members, r.Missing = r.Members+len(gone), append(r.Missing, gone...)
+	return r
+}
+
+// recentlyMissing returns the names of the nodes that have disappeared from v without leaving, and still count as members. They may
+// be serving behind a network cut.
+func (s *Syncer) recentlyMissing(v *peers.View) (names []string) {
+	for _, m := range s.config.Gossiped().Missing {
+		if v.Member(m.ID) == nil && time.Since(m.Since) < s.config.ForgetAfter {
+			names = append(names, string(m.ID))
+		}
+	}
+	return names
+}
+
+// pushTo sends messages to m, one after the other, until m confirms the last or ctx ends.
+func (s *Syncer) pushTo(ctx context.Context, m *peers.Member, bodies [][]byte) (isConfirmed, isSaved bool) {
+	_ = wait.Poll(ctx, func() bool {
+		for {
+			answer, err := s.ask(ctx, m, bodies[0])
+			switch {
+			case err != nil:
+				return m.Draining // it may have left already
+			case len(bodies) > 1:
+				bodies = bodies[1:]
+			case answer.Has(reconcile.Saving):
+				bodies = [][]byte{(&reconcile.Message{Flags: reconcile.Confirm, Done: answer.Done}).Encode()}
+				return false
+			default:
+				isConfirmed, isSaved = !answer.Has(reconcile.SaveFails), answer.Has(reconcile.Saved)
+				return true
+			}
+		}
+	})
+	return isConfirmed, isSaved
+}

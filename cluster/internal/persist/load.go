@@ -1,0 +1,104 @@
+package persist
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/wait"
+	"github.com/noriahq/noria/cluster/snapshot"
+)
+
+// maxElapsed is the greatest age of saved buckets. A greater one comes from a broken clock.
+const maxElapsed = 50 * 366 * 24 * time.Hour
+
+// Load reads the snapshot and the journal, and begins this run's journal. It skips what cannot be read.
+func (s *Saver) Load(ctx context.Context) {
+	if s.config.Dir == nil {
+		return
+	}
+	began, info := time.Now(), s.config.Dir.Info()
+	for _, err := range s.config.Dir.Skipped() {
+		s.config.Log.Error("a file of saved buckets cannot be read, it is skipped", "err", err)
+	}
+	skipped, err := s.loadFiles(ctx)
+	if ctx.Err() != nil {
+		s.writing <- struct{}{}
+		defer func() { <-s.writing }()
+		s.isFinal = true // a save would drop what is not loaded
+		return
+	}
+	if err != nil {
+		skipped++
+		s.config.Log.Error("some saved buckets cannot be read, they are skipped", "err", err)
+	}
+	upgraded, upgradeErr := s.config.Dir.RecordUpgrade()
+	if upgradeErr != nil {
+		s.config.Log.Error("cannot keep the member count of state from an earlier release", "err", upgradeErr)
+	}
+	beginErr := s.journal.files.Begin(s.head(false))
+	loaded := 0
+	s.config.Core.Inspect(func(c *core.Core) {
+		if upgraded > 0 {
+			core.UpgradeOf(c).Begin(s.config.Now(), upgraded)
+		}
+		if info.Members > 1 {
+			c.AwaitOthers()
+		}
+		if err != nil {
+			c.LoadDamage(false)
+		}
+		if skipped+len(s.config.Dir.Skipped()) > 0 {
+			c.LostSaved()
+		}
+		loaded = c.Unsaved()
+	})
+	if beginErr != nil {
+		wait.Signal(s.saveNow) // which logs the error, and tries again
+	}
+	s.statusMu.Lock()
+	s.status.Loaded = loaded
+	s.status.Skipped += skipped
+	s.statusMu.Unlock()
+	if info.Node != "" {
+		s.config.Log.Info("loaded the saved buckets", "partition_count", loaded, "partition", loaded, "took", time.Since(began))
+	}
+}
+
+// loadFiles passes all saved messages to the core. It returns the number of damaged places in the journal, and the last error.
+func (s *Saver) loadFiles(ctx context.Context) (damaged int, err error) {
+	now, decoder, invalid := s.journal.WallTime(), new(core.Decoder), error(nil)
+	load := func(saved time.Time, message []byte) error {
+		msg, err := decoder.ReadMessage(message)
+		if err == nil {
+			err = s.loadMessage(now.Sub(saved), msg)
+		}
+		if err != nil {
+			invalid = err
+		}
+		return ctx.Err()
+	}
+	err = s.config.Dir.Read(func(p snapshot.Part) error { return load(p.Saved, p.Message) })
+	journalErr := s.config.Dir.ReadJournal(load, func(d snapshot.Damage) {
+		if d.IsEnd {
+			s.config.Log.Warn("the end of a journal is torn, as after a loss of power; the rest is loaded", "err", d.Err)
+		} else {
+			damaged++
+			s.config.Log.Error("a journal is damaged; its keys are unknown unless another holder has them", "err", d.Err)
+		}
+		s.config.Core.Inspect(func(c *core.Core) { c.LoadDamage(d.IsEnd) })
+	})
+	return damaged, errors.Join(err, journalErr, invalid)
+}
+
+// loadMessage passes a saved message to the core. The argument elapsed is the time since the save by the wall clock. If it is
+// negative, it counts as 0.
+func (s *Saver) loadMessage(elapsed time.Duration, msg *core.Message) (err error) {
+	s.config.Core.Inspect(func(c *core.Core) {
+		now := s.config.Now()
+		err = c.Load(now, now-bucket.Instant(min(max(elapsed, 0), maxElapsed)), msg)
+	})
+	return err
+}
