@@ -214,9 +214,6 @@ func (n *statusRecorder) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 // Unwrap supports http.ResponseController.
 func (n *statusRecorder) Unwrap() http.ResponseWriter { return n.ResponseWriter }
 
-// Unchanged returns the underlying writer, which gets all data unchanged.
-func (n *statusRecorder) Unchanged() http.ResponseWriter { return n.ResponseWriter }
-
 // newLine returns the access log's line for r, which has ended. It lacks the fields that only an exchange knows.
 func (n *statusRecorder) newLine(r *http.Request) *accessLine {
 	line := &accessLine{

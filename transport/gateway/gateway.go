@@ -296,9 +296,6 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if x.call.IsMetered() && r.Method == http.MethodPost {
 			admitted = x.loosen(admitted)
 		}
-		if x.call.Stream {
-			w = newEventWriter(w, admitted)
-		}
 		x.site.proxy.ServeHTTP(w, admitted)
 	}
 }

@@ -83,9 +83,6 @@ func (t *statusRecorder) WriteHeader(status int) {
 // Unwrap returns the underlying writer, for http.ResponseController.
 func (t *statusRecorder) Unwrap() http.ResponseWriter { return t.ResponseWriter }
 
-// Unchanged returns the underlying writer, which gets all data unchanged. Package gateway uses it.
-func (t *statusRecorder) Unchanged() http.ResponseWriter { return t.ResponseWriter }
-
 // Flush implements http.Flusher.
 func (t *statusRecorder) Flush() { _ = http.NewResponseController(t.ResponseWriter).Flush() } // a writer that cannot flush does not buffer
 
