@@ -19,6 +19,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
 	"github.com/noriahq/noria/transport/gateway/llm"
 )
 
@@ -79,7 +80,7 @@ type accessLog struct {
 	to      io.Writer
 	lines   chan []byte
 	dropped atomic.Uint64
-	warn    *warner
+	warn    *ratelog.Warner
 }
 
 // queueLine queues line, or drops it if the queue is full.
@@ -92,7 +93,7 @@ func (l *accessLog) queueLine(line *accessLine) {
 	case l.lines <- append(escapeHidden(text), '\n'):
 	default:
 		l.dropped.Add(1)
-		l.warn.log("lines of the access log are dropped", "its writer is too slow")
+		l.warn.Log("lines of the access log are dropped", "its writer is too slow")
 	}
 }
 
@@ -132,7 +133,7 @@ func (l *accessLog) run(ctx context.Context) {
 	select {
 	case <-ended:
 	case <-timer.C:
-		l.warn.log("the end of the access log is not written", "its writer is too slow")
+		l.warn.Log("the end of the access log is not written", "its writer is too slow")
 	}
 }
 
@@ -143,7 +144,7 @@ func (l *accessLog) writeQueued(ctx context.Context) {
 	done := func(err error) {
 		if err != nil { // drops the failed lines; later ones may succeed, for example when the disk has room again
 			l.dropped.Add(pending)
-			l.warn.log("the access log cannot be written", err.Error())
+			l.warn.Log("the access log cannot be written", err.Error())
 			b.Reset(to)
 		}
 		pending = 0

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/semaphore"
+
+	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
 )
 
 // ownBody is the number of bytes of each body that do not count towards the shared memory limit. Most bodies are smaller.
@@ -28,7 +30,7 @@ type bodies struct {
 	quick, long   workQueue // for jobs that need little and much memory, so that small jobs do not wait for large ones
 	refused       atomic.Uint64
 	dir           string
-	warn          *warner
+	warn          *ratelog.Warner
 
 	mu       sync.Mutex
 	accounts map[owner]*ownerAccount // guarded by mu
@@ -93,7 +95,7 @@ func newBodies(c Config) *bodies {
 	return &bodies{
 		memory: quota{most: c.BodyMemory / 2}, files: quota{most: c.BodyFiles},
 		quick: newWorkQueue(c.BodyMemory / 8), long: newWorkQueue(c.BodyMemory * 3 / 8),
-		dir: c.BodyDir, warn: &warner{logger: c.Logger}, accounts: map[owner]*ownerAccount{},
+		dir: c.BodyDir, warn: ratelog.New(c.Logger), accounts: map[owner]*ownerAccount{},
 	}
 }
 
@@ -103,7 +105,7 @@ var errNoRoom = errors.New("no buffer space for another request body")
 // refuseBody returns errNoRoom for a body that is refused, and logs the reason why.
 func (b *bodies) refuseBody(why error) error {
 	b.refused.Add(1)
-	b.warn.log("a request body was refused for lack of room", why.Error())
+	b.warn.Log("a request body was refused for lack of room", why.Error())
 	return &uploadError{fmt.Errorf("%w: %w", errNoRoom, why)}
 }
 

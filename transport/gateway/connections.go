@@ -107,7 +107,7 @@ func (c *connections) CloseIdleConnections() {
 func (g *Gateway) Certificates() map[string]certs.Lifetime {
 	all := map[string]certs.Lifetime{}
 	for route, s := range g.rules.Load().sites {
-		if pair := s.pool.transport.pair; pair != nil {
+		if pair := s.transport.pair; pair != nil {
 			all[route.Name] = pair.Lifetime()
 		}
 	}

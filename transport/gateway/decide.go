@@ -1,11 +1,13 @@
 package gateway
 
 import (
+	"context"
 	"net/http"
 	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/gateway/internal/settle"
 	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/internal/describe"
 	"github.com/noriahq/noria/transport/internal/problem"
@@ -67,7 +69,7 @@ const (
 // decide checks the limits of r, and waits for its turn. The refusal has no Problem if r may be forwarded.
 func (x *exchange) decide(r *http.Request) refusal {
 	ctx, v, limiter := r.Context(), x.verdict(), x.gateway.config.Limiter
-	late := x.gateway.keeper.overdue.find(v.Limits)
+	late := x.gateway.settler.Overdue(v.Limits)
 	defer v.LeaveQueue()
 	allowed, err := v.CheckWithin(ctx, limiter, bucket.Never)
 	if err == nil && !allowed && (x.settleOverdue(ctx, late) || v.RetryQueue()) {
@@ -78,7 +80,7 @@ func (x *exchange) decide(r *http.Request) refusal {
 		allowed, err = x.awaitReturns(r)
 	}
 	if err != nil && ctx.Err() != nil || err == nil && !allowed && slices.ContainsFunc(v.Applied, isDegraded) {
-		x.gateway.keeper.cancelUndecided(v.Limits)
+		x.gateway.settler.CancelUndecided(v.Limits)
 	}
 	switch {
 	case err != nil:
@@ -102,7 +104,21 @@ func (x *exchange) keepReservations() {
 	limits := x.verdict().Limits
 	for i := range limits {
 		if l := &limits[i]; l.Charged && l.Request.Reserve > 0 {
-			x.reservations = append(x.reservations, reserved{l, x.gateway.keeper.keepAlive(l.Request, l.Degraded)})
+			x.reservations = append(x.reservations, reserved{l, x.gateway.settler.KeepAlive(l.Request, l.Degraded)})
 		}
 	}
+}
+
+// settleOverdue sends late, the overdue settlements of the request's keys, if a holder has denied the request. It reports whether it
+// did, in which case the request should be checked once more.
+func (x *exchange) settleOverdue(ctx context.Context, late []bucket.Settlement) bool {
+	applied := x.verdict().Applied
+	i := slices.IndexFunc(applied, func(a describe.Applied) bool { return !a.Decision.Allowed })
+	if len(late) == 0 || i < 0 || applied[i].Decision.Degraded {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, settle.Timeout)
+	defer cancel()
+	_, err := x.gateway.config.Limiter.Settle(ctx, late...)
+	return err == nil
 }

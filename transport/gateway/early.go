@@ -7,6 +7,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/transport/gateway/internal/settle"
 	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
@@ -82,11 +83,11 @@ func (x *exchange) deniedEarly(ctx context.Context) bool {
 	}
 	// A limit seemed to have nothing left, but it allows the request: tokens were returned in the meantime, or lent to this node.
 	x.keepReservations()
-	var unused []charge
+	var unused []settle.Charge
 	for _, a := range x.reservations {
-		unused = append(unused, charge{a.reservation, 0})
+		unused = append(unused, settle.Charge{Reservation: a.reservation, Cost: 0})
 	}
-	x.gateway.keeper.release(ctx, unused)
+	x.gateway.settler.Release(ctx, unused)
 	v.GiveBack(ctx, x.gateway.config.Limiter)
 	return false
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/transport/gateway/internal/settle"
+	"github.com/noriahq/noria/transport/gateway/internal/upstream"
 	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/gateway/mcp"
 	"github.com/noriahq/noria/transport/internal/problem"
@@ -39,11 +41,10 @@ type exchange struct {
 	slices       *slicer         // nil unless the call reserves in slices
 	bound        bound
 	booking      booking
-	carried      mcp.Body  // on routes of kind mcp
-	avoid        uint64    // bit i is set if upstream i does not know the request's session
-	upstream     *upstream // the upstream to which the request was sent, or nil
-	progress     *pauses   // nil before the answer begins
-	tunnel       *tunnel   // nil unless the connection was upgraded
+	carried      mcp.Body // on routes of kind mcp
+	upstream     upstream.Selection
+	progress     *pauses // nil before the answer begins
+	tunnel       *tunnel // nil unless the connection was upgraded
 	outcome      outcome
 
 	writer http.ResponseWriter // to the client
@@ -83,7 +84,7 @@ func (x *exchange) caller() *policy.Caller { return x.request.Attributes.Caller 
 // A reserved pairs a limit in the verdict with the reservation that it has made.
 type reserved struct {
 	*verdict.Limit
-	reservation *reservation
+	reservation *settle.Reservation
 }
 
 // An outcome is the result of an exchange.
@@ -167,9 +168,7 @@ func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 
 // finish settles all reservations of the exchange. After the call, nothing may write to the client or use x.
 func (x *exchange) finish(ctx context.Context) {
-	if x.upstream != nil {
-		x.upstream.running.Add(-1)
-	}
+	x.upstream.End()
 	if x.progress != nil {
 		x.gateway.stalls.remove(x.progress)
 	}
@@ -182,7 +181,7 @@ func (x *exchange) finish(ctx context.Context) {
 		x.warnIfCutOff(&x.outcome.result)
 	}
 	if len(x.reservations) > 0 {
-		x.site.recordDuration(time.Since(x.reservations[0].reservation.made))
+		x.site.recordDuration(time.Since(x.reservations[0].reservation.Made()))
 	}
 	x.settleAll(ctx)
 	x.markThresholds()

@@ -25,7 +25,10 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/transport/gateway/internal/fleetstate"
 	"github.com/noriahq/noria/transport/gateway/internal/objects"
+	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
+	"github.com/noriahq/noria/transport/gateway/internal/settle"
 	"github.com/noriahq/noria/transport/gateway/internal/thresholds"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/metrics/figures"
@@ -137,7 +140,9 @@ type Gateway struct {
 	config  Config
 	prefix  string // prefix of the IDs of this process
 	lastID  atomic.Uint64
-	keeper  *keeper
+	settler *settle.Settler
+	notes   *fleetstate.Notes
+	warn    *ratelog.Warner // for calls of the limiter that fail
 	objects *objects.Book
 	stalls  stalls
 	grants  grants
@@ -151,7 +156,7 @@ type Gateway struct {
 	endedStreams atomic.Uint64 // streams that got no further slice
 	abandoned    atomic.Int64  // calls that finish without their clients
 	shutdown     *shutdown
-	cutOffs      *warner // for answers that have reached a maximum of the gateway
+	cutOffs      *ratelog.Warner // for answers that have reached a maximum of the gateway
 	cancellables cancellables
 	thresholds   *thresholds.Watcher
 }
@@ -171,15 +176,16 @@ func New(c Config) (_ *Gateway, err error) {
 		}
 	}
 	g := &Gateway{
-		config: c, prefix: rand.Text() + "-", shutdown: newShutdown(), cutOffs: &warner{logger: c.Logger},
-		bodies: newBodies(c), keeper: newKeeper(c.Limiter, c.Logger), stalls: stalls{open: map[*pauses]struct{}{}, warn: &warner{logger: c.Logger}, crowded: c.Crowded},
+		config: c, prefix: rand.Text() + "-", shutdown: newShutdown(), cutOffs: ratelog.New(c.Logger),
+		bodies: newBodies(c), warn: ratelog.New(c.Logger), stalls: stalls{open: map[*pauses]struct{}{}, warn: ratelog.New(c.Logger), crowded: c.Crowded},
 	}
+	g.settler, g.notes = settle.New(c.Limiter, g.warn), fleetstate.NewNotes(c.Limiter, g.warn)
 	g.objects = &objects.Book{Limiter: c.Limiter, Now: time.Now, NextID: g.nextID, MaxCells: maxObjectCells}
 	if g.readers, err = newReaders(); err != nil {
 		return nil, err
 	}
 	if c.AccessLog != nil {
-		g.access = &accessLog{to: c.AccessLog, lines: make(chan []byte, accessMost), warn: &warner{logger: c.Logger}}
+		g.access = &accessLog{to: c.AccessLog, lines: make(chan []byte, accessMost), warn: ratelog.New(c.Logger)}
 	}
 	if err := g.watchThresholds(); err != nil {
 		return nil, err
@@ -212,7 +218,7 @@ func (g *Gateway) Policy() *policy.Policy { return g.rules.Load().Policy }
 func (g *Gateway) Run(ctx context.Context) error {
 	g.bodies.removeLeftFiles()
 	var children sync.WaitGroup
-	children.Go(func() { g.keeper.run(ctx) })
+	children.Go(func() { g.settler.Run(ctx) })
 	children.Go(func() { g.stalls.run(ctx) })
 	children.Go(func() { g.thresholds.Run(ctx) })
 	children.Go(func() { g.watchCancellations(ctx) })
@@ -230,12 +236,12 @@ func (g *Gateway) Run(ctx context.Context) error {
 // seconds on thresholds and webhooks.
 func (g *Gateway) Drain(ctx context.Context) (left int) {
 	defer g.flushThresholds(ctx)
-	return g.keeper.drain(ctx)
+	return g.settler.Drain(ctx)
 }
 
 // Stats returns the gateway's counters.
 func (g *Gateway) Stats() Stats {
-	s := g.keeper.stats()
+	s := g.settler.Stats()
 	s.BodyMemory, s.BodyFiles, s.NoRoom = g.bodies.memory.used.Load(), g.bodies.files.used.Load(), g.bodies.refused.Load()
 	if g.access != nil {
 		s.Unlogged = g.access.dropped.Load()

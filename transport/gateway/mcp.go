@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/transport/gateway/internal/upstream"
 	"github.com/noriahq/noria/transport/gateway/mcp"
 	"github.com/noriahq/noria/transport/internal/describe"
 	"github.com/noriahq/noria/transport/internal/verdict"
@@ -104,8 +105,8 @@ const sessionHeader = "Mcp-Session-Id"
 
 // sessionLabel returns the prefix of the IDs of u's sessions. Its 24 bits distinguish the upstreams of a route, but are too
 // few to reveal the upstream's address.
-func (u *upstream) sessionLabel() string {
-	sum := sha256.Sum256([]byte(u.url.String()))
+func sessionLabel(u *upstream.Server) string {
+	sum := sha256.Sum256([]byte(u.URL.String()))
 	return base64.RawURLEncoding.EncodeToString(sum[:3]) + "."
 }
 
@@ -116,22 +117,19 @@ func (x *exchange) followSession(r *http.Request) {
 	if x.mcp.session = id; id == "" {
 		return
 	}
-	for i, u := range x.site.pool.all {
-		if own, ok := strings.CutPrefix(id, u.sessionLabel()); ok {
+	for i, u := range x.site.pool.Servers() {
+		if own, ok := strings.CutPrefix(id, sessionLabel(u)); ok {
 			r.Header.Set(sessionHeader, own)
-			x.avoidAllBut(i)
+			x.upstream.Pin(x.site.pool, i)
 			return
 		}
 	}
 }
 
-// avoidAllBut makes x go to upstream i, unless that one cannot be reached.
-func (x *exchange) avoidAllBut(i int) { x.avoid = (1<<len(x.site.pool.all) - 1) &^ (1 << i) }
-
 // labelSession adds the upstream's label to the session ID in h, the headers of an answer, so that followSession can
 // find the upstream.
 func (x *exchange) labelSession(h http.Header) {
-	if id := h.Get(sessionHeader); id != "" && x.site.route.Kind == policy.MCP && x.upstream != nil && len(x.site.pool.all) > 1 {
-		h.Set(sessionHeader, x.upstream.sessionLabel()+id)
+	if id := h.Get(sessionHeader); id != "" && x.site.route.Kind == policy.MCP && x.upstream.Server() != nil && len(x.site.pool.Servers()) > 1 {
+		h.Set(sessionHeader, sessionLabel(x.upstream.Server())+id)
 	}
 }

@@ -118,7 +118,7 @@ func (t mcpTransport) RoundTrip(r *http.Request) (res *http.Response, err error)
 	case err != nil || res.StatusCode/100 != 2:
 	case x.mcp.cancels != nil: // the server has accepted the notification, and thereby the session
 		x.cancelCall(ctx)
-	case x.mcp.mayGoOn && x.upstream != nil:
+	case x.mcp.mayGoOn && x.upstream.Server() != nil:
 		res.Body = &resultReader{ReadCloser: res.Body, events: isEventStream(res.Header), onResult: func(c callResult) { x.recordResult(ctx, c) }}
 	}
 	return res, err

@@ -10,13 +10,15 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/gateway/internal/fleetstate"
+	"github.com/noriahq/noria/transport/gateway/internal/settle"
+	"github.com/noriahq/noria/transport/gateway/internal/sleep"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
 // In a session, a client cancels a call with notifications/cancelled, and both sides may leave the call's stream open. Only
 // the gateway that has the stream frees the slots, and it ends the stream first. So no answer passes without a slot. If the
-// notification arrives at another gateway, that one writes a note, and waits until the gateway of the call has settled it.
+// notification arrives at another gateway, that one writes a note, and waits until the gateway of the call has closed it.
 
 const (
 	cancelEvery = 200 * time.Millisecond // interval between reads of the notes on running calls
@@ -25,14 +27,14 @@ const (
 )
 
 // cancelNote returns the note that cancels the call with the given JSON-RPC ID in x's session.
-func (x *exchange) cancelNote(id []byte) note {
-	kind := noteKind{"cancel", slotFor, bucket.Limit{Burst: noteRoom, Window: bucket.Concurrency}}
-	return x.newNote(kind, x.mcp.session, canonicalJSON(id))
+func (x *exchange) cancelNote(id []byte) fleetstate.Note {
+	kind := fleetstate.NoteKind{Name: "cancel", Lifetime: slotFor}
+	return fleetstate.NewNote(kind, x.site.route.Name, x.caller(), x.mcp.session, canonicalJSON(id))
 }
 
 // A cancellable is a call that holds slots, and that its client may cancel.
 type cancellable struct {
-	note      note
+	note      fleetstate.Note
 	freeSlots func()
 	abort     context.CancelFunc // ends the request to the upstream
 
@@ -50,7 +52,7 @@ func (c *cancellable) cancel() {
 // cancellables has the cancellable calls of a gateway. The zero value is empty.
 type cancellables struct {
 	mu     sync.Mutex
-	byNote map[note][]*cancellable // guarded by mu; a client that repeats an ID has several calls with one note
+	byNote map[fleetstate.Note][]*cancellable // guarded by mu; a client that repeats an ID has several calls with one note
 }
 
 // add adds c. It stays until the first read of its note after its end, so that a notification which crosses the answer need
@@ -59,13 +61,13 @@ func (s *cancellables) add(c *cancellable) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.byNote == nil {
-		s.byNote = map[note][]*cancellable{}
+		s.byNote = map[fleetstate.Note][]*cancellable{}
 	}
 	s.byNote[c.note] = append(s.byNote[c.note], c)
 }
 
 // cancel cancels and removes the calls that have the note n, and reports whether there were any.
-func (s *cancellables) cancel(n note) bool {
+func (s *cancellables) cancel(n fleetstate.Note) bool {
 	s.mu.Lock()
 	calls := s.byNote[n]
 	delete(s.byNote, n)
@@ -77,7 +79,7 @@ func (s *cancellables) cancel(n note) bool {
 }
 
 // takeNotes returns the notes of all calls, and removes the calls that have ended.
-func (s *cancellables) takeNotes() (all []note) {
+func (s *cancellables) takeNotes() (all []fleetstate.Note) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for n, calls := range s.byNote {
@@ -91,27 +93,23 @@ func (s *cancellables) takeNotes() (all []note) {
 
 // watchCancellations ends the calls that were cancelled at other gateways, until ctx ends.
 func (g *Gateway) watchCancellations(ctx context.Context) {
-	for sleepContext(ctx, cancelEvery); ctx.Err() == nil; sleepContext(ctx, cancelEvery) {
+	for sleep.For(ctx, cancelEvery); ctx.Err() == nil; sleep.For(ctx, cancelEvery) {
 		var children sync.WaitGroup
-		for notes := range slices.Chunk(g.cancellables.takeNotes(), batchMost) {
+		for notes := range slices.Chunk(g.cancellables.takeNotes(), settle.MaxBatch) {
 			children.Go(func() { g.cancelNoted(ctx, notes) })
 		}
 		children.Wait()
 	}
 }
 
-// cancelNoted cancels the calls of those notes that exist, and then settles these notes.
-func (g *Gateway) cancelNoted(ctx context.Context, notes []note) {
-	reads := make([]bucket.Settlement, len(notes))
-	for i, n := range notes {
-		reads[i] = n.renewal(noteRead)
-	}
+// cancelNoted cancels the calls of those notes that exist, and then closes these notes.
+func (g *Gateway) cancelNoted(ctx context.Context, notes []fleetstate.Note) {
 	var children sync.WaitGroup
-	for i, answer := range g.settleNotes(ctx, reads...) {
-		if _, ok := noteValue(answer); ok {
+	for i, read := range g.notes.Read(ctx, notes...) {
+		if read.IsOpen {
 			children.Go(func() {
 				g.cancellables.cancel(notes[i])
-				g.settleNotes(ctx, bucket.Settlement{Key: notes[i].key, ID: notes[i].id})
+				g.notes.Close(ctx, notes[i])
 			})
 		}
 	}
@@ -121,14 +119,14 @@ func (g *Gateway) cancelNoted(ctx context.Context, notes []note) {
 // cancelCall cancels the call that x's notification names. It returns when the call's slots are free, or after cancelWait.
 func (x *exchange) cancelCall(ctx context.Context) {
 	g, n := x.gateway, x.cancelNote(x.mcp.cancels)
-	if g.cancellables.cancel(n) || !g.writeNote(ctx, n, 0) {
+	if g.cancellables.cancel(n) || !g.notes.Write(ctx, n, fleetstate.NoteValue{}) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, cancelWait)
 	defer cancel()
 	for isOpen := true; isOpen && ctx.Err() == nil; {
-		sleepContext(ctx, cancelPoll)
-		_, isOpen = noteValue(g.settleNotes(ctx, n.renewal(noteRead))[0])
+		sleep.For(ctx, cancelPoll)
+		isOpen = g.notes.Read(ctx, n)[0].IsOpen
 	}
 }
 

@@ -28,6 +28,8 @@ func handleOf(raw []byte) (text string) {
 	return text
 }
 
+const dataPrefix = "data:"
+
 // A resultReader is the body of an answer to one call. It finds the call's result in bounded memory, and passes it to
 // onResult before the client can have all of it.
 type resultReader struct {

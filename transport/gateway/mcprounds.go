@@ -7,11 +7,11 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"slices"
-	"strconv"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/transport/gateway/internal/fleetstate"
+	"github.com/noriahq/noria/transport/gateway/internal/upstream"
 )
 
 // Since version 2026-07-28 of the protocol, a server asks its user by the result input_required. The client then repeats
@@ -31,38 +31,30 @@ const (
 	// passPlaces is the number of IDs that the passes of equal calls with equal states can have. Servers need not send a
 	// state, and the limiter remembers the ID of a used pass for two minutes.
 	passPlaces = 64
-
-	// passMarks is the number of final costs from which a gateway draws one when it uses a pass. The limiter answers every
-	// settlement with the first cost, so a gateway can recognize that another one has used the pass.
-	passMarks = 1 << 11
-
-	tagBits = 15 // the lowest bits of a note's value are the tag of an upstream
 )
 
 // A pass entitles a client to one round of a call.
 type pass struct {
-	note  note
-	value int64
+	note fleetstate.Note
+
+	// value.Round is the number of free rounds of the call, including this one. It is 0 if the pass only leads to the upstream,
+	// because the call has had all its free rounds.
+	value fleetstate.NoteValue
 }
 
-// round returns the number of free rounds of the call, including that of p. It is 0 if p only leads to the upstream, because
-// the call has had all its free rounds.
-func (p pass) round() int64 { return p.value >> tagBits }
-
 // readPasses returns the passes for x's call with the given state, and the places that are free for further ones.
-func (x *exchange) readPasses(ctx context.Context, state string) (passes []pass, free []note) {
-	kind := noteKind{"pass", followFor, bucket.Limit{Tokens: noteRoom, Per: time.Hour, Burst: noteRoom}}
+func (x *exchange) readPasses(ctx context.Context, state string) (passes []pass, free []fleetstate.Note) {
+	kind := fleetstate.NoteKind{Name: "pass", Lifetime: followFor, IsSingleUse: true}
 	m := &x.mcp
-	first := x.newNote(kind, x.carried.Messages[0].Method, m.target, canonicalJSON(m.arguments), state)
-	places, reads := make([]note, passPlaces), make([]bucket.Settlement, passPlaces)
+	first := fleetstate.NewNote(kind, x.site.route.Name, x.caller(), x.carried.Messages[0].Method, m.target, canonicalJSON(m.arguments), state)
+	places := make([]fleetstate.Note, passPlaces)
 	for i := range places {
-		places[i] = note{kind, first.key, first.id + strconv.Itoa(i)}
-		reads[i] = places[i].renewal(noteRead)
+		places[i] = first.Numbered(i)
 	}
-	for i, answer := range x.gateway.settleNotes(ctx, reads...) {
-		if value, ok := noteValue(answer); ok {
-			passes = append(passes, pass{places[i], value})
-		} else if !answer.Known {
+	for i, read := range x.gateway.notes.Read(ctx, places...) {
+		if read.IsOpen {
+			passes = append(passes, pass{places[i], read.Value})
+		} else if !read.IsKnown {
 			free = append(free, places[i])
 		}
 	}
@@ -73,11 +65,11 @@ func (x *exchange) readPasses(ctx context.Context, state string) (passes []pass,
 func (x *exchange) issuePass(ctx context.Context, state string) {
 	_, free := x.readPasses(ctx, state)
 	if len(free) == 0 {
-		x.gateway.keeper.warn.log("state of an MCP call is not recorded", "the caller has too many identical calls", "kind", "pass")
+		x.gateway.warn.Log("state of an MCP call is not recorded", "the caller has too many identical calls", "kind", "pass")
 		return
 	}
 	place := free[rand.N(len(free))] //nolint:gosec // the choice only keeps concurrent calls apart
-	x.gateway.writeNote(ctx, place, (x.mcp.rounds+1)%(freeRounds+1)<<tagBits|x.upstream.tag())
+	x.gateway.notes.Write(ctx, place, fleetstate.NoteValue{Round: (x.mcp.rounds + 1) % (freeRounds + 1), Upstream: upstreamTag(x.upstream.Server())})
 }
 
 // findPass exempts x from limits of requests if it has a pass for the given state.
@@ -87,8 +79,8 @@ func (x *exchange) findPass(ctx context.Context, state string) {
 		return
 	}
 	first := x.mcp.passes[0]
-	x.mcp.passes = slices.DeleteFunc(x.mcp.passes, func(p pass) bool { return (p.round() == 0) != (first.round() == 0) })
-	if first.round() > 0 {
+	x.mcp.passes = slices.DeleteFunc(x.mcp.passes, func(p pass) bool { return (p.value.Round == 0) != (first.value.Round == 0) })
+	if first.value.Round > 0 {
 		x.carried.Messages[0].Role = policy.Resume
 	}
 }
@@ -97,10 +89,8 @@ func (x *exchange) findPass(ctx context.Context, state string) {
 // that they refuse keeps its pass. It reports whether the request may go on. If not, it has answered the request.
 func (x *exchange) usePass(w http.ResponseWriter, r *http.Request) bool {
 	for _, p := range x.mcp.passes {
-		mark := rand.Int64N(passMarks) //nolint:gosec // a client neither sees nor chooses the mark
-		answer := x.gateway.settleNotes(r.Context(), bucket.Settlement{Key: p.note.key, ID: p.note.id, Cost: mark})[0]
-		if !answer.Known || answer.Charged == mark { // a pass that was valid a moment ago still counts if its holder is silent
-			x.mcp.rounds = p.round()
+		if x.gateway.notes.Use(r.Context(), p.note) {
+			x.mcp.rounds = p.value.Round
 			x.stayAt(p.value)
 			return true
 		}
@@ -115,14 +105,14 @@ func (x *exchange) usePass(w http.ResponseWriter, r *http.Request) bool {
 }
 
 // taskNote returns the note whose value is the tag of the upstream that has the task with the given ID.
-func (x *exchange) taskNote(id string) note {
-	return x.newNote(noteKind{"task", followFor, bucket.Limit{Burst: noteRoom, Window: bucket.Concurrency}}, id)
+func (x *exchange) taskNote(id string) fleetstate.Note {
+	return fleetstate.NewNote(fleetstate.NoteKind{Name: "task", Lifetime: followFor}, x.site.route.Name, x.caller(), id)
 }
 
 // followTask makes x go to the upstream that has the task with the given ID, if that upstream is known.
 func (x *exchange) followTask(ctx context.Context, id string) {
-	if value, ok := noteValue(x.gateway.settleNotes(ctx, x.taskNote(id).renewal(followFor))[0]); ok {
-		x.stayAt(value)
+	if read := x.gateway.notes.Renew(ctx, x.taskNote(id)); read.IsOpen {
+		x.stayAt(read.Value)
 	}
 }
 
@@ -131,20 +121,20 @@ func (x *exchange) recordResult(ctx context.Context, r callResult) {
 	switch {
 	case r.kind == "input_required":
 		x.issuePass(ctx, r.state)
-	case r.kind == "task" && len(x.site.pool.all) > 1:
-		x.gateway.writeNote(ctx, x.taskNote(r.task), x.upstream.tag())
+	case r.kind == "task" && len(x.site.pool.Servers()) > 1:
+		x.gateway.notes.Write(ctx, x.taskNote(r.task), fleetstate.NoteValue{Upstream: upstreamTag(x.upstream.Server())})
 	}
 }
 
-// tag returns a number that identifies u on its route, also after the policy has changed.
-func (u *upstream) tag() int64 {
-	sum := sha256.Sum256([]byte(u.url.String()))
-	return int64(binary.BigEndian.Uint16(sum[:]) % (1 << tagBits))
+// upstreamTag returns a number that identifies u on its route, also after the policy has changed.
+func upstreamTag(u *upstream.Server) int64 {
+	sum := sha256.Sum256([]byte(u.URL.String()))
+	return int64(binary.BigEndian.Uint16(sum[:]) % fleetstate.UpstreamTags)
 }
 
 // stayAt makes x go to the upstream whose tag is in the given value of a note, if the route still has that upstream.
-func (x *exchange) stayAt(value int64) {
-	if i := slices.IndexFunc(x.site.pool.all, func(u *upstream) bool { return u.tag() == value%(1<<tagBits) }); i >= 0 {
-		x.avoidAllBut(i)
+func (x *exchange) stayAt(value fleetstate.NoteValue) {
+	if i := slices.IndexFunc(x.site.pool.Servers(), func(u *upstream.Server) bool { return upstreamTag(u) == value.Upstream }); i >= 0 {
+		x.upstream.Pin(x.site.pool, i)
 	}
 }

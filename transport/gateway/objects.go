@@ -65,7 +65,7 @@ func (x *exchange) book(ctx context.Context, r *llm.Result) {
 // noteError logs and counts err, an error of the book of objects, unless it is nil.
 func (x *exchange) noteError(err error) {
 	if err != nil {
-		x.gateway.keeper.warn.log("the usage of an object may be missed", err.Error(), "route", x.site.route.Name)
+		x.gateway.warn.Log("the usage of an object may be missed", err.Error(), "route", x.site.route.Name)
 		x.gateway.tokens.addUnreported(x.site.route.Name, x.request.Attributes.Path, unrecorded)
 	}
 }

@@ -4,19 +4,17 @@ import (
 	"context"
 	"errors"
 	"log"
-	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httputil"
 	"os"
 	"slices"
-	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
 	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/internal/describe"
 	"github.com/noriahq/noria/transport/internal/problem"
@@ -24,14 +22,14 @@ import (
 
 // newProxy returns the proxy that forwards the admitted requests of s.
 func newProxy(c Config, s *site) *httputil.ReverseProxy {
-	warn := &warner{logger: c.Logger}
+	warn := ratelog.New(c.Logger)
 	_, speaks := s.speaksLLM()
-	var upstream http.RoundTripper = &balancer{site: s}
+	var transport http.RoundTripper = s
 	if c.Wrap != nil {
-		upstream = c.Wrap(upstream)
+		transport = c.Wrap(transport)
 	}
 	if s.route.Kind == policy.MCP {
-		upstream = mcpTransport{upstream}
+		transport = mcpTransport{transport}
 	}
 	return &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
@@ -56,7 +54,7 @@ func newProxy(c Config, s *site) *httputil.ReverseProxy {
 				r.Out.Header.Set("Accept-Encoding", "identity") // tokens in a compressed answer cannot be counted
 			}
 		},
-		Transport:     upstream,
+		Transport:     transport,
 		FlushInterval: time.Millisecond, // most answers go out in one write; event streams and answers without a length are never delayed
 		BufferPool:    &buffers{},
 		ErrorLog:      log.New(warn, "", 0),
@@ -83,8 +81,8 @@ func (x *exchange) onAnswer(res *http.Response) {
 	if origin := res.Request.Header.Get("Origin"); origin != "" {
 		x.gateway.grants.learn(x.site.route.Name, origin, res.Header)
 	}
-	if to := res.Header.Get("Location"); to != "" && x.upstream != nil {
-		res.Header.Set("Location", x.site.outerLocation(res.Request, x.upstream.url, to))
+	if to := res.Header.Get("Location"); to != "" && x.upstream.Server() != nil {
+		res.Header.Set("Location", x.site.outerLocation(res.Request, x.upstream.Server().URL, to))
 	}
 	x.labelSession(res.Header)
 	x.labelMaximum(res.Header)
@@ -126,7 +124,7 @@ func hasAnswer(res *http.Response) bool {
 }
 
 // onFailure answers a request to which the upstream sent no answer because of err.
-func (x *exchange) onFailure(warn *warner, w http.ResponseWriter, r *http.Request, err error) {
+func (x *exchange) onFailure(warn *ratelog.Warner, w http.ResponseWriter, r *http.Request, err error) {
 	if errors.Is(err, errRestRefused) {
 		x.slices.refuseRest(w, r)
 		return
@@ -140,7 +138,7 @@ func (x *exchange) onFailure(warn *warner, w http.ResponseWriter, r *http.Reques
 		return
 	}
 	if errors.Is(r.Context().Err(), context.Canceled) || x.link.hasLeft() && x.link.finishWait == 0 {
-		if x.upstream != nil && x.call.Endpoint != llm.Other { // the upstream may be working on it
+		if x.upstream.Server() != nil && x.call.Endpoint != llm.Other { // the upstream may be working on it
 			c := x.reservedUsage()
 			c[usage.Output] = min(c[usage.Output], x.call.Unanswered().Output)
 			x.outcome.result, x.outcome.metered = llm.Result{Parts: []llm.Part{{Counts: c}}, Basis: llm.Interrupted}, true
@@ -158,10 +156,10 @@ func (x *exchange) onFailure(warn *warner, w http.ResponseWriter, r *http.Reques
 		f = slowUpstream()
 	}
 	at := []any{"route", x.site.route.Name}
-	if x.upstream != nil {
-		at = append(at, "upstream", x.upstream.url.Host)
+	if x.upstream.Server() != nil {
+		at = append(at, "upstream", x.upstream.Server().URL.Host)
 	}
-	warn.log("upstream does not answer", err.Error(), at...)
+	warn.Log("upstream does not answer", err.Error(), at...)
 	x.writeHeaders(w.Header())
 	x.refuse(w, r, f)
 }
@@ -194,27 +192,3 @@ func (b *buffers) Get() []byte {
 
 // Put implements httputil.BufferPool.
 func (b *buffers) Put(p []byte) { b.pool.Put((*[32 << 10]byte)(p)) }
-
-// A warner logs failures at most once a second, because a dead upstream fails every request.
-type warner struct {
-	logger *slog.Logger
-	last   atomic.Int64 // Unix time of the last log line
-	quiet  atomic.Int64 // number of lines that were left out since then
-}
-
-// log logs a warning with the given message, error text and key-value pairs. If it has already logged in this second, it only
-// counts the failure.
-func (w *warner) log(text, wrong string, at ...any) {
-	now, last := time.Now().Unix(), w.last.Load()
-	if now == last || !w.last.CompareAndSwap(last, now) {
-		w.quiet.Add(1)
-		return
-	}
-	w.logger.Warn(text, append([]any{"err", wrong, "unlogged", w.quiet.Swap(0)}, at...)...) //nolint:sloglint // callers pass constants
-}
-
-// Write implements io.Writer for the log of the standard library, which writes one line at a time.
-func (w *warner) Write(p []byte) (int, error) {
-	w.log("proxy", strings.TrimSuffix(string(p), "\n"))
-	return len(p), nil
-}

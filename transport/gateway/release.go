@@ -3,8 +3,12 @@ package gateway
 import (
 	"context"
 	"net/http"
+	"strings"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/transport/gateway/internal/lastevent"
+	"github.com/noriahq/noria/transport/gateway/internal/settle"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
@@ -28,9 +32,30 @@ func (d *download) watchEnd(res *http.Response) {
 	}
 }
 
+// newEndFinder returns the finder for res, or nil if only the end of the body ends that answer.
+func (x *exchange) newEndFinder(res *http.Response) *lastevent.Finder {
+	kind, _, _ := strings.Cut(res.Header.Get("Content-Type"), ";")
+	kind = strings.ToLower(strings.TrimSpace(kind))
+	events := kind == eventStream
+	_, isModel := x.site.speaksLLM()
+	switch encoding := res.Header.Get("Content-Encoding"); {
+	case encoding != "" && !strings.EqualFold(encoding, "identity"), !events && !strings.HasSuffix(kind, "json"):
+		return nil
+	case x.site.route.Kind == policy.MCP && len(x.carried.IDs) > 0:
+		return lastevent.New(lastevent.AtResponse, events, len(x.carried.IDs))
+	case isModel && kind == "application/json" && !x.call.Stream:
+		return lastevent.New(lastevent.AtObject, events, 1)
+	case isModel:
+		return lastevent.New(lastevent.AtModel, events, 1)
+	case events && res.Request.Method == http.MethodPost: // a GET may subscribe to the events of many calls
+		return lastevent.New(lastevent.AtDone, events, 1)
+	}
+	return nil
+}
+
 // isEnd reports whether the client has the whole answer once it has piece, which was just read.
 func (d *download) isEnd(piece []byte) bool {
-	return d.pauses.bytes == d.length || d.finder != nil && d.finder.read(piece)
+	return d.pauses.bytes == d.length || d.finder != nil && d.finder.Feed(piece)
 }
 
 // release releases the reservations by the part of the answer that was read so far.
@@ -45,22 +70,22 @@ func (d *download) release() {
 }
 
 // release settles the reservations that return a slot or tokens if the exchange ends with o. It waits for their holders, but
-// not for longer than releaseWait. A strict call also settles a higher cost, before it lets the next call of unknown size begin.
+// only briefly. A strict call also settles a higher cost, before it lets the next call of unknown size begin.
 // So does a call that starts background work: otherwise a poll could refund its estimate before that is charged.
 func (x *exchange) release(ctx context.Context, o *outcome) {
 	due := x.slices.closeSlices(o)
-	var turn []charge
+	var turn []settle.Charge
 	for _, a := range x.reservations {
 		switch cost := x.unpaidCost(a.Limit, o); {
 		case isAloneLimit(a.Limit):
-			turn = append(turn, charge{a.reservation, 0})
+			turn = append(turn, settle.Charge{Reservation: a.reservation, Cost: 0})
 		case cost < a.Request.Cost, (x.bound.isOn || o.result.Work != nil) && a.Unit.IsUsage():
-			due = append(due, charge{a.reservation, cost})
+			due = append(due, settle.Charge{Reservation: a.reservation, Cost: cost})
 		}
 	}
-	x.gateway.keeper.release(ctx, due)
+	x.gateway.settler.Release(ctx, due)
 	x.saveSizes(context.WithoutCancel(ctx), &o.result)
-	x.gateway.keeper.release(ctx, turn)
+	x.gateway.settler.Release(ctx, turn)
 	x.slices.refundExcess(ctx, o)
 }
 
@@ -69,7 +94,7 @@ func (x *exchange) settleAll(ctx context.Context) {
 	x.release(ctx, &x.outcome)
 	for _, a := range x.reservations {
 		cost := x.unpaidCost(a.Limit, &x.outcome)
-		if charged := x.gateway.keeper.settle(charge{a.reservation, cost}); charged != cost {
+		if charged := x.gateway.settler.Settle(settle.Charge{Reservation: a.reservation, Cost: cost}); charged != cost {
 			x.correctCharge(ctx, a.Request, cost-charged)
 		}
 	}
@@ -91,7 +116,7 @@ func (x *exchange) correctCharge(ctx context.Context, r bucket.Request, more int
 	if more == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), settleWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), settle.Timeout)
 	defer cancel()
 	r.Cost, r.ID, r.Reserve, r.Served = max(more, -more), "", 0, true
 	var err error
@@ -103,18 +128,18 @@ func (x *exchange) correctCharge(ctx context.Context, r bucket.Request, more int
 		_, err = l.GiveBack(ctx, r)
 	}
 	if err != nil {
-		x.gateway.keeper.warn.log("usage after the last event of an answer is not charged", err.Error())
+		x.gateway.warn.Log("usage after the last event of an answer is not charged", err.Error())
 	}
 }
 
 // slotReleaser returns a function that releases the slots of x. Any goroutine may call it, also after x has ended.
 func (x *exchange) slotReleaser(ctx context.Context) func() {
-	var slots []charge
+	var slots []settle.Charge
 	for _, a := range x.reservations {
 		if a.Unit == verdict.Slots {
-			slots = append(slots, charge{a.reservation, 0})
+			slots = append(slots, settle.Charge{Reservation: a.reservation, Cost: 0})
 		}
 	}
-	k := x.gateway.keeper
-	return func() { k.release(ctx, slots) }
+	k := x.gateway.settler
+	return func() { k.Release(ctx, slots) }
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/transport/gateway/internal/upstream"
 	"github.com/noriahq/noria/transport/gateway/llm"
 )
 
@@ -30,11 +31,12 @@ type rules struct {
 
 // A site is a route together with its runtime state.
 type site struct {
-	route   *policy.Route
-	pool    *pool
-	key     *upstreamKey // nil for none
-	proxy   *httputil.ReverseProxy
-	options llm.Options
+	route     *policy.Route
+	pool      *upstream.Pool
+	transport *connections
+	key       *upstreamKey // nil for none
+	proxy     *httputil.ReverseProxy
+	options   llm.Options
 
 	countsTokens bool // a limit of the route counts tokens or their price
 	countsMoney  bool // a limit of the route counts their price
@@ -89,13 +91,14 @@ func (g *Gateway) prepareRules(v *admit.Version) (use func(), err error) {
 
 // newSite returns the site for route.
 func newSite(c Config, route *policy.Route) (_ *site, err error) {
-	s := &site{route: route, pool: newPool(route.Upstreams)}
+	s := &site{route: route}
 	s.countsMoney = slices.ContainsFunc(route.Limits, func(l *policy.Limit) bool { return l.Unit == policy.USD })
 	s.countsTokens = s.countsMoney || slices.ContainsFunc(route.Limits, func(l *policy.Limit) bool { return l.Unit == policy.LLMTokens })
 	s.options = llmOptions(route, s.countsTokens)
-	if s.pool.transport, err = newConnections(c, route); err != nil {
+	if s.transport, err = newConnections(c, route); err != nil {
 		return nil, err
 	}
+	s.pool = upstream.NewPool(route, s.transport, s.requestFor)
 	s.proxy = newProxy(c, s)
 	return s, nil
 }
@@ -136,9 +139,9 @@ func (r *rules) run(ctx context.Context) {
 	}
 	for _, s := range r.sites {
 		if s.route.Health.Path != "" {
-			children.Go(func() { s.pool.watchHealth(ctx, s, r.logger) })
+			children.Go(func() { s.pool.WatchHealth(ctx, r.logger) })
 		}
-		if pair := s.pool.transport.pair; pair != nil {
+		if pair := s.transport.pair; pair != nil {
 			children.Go(func() { _ = pair.Run(ctx) }) // it ends with ctx, and logs its own errors
 		}
 	}
@@ -148,7 +151,7 @@ func (r *rules) run(ctx context.Context) {
 // closeIdle closes all idle connections. Running requests close theirs when they end, or after the idle timeout.
 func (r *rules) closeIdle() {
 	for _, s := range r.sites {
-		s.pool.transport.CloseIdleConnections()
+		s.transport.CloseIdleConnections()
 	}
 }
 

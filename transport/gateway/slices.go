@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/money"
+	"github.com/noriahq/noria/transport/gateway/internal/sleep"
 	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
@@ -95,7 +96,7 @@ func (s *slicer) advance(progress int64) bool {
 			if !mustWait {
 				return false
 			}
-			sleepContext(s.x.link.client, wait)
+			sleep.For(s.x.link.client, wait)
 		}
 		ahead := s.size
 		if s.isShort {

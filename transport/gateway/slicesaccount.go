@@ -7,6 +7,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/transport/gateway/internal/settle"
 	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/verdict"
@@ -24,7 +25,7 @@ type sliceAccount struct {
 
 // A slice is a reservation with its cost.
 type slice struct {
-	charge
+	settle.Charge
 
 	// isUnsure is set if the holder may never learn of the reservation. It is then settled at 0, and the first one pays for it.
 	isUnsure bool
@@ -39,10 +40,10 @@ type topUp struct {
 
 	// The goroutine of the attempt uses these fields until it closes done.
 	done    chan struct{}
-	verdict verdict.Verdict // with a limit for each of accounts
-	made    []*reservation  // in the same order; nil if the attempt is refused
-	refusal                 // without a Problem if it is allowed
-	by      int             // the index of the limit that refused it, or -1
+	verdict verdict.Verdict       // with a limit for each of accounts
+	made    []*settle.Reservation // in the same order; nil if the attempt is refused
+	refusal                       // without a Problem if it is allowed
+	by      int                   // the index of the limit that refused it, or -1
 }
 
 // openAccounts opens an account for each enforced limit of tokens or money, and reports whether there is one. A shadow limit is
@@ -71,7 +72,7 @@ func (s *slicer) startTopUp(progress, ahead int64) {
 	for i := range s.accounts {
 		a := &s.accounts[i]
 		l, used := *a.first, x.actualCost(a.first, &soFar)+s.promptMargin(a.first)
-		a.settleUsed(x.gateway.keeper, used)
+		a.settleUsed(x.gateway.settler, used)
 		rest, _ := x.mostCost(&l, &usage.Counts{usage.Output: t.ahead})
 		most := x.maxCost(l.Unit)
 		if l.Request.ID, l.Request.Cost = id, min(used+min(rest, most), most)-a.held; l.Request.Cost <= 0 {
@@ -83,7 +84,7 @@ func (s *slicer) startTopUp(progress, ahead int64) {
 		t.accounts, t.verdict.Limits = append(t.accounts, a), append(t.verdict.Limits, l)
 	}
 	t.cancel, t.verdict.Recorder, s.pending = cancel, x.verdict().Recorder, t
-	go t.run(ctx, x.gateway.keeper)
+	go t.run(ctx, x.gateway.config.Limiter, x.gateway.settler)
 }
 
 // promptMargin returns the amount by which the prompt may still turn out dearer under l than its estimate, for example as a write
@@ -104,19 +105,19 @@ func (x *exchange) promptOnly() llm.Result {
 }
 
 // run asks the limits, and begins to renew the reservations that it gets.
-func (t *topUp) run(ctx context.Context, k *keeper) {
+func (t *topUp) run(ctx context.Context, limiter Limiter, k *settle.Settler) {
 	defer close(t.done)
-	switch allowed, err := t.verdict.Check(ctx, k.limiter); {
+	switch allowed, err := t.verdict.Check(ctx, limiter); {
 	case err != nil:
 		t.Problem = problem.Unchecked(err)
 		for _, l := range t.verdict.Limits { // a holder may have made it all the same
-			k.settle(charge{k.keepAlive(l.Request, true), 0})
+			k.Settle(settle.Charge{Reservation: k.KeepAlive(l.Request, true), Cost: 0})
 		}
 	case !allowed:
 		t.Problem, t.by = t.verdict.Refusal()
 	default:
 		for _, l := range t.verdict.Limits {
-			t.made = append(t.made, k.keepAlive(l.Request, l.Degraded))
+			t.made = append(t.made, k.KeepAlive(l.Request, l.Degraded))
 		}
 	}
 }
@@ -148,40 +149,40 @@ func (s *slicer) takeTopUp(wait bool) *topUp {
 	for i, r := range t.made {
 		a, l := t.accounts[i], &t.verdict.Limits[i]
 		isUnsure := l.Degraded && l.Request.OnLost == bucket.Allow
-		a.open, a.held = append(a.open, slice{charge{r, l.Request.Cost}, isUnsure}), a.held+l.Request.Cost
+		a.open, a.held = append(a.open, slice{settle.Charge{Reservation: r, Cost: l.Request.Cost}, isUnsure}), a.held+l.Request.Cost
 	}
 	return t
 }
 
 // settleUsed settles the slices that a stream has used up if it has cost that much so far.
-func (a *sliceAccount) settleUsed(k *keeper, used int64) {
+func (a *sliceAccount) settleUsed(k *settle.Settler, used int64) {
 	keep := len(a.open)
-	for unused := a.held - used; keep > 0 && unused > 0; unused -= a.open[keep].cost {
+	for unused := a.held - used; keep > 0 && unused > 0; unused -= a.open[keep].Cost {
 		keep--
 	}
 	for _, one := range a.open[:keep] {
-		k.settle(a.pay(one, one.cost))
+		k.Settle(a.pay(one, one.Cost))
 	}
 	a.open = slices.Delete(a.open, 0, keep)
 }
 
 // pay returns the settlement of one, which pays up to due.
-func (a *sliceAccount) pay(one slice, due int64) charge {
-	if one.cost = min(max(due, 0), one.cost); one.isUnsure {
-		one.cost = 0
+func (a *sliceAccount) pay(one slice, due int64) settle.Charge {
+	if one.Cost = min(max(due, 0), one.Cost); one.isUnsure {
+		one.Cost = 0
 	}
-	a.paid += one.cost
-	return one.charge
+	a.paid += one.Cost
+	return one.Charge
 }
 
 // closeSlices ends the slicing of an exchange that ends with o, and returns the settlements of the open slices. They pay what the
 // first reservation does not cover, so that no settlement frees money that another one takes again.
-func (s *slicer) closeSlices(o *outcome) (due []charge) {
+func (s *slicer) closeSlices(o *outcome) (due []settle.Charge) {
 	if s == nil {
 		return nil
 	}
 	if s.next = noMoreSlices; s.pending != nil {
-		timer := time.AfterFunc(degradedWait, s.pending.cancel)
+		timer := time.AfterFunc(settle.DegradedWait, s.pending.cancel)
 		s.takeTopUp(true)
 		timer.Stop()
 	}
@@ -205,7 +206,7 @@ func (s *slicer) refundExcess(ctx context.Context, o *outcome) {
 	for i := range s.accounts {
 		a, x := &s.accounts[i], s.x
 		if excess := a.paid - x.actualCost(a.first, o); excess > 0 {
-			owed := stillOwed(a.first.Request.Limit, a.paid, x.reservations[0].reservation.made)
+			owed := stillOwed(a.first.Request.Limit, a.paid, x.reservations[0].reservation.Made())
 			x.correctCharge(ctx, a.first.Request, -min(excess, owed))
 			a.paid -= excess
 		}

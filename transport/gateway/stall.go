@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/transport/gateway/internal/lastevent"
+	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
 	"github.com/noriahq/noria/transport/gateway/llm"
 )
 
@@ -20,10 +22,10 @@ type download struct {
 	asked    context.Context //nolint:containedctx // context of the request; ends when the client disconnects
 	meter    *llm.Meter      // the ReadCloser, if it is one
 
-	watches bool       // the request starts no work, so usage is charged as it passes
-	holds   bool       // the exchange has reservations that were not released
-	length  int64      // Content-Length, or -1
-	finder  *endFinder // nil if the answer has no last message
+	watches bool              // the request starts no work, so usage is charged as it passes
+	holds   bool              // the exchange has reservations that were not released
+	length  int64             // Content-Length, or -1
+	finder  *lastevent.Finder // nil if the answer has no last message
 }
 
 // Read implements io.Reader.
@@ -88,7 +90,7 @@ func (p *pauses) readPiece(r io.Reader, b []byte) (int, error) {
 // to 4 percent of the time of a proxied request. A wait counts from the check that first sees it, so that forwarding an event
 // need not read the clock.
 type stalls struct {
-	warn *warner
+	warn *ratelog.Warner
 	cut  atomic.Uint64 // number of answers whose clients read nothing
 
 	crowded func() bool // Config.Crowded
@@ -160,7 +162,7 @@ func (s *stalls) checkAll(now time.Time) {
 		}
 		if waited := p.client.cutOff(p.seen, now, crowded); waited > 0 {
 			s.cut.Add(1)
-			s.warn.log("client cut off", "it does not read its answer", "route", p.route, "waited", waited.Round(time.Second))
+			s.warn.Log("client cut off", "it does not read its answer", "route", p.route, "waited", waited.Round(time.Second))
 		}
 	}
 }

@@ -104,7 +104,7 @@ func (x *exchange) labelMaximum(h http.Header) {
 // warnIfCutOff logs if r, the result of the call, has reached the maximum that the gateway wrote into the request.
 func (x *exchange) warnIfCutOff(r *llm.Result) {
 	if most := x.bound.maximum; most > 0 && r.Exact && r.Usage().Output >= x.call.MaxOutput {
-		x.gateway.cutOffs.log("answer cut off at the maximum that the gateway added", "the call names no maximum",
+		x.gateway.cutOffs.Log("answer cut off at the maximum that the gateway added", "the call names no maximum",
 			"route", x.site.route.Name, "model", clipText(x.model()), "added_max_tokens", most,
 			"help", "set a maximum in the request, set max_output in the model's price, or raise llm.default_max_tokens")
 	}
@@ -112,9 +112,9 @@ func (x *exchange) warnIfCutOff(r *llm.Result) {
 
 // withOtherMaximum returns r with the other name for the maximum that the gateway wrote, if res is an error about that name.
 // Otherwise it returns nil, and res can still be forwarded.
-func (x *exchange) withOtherMaximum(r *http.Request, res *http.Response) *http.Request {
-	if x.call.MaximumEdit(true) == x.call.MaximumEdit(false) {
-		return nil
+func (x *exchange) withOtherMaximum(r *http.Request, res *http.Response) (_ *http.Request, onAccepted func()) {
+	if x.bound.maximum <= 0 || x.call.MaximumEdit(true) == x.call.MaximumEdit(false) {
+		return nil, nil
 	}
 	start, _ := io.ReadAll(io.LimitReader(res.Body, 4<<10)) // after an error, the next Read fails too
 	res.Body = struct {
@@ -122,11 +122,11 @@ func (x *exchange) withOtherMaximum(r *http.Request, res *http.Response) *http.R
 		io.Closer
 	}{io.MultiReader(bytes.NewReader(start), res.Body), res.Body}
 	if !bytes.Contains(start, []byte(llm.NewerMaximum)) {
-		return nil
+		return nil, nil
 	}
 	r = r.Clone(r.Context())
 	x.editMaximum(r, !x.bound.isNewer)
-	return r
+	return r, func() { x.site.wantsNewerMaximum.Store(x.bound.isNewer) }
 }
 
 // findHidden adds the stored part of the prompt to the call's estimate, if the fleet has seen its size.

@@ -181,9 +181,9 @@ func (s *site) outerPath(u *url.URL, inner string) (string, bool) {
 // upstreamAt returns the upstream of s that has the scheme, host and port of the given URL, or nil. The upstream u also
 // matches by the hosts and the scheme in the request that was sent to it.
 func (s *site) upstreamAt(to *url.URL, sent *http.Request, u *url.URL) *url.URL {
-	for _, other := range s.pool.all {
-		if originOf(to) == originOf(other.url) {
-			return other.url
+	for _, other := range s.pool.Servers() {
+		if originOf(to) == originOf(other.URL) {
+			return other.URL
 		}
 	}
 	if to.Scheme != "" && to.Scheme != sent.Header.Get("X-Forwarded-Proto") && to.Scheme != schemeOf(u) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/gateway/internal/sleep"
 )
 
 // A call that waits for the reservations of others asks again after pauses that double.
@@ -44,7 +45,7 @@ func (x *exchange) awaitReturns(r *http.Request) (allowed bool, err error) {
 		return false, nil
 	}
 	for pause := firstReturnPoll; err == nil && x.mayWait() && x.waited < longest; pause = min(2*pause, lastReturnPoll) {
-		sleepContext(ctx, min(pause/2+rand.N(pause/2), longest-x.waited)) //nolint:gosec // it only spreads the checks
+		sleep.For(ctx, min(pause/2+rand.N(pause/2), longest-x.waited)) //nolint:gosec // it only spreads the checks
 		if x.waited = time.Since(began); ctx.Err() != nil {
 			return false, nil //nolint:nilerr // the client is gone, so the denial stands
 		}

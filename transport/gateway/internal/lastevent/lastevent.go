@@ -1,17 +1,12 @@
-package gateway
+// Package lastevent finds the last message of a response before its body ends. It only reads the bytes that it is given.
+package lastevent
 
-import (
-	"bytes"
-	"net/http"
-	"strings"
+import "bytes"
 
-	"github.com/noriahq/noria/bucket/policy"
-)
-
-// An endFinder finds the message of an answer that clients treat as its end. Many clients send their next request as soon
+// A Finder finds the message of an answer that clients treat as its end. Many clients send their next request as soon
 // as they have that message, although the body has not ended yet. It reads the body piece by piece, in constant memory.
-type endFinder struct {
-	rule   endRule
+type Finder struct {
+	rule   Rule
 	events bool // the body consists of server-sent events; otherwise it consists of JSON values
 	left   int  // number of last messages that are still expected
 
@@ -20,14 +15,15 @@ type endFinder struct {
 	message message
 }
 
-// An endRule selects the messages that end an answer.
-type endRule uint8
+// A Rule selects the messages that end an answer.
+type Rule uint8
 
+// The messages at which an answer can end.
 const (
-	endsAtDone     endRule = iota // the event [DONE]
-	endsAtModel                   // that event, or the last event of another API of language models
-	endsAtObject                  // the first JSON object
-	endsAtResponse                // a JSON-RPC response
+	AtDone     Rule = iota // the event [DONE]
+	AtModel                // that event, or the last event of another API of language models
+	AtObject               // the first JSON object
+	AtResponse             // a JSON-RPC response
 )
 
 const (
@@ -35,31 +31,11 @@ const (
 	doneMark   = "[DONE]"
 )
 
-// newEndFinder returns the finder for res, or nil if only the end of the body ends that answer.
-func (x *exchange) newEndFinder(res *http.Response) *endFinder {
-	kind, _, _ := strings.Cut(res.Header.Get("Content-Type"), ";")
-	kind = strings.ToLower(strings.TrimSpace(kind))
-	f := endFinder{events: kind == "text/event-stream", left: 1}
-	_, isModel := x.site.speaksLLM()
-	switch encoding := res.Header.Get("Content-Encoding"); {
-	case encoding != "" && !strings.EqualFold(encoding, "identity"), !f.events && !strings.HasSuffix(kind, "json"):
-		return nil
-	case x.site.route.Kind == policy.MCP && len(x.carried.IDs) > 0:
-		f.rule, f.left = endsAtResponse, len(x.carried.IDs)
-	case isModel && kind == "application/json" && !x.call.Stream:
-		f.rule = endsAtObject
-	case isModel:
-		f.rule = endsAtModel
-	case f.events && res.Request.Method == http.MethodPost: // a GET may subscribe to the events of many calls
-		f.rule = endsAtDone
-	default:
-		return nil
-	}
-	return new(f)
-}
+// New returns a Finder for a body with n last messages. The flag events is set if the body consists of server-sent events.
+func New(rule Rule, events bool, n int) *Finder { return &Finder{rule: rule, events: events, left: n} }
 
-// read reads the next piece of the body, and reports whether the last message is complete.
-func (f *endFinder) read(piece []byte) bool {
+// Feed reads the next piece of the body, and reports whether the last message is complete.
+func (f *Finder) Feed(piece []byte) bool {
 	if !f.events {
 		f.readData(piece)
 		return f.left <= 0
@@ -91,7 +67,7 @@ func lineLength(text []byte) int {
 }
 
 // readLine reads a part of a line of an event.
-func (f *endFinder) readLine(text []byte) {
+func (f *Finder) readLine(text []byte) {
 	if f.column < 0 {
 		return
 	}
@@ -105,7 +81,7 @@ func (f *endFinder) readLine(text []byte) {
 }
 
 // endLine reads the line break b. An empty line ends an event.
-func (f *endFinder) endLine(b byte) {
+func (f *Finder) endLine(b byte) {
 	if f.column == 0 && (b == '\r' || !f.afterCR) {
 		f.message = message{}
 	}
@@ -137,7 +113,7 @@ const (
 )
 
 // readData reads JSON text, or a part of an event's data.
-func (f *endFinder) readData(text []byte) {
+func (f *Finder) readData(text []byte) {
 	m := &f.message
 	for i := 0; i < len(text) && !m.isSkipped; i++ {
 		switch b := text[i]; {
@@ -153,11 +129,11 @@ func (f *endFinder) readData(text []byte) {
 }
 
 // readOutside reads a byte that is in no object.
-func (f *endFinder) readOutside(b byte) {
+func (f *Finder) readOutside(b byte) {
 	switch m := &f.message; {
-	case b == '{' && f.rule != endsAtDone:
-		m.depth, m.isLast = 1, f.rule == endsAtObject
-	case f.rule == endsAtResponse: // the brackets and commas of a batch
+	case b == '{' && f.rule != AtDone:
+		m.depth, m.isLast = 1, f.rule == AtObject
+	case f.rule == AtResponse: // the brackets and commas of a batch
 	case f.events && b == doneMark[m.matched]:
 		if m.matched++; m.matched == len(doneMark) {
 			f.left, m.isSkipped = 0, true
@@ -168,7 +144,7 @@ func (f *endFinder) readOutside(b byte) {
 }
 
 // readToken reads a byte of an object that is in no string.
-func (f *endFinder) readToken(b byte) {
+func (f *Finder) readToken(b byte) {
 	m := &f.message
 	m.isLast = m.isLast || m.wants == doneField && b == 't' || m.wants == errorField && b == '{'
 	if b != '"' {
@@ -189,7 +165,7 @@ func (f *endFinder) readToken(b byte) {
 }
 
 // endObject ends a top-level object.
-func (f *endFinder) endObject() {
+func (f *Finder) endObject() {
 	if f.message.isLast {
 		f.left--
 	}
@@ -197,7 +173,7 @@ func (f *endFinder) endObject() {
 }
 
 // readLetter reads a byte of a string.
-func (f *endFinder) readLetter(b byte) {
+func (f *Finder) readLetter(b byte) {
 	m := &f.message
 	if b != '"' || m.isEscaped {
 		m.isEscaped = b == '\\' && !m.isEscaped
@@ -215,10 +191,10 @@ func (f *endFinder) readLetter(b byte) {
 }
 
 // onField handles the name of a top-level field, which is the last string.
-func (f *endFinder) onField() {
+func (f *Finder) onField() {
 	m := &f.message
 	name := m.text[:m.length]
-	if f.rule == endsAtResponse {
+	if f.rule == AtResponse {
 		m.isLast = m.isLast || string(name) == "result" || string(name) == "error"
 		return
 	}

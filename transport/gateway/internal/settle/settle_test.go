@@ -1,4 +1,4 @@
-package gateway
+package settle
 
 import (
 	"context"
@@ -9,11 +9,11 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
 )
 
 // A partitionedLimiter reaches only the holder of the key "near" until it heals.
 type partitionedLimiter struct {
-	Limiter
 	heals time.Time
 }
 
@@ -27,23 +27,23 @@ func (l partitionedLimiter) Settle(_ context.Context, all ...bucket.Settlement) 
 	return answers, err
 }
 
-// The keeper retries a settlement for as long as its holder would accept it, and no longer.
-func TestKeeperRetriesThroughGrace(t *testing.T) {
+// The Settler retries a settlement for as long as its holder would accept it, and no longer.
+func TestRetriesThroughGrace(t *testing.T) {
 	for _, tt := range []struct {
 		limit   string
 		outage  time.Duration
 		givenUp uint64
 	}{{"quota 100", 10 * time.Minute, 0}, {"quota 100", 11 * time.Minute, 1}, {"concurrency 5", time.Minute, 1}} {
 		bubble.Test(t, func(t *testing.T) {
-			k := newKeeper(partitionedLimiter{heals: time.Now().Add(tt.outage)}, slog.New(slog.DiscardHandler))
+			k := New(partitionedLimiter{heals: time.Now().Add(tt.outage)}, ratelog.New(slog.New(slog.DiscardHandler)))
 			for _, key := range []string{"near", "far"} {
-				r := bucket.Request{Key: key, ID: "id", Limit: bucket.MustParseLimit(tt.limit), Reserve: spendFor}
-				k.settle(charge{k.keepAlive(r, false), 1})
+				r := bucket.Request{Key: key, ID: "id", Limit: bucket.MustParseLimit(tt.limit), Reserve: 20 * time.Second}
+				k.Settle(Charge{k.KeepAlive(r, false), 1})
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), tt.outage+time.Second)
 			defer cancel()
-			k.run(ctx)
-			if got := k.stats(); got.Given != tt.givenUp || got.Unsettled != 0 {
+			k.Run(ctx)
+			if got := k.Stats(); got.Given != tt.givenUp || got.Unsettled != 0 {
 				t.Errorf("%s, outage of %v: %+v, expected %d given up and none unsettled", tt.limit, tt.outage, got, tt.givenUp)
 			}
 		})

@@ -1,0 +1,326 @@
+// Package settle renews and settles the reservations of a gateway.
+//
+// It owns the open reservations and the settlements that no holder has confirmed. It calls only Limiter, and never under a lock.
+package settle
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
+	"github.com/noriahq/noria/transport/gateway/internal/sleep"
+	"github.com/noriahq/noria/transport/internal/verdict"
+	"github.com/noriahq/noria/transport/metrics/figures"
+)
+
+// A Limiter settles and renews reservations, as *cluster.Node does.
+type Limiter interface {
+	Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error)
+}
+
+// A Settler renews the reservations of running requests, and settles them when the requests end. It repeats
+// settlements that fail in the background. Its methods are safe for concurrent use.
+type Settler struct {
+	limiter Limiter
+	queue   chan unsettled
+	pending atomic.Int64  // number of settlements that are queued or running
+	dropped atomic.Uint64 // number of settlements that were dropped
+	overdue overdue
+	warn    *ratelog.Warner
+
+	mu           sync.Mutex
+	reservations map[*Reservation]struct{} // guarded by mu
+}
+
+// A Reservation holds back tokens or a slot for a running request.
+type Reservation struct {
+	key, id     string
+	lifetime    time.Duration // lifetime without renewal
+	grace       time.Duration // how long after its expiry it can be settled
+	mayComeLate bool          // the holder did not answer in time, so it may make the reservation after the settlement arrives
+	made        time.Time
+	renewed     time.Time // guarded by Settler.mu
+	charged     int64     // the cost at which it was settled; guarded by Settler.mu
+}
+
+// Made returns when r was made.
+func (r *Reservation) Made() time.Time { return r.made }
+
+// A Charge is a reservation with its actual cost.
+type Charge struct {
+	Reservation *Reservation
+	Cost        int64
+}
+
+// unsettled is the settlement of a reservation that its holder has not confirmed.
+type unsettled struct {
+	bucket.Settlement
+	until       time.Time     // when the reservation expires
+	grace       time.Duration // as in Reservation
+	mayComeLate bool          // as in Reservation
+}
+
+// Bounds and timeouts of settlement.
+const (
+	maxUnsettled = 65_536                 // further ones are dropped: tokens stay spent, and slots become free on expiry
+	workers      = 4                      // goroutines that settle
+	MaxBatch     = 256                    // maximum number of settlements in one call
+	renewEvery   = 500 * time.Millisecond // interval between checks for reservations to renew
+	Timeout      = 2 * time.Second        // timeout of one call
+	settlePause  = 250 * time.Millisecond // pause after a call that failed
+	lateWait     = 2 * time.Second        // delay before settling a reservation that its holder may still make
+	releaseWait  = 500 * time.Millisecond // the longest time for which a settlement delays the end of an answer
+	DegradedWait = 50 * time.Millisecond  // the same if no reservation was confirmed by its holder
+)
+
+// New returns a Settler for the reservations that l makes.
+func New(l Limiter, warn *ratelog.Warner) *Settler {
+	return &Settler{limiter: l, queue: make(chan unsettled, maxUnsettled), warn: warn, reservations: map[*Reservation]struct{}{}}
+}
+
+// KeepAlive renews the reservation of r until it is released or settled. The argument degraded is that of the decision on r.
+func (s *Settler) KeepAlive(r bucket.Request, degraded bool) *Reservation {
+	now := time.Now()
+	h := &Reservation{key: r.Key, id: r.ID, lifetime: r.Reserve, mayComeLate: degraded, made: now, renewed: now}
+	if r.Limit.Window != bucket.Concurrency {
+		h.grace = bucket.SettleGrace
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.reservations[h] = struct{}{}
+	return h
+}
+
+// endRenewal stops renewing c's reservation, and returns its settlement, which counts as pending. If the reservation was
+// settled before, isFirst is false and the result has the cost of that settlement.
+func (s *Settler) endRenewal(c Charge) (u unsettled, isFirst bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := c.Reservation
+	if _, isFirst = s.reservations[r]; isFirst {
+		delete(s.reservations, r)
+		r.charged = c.Cost
+		s.pending.Add(1)
+	}
+	return unsettled{bucket.Settlement{Key: r.key, ID: r.id, Cost: r.charged}, r.renewed.Add(r.lifetime), r.grace, r.mayComeLate}, isFirst
+}
+
+// Settle queues the settlement of c, unless c was settled before. It returns the cost that counts, and does not block.
+func (s *Settler) Settle(c Charge) (charged int64) {
+	u, isFirst := s.endRenewal(c)
+	if isFirst {
+		s.settleLater(u)
+	}
+	return u.Cost
+}
+
+// CancelUndecided cancels the reservations of tokens that a slow holder may have made for a request that was not admitted. The
+// limiter refunds them too, but gives up after bucket.HoldFor. Most do not exist, so they get only a quarter of the queue.
+func (s *Settler) CancelUndecided(limits []verdict.Limit) {
+	for i := range limits {
+		if l := &limits[i]; l.Request.Reserve > 0 && l.Unit != verdict.Slots && s.pending.Load() < maxUnsettled/4 {
+			s.Settle(Charge{s.KeepAlive(l.Request, true), 0})
+		}
+	}
+}
+
+// Release settles those of due that were not settled before, and waits for at most releaseWait. If a holder does not
+// answer in that time, the settlements are repeated in the background. The end of ctx does not stop Release.
+func (s *Settler) Release(ctx context.Context, due []Charge) {
+	var batch []unsettled
+	wait := DegradedWait
+	for _, c := range due {
+		if u, isFirst := s.endRenewal(c); isFirst {
+			if batch = append(batch, u); !u.mayComeLate {
+				wait = releaseWait
+			}
+		}
+	}
+	if len(batch) == 0 {
+		return
+	}
+	_, err := s.callSettle(context.WithoutCancel(ctx), batch, wait)
+	for _, u := range batch {
+		if err != nil {
+			s.overdue.add(u.Settlement)
+		}
+		if err != nil || u.mayComeLate {
+			s.settleLater(u) // settling twice has no effect
+		} else {
+			s.pending.Add(-1)
+		}
+	}
+}
+
+// Overdue returns up to MaxBatch settlements for the keys of limits that Release could not deliver, and that are still queued.
+func (s *Settler) Overdue(limits []verdict.Limit) []bucket.Settlement { return s.overdue.find(limits) }
+
+// callSettle passes batch to the limiter, with the given timeout.
+func (s *Settler) callSettle(ctx context.Context, batch []unsettled, timeout time.Duration) ([]bucket.Settled, error) {
+	all := make([]bucket.Settlement, len(batch))
+	for i := range batch {
+		all[i] = batch[i].Settlement
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return s.sendSettlements(ctx, all)
+}
+
+// An ownSettler does not count a failed settlement as a client's request that got an error. The limiters of package metrics are such.
+type ownSettler interface {
+	SettleOwn(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error)
+}
+
+// sendSettlements passes settlements or renewals to the limiter. The Settler repeats and logs those that fail.
+func (s *Settler) sendSettlements(ctx context.Context, all []bucket.Settlement) ([]bucket.Settled, error) {
+	if l, ok := s.limiter.(ownSettler); ok {
+		return l.SettleOwn(ctx, all...)
+	}
+	return s.limiter.Settle(ctx, all...)
+}
+
+// settleLater queues u. If its holder may still make the reservation, it does so after lateWait.
+func (s *Settler) settleLater(u unsettled) {
+	if u.mayComeLate {
+		time.AfterFunc(lateWait, func() { s.queueSettlement(u) })
+		return
+	}
+	s.queueSettlement(u)
+}
+
+// queueSettlement queues u, or drops it if the queue is full.
+func (s *Settler) queueSettlement(u unsettled) {
+	select {
+	case s.queue <- u:
+	default:
+		s.dropSettlement(u, "the queue is full")
+	}
+}
+
+// dropSettlement gives up on u.
+func (s *Settler) dropSettlement(u unsettled, why string) {
+	s.overdue.remove(u.Settlement)
+	s.pending.Add(-1)
+	s.dropped.Add(1)
+	s.warn.Log("reservations are not settled", why)
+}
+
+// Stats returns the counters of reservations and settlements. The other fields are zero.
+func (s *Settler) Stats() figures.Gateway {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return figures.Gateway{Held: len(s.reservations), Unsettled: int(s.pending.Load()), Given: s.dropped.Load()}
+}
+
+// Run renews and settles reservations until ctx ends.
+func (s *Settler) Run(ctx context.Context) {
+	var children sync.WaitGroup
+	for range workers {
+		children.Go(func() { s.settleQueued(ctx) })
+	}
+	tick := time.NewTicker(renewEvery)
+	defer tick.Stop()
+	for ctx.Err() == nil {
+		select {
+		case now := <-tick.C:
+			s.renewDue(ctx, now)
+		case <-ctx.Done():
+		}
+	}
+	children.Wait()
+}
+
+// settleQueued settles the queued reservations in batches.
+func (s *Settler) settleQueued(ctx context.Context) {
+	batch := make([]unsettled, 0, MaxBatch)
+	for {
+		select {
+		case u := <-s.queue:
+			batch = append(batch[:0], u)
+		case <-ctx.Done():
+			return
+		}
+		for len(batch) < MaxBatch {
+			select {
+			case u := <-s.queue:
+				batch = append(batch, u)
+				continue
+			default:
+			}
+			break
+		}
+		s.sendBatch(ctx, batch)
+	}
+}
+
+// sendBatch settles batch. It queues the settlements that fail again, for as long as their holders would accept them.
+func (s *Settler) sendBatch(ctx context.Context, batch []unsettled) {
+	answers, err := s.callSettle(ctx, batch, Timeout)
+	if err != nil {
+		s.warn.Log("reservations are not settled yet", err.Error())
+		sleep.For(ctx, settlePause)
+	}
+	now := time.Now()
+	for i, u := range batch {
+		switch {
+		case err == nil, i < len(answers) && answers[i].Known && !u.mayComeLate:
+			s.overdue.remove(u.Settlement)
+			s.pending.Add(-1)
+		case now.After(s.retryUntil(u)):
+			s.dropSettlement(u, "they have expired")
+		default:
+			s.queueSettlement(u) // settling twice has no effect
+		}
+	}
+}
+
+// retryUntil returns when to give up on u. In a long outage, degraded requests must not fill the queue: most have no reservation.
+func (s *Settler) retryUntil(u unsettled) time.Time {
+	if u.mayComeLate && len(s.queue) > maxUnsettled/2 {
+		return u.until
+	}
+	return u.until.Add(u.grace)
+}
+
+// renewDue renews reservations after a third of their lifetime.
+func (s *Settler) renewDue(ctx context.Context, now time.Time) {
+	var (
+		due []bucket.Settlement
+		of  []*Reservation
+	)
+	s.mu.Lock()
+	for h := range s.reservations {
+		if now.Sub(h.renewed) >= h.lifetime/3 {
+			due = append(due, bucket.Settlement{Key: h.key, ID: h.id, Renew: h.lifetime})
+			of = append(of, h)
+		}
+	}
+	s.mu.Unlock()
+	for len(due) > 0 && ctx.Err() == nil {
+		n := min(len(due), MaxBatch)
+		call, cancel := context.WithTimeout(ctx, Timeout)
+		_, err := s.sendSettlements(call, due[:n])
+		cancel()
+		if err != nil {
+			s.warn.Log("reservations are not renewed yet", err.Error())
+			return // the next check retries in time
+		}
+		s.mu.Lock()
+		for _, h := range of[:n] {
+			h.renewed = now
+		}
+		s.mu.Unlock()
+		due, of = due[n:], of[n:]
+	}
+}
+
+// Drain blocks until all reservations are settled or ctx ends, and returns the number of those that are left.
+func (s *Settler) Drain(ctx context.Context) int {
+	for s.pending.Load() > 0 && ctx.Err() == nil {
+		sleep.For(ctx, 10*time.Millisecond)
+	}
+	return int(s.pending.Load())
+}

@@ -1,0 +1,114 @@
+package upstream
+
+import (
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"strconv"
+	"time"
+)
+
+// statusOverloaded is the status of Anthropic's and some other servers while they are overloaded.
+const statusOverloaded = 529
+
+// Options describe a request to Pool.Send, which calls the functions on the caller's goroutine. Buffer and HasLeft are required.
+type Options struct {
+	IsModelCall bool        // the request is a call to a language model
+	Creates     bool        // a retry of that call would create a second batch, video, thread or the like
+	HasLeft     func() bool // reports whether the client has disconnected
+	Amendments  []Amendment // tried in order at each upstream that finds the body invalid
+
+	// Buffer reads the small body of r, and returns a function like r.GetBody. If there is no room, it reads nothing and returns nil.
+	Buffer func(r *http.Request) (func() (io.ReadCloser, error), error)
+}
+
+// An Amendment returns a variant of r for the upstream that has rejected r with res, or nil. If the variant succeeds, onAccepted is called.
+type Amendment func(r *http.Request, res *http.Response) (amended *http.Request, onAccepted func())
+
+// retryRules decide whether a request may be sent again.
+type retryRules struct {
+	body       func() (io.ReadCloser, error) // returns the whole body each time; nil if there is no body, or if it can be read only once
+	once       bool                          // there is a body, and it can be read only once
+	idempotent bool                          // repeating the request has no further effect
+	model      bool                          // the request is a call to a language model
+}
+
+// maxBuffered is the maximum size, in bytes, of a body that is read in advance so that it can be sent to another
+// upstream.
+const maxBuffered = 64 << 10
+
+// retryRulesFor returns the retryRules for r. It may read the body, and returns an error if that fails.
+func (p *Pool) retryRulesFor(r *http.Request, o *Options) (again retryRules, err error) {
+	again.model = o.IsModelCall
+	switch r.Method {
+	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
+		again.idempotent = r.Header.Get("Upgrade") == ""
+	default:
+		again.idempotent = again.model && !o.Creates || r.Header.Get("Idempotency-Key") != "" || r.Header.Get("X-Idempotency-Key") != ""
+	}
+	switch {
+	case r.Body == nil || r.Body == http.NoBody:
+	case r.GetBody != nil:
+		again.body = r.GetBody
+	case r.ContentLength > 0 && r.ContentLength <= maxBuffered && p.route.Retries > 0 && len(p.all) > 1:
+		again.body, err = o.Buffer(r)
+		again.once = again.body == nil
+	default:
+		again.once = true
+	}
+	return again, err
+}
+
+// afterError reports whether the request may be sent again after the upstream failed with err.
+func (p retryRules) afterError(err error) bool {
+	var (
+		op          *net.OpError
+		certificate *tls.CertificateVerificationError
+		wait        net.Error
+	)
+	switch {
+	case errors.As(err, &op) && op.Op == "dial", errors.As(err, &certificate):
+		return true // the request did not arrive, and the body was not read
+	case errors.As(err, &wait) && wait.Timeout() && p.model:
+		return false // the upstream may still be working on it
+	}
+	return p.idempotent && !p.once
+}
+
+// afterStatus reports whether the request may be sent to another upstream after an answer with status. A server that answers
+// with 429, 503 or 529 has not executed the request. A server that answers with 500 or 502 may have executed it.
+func (p retryRules) afterStatus(status int) bool {
+	switch status {
+	case http.StatusTooManyRequests, http.StatusServiceUnavailable, statusOverloaded:
+		return !p.once
+	case http.StatusInternalServerError, http.StatusBadGateway:
+		return !p.once && p.idempotent
+	}
+	return false
+}
+
+// pauseIfAsked makes the pool prefer other upstreams to u for the time in the Retry-After of res. A 429 counts only for
+// calls to language models, whose providers limit the key that all callers share. Other services limit each caller.
+func (u *Server) pauseIfAsked(res *http.Response, model bool) {
+	status := res.StatusCode
+	if status != http.StatusServiceUnavailable && status != statusOverloaded && (status != http.StatusTooManyRequests || !model) {
+		return
+	}
+	now := time.Now()
+	if wait := min(parseRetryAfter(res.Header.Get("Retry-After"), now), maxPause); wait > 0 {
+		u.pausedUntil.Store(now.Add(wait).UnixNano())
+	}
+}
+
+// parseRetryAfter returns the wait in text, the value of a Retry-After, or 0 if it is not valid.
+func parseRetryAfter(text string, now time.Time) time.Duration {
+	if seconds, err := strconv.ParseUint(text, 10, 31); err == nil {
+		return time.Duration(seconds) * time.Second
+	}
+	if at, err := http.ParseTime(text); err == nil {
+		return at.Sub(now)
+	}
+	return 0
+}
