@@ -45,17 +45,22 @@ func (a *asker) askHolder(ctx context.Context, q *Ask, p ring.Partition, s *sear
 		}
 		var err error
 		if m := v.Member(holder); m != nil {
-			switch err = a.askMember(ctx, q, m, s); {
-			case err == nil && q.Answer.Status != NotHolder:
+			if err := a.askMember(ctx, q, m, s); err != nil {
+				return err
+			}
+			switch reply := a.peers.Classify(m, q); reply {
+			case peers.Decided, peers.Rejected:
 				return protocol.AnswerError(q)
-			case err == nil:
+			case peers.NotHolder:
 				isRedirected := a.onNotHolder(m.ID, q, previous)
 				if previous = m.ID; isRedirected && q.Hop < maxRedirects {
 					q.Hop++
 					continue
 				}
-			case ctx.Err() != nil || !a.mayAskAgain(q, m, s, err):
-				return err
+			default:
+				if err = q.Err; ctx.Err() != nil || !a.mayAskAgain(q, m, s, reply) {
+					return err
+				}
 			}
 		}
 		if q.Hop = 0; !a.awaitHolder(ctx, s) {
@@ -75,19 +80,19 @@ func noHolderError(ctx context.Context, p ring.Partition, err error) error {
 	return fmt.Errorf("%w: partition %d has no holder yet", ErrPeerLost, p)
 }
 
-// mayAskAgain reports whether q, which has ended with err at m, may be sent again within s.
-func (a *asker) mayAskAgain(q *Ask, m *peers.Member, s *search, err error) bool {
+// mayAskAgain reports whether q, which m has not answered, may be sent again within s.
+func (a *asker) mayAskAgain(q *Ask, m *peers.Member, s *search, reply peers.Reply) bool {
 	switch {
-	case s.risk == riskTwice, errors.Is(err, ErrAskInvalid):
+	case s.risk == riskTwice, reply == peers.Malformed:
 		return false
-	case a.isGone(m, err):
+	case reply == peers.Gone:
 		a.onExit(m.ID, q)
 		return true
 	}
-	return (q.Unsent || isRepeatable(q)) && (s.isPatient || a.hasJustClosed(m, err))
+	return (q.Unsent || isRepeatable(q)) && (s.isPatient || a.hasJustClosed(m, q.Err))
 }
 
-// askMember sends q to m and waits until it is done, or ctx ends.
+// askMember sends q to m and waits until it is done. If ctx ends first, it returns ctx's error.
 func (a *asker) askMember(ctx context.Context, q *Ask, m *peers.Member, s *search) error {
 	a.setWaits(q, a.self.now(), s)
 	q.Answer, q.Unsent = Answer{}, false
@@ -101,18 +106,14 @@ func (a *asker) askMember(ctx context.Context, q *Ask, m *peers.Member, s *searc
 	if onEnd != nil {
 		onEnd(endOf(q, err))
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case q.Err == nil:
-		s.risk = risk
-		m.OnAnswer()
-		return nil
-	case q.Unsent || errors.Is(q.Err, syscall.ECONNREFUSED):
+	}
+	if q.Err == nil || q.Unsent || errors.Is(q.Err, syscall.ECONNREFUSED) {
 		s.risk = risk
 	}
-	a.peers.OnError(m, q.Err)
-	return q.Err
+	a.peers.RecordHealth(m, q)
+	return nil
 }
 
 // newTake returns an OpTake that is sent at now as a part of s. Its Patience outlasts s, so that this node learns the answer even
@@ -168,17 +169,6 @@ func isRepeatable(q *Ask) bool {
 		}
 	}
 	return q.Hold == 0
-}
-
-// isGone reports whether err, the result of an ask to m, means that m holds nothing any more: its process has exited, or it has
-// left. The ask can then go to another member. If m has already taken tokens for it, they stay taken, and no request is admitted
-// twice.
-func (a *asker) isGone(m *peers.Member, err error) bool {
-	if errors.Is(err, syscall.ECONNREFUSED) {
-		return true
-	}
-	v := a.peers.View()
-	return errors.Is(err, ErrPeerLost) && v != nil && (m.Draining || v.Member(m.ID) != m)
 }
 
 // hasJustClosed reports whether err, the result of an ask to m, means that m has closed its connection less than heirWait ago. Its

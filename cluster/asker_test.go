@@ -245,8 +245,12 @@ func TestRedirectsToNowhere(t *testing.T) {
 func TestSentAgain(t *testing.T) {
 	for _, isUnsent := range []bool{false, true} {
 		bubble.Test(t, func(t *testing.T) {
-			var holds []uint64
+			var holds, refunded []uint64
 			n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
+				if a.Op == OpRefund {
+					refunded = append(refunded, a.Hold)
+					return decided(a, to)
+				}
 				if holds = append(holds, a.Hold); len(holds) == 4 {
 					return decided(a, to)
 				}
@@ -256,10 +260,7 @@ func TestSentAgain(t *testing.T) {
 			if d, err := n.Check(context.Background(), r); err != nil || !d.Allowed || d.Degraded {
 				t.Fatalf("Check = %+v, %v; want the holder's answer", d, err)
 			}
-			var refunded []uint64
-			for _, r := range n.refunds.nextBatch(n.self.now()) {
-				refunded = append(refunded, r.hold)
-			}
+			sendRefunds(t, n)
 			want := holds[1:3]
 			if isUnsent {
 				want = nil

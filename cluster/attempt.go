@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"math"
 	"slices"
 
@@ -198,7 +197,7 @@ func (j *jointCheck) sendAsks(ctx context.Context, now bucket.Instant) (own *gro
 		if g.state != stateNew {
 			continue
 		}
-		g.isAhead = j.hasRefunds && slices.ContainsFunc(g.reqs, func(k int) bool { return j.checker.refunds.has(j.reqs[k].Key, math.MaxUint64) })
+		g.isAhead = j.hasRefunds && slices.ContainsFunc(g.reqs, func(k int) bool { return j.checker.refunds.IsPending(j.reqs[k].Key, math.MaxUint64) })
 		switch {
 		case g.m.Conn == nil:
 			own = g
@@ -259,16 +258,22 @@ func (j *jointCheck) onAnswer(g *group) error {
 	a := g.ask
 	g.endTrace(a.Answer.Status, a.Err)
 	g.state, g.isSilent = stateOpen, false
-	if a.Err != nil {
-		return j.onAskError(g)
+	reply := j.checker.peers.Classify(g.m, a)
+	if a.Err == nil {
+		g.m.OnAnswer()
 	}
-	g.m.OnAnswer()
-	switch a.Answer.Status {
-	case NotHolder:
+	switch reply {
+	case peers.Malformed:
+		j.closeHold(g)
+		return a.Err
+	case peers.Unanswered, peers.Gone:
+		j.onAskError(g, reply)
+		return nil
+	case peers.NotHolder:
 		j.isApart, g.isRedirected = true, j.checker.asker.onNotHolder(g.m.ID, a, g.previous)
-	case Invalid:
+	case peers.Rejected:
 		g.state = stateDenied
-	case Decided:
+	case peers.Decided:
 		for k, i := range g.reqs {
 			j.decisions[i] = a.Checks[k].Decision
 			j.decisions[i].Node = string(g.m.ID)
@@ -280,25 +285,20 @@ func (j *jointCheck) onAnswer(g *group) error {
 	return protocol.AnswerError(a)
 }
 
-// onAskError records that g's ask has ended without an answer. It returns an error if the ask is invalid.
-func (j *jointCheck) onAskError(g *group) error {
+// onAskError records that g's ask has ended without an answer.
+func (j *jointCheck) onAskError(g *group, reply peers.Reply) {
 	a := g.ask
-	if errors.Is(a.Err, ErrAskInvalid) {
-		j.closeHold(g)
-		return a.Err
-	}
 	if !a.Unsent { // the member may have taken the tokens
 		j.needsHolds = true
 		j.refundLater(g)
 	}
 	j.closeHold(g)
 	j.checker.peers.OnError(g.m, a.Err)
-	if j.checker.asker.isGone(g.m, a.Err) {
+	if reply == peers.Gone {
 		j.checker.asker.onExit(g.m.ID, a)
 	}
 	g.isRedirected = slices.ContainsFunc(g.reqs, func(k int) bool { return j.checker.asker.isReplaced(j.partition(k), g.m) })
 	g.isSilent = !g.isRedirected && !j.checker.asker.hasJustClosed(g.m, a.Err)
-	return nil
 }
 
 // onDecisions sets the state of g by the decisions on its requests. The ticket came with them.

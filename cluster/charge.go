@@ -11,6 +11,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/retry"
 	"github.com/noriahq/noria/cluster/share"
 	"github.com/noriahq/noria/ring"
 )
@@ -48,7 +49,7 @@ func (n *Node) Charge(ctx context.Context, req bucket.Request) (err error) {
 	if !n.fallback.shares.AddCost(now, n.driver.LostSince(now, p), max(n.driver.Counted(), 1), p, &req) {
 		return errors.Join(ErrPeerLost, err)
 	}
-	signal(n.fallback.charges)
+	n.fallback.charges.Add(chargeRound{})
 	return nil
 }
 
@@ -76,27 +77,28 @@ const (
 	chargesAtOnce = 64
 )
 
+// A chargeRound is a pending call of deliverSome. The charges themselves stay in the shares, which bound them, sum them by key
+// and apply later settlements.
+type chargeRound struct{}
+
+func newChargeQueue() *retry.Queue[chargeRound] {
+	return retry.New(retry.Config[chargeRound]{Capacity: 1, Batch: 1})
+}
+
 // run delivers the charges of the shares until ctx ends.
 func (c *charger) run(ctx context.Context) error {
-	for {
+	return c.fallback.charges.Run(ctx, func(ctx context.Context, round []chargeRound) []chargeRound {
 		select {
 		case <-ctx.Done():
-			return ctx.Err()
-		case <-c.fallback.charges:
+			return nil
+		case <-c.chargeNow:
+		case <-time.After(chargeTick):
 		}
-		for hasMore := true; hasMore; {
-			tick := time.NewTimer(chargeTick)
-			select {
-			case <-ctx.Done():
-				tick.Stop()
-				return ctx.Err()
-			case <-c.chargeNow:
-				tick.Stop()
-			case <-tick.C:
-			}
-			hasMore = c.deliverSome(ctx)
+		if c.deliverSome(ctx) {
+			return round
 		}
-	}
+		return nil
+	})
 }
 
 // deliverSome delivers up to maxCharges charges to holders that answer, and reports whether any are left.

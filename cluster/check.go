@@ -12,6 +12,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/persist"
 	"github.com/noriahq/noria/cluster/telemetry"
@@ -32,7 +33,7 @@ type checker struct {
 	borrower *borrow.Borrower
 	denials  *denials.Cache
 	fallback *fallback
-	refunds  *refunds
+	refunds  *holds.Refunds
 	counts   counts
 	watches  telemetry.Watches
 	rounds   sync.Pool // of *round
@@ -154,7 +155,7 @@ func (c *checker) takeHere(p ring.Partition, r *bucket.Request, d *bucket.Decisi
 	if err := c.store.TakeInto(now, int(p), r, d); err != nil {
 		return err
 	}
-	if !d.Allowed && c.holder.ticketFor(now, p, r, d, 0) != 0 {
+	if !d.Allowed && c.holder.grants.TicketFor(now, p, r, d, 0) != 0 {
 		return errUncertain
 	}
 	d.Node = string(c.self.name)

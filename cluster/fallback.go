@@ -9,6 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/retry"
 	"github.com/noriahq/noria/cluster/share"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
@@ -22,9 +23,9 @@ type fallback struct {
 	chargeNow chan struct{}
 
 	shares   *share.Shares
-	decided  atomic.Uint64     // counts all decisions, including those for other nodes
-	outcomes telemetry.Counter // counts the same decisions by outcome
-	charges  chan struct{}     // signaled when shares may have new charges for holders
+	decided  atomic.Uint64             // counts all decisions, including those for other nodes
+	outcomes telemetry.Counter         // counts the same decisions by outcome
+	charges  *retry.Queue[chargeRound] // gets a round when shares may have new charges for holders
 
 	undecided undecidedCount
 }
@@ -76,7 +77,7 @@ func (f *fallback) markDegraded(d *bucket.Decision) {
 	f.decided.Add(1)
 	d.Degraded, d.Source, d.Node = true, bucket.FromDegraded, string(f.self.name)
 	f.outcomes.Add(d.Allowed)
-	signal(f.charges)
+	f.charges.Add(chargeRound{})
 }
 
 // chargeOnce waits in the background for the late answer to g, whose requests the OnLost rules have admitted. If the member has

@@ -4,10 +4,13 @@ import (
 	"context"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/holds"
+	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/ring"
 )
 
 // giveBack gives back the tokens that groups took, or may have taken. It waits for the holders to confirm that, unless they are
-// late. Without a confirmation, j.refunds retries later at the member that then holds the partition.
+// late. Without a confirmation, holds.Refunds retries later at the member that then holds the partition.
 func (j *jointCheck) giveBack(ctx context.Context) {
 	type sentRefund struct {
 		g   *group
@@ -22,7 +25,7 @@ func (j *jointCheck) giveBack(ctx context.Context) {
 		case g.hold == 0:
 		case g.ask != nil:
 			sent = append(sent, sentRefund{g, j.sendRefund(g)})
-		case j.checker.holder.refundHere(j.checker.self.now(), attemptOf(j.checker.self.name, g.hold), j.appendChecks(nil, g), g.holds):
+		case j.checker.holder.refundHere(j.checker.self.now(), holds.ID{From: j.checker.self.name, Number: g.hold}, j.appendChecks(nil, g), g.holds):
 			if j.onRefunded(g); j.checker.journal.IsEnabled() {
 				replicas = j.checker.holder.addRefunded(replicas, j.appendChecks(nil, g))
 			}
@@ -40,7 +43,7 @@ func (j *jointCheck) giveBack(ctx context.Context) {
 			j.refundLater(r.g) // the holder may have given the tokens back, but this is not known
 			continue
 		}
-		if r.ask.Err == nil && r.ask.Answer.Status == Decided {
+		if j.checker.peers.Classify(r.g.m, r.ask) == peers.Decided {
 			j.onRefunded(r.g)
 		} else {
 			j.refundLater(r.g)
@@ -78,9 +81,42 @@ func (j *jointCheck) refundLater(g *group) {
 	j.hasRefunds = true
 	for _, check := range j.appendChecks(nil, g) {
 		if check.Request.Cost > 0 {
-			j.checker.refunds.add(j.checker.self.now(), refund{hold: g.hold, check: check, holds: g.holds})
+			j.checker.refunds.Add(j.checker.self.now(), holds.Refund{Hold: g.hold, Check: check, Local: g.holds})
 		}
 	}
+}
+
+// sendQueuedRefund implements holds.Config.SendRefund.
+func (h *holder) sendQueuedRefund(to ring.Member, r *holds.Refund) (await func(context.Context) bool) {
+	v := h.peers.View()
+	if v == nil || to == h.self.name || v.Member(to) == nil {
+		return func(context.Context) bool {
+			now := h.self.now()
+			return to == h.self.name && h.driver.Decides(now) && h.refundHere(now, holds.ID{From: to, Number: r.Hold}, []Check{r.Check}, r.Local)
+		}
+	}
+	a, m := h.peers.NewAsk(OpRefund), v.Member(to)
+	a.Hold, a.Epoch, a.Wait, a.Most = r.Hold, v.Table.Epoch(), h.self.config.PeerWait, moveWait
+	a.Checks = append(a.Checks, r.Check)
+	m.Conn.Ask(a)
+	return func(ctx context.Context) bool {
+		return awaitAsk(ctx, a) == nil && h.asker.onRefundAnswer(m, a) // after ctx's error the transport still uses the ask
+	}
+}
+
+// onRefundAnswer reports whether m's answer completes the refund, and releases q. If m is not the holder, it records the holder
+// that m names.
+func (a *asker) onRefundAnswer(m *peers.Member, q *Ask) bool {
+	defer a.peers.ReleaseAsk(q)
+	reply := a.peers.Classify(m, q)
+	if reply == peers.NotHolder {
+		a.onNotHolder(m.ID, q, "")
+		return false
+	}
+	if a.peers.RecordHealth(m, q); reply == peers.Gone {
+		a.onExit(m.ID, q)
+	}
+	return reply != peers.Gone && reply != peers.Unanswered
 }
 
 // onRefunded records that the present holder of g has given the tokens back.
@@ -90,10 +126,7 @@ func (j *jointCheck) onRefunded(g *group) {
 		if r.Cost == 0 || r.Durability != bucket.Sync { // no replica records this attempt, so the refund needs no review
 			continue
 		}
-		done := refund{hold: g.hold, check: Check{Partition: j.partition(i), Request: *r}, holds: g.holds}
-		done.holder, done.term = j.checker.driver.Route(done.check.Partition)
-		done.cloneStrings()
-		j.checker.refunds.confirm(j.checker.self.now(), done)
+		j.checker.refunds.Confirm(j.checker.self.now(), holds.Refund{Hold: g.hold, Check: Check{Partition: j.partition(i), Request: *r}, Local: g.holds})
 	}
 }
 

@@ -17,7 +17,7 @@ type group struct {
 
 	isSilent     bool // the member is late or cannot be reached, so OnLost may admit the requests
 	isRedirected bool // this node has learned of another holder
-	isDoubted    bool // the holder has denied, but the missing tokens may come back: see held.go
+	isDoubted    bool // the holder has denied, but the missing tokens may come back: see package holds
 	isAhead      bool // the take overtakes the refund of an earlier one, so a denial is not certain
 
 	// These fields are only used in the groups of other members.
@@ -113,13 +113,13 @@ func (j *jointCheck) clearGroup(g *group) {
 // openHold gives g a hold, under which its tokens can be given back.
 func (j *jointCheck) openHold(g *group) {
 	g.hold = j.checker.asker.lastHold.Add(1)
-	j.checker.holder.openHolds.add(g.hold, openHold{j.reqs, g.reqs})
+	j.checker.refunds.Open(g.hold, j.reqs, g.reqs)
 }
 
 // closeHold ends the hold of g, if it has one. Its tokens are spent or given back, or a refund for them is queued.
 func (j *jointCheck) closeHold(g *group) {
 	if g.hold != 0 {
-		j.checker.holder.openHolds.remove(g.hold)
+		j.checker.refunds.Close(g.hold)
 		g.hold = 0
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/telemetry"
@@ -187,7 +188,7 @@ func (h *holder) answerAsk(now bucket.Instant, v *peers.View, from ring.Member, 
 		return
 	}
 	if a.Op == OpInquire {
-		if a.Answer.Status, a.Answer.Holder = Decided, h.self.name; h.mayRefund(a.Checks[0].Request.Key, a.Hold) {
+		if a.Answer.Status, a.Answer.Holder = Decided, h.self.name; h.refunds.MayRefund(a.Checks[0].Request.Key, a.Hold) {
 			a.Answer.Held = 1
 		}
 		return
@@ -218,9 +219,9 @@ func (h *holder) answerAsk(now bucket.Instant, v *peers.View, from ring.Member, 
 func (h *holder) doOperation(now bucket.Instant, from ring.Member, a *Ask) error {
 	switch a.Op {
 	case OpTake:
-		return h.onTake(now, takenID{from, a.Hold}, a)
+		return h.onTake(now, holds.ID{From: from, Number: a.Hold}, a)
 	case OpRefund:
-		return h.onRefund(now, takenID{from, a.Hold}, a)
+		return h.onRefund(now, holds.ID{From: from, Number: a.Hold}, a)
 	case OpReset:
 		return eachCheck(a, func(c *Check) error {
 			_, err := h.resetHere(c.Partition, c.Request.Key)

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
@@ -64,38 +63,6 @@ func TestUnknownIsRefused(t *testing.T) {
 	}
 	if got := tokens(t, n, "quota", "quota 100", 0); got != 40 {
 		t.Errorf("%d tokens are left, want 40", got)
-	}
-}
-
-// A node remembers the takes of other nodes until they cannot be refunded any more, and never more than maxHolds of them.
-func TestTakenIsBounded(t *testing.T) {
-	var all taken
-	all.init()
-	const each = 100
-	for i := range uint64(2 * maxHolds / each) {
-		if !all.add(0, takenID{"a", i + 1}, make([]bucket.Hold, each)) {
-			t.Fatalf("take %d is known before it came", i+1)
-		}
-	}
-	if all.holds > maxHolds || all.holds < maxHolds-each {
-		t.Errorf("%d are remembered, want %d", all.holds, maxHolds)
-	}
-	if got := all.refund(0, takenID{"a", 1}); got != nil {
-		t.Error("the oldest is there")
-	}
-	last := takenID{"a", 2 * maxHolds / each}
-	if got := all.refund(0, last); len(got) != each {
-		t.Errorf("the newest gives back %d, want %d", len(got), each)
-	}
-	if got := all.refund(0, last); len(got) != each {
-		t.Errorf("the newest gives back %d when it is said again, want %d", len(got), each)
-	}
-	all.sweep(bucket.Instant(takenAge))
-	if all.holds == 0 {
-		t.Error("what may be given back is forgotten")
-	}
-	if all.sweep(bucket.Instant(takenAge + time.Nanosecond)); all.holds != 0 || len(all.entries) != 0 || all.queue != nil {
-		t.Errorf("%d of %d entries are left after their time", all.holds, len(all.entries))
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/persist"
 	"github.com/noriahq/noria/ring"
@@ -29,15 +30,13 @@ type holder struct {
 	asker     *asker
 	chargeNow chan struct{}
 
-	denials   *denials.Cache
-	fallback  *fallback
-	refunds   *refunds
-	taken     taken
-	held      heldTokens
-	openHolds openHolds // of this node's own checks
-	deniedTo  deniedTo
-	given     atomic.Uint64 // counts how often a bucket was given tokens other than by refill
-	batches   sync.Pool     // of *localBatch
+	denials  *denials.Cache
+	fallback *fallback
+	grants   *holds.Grants
+	refunds  *holds.Refunds // of this node's own checks
+	deniedTo deniedTo
+	given    atomic.Uint64 // counts how often a bucket was given tokens other than by refill
+	batches  sync.Pool     // of *localBatch
 }
 
 // needsReplica reports whether the answer to r has to wait for a replica. d is the decision of the operation op on r.
@@ -45,7 +44,7 @@ func needsReplica(op Op, r *bucket.Request, d *bucket.Decision) bool {
 	return r.Durability == bucket.Sync && (d.Allowed || op == OpDrain) && r.Cost > 0
 }
 
-// errUncertain is the error for a denial that is not certain, because other checks hold the missing tokens: see held.go.
+// errUncertain is the error for a denial that is not certain, because other checks hold the missing tokens: see package holds.
 var errUncertain = errors.New("other checks hold the missing tokens")
 
 // mustSearch reports whether err, the result of a take in this node's own store, means that the request has to go the long way.
@@ -96,7 +95,7 @@ func (h *holder) takeAllHere(reqs []bucket.Request) (bucket.Decisions, error) {
 		items[i] = bucket.Item{Partition: int(parts[i]), Request: &b.reqs[i]}
 	}
 	_, err := h.store.TakeAll(now, items, false)
-	if err == nil && h.ticketForAll(now, items, 0) != 0 {
+	if err == nil && h.grants.TicketForAll(now, items, 0) != 0 {
 		err = errUncertain
 	}
 	ds := make(bucket.Decisions, len(reqs))
@@ -119,7 +118,7 @@ func (h *holder) takeAllHere(reqs []bucket.Request) (bucket.Decisions, error) {
 // onTake takes the costs of the ask's checks, and records how long the asker may cache denials. A goroutine that gives tokens
 // back at the same time may not see that record yet. So onTake checks h.given afterwards, and makes the nodes drop the denials
 // itself.
-func (h *holder) onTake(now bucket.Instant, id takenID, a *Ask) error {
+func (h *holder) onTake(now bucket.Instant, id holds.ID, a *Ask) error {
 	given := h.given.Load()
 	if err := h.takeFor(now, id, a); err != nil {
 		return err
@@ -138,21 +137,15 @@ func (h *holder) onTake(now bucket.Instant, id takenID, a *Ask) error {
 	return nil
 }
 
-// errRefunded is the error for a take that arrives after its own refund.
-var errRefunded = errors.New("the request was refunded before it arrived")
-
 // takeFor takes the costs of the ask's checks. If a refund may follow, it records the tokens under id.
-func (h *holder) takeFor(now bucket.Instant, id takenID, a *Ask) error {
-	if len(a.Checks) == 1 && id.hold == 0 {
+func (h *holder) takeFor(now bucket.Instant, id holds.ID, a *Ask) error {
+	if len(a.Checks) == 1 && id.Number == 0 {
 		c := &a.Checks[0]
 		err := h.store.TakeInto(now, int(c.Partition), &c.Request, &c.Decision)
 		if d := &c.Decision; err == nil && (!d.Allowed || d.Remaining < c.Request.Cost) { // an allowed request may lead to a cached denial
-			a.Answer.Ticket = h.ticketFor(now, c.Partition, &c.Request, &c.Decision, a.Ticket)
+			a.Answer.Ticket = h.grants.TicketFor(now, c.Partition, &c.Request, &c.Decision, a.Ticket)
 		}
 		return err
-	}
-	if id.hold != 0 && h.taken.isRefunded(id) {
-		return errRefunded
 	}
 	b := h.newBatch()
 	items := appendItems(b.items[:0], a.Checks)
@@ -160,18 +153,17 @@ func (h *holder) takeFor(now bucket.Instant, id takenID, a *Ask) error {
 		clear(b.items[:min(len(items), batchSize)])
 		h.batches.Put(b)
 	}()
-	holds, err := h.takeHeld(now, id, items)
+	revoked, err := h.grants.TakeForPeer(now, id, items)
+	if len(revoked) > 0 {
+		h.refundHere(now, id, a.Checks, revoked)
+	}
 	if err != nil {
 		return err
 	}
 	for i := range items {
 		a.Checks[i].Decision = items[i].Decision
 	}
-	a.Answer.Ticket = h.ticketForAll(now, items, a.Ticket)
-	if len(holds) > 0 && !h.taken.add(now, id, holds) {
-		h.refundHere(now, attemptOf(id.from, id.hold), a.Checks, holds)
-		return errRefunded
-	}
+	a.Answer.Ticket = h.grants.TicketForAll(now, items, a.Ticket)
 	return nil
 }
 
@@ -184,17 +176,9 @@ func appendItems(items []bucket.Item, checks []Check) []bucket.Item {
 	return items
 }
 
-// attemptOf returns the name under which a store records taken tokens. It is made from the asking node and its Ask.Hold.
-func attemptOf(from ring.Member, hold uint64) (a bucket.Attempt) {
-	if hold != 0 {
-		a = bucket.Attempt{Asker: max(ring.Hash(string(from)), 1), Number: hold}
-	}
-	return a
-}
-
 // onRefund gives back the tokens that an earlier ask with the same id took.
-func (h *holder) onRefund(now bucket.Instant, id takenID, a *Ask) error {
-	if !h.refundHere(now, attemptOf(id.from, id.hold), a.Checks, h.taken.refund(now, id)) {
+func (h *holder) onRefund(now bucket.Instant, id holds.ID, a *Ask) error {
+	if !h.refundHere(now, id, a.Checks, h.grants.Revoke(now, id)) {
 		return bucket.ErrMoved
 	}
 	return nil
@@ -202,16 +186,16 @@ func (h *holder) onRefund(now bucket.Instant, id takenID, a *Ask) error {
 
 // refundHere gives back the tokens that an attempt has taken here: those of the given holds, and those that the store has
 // recorded for the given checks. It returns false if this node does not hold one of the partitions any more.
-func (h *holder) refundHere(now bucket.Instant, by bucket.Attempt, checks []Check, holds []bucket.Hold) bool {
-	h.store.Refund(now, holds)
-	all := true
+func (h *holder) refundHere(now bucket.Instant, id holds.ID, checks []Check, taken []bucket.Hold) bool {
+	h.store.Refund(now, taken)
+	all, by := true, id.Attempt()
 	for i := range checks {
 		if c := &checks[i]; h.store.Cancel(now, int(c.Partition), &c.Request, by) != nil {
 			all = false
 		}
 	}
 	h.given.Add(1)
-	h.held.onRefund(h.self.now(), checks)
+	h.grants.OnRefund(h.self.now(), checks)
 	for i := range checks {
 		if c := &checks[i]; h.deniedTo.has(now, c.Request.Key) {
 			h.forgetDenials(c.Partition, c.Request.Key)

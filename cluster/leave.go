@@ -26,7 +26,7 @@ func (n *Node) Leave(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, n.saver.SaveLast(), n.ledger.Flush()) }() //nolint:contextcheck // the rest is saved even if ctx has ended
-	_ = n.self.poll(ctx, n.refunds.areDone)                                         // refunds end by themselves
+	_ = n.self.poll(ctx, n.refunds.AreDone)                                         // refunds end by themselves
 	resigning, cancel := context.WithTimeout(ctx, maxResignTime)
 	defer cancel()
 	_ = n.self.poll(resigning, func() (mayExit bool) { // after that time the others remove it without its vote

@@ -41,6 +41,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/ledgersync"
 	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/internal/peers"
@@ -83,7 +84,7 @@ type Node struct {
 	borrower   *borrow.Borrower
 	denials    denials.Cache
 	fallback   fallback
-	refunds    refunds
+	refunds    *holds.Refunds
 	charger    charger
 	saver      *persist.Saver
 	membership membership
@@ -202,7 +203,7 @@ func (n *Node) Run(ctx context.Context) error {
 		n.runSweeps,
 		n.runScans,
 		n.charger.run,
-		n.refunds.run,
+		n.refunds.Run,
 		n.saver.Run,
 		func(ctx context.Context) error {
 			return n.voterFile.Run(ctx, func(seq uint64) { n.driver.Step(func(c *core.Core, now bucket.Instant) { c.VotersSaved(now, seq) }) })

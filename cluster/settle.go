@@ -157,31 +157,28 @@ func (b *settlements) awaitAnswer(ctx context.Context, v *peers.View, g *settlem
 	}
 	defer b.charger.peers.ReleaseAsk(g.ask)
 	m := v.Members[g.to]
-	if err := g.ask.Err; err != nil {
-		b.charger.peers.OnError(m, err)
-		if b.charger.asker.isGone(m, err) {
-			b.charger.asker.onExit(m.ID, g.ask)
-		}
+	b.charger.peers.RecordHealth(m, g.ask)
+	switch b.charger.peers.Classify(m, g.ask) {
+	case peers.Gone:
+		b.charger.asker.onExit(m.ID, g.ask)
+		fallthrough
+	case peers.Unanswered, peers.Malformed:
 		b.left = append(b.left, g.of...)
-		return nil
-	}
-	m.OnAnswer()
-	switch g.ask.Answer.Status {
-	case Decided:
+	case peers.Decided:
 		for k, i := range g.of {
 			b.answers[i] = g.ask.Checks[k].Settled
 			if g.ask.Answer.Denying && b.answers[i].Charged < b.answers[i].Reserved {
 				b.dropped = append(b.dropped, b.charger.holder.forgetDenials(g.ask.Checks[k].Partition, b.all[i].Key))
 			}
 		}
-	case NotHolder:
+	case peers.NotHolder:
 		b.charger.asker.onNotHolder(m.ID, g.ask, b.previous[g.of[0]])
 		if b.previous == nil {
 			b.previous = make(map[int]ring.Member)
 		}
 		b.previous[g.of[0]] = m.ID
 		b.left, b.isApart = append(b.left, g.of...), true
-	case Invalid:
+	case peers.Rejected:
 		return protocol.AnswerError(g.ask)
 	}
 	return nil

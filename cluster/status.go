@@ -199,7 +199,7 @@ func (n *Node) Stats() Stats {
 	}
 	now := n.self.now()
 	s := Stats{
-		Buckets: n.store.Stats(), Replicas: n.replicas.Stats(), Lent: n.store.Loans(now), Unrefunded: n.refunds.countFailures(),
+		Buckets: n.store.Stats(), Replicas: n.replicas.Stats(), Lent: n.store.Loans(now), Unrefunded: n.refunds.Failures(),
 	}
 	s.Borrowed.Keys, s.Borrowed.Tokens = n.borrower.Tokens(now)
 	s.MaxKeys, s.MaxReservations = n.store.Most()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/borrow"
+	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -29,14 +30,14 @@ func (j *jointCheck) takeOwn(ctx context.Context, g *group) error {
 		j.openHold(g)
 	}
 	items := j.ownItems(g)
-	holds, err := j.checker.holder.takeHeld(now, takenID{j.checker.self.name, g.hold}, items)
+	taken, err := j.checker.holder.grants.Take(now, holds.ID{From: j.checker.self.name, Number: g.hold}, items)
 	if err != nil {
 		if j.closeHold(g); errors.Is(err, bucket.ErrMoved) {
 			return nil
 		}
 		return err
 	}
-	g.holds = holds
+	g.holds = taken
 	var replicas []replica
 	for i := range items {
 		it := &items[i]
@@ -46,7 +47,7 @@ func (j *jointCheck) takeOwn(ctx context.Context, g *group) error {
 		}
 	}
 	j.copyOwnDecisions(g, items)
-	if j.onDecisions(g, j.checker.holder.ticketForAll(now, items, j.search.tickets[j.checker.self.name])); g.state != stateTaken || len(replicas) == 0 {
+	if j.onDecisions(g, j.checker.holder.grants.TicketForAll(now, items, j.search.tickets[j.checker.self.name])); g.state != stateTaken || len(replicas) == 0 {
 		return nil
 	}
 	j.checker.holder.replicateAll(ctx, replicas)

@@ -12,6 +12,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/election"
+	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/ledgersync"
 	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/internal/peers"
@@ -91,13 +92,16 @@ func (n *Node) connectRequestPath() {
 
 	n.denials = denials.Cache{Routes: n.driver, View: n.peers.View, Now: n.self.now, Hot: n.hot, PeerWait: n.self.config.PeerWait}
 
-	n.fallback = fallback{self: &n.self, guard: n.guard, driver: n.driver, chargeNow: n.chargeNow, shares: shares, charges: make(chan struct{}, 1)}
+	n.fallback = fallback{self: &n.self, guard: n.guard, driver: n.driver, chargeNow: n.chargeNow, shares: shares, charges: newChargeQueue()}
 	n.holder = holder{
 		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, store: n.store, journal: n.journal, asker: &n.asker,
-		chargeNow: n.chargeNow, denials: &n.denials, fallback: &n.fallback, refunds: &n.refunds,
+		chargeNow: n.chargeNow, denials: &n.denials, fallback: &n.fallback,
 	}
-	n.holder.taken.init()
-	n.refunds = refunds{self: &n.self, peers: n.peers, driver: n.driver, asker: &n.asker, holder: &n.holder, wake: make(chan struct{}, 1)}
+	n.holder.grants, n.refunds = holds.New(holds.Config{
+		Now: n.self.now, Routes: n.driver, Store: n.store, Peers: n.peers, Tasks: n.guard, SendRefund: n.holder.sendQueuedRefund,
+		PeerWait: n.self.config.PeerWait, SlowWait: n.asker.slowWait(), MinPause: pauseMin, MaxPause: pauseMax,
+	})
+	n.holder.refunds = n.refunds
 	n.charger = charger{
 		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, asker: &n.asker, holder: &n.holder, fallback: &n.fallback,
 		chargeNow: n.chargeNow, shares: shares,
@@ -105,7 +109,7 @@ func (n *Node) connectRequestPath() {
 	n.driver.OnTakeovers = n.charger.onTakeovers
 	n.checker = checker{
 		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, store: n.store, journal: n.journal, asker: &n.asker,
-		holder: &n.holder, borrower: n.borrower, denials: &n.denials, fallback: &n.fallback, refunds: &n.refunds,
+		holder: &n.holder, borrower: n.borrower, denials: &n.denials, fallback: &n.fallback, refunds: n.refunds,
 	}
 }
 

@@ -1,0 +1,73 @@
+// Package holds tracks tokens that a check has taken and may still give back. [Grants] is the holder's side, and [Refunds] the side
+// of the node that runs the check. Each owns its state and locks, and reaches the node only through [Config].
+//
+// A check of several limits takes its tokens before it knows whether all limits allow it, and a check that succeeds sends no
+// message. So a holder does not know which of the tokens taken under a hold are spent. It finds out only when that matters:
+//
+//  1. A bucket denies a request, and would allow it if the tokens taken under holds came back.
+//  2. The holder answers with a ticket, and inquires at the nodes that took these tokens until their checks have ended.
+//  3. The request is sent again with its ticket. If no tokens came back, the first denial was right, and the holder denies for
+//     good. Later holds do not delay that, so the denials of a hot key end too.
+package holds
+
+import (
+	"context"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/cluster/retry"
+	"github.com/noriahq/noria/ring"
+)
+
+// An ID identifies one take. It is the asking node's name and the Ask.Hold number that the node chose, or 0 without a hold.
+type ID struct {
+	From   ring.Member
+	Number uint64
+}
+
+// Attempt returns the name under which a store records the taken tokens.
+func (id ID) Attempt() (a bucket.Attempt) {
+	if id.Number != 0 {
+		a = bucket.Attempt{Asker: max(ring.Hash(string(id.From)), 1), Number: id.Number}
+	}
+	return a
+}
+
+// Config is all that this package may touch. Now, Routes, Store and Peers.View are called with a lock held.
+type Config struct {
+	Now    func() bucket.Instant
+	Routes interface {
+		Route(p ring.Partition) (ring.Member, protocol.Term)
+		MayHaveImportedHolds(now bucket.Instant) bool
+	}
+	Store interface {
+		TakeFor(now bucket.Instant, items []bucket.Item, by bucket.Attempt) ([]bucket.Hold, error)
+		ImportedHolds(now bucket.Instant, partition int, key string) map[bucket.Attempt]int64
+	}
+	Peers interface {
+		View() *peers.View
+		NewAsk(op protocol.Op) *protocol.Ask
+		ReleaseAsk(a *protocol.Ask)
+	}
+	Tasks interface {
+		Go(task func()) bool
+		IsClosing() bool
+	}
+
+	// SendRefund sends r to the given holder. The result waits for the reply, and reports whether the refund is complete.
+	SendRefund func(to ring.Member, r *Refund) (await func(context.Context) bool)
+
+	PeerWait, SlowWait time.Duration // Ask.Wait and Ask.Most of an inquiry
+	MinPause, MaxPause time.Duration // between two inquiries
+}
+
+// New returns both sides for one node. No refund is sent until Refunds.Run is called.
+func New(c Config) (*Grants, *Refunds) {
+	q := &Refunds{config: c, open: make(map[uint64]openHold)}
+	q.queue = retry.New(retry.Config[Refund]{
+		Capacity: maxRefunds, Batch: refundBatch, DropOldest: true, MinPause: minRefundPause, MaxPause: maxRefundPause, Expired: q.expire,
+	})
+	return &Grants{config: c, mayRefund: q.MayRefund, receipts: receipts{entries: make(map[ID]receipt)}}, q
+}

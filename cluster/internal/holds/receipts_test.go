@@ -1,0 +1,39 @@
+package holds
+
+import (
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+// A node remembers the takes of other nodes until they cannot be refunded any more, and never more than maxHolds of them.
+func TestReceiptsAreBounded(t *testing.T) {
+	all := receipts{entries: make(map[ID]receipt)}
+	const each = 100
+	for i := range uint64(2 * maxHolds / each) {
+		if !all.add(0, ID{"a", i + 1}, make([]bucket.Hold, each)) {
+			t.Fatalf("take %d is known before it came", i+1)
+		}
+	}
+	if all.holds > maxHolds || all.holds < maxHolds-each {
+		t.Errorf("%d are remembered, want %d", all.holds, maxHolds)
+	}
+	if got := all.refund(0, ID{"a", 1}); got != nil {
+		t.Error("the oldest is there")
+	}
+	last := ID{"a", 2 * maxHolds / each}
+	if got := all.refund(0, last); len(got) != each {
+		t.Errorf("the newest gives back %d, want %d", len(got), each)
+	}
+	if got := all.refund(0, last); len(got) != each {
+		t.Errorf("the newest gives back %d when it is said again, want %d", len(got), each)
+	}
+	all.sweep(bucket.Instant(receiptAge))
+	if all.holds == 0 {
+		t.Error("what may be given back is forgotten")
+	}
+	if all.sweep(bucket.Instant(receiptAge + time.Nanosecond)); all.holds != 0 || len(all.entries) != 0 || all.queue != nil {
+		t.Errorf("%d of %d entries are left after their time", all.holds, len(all.entries))
+	}
+}
