@@ -51,13 +51,8 @@ type turn struct {
 	keys  strings.Builder // its free room is for the keys of the next Changes; guarded by mu
 }
 
-const (
-	// keysAtOnce is the number of bytes that a turn allocates for the keys of many Changes together.
-	keysAtOnce = 4 << 10
-
-	// shardsAhead is the distance between the shard whose changed records are prefetched and the one that is read.
-	shardsAhead = 4
-)
+// keysAtOnce is the number of bytes that a turn allocates for the keys of many Changes together.
+const keysAtOnce = 4 << 10
 
 // cloneKey returns a copy of key. The caller holds t.mu.
 func (t *turn) cloneKey(key string) string {
@@ -104,8 +99,7 @@ func (s *Store) Changes(now Instant, most int, to []Change) []Change {
 	if !s.tracks.Load() || !s.mayHaveChanges.Swap(false) {
 		return to
 	}
-	first := len(to)
-	for seen := range s.shards {
+	for range s.shards {
 		if most <= 0 {
 			s.mayHaveChanges.Store(true) // the remaining shards may have some
 			break
@@ -113,9 +107,6 @@ func (s *Store) Changes(now Instant, most int, to []Change) []Change {
 		if !s.changedShards.has(t.shard) { // locking all shards would cost more than a few changes do
 			t.shard = (t.shard + 1) % len(s.shards)
 			continue
-		}
-		if len(to)-first > seen/2 { // with few changes, the second lock would cost more than it saves
-			s.prefetchChanged((t.shard + shardsAhead) % len(s.shards))
 		}
 		before := len(to)
 		to = s.shardChanges(now, t.shard, most, to)

@@ -270,7 +270,6 @@ func (s *Store) compact(now Instant, i int, mayDrop func(now Instant, i int, r *
 		dropped++
 		return false
 	})
-	s.updateGuide(i)
 	s.relistChanged(i)
 	if dropped > 0 {
 		s.seen[i] = max(s.seen[i], now)

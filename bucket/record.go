@@ -152,7 +152,6 @@ func (s *Store) addRecord(part int, tag uint32, key string, plan planNumber, b l
 		s.relistChanged(part >> s.width)
 	}
 	r := sh.add(tag, key, plan)
-	s.updateGuide(part >> s.width)
 	r.bucket = b
 	return r
 }

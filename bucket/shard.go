@@ -301,28 +301,6 @@ func indexSize(keys int) int {
 	return n
 }
 
-// A guide has the addresses of a shard's index and log, for callers that have not locked the shard. It never changes.
-// When the index or the log has moved, the shard gets a new guide. The memory that the old one points to stays valid.
-type guide struct {
-	index *entry // the first
-	log   *uint64
-	size  uint64 // of the index
-}
-
-// updateGuide replaces the guide of shard i if its index or log has moved.
-func (s *Store) updateGuide(i int) {
-	sh, was := &s.shards[i], s.guides[i].Load()
-	if len(sh.index) == 0 {
-		s.guides[i].Store(nil)
-		return
-	}
-	g := guide{index: &sh.index[0], log: unsafe.SliceData(sh.log), size: uint64(len(sh.index))}
-	if was == nil || *was != g {
-		moved := g // a copy, so that g needs no allocation when nothing has moved
-		s.guides[i].Store(&moved)
-	}
-}
-
 // A shardKey is a key and the number of its partition in the shard.
 type shardKey struct {
 	number uint32

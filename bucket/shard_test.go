@@ -8,7 +8,6 @@ import (
 	"math"
 	"testing"
 	"time"
-	"unsafe"
 
 	"github.com/noriahq/noria/bucket/limit"
 	"pgregory.net/rapid"
@@ -50,10 +49,6 @@ func (s *Store) intact() error {
 		sh := &s.shards[i]
 		if err := sh.intact(); err != nil {
 			return fmt.Errorf("shard %d: %w", i, err)
-		}
-		is := guide{unsafe.SliceData(sh.index), unsafe.SliceData(sh.log), uint64(len(sh.index))}
-		if g := s.guides[i].Load(); (g == nil) != (is.size == 0) || g != nil && *g != is {
-			return fmt.Errorf("shard %d: its guide is %v, want %v", i, g, is)
 		}
 		if err := s.listed(i); err != nil {
 			return fmt.Errorf("shard %d: %w", i, err)

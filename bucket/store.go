@@ -80,7 +80,6 @@ type Store struct {
 	changedShards  shardSet    // the shards that may have listed a change; a bit is written under the lock of its shard
 	modified       atomic.Bool // see Modified
 
-	guides       []atomic.Pointer[guide] // of each shard; written with the shard's mu locked
 	changed      []places                // the records of each shard that are marked as changed; guarded by the shard's mu
 	extras       []map[shardKey]*extras  // of each shard's records; guarded by the shard's mu
 	reservations []*shardReservations    // of each shard, nil for none; guarded by the shard's mu
@@ -151,7 +150,6 @@ func NewStore(c StoreConfig) (*Store, error) {
 	s.width = widthFor(c.Partitions, c.MaxKeys)
 	s.shards = make([]shard, (c.Partitions-1)>>s.width+1)
 	s.seen = make([]Instant, len(s.shards))
-	s.guides = make([]atomic.Pointer[guide], len(s.shards))
 	s.changed = make([]places, len(s.shards))
 	s.changedShards = make(shardSet, (len(s.shards)+63)/64)
 	s.extras = make([]map[shardKey]*extras, len(s.shards))

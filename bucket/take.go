@@ -31,7 +31,6 @@ func (s *Store) takeIntoZero(now Instant, part int, r *Request, d *Decision) err
 	}
 	number := s.numberOf(part)
 	tag := tagOf(number, s.width, maphash.String(s.seed, r.Key))
-	fetch(s.guides[part>>s.width].Load(), tag)
 	sh, isLocked := s.shardOf(part), true
 	sh.mu.Lock()
 	defer func() {

@@ -67,22 +67,14 @@ func (n *Node) Answer(from ring.Member, asks []Ask) {
 	}
 }
 
-// prefetch starts to load the routes and buckets that the given asks need. With many keys, waiting for these one by one takes
+// prefetch starts to load the routes that the given asks need. With many keys, waiting for these one by one takes
 // longer than deciding.
 func (h *holder) prefetch(asks []Ask) {
-	p := h.store.Prefetcher()
-	for i := range asks {
-		for k := range asks[i].Checks {
-			c := &asks[i].Checks[k]
-			p.Add(int(c.Partition), c.Request.Key)
-		}
-	}
 	for i := range asks {
 		if checks := asks[i].Checks; len(checks) > 0 && int(checks[0].Partition) < h.driver.Partitions() {
 			h.driver.Holds(checks[0].Partition) // in a short loop these loads overlap
 		}
 	}
-	p.Flush()
 }
 
 // countTakes returns how many checks of the given asks this node has decided, by outcome.

@@ -20,15 +20,8 @@ type replicaStore struct {
 	prefetcher prefetcher
 }
 
-// prefetch starts to load the partitions and buckets that the given parcels change.
+// prefetch starts to load the partitions that the given parcels change.
 func (s *replicaStore) prefetch(parcels []Parcel) {
-	buckets := s.config.Replicas.Prefetcher()
-	for i := range parcels {
-		for k := range parcels[i].Changes {
-			buckets.Add(int(parcels[i].Partition), parcels[i].Changes[k].Key)
-		}
-	}
-	buckets.Flush()
 	for i := range parcels {
 		s.prefetcher.load(&s.parts[parcels[i].Partition])
 	}
