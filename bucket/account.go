@@ -108,7 +108,7 @@ func sortCopy(states []State) *copyOf {
 	for i := range states {
 		switch st := &states[i]; {
 		case st.Key == branchKey:
-			c.branch = uint64(st.Debt)
+			c.branch = decodeMetadata(*st).branch
 		case isShare(st.Key):
 			c.account(accountID([]byte(st.Key[1:]))).add(st)
 		case !hasAccount(st) || st.Debt <= 0:

@@ -115,7 +115,7 @@ func BenchmarkFloor(b *testing.B) {
 	benchEach(b, benchLimit(), func(b *testing.B, q question) {
 		s, base := filledStore(b, q), time.Now()
 		q.ask(b, func(part int, r *Request) {
-			if s.find(part, r.Key) == nil || time.Since(base) < 0 {
+			if s.table.find(part, r.Key) == nil || time.Since(base) < 0 {
 				b.Error("not found")
 			}
 		})

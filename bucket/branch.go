@@ -18,12 +18,8 @@ import (
 // The shares and the number of the branch are ordinary records, so whole copies need no code for them either.
 // Their keys are not UTF-8: no request can name them, and older releases skip them.
 
-const (
-	// internalMark is the first byte in the keys of these records, and of those of a Loss.
-	internalMark = 0xfd
-
-	branchKey = "\xfdbranch"
-)
+// internalMark is the first byte in the keys of these records, and of those of a Loss.
+const internalMark = 0xfd
 
 // Trunk is the first branch of buckets that had none.
 const Trunk = 1
@@ -31,15 +27,10 @@ const Trunk = 1
 // isInternal reports whether key is that of a share, of the number of a branch, or of a number of a Loss.
 func isInternal(key string) bool { return len(key) > 1 && key[0] == internalMark }
 
-// numberState returns the record that stores a number, which must be less than MaxQuota.
-func numberState(key string, number uint64) State {
-	return State{Key: key, Limit: Limit{Burst: MaxQuota}, Debt: int64(number)}
-}
-
 // branchOf returns the present branch of partition part, or 0.
 func (s *Store) branchOf(part int) uint64 {
 	st, _ := s.State(0, part, branchKey) // the record has no window, so the time does not matter
-	return uint64(st.Debt)
+	return decodeMetadata(st).branch
 }
 
 // HasBranch reports whether partition part has a branch. Other copies must then be merged by Restore.
@@ -60,7 +51,7 @@ func (s *Store) Branch(now Instant, part int, number uint64) error {
 			records = append(records, c.accounts[id].endBranch(id, present, number)...)
 		}
 	}
-	return s.Replace(now, part, append(records, numberState(branchKey, number)))
+	return s.Replace(now, part, append(records, encodeBranch(number)))
 }
 
 // Restore merges a whole copy of partition part: its states, and then its reservations. For quotas and windows it adds the spending
@@ -68,7 +59,7 @@ func (s *Store) Branch(now Instant, part int, number uint64) error {
 // has no branch. A second call with the same copy changes nothing. The partition goes on in the later one of the two branches.
 func (s *Store) Restore(now Instant, part int, states []State, reserved []Reserved) error {
 	ours := s.branchOf(part)
-	if ours == 0 || !slices.ContainsFunc(states, func(st State) bool { return st.Key == branchKey }) {
+	if ours == 0 || !decodeMetadata(states...).hasBranch {
 		return errors.Join(s.Import(now, part, states), s.ImportReserved(now, part, reserved))
 	}
 	theirs := sortCopy(states)
@@ -130,17 +121,17 @@ func allowReturns(all []Reserved) []Reserved {
 // adderOfShare returns the importer that adds a state's debt to its key, and to the share with the given key.
 func (s *Store) adderOfShare(share string) stateImporter {
 	return func(now Instant, part int, number planNumber, st *State) bool {
-		sh := s.shardOf(part)
+		sh := s.table.shardOf(part)
 		sh.mu.Lock()
 		defer sh.mu.Unlock()
-		if s.checkNewQuota(part, number, st.Key) != nil || !s.makeRoom(3) { // for the share, the key, and a parked debt
+		if s.checkNewQuota(part, number, st.Key) != nil || !s.capacity.makeRoom(3) { // for the share, the key, and a parked debt
 			return false
 		}
 		plan := s.plans.at(number)
 		came := plan.Arrive(now, st.Debt, st.Left)
 		debt := came.Owed(now, plan)
 		added := s.addDebt(now, part, share, number, debt) + s.addDebt(now, part, s.debtorOf(now, part, st.Key, number), number, debt)
-		s.keys.Add(int64(added - 3))
+		s.capacity.releaseRoom(int64(3 - added))
 		return true
 	}
 }
@@ -151,11 +142,11 @@ func (s *Store) adderOfShare(share string) stateImporter {
 // key or its parked key, whichever of the two the copy has used.
 func (s *Store) debtorOf(now Instant, part int, key string, number planNumber) string {
 	owner, l := stemOrKey(key), s.plans.at(number).Limit()
-	r := s.find(part, owner)
+	r := s.table.find(part, owner)
 	switch {
 	case r != nil && countsAlike(s.plans.at(r.plan()), s.plans.at(number)):
 		return owner
-	case isParked(key), r == nil && s.findParked(now, part, s.tagFor(part, key), key, number) == nil:
+	case isParked(key), r == nil && s.findParked(now, part, s.table.tagFor(part, key), key, number) == nil:
 		return key
 	}
 	return parkedKey(stemOf(key), &l)
@@ -164,14 +155,14 @@ func (s *Store) debtorOf(now Instant, part int, key string, number planNumber) s
 // addDebt charges the record of key, which counts like the plan with that number. It returns 1 if it has added the record, for
 // which the caller has made room, and otherwise 0.
 func (s *Store) addDebt(now Instant, part int, key string, number planNumber, debt int64) (added int) {
-	r := s.find(part, key)
+	r := s.table.find(part, key)
 	if r == nil {
-		r, added = s.addRecord(part, s.tagFor(part, key), key, number, limit.Bucket{}), 1
+		r, added = s.addRecord(part, s.table.tagFor(part, key), key, number, limit.Bucket{}), 1
 	}
-	s.refresh(now, part>>s.width, r)
+	s.extras.refresh(now, s.table.shardIndex(part), r)
 	r.bucket.Charge(now, s.plans.at(r.plan()), debt)
 	if !isShare(key) { // a share must not reach a replica without its key: see Lineage
-		s.markChanged(part, r, 0)
+		s.tracker.markChanged(part, r, 0)
 	}
 	return added
 }

@@ -112,7 +112,7 @@ func TestChangesMissNone(t *testing.T) {
 	for i := range keys {
 		key, charged := fmt.Sprint("key ", i), make(chan error, 1)
 		go func() { charged <- s.Charge(0, i%parts, &Request{Key: key, Limit: Limit{Burst: 100}, Cost: 1}) }()
-		s.announceChange(i % len(s.shards)) // so that the call locks the shard
+		s.tracker.announce(i % len(s.table.shards)) // so that the call locks the shard
 		found := changedKeys(s, 10)[key]
 		if err := <-charged; err != nil {
 			t.Fatal(err)
@@ -179,7 +179,7 @@ func TestListIsBounded(t *testing.T) {
 			s.TouchAll(0)
 		}
 	}
-	if got, most := len(s.changed[0]), len(s.shards[0].log)/recordSize; got > most || most > 1000 {
+	if got, most := len(s.tracker.changed[0]), len(s.table.shards[0].log)/recordSize; got > most || most > 1000 {
 		t.Errorf("%d places are listed of a log of at most %d records", got, most)
 	}
 	if err := s.intact(); err != nil {

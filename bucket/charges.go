@@ -21,7 +21,7 @@ import (
 //   - A request that gets a remembered answer and belongs to no attempt makes the charge final.
 //   - An attempt has succeeded if it does not give up its holds within HoldFor. Its charges then stay. So success
 //     needs no message, and if a node dies in the middle of a check, nothing is refunded.
-//   - Charges move with their partition, and the holds on Sync charges are replicated: see holds.go.
+//   - Charges move with their partition, and the holds on Sync charges are replicated: see holdstate.go.
 
 // HoldFor is the minimum time for which an attempt can give up its holds.
 const HoldFor = 10 * time.Second
@@ -50,7 +50,7 @@ type charge struct {
 	silent       bool // it is not replicated
 	isReplicated bool // a replica may know which attempts hold it
 	imported     bool // another store made it
-	inOneCopy    bool // two copies of the bucket were merged, and only one has the charge: see refund.go
+	inOneCopy    bool // two copies of the bucket were merged, and only one has the charge: see merging.go
 
 	key         shardKey // a copy that shares no memory with requests
 	part        int
@@ -104,11 +104,18 @@ type shardCharges struct {
 	merging map[uint32]*merging      // partitions of which a copy is being imported, by their number
 }
 
-// attemptCounts count the attempts of TakeAll, and the charges of a Store.
-type attemptCounts struct {
-	unnamed atomic.Uint64
-	charges atomic.Int64
-	scanAt  atomic.Int64 // the Instant from which expireCharges looks for unused keyCharges again
+// refunds has the charges of a Store that can still get a refund, and the holds of attempts on them. It reads the table, the plans
+// and the extras, marks records as changed, and returns tokens to their buckets. It touches neither reservations nor
+// remembered request IDs: Store.refundCharge undoes those.
+type refunds struct {
+	table   *table
+	plans   *plans
+	tracker *changeTracker
+	extras  *extraTable
+
+	byShard []*shardCharges // of each shard, nil for none; guarded by the shard's mu
+	count   atomic.Int64    // of all charges
+	scanAt  atomic.Int64    // the Instant from which expireCharges looks for unused keyCharges again
 }
 
 // chargeName returns the name of the charge of a request with id, or 0 if id is empty.
@@ -121,23 +128,34 @@ func chargeName(id string) uint64 {
 	return max(h.Sum64(), 1)
 }
 
-// Each method of Store below, except expireCharges, requires that the caller has locked the shard. That is shard i, or
+// Each method of refunds below, except expireCharges, requires that the caller has locked the shard. That is shard i, or
 // the shard of partition part or of the charge.
 
 // findCharges returns the keyCharges of key in partition part, nil if it has none.
-func (s *Store) findCharges(part int, key string) *keyCharges {
-	if all := s.charges[part>>s.width]; all != nil {
-		return all.byKey[shardKey{s.numberOf(part), key}]
+func (rf *refunds) findCharges(part int, key string) *keyCharges {
+	if all := rf.byShard[rf.table.shardIndex(part)]; all != nil {
+		return all.byKey[shardKey{rf.table.numberOf(part), key}]
 	}
 	return nil
 }
 
+// findNamed returns the charge of key in partition part with that name, or nil.
+func (rf *refunds) findNamed(part int, key string, name uint64) *charge {
+	if k := rf.findCharges(part, key); k != nil {
+		return k.named[name]
+	}
+	return nil
+}
+
+// hasCharges reports whether shard i may have charges.
+func (rf *refunds) hasCharges(i int) bool { return rf.byShard[i] != nil }
+
 // openCharges returns the keyCharges of key in partition part. It creates them if there are none.
-func (s *Store) openCharges(part int, key string) *keyCharges {
-	if k := s.findCharges(part, key); k != nil {
+func (rf *refunds) openCharges(part int, key string) *keyCharges {
+	if k := rf.findCharges(part, key); k != nil {
 		return k
 	}
-	k, all := &keyCharges{key: shardKey{s.numberOf(part), strings.Clone(key)}}, s.openShardCharges(part>>s.width)
+	k, all := &keyCharges{key: shardKey{rf.table.numberOf(part), strings.Clone(key)}}, rf.openShard(rf.table.shardIndex(part))
 	if all.byKey == nil {
 		all.byKey = make(map[shardKey]*keyCharges)
 	}
@@ -145,32 +163,32 @@ func (s *Store) openCharges(part int, key string) *keyCharges {
 	return k
 }
 
-// openShardCharges returns the charges of shard i. It creates them if there are none.
-func (s *Store) openShardCharges(i int) *shardCharges {
-	if s.charges[i] == nil {
-		s.charges[i] = new(shardCharges)
+// openShard returns the charges of shard i. It creates them if there are none.
+func (rf *refunds) openShard(i int) *shardCharges {
+	if rf.byShard[i] == nil {
+		rf.byShard[i] = new(shardCharges)
 	}
-	return s.charges[i]
+	return rf.byShard[i]
 }
 
 // linkCharge adds c to the keyCharges of its key.
-func (s *Store) linkCharge(c *charge) {
+func (rf *refunds) linkCharge(c *charge) {
 	if c.siblings == nil {
-		c.siblings = s.openCharges(c.part, c.key.key)
+		c.siblings = rf.openCharges(c.part, c.key.key)
 		c.siblings.count++
-		s.charges[c.part>>s.width].queue.recordLinked(c)
+		rf.byShard[rf.table.shardIndex(c.part)].queue.recordLinked(c)
 	}
 }
 
 // addCharge adds c, which is new.
-func (s *Store) addCharge(now Instant, c *charge) {
-	i := c.part >> s.width
-	all := s.openShardCharges(i)
+func (rf *refunds) addCharge(now Instant, c *charge) {
+	i := rf.table.shardIndex(c.part)
+	all := rf.openShard(i)
 	if c.name != 0 || len(all.byKey) > 0 && all.byKey[c.key] != nil {
-		s.linkCharge(c)
+		rf.linkCharge(c)
 		c.credits = *c.siblings.creditsOf(c)
 	}
-	s.dropPastCharges(now, i, s.attempts.charges.Add(1) > chargesMost)
+	rf.dropPastCharges(now, i, rf.count.Add(1) > chargesMost)
 	all.queue.add(c)
 	if c.name != 0 {
 		c.siblings.listByName(c)
@@ -190,19 +208,19 @@ func (k *keyCharges) listByName(c *charge) {
 
 // dropPastCharges drops the charges of shard i that can get no refund any more. If isFull is true, it drops at least
 // one more.
-func (s *Store) dropPastCharges(now Instant, i int, isFull bool) {
-	all := s.charges[i]
+func (rf *refunds) dropPastCharges(now Instant, i int, isFull bool) {
+	all := rf.byShard[i]
 	if all == nil {
 		return
 	}
 	if isFull {
-		s.dropOldestCharge(i)
+		rf.dropOldestCharge(i)
 	}
 	if now < all.quietUntil {
 		return
 	}
 	for c := all.queue.first(); c != nil && c.end() < now; c = all.queue.first() {
-		s.dropOldestCharge(i)
+		rf.dropOldestCharge(i)
 	}
 	if all.quietUntil = now + Instant(HoldFor); all.queue.first() != nil {
 		all.quietUntil = all.queue.first().end()
@@ -210,24 +228,24 @@ func (s *Store) dropPastCharges(now Instant, i int, isFull bool) {
 }
 
 // dropOldestCharge drops the oldest charge of shard i, if there is one.
-func (s *Store) dropOldestCharge(i int) {
-	q := &s.charges[i].queue
+func (rf *refunds) dropOldestCharge(i int) {
+	q := &rf.byShard[i].queue
 	switch c := q.first(); {
 	case c == nil:
 	case c.until == 0:
-		s.dropCharge(i, c.charge)
-	default: // the charge itself is not read: giveUpHold will see that the queue does not have it
+		rf.dropCharge(i, c.charge)
+	default: // the charge itself is not read: releaseHold will see that the queue does not have it
 		q.dropAt(q.head)
-		s.attempts.charges.Add(-1)
+		rf.count.Add(-1)
 	}
 }
 
 // dropCharge makes c, in shard i, final and drops it.
-func (s *Store) dropCharge(i int, c *charge) {
+func (rf *refunds) dropCharge(i int, c *charge) {
 	k := c.siblings
-	s.charges[i].queue.drop(c)
+	rf.byShard[i].queue.drop(c)
 	c.final = true
-	s.attempts.charges.Add(-1)
+	rf.count.Add(-1)
 	if k == nil {
 		return
 	}
@@ -239,7 +257,7 @@ func (s *Store) dropCharge(i int, c *charge) {
 	}
 	k.changes = slices.DeleteFunc(k.changes, func(h holdChange) bool { return h.charge == c })
 	k.count--
-	s.charges[i].dropIfUnused(k)
+	rf.byShard[i].dropIfUnused(k)
 }
 
 // dropIfUnused drops k if no charge needs it any more.
@@ -249,36 +267,36 @@ func (all *shardCharges) dropIfUnused(k *keyCharges) {
 	}
 }
 
-// dropCharges drops the charges of partition part.
-func (s *Store) dropCharges(part int) {
-	i := part >> s.width
-	all := s.charges[i]
+// dropPartition drops the charges of partition part.
+func (rf *refunds) dropPartition(part int) {
+	i := rf.table.shardIndex(part)
+	all := rf.byShard[i]
 	if all == nil {
 		return
 	}
-	delete(all.merging, s.numberOf(part))
+	delete(all.merging, rf.table.numberOf(part))
 	for c := range all.queue.all() {
 		if c.part == part {
-			s.dropCharge(i, c)
+			rf.dropCharge(i, c)
 		}
 	}
 }
 
 // expireCharges drops all charges that can get no refund any more.
-func (s *Store) expireCharges(now Instant) {
-	if s.attempts.charges.Load() == 0 {
+func (rf *refunds) expireCharges(now Instant) {
+	if rf.count.Load() == 0 {
 		return
 	}
-	mustScan := int64(now) >= s.attempts.scanAt.Load()
+	mustScan := int64(now) >= rf.scanAt.Load()
 	if mustScan {
-		s.attempts.scanAt.Store(int64(now) + int64(scanEvery))
+		rf.scanAt.Store(int64(now) + int64(scanEvery))
 	}
-	s.eachShard(func(i int, _ *shard) {
-		s.dropPastCharges(now, i, false)
-		switch all := s.charges[i]; {
+	rf.table.eachShard(func(i int, _ *shard) {
+		rf.dropPastCharges(now, i, false)
+		switch all := rf.byShard[i]; {
 		case all == nil:
 		case all.queue.first() == nil && len(all.merging) == 0:
-			s.charges[i] = nil
+			rf.byShard[i] = nil
 		case mustScan:
 			for _, k := range all.byKey {
 				all.dropIfUnused(k)

@@ -51,7 +51,7 @@ func (c *coldMarks) has(part int) bool {
 // quota without refill. After a limit has had time to refill, the mark has no effect on it. The time may be negative,
 // which means before the start of the clock. Drop clears the mark.
 func (s *Store) SetCold(part int, since Instant, cold bool) {
-	if s.hasPartition(part) {
+	if s.table.hasPartition(part) {
 		s.cold.set(part, since, cold)
 		s.markModified()
 	}
@@ -64,16 +64,16 @@ func (s *Store) Cold(part int) (since Instant, cold bool) { return s.cold.get(pa
 // DropRates removes the buckets of steady rates in partition part, and returns their number. Use it on an outdated copy of a
 // cold partition, so that these keys follow their ColdStart. Quotas, windows and slots stay. Replicas are not notified.
 func (s *Store) DropRates(part int) (dropped int) {
-	if !s.hasPartition(part) {
+	if !s.table.hasPartition(part) {
 		return 0
 	}
-	sh := s.shardOf(part)
+	sh := s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	s.markModified()
-	for _, r := range sh.recordsOf(s.numberOf(part), s.width) {
+	for _, r := range sh.recordsOf(s.table.numberOf(part), s.table.width) {
 		if p := s.plans.at(r.plan()); !hasPeriod(p) && !p.HasSlots() {
-			s.dropRecord(part>>s.width, r)
+			s.dropRecord(s.table.shardIndex(part), r)
 			dropped++
 		}
 	}
@@ -97,5 +97,5 @@ func (s *Store) isCold(now Instant, i int, r *record) bool {
 	if !s.cold.some.Load() || isParked(r.key()) || isInternal(r.key()) {
 		return false
 	}
-	return s.newBucket(now, s.partitionOf(i, r), s.plans.at(r.plan()), Empty) != (limit.Bucket{})
+	return s.newBucket(now, s.table.partitionOf(i, r), s.plans.at(r.plan()), Empty) != (limit.Bucket{})
 }

@@ -35,12 +35,12 @@ func (c credits) since(then credits, p *limit.Plan) int64 {
 
 // openCredits returns the keyCharges in which to record that the debt of r's bucket, in shard i, is lowered. It
 // returns nil if no charge of the shard can get a refund.
-func (s *Store) openCredits(i int, r *record) *keyCharges {
-	all := s.charges[i]
+func (rf *refunds) openCredits(i int, r *record) *keyCharges {
+	all := rf.byShard[i]
 	if all == nil || all.queue.first() == nil {
 		return nil
 	}
-	k := s.openCharges(s.partitionOf(i, r), r.key())
+	k := rf.openCharges(rf.table.partitionOf(i, r), r.key())
 	k.loweredAt = all.queue.added
 	return k
 }
@@ -56,14 +56,40 @@ func (k *keyCharges) recordGiven(p *limit.Plan, units int64, inOneCopy bool) {
 	}
 }
 
+// giveBack returns the tokens of c to r's bucket, in shard i, and sets c.givenBack. The result is the Bucket.Slack that c had.
+func (rf *refunds) giveBack(now Instant, i int, r *record, c *charge) (slack int64) {
+	since := rf.loweredSince(now, r, c, refundsMost)
+	slack = r.bucket.Slack(now, c.plan, c.receipt, since)
+	if c.givenBack = r.bucket.Refund(now, c.plan, c.receipt, since); c.givenBack <= 0 {
+		return slack
+	}
+	if k := rf.openCredits(i, r); k != nil {
+		k.recordRefund(&rf.byShard[i].queue, c.plan, c.receipt.Below(since), c.givenBack)
+		k.recordGiven(c.plan, c.givenBack, c.inOneCopy)
+	}
+	return slack
+}
+
+// recordSettled records that a settlement has returned units to r's bucket, in shard i. The argument below is the debt below these
+// units. It counts only if isExact is true.
+func (rf *refunds) recordSettled(now Instant, i int, r *record, units, below int64, isExact bool) {
+	if k := rf.openCredits(i, r); k != nil {
+		plan := rf.plans.at(r.plan())
+		if isExact {
+			k.recordRefund(&rf.byShard[i].queue, plan, r.bucket.ReceiptOf(now, plan, 0, below), units)
+		}
+		k.recordGiven(plan, units, false)
+	}
+}
+
 // recordLowered records that the debt of r's bucket, in shard i, is lowered by units, other than by refill or a
 // refund.
-func (s *Store) recordLowered(i int, r *record, units int64) {
+func (rf *refunds) recordLowered(i int, r *record, units int64) {
 	if units <= 0 {
 		return
 	}
-	if k := s.openCredits(i, r); k != nil {
-		tokens := s.plans.at(r.plan()).TokensUp(units)
+	if k := rf.openCredits(i, r); k != nil {
+		tokens := rf.plans.at(r.plan()).TokensUp(units)
 		k.here.forgotten += tokens
 		k.there.forgotten += tokens
 	}
@@ -71,13 +97,13 @@ func (s *Store) recordLowered(i int, r *record, units int64) {
 
 // recordForgotten records that the debt of r's bucket, in shard i, is cancelled or converted to other units. Older
 // charges then get smaller refunds.
-func (s *Store) recordForgotten(i int, r *record) { s.recordLowered(i, r, r.bucket.Debt()) }
+func (rf *refunds) recordForgotten(i int, r *record) { rf.recordLowered(i, r, r.bucket.Debt()) }
 
 // recordReplaced records that r's bucket, in shard i, is replaced by the holder's state, which lowers its debt by the
 // given number of tokens. The holder may not know the charges that were made here.
-func (s *Store) recordReplaced(i int, r *record, tokens uint64) {
-	if k := s.openCredits(i, r); k != nil {
-		k.here.forgotten += s.plans.at(r.plan()).TokensUp(r.bucket.Debt())
+func (rf *refunds) recordReplaced(i int, r *record, tokens uint64) {
+	if k := rf.openCredits(i, r); k != nil {
+		k.here.forgotten += rf.plans.at(r.plan()).TokensUp(r.bucket.Debt())
 		k.there.forgotten += tokens
 	}
 }
@@ -92,10 +118,10 @@ func (k *keyCharges) creditsOf(c *charge) *credits {
 
 // loweredSince returns by how many units the debt of r's bucket was lowered after c, for Bucket.Refund. It leaves out the refunds
 // of later charges, unless requests wait in a queue, or there were more refunds since c than the argument most.
-func (s *Store) loweredSince(at Instant, r *record, c *charge, most int) int64 {
+func (rf *refunds) loweredSince(at Instant, r *record, c *charge, most int) int64 {
 	k := c.siblings
 	if k == nil {
-		if k = s.findCharges(c.part, c.key.key); k == nil {
+		if k = rf.findCharges(c.part, c.key.key); k == nil {
 			return 0
 		}
 	}

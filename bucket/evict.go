@@ -15,16 +15,6 @@ const (
 	evictShards = 16 // shards that have one
 )
 
-// makeRoom adds n to the count of keys. If there is no room for all of them, it changes nothing and returns false.
-// Internal records are never evicted, so they get room on top of MaxKeys. Otherwise they could keep out all rates.
-func (s *Store) makeRoom(n int64) bool {
-	return addUpTo(&s.keys, n, s.maxKeys+min(s.internal.Load(), math.MaxInt64-s.maxKeys))
-}
-
-func (s *Store) errNoRoom() error {
-	return fmt.Errorf("%w: no room for a new key; raise MaxKeys (--max-keys), currently %d", ErrFull, s.maxKeys)
-}
-
 // retryWithRoom calls the function try until that reports done. Before each further call, it evicts a bucket to make
 // room for a new key. That bucket is a quota if the function has returned errQuotaRoom.
 func (s *Store) retryWithRoom(now Instant, try func() (done bool, err error)) error {
@@ -38,7 +28,7 @@ func (s *Store) openWithRoom(now Instant, number planNumber, r *Request, try fun
 		if done, err := try(); done || err != nil {
 			return done, err
 		}
-		return false, s.checkQuotaRoom(number, r.Key)
+		return false, s.capacity.checkQuotaRoom(number, r.Key)
 	})
 	if errors.Is(err, errQuotaRoom) {
 		s.onQuotaRefused(s.plans.at(number).Limit())
@@ -52,7 +42,7 @@ func (s *Store) importWithRoom(now Instant, part int, number planNumber, key str
 		if try() {
 			return true, nil
 		}
-		sh := s.shardOf(part)
+		sh := s.table.shardOf(part)
 		sh.mu.Lock()
 		defer sh.mu.Unlock()
 		return false, s.checkNewQuota(part, number, key)
@@ -66,13 +56,13 @@ func (s *Store) evictUntil(now Instant, isImport bool, try func() (done bool, er
 		switch {
 		case errors.Is(err, errQuotaRoom):
 			if !s.evictOne(now, true, isImport) {
-				return fmt.Errorf("%w: %w, and the %d quotas in use cannot be evicted; raise MaxKeys (--max-keys), currently %d", ErrFull, err, s.quotas.Load(), s.maxKeys)
+				return fmt.Errorf("%w: %w, and the %d quotas in use cannot be evicted; raise MaxKeys (--max-keys), currently %d", ErrFull, err, s.capacity.quotas.Load(), s.capacity.maxKeys)
 			}
 		case done || err != nil:
 			return err
 		case s.evictOne(now, false, isImport):
-		case s.hasQuotaRoom(1) || !s.evictOne(now, true, isImport): // in a tiny Store, quotas can take all places
-			return s.errNoRoom()
+		case s.capacity.hasQuotaRoom(1) || !s.evictOne(now, true, isImport): // in a tiny Store, quotas can take all places
+			return s.capacity.errNoRoom()
 		}
 	}
 }
@@ -96,20 +86,20 @@ func (s *Store) evictOne(now Instant, ofQuotas, isImport bool) bool {
 // evict drops the bucket of c. ok is false if that is a quota that has to stay. If a quota has lost its spending, the
 // first result is its plan.
 func (s *Store) evict(now Instant, c *candidate, isImport bool) (lost *limit.Plan, ok bool) {
-	sh := &s.shards[c.shard]
+	sh := &s.table.shards[c.shard]
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	r := sh.find(c.tag, c.key)
-	if r == nil || sh.isFrozen(numberIn(r.tag, s.width)) {
+	if r == nil || sh.isFrozen(numberIn(r.tag, s.table.width)) {
 		return nil, true // another call has dropped it
 	}
 	plan := s.plans.at(r.plan())
-	units := s.owed(now, c.shard, r)
-	if s.isInUse(c.shard, r) {
+	units := s.extras.owed(now, c.shard, r)
+	if s.extras.isInUse(c.shard, r) {
 		return nil, true // meanwhile, another call has lent tokens from it
 	}
 	if units > 0 && isQuota(plan.Limit(), c.key) {
-		if !s.mayEvictQuota(r.plan(), isImport) {
+		if !s.plans.mayEvictQuota(r.plan(), isImport) {
 			return nil, false
 		}
 		lost = plan
@@ -141,13 +131,13 @@ func (c *candidate) goesBefore(keys int64, missing float64) bool {
 // none is full, it returns the fullest bucket of the limit with the most keys, or nil if it found no bucket. It
 // examines either quotas or all other buckets.
 func (s *Store) findVictim(now Instant, ofQuotas, isImport bool) (best *candidate, dropped bool) {
-	if !ofQuotas && s.quotas.Load() >= s.keys.Load() {
+	if !ofQuotas && s.capacity.quotas.Load() >= s.capacity.keys.Load() {
 		return nil, false
 	}
 	seen, scanned := 0, 0
-	for range s.shards {
+	for range s.table.shards {
 		turn := s.cursor.Add(1)
-		n, full := s.offerVictims(now, int(turn%uint64(len(s.shards))), turn, ofQuotas, isImport, &best)
+		n, full := s.offerVictims(now, int(turn%uint64(len(s.table.shards))), turn, ofQuotas, isImport, &best)
 		if full > 0 {
 			return nil, true
 		}
@@ -166,7 +156,7 @@ func (s *Store) findVictim(now Instant, ofQuotas, isImport bool) (best *candidat
 // the best victim among them, and stores it in *best if it should be evicted before the current *best. It returns how
 // many buckets it examined and how many it dropped. The argument turn determines where in the index it starts.
 func (s *Store) offerVictims(now Instant, i int, turn uint64, ofQuotas, isImport bool, best **candidate) (seen, dropped int) {
-	sh := &s.shards[i]
+	sh := &s.table.shards[i]
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	var first *record
@@ -174,7 +164,7 @@ func (s *Store) offerVictims(now Instant, i int, turn uint64, ofQuotas, isImport
 	from := startOf(uint32(turn*0x9E3779B97F4A7C15>>32), n)
 	for k := 0; k < n && seen < evictKeys; k++ {
 		e := sh.index[(from+k)%n]
-		if e.tag == 0 || sh.isFrozen(numberIn(e.tag, s.width)) {
+		if e.tag == 0 || sh.isFrozen(numberIn(e.tag, s.table.width)) {
 			continue
 		}
 		r := sh.record(e.at)
@@ -182,14 +172,14 @@ func (s *Store) offerVictims(now Instant, i int, turn uint64, ofQuotas, isImport
 		if isQuota(plan.Limit(), r.key()) != ofQuotas || isInternal(r.key()) {
 			continue
 		}
-		if s.refresh(now, i, r); s.isInUse(i, r) {
+		if s.extras.refresh(now, i, r); s.extras.isInUse(i, r) {
 			continue // a borrower may still spend its tokens
 		}
 		seen++
 		missing := plan.Share(r.bucket.Owed(now, plan))
 		least = min(least, missing)
-		keys := s.keysOf(s.familyOf(r.plan(), r.key()))
-		if ofQuotas && isImport && !s.mayEvictQuota(r.plan(), true) {
+		keys := s.capacity.keysOf(s.capacity.familyOf(r.plan(), r.key()))
+		if ofQuotas && isImport && !s.plans.mayEvictQuota(r.plan(), true) {
 			keys = 0
 		}
 		if top.goesBefore(keys, missing) {
@@ -214,13 +204,13 @@ func (s *Store) offerVictims(now Instant, i int, turn uint64, ofQuotas, isImport
 // a time, which delays the checks on that shard for a few microseconds.
 func (s *Store) Sweep(now Instant, n int) (dropped int) {
 	s.plans.trim()
-	for range min(n, s.parts) {
-		part := int((s.sweepAt.Add(1) - 1) % uint64(s.parts))
-		if i := part >> s.width; (part+1)>>s.width != i || part+1 == s.parts {
+	for range min(n, s.table.parts) {
+		part := int((s.sweepAt.Add(1) - 1) % uint64(s.table.parts))
+		if i := s.table.shardIndex(part); s.table.shardIndex(part+1) != i || part+1 == s.table.parts {
 			dropped += s.sweepShard(now, i)
 		}
 		if part == 0 {
-			s.sweepCrowds(now)
+			s.crowds.sweep(now, &s.plans)
 		}
 	}
 	return dropped
@@ -228,7 +218,7 @@ func (s *Store) Sweep(now Instant, n int) (dropped int) {
 
 // sweepShard is Sweep for shard i.
 func (s *Store) sweepShard(now Instant, i int) (dropped int) {
-	sh := &s.shards[i]
+	sh := &s.table.shards[i]
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	full, live := 0, 0
@@ -248,32 +238,32 @@ func (s *Store) sweepShard(now Instant, i int) (dropped int) {
 
 // isFull reports whether the bucket of r, in shard i, is full.
 func (s *Store) isFull(now Instant, i int, r *record) bool {
-	return s.owed(now, i, r) == 0
+	return s.extras.owed(now, i, r) == 0
 }
 
 // canDrop reports whether r, in shard i, is full and its removal has no effect. A removal has an effect if a replica
 // still owes more, if the key would begin empty, or if a waiver could count again under a larger burst.
 func (s *Store) canDrop(now Instant, i int, r *record) bool {
-	return s.isFull(now, i, r) && r.bits&lowered == 0 && !s.isCold(now, i, r) && s.waiverOf(i, r).Units == 0
+	return s.isFull(now, i, r) && r.bits&lowered == 0 && !s.isCold(now, i, r) && s.extras.waiverOf(i, r).Units == 0
 }
 
 // compact rebuilds shard i without the records for which mayDrop returns true, and returns their number. The caller has
 // locked the shard. A key without a record counts as full, but a dropped bucket may not have been full before now. So
 // compact records that time in s.seen, and later calls use no earlier time.
 func (s *Store) compact(now Instant, i int, mayDrop func(now Instant, i int, r *record) bool) (dropped int) {
-	s.shards[i].rebuild(0, func(r *record) bool {
+	s.table.shards[i].rebuild(0, func(r *record) bool {
 		if !mayDrop(now, i, r) {
 			return true
 		}
-		s.dropExtras(i, r)
-		s.uncountKey(r.plan(), r.key())
+		s.extras.drop(i, r)
+		s.capacity.uncountKey(r.plan(), r.key())
 		dropped++
 		return false
 	})
-	s.relistChanged(i)
+	s.tracker.relistChanged(i)
 	if dropped > 0 {
 		s.seen[i] = max(s.seen[i], now)
-		s.keys.Add(-int64(dropped))
+		s.capacity.releaseRoom(int64(dropped))
 		s.swept.Add(uint64(dropped))
 	}
 	return dropped

@@ -1,8 +1,8 @@
 package bucket
 
 import (
+	"cmp"
 	"container/heap"
-	"slices"
 	"time"
 )
 
@@ -20,8 +20,6 @@ const maxExpiredOfKey = 1 << 13
 // hasEnded reports whether res is settled or undone.
 func (res *reservation) hasEnded() bool { return res.state == settled || res.state == undone }
 
-func (res *reservation) isLiving() bool { return res.state == living }
-
 // expiry returns when res expires or has expired. If res has ended, it returns when res is forgotten.
 func (res *reservation) expiry() Instant {
 	if res.state == expired {
@@ -30,23 +28,33 @@ func (res *reservation) expiry() Instant {
 	return res.until
 }
 
+// endAllOverdue is endOverdue for all shards. It locks one at a time.
+func (rs *reservations) endAllOverdue(now Instant) (over int) {
+	if rs.counts.living.Load()+rs.counts.copies.Load()+rs.counts.ended.Load()+rs.counts.expired.Load() == 0 {
+		return 0
+	}
+	rs.table.eachShard(func(i int, _ *shard) {
+		if rs.byShard[i] != nil {
+			over += rs.endOverdue(now, i)
+		}
+	})
+	return over
+}
+
 // The caller of each method below has locked shard i.
 
-// expireReservation begins the grace period of res, a living reservation of tokens.
-func (s *Store) expireReservation(i int, res *reservation) {
-	all, k := s.reservations[i], res.siblings
-	s.counts.release(k.key.key)
-	s.counts.expired.Add(1)
+// expire begins the grace period of res, a living reservation of tokens.
+func (rs *reservations) expire(i int, res *reservation) {
+	all, k := rs.byShard[i], res.siblings
+	rs.counts.release(k.key.key)
+	rs.counts.expired.Add(1)
 	res.state, res.until = expired, res.until+Instant(SettleGrace)
 	heap.Fix(&all.due, res.at)
 	all.listExpired(res)
 	if k.expired > maxExpiredOfKey {
-		if at := slices.IndexFunc(k.returnable, func(o *reservation) bool { return o.state == expired }); at >= 0 {
-			res = k.returnable[at]
-		}
-		s.removeReservation(i, res)
-	} else if s.counts.expired.Load() > s.counts.most {
-		s.removeReservation(i, all.expired.Front().Value.(*reservation))
+		rs.remove(i, cmp.Or(k.returnable.oldestIn(expired), res))
+	} else if rs.counts.expired.Load() > rs.counts.most {
+		rs.remove(i, all.expired.Front().Value.(*reservation))
 	}
 }
 
@@ -65,10 +73,27 @@ func (all *shardReservations) unlistExpired(res *reservation) {
 
 // rememberUntil returns until when the settlement of res at now is remembered. If res expires within endedFor, that is the end
 // of its grace period. Otherwise an outdated copy of the partition could bring res back, and a retry would settle it twice.
-func (s *Store) rememberUntil(now Instant, res *reservation) Instant {
+func (rs *reservations) rememberUntil(now Instant, res *reservation) Instant {
 	until := now + Instant(endedFor)
-	if res.expiry() > until || s.plans.at(res.plan).HasSlots() {
+	if res.expiry() > until || rs.plans.at(res.plan).HasSlots() {
 		return until
 	}
 	return max(until, res.expiry()+Instant(SettleGrace))
+}
+
+// endOverdue lets the overdue reservations of shard i expire, and removes those that expired or ended long ago.
+func (rs *reservations) endOverdue(now Instant, i int) (over int) {
+	all := rs.byShard[i]
+	for len(all.due) > 0 && all.due[0].until <= now {
+		res := all.due[0]
+		if res.state != expired {
+			over++
+		}
+		if res.state == living && !rs.plans.at(res.plan).HasSlots() {
+			rs.expire(i, res)
+		} else {
+			rs.remove(i, res)
+		}
+	}
+	return over
 }

@@ -65,14 +65,14 @@ func (m *Matches) Keep(most int) {
 //
 // Find reads all keys. It locks one shard at a time, and changes nothing.
 func (s *Store) Find(ctx context.Context, now Instant, patterns []Pattern, most int) (_ []Matches, searched []byte) {
-	f := finder{s: s, now: now, most: max(most, 1), byFirstPart: map[string][]*selection{}, searched: make([]byte, (s.parts+7)/8)}
+	f := finder{s: s, now: now, most: max(most, 1), byFirstPart: map[string][]*selection{}, searched: make([]byte, (s.table.parts+7)/8)}
 	selections := make([]selection, len(patterns))
 	for i, p := range patterns {
 		first := firstPart(p.Prefix)
 		selections[i] = selection{Pattern: p, floor: -1}
 		f.byFirstPart[first] = append(f.byFirstPart[first], &selections[i])
 	}
-	for i := 0; i < len(s.shards) && ctx.Err() == nil; i++ {
+	for i := 0; i < len(s.table.shards) && ctx.Err() == nil; i++ {
 		if f.searchShard(i) > 0 {
 			f.trimSelections(selections)
 			runtime.Gosched() // a check that waits for a processor goes first
@@ -110,40 +110,21 @@ type selection struct {
 
 // searchShard adds the keys of shard i to the selections, and returns the number of its records.
 func (f *finder) searchShard(i int) uint32 {
-	s, sh := f.s, &f.s.shards[i]
+	s, sh := f.s, &f.s.table.shards[i]
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	for part := i << s.width; part < min((i+1)<<s.width, s.parts); part++ {
-		if !sh.isFrozen(s.numberOf(part)) {
+	for part := i << s.table.width; part < min((i+1)<<s.table.width, s.table.parts); part++ {
+		if !sh.isFrozen(s.table.numberOf(part)) {
 			f.searched[part/8] |= 1 << (part % 8)
 		}
 	}
 	sh.each(func(r *record) {
-		if !sh.isFrozen(numberIn(r.tag, s.width)) && !isInternal(r.key()) && (!isParked(r.key()) || s.standsForOwner(f.now, i, r)) {
+		if !sh.isFrozen(numberIn(r.tag, s.table.width)) && !isInternal(r.key()) && (!isParked(r.key()) || s.standsForOwner(f.now, i, r)) {
 			f.offer(stemOrKey(r.key()), s.plans.at(r.plan()), r.bucket)
 		}
 	})
-	if s.reservations[i] != nil {
-		f.searchSlots(sh, s.reservations[i])
-	}
+	s.reservations.eachKeyWithSlots(f.now, i, f.offer)
 	return sh.used
-}
-
-// searchSlots adds the keys with slots, which have no records. The caller has locked sh.
-func (f *finder) searchSlots(sh *shard, all *shardReservations) {
-	offered := map[*keyReservations]bool{}
-	for _, res := range all.due {
-		k := res.siblings
-		if k.slots == 0 || res.state != living || res.until <= f.now || offered[k] || sh.isFrozen(k.key.number) {
-			continue
-		}
-		if plan := f.s.plans.at(res.plan); plan.HasSlots() {
-			var b limit.Bucket
-			b.Charge(f.now, plan, k.slots)
-			f.offer(k.key.key, plan, b)
-			offered[k] = true
-		}
-	}
 }
 
 // offer adds key to the selections that it matches. It does not keep the string.
@@ -184,7 +165,7 @@ type Level struct {
 // Level returns the level that the next request for key would find under the limit l, whichever limit the key had before. It
 // changes nothing. It returns ErrMoved if partition part is not held here, and the errors of Take about l.
 func (s *Store) Level(now Instant, part int, key string, l Limit) (Level, error) {
-	if !s.hasPartition(part) {
+	if !s.table.hasPartition(part) {
 		return Level{}, ErrMoved
 	}
 	if l.Window == DenyAll {
@@ -195,18 +176,18 @@ func (s *Store) Level(now Instant, part int, key string, l Limit) (Level, error)
 		return Level{}, err
 	}
 	defer s.plans.release(number)
-	i, sh, plan := part>>s.width, s.shardOf(part), s.plans.at(number)
+	i, sh, plan := s.table.shardIndex(part), s.table.shardOf(part), s.plans.at(number)
 	_, isUnknown := s.Unknown(part)
 	if since, _ := s.Cold(part); isUnknown {
 		isUnknown = hasPeriod(plan) && plan.EmptyAt(now, since) != (limit.Bucket{}) // a later period has lost nothing
 	}
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	if sh.isFrozen(s.numberOf(part)) {
+	if sh.isFrozen(s.table.numberOf(part)) {
 		return Level{}, ErrMoved
 	}
 	now = max(now, s.seen[i])
-	k, r := s.keyReservations(now, part, key), s.find(part, key)
+	k, r := s.reservations.ofKey(now, part, key), s.table.find(part, key)
 	switch {
 	case plan.HasSlots() && k != nil:
 		return Level{Reserved: k.slots, Left: max(l.Burst-k.slots, 0)}, nil
@@ -215,29 +196,14 @@ func (s *Store) Level(now Instant, part int, key string, l Limit) (Level, error)
 	}
 	var b limit.Bucket
 	if r != nil {
-		s.refresh(now, i, r)
-		b, _ = s.bucketUnder(now, i, r, number)
+		s.extras.refresh(now, i, r)
+		b, _ = s.extras.bucketUnder(now, i, r, number)
 	}
-	reserved := s.returnableTokens(k)
-	if p := s.findParked(now, part, s.tagFor(part, key), key, number); p != nil {
-		b, reserved = s.resumedBucket(now, part, key, p, b), s.resumedTokens(now, part, key, p)
+	reserved := k.returnableTokens(&s.plans)
+	if p := s.findParked(now, part, s.table.tagFor(part, key), key, number); p != nil {
+		b, reserved = s.resumedBucket(now, part, key, p, b), s.reservations.resumedTokens(now, part, key, p)
 	}
 	missing, d := int64(plan.TokensUp(b.Owed(now, plan))), b.Take(now, plan, 0)
 	reserved = min(reserved, missing)
 	return Level{Spent: missing - reserved, Reserved: reserved, Left: d.Remaining, Full: d.ResetAfter, Unknown: isUnknown}, nil
-}
-
-// returnableTokens returns the tokens of the living reservations in k that refill has not replaced. k may be nil.
-func (s *Store) returnableTokens(k *keyReservations) (tokens int64) {
-	if k == nil {
-		return 0
-	}
-	least := int64(limit.MaxDebt)
-	for _, res := range slices.Backward(k.returnable) {
-		least = min(least, res.least)
-		if res.state == living {
-			tokens = min(tokens+min(res.cost, int64(s.plans.at(res.plan).TokensUp(least))), MaxQuota)
-		}
-	}
-	return tokens
 }

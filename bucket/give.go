@@ -28,7 +28,7 @@ func (s *Store) Give(now Instant, part int, r *Request) (given int64, d Decision
 // adjust calls the function try, with the number of r's plan, until that reports done. Before each further call, it
 // makes room for a new key.
 func (s *Store) adjust(now Instant, part int, r *Request, try func(number planNumber) (done bool, err error)) error {
-	if !s.hasPartition(part) {
+	if !s.table.hasPartition(part) {
 		return ErrMoved
 	}
 	if err := r.CheckGive(); err != nil {
@@ -54,7 +54,7 @@ func (s *Store) tryGive(now Instant, part int, number planNumber, r *Request, d 
 		*d = was
 		return 0, true, nil
 	}
-	tag, i, plan := s.tagFor(part, r.Key), part>>s.width, s.plans.at(number)
+	tag, i, plan := s.table.tagFor(part, r.Key), s.table.shardIndex(part), s.plans.at(number)
 	if sh.find(tag, r.Key) == nil && s.findParked(now, part, tag, r.Key, number) == nil { // the bucket is full, or the key would begin empty
 		first := s.newBucket(now, part, plan, r.ColdStart)
 		if first == (limit.Bucket{}) && r.ID == "" {
@@ -66,17 +66,17 @@ func (s *Store) tryGive(now Instant, part int, number planNumber, r *Request, d 
 	if rec == nil {
 		return 0, false, nil
 	}
-	bucket, waived := s.bucketUnder(now, i, rec, number)
+	bucket, waived := s.extras.bucketUnder(now, i, rec, number)
 	s.writeBucket(part, rec, number, bucket, waived, r.Durability == Ephemeral)
 	units := rec.bucket.Give(now, plan, min(plan.Units(r.Cost), s.givableUnits(now, i, rec, plan)))
 	if units > 0 {
-		s.recordLowered(i, rec, units)
-		s.refresh(now, i, rec)
+		s.refunds.recordLowered(i, rec, units)
+		s.extras.refresh(now, i, rec)
 	}
 	rec.bucket.TakeInto(now, plan, 0, d)
 	s.ids.remember(now, part, &once, d)
 	if r.Durability != Ephemeral {
-		s.markChanged(part, rec, lowered)
+		s.tracker.markChanged(part, rec, lowered)
 		if once.ID != "" && r.Cost > 0 {
 			s.queueID(part, rec, once.ID)
 		}
@@ -91,8 +91,8 @@ func (s *Store) givableUnits(now Instant, i int, r *record, p *limit.Plan) int64
 	if p.Queues(units) {
 		return 0
 	}
-	if x := s.extrasOf(i, r); x != nil {
-		units -= p.Units(x.lent)
+	if x := s.extras.find(i, r); x != nil {
+		units -= p.Units(x.leases.lent)
 	}
 	return max(units, 0)
 }
@@ -140,8 +140,8 @@ func (s *Store) tryDrain(now Instant, part int, number planNumber, r *Request, d
 	if rec == nil {
 		return 0, false, nil
 	}
-	i, plan := part>>s.width, s.plans.at(number)
-	bucket, waived := s.bucketUnder(now, i, rec, number)
+	i, plan := s.table.shardIndex(part), s.plans.at(number)
+	bucket, waived := s.extras.bucketUnder(now, i, rec, number)
 	taken = bucket.Drain(now, plan, r.Cost, d)
 	if taken > 0 && d.Allowed { // a denied request may be allowed when it is sent again
 		s.ids.remember(now, part, r, d)
@@ -158,7 +158,7 @@ func (s *Store) tryDrain(now Instant, part int, number planNumber, r *Request, d
 // and charges only once for its ID. Without Reserve it ignores the ID, and the caller must charge only once. It
 // returns the errors of Take.
 func (s *Store) Charge(now Instant, part int, r *Request) error {
-	if !s.hasPartition(part) {
+	if !s.table.hasPartition(part) {
 		return ErrMoved
 	}
 	number, err := s.plans.hold(r.Limit)
@@ -194,9 +194,9 @@ func (s *Store) tryCharge(now Instant, part int, number planNumber, r *Request) 
 		return true, nil
 	}
 	if r.Reserve > 0 {
-		res := s.findReservation(now, part, r.Key, r.ID)
+		res := s.reservations.find(now, part, r.Key, r.ID)
 		if _, known := s.ids.recall(now, part, r); known || res != nil && res.state != undone { // the holder has charged for it already
-			s.confirmCharge(part, r)
+			s.refunds.confirmCharge(part, r)
 			return true, nil
 		}
 	}
@@ -205,8 +205,8 @@ func (s *Store) tryCharge(now Instant, part int, number planNumber, r *Request) 
 	}
 	if r.Reserve > 0 {
 		s.rememberCharge(now, part, r)
-		if s.counts.makeRoom(1, s.counts.most) { // without room for the reservation, its tokens stay taken
-			s.addReservation(now, part, number, r)
+		if s.reservations.makeRoom(1) { // without room for the reservation, its tokens stay taken
+			s.reservations.add(now, part, number, r)
 		}
 	}
 	return true, nil
@@ -234,7 +234,7 @@ func (s *Store) tryOverdraw(now Instant, part int, number planNumber, r *Request
 		return true, nil
 	}
 	if _, known := s.ids.recall(now, part, r); known {
-		s.confirmCharge(part, r)
+		s.refunds.confirmCharge(part, r)
 		return true, nil
 	}
 	if !s.chargeRecord(now, part, number, r, func(b *limit.Bucket, p *limit.Plan) { b.Overdraw(now, p, r.Cost, r.Overdraft()) }) {
@@ -253,8 +253,8 @@ func (s *Store) chargeRecord(now Instant, part int, number planNumber, r *Reques
 	if rec == nil {
 		return false
 	}
-	i, plan := part>>s.width, s.plans.at(number)
-	b, waived := s.bucketUnder(now, i, rec, number)
+	i, plan := s.table.shardIndex(part), s.plans.at(number)
+	b, waived := s.extras.bucketUnder(now, i, rec, number)
 	charge(&b, plan)
 	s.writeBucket(part, rec, number, b, waived, r.Durability == Ephemeral)
 	return true
@@ -262,7 +262,7 @@ func (s *Store) chargeRecord(now Instant, part int, number planNumber, r *Reques
 
 // rememberCharge remembers r's ID, if it has one, with the level of its bucket as the answer. The caller has locked the shard.
 func (s *Store) rememberCharge(now Instant, part int, r *Request) {
-	rec := s.find(part, r.Key)
+	rec := s.table.find(part, r.Key)
 	if r.ID == "" || rec == nil {
 		return
 	}
@@ -271,18 +271,5 @@ func (s *Store) rememberCharge(now Instant, part int, r *Request) {
 	s.ids.remember(now, part, r, &d)
 	if r.Durability != Ephemeral {
 		s.queueID(part, rec, r.ID)
-	}
-}
-
-// confirmCharge makes the charge for r's ID final, so that no attempt can give it up. It is called when another node
-// has admitted r, or when r's cost has already occurred. The caller has locked the shard.
-func (s *Store) confirmCharge(part int, r *Request) {
-	charges := s.findCharges(part, r.Key)
-	if charges == nil {
-		return
-	}
-	if c := charges.named[chargeName(r.ID)]; c != nil && !c.final {
-		c.final = true
-		s.queueHold(c, Attempt{})
 	}
 }

@@ -27,7 +27,7 @@ func (g *group) try() (done bool, err error) {
 	g.lockShards()
 	defer g.unlockShards()
 	for i := range g.items {
-		if part := g.items[i].Partition; g.s.shardOf(part).isFrozen(g.s.numberOf(part)) {
+		if g.s.table.isFrozen(g.items[i].Partition) {
 			return false, ErrMoved
 		}
 		if r := g.items[i].Request; r.Cost > 0 || r.Reserve > 0 { // even a denied request may give its key another limit
@@ -47,7 +47,7 @@ func (g *group) try() (done bool, err error) {
 
 func (g *group) lockShards() {
 	for _, i := range g.shards {
-		g.s.shards[i].mu.Lock()
+		g.s.table.shards[i].mu.Lock()
 		g.now = max(g.now, g.s.seen[i])
 	}
 }
@@ -58,7 +58,7 @@ func (g *group) unlockShards() {
 		g.s.crowds.mu.Unlock()
 	}
 	for _, i := range g.shards {
-		g.s.shards[i].mu.Unlock()
+		g.s.table.shards[i].mu.Unlock()
 	}
 }
 
@@ -103,7 +103,7 @@ func (g *group) findWork(i int) int {
 // loadBucket copies the bucket of item i, converted to the item's limit.
 func (g *group) loadBucket(i int) (err error) {
 	item := &g.items[i]
-	w := work{item: i, record: g.s.shardOf(item.Partition).find(item.tag, item.Request.Key)}
+	w := work{item: i, record: g.s.table.shardOf(item.Partition).find(item.tag, item.Request.Key)}
 	if g.checked == 0 {
 		if w.record == nil || !g.s.plans.at(w.record.plan()).Covers(item.Request) {
 			return errUnchecked
@@ -115,8 +115,8 @@ func (g *group) loadBucket(i int) (err error) {
 		return nil
 	}
 	if w.record != nil {
-		g.s.refresh(g.now, item.Partition>>g.s.width, w.record)
-		w.before, w.waived = g.s.bucketUnder(g.now, item.Partition>>g.s.width, w.record, item.plan)
+		g.s.extras.refresh(g.now, g.s.table.shardIndex(item.Partition), w.record)
+		w.before, w.waived = g.s.extras.bucketUnder(g.now, g.s.table.shardIndex(item.Partition), w.record, item.plan)
 	}
 	var parked *record
 	if w.record == nil || w.record.plan() != item.plan {
@@ -157,8 +157,8 @@ func (g *group) decide() bool {
 			if g.work[item.work].slots {
 				g.setSlotTimes(item)
 			}
-			if r := g.work[item.work].record; r != nil && !item.Decision.Allowed {
-				g.s.awaitLoans(g.now, item.Partition>>g.s.width, r, item.Request.Cost, &item.Decision)
+			if r := g.work[item.work].record; r != nil && !item.Decision.Allowed && r.bits&hasExtras != 0 {
+				g.s.extras.find(g.s.table.shardIndex(item.Partition), r).leases.lowerRetryAfter(g.now, item.Request.Cost, &item.Decision)
 			}
 			if !item.Decision.Allowed && item.Request.Reserve > 0 {
 				item.Decision.Reserved = g.mayReturn(item)
@@ -179,7 +179,7 @@ func (g *group) lentUnits(item *Item) int64 {
 	if r == nil || r.bits&hasExtras == 0 {
 		return 0
 	}
-	return g.s.plans.at(item.plan).Units(g.s.extras[item.Partition>>g.s.width][g.s.shardKey(r)].lent)
+	return g.s.plans.at(item.plan).Units(g.s.extras.find(g.s.table.shardIndex(item.Partition), r).leases.lent)
 }
 
 // recallDecision looks for an earlier request with the ID and key of item i, in memory or among the items before it.
@@ -202,7 +202,7 @@ func (g *group) recallDecision(i int) bool {
 		return false
 	}
 	d, ok := g.s.ids.recall(g.now, item.Partition, item.Request)
-	if ok && item.Request.Reserve > 0 && g.s.isUndone(g.now, item.Partition, item.Request) {
+	if ok && item.Request.Reserve > 0 && g.s.reservations.isUndone(g.now, item.Partition, item.Request) {
 		g.s.ids.forget(item.Partition, item.Request.ID, item.Request.Key) // a replica may have missed that the refund freed the ID
 		return false
 	}
@@ -236,7 +236,7 @@ func (g *group) keepConverted() {
 	for i := range g.work {
 		g.work[i].bucket = g.work[i].before
 	}
-	if g.checkQuotaRoom() != nil || !g.s.makeRoom(g.added()) {
+	if g.checkQuotaRoom() != nil || !g.s.capacity.makeRoom(g.added()) {
 		for i := range g.work {
 			switch w := &g.work[i]; {
 			case w.record == nil:
@@ -254,14 +254,14 @@ func (g *group) commit() (done bool, err error) {
 	if err := g.checkQuotaRoom(); err != nil {
 		return false, err
 	}
-	if added := g.added(); !g.s.makeRoom(added) {
-		if added > g.s.maxKeys {
-			return false, g.s.errNoRoom()
+	if added := g.added(); !g.s.capacity.makeRoom(added) {
+		if added > g.s.capacity.maxKeys {
+			return false, g.s.capacity.errNoRoom()
 		}
 		return false, nil
 	}
 	if err := g.makeReservationRoom(); err != nil {
-		g.s.keys.Add(-g.added())
+		g.s.capacity.releaseRoom(g.added())
 		return false, err
 	}
 	g.writeBuckets()
@@ -309,7 +309,7 @@ func (g *group) writeBuckets() {
 		item := &g.items[w.item]
 		r := g.s.addRecord(item.Partition, item.tag, item.Request.Key, item.plan, w.bucket)
 		if w.loud {
-			g.s.markChanged(item.Partition, r, 0)
+			g.s.tracker.markChanged(item.Partition, r, 0)
 		}
 	}
 	g.unparkDebts()
@@ -329,7 +329,7 @@ func (g *group) parkDebts() {
 func (g *group) findRecordsAgain() {
 	for i := range g.work {
 		if w := &g.work[i]; w.record != nil {
-			w.record = g.s.find(g.items[w.item].Partition, g.items[w.item].Request.Key)
+			w.record = g.s.table.find(g.items[w.item].Partition, g.items[w.item].Request.Key)
 		}
 	}
 }
@@ -342,7 +342,7 @@ func (g *group) unparkDebts() {
 			continue
 		}
 		item := &g.items[w.item]
-		if r, p := g.s.find(item.Partition, item.Request.Key), g.findParked(item); r != nil && p != nil {
+		if r, p := g.s.table.find(item.Partition, item.Request.Key), g.findParked(item); r != nil && p != nil {
 			g.s.unpark(g.now, item.Partition, r, p)
 		}
 	}
@@ -359,12 +359,12 @@ func (g *group) finishItem(item *Item) {
 	if r.ID != "" && !g.work[item.work].slots {
 		g.s.ids.remember(g.now, item.Partition, r, &item.Decision)
 		if r.Durability != Ephemeral && item.receipt.Units() > 0 {
-			if rec := g.s.shardOf(item.Partition).find(item.tag, r.Key); rec != nil {
+			if rec := g.s.table.shardOf(item.Partition).find(item.tag, r.Key); rec != nil {
 				g.s.queueID(item.Partition, rec, r.ID)
 			}
 		}
 	}
-	if weight := g.s.shardOf(item.Partition).sample(); weight != 0 && !IsBookkeeping(r.Key) {
+	if weight := g.s.table.shardOf(item.Partition).sample(); weight != 0 && !IsBookkeeping(r.Key) {
 		g.s.top.Add(r.Key, weight)
 	}
 	if g.needsReceipt(r) {

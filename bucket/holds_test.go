@@ -232,7 +232,7 @@ func TestBusyShardDropsOldKeys(t *testing.T) {
 		}
 		s.Expire(now)
 	}
-	if got, most := len(s.charges[0].byKey), int((HoldFor+scanEvery)/every)+2; got == 0 || got > most {
+	if got, most := len(s.refunds.byShard[0].byKey), int((HoldFor+scanEvery)/every)+2; got == 0 || got > most {
 		t.Errorf("the shard has the bookkeeping of %d keys, want 1 to %d", got, most)
 	}
 }

@@ -62,7 +62,7 @@ func (s *Store) ExportIDs(now Instant, part int) []Remembered {
 // If an ID is invalid, ImportIDs still imports the others, and returns the first error. That error wraps ErrKey or
 // ErrID for an ID that breaks a rule. The error is ErrMoved if there is no such partition.
 func (s *Store) ImportIDs(now Instant, part int, ids []Remembered) error {
-	if !s.hasPartition(part) {
+	if !s.table.hasPartition(part) {
 		return ErrMoved
 	}
 	var first error
@@ -247,7 +247,7 @@ func (m *idMemory) exportID(now Instant, part int, key, id string) Remembered {
 
 // queueID adds id to the next Change of r, in partition part. The caller has locked the shard.
 func (s *Store) queueID(part int, r *record, id string) {
-	if s.tracks.Load() && !s.shardOf(part).isFrozen(s.numberOf(part)) {
+	if s.tracker.covers(part) {
 		s.ids.queueChange(part, r.key(), id)
 	}
 }

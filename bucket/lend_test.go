@@ -281,8 +281,8 @@ func TestLendable(t *testing.T) {
 	if err != nil || d.Remaining != 699 {
 		t.Errorf("under a quota: %+v, %v, want 699 left of 1000: 300 are spent", d, err)
 	}
-	if _, err := s.Take(Instant(time.Second), 1, &r); err != nil || s.extraKeys.Load() != 0 {
-		t.Errorf("%d quotas have leases after a second, %v", s.extraKeys.Load(), err)
+	if _, err := s.Take(Instant(time.Second), 1, &r); err != nil || s.extras.keys.Load() != 0 {
+		t.Errorf("%d quotas have leases after a second, %v", s.extras.keys.Load(), err)
 	}
 }
 
@@ -429,7 +429,7 @@ func TestLendTwoPartitions(t *testing.T) {
 		}
 		s.Drop(part)
 	}
-	if n := s.extraKeys.Load(); n != 0 {
+	if n := s.extras.keys.Load(); n != 0 {
 		t.Errorf("%d keys have leases after all were dropped", n)
 	}
 }

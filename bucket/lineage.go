@@ -23,10 +23,10 @@ func (s *Store) Lineage(part int) *Lineage {
 	if branch == 0 {
 		return nil
 	}
-	l, sh := &Lineage{store: s, part: part, branch: branch}, s.shardOf(part)
+	l, sh := &Lineage{store: s, part: part, branch: branch}, s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	for _, r := range sh.recordsOf(s.numberOf(part), s.width) {
+	for _, r := range sh.recordsOf(s.table.numberOf(part), s.table.width) {
 		if key := r.key(); isShare(key) && !slices.Contains(l.suffixes, key[sharePrefixLen:]) {
 			l.suffixes = append(l.suffixes, strings.Clone(key[sharePrefixLen:]))
 		}
@@ -36,7 +36,7 @@ func (s *Store) Lineage(part int) *Lineage {
 }
 
 // Branch returns the record of the present branch, which belongs to every key.
-func (l *Lineage) Branch() State { return numberState(branchKey, l.branch) }
+func (l *Lineage) Branch() State { return encodeBranch(l.branch) }
 
 // Shares returns the records of the spend of the key of st in earlier branches. Most keys have none.
 func (l *Lineage) Shares(now Instant, st *State) (records []State) {

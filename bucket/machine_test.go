@@ -93,8 +93,8 @@ func newMachine(t rapid.TB, seed maphash.Seed, keys []string) *machine {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.seed, s.width, s.shards = seed, 1, s.shards[:2] // two partitions share a shard
-		s.changed = s.changed[:2]
+		s.table.seed, s.table.width, s.table.shards = seed, 1, s.table.shards[:2] // two partitions share a shard
+		s.tracker.changed = s.tracker.changed[:2]
 		s.Track(true)
 		m.stores[i] = s
 	}
@@ -134,7 +134,7 @@ func (m *machine) take(t *rapid.T, requests []*Request, hold bool) {
 		items[i] = Item{Partition: partOf(r.Key), Request: r}
 		moved = moved || m.holder[items[i].Partition] != store
 		if !known {
-			now = max(now, s.seen[items[i].Partition>>s.width])
+			now = max(now, s.seen[items[i].Partition>>s.table.width])
 		}
 	}
 	m.learnWaivers(now, store, requests...)
@@ -172,15 +172,15 @@ func (m *machine) learnWaivers(now Instant, store int, requests ...*Request) {
 		s, part := m.stores[store], partOf(r.Key)
 		delete(m.ref.waived, r.Key)
 		if rec := find(s, part, r.Key); rec != nil {
-			s.refresh(now, part>>s.width, rec)
-			m.ref.waived[r.Key] = s.waiverOf(part>>s.width, rec).Units
+			s.extras.refresh(now, part>>s.table.width, rec)
+			m.ref.waived[r.Key] = s.extras.waiverOf(part>>s.table.width, rec).Units
 		}
 	}
 }
 
 // find returns the record of a key.
 func find(s *Store, part int, key string) *record {
-	return s.find(part, key)
+	return s.table.find(part, key)
 }
 
 // isKnown reports whether the holder has a bucket that covers r, and decides at the caller's time. Other requests are decided no

@@ -14,7 +14,7 @@ func (m *machine) charge(t *rapid.T) {
 	part := partOf(r.Key)
 	store := m.holder[part]
 	s := m.stores[store]
-	now := max(m.timeAt(store), s.seen[part>>s.width])
+	now := max(m.timeAt(store), s.seen[part>>s.table.width])
 	m.learnWaivers(now, store, r)
 	if err := s.Charge(m.timeAt(store), part, r); err != nil {
 		t.Fatal(err)

@@ -1,7 +1,6 @@
 package bucket
 
 import (
-	"strings"
 	"time"
 
 	"github.com/noriahq/noria/bucket/limit"
@@ -45,45 +44,35 @@ func (s *Store) Freeze(part int) { s.setFrozen(part, true) }
 func (s *Store) FreezeChanged(part int) bool { return s.setFrozen(part, true) }
 
 func (s *Store) setFrozen(part int, frozen bool) (hadChanges bool) {
-	if !s.hasPartition(part) {
+	if !s.table.hasPartition(part) {
 		return false
 	}
-	sh := s.shardOf(part)
+	sh := s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	s.markModified()
-	bit := uint16(1) << s.numberOf(part)
+	bit := uint16(1) << s.table.numberOf(part)
 	if !frozen {
 		sh.frozen &^= bit
 		return false
 	}
 	sh.frozen |= bit
-	i := part >> s.width
-	listed := s.countListed(i)
-	s.unlistChanged(part)
-	s.clearReservationChanges(i, s.numberOf(part))
+	hadRecords := s.tracker.unlistPartition(part)
+	hadReservations := s.reservations.clearChanges(s.table.shardIndex(part), s.table.numberOf(part))
 	s.ids.clearPartition(part)
-	s.clearHoldChanges(part)
-	return s.countListed(i) < listed
-}
-
-// countListed returns the number of records and reservations of shard i that are listed as changed. The caller has locked it.
-func (s *Store) countListed(i int) int {
-	if all := s.reservations[i]; all != nil {
-		return len(s.changed[i]) + len(all.changed)
-	}
-	return len(s.changed[i])
+	s.refunds.clearHoldChanges(part)
+	return hadRecords || hadReservations
 }
 
 // Held reports whether s decides on partition part.
 func (s *Store) Held(part int) bool {
-	if !s.hasPartition(part) {
+	if !s.table.hasPartition(part) {
 		return false
 	}
-	sh := s.shardOf(part)
+	sh := s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	return !sh.isFrozen(s.numberOf(part))
+	return !sh.isFrozen(s.table.numberOf(part))
 }
 
 // Modified reports whether s may have been modified since the last call. If it returns false, exports that began after the
@@ -101,53 +90,51 @@ func (s *Store) markModified() {
 // Len returns how many buckets of partition part are in memory. The time that Export and Drop take grows with it. The
 // partition may be frozen.
 func (s *Store) Len(part int) int {
-	if !s.hasPartition(part) {
+	if !s.table.hasPartition(part) {
 		return 0
 	}
-	sh := s.shardOf(part)
+	sh := s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	return sh.count(s.numberOf(part), s.width)
+	return sh.count(s.table.numberOf(part), s.table.width)
 }
 
 // Drop removes everything in partition part: buckets, request IDs, reservations, and the mark of SetCold. It returns
 // the number of buckets. Their memory is released by a Sweep.
 func (s *Store) Drop(part int) int {
-	if !s.hasPartition(part) {
+	if !s.table.hasPartition(part) {
 		return 0
 	}
 	s.ids.dropPartition(part)
 	s.cold.set(part, 0, false)
-	i, sh := part>>s.width, s.shardOf(part)
+	i, sh := s.table.shardIndex(part), s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	s.markModified()
-	records := sh.recordsOf(s.numberOf(part), s.width)
+	records := sh.recordsOf(s.table.numberOf(part), s.table.width)
 	for _, r := range records {
 		s.removeRecord(i, r)
 	}
-	for _, res := range s.reservationsOf(part) {
-		s.removeReservation(i, res)
-	}
-	s.dropCharges(part)
+	s.reservations.dropPartition(part)
+	s.refunds.dropPartition(part)
 	return len(records)
 }
 
 // Export returns the buckets of partition part that are not full, and full ones whose keys would otherwise begin
 // empty (see SetCold). Meanwhile, checks on this partition and its neighbours wait.
 func (s *Store) Export(now Instant, part int) []State {
-	if !s.hasPartition(part) {
+	if !s.table.hasPartition(part) {
 		return nil
 	}
-	i, sh := part>>s.width, s.shardOf(part)
+	i, sh := s.table.shardIndex(part), s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	records := sh.recordsOf(s.numberOf(part), s.width)
+	records := sh.recordsOf(s.table.numberOf(part), s.table.width)
 	states := make([]State, 0, len(records))
 	for _, r := range records {
-		debt := s.owed(now, i, r)
-		if debt > 0 || s.waiverOf(i, r).Units > 0 || s.isCold(now, i, r) {
-			states = append(states, s.exportState(now, i, r, debt))
+		debt := s.extras.owed(now, i, r)
+		if debt > 0 || s.extras.waiverOf(i, r).Units > 0 || s.isCold(now, i, r) {
+			states = append(states, s.extras.exportState(now, i, r, debt))
 		}
 	}
 	return states
@@ -156,40 +143,21 @@ func (s *Store) Export(now Instant, part int) []State {
 // State returns the bucket of key in partition part. ok is false if there is none, or if it is full. The partition
 // may be frozen.
 func (s *Store) State(now Instant, part int, key string) (st State, ok bool) {
-	if !s.hasPartition(part) {
+	if !s.table.hasPartition(part) {
 		return st, false
 	}
-	i, sh := part>>s.width, s.shardOf(part)
+	i, sh := s.table.shardIndex(part), s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	r := s.find(part, key)
+	r := s.table.find(part, key)
 	if r == nil {
 		return st, false
 	}
-	debt := s.owed(now, i, r)
+	debt := s.extras.owed(now, i, r)
 	if debt == 0 {
 		return st, false
 	}
-	return s.exportState(now, i, r, debt), true
-}
-
-// exportState returns the State of r, in shard i, with this debt.
-func (s *Store) exportState(now Instant, i int, r *record, debt int64) (st State) {
-	st.Key = strings.Clone(r.key())
-	s.writeState(now, i, r, debt, &st)
-	return st
-}
-
-// writeState is exportState, but writes to *st, which must have the key and nothing else. This saves a copy.
-func (s *Store) writeState(now Instant, i int, r *record, debt int64, st *State) {
-	plan := s.plans.at(r.plan())
-	st.Limit, st.Debt, st.Waived = plan.Limit(), debt, s.waiverOf(i, r).Units
-	if debt > 0 {
-		st.Left = plan.Left(now, r.bucket)
-		if r.bits&hasExtras != 0 {
-			st.Lent, st.LentFor = s.exportLoans(now, i, r)
-		}
-	}
+	return s.extras.exportState(now, i, r, debt), true
 }
 
 // Import merges states into partition part. They come from a copy of the partition that changed independently. If a key
@@ -199,8 +167,8 @@ func (s *Store) writeState(now Instant, i int, r *record, debt int64, st *State)
 // ErrLimit for a state that breaks a rule. It is ErrFull if there is no room, and ErrMoved if there is no such
 // partition. The partition may be frozen.
 func (s *Store) Import(now Instant, part int, states []State) error {
-	if s.hasPartition(part) {
-		s.beginMerge(part)
+	if s.table.hasPartition(part) {
+		s.refunds.beginMerge(part)
 	}
 	return s.importAll(now, part, states, s.mergeCopy)
 }
@@ -223,7 +191,7 @@ func (s *Store) Replace(now Instant, part int, states []State) error {
 type stateImporter func(now Instant, part int, number planNumber, st *State) bool
 
 func (s *Store) importAll(now Instant, part int, states []State, do stateImporter) error {
-	if !s.hasPartition(part) {
+	if !s.table.hasPartition(part) {
 		return ErrMoved
 	}
 	var first error
@@ -260,66 +228,70 @@ func (s *Store) mergeLater(now Instant, part int, number planNumber, st *State) 
 }
 
 func (s *Store) mergeState(now Instant, part int, number planNumber, st *State, isCopy bool) bool {
-	sh := s.shardOf(part)
+	sh := s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	i, plan := part>>s.width, s.plans.at(number)
+	i, plan := s.table.shardIndex(part), s.plans.at(number)
 	if plan.HasSlots() {
 		return true // the state only carries reservations
 	}
 	if isCopy { // a holder sends its parked records itself, so a replica neither parks nor resumes
 		defer s.mergeParked(now, part, st.Key)
 	}
-	came, r := plan.Arrive(now, st.Debt, st.Left), s.find(part, st.Key)
+	came, r := plan.Arrive(now, st.Debt, st.Left), s.table.find(part, st.Key)
 	if r == nil {
 		return s.addState(now, part, number, st, came)
 	}
-	s.refresh(now, i, r)
+	s.extras.refresh(now, i, r)
 	if isCopy {
 		if r = s.parkIfLeaving(now, part, r, number); r == nil {
 			return false
 		}
-		s.spendSetAside(i, r)
+		if x := s.extras.find(i, r); x != nil {
+			x.leases.spendSetAside()
+		}
 	}
-	b, waived := s.bucketUnder(now, i, r, number)
+	b, waived := s.extras.bucketUnder(now, i, r, number)
 	owed := b.Owed(now, plan)
 	if b.MergeArrived(now, plan, came); isCopy && b != r.bucket {
-		s.forbidReturns(i, r)
+		s.extras.forbidReturns(i, r)
 	}
 	s.writeBucket(part, r, number, b, waived, false)
 	if w := plan.NewWaiver(now, st.Waived); w.Units > waived.Units {
-		s.setWaiver(i, r, w)
+		s.extras.setWaiver(i, r, w)
 	}
 	if isCopy {
-		s.recordMerge(now, part, r, owed, came.Owed(now, plan))
+		s.refunds.recordMerge(now, part, r, owed, came.Owed(now, plan))
 	}
-	s.importLoans(now, i, r, st, false)
+	s.extras.importLoans(now, i, r, st, false)
 	return true
 }
 
 // replaceState makes st the bucket of its key.
 func (s *Store) replaceState(now Instant, part int, number planNumber, st *State) bool {
-	sh := s.shardOf(part)
+	sh := s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	i, plan := part>>s.width, s.plans.at(number)
+	i, plan := s.table.shardIndex(part), s.plans.at(number)
 	if plan.HasSlots() {
 		return true
 	}
 	s.dropResumed(now, part, st.Key, number)
-	came, r := plan.Arrive(now, st.Debt, st.Left), s.find(part, st.Key)
+	came, r := plan.Arrive(now, st.Debt, st.Left), s.table.find(part, st.Key)
 	if r == nil {
 		return s.addState(now, part, number, st, came)
 	}
-	s.refresh(now, i, r)
-	b, waived := s.bucketUnder(now, i, r, number)
+	s.extras.refresh(now, i, r)
+	b, waived := s.extras.bucketUnder(now, i, r, number)
 	before := b.Owed(now, plan)
-	s.recordReplaced(i, r, plan.TokensUp(max(before-came.Owed(now, plan), 0)))
+	s.refunds.recordReplaced(i, r, plan.TokensUp(max(before-came.Owed(now, plan), 0)))
 	s.writeBucket(part, r, number, came, waived, true)
-	s.setWaiver(i, r, plan.NewWaiver(now, st.Waived))
-	s.lowerAllReturnable(now, i, r, before)
-	s.importLoans(now, i, r, st, true)
-	s.markChanged(part, r, lowered)
+	s.extras.setWaiver(i, r, plan.NewWaiver(now, st.Waived))
+	if l := s.extras.returnableOf(i, r); l != nil {
+		l.noteReplaced(plan, before, r.bucket.Owed(now, plan))
+	}
+	s.extras.importLoans(now, i, r, st, true)
+	s.tracker.markChanged(part, r, lowered)
 	return true
 }
 
@@ -330,15 +302,15 @@ func (s *Store) addState(now Instant, part int, number planNumber, st *State, b 
 	if b == (limit.Bucket{}) && waived.Units == 0 && !s.cold.has(part) {
 		return true
 	}
-	if s.checkQuotaRoom(number, st.Key) != nil || !s.makeRoom(1) {
+	if s.capacity.checkQuotaRoom(number, st.Key) != nil || !s.capacity.makeRoom(1) {
 		return false
 	}
 	if isParked(st.Key) {
 		s.boundParked(now, part, st.Key)
 	}
-	r := s.addRecord(part, s.tagFor(part, st.Key), st.Key, number, b)
-	s.setWaiver(part>>s.width, r, waived)
-	s.importLoans(now, part>>s.width, r, st, false)
-	s.markChanged(part, r, 0)
+	r := s.addRecord(part, s.table.tagFor(part, st.Key), st.Key, number, b)
+	s.extras.setWaiver(s.table.shardIndex(part), r, waived)
+	s.extras.importLoans(now, s.table.shardIndex(part), r, st, false)
+	s.tracker.markChanged(part, r, 0)
 	return true
 }

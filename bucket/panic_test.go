@@ -24,8 +24,8 @@ func TestPanicUnlocksShard(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		all := s.reservations[0]
-		all.due[0].siblings.returnable[0], all.due[0].siblings, all.changed[0] = nil, nil, nil // the planted bug
+		all := s.reservations.byShard[0]
+		all.due[0].siblings.returnable.list[0], all.due[0].siblings, all.changed[0] = nil, nil, nil // the planted bug
 		func() {
 			defer func() {
 				if recover() == nil {
@@ -34,7 +34,7 @@ func TestPanicUnlocksShard(t *testing.T) {
 			}()
 			call(s, holds)
 		}()
-		if !s.shards[0].mu.TryLock() {
+		if !s.table.shards[0].mu.TryLock() {
 			t.Errorf("%s leaves the shard locked", name)
 		}
 	}

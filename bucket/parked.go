@@ -82,13 +82,13 @@ func checkStoredKey(key string, l *Limit) error {
 // is one Change for each period, as Store.Change would return it. A request that waits for its replica sends them with
 // the key's own Change. The partition may be frozen.
 func (s *Store) Parked(now Instant, part int, key string) (parked []Change) {
-	if !s.hasPartition(part) {
+	if !s.table.hasPartition(part) {
 		return nil
 	}
-	sh := s.shardOf(part)
+	sh := s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	for _, p := range s.parkedOf(part, s.tagFor(part, key), key) {
+	for _, p := range s.table.parkedOf(part, s.table.tagFor(part, key), key) {
 		if c, ok := s.copyChange(now, part, p.key(), "", false); ok {
 			parked = append(parked, c)
 		}
@@ -98,35 +98,13 @@ func (s *Store) Parked(now Instant, part int, key string) (parked []Change) {
 
 // The caller of each method below has locked the shard.
 
-// parkedOf returns the parked records of a key in partition part. The argument tag is the key's tag.
-func (s *Store) parkedOf(part int, tag uint32, key string) (parked []*record) {
-	sh, stem := s.shardOf(part), stemOf(key)
-	if len(sh.index) == 0 {
-		return nil
-	}
-	if len(stem) != len(key) {
-		tag = s.tagFor(part, stem)
-	}
-	for i := startOf(tag, len(sh.index)); sh.index[i].tag != 0; {
-		if e := sh.index[i]; e.tag == tag {
-			if r := sh.record(e.at); isParked(r.key()) && r.key()[parkedHead:] == stem {
-				parked = append(parked, r)
-			}
-		}
-		if i++; i == len(sh.index) {
-			i = 0
-		}
-	}
-	return parked
-}
-
 // findParked returns the record in which a key has parked a debt of the present period of the plan with that number, or nil.
 func (s *Store) findParked(now Instant, part int, tag uint32, key string, number planNumber) *record {
 	plan := s.plans.at(number)
 	if !hasPeriod(plan) {
 		return nil
 	}
-	for _, p := range s.parkedOf(part, tag, key) {
+	for _, p := range s.table.parkedOf(part, tag, key) {
 		if countsAlike(s.plans.at(p.plan()), plan) && !p.bucket.Full(now, plan) {
 			return p
 		}
@@ -138,10 +116,10 @@ func (s *Store) findParked(now Instant, part int, tag uint32, key string, number
 // no record of its own, its first parked record with a debt stands for it. So the key is listed once.
 func (s *Store) standsForOwner(now Instant, i int, p *record) bool {
 	owner, tag := stemOrKey(p.key()), p.entryTag()
-	if CheckKey(owner) != nil || s.shards[i].find(tag, owner) != nil { // a stem that is a hash is no key
+	if CheckKey(owner) != nil || s.table.shards[i].find(tag, owner) != nil { // a stem that is a hash is no key
 		return false
 	}
-	for _, other := range s.parkedOf(s.partitionOf(i, p), tag, owner) {
+	for _, other := range s.table.parkedOf(s.table.partitionOf(i, p), tag, owner) {
 		if !other.bucket.Full(now, s.plans.at(other.plan())) {
 			return other == p
 		}
@@ -164,7 +142,7 @@ func (s *Store) parkIfLeaving(now Instant, part int, r *record, number planNumbe
 	if !s.mustPark(now, r, number) {
 		return r
 	}
-	if !s.makeRoom(1) {
+	if !s.capacity.makeRoom(1) {
 		return nil
 	}
 	return s.park(now, part, r)
@@ -173,41 +151,41 @@ func (s *Store) parkIfLeaving(now Instant, part int, r *record, number planNumbe
 // park copies the debt and the reservations of r, in partition part, to a parked record. The caller has made room for one
 // key. Records may move, and park returns r.
 func (s *Store) park(now Instant, part int, r *record) *record {
-	i, number, b, tag, owner := part>>s.width, r.plan(), r.bucket, r.entryTag(), strings.Clone(r.key())
+	i, number, b, tag, owner := s.table.shardIndex(part), r.plan(), r.bucket, r.entryTag(), strings.Clone(r.key())
 	l := s.plans.at(number).Limit()
 	key := parkedKey(stemOf(owner), &l)
-	p := s.find(part, key)
+	p := s.table.find(part, key)
 	if p == nil {
 		s.boundParked(now, part, key)
-		p = s.addRecord(part, s.tagFor(part, key), key, number, b)
+		p = s.addRecord(part, s.table.tagFor(part, key), key, number, b)
 	} else {
-		s.keys.Add(-1)
-		s.endCopies(i, p)
+		s.capacity.releaseRoom(1)
+		s.reservations.endCopies(i, p)
 		merged := p.bucket
 		merged.MergeArrived(now, s.plans.at(number), b)
 		s.writeBucket(part, p, number, merged, limit.Waiver{}, false)
 	}
-	s.markChanged(part, p, 0)
-	if s.copyReservations(now, part, owner, p); p.bucket.Debt() != b.Debt() {
-		s.forbidReturns(i, p) // the larger debt does not include the reservations
+	s.tracker.markChanged(part, p, 0)
+	if s.reservations.copyToParked(now, part, owner, p); p.bucket.Debt() != b.Debt() {
+		s.extras.forbidReturns(i, p) // the larger debt does not include the reservations
 	}
-	return s.shardOf(part).find(tag, owner)
+	return s.table.shardOf(part).find(tag, owner)
 }
 
 // boundParked makes room among the parked records of one owner for a further one with the given key.
 func (s *Store) boundParked(now Instant, part int, key string) {
-	parked := s.parkedOf(part, s.tagFor(part, key), key[parkedHead:])
+	parked := s.table.parkedOf(part, s.table.tagFor(part, key), key[parkedHead:])
 	if len(parked) < parkedMost {
 		return
 	}
 	left := func(p *record) time.Duration { return p.bucket.Take(now, s.plans.at(p.plan()), 0).ResetAfter }
 	first := slices.MinFunc(parked, func(a, b *record) int { return cmp.Compare(left(a), left(b)) })
-	if debt := s.owed(now, part>>s.width, first); debt > 0 {
+	if debt := s.extras.owed(now, s.table.shardIndex(part), first); debt > 0 {
 		s.forgotten.Add(uint64(debt))
 		s.evicted.Add(1)
 	}
-	s.endCopies(part>>s.width, first)
-	s.dropRecord(part>>s.width, first)
+	s.reservations.endCopies(s.table.shardIndex(part), first)
+	s.dropRecord(s.table.shardIndex(part), first)
 }
 
 // resumedBucket returns the bucket with which a key returns to the period of its parked record p. The argument b is the
@@ -217,7 +195,7 @@ func (s *Store) boundParked(now Instant, part int, key string) {
 // meanwhile are added to the parked debt. Otherwise their settlements could lower the bucket below it.
 func (s *Store) resumedBucket(now Instant, part int, key string, p *record, b limit.Bucket) limit.Bucket {
 	plan, parked := s.plans.at(p.plan()), p.bucket
-	for _, res := range s.reservedMeanwhile(now, part, key, p) {
+	for _, res := range s.reservations.reservedMeanwhile(now, part, key, p) {
 		parked.Charge(now, plan, res.cost)
 	}
 	b.MergeArrived(now, plan, parked)
@@ -226,24 +204,24 @@ func (s *Store) resumedBucket(now Instant, part int, key string, p *record, b li
 
 // unpark drops the parked record p, after r has got the bucket from resumedBucket. No record moves.
 func (s *Store) unpark(now Instant, part int, r, p *record) {
-	if x := s.extrasOf(part>>s.width, r); x != nil {
-		x.loseLeases() // returned tokens would lower the parked debt, which does not include them
+	if x := s.extras.find(s.table.shardIndex(part), r); x != nil {
+		x.leases.loseAll() // returned tokens would lower the parked debt, which does not include them
 	}
-	s.resumeReservations(now, part, r, p)
-	s.markChanged(part, r, 0)
+	s.reservations.resume(now, part, r, p)
+	s.tracker.markChanged(part, r, 0)
 	s.dropParked(part, p)
 }
 
 // resume gives r, in partition part, the plan with that number and the debt of its parked record p.
 func (s *Store) resume(now Instant, part int, r, p *record, number planNumber) {
-	b, waived := s.bucketUnder(now, part>>s.width, r, number)
+	b, waived := s.extras.bucketUnder(now, s.table.shardIndex(part), r, number)
 	s.writeBucket(part, r, number, s.resumedBucket(now, part, r.key(), p, b), waived, false)
 	s.unpark(now, part, r, p)
 }
 
 // dropParked cancels the debt of the parked record p, here and at the replica.
 func (s *Store) dropParked(part int, p *record) {
-	s.endCopies(part>>s.width, p)
+	s.reservations.endCopies(s.table.shardIndex(part), p)
 	s.resetRecord(part, p)
 }
 
@@ -253,7 +231,7 @@ func (s *Store) dropResumed(now Instant, part int, key string, number planNumber
 	if isParked(key) {
 		return
 	}
-	if p := s.findParked(now, part, s.tagFor(part, key), key, number); p != nil {
+	if p := s.findParked(now, part, s.table.tagFor(part, key), key, number); p != nil {
 		s.dropParked(part, p)
 	}
 }
@@ -263,8 +241,8 @@ func (s *Store) dropResumed(now Instant, part int, key string, number planNumber
 // stays parked until the owner leaves the period and returns.
 func (s *Store) mergeParked(now Instant, part int, key string) {
 	key = stemOrKey(key)
-	tag := s.tagFor(part, key)
-	r := s.shardOf(part).find(tag, key)
+	tag := s.table.tagFor(part, key)
+	r := s.table.shardOf(part).find(tag, key)
 	if r == nil {
 		return
 	}
@@ -274,7 +252,7 @@ func (s *Store) mergeParked(now Instant, part int, key string) {
 	}
 	b := r.bucket
 	if b.MergeArrived(now, s.plans.at(r.plan()), p.bucket); b != r.bucket {
-		s.forbidReturns(part>>s.width, r)
+		s.extras.forbidReturns(s.table.shardIndex(part), r)
 		s.writeBucket(part, r, r.plan(), b, limit.Waiver{}, false)
 	}
 	s.dropParked(part, p)

@@ -94,7 +94,7 @@ func TestPlansAreSmall(t *testing.T) {
 		s := storeOf(t, StoreConfig{})
 		for i := range keys {
 			l := Limit{Burst: int64(1 + i%amounts), Window: Month, Zone: "Europe/Berlin"}
-			if _, err := s.Take(0, i%s.parts, &Request{Key: fmt.Sprint(i), Limit: l, Cost: 1}); err != nil {
+			if _, err := s.Take(0, i%s.table.parts, &Request{Key: fmt.Sprint(i), Limit: l, Cost: 1}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -117,7 +117,7 @@ func TestManyLimitsWithOneKey(t *testing.T) {
 	const amounts, flood = 10 * familyCells, 12 * familyCells
 	take := func(s *Store, key string, i int, l Limit) {
 		t.Helper()
-		if _, err := s.Take(0, i%s.parts, &Request{Key: fmt.Sprint(key, i), Limit: l, Cost: 1}); err != nil {
+		if _, err := s.Take(0, i%s.table.parts, &Request{Key: fmt.Sprint(key, i), Limit: l, Cost: 1}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -133,7 +133,7 @@ func TestManyLimitsWithOneKey(t *testing.T) {
 		take(full, "made up", i, Limit{Burst: 1, Window: Day})
 	}
 	for i := range amounts {
-		if _, ok := full.State(0, i%full.parts, fmt.Sprint("caller", i)); !ok {
+		if _, ok := full.State(0, i%full.table.parts, fmt.Sprint("caller", i)); !ok {
 			t.Fatalf("the only key of limit %d was evicted", i)
 		}
 	}

@@ -27,34 +27,9 @@ func isQuota(l Limit, key string) bool {
 	return l.Tokens == 0 && l.Window != Concurrency && (l.Window != Fixed || l.Per >= quotaWindow) && !IsBookkeeping(key)
 }
 
-// countQuota adds n to the count of quotas, if the bucket of key under the plan with that number is one. It also counts
-// internal records.
-func (s *Store) countQuota(number planNumber, key string, n int64) {
-	switch {
-	case isInternal(key):
-		s.internal.Add(n)
-	case isQuota(s.plans.at(number).Limit(), key):
-		s.quotas.Add(n)
-	}
-}
-
-// maxQuotas returns the largest number of buckets of quotas.
-func (s *Store) maxQuotas() int64 { return s.maxKeys - s.maxKeys/rateShare }
-
-// hasQuotaRoom reports whether n more buckets of quotas fit. Concurrent calls may each get the last place.
-func (s *Store) hasQuotaRoom(n int64) bool { return n == 0 || s.quotas.Load()+n <= s.maxQuotas() }
-
-// checkQuotaRoom returns errQuotaRoom if key needs a bucket of a quota under the plan with that number, and none fits.
-func (s *Store) checkQuotaRoom(number planNumber, key string) error {
-	if !s.hasQuotaRoom(1) && isQuota(s.plans.at(number).Limit(), key) {
-		return errQuotaRoom
-	}
-	return nil
-}
-
 // checkNewQuota is checkQuotaRoom for a key that may have a record in partition part. The caller has locked the shard.
 func (s *Store) checkNewQuota(part int, number planNumber, key string) error {
-	if err := s.checkQuotaRoom(number, key); err != nil && s.find(part, key) == nil {
+	if err := s.capacity.checkQuotaRoom(number, key); err != nil && s.table.find(part, key) == nil {
 		return err
 	}
 	return nil
@@ -75,9 +50,9 @@ func (g *group) checkQuotaRoom() error {
 		}
 	}
 	switch {
-	case added > g.s.maxQuotas():
-		return g.s.errNoRoom()
-	case !g.s.hasQuotaRoom(added):
+	case added > g.s.capacity.maxQuotas():
+		return g.s.capacity.errNoRoom()
+	case !g.s.capacity.hasQuotaRoom(added):
 		return errQuotaRoom
 	}
 	return nil
@@ -116,8 +91,8 @@ func (ps *plans) markUse(i planNumber, d Durability) {
 // mayEvictQuota reports whether a quota with spending under the plan with that number may make room for another key. A
 // request can be refused instead, so it evicts only under limits that are known to need no Sync. An import loses one of
 // two quotas anyway.
-func (s *Store) mayEvictQuota(number planNumber, isImport bool) bool {
-	use := s.plans.page(number).use[number%pagePlans].Load()
+func (ps *plans) mayEvictQuota(number planNumber, isImport bool) bool {
+	use := ps.page(number).use[number%pagePlans].Load()
 	return use == usedAsync || isImport && use == 0
 }
 

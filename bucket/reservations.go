@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/noriahq/noria/bucket/limit"
 )
 
 // endedFor is how long an ended reservation is remembered, so that a repeated settlement gets the first answer.
@@ -58,12 +60,20 @@ type reservation struct {
 type keyReservations struct {
 	key        shardKey // a copy that shares no memory with requests
 	count      int
-	expired    int            // how many of them are in the state expired
-	slots      int64          // tokens of the living reservations under Concurrency limits
-	last       Instant        // when the last slot expires
-	returnable []*reservation // the living and expired reservations that can return tokens, the oldest first
+	expired    int        // how many of them are in the state expired
+	slots      int64      // tokens of the living reservations under Concurrency limits
+	last       Instant    // when the last slot expires
+	returnable returnList // the living and expired reservations that can return tokens, the oldest first
 
 	unconfirmed []*reservation // those whose last change no replica has confirmed, the oldest change first; copyMost at most
+}
+
+// returnableTokens is returnList.livingTokens for a k that may be nil.
+func (k *keyReservations) returnableTokens(ps *plans) int64 {
+	if k == nil {
+		return 0
+	}
+	return k.returnable.livingTokens(ps)
 }
 
 // shardReservations has the reservations of a shard. It is guarded by the shard's mu.
@@ -167,43 +177,59 @@ func (d *dueHeap) Pop() any {
 	return res
 }
 
-// Except for Expire, the caller of each method below has locked shard i, or the shard of partition part.
+// reservations has the reservations and slots of a Store, from their creation until they are forgotten. It reads the table, holds
+// references to plans, links a key's returnList to its extras, and announces its changes to the tracker. It neither takes nor
+// returns tokens: the Store does that.
+type reservations struct {
+	table   *table
+	plans   *plans
+	tracker *changeTracker
+	extras  *extraTable
 
-// openReservations returns the reservations of shard i. It creates them if there are none.
-func (s *Store) openReservations(i int) *shardReservations {
-	if s.reservations[i] == nil {
-		s.reservations[i] = &shardReservations{byID: make(map[reservationKey]*reservation), byKey: make(map[shardKey]*keyReservations)}
-	}
-	return s.reservations[i]
+	byShard []*shardReservations // of each shard, nil for none; guarded by the shard's mu
+	counts  reservationCounts
 }
 
-// keyReservations returns the reservations of key in partition part, or nil.
-func (s *Store) keyReservations(now Instant, part int, key string) *keyReservations {
-	all := s.reservations[part>>s.width]
+// makeRoom counts n reservations that requests are about to add. It returns false if they do not fit.
+func (rs *reservations) makeRoom(n int64) bool { return rs.counts.makeRoom(n, rs.counts.most) }
+
+// The caller of each method below has locked shard i, or the shard of partition part.
+
+// openShard returns the reservations of shard i. It creates them if there are none.
+func (rs *reservations) openShard(i int) *shardReservations {
+	if rs.byShard[i] == nil {
+		rs.byShard[i] = &shardReservations{byID: make(map[reservationKey]*reservation), byKey: make(map[shardKey]*keyReservations)}
+	}
+	return rs.byShard[i]
+}
+
+// ofKey returns the reservations of key in partition part, or nil.
+func (rs *reservations) ofKey(now Instant, part int, key string) *keyReservations {
+	all := rs.byShard[rs.table.shardIndex(part)]
 	if all == nil {
 		return nil
 	}
-	s.endOverdue(now, part>>s.width)
-	return all.byKey[shardKey{s.numberOf(part), key}]
+	rs.endOverdue(now, rs.table.shardIndex(part))
+	return all.byKey[shardKey{rs.table.numberOf(part), key}]
 }
 
-// findReservation returns the reservation of key in partition part with that ID. It returns nil if there is none.
-func (s *Store) findReservation(now Instant, part int, key, id string) *reservation {
-	all := s.reservations[part>>s.width]
+// find returns the reservation of key in partition part with that ID. It returns nil if there is none.
+func (rs *reservations) find(now Instant, part int, key, id string) *reservation {
+	all := rs.byShard[rs.table.shardIndex(part)]
 	if all == nil {
 		return nil
 	}
-	s.endOverdue(now, part>>s.width)
-	return all.byID[reservationKey{shardKey{s.numberOf(part), key}, id}]
+	rs.endOverdue(now, rs.table.shardIndex(part))
+	return all.byID[reservationKey{shardKey{rs.table.numberOf(part), key}, id}]
 }
 
-// reservationsOf returns the reservations of partition part, the oldest first.
-func (s *Store) reservationsOf(part int) (all []*reservation) {
-	if s.reservations[part>>s.width] == nil {
+// ofPartition returns the reservations of partition part, the oldest first.
+func (rs *reservations) ofPartition(part int) (all []*reservation) {
+	if rs.byShard[rs.table.shardIndex(part)] == nil {
 		return nil
 	}
-	for _, res := range s.reservations[part>>s.width].byID {
-		if res.siblings.key.number == s.numberOf(part) {
+	for _, res := range rs.byShard[rs.table.shardIndex(part)].byID {
+		if res.siblings.key.number == rs.table.numberOf(part) {
 			all = append(all, res)
 		}
 	}
@@ -211,13 +237,35 @@ func (s *Store) reservationsOf(part int) (all []*reservation) {
 	return all
 }
 
-// putReservation adds res under key. The caller has made room for it. It replaces an older reservation that has
+// add adds a reservation for r in partition part, under the plan with that number, and returns its round.
+// The caller has made room for it.
+func (rs *reservations) add(now Instant, part int, number planNumber, r *Request) (round uint64) {
+	i := rs.table.shardIndex(part)
+	rs.plans.retain(number)
+	for _, copied := range rs.copiesOf(now, part, r.Key, r.ID) {
+		if copied.state == expired { // it belongs to an earlier call with the same ID
+			rs.end(copied.until, i, copied, undone, 0)
+		}
+	}
+	res := &reservation{
+		plan: number, round: 1, cost: r.Cost, until: now + Instant(r.Reserve),
+		silent: r.Durability == Ephemeral, notSync: r.Durability != Sync,
+	}
+	rs.put(i, reservationKey{shardKey{rs.table.numberOf(part), r.Key}, r.ID}, res)
+	if !rs.plans.at(number).HasSlots() {
+		rs.extras.makeReturnable(now, i, rs.table.find(part, r.Key), res, limit.MaxDebt)
+	}
+	rs.queueChange(i, res)
+	return res.round
+}
+
+// put adds res under key. The caller has made room for it. It replaces an older reservation that has
 // ended or expired.
-func (s *Store) putReservation(i int, key reservationKey, res *reservation) {
-	all := s.openReservations(i)
+func (rs *reservations) put(i int, key reservationKey, res *reservation) {
+	all := rs.openShard(i)
 	if old := all.byID[key]; old != nil {
 		res.round = max(res.round, old.round+1)
-		s.removeReservation(i, old)
+		rs.remove(i, old)
 	}
 	k := all.byKey[key.shardKey]
 	if k == nil {
@@ -231,63 +279,63 @@ func (s *Store) putReservation(i int, key reservationKey, res *reservation) {
 	heap.Push(&all.due, res)
 	switch {
 	case res.hasEnded():
-		s.countEnded(i, res)
+		rs.countEnded(i, res)
 	case res.state == expired:
 		all.listExpired(res)
-	case s.plans.at(res.plan).HasSlots():
+	case rs.plans.at(res.plan).HasSlots():
 		k.slots += res.cost
 		k.last = max(k.last, res.until)
 	}
 }
 
-// renewReservation extends res to the given deadline, if that is later than its present end.
-func (s *Store) renewReservation(i int, res *reservation, until Instant) {
+// renew extends res to the given deadline, if that is later than its present end.
+func (rs *reservations) renew(i int, res *reservation, until Instant) {
 	if until <= res.until {
 		return
 	}
 	res.until = until
-	heap.Fix(&s.reservations[i].due, res.at)
-	if s.plans.at(res.plan).HasSlots() {
+	heap.Fix(&rs.byShard[i].due, res.at)
+	if rs.plans.at(res.plan).HasSlots() {
 		res.siblings.last = max(res.siblings.last, until)
 	}
-	s.queueReservation(i, res)
+	rs.queueChange(i, res)
 }
 
-// endReservation ends the living or expired reservation res, as settled or as undone. The argument charged is its final cost. The
+// end ends the living or expired reservation res, as settled or as undone. The argument charged is its final cost. The
 // Store remembers res until the given time, and sends its end to replicas.
-func (s *Store) endReservation(until Instant, i int, res *reservation, state reservationState, charged int64) {
-	s.releaseReservation(i, res)
+func (rs *reservations) end(until Instant, i int, res *reservation, state reservationState, charged int64) {
+	rs.release(i, res)
 	res.state, res.charged, res.until = state, charged, until
-	heap.Fix(&s.reservations[i].due, res.at)
-	s.countEnded(i, res)
-	s.queueReservation(i, res)
+	heap.Fix(&rs.byShard[i].due, res.at)
+	rs.countEnded(i, res)
+	rs.queueChange(i, res)
 }
 
-// releaseReservation stops counting res as living or expired. Its slot is free again, or its tokens stay taken.
-func (s *Store) releaseReservation(i int, res *reservation) {
+// release stops counting res as living or expired. Its slot is free again, or its tokens stay taken.
+func (rs *reservations) release(i int, res *reservation) {
 	if res.state == expired {
-		s.counts.expired.Add(-1)
-		s.reservations[i].unlistExpired(res)
+		rs.counts.expired.Add(-1)
+		rs.byShard[i].unlistExpired(res)
 	} else {
-		s.counts.release(res.siblings.key.key)
+		rs.counts.release(res.siblings.key.key)
 	}
-	if s.plans.at(res.plan).HasSlots() {
+	if rs.plans.at(res.plan).HasSlots() {
 		res.siblings.slots -= res.cost
 		return
 	}
-	s.endReturnable(i, res)
+	rs.extras.endReturnable(i, res)
 }
 
 // countEnded counts res, which has ended. If there are too many ended ones, it removes the one that ended first.
-func (s *Store) countEnded(i int, res *reservation) {
-	all := s.reservations[i]
+func (rs *reservations) countEnded(i int, res *reservation) {
+	all := rs.byShard[i]
 	all.ended = append(all.ended, res)
-	tooMany := s.counts.ended.Add(1) > s.counts.most
+	tooMany := rs.counts.ended.Add(1) > rs.counts.most
 	for len(all.ended) > 1 {
 		switch first := all.ended[0]; {
 		case first.removed:
 		case tooMany:
-			s.removeReservation(i, first)
+			rs.remove(i, first)
 			tooMany = false
 		default:
 			return
@@ -296,77 +344,59 @@ func (s *Store) countEnded(i int, res *reservation) {
 	}
 }
 
-// endOverdue lets the overdue reservations of shard i expire, and removes those that expired or ended long ago.
-func (s *Store) endOverdue(now Instant, i int) (over int) {
-	all := s.reservations[i]
-	for len(all.due) > 0 && all.due[0].until <= now {
-		res := all.due[0]
-		if res.state != expired {
-			over++
-		}
-		if res.state == living && !s.plans.at(res.plan).HasSlots() {
-			s.expireReservation(i, res)
-		} else {
-			s.removeReservation(i, res)
-		}
-	}
-	return over
-}
-
-// removeReservation removes res. Its tokens stay taken.
-func (s *Store) removeReservation(i int, res *reservation) {
-	all := s.reservations[i]
+// remove removes res. Its tokens stay taken.
+func (rs *reservations) remove(i int, res *reservation) {
+	all := rs.byShard[i]
 	if !res.hasEnded() {
-		s.releaseReservation(i, res)
+		rs.release(i, res)
 	} else {
-		s.counts.ended.Add(-1)
+		rs.counts.ended.Add(-1)
 	}
 	heap.Remove(&all.due, res.at)
 	delete(all.byID, reservationKey{res.siblings.key, res.id})
 	res.removed = true
 	res.siblings.dropUnconfirmed(res)
-	s.plans.release(res.plan)
+	rs.plans.release(res.plan)
 	if res.siblings.count--; res.siblings.count == 0 {
 		delete(all.byKey, res.siblings.key)
 	}
 }
 
-// queueReservation records that res has changed, for Changes and for Change.
-func (s *Store) queueReservation(i int, res *reservation) {
-	if res.silent || !s.tracks.Load() || s.shards[i].isFrozen(res.siblings.key.number) {
-		return
+// dropPartition removes the reservations of partition part.
+func (rs *reservations) dropPartition(part int) {
+	for _, res := range rs.ofPartition(part) {
+		rs.remove(rs.table.shardIndex(part), res)
 	}
-	if s.reservations[i].addUnconfirmed(res); res.changed {
-		return
-	}
-	res.changed = true
-	s.reservations[i].changed = append(s.reservations[i].changed, res)
-	s.announceChange(i)
 }
 
-// clearReservationChanges clears the queue of the partition with that number in shard i.
-func (s *Store) clearReservationChanges(i int, number uint32) {
-	all := s.reservations[i]
-	if all == nil {
+// convert converts the reservations of r's bucket, in shard i, to the plan with that number. Call it before
+// the bucket itself is converted. The argument waived is the part of the bucket's debt that the new plan waives. Under
+// a limit with a queue, reservations return no tokens.
+func (rs *reservations) convert(i int, r *record, plan planNumber, waived int64) {
+	x := rs.extras.find(i, r)
+	if x == nil || x.returnable == nil {
 		return
 	}
-	all.changed = slices.DeleteFunc(all.changed, func(res *reservation) bool {
-		res.changed = res.changed && res.siblings.key.number != number
-		return !res.changed
+	from, to := rs.plans.at(r.plan()), rs.plans.at(plan)
+	if to.Limit().Queue > 0 {
+		x.returnable.noteOwed(0)
+		return
+	}
+	x.returnable.convert(from, to, x.waived.Units, waived, func(res *reservation) {
+		rs.moveToPlan(res, plan)
+		rs.queueChange(i, res)
 	})
 }
 
-// Expire ends expired reservations and returns their number. Other methods notice an expiry anyway. Call it every
-// second or so, to keep memory small and Stats exact.
-func (s *Store) Expire(now Instant) (over int) {
-	s.expireCharges(now)
-	if s.counts.living.Load()+s.counts.copies.Load()+s.counts.ended.Load()+s.counts.expired.Load() == 0 {
-		return 0
-	}
-	s.eachShard(func(i int, _ *shard) {
-		if s.reservations[i] != nil {
-			over += s.endOverdue(now, i)
-		}
-	})
-	return over
+// moveToPlan changes the plan of res to the one with that number.
+func (rs *reservations) moveToPlan(res *reservation, plan planNumber) {
+	rs.plans.retain(plan)
+	rs.plans.release(res.plan)
+	res.plan = plan
+}
+
+// isUndone reports whether the last reservation with the key and ID of r, in partition part, got a refund.
+func (rs *reservations) isUndone(now Instant, part int, r *Request) bool {
+	res := rs.find(now, part, r.Key, r.ID)
+	return res != nil && res.state == undone && !rs.plans.at(res.plan).HasSlots()
 }

@@ -1,11 +1,6 @@
 package bucket
 
-import (
-	"fmt"
-	"slices"
-
-	"github.com/noriahq/noria/bucket/limit"
-)
+import "fmt"
 
 // checkReservationKind returns an error if item asks for a slot and its ID belongs to a living reservation of tokens,
 // or the reverse.
@@ -14,7 +9,7 @@ func (g *group) checkReservationKind(item *Item) error {
 	if r.Cost == 0 {
 		return nil
 	}
-	res := g.s.findReservation(g.now, item.Partition, r.Key, r.ID)
+	res := g.s.reservations.find(g.now, item.Partition, r.Key, r.ID)
 	if res == nil || res.state != living || g.s.plans.at(res.plan).HasSlots() == g.s.plans.at(item.plan).HasSlots() {
 		return nil
 	}
@@ -28,7 +23,7 @@ func (g *group) findRenewed(item *Item) bool {
 	if r.Reserve == 0 || r.Cost == 0 {
 		return false
 	}
-	res := g.s.findReservation(g.now, item.Partition, r.Key, r.ID)
+	res := g.s.reservations.find(g.now, item.Partition, r.Key, r.ID)
 	if res == nil || res.state != living {
 		return false
 	}
@@ -40,18 +35,12 @@ func (g *group) findRenewed(item *Item) bool {
 	return true
 }
 
-// isUndone reports whether the last reservation with the key and ID of r, in partition part, got a refund.
-func (s *Store) isUndone(now Instant, part int, r *Request) bool {
-	res := s.findReservation(now, part, r.Key, r.ID)
-	return res != nil && res.state == undone && !s.plans.at(res.plan).HasSlots()
-}
-
 // loadSlots adds an entry to g.work for a key under a Concurrency limit. The debt of its bucket is the number of the
 // key's slots in use.
 func (g *group) loadSlots(w work) {
 	item := &g.items[w.item]
 	w.record, w.slots = nil, true
-	if k := g.s.keyReservations(g.now, item.Partition, item.Request.Key); k != nil {
+	if k := g.s.reservations.ofKey(g.now, item.Partition, item.Request.Key); k != nil {
 		w.before.Charge(g.now, g.s.plans.at(item.plan), k.slots)
 	}
 	w.bucket = w.before
@@ -66,25 +55,14 @@ func (g *group) setSlotTimes(item *Item) {
 	if item.receipt.Units() > 0 {
 		d.ResetAfter = item.Request.Reserve
 	}
-	k := g.s.keyReservations(g.now, item.Partition, item.Request.Key)
+	k := g.s.reservations.ofKey(g.now, item.Partition, item.Request.Key)
 	if k == nil || k.slots == 0 {
 		return
 	}
 	d.ResetAfter = max(d.ResetAfter, k.last.Sub(g.now))
 	if !d.Allowed {
-		d.RetryAfter = g.s.nextFreeSlot(item.Partition>>g.s.width, k).Sub(g.now)
+		d.RetryAfter = g.s.reservations.nextFreeSlot(g.s.table.shardIndex(item.Partition), k).Sub(g.now)
 	}
-}
-
-// nextFreeSlot returns when the first slot of k, in shard i, expires.
-func (s *Store) nextFreeSlot(i int, k *keyReservations) Instant {
-	next := k.last
-	for _, res := range s.reservations[i].due {
-		if res.siblings == k && res.state == living && res.until < next && s.plans.at(res.plan).HasSlots() {
-			next = res.until
-		}
-	}
-	return next
 }
 
 // reserves reports whether item has taken tokens for a reservation.
@@ -98,8 +76,8 @@ func (g *group) makeReservationRoom() error {
 			n++
 		}
 	}
-	if !g.s.counts.makeRoom(n, g.s.counts.most) {
-		return fmt.Errorf("%w: no room for a new reservation, MaxReservations is %d", ErrFull, g.s.counts.most)
+	if !g.s.reservations.makeRoom(n) {
+		return fmt.Errorf("%w: no room for a new reservation, MaxReservations is %d", ErrFull, g.s.reservations.counts.most)
 	}
 	return nil
 }
@@ -109,67 +87,43 @@ func (g *group) reserve(item *Item) (round uint64) {
 	r := item.Request
 	switch {
 	case item.renewed != nil && !item.renewed.removed:
-		g.s.renewReservation(item.Partition>>g.s.width, item.renewed, g.now+Instant(r.Reserve))
+		g.s.reservations.renew(g.s.table.shardIndex(item.Partition), item.renewed, g.now+Instant(r.Reserve))
 		g.s.settleCopies(g.now, item.Partition, &Settlement{Key: r.Key, ID: r.ID, Renew: r.Reserve})
 	case item.renewed == nil && item.reserves():
-		return g.s.addReservation(g.now, item.Partition, item.plan, r)
+		return g.s.reservations.add(g.now, item.Partition, item.plan, r)
 	}
 	return 0
-}
-
-// addReservation adds a reservation for r in partition part, under the plan with that number, and returns its round.
-// The caller has made room for it.
-func (s *Store) addReservation(now Instant, part int, number planNumber, r *Request) (round uint64) {
-	i := part >> s.width
-	s.plans.retain(number)
-	for _, copied := range s.copiesOf(now, part, r.Key, r.ID) {
-		if copied.state == expired { // it belongs to an earlier call with the same ID
-			s.endReservation(copied.until, i, copied, undone, 0)
-		}
-	}
-	res := &reservation{
-		plan: number, round: 1, cost: r.Cost, until: now + Instant(r.Reserve),
-		silent: r.Durability == Ephemeral, notSync: r.Durability != Sync,
-	}
-	s.putReservation(i, reservationKey{shardKey{s.numberOf(part), r.Key}, r.ID}, res)
-	if !s.plans.at(number).HasSlots() {
-		s.makeReturnable(now, i, s.find(part, r.Key), res, limit.MaxDebt)
-	}
-	s.queueReservation(i, res)
-	return res.round
 }
 
 // cancelReservation undoes the reservation that belongs to the charge c, and reports whether it was living. The caller
 // refunds c.
 func (s *Store) cancelReservation(now Instant, c *charge) bool {
-	res := s.findReservation(now, c.part, c.key.key, c.id)
+	res := s.reservations.find(now, c.part, c.key.key, c.id)
 	if res == nil || res.state != living || res.round != c.round {
 		return false
 	}
-	if at := slices.Index(res.siblings.returnable, res); at >= 0 && countsAlike(s.plans.at(res.plan), c.plan) {
-		if r := s.find(c.part, c.key.key); r != nil && c.imported && !c.inOneCopy && hasPeriod(c.plan) {
-			c.boundRefund(now, r, res.siblings.mostReturned(at)) // in a replica, each settlement of the key has counted against c
+	if l := &res.siblings.returnable; l.has(res) && countsAlike(s.plans.at(res.plan), c.plan) {
+		if r := s.table.find(c.part, c.key.key); r != nil && c.imported && !c.inOneCopy && hasPeriod(c.plan) {
+			c.boundRefund(now, r, l.mostReturned(res)) // in a replica, each settlement of the key has counted against c
 		}
-		res.siblings.lowerFrom(at, c.receipt.Units())
+		l.lowerFrom(res, c.receipt.Units())
 	}
-	s.endReservation(now+Instant(endedFor), c.part>>s.width, res, undone, 0)
+	s.reservations.end(now+Instant(endedFor), s.table.shardIndex(c.part), res, undone, 0)
 	s.settleCopies(now, c.part, &Settlement{Key: c.key.key, ID: c.id})
 	return true
 }
 
-// freeSlots undoes all reservations of key in partition part under Concurrency limits.
-func (s *Store) freeSlots(part int, key string) {
-	all := s.reservations[part>>s.width]
-	if all == nil {
-		return
+// mayReturn returns how many of item's missing tokens may come back when the key's latest reservations are settled.
+// item was denied.
+func (g *group) mayReturn(item *Item) int64 {
+	missing := item.Request.Cost - item.Decision.Remaining
+	k := g.s.reservations.ofKey(g.now, item.Partition, item.Request.Key)
+	if k == nil || missing <= 0 {
+		return 0
 	}
-	k := all.byKey[shardKey{s.numberOf(part), key}]
-	if k == nil || k.slots == 0 {
-		return
+	plan := g.s.plans.at(item.plan)
+	if plan.HasSlots() {
+		return min(k.slots, missing)
 	}
-	for _, res := range slices.Clone(all.due) { // a clone, because endReservation changes the heap
-		if res.siblings == k && res.state == living && s.plans.at(res.plan).HasSlots() {
-			s.endReservation(res.until, part>>s.width, res, undone, 0)
-		}
-	}
+	return k.returnable.mayReturn(plan, item.plan, g.work[item.work].waived.Units, missing)
 }

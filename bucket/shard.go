@@ -44,7 +44,7 @@ type record struct {
 
 // The marks of a record.
 const (
-	changed   uint32 = maxPlans      // its place is in Store.changed
+	changed   uint32 = maxPlans      // its place is in changeTracker.changed
 	lowered   uint32 = maxPlans << 1 // its debt was lowered other than by refill, after it was last marked as changed
 	hasExtras uint32 = maxPlans << 2 // it is in Store.extras
 )
@@ -300,12 +300,3 @@ func indexSize(keys int) int {
 	}
 	return n
 }
-
-// A shardKey is a key and the number of its partition in the shard.
-type shardKey struct {
-	number uint32
-	key    string
-}
-
-// shardKey returns the shardKey of r. It is valid as long as r.
-func (s *Store) shardKey(r *record) shardKey { return shardKey{numberIn(r.tag, s.width), r.key()} }

@@ -45,8 +45,8 @@ func (sh *shard) intact() error {
 func (s *Store) intact() error {
 	quotas := int64(0)
 	keys, refs, of := 0, make(map[planNumber]int64), make(map[family]int64)
-	for i := range s.shards {
-		sh := &s.shards[i]
+	for i := range s.table.shards {
+		sh := &s.table.shards[i]
 		if err := sh.intact(); err != nil {
 			return fmt.Errorf("shard %d: %w", i, err)
 		}
@@ -56,31 +56,31 @@ func (s *Store) intact() error {
 		keys += int(sh.used)
 		sh.each(func(r *record) {
 			refs[r.plan()] += keyRef
-			of[s.familyOf(r.plan(), r.key())]++
+			of[s.capacity.familyOf(r.plan(), r.key())]++
 			if isQuota(s.plans.at(r.plan()).Limit(), r.key()) {
 				quotas++
 			}
 		})
 	}
-	if got := s.quotas.Load(); got != quotas {
+	if got := s.capacity.quotas.Load(); got != quotas {
 		return fmt.Errorf("%d quotas in shards, %d counted", quotas, got)
 	}
 	for its, want := range of {
-		if got := s.keysOf(its); got < want {
+		if got := s.capacity.keysOf(its); got < want {
 			return fmt.Errorf("%d keys of family %v are counted, want %d", got, its, want)
 		}
 	}
-	for row := range s.families {
+	for row := range s.capacity.families {
 		sum := 0
-		for i := range s.families[row] {
-			sum += int(s.families[row][i].Load())
+		for i := range s.capacity.families[row] {
+			sum += int(s.capacity.families[row][i].Load())
 		}
 		if sum != keys {
 			return fmt.Errorf("%d keys in shards, %d in row %d of families", keys, sum, row)
 		}
 	}
-	if got := int(s.keys.Load()); got != keys || got > int(s.maxKeys+s.internal.Load()) {
-		return fmt.Errorf("%d keys in shards, %d counted, %d are the most", keys, got, s.maxKeys)
+	if got := int(s.capacity.keys.Load()); got != keys || got > int(s.capacity.maxKeys+s.capacity.internal.Load()) {
+		return fmt.Errorf("%d keys in shards, %d counted, %d are the most", keys, got, s.capacity.maxKeys)
 	}
 	for its := range s.crowds.buckets {
 		refs[its.plan]++
@@ -91,11 +91,11 @@ func (s *Store) intact() error {
 // listed returns an error unless each record of shard i that is marked as changed is in the list once, and all other
 // records in the list are dead.
 func (s *Store) listed(i int) error {
-	sh, times := &s.shards[i], make(map[uint32]int)
-	if all := s.reservations[i]; (!s.mayHaveChanges.Load() || !s.changedShards.has(i)) && (len(s.changed[i]) > 0 || all != nil && len(all.changed) > 0) {
+	sh, times := &s.table.shards[i], make(map[uint32]int)
+	if all := s.reservations.byShard[i]; (!s.tracker.mayHaveChanges.Load() || !s.tracker.changedShards.has(i)) && (len(s.tracker.changed[i]) > 0 || all != nil && len(all.changed) > 0) {
 		return errors.New("it lists changes that Changes would not look for")
 	}
-	for _, at := range s.changed[i] {
+	for _, at := range s.tracker.changed[i] {
 		if times[at]++; times[at] > 1 {
 			return fmt.Errorf("place %d is listed twice", at)
 		}
@@ -212,7 +212,7 @@ func TestLogIsBounded(t *testing.T) {
 func TestPartitionsOfShards(t *testing.T) {
 	for _, parts := range []int{1, 2, 1000, 1024, 1025, 3000, 16384, 65535, 65536} {
 		s := storeOf(t, StoreConfig{Partitions: parts})
-		if got := len(s.shards); got < min(parts, manyShards/2) || got > max(2*manyShards-1, parts>>maxWidth+1) {
+		if got := len(s.table.shards); got < min(parts, manyShards/2) || got > max(2*manyShards-1, parts>>maxWidth+1) {
 			t.Errorf("%d partitions have %d shards", parts, got)
 		}
 		for _, part := range []int{0, 1 % parts, parts / 2, parts - 1} {
@@ -260,7 +260,7 @@ func TestShardsOfManyKeys(t *testing.T) {
 		{1_000_000_000, 65536, 1_000_000_000/65536 + 1},
 	} {
 		s := storeOf(t, StoreConfig{Partitions: c.parts, MaxKeys: c.keys})
-		if got := c.keys / len(s.shards); got > c.most {
+		if got := c.keys / len(s.table.shards); got > c.most {
 			t.Errorf("%d keys of %d partitions are %d in a shard, want at most %d", c.keys, c.parts, got, c.most)
 		}
 	}

@@ -15,7 +15,7 @@ func TestFewProbesWithSomePartitions(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		index, probes := s.shards[0].index, 0
+		index, probes := s.table.shards[0].index, 0
 		for at, e := range index {
 			if e.tag != 0 {
 				probes += 1 + (at-startOf(e.tag, len(index))+len(index))%len(index)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
-	"math/bits"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -69,57 +68,31 @@ type StoreConfig struct {
 // A Store keeps the buckets of many keys, except for full buckets. All its methods are safe for concurrent use. A
 // method can wait only for other methods that have locked the same shard. Usually there are 1,024 shards.
 type Store struct {
-	seed   maphash.Seed
-	parts  int
-	width  int // number of bits for a partition's number in its shard
-	shards []shard
-	tracks atomic.Bool // whether changes are recorded for Changes
-	seen   []Instant   // when each shard last dropped a full bucket; guarded by the shard's mu
-
-	mayHaveChanges atomic.Bool // if it is false, no shard has listed a change, and an idle node need not lock them all
-	changedShards  shardSet    // the shards that may have listed a change; a bit is written under the lock of its shard
-	modified       atomic.Bool // see Modified
-
-	changed      []places                // the records of each shard that are marked as changed; guarded by the shard's mu
-	extras       []map[shardKey]*extras  // of each shard's records; guarded by the shard's mu
-	reservations []*shardReservations    // of each shard, nil for none; guarded by the shard's mu
-	charges      []*shardCharges         // of each shard, nil for none; guarded by the shard's mu
-	turn         turn                    // of Changes
-	cold         coldMarks
-
-	plans    plans
-	ids      idMemory
-	counts   reservationCounts
+	table    table
+	tracker  changeTracker
+	seen     []Instant   // when each shard last dropped a full bucket; guarded by the shard's mu
+	modified atomic.Bool // see Modified
+	groups   sync.Pool   // of *group
 	top      *Top
-	attempts attemptCounts
-	groups   sync.Pool // of *group
+	turn     turn // of Changes
+	cold     coldMarks
 
-	maxKeys   int64
-	limitKeys int64
-	crowds    crowds
-	keys      atomic.Int64
-	quotas    atomic.Int64  // keys for which isQuota is true
-	internal  atomic.Int64  // keys for which isInternal is true
-	extraKeys atomic.Int64  // keys with extras
-	waivers   atomic.Int64  // keys with an exact waiver
-	cursor    atomic.Uint64 // where the last eviction stopped
-	sweepAt   atomic.Uint64 // where the last sweep stopped
+	plans        plans
+	extras       extraTable
+	ids          idMemory
+	reservations reservations
+	refunds      refunds
+	crowds       crowds
+
+	attempts atomic.Uint64 // counts the attempts of TakeAll
+	cursor   atomic.Uint64 // where the last eviction stopped
+	sweepAt  atomic.Uint64 // where the last sweep stopped
 
 	swept, evicted, forgotten      atomic.Uint64
 	onQuotaDropped, onQuotaRefused func(Limit)
 
-	families families // at the end, because it is large
+	capacity capacity // at the end, because it is large
 }
-
-// manyShards is the usual number of shards. There are more shards only if there are more than 16 times as many
-// partitions, or if a shard would otherwise have more than shardKeys keys. With more shards, calls wait less often
-// for a lock. With fewer, more of the processor's cache is left for buckets.
-//
-// When a shard of shardKeys keys grows, its checks are blocked for a fifth of a millisecond: see BenchmarkGrow.
-const (
-	manyShards = 1024
-	shardKeys  = 1 << 14
-)
 
 // NewStore returns a Store that holds all partitions.
 func NewStore(c StoreConfig) (*Store, error) {
@@ -145,30 +118,24 @@ func NewStore(c StoreConfig) (*Store, error) {
 	case c.IDAge < 0:
 		return nil, fmt.Errorf("bucket: IDAge is %v, expected more than 0", c.IDAge)
 	}
-	s := &Store{seed: maphash.MakeSeed(), parts: c.Partitions, maxKeys: int64(c.MaxKeys), limitKeys: int64(c.LimitKeys)}
-	s.onQuotaDropped, s.onQuotaRefused = orIgnore(c.OnQuotaDropped), orIgnore(c.OnQuotaRefused)
-	s.width = widthFor(c.Partitions, c.MaxKeys)
-	s.shards = make([]shard, (c.Partitions-1)>>s.width+1)
-	s.seen = make([]Instant, len(s.shards))
-	s.changed = make([]places, len(s.shards))
-	s.changedShards = make(shardSet, (len(s.shards)+63)/64)
-	s.extras = make([]map[shardKey]*extras, len(s.shards))
-	s.reservations = make([]*shardReservations, len(s.shards))
-	s.charges = make([]*shardCharges, len(s.shards))
-	s.attempts.unnamed.Store(rand.Uint64())
-	s.counts.most = int64(c.MaxReservations)
+	width := widthFor(c.Partitions, c.MaxKeys)
+	n := (c.Partitions-1)>>width + 1
+	s := &Store{seen: make([]Instant, n), onQuotaDropped: orIgnore(c.OnQuotaDropped), onQuotaRefused: orIgnore(c.OnQuotaRefused)}
+	s.table = table{seed: maphash.MakeSeed(), parts: c.Partitions, width: width, shards: make([]shard, n)}
+	s.capacity = capacity{plans: &s.plans, seed: s.table.seed, maxKeys: int64(c.MaxKeys), limitKeys: int64(c.LimitKeys)}
+	s.tracker = changeTracker{table: &s.table, changed: make([]places, n), changedShards: make(shardSet, (n+63)/64)}
+	s.extras = extraTable{table: &s.table, plans: &s.plans, byShard: make([]map[shardKey]*extras, n)}
+	s.refunds = refunds{table: &s.table, plans: &s.plans, tracker: &s.tracker, extras: &s.extras, byShard: make([]*shardCharges, n)}
+	s.reservations = reservations{
+		table: &s.table, plans: &s.plans, tracker: &s.tracker, extras: &s.extras,
+		byShard: make([]*shardReservations, n), counts: reservationCounts{most: int64(c.MaxReservations)},
+	}
+	s.attempts.Store(rand.Uint64())
 	s.cold.init()
 	s.plans.init(c.Epoch)
 	s.ids.init(c.MaxIDs, c.IDAge)
 	s.top = NewTop()
 	return s, nil
-}
-
-// widthFor returns the number of bits for a partition's number in its shard.
-func widthFor(partitions, maxKeys int) int {
-	few := bits.Len(uint(partitions-1) / manyShards)                 // the width for at most manyShards shards
-	many := bits.Len(uint(partitions / (1 + (maxKeys-1)/shardKeys))) // 1 more than the width for at most shardKeys keys in each shard
-	return min(maxWidth, few, max(many-1, 0))
 }
 
 // SetEpoch changes the wall time of Instant 0. Call it after the wall clock was set. Only limits with windows use it.
@@ -177,51 +144,17 @@ func (s *Store) SetEpoch(epoch time.Time) {
 	s.markModified()
 }
 
-// hasPartition reports whether the number part is in range.
-func (s *Store) hasPartition(part int) bool { return uint(part) < uint(s.parts) }
-
-// shardOf returns the shard of partition part.
-func (s *Store) shardOf(part int) *shard { return &s.shards[part>>s.width] }
-
-// numberOf returns the number that partition part has in its shard.
-func (s *Store) numberOf(part int) uint32 { return uint32(part) & (1<<s.width - 1) }
-
-// tagFor returns the tag of key, in partition part, in the index of its shard.
-func (s *Store) tagFor(part int, key string) uint32 { return s.requestTag(part, stemOrKey(key)) }
-
-// requestTag is tagFor for the key of a request, which may be invalid. It does not lead to parked records.
-func (s *Store) requestTag(part int, key string) uint32 {
-	return tagOf(s.numberOf(part), s.width, maphash.String(s.seed, key))
-}
-
-// find returns the record of key in partition part, or nil. The caller has locked the shard.
-func (s *Store) find(part int, key string) *record {
-	return s.shardOf(part).find(s.tagFor(part, key), key)
-}
-
-// eachShard calls the function do for each shard, with the shard's lock held.
-func (s *Store) eachShard(do func(i int, sh *shard)) {
-	for i := range s.shards {
-		func() {
-			sh := &s.shards[i]
-			sh.mu.Lock()
-			defer sh.mu.Unlock()
-			do(i, sh)
-		}()
-	}
-}
-
 // lockHeld locks the shard of partition part for a change. It returns the shard and the time to use for the decision. If the
 // partition is not held here, it returns ErrMoved and locks nothing.
 func (s *Store) lockHeld(now Instant, part int) (*shard, Instant, error) {
-	sh := s.shardOf(part)
+	sh := s.table.shardOf(part)
 	sh.mu.Lock()
-	if sh.isFrozen(s.numberOf(part)) {
+	if sh.isFrozen(s.table.numberOf(part)) {
 		sh.mu.Unlock()
 		return nil, 0, ErrMoved
 	}
 	s.markModified()
-	return sh, max(now, s.seen[part>>s.width]), nil
+	return sh, max(now, s.seen[s.table.shardIndex(part)]), nil
 }
 
 // Reset fills the bucket of key in partition part, and frees the key's slots under Concurrency limits. It also
@@ -230,21 +163,21 @@ func (s *Store) lockHeld(now Instant, part int) (*shard, Instant, error) {
 //
 // If the key begins empty (see SetCold), Reset has an effect only after a request has asked for tokens.
 func (s *Store) Reset(part int, key string) error {
-	if !s.hasPartition(part) {
+	if !s.table.hasPartition(part) {
 		return ErrMoved
 	}
-	sh := s.shardOf(part)
+	sh := s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	if sh.isFrozen(s.numberOf(part)) {
+	if sh.isFrozen(s.table.numberOf(part)) {
 		return ErrMoved
 	}
 	s.markModified()
-	s.freeSlots(part, key)
-	if r := s.find(part, key); r != nil {
+	s.reservations.freeSlots(part, key)
+	if r := s.table.find(part, key); r != nil {
 		s.resetRecord(part, r)
 	}
-	for _, p := range s.parkedOf(part, s.tagFor(part, key), key) {
+	for _, p := range s.table.parkedOf(part, s.table.tagFor(part, key), key) {
 		s.dropParked(part, p)
 	}
 	return nil
@@ -252,14 +185,14 @@ func (s *Store) Reset(part int, key string) error {
 
 // resetRecord fills the bucket of r, in partition part. The caller has locked the shard.
 func (s *Store) resetRecord(part int, r *record) {
-	if !s.tracks.Load() && !s.cold.has(part) && r.bits&hasExtras == 0 { // otherwise replicas, a cold partition or leases still need the record
-		s.dropRecord(part>>s.width, r)
+	if !s.tracker.isOn() && !s.cold.has(part) && r.bits&hasExtras == 0 { // otherwise replicas, a cold partition or leases still need the record
+		s.dropRecord(s.table.shardIndex(part), r)
 		return
 	}
-	s.recordForgotten(part>>s.width, r)
+	s.refunds.recordForgotten(s.table.shardIndex(part), r)
 	r.bucket = limit.Bucket{}
-	s.setWaiver(part>>s.width, r, limit.Waiver{})
-	s.markChanged(part, r, lowered)
+	s.extras.setWaiver(s.table.shardIndex(part), r, limit.Waiver{})
+	s.tracker.markChanged(part, r, lowered)
 }
 
 // Stats are the counters of a Store.
@@ -276,9 +209,9 @@ type Stats struct {
 // Stats returns the counters of s.
 func (s *Store) Stats() Stats {
 	return Stats{
-		Reservations: int(s.counts.living.Load()),
+		Reservations: int(s.reservations.counts.living.Load()),
 
-		Keys: int(max(s.keys.Load()-s.internal.Load(), 0)), Swept: s.swept.Load(), Evicted: s.evicted.Load(), Shared: s.crowds.shared.Load(), Forgotten: s.forgotten.Load(),
+		Keys: int(max(s.capacity.keys.Load()-s.capacity.internal.Load(), 0)), Swept: s.swept.Load(), Evicted: s.evicted.Load(), Shared: s.crowds.shared.Load(), Forgotten: s.forgotten.Load(),
 	}
 }
 
@@ -292,7 +225,6 @@ var (
 )
 
 // Most returns the maximum numbers of buckets and of living reservations in s.
-func (s *Store) Most() (keys, reservations int) { return int(s.maxKeys), int(s.counts.most) }
-
-// partitionOf returns the partition of r, in shard i.
-func (s *Store) partitionOf(i int, r *record) int { return i<<s.width | int(numberIn(r.tag, s.width)) }
+func (s *Store) Most() (keys, reservations int) {
+	return int(s.capacity.maxKeys), int(s.reservations.counts.most)
+}

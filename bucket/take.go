@@ -26,12 +26,12 @@ func (s *Store) TakeInto(now Instant, part int, r *Request, d *Decision) error {
 
 // takeIntoZero is TakeInto for a *d that is zero already.
 func (s *Store) takeIntoZero(now Instant, part int, r *Request, d *Decision) error {
-	if !s.hasPartition(part) {
+	if !s.table.hasPartition(part) {
 		return ErrMoved
 	}
-	number := s.numberOf(part)
-	tag := tagOf(number, s.width, maphash.String(s.seed, r.Key))
-	sh, isLocked := s.shardOf(part), true
+	number := s.table.numberOf(part)
+	tag := tagOf(number, s.table.width, maphash.String(s.table.seed, r.Key))
+	sh, isLocked := s.table.shardOf(part), true
 	sh.mu.Lock()
 	defer func() {
 		if isLocked { // only after a panic; without this the other callers would wait forever
@@ -43,12 +43,12 @@ func (s *Store) takeIntoZero(now Instant, part int, r *Request, d *Decision) err
 			if rec.bits&hasExtras == 0 {
 				rec.bucket.TakeRequest(now, plan, r, d)
 			} else {
-				s.takeWithExtras(now, part>>s.width, rec, r, d)
+				s.takeWithExtras(now, s.table.shardIndex(part), rec, r, d)
 			}
 			if d.Allowed && r.Cost > 0 {
 				s.markModified()
-				if s.tracks.Load() && rec.bits&changed == 0 && r.Durability != Ephemeral {
-					s.listChanged(part>>s.width, rec)
+				if s.tracker.isOn() && rec.bits&changed == 0 && r.Durability != Ephemeral {
+					s.tracker.listChanged(s.table.shardIndex(part), rec)
 				}
 			}
 			weight := sh.sample()
@@ -68,10 +68,10 @@ func (s *Store) takeIntoZero(now Instant, part int, r *Request, d *Decision) err
 
 // takeWithExtras takes r's cost from the bucket of rec, which has leases, reservations or a waiver. The caller has locked shard i.
 func (s *Store) takeWithExtras(now Instant, i int, rec *record, r *Request, d *Decision) {
-	s.refresh(now, i, rec)
+	s.extras.refresh(now, i, rec)
 	rec.bucket.TakeRequest(now, s.plans.at(rec.plan()), r, d)
 	if !d.Allowed && rec.bits&hasExtras != 0 {
-		s.awaitLoans(now, i, rec, r.Cost, d)
+		s.extras.find(i, rec).leases.lowerRetryAfter(now, r.Cost, d)
 	}
 }
 
@@ -132,7 +132,7 @@ type Item struct {
 func (s *Store) TakeAll(now Instant, items []Item, hold bool) ([]Hold, error) {
 	var by Attempt
 	if hold {
-		by.Number = s.attempts.unnamed.Add(1)
+		by.Number = s.attempts.Add(1)
 	}
 	return s.TakeFor(now, items, by)
 }
@@ -218,11 +218,11 @@ func (g *group) begin(now Instant, items []Item) error {
 	g.now, g.items = now, items
 	for i := range g.items {
 		item := &g.items[i]
-		if !g.s.hasPartition(item.Partition) {
+		if !g.s.table.hasPartition(item.Partition) {
 			return ErrMoved
 		}
-		item.tag = g.s.requestTag(item.Partition, item.Request.Key)
-		g.shards = append(g.shards, item.Partition>>g.s.width)
+		item.tag = g.s.table.requestTag(item.Partition, item.Request.Key)
+		g.shards = append(g.shards, g.s.table.shardIndex(item.Partition))
 	}
 	if len(g.shards) > 1 {
 		slices.Sort(g.shards)

@@ -18,31 +18,25 @@ const unknownRetry = 10 * time.Second
 // at least 1. If two copies of the partition are merged, the larger one of each number counts.
 type Loss struct{ Term, Round uint64 }
 
-// These are the keys of the records that have the numbers of a Loss.
-const (
-	lossTermKey  = "\xfdterm"
-	lossRoundKey = "\xfdround"
-)
-
 // SetUnknown marks partition part as cold and unknown. Requests for quotas and windows with the ColdStart Empty are then refused as
 // Undecided, until the window of the loss ends or SetKnown is called. Unlike in a partition that is only cold, they leave no debt.
 // The error is ErrFull if there is no room.
 func (s *Store) SetUnknown(now Instant, part int, loss Loss) error {
 	s.SetCold(part, now, true)
-	return s.Replace(now, part, []State{numberState(lossTermKey, loss.Term), numberState(lossRoundKey, loss.Round)})
+	return s.Replace(now, part, encodeLoss(loss))
 }
 
 // SetKnown removes the marks of SetUnknown and SetCold. The buckets of partition part stay as they are.
 func (s *Store) SetKnown(part int) {
-	if !s.hasPartition(part) {
+	if !s.table.hasPartition(part) {
 		return
 	}
 	s.SetCold(part, 0, false)
-	sh := s.shardOf(part)
+	sh := s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	for _, key := range [...]string{lossTermKey, lossRoundKey} {
-		if r := s.find(part, key); r != nil {
+		if r := s.table.find(part, key); r != nil {
 			s.resetRecord(part, r)
 		}
 	}
@@ -50,10 +44,10 @@ func (s *Store) SetKnown(part int) {
 
 // Unknown returns the argument of SetUnknown, and reports whether partition part is unknown.
 func (s *Store) Unknown(part int) (loss Loss, is bool) {
-	if !s.hasPartition(part) || !s.cold.has(part) {
+	if !s.table.hasPartition(part) || !s.cold.has(part) {
 		return loss, false
 	}
-	sh := s.shardOf(part)
+	sh := s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	loss = s.lossOf(part)
@@ -61,17 +55,7 @@ func (s *Store) Unknown(part int) (loss Loss, is bool) {
 }
 
 // LossIn returns the Loss in the exported states of an unknown partition. It returns the zero Loss if they have none.
-func LossIn(states []State) (loss Loss) {
-	for i := range states {
-		switch st := &states[i]; st.Key {
-		case lossTermKey:
-			loss.Term = uint64(st.Debt)
-		case lossRoundKey:
-			loss.Round = uint64(st.Debt)
-		}
-	}
-	return loss
-}
+func LossIn(states []State) (loss Loss) { return decodeMetadata(states...).loss }
 
 // UnknownPartitions returns the unknown partitions that s decides on, in ascending order.
 func (s *Store) UnknownPartitions() []int {
@@ -85,17 +69,6 @@ func (s *Store) UnknownPartitions() []int {
 }
 
 // The caller of each method below has locked the shard.
-
-// lossOf returns the Loss of partition part, which is zero unless the partition is unknown.
-func (s *Store) lossOf(part int) Loss {
-	number := func(key string) uint64 {
-		if r := s.find(part, key); r != nil {
-			return uint64(r.bucket.Debt())
-		}
-		return 0
-	}
-	return Loss{Term: number(lossTermKey), Round: number(lossRoundKey)}
-}
 
 // mayBeUnknown is a quick test before refuseUnknown.
 func (s *Store) mayBeUnknown(r *Request) bool { return r.ColdStart == Empty && s.cold.some.Load() }

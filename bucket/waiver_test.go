@@ -94,7 +94,7 @@ func (s tierStory) check(others int64, bug func(s *Store, r *record)) error {
 	if err := newIdeal(largest).CheckAdmitted(all); err != nil {
 		return fmt.Errorf("in all: %w", err)
 	}
-	if got := store.waivers.Load(); got > waiversMost {
+	if got := store.extras.waivers.Load(); got > waiversMost {
 		return fmt.Errorf("%d waivers", got)
 	}
 	return store.intact()
@@ -107,8 +107,8 @@ func storeWithWaivers(from *Store, now Instant, others int64) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	to.waivers.Add(others)
-	to.extraKeys.Add(others)
+	to.extras.waivers.Add(others)
+	to.extras.keys.Add(others)
 	if from == nil {
 		return to, nil
 	}
@@ -136,24 +136,24 @@ func TestLimitsToAndFro(t *testing.T) {
 //test:race off
 func TestLimitsToAndFroFindsBugs(t *testing.T) {
 	for name, bug := range map[string]func(s *Store, r *record){
-		"what is waived is forgotten": func(s *Store, r *record) { s.setWaiver(0, r, limit.Waiver{}) },
+		"what is waived is forgotten": func(s *Store, r *record) { s.extras.setWaiver(0, r, limit.Waiver{}) },
 		"it is forgotten as soon as the bucket is full": func(s *Store, r *record) {
-			if w := s.waiverOf(0, r); w.Units > 0 && r.bucket.Full(Instant(w.At), s.plans.at(r.plan())) {
-				s.setWaiver(0, r, limit.Waiver{})
+			if w := s.extras.waiverOf(0, r); w.Units > 0 && r.bucket.Full(Instant(w.At), s.plans.at(r.plan())) {
+				s.extras.setWaiver(0, r, limit.Waiver{})
 			}
 		},
 		"refill pays it twice": func(s *Store, r *record) {
-			w := s.waiverOf(0, r)
-			s.setWaiver(0, r, limit.Waiver{Units: w.Units, At: w.At - int64(10*time.Second)})
+			w := s.extras.waiverOf(0, r)
+			s.extras.setWaiver(0, r, limit.Waiver{Units: w.Units, At: w.At - int64(10*time.Second)})
 		},
 		"nothing is waived": func(s *Store, r *record) {
-			if w := s.waiverOf(0, r); w.Units > 0 {
+			if w := s.extras.waiverOf(0, r); w.Units > 0 {
 				r.bucket.Shift(0, s.plans.at(r.plan()), w.Units)
-				s.setWaiver(0, r, limit.Waiver{})
+				s.extras.setWaiver(0, r, limit.Waiver{})
 			}
 		},
 		"a rough waiver is forgotten": func(s *Store, r *record) {
-			s.waivers.Store(waiversMost)
+			s.extras.waivers.Store(waiversMost)
 			r.tag &^= waiverMask
 		},
 	} {
@@ -334,11 +334,11 @@ func TestWaiversAreEvicted(t *testing.T) {
 			t.Fatalf("%+v", d)
 		}
 	}
-	if got := s.waivers.Load(); got > 100 || got != s.extraKeys.Load() {
-		t.Errorf("%d waivers, %d keys with something lent, want at most 100 of both", got, s.extraKeys.Load())
+	if got := s.extras.waivers.Load(); got > 100 || got != s.extras.keys.Load() {
+		t.Errorf("%d waivers, %d keys with something lent, want at most 100 of both", got, s.extras.keys.Load())
 	}
-	if s.Drop(0); s.waivers.Load() != 0 || s.extraKeys.Load() != 0 {
-		t.Errorf("%d waivers and %d keys with something lent after all was dropped", s.waivers.Load(), s.extraKeys.Load())
+	if s.Drop(0); s.extras.waivers.Load() != 0 || s.extras.keys.Load() != 0 {
+		t.Errorf("%d waivers and %d keys with something lent after all was dropped", s.extras.waivers.Load(), s.extras.keys.Load())
 	}
 }
 
@@ -358,7 +358,7 @@ func TestWaiversBeyondTheBound(t *testing.T) {
 			if send != nil {
 				others = 0
 			}
-			s.waivers.Add(others)
+			s.extras.waivers.Add(others)
 			take := func(now Instant, l Limit, cost int64, id string) Decision {
 				t.Helper()
 				r := Request{Key: "k", Limit: l, Cost: cost, ID: id}
@@ -376,7 +376,7 @@ func TestWaiversBeyondTheBound(t *testing.T) {
 			if send != nil {
 				all := s.Export(0, 0)
 				s, others = storeOf(t, StoreConfig{Partitions: 1}), waiversMost
-				s.waivers.Add(others)
+				s.extras.waivers.Add(others)
 				for range 2 { // it arrives twice
 					if err := send(s, slices.Clone(all)); err != nil {
 						t.Fatal(err)
@@ -395,8 +395,8 @@ func TestWaiversBeyondTheBound(t *testing.T) {
 			}
 			now += Instant(time.Minute)
 			s.Sweep(now, 1)
-			if got := s.waivers.Load() - others; got != 0 || len(s.extras[0]) != 0 {
-				t.Errorf("%d waivers too many, %d keys with leases", got, len(s.extras[0]))
+			if got := s.extras.waivers.Load() - others; got != 0 || len(s.extras.byShard[0]) != 0 {
+				t.Errorf("%d waivers too many, %d keys with leases", got, len(s.extras.byShard[0]))
 			}
 			if d := take(now, large, 0, ""); d.Remaining < 10 || d.Remaining > 70 {
 				t.Errorf("%+v under the large limit again, want what the small burst had, and at most what came since all was taken", d)
@@ -405,7 +405,7 @@ func TestWaiversBeyondTheBound(t *testing.T) {
 			if s.Sweep(now+Instant(4*time.Hour), 1); s.Stats().Keys != 0 {
 				t.Error("the key stays after its waiver was paid")
 			}
-			if err := s.shards[0].intact(); err != nil {
+			if err := s.table.shards[0].intact(); err != nil {
 				t.Error(err)
 			}
 		})

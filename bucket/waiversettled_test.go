@@ -74,7 +74,7 @@ func settledWhileLimitsChange(t *testing.T, others int64) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.waivers.Add(others)
+		s.extras.waivers.Add(others)
 		all, now := tierSpending(t, s, limits)
 		model, err := NewStore(StoreConfig{Partitions: 1})
 		if err != nil {

@@ -1,0 +1,194 @@
+package bucket
+
+import "slices"
+
+// copyMost returns how many unconfirmed reservations a key lists, and how many a Change has: from 192 for the longest key to about
+// 700, so that they fit into one message. If there are more, the newest stay.
+func copyMost(key string) int {
+	const besidesKey = 128 + MaxID // bytes of an encoded reservation
+	return 192 * (MaxKey + besidesKey) / (len(key) + besidesKey)
+}
+
+// The caller of each method below has locked the shard.
+
+// queueChange records that res has changed, for Changes and for Change.
+func (rs *reservations) queueChange(i int, res *reservation) {
+	if res.silent || !rs.tracker.isOn() || rs.table.shards[i].isFrozen(res.siblings.key.number) {
+		return
+	}
+	if rs.byShard[i].addUnconfirmed(res); res.changed {
+		return
+	}
+	res.changed = true
+	rs.byShard[i].changed = append(rs.byShard[i].changed, res)
+	rs.tracker.announce(i)
+}
+
+// requeue calls queueChange for the reservation of key in partition part with that ID, if there is one.
+func (rs *reservations) requeue(part int, key, id string) {
+	if all := rs.byShard[rs.table.shardIndex(part)]; all != nil {
+		if res := all.byID[reservationKey{shardKey{rs.table.numberOf(part), key}, id}]; res != nil {
+			rs.queueChange(rs.table.shardIndex(part), res)
+		}
+	}
+}
+
+// clearChanges clears the queue of the partition with that number in shard i, and reports whether it had entries.
+func (rs *reservations) clearChanges(i int, number uint32) bool {
+	all := rs.byShard[i]
+	if all == nil {
+		return false
+	}
+	queued := len(all.changed)
+	all.changed = slices.DeleteFunc(all.changed, func(res *reservation) bool {
+		res.changed = res.changed && res.siblings.key.number != number
+		return !res.changed
+	})
+	return len(all.changed) < queued
+}
+
+// completeChanges adds changed and unconfirmed reservations to the Changes of shard i. Its arguments are those of appendChanges.
+func (rs *reservations) completeChanges(now Instant, i, most int, to []Change, first int) []Change {
+	all := rs.byShard[i]
+	if all == nil {
+		return to
+	}
+	if len(all.changed) > 0 {
+		if to = rs.appendChanges(now, i, most, to, first); len(all.changed) > 0 {
+			rs.tracker.announce(i)
+		}
+	}
+	for c := first; c < len(to); c++ {
+		rs.repeatUnconfirmed(now, i, &to[c])
+	}
+	return to
+}
+
+// appendChanges removes changed reservations from the queue of shard i, and adds them to the Changes of
+// their keys. The argument most limits their number. The shard's Changes are to[first:]. If a key has no Change there,
+// one is appended.
+func (rs *reservations) appendChanges(now Instant, i, most int, to []Change, first int) []Change {
+	all := rs.byShard[i]
+	at := make(map[*keyReservations]int)
+	for c := first; c < len(to); c++ {
+		if k := all.byKey[shardKey{rs.table.numberOf(to[c].Partition), to[c].Key}]; k != nil {
+			at[k] = c
+		}
+	}
+	seen := 0
+	for ; seen < len(all.changed) && seen < most; seen++ {
+		res := all.changed[seen]
+		if res.changed = false; res.removed {
+			continue
+		}
+		c, ok := at[res.siblings]
+		if !ok || len(to[c].Reserved) >= reservedMost {
+			c, to = len(to), append(to, rs.changeOf(now, i, res))
+			at[res.siblings] = c
+		}
+		to[c].Reserved, to[c].Version = append(to[c].Reserved, rs.export(now, i, res)), all.version
+	}
+	all.changed = slices.Delete(all.changed, 0, seen)
+	return to
+}
+
+// changeOf returns the bucket of res's key, in shard i, as a Change without reservations.
+func (rs *reservations) changeOf(now Instant, i int, res *reservation) Change {
+	part := i<<rs.table.width | int(res.siblings.key.number)
+	c := Change{Partition: part, State: State{Key: res.siblings.key.key, Limit: rs.plans.at(res.plan).Limit()}}
+	if r := rs.table.find(part, c.Key); r != nil {
+		c.State = rs.extras.exportState(now, i, r, rs.extras.owed(now, i, r))
+	}
+	return c
+}
+
+// copyInto adds the result of toCopy to c, a Change of key. It sets the State if c has none.
+func (rs *reservations) copyInto(now Instant, key, id string, c *Change) {
+	i := rs.table.shardIndex(c.Partition)
+	for _, res := range rs.toCopy(c.Partition, key, id, copyMost(key)-len(c.Reserved)) {
+		if c.Key == "" {
+			c.State = rs.changeOf(now, i, res).State
+		}
+		c.Reserved, c.Version = append(c.Reserved, rs.export(now, i, res)), rs.byShard[i].version
+	}
+}
+
+// toCopy returns the newest unconfirmed reservations of key in partition part, as many as the argument most
+// allows. It adds the reservation with the given ID, because the replica that has confirmed it may be gone.
+func (rs *reservations) toCopy(part int, key, id string, most int) []*reservation {
+	all, at := rs.byShard[rs.table.shardIndex(part)], shardKey{rs.table.numberOf(part), key}
+	if all == nil || all.byKey[at] == nil {
+		return nil
+	}
+	listed := all.byKey[at].unconfirmed
+	listed = listed[max(len(listed)-max(most, 0), 0):]
+	if res := all.byID[reservationKey{at, id}]; res != nil && !slices.Contains(listed, res) {
+		return append([]*reservation{res}, listed...)
+	}
+	return listed
+}
+
+// repeatUnconfirmed adds the unconfirmed reservations of its key to c, a Change of shard i. If they do not all fit, it prefers
+// those that have ended, and then the newest ones.
+//
+// The debt in c includes their tokens and refunds, and the message that first had them may be late or lost. As the next holder, a
+// replica with this debt alone could not settle the new ones, and would refund the ended ones again on a retry.
+func (rs *reservations) repeatUnconfirmed(now Instant, i int, c *Change) {
+	all := rs.byShard[i]
+	k := all.byKey[shardKey{rs.table.numberOf(c.Partition), c.Key}]
+	if k == nil {
+		return
+	}
+	listed := c.Reserved
+	for _, takesEnds := range [...]bool{true, false} {
+		for _, res := range slices.Backward(k.unconfirmed) {
+			hasEnd := res.hasEnded() || res.round > 1 // a later round stands for the end of the earlier one
+			if hasEnd != takesEnds || len(c.Reserved) >= copyMost(c.Key) || rs.plans.at(res.plan).HasSlots() {
+				continue
+			}
+			if !slices.ContainsFunc(listed, func(r Reserved) bool { return r.ID == res.id }) {
+				c.Reserved, c.Version = append(c.Reserved, rs.export(now, i, res)), all.version
+			}
+		}
+	}
+	if repeated := c.Reserved[len(listed):]; len(repeated) > 0 {
+		slices.Reverse(repeated)
+		c.Reserved = slices.Concat(repeated, listed) // a replica lists reservations in the order in which it learns of them
+	}
+	c.Replaces = c.Replaces || slices.ContainsFunc(c.Reserved, mayHaveRefunded)
+}
+
+// mayHaveRefunded reports whether r, or an earlier round of it, may have returned tokens. A replica that learns of r has to take
+// the lower debt too, because it would ignore a retry of that refund.
+func mayHaveRefunded(r Reserved) bool {
+	return r.Limit.Window != Concurrency && (r.Settled && r.Charged < r.Cost || r.Undone || r.Round > 1 && !r.isHold())
+}
+
+// addUnconfirmed records that no replica has the present state of res.
+func (all *shardReservations) addUnconfirmed(res *reservation) {
+	all.version++
+	res.version = all.version
+	k := res.siblings
+	if k.dropUnconfirmed(res); len(k.unconfirmed) == copyMost(k.key.key) {
+		k.unconfirmed = slices.Delete(k.unconfirmed, 0, 1)
+	}
+	k.unconfirmed = append(k.unconfirmed, res)
+}
+
+// dropUnconfirmed removes res from k.unconfirmed, if it is there.
+func (k *keyReservations) dropUnconfirmed(res *reservation) {
+	if at := slices.Index(k.unconfirmed, res); at >= 0 {
+		k.unconfirmed = slices.Delete(k.unconfirmed, at, at+1)
+	}
+}
+
+// confirm records that a replica of partition part has received r, in a Change with the given Version.
+func (rs *reservations) confirm(part int, r *Reserved, version uint64) {
+	all := rs.byShard[rs.table.shardIndex(part)]
+	if all == nil {
+		return
+	}
+	if res := all.byID[reservationKey{shardKey{rs.table.numberOf(part), r.Key}, r.ID}]; res != nil && res.version <= version {
+		res.siblings.dropUnconfirmed(res)
+	}
+}

@@ -1,0 +1,129 @@
+package bucket
+
+import "fmt"
+
+// The caller of each method below has locked the shard.
+
+// exportPartition appends the reservations of partition part to all, the oldest first.
+func (rs *reservations) exportPartition(now Instant, part int, all []Reserved) []Reserved {
+	i := rs.table.shardIndex(part)
+	if rs.byShard[i] == nil {
+		return all
+	}
+	rs.endOverdue(now, i)
+	for _, res := range rs.ofPartition(part) {
+		all = append(all, rs.export(now, i, res))
+	}
+	return all
+}
+
+// export returns res, in shard i, in the form that other stores import.
+func (rs *reservations) export(now Instant, i int, res *reservation) Reserved {
+	r := Reserved{
+		Key: res.siblings.key.key, ID: res.id, Limit: rs.plans.at(res.plan).Limit(), Cost: res.cost, Round: res.round, Left: res.expiry().Sub(now),
+		Charged: res.charged, Settled: res.state == settled, Undone: res.state == undone,
+	}
+	part := i<<rs.table.width | int(res.siblings.key.number)
+	if !res.siblings.returnable.has(res) {
+		return r
+	}
+	if rec := rs.table.find(part, r.Key); rec != nil {
+		r.Debt, r.Least = rs.extras.owed(now, i, rec), res.siblings.returnable.mostReturned(res)
+		plan := rs.plans.at(res.plan)
+		r.Charged = int64(plan.TokensUp(min(res.waived, plan.Units(res.cost))))
+	}
+	return r
+}
+
+// An arrival is a reservation that is being imported.
+type arrival struct {
+	*Reserved
+	isSameQuota bool // it is under a quota or a window, and the bucket here is a replica of its own
+}
+
+// importOne imports the valid reservation r into partition part, under the plan with that number.
+func (rs *reservations) importOne(now Instant, part int, plan planNumber, r *Reserved, isReplica bool) error {
+	i := rs.table.shardIndex(part)
+	rs.openShard(i)
+	res := &reservation{plan: plan, round: r.Round, cost: r.Cost, until: now + Instant(min(r.Left, MaxReserve))}
+	switch {
+	case r.Settled:
+		res.state, res.charged = settled, r.Charged
+	case r.Undone:
+		res.state = undone
+	case r.Left <= 0:
+		res.state, res.until = expired, res.until+Instant(SettleGrace)
+	}
+	came := arrival{r, isReplica && hasPeriod(rs.plans.at(plan))}
+	switch old := rs.find(now, part, r.Key, r.ID); {
+	case old == nil || old.round < res.round:
+	case old.round == res.round && old.state == expired && res.state == living: // the other store got a renewal in time
+		rs.remove(i, old)
+	default:
+		rs.merge(now, part, came, old, res)
+		return nil
+	}
+	return rs.importNew(now, part, came, res)
+}
+
+// merge merges res, which was made from r, into the existing reservation old of partition part. Both have
+// the same key and ID, and old.round is at least res.round. If Import has replaced the bucket by another copy, r limits
+// how many tokens the existing reservation can return.
+func (rs *reservations) merge(now Instant, part int, r arrival, old, res *reservation) {
+	i := rs.table.shardIndex(part)
+	switch {
+	case old.hasEnded() || res.round < old.round:
+		return
+	case res.hasEnded():
+		rs.end(res.until, i, old, res.state, res.charged)
+		return
+	case res.state == old.state:
+		rs.renew(i, old, res.until)
+	}
+	wasListed := old.siblings.returnable.has(old)
+	if wasListed && old.siblings.returnable.mostReturned(old) > 0 {
+		return
+	}
+	if rec := rs.table.find(part, r.Key); rec != nil && r.isSameQuota && rs.extras.owed(now, i, rec) != r.Debt {
+		return // r belongs to another state of the bucket, perhaps from before a reset or from the last period
+	}
+	hasMoved := old.plan != res.plan && !rs.plans.at(old.plan).HasSlots() && !rs.plans.at(res.plan).HasSlots()
+	if rs.extras.endReturnable(i, old); hasMoved {
+		rs.moveToPlan(old, res.plan)
+	}
+	if wasListed || hasMoved { // a key that has resumed a parked debt can return tokens again
+		rs.importReturnable(now, part, r, old)
+	}
+}
+
+// importNew adds res, which was made from r.
+func (rs *reservations) importNew(now Instant, part int, r arrival, res *reservation) error {
+	i := rs.table.shardIndex(part)
+	if !res.hasEnded() && !rs.counts.makeExtraRoom(r.Key, res.state) {
+		if res.state == expired {
+			return nil // its tokens stay spent
+		}
+		return fmt.Errorf("%w: no room for a reservation from another node, MaxReservations is %d", ErrFull, rs.counts.most)
+	}
+	rs.plans.retain(res.plan)
+	rs.put(i, reservationKey{shardKey{rs.table.numberOf(part), r.Key}, r.ID}, res)
+	if !res.hasEnded() && !rs.plans.at(res.plan).HasSlots() {
+		rs.importReturnable(now, part, r, res)
+	}
+	rs.queueChange(i, res)
+	return nil
+}
+
+// importReturnable records how much of res, which was made from r, can be returned. If the bucket owes more than
+// r.Debt, its debt does not include res, and nothing can be returned. The exception is a quota in a replica, whose debt may come
+// from a later message of the same holder.
+func (rs *reservations) importReturnable(now Instant, part int, r arrival, res *reservation) {
+	if res.state == expired && r.Least <= 0 {
+		return // at the end of the list, it would keep newer reservations from returning tokens
+	}
+	i, rec := rs.table.shardIndex(part), rs.table.find(part, r.Key)
+	if rec != nil && (rs.extras.owed(now, i, rec) <= r.Debt || r.Least > 0 && r.isSameQuota) {
+		res.waived = rs.plans.at(res.plan).Units(r.Charged)
+		rs.extras.makeReturnable(now, i, rec, res, max(r.Least, 0))
+	}
+}

@@ -1,0 +1,144 @@
+package bucket
+
+import (
+	"slices"
+	"sync/atomic"
+)
+
+// A changeTracker lists the records that Store.Changes has yet to return. It reads the table, and sets the marks of its records.
+type changeTracker struct {
+	table *table
+
+	tracks         atomic.Bool // whether changes are recorded for Changes
+	mayHaveChanges atomic.Bool // if it is false, no shard has listed a change, and an idle node need not lock them all
+	changedShards  shardSet    // the shards that may have listed a change; a bit is written under the lock of its shard
+	changed        []places    // the records of each shard that are marked as changed; guarded by the shard's mu
+}
+
+// places lists the log positions of a shard's records that are marked as changed, in the order in which they were
+// marked. Each record is in the list at most once. All other entries are dead records, so the list is never longer than
+// the log.
+type places []uint32
+
+// A shardSet has a bit for each shard. It is safe for concurrent use.
+type shardSet []atomic.Uint64
+
+func (b shardSet) has(i int) bool { return b[i/64].Load()&(1<<(i%64)) != 0 }
+
+func (b shardSet) remove(i int) { b[i/64].And(^(uint64(1) << (i % 64))) }
+
+func (b shardSet) add(i int) {
+	if !b.has(i) {
+		b[i/64].Or(1 << (i % 64))
+	}
+}
+
+func (ct *changeTracker) isOn() bool { return ct.tracks.Load() }
+
+func (ct *changeTracker) switchTo(on bool) (wasOn bool) { return ct.tracks.Swap(on) }
+
+// beginPass reports whether a shard may have changes. If so, the caller drains all announced shards, or calls interruptPass.
+func (ct *changeTracker) beginPass() bool { return ct.isOn() && ct.mayHaveChanges.Swap(false) }
+
+func (ct *changeTracker) interruptPass() { ct.mayHaveChanges.Store(true) }
+
+func (ct *changeTracker) isAnnounced(i int) bool { return ct.changedShards.has(i) }
+
+// announce makes the next call of Changes look at shard i. A caller that lists a change holds the lock of its
+// shard. So if a running call of Changes has passed that shard, it has cleared the flag before.
+func (ct *changeTracker) announce(i int) {
+	ct.changedShards.add(i)
+	if !ct.mayHaveChanges.Load() { // a write at each change would take the cache line from the other processors
+		ct.mayHaveChanges.Store(true)
+	}
+}
+
+// The caller of each method below has locked the shard.
+
+// covers reports whether the changes of partition part are recorded.
+func (ct *changeTracker) covers(part int) bool { return ct.isOn() && !ct.table.isFrozen(part) }
+
+// markChanged marks r, in partition part, as changed, and also sets marks. It does nothing if the partition is not
+// held here.
+func (ct *changeTracker) markChanged(part int, r *record, marks uint32) {
+	if !ct.covers(part) {
+		return
+	}
+	r.bits |= marks
+	if r.bits&changed == 0 {
+		ct.listChanged(ct.table.shardIndex(part), r)
+	}
+}
+
+// listChanged marks r, of shard i, as changed and lists it.
+func (ct *changeTracker) listChanged(i int, r *record) {
+	r.bits |= changed
+	ct.changed[i] = append(ct.changed[i], ct.table.shards[i].placeOf(r))
+	ct.announce(i)
+}
+
+// unlistRecord undoes listChanged. It does nothing if r is not listed.
+func (ct *changeTracker) unlistRecord(i int, r *record) {
+	if at := slices.Index(ct.changed[i], ct.table.shards[i].placeOf(r)); at >= 0 {
+		ct.changed[i] = slices.Delete(ct.changed[i], at, at+1)
+		r.clearMarks()
+	}
+}
+
+// relistChanged lists the records of shard i that are marked as changed, after they moved in the log.
+func (ct *changeTracker) relistChanged(i int) {
+	sh := &ct.table.shards[i]
+	if ct.changed[i] == nil {
+		return
+	}
+	listed := ct.changed[i][:0] // this has enough room, because no record was marked meanwhile
+	sh.each(func(r *record) {
+		if r.bits&changed != 0 {
+			listed = append(listed, sh.placeOf(r))
+		}
+	})
+	if ct.changed[i] = listed; len(listed) == 0 {
+		ct.changed[i] = nil
+	}
+}
+
+// unlistPartition clears the marks of partition part's records, and reports whether the list became shorter.
+func (ct *changeTracker) unlistPartition(part int) bool {
+	i := ct.table.shardIndex(part)
+	listed := len(ct.changed[i])
+	sh, number := ct.table.shardOf(part), ct.table.numberOf(part)
+	ct.changed[i] = slices.DeleteFunc(ct.changed[i], func(at uint32) bool {
+		r := sh.record(at)
+		if r.tag != 0 && numberIn(r.tag, ct.table.width) != number {
+			return false
+		}
+		r.clearMarks()
+		return true
+	})
+	return len(ct.changed[i]) < listed
+}
+
+// clearShard clears the marks of all records of shard i.
+func (ct *changeTracker) clearShard(i int) {
+	for _, at := range ct.changed[i] {
+		ct.table.shards[i].record(at).clearMarks()
+	}
+	ct.changed[i] = nil
+}
+
+// drain unlists the records of shard i, the oldest change first, until the function visit returns false. That function clears
+// the marks of its record.
+func (ct *changeTracker) drain(i int, visit func(r *record) bool) {
+	ct.changedShards.remove(i)
+	listed, seen := ct.changed[i], 0
+	for hasRoom := true; hasRoom && seen < len(listed); seen++ {
+		if r := ct.table.shards[i].record(listed[seen]); r.tag == 0 {
+			r.clearMarks()
+		} else {
+			hasRoom = visit(r)
+		}
+	}
+	if ct.changed[i] = slices.Delete(listed, 0, seen); len(ct.changed[i]) > 0 {
+		ct.announce(i)
+	}
+}
