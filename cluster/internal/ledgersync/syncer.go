@@ -22,7 +22,7 @@ import (
 type Syncer struct {
 	config Config
 	store  store
-	trust  trust
+	trust  trustTracker
 	load   func() error // reads the saved ledger, once
 	skew   atomic.Int64 // ns that wallTime adds to the clock; 0 except in tests
 
@@ -65,7 +65,7 @@ const (
 func New(c Config) *Syncer {
 	s := &Syncer{config: c, mayFetch: make(chan struct{})}
 	s.store.init(c.Dir, c.Log)
-	s.trust = trust{config: &s.config, store: &s.store, isRestored: c.Dir != nil && c.Dir.Info().Node != ""}
+	s.trust = trustTracker{config: &s.config, store: &s.store, isRestored: c.Dir != nil && c.Dir.Info().Node != ""}
 	s.load = sync.OnceValue(s.trust.load)
 	s.amending, s.wake = make(chan struct{}, 1), make(chan struct{}, 1)
 	s.due, s.pulled = map[ring.Member]bool{}, map[ring.Member]ledger.Span{}

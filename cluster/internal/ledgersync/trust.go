@@ -17,7 +17,7 @@ var (
 		"if none has a copy, repeat the revocations, delete ledger.damaged in a holder's --state directory and restart that node")
 )
 
-// A trust decides whether the node's ledger may lack revocations, and publishes that as ledger.Map.Distrust.
+// A trustTracker decides whether the node's ledger may lack revocations, and publishes that as ledger.Map.Distrust.
 //
 // A copy from an earlier run is untrusted, and so is that of a starting node which merges an untrusted one. A gateway trusts its
 // copy once it has merged a complete one. A holder must be part of a quorum, and have merged one of these:
@@ -27,16 +27,16 @@ var (
 //   - the copies of all voters, of which at least one is intact.
 //
 // Trust lasts until the run ends.
-type trust struct {
+type trustTracker struct {
 	config     *Config
 	store      *store
 	isRestored bool // an earlier run has used Config.Dir
 }
 
-func (t *trust) isTrusted() bool { return t.store.entries.Distrust() == nil }
+func (t *trustTracker) isTrusted() bool { return t.store.entries.Distrust() == nil }
 
 // load reads the saved ledger, and distrusts it.
-func (t *trust) load() error {
+func (t *trustTracker) load() error {
 	err := t.store.load()
 	if t.isRestored || t.store.hadFile || t.store.isDamaged.Load() {
 		t.distrust()
@@ -44,7 +44,7 @@ func (t *trust) load() error {
 	return err
 }
 
-func (t *trust) distrust() {
+func (t *trustTracker) distrust() {
 	if t.store.isDamaged.Load() {
 		t.store.entries.SetDistrust(errLedgerDamaged)
 	} else {
@@ -53,7 +53,7 @@ func (t *trust) distrust() {
 }
 
 // inherit is called before a node whose copy is not complete pulls from a member that has sent the given response to a probe.
-func (t *trust) inherit(answer *reconcile.Message) {
+func (t *trustTracker) inherit(answer *reconcile.Message) {
 	if answer.Has(reconcile.Damaged) && !t.store.hadFile {
 		t.store.isDamaged.Store(true)
 	}
@@ -63,7 +63,7 @@ func (t *trust) inherit(answer *reconcile.Message) {
 }
 
 // flagsFor returns the flags that describe this node's copy to a member. It fails if they matter, and the member's release is unknown.
-func (t *trust) flagsFor(id ring.Member) (reconcile.Flags, error) {
+func (t *trustTracker) flagsFor(id ring.Member) (reconcile.Flags, error) {
 	if t.isTrusted() {
 		return 0, nil
 	}
@@ -84,18 +84,18 @@ func (t *trust) flagsFor(id ring.Member) (reconcile.Flags, error) {
 	return flags, nil
 }
 
-func (t *trust) awaitsHolders() (awaits bool) {
+func (t *trustTracker) awaitsHolders() (awaits bool) {
 	t.config.Core.Inspect(func(c *core.Core) { awaits = len(c.Awaited()) > 0 })
 	return awaits
 }
 
 // needsOthers reports whether trust depends on nodes that may start only when this one is ready.
-func (t *trust) needsOthers(outcomes []outcome) bool {
+func (t *trustTracker) needsOthers(outcomes []outcome) bool {
 	return !t.isTrusted() && (t.store.isDamaged.Load() || t.awaitsHolders() || anyMerged(outcomes, reconcile.Awaiting))
 }
 
 // verify trusts the node's copy if the given exchanges allow that, and reports whether it is trusted.
-func (t *trust) verify(outcomes []outcome) bool {
+func (t *trustTracker) verify(outcomes []outcome) bool {
 	if t.isTrusted() {
 		return true
 	}
@@ -110,8 +110,8 @@ func (t *trust) verify(outcomes []outcome) bool {
 	return true
 }
 
-// areEnough applies the rules in the comment of trust.
-func (t *trust) areEnough(c *core.Core, outcomes []outcome) bool {
+// areEnough applies the rules in the comment of trustTracker.
+func (t *trustTracker) areEnough(c *core.Core, outcomes []outcome) bool {
 	switch hasComplete := anyMerged(outcomes, reconcile.Complete); {
 	case t.config.IsGateway():
 		return hasComplete
