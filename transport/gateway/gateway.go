@@ -25,11 +25,11 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/callers"
-	"github.com/noriahq/noria/transport/gateway/internal/fleetstate"
-	"github.com/noriahq/noria/transport/gateway/internal/objects"
+	"github.com/noriahq/noria/transport/gateway/internal/billing"
+	"github.com/noriahq/noria/transport/gateway/internal/body"
+	"github.com/noriahq/noria/transport/gateway/internal/plugin"
 	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
 	"github.com/noriahq/noria/transport/gateway/internal/settle"
-	"github.com/noriahq/noria/transport/gateway/internal/thresholds"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/metrics/figures"
 	"github.com/noriahq/noria/transport/socket"
@@ -140,25 +140,18 @@ type Gateway struct {
 	config  Config
 	prefix  string // prefix of the IDs of this process
 	lastID  atomic.Uint64
-	settler *settle.Settler
-	notes   *fleetstate.Notes
-	warn    *ratelog.Warner // for calls of the limiter that fail
-	objects *objects.Book
 	stalls  stalls
 	grants  grants
-	tokens  tokenTallies
-	bodies  *bodies
+	bodies  *body.Store
 	readers *readers
 	access  *accessLog // nil if there is none
 	rules   atomic.Pointer[rules]
 	free    sync.Pool // of *exchange
 
-	endedStreams atomic.Uint64 // streams that got no further slice
-	abandoned    atomic.Int64  // calls that finish without their clients
-	shutdown     *shutdown
-	cutOffs      *ratelog.Warner // for answers that have reached a maximum of the gateway
-	cancellables cancellables
-	thresholds   *thresholds.Watcher
+	services plugin.Services
+	plugins  []plugin.Plugin
+	billing  *billing.Plugin // one of plugins, for Cut and the counters
+	awaited  atomic.Int64    // requests that a graceful stop waits for
 }
 
 // New returns a gateway. It opens no connections. Run does the work in the background. Errors wrap ErrConfig.
@@ -176,11 +169,11 @@ func New(c Config) (_ *Gateway, err error) {
 		}
 	}
 	g := &Gateway{
-		config: c, prefix: rand.Text() + "-", shutdown: newShutdown(), cutOffs: ratelog.New(c.Logger),
-		bodies: newBodies(c), warn: ratelog.New(c.Logger), stalls: stalls{open: map[*pauses]struct{}{}, warn: ratelog.New(c.Logger), crowded: c.Crowded},
+		config: c, prefix: rand.Text() + "-", bodies: body.NewStore(c.BodyMemory, c.BodyFiles, c.BodyDir, c.Logger),
+		stalls: stalls{open: map[*pauses]struct{}{}, warn: ratelog.New(c.Logger), crowded: c.Crowded},
 	}
-	g.settler, g.notes = settle.New(c.Limiter, g.warn), fleetstate.NewNotes(c.Limiter, g.warn)
-	g.objects = &objects.Book{Limiter: c.Limiter, Now: time.Now, NextID: g.nextID, MaxCells: maxObjectCells}
+	warn := ratelog.New(c.Logger)
+	g.services = plugin.Services{Limiter: c.Limiter, Settler: settle.New(c.Limiter, warn), NextID: g.nextID, Logger: c.Logger, Warn: warn}
 	if g.readers, err = newReaders(); err != nil {
 		return nil, err
 	}
@@ -190,6 +183,7 @@ func New(c Config) (_ *Gateway, err error) {
 	if err := g.watchThresholds(); err != nil {
 		return nil, err
 	}
+	g.addPlugins()
 	return g, c.Rules.Attach(g.prepareRules)
 }
 
@@ -216,12 +210,14 @@ func (g *Gateway) Policy() *policy.Policy { return g.rules.Load().Policy }
 // reloads credentials and prices that change, renews reservations, sends queued settlements, and ends answers that make no progress.
 // Without Run none of this happens, and settlements are dropped once their queue is full.
 func (g *Gateway) Run(ctx context.Context) error {
-	g.bodies.removeLeftFiles()
+	g.bodies.RemoveLeftFiles()
 	var children sync.WaitGroup
-	children.Go(func() { g.settler.Run(ctx) })
+	children.Go(func() { g.services.Settler.Run(ctx) })
 	children.Go(func() { g.stalls.run(ctx) })
-	children.Go(func() { g.thresholds.Run(ctx) })
-	children.Go(func() { g.watchCancellations(ctx) })
+	children.Go(func() { g.services.Thresholds.Run(ctx) })
+	for _, p := range g.plugins {
+		children.Go(func() { p.Run(ctx) })
+	}
 	if g.access != nil {
 		children.Go(func() { g.access.run(ctx) })
 	}
@@ -236,17 +232,17 @@ func (g *Gateway) Run(ctx context.Context) error {
 // seconds on thresholds and webhooks.
 func (g *Gateway) Drain(ctx context.Context) (left int) {
 	defer g.flushThresholds(ctx)
-	return g.settler.Drain(ctx)
+	return g.services.Settler.Drain(ctx)
 }
 
 // Stats returns the gateway's counters.
 func (g *Gateway) Stats() Stats {
-	s := g.settler.Stats()
-	s.BodyMemory, s.BodyFiles, s.NoRoom = g.bodies.memory.used.Load(), g.bodies.files.used.Load(), g.bodies.refused.Load()
+	s := g.services.Settler.Stats()
+	s.BodyMemory, s.BodyFiles, s.NoRoom = g.bodies.Stats()
 	if g.access != nil {
 		s.Unlogged = g.access.dropped.Load()
 	}
-	s.Stalled, s.EndedStreams = g.stalls.cut.Load(), g.endedStreams.Load()
+	s.Stalled, s.EndedStreams = g.stalls.cut.Load(), g.billing.EndedStreams.Load()
 	return s
 }
 
@@ -261,7 +257,9 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w = seen
 	}
 	rules := g.rules.Load()
-	w = offerMetadata(rules, w, r)
+	for _, wrap := range rules.mounts.Writers {
+		w = wrap(w, r)
+	}
 	route, isUsage := routeOf(rules.Policy, r), r.URL.Path == usagePath && g.config.Callers != nil
 	if isUsage {
 		route = usageRoute(rules.Policy)
@@ -269,9 +267,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if f := unserved(w.Header(), route, r); f != nil {
 		f.Write(w, r)
 		if seen != nil {
-			line := seen.newLine(r)
-			line.Reason = f.Kind()
-			g.access.queueLine(line)
+			g.access.queueLine(seen.complete(&plugin.LogLine{Reason: f.Kind()}, r))
 		}
 		return
 	}
@@ -279,29 +275,27 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		removeReadable(w.Header())
 	}
 	x := g.newExchange(rules, rules.sites[route])
-	if isModelCall(x.site, r) {
-		g.shutdown.calls.Add(1)
-		defer g.shutdown.calls.Add(-1)
+	x.call = rules.mounts.Routes[route](&x.shared, r)
+	if x.shared.Forwarding.DelaysStop {
+		g.awaited.Add(1)
+		defer g.awaited.Add(-1)
 	}
 	x.writer = w
 	ctx := r.Context()
 	defer func() {
-		x.conclude(ctx)
+		x.call.Conclude(ctx)
 		if seen != nil {
 			x.logAccess(seen, r)
 		}
-		body := x.body
-		if x.finish(ctx); body != nil {
-			body.drainBody()
+		upload := x.upload
+		if x.finish(ctx); upload != nil {
+			upload.Drain()
 		}
 	}()
 	if isUsage {
 		x.serveUsage(w, r)
 	} else if admitted := x.admit(w, r); admitted != nil {
 		rules.Callers.ConcealQuery(admitted)
-		if x.call.IsMetered() && r.Method == http.MethodPost {
-			admitted = x.loosen(admitted)
-		}
 		x.site.proxy.ServeHTTP(w, admitted)
 	}
 }

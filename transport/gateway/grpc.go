@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/noriahq/noria/transport/internal/describe"
+	"github.com/noriahq/noria/transport/internal/problem"
 )
 
 // grpcType is the beginning of the Content-Type of gRPC and gRPC-Web calls.
@@ -24,7 +25,7 @@ func isGRPC(r *http.Request) bool {
 
 // writeGRPC answers r with the gRPC status for f and no body. Grpc-Retry-Pushback-Ms tells clients with a retry policy
 // when to retry, or not to retry if the wait is long.
-func writeGRPC(w http.ResponseWriter, r *http.Request, f refusal) {
+func writeGRPC(w http.ResponseWriter, r *http.Request, f *problem.Problem) {
 	h := w.Header()
 	h.Set("Content-Type", r.Header.Get("Content-Type"))
 	h.Set("Grpc-Status", strconv.Itoa(int(grpcCode(f.Status))))

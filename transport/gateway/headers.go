@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/noriahq/noria/transport/gateway/llm"
 )
 
 // addHeaders adds the state of the gateway's limits to the upstream's answer. It keeps the headers about the upstream's
@@ -14,7 +12,7 @@ import (
 //
 //   - RateLimit and RateLimit-Policy are lists. The gateway's items follow on lines after the upstream's.
 //   - X-RateLimit-Limit, -Remaining and -Reset keep the upstream's values if it sends one of them.
-//   - For the requests and tokens of a language model, the headers show the limit with less left.
+//   - The route's plug-in merges the headers of its protocol.
 //
 // It adds no limits to a 429 of the upstream, because they do not help the client.
 func (x *exchange) addHeaders(res *http.Response) {
@@ -24,28 +22,25 @@ func (x *exchange) addHeaders(res *http.Response) {
 		x.answerBegan = time.Now()
 	}
 	if res.StatusCode == http.StatusTooManyRequests {
-		x.verdict().WriteShadowed(h)
+		x.shared.Verdict().WriteShadowed(h)
 		return
 	}
 	theirs := limitFields(h)
 	if theirs == nil {
-		x.writeHeaders(h)
+		x.call.WriteHeaders(h, nil)
 		return
 	}
 	lists := [...]string{"Ratelimit", "Ratelimit-Policy"}
 	for _, name := range lists {
 		delete(h, name)
 	}
-	x.writeHeaders(h)
+	x.call.WriteHeaders(h, theirs)
 	for _, name := range lists {
 		if all := slices.Concat(theirs[name], h[name]); len(all) > 0 {
 			h[name] = all
 		}
 	}
 	keepSingle(h, theirs)
-	if _, speaks := x.site.speaksLLM(); speaks {
-		llm.KeepTighter(h, theirs)
-	}
 }
 
 // limitFields returns the headers in h that are about limits, or nil.

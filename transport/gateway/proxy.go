@@ -1,35 +1,31 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"io"
 	"log"
+	"math"
 	"net"
 	"net/http"
 	"net/http/httputil"
 	"os"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/transport/gateway/internal/body"
 	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
-	"github.com/noriahq/noria/transport/gateway/llm"
-	"github.com/noriahq/noria/transport/internal/describe"
 	"github.com/noriahq/noria/transport/internal/problem"
 )
 
 // newProxy returns the proxy that forwards the admitted requests of s.
 func newProxy(c Config, s *site) *httputil.ReverseProxy {
 	warn := ratelog.New(c.Logger)
-	_, speaks := s.speaksLLM()
 	var transport http.RoundTripper = s
 	if c.Wrap != nil {
 		transport = c.Wrap(transport)
-	}
-	if s.route.Kind == policy.MCP {
-		transport = mcpTransport{transport}
 	}
 	return &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
@@ -39,7 +35,7 @@ func newProxy(c Config, s *site) *httputil.ReverseProxy {
 			keepHTTP(r.Out.Header)
 			r.Out.Header.Del("Expect") // the gateway sends the body at once; waiting for a 100 would delay requests to upstreams that never send it
 			x.rules.Callers.Conceal(r.In, r.Out.Header)
-			if speaks && s.hasOwnKey() { // a provider must not get the caller's credential for the gateway
+			if x.shared.Forwarding.DropsKeys {
 				for _, name := range policy.KeyHeaders() {
 					r.Out.Header.Del(name)
 				}
@@ -50,103 +46,92 @@ func newProxy(c Config, s *site) *httputil.ReverseProxy {
 			if s.key != nil && !isPreflight(r.In) { // anybody may send a preflight, and no limit applies to it
 				s.key.setIn(r.Out.Header, s.route.UpstreamKey.Header)
 			}
-			if speaks {
-				r.Out.Header.Set("Accept-Encoding", "identity") // tokens in a compressed answer cannot be counted
+			if x.shared.Forwarding.Uncompressed {
+				r.Out.Header.Set("Accept-Encoding", "identity")
 			}
 		},
-		Transport:     transport,
-		FlushInterval: time.Millisecond, // most answers go out in one write; event streams and answers without a length are never delayed
-		BufferPool:    &buffers{},
-		ErrorLog:      log.New(warn, "", 0),
-		ModifyResponse: func(res *http.Response) error {
-			x := exchangeOf(res.Request)
-			x.onAnswer(res)
-			return x.slices.headerError()
-		},
+		Transport:      callTransport{transport},
+		FlushInterval:  time.Millisecond, // most answers go out in one write; event streams and answers without a length are never delayed
+		BufferPool:     &buffers{},
+		ErrorLog:       log.New(warn, "", 0),
+		ModifyResponse: func(res *http.Response) error { return exchangeOf(res.Request).onAnswer(res) },
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
 			exchangeOf(r).onFailure(warn, w, r, err)
 		},
 	}
 }
 
-// hasOwnKey reports whether the policy sets a credential for the upstreams of s.
-func (s *site) hasOwnKey() bool {
-	return s.key != nil || slices.ContainsFunc(policy.KeyHeaders(), func(name string) bool { return s.route.Headers[name] != "" })
+// A callTransport sends each request through its plugin.Call.
+type callTransport struct{ next http.RoundTripper }
+
+// RoundTrip implements http.RoundTripper.
+func (t callTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	return exchangeOf(r).call.RoundTrip(t.next, r)
+}
+
+// RoundTrip implements http.RoundTripper. It sends r to the pool of s.
+func (s *site) RoundTrip(r *http.Request) (*http.Response, error) {
+	x := exchangeOf(r)
+	o := x.shared.Forwarding.Retry
+	if o.Buffer = x.bufferBody; o.HasLeft == nil {
+		o.HasLeft = func() bool { return false } // the context of r shows it
+	}
+	return s.pool.Send(r, &x.shared.Upstream, &o)
+}
+
+// bufferBody implements upstream.Options.Buffer.
+func (x *exchange) bufferBody(r *http.Request) (func() (io.ReadCloser, error), error) {
+	x.shared.Body.Free() // left over from an earlier attempt, if the transport of Config.Wrap retries
+	whole := x.gateway.bodies.NewBuffer(&x.shared.Admission.Attributes)
+	if x.shared.Body = whole; !whole.Resize(r.ContentLength + 1) { // one more byte to read the end
+		return nil, nil
+	}
+	_, err := whole.Fill(r.Body, r.ContentLength, math.MaxInt64)
+	return func() (io.ReadCloser, error) { return whole.Open(false) }, err
 }
 
 // onAnswer records the upstream's answer, and changes its headers and body for the client.
-func (x *exchange) onAnswer(res *http.Response) {
-	x.payload.release()
-	x.outcome.answered = res.StatusCode < 400
+func (x *exchange) onAnswer(res *http.Response) error {
+	x.shared.Body.Release()
 	if origin := res.Request.Header.Get("Origin"); origin != "" {
 		x.gateway.grants.learn(x.site.route.Name, origin, res.Header)
 	}
-	if to := res.Header.Get("Location"); to != "" && x.upstream.Server() != nil {
-		res.Header.Set("Location", x.site.outerLocation(res.Request, x.upstream.Server().URL, to))
+	if to := res.Header.Get("Location"); to != "" && x.shared.Upstream.Server() != nil {
+		res.Header.Set("Location", x.site.outerLocation(res.Request, x.shared.Upstream.Server().URL, to))
 	}
-	x.labelSession(res.Header)
-	x.labelMaximum(res.Header)
 	x.addHeaders(res) // must come last, because it depends on the upstream's headers
 	if res.StatusCode == http.StatusSwitchingProtocols {
 		x.onUpgrade(res)
-		return // the body is a connection
+		return nil // the body is a connection
 	}
-	if x.body != nil {
-		x.body.allowDuplex()
+	if x.upload != nil {
+		x.upload.AllowDuplex()
 	}
-	x.outcome.metered, x.outcome.result = false, llm.Result{}
-	d := &download{exchange: x, asked: res.Request.Context()}
-	if hasAnswer(res) && (x.link != nil || x.call.IsMetered() && x.site.countsTokens) {
-		d.meter = x.call.NewMeter(res.Header, res.Body, func(r llm.Result) { x.outcome.result, x.outcome.metered = r, x.link != nil })
-		res.Body, d.watches = x.gateway.shutdown.guard(x, x.slices.begin(res, d.meter)), x.link == nil
-		if x.call.Stream {
-			// The gateway may remove an event that it asked for itself, so the length may change.
-			res.Header.Del("Content-Length")
-			res.ContentLength = -1
-		}
-	} else if res.StatusCode >= http.StatusBadRequest && x.link != nil {
-		d.meter = x.call.Refused().NewMeter(res.Header, res.Body, func(r llm.Result) { x.outcome.result, x.outcome.metered = r, len(r.Parts) > 0 })
-		res.Body = d.meter
+	err, f := x.call.Observe(res), &x.shared.Forwarding
+	d := &download{ReadCloser: res.Body, call: x.call, shared: &x.shared, asked: f.Client}
+	if d.asked == nil {
+		d.asked = res.Request.Context()
 	}
-	if x.link != nil {
-		d.asked = x.link.client
-		x.link.meter.Store(d.meter)
-	}
-	d.ReadCloser = res.Body
-	x.waitFor(&d.pauses, res.Request, res.Body, x.maxPause(res.Request))
+	x.waitFor(&d.pauses, res.Request, res.Body, cmp.Or(f.MaxPause, x.site.route.IdleTimeout))
 	d.watchEnd(res)
 	res.Body = d
-}
-
-// hasAnswer reports whether res may contain output of a model. Redirects and the like are free.
-func hasAnswer(res *http.Response) bool {
-	return res.StatusCode/100 == 2 && res.StatusCode != http.StatusNoContent
+	return err
 }
 
 // onFailure answers a request to which the upstream sent no answer because of err.
 func (x *exchange) onFailure(warn *ratelog.Warner, w http.ResponseWriter, r *http.Request, err error) {
-	if errors.Is(err, errRestRefused) {
-		x.slices.refuseRest(w, r)
-		return
-	}
-	broken := (*uploadError)(nil)
-	if x.body != nil && x.body.missedDeadline(time.Now()) { // in this case the server has canceled r
-		broken = &uploadError{os.ErrDeadlineExceeded}
+	broken := (*body.ReadError)(nil)
+	if x.upload != nil && x.upload.MissedDeadline(time.Now()) { // in this case the server has canceled r
+		broken = &body.ReadError{Err: os.ErrDeadlineExceeded}
 	}
 	if broken != nil || errors.As(err, &broken) {
-		x.refuse(w, r, badBody(broken))
+		x.refuseBody(w, r, broken)
 		return
 	}
-	if errors.Is(r.Context().Err(), context.Canceled) || x.link.hasLeft() && x.link.finishWait == 0 {
-		if x.upstream.Server() != nil && x.call.Endpoint != llm.Other { // the upstream may be working on it
-			c := x.reservedUsage()
-			c[usage.Output] = min(c[usage.Output], x.call.Unanswered().Output)
-			x.outcome.result, x.outcome.metered = llm.Result{Parts: []llm.Part{{Counts: c}}, Basis: llm.Interrupted}, true
-		}
-		if x.link != nil && !x.link.hasLeft() && x.gateway.shutdown.isCut.Load() {
-			x.refuse(w, r, shuttingDown())
-			return
-		}
+	if x.call.OnFailure(w, r, err) {
+		return
+	}
+	if errors.Is(r.Context().Err(), context.Canceled) {
 		w.WriteHeader(problem.ClientGone)
 		return
 	}
@@ -156,27 +141,12 @@ func (x *exchange) onFailure(warn *ratelog.Warner, w http.ResponseWriter, r *htt
 		f = slowUpstream()
 	}
 	at := []any{"route", x.site.route.Name}
-	if x.upstream.Server() != nil {
-		at = append(at, "upstream", x.upstream.Server().URL.Host)
+	if x.shared.Upstream.Server() != nil {
+		at = append(at, "upstream", x.shared.Upstream.Server().URL.Host)
 	}
 	warn.Log("upstream does not answer", err.Error(), at...)
-	x.writeHeaders(w.Header())
-	x.refuse(w, r, f)
-}
-
-// writeHeaders adds the headers about the limits of the request to h.
-func (x *exchange) writeHeaders(h http.Header) {
-	v := x.verdict()
-	if x.site.countsMoney {
-		describe.WriteHeaders(h, inMicros(v.Applied))
-		v.WriteShadowed(h)
-		defer writeBudget(h, v.Applied) // llm.WriteHeaders deletes such headers
-	} else {
-		v.WriteHeaders(h)
-	}
-	if style, speaks := x.site.speaksLLM(); speaks {
-		llm.WriteHeaders(h, style, time.Now(), x.llmBudgets())
-	}
+	x.call.WriteHeaders(w.Header(), nil)
+	x.Refuse(w, r, f)
 }
 
 // buffers is a pool of buffers for copying answers.

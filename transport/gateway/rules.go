@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http/httputil"
-	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -13,8 +12,8 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/transport/gateway/internal/plugin"
 	"github.com/noriahq/noria/transport/gateway/internal/upstream"
-	"github.com/noriahq/noria/transport/gateway/llm"
 )
 
 // rules are a policy together with its runtime state.
@@ -23,10 +22,8 @@ type rules struct {
 	logger *slog.Logger
 	sites  map[*policy.Route]*site
 
-	countsTokens bool // a route has a limit of tokens or of money
-
 	keyFiles map[string]*upstreamKey // keys for upstreams, by the paths of their files
-	prices   priceFile
+	mounts   plugin.Mounts
 }
 
 // A site is a route together with its runtime state.
@@ -36,14 +33,6 @@ type site struct {
 	transport *connections
 	key       *upstreamKey // nil for none
 	proxy     *httputil.ReverseProxy
-	options   llm.Options
-
-	countsTokens bool // a limit of the route counts tokens or their price
-	countsMoney  bool // a limit of the route counts their price
-
-	refusesOptions atomic.Bool // an upstream refused a call with stream_options, and accepted it without them
-
-	wantsNewerMaximum atomic.Bool // an upstream refused max_tokens, and accepted llm.NewerMaximum
 
 	longest atomic.Int64 // approximate maximum time for which recent requests have held reservations, in nanoseconds
 }
@@ -64,7 +53,9 @@ func (g *Gateway) prepareRules(v *admit.Version) (use func(), err error) {
 		return nil, fmt.Errorf("%w: the policy has no routes, so there is nothing to forward", ErrConfig)
 	}
 	r := &rules{Version: v, logger: g.config.Logger, sites: make(map[*policy.Route]*site, len(p.Routes)), keyFiles: map[string]*upstreamKey{}}
+	r.mounts.Routes = map[*policy.Route]plugin.Begin{}
 	for _, route := range p.Routes {
+		r.mounts.Routes[route] = plugin.BeginPlain
 		if len(route.Upstreams) == 0 {
 			return nil, fmt.Errorf("%w: route %s has no upstreams", ErrConfig, route.Name)
 		}
@@ -74,13 +65,14 @@ func (g *Gateway) prepareRules(v *admit.Version) (use func(), err error) {
 		if r.sites[route], err = newSite(g.config, route); err != nil {
 			return nil, err
 		}
-		r.countsTokens = r.countsTokens || r.sites[route].countsTokens
 		if r.sites[route].key, err = r.openKey(route.UpstreamKey); err != nil {
 			return nil, fmt.Errorf("%w: route %s: upstream_key: %w", ErrConfig, route.Name, err)
 		}
 	}
-	if err := r.prices.open(p); err != nil {
-		return nil, fmt.Errorf("%w: prices: %w", ErrConfig, err)
+	for _, one := range g.plugins {
+		if err := one.Mount(v, &r.mounts); err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrConfig, err)
+		}
 	}
 	return func() {
 		if old := g.rules.Swap(r); old != nil {
@@ -92,9 +84,6 @@ func (g *Gateway) prepareRules(v *admit.Version) (use func(), err error) {
 // newSite returns the site for route.
 func newSite(c Config, route *policy.Route) (_ *site, err error) {
 	s := &site{route: route}
-	s.countsMoney = slices.ContainsFunc(route.Limits, func(l *policy.Limit) bool { return l.Unit == policy.USD })
-	s.countsTokens = s.countsMoney || slices.ContainsFunc(route.Limits, func(l *policy.Limit) bool { return l.Unit == policy.LLMTokens })
-	s.options = llmOptions(route, s.countsTokens)
 	if s.transport, err = newConnections(c, route); err != nil {
 		return nil, err
 	}
@@ -103,37 +92,12 @@ func newSite(c Config, route *policy.Route) (_ *site, err error) {
 	return s, nil
 }
 
-// llmOptions returns the options for reading calls on route. The flag counted is set if a limit counts their tokens.
-func llmOptions(route *policy.Route, counted bool) llm.Options {
-	o := llm.Options{
-		MaxOutput: route.LLM.DefaultMaxTokens, CharsPerToken: route.LLM.CharsPerToken, Tokenizer: tokenizerOf(route.LLM.Tokenizer),
-		MaxBody: route.MaxBody, KeepStreamOptions: !counted || !route.LLM.IncludeUsage,
-		Strict: counted && (route.LLM.Reserve == "strict" || route.LLM.Reserve == "slices"),
-	}
-	switch route.LLM.UnknownPaths {
-	case "deny":
-		o.UnknownPaths = llm.DenyUnknown
-	case "allow":
-		o.UnknownPaths = llm.AllowUnknown
-	}
-	return o
-}
-
-// tokenizerOf returns the tokenizer that a policy calls by the given name.
-func tokenizerOf(name string) llm.Tokenizer {
-	switch name {
-	case "o200k":
-		return llm.O200k
-	case "cl100k":
-		return llm.CL100k
-	}
-	return llm.Chars
-}
-
 // run does the background work for r until ctx ends.
 func (r *rules) run(ctx context.Context) {
 	var children sync.WaitGroup
-	children.Go(func() { r.prices.run(ctx, r.logger) })
+	for _, task := range r.mounts.Tasks {
+		children.Go(func() { task(ctx) })
+	}
 	for path, k := range r.keyFiles {
 		children.Go(func() { k.run(ctx, path, r.logger) })
 	}
@@ -153,18 +117,6 @@ func (r *rules) closeIdle() {
 	for _, s := range r.sites {
 		s.transport.CloseIdleConnections()
 	}
-}
-
-// speaksLLM reports whether the route of s is for language models, and returns its style.
-func (s *site) speaksLLM() (style llm.Style, yes bool) {
-	switch s.route.Kind {
-	case policy.OpenAI:
-		return llm.OpenAI, true
-	case policy.Anthropic:
-		return llm.Anthropic, true
-	case policy.HTTP, policy.MCP:
-	}
-	return 0, false
 }
 
 // formatID returns n as text.

@@ -2,68 +2,19 @@ package gateway
 
 import (
 	"context"
-	"errors"
 	"io"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/noriahq/noria/transport/gateway/internal/lastevent"
 	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
-	"github.com/noriahq/noria/transport/gateway/llm"
 )
-
-// A download is the body of an answer on its way to the client. It counts the bytes, and releases the reservations of
-// its exchange before it returns the last ones.
-type download struct {
-	io.ReadCloser
-	pauses   pauses
-	exchange *exchange
-	asked    context.Context //nolint:containedctx // context of the request; ends when the client disconnects
-	meter    *llm.Meter      // the ReadCloser, if it is one
-
-	watches bool              // the request starts no work, so usage is charged as it passes
-	holds   bool              // the exchange has reservations that were not released
-	length  int64             // Content-Length, or -1
-	finder  *lastevent.Finder // nil if the answer has no last message
-}
-
-// Read implements io.Reader.
-func (d *download) Read(p []byte) (int, error) {
-	n, err := d.pauses.readPiece(d.ReadCloser, p)
-	d.chargeSightings()
-	d.pauses.bytes += int64(n)
-	if d.holds && (errors.Is(err, io.EOF) || d.isEnd(p[:n])) {
-		d.release()
-	}
-	if err != nil && !errors.Is(err, io.EOF) && d.asked.Err() == nil {
-		d.exchange.outcome.broken = true
-	}
-	return n, err
-}
-
-// Close implements io.Closer. If the client has left, it first reads on for the usage.
-func (d *download) Close() error {
-	if l := d.exchange.link; l != nil && d.meter != nil {
-		l.readOn()
-	}
-	defer d.chargeSightings()
-	return d.ReadCloser.Close()
-}
-
-// chargeSightings charges the usage of objects that has passed, if the request starts no work.
-func (d *download) chargeSightings() {
-	if d.watches {
-		d.exchange.chargeSightings(d.asked, &llm.Result{Sightings: d.meter.TakeSightings()})
-	}
-}
 
 // pauses tracks how long an answer has been waiting for the upstream or the client. The gateway reads each piece from the
 // upstream and then writes it to the client, so it waits for only one of them at a time.
 type pauses struct {
 	waits    atomic.Int64 // number of waits so far; odd while waiting for the upstream, even while waiting for the client
 	maxPiece int          // maximum size of a piece in bytes; 0 for no maximum
-	bytes    int64        // length of the answer's body so far; used by the goroutine that reads
 
 	// Used by stalls.checkAll only.
 	seen  int64     // value of the counter waits at the last check

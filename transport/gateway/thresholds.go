@@ -16,7 +16,7 @@ import (
 // flushWait is the longest time that a graceful stop spends on thresholds and webhooks.
 const flushWait = 2 * time.Second
 
-// watchThresholds creates g.thresholds, and makes it follow the policy in force.
+// watchThresholds creates g.services.Thresholds, and makes it follow the policy in force.
 func (g *Gateway) watchThresholds() error {
 	c := &g.config
 	node := c.Node
@@ -25,7 +25,7 @@ func (g *Gateway) watchThresholds() error {
 	} else if node == nil {
 		node, _ = c.Limiter.(*cluster.Node)
 	}
-	g.thresholds = thresholds.New(node, webhook.New(c.Dial, c.Logger), c.Logger)
+	g.services.Thresholds = thresholds.New(node, webhook.New(c.Dial, c.Logger), c.Logger)
 	return c.Rules.Attach(func(v *admit.Version) (use func(), _ error) {
 		for _, l := range v.Policy.Limits {
 			if len(l.Thresholds) > 0 && node == nil {
@@ -37,20 +37,20 @@ func (g *Gateway) watchThresholds() error {
 				return nil, fmt.Errorf("%w: webhook.secret: %w", ErrConfig, err)
 			}
 		}
-		return func() { g.thresholds.Use(v) }, nil
+		return func() { g.services.Thresholds.Use(v) }, nil
 	})
 }
 
 // markThresholds has the thresholds of x's limits checked in the background. x has ended.
 func (x *exchange) markThresholds() {
-	v := x.verdict()
+	v := x.shared.Verdict()
 	for i := range v.Limits {
 		l := &v.Limits[i]
 		isRefused := l.Shadow && slices.Contains(v.Shadowed, l.Name)
 		if i < len(v.Applied) { // a degraded decision does not describe the budget
 			isRefused = !v.Applied[i].Decision.Allowed && !v.Applied[i].Decision.Degraded
 		}
-		x.gateway.thresholds.Mark(&l.Request, x.caller(), isRefused)
+		x.gateway.services.Thresholds.Mark(&l.Request, x.shared.Caller(), isRefused)
 	}
 }
 
@@ -62,8 +62,8 @@ func (g *Gateway) flushThresholds(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	g.thresholds.Flush(ctx)
+	g.services.Thresholds.Flush(ctx)
 }
 
 // Thresholds returns the counts of the thresholds that this gateway has reported, and of its webhooks.
-func (g *Gateway) Thresholds() figures.Thresholds { return g.thresholds.Stats() }
+func (g *Gateway) Thresholds() figures.Thresholds { return g.services.Thresholds.Stats() }

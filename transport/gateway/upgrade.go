@@ -7,32 +7,7 @@ import (
 	"net/http"
 	"strings"
 	"sync/atomic"
-
-	"golang.org/x/net/http/httpguts"
 )
-
-// refuseUncounted refuses r if it asks for a WebSocket and a limit counts its tokens. It reports whether it refused r.
-// The tokens in a WebSocket cannot be counted, so they would be free. After a 426 answer, clients such as Codex send the same
-// calls by POST.
-func (x *exchange) refuseUncounted(w http.ResponseWriter, r *http.Request) bool {
-	if !asksForWebSocket(r) {
-		return false
-	}
-	for _, l := range x.verdict().Limits {
-		if l.Unit.IsUsage() && !l.Shadow {
-			w.Header().Set("Connection", "Upgrade")
-			w.Header().Set("Upgrade", "HTTP/1.1") // a 426 has to name a protocol that is supported
-			x.refuse(w, r, noWebSocket(r.URL.Path))
-			return true
-		}
-	}
-	return false
-}
-
-// asksForWebSocket reports whether r is the handshake of a WebSocket.
-func asksForWebSocket(r *http.Request) bool {
-	return httpguts.HeaderValuesContainsToken(r.Header["Connection"], "Upgrade") && httpguts.HeaderValuesContainsToken(r.Header["Upgrade"], "websocket")
-}
 
 // A tunnel is an upgraded connection to an upstream, such as a WebSocket. It counts bytes for limits.
 type tunnel struct {
@@ -82,7 +57,7 @@ func (t *tunnel) CloseWrite() error {
 func (x *exchange) onUpgrade(res *http.Response) {
 	if c, ok := res.Body.(io.ReadWriteCloser); ok {
 		x.tunnel = &tunnel{ReadWriteCloser: c, whole: strings.EqualFold(res.Header.Get("Upgrade"), "websocket")}
-		x.tunnel.release = x.slotReleaser(res.Request.Context())
+		x.tunnel.release = x.shared.Reservations.SlotReleaser(res.Request.Context())
 		x.waitFor(&x.tunnel.pauses, res.Request, c, 0)
 		res.Body = x.tunnel
 	}

@@ -46,7 +46,7 @@ func (x *exchange) serveUsage(w http.ResponseWriter, r *http.Request) {
 		w = exposingWriter{w}
 	}
 	if refusal := x.writeUsage(w, r); refusal != nil {
-		x.reason = refusal.Kind()
+		x.shared.Log.Reason = refusal.Kind()
 		refusal.Write(w, r)
 	}
 }
@@ -64,7 +64,7 @@ func (x *exchange) writeUsage(w http.ResponseWriter, r *http.Request) *problem.P
 	if refusal := x.gateway.readers.admit(time.Now(), c); refusal != nil {
 		return refusal
 	}
-	usage, err := x.gateway.config.Callers.OwnUsage(r.Context(), c, x.request.Attributes.ClientIP)
+	usage, err := x.gateway.config.Callers.OwnUsage(r.Context(), c, x.shared.Admission.Attributes.ClientIP)
 	if err != nil {
 		refusal := problem.Of(err)
 		refusal.Detail = "Usage data is temporarily unavailable. Retry shortly"
@@ -81,9 +81,9 @@ func (x *exchange) writeUsage(w http.ResponseWriter, r *http.Request) *problem.P
 // pass where a route refuses it. Hence all requests from an address that has sent wrong credentials are charged to the limits by
 // address, and get the same answer if one of these is used up.
 func (x *exchange) identifyReader(w http.ResponseWriter, r *http.Request) (*policy.Caller, *problem.Problem) {
-	q, v, readers := &x.request, x.verdict(), x.gateway.readers
+	q, v, readers := &x.shared.Admission, x.shared.Verdict(), x.gateway.readers
 	wrong := q.Identify(x.rules.Version, x.site.route, x.rules.AttributesOf(x.site.route, r), r)
-	c, from, now := x.caller(), q.Attributes.ClientIP, time.Now()
+	c, from, now := x.shared.Caller(), q.Attributes.ClientIP, time.Now()
 	unknown := wrong
 	switch {
 	case errors.Is(wrong, cluster.ErrNotReady), errors.Is(wrong, apikey.ErrUntrusted): // the credentials may be right
@@ -107,7 +107,7 @@ func (x *exchange) identifyReader(w http.ResponseWriter, r *http.Request) (*poli
 			readers.suspect(from, now.Add(min(v.Applied[i].Decision.ResetAfter, maxSuspicion)))
 		}
 	}
-	x.deniedBy, x.needed, x.left = refusal.DeniedBy, refusal.Needed, refusal.Left
+	x.shared.Log.DeniedBy, x.shared.Log.Needed, x.shared.Log.Remains = refusal.DeniedBy, refusal.Needed, refusal.Left
 	v.WriteHeaders(w.Header())
 	return nil, refusal
 }

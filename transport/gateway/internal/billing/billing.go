@@ -1,0 +1,121 @@
+// Package billing is the gateway's plug-in for routes of language models. It reserves the estimated tokens and money of a call,
+// meters the response, and settles the actual usage. It owns the prices, the usage counters, and the book of objects that outlive
+// their calls.
+//
+// Its only lock guards the counters, and nothing is called under it.
+package billing
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/transport/gateway/internal/objects"
+	"github.com/noriahq/noria/transport/gateway/internal/plugin"
+	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
+	"github.com/noriahq/noria/transport/gateway/llm"
+)
+
+// A Plugin serves the LLM routes of one gateway.
+type Plugin struct {
+	Tallies      Tallies
+	EndedStreams atomic.Uint64 // streams that got no further slice
+
+	services  *plugin.Services
+	objects   *objects.Book
+	abandoned atomic.Int64 // calls that finish without their clients
+	shutdown  *shutdown
+	cutOffs   *ratelog.Warner // for answers that have reached a maximum of the gateway
+	free      sync.Pool       // of *modelCall
+}
+
+// New returns the plug-in.
+func New(s *plugin.Services) *Plugin {
+	return &Plugin{
+		services: s, shutdown: newShutdown(), cutOffs: ratelog.New(s.Logger),
+		objects: &objects.Book{Limiter: s.Limiter, Now: time.Now, NextID: s.NextID, MaxCells: maxObjectCells},
+	}
+}
+
+// rules are a policy together with its prices.
+type rules struct {
+	policy       *policy.Policy
+	prices       priceFile
+	countsTokens bool // a route has a limit of tokens or of money
+}
+
+// A route has the settings of an LLM route, and what its calls have learned about the upstreams.
+type route struct {
+	style     llm.Style
+	hasOwnKey bool // the policy sets a credential for the upstreams
+	options   llm.Options
+
+	countsTokens bool // a limit of the route counts tokens or their price
+	countsMoney  bool // a limit of the route counts their price
+
+	refusesOptions    atomic.Bool // an upstream refused a call with stream_options, and accepted it without them
+	wantsNewerMaximum atomic.Bool // an upstream refused max_tokens, and accepted llm.NewerMaximum
+}
+
+// Mount implements plugin.Plugin.
+func (p *Plugin) Mount(v *admit.Version, m *plugin.Mounts) error {
+	rs := &rules{policy: v.Policy}
+	if err := rs.prices.open(v.Policy); err != nil {
+		return fmt.Errorf("prices: %w", err)
+	}
+	m.Tasks = append(m.Tasks, func(ctx context.Context) { rs.prices.run(ctx, p.services.Logger) })
+	styles := map[policy.Kind]llm.Style{policy.OpenAI: llm.OpenAI, policy.Anthropic: llm.Anthropic}
+	for _, from := range v.Policy.Routes {
+		if style, ok := styles[from.Kind]; ok {
+			on := newRoute(from, style)
+			rs.countsTokens = rs.countsTokens || on.countsTokens
+			m.Routes[from] = func(q *plugin.Request, r *http.Request) plugin.Call { return p.begin(rs, on, q, r) }
+		}
+	}
+	return nil
+}
+
+// Run returns immediately, because the only background work, reloading prices, belongs to a policy.
+func (*Plugin) Run(context.Context) {}
+
+func newRoute(from *policy.Route, style llm.Style) *route {
+	r := &route{style: style}
+	r.hasOwnKey = from.UpstreamKey != nil || slices.ContainsFunc(policy.KeyHeaders(), func(name string) bool { return from.Headers[name] != "" })
+	r.countsMoney = slices.ContainsFunc(from.Limits, func(l *policy.Limit) bool { return l.Unit == policy.USD })
+	r.countsTokens = r.countsMoney || slices.ContainsFunc(from.Limits, func(l *policy.Limit) bool { return l.Unit == policy.LLMTokens })
+	r.options = llmOptions(from, r.countsTokens)
+	return r
+}
+
+// llmOptions returns the options for reading calls on route. The flag counted is set if a limit counts their tokens.
+func llmOptions(route *policy.Route, counted bool) llm.Options {
+	o := llm.Options{
+		MaxOutput: route.LLM.DefaultMaxTokens, CharsPerToken: route.LLM.CharsPerToken, Tokenizer: tokenizerOf(route.LLM.Tokenizer),
+		MaxBody: route.MaxBody, KeepStreamOptions: !counted || !route.LLM.IncludeUsage,
+		Strict: counted && (route.LLM.Reserve == "strict" || route.LLM.Reserve == "slices"),
+	}
+	switch route.LLM.UnknownPaths {
+	case "deny":
+		o.UnknownPaths = llm.DenyUnknown
+	case "allow":
+		o.UnknownPaths = llm.AllowUnknown
+	}
+	return o
+}
+
+// tokenizerOf returns the tokenizer that a policy calls by the given name.
+func tokenizerOf(name string) llm.Tokenizer {
+	switch name {
+	case "o200k":
+		return llm.O200k
+	case "cl100k":
+		return llm.CL100k
+	}
+	return llm.Chars
+}

@@ -1,0 +1,200 @@
+package billing
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/transport/gateway/internal/plugin"
+	"github.com/noriahq/noria/transport/gateway/internal/upstream"
+	"github.com/noriahq/noria/transport/gateway/llm"
+	"github.com/noriahq/noria/transport/internal/verdict"
+)
+
+// A modelCall is the state of one request.
+type modelCall struct {
+	shared *plugin.Request
+	plugin *Plugin
+	rules  *rules
+	route  *route
+	pricer pricer
+	retry  upstream.Options // with the methods of this call, which are bound only once
+
+	request       llm.Request
+	addedOptions  bool            // the gateway added stream_options to the body
+	unreserved    []verdict.Limit // limits of tokens or money for which the call is free, unless its answer shows otherwise
+	link          *clientLink     // nil unless the answer is metered
+	slices        *slicer         // nil unless the call reserves in slices
+	strict        strictBound
+	objectCharges objectCharges
+
+	meter     *llm.Meter // reads the answer, or is nil
+	isMetered bool       // usage was reported or estimated
+	result    llm.Result // of an answered call
+
+	refusal       llm.Refusal // what a problem lacks: the invalid field, and whether the limit counts tokens or is a used-up quota
+	isMoneyDenial bool        // Needed and Remains in the log are amounts of money
+}
+
+// begin returns the call for r. It reuses the memory of earlier calls.
+func (p *Plugin) begin(rs *rules, on *route, q *plugin.Request, r *http.Request) *modelCall {
+	mc, ok := p.free.Get().(*modelCall)
+	if !ok {
+		mc = p.newCall()
+	}
+	mc.shared, mc.rules, mc.route = q, rs, on
+	mc.pricer = pricer{
+		prices: rs.prices.current.Load(), policy: rs.policy, route: q.Route, isStrict: on.options.Strict, admission: &q.Admission, request: &mc.request,
+	}
+	q.Forwarding = plugin.Forwarding{
+		Retry: mc.retry, DelaysStop: r.Method == http.MethodPost,
+		DropsKeys:    on.hasOwnKey, // a provider must not get the caller's credential for the gateway
+		Uncompressed: true,         // tokens in a compressed answer cannot be counted
+	}
+	return mc
+}
+
+func (p *Plugin) newCall() *modelCall {
+	mc := &modelCall{plugin: p}
+	mc.retry = upstream.Options{HasLeft: func() bool { return mc.link.hasLeft() }, Amendments: []upstream.Amendment{mc.withOtherMaximum, mc.withoutOptions}}
+	return mc
+}
+
+// Prepare implements plugin.Call.
+func (mc *modelCall) Prepare(w http.ResponseWriter, r *http.Request, isKnown bool) bool {
+	if isKnown && !mc.readCall(w, r) {
+		return false
+	}
+	mc.nameModels()
+	_ = mc.shared.Admission.Resolve(r.Context()) // the verdict has the error
+	if mc.refuseUncounted(w, r) || mc.refuseUnpriced(w, r) {
+		return false
+	}
+	mc.planSlices(r)
+	mc.boundCall(r)
+	mc.setCosts()
+	return true
+}
+
+// readCall reads the body of a call to a language model. It reports whether the request may
+// go on. If not, it has answered the request.
+func (mc *modelCall) readCall(w http.ResponseWriter, r *http.Request) bool {
+	if r.Method != http.MethodPost {
+		mc.request = llm.Watch(r.URL)
+		return true
+	}
+	if !mc.shared.Proxy.ReadBody(w, r, mc) {
+		return false
+	}
+	options := mc.route.options
+	options.KeepStreamOptions = options.KeepStreamOptions || mc.route.refusesOptions.Load()
+	var err error
+	if mc.shared.Body, err = mc.shared.Body.Decompress(r, mc.shared.Route.MaxBody); err == nil {
+		err = mc.shared.Body.Inspect(r.Context(), mc.memoryToRead(r), func(body []byte) (err error) {
+			mc.request, err = llm.Inspect(mc.route.style, r.URL, r.Header, body, options)
+			return err
+		})
+	}
+	if err != nil {
+		mc.shared.Proxy.Refuse(w, r, mc.badRequest(w, err))
+		return false
+	}
+	mc.prepareBatch(r.Context())
+	mc.shared.Body.Edit = mc.request.Edit
+	mc.addedOptions = mc.shared.Body.Edit.Text != ""
+	mc.shared.Body.SetBody(r, false)
+	return true
+}
+
+// memoryToRead returns the approximate memory in bytes that is needed to parse the messages in r's body. It includes the body
+// itself and any copies.
+func (mc *modelCall) memoryToRead(r *http.Request) int64 {
+	if strings.HasPrefix(r.Header.Get("Content-Type"), "multipart/") {
+		return 4 * mc.shared.Body.Size()
+	}
+	return 2 * mc.shared.Body.Size()
+}
+
+// CostsTokens reports whether r costs tokens under l, whatever its body contains.
+func (mc *modelCall) CostsTokens(r *http.Request, l *policy.Limit) bool {
+	e := llm.EndpointOf(mc.route.style, r.URL.Path)
+	if e == llm.Other || e == llm.Unknown && mc.route.options.UnknownPaths == llm.AllowUnknown {
+		return false
+	}
+	return !mc.shared.Route.HasFreeModel(l) // the body may name that model
+}
+
+// setCosts sets the cost of the call for each limit of tokens or money, and removes the limits for which it is free.
+func (mc *modelCall) setCosts() {
+	v := mc.shared.Verdict()
+	kept := v.Limits[:0]
+	for _, l := range v.Limits {
+		if l.Unit.IsUsage() {
+			cost, isFree := mc.pricer.mostCost(&l, new(mc.reservedUsage()))
+			if !l.Blocks && (mc.request.Endpoint == llm.Other || isFree) {
+				mc.unreserved = append(mc.unreserved, l)
+				continue
+			}
+			// At least one token: a reservation of nothing could not be settled, and would never be refused.
+			l.Request.Cost = min(max(cost, 1), mc.shared.MaxCost(l.Unit))
+		}
+		kept = append(kept, l)
+	}
+	v.Limits = kept
+}
+
+// OnAdmitted implements plugin.Call.
+func (mc *modelCall) OnAdmitted(_ http.ResponseWriter, r *http.Request) *http.Request {
+	f := &mc.shared.Forwarding
+	f.Retry.IsModelCall, f.Retry.Creates = mc.request.Endpoint != llm.Other, mc.request.Endpoint == llm.Unknown || mc.request.Background
+	if !mc.request.IsMetered() || r.Method != http.MethodPost {
+		return r
+	}
+	f.Client, f.NeedsRelease = r.Context(), true
+	return mc.detach(r)
+}
+
+// withoutOptions returns r without the stream_options that the gateway added. Some upstreams refuse them.
+func (mc *modelCall) withoutOptions(r *http.Request, _ *http.Response) (_ *http.Request, onAccepted func()) {
+	if !mc.addedOptions {
+		return nil, nil
+	}
+	r = r.Clone(r.Context())
+	mc.shared.Body.Edit = llm.Edit{Skip: mc.shared.Body.Edit.Skip}
+	mc.shared.Body.SetBody(r, mc.strict.maximum == 0)
+	mc.addedOptions, mc.request.IncludeUsage = false, true // the client did not ask for usage, but no event is removed from this answer
+	return r, func() { mc.route.refusesOptions.Store(true) }
+}
+
+// nameModels gives the request the policy's names of all models that the call names, the main one first.
+func (mc *modelCall) nameModels() {
+	q, p := &mc.shared.Admission, mc.rules.policy
+	q.Models = q.Models[:0]
+	if mc.request.Model != "" || len(mc.request.Models) == 0 {
+		q.Models = append(q.Models, p.ModelName(mc.request.Model))
+	}
+	for _, named := range mc.request.Models {
+		if name := p.ModelName(named); !slices.Contains(q.Models, name) {
+			q.Models = append(q.Models, name)
+		}
+	}
+	q.Attributes.Model = q.Models[0]
+}
+
+// model returns the policy's name of the call's main model, or "".
+func (mc *modelCall) model() string { return mc.shared.Admission.Attributes.Model }
+
+// reservedUsage returns the usage to reserve for the call. Coding agents set max_tokens to their model's maximum and use a small part
+// of it, so the policy can limit the reservation.
+func (mc *modelCall) reservedUsage() usage.Counts {
+	c := mc.request.Estimate()
+	if mc.slices != nil {
+		c[usage.Output] = mc.slices.size
+	}
+	if most := mc.shared.Route.LLM.ReserveAtMost; most > 0 {
+		c[usage.Output] = min(c[usage.Output], most)
+	}
+	return c
+}

@@ -1,0 +1,191 @@
+package billing
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"golang.org/x/net/http/httpguts"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/money"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/ring"
+	"github.com/noriahq/noria/transport/gateway/internal/body"
+	"github.com/noriahq/noria/transport/gateway/internal/plugin"
+	"github.com/noriahq/noria/transport/gateway/llm"
+	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/transport/internal/verdict"
+)
+
+// WriteRefusal writes f in the format of the model's API.
+func (mc *modelCall) WriteRefusal(w http.ResponseWriter, r *http.Request, f *problem.Problem) {
+	out := mc.refusal
+	if out.Hard = f.After == bucket.Never; out.Hard {
+		f.After = 0
+	}
+	out.Status, out.Message, out.RequestID, out.RetryAfter, out.Path = f.Status, f.Message(), mc.shared.Reservations.ID, f.After, r.URL.Path
+	llm.WriteRefusal(w, mc.route.style, out)
+}
+
+// badRequest returns the refusal of a call to a language model that could not be read because of err.
+func (mc *modelCall) badRequest(w http.ResponseWriter, err error) *problem.Problem {
+	if errors.Is(err, body.ErrNoRoom) {
+		return plugin.NoRoom()
+	}
+	f := problem.BadRequest(err.Error())
+	var wrong *llm.RequestError
+	if !errors.As(err, &wrong) {
+		return f
+	}
+	mc.refusal.Param = wrong.Param
+	switch wrong.Status {
+	case http.StatusRequestEntityTooLarge:
+		f = plugin.BodyTooLarge(mc.shared.Route.MaxBody)
+		f.Detail = problem.Sentence(wrong.Reason)
+	case http.StatusUnsupportedMediaType:
+		f.Reword("encoding", wrong.Status, "Unsupported content encoding")
+		w.Header().Set("Accept-Encoding", llm.AcceptEncoding)
+	case http.StatusForbidden:
+		f.Reword("unknown-path", wrong.Status, "Path not allowed")
+	}
+	return f
+}
+
+// refuseUncounted refuses r if it asks for a WebSocket and a limit counts its tokens. It reports whether it refused r.
+// The tokens in a WebSocket cannot be counted, so they would be free. After a 426 answer, clients such as Codex send the same
+// calls by POST.
+func (mc *modelCall) refuseUncounted(w http.ResponseWriter, r *http.Request) bool {
+	if !asksForWebSocket(r) {
+		return false
+	}
+	for _, l := range mc.shared.Verdict().Limits {
+		if l.Unit.IsUsage() && !l.Shadow {
+			w.Header().Set("Connection", "Upgrade")
+			w.Header().Set("Upgrade", "HTTP/1.1") // a 426 has to name a protocol that is supported
+			mc.shared.Proxy.Refuse(w, r, noWebSocket(r.URL.Path))
+			return true
+		}
+	}
+	return false
+}
+
+// asksForWebSocket reports whether r is the handshake of a WebSocket.
+func asksForWebSocket(r *http.Request) bool {
+	return httpguts.HeaderValuesContainsToken(r.Header["Connection"], "Upgrade") && httpguts.HeaderValuesContainsToken(r.Header["Upgrade"], "websocket")
+}
+
+func noWebSocket(path string) *problem.Problem {
+	return problem.New("no-websocket", http.StatusUpgradeRequired, "WebSocket not supported",
+		"A token limit applies, and tokens cannot be counted over a WebSocket. Send the request by POST to "+path)
+}
+
+// Explain words denials by budgets, and adds whether a smaller call would pass.
+func (mc *modelCall) Explain(ctx context.Context, f *problem.Problem, by int) {
+	a, l := &mc.shared.Verdict().Applied[by], &mc.shared.Verdict().Limits[by]
+	mc.refusal.Tokens, mc.refusal.Quota = l.Unit.IsUsage(), plugin.IsQuota(a.Limit) && l.Request.Cost <= a.Limit.Burst && f.After > time.Minute
+	switch {
+	case l.Unit == verdict.Money:
+		mc.explainBudget(ctx, f, by)
+		mc.isMoneyDenial = true
+	case isAloneLimit(l):
+		f.Detail = "Requests of unknown cost run one at a time per caller. The cost of this request is unknown because " +
+			"part of its prompt is stored at the provider or its output has no maximum"
+	}
+	if mc.strict.isOn && mc.slices == nil {
+		if tokens := mc.pricer.fittingMaximum(); tokens > 0 {
+			f.Detail += fmt.Sprintf(". The request would fit with a max_tokens of %d", tokens)
+		}
+	} else if mc.pricer.fitsWithLess(l) {
+		f.Detail += ". The request may fit with a smaller max_tokens"
+	}
+}
+
+// levelWait is the longest time for which a refusal waits to learn how much of a budget is spent.
+const levelWait = 100 * time.Millisecond
+
+// A looker reads the levels of buckets. *cluster.Node is one.
+type looker interface {
+	Look(ctx context.Context, ask func(ring.Member) *cluster.Lookup) ([]cluster.Findings, error)
+}
+
+// explainBudget rewrites f, a denial by the limit of money with the given index, in dollars.
+func (mc *modelCall) explainBudget(ctx context.Context, f *problem.Problem, by int) {
+	a, l := &mc.shared.Verdict().Applied[by], &mc.shared.Verdict().Limits[by]
+	d, cost := &a.Decision, money.Format(l.Request.Cost)
+	switch f.Limit = money.FormatLimit(a.Limit); {
+	case a.Limit.Window == bucket.DenyAll:
+		return
+	case d.Undecided:
+		f.Detail = fmt.Sprintf("Budget %q could not be checked: the node that owns it is unresponsive, is missing state, "+
+			"or cannot write to disk. The request may be within the budget", l.Name)
+		return
+	case l.ExceedsBurst():
+		f.Detail = fmt.Sprintf("Budget %q (%s) can never admit this request: estimated cost $%s, maximum $%s", l.Name, f.Limit, cost, money.Format(a.Limit.Burst))
+	case d.Degraded:
+		return
+	default:
+		f.Detail = fmt.Sprintf("Budget %q (%s) exceeded: estimated cost $%s, remaining $%s", l.Name, f.Limit, cost, money.Format(d.Remaining))
+		if level, ok := mc.levelAt(ctx, d.Node, &l.Request); ok {
+			f.Detail += fmt.Sprintf(" ($%s spent, $%s reserved by in-flight requests)", money.Format(level.Spent), money.Format(level.Reserved))
+		}
+	}
+	f.Title = "Budget exceeded"
+}
+
+// levelAt asks a node for the level of r's bucket, and reports whether it has one.
+func (mc *modelCall) levelAt(ctx context.Context, node string, r *bucket.Request) (level bucket.Level, ok bool) {
+	at, ok := mc.plugin.services.Limiter.(looker)
+	if !ok {
+		return level, false
+	}
+	ctx, cancel := context.WithTimeout(ctx, levelWait)
+	defer cancel()
+	found, _ := at.Look(ctx, func(m ring.Member) *cluster.Lookup { // after an error there are no findings
+		if string(m) != node {
+			return nil
+		}
+		return &cluster.Lookup{Levels: []bucket.Match{{Key: r.Key, Limit: r.Limit}}}
+	})
+	if len(found) == 0 {
+		return level, false
+	}
+	level, ok = found[0].Levels[r.Key]
+	return level, ok
+}
+
+// refuseUnpriced refuses r if a limit of money applies to a model that has no price. It reports whether it refused r. A call to an
+// unknown path may name no model, because most such calls run none.
+func (mc *modelCall) refuseUnpriced(w http.ResponseWriter, r *http.Request) bool {
+	if !mc.route.countsMoney || mc.request.Endpoint == llm.Other {
+		return false
+	}
+	for i, model := range mc.shared.Admission.Models {
+		if price, _ := mc.pricer.prices.Of(model); price != nil || model == "" && mc.request.Endpoint == llm.Unknown {
+			continue
+		}
+		limits := mc.shared.Verdict().Limits
+		by := slices.IndexFunc(limits, func(l verdict.Limit) bool { return l.Unit == verdict.Money && !l.Shadow && l.Models&(1<<i) != 0 })
+		if by >= 0 {
+			f := noPrice(model, limits[by].Name)
+			mc.shared.Log.DeniedBy, mc.refusal.Param = limits[by].Name, "model"
+			mc.shared.Verdict().Record(f, by)
+			mc.shared.Proxy.Refuse(w, r, f)
+			return true
+		}
+	}
+	return false
+}
+
+// noPrice returns the refusal of a call whose model has no price, and to which the named limit of money applies.
+func noPrice(model, limit string) *problem.Problem {
+	detail := fmt.Sprintf("Budget %q requires a price for model %q, and the gateway has none. Use "+
+		"another model, or ask the gateway operator to add it to the price file", limit, model)
+	if model == "" {
+		detail = fmt.Sprintf("Budget %q requires a model to price the request. Specify one, or ask the gateway operator to set a default price", limit)
+	}
+	return problem.New("no-price", http.StatusBadRequest, "Unknown model price", detail)
+}

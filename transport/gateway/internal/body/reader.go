@@ -1,0 +1,176 @@
+package body
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/noriahq/noria/transport/gateway/llm"
+)
+
+// errReleased is returned when a body is opened after the gateway has released it.
+var errReleased = errors.New("the body was released")
+
+// Open returns a reader of the body as edited for upstreams. If unedited is set, it reads the client's original body
+// instead. The caller must close the reader.
+func (p *Buffer) Open(unedited bool) (io.ReadCloser, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed {
+		return nil, errReleased
+	}
+	p.readers++
+	var all io.ReaderAt = p.file
+	if p.file == nil {
+		all = bytes.NewReader(p.text)
+	}
+	if unedited || p.Edit == (llm.Edit{}) && p.SecondEdit == (llm.Edit{}) {
+		return &bufferReader{from: io.NewSectionReader(all, 0, p.size), buffer: p}, nil
+	}
+	edits := [...]llm.Edit{p.SecondEdit, p.Edit}
+	if p.Edit.At < p.SecondEdit.At {
+		slices.Reverse(edits[:])
+	}
+	parts, at := make([]io.Reader, 0, 5), int64(p.Edit.Skip)
+	for _, e := range edits {
+		if begin := int64(p.Edit.Skip + e.At); e.Text != "" {
+			parts, at = append(parts, io.NewSectionReader(all, at, begin-at), strings.NewReader(e.Text)), begin+int64(e.Over)
+		}
+	}
+	return &bufferReader{from: io.MultiReader(append(parts, io.NewSectionReader(all, at, p.size-at))...), buffer: p}, nil
+}
+
+// SetBody makes p the body of r: with the changes for upstreams, or, if unedited is set, as the client sent it.
+func (p *Buffer) SetBody(r *http.Request, unedited bool) {
+	size := p.size
+	if !unedited {
+		size += int64(len(p.Edit.Text) - p.Edit.Skip - p.Edit.Over + len(p.SecondEdit.Text) - p.SecondEdit.Over)
+	}
+	r.GetBody = func() (io.ReadCloser, error) { return p.Open(unedited) }
+	r.Body = &lazyBody{open: r.GetBody}
+	r.ContentLength = size
+	r.TransferEncoding = nil
+	r.Header.Set("Content-Length", strconv.FormatInt(size, 10))
+}
+
+// A bufferReader reads a buffer.
+type bufferReader struct {
+	buffer *Buffer
+
+	mu   sync.Mutex // transports may close a body while they read it
+	from io.Reader  // guarded by mu; nil once r is closed, because transports keep r until the answer has ended
+}
+
+// Read implements io.Reader. It fills b, so that a body of several parts does not need several packets.
+func (r *bufferReader) Read(b []byte) (int, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.from == nil {
+		return 0, http.ErrBodyReadAfterClose
+	}
+	n, err := io.ReadFull(r.from, b)
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		err = io.EOF
+	}
+	return n, err
+}
+
+// Close implements io.Closer.
+func (r *bufferReader) Close() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.from == nil {
+		return nil
+	}
+	r.from = nil
+	p := r.buffer
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.readers--
+	p.freeUnread()
+	return nil
+}
+
+// A lazyBody is opened by the first Read. Usually that never happens, because the gateway sends the result of Request.GetBody
+// and does not read Request.Body.
+type lazyBody struct {
+	open func() (io.ReadCloser, error)
+	body io.ReadCloser // nil before the first Read
+}
+
+// Read implements io.Reader.
+func (l *lazyBody) Read(b []byte) (n int, err error) {
+	if l.body == nil {
+		if l.body, err = l.open(); err != nil {
+			return 0, err
+		}
+	}
+	return l.body.Read(b)
+}
+
+// Close implements io.Closer.
+func (l *lazyBody) Close() error {
+	if l.body == nil {
+		return nil
+	}
+	return l.body.Close()
+}
+
+// Decompress returns the decompressed body, of up to most bytes, and removes the encodings from r's header. The result
+// replaces p, also after an error.
+//
+// The decompressed body takes room as it grows, like a body that arrives. Decompress waits only for the memory of the
+// decoder. Errors wrap a *llm.RequestError or ErrNoRoom, or are those of r's context.
+func (p *Buffer) Decompress(r *http.Request, most int64) (*Buffer, error) {
+	encodings, err := llm.Encodings(r.Header)
+	if err != nil {
+		return p, err
+	}
+	for _, encoding := range encodings {
+		text, err := p.decode(r.Context(), encoding, llm.SmallDecoder, most)
+		if errors.Is(err, llm.ErrDecoderMemory) {
+			text, err = p.decode(r.Context(), encoding, llm.LargeDecoder, most)
+		}
+		if err != nil {
+			return p, err
+		}
+		p.Free()
+		p = text
+	}
+	r.Header.Del("Content-Encoding")
+	return p, nil
+}
+
+// decode returns p with the given encoding undone. The argument memory limits the decoder's memory, in bytes.
+func (p *Buffer) decode(ctx context.Context, encoding string, memory, most int64) (*Buffer, error) {
+	done, err := p.store.startWork(ctx, memory)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+	packed, err := p.Open(true)
+	if err != nil {
+		return nil, err
+	}
+	defer packed.Close()
+	decoder, err := llm.NewDecoder(encoding, packed, memory)
+	if err != nil {
+		return nil, err
+	}
+	text := &Buffer{store: p.store, owner: p.owner}
+	ended, err := text.Fill(decoder, -1, most+1)
+	if err == nil && !ended {
+		err = llm.TooLarge(most)
+	}
+	if err != nil {
+		text.Free()
+		return nil, err
+	}
+	return text, nil
+}
