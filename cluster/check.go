@@ -15,6 +15,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/persist"
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -275,7 +276,7 @@ func (n *Node) Wait(ctx context.Context, req bucket.Request) (bucket.Decision, e
 			return d, fmt.Errorf("%w: the wait in the queue is %v too long", ErrTooLate, d.RetryAfter)
 		}
 		if d.Allowed {
-			return d, n.self.sleep(ctx, d.Delay)
+			return d, wait.Sleep(ctx, d.Delay)
 		}
 		if d.RetryAfter == bucket.Never {
 			return d, fmt.Errorf("%w: the tokens will never be available", ErrTooLate)
@@ -283,7 +284,7 @@ func (n *Node) Wait(ctx context.Context, req bucket.Request) (bucket.Decision, e
 		if end, ok := ctx.Deadline(); ok && time.Until(end) < d.RetryAfter {
 			return d, fmt.Errorf("%w: %v from now", ErrTooLate, d.RetryAfter)
 		}
-		if err := n.self.sleep(ctx, max(d.RetryAfter, minRetry)); err != nil {
+		if err := wait.Sleep(ctx, max(d.RetryAfter, minRetry)); err != nil {
 			return d, err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -119,7 +120,7 @@ func (h *holder) onCollect(from ring.Member, a *Ask) {
 func (h *holder) hurryCharges(partitions []ring.Partition) int64 {
 	count := h.fallback.shares.Pending(partitions...)
 	if count > 0 {
-		signal(h.chargeNow)
+		wait.Signal(h.chargeNow)
 	}
 	return int64(count)
 }

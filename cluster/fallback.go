@@ -9,6 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/retry"
 	"github.com/noriahq/noria/cluster/share"
 	"github.com/noriahq/noria/cluster/telemetry"
@@ -101,7 +102,7 @@ func (j *jointCheck) chargeOnce(g *group) {
 			}
 		}
 		m.Abandoned.Add(-1)
-		signal(f.chargeNow)
+		wait.Signal(f.chargeNow)
 	})
 }
 

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"log/slog"
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket"
@@ -31,20 +32,19 @@ func (q *quotaCount) takeUnlogged() uint64 {
 	return q.logged - before
 }
 
-// logFullStore logs the quotas that were dropped or refused since its last lines, once in undecidedRepeat at most.
-func (n *Node) logFullStore(now bucket.Instant) {
-	f := &n.fullStore
+// report logs the quotas that were dropped or refused since its last lines, once in undecidedRepeat at most.
+func (f *fullStore) report(now bucket.Instant, log *slog.Logger, store *bucket.Store) {
 	if now < f.nextLog {
 		return
 	}
-	maxKeys, _ := n.store.Most()
+	maxKeys, _ := store.Most()
 	dropped, refused := f.dropped.takeUnlogged(), f.refused.takeUnlogged()
 	if dropped > 0 {
-		n.self.log.Error("the spending of quotas was dropped for lack of room; raise --max-keys",
+		log.Error("the spending of quotas was dropped for lack of room; raise --max-keys",
 			"key_count", dropped, "limit", f.dropped.last.Load().String(), "max_keys", maxKeys)
 	}
 	if refused > 0 {
-		n.self.log.Error("new keys under quotas were refused for lack of room; raise --max-keys",
+		log.Error("new keys under quotas were refused for lack of room; raise --max-keys",
 			"request_count", refused, "limit", f.refused.last.Load().String(), "max_keys", maxKeys)
 	}
 	if dropped+refused > 0 {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/members"
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -77,7 +78,7 @@ func (n *Node) Join(ctx context.Context, seeds ...string) (err error) {
 	}
 	n.membership.joiner.SetJoined()
 	met := g.Members()
-	if err := n.self.poll(ctx, func() bool { v := n.peers.View(); return v != nil && v.HasAll(met) }); err != nil {
+	if err := wait.Poll(ctx, func() bool { v := n.peers.View(); return v != nil && v.HasAll(met) }); err != nil {
 		return err
 	}
 	return n.readiness.awaitAgreement(ctx)

@@ -8,6 +8,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/wait"
 )
 
 // Leave takes the node out of the cluster. It blocks until three things are done. The other nodes have all its partitions with
@@ -26,10 +27,10 @@ func (n *Node) Leave(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, n.saver.SaveLast(), n.ledger.Flush()) }() //nolint:contextcheck // the rest is saved even if ctx has ended
-	_ = n.self.poll(ctx, n.refunds.AreDone)                                         // refunds end by themselves
+	_ = wait.Poll(ctx, n.refunds.AreDone)                                           // refunds end by themselves
 	resigning, cancel := context.WithTimeout(ctx, maxResignTime)
 	defer cancel()
-	_ = n.self.poll(resigning, func() (mayExit bool) { // after that time the others remove it without its vote
+	_ = wait.Poll(resigning, func() (mayExit bool) { // after that time the others remove it without its vote
 		n.driver.Step(func(c *core.Core, now bucket.Instant) { mayExit = c.Resign(now) })
 		return mayExit
 	})
@@ -60,7 +61,7 @@ func (n *Node) HandOver(ctx context.Context) (err error) {
 	n.membership.election.AwaitSuccessor(ctx, n.peers.View(), n.self.isGateway())
 	g.SetDraining(true)                     // so that the others claim its partitions, and do not count it as missing later
 	n.ledger.HandOver(n.guard.Context(ctx)) // first, because the partitions may take all the time; they move meanwhile
-	err = n.self.poll(ctx, n.hasNothingToHandOver)
+	err = wait.Poll(ctx, n.hasNothingToHandOver)
 	if n.membership.election.EndRetirement(); err != nil {
 		n.self.log.Warn("leaving before all is handed over", "err", err)
 	} else if err := n.awaitReplicas(ctx); err != nil {
@@ -77,13 +78,13 @@ const maxKeepTime = 10 * time.Second
 // awaitReplicas waits until each replica on this node also exists elsewhere, or until all members are leaving. It waits at most
 // for maxKeepTime, and at most for half of the time until ctx ends.
 func (n *Node) awaitReplicas(ctx context.Context) error {
-	wait := maxKeepTime
+	most := maxKeepTime
 	if end, ok := ctx.Deadline(); ok {
-		wait = min(wait, time.Until(end)/2)
+		most = min(most, time.Until(end)/2)
 	}
-	ctx, cancel := context.WithTimeout(ctx, wait)
+	ctx, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
-	return n.self.poll(ctx, func() bool { return !driver.Read(n.driver, (*core.Core).Keeps) || !n.peers.View().HasOtherHolder() })
+	return wait.Poll(ctx, func() bool { return !driver.Read(n.driver, (*core.Core).Keeps) || !n.peers.View().HasOtherHolder() })
 }
 
 // hasNothingToHandOver reports whether this node has no partition that another member could take.

@@ -15,6 +15,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -152,7 +153,7 @@ func (n *Node) awaitFindings(ctx context.Context, m *peers.Member, q lookupAsk) 
 		case n.self.now() >= end:
 			return Findings{}, fmt.Errorf("its search timed out after %v", scanWait)
 		}
-		if err := n.self.sleep(ctx, pause); err != nil {
+		if err := wait.Sleep(ctx, pause); err != nil {
 			return Findings{}, err
 		}
 	}

@@ -1,27 +1,3 @@
-// Package cluster implements one node of a cluster. The node finds the other nodes, knows which of them holds a key, and sends
-// each check to that holder.
-//
-// If a Node holds the partition of a key, it decides on the key in its own memory. For all other keys it asks the holder. If the
-// holder is late, the request's OnLost rule may admit it, and otherwise it waits. A node repeats the denials of a holder until
-// they expire, and spends tokens that holders lend to it, so that a hot key costs its holder almost nothing. Nodes with
-// RoleGateway hold nothing and ask for all keys, and nodes with RoleAuto do so until the cluster needs them as holders.
-// Partitions move with their buckets when nodes join and leave; package core has the rules.
-//
-// # Where things are
-//
-// A check goes through check.go, attempt.go and, at the holder, handler.go and holder.go. The rest is in these packages:
-//
-//	protocol   what nodes ask each other, and the interface of a transport
-//	core       which partitions a node holds, and how they move; it does no I/O
-//	borrow     leases, and how long they last
-//	share      what a node admits while a holder is lost
-//	telemetry  events, hot keys and counts for people
-//	gossip, known, discover   how nodes find each other
-//	internal/members          joining, rejoining, and the detection of exits and broken links
-//	ledger     the map of overrides and API keys that all nodes have; internal/ledgersync replicates it
-//	snapshot   the files of buckets and the ledger; internal/persist saves the buckets
-//
-// A Node has parts that build on each other: self, driver, asker and holder. The type of each part embeds the one before.
 package cluster
 
 import (
@@ -36,7 +12,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/clock"
-	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/denials"
@@ -74,7 +49,7 @@ type Node struct {
 	fullStore fullStore
 	journal   *persist.Journal
 	voterFile *persist.VoterFile
-	unknown   atomic.Pointer[unknownCount]
+	unknown   unknownSpend
 
 	chargeNow chan struct{} // signaled when a silent holder answers again, or a new one asks for its charges
 
@@ -183,38 +158,7 @@ func (n *Node) Run(ctx context.Context) error {
 	n.self.log.Info("opened", "gossip", g.Addr(), "peer", peer)
 	close(n.opened)
 	tasks, ctx := errgroup.WithContext(ctx)
-	for _, run := range []func(context.Context) error{
-		g.Run,
-		func(ctx context.Context) error { return n.self.config.Transport.Serve(ctx, n.self.hello(), n) },
-		func(ctx context.Context) error { return n.membership.watchMembers(ctx, g) },
-		func(ctx context.Context) error { return n.membership.joiner.Join(ctx, g) },
-		func(ctx context.Context) error { return n.membership.joiner.Rejoin(ctx, g) },
-		func(ctx context.Context) error { return n.membership.joiner.ServeAlone(ctx, g) },
-		n.membership.joiner.SaveKnown,
-		func(ctx context.Context) error { return n.detector.Run(ctx, g) },
-		n.readiness.run,
-		n.warnOfMinority,
-		func(ctx context.Context) error {
-			return n.voterFile.WarnOfTwoVoters(ctx, n.self.pulse.next, n.driver.Outage().Majority)
-		},
-		n.logOutages,
-		n.fallback.logUndecided,
-		n.runCore,
-		n.runSweeps,
-		n.runScans,
-		n.charger.run,
-		n.refunds.Run,
-		n.saver.Run,
-		func(ctx context.Context) error {
-			return n.voterFile.Run(ctx, func(seq uint64) { n.driver.Step(func(c *core.Core, now bucket.Instant) { c.VotersSaved(now, seq) }) })
-		},
-		n.saver.WriteJournal,
-		n.saver.SyncJournal,
-		n.watchUnknown,
-		n.ledger.Run,
-		n.ledger.RunWriter,
-		n.borrower.Run,
-	} {
+	for _, run := range n.tasks(g) {
 		tasks.Go(func() (err error) {
 			defer n.guard.Catch(&err)
 			return run(ctx)

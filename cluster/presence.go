@@ -13,7 +13,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
-	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -188,62 +187,6 @@ func (m *membership) askMissing(ctx context.Context, ids []ring.Member) (unsure 
 		}
 	}
 	return unsure, nil
-}
-
-const (
-	// If a node does not decide, it logs advice for the operator after minorityWait, and repeats it every minorityRepeat.
-	minorityWait   = 3 * time.Second
-	minorityRepeat = time.Minute
-)
-
-// warnOfMinority runs until ctx ends. If this node does not decide because too many members are missing, it logs that with the
-// command that helps.
-func (n *Node) warnOfMinority(ctx context.Context) error {
-	if n.self.config.Role == RoleGateway {
-		return nil
-	}
-	var (
-		since, logged time.Time
-		named         []ring.Member
-	)
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-n.self.pulse.next():
-		}
-		now := time.Now()
-		if n.peers.View() == nil || n.self.isGateway() || n.self.leaving.Load() || n.driver.IsDeciding(n.self.now()) {
-			since, logged = time.Time{}, time.Time{}
-			continue
-		}
-		if since.IsZero() {
-			since = now
-		}
-		missing := firstNames(n.driver.Absent())
-		if now.Sub(since) < minorityWait || now.Sub(logged) < minorityRepeat && slices.Equal(missing, named) {
-			continue
-		}
-		if len(missing) == 0 {
-			continue
-		}
-		logged, named = now, missing
-		attrs := []any{"missing", missing, "silent", n.peers.View().SilentHolders(), "help", "start them again or, if they will not come back: " + ForgetCommand(missing)}
-		if n.driver.Outage().IsJoining() {
-			n.self.log.Warn("this node waits to be admitted: too many members are missing", attrs...)
-		} else {
-			n.self.log.Warn("this node decides on nothing: too many members are missing", attrs...)
-		}
-	}
-}
-
-// firstNames returns the names of the first runs, for the log.
-func firstNames(runs []core.Run) []ring.Member {
-	var ids []ring.Member
-	for _, r := range runs[:min(len(runs), peers.MaxNames)] {
-		ids = append(ids, r.ID)
-	}
-	return ids
 }
 
 // ForgetCommand returns the command that removes missing members from a fleet, quoted for a shell.

@@ -17,6 +17,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/election"
 	"github.com/noriahq/noria/cluster/internal/ledgersync"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -72,7 +73,7 @@ func (r *readiness) run(ctx context.Context) error {
 			isSound, err = r.awaitPartitions(ctx)
 		}
 		if err == nil && isSound {
-			err = r.self.poll(ctx, func() bool { isSound = r.ledger.HasStarted(); return isSound || len(r.problems()) > 0 })
+			err = wait.Poll(ctx, func() bool { isSound = r.ledger.HasStarted(); return isSound || len(r.problems()) > 0 })
 		}
 		if err != nil {
 			return err
@@ -96,13 +97,13 @@ func (r *readiness) memberAttrs() []any {
 // is the only member, and then it lacks no partition. awaitMembers waits at most agreeWait after the first view, because some
 // members may have gone.
 func (r *readiness) awaitMembers(ctx context.Context) error {
-	if err := r.self.poll(ctx, func() bool { return r.followsAll(nil) }); err != nil {
+	if err := wait.Poll(ctx, func() bool { return r.followsAll(nil) }); err != nil {
 		return err
 	}
 	g := r.self.openGossip()
 	soon, cancel := context.WithTimeout(ctx, agreeWait)
 	defer cancel()
-	err := r.self.poll(soon, func() bool { return r.followsAll(g.Members()) })
+	err := wait.Poll(soon, func() bool { return r.followsAll(g.Members()) })
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		return nil
 	}
@@ -118,14 +119,14 @@ func (r *readiness) followsAll(members []gossip.Member) bool {
 // awaitRole makes a node with RoleAuto wait until it is a holder, or until other nodes hold all partitions and it is not needed.
 // After some seconds it goes on regardless, as a holder without a majority does.
 func (r *readiness) awaitRole(ctx context.Context) error {
-	const wait = 2 * agreeWait
-	soon, cancel := context.WithTimeout(ctx, wait)
+	const most = 2 * agreeWait
+	soon, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
-	err := r.self.poll(soon, func() bool {
+	err := wait.Poll(soon, func() bool {
 		return !r.self.isGateway() || !r.election.IsCalled() && driver.Read(r.driver, (*core.Core).AllHeld)
 	})
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		r.self.log.Warn("the fleet has no holders for all keys, serving in spite of that", "waited", wait, "took", wait)
+		r.self.log.Warn("the fleet has no holders for all keys, serving in spite of that", "waited", most, "took", most)
 		return nil
 	}
 	return err
@@ -140,7 +141,7 @@ func (r *readiness) awaitHolder(ctx context.Context) error {
 		return nil
 	}
 	logged := time.Now().Add(time.Second - problemsTick)
-	return r.self.poll(ctx, func() bool {
+	return wait.Poll(ctx, func() bool {
 		if v := r.peers.View(); v != nil && len(v.Holders()) > 0 {
 			return true
 		}
@@ -159,7 +160,7 @@ func (r *readiness) awaitAgreement(ctx context.Context) error {
 	defer cancel()
 	var err error
 	for began := time.Now(); err == nil && !r.haveSameRing(soon); { // each try asks all holders, so the tries become rarer
-		err = r.self.sleep(soon, max(pollTick, time.Since(began)/4))
+		err = wait.Sleep(soon, max(wait.PollTick, time.Since(began)/4))
 	}
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		r.self.log.Warn("other members have another ring, serving in spite of that", "waited", agreeWait, "took", agreeWait)
@@ -201,7 +202,7 @@ func (r *readiness) haveSameRing(ctx context.Context) bool {
 // awaitPartitions returns when this node is admitted, has all partitions that it should hold, and its saved buckets are merged. It
 // gives up if the number of missing partitions has not fallen for some seconds. If there are problems, it returns false at once.
 func (r *readiness) awaitPartitions(ctx context.Context) (isSound bool, err error) {
-	const wait = 2 * agreeWait
+	const most = 2 * agreeWait
 	began := time.Now()
 	for fewest := math.MaxInt; ; {
 		missing := driver.Read(r.driver, (*core.Core).Wants)
@@ -211,8 +212,8 @@ func (r *readiness) awaitPartitions(ctx context.Context) (isSound bool, err erro
 			return isSound, nil
 		}
 		fewest = missing
-		soon, cancel := context.WithTimeout(ctx, wait)
-		err = r.self.poll(soon, func() bool {
+		soon, cancel := context.WithTimeout(ctx, most)
+		err = wait.Poll(soon, func() bool {
 			isSound = len(r.problems()) == 0
 			return !isSound || driver.Read(r.driver, func(c *core.Core) bool {
 				return c.IsAdmitted() && !c.Lacks() && c.Unsaved() == 0 || time.Since(began) >= othersWait && len(c.Awaited()) > 0
@@ -228,7 +229,7 @@ func (r *readiness) awaitPartitions(ctx context.Context) (isSound bool, err erro
 // awaitNoProblems returns when there are no problems. It logs them every problemsTick. It keeps the time of the last such log
 // line in *logged.
 func (r *readiness) awaitNoProblems(ctx context.Context, logged *time.Time) error {
-	return r.self.poll(ctx, func() bool {
+	return wait.Poll(ctx, func() bool {
 		lines := r.problems()
 		if len(lines) > 0 && time.Since(*logged) >= problemsTick {
 			*logged = time.Now()
@@ -330,7 +331,7 @@ func (r *readiness) awaitSuccessions(ctx context.Context) error {
 	}
 	soon, cancel := context.WithTimeout(ctx, election.SuccessorWait)
 	defer cancel()
-	_ = r.self.poll(soon, func() bool { // after that time the node serves anyway
+	_ = wait.Poll(soon, func() bool { // after that time the node serves anyway
 		v := r.peers.View()
 		return v == nil || !slices.ContainsFunc(v.Holding, func(m *peers.Member) bool { return m.Retiring })
 	})

@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
@@ -61,36 +60,4 @@ func (f *fallback) logUndecided(ctx context.Context) error {
 		}
 	}
 	return ctx.Err()
-}
-
-// quietOutage is how long an outage stays out of the log if no member is silent or missing.
-const quietOutage = 10 * time.Second
-
-// logOutages runs until ctx ends. It logs once when this node becomes certain of an outage, and once when that outage has ended.
-func (n *Node) logOutages(ctx context.Context) error {
-	var (
-		began    bucket.Instant // of the outage that is in the log
-		isLogged bool
-	)
-	for {
-		woken := n.peers.Waiters().Next() // first, so that no change is missed
-		start, isOut := n.driver.Outage().Start()
-		if isLogged && (!isOut || start != began) {
-			isLogged = false
-			n.self.log.Info("this node has a majority again", "took", n.self.now().Sub(began))
-		}
-		if !isLogged && isOut && n.driver.Outage().IsCertain() && !n.self.leaving.Load() {
-			// While nodes start together, there is briefly no quorum although all of them respond.
-			if silent, missing := n.peers.View().SilentHolders(), firstNames(n.driver.Absent()); len(silent)+len(missing) > 0 || n.self.now().Sub(start) >= quietOutage {
-				began, isLogged = start, true
-				n.self.log.Warn("this node has no majority: on_lost admits or refuses its requests", "silent", silent, "missing", missing)
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-woken:
-		case <-n.self.pulse.next():
-		}
-	}
 }

@@ -163,10 +163,10 @@ func (n *Node) Report(q Question) Report {
 		n.membership.forgetMembers(q.Forget)
 	}
 	if q.Unknown > 0 {
-		n.hearUnknown(q.Unknown)
+		n.unknown.hearUnknown(q.Unknown)
 	}
 	if q.BeginAnew {
-		r.BegunAnew = n.beginAnew()
+		r.BegunAnew = n.unknown.beginAnew()
 	}
 	r.SteppedDown, r.RejectedReload = s.SteppedDown == s.Node, s.RejectedReload
 	r.Unknown, r.JournalFails = len(n.store.UnknownPartitions()), s.State != nil && s.State.JournalErr != ""

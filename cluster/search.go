@@ -7,6 +7,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/members"
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -137,11 +138,11 @@ func (a *asker) pauseBriefly(ctx context.Context, end bucket.Instant) bool {
 
 // pauseFor is pauseBriefly with a random pause of one to two times the given duration.
 func (a *asker) pauseFor(ctx context.Context, end bucket.Instant, least time.Duration) bool {
-	wait := least + rand.N(least)
-	if a.self.now()+bucket.Instant(wait) >= end {
+	pause := least + rand.N(least)
+	if a.self.now()+bucket.Instant(pause) >= end {
 		return false
 	}
-	return a.self.sleep(ctx, wait) == nil
+	return wait.Sleep(ctx, pause) == nil
 }
 
 // warnOfWaiters logs that maxWaiting was reached, once in problemsTick.

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"context"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -70,41 +69,10 @@ func (s *self) startTime() time.Time {
 	return s.started
 }
 
-// sleep waits for d, or until ctx ends.
-func (s *self) sleep(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
-		return nil
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-// The pauses of poll are a tenth of the time that it has waited, within these bounds. In a deployment many nodes wait at once.
-const (
-	pollTick    = 10 * time.Millisecond
-	maxPollTick = 100 * time.Millisecond
-)
-
-// poll calls the function isDone again and again until it returns true, or ctx ends.
-func (s *self) poll(ctx context.Context, isDone func() bool) error {
-	for began := time.Now(); !isDone(); {
-		if err := s.sleep(ctx, min(max(time.Since(began)/10, pollTick), maxPollTick)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// signal sends on the channel without blocking. It does nothing if a signal is already pending.
-func signal(to chan struct{}) {
-	select {
-	case to <- struct{}{}:
-	default:
-	}
+// wallEpoch returns the wall time of Instant 0. isSure is false if reading both clocks took too long, because this goroutine had
+// to wait for a processor.
+func (s *self) wallEpoch() (at time.Time, isSure bool) {
+	before := s.now()
+	wall := time.Now().Round(0)
+	return wall.Add(-time.Duration(before)), s.now().Sub(before) < clockStep/4
 }

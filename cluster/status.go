@@ -124,7 +124,7 @@ func (n *Node) Status() Status {
 		s.Uptime = time.Since(started)
 	}
 	s.State, s.Ledger, s.Problems = n.stateStatus(), n.ledgerStatus(), n.readiness.problems()
-	s.UnknownPartitions = n.unknownInFleet()
+	s.UnknownPartitions = n.unknown.unknownInFleet()
 	for _, run := range driver.Read(n.driver, func(c *core.Core) []core.Run { return c.AbsentHolders(n.self.now()) }) {
 		s.Missing = append(s.Missing, run.ID)
 	}

@@ -101,13 +101,13 @@ func (n *Node) sweep(now bucket.Instant) {
 	n.hot.Update(now, n.store)
 	n.traffic.Update(now)
 	n.checker.watches.Sweep(now)
-	n.logFullStore(now)
+	n.fullStore.report(now, n.self.log, n.store)
 }
 
 // followWallClock adjusts the windows of limits if the wall time of Instant 0 is not the given one any more. It returns the wall
 // time that the stores use from then on.
 func (n *Node) followWallClock(epoch time.Time) time.Time {
-	is, isSure := n.wallEpoch()
+	is, isSure := n.self.wallEpoch()
 	step := is.Sub(epoch.Round(0))
 	if !isSure || step.Abs() <= clockStep {
 		return epoch
@@ -117,12 +117,4 @@ func (n *Node) followWallClock(epoch time.Time) time.Time {
 	n.fallback.shares.SetEpoch(is)
 	n.self.log.Info("wall clock was set", "step", step, "took", step)
 	return is
-}
-
-// wallEpoch returns the wall time of Instant 0. isSure is false if reading both clocks took too long, because this goroutine had
-// to wait for a processor.
-func (n *Node) wallEpoch() (at time.Time, isSure bool) {
-	before := n.self.now()
-	wall := time.Now().Round(0)
-	return wall.Add(-time.Duration(before)), n.self.now().Sub(before) < clockStep/4
 }

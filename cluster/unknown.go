@@ -3,12 +3,15 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/persist"
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -29,11 +32,22 @@ func (n *Node) BeginAnew(ctx context.Context) (partitions int, err error) {
 	return partitions, err
 }
 
+// unknownSpend tracks the partitions whose spend the cluster has lost.
+type unknownSpend struct {
+	self        *self
+	peers       *peers.Directory
+	driver      *driver.Driver
+	stateStatus func() *StateStatus
+	reports     func(context.Context, func(ring.Member) Question) ([]Report, error)
+
+	count atomic.Pointer[unknownCount]
+}
+
 // beginAnew is this node's part of BeginAnew.
-func (n *Node) beginAnew() (partitions int) {
-	n.driver.Step(func(c *core.Core, now bucket.Instant) { partitions = c.BeginAnew(now) })
-	if n.hearUnknown(0); partitions > 0 {
-		n.self.log.Warn("lost spending is given up, its keys begin anew", "partition_count", partitions)
+func (u *unknownSpend) beginAnew() (partitions int) {
+	u.driver.Step(func(c *core.Core, now bucket.Instant) { partitions = c.BeginAnew(now) })
+	if u.hearUnknown(0); partitions > 0 {
+		u.self.log.Warn("lost spending is given up, its keys begin anew", "partition_count", partitions)
 	}
 	return partitions
 }
@@ -48,30 +62,30 @@ const (
 
 // watchUnknown logs the share of all keys whose spending is unknown, while this node holds some of them. It also logs the holders
 // for which this node waits. It runs until ctx ends.
-func (n *Node) watchUnknown(ctx context.Context) error {
+func (u *unknownSpend) watchUnknown(ctx context.Context) error {
 	var (
 		last, total, awaited int
 		logged               time.Time
 	)
-	for n.self.config.State != nil {
-		if err := n.self.sleep(ctx, unknownTick); err != nil {
+	for u.self.config.State != nil {
+		if err := wait.Sleep(ctx, unknownTick); err != nil {
 			return err
 		}
-		status := n.stateStatus()
+		status := u.stateStatus()
 		if status.Unknown > 0 {
-			total = n.announceUnknown(ctx, max(total, status.Unknown))
+			total = u.announceUnknown(ctx, max(total, status.Unknown))
 		}
 		if len(status.Awaited) > 0 && len(status.Awaited) != awaited {
-			n.self.log.Warn("this node's files name other holders, and it decides nothing until a majority is back; "+
+			u.self.log.Warn("this node's files name other holders, and it decides nothing until a majority is back; "+
 				"if they are gone for good, run: noria members forget NAME", "peer", status.Awaited)
 		}
 		switch awaited = len(status.Awaited); {
 		case status.Unknown > 0 && (total != last || time.Since(logged) >= remindEvery):
 			logged = time.Now()
-			n.self.log.Error("the spending of some keys is unknown; start the nodes that have it, or run: noria state begin-anew",
-				"partition_count", total, "percent_of_keys", 100*float64(total)/float64(n.driver.Partitions()))
+			u.self.log.Error("the spending of some keys is unknown; start the nodes that have it, or run: noria state begin-anew",
+				"partition_count", total, "percent_of_keys", 100*float64(total)/float64(u.driver.Partitions()))
 		case status.Unknown == 0 && last > 0:
-			n.self.log.Info("this node holds no more keys whose spending is unknown")
+			u.self.log.Info("this node holds no more keys whose spending is unknown")
 		}
 		if status.Unknown == 0 {
 			total = 0
@@ -89,9 +103,9 @@ type unknownCount struct {
 
 // announceUnknown passes the last total of unknown partitions to all members, and returns the present one. Their reports also
 // show when all state of an earlier release is back: see core.Upgrade.
-func (n *Node) announceUnknown(ctx context.Context, last int) (total int) {
-	v, upgraded := n.peers.View(), []int(nil)
-	reports, _ := n.Reports(ctx, func(id ring.Member) Question { // without a view there are none
+func (u *unknownSpend) announceUnknown(ctx context.Context, last int) (total int) {
+	v, upgraded := u.peers.View(), []int(nil)
+	reports, _ := u.reports(ctx, func(id ring.Member) Question { // without a view there are none
 		return Question{Unknown: last, Upgraded: v != nil && v.Member(id) != nil && v.Member(id).VoterSets}
 	})
 	for i := range reports {
@@ -100,19 +114,19 @@ func (n *Node) announceUnknown(ctx context.Context, last int) (total int) {
 		}
 	}
 	if len(upgraded) > 0 {
-		n.driver.Step(func(c *core.Core, now bucket.Instant) { core.UpgradeOf(c).Finish(now, upgraded) })
+		u.driver.Step(func(c *core.Core, now bucket.Instant) { core.UpgradeOf(c).Finish(now, upgraded) })
 	}
 	return total
 }
 
 // hearUnknown records an announced total, or 0 after BeginAnew.
-func (n *Node) hearUnknown(partitions int) {
-	n.unknown.Store(&unknownCount{min(partitions, n.driver.Partitions()), n.self.now() + bucket.Instant(unknownTick*3/2)})
+func (u *unknownSpend) hearUnknown(partitions int) {
+	u.count.Store(&unknownCount{min(partitions, u.driver.Partitions()), u.self.now() + bucket.Instant(unknownTick*3/2)})
 }
 
 // unknownInFleet returns the number of unknown partitions in the fleet. It is a few seconds old.
-func (n *Node) unknownInFleet() int {
-	if c := n.unknown.Load(); c != nil && n.self.now() < c.until {
+func (u *unknownSpend) unknownInFleet() int {
+	if c := u.count.Load(); c != nil && u.self.now() < c.until {
 		return c.partitions
 	}
 	return 0

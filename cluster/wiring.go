@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"math"
 
@@ -18,6 +19,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/persist"
 	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/share"
 	"github.com/noriahq/noria/ring"
 )
@@ -34,7 +36,7 @@ func (n *Node) openPeers(params ring.Params) (err error) {
 		},
 		OnAnswer: func(m *gossip.Member) {
 			n.detector.OnAnswer(m)
-			signal(n.chargeNow)
+			wait.Signal(n.chargeNow)
 		},
 	})
 	return err
@@ -138,5 +140,44 @@ func (n *Node) connectMembership() {
 		Core: n.driver, Self: n.self.name, Dir: c.State, Ring: c.Ring.String(), Boot: n.self.boot, Every: c.StateEvery, Log: n.self.log,
 		Now: n.self.now, View: n.peers.View, Modified: n.store.Modified, PanicErr: n.guard.Err,
 	}, n.journal)
+	n.unknown = unknownSpend{self: &n.self, peers: n.peers, driver: n.driver, stateStatus: n.stateStatus, reports: n.Reports}
 	n.scans.init()
+}
+
+// tasks returns the node's background tasks. Run gives each a goroutine. A task must return when ctx ends, and may return nil
+// earlier. An error or a panic stops the node. For light periodic work, wait on n.self.pulse.next() instead of a timer.
+func (n *Node) tasks(g *gossip.Gossip) []func(ctx context.Context) error {
+	outages := outageLog{self: &n.self, peers: n.peers, driver: n.driver}
+	return []func(context.Context) error{
+		g.Run,
+		func(ctx context.Context) error { return n.self.config.Transport.Serve(ctx, n.self.hello(), n) },
+		func(ctx context.Context) error { return n.membership.watchMembers(ctx, g) },
+		func(ctx context.Context) error { return n.membership.joiner.Join(ctx, g) },
+		func(ctx context.Context) error { return n.membership.joiner.Rejoin(ctx, g) },
+		func(ctx context.Context) error { return n.membership.joiner.ServeAlone(ctx, g) },
+		n.membership.joiner.SaveKnown,
+		func(ctx context.Context) error { return n.detector.Run(ctx, g) },
+		n.readiness.run,
+		outages.warnOfMinority,
+		func(ctx context.Context) error {
+			return n.voterFile.WarnOfTwoVoters(ctx, n.self.pulse.next, n.driver.Outage().Majority)
+		},
+		outages.logOutages,
+		n.fallback.logUndecided,
+		n.runCore,
+		n.runSweeps,
+		n.runScans,
+		n.charger.run,
+		n.refunds.Run,
+		n.saver.Run,
+		func(ctx context.Context) error {
+			return n.voterFile.Run(ctx, func(seq uint64) { n.driver.Step(func(c *core.Core, now bucket.Instant) { c.VotersSaved(now, seq) }) })
+		},
+		n.saver.WriteJournal,
+		n.saver.SyncJournal,
+		n.unknown.watchUnknown,
+		n.ledger.Run,
+		n.ledger.RunWriter,
+		n.borrower.Run,
+	}
 }

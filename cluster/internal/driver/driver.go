@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
@@ -61,20 +62,12 @@ const (
 // New makes the core, and returns its Driver.
 func New(c Config) (d *Driver, err error) {
 	d = &Driver{config: c, woken: make(chan struct{}, 1), stepDown: stepDown{changed: make(chan struct{}, 1)}}
-	c.Core.Tick, c.Core.Wake = Tick, func() { signal(d.woken) }
+	c.Core.Tick, c.Core.Wake = Tick, func() { wait.Signal(d.woken) }
 	d.core, err = core.New(c.Core)
 	return d, err
 }
 
 func (d *Driver) now() bucket.Instant { return bucket.Instant(d.config.Clock.Now()) }
-
-// signal sends on the channel unless a signal is already pending.
-func signal(to chan struct{}) {
-	select {
-	case to <- struct{}{}:
-	default:
-	}
-}
 
 // Woken returns a channel that is signaled when the core rests but has to tick soon.
 func (d *Driver) Woken() <-chan struct{} { return d.woken }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -25,7 +26,7 @@ func (s *stepDown) update(c *core.Core, now bucket.Instant, h core.Health) {
 	}
 	if id := c.SteppedDown(); id != s.member() {
 		s.granted.Store(id)
-		signal(s.changed)
+		wait.Signal(s.changed)
 	}
 }
 

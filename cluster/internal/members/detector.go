@@ -200,14 +200,6 @@ func (t *tasks) start(f func(context.Context)) bool {
 	return t.spawn != nil
 }
 
-// signal sends on the channel, unless a signal is already pending.
-func signal(to chan<- struct{}) {
-	select {
-	case to <- struct{}{}:
-	default:
-	}
-}
-
 // sleep waits for d. It returns false if ctx has ended.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {

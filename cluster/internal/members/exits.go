@@ -9,6 +9,7 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
@@ -86,7 +87,7 @@ func (e *exits) add(m *gossip.Member) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.exited[runOf(m)] = struct{}{}
-	signal(e.changed)
+	wait.Signal(e.changed)
 }
 
 // withdraw records that m is alive.
@@ -95,7 +96,7 @@ func (e *exits) withdraw(m *gossip.Member) {
 	defer e.mu.Unlock()
 	if e.exited.Has(m) {
 		delete(e.exited, runOf(m))
-		signal(e.changed)
+		wait.Signal(e.changed)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/pairs"
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/known"
 	"github.com/noriahq/noria/ring"
 )
@@ -105,7 +106,7 @@ func (k *knownMembers) update(self ring.Member, old, next []gossip.Member, now t
 	for _, m := range k.gone {
 		m.isMine = now.Sub(m.Since) < knockMost && knocksFor(self, next, m.ID)
 	}
-	signal(k.changed)
+	wait.Signal(k.changed)
 }
 
 // record records a member that is new or has changed. The caller holds mu.

@@ -11,6 +11,7 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -194,7 +195,7 @@ func (l *links) apply(m *gossip.Member, was, is link, cause error) {
 		l.onAlive(m)
 	}
 	if was.isBroken != is.isBroken || was.isIsolated() != is.isIsolated() || was.isExcluded != is.isExcluded {
-		signal(l.changed)
+		wait.Signal(l.changed)
 	}
 	switch {
 	case is.via != was.via && is.via.ID != "":

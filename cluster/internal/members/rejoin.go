@@ -11,6 +11,7 @@ import (
 
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/known"
 	"github.com/noriahq/noria/ring"
 )
@@ -18,7 +19,7 @@ import (
 // OnView records the change from one view to the next. Both lists are sorted by ID.
 func (j *Joiner) OnView(old, next []gossip.Member) {
 	j.known.update(j.config.Self, old, next, time.Now())
-	signal(j.hasNewView)
+	wait.Signal(j.hasNewView)
 }
 
 // Known returns the other members that this node has seen, including those that are gone.

@@ -8,6 +8,7 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/pairs"
+	"github.com/noriahq/noria/cluster/internal/wait"
 )
 
 // Gossip reports living members as dead if the fleet is short of processor time, and the busy holders first. Moving their keys would
@@ -48,7 +49,7 @@ func (r *reprieves) extend(gossiped, inView []gossip.Member, now time.Time) []go
 		}
 	}
 	if len(r.since) > 0 {
-		r.timer = time.AfterFunc(reprieveTick, func() { signal(r.changed) })
+		r.timer = time.AfterFunc(reprieveTick, func() { wait.Signal(r.changed) })
 		slices.SortFunc(all, func(a, b gossip.Member) int { return cmp.Compare(a.ID, b.ID) })
 	}
 	return all

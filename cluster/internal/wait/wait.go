@@ -23,14 +23,14 @@ func Sleep(ctx context.Context, d time.Duration) error {
 
 // The pauses of Poll are a tenth of the time that it has waited, within these bounds. In a deployment many nodes wait at once.
 const (
-	pollTick    = 10 * time.Millisecond
+	PollTick    = 10 * time.Millisecond
 	maxPollTick = 100 * time.Millisecond
 )
 
 // Poll calls the function isDone again and again until it returns true, or ctx ends.
 func Poll(ctx context.Context, isDone func() bool) error {
 	for began := time.Now(); !isDone(); {
-		if err := Sleep(ctx, min(max(time.Since(began)/10, pollTick), maxPollTick)); err != nil {
+		if err := Sleep(ctx, min(max(time.Since(began)/10, PollTick), maxPollTick)); err != nil {
 			return err
 		}
 	}
@@ -38,7 +38,7 @@ func Poll(ctx context.Context, isDone func() bool) error {
 }
 
 // Signal sends on the channel without blocking. It does nothing if a signal is already pending.
-func Signal(to chan struct{}) {
+func Signal(to chan<- struct{}) {
 	select {
 	case to <- struct{}{}:
 	default:

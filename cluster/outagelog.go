@@ -1,0 +1,108 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/ring"
+)
+
+// An outageLog tells the operator when this node has no quorum.
+type outageLog struct {
+	self   *self
+	peers  *peers.Directory
+	driver *driver.Driver
+}
+
+// quietOutage is how long an outage stays out of the log if no member is silent or missing.
+const quietOutage = 10 * time.Second
+
+// logOutages runs until ctx ends. It logs once when this node becomes certain of an outage, and once when that outage has ended.
+func (o *outageLog) logOutages(ctx context.Context) error {
+	var (
+		began    bucket.Instant // of the outage that is in the log
+		isLogged bool
+	)
+	for {
+		woken := o.peers.Waiters().Next() // first, so that no change is missed
+		start, isOut := o.driver.Outage().Start()
+		if isLogged && (!isOut || start != began) {
+			isLogged = false
+			o.self.log.Info("this node has a majority again", "took", o.self.now().Sub(began))
+		}
+		if !isLogged && isOut && o.driver.Outage().IsCertain() && !o.self.leaving.Load() {
+			// While nodes start together, there is briefly no quorum although all of them respond.
+			if silent, missing := o.peers.View().SilentHolders(), firstNames(o.driver.Absent()); len(silent)+len(missing) > 0 || o.self.now().Sub(start) >= quietOutage {
+				began, isLogged = start, true
+				o.self.log.Warn("this node has no majority: on_lost admits or refuses its requests", "silent", silent, "missing", missing)
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-woken:
+		case <-o.self.pulse.next():
+		}
+	}
+}
+
+const (
+	// If a node does not decide, it logs advice for the operator after minorityWait, and repeats it every minorityRepeat.
+	minorityWait   = 3 * time.Second
+	minorityRepeat = time.Minute
+)
+
+// warnOfMinority runs until ctx ends. If this node does not decide because too many members are missing, it logs that with the
+// command that helps.
+func (o *outageLog) warnOfMinority(ctx context.Context) error {
+	if o.self.config.Role == RoleGateway {
+		return nil
+	}
+	var (
+		since, logged time.Time
+		named         []ring.Member
+	)
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-o.self.pulse.next():
+		}
+		now := time.Now()
+		if o.peers.View() == nil || o.self.isGateway() || o.self.leaving.Load() || o.driver.IsDeciding(o.self.now()) {
+			since, logged = time.Time{}, time.Time{}
+			continue
+		}
+		if since.IsZero() {
+			since = now
+		}
+		missing := firstNames(o.driver.Absent())
+		if now.Sub(since) < minorityWait || now.Sub(logged) < minorityRepeat && slices.Equal(missing, named) {
+			continue
+		}
+		if len(missing) == 0 {
+			continue
+		}
+		logged, named = now, missing
+		attrs := []any{"missing", missing, "silent", o.peers.View().SilentHolders(), "help", "start them again or, if they will not come back: " + ForgetCommand(missing)}
+		if o.driver.Outage().IsJoining() {
+			o.self.log.Warn("this node waits to be admitted: too many members are missing", attrs...)
+		} else {
+			o.self.log.Warn("this node decides on nothing: too many members are missing", attrs...)
+		}
+	}
+}
+
+// firstNames returns the names of the first runs, for the log.
+func firstNames(runs []core.Run) []ring.Member {
+	var ids []ring.Member
+	for _, r := range runs[:min(len(runs), peers.MaxNames)] {
+		ids = append(ids, r.ID)
+	}
+	return ids
+}
