@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/retry"
 	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
 	"github.com/noriahq/noria/transport/gateway/internal/sleep"
 	"github.com/noriahq/noria/transport/internal/verdict"
@@ -25,7 +26,7 @@ type Limiter interface {
 // settlements that fail in the background. Its methods are safe for concurrent use.
 type Settler struct {
 	limiter Limiter
-	queue   chan unsettled
+	queue   *retry.Queue[unsettled]
 	pending atomic.Int64  // number of settlements that are queued or running
 	dropped atomic.Uint64 // number of settlements that were dropped
 	overdue overdue
@@ -78,7 +79,8 @@ const (
 
 // New returns a Settler for the reservations that l makes.
 func New(l Limiter, warn *ratelog.Warner) *Settler {
-	return &Settler{limiter: l, queue: make(chan unsettled, maxUnsettled), warn: warn, reservations: map[*Reservation]struct{}{}}
+	queue := retry.New(retry.Config[unsettled]{Capacity: maxUnsettled, Batch: MaxBatch})
+	return &Settler{limiter: l, queue: queue, warn: warn, reservations: map[*Reservation]struct{}{}}
 }
 
 // KeepAlive renews the reservation of r until it is released or settled. The argument degraded is that of the decision on r.
@@ -193,9 +195,7 @@ func (s *Settler) settleLater(u unsettled) {
 
 // queueSettlement queues u, or drops it if the queue is full.
 func (s *Settler) queueSettlement(u unsettled) {
-	select {
-	case s.queue <- u:
-	default:
+	if !s.queue.Add(u) {
 		s.dropSettlement(u, "the queue is full")
 	}
 }
@@ -219,7 +219,7 @@ func (s *Settler) Stats() figures.Gateway {
 func (s *Settler) Run(ctx context.Context) {
 	var children sync.WaitGroup
 	for range workers {
-		children.Go(func() { s.settleQueued(ctx) })
+		children.Go(func() { _ = s.queue.Run(ctx, s.sendBatch) }) // it ends with ctx
 	}
 	tick := time.NewTicker(renewEvery)
 	defer tick.Stop()
@@ -233,31 +233,8 @@ func (s *Settler) Run(ctx context.Context) {
 	children.Wait()
 }
 
-// settleQueued settles the queued reservations in batches.
-func (s *Settler) settleQueued(ctx context.Context) {
-	batch := make([]unsettled, 0, MaxBatch)
-	for {
-		select {
-		case u := <-s.queue:
-			batch = append(batch[:0], u)
-		case <-ctx.Done():
-			return
-		}
-		for len(batch) < MaxBatch {
-			select {
-			case u := <-s.queue:
-				batch = append(batch, u)
-				continue
-			default:
-			}
-			break
-		}
-		s.sendBatch(ctx, batch)
-	}
-}
-
-// sendBatch settles batch. It queues the settlements that fail again, for as long as their holders would accept them.
-func (s *Settler) sendBatch(ctx context.Context, batch []unsettled) {
+// sendBatch settles batch. It returns the settlements that fail, for as long as their holders would accept them.
+func (s *Settler) sendBatch(ctx context.Context, batch []unsettled) (failed []unsettled) {
 	answers, err := s.callSettle(ctx, batch, Timeout)
 	if err != nil {
 		s.warn.Log("reservations are not settled yet", err.Error())
@@ -272,14 +249,15 @@ func (s *Settler) sendBatch(ctx context.Context, batch []unsettled) {
 		case now.After(s.retryUntil(u)):
 			s.dropSettlement(u, "they have expired")
 		default:
-			s.queueSettlement(u) // settling twice has no effect
+			failed = append(failed, u) // settling twice has no effect
 		}
 	}
+	return failed
 }
 
 // retryUntil returns when to give up on u. In a long outage, degraded requests must not fill the queue: most have no reservation.
 func (s *Settler) retryUntil(u unsettled) time.Time {
-	if u.mayComeLate && len(s.queue) > maxUnsettled/2 {
+	if u.mayComeLate && s.queue.Len() > maxUnsettled/2 {
 		return u.until
 	}
 	return u.until.Add(u.grace)
