@@ -1,9 +1,9 @@
 package bucket
 
 import (
-	"strings"
 	"time"
 
+	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/limit"
 )
 
@@ -63,10 +63,7 @@ const MaxOverdraft = limit.MaxOverdraft
 
 // IsBookkeeping reports whether key is one under which gateways keep records, such as the usage of a background response. Such a
 // bucket limits nobody. It is never shared with other keys, and is left out of counts of decisions and of lists of busy keys.
-func IsBookkeeping(key string) bool {
-	return strings.HasPrefix(key, "noria/object/") || strings.HasPrefix(key, "noria/mcp/") || strings.HasPrefix(key, "noria/threshold/") ||
-		isInternal(key)
-}
+func IsBookkeeping(key string) bool { return keyparts.IsReserved(key) || isInternal(key) }
 
 // CheckKey returns nil if key is 1 to MaxKey bytes of UTF-8, and an error that wraps ErrKey if not.
 func CheckKey(key string) error { return limit.CheckKey(key) }

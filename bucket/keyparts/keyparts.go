@@ -61,3 +61,16 @@ func Cut(key string) (mark byte, text, rest string, ok bool) {
 	end := digits + 1 + length
 	return key[digits], key[digits+1 : end], key[end:], true
 }
+
+// Reserved prefixes, under which gateways keep records in buckets. Every holder has to know them, even if it runs no gateway,
+// because only the key marks a record in requests, replicas and saved state. No key of a policy has one.
+const (
+	ObjectPrefix    = "noria/object/"
+	MCPPrefix       = "noria/mcp/"
+	ThresholdPrefix = "noria/threshold/"
+)
+
+// IsReserved reports whether key has a reserved prefix.
+func IsReserved(key string) bool {
+	return strings.HasPrefix(key, ObjectPrefix) || strings.HasPrefix(key, MCPPrefix) || strings.HasPrefix(key, ThresholdPrefix)
+}
