@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
 )
@@ -66,7 +67,7 @@ func NewNote(kind NoteKind, route string, c *policy.Caller, subject ...string) N
 		who := sha256.Sum256(fmt.Appendf(nil, "%t %s", c.Namesake, c.ID))
 		owner = base64.RawURLEncoding.EncodeToString(who[:18])
 	}
-	return Note{kind, "noria/mcp/" + kind.Name + "/" + owner, base64.RawURLEncoding.EncodeToString(sum[:18])}
+	return Note{kind, keyparts.MCPPrefix + kind.Name + "/" + owner, base64.RawURLEncoding.EncodeToString(sum[:18])}
 }
 
 // Numbered returns one of several notes about the subject of n.

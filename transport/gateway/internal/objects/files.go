@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/transport/gateway/internal/fleetstate"
 )
 
 // A File has the requests of a batch. It belongs to no caller, because anybody with the upstream's key can run it.
@@ -16,8 +17,8 @@ type File struct {
 func (b *Book) AddFile(ctx context.Context, o Owner, id string, f *File, isPart bool) error {
 	ctx, end := b.begin(ctx)
 	defer end()
-	keys := []string{keyOf("file", id)}
-	return b.update(ctx, o.payer(), keys, nil, func(c *change) error {
+	keys := []string{fleetstate.Key("file", id)}
+	return b.update(ctx, o.payer(), keys, nil, func(c *fleetstate.Txn) error {
 		r := record{c, keys[0]}
 		if r.start(f.Model); isPart {
 			r.add(estimatedCell, &f.Estimate)
@@ -34,10 +35,10 @@ func (b *Book) Files(ctx context.Context, ids []string) ([]File, error) {
 	defer end()
 	var keys []string
 	for _, id := range ids {
-		keys = append(keys, keyOf("file", id))
+		keys = append(keys, fleetstate.Key("file", id))
 	}
-	c := b.newChange()
-	if err := c.loadRecords(ctx, keys, nil); err != nil {
+	c := b.newTxn()
+	if err := loadRecords(ctx, c, keys, nil); err != nil {
 		return nil, err
 	}
 	var files []File

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/transport/gateway/internal/fleetstate"
 	"github.com/noriahq/noria/transport/gateway/llm"
 )
 
@@ -80,7 +81,7 @@ func (o Owner) claimOf(s *llm.Sighting, segments []string, known map[string]int6
 	case s.ID == "" && s.Step == 0 && len(inPath) > 0:
 		c.own, inPath = inPath[0], inPath[1:]
 	default:
-		c.class = keyOf(collection)
+		c.class = fleetstate.Key(collection)
 		if s.ID != "" && known[own] > 0 { // a step that names its object, and has no ID of its own
 			c.Sighting = &llm.Sighting{Model: s.Model, Counts: s.Counts, Step: s.Step}
 			inPath = []string{own}
@@ -105,14 +106,14 @@ func (b *Book) settleClaims(ctx context.Context, o Owner, claims []claim) (dues 
 			keys, further = append(keys, one.parent), appendCounts(further, one.parent+one.class)
 		}
 	}
-	err = b.update(ctx, o.payer(), keys, further, func(c *change) error {
+	err = b.update(ctx, o.payer(), keys, further, func(c *fleetstate.Txn) error {
 		var parts []string
 		for _, one := range claims {
 			if one.own == "" {
 				parts = append(parts, one.partKey(c)+"input", one.partKey(c)+"output")
 			}
 		}
-		if err := c.load(ctx, parts); err != nil {
+		if err := c.Load(ctx, parts); err != nil {
 			return err
 		}
 		for _, one := range claims {
@@ -128,26 +129,26 @@ func (b *Book) settleClaims(ctx context.Context, o Owner, claims []claim) (dues 
 
 // partKey returns the beginning of the keys that record a part of a parent. A part without an ID is told apart by its place in the
 // answer, and by the number of times that work on the parent was started.
-func (one claim) partKey(c *change) string {
+func (one claim) partKey(c *fleetstate.Txn) string {
 	if one.ID != "" {
-		return keyOf(one.parent, one.class, one.ID)
+		return fleetstate.Key(one.parent, one.class, one.ID)
 	}
-	return keyOf(one.parent, one.class, strconv.FormatInt(c.get(one.parent+turnsCell), 10), strconv.Itoa(one.Step))
+	return fleetstate.Key(one.parent, one.class, strconv.FormatInt(c.Get(one.parent+turnsCell), 10), strconv.Itoa(one.Step))
 }
 
 // appendDues records one in c, and appends what is due for it.
-func (one claim) appendDues(dues []Due, c *change) []Due {
+func (one claim) appendDues(dues []Due, c *fleetstate.Txn) []Due {
 	var due Due
 	if one.own != "" {
 		due = record{c, one.own}.reach(&one.Counts, one.IsFinal)
 	} else {
 		key := one.partKey(c)
-		seen := usage.Counts{usage.Input: c.get(key + "input"), usage.Output: c.get(key + "output")}
+		seen := usage.Counts{usage.Input: c.Get(key + "input"), usage.Output: c.Get(key + "output")}
 		if due.Charge = Growth(&seen, &one.Counts); seen != (usage.Counts{}) {
 			clear(due.Charge[usage.Seconds:])
 		}
-		c.raise(key+"input", max(one.Counts.InputTokens(), 1-min(one.Counts.OutputTokens(), 1))) // at least one cell shows that it was seen
-		c.raise(key+"output", one.Counts.OutputTokens())
+		c.Raise(key+"input", max(one.Counts.InputTokens(), 1-min(one.Counts.OutputTokens(), 1))) // at least one cell shows that it was seen
+		c.Raise(key+"output", one.Counts.OutputTokens())
 	}
 	due.Maker = one.Model
 	if one.parent == "" {

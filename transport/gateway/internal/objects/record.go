@@ -2,25 +2,14 @@ package objects
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/base64"
 	"encoding/binary"
 	"errors"
 	"strconv"
 	"time"
 
 	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/transport/gateway/internal/fleetstate"
 )
-
-// keyOf returns the beginning of the keys of the thing with the given names. No key of a policy begins like it.
-func keyOf(names ...string) string {
-	var text []byte
-	for _, name := range names {
-		text = append(binary.AppendUvarint(text, uint64(len(name))), name...)
-	}
-	sum := sha256.Sum256(text)
-	return "noria/object/" + base64.RawURLEncoding.EncodeToString(sum[:16]) + "/"
-}
 
 // The cells of an object. Some are followed by the number of a kind of usage.
 const (
@@ -44,7 +33,7 @@ var errDamaged = errors.New("a part of the object's record was evicted or lost; 
 
 // A record is the cells of one object in a change.
 type record struct {
-	change *change
+	change *fleetstate.Txn
 	key    string
 }
 
@@ -67,22 +56,22 @@ func appendKeys(keys []string, key string, known int64) []string {
 }
 
 // loadRecords loads the objects with the given keys, and the further cells.
-func (c *change) loadRecords(ctx context.Context, keys, further []string) error {
+func loadRecords(ctx context.Context, c *fleetstate.Txn, keys, further []string) error {
 	var first []string
 	for _, key := range keys {
 		first = append(first, key+knownCell, key+sizeCell)
 	}
-	if err := c.load(ctx, first); err != nil {
+	if err := c.Load(ctx, first); err != nil {
 		return err
 	}
 	for _, key := range keys {
-		further = appendKeys(further, key, c.get(key+knownCell))
+		further = appendKeys(further, key, c.Get(key+knownCell))
 	}
-	if err := c.load(ctx, further); err != nil {
+	if err := c.Load(ctx, further); err != nil {
 		return err
 	}
 	for _, key := range keys {
-		if r := (record{c, key}); r.size() != c.get(key+sizeCell) {
+		if r := (record{c, key}); r.size() != c.Get(key+sizeCell) {
 			return errDamaged
 		}
 	}
@@ -91,8 +80,8 @@ func (c *change) loadRecords(ctx context.Context, keys, further []string) error 
 
 // size returns the value that r's sizeCell should have.
 func (r record) size() (n int64) {
-	for _, key := range appendKeys([]string{r.key + knownCell}, r.key, r.change.get(r.key+knownCell)) {
-		n += min(r.change.get(key), 1)
+	for _, key := range appendKeys([]string{r.key + knownCell}, r.key, r.change.Get(r.key+knownCell)) {
+		n += min(r.change.Get(key), 1)
 	}
 	return n
 }
@@ -100,7 +89,7 @@ func (r record) size() (n int64) {
 // counts returns the counts in the cells with the given name.
 func (r record) counts(name string) (c usage.Counts) {
 	for k := range usage.Kinds {
-		c[k] = r.change.get(r.key + name + k.String())
+		c[k] = r.change.Get(r.key + name + k.String())
 	}
 	return c
 }
@@ -108,7 +97,7 @@ func (r record) counts(name string) (c usage.Counts) {
 // raise raises the cells with the given name to c.
 func (r record) raise(name string, c *usage.Counts) {
 	for k := range usage.Kinds {
-		r.change.raise(r.key+name+k.String(), c[k])
+		r.change.Raise(r.key+name+k.String(), c[k])
 	}
 }
 
@@ -121,27 +110,27 @@ func (r record) add(name string, more *usage.Counts) usage.Counts {
 }
 
 // isKnown reports whether work on the object was started.
-func (r record) isKnown() bool { return r.change.get(r.key+knownCell) > 0 }
+func (r record) isKnown() bool { return r.change.Get(r.key+knownCell) > 0 }
 
 // start records that work on the object starts. The first model stays.
 func (r record) start(model string) {
 	if model = model[:min(len(model), maxName)]; !r.isKnown() {
-		r.change.raise(r.key+knownCell, int64(len(model))+1)
+		r.change.Raise(r.key+knownCell, int64(len(model))+1)
 		for i := 0; i*nameBytes < len(model); i++ {
 			var digits [8]byte
 			copy(digits[:nameBytes], model[i*nameBytes:])
-			r.change.raise(r.key+nameCell+strconv.Itoa(i), int64(binary.LittleEndian.Uint64(digits[:])))
+			r.change.Raise(r.key+nameCell+strconv.Itoa(i), int64(binary.LittleEndian.Uint64(digits[:])))
 		}
 	}
-	r.change.raise(r.key+turnsCell, r.change.get(r.key+turnsCell)+1)
+	r.change.Raise(r.key+turnsCell, r.change.Get(r.key+turnsCell)+1)
 }
 
 // model returns the model that the first request for the object named.
 func (r record) model() string {
 	var name []byte
-	length := int(min(max(r.change.get(r.key+knownCell)-1, 0), maxName))
+	length := int(min(max(r.change.Get(r.key+knownCell)-1, 0), maxName))
 	for i := 0; len(name) < length; i++ {
-		name = binary.LittleEndian.AppendUint64(name, uint64(r.change.get(r.key+nameCell+strconv.Itoa(i))))
+		name = binary.LittleEndian.AppendUint64(name, uint64(r.change.Get(r.key+nameCell+strconv.Itoa(i))))
 		name = name[:len(name)-1]
 	}
 	return string(name[:length])
@@ -159,7 +148,7 @@ func (r record) openEstimate() usage.Counts {
 // addEstimate records that an estimate was charged.
 func (r record) addEstimate(c *usage.Counts) {
 	if *c != (usage.Counts{}) && r.openEstimate() == (usage.Counts{}) {
-		r.change.raise(r.key+sinceCell, r.change.now.Unix())
+		r.change.Raise(r.key+sinceCell, r.change.Began().Unix())
 	}
 	r.add(estimatedCell, c)
 }
@@ -172,7 +161,7 @@ func (r record) reach(total *usage.Counts, isFinal bool) Due {
 	if covered := due.Estimate.Tokens(); covered > 0 && !isFinal && due.Charge.Tokens() <= covered {
 		return Due{Model: due.Model}
 	}
-	due.Since = time.Unix(r.change.get(r.key+sinceCell), 0)
+	due.Since = time.Unix(r.change.Get(r.key+sinceCell), 0)
 	r.add(chargedCell, &due.Charge)
 	r.add(replacedCell, &due.Estimate)
 	return due

@@ -1,26 +1,17 @@
 package thresholds
 
 import (
-	"context"
-	"crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/telemetry"
-)
-
-const (
-	claimPrefix = "noria/threshold/" // of the keys of claims; see bucket.IsBookkeeping
-	maxTaken    = 100_000            // claims that a gateway remembers
 )
 
 // hasReached reports whether the given spending reaches a threshold of b.
@@ -69,47 +60,14 @@ func periodEnd(amount bucket.Limit, now time.Time, left time.Duration) time.Time
 	return within.Add(b.Take(0, plan, 1).ResetAfter)
 }
 
-// claims decide which gateway reports a threshold. They are safe for concurrent use.
-type claims struct {
-	node *cluster.Node
-
-	mu        sync.Mutex
-	taken     map[string]struct{} // IDs of thresholds that this or another gateway has claimed; guarded by mu
-	requestID string              // makes the retry of an undecided claim idempotent; guarded by mu
-}
-
-// take claims t, a threshold of amount. isOurs is true for one call in the whole fleet. If isDecided is false, the holder has not
-// answered, and the caller should try again.
-func (c *claims) take(ctx context.Context, t *telemetry.Threshold, amount bucket.Limit) (isOurs, isDecided bool) {
-	c.mu.Lock()
-	_, isTaken := c.taken[t.ID]
-	r := bucket.Request{Key: claimPrefix + t.ID, Limit: claimLimit(amount, t.Resets), Cost: 1, ID: c.requestID, OnLost: bucket.Deny, Durability: bucket.Sync}
-	c.mu.Unlock()
-	if isTaken {
-		return false, true
-	}
-	ds, err := c.node.CheckAll(ctx, []bucket.Request{r}) // unlike Check, it leaves bookkeeping out of the counts of decisions
-	if err != nil || ds[0].Degraded {
-		return false, false
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if len(c.taken) >= maxTaken {
-		clear(c.taken)
-		c.requestID = rand.Text() // with the old one, a holder would allow a forgotten claim again
-	}
-	c.taken[t.ID] = struct{}{}
-	return ds[0].Allowed, true
-}
-
-// claimLimit returns the limit of a claim for a period of amount with the given end. Its first window lasts from the Unix epoch until
-// after that end, so a claim that arrives late still finds the token gone. Then the holder forgets the bucket.
-func claimLimit(amount bucket.Limit, end time.Time) bucket.Limit {
+// claimEnd returns when the claim for a period of amount with the given end is forgotten, or zero for never. That is after the
+// period, so a claim that arrives late still finds the token gone.
+func claimEnd(amount bucket.Limit, end time.Time) time.Time {
 	if end.IsZero() {
-		return bucket.Limit{Burst: 1}
+		return end
 	}
 	_, shortest, _ := amount.Supply()
-	return bucket.Limit{Burst: 1, Window: bucket.Fixed, Per: time.Duration(end.UnixNano()) + min(max(shortest, markFor), time.Hour)}
+	return end.Add(min(max(shortest, markFor), time.Hour))
 }
 
 // report publishes t as an event, a line of the log, a count and a webhook.

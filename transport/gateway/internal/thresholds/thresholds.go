@@ -7,7 +7,6 @@ package thresholds
 
 import (
 	"context"
-	"crypto/rand"
 	"log/slog"
 	"maps"
 	"slices"
@@ -22,6 +21,7 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/transport/gateway/internal/fleetstate"
 	"github.com/noriahq/noria/transport/gateway/internal/webhook"
 	"github.com/noriahq/noria/transport/internal/override"
 	"github.com/noriahq/noria/transport/metrics/figures"
@@ -43,7 +43,7 @@ type Watcher struct {
 	webhook *webhook.Sender
 	logger  *slog.Logger
 	rules   atomic.Pointer[rules]
-	claims  claims
+	claims  *fleetstate.Once
 
 	checking  chan struct{} // has an element during a check
 	unchecked atomic.Uint64
@@ -85,7 +85,7 @@ type counter struct {
 // no policy has thresholds.
 func New(node *cluster.Node, to *webhook.Sender, logger *slog.Logger) *Watcher {
 	w := &Watcher{node: node, webhook: to, logger: logger, checking: make(chan struct{}, 1), marked: map[string]mark{}}
-	w.claims = claims{node: node, requestID: rand.Text(), taken: map[string]struct{}{}}
+	w.claims = fleetstate.NewOnce(node)
 	w.Use(&admit.Version{Policy: &policy.Policy{}})
 	return w
 }
@@ -235,7 +235,7 @@ func (w *Watcher) checkBudget(ctx context.Context, now time.Time, b *budget, lev
 			continue
 		}
 		t := b.describe(now, percent, level)
-		isOurs, isDecided := w.claims.take(ctx, &t, b.amount)
+		isOurs, isDecided := w.claims.Claim(ctx, t.ID, claimEnd(b.amount, t.Resets))
 		if !isDecided {
 			return false
 		}
