@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/transport/gateway/internal/jsonscan"
 )
 
 // maxChoices is the largest number of a choice. Choices with larger numbers count as one.
@@ -61,14 +62,14 @@ func (a *answer) clone() *answer {
 	return &c
 }
 
-// endEvent adds the current event, which s has read, to the answer, and starts the next event.
-func (a *answer) endEvent(s *scanner) {
+// EndEvent adds the current event, which s has read, to the answer, and starts the next event.
+func (a *answer) EndEvent(s *jsonscan.Scanner[key]) {
 	for len(a.found.objects) > 0 { // the event broke off
 		a.closeObject(s)
 	}
 	if a.isError {
 		a.hasFailed, a.isFailureCounted, a.guess.weight = true, false, a.guessBegin
-		if s.state == notJSON {
+		if s.IsStopped() {
 			a.output.weight = a.begin // the text is the message of the error
 		}
 	}
@@ -81,7 +82,7 @@ func (a *answer) endEvent(s *scanner) {
 	}
 	a.isQuiet, a.choicesSeen = a.isFinish || !hasText && !hasGuess, max(a.choicesSeen, a.choice)
 	if len(a.found.reports) > 0 && !a.isResumed {
-		a.addReports(s.isList(), hasText)
+		a.addReports(s.IsList(), hasText)
 	}
 	if a.subject != nil {
 		a.subject.endEvent(len(a.slots) == 0 && a.output.weight == 0)

@@ -7,6 +7,8 @@ import (
 	"io"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/transport/gateway/internal/jsonscan"
 )
 
 // BenchmarkReadCall reads requests with prompts of 1 KiB and 100 KiB.
@@ -66,6 +68,7 @@ func BenchmarkJSON(b *testing.B) {
 	event := []byte(strings.TrimSpace(strings.TrimPrefix(strings.SplitAfter(chatBegin, "\n\n")[1], "data: ")))
 	request := []byte(`{"model":"gpt-4o","messages":[{"role":"user","content":"` + strings.Repeat("Tell me more. ", 10<<10/14) + `"}]}`)
 	var a answer
+	var s jsonscan.Scanner[key]
 	decode := func(text []byte) func() {
 		return func() {
 			d := json.NewDecoder(bytes.NewReader(text))
@@ -80,7 +83,7 @@ func BenchmarkJSON(b *testing.B) {
 		name string
 		run  func()
 	}{
-		{"event/scanner", func() { new(scanner).feed(event, &a); a.endEvent(new(scanner)) }},
+		{"event/scanner", func() { s = jsonscan.Scanner[key]{}; a.feed(&s, event); a.EndEvent(&s) }},
 		{"event/encoding", decode(event)},
 		{"request/cursor", func() {
 			if json.Valid(request) {

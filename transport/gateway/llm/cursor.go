@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/noriahq/noria/transport/gateway/internal/jsonscan"
 )
 
 // A cursor walks through JSON that json.Valid has accepted, so its methods return no errors.
@@ -155,33 +157,9 @@ func charsOf(raw []byte) int64 {
 			continue
 		}
 		n -= len(`\u0000`)
-		if !isLowSurrogate(hex4(raw[i+2 : i+6])) {
+		if !jsonscan.IsLowSurrogate(jsonscan.Hex4(raw[i+2 : i+6])) {
 			n++
 		}
 		raw = raw[i+6:]
 	}
-}
-
-// isLowSurrogate reports whether r is the second half of a surrogate pair.
-func isLowSurrogate(r rune) bool { return r >= 0xDC00 && r < 0xE000 }
-
-// hex4 returns the value of four hexadecimal digits.
-func hex4(digits []byte) (n rune) {
-	for _, d := range digits {
-		n = n<<4 | rune(hexDigit(d))
-	}
-	return n
-}
-
-// hexDigit returns the value of a hexadecimal digit, or 255 if d is not one.
-func hexDigit(d byte) byte {
-	switch {
-	case d >= '0' && d <= '9':
-		return d - '0'
-	case d >= 'a' && d <= 'f':
-		return d - 'a' + 10
-	case d >= 'A' && d <= 'F':
-		return d - 'A' + 10
-	}
-	return 255
 }

@@ -3,6 +3,8 @@ package llm
 import (
 	"bytes"
 	"strings"
+
+	"github.com/noriahq/noria/transport/gateway/internal/jsonscan"
 )
 
 // An event is the state of reading one event, or the whole answer if it is not a stream.
@@ -29,23 +31,23 @@ type event struct {
 // hasOnlyUsage reports whether the event has usage and no output.
 func (e *event) hasOnlyUsage() bool { return e.hasUsage && e.choices && !e.filled }
 
-// onValue records that a value begins with the byte b.
-func (a *answer) onValue(s *scanner, b byte) {
-	if s.level == 0 {
+// OnValue records that a value begins with the byte b.
+func (a *answer) OnValue(s *jsonscan.Scanner[key], b byte) {
+	if s.Level() == 0 {
 		a.isPage = a.isPage || b == '<' && a.mayBePage
 		return
 	}
-	if s.keyAt(1) == choicesKey {
+	if s.KeyAt(1) == choicesKey {
 		switch {
-		case s.depth == 1 && b == '[':
+		case s.Depth() == 1 && b == '[':
 			a.choices = true
-		case s.depth <= 2:
+		case s.Depth() <= 2:
 			a.filled = true
 		}
 	}
-	switch leaf := s.leafKey(); {
+	switch leaf := s.LeafKey(); {
 	case leaf < firstLabel || leaf > queriesKey:
-	case leaf <= otherIDKey && a.subject == nil, s.isInForeign():
+	case leaf <= otherIDKey && a.subject == nil, isInForeign(s):
 	case b != '"':
 		a.isError = a.isError || leaf == errorKey && b == '{'
 	case leaf.isLabel(), leaf == finishKey:
@@ -55,31 +57,31 @@ func (a *answer) onValue(s *scanner, b byte) {
 	}
 }
 
-// onOpen records that an object begins at the scanner's level.
-func (a *answer) onOpen(s *scanner) {
-	if s.level < keyDepth {
-		a.found.beginObject(s.isElement())
+// OnOpen records that an object begins at the scanner's level.
+func (a *answer) OnOpen(s *jsonscan.Scanner[key]) {
+	if s.Level() < jsonscan.KeyDepth {
+		a.found.beginObject(s.IsElement())
 	}
 }
 
-// onClose records that the object at the scanner's level ends.
-func (a *answer) onClose(s *scanner) {
-	if s.level == len(a.found.objects) {
+// OnClose records that the object at the scanner's level ends.
+func (a *answer) OnClose(s *jsonscan.Scanner[key]) {
+	if s.Level() == len(a.found.objects) {
 		a.closeObject(s)
 	}
 }
 
 // closeObject ends the innermost object that the finder has.
-func (a *answer) closeObject(s *scanner) {
+func (a *answer) closeObject(s *jsonscan.Scanner[key]) {
 	if a.subject != nil {
 		a.subject.see(&a.found)
 	}
 	a.found.closeObject(s)
 }
 
-// onText records a piece of a string.
-func (a *answer) onText(s *scanner, letters []byte) {
-	switch leaf := s.leafKey(); {
+// OnText records a piece of a string.
+func (a *answer) OnText(s *jsonscan.Scanner[key], letters []byte) {
+	switch leaf := s.LeafKey(); {
 	case len(letters) == 0:
 	case a.label != noKey:
 		room := maxLabel - (len(a.found.labels) - a.labelStart)
@@ -87,14 +89,14 @@ func (a *answer) onText(s *scanner, letters []byte) {
 	case a.isNewOutput(s):
 		a.addOutput(letters)
 	case leaf == errorKey:
-		a.isError = a.isError || !s.isInForeign()
-	case a.guesses && s.level > 0 && leaf != traceKey && !s.isInError():
+		a.isError = a.isError || !isInForeign(s)
+	case a.guesses && s.Level() > 0 && leaf != traceKey && !isInError(s):
 		a.word.add(leaf, letters, a.charsPerToken)
 	}
 }
 
-// onStringEnd records that a string ends which is not a key.
-func (a *answer) onStringEnd(s *scanner) {
+// OnStringEnd records that a string ends which is not a key.
+func (a *answer) OnStringEnd(s *jsonscan.Scanner[key]) {
 	if a.label == noKey {
 		if a.guesses {
 			a.endWord()
@@ -102,7 +104,7 @@ func (a *answer) onStringEnd(s *scanner) {
 		return
 	}
 	f := &a.found
-	o, text, whole := &f.objects[s.level-1], f.labels[a.labelStart:], span{int32(a.labelStart), int32(len(f.labels))}
+	o, text, whole := &f.objects[s.Level()-1], f.labels[a.labelStart:], span{int32(a.labelStart), int32(len(f.labels))}
 	var keep *span
 	switch label := a.label; {
 	case len(text) == 0:
@@ -128,9 +130,9 @@ func (a *answer) onStringEnd(s *scanner) {
 }
 
 // onLabel reads text, a label of the object o that is not kept.
-func (a *answer) onLabel(s *scanner, o *openObject, text []byte) {
+func (a *answer) onLabel(s *jsonscan.Scanner[key], o *openObject, text []byte) {
 	switch label := a.label; {
-	case label == tierKey, label == typeKey && s.keyAt(s.level-1) == tierKey:
+	case label == tierKey, label == typeKey && s.KeyAt(s.Level()-1) == tierKey:
 		if !bytes.EqualFold([]byte(a.tier), text) {
 			a.tier = strings.ToLower(string(text))
 		}
@@ -142,8 +144,8 @@ func (a *answer) onLabel(s *scanner, o *openObject, text []byte) {
 		a.isFinish, a.isError = true, a.isError || namesError(text)
 	case label == statusKey:
 		o.progress = progressOf(text)
-		a.isError = a.isError || s.level <= 2 && o.progress == failed
-	case label == typeKey && s.level == 1:
+		a.isError = a.isError || s.Level() <= 2 && o.progress == failed
+	case label == typeKey && s.Level() == 1:
 		a.isError = a.isError || namesError(text)
 		a.isStart, a.isSum = bytes.HasSuffix(text, []byte("start")), bytes.HasSuffix(text, []byte("usage"))
 	case label == typeKey && string(text) == "web_search_call":
@@ -164,9 +166,9 @@ func namesError(name []byte) bool {
 }
 
 // isInForeign reports whether the scanner's current value may have been written by a client or a model.
-func (s *scanner) isInForeign() bool {
-	for level := 1; level < s.level; level++ {
-		if k := s.keyAt(level); k >= argumentsKey && k <= metadataKey {
+func isInForeign(s *jsonscan.Scanner[key]) bool {
+	for level := 1; level < s.Level(); level++ {
+		if k := s.KeyAt(level); k >= argumentsKey && k <= metadataKey {
 			return true
 		}
 	}
@@ -174,28 +176,35 @@ func (s *scanner) isInForeign() bool {
 }
 
 // isInError reports whether the scanner's current value is part of an error.
-func (s *scanner) isInError() bool {
-	for level := 1; level <= s.level && level < keyDepth; level++ {
-		if s.path[level] == errorKey {
+func isInError(s *jsonscan.Scanner[key]) bool {
+	for level := 1; level <= s.Level() && level < jsonscan.KeyDepth; level++ {
+		if s.KeyAt(level) == errorKey {
 			return true
 		}
 	}
 	return false
 }
 
-// onInvalid records text that is not JSON.
-func (a *answer) onInvalid(text []byte) { a.addOutput(text) }
+// feed passes text through s. After text that s does not accept, the rest counts as plain output.
+func (a *answer) feed(s *jsonscan.Scanner[key], text []byte) {
+	if rest := s.Feed(text, a); len(rest) > 0 {
+		a.addOutput(rest)
+	}
+}
+
+// KeyOf implements jsonscan.Handler.
+func (*answer) KeyOf(name []byte) key { return keyOf(name) }
 
 // isNewOutput reports whether the string that s reads is output of the model that was not sent before.
-func (a *answer) isNewOutput(s *scanner) bool {
-	leaf := s.leafKey()
-	switch s.level {
+func (a *answer) isNewOutput(s *jsonscan.Scanner[key]) bool {
+	leaf := s.LeafKey()
+	switch s.Level() {
 	case 0:
 		return false
 	case 1:
 		return leaf == deltaKey || leaf == contentKey || leaf == responseKey || leaf == writtenKey || leaf == repeatedKey && !a.events
 	}
-	switch s.keyAt(1) {
+	switch s.KeyAt(1) {
 	case choicesKey, deltaKey, messageKey, outputKey, candidateKey, contentKey:
 	default:
 		return false
@@ -203,24 +212,27 @@ func (a *answer) isNewOutput(s *scanner) bool {
 	if leaf >= contentKey && leaf <= repeatedKey {
 		return true
 	}
-	for level := 2; level < min(s.level+1, keyDepth); level++ {
-		if s.path[level] == argumentsKey || s.path[level] == inFieldKey {
+	for level := 2; level < min(s.Level()+1, jsonscan.KeyDepth); level++ {
+		if s.KeyAt(level) == argumentsKey || s.KeyAt(level) == inFieldKey {
 			return true
 		}
 	}
 	return false
 }
 
-// onNumber records the number n.
-func (a *answer) onNumber(s *scanner, n int64) {
+// OnNumber records the number n.
+func (a *answer) OnNumber(s *jsonscan.Scanner[key], n int64, hasFraction bool) {
+	if hasFraction && s.LeafKey() == secondsKey {
+		n++
+	}
 	switch {
-	case s.level == 0 || s.level >= keyDepth:
-	case s.leafKey() != indexKey:
+	case s.Level() == 0 || s.Level() >= jsonscan.KeyDepth:
+	case s.LeafKey() != indexKey:
 		a.hasUsage = a.found.addNumber(s, n) || a.hasUsage
 	default:
 		index := int32(min(n, maxChoices)) + 1
-		a.found.objects[s.level-1].index = index
-		if s.level == 2 && s.keyAt(1) == choicesKey {
+		a.found.objects[s.Level()-1].index = index
+		if s.Level() == 2 && s.KeyAt(1) == choicesKey {
 			a.choice, a.choiceCount = index, a.choiceCount+1
 		}
 	}

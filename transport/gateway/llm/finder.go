@@ -1,6 +1,10 @@
 package llm
 
-import "bytes"
+import (
+	"bytes"
+
+	"github.com/noriahq/noria/transport/gateway/internal/jsonscan"
+)
 
 // These limits bound the memory of a finder.
 const (
@@ -74,7 +78,7 @@ type span struct{ begin, end int32 }
 // A finder collects the usage in one event, wherever it stands. It ignores places with JSON of a model or a client. If objects
 // with usage contain each other, the outer one counts.
 type finder struct {
-	objects []openObject // objects[i] is the open object at level i+1, up to keyDepth
+	objects []openObject // objects[i] is the open object at level i+1, up to jsonscan.KeyDepth
 	labels  []byte       // the labels of the open objects
 	holders []holder     // from the outermost to the innermost
 	reports []report     // of the objects that have ended
@@ -97,8 +101,8 @@ func (f *finder) beginObject(isElement bool) {
 func (f *finder) label(s span) string { return string(f.labels[s.begin:s.end]) }
 
 // addNumber records the number n under the scanner's current key, and reports whether it is part of usage.
-func (f *finder) addNumber(s *scanner, n int64) bool {
-	leaf := s.leafKey()
+func (f *finder) addNumber(s *jsonscan.Scanner[key], n int64) bool {
+	leaf := s.LeafKey()
 	switch {
 	case leaf == inFieldKey:
 		leaf = inputKey
@@ -107,28 +111,28 @@ func (f *finder) addNumber(s *scanner, n int64) bool {
 	case leaf < tokensKey:
 		return false
 	}
-	f.objects[s.level-1].amount = n
-	level := s.usageLevel()
-	if leaf == tokensKey && s.level == level+1 {
+	f.objects[s.Level()-1].amount = n
+	level := usageLevel(s)
+	if leaf == tokensKey && s.Level() == level+1 {
 		leaf = totalKey
 	}
-	if level == 0 || leaf == tokensKey || s.inArray() {
+	if level == 0 || leaf == tokensKey || s.InArray() {
 		return false
 	}
-	if level == s.level {
-		return s.leafKey() == leaf && f.addBare(level, leaf, n)
+	if level == s.Level() {
+		return s.LeafKey() == leaf && f.addBare(level, leaf, n)
 	}
-	h, parent := f.holderAt(level), s.keyAt(s.level-1)
-	switch outer := s.keyAt(level); {
+	h, parent := f.holderAt(level), s.KeyAt(s.Level()-1)
+	switch outer := s.KeyAt(level); {
 	case leaf == topInKey, leaf == topOutKey:
 		return false
-	case outer == stepsKey, s.level > level+1 && s.keyAt(level+1) == stepsKey:
+	case outer == stepsKey, s.Level() > level+1 && s.KeyAt(level+1) == stepsKey:
 		h.step.addCount(parent, leaf, n, parent == stepsKey)
 		h.hasOpenStep = true
 	case outer == extraKey:
 		h.extra.addCount(parent, leaf, n, false)
 	default:
-		h.own.addCount(parent, leaf, n, s.level == level+1)
+		h.own.addCount(parent, leaf, n, s.Level() == level+1)
 		h.isNamed, h.isPiece = true, outer == pieceKey && (h.isPiece || !h.isNamed)
 	}
 	return true
@@ -149,16 +153,16 @@ func (f *finder) addBare(level int, leaf key, n int64) bool {
 
 // usageLevel returns the level of the outermost key for usage around the scanner's current value. It returns the level of the
 // value if there is none, and 0 if the value is in JSON of a model or a client.
-func (s *scanner) usageLevel() int {
-	for level := 1; level < s.level; level++ {
-		switch k := s.keyAt(level); {
+func usageLevel(s *jsonscan.Scanner[key]) int {
+	for level := 1; level < s.Level(); level++ {
+		switch k := s.KeyAt(level); {
 		case k >= usageKey && k <= stepsKey:
 			return level
 		case k >= argumentsKey && k <= echoKey:
 			return 0
 		}
 	}
-	return s.level
+	return s.Level()
 }
 
 // holderAt returns the holder for the open object at level. No object inside it is a holder.
@@ -170,12 +174,12 @@ func (f *finder) holderAt(level int) *holder {
 }
 
 // closeObject records that the innermost object ends. The scanner is still inside it.
-func (f *finder) closeObject(s *scanner) {
+func (f *finder) closeObject(s *jsonscan.Scanner[key]) {
 	level := len(f.objects)
 	o := &f.objects[level-1]
 	if n := len(f.holders); n > 0 {
 		if h := &f.holders[n-1]; h.level == level {
-			f.endHolder(h, o, level > 1 && s.keyAt(level-1) == outputKey)
+			f.endHolder(h, o, level > 1 && s.KeyAt(level-1) == outputKey)
 			f.holders = f.holders[:n-1]
 		} else {
 			f.endInner(s, h, o)
@@ -188,7 +192,7 @@ func (f *finder) closeObject(s *scanner) {
 }
 
 // endInner ends the object o inside the holder h.
-func (f *finder) endInner(s *scanner, h *holder, o *openObject) {
+func (f *finder) endInner(s *jsonscan.Scanner[key], h *holder, o *openObject) {
 	level := len(f.objects)
 	switch {
 	case h.hasOpenStep && o.isElement:
@@ -198,8 +202,8 @@ func (f *finder) endInner(s *scanner, h *holder, o *openObject) {
 		sum := h.step.sum()
 		h.steps[len(h.steps)-1].addAll(&sum)
 		h.step, h.hasOpenStep = tally{}, false
-	case o.modality == audioKey && s.keyAt(level-1).splitsCount():
-		h.own.addAudio(s.keyAt(level-1), o.amount)
+	case o.modality == audioKey && s.KeyAt(level-1).splitsCount():
+		h.own.addAudio(s.KeyAt(level-1), o.amount)
 	case o.modality == longKey:
 		h.own.plain.set(longKey, o.amount)
 	}
@@ -276,8 +280,8 @@ func progressOf(status []byte) progress {
 	if namesError(status) {
 		return failed
 	}
-	var buffer [nameLen]byte
-	name := appendPlain(buffer[:0], status[:min(len(status), nameLen)])
+	var buffer [jsonscan.NameLen]byte
+	name := appendPlain(buffer[:0], status[:min(len(status), jsonscan.NameLen)])
 	switch string(name) {
 	case "idle":
 		return resting

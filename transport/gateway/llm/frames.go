@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/binary"
 	"encoding/json"
+
+	"github.com/noriahq/noria/transport/gateway/internal/jsonscan"
 )
 
 // A frame of an AWS event stream (application/vnd.amazon.eventstream) begins with three numbers of 4 bytes: the length
@@ -20,6 +22,7 @@ type frames struct {
 	held []byte // the beginning of the current frame
 	skip int    // bytes that are still to be skipped
 	lost bool   // the text is not such a stream
+	scan jsonscan.Scanner[key]
 }
 
 // read parses text, and records the JSON of its events in the given answer.
@@ -65,22 +68,22 @@ func (f *frames) endPart(to *answer) {
 		f.held = f.held[:0]
 	case len(f.held) == size:
 		to.isError = bytes.Contains(f.held[preludeLen:preludeLen+headers], []byte(":exception-type"))
-		readPayload(f.held[preludeLen+headers:size-sumLen], to)
+		f.readPayload(f.held[preludeLen+headers:size-sumLen], to)
 		f.held = f.held[:0]
 	}
 }
 
 // readPayload reads the JSON of one event. With InvokeModelWithResponseStream the event contains the JSON of the model
 // in base64.
-func readPayload(payload []byte, to *answer) {
+func (f *frames) readPayload(payload []byte, to *answer) {
 	var chunk struct {
 		Bytes []byte `json:"bytes"`
 	}
-	var s scanner
+	f.scan = jsonscan.Scanner[key]{}
 	if json.Unmarshal(payload, &chunk) == nil && len(chunk.Bytes) > 0 {
-		s.feed(chunk.Bytes, to)
+		to.feed(&f.scan, chunk.Bytes)
 	} else {
-		s.feed(payload, to)
+		to.feed(&f.scan, payload)
 	}
-	to.endEvent(&s)
+	to.EndEvent(&f.scan)
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/noriahq/noria/transport/gateway/internal/jsonscan"
 )
 
 // NewMeter returns a reader of body, the answer to c with the given headers. It calls the function done once with the usage
@@ -48,7 +50,7 @@ func (q *Request) NewMeter(header http.Header, body io.ReadCloser, done func(Res
 		m.answer.subject = &subject{segments: Segments(q.path), isPost: !q.isRead}
 	}
 	m.answer.found.objects, m.answer.found.labels = m.objects[:0], m.labels[:0]
-	m.scan.several = true
+	m.scan.Several = true
 	m.events.answer = &m.answer
 	if q.Stream && !q.IncludeUsage && q.Endpoint.hasStreamOptions() {
 		m.events.remove = q.Endpoint
@@ -83,9 +85,9 @@ type Meter struct {
 	events   events        // of a stream; guarded by mu
 	objects  [4]openObject // the first memory of answer.found
 	labels   [64]byte
-	answer   answer  // guarded by mu
-	scan     scanner // of an answer in the forms formWhole and formLines; guarded by mu
-	frames   frames  // of an answer in the form formFramed; guarded by mu
+	answer   answer                // guarded by mu
+	scan     jsonscan.Scanner[key] // of an answer in the forms formWhole and formLines; guarded by mu
+	frames   frames                // of an answer in the form formFramed; guarded by mu
 
 	done    func(Result)
 	request Request
@@ -161,7 +163,7 @@ func (m *Meter) onRead(text []byte, err error) (kept int, _ error) {
 func (m *Meter) readText(text, out []byte) []byte {
 	switch m.form {
 	case formWhole, formLines:
-		m.scan.feed(text, &m.answer)
+		m.answer.feed(&m.scan, text)
 	case formStream:
 		return m.events.read(text, out)
 	case formFramed:
@@ -224,8 +226,8 @@ func (m *Meter) TakeSightings() []Sighting {
 		m.result.Sightings = nil
 		return all
 	}
-	if m.form <= formLines && m.scan.state == atEnd {
-		m.answer.endEvent(&m.scan)
+	if m.form <= formLines && m.scan.IsAtEnd() {
+		m.answer.EndEvent(&m.scan)
 	}
 	return m.answer.subject.takeSightings()
 }
@@ -261,8 +263,8 @@ func (m *Meter) Leave() time.Duration {
 // finalResult ends a, which is m's answer or a copy, and returns the outcome of the call. The flag ended is set if the body was
 // read to its end.
 func (m *Meter) finalResult(a *answer, ended bool) Result {
-	if (m.form == formWhole || m.form == formLines) && (m.scan.isComplete() || a.found.hasCompleteUsage()) {
-		a.endEvent(&m.scan)
+	if (m.form == formWhole || m.form == formLines) && (m.scan.IsComplete() || a.found.hasCompleteUsage()) {
+		a.EndEvent(&m.scan)
 	}
 	if m.header != nil && m.header.get(inputKey) > 0 {
 		r := report{own: *m.header}
@@ -281,7 +283,7 @@ func (m *Meter) isOpaque(ended bool) bool {
 	case m.request.Background, m.packed != nil && m.packed.broken != nil:
 		return true
 	case m.form == formWhole && !m.isSequence():
-		return !m.scan.isComplete() && (!ended || m.scan.state != notJSON && m.scan.depth > 0)
+		return !m.scan.IsComplete() && (!ended || !m.scan.IsStopped() && m.scan.Depth() > 0)
 	}
 	return m.form == formSealed || m.frames.lost
 }
@@ -289,5 +291,5 @@ func (m *Meter) isOpaque(ended bool) bool {
 // isSequence reports whether an answer in the form formWhole is a stream after all: the client asked for one, or it has
 // several values, or it is a list with usage in an element.
 func (m *Meter) isSequence() bool {
-	return m.request.Stream || m.scan.values > 0 || m.scan.isList() && len(m.answer.slots) > 0
+	return m.request.Stream || m.scan.HasSeveral() || m.scan.IsList() && len(m.answer.slots) > 0
 }

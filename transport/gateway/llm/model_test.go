@@ -6,6 +6,8 @@ import (
 	"io"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/noriahq/noria/transport/gateway/internal/jsonscan"
 )
 
 // A model is a slow, simple reference for the way in which the meter splits a stream and reads JSON. It has the whole stream, splits it
@@ -79,14 +81,14 @@ func (m *model) readEvent(lines [][]byte) bool {
 		}
 	}
 	text, all := bytes.Join(data, []byte("\n")), bytes.Join(lines, nil)
-	var s scanner
+	var s jsonscan.Scanner[key]
 	if data != nil && string(text) != stopMark {
 		if !json.Valid(text) {
 			return false
 		}
 		d := json.NewDecoder(bytes.NewReader(text))
 		d.UseNumber()
-		s.feed(m.appendPlainJSON(nil, d), &m.answer)
+		m.answer.feed(&s, m.appendPlainJSON(nil, d))
 	}
 	held := len(all)
 	if bytes.HasSuffix(all, []byte("\r\n")) {
@@ -98,7 +100,7 @@ func (m *model) readEvent(lines [][]byte) bool {
 		m.out = append(m.out, all...)
 	}
 	if data != nil || len(lines) > 0 && len(bytes.TrimSpace(lines[len(lines)-1])) == 0 {
-		m.answer.endEvent(&s)
+		m.answer.EndEvent(&s)
 	}
 	return true
 }

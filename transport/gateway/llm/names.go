@@ -3,6 +3,8 @@ package llm
 import (
 	"bytes"
 	"strings"
+
+	"github.com/noriahq/noria/transport/gateway/internal/jsonscan"
 )
 
 // A key is the meaning of a field name in the JSON of an answer.
@@ -96,7 +98,7 @@ func (k key) isLabel() bool { return k >= firstLabel && k <= modalityKey }
 func (k key) splitsCount() bool { return k >= inDetailsKey && k <= cachedDetailsKey }
 
 // answerNames has the names of fields in answers, by their meaning. Blanks separate several names with the same meaning. A name has
-// at most nameLen bytes.
+// at most jsonscan.NameLen bytes.
 type answerNames [keys]string
 
 // commonNames are names that many APIs use, also those that have no dialect.
@@ -113,10 +115,10 @@ var commonNames = answerNames{
 	secondsKey: "seconds audio_seconds video_seconds duration_seconds", imagesKey: "images image_count generated_images", searchesKey: "searches search_count",
 }
 
-// keyOf returns the meaning of name, which has at most nameLen bytes. It ignores case, _ and -, because providers write the same
+// keyOf returns the meaning of name, which has at most jsonscan.NameLen bytes. It ignores case, _ and -, because providers write the same
 // names as input_tokens or inputTokens.
 func keyOf(name []byte) key {
-	var buffer [nameLen]byte
+	var buffer [jsonscan.NameLen]byte
 	plain := appendPlain(buffer[:0], name)
 	if k := answerKeys[answerKeys.find(plain)].key; k != noKey {
 		return k

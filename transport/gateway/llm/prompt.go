@@ -6,6 +6,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/tiktoken-go/tokenizer/codec"
+
+	"github.com/noriahq/noria/transport/gateway/internal/jsonscan"
 )
 
 // partNames are names of fields within messages, separated by blanks. Strings in all other fields are text for the model.
@@ -102,7 +104,7 @@ func sampleDensity(raw []byte, chars, charsPerToken int64) int64 {
 	for i := 0; i < min(len(raw), sampleLen); i++ {
 		switch b := raw[i]; {
 		case b == '\\' && raw[i+1] == 'u':
-			letters, i = append(letters, firstByteOf(hex4(raw[i+2:i+6]))), i+5
+			letters, i = append(letters, jsonscan.FirstByteOf(jsonscan.Hex4(raw[i+2:i+6]))), i+5
 		case b == '\\':
 			letters, i = append(letters, ' '), i+1
 		case utf8.RuneStart(b):

@@ -1,6 +1,10 @@
 package llm
 
-import "bytes"
+import (
+	"bytes"
+
+	"github.com/noriahq/noria/transport/gateway/internal/jsonscan"
+)
 
 // mostHeld is the maximum size of an event that is held back, in bytes. An event that has only usage is some hundreds
 // of bytes long.
@@ -56,7 +60,8 @@ type events struct {
 	passing bool     // the current event is forwarded as it arrives
 	held    []byte   // if passing is not set: the beginning of the event, at most mostHeld bytes
 
-	scan scanner // reads an event that arrives in pieces
+	scan  jsonscan.Scanner[key] // reads the current event
+	joint [1]byte               // the line feed between lines of data; a local variable would be allocated
 }
 
 // read parses text, and appends the bytes that are to be forwarded to the slice out. If no usage is removed it appends nothing,
@@ -92,11 +97,11 @@ func (e *events) readWhole(text []byte) (on, off int) {
 		if size == 0 {
 			return on, 0
 		}
-		var scan scanner
 		e.answer.isError = text[on] == 'e' && isErrorLine(text[on:on+bytes.IndexByte(text[on:], '\n')])
-		scan.feed(data, e.answer)
-		removed := e.remove != Other && scan.isComplete() && e.answer.hasOnlyUsage() && size <= mostHeld
-		e.answer.endEvent(&scan)
+		e.answer.feed(&e.scan, data)
+		removed := e.remove != Other && e.scan.IsComplete() && e.answer.hasOnlyUsage() && size <= mostHeld
+		e.answer.EndEvent(&e.scan)
+		e.scan = jsonscan.Scanner[key]{}
 		if removed {
 			return on, size
 		}
@@ -137,7 +142,7 @@ func jsonEvent(text []byte) (data []byte, size int) {
 
 // endStream ends the stream, and appends the remaining bytes for the client to the slice out.
 func (e *events) endStream(out []byte) []byte {
-	if e.data && (e.scan.isComplete() || e.stop == len(stopMark)) {
+	if e.data && (e.scan.IsComplete() || e.stop == len(stopMark)) {
 		return e.endEvent(out)
 	}
 	if e.stop > 0 {
@@ -168,7 +173,7 @@ func (e *events) forward(piece []byte, to destination, out []byte) []byte {
 
 // endEvent ends the current event. It drops or forwards the bytes that are held back.
 func (e *events) endEvent(out []byte) []byte {
-	removed := e.remove != Other && !e.passing && e.data && e.scan.isComplete() && e.answer.hasOnlyUsage()
+	removed := e.remove != Other && !e.passing && e.data && e.scan.IsComplete() && e.answer.hasOnlyUsage()
 	if removed {
 		out = appendRest(out, e.held, e.remove)
 	} else {
@@ -178,10 +183,10 @@ func (e *events) endEvent(out []byte) []byte {
 		e.answer.output.weight, e.answer.isBeyond = e.answer.begin, false
 	}
 	if e.fields {
-		e.answer.endEvent(&e.scan)
+		e.answer.EndEvent(&e.scan)
 	}
 	e.held = e.held[:0]
-	e.scan = scanner{}
+	e.scan = jsonscan.Scanner[key]{}
 	e.fields, e.data, e.passing, e.stop = false, false, false, 0
 	e.lineFeedTo = toClient
 	if removed {
@@ -289,7 +294,7 @@ func (e *events) readNameByte(b byte) int {
 // beginData begins the data of a line. The data of several lines in one event are joined by line feeds.
 func (e *events) beginData() {
 	if e.data {
-		e.readData([]byte{'\n'})
+		e.readData(append(e.joint[:0], '\n'))
 	}
 	e.part, e.data = inData, true
 }
@@ -303,5 +308,5 @@ func (e *events) readData(data []byte) {
 		}
 		e.stop = to
 	}
-	e.scan.feed(data, e.answer)
+	e.answer.feed(&e.scan, data)
 }

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/noriahq/noria/transport/gateway/internal/jsonscan"
 )
 
 // MaxModels is the number of models that one request may name.
@@ -110,7 +112,7 @@ func (r *reader) walk(c *cursor, name string, depth int) (most int64) {
 
 // plainName returns key in lower case, and without _ and -.
 func plainName(key string) string {
-	var buffer [nameLen]byte
+	var buffer [jsonscan.NameLen]byte
 	return string(appendPlain(buffer[:0], []byte(key)))
 }
 

@@ -1,7 +1,11 @@
 // Package lastevent finds the last message of a response before its body ends. It only reads the bytes that it is given.
 package lastevent
 
-import "bytes"
+import (
+	"bytes"
+
+	"github.com/noriahq/noria/transport/gateway/internal/jsonscan"
+)
 
 // A Finder finds the message of an answer that clients treat as its end. Many clients send their next request as soon
 // as they have that message, although the body has not ended yet. It reads the body piece by piece, in constant memory.
@@ -88,18 +92,19 @@ func (f *Finder) endLine(b byte) {
 	f.column, f.afterCR = 0, b == '\r'
 }
 
-// A message is the state of reading one JSON object, or the data of one event. Arrays are not tracked, so each object in a
-// top-level array is a message.
+// A message is the state of reading one JSON object, or the data of one event. Each object in a
+// top-level array is a message. It implements jsonscan.Handler.
 type message struct {
+	rule      Rule
+	isEvent   bool
 	isSkipped bool // the message is not the last one, so the rest of its event is not read
 	isLast    bool // the message ends the answer once it is complete
+	isOpen    bool // its object has begun and not ended
 	matched   int  // bytes that match doneMark
-	depth     int  // number of open objects
 
-	inString, isEscaped bool
-	text                [24]byte // the beginning of the last string
-	length              int      // bytes in text
-	wants               field    // the top-level field whose value comes next
+	text   [24]byte // the beginning of the value of a typeField
+	length int      // bytes in text
+	scan   jsonscan.Scanner[field]
 }
 
 // A field is a top-level field whose value may mark the last message.
@@ -115,15 +120,18 @@ const (
 // readData reads JSON text, or a part of an event's data.
 func (f *Finder) readData(text []byte) {
 	m := &f.message
-	for i := 0; i < len(text) && !m.isSkipped; i++ {
-		switch b := text[i]; {
-		case m.inString:
-			f.readLetter(b)
-		case b <= ' ':
-		case m.depth == 0:
-			f.readOutside(b)
-		default:
-			f.readToken(b)
+	for len(text) > 0 && !m.isSkipped {
+		if !m.isOpen && (text[0] != '{' || f.rule == AtDone) {
+			f.readOutside(text[0])
+			text = text[1:]
+			continue
+		}
+		if !m.isOpen {
+			*m = message{rule: f.rule, isEvent: f.events, isOpen: true, isLast: f.rule == AtObject, scan: jsonscan.Scanner[field]{Lenient: true}}
+		}
+		text = m.scan.Feed(text, m)
+		if m.isSkipped = m.isOpen && m.scan.IsStopped(); !m.isOpen && m.isLast {
+			f.left--
 		}
 	}
 }
@@ -131,8 +139,7 @@ func (f *Finder) readData(text []byte) {
 // readOutside reads a byte that is in no object.
 func (f *Finder) readOutside(b byte) {
 	switch m := &f.message; {
-	case b == '{' && f.rule != AtDone:
-		m.depth, m.isLast = 1, f.rule == AtObject
+	case b <= ' ':
 	case f.rule == AtResponse: // the brackets and commas of a batch
 	case f.events && b == doneMark[m.matched]:
 		if m.matched++; m.matched == len(doneMark) {
@@ -143,72 +150,59 @@ func (f *Finder) readOutside(b byte) {
 	}
 }
 
-// readToken reads a byte of an object that is in no string.
-func (f *Finder) readToken(b byte) {
-	m := &f.message
-	m.isLast = m.isLast || m.wants == doneField && b == 't' || m.wants == errorField && b == '{'
-	if b != '"' {
-		m.wants = otherField
+// KeyOf handles the name of a field. Only top-level fields matter.
+func (m *message) KeyOf(name []byte) field {
+	if m.scan.Level() > 1 {
+		return otherField
 	}
-	switch {
-	case b == '"':
-		m.inString, m.length = true, 0
-	case b == '{':
-		m.depth++
-	case b == '}':
-		if m.depth--; m.depth == 0 {
-			f.endObject()
-		}
-	case b == ':' && m.depth == 1:
-		f.onField()
-	}
-}
-
-// endObject ends a top-level object.
-func (f *Finder) endObject() {
-	if f.message.isLast {
-		f.left--
-	}
-	f.message = message{}
-}
-
-// readLetter reads a byte of a string.
-func (f *Finder) readLetter(b byte) {
-	m := &f.message
-	if b != '"' || m.isEscaped {
-		m.isEscaped = b == '\\' && !m.isEscaped
-		if m.length < len(m.text) {
-			m.text[m.length] = b
-			m.length++
-		}
-		return
-	}
-	if m.wants == typeField {
-		m.isLast = m.isLast || isLastType(m.text[:m.length])
-		m.isSkipped = f.events && !m.isLast
-	}
-	m.inString, m.wants = false, otherField
-}
-
-// onField handles the name of a top-level field, which is the last string.
-func (f *Finder) onField() {
-	m := &f.message
-	name := m.text[:m.length]
-	if f.rule == AtResponse {
+	if m.rule == AtResponse {
 		m.isLast = m.isLast || string(name) == "result" || string(name) == "error"
-		return
+		return otherField
 	}
 	switch string(name) {
 	case "type", "event_type":
-		m.wants = typeField
+		return typeField
 	case "done":
-		m.wants = doneField
+		return doneField
 	case "error":
-		m.wants = errorField
+		return errorField
 	case "choices", "candidates": // the common events of OpenAI and Google
-		m.isSkipped = f.events && !m.isLast
+		m.skipUnlessLast()
+	}
+	return otherField
+}
+
+// skipUnlessLast skips the rest of an event, unless it is known to be the last one.
+func (m *message) skipUnlessLast() {
+	if m.isEvent && !m.isLast {
+		m.scan.Stop()
 	}
 }
+
+// isAt reports whether the current value is that of f itself, and not nested in it.
+func (m *message) isAt(f field) bool { return m.scan.Depth() == 1 && m.scan.LeafKey() == f }
+
+func (m *message) OnValue(_ *jsonscan.Scanner[field], first byte) {
+	m.isLast = m.isLast || first == 't' && m.isAt(doneField) || first == '{' && m.isAt(errorField)
+}
+
+func (m *message) OnText(_ *jsonscan.Scanner[field], letters []byte) {
+	if m.isAt(typeField) {
+		m.length += copy(m.text[m.length:], letters)
+	}
+}
+
+func (m *message) OnStringEnd(*jsonscan.Scanner[field]) {
+	if m.isAt(typeField) {
+		m.isLast, m.length = m.isLast || isLastType(m.text[:m.length]), 0
+		m.skipUnlessLast()
+	}
+}
+
+func (m *message) OnClose(s *jsonscan.Scanner[field])           { m.isOpen = s.Level() > 1 }
+func (*message) OnOpen(*jsonscan.Scanner[field])                {}
+func (*message) OnNumber(*jsonscan.Scanner[field], int64, bool) {}
+func (*message) EndEvent(*jsonscan.Scanner[field])              {}
 
 // isLastType reports whether an event of that type ends the stream of a language model.
 func isLastType(name []byte) bool {

@@ -17,6 +17,7 @@ func TestEndFinder(t *testing.T) {
 		{Finder{rule: AtObject, left: 1}, ` {"type":"message","choices":[{"a":"}"}],"usage":{}}`},
 		{Finder{rule: AtResponse, left: 2}, `[{"result":{},"id":1},{"id":2,"error":{}}`},
 		{Finder{rule: AtResponse, events: true, left: 2}, "data: {\"id\":1,\"result\":1}\n\ndata: {\"id\":7,\"method\":\"result\"}\n\ndata: {\"result\":{}}"},
+		{Finder{rule: AtResponse, left: 1}, "{\"result\":[NaN,Infinity,-Infinity,\"\t\"]}"},
 	} {
 		for size := 1; size <= len(c.text); size++ {
 			f := c.finder

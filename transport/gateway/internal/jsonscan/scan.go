@@ -1,13 +1,14 @@
-package llm
+// Package jsonscan reads JSON that arrives in pieces and may be truncated, which encoding/json cannot do.
+package jsonscan
 
 // maxDepth is the maximum nesting depth of JSON that a scanner reads. Real answers are less deeply nested.
 const maxDepth = 512
 
-// keyDepth is the depth to which a scanner records keys, not counting arrays. Usage that is nested more deeply is not found.
-const keyDepth = 16
+// KeyDepth is the depth to which a scanner records keys, not counting arrays. Usage that is nested more deeply is not found.
+const KeyDepth = 16
 
-// nameLen is the length of the longest name with a meaning.
-const nameLen = 32
+// NameLen is the length of the longest name with a meaning.
+const NameLen = 32
 
 // A state is the kind of text that a scanner expects next.
 type state uint8
@@ -29,54 +30,85 @@ const (
 	notJSON                 // the text is not JSON
 )
 
-// A scanner reads JSON piece by piece in bounded memory, and passes its content to an answer. The zero value is ready
-// to use. It accepts some invalid JSON, such as 1.2.3. After text that it does not accept, it counts the rest as plain
-// text.
-type scanner struct {
-	several bool // further values may follow the first one, each of which is an event
+// A Handler receives the content of JSON. K is its code for the names of fields, with 0 for those that do not matter.
+type Handler[K ~uint8] interface {
+	KeyOf(name []byte) K                               // returns the code of a name of at most NameLen bytes
+	OnValue(s *Scanner[K], first byte)                 // a value begins
+	OnOpen(s *Scanner[K])                              // an object has begun
+	OnClose(s *Scanner[K])                             // an object is about to end
+	OnText(s *Scanner[K], letters []byte)              // a piece of a string that is no key; see FirstByteOf for escapes
+	OnStringEnd(s *Scanner[K])                         // that string has ended
+	OnNumber(s *Scanner[K], n int64, hasFraction bool) // the integer part of a number without an exponent; 0 if it is negative
+	EndEvent(s *Scanner[K])                            // an element of a top-level list has ended, or another top-level value follows
+}
+
+// A Scanner reads JSON piece by piece in bounded memory, and passes its content to a Handler. The zero value is ready
+// to use. It accepts some invalid JSON, such as 1.2.3.
+type Scanner[K ~uint8] struct {
+	Several bool // further values may follow the first one, each of which is an event
+	Lenient bool // NaN, Infinity and control characters in strings are accepted
 	values  int  // number of values that were followed by another one
 
 	state  state
 	depth  int                   // number of open objects and arrays
 	arrays [maxDepth / 64]uint64 // bit d is set if an array is open at depth d+1
 	level  int                   // number of open objects
-	path   [keyDepth]key         // the keys that enclose the next value, for levels 1 to s.level; arrays do not count
+	path   [KeyDepth]K           // the keys that enclose the next value, for levels 1 to s.level; arrays do not count
 
-	isKey  bool
-	name   [nameLen]byte // the current string is a key
-	length int           // length of the current string, in bytes of UTF-8
-	hex    rune
-	digits int // number of digits in hex
+	isKey   bool
+	name    [NameLen]byte // the current string is a key
+	length  int           // length of the current string, in bytes of UTF-8
+	escaped [1]byte       // the value of an escape; a local variable would be allocated
+	hex     rune
+	digits  int // number of digits in hex
 
 	number      int64
 	negative    bool
 	hasFraction bool // the number has digits other than 0 after its point
 }
 
-// feed reads text and records its content in the given answer.
-func (s *scanner) feed(text []byte, to *answer) {
+// Feed reads text. It returns the rest from the first byte that it does not accept, after which it accepts nothing.
+func (s *Scanner[K]) Feed(text []byte, to Handler[K]) (rest []byte) {
 	for i := 0; i < len(text); {
 		switch s.state {
 		case inString:
 			i += s.readLetters(text[i:], to)
 		case notJSON:
-			to.onInvalid(text[i:])
-			return
+			return text[i:]
 		default:
 			if s.readByte(text[i], to) {
 				i++
 			}
 		}
 	}
+	return nil
 }
 
-// isComplete ends the text, and reports whether it was one complete JSON value.
-func (s *scanner) isComplete() bool {
+// Stop makes s accept no more text. A Handler may call it in KeyOf and OnStringEnd.
+func (s *Scanner[K]) Stop() { s.state = notJSON }
+
+// IsStopped reports whether s accepts no more text.
+func (s *Scanner[K]) IsStopped() bool { return s.state == notJSON }
+
+// IsAtEnd reports whether s has read the end of a top-level value, and only white space since.
+func (s *Scanner[K]) IsAtEnd() bool { return s.state == atEnd }
+
+// HasSeveral reports whether a second top-level value has begun.
+func (s *Scanner[K]) HasSeveral() bool { return s.values > 0 }
+
+// Depth returns the number of open objects and arrays.
+func (s *Scanner[K]) Depth() int { return s.depth }
+
+// Level returns the number of open objects.
+func (s *Scanner[K]) Level() int { return s.level }
+
+// IsComplete ends the text, and reports whether it was one complete JSON value.
+func (s *Scanner[K]) IsComplete() bool {
 	return s.state == atEnd || s.depth == 0 && (s.state == inNumber || s.state == inFraction || s.state == inLiteral)
 }
 
 // readByte reads b. It returns false if b has to be read again in the next state.
-func (s *scanner) readByte(b byte, to *answer) bool {
+func (s *Scanner[K]) readByte(b byte, to Handler[K]) bool {
 	switch s.state {
 	case inEscape:
 		return s.readEscape(b, to)
@@ -93,7 +125,7 @@ func (s *scanner) readByte(b byte, to *answer) bool {
 }
 
 // readToken reads the first byte of a token. It returns false if b is not valid there, so that it counts as text.
-func (s *scanner) readToken(b byte, to *answer) bool {
+func (s *Scanner[K]) readToken(b byte, to Handler[K]) bool {
 	switch s.state {
 	case wantValue, wantFirst:
 		if b == ']' && s.state == wantFirst {
@@ -120,8 +152,8 @@ func (s *scanner) readToken(b byte, to *answer) bool {
 			return true
 		}
 	case atEnd:
-		if s.several {
-			to.endEvent(s)
+		if s.Several {
+			to.EndEvent(s)
 			s.values++
 			return s.beginValue(b, to)
 		}
@@ -132,8 +164,8 @@ func (s *scanner) readToken(b byte, to *answer) bool {
 }
 
 // readAfterValue reads the byte after a value. It returns false if b is not valid there.
-func (s *scanner) readAfterValue(b byte, to *answer) bool {
-	array := s.inArray()
+func (s *Scanner[K]) readAfterValue(b byte, to Handler[K]) bool {
+	array := s.InArray()
 	switch {
 	case b == ',' && array:
 		s.state = wantValue
@@ -148,8 +180,8 @@ func (s *scanner) readAfterValue(b byte, to *answer) bool {
 }
 
 // beginValue reads the first byte of a value. It returns false if b is not valid there.
-func (s *scanner) beginValue(b byte, to *answer) bool {
-	to.onValue(s, b)
+func (s *Scanner[K]) beginValue(b byte, to Handler[K]) bool {
+	to.OnValue(s, b)
 	switch {
 	case b == '"':
 		s.state, s.isKey, s.length = inString, false, 0
@@ -159,7 +191,7 @@ func (s *scanner) beginValue(b byte, to *answer) bool {
 		s.state, s.number, s.negative = inNumber, 0, true
 	case b >= '0' && b <= '9':
 		s.state, s.number, s.negative = inNumber, int64(b-'0'), false
-	case b == 't', b == 'f', b == 'n':
+	case b == 't', b == 'f', b == 'n', s.Lenient && (b == 'N' || b == 'I'):
 		s.state = inLiteral
 	default:
 		s.state = notJSON
@@ -169,7 +201,7 @@ func (s *scanner) beginValue(b byte, to *answer) bool {
 }
 
 // openNested enters an object or array. It returns false if the nesting is too deep.
-func (s *scanner) openNested(array bool, to *answer) bool {
+func (s *Scanner[K]) openNested(array bool, to Handler[K]) bool {
 	if s.depth == maxDepth {
 		s.state = notJSON
 		return false
@@ -184,62 +216,62 @@ func (s *scanner) openNested(array bool, to *answer) bool {
 	}
 	s.state = firstKey
 	s.level++
-	if s.level < keyDepth {
-		s.path[s.level] = noKey
+	if s.level < KeyDepth {
+		s.path[s.level] = 0
 	}
-	to.onOpen(s)
+	to.OnOpen(s)
 	return true
 }
 
 // closeNested leaves an object or array. Each element of a top-level list is an event, because Gemini streams such lists.
-func (s *scanner) closeNested(to *answer) {
-	if !s.inArray() {
-		to.onClose(s)
+func (s *Scanner[K]) closeNested(to Handler[K]) {
+	if !s.InArray() {
+		to.OnClose(s)
 		s.level--
 	}
 	s.depth--
 	s.endValue()
-	if s.depth == 1 && s.inArray() {
-		to.endEvent(s)
+	if s.depth == 1 && s.InArray() {
+		to.EndEvent(s)
 	}
 }
 
-// isList reports whether the text is a list that is still open.
-func (s *scanner) isList() bool { return s.depth > 0 && s.arrays[0]&1 != 0 }
+// IsList reports whether the text is a list that is still open.
+func (s *Scanner[K]) IsList() bool { return s.depth > 0 && s.arrays[0]&1 != 0 }
 
-// isElement reports whether the innermost open value is an element of an array, other than a top-level list.
-func (s *scanner) isElement() bool {
+// IsElement reports whether the innermost open value is an element of an array, other than a top-level list.
+func (s *Scanner[K]) IsElement() bool {
 	d := s.depth - 2
 	return d > 0 && s.arrays[d/64]>>(d%64)&1 != 0
 }
 
 // endValue ends a value.
-func (s *scanner) endValue() {
+func (s *Scanner[K]) endValue() {
 	s.state = wantMore
 	if s.depth == 0 {
 		s.state = atEnd
 	}
 }
 
-// inArray reports whether the innermost open value is an array.
-func (s *scanner) inArray() bool {
+// InArray reports whether the innermost open value is an array.
+func (s *Scanner[K]) InArray() bool {
 	d := s.depth - 1
 	return s.arrays[d/64]>>(d%64)&1 != 0
 }
 
-// keyAt returns the recorded key at level, which is 1 or more.
-func (s *scanner) keyAt(level int) key {
-	if level >= keyDepth {
-		return noKey
+// KeyAt returns the recorded key at level, which is 1 or more.
+func (s *Scanner[K]) KeyAt(level int) K {
+	if level >= KeyDepth {
+		return 0
 	}
 	return s.path[level]
 }
 
-// leafKey returns the key of the next value, or of the array around it.
-func (s *scanner) leafKey() key { return s.keyAt(s.level) }
+// LeafKey returns the key of the next value, or of the array around it.
+func (s *Scanner[K]) LeafKey() K { return s.KeyAt(s.level) }
 
 // readLetters reads the part of a string at the start of text, and returns its length.
-func (s *scanner) readLetters(text []byte, to *answer) int {
+func (s *Scanner[K]) readLetters(text []byte, to Handler[K]) int {
 	for i, b := range text {
 		switch {
 		case b == '"':
@@ -250,7 +282,7 @@ func (s *scanner) readLetters(text []byte, to *answer) int {
 			s.addLetters(text[:i], to)
 			s.state = inEscape
 			return i + 1
-		case b < ' ':
+		case b < ' ' && !s.Lenient:
 			s.addLetters(text[:i], to)
 			s.state = notJSON
 			return i
@@ -261,29 +293,29 @@ func (s *scanner) readLetters(text []byte, to *answer) int {
 }
 
 // addLetters appends the given bytes to the current string.
-func (s *scanner) addLetters(letters []byte, to *answer) {
+func (s *Scanner[K]) addLetters(letters []byte, to Handler[K]) {
 	if s.isKey {
 		if s.length < len(s.name) {
 			copy(s.name[s.length:], letters)
 		}
 	} else {
-		to.onText(s, letters)
+		to.OnText(s, letters)
 	}
 	s.length += len(letters)
 }
 
 // endString ends the current string.
-func (s *scanner) endString(to *answer) {
+func (s *Scanner[K]) endString(to Handler[K]) {
 	if !s.isKey {
-		to.onStringEnd(s)
 		s.endValue()
+		to.OnStringEnd(s)
 		return
 	}
 	s.state = wantColon
-	if s.level < keyDepth {
-		s.path[s.level] = noKey
+	if s.level < KeyDepth {
+		s.path[s.level] = 0
 		if s.length <= len(s.name) {
-			s.path[s.level] = keyOf(s.name[:s.length])
+			s.path[s.level] = to.KeyOf(s.name[:s.length])
 		}
 	}
 }

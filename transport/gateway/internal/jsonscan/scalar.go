@@ -1,9 +1,9 @@
-package llm
+package jsonscan
 
 import "math"
 
 // readEscape reads the byte after a backslash.
-func (s *scanner) readEscape(b byte, to *answer) bool {
+func (s *Scanner[K]) readEscape(b byte, to Handler[K]) bool {
 	letter := b
 	switch b {
 	case 'u':
@@ -25,12 +25,12 @@ func (s *scanner) readEscape(b byte, to *answer) bool {
 		return false
 	}
 	s.state = inString
-	s.addLetters([]byte{letter}, to)
+	s.addLetters(append(s.escaped[:0], letter), to)
 	return true
 }
 
 // readHexDigit reads a digit of a \u escape.
-func (s *scanner) readHexDigit(b byte, to *answer) bool {
+func (s *Scanner[K]) readHexDigit(b byte, to Handler[K]) bool {
 	d := hexDigit(b)
 	if d > 15 {
 		s.state = notJSON
@@ -41,25 +41,25 @@ func (s *scanner) readHexDigit(b byte, to *answer) bool {
 		return true
 	}
 	s.state = inString
-	s.addLetters([]byte{firstByteOf(s.hex)}, to)
+	s.addLetters(append(s.escaped[:0], FirstByteOf(s.hex)), to)
 	return true
 }
 
-// firstByteOf returns a byte that stands for r, the value of a \u escape. Outside of ASCII it shows only the length of r in UTF-8.
-func firstByteOf(r rune) byte {
+// FirstByteOf returns a byte that stands for r, the value of a \u escape. Outside of ASCII it shows only the length of r in UTF-8.
+func FirstByteOf(r rune) byte {
 	switch {
 	case r < 0x80:
 		return byte(r)
 	case r < 0x800:
 		return 0xdf
-	case isLowSurrogate(r):
+	case IsLowSurrogate(r):
 		return 0x80 // does not count as the beginning of a character
 	}
 	return 0xff
 }
 
 // readScalar reads b, the next byte of a number or literal. It returns false if b comes after the end, and has to be read again.
-func (s *scanner) readScalar(b byte, to *answer) bool {
+func (s *Scanner[K]) readScalar(b byte, to Handler[K]) bool {
 	switch b {
 	case ',', ']', '}', ' ', '\t', '\r', '\n':
 		s.endScalar(to)
@@ -81,16 +81,37 @@ func (s *scanner) readScalar(b byte, to *answer) bool {
 }
 
 // endScalar ends a number or literal.
-func (s *scanner) endScalar(to *answer) {
+func (s *Scanner[K]) endScalar(to Handler[K]) {
 	if s.state != inLiteral {
-		switch {
-		case s.negative:
-			s.number = 0
-		case s.hasFraction && s.leafKey() == secondsKey:
-			s.number++
+		if s.negative {
+			s.number, s.hasFraction = 0, false
 		}
-		to.onNumber(s, s.number)
+		to.OnNumber(s, s.number, s.hasFraction)
 	}
 	s.hasFraction = false
 	s.endValue()
+}
+
+// IsLowSurrogate reports whether r is the second half of a surrogate pair.
+func IsLowSurrogate(r rune) bool { return r >= 0xDC00 && r < 0xE000 }
+
+// Hex4 returns the value of four hexadecimal digits.
+func Hex4(digits []byte) (n rune) {
+	for _, d := range digits {
+		n = n<<4 | rune(hexDigit(d))
+	}
+	return n
+}
+
+// hexDigit returns the value of a hexadecimal digit, or 255 if d is not one.
+func hexDigit(d byte) byte {
+	switch {
+	case d >= '0' && d <= '9':
+		return d - '0'
+	case d >= 'a' && d <= 'f':
+		return d - 'a' + 10
+	case d >= 'A' && d <= 'F':
+		return d - 'A' + 10
+	}
+	return 255
 }
