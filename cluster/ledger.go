@@ -14,7 +14,12 @@ var ErrOlderMembers = ledgersync.ErrOlderMembers
 
 // Ledger returns the node's copy of the fleet's ledger. It is the same Map for the life of the node. Only Amend may change it.
 // It is loading until the node has the ledger, which is before the node is ready.
-func (n *Node) Ledger() *ledger.Map { return n.ledger.Entries() }
+func (n *Node) Ledger() *ledger.Map {
+	if n.ledger == nil { // the zero Node, with which callers validate a gateway's configuration
+		return new(ledger.Map)
+	}
+	return n.ledger.Entries()
+}
 
 // Amend changes the fleet's ledger. It calls plan with the present content, one call at a time, and applies the result as a
 // whole. If plan returns an error, Amend returns it and changes nothing. An empty Amendment changes and sends nothing, and its
