@@ -12,6 +12,7 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -171,11 +172,11 @@ func isRepeatable(q *Ask) bool {
 	return q.Hold == 0
 }
 
-// hasJustClosed reports whether err, the result of an ask to m, means that m has closed its connection less than heirWait ago. Its
+// hasJustClosed reports whether err, the result of an ask to m, means that m has closed its connection less than timing.HeirWait ago. Its
 // process has probably exited, and then its heir takes over within that time.
 func (a *asker) hasJustClosed(m *peers.Member, err error) bool {
 	now := a.self.now()
-	return errors.Is(err, ErrPeerLost) && now.Sub(m.LostSince(now)) < heirWait
+	return errors.Is(err, ErrPeerLost) && now.Sub(m.LostSince(now)) < timing.HeirWait
 }
 
 // isReplaced reports whether p has another holder than m, which does not answer, and that holder is not known to be lost.

@@ -8,6 +8,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -31,6 +32,8 @@ type jointCheck struct {
 	refused int             // the request that an OnLost rule has not allowed in the last round
 	refusal bucket.Decision // that rule's denial; zero if there was none
 
+	failure replicaFailure // the worst that a holder has reported
+
 	isApart    bool // a member has refused a group, so from then on each partition has a group of its own
 	hasRefunds bool // refunds of earlier takes of this check may still be queued
 	needsHolds bool // tokens that another member takes may have to be given back
@@ -38,14 +41,9 @@ type jointCheck struct {
 	doubts     int  // rounds of this attempt that ended with a ticket
 }
 
-const (
-	// maxAttempt is how long an attempt keeps the tokens that it has taken. That leaves time for their refunds.
-	maxAttempt = bucket.HoldFor / 2
-
-	// maxDoubts is how often an attempt asks again with a ticket while it keeps other tokens. Then it gives them back, because the
-	// check for which it waits may be waiting for these.
-	maxDoubts = 2
-)
+// maxDoubts is how often an attempt asks again with a ticket while it keeps other tokens. Then it gives them back, because the
+// check for which it waits may be waiting for these.
+const maxDoubts = 2
 
 // newJointCheck returns a check of reqs that continues the search s.
 func (c *checker) newJointCheck(reqs []bucket.Request, s *search) *jointCheck {
@@ -104,7 +102,7 @@ func (j *jointCheck) attempt(ctx context.Context) (again bool, err error) {
 			return false, nil
 		}
 		if j.mustRestart(began) {
-			mayRetry := !isCutOff && !slices.ContainsFunc(j.decisions, isUnrecorded)
+			mayRetry := !isCutOff && j.failure != journalFailed
 			j.giveBack(ctx)
 			if mayRetry && j.awaitNextRound(ctx) && j.checker.self.now() < j.search.until {
 				return true, nil
@@ -305,10 +303,10 @@ func (j *jointCheck) onAskError(g *group, reply peers.Reply) {
 func (j *jointCheck) onDecisions(g *group, ticket uint64) {
 	g.state = stateTaken
 	for _, i := range g.reqs {
-		switch d := &j.decisions[i]; {
-		case d.Allowed:
-		case d.Degraded && !d.Undecided: // the tokens are taken, but the heir does not have them
-			g.state = stateUnreplicated
+		switch failure := failureInDecision(&j.decisions[i]); {
+		case j.decisions[i].Allowed:
+		case failure != noFailure:
+			g.state, j.failure = stateUnreplicated, max(j.failure, failure)
 		default:
 			g.state = stateDenied
 		}
@@ -365,7 +363,7 @@ func (j *jointCheck) mustRestart(began bucket.Instant) bool {
 	if j.hasState(stateUnreplicated) { // a later take is replicated anew, perhaps to another heir
 		return true
 	}
-	return j.hasState(stateTaken) && (j.doubts > maxDoubts || j.checker.self.now().Sub(began) > maxAttempt)
+	return j.hasState(stateTaken) && (j.doubts > maxDoubts || j.checker.self.now().Sub(began) > timing.MaxAttempt)
 }
 
 // awaitNextRound pauses, and reports whether there is time for another round. The answer of a late member ends the pause.

@@ -11,6 +11,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/retry"
 	"github.com/noriahq/noria/cluster/share"
 	"github.com/noriahq/noria/ring"
@@ -72,7 +73,6 @@ type charger struct {
 }
 
 const (
-	chargeTick    = 50 * time.Millisecond
 	maxCharges    = 500 // the most charges in one round
 	chargesAtOnce = 64
 )
@@ -92,7 +92,7 @@ func (c *charger) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-c.chargeNow:
-		case <-time.After(chargeTick):
+		case <-time.After(timing.ChargeTick):
 		}
 		if c.deliverSome(ctx) {
 			return round

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/known"
 	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/ring"
@@ -131,9 +132,10 @@ type Config struct {
 	// applies instead. A context with an earlier deadline shortens the wait.
 	HolderWait time.Duration
 
-	// Fence is how long a node decides without hearing from more than half of the members. Default: 1250ms. It has to be less
-	// than the time in which gossip notices a death (1.35s with the default settings). With a smaller value a node that is cut
-	// off stops sooner, but so does one that stood still for a moment.
+	// Fence is how long a node decides without hearing from more than half of the members. Default: 1250ms. Use the same
+	// value on all nodes. With a smaller value a node that is cut off stops sooner, but so does one that stood still for a moment.
+	// New logs a warning below 500ms, and above 1.35s, in which gossip can notice a death: failover then waits for the fence, and a
+	// node with a shorter one may replace a holder that still decides.
 	Fence time.Duration
 
 	// ForgetAfter is how long a node still counts as a member after it has disappeared without leaving. Until then it counts for
@@ -205,12 +207,12 @@ func (c Config) withDefaults() Config {
 		c.Role = RoleHolder
 	}
 	c.Gossip = cmp.Or(c.Gossip, "127.0.0.1:7946")
-	c.PeerWait = cmp.Or(c.PeerWait, 50*time.Millisecond)
-	c.HolderWait = cmp.Or(c.HolderWait, 5*time.Second)
+	c.PeerWait = cmp.Or(c.PeerWait, timing.PeerWait)
+	c.HolderWait = cmp.Or(c.HolderWait, timing.HolderWait)
 	if c.HolderWait > 0 {
 		c.HolderWait = max(c.HolderWait, c.PeerWait)
 	}
-	c.Settle = cmp.Or(c.Settle, 75*time.Millisecond)
+	c.Settle = cmp.Or(c.Settle, timing.Settle)
 	c.StateEvery = cmp.Or(c.StateEvery, 10*time.Second)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -249,6 +251,19 @@ func (c Config) check() error {
 		return fmt.Errorf("%w: MaxKeys is %d, expected 1 or more", ErrConfig, c.MaxKeys)
 	}
 	return c.Role.check()
+}
+
+// warnOfUnsafeFence logs a warning if Fence puts a guarantee at risk.
+func (c Config) warnOfUnsafeFence(log *slog.Logger) {
+	help := fmt.Sprintf("set --fence (Config.Fence) to the same value on all nodes, from %v to %v; the default is %v", timing.MinFence, timing.MinDetection, timing.Fence)
+	switch {
+	case c.Fence == 0 || c.Role == RoleGateway: // a gateway never decides
+	case c.Fence < timing.MinFence:
+		log.Warn("fence is too short: a few late heartbeats stop this node from deciding", "fence", c.Fence.String(), "help", help)
+	case c.Fence > timing.MinDetection:
+		log.Warn("fence is too long: checks may be rejected while failover waits for it, and a key may have two holders if another node's fence is shorter",
+			"fence", c.Fence.String(), "help", help)
+	}
 }
 
 // A Role is a node's part in its cluster. A restart may change it.

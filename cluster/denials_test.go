@@ -12,7 +12,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
-	"github.com/noriahq/noria/cluster/internal/denials"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -93,9 +93,9 @@ func TestDenialsBounded(t *testing.T) {
 		if s.asks() != 1 {
 			t.Errorf("the holder was asked %d times, want once", s.asks())
 		}
-		time.Sleep(denials.MaxRepeat)
+		time.Sleep(timing.MaxRepeat)
 		if n.Check(t.Context(), r); s.asks() != 2 {
-			t.Errorf("the holder was asked %d times after %v, want twice", s.asks(), denials.MaxRepeat)
+			t.Errorf("the holder was asked %d times after %v, want twice", s.asks(), timing.MaxRepeat)
 		}
 	})
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
-	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -28,7 +28,7 @@ func TestPauseDelaysOnlyFastLimits(t *testing.T) {
 		hasTold := true
 		for range 5 {
 			n.tickCore(&hasTold)
-			time.Sleep(driver.Tick)
+			time.Sleep(timing.Tick)
 		}
 		for i := 0; !n.driver.Holds(n.peers.View().Table.Partition(ring.Hash(r.Key))); i++ {
 			r.Key = fmt.Sprint("own/", i)

@@ -9,6 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/retry"
 	"github.com/noriahq/noria/cluster/share"
@@ -31,10 +32,6 @@ type fallback struct {
 	undecided undecidedCount
 }
 
-// minLostRetry is the RetryAfter of an undecided request, and the shortest one of a denial that lasts until a holder answers again.
-// The longest is share.MaxRetry.
-const minLostRetry = time.Second
-
 // applyRule decides on req by its OnLost rule.
 func (f *fallback) applyRule(p ring.Partition, req *bucket.Request) bucket.Decision {
 	now := f.self.now()
@@ -54,9 +51,9 @@ func (f *fallback) applyRule(p ring.Partition, req *bucket.Request) bucket.Decis
 }
 
 // retryAfterLoss returns the RetryAfter of a denial that lasts until a holder answers again. The result is the duration of the
-// loss so far, clamped to the range from minLostRetry to share.MaxRetry.
+// loss so far, clamped to the range from timing.MinLostRetry to share.MaxRetry.
 func retryAfterLoss(lasted time.Duration) time.Duration {
-	return min(max(lasted, minLostRetry), share.MaxRetry)
+	return min(max(lasted, timing.MinLostRetry), share.MaxRetry)
 }
 
 // takeShare decides on req by this node's share of its bucket. The argument lost is the Instant since which the holder has not
@@ -152,7 +149,7 @@ func (j *jointCheck) admitLate(isCutOff bool) bool {
 // the majority, the denial is that of the request's OnLost rule. Otherwise it is undecided.
 func (j *jointCheck) refuse(isCutOff bool) {
 	i := slices.IndexFunc(j.groups, func(g group) bool { return g.state != stateTaken })
-	k, d := j.groups[i].reqs[0], bucket.Decision{Undecided: true, RetryAfter: minLostRetry}
+	k, d := j.groups[i].reqs[0], bucket.Decision{Undecided: true, RetryAfter: timing.MinLostRetry}
 	if j.refusal.RetryAfter > 0 {
 		k = j.refused
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -96,7 +97,7 @@ func (h *holder) sendQueuedRefund(to ring.Member, r *holds.Refund) (await func(c
 		}
 	}
 	a, m := h.peers.NewAsk(OpRefund), v.Member(to)
-	a.Hold, a.Epoch, a.Wait, a.Most = r.Hold, v.Table.Epoch(), h.self.config.PeerWait, moveWait
+	a.Hold, a.Epoch, a.Wait, a.Most = r.Hold, v.Table.Epoch(), h.self.config.PeerWait, timing.MoveWait
 	a.Checks = append(a.Checks, r.Check)
 	m.Conn.Ask(a)
 	return func(ctx context.Context) bool {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
@@ -90,5 +91,18 @@ func TestRefundAfterCalledOffHandoff(t *testing.T) {
 		if got := tokens(t, n, c.Request.Key, "quota 100", 0); got != 100 {
 			t.Errorf("%s has %d tokens, want 100", c.Request.Key, got)
 		}
+	}
+}
+
+// A failed journal travels in the values that older releases send and expect.
+func TestPackedFailures(t *testing.T) {
+	for f, retry := range map[replicaFailure]time.Duration{heirLate: time.Second, journalFailed: 2 * time.Second} {
+		want := bucket.Decision{Degraded: true, Source: bucket.FromDegraded, RetryAfter: retry, Node: "a"}
+		if f.denial("a") != want || failureInDecision(&want) != f {
+			t.Errorf("failure %d is packed as %+v, and %+v unpacked as %d", f, f.denial("a"), want, failureInDecision(&want))
+		}
+	}
+	if a := (&Ask{Answer: journalRejection(errors.New("full"))}); a.Answer.Reason != "the heir cannot write its journal: full" || failureAtHeir(a) != journalFailed {
+		t.Errorf("%+v is unpacked as %d", a.Answer, failureAtHeir(a))
 	}
 }

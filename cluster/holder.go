@@ -16,6 +16,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/persist"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -272,7 +273,7 @@ func (h *holder) forgetDenials(p ring.Partition, key string) (dropped <-chan str
 		isSilent := m.IsSilent()
 		a := h.peers.NewAsk(OpForget)
 		a.Checks = append(a.Checks, Check{Partition: p, Request: bucket.Request{Key: key}})
-		a.Wait = denials.MaxLifetime
+		a.Wait = timing.MaxDenial
 		isSent := h.guard.Go(func() {
 			<-a.Finished() // after an error the denial stays cached until it expires
 			h.peers.ReleaseAsk(a)

@@ -117,6 +117,7 @@ func New(c Config) (*Node, error) {
 	if _, err := gossip.New(n.gossipConfig("127.0.0.1:0")); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
+	c.warnOfUnsafeFence(n.self.log)
 	return n, nil
 }
 

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
 // pulseTime is the usual interval at which a pulse fires.
@@ -18,7 +18,7 @@ type pulse struct {
 	last    time.Time     // when it fired last; guarded by mu
 }
 
-// next returns a channel that is closed when p fires next. While runCore runs, that is within pulseTime and one driver.Tick.
+// next returns a channel that is closed when p fires next. While runCore runs, that is within pulseTime and one timing.Tick.
 func (p *pulse) next() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -32,7 +32,7 @@ func (p *pulse) next() <-chan struct{} {
 func (p *pulse) onTick(now time.Time, rest time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if now.Sub(p.last) <= pulseTime+driver.Tick-rest {
+	if now.Sub(p.last) <= pulseTime+timing.Tick-rest {
 		return
 	}
 	if p.last = now; p.waiting != nil {

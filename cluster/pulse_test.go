@@ -4,12 +4,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
 // A pulse fires about once a second however often the core ticks, and never leaves a longer gap.
 func TestPulse(t *testing.T) {
-	for _, rest := range []time.Duration{driver.Tick, 251 * time.Millisecond, 700 * time.Millisecond, time.Second} {
+	for _, rest := range []time.Duration{timing.Tick, 251 * time.Millisecond, 700 * time.Millisecond, time.Second} {
 		var p pulse
 		began := time.Unix(1000, 0)
 		last, count := began, 0
@@ -18,7 +18,7 @@ func TestPulse(t *testing.T) {
 			p.onTick(now, rest)
 			select {
 			case <-fired:
-				if gap := now.Sub(last); gap > pulseTime+driver.Tick {
+				if gap := now.Sub(last); gap > pulseTime+timing.Tick {
 					t.Fatalf("ticks every %v: not fired for %v", rest, gap)
 				}
 				last, count = now, count+1

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -24,7 +23,7 @@ type replica struct {
 	d    *bucket.Decision
 	end  bucket.Instant // until when the answer may wait
 
-	isUnrecorded bool // the journal of this node or of the heir has failed
+	failure replicaFailure // applies if the replica does not arrive
 
 	hasHeir bool
 	out     core.Out
@@ -75,7 +74,7 @@ func (h *holder) addRefunded(all []replica, checks []Check) []replica {
 // journal fails, the request's answer is degraded: see onNoReplica.
 //
 // The heir's process may have exited, and then there will soon be another heir. Or the heir may not know yet that it is one. In
-// these cases replicateAll sends the replica again, until heirWait after the loss, or until moveWait has passed. It overwrites
+// these cases replicateAll sends the replica again, until timing.HeirWait after the loss, or until timing.MoveWait has passed. It overwrites
 // the given slice.
 func (h *holder) replicateAll(ctx context.Context, all []replica) {
 	fresh := h.self.now() + bucket.Instant(h.asker.slowWait())
@@ -95,7 +94,7 @@ func (h *holder) replicateAll(ctx context.Context, all []replica) {
 			switch {
 			case !isRecorded:
 				h.journal.CountRejected()
-				c.isUnrecorded = true
+				c.failure = journalFailed
 				h.onNoReplica(ctx, &c)
 			case hasArrived:
 			case h.self.now() < min(until, c.end):
@@ -164,12 +163,12 @@ func (h *holder) awaitReplica(ctx context.Context, c *replica, fresh bucket.Inst
 		return false, 0
 	}
 	err := c.ask.Err
-	c.isUnrecorded = err == nil && strings.HasPrefix(c.ask.Answer.Reason, heirUnrecorded)
+	c.failure = failureAtHeir(c.ask)
 	r := h.driver.ReadReply(c.m, c.ask)
 	h.driver.OnReply(c.out, r)
 	switch {
 	case errors.Is(err, ErrPeerLost):
-		return false, c.m.LostSince(h.self.now()) + bucket.Instant(heirWait)
+		return false, c.m.LostSince(h.self.now()) + bucket.Instant(timing.HeirWait)
 	case r == nil:
 		return false, 0
 	}
@@ -185,18 +184,6 @@ func (h *holder) onNoReplica(ctx context.Context, c *replica) {
 	case c.req.OnLost == bucket.Allow && ctx.Err() == nil: // a caller that has gone is not admitted
 		h.fallback.markDegraded(c.d)
 	default:
-		*c.d = bucket.Decision{Degraded: true, Source: bucket.FromDegraded, RetryAfter: minLostRetry, Node: string(h.self.name)}
-		if c.isUnrecorded {
-			c.d.RetryAfter = unrecordedRetry
-		}
+		*c.d = c.failure.denial(string(h.self.name))
 	}
-}
-
-// unrecordedRetry is the RetryAfter with which a holder denies a take because a journal has failed. It exceeds minLostRetry, and
-// so shows the asking node that another attempt is of no use. Older releases ignore it.
-const unrecordedRetry = minLostRetry + timing.RepairEvery
-
-// isUnrecorded reports whether d is such a denial.
-func isUnrecorded(d bucket.Decision) bool {
-	return !d.Allowed && d.Degraded && d.RetryAfter == unrecordedRetry
 }

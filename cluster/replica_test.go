@@ -11,6 +11,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -147,9 +148,9 @@ func TestAnswerDoesNotWait(t *testing.T) {
 		wait        time.Duration // how long the peer waits
 		first, then time.Duration // the longest time that the first answer may take, and a later one
 	}{
-		{"lost", failing(ErrPeerLost), time.Second, heirWait + 2*replicaPause, 0},
+		{"lost", failing(ErrPeerLost), time.Second, timing.HeirWait + 2*replicaPause, 0},
 		{"lost, short", failing(ErrPeerLost), 40 * time.Millisecond, 40 * time.Millisecond, 0},
-		{"stranger", stranger, time.Second, moveWait, moveWait},
+		{"stranger", stranger, time.Second, timing.MoveWait, timing.MoveWait},
 		{"stranger, short", stranger, 40 * time.Millisecond, 40 * time.Millisecond, 40 * time.Millisecond},
 		{"silent", silent, time.Second, 50 * time.Millisecond, 50 * time.Millisecond},
 		{"silent, short", silent, 40 * time.Millisecond, 40 * time.Millisecond, 40 * time.Millisecond},
@@ -179,7 +180,7 @@ func TestAnswerDoesNotWait(t *testing.T) {
 						t.Errorf("%s: answer %d = %+v, %+v, want it degraded", tt.name, i, a.Answer, a.Checks[0].Decision)
 					}
 				}
-				time.Sleep(heirWait + heirWait/4) // until the loss is too old to wait for another heir
+				time.Sleep(timing.HeirWait + timing.HeirWait/4) // until the loss is too old to wait for another heir
 			}
 		})
 	}
@@ -191,7 +192,7 @@ func TestNextHeirKeeps(t *testing.T) {
 		bubble.Test(t, func(t *testing.T) {
 			began := time.Now()
 			n, reqs := keptNode(t, func(a *Ask, msg *core.Message) {
-				if time.Since(began) < heirWait/2 {
+				if time.Since(began) < timing.HeirWait/2 {
 					keep(a, msg)
 					return
 				}
@@ -220,7 +221,7 @@ func TestLostForLong(t *testing.T) {
 		if check() == 0 {
 			t.Error("a holder that just hung up was not waited for")
 		}
-		time.Sleep(2 * heirWait)
+		time.Sleep(2 * timing.HeirWait)
 		if took := check(); took > 0 {
 			t.Errorf("a check of a holder that was lost long ago was degraded after %v, want at once", took)
 		}
@@ -228,14 +229,14 @@ func TestLostForLong(t *testing.T) {
 	})
 }
 
-// If the process of a holder has exited, a check waits heirWait for the heir before on_lost admits it. That holds for a check
+// If the process of a holder has exited, a check waits timing.HeirWait for the heir before on_lost admits it. That holds for a check
 // alone and with others. A pause lasts for half of the time waited at most.
 func TestHeirOfExitedHolder(t *testing.T) {
 	refused := fmt.Errorf("%w: %w", ErrPeerLost, syscall.ECONNREFUSED)
 	for _, tt := range []struct {
 		comes    time.Duration
 		degraded bool
-	}{{heirWait / 2, false}, {heirWait * 3 / 4, false}, {heirWait * 3 / 2, true}} {
+	}{{timing.HeirWait / 2, false}, {timing.HeirWait * 3 / 4, false}, {timing.HeirWait * 3 / 2, true}} {
 		for _, together := range []bool{false, true} {
 			bubble.Test(t, func(t *testing.T) {
 				var began time.Time
@@ -253,7 +254,7 @@ func TestHeirOfExitedHolder(t *testing.T) {
 				} else {
 					ds[0], err = n.Check(context.Background(), r)
 				}
-				if took := time.Since(began); err != nil || ds[0].Degraded != tt.degraded || took > min(tt.comes, heirWait)*3/2 {
+				if took := time.Since(began); err != nil || ds[0].Degraded != tt.degraded || took > min(tt.comes, timing.HeirWait)*3/2 {
 					t.Errorf("heir after %v, together %v: %+v, %v after %v, want degraded %v", tt.comes, together, ds[0], err, took, tt.degraded)
 				}
 				time.Sleep(time.Second)

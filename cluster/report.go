@@ -18,7 +18,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A Question asks a node for a Report. The zero value asks for the basic parts only. Each field asks for one more part.
+// A Question asks a node for a Report. The zero value asks for the basic parts only. Forget, BeginAnew and Unknown are
+// commands that change the node. The other fields ask for more parts.
 type Question struct {
 	// Hot is how many of the hottest keys to report, 0 to 100.
 	Hot int `json:"hot,omitempty"`
@@ -150,23 +151,42 @@ type DenialReport struct {
 	For    time.Duration `json:"left_ns"` // the time until the node asks the holder again
 }
 
-// Report answers q. Most of the report is empty before the node has joined.
+// Report runs the commands in q, and answers the rest. Most of the report is empty before the node has joined.
 func (n *Node) Report(q Question) Report {
 	defer n.guard.Catch(nil)
 	s := n.Status()
+	begunAnew := n.runCommands(commands{forget: q.Forget, unknownTotal: q.Unknown, beginAnew: q.BeginAnew})
+	r := n.describe(&s, q)
+	r.BegunAnew = begunAnew
+	return r
+}
+
+// commands are the changes that a Question carries, because older releases know no other operation for them.
+type commands struct {
+	forget       []ring.Member
+	unknownTotal int
+	beginAnew    bool
+}
+
+func (n *Node) runCommands(c commands) (begunAnew int) {
+	if len(c.forget) > 0 {
+		n.membership.forgetMembers(c.forget)
+	}
+	if c.unknownTotal > 0 {
+		n.unknown.hearUnknown(c.unknownTotal)
+	}
+	if c.beginAnew {
+		begunAnew = n.unknown.beginAnew()
+	}
+	return begunAnew
+}
+
+// describe returns the report for q, and ignores its commands.
+func (n *Node) describe(s *Status, q Question) Report {
 	r := Report{
 		Node: n.self.name, Boot: n.self.boot, Version: n.self.config.Version, Role: s.Role, Ready: s.Ready, Deciding: s.Deciding, Members: len(s.Members),
 		Epoch: s.Epoch, Policy: s.Policy, Uptime: s.Uptime, Partitions: s.Partitions, Wanted: s.Wanted, Keys: s.Keys,
 		Reserved: s.Reservations, Evicted: s.Evicted, Leases: n.borrower.Count(), Decisions: n.Decisions(), Served: n.self.hasServed(),
-	}
-	if len(q.Forget) > 0 {
-		n.membership.forgetMembers(q.Forget)
-	}
-	if q.Unknown > 0 {
-		n.unknown.hearUnknown(q.Unknown)
-	}
-	if q.BeginAnew {
-		r.BegunAnew = n.unknown.beginAnew()
 	}
 	r.SteppedDown, r.RejectedReload = s.SteppedDown == s.Node, s.RejectedReload
 	r.Unknown, r.JournalFails = len(n.store.UnknownPartitions()), s.State != nil && s.State.JournalErr != ""

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -45,6 +47,22 @@ func drain(t *testing.T, l bucket.Limit, key string, long time.Duration, nodes .
 		}
 	}
 	return allowed, degraded
+}
+
+// A node that may hold keys warns of a fence outside the safe range, and names both.
+func TestUnsafeFence(t *testing.T) {
+	for millis, want := range map[int]string{0: "", 499: "too short", 500: "", 1250: "", 1350: "", 1351: "too long"} {
+		var log strings.Builder
+		fence, wires := time.Duration(millis)*time.Millisecond, clustertest.NewWires(clustertest.NewNet(1))
+		_, err := cluster.New(cluster.Config{Name: "a", Fence: fence, Transport: wires.Transport("h"), Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		pattern := "^$"
+		if want != "" {
+			pattern = fmt.Sprintf("WARN.*%s.*fence=%v .*from 500ms to 1.35s", want, fence)
+		}
+		if err != nil || !regexp.MustCompile(pattern).MatchString(log.String()) {
+			t.Errorf("fence %v: error %v and log %q, expected %q", fence, err, &log, pattern)
+		}
+	}
 }
 
 // A role that does not exist is refused, and the error names the roles.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/internal/members"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/ring"
 )
@@ -27,13 +27,6 @@ const (
 	// maxWakes is how often a request is woken. In a deployment the holders change all the time, and each change would end the
 	// back-off of all requests that wait.
 	maxWakes = 4
-
-	// moveWait is how long a check waits for a partition that moves, or for a slow holder, before OnLost may admit it.
-	moveWait = 500 * time.Millisecond
-
-	// heirWait is how long a check waits for the heir of a holder that has closed its connection, before OnLost may admit it. It
-	// counts from the moment at which this node learns of that. The heir confirms the exit, and then takes over.
-	heirWait = members.ExitProbeWait + 200*time.Millisecond
 
 	// maxWaiting is the largest number of requests that wait for holders at one node. Further ones end at once.
 	maxWaiting = 1 << 15
@@ -74,7 +67,7 @@ func (a *asker) searchAt(ctx context.Context, now bucket.Instant) search {
 func (s *search) endSoon() { s.until, s.isPatient = s.movingUntil, false }
 
 // slowWait returns how long an ask waits for a member that is slow but sends something.
-func (a *asker) slowWait() time.Duration { return max(a.self.config.PeerWait, moveWait) }
+func (a *asker) slowWait() time.Duration { return max(a.self.config.PeerWait, timing.MoveWait) }
 
 // setWaits sets the waits of q, which is sent at now as a part of s.
 func (a *asker) setWaits(q *Ask, now bucket.Instant, s *search) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -17,7 +18,7 @@ func TestSearchTimes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const wait = 50 * time.Millisecond
 		for _, tt := range []struct{ deadline, wait, most time.Duration }{
-			{time.Minute, wait, moveWait},
+			{time.Minute, wait, timing.MoveWait},
 			{400 * time.Millisecond, wait, 350 * time.Millisecond},
 			{40 * time.Millisecond, 35 * time.Millisecond, 35 * time.Millisecond},
 		} {
@@ -44,12 +45,12 @@ func TestSearchTimes(t *testing.T) {
 
 // A member may be slow to answer that it is not the holder any more. The next member still has its full time to answer.
 func TestSlowRedirect(t *testing.T) {
-	for _, takes := range []time.Duration{200 * time.Millisecond, 480 * time.Millisecond, moveWait} {
+	for _, takes := range []time.Duration{200 * time.Millisecond, 480 * time.Millisecond, timing.MoveWait} {
 		bubble.Test(t, func(t *testing.T) {
 			n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
 				if to == "c" {
-					if a.Wait != 50*time.Millisecond || a.Most != moveWait {
-						t.Errorf("after %v the next one was given Wait %v and Most %v, want 50ms and %v", takes, a.Wait, a.Most, moveWait)
+					if a.Wait != 50*time.Millisecond || a.Most != timing.MoveWait {
+						t.Errorf("after %v the next one was given Wait %v and Most %v, want 50ms and %v", takes, a.Wait, a.Most, timing.MoveWait)
 					}
 					return decided(a, to)
 				}
@@ -98,7 +99,7 @@ func TestMovingPartition(t *testing.T) {
 	for _, tt := range []struct {
 		rule        bucket.OnLost
 		least, most time.Duration
-	}{{bucket.Allow, moveWait, moveWait}, {bucket.Deny, arrives, arrives + 2*pauseMax}} {
+	}{{bucket.Allow, timing.MoveWait, timing.MoveWait}, {bucket.Deny, arrives, arrives + 2*pauseMax}} {
 		bubble.Test(t, func(t *testing.T) {
 			var began time.Time
 			n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {

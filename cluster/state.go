@@ -66,9 +66,6 @@ func (n *Node) stateStatus() *StateStatus {
 	return status
 }
 
-// heirUnrecorded begins the reason for which an heir refuses a change that it cannot record.
-const heirUnrecorded = "the heir cannot write its journal: "
-
 // commitTells commits the records of the messages among asks, if their senders rely on that. If the journal fails, the sender of a
 // change for which a request waits gets no reply. Partitions are taken all the same: their former holder may be leaving.
 func (n *Node) commitTells(asks []Ask, awaited []int) {
@@ -78,6 +75,6 @@ func (n *Node) commitTells(asks []Ask, awaited []int) {
 	}
 	for _, i := range awaited {
 		n.journal.CountRejected()
-		asks[i].Answer = Answer{Status: Invalid, Flaw: FlawOther, Reason: heirUnrecorded + err.Error()}
+		asks[i].Answer = journalRejection(err)
 	}
 }

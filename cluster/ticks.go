@@ -6,25 +6,25 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
-	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
-// runCore makes the core tick until ctx ends, and then waits for the goroutines of Guard.Go. It ticks every driver.Tick while there is
+// runCore makes the core tick until ctx ends, and then waits for the goroutines of Guard.Go. It ticks every timing.Tick while there is
 // work, and otherwise when the next beat is due.
 func (n *Node) runCore(ctx context.Context) error {
 	defer n.guard.Close()
-	tick := time.NewTimer(driver.Tick)
+	tick := time.NewTimer(timing.Tick)
 	defer tick.Stop()
 	hasTold := false
-	for next := time.Now().Add(driver.Tick); ; {
+	for next := time.Now().Add(timing.Tick); ; {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-n.driver.Woken():
-			if soon := time.Now().Add(driver.Tick); soon.Before(next) {
+			if soon := time.Now().Add(timing.Tick); soon.Before(next) {
 				next = soon
-				tick.Reset(driver.Tick)
+				tick.Reset(timing.Tick)
 			}
 		case <-tick.C:
 			began := time.Now()
@@ -50,7 +50,7 @@ func (n *Node) tickCore(hasTold *bool) (rest time.Duration) {
 	n.borrower.RenewDue()
 	isFlushed := n.self.events.Flush(n.self.isGateway() || n.driver.Outage().IsJoining() || n.driver.IsDeciding(n.self.now()))
 	if !isFlushed || n.borrower.Count() > 0 || !*hasTold && !n.self.isGateway() {
-		return min(rest, driver.Tick)
+		return min(rest, timing.Tick)
 	}
 	return rest
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
 // Waiting returns the number of requests that wait at this node for a holder that is late.
@@ -20,7 +21,7 @@ func (n *Node) CheckLeft(ctx context.Context, req bucket.Request) (bucket.Decisi
 			return d, err
 		}
 		if goesOn, _ := n.asker.pause(ctx, &s, nil); !goesOn || n.self.now() >= s.until {
-			d.Allowed, d.Undecided, d.RetryAfter, d.ResetAfter = false, true, minLostRetry, 0
+			d.Allowed, d.Undecided, d.RetryAfter, d.ResetAfter = false, true, timing.MinLostRetry, 0
 			return d, nil
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
@@ -58,13 +59,6 @@ type denialSet struct {
 const (
 	denialSets = 1 << 13
 	denialWays = 4
-
-	// MaxRepeat is the longest time for which this node repeats a denial before it asks the holder again. Refill and requests at
-	// other nodes change the level meanwhile, and an answer has to have been true within the last second.
-	MaxRepeat = time.Second
-
-	// MaxLifetime is the longest time for which a holder expects any node to repeat a denial. Older releases do so for that long.
-	MaxLifetime = 10 * time.Second
 )
 
 // A Denial is a cached answer of a holder. All fields but the last group are immutable.
@@ -198,13 +192,13 @@ func Lifetime(r *bucket.Request, d *bucket.Decision) time.Duration {
 	case d.Allowed:
 		wait = d.Short(&r.Limit, r.Cost)
 	}
-	return min(wait, MaxLifetime)
+	return min(wait, timing.MaxDenial)
 }
 
 // FromAnswer returns the denial to cache for dec, the decision on r. It returns nil if there is nothing to cache. The last
 // argument is the holder's answer, and sent is when the holder was asked.
 func (d *Cache) FromAnswer(sent bucket.Instant, p ring.Partition, r *bucket.Request, dec *bucket.Decision, a *protocol.Answer) *Denial {
-	wait := min(Lifetime(r, dec), MaxRepeat)
+	wait := min(Lifetime(r, dec), timing.MaxRepeat)
 	if wait <= 0 || a.Ticket != 0 {
 		return nil
 	}

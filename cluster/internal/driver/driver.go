@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/telemetry"
@@ -50,19 +51,10 @@ type Driver struct {
 	core *core.Core // guarded by mu, except for its methods that are safe for concurrent use
 }
 
-const (
-	// messageWait is how long the core of another node may take to answer before it counts as silent. A later answer still counts
-	// within Config.Fence. So a fleet that is short of processor time keeps its majority, and repeats no messages.
-	messageWait = 500 * time.Millisecond
-
-	// Tick is how often the core ticks while it has work. A change waits at most that long before it is sent to the heir.
-	Tick = 20 * time.Millisecond
-)
-
 // New makes the core, and returns its Driver.
 func New(c Config) (d *Driver, err error) {
 	d = &Driver{config: c, woken: make(chan struct{}, 1), stepDown: stepDown{changed: make(chan struct{}, 1)}}
-	c.Core.Tick, c.Core.Wake = Tick, func() { wait.Signal(d.woken) }
+	c.Core.Tick, c.Core.Wake = timing.Tick, func() { wait.Signal(d.woken) }
 	d.core, err = core.New(c.Core)
 	return d, err
 }
@@ -149,7 +141,7 @@ func (d *Driver) sendMessage(o core.Out) {
 		return
 	}
 	a := d.config.Peers.NewAsk(protocol.OpTell)
-	a.Body, a.Wait, a.Patience = o.Msg.Append(nil), messageWait, d.core.Fence
+	a.Body, a.Wait, a.Patience = o.Msg.Append(nil), timing.MessageWait, d.core.Fence
 	if d.config.Guard.Go(func() {
 		select {
 		case <-a.Finished():

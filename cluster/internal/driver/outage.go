@@ -2,10 +2,10 @@ package driver
 
 import (
 	"sync/atomic"
-	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
 // An Outage is a time in which a node has no holder for any key. At a holder it lasts until more than half of the holders hear
@@ -16,12 +16,6 @@ type Outage struct {
 
 	isJoining, isHalved, isCertain atomic.Bool
 }
-
-const (
-	// certainAfter is how long an outage lasts before a node is certain of it. A fleet that is starved of processors for a
-	// moment gets its majority back within that time.
-	certainAfter = time.Second
-)
 
 // updateOutage records whether an outage has begun or ended. The caller holds mu.
 func (d *Driver) updateOutage(c *core.Core, now bucket.Instant) {
@@ -39,7 +33,7 @@ func (d *Driver) updateOutage(c *core.Core, now bucket.Instant) {
 		o.since.CompareAndSwap(0, int64(now)+1)
 	}
 	start, isOut := o.Start()
-	isCertain := isOut && v != nil && now.Sub(start) >= certainAfter && v.LacksMajority(c, now)
+	isCertain := isOut && v != nil && now.Sub(start) >= timing.CertainAfter && v.LacksMajority(c, now)
 	if o.isCertain.Swap(isCertain) != isCertain {
 		d.config.Peers.Waiters().Wake()
 	}

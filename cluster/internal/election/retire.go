@@ -7,9 +7,9 @@ import (
 
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
-	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/roles"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
 )
 
@@ -88,7 +88,7 @@ func (e *Election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, s
 		e.wakeAfter(calmAfter / 4)
 	case next.Candidate:
 	case read(e, func(c *core.Core) bool { return c.IsJoining(next.ID) }):
-		e.wakeAfter(driver.Tick)
+		e.wakeAfter(timing.Tick)
 	default:
 		e.config.Log.Info("a successor takes over", "peer", next.ID)
 		r.isSettled.Store(true)

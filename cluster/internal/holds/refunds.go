@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/retry"
 	"github.com/noriahq/noria/ring"
@@ -34,15 +35,6 @@ type confirmation struct {
 }
 
 const (
-	// refundFor is how long a refund is retried if no holder confirms it. It equals bucket.HoldFor, because after that
-	// time a store does not give the tokens back.
-	refundFor = bucket.HoldFor
-
-	// A confirmed refund is reviewed once, after reviewAfter. A review sends the refund again if a member has been silent since
-	// the confirmation, or if the partition has another holder. The new holder may have started with an older replica, or with
-	// the buckets of a member that was away.
-	reviewAfter = bucket.HoldFor * 3 / 4
-
 	maxRefunds  = 1 << 16 // bounds the waiting refunds, and separately the confirmed ones
 	refundBatch = 1 << 10 // the most refunds that are sent at once
 
@@ -118,7 +110,7 @@ func (r *Refund) cloneStrings() {
 
 // push puts a copy of r into the queue.
 func (q *Refunds) push(now bucket.Instant, r *Refund) {
-	if r.until = now + bucket.Instant(refundFor); !q.queue.Add(*r) {
+	if r.until = now + bucket.Instant(timing.RefundFor); !q.queue.Add(*r) {
 		q.failures.Add(1)
 	}
 }
@@ -158,7 +150,7 @@ func (q *Refunds) reviewLater(c *confirmation) {
 func (q *Refunds) Review(now, silence bucket.Instant) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for len(q.confirmed) > 0 && now.Sub(q.confirmed[0].at) >= reviewAfter {
+	for len(q.confirmed) > 0 && now.Sub(q.confirmed[0].at) >= timing.ReviewAfter {
 		c := &q.confirmed[0]
 		if q.followHolder(c) || silence >= c.at {
 			q.push(now, &c.refund)

@@ -14,6 +14,7 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -306,8 +307,8 @@ func TestReprieveIsBounded(t *testing.T) {
 		for slices.Equal(w.Assess(w.withoutB(), w.members, "").Members, w.members) {
 			<-w.Changed()
 		}
-		if got := time.Since(began); got != maxReprieve {
-			t.Errorf("b stayed for %v, expected %v", got, maxReprieve)
+		if got := time.Since(began); got != timing.MaxReprieve {
+			t.Errorf("b stayed for %v, expected %v", got, timing.MaxReprieve)
 		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/protocol"
 )
@@ -16,9 +17,6 @@ import (
 const (
 	// suspectPause is the shortest time between two examinations of a living member, however often its connection breaks.
 	suspectPause = 100 * time.Millisecond
-
-	// ExitProbeWait is the timeout of a gossip probe that confirms an exit. Each failover after a crash waits that long.
-	ExitProbeWait = 100 * time.Millisecond
 
 	// exitRelayWait is the timeout of the concurrent indirect probe. A failover waits that long only if a relay does not respond.
 	exitRelayWait = 250 * time.Millisecond
@@ -138,7 +136,7 @@ func (e *exits) isAlive(ctx context.Context, m *gossip.Member, useRelay bool) bo
 	if useRelay {
 		crash.Go(ctx, &indirect, func() { _, isRelayed = e.probes.findRelay(ctx, m) })
 	}
-	soon, stop := context.WithTimeout(ctx, ExitProbeWait)
+	soon, stop := context.WithTimeout(ctx, timing.ExitProbeWait)
 	defer stop()
 	gossips := e.probes.gossip.Probe(soon, *m)
 	indirect.Wait()

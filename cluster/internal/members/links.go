@@ -11,15 +11,13 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
 const (
-	// linkDelay is the time from a failed ask to the first probe. A slow member answers within it, and a failover ends within it.
-	linkDelay = 300 * time.Millisecond
-
 	// A direct probe starts directLead before the other probes, and ends directGrace after them. It needs less work than they do, so
 	// if it still loses, the cause is not a stall or an overload at either end.
 	directLead  = 300 * time.Millisecond
@@ -146,7 +144,7 @@ func (l *links) isFailing(m *gossip.Member) bool { return l.state(runOf(m)).last
 // monitor probes run until the direct link works, or run is not a member any more.
 func (l *links) monitor(ctx context.Context, run core.Run) {
 	defer l.remove(run)
-	sleep(ctx, linkDelay)
+	sleep(ctx, timing.LinkDelay)
 	k := l.state(run)
 	if k.hasAnswered && !k.hasDisconnected {
 		return

@@ -8,19 +8,15 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/pairs"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
 )
 
 // Gossip reports living members as dead if the fleet is short of processor time, and the busy holders first. Moving their keys would
 // make the fleet busier still. So a member stays in the view while it is heard on its streams. Meanwhile it refutes the report.
 
-const (
-	// reprieveTick is how often a node checks whether such a member is still heard.
-	reprieveTick = 100 * time.Millisecond
-
-	// maxReprieve is how long such a member stays at most. After that its gossip is broken, and not just slow.
-	maxReprieve = 30 * time.Second
-)
+// reprieveTick is how often a node checks whether such a member is still heard.
+const reprieveTick = 100 * time.Millisecond
 
 // reprieves has the members that stay in the view although gossip has dropped them. Only Detector.Assess uses it.
 type reprieves struct {
@@ -44,7 +40,7 @@ func (r *reprieves) extend(gossiped, inView []gossip.Member, now time.Time) []go
 		}
 		dropped := &inView[was]
 		since := cmp.Or(before[runOf(dropped)], now)
-		if !dropped.Draining && now.Sub(since) < maxReprieve && r.core.Hears(dropped.ID) {
+		if !dropped.Draining && now.Sub(since) < timing.MaxReprieve && r.core.Hears(dropped.ID) {
 			r.since[runOf(dropped)], all = since, append(all, *dropped)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -136,9 +137,6 @@ func (v *View) SilentHolders() (ids []ring.Member) {
 	return ids
 }
 
-// silentFor is how long a member has to be silent before an outage counts it as unreachable.
-const silentFor = 250 * time.Millisecond
-
 // LacksMajority reports whether at most half of the members that count are reachable.
 func (v *View) LacksMajority(c *core.Core, now bucket.Instant) bool {
 	if c.Size() == 0 && !c.IsAdmitted() { // no member has answered this node yet
@@ -154,10 +152,10 @@ func (v *View) Voters(c *core.Core) []*Member {
 	return slices.DeleteFunc(v.Holders(), func(m *Member) bool { return c.IsJoining(m.ID) })
 }
 
-// countReachable returns how many of the members have not been silent for silentFor.
+// countReachable returns how many of the members have not been silent for timing.SilentFor.
 func countReachable(members []*Member, now bucket.Instant) (count int) {
 	for _, m := range members {
-		if now.Sub(m.LostSince(now)) < silentFor {
+		if now.Sub(m.LostSince(now)) < timing.SilentFor {
 			count++
 		}
 	}

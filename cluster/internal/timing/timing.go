@@ -38,6 +38,9 @@ const (
 	// within Config.Fence. So a fleet that is short of processor time keeps its majority, and repeats no messages.
 	MessageWait = 500 * time.Millisecond
 
+	// SilentFor is how long a member has to be silent before an outage counts it as unreachable.
+	SilentFor = MessageWait / 2
+
 	// ExitProbeWait is the timeout of a gossip probe that confirms an exit. Each failover after a crash waits that long.
 	ExitProbeWait = 100 * time.Millisecond
 
@@ -99,6 +102,8 @@ const (
 	// time a store does not give the tokens back.
 	RefundFor = bucket.HoldFor
 
-	// ReviewAfter is the time from the confirmation of a refund to its first review.
+	// ReviewAfter is when a confirmed refund is reviewed, once. A review sends the refund again if a member has been silent since
+	// the confirmation, or if the partition has another holder. The new holder may have started with an older replica, or with
+	// the buckets of a member that was away.
 	ReviewAfter = bucket.HoldFor * 3 / 4
 )

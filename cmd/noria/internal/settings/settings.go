@@ -83,7 +83,7 @@ func Add(flags *pflag.FlagSet, s *Settings) {
 	group.Add("label", "label", "cluster `LABEL`; nodes with a different label cannot join", cli.Of(&s.Label, "label", DefaultLabel, cli.Text))
 	group.Add("holders", "holders", "target `NUMBER` of holders, maintained by nodes with --role auto; 0 means automatic: max(7, sqrt(nodes)), or every node in smaller clusters", cli.Of(&s.Holders, "number", "0", cli.Whole(0, math.MaxUint16)))
 	group.Toggle("serve-alone", "serve_alone", "serve requests even if no seed node responds", &s.Alone)
-	group.Add("fence", "fence", "`TIME` a node keeps deciding after losing contact with a majority of holders; above 1.35s, a key may have two holders during a network partition", cli.Of(&s.Fence, "duration", "1.25s", cli.Duration(100*time.Millisecond, time.Minute)))
+	group.Add("fence", "fence", "`TIME` a node keeps deciding after losing contact with a majority of holders; use the same value on all nodes, from 500ms to 1.35s", cli.Of(&s.Fence, "duration", "1.25s", cli.Duration(100*time.Millisecond, time.Minute)))
 	group.Add("move-rate", "move_rate", "maximum `BYTES` per second sent to joining nodes; a leaving node is not throttled", cli.Of(&s.MoveRate, "number", "4194304", cli.Whole(1<<20, math.MaxInt)))
 	group.Add("forget-after", "forget_after", "`TIME` a missing member still counts in the quorum size; default: 10m, but unlimited with --state and three or more nodes", cli.Of(&s.Forget, "duration", "", cli.Duration(time.Second, 24*time.Hour)))
 
