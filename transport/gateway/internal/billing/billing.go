@@ -50,7 +50,7 @@ type rules struct {
 	countsTokens bool // a route has a limit of tokens or of money
 }
 
-// A route has the settings of an LLM route, and what its calls have learned about the upstreams.
+// A route has the settings of an LLM route, and the quirks of its upstreams.
 type route struct {
 	style     llm.Style
 	hasOwnKey bool // the policy sets a credential for the upstreams
