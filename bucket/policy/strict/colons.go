@@ -8,6 +8,9 @@ import (
 // In a list within braces, such as {join: [10.0.0.1:7946]}, the parser treats every colon as the end of a name. In YAML
 // such a colon is text unless a blank, a comma or a bracket follows it. So hideColons replaces these colons by a rune
 // that the file does not have, and restore puts them back in the parsed values.
+//
+// Package yaml/v3 needs no such help, but would break valid policies: it rejects [127.0.0.0/8, ::1], reads {limit:5/s} as a name
+// without a value, and reports syntax errors without a column.
 
 // colonMark is the rune that replaces colons. The zero value means that there are none.
 type colonMark rune
