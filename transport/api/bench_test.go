@@ -1,9 +1,7 @@
 package api
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"io"
 	"net"
 	"net/http"
@@ -20,7 +18,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/noriahq/noria/bucket"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -216,45 +213,6 @@ func BenchmarkCodec(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
-}
-
-// BenchmarkEncode encodes the answer to one check in JSON, by hand and with encoding/json.
-func BenchmarkEncode(b *testing.B) {
-	d := bucket.Decision{Allowed: true, Remaining: 999_999_999, ResetAfter: time.Millisecond, Node: "a"}
-	checks, v := []check{{text: "1000000000/s"}}, &verdict{allowed: true, decisions: []bucket.Decision{d}}
-	b.Run("hand", func(b *testing.B) {
-		b.ReportAllocs()
-		var out []byte
-		for b.Loop() {
-			out = appendAnswer(out[:0], checks, v, false)
-		}
-	})
-	b.Run("encoding-json", func(b *testing.B) {
-		b.ReportAllocs()
-		var out bytes.Buffer
-		encoder := json.NewEncoder(&out)
-		for b.Loop() {
-			out.Reset()
-			if err := encoder.Encode(jsonAnswer{
-				Allowed: v.allowed, Limit: checks[0].text, Remaining: d.Remaining, RetryAfter: Milliseconds(d.RetryAfter),
-				ResetAfter: Milliseconds(d.ResetAfter), Node: d.Node, Source: d.Source.String(),
-			}); err != nil {
-				b.Fatal(err)
-			}
-		}
-	})
-}
-
-// A jsonAnswer is the answer to one check, as a struct for encoding/json.
-type jsonAnswer struct {
-	Allowed    bool   `json:"allowed"`
-	Limit      string `json:"limit"`
-	Remaining  int64  `json:"remaining"`
-	RetryAfter int64  `json:"retry_after_ms"`
-	ResetAfter int64  `json:"reset_after_ms"`
-	Node       string `json:"node"`
-	Source     string `json:"source"`
-	DeniedBy   string `json:"denied_by"`
 }
 
 const benchBody = `{"key":"tenant/4711/user/42","limit":"1000000000/s","cost":1}`

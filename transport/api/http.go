@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -85,10 +86,11 @@ type handler struct {
 
 // buffers are the buffers of one request. The next request uses them again.
 type buffers struct {
-	body    []byte
-	decoder decoder
-	applied []describe.Applied
-	out     []byte
+	body     []byte
+	decoder  decoder
+	applied  []describe.Applied
+	out      bytes.Buffer
+	response jsonResponse
 }
 
 // maxKept is the size in bytes up to which a buffer is kept for the next request.
@@ -138,11 +140,13 @@ func (h *handler) servePost(w http.ResponseWriter, r *http.Request, serve func(*
 
 // recycle keeps k for the next request.
 func (h *handler) recycle(k *buffers) {
-	if cap(k.body) > maxKept || cap(k.out) > maxKept {
+	if cap(k.body) > maxKept || k.out.Cap() > maxKept {
 		return
 	}
 	clear(k.decoder.checks) // otherwise the strings in them could not be freed
 	clear(k.applied)
+	clear(k.response.Checks)
+	k.out.Reset()
 	h.buffers.Put(k)
 }
 
@@ -242,12 +246,17 @@ func (h *handler) answerChecks(w http.ResponseWriter, r *http.Request, k *buffer
 	v.setDelayLeft(left)
 	k.fillApplied(&v)
 	describe.WriteHeaders(w.Header(), k.applied)
-	k.out = appendAnswer(k.out[:0], d.checks, &v, d.many)
+	k.response.fill(d.checks, &v, d.many)
+	encoder := json.NewEncoder(&k.out)
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(&k.response); err != nil {
+		return fmt.Errorf("encode the response: %w", err)
+	}
 	status := http.StatusOK
 	if !v.allowed {
 		status = http.StatusTooManyRequests
 	}
-	writeJSON(w, status, k.out)
+	writeJSON(w, status, k.out.Bytes())
 	return nil
 }
 

@@ -78,8 +78,8 @@ func (h *handler) serveSettlement(w http.ResponseWriter, r *http.Request, k *buf
 	if len(said) != 1 {
 		return fmt.Errorf("got %d results for one settlement", len(said))
 	}
-	k.out = appendSettled(k.out[:0], &said[0])
-	writeJSON(w, http.StatusOK, k.out)
+	k.out.Write(appendSettled(k.out.AvailableBuffer(), &said[0]))
+	writeJSON(w, http.StatusOK, k.out.Bytes())
 	return nil
 }
 

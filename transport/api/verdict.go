@@ -101,3 +101,42 @@ func subtractWait(d *bucket.Decision, waited time.Duration) {
 		d.ResetAfter = max(0, d.ResetAfter-waited)
 	}
 }
+
+// A jsonResponse is the JSON body of a response to POST /v1/check, or the decision on one of its checks.
+type jsonResponse struct {
+	Allowed    bool           `json:"allowed"`
+	Limit      string         `json:"limit"`
+	Remaining  int64          `json:"remaining"`
+	RetryAfter int64          `json:"retry_after_ms"`
+	ResetAfter int64          `json:"reset_after_ms"`
+	Node       string         `json:"node"`
+	Source     string         `json:"source"`
+	DeniedBy   string         `json:"denied_by"`
+	Undecided  bool           `json:"undecided,omitempty"`
+	Delay      int64          `json:"delay_ms,omitempty"`
+	Checks     []jsonResponse `json:"checks,omitempty"`
+}
+
+// newJSONResponse describes d, the decision on c.
+func newJSONResponse(c *check, d *bucket.Decision) jsonResponse {
+	r := jsonResponse{
+		Allowed: d.Allowed, Limit: c.text, Remaining: d.Remaining, Node: d.Node, Source: sourceOf(d).String(), Undecided: d.Undecided,
+		RetryAfter: Milliseconds(d.RetryAfter), ResetAfter: Milliseconds(d.ResetAfter), Delay: Milliseconds(d.Delay),
+	}
+	if !d.Allowed {
+		r.DeniedBy = c.label()
+	}
+	return r
+}
+
+// fill sets r to v, the verdict on checks, and reuses the array of r.Checks. If many is set, r includes the decision on each check.
+func (r *jsonResponse) fill(checks []check, v *verdict, many bool) {
+	each := r.Checks[:0]
+	if many {
+		for i := range checks {
+			each = append(each, newJSONResponse(&checks[i], &v.decisions[i]))
+		}
+	}
+	*r = newJSONResponse(&checks[v.main], &v.decisions[v.main])
+	r.RetryAfter, r.Delay, r.Source, r.Checks = Milliseconds(v.retryAfter), Milliseconds(v.delay), v.source.String(), each
+}
