@@ -79,11 +79,16 @@ func listen(at netip.AddrPort, guard *inputGuard) (*sockets, error) {
 	}
 }
 
+// A contextDialer is a transport whose connection attempts can be canceled.
+type contextDialer interface {
+	DialContext(ctx context.Context, network, addr string) (net.Conn, error)
+}
+
+var _ contextDialer = (*sockets)(nil)
+
 // dialerOf returns a function that connects through inner with a context.
 func dialerOf(inner memberlist.NodeAwareTransport) func(context.Context, string) (net.Conn, error) {
-	d, ok := inner.(interface {
-		DialContext(ctx context.Context, network, addr string) (net.Conn, error)
-	})
+	d, ok := inner.(contextDialer)
 	if !ok {
 		return func(ctx context.Context, addr string) (net.Conn, error) {
 			by, _ := ctx.Deadline() // every ctx here has a deadline

@@ -25,6 +25,8 @@ type route struct {
 	waiting     atomic.Int64
 }
 
+var _ verdict.BoundedQueue = (*route)(nil)
+
 func newRoute(r *policy.Route) *route {
 	return &route{Route: r, usesAddress: slices.ContainsFunc(r.Limits, func(l *policy.Limit) bool { return l.Uses("client.ip") })}
 }

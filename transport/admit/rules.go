@@ -19,6 +19,7 @@ import (
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 // Config configures Rules.
@@ -41,10 +42,7 @@ type Config struct {
 
 // At returns c with the Ledger and the Traffic of limiter, if that is a member of a fleet: a *cluster.Node, or a *noria.Fleet.
 func (c Config) At(limiter any) Config {
-	if fleet, is := limiter.(interface{ Node() *cluster.Node }); is {
-		limiter = fleet.Node()
-	}
-	if node, is := limiter.(*cluster.Node); is && node != nil {
+	if node, _ := capability.Find[*cluster.Node](limiter); node != nil {
 		c.Ledger, c.Traffic = node.Ledger(), node.Traffic()
 	}
 	return c

@@ -235,6 +235,9 @@ func (v *trackedNetConn) Close() error {
 	return v.Conn.Close()
 }
 
+// Package reconnect detects this method by type assertion.
+var _ interface{ Leaving() bool } = (*trackedNetConn)(nil)
+
 // Leaving reports whether the other end should reconnect, because this connection will be closed.
 func (v *trackedNetConn) Leaving() bool { return v.tracked.leaving.Load() }
 

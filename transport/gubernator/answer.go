@@ -12,6 +12,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport"
 	pb "github.com/noriahq/noria/transport/gubernatorpb"
+	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/degraded"
 )
 
@@ -219,18 +220,12 @@ func resetTime(l bucket.Limit, d *bucket.Decision, now time.Time) time.Time {
 // the lock ends with the window, and does not count under a higher limit. The lock has no effect on requests with
 // hits. If the lock's bucket cannot be reached, a request with 0 hits is answered as if the key were not locked.
 
-// The interface uncounted is for limiters that can decide without counting the decision as a client's request. The
-// Limiter of a node with metrics implements it.
-type uncounted interface {
-	CheckUncounted(ctx context.Context, r bucket.Request) (bucket.Decision, error)
-}
-
 // checkLock requests cost tokens of the lock of m, whose limit is l.
 func (s *Server) checkLock(ctx context.Context, m *pb.RateLimitReq, l bucket.Limit, cost int64) (bucket.Decision, error) {
 	r := bucket.Request{Key: keyAs(kindLock, m), Limit: l, Cost: cost}
 	ctx, cancel := degraded.WithSideWait(ctx)
 	defer cancel()
-	if u, ok := s.limiter.(uncounted); ok {
+	if u, ok := s.limiter.(capability.UncountedChecker); ok {
 		return u.CheckUncounted(ctx, r)
 	}
 	return s.limiter.Check(ctx, r)

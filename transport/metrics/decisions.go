@@ -16,6 +16,10 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/borrow"
+	"github.com/noriahq/noria/ring"
+	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 // Decisions are counted per limit of the policy. Each entry point counts at most MaxLimits limits, because a policy can
@@ -100,7 +104,7 @@ type Limiter interface {
 // The type way holds the counters of one entry point.
 type way struct {
 	Limiter
-	together togetherLimiter // the Limiter as a togetherLimiter, or nil if it does not implement that interface
+	together capability.BatchChecker // the Limiter as a BatchChecker, or nil if it does not implement that interface
 	of       *Decisions
 	name     string
 	limit    func(key string) string
@@ -113,6 +117,8 @@ type way struct {
 	failed  sync.Map // from codes to *atomic.Uint64
 	logged  sync.Map // has the kinds of errors that were logged
 }
+
+var _ capability.Counted = (*way)(nil)
 
 // An outcome is the result for one limit of a request.
 type outcome uint8
@@ -162,7 +168,7 @@ func (d *Decisions) wayIn(name string, l Limiter, limit func(key string) string)
 		return d.ways[i]
 	}
 	w := &way{Limiter: l, of: d, name: name, limit: limit}
-	w.together, _ = l.(togetherLimiter)
+	w.together, _ = l.(capability.BatchChecker)
 	w.tallies.Store(&map[string]*tally{})
 	d.ways = append(d.ways, w)
 	return w
@@ -179,11 +185,6 @@ func (w *way) Check(ctx context.Context, r bucket.Request) (bucket.Decision, err
 	w.of.observe(began, w.of.pathOf(&d))
 	w.countDecision(&r, &d, true)
 	return d, nil
-}
-
-// A togetherLimiter is a Limiter that can decide on several requests in one call. *cluster.Node is one.
-type togetherLimiter interface {
-	CheckEach(ctx context.Context, checks []*cluster.SingleCheck)
 }
 
 // CheckEach decides on each of checks by itself, as Check does. If the Limiter has no CheckEach, the checks are decided
@@ -217,9 +218,7 @@ func (w *way) CheckEach(ctx context.Context, checks []*cluster.SingleCheck) {
 
 // CheckLeft is cluster.Node.CheckLeft. If the Limiter lacks that method, it is Check.
 func (w *way) CheckLeft(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
-	l, ok := w.Limiter.(interface {
-		CheckLeft(ctx context.Context, r bucket.Request) (bucket.Decision, error)
-	})
+	l, ok := w.Limiter.(capability.LeftChecker)
 	if !ok {
 		return w.Check(ctx, r)
 	}
@@ -298,9 +297,7 @@ func (w *way) GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision, 
 // Charge takes r's cost from its bucket, even if the bucket has less. The error wraps errors.ErrUnsupported if the
 // Limiter cannot do so.
 func (w *way) Charge(ctx context.Context, r bucket.Request) error {
-	l, ok := w.Limiter.(interface {
-		Charge(ctx context.Context, r bucket.Request) error
-	})
+	l, ok := w.Limiter.(capability.Charger)
 	if !ok {
 		return fmt.Errorf("charge %T: %w", w.Limiter, errors.ErrUnsupported)
 	}
@@ -309,6 +306,28 @@ func (w *way) Charge(ctx context.Context, r bucket.Request) error {
 		w.countError(err)
 	}
 	return err
+}
+
+// Look is cluster.Node.Look. The error wraps errors.ErrUnsupported if the Limiter lacks that method.
+func (w *way) Look(ctx context.Context, ask func(ring.Member) *cluster.Lookup) ([]cluster.Findings, error) {
+	if l, ok := w.Limiter.(capability.Looker); ok {
+		return l.Look(ctx, ask)
+	}
+	return nil, fmt.Errorf("look up buckets in %T: %w", w.Limiter, errors.ErrUnsupported)
+}
+
+// Lend is cluster.Node.Lend. The error wraps transport.ErrUnsupported if the Limiter lacks that method.
+func (w *way) Lend(ctx context.Context, borrower string, r borrow.Renewal) (borrow.Loan, error) {
+	if l, ok := w.Limiter.(capability.Lender); ok {
+		return l.Lend(ctx, borrower, r)
+	}
+	return borrow.Loan{}, fmt.Errorf("%w: this node does not lease tokens to clients", transport.ErrUnsupported)
+}
+
+// Node implements capability.Wrapper.
+func (w *way) Node() *cluster.Node {
+	node, _ := capability.Find[*cluster.Node](w.Limiter)
+	return node
 }
 
 // Drain implements Limiter.

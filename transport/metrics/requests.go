@@ -80,6 +80,9 @@ func (t *statusRecorder) WriteHeader(status int) {
 	t.ResponseWriter.WriteHeader(status)
 }
 
+// An http.ResponseController detects this method by type assertion.
+var _ interface{ Unwrap() http.ResponseWriter } = (*statusRecorder)(nil)
+
 // Unwrap returns the underlying writer, for http.ResponseController.
 func (t *statusRecorder) Unwrap() http.ResponseWriter { return t.ResponseWriter }
 

@@ -8,6 +8,14 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/transport/internal/verdict"
+)
+
+// Ports detect these methods by type assertion.
+var (
+	_ capability.Wrapper = (*Fleet)(nil)
+	_ verdict.Returner   = (*Fleet)(nil)
 )
 
 // A hook is a function that is called with each decision.

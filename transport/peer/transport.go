@@ -274,6 +274,12 @@ func newPair(t *Transport, id ring.Member, addr string) *pair {
 	return &pair{t: t, checks: newLink(t, id, addr, false, c), tells: newLink(t, id, addr, true, c)}
 }
 
+// Package cluster detects these methods by type assertion.
+var _ interface {
+	Lag() time.Duration
+	Leaving()
+} = (*pair)(nil)
+
 // Lag returns the time that checks get on top of their Wait, for round trips to the peer.
 func (p *pair) Lag() time.Duration { return p.checks.signOfLife().lag }
 

@@ -84,6 +84,12 @@ func (c *conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// Packages http and socket detect these methods by type assertion.
+var _ interface {
+	CloseWrite() error
+	NetConn() net.Conn
+} = (*conn)(nil)
+
 // CloseWrite closes the sending side, if the connection supports that. A client that is refused in the middle of a
 // request can then read the answer.
 func (c *conn) CloseWrite() error {

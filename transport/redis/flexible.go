@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/degraded"
 )
 
@@ -157,9 +158,7 @@ type checkFunc func(ctx context.Context, r bucket.Request) (bucket.Decision, err
 
 // uncountedCheck returns the Check of l for the further checks of a command, which metrics must not count as requests.
 func uncountedCheck(l Limiter) checkFunc {
-	if u, ok := l.(interface {
-		CheckUncounted(ctx context.Context, r bucket.Request) (bucket.Decision, error)
-	}); ok {
+	if u, ok := l.(capability.UncountedChecker); ok {
 		return u.CheckUncounted
 	}
 	return l.Check

@@ -12,6 +12,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/bearer"
+	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/turns"
 	"github.com/noriahq/noria/transport/internal/unjudged"
 	"github.com/noriahq/noria/transport/shed"
@@ -36,11 +37,6 @@ type Limiter interface {
 
 	// Status returns the node's view of itself and of the cluster.
 	Status() cluster.Status
-}
-
-// A togetherLimiter is a Limiter that can decide on several requests in one call. *cluster.Node is one.
-type togetherLimiter interface {
-	CheckEach(ctx context.Context, checks []*cluster.SingleCheck)
 }
 
 // Config configures a Server. Its zero value is ready for use.
@@ -69,7 +65,7 @@ type Config struct {
 type Server struct {
 	Config
 	limiter  Limiter
-	together togetherLimiter // the limiter as a togetherLimiter, or nil if it does not implement that interface
+	together capability.BatchChecker // the limiter as a BatchChecker, or nil if it does not implement that interface
 	unjudged unjudged.Counter
 	self     string // the node's ID
 	commands map[string]*command
@@ -99,7 +95,7 @@ func New(l Limiter, c Config) *Server {
 		Config: c, limiter: l, self: string(l.Status().Node), seed: maphash.MakeSeed(), commands: newCommands(), scripts: newScripts(),
 		serving: map[net.Listener]struct{}{}, conns: map[*conn]struct{}{}, workers: workers{lanes: make(chan lane)},
 	}
-	s.together, _ = l.(togetherLimiter)
+	s.together, _ = l.(capability.BatchChecker)
 	s.unjudged = unjudged.CounterOf(l)
 	s.turns = turns.New(c.Log)
 	s.turns.Help = "use separate keys for each limit on the Redis port: in rate-limiter-flexible, give each limiter its own keyPrefix. The " +

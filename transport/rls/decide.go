@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/degraded"
 )
 
@@ -118,7 +119,7 @@ func (q *evaluation) ask(ctx context.Context, l Limiter, asked []int) (bucket.De
 // awaitHolders replaces the degraded decisions in ds that would deny an item without hits. An empty share does not show that the
 // bucket is empty. The decisions are those on the items at the given indexes.
 func (q *evaluation) awaitHolders(ctx context.Context, l Limiter, asked []int, ds bucket.Decisions) (err error) {
-	patient, ok := l.(leftChecker)
+	patient, ok := l.(capability.LeftChecker)
 	var last bucket.Decision
 	for i, at := range asked {
 		it, d := &q.items[at], &ds[i]
@@ -133,11 +134,6 @@ func (q *evaluation) awaitHolders(ctx context.Context, l Limiter, asked []int, d
 		*d = last
 	}
 	return nil
-}
-
-// A leftChecker waits for a late holder before it reports that a bucket has no token left. *cluster.Node is one.
-type leftChecker interface {
-	CheckLeft(ctx context.Context, r bucket.Request) (bucket.Decision, error)
 }
 
 // checkAll takes the costs of rs, all or none.

@@ -182,6 +182,12 @@ func (g *clientConn) Close() error {
 	return g.Conn.Close()
 }
 
+// Packages http and socket detect these methods by type assertion.
+var _ interface {
+	CloseWrite() error
+	NetConn() net.Conn
+} = (*clientConn)(nil)
+
 // CloseWrite closes the sending side, if the connection supports that. A client that is refused in the middle of a
 // request can then read the answer.
 func (g *clientConn) CloseWrite() error {

@@ -121,6 +121,13 @@ func (s *conn) Write(b []byte) (int, error) {
 	return written, nil
 }
 
+// Callers detect these methods by type assertion.
+var _ interface {
+	CloseWrite() error
+	NetConn() net.Conn
+	SetLinger(seconds int) error
+} = (*conn)(nil)
+
 // NetConn returns the underlying connection. The caller must not read from it or write to it.
 func (s *conn) NetConn() net.Conn { return s.Conn }
 

@@ -178,6 +178,21 @@ func (c checker) CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Deci
 	return f.CheckAll(ctx, rs)
 }
 
+// GiveBack returns the tokens of a request that is not served.
+func (c checker) GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
+	f, err := c.app.fleet(ctx)
+	if err != nil {
+		return bucket.Decision{}, err
+	}
+	return f.GiveBack(ctx, r)
+}
+
+// Package middleware detects these methods by type assertion.
+var _ interface {
+	Check(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+	GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+} = checker{}
+
 // Caddy detects the features of a module by these interfaces.
 var (
 	_ caddy.App          = (*App)(nil)

@@ -19,8 +19,8 @@ type Queue interface {
 	Leave()
 }
 
-// A boundedQueue knows the longest delay that it accepts, so a request can enter it before the check.
-type boundedQueue interface {
+// A BoundedQueue knows the longest delay that it accepts, so a request can enter it before the check.
+type BoundedQueue interface {
 	MaxWait() time.Duration
 }
 
@@ -43,7 +43,7 @@ func (v *Verdict) CheckWithin(ctx context.Context, c Checker, maxHold time.Durat
 		return v.Check(ctx, c)
 	}
 	maxDelay := max(min(maxHold, cluster.MaxDelay(ctx)), 0)
-	if q, ok := v.Queue.(boundedQueue); ok {
+	if q, ok := v.Queue.(BoundedQueue); ok {
 		if maxDelay = min(maxDelay, q.MaxWait()); maxDelay > 0 && !v.EnterQueue(maxDelay) {
 			v.wantedDelay, maxDelay = maxDelay, 0
 		}
@@ -129,7 +129,7 @@ func (v *Verdict) wait(ctx context.Context, maxHold time.Duration) *problem.Prob
 	if end, ok := ctx.Deadline(); v.Delay > maxHold || ok && time.Until(end) < v.Delay {
 		return queueFull(v.Delay)
 	}
-	if q, ok := v.Queue.(boundedQueue); ok && v.Delay > q.MaxWait() || !v.EnterQueue(v.Delay) {
+	if q, ok := v.Queue.(BoundedQueue); ok && v.Delay > q.MaxWait() || !v.EnterQueue(v.Delay) {
 		return queueFull(v.Delay)
 	}
 	began := time.Now()

@@ -32,8 +32,8 @@ func WordsOf(f *pflag.Flag) []string {
 	return nil
 }
 
-// An offerer is a flag's value that finds its own completions.
-type offerer interface {
+// An Offerer is a flag's value that finds its own completions.
+type Offerer interface {
 	Offer(p *Process, cmd *cobra.Command) []string
 }
 
@@ -60,7 +60,7 @@ func (p *Process) prepareCompletion(root *cobra.Command) error {
 		case "folder":
 			offer = cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs)
 		}
-		if o, ok := f.Value.(offerer); ok {
+		if o, ok := f.Value.(Offerer); ok {
 			offer = func(cmd *cobra.Command, _ []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
 				return o.Offer(p, cmd), cobra.ShellCompDirectiveNoFileComp
 			}

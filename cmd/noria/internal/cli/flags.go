@@ -79,7 +79,7 @@ func (p *Process) FromEnv(cmd *cobra.Command) error {
 	}
 	var err error
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		if c, ok := f.Value.(completer); ok {
+		if c, ok := f.Value.(Completer); ok {
 			err = errors.Join(err, c.Complete(cmd.Context()))
 		}
 	})
@@ -152,7 +152,7 @@ func DidYouMean(word string, known []string, quote string) string {
 	return strict.DidYouMean(word, known, quote)
 }
 
-// A completer is the value of a flag that depends on other flags. Complete is called after all flags are set.
-type completer interface {
+// A Completer is the value of a flag that depends on other flags. Complete is called after all flags are set.
+type Completer interface {
 	Complete(ctx context.Context) error
 }

@@ -79,6 +79,40 @@ func TestServeProxyProtocol(t *testing.T) {
 	}
 }
 
+// A budget's rejection says how much is spent and reserved, which the gateway looks up through the server's metrics wrapper.
+//
+//test:tier realtime
+func TestServeExplainsBudget(t *testing.T) {
+	up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = io.WriteString(w, `{"usage":{"prompt_tokens":0,"completion_tokens":6000}}`)
+	}))
+	defer up.Close()
+	dir := t.TempDir()
+	for name, text := range map[string]string{
+		"prices.yaml": "demo: {input: 1, output: 100}",
+		"noria.yaml": "prices: {file: prices.yaml}\nlimits: {all: {unit: usd, limit: quota 1.00}}\n" +
+			"routes: {llm: {kind: openai, upstreams: [" + up.URL + "], limits: [all], llm: {reserve: strict}}}",
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, ready := serveNode(t, "--name", "a", "--config", filepath.Join(dir, "noria.yaml"))
+	for _, expected := range []string{"completion_tokens", "reserved by in-flight requests"} {
+		call := strings.NewReader(`{"model":"demo","max_tokens":6000,"messages":[{"role":"user","content":"hi"}]}`)
+		res, err := http.Post("http://"+ready.HTTP+"/v1/chat/completions", "application/json", call)
+		if err != nil {
+			t.Fatal(err)
+		}
+		body, err := io.ReadAll(res.Body)
+		res.Body.Close()
+		if err != nil || !strings.Contains(string(body), expected) {
+			t.Fatalf("the response is %s, %s, %v, expected %q", res.Status, body, err, expected)
+		}
+	}
+}
+
 // Settings that exclude each other are refused, with advice.
 func TestBadGateways(t *testing.T) {
 	dir := t.TempDir()

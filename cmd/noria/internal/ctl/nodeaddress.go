@@ -51,6 +51,11 @@ type nodeValue struct {
 	finish func(context.Context) error
 }
 
+var (
+	_ cli.Completer = nodeValue{}
+	_ cli.Offerer   = nodeValue{}
+)
+
 // Complete fills in the address.
 func (n nodeValue) Complete(ctx context.Context) error { return n.finish(ctx) }
 

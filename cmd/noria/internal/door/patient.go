@@ -136,6 +136,12 @@ func (w *waiting) refuse() {
 	_ = w.secure.CloseWrite()
 }
 
+// Packages http and socket detect these methods by type assertion.
+var _ interface {
+	CloseWrite() error
+	NetConn() net.Conn
+} = (*waiting)(nil)
+
 // NetConn returns the connection below w.
 func (w *waiting) NetConn() net.Conn { return w.Conn }
 

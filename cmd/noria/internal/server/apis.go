@@ -79,7 +79,6 @@ func (s *Server) NewGRPC(options []grpc.ServerOption) *grpc.Server {
 		c.HealthNames = append(c.HealthNames, rls.HealthName)
 		options = append(options, grpc.MaxRecvMsgSize(4<<20)) // as in Envoy's ratelimit service
 	}
-	c.Lender = s.limiter // counted would hide it
 	g := api.NewGRPC(s.counted("grpc"), c, options...)
 	gubernatorpb.RegisterV1Server(g, gubernator.New(s.counted("gubernator"), s.log))
 	if s.rules != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/noriahq/noria/transport/gateway/internal/body"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
 	"github.com/noriahq/noria/transport/gateway/llm"
+	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
@@ -107,11 +108,6 @@ func (mc *modelCall) Explain(ctx context.Context, f *problem.Problem, by int) {
 // levelWait is the longest time for which a refusal waits to learn how much of a budget is spent.
 const levelWait = 100 * time.Millisecond
 
-// A looker reads the levels of buckets. *cluster.Node is one.
-type looker interface {
-	Look(ctx context.Context, ask func(ring.Member) *cluster.Lookup) ([]cluster.Findings, error)
-}
-
 // explainBudget rewrites f, a denial by the limit of money with the given index, in dollars.
 func (mc *modelCall) explainBudget(ctx context.Context, f *problem.Problem, by int) {
 	a, l := &mc.shared.Verdict().Applied[by], &mc.shared.Verdict().Limits[by]
@@ -138,7 +134,7 @@ func (mc *modelCall) explainBudget(ctx context.Context, f *problem.Problem, by i
 
 // levelAt asks a node for the level of r's bucket, and reports whether it has one.
 func (mc *modelCall) levelAt(ctx context.Context, node string, r *bucket.Request) (level bucket.Level, ok bool) {
-	at, ok := mc.plugin.services.Limiter.(looker)
+	at, ok := capability.Find[capability.Looker](mc.plugin.services.Limiter)
 	if !ok {
 		return level, false
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/gateway/internal/settle"
+	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
@@ -61,11 +62,6 @@ func (rs *Reservations) KeepAlive() {
 	}
 }
 
-// A costCharger takes tokens from buckets, even more than they have. *cluster.Node is one.
-type costCharger interface {
-	Charge(ctx context.Context, r bucket.Request) error
-}
-
 // Correct takes more tokens for r, or returns some if the number is negative. It is for usage that has no reservation,
 // or whose reservation is settled already.
 func (rs *Reservations) Correct(ctx context.Context, r bucket.Request, more int64) {
@@ -76,7 +72,7 @@ func (rs *Reservations) Correct(ctx context.Context, r bucket.Request, more int6
 	defer cancel()
 	r.Cost, r.ID, r.Reserve, r.Served = max(more, -more), "", 0, true
 	var err error
-	if l, ok := rs.services.Limiter.(costCharger); ok && more > 0 {
+	if l, ok := capability.Find[capability.Charger](rs.services.Limiter); ok && more > 0 {
 		err = l.Charge(ctx, r)
 		rs.services.Thresholds.Mark(&r, rs.request.Attributes.Caller, false)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster/retry"
 	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
 	"github.com/noriahq/noria/transport/gateway/internal/sleep"
+	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/verdict"
 	"github.com/noriahq/noria/transport/metrics/figures"
 )
@@ -171,14 +172,9 @@ func (s *Settler) callSettle(ctx context.Context, batch []unsettled, timeout tim
 	return s.sendSettlements(ctx, all)
 }
 
-// An ownSettler does not count a failed settlement as a client's request that got an error. The limiters of package metrics are such.
-type ownSettler interface {
-	SettleOwn(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error)
-}
-
 // sendSettlements passes settlements or renewals to the limiter. The Settler repeats and logs those that fail.
 func (s *Settler) sendSettlements(ctx context.Context, all []bucket.Settlement) ([]bucket.Settled, error) {
-	if l, ok := s.limiter.(ownSettler); ok {
+	if l, ok := s.limiter.(capability.OwnSettler); ok {
 		return l.SettleOwn(ctx, all...)
 	}
 	return s.limiter.Settle(ctx, all...)

@@ -1,0 +1,89 @@
+// Package capability declares the optional methods of a limiter.
+//
+// The ports' Limiter interfaces are released and cannot gain methods, so a port detects further ones by type assertion. A wrapper
+// that lacks one would silently turn a feature off. So wrappers assert at compile time that they implement Node or Counted, and
+// TestStructure fails if a port detects a method of *cluster.Node that Node lacks.
+package capability
+
+import (
+	"context"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/borrow"
+	"github.com/noriahq/noria/ring"
+	"github.com/noriahq/noria/transport/internal/unjudged"
+)
+
+// Node has all methods of *cluster.Node that ports detect. That type documents them.
+type Node interface {
+	BatchChecker
+	Charger
+	LeftChecker
+	Lender
+	Looker
+	Check(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+	Drain(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+	GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+}
+
+var _ Node = (*cluster.Node)(nil)
+
+// Counted has all methods that ports detect in the limiters of package metrics.
+type Counted interface {
+	Node
+	Wrapper
+	UncountedChecker
+	unjudged.Counter
+	OwnSettler
+}
+
+// A BatchChecker can decide on several independent requests in one call.
+type BatchChecker interface {
+	CheckEach(ctx context.Context, checks []*cluster.SingleCheck)
+}
+
+// A Charger takes tokens from buckets, even more than they have.
+type Charger interface {
+	Charge(ctx context.Context, r bucket.Request) error
+}
+
+// A LeftChecker waits for a late holder before it reports that a bucket has no token left.
+type LeftChecker interface {
+	CheckLeft(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+}
+
+// A Lender leases tokens to clients.
+type Lender interface {
+	Lend(ctx context.Context, borrower string, r borrow.Renewal) (borrow.Loan, error)
+}
+
+// A Looker reads the levels of buckets.
+type Looker interface {
+	Look(ctx context.Context, ask func(ring.Member) *cluster.Lookup) ([]cluster.Findings, error)
+}
+
+// An OwnSettler does not count a failed settlement as a client's request that got an error.
+type OwnSettler interface {
+	SettleOwn(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error)
+}
+
+// An UncountedChecker can decide without counting the decision as a client's request.
+type UncountedChecker interface {
+	CheckUncounted(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+}
+
+// A Wrapper is a limiter in front of a node, such as *noria.Fleet. Node returns nil if there is none.
+type Wrapper interface {
+	Node() *cluster.Node
+}
+
+// Find returns limiter as a T, or else the node that limiter wraps, and reports whether either is one. It is not for
+// methods that decide on requests: a wrapper may decide while its node is not ready.
+func Find[T any](limiter any) (T, bool) {
+	found, ok := limiter.(T)
+	if w, wraps := limiter.(Wrapper); !ok && wraps && w.Node() != nil {
+		found, ok = any(w.Node()).(T)
+	}
+	return found, ok
+}
