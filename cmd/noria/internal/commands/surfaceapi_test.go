@@ -53,6 +53,8 @@ func TestAPIStays(t *testing.T) {
 type listedPackage struct {
 	ImportPath, Export, Name, Dir string
 	GoFiles                       []string
+
+	unbuilt bool // its imports may be missing, so its types are incomplete
 }
 
 // listPackages returns the packages of module's libraries, those that match the further patterns, and all that they

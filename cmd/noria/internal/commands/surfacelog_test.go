@@ -64,7 +64,8 @@ func readSource(t *testing.T, p listedPackage, compiled types.Importer) *logSour
 			t.Fatal(err)
 		}
 	}
-	if s.types, err = (&types.Config{Importer: compiled}).Check(p.ImportPath, set, files, &s.info); err != nil {
+	config := types.Config{Importer: compiled, Error: func(error) {}} // Check continues, and returns the first error
+	if s.types, err = config.Check(p.ImportPath, set, files, &s.info); err != nil && !p.unbuilt {
 		t.Fatal(err)
 	}
 	for _, file := range files {
