@@ -27,7 +27,7 @@
 //
 // A goroutine takes locks in this order, and may skip any:
 //
-//  1. What serializes a long operation: a save in persist, or an amendment, write or completion in ledgersync.
+//  1. The lock of a long operation: a save in persist, or an amendment, write or completion in ledgersync.
 //  2. Either the core's lock, which is private to internal/driver, or one of internal/holds. No code waits for a peer or the disk
 //     while it holds these.
 //  3. The locks of a bucket.Store, in the order of its package comment.
