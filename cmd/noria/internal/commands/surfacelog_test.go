@@ -9,6 +9,7 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -27,17 +28,53 @@ func TestLogStays(t *testing.T) {
 	t.Parallel()
 	const module = "github.com/noriahq/noria"
 	own, compiled := listPackages(t, module, "./cmd/noria")
+	all := &program{compiled: compiled, sources: map[string]*logSource{}}
+	for _, p := range own { // dependencies come first
+		all.sources[p.ImportPath] = readSource(t, p, all)
+	}
+	all.link()
 	var lines []string
 	for _, p := range own {
 		if path := strings.TrimPrefix(p.ImportPath, module+"/"); !strings.HasPrefix(path, "e2e/") {
 			path, _, _ = strings.Cut(path, "/internal/") // a move among internal packages changes no line
-			lines = append(lines, readSource(t, p, compiled).logLines(path)...)
+			lines = append(lines, all.sources[p.ImportPath].logLines(path)...)
 		}
 	}
 	for _, one := range settings.PortTable() { // their names are keys that logSource cannot follow
 		lines = append(lines, `"ready" `+one.Name+" string")
 	}
 	onlyGrows(t, "log", lines)
+}
+
+// A program is an importer that prefers the packages that it has read, so that they share their objects.
+type program struct {
+	compiled types.Importer
+	sources  map[string]*logSource
+}
+
+func (p *program) Import(path string) (*types.Package, error) {
+	if s := p.sources[path]; s != nil {
+		return s.types, nil
+	}
+	return p.compiled.Import(path)
+}
+
+// link lets each source follow messages and attributes through the other packages.
+func (p *program) link() {
+	info, values := newTypeInfo(), map[types.Object][]ast.Expr{}
+	for _, s := range p.sources {
+		maps.Copy(info.Types, s.info.Types)
+		maps.Copy(info.Defs, s.info.Defs)
+		maps.Copy(info.Uses, s.info.Uses)
+		for to, from := range s.values {
+			values[to] = append(values[to], from...)
+		}
+		s.info, s.values = info, values
+	}
+}
+
+func newTypeInfo() types.Info {
+	return types.Info{Types: map[ast.Expr]types.TypeAndValue{}, Defs: map[*ast.Ident]types.Object{}, Uses: map[*ast.Ident]types.Object{}}
 }
 
 // A logSource is the source of a package, in which it finds the calls that log.
@@ -53,9 +90,7 @@ type logSource struct {
 // readSource parses p and checks its types.
 func readSource(t *testing.T, p listedPackage, compiled types.Importer) *logSource {
 	t.Helper()
-	s := &logSource{t: t, values: map[types.Object][]ast.Expr{}, info: types.Info{
-		Types: map[ast.Expr]types.TypeAndValue{}, Defs: map[*ast.Ident]types.Object{}, Uses: map[*ast.Ident]types.Object{},
-	}}
+	s := &logSource{t: t, values: map[types.Object][]ast.Expr{}, info: newTypeInfo()}
 	set, files := token.NewFileSet(), make([]*ast.File, len(p.GoFiles))
 	s.positions = set
 	var err error
@@ -263,7 +298,7 @@ func (s *logSource) logLines(path string) (lines []string) {
 			}
 		}
 	}
-	if line := s.types.Scope().Lookup("accessLine"); line != nil {
+	if line := s.types.Scope().Lookup("LogLine"); line != nil {
 		lines = append(lines, jsonFields("access log ", line.Type())...)
 	}
 	return lines
