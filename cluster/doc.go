@@ -27,9 +27,10 @@
 //
 // A goroutine takes locks in this order, and may skip any:
 //
-//  1. The lock of a long operation: a save in persist, or an amendment, write or completion in ledgersync.
+//  1. The locks of long operations. In ledgersync: amending, then writing; or completing. In persist: the save, then the
+//     journal's syncing, then its writing.
 //  2. Either the core's lock, which is private to internal/driver, or one of internal/holds. No code waits for a peer or the disk
 //     while it holds these.
 //  3. The locks of a bucket.Store, in the order of its package comment.
-//  4. The lock of one leaf, such as the journal's buffer, the cached denials or a retry queue.
+//  4. The locks of one leaf: the journal's buffer, the cached denials, a retry queue, or ledgersync's store and then its Map.
 package cluster

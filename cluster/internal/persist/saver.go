@@ -1,7 +1,7 @@
 // Package persist saves a node's buckets and voters in its state directory, and loads them when the node starts.
 //
 // The core calls Journal.Record and VoterFile.Save under its lock, so these never wait for the disk. A Saver reaches the core only
-// through Core, one partition at a time, and does no I/O meanwhile. Package snapshot has the file formats.
+// through Core, and does no I/O meanwhile. Package snapshot has the file formats.
 package persist
 
 import (

@@ -48,7 +48,7 @@ type Forwarding struct {
 // A Proxy is what a Call may ask of the proxy.
 type Proxy interface {
 	// ReadBody reads the whole body of r into Request.Body. It returns false if it has refused r. Unless early is nil, it checks the
-	// limits before it reads a large body.
+	// limits before it reads a large body. A compressed body stays so until the caller uses Decompress.
 	ReadBody(w http.ResponseWriter, r *http.Request, early EarlyCheck) bool
 
 	// Refuse answers r with p, unless the context of r has ended.
