@@ -119,6 +119,9 @@ type Ask struct {
 	// Answer returns.
 	Body []byte
 
+	// Durable belongs to OpTell and OpLedger. The sender sets it if the answer waits for the peer's disk. The peer does not see it.
+	Durable bool
+
 	// Answer is valid once the Ask is done without an error.
 	Answer Answer
 
