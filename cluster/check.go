@@ -9,6 +9,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/borrow"
+	"github.com/noriahq/noria/cluster/internal/backlog"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
@@ -35,6 +36,7 @@ type checker struct {
 	denials  *denials.Cache
 	fallback *fallback
 	refunds  *holds.Refunds
+	backlog  *backlog.Gate
 	counts   counts
 	watches  telemetry.Watches
 	rounds   sync.Pool // of *round
@@ -46,6 +48,7 @@ type checker struct {
 // After Config.PeerWait for a holder that is silent, or half a second for one that is slow or about to be replaced, req.OnLost
 // may admit req. Otherwise Check waits for the holder or its successor, until shortly before ctx's deadline or for
 // Config.HolderWait. Then the Decision is Undecided. If this node knows that it has no majority, req.OnLost decides at once.
+// Under overload, a request with the durability bucket.Sync first waits for its turn, and may be Shed.
 //
 // This node repeats a holder's denial until its RetryAfter has passed, for a second at most. It allows checks of a hot key with tokens that the holder
 // has lent. Both take about 100 ns and send no message.

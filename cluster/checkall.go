@@ -3,9 +3,12 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
+	"slices"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/denials"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -50,7 +53,38 @@ func (c *checker) checkAll(ctx context.Context, reqs []bucket.Request, s *search
 		c.countAll(reqs, ds)
 		return ds, nil
 	}
+	if i := slices.IndexFunc(reqs, isNewSyncWork); i >= 0 {
+		return c.decideInTurn(ctx, reqs, i, s, turn)
+	}
 	return c.decideJointly(ctx, c.newJointCheck(reqs, s), turn)
+}
+
+// isNewSyncWork reports whether r will wait for a replica, and may be shed. The records of calls that were served may not.
+func isNewSyncWork(r bucket.Request) bool {
+	return r.Durability == bucket.Sync && r.Cost > 0 && !r.Continues && !bucket.IsBookkeeping(r.Key)
+}
+
+// decideInTurn is decideJointly behind the backlog of sync checks. If the check is shed, the request with index i is rejected.
+func (c *checker) decideInTurn(ctx context.Context, reqs []bucket.Request, i int, s *search, turn *denials.Denial) (bucket.Decisions, error) {
+	arrived := c.self.now()
+	slot, ok := c.backlog.Enter(ctx, s.until.Sub(arrived)*3/4) // the rest is for the holders
+	if !ok {
+		if c.denials.PassTurn(turn); ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		ds := slices.Repeat(bucket.Decisions{{Allowed: true}}, len(reqs))
+		ds[i] = bucket.Decision{Undecided: true, Shed: true, RetryAfter: timing.MinLostRetry + rand.N(timing.MinLostRetry)}
+		c.fallback.markDegraded(&ds[i])
+		return ds, nil
+	}
+	j := c.newJointCheck(reqs, s)
+	if slot.WasQueued { // that time counts against MaxDelay, but does not make a holder late
+		j.original, j.firstRound = reqs, arrived
+		j.search.movingUntil = min(s.movingUntil+c.self.now()-arrived, s.until)
+	}
+	ds, err := c.decideJointly(ctx, j, turn)
+	c.backlog.Leave(slot, err == nil && ds.Allowed() && !ds[i].Degraded)
+	return ds, err
 }
 
 // decideJointly makes attempts at j until one decides, and releases j. It counts the decisions. The argument turn is the expired

@@ -179,6 +179,7 @@ type Stats struct {
 	Lent       bucket.Loans  // tokens that the node has lent to others
 	Borrowed   Borrowed
 	Unrefunded uint64 // refunds of all-or-nothing checks that no holder confirmed in time; the tokens may stay taken
+	Shed       uint64 // sync checks that were rejected because of overload
 	Gossip     gossip.Health
 
 	MaxKeys, MaxReservations int // the largest possible values of Buckets.Keys and Buckets.Reservations
@@ -199,7 +200,7 @@ func (n *Node) Stats() Stats {
 	}
 	now := n.self.now()
 	s := Stats{
-		Buckets: n.store.Stats(), Replicas: n.replicas.Stats(), Lent: n.store.Loans(now), Unrefunded: n.refunds.Failures(),
+		Buckets: n.store.Stats(), Replicas: n.replicas.Stats(), Lent: n.store.Loans(now), Unrefunded: n.refunds.Failures(), Shed: n.checker.backlog.Shed(),
 	}
 	s.Borrowed.Keys, s.Borrowed.Tokens = n.borrower.Tokens(now)
 	s.MaxKeys, s.MaxReservations = n.store.Most()

@@ -7,8 +7,8 @@ import (
 	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
-// Waiting returns the number of requests that wait at this node for a holder that is late.
-func (n *Node) Waiting() int { return int(n.peers.Waiters().Count.Load()) }
+// Waiting returns the number of requests that wait at this node for a holder that is late, or behind other sync checks.
+func (n *Node) Waiting() int { return int(n.peers.Waiters().Count.Load()) + n.checker.backlog.Queued() }
 
 // CheckLeft is Check with a cost of 0, for callers that refuse a request if no token is left. Check reports an empty share of this
 // node as soon as the holder is late, although the bucket may be full. CheckLeft then waits for the holder as a check with a cost

@@ -10,6 +10,7 @@ import (
 	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/backlog"
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/election"
@@ -112,6 +113,7 @@ func (n *Node) connectRequestPath() {
 	n.checker = checker{
 		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, store: n.store, journal: n.journal, asker: &n.asker,
 		holder: &n.holder, borrower: n.borrower, denials: &n.denials, fallback: &n.fallback, refunds: n.refunds,
+		backlog: backlog.New(n.self.log),
 	}
 }
 

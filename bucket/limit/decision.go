@@ -32,6 +32,9 @@ type Decision struct {
 	// seconds at most. A Degraded denial that is not Undecided comes from a node that knows that it has no majority.
 	Undecided bool
 
+	// Shed reports that an overloaded node rejected the request without asking a holder. Such a Decision is also Undecided.
+	Shed bool
+
 	// Source is where the decision was made.
 	Source Source
 

@@ -63,6 +63,9 @@ type Request struct {
 	// the bucket more debt. Other methods ignore it.
 	Served bool
 
+	// Continues means that the request extends work that was admitted, such as a running stream. An overloaded node does not shed it.
+	Continues bool
+
 	// HasMaxDelay enables MaxDelay. Without it, the request accepts any turn in the limit's queue.
 	HasMaxDelay bool
 

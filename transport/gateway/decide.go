@@ -35,7 +35,7 @@ func (x *exchange) decide(r *http.Request) *problem.Problem {
 	if err == nil && !allowed {
 		allowed, err = x.call.Reconsider(r)
 	}
-	if err != nil && ctx.Err() != nil || err == nil && !allowed && slices.ContainsFunc(v.Applied, isDegraded) {
+	if err != nil && ctx.Err() != nil || err == nil && !allowed && slices.ContainsFunc(v.Applied, mayHaveReserved) {
 		x.gateway.services.Settler.CancelUndecided(v.Limits)
 	}
 	switch {
@@ -52,7 +52,7 @@ func (x *exchange) decide(r *http.Request) *problem.Problem {
 	return v.AwaitTurn(ctx, limiter, bucket.Never)
 }
 
-func isDegraded(a describe.Applied) bool { return a.Decision.Degraded }
+func mayHaveReserved(a describe.Applied) bool { return a.Decision.Degraded && !a.Decision.Shed }
 
 // settleOverdue sends late, the overdue settlements of the request's keys, if a holder has denied the request. It reports whether it
 // did, in which case the request should be checked once more.

@@ -190,10 +190,11 @@ type Port struct {
 // overloadTable returns the metrics about overload.
 func overloadTable() []Metric {
 	return []Metric{
-		counters("noria_requests_shed_total", "Requests rejected by load shedding, by entry point and priority: give, check or read.", []string{"entry", "priority"}, func(m *Moment, put put) {
+		counters("noria_requests_shed_total", "Requests rejected by load shedding, by entry point and priority: give, check or read. The entry sync counts sync checks from any port.", []string{"entry", "priority"}, func(m *Moment, put put) {
 			for _, c := range m.Shed.Counts {
 				put(float64(c.Shed), c.Entry.String(), c.Priority.String())
 			}
+			put(float64(m.Stats.Shed), "sync", shed.Check.String())
 		}),
 		gauge("noria_overloaded", "1 while the node is overloaded: it rejects reads and delays checks.", func(m *Moment) float64 { return truth(m.Shed.Overloaded) }),
 		gauge("noria_calls_under_way", "In-flight requests to --http, --api and --grpc.", func(m *Moment) float64 { return float64(m.Shed.Calls) }),

@@ -107,3 +107,12 @@ const (
 	// the buckets of a member that was away.
 	ReviewAfter = bucket.HoldFor * 3 / 4
 )
+
+// Overload.
+const (
+	// SyncLatency is the latency of sync checks above which a node lowers their concurrency.
+	SyncLatency = 300 * time.Millisecond
+
+	// MaxBurst is how long sync checks may queue without a break before new ones are shed.
+	MaxBurst = 3 * time.Second
+)

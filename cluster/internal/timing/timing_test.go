@@ -22,6 +22,8 @@ func TestInequalities(t *testing.T) {
 		{GatewayHeartbeat + Fence, MaxReprieve, "a reprieve ends before silence could end it"},
 		{MaxReprieve, ForgetAfter, "some members forget a member that others still keep"},
 		{MaxDetection + Settle + Fence, HolderWait, "checks are rejected during the failover of a host"},
+		{SyncLatency, MoveWait, "on_lost admits the checks of a burst"},
+		{MaxBurst, HolderWait * 3 / 4, "queued checks time out before new ones are shed"},
 		{MessageWait, CertainAfter, "one late response is a certain outage"},
 		{CertainAfter, HolderWait, "checks never fail fast in an outage"},
 		{ExitProbeWait + Settle + Tick, HeirWait, "on_lost admits checks during the failover of a process"},

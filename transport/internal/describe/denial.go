@@ -28,6 +28,9 @@ func Deny(met []Applied, rule func(i int) (onLost bucket.OnLost, cost int64)) De
 	}
 	hint := problem.RetryHint(d.After)
 	switch onLost, cost := rule(d.Main); {
+	case a.Decision.Shed:
+		d.Lost = true
+		d.Detail = fmt.Sprintf("%s %q could not be checked: the cluster is overloaded. Nothing was charged", kind, name)
 	case a.Decision.Undecided:
 		d.Lost = true
 		d.Detail = fmt.Sprintf("%s %q could not be checked: the node that owns it did not respond in time. The request may be within the limit", kind, name)

@@ -113,7 +113,7 @@ func (mc *modelCall) explainBudget(ctx context.Context, f *problem.Problem, by i
 	a, l := &mc.shared.Verdict().Applied[by], &mc.shared.Verdict().Limits[by]
 	d, cost := &a.Decision, money.Format(l.Request.Cost)
 	switch f.Limit = money.FormatLimit(a.Limit); {
-	case a.Limit.Window == bucket.DenyAll:
+	case a.Limit.Window == bucket.DenyAll, d.Shed:
 		return
 	case d.Undecided:
 		f.Detail = fmt.Sprintf("Budget %q could not be checked: the node that owns it is unresponsive, is missing state, "+

@@ -83,6 +83,7 @@ func (s *slicer) startTopUp(progress, ahead int64) {
 		if at := slices.IndexFunc(current, func(c verdict.Limit) bool { return c.Request.Key == l.Request.Key }); at >= 0 {
 			l.Request.Limit = current[at].Request.Limit // a grant or an override may have changed it
 		}
+		l.Request.Continues = true
 		t.accounts, t.verdict.Limits = append(t.accounts, a), append(t.verdict.Limits, l)
 	}
 	t.cancel, t.verdict.Recorder, s.pending = cancel, mc.shared.Verdict().Recorder, t

@@ -1,0 +1,158 @@
+// Package backlog bounds the sync checks that a node has in flight. Further checks wait in a queue, where they hold no tokens and
+// cost no CPU. So a burst is served in order, and a lasting overload is shed before any holder works on it.
+//
+// The bound follows the latency of the fastest checks, by Little's law. Overload slows all checks, and lowers the bound. A failed
+// holder or heir slows only some, and the others raise it. The package touches no other part of the node.
+package backlog
+
+import (
+	"container/list"
+	"context"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/noriahq/noria/cluster/internal/timing"
+)
+
+const (
+	minInFlight = 64
+	maxInFlight = 1 << 13
+	maxQueued   = 1 << 14
+
+	logEvery = 10 * time.Second
+)
+
+// A Gate admits checks in the order of their arrival. It is safe for concurrent use.
+type Gate struct {
+	log      *slog.Logger
+	shed     atomic.Uint64
+	loggedAt atomic.Int64 // Unix nanoseconds
+
+	mu          sync.Mutex // guards the fields below
+	inFlight    int
+	limit       int
+	nextLimit   int       // the highest limit that a check has suggested since adjustedAt
+	adjustedAt  time.Time // when limit was last set to nextLimit
+	progressAt  time.Time // when a check was last admitted
+	queue       list.List // of chan Slot
+	queuedSince time.Time // when the queue was last empty
+}
+
+// A Slot is the admission of one check.
+type Slot struct {
+	WasQueued bool
+
+	began    time.Time
+	inFlight int // at that time, including this check
+}
+
+// New returns an idle Gate, which warns in log while it sheds.
+func New(log *slog.Logger) *Gate { return &Gate{log: log, limit: minInFlight} }
+
+// Enter waits for a Slot, which the caller passes to Leave. It returns false if the check is shed, immediately or after maxWait,
+// or if ctx ends.
+func (g *Gate) Enter(ctx context.Context, maxWait time.Duration) (Slot, bool) {
+	slot, place, ok := g.arrive(time.Now())
+	if place != nil {
+		slot, ok = g.await(ctx, place, time.Now().Add(maxWait))
+		slot.WasQueued = true
+	}
+	if !ok && ctx.Err() == nil {
+		g.countShed()
+	}
+	return slot, ok
+}
+
+// arrive admits, queues or sheds a check. A queue that has outlasted a burst only adds latency, so it is kept short.
+func (g *Gate) arrive(now time.Time) (_ Slot, place *list.Element, ok bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch queued := g.queue.Len(); {
+	case g.inFlight < g.limit:
+		return g.take(now), nil, true
+	case queued == 0:
+		g.queuedSince = now
+	case queued >= maxQueued, queued >= g.limit && now.Sub(g.queuedSince) > timing.MaxBurst:
+		return Slot{}, nil, false
+	}
+	return Slot{}, g.queue.PushBack(make(chan Slot, 1)), false
+}
+
+// await waits until the check at place has a Slot, or leaves the queue at end.
+func (g *Gate) await(ctx context.Context, place *list.Element, end time.Time) (Slot, bool) {
+	admitted := place.Value.(chan Slot)
+	for ctx.Err() == nil && time.Now().Before(end) {
+		select {
+		case slot := <-admitted:
+			return slot, true
+		case <-ctx.Done():
+		case <-time.After(min(time.Until(end), timing.MoveWait)):
+			g.widenIfStalled(time.Now())
+		}
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.queue.Remove(place); len(admitted) > 0 {
+		return <-admitted, true
+	}
+	return Slot{}, false
+}
+
+// widenIfStalled doubles the limit if no check ends. Those in flight then wait for a failover, which the queued ones may not need.
+func (g *Gate) widenIfStalled(now time.Time) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if now.Sub(g.progressAt) >= timing.MoveWait {
+		g.limit = min(2*g.limit, maxInFlight)
+		g.admitQueued(now)
+	}
+}
+
+// Leave frees a Slot. isCommitted is true if the check has waited for its replicas, so that its latency shows the load.
+func (g *Gate) Leave(s Slot, isCommitted bool) {
+	now := time.Now()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.inFlight--; isCommitted {
+		took := max(now.Sub(s.began), timing.SyncLatency/2) // the limit at most doubles per round trip
+		suggested := int(time.Duration(s.inFlight) * timing.SyncLatency / took)
+		g.nextLimit = min(max(g.nextLimit, suggested, minInFlight), maxInFlight)
+		if g.limit = max(g.limit, g.nextLimit); now.Sub(g.adjustedAt) >= timing.SyncLatency {
+			g.limit, g.nextLimit, g.adjustedAt = g.nextLimit, 0, now
+		}
+	}
+	g.admitQueued(now)
+}
+
+// admitQueued fills the free slots. The caller holds mu.
+func (g *Gate) admitQueued(now time.Time) {
+	for g.inFlight < g.limit && g.queue.Len() > 0 {
+		g.queue.Remove(g.queue.Front()).(chan Slot) <- g.take(now)
+	}
+}
+
+// take returns a new Slot. The caller holds mu.
+func (g *Gate) take(now time.Time) Slot {
+	g.inFlight++
+	g.progressAt = now
+	return Slot{began: now, inFlight: g.inFlight}
+}
+
+func (g *Gate) countShed() {
+	total, now, last := g.shed.Add(1), time.Now().UnixNano(), g.loggedAt.Load()
+	if now-last >= int64(logEvery) && g.loggedAt.CompareAndSwap(last, now) {
+		g.log.Warn("sync checks arrive faster than the cluster commits them, so some are shed; check CPU, disks and round trips", "shed_total", total)
+	}
+}
+
+// Shed returns the number of checks that were shed.
+func (g *Gate) Shed() uint64 { return g.shed.Load() }
+
+// Queued returns the number of checks that wait for a Slot.
+func (g *Gate) Queued() int {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.queue.Len()
+}

@@ -1,0 +1,115 @@
+package backlog
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// A load sends checks through a Gate, and records how they end.
+type load struct {
+	gate    *Gate
+	running sync.WaitGroup
+
+	mu                    sync.Mutex
+	busyUntil             time.Time
+	served, shedAtOnce    int
+	longestWait, inServer time.Duration
+}
+
+func simulate(t *testing.T, f func(*testing.T, *load)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		l := &load{gate: New(slog.New(slog.DiscardHandler))}
+		if f(t, l); l.gate.inFlight != 0 || l.gate.Queued() != 0 {
+			t.Errorf("%d checks are left in flight, and %d queued", l.gate.inFlight, l.gate.Queued())
+		}
+	})
+}
+
+// saturated is the latency of a cluster that commits 500 checks per second.
+func (l *load) saturated(int) time.Duration {
+	l.busyUntil = time.Now().Add(max(time.Until(l.busyUntil), 0) + 2*time.Millisecond)
+	return time.Until(l.busyUntil)
+}
+
+// send starts count checks, one per gap, and waits for all of them.
+func (l *load) send(ctx context.Context, count int, gap time.Duration, latency func(i int) time.Duration) {
+	for i := range count {
+		l.running.Go(func() {
+			began := time.Now()
+			slot, ok := l.gate.Enter(ctx, 4*time.Second)
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			if ok {
+				took := latency(i)
+				l.served, l.longestWait, l.inServer = l.served+1, max(l.longestWait, time.Since(began)), max(l.inServer, took)
+				l.running.Go(func() {
+					time.Sleep(took)
+					l.gate.Leave(slot, true)
+				})
+			} else if time.Since(began) == 0 {
+				l.shedAtOnce++
+			}
+		})
+		time.Sleep(gap)
+	}
+	l.running.Wait()
+}
+
+func TestBurstIsPacedAndServed(t *testing.T) {
+	simulate(t, func(t *testing.T, l *load) {
+		if l.send(t.Context(), 1500, 0, l.saturated); l.served != 1500 || l.inServer > 400*time.Millisecond {
+			t.Errorf("served %d of 1500, with up to %v in flight", l.served, l.inServer)
+		}
+	})
+}
+
+// At three times the capacity, the cluster stays busy and fast, and most of the excess is shed on arrival.
+//
+//test:race long
+func TestOverloadIsShedEarly(t *testing.T) {
+	simulate(t, func(t *testing.T, l *load) {
+		began := time.Now()
+		l.send(t.Context(), 15_000, time.Second/1500, l.saturated)
+		shed := int(l.gate.Shed())
+		if l.served < 5000 || l.served+shed != 15_000 || l.shedAtOnce < shed*3/4 || l.inServer > 400*time.Millisecond || time.Since(began) > 11*time.Second {
+			t.Errorf("served %d and shed %d (%d on arrival) in %v, with up to %v in flight", l.served, shed, l.shedAtOnce, time.Since(began), l.inServer)
+		}
+	})
+}
+
+// Latency without overload sheds nothing.
+//
+//test:race long
+func TestLatencyIsNoOverload(t *testing.T) {
+	for name, c := range map[string]struct {
+		latency func(i int, elapsed time.Duration) time.Duration
+		maxWait time.Duration
+	}{
+		"slow disk":        {func(int, time.Duration) time.Duration { return 100 * time.Millisecond }, 100 * time.Millisecond},
+		"one holder fails": {func(i int, at time.Duration) time.Duration { return time.Duration(i%2) * (3*time.Second - at) }, 0},
+		"all checks wait":  {func(_ int, at time.Duration) time.Duration { return 3*time.Second - at }, 2 * time.Second},
+	} {
+		simulate(t, func(t *testing.T, l *load) {
+			began := time.Now()
+			l.send(t.Context(), 4000, time.Millisecond, func(i int) time.Duration { return c.latency(i, time.Since(began)) })
+			if l.served != 4000 || l.longestWait > c.maxWait {
+				t.Errorf("%s: served %d of 4000, after up to %v in the queue", name, l.served, l.longestWait)
+			}
+		})
+	}
+}
+
+func TestCanceledChecksLeaveTheQueue(t *testing.T) {
+	simulate(t, func(t *testing.T, l *load) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		if l.send(ctx, 200, 0, l.saturated); l.served != minInFlight || l.gate.Shed() != 0 {
+			t.Errorf("served %d and shed %d, expected %d and 0", l.served, l.gate.Shed(), minInFlight)
+		}
+	})
+}
