@@ -14,7 +14,7 @@ import (
 // limit. A Store keeps about MaxReservations expired reservations, and 8,192 for one key. Beyond that, it drops the oldest.
 const SettleGrace = 10 * time.Minute
 
-// maxExpiredOfKey bounds how far expired reservations lengthen keyReservations.returnable, which each settlement scans.
+// maxExpiredOfKey bounds the expired reservations of one key, so that it does not displace those of others.
 const maxExpiredOfKey = 1 << 13
 
 // hasEnded reports whether res is settled or undone.
@@ -51,8 +51,9 @@ func (rs *reservations) expire(i int, res *reservation) {
 	res.state, res.until = expired, res.until+Instant(SettleGrace)
 	heap.Fix(&all.due, res.at)
 	all.listExpired(res)
+	k.returnable.noteExpired(res)
 	if k.expired > maxExpiredOfKey {
-		rs.remove(i, cmp.Or(k.returnable.oldestIn(expired), res))
+		rs.remove(i, cmp.Or(k.returnable.oldestExpired(), res))
 	} else if rs.counts.expired.Load() > rs.counts.most {
 		rs.remove(i, all.expired.Front().Value.(*reservation))
 	}

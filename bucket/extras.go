@@ -191,7 +191,7 @@ func (xs *extraTable) makeReturnable(now Instant, i int, r *record, res *reserva
 		x.returnable.noteOwed(owed)
 	}
 	x.returnable = &res.siblings.returnable
-	x.returnable.add(res, min(least, owed))
+	x.returnable.add(res, plan, min(least, owed))
 }
 
 // endReturnable records that res, in shard i, can return no more tokens.
@@ -203,7 +203,7 @@ func (xs *extraTable) endReturnable(i int, res *reservation) {
 	}
 }
 
-// endReturnableFrom is endReturnable for all reservations of k but the n oldest, in linear time. It returns those that it ends.
+// endReturnableFrom is endReturnable for all reservations of k but the n oldest. It returns those that it ends.
 func (xs *extraTable) endReturnableFrom(i int, k *keyReservations, n int) []*reservation {
 	if x := xs.byShard[i][k.key]; x != nil && n == 0 {
 		x.returnable = nil

@@ -16,7 +16,7 @@ func (rs *reservations) copyToParked(now Instant, part int, owner string, p *rec
 		return
 	}
 	seen := 0
-	for res, least := range k.returnable.withMostReturned {
+	for res, least := range k.returnable.all {
 		seen++
 		if !rs.counts.makeExtraRoom(p.key(), res.state) {
 			if res.state == expired {
@@ -66,7 +66,7 @@ func (rs *reservations) reservedMeanwhile(now Instant, part int, key string, p *
 	if k == nil {
 		return nil
 	}
-	for res := range k.returnable.all() {
+	for res := range k.returnable.all {
 		if res.state == living && rs.findUnsettled(now, part, p.key(), res.id) == nil {
 			later = append(later, res)
 		}
@@ -100,7 +100,7 @@ func (rs *reservations) resume(now Instant, part int, r, p *record) {
 		rs.queueChange(i, res)
 	}
 	if copies := rs.ofKey(now, part, p.key()); copies != nil {
-		for copied, least := range copies.returnable.withMostReturned {
+		for copied, least := range copies.returnable.all {
 			if res := rs.findUnsettled(now, part, r.key(), copied.id); res != nil && !rs.plans.at(res.plan).HasSlots() {
 				resume(res, least)
 			}

@@ -43,16 +43,13 @@ type reservation struct {
 	changed  bool    // whether it is in shardReservations.changed
 	removed  bool    // whether it has been removed from shardReservations
 
-	// least is the lowest debt of the bucket, in units, between this reservation and the next one of the key. No more
-	// than this can be returned: without the reservation, the bucket would have been full at times, and a full bucket
-	// gains no refill.
-	least int64
-
 	// waived is the highest waived part of the bucket's debt since the reservation. A settlement pays these units
 	// first, as if the bucket had not owed them when the limit was lowered.
 	waived int64
 
 	at     int           // index in shardReservations.due
+	leaf   int           // index in the tree of keyReservations.returnable, 0 if it is not listed
+	slotAt int           // index in keyReservations.slotsDue
 	listed *list.Element // in shardReservations.expired, or nil
 }
 
@@ -62,6 +59,7 @@ type keyReservations struct {
 	count      int
 	expired    int        // how many of them are in the state expired
 	slots      int64      // tokens of the living reservations under Concurrency limits
+	slotsDue   slotHeap   // these reservations
 	last       Instant    // when the last slot expires
 	returnable returnList // the living and expired reservations that can return tokens, the oldest first
 
@@ -284,6 +282,7 @@ func (rs *reservations) put(i int, key reservationKey, res *reservation) {
 		all.listExpired(res)
 	case rs.plans.at(res.plan).HasSlots():
 		k.slots += res.cost
+		heap.Push(&k.slotsDue, res)
 		k.last = max(k.last, res.until)
 	}
 }
@@ -296,6 +295,7 @@ func (rs *reservations) renew(i int, res *reservation, until Instant) {
 	res.until = until
 	heap.Fix(&rs.byShard[i].due, res.at)
 	if rs.plans.at(res.plan).HasSlots() {
+		heap.Fix(&res.siblings.slotsDue, res.slotAt)
 		res.siblings.last = max(res.siblings.last, until)
 	}
 	rs.queueChange(i, res)
@@ -321,6 +321,7 @@ func (rs *reservations) release(i int, res *reservation) {
 	}
 	if rs.plans.at(res.plan).HasSlots() {
 		res.siblings.slots -= res.cost
+		heap.Remove(&res.siblings.slotsDue, res.slotAt)
 		return
 	}
 	rs.extras.endReturnable(i, res)

@@ -61,7 +61,7 @@ func (g *group) setSlotTimes(item *Item) {
 	}
 	d.ResetAfter = max(d.ResetAfter, k.last.Sub(g.now))
 	if !d.Allowed {
-		d.RetryAfter = g.s.reservations.nextFreeSlot(g.s.table.shardIndex(item.Partition), k).Sub(g.now)
+		d.RetryAfter = k.slotsDue.first().until.Sub(g.now)
 	}
 }
 

@@ -1,11 +1,6 @@
 package bucket
 
-import (
-	"iter"
-	"slices"
-
-	"github.com/noriahq/noria/bucket/limit"
-)
+import "github.com/noriahq/noria/bucket/limit"
 
 // How many tokens of a reservation are returned.
 //
@@ -16,95 +11,117 @@ import (
 // subtracted from the debts that were recorded since that reservation was made, as if it had asked for less too.
 //
 // Therefore a key has a list of its unsettled reservations, the oldest first. Each one records the lowest debt of the
-// bucket until the next reservation was made. This makes the result exact, and costs nothing for keys without
+// bucket since it was made. This makes the result exact, and costs nothing for keys without
 // reservations. Lent tokens do not count as debt.
 
-// A returnList is that list. Only its methods touch its elements and reservation.least, and none of them returns a position. It is
-// guarded by the shard's mu.
-type returnList struct{ list []*reservation }
-
-func (l *returnList) isEmpty() bool { return len(l.list) == 0 }
-
-func (l *returnList) has(res *reservation) bool { return slices.Contains(l.list, res) }
-
-func (l *returnList) hasLiving() bool { return l.oldestIn(living) != nil }
-
-// oldestIn returns the oldest reservation in the given state, or nil.
-func (l *returnList) oldestIn(state reservationState) *reservation {
-	if at := slices.IndexFunc(l.list, func(res *reservation) bool { return res.state == state }); at >= 0 {
-		return l.list[at]
-	}
-	return nil
+// A returnList is that list. Its operations on one reservation or debt take amortized logarithmic time. Only its methods touch the
+// tree and reservation.leaf. It is guarded by the shard's mu.
+type returnList struct {
+	tree debtTree // nil if the list is empty
+	next int      // index of the first unused leaf
 }
 
-// all returns the reservations, the oldest first.
-func (l *returnList) all() iter.Seq[*reservation] { return slices.Values(l.list) }
+func (l *returnList) isEmpty() bool { return l.tree == nil }
 
-// withMostReturned is all, with the result of mostReturned for each reservation. It takes linear time.
-func (l *returnList) withMostReturned(yield func(*reservation, int64) bool) {
-	most, least := make([]int64, len(l.list)), int64(limit.MaxDebt)
-	for at, res := range slices.Backward(l.list) {
-		least = min(least, res.least)
-		most[at] = least
-	}
-	for at, units := range most {
-		if !yield(l.list[at], units) {
+// has reports whether res, a reservation of the list's key, is listed.
+func (l *returnList) has(res *reservation) bool { return res.leaf != 0 }
+
+func (l *returnList) hasLiving() bool { return l.tree.root().tokens > 0 }
+
+func (l *returnList) oldestExpired() *reservation { return l.tree.oldestExpired() }
+
+// all yields the reservations, the oldest first, with the result of mostReturned for each.
+func (l *returnList) all(yield func(*reservation, int64) bool) {
+	least := int64(0)
+	for _, leaf := range l.tree[len(l.tree)/2 : l.next] {
+		if least += leaf.rise; leaf.res != nil && !yield(leaf.res, least) {
 			return
 		}
 	}
 }
 
-// add appends res, which can return at most the given units.
-func (l *returnList) add(res *reservation, units int64) {
-	l.list, res.least = append(l.list, res), units
+// backward is all, the newest first.
+func (l *returnList) backward(yield func(*reservation, int64) bool) {
+	if !l.isEmpty() {
+		l.tree.walkBack(1, 0, yield)
+	}
+}
+
+// add appends res, which can return at most the given units of its plan p.
+func (l *returnList) add(res *reservation, p *limit.Plan, units int64) {
+	if l.noteOwed(units); l.next == len(l.tree) {
+		l.compact()
+	}
+	leaf := debtNode{res: res, count: 1, expired: 1}
+	if res.state == living {
+		leaf = debtNode{res: res, count: 1, tokens: res.cost, fullFrom: p.Units(res.cost-1) + 1}
+	}
+	leaf.setRise(units - l.tree.root().rise)
+	l.tree.set(l.next, leaf)
+	res.leaf = l.next
+	l.next++
+}
+
+// compact rebuilds the tree without the leaves of removed reservations.
+func (l *returnList) compact() {
+	leaves, last := make([]debtNode, 0, l.tree.root().count), int64(0)
+	for res, least := range l.all {
+		leaf := l.tree[res.leaf]
+		leaf.setRise(least - last)
+		leaves, last = append(leaves, leaf), least
+	}
+	l.tree = newDebtTree(leaves)
+	l.next = len(l.tree)/2 + len(leaves)
 }
 
 // remove removes res, and reports whether it was listed.
 func (l *returnList) remove(res *reservation) bool {
-	at := slices.Index(l.list, res)
-	if at < 0 {
+	if !l.has(res) {
 		return false
 	}
-	if at > 0 {
-		l.list[at-1].least = min(l.list[at-1].least, res.least)
+	l.tree.set(res.leaf, debtNode{rise: l.tree[res.leaf].rise})
+	res.leaf = 0
+	if count := int(l.tree.root().count); count == 0 {
+		*l = returnList{}
+	} else if count < len(l.tree)/32 { // release the memory of a peak
+		l.compact()
 	}
-	l.list = slices.Delete(l.list, at, at+1)
 	return true
 }
 
 // truncate removes and returns all reservations but the n oldest.
-func (l *returnList) truncate(n int) []*reservation {
-	removed := slices.Clone(l.list[n:])
-	l.list = slices.Delete(l.list, n, len(l.list))
+func (l *returnList) truncate(n int) (removed []*reservation) {
+	for res := range l.all {
+		if n--; n < 0 {
+			removed = append(removed, res)
+		}
+	}
 	for _, res := range removed {
-		l.noteOwed(res.least)
+		l.remove(res)
 	}
 	return removed
 }
 
-// mostReturned returns how many units res, which must be listed, can return at most.
-func (l *returnList) mostReturned(res *reservation) int64 {
-	least := min(res.least, limit.MaxDebt)
-	for at := len(l.list) - 1; l.list[at] != res; at-- {
-		least = min(least, l.list[at].least)
+// noteExpired records that res has expired, if it is listed.
+func (l *returnList) noteExpired(res *reservation) {
+	if l.has(res) {
+		l.tree.set(res.leaf, debtNode{res: res, rise: l.tree[res.leaf].rise, count: 1, expired: 1})
 	}
-	return least
 }
+
+// mostReturned returns how many units res, which must be listed, can return at most.
+func (l *returnList) mostReturned(res *reservation) int64 { return l.tree.debt(res.leaf) }
 
 // lowerFrom lowers the recorded debts of first, which must be listed, and of all later reservations by the given units, because
 // tokens that were taken earlier have been returned.
 func (l *returnList) lowerFrom(first *reservation, units int64) {
-	for _, res := range slices.Backward(l.list) {
-		if res.least = max(res.least-units, 0); res == first {
-			return
-		}
-	}
+	l.noteRefund(l.mostReturned(first), units)
 }
 
-// noteOwed records a debt of the bucket for the last reservation.
+// noteOwed records a debt of the bucket.
 func (l *returnList) noteOwed(units int64) {
-	if n := len(l.list); n > 0 {
-		l.list[n-1].least = min(l.list[n-1].least, units)
+	if !l.isEmpty() {
+		l.tree.cut(1, units, limit.MaxDebt)
 	}
 }
 
@@ -115,8 +132,8 @@ func (l *returnList) noteOwed(units int64) {
 // recorded debt below that level dates from before the charge, and stays. So the order of the charge and the reservations
 // is not needed, and stores do not exchange it.
 func (l *returnList) noteRefund(slack, units int64) {
-	for _, res := range l.list {
-		res.least = max(res.least-units, min(res.least, slack-units), 0)
+	if !l.isEmpty() {
+		l.tree.cut(1, slack-units, max(slack, units))
 	}
 }
 
@@ -128,37 +145,36 @@ func (l *returnList) noteRefund(slack, units int64) {
 func (l *returnList) noteReplaced(p *limit.Plan, before, owed int64) {
 	if hasPeriod(p) {
 		l.noteOwed(owed)
-	} else if !l.isEmpty() {
-		l.lowerFrom(l.list[0], max(before-owed, 0))
+	} else {
+		l.noteRefund(0, max(before-owed, 0))
 	}
 }
 
 // convert rescales the reservations from one plan to another, and passes each to the function done, the newest first. The arguments
 // was and waived are the bucket's waived units under the two plans.
 func (l *returnList) convert(from, to *limit.Plan, was, waived int64, done func(*reservation)) {
-	least := int64(limit.MaxDebt)
 	more := waived - to.Rescale(from, was)
-	for _, res := range slices.Backward(l.list) {
+	for res, least := range l.backward {
 		res.waived = min(res.waived, was)
-		if least = min(least, res.least); more < 0 { // without res, the bucket might have been full, and refill would have paid units that count again under the new plan
+		if more < 0 { // without res, the bucket might have been full, and refill would have paid units that count again under the new plan
 			res.waived = max(res.waived, from.Units(res.cost)-max(least-was, 0))
 		}
 		res.waived = min(limit.AddDebts(to.Rescale(from, res.waived), max(more, 0)), waived)
-		res.least = to.RescaleDown(from, res.least)
 		done(res)
+	}
+	old := *l
+	*l = returnList{}
+	for res, least := range old.all {
+		l.add(res, to, to.RescaleDown(from, least))
 	}
 }
 
 // livingTokens returns the tokens of the living reservations that refill has not replaced.
-func (l *returnList) livingTokens(ps *plans) (tokens int64) {
-	least := int64(limit.MaxDebt)
-	for _, res := range slices.Backward(l.list) {
-		least = min(least, res.least)
-		if res.state == living {
-			tokens = min(tokens+min(res.cost, int64(ps.at(res.plan).TokensUp(least))), MaxQuota)
-		}
+func (l *returnList) livingTokens(ps *plans) int64 {
+	if l.isEmpty() {
+		return 0
 	}
-	return tokens
+	return l.tree.coveredTokens(1, 0, func(res *reservation, least int64) int64 { return int64(ps.at(res.plan).TokensUp(least)) })
 }
 
 // addedMost is the maximum number of a key's reservations that mayReturn sums up for one denial, because it runs while
@@ -168,11 +184,12 @@ const addedMost = 256
 // mayReturn returns how many of the missing tokens the latest reservations under the plan with that number may return. The argument
 // waived is the bucket's waived units.
 func (l *returnList) mayReturn(plan *limit.Plan, number planNumber, waived, missing int64) int64 {
-	least := int64(limit.MaxDebt)
+	seen := 0
 	units, first := int64(0), -waived // the part that pays waived units; it is negative while older debt is waived
-	for n := len(l.list) - 1; n >= max(0, len(l.list)-addedMost) && units+max(first, 0) < plan.Units(missing); n-- {
-		res := l.list[n]
-		least = min(least, res.least)
+	for res, least := range l.backward {
+		if seen++; seen > addedMost || least == 0 || units+max(first, 0) >= plan.Units(missing) {
+			break
+		}
 		if res.plan == number && res.state == living {
 			all := min(plan.Units(res.cost), least)
 			before := min(all, res.waived)

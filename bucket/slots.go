@@ -6,18 +6,27 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// The caller of each method below has locked the shard.
+// A slotHeap is a dueHeap of one key's living slots. It keeps their indexes in reservation.slotAt.
+type slotHeap struct{ dueHeap }
 
-// nextFreeSlot returns when the first slot of k, in shard i, expires.
-func (rs *reservations) nextFreeSlot(i int, k *keyReservations) Instant {
-	next := k.last
-	for _, res := range rs.byShard[i].due {
-		if res.siblings == k && res.state == living && res.until < next && rs.plans.at(res.plan).HasSlots() {
-			next = res.until
-		}
-	}
-	return next
+// Swap implements heap.Interface.
+func (h *slotHeap) Swap(i, j int) {
+	all := h.dueHeap
+	all[i], all[j] = all[j], all[i]
+	all[i].slotAt, all[j].slotAt = i, j
 }
+
+// Push implements heap.Interface.
+func (h *slotHeap) Push(x any) {
+	res := x.(*reservation)
+	res.slotAt = h.Len()
+	h.dueHeap = append(h.dueHeap, res)
+}
+
+// first returns the slot that expires first. There must be one.
+func (h *slotHeap) first() *reservation { return h.dueHeap[0] }
+
+// The caller of each method below has locked the shard.
 
 // freeSlots undoes all reservations of key in partition part under Concurrency limits.
 func (rs *reservations) freeSlots(part int, key string) {
@@ -26,13 +35,9 @@ func (rs *reservations) freeSlots(part int, key string) {
 		return
 	}
 	k := all.byKey[shardKey{rs.table.numberOf(part), key}]
-	if k == nil || k.slots == 0 {
-		return
-	}
-	for _, res := range slices.Clone(all.due) { // a clone, because reservations.end changes the heap
-		if res.siblings == k && res.state == living && rs.plans.at(res.plan).HasSlots() {
-			rs.end(res.until, rs.table.shardIndex(part), res, undone, 0)
-		}
+	for k != nil && k.slotsDue.Len() > 0 {
+		res := k.slotsDue.first()
+		rs.end(res.until, rs.table.shardIndex(part), res, undone, 0)
 	}
 }
 
@@ -42,17 +47,13 @@ func (rs *reservations) eachKeyWithSlots(now Instant, i int, offer func(key stri
 	if all == nil {
 		return
 	}
-	offered := map[*keyReservations]bool{}
-	for _, res := range all.due {
-		k := res.siblings
-		if k.slots == 0 || res.state != living || res.until <= now || offered[k] || sh.isFrozen(k.key.number) {
-			continue
-		}
-		if plan := rs.plans.at(res.plan); plan.HasSlots() {
+	for _, k := range all.byKey {
+		slots := k.slotsDue.dueHeap
+		if at := slices.IndexFunc(slots, func(res *reservation) bool { return res.until > now }); at >= 0 && !sh.isFrozen(k.key.number) {
 			var b limit.Bucket
+			plan := rs.plans.at(slots[at].plan)
 			b.Charge(now, plan, k.slots)
 			offer(k.key.key, plan, b)
-			offered[k] = true
 		}
 	}
 }
