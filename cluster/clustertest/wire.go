@@ -18,6 +18,7 @@ import (
 // Wires are in-memory transports for the nodes on one Net. They use no connections or encoding: an ask reaches the
 // other node's Handler directly. Cuts, latency, frozen and killed hosts of the Net apply to them. If nothing listens at
 // an address, the errors of asks wrap syscall.ECONNREFUSED. But if a host is frozen, or cut off, there is no answer at all.
+// While a Handler blocks, later asks of the same peer and protocol.Lane wait.
 type Wires struct {
 	net *Net
 
@@ -53,6 +54,7 @@ func (ws *Wires) forget(addr string, w *wire) {
 type wire struct {
 	wires *Wires
 	host  string
+	lanes protocol.LanePicker
 	once  sync.Once
 	done  chan struct{} // closed by Close
 
@@ -153,6 +155,8 @@ type wirePeer struct {
 	addr string
 	once sync.Once
 	done chan struct{} // closed by Close
+
+	lanes [protocol.LaneMoves + 1]wireLane
 }
 
 // Ask implements cluster.Peer.
@@ -187,7 +191,7 @@ func (e *wirePeer) exchange(a *cluster.Ask) {
 		waits = make(chan struct{})
 		defer close(waits)
 	}
-	go e.deliver(path, copyAsk(a), answer, lost, waits)
+	go e.deliver(path, copyAsk(a, e.wire.lanes.Pick(e.to, a)), answer, lost, waits)
 	a.Done(e.await(path, a, answer, lost))
 }
 
@@ -255,7 +259,7 @@ func (e *wirePeer) deliver(path path, l *askCopy, answer chan<- *cluster.Ask, lo
 		return
 	}
 	mine, _ := e.wire.serving()
-	h.Answer(mine.ID, l.asks)
+	e.lanes[l.lane].answer(h, mine.ID, &l.ask)
 	said := l.release()
 	if size := len(said.Answer.Body); size > cluster.MaxBody {
 		said.Answer = cluster.Answer{Status: cluster.Invalid, Reason: fmt.Sprintf("the answer's body has %d bytes: want at most %d", size, cluster.MaxBody)}
@@ -312,14 +316,18 @@ func (n *Net) travel(from, to string, waits <-chan struct{}) bool {
 // overwritten, just as the next message would overwrite a connection's buffer. So tests detect a handler that breaks its contract
 // and keeps parts of an ask: the race detector reports it, or the handler sees a key that does not exist.
 type askCopy struct {
-	asks   []cluster.Ask // exactly one
-	memory [][]byte      // backs the strings and the body of the ask
+	ask    cluster.Ask
+	lane   protocol.Lane
+	memory [][]byte // backs the strings and the body of the ask
 }
 
-func copyAsk(a *cluster.Ask) *askCopy {
-	l := &askCopy{asks: []cluster.Ask{*a}}
-	b := &l.asks[0]
-	b.Wait, b.Most, b.Patience = max(a.Wait, a.Most), 0, 0
+func copyAsk(a *cluster.Ask, lane protocol.Lane) *askCopy {
+	l := &askCopy{ask: *a, lane: lane}
+	b := &l.ask
+	b.Wait, b.Most, b.Patience, b.Durable = max(a.Wait, a.Most), 0, 0, false
+	if lane.MayBlock() {
+		b.Wait = max(b.Wait, a.Patience)
+	}
 	b.Holder, b.Body = ring.Member(l.text(string(a.Holder))), l.bytes(string(a.Body))
 	b.Checks = append([]cluster.Check(nil), a.Checks...)
 	for i := range b.Checks {
@@ -343,14 +351,14 @@ func (l *askCopy) text(s string) string {
 
 // release overwrites the memory of l. It returns a copy of the answers in l, without the requests.
 func (l *askCopy) release() *cluster.Ask {
-	said := &cluster.Ask{Answer: l.asks[0].Answer}
+	said := &cluster.Ask{Answer: l.ask.Answer}
 	said.Answer.Body = bytes.Clone(said.Answer.Body) // copied, because the handler owns the answer's body
-	for i := range l.asks[0].Checks {
-		c := &l.asks[0].Checks[i]
+	for i := range l.ask.Checks {
+		c := &l.ask.Checks[i]
 		said.Checks = append(said.Checks, cluster.Check{Decision: c.Decision, Settled: c.Settled})
 		*c = cluster.Check{}
 	}
-	l.asks[0] = cluster.Ask{}
+	l.ask = cluster.Ask{}
 	for _, b := range l.memory {
 		copy(b, bytes.Repeat([]byte("?"), len(b)))
 	}

@@ -35,7 +35,7 @@ const (
 )
 
 // Tells reports whether asks with o have a Body and no checks. Such asks are messages about partitions or the ledger, or
-// questions for reports. The transport sends them on another stream than checks, so that no check waits behind them.
+// questions for reports. They never share a Lane with checks.
 func (o Op) Tells() bool { return o == OpTell || o == OpReport || o == OpLedger }
 
 // String returns the word for o in traces and logs.
@@ -94,6 +94,8 @@ type Ask struct {
 	// Patience is how long the asker waits for the answer to an ask that was sent, counted from the call of Peer.Ask. If it is
 	// more than Wait and Most, the Transport calls Late instead of Done when these have passed, and still delivers the answer. So
 	// the asker learns whether a late peer has carried the ask out. An ask that was not sent by then is Done, and Unsent.
+	//
+	// In a Lane that may block, Patience also applies to an unsent ask while the peer is alive, and the peer sees it in Wait.
 	Patience time.Duration
 
 	// Hold, if not 0, identifies the tokens that an OpTake takes. An OpRefund with the same Hold from the same node gives them
@@ -119,7 +121,8 @@ type Ask struct {
 	// Answer returns.
 	Body []byte
 
-	// Durable belongs to OpTell and OpLedger. The sender sets it if the answer waits for the peer's disk. The peer does not see it.
+	// Durable belongs to OpTell. The sender sets it if the answer may wait for the peer's disk, or if the message has to stay in
+	// order with such messages. The peer does not see it.
 	Durable bool
 
 	// Answer is valid once the Ask is done without an error.

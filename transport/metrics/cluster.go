@@ -102,15 +102,12 @@ func peersTable() []Metric {
 	labels := []string{"peer", "stream"}
 	each := func(m *Moment, do func(l *peer.LinkStats, stream string)) {
 		for i := range m.Peers.Peers {
-			l, stream := &m.Peers.Peers[i], "checks"
-			if l.Tells {
-				stream = "moves"
-			}
-			do(l, stream)
+			l := &m.Peers.Peers[i]
+			do(l, l.Lane.String())
 		}
 	}
 	return []Metric{
-		gauges("noria_peer_up", "1 while the peer stream is open or not yet needed, by stream: checks, or moves for partitions and replicas.", labels, func(m *Moment, put put) {
+		gauges("noria_peer_up", "1 while the peer stream is open or not yet needed, by stream: checks, sync for sync checks and settlements, heartbeats, or moves for partitions and replicas.", labels, func(m *Moment, put put) {
 			each(m, func(l *peer.LinkStats, stream string) {
 				put(truth(l.State == "open" || l.State == "idle" || l.State == "opening"), string(l.ID), stream)
 			})

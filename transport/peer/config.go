@@ -58,12 +58,12 @@ type Config struct {
 	// status. Default: peers receive the status UNIMPLEMENTED.
 	Keys func(context.Context, *peerpb.KeysRequest) (*peerpb.KeysResponse, error)
 
-	// MaxQueue is the maximum number of asks that wait to be sent to one peer. Beyond it an ask ends at once with
+	// MaxQueue is the maximum number of asks that wait to be sent to one peer in one lane. Beyond it an ask ends at once with
 	// protocol.ErrPeerBusy. Default: 8192. A smaller queue gives faster answers when a peer is slow, but more degraded
 	// answers in a burst.
 	MaxQueue int
 
-	// MaxTold is the maximum total size, in bytes, of the asks with a Body that wait to be sent to one peer. Beyond it
+	// MaxTold is the maximum total size, in bytes, of the asks with a Body that wait to be sent to one peer in one lane. Beyond it
 	// such an ask ends at once with protocol.ErrPeerBusy, unless the queue is empty. Default: 16 MiB. The queue does not
 	// copy the bodies.
 	MaxTold int
@@ -76,11 +76,11 @@ type Config struct {
 	ConnectTimeout time.Duration
 
 	// MaxConns is the maximum number of connections that peers may have open to this node. Further ones are closed at once.
-	// Default: four for each other member, and at least 4,096. A member keeps two open. Each takes a file descriptor.
+	// Default: eight for each other member, and at least 4,096. A member keeps up to four open. Each takes a file descriptor.
 	MaxConns int
 
 	// MaxStreams is the maximum number of streams that this node serves at a time, over all connections. Further ones
-	// are refused. A quarter of them may be relayed for other members. Default: four for each other member, and at least 4,096.
+	// are refused. A quarter of them may be relayed for other members. Default: eight for each other member, and at least 4,096.
 	MaxStreams int
 
 	// Logger receives the events of streams: opened, broken, refused. Default: none.

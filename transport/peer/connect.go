@@ -74,7 +74,7 @@ func (l *link) waitToRetry(ctx context.Context, pause time.Duration) bool {
 // runStream opens a stream and uses it until it breaks. It returns how long the stream lasted, 0 if it did not open, the
 // way to open the next one, and the error for the asks that end with it.
 func (l *link) runStream(ctx context.Context, open opener) (lasted time.Duration, next opener, err error) {
-	log := l.t.cfg.Logger.With("peer", l.id)
+	log := l.t.cfg.Logger.With("peer", l.id, "stream", l.lane.String())
 	s, err := open(ctx)
 	if err != nil {
 		if ctx.Err() == nil && l.reachable() {
@@ -95,6 +95,8 @@ func (l *link) runStream(ctx context.Context, open opener) (lasted time.Duration
 	switch {
 	case errors.Is(err, errRenewed) && s.via != l.route.relay():
 		log.Debug("stream to peer reopens on another route", "took", lasted)
+	case errors.Is(err, errRenewed) && s.wasStuck.Load():
+		log.Warn("stream to peer reopens, because it stopped responding", "took", lasted)
 	case errors.Is(err, errRenewed):
 		log.Info("stream to peer reopens, because certificates have changed", "took", lasted)
 	case ctx.Err() == nil:

@@ -1,6 +1,6 @@
 // Package peer implements protocol.Transport over gRPC: it carries asks between the nodes of a cluster.
 //
-// A node opens a stream to a peer when it first asks that peer. Each stream has a connection of its own. Asks wait in a
+// A node opens a stream to a peer for each protocol.Lane, at its first ask. Each has its own connection. Asks wait in a
 // bounded queue until fewer than two messages are unanswered. Then the stream's writer puts all queued asks into one
 // message. No ask waits for a timer, so an ask on an idle stream is sent at once. Under load the messages carry more asks,
 // which makes an ask cheap: most of the cost of a message does not depend on its size. Between processes most of that cost
@@ -14,6 +14,9 @@
 // sends something. Up to its Most, an ask also gets three of the peer's measured round trips on top of its Wait. An ask that was
 // sent and has a longer Patience is only reported as late at that time, and still gets its answer. A peer that is gone, frozen or
 // overloaded delays asks only once. After that, they end at once, unsent, until the peer sends something again.
+//
+// In the lanes that wait for heirs and disks, late answers are normal. Their asks stay queued for their Patience, unless the peer
+// is silent in all lanes. A stream that stops answering while the peer's other streams work is replaced.
 //
 // While the direct link to a peer is broken, its streams can pass through a third node: see Transport.Route.
 //

@@ -13,7 +13,7 @@ const minCapacity = 4096
 
 // capacity returns how many connections, or streams, peers may have open. The argument is their limit in Config, or 0.
 //
-// A member opens as many streams to this node as this node has links to it, each on a connection of its own. The default is twice
+// A member opens up to as many streams to this node as this node has links to it, each on a connection of its own. The default is twice
 // that, for single calls such as Greet, and for streams that replace broken ones whose end this node has not noticed yet.
 func (t *Transport) capacity(configured int) int {
 	return cmp.Or(configured, max(minCapacity, 2*len(*t.links.Load())))

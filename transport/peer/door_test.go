@@ -17,7 +17,7 @@ func addMembers(tr *Transport, members int) (peers []protocol.Peer) {
 	return peers
 }
 
-// By default a node serves 4,096 streams with a connection each, or four for each member if that is more. A limit in Config
+// By default a node serves 4,096 streams with a connection each, or eight for each member if that is more. A limit in Config
 // holds for any number of members.
 //
 //test:race long
@@ -28,7 +28,7 @@ func TestCapacity(t *testing.T) {
 		members, left, want int
 	}{
 		{name: "no member is known yet", want: 4096},
-		{name: "many members, of which some have left", members: 1100, left: 75, want: 4100},
+		{name: "many members, of which some have left", members: 588, left: 75, want: 4104},
 		{name: "MaxConns", config: Config{MaxConns: 5}, members: 1030, want: 5},
 		{name: "MaxStreams", config: Config{MaxStreams: 7}, members: 1030, want: 7},
 	} {

@@ -41,7 +41,7 @@ var (
 func (b *batch) drop(m moment, heard signOfLife) (dead []*protocol.Ask) {
 	kept := b.entries[:0]
 	for _, e := range b.entries {
-		if e.ends(m, heard) {
+		if e.endsUnsent(m, heard) {
 			e.ask.Unsent = true
 			dead = append(dead, e.ask)
 			continue
@@ -53,11 +53,15 @@ func (b *batch) drop(m moment, heard signOfLife) (dead []*protocol.Ask) {
 }
 
 // encode appends a frame with the asks of b to buf.
-func (b *batch) encode(buf []byte, m moment) []byte {
+func (b *batch) encode(buf []byte, m moment, lane protocol.Lane) []byte {
 	buf = appendSeq(buf, b.first)
 	for i := range b.entries {
 		e := &b.entries[i]
-		buf = appendAsk(buf, e.ask, e.left(m))
+		wait := e.left(m)
+		if lane.MayBlock() {
+			wait = max(wait, after(e.made, e.ask.Patience)-m.now)
+		}
+		buf = appendAsk(buf, e.ask, wait)
 	}
 	return buf
 }
@@ -165,6 +169,7 @@ type entry struct {
 	until    instant       // when the ask ends even if this process was stalled; in real time
 	bytes    int32         // the size that measure returned
 	answered bool          // in a batch: the peer has answered, perhaps too late
+	isLate   bool          // the ask was reported as late before it was sent
 }
 
 // newEntry returns the entry of an ask that is made at m.
@@ -184,7 +189,10 @@ func newEntry(a *protocol.Ask, m moment, size int) entry {
 func after(from, wait instant) instant { return from + min(wait, never-1-from) }
 
 // A signOfLife is the last time at which a peer sent something, and how long its answers take anyway.
-type signOfLife struct{ at, lag instant }
+type signOfLife struct {
+	at, lag   instant
+	keepsLate bool // see link.keepsLate
+}
 
 // ends reports whether e's ask has expired at m. If the peer has sent something within the ask's Wait and its own lag, it is
 // slow or far away and not lost, and the deadline is extended.
@@ -193,6 +201,19 @@ func (e *entry) ends(m moment, heard signOfLife) bool {
 		e.deadline = max(e.deadline, min(after(after(max(heard.at, e.made), heard.lag), e.ask.Wait), e.last))
 	}
 	return e.due(m) <= m.now
+}
+
+// endsUnsent is ends for an ask that is not sent yet. If that ask may stay for its Patience, it is reported as late instead.
+func (e *entry) endsUnsent(m moment, heard signOfLife) bool {
+	if !e.ends(m, heard) {
+		return e.isLate && !heard.keepsLate
+	}
+	if !heard.keepsLate || !e.linger(m) {
+		return true
+	}
+	e.isLate = true
+	e.ask.Late()
+	return false
 }
 
 // linger extends e, which has expired at m, to the Patience of its ask. It returns false if that has passed too.
@@ -263,7 +284,7 @@ func (q *queue) expire(m moment, heard signOfLife, dead []*protocol.Ask) ([]*pro
 	next, kept := never, 0
 	for i := range q.n {
 		e := *q.at(i)
-		if e.ends(m, heard) {
+		if e.endsUnsent(m, heard) {
 			e.ask.Unsent = true
 			dead = append(dead, e.ask)
 			q.bytes -= int(e.bytes)

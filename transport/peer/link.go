@@ -40,6 +40,9 @@ const (
 	probing  = 100 * time.Millisecond
 )
 
+// aliveFor replaces these times in a lane that may block. It is longer than the interval of heartbeats, which is a second at most.
+const aliveFor = 1250 * time.Millisecond
+
 // If an answer is late compared with the peer's recent answers, this node sends the peer a few bytes: a nudge. It
 // repeats the nudge until the peer answers, because a nudge may get lost too. The constant nudging is both how late the
 // answer must be and the interval between the first quickNudges nudges. After those the peer is probably slow, so the interval
@@ -50,14 +53,14 @@ const (
 	nudgesMost  = 9
 )
 
-// link is one stream to one member, with the queue for it. It carries either checks or asks with a Body.
+// link is one stream to one member, with the queue for it. It carries the asks of one lane.
 //
 // Locks are taken in the order flightMu, mu. No lock is held during a call of Done or a send.
 type link struct {
 	t     *Transport
 	id    ring.Member
 	addr  string
-	tells bool // carries asks with a Body, not checks
+	lane  protocol.Lane
 	route route
 
 	wake  chan struct{} // has a value when the queue may have asks that the writer has not seen
@@ -65,12 +68,13 @@ type link struct {
 	renew chan struct{} // has a value when the stream is to be replaced
 
 	leaving  atomic.Bool  // the peer has announced that it leaves
+	isStuck  atomic.Bool  // replaceIfStuck has acted, and no answer has come since
 	hasSent  atomic.Bool  // a batch may be unanswered; written under flightMu
 	pace     atomic.Int64 // how long the peer recently took to answer; rises at once and falls slowly
 	expected atomic.Int64 // number of asks that the next batch will probably have
 	trips    *sizes       // round trips of batches
 	batches  *sizes       // numbers of asks in batches
-	contact  *contact     // shared with the other link of the pair
+	contact  *contact     // shared with the other links to the peer
 
 	flightMu sync.Mutex
 	flight   flight       // guarded by flightMu
@@ -83,21 +87,21 @@ type link struct {
 	err          error        // guarded by mu; the error for asks while lost or closed
 	heardAt      instant      // guarded by mu; when the peer last sent something on this link, 0 if never
 	waitingSince instant      // guarded by mu; when the first ask after heardAt was made, 0 if there is none
-	silent       bool         // guarded by mu; asks end at once until the peer sends something
+	silent       bool         // guarded by mu; asks end at once until the peer sends something, but see keepsLate
 	nextProbe    instant      // guarded by mu; when the next ask may test whether the peer is still silent
 	cancel       func()       // guarded by mu; ends run, nil while idle
 	due          atomic.Int64 // written under mu; no ask is due before this instant
 }
 
-// A contact is what both links to a peer have measured. Its fields are instants.
+// A contact is what all links to a peer have measured. Its fields are instants.
 type contact struct {
 	heard atomic.Int64 // when the peer last sent something, 0 if never
 	trip  atomic.Int64 // the round trip of the network: the time of recent answers, which falls at once and rises slowly
 }
 
-func newLink(t *Transport, id ring.Member, addr string, tells bool, c *contact) *link {
+func newLink(t *Transport, id ring.Member, addr string, lane protocol.Lane, c *contact) *link {
 	l := &link{
-		t: t, id: id, addr: addr, tells: tells, contact: c, trips: newTrips(), batches: newBatches(),
+		t: t, id: id, addr: addr, lane: lane, contact: c, trips: newTrips(), batches: newBatches(),
 		wake: make(chan struct{}, 1), back: make(chan struct{}, 1), renew: make(chan struct{}, 1),
 	}
 	l.flight.next = 1
@@ -161,10 +165,10 @@ func (l *link) admitAsk(e entry, now instant) error {
 	switch {
 	case l.state == closed || l.state == lost:
 		return l.err
-	case l.queue.n >= l.t.cfg.MaxQueue, l.tells && l.queue.n > 0 && l.queue.bytes+int(e.bytes) > l.t.cfg.MaxTold:
+	case l.queue.n >= l.t.cfg.MaxQueue, e.ask.Op.Tells() && l.queue.n > 0 && l.queue.bytes+int(e.bytes) > l.t.cfg.MaxTold:
 		l.t.count.full.Add(1)
 		return protocol.ErrPeerBusy
-	case l.silent && now < l.nextProbe:
+	case l.silent && now < l.nextProbe && !l.keepsLate(now):
 		return protocol.ErrPeerSilent
 	case l.silent:
 		l.nextProbe = max(now+probing, e.deadline+tick)
@@ -197,9 +201,16 @@ func (l *link) expire(m moment, stalled bool) instant {
 	l.flightMu.Lock()
 	heard := l.signOfLife()
 	dead, late, nextSent := l.flight.expire(m, heard)
+	if nextSent == never {
+		l.replaceIfStuck(heard.at)
+	}
 	l.mu.Lock()
+	heard.keepsLate = l.keepsLate(m.now)
 	dead, nextQueued := l.queue.expire(m, heard, dead)
 	next := min(nextSent, nextQueued)
+	if heard.keepsLate && l.queue.n > 0 {
+		next = min(next, m.now+probing) // the peer may fall silent
+	}
 	l.due.Store(int64(next))
 	l.markSilent(m.now, dead)
 	l.markSilent(m.now, late)
@@ -211,6 +222,12 @@ func (l *link) expire(m moment, stalled bool) instant {
 	l.t.count.expired.Add(uint64(len(dead)))
 	finish(dead, protocol.ErrPeerSilent)
 	return min(next, again)
+}
+
+// keepsLate reports whether late asks stay queued, because the peer is alive and probably waits for its heir or disk. The caller
+// holds mu.
+func (l *link) keepsLate(now instant) bool {
+	return l.lane.MayBlock() && now-max(l.waitingSince, instant(l.contact.heard.Load())) < aliveFor
 }
 
 // hasAsks reports whether an ask waits. Without asks, the alarm has nothing to wait for: l.due is then left over from
@@ -262,8 +279,8 @@ func nudgeAfter(nudges int) instant {
 
 // markSilent marks the peer as silent if one of the given expired asks shows that it is. The caller holds mu.
 //
-// There are two signs. The first is that the peer sent nothing on either link during the ask's Wait. The second is that it
-// sent nothing on this link for the ask's Most minus its Wait, which shows that this stream is stuck even if the other link
+// There are two signs. The first is that the peer sent nothing on any link during the ask's Wait. The second is that it
+// sent nothing on this link for the ask's Most minus its Wait, which shows that this stream is stuck even if another link
 // works. That time is less than Most because the peer may have sent its last message shortly after the ask was made. Both
 // times have lower bounds, so that a slow peer does not count as silent.
 func (l *link) markSilent(now instant, dead []*protocol.Ask) {
@@ -293,13 +310,15 @@ func (l *link) recordHeard(now instant) {
 func (l *link) recordTrip(took instant) {
 	pace, trip := instant(l.pace.Load()), instant(l.contact.trip.Load())
 	l.pace.Store(int64(max(took, pace-(pace-took)/8)))
-	l.contact.trip.Store(int64(min(took, trip+(took-trip)/8)))
+	if !l.lane.MayBlock() { // a slow disk is not a long network path
+		l.contact.trip.Store(int64(min(took, trip+(took-trip)/8)))
+	}
 }
 
-// signOfLife returns when the peer last sent something on either link of the pair. Its lag allows for the round trips of
+// signOfLife returns when the peer last sent something on any link. Its lag allows for the round trips of
 // opening a stream, and for a peer that waits for its heir.
 func (l *link) signOfLife() signOfLife {
-	return signOfLife{instant(l.contact.heard.Load()), slowness * instant(max(l.pace.Load(), l.contact.trip.Load()))}
+	return signOfLife{at: instant(l.contact.heard.Load()), lag: slowness * instant(max(l.pace.Load(), l.contact.trip.Load()))}
 }
 
 // onOpened records that a stream is open, and wakes its writer.

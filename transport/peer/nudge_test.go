@@ -6,6 +6,7 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -15,7 +16,7 @@ func TestNudge(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		takes := time.Millisecond
 		f := newFleet(t, Config{}, handler{answer: func(ring.Member, []cluster.Ask) { time.Sleep(takes) }})
-		l := f.peer.(*pair).checks
+		l := f.peer.(*laneSet).links[protocol.LaneChecks]
 		nudges := func() int {
 			l.flightMu.Lock()
 			defer l.flightMu.Unlock()

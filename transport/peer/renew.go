@@ -23,6 +23,19 @@ func (t *Transport) Renew() {
 	}
 }
 
+// stuckAfter is how long a peer has to answer on other streams before one without answers counts as stuck.
+const stuckAfter = time.Second
+
+// replaceIfStuck replaces a stream that owes answers although the peer was heard much later, as when a proxy has lost one
+// connection. It does so once until the next answer, because each stream to a node with a hung disk blocks a reader there.
+//
+// The caller holds flightMu. No sent ask may still wait, because its retry could be charged twice.
+func (l *link) replaceIfStuck(heard instant) {
+	if heard-l.flight.oldest() >= stuckAfter && !l.isStuck.Swap(true) {
+		signal(l.renew)
+	}
+}
+
 // An opener returns the next stream of a link.
 type opener func(context.Context) (*session, error)
 
@@ -33,7 +46,8 @@ func (s *session) awaitRenewal(ctx context.Context) opener {
 		return s.l.open
 	case <-s.l.renew:
 	}
-	if s.via != s.l.route.relay() {
+	s.wasStuck.Store(s.l.isStuck.Load())
+	if s.wasStuck.Load() || s.via != s.l.route.relay() {
 		discardOnClose(s.socket)
 	}
 	retire := func() {

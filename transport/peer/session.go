@@ -23,6 +23,7 @@ type session struct {
 	slots  chan struct{}     // has a value for each unanswered batch, and one more if the peer is near
 	near   bool              // belongs to the reader
 
+	wasStuck atomic.Bool // the reason for the successor
 	retiring atomic.Bool // the next batch goes to the successor
 }
 
@@ -133,10 +134,12 @@ func (l *link) fillBatch(buf []byte) ([]byte, int) {
 	l.mu.Lock()
 	b.entries = l.queue.pop(b.entries, l.t.cfg.MaxBatch, batchBytes)
 	more := l.queue.n > 0
+	heard := l.signOfLife()
+	heard.keepsLate = l.keepsLate(m.now)
 	l.mu.Unlock()
-	dead := b.drop(m, l.signOfLife())
+	dead := b.drop(m, heard)
 	if len(b.entries) > 0 {
-		buf = b.encode(buf, m)
+		buf = b.encode(buf, m, l.lane)
 		l.flight.markSent(b, m)
 		l.hasSent.Store(true)
 	}
@@ -196,6 +199,7 @@ func (s *session) onAnswers(f *frame, asks []*protocol.Ask) ([]*protocol.Ask, er
 		finish(withoutNil(asks), protocol.ErrPeerLost)
 		return asks, err
 	}
+	l.isStuck.Store(false)
 	l.recordHeard(m.now)
 	l.recordTrip(m.now - sent.now)
 	if free {

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -32,11 +33,12 @@ type Stats struct {
 	Invalid         uint64 // asks that could not be decoded
 }
 
-// LinkStats is the present state of a link to one peer. A peer has a link for checks. It also has a link for asks with a
-// Body, once there was such an ask.
+// LinkStats is the present state of a link to one peer. A peer has a link for protocol.LaneChecks, and one for each other lane
+// that was used.
 type LinkStats struct {
 	ID     ring.Member
 	Addr   string
+	Lane   protocol.Lane
 	Tells  bool   // the link carries asks with a Body, not checks
 	State  string // idle, opening, open, lost or closed
 	Silent bool   // asks end at once because the peer has not answered older ones
@@ -56,7 +58,7 @@ func (t *Transport) Stats() Stats {
 		AsksAnswered: c.asksAnswered.Load(), Invalid: c.invalid.Load(),
 	}
 	for _, l := range *t.links.Load() {
-		if st := l.stats(); !st.Tells || st.State != idle.String() {
+		if st := l.stats(); l.lane == protocol.LaneChecks || st.State != idle.String() {
 			s.Peers = append(s.Peers, st)
 		}
 	}
@@ -67,7 +69,8 @@ func (l *link) stats() LinkStats {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return LinkStats{
-		ID: l.id, Addr: l.addr, Tells: l.tells, State: l.state.String(), Silent: l.silent, Queue: l.queue.n,
+		ID: l.id, Addr: l.addr, Lane: l.lane, Tells: l.lane == protocol.LaneHeartbeats || l.lane == protocol.LaneMoves,
+		State: l.state.String(), Silent: l.silent && !l.keepsLate(l.t.now()), Queue: l.queue.n,
 		Trips: l.trips.read(), Batches: l.batches.read(),
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -110,7 +111,7 @@ func TestChecksPassTells(t *testing.T) {
 		if busy == 0 || busy > 40-15 { // with its overhead, a body takes a little more than a sixteenth of the queue
 			t.Errorf("%d of 40 tells found the queue full, want those beyond 4 MiB and what was sent", busy)
 		}
-		want := []LinkStats{{ID: "b", Addr: "b", State: "open"}, {ID: "b", Addr: "b", Tells: true, State: "open"}}
+		want := []LinkStats{{ID: "b", Addr: "b", State: "open"}, {ID: "b", Addr: "b", Lane: protocol.LaneHeartbeats, Tells: true, State: "open"}}
 		stats := f.a.Stats()
 		if diff := cmp.Diff(stats.Peers, want, cmpopts.IgnoreFields(LinkStats{}, "Trips", "Batches")); diff != "" {
 			t.Errorf("links (-got +want):\n%s", diff)

@@ -29,6 +29,7 @@ type Transport struct {
 	count      counters
 	complaints complaints
 	hosted     *hosted
+	lanes      protocol.LanePicker
 	me         atomic.Pointer[identity]
 	known      chan struct{}           // closed when me is set
 	done       chan struct{}           // closed by Close
@@ -183,25 +184,25 @@ func (t *Transport) identity(ctx context.Context) (*identity, error) {
 // no peer would accept is not sent and ends with protocol.ErrAskInvalid. An ask that the peer rejects as invalid ends
 // without an error, and its Answer has the status Invalid.
 func (t *Transport) Peer(id ring.Member, addr string) protocol.Peer {
-	p := newPair(t, id, addr)
+	p := newLaneSet(t, id, addr)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed {
-		for _, l := range p.links() {
+		for _, l := range p.links {
 			l.state, l.err = closed, protocol.ErrPeerShutdown
 		}
 		return p
 	}
-	links := slices.Concat(*t.links.Load(), p.links())
+	links := slices.Concat(*t.links.Load(), p.links[:])
 	t.links.Store(&links)
 	return p
 }
 
 // forget removes the links of p from those that the alarm checks.
-func (t *Transport) forget(p *pair) {
+func (t *Transport) forget(p *laneSet) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	links := slices.DeleteFunc(slices.Clone(*t.links.Load()), func(l *link) bool { return l == p.checks || l == p.tells })
+	links := slices.DeleteFunc(slices.Clone(*t.links.Load()), func(l *link) bool { return l == p.links[l.lane] })
 	t.links.Store(&links)
 }
 
@@ -260,56 +261,4 @@ func (t *Transport) Close() error {
 		return nil
 	}
 	return listener.Close()
-}
-
-// pair is the two links to one member. Each has a stream and a connection of its own, so that checks never wait behind asks
-// with a Body: not in a queue, not for a full connection, and not for the peer to read. It implements protocol.Peer.
-type pair struct {
-	t             *Transport
-	checks, tells *link
-}
-
-func newPair(t *Transport, id ring.Member, addr string) *pair {
-	c := new(contact)
-	return &pair{t: t, checks: newLink(t, id, addr, false, c), tells: newLink(t, id, addr, true, c)}
-}
-
-// Package cluster detects these methods by type assertion.
-var _ interface {
-	Lag() time.Duration
-	Leaving()
-} = (*pair)(nil)
-
-// Lag returns the time that checks get on top of their Wait, for round trips to the peer.
-func (p *pair) Lag() time.Duration { return p.checks.signOfLife().lag }
-
-func (p *pair) links() []*link { return []*link{p.checks, p.tells} }
-
-// Ask implements protocol.Peer.
-func (p *pair) Ask(a *protocol.Ask) {
-	if a.Op.Tells() {
-		p.tells.ask(a)
-		return
-	}
-	p.checks.ask(a)
-}
-
-// Back implements protocol.Peer.
-func (p *pair) Back() {
-	p.checks.retry()
-	p.tells.retry()
-}
-
-// Leaving records that the member leaves, so that the end of its streams is logged without a warning.
-func (p *pair) Leaving() {
-	p.checks.leaving.Store(true)
-	p.tells.leaving.Store(true)
-}
-
-// Close implements protocol.Peer.
-func (p *pair) Close() {
-	err := fmt.Errorf("%w: closed", protocol.ErrPeerLost)
-	p.checks.shut(err)
-	p.tells.shut(err)
-	p.t.forget(p)
 }

@@ -142,6 +142,8 @@ func (d *Driver) sendMessage(o core.Out) {
 	}
 	a := d.config.Peers.NewAsk(protocol.OpTell)
 	a.Body, a.Wait, a.Patience = o.Msg.Append(nil), timing.MessageWait, d.core.Fence
+	// Only some messages with parcels wait for the disk, but all share a lane: an heir ignores a refund that was overtaken.
+	a.Durable = len(o.Msg.Parts) > 0
 	if d.config.Guard.Go(func() {
 		select {
 		case <-a.Finished():

@@ -42,6 +42,9 @@ func Open(conn net.Conn, authority, method string, config Config) *Conn {
 	return c
 }
 
+// staticWindow is the flow control window in bytes. Without it gRPC estimates the bandwidth with pings, which double the packets.
+const staticWindow = 4 << 20
+
 func (c *Conn) open(authority, method string, config Config) (grpc.ClientStream, error) {
 	var isUsed atomic.Bool
 	client, err := grpc.NewClient("passthrough:///"+authority,
@@ -52,6 +55,7 @@ func (c *Conn) open(authority, method string, config Config) (grpc.ClientStream,
 			}
 			return c.conn, nil
 		}),
+		grpc.WithStaticStreamWindowSize(staticWindow), grpc.WithStaticConnWindowSize(staticWindow),
 		grpc.WithDisableRetry(), grpc.WithDisableServiceConfig(), grpc.WithIdleTimeout(0), grpc.WithUserAgent("noria"),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: config.Idle, Timeout: config.Wait}),
 		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(encoded{}), grpc.MaxCallRecvMsgSize(config.MaxMessage), grpc.MaxCallSendMsgSize(math.MaxInt32)),

@@ -1,0 +1,100 @@
+package protocol
+
+import (
+	"sync"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// A Lane is a class of asks that may wait behind each other. A Transport should keep the order within a lane, and let no lane delay
+// another one, although Handler.Answer blocks.
+//
+// Four is the number of connections per member that older releases accept in a large cluster.
+type Lane uint8
+
+// The lanes.
+const (
+	LaneChecks     Lane = iota // operations on buckets that need no heir or disk
+	LaneSync                   // those that may; refunds and settlements share it with their takes, so as not to overtake them
+	LaneHeartbeats             // asks with a Body that are not Durable
+	LaneMoves                  // Durable asks: replicas and handoffs
+)
+
+// MayBlock reports whether answers in l may wait for an heir or a disk. A late answer then does not mean that the peer is silent.
+func (l Lane) MayBlock() bool { return l == LaneSync || l == LaneMoves }
+
+// String returns the word for l in metrics and logs.
+func (l Lane) String() string {
+	words := [...]string{LaneChecks: "checks", LaneSync: "sync", LaneHeartbeats: "heartbeats", LaneMoves: "moves"}
+	if int(l) < len(words) {
+		return words[l]
+	}
+	return "unknown"
+}
+
+// A LanePicker assigns the asks of one node to lanes. The zero value is ready, and it is safe for concurrent use.
+//
+// A settlement does not state its durability. So the picker remembers at least the last 16,384 reservations that were made or
+// renewed in LaneChecks. All other settlements use LaneSync, including those at a new holder, which treats them as sync.
+type LanePicker struct {
+	mu         sync.Mutex
+	young, old map[uint64]struct{} // two generations of reservationHash; guarded by mu
+}
+
+// maxPlainReservations bounds each generation of a LanePicker, to about 300 kB.
+const maxPlainReservations = 1 << 14
+
+// Pick returns the lane of a, which is about to be sent to the given member.
+func (p *LanePicker) Pick(to ring.Member, a *Ask) Lane {
+	switch {
+	case a.Op.Tells() && a.Durable:
+		return LaneMoves
+	case a.Op.Tells():
+		return LaneHeartbeats
+	}
+	for i := range a.Checks {
+		if p.mayBlock(to, a.Op, &a.Checks[i].Request) {
+			return LaneSync
+		}
+	}
+	for i := range a.Checks {
+		if r := &a.Checks[i].Request; r.Reserve > 0 && r.Durability != bucket.Sync && (a.Op == OpTake || a.Op == OpSettle) {
+			p.remember(reservationHash(to, r))
+		}
+	}
+	return LaneChecks
+}
+
+// mayBlock reports whether the member may wait for its heir or disk before it answers op on r.
+func (p *LanePicker) mayBlock(to ring.Member, op Op, r *bucket.Request) bool {
+	switch op {
+	case OpTake, OpRefund, OpCharge, OpGive, OpDrain:
+		return r.Durability == bucket.Sync && r.Cost > 0
+	case OpSettle:
+		return !p.remembers(reservationHash(to, r))
+	default:
+		return false
+	}
+}
+
+func reservationHash(holder ring.Member, r *bucket.Request) uint64 {
+	return (ring.Hash(string(holder))*31+ring.Hash(r.Key))*31 + ring.Hash(r.ID)
+}
+
+func (p *LanePicker) remember(hash uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.young == nil || len(p.young) == maxPlainReservations {
+		p.old, p.young = p.young, make(map[uint64]struct{}, len(p.young))
+	}
+	p.young[hash] = struct{}{}
+}
+
+func (p *LanePicker) remembers(hash uint64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	_, isYoung := p.young[hash]
+	_, isOld := p.old[hash]
+	return isYoung || isOld
+}

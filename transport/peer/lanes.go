@@ -1,0 +1,60 @@
+package peer
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
+)
+
+// A laneSet is the links to one member, by protocol.Lane. Each opens its own stream and connection at its first ask, so that no
+// lane waits behind another: not in a queue, not for a full connection, and not for the peer to read. It implements protocol.Peer.
+type laneSet struct {
+	t     *Transport
+	id    ring.Member
+	links [protocol.LaneMoves + 1]*link
+}
+
+func newLaneSet(t *Transport, id ring.Member, addr string) *laneSet {
+	p, c := &laneSet{t: t, id: id}, new(contact)
+	for lane := range p.links {
+		p.links[lane] = newLink(t, id, addr, protocol.Lane(lane), c)
+	}
+	return p
+}
+
+// Package cluster detects these methods by type assertion.
+var _ interface {
+	Lag() time.Duration
+	Leaving()
+} = (*laneSet)(nil)
+
+// Lag returns the time that checks get on top of their Wait, for round trips to the peer.
+func (p *laneSet) Lag() time.Duration { return p.links[protocol.LaneChecks].signOfLife().lag }
+
+// Ask implements protocol.Peer.
+func (p *laneSet) Ask(a *protocol.Ask) { p.links[p.t.lanes.Pick(p.id, a)].ask(a) }
+
+// Back implements protocol.Peer.
+func (p *laneSet) Back() {
+	for _, l := range p.links {
+		l.retry()
+	}
+}
+
+// Leaving records that the member leaves, so that the end of its streams is logged without a warning.
+func (p *laneSet) Leaving() {
+	for _, l := range p.links {
+		l.leaving.Store(true)
+	}
+}
+
+// Close implements protocol.Peer.
+func (p *laneSet) Close() {
+	err := fmt.Errorf("%w: closed", protocol.ErrPeerLost)
+	for _, l := range p.links {
+		l.shut(err)
+	}
+	p.t.forget(p)
+}

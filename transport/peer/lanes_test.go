@@ -1,0 +1,138 @@
+package peer
+
+import (
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/ring"
+)
+
+const syncPatience = 5 * time.Second
+
+// sendSync sends a sync take in a batch of its own, if the stream has room for one.
+func (f *fleet) sendSync() *cluster.Ask {
+	a := patientAsk()
+	a.Patience, a.Checks[0].Request.Durability = syncPatience, bucket.Sync
+	f.peer.Ask(a)
+	synctest.Wait()
+	return a
+}
+
+// beatFor sends heartbeats and plain checks for the given time, and expects that none of them waits.
+func (f *fleet) beatFor(long time.Duration) {
+	f.t.Helper()
+	for end := time.Now().Add(long); time.Now().Before(end); time.Sleep(250 * time.Millisecond) {
+		began := time.Now()
+		_, err := f.ask(patientAsk())
+		if err = errors.Join(err, tellAndWait(f.peer, slowMost).Err); err != nil || time.Since(began) > 0 {
+			f.t.Fatalf("check and heartbeat: %v after %v, expected immediate answers", err, time.Since(began))
+		}
+	}
+}
+
+// diskFleet returns a fleet whose b calls disk for each batch of sync checks, or of messages with the body "replica".
+func diskFleet(t *testing.T, disk func(first *cluster.Ask)) *fleet {
+	t.Helper()
+	return newFleet(t, Config{}, handler{answer: func(_ ring.Member, asks []cluster.Ask) {
+		if a := &asks[0]; string(a.Body) == "replica" || len(a.Checks) > 0 && a.Checks[0].Request.Durability == bucket.Sync {
+			disk(a)
+		}
+	}})
+}
+
+// A stalled disk delays no plain check or heartbeat. Sync checks are reported as late, stay queued and get their answers.
+func TestStalledDisk(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		end := time.Now().Add(3 * time.Second)
+		f := diskFleet(t, func(a *cluster.Ask) {
+			if a.Wait < 2*time.Second {
+				t.Errorf("the peer may wait for %v, expected the remaining Patience", a.Wait)
+			}
+			time.Sleep(time.Until(end))
+		})
+		replica := cluster.NewAsk()
+		replica.Op, replica.Body, replica.Durable = cluster.OpTell, []byte("replica"), true
+		replica.Wait, replica.Patience = slowMost, syncPatience
+		f.peer.Ask(replica)
+		asks := []*cluster.Ask{replica}
+		for range 5 {
+			asks = append(asks, f.sendSync())
+			f.beatFor(slowMost)
+		}
+		for _, l := range f.a.Stats().Peers {
+			if l.Silent {
+				t.Errorf("lane %v is silent", l.Lane)
+			}
+		}
+		for i, a := range asks {
+			if <-a.Finished(); a.Err != nil || len(a.Overdue()) != 1 {
+				t.Errorf("ask %d: error %v, late %d times, expected a late answer", i, a.Err, len(a.Overdue()))
+			}
+		}
+		if lag, opened := f.peer.(*laneSet).Lag(), f.a.Stats().Opened; lag != 0 || opened != 4 {
+			t.Errorf("plain checks have a lag of %v, and %d streams opened, expected 0 and 4", lag, opened)
+		}
+	})
+}
+
+// Queued sync checks end unsent once the peer is silent in all lanes, and later ones end immediately.
+func TestSyncLaneOfFrozenPeer(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newFleet(t, Config{}, everyone{})
+		<-f.sendSync().Finished()
+		f.host.freeze()
+		for range inFlight {
+			f.sendSync()
+		}
+		began, queued := time.Now(), f.sendSync()
+		if <-queued.Finished(); !queued.Unsent || time.Since(began) > aliveFor+probing+tick {
+			t.Errorf("queued ask: %v after %v, expected it unsent after %v", queued.Err, time.Since(began), aliveFor)
+		}
+		f.sendSync() // the probe
+		if next := f.sendSync(); len(next.Finished()) != 1 {
+			t.Error("the next ask waits")
+		}
+	})
+}
+
+// The first sync check survives a handshake that takes longer than its Most.
+func TestSyncLaneOpensSlowly(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newFleet(t, Config{}, handler{hello: func(cluster.Hello) error {
+			time.Sleep(2 * slowMost)
+			return nil
+		}})
+		a := f.sendSync()
+		if <-a.Finished(); a.Err != nil {
+			t.Error(a.Err)
+		}
+	})
+}
+
+// A stream that is stuck while others work is replaced. If that does not help, it is not replaced again.
+func TestStuckLane(t *testing.T) {
+	for stuckStreams, isAnswered := range map[int32]bool{1: true, 100: false} {
+		bubble.Test(t, func(t *testing.T) {
+			var batches atomic.Int32
+			f := diskFleet(t, func(*cluster.Ask) {
+				if batches.Add(1) <= stuckStreams {
+					<-t.Context().Done()
+				}
+			})
+			var last *cluster.Ask
+			for range 2 {
+				last = f.sendSync()
+				f.beatFor(syncPatience + time.Second)
+			}
+			if <-last.Finished(); (last.Err == nil) != isAnswered || f.a.Stats().Opened != 4 {
+				t.Errorf("%d stuck streams: error %v, %d opened, expected 3 lanes and 1 replacement", stuckStreams, last.Err, f.a.Stats().Opened)
+			}
+		})
+	}
+}
