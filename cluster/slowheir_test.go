@@ -72,6 +72,7 @@ func settleWithSlowHeir(t *testing.T, delay func() time.Duration) {
 	c := clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) cluster.Transport {
 		if wires == nil {
 			wires = clustertest.NewWires(n)
+			wires.Unordered = true
 		}
 		return &slowReplication{Transport: wires.Transport(host), delay: func() time.Duration {
 			if isSlow.Load() {

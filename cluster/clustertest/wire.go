@@ -20,6 +20,10 @@ import (
 // an address, the errors of asks wrap syscall.ECONNREFUSED. But if a host is frozen, or cut off, there is no answer at all.
 // While a Handler blocks, later asks of the same peer and protocol.Lane wait.
 type Wires struct {
+	// Unordered passes each ask to the Handler immediately, in a call of its own. A Handler that delays asks can then reorder them, as
+	// reconnects do. Set it before the first ask.
+	Unordered bool
+
 	net *Net
 
 	mu sync.Mutex
@@ -259,7 +263,11 @@ func (e *wirePeer) deliver(path path, l *askCopy, answer chan<- *cluster.Ask, lo
 		return
 	}
 	mine, _ := e.wire.serving()
-	e.lanes[l.lane].answer(h, mine.ID, &l.ask)
+	lane := &e.lanes[l.lane]
+	if e.wire.wires.Unordered {
+		lane = new(wireLane)
+	}
+	lane.answer(h, mine.ID, &l.ask)
 	said := l.release()
 	if size := len(said.Answer.Body); size > cluster.MaxBody {
 		said.Answer = cluster.Answer{Status: cluster.Invalid, Reason: fmt.Sprintf("the answer's body has %d bytes: want at most %d", size, cluster.MaxBody)}

@@ -12,7 +12,7 @@ import (
 // have taken its place.
 func (n *Core) sendBeats(now bucket.Instant, interval time.Duration) {
 	for _, m := range n.order {
-		if now >= n.beatDue(m, interval) && m.inflight < maxInflight && !n.canSkipBeat(now, m) {
+		if now >= n.beatDue(m, interval) && m.inflight-m.bulk < maxInflight && !n.canSkipBeat(now, m) {
 			n.sendBeat(now, m)
 		}
 	}
@@ -81,6 +81,7 @@ func (n *Core) beatInterval(now bucket.Instant) time.Duration {
 func (n *Core) steadyBeat() time.Duration { return max(n.Fence/timing.HeartbeatsPerFence, n.Beat) }
 
 // maxInflight bounds the cost of a silent member: if that many messages to it have no answer, this node sends it no more beats.
+// Bulk messages do not count: they have their own bound, and may wait for the member's disk.
 const maxInflight = 16
 
 // Hears reports whether the member id has sent or answered a message recently: its next beat is less than Config.Fence

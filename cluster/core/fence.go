@@ -107,7 +107,7 @@ func (n *Core) updateFence(now bucket.Instant) {
 		return // a gateway never decides
 	}
 	for _, m := range n.order {
-		if n.agreement.IsDue(m.id) && m.inflight < 2*maxInflight {
+		if n.agreement.IsDue(m.id) && m.inflight-m.bulk < 2*maxInflight {
 			n.sendBeat(now, m)
 		}
 	}

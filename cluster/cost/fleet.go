@@ -39,8 +39,8 @@ func (f Fleet) Nodes() int { return f.Holders + f.Gateways }
 // Ways returns the number of node-to-holder links in the fleet. Every node connects to every other holder.
 func (f Fleet) Ways() int { return f.Holders * (f.Nodes() - 1) }
 
-// Each is the number of streams on each link that Ways counts. One stream is for checks, the other for messages between cores, and
-// each has a TCP connection of its own.
+// Each is the number of streams on each link that Ways counts. One stream is for checks, the other for heartbeats, and
+// each has a TCP connection of its own. The streams that sync checks and replicas open are not counted.
 const Each = 2
 
 // Streams returns the number of streams in the fleet.

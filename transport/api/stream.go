@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,7 +28,7 @@ import (
 //
 // A check is "in flight" while the server decides on it. When there are too many, the server stops reading, and gRPC's flow
 // control slows the client down. An answer that is delayed until its turn is not in flight, so it does not block other requests.
-// Neither is a check that waits for a silent holder while the stream is crowded.
+// Neither is a sync check, or one that waits for a silent holder, while the stream is crowded.
 type stream struct {
 	*service
 	rpc      pb.Noria_StreamChecksServer
@@ -164,7 +165,7 @@ func (st *stream) decide(ctx context.Context, m *pb.StreamChecksRequest, weight 
 const parkAfter = 50 * time.Millisecond
 
 // checkOrPark decides on m within its timeout. If that takes long while half of the stream's room is taken, it moves the weight
-// of m from inFlight to the server's semaphore parked. The caller must pass isParked to leave.
+// of m from inFlight to the server's semaphore parked. A sync check moves immediately. The caller must pass isParked to leave.
 func (st *stream) checkOrPark(ctx context.Context, m *pb.StreamChecksRequest, weight int64) (v verdict, isParked bool, err error) {
 	if timeout := time.Duration(m.GetTimeoutNs()); timeout > 0 {
 		var cancel context.CancelFunc
@@ -176,11 +177,17 @@ func (st *stream) checkOrPark(ctx context.Context, m *pb.StreamChecksRequest, we
 		v, err = st.checkAll(ctx, m.GetChecks())
 		return v, false, err
 	}
+	if slices.ContainsFunc(m.GetChecks(), isSync) && st.park(weight) {
+		v, err = st.checkAll(ctx, m.GetChecks())
+		return v, true, err
+	}
 	parked := make(chan bool, 1)
 	timer := time.AfterFunc(parkAfter, func() { parked <- st.park(weight) })
 	v, err = st.checkAll(ctx, m.GetChecks())
 	return v, !timer.Stop() && <-parked, err
 }
+
+func isSync(c *pb.CheckRequest) bool { return c.GetDurability() == pb.Durability_DURABILITY_SYNC }
 
 // park moves weight from inFlight to parked, and reports whether there was room.
 func (st *stream) park(weight int64) bool {

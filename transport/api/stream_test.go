@@ -224,6 +224,30 @@ func TestStreamInFlight(t *testing.T) {
 	})
 }
 
+// Sync checks that fill MaxInFlight do not delay a plain check behind them.
+func TestStreamSyncMakesRoom(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := &slow{fake: newFake(t)}
+		conn, _ := serve(t, s, Config{MaxInFlight: MaxChecks})
+		stream, err := pb.NewNoriaClient(conn).StreamChecks(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i := range MaxChecks + 1 {
+			check := &pb.CheckRequest{Key: "k", Limit: "1/s"}
+			if i < MaxChecks {
+				check.Durability = pb.Durability_DURABILITY_SYNC
+			}
+			stream.Send(&pb.StreamChecksRequest{Sequence: uint64(i), Checks: []*pb.CheckRequest{check}})
+		}
+		time.Sleep(parkAfter / 2)
+		if got := s.now.Load(); got != MaxChecks+1 {
+			t.Errorf("%d checks have reached the limiter, expected %d", got, MaxChecks+1)
+		}
+		time.Sleep(2 * time.Second) // for the limiter
+	})
+}
+
 // If a client sends and never reads, the server buffers a bounded number of answers for it. When it disconnects they are freed.
 func TestStreamDeafClient(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
