@@ -40,14 +40,15 @@ func (f Fleet) Nodes() int { return f.Holders + f.Gateways }
 func (f Fleet) Ways() int { return f.Holders * (f.Nodes() - 1) }
 
 // Each is the number of streams on each link that Ways counts. One stream is for checks, the other for heartbeats, and
-// each has a TCP connection of its own. The streams that sync checks and replicas open are not counted.
+// each has a TCP connection of its own. Links between holders have one more, for replicas and handoffs. The model leaves out the
+// stream that sync checks open.
 const Each = 2
 
 // Streams returns the number of streams in the fleet.
-func (f Fleet) Streams() int { return Each * f.Ways() }
+func (f Fleet) Streams() int { return Each*f.Ways() + f.Holders*(f.Holders-1) }
 
 // HolderStreams returns the number of streams that begin or end at one holder.
-func (f Fleet) HolderStreams() int { return Each * (f.Holders - 1 + f.Nodes() - 1) }
+func (f Fleet) HolderStreams() int { return Each*(f.Holders-1+f.Nodes()-1) + 2*(f.Holders-1) }
 
 // GatewayStreams returns the number of streams that begin at one gateway. None ends there.
 func (f Fleet) GatewayStreams() int { return Each * f.Holders }

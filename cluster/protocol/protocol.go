@@ -69,9 +69,7 @@ type Handler interface {
 	// Answer fills in the Answers and Decisions of asks, which came from one peer in one message. Answer must not keep the asks
 	// or their strings after it returns.
 	//
-	// It blocks only for requests with the durability sync, while their heir gets a replica, and never for longer than the asks'
-	// Wait. If the heir is silent, it waits Config.PeerWait. If the heir has just been lost, it waits 200 ms for another one. If
-	// the heir has just joined and does not know this node yet, it waits half a second.
+	// It blocks only for asks whose Lane may block: for the disk, and up to the asks' Wait for an heir.
 	Answer(from ring.Member, asks []Ask)
 }
 

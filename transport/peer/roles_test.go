@@ -74,7 +74,11 @@ func TestClusterGateways(t *testing.T) {
 		}
 		time.Sleep(time.Minute) // until all periodic work has run
 		for way, count := range m.all() {
-			if !holders[way[1]] || count > 2 { // one connection for the stream, and at most one for Greet
+			lanes := 2 // checks and heartbeats
+			if holders[way[0]] {
+				lanes++ // moves
+			}
+			if !holders[way[1]] || count > lanes {
 				t.Errorf("%s has connected %d times to %s, holders are %v", way[0], count, way[1], holders)
 			}
 		}
