@@ -43,7 +43,7 @@ func (s *Store) ExportIDs(now Instant, part int) []Remembered {
 	m := &s.ids
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var ids []Remembered
+	ids := slices.Grow([]Remembered(nil), m.count(now, part))
 	for _, r := range []*roll{&m.plain, &m.costs} {
 		r.each(part, func(c *memo) {
 			if age := now.Sub(c.at); age <= m.age {

@@ -107,6 +107,18 @@ func (m *idMemory) rememberAt(now, at Instant, k memoKey, d *Decision) {
 	m.turns[k] = m.rollOf(k.id).push(memo{k: k, decision: *d, at: at})
 }
 
+// count returns how many IDs of a partition are remembered.
+func (m *idMemory) count(now Instant, part int) (n int) {
+	for _, r := range []*roll{&m.plain, &m.costs} {
+		r.each(part, func(c *memo) {
+			if now.Sub(c.at) <= m.age {
+				n++
+			}
+		})
+	}
+	return n
+}
+
 // dropOld removes the memos of r that are too old, and the oldest one if r is full.
 func (m *idMemory) dropOld(now Instant, r *roll) {
 	for r.head < r.tail {

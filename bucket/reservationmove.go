@@ -1,28 +1,24 @@
 package bucket
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/noriahq/noria/bucket/limit"
+)
+
+// export returns the part of reservations.export that does not depend on the bucket. p is the plan of res.
+func (res *reservation) export(now Instant, p *limit.Plan) Reserved {
+	return Reserved{
+		Key: res.siblings.key.key, ID: res.id, Limit: p.Limit(), Cost: res.cost, Round: res.round, Left: res.expiry().Sub(now),
+		Charged: res.charged, Settled: res.state == settled, Undone: res.state == undone,
+	}
+}
 
 // The caller of each method below has locked the shard.
 
-// exportPartition appends the reservations of partition part to all, the oldest first.
-func (rs *reservations) exportPartition(now Instant, part int, all []Reserved) []Reserved {
-	i := rs.table.shardIndex(part)
-	if rs.byShard[i] == nil {
-		return all
-	}
-	rs.endOverdue(now, i)
-	for _, res := range rs.ofPartition(part) {
-		all = append(all, rs.export(now, i, res))
-	}
-	return all
-}
-
 // export returns res, in shard i, in the form that other stores import.
 func (rs *reservations) export(now Instant, i int, res *reservation) Reserved {
-	r := Reserved{
-		Key: res.siblings.key.key, ID: res.id, Limit: rs.plans.at(res.plan).Limit(), Cost: res.cost, Round: res.round, Left: res.expiry().Sub(now),
-		Charged: res.charged, Settled: res.state == settled, Undone: res.state == undone,
-	}
+	r := res.export(now, rs.plans.at(res.plan))
 	part := i<<rs.table.width | int(res.siblings.key.number)
 	if !res.siblings.returnable.has(res) {
 		return r

@@ -1,7 +1,6 @@
 package bucket
 
 import (
-	"cmp"
 	"container/heap"
 	"container/list"
 	"slices"
@@ -32,7 +31,6 @@ type reservation struct {
 	id       string
 	plan     planNumber // the reservation holds a reference to it
 	round    uint64     // counts the reservations with the same key and ID
-	turn     uint64     // rises with each reservation of the shard
 	version  uint64     // shardReservations.version at its last change
 	cost     int64      // reserved tokens
 	charged  int64      // tokens that were charged, after it is settled
@@ -47,8 +45,12 @@ type reservation struct {
 	// first, as if the bucket had not owed them when the limit was lowered.
 	waived int64
 
+	// endedUnder is the plan of an ended reservation. From then on, a Captured may read what export reads, without a lock.
+	endedUnder *limit.Plan
+
 	at     int           // index in shardReservations.due
 	leaf   int           // index in the tree of keyReservations.returnable, 0 if it is not listed
+	logAt  int           // index in its reservationLog
 	slotAt int           // index in keyReservations.slotsDue
 	listed *list.Element // in shardReservations.expired, or nil
 }
@@ -79,11 +81,11 @@ type shardReservations struct {
 	byID    map[reservationKey]*reservation
 	byKey   map[shardKey]*keyReservations
 	due     dueHeap
-	turn    uint64
-	ended   []*reservation // in the order in which they ended; some have been removed
-	expired list.List      // of *reservation, in the order in which they expired
-	changed []*reservation // for Changes
-	version uint64         // counts the changes that are to be replicated
+	logs    []reservationLog // by the number of the partition
+	ended   []*reservation   // in the order in which they ended; some have been removed
+	expired list.List        // of *reservation, in the order in which they expired
+	changed []*reservation   // for Changes
+	version uint64           // counts the changes that are to be replicated
 }
 
 type reservationKey struct {
@@ -197,6 +199,7 @@ func (rs *reservations) makeRoom(n int64) bool { return rs.counts.makeRoom(n, rs
 func (rs *reservations) openShard(i int) *shardReservations {
 	if rs.byShard[i] == nil {
 		rs.byShard[i] = &shardReservations{byID: make(map[reservationKey]*reservation), byKey: make(map[shardKey]*keyReservations)}
+		rs.byShard[i].logs = make([]reservationLog, 1<<rs.table.width)
 	}
 	return rs.byShard[i]
 }
@@ -221,18 +224,12 @@ func (rs *reservations) find(now Instant, part int, key, id string) *reservation
 	return all.byID[reservationKey{shardKey{rs.table.numberOf(part), key}, id}]
 }
 
-// ofPartition returns the reservations of partition part, the oldest first.
-func (rs *reservations) ofPartition(part int) (all []*reservation) {
-	if rs.byShard[rs.table.shardIndex(part)] == nil {
-		return nil
+// ofPartition returns the reservations of partition part, for reading.
+func (rs *reservations) ofPartition(part int) (log reservationLog) {
+	if all := rs.byShard[rs.table.shardIndex(part)]; all != nil {
+		log = all.logs[rs.table.numberOf(part)]
 	}
-	for _, res := range rs.byShard[rs.table.shardIndex(part)].byID {
-		if res.siblings.key.number == rs.table.numberOf(part) {
-			all = append(all, res)
-		}
-	}
-	slices.SortFunc(all, func(a, res *reservation) int { return cmp.Compare(a.turn, res.turn) })
-	return all
+	return log
 }
 
 // add adds a reservation for r in partition part, under the plan with that number, and returns its round.
@@ -271,8 +268,8 @@ func (rs *reservations) put(i int, key reservationKey, res *reservation) {
 		all.byKey[k.key] = k
 	}
 	k.count++
-	all.turn++
-	res.siblings, res.id, res.turn = k, strings.Clone(key.id), all.turn
+	res.siblings, res.id = k, strings.Clone(key.id)
+	all.logs[key.number].add(res)
 	all.byID[reservationKey{k.key, res.id}] = res
 	heap.Push(&all.due, res)
 	switch {
@@ -330,6 +327,8 @@ func (rs *reservations) release(i int, res *reservation) {
 // countEnded counts res, which has ended. If there are too many ended ones, it removes the one that ended first.
 func (rs *reservations) countEnded(i int, res *reservation) {
 	all := rs.byShard[i]
+	res.endedUnder = rs.plans.at(res.plan)
+	all.logs[res.siblings.key.number].noteEnded(res)
 	all.ended = append(all.ended, res)
 	tooMany := rs.counts.ended.Add(1) > rs.counts.most
 	for len(all.ended) > 1 {
@@ -355,6 +354,7 @@ func (rs *reservations) remove(i int, res *reservation) {
 	}
 	heap.Remove(&all.due, res.at)
 	delete(all.byID, reservationKey{res.siblings.key, res.id})
+	all.logs[res.siblings.key.number].remove(res)
 	res.removed = true
 	res.siblings.dropUnconfirmed(res)
 	rs.plans.release(res.plan)
@@ -365,8 +365,10 @@ func (rs *reservations) remove(i int, res *reservation) {
 
 // dropPartition removes the reservations of partition part.
 func (rs *reservations) dropPartition(part int) {
-	for _, res := range rs.ofPartition(part) {
-		rs.remove(rs.table.shardIndex(part), res)
+	for _, e := range slices.Backward(slices.Clone(rs.ofPartition(part).entries)) { // the newest are the cheapest to remove from the heap
+		if e.res != nil {
+			rs.remove(rs.table.shardIndex(part), e.res)
+		}
 	}
 }
 

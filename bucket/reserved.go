@@ -3,6 +3,7 @@ package bucket
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket/limit"
@@ -38,13 +39,12 @@ type Reserved struct {
 // ExportReserved returns the reservations of partition part, the oldest first, including those that expired or ended recently.
 // The partition may be frozen.
 func (s *Store) ExportReserved(now Instant, part int) []Reserved {
-	if !s.table.hasPartition(part) {
-		return nil
+	captured := s.CaptureReserved(now, part)
+	all := slices.Grow([]Reserved(nil), len(captured))
+	for i := range captured {
+		all = append(all, captured[i].Reserved())
 	}
-	sh := s.table.shardOf(part)
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	return s.reservations.exportPartition(now, part, s.refunds.exportHolds(now, part))
+	return all
 }
 
 // ImportReserved merges the given reservations into those of partition part. A reservation that has ended in one of the

@@ -1,0 +1,88 @@
+package bucket
+
+import "slices"
+
+// A Captured is a reservation as it was during a call of CaptureReserved. Its methods take no lock, and are safe for concurrent
+// use, also while the Store changes. The zero value is invalid.
+type Captured struct {
+	ended *reservation // what it exports never changes again; nil if open is set
+	open  *Reserved
+	now   Instant
+	bytes int
+}
+
+// Reserved returns what ExportReserved would have returned for the reservation.
+func (c *Captured) Reserved() Reserved {
+	if c.open != nil {
+		return *c.open
+	}
+	return c.ended.export(c.now, c.ended.endedUnder)
+}
+
+// StringBytes returns the total length of the reservation's key, ID and time zone.
+func (c *Captured) StringBytes() int { return c.bytes }
+
+func captureOpen(r *Reserved) Captured {
+	return Captured{open: r, bytes: len(r.Key) + len(r.ID) + len(r.Limit.Zone)}
+}
+
+// CaptureReserved is ExportReserved for a caller that holds a lock of its own. It does not read the ended reservations, which are
+// most of a busy key's. The caller can export the result in pieces after it has unlocked.
+func (s *Store) CaptureReserved(now Instant, part int) []Captured {
+	if !s.table.hasPartition(part) {
+		return nil
+	}
+	i, sh, rs := s.table.shardIndex(part), s.table.shardOf(part), &s.reservations
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	holds := s.refunds.exportHolds(now, part)
+	if rs.byShard[i] != nil {
+		rs.endOverdue(now, i)
+	}
+	log := rs.ofPartition(part)
+	all := make([]Captured, 0, len(holds)+log.count)
+	for h := range holds {
+		all = append(all, captureOpen(&holds[h]))
+	}
+	for _, e := range log.entries {
+		if e.endedBytes > 0 {
+			all = append(all, Captured{ended: e.res, now: now, bytes: e.endedBytes})
+		} else if e.res != nil {
+			r := rs.export(now, i, e.res)
+			all = append(all, captureOpen(&r))
+		}
+	}
+	return all
+}
+
+// A reservationLog has the reservations of a partition, the oldest first. It is guarded by the shard's mu.
+type reservationLog struct {
+	entries []logEntry // removed ones are zero, and make up half at most
+	count   int        // of the others
+}
+
+type logEntry struct {
+	res        *reservation
+	endedBytes int // Captured.StringBytes once res has ended, and 0 before
+}
+
+func (l *reservationLog) add(res *reservation) {
+	res.logAt = len(l.entries)
+	l.entries = append(l.entries, logEntry{res: res})
+	l.count++
+}
+
+func (l *reservationLog) noteEnded(res *reservation) {
+	l.entries[res.logAt].endedBytes = len(res.siblings.key.key) + len(res.id) + len(res.endedUnder.Limit().Zone)
+}
+
+func (l *reservationLog) remove(res *reservation) {
+	l.entries[res.logAt] = logEntry{}
+	if l.count--; 2*l.count >= len(l.entries) {
+		return
+	}
+	l.entries = slices.Clone(slices.DeleteFunc(l.entries, func(e logEntry) bool { return e.res == nil }))
+	for at, e := range l.entries {
+		e.res.logAt = at
+	}
+}
