@@ -12,7 +12,6 @@ import (
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/retry"
-	"github.com/noriahq/noria/ring"
 )
 
 // A Refund gives back the tokens of one request. The request belongs to an all-or-nothing check that was denied, or whose caller
@@ -24,14 +23,6 @@ type Refund struct {
 
 	until    bucket.Instant // when to give up the refund
 	isRepeat bool           // an earlier holder has confirmed the refund, so it gets no further review
-}
-
-// A confirmation is a refund with the holder that has confirmed it, and the Instant at which it did.
-type confirmation struct {
-	refund Refund
-	holder ring.Member
-	term   protocol.Term
-	at     bucket.Instant
 }
 
 const (
@@ -55,8 +46,8 @@ type Refunds struct {
 	openMu sync.Mutex          // separate from mu, so that a scan of the refunds delays no check
 	open   map[uint64]openHold // guarded by openMu
 
-	mu        sync.Mutex     // taken before the queue's lock
-	confirmed []confirmation // the oldest first; guarded by mu
+	mu        sync.Mutex    // taken before the queue's lock
+	confirmed confirmations // guarded by mu
 }
 
 // An openHold has the requests of one group.
@@ -127,22 +118,18 @@ func (q *Refunds) expire(r *Refund) bool {
 // Confirm records that the present holder of r's partition has given the tokens back.
 func (q *Refunds) Confirm(now bucket.Instant, r Refund) {
 	r.cloneStrings()
-	holder, term := q.config.Routes.Route(r.Check.Partition)
-	q.reviewLater(&confirmation{r, holder, term, now})
+	q.reviewLater(confirmation{r, q.routeOf(&r), now})
 }
 
-// reviewLater keeps a copy of c for its review, unless its refund has had one.
-func (q *Refunds) reviewLater(c *confirmation) {
+// reviewLater keeps c for its review, unless its refund has had one.
+func (q *Refunds) reviewLater(c confirmation) {
 	if c.refund.isRepeat {
 		return
 	}
 	c.refund.isRepeat = true
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.confirmed) >= maxRefunds {
-		q.confirmed = q.confirmed[1:]
-	}
-	q.confirmed = append(q.confirmed, *c)
+	q.confirmed.add(&c)
 }
 
 // Review queues a confirmed refund again if its holder may have been replaced since. The argument silence is the last Instant at
@@ -150,23 +137,17 @@ func (q *Refunds) reviewLater(c *confirmation) {
 func (q *Refunds) Review(now, silence bucket.Instant) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for len(q.confirmed) > 0 && now.Sub(q.confirmed[0].at) >= timing.ReviewAfter {
-		c := &q.confirmed[0]
-		if q.followHolder(c) || silence >= c.at {
+	for len(q.confirmed.all) > 0 && now.Sub(q.confirmed.all[0].at) >= timing.ReviewAfter {
+		if c := q.confirmed.takeOldest(); c.route != q.routeOf(&c.refund) || silence >= c.at {
 			q.push(now, &c.refund)
 		}
-		*c, q.confirmed = confirmation{}, q.confirmed[1:]
-	}
-	if len(q.confirmed) == 0 {
-		q.confirmed = nil
 	}
 }
 
-// followHolder records the present holder and term of c's partition in c, and reports whether they have changed.
-func (q *Refunds) followHolder(c *confirmation) bool {
-	holder, term := c.holder, c.term
-	c.holder, c.term = q.config.Routes.Route(c.refund.Check.Partition)
-	return holder != c.holder || term != c.term
+// routeOf returns the present route of r's partition.
+func (q *Refunds) routeOf(r *Refund) (to route) {
+	to.holder, to.term = q.config.Routes.Route(r.Check.Partition)
+	return to
 }
 
 // IsPending reports whether a refund of key is not confirmed yet, whose hold is at most the given one. A confirmation by an earlier
@@ -175,10 +156,8 @@ func (q *Refunds) followHolder(c *confirmation) bool {
 func (q *Refunds) IsPending(key string, upTo uint64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for i := range q.confirmed {
-		if c := &q.confirmed[i]; c.refund.Check.Request.Key == key && q.followHolder(c) {
-			q.push(q.config.Now(), &c.refund)
-		}
+	if k := q.confirmed.byKey[key]; k != nil {
+		k.follow(q.routeOf(&k.all[0].refund), func(r *Refund) { q.push(q.config.Now(), r) })
 	}
 	return q.queue.Contains(func(r *Refund) bool { return r.Hold <= upTo && r.Check.Request.Key == key })
 }
@@ -197,13 +176,12 @@ func (q *Refunds) sendBatch(ctx context.Context, batch []Refund) (left []Refund)
 	sent, awaits := make([]confirmation, len(batch)), make([]func(context.Context) bool, len(batch))
 	for i := range batch {
 		c := &sent[i]
-		c.refund = batch[i]
-		q.followHolder(c)
-		awaits[i] = q.config.SendRefund(c.holder, &c.refund)
+		c.refund, c.route = batch[i], q.routeOf(&batch[i])
+		awaits[i] = q.config.SendRefund(c.route.holder, &c.refund)
 	}
 	for i, await := range awaits {
 		if sent[i].at = q.config.Now(); await(ctx) {
-			q.reviewLater(&sent[i])
+			q.reviewLater(sent[i])
 		} else {
 			left = append(left, batch[i])
 		}
