@@ -68,7 +68,7 @@ func (n *Node) openCore(partitions int) error {
 	config := core.Config{
 		Self: n.self.name, Boot: n.self.boot, Gateway: n.self.isGateway(), Store: n.store, Replicas: n.replicas, Partitions: partitions,
 		Founder: !c.hasSeeds() || c.Alone, Fence: c.Fence, Forget: c.ForgetAfter, Pace: c.MoveRate,
-		AwaitCharges: true, Encodes: true, Pause: c.PeerWait,
+		AwaitCharges: true, Encodes: true, DefersExport: true, Pause: c.PeerWait,
 	}
 	n.voterFile, config.Voters = persist.OpenVoterFile(c.State, n.self.log)
 	if c.State != nil {

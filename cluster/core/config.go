@@ -11,7 +11,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Config configures a Core. All fields but the durations, Gateway, Saved, Journal, NewSaved, SaveVoters, Voters, Epoch, Encodes, Wake, Founder and Pace are required.
+// Config configures a Core. All fields but the durations, Gateway, Saved, Journal, NewSaved, SaveVoters, Voters, Epoch, Encodes, DefersExport, Wake, Founder and Pace are required.
 type Config struct {
 	// Self and Boot identify this node and its run. A newer run has a larger Boot.
 	Self ring.Member
@@ -59,6 +59,10 @@ type Config struct {
 	// Encodes means that nothing uses a message of Outbox after Done was called for it, because the owner sends only its
 	// encoding. The Core then reuses the memory of messages.
 	Encodes bool
+
+	// DefersExport means that the owner reads the messages of Outbox, Journal and SaveMessages only through Append. Whole partitions
+	// then leave Parcel.Reserved empty. Append exports their reservations as they were when the message was made, and needs no lock.
+	DefersExport bool
 
 	// Pause is how late a Tick may be; 0 means no limit. If a Tick is later, the process probably stood still, and other nodes
 	// may have answered in its place. So this node stops deciding until the next Tick, and then its partitions are in doubt: see

@@ -34,6 +34,7 @@ type chunks struct {
 	isMerged bool              // the buckets meet others, and so are imported only when all have arrived
 	states   []bucket.State    // these buckets
 	reserved []bucket.Reserved // reservations, which are imported when all buckets have arrived
+	ended    endedImport
 }
 
 func newChunks(pl *Parcel, from ring.Member) *chunks {
@@ -221,6 +222,9 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 		}
 	}
 	if q.incoming.left > 0 {
+		if q.state == away && q.savedTerm == 0 && !q.incoming.isMerged {
+			q.incoming.importEnded(now, pl, n.Store)
+		}
 		return true, false
 	}
 	if q.incoming.isMerged {

@@ -86,6 +86,8 @@ type Parcel struct {
 	Changes  []bucket.Change
 	IDs      []bucket.Remembered // request IDs; on the wire the IDs of Changes are among them
 	Reserved []bucket.Reserved   // reservations; on the wire those of Changes are among them
+
+	captured []bucket.Captured // further reservations, which Append exports: see Config.DefersExport
 }
 
 // A Reply answers a Message.

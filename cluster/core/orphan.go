@@ -150,6 +150,9 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 	q := &n.parts[p]
 	isCurrent := q.reachesWatermark()
 	n.recordTerm(p, q.watermark.term)
+	if isCurrent && q.hasAbandonedEnds() {
+		n.Store.Drop(p)
+	}
 	replica := n.replicas.merge(now, p)
 	if replica {
 		n.replicas.drop(p)

@@ -25,9 +25,11 @@ func (n *Core) cutParcels(now bucket.Instant, p int, of *bucket.Store, first Par
 		pl.IDs = ids
 		add(pl)
 	}
-	for reserved := range chunkBySize(of.ExportReserved(now, p), reservedSize) {
+	for captured := range chunkBySize(of.CaptureReserved(now, p), capturedSize) {
 		pl := first
-		pl.Reserved = reserved
+		if pl.captured = captured; !n.DefersExport {
+			pl.exportCaptured()
+		}
 		add(pl)
 	}
 	if len(parcels) == 0 {
@@ -37,6 +39,15 @@ func (n *Core) cutParcels(now bucket.Instant, p int, of *bucket.Store, first Par
 		parcels[i].Chunks = len(parcels)
 	}
 	return parcels
+}
+
+// exportCaptured fills p.Reserved, for a reader that does not encode p.
+func (p *Parcel) exportCaptured() {
+	p.Reserved = slices.Grow(p.Reserved, len(p.captured))
+	for i := range p.captured {
+		p.Reserved = append(p.Reserved, p.captured[i].Reserved())
+	}
+	p.captured = nil
 }
 
 // markLastOfHolder adds a parcel with the mark LastOfHolder to the given ones. The argument first is their template. The mark
@@ -100,6 +111,8 @@ func reservedSize(r *bucket.Reserved) int {
 	return entryBytes + len(r.Key) + len(r.ID) + len(r.Limit.Zone)
 }
 
+func capturedSize(c *bucket.Captured) int { return entryBytes + c.StringBytes() }
+
 func idSize(r *bucket.Remembered) int {
 	return entryBytes + len(r.Key) + len(r.ID) + len(r.Decision.Node)
 }
@@ -115,6 +128,9 @@ func (p *Parcel) size() int {
 	}
 	for i := range p.IDs {
 		size += idSize(&p.IDs[i])
+	}
+	for i := range p.captured {
+		size += capturedSize(&p.captured[i])
 	}
 	for i := range p.Reserved {
 		size += reservedSize(&p.Reserved[i])

@@ -48,6 +48,9 @@ func (n *Core) Save(now bucket.Instant, p ring.Partition) (parcels []Parcel, has
 		return nil, false
 	}
 	parcels = n.cutParcels(now, int(p), n.Store, Parcel{Partition: p, Term: q.ownTerm})
+	for i := range parcels {
+		parcels[i].exportCaptured()
+	}
 	first := &parcels[0]
 	if since, cold := n.Store.Cold(int(p)); cold {
 		first.Cold, first.ColdFor = true, now.Sub(since)

@@ -290,11 +290,15 @@ func (l *limitTable) appendLimit(b []byte, limit *bucket.Limit) []byte {
 
 // appendReserved encodes the reservations of p and of its changes.
 func (l *limitTable) appendReserved(b []byte, p *Parcel) []byte {
-	count := len(p.Reserved)
+	count := len(p.Reserved) + len(p.captured)
 	for i := range p.Changes {
 		count += len(p.Changes[i].Reserved)
 	}
 	b = binary.AppendUvarint(b, uint64(count))
+	for i := range p.captured {
+		r := p.captured[i].Reserved()
+		b = l.appendReservation(b, &r)
+	}
 	for i := range p.Reserved {
 		b = l.appendReservation(b, &p.Reserved[i])
 	}

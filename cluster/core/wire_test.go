@@ -16,7 +16,7 @@ import (
 )
 
 // sameMessage compares messages. These comparisons treat an empty list like a nil one.
-var sameMessage = cmp.Options{cmpopts.EquateEmpty(), cmpopts.IgnoreUnexported(bucket.Decision{})}
+var sameMessage = cmp.Options{cmpopts.EquateEmpty(), cmpopts.IgnoreUnexported(bucket.Decision{}, Parcel{})}
 
 func drawText(most int) *rapid.Generator[string] { return rapid.StringN(0, most/4, most) }
 
