@@ -1,7 +1,6 @@
 package bucket
 
 import (
-	"math"
 	"strings"
 	"sync"
 )
@@ -18,7 +17,8 @@ type Change struct {
 	// IDs or Reserved is not empty.
 	Replaces bool
 
-	// IDs are the request IDs for which the key was charged or got a refund since its last Change: the last 64 at most.
+	// IDs are the request IDs for which the key was charged or got a refund since its last Change: the last 64 at most,
+	// or a few hundred while requests wait for replicas.
 	IDs []Remembered
 
 	// Reserved has the present state of those reservations of the key that changed. It also repeats earlier changes to
@@ -34,8 +34,8 @@ type Change struct {
 	Version uint64
 }
 
-// reservedMost is the maximum number of newly changed reservations in a Change from Store.Changes.
-const reservedMost = 64
+// requestsMost returns for how many requests a Change of key has room. Each may have an ID, a hold and a reservation.
+func requestsMost(key string) int { return copyMost(key) / 3 }
 
 // A turn is the shard at which the next call of Changes starts.
 type turn struct {
@@ -124,18 +124,19 @@ func (s *Store) appendChange(now Instant, i int, r *record, to []Change) []Chang
 	replaces := r.bits&lowered != 0
 	r.clearMarks()
 	part := s.table.partitionOf(i, r)
-	ids := s.ids.takeChanges(now, part, r.key(), "", false)
+	ids := s.ids.takeChanges(now, part, r.key(), nil, false)
 	var holds []Reserved
 	if s.refunds.hasCharges(i) { // most shards have none, and the check saves a call for each bucket
-		holds = s.refunds.pendingHolds(now, i, math.MaxInt, r)
+		holds = s.refunds.pendingHolds(now, i, r)
 	}
 	debt := s.extras.owed(now, i, r)
 	if debt == 0 && !replaces && len(ids)+len(holds) == 0 {
 		return to
 	}
-	for len(holds) > reservedMost { // the last Change has the remaining holds
-		to = append(to, Change{Partition: part, State: s.extras.exportState(now, i, r, debt), Reserved: holds[:reservedMost:reservedMost]})
-		holds = holds[reservedMost:]
+	for len(holds) > 0 && len(holds) > requestsMost(r.key()) { // the last Change has the remaining holds
+		most := requestsMost(r.key())
+		to = append(to, Change{Partition: part, State: s.extras.exportState(now, i, r, debt), Reserved: holds[:most:most]})
+		holds = holds[most:]
 	}
 	to = append(to, Change{})
 	c := &to[len(to)-1]

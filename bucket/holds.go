@@ -104,9 +104,8 @@ func (rf *refunds) clearHoldChanges(part int) {
 	}
 }
 
-// pendingHolds returns the unconfirmed changes to holds on charges of r, in shard i. The argument most limits their
-// number. If there are more, it returns the newest ones.
-func (rf *refunds) pendingHolds(now Instant, i, most int, r *record) (holds []Reserved) {
+// pendingHolds returns the unconfirmed changes to holds on charges of r, in shard i.
+func (rf *refunds) pendingHolds(now Instant, i int, r *record) (holds []Reserved) {
 	all := rf.byShard[i]
 	if all == nil {
 		return nil
@@ -115,28 +114,37 @@ func (rf *refunds) pendingHolds(now Instant, i, most int, r *record) (holds []Re
 	if k == nil {
 		return nil
 	}
-	for _, h := range k.changes[max(len(k.changes)-most, 0):] {
+	for _, h := range k.changes {
 		holds = append(holds, rf.exportHold(now, h.charge, h.attempt))
 	}
 	return holds
 }
 
-// holdsOfRequest returns the holds on the charge for the request with id. The request's key is that of r, in shard i.
-func (rf *refunds) holdsOfRequest(now Instant, i int, r *record, id string) (holds []Reserved) {
-	all := rf.byShard[i]
-	if all == nil || id == "" {
-		return nil
-	}
-	k := all.byKey[rf.table.shardKey(r)]
+// holdsToCopy returns up to most holds on charges of r, in shard i: those of the requests with the given IDs, and the newest
+// unconfirmed changes. isAll is false if it may have left some out.
+func (rf *refunds) holdsToCopy(now Instant, i int, r *record, ids []string, most int) (holds []Reserved, isAll bool) {
+	k := rf.findCharges(rf.table.partitionOf(i, r), r.key())
 	if k == nil {
-		return nil
+		return nil, true
 	}
-	if c := k.named[chargeName(id)]; c != nil && c.isReplicated && !c.final {
-		for _, by := range c.attempts {
-			holds = append(holds, rf.exportHold(now, c, by))
+	isListed := make(map[holdChange]bool, len(ids))
+	add := func(c *charge, by Attempt) {
+		if h := (holdChange{charge: c, attempt: by}); !isListed[h] && len(holds) < most {
+			holds, isListed[h] = append(holds, rf.exportHold(now, c, by)), true
 		}
 	}
-	return holds
+	for _, id := range slices.Backward(ids) {
+		if c := k.named[chargeName(id)]; c != nil && c.isReplicated && !c.final {
+			for _, by := range slices.Backward(c.attempts) {
+				add(c, by)
+			}
+		}
+	}
+	for _, h := range slices.Backward(k.changes[max(len(k.changes)-most, 0):]) {
+		add(h.charge, h.attempt)
+	}
+	slices.Reverse(holds) // the end of a charge precedes the next charge with its ID
+	return holds, len(holds) < most
 }
 
 // exportHold returns an attempt's hold on c in the form that other stores import.

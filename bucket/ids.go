@@ -126,21 +126,21 @@ type idChanges struct {
 	some   atomic.Int64                // number of keys with entries; may be read without the lock
 }
 
-// idChangesMost is how many IDs a Change has at most. If there are more, the last ones stay.
+// idChangesMost is how many IDs are queued for a key, unless its changes are deferred. If there are more, the last ones stay.
 const idChangesMost = 64
 
 func (w *idChanges) init() { w.byPart = make(map[int]map[string][]string) }
 
-// queueChange adds id to the next Change of key.
-func (m *idMemory) queueChange(part int, key, id string) {
+// queueChange adds id to the next Change of key. If that has most IDs already, it loses the oldest.
+func (m *idMemory) queueChange(part int, key, id string, most int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.queueChangeLocked(part, key, strings.Clone(id))
+	m.queueChangeLocked(part, key, strings.Clone(id), most)
 }
 
 // queueChangeLocked is queueChange for an id that does not share memory with the caller's string. The caller has
 // locked m.
-func (m *idMemory) queueChangeLocked(part int, key, id string) {
+func (m *idMemory) queueChangeLocked(part int, key, id string, most int) {
 	keys := m.changes.byPart[part]
 	if keys == nil {
 		keys = make(map[string][]string)
@@ -151,7 +151,7 @@ func (m *idMemory) queueChangeLocked(part int, key, id string) {
 		m.changes.some.Add(1)
 		key = strings.Clone(key)
 	}
-	if len(ids) == idChangesMost {
+	if len(ids) >= most {
 		ids = append(ids[:0], ids[1:]...)
 	}
 	keys[key] = append(ids, id)
@@ -206,31 +206,30 @@ func (m *idMemory) takeChangesLocked(part int, key string) []string {
 	return ids
 }
 
-// takeChanges returns and clears the changes to key's request IDs that replicas have not seen. If the argument named
-// "also" is not empty, the result includes the current state of that ID. If keepGone is set, takeChanges does not clear
-// changes that freed an ID: the refund is sent again, and the ID must be in the same message.
-func (m *idMemory) takeChanges(now Instant, part int, key, also string, keepGone bool) (all []Remembered) {
-	if also == "" && m.changes.some.Load() == 0 {
+// takeChanges returns and clears the changes to key's request IDs that replicas have not seen. The result also has those of the named
+// IDs that are charged. If keepGone is set, takeChanges does not clear changes that freed an ID: the refund is sent again, and the ID
+// must be in the same message.
+func (m *idMemory) takeChanges(now Instant, part int, key string, named []string, keepGone bool) (all []Remembered) {
+	if len(named) == 0 && m.changes.some.Load() == 0 {
 		return nil
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var again []string
-	for _, id := range m.takeChangesLocked(part, key) {
-		if id == also {
+	isListed := make(map[string]bool, len(named))
+	for _, id := range named {
+		if id == "" || isListed[id] {
 			continue
 		}
-		all = append(all, m.exportID(now, part, key, id))
-		if keepGone && all[len(all)-1].Gone {
-			again = append(again, id)
+		if r := m.exportID(now, part, key, id); !r.Gone {
+			all, isListed[id] = append(all, r), true
 		}
 	}
-	for _, id := range again {
-		m.queueChangeLocked(part, key, id)
-	}
-	if also != "" {
-		if r := m.exportID(now, part, key, also); !r.Gone {
-			all = append(all, r)
+	for _, id := range m.takeChangesLocked(part, key) {
+		if isListed[id] {
+			continue
+		}
+		if all = append(all, m.exportID(now, part, key, id)); keepGone && all[len(all)-1].Gone {
+			m.queueChangeLocked(part, key, id, idChangesMost)
 		}
 	}
 	return all
@@ -247,7 +246,12 @@ func (m *idMemory) exportID(now Instant, part int, key, id string) Remembered {
 
 // queueID adds id to the next Change of r, in partition part. The caller has locked the shard.
 func (s *Store) queueID(part int, r *record, id string) {
-	if s.tracker.covers(part) {
-		s.ids.queueChange(part, r.key(), id)
+	if !s.tracker.covers(part) {
+		return
 	}
+	most := idChangesMost
+	if s.tracker.isDeferred(s.table.shardIndex(part), s.table.shardKey(r)) {
+		most = requestsMost(r.key())
+	}
+	s.ids.queueChange(part, r.key(), id, most)
 }

@@ -89,7 +89,7 @@ func (s *Store) Parked(now Instant, part int, key string) (parked []Change) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	for _, p := range s.table.parkedOf(part, s.table.tagFor(part, key), key) {
-		if c, ok := s.copyChange(now, part, p.key(), "", false); ok {
+		if c, ok := s.copyChange(now, part, p.key(), copyOptions{most: copyMost(p.key())}); ok {
 			parked = append(parked, c)
 		}
 	}

@@ -1,9 +1,12 @@
 package bucket
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
-// copyMost returns how many unconfirmed reservations a key lists, and how many a Change has: from 192 for the longest key to about
-// 700, so that they fit into one message. If there are more, the newest stay.
+// copyMost returns how many reservations and holds a Change has: from 192 for the longest key to about 700, so that they fit into
+// one message.
 func copyMost(key string) int {
 	const besidesKey = 128 + MaxID // bytes of an encoded reservation
 	return 192 * (MaxKey + besidesKey) / (len(key) + besidesKey)
@@ -75,20 +78,25 @@ func (rs *reservations) appendChanges(now Instant, i, most int, to []Change, fir
 			at[k] = c
 		}
 	}
-	seen := 0
-	for ; seen < len(all.changed) && seen < most; seen++ {
+	seen, kept := 0, 0
+	for ; seen < len(all.changed) && seen-kept < most; seen++ {
 		res := all.changed[seen]
-		if res.changed = false; res.removed {
+		if res.changed = false; !res.isUnconfirmed() {
+			continue
+		}
+		if rs.tracker.isDeferred(i, res.siblings.key) {
+			res.changed, all.changed[kept] = true, res
+			kept++
 			continue
 		}
 		c, ok := at[res.siblings]
-		if !ok || len(to[c].Reserved) >= reservedMost {
+		if !ok || len(to[c].Reserved) >= copyMost(to[c].Key) {
 			c, to = len(to), append(to, rs.changeOf(now, i, res))
 			at[res.siblings] = c
 		}
 		to[c].Reserved, to[c].Version = append(to[c].Reserved, rs.export(now, i, res)), all.version
 	}
-	all.changed = slices.Delete(all.changed, 0, seen)
+	all.changed = slices.Delete(all.changed, kept, seen)
 	return to
 }
 
@@ -102,30 +110,39 @@ func (rs *reservations) changeOf(now Instant, i int, res *reservation) Change {
 	return c
 }
 
-// copyInto adds the result of toCopy to c, a Change of key. It sets the State if c has none.
-func (rs *reservations) copyInto(now Instant, key, id string, c *Change) {
-	i := rs.table.shardIndex(c.Partition)
-	for _, res := range rs.toCopy(c.Partition, key, id, copyMost(key)-len(c.Reserved)) {
-		if c.Key == "" {
-			c.State = rs.changeOf(now, i, res).State
-		}
-		c.Reserved, c.Version = append(c.Reserved, rs.export(now, i, res)), rs.byShard[i].version
+// copyInto adds the reservations with the given IDs to c, a Change of key, because a replica that has confirmed them may be gone.
+// It also adds unconfirmed ones, until c.Reserved has most entries. It sets the State if c has none.
+func (rs *reservations) copyInto(now Instant, key string, ids []string, most int, c *Change) {
+	i, at := rs.table.shardIndex(c.Partition), shardKey{rs.table.numberOf(c.Partition), key}
+	all := rs.byShard[i]
+	if all == nil || all.byKey[at] == nil {
+		return
 	}
+	var some []*reservation
+	isNamed := make(map[string]bool, len(ids))
+	for _, id := range ids {
+		if res := all.byID[reservationKey{at, id}]; res != nil && !isNamed[id] {
+			some, isNamed[id] = append(some, res), true
+		}
+	}
+	some = append(some, all.byKey[at].unconfirmed.first(most-len(c.Reserved)-len(some), isNamed)...)
+	if len(some) == 0 {
+		return
+	}
+	if c.Key == "" {
+		c.State = rs.changeOf(now, i, some[0]).State
+	}
+	c.Reserved, c.Version = rs.appendInOrder(now, i, c.Reserved, some), all.version
 }
 
-// toCopy returns the newest unconfirmed reservations of key in partition part, as many as the argument most
-// allows. It adds the reservation with the given ID, because the replica that has confirmed it may be gone.
-func (rs *reservations) toCopy(part int, key, id string, most int) []*reservation {
-	all, at := rs.byShard[rs.table.shardIndex(part)], shardKey{rs.table.numberOf(part), key}
-	if all == nil || all.byKey[at] == nil {
-		return nil
+// appendInOrder exports some, the oldest change first, because a replica lists reservations in the order in which it learns of them.
+func (rs *reservations) appendInOrder(now Instant, i int, to []Reserved, some []*reservation) []Reserved {
+	slices.SortFunc(some, func(a, b *reservation) int { return cmp.Compare(a.version, b.version) })
+	to = slices.Grow(to, len(some))
+	for _, res := range some {
+		to = append(to, rs.export(now, i, res))
 	}
-	listed := all.byKey[at].unconfirmed
-	listed = listed[max(len(listed)-max(most, 0), 0):]
-	if res := all.byID[reservationKey{at, id}]; res != nil && !slices.Contains(listed, res) {
-		return append([]*reservation{res}, listed...)
-	}
-	return listed
+	return to
 }
 
 // repeatUnconfirmed adds the unconfirmed reservations of its key to c, a Change of shard i. If they do not all fit, it prefers
@@ -139,21 +156,13 @@ func (rs *reservations) repeatUnconfirmed(now Instant, i int, c *Change) {
 	if k == nil {
 		return
 	}
-	listed := c.Reserved
-	for _, takesEnds := range [...]bool{true, false} {
-		for _, res := range slices.Backward(k.unconfirmed) {
-			hasEnd := res.hasEnded() || res.round > 1 // a later round stands for the end of the earlier one
-			if hasEnd != takesEnds || len(c.Reserved) >= copyMost(c.Key) || rs.plans.at(res.plan).HasSlots() {
-				continue
-			}
-			if !slices.ContainsFunc(listed, func(r Reserved) bool { return r.ID == res.id }) {
-				c.Reserved, c.Version = append(c.Reserved, rs.export(now, i, res)), all.version
-			}
-		}
+	isListed := make(map[string]bool, len(c.Reserved))
+	for r := range c.Reserved {
+		isListed[c.Reserved[r].ID] = true
 	}
-	if repeated := c.Reserved[len(listed):]; len(repeated) > 0 {
-		slices.Reverse(repeated)
-		c.Reserved = slices.Concat(repeated, listed) // a replica lists reservations in the order in which it learns of them
+	isSlot := func(res *reservation) bool { return rs.plans.at(res.plan).HasSlots() }
+	if some := slices.DeleteFunc(k.unconfirmed.first(copyMost(c.Key)-len(c.Reserved), isListed), isSlot); len(some) > 0 {
+		c.Reserved, c.Version = append(rs.appendInOrder(now, i, nil, some), c.Reserved...), all.version
 	}
 	c.Replaces = c.Replaces || slices.ContainsFunc(c.Reserved, mayHaveRefunded)
 }
@@ -168,18 +177,7 @@ func mayHaveRefunded(r Reserved) bool {
 func (all *shardReservations) addUnconfirmed(res *reservation) {
 	all.version++
 	res.version = all.version
-	k := res.siblings
-	if k.dropUnconfirmed(res); len(k.unconfirmed) == copyMost(k.key.key) {
-		k.unconfirmed = slices.Delete(k.unconfirmed, 0, 1)
-	}
-	k.unconfirmed = append(k.unconfirmed, res)
-}
-
-// dropUnconfirmed removes res from k.unconfirmed, if it is there.
-func (k *keyReservations) dropUnconfirmed(res *reservation) {
-	if at := slices.Index(k.unconfirmed, res); at >= 0 {
-		k.unconfirmed = slices.Delete(k.unconfirmed, at, at+1)
-	}
+	res.siblings.unconfirmed.add(res)
 }
 
 // confirm records that a replica of partition part has received r, in a Change with the given Version.
@@ -189,6 +187,6 @@ func (rs *reservations) confirm(part int, r *Reserved, version uint64) {
 		return
 	}
 	if res := all.byID[reservationKey{shardKey{rs.table.numberOf(part), r.Key}, r.ID}]; res != nil && res.version <= version {
-		res.siblings.dropUnconfirmed(res)
+		res.unconfirmed.unlink()
 	}
 }

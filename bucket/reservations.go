@@ -53,6 +53,8 @@ type reservation struct {
 	logAt  int           // index in its reservationLog
 	slotAt int           // index in keyReservations.slotsDue
 	listed *list.Element // in shardReservations.expired, or nil
+
+	unconfirmed unconfirmedLinks
 }
 
 // keyReservations has the reservations of one key.
@@ -65,7 +67,7 @@ type keyReservations struct {
 	last       Instant    // when the last slot expires
 	returnable returnList // the living and expired reservations that can return tokens, the oldest first
 
-	unconfirmed []*reservation // those whose last change no replica has confirmed, the oldest change first; copyMost at most
+	unconfirmed unconfirmedList
 }
 
 // returnableTokens is returnList.livingTokens for a k that may be nil.
@@ -356,7 +358,7 @@ func (rs *reservations) remove(i int, res *reservation) {
 	delete(all.byID, reservationKey{res.siblings.key, res.id})
 	all.logs[res.siblings.key.number].remove(res)
 	res.removed = true
-	res.siblings.dropUnconfirmed(res)
+	res.unconfirmed.unlink()
 	rs.plans.release(res.plan)
 	if res.siblings.count--; res.siblings.count == 0 {
 		delete(all.byKey, res.siblings.key)

@@ -123,7 +123,7 @@ func NewStore(c StoreConfig) (*Store, error) {
 	s := &Store{seen: make([]Instant, n), onQuotaDropped: orIgnore(c.OnQuotaDropped), onQuotaRefused: orIgnore(c.OnQuotaRefused)}
 	s.table = table{seed: maphash.MakeSeed(), parts: c.Partitions, width: width, shards: make([]shard, n)}
 	s.capacity = capacity{plans: &s.plans, seed: s.table.seed, maxKeys: int64(c.MaxKeys), limitKeys: int64(c.LimitKeys)}
-	s.tracker = changeTracker{table: &s.table, changed: make([]places, n), changedShards: make(shardSet, (n+63)/64)}
+	s.tracker = changeTracker{table: &s.table, changed: make([]places, n), changedShards: make(shardSet, (n+63)/64), deferred: make([]map[shardKey]bool, n)}
 	s.extras = extraTable{table: &s.table, plans: &s.plans, byShard: make([]map[shardKey]*extras, n)}
 	s.refunds = refunds{table: &s.table, plans: &s.plans, tracker: &s.tracker, extras: &s.extras, byShard: make([]*shardCharges, n)}
 	s.reservations = reservations{

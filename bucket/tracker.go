@@ -13,6 +13,8 @@ type changeTracker struct {
 	mayHaveChanges atomic.Bool // if it is false, no shard has listed a change, and an idle node need not lock them all
 	changedShards  shardSet    // the shards that may have listed a change; a bit is written under the lock of its shard
 	changed        []places    // the records of each shard that are marked as changed; guarded by the shard's mu
+
+	deferred []map[shardKey]bool // the keys of Store.DeferChanges in each shard; guarded by the shard's mu
 }
 
 // places lists the log positions of a shard's records that are marked as changed, in the order in which they were
@@ -57,6 +59,9 @@ func (ct *changeTracker) announce(i int) {
 
 // covers reports whether the changes of partition part are recorded.
 func (ct *changeTracker) covers(part int) bool { return ct.isOn() && !ct.table.isFrozen(part) }
+
+// isDeferred reports whether Changes leaves out key, in shard i.
+func (ct *changeTracker) isDeferred(i int, key shardKey) bool { return ct.deferred[i][key] }
 
 // markChanged marks r, in partition part, as changed, and also sets marks. It does nothing if the partition is not
 // held here.
@@ -127,18 +132,22 @@ func (ct *changeTracker) clearShard(i int) {
 }
 
 // drain unlists the records of shard i, the oldest change first, until the function visit returns false. That function clears
-// the marks of its record.
+// the marks of its record. Deferred records stay listed.
 func (ct *changeTracker) drain(i int, visit func(r *record) bool) {
 	ct.changedShards.remove(i)
-	listed, seen := ct.changed[i], 0
+	listed, seen, kept := ct.changed[i], 0, 0
 	for hasRoom := true; hasRoom && seen < len(listed); seen++ {
-		if r := ct.table.shards[i].record(listed[seen]); r.tag == 0 {
+		switch r := ct.table.shards[i].record(listed[seen]); {
+		case r.tag == 0:
 			r.clearMarks()
-		} else {
+		case len(ct.deferred[i]) > 0 && ct.isDeferred(i, ct.table.shardKey(r)):
+			listed[kept] = listed[seen]
+			kept++
+		default:
 			hasRoom = visit(r)
 		}
 	}
-	if ct.changed[i] = slices.Delete(listed, 0, seen); len(ct.changed[i]) > 0 {
+	if ct.changed[i] = slices.Delete(listed, kept, seen); len(ct.changed[i]) > 0 {
 		ct.announce(i)
 	}
 }

@@ -95,7 +95,8 @@ func (a *asker) mayAskAgain(q *Ask, m *peers.Member, s *search, reply peers.Repl
 
 // askMember sends q to m and waits until it is done. If ctx ends first, it returns ctx's error.
 func (a *asker) askMember(ctx context.Context, q *Ask, m *peers.Member, s *search) error {
-	a.setWaits(q, a.self.now(), s)
+	sent := a.self.now()
+	a.setWaits(q, sent, s)
 	q.Answer, q.Unsent = Answer{}, false
 	risk := s.risk
 	if risk != riskNone {
@@ -113,8 +114,26 @@ func (a *asker) askMember(ctx context.Context, q *Ask, m *peers.Member, s *searc
 	if q.Err == nil || q.Unsent || errors.Is(q.Err, syscall.ECONNREFUSED) {
 		s.risk = risk
 	}
-	a.peers.RecordHealth(m, q)
+	a.recordHealth(m, q, sent)
 	return nil
+}
+
+// recordHealth records whether m has answered q, which is finished. A member that is only slow with sync work does not count as lost.
+func (a *asker) recordHealth(m *peers.Member, q *Ask, sent bucket.Instant) {
+	isSync := q.Op == OpSettle || q.Checks[0].Request.Durability == bucket.Sync
+	isLoaded := errors.Is(q.Err, ErrPeerBusy) || errors.Is(q.Err, ErrPeerSilent) && peers.IsSlow(a.self.now().Sub(sent), q.Most)
+	if !isSync || !isLoaded {
+		a.peers.RecordHealth(m, q)
+	}
+}
+
+// awaitSlowAsk is peers.AwaitLate for q, which may wait for the heir or the disk of m.
+func (a *asker) awaitSlowAsk(ctx context.Context, m *peers.Member, q *Ask, sent bucket.Instant, isWanted func() bool) bool {
+	return peers.AwaitLate(ctx.Done(), q, func() {
+		if !peers.IsSlow(a.self.now().Sub(sent), q.Most) {
+			a.peers.OnError(m, ErrPeerSilent)
+		}
+	}, isWanted)
 }
 
 // newTake returns an OpTake that is sent at now as a part of s. Its Patience outlasts s, so that this node learns the answer even

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"math"
 	"slices"
 
@@ -26,6 +27,7 @@ type jointCheck struct {
 	leased    []leasedRequest // requests that leases allowed; they are in no group
 	search    search
 
+	began      bucket.Instant   // when the present attempt began
 	firstRound bucket.Instant   // when the first round began
 	original   []bucket.Request // reqs as the caller passed them; nil before the first round
 
@@ -80,7 +82,7 @@ func (j *jointCheck) release() {
 // attempt makes rounds until the check is decided or its search ends. If it returns an error or true, it has given all tokens
 // back. The result again is true if another attempt has to follow.
 func (j *jointCheck) attempt(ctx context.Context) (again bool, err error) {
-	for began := j.checker.self.now(); ; {
+	for j.began = j.checker.self.now(); ; {
 		err := j.askRound(ctx)
 		if err == nil && j.hasState(stateDenied) && j.awaitsOtherDenials(ctx) {
 			continue
@@ -101,8 +103,8 @@ func (j *jointCheck) attempt(ctx context.Context) (again bool, err error) {
 			j.keepLeased()
 			return false, nil
 		}
-		if j.mustRestart(began) {
-			mayRetry := !isCutOff && j.failure != journalFailed
+		if j.mustRestart() {
+			mayRetry := !isCutOff && j.mayRestart()
 			j.giveBack(ctx)
 			if mayRetry && j.awaitNextRound(ctx) && j.checker.self.now() < j.search.until {
 				return true, nil
@@ -136,7 +138,7 @@ func (j *jointCheck) askRound(ctx context.Context) (err error) {
 	own := j.sendAsks(ctx, began)
 	if own != nil && j.needsReplica(own) { // first, so that replicas travel while the other members decide
 		err = j.takeOwn(ctx, own)
-		own = nil
+		own, began = nil, min(j.checker.self.now(), max(began, j.replicaDeadline(began))) // that wait is no stall
 	}
 	if e := j.awaitAnswers(ctx); e != nil {
 		err = e
@@ -230,14 +232,15 @@ func (j *jointCheck) awaitAnswers(ctx context.Context) (err error) {
 func (j *jointCheck) awaitAnswer(ctx context.Context, g *group) error {
 	switch {
 	case g.isFinished:
-	case g.isSilent:
-		g.isFinished = peers.IsFinished(g.ask)
+	case g.isSilent, g.isSlow:
+		g.isFinished, g.isSilent = peers.IsFinished(g.ask), g.isSilent || g.m.IsSilent()
 	default:
 		var err error
 		if g.isFinished, err = awaitAskOrLate(ctx, g.ask); err != nil {
 			return err
 		}
-		if g.isSilent = !g.isFinished; g.isSilent {
+		g.isSlow = !g.isFinished && j.isSlow(g)
+		if g.isSilent = !g.isFinished && !g.isSlow; g.isSilent {
 			j.checker.peers.OnError(g.m, ErrPeerSilent)
 		}
 	}
@@ -249,6 +252,11 @@ func (j *jointCheck) awaitAnswer(ctx context.Context, g *group) error {
 		g.isSilent, g.isRedirected = false, true
 	}
 	return nil
+}
+
+// isSlow reports whether the member of g, which has not answered in time, may just be waiting for its heir or its disk.
+func (j *jointCheck) isSlow(g *group) bool {
+	return j.needsReplica(g) && peers.IsSlow(j.checker.self.now().Sub(g.sent), min(j.checker.asker.slowWait(), j.search.until.Sub(g.sent)))
 }
 
 // onAnswer records the result of g's ask, which is finished. It returns an error if a request is invalid.
@@ -291,7 +299,9 @@ func (j *jointCheck) onAskError(g *group, reply peers.Reply) {
 		j.refundLater(g)
 	}
 	j.closeHold(g)
-	j.checker.peers.OnError(g.m, a.Err)
+	if isLoaded := errors.Is(a.Err, ErrPeerBusy) && j.needsReplica(g) || errors.Is(a.Err, ErrPeerSilent) && j.isSlow(g); !isLoaded {
+		j.checker.peers.OnError(g.m, a.Err)
+	}
 	if reply == peers.Gone {
 		j.checker.asker.onExit(g.m.ID, a)
 	}
@@ -355,15 +365,22 @@ func (j *jointCheck) followsRedirect() bool {
 	return true
 }
 
-// mustRestart reports whether the attempt, which began at the given Instant, has to give its tokens back before it waits on.
-func (j *jointCheck) mustRestart(began bucket.Instant) bool {
+// mustRestart reports whether the attempt has to give its tokens back before it waits on.
+func (j *jointCheck) mustRestart() bool {
 	if j.hasDoubt() {
 		j.doubts++
 	}
-	if j.hasState(stateUnreplicated) { // a later take is replicated anew, perhaps to another heir
+	if j.hasState(stateUnreplicated) {
 		return true
 	}
-	return j.hasState(stateTaken) && (j.doubts > maxDoubts || j.checker.self.now().Sub(began) > timing.MaxAttempt)
+	return j.hasState(stateTaken) && (j.doubts > maxDoubts || j.checker.self.now().Sub(j.began) > timing.MaxAttempt)
+}
+
+// mayRestart reports whether another attempt may succeed. A holder waits for a replica until shortly before the deadline. If it has
+// given up earlier, it has lost the partition or runs an older release, or the deadline is beyond timing.MaxAttempt.
+func (j *jointCheck) mayRestart() bool {
+	now := j.checker.self.now()
+	return j.failure != journalFailed && (!j.hasState(stateUnreplicated) || j.search.until.Sub(now) > now.Sub(j.began)/6)
 }
 
 // awaitNextRound pauses, and reports whether there is time for another round. The answer of a late member ends the pause.

@@ -17,6 +17,7 @@
 //	share      what a node admits while a holder is lost
 //	telemetry  events, hot keys and counts for people
 //	gossip, known, discover   how nodes find each other
+//	internal/commit           group commit of sync changes, to the journal and the heirs
 //	internal/members          joining, rejoining, and the detection of exits and broken links
 //	ledger     the map of overrides and API keys that all nodes have; internal/ledgersync replicates it
 //	snapshot   the files of buckets and the ledger; internal/persist saves the buckets
@@ -30,7 +31,7 @@
 //  1. The locks of long operations. In ledgersync: amending, then writing; or completing. In persist: the save, then the
 //     journal's syncing, then its writing.
 //  2. Either the core's lock, which is private to internal/driver, or one of internal/holds. No code waits for a peer or the disk
-//     while it holds these.
+//     while it holds these. The lock of internal/commit follows the core's.
 //  3. The locks of a bucket.Store, in the order of its package comment.
 //  4. The locks of one leaf: the journal's buffer, the cached denials, a retry queue, or ledgersync's store and then its Map.
 package cluster

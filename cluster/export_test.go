@@ -6,6 +6,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/denials"
+	"github.com/noriahq/noria/ring"
 )
 
 // The bugs that PlantDenials plants.
@@ -36,3 +37,6 @@ func (n *Node) PlantEarlyDecisions() {
 
 // ShiftLedgerClock makes the wall clock of n's ledger differ from the true time by d.
 func (n *Node) ShiftLedgerClock(d time.Duration) { n.ledger.SetClockSkew(d) }
+
+// HasLost reports whether the given member has ever counted as silent at n.
+func (n *Node) HasLost(id ring.Member) bool { return n.peers.View().Member(id).LostIn() != nil }

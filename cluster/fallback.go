@@ -118,7 +118,7 @@ func (j *jointCheck) admitLate(isCutOff bool) bool {
 	for i := range j.groups {
 		switch g := &j.groups[i]; {
 		case g.state == stateTaken:
-		case g.isDoubted, g.state == stateUnreplicated, !g.isSilent && !isLate:
+		case g.isDoubted, g.state == stateUnreplicated, !g.isSilent && !isLate, !isCutOff && j.awaitsReplica(g):
 			return false
 		default:
 			late = append(late, g.reqs...)
@@ -143,6 +143,13 @@ func (j *jointCheck) admitLate(isCutOff bool) bool {
 		j.checker.fallback.markDegraded(&j.decisions[k])
 	}
 	return true
+}
+
+// awaitsReplica reports whether g keeps waiting for a holder that is alive and may be waiting for its heir. As at that holder, only
+// the rule bucket.Allow ends such a wait before the deadline.
+func (j *jointCheck) awaitsReplica(g *group) bool {
+	return g.state == stateAsked && g.isSlow && !g.isSilent && j.checker.self.now() < j.search.until &&
+		slices.ContainsFunc(g.reqs, func(k int) bool { return j.reqs[k].Durability == bucket.Sync && j.reqs[k].OnLost != bucket.Allow })
 }
 
 // refuse denies a request for which the check has waited in vain, after all tokens were given back. If this node is cut off from

@@ -96,25 +96,27 @@ func (h *holder) sendQueuedRefund(to ring.Member, r *holds.Refund) (await func(c
 			return to == h.self.name && h.driver.Decides(now) && h.refundHere(now, holds.ID{From: to, Number: r.Hold}, []Check{r.Check}, r.Local)
 		}
 	}
-	a, m := h.peers.NewAsk(OpRefund), v.Member(to)
+	a, m, sent := h.peers.NewAsk(OpRefund), v.Member(to), h.self.now()
 	a.Hold, a.Epoch, a.Wait, a.Most = r.Hold, v.Table.Epoch(), h.self.config.PeerWait, timing.MoveWait
-	a.Checks = append(a.Checks, r.Check)
+	if a.Checks = append(a.Checks, r.Check); r.Check.Request.Durability == bucket.Sync {
+		a.Patience = timing.MaxAttempt // it may be queued behind takes that wait for their heir
+	}
 	m.Conn.Ask(a)
 	return func(ctx context.Context) bool {
-		return awaitAsk(ctx, a) == nil && h.asker.onRefundAnswer(m, a) // after ctx's error the transport still uses the ask
+		return h.asker.awaitSlowAsk(ctx, m, a, sent, m.IsHealthyPeer) && h.asker.onRefundAnswer(m, a, sent)
 	}
 }
 
 // onRefundAnswer reports whether m's answer completes the refund, and releases q. If m is not the holder, it records the holder
 // that m names.
-func (a *asker) onRefundAnswer(m *peers.Member, q *Ask) bool {
+func (a *asker) onRefundAnswer(m *peers.Member, q *Ask, sent bucket.Instant) bool {
 	defer a.peers.ReleaseAsk(q)
 	reply := a.peers.Classify(m, q)
 	if reply == peers.NotHolder {
 		a.onNotHolder(m.ID, q, "")
 		return false
 	}
-	if a.peers.RecordHealth(m, q); reply == peers.Gone {
+	if a.recordHealth(m, q, sent); reply == peers.Gone {
 		a.onExit(m.ID, q)
 	}
 	return reply != peers.Gone && reply != peers.Unanswered

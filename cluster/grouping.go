@@ -16,6 +16,7 @@ type group struct {
 	state    groupState
 
 	isSilent     bool // the member is late or cannot be reached, so OnLost may admit the requests
+	isSlow       bool // the member is alive, but late with sync requests
 	isRedirected bool // this node has learned of another holder
 	isDoubted    bool // the holder has denied, but the missing tokens may come back: see package holds
 	isAhead      bool // the take overtakes the refund of an earlier one, so a denial is not certain

@@ -8,6 +8,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
@@ -63,7 +64,7 @@ func (n *Node) Answer(from ring.Member, asks []Ask) {
 	}
 	if v != nil {
 		n.checker.counts.peers.AddCount(countTakes(asks))
-		n.holder.replicateAnswers(asks)
+		n.holder.replicateAnswers(v, from, asks)
 	}
 }
 
@@ -96,7 +97,7 @@ func countTakes(asks []Ask) (c telemetry.Count) {
 }
 
 // replicateAnswers is replicateAll for asks of other nodes. It stops early enough for the answers to reach them in time.
-func (h *holder) replicateAnswers(asks []Ask) {
+func (h *holder) replicateAnswers(v *peers.View, from ring.Member, asks []Ask) {
 	type settled struct {
 		ask     *Ask
 		outcome *bucket.Decision
@@ -136,6 +137,10 @@ func (h *holder) replicateAnswers(asks []Ask) {
 		}
 	}
 	if len(all) > 0 {
+		m := v.Member(from)
+		for i := range all {
+			all[i].blocksOthers = m != nil && !m.VoterSets
+		}
 		h.replicateAll(context.Background(), all)
 	}
 	for _, s := range settlements {
@@ -157,7 +162,7 @@ func isAllAllowed(checks []Check) bool {
 
 // replicaDeadline returns until when the answer to the given ask may wait for replicas.
 func (h *holder) replicaDeadline(a *Ask) bucket.Instant {
-	return h.self.now() + bucket.Instant(min(h.asker.slowWait(), a.Wait-a.Wait/8))
+	return h.self.now() + bucket.Instant(min(timing.MaxAttempt, a.Wait-min(a.Wait/8, timing.MoveWait/2)))
 }
 
 // settlementOf returns the settlement that r, a request of an OpSettle, stands for.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/commit"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
@@ -29,6 +30,7 @@ type holder struct {
 	store     *bucket.Store
 	journal   *persist.Journal
 	asker     *asker
+	committer *commit.Committer
 	chargeNow chan struct{}
 
 	denials  *denials.Cache

@@ -10,6 +10,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/commit"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -188,13 +189,21 @@ func (h *holder) replicateLoan(p ring.Partition, r *bucket.Request, ln bucket.Le
 		h.store.Lent(int(p), key, &ln)
 		return
 	}
-	c := replica{part: p, req: &bucket.Request{Key: key}, end: h.self.now() + bucket.Instant(h.asker.slowWait())}
-	if !h.sendReplica(&c) { // there is no heir
+	var out core.Out
+	hasHeir := false
+	if h.driver.Inspect(func(n *core.Core) { out, hasHeir = n.Copy(h.self.now(), p, key, "", false) }); !hasHeir {
 		h.store.Lent(int(p), key, &ln)
 		return
 	}
+	m, a := commit.Send(h.peers, out, h.self.config.PeerWait, h.asker.slowWait(), 0) // a loan does not wait for this node's journal
+	if a == nil {
+		h.driver.OnReply(out, nil)
+		return
+	}
 	h.guard.Go(func() {
-		if hasArrived, _ := h.awaitReplica(context.Background(), &c, 0); hasArrived {
+		<-a.Finished()
+		r := h.driver.ReadReply(m, a)
+		if h.driver.OnReply(out, r); r.Confirms(p) {
 			h.store.Lent(int(p), key, &ln)
 		}
 	})

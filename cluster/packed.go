@@ -46,10 +46,7 @@ func journalRejection(err error) Answer {
 	return Answer{Status: Invalid, Flaw: FlawOther, Reason: journalReason + err.Error()}
 }
 
-// failureAtHeir unpacks a finished ask whose replica the heir has not confirmed.
-func failureAtHeir(a *Ask) replicaFailure {
-	if a.Err == nil && strings.HasPrefix(a.Answer.Reason, journalReason) {
-		return journalFailed
-	}
-	return heirLate
+// isJournalRejection reports whether the answer to a, which is finished, is a journalRejection.
+func isJournalRejection(a *Ask) bool {
+	return a.Err == nil && strings.HasPrefix(a.Answer.Reason, journalReason)
 }

@@ -139,8 +139,8 @@ func TestCanceledSyncCostsNothing(t *testing.T) {
 	}
 }
 
-// Before a holder answers a peer, it waits PeerWait for a silent heir, or a moment if the heir has just been lost. Otherwise it
-// does not wait. It never waits longer than the peer does.
+// Before a holder answers a peer of an older release, it waits PeerWait for a silent heir, or a moment if the heir has just been
+// lost. Otherwise it does not wait. It never waits longer than the peer does.
 func TestAnswerDoesNotWait(t *testing.T) {
 	for _, tt := range []struct {
 		name        string
@@ -148,7 +148,7 @@ func TestAnswerDoesNotWait(t *testing.T) {
 		wait        time.Duration // how long the peer waits
 		first, then time.Duration // the longest time that the first answer may take, and a later one
 	}{
-		{"lost", failing(ErrPeerLost), time.Second, timing.HeirWait + 2*replicaPause, 0},
+		{"lost", failing(ErrPeerLost), time.Second, timing.HeirWait + 2*timing.MinReplicaPause, 0},
 		{"lost, short", failing(ErrPeerLost), 40 * time.Millisecond, 40 * time.Millisecond, 0},
 		{"stranger", stranger, time.Second, timing.MoveWait, timing.MoveWait},
 		{"stranger, short", stranger, 40 * time.Millisecond, 40 * time.Millisecond, 40 * time.Millisecond},
@@ -157,7 +157,7 @@ func TestAnswerDoesNotWait(t *testing.T) {
 		{"busy", failing(ErrPeerBusy), time.Second, 0, 0},
 		{"refused", failing(ErrPeerRefused), time.Second, 0, 0},
 		{"shut down", failing(ErrPeerShutdown), time.Second, 0, 0},
-		{"held by another", over, time.Second, 2 * replicaPause, 0},
+		{"held by another", over, time.Second, 2 * timing.MinReplicaPause, 0},
 	} {
 		bubble.Test(t, func(t *testing.T) {
 			n, reqs := keptNode(t, tt.keep)

@@ -126,12 +126,7 @@ func (a *asker) awaitHolder(ctx context.Context, s *search) bool {
 
 // pauseBriefly waits for a moment. It returns false if the pause would pass the given deadline.
 func (a *asker) pauseBriefly(ctx context.Context, end bucket.Instant) bool {
-	return a.pauseFor(ctx, end, pauseMin)
-}
-
-// pauseFor is pauseBriefly with a random pause of one to two times the given duration.
-func (a *asker) pauseFor(ctx context.Context, end bucket.Instant, least time.Duration) bool {
-	pause := least + rand.N(least)
+	pause := pauseMin + rand.N(pauseMin)
 	if a.self.now()+bucket.Instant(pause) >= end {
 		return false
 	}

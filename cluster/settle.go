@@ -64,7 +64,7 @@ func (c *charger) settleAtHolders(ctx context.Context, search search, s ...bucke
 		if v == nil {
 			return b.answers, ErrNotReady
 		}
-		if err := b.settleOnce(ctx, v, min(c.self.now()+bucket.Instant(c.asker.slowWait()), search.until)); err != nil {
+		if err := b.settleOnce(ctx, v, &search); err != nil {
 			return b.answers, err
 		}
 		if len(b.left) > 0 && !c.asker.awaitHolder(ctx, &search) {
@@ -93,13 +93,14 @@ type settlements struct {
 
 // A settlementGroup has the settlements for one member.
 type settlementGroup struct {
-	to  int // index of the member in the view
-	of  []int
-	ask *Ask // nil for this node itself
+	to   int // index of the member in the view
+	of   []int
+	ask  *Ask // nil for this node itself
+	sent bucket.Instant
 }
 
 // settleOnce sends the remaining settlements to their holders, as far as this node knows them. Unanswered ones stay in b.left.
-func (b *settlements) settleOnce(ctx context.Context, v *peers.View, end bucket.Instant) error {
+func (b *settlements) settleOnce(ctx context.Context, v *peers.View, s *search) error {
 	var groups []*settlementGroup
 	type place struct{ to, partition int }
 	byPlace := make(map[place]*settlementGroup)
@@ -116,12 +117,14 @@ func (b *settlements) settleOnce(ctx context.Context, v *peers.View, end bucket.
 		byPlace[at].of = append(byPlace[at].of, i)
 	}
 	b.left = b.left[:0]
-	for _, g := range groups {
-		b.sendAsk(v, g, end)
+	for i, g := range groups {
+		if b.sendAsk(v, g, s); g.ask == nil { // this node's own settlements must not wait for a late member
+			groups[0], groups[i] = g, groups[0]
+		}
 	}
 	var failed error
 	for _, g := range groups {
-		if err := b.awaitAnswer(ctx, v, g, end); err != nil {
+		if err := b.awaitAnswer(ctx, v, g, s.until); err != nil {
 			failed = err
 		}
 	}
@@ -129,14 +132,14 @@ func (b *settlements) settleOnce(ctx context.Context, v *peers.View, end bucket.
 }
 
 // sendAsk asks the member of g to settle.
-func (b *settlements) sendAsk(v *peers.View, g *settlementGroup, end bucket.Instant) {
+func (b *settlements) sendAsk(v *peers.View, g *settlementGroup, within *search) {
 	m := v.Members[g.to]
 	if m.Conn == nil {
 		return
 	}
-	now := b.charger.self.now()
-	g.ask = b.charger.peers.NewAsk(OpSettle)
-	g.ask.Epoch, g.ask.Wait, g.ask.Most = v.Table.Epoch(), b.charger.self.config.PeerWait, max(end.Sub(now), 1)
+	g.ask, g.sent = b.charger.peers.NewAsk(OpSettle), b.charger.self.now()
+	g.ask.Epoch = v.Table.Epoch()
+	b.charger.asker.setWaits(g.ask, g.sent, within)
 	for _, i := range g.of {
 		s := &b.all[i]
 		g.ask.Checks = append(g.ask.Checks, Check{
@@ -152,12 +155,13 @@ func (b *settlements) awaitAnswer(ctx context.Context, v *peers.View, g *settlem
 	if g.ask == nil {
 		return b.settleOwn(ctx, v, g, end)
 	}
-	if err := awaitAsk(ctx, g.ask); err != nil {
-		return err // the transport still uses the ask
+	m := v.Members[g.to]
+	if !b.awaitAsk(ctx, v, g) {
+		b.left = append(b.left, g.of...)
+		return ctx.Err() // the transport still uses the ask
 	}
 	defer b.charger.peers.ReleaseAsk(g.ask)
-	m := v.Members[g.to]
-	b.charger.peers.RecordHealth(m, g.ask)
+	b.charger.asker.recordHealth(m, g.ask, g.sent)
 	switch b.charger.peers.Classify(m, g.ask) {
 	case peers.Gone:
 		b.charger.asker.onExit(m.ID, g.ask)
@@ -177,11 +181,20 @@ func (b *settlements) awaitAnswer(ctx context.Context, v *peers.View, g *settlem
 			b.previous = make(map[int]ring.Member)
 		}
 		b.previous[g.of[0]] = m.ID
-		b.left, b.isApart = append(b.left, g.of...), true
+		b.left = append(b.left, g.of...)
+		b.isApart = b.isApart || g.ask.Answer.Holder != m.ID // a holder whose heir is late names itself
 	case peers.Rejected:
 		return protocol.AnswerError(g.ask)
 	}
 	return nil
+}
+
+// awaitAsk reports whether the ask of g has finished. It waits for a late member, because a repetition would only add to its load,
+// until one of the keys has another holder or this node has no quorum.
+func (b *settlements) awaitAsk(ctx context.Context, v *peers.View, g *settlementGroup) bool {
+	c, m := b.charger, v.Members[g.to]
+	hasMoved := func(i int) bool { return c.asker.isReplaced(v.Table.Partition(ring.Hash(b.all[i].Key)), m) }
+	return c.asker.awaitSlowAsk(ctx, m, g.ask, g.sent, func() bool { return !c.driver.Outage().IsCertain() && !slices.ContainsFunc(g.of, hasMoved) })
 }
 
 // settleOwn settles the settlements of g in this node's own store. If this node does not hold a key, or its heir is late, the

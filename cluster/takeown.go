@@ -8,6 +8,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/internal/holds"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -43,7 +44,7 @@ func (j *jointCheck) takeOwn(ctx context.Context, g *group) error {
 		it := &items[i]
 		it.Decision.Node = string(j.checker.self.name)
 		if needsReplica(OpTake, it.Request, &it.Decision) {
-			replicas = append(replicas, replica{part: ring.Partition(it.Partition), req: it.Request, d: &it.Decision, end: min(now+bucket.Instant(j.checker.asker.slowWait()), j.search.until)})
+			replicas = append(replicas, replica{part: ring.Partition(it.Partition), req: it.Request, d: &it.Decision, end: j.replicaDeadline(now)})
 		}
 	}
 	j.copyOwnDecisions(g, items)
@@ -54,6 +55,11 @@ func (j *jointCheck) takeOwn(ctx context.Context, g *group) error {
 	j.copyOwnDecisions(g, items)
 	j.onDecisions(g, 0)
 	return ctx.Err()
+}
+
+// replicaDeadline returns until when a take at now may wait for its replica. All tokens of the attempt must still be refundable then.
+func (j *jointCheck) replicaDeadline(now bucket.Instant) bucket.Instant {
+	return min(j.search.until, max(j.began+bucket.Instant(timing.MaxAttempt), now+bucket.Instant(j.checker.asker.slowWait())))
 }
 
 // hasUndecided reports whether a group other than own has not been allowed.

@@ -11,6 +11,7 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/backlog"
+	"github.com/noriahq/noria/cluster/internal/commit"
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/election"
@@ -100,6 +101,10 @@ func (n *Node) connectRequestPath() {
 		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, store: n.store, journal: n.journal, asker: &n.asker,
 		chargeNow: n.chargeNow, denials: &n.denials, fallback: &n.fallback,
 	}
+	n.holder.committer = commit.New(commit.Config{
+		Driver: n.driver, Peers: n.peers, Journal: n.journal, Guard: n.guard, Now: n.self.now,
+		PeerWait: n.self.config.PeerWait, SlowWait: n.asker.slowWait(), IsJournalRejection: isJournalRejection,
+	})
 	n.holder.grants, n.refunds = holds.New(holds.Config{
 		Now: n.self.now, Routes: n.driver, Store: n.store, Peers: n.peers, Tasks: n.guard, SendRefund: n.holder.sendQueuedRefund,
 		PeerWait: n.self.config.PeerWait, SlowWait: n.asker.slowWait(), MinPause: pauseMin, MaxPause: pauseMax,

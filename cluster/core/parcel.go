@@ -187,14 +187,15 @@ func (k *packer) full() bool { return len(k.parts) >= maxMessageParcels || k.siz
 // add packs parcels, and sends the messages that are full.
 func (k *packer) add(parcels ...Parcel) {
 	for i := range parcels {
-		if k.full() {
+		size := parcels[i].size()
+		if k.full() || k.size+size > maxBatchBytes { // the changes of one busy key may fill a message
 			k.flush()
 		}
 		if k.parts == nil {
 			k.parts = k.room[:0]
 		}
 		k.parts = append(k.parts, parcels[i])
-		k.size += parcels[i].size()
+		k.size += size
 	}
 }
 

@@ -179,7 +179,7 @@ func (n *Core) onReplicateReply(now bucket.Instant, m *member, msg *Message, r *
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		q := &n.parts[pl.Partition]
-		isKept := r.Known && len(r.Over) == 0 && (q.formerHeir == nil || q.formerHeir == m) // see replicaKeeper
+		isKept := r.Confirms(pl.Partition) && (q.formerHeir == nil || q.formerHeir == m) // see replicaKeeper
 		// Until the heir itself has the changes, the store repeats their reservations.
 		if isKept && !formerOnly && !q.heirMissedSome && m == n.rings.heirOf(int(pl.Partition)) {
 			n.feed.confirm(pl.Changes)
@@ -242,34 +242,11 @@ func (n *Core) resendReplicas(msg *Message) {
 // The caller must call Done for the message before it reads the reply, because Done may add to Reply.Over. The change is confirmed if
 // the reply is Known and Over is empty. The message does not count against the limits on messages under way.
 func (n *Core) Copy(now bucket.Instant, p ring.Partition, key, id string, lowers bool) (o Out, ok bool) {
-	switch q := &n.parts[p]; {
-	case q.state == away:
-		return Out{}, !q.wasHandedOver
-	case q.state == stale, q.state == sending && q.sentStale, n.lapse.isOn:
+	c := &SyncChange{Partition: p, Key: key, ID: id, Lowers: lowers}
+	if _, ok := c.Keeper(n); !ok {
 		return Out{}, true
 	}
-	m := n.replicaKeeper(int(p))
-	if m == nil && n.Journal == nil {
-		return Out{}, false
-	}
-	parcel := Parcel{Partition: p, Term: n.parts[p].ownTerm}
-	formerOnly := m != n.rings.heirOf(int(p))
-	if change, found := n.Store.TakeChange(now, int(p), key, id, lowers); found {
-		parcel.Changes = []bucket.Change{change}
-	}
-	parcel.Changes = append(parcel.Changes, n.Store.Parked(now, int(p), key)...)
-	n.seq++
-	if n.recorder.recordChanges(parcel.Changes, n.seq); m == nil {
-		n.feed.confirm(parcel.Changes)
-		return Out{}, false
-	}
-	if formerOnly {
-		for i := range parcel.Changes {
-			n.Store.Retell(&parcel.Changes[i]) // the next heir also needs the change
-		}
-	}
-	n.parts[p].attachLineage(now, n.Store, &parcel)
-	msg := &Message{Kind: Replicate, Boot: n.Boot, Epoch: n.epoch, Round: n.seq, Awaited: true, Parts: []Parcel{parcel}}
-	n.feed.countUnconfirmed(msg)
-	return Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now, uncounted: true, formerOnly: formerOnly}, true
+	o = NewBatch(n, now, []*SyncChange{c}).Out
+	deferChanges(n.Store, o.Msg, false) // no further batch may follow
+	return o, o.Msg != nil
 }

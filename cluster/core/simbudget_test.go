@@ -77,26 +77,6 @@ func (s *sim) spend(n *simNode, b *simBudget, cost int64) {
 	s.replicateSync(n, b.part, b.name, "", func() { b.confirmed += cost })
 }
 
-// replicateSync calls confirm once n and its heir, if there is one, have recorded a change of key.
-func (s *sim) replicateSync(n *simNode, p ring.Partition, key, id string, confirm func()) {
-	out, hasHeir := n.core.Copy(s.clock(n), p, key, id, false)
-	if !n.disk.commit() {
-		confirm = func() {}
-	}
-	switch {
-	case !hasHeir:
-		confirm()
-	case out.To == "":
-		n.core.Done(s.clock(n), out, nil)
-	default:
-		s.deliverThen(n, out, func(r *Reply) {
-			if r != nil && r.Known && len(r.Over) == 0 {
-				confirm()
-			}
-		})
-	}
-}
-
 // checkBudgets checks the spend after all faults.
 func (s *sim) checkBudgets() {
 	lacksDisk := slices.ContainsFunc(s.crashed, func(n *simNode) bool { return n.disk != nil && !s.isMounted(n.disk) })

@@ -35,6 +35,7 @@ type simNode struct {
 	ready         bool // the node has held all its partitions at some time
 	joined        bool // the node has met others, or is the first
 	deferred      []func()
+	commits       map[ring.Member]*simQueue
 	leases        map[*simKey]*simLease
 	tickAt        time.Duration // when the next tick is due
 	holds         [simPartitions]bool

@@ -173,18 +173,7 @@ func (s *sim) decideAttempt(t *wholeTry, m *simNode, k *simWholeKey) {
 		answer(false)
 		return
 	}
-	switch out, ok := m.core.Copy(now, k.part, k.name, t.of.id, false); {
-	case !ok:
-		answer(true)
-	case out.To == "":
-		m.core.Done(now, out, nil)
-	default:
-		s.deliverThen(m, out, func(r *Reply) {
-			if r != nil && r.Known && len(r.Over) == 0 {
-				answer(true)
-			}
-		})
-	}
+	s.replicateSync(m, k.part, k.name, t.of.id, func() { answer(true) })
 }
 
 // onAttemptReply records a holder's answer to t.

@@ -114,8 +114,18 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 	if o.Msg != nil && o.Msg.Kind == Replicate {
 		n.feed.onDone(o.Msg, r)
 	}
+	if o.uncounted {
+		defer deferChanges(n.Store, o.Msg, false)
+	}
 	if o.uncounted && n.Journal != nil {
-		defer n.awaitWatermark(now, o, r)
+		defer func(r *Reply) {
+			for i := range o.Msg.Parts {
+				n.awaitWatermark(o, &o.Msg.Parts[i], r)
+			}
+			for _, m := range n.order {
+				n.sendWatermarks(now, m)
+			}
+		}(r)
 	}
 	m := n.members[o.To]
 	if m == nil || m.boot != o.Boot {

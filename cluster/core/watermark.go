@@ -49,13 +49,13 @@ func (a *announcement) isInformed(m *member) bool {
 	return m == a.keeper || m.isUnnumbered || slices.Contains(a.informed, m)
 }
 
-// awaitWatermark checks r, the reply to the result of Copy. Unless a quorum knows its sender as the keeper, it adds the partition to
-// r.Over, so that the caller of Copy tries again.
-func (n *Core) awaitWatermark(now bucket.Instant, o Out, r *Reply) {
-	if r == nil || !r.Known || len(r.Over) > 0 {
+// awaitWatermark checks r, the reply to a Batch, for its parcel pl. Unless a quorum knows r's sender as the keeper, it queues watermarks
+// and adds the partition to r.Over, so that the changes are sent again.
+func (n *Core) awaitWatermark(o Out, pl *Parcel, r *Reply) {
+	if !r.Confirms(pl.Partition) {
 		return
 	}
-	pl, m := &o.Msg.Parts[0], n.members[o.To]
+	m := n.members[o.To]
 	q := &n.parts[pl.Partition]
 	a := &q.announcement
 	if a.keeper != m && m == cmp.Or(q.formerHeir, n.rings.heirOf(int(pl.Partition))) {
@@ -76,7 +76,6 @@ func (n *Core) awaitWatermark(now bucket.Instant, o Out, r *Reply) {
 	for _, other := range n.order {
 		if !a.isInformed(other) {
 			other.watermarks.add(Parcel{Partition: pl.Partition, Term: pl.Term, Round: a.watermark, Watermark: true})
-			n.sendWatermarks(now, other)
 		}
 	}
 }
@@ -89,7 +88,7 @@ type watermarkQueue struct {
 }
 
 func (w *watermarkQueue) add(pl Parcel) {
-	if len(w.parcels) < maxMessageParcels && !slices.ContainsFunc(w.parcels, func(o Parcel) bool { return o.Round == pl.Round }) {
+	if len(w.parcels) < maxMessageParcels && !slices.ContainsFunc(w.parcels, func(o Parcel) bool { return o.Round == pl.Round && o.Partition == pl.Partition }) {
 		w.parcels = append(w.parcels, pl)
 	}
 }

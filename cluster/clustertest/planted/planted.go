@@ -84,7 +84,7 @@ func bugs() map[string][]edit {
 		"former-heir-forgotten": {{"replicate.go", "m == nil || q.formerHeir == nil", "OLD || BUG"}},
 		"changes-lose-request-ids": {
 			{"replicate.go", "n.feed.take(now, n.changesToTake())\n", "OLD if BUG { for i := range all { all[i].IDs = nil } }\n"},
-			{"replicate.go", "parcel.Changes = []bucket.Change{change}", "if BUG { change.IDs = nil }\nOLD"},
+			{"batch.go", "if !b.addParcel(&pl)", "if BUG { for i := range pl.Changes { pl.Changes[i].IDs = nil } }\nOLD"},
 		},
 		"keeper-unannounced": {{"tell.go", "o.uncounted && n.Journal != nil", "OLD && !BUG"}},
 		"replicas-stay":      {{"release.go", "queueRelease(m *member, p int) {\n\tif n.canRelease(m, p)", "OLD && !BUG"}},

@@ -68,6 +68,11 @@ const (
 	// counts from the moment at which this node learns of that. The heir confirms the exit, and then takes over.
 	HeirWait = ExitProbeWait + 200*time.Millisecond
 
+	// The pause before an unconfirmed sync change is sent again grows from MinReplicaPause to MaxReplicaPause. The latter is also how
+	// often a late replica or settlement checks whether its receiver has been replaced.
+	MinReplicaPause = 5 * time.Millisecond
+	MaxReplicaPause = 40 * time.Millisecond
+
 	// ChargeTick is how often a node delivers the charges of its shares. After a pause, a holder expects them for DoubtFor.
 	ChargeTick = 50 * time.Millisecond
 	DoubtFor   = 400 * time.Millisecond

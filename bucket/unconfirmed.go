@@ -1,0 +1,51 @@
+package bucket
+
+// An unconfirmedList has the reservations of a key whose last change no replica has confirmed. It is linked through them, so it
+// needs no bound of its own.
+type unconfirmedList struct {
+	ended, open *reservation // the newest change of each kind
+}
+
+// unconfirmedLinks is a reservation's place in an unconfirmedList.
+type unconfirmedLinks struct {
+	older *reservation
+	from  **reservation // the pointer to this reservation; nil if it is not listed
+}
+
+func (res *reservation) isUnconfirmed() bool { return res.unconfirmed.from != nil }
+
+// add makes res the newest change.
+func (l *unconfirmedList) add(res *reservation) {
+	res.unconfirmed.unlink()
+	head := &l.open
+	if res.hasEnded() || res.round > 1 { // a later round stands for the end of the earlier one
+		head = &l.ended
+	}
+	if res.unconfirmed = (unconfirmedLinks{older: *head, from: head}); *head != nil {
+		(*head).unconfirmed.from = &res.unconfirmed.older
+	}
+	*head = res
+}
+
+// unlink removes a reservation from its list, if it is in one.
+func (u *unconfirmedLinks) unlink() {
+	if u.from == nil {
+		return
+	}
+	if *u.from = u.older; u.older != nil {
+		u.older.unconfirmed.from = u.from
+	}
+	*u = unconfirmedLinks{}
+}
+
+// first returns up to most reservations whose IDs are not in except. It prefers those that have ended, and then the newest.
+func (l *unconfirmedList) first(most int, except map[string]bool) (some []*reservation) {
+	for _, res := range [...]*reservation{l.ended, l.open} {
+		for ; res != nil && len(some) < most; res = res.unconfirmed.older {
+			if !except[res.id] {
+				some = append(some, res)
+			}
+		}
+	}
+	return some
+}

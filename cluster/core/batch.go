@@ -1,0 +1,181 @@
+package core
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// maxBatchBytes bounds the parcels of a Batch. The rest of protocol.MaxBody is for the message's other fields.
+const maxBatchBytes = 240 << 10
+
+// A SyncChange is a change to a bucket here, whose request waits until the journal and the heir have it.
+type SyncChange struct {
+	Partition ring.Partition
+	Key       string
+	ID        string // of the request or its reservation; may be ""
+	Lowers    bool   // tokens were returned to the bucket
+
+	term Term // at the first call of Keeper
+}
+
+// Keeper returns the member that has to confirm c. That is "" if no other member can hold partitions, or if the next holder has
+// confirmed a handoff with the change in it. ok is false if another node may have decided on the partition without the change. No
+// later message can make up for that. The caller must have exclusive access to n.
+func (c *SyncChange) Keeper(n *Core) (keeper ring.Member, ok bool) {
+	q := &n.parts[c.Partition]
+	switch c.term = cmp.Or(c.term, q.ownTerm); {
+	case q.state == away:
+		return "", q.wasHandedOver
+	case q.state == stale, q.state == sending && q.sentStale, n.lapse.isOn, c.term != q.ownTerm:
+		return "", false
+	}
+	if m := n.rings.heirOf(int(c.Partition)); m != nil {
+		return cmp.Or(q.formerHeir, m).id, true
+	}
+	return "", true
+}
+
+// A Batch is one journal record and one message for many sync changes with the same keeper. The owner of the Core sends Out, and
+// passes the result to Done. Until then, Ticks leave out those of its keys that have holds or reservations in it.
+type Batch struct {
+	Out Out    // its Msg is nil if there is no keeper
+	Has []bool // for each change: whether it had room; the first always has
+}
+
+// NewBatch adds changes to the journal, and returns their Batch. There must be at least one, and Keeper must just have returned the
+// same member for all. The message does not count against the limits on messages under way.
+func NewBatch(n *Core, now bucket.Instant, changes []*SyncChange) Batch {
+	b := batchBuilder{core: n, now: now, changes: changes, has: make([]bool, len(changes))}
+	for _, indexes := range groupByKey(changes) {
+		if len(b.parcels) == maxMessageParcels || !b.addKey(indexes) {
+			break
+		}
+	}
+	batch := Batch{Out: b.finish(), Has: b.has}
+	if !batch.Out.formerOnly { // otherwise the next heir depends on Ticks
+		deferChanges(n.Store, batch.Out.Msg, true)
+	}
+	return batch
+}
+
+// OnLate lets Ticks replicate and journal the keys of b again, before its reply has come.
+func (b *Batch) OnLate(n *Core) {
+	deferChanges(n.Store, b.Out.Msg, false)
+	n.fence.endRest()
+}
+
+// Confirms reports whether r, the reply to a Batch, confirms its changes of p. r may be nil. Call Done first, which may add to r.Over.
+func (r *Reply) Confirms(p ring.Partition) bool {
+	return r != nil && r.Known && !slices.ContainsFunc(r.Over, func(o Place) bool { return o.Partition == p })
+}
+
+// deferChanges calls DeferChanges for the keys that have holds or reservations in msg, which may be nil.
+func deferChanges(store *bucket.Store, msg *Message, on bool) {
+	if msg == nil {
+		return
+	}
+	for i := range msg.Parts {
+		for k := range msg.Parts[i].Changes {
+			if c := &msg.Parts[i].Changes[k]; len(c.Reserved) > 0 {
+				store.DeferChanges(c.Partition, c.Key, on)
+			}
+		}
+	}
+}
+
+// groupByKey returns the indexes of each key's changes, in the order of their first appearance.
+func groupByKey(changes []*SyncChange) (groups [][]int) {
+	places := make(map[SyncChange]int)
+	for i, c := range changes {
+		key := SyncChange{Partition: c.Partition, Key: c.Key}
+		at, ok := places[key]
+		if !ok {
+			at, places[key] = len(groups), len(groups)
+			groups = append(groups, nil)
+		}
+		groups[at] = append(groups[at], i)
+	}
+	return groups
+}
+
+// A batchBuilder is the state of NewBatch.
+type batchBuilder struct {
+	core    *Core
+	now     bucket.Instant
+	changes []*SyncChange
+	has     []bool
+	keeper  *member
+	parcels []Parcel // one per partition, because an heir would treat a second one as overtaken
+	size    int
+}
+
+// addKey adds the changes with the given indexes, which have the same key. It returns false if the batch has no room for that key.
+func (b *batchBuilder) addKey(indexes []int) bool {
+	n, first := b.core, b.changes[indexes[0]]
+	p, q := int(first.Partition), &n.parts[first.Partition]
+	if q.state != away {
+		b.keeper = n.replicaKeeper(p)
+	}
+	count := len(indexes)
+	if q.state != away && (b.keeper != nil || n.Journal != nil) {
+		ids, lowers := make([]string, len(indexes)), false
+		for k, i := range indexes {
+			ids[k], lowers = b.changes[i].ID, lowers || b.changes[i].Lowers
+		}
+		pl := Parcel{Partition: first.Partition, Term: q.ownTerm}
+		pl.Changes, count = n.Store.TakeChanges(b.now, p, first.Key, ids, lowers)
+		if !b.addParcel(&pl) {
+			n.feed.retry(pl.Changes)
+			return false
+		}
+	}
+	for _, i := range indexes[:count] {
+		b.has[i] = true
+	}
+	return true
+}
+
+// addParcel adds pl if it fits, and reports whether it did.
+func (b *batchBuilder) addParcel(pl *Parcel) bool {
+	if b.keeper != nil {
+		b.core.parts[pl.Partition].attachLineage(b.now, b.core.Store, pl)
+	}
+	if b.size += pl.size(); b.size > maxBatchBytes && len(b.parcels) > 0 {
+		return false
+	}
+	for i := range b.parcels {
+		if same := &b.parcels[i]; same.Partition == pl.Partition {
+			same.Changes, same.States = append(same.Changes, pl.Changes...), append(same.States, pl.States...)
+			return true
+		}
+	}
+	b.parcels = append(b.parcels, *pl)
+	return true
+}
+
+// finish records the parcels, and returns their message.
+func (b *batchBuilder) finish() Out {
+	if len(b.parcels) == 0 {
+		return Out{}
+	}
+	n, formerOnly := b.core, false
+	var all []bucket.Change
+	for i := range b.parcels {
+		pl := &b.parcels[i]
+		if all = append(all, pl.Changes...); b.keeper != n.rings.heirOf(int(pl.Partition)) {
+			formerOnly = true
+			n.feed.retry(pl.Changes) // the next heir also needs them
+		}
+	}
+	n.seq++
+	if n.recorder.recordChanges(all, n.seq); b.keeper == nil {
+		n.feed.confirm(all)
+		return Out{}
+	}
+	msg := &Message{Kind: Replicate, Boot: n.Boot, Epoch: n.epoch, Round: n.seq, Awaited: true, Parts: b.parcels}
+	n.feed.countUnconfirmed(msg)
+	return Out{To: b.keeper.id, Boot: b.keeper.boot, Msg: msg, Sent: b.now, uncounted: true, formerOnly: formerOnly}
+}

@@ -1,0 +1,115 @@
+package core
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// reserveSync makes a sync reservation under a hold, with the longest ID.
+func reserveSync(l *lab, c *Core, key string, number int) *SyncChange {
+	l.t.Helper()
+	p, id := heldBy(c), fmt.Sprintf("%0*d", bucket.MaxID, number)
+	r := &bucket.Request{Key: key, Limit: bucket.Limit{Burst: 1 << 30}, Cost: 10, ID: id, Reserve: time.Minute, Durability: bucket.Sync}
+	if _, err := c.Store.TakeFor(l.now, []bucket.Item{{Partition: p, Request: r}}, bucket.Attempt{Asker: 1, Number: uint64(number + 1)}); err != nil {
+		l.t.Fatal(err)
+	}
+	return &SyncChange{Partition: ring.Partition(p), Key: key, ID: id}
+}
+
+// However many changes wait, each batch fits into a message, and brings the heir all reservations and settlements that it confirms.
+func TestBatchHasWhatItConfirms(t *testing.T) {
+	for _, keys := range []int{1, 3, 600} {
+		l := newLab(t, "a", "b")
+		a := l.cores["a"]
+		var all []*SyncChange
+		for i := range 600 {
+			all = append(all, reserveSync(l, a, fmt.Sprintf("%0*d", bucket.MaxKey, i%keys), i))
+		}
+		commitAll(l, all, false)
+		for _, c := range all {
+			if _, err := a.Store.Settle(l.now, int(c.Partition), &bucket.Settlement{Key: c.Key, ID: c.ID, Cost: 1}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		commitAll(l, all, true)
+	}
+}
+
+// commitAll sends batches from a to b until no change is left, and checks each.
+func commitAll(l *lab, left []*SyncChange, areSettled bool) {
+	for len(left) > 0 {
+		b := NewBatch(l.cores["a"], l.now, left)
+		if size := len(b.Out.Msg.Append(nil)); size > 256<<10 || !b.Has[0] {
+			l.t.Fatalf("a batch has %d bytes, and the first change: %t", size, b.Has[0])
+		}
+		l.deliver("a", b.Out)
+		has := make(map[string]bool)
+		for _, r := range l.cores["b"].Replicas.ExportReserved(l.now, int(left[0].Partition)) {
+			has[r.ID] = r.Settled == areSettled
+		}
+		var rest []*SyncChange
+		for i, c := range left {
+			if !b.Has[i] {
+				rest = append(rest, c)
+			} else if !has[c.ID] {
+				l.t.Fatalf("the heir lacks the confirmed change %s (settled: %t)", strings.TrimLeft(c.ID, "0"), areSettled)
+			}
+		}
+		left = rest
+	}
+}
+
+// Ticks repeat nothing while a batch is under way, unless it is late. They send later changes of its keys afterward.
+func TestTicksWaitForBatch(t *testing.T) {
+	for _, isLate := range []bool{false, true} {
+		l := newLab(t, "a", "b")
+		a := l.cores["a"]
+		tick := func() (entries int) {
+			a.Tick(l.now)
+			for _, o := range a.Outbox() {
+				for _, pl := range o.Msg.Parts {
+					for _, c := range pl.Changes {
+						entries += len(c.Reserved)
+					}
+				}
+			}
+			return entries
+		}
+		b := NewBatch(a, l.now, []*SyncChange{reserveSync(l, a, "k", 0)})
+		reserveSync(l, a, "k", 1)
+		if got := tick(); got != 0 {
+			t.Errorf("a Tick during the batch has %d holds and reservations, expected none", got)
+		}
+		expected := 2
+		if isLate {
+			b.OnLate(a)
+			expected = 4
+		} else {
+			l.deliver("a", b.Out)
+		}
+		if got := tick(); got != expected {
+			t.Errorf("late %t: the next Tick has %d holds and reservations, expected %d", isLate, got, expected)
+		}
+	}
+}
+
+// The message for a refund frees its request ID at the heir. Otherwise a retry after a failover would cost nothing.
+func TestRefundFreesIDAtHeir(t *testing.T) {
+	l := newLab(t, "a", "b")
+	a, by := l.cores["a"], bucket.Attempt{Asker: 1, Number: 1}
+	p, r := heldBy(a), &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 1, ID: "r", Durability: bucket.Sync}
+	replicate := func(err error, lowers bool, expected int) {
+		l.deliver("a", NewBatch(a, l.now, []*SyncChange{{Partition: ring.Partition(p), Key: "k", ID: "r", Lowers: lowers}}).Out)
+		if ids := l.cores["b"].Replicas.ExportIDs(l.now, p); err != nil || len(ids) != expected {
+			t.Fatalf("the heir has the IDs %+v (%v), expected %d", ids, err, expected)
+		}
+	}
+	_, err := a.Store.TakeFor(l.now, []bucket.Item{{Partition: p, Request: r}}, by)
+	replicate(err, false, 1)
+	replicate(a.Store.Cancel(l.now, p, r, by), true, 0)
+}

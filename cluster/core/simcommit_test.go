@@ -1,0 +1,73 @@
+package core
+
+import (
+	"slices"
+
+	"github.com/noriahq/noria/ring"
+)
+
+// A simQueue is a node's group commit for one keeper, as in package commit, but without retries.
+type simQueue struct {
+	waiters []*simWaiter
+	isBusy  bool
+}
+
+type simWaiter struct {
+	SyncChange
+	confirm func()
+}
+
+// replicateSync calls confirm once n and its heir, if there is one, have recorded a change of key.
+func (s *sim) replicateSync(n *simNode, p ring.Partition, key, id string, confirm func()) {
+	s.enqueueSync(n, &simWaiter{SyncChange{Partition: p, Key: key, ID: id}, confirm})
+}
+
+func (s *sim) enqueueSync(n *simNode, w *simWaiter) {
+	keeper, ok := w.Keeper(n.core)
+	if !ok {
+		return
+	}
+	if n.commits == nil {
+		n.commits = make(map[ring.Member]*simQueue)
+	}
+	if n.commits[keeper] == nil {
+		n.commits[keeper] = new(simQueue)
+	}
+	q := n.commits[keeper]
+	if q.waiters = append(q.waiters, w); !q.isBusy {
+		s.sendBatch(n, keeper, q)
+	}
+}
+
+// sendBatch sends the next batch of q, if there is one.
+func (s *sim) sendBatch(n *simNode, keeper ring.Member, q *simQueue) {
+	var changes []*SyncChange
+	waiters := slices.DeleteFunc(q.waiters, func(w *simWaiter) bool {
+		if now, ok := w.Keeper(n.core); ok && now == keeper {
+			changes = append(changes, &w.SyncChange)
+			return false
+		}
+		s.enqueueSync(n, w)
+		return true
+	})
+	if q.waiters, q.isBusy = nil, len(changes) > 0; !q.isBusy {
+		return
+	}
+	b := NewBatch(n.core, s.clock(n), changes)
+	isRecorded := n.disk.commit()
+	finish := func(r *Reply) {
+		for i, w := range waiters {
+			if !b.Has[i] {
+				q.waiters = append(q.waiters, w)
+			} else if isRecorded && (b.Out.Msg == nil || r.Confirms(w.Partition)) {
+				w.confirm()
+			}
+		}
+		s.sendBatch(n, keeper, q)
+	}
+	if b.Out.Msg == nil {
+		finish(nil)
+		return
+	}
+	s.deliverThen(n, b.Out, finish)
+}
