@@ -63,11 +63,11 @@ func TestChaosFaults(t *testing.T) {
 	}
 }
 
-// budgetPlan returns the built-in plan of budgets with a light load, and other steps.
-func budgetPlan(t *testing.T, long time.Duration, steps ...chaos.Step) chaos.Plan {
+// builtInPlan returns a built-in plan that needs no network namespaces.
+func builtInPlan(t *testing.T, name string) chaos.Plan {
 	t.Helper()
 	harness.AvoidMidnight()
-	text, err := chaos.BuiltIn("budgets")
+	text, err := chaos.BuiltIn(name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,6 +75,13 @@ func budgetPlan(t *testing.T, long time.Duration, steps ...chaos.Step) chaos.Pla
 	if err != nil {
 		t.Fatal(err)
 	}
+	return plan
+}
+
+// budgetPlan returns the built-in plan of budgets with a light load, and other steps.
+func budgetPlan(t *testing.T, long time.Duration, steps ...chaos.Step) chaos.Plan {
+	t.Helper()
+	plan := builtInPlan(t, "budgets")
 	plan.Keys, plan.Rate, plan.Duration, plan.Steps = 15*int(long/time.Second), 100, long, steps
 	return plan
 }
@@ -94,6 +101,29 @@ func TestChaosBudgets(t *testing.T) {
 	}
 	if t.Failed() || v.Spending == nil || v.Spending.Spent == 0 || v.Requests.Denied == 0 {
 		t.Errorf("spending is %+v, requests %+v, refusals %+v, faults %+v; want 0 forgotten, and budgets that are used up", v.Spending, v.Requests, v.Refusals, h.Faults)
+	}
+}
+
+// Through a burst and an overload, real gateways keep the guarantees that do not depend on the machine's speed.
+//
+//test:tier long
+//test:race off
+func TestChaosSurges(t *testing.T) {
+	timing := regexp.MustCompile("normal again|throughput")
+	for _, name := range []string{"burst", "overload"} {
+		t.Run(name, func(t *testing.T) {
+			plan := builtInPlan(t, name)
+			_, v := runPlan(t, plan, chaos.Serve(chaos.ServeConfig{Binary: harness.Build(t), PeerWait: plan.PeerWait, State: t.TempDir()}))
+			if v.Stopped {
+				t.Error("the run did not finish")
+			}
+			for _, p := range v.Promises {
+				if !p.Kept && !timing.MatchString(p.Name) {
+					t.Errorf("broken: %s", p.Name)
+				}
+				t.Logf("%s: %s", p.Name, p.Seen)
+			}
+		})
 	}
 }
 

@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"bufio"
+	"errors"
 	"io"
 	"iter"
 	"time"
@@ -126,6 +127,9 @@ func (h *History) momentAt(t time.Duration) oracle.Moment { return oracle.At(h.B
 // A refusal is exempt if it is
 // outside the promise, or may have been charged.
 func WriteHistory(w io.Writer, h *History) error {
+	if h.surge != nil {
+		return errors.New("a plan with a surge records no checks")
+	}
 	out := bufio.NewWriter(w)
 	var line []byte
 	for q := range h.requests() {

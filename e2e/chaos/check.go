@@ -55,6 +55,10 @@ func (p Plan) flaws(cuts bool) []flaw {
 	if (p.Delay != 0 || p.Loss != 0) && !cuts {
 		add(either(p.Delay != 0, "delay", "loss"), "%s", needsNetworks)
 	}
+	if p.Surge != nil {
+		p.Surge.check(p, add)
+		return all
+	}
 	if len(p.Limits) == 0 || len(p.Limits) > 100 {
 		add("limits", "%d limits, expected 1 to 100, such as\n  - limit: 10/s burst 20", len(p.Limits))
 	}

@@ -76,6 +76,9 @@ type Promise struct {
 
 // Judge returns which promises the fleet kept, according to the history.
 func Judge(h *History) Verdict {
+	if h.surge != nil {
+		return judgeSurge(h)
+	}
 	h = h.withSlow()
 	j := newJudge(h)
 	v := Verdict{

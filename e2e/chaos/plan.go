@@ -66,6 +66,10 @@ type Plan struct {
 	// Steps are the faults. They are carried out in order of their times, one after the other. If a step is not over when the next
 	// step should begin, the next step is late.
 	Steps []Step `yaml:"steps,omitempty" json:"steps,omitempty"`
+
+	// Surge, if not nil, replaces the checks by LLM calls. It requires State, no Limits or Steps, and a fleet from Serve
+	// without Networks. Clients and Detection have no effect.
+	Surge *Surge `yaml:"surge,omitempty" json:"surge,omitempty"`
 }
 
 // A Limit is the limit of some keys.

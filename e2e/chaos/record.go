@@ -1,6 +1,10 @@
 package chaos
 
-import "time"
+import (
+	"time"
+
+	"github.com/noriahq/noria/e2e/chaos/internal/surge"
+)
 
 // A Record is the result of one request. Times are relative to the first request of the run.
 type Record struct {
@@ -123,6 +127,9 @@ type History struct {
 	// Withheld lists the spans in which the host withheld a quarter or more of the processor time. Promises that forbid
 	// degraded answers ignore those from these spans, because a node cannot answer without processors.
 	Withheld []Span
+
+	// surge is set if the plan has a Surge. Records then have only times and outcomes.
+	surge *surge.History
 }
 
 // An Undone is a step that did not happen, or did not come to its end.

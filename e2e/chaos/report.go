@@ -64,6 +64,9 @@ func WriteReport(w io.Writer, h *History, v Verdict) error {
 // keyFigures returns the sections for the keys that the promises about limits name, the broken ones first, without
 // duplicates.
 func keyFigures(h *History, v Verdict) []keyFigure {
+	if h.surge != nil {
+		return nil
+	}
 	j := newJudge(h)
 	lines := slices.Clone(v.Promises)
 	slices.SortStableFunc(lines, func(a, b Promise) int { return cmp.Compare(kept01(a), kept01(b)) })

@@ -70,6 +70,9 @@ func Run(ctx context.Context, c Config) (h *History, err error) {
 	}
 	p := c.Plan.withDefaults()
 	r := newRunner(p, c.Fleet)
+	if p.Surge != nil {
+		return p.Surge.run(ctx, r, c.Watch)
+	}
 	if err := r.startFleet(ctx); err != nil {
 		return nil, &StartError{err}
 	}
@@ -119,6 +122,9 @@ func newRunner(p Plan, fleet Fleet) *runner {
 // limitsOfKeys returns the limit of each of p's keys: first those of the hot keys, then the others, distributed by
 // weight.
 func limitsOfKeys(p Plan) []uint8 {
+	if p.Surge != nil {
+		return nil
+	}
 	r := rand.New(rand.NewPCG(p.Seed, 0x6c696d697473)) //nolint:gosec // limits are no secret
 	all := 0
 	hot := p.hot()

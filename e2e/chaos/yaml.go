@@ -184,10 +184,10 @@ func plainMessage(message string) string {
 	return message
 }
 
-// fieldNames returns the names of all fields of plans, limits and steps.
+// fieldNames returns the names of all fields of plans, limits, steps and surges.
 func fieldNames() []string {
 	var all []string
-	for _, t := range []reflect.Type{reflect.TypeFor[Plan](), reflect.TypeFor[Limit](), reflect.TypeFor[Step]()} {
+	for _, t := range []reflect.Type{reflect.TypeFor[Plan](), reflect.TypeFor[Limit](), reflect.TypeFor[Step](), reflect.TypeFor[Surge]()} {
 		for i := range t.NumField() {
 			if name, _, _ := strings.Cut(t.Field(i).Tag.Get("yaml"), ","); name != "" {
 				all = append(all, name)

@@ -53,6 +53,7 @@ the worst observed value for each guarantee, and two verdicts:
 Use a YAML plan file, a built-in plan or --random. --print-plan prints the plan, which makes a good template. The built-in
 plan "budgets" kills all nodes, wipes disks, and counts lost or wrongly rejected spend. Size flags override the plan.
 The plans "firewall", "firewall-peer", "broken-link", "proxy" and "full-disk" test partial failures.
+The plans "burst" and "overload" flood LLM gateways that share a budget, and check their recovery.
 
 Network partitions, firewalls, delay and packet loss require --netns, which gives each node its own network namespace and
 leaves the host's network unchanged. It needs Linux, and either unprivileged user namespaces or root.
@@ -132,6 +133,9 @@ func (c *chaosRun) plan(cmd *cobra.Command) (chaos.Plan, error) {
 	if c.random && c.file == "" {
 		plan.Rate = min(plan.Rate, 250*runtime.NumCPU()) // a higher load alone would starve the nodes
 		plan.Keys = min(plan.Keys, 2*plan.Rate)          // with more keys, few quotas would be spent, and a lost bucket would not show
+	}
+	if plan.Surge != nil && (c.netns || c.history != "") {
+		return plan, cli.Usagef("plan %s has a surge, which supports neither --netns nor --history: remove the flag", c.file)
 	}
 	c.resize(&plan)
 	if c.random {

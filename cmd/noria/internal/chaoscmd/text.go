@@ -70,7 +70,9 @@ func chaosText(c cli.Paint, v chaos.Verdict) func(io.Writer) {
 				fmt.Fprintf(w, "\nNote on %s at %.1f s: %s\n", strings.TrimSpace(f.Kind+" "+f.Node), f.At, f.Note)
 			}
 		}
-		fmt.Fprintln(w)
+		if len(v.Halves) > 0 {
+			fmt.Fprintln(w)
+		}
 		for _, half := range v.Halves {
 			fmt.Fprintf(w, "%-17s %s: %s\n", half.Name, keptOrBroken(c, half.Kept), half.Seen)
 		}
