@@ -28,6 +28,7 @@ type restart struct {
 type savedCopy struct {
 	isJournaled bool    // a journal has kept it current; false for an older snapshot
 	isTorn      bool    // the end of that journal is torn, so the heir may have more
+	isDamaged   bool    // that journal lacks records before its end
 	seq, whole  uint64  // as replicaSeq and replicaWhole; whole is lastWhole for a holder's own buckets
 	loaded      version // the run and the number of the last record
 	nextChunk   int     // the next parcel of the copy that is being loaded
@@ -82,7 +83,7 @@ func (n *Core) LoadDamage(isEnd bool) {
 		if c := &n.parts[p].saved; isEnd {
 			c.isTorn = true
 		} else {
-			c.whole = 0
+			c.whole, c.isDamaged = 0, true
 		}
 	}
 }
@@ -182,7 +183,9 @@ func (n *Core) adoptSaved(now bucket.Instant, p int, had Term) Term {
 		return had
 	}
 	isBehindHeir := own.whole == lastWhole && q.completeTerm >= q.savedTerm // otherwise the heir's copy would not have been fetched
-	if !isBehindHeir && !q.hasAllOf(q.savedTerm) {
+	// A damaged copy may lack a settlement, which its larger debt would undo.
+	isSuperseded := q.saved.isDamaged && q.completeTerm >= q.savedTerm && q.newestCopy.compare(own.last) >= 0
+	if !isBehindHeir && !isSuperseded && !q.hasAllOf(q.savedTerm) {
 		n.backlog.importCopy(now, p, n.Saved, n.Store)
 	}
 	if own.isWhole(q.namedVersion) {
