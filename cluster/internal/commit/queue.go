@@ -144,7 +144,7 @@ func (q *queue) commit(b *core.Batch) {
 			w.retry(w.nextRetry(now))
 		}
 	})
-	if r.reply == nil {
+	if r.reply == nil && !r.hasJournalFailed {
 		time.Sleep(timing.MinReplicaPause) // asks to a lost heir fail immediately, so no batch would form
 	}
 }
