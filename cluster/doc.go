@@ -31,7 +31,7 @@
 //  1. The locks of long operations. In ledgersync: amending, then writing; or completing. In persist: the save, then the
 //     journal's syncing, then its writing.
 //  2. Either the core's lock, which is private to internal/driver, or one of internal/holds. No code waits for a peer or the disk
-//     while it holds these. The lock of internal/commit follows the core's.
+//     while it holds these. The lock of internal/commit follows the core's. The lock of internal/commit follows the core's.
 //  3. The locks of a bucket.Store, in the order of its package comment.
 //  4. The locks of one leaf: the journal's buffer, the cached denials, a retry queue, or ledgersync's store and then its Map.
 package cluster

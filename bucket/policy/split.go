@@ -195,3 +195,8 @@ func (l *Limit) AmountFor(tier string) (amount bucket.Limit, from string) { retu
 
 // Tiers returns the sorted names in l's tiers, or nil if l has one amount for all callers.
 func (l *Limit) Tiers() []string { return slices.Sorted(maps.Keys(l.tiers)) }
+
+// IsUnconditional reports whether l has no condition and no unlimited tier.
+func (l *Limit) IsUnconditional() bool {
+	return l.when == nil && !slices.Contains(slices.Collect(maps.Values(l.tiers)), bucket.Limit{})
+}

@@ -25,10 +25,10 @@ func (x *exchange) setByteCosts(r *http.Request) {
 // decide checks the limits of r, and waits for its turn. It returns the refusal, or nil if r may be forwarded.
 func (x *exchange) decide(r *http.Request) *problem.Problem {
 	ctx, v, limiter := r.Context(), x.shared.Verdict(), x.gateway.config.Limiter
-	late := x.gateway.services.Settler.Overdue(v.Limits)
+	hadOverdue := x.gateway.services.Settler.HasOverdue(v.Limits)
 	defer v.LeaveQueue()
 	allowed, err := v.CheckWithin(ctx, limiter, bucket.Never)
-	if err == nil && !allowed && (x.settleOverdue(ctx, late) || v.RetryQueue()) {
+	if err == nil && !allowed && (hadOverdue && x.settleOverdue(ctx) || v.RetryQueue()) {
 		x.shared.Reservations.Plan() // with the same ID, a holder could repeat its answer
 		allowed, err = v.CheckWithin(ctx, limiter, bucket.Never)
 	}
@@ -54,13 +54,17 @@ func (x *exchange) decide(r *http.Request) *problem.Problem {
 
 func mayHaveReserved(a describe.Applied) bool { return a.Decision.Degraded && !a.Decision.Shed }
 
-// settleOverdue sends late, the overdue settlements of the request's keys, if a holder has denied the request. It reports whether it
-// did, in which case the request should be checked once more.
-func (x *exchange) settleOverdue(ctx context.Context, late []bucket.Settlement) bool {
+// settleOverdue sends the overdue settlements of the request's keys, if a holder has denied the request. It reports whether they
+// have arrived, in which case the request should be checked once more.
+func (x *exchange) settleOverdue(ctx context.Context) bool {
 	applied := x.shared.Verdict().Applied
 	i := slices.IndexFunc(applied, func(a describe.Applied) bool { return !a.Decision.Allowed })
-	if len(late) == 0 || i < 0 || applied[i].Decision.Degraded {
+	if i < 0 || applied[i].Decision.Degraded {
 		return false
+	}
+	late := x.gateway.services.Settler.Overdue(x.shared.Verdict().Limits)
+	if len(late) == 0 { // they arrived during the check
+		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, settle.Timeout)
 	defer cancel()

@@ -59,6 +59,11 @@ func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 		}
 		return r
 	}
+	if f := x.site.shed.repeat(r); f != nil {
+		x.gateway.shed.Add(1)
+		x.Refuse(w, r, f)
+		return nil
+	}
 	v, route := x.rules.Version, x.site.route
 	isKnown := x.shared.Admission.Identify(v, route, v.AttributesOf(route, r), r) == nil
 	if !x.call.Prepare(w, r, isKnown) {

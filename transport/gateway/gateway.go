@@ -152,6 +152,7 @@ type Gateway struct {
 	plugins  []plugin.Plugin
 	billing  *billing.Plugin // one of plugins, for Cut and the counters
 	awaited  atomic.Int64    // requests that a graceful stop waits for
+	shed     atomic.Uint64   // requests that a shedMemo has rejected
 }
 
 // New returns a gateway. It opens no connections. Run does the work in the background. Errors wrap ErrConfig.
@@ -242,7 +243,7 @@ func (g *Gateway) Stats() Stats {
 	if g.access != nil {
 		s.Unlogged = g.access.dropped.Load()
 	}
-	s.Stalled, s.EndedStreams = g.stalls.cut.Load(), g.billing.EndedStreams.Load()
+	s.Stalled, s.Shed, s.EndedStreams = g.stalls.cut.Load(), g.shed.Load(), g.billing.EndedStreams.Load()
 	return s
 }
 

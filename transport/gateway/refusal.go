@@ -79,7 +79,9 @@ func (x *exchange) newDenial(r *http.Request) *problem.Problem {
 		f.Detail = strings.Replace(f.Detail, ": requested ", ": requested at least ", 1)
 	}
 	x.call.Explain(r.Context(), f, by)
-	f.Detail += hint
+	if f.Detail += hint; a.Decision.Shed {
+		x.site.shed.record(x.site.route, l.Name, r, f)
+	}
 	if a.Limit.Window == bucket.DenyAll && f.Status == http.StatusTooManyRequests {
 		f.Reword("forbidden", http.StatusForbidden, "Request blocked")
 	}

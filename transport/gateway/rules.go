@@ -33,6 +33,7 @@ type site struct {
 	transport *connections
 	key       *upstreamKey // nil for none
 	proxy     *httputil.ReverseProxy
+	shed      shedMemo
 
 	longest atomic.Int64 // approximate maximum time for which recent requests have held reservations, in nanoseconds
 }

@@ -194,7 +194,11 @@ func overloadTable() []Metric {
 			for _, c := range m.Shed.Counts {
 				put(float64(c.Shed), c.Entry.String(), c.Priority.String())
 			}
-			put(float64(m.Stats.Shed), "sync", shed.Check.String())
+			total := m.Stats.Shed
+			if m.Gateway != nil {
+				total += m.Gateway.Shed
+			}
+			put(float64(total), "sync", shed.Check.String())
 		}),
 		gauge("noria_overloaded", "1 while the node is overloaded: it rejects reads and delays checks.", func(m *Moment) float64 { return truth(m.Shed.Overloaded) }),
 		gauge("noria_calls_under_way", "In-flight requests to --http, --api and --grpc.", func(m *Moment) float64 { return float64(m.Shed.Calls) }),

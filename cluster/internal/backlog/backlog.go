@@ -9,6 +9,7 @@ import (
 	"container/list"
 	"context"
 	"log/slog"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,7 +20,11 @@ import (
 const (
 	minInFlight = 64
 	maxInFlight = 1 << 13
+	burstQueued = 1 << 10 // the queue's bound, unless it empties within timing.MoveWait
 	maxQueued   = 1 << 14
+
+	// busyYield is the wait for a CPU from which the process counts as overloaded.
+	busyYield = 2 * time.Millisecond
 
 	logEvery = 10 * time.Second
 )
@@ -27,17 +32,20 @@ const (
 // A Gate admits checks in the order of their arrival. It is safe for concurrent use.
 type Gate struct {
 	log      *slog.Logger
+	yield    func() // waits behind all runnable goroutines
 	shed     atomic.Uint64
 	loggedAt atomic.Int64 // Unix nanoseconds
 
 	mu          sync.Mutex // guards the fields below
 	inFlight    int
 	limit       int
-	nextLimit   int       // the highest limit that a check has suggested since adjustedAt
-	adjustedAt  time.Time // when limit was last set to nextLimit
-	progressAt  time.Time // when a check was last admitted
-	queue       list.List // of chan Slot
-	queuedSince time.Time // when the queue was last empty
+	nextLimit   int         // the highest limit that a check has suggested since adjustedAt
+	adjustedAt  time.Time   // when limit was last set to nextLimit
+	progressAt  time.Time   // when a check was last admitted
+	queue       list.List   // of chan Slot
+	queuedSince time.Time   // when the queue was last empty
+	shedUntil   time.Time   // the queue stays short until then, because a check was shed on arrival
+	watchdog    *time.Timer // calls widenIfStalled while checks are queued
 }
 
 // A Slot is the admission of one check.
@@ -49,14 +57,14 @@ type Slot struct {
 }
 
 // New returns an idle Gate, which warns in log while it sheds.
-func New(log *slog.Logger) *Gate { return &Gate{log: log, limit: minInFlight} }
+func New(log *slog.Logger) *Gate { return &Gate{log: log, yield: runtime.Gosched, limit: minInFlight} }
 
 // Enter waits for a Slot, which the caller passes to Leave. It returns false if the check is shed, immediately or after maxWait,
 // or if ctx ends.
 func (g *Gate) Enter(ctx context.Context, maxWait time.Duration) (Slot, bool) {
 	slot, place, ok := g.arrive(time.Now())
 	if place != nil {
-		slot, ok = g.await(ctx, place, time.Now().Add(maxWait))
+		slot, ok = g.await(ctx, place, maxWait)
 		slot.WasQueued = true
 	}
 	if !ok && ctx.Err() == nil {
@@ -69,28 +77,29 @@ func (g *Gate) Enter(ctx context.Context, maxWait time.Duration) (Slot, bool) {
 func (g *Gate) arrive(now time.Time) (_ Slot, place *list.Element, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	switch queued := g.queue.Len(); {
+	switch queued, age := g.queue.Len(), now.Sub(g.queuedSince); {
 	case g.inFlight < g.limit:
 		return g.take(now), nil, true
 	case queued == 0:
 		g.queuedSince = now
-	case queued >= maxQueued, queued >= g.limit && now.Sub(g.queuedSince) > timing.MaxBurst:
+		if g.watchdog == nil {
+			g.watchdog = time.AfterFunc(timing.SyncLatency, g.widenIfStalled)
+		}
+	case queued >= maxQueued, queued >= g.limit && (now.Before(g.shedUntil) || age > timing.MaxBurst || queued >= burstQueued && age > timing.MoveWait):
+		g.shedUntil = now.Add(timing.MinLostRetry)
 		return Slot{}, nil, false
 	}
 	return Slot{}, g.queue.PushBack(make(chan Slot, 1)), false
 }
 
-// await waits until the check at place has a Slot, or leaves the queue at end.
-func (g *Gate) await(ctx context.Context, place *list.Element, end time.Time) (Slot, bool) {
+// await waits until the check at place has a Slot, or leaves the queue after maxWait.
+func (g *Gate) await(ctx context.Context, place *list.Element, maxWait time.Duration) (Slot, bool) {
 	admitted := place.Value.(chan Slot)
-	for ctx.Err() == nil && time.Now().Before(end) {
-		select {
-		case slot := <-admitted:
-			return slot, true
-		case <-ctx.Done():
-		case <-time.After(min(time.Until(end), timing.MoveWait)):
-			g.widenIfStalled(time.Now())
-		}
+	select {
+	case slot := <-admitted:
+		return slot, true
+	case <-ctx.Done():
+	case <-time.After(maxWait):
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -100,13 +109,22 @@ func (g *Gate) await(ctx context.Context, place *list.Element, end time.Time) (S
 	return Slot{}, false
 }
 
-// widenIfStalled doubles the limit if no check ends. Those in flight then wait for a failover, which the queued ones may not need.
-func (g *Gate) widenIfStalled(now time.Time) {
+// widenIfStalled admits all queued checks if none in flight ends although the CPUs are free. Those then wait for a failover, which
+// is no overload, and which the queued ones may not need.
+func (g *Gate) widenIfStalled() {
+	began := time.Now()
+	g.yield()
+	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if now.Sub(g.progressAt) >= timing.MoveWait {
-		g.limit = min(2*g.limit, maxInFlight)
+	if now.Sub(g.progressAt) >= timing.SyncLatency && now.Sub(began) < busyYield && now.After(g.shedUntil) {
+		g.limit = min(max(g.limit, g.inFlight+g.queue.Len()), maxInFlight)
 		g.admitQueued(now)
+	}
+	if g.queue.Len() == 0 {
+		g.watchdog = nil
+	} else {
+		g.watchdog.Reset(timing.SyncLatency / 4)
 	}
 }
 

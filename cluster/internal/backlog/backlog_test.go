@@ -92,7 +92,7 @@ func TestLatencyIsNoOverload(t *testing.T) {
 	}{
 		"slow disk":        {func(int, time.Duration) time.Duration { return 100 * time.Millisecond }, 100 * time.Millisecond},
 		"one holder fails": {func(i int, at time.Duration) time.Duration { return time.Duration(i%2) * (3*time.Second - at) }, 0},
-		"all checks wait":  {func(_ int, at time.Duration) time.Duration { return 3*time.Second - at }, 2 * time.Second},
+		"all checks wait":  {func(_ int, at time.Duration) time.Duration { return 3*time.Second - at }, 400 * time.Millisecond},
 	} {
 		simulate(t, func(t *testing.T, l *load) {
 			began := time.Now()
@@ -110,6 +110,16 @@ func TestCanceledChecksLeaveTheQueue(t *testing.T) {
 		defer cancel()
 		if l.send(ctx, 200, 0, l.saturated); l.served != minInFlight || l.gate.Shed() != 0 {
 			t.Errorf("served %d and shed %d, expected %d and 0", l.served, l.gate.Shed(), minInFlight)
+		}
+	})
+}
+
+// Checks that stall for lack of CPU are no reason to start more of them.
+func TestStarvedNodeDoesNotWiden(t *testing.T) {
+	simulate(t, func(t *testing.T, l *load) {
+		l.gate.yield = func() { time.Sleep(busyYield) }
+		if l.send(t.Context(), 200, 0, func(int) time.Duration { return 5 * time.Second }); l.served != minInFlight {
+			t.Errorf("%d checks were started, expected %d", l.served, minInFlight)
 		}
 	})
 }

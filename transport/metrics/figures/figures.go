@@ -8,6 +8,7 @@ type Gateway struct {
 	Held      int    // reservations of requests under way
 	Unsettled int    // settlements that were not sent yet, or not answered
 	Given     uint64 // settlements that were dropped because the queue was full or they were too late; their reservations stay spent
+	Shed      uint64 // requests that were rejected without a check, because the node was shedding sync checks
 	Unlogged  uint64 // dropped lines of the access log
 
 	EndedStreams uint64 // streams of language models that were ended early because a limit refused their next slice

@@ -44,8 +44,8 @@ func (o *overdue) remove(s bucket.Settlement) {
 	o.keys.Store(int64(len(o.byKey)))
 }
 
-// find returns up to MaxBatch settlements for the keys of the given limits.
-func (o *overdue) find(limits []verdict.Limit) (all []bucket.Settlement) {
+// find returns up to the given number of settlements for the keys of the given limits.
+func (o *overdue) find(limits []verdict.Limit, most int) (all []bucket.Settlement) {
 	if o.keys.Load() == 0 {
 		return nil
 	}
@@ -53,7 +53,7 @@ func (o *overdue) find(limits []verdict.Limit) (all []bucket.Settlement) {
 	defer o.mu.Unlock()
 	for i := range limits {
 		for _, s := range o.byKey[limits[i].Request.Key] {
-			if len(all) == MaxBatch {
+			if len(all) == most {
 				return all
 			}
 			all = append(all, s)

@@ -159,7 +159,12 @@ func (s *Settler) Release(ctx context.Context, due []Charge) {
 }
 
 // Overdue returns up to MaxBatch settlements for the keys of limits that Release could not deliver, and that are still queued.
-func (s *Settler) Overdue(limits []verdict.Limit) []bucket.Settlement { return s.overdue.find(limits) }
+func (s *Settler) Overdue(limits []verdict.Limit) []bucket.Settlement {
+	return s.overdue.find(limits, MaxBatch)
+}
+
+// HasOverdue reports whether Overdue would return any.
+func (s *Settler) HasOverdue(limits []verdict.Limit) bool { return s.overdue.find(limits, 1) != nil }
 
 // callSettle passes batch to the limiter, with the given timeout.
 func (s *Settler) callSettle(ctx context.Context, batch []unsettled, timeout time.Duration) ([]bucket.Settled, error) {
