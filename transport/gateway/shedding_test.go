@@ -28,7 +28,7 @@ func (l *sheddingLimiter) CheckAll(context.Context, []bucket.Request) (bucket.De
 func TestShedIsRepeated(t *testing.T) {
 	for condition, expected := range map[string]int{"": 3, `, when: 'method == "GET"'`: 4} {
 		p, err := policy.Parse("noria.yaml", []byte("limits: {all: {unit: bytes, limit: 900/s, durability: sync"+condition+"}}\n"+
-			"routes: [{path: /, upstream: 'http://127.0.0.1:1', limits: [all]}]"))
+			"routes: [{path: /, upstream: 'http://127.0.0.1:1', limits: [all]}]"), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
