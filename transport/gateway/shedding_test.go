@@ -19,16 +19,16 @@ type sheddingLimiter struct {
 	checks int
 }
 
-func (l *sheddingLimiter) CheckAll(context.Context, []bucket.Request) (bucket.Decisions, error) {
+func (l *sheddingLimiter) Check(context.Context, bucket.Request) (bucket.Decision, error) {
 	l.checks++
-	return bucket.Decisions{{Degraded: true, Undecided: true, Shed: true, RetryAfter: time.Second}}, nil
+	return bucket.Decision{Degraded: true, Undecided: true, Shed: true, RetryAfter: time.Second}, nil
 }
 
 // A shed is repeated briefly for its endpoint, unless other callers may be exempt from the limit. It causes no settlement.
 func TestShedIsRepeated(t *testing.T) {
 	for condition, expected := range map[string]int{"": 3, `, when: 'method == "GET"'`: 4} {
 		p, err := policy.Parse("noria.yaml", []byte("limits: {all: {unit: bytes, limit: 900/s, durability: sync"+condition+"}}\n"+
-			"routes: [{path: /, upstream: 'http://127.0.0.1:1', limits: [all]}]"), nil)
+			"routes: {web: {path: /, upstreams: ['http://127.0.0.1:1'], limits: [all]}}"), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
