@@ -87,6 +87,7 @@ const (
 
 	OpCollect = protocol.OpCollect
 	OpInquire = protocol.OpInquire
+	OpBlock   = protocol.OpBlock
 )
 
 // The statuses of an Answer.

@@ -33,6 +33,7 @@ const (
 	OpInquire            // report whether a check of the asked node may still refund tokens of the only check's key. Older nodes reject it
 	OpLedger             // exchange entries of the ledger, as Body asks; there are no checks. Only nodes of version 8 or later get it
 	OpSchedule           // read Body, a batch of scheduler messages; there are no checks. Older nodes reject it
+	OpBlock              // deny all requests for the key of the only check, for its BlockFor. Only nodes of version 9 or later get it
 )
 
 // Tells reports whether asks with o have a Body and no checks. Such asks are messages about partitions, schedulers or the ledger, or
@@ -44,7 +45,7 @@ func (o Op) String() string {
 	words := [...]string{
 		OpTake: "take", OpRefund: "refund", OpReset: "reset", OpTell: "tell", OpCharge: "charge", OpForget: "forget",
 		OpLend: "lend", OpSettle: "settle", OpReport: "report", OpGive: "give", OpDrain: "drain", OpCollect: "collect",
-		OpInquire: "inquire", OpLedger: "ledger", OpSchedule: "schedule",
+		OpInquire: "inquire", OpLedger: "ledger", OpSchedule: "schedule", OpBlock: "block",
 	}
 	if int(o) < len(words) {
 		return words[o]
@@ -62,6 +63,9 @@ type Check struct {
 
 	// Request is the request to decide on.
 	Request bucket.Request
+
+	// BlockFor is the duration of an OpBlock, and 0 with other operations.
+	BlockFor time.Duration
 
 	// Decision is the holder's decision. Its Node is empty on the wire, and stands for the peer that answers.
 	Decision bucket.Decision

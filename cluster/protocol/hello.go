@@ -16,8 +16,9 @@ import (
 //	6  an OpCharge with an ID charges once
 //	7  a holder that joins is admitted by a majority
 //	8  nodes replicate the ledger
+//	9  sliding limits, bans, blocks, and the outcomes of settlements
 const (
-	Newest = 8
+	Newest = 9
 	Oldest = 4
 )
 
