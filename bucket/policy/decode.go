@@ -169,6 +169,9 @@ func (d *decoder) readList(f field, n *strict.Node, path []string) {
 		if n.Kind == strict.List {
 			items = n.Items
 		}
+		if f.needsItems && len(items) == 0 {
+			d.addErrorf(startOf(n), "%s is empty; list at least one value, or remove the field", pathName(path))
+		}
 		var vs []value
 		for _, item := range items {
 			if item.Kind != strict.Scalar {

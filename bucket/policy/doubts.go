@@ -35,6 +35,7 @@ func (p *Policy) Doubts() []string {
 	all = append(all, p.doubtConditions()...)
 	all = append(all, p.doubtThresholds()...)
 	all = append(all, p.doubtSchedulers()...)
+	all = append(all, p.doubtLogins()...)
 	forwards := slices.ContainsFunc(p.Routes, func(r *Route) bool { return len(r.Upstreams) > 0 })
 	for _, r := range p.Routes {
 		if forwards && len(r.Upstreams) == 0 {

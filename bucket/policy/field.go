@@ -29,6 +29,8 @@ type field struct {
 	one  func(value) error     // sets a single value
 	many func([]value) []error // sets a list of values; returns an error or nil for each
 
+	needsItems bool // whether an empty list is an error
+
 	section  func() (fields []field, use func(at place))         // a mapping with its own table; use is called after the mapping was read, if the file has it
 	optional bool                                                // whether a missing section differs from one with all defaults
 	entry    func(name value) (fields []field, done func(place)) // a mapping from names to mappings

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/httpstatus"
 )
 
 // A Unit is the thing that a limit counts.
@@ -56,6 +57,13 @@ type Limit struct {
 	// Thresholds are the percentages of a quota whose spending is reported: 1 to 100, ascending.
 	Thresholds []int
 
+	// Count has the response statuses that are charged. A request reserves its token first, and any other status returns it.
+	// If Count is empty, every request is charged on admission. It requires the unit Requests.
+	Count httpstatus.Set
+
+	// Clear has the response statuses that reset a key's count and strikes. It requires Count, and never overlaps it.
+	Clear httpstatus.Set
+
 	// Learn names the provider's limit that a scheduler follows: "requests", "tokens", "input-tokens" or "output-tokens". It is
 	// "" if the amount is fixed.
 	Learn string
@@ -88,14 +96,15 @@ func (l *Limit) Uses(variable string) bool {
 			}
 		}
 	}
-	return slices.ContainsFunc(l.parts, func(p part) bool { return strings.HasPrefix(p.String()+".", variable+".") })
+	return slices.ContainsFunc(l.parts, func(p part) bool { return strings.HasPrefix(p.source()+".", variable+".") })
 }
 
-// KeyParts returns the parts of l's key as the policy writes them, such as client.ip or header.X-Team.
+// KeyParts returns the parts of l's key as the policy writes them, such as client.ip or header.X-Team. It omits
+// lower(), which Policy.PartOf applies to values.
 func (l *Limit) KeyParts() []string {
 	names := make([]string, len(l.parts))
 	for i, p := range l.parts {
-		names[i] = p.String()
+		names[i] = p.source()
 	}
 	return names
 }

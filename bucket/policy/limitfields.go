@@ -30,13 +30,15 @@ func (a *draft) limitFields(l *Limit) ([]field, func(place)) {
 	table := []field{
 		wordField("unit", "unit that the limit counts", &l.Unit, Requests, LLMTokens, Concurrency, Bytes, USD),
 		listField("key", "request attributes that select the bucket: client.ip, identity.id, identity.tier, identity.org, identity.attributes.NAME, "+
-			"header.NAME, query.NAME, cookie.NAME, host, method, path, segment.NUMBER, route, model, mcp.tool, mcp.method, const.TEXT (default: one shared bucket)", form{kind: "part"}, &l.parts, "", parsePart),
-		scalarField("limit", "amount for all tiers, such as 100/s burst 200, quota 10000 per month or deny; a number for concurrency; dollars for usd",
+			"header.NAME, query.NAME, cookie.NAME, host, method, path, segment.NUMBER, route, model, mcp.tool, mcp.method, const.TEXT, lower(PART) (default: one shared bucket)", form{kind: "part"}, &l.parts, "", parsePart),
+		scalarField("limit", "amount for all tiers, such as 100/s burst 200, sliding 3 per 1h, quota 10000 per month or deny; a number for concurrency; dollars for usd",
 			amount, &l.single, "", l.parseAmount),
 		{
 			name: "tiers", usage: "per-tier amount, or unlimited, instead of limit; default covers all other tiers",
 			names: "TIER", goodName: isLabel, form: amount, put: l.setTier, canon: func() string { return fmt.Sprintf("%q", l.tiers) },
 		},
+		statusField("count", "response statuses that are charged, such as 401 or 2xx (default: every request)", &l.Count),
+		statusField("clear", "response statuses that reset the key's count and strikes; requires count", &l.Clear),
 		wordField("on_lost", "behavior while the key's holder is unreachable (deny fails closed, allow fails open)", &l.OnLost, bucket.Share, bucket.Deny, bucket.Allow),
 		durability,
 		wordField("cold_start", "initial state of a bucket whose previous state is lost", &l.ColdStart, bucket.Full, bucket.Empty),
@@ -59,7 +61,7 @@ func (a *draft) limitFields(l *Limit) ([]field, func(place)) {
 		if l.Unit == USD && a.policy.Prices == nil {
 			a.addErrorf(at, "limits.%s counts usd, but the policy has no prices: add prices: {file: prices.yaml} at the top level", l.Name)
 		}
-		if err := cmp.Or(l.checkFields(), l.checkThresholds(), l.checkProviderFields()); err != nil {
+		if err := cmp.Or(l.checkFields(), l.checkStatuses(), l.checkThresholds(), l.checkProviderFields()); err != nil {
 			a.addErrorf(at, "limits.%s: %w", l.Name, err)
 		} else if l.Learn != "" || l.Counts != CountsUsed {
 			a.needScheduler = append(a.needScheduler, value{l.Name, at})
@@ -101,7 +103,7 @@ func (u Unit) FormatAmount(amount bucket.Limit) string {
 
 // Takes reports whether a limit that counts u can have the given amount. The zero Limit means unlimited.
 func (u Unit) Takes(amount bucket.Limit) bool {
-	return amount.Burst == 0 || (u == Concurrency) == (amount.Window == bucket.Concurrency) && u.checkQueue(amount) == nil
+	return amount.Burst == 0 || u.checkKind(amount) == nil && u.checkQueue(amount) == nil
 }
 
 // checkQueue returns an error if amount has a queue in which nothing of the unit u can wait.
@@ -132,16 +134,22 @@ func (u Unit) readAmount(s string) (bucket.Limit, error) {
 		parse = money.ParseLimit
 	}
 	read, err := parse(text)
-	switch {
-	case err != nil:
+	if err != nil {
 		return read, err
-	case read.Window == bucket.DenyAll: // valid for every unit
-	case u == Concurrency && read.Window != bucket.Concurrency:
-		return read, errors.New("expected a number of concurrent requests, such as 20, because the unit is concurrency")
-	case u != Concurrency && read.Window == bucket.Concurrency:
-		return read, errors.New("requires unit: concurrency")
 	}
-	return read, nil
+	return read, u.checkKind(read)
+}
+
+// checkKind returns an error if amount is a kind of limit that cannot count u.
+func (u Unit) checkKind(amount bucket.Limit) error {
+	switch {
+	case amount.Window == bucket.DenyAll: // valid for every unit
+	case u == Concurrency && amount.Window != bucket.Concurrency:
+		return errors.New("expected a number of concurrent requests, such as 20, because the unit is concurrency")
+	case u != Concurrency && amount.Window == bucket.Concurrency:
+		return errors.New("requires unit: concurrency")
+	}
+	return nil
 }
 
 // setTier sets the amount of a tier.
@@ -171,8 +179,13 @@ const (
 // checkFields checks l after all fields were read.
 func (l *Limit) checkFields() error {
 	for _, amount := range append(slices.Collect(maps.Values(l.tiers)), l.single) {
-		if err := l.Unit.checkQueue(amount); err != nil {
+		if err := l.CheckAmount(amount); err != nil {
 			return err
+		}
+	}
+	for _, p := range l.parts {
+		if plain := (part{what: p.what, name: p.name, number: p.number}); p.lower && slices.Contains(l.parts, plain) {
+			return fmt.Errorf("key has both %s and %s, so case still matters; remove one", plain, p)
 		}
 	}
 	switch {

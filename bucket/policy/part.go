@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -17,6 +18,7 @@ type part struct {
 	what   attribute
 	name   string // canonical name of a header; name of a parameter, cookie or custom attribute; or text of a constant
 	number int    // of a segment, from 1
+	lower  bool   // the value is converted to lower case
 }
 
 // An attribute is the source of a key's part.
@@ -55,6 +57,24 @@ func attributes() []string {
 
 // parsePart parses a part of a key.
 func parsePart(s string) (part, error) {
+	inner, isLower := strings.CutPrefix(s, "lower(")
+	if !isLower {
+		return parseSource(s)
+	}
+	inner, isClosed := strings.CutSuffix(inner, ")")
+	if !isClosed || strings.HasPrefix(inner, "lower(") {
+		return part{}, errors.New("expected one key part in parentheses, such as lower(header.X-User)")
+	}
+	p, err := parseSource(strings.TrimSpace(inner))
+	if err == nil && !slices.Contains([]attribute{partHeader, partQuery, partCookie, partSegment, requestPath}, p.what) {
+		err = fmt.Errorf("lower applies only to header.NAME, query.NAME, cookie.NAME, segment.NUMBER and path; use %s", p)
+	}
+	p.lower = true
+	return p, err
+}
+
+// parseSource parses a part of a key without lower().
+func parseSource(s string) (part, error) {
 	if name, ok := strings.CutPrefix(s, "header."); ok {
 		name, err := parseHeaderName(name)
 		return part{what: partHeader, name: name}, err
@@ -95,6 +115,9 @@ func parsePart(s string) (part, error) {
 	if s == "identity.team" { // its spelling is nearer to identity.tier
 		hint = ", did you mean identity.org?"
 	}
+	if strings.Contains(strings.ToLower(s), "lower") {
+		hint = ", did you mean lower(PART)?"
+	}
 	if end := strings.IndexAny(s+".", ".["); hint == "" {
 		hint = strict.DidYouMean(s[:end], []string{"header", "query", "cookie"}, "%s.NAME")
 	}
@@ -111,6 +134,22 @@ func isPairName(s string) error {
 
 // String returns p in the form that parsePart accepts.
 func (p part) String() string {
+	if p.lower {
+		return "lower(" + p.source() + ")"
+	}
+	return p.source()
+}
+
+// normalize returns value as it enters a key.
+func (p part) normalize(value string) string {
+	if p.lower {
+		return strings.ToLower(value)
+	}
+	return value
+}
+
+// source returns the name of the attribute that p reads. Listings, lookups and overrides use this name.
+func (p part) source() string {
 	switch p.what {
 	case partHeader:
 		return "header." + p.name
@@ -174,17 +213,17 @@ func (p part) appendTo(dst []byte, q *request) []byte {
 	case identityTier:
 		return appendPart(dst, markValue, q.tier)
 	case partHeader:
-		return q.appendHeader(dst, p.name)
+		return q.appendHeader(dst, p)
 	case partQuery, partCookie:
 		return q.appendPair(dst, p)
 	case partSegment:
-		return q.appendSegment(dst, p.number)
+		return q.appendSegment(dst, p)
 	case requestHost:
 		return appendPart(dst, markValue, plainHost(q.Host))
 	case requestMethod:
 		return appendPart(dst, markValue, q.Method)
 	case requestPath:
-		return appendPart(dst, markValue, plainPath(q.Path))
+		return appendPart(dst, markValue, p.normalize(plainPath(q.Path)))
 	case routeName:
 		return appendPart(dst, markValue, q.route.Name)
 	case partModel:
@@ -202,9 +241,9 @@ func (p part) appendTo(dst []byte, q *request) []byte {
 
 // appendHeader appends the hash of a header's value, because values are often secrets. If the header is missing, empty
 // or repeated, it appends the client's address.
-func (a *Attributes) appendHeader(dst []byte, name string) []byte {
-	if v := a.Header[name]; len(v) == 1 && v[0] != "" {
-		return appendHash(dst, v[0])
+func (a *Attributes) appendHeader(dst []byte, p part) []byte {
+	if v := a.Header[p.name]; len(v) == 1 && v[0] != "" {
+		return appendHash(dst, p.normalize(v[0]))
 	}
 	return a.appendAddress(dst, markAddress)
 }
@@ -219,15 +258,15 @@ func (a *Attributes) appendPair(dst []byte, p part) []byte {
 		all = a.appendCookies(all)
 	}
 	if value, _, err := findPair(all, p.name); err == nil && value != "" {
-		return appendHash(dst, value)
+		return appendHash(dst, p.normalize(value))
 	}
 	return a.appendAddress(dst, markAddress)
 }
 
 // appendSegment appends a segment of the path, or the client's address if the segment is missing.
-func (a *Attributes) appendSegment(dst []byte, number int) []byte {
-	if all := a.appendSegments(make([]string, 0, maxSegments)); number <= len(all) && all[number-1] != "" {
-		return appendPart(dst, markValue, all[number-1])
+func (a *Attributes) appendSegment(dst []byte, p part) []byte {
+	if all := a.appendSegments(make([]string, 0, maxSegments)); p.number <= len(all) && all[p.number-1] != "" {
+		return appendPart(dst, markValue, p.normalize(all[p.number-1]))
 	}
 	return a.appendAddress(dst, markAddress)
 }

@@ -117,6 +117,8 @@ func (l *Limit) checkSchedulable() error {
 	switch {
 	case l.Unit == USD || l.Unit == Bytes:
 		return fmt.Errorf("the limit counts %s, expected requests, llm_tokens or concurrency"+move, l.Unit)
+	case !l.Count.IsZero():
+		return errors.New("the limit has count, but a scheduler charges every request that it admits" + move)
 	case l.Shadow:
 		return errors.New("a shadow limit never makes a request wait" + move)
 	case slices.Contains(l.parts, part{what: grantedTier}):

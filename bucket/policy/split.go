@@ -38,14 +38,14 @@ func (l *Limit) appendName(dst []byte) []byte {
 // AppendParts appends the parts of key, a key of l, to dst. It leaves out constants. ok is false if key does not have the parts
 // of l. Values are substrings of key.
 //
-// A part has its name in the policy, with three exceptions. The address that stands in for a missing value is client.ip. The
+// A part has its name in KeyParts, with three exceptions. The address that stands in for a missing value is client.ip. The
 // ID of a Caller.Namesake is identity.namesake. A value that the key has only as a hash has .sha256 after its name.
 func (l *Limit) AppendParts(dst []keyparts.Part, key string) (_ []keyparts.Part, ok bool) {
 	if _, _, key, ok = keyparts.Cut(key); !ok {
 		return dst, false
 	}
 	for _, p := range l.parts {
-		name := p.String()
+		name := p.source()
 		mark, text, rest, ok := keyparts.Cut(key)
 		if mark == markNamesake {
 			name = namesake
@@ -86,12 +86,12 @@ func (p part) appendFrom(dst []byte, parts []keyparts.Part) (_ []byte, ok bool) 
 	for _, given := range parts {
 		name, isHash := strings.CutSuffix(given.Name, hashed)
 		if name == namesake && p.what == identityID {
-			dst, name = appendPart(dst, markNamesake, ""), p.String()
+			dst, name = appendPart(dst, markNamesake, ""), p.source()
 		}
 		switch {
-		case given.Name == p.String(), name == p.String() && !isHash:
+		case given.Name == p.source(), name == p.source() && !isHash:
 			return appendPart(dst, markValue, given.Value), true
-		case name == p.String():
+		case name == p.source():
 			return appendPart(dst, markHash, given.Value), true
 		}
 	}
@@ -119,7 +119,7 @@ func (p *Policy) PartOf(l *Limit, name, value string) (keyparts.Part, error) {
 		return keyparts.Part{}, fmt.Errorf("the key of %s has no part %q, so that part cannot select a bucket; use %s",
 			l.Name, strict.Clip(name), strings.Join(names, " or "))
 	}
-	name = own.nameAs(name)
+	name, value = own.nameAs(name), own.normalize(value)
 	var encoded []byte
 	switch own.what {
 	case clientIP:
@@ -154,7 +154,7 @@ func (p part) nameAs(name string) string {
 	if name == namesake {
 		return name
 	}
-	return p.String()
+	return p.source()
 }
 
 // partNamed returns the part of l's key that has the given name. A key has client.ip also if the address stands in for another
@@ -167,8 +167,9 @@ func (l *Limit) partNamed(name string) (_ part, ok bool) {
 	if err != nil || want.what == partConstant {
 		return part{}, false
 	}
+	want.lower = slices.ContainsFunc(l.parts, func(p part) bool { return p.lower && p.source() == want.source() })
 	return want, slices.ContainsFunc(l.parts, func(p part) bool {
-		return p.String() == want.String() || want.what == clientIP && p.fallsBackToAddress()
+		return p.source() == want.source() || want.what == clientIP && p.fallsBackToAddress()
 	})
 }
 

@@ -1,0 +1,74 @@
+package policy
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/httpstatus"
+)
+
+// statusField returns a field with a list of response statuses.
+func statusField(name, usage string, to *httpstatus.Set) field {
+	return newerField(field{
+		name: name, usage: usage, form: form{kind: "status", whole: true, least: httpstatus.Min, most: httpstatus.Max}, needsItems: true,
+		many: func(vs []value) []error {
+			wrong := make([]error, len(vs))
+			for i, v := range vs {
+				if _, err := httpstatus.Parse(v.text); err != nil {
+					wrong[i] = httpstatus.ErrInvalid // the decoder quotes the value
+				}
+			}
+			*to, _ = httpstatus.Parse(wordsOf(vs)...) // reported above
+			return wrong
+		},
+		canon: func() string { return to.String() },
+	}, "")
+}
+
+// checkStatuses checks the fields count and clear.
+func (l *Limit) checkStatuses() error {
+	switch both := l.Count.Intersect(l.Clear); {
+	case l.Count.IsZero() && l.Clear.IsZero():
+	case l.Unit == Concurrency:
+		return errors.New("count and clear require unit: requests, because every response releases its concurrency slot; remove them")
+	case l.Unit != Requests:
+		return fmt.Errorf("count and clear require unit: requests, because unit %s is charged by measured usage; remove them", l.Unit)
+	case l.Count.IsZero():
+		return errors.New("has clear without count; list the statuses that count, such as count: [401, 403]")
+	case !both.IsZero():
+		return fmt.Errorf("count and clear both include %s, but a response can only do one; list each status in only one of them", both)
+	}
+	return nil
+}
+
+// CheckAmount returns an error if l cannot have the given amount, for example in an override. The zero Limit means unlimited.
+func (l *Limit) CheckAmount(amount bucket.Limit) error {
+	if amount.Burst == 0 { // unlimited or deny
+		return nil
+	}
+	if err := l.Unit.checkKind(amount); err != nil {
+		return err
+	}
+	if amount.Queue > 0 && !l.Count.IsZero() {
+		return errors.New("has a queue, but count uses reservations, which cannot be queued; remove queue or count")
+	}
+	return l.Unit.checkQueue(amount)
+}
+
+// doubtLogins returns warnings about limits whose count or ban an attacker can evade.
+func (p *Policy) doubtLogins() (all []string) {
+	for _, l := range p.Limits {
+		if !l.Clear.IsZero() && !slices.ContainsFunc(l.parts, part.mayNameAccount) {
+			all = append(all, fmt.Sprintf("limit %s has clear, but its key %s does not include the account, so attackers can reset the count by logging in to their own; "+
+				"add the account, as in key: [lower(header.X-User), client.ip], or remove clear", l.Name, l.parts))
+		}
+	}
+	return all
+}
+
+// mayNameAccount reports whether p can distinguish the accounts that one client tries.
+func (p part) mayNameAccount() bool {
+	return !slices.Contains([]attribute{clientIP, partConstant, identityTier, grantedTier, requestHost, requestMethod, routeName}, p.what)
+}
