@@ -43,6 +43,7 @@ type Info struct {
 	Head
 	Partitions int // number of partitions with saved buckets
 	Bytes      int64
+	HasHistory bool // it has sliding windows or bans, so its format is 5
 }
 
 // Open opens the directory at path for a node of a cluster, and creates it if there is none. It checks the saved files,

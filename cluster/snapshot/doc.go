@@ -64,4 +64,13 @@
 //	v  the voter set and this node's vote on its successor: a record of package cluster/core/internal/quorum
 //
 // Each change is written to voters.new, synced and renamed.
+//
+// # The format, version 5
+//
+// Version 5 adds history to the messages of package core: sliding windows, bans and strikes. Older releases would take such a message
+// for damage, and lose the other buckets in it. So a snapshot or a journal file has the version byte 5 if, and only if, it has such a
+// message, and they refuse to open it. The byte is overwritten in place: in a snapshot before the rename, and in the journal before
+// the first such frame. A snapshot has one more kind of frame, which e also counts:
+//
+//	P  like p, for a message with history
 package snapshot

@@ -16,6 +16,9 @@ const (
 	magic   = "noria\n"
 	version = 1 // of the files of buckets
 
+	// historyVersion replaces the version of a snapshot or a journal file that has history.
+	historyVersion = 5
+
 	// bodyMost is larger than any body: a message of package core has less than 256 KiB.
 	bodyMost = 1 << 20
 )
@@ -25,6 +28,8 @@ const (
 	isHead = 'h'
 	isPart = 'p'
 	isEnd  = 'e'
+
+	isHistoryPart = 'P'
 )
 
 // Errors of Open. ErrTorn is not among them: Skipped and Read return it.
@@ -56,6 +61,8 @@ type Part struct {
 	Partition int
 	Saved     time.Time
 	Message   []byte // a message of package core; valid only until the function that gets the Part returns
+
+	hasHistory bool
 }
 
 func crcTable() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
@@ -72,7 +79,7 @@ type reader struct {
 }
 
 // newReader reads the header of a file of buckets.
-func newReader(f io.Reader) (*reader, error) { return newReaderUpTo(f, version) }
+func newReader(f io.Reader) (*reader, error) { return newReaderUpTo(f, historyVersion) }
 
 // newReaderUpTo reads the header of a file whose format may be the given one or older.
 func newReaderUpTo(f io.Reader, newest byte) (*reader, error) {
@@ -133,9 +140,9 @@ func (r *reader) next() (p Part, err error) {
 		return p, err
 	}
 	switch letter {
-	case isPart:
+	case isPart, isHistoryPart:
 		number := c.uint()
-		p = Part{Partition: int(min(number, math.MaxInt32)), Saved: c.time(), Message: c.rest}
+		p = Part{Partition: int(min(number, math.MaxInt32)), Saved: c.time(), Message: c.rest, hasHistory: letter == isHistoryPart}
 		r.parts++
 		return p, c.err
 	case isEnd:
@@ -177,7 +184,7 @@ func checkFile(path string) (Info, error) {
 		case p.Partition > last:
 			i.Partitions++
 		}
-		last = p.Partition
+		last, i.HasHistory = p.Partition, i.HasHistory || p.hasHistory
 	}
 }
 

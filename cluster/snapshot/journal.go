@@ -34,9 +34,10 @@ type Journal struct {
 	syncing ioLock // held during a sync of file; comes before writing
 	synced  uint64 // the bytes that are on the disk; guarded by syncing
 
-	writing ioLock     // held during a write; comes before mu
-	file    *disk.File // changed under both syncing and writing
-	spare   []byte     // guarded by writing
+	writing  ioLock     // held during a write; comes before mu
+	file     *disk.File // changed under both syncing and writing
+	spare    []byte     // guarded by writing
+	isMarked bool       // file has historyVersion; guarded by writing
 
 	mu       sync.Mutex
 	pending  []byte // frames that are not written yet; guarded by mu, like all fields below
@@ -49,6 +50,8 @@ type Journal struct {
 	isUnused bool   // the present file began in a gap that is still open, so no answer relies on it
 	mustTear bool   // the present file has failed, and does not show that yet
 	err      error  // the cause of a gap
+
+	pendingHistory bool // pending has a message of AppendHistory
 }
 
 // Journal returns the journal of d. It takes messages after the first call of Begin or Rotate.
@@ -57,6 +60,15 @@ func (d *Dir) Journal() *Journal { return &d.journal }
 // Append adds a message with the wall time of its state. The function appends the message to its argument, and must not call j.
 // Append does not wait for the disk. It reports whether this is the only message that waits for Flush.
 func (j *Journal) Append(saved time.Time, appendMessage func([]byte) []byte) (isFirst bool) {
+	return j.append(saved, appendMessage, false)
+}
+
+// AppendHistory is Append for a message with sliding windows or bans. It gives the file format 5, which older releases reject.
+func (j *Journal) AppendHistory(saved time.Time, appendMessage func([]byte) []byte) (isFirst bool) {
+	return j.append(saved, appendMessage, true)
+}
+
+func (j *Journal) append(saved time.Time, appendMessage func([]byte) []byte, hasHistory bool) (isFirst bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.isFailed {
@@ -73,6 +85,7 @@ func (j *Journal) Append(saved time.Time, appendMessage func([]byte) []byte) (is
 	binary.LittleEndian.PutUint32(b[at:], uint32(len(body)))
 	binary.LittleEndian.PutUint32(b[at+4:], crc32.Checksum(body, j.table))
 	j.pending, j.appended = b, j.appended+uint64(len(b)-at)
+	j.pendingHistory = j.pendingHistory || hasHistory
 	return at == 0
 }
 
@@ -102,11 +115,14 @@ func (j *Journal) isFlushed(end uint64) (bool, error) {
 // write is Flush for a caller that holds j.writing.
 func (j *Journal) write() error {
 	j.mu.Lock()
-	b, end := j.pending, j.appended
-	j.pending = j.spare[:0]
+	b, end, number, hasHistory := j.pending, j.appended, j.number, j.pendingHistory
+	j.pending, j.pendingHistory = j.spare[:0], false
 	j.mu.Unlock()
 	var err error
-	if len(b) > 0 {
+	if len(b) > 0 && hasHistory && !j.isMarked {
+		j.isMarked, err = true, j.dir.markHistory(j.dir.journalPath(number))
+	}
+	if len(b) > 0 && err == nil {
 		_, err = j.file.Write(b)
 	}
 	if j.spare = nil; cap(b) <= bodyMost { // a large buffer is needed only while partitions move
@@ -116,7 +132,7 @@ func (j *Journal) write() error {
 	if j.written = max(j.written, end); err != nil {
 		j.failLocked(err)
 	}
-	mustTear, number, err := j.mustTear, j.number, j.err
+	mustTear, err := j.mustTear, j.err
 	j.mu.Unlock()
 	if mustTear && j.dir.tearJournal(number) {
 		j.mu.Lock()
@@ -238,7 +254,7 @@ func (j *Journal) Rotate(h Head) (number uint64, err error) {
 		return 0, cmp.Or(err, next.Close())
 	}
 	j.file, j.number, j.begin, j.isFailed, j.awaits = next, number+1, j.written, false, true
-	j.isUnused = j.err != nil
+	j.isUnused, j.isMarked = j.err != nil, false
 	j.mu.Unlock()
 	j.writing.Unlock()
 	if old == nil {

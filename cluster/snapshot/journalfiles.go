@@ -59,7 +59,7 @@ func (d *Dir) chooseJournals() error {
 	d.journal.failLocked(errNoFile)
 	for _, n := range numbers {
 		d.journal.number = max(d.journal.number, n)
-		h, err := readHead(d.journalPath(n), journalVersion)
+		h, err := readHead(d.journalPath(n))
 		switch {
 		case n < saved.Journal:
 			continue
@@ -79,14 +79,14 @@ func (d *Dir) chooseJournals() error {
 	return nil
 }
 
-// readHead returns the header of a file whose format may be the given one or older.
-func readHead(path string, newest byte) (Head, error) {
+// readHead returns the header of a journal file.
+func readHead(path string) (Head, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return Head{}, err
 	}
 	defer f.Close()
-	r, err := newReaderUpTo(f, newest)
+	r, err := newReaderUpTo(f, historyVersion)
 	if err != nil {
 		return Head{}, err
 	}

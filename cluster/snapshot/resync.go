@@ -12,7 +12,7 @@ import (
 // After damage it looks for the next intact frame, byte by byte, and then calls onSkipped. isEnd is true if there is none.
 func readFrames(r *bufio.Reader, version, letter byte, do func(body []byte) error, onSkipped func(bytes int, isEnd bool)) error {
 	begin, _ := r.Peek(len(magic) + 1)
-	if string(begin) == magic+string(rune(version)) {
+	if string(begin) == magic+string(rune(version)) || string(begin) == magic+string(rune(historyVersion)) {
 		_, _ = r.Discard(len(begin)) // the bytes are in the buffer
 	}
 	for table, skipped := crcTable(), 0; ; {

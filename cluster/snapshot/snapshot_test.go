@@ -213,10 +213,10 @@ func TestRefused(t *testing.T) {
 
 func TestNewer(t *testing.T) {
 	path := t.TempDir()
-	if err := os.WriteFile(filepath.Join(path, nameNow), []byte(magic+"\x02 whatever that has"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(path, nameNow), []byte(magic+"\x06 whatever that has"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Open(path, "a", "noria"); !errors.Is(err, ErrVersion) || !strings.Contains(err.Error(), "format 2, but this release reads 1") {
+	if _, err := Open(path, "a", "noria"); !errors.Is(err, ErrVersion) || !strings.Contains(err.Error(), "format 6, but this release reads 5") {
 		t.Errorf("Open of a newer format = %v, want ErrVersion", err)
 	}
 }

@@ -54,7 +54,10 @@ func (d *Dir) Write(h Head, save func(w *Writer) error) (_ Info, err error) {
 			w.openOld(before)
 		}
 	}
-	if err = w.write(&h, save); err == nil {
+	if err = w.write(&h, save); err == nil && w.info.HasHistory {
+		err = d.markHistory(path)
+	}
+	if err == nil {
 		err = f.Sync()
 	}
 	if err = cmp.Or(err, f.Close()); err == nil {
@@ -69,6 +72,16 @@ func (d *Dir) Write(h Head, save func(w *Writer) error) (_ Info, err error) {
 	defer d.mu.Unlock()
 	d.current, d.info = filepath.Join(d.path, nameNow), w.info
 	return w.info, nil
+}
+
+// markHistory changes the version of the file at path to historyVersion. The file's next sync includes that change.
+func (d *Dir) markHistory(path string) error {
+	f, err := d.guard.Open(path, os.O_WRONLY)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(append([]byte(magic), historyVersion))
+	return cmp.Or(err, f.Close())
 }
 
 func ignoreMissing(err error) error {
@@ -145,6 +158,15 @@ func (w *Writer) writeFrame(body []byte) {
 
 // Add saves a message of package core as one part of a partition's state. The argument saved is the time of that state.
 func (w *Writer) Add(partition int, saved time.Time, message []byte) error {
+	return w.add(partition, saved, message, false)
+}
+
+// AddHistory is Add for a message with sliding windows or bans. It gives the snapshot format 5, which older releases reject.
+func (w *Writer) AddHistory(partition int, saved time.Time, message []byte) error {
+	return w.add(partition, saved, message, true)
+}
+
+func (w *Writer) add(partition int, saved time.Time, message []byte, hasHistory bool) error {
 	if partition < w.last && w.err == nil {
 		w.err = fmt.Errorf("partition %d after %d", partition, w.last)
 	}
@@ -153,7 +175,11 @@ func (w *Writer) Add(partition int, saved time.Time, message []byte) error {
 	}
 	w.last = partition
 	w.parts++
-	w.body = binary.AppendUvarint(append(w.body[:0], isPart), uint64(partition))
+	letter := byte(isPart)
+	if hasHistory {
+		letter, w.info.HasHistory = isHistoryPart, true
+	}
+	w.body = binary.AppendUvarint(append(w.body[:0], letter), uint64(partition))
 	w.body = binary.AppendVarint(w.body, saved.UnixNano())
 	w.body = append(w.body, message...)
 	w.writeFrame(w.body)
@@ -198,7 +224,7 @@ func (w *Writer) failIfHung(err error) {
 func (w *Writer) Keep(partition int) error {
 	for w.hasNext && w.next.Partition <= partition && w.err == nil {
 		if w.next.Partition == partition {
-			_ = w.Add(partition, w.next.Saved, w.next.Message) // w keeps the error
+			_ = w.add(partition, w.next.Saved, w.next.Message, w.next.hasHistory) // w keeps the error
 		}
 		w.nextOld()
 	}
