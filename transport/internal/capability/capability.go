@@ -7,6 +7,7 @@ package capability
 
 import (
 	"context"
+	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
@@ -43,6 +44,11 @@ type Counted interface {
 // A BatchChecker can decide on several independent requests in one call.
 type BatchChecker interface {
 	CheckEach(ctx context.Context, checks []*cluster.SingleCheck)
+}
+
+// A Blocker denies all requests for a key for some time.
+type Blocker interface {
+	Block(ctx context.Context, r bucket.Request, d time.Duration) error
 }
 
 // A Charger takes tokens from buckets, even more than they have.
