@@ -24,7 +24,7 @@ func accountOf(st *State) accountID {
 
 // hasAccount reports whether st is the state of a quota or a window, whose spending in different branches is added.
 func hasAccount(st *State) bool {
-	return !IsBookkeeping(st.Key) && st.Limit.Tokens == 0 && st.Limit.Window != Concurrency
+	return !IsBookkeeping(st.Key) && st.Limit.Tokens == 0 && st.Limit.Window != Concurrency && st.Limit.Window != Sliding
 }
 
 // These are the lengths of the result of shareKey, up to the branch and in all.
@@ -114,6 +114,9 @@ func sortCopy(states []State) *copyOf {
 		case !hasAccount(st) || st.Debt <= 0:
 			c.others = append(c.others, *st)
 		default:
+			if st.HasHistory() {
+				c.others = append(c.others, State{Key: st.Key, Limit: st.Limit, Penalty: st.Penalty})
+			}
 			if a := c.account(accountOf(st)); st.Debt > a.debt.Debt { // a replica may have a debt both parked and not
 				a.debt = *st
 			}

@@ -161,7 +161,7 @@ func (s *Store) debtorOf(now Instant, part int, key string, number planNumber) s
 func (s *Store) addDebt(now Instant, part int, key string, number planNumber, debt int64) (added int) {
 	r := s.table.find(part, key)
 	if r == nil {
-		r, added = s.addRecord(part, s.table.tagFor(part, key), key, number, limit.Bucket{}), 1
+		r, added = s.addRecord(now, part, s.table.tagFor(part, key), key, number, limit.Bucket{}), 1
 	}
 	s.extras.refresh(now, s.table.shardIndex(part), r)
 	r.bucket.Charge(now, s.plans.at(r.plan()), debt)

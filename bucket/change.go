@@ -13,7 +13,7 @@ type Change struct {
 	// Replaces means that the bucket may owe less than its replica. It is set if, since its last Change, the bucket got
 	// a refund, was reset or replaced, or got a different limit. The replica applies the Change with Replace if it is
 	// sure that no newer Change of the bucket has arrived first. Otherwise it uses Follow, as for all other Changes,
-	// and may then owe too much, but never too little. A full bucket produces a Change only if Replaces is set, or if
+	// and may then owe too much, but never too little. A full bucket produces a Change only if Replaces is set, if it has a history, or if
 	// IDs or Reserved is not empty.
 	Replaces bool
 
@@ -131,7 +131,7 @@ func (s *Store) appendChange(now Instant, i int, r *record, to []Change) []Chang
 		holds = s.refunds.pendingHolds(now, i, r)
 	}
 	debt := s.extras.owed(now, i, r)
-	if debt == 0 && !replaces && len(ids)+len(holds) == 0 {
+	if debt == 0 && !replaces && len(ids)+len(holds) == 0 && !s.extras.hasHistory(i, r) {
 		return to
 	}
 	for len(holds) > 0 && len(holds) > requestsMost(r.key()) { // the last Change has the remaining holds

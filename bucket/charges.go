@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/bucket/internal/steps"
 	"github.com/noriahq/noria/bucket/limit"
 )
 
@@ -57,10 +58,11 @@ type charge struct {
 	id          string // of the request; "" if the request has none, or if only the charge's name is known
 	plan        *limit.Plan
 	receipt     limit.Receipt
-	credits     credits // of the key, at the time of the charge
-	round       uint64  // of the request's reservation, 0 for none
-	givenBack   int64   // units that the refund returned
-	copySlack   int64   // the maximum refund before a merge, in units; 0 once it is known which copies have the charge
+	take        steps.Name // under a sliding window, 0 if it can get no refund
+	credits     credits    // of the key, at the time of the charge
+	round       uint64     // of the request's reservation, 0 for none
+	givenBack   int64      // units that the refund returned
+	copySlack   int64      // the maximum refund before a merge, in units; 0 once it is known which copies have the charge
 	attempts    []Attempt
 	attemptRoom [1]Attempt // for attempts
 	gaveUp      []Attempt  // the last attempts that gave up this charge, or an earlier one with the same name

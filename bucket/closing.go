@@ -163,7 +163,7 @@ func (c *closer) carryOver(now Instant, part int, from, to string) *record {
 	var b limit.Bucket
 	b.Charge(now, plan, r.bucket.Debt())
 	s.capacity.makeInternalRoom()
-	return s.addRecord(part, s.table.tagFor(part, to), to, r.plan(), b)
+	return s.addRecord(now, part, s.table.tagFor(part, to), to, r.plan(), b)
 }
 
 // isPrevious reports whether r is a closing record with spend, for the period before the one around now.

@@ -112,5 +112,5 @@ func (s *Store) copyChange(now Instant, part int, key string, o copyOptions) (c 
 			s.tracker.unlistRecord(i, r)
 		}
 	}
-	return c, c.Debt > 0 || c.Replaces || len(c.IDs)+len(c.Reserved) > 0
+	return c, c.Debt > 0 || c.HasHistory() || c.Replaces || len(c.IDs)+len(c.Reserved) > 0
 }

@@ -21,7 +21,9 @@
 //	capacity       the counts of keys, and their bounds        plans
 //	crowds         the buckets that excess keys share          plans
 //	changeTracker  the records that replicas have not seen     table
-//	extraTable     each key's leases and waiver                table, plans, returnList
+//	stepTable      the takes in each sliding window            table, plans
+//	banCounts      the counts of bans, and their bounds        capacity
+//	extraTable     each key's leases, waiver and penalty       table, plans, returnList, stepTable, banCounts
 //	reservations   reservations, slots and each returnList     table, plans, changeTracker, extraTable
 //	refunds        refundable charges, and the holds on them   table, plans, changeTracker, extraTable
 //
@@ -33,7 +35,7 @@
 //  1. turn.mu, which serializes Store.Changes and Store.Track.
 //  2. Shards, in ascending order. Only an all-or-nothing check locks more than one.
 //  3. crowds.mu.
-//  4. One of idMemory.mu, coldMarks.mu, Top.mu and plans.idleMu.
+//  4. One of idMemory.mu, coldMarks.mu, banCounts.mu, Top.mu and plans.idleMu.
 //
 // The lock plans.mu is taken under no other, and only plans.idleMu is taken under it. The callbacks of StoreConfig run under no lock.
 package bucket

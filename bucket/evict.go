@@ -238,15 +238,15 @@ func (s *Store) sweepShard(now Instant, i int) (dropped int) {
 	return s.compact(now, i, s.canDrop)
 }
 
-// isFull reports whether the bucket of r, in shard i, is full.
+// isFull reports whether the bucket of r, in shard i, is full, and its key is not banned.
 func (s *Store) isFull(now Instant, i int, r *record) bool {
-	return s.extras.owed(now, i, r) == 0
+	return s.extras.owed(now, i, r) == 0 && !s.extras.isBanned(i, r)
 }
 
 // canDrop reports whether r, in shard i, is full and its removal has no effect. A removal has an effect if a replica
-// still owes more, if the key would begin empty, or if a waiver could count again under a larger burst.
+// still owes more, if the key would begin empty or has a history, or if a waiver could count again under a larger burst.
 func (s *Store) canDrop(now Instant, i int, r *record) bool {
-	return s.isFull(now, i, r) && r.bits&lowered == 0 && !s.isCold(now, i, r) && s.extras.waiverOf(i, r).Units == 0
+	return s.isFull(now, i, r) && r.bits&lowered == 0 && !s.isCold(now, i, r) && s.extras.waiverOf(i, r).Units == 0 && !s.extras.hasHistory(i, r)
 }
 
 // compact rebuilds shard i without the records for which mayDrop returns true, and returns their number. The caller has
@@ -258,6 +258,7 @@ func (s *Store) compact(now Instant, i int, mayDrop func(now Instant, i int, r *
 			return true
 		}
 		s.extras.drop(i, r)
+		s.extras.steps.drop(i, r)
 		s.capacity.uncountKey(r.plan(), r.key())
 		dropped++
 		return false

@@ -7,11 +7,12 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// extras has the data that only few records need: leases, reservations, and an exact waiver.
+// extras has the data that only few records need: leases, reservations, an exact waiver, and a penalty.
 type extras struct {
 	leases     leases
 	returnable *returnList  // the reservations that can return tokens, or nil
 	waived     limit.Waiver // of the bucket's debt
+	penalty    *penalty     // or nil
 }
 
 // owedBesidesLeases returns the debt of r excluding lent units and including waived ones. The result errs on the low
@@ -34,10 +35,15 @@ type extraTable struct {
 	byShard []map[shardKey]*extras // of each shard's records; guarded by the shard's mu
 	keys    atomic.Int64           // keys with extras
 	waivers atomic.Int64           // keys with an exact waiver
+
+	steps stepTable
+	bans  banCounts
 }
 
 // hasLeaseRoom reports whether a further key may get leases.
-func (xs *extraTable) hasLeaseRoom() bool { return xs.keys.Load()-xs.waivers.Load() < leasedKeysMost }
+func (xs *extraTable) hasLeaseRoom() bool {
+	return xs.keys.Load()-xs.waivers.Load()-xs.bans.penalties.Load() < leasedKeysMost
+}
 
 // loans does the work of Store.Loans.
 func (xs *extraTable) loans(now Instant) (all Loans) {
@@ -88,16 +94,21 @@ func (xs *extraTable) drop(i int, r *record) {
 		return
 	}
 	xs.forbidReturns(i, r)
+	xs.bans.add(xs.penaltyOf(i, r), -1)
 	xs.setWaiver(i, r, limit.Waiver{})
 	delete(xs.byShard[i], xs.table.shardKey(r))
 	xs.keys.Add(-1)
 	r.bits &^= hasExtras
 }
 
-// refresh updates r, in shard i, to the time now. It must be called before tokens are taken. It ends expired leases,
+// refresh updates r, in shard i, to the time now. It must be called before tokens are taken. It ends expired leases, bans and steps,
 // makes the bucket owe at least the lent tokens, pays the waiver with refill, and records the bucket's debt for its
 // reservations.
 func (xs *extraTable) refresh(now Instant, i int, r *record) {
+	plan := xs.plans.at(r.plan())
+	if plan.Slides() && xs.steps.expire(now, i, r) {
+		xs.endLeftWindow(i, r)
+	}
 	x := xs.find(i, r)
 	if x == nil {
 		if r.roughWaiver() > 0 {
@@ -105,8 +116,10 @@ func (xs *extraTable) refresh(now Instant, i int, r *record) {
 		}
 		return
 	}
-	plan := xs.plans.at(r.plan())
-	if plan.HasWindows() { // the limit has changed, and all lent tokens count as spent in the window
+	if x.penalty != nil {
+		xs.setPenalty(now, i, r, *x.penalty)
+	}
+	if plan.HasWindows() || plan.Slides() { // the limit has changed, and all lent tokens count as spent in the window
 		x.leases = leases{}
 	} else {
 		if x.waived.Units > 0 && x.leases.lent == 0 { // while tokens are lent, no refill is left for the waiver
@@ -117,7 +130,7 @@ func (xs *extraTable) refresh(now Instant, i int, r *record) {
 	if x.returnable != nil {
 		x.returnable.noteOwed(x.owedBesidesLeases(now, plan, r))
 	}
-	if w := x.waived; x.leases.isEmpty() && x.returnable == nil && (w.Units == 0 || xs.waivers.Load() > waiversMost) {
+	if w := x.waived; x.leases.isEmpty() && x.returnable == nil && x.penalty == nil && (w.Units == 0 || xs.waivers.Load() > waiversMost) {
 		xs.drop(i, r)
 		xs.setWaiver(i, r, w)
 	}
@@ -125,22 +138,27 @@ func (xs *extraTable) refresh(now Instant, i int, r *record) {
 
 // owed returns the debt of r's bucket, in shard i, at now.
 func (xs *extraTable) owed(now Instant, i int, r *record) int64 {
-	if r.bits&hasExtras != 0 || r.roughWaiver() > 0 { // else refresh does nothing; the check saves Sweep a call for each key
+	plan := xs.plans.at(r.plan())
+	if r.bits&hasExtras != 0 || r.roughWaiver() > 0 || plan.Slides() { // else refresh does nothing; the check saves Sweep a call for each key
 		xs.refresh(now, i, r)
 	}
-	return r.bucket.Owed(now, xs.plans.at(r.plan()))
+	return r.bucket.Owed(now, plan)
 }
 
-// isInUse reports whether another node can still spend tokens of r, in shard i, or a living reservation can return some.
+// isInUse reports whether r, in shard i, is banned, another node can still spend its tokens, or a living reservation can return some.
 func (xs *extraTable) isInUse(i int, r *record) bool {
 	x := xs.find(i, r)
-	return x != nil && (x.leases.hasBorrowers() || x.returnable != nil && x.returnable.hasLiving())
+	return x != nil && (x.penalty.isBanned() || x.leases.hasBorrowers() || x.returnable != nil && x.returnable.hasLiving())
 }
 
 // bucketUnder returns the bucket of r, in shard i, converted to the plan with that number, and its waiver under that plan.
 func (xs *extraTable) bucketUnder(now Instant, i int, r *record, plan planNumber) (limit.Bucket, limit.Waiver) {
 	b, w := r.bucket, xs.waiverOf(i, r)
 	if have := r.plan(); have != plan {
+		if to := xs.plans.at(plan); to.Slides() && xs.steps.slides(r) {
+			log := xs.steps.loadUnder(now, i, r, to)
+			return limit.SlidingBucket(log.Tokens(), now), w
+		}
 		w = b.Convert(now, xs.plans.at(have), xs.plans.at(plan), w)
 	}
 	return b, w
@@ -164,6 +182,9 @@ func (xs *extraTable) writeState(now Instant, i int, r *record, debt int64, st *
 		}
 	} else if getsClosed(plan, st.Key) && r.bucket != (limit.Bucket{}) { // a replica may have closed the period of this refund
 		st.Left = max(plan.Left(now, r.bucket), 0)
+	}
+	if r.bits&hasExtras != 0 || plan.Slides() {
+		xs.exportHistory(now, i, r, st)
 	}
 }
 

@@ -3,6 +3,7 @@ package bucket
 import (
 	"cmp"
 	"context"
+	"math"
 	"runtime"
 	"slices"
 	"strings"
@@ -46,17 +47,27 @@ type Match struct {
 	Key   string  `json:"key"`
 	Limit Limit   `json:"limit"` // the one under which it was last used
 	Used  float64 `json:"used"`  // the share of that limit that is missing; above 1 if the bucket is overdrawn
+
+	Banned bool `json:"banned,omitempty"` // whether the key is banned or blocked
+}
+
+// rank orders matches: banned keys come first, and then the emptiest.
+func (m *Match) rank() float64 {
+	if m.Banned {
+		return math.Inf(1)
+	}
+	return m.Used
 }
 
 // Matches are the keys that one Pattern selects.
 type Matches struct {
 	Count int     `json:"count"`          // of all keys
-	Keys  []Match `json:"keys,omitempty"` // those with the largest share used, the emptiest first
+	Keys  []Match `json:"keys,omitempty"` // banned keys first, and then those with the largest share used
 }
 
 // Keep sorts m.Keys, and keeps at most the given number.
 func (m *Matches) Keep(most int) {
-	slices.SortFunc(m.Keys, func(a, b Match) int { return cmp.Or(cmp.Compare(b.Used, a.Used), cmp.Compare(a.Key, b.Key)) })
+	slices.SortFunc(m.Keys, func(a, b Match) int { return cmp.Or(cmp.Compare(b.rank(), a.rank()), cmp.Compare(a.Key, b.Key)) })
 	m.Keys = m.Keys[:min(len(m.Keys), most)]
 }
 
@@ -120,22 +131,26 @@ func (f *finder) searchShard(i int) uint32 {
 	}
 	sh.each(func(r *record) {
 		if !sh.isFrozen(numberIn(r.tag, s.table.width)) && !isInternal(r.key()) && (!isParked(r.key()) || s.standsForOwner(f.now, i, r)) {
-			f.offer(stemOrKey(r.key()), s.plans.at(r.plan()), r.bucket)
+			if s.extras.hasHistory(i, r) {
+				s.extras.refresh(f.now, i, r)
+			}
+			f.offer(stemOrKey(r.key()), s.plans.at(r.plan()), r.bucket, s.extras.isBanned(i, r))
 		}
 	})
-	s.reservations.eachKeyWithSlots(f.now, i, f.offer)
+	s.reservations.eachKeyWithSlots(f.now, i, func(key string, plan *limit.Plan, b limit.Bucket) { f.offer(key, plan, b, false) })
 	return sh.used
 }
 
 // offer adds key to the selections that it matches. It does not keep the string.
-func (f *finder) offer(key string, plan *limit.Plan, b limit.Bucket) {
+func (f *finder) offer(key string, plan *limit.Plan, b limit.Bucket, isBanned bool) {
 	for _, one := range f.byFirstPart[firstPart(key)] {
 		if !one.Matches(key) {
 			continue
 		}
 		one.found.Count++
-		if used := plan.Share(b.Owed(f.now, plan)); used > one.floor {
-			one.found.Keys = append(one.found.Keys, Match{Key: strings.Clone(key), Limit: plan.Limit(), Used: used})
+		if m := (Match{Used: plan.Share(b.Owed(f.now, plan)), Banned: isBanned}); m.rank() > one.floor {
+			m.Key, m.Limit = strings.Clone(key), plan.Limit()
+			one.found.Keys = append(one.found.Keys, m)
 		}
 	}
 }
@@ -145,7 +160,7 @@ func (f *finder) trimSelections(all []selection) {
 	for i := range all {
 		if one := &all[i]; len(one.found.Keys) >= 2*f.most {
 			one.found.Keep(f.most)
-			one.floor = one.found.Keys[f.most-1].Used
+			one.floor = one.found.Keys[f.most-1].rank()
 		}
 	}
 }
@@ -160,6 +175,9 @@ type Level struct {
 	// Unknown is true if the bucket is a quota or a window whose present period lacks spending: see SetUnknown. The figures above
 	// then count only the known spending.
 	Unknown bool `json:"unknown,omitempty"`
+
+	// Penalty is the key's ban, and its strikes. During a ban, Left is 0.
+	Penalty Penalty `json:"penalty,omitzero"`
 }
 
 // Level returns the level that the next request for key would find under the limit l, whichever limit the key had before. It
@@ -203,7 +221,10 @@ func (s *Store) Level(now Instant, part int, key string, l Limit) (Level, error)
 	if p := s.findParked(now, part, s.table.tagFor(part, key), key, number); p != nil {
 		b, reserved = s.resumedBucket(now, part, key, p, b), s.reservations.resumedTokens(now, part, key, p)
 	}
-	missing, d := int64(plan.TokensUp(b.Owed(now, plan))), b.Take(now, plan, 0)
+	missing, d := int64(plan.TokensUp(b.Owed(now, plan))), s.extras.probe(now, i, r, plan, b, 0)
 	reserved = min(reserved, missing)
-	return Level{Spent: missing - reserved, Reserved: reserved, Left: d.Remaining, Full: d.ResetAfter, Unknown: isUnknown}, nil
+	return Level{
+		Spent: missing - reserved, Reserved: reserved, Left: d.Remaining, Full: d.ResetAfter, Unknown: isUnknown,
+		Penalty: s.extras.penaltyOf(i, r).export(now),
+	}, nil
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"fmt"
 
+	"github.com/noriahq/noria/bucket/internal/steps"
 	"github.com/noriahq/noria/bucket/limit"
 )
 
@@ -67,13 +68,18 @@ func (s *Store) tryGive(now Instant, part int, number planNumber, r *Request, d 
 		return 0, false, nil
 	}
 	bucket, waived := s.extras.bucketUnder(now, i, rec, number)
-	s.writeBucket(part, rec, number, bucket, waived, r.Durability == Ephemeral)
-	units := rec.bucket.Give(now, plan, min(plan.Units(r.Cost), s.givableUnits(now, i, rec, plan)))
+	s.writeBucket(now, part, rec, number, bucket, waived, r.Durability == Ephemeral)
+	units := min(plan.Units(r.Cost), s.givableUnits(now, i, rec, plan))
+	if plan.Slides() {
+		s.extras.steps.lower(now, i, rec, func(log *steps.Log) { log.Give(units, r.Served) })
+	} else {
+		units = rec.bucket.Give(now, plan, units)
+	}
 	if units > 0 {
 		s.refunds.recordLowered(i, rec, units)
 		s.extras.refresh(now, i, rec)
 	}
-	rec.bucket.TakeInto(now, plan, 0, d)
+	*d = s.extras.level(now, i, rec)
 	s.ids.remember(now, part, &once, d)
 	if r.Durability != Ephemeral {
 		s.tracker.markChanged(part, rec, lowered)
@@ -136,20 +142,33 @@ func (s *Store) tryDrain(now Instant, part int, number planNumber, r *Request, d
 	if s.refuseUnknown(now, part, s.plans.at(number), r, d) {
 		return 0, true, nil
 	}
+	i, plan := s.table.shardIndex(part), s.plans.at(number)
+	if r.Limit.HasBan() {
+		if err := s.extras.checkBanRoom(i, s.table.find(part, r.Key), number, r); err != nil {
+			return 0, false, err
+		}
+	}
 	rec := s.openRecord(now, part, number, r)
 	if rec == nil {
 		return 0, false, nil
 	}
-	i, plan := s.table.shardIndex(part), s.plans.at(number)
 	bucket, waived := s.extras.bucketUnder(now, i, rec, number)
-	taken = bucket.Drain(now, plan, r.Cost, d)
+	if s.extras.isBanned(i, rec) {
+		*d = s.extras.probe(now, i, rec, plan, bucket, r.Cost)
+	} else {
+		taken = bucket.Drain(now, plan, r.Cost, d)
+	}
 	if taken > 0 && d.Allowed { // a denied request may be allowed when it is sent again
 		s.ids.remember(now, part, r, d)
 		if r.ID != "" && r.Durability != Ephemeral {
 			s.queueID(part, rec, r.ID)
 		}
 	}
-	s.writeBucket(part, rec, number, bucket, waived, r.Durability == Ephemeral)
+	s.writeBucket(now, part, rec, number, bucket, waived, r.Durability == Ephemeral)
+	if plan.Slides() && !d.Allowed && !d.Banned {
+		s.extras.steps.setTimes(now, i, rec, plan, rec.bucket.Debt()+r.Cost-r.Limit.Burst, d)
+	}
+	s.banDenied(now, part, r, d)
 	return taken, true, nil
 }
 
@@ -256,7 +275,7 @@ func (s *Store) chargeRecord(now Instant, part int, number planNumber, r *Reques
 	i, plan := s.table.shardIndex(part), s.plans.at(number)
 	b, waived := s.extras.bucketUnder(now, i, rec, number)
 	charge(&b, plan)
-	s.writeBucket(part, rec, number, b, waived, r.Durability == Ephemeral)
+	s.writeBucket(now, part, rec, number, b, waived, r.Durability == Ephemeral)
 	return true
 }
 

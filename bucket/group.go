@@ -41,6 +41,9 @@ func (g *group) try() (done bool, err error) {
 	if !g.decide() {
 		g.showLevels()
 		g.keepConverted()
+		for i := range g.items {
+			g.s.banDenied(g.now, g.items[i].Partition, g.items[i].Request, &g.items[i].Decision)
+		}
 		return true, nil
 	}
 	return g.commit()
@@ -119,6 +122,11 @@ func (g *group) loadBucket(i int) (err error) {
 		g.s.extras.refresh(g.now, g.s.table.shardIndex(item.Partition), w.record)
 		w.before, w.waived = g.s.extras.bucketUnder(g.now, g.s.table.shardIndex(item.Partition), w.record, item.plan)
 	}
+	if item.Request.Limit.Ban.First != 0 && item.Request.Cost > 0 {
+		if err := g.s.extras.checkBanRoom(g.s.table.shardIndex(item.Partition), w.record, item.plan, item.Request); err != nil {
+			return err
+		}
+	}
 	var parked *record
 	if w.record == nil || w.record.plan() != item.plan {
 		w.parks, parked = w.record != nil && g.s.mustPark(g.now, w.record, item.plan), g.findParked(item)
@@ -150,24 +158,38 @@ func (g *group) decide() bool {
 		item := &g.items[i]
 		item.Decision, item.receipt, item.renewed = Decision{}, limit.Receipt{}, nil
 		if !g.recallDecision(i) && !g.s.refuseUnknown(g.now, item.Partition, g.s.plans.at(item.plan), item.Request, &item.Decision) {
-			plan, b := g.s.plans.at(item.plan), &g.work[item.work].bucket
-			b.TakeRequest(g.now, plan, item.Request, &item.Decision)
-			if item.Decision.Allowed && item.Request.Cost > 0 && g.needsReceipt(item.Request) {
-				item.receipt = b.Receipt(plan, item.Request.Cost).Without(g.lentUnits(item))
-			}
-			if g.work[item.work].slots {
-				g.setSlotTimes(item)
-			}
-			if r := g.work[item.work].record; r != nil && !item.Decision.Allowed && r.bits&hasExtras != 0 {
-				g.s.extras.find(g.s.table.shardIndex(item.Partition), r).leases.lowerRetryAfter(g.now, item.Request.Cost, &item.Decision)
-			}
-			if !item.Decision.Allowed && item.Request.Reserve > 0 {
-				item.Decision.Reserved = g.mayReturn(item)
-			}
+			g.decideItem(item)
 		}
 		all = all && item.Decision.Allowed
 	}
 	return all
+}
+
+// decideItem decides on an item that has no earlier decision.
+func (g *group) decideItem(item *Item) {
+	r, d, w := item.Request, &item.Decision, &g.work[item.work]
+	i, plan := g.s.table.shardIndex(item.Partition), g.s.plans.at(item.plan)
+	hasExtra := w.record != nil && w.record.bits&hasExtras != 0
+	if hasExtra && g.s.extras.isBanned(i, w.record) {
+		*d = g.s.extras.probe(g.now, i, w.record, plan, w.bucket, r.Cost)
+		return
+	}
+	w.bucket.TakeRequest(g.now, plan, r, d)
+	switch isTaken := d.Allowed && r.Cost > 0; {
+	case isTaken && g.needsReceipt(r):
+		item.receipt = w.bucket.Receipt(plan, r.Cost).Without(g.lentUnits(item))
+	case !isTaken && plan.Slides():
+		*d = g.s.extras.probe(g.now, i, w.record, plan, w.bucket, r.Cost)
+	}
+	if w.slots {
+		g.setSlotTimes(item)
+	}
+	if !d.Allowed && hasExtra {
+		g.s.extras.find(i, w.record).leases.lowerRetryAfter(g.now, r.Cost, d)
+	}
+	if !d.Allowed && r.Reserve > 0 {
+		d.Reserved = g.mayReturn(item)
+	}
 }
 
 // needsReceipt reports whether the charge for r has to be remembered: for a refund, a repetition or a settlement. A reservation
@@ -221,9 +243,8 @@ func (g *group) showLevels() {
 		if !item.Decision.Allowed || item.Request.Cost == 0 {
 			continue
 		}
-		w, level := &g.work[item.work], Decision{}
-		before := w.before
-		before.TakeInto(g.now, g.s.plans.at(item.plan), 0, &level)
+		w := &g.work[item.work]
+		level := g.s.extras.probe(g.now, g.s.table.shardIndex(item.Partition), w.record, g.s.plans.at(item.plan), w.before, 0)
 		item.Decision.Remaining, item.Decision.ResetAfter = level.Remaining, level.ResetAfter
 		if item.receipt = (limit.Receipt{}); w.slots {
 			g.setSlotTimes(item)
@@ -300,7 +321,7 @@ func (g *group) writeBuckets() {
 			continue
 		}
 		item := &g.items[w.item]
-		g.s.writeBucket(item.Partition, w.record, item.plan, w.bucket, w.waived, !w.loud)
+		g.s.writeBucket(g.now, item.Partition, w.record, item.plan, w.bucket, w.waived, !w.loud)
 	}
 	for i := range g.work {
 		w := &g.work[i]
@@ -308,7 +329,7 @@ func (g *group) writeBuckets() {
 			continue
 		}
 		item := &g.items[w.item]
-		r := g.s.addRecord(item.Partition, item.tag, item.Request.Key, item.plan, w.bucket)
+		r := g.s.addRecord(g.now, item.Partition, item.tag, item.Request.Key, item.plan, w.bucket)
 		if w.loud {
 			g.s.tracker.markChanged(item.Partition, r, 0)
 		}

@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"slices"
 
@@ -150,6 +151,7 @@ func (rf *refunds) holdsToCopy(now Instant, i int, r *record, ids []string, most
 // exportHold returns an attempt's hold on c in the form that other stores import.
 func (rf *refunds) exportHold(now Instant, c *charge, by Attempt) Reserved {
 	h := holdState{key: c.key.key, name: c.name, attempt: by, cost: c.plan.Tokens(c.receipt.Units()), round: c.round, left: max(c.until.Sub(now), 1)}
+	h.take = c.take
 	switch {
 	case c.refunded:
 		h.isGivenUp, h.givenBack = true, c.givenBack
@@ -204,6 +206,7 @@ func (rf *refunds) importHold(now Instant, part int, number planNumber, h *holdS
 			c.importGivenUp(by, h.givenBack)
 		}
 	case c != nil && slices.Contains(c.gaveUp, by) && rf.byShard[rf.table.shardIndex(part)].merging[rf.table.numberOf(part)] == nil: // a later message arrived first
+	case c != nil && c.refunded && h.take != 0 && h.take == c.take: // a merge of sliding windows keeps the refund
 	case c == nil || c.refunded: // the imported copy still owes the tokens that were refunded here
 		rf.importNewCharge(now, part, number, h)
 	case !c.final:
@@ -212,6 +215,7 @@ func (rf *refunds) importHold(now Instant, part int, number planNumber, h *holdS
 			c.listImportedHold(by)
 		}
 		c.until = max(c.until, now+Instant(min(h.left, unnamedFor)))
+		c.take = cmp.Or(h.take, c.take)
 		rf.confirmInBothCopies(now, c, h.refundable)
 	}
 }
@@ -249,7 +253,7 @@ func (rf *refunds) importNewCharge(now Instant, part int, number planNumber, h *
 	k := rf.openCharges(part, h.key)
 	c := &charge{
 		key: k.key, part: part, name: h.name, plan: rf.plans.at(number), until: now + Instant(min(h.left, unnamedFor)),
-		round: h.round, isReplicated: true, imported: true, attemptRoom: [1]Attempt{h.attempt},
+		round: h.round, take: h.take, isReplicated: true, imported: true, attemptRoom: [1]Attempt{h.attempt},
 	}
 	c.attempts = c.attemptRoom[:]
 	rf.addCharge(now, c)

@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"strings"
 	"time"
+
+	"github.com/noriahq/noria/bucket/internal/steps"
 )
 
 // Between stores, each hold is a Reserved whose ID identifies the charge and the attempt. A node of an older version
@@ -35,6 +37,7 @@ type holdState struct {
 	cost    int64         // tokens
 	round   uint64        // of the request's reservation, 0 for none
 	left    time.Duration // until the attempt counts as successful
+	take    steps.Name    // under a sliding window
 
 	isFinal, isGivenUp bool
 	givenBack          int64 // units that the refund returned, if isGivenUp
@@ -48,6 +51,7 @@ func (h *holdState) encode(l Limit) Reserved {
 	id = binary.BigEndian.AppendUint64(id, h.attempt.Number)
 	r := Reserved{
 		Key: h.key, ID: holdPrefix + base64.RawURLEncoding.EncodeToString(id), Limit: l, Cost: h.cost, Round: holdRound + h.round, Left: h.left,
+		Step: uint64(h.take),
 	}
 	switch {
 	case h.isFinal:
@@ -66,7 +70,7 @@ func decodeHold(r *Reserved) (h holdState, ok bool) {
 	if err != nil || len(id) != 24 {
 		return h, false
 	}
-	h = holdState{key: r.Key, name: binary.BigEndian.Uint64(id), cost: r.Cost, round: r.Round - holdRound, left: r.Left}
+	h = holdState{key: r.Key, name: binary.BigEndian.Uint64(id), cost: r.Cost, round: r.Round - holdRound, left: r.Left, take: steps.Name(r.Step)}
 	h.attempt = Attempt{Asker: binary.BigEndian.Uint64(id[8:]), Number: binary.BigEndian.Uint64(id[16:])}
 	switch {
 	case r.Settled:

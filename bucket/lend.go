@@ -96,9 +96,9 @@ func (s *Store) tryLend(now Instant, part int, number planNumber, r *Request, ln
 	}
 	s.extras.refresh(now, i, rec)
 	plan := s.plans.at(rec.plan())
-	end := r.Cost == 0 || rec.plan() != number || !r.Limit.Lendable() // if the key is under another limit, Lend does not change that
+	end := r.Cost == 0 || rec.plan() != number || !r.Limit.Lendable() || s.extras.isBanned(i, rec) // if the key is under another limit, Lend does not change that
 	mayLend := !end && s.extras.hasLeaseRoom()
-	if x := s.extras.find(i, rec); x != nil || mayLend {
+	if x := s.extras.find(i, rec); x != nil && !plan.Slides() || mayLend {
 		x = s.extras.open(i, rec)
 		isRecalled := r.Cost > 0 && ln.Rest > 0 // the borrower does not know of the end yet, and may still return its tokens
 		if !x.leases.settle(now, plan, &rec.bucket, ln, end && !isRecalled) {
@@ -110,7 +110,7 @@ func (s *Store) tryLend(now Instant, part int, number planNumber, r *Request, ln
 		s.tracker.markChanged(part, rec, lowered)
 		s.extras.refresh(now, i, rec)
 	}
-	rec.bucket.TakeInto(now, plan, 0, d)
+	*d = s.extras.level(now, i, rec)
 	return true, nil
 }
 

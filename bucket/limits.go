@@ -26,6 +26,7 @@ const (
 	Year        = limit.Year
 	Concurrency = limit.Concurrency
 	DenyAll     = limit.DenyAll
+	Sliding     = limit.Sliding
 )
 
 // The maximum values of a Limit.
@@ -34,6 +35,12 @@ const (
 	MaxBurst = limit.MaxBurst // slots; also the burst up to which a rate over whole seconds is always exact
 	MaxQueue = limit.MaxQueue // tokens of requests that wait
 )
+
+// A Ban is the rule by which a limit bans keys, such as "ban 15m to 1d".
+type Ban = limit.Ban
+
+// MaxBan is the longest ban or block.
+const MaxBan = limit.MaxBan
 
 // ParseLimit parses a limit, as limit.ParseLimit does. An error wraps ErrLimit and shows the column of the mistake.
 func ParseLimit(s string) (Limit, error) { return limit.ParseLimit(s) }
@@ -121,6 +128,16 @@ func Denial(rs []Request) Decisions { return limit.Denial(rs) }
 // A Settlement reports the final cost of a reservation, or renews it.
 type Settlement = limit.Settlement
 
+// An Outcome is the result of the attempt that a reservation was made for.
+type Outcome = limit.Outcome
+
+// The outcomes of a Settlement.
+const (
+	NoOutcome = limit.NoOutcome // only the cost is settled; the default
+	Counted   = limit.Counted   // if the cost uses up a limit with a Ban, the ban begins
+	Cleared   = limit.Cleared   // the key's spend and strikes are forgotten; unsettled reservations and a running ban stay
+)
+
 // Settled is the answer to a Settlement.
 type Settled = limit.Settled
 
@@ -136,6 +153,8 @@ var (
 
 // A Bucket is one key's supply of tokens, for programs that keep buckets without a Store. Its zero value is full. All calls on one Bucket take the
 // same Plan. A Bucket is not safe for concurrent use.
+//
+// Bans and exact sliding windows need a Store. A Bucket bans nobody, and returns all tokens of a sliding window with the last one.
 type Bucket limit.Bucket
 
 // A Plan is a Limit with its arithmetic worked out. It is safe for concurrent use.

@@ -1,6 +1,10 @@
 package bucket
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/noriahq/noria/bucket/internal/steps"
+)
 
 // When two copies of a bucket are merged after a network partition, the larger debt counts: see Store.Import. The debt
 // of one copy does not include charges that only the other copy has. Therefore a refund of such a charge can lower the
@@ -66,6 +70,17 @@ func (rf *refunds) recordMerge(now Instant, part int, r *record, owed, came int6
 		c.copySlack = r.bucket.Slack(now, c.plan, c.receipt, rf.loweredSince(now, r, c, refundsRead))
 		c.boundRefund(now, r, min(c.copySlack, owes-came))
 		c.inOneCopy = true
+	}
+}
+
+// recordSeenTakes is recordMerge for a sliding window. A copy that has seen the take of a charge may have refunded it, and a second
+// refund would return the tokens of other takes in its step. So that charge gets a refund only if the copy also has a hold on it.
+func (rf *refunds) recordSeenTakes(part int, r *record, came *steps.Log) {
+	all, key := rf.openShard(rf.table.shardIndex(part)), rf.table.shardKey(r)
+	for c := range all.queue.all() {
+		if c.key == key && came.IsPartlyReturned(c.take) {
+			c.take = 0
+		}
 	}
 }
 

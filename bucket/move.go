@@ -30,6 +30,13 @@ type State struct {
 	// Store.Lend). It includes the tokens of lost leases until refill has replaced them. If there are only those, LentFor is 0.
 	Lent    int64
 	LentFor time.Duration
+
+	// Steps has the takes of a sliding window, in an opaque encoding of at most MaxStepBytes. Debt is their sum. A merge keeps the
+	// takes of both copies, except for those that one of them has refunded.
+	Steps string
+
+	// Penalty is the key's ban, and its strikes.
+	Penalty Penalty
 }
 
 // Hold makes s decide on partition part from now on. Call it after Import. It does not mark the partition's buckets
@@ -120,7 +127,7 @@ func (s *Store) Drop(part int) int {
 	return len(records)
 }
 
-// Export returns the buckets of partition part that are not full, and full ones whose keys would otherwise begin
+// Export returns the buckets of partition part that are not full or have a history, and full ones whose keys would otherwise begin
 // empty (see SetCold). Meanwhile, checks on this partition and its neighbours wait.
 func (s *Store) Export(now Instant, part int) []State {
 	if !s.table.hasPartition(part) {
@@ -134,14 +141,14 @@ func (s *Store) Export(now Instant, part int) []State {
 	states := make([]State, 0, len(records))
 	for _, r := range records {
 		debt := s.extras.owed(now, i, r)
-		if debt > 0 || s.extras.waiverOf(i, r).Units > 0 || s.isCold(now, i, r) {
+		if debt > 0 || s.extras.waiverOf(i, r).Units > 0 || s.isCold(now, i, r) || s.extras.hasHistory(i, r) {
 			states = append(states, s.extras.exportState(now, i, r, debt))
 		}
 	}
 	return states
 }
 
-// State returns the bucket of key in partition part. ok is false if there is none, or if it is full. The partition
+// State returns the bucket of key in partition part. ok is false if there is none, or if it is full and has no history. The partition
 // may be frozen.
 func (s *Store) State(now Instant, part int, key string) (st State, ok bool) {
 	if !s.table.hasPartition(part) {
@@ -156,7 +163,7 @@ func (s *Store) State(now Instant, part int, key string) (st State, ok bool) {
 		return st, false
 	}
 	debt := s.extras.owed(now, i, r)
-	if debt == 0 {
+	if debt == 0 && !s.extras.hasHistory(i, r) {
 		return st, false
 	}
 	return s.extras.exportState(now, i, r, debt), true
@@ -211,6 +218,9 @@ func (s *Store) importState(now Instant, part int, st *State, do stateImporter) 
 	if err := checkStoredKey(st.Key, &st.Limit); err != nil {
 		return err
 	}
+	if err := st.checkSteps(); err != nil {
+		return err
+	}
 	number, err := s.plans.hold(st.Limit)
 	if err != nil {
 		return err
@@ -257,12 +267,20 @@ func (s *Store) mergeState(now Instant, part int, number planNumber, st *State, 
 			x.leases.spendSetAside()
 		}
 	}
+	if st.Penalty != (Penalty{}) {
+		s.extras.mergePenalty(now, i, r, st.Penalty)
+		s.tracker.markChanged(part, r, 0)
+	}
+	if plan.Slides() {
+		s.mergeSliding(now, part, r, number, st, isCopy)
+		return true
+	}
 	b, waived := s.extras.bucketUnder(now, i, r, number)
 	owed := b.Owed(now, plan)
 	if b.MergeArrived(now, plan, came); isCopy && b != r.bucket {
 		s.extras.forbidReturns(i, r)
 	}
-	s.writeBucket(part, r, number, b, waived, false)
+	s.writeBucket(now, part, r, number, b, waived, false)
 	if w := plan.NewWaiver(now, st.Waived); w.Units > waived.Units {
 		s.extras.setWaiver(i, r, w)
 	}
@@ -292,9 +310,10 @@ func (s *Store) replaceState(now Instant, part int, number planNumber, st *State
 	b, waived := s.extras.bucketUnder(now, i, r, number)
 	before := b.Owed(now, plan)
 	s.refunds.recordReplaced(i, r, plan.TokensUp(max(before-came.Owed(now, plan), 0)))
-	s.writeBucket(part, r, number, came, waived, true)
+	s.writeBucket(now, part, r, number, came, waived, true)
 	s.extras.setWaiver(i, r, plan.NewWaiver(now, st.Waived))
-	if l := s.extras.returnableOf(i, r); l != nil {
+	s.extras.replaceHistory(now, i, r, st)
+	if l := s.extras.returnableOf(i, r); l != nil && !plan.Slides() {
 		l.noteReplaced(plan, before, r.bucket.Owed(now, plan))
 	}
 	s.extras.importLoans(now, i, r, st, true)
@@ -306,7 +325,7 @@ func (s *Store) replaceState(now Instant, part int, number planNumber, st *State
 // locked the shard.
 func (s *Store) addState(now Instant, part int, number planNumber, st *State, b limit.Bucket) bool {
 	waived := s.plans.at(number).NewWaiver(now, st.Waived)
-	if b == (limit.Bucket{}) && waived.Units == 0 && !s.cold.has(part) {
+	if b == (limit.Bucket{}) && waived.Units == 0 && !s.cold.has(part) && !st.HasHistory() {
 		return true
 	}
 	if s.capacity.checkQuotaRoom(number, st.Key) != nil || !s.capacity.makeRoom(1) {
@@ -315,8 +334,9 @@ func (s *Store) addState(now Instant, part int, number planNumber, st *State, b 
 	if isParked(st.Key) {
 		s.boundParked(now, part, st.Key)
 	}
-	r := s.addRecord(part, s.table.tagFor(part, st.Key), st.Key, number, b)
+	r := s.addRecord(now, part, s.table.tagFor(part, st.Key), st.Key, number, b)
 	s.extras.setWaiver(s.table.shardIndex(part), r, waived)
+	s.extras.replaceHistory(now, s.table.shardIndex(part), r, st)
 	s.extras.importLoans(now, s.table.shardIndex(part), r, st, false)
 	s.tracker.markChanged(part, r, 0)
 	return true

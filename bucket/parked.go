@@ -35,7 +35,7 @@ func hasPeriod(p *limit.Plan) bool {
 // periodOf returns the same value for all quotas and windows that differ only in their amounts.
 func periodOf(p *limit.Plan) Limit {
 	l := p.Limit()
-	l.Burst = 0
+	l.Burst, l.Ban = 0, Ban{}
 	return l
 }
 
@@ -157,13 +157,13 @@ func (s *Store) park(now Instant, part int, r *record) *record {
 	p := s.table.find(part, key)
 	if p == nil {
 		s.boundParked(now, part, key)
-		p = s.addRecord(part, s.table.tagFor(part, key), key, number, b)
+		p = s.addRecord(now, part, s.table.tagFor(part, key), key, number, b)
 	} else {
 		s.capacity.releaseRoom(1)
 		s.reservations.endCopies(i, p)
 		merged := p.bucket
 		merged.MergeArrived(now, s.plans.at(number), b)
-		s.writeBucket(part, p, number, merged, limit.Waiver{}, false)
+		s.writeBucket(now, part, p, number, merged, limit.Waiver{}, false)
 	}
 	s.tracker.markChanged(part, p, 0)
 	if s.reservations.copyToParked(now, part, owner, p); p.bucket.Debt() != b.Debt() {
@@ -215,7 +215,7 @@ func (s *Store) unpark(now Instant, part int, r, p *record) {
 // resume gives r, in partition part, the plan with that number and the debt of its parked record p.
 func (s *Store) resume(now Instant, part int, r, p *record, number planNumber) {
 	b, waived := s.extras.bucketUnder(now, s.table.shardIndex(part), r, number)
-	s.writeBucket(part, r, number, s.resumedBucket(now, part, r.key(), p, b), waived, false)
+	s.writeBucket(now, part, r, number, s.resumedBucket(now, part, r.key(), p, b), waived, false)
 	s.unpark(now, part, r, p)
 }
 
@@ -253,7 +253,7 @@ func (s *Store) mergeParked(now Instant, part int, key string) {
 	b := r.bucket
 	if b.MergeArrived(now, s.plans.at(r.plan()), p.bucket); b != r.bucket {
 		s.extras.forbidReturns(s.table.shardIndex(part), r)
-		s.writeBucket(part, r, r.plan(), b, limit.Waiver{}, false)
+		s.writeBucket(now, part, r, r.plan(), b, limit.Waiver{}, false)
 	}
 	s.dropParked(part, p)
 }

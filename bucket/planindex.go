@@ -43,8 +43,8 @@ func (ps *plans) linkTo(l *Limit) *planLink {
 }
 
 func (ps *plans) chainOf(l *Limit) *planLink {
-	numbers := make([]byte, 0, 5*8) // with the tag purego, maphash.Comparable would allocate
-	for _, n := range [...]int64{l.Tokens, int64(l.Per), l.Burst, l.Queue, int64(l.Window)} {
+	numbers := make([]byte, 0, 7*8) // with the tag purego, maphash.Comparable would allocate
+	for _, n := range [...]int64{l.Tokens, int64(l.Per), l.Burst, l.Queue, int64(l.Window), int64(l.Ban.First), int64(l.Ban.Max)} {
 		numbers = binary.LittleEndian.AppendUint64(numbers, uint64(n))
 	}
 	return &ps.index[(maphash.Bytes(ps.seed, numbers)+maphash.String(ps.seed, l.Zone))%uint64(len(ps.index))]

@@ -29,7 +29,7 @@ const (
 type planNumber = uint32
 
 // plans gives each limit a small number, so that a record needs only that number for its limit. Reading a plan takes no
-// lock. The number of a limit that no bucket uses is reused. A plan in use takes some 160 bytes.
+// lock. The number of a limit that no bucket uses is reused. A plan in use takes some 180 bytes.
 type plans struct {
 	pages [maxPlans / pagePlans]atomic.Pointer[planPage] // nil until one of its numbers is used
 
@@ -111,7 +111,7 @@ func newPlan(l Limit, model *limit.Plan) (*limit.Plan, error) {
 
 // shapeOf returns the same value for all limits of one kind that have the same windows.
 func shapeOf(l Limit) Limit {
-	l.Tokens, l.Burst, l.Queue = min(l.Tokens, 1), 0, min(l.Queue, 1)
+	l.Tokens, l.Burst, l.Queue, l.Ban = min(l.Tokens, 1), 0, min(l.Queue, 1), Ban{}
 	if l.Window == None {
 		l.Per = 0
 	}

@@ -13,11 +13,11 @@ func (s *Store) findOrAddRecord(now Instant, part int, tag uint32, number planNu
 	if !s.capacity.makeRoom(1) {
 		return nil
 	}
-	rec := s.addRecord(part, tag, r.Key, number, limit.Bucket{})
+	rec := s.addRecord(now, part, tag, r.Key, number, limit.Bucket{})
 	if p := s.findParked(now, part, tag, r.Key, number); p != nil {
 		s.resume(now, part, rec, p, number)
 	} else {
-		rec.bucket = s.newBucket(now, part, s.plans.at(number), r.ColdStart)
+		s.writeBucket(now, part, rec, number, s.newBucket(now, part, s.plans.at(number), r.ColdStart), limit.Waiver{}, true)
 	}
 	return rec
 }
@@ -47,7 +47,7 @@ func (s *Store) openRecord(now Instant, part int, number planNumber, r *Request)
 
 // addRecord adds a record for key to partition part. The key must have no record. The caller has made room for it,
 // and passes on a reference to the plan. Other records of the shard may move.
-func (s *Store) addRecord(part int, tag uint32, key string, plan planNumber, b limit.Bucket) *record {
+func (s *Store) addRecord(now Instant, part int, tag uint32, key string, plan planNumber, b limit.Bucket) *record {
 	s.capacity.countKey(plan, key)
 	sh := s.table.shardOf(part)
 	if sh.makeRoom(words(len(key))) {
@@ -55,6 +55,9 @@ func (s *Store) addRecord(part int, tag uint32, key string, plan planNumber, b l
 	}
 	r := sh.add(tag, key, plan)
 	r.bucket = b
+	if p := s.plans.at(plan); p.Slides() {
+		s.extras.steps.follow(now, s.table.shardIndex(part), r, p)
+	}
 	s.closer.watch(part, r)
 	return r
 }
@@ -68,6 +71,7 @@ func (s *Store) dropRecord(i int, r *record) {
 // removeRecord removes r. Its bucket can get no more refunds.
 func (s *Store) removeRecord(i int, r *record) {
 	s.extras.drop(i, r)
+	s.extras.steps.drop(i, r)
 	s.ids.clearChanges(s.table.partitionOf(i, r), r.key())
 	s.capacity.uncountKey(r.plan(), r.key())
 	s.table.shards[i].remove(r)
@@ -77,14 +81,15 @@ func (s *Store) removeRecord(i int, r *record) {
 // writeBucket stores b as the bucket of r, in partition part, under the plan with that number. It marks r as changed
 // unless silent is true. The caller holds a reference to the plan. If the plan changes, w is the new waiver, and
 // otherwise w is ignored.
-func (s *Store) writeBucket(part int, r *record, plan planNumber, b limit.Bucket, w limit.Waiver, silent bool) {
+func (s *Store) writeBucket(now Instant, part int, r *record, plan planNumber, b limit.Bucket, w limit.Waiver, silent bool) {
 	i, marks, have := s.table.shardIndex(part), uint32(0), r.plan()
 	if have == plan && r.bucket == b {
 		return
 	}
+	from := s.plans.at(have)
 	if have != plan {
 		s.capacity.countKey(plan, r.key())
-		if !countsAlike(s.plans.at(have), s.plans.at(plan)) {
+		if !countsAlike(from, s.plans.at(plan)) {
 			s.refunds.recordForgotten(i, r)
 		}
 		s.reservations.convert(i, r, plan, w.Units)
@@ -96,6 +101,9 @@ func (s *Store) writeBucket(part int, r *record, plan planNumber, b limit.Bucket
 		marks = lowered // a replica that converts the bucket at another time may owe more
 	}
 	r.bucket = b
+	if from.Slides() || s.plans.at(plan).Slides() {
+		s.extras.followWrite(now, i, r, from)
+	}
 	s.closer.watch(part, r)
 	if have != plan {
 		s.extras.setWaiver(i, r, w)

@@ -97,6 +97,13 @@ func (s *Store) refundCharge(now Instant, c *charge) {
 			s.tracker.markChanged(c.part, r, lowered)
 		}
 	}
+	if s.extras.steps.slides(r) {
+		s.extras.refresh(now, i, r)
+		if c.givenBack = s.extras.steps.refund(now, i, r, c.take, c.receipt.Units()); c.givenBack > 0 && !c.silent {
+			s.tracker.markChanged(c.part, r, lowered)
+		}
+		return
+	}
 	if r == nil || !countsAlike(s.plans.at(r.plan()), c.plan) {
 		return
 	}
@@ -137,6 +144,9 @@ func (g *group) holdCharge(item *Item, round uint64) {
 		key: shardKey{g.s.table.numberOf(part), strings.Clone(r.Key)}, part: part, id: strings.Clone(r.ID), name: chargeName(r.ID),
 		plan: g.s.plans.at(item.plan), receipt: item.receipt, until: g.now + Instant(HoldFor), round: round,
 		silent: r.Durability == Ephemeral, attemptRoom: [1]Attempt{g.by},
+	}
+	if c.plan.Slides() {
+		c.take = g.s.extras.steps.latest(g.s.table.shardIndex(part), g.s.table.find(part, r.Key))
 	}
 	if g.by.Asker == 0 {
 		c.until = g.now + Instant(unnamedFor)

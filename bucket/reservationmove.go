@@ -1,8 +1,10 @@
 package bucket
 
 import (
+	"cmp"
 	"fmt"
 
+	"github.com/noriahq/noria/bucket/internal/steps"
 	"github.com/noriahq/noria/bucket/limit"
 )
 
@@ -19,12 +21,17 @@ func (res *reservation) export(now Instant, p *limit.Plan) Reserved {
 // export returns res, in shard i, in the form that other stores import.
 func (rs *reservations) export(now Instant, i int, res *reservation) Reserved {
 	r := res.export(now, rs.plans.at(res.plan))
+	if r.Limit.Window == Sliding && !res.hasEnded() {
+		r.Step = uint64(res.take)
+	}
 	part := i<<rs.table.width | int(res.siblings.key.number)
 	if !res.siblings.returnable.has(res) {
 		return r
 	}
 	if rec := rs.table.find(part, r.Key); rec != nil {
-		r.Debt, r.Least = rs.extras.owed(now, i, rec), res.siblings.returnable.mostReturned(res)
+		if r.Debt = rs.extras.owed(now, i, rec); res.siblings.returnable.has(res) { // its take may just have left a sliding window
+			r.Least = res.siblings.returnable.mostReturned(res)
+		}
 		plan := rs.plans.at(res.plan)
 		r.Charged = int64(plan.TokensUp(min(res.waived, plan.Units(res.cost))))
 	}
@@ -41,7 +48,7 @@ type arrival struct {
 func (rs *reservations) importOne(now Instant, part int, plan planNumber, r *Reserved, isReplica bool) error {
 	i := rs.table.shardIndex(part)
 	rs.openShard(i)
-	res := &reservation{plan: plan, round: r.Round, cost: r.Cost, until: now + Instant(min(r.Left, MaxReserve))}
+	res := &reservation{plan: plan, round: r.Round, cost: r.Cost, take: steps.Name(r.Step), until: now + Instant(min(r.Left, MaxReserve))}
 	switch {
 	case r.Settled:
 		res.state, res.charged = settled, r.Charged
@@ -76,6 +83,7 @@ func (rs *reservations) merge(now Instant, part int, r arrival, old, res *reserv
 	case res.state == old.state:
 		rs.renew(i, old, res.until)
 	}
+	old.take = cmp.Or(res.take, old.take)
 	wasListed := old.siblings.returnable.has(old)
 	if wasListed && old.siblings.returnable.mostReturned(old) > 0 {
 		return
@@ -87,7 +95,7 @@ func (rs *reservations) merge(now Instant, part int, r arrival, old, res *reserv
 	if rs.extras.endReturnable(i, old); hasMoved {
 		rs.moveToPlan(old, res.plan)
 	}
-	if wasListed || hasMoved { // a key that has resumed a parked debt can return tokens again
+	if wasListed || hasMoved || res.take != 0 { // a key that has resumed a parked debt can return tokens again
 		rs.importReturnable(now, part, r, old)
 	}
 }
@@ -118,6 +126,14 @@ func (rs *reservations) importReturnable(now Instant, part int, r arrival, res *
 		return // at the end of the list, it would keep newer reservations from returning tokens
 	}
 	i, rec := rs.table.shardIndex(part), rs.table.find(part, r.Key)
+	if rs.extras.steps.slides(rec) {
+		rs.extras.refresh(now, i, rec)
+		if log := rs.extras.steps.load(i, rec); log.Has(res.take) {
+			rs.moveToPlan(res, rec.plan())
+			rs.extras.makeReturnable(now, i, rec, res, limit.MaxDebt)
+		}
+		return
+	}
 	if rec != nil && (rs.extras.owed(now, i, rec) <= r.Debt || r.Least > 0 && r.isSameQuota) {
 		res.waived = rs.plans.at(res.plan).Units(r.Charged)
 		rs.extras.makeReturnable(now, i, rec, res, max(r.Least, 0))

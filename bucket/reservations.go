@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/bucket/internal/steps"
 	"github.com/noriahq/noria/bucket/limit"
 )
 
@@ -34,6 +35,7 @@ type reservation struct {
 	version  uint64     // shardReservations.version at its last change
 	cost     int64      // reserved tokens
 	charged  int64      // tokens that were charged, after it is settled
+	take     steps.Name // under a sliding window
 	state    reservationState
 	until    Instant // when it expires, or, unless it is living, when it is forgotten
 	silent   bool    // it is not replicated
@@ -250,7 +252,9 @@ func (rs *reservations) add(now Instant, part int, number planNumber, r *Request
 	}
 	rs.put(i, reservationKey{shardKey{rs.table.numberOf(part), r.Key}, r.ID}, res)
 	if !rs.plans.at(number).HasSlots() {
-		rs.extras.makeReturnable(now, i, rs.table.find(part, r.Key), res, limit.MaxDebt)
+		rec := rs.table.find(part, r.Key)
+		res.take = rs.extras.steps.latest(i, rec)
+		rs.extras.makeReturnable(now, i, rec, res, limit.MaxDebt)
 	}
 	rs.queueChange(i, res)
 	return res.round

@@ -102,7 +102,7 @@ func (s *Store) cancelReservation(now Instant, c *charge) bool {
 	if res == nil || res.state != living || res.round != c.round {
 		return false
 	}
-	if l := &res.siblings.returnable; l.has(res) && countsAlike(s.plans.at(res.plan), c.plan) {
+	if l := &res.siblings.returnable; l.has(res) && !c.plan.Slides() && countsAlike(s.plans.at(res.plan), c.plan) {
 		if r := s.table.find(c.part, c.key.key); r != nil && c.imported && !c.inOneCopy && hasPeriod(c.plan) {
 			c.boundRefund(now, r, l.mostReturned(res)) // in a replica, each settlement of the key has counted against c
 		}

@@ -34,6 +34,9 @@ type Reserved struct {
 	// tokens will pay the waiver when they are returned. If it is Undone, it ended early, and counts as never made.
 	Charged         int64
 	Settled, Undone bool
+
+	// Step names the reservation's take in State.Steps. It is 0 unless Limit is a sliding window.
+	Step uint64
 }
 
 // ExportReserved returns the reservations of partition part, the oldest first, including those that expired or ended recently.

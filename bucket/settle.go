@@ -46,8 +46,11 @@ func (s *Store) trySettle(now Instant, part int, st *Settlement) (answer Settled
 	case res.state == settled:
 		return Settled{Known: true, Reserved: res.cost, Charged: res.charged}, true, nil
 	}
+	hasOutcome := st.Outcome != NoOutcome && st.Renew == 0 && !s.plans.at(res.plan).HasSlots()
 	if answer, done = s.applySettlement(now, part, res, st); done {
-		s.settleCopies(now, part, st)
+		if s.settleCopies(now, part, st); hasOutcome {
+			s.applyOutcome(now, part, st, res.silent)
+		}
 	}
 	return answer, done, nil
 }
@@ -89,7 +92,7 @@ func (s *Store) chargeExcess(now Instant, part int, res *reservation, st *Settle
 	s.extras.refresh(now, s.table.shardIndex(part), rec)
 	bucket := rec.bucket
 	bucket.Charge(now, s.plans.at(rec.plan()), st.Cost-res.cost)
-	s.writeBucket(part, rec, rec.plan(), bucket, limit.Waiver{}, res.silent)
+	s.writeBucket(now, part, rec, rec.plan(), bucket, limit.Waiver{}, res.silent)
 	return true
 }
 
@@ -97,6 +100,13 @@ func (s *Store) chargeExcess(now Instant, part int, res *reservation, st *Settle
 // already.
 func (s *Store) returnRest(now Instant, part int, res *reservation, st *Settlement) {
 	i, r := s.table.shardIndex(part), s.table.find(part, st.Key)
+	if s.extras.steps.slides(r) {
+		s.extras.refresh(now, i, r)
+		if s.extras.steps.refund(now, i, r, res.take, res.cost-st.Cost) > 0 && !res.silent {
+			s.tracker.markChanged(part, r, lowered)
+		}
+		return
+	}
 	if r == nil || r.plan() != res.plan {
 		return
 	}

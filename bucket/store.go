@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/bucket/internal/steps"
 	"github.com/noriahq/noria/bucket/limit"
 )
 
@@ -27,10 +28,11 @@ type StoreConfig struct {
 	// keys for another limit. The exception is a sample that has no key of such a limit, which becomes likely if those
 	// limits have only a few percent of all keys. LimitKeys explains which limits are distinguished.
 	//
-	// Quotas, and Fixed windows of an hour or more, are apart. They can fill 15/16 of MaxKeys, and other buckets are
+	// Quotas, and Fixed or Sliding windows of an hour or more, are apart. They can fill 15/16 of MaxKeys, and other buckets are
 	// evicted for them until then. Beyond that, a new quota evicts a quota. If the one to go is under a limit that requests
 	// with the Durability Sync use, it stays, and the new key gets ErrFull. The records that Branch, Restore and
 	// SetUnknown keep are never evicted, and do not count, also in Stats.Keys. Nor do those behind ScanPrevious.
+	// Banned keys are never evicted either: see ErrBansFull.
 	MaxKeys int
 
 	// OnQuotaDropped is called with the limit of each quota with spending that is evicted, or that an import has no room for.
@@ -127,6 +129,8 @@ func NewStore(c StoreConfig) (*Store, error) {
 	s.capacity = capacity{plans: &s.plans, seed: s.table.seed, maxKeys: int64(c.MaxKeys), limitKeys: int64(c.LimitKeys)}
 	s.tracker = changeTracker{table: &s.table, changed: make([]places, n), changedShards: make(shardSet, (n+63)/64), deferred: make([]map[shardKey]bool, n)}
 	s.extras = extraTable{table: &s.table, plans: &s.plans, byShard: make([]map[shardKey]*extras, n)}
+	s.extras.steps = stepTable{table: &s.table, plans: &s.plans, byShard: make([]map[shardKey]packedLog, n)}
+	s.extras.bans = banCounts{capacity: &s.capacity, byFamily: map[family]int64{}}
 	s.refunds = refunds{table: &s.table, plans: &s.plans, tracker: &s.tracker, extras: &s.extras, byShard: make([]*shardCharges, n)}
 	s.reservations = reservations{
 		table: &s.table, plans: &s.plans, tracker: &s.tracker, extras: &s.extras,
@@ -163,7 +167,7 @@ func (s *Store) lockHeld(now Instant, part int) (*shard, Instant, error) {
 	return sh, now, nil
 }
 
-// Reset fills the bucket of key in partition part, and frees the key's slots under Concurrency limits. It also
+// Reset fills the bucket of key in partition part, lifts its ban and its strikes, and frees the key's slots under Concurrency limits. It also
 // cancels what the key has spent of quotas and windows that it has left. It returns ErrMoved if the partition is
 // not held here.
 //
@@ -198,7 +202,12 @@ func (s *Store) resetRecord(part int, r *record) {
 		return
 	}
 	s.refunds.recordForgotten(s.table.shardIndex(part), r)
+	if s.extras.steps.slides(r) {
+		s.extras.steps.lower(0, s.table.shardIndex(part), r, func(log *steps.Log) { log.Clear(nil) })
+		s.extras.endLeftWindow(s.table.shardIndex(part), r)
+	}
 	r.bucket = limit.Bucket{}
+	s.extras.setPenalty(0, s.table.shardIndex(part), r, penalty{})
 	s.extras.setWaiver(s.table.shardIndex(part), r, limit.Waiver{})
 	s.tracker.markChanged(part, r, lowered)
 }
@@ -212,12 +221,16 @@ type Stats struct {
 	Evicted   uint64 // buckets that were dropped because of MaxKeys
 	Shared    uint64 // decisions by buckets that keys share because of LimitKeys
 	Forgotten uint64 // debt of evicted buckets in tokens, rounded up
+
+	Banned int    // keys that are banned or blocked, including replicas; a ban counts until its key is next used or swept
+	Bans   uint64 // bans that limits began here
 }
 
 // Stats returns the counters of s.
 func (s *Store) Stats() Stats {
 	return Stats{
 		Reservations: int(s.reservations.counts.living.Load()),
+		Banned:       int(s.extras.bans.running.Load()), Bans: s.extras.bans.begun.Load(),
 
 		Keys: int(max(s.capacity.keys.Load()-s.capacity.internal.Load(), 0)), Swept: s.swept.Load(), Evicted: s.evicted.Load(), Shared: s.crowds.shared.Load(), Forgotten: s.forgotten.Load(),
 	}

@@ -66,9 +66,13 @@ func (s *Store) takeIntoZero(now Instant, part int, r *Request, d *Decision) err
 	return s.takeChecked(now, part, r, d, isFrozen)
 }
 
-// takeWithExtras takes r's cost from the bucket of rec, which has leases, reservations or a waiver. The caller has locked shard i.
+// takeWithExtras takes r's cost from the bucket of rec, which has leases, reservations, a waiver or a penalty. The caller has locked shard i.
 func (s *Store) takeWithExtras(now Instant, i int, rec *record, r *Request, d *Decision) {
 	s.extras.refresh(now, i, rec)
+	if s.extras.isBanned(i, rec) {
+		*d = s.extras.probe(now, i, rec, s.plans.at(rec.plan()), rec.bucket, r.Cost)
+		return
+	}
 	rec.bucket.TakeRequest(now, s.plans.at(rec.plan()), r, d)
 	if !d.Allowed && rec.bits&hasExtras != 0 {
 		s.extras.find(i, rec).leases.lowerRetryAfter(now, r.Cost, d)

@@ -27,6 +27,8 @@ func (b *Bucket) TakeInto(now Instant, p *Plan, cost int64, d *Decision) {
 		b.takePlain(now, p, cost, d)
 	case p.windows != nil:
 		b.takeWindow(now, p, cost, d)
+	case p.Slides():
+		b.takeSliding(now, p, cost, d)
 	default:
 		b.takeTicks(now, p, cost, d)
 	}
@@ -39,6 +41,8 @@ func (b *Bucket) TakeRequest(now Instant, p *Plan, r *Request, d *Decision) {
 		b.takePlain(now, p, r.Cost, d)
 	case p.windows != nil:
 		b.takeWindow(now, p, r.Cost, d)
+	case p.Slides():
+		b.takeSliding(now, p, r.Cost, d)
 	case r.HasMaxDelay && p.limit.Queue > 0:
 		b.takeWithin(now, p, r.Cost, max(r.MaxDelay, 0), d)
 	default:

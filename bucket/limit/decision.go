@@ -42,11 +42,19 @@ type Decision struct {
 	// request with the same MaxDelay, so retrying does not help a caller with a fixed deadline.
 	TooLate bool
 
+	// Banned reports that the request is denied because its key is banned or blocked, even if its cost is 0. RetryAfter covers both
+	// the ban and the limit.
+	Banned bool
+
+	// BanBegan reports that this denial began the ban. Only the key's holder sees it.
+	BanBegan bool
+
 	// Remaining is the whole tokens left after this decision, 0 or more.
 	Remaining int64
 
 	// RetryAfter is the time until the same request may be allowed if there are no other requests. It is 0 if the
-	// request was allowed, and Never if waiting does not help. It is rounded up.
+	// request was allowed, and Never if waiting does not help. It is rounded up. If a request with a cost of 0 finds a sliding
+	// window empty, it is the time until the next token.
 	RetryAfter time.Duration
 
 	// ResetAfter is the time until the bucket is full again if there are no more requests. It is 0 if the bucket is
@@ -96,7 +104,7 @@ func (d *Decision) Short(l *Limit, cost int64) time.Duration {
 // earlier.
 func (d *Decision) NextToken(l *Limit) time.Duration {
 	switch {
-	case !d.Allowed:
+	case !d.Allowed || d.RetryAfter > 0:
 		return d.RetryAfter
 	case d.Remaining > 0:
 		return 0

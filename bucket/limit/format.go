@@ -20,6 +20,7 @@ func (l Limit) String() string {
 	if l.Zone != "" {
 		b = append(append(b, " in "...), l.Zone...)
 	}
+	b = l.Ban.appendText(b)
 	return unsafe.String(unsafe.SliceData(b), len(b)) // saves a copy, as in strings.Builder
 }
 

@@ -10,7 +10,7 @@ import (
 //
 // To add a kind, write its type. In this file, define a Window for it, and add it to kindOf and to parser.limit. A
 // kind that embeds steady, quota or window needs only the methods that differ. Bucket.TakeInto decides for all kinds.
-// It uses takeWindow for kinds with windows, and takeTicks for the others.
+// It uses takeWindow for kinds with windows, takeSliding for sliding windows, and takeTicks for the others.
 type kind interface {
 	syntax
 	counter
@@ -70,6 +70,9 @@ const (
 	// cost is 0. There is no bucket, and no node is asked. All other fields of the Limit are zero.
 	DenyAll
 
+	// Sliding is the window of length Per that ends now. Above a Burst of 32, a token may return up to Per/32 late.
+	Sliding
+
 	kinds // number of windows
 )
 
@@ -86,6 +89,8 @@ func kindOf(l *Limit) kind {
 		return queued{}
 	case Fixed:
 		return window{}
+	case Sliding:
+		return sliding{}
 	case Concurrency:
 		return slots{}
 	case DenyAll:
@@ -104,6 +109,8 @@ func (p *parser) limit() Limit {
 		return quota{}.parse(p)
 	case p.skip("window"):
 		return window{}.parse(p)
+	case p.skip("sliding"):
+		return sliding{}.parse(p)
 	case p.skip("concurrency"):
 		return slots{}.parse(p)
 	case p.skip("deny"):
@@ -112,14 +119,14 @@ func (p *parser) limit() Limit {
 		p.fail(p.start, `"none" is ambiguous: use "deny" to reject all requests, or omit the limit to allow them`)
 	}
 	p.refuseSign()
-	p.unexpected(`a limit such as "100/s", "quota 100" or "window 100 per 1m"`, "quota", "window", "concurrency", "deny")
+	p.unexpected(`a limit such as "100/s", "quota 100" or "window 100 per 1m"`, "quota", "window", "sliding", "concurrency", "deny")
 	return Limit{}
 }
 
-// String returns the word for w in the text of a limit: hour, day, week, month, year, concurrency or deny. Other
+// String returns the word for w in the text of a limit: hour, day, week, month, year, concurrency, deny or sliding. Other
 // Windows have no such word, and String returns none or fixed for them.
 func (w Window) String() string {
-	names := [...]string{"none", "fixed", "hour", "day", "week", "month", "year", "concurrency", "deny"}
+	names := [...]string{"none", "fixed", "hour", "day", "week", "month", "year", "concurrency", "deny", "sliding"}
 	if int(w) < len(names) {
 		return names[w]
 	}

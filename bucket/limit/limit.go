@@ -10,12 +10,13 @@ import (
 // A Limit is the rule for a bucket: how fast it refills, and how many tokens it has at most. It is a plain comparable
 // value, and equal Limits are the same limit. ParseLimit parses a text, and String formats one.
 //
-// There are six kinds:
+// There are seven kinds:
 //
 //	100/s burst 200 queue 50            Tokens 100, Per 1s, Burst 200, Queue 50   refilled steadily
 //	quota 100                           Burst 100                                 never refilled
 //	quota 10000 per month in Asia/Tokyo Burst 10000, Window Month, Zone           refilled at once when the month ends
 //	window 100 per 1m                   Burst 100, Window Fixed, Per 1m           refilled at once when the window ends
+//	sliding 3 per 1h                    Burst 3, Window Sliding, Per 1h           each token returns 1h after it was taken
 //	concurrency 20                      Burst 20, Window Concurrency              slots, given back when their requests end
 //	deny                                Window DenyAll                            nothing is ever allowed
 //
@@ -26,7 +27,8 @@ type Limit struct {
 	// Tokens are added every Per, evenly: at least 1, and at most one a nanosecond. It is 0 for quotas and windows.
 	Tokens int64
 
-	// Per is the period of Tokens, or the length of a Fixed window: at least 1ns. It is 0 for quotas, except for a
+	// Per is the period of Tokens, or the length of a Fixed window: at least 1ns. A Sliding window has 1ms to 3650 days.
+	// It is 0 for quotas, except for a
 	// Month with a billing day. Then it is 24h for each day before that one: "from day 15" is 14 * 24h.
 	Per time.Duration
 
@@ -44,6 +46,9 @@ type Limit struct {
 	// Zone is the IANA name of the time zone of calendar windows. For UTC it is "", and never "UTC". Other limits
 	// have none.
 	Zone string
+
+	// Ban is the rule for banning keys, or zero. Concurrency limits and queues have none. A Store applies it, and a Bucket does not.
+	Ban Ban `json:",omitzero"`
 }
 
 // The maximum values of a Limit.
@@ -63,6 +68,7 @@ const (
 	fieldQueue
 	fieldWindow
 	fieldZone
+	fieldBan
 	fields
 )
 
@@ -74,10 +80,18 @@ const (
 // exact if the seconds times the burst and queue are at most 2^61. With a burst of up to MaxBurst, that is any period of
 // up to 30 years.
 func (l Limit) Validate() error {
-	if _, wrong := kindOf(&l).flaw(l); wrong != "" {
+	if _, wrong := l.flaw(); wrong != "" {
 		return fmt.Errorf("%w: %s", ErrLimit, wrong)
 	}
 	return nil
+}
+
+// flaw is syntax.flaw for l's kind and its ban.
+func (l Limit) flaw() (at field, wrong string) {
+	if at, wrong = kindOf(&l).flaw(l); wrong != "" {
+		return at, wrong
+	}
+	return fieldBan, l.banFlaw()
 }
 
 // Refill returns how long l takes to add the given number of tokens, rounded up. It returns Never if a Duration cannot
@@ -115,13 +129,13 @@ const (
 )
 
 // Lendable reports whether a holder lends tokens under l. It does for steady rates of at least 32 tokens a second, with
-// a burst of at least 100 and without a queue.
+// a burst of at least 100, and without a queue or a ban.
 func (l Limit) Lendable() bool { return l.MaxLent() > 0 }
 
 // MaxLent returns the most tokens of one key that a holder lends under l, to all borrowers together. That is the refill
 // of half a second, or the burst if it is less. It is 0 if l is not Lendable.
 func (l Limit) MaxLent() int64 {
-	if l.Tokens <= 0 || l.Per <= 0 || l.Queue != 0 || l.Window != None || l.Burst < lendBurst {
+	if l.Tokens <= 0 || l.Per <= 0 || l.Queue != 0 || l.Window != None || l.Burst < lendBurst || l.Ban.First != 0 {
 		return 0
 	}
 	hi, lo := bits.Mul64(uint64(l.Tokens), uint64(lendRefill))

@@ -20,6 +20,8 @@ const maxText = 200
 //	quota 10000 per month in Asia/Tokyo refilled when the month begins there; hour, day, week, month or year; UTC without in
 //	quota 10000 per month from day 15   refilled when the 15th begins, or the last day of a shorter month; in may follow
 //	window 100 per 1m                   refilled when the minute begins
+//	sliding 3 per 1h                    at most 3 in any hour
+//	5/m ban 15m to 1d                   any of the above without a queue; a key that exceeds it is banned, see Ban
 //	concurrency 20                      20 at once, given back when their requests end
 //	deny                                nothing at all
 //
@@ -38,6 +40,7 @@ func ParseLimit(s string) (Limit, error) {
 	}
 	p.next()
 	l := p.limit()
+	l.Ban = p.ban()
 	if p.err == nil {
 		p.check(l)
 	}
@@ -65,7 +68,7 @@ type parser struct {
 
 // check fails if l is invalid. It is called after all of l has been parsed.
 func (p *parser) check(l Limit) {
-	at, wrong := kindOf(&l).flaw(l)
+	at, wrong := l.flaw()
 	if wrong == "" {
 		return
 	}
@@ -89,10 +92,10 @@ func (p *parser) option(at field) int64 {
 	return p.count(at)
 }
 
-// end fails if more text follows a complete quota or window.
+// end fails if anything but a ban follows a complete quota or window.
 func (p *parser) end(want string, choices ...string) {
 	switch {
-	case p.symbol == symbolEnd:
+	case p.symbol == symbolEnd || p.is("ban"):
 	case p.is("burst"):
 		p.fail(p.start, `"burst" is only valid for rates: a quota or window makes all its tokens available immediately`)
 	case p.is("queue"):

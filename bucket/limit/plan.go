@@ -22,7 +22,7 @@ type Plan struct {
 	p    int64 // units in one token
 	tick int64 // ns of one tick
 
-	timesN, timesP uint64 // with shiftN and shiftP, the divisors for n and p; apart, so that a Plan fits into 128 bytes
+	timesN, timesP uint64 // with shiftN and shiftP, the divisors for n and p; apart, so that a Plan fits into 144 bytes
 
 	empty int64 // debt of an empty bucket: Burst*p
 	line  int64 // maximum debt after an admission: (Burst+Queue)*p
@@ -31,6 +31,8 @@ type Plan struct {
 
 	plain bool // whether it is a steady rate without a queue, with ticks of a nanosecond
 	slots bool // whether it is a Concurrency limit
+
+	history bool // see Limit.KeepsHistory
 
 	*shape
 }
@@ -82,7 +84,7 @@ func (sh *shape) newPlan(l Limit) (*Plan, error) {
 	return &Plan{
 		limit: l, n: n, p: p, tick: tick, empty: l.Burst * p, line: (l.Burst + l.Queue) * p,
 		timesN: byN.times, shiftN: byN.shift, timesP: byP.times, shiftP: byP.shift,
-		plain: tick == 1 && sh.kind == kind(steady{}), slots: l.Window == Concurrency, shape: sh,
+		plain: tick == 1 && sh.kind == kind(steady{}), slots: l.Window == Concurrency, history: l.KeepsHistory(), shape: sh,
 	}, nil
 }
 
@@ -94,13 +96,13 @@ func (p *Plan) Limit() Limit { return p.limit }
 func (p *Plan) Is(l *Limit) bool {
 	m := &p.limit
 	return m.Tokens == l.Tokens && m.Per == l.Per && m.Burst == l.Burst && m.Queue == l.Queue && m.Window == l.Window &&
-		(len(m.Zone)+len(l.Zone) == 0 || m.Zone == l.Zone)
+		m.Ban == l.Ban && (len(m.Zone)+len(l.Zone) == 0 || m.Zone == l.Zone)
 }
 
 // Covers reports whether r is a valid request under p's limit, without an ID and without a reservation. The caller
-// knows that r's key is valid.
+// knows that r's key is valid. A limit that keeps a history covers no request, because its Bucket alone cannot decide.
 func (p *Plan) Covers(r *Request) bool {
-	return int64(len(r.ID))|int64(r.Reserve) == 0 && p.Is(&r.Limit) && uint64(r.Cost) <= uint64(p.limit.Burst)
+	return int64(len(r.ID))|int64(r.Reserve) == 0 && !p.history && p.Is(&r.Limit) && uint64(r.Cost) <= uint64(p.limit.Burst)
 }
 
 // Refill is Limit.Refill for p's limit. It takes 2 ns instead of 20.

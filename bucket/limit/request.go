@@ -60,11 +60,14 @@ type Request struct {
 	ColdStart ColdStart
 
 	// Served means that the request was admitted before, and that Cost is its final cost. Store.Overdraw then allows
-	// the bucket more debt. Other methods ignore it.
+	// the bucket more debt, and Store.Give returns the oldest tokens of a sliding window instead of the newest. Other methods ignore it.
 	Served bool
 
 	// Continues means that the request extends work that was admitted, such as a running stream. An overloaded node does not shed it.
 	Continues bool
+
+	// Tentative means that a denial begins no ban, because the holder may decide on the request again. It is not sent to other nodes.
+	Tentative bool
 
 	// HasMaxDelay enables MaxDelay. Without it, the request accepts any turn in the limit's queue.
 	HasMaxDelay bool
@@ -232,6 +235,9 @@ type Settlement struct {
 	// If Renew is more than 0, the Settlement does not settle the reservation, but extends it to at least this time
 	// from now. Cost is then ignored. At most MaxReserve.
 	Renew time.Duration
+
+	// Outcome can ban or clear the key. It is ignored by a renewal, and under a Concurrency limit.
+	Outcome Outcome
 }
 
 // Settled is the answer to a Settlement.
@@ -255,6 +261,8 @@ func (s *Settlement) Check() error {
 	switch {
 	case s.Cost < 0 || s.Cost > MaxQuota:
 		return fmt.Errorf("%w: %d, expected 0 to %d", ErrCost, s.Cost, int64(MaxQuota))
+	case s.Outcome > Cleared:
+		return fmt.Errorf("%w: unknown outcome %d", ErrReserve, s.Outcome)
 	case s.Renew < 0 || s.Renew > MaxReserve:
 		return fmt.Errorf("%w: renewed for %v, expected 0 to %v", ErrReserve, s.Renew, MaxReserve)
 	}

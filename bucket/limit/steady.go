@@ -17,7 +17,7 @@ func (steady) parse(p *parser) Limit {
 	}
 	l.Per = p.period()
 	l.Burst = l.Tokens
-	for p.symbol != symbolEnd {
+	for p.symbol != symbolEnd && !p.is("ban") {
 		switch {
 		case p.is("burst"):
 			l.Burst = p.option(fieldBurst)

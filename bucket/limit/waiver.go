@@ -54,7 +54,7 @@ func (b *Bucket) KeepOwing(p *Plan, w Waiver) {
 // or until refill has paid it.
 func (b *Bucket) Convert(now Instant, from, to *Plan, w Waiver) Waiver {
 	units, at := from.kind.read(now, from, *b)
-	if !from.HasWindows() {
+	if !from.HasWindows() && !from.Slides() {
 		now = max(now, Instant(at*from.tick)) // a time that b has seen
 	}
 	all := to.Rescale(from, AddDebts(units, w.Units))

@@ -1,0 +1,219 @@
+package bucket
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// ErrBansFull means that a key was refused because the Store has too many bans, which it never evicts. One limit can have MaxKeys / 8
+// before its new keys are refused. At MaxKeys / 2 in all, limits with a Ban refuse every key. Such errors also wrap ErrFull.
+var ErrBansFull = errors.New("too many bans")
+
+// maxStrikes is enough to double any ban to MaxBan.
+const maxStrikes = 64
+
+// A Penalty describes a key's ban and its strikes. The zero Penalty means none. Copies merge by the maximum of each field.
+type Penalty struct {
+	BannedFor  time.Duration `json:"banned_ns,omitempty"`  // the time until the ban or block ends
+	Strikes    int           `json:"strikes,omitempty"`    // the number of recent bans
+	StrikesFor time.Duration `json:"strikes_ns,omitempty"` // the time until they expire
+
+	// ExemptFor is the time until the limit has room again. Denials until then belong to the last ban, and begin no new one.
+	ExemptFor time.Duration `json:"exempt_ns,omitempty"`
+}
+
+// A penalty is a Penalty on this node's clock.
+type penalty struct {
+	bannedUntil, strikesUntil, exemptUntil Instant // 0 after they have passed
+	strikes                                int
+	family                                 family // under which banCounts counts the ban
+}
+
+func (p Penalty) at(now Instant) penalty {
+	until := func(d time.Duration) Instant { return now + Instant(min(max(d, 0), 2*MaxBan)) }
+	return penalty{
+		bannedUntil: until(p.BannedFor), strikesUntil: until(p.StrikesFor), exemptUntil: until(p.ExemptFor), strikes: min(max(p.Strikes, 0), maxStrikes),
+	}
+}
+
+// export returns what is left of p, which may be nil.
+func (p *penalty) export(now Instant) (left Penalty) {
+	if p == nil {
+		return left
+	}
+	if left.BannedFor = max(p.bannedUntil.Sub(now), 0); p.strikesUntil > now {
+		left.Strikes, left.StrikesFor, left.ExemptFor = p.strikes, p.strikesUntil.Sub(now), max(p.exemptUntil.Sub(now), 0)
+	}
+	return left
+}
+
+func (p *penalty) isBanned() bool { return p != nil && p.bannedUntil != 0 }
+
+// deny turns d into the denial of a banned key, if p has a ban.
+func (p *penalty) deny(now Instant, d *Decision) {
+	if p.isBanned() {
+		left := p.bannedUntil.Sub(now)
+		*d = Decision{Banned: true, RetryAfter: max(d.RetryAfter, left), ResetAfter: max(d.ResetAfter, left)}
+	}
+}
+
+// banCounts counts the bans of a Store, and bounds them. A ban counts until its key is next used or swept.
+type banCounts struct {
+	capacity *capacity
+
+	penalties atomic.Int64  // keys with a ban or strikes
+	running   atomic.Int64  // keys with a ban
+	begun     atomic.Uint64 // bans that limits began here
+
+	mu       sync.Mutex
+	byFamily map[family]int64 // running bans; guarded by mu
+}
+
+// add counts p, which may be nil, n times.
+func (c *banCounts) add(p *penalty, n int64) {
+	if p != nil {
+		c.penalties.Add(n)
+	}
+	if !p.isBanned() {
+		return
+	}
+	c.running.Add(n)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.byFamily[p.family] += n; c.byFamily[p.family] == 0 {
+		delete(c.byFamily, p.family)
+	}
+}
+
+// checkRoom returns ErrBansFull if the key of r, under the plan with that number, has to be refused. The key is not banned.
+func (c *banCounts) checkRoom(number planNumber, r *Request, isNew bool) error {
+	keys, running := c.capacity.maxKeys, c.running.Load()
+	if most := max(keys/2, 1); running >= most {
+		return fmt.Errorf("%w: %w: this node has its maximum of %d; raise MaxKeys (--max-keys), currently %d", ErrFull, ErrBansFull, most, keys)
+	}
+	most := max(keys/8, 1)
+	if !isNew || running < most {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.byFamily[c.capacity.familyOf(number, r.Key)] < most {
+		return nil
+	}
+	return fmt.Errorf("%w: %w: limit %q has its maximum of %d on this node, so new keys are rejected; raise MaxKeys (--max-keys), currently %d",
+		ErrFull, ErrBansFull, r.Limit, most, keys)
+}
+
+// Block denies all requests for r's key, in partition part, for the time d. It never shortens a ban, and is no strike. Reset lifts it.
+// Only the Key, Limit, Durability and ColdStart of r count. Block returns the errors of r.CheckBlock, ErrMoved and ErrFull.
+func (s *Store) Block(now Instant, part int, r *Request, d time.Duration) error {
+	if err := r.CheckBlock(d); err != nil {
+		return err
+	}
+	r = &Request{Key: r.Key, Limit: r.Limit, Durability: r.Durability, ColdStart: r.ColdStart}
+	return s.adjust(now, part, r, func(number planNumber) (done bool, err error) {
+		sh, now, err := s.lockHeld(now, part)
+		if err != nil {
+			return false, err
+		}
+		defer sh.mu.Unlock()
+		i, rec := s.table.shardIndex(part), s.table.find(part, r.Key)
+		if err := s.extras.checkBanRoom(i, rec, number, r); err != nil {
+			return false, err
+		}
+		if rec == nil {
+			if rec = s.openRecord(now, part, number, r); rec == nil {
+				return false, nil
+			}
+		}
+		s.extras.mergePenalty(now, i, rec, Penalty{BannedFor: d})
+		if r.Durability != Ephemeral {
+			s.tracker.markChanged(part, rec, 0)
+		}
+		return true, nil
+	})
+}
+
+// The caller of each method below has locked the shard, and has refreshed the record.
+
+// penaltyOf returns the penalty of r, in shard i, or nil. r may be nil.
+func (xs *extraTable) penaltyOf(i int, r *record) *penalty {
+	if r == nil || r.bits&hasExtras == 0 || xs.bans.penalties.Load() == 0 {
+		return nil
+	}
+	return xs.find(i, r).penalty
+}
+
+func (xs *extraTable) isBanned(i int, r *record) bool { return xs.penaltyOf(i, r).isBanned() }
+
+// checkBanRoom is banCounts.checkRoom for the key whose record, in shard i, is rec or nil.
+func (xs *extraTable) checkBanRoom(i int, rec *record, number planNumber, r *Request) error {
+	if xs.isBanned(i, rec) {
+		return nil
+	}
+	return xs.bans.checkRoom(number, r, rec == nil)
+}
+
+// setPenalty gives r, in shard i, what is left of p at now.
+func (xs *extraTable) setPenalty(now Instant, i int, r *record, p penalty) {
+	if p.bannedUntil <= now {
+		p.bannedUntil = 0
+	}
+	if p.strikesUntil <= now {
+		p.strikes, p.strikesUntil, p.exemptUntil = 0, 0, 0
+	}
+	old, isOver := xs.penaltyOf(i, r), p.bannedUntil == 0 && p.strikesUntil == 0
+	if old == nil && isOver || old != nil && *old == p {
+		return
+	}
+	x := xs.open(i, r)
+	if x.penalty = nil; !isOver {
+		kept := p
+		kept.family, x.penalty = xs.bans.capacity.familyOf(r.plan(), r.key()), &kept
+	}
+	xs.bans.add(x.penalty, 1)
+	xs.bans.add(old, -1)
+}
+
+// mergePenalty raises the penalty of r, in shard i, to p.
+func (xs *extraTable) mergePenalty(now Instant, i int, r *record, p Penalty) {
+	has := xs.penaltyOf(i, r).export(now)
+	p.BannedFor, p.ExemptFor = max(p.BannedFor, has.BannedFor), max(p.ExemptFor, has.ExemptFor)
+	p.Strikes, p.StrikesFor = max(p.Strikes, has.Strikes), max(p.StrikesFor, has.StrikesFor)
+	xs.setPenalty(now, i, r, p.at(now))
+}
+
+// banIfSpent bans r, in shard i, if its limit has a Ban, and no settlement can make room for the cost. It reports whether it did.
+func (xs *extraTable) banIfSpent(now Instant, i int, r *record, cost int64) bool {
+	plan := xs.plans.at(r.plan())
+	l := plan.Limit()
+	if !l.HasBan() || xs.isBanned(i, r) || plan.Level(xs.spentUnits(now, i, r)) >= cost {
+		return false
+	}
+	strikes := xs.penaltyOf(i, r).export(now).Strikes
+	length, wait := l.Ban.Length(strikes), xs.probe(now, i, r, plan, r.bucket, cost).RetryAfter
+	xs.setPenalty(now, i, r, Penalty{BannedFor: length, Strikes: strikes + 1, StrikesFor: length + l.Ban.Max, ExemptFor: wait}.at(now))
+	xs.bans.begun.Add(1)
+	return true
+}
+
+// banDenied begins the ban that the decision d on r calls for, if any, and adds it to d. The key is in partition part.
+func (s *Store) banDenied(now Instant, part int, r *Request, d *Decision) {
+	if !r.Limit.HasBan() || d.Allowed || d.Degraded || r.Tentative {
+		return
+	}
+	i, rec := s.table.shardIndex(part), s.table.find(part, r.Key)
+	if rec == nil || r.ColdStart == Empty && s.isCold(now, i, rec) { // the key may have spent nothing
+		return
+	}
+	if s.extras.penaltyOf(i, rec).export(now).ExemptFor > 0 || !s.extras.banIfSpent(now, i, rec, r.Cost) {
+		return
+	}
+	s.extras.penaltyOf(i, rec).deny(now, d)
+	if d.BanBegan = true; r.Durability != Ephemeral {
+		s.tracker.markChanged(part, rec, 0)
+	}
+}

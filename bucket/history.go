@@ -1,0 +1,174 @@
+package bucket
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/noriahq/noria/bucket/internal/steps"
+	"github.com/noriahq/noria/bucket/limit"
+)
+
+// A key's history is what its bucket has no room for: the steps of a sliding window, and a penalty. This file applies it to
+// decisions and settlements, and moves it between stores.
+
+// HasHistory reports whether st has steps or a penalty. Such a State matters even without a debt.
+func (st *State) HasHistory() bool { return st.Steps != "" || st.Penalty != Penalty{} }
+
+// AgeHistory lets the time d pass for the steps and the penalty of st. With steps, it also updates Debt and Left.
+func (st *State) AgeHistory(d time.Duration) {
+	now := Instant(min(max(d, 0), Never/4))
+	p := st.Penalty.at(0)
+	st.Penalty = p.export(now)
+	if log, err := steps.Decode(st.Steps, 0, 0); err == nil && !log.IsEmpty() { // an import reports the error
+		log.Slide(now-Instant(st.Limit.Per), Instant(Never))
+		st.setSteps(now, &log)
+	}
+}
+
+// checkSteps returns an error if the steps of st cannot come from a store.
+func (st *State) checkSteps() error {
+	if st.Steps == "" {
+		return nil
+	}
+	if _, err := steps.Decode(st.Steps, 0, 0); err != nil || st.Limit.Window != Sliding {
+		return fmt.Errorf("%w: %w under %q", ErrLimit, steps.ErrCorrupt, st.Limit)
+	}
+	return nil
+}
+
+// The caller of each method below has locked the shard, and has refreshed the record.
+
+// hasHistory is State.HasHistory for r, in shard i.
+func (xs *extraTable) hasHistory(i int, r *record) bool {
+	return xs.penaltyOf(i, r) != nil || xs.steps.has(i, r)
+}
+
+// exportHistory adds the history of r, in shard i, to st.
+func (xs *extraTable) exportHistory(now Instant, i int, r *record, st *State) {
+	st.Penalty = xs.penaltyOf(i, r).export(now)
+	if log := xs.steps.load(i, r); !log.IsEmpty() {
+		st.setSteps(now, &log)
+	}
+}
+
+// importSteps makes the log of r, in shard i, the merge of log and the steps of st. The log gets at least the given tokens. It
+// returns the steps of st.
+func (xs *extraTable) importSteps(now Instant, i int, r *record, log *steps.Log, st *State, atLeast int64) steps.Log {
+	plan := xs.plans.at(r.plan())
+	came, _ := steps.Decode(st.Steps, now, 0) // checkSteps has passed
+	if came.IsEmpty() {
+		atLeast = max(atLeast, min(st.Debt, limit.MaxDebt))
+	}
+	log.Merge(&came)
+	if tokens := atLeast - log.Tokens(); tokens > 0 {
+		log.Add(now, plan.Resolution(), tokens)
+	}
+	xs.steps.save(now, i, r, log)
+	return came
+}
+
+// replaceHistory gives r, in shard i, the history of st.
+func (xs *extraTable) replaceHistory(now Instant, i int, r *record, st *State) {
+	if r.bits&hasExtras != 0 || st.Penalty != (Penalty{}) {
+		xs.setPenalty(now, i, r, st.Penalty.at(now))
+	}
+	if st.Limit.Window == Sliding {
+		xs.importSteps(now, i, r, new(steps.Log), st, 0)
+	}
+}
+
+// mergeSliding merges st into r, in partition part. The plan with that number is the sliding window of st.
+func (s *Store) mergeSliding(now Instant, part int, r *record, number planNumber, st *State, isCopy bool) {
+	i, converted := s.table.shardIndex(part), int64(0)
+	log := s.extras.steps.load(i, r)
+	b, _ := s.extras.bucketUnder(now, i, r, number)
+	if !s.extras.steps.slides(r) { // the other store has converted the same debt, so the larger one counts
+		converted = b.Debt()
+	}
+	s.writeBucket(now, part, r, number, b, limit.Waiver{}, false)
+	came := s.extras.importSteps(now, i, r, &log, st, converted)
+	if isCopy {
+		s.refunds.recordSeenTakes(part, r, &came)
+	}
+	s.tracker.markChanged(part, r, 0)
+}
+
+// probe returns the decision on a cost under p without taking it. b is the bucket of r, in shard i, under p. r may be nil.
+func (xs *extraTable) probe(now Instant, i int, r *record, p *limit.Plan, b limit.Bucket, cost int64) Decision {
+	d, scratch := b.Take(now, p, 0), b
+	if xs.isBanned(i, r) {
+		cost = max(cost, 1) // RetryAfter must also cover the limit
+	}
+	if cost > d.Remaining {
+		d = scratch.Take(now, p, min(cost, p.Limit().Burst))
+	}
+	if p.Slides() {
+		xs.steps.setTimes(now, i, r, p, b.Owed(now, p)+max(cost, 1)-p.Limit().Burst, &d)
+	}
+	xs.penaltyOf(i, r).deny(now, &d)
+	return d
+}
+
+// level returns the decision of r, in shard i, on a cost of 0, regardless of a ban.
+func (xs *extraTable) level(now Instant, i int, r *record) Decision {
+	plan := xs.plans.at(r.plan())
+	d := r.bucket.Take(now, plan, 0)
+	if plan.Slides() {
+		xs.steps.setTimes(now, i, r, plan, 0, &d)
+	}
+	return d
+}
+
+// spentUnits returns the debt of r, in shard i, that neither living reservations nor borrowers can return.
+func (xs *extraTable) spentUnits(now Instant, i int, r *record) int64 {
+	plan, open := xs.plans.at(r.plan()), int64(0)
+	if x := xs.find(i, r); x != nil {
+		if open = x.leases.lent; x.returnable != nil {
+			open += x.returnable.livingTokens(xs.plans)
+		}
+	}
+	return max(r.bucket.Owed(now, plan)-plan.Units(open), 0)
+}
+
+// clearSpend returns the tokens of r, in shard i, that belong to no unsettled reservation. The result is in units.
+func (xs *extraTable) clearSpend(now Instant, i int, r *record) int64 {
+	plan, spent := xs.plans.at(r.plan()), xs.spentUnits(now, i, r)
+	if spent == 0 {
+		return 0
+	}
+	open := map[steps.Name]int64{}
+	if l := xs.returnableOf(i, r); l != nil {
+		for res, least := range l.all {
+			open[res.take] = limit.AddDebts(open[res.take], res.cost)
+			if res.state == expired { // it can still be settled
+				spent = max(spent-min(least, plan.Units(res.cost)), 0)
+			}
+		}
+	}
+	if plan.Slides() {
+		return xs.steps.lower(now, i, r, func(log *steps.Log) { log.Clear(open) })
+	}
+	return r.bucket.Give(now, plan, spent)
+}
+
+// applyOutcome bans or clears the key of st, in partition part, after its reservation was settled.
+func (s *Store) applyOutcome(now Instant, part int, st *Settlement, silent bool) {
+	i, r := s.table.shardIndex(part), s.table.find(part, st.Key)
+	if r == nil {
+		return
+	}
+	s.extras.refresh(now, i, r)
+	if st.Outcome == Counted {
+		if s.extras.banIfSpent(now, i, r, 1) && !silent {
+			s.tracker.markChanged(part, r, 0)
+		}
+		return
+	}
+	s.refunds.recordLowered(i, r, s.extras.clearSpend(now, i, r))
+	if !s.extras.isBanned(i, r) {
+		s.extras.setPenalty(now, i, r, penalty{})
+	}
+	if s.extras.refresh(now, i, r); !silent {
+		s.tracker.markChanged(part, r, lowered)
+	}
+}

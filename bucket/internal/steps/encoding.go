@@ -1,0 +1,142 @@
+package steps
+
+import (
+	"encoding/binary"
+	"errors"
+	"math"
+
+	"github.com/noriahq/noria/bucket/limit"
+)
+
+// The encoding is part of saved state. An empty Log is "". Other logs are a list of varints, except for the 4 bytes of each ID:
+//
+//	writers, then for each: ID, number of its last take, time (signed)
+//	steps, and if there are any: time of the first (signed), unit
+//	for each step: 2 * index of its writer + long, number of its first take, units since the step before, tokens taken
+//	  and if long is 1: further takes, tokens returned
+//
+// Times are nanoseconds from an origin that the caller chooses. The unit divides all gaps, so most steps take 4 bytes.
+
+const (
+	// MaxBytes bounds the encoding of a Log after Slide.
+	MaxBytes = 4608
+
+	maxWriters = maxSteps + maxIdleWriters
+	maxTime    = 1 << 61
+)
+
+// ErrCorrupt means that bytes are not the encoding of a Log.
+var ErrCorrupt = errors.New("corrupt steps of a sliding window")
+
+// Own returns the writer that this copy uses. It is not encoded, because no other copy may use it.
+func (l *Log) Own() uint32 { return l.own }
+
+// Append appends the encoding of l to b.
+func (l *Log) Append(b []byte, origin limit.Instant) []byte {
+	if l.IsEmpty() {
+		return b
+	}
+	b = appendNumbers(b, int64(len(l.writers)))
+	for _, w := range l.writers {
+		b = appendNumbers(binary.BigEndian.AppendUint32(b, w.last.writer()), int64(w.last.number()))
+		b = binary.AppendVarint(b, int64(w.at-origin))
+	}
+	if b = appendNumbers(b, int64(len(l.steps))); len(l.steps) == 0 {
+		return b
+	}
+	at, unit := l.steps[0].at, l.unit()
+	b = appendNumbers(binary.AppendVarint(b, int64(at-origin)), unit)
+	for _, s := range l.steps {
+		head, first, gap := 2*int64(l.findWriter(s.first.writer())), int64(s.first.number()), int64(s.at-at)/unit
+		if at = s.at; s.first == s.last && s.returned == 0 {
+			b = appendNumbers(b, head, first, gap, s.taken)
+		} else {
+			b = appendNumbers(b, head+1, first, gap, s.taken, int64(s.last-s.first), s.returned)
+		}
+	}
+	return b
+}
+
+// unit returns the greatest common divisor of the gaps between the steps.
+func (l *Log) unit() (unit int64) {
+	for i := 1; i < len(l.steps) && unit != 1; i++ {
+		for gap := int64(l.steps[i].at - l.steps[i-1].at); gap != 0; {
+			unit, gap = gap, unit%gap
+		}
+	}
+	return max(unit, 1)
+}
+
+func appendNumbers(b []byte, numbers ...int64) []byte {
+	for _, n := range numbers {
+		b = binary.AppendUvarint(b, uint64(n))
+	}
+	return b
+}
+
+// Decode undoes Append. The argument own is the result of Own, or 0 for the log of another copy.
+func Decode(data string, origin limit.Instant, own uint32) (Log, error) {
+	if data == "" {
+		return Log{}, nil
+	}
+	l, r := Log{own: own}, reader{data: data}
+	for range r.number(1, maxWriters) {
+		id := r.id()
+		r.require(id != 0 && l.findWriter(id) < 0)
+		l.writers = append(l.writers, writer{last: Name(id)<<32 | Name(r.number(1, math.MaxUint32)), at: origin + r.time()})
+	}
+	if n := r.number(0, maxSteps); n > 0 {
+		l.steps = make([]step, n, n+1)
+		l.readSteps(&r, origin)
+	}
+	if r.failed || r.data != "" {
+		return Log{}, ErrCorrupt
+	}
+	return l, nil
+}
+
+func (l *Log) readSteps(r *reader, origin limit.Instant) {
+	at, unit := r.time(), r.number(1, maxTime)
+	maxGap := maxTime / unit
+	for i := range l.steps {
+		s, head := &l.steps[i], r.number(0, 2*int64(len(l.writers))-1)
+		latest := l.writers[head/2].last
+		s.first = Name(latest.writer())<<32 | Name(r.number(1, int64(latest.number())))
+		at += limit.Instant(unit * r.number(0, maxGap))
+		r.require(at <= maxTime)
+		s.last, s.at, s.taken = s.first, origin+at, r.number(1, limit.MaxDebt)
+		if head%2 == 1 {
+			s.last += Name(r.number(0, int64(latest-s.first)))
+			s.returned = r.number(0, s.taken-1)
+		}
+	}
+}
+
+// A reader reads an encoding. It returns values in range even after it has failed.
+type reader struct {
+	data   string
+	failed bool
+}
+
+func (r *reader) require(ok bool) { r.failed = r.failed || !ok }
+
+func (r *reader) number(least, most int64) int64 {
+	n, size := binary.Uvarint([]byte(r.data[:min(len(r.data), binary.MaxVarintLen64)]))
+	if r.require(size > 0 && n >= uint64(least) && n <= uint64(most)); r.failed {
+		return least
+	}
+	r.data = r.data[size:]
+	return int64(n)
+}
+
+func (r *reader) time() limit.Instant {
+	zigzag := r.number(0, 2*maxTime)
+	return limit.Instant(zigzag>>1 ^ -(zigzag & 1))
+}
+
+func (r *reader) id() (id uint32) {
+	if r.require(len(r.data) >= 4); !r.failed {
+		id, r.data = binary.BigEndian.Uint32([]byte(r.data[:4])), r.data[4:]
+	}
+	return id
+}

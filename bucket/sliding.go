@@ -1,0 +1,189 @@
+package bucket
+
+import (
+	"time"
+
+	"github.com/noriahq/noria/bucket/internal/steps"
+	"github.com/noriahq/noria/bucket/limit"
+)
+
+// MaxStepBytes is the maximum length of State.Steps.
+const MaxStepBytes = steps.MaxBytes
+
+// A stepTable has the log of each key under a sliding window. The debt of the key's bucket is the sum of its log. So decisions work
+// on the bucket, as for all limits, and the log follows when the bucket is written. Only the log lowers the debt.
+type stepTable struct {
+	table *table
+	plans *plans
+
+	byShard []map[shardKey]packedLog // guarded by the shard's mu
+}
+
+// A packedLog is an encoded steps.Log. It shares one allocation with its key.
+type packedLog struct {
+	data   string
+	origin Instant // of the encoding, and the time of the entry that expires first
+	own    uint32
+}
+
+// slide removes what has left the window of p at now.
+func slide(log *steps.Log, now Instant, p *limit.Plan) {
+	log.Slide(now-Instant(p.Limit().Per), Instant(Never))
+}
+
+// timeToFree returns the time until the given tokens of log, or all, have left a window of that period.
+func timeToFree(log *steps.Log, now Instant, period time.Duration, tokens int64) time.Duration {
+	start := now - Instant(period)
+	return log.Freeing(tokens, start).Sub(start)
+}
+
+// setSteps makes log the state of st, which is under a sliding window.
+func (st *State) setSteps(now Instant, log *steps.Log) {
+	st.Steps = string(log.Append(make([]byte, 0, 256), now))
+	st.Debt, st.Left = log.Tokens(), timeToFree(log, now, st.Limit.Per, limit.MaxDebt)
+}
+
+// The caller of each method below has locked shard i.
+
+func (t *stepTable) slides(r *record) bool { return r != nil && t.plans.at(r.plan()).Slides() }
+
+// has reports whether r has a log. A log outlives refunded tokens, so that outdated copies cannot bring them back.
+func (t *stepTable) has(i int, r *record) bool {
+	return t.slides(r) && t.byShard[i][t.table.shardKey(r)].data != ""
+}
+
+// load returns a copy of the log of r, which may be nil or under another kind of limit.
+func (t *stepTable) load(i int, r *record) (log steps.Log) {
+	if t.slides(r) {
+		packed := t.byShard[i][t.table.shardKey(r)]
+		log, _ = steps.Decode(packed.data, packed.origin, packed.own) // save has encoded it
+	}
+	return log
+}
+
+// save makes log the state of r, and sets the bucket.
+func (t *stepTable) save(now Instant, i int, r *record, log *steps.Log) {
+	slide(log, now, t.plans.at(r.plan()))
+	r.bucket = limit.SlidingBucket(log.Tokens(), max(now, log.Freeing(limit.MaxDebt, now)))
+	if log.IsEmpty() {
+		t.drop(i, r)
+		return
+	}
+	if t.byShard[i] == nil {
+		t.byShard[i] = make(map[shardKey]packedLog)
+	}
+	key, origin := t.table.shardKey(r), log.Oldest()
+	both := string(log.Append(append(make([]byte, 0, 512), key.key...), origin))
+	key.key = both[:len(key.key)] // an assignment also replaces the map's key, which frees the old allocation
+	t.byShard[i][key] = packedLog{both[len(key.key):], origin, log.Own()}
+}
+
+func (t *stepTable) drop(i int, r *record) {
+	if delete(t.byShard[i], t.table.shardKey(r)); len(t.byShard[i]) == 0 {
+		t.byShard[i] = nil
+	}
+}
+
+// lower applies change to the log of r, and returns by how many tokens the debt has fallen.
+func (t *stepTable) lower(now Instant, i int, r *record, change func(*steps.Log)) int64 {
+	log, before := t.load(i, r), r.bucket.Debt()
+	change(&log)
+	t.save(now, i, r, &log)
+	return before - r.bucket.Debt()
+}
+
+// refund returns tokens of a take to r, and reports how many of them were still in the window.
+func (t *stepTable) refund(now Instant, i int, r *record, take steps.Name, tokens int64) int64 {
+	return t.lower(now, i, r, func(log *steps.Log) { log.Refund(take, tokens) })
+}
+
+// expire returns the tokens that have left the window of r, and reports whether there may have been any.
+func (t *stepTable) expire(now Instant, i int, r *record) bool {
+	packed, ok := t.byShard[i][t.table.shardKey(r)]
+	if !ok || now.Sub(packed.origin) < t.plans.at(r.plan()).Limit().Per {
+		return false
+	}
+	log := t.load(i, r)
+	t.save(now, i, r, &log)
+	return true
+}
+
+// loadUnder returns the log of r as it would be under p, a sliding window.
+func (t *stepTable) loadUnder(now Instant, i int, r *record, p *limit.Plan) steps.Log {
+	log := t.load(i, r)
+	slide(&log, now, p)
+	return log
+}
+
+// follow updates the log of r after its bucket was written: what the bucket owes beyond the log is a new take. The argument from
+// is the plan that r had before.
+func (t *stepTable) follow(now Instant, i int, r *record, from *limit.Plan) {
+	plan := t.plans.at(r.plan())
+	if !plan.Slides() {
+		t.drop(i, r)
+		return
+	}
+	log := t.loadUnder(now, i, r, plan)
+	if plan.Resolution() < from.Resolution() { // the newest step may be rounded up too far
+		log.Slide(now-Instant(plan.Limit().Per), now)
+	}
+	if tokens := r.bucket.Debt() - log.Tokens(); tokens > 0 {
+		log.Add(r.bucket.LastTake(), plan.Resolution(), tokens)
+	}
+	t.save(now, i, r, &log)
+}
+
+// latest returns the name of the last take from r, or 0 unless r is under a sliding window.
+func (t *stepTable) latest(i int, r *record) steps.Name {
+	log := t.load(i, r)
+	return log.Latest()
+}
+
+// setTimes corrects d, a decision that took nothing under the sliding window p, by the log of r. The request lacked the given tokens.
+func (t *stepTable) setTimes(now Instant, i int, r *record, p *limit.Plan, lacking int64, d *Decision) {
+	log := t.loadUnder(now, i, r, p)
+	if log.Tokens() == 0 {
+		return
+	}
+	d.ResetAfter = timeToFree(&log, now, p.Limit().Per, limit.MaxDebt)
+	if lacking > 0 && d.RetryAfter != Never {
+		d.RetryAfter = timeToFree(&log, now, p.Limit().Per, lacking)
+	}
+}
+
+// endLeftWindow ends the returns of those oldest reservations of r whose takes have left its sliding window.
+func (xs *extraTable) endLeftWindow(i int, r *record) {
+	open := xs.returnableOf(i, r)
+	if open == nil {
+		return
+	}
+	var gone []*reservation
+	log := xs.steps.load(i, r)
+	for res := range open.all {
+		if log.Has(res.take) {
+			break
+		}
+		gone = append(gone, res)
+	}
+	for _, res := range gone {
+		xs.endReturnable(i, res)
+	}
+}
+
+// followWrite is stepTable.follow. A debt from another kind of limit becomes one take, to which its reservations then belong.
+func (xs *extraTable) followWrite(now Instant, i int, r *record, from *limit.Plan) {
+	xs.steps.follow(now, i, r, from)
+	open := xs.returnableOf(i, r)
+	if open == nil || !xs.steps.slides(r) || from == xs.plans.at(r.plan()) {
+		return
+	}
+	if !from.Slides() {
+		take, below := xs.steps.latest(i, r), int64(0)
+		for res, least := range open.all {
+			if res.take = 0; least-below >= res.cost { // otherwise refill has replaced some of its tokens
+				res.take, below = take, below+res.cost
+			}
+		}
+	}
+	xs.endLeftWindow(i, r)
+}
