@@ -270,7 +270,7 @@ func TestAmendBesideOlderMember(t *testing.T) {
 		var log logBuffer
 		c := clustertest.StartWith(t, clustertest.Setup{Config: log.config}, "a")
 		amend(t, c.Node("a"), "o=1")
-		old := joinOlder(t, c)
+		old := joinOlder(t, c, 7)
 		time.Sleep(3 * time.Second)
 		_, err := tryAmend(c.Node("a"), entriesOf("o=2"))
 		if !errors.Is(err, cluster.ErrOlderMembers) || !strings.Contains(fmt.Sprint(err), "upgrade elder first") {
@@ -291,8 +291,8 @@ func TestAmendBesideOlderMember(t *testing.T) {
 	})
 }
 
-// joinOlder adds the gossip of a gateway that speaks protocol 7 to the cluster of the node a.
-func joinOlder(t *testing.T, c *clustertest.Cluster) *gossip.Gossip {
+// joinOlder adds the gossip of a gateway that speaks the given protocol to the cluster of the node a.
+func joinOlder(t *testing.T, c *clustertest.Cluster, version uint32) *gossip.Gossip {
 	t.Helper()
 	host := c.Net.Host()
 	tr, err := c.Net.Transport(host + ":7946")
@@ -301,7 +301,7 @@ func joinOlder(t *testing.T, c *clustertest.Cluster) *gossip.Gossip {
 	}
 	g, err := gossip.New(gossip.Config{
 		ID: "elder", Boot: 1, Gateway: true, Bind: host + ":7946", PeerAddr: host + ":7947", Label: "noria",
-		RingParams: c.Node("a").Status().Ring, Protocol: cluster.OldestProtocol, Newest: 7, Transport: tr,
+		RingParams: c.Node("a").Status().Ring, Protocol: cluster.OldestProtocol, Newest: version, Transport: tr,
 	})
 	if err != nil {
 		t.Fatal(err)

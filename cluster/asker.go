@@ -31,7 +31,8 @@ var errSelf = errors.New("this node is the holder")
 
 // askHolder sends q, which is not an OpTake, to the holder of p. It asks until a member gives an answer other than NotHolder, s
 // ends, or q may have been carried out and cannot be repeated. It returns errSelf if this node is the holder, ctx's error if ctx
-// ends first, and otherwise an error of the Transport. If it returns ctx's error, q still belongs to the transport.
+// ends first, and otherwise ErrOlderMembers or an error of the Transport.
+// If it returns ctx's error, q still belongs to the transport.
 func (a *asker) askHolder(ctx context.Context, q *Ask, p ring.Partition, s *search) error {
 	a.driver.Stir() // the answer may bring a lease, which has to be renewed
 	var previous ring.Member
@@ -39,6 +40,9 @@ func (a *asker) askHolder(ctx context.Context, q *Ask, p ring.Partition, s *sear
 		v := a.peers.View()
 		if v == nil {
 			return ErrNotReady
+		}
+		if v.HistoryErr != nil && (q.Op == OpBlock || q.Checks[0].Request.Limit.KeepsHistory()) {
+			return v.HistoryErr
 		}
 		holder, _ := a.driver.Route(p)
 		if holder == a.self.name {

@@ -129,6 +129,11 @@ func (j *jointCheck) askRound(ctx context.Context) (err error) {
 	if v == nil {
 		return ErrNotReady
 	}
+	for i := range j.reqs { // in each round, because the next holder may be an older member
+		if err := v.CheckLimit(&j.reqs[i].Limit); err != nil {
+			return err
+		}
+	}
 	j.v = v
 	began := j.checker.self.now()
 	j.shortenMaxDelays(began)

@@ -26,8 +26,8 @@ import (
 // release and does not answer: such a holder would charge each attempt. With an ID, a second Charge with the same ID and Key does
 // nothing.
 //
-// An error wraps ErrNotReady, bucket.ErrFull, an error of bucket.Request.CheckGive, or ErrPeerLost if too many charges wait
-// already.
+// An error wraps ErrNotReady, ErrOlderMembers, bucket.ErrFull, an error of bucket.Request.CheckGive, or ErrPeerLost if too many
+// charges wait already.
 func (n *Node) Charge(ctx context.Context, req bucket.Request) (err error) {
 	defer n.guard.Catch(&err)
 	v := n.peers.View()
@@ -43,7 +43,7 @@ func (n *Node) Charge(ctx context.Context, req bucket.Request) (err error) {
 	}
 	p := v.Table.Partition(ring.Hash(req.Key))
 	err = n.charger.chargeHolder(ctx, share.Charge{Partition: p, Request: req}, risk)
-	if err == nil || errors.Is(err, ErrAskInvalid) || errors.Is(err, bucket.ErrFull) {
+	if err == nil || errors.Is(err, ErrAskInvalid) || errors.Is(err, bucket.ErrFull) || errors.Is(err, ErrOlderMembers) {
 		return err
 	}
 	now := n.self.now()
@@ -124,7 +124,7 @@ func (c *charger) deliver(ctx context.Context, charge share.Charge) error {
 		return err
 	}
 	if s := c.shares.Delivered(charge); s != nil {
-		if _, err := c.settleAtHolders(ctx, c.asker.newSearch(ctx), *s); err != nil {
+		if _, err := c.settleAtHolders(ctx, c.asker.newSearch(ctx), *s); err != nil && !errors.Is(err, ErrOlderMembers) {
 			return err
 		}
 		c.shares.Settled(charge)

@@ -53,7 +53,8 @@ type checker struct {
 // This node repeats a holder's denial until its RetryAfter has passed, for a second at most. It allows checks of a hot key with tokens that the holder
 // has lent. Both take about 100 ns and send no message.
 //
-// An error wraps ErrNotReady, an error of bucket.Request.Check, or ctx's error.
+// An error wraps ErrNotReady, an error of bucket.Request.Check, or ctx's error. Under a sliding limit or one with a ban, it may
+// also be that of CheckHistory, and the rule bucket.Share admits nothing.
 func (n *Node) Check(ctx context.Context, req bucket.Request) (d bucket.Decision, err error) {
 	isLocal := false
 	defer func() {
@@ -139,6 +140,9 @@ func (c *checker) decideAlone(ctx context.Context, h uint64, r *bucket.Request, 
 	if err := c.store.Check(r); err != nil {
 		return false, nil, err
 	}
+	if err := c.peers.View().CheckLimit(&r.Limit); err != nil {
+		return false, nil, err
+	}
 	if r.Limit.Window == bucket.DenyAll {
 		*d = bucket.Denial([]bucket.Request{*r})[0]
 		return true, nil, nil
@@ -152,6 +156,9 @@ func (c *checker) decideAlone(ctx context.Context, h uint64, r *bucket.Request, 
 // takeHere decides on r, which needs no hold, in this node's own store. It writes the decision to *d. If this node cannot decide
 // at once, mustSearch is true of the error.
 func (c *checker) takeHere(p ring.Partition, r *bucket.Request, d *bucket.Decision) error {
+	if r.Limit.KeepsHistory() && needsJointCheck(c.peers.View(), &r.Limit) {
+		return errUncertain
+	}
 	now := c.self.now()
 	if !c.driver.Decides(now) {
 		return bucket.ErrMoved
@@ -310,7 +317,9 @@ func MaxDelay(ctx context.Context) time.Duration {
 // minRetry is the shortest pause between two checks of Wait.
 const minRetry = time.Millisecond
 
-// Reset makes the bucket of key full again. Once it returns, no node repeats an earlier denial. The exception is a node that did
+// Reset makes the bucket of key full again, and lifts its ban or block.
+//
+// Once it returns, no node repeats an earlier denial. The exception is a node that did
 // not answer within Config.PeerWait: it may repeat one for up to a second. If the holder cannot be reached, the error wraps
 // ErrPeerLost or another error of the Transport. Other errors wrap ErrNotReady, bucket.ErrKey, or ctx's error.
 func (n *Node) Reset(ctx context.Context, key string) (err error) {

@@ -119,17 +119,17 @@ func (h *holder) replicateAnswers(v *peers.View, from ring.Member, asks []Ask) {
 			c := &a.Checks[k]
 			switch a.Op {
 			case OpTake, OpGive, OpDrain:
-				if isTaken && needsReplica(a.Op, &c.Request, &c.Decision) {
+				if (isTaken || c.Decision.BanBegan) && needsReplica(a.Op, &c.Request, &c.Decision) {
 					all = append(all, replica{part: c.Partition, op: a.Op, req: &c.Request, d: &c.Decision, end: h.replicaDeadline(a)})
 				}
-			case OpCharge:
-				if isSyncCost(&c.Request) {
+			case OpCharge, OpBlock:
+				if isSyncCost(&c.Request) || a.Op == OpBlock && c.Request.Durability == bucket.Sync {
 					outcome := new(bucket.Decision)
 					all = append(all, replica{part: c.Partition, op: a.Op, req: &c.Request, d: outcome, end: h.replicaDeadline(a)})
 					settlements = append(settlements, settled{a, outcome})
 				}
 			case OpSettle:
-				s := settlementOf(&c.Request)
+				s := settlementOf(c)
 				var outcome *bucket.Decision
 				if all, outcome = h.addSettled(all, c.Partition, &s, h.replicaDeadline(a)); outcome != nil {
 					settlements = append(settlements, settled{a, outcome})
@@ -146,7 +146,7 @@ func (h *holder) replicateAnswers(v *peers.View, from ring.Member, asks []Ask) {
 		h.replicateAll(context.Background(), all)
 	}
 	for _, s := range settlements {
-		if s.outcome.Degraded { // the asker repeats the settlements or the cost, here or at the next holder
+		if s.outcome.Degraded { // the asker repeats the settlements, the cost or the block, here or at the next holder
 			s.ask.Answer.Status = NotHolder
 		}
 	}
@@ -167,9 +167,10 @@ func (h *holder) replicaDeadline(a *Ask) bucket.Instant {
 	return h.self.now() + bucket.Instant(min(timing.MaxAttempt, a.Wait-min(a.Wait/8, timing.MoveWait/2)))
 }
 
-// settlementOf returns the settlement that r, a request of an OpSettle, stands for.
-func settlementOf(r *bucket.Request) bucket.Settlement {
-	return bucket.Settlement{Key: r.Key, ID: r.ID, Cost: r.Cost, Renew: r.Reserve}
+// settlementOf returns the settlement that c, a check of an OpSettle, stands for.
+func settlementOf(c *Check) bucket.Settlement {
+	r := &c.Request
+	return bucket.Settlement{Key: r.Key, ID: r.ID, Cost: r.Cost, Renew: r.Reserve, Outcome: c.Outcome}
 }
 
 // answerAsk decides on an ask from another node.
@@ -181,7 +182,7 @@ func (h *holder) answerAsk(now bucket.Instant, v *peers.View, from ring.Member, 
 	}
 	if a.Op == OpForget {
 		for i := range a.Checks {
-			h.denials.Forget(h.self.now(), a.Checks[i].Request.Key)
+			h.onForget(a.Checks[i].Request.Key, a.Checks[i].BlockFor)
 		}
 		a.Answer.Status, a.Answer.Holder = Decided, h.self.name
 		return
@@ -226,11 +227,13 @@ func (h *holder) doOperation(now bucket.Instant, from ring.Member, a *Ask) error
 			_, err := h.resetHere(c.Partition, c.Request.Key)
 			return err
 		})
+	case OpBlock:
+		return eachCheck(a, func(c *Check) error { return h.store.Block(now, int(c.Partition), &c.Request, c.BlockFor) })
 	case OpLend:
 		return h.onLend(now, from, a)
 	case OpSettle:
 		return eachCheck(a, func(c *Check) (err error) {
-			s := settlementOf(&c.Request)
+			s := settlementOf(c)
 			var dropped <-chan struct{}
 			c.Settled, dropped, err = h.settleHere(now, c.Partition, &s)
 			a.Answer.Denying = a.Answer.Denying || dropped != nil

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/internal/commit"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/denials"
@@ -34,6 +35,7 @@ type holder struct {
 	chargeNow chan struct{}
 
 	denials  *denials.Cache
+	borrower *borrow.Borrower
 	fallback *fallback
 	grants   *holds.Grants
 	refunds  *holds.Refunds // of this node's own checks
@@ -44,7 +46,7 @@ type holder struct {
 
 // needsReplica reports whether the answer to r has to wait for a replica. d is the decision of the operation op on r.
 func needsReplica(op Op, r *bucket.Request, d *bucket.Decision) bool {
-	return r.Durability == bucket.Sync && (d.Allowed || op == OpDrain) && r.Cost > 0
+	return r.Durability == bucket.Sync && (d.Allowed || d.BanBegan || op == OpDrain) && r.Cost > 0
 }
 
 // errUncertain is the error for a denial that is not certain, because other checks hold the missing tokens: see package holds.
@@ -53,6 +55,12 @@ var errUncertain = errors.New("other checks hold the missing tokens")
 // mustSearch reports whether err, the result of a take in this node's own store, means that the request has to go the long way.
 func mustSearch(err error) bool {
 	return errors.Is(err, bucket.ErrMoved) || errors.Is(err, errUncertain)
+}
+
+// needsJointCheck reports whether a request under l must not take the shortcuts to this node's store. Only Grants.Take begins bans
+// correctly.
+func needsJointCheck(v *peers.View, l *bucket.Limit) bool {
+	return l.HasBan() || v.CheckLimit(l) != nil
 }
 
 // batchSize is the largest number of requests that takeAllHere decides on.
@@ -72,7 +80,7 @@ func (h *holder) newBatch() *localBatch {
 	return new(localBatch)
 }
 
-// takeAllHere decides on reqs if this node holds all of their keys, none needs a replica, and no limit is DenyAll. Otherwise, or
+// takeAllHere decides on reqs if this node holds all of their keys, none needs a replica or a jointCheck, and no limit is DenyAll. Otherwise, or
 // if a partition has just moved or a denial is not certain, it returns nil and takes nothing. The caller need not check reqs, because the store does. It
 // is much cheaper than a jointCheck: see BenchmarkAllHere.
 func (h *holder) takeAllHere(reqs []bucket.Request) (bucket.Decisions, error) {
@@ -83,7 +91,7 @@ func (h *holder) takeAllHere(reqs []bucket.Request) (bucket.Decisions, error) {
 	var parts [batchSize]ring.Partition
 	for i := range reqs {
 		parts[i] = v.Table.Partition(ring.Hash(reqs[i].Key))
-		if reqs[i].Durability == bucket.Sync || !reqs[i].Limit.Window.IsAsked() || !h.driver.Holds(parts[i]) {
+		if reqs[i].Durability == bucket.Sync || !reqs[i].Limit.Window.IsAsked() || !h.driver.Holds(parts[i]) || needsJointCheck(v, &reqs[i].Limit) {
 			return nil, nil
 		}
 	}
@@ -142,7 +150,7 @@ func (h *holder) onTake(now bucket.Instant, id holds.ID, a *Ask) error {
 
 // takeFor takes the costs of the ask's checks. If a refund may follow, it records the tokens under id.
 func (h *holder) takeFor(now bucket.Instant, id holds.ID, a *Ask) error {
-	if len(a.Checks) == 1 && id.Number == 0 {
+	if len(a.Checks) == 1 && id.Number == 0 && !a.Checks[0].Request.Limit.HasBan() {
 		c := &a.Checks[0]
 		err := h.store.TakeInto(now, int(c.Partition), &c.Request, &c.Decision)
 		if d := &c.Decision; err == nil && (!d.Allowed || d.Remaining < c.Request.Cost) { // an allowed request may lead to a cached denial
@@ -156,7 +164,7 @@ func (h *holder) takeFor(now bucket.Instant, id holds.ID, a *Ask) error {
 		clear(b.items[:min(len(items), batchSize)])
 		h.batches.Put(b)
 	}()
-	revoked, err := h.grants.TakeForPeer(now, id, items)
+	revoked, ticket, err := h.grants.TakeForPeer(now, id, items, a.Ticket)
 	if len(revoked) > 0 {
 		h.refundHere(now, id, a.Checks, revoked)
 	}
@@ -166,7 +174,7 @@ func (h *holder) takeFor(now bucket.Instant, id holds.ID, a *Ask) error {
 	for i := range items {
 		a.Checks[i].Decision = items[i].Decision
 	}
-	a.Answer.Ticket = h.grants.TicketForAll(now, items, a.Ticket)
+	a.Answer.Ticket = ticket
 	return nil
 }
 
@@ -230,10 +238,15 @@ func (h *holder) resetHere(p ring.Partition, key string) (dropped <-chan struct{
 // settleHere settles s in this node's own store. The returned channel comes from onGiven.
 func (h *holder) settleHere(now bucket.Instant, p ring.Partition, s *bucket.Settlement) (settled bucket.Settled, dropped <-chan struct{}, err error) {
 	settled, err = h.store.Settle(now, int(p), s)
-	if err == nil && settled.Charged < settled.Reserved {
+	if err == nil && freesTokens(s, settled) {
 		dropped = h.onGiven(now, p, s.Key)
 	}
 	return settled, dropped, err
+}
+
+// freesTokens reports whether s, which has the given answer, may have raised its bucket's level.
+func freesTokens(s *bucket.Settlement, answer bucket.Settled) bool {
+	return answer.Charged < answer.Reserved || s.Outcome == bucket.Cleared
 }
 
 // chargeHere charges r in this node's own store.
@@ -261,7 +274,20 @@ func (h *holder) giveOrDrain(now bucket.Instant, op Op, p ring.Partition, r *buc
 // The capacity of the returned channel is the number of members. The channel gets a value for each member that has dropped its
 // denial or cannot be reached. For a member that did not answer the last time, it gets the value at once.
 func (h *holder) forgetDenials(p ring.Partition, key string) (dropped <-chan struct{}) {
+	return h.broadcastForget(p, key, 0)
+}
+
+// onForget drops this node's cached denial of key, and its lease if the key was blocked.
+func (h *holder) onForget(key string, blockFor time.Duration) {
 	h.denials.Forget(h.self.now(), key)
+	if blockFor > 0 {
+		h.borrower.Recall(key)
+	}
+}
+
+// broadcastForget makes all nodes call onForget. It is otherwise like forgetDenials.
+func (h *holder) broadcastForget(p ring.Partition, key string, blockFor time.Duration) (dropped <-chan struct{}) {
+	h.onForget(key, blockFor)
 	v := h.peers.View()
 	if v == nil {
 		return nil
@@ -275,7 +301,7 @@ func (h *holder) forgetDenials(p ring.Partition, key string) (dropped <-chan str
 		}
 		isSilent := m.IsSilent()
 		a := h.peers.NewAsk(OpForget)
-		a.Checks = append(a.Checks, Check{Partition: p, Request: bucket.Request{Key: key}})
+		a.Checks = append(a.Checks, Check{Partition: p, Request: bucket.Request{Key: key}, BlockFor: blockFor})
 		a.Wait = timing.MaxDenial
 		isSent := h.guard.Go(func() {
 			<-a.Finished() // after an error the denial stays cached until it expires

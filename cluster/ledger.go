@@ -9,7 +9,8 @@ import (
 	"github.com/noriahq/noria/cluster/ledger"
 )
 
-// ErrOlderMembers is wrapped by the error of Amend while a member runs a release that has no ledger.
+// ErrOlderMembers is wrapped by the error of Amend while a member runs a release that has no ledger, and by that of
+// Node.CheckHistory.
 var ErrOlderMembers = ledgersync.ErrOlderMembers
 
 // Ledger returns the node's copy of the fleet's ledger. It is the same Map for the life of the node. Only Amend may change it.

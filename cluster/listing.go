@@ -68,7 +68,7 @@ func (l *Listing) scanPrevious(ctx context.Context, now bucket.Instant, store *b
 
 // firstPage returns the first of keys, as many as are sure to fit into a message.
 func firstPage(keys []ListedKey) []ListedKey {
-	const escapedByte, otherFields = len(`\u0000`), 450 // the most bytes of JSON
+	const escapedByte, otherFields = len(`\u0000`), 700 // the most bytes of JSON
 	room := MaxBody
 	for i := range keys {
 		if room -= escapedByte*len(keys[i].Key) + len(keys[i].Limit.Zone) + otherFields; room < 0 {

@@ -118,6 +118,7 @@ func New(c Config) (*Node, error) {
 	n.connectMembership()
 	n.scheduler = schedule.New(schedule.Config{
 		CheckAll: n.CheckAll, Charge: n.Charge, Logger: n.self.log, Network: schedulerNetwork{guard: n.guard, peers: n.peers, driver: n.driver},
+		CheckLimit: func(l *bucket.Limit) error { return n.peers.View().CheckLimit(l) },
 	})
 	if _, err := gossip.New(n.gossipConfig("127.0.0.1:0")); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)

@@ -18,20 +18,21 @@ type replica struct {
 	d    *bucket.Decision
 	end  bucket.Instant // until when the answer may wait
 
+	clears       bool // the change is a settlement with the outcome bucket.Cleared
 	blocksOthers bool // the asker runs an older release, whose plain checks wait behind this answer
 }
 
-// change returns c for the Committer. Only a settlement, and a take that would otherwise be rejected, wait for a late heir. The
+// change returns c for the Committer. Only a settlement, a block, and a take that would otherwise be rejected, wait for a late heir. The
 // others wait until soon at most.
 func (c *replica) change(soon bucket.Instant) commit.Change {
 	change := commit.Change{
-		SyncChange: core.SyncChange{Partition: c.part, Key: c.req.Key, ID: c.req.ID, Lowers: c.op == OpGive || c.op == OpRefund},
+		SyncChange: core.SyncChange{Partition: c.part, Key: c.req.Key, ID: c.req.ID, Lowers: c.op == OpGive || c.op == OpRefund || c.clears},
 		Deadline:   c.end, IsUrgent: c.op != OpTake && c.op != OpDrain,
 	}
 	if c.op == OpGive {
 		change.ID = bucket.GiveID(c.req.ID)
 	}
-	if waits := c.op == OpSettle || c.op == OpTake && c.req.OnLost != bucket.Allow; !waits || c.blocksOthers {
+	if waits := c.op == OpSettle || c.op == OpBlock || c.op == OpTake && c.req.OnLost != bucket.Allow; !waits || c.blocksOthers {
 		change.FailsFast, change.Deadline = true, min(c.end, soon)
 	}
 	return change
@@ -44,7 +45,7 @@ func (h *holder) addSettled(all []replica, p ring.Partition, s *bucket.Settlemen
 		return all, nil
 	}
 	d := new(bucket.Decision)
-	return append(all, replica{part: p, op: OpSettle, req: &bucket.Request{Key: s.Key, ID: s.ID}, d: d, end: end}), d
+	return append(all, replica{part: p, op: OpSettle, req: &bucket.Request{Key: s.Key, ID: s.ID}, d: d, end: end, clears: s.Outcome == bucket.Cleared}), d
 }
 
 // addRefunded appends the replicas for which the refund of the given checks waits. A denial must not stay charged if all nodes die
@@ -83,6 +84,7 @@ func (h *holder) onNoReplica(ctx context.Context, c *replica, failure replicaFai
 	switch {
 	case c.op != OpTake:
 		c.d.Degraded = true
+	case c.d.BanBegan: // the denial is right anyway, and the next tick sends the ban
 	case c.req.OnLost == bucket.Allow && ctx.Err() == nil: // a caller that has gone is not admitted
 		h.fallback.markDegraded(c.d)
 	default:

@@ -21,7 +21,10 @@ import (
 // settled at the holder. Known is false in the answer if a reservation never reached the holder and this node has no record of
 // it. That happens if the share could not record it, or if the rule bucket.Allow admitted it.
 //
-// If a holder or such an heir cannot be reached within Config.HolderWait, the error wraps ErrPeerLost, and the answers of that holder are the zero
+// While CheckHistory fails, a settlement with the outcome bucket.Cleared is charged at its Cost, but clears nothing. Settle then
+// returns all answers, and an error that wraps ErrOlderMembers. Do not repeat such a call.
+//
+// If a holder or its heir cannot be reached within Config.HolderWait, the error wraps ErrPeerLost, and the answers of that holder are the zero
 // Settled. The caller may repeat these settlements. Settle takes at most MaxChecks settlements. Other errors wrap ErrNotReady,
 // an error of bucket.Settlement.Check, or ctx's error.
 func (n *Node) Settle(ctx context.Context, s ...bucket.Settlement) (_ []bucket.Settled, err error) {
@@ -64,6 +67,9 @@ func (c *charger) settleAtHolders(ctx context.Context, search search, s ...bucke
 		if v == nil {
 			return b.answers, ErrNotReady
 		}
+		if v.HistoryErr != nil {
+			b.refuseClears(v.HistoryErr)
+		}
 		if err := b.settleOnce(ctx, v, &search); err != nil {
 			return b.answers, err
 		}
@@ -77,7 +83,7 @@ func (c *charger) settleAtHolders(ctx context.Context, search search, s ...bucke
 	if len(b.dropped) > 0 {
 		c.holder.awaitDropped(ctx, b.dropped...)
 	}
-	return b.answers, nil
+	return b.answers, b.refusal
 }
 
 // settlements is the state of one call of settleAtHolders.
@@ -89,6 +95,21 @@ type settlements struct {
 	dropped  []<-chan struct{}   // results of forgetDenials
 	previous map[int]ring.Member // by the first settlement of a group: the last member that did not hold it
 	isApart  bool                // a member has refused a group, so from then on each partition has a group of its own
+	refusal  error               // why a settlement has lost its outcome bucket.Cleared, or nil
+}
+
+// refuseClears makes plain settlements of the remaining ones that would clear a key. Refusing all of such a settlement would
+// leave a successful attempt charged.
+func (b *settlements) refuseClears(cause error) {
+	for _, i := range b.left {
+		if b.all[i].Outcome != bucket.Cleared {
+			continue
+		}
+		if b.refusal == nil {
+			b.all, b.refusal = slices.Clone(b.all), fmt.Errorf("settled without clearing the key: %w", cause)
+		}
+		b.all[i].Outcome = bucket.NoOutcome
+	}
 }
 
 // A settlementGroup has the settlements for one member.
@@ -145,6 +166,7 @@ func (b *settlements) sendAsk(v *peers.View, g *settlementGroup, within *search)
 		g.ask.Checks = append(g.ask.Checks, Check{
 			Partition: v.Table.Partition(ring.Hash(s.Key)),
 			Request:   bucket.Request{Key: s.Key, ID: s.ID, Cost: s.Cost, Reserve: s.Renew},
+			Outcome:   s.Outcome,
 		})
 	}
 	m.Conn.Ask(g.ask)
@@ -171,7 +193,7 @@ func (b *settlements) awaitAnswer(ctx context.Context, v *peers.View, g *settlem
 	case peers.Decided:
 		for k, i := range g.of {
 			b.answers[i] = g.ask.Checks[k].Settled
-			if g.ask.Answer.Denying && b.answers[i].Charged < b.answers[i].Reserved {
+			if g.ask.Answer.Denying && freesTokens(&b.all[i], b.answers[i]) {
 				b.dropped = append(b.dropped, b.charger.holder.forgetDenials(g.ask.Checks[k].Partition, b.all[i].Key))
 			}
 		}

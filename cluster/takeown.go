@@ -31,7 +31,7 @@ func (j *jointCheck) takeOwn(ctx context.Context, g *group) error {
 		j.openHold(g)
 	}
 	items := j.ownItems(g)
-	taken, err := j.checker.holder.grants.Take(now, holds.ID{From: j.checker.self.name, Number: g.hold}, items)
+	taken, ticket, err := j.checker.holder.grants.Take(now, holds.ID{From: j.checker.self.name, Number: g.hold}, items, j.search.tickets[j.checker.self.name])
 	if err != nil {
 		if j.closeHold(g); errors.Is(err, bucket.ErrMoved) {
 			return nil
@@ -39,16 +39,16 @@ func (j *jointCheck) takeOwn(ctx context.Context, g *group) error {
 		return err
 	}
 	g.holds = taken
+	j.copyOwnDecisions(g, items)
+	j.onDecisions(g, ticket)
 	var replicas []replica
 	for i := range items {
 		it := &items[i]
-		it.Decision.Node = string(j.checker.self.name)
-		if needsReplica(OpTake, it.Request, &it.Decision) {
+		if (g.state == stateTaken || it.Decision.BanBegan) && needsReplica(OpTake, it.Request, &it.Decision) {
 			replicas = append(replicas, replica{part: ring.Partition(it.Partition), req: it.Request, d: &it.Decision, end: j.replicaDeadline(now)})
 		}
 	}
-	j.copyOwnDecisions(g, items)
-	if j.onDecisions(g, j.checker.holder.grants.TicketForAll(now, items, j.search.tickets[j.checker.self.name])); g.state != stateTaken || len(replicas) == 0 {
+	if len(replicas) == 0 {
 		return nil
 	}
 	j.checker.holder.replicateAll(ctx, replicas)
@@ -85,6 +85,7 @@ func (j *jointCheck) ownItems(g *group) []bucket.Item {
 func (j *jointCheck) copyOwnDecisions(g *group, items []bucket.Item) {
 	for k, i := range g.reqs {
 		j.decisions[i] = items[k].Decision
+		j.decisions[i].Node = string(j.checker.self.name)
 	}
 }
 

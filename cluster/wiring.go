@@ -99,7 +99,7 @@ func (n *Node) connectRequestPath() {
 	n.fallback = fallback{self: &n.self, guard: n.guard, driver: n.driver, chargeNow: n.chargeNow, shares: shares, charges: newChargeQueue()}
 	n.holder = holder{
 		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, store: n.store, journal: n.journal, asker: &n.asker,
-		chargeNow: n.chargeNow, denials: &n.denials, fallback: &n.fallback,
+		chargeNow: n.chargeNow, denials: &n.denials, borrower: n.borrower, fallback: &n.fallback,
 	}
 	n.holder.committer = commit.New(commit.Config{
 		Driver: n.driver, Peers: n.peers, Journal: n.journal, Guard: n.guard, Now: n.self.now,

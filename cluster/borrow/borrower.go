@@ -71,6 +71,7 @@ type Lease struct {
 	level      atomic.Int64                // tokens that the holder's bucket had at the last renewal
 	renewBelow atomic.Int64                // this node asks for more tokens when the lease has fewer than this
 	notBefore  atomic.Int64                // before this Instant the holder is not asked again
+	isRecalled atomic.Bool                 // the tokens must not be spent, even if a renewal brings more
 
 	// Each check writes the next fields, so they have cache lines of their own.
 	_      [64]byte
@@ -156,7 +157,7 @@ func (h Hold) PutBack() bool {
 
 // take is Spend if hold is nil. Otherwise it puts the tokens on hold, and sets *hold.
 func (b *Borrower) take(now bucket.Instant, l *Lease, r *bucket.Request, d *bucket.Decision, hold *core.Hold) (ok bool) {
-	if r.Cost <= 0 || r.ID != "" || !l.plan.Is(&r.Limit) || r.Durability != l.request.Durability {
+	if r.Cost <= 0 || r.ID != "" || !l.plan.Is(&r.Limit) || r.Durability != l.request.Durability || l.isRecalled.Load() {
 		return false
 	}
 	var left int64

@@ -86,6 +86,14 @@ func (b *Borrower) queueRenewal(l *Lease, end bool) {
 	}
 }
 
+// Recall stops spending the lease of key, if there is one, and returns its tokens in the background. It does not block.
+func (b *Borrower) Recall(key string) {
+	if l := b.Find(ring.Hash(key), key); l != nil {
+		l.isRecalled.Store(true)
+		b.queueRenewal(l, true) // if l is busy, it ends later because it is unused
+	}
+}
+
 // Run renews and returns leases until ctx ends. It does so for many leases at a time, because busy holders may answer slowly if
 // many keys become hot at once.
 func (b *Borrower) Run(ctx context.Context) error {

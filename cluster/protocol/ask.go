@@ -64,8 +64,11 @@ type Check struct {
 	// Request is the request to decide on.
 	Request bucket.Request
 
-	// BlockFor is the duration of an OpBlock, and 0 with other operations.
+	// BlockFor is the duration of an OpBlock. An OpForget has it if the key was blocked, so that the peer also ends its lease.
 	BlockFor time.Duration
+
+	// Outcome is the Settlement.Outcome of an OpSettle.
+	Outcome bucket.Outcome
 
 	// Decision is the holder's decision. Its Node is empty on the wire, and stands for the peer that answers.
 	Decision bucket.Decision
@@ -261,13 +264,14 @@ const FlawOther Flaw = 1
 func flaws() []error {
 	return []error{
 		bucket.ErrLimit, bucket.ErrKey, bucket.ErrCost, bucket.ErrID, bucket.ErrReserve, bucket.ErrConflict, bucket.ErrFull,
+		bucket.ErrBansFull,
 	}
 }
 
 // FlawOf returns the flaw of an ask that is invalid because of err.
 func FlawOf(err error) Flaw {
 	for i, known := range flaws() {
-		if errors.Is(err, known) {
+		if errors.Is(err, known) && errors.Is(err, bucket.ErrBansFull) == errors.Is(known, bucket.ErrBansFull) { // it also wraps ErrFull
 			return FlawOther + 1 + Flaw(i)
 		}
 	}
@@ -297,7 +301,9 @@ func AnswerError(a *Ask) error {
 	all := flaws()
 	switch f := a.Answer.Flaw; {
 	case f > FlawOther && int(f-FlawOther) <= len(all):
-		e.cause = all[f-FlawOther-1]
+		if e.cause = all[f-FlawOther-1]; errors.Is(e.cause, bucket.ErrBansFull) {
+			e.cause = errors.Join(e.cause, bucket.ErrFull)
+		}
 	case f == 0 && slices.Contains([]Op{OpGive, OpDrain}, a.Op):
 		e.cause, e.text = ErrOld, ErrOld.Error()
 	default:

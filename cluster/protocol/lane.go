@@ -73,6 +73,8 @@ func (p *LanePicker) mayBlock(to ring.Member, op Op, r *bucket.Request) bool {
 	switch op {
 	case OpTake, OpRefund, OpCharge, OpGive, OpDrain:
 		return r.Durability == bucket.Sync && r.Cost > 0
+	case OpBlock:
+		return r.Durability == bucket.Sync
 	case OpSettle:
 		return !p.remembers(reservationHash(to, r))
 	default:

@@ -372,3 +372,53 @@ func TestFullPoolCountsPrioritiesSeparately(t *testing.T) {
 		}
 	})
 }
+
+// Calls use all of a sliding limit and never more, even if their cost leaves a remainder.
+func TestSlidingLimit(t *testing.T) {
+	for _, cost := range []int{1, 7} {
+		withRig(t, "sliding 100 per 10s", func(t *testing.T, r *rig) {
+			r.call.Demands[0].Cost = int64(cost)
+			r.load("a", "gold", 1)
+			r.load("b", "normal", 1)
+			most := 100 / cost
+			if gold, normal := r.servedIn(22 * time.Second); gold+normal < 3*most {
+				t.Errorf("cost %d: served %d and %d, expected %d in all", cost, gold, normal, 3*most)
+			}
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			for i := most; i < len(r.checks); i++ {
+				if took := r.checks[i].ended.Sub(r.checks[i-most].began); took < 10*time.Second {
+					t.Fatalf("cost %d: %d calls in %v", cost, most+1, took)
+				}
+			}
+		})
+	}
+}
+
+// A call waits for the oldest token of a sliding window, and for the end of a block. It is rejected only if that comes too late.
+func TestSlidingWaitsAndBlocks(t *testing.T) {
+	withRig(t, "sliding 2 per 10s", func(t *testing.T, r *rig) {
+		ctx, n := t.Context(), r.Node("a")
+		r.call.MaxWait = 3 * time.Second
+		serveAfter := func(want time.Duration) {
+			t.Helper()
+			began := time.Now()
+			if err := r.serve(ctx, n, r.call); err != nil || time.Since(began).Round(100*time.Millisecond) != want {
+				t.Fatalf("%v after %v, expected a turn after %v", err, time.Since(began), want)
+			}
+		}
+		if err := n.Block(ctx, r.call.Demands[0].Request, time.Second); err != nil {
+			t.Fatal(err)
+		}
+		serveAfter(time.Second)
+		time.Sleep(8 * time.Second)
+		serveAfter(0)
+		serveAfter(2 * time.Second)
+		expectReason(t, r.serve(ctx, n, r.call), schedule.TooLate)
+
+		r.call.Demands[0].Limit = bucket.MustParseLimit("5/s ban 1m")
+		if err := r.serve(ctx, n, r.call); !errors.Is(err, bucket.ErrLimit) {
+			t.Errorf("a limit with a ban: %v, expected ErrLimit", err)
+		}
+	})
+}

@@ -23,16 +23,17 @@ const (
 // Wait blocks until check allows c at one of its turns, and returns that Turn. It calls check in the caller's goroutine, and
 // returns nil, nil if check denies c without Rejoin.
 //
-// An error is a *RejectedError, that of ctx or check, or one of package bucket's for an invalid call.
+// An error is a *RejectedError, that of ctx, check or Config.CheckLimit, or one of package bucket's for an invalid call. A limit
+// with a ban is invalid.
 func (s *Service) Wait(ctx context.Context, c Call, check Check) (*Turn, error) {
-	if err := c.normalize(); err != nil {
+	if err := c.normalize(s.config.CheckLimit); err != nil {
 		return nil, fmt.Errorf("scheduler %q: %w", c.Name, err)
 	}
 	return (&Turn{service: s, call: &c, since: s.now()}).await(ctx, check, false)
 }
 
 // normalize validates c, applies its defaults, and bounds its size.
-func (c *Call) normalize() error {
+func (c *Call) normalize(checkLimit func(*bucket.Limit) error) error {
 	if n := len(c.Demands); n == 0 || n > maxDemands {
 		return fmt.Errorf("%w: %d limits, expected 1 to %d", bucket.ErrConflict, n, maxDemands)
 	}
@@ -41,6 +42,14 @@ func (c *Call) normalize() error {
 		d := &c.Demands[i]
 		if err := cmp.Or(d.Limit.Validate(), bucket.CheckKey(d.Key)); err != nil {
 			return err
+		}
+		if d.Limit.HasBan() {
+			return fmt.Errorf("%w: %q would ban calls that wait for their turn; remove the ban or the scheduler", bucket.ErrLimit, d.Limit.String())
+		}
+		if checkLimit != nil {
+			if err := checkLimit(&d.Limit); err != nil {
+				return err
+			}
 		}
 		if d.Cost < 0 || d.Cost > bucket.MaxQuota {
 			return fmt.Errorf("%w: %d, expected 0 to %d", bucket.ErrCost, d.Cost, int64(bucket.MaxQuota))

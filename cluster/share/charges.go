@@ -250,7 +250,7 @@ func (s *Shares) Settle(all []bucket.Settlement) (answers []bucket.Settled) {
 		case st.Renew > 0:
 			c.req.Reserve = max(c.req.Reserve, st.Renew)
 		default:
-			c.settled = &bucket.Settlement{Key: c.req.Key, ID: c.req.ID, Cost: st.Cost}
+			c.settled = &bucket.Settlement{Key: c.req.Key, ID: c.req.ID, Cost: st.Cost, Outcome: st.Outcome}
 		}
 		if c.settled != nil {
 			answers[i].Charged = c.settled.Cost

@@ -76,3 +76,14 @@ func TestShareOwesWhileMembersChange(t *testing.T) {
 		}
 	}
 }
+
+// A settlement that waits for the next holder keeps its outcome.
+func TestSettlementKeepsOutcome(t *testing.T) {
+	s := newShares()
+	s.Take(7*second, 5*second, 2, 0, &bucket.Request{Key: "k", Limit: limitOf(t, "10/s"), Cost: 1, ID: "x", Reserve: time.Minute})
+	want := bucket.Settlement{Key: "k", ID: "x", Outcome: bucket.Cleared}
+	s.Settle([]bucket.Settlement{want})
+	if got := s.Delivered(s.TakeCharges(100, anywhere)[0]); got == nil || *got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}

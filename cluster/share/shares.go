@@ -4,6 +4,8 @@
 // All shares of a key together admit no more tokens than its bucket would have gained since the loss, and never a second burst.
 // The next holder is charged for the tokens that shares admitted.
 //
+// Sliding limits and limits with a ban have no shares, because only the holder knows their history.
+//
 // The package reads no clock and sends nothing. Package cluster passes the time, and delivers the charges.
 package share
 
@@ -82,8 +84,8 @@ func (s *Shares) TakenOver(bucket.Instant, []ring.Partition) {}
 // Take decides on req, whose limit is a rate, using this node's share of the bucket. The argument members is the number of nodes
 // that share the rate, and lost is the time at which the holder of partition p was lost.
 func (s *Shares) Take(now, lost bucket.Instant, members int, p ring.Partition, req *bucket.Request) bucket.Decision {
-	if req.Cost > req.Limit.Burst {
-		return bucket.Decision{}
+	if req.Cost > req.Limit.Burst || req.Limit.KeepsHistory() {
+		return bucket.Decision{Allowed: req.Cost == 0}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -111,11 +113,11 @@ func (s *Shares) Take(now, lost bucket.Instant, members int, p ring.Partition, r
 // MayAdmit reports whether a node's share of the limit l can have a token at now, if the holder was lost no earlier than the given
 // Instant. The argument members is the number of nodes that share the limit.
 func (s *Shares) MayAdmit(now, lost bucket.Instant, members int, l *bucket.Limit) bool {
+	if l.Window == bucket.Concurrency || l.KeepsHistory() {
+		return false
+	}
 	if IsRate(l) {
 		return priceOf(l, 1, members) <= now.Sub(lost)
-	}
-	if l.Window == bucket.Concurrency {
-		return false
 	}
 	s.mu.Lock()
 	epoch := s.epoch

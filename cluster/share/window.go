@@ -46,7 +46,7 @@ func newWindow(spent bucket.Instant, epoch time.Time, members int, l bucket.Limi
 // that is not known.
 func (s *Shares) TakeWindow(now, lost bucket.Instant, members int, left int64, p ring.Partition, req *bucket.Request) bucket.Decision {
 	denied := bucket.Decision{Allowed: req.Cost == 0}
-	if req.Limit.Window == bucket.Concurrency || req.ColdStart == bucket.Empty {
+	if req.Limit.Window == bucket.Concurrency || req.Limit.KeepsHistory() || req.ColdStart == bucket.Empty {
 		return denied
 	}
 	s.mu.Lock()

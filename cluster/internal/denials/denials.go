@@ -103,6 +103,9 @@ func (d *Cache) Find(h uint64, r *bucket.Request) *Denial {
 
 // covers reports whether the holder would also have denied r, which has the key and the limit of e.
 func (e *Denial) covers(r *bucket.Request) bool {
+	if r.Cost != e.cost && (e.decision.Banned || e.limit.Window == bucket.Sliding) {
+		return false // only the holder knows the RetryAfter of another cost
+	}
 	return r.Cost >= e.cost && (r.Limit.Queue == 0 || LongestDelay(r) <= e.maxDelay)
 }
 
@@ -189,6 +192,8 @@ func Lifetime(r *bucket.Request, d *bucket.Decision) time.Duration {
 	switch {
 	case r.Cost == 0 || r.ID != "" || d.Degraded || d.Source != bucket.FromHolder: // a request with an ID may have been allowed before
 		return 0
+	case r.Limit.HasBan() && !d.Banned: // the next denial may begin a ban
+		return 0
 	case d.Allowed:
 		wait = d.Short(&r.Limit, r.Cost)
 	}
@@ -213,6 +218,7 @@ func (d *Cache) FromAnswer(sent bucket.Instant, p ring.Partition, r *bucket.Requ
 		maxDelay: LongestDelay(r),
 	}
 	e.turns.Store(1)
+	e.decision.BanBegan = false
 	e.limit.Zone = strings.Clone(r.Limit.Zone)
 	if d.Plant == DenyLong {
 		e.until += bucket.Instant(wait)

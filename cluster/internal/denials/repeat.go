@@ -63,7 +63,7 @@ func (e *Denial) decisionOn(now bucket.Instant, r *bucket.Request) bucket.Decisi
 	if more := r.Limit.Refill(r.Cost - e.cost); dec.RetryAfter != bucket.Never && more != bucket.Never {
 		dec.RetryAfter = max(dec.RetryAfter-passed+more, 1)
 	}
-	if r.Limit.Queue > 0 && dec.RetryAfter < bucket.Never-e.maxDelay {
+	if r.Limit.Queue > 0 && !dec.Banned && dec.RetryAfter < bucket.Never-e.maxDelay {
 		delay := dec.RetryAfter + e.maxDelay // until the turn that r would get
 		dec.RetryAfter, dec.TooLate = delay-LongestDelay(r), r.HasMaxDelay && delay > r.MaxDelay
 	}

@@ -107,9 +107,23 @@ func (g *Grants) OnRefund(now bucket.Instant, checks []protocol.Check) {
 	}
 }
 
-// Take is Store.TakeFor for the take with the given id. If id has a hold, it records the tokens. That happens under one lock
-// with the take, so that no denial misses them.
-func (g *Grants) Take(now bucket.Instant, id ID, items []bucket.Item) ([]bucket.Hold, error) {
+// Take is Store.TakeFor for the take with the given id, followed by TicketForAll. A denial with a ticket begins no ban.
+func (g *Grants) Take(now bucket.Instant, id ID, items []bucket.Item, last uint64) (holds []bucket.Hold, ticket uint64, err error) {
+	if hasBan(items) {
+		return g.takeOrBan(now, id, items, last)
+	}
+	return g.takeOnce(now, id, items, last)
+}
+
+func (g *Grants) takeOnce(now bucket.Instant, id ID, items []bucket.Item, last uint64) (holds []bucket.Hold, ticket uint64, err error) {
+	if holds, err = g.takeAndRecord(now, id, items); err == nil {
+		ticket = g.TicketForAll(now, items, last)
+	}
+	return holds, ticket, err
+}
+
+// takeAndRecord records the taken tokens if id has a hold. That happens under one lock with the take, so that no denial misses them.
+func (g *Grants) takeAndRecord(now bucket.Instant, id ID, items []bucket.Item) ([]bucket.Hold, error) {
 	if id.Number == 0 {
 		return g.config.Store.TakeFor(now, items, bucket.Attempt{})
 	}
@@ -130,15 +144,15 @@ var ErrRefunded = errors.New("the request was refunded before it arrived")
 
 // TakeForPeer is Take for another node, and keeps the holds for Revoke. If the refund came during the take, it returns them with
 // ErrRefunded, and the caller gives them back.
-func (g *Grants) TakeForPeer(now bucket.Instant, id ID, items []bucket.Item) (revoked []bucket.Hold, err error) {
+func (g *Grants) TakeForPeer(now bucket.Instant, id ID, items []bucket.Item, last uint64) (revoked []bucket.Hold, ticket uint64, err error) {
 	if id.Number != 0 && g.receipts.isRefunded(id) {
-		return nil, ErrRefunded
+		return nil, 0, ErrRefunded
 	}
-	holds, err := g.Take(now, id, items)
+	holds, ticket, err := g.Take(now, id, items, last)
 	if err == nil && len(holds) > 0 && !g.receipts.add(now, id, holds) {
-		return holds, ErrRefunded
+		return holds, 0, ErrRefunded
 	}
-	return nil, err
+	return nil, ticket, err
 }
 
 // Revoke records another node's refund of id, and returns the holds that the caller gives back.
@@ -167,7 +181,7 @@ func (g *Grants) TicketFor(now bucket.Instant, p ring.Partition, r *bucket.Reque
 	if g.config.Routes.MayHaveImportedHolds(now) {
 		g.addImported(now, p, r.Key)
 	}
-	if !g.isUsed.Load() {
+	if !g.isUsed.Load() || d.Banned { // no refund lifts a ban
 		return 0
 	}
 	lack := r.Cost - d.Remaining

@@ -2,7 +2,6 @@ package ledgersync
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,7 +16,7 @@ import (
 )
 
 // ErrOlderMembers is wrapped by the error of Amend while a member runs a release that has no ledger.
-var ErrOlderMembers = errors.New("members run an earlier release")
+var ErrOlderMembers = peers.ErrOlderMembers
 
 // Amend implements cluster.Node.Amend: it makes the planned change in this node's copy, and pushes it to all members.
 func (s *Syncer) Amend(ctx context.Context, plan func(time.Time, ledger.View) (ledger.Amendment, error)) (ledger.Receipt, error) {

@@ -100,6 +100,7 @@ func (d *Directory) NewView(old *View, all []gossip.Member, down ring.Member) (*
 			v.Add(old.Members[was], &all[is])
 		}
 	}
+	v.HistoryErr = v.historyError()
 	if v.Self = v.Index(d.config.Self); v.Self < 0 {
 		return nil, fmt.Errorf("%w: this node is not a member of its own set", members.ErrMismatch)
 	}

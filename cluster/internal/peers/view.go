@@ -25,6 +25,9 @@ type View struct {
 	Holding  []*Member                   // those of members that are not gateways
 	Self     int                         // index of this node in members
 	Since    bucket.Instant              // when this node made it
+
+	// HistoryErr wraps ErrOlderMembers and names the members that predate HistoryProtocol. It is nil if there are none.
+	HistoryErr error
 }
 
 // Member returns the member with the given id, or nil if there is none.

@@ -157,7 +157,7 @@ func (l Learned) apply(configured bucket.Limit) bucket.Limit {
 	if amount, _, _ := configured.Supply(); l.Amount > 0 && l.Amount < amount {
 		lower.Tokens, lower.Burst = min(lower.Tokens, l.Amount), scale(lower.Burst, float64(l.Amount)/float64(amount))
 	}
-	if keep := 1 - l.Cut; keep < 1 && (lower.Tokens > 0 || lower.Window == bucket.Fixed) {
+	if keep := 1 - l.Cut; keep < 1 && (lower.Tokens > 0 || lower.Window == bucket.Fixed || lower.Window == bucket.Sliding) {
 		lower.Burst = scale(lower.Burst, keep) // or the rest of the burst would cause cut after cut
 		if float64(lower.Tokens)*keep >= 10 {
 			lower.Tokens = scale(lower.Tokens, keep)

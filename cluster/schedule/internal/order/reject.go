@@ -94,6 +94,9 @@ func (p *peek) isLate(c *call, behind bool) (retry time.Duration, late bool) {
 		}
 		soonest := b.reading.refill(need - b.reading.refundable)
 		retry, late = max(retry, soonest), late || soonest > max(left, 0) || soonest == bucket.Never
+		if soonest > 0 && b.reading.isUnpredictable() {
+			retry = max(retry, b.reading.reset)
+		}
 	}
 	if retry == 0 {
 		retry = unknownRetry

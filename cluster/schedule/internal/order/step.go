@@ -7,7 +7,8 @@ import (
 )
 
 const (
-	maxBlindTurns  = 64 // unanswered turns while a level is unknown
+	maxBlindTurns  = 64  // unanswered turns while a level is unknown
+	slidingPeeks   = 100 // per period, while the next token of a sliding window is unpredictable
 	minPeekSpacing = 100 * time.Microsecond
 	refillGrace    = 50 * time.Millisecond // after which a predicted refill is overdue
 	undecidedRetry = 25 * time.Millisecond
@@ -137,6 +138,9 @@ func (s *Scheduler) giveTurns(now bucket.Instant) {
 				return // if this check overtook one under a smaller burst, that one would be denied
 			}
 			wait = max(wait, r.refill(c.need(i)+r.unsure)-c.Demands[i].lead())
+			if r.isUnpredictable() && r.refill(c.need(i)+r.unsure) > 0 {
+				wait = max(wait, min(r.limit.Per/slidingPeeks, peekEvery))
+			}
 		}
 		if wait == 0 {
 			s.give(now, c)

@@ -32,6 +32,8 @@ type reading struct {
 	known      bool    // false if the bucket did not answer; the check then decides
 	level      float64 // negative in overdraft
 	reset      time.Duration
+	retry      time.Duration // until a block ends, or an empty sliding window regains a token; otherwise 0
+	isBlocked  bool
 	unsure     float64 // tokens of turns and charges that may yet lower the level
 	refundable float64
 }
@@ -39,6 +41,7 @@ type reading struct {
 func (r *reading) set(d *bucket.Decision) {
 	r.known = !d.Degraded && r.limit.Window != bucket.DenyAll
 	r.level, r.reset = float64(d.Remaining), d.ResetAfter
+	r.retry, r.isBlocked = d.RetryAfter, d.Banned
 	if l := r.limit; l.Tokens > 0 && r.reset > 0 && r.reset != bucket.Never {
 		// Remaining hides fractions of a token, and overdraft.
 		exact := float64(l.Burst) - float64(r.reset)*float64(l.Tokens)/float64(l.Per)
@@ -48,8 +51,14 @@ func (r *reading) set(d *bucket.Decision) {
 	}
 }
 
+// isUnpredictable reports whether tokens may return at any time until the reset, as in a sliding window that is not empty.
+func (r *reading) isUnpredictable() bool { return r.limit.Window == bucket.Sliding && r.retry == 0 }
+
 // refill returns the least time in which the bucket supplies tokens if nothing is returned. Slots are never refilled.
 func (r *reading) refill(tokens float64) time.Duration {
+	if r.isBlocked && tokens > 0 {
+		return max(r.retry, 1)
+	}
 	lack := tokens - r.level
 	if !r.known || lack <= 0 {
 		return 0
@@ -62,7 +71,11 @@ func (r *reading) refill(tokens float64) time.Duration {
 		return duration(lack * float64(period) / float64(amount))
 	}
 	windows := math.Ceil(lack/float64(amount)) - 1
-	return duration(float64(max(r.reset, 1)) + windows*float64(period))
+	first := r.reset
+	if r.limit.Window == bucket.Sliding {
+		first = r.retry
+	}
+	return duration(float64(max(first, 1)) + windows*float64(period))
 }
 
 func duration(nanoseconds float64) time.Duration {

@@ -1,0 +1,281 @@
+package cluster_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/schedule"
+)
+
+// A banFleet is the nodes a, b and c. Node b holds the keys of its requests.
+type banFleet struct {
+	*clustertest.Cluster
+	t      *testing.T
+	serial atomic.Int64
+}
+
+func withBanFleet(t *testing.T, test func(*testing.T, *banFleet)) {
+	t.Helper()
+	bubble.Test(t, func(t *testing.T) {
+		setup := clustertest.Setup{Config: func(c *cluster.Config) { c.Ring.Partitions = 64 }}
+		f := &banFleet{t: t, Cluster: clustertest.StartWith(t, setup, "a", "b", "c")}
+		f.Net.SetLatency(time.Millisecond)
+		time.Sleep(time.Second)
+		test(t, f)
+	})
+}
+
+// request returns a request for one token of a new key.
+func (f *banFleet) request(l string, d bucket.Durability) bucket.Request {
+	return bucket.Request{Key: f.KeyAt("b", fmt.Sprint(f.serial.Add(1))), Limit: limit(f.t, l), Cost: 1, Durability: d}
+}
+
+// expect checks r at the named node. want lists "allowed", "denied" or "banned" for each check. It returns the last decision.
+func (f *banFleet) expect(at string, r bucket.Request, want string) (d bucket.Decision) {
+	f.t.Helper()
+	for i, word := range strings.Fields(want) {
+		var err error
+		if d, err = f.Node(at).Check(f.t.Context(), r); err != nil || d.Allowed != (word == "allowed") || d.Banned != (word == "banned") {
+			f.t.Fatalf("%v at %s, check %d: %+v, %v; want %s", r.Limit, at, i+1, d, err, word)
+		}
+	}
+	return d
+}
+
+func (f *banFleet) reservation(r bucket.Request) bucket.Request {
+	r.ID, r.Reserve = fmt.Sprint(f.serial.Add(1)), time.Minute
+	return r
+}
+
+// attempt reserves r, and settles it if it is allowed.
+func (f *banFleet) attempt(at string, r bucket.Request, cost int64, outcome bucket.Outcome) bool {
+	r = f.reservation(r)
+	d, err := f.Node(at).Check(f.t.Context(), r)
+	if d.Allowed {
+		_, err = f.Node(at).Settle(f.t.Context(), bucket.Settlement{Key: r.Key, ID: r.ID, Cost: cost, Outcome: outcome})
+	}
+	if err != nil {
+		f.t.Error(err)
+	}
+	return d.Allowed
+}
+
+func (f *banFleet) must(err error) {
+	f.t.Helper()
+	if err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+func TestBanAfterParallelGuesses(t *testing.T) {
+	withBanFleet(t, func(t *testing.T, f *banFleet) {
+		for _, durability := range []bucket.Durability{bucket.Async, bucket.Sync} {
+			r := f.request("sliding 5 per 15m ban 1h to 1d", durability)
+			var admitted atomic.Int64
+			var all sync.WaitGroup
+			for i := range 60 {
+				all.Go(func() {
+					if f.attempt(f.Names()[i%3], r, 1, bucket.Counted) {
+						admitted.Add(1)
+					}
+				})
+			}
+			if all.Wait(); admitted.Load() != 5 {
+				t.Errorf("%v: admitted %d, want 5", durability, admitted.Load())
+			}
+			levels, err := f.Node("a").Levels(t.Context(), []bucket.Match{{Key: r.Key, Limit: r.Limit}})
+			if p := levels[r.Key].Penalty; err != nil || p.Strikes != 1 || p.BannedFor.Round(time.Minute) != time.Hour {
+				t.Errorf("%v: %+v, %v; want one strike and a ban of 1h", durability, p, err)
+			}
+		}
+	})
+}
+
+// The first denial reaches the holder and begins the ban. Later ones are cached until a reset.
+func TestBanIsCached(t *testing.T) {
+	withBanFleet(t, func(t *testing.T, f *banFleet) {
+		for _, l := range []string{"2/m ban 1h", "sliding 2 per 1m ban 1h"} {
+			r := f.request(l, bucket.Async)
+			if d := f.expect("a", r, "allowed allowed banned banned"); d.Source != bucket.FromDenial || d.BanBegan {
+				t.Errorf("%s: %+v, want a cached denial", l, d)
+			}
+			f.must(f.Node("c").Reset(t.Context(), r.Key))
+			f.expect("a", r, "allowed")
+			f.expect("b", r, "allowed banned")
+		}
+	})
+}
+
+// A request that lacks only the token of a check that another limit will deny is admitted.
+func TestBanIgnoresHolds(t *testing.T) {
+	withBanFleet(t, func(t *testing.T, f *banFleet) {
+		spent := bucket.Request{Key: f.KeyAt("c", "spent"), Limit: limit(t, "quota 1"), Cost: 1}
+		f.expect("c", spent, "allowed")
+		for at, delay := range map[string]time.Duration{"b": 1500 * time.Microsecond, "c": 500 * time.Microsecond} {
+			r := f.request("sliding 1 per 1h ban 1h", bucket.Async)
+			var other sync.WaitGroup
+			other.Go(func() {
+				if ds, err := f.Node("a").CheckAll(t.Context(), []bucket.Request{r, f.reservation(spent)}); err != nil || !ds[0].Allowed || ds[1].Allowed {
+					t.Errorf("%+v, %v; want a denial by the second limit", ds, err)
+				}
+			})
+			time.Sleep(delay) // the request reaches b between the take and its refund
+			f.expect(at, r, "allowed banned")
+			other.Wait()
+		}
+	})
+}
+
+// With sync, a change survives a crash immediately after its response.
+func TestBanSurvivesCrash(t *testing.T) {
+	for name, change := range map[string]func(f *banFleet, at string, r bucket.Request) (want string){
+		"denial": func(f *banFleet, at string, r bucket.Request) string {
+			f.expect(at, r, "allowed banned")
+			return "banned"
+		},
+		"settlement": func(f *banFleet, at string, r bucket.Request) string {
+			f.attempt(at, r, 1, bucket.Counted)
+			return "banned"
+		},
+		"block": func(f *banFleet, at string, r bucket.Request) string {
+			f.must(f.Node(at).Block(f.t.Context(), r, time.Hour))
+			return "banned"
+		},
+		"clear": func(f *banFleet, at string, r bucket.Request) string {
+			f.attempt(at, r, 0, bucket.Cleared)
+			return "allowed allowed banned"
+		},
+	} {
+		for _, c := range []struct{ at, limit, killed string }{
+			{"a", "sliding 2 per 1h", "b"}, {"b", "2/h", "b"}, {"a", "2/h", "b a c"}, {"b", "sliding 2 per 1h", "b a c"},
+		} {
+			t.Run(fmt.Sprint(name, c), func(t *testing.T) {
+				bubble.Test(t, func(t *testing.T) {
+					saved := startBudgetsOn(t, 32, 0, "a", "b", "c")
+					f := &banFleet{t: t, Cluster: saved.Cluster}
+					r := f.request(c.limit+" ban 1h", bucket.Sync)
+					f.expect(c.at, r, "allowed")
+					want := change(f, c.at, r)
+					if saved.kill(strings.Fields(c.killed)...); len(f.Names()) == 0 {
+						f.Add("a", "b", "c")
+					}
+					if f.Settle(); want == "banned" {
+						r.Cost = 0 // so that it begins no new ban
+					}
+					f.expect("c", r, want)
+				})
+			})
+		}
+	}
+}
+
+func TestBlockRecallsLeases(t *testing.T) {
+	withBanFleet(t, func(t *testing.T, f *banFleet) {
+		r := f.request("10000/s", bucket.Async)
+		for _, at := range f.Names() {
+			for i := 0; f.expect("a", r, "allowed").Source != bucket.FromLease; i++ {
+				if i == 1000 {
+					t.Fatal("no lease")
+				}
+			}
+			f.must(f.Node(at).Block(t.Context(), r, time.Second))
+			f.must(f.Node(at).Block(t.Context(), r, time.Millisecond))
+			for range 9 {
+				f.expect("a", r, "banned")
+				time.Sleep(100 * time.Millisecond)
+			}
+			time.Sleep(f.expect("b", r, "banned").RetryAfter + 10*time.Millisecond)
+		}
+		if err := f.Node("a").Block(t.Context(), r, -time.Second); err == nil {
+			t.Error("a negative duration was accepted")
+		}
+	})
+}
+
+func TestSlidingDenialsStayRight(t *testing.T) {
+	withBanFleet(t, func(t *testing.T, f *banFleet) {
+		for _, s := range []bucket.Settlement{{}, {Outcome: bucket.Cleared}} {
+			r := f.request("sliding 2 per 1h", bucket.Async)
+			f.expect("a", r, "allowed")
+			time.Sleep(2 * time.Second)
+			open, both := f.reservation(r), r
+			both.Cost = 2
+			f.expect("c", open, "allowed")
+			cached := f.expect("a", r, "denied denied")
+			if d := f.expect("a", both, "denied"); cached.Source != bucket.FromDenial || d.RetryAfter < cached.RetryAfter+time.Second {
+				t.Errorf("%+v and %+v, want a cached denial, and a longer wait for two tokens", cached, d)
+			}
+			f.expect("a", r, "denied")
+			s.Key, s.ID = r.Key, open.ID
+			_, err := f.Node("c").Settle(t.Context(), s)
+			if f.must(err); s.Outcome == bucket.Cleared {
+				f.expect("a", r, "allowed")
+			}
+			f.expect("a", r, "allowed denied")
+		}
+	})
+}
+
+func TestSlidingAndBanHaveNoShares(t *testing.T) {
+	withBanFleet(t, func(_ *testing.T, f *banFleet) {
+		want := map[bucket.Request]string{f.request("30/s", bucket.Async): "allowed"}
+		for _, l := range []string{"sliding 30 per 1s", "30/s ban 1m", "window 30 per 1s ban 1m"} {
+			want[f.request(l, bucket.Async)] = "denied"
+		}
+		f.Cut("a")
+		time.Sleep(10 * time.Second)
+		for r, word := range want {
+			r.OnLost = bucket.Share
+			f.expect("a", r, word)
+		}
+	})
+}
+
+// While a member is older, all that it would drop fails with its name, at the holder and elsewhere. A successful attempt is refunded.
+func TestSlidingAndBanNeedNewMembers(t *testing.T) {
+	withBanFleet(t, func(t *testing.T, f *banFleet) {
+		ctx := t.Context()
+		joinOlder(t, f.Cluster, 8)
+		time.Sleep(3 * time.Second)
+		refused := func(_ any, err error) {
+			t.Helper()
+			if !errors.Is(err, cluster.ErrOlderMembers) || !strings.Contains(err.Error(), "upgrade elder first") {
+				t.Errorf("got %v, want an error that names the older member", err)
+			}
+		}
+		for _, at := range []string{"a", "b"} {
+			n, plain := f.Node(at), f.request("2/h", bucket.Async)
+			for _, l := range []string{"sliding 2 per 1h", "2/h ban 1h"} {
+				r := f.request(l, bucket.Async)
+				r.OnLost = bucket.Allow
+				refused(n.Check(ctx, r))
+				refused(n.Check(ctx, f.reservation(r)))
+				refused(n.CheckAll(ctx, []bucket.Request{plain, r}))
+				refused(n.GiveBack(ctx, r))
+				refused(n.Drain(ctx, r))
+				refused(nil, n.Charge(ctx, r))
+				one := &cluster.SingleCheck{Request: r}
+				n.CheckEach(ctx, []*cluster.SingleCheck{one})
+				if refused(nil, one.Err); !r.Limit.HasBan() {
+					refused(n.Scheduler().Wait(ctx, schedule.Call{Demands: []schedule.Demand{{Request: r}}}, nil))
+				}
+			}
+			refused(nil, n.CheckHistory())
+			refused(nil, n.Block(ctx, plain, time.Hour))
+			f.attempt(at, plain, 1, bucket.Counted)
+			open := f.reservation(plain)
+			f.expect(at, open, "allowed")
+			refused(n.Settle(ctx, bucket.Settlement{Key: open.Key, ID: open.ID, Outcome: bucket.Cleared}))
+			f.expect(at, plain, "allowed denied")
+		}
+	})
+}

@@ -1,0 +1,89 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// Block denies all requests for req.Key for the duration d, as a ban does. It uses the Key, Limit and Durability of req. A block
+// never shortens an earlier one, and adds no strike. Reset lifts it. With the durability bucket.Sync, Block waits for the replica.
+//
+// Once Block returns, no node admits the key from a lease. Borrowers outside the cluster, and nodes that did not answer within
+// Config.PeerWait, may do so for half a second. While the holder is lost, a request's OnLost rule applies regardless of the block.
+//
+// If the holder or its heir cannot be reached within Config.HolderWait, the error wraps ErrPeerLost or another error of the
+// Transport. The key may then be blocked or not, and the call can be repeated. Other errors wrap ErrNotReady, ErrOlderMembers,
+// bucket.ErrFull, an error of bucket.Request.CheckBlock, or ctx's error.
+func (n *Node) Block(ctx context.Context, req bucket.Request, d time.Duration) (err error) {
+	defer n.guard.Catch(&err)
+	v := n.peers.View()
+	if v == nil {
+		return ErrNotReady
+	}
+	req = bucket.Request{Key: req.Key, Limit: req.Limit, Durability: req.Durability, ColdStart: req.ColdStart}
+	if err := req.CheckBlock(d); err != nil {
+		return err
+	}
+	b := block{holder: &n.holder, Check: Check{Partition: v.Table.Partition(ring.Hash(req.Key)), Request: req, BlockFor: d}}
+	if err := b.deliver(ctx); err != nil {
+		return err
+	}
+	n.holder.awaitDropped(ctx, n.holder.broadcastForget(b.Partition, req.Key, d))
+	return nil
+}
+
+// A block is a call of Node.Block.
+type block struct {
+	Check
+	holder *holder
+}
+
+// deliver applies b at the holder of its key.
+func (b *block) deliver(ctx context.Context) error {
+	h := b.holder
+	for s := h.asker.searchAt(ctx, h.self.now()); ; {
+		a := h.peers.NewAsk(OpBlock)
+		a.Checks = append(a.Checks, b.Check)
+		if err := h.asker.askHolder(ctx, a, b.Partition, &s); !errors.Is(err, errSelf) {
+			return err
+		}
+		h.peers.ReleaseAsk(a)
+		if err := b.applyHere(ctx, s.until); !errors.Is(err, bucket.ErrMoved) {
+			return err
+		}
+		if !h.asker.awaitHolder(ctx, &s) {
+			return noHolderError(ctx, b.Partition, nil)
+		}
+	}
+}
+
+// applyHere applies b in this node's store. It returns bucket.ErrMoved if b has to be repeated, here or at the next holder.
+func (b *block) applyHere(ctx context.Context, end bucket.Instant) error {
+	h, now := b.holder, b.holder.self.now()
+	if !h.driver.Decides(now) {
+		return bucket.ErrMoved
+	}
+	if err := h.store.Block(now, int(b.Partition), &b.Request, b.BlockFor); err != nil || b.Request.Durability != bucket.Sync {
+		return err
+	}
+	var outcome bucket.Decision
+	h.replicateAll(ctx, []replica{{part: b.Partition, op: OpBlock, req: &b.Request, d: &outcome, end: end}})
+	if outcome.Degraded {
+		return bucket.ErrMoved
+	}
+	return nil
+}
+
+// CheckHistory returns nil if all members support sliding limits, bans, blocks and settlements that clear a key. Otherwise it
+// returns the error with which these fail: ErrNotReady, or one that wraps ErrOlderMembers and names the members.
+func (n *Node) CheckHistory() error {
+	v := n.peers.View()
+	if v == nil {
+		return ErrNotReady
+	}
+	return v.HistoryErr
+}

@@ -1,0 +1,49 @@
+package holds
+
+import (
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+func hasBan(items []bucket.Item) bool {
+	for i := range items {
+		if items[i].Request.Limit.HasBan() {
+			return true
+		}
+	}
+	return false
+}
+
+// takeOrBan is Take for items of which some have a ban. Only a certain denial may begin a ban, and that is known only after the
+// store has decided. So the first take is tentative, and a second one begins the bans.
+func (g *Grants) takeOrBan(now bucket.Instant, id ID, items []bucket.Item, last uint64) (holds []bucket.Hold, ticket uint64, err error) {
+	requests, copies := make([]bucket.Request, len(items)), make([]bucket.Item, len(items)) // callers may share their requests
+	for i := range items {
+		requests[i] = *items[i].Request
+		requests[i].Tentative = true
+		copies[i] = bucket.Item{Partition: items[i].Partition, Request: &requests[i]}
+	}
+	holds, ticket, err = g.takeOnce(now, id, copies, last)
+	if err == nil && ticket == 0 && g.confirmBans(now, copies, last) {
+		holds, ticket, err = g.takeOnce(now, id, copies, last)
+	}
+	for i := range items {
+		items[i].Decision = copies[i].Decision
+	}
+	return holds, ticket, err
+}
+
+// confirmBans clears Tentative for the items whose denials should begin a ban, and reports whether there are any.
+func (g *Grants) confirmBans(now bucket.Instant, items []bucket.Item, last uint64) (found bool) {
+	for i := range items {
+		r, d := items[i].Request, items[i].Decision
+		if d.Allowed || d.Banned || !r.Limit.HasBan() || d.MayReturn(r.Cost) {
+			continue
+		}
+		d.Remaining += d.Reserved // holds and reservations may cure the denial together
+		if g.TicketFor(now, ring.Partition(items[i].Partition), r, &d, last) == 0 {
+			r.Tentative, found = false, true
+		}
+	}
+	return found
+}
