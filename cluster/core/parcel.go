@@ -94,7 +94,13 @@ func chunkBySize[T any](all []T, size func(*T) int) iter.Seq[[]T] {
 // entryBytes is the largest size of an encoded entry without its strings.
 const entryBytes = 100
 
-func stateSize(s *bucket.State) int { return entryBytes + len(s.Key) + len(s.Limit.Zone) }
+func stateSize(s *bucket.State) int {
+	size := entryBytes + len(s.Key) + len(s.Limit.Zone)
+	if s.HasHistory() || s.Limit.HasBan() {
+		size += historyBytes + len(s.Steps)
+	}
+	return size
+}
 
 func changeSize(c *bucket.Change) int {
 	size := stateSize(&c.State)

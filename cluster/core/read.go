@@ -81,8 +81,14 @@ func (r *reader) uintUpTo(most uint64) int {
 	return int(v)
 }
 
-func (r *reader) text(most int) string {
-	n := r.uintUpTo(uint64(most))
+func (r *reader) text(most int) string { return r.textOfLength(r.uint(), most) }
+
+func (r *reader) textOfLength(length uint64, most int) string {
+	if length > uint64(most) {
+		r.fail("%d is more than %d", length, most)
+		return ""
+	}
+	n := int(length)
 	if n > r.left() {
 		r.fail("it ends too early")
 		return ""
@@ -198,7 +204,11 @@ func (r *reader) parcel(p *Parcel) {
 const maxChunks = 1 << 16
 
 func (r *reader) state(s *bucket.State) {
-	s.Key, s.Debt, s.Left = r.text(bucket.MaxKey), r.int(), time.Duration(r.int())
+	key, hasHistory := r.extendedText(bucket.MaxKey)
+	if hasHistory {
+		r.history(s)
+	}
+	s.Key, s.Debt, s.Left = key, r.int(), time.Duration(r.int())
 	s.Lent, s.LentFor = r.int(), time.Duration(r.int())
 	if s.Limit = r.limit(); s.Limit.Window == bucket.None {
 		s.Waived, s.Left = int64(s.Left), 0
@@ -211,14 +221,21 @@ func (r *reader) limit() bucket.Limit {
 		return r.limits[i]
 	}
 	l := bucket.Limit{Tokens: r.int(), Per: time.Duration(r.int()), Burst: r.int(), Queue: r.int(), Window: bucket.Window(r.byte())}
-	l.Zone = r.text(maxZone)
+	zone, hasBan := r.extendedText(maxZone)
+	if l.Zone = zone; hasBan {
+		l.Ban = bucket.Ban{First: time.Duration(r.int()), Max: time.Duration(r.int())}
+	}
 	r.limits = append(r.limits, l)
 	return l
 }
 
 // reserved decodes a reservation. Its strings have memory of their own, because a store keeps them for long.
 func (r *reader) reserved(b *bucket.Reserved) {
-	b.Key, b.ID = strings.Clone(r.text(bucket.MaxKey)), strings.Clone(r.text(bucket.MaxID))
+	key, hasStep := r.extendedText(bucket.MaxKey)
+	if hasStep {
+		b.Step = r.uint()
+	}
+	b.Key, b.ID = strings.Clone(key), strings.Clone(r.text(bucket.MaxID))
 	b.Limit = r.limit()
 	b.Cost, b.Round, b.Left = r.int(), r.uint(), time.Duration(r.int())
 	b.Least, b.Debt, b.Charged = r.int(), r.int(), r.int()

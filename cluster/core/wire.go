@@ -27,7 +27,9 @@ const (
 )
 
 // Append appends the encoded message to b.
-func (m *Message) Append(b []byte) []byte {
+func (m *Message) Append(b []byte) []byte { return m.append(b, &limitTable{}) }
+
+func (m *Message) append(b []byte, limits *limitTable) []byte {
 	b = slices.Grow(b, messageBytes+parcelBytes*len(m.Parts))
 	b = append(b, byte(m.Kind))
 	b = binary.AppendUvarint(b, m.Boot)
@@ -39,9 +41,8 @@ func (m *Message) Append(b []byte) []byte {
 	b = appendRuns(b, m.Gone)
 	b = appendRuns(b, m.Gates)
 	b = binary.AppendUvarint(b, uint64(len(m.Parts)))
-	var limits limitTable
 	for i := range m.Parts {
-		b = m.Parts[i].append(b, &limits, m.Awaited && i == 0)
+		b = m.Parts[i].append(b, limits, m.Awaited && i == 0)
 	}
 	if m.Stage != Admitted || m.SeesJoining || m.Inherits || m.Quorum != "" {
 		b = appendBool(appendBool(append(b, byte(m.Stage)), m.SeesJoining), m.Inherits)
@@ -237,6 +238,8 @@ type limitTable struct {
 	few   [4]bucket.Limit // the first limits; most messages have no others, and comparing a few is faster than hashing
 	count int
 	more  map[bucket.Limit]int
+
+	omitsHistory bool // see AppendWithoutHistory
 }
 
 // number returns the number of limit, and whether limit was in the table before.
@@ -263,7 +266,11 @@ func (l *limitTable) number(limit *bucket.Limit) (int, bool) {
 }
 
 func (l *limitTable) appendState(b []byte, s *bucket.State) []byte {
-	b = appendText(b, s.Key)
+	if s.HasHistory() && !l.omitsHistory {
+		b = appendHistory(appendExtendedText(b, s.Key), s)
+	} else {
+		b = appendText(b, s.Key)
+	}
 	b = binary.AppendVarint(b, s.Debt)
 	if s.Limit.Window == bucket.None { // without a window, older nodes ignore the next field
 		b = binary.AppendVarint(b, s.Waived)
@@ -285,7 +292,11 @@ func (l *limitTable) appendLimit(b []byte, limit *bucket.Limit) []byte {
 	b = binary.AppendVarint(b, limit.Burst)
 	b = binary.AppendVarint(b, limit.Queue)
 	b = append(b, byte(limit.Window))
-	return appendText(b, limit.Zone)
+	if limit.Ban == (bucket.Ban{}) || l.omitsHistory {
+		return appendText(b, limit.Zone)
+	}
+	b = binary.AppendVarint(appendExtendedText(b, limit.Zone), int64(limit.Ban.First))
+	return binary.AppendVarint(b, int64(limit.Ban.Max))
 }
 
 // appendReserved encodes the reservations of p and of its changes.
@@ -317,7 +328,11 @@ const (
 )
 
 func (l *limitTable) appendReservation(b []byte, r *bucket.Reserved) []byte {
-	b = appendText(b, r.Key)
+	if r.Step != 0 && !l.omitsHistory {
+		b = binary.AppendUvarint(appendExtendedText(b, r.Key), r.Step)
+	} else {
+		b = appendText(b, r.Key)
+	}
 	b = appendText(b, r.ID)
 	b = l.appendLimit(b, &r.Limit)
 	b = binary.AppendVarint(b, r.Cost)

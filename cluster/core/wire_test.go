@@ -36,10 +36,18 @@ func drawState(t *rapid.T) bucket.State {
 	limits := []bucket.Limit{
 		{Tokens: 10, Per: time.Second, Burst: 20},
 		{Burst: 60},
+		{Burst: 3, Per: time.Hour, Window: bucket.Sliding, Ban: bucket.Ban{First: time.Minute, Max: bucket.MaxBan}},
 		{Tokens: 1, Per: time.Hour, Burst: 5, Queue: 7, Zone: "Europe/Berlin", Window: 1},
 	}
 	s := bucket.State{
 		Key: drawText(bucket.MaxKey).Draw(t, "key"), Limit: rapid.SampledFrom(limits).Draw(t, "limit"), Debt: rapid.Int64().Draw(t, "debt"),
+	}
+	if rapid.Bool().Draw(t, "has steps") {
+		s.Steps = drawText(bucket.MaxStepBytes).Draw(t, "steps")
+	}
+	if rapid.Bool().Draw(t, "has a penalty") {
+		s.Penalty = rapid.Make[bucket.Penalty]().Draw(t, "penalty")
+		s.Penalty.Strikes = rapid.IntRange(0, 100).Draw(t, "strikes")
 	}
 	if s.Limit.Window == bucket.None {
 		s.Waived = rapid.Int64().Draw(t, "waived")
@@ -54,7 +62,7 @@ func drawReserved(t *rapid.T) bucket.Reserved {
 		Key: drawText(bucket.MaxKey).Draw(t, "key"), ID: drawText(bucket.MaxID).Draw(t, "id"), Limit: drawState(t).Limit,
 		Cost: rapid.Int64().Draw(t, "cost"), Round: rapid.Uint64().Draw(t, "round"), Left: time.Duration(rapid.Int64().Draw(t, "left")),
 		Least: rapid.Int64().Draw(t, "least"), Debt: rapid.Int64().Draw(t, "debt"), Charged: rapid.Int64().Draw(t, "charged"), Settled: rapid.Bool().Draw(t, "settled"),
-		Undone: rapid.Bool().Draw(t, "undone"),
+		Undone: rapid.Bool().Draw(t, "undone"), Step: rapid.Uint64().Draw(t, "step"),
 	}
 }
 
@@ -114,6 +122,9 @@ func drawStage(t *rapid.T) Stage { return Stage(rapid.IntRange(0, int(stages)-1)
 func TestMessageRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		want := drawMessage(t)
+		if !want.HasHistory() && !bytes.Equal(want.Append(nil), want.AppendWithoutHistory(nil)) {
+			t.Fatal("HasHistory misses a field that older releases cannot read")
+		}
 		got, err := ReadMessage(want.Append(nil))
 		if err != nil {
 			t.Fatal(err)
@@ -196,6 +207,7 @@ func FuzzReadMessage(f *testing.F) {
 		Partition: 4, Term: 2, Round: 7, Chunks: 1, States: []bucket.State{{Key: "k", Limit: bucket.Limit{Burst: 5}, Debt: 3}},
 		IDs: []bucket.Remembered{{Key: "k", ID: "i"}},
 	}}}).Append(nil))
+	f.Add(historyMessage().Append(nil))
 	slot := bucket.Reserved{Key: "k", ID: "i", Limit: bucket.Limit{Burst: 5, Window: bucket.Concurrency}, Cost: 2, Round: 1, Left: time.Second}
 	f.Add((&Message{Kind: Replicate, Parts: []Parcel{{
 		Changes:  []bucket.Change{{State: bucket.State{Key: "k", Limit: slot.Limit}, Reserved: []bucket.Reserved{slot}}},

@@ -1,0 +1,68 @@
+package core
+
+import (
+	"encoding/binary"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+// Protocol 9 adds optional fields: the steps and penalty of a state, the ban of a limit, and the step of a reservation. They follow the
+// entry's key or time zone, whose length then has the bit extendedBit. Entries without them keep their encoding. Older releases
+// reject such a length, so they never misread the fields.
+const extendedBit = 1 << 13
+
+// historyBytes is the largest encoded size of a state's optional fields, without its steps.
+const historyBytes = 70
+
+// HasHistory reports whether m has steps, a penalty, or a limit that releases below protocol 9 do not know.
+func (m *Message) HasHistory() bool {
+	for i := range m.Parts {
+		if m.Parts[i].hasHistory() {
+			return true
+		}
+	}
+	return false
+}
+
+func (p *Parcel) hasHistory() bool {
+	inState := func(s bucket.State) bool { return s.HasHistory() || s.Limit.KeepsHistory() }
+	inReserved := func(r bucket.Reserved) bool { return r.Step != 0 || r.Limit.KeepsHistory() }
+	inChange := func(c bucket.Change) bool { return inState(c.State) || slices.ContainsFunc(c.Reserved, inReserved) }
+	return slices.ContainsFunc(p.States, inState) || slices.ContainsFunc(p.Changes, inChange) || slices.ContainsFunc(p.Reserved, inReserved) ||
+		slices.ContainsFunc(p.captured, func(c bucket.Captured) bool { return inReserved(c.Reserved()) })
+}
+
+// AppendWithoutHistory is Append for a member below protocol 9, which would reject the whole message otherwise. It leaves out steps,
+// penalties and bans. That member's store then drops the buckets of sliding limits, and imports the others.
+func (m *Message) AppendWithoutHistory(b []byte) []byte {
+	return m.append(b, &limitTable{omitsHistory: true})
+}
+
+// appendExtendedText is appendText for a string that optional fields follow.
+func appendExtendedText(b []byte, s string) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(s))|extendedBit), s...)
+}
+
+// extendedText is text, and reports whether optional fields follow.
+func (r *reader) extendedText(most int) (s string, isExtended bool) {
+	n := r.uint()
+	return r.textOfLength(n&^extendedBit, most), n&extendedBit != 0
+}
+
+func appendHistory(b []byte, s *bucket.State) []byte {
+	b = appendText(b, s.Steps)
+	b = binary.AppendVarint(b, int64(s.Penalty.BannedFor))
+	b = binary.AppendVarint(b, int64(s.Penalty.StrikesFor))
+	b = binary.AppendVarint(b, int64(s.Penalty.ExemptFor))
+	return binary.AppendUvarint(b, uint64(s.Penalty.Strikes))
+}
+
+func (r *reader) history(s *bucket.State) {
+	s.Steps = r.text(bucket.MaxStepBytes)
+	p := &s.Penalty
+	p.BannedFor, p.StrikesFor, p.ExemptFor = time.Duration(r.int()), time.Duration(r.int()), time.Duration(r.int())
+	p.Strikes = r.uintUpTo(math.MaxInt32)
+}

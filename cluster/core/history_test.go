@@ -1,0 +1,48 @@
+package core
+
+import (
+	"bytes"
+	"math"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+// historyMessage returns a message with the largest values in all optional fields.
+func historyMessage() *Message {
+	l := bucket.Limit{Window: bucket.Sliding, Burst: 1 << 53, Per: bucket.MaxBan, Ban: bucket.Ban{First: bucket.MaxBan, Max: bucket.MaxBan}}
+	key := strings.Repeat("k", bucket.MaxKey)
+	return &Message{Kind: Handoff, Parts: []Parcel{{
+		States: []bucket.State{{
+			Key: key, Limit: l, Debt: l.Burst, Left: l.Per, Steps: strings.Repeat("s", bucket.MaxStepBytes),
+			Penalty: bucket.Penalty{BannedFor: bucket.MaxBan, StrikesFor: 2 * bucket.MaxBan, ExemptFor: bucket.MaxBan, Strikes: math.MaxInt32},
+		}},
+		Reserved: []bucket.Reserved{{
+			Key: key, ID: "id", Limit: l, Cost: l.Burst, Round: math.MaxUint64, Left: time.Hour,
+			Least: l.Burst, Debt: l.Burst, Charged: l.Burst, Step: math.MaxUint64,
+		}},
+	}}}
+}
+
+// Size estimates cover the optional fields, so that messages stay within the transport's bound.
+func TestHistorySize(t *testing.T) {
+	pl, limits := &historyMessage().Parts[0], &limitTable{}
+	if got, most := len(limits.appendState(nil, &pl.States[0])), stateSize(&pl.States[0]); got > most {
+		t.Errorf("a state has %d bytes, estimated %d", got, most)
+	}
+	if got, most := len(limits.appendReservation(nil, &pl.Reserved[0])), reservedSize(&pl.Reserved[0]); got > most {
+		t.Errorf("a reservation has %d bytes, estimated %d", got, most)
+	}
+}
+
+// Older members get none of the optional fields.
+func TestAppendWithoutHistory(t *testing.T) {
+	plain := historyMessage()
+	s, r := &plain.Parts[0].States[0], &plain.Parts[0].Reserved[0]
+	s.Steps, s.Penalty, s.Limit.Ban, r.Limit.Ban, r.Step = "", bucket.Penalty{}, bucket.Ban{}, bucket.Ban{}, 0
+	if got, want := historyMessage().AppendWithoutHistory(nil), plain.Append(nil); !bytes.Equal(got, want) {
+		t.Errorf("encoded as %x, expected %x", got, want)
+	}
+}
