@@ -81,6 +81,7 @@ func appendDecision(b []byte, d *bucket.Decision, self ring.Member) []byte {
 	}
 	b = appendUint(b, 9, uint64(d.Reserved))
 	b = appendBool(b, 10, d.TooLate)
+	b = appendBool(b, 11, d.Banned)
 	return end(b, at)
 }
 
@@ -222,6 +223,8 @@ func decodeDecision(b []byte, d *bucket.Decision, peer ring.Member) error {
 			d.Reserved = int64(c.varint())
 		case 10<<3 | asVarint:
 			d.TooLate = protowire.DecodeBool(c.varint())
+		case 11<<3 | asVarint:
+			d.Banned = protowire.DecodeBool(c.varint())
 		default:
 			c.skip(tag)
 		}

@@ -76,6 +76,8 @@ func appendCheck(b []byte, c *protocol.Check) []byte {
 	b = appendBool(b, 11, c.Request.Served)
 	b = appendBool(b, 12, c.Request.HasMaxDelay)
 	b = appendUint(b, 13, uint64(c.Request.MaxDelay))
+	b = appendUint(b, 14, uint64(c.Outcome))
+	b = appendUint(b, 15, uint64(c.BlockFor))
 	return end(b, at)
 }
 
@@ -87,6 +89,8 @@ func appendLimit(b []byte, l *bucket.Limit) []byte {
 	b = appendUint(b, 4, uint64(l.Queue))
 	b = appendUint(b, 5, uint64(l.Window))
 	b = appendText(b, 6, l.Zone)
+	b = appendUint(b, 7, uint64(l.Ban.First))
+	b = appendUint(b, 8, uint64(l.Ban.Max))
 	return end(b, at)
 }
 
@@ -144,7 +148,7 @@ func checkAsk(a *protocol.Ask, op, hop uint32, bad bool) error {
 	switch {
 	case bad:
 		return errors.New("its bytes cannot be decoded")
-	case op > uint32(protocol.OpSchedule):
+	case op > uint32(protocol.OpBlock):
 		return fmt.Errorf("op is %d, which is unknown", op)
 	case hop > 255:
 		return fmt.Errorf("hop is %d: expected 0 to 255", hop)
@@ -186,7 +190,7 @@ func hasEmptyKey(checks []protocol.Check) bool {
 }
 
 func decodeCheck(b []byte, k *protocol.Check) error {
-	var partition, onLost, durability, coldStart uint64
+	var partition, onLost, durability, coldStart, outcome uint64
 	r := &k.Request
 	c := cursor{b: b}
 	for tag := c.next(); tag != 0; tag = c.next() {
@@ -219,6 +223,10 @@ func decodeCheck(b []byte, k *protocol.Check) error {
 			r.HasMaxDelay = c.varint() != 0
 		case 13<<3 | asVarint:
 			r.MaxDelay = time.Duration(c.varint())
+		case 14<<3 | asVarint:
+			outcome = c.varint()
+		case 15<<3 | asVarint:
+			k.BlockFor = time.Duration(c.varint())
 		default:
 			c.skip(tag)
 		}
@@ -226,12 +234,12 @@ func decodeCheck(b []byte, k *protocol.Check) error {
 	if c.bad {
 		return errors.New("its bytes cannot be decoded")
 	}
-	k.Partition = ring.Partition(partition)
+	k.Partition, k.Outcome = ring.Partition(partition), bucket.Outcome(outcome)
 	r.OnLost, r.Durability, r.ColdStart = bucket.OnLost(onLost), bucket.Durability(durability), bucket.ColdStart(coldStart)
-	return checkCheck(k, uint32(partition), uint32(onLost), uint32(durability), uint32(coldStart))
+	return checkCheck(k, uint32(partition), uint32(onLost), uint32(durability), uint32(coldStart), uint32(outcome))
 }
 
-func checkCheck(k *protocol.Check, partition, onLost, durability, coldStart uint32) error {
+func checkCheck(k *protocol.Check, partition, onLost, durability, coldStart, outcome uint32) error {
 	r := &k.Request
 	switch {
 	case partition > 65535:
@@ -246,6 +254,10 @@ func checkCheck(k *protocol.Check, partition, onLost, durability, coldStart uint
 		return fmt.Errorf("durability is %d, which is unknown", durability)
 	case coldStart > uint32(bucket.Empty):
 		return fmt.Errorf("cold_start is %d, which is unknown", coldStart)
+	case outcome > uint32(bucket.Cleared):
+		return fmt.Errorf("outcome is %d, which is unknown", outcome)
+	case k.BlockFor < 0:
+		return errors.New("block_for is negative")
 	}
 	return checkTexts(r)
 }
@@ -282,6 +294,10 @@ func decodeLimit(b []byte, l *bucket.Limit) error {
 			window = c.varint()
 		case 6<<3 | asBytes:
 			l.Zone = c.text()
+		case 7<<3 | asVarint:
+			l.Ban.First = time.Duration(c.varint())
+		case 8<<3 | asVarint:
+			l.Ban.Max = time.Duration(c.varint())
 		default:
 			c.skip(tag)
 		}

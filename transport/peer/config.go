@@ -92,7 +92,7 @@ const (
 	maxMessage = 1 << 20   // bytes of a message; a longer one ends the stream
 	maxItems   = 4096      // checks, and so asks, in a message
 	batchBytes = 768 << 10 // bytes that a writer puts into a message, as measure counts them
-	maxReason  = 128       // bytes of an Answer's reason
+	maxReason  = 512       // bytes of an Answer's reason
 	maxName    = 128       // bytes of a node's id
 	maxZone    = 64        // bytes of a time zone's name
 )

@@ -223,7 +223,7 @@ func (r *responder) more() bool { return r.sent < len(r.frame.asks) }
 // encode appends a frame with answers in the order of the asks: all that are left, or as many as fit into a message.
 func (r *responder) encode(out []byte) []byte {
 	out = appendSeq(out, r.next-uint64(len(r.frame.asks)-r.sent))
-	for first := r.sent; r.more(); r.sent++ {
+	for first := r.sent; r.more() && len(out) <= batchBytes; r.sent++ {
 		bad := r.sent - r.good // how many earlier asks were bad
 		if bad < len(r.bad) && r.bad[bad].index == r.sent {
 			out = appendInvalid(out, r.bad[bad].reason)

@@ -47,7 +47,7 @@ func TestBadAsk(t *testing.T) {
 	for reason, spoil := range map[string]func(*peerpb.Ask){
 		"it has no checks":                                func(a *peerpb.Ask) { a.Checks = nil },
 		"it has more than 1000 checks":                    func(a *peerpb.Ask) { a.Checks = make([]*peerpb.Check, 1001) },
-		"op is 15, which is unknown":                      func(a *peerpb.Ask) { a.Op = 15 },
+		"op is 16, which is unknown":                      func(a *peerpb.Ask) { a.Op = 16 },
 		"rest, back or lease is negative":                 func(a *peerpb.Ask) { a.Rest = -1 },
 		"it tells and has 1 checks: expected none":        func(a *peerpb.Ask) { a.Op, a.Body = 3, []byte("b") },
 		"its body has 0 bytes: expected 1 to 262144":      func(a *peerpb.Ask) { a.Op, a.Checks = 3, nil },
@@ -69,7 +69,11 @@ func TestBadAsk(t *testing.T) {
 		"check 0: on_lost is 9, which is unknown":                      func(a *peerpb.Ask) { a.Checks[0].OnLost = 9 },
 		"check 0: durability is 9, which is unknown":                   func(a *peerpb.Ask) { a.Checks[0].Durability = 9 },
 		"check 0: cold_start is 9, which is unknown":                   func(a *peerpb.Ask) { a.Checks[0].ColdStart = 9 },
-		"check 0: limit: window is 9, which is unknown":                func(a *peerpb.Ask) { a.Checks[0].Limit.Window = 9 },
+		"check 0: limit: window is 10, which is unknown":               func(a *peerpb.Ask) { a.Checks[0].Limit.Window = 10 },
+		"check 0: limit: window is 8, which is unknown":                func(a *peerpb.Ask) { a.Checks[0].Limit.Window = 8 },
+		"check 0: outcome is 3, which is unknown":                      func(a *peerpb.Ask) { a.Checks[0].Outcome = 3 },
+		"check 0: outcome is 258, which is unknown":                    func(a *peerpb.Ask) { a.Checks[0].Outcome = 258 },
+		"check 0: block_for is negative":                               func(a *peerpb.Ask) { a.Checks[0].BlockForNs = -1 },
 		"check 0: zone: expected at most 64 bytes of UTF-8": func(a *peerpb.Ask) {
 			a.Checks[0].Limit.Zone = strings.Repeat("z", 65)
 		},

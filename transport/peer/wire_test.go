@@ -18,6 +18,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/peerpb"
 )
@@ -33,7 +34,7 @@ var (
 
 var anyAsk = rapid.Custom(func(t *rapid.T) cluster.Ask {
 	a := cluster.Ask{
-		Op:     rapid.SampledFrom([]cluster.Op{0, 1, 2, 3, 4, 5, 6, 7, 9, 10}).Draw(t, "op"),
+		Op:     rapid.SampledFrom([]cluster.Op{0, 1, 2, 3, 4, 5, 6, 7, 9, 10, 15}).Draw(t, "op"),
 		Epoch:  rapid.Uint64().Draw(t, "epoch"),
 		Holder: anyName.Draw(t, "holder"),
 		Hop:    rapid.Uint8().Draw(t, "hop"),
@@ -55,12 +56,15 @@ var anyCheck = rapid.Custom(func(t *rapid.T) cluster.Check {
 	return cluster.Check{
 		Partition: ring.Partition(rapid.Uint16().Draw(t, "partition")),
 		Term:      cluster.Term(rapid.Uint64().Draw(t, "term")),
+		Outcome:   bucket.Outcome(rapid.IntRange(0, 2).Draw(t, "outcome")),
+		BlockFor:  time.Duration(anyAmount.Draw(t, "block_for")),
 		Request: bucket.Request{
 			Key: anyKey.Draw(t, "key"),
 			Limit: bucket.Limit{
 				Tokens: rapid.Int64().Draw(t, "tokens"), Per: time.Duration(rapid.Int64().Draw(t, "per")),
 				Burst: rapid.Int64().Draw(t, "burst"), Queue: rapid.Int64().Draw(t, "queue"),
-				Window: bucket.Window(rapid.IntRange(0, 7).Draw(t, "window")), Zone: anyText.Draw(t, "zone"),
+				Window: rapid.SampledFrom([]bucket.Window{0, 1, 2, 3, 4, 5, 6, 7, 9}).Draw(t, "window"), Zone: anyText.Draw(t, "zone"),
+				Ban: bucket.Ban{First: time.Duration(rapid.Int64().Draw(t, "ban_first")), Max: time.Duration(rapid.Int64().Draw(t, "ban_max"))},
 			},
 			Cost:       rapid.Int64Range(0, bucket.MaxQuota).Draw(t, "cost"),
 			ID:         anyText.Draw(t, "id"),
@@ -82,6 +86,7 @@ var anyDecision = rapid.Custom(func(t *rapid.T) bucket.Decision {
 		RetryAfter: time.Duration(anyAmount.Draw(t, "retry_after")), ResetAfter: time.Duration(anyAmount.Draw(t, "reset_after")),
 		Reserved: anyAmount.Draw(t, "reserved"),
 		TooLate:  rapid.Bool().Draw(t, "too_late"),
+		Banned:   rapid.Bool().Draw(t, "banned"),
 		Delay:    time.Duration(anyAmount.Draw(t, "delay")), Node: string(rapid.SampledFrom([]ring.Member{"b", "c"}).Draw(t, "node")),
 	}
 	if d.Source == bucket.FromDegraded && !d.Degraded && !d.Allowed { // on the wire, these fields stand for unknown spending
@@ -135,10 +140,11 @@ func askToProto(a *cluster.Ask) *peerpb.Ask {
 			Partition: uint32(c.Partition), Term: uint64(c.Term), Key: r.Key, Cost: r.Cost, Id: r.ID,
 			Limit: &peerpb.Limit{
 				Tokens: r.Limit.Tokens, PerNs: int64(r.Limit.Per), Burst: r.Limit.Burst, Queue: r.Limit.Queue,
-				Window: peerpb.Window(r.Limit.Window), Zone: r.Limit.Zone,
+				Window: peerpb.Window(r.Limit.Window), Zone: r.Limit.Zone, BanFirstNs: int64(r.Limit.Ban.First), BanMaxNs: int64(r.Limit.Ban.Max),
 			},
 			OnLost: peerpb.OnLost(r.OnLost), Durability: peerpb.Durability(r.Durability), ColdStart: peerpb.ColdStart(r.ColdStart),
 			ReserveNs: int64(r.Reserve), Served: r.Served, HasMaxDelay: r.HasMaxDelay, MaxDelayNs: int64(r.MaxDelay),
+			Outcome: peerpb.Outcome(c.Outcome), BlockForNs: int64(c.BlockFor),
 		})
 	}
 	return p
@@ -152,12 +158,13 @@ func askFromProto(p *peerpb.Ask) cluster.Ask {
 	for _, c := range p.Checks {
 		l := c.GetLimit()
 		a.Checks = append(a.Checks, cluster.Check{
-			Partition: ring.Partition(c.Partition), Term: cluster.Term(c.Term),
+			Partition: ring.Partition(c.Partition), Term: cluster.Term(c.Term), Outcome: bucket.Outcome(c.Outcome), BlockFor: time.Duration(c.BlockForNs),
 			Request: bucket.Request{
 				Key: c.Key, Cost: c.Cost, ID: c.Id,
 				Limit: bucket.Limit{
 					Tokens: l.GetTokens(), Per: time.Duration(l.GetPerNs()), Burst: l.GetBurst(), Queue: l.GetQueue(),
 					Window: bucket.Window(l.GetWindow()), Zone: l.GetZone(),
+					Ban: bucket.Ban{First: time.Duration(l.GetBanFirstNs()), Max: time.Duration(l.GetBanMaxNs())},
 				},
 				OnLost: bucket.OnLost(c.OnLost), Durability: bucket.Durability(c.Durability), ColdStart: bucket.ColdStart(c.ColdStart),
 				Reserve: time.Duration(c.ReserveNs), Served: c.Served, HasMaxDelay: c.HasMaxDelay, MaxDelay: time.Duration(c.MaxDelayNs),
@@ -189,7 +196,7 @@ func answerToProto(a *cluster.Ask) *peerpb.Answer {
 		p.Decisions = append(p.Decisions, &peerpb.Decision{
 			Allowed: d.Allowed, Degraded: d.Degraded && !d.Undecided, Source: peerpb.Source(d.Source), Remaining: d.Remaining,
 			RetryAfterNs: int64(d.RetryAfter), ResetAfterNs: int64(d.ResetAfter), DelayNs: int64(d.Delay),
-			Node: strings.TrimPrefix(d.Node, "b"), Reserved: d.Reserved, TooLate: d.TooLate,
+			Node: strings.TrimPrefix(d.Node, "b"), Reserved: d.Reserved, TooLate: d.TooLate, Banned: d.Banned,
 		})
 	}
 	return p
@@ -297,6 +304,12 @@ func TestGoldenFrames(t *testing.T) {
 	settled := newAsk("tenant/42", 50*time.Millisecond)
 	settled.Op, settled.Checks[0].Request.ID, settled.Checks[0].Request.Reserve = cluster.OpSettle, "req-1", time.Second
 	settled.Answer, settled.Checks[0].Settled = cluster.Answer{Holder: "b", Term: 5}, bucket.Settled{Known: true, Reserved: 300, Charged: 7}
+	banned := newAsk("login/ann", 50*time.Millisecond)
+	banned.Checks[0].Request.Limit = bucket.Limit{Window: bucket.Sliding, Burst: 5, Per: time.Minute, Ban: bucket.Ban{First: time.Second, Max: time.Hour}}
+	banned.Answer, banned.Checks[0].Decision = cluster.Answer{Holder: "b"}, bucket.Decision{Banned: true, RetryAfter: time.Second}
+	counted, blocked := cloneAsk(settled), cloneAsk(ask)
+	counted.Checks[0].Outcome = bucket.Counted
+	blocked.Op, blocked.Checks[0].BlockFor = protocol.OpBlock, time.Minute
 	moved := &cluster.Ask{Answer: cluster.Answer{Status: cluster.NotHolder, Holder: "c", Term: 6}}
 	frames := [][]byte{
 		openingOf(helloOf("a")),
@@ -308,6 +321,11 @@ func TestGoldenFrames(t *testing.T) {
 		appendAnswer(appendSeq(nil, 2), lent, "b"),
 		appendAsk(appendSeq(nil, 3), settled, 49*time.Millisecond),
 		appendAnswer(appendSeq(nil, 3), settled, "b"),
+		appendAsk(appendSeq(nil, 4), banned, 49*time.Millisecond),
+		appendAnswer(appendSeq(nil, 4), banned, "b"),
+		appendAsk(appendSeq(nil, 5), &counted, 49*time.Millisecond),
+		appendAsk(appendSeq(nil, 6), &blocked, 49*time.Millisecond),
+		appendAnswer(appendSeq(nil, 6), &blocked, "b"),
 	}
 	var got strings.Builder
 	for _, f := range frames {
@@ -334,6 +352,7 @@ func FuzzAsks(f *testing.F) {
 		{Seq: 1, Asks: []*peerpb.Ask{rawAsk("k"), {}, rawAsk("")}},
 		{Seq: 1, Answers: []*peerpb.Answer{{}}},
 		{Seq: 1, Asks: []*peerpb.Ask{{Op: 7, WaitNs: 1, Checks: []*peerpb.Check{{Key: "k", Id: "i", ReserveNs: 1}}}}},
+		{Seq: 1, Asks: []*peerpb.Ask{{Op: 15, WaitNs: 1, Checks: []*peerpb.Check{{Key: "k", Outcome: 1, BlockForNs: 1, Limit: &peerpb.Limit{Window: 9, BanMaxNs: 1}}}}}},
 		{Seq: 1, Asks: []*peerpb.Ask{{Op: 3, WaitNs: 1, Body: []byte("told")}, {Op: 3, WaitNs: 1}, rawAsk("k")}},
 	} {
 		b, _ := proto.Marshal(seed)

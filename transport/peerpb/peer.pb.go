@@ -70,6 +70,8 @@ const (
 	// Schedule carries a batch of scheduler messages. The ask and the answer have a body, and there are no checks. Nodes that do not
 	// know it call it invalid.
 	Op_OP_SCHEDULE Op = 14
+	// Block bans the only check's key for its block_for_ns. Only nodes that speak protocol 9 get it.
+	Op_OP_BLOCK Op = 15
 )
 
 // Enum value maps for Op.
@@ -90,6 +92,7 @@ var (
 		12: "OP_INQUIRE",
 		13: "OP_LEDGER",
 		14: "OP_SCHEDULE",
+		15: "OP_BLOCK",
 	}
 	Op_value = map[string]int32{
 		"OP_TAKE":     0,
@@ -107,6 +110,7 @@ var (
 		"OP_INQUIRE":  12,
 		"OP_LEDGER":   13,
 		"OP_SCHEDULE": 14,
+		"OP_BLOCK":    15,
 	}
 )
 
@@ -137,6 +141,58 @@ func (Op) EnumDescriptor() ([]byte, []int) {
 	return file_peerpb_peer_proto_rawDescGZIP(), []int{0}
 }
 
+// Outcome is the result of the attempt for which tokens were reserved.
+type Outcome int32
+
+const (
+	Outcome_OUTCOME_NONE Outcome = 0
+	// Counted: the attempt counts against the limit, and may begin a ban.
+	Outcome_OUTCOME_COUNTED Outcome = 1
+	// Cleared: the key's settled spend and strikes are forgotten.
+	Outcome_OUTCOME_CLEARED Outcome = 2
+)
+
+// Enum value maps for Outcome.
+var (
+	Outcome_name = map[int32]string{
+		0: "OUTCOME_NONE",
+		1: "OUTCOME_COUNTED",
+		2: "OUTCOME_CLEARED",
+	}
+	Outcome_value = map[string]int32{
+		"OUTCOME_NONE":    0,
+		"OUTCOME_COUNTED": 1,
+		"OUTCOME_CLEARED": 2,
+	}
+)
+
+func (x Outcome) Enum() *Outcome {
+	p := new(Outcome)
+	*p = x
+	return p
+}
+
+func (x Outcome) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Outcome) Descriptor() protoreflect.EnumDescriptor {
+	return file_peerpb_peer_proto_enumTypes[1].Descriptor()
+}
+
+func (Outcome) Type() protoreflect.EnumType {
+	return &file_peerpb_peer_proto_enumTypes[1]
+}
+
+func (x Outcome) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Outcome.Descriptor instead.
+func (Outcome) EnumDescriptor() ([]byte, []int) {
+	return file_peerpb_peer_proto_rawDescGZIP(), []int{1}
+}
+
 // Window is the time after which a bucket is refilled at once. Other buckets are refilled steadily.
 type Window int32
 
@@ -150,6 +206,8 @@ const (
 	Window_WINDOW_YEAR  Window = 6
 	// Concurrency is not a window: tokens come back when their reservation is settled, or expires.
 	Window_WINDOW_CONCURRENCY Window = 7
+	// Sliding admits at most burst tokens in any interval of per_ns. Since protocol 9.
+	Window_WINDOW_SLIDING Window = 9
 )
 
 // Enum value maps for Window.
@@ -163,6 +221,7 @@ var (
 		5: "WINDOW_MONTH",
 		6: "WINDOW_YEAR",
 		7: "WINDOW_CONCURRENCY",
+		9: "WINDOW_SLIDING",
 	}
 	Window_value = map[string]int32{
 		"WINDOW_NONE":        0,
@@ -173,6 +232,7 @@ var (
 		"WINDOW_MONTH":       5,
 		"WINDOW_YEAR":        6,
 		"WINDOW_CONCURRENCY": 7,
+		"WINDOW_SLIDING":     9,
 	}
 )
 
@@ -187,11 +247,11 @@ func (x Window) String() string {
 }
 
 func (Window) Descriptor() protoreflect.EnumDescriptor {
-	return file_peerpb_peer_proto_enumTypes[1].Descriptor()
+	return file_peerpb_peer_proto_enumTypes[2].Descriptor()
 }
 
 func (Window) Type() protoreflect.EnumType {
-	return &file_peerpb_peer_proto_enumTypes[1]
+	return &file_peerpb_peer_proto_enumTypes[2]
 }
 
 func (x Window) Number() protoreflect.EnumNumber {
@@ -200,7 +260,7 @@ func (x Window) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Window.Descriptor instead.
 func (Window) EnumDescriptor() ([]byte, []int) {
-	return file_peerpb_peer_proto_rawDescGZIP(), []int{1}
+	return file_peerpb_peer_proto_rawDescGZIP(), []int{2}
 }
 
 // OnLost is the rule for requests whose holder cannot be reached.
@@ -237,11 +297,11 @@ func (x OnLost) String() string {
 }
 
 func (OnLost) Descriptor() protoreflect.EnumDescriptor {
-	return file_peerpb_peer_proto_enumTypes[2].Descriptor()
+	return file_peerpb_peer_proto_enumTypes[3].Descriptor()
 }
 
 func (OnLost) Type() protoreflect.EnumType {
-	return &file_peerpb_peer_proto_enumTypes[2]
+	return &file_peerpb_peer_proto_enumTypes[3]
 }
 
 func (x OnLost) Number() protoreflect.EnumNumber {
@@ -250,7 +310,7 @@ func (x OnLost) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use OnLost.Descriptor instead.
 func (OnLost) EnumDescriptor() ([]byte, []int) {
-	return file_peerpb_peer_proto_rawDescGZIP(), []int{2}
+	return file_peerpb_peer_proto_rawDescGZIP(), []int{3}
 }
 
 // Durability determines how much may be lost when a holder dies.
@@ -287,11 +347,11 @@ func (x Durability) String() string {
 }
 
 func (Durability) Descriptor() protoreflect.EnumDescriptor {
-	return file_peerpb_peer_proto_enumTypes[3].Descriptor()
+	return file_peerpb_peer_proto_enumTypes[4].Descriptor()
 }
 
 func (Durability) Type() protoreflect.EnumType {
-	return &file_peerpb_peer_proto_enumTypes[3]
+	return &file_peerpb_peer_proto_enumTypes[4]
 }
 
 func (x Durability) Number() protoreflect.EnumNumber {
@@ -300,7 +360,7 @@ func (x Durability) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Durability.Descriptor instead.
 func (Durability) EnumDescriptor() ([]byte, []int) {
-	return file_peerpb_peer_proto_rawDescGZIP(), []int{3}
+	return file_peerpb_peer_proto_rawDescGZIP(), []int{4}
 }
 
 // ColdStart is the level at which a bucket begins if its former state is lost.
@@ -334,11 +394,11 @@ func (x ColdStart) String() string {
 }
 
 func (ColdStart) Descriptor() protoreflect.EnumDescriptor {
-	return file_peerpb_peer_proto_enumTypes[4].Descriptor()
+	return file_peerpb_peer_proto_enumTypes[5].Descriptor()
 }
 
 func (ColdStart) Type() protoreflect.EnumType {
-	return &file_peerpb_peer_proto_enumTypes[4]
+	return &file_peerpb_peer_proto_enumTypes[5]
 }
 
 func (x ColdStart) Number() protoreflect.EnumNumber {
@@ -347,7 +407,7 @@ func (x ColdStart) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ColdStart.Descriptor instead.
 func (ColdStart) EnumDescriptor() ([]byte, []int) {
-	return file_peerpb_peer_proto_rawDescGZIP(), []int{4}
+	return file_peerpb_peer_proto_rawDescGZIP(), []int{5}
 }
 
 // Status is the kind of an Answer.
@@ -387,11 +447,11 @@ func (x Status) String() string {
 }
 
 func (Status) Descriptor() protoreflect.EnumDescriptor {
-	return file_peerpb_peer_proto_enumTypes[5].Descriptor()
+	return file_peerpb_peer_proto_enumTypes[6].Descriptor()
 }
 
 func (Status) Type() protoreflect.EnumType {
-	return &file_peerpb_peer_proto_enumTypes[5]
+	return &file_peerpb_peer_proto_enumTypes[6]
 }
 
 func (x Status) Number() protoreflect.EnumNumber {
@@ -400,7 +460,7 @@ func (x Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Status.Descriptor instead.
 func (Status) EnumDescriptor() ([]byte, []int) {
-	return file_peerpb_peer_proto_rawDescGZIP(), []int{5}
+	return file_peerpb_peer_proto_rawDescGZIP(), []int{6}
 }
 
 // Source is the way in which a decision was made.
@@ -440,11 +500,11 @@ func (x Source) String() string {
 }
 
 func (Source) Descriptor() protoreflect.EnumDescriptor {
-	return file_peerpb_peer_proto_enumTypes[6].Descriptor()
+	return file_peerpb_peer_proto_enumTypes[7].Descriptor()
 }
 
 func (Source) Type() protoreflect.EnumType {
-	return &file_peerpb_peer_proto_enumTypes[6]
+	return &file_peerpb_peer_proto_enumTypes[7]
 }
 
 func (x Source) Number() protoreflect.EnumNumber {
@@ -453,7 +513,7 @@ func (x Source) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Source.Descriptor instead.
 func (Source) EnumDescriptor() ([]byte, []int) {
-	return file_peerpb_peer_proto_rawDescGZIP(), []int{6}
+	return file_peerpb_peer_proto_rawDescGZIP(), []int{7}
 }
 
 // KeysAction is the action of a KeysRequest.
@@ -505,11 +565,11 @@ func (x KeysAction) String() string {
 }
 
 func (KeysAction) Descriptor() protoreflect.EnumDescriptor {
-	return file_peerpb_peer_proto_enumTypes[7].Descriptor()
+	return file_peerpb_peer_proto_enumTypes[8].Descriptor()
 }
 
 func (KeysAction) Type() protoreflect.EnumType {
-	return &file_peerpb_peer_proto_enumTypes[7]
+	return &file_peerpb_peer_proto_enumTypes[8]
 }
 
 func (x KeysAction) Number() protoreflect.EnumNumber {
@@ -518,7 +578,7 @@ func (x KeysAction) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use KeysAction.Descriptor instead.
 func (KeysAction) EnumDescriptor() ([]byte, []int) {
-	return file_peerpb_peer_proto_rawDescGZIP(), []int{7}
+	return file_peerpb_peer_proto_rawDescGZIP(), []int{8}
 }
 
 // Frame is one message of a Talk.
@@ -875,12 +935,16 @@ type Check struct {
 	// reserve_ns, if it is not 0, makes the cost a reservation for that long, which is settled by key and id; at most 3.6e12.
 	ReserveNs int64 `protobuf:"varint,10,opt,name=reserve_ns,json=reserveNs,proto3" json:"reserve_ns,omitempty"`
 	// served is set, with a Charge of a cost that has already happened, if no request was denied for that cost. The bucket may then owe
-	// more. Nodes that do not know served let it owe less.
+	// more. Nodes that do not know served let it owe less. With a Give under a sliding window, it selects the oldest tokens.
 	Served bool `protobuf:"varint,11,opt,name=served,proto3" json:"served,omitempty"`
 	// has_max_delay enables max_delay_ns, the longest acceptable wait in the limit's queue. Nodes that do not know these fields
 	// assign any turn.
-	HasMaxDelay   bool  `protobuf:"varint,12,opt,name=has_max_delay,json=hasMaxDelay,proto3" json:"has_max_delay,omitempty"`
-	MaxDelayNs    int64 `protobuf:"varint,13,opt,name=max_delay_ns,json=maxDelayNs,proto3" json:"max_delay_ns,omitempty"`
+	HasMaxDelay bool  `protobuf:"varint,12,opt,name=has_max_delay,json=hasMaxDelay,proto3" json:"has_max_delay,omitempty"`
+	MaxDelayNs  int64 `protobuf:"varint,13,opt,name=max_delay_ns,json=maxDelayNs,proto3" json:"max_delay_ns,omitempty"`
+	// outcome belongs to a Settle. Since protocol 9.
+	Outcome Outcome `protobuf:"varint,14,opt,name=outcome,proto3,enum=noria.peer.v1.Outcome" json:"outcome,omitempty"`
+	// block_for_ns is the duration of a Block.
+	BlockForNs    int64 `protobuf:"varint,15,opt,name=block_for_ns,json=blockForNs,proto3" json:"block_for_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1006,6 +1070,20 @@ func (x *Check) GetMaxDelayNs() int64 {
 	return 0
 }
 
+func (x *Check) GetOutcome() Outcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return Outcome_OUTCOME_NONE
+}
+
+func (x *Check) GetBlockForNs() int64 {
+	if x != nil {
+		return x.BlockForNs
+	}
+	return 0
+}
+
 // Limit describes a bucket.
 type Limit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1018,7 +1096,11 @@ type Limit struct {
 	Queue  int64  `protobuf:"varint,4,opt,name=queue,proto3" json:"queue,omitempty"`
 	Window Window `protobuf:"varint,5,opt,name=window,proto3,enum=noria.peer.v1.Window" json:"window,omitempty"`
 	// zone is the IANA name of a calendar window's time zone, empty for UTC; at most 64 bytes.
-	Zone          string `protobuf:"bytes,6,opt,name=zone,proto3" json:"zone,omitempty"`
+	Zone string `protobuf:"bytes,6,opt,name=zone,proto3" json:"zone,omitempty"`
+	// ban_first_ns is the duration of a key's first ban, which doubles up to ban_max_ns; both are 0 without bans. Nodes before
+	// protocol 9 would ignore them, and must not get them.
+	BanFirstNs    int64 `protobuf:"varint,7,opt,name=ban_first_ns,json=banFirstNs,proto3" json:"ban_first_ns,omitempty"`
+	BanMaxNs      int64 `protobuf:"varint,8,opt,name=ban_max_ns,json=banMaxNs,proto3" json:"ban_max_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1093,6 +1175,20 @@ func (x *Limit) GetZone() string {
 		return x.Zone
 	}
 	return ""
+}
+
+func (x *Limit) GetBanFirstNs() int64 {
+	if x != nil {
+		return x.BanFirstNs
+	}
+	return 0
+}
+
+func (x *Limit) GetBanMaxNs() int64 {
+	if x != nil {
+		return x.BanMaxNs
+	}
+	return 0
 }
 
 // Answer answers one Ask.
@@ -1330,7 +1426,8 @@ type Decision struct {
 	Degraded  bool                   `protobuf:"varint,2,opt,name=degraded,proto3" json:"degraded,omitempty"`
 	Source    Source                 `protobuf:"varint,3,opt,name=source,proto3,enum=noria.peer.v1.Source" json:"source,omitempty"`
 	Remaining int64                  `protobuf:"varint,4,opt,name=remaining,proto3" json:"remaining,omitempty"`
-	// retry_after_ns is 2^63-1 if no waiting helps, and reset_after_ns if the bucket is never refilled.
+	// retry_after_ns is 2^63-1 if no waiting helps, and reset_after_ns if the bucket is never refilled. If a check of cost 0 is allowed
+	// under an exhausted sliding window, retry_after_ns is the time until the next token.
 	RetryAfterNs int64 `protobuf:"varint,5,opt,name=retry_after_ns,json=retryAfterNs,proto3" json:"retry_after_ns,omitempty"`
 	ResetAfterNs int64 `protobuf:"varint,6,opt,name=reset_after_ns,json=resetAfterNs,proto3" json:"reset_after_ns,omitempty"`
 	DelayNs      int64 `protobuf:"varint,7,opt,name=delay_ns,json=delayNs,proto3" json:"delay_ns,omitempty"`
@@ -1339,7 +1436,9 @@ type Decision struct {
 	// reserved is, if a reservation is denied, the number of tokens that other reservations may give back; 0 or more.
 	Reserved int64 `protobuf:"varint,9,opt,name=reserved,proto3" json:"reserved,omitempty"`
 	// too_late is set if the check is denied, and its turn would come after its max_delay_ns.
-	TooLate       bool `protobuf:"varint,10,opt,name=too_late,json=tooLate,proto3" json:"too_late,omitempty"`
+	TooLate bool `protobuf:"varint,10,opt,name=too_late,json=tooLate,proto3" json:"too_late,omitempty"`
+	// banned is set if a ban or a block denies the check.
+	Banned        bool `protobuf:"varint,11,opt,name=banned,proto3" json:"banned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1440,6 +1539,13 @@ func (x *Decision) GetReserved() int64 {
 func (x *Decision) GetTooLate() bool {
 	if x != nil {
 		return x.TooLate
+	}
+	return false
+}
+
+func (x *Decision) GetBanned() bool {
+	if x != nil {
+		return x.Banned
 	}
 	return false
 }
@@ -1676,7 +1782,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x04back\x18\n" +
 	" \x01(\x03R\x04back\x12\x19\n" +
 	"\blease_ns\x18\v \x01(\x03R\aleaseNs\x12\x16\n" +
-	"\x06ticket\x18\f \x01(\x04R\x06ticket\"\xbc\x03\n" +
+	"\x06ticket\x18\f \x01(\x04R\x06ticket\"\x90\x04\n" +
 	"\x05Check\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x10\n" +
@@ -1696,14 +1802,21 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x06served\x18\v \x01(\bR\x06served\x12\"\n" +
 	"\rhas_max_delay\x18\f \x01(\bR\vhasMaxDelay\x12 \n" +
 	"\fmax_delay_ns\x18\r \x01(\x03R\n" +
-	"maxDelayNs\"\xa5\x01\n" +
+	"maxDelayNs\x120\n" +
+	"\aoutcome\x18\x0e \x01(\x0e2\x16.noria.peer.v1.OutcomeR\aoutcome\x12 \n" +
+	"\fblock_for_ns\x18\x0f \x01(\x03R\n" +
+	"blockForNs\"\xe5\x01\n" +
 	"\x05Limit\x12\x16\n" +
 	"\x06tokens\x18\x01 \x01(\x03R\x06tokens\x12\x15\n" +
 	"\x06per_ns\x18\x02 \x01(\x03R\x05perNs\x12\x14\n" +
 	"\x05burst\x18\x03 \x01(\x03R\x05burst\x12\x14\n" +
 	"\x05queue\x18\x04 \x01(\x03R\x05queue\x12-\n" +
 	"\x06window\x18\x05 \x01(\x0e2\x15.noria.peer.v1.WindowR\x06window\x12\x12\n" +
-	"\x04zone\x18\x06 \x01(\tR\x04zone\"\x97\x03\n" +
+	"\x04zone\x18\x06 \x01(\tR\x04zone\x12 \n" +
+	"\fban_first_ns\x18\a \x01(\x03R\n" +
+	"banFirstNs\x12\x1c\n" +
+	"\n" +
+	"ban_max_ns\x18\b \x01(\x03R\bbanMaxNs\"\x97\x03\n" +
 	"\x06Answer\x12-\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x15.noria.peer.v1.StatusR\x06status\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\x12\x12\n" +
@@ -1723,7 +1836,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\aSettled\x12\x14\n" +
 	"\x05known\x18\x01 \x01(\bR\x05known\x12\x1a\n" +
 	"\breserved\x18\x02 \x01(\x03R\breserved\x12\x18\n" +
-	"\acharged\x18\x03 \x01(\x03R\acharged\"\xbf\x02\n" +
+	"\acharged\x18\x03 \x01(\x03R\acharged\"\xd7\x02\n" +
 	"\bDecision\x12\x18\n" +
 	"\aallowed\x18\x01 \x01(\bR\aallowed\x12\x1a\n" +
 	"\bdegraded\x18\x02 \x01(\bR\bdegraded\x12-\n" +
@@ -1735,7 +1848,8 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x04node\x18\b \x01(\tR\x04node\x12\x1a\n" +
 	"\breserved\x18\t \x01(\x03R\breserved\x12\x19\n" +
 	"\btoo_late\x18\n" +
-	" \x01(\bR\atooLate\"\x0e\n" +
+	" \x01(\bR\atooLate\x12\x16\n" +
+	"\x06banned\x18\v \x01(\bR\x06banned\"\x0e\n" +
 	"\fGreetRequest\";\n" +
 	"\rGreetResponse\x12*\n" +
 	"\x05hello\x18\x01 \x01(\v2\x14.noria.peer.v1.HelloR\x05hello\"t\n" +
@@ -1745,7 +1859,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\" \n" +
 	"\fKeysResponse\x12\x10\n" +
-	"\x03ids\x18\x01 \x03(\tR\x03ids*\xdf\x01\n" +
+	"\x03ids\x18\x01 \x03(\tR\x03ids*\xed\x01\n" +
 	"\x02Op\x12\v\n" +
 	"\aOP_TAKE\x10\x00\x12\r\n" +
 	"\tOP_REFUND\x10\x01\x12\f\n" +
@@ -1764,7 +1878,12 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\n" +
 	"OP_INQUIRE\x10\f\x12\r\n" +
 	"\tOP_LEDGER\x10\r\x12\x0f\n" +
-	"\vOP_SCHEDULE\x10\x0e*\x98\x01\n" +
+	"\vOP_SCHEDULE\x10\x0e\x12\f\n" +
+	"\bOP_BLOCK\x10\x0f*E\n" +
+	"\aOutcome\x12\x10\n" +
+	"\fOUTCOME_NONE\x10\x00\x12\x13\n" +
+	"\x0fOUTCOME_COUNTED\x10\x01\x12\x13\n" +
+	"\x0fOUTCOME_CLEARED\x10\x02*\xb2\x01\n" +
 	"\x06Window\x12\x0f\n" +
 	"\vWINDOW_NONE\x10\x00\x12\x10\n" +
 	"\fWINDOW_FIXED\x10\x01\x12\x0f\n" +
@@ -1774,7 +1893,8 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\vWINDOW_WEEK\x10\x04\x12\x10\n" +
 	"\fWINDOW_MONTH\x10\x05\x12\x0f\n" +
 	"\vWINDOW_YEAR\x10\x06\x12\x16\n" +
-	"\x12WINDOW_CONCURRENCY\x10\a*@\n" +
+	"\x12WINDOW_CONCURRENCY\x10\a\x12\x12\n" +
+	"\x0eWINDOW_SLIDING\x10\t\"\x04\b\b\x10\b*@\n" +
 	"\x06OnLost\x12\x11\n" +
 	"\rON_LOST_SHARE\x10\x00\x12\x10\n" +
 	"\fON_LOST_DENY\x10\x01\x12\x11\n" +
@@ -1821,58 +1941,60 @@ func file_peerpb_peer_proto_rawDescGZIP() []byte {
 	return file_peerpb_peer_proto_rawDescData
 }
 
-var file_peerpb_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
+var file_peerpb_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
 var file_peerpb_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_peerpb_peer_proto_goTypes = []any{
 	(Op)(0),               // 0: noria.peer.v1.Op
-	(Window)(0),           // 1: noria.peer.v1.Window
-	(OnLost)(0),           // 2: noria.peer.v1.OnLost
-	(Durability)(0),       // 3: noria.peer.v1.Durability
-	(ColdStart)(0),        // 4: noria.peer.v1.ColdStart
-	(Status)(0),           // 5: noria.peer.v1.Status
-	(Source)(0),           // 6: noria.peer.v1.Source
-	(KeysAction)(0),       // 7: noria.peer.v1.KeysAction
-	(*Frame)(nil),         // 8: noria.peer.v1.Frame
-	(*Hello)(nil),         // 9: noria.peer.v1.Hello
-	(*Ask)(nil),           // 10: noria.peer.v1.Ask
-	(*Check)(nil),         // 11: noria.peer.v1.Check
-	(*Limit)(nil),         // 12: noria.peer.v1.Limit
-	(*Answer)(nil),        // 13: noria.peer.v1.Answer
-	(*Settled)(nil),       // 14: noria.peer.v1.Settled
-	(*Decision)(nil),      // 15: noria.peer.v1.Decision
-	(*GreetRequest)(nil),  // 16: noria.peer.v1.GreetRequest
-	(*GreetResponse)(nil), // 17: noria.peer.v1.GreetResponse
-	(*KeysRequest)(nil),   // 18: noria.peer.v1.KeysRequest
-	(*KeysResponse)(nil),  // 19: noria.peer.v1.KeysResponse
+	(Outcome)(0),          // 1: noria.peer.v1.Outcome
+	(Window)(0),           // 2: noria.peer.v1.Window
+	(OnLost)(0),           // 3: noria.peer.v1.OnLost
+	(Durability)(0),       // 4: noria.peer.v1.Durability
+	(ColdStart)(0),        // 5: noria.peer.v1.ColdStart
+	(Status)(0),           // 6: noria.peer.v1.Status
+	(Source)(0),           // 7: noria.peer.v1.Source
+	(KeysAction)(0),       // 8: noria.peer.v1.KeysAction
+	(*Frame)(nil),         // 9: noria.peer.v1.Frame
+	(*Hello)(nil),         // 10: noria.peer.v1.Hello
+	(*Ask)(nil),           // 11: noria.peer.v1.Ask
+	(*Check)(nil),         // 12: noria.peer.v1.Check
+	(*Limit)(nil),         // 13: noria.peer.v1.Limit
+	(*Answer)(nil),        // 14: noria.peer.v1.Answer
+	(*Settled)(nil),       // 15: noria.peer.v1.Settled
+	(*Decision)(nil),      // 16: noria.peer.v1.Decision
+	(*GreetRequest)(nil),  // 17: noria.peer.v1.GreetRequest
+	(*GreetResponse)(nil), // 18: noria.peer.v1.GreetResponse
+	(*KeysRequest)(nil),   // 19: noria.peer.v1.KeysRequest
+	(*KeysResponse)(nil),  // 20: noria.peer.v1.KeysResponse
 }
 var file_peerpb_peer_proto_depIdxs = []int32{
-	9,  // 0: noria.peer.v1.Frame.hello:type_name -> noria.peer.v1.Hello
-	10, // 1: noria.peer.v1.Frame.asks:type_name -> noria.peer.v1.Ask
-	13, // 2: noria.peer.v1.Frame.answers:type_name -> noria.peer.v1.Answer
+	10, // 0: noria.peer.v1.Frame.hello:type_name -> noria.peer.v1.Hello
+	11, // 1: noria.peer.v1.Frame.asks:type_name -> noria.peer.v1.Ask
+	14, // 2: noria.peer.v1.Frame.answers:type_name -> noria.peer.v1.Answer
 	0,  // 3: noria.peer.v1.Ask.op:type_name -> noria.peer.v1.Op
-	11, // 4: noria.peer.v1.Ask.checks:type_name -> noria.peer.v1.Check
-	12, // 5: noria.peer.v1.Check.limit:type_name -> noria.peer.v1.Limit
-	2,  // 6: noria.peer.v1.Check.on_lost:type_name -> noria.peer.v1.OnLost
-	3,  // 7: noria.peer.v1.Check.durability:type_name -> noria.peer.v1.Durability
-	4,  // 8: noria.peer.v1.Check.cold_start:type_name -> noria.peer.v1.ColdStart
-	1,  // 9: noria.peer.v1.Limit.window:type_name -> noria.peer.v1.Window
-	5,  // 10: noria.peer.v1.Answer.status:type_name -> noria.peer.v1.Status
-	15, // 11: noria.peer.v1.Answer.decisions:type_name -> noria.peer.v1.Decision
-	14, // 12: noria.peer.v1.Answer.settled:type_name -> noria.peer.v1.Settled
-	6,  // 13: noria.peer.v1.Decision.source:type_name -> noria.peer.v1.Source
-	9,  // 14: noria.peer.v1.GreetResponse.hello:type_name -> noria.peer.v1.Hello
-	7,  // 15: noria.peer.v1.KeysRequest.action:type_name -> noria.peer.v1.KeysAction
-	8,  // 16: noria.peer.v1.Peer.Talk:input_type -> noria.peer.v1.Frame
-	16, // 17: noria.peer.v1.Peer.Greet:input_type -> noria.peer.v1.GreetRequest
-	18, // 18: noria.peer.v1.Peer.Keys:input_type -> noria.peer.v1.KeysRequest
-	8,  // 19: noria.peer.v1.Peer.Talk:output_type -> noria.peer.v1.Frame
-	17, // 20: noria.peer.v1.Peer.Greet:output_type -> noria.peer.v1.GreetResponse
-	19, // 21: noria.peer.v1.Peer.Keys:output_type -> noria.peer.v1.KeysResponse
-	19, // [19:22] is the sub-list for method output_type
-	16, // [16:19] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	12, // 4: noria.peer.v1.Ask.checks:type_name -> noria.peer.v1.Check
+	13, // 5: noria.peer.v1.Check.limit:type_name -> noria.peer.v1.Limit
+	3,  // 6: noria.peer.v1.Check.on_lost:type_name -> noria.peer.v1.OnLost
+	4,  // 7: noria.peer.v1.Check.durability:type_name -> noria.peer.v1.Durability
+	5,  // 8: noria.peer.v1.Check.cold_start:type_name -> noria.peer.v1.ColdStart
+	1,  // 9: noria.peer.v1.Check.outcome:type_name -> noria.peer.v1.Outcome
+	2,  // 10: noria.peer.v1.Limit.window:type_name -> noria.peer.v1.Window
+	6,  // 11: noria.peer.v1.Answer.status:type_name -> noria.peer.v1.Status
+	16, // 12: noria.peer.v1.Answer.decisions:type_name -> noria.peer.v1.Decision
+	15, // 13: noria.peer.v1.Answer.settled:type_name -> noria.peer.v1.Settled
+	7,  // 14: noria.peer.v1.Decision.source:type_name -> noria.peer.v1.Source
+	10, // 15: noria.peer.v1.GreetResponse.hello:type_name -> noria.peer.v1.Hello
+	8,  // 16: noria.peer.v1.KeysRequest.action:type_name -> noria.peer.v1.KeysAction
+	9,  // 17: noria.peer.v1.Peer.Talk:input_type -> noria.peer.v1.Frame
+	17, // 18: noria.peer.v1.Peer.Greet:input_type -> noria.peer.v1.GreetRequest
+	19, // 19: noria.peer.v1.Peer.Keys:input_type -> noria.peer.v1.KeysRequest
+	9,  // 20: noria.peer.v1.Peer.Talk:output_type -> noria.peer.v1.Frame
+	18, // 21: noria.peer.v1.Peer.Greet:output_type -> noria.peer.v1.GreetResponse
+	20, // 22: noria.peer.v1.Peer.Keys:output_type -> noria.peer.v1.KeysResponse
+	20, // [20:23] is the sub-list for method output_type
+	17, // [17:20] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_peerpb_peer_proto_init() }
@@ -1885,7 +2007,7 @@ func file_peerpb_peer_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peerpb_peer_proto_rawDesc), len(file_peerpb_peer_proto_rawDesc)),
-			NumEnums:      8,
+			NumEnums:      9,
 			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
