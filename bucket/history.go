@@ -51,9 +51,8 @@ func (xs *extraTable) exportHistory(now Instant, i int, r *record, st *State) {
 	}
 }
 
-// importSteps makes the log of r, in shard i, the merge of log and the steps of st. The log gets at least the given tokens. It
-// returns the steps of st.
-func (xs *extraTable) importSteps(now Instant, i int, r *record, log *steps.Log, st *State, atLeast int64) steps.Log {
+// importSteps makes the log of r, in shard i, the merge of log and the steps of st. The log gets at least the given tokens.
+func (xs *extraTable) importSteps(now Instant, i int, r *record, log *steps.Log, st *State, atLeast int64) {
 	plan := xs.plans.at(r.plan())
 	came, _ := steps.Decode(st.Steps, now, 0) // checkSteps has passed
 	if came.IsEmpty() {
@@ -64,7 +63,6 @@ func (xs *extraTable) importSteps(now Instant, i int, r *record, log *steps.Log,
 		log.Add(now, plan.Resolution(), tokens)
 	}
 	xs.steps.save(now, i, r, log)
-	return came
 }
 
 // replaceHistory gives r, in shard i, the history of st.
@@ -86,10 +84,11 @@ func (s *Store) mergeSliding(now Instant, part int, r *record, number planNumber
 		converted = b.Debt()
 	}
 	s.writeBucket(now, part, r, number, b, limit.Waiver{}, false)
-	came := s.extras.importSteps(now, i, r, &log, st, converted)
 	if isCopy {
-		s.refunds.recordSeenTakes(part, r, &came)
+		came, _ := steps.Decode(st.Steps, now, 0) // checkSteps has passed
+		s.refunds.recordStepMerge(part, r, &log, &came)
 	}
+	s.extras.importSteps(now, i, r, &log, st, converted)
 	s.tracker.markChanged(part, r, 0)
 }
 

@@ -206,7 +206,6 @@ func (rf *refunds) importHold(now Instant, part int, number planNumber, h *holdS
 			c.importGivenUp(by, h.givenBack)
 		}
 	case c != nil && slices.Contains(c.gaveUp, by) && rf.byShard[rf.table.shardIndex(part)].merging[rf.table.numberOf(part)] == nil: // a later message arrived first
-	case c != nil && c.refunded && h.take != 0 && h.take == c.take: // a merge of sliding windows keeps the refund
 	case c == nil || c.refunded: // the imported copy still owes the tokens that were refunded here
 		rf.importNewCharge(now, part, number, h)
 	case !c.final:
@@ -215,7 +214,7 @@ func (rf *refunds) importHold(now Instant, part int, number planNumber, h *holdS
 			c.listImportedHold(by)
 		}
 		c.until = max(c.until, now+Instant(min(h.left, unnamedFor)))
-		c.take = cmp.Or(h.take, c.take)
+		c.take = cmp.Or(rf.refundableTake(part, h), c.take)
 		rf.confirmInBothCopies(now, c, h.refundable)
 	}
 }
@@ -253,7 +252,7 @@ func (rf *refunds) importNewCharge(now Instant, part int, number planNumber, h *
 	k := rf.openCharges(part, h.key)
 	c := &charge{
 		key: k.key, part: part, name: h.name, plan: rf.plans.at(number), until: now + Instant(min(h.left, unnamedFor)),
-		round: h.round, take: h.take, isReplicated: true, imported: true, attemptRoom: [1]Attempt{h.attempt},
+		round: h.round, take: rf.refundableTake(part, h), isReplicated: true, imported: true, attemptRoom: [1]Attempt{h.attempt},
 	}
 	c.attempts = c.attemptRoom[:]
 	rf.addCharge(now, c)

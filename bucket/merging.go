@@ -14,8 +14,9 @@ import (
 // merging is the import of a copy of a partition. Its buckets are imported first, and then the holds on their
 // charges.
 type merging struct {
-	isRepeated bool               // there were no buckets here before, so there is only one copy
-	owed       map[shardKey]int64 // debts of the buckets that were here
+	isRepeated bool                    // there were no buckets here before, so there is only one copy
+	owed       map[shardKey]int64      // debts of the buckets that were here
+	steps      map[shardKey]*steps.Log // of the copy, for the sliding windows that were here
 }
 
 // Except for beginMerge, the caller of each method below has locked the shard.
@@ -32,7 +33,7 @@ func (rf *refunds) beginMerge(part int) {
 	if all.merging == nil {
 		all.merging = make(map[uint32]*merging)
 	}
-	all.merging[number] = &merging{isRepeated: sh.count(number, rf.table.width) == 0, owed: make(map[shardKey]int64)}
+	all.merging[number] = &merging{isRepeated: sh.count(number, rf.table.width) == 0, owed: map[shardKey]int64{}, steps: map[shardKey]*steps.Log{}}
 }
 
 // endMerge records that all holds in the copy of partition part have been imported.
@@ -73,15 +74,31 @@ func (rf *refunds) recordMerge(now Instant, part int, r *record, owed, came int6
 	}
 }
 
-// recordSeenTakes is recordMerge for a sliding window. A copy that has seen the take of a charge may have refunded it, and a second
-// refund would return the tokens of other takes in its step. So that charge gets a refund only if the copy also has a hold on it.
-func (rf *refunds) recordSeenTakes(part int, r *record, came *steps.Log) {
+// A merge of sliding windows keeps the refunds of both copies. A second refund of a charge would return the tokens of other takes in
+// its step. So a hold counts only if its copy knows all refunds of that step.
+
+// recordStepMerge is recordMerge for a sliding window. Call it before the log here is merged with the one that came.
+func (rf *refunds) recordStepMerge(part int, r *record, here, came *steps.Log) {
 	all, key := rf.openShard(rf.table.shardIndex(part)), rf.table.shardKey(r)
+	if m := all.merging[key.number]; m != nil {
+		m.steps[shardKey{key.number, strings.Clone(key.key)}] = came
+	}
 	for c := range all.queue.all() {
-		if c.key == key && came.IsPartlyReturned(c.take) {
+		if c.key == key && came.Returned(c.take) > here.Returned(c.take) {
 			c.take = 0
 		}
 	}
+}
+
+// refundableTake returns the take of the imported hold h, in partition part, or 0 if it may have been refunded here.
+func (rf *refunds) refundableTake(part int, h *holdState) steps.Name {
+	i, key := rf.table.shardIndex(part), shardKey{rf.table.numberOf(part), h.key}
+	if m := rf.openShard(i).merging[key.number]; m != nil && m.steps[key] != nil {
+		if merged := rf.extras.steps.load(i, rf.table.find(part, h.key)); merged.Returned(h.take) > m.steps[key].Returned(h.take) {
+			return 0
+		}
+	}
+	return h.take
 }
 
 // boundRefund limits a refund of c to slack units of r's bucket.

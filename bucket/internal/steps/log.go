@@ -124,10 +124,12 @@ func (l *Log) findStep(take Name) int {
 // Has reports whether the step of a take is in the window.
 func (l *Log) Has(take Name) bool { return l.findStep(take) >= 0 }
 
-// IsPartlyReturned reports whether the step of a take has had a refund, and still has tokens.
-func (l *Log) IsPartlyReturned(take Name) bool {
-	i := l.findStep(take)
-	return i >= 0 && l.steps[i].returned > 0
+// Returned returns the tokens that the step of a take has got back, or 0 if it is not in the window.
+func (l *Log) Returned(take Name) int64 {
+	if i := l.findStep(take); i >= 0 {
+		return l.steps[i].returned
+	}
+	return 0
 }
 
 // hasSeen reports whether l has or had a take.
