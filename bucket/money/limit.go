@@ -16,7 +16,7 @@ const space = `\s\v\x{85}\pZ`
 
 // The groups of these patterns are the amounts in the text of a limit. Other numbers, such as periods and days, are not money.
 var (
-	quotaAmount = regexp.MustCompile(`(?i)^[` + space + `]*(?:quota|window)[` + space + `]*([^/` + space + `]+)`)
+	quotaAmount = regexp.MustCompile(`(?i)^[` + space + `]*(?:quota|window|sliding)[` + space + `]*([^/` + space + `]+)`)
 	rateAmounts = regexp.MustCompile(`(?is)^[` + space + `]*([^/\pL` + space + `][^/` + space + `]*)(?:.*?burst[` + space + `]*([^` + space + `]+))?`)
 )
 

@@ -17,6 +17,9 @@ func TestLimits(t *testing.T) {
 		{"window 0.000000001 per 5h", "window 0.000000001 per 5h", "window 1 per 5h"},
 		{"1/s", "1.00/s", "1000000000/s"},
 		{"5000/30d burst 12.5", "5000.00/30d burst 12.50", "5000000000000/30d burst 12500000000"},
+		{"sliding 100000000 per 5h", "sliding 100000000.00 per 5h", "sliding 100000000000000000 per 5h"},
+		{"Sliding 2.5 per 5h ban 15m to 2h", "sliding 2.50 per 5h ban 15m to 2h", "sliding 2500000000 per 5h ban 15m to 2h"},
+		{"5/h burst 2 ban 15m", "5.00/h burst 2.00 ban 15m", "5000000000/h burst 2000000000 ban 15m"},
 		{"deny", "deny", "deny"},
 	} {
 		l, err := ParseLimit(c[0])
@@ -53,7 +56,7 @@ func TestLimitErrors(t *testing.T) {
 
 // A limit that ParseLimit accepts is valid, and survives FormatLimit.
 func FuzzParseLimit(f *testing.F) {
-	for _, s := range []string{"quota 20.00 per day in Asia/Tokyo", "1.5/10s burst 3 queue 2", "1/m queue 2 burst 3", "window 1 per 5h", "concurrency 3", "\v1/s", "quota\u00851"} {
+	for _, s := range []string{"quota 20.00 per day in Asia/Tokyo", "1.5/10s burst 3 queue 2", "1/m queue 2 burst 3", "window 1 per 5h", "sliding 1.5 per 1h ban 1m to 1d", "concurrency 3", "\v1/s", "quota\u00851"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {

@@ -41,6 +41,7 @@ func others() map[string][2]string {
 		"routes.NAME.llm.unknown_paths": {"deny"}, "routes.NAME.llm.include_usage": {"false"},
 		"limits.NAME.counts": {"sum", "tokens"}, "limits.NAME.learn": {"requests", "calls"}, "routes.NAME.scheduler": {"gpu"},
 		"schedulers.NAME.limits": {"tokens"}, "schedulers.NAME.tenant": {"host"}, "schedulers.NAME.tiers.TIER": {"7"},
+		"limits.NAME.count": {"401, 5xx", "login"}, "limits.NAME.clear": {"302", "login"},
 		"schedulers.NAME.low": {"true"}, "schedulers.NAME.spare": {"5%"},
 	}
 	for k := range usage.Kinds {
@@ -101,6 +102,10 @@ func TestEveryFieldHasAVariable(t *testing.T) {
 		if strings.Contains(f.Path, "scheduler") || f.Path == "limits.NAME.counts" || f.Path == "limits.NAME.learn" {
 			text = string(testdata(t, "schedulers.yaml"))
 			hashes[parsed(t, text, nil).Hash] = "the file with schedulers"
+		}
+		if f.Kind == "status" {
+			text = string(testdata(t, "statuses.yaml"))
+			hashes[parsed(t, text, nil).Hash] = "the file with statuses"
 		}
 		if f.Path == "identities.jwt.jwks_file" {
 			text = strings.Replace(text, "jwks_url:", "#", 1)
@@ -226,7 +231,7 @@ func TestDefaultsAreValid(t *testing.T) {
 // The full file, whose hash is that of earlier releases, and the files of newer fields have every field between them.
 func TestFullFile(t *testing.T) {
 	var there [][]string
-	for _, name := range []string{"full.yaml", "models.yaml", "money.yaml", "schedulers.yaml", "thresholds.yaml"} {
+	for _, name := range []string{"full.yaml", "models.yaml", "money.yaml", "schedulers.yaml", "statuses.yaml", "thresholds.yaml"} {
 		root, err := strict.Parse(testdata(t, name))
 		if err != nil {
 			t.Fatal(err)

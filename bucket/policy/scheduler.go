@@ -6,7 +6,7 @@ import "cmp"
 type Scheduler struct {
 	Name string
 
-	// Limits are rates and concurrency limits with the same key parts, in the order of the file. They are also in the
+	// Limits are rates, windows and concurrency limits with the same key parts, in the order of the file. They are also in the
 	// Limits of each route that uses the scheduler.
 	Limits []*Limit
 

@@ -17,6 +17,9 @@ const (
 	maxSpare      = 90 // percent
 )
 
+var errScheduledBan = errors.New("a scheduler's limit cannot have a ban, because its requests wait instead of being rejected; " +
+	"remove ban, or use it on one of the route's own limits")
+
 // schedulersField returns the section schedulers. It must be read after limits and before routes.
 func (a *draft) schedulersField() field {
 	return field{
@@ -35,7 +38,7 @@ func (a *draft) schedulerFields(s *Scheduler) ([]field, func(place)) {
 	var limits []value
 	table := []field{
 		{
-			name: "limits", usage: "rate and concurrency limits that requests wait for; all must have the same key (required)", form: form{kind: "name"},
+			name: "limits", usage: "rate, window and concurrency limits that requests wait for; all must have the same key (required)", form: form{kind: "name"},
 			many:  func(vs []value) []error { limits = vs; return nil },
 			canon: func() string { return fmt.Sprintf("%q", wordsOf(limits)) },
 		},
@@ -123,6 +126,8 @@ func (l *Limit) checkSchedulable() error {
 		return errors.New("a shadow limit never makes a request wait" + move)
 	case slices.Contains(l.parts, part{what: grantedTier}):
 		return errors.New("the limit has a separate bucket per tier; set weights in the scheduler's tiers instead, or add identity.tier to the key for one queue per tier")
+	case slices.ContainsFunc(l.amounts(), hasBan):
+		return errScheduledBan
 	case l.hasQueue():
 		return errors.New("the limit has its own queue; remove it, because the scheduler queues the requests")
 	case slices.ContainsFunc(l.amounts(), isQuota):
@@ -138,7 +143,7 @@ func (l *Limit) hasQueue() bool {
 
 // isQuota reports whether b refills by the calendar, or never.
 func isQuota(b bucket.Limit) bool {
-	return b.Tokens == 0 && b.Window != bucket.Fixed && b.Window != bucket.Concurrency
+	return b.Tokens == 0 && b.Window != bucket.Fixed && b.Window != bucket.Sliding && b.Window != bucket.Concurrency
 }
 
 // checkFields checks s after all fields were read.

@@ -54,15 +54,24 @@ func (l *Limit) CheckAmount(amount bucket.Limit) error {
 	if amount.Queue > 0 && !l.Count.IsZero() {
 		return errors.New("has a queue, but count uses reservations, which cannot be queued; remove queue or count")
 	}
+	if amount.HasBan() && l.scheduler != nil {
+		return errScheduledBan
+	}
 	return l.Unit.checkQueue(amount)
 }
+
+func hasBan(b bucket.Limit) bool { return b.HasBan() }
 
 // doubtLogins returns warnings about limits whose count or ban an attacker can evade.
 func (p *Policy) doubtLogins() (all []string) {
 	for _, l := range p.Limits {
-		if !l.Clear.IsZero() && !slices.ContainsFunc(l.parts, part.mayNameAccount) {
+		if !l.Clear.IsZero() && slices.Contains(l.parts, part{what: clientIP}) && !slices.ContainsFunc(l.parts, part.mayNameAccount) {
 			all = append(all, fmt.Sprintf("limit %s has clear, but its key %s does not include the account, so attackers can reset the count by logging in to their own; "+
 				"add the account, as in key: [lower(header.X-User), client.ip], or remove clear", l.Name, l.parts))
+		}
+		if l.OnLost == bucket.Allow && !l.Shadow && slices.ContainsFunc(l.amounts(), hasBan) {
+			all = append(all, fmt.Sprintf("limit %s has a ban and on_lost: allow, so banned callers get unlimited attempts while their key's holder is unreachable; "+
+				"set on_lost: deny", l.Name))
 		}
 	}
 	return all

@@ -101,9 +101,14 @@ func parsePercent(s string) (int, error) {
 
 // checkThresholds returns an error if l has thresholds that no key can reach.
 func (l *Limit) checkThresholds() error {
-	isQuota := func(b bucket.Limit) bool { return b.Tokens == 0 && b.Burst > 0 && b.Window != bucket.Concurrency }
+	isQuota := func(b bucket.Limit) bool {
+		return b.Tokens == 0 && b.Burst > 0 && b.Window != bucket.Concurrency && b.Window != bucket.Sliding
+	}
 	if len(l.Thresholds) == 0 || slices.ContainsFunc(append(slices.Collect(maps.Values(l.tiers)), l.single), isQuota) {
 		return nil
+	}
+	if slices.ContainsFunc(l.amounts(), func(b bucket.Limit) bool { return b.Window == bucket.Sliding }) {
+		return errors.New("has thresholds, which are reported once per period, but a sliding window has no periods; use a quota or a fixed window, or remove thresholds")
 	}
 	return errors.New("has thresholds, which require a quota or a window, such as quota 100 per month")
 }

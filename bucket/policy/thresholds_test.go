@@ -25,6 +25,7 @@ func TestBadThresholds(t *testing.T) {
 		"limits: {a: {limit: quota 9, thresholds: [101%]}}":                  "from 1% to 100%",
 		"limits: {a: {limit: 9/s, thresholds: [80%]}}":                       "require a quota or a window",
 		"limits: {a: {unit: concurrency, limit: 9, thresholds: [80%]}}":      "require a quota or a window",
+		"limits: {a: {limit: sliding 9 per 1h, thresholds: [80%]}}":          "a sliding window has no periods",
 		"webhook: {secret: {env: A}}":                                        "requires url",
 		"webhook: {url: 'http://a'}":                                         "either secret",
 		"webhook: {url: 'http://a', secret: {env: A, file: b}}":              "either secret",
