@@ -17,7 +17,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
-	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
+	"github.com/noriahq/noria/transport/internal/ratelog"
 )
 
 const (

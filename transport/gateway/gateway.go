@@ -28,9 +28,9 @@ import (
 	"github.com/noriahq/noria/transport/gateway/internal/billing"
 	"github.com/noriahq/noria/transport/gateway/internal/body"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
-	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
-	"github.com/noriahq/noria/transport/gateway/internal/settle"
 	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/transport/internal/ratelog"
+	"github.com/noriahq/noria/transport/internal/settle"
 	"github.com/noriahq/noria/transport/metrics/figures"
 	"github.com/noriahq/noria/transport/socket"
 )

@@ -16,8 +16,8 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/gateway/internal/body"
-	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
 	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/transport/internal/ratelog"
 )
 
 // newProxy returns the proxy that forwards the admitted requests of s.

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
-	"github.com/noriahq/noria/transport/gateway/internal/settle"
 	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/internal/describe"
 	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/transport/internal/settle"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 

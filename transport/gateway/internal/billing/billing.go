@@ -19,8 +19,8 @@ import (
 	"github.com/noriahq/noria/transport/gateway/internal/history"
 	"github.com/noriahq/noria/transport/gateway/internal/objects"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
-	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
 	"github.com/noriahq/noria/transport/gateway/llm"
+	"github.com/noriahq/noria/transport/internal/ratelog"
 )
 
 // A Plugin serves the LLM routes of one gateway.

@@ -8,8 +8,8 @@ import (
 	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
-	"github.com/noriahq/noria/transport/gateway/internal/settle"
 	"github.com/noriahq/noria/transport/gateway/llm"
+	"github.com/noriahq/noria/transport/internal/settle"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 

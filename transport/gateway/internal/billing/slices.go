@@ -10,8 +10,8 @@ import (
 
 	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
-	"github.com/noriahq/noria/transport/gateway/internal/sleep"
 	"github.com/noriahq/noria/transport/gateway/llm"
+	"github.com/noriahq/noria/transport/internal/sleep"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 

@@ -8,9 +8,9 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
-	"github.com/noriahq/noria/transport/gateway/internal/settle"
 	"github.com/noriahq/noria/transport/gateway/llm"
 	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/transport/internal/settle"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 

@@ -20,7 +20,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
+	"github.com/noriahq/noria/transport/internal/ratelog"
 )
 
 // ownBody is the number of bytes of each body that do not count towards the shared memory limit. Most bodies are smaller.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
-	"github.com/noriahq/noria/transport/gateway/internal/sleep"
+	"github.com/noriahq/noria/transport/internal/sleep"
 )
 
 // A Limiter has the buckets, as *cluster.Node does.

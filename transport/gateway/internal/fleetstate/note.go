@@ -12,7 +12,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
+	"github.com/noriahq/noria/transport/internal/ratelog"
 )
 
 // The requests that belong to one call of an MCP server may arrive at different gateways. These share what they know in

@@ -12,8 +12,8 @@ import (
 
 	"github.com/noriahq/noria/transport/gateway/internal/fleetstate"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
-	"github.com/noriahq/noria/transport/gateway/internal/settle"
-	"github.com/noriahq/noria/transport/gateway/internal/sleep"
+	"github.com/noriahq/noria/transport/internal/settle"
+	"github.com/noriahq/noria/transport/internal/sleep"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 

@@ -17,10 +17,10 @@ import (
 	"github.com/noriahq/noria/transport/gateway/internal/fleetstate"
 	"github.com/noriahq/noria/transport/gateway/internal/lastevent"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
-	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
 	"github.com/noriahq/noria/transport/gateway/mcp"
 	"github.com/noriahq/noria/transport/internal/describe"
 	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/transport/internal/ratelog"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 

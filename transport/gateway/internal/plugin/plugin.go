@@ -19,10 +19,10 @@ import (
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/gateway/internal/fleetstate"
 	"github.com/noriahq/noria/transport/gateway/internal/lastevent"
-	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
-	"github.com/noriahq/noria/transport/gateway/internal/settle"
 	"github.com/noriahq/noria/transport/gateway/internal/thresholds"
 	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/transport/internal/ratelog"
+	"github.com/noriahq/noria/transport/internal/settle"
 )
 
 // A Plugin serves some kinds of routes at one gateway. Its methods must be safe for concurrent use.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport/admit"
-	"github.com/noriahq/noria/transport/gateway/internal/settle"
 	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/transport/internal/settle"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 

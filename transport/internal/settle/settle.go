@@ -11,9 +11,9 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/retry"
-	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
-	"github.com/noriahq/noria/transport/gateway/internal/sleep"
 	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/transport/internal/ratelog"
+	"github.com/noriahq/noria/transport/internal/sleep"
 	"github.com/noriahq/noria/transport/internal/verdict"
 	"github.com/noriahq/noria/transport/metrics/figures"
 )

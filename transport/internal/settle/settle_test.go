@@ -9,7 +9,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
-	"github.com/noriahq/noria/transport/gateway/internal/ratelog"
+	"github.com/noriahq/noria/transport/internal/ratelog"
 )
 
 // A partitionedLimiter reaches only the holder of the key "near" until it heals.
