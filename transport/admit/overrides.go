@@ -58,6 +58,7 @@ func (o *overrides) Amount(l *policy.Limit, key, tier string, configured bucket.
 	_, from := l.AmountFor(tier)
 	return o.byLimit[l].Amount(time.Now().UnixNano(), override.Bucket{
 		Parts:      append(parts, keyparts.Part{Name: keyparts.Tier, Value: tier}), // a tier in the key comes first
-		Configured: configured, IsOfTier: from != "", Takes: l.Unit.Takes, IsMoney: l.Unit == policy.USD,
+		Configured: configured, IsOfTier: from != "", IsMoney: l.Unit == policy.USD,
+		Takes: func(a bucket.Limit) bool { return l.CheckAmount(a) == nil },
 	})
 }

@@ -236,6 +236,9 @@ const failedCredentials = "3?401"
 // everything would hide that credentials help. An override that blocks an address counts, or its guesses would have no bound.
 func (q *Request) countsByAddress(i int) bool {
 	l := q.met.Limit(i)
+	if !l.Count.IsZero() && !l.Count.Has(http.StatusUnauthorized) && q.met.Bucket(i).Window != bucket.DenyAll {
+		return false
+	}
 	return l.Unit == policy.Requests && (q.met.Bucket(i).Window != bucket.DenyAll || q.met.IsOverridden(i)) && slices.Contains(l.KeyParts(), "client.ip")
 }
 
@@ -265,6 +268,10 @@ func (q *Request) addLimits(byAddress bool) {
 			Scheduled: q.route.Schedules(l),
 			Request:   bucket.Request{Key: key, Limit: amount, Cost: 1, OnLost: l.OnLost, Durability: l.Durability, ColdStart: l.ColdStart},
 		})
+		if !byAddress && !l.Count.IsZero() { // otherwise the status is known to be 401
+			added := &q.Verdict.Limits[len(q.Verdict.Limits)-1]
+			added.Count, added.Clear = &l.Count, &l.Clear
+		}
 	}
 }
 

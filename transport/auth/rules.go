@@ -45,7 +45,7 @@ func (h *Handler) prepareRules(v *admit.Version) (use func(), err error) {
 func Check(p *policy.Policy) error {
 	for _, route := range p.Routes {
 		if why := whyUnfit(route); why != "" && len(route.Upstreams) == 0 {
-			return fmt.Errorf("%w: %s; add upstreams to make it a gateway route, or use a limit that counts requests", ErrConfig, why)
+			return fmt.Errorf("%w: %s; add upstreams to make it a gateway route, or use a limit that counts requests on arrival", ErrConfig, why)
 		}
 	}
 	return nil
@@ -54,6 +54,9 @@ func Check(p *policy.Policy) error {
 // whyUnfit returns the reason why route does not work for sub-requests, or "" if it does.
 func whyUnfit(route *policy.Route) string {
 	for _, l := range route.Limits {
+		if !l.Count.IsZero() {
+			return fmt.Sprintf("route %s has limit %s with count, which /v1/auth cannot enforce because it does not see the response status", route.Name, l.Name)
+		}
 		if l.Unit != policy.Requests {
 			return fmt.Sprintf("route %s has limit %s with unit %s, which a sub-request cannot enforce because it does not see the request finish", route.Name, l.Name, l.Unit)
 		}

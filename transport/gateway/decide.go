@@ -50,6 +50,7 @@ func (x *exchange) decide(r *http.Request) *problem.Problem {
 		return x.newDenial(r)
 	}
 	x.shared.Reservations.KeepAlive()
+	x.attempt.Begin(x.gateway.services.Settler, v.Limits)
 	return v.AwaitTurn(ctx, limiter, bucket.Never)
 }
 

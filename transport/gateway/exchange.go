@@ -16,6 +16,7 @@ type exchange struct {
 	site    *site
 	shared  plugin.Request
 	call    plugin.Call
+	attempt attempt
 
 	writer      http.ResponseWriter // to the client
 	upload      *body.Upload        // nil if there is no body
@@ -82,6 +83,7 @@ func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 
 // finish settles all reservations of the exchange. After the call, nothing may write to the client or use x.
 func (x *exchange) finish(ctx context.Context) {
+	x.attempt.endUnanswered(ctx, http.StatusInternalServerError, ctx.Err() != nil)
 	x.shared.Upstream.End()
 	if x.progress != nil {
 		x.gateway.stalls.remove(x.progress)

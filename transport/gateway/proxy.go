@@ -96,6 +96,7 @@ func (x *exchange) bufferBody(r *http.Request) (func() (io.ReadCloser, error), e
 // onAnswer records the upstream's answer, and changes its headers and body for the client.
 func (x *exchange) onAnswer(res *http.Response) error {
 	x.shared.Body.Release()
+	x.attempt.Respond(res.Request.Context(), res.StatusCode)
 	if origin := res.Request.Header.Get("Origin"); origin != "" {
 		x.gateway.grants.learn(x.site.route.Name, origin, res.Header)
 	}
@@ -127,7 +128,14 @@ func (x *exchange) onFailure(warn *ratelog.Warner, w http.ResponseWriter, r *htt
 	if x.upload != nil && x.upload.MissedDeadline(time.Now()) { // in this case the server has canceled r
 		broken = &body.ReadError{Err: os.ErrDeadlineExceeded}
 	}
-	if broken != nil || errors.As(err, &broken) {
+	var timeout net.Error
+	f := badUpstream()
+	if errors.Is(err, context.DeadlineExceeded) || errors.As(err, &timeout) && timeout.Timeout() {
+		f = slowUpstream()
+	}
+	isBroken := broken != nil || errors.As(err, &broken)
+	hasLeft := errors.Is(cmp.Or(x.shared.Forwarding.Client, r.Context()).Err(), context.Canceled)
+	if x.attempt.endUnanswered(r.Context(), f.Status, isBroken || hasLeft); isBroken {
 		x.refuseBody(w, r, broken)
 		return
 	}
@@ -137,11 +145,6 @@ func (x *exchange) onFailure(warn *ratelog.Warner, w http.ResponseWriter, r *htt
 	if errors.Is(r.Context().Err(), context.Canceled) {
 		w.WriteHeader(problem.ClientGone)
 		return
-	}
-	var timeout net.Error
-	f := badUpstream()
-	if errors.Is(err, context.DeadlineExceeded) || errors.As(err, &timeout) && timeout.Timeout() {
-		f = slowUpstream()
 	}
 	at := []any{"route", x.site.route.Name}
 	if x.shared.Upstream.Server() != nil {

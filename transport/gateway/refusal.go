@@ -72,7 +72,7 @@ func (x *exchange) newDenial(r *http.Request) *problem.Problem {
 	}
 	hint := strings.TrimPrefix(f.Detail, f.Reason()) // goes last, after the sentences that are added here
 	f.Detail = f.Reason()
-	if l.Unit != verdict.Slots && l.Unit != verdict.Money && a.Decision.MayReturn(l.Request.Cost) && f.After <= time.Minute {
+	if l.Unit != verdict.Slots && l.Unit != verdict.Money && l.Unit != verdict.Requests && a.Decision.MayReturn(l.Request.Cost) && f.After <= time.Minute {
 		f.Detail += ". In-flight requests have reserved the rest and will return unused tokens"
 	}
 	if x.isUnread && (l.Unit.IsUsage() || l.Unit == verdict.Bytes) {

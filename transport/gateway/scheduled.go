@@ -52,7 +52,9 @@ func (x *exchange) readBeforeWait(w http.ResponseWriter, r *http.Request) bool {
 	if x.upload == nil || x.shared.Body != nil || r.ContentLength <= 0 || r.ContentLength > maxWaitingBody || v.Unknown != nil {
 		return true
 	}
-	mayWait := func(l verdict.Limit) bool { return l.Scheduled || l.Request.Limit.Queue > 0 && !l.Shadow }
+	mayWait := func(l verdict.Limit) bool {
+		return l.Scheduled || (l.Request.Limit.Queue > 0 || l.CountsByStatus()) && !l.Shadow
+	}
 	if !slices.ContainsFunc(v.Limits, mayWait) || r.Header.Get("Expect") != "" {
 		return true
 	}

@@ -127,7 +127,7 @@ func (x *exchange) isEarly(r *http.Request, l *verdict.Limit, early plugin.Early
 	b := l.Request.Limit
 	whole := plugin.IsQuota(b) || b.Window == bucket.DenyAll
 	switch {
-	case l.Shadow, l.Scheduled, b.Queue > 0, l.Unit == verdict.Money: // the body may name a model whose price is 0
+	case l.Shadow, l.Scheduled, l.CountsByStatus(), b.Queue > 0, l.Unit == verdict.Money: // the body may name a model whose price is 0
 		return false
 	case l.Unit == verdict.Tokens:
 		return whole && early.CostsTokens(r, x.shared.Admission.LimitNamed(l.Name))

@@ -12,9 +12,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/client"
 	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/transport/internal/settle"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
@@ -25,6 +27,7 @@ type guard struct {
 	free   sync.Pool    // of empty *verdict.Verdict
 
 	schedulers verdict.Schedulers
+	settler    *settle.Settler // nil if limits cannot count by status
 }
 
 // newVerdict returns the verdict on a request with the given limits, which is still to be decided. The caller releases it.
@@ -35,7 +38,7 @@ func (g *guard) newVerdict(met []Met) *verdict.Verdict {
 	}
 	for i := range met {
 		m := &met[i]
-		v.Limits = append(v.Limits, verdict.Limit{Name: cmp.Or(m.Name, "default"), Message: m.Message, Shadow: m.Shadow, Request: m.Request})
+		v.Limits = append(v.Limits, verdict.Limit{Name: cmp.Or(m.Name, "default"), Message: m.Message, Shadow: m.Shadow, Request: m.Request, Count: m.Count, Clear: m.Clear})
 		if m.Queue != nil {
 			v.SetQueue(m.Queue)
 		}
@@ -60,7 +63,7 @@ func (g *guard) decide(ctx context.Context, v *verdict.Verdict) (*problem.Proble
 		return refusal, nil
 	case ctx.Err() != nil:
 		return problem.Canceled(), err
-	case g.FailOpen:
+	case g.FailOpen && !errors.Is(err, bucket.ErrBansFull):
 		return nil, nil
 	}
 	return undecided(err), err
@@ -71,6 +74,9 @@ const faultDetail = "See the service's log for details"
 
 // undecided returns the refusal of a request that could not be decided on because of err.
 func undecided(err error) *problem.Problem {
+	if p := problem.Unenforceable(err); p != nil {
+		return p
+	}
 	if isTemporary(err) {
 		return problem.Undecided("The request could not be checked against its rate limits. Retry shortly")
 	}

@@ -45,6 +45,8 @@
 //		http.Error(w, `{"error":"`+why.Title+`"}`, why.Status)
 //	}
 //
+// ByStatus counts only some responses, such as failed logins.
+//
 // Put middleware for CORS around limit(mux): scripts in browsers can then read refusals, and preflights meet no
 // limit.
 //

@@ -57,6 +57,9 @@ func StreamServer(c Config, limits GRPCLimits) (grpc.StreamServerInterceptor, er
 // call returns the status with which a call of method ends, or nil if it may proceed.
 func (g *guard) call(ctx context.Context, method string, limits GRPCLimits) error {
 	met, err := limits(ctx, method)
+	if err == nil {
+		err = g.checkCounting(met)
+	}
 	if err != nil {
 		return g.unmetCall(ctx, err)
 	}

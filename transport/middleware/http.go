@@ -6,6 +6,8 @@ import (
 	"net/http"
 
 	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/transport/internal/ratelog"
+	"github.com/noriahq/noria/transport/internal/settle"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
@@ -25,10 +27,18 @@ func HTTP(c Config, limits HTTPLimits) (func(http.Handler) http.Handler, error) 
 	if err != nil {
 		return nil, err
 	}
-	g := &guard{Config: c}
+	g, warn := &guard{Config: c}, ratelog.New(c.Log)
+	if l, ok := c.Checker.(settle.Limiter); ok {
+		g.settler = settle.NewOnDemand(l, warn)
+	}
 	return func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if g.admit(w, r, limits) {
+			var attempt settle.Attempt
+			switch {
+			case !g.admit(w, r, limits, &attempt):
+			case attempt.IsOpen():
+				(&statusWriter{w, r, attempt}).serve(next, warn)
+			default:
 				next.ServeHTTP(w, r)
 			}
 		})
@@ -36,8 +46,8 @@ func HTTP(c Config, limits HTTPLimits) (func(http.Handler) http.Handler, error) 
 }
 
 // admit reports whether r may proceed. If not, it has answered r.
-func (g *guard) admit(w http.ResponseWriter, r *http.Request, limits HTTPLimits) bool {
-	refusal, err := g.judge(w.Header(), r, limits)
+func (g *guard) admit(w http.ResponseWriter, r *http.Request, limits HTTPLimits, attempt *settle.Attempt) bool {
+	refusal, err := g.judge(w.Header(), r, limits, attempt)
 	switch {
 	case refusal == nil:
 		return true
@@ -49,7 +59,7 @@ func (g *guard) admit(w http.ResponseWriter, r *http.Request, limits HTTPLimits)
 		w.Header().Set("Cache-Control", "no-store")
 		refusal.SetHeaders(w.Header())
 		g.Refuse(w, r, Refusal{
-			Status: refusal.Status, Title: refusal.Title, Detail: refusal.Detail, DeniedBy: refusal.DeniedBy, Limit: refusal.Limit,
+			Status: refusal.Status, Title: refusal.Title, Detail: refusal.Detail, DeniedBy: refusal.DeniedBy, Limit: refusal.Limit, Banned: refusal.Banned,
 			Needed: *cmp.Or(refusal.Needed, new(int64)), Left: *cmp.Or(refusal.Left, new(int64)), RetryAfter: refusal.After, Err: err,
 		})
 	}
@@ -57,10 +67,13 @@ func (g *guard) admit(w http.ResponseWriter, r *http.Request, limits HTTPLimits)
 }
 
 // judge returns the refusal of r with the error that caused it, or nil if r may proceed. It sets the headers about r's limits in answer.
-func (g *guard) judge(answer http.Header, r *http.Request, limits HTTPLimits) (*problem.Problem, error) {
+func (g *guard) judge(answer http.Header, r *http.Request, limits HTTPLimits, attempt *settle.Attempt) (refusal *problem.Problem, err error) {
 	met, unmet := limits(r)
 	if unmet == nil && len(met) == 0 {
 		return nil, nil
+	}
+	if unmet == nil {
+		unmet = g.checkCounting(met)
 	}
 	var v *verdict.Verdict
 	switch unknown, isUnknown := errors.AsType[*verdict.UnknownCaller](unmet); {
@@ -77,7 +90,11 @@ func (g *guard) judge(answer http.Header, r *http.Request, limits HTTPLimits) (*
 		g.log(r.Context(), unmet)
 		return undecided(unmet), unmet
 	}
-	refusal, err := g.decide(r.Context(), v)
+	if v.CountsByStatus() {
+		refusal, err = g.decideAttempt(r.Context(), v, attempt)
+	} else {
+		refusal, err = g.decide(r.Context(), v)
+	}
 	writeHeaders(answer, v)
 	if refusal != v.Unknown {
 		unmet = nil

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/httpstatus"
 	"github.com/noriahq/noria/cluster/limiter"
 )
 
@@ -32,8 +33,7 @@ type Met struct {
 	// buckets: only Request.Key does, which One builds from the name. Default: "default".
 	Name string
 
-	// Request is the request to the limit. It must not reserve tokens, and its limit must not be a concurrency limit,
-	// because middleware settles nothing.
+	// Request is the request to the limit. It must not reserve tokens, and its limit must not be a concurrency limit.
 	Request bucket.Request
 
 	// Shadow makes the limit decide and count without ever refusing a request.
@@ -45,6 +45,11 @@ type Met struct {
 
 	// Message is optional text for callers whom the limit rejects. HTTP responses have it in the field "message".
 	Message string
+
+	// Count, if not nil, has the only response statuses that are charged. Clear, which may be nil, has those that reset the key.
+	// See ByStatus. They require HTTP, a Checker with the Settle method of *cluster.Node, and a limit without a queue.
+	// Otherwise requests fail with ErrConfig, even with FailOpen.
+	Count, Clear *httpstatus.Set
 }
 
 // A Queue bounds the requests that wait for their turn. Its methods are called concurrently.
@@ -67,6 +72,7 @@ type Config struct {
 
 	// FailOpen lets requests pass if Checker returns an error. Default: they get 503, or UNAVAILABLE. If only a
 	// limit's holder cannot be reached, the limit's OnLost rule applies instead, and an Undecided request gets 503.
+	// So does bucket.ErrBansFull, which clients can provoke.
 	FailOpen bool
 
 	// Refuse answers HTTP requests that are refused, for services whose errors have a form of their own. Retry-After
@@ -74,7 +80,7 @@ type Config struct {
 	// for clients that have disconnected. Default: nil, the answer is an RFC 9457 problem.
 	Refuse func(w http.ResponseWriter, r *http.Request, why Refusal)
 
-	// MaxHold is the longest time that a server's request waits for its turn, if a limit has a queue. A request that
+	// MaxHold is the longest time that a server's request waits for its turn, if a limit has a queue or Count. A request that
 	// would wait longer is rejected, and takes neither a turn nor tokens. Default: 30s; api.NoHold for none.
 	MaxHold time.Duration
 
@@ -99,6 +105,9 @@ type Refusal struct {
 	// DeniedBy is the name of the limit that denied, and Limit its text, such as "2/h". Both are empty if no limit
 	// denied, or if the wait in a limit's queue is too long.
 	DeniedBy, Limit string
+
+	// Banned reports whether that limit has banned or blocked the key.
+	Banned bool
 
 	// Needed is the cost of the request under that limit, and Left the tokens that its bucket had. Left is 0 if the bucket's
 	// holder did not answer.

@@ -90,6 +90,9 @@ type tripper struct {
 func (t *tripper) RoundTrip(r *http.Request) (*http.Response, error) {
 	met, err := t.limits(r)
 	if err == nil {
+		err = t.checkCounting(met)
+	}
+	if err == nil {
 		err = t.wait(r.Context(), met)
 	}
 	if err != nil {
@@ -135,6 +138,9 @@ func StreamClient(c Config, limits GRPCLimits) (grpc.StreamClientInterceptor, er
 // waitCall waits for the turn of a call. If the call cannot proceed, it returns the call's status.
 func (w *waiter) waitCall(ctx context.Context, method string, limits GRPCLimits) error {
 	met, err := limits(ctx, method)
+	if err == nil {
+		err = w.checkCounting(met)
+	}
 	if err != nil {
 		return w.unmetCall(ctx, err)
 	}

@@ -93,9 +93,16 @@ func WithQueuing(ctx context.Context) context.Context {
 	return context.WithValue(ctx, queuingKey{}, true)
 }
 
+type attemptWaitKey struct{}
+
+// WithAttemptWait is WithQueuing for a request that is checked again if it only lacks tokens that others have reserved.
+func WithAttemptWait(ctx context.Context) context.Context {
+	return context.WithValue(ctx, attemptWaitKey{}, true)
+}
+
 // IsQueued reports whether d, the result of a check with ctx, only makes its request wait.
 func IsQueued(ctx context.Context, d *bucket.Decision) bool {
-	return d.TooLate && ctx.Value(queuingKey{}) != nil
+	return d.TooLate && ctx.Value(queuingKey{}) != nil || d.MayReturn(1) && !d.Banned && ctx.Value(attemptWaitKey{}) != nil
 }
 
 // A Wrapper is a limiter in front of a node, such as *noria.Fleet. Node returns nil if there is none.

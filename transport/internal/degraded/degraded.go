@@ -27,7 +27,7 @@ func Remaining(r *bucket.Request, d *bucket.Decision) int64 {
 }
 
 // Precedes reports whether d explains the answer to a request better than other does. Both are decisions on limits of that
-// request. A denial precedes an admission, and a bucket's decision precedes a degraded one. Of two admissions, the one with fewer
+// request. A denial precedes an admission, a ban precedes other denials, and a bucket's decision precedes a degraded one. Of two admissions, the one with fewer
 // tokens left comes first.
 func Precedes(d, other *bucket.Decision) bool {
 	switch {
@@ -37,6 +37,8 @@ func Precedes(d, other *bucket.Decision) bool {
 		return other.Undecided
 	case d.Degraded != other.Degraded:
 		return other.Degraded
+	case d.Banned != other.Banned:
+		return d.Banned
 	}
 	return d.Allowed && d.Remaining < other.Remaining
 }

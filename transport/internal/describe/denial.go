@@ -41,6 +41,8 @@ func Deny(met []Applied, rule func(i int) (onLost bucket.OnLost, cost int64)) De
 		d.Detail, hint = fmt.Sprintf("%s %q blocks all requests", kind, name), ""
 	case cost > a.Limit.Burst:
 		d.Detail, hint = fmt.Sprintf("%s %q (%s) can never admit this request: requested %d, maximum %d", kind, name, amount, cost, a.Limit.Burst), ""
+	case a.Decision.Banned:
+		d.Detail = fmt.Sprintf("Temporarily banned by rate limit %q (%s)", name, amount)
 	case a.Decision.Degraded:
 		d.Detail = fmt.Sprintf("%s %q is degraded: the node that owns it is unreachable, and this node cannot admit the request on its own", kind, name)
 	case a.Decision.RetryAfter == bucket.Never:

@@ -4,12 +4,14 @@ package problem
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport"
 )
 
@@ -32,6 +34,7 @@ type Problem struct {
 	RetryAfterMS *int64 `json:"retry_after_ms,omitempty"` // of a denial: -1 if waiting does not help
 	Needed       *int64 `json:"needed,omitempty"`         // of a denial: the cost of the request
 	Left         *int64 `json:"left,omitempty"`           // of a denial by a bucket: the tokens in it
+	Banned       bool   `json:"banned,omitempty"`         // of a denial: the key is banned or blocked
 	Help         string `json:"message,omitempty"`        // of a denial: the message of the limit in the policy
 
 	IsRecorded bool          `json:"-"` // it is among the caller's recent rejections
@@ -124,9 +127,25 @@ func Of(err error) *Problem {
 	return &Problem{Type: f.Type, Title: f.Title, Status: f.Status, Detail: Sentence(f.Detail), After: f.RetryAfter}
 }
 
+// Unenforceable returns the problem for err if that is about full bans or older members, and nil otherwise. It names no node.
+func Unenforceable(err error) *Problem {
+	switch {
+	case errors.Is(err, bucket.ErrBansFull):
+		return New("bans-full", http.StatusServiceUnavailable, "Too many banned keys",
+			"A rate limit has reached its maximum number of bans (one eighth of --max-keys), and rejects new keys until some expire").RetryAfter(time.Second)
+	case errors.Is(err, cluster.ErrOlderMembers):
+		return New("older-members", http.StatusServiceUnavailable, "Member runs an older version",
+			"Sliding windows and bans are unavailable until all nodes of the rate limiter are upgraded").RetryAfter(time.Second)
+	}
+	return nil
+}
+
 // Unchecked returns the problem of a request whose limiter returned err, without the details that the clients of a gateway must
 // not see. If its status is 500, the fault is the node's, and the caller should log err.
 func Unchecked(err error) *Problem {
+	if p := Unenforceable(err); p != nil {
+		return p
+	}
 	p := Of(err)
 	p.Detail = "The request could not be checked against its rate limits"
 	return p

@@ -1,15 +1,17 @@
-// Package settle renews and settles the reservations of a gateway.
+// Package settle renews and settles the reservations of a gateway or of middleware.
 //
 // It owns the open reservations and the settlements that no holder has confirmed. It calls only Limiter, and never under a lock.
 package settle
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/retry"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/ratelog"
@@ -35,6 +37,7 @@ type Settler struct {
 
 	mu           sync.Mutex
 	reservations map[*Reservation]struct{} // guarded by mu
+	isDormant    bool                      // the next reservation starts runWhileBusy; guarded by mu
 }
 
 // A Reservation holds back tokens or a slot for a running request.
@@ -55,6 +58,7 @@ func (r *Reservation) Made() time.Time { return r.made }
 type Charge struct {
 	Reservation *Reservation
 	Cost        int64
+	Outcome     bucket.Outcome
 }
 
 // unsettled is the settlement of a reservation that its holder has not confirmed.
@@ -84,6 +88,34 @@ func New(l Limiter, warn *ratelog.Warner) *Settler {
 	return &Settler{limiter: l, queue: queue, warn: warn, reservations: map[*Reservation]struct{}{}}
 }
 
+// NewOnDemand is New for an owner that cannot call Run. The Settler has goroutines only while it has work.
+func NewOnDemand(l Limiter, warn *ratelog.Warner) *Settler {
+	s := New(l, warn)
+	s.isDormant = true
+	return s
+}
+
+// runWhileBusy calls Run until no reservation is open or unsettled.
+func (s *Settler) runWhileBusy() {
+	if s.tryRest() {
+		return
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	go s.Run(ctx)
+	for !s.tryRest() {
+		sleep.For(ctx, renewEvery)
+	}
+}
+
+// tryRest makes s dormant if it has no work, and reports whether it did.
+func (s *Settler) tryRest() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.isDormant = len(s.reservations) == 0 && s.pending.Load() == 0
+	return s.isDormant
+}
+
 // KeepAlive renews the reservation of r until it is released or settled. The argument degraded is that of the decision on r.
 func (s *Settler) KeepAlive(r bucket.Request, degraded bool) *Reservation {
 	now := time.Now()
@@ -94,6 +126,10 @@ func (s *Settler) KeepAlive(r bucket.Request, degraded bool) *Reservation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.reservations[h] = struct{}{}
+	if s.isDormant {
+		s.isDormant = false
+		time.AfterFunc(renewEvery, s.runWhileBusy)
+	}
 	return h
 }
 
@@ -108,7 +144,7 @@ func (s *Settler) endRenewal(c Charge) (u unsettled, isFirst bool) {
 		r.charged = c.Cost
 		s.pending.Add(1)
 	}
-	return unsettled{bucket.Settlement{Key: r.key, ID: r.id, Cost: r.charged}, r.renewed.Add(r.lifetime), r.grace, r.mayComeLate}, isFirst
+	return unsettled{bucket.Settlement{Key: r.key, ID: r.id, Cost: r.charged, Outcome: c.Outcome}, r.renewed.Add(r.lifetime), r.grace, r.mayComeLate}, isFirst
 }
 
 // Settle queues the settlement of c, unless c was settled before. It returns the cost that counts, and does not block.
@@ -125,9 +161,22 @@ func (s *Settler) Settle(c Charge) (charged int64) {
 func (s *Settler) CancelUndecided(limits []verdict.Limit) {
 	for i := range limits {
 		if l := &limits[i]; l.Request.Reserve > 0 && l.Unit != verdict.Slots && s.pending.Load() < maxUnsettled/4 {
-			s.Settle(Charge{s.KeepAlive(l.Request, true), 0})
+			s.Settle(Charge{Reservation: s.KeepAlive(l.Request, true)})
 		}
 	}
+}
+
+// Cancel cancels the reservations that a check of limits made, or may have made.
+func (s *Settler) Cancel(ctx context.Context, limits []verdict.Limit) {
+	var made []Charge
+	for i := range limits {
+		if l := &limits[i]; !l.Charged {
+			s.CancelUndecided(limits[i : i+1])
+		} else if l.Request.Reserve > 0 {
+			made = append(made, Charge{Reservation: s.KeepAlive(l.Request, l.Degraded)})
+		}
+	}
+	s.Release(ctx, made)
 }
 
 // Release settles those of due that were not settled before, and waits for at most releaseWait. If a holder does not
@@ -174,7 +223,12 @@ func (s *Settler) callSettle(ctx context.Context, batch []unsettled, timeout tim
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return s.sendSettlements(ctx, all)
+	answers, err := s.sendSettlements(ctx, all)
+	if errors.Is(err, cluster.ErrOlderMembers) { // the costs are settled, so a retry does not help
+		s.warn.Log("counts are not cleared", err.Error())
+		return answers, nil
+	}
+	return answers, err
 }
 
 // sendSettlements passes settlements or renewals to the limiter. The Settler repeats and logs those that fail.

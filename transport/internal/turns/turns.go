@@ -97,7 +97,7 @@ func hashLimit(l *bucket.Limit) uint64 {
 	if l.Zone != "" {
 		h ^= xxhash.Sum64String(l.Zone)
 	}
-	for _, field := range [...]int64{l.Tokens, int64(l.Per), l.Burst, l.Queue} {
+	for _, field := range [...]int64{l.Tokens, int64(l.Per), l.Burst, l.Queue, int64(l.Ban.First), int64(l.Ban.Max)} {
 		h = (bits.RotateLeft64(h, 32) ^ uint64(field)) * 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio
 	}
 	return h

@@ -3,6 +3,8 @@ package verdict
 import (
 	"sync"
 	"time"
+
+	"github.com/noriahq/noria/bucket"
 )
 
 // A backlog counts what the local waiters of each queue will take from their other request limits. Waiters are not charged, so
@@ -27,7 +29,7 @@ func claimsOf(v *Verdict, at int, maxWait time.Duration) (claims []claim) {
 	wait := min(maxWait, queue.Limit.Refill(queue.Limit.Queue))
 	for i := range v.Applied {
 		r, d := &v.Limits[i].Request, &v.Applied[i].Decision
-		if i == at || v.Limits[i].Unit != Requests || r.Cost == 0 || d.Degraded {
+		if i == at || v.Limits[i].Unit != Requests || v.Limits[i].CountsByStatus() || r.Cost == 0 || d.Degraded {
 			continue
 		}
 		supply := float64(d.Remaining)
@@ -36,6 +38,8 @@ func claimsOf(v *Verdict, at int, maxWait time.Duration) (claims []claim) {
 			supply += float64(r.Limit.Queue)
 		case r.Limit.Tokens > 0:
 			supply += float64(tokens) * float64(wait) / float64(period)
+		case r.Limit.Window == bucket.Sliding: // all spent tokens may return before ResetAfter
+			supply = float64(r.Limit.Burst) * float64(1+wait/r.Limit.Per)
 		case period > 0 && (period <= wait || d.ResetAfter > 0 && d.ResetAfter <= wait):
 			supply += float64(tokens) * float64(1+wait/period)
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -160,12 +159,7 @@ func (q *queuedRequest) bottleneck() int {
 // check checks the request again after a denial.
 func (q *queuedRequest) check(ctx context.Context, maxDelay time.Duration) (allowed bool, err error) {
 	v := q.verdict
-	if v.Reserver != nil {
-		if slices.ContainsFunc(v.Applied, MayHaveReserved) {
-			v.Reserver.Cancel(ctx, v.Limits[:len(v.Applied)])
-		}
-		v.Reserver.Plan() // with the same ID, a holder could repeat its answer
-	}
+	v.replan(ctx)
 	return v.checkEnforced(ctx, q.checker, maxDelay)
 }
 

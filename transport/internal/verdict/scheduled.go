@@ -31,8 +31,9 @@ type Schedulers struct {
 	once  sync.Once
 	local *schedule.Service
 
-	backlog backlog
-	lead    leadTime
+	backlog  backlog
+	lead     leadTime
+	attempts attemptLines
 }
 
 // Of returns the service of c's node. Without a node, it returns one that orders the requests of this process.
@@ -218,9 +219,9 @@ func applyPlan(r, planned *bucket.Request) {
 	}
 }
 
-// mayPassLater reports whether r should keep waiting after the denial d. Load shedding and on_lost: deny reject immediately.
+// mayPassLater reports whether r should keep waiting after the denial d. Load shedding, bans and on_lost: deny reject immediately.
 func mayPassLater(r *bucket.Request, d *bucket.Decision) bool {
-	if d.Shed || d.Degraded && !d.Undecided && r.OnLost == bucket.Deny {
+	if d.Shed || d.Banned || d.Degraded && !d.Undecided && r.OnLost == bucket.Deny {
 		return false
 	}
 	return d.RetryAfter != bucket.Never || d.MayReturn(r.Cost)

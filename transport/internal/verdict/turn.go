@@ -35,16 +35,21 @@ const giveBackWait = 500 * time.Millisecond
 // CheckWithin is Check at the request's turn. The request takes nothing while it waits, or if the wait would be longer than
 // maxHold, v.Queue or ctx's deadline allow. The caller must call LeaveQueue when the request is decided.
 func (v *Verdict) CheckWithin(ctx context.Context, c Checker, maxHold time.Duration) (allowed bool, err error) {
+	if v.CountsByStatus() {
+		return checkAttempt(ctx, v, c, maxHold)
+	}
+	return v.checkInTurn(ctx, c, maxHold)
+}
+
+// checkInTurn is CheckWithin without the wait for other attempts.
+func (v *Verdict) checkInTurn(ctx context.Context, c Checker, maxHold time.Duration) (allowed bool, err error) {
 	if v.Ticket.firstLimit(v) >= 0 {
 		return v.Ticket.await(ctx, v, c, maxHold)
 	}
 	if v.Unknown != nil || !v.hasQueuedLimit() {
 		return v.Check(ctx, c)
 	}
-	if q, ok := v.Queue.(BoundedQueue); ok {
-		maxHold = min(maxHold, q.MaxWait())
-	}
-	maxWait := max(min(maxHold-v.Queued, cluster.MaxDelay(ctx)), 0)
+	maxWait := v.maxWait(ctx, maxHold)
 	if v.needsTurnOnArrival() {
 		return v.check(ctx, c, maxWait)
 	}
@@ -52,6 +57,24 @@ func (v *Verdict) CheckWithin(ctx context.Context, c Checker, maxHold time.Durat
 		v.checkShadows(ctx, c, v.Limits[len(v.Applied):])
 	}
 	return allowed, err
+}
+
+// maxWait returns how much longer the request may wait.
+func (v *Verdict) maxWait(ctx context.Context, maxHold time.Duration) time.Duration {
+	if q, ok := v.Queue.(BoundedQueue); ok {
+		maxHold = min(maxHold, q.MaxWait())
+	}
+	return max(min(maxHold-v.Queued, cluster.MaxDelay(ctx)), 0)
+}
+
+// replan prepares the reservations of a denied request for another check.
+func (v *Verdict) replan(ctx context.Context) {
+	if v.Reserver != nil {
+		if slices.ContainsFunc(v.Applied, MayHaveReserved) {
+			v.Reserver.Cancel(ctx, v.Limits[:len(v.Applied)])
+		}
+		v.Reserver.Plan() // with the same ID, a holder could repeat its answer
+	}
 }
 
 // needsTurnOnArrival reports whether the request must be charged by its first check, as in the check APIs. A Queue without MaxWait

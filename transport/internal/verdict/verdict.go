@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/httpstatus"
 	"github.com/noriahq/noria/transport/internal/degraded"
 	"github.com/noriahq/noria/transport/internal/describe"
 	"github.com/noriahq/noria/transport/internal/problem"
@@ -56,6 +57,9 @@ type Limit struct {
 	Unit    Unit
 	Shadow  bool // the limit decides and counts, but never refuses
 	Request bucket.Request
+
+	// Count has the response statuses that are charged, and Clear those that reset the key. Without Count, every request is charged.
+	Count, Clear *httpstatus.Set
 
 	// Models has bit i set if the limit applies to admit.Request.Models[i]. For a request without that list, admit sets bit 0.
 	Models uint32
@@ -199,6 +203,7 @@ func (v *Verdict) checkShadows(ctx context.Context, c Checker, shadows []Limit) 
 		case ds[0].Undecided:
 		case ds[0].Allowed:
 			l.Charged, l.Degraded = true, ds[0].Degraded
+		case l.CountsByStatus() && !ds[0].Banned && ds[0].MayReturn(l.Request.Cost): // the request would have waited
 		default:
 			v.Shadowed = append(v.Shadowed, l.Name)
 		}
@@ -280,7 +285,7 @@ func (v *Verdict) Refusal() (refusal *problem.Problem, by int) {
 		refusal = problem.Undecided(d.Detail)
 	}
 	a := &v.Applied[d.Main]
-	refusal.Limit, refusal.DeniedBy = a.Limit.String(), a.Name
+	refusal.Limit, refusal.DeniedBy, refusal.Banned = a.Limit.String(), a.Name, a.Decision.Banned
 	if refusal.Needed = new(v.Limits[d.Main].Request.Cost); !a.Decision.Degraded {
 		refusal.Left = new(a.Decision.Remaining)
 	}

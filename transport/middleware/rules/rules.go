@@ -98,7 +98,7 @@ func (r *Rules) Limits(in *http.Request) ([]middleware.Met, error) {
 	}
 	all := make([]middleware.Met, len(q.Verdict.Limits))
 	for i, l := range q.Verdict.Limits {
-		all[i] = middleware.Met{Name: l.Name, Request: l.Request, Shadow: l.Shadow, Queue: queue, Message: l.Message}
+		all[i] = middleware.Met{Name: l.Name, Request: l.Request, Shadow: l.Shadow, Queue: queue, Message: l.Message, Count: l.Count, Clear: l.Clear}
 	}
 	return all, nil
 }

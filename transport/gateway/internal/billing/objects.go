@@ -160,6 +160,9 @@ func (mc *modelCall) chargeDue(ctx context.Context, d *objects.Due, serviceTier 
 // stillOwed returns the part of a charge at the time since that l has not refilled yet. Only that part may be given back, or a
 // caller could move tokens from one period to the next.
 func stillOwed(l bucket.Limit, charge int64, since time.Time) int64 {
+	if l.Window == bucket.Sliding && time.Since(since) >= l.Per {
+		return 0
+	}
 	plan, err := limit.NewPlan(l, since)
 	if err != nil {
 		return 0 // cannot happen: the limit comes from a policy

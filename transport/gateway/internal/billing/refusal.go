@@ -76,6 +76,9 @@ func (mc *modelCall) Explain(ctx context.Context, f *problem.Problem, by int) {
 		f.Detail = "Requests of unknown cost run one at a time per caller. The cost of this request is unknown because " +
 			"part of its prompt is stored at the provider or its output has no maximum"
 	}
+	if f.Banned { // a smaller call does not help
+		return
+	}
 	if mc.strict.isOn && mc.slices == nil {
 		if tokens := mc.pricer.fittingMaximum(); tokens > 0 {
 			f.Detail += fmt.Sprintf(". The request would fit with a max_tokens of %d", tokens)
@@ -101,6 +104,8 @@ func (mc *modelCall) explainBudget(ctx context.Context, f *problem.Problem, by i
 		return
 	case l.ExceedsBurst():
 		f.Detail = fmt.Sprintf("Budget %q (%s) can never admit this request: estimated cost $%s, maximum $%s", l.Name, f.Limit, cost, money.Format(a.Limit.Burst))
+	case d.Banned:
+		f.Detail = fmt.Sprintf("Temporarily banned by budget %q (%s)", l.Name, f.Limit)
 	case d.Degraded:
 		return
 	default:

@@ -124,7 +124,7 @@ func (s *sizer) replan(ctx context.Context) bool {
 		if levels[i] = v.Applied[i].Decision; levels[i].Allowed {
 			continue
 		}
-		if levels[i].Degraded {
+		if levels[i].Degraded || levels[i].Banned {
 			return false
 		}
 		if l := &before[i]; !isNearlySpent(l, &levels[i]) {

@@ -110,7 +110,7 @@ func MaxCostOf(limits []verdict.Limit, u verdict.Unit) int64 {
 
 // IsQuota reports whether l grants all its tokens at once, either one time or once per window.
 func IsQuota(l bucket.Limit) bool {
-	return l.Tokens == 0 && l.Window != bucket.Concurrency && l.Window != bucket.DenyAll
+	return l.Tokens == 0 && l.Window != bucket.Concurrency && l.Window != bucket.DenyAll && l.Window != bucket.Sliding
 }
 
 // NoRoom refuses a body for which the gateway has no room.

@@ -16,7 +16,7 @@ import (
 // Reservations are the reservations of one request.
 type Reservations struct {
 	ID  string     // "" before the first one
-	All []Reserved // in the order of the verdict's limits
+	All []Reserved // in the order of the verdict's limits; those that count by status are in a settle.Attempt instead
 
 	request   *admit.Request
 	services  *Services
@@ -29,37 +29,33 @@ type Reserved struct {
 	Reservation *settle.Reservation
 }
 
-// Plan turns the requests to all limits that do not count requests into reservations, with a new ID.
+// Plan turns the requests to all limits whose cost is not known yet into reservations, with a new ID.
 func (rs *Reservations) Plan() {
 	rs.ID = ""
 	limits := rs.request.Verdict.Limits
 	for i := range limits {
 		l := &limits[i]
-		if l.Unit == verdict.Requests {
+		if l.Unit == verdict.Requests && !l.CountsByStatus() {
 			continue
 		}
 		if rs.ID == "" {
 			rs.ID = rs.services.NextID()
 		}
-		if l.Request.Reserve, l.Request.ID = spendLifetime, rs.ID; l.Unit == verdict.Slots {
+		if l.Request.Reserve, l.Request.ID = settle.SpendLifetime, rs.ID; l.Unit == verdict.Slots {
 			l.Request.Reserve = SlotLifetime
 		}
 	}
 }
 
-// Lifetimes of reservations without renewal. While a request is running, its reservations are renewed after a third of
-// the lifetime.
-const (
-	spendLifetime = 20 * time.Second // for tokens, money and bytes; after expiry they count as spent until they are settled
-	SlotLifetime  = 8 * time.Second  // for slots; they become free if the reservation expires
-)
+// SlotLifetime is the time after which a slot becomes free without renewal.
+const SlotLifetime = 8 * time.Second
 
 // KeepAlive begins to renew the reservations of an allowed request. That includes those whose holder did not answer in time,
 // because it may still have made them. If it did not, settling them has no effect.
 func (rs *Reservations) KeepAlive() {
 	limits := rs.request.Verdict.Limits
 	for i := range limits {
-		if l := &limits[i]; l.Charged && l.Request.Reserve > 0 {
+		if l := &limits[i]; l.Charged && l.Request.Reserve > 0 && !l.CountsByStatus() {
 			rs.All = append(rs.All, Reserved{l, rs.services.Settler.KeepAlive(l.Request, l.Degraded)})
 		}
 	}
@@ -67,16 +63,7 @@ func (rs *Reservations) KeepAlive() {
 
 // Cancel implements verdict.Reserver.
 func (rs *Reservations) Cancel(ctx context.Context, limits []verdict.Limit) {
-	k := rs.services.Settler
-	var made []settle.Charge
-	for i := range limits {
-		if l := &limits[i]; !l.Charged {
-			k.CancelUndecided(limits[i : i+1])
-		} else if l.Request.Reserve > 0 {
-			made = append(made, settle.Charge{Reservation: k.KeepAlive(l.Request, l.Degraded)})
-		}
-	}
-	k.Release(ctx, made)
+	rs.services.Settler.Cancel(ctx, limits)
 }
 
 // Rejoin returns the tokens, money and slots of a request that the upstream has rejected, and waits for its next turn. It reports

@@ -188,7 +188,7 @@ func (r *rules) budgetsOf(keys []string, marked map[string]mark) (all []budget) 
 		if b.limit == nil || !strings.HasPrefix(key, b.limit.KeyPrefix()) { // the policy has changed
 			continue
 		}
-		if b.amount = r.AmountOf(b.limit, key, b.caller); override.IsQuota(b.amount) {
+		if b.amount = r.AmountOf(b.limit, key, b.caller); override.IsQuota(b.amount) && b.amount.Window != bucket.Sliding { // it has no periods
 			all = append(all, b)
 		}
 	}

@@ -1,0 +1,246 @@
+package gateway_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/middleware"
+	"github.com/noriahq/noria/transport/middleware/rules"
+)
+
+// A loginService treats the segments of a path as steps: a status to write, a duration to take, "flush" or "panic".
+type loginService struct{ calls atomic.Int64 }
+
+func (s *loginService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	s.calls.Add(1)
+	for step := range strings.SplitSeq(r.URL.Path[1:], "/") {
+		if status, err := strconv.Atoi(step); err == nil {
+			w.WriteHeader(status)
+		} else if d, err := time.ParseDuration(step); err == nil {
+			select {
+			case <-time.After(d):
+			case <-r.Context().Done():
+				w.WriteHeader(http.StatusInternalServerError)
+				return
+			}
+		} else if step == "flush" {
+			w.(http.Flusher).Flush()
+		} else if step == "panic" {
+			panic(http.ErrAbortHandler)
+		}
+	}
+}
+
+// A loginRig is a loginService behind three nodes, which get requests in turn.
+type loginRig struct {
+	loginService
+	t       *testing.T
+	cluster *clustertest.Cluster
+	clients []*http.Client
+	sent    atomic.Int64
+}
+
+// withLoginRigs runs test with gateways, and with policy middleware.
+func withLoginRigs(t *testing.T, text string, test func(*testing.T, *loginRig)) {
+	for _, adapter := range []string{"gateway", "middleware"} {
+		t.Run(adapter, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				r := &loginRig{t: t, cluster: clustertest.Start(t, "a", "b", "c")}
+				for _, name := range r.cluster.Names() {
+					n := r.cluster.Node(name)
+					if adapter == "gateway" {
+						r.clients = append(r.clients, newRigAt(t, n, text, hosts{"up": r}).client)
+						continue
+					}
+					limits, err := rules.NewAt(n, parse(t, text), nil)
+					if err != nil {
+						t.Fatal(err)
+					}
+					limit, _ := middleware.HTTP(middleware.Config{Checker: n}, limits.Limits)
+					r.clients = append(r.clients, &http.Client{Transport: &http.Transport{DialContext: serve(t, &http.Server{Handler: limit(r)})}})
+				}
+				test(t, r)
+				time.Sleep(5 * time.Second)
+				for _, name := range r.cluster.Names() {
+					if n := r.cluster.Node(name).Status().Reservations; n != 0 {
+						t.Errorf("%s has %d reservations left", name, n)
+					}
+				}
+			})
+		})
+	}
+}
+
+// post returns the status, with the marks of bans and shadow limits, and Retry-After. A failure is "failed".
+func (r *loginRig) post(path string) string {
+	patience := time.Hour
+	if strings.HasPrefix(path, "leave/") {
+		patience = time.Second
+		defer time.Sleep(100 * time.Millisecond)
+	}
+	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
+	defer cancel()
+	req, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://gateway/"+path, nil)
+	res, err := r.clients[int(r.sent.Add(1))%len(r.clients)].Do(req)
+	if err != nil {
+		return "failed"
+	}
+	defer res.Body.Close()
+	if res.StatusCode == http.StatusBadGateway {
+		return "failed"
+	}
+	got := fmt.Sprint(res.StatusCode, " ", res.Header.Get("X-Ratelimit-Shadow"), res.Header.Get("Retry-After"))
+	if res.StatusCode == http.StatusTooManyRequests {
+		if body, _ := io.ReadAll(res.Body); strings.Contains(string(body), `"banned":true`) && strings.Contains(string(body), "Temporarily banned") {
+			got += " banned"
+		}
+	}
+	return strings.TrimSpace(got)
+}
+
+// wantParallel sends as many concurrent requests as want counts.
+func (r *loginRig) wantParallel(path string, want map[string]int) {
+	r.t.Helper()
+	var (
+		mu  sync.Mutex
+		all sync.WaitGroup
+	)
+	got := map[string]int{}
+	for _, n := range want {
+		for range n {
+			all.Go(func() {
+				answer := r.post(path)
+				mu.Lock()
+				defer mu.Unlock()
+				got[answer]++
+			})
+		}
+	}
+	if all.Wait(); !cmp.Equal(got, want) {
+		r.t.Errorf("%s: got %v, want %v", path, got, want)
+	}
+}
+
+func loginPolicy(limit string) string {
+	return "limits: {login: {durability: sync, " + limit + "}}\nroutes: {web: {upstreams: [http://up], limits: [login]}}"
+}
+
+const fiveFailures = "limit: sliding 5 per 15m ban 15m to 1d, count: [401, 403], clear: [2xx]"
+
+// Parallel correct passwords all pass, and parallel wrong ones reach the service five times, also beside other kinds of waiting.
+func TestAttemptsInParallel(t *testing.T) {
+	const beside = "limits: {login: {" + fiveFailures + "}, all: {limit: %s}}\nroutes: {web: {upstreams: [http://up], %s}}\n"
+	for name, text := range map[string]string{
+		"alone":     loginPolicy(fiveFailures),
+		"quota":     fmt.Sprintf(beside, "quota 200", "limits: [all, login]"),
+		"queue":     fmt.Sprintf(beside, "200/s burst 1 queue 200", "limits: [all, login]"),
+		"scheduler": fmt.Sprintf(beside, "200/s burst 1", "limits: [login], scheduler: s") + "schedulers: {s: {limits: [all]}}",
+	} {
+		t.Run(name, func(t *testing.T) {
+			withLoginRigs(t, text, func(t *testing.T, r *loginRig) {
+				began := time.Now()
+				r.wantParallel("100ms/200", map[string]int{"200": 60})
+				if took := time.Since(began); took > 3*time.Second {
+					t.Errorf("12 rounds of 100ms took %v", took)
+				}
+				r.wantParallel("100ms/401", map[string]int{"401": 5, "429 900 banned": 55})
+				if n := r.calls.Load(); n != 65 {
+					t.Errorf("the service got %d requests, want 65", n)
+				}
+			})
+		})
+	}
+}
+
+// Each request sees the result of the previous one, at any node.
+func TestAttemptsInSequence(t *testing.T) {
+	const login, paid = "limit: sliding 2 per 1m ban 1h, count: [401], clear: [200]", "limit: quota 1, count: [2xx]"
+	for name, c := range map[string]struct{ limit, script string }{
+		"success clears":      {login, "401=401, 200=200, 401=401, empty=200, 401=401, flush/1m=200, 401=401, 404=404, 401=401, 200=429 3600 banned"},
+		"final status counts": {login, "103/401=401, 401/flush/1m=401, 200=429 3600 banned"},
+		"disconnects count":   {login, "leave/2s/401=failed, leave/2s/401=failed, 200=429 3600 banned"},
+		"failures are free":   {paid, "panic=failed, 500=500, 200=200, 200=429 86400"},
+		"shadows only report": {login + ", shadow: true", "200=200, 401=401, 401=401, 200=200 login"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withLoginRigs(t, loginPolicy(c.limit), func(t *testing.T, r *loginRig) {
+				for i, step := range strings.Split(c.script, ", ") {
+					path, want, _ := strings.Cut(step, "=")
+					if got := r.post(path); got != want {
+						t.Errorf("step %d, %s: got %s", i, step, got)
+					}
+				}
+			})
+		})
+	}
+}
+
+// A slow request keeps its reservation beyond its lifetime, so waiters that give up begin no ban and may retry soon.
+func TestAttemptsAreRenewed(t *testing.T) {
+	withLoginRigs(t, loginPolicy(fiveFailures), func(t *testing.T, r *loginRig) {
+		r.wantParallel("35s/200", map[string]int{"200": 5, "429 1": 2})
+		r.wantParallel("200", map[string]int{"200": 1})
+	})
+}
+
+// A node without a quorum admits no attempt under on_lost: deny, and refunds its share for successes otherwise.
+func TestAttemptsWithoutQuorum(t *testing.T) {
+	for onLost, want := range map[string]string{"deny": "503", "share": "200"} {
+		withLoginRigs(t, loginPolicy(fiveFailures+", on_lost: "+onLost), func(t *testing.T, r *loginRig) {
+			r.clients = r.clients[:1]
+			r.cluster.Cut("a")
+			time.Sleep(15 * time.Second)
+			for range 6 {
+				if got := r.post("200"); !strings.HasPrefix(got, want) {
+					t.Errorf("on_lost: %s: got %s, want %s", onLost, got, want)
+				}
+			}
+			r.cluster.Heal()
+			time.Sleep(15 * time.Second)
+			r.wantParallel("401", map[string]int{"401": 5, "429 900 banned": 1})
+		})
+	}
+}
+
+// A request that reaches no upstream is refunded, even if the gateway's 502 would count.
+func TestAttemptsWithoutUpstream(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newRig(t, loginPolicy("limit: quota 1, count: [5xx]"), nil)
+		for range 2 {
+			if res, body := r.do(http.MethodPost, "/", "password"); res.StatusCode != http.StatusBadGateway {
+				t.Errorf("got %s, want 502", body)
+			}
+		}
+		r.settled()
+	})
+}
+
+// A sliding token limit is charged the usage, not the estimate, and its rejection is no hard quota.
+func TestSlidingTokens(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newRig(t, "limits: {tokens: {unit: llm_tokens, limit: sliding 1000 per 1h}}\nroutes: {llm: {kind: openai, upstreams: [http://up], limits: [tokens]}}",
+			hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Content-Type", "application/json")
+				io.WriteString(w, `{"usage":{"prompt_tokens":10,"completion_tokens":190}}`)
+			})})
+		for _, want := range []int{200, 200, 200, 429} {
+			res, body := r.do(http.MethodPost, "/v1/chat/completions", `{"model":"m","max_tokens":500,"messages":[{"role":"user","content":"Hi"}]}`)
+			if res.StatusCode != want || strings.Contains(body, "insufficient_quota") || res.Header.Get("Ratelimit-Policy") != `"tokens";q=1000;qu="tokens";w=3600` {
+				t.Errorf("got %d %v %s, want %d", res.StatusCode, res.Header, body, want)
+			}
+		}
+		r.settled()
+	})
+}
