@@ -43,6 +43,7 @@ func taskPages() map[string]taskPage {
 		"budgets.md":          {program: "grep"},
 		"coding-agents.md":    {program: "grep", upTo: "## Connect Codex"},
 		"flash-sale.md":       {program: "python3"},
+		"login.md":            {program: "python3"},
 		"python.md":           {program: "python3", interop: true},
 		"nginx-and-caddy.md":  {program: "nginx", interop: true},
 	}
