@@ -225,7 +225,8 @@ func (s *Saver) Save(ctx context.Context, spread time.Duration, isLast bool) err
 	if s.isModified() || head.Members != s.config.Dir.Info().Members {
 		s.fresh = 0
 	}
-	if s.fresh >= freshFiles && !isLast {
+	mayHaveExpired := s.isLeaving.Load() && s.config.Dir.Info().HasHistory // expired history would prevent a rollback
+	if s.fresh >= freshFiles && !isLast && !mayHaveExpired {
 		s.skipSave()
 		return nil
 	}
@@ -326,7 +327,11 @@ func (s *Saver) writePartition(w *snapshot.Writer, p int) error {
 	}
 	for _, msg := range messages {
 		s.message = msg.Append(s.message[:0])
-		if err := w.Add(p, wall, s.message); err != nil {
+		add := w.Add
+		if msg.HasHistory() {
+			add = w.AddHistory
+		}
+		if err := add(p, wall, s.message); err != nil {
 			return err
 		}
 	}
