@@ -40,6 +40,9 @@ func (n *Node) openPeers(params ring.Params) (err error) {
 			n.detector.OnAnswer(m)
 			wait.Signal(n.chargeNow)
 		},
+		OnHistoryDropped: func(m *gossip.Member) {
+			n.self.log.Warn("an older member cannot store sliding windows, bans or blocks; keys that move there lose them", "peer", m.ID)
+		},
 	})
 	return err
 }

@@ -103,7 +103,7 @@ func (d *Cache) OnAnswer(h uint64, key string, sent bucket.Instant, turn, next *
 		return
 	}
 	turn.next = next
-	if next == nil && turn.cost > 0 && left/turn.cost <= turn.waiting.Load() { // the tokens are not enough for all waiting callers, so only some may ask next
+	if next == nil && turn.cost > 0 && !turn.limit.HasBan() && left/turn.cost <= turn.waiting.Load() { // the tokens are not enough for all waiting callers, so only some may ask next
 		keep = turn.withTurns(max(left/turn.cost, 1))
 	}
 	d.put(h, key, keep, turn, sent)

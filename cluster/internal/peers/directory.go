@@ -26,6 +26,8 @@ type Config struct {
 	OnConnect func(*gossip.Member)        // a member has got a connection
 	OnError   func(*gossip.Member, error) // a member did not answer
 	OnAnswer  func(*gossip.Member)        // a silent member has answered
+
+	OnHistoryDropped func(*gossip.Member) // an older member has got its first buckets without their history
 }
 
 // A Directory builds views and publishes the current one. It is safe for concurrent use.

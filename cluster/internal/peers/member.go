@@ -19,6 +19,8 @@ type Member struct {
 	lost      atomic.Int64 // the Instant since which the member has not answered, plus 1; 0 while it answers
 
 	lostIn atomic.Pointer[ring.Table] // the ring at the time at which the member fell silent
+
+	lacksHistory atomic.Bool // Encode has left history out of a message
 }
 
 // IsHealthyPeer reports whether m is another node that has answered its last ask. m may be nil.

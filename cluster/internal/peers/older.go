@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core"
 )
 
 // ErrOlderMembers is wrapped by the errors of operations that need a newer release on every member.
@@ -38,4 +39,16 @@ func (v *View) CheckLimit(l *bucket.Limit) error {
 		return nil
 	}
 	return v.HistoryErr
+}
+
+// Encode returns msg in a format that m can read. An older member would reject a whole message with history, and handoffs would
+// stall during a rollback. So it gets the message without.
+func (m *Member) Encode(msg *core.Message) []byte {
+	if m.Speaks(HistoryProtocol) || !msg.HasHistory() {
+		return msg.Append(nil)
+	}
+	if !m.lacksHistory.Swap(true) {
+		m.directory.config.OnHistoryDropped(&m.Member)
+	}
+	return msg.AppendWithoutHistory(nil)
 }
