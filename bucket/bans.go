@@ -27,30 +27,33 @@ type Penalty struct {
 
 // A penalty is a Penalty on this node's clock.
 type penalty struct {
-	bannedUntil, strikesUntil, exemptUntil Instant // 0 after they have passed
-	strikes                                int
-	family                                 family // under which banCounts counts the ban
+	banned                    bool
+	bannedUntil               Instant
+	strikes                   int
+	strikesUntil, exemptUntil Instant // valid if there are strikes
+	family                    family  // under which banCounts counts the ban
 }
 
 func (p Penalty) at(now Instant) penalty {
 	until := func(d time.Duration) Instant { return now + Instant(min(max(d, 0), 2*MaxBan)) }
 	return penalty{
-		bannedUntil: until(p.BannedFor), strikesUntil: until(p.StrikesFor), exemptUntil: until(p.ExemptFor), strikes: min(max(p.Strikes, 0), maxStrikes),
+		banned: p.BannedFor > 0, bannedUntil: until(p.BannedFor),
+		strikes: min(max(p.Strikes, 0), maxStrikes), strikesUntil: until(p.StrikesFor), exemptUntil: until(p.ExemptFor),
 	}
 }
 
 // export returns what is left of p, which may be nil.
 func (p *penalty) export(now Instant) (left Penalty) {
-	if p == nil {
-		return left
+	if p.isBanned() {
+		left.BannedFor = max(p.bannedUntil.Sub(now), 0)
 	}
-	if left.BannedFor = max(p.bannedUntil.Sub(now), 0); p.strikesUntil > now {
+	if p != nil && p.strikes > 0 && p.strikesUntil > now {
 		left.Strikes, left.StrikesFor, left.ExemptFor = p.strikes, p.strikesUntil.Sub(now), max(p.exemptUntil.Sub(now), 0)
 	}
 	return left
 }
 
-func (p *penalty) isBanned() bool { return p != nil && p.bannedUntil != 0 }
+func (p *penalty) isBanned() bool { return p != nil && p.banned }
 
 // deny turns d into the denial of a banned key, if p has a ban.
 func (p *penalty) deny(now Instant, d *Decision) {
@@ -160,12 +163,12 @@ func (xs *extraTable) checkBanRoom(i int, rec *record, number planNumber, r *Req
 // setPenalty gives r, in shard i, what is left of p at now.
 func (xs *extraTable) setPenalty(now Instant, i int, r *record, p penalty) {
 	if p.bannedUntil <= now {
-		p.bannedUntil = 0
+		p.banned = false
 	}
 	if p.strikesUntil <= now {
-		p.strikes, p.strikesUntil, p.exemptUntil = 0, 0, 0
+		p.strikes = 0
 	}
-	old, isOver := xs.penaltyOf(i, r), p.bannedUntil == 0 && p.strikesUntil == 0
+	old, isOver := xs.penaltyOf(i, r), !p.banned && p.strikes == 0
 	if old == nil && isOver || old != nil && *old == p {
 		return
 	}

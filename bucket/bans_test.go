@@ -183,11 +183,17 @@ func TestAgeHistoryMatchesTheStore(t *testing.T) {
 	k.wait(20 * time.Minute)
 	k.fail(1)
 	aged, _ := k.store.State(k.now, 0, k.key)
+	saved, savedAt := aged, k.now
 	for range 8 {
 		k.wait(10 * time.Minute)
 		aged.AgeHistory(10 * time.Minute)
 		if want, _ := k.store.State(k.now, 0, k.key); aged != want {
 			t.Fatalf("%+v, expected %+v", aged, want)
+		}
+		loaded := k.newStore(0)
+		k.must(loaded.Import(savedAt-k.now, 0, []bucket.State{saved, saved})) // saved state is older than the clock
+		if st, _ := loaded.State(0, 0, k.key); st != aged {
+			t.Fatalf("loaded %+v, expected %+v", st, aged)
 		}
 	}
 }

@@ -36,7 +36,7 @@ func TestParseLimit(t *testing.T) {
 		{"1/us", Limit{Tokens: 1, Per: time.Microsecond, Burst: 1}, ""},
 		{"1/ns", Limit{Tokens: 1, Per: time.Nanosecond, Burst: 1}, ""},
 		{"2/1001ns", Limit{Tokens: 2, Per: 1001, Burst: 2}, ""},
-		{"1000000000/s burst 1000000000 queue 1000000000", Limit{1e9, time.Second, 1e9, 1e9, None, ""}, "1000000000/s queue 1000000000"},
+		{"1000000000/s burst 1000000000 queue 1000000000", Limit{1e9, time.Second, 1e9, 1e9, None, "", Ban{}}, "1000000000/s queue 1000000000"},
 		{"3000000000/10s burst 5", Limit{Tokens: 3e9, Per: 10 * time.Second, Burst: 5}, ""},
 
 		{"60/60s", Limit{Tokens: 60, Per: time.Minute, Burst: 60}, "60/m"},
@@ -47,7 +47,7 @@ func TestParseLimit(t *testing.T) {
 		{"5/s queue 0", Limit{Tokens: 5, Per: time.Second, Burst: 5}, "5/s"},
 		{"5/s queue 50 burst 7", Limit{Tokens: 5, Per: time.Second, Burst: 7, Queue: 50}, "5/s burst 7 queue 50"},
 		{"\t 100 /\n10 S  BURST\u00a0200 ", Limit{Tokens: 100, Per: 10 * time.Second, Burst: 200}, "100/10s burst 200"},
-		{"1/2s burst3queue4", Limit{1, 2 * time.Second, 3, 4, None, ""}, "1/2s burst 3 queue 4"},
+		{"1/2s burst3queue4", Limit{1, 2 * time.Second, 3, 4, None, "", Ban{}}, "1/2s burst 3 queue 4"},
 		{"Quota 5 Per Day In UTC", Limit{Burst: 5, Window: Day}, "quota 5 per day"},
 		{"quota 5 per day in america/new_york", Limit{Burst: 5, Window: Day, Zone: "America/New_York"}, "quota 5 per day in America/New_York"},
 		{"QUOTA 5 PER DAY IN ASIA/TOKYO", Limit{Burst: 5, Window: Day, Zone: "Asia/Tokyo"}, "quota 5 per day in Asia/Tokyo"},

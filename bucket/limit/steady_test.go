@@ -17,7 +17,7 @@ func TestLimitValidate(t *testing.T) {
 		want string // "" if l is valid
 	}{
 		{Limit{Tokens: 1, Per: 1, Burst: 1}, ""},
-		{Limit{1e9, s, MaxBurst, MaxQueue, None, ""}, ""},
+		{Limit{1e9, s, MaxBurst, MaxQueue, None, "", Ban{}}, ""},
 		{Limit{Tokens: 1, Per: 365 * day, Burst: MaxBurst, Queue: MaxQueue}, ""},
 		{Limit{Tokens: math.MaxInt64, Per: math.MaxInt64, Burst: MaxBurst}, ""},
 		{Limit{Burst: 1}, ""},
