@@ -1,5 +1,5 @@
 // Package limiter limits the requests of a program by one limit that all nodes of a cluster share. It has the usual
-// methods of a limiter: Allow, Wait, Reserve.
+// methods of a limiter: Allow, Wait, Reserve. Try counts only failures, such as wrong passwords.
 //
 // It works with a cluster.Node in the same process, or with a client of a cluster that runs elsewhere.
 package limiter
@@ -35,6 +35,14 @@ type Cluster interface {
 	Reset(ctx context.Context, key string) error
 }
 
+// A Blocker is a Cluster that supports Limiter.Block. All implementations that Cluster names do.
+type Blocker interface {
+	// Block denies all requests for r's key for d.
+	Block(ctx context.Context, r bucket.Request, d time.Duration) error
+}
+
+var _ Blocker = (*cluster.Node)(nil)
+
 // Config configures a Limiter.
 type Config struct {
 	// Cluster decides on the requests. Required.
@@ -62,8 +70,11 @@ type Config struct {
 	Keep time.Duration
 
 	// MaxWaiting is the largest number of callers that may be in Wait, over all keys; further ones get ErrCrowded.
-	// Default: 10,000.
+	// As many may wait in Try; further ones are decided without waiting. Default: 10,000.
 	MaxWaiting int
+
+	// TryWait is the longest time that Try waits for running attempts to return a token. Default: 10s; negative for no wait.
+	TryWait time.Duration
 }
 
 const (
@@ -73,13 +84,15 @@ const (
 
 // A Limiter applies one limit to each key. It is safe for concurrent use.
 type Limiter struct {
-	config Config
-	lines  *Lines
+	config   Config
+	lines    *Lines
+	attempts *attempts
 }
 
 // New returns a Limiter. It sends nothing. Errors wrap ErrConfig.
 func New(c Config) (*Limiter, error) {
 	c.Keep = cmp.Or(c.Keep, defaultKeep)
+	c.TryWait = cmp.Or(c.TryWait, defaultTryWait)
 	c.MaxWaiting = cmp.Or(c.MaxWaiting, defaultWaiting)
 	switch {
 	case c.Cluster == nil:
@@ -96,7 +109,7 @@ func New(c Config) (*Limiter, error) {
 	if err := c.Limit.Validate(); err != nil {
 		return nil, fmt.Errorf("%w: Limit: %w", ErrConfig, err)
 	}
-	return &Limiter{config: c, lines: NewLines(c.MaxWaiting)}, nil
+	return &Limiter{config: c, lines: NewLines(c.MaxWaiting), attempts: &attempts{lines: NewLines(c.MaxWaiting)}}, nil
 }
 
 // request returns a request for n tokens of key.
@@ -162,6 +175,7 @@ func (l *Limiter) AllowOnce(ctx context.Context, key, id string, n int64) (bucke
 // Wait takes n tokens of key as soon as they are available, and returns when the caller may proceed. Callers that wait
 // for one key at this Limiter are served in the order in which they came. Callers at other Limiters are not part of this order.
 // For one order over the whole cluster, use a limit with a queue, which the holder of the key manages.
+// Do not use a limit with a ban: the denial that makes a caller wait also begins the ban.
 //
 // If ctx ends before the tokens can be available, or if they never will be, Wait returns an error at once that wraps
 // cluster.ErrTooLate. It has then taken no tokens, and no turn in the limit's queue (see cluster.MaxDelay). If n
@@ -192,7 +206,18 @@ func (l *Limiter) Peek(ctx context.Context, key string) (bucket.Decision, error)
 	return d, err
 }
 
-// Reset makes the bucket of key full again.
+// Reset makes the bucket of key full again, lifts its ban or block, and forgets its strikes.
 func (l *Limiter) Reset(ctx context.Context, key string) error {
 	return l.config.Cluster.Reset(ctx, l.bucketKey(key))
+}
+
+// Block denies all requests for key for d, which must be positive and at most bucket.MaxBan. Their Decisions are Banned. The limit
+// needs no ban, but must not be a concurrency limit. Block never shortens a ban or block, and adds no strike. It does not revoke
+// leased tokens or turns in a queue. The error wraps errors.ErrUnsupported if the Cluster is not a Blocker.
+func (l *Limiter) Block(ctx context.Context, key string, d time.Duration) error {
+	blocker, ok := l.config.Cluster.(Blocker)
+	if !ok {
+		return fmt.Errorf("%w: %T cannot block keys; implement limiter.Blocker", errors.ErrUnsupported, l.config.Cluster)
+	}
+	return blocker.Block(ctx, l.request(key, 0), d)
 }

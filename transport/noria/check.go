@@ -15,6 +15,7 @@ import (
 // Ports detect these methods by type assertion.
 var (
 	_ capability.Wrapper = (*Fleet)(nil)
+	_ capability.Blocker = (*Fleet)(nil)
 	_ verdict.Returner   = (*Fleet)(nil)
 )
 
@@ -178,4 +179,16 @@ func (f *Fleet) Reset(ctx context.Context, key string) error {
 		return n.Reset(ctx, key)
 	}
 	return f.local.reset(key)
+}
+
+// Block denies all requests for r's key for d, as cluster.Node.Block does. Without a node it works as Reset does, and affects only
+// requests with the rule bucket.Share. When the node becomes ready, the rest of the block applies to the cluster.
+func (f *Fleet) Block(ctx context.Context, r bucket.Request, d time.Duration) error {
+	if n := f.serving(); n != nil {
+		if f.canceled.Load() != nil {
+			_ = f.local.block(r, d) // the node returns the same errors
+		}
+		return n.Block(ctx, r, d)
+	}
+	return f.local.block(r, d)
 }

@@ -4,7 +4,10 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/base64"
+	"errors"
 	"fmt"
+	"log/slog"
+	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
@@ -22,6 +25,24 @@ type Limiter struct {
 	limiter *limiter.Limiter
 	named   bool
 	queued  *limiter.Limiter // for Allow: takes no turn after the caller's deadline; nil if the limit has no queue
+	errors  *errorLog
+}
+
+// An errorLog reports why a Limiter denies requests that are within their limit. Allow and Take cannot return the error.
+type errorLog struct {
+	log    *slog.Logger
+	limit  bucket.Limit
+	minute atomic.Int64 // of the last line, in Unix time
+}
+
+// report logs err, at most once per minute, if an operator has to act on it.
+func (e *errorLog) report(ctx context.Context, err error) {
+	if !errors.Is(err, cluster.ErrOlderMembers) && !errors.Is(err, bucket.ErrBansFull) {
+		return
+	}
+	if minute := time.Now().Unix() / 60; e.minute.Swap(minute) != minute {
+		e.log.ErrorContext(ctx, "requests are denied because their limit cannot be checked", "limit", e.limit.String(), "err", err)
+	}
 }
 
 // A deadlineCluster rejects requests whose turn would come after the caller's deadline.
@@ -82,7 +103,7 @@ func (f *Fleet) NewLimiter(c limiter.Config) (*Limiter, error) {
 			return nil, err
 		}
 	}
-	return &Limiter{limiter: l, named: c.Name != "", queued: queued}, nil
+	return &Limiter{limiter: l, named: c.Name != "", queued: queued, errors: &errorLog{log: f.log, limit: c.Limit}}, nil
 }
 
 // Allow takes one token of key, and reports whether there was one. If the holder of the key is silent, the limit's
@@ -98,15 +119,21 @@ func (l *Limiter) Allow(ctx context.Context, key string) bool {
 		return l.Take(ctx, key, 1).Allowed
 	}
 	d, err := l.queued.Allow(ctx, keyOf(key, l.named))
-	return err == nil && d.Allowed && (d.Delay == 0 || sleep(ctx, d.Delay) == nil)
+	if err != nil {
+		l.errors.report(ctx, err)
+		return false
+	}
+	return d.Allowed && (d.Delay == 0 || sleep(ctx, d.Delay) == nil)
 }
 
 // Take takes n tokens of key or none of them. It returns the whole decision, with the remaining tokens and the time
 // to wait. It takes nothing if n is 0, and does not wait for the Delay of a limit with a queue. If ctx has ended or n
-// is negative, it returns the zero Decision, which denies.
+// is negative, it returns the zero Decision, which denies. It also does after cluster.ErrOlderMembers and bucket.ErrBansFull,
+// which it logs once per minute.
 func (l *Limiter) Take(ctx context.Context, key string, n int64) bucket.Decision {
 	d, err := l.limiter.AllowN(ctx, keyOf(key, l.named), n)
 	if err != nil {
+		l.errors.report(ctx, err)
 		return bucket.Decision{}
 	}
 	return d
@@ -120,7 +147,23 @@ func (l *Limiter) Wait(ctx context.Context, key string) error {
 	return err
 }
 
-// Reset refills the bucket of key at all nodes, for example after a successful login. It takes the same key as Allow, whereas
+// Try calls attempt if key has a token, and charges that token only if attempt returns true or panics. Concurrent attempts cannot
+// exceed the limit. attempt was called if and only if the Decision is Allowed. See limiter.Limiter.Try for waits and errors.
+func (l *Limiter) Try(ctx context.Context, key string, attempt func() (failed bool)) (bucket.Decision, error) {
+	return l.limiter.Try(ctx, keyOf(key, l.named), attempt)
+}
+
+// TryAndClear is Try, except that a success also forgets the key's earlier failures and strikes. See limiter.Limiter.TryAndClear.
+func (l *Limiter) TryAndClear(ctx context.Context, key string, attempt func() (failed bool)) (bucket.Decision, error) {
+	return l.limiter.TryAndClear(ctx, keyOf(key, l.named), attempt)
+}
+
+// Block denies all requests for key at all nodes, for d or until Reset. See limiter.Limiter.Block.
+func (l *Limiter) Block(ctx context.Context, key string, d time.Duration) error {
+	return l.limiter.Block(ctx, keyOf(key, l.named), d)
+}
+
+// Reset refills the bucket of key at all nodes, and lifts its ban or block. It takes the same key as Allow, whereas
 // Fleet.Reset takes the key of the bucket.
 func (l *Limiter) Reset(ctx context.Context, key string) error {
 	return l.limiter.Reset(ctx, keyOf(key, l.named))

@@ -20,6 +20,7 @@ type local struct {
 	isUsed atomic.Bool          // the store exists
 	swept  atomic.Int64         // the second of the last sweep
 	empty  sync.Once
+	isCold atomic.Bool // emptyAt was called
 }
 
 const (
@@ -50,6 +51,7 @@ func (l *local) now() bucket.Instant {
 // emptyAt makes all buckets start empty at the time returned by the function end. Only the first call has an effect.
 func (l *local) emptyAt(end func() time.Time) {
 	l.empty.Do(func() {
+		l.isCold.Store(true)
 		for p := range localPartitions {
 			l.store().SetCold(p, bucket.Instant(end().Sub(l.base)), true)
 		}
@@ -77,7 +79,8 @@ func (l *local) checkAll(rs []bucket.Request) (bucket.Decisions, error) {
 		}
 		ds[i].Allowed = true
 		if r.OnLost == bucket.Share {
-			r.ColdStart = bucket.Empty // this has an effect only after emptyAt
+			r.ColdStart = bucket.Empty                   // this has an effect only after emptyAt
+			r.Tentative = r.Tentative || l.isCold.Load() // finding a bucket that started empty is no offense
 			items = append(items, bucket.Item{Partition: partitionOf(r.Key), Request: &r})
 		} else if r.OnLost != bucket.Allow && r.Cost > 0 {
 			ds[i] = bucket.Decision{RetryAfter: time.Second}
@@ -128,15 +131,23 @@ func (l *local) reset(key string) error {
 	return l.store().Reset(partitionOf(key), key)
 }
 
+func (l *local) block(r bucket.Request, d time.Duration) error {
+	return l.store().Block(l.now(), partitionOf(r.Key), &r, d)
+}
+
 // tokens returns the tokens in the bucket of key. It returns false for slots, which cannot be copied, and for internal keys.
 func (l *local) tokens(key string, limit bucket.Limit) (int64, bool) {
 	level, err := l.store().Level(l.now(), partitionOf(key), key, limit)
 	return level.Left, err == nil && limit.Window != bucket.Concurrency && bucket.CheckKey(key) == nil
 }
 
-// follow lowers the buckets of rs to the levels in the cluster's decisions, so that they stay spent when the node has ended.
+// follow lowers the buckets of rs to the levels in the cluster's decisions, so that they stay spent or banned when the node has ended.
 func (l *local) follow(rs []bucket.Request, ds bucket.Decisions) {
 	for i, d := range ds {
+		if d.Banned {
+			_ = l.block(bucket.Request{Key: rs[i].Key, Limit: rs[i].Limit}, min(d.RetryAfter, bucket.MaxBan)) // fails only if the store is full
+			continue
+		}
 		hasLevel := !d.Degraded && (!d.Allowed || ds.DeniedBy() < 0)
 		if left, ok := l.tokens(rs[i].Key, rs[i].Limit); ok && hasLevel && left > d.Remaining {
 			r := bucket.Request{Key: rs[i].Key, Limit: rs[i].Limit, Cost: left - d.Remaining}
@@ -145,7 +156,8 @@ func (l *local) follow(rs []bucket.Request, ds bucket.Decisions) {
 	}
 }
 
-// mergeInto lowers the cluster's buckets to the local levels, so that the larger debt counts. It returns how many it could not merge.
+// mergeInto lowers the cluster's buckets to the local levels, so that the larger debt and the longer ban count. It
+// returns how many it could not merge.
 func (l *local) mergeInto(ctx context.Context, n *cluster.Node) (failed int) {
 	for p := 0; p < localPartitions && l.isUsed.Load(); p++ {
 		for _, s := range l.store().Export(l.now(), p) {
@@ -156,6 +168,9 @@ func (l *local) mergeInto(ctx context.Context, n *cluster.Node) (failed int) {
 			d, err := n.Check(ctx, bucket.Request{Key: s.Key, Limit: s.Limit, OnLost: bucket.Deny})
 			if err == nil && !d.Degraded && d.Remaining > left {
 				_, err = n.Drain(ctx, bucket.Request{Key: s.Key, Limit: s.Limit, Cost: d.Remaining - left})
+			}
+			if err == nil && s.Penalty.BannedFor > 0 {
+				err = n.Block(ctx, bucket.Request{Key: s.Key, Limit: s.Limit}, s.Penalty.BannedFor)
 			}
 			if errors.Is(err, cluster.ErrNotReady) || ctx.Err() != nil {
 				return failed

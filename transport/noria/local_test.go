@@ -7,8 +7,12 @@ import (
 	"os/signal"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Without a node, several limits are charged atomically, and tokens can be returned.
@@ -37,6 +41,54 @@ func TestLocalChecks(t *testing.T) {
 		t.Fatal(err)
 	}
 	expectDeniedBy(-1, all)
+}
+
+// Failures, bans and blocks from before a join apply to the cluster, and bans outlast the node.
+func TestLocalBans(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const limit = "sliding 2 per 1m ban 1h"
+		ctx, log := t.Context(), slog.New(slog.DiscardHandler)
+		before, after := newFleet(log), newFleet(log)
+		l := before.Limiter(limit)
+		for _, key := range []string{"failed", "banned", "banned"} {
+			l.Try(ctx, key, func() bool { return true })
+		}
+		l.Block(ctx, "blocked", time.Hour)
+		n := clustertest.Start(t, "a").Node("a")
+		if failed := before.local.mergeInto(ctx, n); failed > 0 {
+			t.Errorf("%d keys were not merged", failed)
+		}
+		for _, key := range []string{"failed", "banned", "blocked"} {
+			r := bucket.Request{Key: key, Limit: bucket.MustParseLimit(limit)}
+			merged, _ := n.Check(ctx, r)
+			after.local.follow([]bucket.Request{r}, bucket.Decisions{merged})
+			for i, d := range []bucket.Decision{l.Take(ctx, key, 0), merged, after.Limiter(limit).Take(ctx, key, 0)} {
+				if d.Banned == (key == "failed") || !d.Banned && d.Remaining != 1 {
+					t.Errorf("%s, stage %d: %+v", key, i, d)
+				}
+			}
+		}
+		after.local.emptyAt(time.Now)
+		if d := after.Limiter(limit).Take(ctx, "new", 1); d.Allowed || d.Banned {
+			t.Errorf("a bucket that starts empty: %+v, expected a denial without a ban", d)
+		}
+	})
+}
+
+// The reason for denials that no limit made is logged once per minute.
+func TestErrorLog(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var out strings.Builder
+		e := errorLog{log: slog.New(slog.NewTextHandler(&out, nil))}
+		for _, err := range []error{cluster.ErrOlderMembers, context.Canceled, bucket.ErrBansFull} {
+			e.report(t.Context(), err)
+			e.report(t.Context(), err)
+			time.Sleep(time.Minute)
+		}
+		if strings.Count(out.String(), "\n") != 2 {
+			t.Errorf("expected two lines:\n%s", &out)
+		}
+	})
 }
 
 // The last requests after a termination signal are no error.

@@ -61,6 +61,16 @@ var mux = http.NewServeMux()
 func main() {`+body+"}")
 }
 
+// The embedding guide shows the login example, in at most ten lines.
+func TestGuideLogin(t *testing.T) {
+	page, _ := os.ReadFile(filepath.Join("..", "..", "docs", "start", "embedding.md"))
+	example, _ := os.ReadFile("example_login_test.go")
+	shown := regexp.MustCompile("logins := [^`]*").FindString(string(page))
+	if shown == "" || strings.Count(shown, "\n") > 10 || !strings.Contains(strings.ReplaceAll(string(example), "\n\t", "\n"), shown) {
+		t.Errorf("expected at most ten lines of example_login_test.go, found:\n%s", shown)
+	}
+}
+
 // compile fails t if program, a main.go, does not compile.
 func compile(t *testing.T, program string) {
 	t.Helper()
