@@ -84,6 +84,7 @@ func failureTable() []failureRow {
 		{bucket.ErrReserve, badInput("bad-reservation", "Invalid reservation")},
 		{bucket.ErrConflict, badInput("conflict", "Conflicting checks")},
 		{bucket.ErrMoved, unavailable("moved", "Bucket is moving to another node")},
+		{bucket.ErrBansFull, unavailable("bans-full", "Limit is at its ban capacity")},
 		{bucket.ErrFull, unavailable("full", "Node is at its bucket or reservation capacity")},
 
 		{ErrTooLarge, newFailure(codes.ResourceExhausted, http.StatusRequestEntityTooLarge, "too-large", "Content too large")},

@@ -128,7 +128,7 @@ paths:
     post:
       operationId: reset
       tags: [limits]
-      summary: Refill a key's bucket
+      summary: Refill a key's bucket and lift its ban
       requestBody:
         required: true
         content:
@@ -138,6 +138,23 @@ paths:
               one: {value: {key: "user:42"}}
       responses:
         "200": {description: "The bucket is full, or did not exist.", content: {application/json: {schema: {$ref: "#/components/schemas/Reset"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/block:
+    post:
+      operationId: block
+      tags: [limits]
+      summary: Deny all requests for a key for some time
+      description: Never shortens a ban or block, and adds no strike. A reset lifts it.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/Block"}
+            examples:
+              one: {value: {key: "sms:bob", limit: sliding 3 per 1h, duration_ms: 60000}}
+      responses:
+        "200": {description: The key is blocked., content: {application/json: {schema: {type: object, required: [blocked], properties: {blocked: {type: boolean}}}}}}
         default: {$ref: "#/components/responses/Problem"}
 
   /v1/status:
@@ -788,7 +805,7 @@ components:
       additionalProperties: false
       properties:
         key: {type: string, minLength: 1, maxLength: 512, description: "The bucket key, at most 512 bytes."}
-        limit: {type: string, description: "The limit, such as 100/s burst 200 or quota 10000 per month from day 15. Each key has one limit."}
+        limit: {type: string, description: "The limit, such as 100/s burst 200, sliding 5 per 15m ban 1h, or quota 10000 per month from day 15. Each key has one limit."}
         cost: {type: integer, format: int64, minimum: 0, default: 1, description: "Tokens to consume. Use 0 to inspect the bucket without charging it."}
         id: {type: string, minLength: 1, maxLength: 64, description: "An idempotency key: requests with the same ID are charged once. Required for reservations."}
         name: {type: string, maxLength: 64, description: "The limit's name in headers and denied_by. Defaults to the key."}
@@ -817,6 +834,8 @@ components:
         source: {type: string, enum: [holder, lease, denial, degraded]}
         denied_by: {type: string, description: "The name of the rejected check, or empty."}
         undecided: {type: boolean, description: "The holder did not respond in time, so the caller may be within its limit."}
+        banned: {type: boolean, description: "A ban or block denies the request, even at cost 0."}
+        reserved: {type: integer, format: int64, description: "For a denied reservation: the missing tokens that other reservations may return before retry_after_ms."}
         delay_ms: {type: integer, format: int64, description: "Time that the caller must wait before proceeding, because the node could not delay the response until its turn."}
         checks: {type: array, items: {$ref: "#/components/schemas/Decision"}, description: "One decision per check. The top-level fields repeat the first rejection, or else the decision with the fewest remaining tokens."}
     OneKey:
@@ -825,6 +844,15 @@ components:
       additionalProperties: false
       properties:
         key: {type: string, minLength: 1, maxLength: 512, description: "The bucket key, at most 512 bytes."}
+    Block:
+      type: object
+      required: [key, limit, duration_ms]
+      additionalProperties: false
+      properties:
+        key: {type: string, minLength: 1, maxLength: 512, description: "The bucket key, at most 512 bytes."}
+        limit: {type: string, description: "The limit of the key's checks. It needs no ban, but cannot be concurrency or deny."}
+        duration_ms: {type: integer, format: int64, minimum: 1, maximum: 31536000000}
+        durability: {type: string, enum: [async, sync, none], default: async, description: "As in a check."}
     Reservation:
       type: object
       required: [key, id]
@@ -842,6 +870,7 @@ components:
         id: {type: string, minLength: 1, maxLength: 64, description: "The reservation ID."}
         cost: {type: integer, format: int64, minimum: 0, description: "The final cost, which may exceed the reserved amount."}
         ttl_ms: {type: integer, format: int64, minimum: 1, maximum: 3600000, description: "Renews the reservation for this duration instead of settling it."}
+        outcome: {type: string, enum: [counted, cleared], description: "Requires cost. A counted failure that spends the last token begins the limit's ban. cleared forgets the key's settled spend and strikes."}
     Settled:
       type: object
       required: [known, reserved, charged]
@@ -869,6 +898,7 @@ components:
         message: {type: string, description: "On policy rejections, the limit's message, if it has one."}
         denied_by: {type: string, description: "On policy rejections, the limit's name."}
         retry_after_ms: {type: integer, format: int64, description: "On policy rejections, the time until a retry can succeed, or -1 for never."}
+        banned: {type: boolean, description: "A ban or block denies the request."}
         needed: {type: integer, format: int64, description: "On policy rejections, the request's cost under that limit."}
         left: {type: integer, format: int64, description: "On policy rejections, the remaining tokens. Omitted if the holder did not respond."}
     Status:
@@ -1023,6 +1053,10 @@ components:
         reserved: {$ref: "#/components/schemas/Figure"}
         left: {$ref: "#/components/schemas/Figure"}
         resets: {type: string, format: date-time, description: "When the bucket will be full. Omitted if it is already full or never refills."}
+        banned_until: {type: string, format: date-time, description: "The end of the current ban or block."}
+        strikes: {type: integer, description: "The number of recent bans. Each doubles the next one."}
+        strikes_until: {type: string, format: date-time, description: "When the strikes expire."}
+        bans_off: {type: boolean, description: "The policy's limit has a ban, but the override does not."}
         spending_unknown: {type: boolean, description: "Spend in this period may be lost. The figures include only known spend since the loss."}
     Figure:
       type: [integer, string]
@@ -1049,6 +1083,7 @@ components:
         unit: {type: string}
         key: {type: array, items: {type: string}, description: "The names of the key parts."}
         period: {type: string, enum: [current, previous]}
+        can_ban: {type: boolean, description: "The policy's limit has a ban."}
         rows: {type: array, items: {$ref: "#/components/schemas/LimitUsage"}, description: "For the previous period, `resets` is its end. There and for former keys, `from` is `last use`."}
         total:
           type: object
@@ -1113,7 +1148,7 @@ components:
       required: [action, limit]
       additionalProperties: false
       properties:
-        action: {type: string, enum: [set, grant, adjust, reset, remove]}
+        action: {type: string, enum: [set, grant, adjust, reset, block, remove], description: "block selects one bucket, and requires until."}
         limit: {type: string}
         for: {type: object, additionalProperties: {type: string}, description: "Maps key part names, or identity.tier, to the values to match."}
         amount: {type: string, description: "For set: a limit string, a number that keeps the period, deny or unlimited. For grant: an integer as a string. For adjust, which must be the only change: the same with a sign. usd limits take dollars, such as 0.25."}

@@ -232,7 +232,7 @@ func TestOpenAPIRequestFields(t *testing.T) {
 	t.Parallel()
 	s, node := readSpec(t), serveAll(t)
 	for path, schemas := range map[string]string{
-		"/v1/check": "Check SeveralChecks", "/v1/settle": "Settlement", "/v1/cancel": "Reservation", "/v1/reset": "OneKey",
+		"/v1/check": "Check SeveralChecks", "/v1/settle": "Settlement", "/v1/cancel": "Reservation", "/v1/reset": "OneKey", "/v1/block": "Block",
 	} {
 		var shown []string
 		for name := range strings.FieldsSeq(schemas) {

@@ -15,7 +15,8 @@ import (
 	"github.com/noriahq/noria/transport/shed"
 )
 
-// A Limiter decides on requests. *cluster.Node is one. Its methods are called concurrently.
+// A Limiter decides on requests. *cluster.Node is one. Its methods are called concurrently. Requests to block a key are
+// rejected as unsupported, unless it also has the method Block of cluster.Node.
 type Limiter interface {
 	// Check takes r's cost from its bucket, or denies r.
 	Check(ctx context.Context, r bucket.Request) (bucket.Decision, error)

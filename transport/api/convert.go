@@ -103,7 +103,8 @@ func (ls *limits) readLimit(at place, text string, spec *pb.LimitSpec) (limitTex
 // windowOf converts w to a bucket.Window. Both types use the same numbers.
 func windowOf(at place, w pb.Window) (bucket.Window, error) {
 	if w < 0 || w > math.MaxUint8 || !bucket.Window(w).IsAsked() {
-		return 0, unknownNumber(at, "limit_spec.window", int32(w), len(pb.Window_name))
+		return 0, fmt.Errorf("%w: %s is %d; expected 0 to %d, or %d",
+			transport.ErrRequest, at.fieldName("limit_spec.window"), w, pb.Window_WINDOW_CONCURRENCY, pb.Window_WINDOW_SLIDING)
 	}
 	return bucket.Window(w), nil
 }
@@ -142,6 +143,18 @@ func coldStartOf(at place, c pb.ColdStart) (bucket.ColdStart, error) {
 	return 0, unknownNumber(at, "cold_start", int32(c), len(pb.ColdStart_name))
 }
 
+func outcomeOf(o pb.Outcome) (bucket.Outcome, error) {
+	switch o {
+	case pb.Outcome_OUTCOME_UNSPECIFIED:
+		return bucket.NoOutcome, nil
+	case pb.Outcome_OUTCOME_COUNTED:
+		return bucket.Counted, nil
+	case pb.Outcome_OUTCOME_CLEARED:
+		return bucket.Cleared, nil
+	}
+	return 0, unknownNumber(single, "outcome", int32(o), len(pb.Outcome_name))
+}
+
 // unknownNumber returns the error for v, which is not one of the n values of an enumeration.
 func unknownNumber(at place, field string, v int32, n int) error {
 	return fmt.Errorf("%w: %s is %d; expected 0 to %d", transport.ErrRequest, at.fieldName(field), v, n-1)
@@ -159,6 +172,8 @@ func checkResponse(d *bucket.Decision) *pb.CheckResponse {
 		Node:         d.Node,
 		Undecided:    d.Undecided,
 		TooLate:      d.TooLate,
+		Banned:       d.Banned,
+		Reserved:     d.Reserved,
 	}
 }
 

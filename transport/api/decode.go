@@ -35,6 +35,8 @@ const (
 	hasColdStart
 	hasTTL
 	hasChecks
+	hasOutcome
+	hasDuration
 )
 
 // checkFields returns the names of the fields of a check.
@@ -238,6 +240,10 @@ func onLostWords() []choice[bucket.OnLost] {
 
 func coldStartWords() []choice[bucket.ColdStart] {
 	return []choice[bucket.ColdStart]{{"full", bucket.Full}, {"empty", bucket.Empty}}
+}
+
+func outcomeWords() []choice[bucket.Outcome] {
+	return []choice[bucket.Outcome]{{"counted", bucket.Counted}, {"cleared", bucket.Cleared}}
 }
 
 // resetKey reads the body of POST /v1/reset.

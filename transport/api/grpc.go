@@ -44,7 +44,7 @@ func NewGRPC(l Limiter, c Config, opts ...grpc.ServerOption) *grpc.Server {
 		grpc.NumStreamWorkers(workers),
 	}
 	s := grpc.NewServer(append(own, opts...)...)
-	pb.RegisterNoriaServer(s, &service{
+	checks := &service{
 		limiter:  l,
 		lender:   c.lenderOf(l),
 		limits:   newLimits(),
@@ -54,7 +54,9 @@ func NewGRPC(l Limiter, c Config, opts ...grpc.ServerOption) *grpc.Server {
 		gate:     c.Gate,
 		stopping: c.Stopping,
 		log:      c.Log,
-	})
+	}
+	pb.RegisterNoriaServer(s, checks)
+	pb.RegisterBansServer(s, bansService{checks: checks})
 	grpc_health_v1.RegisterHealthServer(s, &health{limiter: l, stopping: c.Stopping, services: s.GetServiceInfo, names: c.HealthNames})
 	reflection.Register(s)
 	return s

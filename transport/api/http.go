@@ -22,6 +22,7 @@ import (
 const (
 	PathCheck  = "/v1/check"
 	PathReset  = "/v1/reset"
+	PathBlock  = "/v1/block"
 	PathStatus = "/v1/status"
 
 	PathReserve = "/v1/reserve"
@@ -31,8 +32,8 @@ const (
 	PathRelease = "/v1/release"
 )
 
-// NewHTTP returns the HTTP/JSON API over l: POST /v1/check, /v1/reserve, /v1/settle, /v1/cancel, /v1/acquire, /v1/release and
-// /v1/reset, and GET /v1/status.
+// NewHTTP returns the HTTP/JSON API over l: POST /v1/check, /v1/reserve, /v1/settle, /v1/cancel, /v1/acquire, /v1/release,
+// /v1/reset and /v1/block, and GET /v1/status.
 //
 // Durations are in whole milliseconds, rounded up; -1 means never. If the body has an array of checks, the answer has
 // an array of their decisions. The top level of the answer repeats one of these decisions: the first denial or, if there is
@@ -70,6 +71,7 @@ func routes() []route {
 		{PathRelease, (*handler).serveCancel},
 		{PathCancel, (*handler).serveCancel},
 		{PathReset, (*handler).serveReset},
+		{PathBlock, (*handler).serveBlock},
 		{PathStatus, nil},
 	}
 }

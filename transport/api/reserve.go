@@ -97,9 +97,10 @@ func appendSettled(b []byte, s *bucket.Settled) []byte {
 // readSettlement reads the body of POST /v1/settle if the flag costs is set, and otherwise that of POST /v1/cancel.
 func (d *decoder) readSettlement(costs bool) (bucket.Settlement, error) {
 	var r bucket.Request
+	outcome := bucket.NoOutcome
 	known := []string{"key", "id"}
 	if costs {
-		known = append(known, "cost", "ttl_ms")
+		known = append(known, "cost", "ttl_ms", "outcome")
 	}
 	err := d.readObject("the body", func(name []byte) error {
 		switch field := string(name); {
@@ -111,6 +112,8 @@ func (d *decoder) readSettlement(costs bool) (bucket.Settlement, error) {
 			return d.readCost(&r)
 		case field == "ttl_ms" && costs:
 			return d.readTTL(&r.Reserve)
+		case field == "outcome" && costs:
+			return readWord(d, hasOutcome, "outcome", &outcome, outcomeWords())
 		default:
 			return unknownField(d.in, field, known)
 		}
@@ -118,7 +121,7 @@ func (d *decoder) readSettlement(costs bool) (bucket.Settlement, error) {
 	if err == nil {
 		err = d.checkEnd()
 	}
-	s := bucket.Settlement{Key: r.Key, ID: r.ID, Cost: r.Cost, Renew: r.Reserve}
+	s := bucket.Settlement{Key: r.Key, ID: r.ID, Cost: r.Cost, Renew: r.Reserve, Outcome: outcome}
 	switch {
 	case err != nil:
 		return s, err
@@ -131,7 +134,15 @@ func (d *decoder) readSettlement(costs bool) (bucket.Settlement, error) {
 	case d.seen&hasCost != 0 && d.seen&hasTTL != 0:
 		return s, fmt.Errorf("%w: both cost and ttl_ms are set; use cost to settle the reservation, or ttl_ms to renew it", transport.ErrRequest)
 	}
-	return s, nil
+	return s, checkSettlement(&s)
+}
+
+// checkSettlement validates s.
+func checkSettlement(s *bucket.Settlement) error {
+	if s.Renew > 0 && s.Outcome != bucket.NoOutcome {
+		return fmt.Errorf("%w: a renewal cannot have an outcome; send it with the final cost", transport.ErrRequest)
+	}
+	return s.Check()
 }
 
 // readSettlements converts ms to settlements and validates them.
@@ -141,8 +152,12 @@ func readSettlements(ms []*pb.Settlement) ([]bucket.Settlement, error) {
 	}
 	all := make([]bucket.Settlement, len(ms))
 	for i, m := range ms {
-		all[i] = bucket.Settlement{Key: m.GetKey(), ID: m.GetId(), Cost: m.GetCost(), Renew: time.Duration(m.GetRenewNs())}
-		if err := all[i].Check(); err != nil {
+		outcome, err := outcomeOf(m.GetOutcome())
+		all[i] = bucket.Settlement{Key: m.GetKey(), ID: m.GetId(), Cost: m.GetCost(), Renew: time.Duration(m.GetRenewNs()), Outcome: outcome}
+		if err == nil {
+			err = checkSettlement(&all[i])
+		}
+		if err != nil {
 			return nil, fmt.Errorf("settlements[%d]: %w", i, err)
 		}
 	}

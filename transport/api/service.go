@@ -3,11 +3,13 @@ package api
 import (
 	"context"
 	"log/slog"
+	"slices"
 
 	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport"
 	pb "github.com/noriahq/noria/transport/noriapb"
 	"github.com/noriahq/noria/transport/shed"
@@ -86,6 +88,8 @@ func (s *service) Peek(ctx context.Context, m *pb.PeekRequest) (*pb.PeekResponse
 		ResetAfterNs: nanos(d.ResetAfter),
 		Source:       sourceNumber(sourceOf(&d)),
 		Node:         d.Node,
+		Banned:       d.Banned,
+		RetryAfterNs: nanos(d.RetryAfter),
 	}, nil
 }
 
@@ -100,6 +104,7 @@ func (s *service) Settle(ctx context.Context, m *pb.SettleRequest) (*pb.SettleRe
 		return nil, s.convertError(ctx, err)
 	}
 	out := &pb.SettleResponse{Settled: make([]*pb.Settled, len(said))}
+	out.OutcomesAccepted = slices.ContainsFunc(all, func(s bucket.Settlement) bool { return s.Outcome != bucket.NoOutcome })
 	for i := range said {
 		out.Settled[i] = &pb.Settled{Known: said[i].Known, Reserved: said[i].Reserved, Charged: said[i].Charged}
 	}

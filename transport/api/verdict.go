@@ -113,6 +113,8 @@ type jsonResponse struct {
 	Source     string         `json:"source"`
 	DeniedBy   string         `json:"denied_by"`
 	Undecided  bool           `json:"undecided,omitempty"`
+	Banned     bool           `json:"banned,omitempty"`
+	Reserved   int64          `json:"reserved,omitempty"`
 	Delay      int64          `json:"delay_ms,omitempty"`
 	Checks     []jsonResponse `json:"checks,omitempty"`
 }
@@ -121,10 +123,10 @@ type jsonResponse struct {
 func newJSONResponse(c *check, d *bucket.Decision) jsonResponse {
 	r := jsonResponse{
 		Allowed: d.Allowed, Limit: c.text, Remaining: d.Remaining, Node: d.Node, Source: sourceOf(d).String(), Undecided: d.Undecided,
-		RetryAfter: Milliseconds(d.RetryAfter), ResetAfter: Milliseconds(d.ResetAfter), Delay: Milliseconds(d.Delay),
+		Banned: d.Banned, Reserved: d.Reserved, ResetAfter: Milliseconds(d.ResetAfter), Delay: Milliseconds(d.Delay),
 	}
 	if !d.Allowed {
-		r.DeniedBy = c.label()
+		r.DeniedBy, r.RetryAfter = c.label(), Milliseconds(d.RetryAfter)
 	}
 	return r
 }

@@ -22,8 +22,8 @@
 // passes the messages on. That needs no memory in the node, and no rules for a lease within a lease. The leases also
 // outlive the node, because each renewal may go through another one.
 //
-// Requests with an ID, a reservation or bucket.Sync, and limits with a queue, a window or a small burst, are decided by
-// their holders. If a node's version does not lend to clients, the client sends it every check.
+// Requests with an ID, a reservation or bucket.Sync, and limits with a queue, a window, a ban or a small burst, are decided
+// by their holders. If a node's version does not lend to clients, the client sends it every check.
 package client
 
 import (
@@ -216,6 +216,9 @@ func (c *Client) Close() error {
 // transport.IsOverloaded reports. A call that an overloaded node refuses is not retried at other nodes, because they
 // are just as busy. If Config.Degrade is set and no node answers, Check returns a Degraded Decision instead of an
 // error. A node may still have taken the cost.
+//
+// An error also wraps cluster.ErrOlderMembers if a node is too old for a sliding window or a ban, and bucket.ErrBansFull if the
+// limit has no room for more bans. Config.Degrade applies to neither.
 func (c *Client) Check(ctx context.Context, r bucket.Request) (d bucket.Decision, err error) {
 	c.turns.Observe(&r)
 	if c.leases != nil && c.leases.decide(&r, &d) {
@@ -242,8 +245,13 @@ func (c *Client) CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Deci
 func (c *Client) askAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error) {
 	q := call{checks: make([]*pb.CheckRequest, len(rs)), repeats: true}
 	for i := range rs {
+		if l := &rs[i].Limit; l.KeepsHistory() { // its text might hide an invalid field from the node
+			if err := l.Validate(); err != nil {
+				return nil, status.Error(codes.InvalidArgument, err.Error())
+			}
+		}
 		q.checks[i] = checkOf(&rs[i])
-		q.bytes += checkBytes + len(rs[i].Key) + len(rs[i].ID) + len(rs[i].Limit.Zone)
+		q.bytes += checkBytes + len(rs[i].Key) + len(rs[i].ID) + len(rs[i].Limit.Zone) + len(q.checks[i].GetLimit())
 		q.repeats = q.repeats && rs[i].ID != ""
 	}
 	if q.bytes > messageBytes && len(rs) > 1 {
@@ -260,7 +268,7 @@ func (c *Client) askAll(ctx context.Context, rs []bucket.Request) (bucket.Decisi
 		return c.fallback.decide(time.Now(), rs, errors.Is(err, context.DeadlineExceeded))
 	}
 	if err != nil {
-		return nil, err
+		return nil, explainUnknownLimit(rs, err)
 	}
 	if c.fallback != nil {
 		c.fallback.onAnswer()
@@ -340,21 +348,28 @@ func (c *Client) Wait(ctx context.Context, r bucket.Request) (bucket.Decision, e
 }
 
 // Settle settles reservations, 1 to 1,000 of them, as cluster.Node.Settle does. It blocks and fails as Check does.
-// After an error some may be settled all the same; it is safe to settle them again.
+// After an error some may be settled all the same; it is safe to settle them again. If the error wraps cluster.ErrOlderMembers,
+// the costs are settled, but a node was too old for an Outcome.
 func (c *Client) Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error) {
 	q := &pb.SettleRequest{Settlements: make([]*pb.Settlement, len(s))}
+	hasOutcome := false
 	for i := range s {
-		q.Settlements[i] = &pb.Settlement{Key: s[i].Key, Id: s[i].ID, Cost: s[i].Cost, RenewNs: int64(s[i].Renew)}
+		q.Settlements[i] = &pb.Settlement{Key: s[i].Key, Id: s[i].ID, Cost: s[i].Cost, RenewNs: int64(s[i].Renew), Outcome: outcomeOf(s[i].Outcome)}
+		hasOutcome = hasOutcome || s[i].Outcome != bucket.NoOutcome
 	}
 	var answer *pb.SettleResponse
-	err := c.tryNodes(ctx, func(ctx context.Context, node pb.NoriaClient) (err error) {
-		answer, err = node.Settle(ctx, q)
+	err := c.tryNodes(ctx, func(ctx context.Context, node *grpc.ClientConn) (err error) {
+		answer, err = pb.NewNoriaClient(node).Settle(ctx, q)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return settledOf(answer, len(s))
+	settled, err := settledOf(answer, len(s))
+	if err == nil && hasOutcome && !answer.GetOutcomesAccepted() {
+		err = olderNodeError("settled the costs but ignored the outcomes")
+	}
+	return settled, err
 }
 
 // settledOf converts a SettleResponse. The argument want is the number of settlements that it must contain.
@@ -369,28 +384,28 @@ func settledOf(answer *pb.SettleResponse, want int) ([]bucket.Settled, error) {
 	return said, nil
 }
 
-// Reset makes the bucket of key full again. It blocks and fails as Check does.
+// Reset makes the bucket of key full again, and lifts its ban or block. It blocks and fails as Check does.
 func (c *Client) Reset(ctx context.Context, key string) error {
-	return c.tryNodes(ctx, func(ctx context.Context, node pb.NoriaClient) error {
-		_, err := node.Reset(ctx, &pb.ResetRequest{Key: key})
+	return c.tryNodes(ctx, func(ctx context.Context, node *grpc.ClientConn) error {
+		_, err := pb.NewNoriaClient(node).Reset(ctx, &pb.ResetRequest{Key: key})
 		return err
 	})
 }
 
 // tryNodes calls the function do with each node in turn until one answers. The function must be idempotent, because it
 // may be called again after it had an effect.
-func (c *Client) tryNodes(ctx context.Context, do func(ctx context.Context, node pb.NoriaClient) error) error {
+func (c *Client) tryNodes(ctx context.Context, do func(ctx context.Context, node *grpc.ClientConn) error) error {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	for tried := 1; ; tried++ {
 		at := c.current.Load()
-		err := do(ctx, pb.NewNoriaClient(c.nodes[at%int64(len(c.nodes))].conn))
+		err := withCause(do(ctx, c.nodes[at%int64(len(c.nodes))].conn))
 		switch {
 		case err == nil:
 			return nil
 		case c.closed.Load():
 			return ErrClosed
-		case status.Code(err) != codes.Unavailable || tried > len(c.nodes):
+		case !isUnavailable(err) || tried > len(c.nodes):
 			return err
 		}
 		c.current.CompareAndSwap(at, at+1)

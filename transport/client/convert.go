@@ -24,6 +24,9 @@ func checkOf(r *bucket.Request) *pb.CheckRequest {
 		ColdStart:  coldStartOf(r.ColdStart),
 		ReserveNs:  int64(r.Reserve),
 	}
+	if l.KeepsHistory() { // an older node would ignore a new field, but rejects text that it does not know
+		m.Limit, m.LimitSpec = l.String(), nil
+	}
 	if r.HasMaxDelay {
 		m.MaxDelayNs = proto.Int64(int64(r.MaxDelay))
 	}
@@ -75,6 +78,18 @@ func coldStartOf(c bucket.ColdStart) pb.ColdStart {
 	return unknown
 }
 
+func outcomeOf(o bucket.Outcome) pb.Outcome {
+	switch o {
+	case bucket.NoOutcome:
+		return pb.Outcome_OUTCOME_UNSPECIFIED
+	case bucket.Counted:
+		return pb.Outcome_OUTCOME_COUNTED
+	case bucket.Cleared:
+		return pb.Outcome_OUTCOME_CLEARED
+	}
+	return unknown
+}
+
 // decisionOf converts m.
 func decisionOf(m *pb.CheckResponse) bucket.Decision {
 	d := bucket.Decision{
@@ -86,6 +101,8 @@ func decisionOf(m *pb.CheckResponse) bucket.Decision {
 		Node:       m.GetNode(),
 		Undecided:  m.GetUndecided(),
 		TooLate:    m.GetTooLate(),
+		Banned:     m.GetBanned(),
+		Reserved:   m.GetReserved(),
 	}
 	switch m.GetSource() {
 	case pb.Source_SOURCE_LEASE:

@@ -45,7 +45,12 @@ func newFallback(clients int) *fallback { return &fallback{clients: clients} }
 // isLost reports whether err means that the nodes cannot be reached, do not answer or are overloaded.
 func isLost(err error) bool {
 	return transport.IsOverloaded(err) || errors.Is(err, ErrLost) || errors.Is(err, context.DeadlineExceeded) ||
-		status.Code(err) == codes.Unavailable || status.Code(err) == codes.DeadlineExceeded
+		isUnavailable(err) || status.Code(err) == codes.DeadlineExceeded
+}
+
+// isUnavailable reports whether another node, or the fallback, may decide after err. A holder that is full of bans has decided.
+func isUnavailable(err error) bool {
+	return status.Code(err) == codes.Unavailable && !errors.Is(err, bucket.ErrBansFull)
 }
 
 // onAnswer records that a node answers. It drops the shares, so new ones begin empty at the next outage.
@@ -128,7 +133,7 @@ func (a *fallback) share(now bucket.Instant, r *bucket.Request) *share {
 		return nil
 	}
 	part := r.Limit
-	part.Queue = 0
+	part.Queue, part.Ban = 0, bucket.Ban{} // a share starts empty, so its denials are no offense
 	hi, per := bits.Mul64(uint64(part.Per), uint64(a.clients))
 	if hi != 0 || per > 1<<62 {
 		return nil

@@ -269,14 +269,14 @@ func (s *session) deliver(m *pb.StreamChecksResponse) {
 		return
 	}
 	if e := m.GetError(); e != nil {
-		q.err = status.Error(codes.Code(e.GetCode()), e.GetMessage())
+		q.err = withCause(status.Error(codes.Code(e.GetCode()), e.GetMessage()))
 		if codes.Code(e.GetCode()) == codes.ResourceExhausted { // in a stream there is no other reason for this code
 			q.err = transport.Overloaded()
 		}
 		if codes.Code(e.GetCode()) == codes.DeadlineExceeded && !q.deadline.IsZero() {
 			q.err = context.DeadlineExceeded
 		}
-		if codes.Code(e.GetCode()) == codes.Unavailable {
+		if isUnavailable(q.err) {
 			q.err = wrapUndecided(q.err)
 		}
 	} else if q.answer = m; m.GetDecision() == nil && m.GetLent() == nil {

@@ -39,6 +39,7 @@ const (
 	Window_WINDOW_MONTH       Window = 5
 	Window_WINDOW_YEAR        Window = 6
 	Window_WINDOW_CONCURRENCY Window = 7 // never: reserved tokens are given back
+	Window_WINDOW_SLIDING     Window = 9 // never: each token returns per_ns after it was taken
 )
 
 // Enum value maps for Window.
@@ -52,6 +53,7 @@ var (
 		5: "WINDOW_MONTH",
 		6: "WINDOW_YEAR",
 		7: "WINDOW_CONCURRENCY",
+		9: "WINDOW_SLIDING",
 	}
 	Window_value = map[string]int32{
 		"WINDOW_UNSPECIFIED": 0,
@@ -62,6 +64,7 @@ var (
 		"WINDOW_MONTH":       5,
 		"WINDOW_YEAR":        6,
 		"WINDOW_CONCURRENCY": 7,
+		"WINDOW_SLIDING":     9,
 	}
 )
 
@@ -304,13 +307,63 @@ func (Source) EnumDescriptor() ([]byte, []int) {
 	return file_noriapb_noria_proto_rawDescGZIP(), []int{4}
 }
 
+// Outcome is the result of an attempt, such as a login.
+type Outcome int32
+
+const (
+	Outcome_OUTCOME_UNSPECIFIED Outcome = 0 // only the cost is settled
+	Outcome_OUTCOME_COUNTED     Outcome = 1 // a failure: if it spends the last token, the limit's ban begins
+	Outcome_OUTCOME_CLEARED     Outcome = 2 // a success: the key's settled spend and its strikes are forgotten, but no ban is lifted
+)
+
+// Enum value maps for Outcome.
+var (
+	Outcome_name = map[int32]string{
+		0: "OUTCOME_UNSPECIFIED",
+		1: "OUTCOME_COUNTED",
+		2: "OUTCOME_CLEARED",
+	}
+	Outcome_value = map[string]int32{
+		"OUTCOME_UNSPECIFIED": 0,
+		"OUTCOME_COUNTED":     1,
+		"OUTCOME_CLEARED":     2,
+	}
+)
+
+func (x Outcome) Enum() *Outcome {
+	p := new(Outcome)
+	*p = x
+	return p
+}
+
+func (x Outcome) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Outcome) Descriptor() protoreflect.EnumDescriptor {
+	return file_noriapb_noria_proto_enumTypes[5].Descriptor()
+}
+
+func (Outcome) Type() protoreflect.EnumType {
+	return &file_noriapb_noria_proto_enumTypes[5]
+}
+
+func (x Outcome) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Outcome.Descriptor instead.
+func (Outcome) EnumDescriptor() ([]byte, []int) {
+	return file_noriapb_noria_proto_rawDescGZIP(), []int{5}
+}
+
 // CheckRequest requests tokens from one bucket.
 type CheckRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The key that is limited, such as a user or an address: 1 to 512 bytes. Requests with equal keys share one bucket.
 	Key string `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	// The limit as text: "100/s burst 200", "quota 10000 per month in Europe/Berlin". Exactly one of limit and limit_spec
-	// is set.
+	// is set. A limit with a ban, such as "sliding 5 per 15m ban 1h", has only this form, which older nodes reject.
 	Limit string `protobuf:"bytes,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	// The limit as numbers.
 	LimitSpec *LimitSpec `protobuf:"bytes,3,opt,name=limit_spec,json=limitSpec,proto3" json:"limit_spec,omitempty"`
@@ -502,7 +555,9 @@ type Settlement struct {
 	// more, the difference is charged even if the bucket has less.
 	Cost int64 `protobuf:"varint,3,opt,name=cost,proto3" json:"cost,omitempty"`
 	// If more than 0, the reservation is not settled but kept for at least this long from now. At most 3.6e12.
-	RenewNs       int64 `protobuf:"varint,4,opt,name=renew_ns,json=renewNs,proto3" json:"renew_ns,omitempty"`
+	RenewNs int64 `protobuf:"varint,4,opt,name=renew_ns,json=renewNs,proto3" json:"renew_ns,omitempty"`
+	// The result of the attempt that the reservation was for. Not for renewals.
+	Outcome       Outcome `protobuf:"varint,5,opt,name=outcome,proto3,enum=noria.v1.Outcome" json:"outcome,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -565,13 +620,22 @@ func (x *Settlement) GetRenewNs() int64 {
 	return 0
 }
 
+func (x *Settlement) GetOutcome() Outcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return Outcome_OUTCOME_UNSPECIFIED
+}
+
 // SettleResponse answers a SettleRequest.
 type SettleResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One result for each settlement, in their order.
-	Settled       []*Settled `protobuf:"bytes,1,rep,name=settled,proto3" json:"settled,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Settled []*Settled `protobuf:"bytes,1,rep,name=settled,proto3" json:"settled,omitempty"`
+	// Whether the request had outcomes, and the node has read them. Nodes of older releases settle only the costs.
+	OutcomesAccepted bool `protobuf:"varint,2,opt,name=outcomes_accepted,json=outcomesAccepted,proto3" json:"outcomes_accepted,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *SettleResponse) Reset() {
@@ -609,6 +673,13 @@ func (x *SettleResponse) GetSettled() []*Settled {
 		return x.Settled
 	}
 	return nil
+}
+
+func (x *SettleResponse) GetOutcomesAccepted() bool {
+	if x != nil {
+		return x.OutcomesAccepted
+	}
+	return false
 }
 
 // Settled is the result of one settlement.
@@ -681,12 +752,13 @@ func (x *Settled) GetCharged() int64 {
 //	quota 100                   burst 100
 //	quota 10000 per month       burst 10000, window MONTH
 //	window 100 per 1m           burst 100, window FIXED, per_ns 60e9
+//	sliding 3 per 1m            burst 3, window SLIDING, per_ns 60e9
 //	concurrency 20              burst 20, window CONCURRENCY
 type LimitSpec struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Number of tokens added every per_ns, evenly. 0 for quotas and windows.
 	Tokens int64 `protobuf:"varint,1,opt,name=tokens,proto3" json:"tokens,omitempty"`
-	// The period for tokens, or the length of a FIXED window. 0 for quotas, except for a MONTH with a billing day:
+	// The period for tokens, or the length of a FIXED or SLIDING window. 0 for quotas, except for a MONTH with a billing day:
 	// then 24 hours for each day before that one, so 14 * 86400e9 for "from day 15".
 	PerNs int64 `protobuf:"varint,2,opt,name=per_ns,json=perNs,proto3" json:"per_ns,omitempty"`
 	// The maximum number of tokens in the bucket, 1 to 1e17; at most 1e9 slots.
@@ -781,7 +853,7 @@ type CheckResponse struct {
 	// Whole tokens left after this decision.
 	Remaining int64 `protobuf:"varint,2,opt,name=remaining,proto3" json:"remaining,omitempty"`
 	// Time until the same request may be allowed if there are no others: 0 if it was allowed, -1 if waiting does not
-	// help.
+	// help. For a cost of 0 under a sliding window with no token left, it is the time until the next token.
 	RetryAfterNs int64 `protobuf:"varint,3,opt,name=retry_after_ns,json=retryAfterNs,proto3" json:"retry_after_ns,omitempty"`
 	// Time until the bucket is full if there are no other requests: 0 if it is full, -1 for a quota that is never
 	// refilled.
@@ -799,7 +871,11 @@ type CheckResponse struct {
 	// may be within its limit. The source is then SOURCE_DEGRADED, and retry_after_ns is a few seconds at most.
 	Undecided bool `protobuf:"varint,8,opt,name=undecided,proto3" json:"undecided,omitempty"`
 	// Whether the request is denied, and its turn would come after its max_delay_ns.
-	TooLate       bool `protobuf:"varint,9,opt,name=too_late,json=tooLate,proto3" json:"too_late,omitempty"`
+	TooLate bool `protobuf:"varint,9,opt,name=too_late,json=tooLate,proto3" json:"too_late,omitempty"`
+	// Whether a ban or block denies the request, even at a cost of 0.
+	Banned bool `protobuf:"varint,10,opt,name=banned,proto3" json:"banned,omitempty"`
+	// For a denied reservation: how many of the missing tokens other reservations may return, long before retry_after_ns.
+	Reserved      int64 `protobuf:"varint,11,opt,name=reserved,proto3" json:"reserved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -895,6 +971,20 @@ func (x *CheckResponse) GetTooLate() bool {
 		return x.TooLate
 	}
 	return false
+}
+
+func (x *CheckResponse) GetBanned() bool {
+	if x != nil {
+		return x.Banned
+	}
+	return false
+}
+
+func (x *CheckResponse) GetReserved() int64 {
+	if x != nil {
+		return x.Reserved
+	}
+	return 0
 }
 
 // CheckAllRequest requests tokens from several buckets, all or nothing.
@@ -1513,6 +1603,8 @@ type PeekResponse struct {
 	ResetAfterNs  int64                  `protobuf:"varint,2,opt,name=reset_after_ns,json=resetAfterNs,proto3" json:"reset_after_ns,omitempty"`
 	Source        Source                 `protobuf:"varint,3,opt,name=source,proto3,enum=noria.v1.Source" json:"source,omitempty"`
 	Node          string                 `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`
+	Banned        bool                   `protobuf:"varint,5,opt,name=banned,proto3" json:"banned,omitempty"`
+	RetryAfterNs  int64                  `protobuf:"varint,6,opt,name=retry_after_ns,json=retryAfterNs,proto3" json:"retry_after_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1573,6 +1665,20 @@ func (x *PeekResponse) GetNode() string {
 		return x.Node
 	}
 	return ""
+}
+
+func (x *PeekResponse) GetBanned() bool {
+	if x != nil {
+		return x.Banned
+	}
+	return false
+}
+
+func (x *PeekResponse) GetRetryAfterNs() int64 {
+	if x != nil {
+		return x.RetryAfterNs
+	}
+	return 0
 }
 
 // ResetRequest resets one bucket.
@@ -2113,6 +2219,122 @@ func (x *Member) GetRefusal() string {
 	return ""
 }
 
+// BlockRequest blocks one key.
+type BlockRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in the key's checks. The limit needs no ban, but must not be a concurrency limit.
+	Key        string     `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Limit      string     `protobuf:"bytes,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	LimitSpec  *LimitSpec `protobuf:"bytes,3,opt,name=limit_spec,json=limitSpec,proto3" json:"limit_spec,omitempty"`
+	Durability Durability `protobuf:"varint,4,opt,name=durability,proto3,enum=noria.v1.Durability" json:"durability,omitempty"`
+	// The length of the block: more than 0, and at most 365 days.
+	DurationNs    int64 `protobuf:"varint,5,opt,name=duration_ns,json=durationNs,proto3" json:"duration_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BlockRequest) Reset() {
+	*x = BlockRequest{}
+	mi := &file_noriapb_noria_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BlockRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BlockRequest) ProtoMessage() {}
+
+func (x *BlockRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_noriapb_noria_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BlockRequest.ProtoReflect.Descriptor instead.
+func (*BlockRequest) Descriptor() ([]byte, []int) {
+	return file_noriapb_noria_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *BlockRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *BlockRequest) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
+}
+
+func (x *BlockRequest) GetLimitSpec() *LimitSpec {
+	if x != nil {
+		return x.LimitSpec
+	}
+	return nil
+}
+
+func (x *BlockRequest) GetDurability() Durability {
+	if x != nil {
+		return x.Durability
+	}
+	return Durability_DURABILITY_UNSPECIFIED
+}
+
+func (x *BlockRequest) GetDurationNs() int64 {
+	if x != nil {
+		return x.DurationNs
+	}
+	return 0
+}
+
+// BlockResponse confirms that the key is blocked.
+type BlockResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BlockResponse) Reset() {
+	*x = BlockResponse{}
+	mi := &file_noriapb_noria_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BlockResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BlockResponse) ProtoMessage() {}
+
+func (x *BlockResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_noriapb_noria_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BlockResponse.ProtoReflect.Descriptor instead.
+func (*BlockResponse) Descriptor() ([]byte, []int) {
+	return file_noriapb_noria_proto_rawDescGZIP(), []int{23}
+}
+
 var File_noriapb_noria_proto protoreflect.FileDescriptor
 
 const file_noriapb_noria_proto_rawDesc = "" +
@@ -2140,15 +2362,17 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\x05_costB\x0f\n" +
 	"\r_max_delay_ns\"G\n" +
 	"\rSettleRequest\x126\n" +
-	"\vsettlements\x18\x01 \x03(\v2\x14.noria.v1.SettlementR\vsettlements\"]\n" +
+	"\vsettlements\x18\x01 \x03(\v2\x14.noria.v1.SettlementR\vsettlements\"\x8a\x01\n" +
 	"\n" +
 	"Settlement\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
 	"\x04cost\x18\x03 \x01(\x03R\x04cost\x12\x19\n" +
-	"\brenew_ns\x18\x04 \x01(\x03R\arenewNs\"=\n" +
+	"\brenew_ns\x18\x04 \x01(\x03R\arenewNs\x12+\n" +
+	"\aoutcome\x18\x05 \x01(\x0e2\x11.noria.v1.OutcomeR\aoutcome\"j\n" +
 	"\x0eSettleResponse\x12+\n" +
-	"\asettled\x18\x01 \x03(\v2\x11.noria.v1.SettledR\asettled\"U\n" +
+	"\asettled\x18\x01 \x03(\v2\x11.noria.v1.SettledR\asettled\x12+\n" +
+	"\x11outcomes_accepted\x18\x02 \x01(\bR\x10outcomesAccepted\"U\n" +
 	"\aSettled\x12\x14\n" +
 	"\x05known\x18\x01 \x01(\bR\x05known\x12\x1a\n" +
 	"\breserved\x18\x02 \x01(\x03R\breserved\x12\x18\n" +
@@ -2159,7 +2383,7 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\x05burst\x18\x03 \x01(\x03R\x05burst\x12\x14\n" +
 	"\x05queue\x18\x04 \x01(\x03R\x05queue\x12(\n" +
 	"\x06window\x18\x05 \x01(\x0e2\x10.noria.v1.WindowR\x06window\x12\x12\n" +
-	"\x04zone\x18\x06 \x01(\tR\x04zone\"\xa5\x02\n" +
+	"\x04zone\x18\x06 \x01(\tR\x04zone\"\xd9\x02\n" +
 	"\rCheckResponse\x12\x18\n" +
 	"\aallowed\x18\x01 \x01(\bR\aallowed\x12\x1c\n" +
 	"\tremaining\x18\x02 \x01(\x03R\tremaining\x12$\n" +
@@ -2169,7 +2393,10 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\x06source\x18\x06 \x01(\x0e2\x10.noria.v1.SourceR\x06source\x12\x12\n" +
 	"\x04node\x18\a \x01(\tR\x04node\x12\x1c\n" +
 	"\tundecided\x18\b \x01(\bR\tundecided\x12\x19\n" +
-	"\btoo_late\x18\t \x01(\bR\atooLate\"A\n" +
+	"\btoo_late\x18\t \x01(\bR\atooLate\x12\x16\n" +
+	"\x06banned\x18\n" +
+	" \x01(\bR\x06banned\x12\x1a\n" +
+	"\breserved\x18\v \x01(\x03R\breserved\"A\n" +
 	"\x0fCheckAllRequest\x12.\n" +
 	"\x06checks\x18\x01 \x03(\v2\x16.noria.v1.CheckRequestR\x06checks\"\xd9\x01\n" +
 	"\x10CheckAllResponse\x12\x18\n" +
@@ -2213,12 +2440,14 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\x05limit\x18\x02 \x01(\tR\x05limit\x122\n" +
 	"\n" +
 	"limit_spec\x18\x03 \x01(\v2\x13.noria.v1.LimitSpecR\tlimitSpec\x12)\n" +
-	"\aon_lost\x18\x04 \x01(\x0e2\x10.noria.v1.OnLostR\x06onLost\"\x90\x01\n" +
+	"\aon_lost\x18\x04 \x01(\x0e2\x10.noria.v1.OnLostR\x06onLost\"\xce\x01\n" +
 	"\fPeekResponse\x12\x1c\n" +
 	"\tremaining\x18\x01 \x01(\x03R\tremaining\x12$\n" +
 	"\x0ereset_after_ns\x18\x02 \x01(\x03R\fresetAfterNs\x12(\n" +
 	"\x06source\x18\x03 \x01(\x0e2\x10.noria.v1.SourceR\x06source\x12\x12\n" +
-	"\x04node\x18\x04 \x01(\tR\x04node\" \n" +
+	"\x04node\x18\x04 \x01(\tR\x04node\x12\x16\n" +
+	"\x06banned\x18\x05 \x01(\bR\x06banned\x12$\n" +
+	"\x0eretry_after_ns\x18\x06 \x01(\x03R\fretryAfterNs\" \n" +
 	"\fResetRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\"\x0f\n" +
 	"\rResetResponse\"\x0f\n" +
@@ -2264,7 +2493,18 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\x04self\x18\x05 \x01(\bR\x04self\x12\x12\n" +
 	"\x04role\x18\x06 \x01(\tR\x04role\x12\x16\n" +
 	"\x06policy\x18\a \x01(\tR\x06policy\x12\x18\n" +
-	"\arefusal\x18\b \x01(\tR\arefusal*\x9f\x01\n" +
+	"\arefusal\x18\b \x01(\tR\arefusal\"\xc1\x01\n" +
+	"\fBlockRequest\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\tR\x05limit\x122\n" +
+	"\n" +
+	"limit_spec\x18\x03 \x01(\v2\x13.noria.v1.LimitSpecR\tlimitSpec\x124\n" +
+	"\n" +
+	"durability\x18\x04 \x01(\x0e2\x14.noria.v1.DurabilityR\n" +
+	"durability\x12\x1f\n" +
+	"\vduration_ns\x18\x05 \x01(\x03R\n" +
+	"durationNs\"\x0f\n" +
+	"\rBlockResponse*\xb9\x01\n" +
 	"\x06Window\x12\x16\n" +
 	"\x12WINDOW_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fWINDOW_FIXED\x10\x01\x12\x0f\n" +
@@ -2274,7 +2514,8 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\vWINDOW_WEEK\x10\x04\x12\x10\n" +
 	"\fWINDOW_MONTH\x10\x05\x12\x0f\n" +
 	"\vWINDOW_YEAR\x10\x06\x12\x16\n" +
-	"\x12WINDOW_CONCURRENCY\x10\a*h\n" +
+	"\x12WINDOW_CONCURRENCY\x10\a\x12\x12\n" +
+	"\x0eWINDOW_SLIDING\x10\t\"\x04\b\b\x10\b*h\n" +
 	"\n" +
 	"Durability\x12\x1a\n" +
 	"\x16DURABILITY_UNSPECIFIED\x10\x00\x12\x14\n" +
@@ -2295,7 +2536,11 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\rSOURCE_HOLDER\x10\x01\x12\x10\n" +
 	"\fSOURCE_LEASE\x10\x02\x12\x11\n" +
 	"\rSOURCE_DENIAL\x10\x03\x12\x13\n" +
-	"\x0fSOURCE_DEGRADED\x10\x042\xc2\x03\n" +
+	"\x0fSOURCE_DEGRADED\x10\x04*L\n" +
+	"\aOutcome\x12\x17\n" +
+	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x13\n" +
+	"\x0fOUTCOME_COUNTED\x10\x01\x12\x13\n" +
+	"\x0fOUTCOME_CLEARED\x10\x022\xc2\x03\n" +
 	"\x05Noria\x128\n" +
 	"\x05Check\x12\x16.noria.v1.CheckRequest\x1a\x17.noria.v1.CheckResponse\x12A\n" +
 	"\bCheckAll\x12\x19.noria.v1.CheckAllRequest\x1a\x1a.noria.v1.CheckAllResponse\x12Q\n" +
@@ -2303,7 +2548,9 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\x04Peek\x12\x15.noria.v1.PeekRequest\x1a\x16.noria.v1.PeekResponse\x12;\n" +
 	"\x06Settle\x12\x17.noria.v1.SettleRequest\x1a\x18.noria.v1.SettleResponse\x128\n" +
 	"\x05Reset\x12\x16.noria.v1.ResetRequest\x1a\x17.noria.v1.ResetResponse\x12;\n" +
-	"\x06Status\x12\x17.noria.v1.StatusRequest\x1a\x18.noria.v1.StatusResponseB4Z2github.com/noriahq/noria/transport/noriapb;noriapbb\x06proto3"
+	"\x06Status\x12\x17.noria.v1.StatusRequest\x1a\x18.noria.v1.StatusResponse2@\n" +
+	"\x04Bans\x128\n" +
+	"\x05Block\x12\x16.noria.v1.BlockRequest\x1a\x17.noria.v1.BlockResponseB4Z2github.com/noriahq/noria/transport/noriapb;noriapbb\x06proto3"
 
 var (
 	file_noriapb_noria_proto_rawDescOnce sync.Once
@@ -2317,80 +2564,88 @@ func file_noriapb_noria_proto_rawDescGZIP() []byte {
 	return file_noriapb_noria_proto_rawDescData
 }
 
-var file_noriapb_noria_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_noriapb_noria_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_noriapb_noria_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
+var file_noriapb_noria_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_noriapb_noria_proto_goTypes = []any{
 	(Window)(0),                  // 0: noria.v1.Window
 	(Durability)(0),              // 1: noria.v1.Durability
 	(OnLost)(0),                  // 2: noria.v1.OnLost
 	(ColdStart)(0),               // 3: noria.v1.ColdStart
 	(Source)(0),                  // 4: noria.v1.Source
-	(*CheckRequest)(nil),         // 5: noria.v1.CheckRequest
-	(*SettleRequest)(nil),        // 6: noria.v1.SettleRequest
-	(*Settlement)(nil),           // 7: noria.v1.Settlement
-	(*SettleResponse)(nil),       // 8: noria.v1.SettleResponse
-	(*Settled)(nil),              // 9: noria.v1.Settled
-	(*LimitSpec)(nil),            // 10: noria.v1.LimitSpec
-	(*CheckResponse)(nil),        // 11: noria.v1.CheckResponse
-	(*CheckAllRequest)(nil),      // 12: noria.v1.CheckAllRequest
-	(*CheckAllResponse)(nil),     // 13: noria.v1.CheckAllResponse
-	(*StreamChecksRequest)(nil),  // 14: noria.v1.StreamChecksRequest
-	(*StreamChecksResponse)(nil), // 15: noria.v1.StreamChecksResponse
-	(*Error)(nil),                // 16: noria.v1.Error
-	(*LendRequest)(nil),          // 17: noria.v1.LendRequest
-	(*LendResponse)(nil),         // 18: noria.v1.LendResponse
-	(*PeekRequest)(nil),          // 19: noria.v1.PeekRequest
-	(*PeekResponse)(nil),         // 20: noria.v1.PeekResponse
-	(*ResetRequest)(nil),         // 21: noria.v1.ResetRequest
-	(*ResetResponse)(nil),        // 22: noria.v1.ResetResponse
-	(*StatusRequest)(nil),        // 23: noria.v1.StatusRequest
-	(*StatusResponse)(nil),       // 24: noria.v1.StatusResponse
-	(*Certificate)(nil),          // 25: noria.v1.Certificate
-	(*Member)(nil),               // 26: noria.v1.Member
+	(Outcome)(0),                 // 5: noria.v1.Outcome
+	(*CheckRequest)(nil),         // 6: noria.v1.CheckRequest
+	(*SettleRequest)(nil),        // 7: noria.v1.SettleRequest
+	(*Settlement)(nil),           // 8: noria.v1.Settlement
+	(*SettleResponse)(nil),       // 9: noria.v1.SettleResponse
+	(*Settled)(nil),              // 10: noria.v1.Settled
+	(*LimitSpec)(nil),            // 11: noria.v1.LimitSpec
+	(*CheckResponse)(nil),        // 12: noria.v1.CheckResponse
+	(*CheckAllRequest)(nil),      // 13: noria.v1.CheckAllRequest
+	(*CheckAllResponse)(nil),     // 14: noria.v1.CheckAllResponse
+	(*StreamChecksRequest)(nil),  // 15: noria.v1.StreamChecksRequest
+	(*StreamChecksResponse)(nil), // 16: noria.v1.StreamChecksResponse
+	(*Error)(nil),                // 17: noria.v1.Error
+	(*LendRequest)(nil),          // 18: noria.v1.LendRequest
+	(*LendResponse)(nil),         // 19: noria.v1.LendResponse
+	(*PeekRequest)(nil),          // 20: noria.v1.PeekRequest
+	(*PeekResponse)(nil),         // 21: noria.v1.PeekResponse
+	(*ResetRequest)(nil),         // 22: noria.v1.ResetRequest
+	(*ResetResponse)(nil),        // 23: noria.v1.ResetResponse
+	(*StatusRequest)(nil),        // 24: noria.v1.StatusRequest
+	(*StatusResponse)(nil),       // 25: noria.v1.StatusResponse
+	(*Certificate)(nil),          // 26: noria.v1.Certificate
+	(*Member)(nil),               // 27: noria.v1.Member
+	(*BlockRequest)(nil),         // 28: noria.v1.BlockRequest
+	(*BlockResponse)(nil),        // 29: noria.v1.BlockResponse
 }
 var file_noriapb_noria_proto_depIdxs = []int32{
-	10, // 0: noria.v1.CheckRequest.limit_spec:type_name -> noria.v1.LimitSpec
+	11, // 0: noria.v1.CheckRequest.limit_spec:type_name -> noria.v1.LimitSpec
 	1,  // 1: noria.v1.CheckRequest.durability:type_name -> noria.v1.Durability
 	2,  // 2: noria.v1.CheckRequest.on_lost:type_name -> noria.v1.OnLost
 	3,  // 3: noria.v1.CheckRequest.cold_start:type_name -> noria.v1.ColdStart
-	7,  // 4: noria.v1.SettleRequest.settlements:type_name -> noria.v1.Settlement
-	9,  // 5: noria.v1.SettleResponse.settled:type_name -> noria.v1.Settled
-	0,  // 6: noria.v1.LimitSpec.window:type_name -> noria.v1.Window
-	4,  // 7: noria.v1.CheckResponse.source:type_name -> noria.v1.Source
-	5,  // 8: noria.v1.CheckAllRequest.checks:type_name -> noria.v1.CheckRequest
-	11, // 9: noria.v1.CheckAllResponse.checks:type_name -> noria.v1.CheckResponse
-	5,  // 10: noria.v1.StreamChecksRequest.checks:type_name -> noria.v1.CheckRequest
-	14, // 11: noria.v1.StreamChecksRequest.more:type_name -> noria.v1.StreamChecksRequest
-	17, // 12: noria.v1.StreamChecksRequest.lend:type_name -> noria.v1.LendRequest
-	13, // 13: noria.v1.StreamChecksResponse.decision:type_name -> noria.v1.CheckAllResponse
-	16, // 14: noria.v1.StreamChecksResponse.error:type_name -> noria.v1.Error
-	15, // 15: noria.v1.StreamChecksResponse.more:type_name -> noria.v1.StreamChecksResponse
-	18, // 16: noria.v1.StreamChecksResponse.lent:type_name -> noria.v1.LendResponse
-	5,  // 17: noria.v1.LendRequest.check:type_name -> noria.v1.CheckRequest
-	10, // 18: noria.v1.PeekRequest.limit_spec:type_name -> noria.v1.LimitSpec
-	2,  // 19: noria.v1.PeekRequest.on_lost:type_name -> noria.v1.OnLost
-	4,  // 20: noria.v1.PeekResponse.source:type_name -> noria.v1.Source
-	26, // 21: noria.v1.StatusResponse.members:type_name -> noria.v1.Member
-	25, // 22: noria.v1.StatusResponse.certificate:type_name -> noria.v1.Certificate
-	5,  // 23: noria.v1.Noria.Check:input_type -> noria.v1.CheckRequest
-	12, // 24: noria.v1.Noria.CheckAll:input_type -> noria.v1.CheckAllRequest
-	14, // 25: noria.v1.Noria.StreamChecks:input_type -> noria.v1.StreamChecksRequest
-	19, // 26: noria.v1.Noria.Peek:input_type -> noria.v1.PeekRequest
-	6,  // 27: noria.v1.Noria.Settle:input_type -> noria.v1.SettleRequest
-	21, // 28: noria.v1.Noria.Reset:input_type -> noria.v1.ResetRequest
-	23, // 29: noria.v1.Noria.Status:input_type -> noria.v1.StatusRequest
-	11, // 30: noria.v1.Noria.Check:output_type -> noria.v1.CheckResponse
-	13, // 31: noria.v1.Noria.CheckAll:output_type -> noria.v1.CheckAllResponse
-	15, // 32: noria.v1.Noria.StreamChecks:output_type -> noria.v1.StreamChecksResponse
-	20, // 33: noria.v1.Noria.Peek:output_type -> noria.v1.PeekResponse
-	8,  // 34: noria.v1.Noria.Settle:output_type -> noria.v1.SettleResponse
-	22, // 35: noria.v1.Noria.Reset:output_type -> noria.v1.ResetResponse
-	24, // 36: noria.v1.Noria.Status:output_type -> noria.v1.StatusResponse
-	30, // [30:37] is the sub-list for method output_type
-	23, // [23:30] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	8,  // 4: noria.v1.SettleRequest.settlements:type_name -> noria.v1.Settlement
+	5,  // 5: noria.v1.Settlement.outcome:type_name -> noria.v1.Outcome
+	10, // 6: noria.v1.SettleResponse.settled:type_name -> noria.v1.Settled
+	0,  // 7: noria.v1.LimitSpec.window:type_name -> noria.v1.Window
+	4,  // 8: noria.v1.CheckResponse.source:type_name -> noria.v1.Source
+	6,  // 9: noria.v1.CheckAllRequest.checks:type_name -> noria.v1.CheckRequest
+	12, // 10: noria.v1.CheckAllResponse.checks:type_name -> noria.v1.CheckResponse
+	6,  // 11: noria.v1.StreamChecksRequest.checks:type_name -> noria.v1.CheckRequest
+	15, // 12: noria.v1.StreamChecksRequest.more:type_name -> noria.v1.StreamChecksRequest
+	18, // 13: noria.v1.StreamChecksRequest.lend:type_name -> noria.v1.LendRequest
+	14, // 14: noria.v1.StreamChecksResponse.decision:type_name -> noria.v1.CheckAllResponse
+	17, // 15: noria.v1.StreamChecksResponse.error:type_name -> noria.v1.Error
+	16, // 16: noria.v1.StreamChecksResponse.more:type_name -> noria.v1.StreamChecksResponse
+	19, // 17: noria.v1.StreamChecksResponse.lent:type_name -> noria.v1.LendResponse
+	6,  // 18: noria.v1.LendRequest.check:type_name -> noria.v1.CheckRequest
+	11, // 19: noria.v1.PeekRequest.limit_spec:type_name -> noria.v1.LimitSpec
+	2,  // 20: noria.v1.PeekRequest.on_lost:type_name -> noria.v1.OnLost
+	4,  // 21: noria.v1.PeekResponse.source:type_name -> noria.v1.Source
+	27, // 22: noria.v1.StatusResponse.members:type_name -> noria.v1.Member
+	26, // 23: noria.v1.StatusResponse.certificate:type_name -> noria.v1.Certificate
+	11, // 24: noria.v1.BlockRequest.limit_spec:type_name -> noria.v1.LimitSpec
+	1,  // 25: noria.v1.BlockRequest.durability:type_name -> noria.v1.Durability
+	6,  // 26: noria.v1.Noria.Check:input_type -> noria.v1.CheckRequest
+	13, // 27: noria.v1.Noria.CheckAll:input_type -> noria.v1.CheckAllRequest
+	15, // 28: noria.v1.Noria.StreamChecks:input_type -> noria.v1.StreamChecksRequest
+	20, // 29: noria.v1.Noria.Peek:input_type -> noria.v1.PeekRequest
+	7,  // 30: noria.v1.Noria.Settle:input_type -> noria.v1.SettleRequest
+	22, // 31: noria.v1.Noria.Reset:input_type -> noria.v1.ResetRequest
+	24, // 32: noria.v1.Noria.Status:input_type -> noria.v1.StatusRequest
+	28, // 33: noria.v1.Bans.Block:input_type -> noria.v1.BlockRequest
+	12, // 34: noria.v1.Noria.Check:output_type -> noria.v1.CheckResponse
+	14, // 35: noria.v1.Noria.CheckAll:output_type -> noria.v1.CheckAllResponse
+	16, // 36: noria.v1.Noria.StreamChecks:output_type -> noria.v1.StreamChecksResponse
+	21, // 37: noria.v1.Noria.Peek:output_type -> noria.v1.PeekResponse
+	9,  // 38: noria.v1.Noria.Settle:output_type -> noria.v1.SettleResponse
+	23, // 39: noria.v1.Noria.Reset:output_type -> noria.v1.ResetResponse
+	25, // 40: noria.v1.Noria.Status:output_type -> noria.v1.StatusResponse
+	29, // 41: noria.v1.Bans.Block:output_type -> noria.v1.BlockResponse
+	34, // [34:42] is the sub-list for method output_type
+	26, // [26:34] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_noriapb_noria_proto_init() }
@@ -2404,10 +2659,10 @@ func file_noriapb_noria_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_noriapb_noria_proto_rawDesc), len(file_noriapb_noria_proto_rawDesc)),
-			NumEnums:      5,
-			NumMessages:   22,
+			NumEnums:      6,
+			NumMessages:   24,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_noriapb_noria_proto_goTypes,
 		DependencyIndexes: file_noriapb_noria_proto_depIdxs,

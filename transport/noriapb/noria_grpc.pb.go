@@ -54,7 +54,7 @@ type NoriaClient interface {
 	// settlement gets the same answer as the first and has no effect. After UNAVAILABLE some may be settled; it is safe
 	// to repeat the call.
 	Settle(ctx context.Context, in *SettleRequest, opts ...grpc.CallOption) (*SettleResponse, error)
-	// Reset makes one bucket full again.
+	// Reset makes one bucket full again, and lifts its ban or block.
 	Reset(ctx context.Context, in *ResetRequest, opts ...grpc.CallOption) (*ResetResponse, error)
 	// Status returns the node's view of itself and of the cluster.
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
@@ -161,7 +161,7 @@ type NoriaServer interface {
 	// settlement gets the same answer as the first and has no effect. After UNAVAILABLE some may be settled; it is safe
 	// to repeat the call.
 	Settle(context.Context, *SettleRequest) (*SettleResponse, error)
-	// Reset makes one bucket full again.
+	// Reset makes one bucket full again, and lifts its ban or block.
 	Reset(context.Context, *ResetRequest) (*ResetResponse, error)
 	// Status returns the node's view of itself and of the cluster.
 	Status(context.Context, *StatusRequest) (*StatusResponse, error)
@@ -372,5 +372,113 @@ var Noria_ServiceDesc = grpc.ServiceDesc{
 			ClientStreams: true,
 		},
 	},
+	Metadata: "noriapb/noria.proto",
+}
+
+const (
+	Bans_Block_FullMethodName = "/noria.v1.Bans/Block"
+)
+
+// BansClient is the client API for Bans service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Bans blocks keys. It is a service of its own, because a new method of Noria would break implementations of its generated interfaces.
+type BansClient interface {
+	// Block denies all requests for a key for some time. It never shortens a ban or block, and adds no strike. Noria.Reset lifts it.
+	Block(ctx context.Context, in *BlockRequest, opts ...grpc.CallOption) (*BlockResponse, error)
+}
+
+type bansClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewBansClient(cc grpc.ClientConnInterface) BansClient {
+	return &bansClient{cc}
+}
+
+func (c *bansClient) Block(ctx context.Context, in *BlockRequest, opts ...grpc.CallOption) (*BlockResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(BlockResponse)
+	err := c.cc.Invoke(ctx, Bans_Block_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// BansServer is the server API for Bans service.
+// All implementations must embed UnimplementedBansServer
+// for forward compatibility.
+//
+// Bans blocks keys. It is a service of its own, because a new method of Noria would break implementations of its generated interfaces.
+type BansServer interface {
+	// Block denies all requests for a key for some time. It never shortens a ban or block, and adds no strike. Noria.Reset lifts it.
+	Block(context.Context, *BlockRequest) (*BlockResponse, error)
+	mustEmbedUnimplementedBansServer()
+}
+
+// UnimplementedBansServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedBansServer struct{}
+
+func (UnimplementedBansServer) Block(context.Context, *BlockRequest) (*BlockResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Block not implemented")
+}
+func (UnimplementedBansServer) mustEmbedUnimplementedBansServer() {}
+func (UnimplementedBansServer) testEmbeddedByValue()              {}
+
+// UnsafeBansServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to BansServer will
+// result in compilation errors.
+type UnsafeBansServer interface {
+	mustEmbedUnimplementedBansServer()
+}
+
+func RegisterBansServer(s grpc.ServiceRegistrar, srv BansServer) {
+	// If the following call panics, it indicates UnimplementedBansServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Bans_ServiceDesc, srv)
+}
+
+func _Bans_Block_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(BlockRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(BansServer).Block(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Bans_Block_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(BansServer).Block(ctx, req.(*BlockRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Bans_ServiceDesc is the grpc.ServiceDesc for Bans service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Bans_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "noria.v1.Bans",
+	HandlerType: (*BansServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "Block",
+			Handler:    _Bans_Block_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
 	Metadata: "noriapb/noria.proto",
 }

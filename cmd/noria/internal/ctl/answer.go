@@ -23,6 +23,7 @@ type Answer struct {
 	Source       string `json:"source"`
 	DeniedBy     string `json:"denied_by"`
 	Undecided    bool   `json:"undecided,omitempty"`
+	Banned       bool   `json:"banned,omitempty"`
 	DelayMS      int64  `json:"delay_ms,omitempty"`
 
 	Checks []Answer `json:"checks,omitempty"` // one for each check, if there were several
@@ -54,11 +55,11 @@ func answerJSON(checks []*noriapb.CheckRequest, a *noriapb.CheckAllResponse) Ans
 func oneAnswer(q *noriapb.CheckRequest, c *noriapb.CheckResponse) Answer {
 	a := Answer{
 		Allowed: c.GetAllowed(), Limit: q.GetLimit(), Remaining: c.GetRemaining(), Node: c.GetNode(), Source: sourceOf(c),
-		RetryAfterMS: millis(nanos(c.GetRetryAfterNs())), ResetAfterMS: millis(nanos(c.GetResetAfterNs())),
+		Banned: c.GetBanned(), ResetAfterMS: millis(nanos(c.GetResetAfterNs())),
 		DelayMS: millis(nanos(c.GetDelayNs())), Undecided: c.GetUndecided(),
 	}
 	if !a.Allowed {
-		a.DeniedBy = q.GetKey()
+		a.DeniedBy, a.RetryAfterMS = q.GetKey(), millis(nanos(c.GetRetryAfterNs()))
 	}
 	return a
 }
@@ -92,6 +93,9 @@ func answerText(c cli.Paint, checks []*noriapb.CheckRequest, a *noriapb.CheckAll
 		}
 		if len(checks) == 1 {
 			one := a.GetChecks()[0]
+			if one.GetBanned() {
+				verdict += ": the key is banned"
+			}
 			fmt.Fprintln(w, verdict)
 			cli.Table(w, facts(one)...)
 			return
@@ -110,6 +114,9 @@ func answerText(c cli.Paint, checks []*noriapb.CheckRequest, a *noriapb.CheckAll
 				remaining = cli.Count(one.GetRemaining())
 			case one.GetAllowed() && one.GetNode() == "":
 				allowed, source = "not asked", ""
+			}
+			if one.GetBanned() {
+				allowed = "banned"
 			}
 			rows = append(rows, cli.Row("  "+keyText(checks[i].GetKey()), checks[i].GetLimit(), allowed, remaining,
 				cli.Lasting(nanos(one.GetRetryAfterNs())), one.GetNode(), source))

@@ -49,3 +49,19 @@ func TestUnknownLevelIsNotShown(t *testing.T) {
 		}
 	}
 }
+
+func TestBanIsShown(t *testing.T) {
+	checks := []*noriapb.CheckRequest{{Key: "k", Limit: "10/d"}, {Key: "l", Limit: "10/d"}}
+	decisions := []*noriapb.CheckResponse{{Banned: true, RetryAfterNs: 1e9, Node: "a"}, {Allowed: true}}
+	for i, want := range []string{"denied: the key is banned", "k 10/d banned 0 1s"} {
+		var (
+			out   strings.Builder
+			plain cli.Paint
+		)
+		a := &noriapb.CheckAllResponse{DeniedBy: "k", Checks: decisions[:i+1]}
+		answerText(plain, checks[:i+1], a)(&out)
+		if !strings.Contains(strings.Join(strings.Fields(out.String()), " "), want) || !answerJSON(checks, a).Banned {
+			t.Errorf("the JSON lacks the ban, or the text lacks %q:\n%s", want, &out)
+		}
+	}
+}

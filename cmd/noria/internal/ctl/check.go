@@ -165,11 +165,11 @@ func checkAll(ctx context.Context, node noriapb.NoriaClient, checks []*noriapb.C
 		return nil, err
 	}
 	all := &noriapb.CheckAllResponse{
-		Allowed: one.GetAllowed(), RetryAfterNs: one.GetRetryAfterNs(), DelayNs: one.GetDelayNs(),
+		Allowed: one.GetAllowed(), DelayNs: one.GetDelayNs(),
 		Checks: []*noriapb.CheckResponse{one}, Undecided: one.GetUndecided(),
 	}
 	if !one.GetAllowed() {
-		all.DeniedBy = checks[0].GetKey()
+		all.DeniedBy, all.RetryAfterNs = checks[0].GetKey(), one.GetRetryAfterNs()
 	}
 	return all, nil
 }

@@ -43,6 +43,7 @@ func (s *Server) apiPort() (door.Protocol, error) {
 		{Path: api.PathRelease, Access: door.Caller, Priority: door.Give, Handler: own},
 		{Path: api.PathCancel, Access: door.Caller, Priority: door.Give, Handler: own},
 		{Path: api.PathReset, Access: door.Caller, Priority: door.Give, Handler: own},
+		{Path: api.PathBlock, Access: door.Caller, Priority: door.Give, Handler: own},
 		{Path: api.PathStatus, Access: door.Caller, Priority: door.Read, Handler: own},
 		{Path: auth.Path, Access: door.Caller, Entry: shed.Auth, AnySite: true, Handler: s.auth}, // proxies copy a browser's headers
 		{Path: gubernator.PathGetRateLimits, Access: door.Caller, Entry: shed.Gubernator, Handler: others},
@@ -60,6 +61,7 @@ func (s *Server) grpcPort() (door.Protocol, error) {
 		{Path: noriapb.Noria_StreamChecks_FullMethodName, Access: door.Caller, Priority: door.Give, Entry: shed.GRPC}, // each message asks the gate itself
 		{Path: noriapb.Noria_Settle_FullMethodName, Access: door.Caller, Priority: door.Give, Entry: shed.GRPC},
 		{Path: noriapb.Noria_Reset_FullMethodName, Access: door.Caller, Priority: door.Give, Entry: shed.GRPC},
+		{Path: noriapb.Bans_Block_FullMethodName, Access: door.Caller, Priority: door.Give, Entry: shed.GRPC},
 		{Path: noriapb.Noria_Peek_FullMethodName, Access: door.Caller, Priority: door.Read, Entry: shed.GRPC},
 		{Path: noriapb.Noria_Status_FullMethodName, Access: door.Caller, Priority: door.Read, Entry: shed.GRPC},
 		{Path: gubernatorpb.V1_GetRateLimits_FullMethodName, Access: door.Caller, Entry: shed.Gubernator},

@@ -69,7 +69,7 @@ func (g *Guard) confine(ctx context.Context, r *bucket.Request) error {
 
 // refillsAlike reports whether a bucket under own keeps its spend under other. A quota does at any size.
 func refillsAlike(own, other bucket.Limit) bool {
-	if own.Tokens == 0 {
+	if own.Tokens == 0 && own.Window != bucket.Sliding {
 		own.Burst = other.Burst
 	}
 	return own == other

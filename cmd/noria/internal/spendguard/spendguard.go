@@ -25,6 +25,7 @@ type Node interface {
 	metrics.Limiter
 	CheckEach(ctx context.Context, checks []*cluster.SingleCheck)
 	Lend(ctx context.Context, borrower string, r borrow.Renewal) (borrow.Loan, error)
+	Block(ctx context.Context, r bucket.Request, d time.Duration) error
 	Amend(ctx context.Context, plan func(time.Time, ledger.View) (ledger.Amendment, error)) (ledger.Receipt, error)
 }
 
@@ -84,11 +85,15 @@ func (g *Guard) CheckEach(ctx context.Context, checks []*cluster.SingleCheck) {
 	}
 }
 
-// Settle implements metrics.Limiter. Another client's reservation of a budget is reported as unknown.
+// Settle implements metrics.Limiter. Another client's reservation of a budget is reported as unknown. Not even an admin may clear a
+// budget, because that would be a reset without a record.
 func (g *Guard) Settle(ctx context.Context, all ...bucket.Settlement) ([]bucket.Settled, error) {
 	if slices.ContainsFunc(all, func(s bucket.Settlement) bool { return isBudget(s.Key) }) {
 		all = slices.Clone(all)
 		for i := range all {
+			if all[i].Outcome == bucket.Cleared && isBudget(all[i].Key) {
+				return nil, forbidden("a settlement cannot clear it; omit the outcome, or use noria limits reset")
+			}
 			if sender, ok := g.restricts(ctx, all[i].Key); ok {
 				all[i].ID = scopedID(sender, all[i].ID)
 			}
@@ -118,14 +123,36 @@ func (g *Guard) Reset(ctx context.Context, key string) error {
 	if !isBudget(key) {
 		return g.Node.Reset(ctx, key)
 	}
+	if err := g.authorize(ctx, key, "reset", "spent 0.00"); err != nil {
+		return err
+	}
+	return g.Node.Reset(context.WithoutCancel(ctx), key)
+}
+
+// Block is cluster.Node.Block. For a budget it is authorized and recorded like Reset, and its limit is restricted as in a check.
+func (g *Guard) Block(ctx context.Context, r bucket.Request, d time.Duration) error {
+	if !isBudget(r.Key) {
+		return g.Node.Block(ctx, r, d)
+	}
+	if err := cmp.Or(r.CheckBlock(d), g.confine(ctx, &r)); err != nil {
+		return err
+	}
+	if err := g.authorize(ctx, r.Key, "block", "blocked for "+d.String()); err != nil {
+		return err
+	}
+	return g.Node.Block(context.WithoutCancel(ctx), r, d)
+}
+
+// authorize records an action on a budget in the history, or returns an error if the sender may not take it.
+func (g *Guard) authorize(ctx context.Context, key, action, after string) error {
 	sender, isAdmin := g.Sender(ctx)
 	if !isAdmin {
 		if !g.AllowsResets {
-			return forbidden("a reset requires an admin token; use noria limits reset, or start the node with --api-budget-resets")
+			return forbidden(fmt.Sprintf("a %s requires an admin token; use noria limits %[1]s, or start the node with --api-budget-resets", action))
 		}
 		sender = "API client " + cmp.Or(sender, "without a token")
 	}
-	r := ledger.Record{Who: sender, Action: "reset", Limit: policy.LimitOf(key), For: keyparts.Show(key), After: "spent 0.00"}
+	r := ledger.Record{Who: sender, Action: action, Limit: policy.LimitOf(key), For: keyparts.Show(key), After: after}
 	if l, parts := limitOf(g.Rules.Current().Policy, key); l != nil {
 		r.Limit, r.For = l.Name, cmp.Or(keyparts.Join(parts), "all callers")
 	}
@@ -133,9 +160,9 @@ func (g *Guard) Reset(ctx context.Context, key string) error {
 		return ledger.Amendment{Records: []ledger.Record{r}}, nil
 	})
 	if err != nil {
-		return fmt.Errorf("record the reset of a budget: %w", err)
+		return fmt.Errorf("record the %s of a budget: %w", action, err)
 	}
-	return g.Node.Reset(context.WithoutCancel(ctx), key)
+	return nil
 }
 
 // forbidden returns a rejection. It omits the key, because ports log their errors.

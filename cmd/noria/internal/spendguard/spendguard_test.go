@@ -44,6 +44,7 @@ func TestOnlyOwnSettlementLowersSpend(t *testing.T) {
 		expect(err, nil)
 		g := Guard{Node: n, Rules: rules, Sender: func(context.Context) (string, bool) { return sender, false }}
 		own := bucket.Request{Key: key, Limit: bucket.MustParseLimit("quota 1000000000 per month"), Cost: 100, ID: "call", Reserve: time.Minute}
+		budget := bucket.Request{Key: key, Limit: own.Limit}
 		expectUsed := func(used int64) {
 			t.Helper()
 			if d, err := n.Peek(ctx, key, own.Limit); err != nil || d.Remaining != own.Limit.Burst-used {
@@ -52,7 +53,7 @@ func TestOnlyOwnSettlementLowersSpend(t *testing.T) {
 		}
 		expect(errorOf(n.Check(ctx, own)), nil) // the gateway's reservation has the same ID
 		expect(errorOf(g.CheckAll(ctx, []bucket.Request{own})), nil)
-		for _, limit := range []string{"1000/s", "quota 5 per day", "quota 5", "deny"} {
+		for _, limit := range []string{"1000/s", "quota 5 per day", "quota 5", "quota 5 per month ban 1h", "sliding 5 per 1s", "deny"} {
 			r := bucket.Request{Key: key, Limit: bucket.MustParseLimit(limit)}
 			each := []*cluster.SingleCheck{{Request: r}, {Request: bucket.Request{Key: "2$a plain key", Limit: r.Limit}}}
 			g.CheckEach(ctx, each)
@@ -65,6 +66,9 @@ func TestOnlyOwnSettlementLowersSpend(t *testing.T) {
 		expect(errorOf(g.GiveBack(ctx, own)), transport.ErrForbidden)
 		expect(errorOf(g.Lend(ctx, "b", borrow.Renewal{Request: own})), cluster.ErrNotLent)
 		expect(g.Reset(ctx, key), transport.ErrForbidden)
+		expect(g.Block(ctx, budget, time.Hour), transport.ErrForbidden)
+		expect(g.Block(ctx, bucket.Request{Key: "plain", Limit: own.Limit}, time.Hour), nil)
+		expect(errorOf(g.Settle(ctx, bucket.Settlement{Key: key, ID: "call", Outcome: bucket.Cleared})), transport.ErrForbidden)
 		sender = "search"
 		expect(errorOf(g.Settle(ctx, bucket.Settlement{Key: key, ID: "call"}, bucket.Settlement{Key: key, ID: scopedID("shop", "call")})), nil)
 		expectUsed(200)
@@ -72,6 +76,13 @@ func TestOnlyOwnSettlementLowersSpend(t *testing.T) {
 		expect(errorOf(g.Settle(ctx, bucket.Settlement{Key: key, ID: "call", Cost: 7})), nil)
 		expectUsed(107)
 		g.AllowsResets = true
+		expect(g.Block(ctx, bucket.Request{Key: key, Limit: bucket.MustParseLimit("1000/s")}, time.Second), transport.ErrForbidden)
+		expect(g.Block(ctx, bucket.Request{Key: key, Limit: bucket.MustParseLimit("quota 1 per month")}, time.Second), nil)
+		if d, err := n.Check(ctx, budget); !d.Banned {
+			t.Errorf("after Block: %+v, %v", d, err)
+		}
+		time.Sleep(time.Second)
+		expectUsed(107)
 		expect(g.Reset(ctx, key), nil)
 		expectUsed(0)
 	})

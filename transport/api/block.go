@@ -1,0 +1,86 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/transport/internal/capability"
+	pb "github.com/noriahq/noria/transport/noriapb"
+)
+
+// block blocks r's key for count times unit. field is the name of count in the request.
+func block(ctx context.Context, l Limiter, r bucket.Request, field string, count int64, unit time.Duration) error {
+	if most := int64(bucket.MaxBan / unit); count < 1 || count > most {
+		return fmt.Errorf("%w: %s is %d; expected 1 to %d. To lift a block, reset the key", transport.ErrRequest, field, count, most)
+	}
+	blocker, ok := l.(capability.Blocker)
+	if !ok {
+		return fmt.Errorf("%w: this node cannot block keys", transport.ErrUnsupported)
+	}
+	return blocker.Block(ctx, r, time.Duration(count)*unit)
+}
+
+// serveBlock answers POST /v1/block.
+func (h *handler) serveBlock(w http.ResponseWriter, r *http.Request, k *buffers) error {
+	d := &k.decoder
+	*d = decoder{scanner: scanner{data: k.body, in: single}, limits: h.limits, checks: d.checks[:0]}
+	c, ms, err := d.readBlock()
+	if err != nil {
+		return err
+	}
+	if err := block(r.Context(), h.limiter, c.req, "duration_ms", ms, time.Millisecond); err != nil {
+		return err
+	}
+	writeJSON(w, http.StatusOK, []byte("{\"blocked\":true}\n"))
+	return nil
+}
+
+// readBlock reads the body of POST /v1/block.
+func (d *decoder) readBlock() (c check, ms int64, err error) {
+	err = d.readObject("the body", func(name []byte) (err error) {
+		switch string(name) {
+		case "key", "limit", "durability":
+			return d.checkField(&c, name)
+		case "duration_ms":
+			if err = d.markSeen(hasDuration, "duration_ms"); err == nil {
+				ms, err = d.readInteger("duration_ms")
+			}
+			return err
+		}
+		return unknownField(d.in, string(name), []string{"key", "limit", "duration_ms", "durability"})
+	})
+	if err == nil {
+		err = d.checkEnd()
+	}
+	if err == nil {
+		err = d.complete(&c)
+	}
+	if err == nil && d.seen&hasDuration == 0 {
+		err = fmt.Errorf("%w: duration_ms is missing; expected the length of the block in milliseconds", transport.ErrRequest)
+	}
+	return c, ms, err
+}
+
+// A bansService implements the gRPC service noria.v1.Bans.
+type bansService struct {
+	pb.UnimplementedBansServer
+	checks *service
+}
+
+// Block implements pb.BansServer.
+func (b bansService) Block(ctx context.Context, m *pb.BlockRequest) (*pb.BlockResponse, error) {
+	c, err := b.checks.limits.readCheck(single, &pb.CheckRequest{
+		Key: m.GetKey(), Limit: m.GetLimit(), LimitSpec: m.GetLimitSpec(), Durability: m.GetDurability(), Cost: new(int64),
+	})
+	if err == nil {
+		err = block(ctx, b.checks.limiter, c.req, "duration_ns", m.GetDurationNs(), time.Nanosecond)
+	}
+	if err != nil {
+		return nil, b.checks.convertError(ctx, err)
+	}
+	return &pb.BlockResponse{}, nil
+}

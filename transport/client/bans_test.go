@@ -1,0 +1,190 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/limiter"
+	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/client"
+	pb "github.com/noriahq/noria/transport/noriapb"
+)
+
+// Through clients of three nodes, 60 parallel correct passwords all run and clear a failure. Of 60 wrong ones, 5 run.
+func TestTry(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newLender(t, "sliding 5 per 15m ban 1h", "a", "b", "c")
+		var ls []*limiter.Limiter
+		for _, name := range f.Names() {
+			c, _ := f.client(name)
+			l, _ := limiter.New(limiter.Config{Cluster: c, Limit: f.limit})
+			ls = append(ls, l)
+		}
+		ls[1].Try(t.Context(), f.key, func() bool { return true })
+		for _, want := range []int64{60, 5} {
+			var ran atomic.Int64
+			var all sync.WaitGroup
+			for i := range 60 {
+				all.Go(func() {
+					d, err := ls[i%3].TryAndClear(t.Context(), f.key, func() bool {
+						ran.Add(1)
+						time.Sleep(50 * time.Millisecond)
+						return want == 5
+					})
+					if err != nil || d.Allowed == d.Banned {
+						t.Errorf("TryAndClear = %+v, %v", d, err)
+					}
+				})
+			}
+			if all.Wait(); ran.Load() != want {
+				t.Errorf("%d attempts ran, want %d", ran.Load(), want)
+			}
+		}
+	})
+}
+
+// Peek reports when the oldest token of a sliding window returns.
+func TestPeekOfSlidingWindow(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newLender(t, "sliding 2 per 10s", "a", "b")
+		c, _ := f.client("b")
+		f.check(c)
+		time.Sleep(2 * time.Second)
+		f.check(c)
+		if d, err := c.Peek(t.Context(), f.key, f.limit); err != nil || d.RetryAfter.Round(time.Second) != 8*time.Second {
+			t.Errorf("Peek = %+v, %v; want a token in 8s", d, err)
+		}
+	})
+}
+
+// Sliding windows and bans have no leases, and a block ends the lease of a rate.
+func TestBlockAndLeases(t *testing.T) {
+	for _, text := range []string{"2000/s", "2000/s ban 1m", "sliding 2000 per 1s"} {
+		bubble.Test(t, func(t *testing.T) {
+			f := newLender(t, text, "a", "b")
+			c, _ := f.client("b")
+			hammer := func() (last bucket.Decision) {
+				for range 150 {
+					last = f.check(c)
+					time.Sleep(4 * time.Millisecond)
+				}
+				return last
+			}
+			if hammer(); (f.sources[bucket.FromLease] == 0) != f.limit.KeepsHistory() {
+				t.Errorf("%s: decisions by source: %v", text, f.sources)
+			}
+			if err := c.Block(t.Context(), bucket.Request{Key: f.key, Limit: f.limit}, time.Hour); err != nil {
+				t.Fatal(err)
+			}
+			if d := hammer(); !d.Banned {
+				t.Errorf("%s: after Block: %+v", text, d)
+			}
+			if err := c.Reset(t.Context(), f.key); err != nil || !f.check(c).Allowed {
+				t.Errorf("%s: Reset did not lift the block: %v", text, err)
+			}
+		})
+	}
+}
+
+// degradingClient returns a client of server that has a fallback.
+func degradingClient(t *testing.T, server *grpc.Server) *client.Client {
+	t.Helper()
+	door := bufconn.Listen(64 << 10)
+	go server.Serve(door)
+	t.Cleanup(server.Stop)
+	c, err := client.New(client.Config{Targets: []string{"a:1"}, Degrade: true, Clients: 1, DialOptions: []grpc.DialOption{
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return door.DialContext(ctx) }),
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	return c
+}
+
+// An olderServer ignores fields that it does not know, and cannot parse the text of new limits.
+type olderServer struct{ pb.UnimplementedNoriaServer }
+
+func (olderServer) Settle(context.Context, *pb.SettleRequest) (*pb.SettleResponse, error) {
+	return &pb.SettleResponse{Settled: []*pb.Settled{{Known: true}}}, nil
+}
+
+func (olderServer) StreamChecks(s pb.Noria_StreamChecksServer) error {
+	for {
+		m, err := s.Recv()
+		if err != nil {
+			return err
+		}
+		a := &pb.StreamChecksResponse{Sequence: m.GetSequence(), Decision: &pb.CheckAllResponse{Checks: []*pb.CheckResponse{{Allowed: true}}}}
+		if m.GetChecks()[0].GetLimit() != "" {
+			a.Decision, a.Error = nil, &pb.Error{Code: int32(codes.InvalidArgument), Message: "checks[0].limit: invalid limit"}
+		}
+		s.Send(a)
+	}
+}
+
+// An older node never drops a ban, an outcome or a block silently. Try under a plain limit works.
+func TestBansAtOlderNode(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		server := grpc.NewServer()
+		pb.RegisterNoriaServer(server, olderServer{})
+		ctx, c := t.Context(), degradingClient(t, server)
+		l, _ := limiter.New(limiter.Config{Cluster: c, Limit: limit(t, "5/h")})
+		_, ban := c.Peek(ctx, "k", limit(t, "5/h ban 1h"))
+		_, sliding := c.Peek(ctx, "k", limit(t, "sliding 5 per 1h"))
+		_, cleared := l.TryAndClear(ctx, "k", func() bool { return false })
+		for i, err := range []error{ban, sliding, cleared, l.Block(ctx, "k", time.Hour)} {
+			if !errors.Is(err, cluster.ErrOlderMembers) || status.Code(err) != codes.FailedPrecondition {
+				t.Errorf("call %d = %v, want ErrOlderMembers", i, err)
+			}
+		}
+		if d, err := l.Try(ctx, "k", func() bool { return true }); err != nil || !d.Allowed {
+			t.Errorf("Try = %+v, %v", d, err)
+		}
+	})
+}
+
+// A failingNode returns an error for each check.
+type failingNode struct {
+	api.Limiter
+	err error
+}
+
+func (n failingNode) Check(context.Context, bucket.Request) (bucket.Decision, error) {
+	return bucket.Decision{}, n.err
+}
+
+// The fallback does not hide a holder's rejection. In an outage it bans nobody, and has no share of a sliding window.
+func TestFallbackAndBans(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		for _, want := range []error{bucket.ErrBansFull, cluster.ErrOlderMembers} {
+			c := degradingClient(t, api.NewGRPC(failingNode{err: fmt.Errorf("%w: details", want)}, api.Config{}))
+			if _, err := c.Peek(t.Context(), "k", limit(t, "5/s ban 1h")); !errors.Is(err, want) || !strings.HasSuffix(err.Error(), "details") {
+				t.Errorf("Peek = %v, want %v", err, want)
+			}
+		}
+		c := degradingClient(t, api.NewGRPC(failingNode{err: cluster.ErrNotReady}, api.Config{}))
+		for i, text := range []string{"5/s ban 1h", "5/s ban 1h", "sliding 5 per 1s"} {
+			d, err := c.Check(t.Context(), bucket.Request{Key: text, Limit: limit(t, text), Cost: 1})
+			if err != nil || !d.Degraded || d.Banned || d.Allowed != (i == 1) {
+				t.Errorf("check %d = %+v, %v", i, d, err)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
