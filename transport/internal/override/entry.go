@@ -18,6 +18,7 @@ import (
 //
 // So the entries of a limit that select by the same names follow each other, and the grants of a selector follow its override.
 // A fallback has fallbackID in place of an ID, and fallbackMark before its value.
+// A sliding window or an amount with a ban has historyMark, Ban.First and Ban.Max before Tokens.
 // Readers ignore what follows the fields of a value.
 const (
 	// All is the text with which the keys of all entries begin.
@@ -37,6 +38,9 @@ const (
 
 	// fallbackMark is another number that is out of range. So a release without fallbacks does not read one as a grant.
 	fallbackMark = "\xfe\xff\xff\xff\xff\xff\xff\xff\xff\x01"
+
+	// historyMark is a third such number. So a release without sliding windows and bans skips the entry instead of misreading it.
+	historyMark = "\xfd\xff\xff\xff\xff\xff\xff\xff\xff\x01"
 )
 
 // An Entry is an override, or a grant.
@@ -89,6 +93,10 @@ func (e *Entry) Encode() ledger.Entry {
 		b = append(b, moneyMark...)
 	}
 	l := &e.Amount
+	if l.KeepsHistory() {
+		b = binary.AppendUvarint(append(b, historyMark...), uint64(l.Ban.First))
+		b = binary.AppendUvarint(b, uint64(l.Ban.Max))
+	}
 	for _, n := range [...]int64{l.Tokens, int64(l.Per), l.Burst, l.Queue, int64(l.Window)} {
 		b = binary.AppendUvarint(b, uint64(n))
 	}
@@ -151,7 +159,13 @@ func (r *reader) string() (s string) {
 
 func (r *reader) amount() (_ bucket.Limit, isMoney bool) {
 	r.text, isMoney = strings.CutPrefix(strings.TrimPrefix(r.text, fallbackMark), moneyMark)
+	var ban bucket.Ban
+	if rest, ok := strings.CutPrefix(r.text, historyMark); ok {
+		r.text = rest
+		ban = bucket.Ban{First: time.Duration(r.number()), Max: time.Duration(r.number())}
+	}
 	return bucket.Limit{
 		Tokens: r.number(), Per: time.Duration(r.number()), Burst: r.number(), Queue: r.number(), Window: bucket.Window(r.number()), Zone: r.string(),
+		Ban: ban,
 	}, isMoney
 }

@@ -100,7 +100,7 @@ func (s Set) Explain(now int64, b Bucket) (x Explanation) {
 	return x
 }
 
-// IsQuota reports whether grants add to l: it is a quota or a window.
+// IsQuota reports whether grants add to l: it is a quota, or a fixed or sliding window.
 func IsQuota(l bucket.Limit) bool {
 	return l.Tokens == 0 && l.Burst > 0 && l.Window != bucket.Concurrency
 }

@@ -22,6 +22,8 @@ func amounts() []bucket.Limit {
 		{Burst: 100, Window: bucket.Month, Zone: "Asia/Tokyo"},
 		{Burst: 100, Window: bucket.Month, Per: 14 * 24 * time.Hour},
 		{Burst: 100, Window: bucket.Day},
+		{Burst: 100, Window: bucket.Sliding, Per: time.Hour},
+		{Tokens: 50, Per: time.Minute, Burst: 50, Ban: bucket.Ban{First: time.Minute, Max: time.Hour}},
 		{Tokens: 100, Per: time.Minute, Burst: 100},
 		{Tokens: 100, Per: time.Minute, Burst: 200},
 		{},
@@ -62,7 +64,7 @@ func modelAmount(all map[string]Entry, now time.Time, b Bucket) bucket.Limit {
 			best, amount = rank, e.Amount
 		}
 	}
-	if amount.Window == bucket.Month || amount.Window == bucket.Day {
+	if amount.Window == bucket.Month || amount.Window == bucket.Day || amount.Window == bucket.Sliding {
 		amount.Burst += granted
 	}
 	return amount
@@ -116,6 +118,16 @@ func TestAmountIsThatOfTheModel(t *testing.T) {
 			t.Errorf("Explain has %v from sources that give %v, want %v", x.Amount, sources, want)
 		}
 	})
+}
+
+// An amount with a ban has a stable format, which begins with a number that older releases reject.
+func TestFormatWithBan(t *testing.T) {
+	e := Entry{Amount: bucket.Limit{Burst: 5, Ban: bucket.Ban{First: 2, Max: 3}}, Who: "bo"}
+	const want = "\xfd\xff\xff\xff\xff\xff\xff\xff\xff\x01\x02\x03\x00\x00\x05\x00\x00\x00\x02bo\x00"
+	older := reader{text: want}
+	if older.number(); e.Encode().Value != want || !older.isBad {
+		t.Errorf("got %q, want %q; rejected by older releases: %v", e.Encode().Value, want, older.isBad)
+	}
 }
 
 // Saved overrides keep their meaning in later releases.
