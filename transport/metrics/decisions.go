@@ -333,6 +333,19 @@ func (w *way) Lend(ctx context.Context, borrower string, r borrow.Renewal) (borr
 	return borrow.Loan{}, fmt.Errorf("%w: this node does not lease tokens to clients", transport.ErrUnsupported)
 }
 
+// Block is cluster.Node.Block. The error wraps transport.ErrUnsupported if the Limiter lacks that method.
+func (w *way) Block(ctx context.Context, r bucket.Request, d time.Duration) error {
+	l, ok := w.Limiter.(capability.Blocker)
+	if !ok {
+		return fmt.Errorf("%w: this node does not block keys", transport.ErrUnsupported)
+	}
+	err := l.Block(ctx, r, d)
+	if err != nil {
+		w.countError(err)
+	}
+	return err
+}
+
 // Node implements capability.Wrapper.
 func (w *way) Node() *cluster.Node {
 	node, _ := capability.Find[*cluster.Node](w.Limiter)

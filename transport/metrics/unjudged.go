@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/internal/unjudged"
 )
@@ -56,6 +57,10 @@ func (w *way) CountUnjudged(kind string, err error) {
 func hintFor(err error, code codes.Code) string {
 	hint := "correct the client as the error says"
 	switch {
+	case errors.Is(err, bucket.ErrBansFull):
+		hint = "lift bans with noria limits reset, raise --max-keys, or add a limit by client.ip against invented keys"
+	case errors.Is(err, cluster.ErrOlderMembers), errors.Is(err, cluster.ErrOld):
+		hint = "finish upgrading all members before you use this feature"
 	case code == codes.Unavailable:
 		hint = "send requests only to nodes that pass /readyz, and look at noria status"
 	case code == codes.ResourceExhausted && !errors.Is(err, transport.ErrTooLarge):
