@@ -61,9 +61,22 @@ func (p *planner) planAdjust(ctx context.Context, c *Change, r rule, s *step) er
 	}
 	sum := sha256.Sum256([]byte(a.key))
 	a.request = bucket.Request{ID: fmt.Sprintf("adjust-%x", sum[:16]), Cost: number.Burst, Served: true, Durability: bucket.Sync}
-	level, err := a.findBucket(ctx, p.service.newSurvey(), selection{r, s.entry.Selector})
-	if err != nil || isRecorded { // the level may include the first attempt
+	v := p.service.newSurvey()
+	level, err := v.findBucket(ctx, selection{r, s.entry.Selector}, &a.request)
+	switch {
+	case err != nil:
 		return err
+	case level.SpendingUnknown:
+		return incompleteError("the bucket's spend is unknown, so nothing was adjusted: " + strings.Join(v.notes, "; "))
+	case !override.IsQuota(a.request.Limit):
+		return refuse("only a quota has spend to adjust, but %s is %s for %s; use reset to refill it", r.name(), level.Amount, callersText(s.entry.Selector))
+	case isRecorded: // the level may include the first attempt
+		return nil
+	}
+	if a.request.Limit.KeepsHistory() {
+		if _, err := blockerOf(v.node); err != nil {
+			return err
+		}
 	}
 	after := level.Spent + number.Burst
 	if a.isRefund {
@@ -80,8 +93,8 @@ func (p *planner) planAdjust(ctx context.Context, c *Change, r rule, s *step) er
 	return nil
 }
 
-// findBucket sets the key and limit of a's request to those of the only bucket of s, and returns its level.
-func (a *adjustment) findBucket(ctx context.Context, v *survey, s selection) (LimitUsage, error) {
+// findBucket sets the key and limit of q to those of the only bucket of s, and returns its level.
+func (v *survey) findBucket(ctx context.Context, s selection, q *bucket.Request) (LimitUsage, error) {
 	rows, err := v.allRows(ctx, s)
 	if err != nil {
 		return LimitUsage{}, err
@@ -99,17 +112,14 @@ func (a *adjustment) findBucket(ctx context.Context, v *survey, s selection) (Li
 	if err != nil {
 		return LimitUsage{}, err
 	}
-	if len(levels) == 0 || levels[0].SpendingUnknown {
-		return LimitUsage{}, incompleteError("the bucket's spend is unknown, so nothing was adjusted: " + strings.Join(v.notes, "; "))
+	if len(levels) == 0 {
+		return LimitUsage{}, incompleteError("the bucket's spend is unknown, so nothing was changed: " + strings.Join(v.notes, "; "))
 	}
 	amount, _ := describe(v.view, v.now, s.rule, rows[0].parts, v.tierOf(rows[0], ""))
 	if amount.Burst == 0 { // blocked and unlimited callers keep their spend under the last limit
 		amount = rows[0].Limit
 	}
-	if !override.IsQuota(amount) {
-		return LimitUsage{}, refuse("only a quota has spend to adjust, but %s is %s for %s; use reset to refill it", s.rule.name(), levels[0].Amount, callersText(s.parts))
-	}
-	a.request.Key, a.request.Limit = key, amount
+	q.Key, q.Limit = key, amount
 	return levels[0], nil
 }
 

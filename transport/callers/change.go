@@ -14,7 +14,7 @@ const maxGrants = 100
 
 // Change makes the given changes in their order, in the name of the admin who. It makes none if one is refused. A change that
 // repeats what is in force does nothing. Resets are recorded with the other changes, and carried out after them. An
-// adjustment must be the only change.
+// adjustment or a block must be the only change.
 func (s *Service) Change(ctx context.Context, who string, changes ...Change) (ChangeResult, error) {
 	steps, err := s.prepare(ctx, time.Now(), who, changes)
 	if err != nil {
@@ -35,6 +35,9 @@ func (s *Service) Change(ctx context.Context, who string, changes ...Change) (Ch
 		return b.Amendment, nil
 	})
 	if err != nil {
+		return ChangeResult{}, err
+	}
+	if err := steps[0].block.apply(ctx); err != nil {
 		return ChangeResult{}, err
 	}
 	for i := range steps {
@@ -125,7 +128,7 @@ func (b *batch) add(s *step) error {
 		if !remove(e, &r) {
 			return b.missing(s.limit, e)
 		}
-	case Reset, Adjust:
+	case Reset, Adjust, Block:
 	}
 	for _, w := range s.warnings {
 		b.warn(w)

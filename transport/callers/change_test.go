@@ -133,7 +133,7 @@ func TestBadChangesChangeNothing(t *testing.T) {
 		c.must("grant|tokens|identity.id=ann|5|used")
 		before := c.node.Ledger().View()
 		for line, want := range map[string]string{
-			"raise|tokens|identity.id=ann|1/s":                                   "expected set, grant, adjust, reset or remove",
+			"raise|tokens|identity.id=ann|1/s":                                   "expected set, grant, adjust, block, reset or remove",
 			"set|token|identity.id=ann|1/s":                                      `unknown limit "token"`,
 			"set|tokens|identity.org=acme|1/s":                                   "use identity.id or model",
 			"set|tokens||1/s":                                                    "such as identity.id=VALUE",

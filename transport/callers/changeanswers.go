@@ -13,7 +13,8 @@ type Action string
 const (
 	Set    Action = "set"    // replaces the amount
 	Grant  Action = "grant"  // adds to a quota
-	Reset  Action = "reset"  // forgets what was spent
+	Reset  Action = "reset"  // forgets spend, bans and strikes
+	Block  Action = "block"  // bans one bucket until Change.Until
 	Adjust Action = "adjust" // corrects the spend of one bucket
 	Remove Action = "remove" // removes an override, or the grant with Change.ID
 )
@@ -30,12 +31,12 @@ type Change struct {
 	For map[string]string `json:"for"`
 
 	// Amount is a limit as text, "deny" or "unlimited" for Set, and a whole number for Grant. Under a limit of usd, the numbers
-	// are dollars, and may have a fraction. For Set, a bare number keeps the period. Adjust takes a number with a sign.
+	// are dollars, and may have a fraction. For Set, a bare number keeps the kind, period and ban. Adjust takes a number with a sign.
 	Amount string `json:"amount,omitempty"`
 
 	ID string `json:"id,omitempty"` // of a grant or an adjustment
 
-	// Until is the end of an override or a grant: a time in RFC 3339, a date, a duration such as 7d, or "never".
+	// Until is the end of an override, grant or block: a time in RFC 3339, a date, a duration such as 7d, or "never".
 	Until string `json:"until,omitempty"`
 
 	Why string `json:"why,omitempty"`

@@ -24,11 +24,12 @@ func describe(v ledger.View, now time.Time, r rule, parts []keyparts.Part, tier 
 	configured, from := r.amountFor(tier)
 	x := override.Of(v, r.storedName()).Explain(now.UnixNano(), override.Bucket{
 		Parts:      append(slices.Clone(parts), keyparts.Part{Name: keyparts.Tier, Value: tier}),
-		Configured: configured, IsOfTier: from != "", Takes: r.unit().Takes, IsMoney: r.unit() == policy.USD,
+		Configured: configured, IsOfTier: from != "", IsMoney: r.unit() == policy.USD,
+		Takes: func(l bucket.Limit) bool { return r.checkAmount(l) == nil },
 	})
 	u := LimitUsage{
 		Limit: r.name(), Unit: r.unit().String(), Shadow: r.isShadow(), Parts: append([]keyparts.Part{}, parts...),
-		Amount: amountText(r.unit(), x.Amount), From: "policy", Size: x.Amount.Burst,
+		Amount: amountText(r.unit(), x.Amount), From: "policy", Size: x.Amount.Burst, BansOff: dropsBan(configured, x.Amount),
 	}
 	switch {
 	case x.Override != nil:

@@ -22,6 +22,8 @@ func (r envoyRule) split(key string) ([]keyparts.Part, bool) { return r.rule.Spl
 
 func (r envoyRule) keyOf([]keyparts.Part) (string, bool) { return "", false }
 
+func (r envoyRule) checkAmount(bucket.Limit) error { return nil }
+
 func (r envoyRule) excludes(variables) bool { return false }
 
 func (r envoyRule) partOf(name, value string) (keyparts.Part, error) {

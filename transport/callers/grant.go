@@ -71,15 +71,10 @@ func parseGrant(u policy.Unit, text string) (bucket.Limit, error) {
 }
 
 // hasQuota reports whether r is a quota for any tier.
-func hasQuota(r rule) bool {
-	return slices.ContainsFunc(append(r.tiers(), ""), func(tier string) bool {
-		amount, _ := r.amountFor(tier)
-		return override.IsQuota(amount)
-	})
-}
+func hasQuota(r rule) bool { return hasAmount(r, override.IsQuota) }
 
 // periodEnds returns the different times at which the present periods of the quotas among amounts end. The zero Time stands
-// for a quota without a period.
+// for a quota without a period. The period of a sliding window begins now.
 func (p *planner) periodEnds(amounts []tierAmount) (ends []time.Time) {
 	for _, a := range amounts {
 		if !override.IsQuota(a.amount) {
@@ -90,7 +85,9 @@ func (p *planner) periodEnds(amounts []tierAmount) (ends []time.Time) {
 			continue
 		}
 		var end time.Time
-		if after := new(limit.Bucket).Take(0, plan, 1).ResetAfter; after != bucket.Never {
+		if a.amount.Window == bucket.Sliding {
+			end = p.now.Add(a.amount.Per).UTC()
+		} else if after := new(limit.Bucket).Take(0, plan, 1).ResetAfter; after != bucket.Never {
 			end = p.now.Add(after).UTC()
 		}
 		if !slices.ContainsFunc(ends, end.Equal) {

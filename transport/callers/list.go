@@ -97,12 +97,18 @@ func whyIdle(rules []rule, e *override.Entry) string {
 		return "this node has no limit of that name"
 	}
 	for _, p := range e.Selector {
-		if _, err := selectingPart(rules[i], p.Name, p.Value); err != nil {
+		switch current, err := selectingPart(rules[i], p.Name, p.Value); {
+		case err != nil:
 			return err.Error()
+		case current.Value != p.Value && foldCase(current.Value) == foldCase(p.Value):
+			return fmt.Sprintf("keys have %q as %q; remove the entry and add it again", p.Value, current.Value)
 		}
 	}
 	if u := rules[i].unit(); e.Amount.Burst > 0 && e.IsMoney != (u == policy.USD) || !e.IsGrant() && !u.Takes(e.Amount) {
 		return fmt.Sprintf("the amount is not valid for the unit %s", u)
+	}
+	if err := rules[i].checkAmount(e.Amount); err != nil && !e.IsGrant() {
+		return "the amount is not valid for the limit: " + err.Error()
 	}
 	return ""
 }

@@ -70,6 +70,7 @@ func withLevel(u LimitUsage, l bucket.Level) LimitUsage {
 	if u.Size > 0 && l.Full > 0 && l.Full != bucket.Never {
 		u.Resets = new(time.Now().Add(l.Full).Round(time.Second))
 	}
+	u.setPenalty(l.Penalty, time.Now())
 	return u
 }
 

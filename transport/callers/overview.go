@@ -3,6 +3,7 @@ package callers
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"time"
 
@@ -64,8 +65,12 @@ func (s *Service) Overview(ctx context.Context) (Overview, error) {
 	return o, nil
 }
 
-// shareUsed returns the share of u's amount that is spent or reserved, or 0 if the amount is deny or unlimited.
+// shareUsed returns the share of u's amount that is spent or reserved, or 0 if the amount is deny or unlimited. A ban exceeds
+// every share.
 func (u *LimitUsage) shareUsed() float64 {
+	if u.BannedUntil != nil {
+		return math.Inf(1)
+	}
 	if u.Size == 0 {
 		return 0
 	}

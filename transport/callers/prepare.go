@@ -39,6 +39,7 @@ type step struct {
 	keys          []string    // of the buckets to reset
 	isDisplaced   bool        // the next step for these callers sets a temporary override, as in an export
 	adjustment    *adjustment // nil unless the action is Adjust
+	block         *block      // nil unless the action is Block
 }
 
 // record returns the audit record of s.
@@ -86,15 +87,17 @@ func refuse(format string, args ...any) error {
 func (c *Change) checkFields() error {
 	adds := c.Action == Set || c.Action == Grant || c.Action == Adjust
 	switch {
-	case !adds && c.Action != Reset && c.Action != Remove:
-		return refuse("the action is %q, expected set, grant, adjust, reset or remove", strict.Clip(string(c.Action)))
+	case !adds && c.Action != Reset && c.Action != Remove && c.Action != Block:
+		return refuse("the action is %q, expected set, grant, adjust, block, reset or remove", strict.Clip(string(c.Action)))
 	case adds && c.Amount == "":
 		return refuse("%s requires an amount", c.Action)
-	case !adds && (c.Amount != "" || c.Until != ""):
+	case c.Action == Block && c.Amount != "":
+		return refuse("block does not accept an amount")
+	case !adds && c.Action != Block && (c.Amount != "" || c.Until != ""):
 		return refuse("%s does not accept an amount or an expiry", c.Action)
 	case c.Action == Grant && c.ID == "":
 		return refuse("a grant requires an id, such as a ticket number, so that a retried grant counts once")
-	case c.ID != "" && (c.Action == Set || c.Action == Reset):
+	case c.ID != "" && (c.Action == Set || c.Action == Reset || c.Action == Block):
 		return refuse("%s does not accept an id: only grants and adjustments have one", c.Action)
 	case len(c.ID) > maxID || !utf8.ValidString(c.ID) || strings.ContainsFunc(c.ID, unicode.IsControl):
 		return refuse("the id is %q, expected one line of at most %d bytes", strict.Clip(c.ID), maxID)
@@ -134,7 +137,7 @@ func (p *planner) plan(ctx context.Context, c *Change, s *step) error {
 			s.warnings = append(s.warnings, "this selects only callers in the tier named default, not callers in other tiers")
 		}
 	}
-	if r.isShadow() && c.Action == Set {
+	if r.isShadow() && (c.Action == Set || c.Action == Block) {
 		s.warnings = append(s.warnings, r.name()+" is a shadow limit (dry run), so it rejects nothing")
 	}
 	if c.Action != Reset {
@@ -147,6 +150,8 @@ func (p *planner) plan(ctx context.Context, c *Change, s *step) error {
 		return p.planGrant(ctx, c, r, s)
 	case Adjust:
 		return p.planAdjust(ctx, c, r, s)
+	case Block:
+		return p.planBlock(ctx, r, s)
 	default:
 		return p.planReset(ctx, r, s)
 	}
@@ -212,8 +217,12 @@ func (p *planner) planSet(ctx context.Context, c *Change, r rule, s *step) (err 
 			return err
 		}
 	} else if s.entry.Amount, err = r.unit().ParseAmount(c.Amount); err != nil {
-		if _, asQuota := r.unit().ParseAmount("quota " + c.Amount); asQuota == nil {
-			err = fmt.Errorf("did you mean %q?", "quota "+strings.TrimSpace(c.Amount))
+		kind := "quota "
+		if amounts[0].amount.Window == bucket.Sliding {
+			kind = "sliding "
+		}
+		if _, withKind := r.unit().ParseAmount(kind + c.Amount); withKind == nil {
+			err = fmt.Errorf("did you mean %q?", kind+strings.TrimSpace(c.Amount))
 		} else if !strings.ContainsAny(c.Amount, "0123456789") {
 			err = errors.New(`expected deny, unlimited, or a limit such as "100/m" or "quota 1000 per day"`)
 		} else if lacksPeriod.MatchString(c.Amount) && r.unit() != policy.Concurrency { // the parser's hint for $200 has no period
@@ -224,6 +233,15 @@ func (p *planner) planSet(ctx context.Context, c *Change, r rule, s *step) (err 
 	if s.entry.Amount.Queue > 0 && !isOfPolicy(r) {
 		return refuse("%q has a queue, but Envoy cannot queue requests; use an amount without a queue", strict.Clip(c.Amount))
 	}
+	if err := r.checkAmount(s.entry.Amount); err != nil {
+		return refuse("%q is not a valid amount for %s: %w", strict.Clip(c.Amount), r.name(), err)
+	}
+	if s.entry.Amount.KeepsHistory() {
+		if _, err := blockerOf(p.service.config.Node); err != nil {
+			return err
+		}
+	}
+	warnOfDroppedBan(r, amounts, s)
 	if s.entry.Amount.Burst > 0 {
 		s.entry.IsMoney = r.unit() == policy.USD
 		err = checkTier(r, s)
@@ -237,28 +255,29 @@ func (p *planner) planSet(ctx context.Context, c *Change, r rule, s *step) (err 
 	return err
 }
 
-// leavesPeriod reports whether from is a quota, and the amount that replaces it admits requests and counts them in another way.
+// leavesPeriod reports whether from is a quota with fixed periods, and the amount that replaces it admits requests and counts them in another way.
 func leavesPeriod(from, to bucket.Limit) bool {
-	if !override.IsQuota(from) || to.Window == bucket.DenyAll {
+	if !override.IsQuota(from) || from.Window == bucket.Sliding || to.Window == bucket.DenyAll {
 		return false
 	}
-	from.Burst = to.Burst
+	from.Burst, from.Ban = to.Burst, to.Ban
 	return from != to || to.Burst == 0
 }
 
 // planRemove completes the step of a removal. The argument unknown is the error about its limit or selector. An entry can be
 // removed even if the rules have changed since it was made.
 func (p *planner) planRemove(c *Change, s *step, unknown error) error {
-	if s.after = "removed"; unknown == nil {
-		return nil
-	}
-	s.entry.Selector = nil
+	s.after = "removed"
+	literal := s.entry
+	literal.Selector = nil
 	for _, name := range slices.Sorted(maps.Keys(c.For)) {
-		s.entry.Selector = append(s.entry.Selector, keyparts.Part{Name: name, Value: c.For[name]})
+		literal.Selector = append(literal.Selector, keyparts.Part{Name: name, Value: c.For[name]})
 	}
-	_, hasFallback := p.view.Get(fallbackOf(s.entry).Key())
-	if _, ok := p.view.Get(s.entry.Key()); !ok && !hasFallback {
-		return unknown
+	for _, key := range []string{literal.Key(), fallbackOf(literal).Key()} {
+		if e, ok := p.view.Get(key); ok && (unknown != nil || e.InForce(p.now.UnixNano())) {
+			s.entry = literal
+			return nil
+		}
 	}
-	return nil
+	return unknown
 }

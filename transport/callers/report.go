@@ -111,11 +111,13 @@ func (r *reporter) run(ctx context.Context, after *reportCursor) (Report, error)
 			return Report{}, err
 		}
 	}
-	rows = slices.DeleteFunc(rows, func(k *reportRow) bool { return k.Level.Spent == 0 && k.Level.Reserved == 0 })
+	rows = slices.DeleteFunc(rows, func(k *reportRow) bool {
+		return k.Level.Spent == 0 && k.Level.Reserved == 0 && k.Level.Penalty.BannedFor == 0 && k.Level.Penalty.Strikes == 0
+	})
 	unit := r.rule.unit().String()
 	a := Report{
 		Limit: r.rule.name(), Unit: unit, Key: append([]string{}, r.rule.partNames()...), Period: r.query.Period, At: r.now.UTC(),
-		Total: ReportTotal{Keys: len(rows), Unit: unit},
+		Total: ReportTotal{Keys: len(rows), Unit: unit}, CanBan: hasAmount(r.rule, bucket.Limit.HasBan),
 	}
 	for _, k := range rows {
 		a.Total.Spent += min(k.Level.Spent, math.MaxInt64-a.Total.Spent)

@@ -27,12 +27,13 @@ type ReportQuery struct {
 	Most   int               // the page size; 0 for all keys
 }
 
-// A Report lists the keys of one limit that have usage.
+// A Report lists the keys of one limit that have usage, a ban or strikes.
 type Report struct {
 	Limit  string   `json:"limit"`
 	Unit   string   `json:"unit"`
 	Key    []string `json:"key"` // the names of the key parts
 	Period string   `json:"period"`
+	CanBan bool     `json:"can_ban,omitempty"` // a configured amount of the limit has a ban
 
 	Rows  []LimitUsage `json:"rows"`           // for PeriodPrevious, amounts are those last used, and Resets is the period's end
 	Total ReportTotal  `json:"total"`          // of all pages

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -15,7 +16,8 @@ import (
 )
 
 // WriteCSV writes a header and r.Rows, with a column for each key part. It omits the total, so that columns can be summed, and
-// the notes, so the caller has to check r.Complete. Names are escaped for spreadsheets and terminals.
+// the notes, so the caller has to check r.Complete. Names are escaped for spreadsheets and terminals. The columns banned_until
+// and strikes come last, and only if r.CanBan or a row has a penalty.
 func (r *Report) WriteCSV(w io.Writer) error {
 	out, asText := csv.NewWriter(w), newCellEscaper()
 	number := func(n int64) string { return strconv.FormatInt(n, 10) }
@@ -33,7 +35,11 @@ func (r *Report) WriteCSV(w io.Writer) error {
 	for _, name := range names {
 		cells = append(cells, asText(name))
 	}
-	_ = out.Write(append(cells, "spent", "reserved", "budget", "left", "unit", "amount", end)) // out.Error reports it
+	header := slices.Concat(cells, []string{"spent", "reserved", "budget", "left", "unit", "amount", end})
+	if r.CanBan || slices.ContainsFunc(r.Rows, LimitUsage.HasPenalty) {
+		header = append(header, "banned_until", "strikes")
+	}
+	_ = out.Write(header) // out.Error reports it
 	for i := range r.Rows {
 		u := &r.Rows[i]
 		clear(cells)
@@ -43,17 +49,22 @@ func (r *Report) WriteCSV(w io.Writer) error {
 			}
 			cells[at] = asText(p.Value)
 		}
-		budget, left, resets := number(u.Size), number(u.Left), ""
+		budget, left := number(u.Size), number(u.Left)
 		if u.Amount == unlimited {
 			budget, left = "", ""
 		}
-		if u.Resets != nil {
-			resets = u.Resets.UTC().Format(time.RFC3339)
-		}
-		_ = out.Write(append(cells, number(u.Spent), number(u.Reserved), budget, left, asText(u.Unit), asText(u.Amount), resets))
+		_ = out.Write(append(cells, number(u.Spent), number(u.Reserved), budget, left, asText(u.Unit), asText(u.Amount), timeCell(u.Resets),
+			timeCell(u.BannedUntil), strconv.Itoa(u.Strikes))[:len(header)])
 	}
 	out.Flush()
 	return out.Error()
+}
+
+func timeCell(t *time.Time) string {
+	if t == nil {
+		return ""
+	}
+	return t.UTC().Format(time.RFC3339)
 }
 
 // newCellEscaper returns a function that escapes unprintable characters, and puts an apostrophe before text that a spreadsheet

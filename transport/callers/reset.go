@@ -51,6 +51,9 @@ func (p *planner) planReset(ctx context.Context, r rule, s *step) error {
 	if s.before, s.after = "spent "+numberText(r.unit(), spent), "spent "+numberText(r.unit(), 0); len(rows) > 1 {
 		s.before += fmt.Sprintf(" in %d buckets", len(rows))
 	}
+	if bans := bansText(levels); bans != "" {
+		s.before, s.after = s.before+bans, s.after+", not banned"
+	}
 	return err
 }
 

@@ -43,6 +43,9 @@ type rule interface {
 	// partOf returns the part that split finds for requests whose attribute name has the given value.
 	partOf(name, value string) (keyparts.Part, error)
 
+	// checkAmount returns an error if an override cannot give the rule this amount.
+	checkAmount(amount bucket.Limit) error
+
 	// tiers returns the tiers that have amounts of their own, or nil.
 	tiers() []string
 
@@ -116,6 +119,16 @@ func (r policyRule) partOf(name, value string) (keyparts.Part, error) {
 }
 
 func (r policyRule) amountFor(tier string) (bucket.Limit, string) { return r.limit.AmountFor(tier) }
+
+func (r policyRule) checkAmount(amount bucket.Limit) error { return r.limit.CheckAmount(amount) }
+
+// hasAmount reports whether the configured amount of any tier of r satisfies f.
+func hasAmount(r rule, f func(bucket.Limit) bool) bool {
+	return slices.ContainsFunc(append(r.tiers(), ""), func(tier string) bool {
+		amount, _ := r.amountFor(tier)
+		return f(amount)
+	})
+}
 
 // isOfPolicy reports whether r is a limit of the policy. Only its callers have tiers.
 func isOfPolicy(r rule) bool {

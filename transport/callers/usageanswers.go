@@ -60,6 +60,16 @@ type LimitUsage struct { //nolint:recvcheck // MarshalJSON must also work on val
 	// SpendingUnknown is true if the fleet may have lost spending of the present period. The figures then count only what is known
 	// since the loss.
 	SpendingUnknown bool `json:"spending_unknown,omitempty"`
+
+	// BannedUntil is the end of the bucket's ban or block, or nil. Until then requests are rejected, and Left is 0.
+	BannedUntil *time.Time `json:"banned_until,omitempty"`
+
+	// Strikes is the number of bans that lengthen the next one. They expire at StrikesUntil.
+	Strikes      int        `json:"strikes,omitempty"`
+	StrikesUntil *time.Time `json:"strikes_until,omitempty"`
+
+	// BansOff is true if the configured amount has a ban, and the override that replaces it has none.
+	BansOff bool `json:"bans_off,omitempty"`
 }
 
 // A Refusal describes refused requests of one bucket. Its figures are like those of a LimitUsage. If no limit caused the
@@ -96,6 +106,6 @@ type LimitOverview struct {
 	Requests int64 `json:"requests"`
 	Refusals int64 `json:"refusals"`
 
-	// Nearest are the buckets with the smallest share left, the emptiest first.
+	// Nearest are the buckets with the smallest share left: banned ones first, then the emptiest.
 	Nearest []LimitUsage `json:"nearest"`
 }

@@ -55,6 +55,7 @@ type checkRequest struct {
 // A checkAnswer is the result of a test check.
 type checkAnswer struct {
 	Allowed   bool          `json:"allowed"`
+	Banned    bool          `json:"banned,omitempty"`
 	Limit     string        `json:"limit"`
 	Cost      int64         `json:"cost"`
 	Remaining int64         `json:"remaining"`
@@ -154,7 +155,7 @@ func (c *Console) serveCheck(w http.ResponseWriter, r *http.Request) {
 	}
 	c.config.Logger.Info("a test check was made in the console", "peer", d.Node, "took", time.Since(began))
 	c.writeJSON(w, r, http.StatusOK, aboutKey{q.Key, checkAnswer{
-		Allowed: d.Allowed, Limit: check.Limit.String(), Cost: check.Cost, Remaining: d.Remaining, Retry: d.RetryAfter, Reset: d.ResetAfter,
+		Allowed: d.Allowed, Banned: d.Banned, Limit: check.Limit.String(), Cost: check.Cost, Remaining: d.Remaining, Retry: d.RetryAfter, Reset: d.ResetAfter,
 		Node: d.Node, Source: d.Source.String(), Degraded: d.Degraded, Took: time.Since(began),
 	}})
 }

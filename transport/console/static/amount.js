@@ -6,8 +6,8 @@ import { unit } from "./pieces.js";
 
 const rates = { "/s": "per second", "/m": "per minute", "/h": "per hour", "/d": "per day" };
 
-/** parse splits an amount at its number. It returns undefined for deny and unlimited. */
-function parse(amount) { return /^(?<kind>[a-z]+ |)(?<number>\d[\d.]*)(?<rest>.*)$/.exec(amount)?.groups; }
+/** parse splits an amount at its number and its ban. It returns undefined for deny and unlimited. */
+function parse(amount) { return /^(?<kind>[a-z]+ |)(?<number>\d[\d.]*)(?<rest>.*?)(?<ban> ban .*|)$/.exec(amount)?.groups; }
 
 /** periodText writes what follows the number of an amount. */
 function periodText({ kind, rest }) {
@@ -15,23 +15,27 @@ function periodText({ kind, rest }) {
   return rest.replace(/^\/\S+/, (per) => rates[per] || `per ${per.slice(1)}`).trim() + (kind && kind !== "quota " ? ` (${kind.trim()})` : "");
 }
 
+/** suffixText is periodText with the ban. */
+function suffixText(a) { return periodText(a) + (a.ban && `,${a.ban}`); }
+
 /** amountText writes an amount of the named unit, such as "$25.00 per month". */
 export function amountText(amount, unitName) {
   const a = parse(amount);
   if (!a) return { deny: "Blocked", unlimited: "Unlimited" }[amount] || amount;
-  return `${exact(unitName === "usd" ? a.number : Number(a.number))} ${periodText(a)}`;
+  return `${exact(unitName === "usd" ? a.number : Number(a.number))} ${suffixText(a)}`;
 }
 
-/** periods returns the labels of the periods to offer, by a template with # for the number. The first keeps the period in force. */
+/** periods returns the labels of the periods to offer, by a template with # for the number. The first keeps the period in force, and all keep the ban. */
 function periods(amounts) {
   const known = amounts.map(parse).filter(Boolean), all = new Map();
-  const add = (a) => all.set(`${a.kind}#${a.rest}`, periodText(a));
-  if (new Set(known.map(periodText)).size !== 1) all.set("#", "as in the policy");
+  const add = (a) => all.set(`${a.kind}#${a.rest}${a.ban}`, suffixText(a));
+  if (new Set(known.map(suffixText)).size !== 1) all.set("#", "as in the policy");
   known.forEach(add);
-  for (const { kind, rest } of known) {
+  for (const { kind, rest, ban } of known) {
     const zone = / in \S+/.exec(rest)?.[0] || "";
-    if (kind === "quota ") [...["day", "week", "month"].map((p) => ` per ${p}${zone}`), ""].forEach((rest) => add({ kind, rest }));
-    else if (rest.startsWith("/")) Object.keys(rates).forEach((rest) => add({ kind, rest }));
+    if (kind === "quota ") [...["day", "week", "month"].map((p) => ` per ${p}${zone}`), ""].forEach((rest) => add({ kind, rest, ban }));
+    else if (kind === "sliding ") ["1m", "1h", "1d"].forEach((p) => add({ kind, rest: ` per ${p}`, ban }));
+    else if (rest.startsWith("/")) Object.keys(rates).forEach((rest) => add({ kind, rest, ban }));
   }
   return all.set("", "custom syntax");
 }

@@ -14,7 +14,7 @@ const kinds = {
   set: { name: "Set", asks: ["amount", "until"], change: { action: "set" }, does: "Overrides the policy's amount. Existing usage still counts." },
   block: { name: "Block", asks: ["until"], change: { action: "set", amount: "deny" }, does: "Rejects every request that this limit applies to." },
   unlimited: { name: "Unlimited", verb: "Make unlimited", asks: ["until"], change: { action: "set", amount: "unlimited" }, does: "Disables this limit. Usage is not counted while it is disabled." },
-  reset: { name: "Reset", asks: [], change: { action: "reset" }, does: "Resets usage to zero. This cannot be undone." },
+  reset: { name: "Reset", asks: [], change: { action: "reset" }, does: "Resets usage to zero, and clears bans and strikes. This cannot be undone." },
 };
 
 /**

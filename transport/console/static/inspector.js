@@ -151,4 +151,4 @@ function tokens(n) { return typeof n === "string" ? brief(n) : `${num(n)} tokens
 
 function cell(name, value) { return el("div", null, el("dt", null, name), el("dd", { title: String(value ?? "") }, value === "" || value === undefined ? "–" : value)); }
 
-function verdict(d) { return el("span", { class: d.degraded ? "deg" : d.allowed ? "yes" : "no" }, (d.allowed ? "Allowed" : "Denied") + (d.degraded ? ", degraded" : "")); }
+function verdict(d) { return el("span", { class: d.degraded ? "deg" : d.allowed ? "yes" : "no" }, (d.allowed ? "Allowed" : d.banned ? "Banned" : "Denied") + (d.degraded ? ", degraded" : "")); }

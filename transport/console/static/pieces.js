@@ -18,6 +18,10 @@ import { queryOf } from "./stream.js";
  * @property {Figure} reserved
  * @property {Figure} left
  * @property {boolean} [spending_unknown] the figures count only the spending that is known since a loss
+ * @property {string} [banned_until]
+ * @property {number} [strikes]
+ * @property {string} [strikes_until]
+ * @property {boolean} [bans_off] the override lacks the ban of the policy
  */
 
 /** href returns the address of a view. */
@@ -64,8 +68,8 @@ export function callerOf(list) {
 /** unit writes what a limit counts. */
 export function unit(name) { return { llm_tokens: "tokens", usd: "dollars" }[name] || name; }
 
-/** isQuota reports whether an amount is a quota, to which a grant can add. */
-export function isQuota(amount) { return amount.startsWith("quota"); }
+/** isQuota reports whether an amount is a quota or a sliding window, to which a grant can add. */
+export function isQuota(amount) { return /^(quota|sliding) /.test(amount); }
 
 /**
  * level shows the shares of a bucket that are spent and reserved.

@@ -108,6 +108,7 @@ func TestAdminAlone(t *testing.T) {
 		"noria limits grant":    {args: []string{"calls", "--for", "identity.id=ann", "5", "--id", "t"}},
 		"noria limits reset":    {args: []string{"calls", "--for", "identity.id=ann"}},
 		"noria limits adjust":   {args: []string{"team", "--for", "identity.org=acme", "--by", "+5", "--id", "t"}},
+		"noria limits block":    {args: []string{"team", "--for", "identity.org=other", "--until", "1h"}},
 		"noria limits remove":   {[]string{"calls", "--for", "identity.id=bob"}, "no override"},
 		"noria limits import":   {args: []string{deskFile(t, strings.Replace(blockAnn, "ann", "eve", 1))}},
 		"noria api-keys create": {args: []string{"--id", "bob"}},

@@ -26,7 +26,7 @@ func newSet(p *cli.Process) *cobra.Command {
 		Short: "Override a limit for selected callers",
 		Long: `Overrides a limit for the callers selected by --for. AMOUNT is a limit such as "quota 50000 per day", deny to block them,
 or unlimited to exempt them. Existing usage still counts. For usd limits, amounts are in dollars. A bare number keeps the
-current period. With --until, the permanent override applies again afterward.`,
+current kind, period and ban. With --until, the permanent override applies again afterward.`,
 		Example: `  noria limits set tokens --for identity.id=ann "quota 50000 per day" --until 7d --why launch
   noria limits set requests --for tier=free 30/m
   noria limits set requests --for client.ip=203.0.113.7 deny --until 12h`,
@@ -71,12 +71,29 @@ retrying is safe. Other limits, such as the caller's team budget, need their own
 	return cmd
 }
 
+// newBlock returns the command limits block.
+func newBlock(p *cli.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "block LIMIT --for PART=VALUE --until EXPIRY",
+		Short: "Ban one caller temporarily",
+		Long: `Bans the one bucket that --for selects. Its requests get 429 with Retry-After until the block expires or
+"noria limits reset" lifts it. A block adds no strike and never shortens a ban. To block several buckets, or
+permanently, use "noria limits set" with the amount deny.`,
+		Example: `  noria limits block login --for client.ip=203.0.113.7 --until 1h --why "password guessing"`,
+		Args:    cli.Exactly("LIMIT"),
+	}
+	c := newChanger(p, cmd, callers.Block)
+	deskFlags(cmd).Add("until", "until", "`EXPIRY`: a duration such as 12h or 7d, a date (inclusive, UTC), or an RFC 3339 time", cli.Of(&c.change.Until, "end", "", cli.Text))
+	return cmd
+}
+
 // newReset returns the command limits reset.
 func newReset(p *cli.Process) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "reset LIMIT --for PART=VALUE",
-		Short:   "Reset usage for selected callers",
-		Long:    `Refills all of a limit's buckets that match --for, such as a caller's per-model buckets. Overrides and grants remain.`,
+		Use:   "reset LIMIT --for PART=VALUE",
+		Short: "Reset usage and lift bans for selected callers",
+		Long: `Refills all of a limit's buckets that match --for, such as a caller's per-model buckets, and clears their bans,
+blocks and strikes. Overrides and grants remain.`,
 		Example: `  noria limits reset tokens --for identity.id=ann --why "our outage"`,
 		Args:    cli.Exactly("LIMIT"),
 	}

@@ -92,7 +92,7 @@ func writeReport(w io.Writer, r *callers.Report) {
 		rows = append(rows, cli.Row(cell(cmp.Or(keyparts.Join(u.Parts), "all callers")), spent, figure(u.Unit, u.Reserved), left, cell(u.Amount), sourceText(u), end))
 	}
 	var table strings.Builder // cli.Table writes each cell separately
-	cli.Table(&table, rows...)
+	cli.Table(&table, withPenalties(rows, r.Rows)...)
 	label := "Total"
 	if !r.Complete {
 		label = "Total (incomplete listing)"

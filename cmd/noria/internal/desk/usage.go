@@ -23,8 +23,8 @@ func NewUsage(p *cli.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "usage [NAME]",
 		Short: "Show a caller's usage and rejections, or list a limit's spend",
-		Long: `Shows each limit that applies to a caller: its amount and source, how much is spent, reserved and remaining, and when it
-resets. Then lists the caller's overrides, grants and recent rejections with their reasons.
+		Long: `Shows each limit that applies to a caller: its amount and source, how much is spent, reserved and remaining, when it
+resets, and any ban. Then lists the caller's overrides, grants and recent rejections with their reasons.
 
 NAME is the value of any key part, such as a caller ID, organization or address. A limit with additional key parts has one
 row per bucket, for example per model. --for filters buckets by key part and makes NAME optional.
@@ -122,15 +122,31 @@ func writeBuckets(w io.Writer, all []callers.LimitUsage, now time.Time) {
 		}
 		rows = append(rows, cli.Row(limitText(u.Limit, u.Shadow), cell(keyparts.Join(u.Parts)), cell(u.Amount), sourceText(u), level))
 	}
-	cli.Table(w, rows...)
+	cli.Table(w, withPenalties(rows, all)...)
+}
+
+// withPenalties adds columns for bans and strikes if any of all has one. The table has a header, and a row for each of all.
+func withPenalties(table []string, all []callers.LimitUsage) []string {
+	if !slices.ContainsFunc(all, callers.LimitUsage.HasPenalty) {
+		return table
+	}
+	rows := []string{cli.Row(table[0], "BANNED UNTIL", "STRIKES")}
+	for i := range all {
+		rows = append(rows, cli.Row(table[i+1], moment(all[i].BannedUntil, "-"), all[i].Strikes))
+	}
+	return rows
 }
 
 // sourceText returns where the amount of u comes from.
 func sourceText(u *callers.LimitUsage) string {
-	if len(u.Grants) > 0 {
-		return cell(u.From) + " + " + cli.Plural(len(u.Grants), "grant")
+	text := cell(u.From)
+	if u.BansOff {
+		text += " (bans off)"
 	}
-	return cell(u.From)
+	if len(u.Grants) > 0 {
+		text += " + " + cli.Plural(len(u.Grants), "grant")
+	}
+	return text
 }
 
 // levelTexts returns how much of u is spent and left.

@@ -1,0 +1,129 @@
+package callers
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/transport/internal/capability"
+)
+
+// A blocker is a Node that supports sliding windows, bans and blocks.
+type blocker interface {
+	capability.Blocker
+	CheckHistory() error
+}
+
+// blockerOf returns n as a blocker. The error wraps cluster.ErrOlderMembers while a member lacks these features.
+func blockerOf(n Node) (blocker, error) {
+	b, ok := n.(blocker)
+	if !ok {
+		return nil, fmt.Errorf("%w: this node has no sliding windows, bans or blocks", transport.ErrUnsupported)
+	}
+	return b, b.CheckHistory()
+}
+
+// A block is a manual ban of one bucket. It is recorded first, so that no caller is blocked without an audit record.
+type block struct {
+	node    blocker
+	request bucket.Request
+	until   time.Time
+}
+
+// planBlock completes the step of a block.
+func (p *planner) planBlock(ctx context.Context, r rule, s *step) (err error) {
+	const useDeny = "set the amount deny instead"
+	b, selector := &block{until: s.entry.Until}, s.entry.Selector
+	switch names := r.partNames(); {
+	case p.isBulk:
+		return refuse("a block must be the only change in its request")
+	case b.until.IsZero() || b.until.Sub(p.now) > bucket.MaxBan:
+		return refuse("a block requires an expiry (--until) within %d days, such as 1h; to block for longer, %s", int(bucket.MaxBan/day), useDeny)
+	case len(selector) != len(names):
+		return refuse("a block requires exactly the key parts %v of %s; to block several buckets, %s", names, r.name(), useDeny)
+	}
+	if b.node, err = blockerOf(p.service.config.Node); err != nil {
+		return err
+	}
+	level, err := p.service.newSurvey().findBucket(ctx, selection{r, selector}, &b.request)
+	if err != nil {
+		return err
+	}
+	if level.Size == 0 && level.Amount != unlimited {
+		return refuse("%s already denies %s", r.name(), callersText(selector))
+	}
+	if level.Size == 0 || b.request.Limit.Window == bucket.Concurrency {
+		return refuse("%s is %s for %s, which does not support blocks; %s", r.name(), level.Amount, callersText(selector), useDeny)
+	}
+	p.amounts(ctx, r, s) // warns of an unknown ID
+	b.request.Durability = bucket.Sync
+	s.block, s.before, s.after = b, "not banned", bannedText(b.until)
+	if end := level.BannedUntil; end != nil {
+		if s.before = bannedText(*end); end.After(b.until) {
+			s.after = s.before
+			s.warnings = append(s.warnings, "a block does not shorten a ban; reset the limit for this caller first")
+		}
+	}
+	return nil
+}
+
+// apply carries out b, which may be nil. It continues if ctx is canceled, because the history already has the block.
+func (b *block) apply(ctx context.Context) error {
+	if b == nil {
+		return nil
+	}
+	if err := b.node.Block(context.WithoutCancel(ctx), b.request, max(time.Until(b.until), time.Millisecond)); err != nil {
+		return incompleteError(fmt.Sprintf("the block is recorded but not confirmed, so repeat it: %v", err))
+	}
+	return nil
+}
+
+func bannedText(until time.Time) string {
+	return "banned until " + until.Round(time.Second).UTC().Format(time.RFC3339)
+}
+
+// dropsBan reports whether to, which replaces from, counts requests but lacks the ban of from.
+func dropsBan(from, to bucket.Limit) bool { return from.HasBan() && to.Burst > 0 && !to.HasBan() }
+
+// warnOfDroppedBan adds a warning to s if its override lacks the ban of a current or configured amount.
+func warnOfDroppedBan(r rule, current []tierAmount, s *step) {
+	for _, a := range current {
+		configured, _ := r.amountFor(a.tier)
+		for _, from := range []bucket.Limit{a.amount, configured} {
+			if to := s.entry.Amount; dropsBan(from, to) {
+				to.Ban, to.Queue = from.Ban, 0 // a ban excludes a queue
+				s.warnings = append(s.warnings, fmt.Sprintf("this override turns off new bans under %s for %s; to keep them, set %q",
+					r.name(), callersText(s.entry.Selector), amountText(r.unit(), to)))
+				return
+			}
+		}
+	}
+}
+
+// setPenalty sets the ban and strikes of u.
+func (u *LimitUsage) setPenalty(p bucket.Penalty, now time.Time) {
+	if p.BannedFor > 0 && u.Amount != unlimited { // requests of an unlimited caller never reach the bucket
+		u.Left, u.BannedUntil = 0, new(now.Add(p.BannedFor).Round(time.Second))
+	}
+	if p.Strikes > 0 {
+		u.Strikes, u.StrikesUntil = p.Strikes, new(now.Add(p.StrikesFor).Round(time.Second))
+	}
+}
+
+// HasPenalty reports whether u has a ban or strikes.
+func (u LimitUsage) HasPenalty() bool { return u.BannedUntil != nil || u.Strikes > 0 }
+
+// bansText returns the bans among levels as a suffix for an audit record, or "".
+func bansText(levels []LimitUsage) string {
+	switch banned := slices.DeleteFunc(slices.Clone(levels), func(u LimitUsage) bool { return u.BannedUntil == nil }); {
+	case len(banned) == 0:
+		return ""
+	case len(levels) == 1:
+		return ", " + bannedText(*banned[0].BannedUntil)
+	default:
+		return fmt.Sprintf(", %d banned", len(banned))
+	}
+}
