@@ -49,7 +49,9 @@ func (h *History) isBudget(key int32) bool {
 }
 
 // outlasts reports whether f must neither give tokens to a key of l nor take any.
-func (p Plan) outlasts(l Limit, f Fault) bool { return isDiskFault(f.Kind) && p.isBudget(l) }
+func (p Plan) outlasts(l Limit, f Fault) bool {
+	return isDiskFault(f.Kind) && (p.isBudget(l) || p.State && l.Durability == "sync" && l.isSliding())
+}
 
 // canReserve reports whether l and the other limits of its group are budgets.
 func (p Plan) canReserve(l Limit) bool {

@@ -184,8 +184,11 @@ func (l Limit) flaws(run time.Duration) map[string]error {
 		wrong["cost"] = fmt.Errorf("is %d, expected 1 to the burst, %d", l.Cost, parsed.Burst)
 	}
 	switch per := max(1, float64(parsed.Per)); {
+	case parsed.HasBan():
+		wrong["limit"] = fmt.Errorf("%q has a ban, which the checker does not model: use the limit without its ban", l.Limit)
+	case parsed.Window == bucket.Sliding: // needs neither a node's clock nor a product of tokens and time
 	case parsed.Window != bucket.None && !isLongWindow(parsed):
-		wrong["limit"] = fmt.Errorf("%q is a window, which depends on a node clock that the checker cannot see: use a steady rate, or a quota that never refills or lasts at least a day", l.Limit)
+		wrong["limit"] = fmt.Errorf("%q is a window, which depends on a node clock that the checker cannot see: use a steady rate, a sliding window, or a quota that never refills or lasts at least a day", l.Limit)
 	case float64(parsed.Tokens)*float64(run) > math.MaxInt64/8, float64(parsed.Burst)*per > math.MaxInt64/64:
 		wrong["limit"] = fmt.Errorf("%q is too large for the checker: use fewer tokens or a shorter period", l.Limit)
 	}

@@ -25,6 +25,8 @@ import (
 //	the refill while the bucket is on its way   it moves, or its heir takes over; nodes share no clock to measure that time
 //	the cost of a request                       it has no answer, or was refused while a holder that got it was silent
 //	the cost of a denied check of several       a node is lost before the refund is replicated
+//
+// A sliding window has no refill to lose. Instead, the tokens that it lacks on its way return later by that time.
 const (
 	fenceWait   = time.Second            // a node that stands still for longer may find that it has lost its majority
 	nodeWait    = 5 * time.Second        // for this time a node waits for a holder if the caller has no deadline
@@ -201,7 +203,7 @@ func (h *History) faultCharges(key int32) (all []oracle.Charge) {
 func (h *History) longestUnread(i int, l Limit) (longest time.Duration) {
 	f := h.Faults[i]
 	for k, o := range h.Faults {
-		if k != i && o.Began <= h.calmAt(f) && gained(l.parsed, max(0, f.Began-o.Over)) <= l.parsed.Burst {
+		if k != i && o.Began <= h.calmAt(f) && l.mayOweAfter(max(0, f.Began-o.Over)) {
 			longest = max(longest, o.longestStall())
 		}
 	}

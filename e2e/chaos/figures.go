@@ -105,6 +105,9 @@ func (j *judge) keyChart(p Promise) template.HTML {
 // admission.
 func takenOf(l bucket.Limit, admissions []oracle.Admission, end time.Duration) []point {
 	byReturn := slices.SortedFunc(slices.Values(admissions), func(a, b oracle.Admission) int { return cmp.Compare(a.Returned, b.Returned) })
+	if l.Window == bucket.Sliding {
+		return takenInPeriod(l.Per, byReturn, end)
+	}
 	rate := 0.0
 	if l.Per > 0 {
 		rate = float64(l.Tokens) / l.Per.Seconds()
@@ -126,6 +129,27 @@ func takenOf(l bucket.Limit, admissions []oracle.Admission, end time.Duration) [
 	}
 	pass(max(end, points[len(points)-1].at))
 	return points
+}
+
+// takenInPeriod is takenOf for a sliding window. The admissions are sorted by the time of their response.
+func takenInPeriod(per time.Duration, admissions []oracle.Admission, end time.Duration) []point {
+	points, taken, oldest := []point{{0, 0}}, 0.0, 0
+	add := func(at time.Duration, cost int64) {
+		points = append(points, point{at, taken}, point{at, taken + float64(cost)})
+		taken += float64(cost)
+	}
+	expire := func(now time.Duration) {
+		for ; oldest < len(admissions) && now-admissions[oldest].Returned >= per; oldest++ {
+			add(admissions[oldest].Returned+per, -admissions[oldest].Cost)
+		}
+	}
+	for _, a := range admissions {
+		expire(a.Returned)
+		add(a.Returned, a.Cost)
+		end = max(end, a.Returned)
+	}
+	expire(end)
+	return append(points, point{end, taken})
 }
 
 // upper returns a round value slightly above its argument.

@@ -74,7 +74,8 @@ type Plan struct {
 
 // A Limit is the limit of some keys.
 type Limit struct {
-	// Limit is a steady rate, or a quota that is never refilled or is for a day or longer, in the usual grammar.
+	// Limit is a steady rate, a sliding window, or a quota that is never refilled or is for a day or longer, in the usual grammar.
+	// It must not have a ban.
 	Limit string `yaml:"limit" json:"limit"`
 
 	// Weight determines the share of keys with this limit, relative to the other limits; 1 to 1,000.

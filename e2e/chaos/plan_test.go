@@ -69,6 +69,7 @@ func TestParseErrors(t *testing.T) {
 		{plan: "timeout: 20ms", want: "line 1: timeout: is 20ms, but must exceed peer_wait (250ms)"},
 		{plan: "limits: []", want: "limits: 0 limits, expected 1 to 100"},
 		{plan: "limits:\n  - limit: 10 per s", want: "line 2: limits[0].limit: bad limit \"10 per s\": column 4"},
+		{plan: "limits:\n  - limit: 5/m ban 1h", want: "line 2: limits[0].limit: \"5/m ban 1h\" has a ban, which the checker does not model"},
 		{plan: "limits:\n  - limit: window 5 per 1m", want: "line 2: limits[0].limit: \"window 5 per 1m\" is a window, which depends on a node clock that the checker cannot see: use a steady rate"},
 		{plan: "limits:\n  - limit: 10/s\n    cost: 11", want: "line 3: limits[0].cost: is 11, expected 1 to the burst, 10"},
 		{plan: "limits:\n  - limit: 10/s\n    durability: snyc", want: `line 3: limits[0].durability: is "snyc", expected none, async or sync, did you mean sync?`},

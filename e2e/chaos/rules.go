@@ -55,6 +55,7 @@ import (
 //   - Both sides decide only in the cases that SplitBrain describes.
 //   - Answers that on_lost: allow gave without the holder are unlimited by definition. They are not counted.
 //   - A quota is a bucket with r = 0.
+//   - So is a sliding limit, in windows shorter than its period. With sync and disks, it outlasts the faults that a budget does.
 const (
 	replicaEvery = 20 * time.Millisecond
 	doubleLoss   = 5 * time.Second

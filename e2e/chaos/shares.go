@@ -61,7 +61,7 @@ func (j *judge) shareSlacks(o outage, key int, shared []oracle.Admission) (all [
 	case shares.Tokens > 0:
 		shares.Burst = max(shares.Burst, int64(len(j.Nodes))*l.Cost) // each share accumulates enough for one request
 		spent.Cost = shares.Burst
-	case o.even && l.ColdStart != "empty":
+	case o.even && l.ColdStart != "empty" && !l.isSliding(): // sliding limits have no shares
 		spent.Cost = oracle.Cost(j.admitted[key], 0, o.From)
 	default:
 		return nil

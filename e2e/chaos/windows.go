@@ -15,6 +15,17 @@ func isLongWindow(l bucket.Limit) bool {
 	return l.Window == bucket.Day || l.Window == bucket.Week || l.Window == bucket.Month || l.Window == bucket.Year
 }
 
+// isSliding reports whether l is a sliding window.
+func (l Limit) isSliding() bool { return l.parsed.Window == bucket.Sliding }
+
+// mayOweAfter reports whether a bucket of l may still lack tokens after it was idle for d.
+func (l Limit) mayOweAfter(d time.Duration) bool {
+	if l.isSliding() {
+		return d < oracle.ReturnsWithin(l.parsed)
+	}
+	return gained(l.parsed, d) <= l.parsed.Burst
+}
+
 // clockSkew is the largest difference between the nodes' wall clock and the clock of a run.
 const clockSkew = time.Second
 

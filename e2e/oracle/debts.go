@@ -6,7 +6,7 @@ import "math"
 const none = math.MinInt64 / 2
 
 // debts is a list of numbers with two operations, which take logarithmic time: adding an amount to all numbers from an
-// index on, and finding their maximum. It is a segment tree in which node i has the children 2i and 2i+1.
+// index on, and finding the maximum of a range. It is a segment tree in which node i has the children 2i and 2i+1.
 type debts struct {
 	leaves int     // a power of two
 	added  []int64 // amount added to all leaves below a node
@@ -62,20 +62,22 @@ func (d *debts) addBelow(node, low, high, from int, amount int64) {
 	d.update(node)
 }
 
-// most returns the largest number from the given index on, and the index of that number.
-func (d *debts) most(from int) (value int64, at int) { return d.mostBelow(1, 0, d.leaves, from) }
+// most returns the largest number with an index in [from, to), and that index.
+func (d *debts) most(from, to int) (value int64, at int) {
+	return d.mostBelow(1, 0, d.leaves, from, to)
+}
 
 // mostBelow does the work of most for node, which covers the indices low to high.
-func (d *debts) mostBelow(node, low, high, from int) (value int64, at int) {
-	if from >= high {
+func (d *debts) mostBelow(node, low, high, from, to int) (value int64, at int) {
+	if from >= high || to <= low {
 		return none, low
 	}
-	if from <= low {
+	if from <= low && high <= to {
 		return d.top[node], d.where[node]
 	}
 	mid := (low + high) / 2
-	value, at = d.mostBelow(2*node, low, mid, from)
-	if right, rightAt := d.mostBelow(2*node+1, mid, high, from); right > value {
+	value, at = d.mostBelow(2*node, low, mid, from, to)
+	if right, rightAt := d.mostBelow(2*node+1, mid, high, from, to); right > value {
 		value, at = right, rightAt
 	}
 	return value + d.added[node], at

@@ -77,7 +77,7 @@ const MaxLines = 100
 // maxCosts bounds the sum of the costs of a history, so that no sum overflows.
 const maxCosts = 1 << 62
 
-// Add adds a call, which is on the given line of the history. It returns an error if the limit cannot be parsed, or if
+// Add adds a call, which is on the given line of the history. It returns an error if the limit cannot be parsed or has a ban, or if
 // there are too many calls or tokens to keep.
 func (l *Ledger) Add(line int, c *Call) error {
 	limit, err := l.parseLimit(c.Limit)
@@ -117,6 +117,9 @@ func (l *Ledger) parseLimit(text string) (bucket.Limit, error) {
 	limit, err := bucket.ParseLimit(text)
 	if err != nil {
 		return limit, err
+	}
+	if limit.HasBan() {
+		return limit, fmt.Errorf("limit %q has a ban, which the checker does not model: remove the ban from the history's limits, and mark rejections during a ban as exempt", text)
 	}
 	if l.limits == nil || len(l.limits) > 10_000 {
 		l.limits = map[string]bucket.Limit{}

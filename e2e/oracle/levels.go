@@ -14,7 +14,8 @@ import (
 const Forever = unseen
 
 // A Charge is an amount that a bucket may have lost at one moment between From and To, including both. Under a
-// concurrency limit, the slots may have been in use for all of that time.
+// concurrency limit, the slots may have been in use for all of that time. Under a sliding limit, Refill delays the
+// return of all tokens that may be missing then.
 type Charge struct {
 	From, To time.Duration
 	Cost     int64         // tokens, 0 or more
@@ -82,6 +83,9 @@ func NewLevels(l bucket.Limit, charges []Charge, tolerance, skew time.Duration) 
 func untilWindowEnds(l bucket.Limit, charges []Charge, skew time.Duration) ([]Charge, error) {
 	if l.Tokens > 0 || l.Window == bucket.Concurrency || len(charges) == 0 {
 		return charges, nil
+	}
+	if l.Window == bucket.Sliding {
+		return untilSlidOut(l, charges), nil
 	}
 	charges = slices.Clone(charges)
 	first, last := Forever, -Forever

@@ -1,6 +1,6 @@
 // Package oracle judges any limiter by the observations of its clients. A limit has two halves. In every window of time,
 // the limiter may admit at most burst plus rate times the window's length. And it may refuse a call only if one ideal
-// bucket would refuse it.
+// bucket would refuse it. Under a sliding limit, the first half covers the windows that are shorter than its period.
 //
 // A Ledger judges whole histories, which ReadHistory reads from files with one call on each line. For the calls of one
 // key, Worst and WorstOf judge the first half, and Levels judges the second.
@@ -44,7 +44,8 @@ func (w Window) String() string {
 }
 
 // Over returns the number of tokens by which w's cost exceeds what l and w's slack allow in a window of its length. It
-// is 0 or less if the limit was kept. l must be valid, and a steady limit or a quota without refill.
+// is 0 or less if the limit was kept. l must be valid, and a steady limit, a quota without refill, or a sliding limit whose
+// period is longer than w.
 func (w Window) Over(l bucket.Limit) int64 { return w.Cost - w.Allowed(l) }
 
 // Allowed returns the largest cost that l and w's slack allow in a window of w's length.
@@ -73,14 +74,15 @@ type Span struct{ From, To time.Duration }
 
 // WorstOf is Worst with additional tokens: a window may exceed the limit by the slacks whose spans it overlaps with. If the
 // argument touching is not nil, WorstOf considers only windows that overlap with that span; ok is false if there is none.
+// l may also be a sliding limit, for which only windows shorter than its period count.
 //
-// If there are no slacks and the span is nil, WorstOf equals Worst. Otherwise two products must be below 2^62: l's tokens
+// For other limits, if there are no slacks and the span is nil, WorstOf equals Worst. Otherwise two products must be below 2^62: l's tokens
 // times the nanoseconds from the first call to the last answer, and the sum of all costs times l's period.
 func WorstOf(l bucket.Limit, admissions []Admission, slacks []Slack, touching *Span) (worst Window, ok bool) {
 	if len(admissions) == 0 {
 		return Window{}, false
 	}
-	if len(slacks) == 0 && touching == nil {
+	if len(slacks) == 0 && touching == nil && l.Window != bucket.Sliding {
 		return Worst(l, admissions), true
 	}
 	if touching == nil {
@@ -108,10 +110,11 @@ func WorstOf(l bucket.Limit, admissions []Admission, slacks []Slack, touching *S
 			continue // the window must include the next one too
 		}
 		first, _ := slices.BinarySearch(ends, a.Called)
-		if first = max(first, earliest); first == len(ends) {
+		last := endsInReach(l, ends, a.Called)
+		if first = max(first, earliest); first >= last {
 			continue
 		}
-		debt, at := debts.most(first)
+		debt, at := debts.most(first, last)
 		if debt += l.Tokens * int64(a.Called); debt > most {
 			most, worst, ok = debt, Window{From: a.Called, To: ends[at]}, true
 		}
@@ -154,14 +157,19 @@ func Cost(admissions []Admission, from, to time.Duration) int64 {
 }
 
 // period returns the refill period of l in nanoseconds, or 1 if l has no refill.
-func period(l bucket.Limit) int64 { return max(1, int64(l.Per)) }
+func period(l bucket.Limit) int64 {
+	if l.Tokens == 0 {
+		return 1
+	}
+	return max(1, int64(l.Per))
+}
 
 // Supply returns the number of tokens, rounded down, that a bucket of l offers in the interval [0, until]. The bucket starts
 // full. The supply is its burst plus its refill, and it gains no refill while it is full. Supply shows whether a limiter
 // wastes tokens: when it denies a request for n tokens, it should have admitted more than the supply minus n.
 //
 // An admission's tokens count as taken at the time of its answer, so the bucket stays full for as long as possible. The
-// requirements on l are those of Window.Over.
+// requirements on l are those of Worst.
 func Supply(l bucket.Limit, admissions []Admission, until time.Duration) int64 {
 	per := period(l)
 	full := l.Burst * per

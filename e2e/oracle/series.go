@@ -101,6 +101,11 @@ func (s *Series) worst(skew time.Duration) (w Window, allowed int64, ok bool, er
 	case bucket.None:
 		w = Worst(s.limit, admissions)
 		return w, w.Allowed(s.limit), true, nil
+	case bucket.Sliding:
+		if w, ok = WorstOf(s.limit, admissions, nil, nil); !ok { // every call took a period or longer
+			w = Window{From: admissions[0].Called, To: admissions[0].Called}
+		}
+		return w, s.limit.Burst, true, nil
 	case bucket.Concurrency:
 		w = s.mostHeld()
 		return w, s.limit.Burst, true, nil
