@@ -132,7 +132,7 @@ func (olderServer) StreamChecks(s pb.Noria_StreamChecksServer) error {
 		}
 		a := &pb.StreamChecksResponse{Sequence: m.GetSequence(), Decision: &pb.CheckAllResponse{Checks: []*pb.CheckResponse{{Allowed: true}}}}
 		if m.GetChecks()[0].GetLimit() != "" {
-			a.Decision, a.Error = nil, &pb.Error{Code: int32(codes.InvalidArgument), Message: "checks[0].limit: invalid limit"}
+			a.Decision, a.Error = nil, &pb.Error{Code: int32(codes.InvalidArgument), Message: "checks[0].limit: bad limit"}
 		}
 		s.Send(a)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/ring"
 )
@@ -141,6 +142,12 @@ func (l *local) tokens(key string, limit bucket.Limit) (int64, bool) {
 	return level.Left, err == nil && limit.Window != bucket.Concurrency && bucket.CheckKey(key) == nil
 }
 
+// unspent returns the tokens that a banned key has not spent. Its Level shows none.
+func unspent(s *bucket.State) int64 {
+	unit := must(limit.NewPlan(s.Limit, time.Time{})).Units(1) // the store has accepted the limit
+	return max(s.Limit.Burst-(s.Debt+unit-1)/unit, 0)
+}
+
 // follow lowers the buckets of rs to the levels in the cluster's decisions, so that they stay spent or banned when the node has ended.
 func (l *local) follow(rs []bucket.Request, ds bucket.Decisions) {
 	for i, d := range ds {
@@ -164,6 +171,9 @@ func (l *local) mergeInto(ctx context.Context, n *cluster.Node) (failed int) {
 			left, ok := l.tokens(s.Key, s.Limit)
 			if !ok {
 				continue
+			}
+			if s.Penalty.BannedFor > 0 {
+				left = unspent(&s)
 			}
 			d, err := n.Check(ctx, bucket.Request{Key: s.Key, Limit: s.Limit, OnLost: bucket.Deny})
 			if err == nil && !d.Degraded && d.Remaining > left {

@@ -54,6 +54,11 @@ func TestLocalBans(t *testing.T) {
 			l.Try(ctx, key, func() bool { return true })
 		}
 		l.Block(ctx, "blocked", time.Hour)
+		paused := []string{"quota 7 per day", "7/h", "sliding 7 per 1h"}
+		for _, text := range paused {
+			before.Limiter(text).Take(ctx, text, 2)
+			before.Limiter(text).Block(ctx, text, 5*time.Second)
+		}
 		n := clustertest.Start(t, "a").Node("a")
 		if failed := before.local.mergeInto(ctx, n); failed > 0 {
 			t.Errorf("%d keys were not merged", failed)
@@ -66,6 +71,12 @@ func TestLocalBans(t *testing.T) {
 				if d.Banned == (key == "failed") || !d.Banned && d.Remaining != 1 {
 					t.Errorf("%s, stage %d: %+v", key, i, d)
 				}
+			}
+		}
+		time.Sleep(5 * time.Second)
+		for _, text := range paused {
+			if d, err := n.Peek(ctx, text, bucket.MustParseLimit(text)); d.Remaining != 5 {
+				t.Errorf("%s after its block: %+v, %v; expected 5 left", text, d, err)
 			}
 		}
 		after.local.emptyAt(time.Now)
