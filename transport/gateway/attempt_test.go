@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -32,7 +33,9 @@ func (s *loginService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			select {
 			case <-time.After(d):
 			case <-r.Context().Done():
-				w.WriteHeader(http.StatusInternalServerError)
+				if !strings.Contains(r.URL.Path, "flush") {
+					w.WriteHeader(http.StatusInternalServerError)
+				}
 				return
 			}
 		} else if step == "flush" {
@@ -72,7 +75,7 @@ func withLoginRigs(t *testing.T, text string, test func(*testing.T, *loginRig)) 
 					r.clients = append(r.clients, &http.Client{Transport: &http.Transport{DialContext: serve(t, &http.Server{Handler: limit(r)})}})
 				}
 				test(t, r)
-				time.Sleep(5 * time.Second)
+				time.Sleep(3 * time.Second)
 				for _, name := range r.cluster.Names() {
 					if n := r.cluster.Node(name).Status().Reservations; n != 0 {
 						t.Errorf("%s has %d reservations left", name, n)
@@ -143,7 +146,6 @@ const fiveFailures = "limit: sliding 5 per 15m ban 15m to 1d, count: [401, 403],
 func TestAttemptsInParallel(t *testing.T) {
 	const beside = "limits: {login: {" + fiveFailures + "}, all: {limit: %s}}\nroutes: {web: {upstreams: [http://up], %s}}\n"
 	for name, text := range map[string]string{
-		"alone":     loginPolicy(fiveFailures),
 		"quota":     fmt.Sprintf(beside, "quota 200", "limits: [all, login]"),
 		"queue":     fmt.Sprintf(beside, "200/s burst 1 queue 200", "limits: [all, login]"),
 		"scheduler": fmt.Sprintf(beside, "200/s burst 1", "limits: [login], scheduler: s") + "schedulers: {s: {limits: [all]}}",
@@ -195,23 +197,42 @@ func TestAttemptsAreRenewed(t *testing.T) {
 	})
 }
 
-// A node without a quorum admits no attempt under on_lost: deny, and refunds its share for successes otherwise.
+// A node without a quorum admits no attempt unless on_lost allows it, and the count is intact afterward.
 func TestAttemptsWithoutQuorum(t *testing.T) {
-	for onLost, want := range map[string]string{"deny": "503", "share": "200"} {
+	for onLost, want := range map[string]string{"share": "503", "allow": "200"} {
 		withLoginRigs(t, loginPolicy(fiveFailures+", on_lost: "+onLost), func(t *testing.T, r *loginRig) {
 			r.clients = r.clients[:1]
 			r.cluster.Cut("a")
-			time.Sleep(15 * time.Second)
+			time.Sleep(8 * time.Second)
 			for range 6 {
 				if got := r.post("200"); !strings.HasPrefix(got, want) {
 					t.Errorf("on_lost: %s: got %s, want %s", onLost, got, want)
 				}
 			}
 			r.cluster.Heal()
-			time.Sleep(15 * time.Second)
+			time.Sleep(8 * time.Second)
 			r.wantParallel("401", map[string]int{"401": 5, "429 900 banned": 1})
 		})
 	}
+}
+
+// Failures in flight are settled at the successor of a killed holder.
+func TestAttemptsSurviveFailover(t *testing.T) {
+	text := loginPolicy(fiveFailures)
+	withLoginRigs(t, text, func(t *testing.T, r *loginRig) {
+		holder := r.cluster.Holder(parse(t, text).Limits[0].KeyPrefix())
+		at := slices.Index(r.cluster.Names(), holder)
+		r.clients = slices.Delete(r.clients, at, at+1)
+		var crash sync.WaitGroup
+		crash.Go(func() {
+			if time.Sleep(time.Second); r.cluster.Node(holder).Status().Reservations != 5 {
+				t.Errorf("%s does not have the reservations", holder)
+			}
+			r.cluster.Kill(holder)
+		})
+		r.wantParallel("1100ms/401", map[string]int{"401": 5, "429 900 banned": 5})
+		crash.Wait()
+	})
 }
 
 // A request that reaches no upstream is refunded, even if the gateway's 502 would count.

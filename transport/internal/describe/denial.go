@@ -34,7 +34,7 @@ func Deny(met []Applied, rule func(i int) (onLost bucket.OnLost, cost int64)) De
 	case a.Decision.Undecided:
 		d.Lost = true
 		d.Detail = fmt.Sprintf("%s %q could not be checked: the node that owns it did not respond in time. The request may be within the limit", kind, name)
-	case a.Decision.Degraded && onLost == bucket.Deny && cost <= a.Limit.Burst:
+	case a.Decision.Degraded && (onLost == bucket.Deny || a.Limit.KeepsHistory()) && !a.Decision.Banned && cost <= a.Limit.Burst: // no share decided
 		d.Lost = true
 		d.Detail = fmt.Sprintf("%s %q could not be checked: the node that owns it is unreachable", kind, name)
 	case a.Limit.Window == bucket.DenyAll:

@@ -221,7 +221,7 @@ func applyPlan(r, planned *bucket.Request) {
 
 // mayPassLater reports whether r should keep waiting after the denial d. Load shedding, bans and on_lost: deny reject immediately.
 func mayPassLater(r *bucket.Request, d *bucket.Decision) bool {
-	if d.Shed || d.Banned || d.Degraded && !d.Undecided && r.OnLost == bucket.Deny {
+	if d.Shed || d.Banned || d.Degraded && !d.Undecided && (r.OnLost == bucket.Deny || r.Limit.KeepsHistory()) {
 		return false
 	}
 	return d.RetryAfter != bucket.Never || d.MayReturn(r.Cost)
