@@ -943,7 +943,7 @@ type Check struct {
 	MaxDelayNs  int64 `protobuf:"varint,13,opt,name=max_delay_ns,json=maxDelayNs,proto3" json:"max_delay_ns,omitempty"`
 	// outcome belongs to a Settle. Since protocol 9.
 	Outcome Outcome `protobuf:"varint,14,opt,name=outcome,proto3,enum=noria.peer.v1.Outcome" json:"outcome,omitempty"`
-	// block_for_ns is the duration of a Block.
+	// block_for_ns is the duration of a Block. In a Forget, a positive value also recalls leases.
 	BlockForNs    int64 `protobuf:"varint,15,opt,name=block_for_ns,json=blockForNs,proto3" json:"block_for_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1215,7 +1215,7 @@ type Answer struct {
 	// settled has one entry for each check of a decided Settle, in their order. Otherwise it is empty.
 	Settled []*Settled `protobuf:"bytes,10,rep,name=settled,proto3" json:"settled,omitempty"`
 	// flaw is the number of the error of an invalid ask, for programs: 2 limit, 3 key, 4 cost, 5 request id, 6 reservation,
-	// 7 conflict, 8 full, 1 any other; 0 from older nodes.
+	// 7 conflict, 8 full, 9 too many bans, 1 any other; 0 from older nodes.
 	Flaw uint32 `protobuf:"varint,11,opt,name=flaw,proto3" json:"flaw,omitempty"`
 	// lease_ns answers a Lend with the time for which the asker may spend the held tokens, from the moment of its ask; 0 for half a second.
 	LeaseNs int64 `protobuf:"varint,12,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"`
