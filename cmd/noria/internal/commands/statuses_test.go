@@ -1,0 +1,31 @@
+package commands
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/noriahq/noria/cmd/noria/internal/cli"
+)
+
+// A route that only serves /v1/auth cannot count by status. Reloads, config check and serve all reject it.
+//
+//test:tier realtime
+func TestCountBehindAuth(t *testing.T) {
+	const valid = "limits: {login: {key: client.ip, limit: sliding 5 per 15m ban 15m}}\nroutes: {r: {limits: login}}\n"
+	const reason = "with count, which /v1/auth cannot enforce"
+	path := filepath.Join(plantFiles(t, map[string]string{"noria.yaml": valid}), "noria.yaml")
+	r, _ := serveNode(t, "--config", path)
+	if err := os.WriteFile(path, []byte(strings.Replace(valid, "key:", "count: 401, key:", 1)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r.signals <- syscall.SIGHUP
+	r.line(r.err, reason)
+	for _, args := range [][]string{{"config", "check", path}, {"config", "check", "--skip-files", path}, append([]string{"serve"}, free("--config", path)...)} {
+		if status, _, errs := once(t, nil, args...); status == cli.StatusFine || !strings.Contains(errs, reason) {
+			t.Errorf("%s: status %d, %s", args, status, errs)
+		}
+	}
+}
