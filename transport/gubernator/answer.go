@@ -93,7 +93,7 @@ func (s *Server) decide(ctx context.Context, now time.Time, m *pb.RateLimitReq) 
 	if d.Undecided {
 		return nil, transport.ErrUndecided
 	}
-	if m.GetAlgorithm() == pb.Algorithm_TOKEN_BUCKET && !d.Degraded {
+	if m.GetAlgorithm() == pb.Algorithm_TOKEN_BUCKET && !d.Degraded && !d.Banned {
 		switch {
 		case empty:
 			s.lock(ctx, m, l)
@@ -130,7 +130,7 @@ func (s *Server) applyHits(ctx context.Context, r bucket.Request, drain bool) (d
 		return d, false, err
 	}
 	d, err = s.check(ctx, r)
-	if err != nil || d.Allowed || d.Remaining == 0 {
+	if err != nil || d.Allowed || d.Banned || d.Remaining == 0 {
 		return d, !d.Allowed, err
 	}
 	if drain {
@@ -204,8 +204,11 @@ func responseOf(m *pb.RateLimitReq, l bucket.Limit, d *bucket.Decision, now time
 }
 
 // resetTime returns when the bucket is full again. For a window, that is when the window ends, even if nothing was
-// taken.
+// taken. For a blocked key, it is when a retry may succeed.
 func resetTime(l bucket.Limit, d *bucket.Decision, now time.Time) time.Time {
+	if d.Banned && d.RetryAfter != bucket.Never {
+		return now.Add(d.RetryAfter)
+	}
 	if l.Window != bucket.None {
 		return windowEnd(l, now)
 	}

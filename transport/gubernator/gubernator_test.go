@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/api"
@@ -434,3 +435,21 @@ func TestJSON(t *testing.T) {
 
 // spaceless returns s without white space, which protobuf's JSON varies on purpose.
 func spaceless(s string) string { return strings.Join(strings.Fields(s), "") }
+
+// A blocked key is over its limit until the block ends, with or without hits.
+func TestBlockedKey(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n := clustertest.Start(t, "a").Node("a")
+		r := bucket.Request{Key: "gubernator/token/5:loginalice", Limit: bucket.Limit{Window: bucket.Fixed, Burst: 5, Per: time.Minute}}
+		if err := n.Block(t.Context(), r, time.Hour); err != nil {
+			t.Fatal(err)
+		}
+		s := gubernator.New(n, slog.New(slog.DiscardHandler))
+		for hits := range int64(2) {
+			got, err := s.GetRateLimits(t.Context(), &pb.GetRateLimitsReq{Requests: []*pb.RateLimitReq{take(pb.Algorithm_TOKEN_BUCKET, hits)}})
+			if err != nil || brief(got.GetResponses()[0]) != "OVER 0/5 1h0m0s" {
+				t.Errorf("%d hits: got %v, %v", hits, got, err)
+			}
+		}
+	})
+}

@@ -75,6 +75,8 @@ func (a *ask) countUnderLimit(ctx context.Context, l Limiter) {
 	a.points = most - d.Remaining
 	switch {
 	case a.Err != nil:
+	case d.Banned:
+		a.points = most + 1
 	case d.Degraded:
 		a.points = max(added, 0)
 	case !d.Allowed:
@@ -146,6 +148,9 @@ func addToCounter(ctx context.Context, check checkFunc, r bucket.Request, least 
 	}
 	r.Limit.Burst = bucket.MaxQuota
 	d, err = check(ctx, r)
+	if d.Banned { // the library recognizes a denial only as a count above its limit
+		return bucket.MaxQuota, d, err
+	}
 	count = r.Limit.Burst - degraded.Remaining(&r, &d)
 	if !d.Allowed && !d.Degraded {
 		count += r.Cost
@@ -167,6 +172,9 @@ func uncountedCheck(l Limiter) checkFunc {
 // replyFlexible appends the count, and the milliseconds until the counter ends.
 func replyFlexible(w *writer, a *ask) {
 	left := a.Decision.ResetAfter
+	if a.Decision.Banned {
+		left = a.Decision.RetryAfter
+	}
 	if per := a.Request.Limit.Per; left == 0 || left == bucket.Never { // the decision does not have the end of the window
 		left = per - time.Duration(time.Now().UnixNano())%per
 	}

@@ -181,11 +181,15 @@ func (q *call) reserve(id []byte, rest [][]byte, ttl time.Duration) error {
 	return nil
 }
 
-// replyCheck appends an answer with the fields of the HTTP API. The field "undecided" is there only if it is true.
+// replyCheck appends an answer with the fields of the HTTP API. The fields "undecided" and "banned" are there only if they are
+// true.
 func replyCheck(w *writer, q *call) {
 	d := &q.ask.Decision
 	fields := 7
 	if d.Undecided {
+		fields++
+	}
+	if d.Banned {
 		fields++
 	}
 	w.object(fields)
@@ -196,6 +200,10 @@ func replyCheck(w *writer, q *call) {
 		w.text("undecided")
 		w.boolean(true)
 	}
+	if d.Banned {
+		w.text("banned")
+		w.boolean(true)
+	}
 }
 
 // writeDecision appends the six fields after "allowed".
@@ -203,7 +211,11 @@ func writeDecision(w *writer, d *bucket.Decision) {
 	w.text("remaining")
 	w.integer(d.Remaining)
 	w.text("retry_after_ms")
-	w.integer(api.Milliseconds(d.RetryAfter))
+	if d.Allowed { // a peek at an exhausted sliding window has a RetryAfter
+		w.integer(0)
+	} else {
+		w.integer(api.Milliseconds(d.RetryAfter))
+	}
 	w.text("reset_after_ms")
 	w.integer(api.Milliseconds(d.ResetAfter))
 	w.text("delay_ms")

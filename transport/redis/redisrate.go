@@ -77,7 +77,7 @@ const someTries = 5
 func (a *ask) takeSome(ctx context.Context, l Limiter) {
 	r := a.Request
 	for range someTries {
-		if !a.look(ctx, l) {
+		if !a.look(ctx, l) || a.Decision.Banned {
 			return
 		}
 		left := a.Decision.Remaining

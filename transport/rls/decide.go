@@ -16,11 +16,11 @@ import (
 // of all. If a limit is exceeded but does not deny, such as one with shadow_mode, it asks again without that limit.
 func (q *evaluation) decide(ctx context.Context, l Limiter) error {
 	asked, mixed := q.selectItems()
-	if mixed || q.denied() {
+	if mixed || q.denied() || slices.ContainsFunc(asked, q.mustNotBan) {
 		if err := q.peek(ctx, l, asked); err != nil || q.denied() {
 			return err
 		}
-		asked = slices.DeleteFunc(asked, func(at int) bool { return q.items[at].over || q.items[at].hits == 0 })
+		asked = slices.DeleteFunc(asked, func(at int) bool { return q.items[at].over || q.items[at].hits == 0 || q.mustNotBan(at) })
 	}
 	return q.take(ctx, l, asked)
 }
@@ -162,12 +162,16 @@ func (q *evaluation) giveBack(ctx context.Context, l Limiter) (err error) {
 		r := bucket.Request{Key: it.key, Limit: it.bucket}
 		if gives && it.hits > 0 {
 			r.Cost = int64(min(it.hits, uint64(max(it.bucket.Burst, bucket.MaxCost))))
+			r.Served = it.bucket.Window == bucket.Sliding // the hits may be old, and refunding newer ones would free room early
 			it.decision, err = l.GiveBack(ctx, r)
 		} else {
 			it.decision, err = l.Check(ctx, r)
 		}
 		if err != nil {
 			return err
+		}
+		if d := &it.decision; d.Banned { // a refund is never denied
+			d.Allowed, d.Banned = true, false
 		}
 		it.answered = true
 	}
@@ -181,7 +185,7 @@ func (it *item) record(d bucket.Decision, all bool) {
 	it.decision, it.answered = d, d.Node != ""
 	it.charged = all && it.cost > 0
 	switch {
-	case d.Undecided && it.isImpossible():
+	case (d.Undecided || d.Banned) && it.isImpossible():
 		degraded.DenyForever(&it.decision)
 	case !d.Allowed:
 		it.over = true
@@ -189,7 +193,7 @@ func (it *item) record(d bucket.Decision, all bool) {
 		degraded.DenyForever(&it.decision)
 	case d.Degraded && it.hits > 0: // the check with the cost decides
 	case it.cost < it.need() && it.answered && d.Remaining < it.need(): // the check had no cost
-		it.over = true
+		it.over, it.inferred = true, true
 		it.decision.Allowed, it.decision.RetryAfter = false, it.wait()
 	}
 }
@@ -199,9 +203,12 @@ func (it *item) record(d bucket.Decision, all bool) {
 func (it *item) need() int64 { return int64(max(it.hits, 1)) }
 
 // wait returns the time until the bucket has it.need() tokens. For a window, it is the time until the window ends.
+// For several tokens of a sliding window, it is an upper bound.
 func (it *item) wait() time.Duration {
 	reset, full := it.decision.ResetAfter, it.bucket.Refill(it.bucket.Burst-it.need())
 	switch {
+	case it.bucket.Window == bucket.Sliding && it.need() == 1:
+		return it.decision.NextToken(&it.bucket)
 	case it.bucket.Window != bucket.None || reset == bucket.Never:
 		return reset
 	case reset > full:

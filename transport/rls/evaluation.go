@@ -24,6 +24,8 @@ type evaluation struct {
 	late   bool // the costs were already incurred
 	served bool // the costs are not those of a denied request
 	items  []item
+
+	canCharge bool // the limiter is a Charger
 }
 
 // An item is one descriptor of a request with its limit.
@@ -42,6 +44,7 @@ type item struct {
 	id     string // ID of a cost that was already incurred, so that a slow holder does not charge it twice
 
 	over     bool // the limit is exceeded
+	inferred bool // over follows from the remaining tokens, not from a denial
 	charged  bool // the hits were taken
 	answered bool // the bucket has answered, so decision has the remaining tokens
 	decision bucket.Decision

@@ -131,6 +131,12 @@ func (it *item) addDebt(r *bucket.Request) {
 	d.Remaining = max(0, d.Remaining-cost)
 	d.RetryAfter = it.extendWait(d.RetryAfter, cost, most+cost)
 	d.ResetAfter = it.extendWait(d.ResetAfter, cost, most+burst)
+	if r.Limit.Window == bucket.Sliding { // the cost counts for a whole period
+		d.ResetAfter = max(d.ResetAfter, r.Limit.Per)
+		if d.Remaining == 0 {
+			d.RetryAfter = max(d.RetryAfter, d.ResetAfter)
+		}
+	}
 }
 
 // extendWait extends the given wait by the time that the bucket needs to refill cost tokens. The last argument caps the

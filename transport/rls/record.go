@@ -35,6 +35,8 @@ func (it *item) reason(isLate bool) string {
 	switch {
 	case it.bucket == bucket.Limit{}:
 		return "Rate limit blocks all requests"
+	case it.decision.Banned:
+		return "The key is banned"
 	case isLate:
 		return "The cost exceeded the remaining tokens and was charged in full. If it was reported after the response, the request was not rejected"
 	case it.isImpossible():

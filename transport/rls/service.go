@@ -172,13 +172,17 @@ func (s *Service) answer(ctx context.Context, m *ratelimitpb.RateLimitRequest, c
 			transport.ErrRequest, m.GetDomain(), *s.domains.Load()))
 	}
 	q.late, q.served = when == costGuessed || when == costAfter, when == costAfter
+	q.canCharge = s.charger != nil
 	if q.late {
 		ctx = context.WithoutCancel(ctx) // Envoy disconnects after some milliseconds, and does not repeat the cost
 	}
 	if err := q.decide(ctx, s.limiter); err != nil {
 		return nil, err
 	}
-	if q.late && s.charger != nil {
+	if err := q.confirmDenials(ctx, s.limiter); err != nil {
+		return nil, err
+	}
+	if q.late && q.canCharge {
 		if err := q.chargeLate(ctx, s.charger); err != nil {
 			s.log.ErrorContext(ctx, "cost not charged", "domain", m.GetDomain(), "err", err)
 		}
