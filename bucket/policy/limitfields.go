@@ -29,7 +29,7 @@ func (a *draft) limitFields(l *Limit) ([]field, func(place)) {
 	}
 	table := []field{
 		wordField("unit", "unit that the limit counts", &l.Unit, Requests, LLMTokens, Concurrency, Bytes, USD),
-		listField("key", "request attributes that select the bucket: client.ip, identity.id, identity.tier, identity.org, identity.attributes.NAME, "+
+		listField("key", "parts that select the bucket: client.ip, identity.id, identity.tier, identity.org, identity.attributes.NAME, "+
 			"header.NAME, query.NAME, cookie.NAME, host, method, path, segment.NUMBER, route, model, mcp.tool, mcp.method, const.TEXT, lower(PART) (default: one shared bucket)", form{kind: "part"}, &l.parts, "", parsePart),
 		scalarField("limit", "amount for all tiers, such as 100/s burst 200, sliding 3 per 1h, quota 10000 per month or deny; a number for concurrency; dollars for usd",
 			amount, &l.single, "", l.parseAmount),
