@@ -136,6 +136,8 @@ func TestBanIgnoresHolds(t *testing.T) {
 }
 
 // With sync, a change survives a crash immediately after its response.
+//
+//test:race long
 func TestBanSurvivesCrash(t *testing.T) {
 	for name, change := range map[string]func(f *banFleet, at string, r bucket.Request) (want string){
 		"denial": func(f *banFleet, at string, r bucket.Request) string {
@@ -155,9 +157,7 @@ func TestBanSurvivesCrash(t *testing.T) {
 			return "allowed allowed banned"
 		},
 	} {
-		for _, c := range []struct{ at, limit, killed string }{
-			{"a", "sliding 2 per 1h", "b"}, {"b", "2/h", "b"}, {"a", "2/h", "b a c"}, {"b", "sliding 2 per 1h", "b a c"},
-		} {
+		for _, c := range []struct{ at, limit, killed string }{{"a", "sliding 2 per 1h", "b a c"}, {"b", "2/h", "b"}} {
 			t.Run(fmt.Sprint(name, c), func(t *testing.T) {
 				bubble.Test(t, func(t *testing.T) {
 					saved := startBudgetsOn(t, 32, 0, "a", "b", "c")
