@@ -25,15 +25,15 @@ type chunks struct {
 	left  int      // how many parcels have not arrived
 	got   []uint64 // one bit for each parcel
 
-	cold     bool              // the partition has lost buckets before
-	lacks    bucket.Loss       // that loss, if isMerged
-	partial  bool              // the sender does not have all buckets
-	last     bool              // the stale buckets are the last ones of their holder: see Parcel.LastOfHolder
-	whole    uint64            // of saved buckets: see takeSavedParcel
-	began    bucket.Instant    // when their first parcel arrived
-	isMerged bool              // the buckets meet others, and so are imported only when all have arrived
-	states   []bucket.State    // these buckets
-	reserved []bucket.Reserved // reservations, which are imported when all buckets have arrived
+	cold     bool           // the partition has lost buckets before
+	lacks    bucket.Loss    // that loss, if isMerged
+	partial  bool           // the sender does not have all buckets
+	last     bool           // the stale buckets are the last ones of their holder: see Parcel.LastOfHolder
+	whole    uint64         // of saved buckets: see takeSavedParcel
+	began    bucket.Instant // when their first parcel arrived
+	isMerged bool           // the buckets meet others, and so are imported only when all have arrived
+	filter   handoffFilter  // unless it is keepsAll, buckets and request IDs wait in the same way
+	contents                // what waits; reservations always do
 	ended    endedImport
 }
 
@@ -114,6 +114,7 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 	if first.Term = q.ownTerm; !q.sentStale {
 		first.Term = q.receiverTerm
 	}
+	first.Fenced = q.sentStale && q.wasFenced && slices.ContainsFunc(n.Store.Export(now, p), hasSteps)
 	n.routes.publish(p)
 	parcels := n.cutParcels(now, p, n.Store, first)
 	parcels[0].markCold(now, n.Store)
@@ -199,15 +200,10 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 			n.Store.Drop(p)
 		}
 		q.incoming = newChunks(pl, from.id)
-		q.incoming.isMerged = q.state != away && n.Store.HasBranch(p)
+		q.incoming.isMerged, q.incoming.filter = q.state != away && n.Store.HasBranch(p), filterFor(n, now, pl)
 	}
 	if q.incoming.add(pl.Chunk) {
-		if q.incoming.isMerged {
-			q.incoming.states = append(q.incoming.states, pl.States...)
-		} else {
-			_ = n.Store.Import(now, p, pl.States) // if the store is full, or a state is invalid, the others are still imported
-		}
-		_ = n.Store.ImportIDs(now, p, pl.IDs)
+		n.importOrCollect(now, pl)
 		q.incoming.reserved = append(q.incoming.reserved, pl.Reserved...)
 		switch {
 		case pl.LastOfHolder:
@@ -222,18 +218,19 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 		}
 	}
 	if q.incoming.left > 0 {
-		if q.state == away && q.savedTerm == 0 && !q.incoming.isMerged {
+		if q.state == away && q.savedTerm == 0 && !q.incoming.collectsStates() {
 			q.incoming.importEnded(now, pl, n.Store)
 		}
 		return true, false
 	}
-	if q.incoming.isMerged {
-		_ = n.Store.Restore(now, p, q.incoming.states, q.incoming.reserved)
+	if q.incoming.collectsStates() {
+		q.incoming.applyFilter(now, p, n.Store, q.hasWholeFrom(from))
+		q.incoming.mergeInto(now, p, n.Store)
 	} else {
 		_ = n.Store.ImportReserved(now, p, q.incoming.reserved)
 	}
 	q.incoming.lacks = bucket.LossIn(q.incoming.states)
-	q.incoming.states, q.incoming.reserved = nil, nil
+	q.incoming.contents = contents{}
 	if !pl.Stale { // after stale buckets, the holder's buckets may still arrive in answer to the same claim
 		q.acceptedRound, q.acceptedFrom = pl.Round, uint32(from.route)
 	}
@@ -264,12 +261,34 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 	return true, true
 }
 
+// collectsStates reports whether the buckets are imported only when all have arrived.
+func (c *chunks) collectsStates() bool { return c.isMerged || c.filter != keepsAll }
+
+// importOrCollect imports the buckets and request IDs of pl, unless they have to wait for the rest of their handoff.
+func (n *Core) importOrCollect(now bucket.Instant, pl *Parcel) {
+	p := int(pl.Partition)
+	c := n.parts[p].incoming
+	if c.collectsStates() {
+		c.states = append(c.states, pl.States...)
+	} else {
+		_ = n.Store.Import(now, p, pl.States) // if the store is full, or a state is invalid, the others are still imported
+	}
+	if c.filter != keepsAll {
+		c.ids = append(c.ids, pl.IDs...)
+	} else {
+		_ = n.Store.ImportIDs(now, p, pl.IDs)
+	}
+}
+
+// hasWholeFrom reports whether the handoff that has arrived from m has all buckets of q.
+func (q *partition) hasWholeFrom(m *member) bool { return q.partialFrom != m && !q.incoming.partial }
+
 // takeStale records that stale buckets have arrived, with pl as their last parcel. They are merged, but do not make this node the
 // holder. If nobody holds the partition, it is still an orphan.
 func (n *Core) takeStale(now bucket.Instant, from *member, pl *Parcel) {
 	p, term := int(pl.Partition), pl.Term
 	q := &n.parts[p]
-	whole, held := q.partialFrom != from && !q.incoming.partial, q.incoming.heldTerm(pl)
+	whole, held := q.hasWholeFrom(from), q.incoming.heldTerm(pl)
 	switch {
 	case q.incoming.cold:
 		q.lostTerm = 0 // an earlier holder had lost buckets too
@@ -290,6 +309,9 @@ func (n *Core) takeStale(now bucket.Instant, from *member, pl *Parcel) {
 			n.queueReplica(p) // the lineage may have changed
 		}
 		return
+	}
+	if q.state == away || term >= q.ownTerm {
+		q.wasFenced = pl.Fenced && (q.state == away || q.wasFenced)
 	}
 	if whole {
 		q.completeTerm, q.heldTerm = max(q.completeTerm, term), max(q.heldTerm, held)

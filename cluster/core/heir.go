@@ -66,7 +66,7 @@ func (n *Core) onOtherHolder(now bucket.Instant, m *member, pl *Parcel) {
 	p := int(pl.Partition)
 	if q := &n.parts[p]; q.state == holding && (pl.Term > q.term || pl.Term == q.term && n.rings.targetOf(p) == m && q.receiver != m) {
 		n.stopHolding(p, stale)
-		q.heirHadAll = q.heirHadAll && !n.IsDeciding(now) // otherwise both have decided, and that was no failover
+		q.onOvertaken(n.IsDeciding(now))
 		n.tally.countMove(GivenUp, m.id)
 		q.holder = m
 		n.routes.publish(p)

@@ -14,13 +14,16 @@ import (
 // reject such a length, so they never misread the fields.
 const extendedBit = 1 << 13
 
+// staleAndFenced encodes Parcel.Stale together with Parcel.Fenced.
+const staleAndFenced = 3
+
 // historyBytes is the largest encoded size of a state's optional fields, without its steps.
 const historyBytes = 70
 
 // HasHistory reports whether m has steps, a penalty, or a limit that releases below protocol 9 do not know.
 func (m *Message) HasHistory() bool {
 	for i := range m.Parts {
-		if m.Parts[i].hasHistory() {
+		if m.Parts[i].Fenced || m.Parts[i].hasHistory() {
 			return true
 		}
 	}

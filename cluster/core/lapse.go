@@ -28,6 +28,7 @@ func (n *Core) endFence(now bucket.Instant) {
 	if !n.stopped && n.held > 0 && !slices.ContainsFunc(n.order, func(m *member) bool { return m.isLegacy }) {
 		*l = lapse{isOn: true, since: min(now, bucket.Instant(n.fence.until.Load())), departures: n.roster.Departures()}
 		n.stopped = true
+		markFenced(n.parts, true)
 		n.tally.counts.Fenced++
 		n.fence.set(int64(l.since))
 		for _, m := range n.order {
@@ -65,6 +66,7 @@ func (n *Core) resumeFromLapse(now bucket.Instant) bool {
 		return false
 	}
 	n.lapse.isOn = false
+	markFenced(n.parts, false)
 	if n.Pause > 0 { // other nodes may have admitted requests by their shares
 		n.doubt.begin(now, n.lapse.since-bucket.Instant(n.Fence), n.held)
 	}

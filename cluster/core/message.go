@@ -82,6 +82,9 @@ type Parcel struct {
 	// then merges no replica of that term into them: see hasAllOf. Older nodes ignore it.
 	LastOfHolder bool
 
+	// Fenced marks a stale handoff with sliding windows, whose holder stopped deciding before a successor began. Since protocol 9.
+	Fenced bool
+
 	States   []bucket.State
 	Changes  []bucket.Change
 	IDs      []bucket.Remembered // request IDs; on the wire the IDs of Changes are among them

@@ -159,6 +159,9 @@ func (n *Core) takeSavedParcel(now bucket.Instant, from *member, p int, pl *Parc
 	if _ = n.Store.ImportIDs(now, p, pl.IDs); c.left > 0 {
 		return
 	}
+	if predatesLoss(n, now, p, version{pl.Term, c.whole}) {
+		c.dropRates()
+	}
 	_ = n.Store.Restore(now, p, c.states, c.reserved)
 	n.onReturned(p, returnedCopy{version{pl.Term, c.whole}, c.cold, bucket.LossIn(c.states)})
 	n.recordCopy(now, p) // the sender drops its copy after the reply

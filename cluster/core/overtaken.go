@@ -44,14 +44,19 @@ func (r *replacements) forget(p ring.Partition) {
 	delete(r.old, p)
 }
 
+// last returns the version of the message that last replaced key in p, or zero.
+func (r *replacements) last(p ring.Partition, key string) version {
+	if v, ok := r.young[p][key]; ok {
+		return v
+	}
+	return r.old[p][key]
+}
+
 // withoutOvertaken returns a copy of pl without the buckets that a later message of the same holder has replaced. Their request
 // IDs and reservations stay, because that message may have had no room for them.
 func (r *replacements) withoutOvertaken(pl *Parcel, round uint64) *Parcel {
 	isOvertaken := func(st bucket.State) bool {
-		last, ok := r.young[pl.Partition][st.Key]
-		if !ok {
-			last = r.old[pl.Partition][st.Key]
-		}
+		last := r.last(pl.Partition, st.Key)
 		return last.term == pl.Term && last.round > round
 	}
 	rest := *pl

@@ -22,6 +22,7 @@ type partition struct {
 	isDiscarded    bool    // Replicas still has the buckets of a replica that was dropped: see replicaStore.drop
 	isInexact      bool    // a copy was merged that may lack changes although it seems whole
 	heirHadAll     bool    // when this node stopped holding the partition, no change was left to be sent to an heir with a whole replica
+	wasFenced      bool    // the holder of the buckets here lost its quorum while its heir had a whole replica
 	term           Term    // the highest term of which this node has heard; its own term while it holds the partition
 	holder         *member // the member that this node believes to be the holder, nil if unknown
 	formerHeir     *member // while heir is nil: the last heir or last holder, if it still has a whole replica; otherwise nil
@@ -195,7 +196,7 @@ func (n *Core) becomeHolder(now bucket.Instant, p int, term Term) {
 	q.receiver, q.receiverRound, q.receiverTerm, q.parcelsOut, q.heir, q.formerHeir = nil, 0, 0, 0, nil, nil // there is no handoff of p any more
 	q.incoming, q.mergedTerms, q.completeTerm, q.heldTerm, q.heirRound, q.heirMissedSome = nil, nil, 0, 0, 0, false
 	q.unconfirmed, q.heirHadAll, q.announcement, q.watermark = 0, false, announcement{}, version{}
-	q.notice = nil
+	q.notice, q.wasFenced = nil, false
 	if n.Journal != nil { // buckets of an older release have no branch
 		_ = n.Store.Branch(now, p, bucket.Trunk)
 	}
@@ -215,6 +216,7 @@ func (n *Core) stopHolding(p int, to state) {
 			n.claim.orphans = nil
 		}
 		q.heirHadAll = !n.Store.FreezeChanged(p) && q.heir != nil && to == stale
+		q.wasFenced = to == stale && (q.wasFenced || q.heir != nil)
 		q.completeTerm, q.heldTerm, q.wasHandedOver = q.ownTerm, q.ownTerm, false
 	}
 	q.state, q.isClosed, q.isInDoubt = to, false, false
@@ -236,12 +238,7 @@ func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Ter
 	q := &n.parts[p]
 	n.stopHolding(p, away)
 	if q.releasedTerm < term {
-		n.replicas.purge(p)
-		if q.replicaTerm > q.ownTerm && (q.replicaWhole > 0 || q.replicaComing != nil) { // the new holder has said whether p is still cold
-			n.backlog.importBuckets(now, p, n.Store, n.Replicas)
-		} else {
-			n.backlog.importCopy(now, p, n.Store, n.Replicas)
-		}
+		n.replicas.addOwn(now, p, holder)
 		if term > q.replicaTerm {
 			q.replicaTerm, q.replicaSeq, q.replicaWhole, q.replicaComing = term, firstWhole, 0, nil
 		}

@@ -100,12 +100,61 @@ func (s *replicaStore) merge(now bucket.Instant, p int) bool {
 	if q.hasAllOf(q.replicaTerm) {
 		return true
 	}
+	s.dropSupersededSteps(now, p)
 	s.backlog.importCopy(now, p, s.config.Replicas, s.config.Store)
 	if own := q.ownReplica(); own.isWhole(q.namedVersion) {
 		q.completeTerm = max(q.completeTerm, q.replicaTerm)
 	}
-	q.ownTerm = max(q.ownTerm, q.replicaTerm)
+	q.ownTerm, q.wasFenced = max(q.ownTerm, q.replicaTerm), false
 	return true
+}
+
+// dropSupersededSteps prepares this node's buckets of p for a merge with the replica, which may be their successor's.
+func (s *replicaStore) dropSupersededSteps(now bucket.Instant, p int) {
+	if q := &s.parts[p]; q.isSupersededBy(q.replicaTerm) && q.replicaWhole > 0 {
+		dropStoredSteps(now, p, s.config.Store, s.config.Replicas.Export(now, p))
+	}
+}
+
+// addOwn adds this node's buckets of p to the replica, after their handoff to holder. If one of the two copies descends from the other,
+// the older one's larger debts must not undo refunds and resets.
+func (s *replicaStore) addOwn(now bucket.Instant, p int, holder *member) {
+	q := &s.parts[p]
+	if q.replicaTerm > 0 && q.replicaFrom != holder && (q.replicaTerm == q.heldTerm || isOutdated(q.replicaTerm, q.heldTerm)) {
+		s.drop(p) // see hasAllOf
+	}
+	s.purge(p)
+	s.dropSupersededSteps(now, p)
+	isLater := q.replicaTerm > q.ownTerm
+	hasColdMark := isLater && (q.replicaWhole > 0 || q.replicaComing != nil) // the new holder has said whether p is still cold
+	if since, isCold := s.config.Store.Cold(p); isCold && !hasColdMark {
+		s.config.Replicas.SetCold(p, since, true)
+	}
+	switch {
+	case !isLater || q.sentStale || q.replicaFrom != holder || q.replicaTerm != q.receiverTerm:
+		s.backlog.importBuckets(now, p, s.config.Store, s.config.Replicas)
+	case q.replicaWhole == 0:
+		s.addOvertaken(now, p)
+	}
+}
+
+// addOvertaken is addOwn for a replica with changes of the new holder, which have overtaken its reply to the handoff.
+func (s *replicaStore) addOvertaken(now bucket.Instant, p int) {
+	q, own := &s.parts[p], exportContents(now, p, s.config.Store)
+	var replacing []bucket.State
+	for i := range own.states {
+		if st := &own.states[i]; s.replaced.last(ring.Partition(p), st.Key).term == q.replicaTerm {
+			later, ok := s.config.Replicas.State(now, p, st.Key)
+			if !ok {
+				later = bucket.State{Key: st.Key, Limit: st.Limit}
+			}
+			replacing = append(replacing, later)
+		}
+	}
+	s.backlog.touched += len(own.states)
+	_ = s.config.Replicas.Restore(now, p, own.states, own.reserved)
+	_ = s.config.Replicas.Replace(now, p, replacing)
+	s.importIDs(now, p, version{q.ownTerm, lastWhole}, own.ids)
 }
 
 // drop drops the replica of p. Its buckets stay in Replicas until purge, because one step may drop thousands of

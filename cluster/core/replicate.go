@@ -199,7 +199,7 @@ func (n *Core) onReplicateReply(now bucket.Instant, m *member, msg *Message, r *
 		p := int(r.Over[i].Partition)
 		if q := &n.parts[p]; q.state == holding && r.Over[i].Term > q.term {
 			n.stopHolding(p, stale)
-			q.heirHadAll = q.heirHadAll && !n.IsDeciding(now) // otherwise both have decided, and that was no failover
+			q.onOvertaken(n.IsDeciding(now))
 			n.tally.countMove(GivenUp, r.Over[i].Holder)
 			n.setAside(now, p, r.Over[i].Term)
 			n.recordTerm(p, r.Over[i].Term)

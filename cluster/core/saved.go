@@ -93,6 +93,9 @@ func (n *Core) mergeSaved(now bucket.Instant, p int, term Term) {
 		return
 	}
 	if !isOutdated(q.savedTerm, term) {
+		if predatesLoss(n, now, p, version{q.savedTerm, q.savedWhole()}) {
+			n.Saved.DropRates(p)
+		}
 		n.backlog.importBuckets(now, p, n.Saved, n.Store)
 		_, isCold := n.Saved.Cold(p)
 		lacks, _ := n.Saved.Unknown(p)

@@ -21,3 +21,19 @@ func (n *Core) dropSuperseded(now bucket.Instant, parts []Parcel) {
 		q.heirHadAll = false
 	}
 }
+
+// onOvertaken records that this node has given q up for another holder. If it was still deciding, both were, and that was no failover.
+func (q *partition) onOvertaken(wasDeciding bool) {
+	if wasDeciding {
+		q.heirHadAll, q.wasFenced = false, false
+	}
+}
+
+// markFenced sets or clears wasFenced of the held partitions, at the beginning or end of a lapse. Their heirs may leave the view during it.
+func markFenced(parts []partition, isFenced bool) {
+	for p := range parts {
+		if q := &parts[p]; q.state == holding {
+			q.wasFenced = isFenced && q.heir != nil
+		}
+	}
+}

@@ -149,7 +149,7 @@ func (n *Core) markLost(now bucket.Instant, p int) {
 	q := &n.parts[p]
 	// Outdated buckets lack later admissions, and would exempt their keys from the cold start. With a journal, quotas and windows
 	// stay: they are marked as unknown, and copies that return add only the rest.
-	drop, isMerging := n.Store.Drop, n.agreement.IsMerging(now)
+	drop, isMerging := func(p int) int { return dropAllButHistory(now, p, n.Store) }, n.agreement.IsMerging(now)
 	if n.Journal != nil {
 		drop = n.Store.DropRates
 	}

@@ -201,7 +201,11 @@ func (p *Parcel) append(b []byte, limits *limitTable, isAwaited bool) []byte {
 	b = binary.AppendUvarint(b, uint64(p.Chunks))
 	b = appendBool(b, p.Cold)
 	b = binary.AppendVarint(b, int64(coldFor))
-	b = appendBool(b, stale)
+	if stale && p.Fenced && !limits.omitsHistory {
+		b = append(b, staleAndFenced)
+	} else {
+		b = appendBool(b, stale)
+	}
 	b = binary.AppendUvarint(b, uint64(len(p.States)))
 	for i := range p.States {
 		b = limits.appendState(b, &p.States[i])

@@ -72,6 +72,7 @@ func drawParcel(t *rapid.T) Parcel {
 		Chunk: rapid.IntRange(0, maxChunks).Draw(t, "chunk"), Chunks: rapid.IntRange(0, maxChunks).Draw(t, "chunks"),
 		Cold: rapid.Bool().Draw(t, "cold"), ColdFor: time.Duration(rapid.Int64().Draw(t, "for")), Stale: rapid.Bool().Draw(t, "stale"),
 	}
+	p.Fenced = p.Stale && rapid.Bool().Draw(t, "fenced")
 	p.States = rapid.SliceOfN(rapid.Custom(drawState), 0, 4).Draw(t, "states")
 	p.Changes = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) bucket.Change {
 		return bucket.Change{Partition: int(p.Partition), State: drawState(t), Replaces: rapid.Bool().Draw(t, "replaces")}

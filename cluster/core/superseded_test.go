@@ -1,0 +1,199 @@
+package core
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// holderOf returns the core that decides on p.
+func (l *lab) holderOf(p int) *Core {
+	l.t.Helper()
+	for _, id := range keysOf(l.cores) {
+		if c := l.cores[id]; c.parts[p].state == holding && c.Decides(l.now) {
+			return c
+		}
+	}
+	l.t.Fatalf("nobody decides on partition %d", p)
+	return nil
+}
+
+func (l *lab) takeAt(c *Core, p int, r bucket.Request) bucket.Decision {
+	l.t.Helper()
+	d, err := c.Store.Take(l.now, p, &r)
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	return d
+}
+
+func slidingRequest(key string, cost int64) bucket.Request {
+	return bucket.Request{Key: key, Limit: bucket.MustParseLimit("sliding 10 per 1h"), Cost: cost}
+}
+
+// An outdated copy that arrives after a cold start does not grant the tokens that the lost holder has spent. Its bans still count.
+func TestLateOutdatedRatesStartCold(t *testing.T) {
+	rate := bucket.Request{Key: "rate", Limit: bucket.Limit{Tokens: 1, Per: time.Hour, Burst: 2}, Cost: 1, ColdStart: bucket.Empty}
+	banned := bucket.Request{Key: "banned", Limit: rate.Limit}
+	for name, hasDisks := range map[string]bool{"with state": true, "without state": false} {
+		t.Run(name, func(t *testing.T) {
+			s := startFive(t, hasDisks)
+			s.do("start", []string{"f", "g"})
+			s.wait("6s")
+			const p = 0
+			first := s.holderOf(p)
+			s.takeAt(first, p, rate)
+			if err := first.Store.Block(s.now, p, &banned, time.Hour); err != nil {
+				t.Fatal(err)
+			}
+			s.wait("1s")
+			s.do("isolate", []string{string(first.Self)})
+			s.wait("3s")
+			next := s.holderOf(p)
+			s.takeAt(next, p, rate)
+			s.do("kill", []string{string(next.Self), string(next.parts[p].heir.id)})
+			s.wait("6s")
+			if s.do("repair", []string{string(first.Self)}); !hasDisks {
+				s.do("drain", []string{string(first.Self)}) // without a journal, only the present holder knows which term was lost
+			}
+			s.wait("6s")
+			if s.takeAt(s.holderOf(p), p, rate).Allowed {
+				t.Error("a burst of 2 admitted a third request")
+			}
+			if !s.takeAt(s.holderOf(p), p, banned).Banned {
+				t.Error("the ban is lost")
+			}
+		})
+	}
+}
+
+// The same holds for the outdated replica of a former heir.
+func TestSimOutdatedReplica(t *testing.T) {
+	if err := newPairSim(100, noBug, newTables()).runStory(); err != nil {
+		t.Error(err)
+	}
+}
+
+// A take that a fenced holder could not confirm counts once after its retry at the successor. Unreplicated bans and keys are kept. If
+// the successor started cold, the takes of both count.
+func TestSupersededSteps(t *testing.T) {
+	for _, tt := range []struct {
+		name, before string // a command before the holder returns
+		losesHeir    bool
+		remaining    int64
+	}{
+		{name: "the holder returns", remaining: 7},
+		{name: "it leaves", before: "drain", remaining: 7},
+		{name: "its successor dies", before: "kill", remaining: 7},
+		{name: "cold start", losesHeir: true, remaining: 5},
+	} {
+		for _, hasDisks := range []bool{false, true} {
+			s := startFive(t, hasDisks)
+			a, p := s.cores["a"], strings.Index(s.holders(), "a")
+			s.takeAt(a, p, slidingRequest("retried", 1))
+			s.takeAt(a, p, slidingRequest("banned", 1))
+			s.wait("1s")
+			heir, drop := a.parts[p].heir.id, s.drop
+			s.cut([]ring.Member{"b", "c", "d", "e"}, []ring.Member{"a"})
+			s.takeAt(a, p, slidingRequest("retried", 2))
+			s.takeAt(a, p, slidingRequest("unreplicated", 4))
+			banned := slidingRequest("banned", 0)
+			if err := a.Store.Block(s.now, p, &banned, time.Hour); err != nil {
+				t.Fatal(err)
+			}
+			s.wait("1500ms") // until gossip notices
+			s.drop = drop
+			if s.do("isolate", []string{"a"}); tt.losesHeir {
+				s.do("kill", []string{string(heir)})
+			}
+			s.wait("6s")
+			s.takeAt(s.holderOf(p), p, slidingRequest("retried", 2))
+			switch s.wait("1s"); tt.before {
+			case "drain":
+				s.do("repair", []string{"a"})
+				s.do("drain", []string{"a"})
+			case "kill":
+				s.do("kill", []string{string(s.holderOf(p).Self)})
+			}
+			s.do("repair", []string{"a"})
+			s.wait("6s")
+			for key, want := range map[string]int64{"retried": tt.remaining, "unreplicated": 6} {
+				if d := s.takeAt(s.holderOf(p), p, slidingRequest(key, 0)); d.Remaining != want {
+					t.Errorf("%s, state %v: %s has %d tokens, expected %d", tt.name, hasDisks, key, d.Remaining, want)
+				}
+			}
+			if !s.takeAt(s.holderOf(p), p, banned).Banned {
+				t.Errorf("%s, state %v: the ban is lost", tt.name, hasDisks)
+			}
+		}
+	}
+}
+
+// If both sides of a network partition have decided, the takes of both count.
+func TestStepsOfBothSides(t *testing.T) {
+	for _, hasDisks := range []bool{false, true} {
+		s := startFive(t, hasDisks)
+		s.do("isolate", []string{"a", "b"})
+		s.wait("3s")
+		for _, id := range []ring.Member{"c", "d", "e"} {
+			s.cores["a"].ForgetMember(s.now, id)
+			s.cores["b"].ForgetMember(s.now, id)
+		}
+		s.do("drain", []string{"e"}) // so that the terms of the sides differ
+		s.do("start", []string{"f", "g"})
+		s.wait("6s")
+		for _, c := range s.cores {
+			for p := range simPartitions {
+				if c.parts[p].state == holding {
+					s.takeAt(c, p, slidingRequest("k", 1))
+				}
+			}
+		}
+		s.wait("1s")
+		s.do("repair", []string{"a", "b"})
+		s.wait("10s")
+		for p := range simPartitions {
+			if d := s.takeAt(s.holderOf(p), p, slidingRequest("k", 0)); d.Remaining != 8 {
+				t.Errorf("state %v: partition %d has %d tokens, expected 8", hasDisks, p, d.Remaining)
+			}
+		}
+	}
+}
+
+// The replica that a former holder keeps has every refund, whether its own buckets or the replica here are newer.
+func TestKeptReplicaHasRefunds(t *testing.T) {
+	owing := func(debt int64) bucket.State {
+		return bucket.State{Key: "k", Limit: bucket.Limit{Burst: 10}, Debt: debt}
+	}
+	for name, tt := range map[string]struct {
+		parcel Parcel
+		terms  Term // from the former holder's term to that of the parcel
+		debt   int64
+	}{
+		"a refund overtakes the reply":        {Parcel{Changes: []bucket.Change{{State: owing(2), Replaces: true}}}, 1, 2},
+		"a reset overtakes the reply":         {Parcel{Changes: []bucket.Change{{State: owing(0), Replaces: true}}}, 1, 0},
+		"a whole replica overtakes the reply": {Parcel{Round: 999, Chunks: 1, States: []bucket.State{owing(2)}}, 1, 2},
+		"the replica missed the last refund":  {Parcel{Round: 999, Chunks: 1, States: []bucket.State{owing(9)}}, 0, 6},
+	} {
+		l := newLab(t, "a", "b", "c")
+		a := l.cores["a"]
+		p := slices.IndexFunc(a.parts, func(q partition) bool { return q.state == holding })
+		l.takeTokens(p, "k", 6)
+		a.stopHolding(p, sending)
+		a.parts[p].receiverTerm = a.parts[p].term.next()
+		from := a.members["b"]
+		if tt.terms == 0 { // as if c had held the partition, and a were passing on its last buckets
+			from, a.parts[p].sentStale = a.members["c"], true
+		}
+		tt.parcel.Partition, tt.parcel.Term = ring.Partition(p), a.parts[p].term+tt.terms
+		a.onReplicate(l.now, from, &Message{Kind: Replicate, Round: 1000, Parts: []Parcel{tt.parcel}})
+		a.keepAsReplica(l.now, p, a.members["b"], tt.parcel.Term)
+		if got, _ := a.Replicas.State(l.now, p, "k"); got.Debt != tt.debt {
+			t.Errorf("%s: the replica has a debt of %d, expected %d", name, got.Debt, tt.debt)
+		}
+	}
+}
