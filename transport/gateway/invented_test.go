@@ -213,6 +213,7 @@ func TestUnknownCallsReserve(t *testing.T) {
 		s := newScripted(t, "", "small: {unit: llm_tokens, limit: quota 100}", "limits: [small]")
 		s.send("POST /oracle/v7/ponder", `{"riddle":"why"}`, chatUsage(90, 9))
 		for body, want := range map[string]int{`{}`: 200, `{"riddle":"why"}`: 429, `{"a":{"max_tokens":1}}`: 429} {
+			time.Sleep(time.Second) // of the bubble's clock: a cost above the estimate is settled after the response
 			if got := s.send("POST /oracle/v7/ponder", body, `{}`); got != want {
 				t.Errorf("%s with 1 token left: status %d, want %d", body, got, want)
 			}
