@@ -112,6 +112,11 @@ func (f *fallback) isChargeable(p ring.Partition) bool {
 // admitLate reports whether the OnLost rules allow all requests that no holder has allowed, and takes their tokens if so. A rule
 // applies only once its holder is late, or if this node is cut off from the majority.
 func (j *jointCheck) admitLate(isCutOff bool) bool {
+	for i := range j.groups {
+		if g := &j.groups[i]; g.state == stateAsked && g.isSlow && !g.isSilent {
+			j.search.expectUntil(j.firstRound + bucket.Instant(j.checker.asker.slowWait()+g.m.SyncLag()))
+		}
+	}
 	isLate := isCutOff || j.checker.self.now() >= j.search.movingUntil
 	var late []int
 	j.refusal = bucket.Decision{}

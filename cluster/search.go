@@ -66,6 +66,11 @@ func (a *asker) searchAt(ctx context.Context, now bucket.Instant) search {
 // endSoon makes s wait only for answers that are expected soon.
 func (s *search) endSoon() { s.until, s.isPatient = s.movingUntil, false }
 
+// expectUntil extends the time in which an answer is expected soon, but not beyond the end of s.
+func (s *search) expectUntil(end bucket.Instant) {
+	s.movingUntil = min(max(s.movingUntil, end), s.until)
+}
+
 // slowWait returns how long an ask waits for a member that is slow but sends something.
 func (a *asker) slowWait() time.Duration { return max(a.self.config.PeerWait, timing.MoveWait) }
 

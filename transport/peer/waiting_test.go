@@ -110,11 +110,19 @@ func TestFailedHostRefusesNobody(t *testing.T) {
 	})
 }
 
-// Nodes that are far apart need no setting: no rule admits a check only because its answer takes a round trip or two.
+// Nodes that are far apart need no setting: no rule admits a check only because its answer takes several round trips. With the
+// higher latency, some sync checks always take more than half a second.
 func TestFarNodesAreNotSilent(t *testing.T) {
+	for _, latency := range []time.Duration{40 * time.Millisecond, 55 * time.Millisecond} {
+		t.Run(latency.String(), func(t *testing.T) { checkAtFarNodes(t, latency) })
+	}
+}
+
+func checkAtFarNodes(t *testing.T, latency time.Duration) {
+	t.Helper()
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, overGRPC, "a", "b", "c", "d")
-		c.Net.SetLatency(40 * time.Millisecond)
+		c.Net.SetLatency(latency)
 		time.Sleep(3 * time.Second)
 		var all sync.WaitGroup
 		var degraded atomic.Int64
