@@ -63,7 +63,7 @@ const refilledAtOnce = "it resets in full instead of refilling at a rate"
 
 func (calendar) flaw(l Limit) (at field, wrong string) {
 	if l.Window > Year { // kindOf returns this kind for unknown windows
-		return fieldWindow, fmt.Sprintf("unknown window %d, expected None to DenyAll (%d)", l.Window, DenyAll)
+		return fieldWindow, fmt.Sprintf("unknown window %d, expected None to Sliding (%d)", l.Window, Sliding)
 	}
 	if l.Window == Month && (l.Per < 0 || l.Per >= lastBillingDay*day || l.Per%day != 0) {
 		return fieldPer, fmt.Sprintf("month with Per %v, expected 0 to 30 times 24h: the days from the first of the month to the billing day", l.Per)

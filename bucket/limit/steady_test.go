@@ -49,7 +49,7 @@ func TestLimitValidate(t *testing.T) {
 		{Limit{Burst: 1, Window: Day, Per: s}, "quota with Per 1s, expected 0"},
 		{Limit{Burst: 1, Window: Day, Tokens: 1}, "quota with Tokens 1, expected 0: it resets in full instead of refilling at a rate"},
 		{Limit{Burst: 1, Window: DenyAll}, "deny counts nothing, so all other fields must be zero"},
-		{Limit{Burst: 1, Window: DenyAll + 1}, "unknown window 9, expected None to DenyAll (8)"},
+		{Limit{Burst: 1, Window: Sliding + 1}, "unknown window 10, expected None to Sliding (9)"},
 		{Limit{Window: Concurrency}, "concurrency of 0 tokens, expected 1 to 1000000000"},
 		{Limit{Burst: 1, Window: Concurrency, Tokens: 1}, "concurrency with Tokens 1, expected 0: its tokens are released, not refilled"},
 		{Limit{Burst: 1, Window: Concurrency, Queue: 1}, "concurrency with queue 1, expected 0: only rates support a queue"},
