@@ -1,6 +1,8 @@
 package bucket
 
 import (
+	"encoding/binary"
+	"hash/maphash"
 	"time"
 
 	"github.com/noriahq/noria/bucket/internal/steps"
@@ -16,14 +18,32 @@ type stepTable struct {
 	table *table
 	plans *plans
 
-	byShard []map[shardKey]packedLog // guarded by the shard's mu
+	byShard []map[logID]packedLog // guarded by the shard's mu
 }
 
-// A packedLog is an encoded steps.Log. It shares one allocation with its key.
-type packedLog struct {
-	data   string
-	origin Instant // of the encoding, and the time of the entry that expires first
-	own    uint32
+// A logID is a seeded hash of a record's key and partition. With 10 million keys, the chance that any two in one shard have the
+// same is 1 in 300 million. A copy of the key would take a third more memory.
+type logID uint64
+
+func (t *stepTable) idOf(r *record) logID {
+	return logID(maphash.String(t.table.seed, r.key())) + logID(numberIn(r.tag, t.table.width))
+}
+
+// A packedLog has the Oldest time of a steps.Log in 8 bytes, its Own writer in 4, and its encoding from that time.
+type packedLog string
+
+func packLog(log *steps.Log) packedLog {
+	b := binary.BigEndian.AppendUint64(make([]byte, 0, 512), uint64(log.Oldest()))
+	return packedLog(log.Append(binary.BigEndian.AppendUint32(b, log.Own()), log.Oldest()))
+}
+
+func (p packedLog) oldest() Instant { return Instant(binary.BigEndian.Uint64([]byte(p[:8]))) }
+
+func (p packedLog) unpack() (log steps.Log) {
+	if p != "" {
+		log, _ = steps.Decode(string(p[12:]), p.oldest(), binary.BigEndian.Uint32([]byte(p[8:12]))) // packLog has encoded it
+	}
+	return log
 }
 
 // slide removes what has left the window of p at now.
@@ -49,14 +69,13 @@ func (t *stepTable) slides(r *record) bool { return r != nil && t.plans.at(r.pla
 
 // has reports whether r has a log. A log outlives refunded tokens, so that outdated copies cannot bring them back.
 func (t *stepTable) has(i int, r *record) bool {
-	return t.slides(r) && t.byShard[i][t.table.shardKey(r)].data != ""
+	return t.slides(r) && t.byShard[i][t.idOf(r)] != ""
 }
 
 // load returns a copy of the log of r, which may be nil or under another kind of limit.
 func (t *stepTable) load(i int, r *record) (log steps.Log) {
 	if t.slides(r) {
-		packed := t.byShard[i][t.table.shardKey(r)]
-		log, _ = steps.Decode(packed.data, packed.origin, packed.own) // save has encoded it
+		log = t.byShard[i][t.idOf(r)].unpack()
 	}
 	return log
 }
@@ -70,16 +89,16 @@ func (t *stepTable) save(now Instant, i int, r *record, log *steps.Log) {
 		return
 	}
 	if t.byShard[i] == nil {
-		t.byShard[i] = make(map[shardKey]packedLog)
+		t.byShard[i] = make(map[logID]packedLog)
 	}
-	key, origin := t.table.shardKey(r), log.Oldest()
-	both := string(log.Append(append(make([]byte, 0, 512), key.key...), origin))
-	key.key = both[:len(key.key)] // an assignment also replaces the map's key, which frees the old allocation
-	t.byShard[i][key] = packedLog{both[len(key.key):], origin, log.Own()}
+	t.byShard[i][t.idOf(r)] = packLog(log)
 }
 
 func (t *stepTable) drop(i int, r *record) {
-	if delete(t.byShard[i], t.table.shardKey(r)); len(t.byShard[i]) == 0 {
+	if t.byShard[i] == nil {
+		return
+	}
+	if delete(t.byShard[i], t.idOf(r)); len(t.byShard[i]) == 0 {
 		t.byShard[i] = nil
 	}
 }
@@ -99,8 +118,8 @@ func (t *stepTable) refund(now Instant, i int, r *record, take steps.Name, token
 
 // expire returns the tokens that have left the window of r, and reports whether there may have been any.
 func (t *stepTable) expire(now Instant, i int, r *record) bool {
-	packed, ok := t.byShard[i][t.table.shardKey(r)]
-	if !ok || now.Sub(packed.origin) < t.plans.at(r.plan()).Limit().Per {
+	packed, ok := t.byShard[i][t.idOf(r)]
+	if !ok || now.Sub(packed.oldest()) < t.plans.at(r.plan()).Limit().Per {
 		return false
 	}
 	log := t.load(i, r)

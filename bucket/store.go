@@ -129,7 +129,7 @@ func NewStore(c StoreConfig) (*Store, error) {
 	s.capacity = capacity{plans: &s.plans, seed: s.table.seed, maxKeys: int64(c.MaxKeys), limitKeys: int64(c.LimitKeys)}
 	s.tracker = changeTracker{table: &s.table, changed: make([]places, n), changedShards: make(shardSet, (n+63)/64), deferred: make([]map[shardKey]bool, n)}
 	s.extras = extraTable{table: &s.table, plans: &s.plans, byShard: make([]map[shardKey]*extras, n)}
-	s.extras.steps = stepTable{table: &s.table, plans: &s.plans, byShard: make([]map[shardKey]packedLog, n)}
+	s.extras.steps = stepTable{table: &s.table, plans: &s.plans, byShard: make([]map[logID]packedLog, n)}
 	s.extras.bans = banCounts{capacity: &s.capacity, byFamily: map[family]int64{}}
 	s.refunds = refunds{table: &s.table, plans: &s.plans, tracker: &s.tracker, extras: &s.extras, byShard: make([]*shardCharges, n)}
 	s.reservations = reservations{

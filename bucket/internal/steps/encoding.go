@@ -12,17 +12,23 @@ import (
 //
 //	writers, then for each: ID, number of its last take, time (signed)
 //	steps, and if there are any: time of the first (signed), unit
-//	for each step: 2 * index of its writer + long, number of its first take, units since the step before, tokens taken
-//	  and if long is 1: further takes, tokens returned
+//	for each step: 4 * units since the step before + form, and the numbers of that form
 //
-// Times are nanoseconds from an origin that the caller chooses. The unit divides all gaps, so most steps take 4 bytes.
+// Times are nanoseconds from an origin that the caller chooses. The unit divides all gaps, so most steps take one byte.
+
+// The forms of a step. The short ones continue the takes of the step before, with one token each and no refund.
+const (
+	formSingle = iota // one take
+	formRun           // the number of takes
+	formFull          // index of the writer, number of the first take, further takes, tokens taken, tokens returned
+)
 
 const (
 	// MaxBytes bounds the encoding of a Log after Slide.
 	MaxBytes = 4608
 
 	maxWriters = maxSteps + maxIdleWriters
-	maxTime    = 1 << 61
+	maxTime    = 1 << 60
 )
 
 // ErrCorrupt means that bytes are not the encoding of a Log.
@@ -44,15 +50,18 @@ func (l *Log) Append(b []byte, origin limit.Instant) []byte {
 	if b = appendNumbers(b, int64(len(l.steps))); len(l.steps) == 0 {
 		return b
 	}
-	at, unit := l.steps[0].at, l.unit()
+	at, unit, last := l.steps[0].at, l.unit(), Name(0)
 	b = appendNumbers(binary.AppendVarint(b, int64(at-origin)), unit)
 	for _, s := range l.steps {
-		head, first, gap := 2*int64(l.findWriter(s.first.writer())), int64(s.first.number()), int64(s.at-at)/unit
-		if at = s.at; s.first == s.last && s.returned == 0 {
-			b = appendNumbers(b, head, first, gap, s.taken)
-		} else {
-			b = appendNumbers(b, head+1, first, gap, s.taken, int64(s.last-s.first), s.returned)
+		switch head, further := 4*(int64(s.at-at)/unit), int64(s.last-s.first); {
+		case s.first != last+1 || s.taken != further+1 || s.returned != 0:
+			b = appendNumbers(b, head+formFull, int64(l.findWriter(s.first.writer())), int64(s.first.number()), further, s.taken, s.returned)
+		case further > 0:
+			b = appendNumbers(b, head+formRun, s.taken)
+		default:
+			b = appendNumbers(b, head+formSingle)
 		}
+		at, last = s.at, s.last
 	}
 	return b
 }
@@ -97,18 +106,24 @@ func Decode(data string, origin limit.Instant, own uint32) (Log, error) {
 
 func (l *Log) readSteps(r *reader, origin limit.Instant) {
 	at, unit := r.time(), r.number(1, maxTime)
-	maxGap := maxTime / unit
+	maxHead := 4*(maxTime/unit) + formFull
+	var last, latest Name // of the step before, and of its writer
 	for i := range l.steps {
-		s, head := &l.steps[i], r.number(0, 2*int64(len(l.writers))-1)
-		latest := l.writers[head/2].last
-		s.first = Name(latest.writer())<<32 | Name(r.number(1, int64(latest.number())))
-		at += limit.Instant(unit * r.number(0, maxGap))
-		r.require(at <= maxTime)
-		s.last, s.at, s.taken = s.first, origin+at, r.number(1, limit.MaxDebt)
-		if head%2 == 1 {
-			s.last += Name(r.number(0, int64(latest-s.first)))
+		s, head := &l.steps[i], r.number(0, maxHead)
+		at += limit.Instant(head / 4 * unit)
+		*s = step{first: last + 1, last: last + 1, at: origin + at, taken: 1}
+		switch head % 4 {
+		case formRun:
+			s.taken = r.number(2, math.MaxUint32)
+			s.last = last + Name(s.taken)
+		case formFull:
+			latest = l.writers[r.number(0, int64(len(l.writers))-1)].last
+			s.first = Name(latest.writer())<<32 | Name(r.number(1, math.MaxUint32))
+			s.last, s.taken = s.first+Name(r.number(0, math.MaxUint32)), r.number(1, limit.MaxDebt)
 			s.returned = r.number(0, s.taken-1)
 		}
+		r.require(head%4 <= formFull && at <= maxTime && s.first.number() != 0 && s.first <= s.last && s.last <= latest)
+		last = s.last
 	}
 }
 
