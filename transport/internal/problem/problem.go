@@ -131,8 +131,8 @@ func Of(err error) *Problem {
 func Unenforceable(err error) *Problem {
 	switch {
 	case errors.Is(err, bucket.ErrBansFull):
-		return New("bans-full", http.StatusServiceUnavailable, "Too many banned keys",
-			"A rate limit has reached its maximum number of bans (one eighth of --max-keys), and rejects new keys until some expire").RetryAfter(time.Second)
+		return New("bans-full", http.StatusServiceUnavailable, "Limit is at its ban capacity",
+			"The rate limiter has reached its maximum number of bans (see --max-keys), and rejects this key until some expire").RetryAfter(time.Second)
 	case errors.Is(err, cluster.ErrOlderMembers):
 		return New("older-members", http.StatusServiceUnavailable, "Member runs an older version",
 			"Sliding windows and bans are unavailable until all nodes of the rate limiter are upgraded").RetryAfter(time.Second)

@@ -225,7 +225,7 @@ func (s *Settler) callSettle(ctx context.Context, batch []unsettled, timeout tim
 	defer cancel()
 	answers, err := s.sendSettlements(ctx, all)
 	if errors.Is(err, cluster.ErrOlderMembers) { // the costs are settled, so a retry does not help
-		s.warn.Log("counts are not cleared", err.Error())
+		s.warn.Log("settlement outcomes are ignored", err.Error())
 		return answers, nil
 	}
 	return answers, err
