@@ -38,7 +38,7 @@ func TestRetriesThroughGrace(t *testing.T) {
 			k := New(partitionedLimiter{heals: time.Now().Add(tt.outage)}, ratelog.New(slog.New(slog.DiscardHandler)))
 			for _, key := range []string{"near", "far"} {
 				r := bucket.Request{Key: key, ID: "id", Limit: bucket.MustParseLimit(tt.limit), Reserve: 20 * time.Second}
-				k.Settle(Charge{k.KeepAlive(r, false), 1})
+				k.Settle(Charge{Reservation: k.KeepAlive(r, false), Cost: 1})
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), tt.outage+time.Second)
 			defer cancel()
