@@ -8,10 +8,25 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/internal/unjudged"
 	"github.com/noriahq/noria/transport/metrics"
 )
+
+// Errors that only an operator can fix do not blame the client, and an earlier error of a similar kind does not hide them.
+func TestHintsForOperators(t *testing.T) {
+	for want, err := range map[string]error{"lift bans": fmt.Errorf("%w: %w", bucket.ErrFull, bucket.ErrBansFull), "finish upgrading": cluster.ErrOlderMembers} {
+		var log strings.Builder
+		d := metrics.NewDecisions("a")
+		d.LogErrorsTo(slog.New(slog.NewTextHandler(&log, nil)))
+		count := d.ErrorCounter("http", scripted{})
+		count(bucket.ErrFull)
+		if count(err); !strings.Contains(log.String(), `hint="`+want) {
+			t.Errorf("the log has %s, want the hint %q", log.String(), want)
+		}
+	}
+}
 
 // The log has the first error of each entry point and kind, with a hint. It has no key, and no caller that went away.
 func TestFirstErrorsAreLogged(t *testing.T) {

@@ -85,7 +85,7 @@ function figures(b) {
   const figure = (name, value) => el("div", null, el("dt", null, name), el("dd", null, value));
   const amount = (name, n) => figure(name, el("span", { title: exact(n) }, brief(n)));
   return el("div", { class: "figures" },
-    b.banned_until && el("p", { class: "ban" }, el("span", { class: "health", "data-tone": "bad" }, "Banned"), " until ", moment(b.banned_until), " (", distance(b.banned_until), ")"),
+    b.banned_until && el("p", { class: "ban" }, el("span", { class: "health", "data-tone": "bad" }, "Banned"), " until ", moment(b.banned_until)),
     el("p", { class: "spent", "data-tone": toneOf(b) }, b.spending_unknown && "Spend unknown: at least ", el("strong", { title: exact(b.spent) }, brief(b.spent)), ` of ${brief(b.size)} ${b.unit === "usd" ? "spent" : `${unit(b.unit)} used`}`), level(b),
     el("dl", null, amount(b.spending_unknown ? "Remaining at most" : "Remaining", b.left), b.reserved > 0 && amount("Reserved", b.reserved), b.resets && figure("Resets", distance(b.resets)),
       b.strikes > 0 && figure("Strikes", [num(b.strikes), ", expiring ", distance(b.strikes_until)])));
