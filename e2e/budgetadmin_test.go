@@ -72,6 +72,8 @@ func TestBudgetAdministration(t *testing.T) {
 	}
 
 	has(postWithToken(t, n.Addr.API+"/v1/reset", shop, key+"}"), "--api-budget-resets")
+	const block = `,"limit":"quota 30000000000","duration_ms":60000}`
+	has(postWithToken(t, n.Addr.API+"/v1/block", shop, key+block), "a block requires an admin token")
 	has(postWithToken(t, n.Addr.API+"/v1/check", shop, `{"key":"1$x","limit":"5/s"}`), "whose policy has that limit")
 	has(run("check", "4$user3:ann", "5/s", "--node", n.Addr.GRPC, "--token-file", policyFile(t, "shop "+shop)), "must use its limit")
 	has(postWithToken(t, n.Addr.API+"/v1/reserve", shop, key+`,"limit":"quota 30000000000","cost":9,"id":"r"}`), `"allowed":true`)
@@ -91,6 +93,9 @@ func TestBudgetAdministration(t *testing.T) {
 	n = harness.Serve(t, "a", nil, nil, append(args, "--api-budget-resets")...)
 	n.WaitReady()
 	has(limits("adjust person --for identity.id=ann --by +1 --id c"), "$25.50")
+	has(postWithToken(t, n.Addr.API+"/v1/block", shop, key+block), `"blocked":true`)
+	has(run("check", "4$user3:ann", "quota 30000000000", "--node", n.Addr.GRPC, "--token-file", admins), "the key is banned")
+	has(limits("history person"), "blocked for 1m")
 	has(postWithToken(t, n.Addr.API+"/v1/reset", shop, key+"}"), `"reset":true`)
 	has(limits("history person"), "API client shop")
 	has(postWithToken(t, n.Addr.Admin+"/console/check", admin, key+`,"limit":"5/m","cost":"1"}`), `"allowed":true`)

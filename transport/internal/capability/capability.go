@@ -20,6 +20,7 @@ import (
 // Node has all methods of *cluster.Node that ports detect. That type documents them.
 type Node interface {
 	BatchChecker
+	Blocker
 	Charger
 	LeftChecker
 	Lender
@@ -28,6 +29,7 @@ type Node interface {
 	Check(ctx context.Context, r bucket.Request) (bucket.Decision, error)
 	Drain(ctx context.Context, r bucket.Request) (bucket.Decision, error)
 	GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+	Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error)
 }
 
 var _ Node = (*cluster.Node)(nil)
