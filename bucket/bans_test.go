@@ -198,6 +198,13 @@ func TestAgeHistoryMatchesTheStore(t *testing.T) {
 	}
 }
 
+func TestBanMakesLimitStricter(t *testing.T) {
+	plain, banning := bucket.MustParseLimit("5/m"), bucket.MustParseLimit("5/m ban 1h")
+	if !banning.IsStricter(plain) || plain.IsStricter(banning) {
+		t.Error("an override without a ban wins the tie")
+	}
+}
+
 func TestSlidingAndBanSyntax(t *testing.T) {
 	for text, wantErr := range map[string]string{
 		"sliding 3 per 1h":                       "",

@@ -5,7 +5,7 @@ import (
 	"math/bits"
 )
 
-// IsStricter reports whether l is stricter than o: by its long-term rate, then by its burst, then by its queue. DenyAll is
+// IsStricter reports whether l is stricter than o: by its long-term rate, then by its burst, its queue and its ban. DenyAll is
 // the strictest. The zero Limit stands for no limit, and is the least strict.
 func (l Limit) IsStricter(o Limit) bool {
 	switch {
@@ -18,7 +18,8 @@ func (l Limit) IsStricter(o Limit) bool {
 	otherTokens, otherPer := o.longTermRate()
 	ownHigh, ownLow := bits.Mul64(ownTokens, otherPer)
 	otherHigh, otherLow := bits.Mul64(otherTokens, ownPer)
-	return cmp.Or(cmp.Compare(ownHigh, otherHigh), cmp.Compare(ownLow, otherLow), cmp.Compare(l.Burst, o.Burst), cmp.Compare(l.Queue, o.Queue)) < 0
+	return cmp.Or(cmp.Compare(ownHigh, otherHigh), cmp.Compare(ownLow, otherLow), cmp.Compare(l.Burst, o.Burst), cmp.Compare(l.Queue, o.Queue),
+		cmp.Compare(o.Ban.First, l.Ban.First), cmp.Compare(o.Ban.Max, l.Ban.Max)) < 0
 }
 
 // longTermRate returns the long-term rate of l: a number of tokens, and the time in which they are refilled, in nanoseconds.
