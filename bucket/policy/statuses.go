@@ -57,6 +57,9 @@ func (l *Limit) CheckAmount(amount bucket.Limit) error {
 	if amount.HasBan() && l.scheduler != nil {
 		return errScheduledBan
 	}
+	if amount.HasBan() && l.Unit != Requests && l.Unit != Bytes {
+		return fmt.Errorf("has a ban, but unit %s is reserved by estimate, so callers within the limit could be banned; put the ban on a request limit", l.Unit)
+	}
 	return l.Unit.checkQueue(amount)
 }
 

@@ -47,6 +47,7 @@ func TestStatusMistakes(t *testing.T) {
 		{"limit: 5/m, key: [path, lower(path)]", "error: case still matters"},
 		{"limit: 5/m, key: client.ip, count: 401, clear: 2xx", "warning: does not include the account"},
 		{"tiers: {a: 5/m}, key: [route, client.ip], count: 401, clear: 2xx", "warning: does not include the account"},
+		{"unit: llm_tokens, limit: 5000/m ban 1h", "error: reserved by estimate"},
 		{"tiers: {a: 5/m, b: sliding 5 per 1m ban 1h}, on_lost: allow", "warning: set on_lost: deny"},
 		{"limit: 5/m ban 1h, key: [lower(query.user), client.ip], count: 401, clear: 2xx", "warning: []"},
 	} {
