@@ -70,10 +70,11 @@ func (s *Saver) Load(ctx context.Context) {
 // loadFiles passes all saved messages to the core. It returns the number of damaged places in the journal, and the last error.
 func (s *Saver) loadFiles(ctx context.Context) (damaged int, err error) {
 	now, decoder, invalid := s.journal.WallTime(), new(core.Decoder), error(nil)
+	began := s.config.Now() // the same moment, so that the time for loading counts as downtime
 	load := func(saved time.Time, message []byte) error {
 		msg, err := decoder.ReadMessage(message)
 		if err == nil {
-			err = s.loadMessage(now.Sub(saved), msg)
+			err = s.loadMessage(began-bucket.Instant(min(max(now.Sub(saved), 0), maxElapsed)), msg)
 		}
 		if err != nil {
 			invalid = err
@@ -93,12 +94,8 @@ func (s *Saver) loadFiles(ctx context.Context) (damaged int, err error) {
 	return damaged, errors.Join(err, journalErr, invalid)
 }
 
-// loadMessage passes a saved message to the core. The argument elapsed is the time since the save by the wall clock. If it is
-// negative, it counts as 0.
-func (s *Saver) loadMessage(elapsed time.Duration, msg *core.Message) (err error) {
-	s.config.Core.Inspect(func(c *core.Core) {
-		now := s.config.Now()
-		err = c.Load(now, now-bucket.Instant(min(max(elapsed, 0), maxElapsed)), msg)
-	})
+// loadMessage passes a message to the core, with the time at which it was saved.
+func (s *Saver) loadMessage(saved bucket.Instant, msg *core.Message) (err error) {
+	s.config.Core.Inspect(func(c *core.Core) { err = c.Load(s.config.Now(), saved, msg) })
 	return err
 }
