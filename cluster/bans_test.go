@@ -129,6 +129,11 @@ func TestBanIgnoresHolds(t *testing.T) {
 				}
 			})
 			time.Sleep(delay) // the request reaches b between the take and its refund
+			if at == "b" {
+				if d, err := f.Node(at).Drain(t.Context(), r); err != nil || d.Allowed || d.Banned {
+					t.Errorf("Drain: %+v, %v; want a denial without a ban", d, err)
+				}
+			}
 			f.expect(at, r, "allowed banned")
 			other.Wait()
 		}

@@ -260,6 +260,8 @@ func (h *holder) chargeHere(now bucket.Instant, p ring.Partition, r *bucket.Requ
 // giveOrDrain carries out an OpGive or an OpDrain in this node's own store. The returned channel comes from onGiven.
 func (h *holder) giveOrDrain(now bucket.Instant, op Op, p ring.Partition, r *bucket.Request) (d bucket.Decision, dropped <-chan struct{}, err error) {
 	if op == OpDrain {
+		// A drain cannot be repeated, so it begins no ban while any token may still be refunded.
+		r.Tentative = r.Limit.HasBan() && h.grants.TicketFor(now, p, r, &bucket.Decision{Remaining: r.Cost - 1}, 0) != 0
 		_, d, err = h.store.Drain(now, int(p), r)
 		return d, nil, err
 	}
