@@ -19,7 +19,7 @@ type blocker interface {
 
 // blockerOf returns n as a blocker. The error wraps cluster.ErrOlderMembers while a member lacks these features.
 func blockerOf(n Node) (blocker, error) {
-	b, ok := n.(blocker)
+	b, ok := capability.Find[blocker](n)
 	if !ok {
 		return nil, fmt.Errorf("%w: this node has no sliding windows, bans or blocks", transport.ErrUnsupported)
 	}
