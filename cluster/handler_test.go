@@ -26,11 +26,11 @@ func TestHelloRefused(t *testing.T) {
 		}
 	}
 	err := say(OldestProtocol-1, 0)
-	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b uses protocol 3, a uses 4 to 9") {
+	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b uses protocol 3, a uses 4 to 8") {
 		t.Errorf("Hello of one that is too old: %v", err)
 	}
 	err = say(Protocol+1, Protocol+2)
-	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b uses protocol 10 to 11, a uses 4 to 9") {
+	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b uses protocol 9 to 10, a uses 4 to 8") {
 		t.Errorf("Hello of one that is too new: %v", err)
 	}
 }

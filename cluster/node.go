@@ -136,7 +136,7 @@ func (n *Node) gossipConfig(peer string) gossip.Config {
 	return gossip.Config{
 		ID: n.self.name, Boot: n.self.boot, Gateway: c.Role == RoleGateway, Bind: c.Gossip, Advertise: c.GossipAdvertise, PeerAddr: peer, Label: c.Label,
 		Program: c.Program, SkipOtherLabels: c.AloneAfter > 0,
-		RefuseTakenID: true, Candidate: c.Role == RoleAuto, Domain: shortDomain(c.FailureDomain), Zone: shortDomain(c.Zone), VoterSets: true,
+		RefuseTakenID: true, Candidate: c.Role == RoleAuto, Domain: shortDomain(c.FailureDomain), Zone: shortDomain(c.Zone), VoterSets: true, History: true,
 		RingParams: n.self.hello().Ring, Protocol: OldestProtocol, Newest: Protocol, Transport: c.GossipTransport, Settle: c.Settle,
 		ClientAddr: n.clients, Near: c.Seeds, Find: c.FindSeeds, SkipRefusing: c.SkipRefusing, Keyring: c.GossipKeyring, Logger: n.self.log,
 	}

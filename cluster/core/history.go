@@ -9,7 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// Protocol 9 adds optional fields: the steps and penalty of a state, the ban of a limit, and the step of a reservation. They follow the
+// History consists of optional fields: the steps and penalty of a state, the ban of a limit, and the step of a reservation. They follow the
 // entry's key or time zone, whose length then has the bit extendedBit. Entries without them keep their encoding. Older releases
 // reject such a length, so they never misread the fields.
 const extendedBit = 1 << 13
@@ -20,7 +20,7 @@ const staleAndFenced = 3
 // historyBytes is the largest encoded size of a state's optional fields, without its steps.
 const historyBytes = 70
 
-// HasHistory reports whether m has steps, a penalty, or a limit that releases below protocol 9 do not know.
+// HasHistory reports whether m has steps, a penalty, or a limit that older releases do not know.
 func (m *Message) HasHistory() bool {
 	for i := range m.Parts {
 		if m.Parts[i].Fenced || m.Parts[i].hasHistory() {
@@ -38,7 +38,7 @@ func (p *Parcel) hasHistory() bool {
 		slices.ContainsFunc(p.captured, func(c bucket.Captured) bool { return inReserved(c.Reserved()) })
 }
 
-// AppendWithoutHistory is Append for a member below protocol 9, which would reject the whole message otherwise. It leaves out steps,
+// AppendWithoutHistory is Append for an older member, which would reject the whole message otherwise. It leaves out steps,
 // penalties and bans. That member's store then drops the buckets of sliding limits, and imports the others.
 func (m *Message) AppendWithoutHistory(b []byte) []byte {
 	return m.append(b, &limitTable{omitsHistory: true})

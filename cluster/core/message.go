@@ -82,7 +82,7 @@ type Parcel struct {
 	// then merges no replica of that term into them: see hasAllOf. Older nodes ignore it.
 	LastOfHolder bool
 
-	// Fenced marks a stale handoff with sliding windows, whose holder stopped deciding before a successor began. Since protocol 9.
+	// Fenced marks a stale handoff with sliding windows, whose holder stopped deciding before a successor began.
 	Fenced bool
 
 	States   []bucket.State

@@ -86,6 +86,9 @@ type Config struct {
 	// VoterSets is announced as Member.VoterSets.
 	VoterSets bool
 
+	// History is announced as Member.History.
+	History bool
+
 	// Transport carries packets and streams. If it has a method DialContext, like net.Dialer, joining uses that.
 	// Default: UDP and TCP. The Gossip owns it and shuts it down.
 	Transport memberlist.NodeAwareTransport
@@ -257,7 +260,8 @@ func (c Config) checkAddresses() error {
 func (c Config) meta(draining bool, policy uint64) meta {
 	return meta{
 		draining: draining, policy: policy, gateway: c.Gateway || c.Candidate, protocol: c.Protocol, newest: c.Newest, voterSets: c.VoterSets, label: c.Label,
-		ring: c.RingParams, peer: c.PeerAddr, clients: c.clientAddr(), standing: Standing{Candidate: c.Candidate}, domain: c.Domain, zone: c.Zone,
+		history: c.History,
+		ring:    c.RingParams, peer: c.PeerAddr, clients: c.clientAddr(), standing: Standing{Candidate: c.Candidate}, domain: c.Domain, zone: c.Zone,
 	}
 }
 

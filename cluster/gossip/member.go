@@ -51,6 +51,9 @@ type Member struct {
 	// VoterSets marks a node that agrees on numbered voter sets, steps down, and relays asks. Older releases do not.
 	VoterSets bool
 
+	// History marks a node that supports sliding windows, bans, blocks and the outcomes of settlements. Older releases do not.
+	History bool
+
 	// AllHeld reports that each partition of the fleet has had a holder.
 	AllHeld bool
 

@@ -36,6 +36,7 @@ type meta struct {
 
 	finishing bool
 	voterSets bool
+	history   bool
 }
 
 const (
@@ -79,7 +80,7 @@ func (m meta) encode() []byte {
 	if m.clients != "" {
 		flags |= flagClients
 	}
-	if m.standing != (Standing{}) || m.domain != "" || m.zone != "" || m.finishing {
+	if m.standing != (Standing{}) || m.domain != "" || m.zone != "" || m.finishing || m.history {
 		flags |= flagStanding
 	}
 	b := []byte{metaMagic, metaForm, flags}

@@ -55,6 +55,7 @@ const (
 	standingRetiring  = 1 << 3
 	standingFinishing = 1 << 4
 	standingZone      = 1 << 5
+	standingHistory   = 1 << 6 // the first byte of flags is full
 )
 
 // appendStanding appends a byte of flags, the needs as a varint, and eight bytes of the successor if its flag is set. Then follow
@@ -75,6 +76,9 @@ func appendStanding(b []byte, m *meta) []byte {
 	}
 	if m.finishing {
 		flags |= standingFinishing
+	}
+	if m.history {
+		flags |= standingHistory
 	}
 	if m.zone != "" {
 		flags |= standingZone
@@ -114,6 +118,6 @@ func parseStanding(b []byte, m *meta) error {
 		return errShortMeta
 	}
 	s.Seat = ring.Member(seat)
-	m.standing, m.finishing = s, flags&standingFinishing != 0
+	m.standing, m.finishing, m.history = s, flags&standingFinishing != 0, flags&standingHistory != 0
 	return nil
 }

@@ -33,7 +33,7 @@ const (
 	OpInquire            // report whether a check of the asked node may still refund tokens of the only check's key. Older nodes reject it
 	OpLedger             // exchange entries of the ledger, as Body asks; there are no checks. Only nodes of version 8 or later get it
 	OpSchedule           // read Body, a batch of scheduler messages; there are no checks. Older nodes reject it
-	OpBlock              // deny all requests for the key of the only check, for its BlockFor. Only nodes of version 9 or later get it
+	OpBlock              // deny all requests for the key of the only check, for its BlockFor. Only nodes that announce History get it
 )
 
 // Tells reports whether asks with o have a Body and no checks. Such asks are messages about partitions, schedulers or the ledger, or

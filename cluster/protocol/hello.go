@@ -16,9 +16,10 @@ import (
 //	6  an OpCharge with an ID charges once
 //	7  a holder that joins is admitted by a majority
 //	8  nodes replicate the ledger
-//	9  sliding limits, bans, blocks, and the outcomes of settlements
+//
+// These constants are released, so later features have flags instead, such as gossip.Member.History.
 const (
-	Newest = 9
+	Newest = 8
 	Oldest = 4
 )
 

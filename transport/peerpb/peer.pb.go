@@ -70,7 +70,7 @@ const (
 	// Schedule carries a batch of scheduler messages. The ask and the answer have a body, and there are no checks. Nodes that do not
 	// know it call it invalid.
 	Op_OP_SCHEDULE Op = 14
-	// Block bans the only check's key for its block_for_ns. Only nodes that speak protocol 9 get it.
+	// Block bans the only check's key for its block_for_ns. Only nodes that announce History in gossip get it.
 	Op_OP_BLOCK Op = 15
 )
 
@@ -206,7 +206,7 @@ const (
 	Window_WINDOW_YEAR  Window = 6
 	// Concurrency is not a window: tokens come back when their reservation is settled, or expires.
 	Window_WINDOW_CONCURRENCY Window = 7
-	// Sliding admits at most burst tokens in any interval of per_ns. Since protocol 9.
+	// Sliding admits at most burst tokens in any interval of per_ns. It requires History.
 	Window_WINDOW_SLIDING Window = 9
 )
 
@@ -941,7 +941,7 @@ type Check struct {
 	// assign any turn.
 	HasMaxDelay bool  `protobuf:"varint,12,opt,name=has_max_delay,json=hasMaxDelay,proto3" json:"has_max_delay,omitempty"`
 	MaxDelayNs  int64 `protobuf:"varint,13,opt,name=max_delay_ns,json=maxDelayNs,proto3" json:"max_delay_ns,omitempty"`
-	// outcome belongs to a Settle. Since protocol 9.
+	// outcome belongs to a Settle. It requires History.
 	Outcome Outcome `protobuf:"varint,14,opt,name=outcome,proto3,enum=noria.peer.v1.Outcome" json:"outcome,omitempty"`
 	// block_for_ns is the duration of a Block. In a Forget, a positive value also recalls leases.
 	BlockForNs    int64 `protobuf:"varint,15,opt,name=block_for_ns,json=blockForNs,proto3" json:"block_for_ns,omitempty"`
@@ -1097,8 +1097,8 @@ type Limit struct {
 	Window Window `protobuf:"varint,5,opt,name=window,proto3,enum=noria.peer.v1.Window" json:"window,omitempty"`
 	// zone is the IANA name of a calendar window's time zone, empty for UTC; at most 64 bytes.
 	Zone string `protobuf:"bytes,6,opt,name=zone,proto3" json:"zone,omitempty"`
-	// ban_first_ns is the duration of a key's first ban, which doubles up to ban_max_ns; both are 0 without bans. Nodes before
-	// protocol 9 would ignore them, and must not get them.
+	// ban_first_ns is the duration of a key's first ban, which doubles up to ban_max_ns; both are 0 without bans. Nodes without
+	// History would ignore them, and must not get them.
 	BanFirstNs    int64 `protobuf:"varint,7,opt,name=ban_first_ns,json=banFirstNs,proto3" json:"ban_first_ns,omitempty"`
 	BanMaxNs      int64 `protobuf:"varint,8,opt,name=ban_max_ns,json=banMaxNs,proto3" json:"ban_max_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -12,14 +12,11 @@ import (
 // ErrOlderMembers is wrapped by the errors of operations that need a newer release on every member.
 var ErrOlderMembers = errors.New("members run an earlier release")
 
-// HistoryProtocol is the first protocol version with sliding limits, bans, blocks and the outcomes of settlements.
-const HistoryProtocol = 9
-
 // historyError returns the HistoryErr of v.
 func (v *View) historyError() error {
 	var older []string
 	for i := range v.Gossiped {
-		if m := &v.Gossiped[i]; m.Protocol < HistoryProtocol {
+		if m := &v.Gossiped[i]; !m.History {
 			older = append(older, string(m.ID))
 		}
 	}
@@ -44,7 +41,7 @@ func (v *View) CheckLimit(l *bucket.Limit) error {
 // Encode returns msg in a format that m can read. An older member would reject a whole message with history, and handoffs would
 // stall during a rollback. So it gets the message without.
 func (m *Member) Encode(msg *core.Message) []byte {
-	if m.Speaks(HistoryProtocol) || !msg.HasHistory() {
+	if m.History || !msg.HasHistory() {
 		return msg.Append(nil)
 	}
 	if !m.lacksHistory.Swap(true) {

@@ -26,7 +26,7 @@ type View struct {
 	Self     int                         // index of this node in members
 	Since    bucket.Instant              // when this node made it
 
-	// HistoryErr wraps ErrOlderMembers and names the members that predate HistoryProtocol. It is nil if there are none.
+	// HistoryErr wraps ErrOlderMembers and names the members that do not announce History. It is nil if there are none.
 	HistoryErr error
 }
 
