@@ -205,7 +205,7 @@ func (xs *extraTable) banIfSpent(now Instant, i int, r *record, cost int64) bool
 
 // banDenied begins the ban that the decision d on r calls for, if any, and adds it to d. The key is in partition part.
 func (s *Store) banDenied(now Instant, part int, r *Request, d *Decision) {
-	if !r.Limit.HasBan() || d.Allowed || d.Degraded || r.Tentative {
+	if !r.Limit.HasBan() || d.Allowed || d.Degraded || r.Tentative || r.Reserve > 0 {
 		return
 	}
 	i, rec := s.table.shardIndex(part), s.table.find(part, r.Key)

@@ -151,7 +151,7 @@ func TestBlockMovesAndResetLiftsIt(t *testing.T) {
 }
 
 func TestFloodLiftsNoBan(t *testing.T) {
-	k := newTimedKey(t, "sliding 2 per 1s ban 1h")
+	k := newTimedKey(t, "2/s ban 1h")
 	k.store = k.newStore(64)
 	for i := range 8 {
 		for invented := range 100 {
@@ -168,12 +168,38 @@ func TestFloodLiftsNoBan(t *testing.T) {
 	if _, err := k.store.Take(k.now, 0, k.request(1)); !errors.Is(err, bucket.ErrBansFull) || !strings.Contains(err.Error(), "maximum of 8") {
 		t.Errorf("a new key got %v", err)
 	}
+	if k.refused != 1 {
+		t.Errorf("%d refusals were reported", k.refused)
+	}
 	if d, err := k.store.Take(k.now, 0, &bucket.Request{Key: "other", Limit: bucket.MustParseLimit("1/s ban 1m"), Cost: 1}); !d.Allowed {
 		t.Errorf("another limit got %+v, %v", d, err)
 	}
 	k.wait(time.Hour)
 	if k.store.Sweep(k.now, 1); !k.take(1).Allowed {
 		t.Error("ended bans still reject new keys")
+	}
+}
+
+func TestFloodErasesNoSyncFailure(t *testing.T) {
+	k := newTimedKey(t, "sliding 5 per 15m ban 1h")
+	k.store = k.newStore(64)
+	k.fail(1)
+	for invented := range 200 {
+		r := k.request(2)
+		r.Key = fmt.Sprint("invented", invented)
+		if _, err := k.store.Take(k.now, 0, r); errors.Is(err, bucket.ErrFull) != (invented >= 59) {
+			t.Fatalf("key %d got %v", invented, err)
+		}
+	}
+	k.expectLeft(4)
+}
+
+func TestLostSettlementsBanNobody(t *testing.T) {
+	k := newTimedKey(t, "sliding 1 per 1d ban 7d")
+	k.reserve(1)
+	k.wait(2 * time.Hour)
+	if _, d := k.reserve(1); d.Allowed || d.Banned {
+		t.Errorf("%+v, expected a plain denial", d)
 	}
 }
 
@@ -215,6 +241,7 @@ func TestSlidingAndBanSyntax(t *testing.T) {
 		"sliding 3/h":                            `expected "per"`,
 		"sliding 3 per 1us ban 1m":               "column 15: sliding window of 1us",
 		"sliding 3 per 1h queue 5":               "only valid for rates",
+		"3/h sliding":                            "comes first",
 		"5/m ban":                                "expected a period",
 		"5/m ban 1h to 1m":                       "then a longer one",
 		"5/m ban 400d":                           "at most 365d",

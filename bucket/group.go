@@ -124,6 +124,7 @@ func (g *group) loadBucket(i int) (err error) {
 	}
 	if item.Request.Limit.Ban.First != 0 && item.Request.Cost > 0 {
 		if err := g.s.extras.checkBanRoom(g.s.table.shardIndex(item.Partition), w.record, item.plan, item.Request); err != nil {
+			g.bansFull = g.s.plans.at(item.plan)
 			return err
 		}
 	}

@@ -10,7 +10,7 @@ import (
 // makes room for the two separately: see StoreConfig.MaxKeys.
 
 const (
-	// quotaWindow is the shortest Fixed or Sliding window that counts as a quota.
+	// quotaWindow is the shortest Fixed window that counts as a quota. Sliding windows always count, because their users need an exact bound.
 	quotaWindow = time.Hour
 
 	// One in rateShare of MaxKeys is not available to quotas. So quotas never keep out the rates of their own callers,
@@ -24,7 +24,7 @@ var errQuotaRoom = errors.New("no room for a new key under a quota")
 // isQuota reports whether the bucket of key under l counts as a quota for eviction. Bookkeeping does not, because its
 // owners notice a loss.
 func isQuota(l Limit, key string) bool {
-	return l.Tokens == 0 && l.Window != Concurrency && (l.Window != Fixed && l.Window != Sliding || l.Per >= quotaWindow) && !IsBookkeeping(key) && !isClosing(key)
+	return l.Tokens == 0 && l.Window != Concurrency && (l.Window != Fixed || l.Per >= quotaWindow) && !IsBookkeeping(key) && !isClosing(key)
 }
 
 // checkNewQuota is checkQuotaRoom for a key that may have a record in partition part. The caller has locked the shard.

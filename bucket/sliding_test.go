@@ -20,6 +20,8 @@ type timedKey struct {
 	key   string
 	limit bucket.Limit
 	ids   int
+
+	refused int // calls of OnQuotaRefused
 }
 
 func newTimedKey(t rapid.TB, limit string) *timedKey {
@@ -36,7 +38,7 @@ func (k *timedKey) must(err error) {
 }
 
 func (k *timedKey) newStore(maxKeys int) *bucket.Store {
-	s, err := bucket.NewStore(bucket.StoreConfig{Partitions: 1, MaxKeys: maxKeys})
+	s, err := bucket.NewStore(bucket.StoreConfig{Partitions: 1, MaxKeys: maxKeys, OnQuotaRefused: func(bucket.Limit) { k.refused++ }})
 	k.must(err)
 	s.Track(true)
 	return s

@@ -28,7 +28,7 @@ type StoreConfig struct {
 	// keys for another limit. The exception is a sample that has no key of such a limit, which becomes likely if those
 	// limits have only a few percent of all keys. LimitKeys explains which limits are distinguished.
 	//
-	// Quotas, and Fixed or Sliding windows of an hour or more, are apart. They can fill 15/16 of MaxKeys, and other buckets are
+	// Quotas, Sliding windows, and Fixed windows of an hour or more, are apart. They can fill 15/16 of MaxKeys, and other buckets are
 	// evicted for them until then. Beyond that, a new quota evicts a quota. If the one to go is under a limit that requests
 	// with the Durability Sync use, it stays, and the new key gets ErrFull. The records that Branch, Restore and
 	// SetUnknown keep are never evicted, and do not count, also in Stats.Keys. Nor do those behind ScanPrevious.
@@ -36,7 +36,7 @@ type StoreConfig struct {
 	MaxKeys int
 
 	// OnQuotaDropped is called with the limit of each quota with spending that is evicted, or that an import has no room for.
-	// OnQuotaRefused is called with the limit of each request that gets ErrFull because no quota may be evicted. Both may
+	// OnQuotaRefused is called with the limit of each request that gets ErrFull because no quota or ban may be evicted. Both may
 	// be nil. They are called concurrently, and must not block.
 	OnQuotaDropped, OnQuotaRefused func(Limit)
 

@@ -168,6 +168,8 @@ type group struct {
 	charges []charge // charges that the holds are for; has room for all of them
 	sharing bool     // whether the buckets of crowds are locked
 	checked int      // number of items that have been checked, and that hold a reference to their plan
+
+	bansFull *limit.Plan // of the item that got ErrBansFull, or nil
 }
 
 func (s *Store) newGroup() *group {
@@ -213,6 +215,9 @@ func (g *group) runChecked() error {
 	err := g.s.retryWithRoom(g.now, g.try)
 	if errors.Is(err, errQuotaRoom) {
 		g.recordRefused()
+	}
+	if g.bansFull != nil {
+		g.s.onQuotaRefused(g.bansFull.Limit())
 	}
 	return err
 }

@@ -11,6 +11,7 @@ const MaxBan = 365 * day
 // A Ban is the rule by which a limit bans keys, such as ban 15m to 1d. The zero Ban bans nobody.
 //
 // A ban begins when a Counted settlement uses up the limit, or with the first denial that no open reservation can undo.
+// A denied reservation begins none: the attempts before it may have succeeded, and lost their settlements.
 // Each ban is a strike, and lasts twice as long as the one before. The strikes expire Max after the last ban has ended.
 type Ban struct {
 	First time.Duration // length of the first ban: more than 0

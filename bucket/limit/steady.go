@@ -23,6 +23,8 @@ func (steady) parse(p *parser) Limit {
 			l.Burst = p.option(fieldBurst)
 		case p.is("queue"):
 			l.Queue = p.option(fieldQueue)
+		case p.is("sliding"):
+			p.fail(p.start, `"sliding" comes first, as in "sliding 3 per 1h"`)
 		default:
 			p.unexpected(`"burst", "queue" or end of input`, "burst", "queue")
 		}
