@@ -44,6 +44,8 @@ func (d *decoder) unknownField(f strict.Field, table []field, path []string) {
 	case !strict.IsName(f.Name) || f.Value.Kind == strict.Empty && near == "":
 		d.addErrorf(nameOf(f), hiddenField, pathName(path))
 		return
+	case f.Name == "ban" && hasField(table, "count"):
+		near = ": a ban is part of the limit, as in limit: 5/m ban 15m"
 	case near == "" && !strict.IsWord(f.Name): // the name may be an API key that was put in the wrong place
 		d.addErrorf(nameOf(f), "%s has an unknown field (not shown), expected %s", pathName(path), strings.Join(fieldNames(table), ", "))
 		return

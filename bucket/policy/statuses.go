@@ -3,6 +3,7 @@ package policy
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
@@ -57,8 +58,8 @@ func (l *Limit) CheckAmount(amount bucket.Limit) error {
 	if amount.HasBan() && l.scheduler != nil {
 		return errScheduledBan
 	}
-	if amount.HasBan() && l.Unit != Requests && l.Unit != Bytes {
-		return fmt.Errorf("has a ban, but unit %s is reserved by estimate, so callers within the limit could be banned; put the ban on a request limit", l.Unit)
+	if amount.HasBan() && l.Unit != Requests {
+		return fmt.Errorf("has a ban, but unit %s is only estimated on admission, so callers within the limit could be banned; put the ban on a request limit", l.Unit)
 	}
 	return l.Unit.checkQueue(amount)
 }
@@ -68,9 +69,15 @@ func hasBan(b bucket.Limit) bool { return b.HasBan() }
 // doubtLogins returns warnings about limits whose count or ban an attacker can evade.
 func (p *Policy) doubtLogins() (all []string) {
 	for _, l := range p.Limits {
-		if !l.Clear.IsZero() && slices.Contains(l.parts, part{what: clientIP}) && !slices.ContainsFunc(l.parts, part.mayNameAccount) {
+		if !l.Clear.IsZero() && !slices.ContainsFunc(l.parts, part.mayNameAccount) {
 			all = append(all, fmt.Sprintf("limit %s has clear, but its key %s does not include the account, so attackers can reset the count by logging in to their own; "+
 				"add the account, as in key: [lower(header.X-User), client.ip], or remove clear", l.Name, l.parts))
+		}
+		if len(l.parts) == 0 && slices.ContainsFunc(l.amounts(), hasBan) {
+			all = append(all, fmt.Sprintf("limit %s has a ban but no key, so one caller can get everyone banned; add a key, such as client.ip", l.Name))
+		}
+		if l.Clear.Has(http.StatusUnauthorized) || l.Clear.Has(http.StatusForbidden) {
+			all = append(all, fmt.Sprintf("limit %s has 401 or 403 in clear, so a failed login resets the count; list failures in count, and successes in clear", l.Name))
 		}
 		if l.OnLost == bucket.Allow && !l.Shadow && slices.ContainsFunc(l.amounts(), hasBan) {
 			all = append(all, fmt.Sprintf("limit %s has a ban and on_lost: allow, so banned callers get unlimited attempts while their key's holder is unreachable; "+
