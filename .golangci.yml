@@ -62,7 +62,11 @@ linters:
         bucket:
           list-mode: lax
           files: ["**/bucket/*.go", "!**/bucket/policy/**", "!$test"]
-          allow: [github.com/noriahq/noria/bucket/keyparts, github.com/noriahq/noria/bucket/limit, github.com/noriahq/noria/bucket/nearest]
+          allow:
+            - github.com/noriahq/noria/bucket/internal/steps
+            - github.com/noriahq/noria/bucket/keyparts
+            - github.com/noriahq/noria/bucket/limit
+            - github.com/noriahq/noria/bucket/nearest
           deny:
             - { pkg: github.com/noriahq/noria, desc: bucket stands alone }
             - { pkg: google.golang.org/grpc, desc: bucket knows no wire }

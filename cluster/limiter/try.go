@@ -94,9 +94,12 @@ func (l *Limiter) awaitAttempt(ctx context.Context, key string) (r *Reservation,
 	_, unserved := l.attempts.lines.Wait(waiting, l.bucketKey(key), 0, bucket.Limit{}, func(context.Context) (bucket.Decision, error) {
 		r, err = l.reserveAttempt(ctx, key)
 		pause = min(2*pause, lastTryPoll)
-		return bucket.Decision{Allowed: err != nil || !isBusy(&r.Decision), RetryAfter: pause}, nil // Allowed leaves the line
+		if err != nil {
+			return bucket.Decision{}, err
+		}
+		return bucket.Decision{Allowed: !isBusy(&r.Decision), RetryAfter: pause}, nil // Allowed leaves the line
 	})
-	if unserved == nil {
+	if unserved == nil || err != nil {
 		return r, err
 	}
 	if ctx.Err() != nil {

@@ -190,7 +190,7 @@ func (b *batch) missing(limit string, e *override.Entry) error {
 			return fmt.Errorf("%w: %s has no override for %s, but has the grant %q; pass its ID (--id) to remove it", ErrNotFound, limit, callersText(e.Selector), grant.ID)
 		}
 	}
-	return fmt.Errorf("%w: %s has no override for %s; see noria limits list", ErrNotFound, limit, callersText(e.Selector))
+	return fmt.Errorf("%w: %s has no override for %s; see noria limits list, or use reset to lift a ban", ErrNotFound, limit, callersText(e.Selector))
 }
 
 // entryText describes e for a record.

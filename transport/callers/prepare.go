@@ -275,8 +275,8 @@ func (p *planner) planRemove(c *Change, s *step, unknown error) error {
 	}
 	for _, key := range []string{literal.Key(), fallbackOf(literal).Key()} {
 		if e, ok := p.view.Get(key); ok && (unknown != nil || e.InForce(p.now.UnixNano())) {
-			s.entry = literal
-			return nil
+			s.entry, unknown = literal, nil
+			break
 		}
 	}
 	return unknown

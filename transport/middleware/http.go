@@ -37,7 +37,7 @@ func HTTP(c Config, limits HTTPLimits) (func(http.Handler) http.Handler, error) 
 			switch {
 			case !g.admit(w, r, limits, &attempt):
 			case attempt.IsOpen():
-				(&statusWriter{w, r, attempt}).serve(next, warn)
+				(&statusWriter{w, r, attempt}).serve(r.Context(), next, warn)
 			default:
 				next.ServeHTTP(w, r)
 			}

@@ -110,8 +110,7 @@ type statusWriter struct {
 }
 
 // serve calls next, and settles the attempt however that ends.
-func (w *statusWriter) serve(next http.Handler, warn *ratelog.Warner) {
-	ctx := w.request.Context()
+func (w *statusWriter) serve(ctx context.Context, next http.Handler, warn *ratelog.Warner) {
 	defer func() { // the attempt is still open after a panic, or if the client has left
 		if w.hasClientLeft() {
 			w.attempt.Abandon(ctx)
@@ -121,7 +120,7 @@ func (w *statusWriter) serve(next http.Handler, warn *ratelog.Warner) {
 	switch next.ServeHTTP(w, w.request); {
 	case !w.attempt.IsOpen(), w.hasClientLeft():
 	case isStandardWriter(w.ResponseWriter):
-		w.onStatus(http.StatusOK)
+		w.attempt.Respond(ctx, http.StatusOK)
 	default:
 		warn.Log("request counted because its response status is unknown", "the handler wrote nothing to the middleware's ResponseWriter",
 			"help", "call WriteHeader in the handler, or put the middleware around the whole router")
