@@ -29,7 +29,7 @@ const (
 type planNumber = uint32
 
 // plans gives each limit a small number, so that a record needs only that number for its limit. Reading a plan takes no
-// lock. The number of a limit that no bucket uses is reused. A plan in use takes some 180 bytes.
+// lock. The number of a limit that no bucket uses is reused. A plan in use takes some 160 bytes.
 type plans struct {
 	pages [maxPlans / pagePlans]atomic.Pointer[planPage] // nil until one of its numbers is used
 
@@ -109,9 +109,9 @@ func newPlan(l Limit, model *limit.Plan) (*limit.Plan, error) {
 	return limit.NewPlan(l, time.Unix(0, 0))
 }
 
-// shapeOf returns the same value for all limits of one kind that have the same windows.
+// shapeOf returns the same value for all limits of one kind that have the same windows and ban.
 func shapeOf(l Limit) Limit {
-	l.Tokens, l.Burst, l.Queue, l.Ban = min(l.Tokens, 1), 0, min(l.Queue, 1), Ban{}
+	l.Tokens, l.Burst, l.Queue = min(l.Tokens, 1), 0, min(l.Queue, 1)
 	if l.Window == None {
 		l.Per = 0
 	}

@@ -156,7 +156,7 @@ func (c *checker) decideAlone(ctx context.Context, h uint64, r *bucket.Request, 
 // takeHere decides on r, which needs no hold, in this node's own store. It writes the decision to *d. If this node cannot decide
 // at once, mustSearch is true of the error.
 func (c *checker) takeHere(p ring.Partition, r *bucket.Request, d *bucket.Decision) error {
-	if r.Limit.KeepsHistory() && needsJointCheck(c.peers.View(), &r.Limit) {
+	if l := &r.Limit; (l.Window == bucket.Sliding || l.Ban.First != 0) && needsJointCheck(c.peers.View(), l) { // KeepsHistory would copy l
 		return errUncertain
 	}
 	now := c.self.now()

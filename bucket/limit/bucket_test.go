@@ -130,7 +130,10 @@ func TestCharge(t *testing.T) {
 // Is returns true only for the limit of the plan.
 func TestPlanIs(t *testing.T) {
 	base := Limit{Tokens: 7, Per: time.Second, Burst: 9, Queue: 3, Window: Day, Zone: "Asia/Tokyo"}
-	p := &Plan{limit: base}
+	p, err := new(shape).newPlan(base)
+	if err != nil {
+		t.Fatal(err)
+	}
 	if !p.Is(&base) {
 		t.Error("a plan is not its own limit's")
 	}
@@ -140,6 +143,7 @@ func TestPlanIs(t *testing.T) {
 		func(l *Limit) { l.Burst++ },
 		func(l *Limit) { l.Queue++ },
 		func(l *Limit) { l.Window++ },
+		func(l *Limit) { l.Ban.Max++ },
 		func(l *Limit) { l.Zone = "Asia/Seoul" },
 	} {
 		l := base

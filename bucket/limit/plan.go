@@ -16,30 +16,39 @@ const MaxDebt = 1 << 62
 // A Plan is a Limit with precomputed values for its arithmetic. The package comment explains n, p and ticks. A Plan
 // is safe for concurrent use.
 type Plan struct {
-	limit Limit
+	limit amounts
 
 	n    int64 // units that are refilled in each tick; 0 for limits that do not refill steadily
 	p    int64 // units in one token
 	tick int64 // ns of one tick
 
-	timesN, timesP uint64 // with shiftN and shiftP, the divisors for n and p; apart, so that a Plan fits into 144 bytes
+	timesN, timesP uint64 // with shiftN and shiftP, the divisors for n and p; apart, so that a Plan fits into 128 bytes
 
 	empty int64 // debt of an empty bucket: Burst*p
 	line  int64 // maximum debt after an admission: (Burst+Queue)*p
 
 	shiftN, shiftP uint8
+	window         Window
 
 	plain bool // whether it is a steady rate without a queue, with ticks of a nanosecond
 	slots bool // whether it is a Concurrency limit
 
-	history bool // see Limit.KeepsHistory
+	uncovered uint64 // the lowest cost that Covers rejects; one field for two conditions, so that it is inlined
 
 	*shape
+}
+
+// amounts is a Limit without its Window and its Ban, which a Plan keeps in less space.
+type amounts struct {
+	Tokens, Burst, Queue int64
+	Per                  time.Duration
+	Zone                 string
 }
 
 // A shape is the part of a Plan that does not depend on the amounts of its limit. Derived plans share it.
 type shape struct {
 	kind    kind
+	ban     Ban
 	windows windows              // nil for limits without windows
 	epoch   atomic.Int64         // wall time of Instant 0, in ns since the Unix epoch
 	open    atomic.Pointer[span] // the last window that was used
@@ -51,7 +60,7 @@ func NewPlan(l Limit, epoch time.Time) (*Plan, error) {
 	if err := l.Validate(); err != nil {
 		return nil, err
 	}
-	sh := &shape{kind: kindOf(&l)}
+	sh := &shape{kind: kindOf(&l), ban: l.Ban}
 	var err error
 	if sh.windows, err = sh.kind.windows(l); err != nil {
 		return nil, err
@@ -60,10 +69,10 @@ func NewPlan(l Limit, epoch time.Time) (*Plan, error) {
 	return sh.newPlan(l)
 }
 
-// Derive is NewPlan with the epoch of p. If l is of the same kind as p's limit and has the same windows, Derive reads no
+// Derive is NewPlan with the epoch of p. If l is of the same kind as p's limit and has the same windows and ban, Derive reads no
 // time zone, and the two plans share a part of their memory. SetEpoch on one of them then changes both.
 func (p *Plan) Derive(l Limit) (*Plan, error) {
-	if m := &p.limit; kindOf(&l) != p.kind || l.Window != m.Window || l.Zone != m.Zone || p.HasWindows() && l.Per != m.Per {
+	if m := &p.limit; kindOf(&l) != p.kind || l.Window != p.window || l.Ban != p.ban || l.Zone != m.Zone || p.HasWindows() && l.Per != m.Per {
 		return NewPlan(l, time.Unix(0, p.epoch.Load()))
 	}
 	inUTC := l
@@ -81,34 +90,42 @@ func (sh *shape) newPlan(l Limit) (*Plan, error) {
 		return nil, fmt.Errorf("%w: %v is outside the supported numeric range", ErrLimit, l)
 	}
 	byN, byP := divisorOf(max(n, 1)), divisorOf(p)
+	uncovered := uint64(l.Burst + 1)
+	if l.KeepsHistory() {
+		uncovered = 0
+	}
 	return &Plan{
-		limit: l, n: n, p: p, tick: tick, empty: l.Burst * p, line: (l.Burst + l.Queue) * p,
+		limit: amounts{Tokens: l.Tokens, Burst: l.Burst, Queue: l.Queue, Per: l.Per, Zone: l.Zone}, window: l.Window,
+		n: n, p: p, tick: tick, empty: l.Burst * p, line: (l.Burst + l.Queue) * p,
 		timesN: byN.times, shiftN: byN.shift, timesP: byP.times, shiftP: byP.shift,
-		plain: tick == 1 && sh.kind == kind(steady{}), slots: l.Window == Concurrency, history: l.KeepsHistory(), shape: sh,
+		plain: tick == 1 && sh.kind == kind(steady{}), slots: l.Window == Concurrency, uncovered: uncovered, shape: sh,
 	}, nil
 }
 
 // Limit returns the limit of p.
-func (p *Plan) Limit() Limit { return p.limit }
+func (p *Plan) Limit() Limit {
+	m := &p.limit
+	return Limit{Tokens: m.Tokens, Per: m.Per, Burst: m.Burst, Queue: m.Queue, Window: p.window, Zone: m.Zone, Ban: p.ban}
+}
 
 // Is reports whether p is the plan of l. It compares field by field, for speed. Comparing the structs would call two
 // functions (5 ns), and comparing two empty strings would call one (2 ns).
 func (p *Plan) Is(l *Limit) bool {
 	m := &p.limit
-	return m.Tokens == l.Tokens && m.Per == l.Per && m.Burst == l.Burst && m.Queue == l.Queue && m.Window == l.Window &&
-		m.Ban == l.Ban && (len(m.Zone)+len(l.Zone) == 0 || m.Zone == l.Zone)
+	return m.Tokens == l.Tokens && m.Per == l.Per && m.Burst == l.Burst && m.Queue == l.Queue && p.window == l.Window &&
+		p.ban == l.Ban && (len(m.Zone)+len(l.Zone) == 0 || m.Zone == l.Zone)
 }
 
 // Covers reports whether r is a valid request under p's limit, without an ID and without a reservation. The caller
 // knows that r's key is valid. A limit that keeps a history covers no request, because its Bucket alone cannot decide.
 func (p *Plan) Covers(r *Request) bool {
-	return int64(len(r.ID))|int64(r.Reserve) == 0 && !p.history && p.Is(&r.Limit) && uint64(r.Cost) <= uint64(p.limit.Burst)
+	return int64(len(r.ID))|int64(r.Reserve) == 0 && p.Is(&r.Limit) && uint64(r.Cost) < p.uncovered
 }
 
 // Refill is Limit.Refill for p's limit. It takes 2 ns instead of 20.
 func (p *Plan) Refill(tokens int64) time.Duration {
 	if !p.plain || tokens <= 0 || tokens > p.limit.Burst {
-		return p.limit.Refill(tokens)
+		return p.Limit().Refill(tokens)
 	}
 	return p.afterTicks(tokens*p.p, 0)
 }

@@ -97,7 +97,7 @@ func judgeRefunds(s refundStory, refund refunder, loose bool) error {
 // checkDebt returns an error if the bucket will be full earlier than an ideal bucket that was never charged for the
 // refunded takes.
 func (d *refundTrial) checkDebt() error {
-	m := newIdeal(d.p.limit)
+	m := newIdeal(d.p.Limit())
 	for i, a := range d.admitted {
 		if !d.undone[i] {
 			m.Full = new(big.Int).Add(ideal.Max(m.Full, m.Gain(a.At)), m.Units(a.Cost))

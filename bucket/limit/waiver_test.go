@@ -32,7 +32,7 @@ func drawLimitChange(t *rapid.T) limitChange {
 		return p
 	}
 	c := limitChange{from: plan(), to: plan()}
-	tr := trial{p: c.from, ideal: newIdeal(c.from.limit)}
+	tr := trial{p: c.from, ideal: newIdeal(c.from.Limit())}
 	for range rapid.IntRange(0, 8).Draw(t, "steps") {
 		st := drawStep(t)
 		tr.move(st)

@@ -110,7 +110,7 @@ func TestWindowJudgeFindsBugs(t *testing.T) {
 			return d
 		},
 		"forgets that the clock was set": func(b *Bucket, now Instant, p *Plan, cost int64) Decision {
-			q, err := NewPlan(p.limit, time.Unix(0, 0))
+			q, err := NewPlan(p.Limit(), time.Unix(0, 0))
 			if err != nil {
 				return Decision{}
 			}
