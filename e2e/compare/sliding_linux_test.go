@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"hash/crc32"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"runtime"
@@ -84,6 +85,7 @@ func fillSliding(b *testing.B, replica *bucket.Store) *bucket.Store {
 	holder := newSlidingStore(b)
 	holder.Track(true)
 	var changes []bucket.Change
+	transit := rand.New(rand.NewPCG(1, 1)) // uneven delays make a replica's times less compact
 	for request := range slidingRequests {
 		for key := range *slidingKeys {
 			now := bucket.Instant(slidingTime(key, request))
@@ -98,7 +100,7 @@ func fillSliding(b *testing.B, replica *bucket.Store) *bucket.Store {
 				continue
 			}
 			for i := range changes {
-				if err := replica.Follow(now, changes[i].Partition, []bucket.State{changes[i].State}); err != nil {
+				if err := replica.Follow(now+bucket.Instant(transit.Int64N(int64(time.Millisecond))), changes[i].Partition, []bucket.State{changes[i].State}); err != nil {
 					b.Fatal(err)
 				}
 			}

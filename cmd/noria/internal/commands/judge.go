@@ -49,7 +49,7 @@ standard input.
 Other fields are ignored. For rate r and burst B, admitted calls that begin and end within any interval may cost at most
 B + r * time. Calls that extend beyond the interval or have no response are not counted. The checker therefore reports no
 false violations, but misses those caused only by such calls. Windowed limits, such as monthly quotas, require times
-based on the Unix epoch.
+based on the Unix epoch. Sliding windows allow N in any interval of their period. Bans are not supported.
 
 A rejection is false if a single ideal bucket had enough tokens throughout the call, under every ordering of the other calls.
 Unanswered and exempt calls may have been charged at any later time. Limits of at least 32 per second, with a burst of at
