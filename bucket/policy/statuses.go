@@ -3,7 +3,6 @@ package policy
 import (
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
@@ -76,7 +75,7 @@ func (p *Policy) doubtLogins() (all []string) {
 		if len(l.parts) == 0 && slices.ContainsFunc(l.amounts(), hasBan) {
 			all = append(all, fmt.Sprintf("limit %s has a ban but no key, so one caller can get everyone banned; add a key, such as client.ip", l.Name))
 		}
-		if l.Clear.Has(http.StatusUnauthorized) || l.Clear.Has(http.StatusForbidden) {
+		if l.Clear.Has(401) || l.Clear.Has(403) {
 			all = append(all, fmt.Sprintf("limit %s has 401 or 403 in clear, so a failed login resets the count; list failures in count, and successes in clear", l.Name))
 		}
 		if l.OnLost == bucket.Allow && !l.Shadow && slices.ContainsFunc(l.amounts(), hasBan) {

@@ -6,13 +6,13 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -24,7 +24,7 @@ func (f blockingFake) Block(_ context.Context, r bucket.Request, d time.Duration
 
 // Outcomes, bans and blocks over HTTP, and their bad input.
 func TestHTTPBans(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const login = `{"key":"k","limit":"sliding 2 per 1m ban 1h",`
 		h := NewHTTP(blockingFake{newFake(t)}, Config{})
 		var b strings.Builder
@@ -61,7 +61,7 @@ func TestHTTPBans(t *testing.T) {
 
 // A sliding window is the same limit as numbers and as text, and Peek shows its block.
 func TestGRPCBans(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		conn, _ := serve(t, blockingFake{newFake(t)}, Config{})
 		ctx, bans, checks := t.Context(), pb.NewBansClient(conn), pb.NewNoriaClient(conn)
 		spec := &pb.LimitSpec{Window: pb.Window_WINDOW_SLIDING, Burst: 3, PerNs: 60e9}

@@ -249,7 +249,7 @@ func (s secret) shownIn(text string) string {
 // closedKinds are the types of values that cannot be secrets: numbers, words, addresses and names. Flags and fields
 // of these types need no entry.
 var closedKinds = strings.Fields(`address addresses algorithm bool claim condition duration format header host hosts id KEY=LIMIT label level limit
-	method name names network networks number org origin part percent port role size tier weight word`)
+	method name names network networks number org origin part percent port role size status tier weight word`)
 
 // openNames are the flags and fields of other types that have no secret.
 var openNames = strings.Fields(`--access-log --admin-tls-cert --api-client-ca --api-tls-cert --binary --config --history --members-dir --peer-ca
