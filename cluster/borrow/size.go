@@ -26,7 +26,8 @@ const LongPart = 64
 // sizing has the data from which a lease computes the size of its next renewal.
 type sizing struct {
 	asked   bucket.Instant // when the last ask that the holder answered was sent
-	tries   uint64         // Lease.spends plus Lease.missed at the last renewal; 1 at first
+	tries   uint64         // Lease.spends plus Lease.missed at the last renewal
+	isSized bool           // false until the first renewal
 	had     int64          // the tokens of the lease after the last loan
 	ahead   float64        // the estimated number of tokens that checks take in hotAhead
 	retries time.Duration  // the last pause before the holder was asked for tokens that it had set aside
@@ -34,7 +35,7 @@ type sizing struct {
 
 // firstSize returns the sizing of a new lease for a key with count checks in a hotTime, each of the given cost.
 func firstSize(now bucket.Instant, count, cost int64) sizing {
-	return sizing{asked: now, tries: 1, ahead: float64(min(count, maxFirst)) * float64(cost)}
+	return sizing{asked: now, ahead: float64(min(count, maxFirst)) * float64(cost)}
 }
 
 // nextSize returns how many tokens to ask for: those needed during hotAhead, limited to between half and twice the previous
@@ -42,10 +43,10 @@ func firstSize(now bucket.Instant, count, cost int64) sizing {
 // because no check has come since then.
 func (l *Lease) nextSize(now bucket.Instant) int64 {
 	tries := l.spends.Load() + l.missed.Load()
-	if tries == l.tries && !l.tokens.HasHolds() {
+	if l.isSized && tries == l.tries && !l.tokens.HasHolds() {
 		return 0
 	}
-	l.tries = tries
+	l.tries, l.isSized = tries, true
 	if l.holder.Load() != nil {
 		l.ahead = l.spentAhead(now)
 	}

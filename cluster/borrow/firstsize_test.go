@@ -1,0 +1,18 @@
+package borrow
+
+import (
+	"testing"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+// A new lease asks for tokens, however many checks come before its first renewal. It ends if none come after that.
+func TestFirstRenewalAsksForTokens(t *testing.T) {
+	for checks := range uint64(3) {
+		l := &Lease{request: bucket.Request{Limit: bucket.MustParseLimit("1000/s")}, sizing: firstSize(0, hotChecks, 1)}
+		l.missed.Store(checks)
+		if first, second := l.nextSize(0), l.nextSize(0); first == 0 || second != 0 {
+			t.Errorf("after %d checks, the lease asks for %d tokens and then for %d", checks, first, second)
+		}
+	}
+}
