@@ -57,7 +57,7 @@ func startLocked(t *testing.T) *locked {
 // start starts the named node with its configuration from the folder.
 func (f *locked) start(name string) {
 	f.t.Helper()
-	args := []string{"--config", filepath.Join(f.dir, name+".yaml")}
+	args := append(raceOptions().Args, "--config", filepath.Join(f.dir, name+".yaml"))
 	if name == "a" {
 		args = append(args, "--gossip", f.seed)
 	}
