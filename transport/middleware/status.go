@@ -8,9 +8,9 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/httpstatus"
@@ -128,14 +128,18 @@ func (w *statusWriter) serve(ctx context.Context, next http.Handler, warn *ratel
 	}
 }
 
-// isStandardWriter reports whether w comes from Go's HTTP packages, where no status means 200. A framework may write the status
+// isStandardWriter reports whether w is the server's own writer, where no status means 200. A framework may write the status
 // past the middleware, or after it has returned. Taking that for 200 would let failed logins clear the count.
 func isStandardWriter(w http.ResponseWriter) bool {
-	if outer, ok := w.(*statusWriter); ok {
-		return isStandardWriter(outer.ResponseWriter)
+	switch w := w.(type) {
+	case *statusWriter:
+		return isStandardWriter(w.ResponseWriter)
+	case interface{ Unwrap() http.ResponseWriter }:
+		return false
+	case interface{ SetWriteDeadline(time.Time) error }: // wrappers leave this to Unwrap
+		return true
 	}
-	t := reflect.TypeOf(w)
-	return t.Kind() == reflect.Pointer && strings.HasPrefix(strings.TrimPrefix(t.Elem().PkgPath(), "golang.org/x/"), "net/http")
+	return false
 }
 
 func (w *statusWriter) hasClientLeft() bool {
