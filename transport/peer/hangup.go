@@ -37,10 +37,14 @@ func (c *hangUpConn) Write(b []byte) (int, error) {
 }
 
 func (c *hangUpConn) observe(err error) {
-	isClosed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
-	if isClosed && time.Since(c.opened) < hangUpWait {
+	if isClosedByPeer(err) && time.Since(c.opened) < hangUpWait {
 		c.closedEarly.Store(true)
 	}
+}
+
+// isClosedByPeer reports whether err means that the other end has closed or reset the connection.
+func isClosedByPeer(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
 // hasHungUp reports whether the other end has hung up. It is false for nil.

@@ -44,6 +44,9 @@ func (s *service) talk(who talker, p *peer.Peer) error {
 		return s.t.refuse(p, status.Errorf(codes.ResourceExhausted, "too many streams: at most %d may be open", most))
 	}
 	hello, err := s.exchangeHello(who, p)
+	if _, says := status.FromError(err); !says {
+		return nil // the stream broke, so nobody was refused
+	}
 	if err != nil {
 		return s.t.refuse(p, err)
 	}

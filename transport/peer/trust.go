@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"strings"
 
@@ -86,11 +85,9 @@ type hostCredentials struct {
 // ServerHandshake implements credentials.TransportCredentials.
 func (c *hostCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	secured, info, err := c.TransportCredentials.ServerHandshake(conn)
-	if err != nil && !errors.Is(err, credentials.ErrConnDispatched) {
+	if err != nil && !errors.Is(err, credentials.ErrConnDispatched) && !isAbandoned(err) {
 		c.t.count.refused.Add(1)
-		if !errors.Is(err, io.EOF) { // a canceled probe or a TCP health check
-			c.t.complain("connection of a peer refused", conn.RemoteAddr().String(), explain(err))
-		}
+		c.t.complain("connection of a peer refused", conn.RemoteAddr().String(), explain(err))
 	}
 	if err != nil {
 		return nil, nil, err
@@ -101,6 +98,12 @@ func (c *hostCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.
 		return nil, nil, credentials.ErrConnDispatched
 	}
 	return other, info, err
+}
+
+// isAbandoned reports whether a handshake failed only because one end closed the connection: a node that stops, a canceled probe,
+// or a TCP health check.
+func isAbandoned(err error) bool {
+	return isClosedByPeer(err) || errors.Is(err, net.ErrClosed)
 }
 
 // Clone implements credentials.TransportCredentials.
@@ -131,7 +134,7 @@ func (c *guestCredentials) Clone() credentials.TransportCredentials {
 // handshakeError returns the error for asks that end because a handshake failed with err. The peer counts as refused if one
 // end rejected the other, and as lost if the connection broke.
 func handshakeError(err error) error {
-	if _, ok := errors.AsType[net.Error](err); ok && !strings.Contains(err.Error(), "tls: ") || errors.Is(err, io.EOF) {
+	if _, ok := errors.AsType[net.Error](err); ok && !strings.Contains(err.Error(), "tls: ") || isClosedByPeer(err) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", protocol.ErrPeerRefused, explain(err))
