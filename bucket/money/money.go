@@ -3,6 +3,7 @@
 package money
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"strconv"
@@ -68,10 +69,13 @@ func decimalHint(s string) string {
 
 // Format returns an amount in dollars, exactly, with at least two digits after the point.
 func Format(amount int64) string {
-	sign, n := "", uint64(amount)
+	text, n := make([]byte, 0, 24), uint64(amount)
 	if amount < 0 {
-		sign, n = "-", -n
+		text, n = append(text, '-'), -n
 	}
-	part := fmt.Sprintf("%09d", n%One)
-	return sign + strconv.FormatUint(n/One, 10) + "." + part[:2] + strings.TrimRight(part[2:], "0")
+	text = strconv.AppendUint(text, n/One, 10)
+	point := len(text)
+	text = strconv.AppendUint(text, One+n%One, 10) // the leading 1 keeps the zeros, and makes room for the point
+	text[point] = '.'
+	return string(text[:max(len(bytes.TrimRight(text, "0")), point+len(".00"))])
 }

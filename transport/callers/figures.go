@@ -1,7 +1,9 @@
 package callers
 
 import (
+	"bytes"
 	"encoding/json"
+	"fmt"
 	"strconv"
 	"strings"
 
@@ -11,23 +13,37 @@ import (
 
 // A figure is a number of an answer in JSON. Money is a string of dollars, because many readers of JSON round large numbers.
 type figure struct {
-	n    *int64
+	n    *int64 // UnmarshalJSON allocates it if it is nil
 	unit string // for MarshalJSON
+}
+
+// value returns the number, or 0 if the JSON had none.
+func (f figure) value() int64 {
+	if f.n == nil {
+		return 0
+	}
+	return *f.n
 }
 
 // MarshalJSON implements json.Marshaler.
 func (f figure) MarshalJSON() ([]byte, error) {
 	if f.unit == policy.USD.String() {
-		return json.Marshal(money.Format(*f.n))
+		return []byte(`"` + money.Format(f.value()) + `"`), nil
 	}
-	return strconv.AppendInt(nil, *f.n, 10), nil
+	return strconv.AppendInt(nil, f.value(), 10), nil
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (f *figure) UnmarshalJSON(text []byte) (err error) {
-	var dollars string
-	if json.Unmarshal(text, &dollars) != nil {
+	if f.n == nil {
+		f.n = new(int64)
+	}
+	if !bytes.HasPrefix(text, []byte(`"`)) {
 		return json.Unmarshal(text, f.n)
+	}
+	dollars, err := strconv.Unquote(string(text))
+	if err != nil {
+		return fmt.Errorf("read a dollar amount: %w", err)
 	}
 	dollars, isDebt := strings.CutPrefix(dollars, "-")
 	if *f.n, err = money.Parse(dollars); isDebt {
@@ -36,23 +52,70 @@ func (f *figure) UnmarshalJSON(text []byte) (err error) {
 	return err
 }
 
-// jsonForm returns a value whose JSON is that of u. Decoding into it sets u.
-func (u *LimitUsage) jsonForm() any {
-	type fields LimitUsage // without the methods
-	return &struct {
-		*fields
-		Size     figure `json:"size"`
-		Spent    figure `json:"spent"`
-		Reserved figure `json:"reserved"`
-		Left     figure `json:"left"`
-	}{(*fields)(u), figure{&u.Size, u.Unit}, figure{&u.Spent, u.Unit}, figure{&u.Reserved, u.Unit}, figure{&u.Left, u.Unit}}
+// usageFields is LimitUsage without its methods.
+type usageFields LimitUsage
+
+// A usageJSON has the JSON of a LimitUsage.
+type usageJSON struct {
+	usageFields
+	Size     figure `json:"size"`
+	Spent    figure `json:"spent"`
+	Reserved figure `json:"reserved"`
+	Left     figure `json:"left"`
+}
+
+func (u *LimitUsage) jsonForm() *usageJSON {
+	return &usageJSON{usageFields(*u), figure{&u.Size, u.Unit}, figure{&u.Spent, u.Unit}, figure{&u.Reserved, u.Unit}, figure{&u.Left, u.Unit}}
+}
+
+// usage is the inverse of LimitUsage.jsonForm. It returns the zero value for nil.
+func (j *usageJSON) usage() (u LimitUsage) {
+	if j != nil {
+		u = LimitUsage(j.usageFields)
+		u.Size, u.Spent, u.Reserved, u.Left = j.Size.value(), j.Spent.value(), j.Reserved.value(), j.Left.value()
+	}
+	return u
 }
 
 // MarshalJSON implements json.Marshaler.
 func (u LimitUsage) MarshalJSON() ([]byte, error) { return json.Marshal(u.jsonForm()) }
 
 // UnmarshalJSON implements json.Unmarshaler.
-func (u *LimitUsage) UnmarshalJSON(text []byte) error { return json.Unmarshal(text, u.jsonForm()) }
+func (u *LimitUsage) UnmarshalJSON(text []byte) error {
+	j := u.jsonForm()
+	err := json.Unmarshal(text, j)
+	*u = j.usage()
+	return err
+}
+
+// A ReportJSON has the same JSON fields as a Report, but is faster to encode and decode. Package json scans the text of each
+// LimitUsage again, because that type has JSON methods.
+type ReportJSON struct {
+	reportFields
+	Rows []*usageJSON `json:"rows"`
+}
+
+// reportFields is Report without its methods.
+type reportFields Report
+
+// JSON returns r for encoding. The result shares memory with r.
+func (r *Report) JSON() *ReportJSON {
+	j := &ReportJSON{reportFields(*r), make([]*usageJSON, len(r.Rows))}
+	for i := range r.Rows {
+		j.Rows[i] = r.Rows[i].jsonForm()
+	}
+	return j
+}
+
+// Report returns the report that was decoded into j.
+func (j *ReportJSON) Report() Report {
+	r := Report(j.reportFields)
+	r.Rows = make([]LimitUsage, len(j.Rows))
+	for i, row := range j.Rows {
+		r.Rows[i] = row.usage()
+	}
+	return r
+}
 
 // jsonForm returns a value whose JSON is that of r. Decoding into it sets r.
 func (r *Refusal) jsonForm() any {

@@ -94,6 +94,9 @@ func (c *client) print(data any, text func(io.Writer)) error {
 // printableJSON returns the same JSON without characters that could move a terminal's cursor. Package json leaves some of them
 // in strings.
 func printableJSON(text string) string {
+	if !strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) {
+		return text
+	}
 	var b strings.Builder
 	for _, r := range text {
 		if unicode.IsPrint(r) {

@@ -53,15 +53,18 @@ func (f *reportFlags) run(cmd *cobra.Command, c *client, limit string, parts sel
 		c.node.Timeout = 30 * time.Second
 	}
 	c.node.MaxAnswer = maxReport
-	var r callers.Report
-	err := c.get(cmd.Context(), adminapi.PathReport, query, &r)
+	var response callers.ReportJSON
+	err := c.get(cmd.Context(), adminapi.PathReport, query, &response)
+	r := response.Report()
 	switch {
 	case err != nil:
 		return err
 	case c.node.Out.Format == "csv":
 		err = r.WriteCSV(c.p.Stdout)
+	case c.node.Out.Format == "json":
+		err = c.print(r.JSON(), nil)
 	default:
-		err = c.print(r, func(w io.Writer) { writeReport(w, &r) })
+		writeReport(c.p.Stdout, &r)
 	}
 	if c.warn(r.Notes...); r.Next != "" && c.node.Out.Format != "json" {
 		fmt.Fprintf(c.p.Stderr, "For the next page, add --after %s\n", cli.Printable(r.Next))

@@ -24,7 +24,7 @@ func (s *Server) serveReport(w http.ResponseWriter, r *http.Request) {
 		err = report.Err()
 	}
 	if err != nil || !isCSV {
-		s.answerDesk(w, r, report, err)
+		s.answerDesk(w, r, report.JSON(), err)
 		return
 	}
 	name := fmt.Sprintf("usage-%s-%s.csv", report.Limit, report.Period)
