@@ -61,8 +61,9 @@ func (s *Store) SetCold(part int, since Instant, cold bool) {
 // Import.
 func (s *Store) Cold(part int) (since Instant, cold bool) { return s.cold.get(part) }
 
-// DropRates removes the buckets of steady rates in partition part, and returns their number. Use it on an outdated copy of a
-// cold partition, so that these keys follow their ColdStart. Quotas, windows, slots and keys with a penalty stay. Replicas are not notified.
+// DropRates removes the buckets of steady rates and sliding windows in partition part, and returns their number. Use it on an outdated
+// copy of a cold partition, so that these keys follow their ColdStart. Quotas, fixed windows, slots and keys with a penalty stay.
+// Replicas are not notified.
 func (s *Store) DropRates(part int) (dropped int) {
 	if !s.table.hasPartition(part) {
 		return 0
@@ -72,7 +73,7 @@ func (s *Store) DropRates(part int) (dropped int) {
 	defer sh.mu.Unlock()
 	s.markModified()
 	for _, r := range sh.recordsOf(s.table.numberOf(part), s.table.width) {
-		if p := s.plans.at(r.plan()); !hasPeriod(p) && !p.HasSlots() && !s.extras.hasHistory(s.table.shardIndex(part), r) {
+		if p := s.plans.at(r.plan()); !hasPeriod(p) && !p.HasSlots() && s.extras.penaltyOf(s.table.shardIndex(part), r) == nil {
 			s.dropRecord(s.table.shardIndex(part), r)
 			dropped++
 		}

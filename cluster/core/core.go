@@ -167,6 +167,7 @@ func New(c Config) (*Core, error) {
 		Fence: n.Fence, Call: n.Call, Forget: c.Forget,
 	})
 	n.voters, n.agreement = n.roster.Electorate(), quorum.NewAgreement(n.roster)
+	n.replicas.isMerging = n.agreement.IsMerging
 	n.reporter = reporter{self: c.Self, roster: n.roster, agreement: n.agreement}
 	n.fence.tickBy.Store(math.MaxInt64)
 	n.fence.set(math.MaxInt64)

@@ -83,7 +83,7 @@ func (n *Core) cutFetched(now bucket.Instant, p int, round uint64) (parcels []Pa
 	switch {
 	case q.state != away:
 	case q.replicaTerm > 0:
-		first.Term = q.replicaTerm
+		first.Term, first.LostTerm = q.replicaTerm, q.coldStartIn(n.Replicas, p, q.replicaTerm).lost
 		parcels = n.cutParcels(now, p, n.Replicas, first)
 		parcels[0].markCold(now, n.Replicas)
 		if q.replicaWhole == lastWhole {

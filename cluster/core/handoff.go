@@ -115,6 +115,9 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 		first.Term = q.receiverTerm
 	}
 	first.Fenced = q.sentStale && q.wasFenced && slices.ContainsFunc(n.Store.Export(now, p), hasSteps)
+	if first.LostTerm = q.coldStartIn(n.Store, p, q.ownTerm).lost; q.sentStale {
+		first.StoppedFor = now.Sub(min(q.decidedUntil, now))
+	}
 	n.routes.publish(p)
 	parcels := n.cutParcels(now, p, n.Store, first)
 	parcels[0].markCold(now, n.Store)
@@ -201,6 +204,7 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 		}
 		q.incoming = newChunks(pl, from.id)
 		q.incoming.isMerged, q.incoming.filter = q.state != away && n.Store.HasBranch(p), filterFor(n, now, pl)
+		q.lastLoss = max(q.lastLoss, pl.LostTerm)
 	}
 	if q.incoming.add(pl.Chunk) {
 		n.importOrCollect(now, pl)
@@ -212,7 +216,7 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 			q.incoming.partial = true
 		case pl.Cold:
 			hasAll := q.incoming.isMerged && (q.state == holding || q.completeTerm >= pl.Term)
-			if q.incoming.cold = true; !hasAll {
+			if q.incoming.cold = true; !hasAll && q.incoming.filter != dropsSentExempting {
 				n.Store.SetCold(p, now-bucket.Instant(max(pl.ColdFor, 0)), true)
 			}
 		}
@@ -224,7 +228,7 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 		return true, false
 	}
 	if q.incoming.collectsStates() {
-		q.incoming.applyFilter(now, p, n.Store, q.hasWholeFrom(from))
+		q.applyFilter(now, pl, &n.Config, q.hasWholeFrom(from))
 		q.incoming.mergeInto(now, p, n.Store)
 	} else {
 		_ = n.Store.ImportReserved(now, p, q.incoming.reserved)
@@ -312,6 +316,9 @@ func (n *Core) takeStale(now bucket.Instant, from *member, pl *Parcel) {
 	}
 	if q.state == away || term >= q.ownTerm {
 		q.wasFenced = pl.Fenced && (q.state == away || q.wasFenced)
+	}
+	if until := pl.decidedUntil(now); q.state == away || until > q.decidedUntil {
+		q.decidedUntil = until
 	}
 	if whole {
 		q.completeTerm, q.heldTerm = max(q.completeTerm, term), max(q.heldTerm, held)

@@ -14,8 +14,37 @@ import (
 // reject such a length, so they never misread the fields.
 const extendedBit = 1 << 13
 
-// staleAndFenced encodes Parcel.Stale together with Parcel.Fenced.
-const staleAndFenced = 3
+// These bits share one byte of a parcel. Older releases know only staleMark.
+const (
+	staleMark  = 1 << iota
+	fencedMark // only with staleMark
+	lossMark   // Parcel.LostTerm and Parcel.StoppedFor follow
+)
+
+// appendMarks appends that byte, and the fields that it announces.
+func (p *Parcel) appendMarks(b []byte, stale bool) []byte {
+	var marks byte
+	if stale {
+		marks = staleMark
+	}
+	if stale && p.Fenced {
+		marks |= fencedMark
+	}
+	if p.LostTerm == 0 && p.StoppedFor == 0 {
+		return append(b, marks)
+	}
+	b = binary.AppendUvarint(append(b, marks|lossMark), uint64(p.LostTerm))
+	return binary.AppendVarint(b, int64(p.StoppedFor))
+}
+
+func (r *reader) marks(p *Parcel) {
+	marks := r.byte()
+	p.Stale = marks&staleMark != 0
+	p.Fenced = p.Stale && marks&fencedMark != 0
+	if p.LostTerm, p.StoppedFor = 0, 0; marks&lossMark != 0 {
+		p.LostTerm, p.StoppedFor = r.term(), time.Duration(r.int())
+	}
+}
 
 // historyBytes is the largest encoded size of a state's optional fields, without its steps.
 const historyBytes = 70
@@ -39,7 +68,7 @@ func (p *Parcel) hasHistory() bool {
 }
 
 // AppendWithoutHistory is Append for an older member, which would reject the whole message otherwise. It leaves out steps,
-// penalties and bans. That member's store then drops the buckets of sliding limits, and imports the others.
+// penalties, bans and the newer marks of parcels. That member's store then drops the buckets of sliding limits, and imports the others.
 func (m *Message) AppendWithoutHistory(b []byte) []byte {
 	return m.append(b, &limitTable{omitsHistory: true})
 }

@@ -85,6 +85,10 @@ type Parcel struct {
 	// Fenced marks a stale handoff with sliding windows, whose holder stopped deciding before a successor began.
 	Fenced bool
 
+	// These fields show whether one copy predates the cold start of another. They are 0 if unknown, and are never saved.
+	LostTerm   Term          // in a handoff or whole replica of a cold partition: the term of the lost buckets
+	StoppedFor time.Duration // in a stale handoff: for how long nobody has decided on these buckets
+
 	States   []bucket.State
 	Changes  []bucket.Change
 	IDs      []bucket.Remembered // request IDs; on the wire the IDs of Changes are among them

@@ -42,6 +42,9 @@ type partition struct {
 	completeTerm Term // the highest term for which this node has all buckets
 	heldTerm     Term // the term of the holder, this node or another, whose last buckets are here; 0 if there is none
 	lostTerm     Term // if buckets were lost when this node became the holder: their term; otherwise 0
+	lastLoss     Term // the highest lostTerm of any holder that this node has heard of
+
+	decidedUntil bucket.Instant // while the buckets here are frozen: nobody has decided on them after this time
 
 	// These fields are for a partition that this node claims.
 	acceptedRound uint64  // the round of the last accepted handoff
@@ -218,6 +221,7 @@ func (n *Core) stopHolding(p int, to state) {
 		q.heirHadAll = !n.Store.FreezeChanged(p) && q.heir != nil && to == stale
 		q.wasFenced = to == stale && (q.wasFenced || q.heir != nil)
 		q.completeTerm, q.heldTerm, q.wasHandedOver = q.ownTerm, q.ownTerm, false
+		q.decidedUntil = bucket.Instant(n.fence.until.Load())
 	}
 	q.state, q.isClosed, q.isInDoubt = to, false, false
 	if to == away {

@@ -189,8 +189,7 @@ func (r *reader) parcel(p *Parcel) {
 	p.Term, p.Round = r.term(), r.uint()
 	p.Chunk, p.Chunks = r.uintUpTo(math.MaxInt32), r.uintUpTo(maxChunks)
 	p.Cold, p.ColdFor = r.bool(), time.Duration(r.int())
-	marks := r.byte()
-	p.Stale, p.Fenced = marks == 1 || marks == staleAndFenced, marks == staleAndFenced
+	r.marks(p)
 	p.States = readList(r, 4, r.state)
 	p.Changes = r.changes.take(r.count(5))
 	for i := range p.Changes {

@@ -13,6 +13,8 @@ type replicaStore struct {
 	parts   []partition
 	backlog *backlog
 
+	isMerging func(bucket.Instant) bool // see quorum.Agreement.IsMerging
+
 	goneIDs    goneIDs
 	replaced   replacements
 	discarded  int             // the number of partitions with isDiscarded
@@ -37,6 +39,7 @@ func (s *replicaStore) apply(now bucket.Instant, p int, pl *Parcel, round uint64
 	check := func(err error) { hadRoom = hadRoom && !errors.Is(err, bucket.ErrFull) }
 	if pl.Chunks > 0 && pl.Chunk == 0 {
 		s.config.Replicas.SetCold(p, now-bucket.Instant(max(pl.ColdFor, 0)), pl.Cold)
+		s.parts[p].lastLoss = max(s.parts[p].lastLoss, pl.LostTerm)
 	}
 	check(s.config.Replicas.Follow(now, p, pl.States))
 	from := version{pl.Term, round}
@@ -100,18 +103,21 @@ func (s *replicaStore) merge(now bucket.Instant, p int) bool {
 	if q.hasAllOf(q.replicaTerm) {
 		return true
 	}
-	s.dropSupersededSteps(now, p)
+	s.dropOutdatedOwn(now, p)
 	s.backlog.importCopy(now, p, s.config.Replicas, s.config.Store)
 	if own := q.ownReplica(); own.isWhole(q.namedVersion) {
 		q.completeTerm = max(q.completeTerm, q.replicaTerm)
 	}
-	q.ownTerm, q.wasFenced = max(q.ownTerm, q.replicaTerm), false
+	q.ownTerm, q.wasFenced, q.decidedUntil = max(q.ownTerm, q.replicaTerm), false, now
 	return true
 }
 
-// dropSupersededSteps prepares this node's buckets of p for a merge with the replica, which may be their successor's.
-func (s *replicaStore) dropSupersededSteps(now bucket.Instant, p int) {
-	if q := &s.parts[p]; q.isSupersededBy(q.replicaTerm) && q.replicaWhole > 0 {
+// dropOutdatedOwn prepares this node's buckets of p for a merge with the replica, which may be their successor's.
+func (s *replicaStore) dropOutdatedOwn(now bucket.Instant, p int) {
+	switch q := &s.parts[p]; {
+	case q.isOutdatedBy(q.coldStartIn(s.config.Replicas, p, q.replicaTerm)) && !s.isMerging(now):
+		dropStoredExempting(now, p, s.config, s.config.Replicas.Export(now, p))
+	case q.isSupersededBy(q.replicaTerm) && q.replicaWhole > 0:
 		dropStoredSteps(now, p, s.config.Store, s.config.Replicas.Export(now, p))
 	}
 }
@@ -124,7 +130,7 @@ func (s *replicaStore) addOwn(now bucket.Instant, p int, holder *member) {
 		s.drop(p) // see hasAllOf
 	}
 	s.purge(p)
-	s.dropSupersededSteps(now, p)
+	s.dropOutdatedOwn(now, p)
 	isLater := q.replicaTerm > q.ownTerm
 	hasColdMark := isLater && (q.replicaWhole > 0 || q.replicaComing != nil) // the new holder has said whether p is still cold
 	if since, isCold := s.config.Store.Cold(p); isCold && !hasColdMark {

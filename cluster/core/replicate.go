@@ -139,6 +139,7 @@ func (n *Core) sendReplicas(now bucket.Instant, m *member) {
 		n.seq++
 		parcels := n.cutParcels(now, p, n.Store, Parcel{Partition: ring.Partition(p), Term: q.term, Round: n.seq})
 		parcels[0].markCold(now, n.Store)
+		parcels[0].LostTerm = q.coldStartIn(n.Store, p, q.term).lost
 		q.announcement.onFill(m, cmp.Or(q.formerHeir, m), n.seq)
 		q.fillRound, q.fillLeft = n.seq, int32(len(parcels))
 		// If m has a replica from an earlier time as the heir, it has missed the resets and refunds since. It may drop that

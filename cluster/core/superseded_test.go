@@ -58,7 +58,7 @@ func TestLateOutdatedRatesStartCold(t *testing.T) {
 			s.do("kill", []string{string(next.Self), string(next.parts[p].heir.id)})
 			s.wait("6s")
 			if s.do("repair", []string{string(first.Self)}); !hasDisks {
-				s.do("drain", []string{string(first.Self)}) // without a journal, only the present holder knows which term was lost
+				s.do("drain", []string{string(first.Self)})
 			}
 			s.wait("6s")
 			if s.takeAt(s.holderOf(p), p, rate).Allowed {

@@ -147,9 +147,9 @@ func (q *partition) recordWhole(pl *Parcel, from *member) {
 // markLost records that p has lost buckets. p starts again at now.
 func (n *Core) markLost(now bucket.Instant, p int) {
 	q := &n.parts[p]
-	// Outdated buckets lack later admissions, and would exempt their keys from the cold start. With a journal, quotas and windows
+	// Outdated buckets lack later admissions, and would exempt their keys from the cold start. With a journal, quotas and fixed windows
 	// stay: they are marked as unknown, and copies that return add only the rest.
-	drop, isMerging := func(p int) int { return dropAllButHistory(now, p, n.Store) }, n.agreement.IsMerging(now)
+	drop, isMerging := func(p int) int { return dropAllButPenalized(now, p, n.Store) }, n.agreement.IsMerging(now)
 	if n.Journal != nil {
 		drop = n.Store.DropRates
 	}
@@ -160,6 +160,7 @@ func (n *Core) markLost(now bucket.Instant, p int) {
 		n.backlog.touched += n.Saved.DropRates(p)
 	}
 	q.lostTerm = max(q.term, q.namedVersion.term, 1)
+	q.lastLoss = max(q.lastLoss, q.lostTerm)
 	n.Store.SetCold(p, now, true)
 }
 

@@ -201,10 +201,10 @@ func (p *Parcel) append(b []byte, limits *limitTable, isAwaited bool) []byte {
 	b = binary.AppendUvarint(b, uint64(p.Chunks))
 	b = appendBool(b, p.Cold)
 	b = binary.AppendVarint(b, int64(coldFor))
-	if stale && p.Fenced && !limits.omitsHistory {
-		b = append(b, staleAndFenced)
-	} else {
+	if limits.omitsHistory {
 		b = appendBool(b, stale)
+	} else {
+		b = p.appendMarks(b, stale)
 	}
 	b = binary.AppendUvarint(b, uint64(len(p.States)))
 	for i := range p.States {

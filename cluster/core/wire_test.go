@@ -73,6 +73,7 @@ func drawParcel(t *rapid.T) Parcel {
 		Cold: rapid.Bool().Draw(t, "cold"), ColdFor: time.Duration(rapid.Int64().Draw(t, "for")), Stale: rapid.Bool().Draw(t, "stale"),
 	}
 	p.Fenced = p.Stale && rapid.Bool().Draw(t, "fenced")
+	p.LostTerm, p.StoppedFor = Term(rapid.Uint64Range(0, maxTerm).Draw(t, "lost")), time.Duration(rapid.Int64().Draw(t, "stopped"))
 	p.States = rapid.SliceOfN(rapid.Custom(drawState), 0, 4).Draw(t, "states")
 	p.Changes = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) bucket.Change {
 		return bucket.Change{Partition: int(p.Partition), State: drawState(t), Replaces: rapid.Bool().Draw(t, "replaces")}

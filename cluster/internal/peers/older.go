@@ -41,10 +41,10 @@ func (v *View) CheckLimit(l *bucket.Limit) error {
 // Encode returns msg in a format that m can read. An older member would reject a whole message with history, and handoffs would
 // stall during a rollback. So it gets the message without.
 func (m *Member) Encode(msg *core.Message) []byte {
-	if m.History || !msg.HasHistory() {
+	if m.History {
 		return msg.Append(nil)
 	}
-	if !m.lacksHistory.Swap(true) {
+	if msg.HasHistory() && !m.lacksHistory.Swap(true) {
 		m.directory.config.OnHistoryDropped(&m.Member)
 	}
 	return msg.AppendWithoutHistory(nil)
