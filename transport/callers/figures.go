@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"io"
 	"strconv"
 	"strings"
 
@@ -88,33 +89,32 @@ func (u *LimitUsage) UnmarshalJSON(text []byte) error {
 	return err
 }
 
-// A ReportJSON has the same JSON fields as a Report, but is faster to encode and decode. Package json scans the text of each
-// LimitUsage again, because that type has JSON methods.
-type ReportJSON struct {
-	reportFields
+// A reportJSON has the JSON of a Report. Its rows have no JSON methods, for which package json would scan their text again.
+type reportJSON struct {
+	*Report
 	Rows []*usageJSON `json:"rows"`
 }
 
-// reportFields is Report without its methods.
-type reportFields Report
-
-// JSON returns r for encoding. The result shares memory with r.
-func (r *Report) JSON() *ReportJSON {
-	j := &ReportJSON{reportFields(*r), make([]*usageJSON, len(r.Rows))}
+// WriteJSON writes r as one line of JSON. For a long listing it is faster than json.Marshal.
+func (r *Report) WriteJSON(w io.Writer) error {
+	j := reportJSON{r, make([]*usageJSON, len(r.Rows))}
 	for i := range r.Rows {
 		j.Rows[i] = r.Rows[i].jsonForm()
 	}
-	return j
+	return json.NewEncoder(w).Encode(j)
 }
 
-// Report returns the report that was decoded into j.
-func (j *ReportJSON) Report() Report {
-	r := Report(j.reportFields)
+// ParseReport decodes the JSON of a Report. For a long listing it is faster than json.Unmarshal.
+func ParseReport(text []byte) (r Report, _ error) {
+	j := reportJSON{Report: &r}
+	if err := json.Unmarshal(text, &j); err != nil {
+		return Report{}, err
+	}
 	r.Rows = make([]LimitUsage, len(j.Rows))
 	for i, row := range j.Rows {
 		r.Rows[i] = row.usage()
 	}
-	return r
+	return r, nil
 }
 
 // jsonForm returns a value whose JSON is that of r. Decoding into it sets r.

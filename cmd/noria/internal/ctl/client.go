@@ -143,12 +143,19 @@ func (c *Client) Post(ctx context.Context, path string, q, to any) error {
 	return c.decode(res, to)
 }
 
+// A Decoder, as the last argument of Get or Post, replaces json.Unmarshal.
+type Decoder func(body []byte) error
+
 // decode decodes the JSON of res into the last argument, or returns the error that res stands for.
 func (c *Client) decode(res reply, to any) error {
 	if res.code != http.StatusOK {
 		return c.refused(res)
 	}
-	if err := json.Unmarshal(res.body, to); err != nil {
+	decode, ok := to.(Decoder)
+	if !ok {
+		decode = func(body []byte) error { return json.Unmarshal(body, to) }
+	}
+	if err := decode(res.body); err != nil {
 		return &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("the service at %s is not a node's admin port: %w", c.Admin, err)}
 	}
 	return nil

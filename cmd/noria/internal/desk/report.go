@@ -2,6 +2,7 @@ package desk
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +16,7 @@ import (
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/ctl"
 	"github.com/noriahq/noria/transport/callers"
 )
 
@@ -53,16 +55,20 @@ func (f *reportFlags) run(cmd *cobra.Command, c *client, limit string, parts sel
 		c.node.Timeout = 30 * time.Second
 	}
 	c.node.MaxAnswer = maxReport
-	var response callers.ReportJSON
-	err := c.get(cmd.Context(), adminapi.PathReport, query, &response)
-	r := response.Report()
+	var r callers.Report
+	var body []byte
+	err := c.get(cmd.Context(), adminapi.PathReport, query, ctl.Decoder(func(text []byte) (err error) {
+		body = text
+		r, err = callers.ParseReport(text)
+		return err
+	}))
 	switch {
 	case err != nil:
 		return err
 	case c.node.Out.Format == "csv":
 		err = r.WriteCSV(c.p.Stdout)
 	case c.node.Out.Format == "json":
-		err = c.print(r.JSON(), nil)
+		err = c.print(json.RawMessage(body), nil)
 	default:
 		writeReport(c.p.Stdout, &r)
 	}

@@ -23,15 +23,20 @@ func (s *Server) serveReport(w http.ResponseWriter, r *http.Request) {
 	if err == nil && isCSV { // a file has no place for the notes
 		err = report.Err()
 	}
-	if err != nil || !isCSV {
-		s.answerDesk(w, r, report.JSON(), err)
+	if err != nil {
+		s.answerDesk(w, r, nil, err)
+		return
+	}
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.Header().Set("Cache-Control", "no-store")
+	if !isCSV {
+		w.Header().Set("Content-Type", "application/json")
+		_ = report.WriteJSON(w) // an error means that the client has disconnected
 		return
 	}
 	name := fmt.Sprintf("usage-%s-%s.csv", report.Limit, report.Period)
 	w.Header().Set("Content-Type", "text/csv; charset=utf-8")
 	w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": name}))
-	w.Header().Set("X-Content-Type-Options", "nosniff")
-	w.Header().Set("Cache-Control", "no-store")
 	_ = report.WriteCSV(w) // an error means that the client has disconnected
 }
 
