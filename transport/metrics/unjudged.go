@@ -49,16 +49,18 @@ func (w *way) CountUnjudged(kind string, err error) {
 		return
 	}
 	if _, seen := w.logged.LoadOrStore(kind, true); !seen {
-		log.Warn("request not judged", "way", w.name, "kind", kind, "err", err, "hint", hintFor(err, code))
+		log.Warn("request not judged", "way", w.name, "kind", kind, "err", err, "hint", hintFor(w.name, err, code))
 	}
 }
 
-// hintFor returns the way out for err, which has the given code.
-func hintFor(err error, code codes.Code) string {
+// hintFor returns the way out for err, which has the given code and occurred at the named entry point.
+func hintFor(entry string, err error, code codes.Code) string {
 	hint := "correct the client as the error says"
 	switch {
 	case errors.Is(err, bucket.ErrBansFull):
 		hint = "lift bans with noria limits reset, raise --max-keys, or add a limit by client.ip against invented keys"
+	case errors.Is(err, bucket.ErrFull):
+		hint = "raise the bound that the error names, such as --max-keys, or add nodes"
 	case errors.Is(err, cluster.ErrOlderMembers), errors.Is(err, cluster.ErrOld):
 		hint = "finish upgrading all members before you use this feature"
 	case code == codes.Unavailable:
@@ -72,5 +74,9 @@ func hintFor(err error, code codes.Code) string {
 	case code == codes.Internal:
 		hint = "report this error as a bug"
 	}
-	return hint + ". Its client may have admitted the request. noria_check_errors_total counts further ones"
+	isRejected := entry == "gateway" || (entry == "auth" || entry == "rls") && errors.Is(err, bucket.ErrBansFull)
+	if !isRejected {
+		hint += ". Its client may have admitted the request"
+	}
+	return hint + ". noria_check_errors_total counts further ones"
 }

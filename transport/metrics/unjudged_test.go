@@ -53,3 +53,18 @@ func TestFirstErrorsAreLogged(t *testing.T) {
 		}
 	}
 }
+
+// The hint warns of an admission only where a client gets an error on which it can fail open.
+func TestHintAboutAdmission(t *testing.T) {
+	for way, want := range map[string]int{"gateway": 0, "auth": 1, "rls": 1, "redis": 2} {
+		var log strings.Builder
+		d := metrics.NewDecisions("a")
+		d.LogErrorsTo(slog.New(slog.NewTextHandler(&log, nil)))
+		count := d.ErrorCounter(way, scripted{})
+		count(bucket.ErrBansFull)
+		count(bucket.ErrFull)
+		if strings.Count(log.String(), "may have admitted") != want || strings.Count(log.String(), "--max-keys") != 2 {
+			t.Errorf("the log has %s, want %d warnings, and the bound in each line", &log, want)
+		}
+	}
+}
