@@ -141,9 +141,12 @@ func (d *decoder) readSection(table []field, n *strict.Node, path []string, look
 // readValue reads a single value from the file, and then from the environment.
 func (d *decoder) readValue(f field, n *strict.Node, path []string) {
 	if n != nil {
-		if n.Kind != strict.Scalar {
+		switch {
+		case f.name == "counts" && hasStatus(n):
+			d.addErrorf(startOf(n), "%s takes no response statuses, did you mean count?", pathName(path))
+		case n.Kind != strict.Scalar:
 			d.addErrorf(startOf(n), "%s is %s, expected a single value", pathName(path), n.Is())
-		} else {
+		default:
 			d.setValue(f, value{n.Text, startOf(n)}, path)
 		}
 	}

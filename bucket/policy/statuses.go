@@ -7,6 +7,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/httpstatus"
+	"github.com/noriahq/noria/bucket/policy/strict"
 )
 
 // statusField returns a field with a list of response statuses.
@@ -25,6 +26,15 @@ func statusField(name, usage string, to *httpstatus.Set) field {
 		},
 		canon: func() string { return to.String() },
 	}, "")
+}
+
+// hasStatus reports whether n is a response status, or a list that contains one.
+func hasStatus(n *strict.Node) bool {
+	if n.Kind != strict.Scalar {
+		return slices.ContainsFunc(n.Items, func(item *strict.Node) bool { return item.Kind == strict.Scalar && hasStatus(item) })
+	}
+	_, err := httpstatus.Parse(n.Text)
+	return err == nil
 }
 
 // checkStatuses checks the fields count and clear.

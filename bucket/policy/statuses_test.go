@@ -33,6 +33,9 @@ func TestStatusesAndHash(t *testing.T) {
 func TestStatusMistakes(t *testing.T) {
 	for _, c := range [][2]string{
 		{"limit: 5/m, count: 40x", `error: count is "40x": expected a status code`},
+		{"limit: 5/m, counts: 2xx", "error: did you mean count?"},
+		{"limit: 5/m, counts: [401, 403]", "error: did you mean count?"},
+		{"limit: 5/m, counts: summ", `error: did you mean "sum"?`},
 		{"limit: 5/m, count: []", "error: count is empty"},
 		{"limit: 5/m, clear: 2xx", "error: clear without count"},
 		{"limit: 5/m, count: 4xx, clear: [2xx, 404]", "error: both include 404,"},
