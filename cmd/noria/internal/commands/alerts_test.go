@@ -346,3 +346,11 @@ func TestPromtool(t *testing.T) {
 		}
 	}
 }
+
+func TestDashboardShowsBans(t *testing.T) {
+	for _, metric := range []string{"noria_banned_keys", "noria_bans_total"} {
+		if !strings.Contains(fmt.Sprint(panels(t)), metric) {
+			t.Errorf("no panel shows %s", metric)
+		}
+	}
+}
