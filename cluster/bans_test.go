@@ -284,3 +284,43 @@ func TestSlidingAndBanNeedNewMembers(t *testing.T) {
 		}
 	})
 }
+
+// A node that was told of a block admits nothing from its share, until the block expires or is lifted. A refund does not lift it.
+func TestBlockedKeyHasNoShare(t *testing.T) {
+	withBanFleet(t, func(t *testing.T, f *banFleet) {
+		blocked := func(d time.Duration) bucket.Request {
+			r := f.request("60/m", bucket.Async)
+			f.expect("a", r, "allowed")
+			f.must(f.Node("c").Block(t.Context(), r, d))
+			f.expect("a", r, "banned")
+			return r
+		}
+		kept, refunded, lifted, expired := blocked(time.Hour), blocked(time.Hour), blocked(time.Hour), blocked(5*time.Second)
+		missed, missedJointly := blocked(time.Hour), blocked(time.Hour)
+		_, err := f.Node("c").GiveBack(t.Context(), refunded)
+		f.must(err)
+		f.must(f.Node("c").Reset(t.Context(), lifted.Key))
+		f.Cut("a")
+		time.Sleep(20 * time.Second)
+		f.expect("a", kept, "denied")
+		f.expect("a", refunded, "denied")
+		f.expect("a", lifted, "allowed")
+		f.expect("a", expired, "allowed")
+
+		// Node a misses these resets, and learns of them from the holder's admissions.
+		f.must(f.Node("c").Reset(t.Context(), missed.Key))
+		f.must(f.Node("c").Reset(t.Context(), missedJointly.Key))
+		time.Sleep(5 * time.Second)
+		f.Heal()
+		time.Sleep(20 * time.Second)
+		f.Settle()
+		f.expect("a", missed, "allowed")
+		_, err = f.Node("a").CheckAll(t.Context(), []bucket.Request{missedJointly, lifted})
+		f.must(err)
+		f.Cut("a")
+		time.Sleep(20 * time.Second)
+		f.expect("a", kept, "denied")
+		f.expect("a", missed, "allowed")
+		f.expect("a", missedJointly, "allowed")
+	})
+}

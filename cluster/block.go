@@ -13,7 +13,8 @@ import (
 // never shortens an earlier one, and adds no strike. Reset lifts it. With the durability bucket.Sync, Block waits for the replica.
 //
 // Once Block returns, no node admits the key from a lease. Borrowers outside the cluster, and nodes that did not answer within
-// Config.PeerWait, may do so for half a second. While the holder is lost, a request's OnLost rule applies regardless of the block.
+// Config.PeerWait, may do so for half a second. While the holder is lost, bucket.Share acts as bucket.Deny at the nodes that
+// this call has reached, for up to 10,000 keys. bucket.Allow admits the key.
 //
 // If the holder or its heir cannot be reached within Config.HolderWait, the error wraps ErrPeerLost or another error of the
 // Transport. The key may then be blocked or not, and the call can be repeated. Other errors wrap ErrNotReady, ErrOlderMembers,

@@ -218,6 +218,7 @@ func (c *checker) readDecision(k *askedCheck, req *bucket.Request, d *bucket.Dec
 	c.counts.asked.Add(d.Allowed)
 	next := c.denials.FromAnswer(k.sent, k.part, req, d, &a.Answer)
 	c.peers.ReleaseAsk(a)
+	c.fallback.blocks.OnDecision(k.sent, req, d)
 	c.recordDemand(k.sent, k.hash, k.part, req, d)
 	if k.turn != nil || next != nil {
 		c.denials.OnAnswer(k.hash, req.Key, k.sent, k.turn, next, d.Remaining)

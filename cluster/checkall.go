@@ -182,6 +182,7 @@ func (j *jointCheck) cacheDenials(turn *denials.Denial) {
 		}
 		for _, k := range g.reqs {
 			r, d := &j.reqs[k], &j.decisions[k]
+			j.checker.fallback.blocks.OnDecision(g.sent, r, d)
 			isTurn := turn != nil && turn.Key() == r.Key
 			if !isTurn && d.Allowed || j.hasKeyTwice(r.Key) {
 				continue

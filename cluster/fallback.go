@@ -8,6 +8,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
@@ -25,6 +26,7 @@ type fallback struct {
 	chargeNow chan struct{}
 
 	shares   *share.Shares
+	blocks   denials.Blocks            // keys that have no share
 	decided  atomic.Uint64             // counts all decisions, including those for other nodes
 	outcomes telemetry.Counter         // counts the same decisions by outcome
 	charges  *retry.Queue[chargeRound] // gets a round when shares may have new charges for holders
@@ -59,6 +61,9 @@ func retryAfterLoss(lasted time.Duration) time.Duration {
 // takeShare decides on req by this node's share of its bucket. The argument lost is the Instant since which the holder has not
 // answered.
 func (f *fallback) takeShare(now, lost bucket.Instant, p ring.Partition, req *bucket.Request) bucket.Decision {
+	if f.blocks.Has(now, req.Key) {
+		return bucket.Decision{Allowed: req.Cost == 0}
+	}
 	members := max(f.driver.Counted(), 1)
 	if share.IsRate(&req.Limit) {
 		return f.shares.Take(now, lost, members, p, req)

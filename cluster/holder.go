@@ -142,7 +142,7 @@ func (h *holder) onTake(now bucket.Instant, id holds.ID, a *Ask) error {
 		}
 		h.deniedTo.extend(c.Request.Key, now+bucket.Instant(wait))
 		if h.given.Load() != given {
-			h.forgetDenials(c.Partition, c.Request.Key)
+			h.forgetUnlessBlocked(now, c.Partition, c.Request.Key)
 		}
 	}
 	return nil
@@ -209,18 +209,18 @@ func (h *holder) refundHere(now bucket.Instant, id holds.ID, checks []Check, tak
 	h.grants.OnRefund(h.self.now(), checks)
 	for i := range checks {
 		if c := &checks[i]; h.deniedTo.has(now, c.Request.Key) {
-			h.forgetDenials(c.Partition, c.Request.Key)
+			h.forgetUnlessBlocked(now, c.Partition, c.Request.Key)
 		}
 	}
 	return all
 }
 
 // onGiven is called after tokens were given back to key, which is in p. If other nodes may have cached a denial of key, onGiven
-// calls forgetDenials and returns its result. Otherwise dropped is nil.
+// calls forgetUnlessBlocked and returns its result. Otherwise dropped is nil.
 func (h *holder) onGiven(now bucket.Instant, p ring.Partition, key string) (dropped <-chan struct{}) {
 	h.given.Add(1)
 	if h.deniedTo.has(now, key) {
-		return h.forgetDenials(p, key)
+		return h.forgetUnlessBlocked(now, p, key)
 	}
 	return nil
 }
@@ -279,12 +279,25 @@ func (h *holder) forgetDenials(p ring.Partition, key string) (dropped <-chan str
 	return h.broadcastForget(p, key, 0)
 }
 
-// onForget drops this node's cached denial of key, and its lease if the key was blocked.
-func (h *holder) onForget(key string, blockFor time.Duration) {
-	h.denials.Forget(h.self.now(), key)
-	if blockFor > 0 {
-		h.borrower.Recall(key)
+// forgetUnlessBlocked is forgetDenials after a refund. It returns nil if a block outlasts the cached denials: they still apply, and
+// other nodes would take the message for a reset.
+func (h *holder) forgetUnlessBlocked(now bucket.Instant, p ring.Partition, key string) (dropped <-chan struct{}) {
+	if s, _ := h.store.State(now, int(p), key); s.Penalty.BannedFor > timing.MaxRepeat && !s.Limit.HasBan() {
+		return nil
 	}
+	return h.forgetDenials(p, key)
+}
+
+// onForget drops this node's cached denial of key, and its lease if the key was blocked. It records whether the key is blocked.
+func (h *holder) onForget(key string, blockFor time.Duration) {
+	now := h.self.now()
+	h.denials.Forget(now, key)
+	if blockFor == 0 {
+		h.fallback.blocks.Lift(now, key)
+		return
+	}
+	h.fallback.blocks.Add(now, key, blockFor)
+	h.borrower.Recall(key)
 }
 
 // broadcastForget makes all nodes call onForget. It is otherwise like forgetDenials.
