@@ -197,6 +197,10 @@ func (h *Handler) decide(answer http.Header, r *http.Request) *problem.Problem {
 	_ = q.Resolve(r.Context())
 	refusal, err := q.Verdict.Decide(r.Context(), h.config.Limiter, h.config.MaxHold)
 	if err != nil {
+		if refusal = problem.NoRoomForBan(err, q.Verdict.HasBan()); refusal != nil {
+			refusal.Status = denied // proxies may fail open on 503
+			return refusal
+		}
 		if refusal = problem.Unchecked(err); refusal.Status == http.StatusInternalServerError {
 			h.config.Logger.Error("sub-request not decided", "err", err)
 		}

@@ -1,6 +1,7 @@
 package auth_test
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"log/slog"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -293,4 +295,33 @@ func TestWarns(t *testing.T) {
 			t.Errorf("the log has %d lines about trusted_proxies, want 1:\n%s", n, &text)
 		}
 	})
+}
+
+type failingLimiter struct{ err error }
+
+func (l failingLimiter) Check(context.Context, bucket.Request) (bucket.Decision, error) {
+	return bucket.Decision{}, l.err
+}
+
+func (l failingLimiter) CheckAll(context.Context, []bucket.Request) (bucket.Decisions, error) {
+	return nil, l.err
+}
+
+// Under a limit with a ban, a full node responds with the status of a denial, because proxies may fail open on 503.
+func TestFull(t *testing.T) {
+	const text = `
+limits: {ban: {limit: 1/h ban 1h}, plain: {limit: 1/h}, try: {limit: 1/h ban 1h, shadow: true}}
+routes: {login: {path: /login, limits: [plain, ban]}, web: {limits: [plain, try]}}`
+	for _, c := range []struct {
+		err          error
+		target, want string
+	}{
+		{bucket.ErrBansFull, "login", "429  1 bans-full"},
+		{bucket.ErrFull, "login?deny=403", "403  1 full"},
+		{bucket.ErrFull, "web", "503  1 full"},
+	} {
+		if got := brief(t, ask(t, newHandler(t, failingLimiter{c.err}, text), http.MethodGet, "/v1/auth/"+c.target)); got != c.want {
+			t.Errorf("%s after %v: got %q, want %q", c.target, c.err, got, c.want)
+		}
+	}
 }

@@ -61,6 +61,11 @@ func withCause(err error) error {
 	return err
 }
 
+// isFull reports whether a node's error stands for bucket.ErrFull.
+func isFull(err error) bool {
+	return status.Code(err) == codes.Unavailable && strings.Contains(err.Error(), bucket.ErrFull.Error())
+}
+
 // A causedError wraps its causes, but has only the text and the gRPC status of its own error.
 type causedError struct {
 	error

@@ -188,3 +188,16 @@ func TestFallbackAndBans(t *testing.T) {
 		}
 	})
 }
+
+// The fallback replaces a full node only for limits without a ban.
+func TestFallbackWhenFull(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := degradingClient(t, api.NewGRPC(failingNode{err: bucket.ErrFull}, api.Config{}))
+		for text, want := range map[string]error{"5/s ban 1h": bucket.ErrFull, "5/s": nil} {
+			d, err := c.Check(t.Context(), bucket.Request{Key: text, Limit: limit(t, text), Cost: 1, OnLost: bucket.Allow})
+			if !errors.Is(err, want) || d.Allowed != (want == nil) {
+				t.Errorf("%s: got %+v, %v; want the error %v", text, d, err, want)
+			}
+		}
+	})
+}

@@ -218,7 +218,8 @@ func (c *Client) Close() error {
 // error. A node may still have taken the cost.
 //
 // An error also wraps cluster.ErrOlderMembers if a node is too old for a sliding window or a ban, and bucket.ErrBansFull if the
-// limit has no room for more bans. Config.Degrade applies to neither.
+// limit has no room for more bans. Under a limit with a ban, a full node's error wraps bucket.ErrFull. Config.Degrade applies
+// to none of these.
 func (c *Client) Check(ctx context.Context, r bucket.Request) (d bucket.Decision, err error) {
 	c.turns.Observe(&r)
 	if c.leases != nil && c.leases.decide(&r, &d) {
@@ -252,6 +253,7 @@ func (c *Client) askAll(ctx context.Context, rs []bucket.Request) (bucket.Decisi
 		}
 		q.checks[i] = checkOf(&rs[i])
 		q.bytes += checkBytes + len(rs[i].Key) + len(rs[i].ID) + len(rs[i].Limit.Zone) + len(q.checks[i].GetLimit())
+		q.hasBan = q.hasBan || rs[i].Limit.HasBan()
 		q.repeats = q.repeats && rs[i].ID != ""
 	}
 	if q.bytes > messageBytes && len(rs) > 1 {
@@ -316,6 +318,8 @@ func (c *Client) ask(ctx context.Context, what *call) (*pb.StreamChecksResponse,
 				c.current.CompareAndSwap(at, at+1) // it may hang, so later calls use another node
 			}
 			return nil, ctx.Err()
+		case what.hasBan && isFull(err):
+			return nil, &causedError{err, []error{bucket.ErrFull}}
 		case !errors.Is(err, errUndecided) && !(q.repeats && errors.Is(err, ErrLost)):
 			return nil, err
 		}

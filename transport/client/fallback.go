@@ -48,9 +48,10 @@ func isLost(err error) bool {
 		isUnavailable(err) || status.Code(err) == codes.DeadlineExceeded
 }
 
-// isUnavailable reports whether another node, or the fallback, may decide after err. A holder that is full of bans has decided.
+// isUnavailable reports whether another node, or the fallback, may decide after err. A holder without room for a ban has decided,
+// and only its errors wrap bucket.ErrFull.
 func isUnavailable(err error) bool {
-	return status.Code(err) == codes.Unavailable && !errors.Is(err, bucket.ErrBansFull)
+	return status.Code(err) == codes.Unavailable && !errors.Is(err, bucket.ErrFull)
 }
 
 // onAnswer records that a node answers. It drops the shares, so new ones begin empty at the next outage.

@@ -55,6 +55,7 @@ type call struct {
 	lend     *pb.LendRequest // sent in place of checks, or nil
 	bytes    int
 	repeats  bool      // it may be sent twice
+	hasBan   bool      // one of its limits has a ban
 	deadline time.Time // of its caller; zero for none
 
 	sequence uint64 // 0 until it is sent; guarded by its session's mu

@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/client"
 	"github.com/noriahq/noria/transport/internal/problem"
@@ -63,7 +62,11 @@ func (g *guard) decide(ctx context.Context, v *verdict.Verdict) (*problem.Proble
 		return refusal, nil
 	case ctx.Err() != nil:
 		return problem.Canceled(), err
-	case g.FailOpen && !errors.Is(err, bucket.ErrBansFull):
+	}
+	if p := problem.NoRoomForBan(err, v.HasBan()); p != nil {
+		return p, err
+	}
+	if g.FailOpen {
 		return nil, nil
 	}
 	return undecided(err), err

@@ -72,7 +72,7 @@ type Config struct {
 
 	// FailOpen lets requests pass if Checker returns an error. Default: they get 503, or UNAVAILABLE. If only a
 	// limit's holder cannot be reached, the limit's OnLost rule applies instead, and an Undecided request gets 503.
-	// So does bucket.ErrBansFull, which clients can provoke.
+	// So do bucket.ErrBansFull and, under a limit with a ban, bucket.ErrFull, which clients can provoke.
 	FailOpen bool
 
 	// Refuse answers HTTP requests that are refused, for services whose errors have a form of their own. Retry-After

@@ -97,3 +97,25 @@ func TestUnenforceable(t *testing.T) {
 		}
 	}
 }
+
+// A full node fails open only for limits without a ban, in servers and in clients.
+func TestFailOpenWhenFull(t *testing.T) {
+	for _, one := range []struct {
+		err     error
+		limit   string
+		rejects bool
+	}{{bucket.ErrBansFull, "1/h ban 1h", true}, {bucket.ErrFull, "1/h ban 1h", true}, {bucket.ErrFull, "1/h", false}} {
+		c := middleware.Config{Checker: erringChecker{one.err}, FailOpen: true}
+		limits := middleware.PerKey("login", bucket.MustParseLimit(one.limit), middleware.ByIP())
+		r, w := httptest.NewRequest(http.MethodGet, "http://127.0.0.1/", nil), httptest.NewRecorder()
+		limit, _ := middleware.HTTP(c, limits)
+		if limit(http.NotFoundHandler()).ServeHTTP(w, r); (w.Code != http.StatusNotFound) != one.rejects || strings.Contains(w.Body.String(), "--max-keys") != one.rejects {
+			t.Errorf("HTTP, %s after %v: got %d %s", one.limit, one.err, w.Code, w.Body)
+		}
+		intercept, _ := middleware.UnaryClient(c, func(context.Context, string) ([]middleware.Met, error) { return limits(r) })
+		err := intercept(t.Context(), "", nil, nil, nil, func(context.Context, string, any, any, *grpc.ClientConn, ...grpc.CallOption) error { return nil })
+		if (err != nil) != one.rejects {
+			t.Errorf("UnaryClient, %s after %v: got %v", one.limit, one.err, err)
+		}
+	}
+}

@@ -14,6 +14,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/transport/internal/problem"
 )
 
 // A waiter delays a client's requests until the limits allow them.
@@ -40,12 +41,14 @@ func (w *waiter) wait(ctx context.Context, met []Met) error {
 		}
 		key, limit = strings.Join(keys, "\xff"), bucket.Limit{} // no key has this byte
 	}
+	failOpen := w.FailOpen
 	_, err := w.lines.Wait(ctx, key, met[0].Request.Cost, limit, func(ctx context.Context) (bucket.Decision, error) {
 		v := w.newVerdict(met)
 		defer w.release(v)
 		v.Queue = nil // it bounds only the requests of servers
 		allowed, err := v.CheckWithin(ctx, w.Checker, bucket.Never)
 		if err != nil {
+			failOpen = failOpen && problem.NoRoomForBan(err, v.HasBan()) == nil
 			return bucket.Decision{}, err
 		}
 		w.log(ctx, v.Ignored)
@@ -56,7 +59,7 @@ func (w *waiter) wait(ctx context.Context, met []Met) error {
 		}
 		return d, nil
 	})
-	if err != nil && w.FailOpen && ctx.Err() == nil && isTemporary(err) && !errors.Is(err, cluster.ErrTooLate) {
+	if err != nil && failOpen && ctx.Err() == nil && isTemporary(err) && !errors.Is(err, cluster.ErrTooLate) {
 		w.log(ctx, err)
 		return nil
 	}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/telemetry"
@@ -44,13 +45,19 @@ type desk struct {
 	*rig
 	callers *callers.Service
 	traffic *telemetry.Traffic
+	holder  *cluster.Node
 }
 
 // atDesk runs test in a bubble, with the desk of one node.
 func atDesk(t *testing.T, test func(t *testing.T, d desk)) {
 	t.Helper()
+	atDeskWith(t, clustertest.Setup{}, test)
+}
+
+func atDeskWith(t *testing.T, setup clustertest.Setup, test func(t *testing.T, d desk)) {
+	t.Helper()
 	bubble.Test(t, func(t *testing.T) {
-		n, read := clustertest.Start(t, "a").Node("a"), rules(t, amendable)
+		n, read := clustertest.StartWith(t, setup, "a").Node("a"), rules(t, amendable)
 		policy, err := admit.New(admit.Config{})
 		if err != nil {
 			t.Fatal(err)
@@ -59,7 +66,7 @@ func atDesk(t *testing.T, test func(t *testing.T, d desk)) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		test(t, desk{newRigWith(t, n, rls.Config{Limiter: n, Rules: read}), s, n.Traffic()})
+		test(t, desk{newRigWith(t, n, rls.Config{Limiter: n, Rules: read}), s, n.Traffic(), n})
 	})
 }
 

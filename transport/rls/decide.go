@@ -31,7 +31,7 @@ func (q *evaluation) selectItems() (asked []int, mixed bool) {
 	costs := 0
 	for i := range q.items {
 		it := &q.items[i]
-		if it.kind < shadow {
+		if it.kind < shadow || it.noRoom != "" {
 			continue
 		}
 		if it.isImpossible() {

@@ -48,6 +48,7 @@ type item struct {
 	charged  bool // the hits were taken
 	answered bool // the bucket has answered, so decision has the remaining tokens
 	decision bucket.Decision
+	noRoom   string // if the limit has a ban and its holder is full: the reason for the denial
 }
 
 // A kind is the effect of a limit.

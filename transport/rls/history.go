@@ -2,11 +2,66 @@ package rls
 
 import (
 	"context"
+	"errors"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/internal/problem"
 )
 
 // Sliding windows and bans reach this service through overrides.
+
+// decideDespiteFull is decide, except that a limit with a ban counts as exceeded if its holder is full. Envoy admits requests after
+// an error, so a client could otherwise turn the limit off with invented keys.
+func (q *evaluation) decideDespiteFull(ctx context.Context, l Limiter) error {
+	for {
+		err := q.decide(ctx, l)
+		p := problem.NoRoomForBan(err, true)
+		if p == nil {
+			return err
+		}
+		full := q.findFull(ctx, l, errors.Is(err, bucket.ErrBansFull))
+		if full == nil {
+			return err
+		}
+		full.noRoom = p.Detail
+		for i := range q.items { // nothing was taken, so the other limits start over
+			it := &q.items[i]
+			it.cost, it.inferred, it.answered, it.over = 0, false, false, it.noRoom != ""
+			if it.decision = (bucket.Decision{Allowed: true}); it.over {
+				it.decision = bucket.Decision{RetryAfter: p.After, ResetAfter: p.After}
+			}
+		}
+		if q.denied() {
+			return nil
+		}
+	}
+}
+
+// findFull returns the item with a ban to which a bucket.ErrFull applies, or nil if there is none. If needsCost is true, it only
+// considers items that were checked with a cost. The error names no key, so of several such items, all but the last are tried alone.
+func (q *evaluation) findFull(ctx context.Context, l Limiter, needsCost bool) (last *item) {
+	for i := range q.items {
+		it := &q.items[i]
+		if it.kind < shadow || it.back || it.over || !it.bucket.HasBan() || needsCost && it.cost == 0 {
+			continue
+		}
+		if last != nil && last.probeFull(ctx, l) {
+			break
+		}
+		last = it
+	}
+	return last
+}
+
+// probeFull reports whether a check of the item alone gets bucket.ErrFull. It refunds what it takes.
+func (it *item) probeFull(ctx context.Context, l Limiter) bool {
+	r := bucket.Request{Key: it.key, Limit: it.bucket, Cost: it.cost, OnLost: bucket.Deny}
+	d, err := l.Check(ctx, r)
+	if err == nil && d.Allowed && r.Cost > 0 {
+		_, _ = l.GiveBack(context.WithoutCancel(ctx), r) // returning its error would admit the request
+	}
+	return errors.Is(err, bucket.ErrFull)
+}
 
 // confirmDenials repeats, with their cost, the denials that were inferred from a check without one. Only a denial at the holder
 // begins a ban, and only the holder knows when a sliding window has room for several tokens.
@@ -19,6 +74,7 @@ func (q *evaluation) confirmDenials(ctx context.Context, l Limiter) error {
 		}
 		r := bucket.Request{Key: it.key, Limit: it.bucket, Cost: it.need(), OnLost: bucket.Deny}
 		switch d, err := l.Check(ctx, r); {
+		case errors.Is(err, bucket.ErrFull): // the inferred denial stands, without a ban
 		case err != nil:
 			return err
 		case d.Degraded: // the inferred denial stands

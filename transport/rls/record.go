@@ -35,6 +35,8 @@ func (it *item) reason(isLate bool) string {
 	switch {
 	case it.bucket == bucket.Limit{}:
 		return "Rate limit blocks all requests"
+	case it.noRoom != "":
+		return it.noRoom
 	case it.decision.Banned:
 		return "The key is banned"
 	case isLate:

@@ -21,6 +21,9 @@ func (q *evaluation) response(m *ratelimitpb.RateLimitRequest, names *Headers) *
 	}
 	for i := range q.items {
 		out.Statuses[i] = q.items[i].status()
+		if it := &q.items[i]; it.noRoom != "" && it.refuses() && q.denied() {
+			out.RawBody = []byte(it.noRoom)
+		}
 	}
 	if q.known {
 		out.DynamicMetadata = q.metadata(m)

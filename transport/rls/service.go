@@ -176,7 +176,7 @@ func (s *Service) answer(ctx context.Context, m *ratelimitpb.RateLimitRequest, c
 	if q.late {
 		ctx = context.WithoutCancel(ctx) // Envoy disconnects after some milliseconds, and does not repeat the cost
 	}
-	if err := q.decide(ctx, s.limiter); err != nil {
+	if err := q.decideDespiteFull(ctx, s.limiter); err != nil {
 		return nil, err
 	}
 	if err := q.confirmDenials(ctx, s.limiter); err != nil {

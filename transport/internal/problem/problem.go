@@ -140,6 +140,20 @@ func Unenforceable(err error) *Problem {
 	return nil
 }
 
+// NoRoomForBan returns the problem for err if a node has no room to enforce a ban, and nil otherwise. hasBan means that a limit
+// of the request has one. Such a request must not fail open, because clients can fill a node with invented keys.
+func NoRoomForBan(err error, hasBan bool) *Problem {
+	switch {
+	case errors.Is(err, bucket.ErrBansFull):
+		return Unenforceable(err)
+	case hasBan && errors.Is(err, bucket.ErrFull):
+		p := Of(bucket.ErrFull)
+		p.Detail = "The rate limiter has reached its maximum number of keys (see --max-keys) or reservations, and rejects this key until it has room"
+		return p
+	}
+	return nil
+}
+
 // Unchecked returns the problem of a request whose limiter returned err, without the details that the clients of a gateway must
 // not see. If its status is 500, the fault is the node's, and the caller should log err.
 func Unchecked(err error) *Problem {

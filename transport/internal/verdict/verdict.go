@@ -173,6 +173,11 @@ func (v *Verdict) checkEnforced(ctx context.Context, c Checker, maxDelay time.Du
 	return true, nil
 }
 
+// HasBan reports whether an enforced limit has a ban.
+func (v *Verdict) HasBan() bool {
+	return slices.ContainsFunc(v.Limits, func(l Limit) bool { return !l.Shadow && l.Request.Limit.HasBan() })
+}
+
 // sortShadows moves the shadow limits to the end, and returns the others.
 func (v *Verdict) sortShadows() (enforced []Limit) {
 	n := 0
