@@ -169,7 +169,8 @@ func (n failingNode) Check(context.Context, bucket.Request) (bucket.Decision, er
 	return bucket.Decision{}, n.err
 }
 
-// The fallback does not hide a holder's rejection. In an outage it bans nobody, and has no share of a sliding window.
+// The fallback does not hide a holder's rejection. In an outage it bans nobody, and has no share of a sliding window or of a
+// limit with a ban.
 func TestFallbackAndBans(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for _, want := range []error{bucket.ErrBansFull, cluster.ErrOlderMembers} {
@@ -179,9 +180,9 @@ func TestFallbackAndBans(t *testing.T) {
 			}
 		}
 		c := degradingClient(t, api.NewGRPC(failingNode{err: cluster.ErrNotReady}, api.Config{}))
-		for i, text := range []string{"5/s ban 1h", "5/s ban 1h", "sliding 5 per 1s"} {
+		for i, text := range []string{"5/s ban 1h", "5/s ban 1h", "sliding 5 per 1s", "5/s"} {
 			d, err := c.Check(t.Context(), bucket.Request{Key: text, Limit: limit(t, text), Cost: 1})
-			if err != nil || !d.Degraded || d.Banned || d.Allowed != (i == 1) {
+			if err != nil || !d.Degraded || d.Banned || d.Allowed != (text == "5/s") {
 				t.Errorf("check %d = %+v, %v", i, d, err)
 			}
 			time.Sleep(time.Second)

@@ -121,9 +121,9 @@ func decideOne(now bucket.Instant, sh *share, r *bucket.Request) bucket.Decision
 }
 
 // share returns this client's share of r's bucket. It returns nil if the limit cannot be shared: a quota is never
-// refilled, and a window cannot be divided.
+// refilled, a window cannot be divided, and only the holder knows a ban.
 func (a *fallback) share(now bucket.Instant, r *bucket.Request) *share {
-	if r.OnLost != bucket.Share || a.clients == 0 || r.Limit.Tokens == 0 {
+	if r.OnLost != bucket.Share || a.clients == 0 || r.Limit.Tokens == 0 || r.Limit.HasBan() {
 		return nil
 	}
 	sh := a.shares[r.Key]
@@ -134,7 +134,7 @@ func (a *fallback) share(now bucket.Instant, r *bucket.Request) *share {
 		return nil
 	}
 	part := r.Limit
-	part.Queue, part.Ban = 0, bucket.Ban{} // a share starts empty, so its denials are no offense
+	part.Queue = 0
 	hi, per := bits.Mul64(uint64(part.Per), uint64(a.clients))
 	if hi != 0 || per > 1<<62 {
 		return nil
