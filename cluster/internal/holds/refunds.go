@@ -132,14 +132,32 @@ func (q *Refunds) reviewLater(c confirmation) {
 	q.confirmed.add(&c)
 }
 
-// Review queues a confirmed refund again if its holder may have been replaced since. The argument silence is the last Instant at
-// which a member did not answer.
+// Review queues a confirmed refund again if its holder has been replaced, or after timing.ReviewAfter if it may have been. The
+// argument silence is the last Instant at which a member did not answer.
 func (q *Refunds) Review(now, silence bucket.Instant) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for len(q.confirmed.all) > 0 && now.Sub(q.confirmed.all[0].at) >= timing.ReviewAfter {
 		if c := q.confirmed.takeOldest(); c.route != q.routeOf(&c.refund) || silence >= c.at {
 			q.push(now, &c.refund)
+		}
+	}
+	q.resendToNewHolders(now)
+}
+
+// resendToNewHolders queues the refunds that an earlier holder has confirmed, about one batch per call. They cannot wait for their
+// review: a hold expires bucket.HoldFor after its take, and a stalled holder confirms a refund long after that take. The caller holds mu.
+func (q *Refunds) resendToNewHolders(now bucket.Instant) {
+	queued := 0
+	for _, k := range q.confirmed.byKey {
+		if present := q.routeOf(&k.all[0].refund); present.holder != "" {
+			k.follow(present, func(r *Refund) {
+				q.push(now, r)
+				queued++
+			})
+		}
+		if queued >= refundBatch {
+			return
 		}
 	}
 }
