@@ -143,7 +143,7 @@ func (c *Client) Post(ctx context.Context, path string, q, to any) error {
 	return c.decode(res, to)
 }
 
-// A Decoder, as the last argument of Get or Post, replaces json.Unmarshal.
+// A Decoder replaces json.Unmarshal if it is the last argument of Get or Post.
 type Decoder func(body []byte) error
 
 // decode decodes the JSON of res into the last argument, or returns the error that res stands for.
