@@ -15,15 +15,19 @@ type attempt struct {
 	hadConn *atomic.Bool // nil until the request is forwarded
 }
 
-// trace returns r, which is about to be forwarded, with a hook that notices its connection. A hook for the written request would
-// come too late: it may run after a canceled round trip has returned.
-func (a *attempt) trace(r *http.Request) *http.Request {
-	if !a.IsOpen() {
-		return r
+// forward passes r to the proxy, with a hook that notices its connection. A hook for the written request would come too late: it
+// may run after a canceled round trip has returned. isMetered is true for an LLM call, which has its own rules for disconnects.
+func (a *attempt) forward(proxy http.Handler, w http.ResponseWriter, r *http.Request, isMetered bool) {
+	if a.IsOpen() {
+		ctx, hadConn := r.Context(), new(atomic.Bool)
+		if a.hadConn = hadConn; !isMetered && ctx.Err() == nil {
+			var stop func()
+			ctx, stop = a.Detach(ctx)
+			defer stop()
+		}
+		r = r.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { hadConn.Store(true) }}))
 	}
-	hadConn := new(atomic.Bool)
-	a.hadConn = hadConn
-	return r.WithContext(httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { hadConn.Store(true) }}))
+	proxy.ServeHTTP(w, r)
 }
 
 // endUnanswered settles a request without a response. status is the gateway's own, and counts only if the client is not to blame.

@@ -173,6 +173,8 @@ func TestAttemptsInSequence(t *testing.T) {
 		"success clears":      {login, "401=401, 200=200, 401=401, empty=200, 401=401, flush/1m=200, 401=401, 404=404, 401=401, 200=429 3600 banned"},
 		"final status counts": {login, "103/401=401, 401/flush/1m=401, 200=429 3600 banned"},
 		"disconnects count":   {login, "leave/2s/401=failed, leave/2s/401=failed, 200=429 3600 banned"},
+		"slow success clears": {login, "401=401, leave/2s/200=failed, leave/2s/200=failed, leave/2s/503=failed, 3s/404=404, 401=401, 200=200"},
+		"no status counts":    {login, "leave/1h/200=failed, leave/1h/200=failed, wait=, 200=429 3599 banned"},
 		"failures are free":   {paid, "panic=failed, 500=500, 200=200, 200=429 86400"},
 		"shadows only report": {login + ", shadow: true", "200=200, 401=401, 401=401, 200=200 login"},
 	} {
@@ -180,6 +182,10 @@ func TestAttemptsInSequence(t *testing.T) {
 			withLoginRigs(t, loginPolicy(c.limit), func(t *testing.T, r *loginRig) {
 				for i, step := range strings.Split(c.script, ", ") {
 					path, want, _ := strings.Cut(step, "=")
+					if path == "wait" { // until the requests of disconnected clients are canceled
+						time.Sleep(31 * time.Second)
+						continue
+					}
 					if got := r.post(path); got != want {
 						t.Errorf("step %d, %s: got %s", i, step, got)
 					}

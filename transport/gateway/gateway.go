@@ -301,7 +301,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		x.serveUsage(w, r)
 	} else if admitted := x.admit(w, r); admitted != nil {
 		rules.Callers.ConcealQuery(admitted)
-		x.site.proxy.ServeHTTP(w, x.attempt.trace(admitted))
+		x.attempt.forward(x.site.proxy, w, admitted, x.shared.Forwarding.Client != nil)
 	}
 }
 

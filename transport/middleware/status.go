@@ -24,7 +24,8 @@ import (
 // "2xx" or "" for none, resets the key's count and strikes. ByStatus sets Met.Count and Met.Clear, and panics if an argument is not valid.
 //
 // HTTP reserves the cost before the handler runs, and settles it before the status is sent. Requests wait for up to Config.MaxHold
-// while others have reserved the rest. A panic counts as 500.
+// while others have reserved the rest. A panic counts as 500. Unless 200 is counted, a disconnect cancels the handler's context only
+// once the status is written, or after 30 s.
 //
 // The handler must write its status to the ResponseWriter that it gets, so wrap the whole router of gin or echo. If it writes
 // nothing, the status is 200 only if the writer comes directly from net/http. Otherwise the request counts, and a warning is logged.
@@ -111,6 +112,9 @@ type statusWriter struct {
 
 // serve calls next, and settles the attempt however that ends.
 func (w *statusWriter) serve(ctx context.Context, next http.Handler, warn *ratelog.Warner) {
+	ctx, stop := w.attempt.Detach(ctx)
+	defer stop()
+	w.request = w.request.WithContext(ctx)
 	defer func() { // the attempt is still open after a panic, or if the client has left
 		if w.hasClientLeft() {
 			w.attempt.Abandon(ctx)

@@ -16,8 +16,9 @@ const SpendLifetime = 20 * time.Second
 // Abandon or Refund settles them as Settler.Release does, and later calls do nothing. The zero value has no reservations. One
 // goroutine uses it at a time.
 type Attempt struct {
-	settler *Settler
-	open    []attemptCharge
+	settler   *Settler
+	open      []attemptCharge
+	onSettled func() // set by Detach, or nil
 }
 
 type attemptCharge struct {
@@ -83,4 +84,7 @@ func (a *Attempt) end(ctx context.Context, outcome func(*attemptCharge) bucket.O
 	}
 	a.open = nil
 	a.settler.Release(ctx, due)
+	if a.onSettled != nil {
+		a.onSettled()
+	}
 }

@@ -35,6 +35,8 @@ type Settler struct {
 	overdue overdue
 	warn    *ratelog.Warner
 
+	detached atomic.Int64 // number of requests that run without their clients: see Attempt.Detach
+
 	mu           sync.Mutex
 	reservations map[*Reservation]struct{} // guarded by mu
 	isDormant    bool                      // the next reservation starts runWhileBusy; guarded by mu
