@@ -222,7 +222,7 @@ type Stats struct {
 	Shared    uint64 // decisions by buckets that keys share because of LimitKeys
 	Forgotten uint64 // debt of evicted buckets in tokens, rounded up
 
-	Banned int    // keys that are banned or blocked, including replicas; a ban counts until its key is next used or swept
+	Banned int    // keys that are banned or blocked in this Store; a ban counts until its key is next used or swept
 	Bans   uint64 // bans that limits began here
 }
 

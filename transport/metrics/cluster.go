@@ -57,7 +57,7 @@ func bucketsTable() []Metric {
 		count("noria_quotas_dropped_total", "Quotas with recorded usage, or their replicas, evicted or not taken over because of --max-keys.", func(m *Moment) uint64 { return m.Node.QuotasDropped }),
 		count("noria_quotas_refused_total", "Requests for new quota keys rejected at --max-keys to avoid losing recorded usage.", func(m *Moment) uint64 { return m.Node.QuotasRefused }),
 		whole("noria_reservations", "Open reservations (neither settled nor expired) on the node's keys.", func(m *Moment) int { return m.Node.Reservations }),
-		whole("noria_banned_keys", "Keys that are banned or blocked on the node, including replicas. An expired ban counts until its key is used or swept.", func(m *Moment) int { return m.Stats.Buckets.Banned }),
+		whole("noria_banned_keys", "Keys that are banned or blocked on the node, excluding replicas. An expired ban counts until its key is used or swept.", func(m *Moment) int { return m.Stats.Buckets.Banned }),
 		count("noria_bans_total", "Bans that limits began on the node. Blocks do not count.", func(m *Moment) uint64 { return m.Stats.Buckets.Bans }),
 		whole("noria_reservations_max", "Maximum reservations on the node; additional ones are rejected.", func(m *Moment) int { return m.Stats.MaxReservations }),
 	}

@@ -106,7 +106,7 @@ func statusText(c cli.Paint, s cluster.Status) func(io.Writer) {
 			}
 		}
 		if s.QuotasDropped+s.QuotasRefused > 0 {
-			fmt.Fprintln(w, c.Yellow(fmt.Sprintf("no room for quotas: spend was dropped for %s keys, and %s requests for new keys were rejected; raise --max-keys",
+			fmt.Fprintln(w, c.Yellow(fmt.Sprintf("no room for quotas or bans: spend was dropped for %s keys, and %s requests for new keys were rejected; raise --max-keys",
 				cli.Count(s.QuotasDropped), cli.Count(s.QuotasRefused))))
 		}
 		for _, line := range s.Problems {
