@@ -30,12 +30,14 @@ func (p *Parcel) appendMarks(b []byte, stale bool) []byte {
 	if stale && p.Fenced {
 		marks |= fencedMark
 	}
-	if p.LostTerm == 0 && p.StoppedFor == 0 {
+	if !p.hasLossMark() {
 		return append(b, marks)
 	}
 	b = binary.AppendUvarint(append(b, marks|lossMark), uint64(p.LostTerm))
 	return binary.AppendVarint(b, int64(p.StoppedFor))
 }
+
+func (p *Parcel) hasLossMark() bool { return p.LostTerm != 0 || p.StoppedFor != 0 }
 
 func (r *reader) marks(p *Parcel) {
 	marks := r.byte()
@@ -49,8 +51,19 @@ func (r *reader) marks(p *Parcel) {
 // historyBytes is the largest encoded size of a state's optional fields, without its steps.
 const historyBytes = 70
 
-// HasHistory reports whether m has steps, a penalty, or a limit that older releases do not know.
+// HasHistory reports whether m has any field that older releases cannot read, and that AppendWithoutHistory leaves out.
 func (m *Message) HasHistory() bool {
+	for i := range m.Parts {
+		if m.Parts[i].hasLossMark() {
+			return true
+		}
+	}
+	return m.HasWindowsOrBans()
+}
+
+// HasWindowsOrBans reports whether m has the part of history that users would miss: steps, a penalty, or a limit that older releases
+// do not know.
+func (m *Message) HasWindowsOrBans() bool {
 	for i := range m.Parts {
 		if m.Parts[i].Fenced || m.Parts[i].hasHistory() {
 			return true

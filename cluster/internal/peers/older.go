@@ -44,7 +44,7 @@ func (m *Member) Encode(msg *core.Message) []byte {
 	if m.History {
 		return msg.Append(nil)
 	}
-	if msg.HasHistory() && !m.lacksHistory.Swap(true) {
+	if msg.HasWindowsOrBans() && !m.lacksHistory.Swap(true) {
 		m.directory.config.OnHistoryDropped(&m.Member)
 	}
 	return msg.AppendWithoutHistory(nil)
