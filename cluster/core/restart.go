@@ -26,12 +26,10 @@ type restart struct {
 
 // A savedCopy describes the saved buckets of a partition.
 type savedCopy struct {
-	isJournaled bool    // a journal has kept it current; false for an older snapshot
-	isTorn      bool    // the end of that journal is torn, so the heir may have more
-	isDamaged   bool    // that journal lacks records before its end
-	seq, whole  uint64  // as replicaSeq and replicaWhole; whole is lastWhole for a holder's own buckets
-	loaded      version // the run and the number of the last record
-	nextChunk   int     // the next parcel of the copy that is being loaded
+	isJournaled bool   // a journal has kept it current; false for an older snapshot
+	isTorn      bool   // the end of that journal is torn, so the heir may have more
+	isDamaged   bool   // that journal lacks records before its end
+	seq, whole  uint64 // as replicaSeq and replicaWhole; whole is lastWhole for a holder's own buckets
 }
 
 // savedReplica describes the saved buckets of q as a replica.
@@ -91,6 +89,7 @@ func (n *Core) LoadDamage(isEnd bool) {
 // beginRestart applies what the files say of the fleet, unless the fleet runs. It runs before the first view.
 func (n *Core) beginRestart(now bucket.Instant) {
 	named := n.restart.named
+	n.saved.loading = nil
 	n.agreement.Start(now, n.Voters, n.restart.hasOlderFiles || n.SaveVoters == nil && n.recorder.fleet > 0)
 	if n.allHeld {
 		n.roster.Join(now)

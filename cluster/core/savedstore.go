@@ -11,20 +11,30 @@ type savedStore struct {
 	unmerged int             // the number of partitions with saved buckets
 	isLost   bool            // the saved state could not be read
 	oneState [1]bucket.State // buffer of importParcel
+	loading  []loadProgress  // by partition, from the first loaded parcel until the first view
+}
+
+// A loadProgress says how far the records of one partition have been loaded.
+type loadProgress struct {
+	record    version // the run and the number of the last record
+	nextChunk int     // the next parcel of the copy that is being loaded
 }
 
 // loadParcel loads a parcel of the given record, unless the snapshot includes that record.
 func (s *savedStore) loadParcel(now, then bucket.Instant, record version, pl *Parcel) {
+	if s.loading == nil {
+		s.loading = make([]loadProgress, len(s.parts))
+	}
 	p := int(pl.Partition)
-	q := &s.parts[p]
+	q, progress := &s.parts[p], &s.loading[p]
 	c := &q.saved
-	if record.compare(c.loaded) < 0 {
+	if record.compare(progress.record) < 0 {
 		return
 	}
 	if pl.Stale && pl.Chunks == 0 {
 		if q.savedTerm > 0 && q.savedTerm == pl.Term {
 			s.config.Saved.Drop(p)
-			s.unmerged, q.savedTerm, *c = s.unmerged-1, 0, savedCopy{loaded: record}
+			s.unmerged, q.savedTerm, *c, *progress = s.unmerged-1, 0, savedCopy{}, loadProgress{record: record}
 		}
 		return
 	}
@@ -36,15 +46,15 @@ func (s *savedStore) loadParcel(now, then bucket.Instant, record version, pl *Pa
 	case !isJournaled:
 	case pl.Chunks > 0 && pl.Chunk == 0:
 		s.config.Saved.Drop(p)
-		q.savedTerm, *c = 0, savedCopy{}
+		q.savedTerm, *c, progress.nextChunk = 0, savedCopy{}, 0
 	case pl.Term > q.savedTerm: // changes for a replica that has not arrived whole
-		*c = savedCopy{}
+		*c, progress.nextChunk = savedCopy{}, 0
 	}
-	q.savedTerm, c.loaded = max(q.savedTerm, pl.Term, 1), record
+	q.savedTerm, progress.record = max(q.savedTerm, pl.Term, 1), record
 	if c.isJournaled = isJournaled; pl.Chunks == 0 {
 		c.seq = max(c.seq, pl.Round)
-	} else if pl.Chunk == c.nextChunk {
-		if c.nextChunk++; c.nextChunk == pl.Chunks {
+	} else if pl.Chunk == progress.nextChunk {
+		if progress.nextChunk++; progress.nextChunk == pl.Chunks {
 			c.whole = pl.Round
 		}
 	}
