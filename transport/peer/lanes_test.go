@@ -10,6 +10,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -134,5 +135,18 @@ func TestStuckLane(t *testing.T) {
 				t.Errorf("%d stuck streams: error %v, %d opened, expected 3 lanes and 1 replacement", stuckStreams, last.Err, f.a.Stats().Opened)
 			}
 		})
+	}
+}
+
+// Only checks wait for other goroutines to fill their batch. In a burst that wait would cost a node its quorum.
+func TestOnlyChecksYield(t *testing.T) {
+	for lane, want := range map[protocol.Lane]bool{
+		protocol.LaneChecks: true, protocol.LaneSync: true, protocol.LaneHeartbeats: false, protocol.LaneMoves: false,
+	} {
+		hasYielded := false
+		(&link{lane: lane}).gatherAsks(func() { hasYielded = true })
+		if hasYielded != want {
+			t.Errorf("lane %v yields: %t, expected %t", lane, hasYielded, want)
+		}
 	}
 }

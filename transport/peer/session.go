@@ -59,7 +59,7 @@ func (s *session) write() {
 			s.retire()
 			return
 		}
-		l.gatherAsks()
+		l.gatherAsks(runtime.Gosched)
 		var n int
 		if buf, n = l.fillBatch(buf); n == 0 {
 			<-s.slots
@@ -93,10 +93,16 @@ const turns = 4
 
 // gatherAsks lets goroutines that are about to ask run first. Without it each batch would have one ask. It expects the callers
 // of the last answered batch to ask again. The other processors need a moment to wake them all.
-func (l *link) gatherAsks() {
+//
+// Each turn goes to the back of the run queue, which takes hundreds of milliseconds during a burst. Heartbeats and replicas do not
+// wait like that: their answers renew the node's quorum, and their senders batch them.
+func (l *link) gatherAsks(yield func()) {
+	if l.lane == protocol.LaneHeartbeats || l.lane == protocol.LaneMoves {
+		return
+	}
 	expected := int(l.expected.Load())
 	for i, n := 0, 0; i < turns && n < max(expected, 1) || i == 0; i++ {
-		runtime.Gosched()
+		yield()
 		l.mu.Lock()
 		n = l.queue.n
 		l.mu.Unlock()
