@@ -1,8 +1,8 @@
 // Package backlog bounds the sync checks that a node has in flight. Further checks wait in a queue, where they hold no tokens and
 // cost no CPU. So a burst is served in order, and a lasting overload is shed before any holder works on it.
 //
-// The bound follows the latency of the fastest checks, by Little's law. Overload slows all checks, and lowers the bound. A failed
-// holder or heir slows only some, and the others raise it. The package touches no other part of the node.
+// Each committed check suggests a bound by Little's law, and the bound is their moving average. Overload slows most checks, and lowers
+// it. A failed holder or heir slows only some, and the others raise it. The package touches no other part of the node.
 package backlog
 
 import (
@@ -23,6 +23,9 @@ const (
 	burstQueued = 1 << 10 // the queue's bound, unless it empties within timing.MoveWait
 	maxQueued   = 1 << 14
 
+	// smoothing is about the number of recent checks that determine the bound. Even under overload, a few checks are fast.
+	smoothing = 32
+
 	// busyYield is the wait for a CPU from which the process counts as overloaded.
 	busyYield = 2 * time.Millisecond
 
@@ -39,8 +42,8 @@ type Gate struct {
 	mu          sync.Mutex // guards the fields below
 	inFlight    int
 	limit       int
-	nextLimit   int         // the highest limit that a check has suggested since adjustedAt
-	adjustedAt  time.Time   // when limit was last set to nextLimit
+	average     float64     // of the suggested limits
+	congestedAt time.Time   // when a slow commit last left checks in the queue
 	progressAt  time.Time   // when a check was last admitted
 	queue       list.List   // of chan Slot
 	queuedSince time.Time   // when the queue was last empty
@@ -57,7 +60,9 @@ type Slot struct {
 }
 
 // New returns an idle Gate, which warns in log while it sheds.
-func New(log *slog.Logger) *Gate { return &Gate{log: log, yield: runtime.Gosched, limit: minInFlight} }
+func New(log *slog.Logger) *Gate {
+	return &Gate{log: log, yield: runtime.Gosched, limit: minInFlight, average: minInFlight}
+}
 
 // Enter waits for a Slot, which the caller passes to Leave. It returns false if the check is shed, immediately or after maxWait,
 // or if ctx ends.
@@ -110,14 +115,16 @@ func (g *Gate) await(ctx context.Context, place *list.Element, maxWait time.Dura
 }
 
 // widenIfStalled admits all queued checks if none in flight ends although the CPUs are free. Those then wait for a failover, which
-// is no overload, and which the queued ones may not need.
+// is no overload, and which the queued ones may not need. But a stall that follows congestion is probably an overloaded holder, and
+// more checks would prolong it. That holder commits again within a fence.
 func (g *Gate) widenIfStalled() {
 	began := time.Now()
 	g.yield()
 	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if now.Sub(g.progressAt) >= timing.SyncLatency && now.Sub(began) < busyYield && now.After(g.shedUntil) {
+	isOverloaded := now.Sub(began) >= busyYield || now.Before(g.shedUntil) || now.Sub(g.congestedAt) < timing.Fence
+	if now.Sub(g.progressAt) >= timing.SyncLatency && !isOverloaded {
 		g.limit = min(max(g.limit, g.inFlight+g.queue.Len()), maxInFlight)
 		g.admitQueued(now)
 	}
@@ -135,10 +142,10 @@ func (g *Gate) Leave(s Slot, isCommitted bool) {
 	defer g.mu.Unlock()
 	if g.inFlight--; isCommitted {
 		took := max(now.Sub(s.began), timing.SyncLatency/2) // the limit at most doubles per round trip
-		suggested := int(time.Duration(s.inFlight) * timing.SyncLatency / took)
-		g.nextLimit = min(max(g.nextLimit, suggested, minInFlight), maxInFlight)
-		if g.limit = max(g.limit, g.nextLimit); now.Sub(g.adjustedAt) >= timing.SyncLatency {
-			g.limit, g.nextLimit, g.adjustedAt = g.nextLimit, 0, now
+		suggested := float64(s.inFlight) * float64(timing.SyncLatency) / float64(took)
+		g.average = min(max(g.average+(suggested-g.average)/smoothing, minInFlight), maxInFlight)
+		if g.limit = int(g.average); took > timing.SyncLatency/2 && g.inFlight+g.queue.Len() > g.limit {
+			g.congestedAt = now
 		}
 	}
 	g.admitQueued(now)

@@ -83,6 +83,33 @@ func TestOverloadIsShedEarly(t *testing.T) {
 	})
 }
 
+// The holders may be overloaded while this node's CPUs are free. Their latency is uneven then, which must not raise the bound.
+//
+//test:race long
+func TestUnevenOverloadStaysBounded(t *testing.T) {
+	for name, latency := range map[string]func(l *load, i int) time.Duration{
+		"some checks are fast": func(l *load, i int) time.Duration {
+			if i%16 == 0 {
+				return 10 * time.Millisecond
+			}
+			return l.saturated(i)
+		},
+		"the holder stalls": func(l *load, i int) time.Duration {
+			if i%500 == 200 {
+				l.busyUntil = l.busyUntil.Add(450 * time.Millisecond)
+			}
+			return l.saturated(i)
+		},
+	} {
+		simulate(t, func(t *testing.T, l *load) {
+			l.send(t.Context(), 6000, time.Second/1500, func(int) time.Duration { return latency(l, l.served) })
+			if l.served < 1000 || l.inServer > time.Second { // half of the capacity
+				t.Errorf("%s: served %d, with up to %v in flight", name, l.served, l.inServer)
+			}
+		})
+	}
+}
+
 // Latency without overload sheds nothing.
 //
 //test:race long
@@ -93,7 +120,15 @@ func TestLatencyIsNoOverload(t *testing.T) {
 	}{
 		"slow disk":        {func(int, time.Duration) time.Duration { return 100 * time.Millisecond }, 100 * time.Millisecond},
 		"one holder fails": {func(i int, at time.Duration) time.Duration { return time.Duration(i%2) * (3*time.Second - at) }, 0},
-		"all checks wait":  {func(_ int, at time.Duration) time.Duration { return 3*time.Second - at }, 400 * time.Millisecond},
+		"one slow heir":    {func(i int, _ time.Duration) time.Duration { return time.Duration(i%3/2) * time.Second }, 0},
+		"most checks wait": {func(i int, at time.Duration) time.Duration { return time.Duration(min(i%10, 1)) * (3*time.Second - at) }, 400 * time.Millisecond},
+		"slow disk, then all checks wait": {func(i int, at time.Duration) time.Duration {
+			if i < 2500 { // the queue of the first second has drained by then
+				return 200 * time.Millisecond
+			}
+			return 5*time.Second - at
+		}, 500 * time.Millisecond},
+		"all checks wait": {func(_ int, at time.Duration) time.Duration { return 3*time.Second - at }, 400 * time.Millisecond},
 	} {
 		simulate(t, func(t *testing.T, l *load) {
 			began := time.Now()
