@@ -182,8 +182,9 @@ func (n *Core) adoptSaved(now bucket.Instant, p int, had Term) Term {
 		return had
 	}
 	isBehindHeir := own.whole == lastWhole && q.completeTerm >= q.savedTerm // otherwise the heir's copy would not have been fetched
-	// A damaged copy may lack a settlement, which its larger debt would undo.
-	isSuperseded := q.saved.isDamaged && q.completeTerm >= q.savedTerm && q.newestCopy.compare(own.last) >= 0
+	// A damaged copy may lack a settlement, which its larger debt would undo. So may a replica that the holder has released.
+	isReleased := own.whole > 0 && !own.isWhole(q.namedVersion)
+	isSuperseded := (q.saved.isDamaged || isReleased) && q.completeTerm >= q.savedTerm && q.newestCopy.compare(own.last) >= 0
 	if !isBehindHeir && !isSuperseded && !q.hasAllOf(q.savedTerm) {
 		n.backlog.importCopy(now, p, n.Saved, n.Store)
 	}
