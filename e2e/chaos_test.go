@@ -20,7 +20,7 @@ func TestChaosSteady(t *testing.T) {
 	t.Parallel()
 	plan := chaos.New()
 	plan.Keys, plan.Rate, plan.Duration = 1000, 300, 8*time.Second
-	h, v := breakFleet(t, plan)
+	h, v := runPlan(t, plan, chaos.Serve(chaos.ServeConfig{Binary: harness.Build(t), PeerWait: plan.PeerWait}))
 	if !v.Kept {
 		for _, p := range v.Promises {
 			t.Logf("%+v", p)
@@ -36,28 +36,34 @@ func TestChaosSteady(t *testing.T) {
 // after a kill, and every request is answered. The test does not judge how long the effects of faults last, because the
 // machines that run it are slow.
 //
+// With the race detector, the handoffs alone keep two CPUs busy, and the failover takes several seconds. So the cluster then
+// runs alone and under less load, and its nodes wait for a holder as long as those of raceOptions do.
+//
 //test:race on
 func TestChaosFaults(t *testing.T) {
-	t.Parallel()
-	plan := chaos.New()
+	plan, nodes := chaos.New(), chaos.ServeConfig{Binary: harness.Build(t)}
 	plan.Keys, plan.Rate, plan.Duration = 500, 200, 5*time.Minute // the run ends with its steps, in 15 to 60 s
-	if os.Getenv(harness.RaceEnv) != "" {                         // see raceOptions
-		plan.PeerWait, plan.Timeout = time.Second, 30*time.Second
+	if os.Getenv(harness.RaceEnv) == "" {
+		t.Parallel()
+	} else {
+		plan.Keys, plan.Rate, plan.PeerWait, plan.Timeout = 125, 50, time.Second, time.Minute
+		nodes.Args = []string{"--holder-wait", "30s"}
 	}
+	nodes.PeerWait = plan.PeerWait
 	plan.Steps = []chaos.Step{
 		{At: 2 * time.Second, Do: chaos.Join},
 		{At: 5 * time.Second, Do: chaos.Leave, Node: "b"},
 		{At: 7 * time.Second, Do: chaos.Restart, Node: "a", How: chaos.Kill},
 		{At: 11 * time.Second, Do: chaos.Rolling},
 	}
-	h, v := breakFleet(t, plan)
+	h, v := runPlan(t, plan, chaos.Serve(nodes))
 	if len(h.Faults) < 6 || len(h.Undone) > 0 {
 		t.Errorf("faults are %+v, and %+v did not happen; want all of them", v.Faults, h.Undone)
 	}
 	timing := regexp.MustCompile("nobody notices|by its deadline|answered in full again")
 	for _, p := range v.Promises {
 		if !p.Kept && !timing.MatchString(p.Name) {
-			t.Errorf("broken: %+v", p)
+			t.Errorf("broken: %+v; the first wrong refusals are %+v", p, v.Refusals.First)
 		}
 		t.Logf("%+v", p)
 	}
@@ -147,12 +153,6 @@ func TestChaosFindsForgottenSpending(t *testing.T) {
 	if v.Kept || v.Spending == nil || v.Spending.Forgotten == 0 {
 		t.Errorf("kept: %v, spending is %+v; want forgotten tokens", v.Kept, v.Spending)
 	}
-}
-
-// breakFleet carries out the plan on real processes.
-func breakFleet(t *testing.T, plan chaos.Plan) (*chaos.History, chaos.Verdict) {
-	t.Helper()
-	return runPlan(t, plan, chaos.Serve(chaos.ServeConfig{Binary: harness.Build(t), PeerWait: plan.PeerWait}))
 }
 
 // runPlan carries out the plan on a fleet, and judges it. A plan with steps ends soon after the last one, because a slow machine
