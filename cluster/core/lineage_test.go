@@ -16,6 +16,7 @@ type diskLab struct {
 	bug      string
 	journals map[ring.Member][][]byte
 	boots    uint64
+	staying  ring.Member // if not empty, all other nodes are leaving
 }
 
 // newDiskLab starts five nodes.
@@ -74,7 +75,7 @@ func (l *diskLab) crash(ids ...ring.Member) {
 func (l *diskLab) showLiving() {
 	var members []Member
 	for _, id := range keysOf(l.cores) {
-		members = append(members, Member{ID: id, Boot: l.cores[id].Boot})
+		members = append(members, Member{ID: id, Boot: l.cores[id].Boot, Draining: l.staying != "" && id != l.staying})
 	}
 	for _, m := range members {
 		l.sees[m.ID] = members

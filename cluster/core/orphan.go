@@ -34,6 +34,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 		if c.elsewhere[i] || !n.wantsPartition(p) || q.claimRound != round || q.term == 0 && !n.mayFound(now) {
 			continue
 		}
+		c.skipSuperseded(i, q)
 		m := n.nextReplica(p, c.replicas[i])
 		if m == nil {
 			c.orphans = append(c.orphans, i)
@@ -51,6 +52,16 @@ func (n *Core) concludeRound(now bucket.Instant) {
 		}
 	}
 	n.startOrphans(now)
+}
+
+// skipSuperseded excludes the replicas of q, the i-th wanted partition, that add nothing to the merged buckets of its last holder.
+// They may lack a settlement or a reset, which their larger debt would undo.
+func (c *claim) skipSuperseded(i int, q *partition) {
+	if c.replicas[i].isWithin(c.merged[i]) {
+		c.replicas[i] = replica{}
+	}
+	own := q.savedReplica()
+	q.saved.isSuperseded = q.savedTerm > 0 && own.isWithin(c.merged[i])
 }
 
 // mayStartOrphans reports whether this node decides, and no member that it does not see may do so.

@@ -26,10 +26,11 @@ type restart struct {
 
 // A savedCopy describes the saved buckets of a partition.
 type savedCopy struct {
-	isJournaled bool   // a journal has kept it current; false for an older snapshot
-	isTorn      bool   // the end of that journal is torn, so the heir may have more
-	isDamaged   bool   // that journal lacks records before its end
-	seq, whole  uint64 // as replicaSeq and replicaWhole; whole is lastWhole for a holder's own buckets
+	isJournaled  bool   // a journal has kept it current; false for an older snapshot
+	isTorn       bool   // the end of that journal is torn, so the heir may have more
+	isDamaged    bool   // that journal lacks records before its end
+	isSuperseded bool   // the buckets of its holder, which are merged here, have all of it
+	seq, whole   uint64 // as replicaSeq and replicaWhole; whole is lastWhole for a holder's own buckets
 }
 
 // savedReplica describes the saved buckets of q as a replica.
@@ -184,7 +185,7 @@ func (n *Core) adoptSaved(now bucket.Instant, p int, had Term) Term {
 	isBehindHeir := own.whole == lastWhole && q.completeTerm >= q.savedTerm // otherwise the heir's copy would not have been fetched
 	// A damaged copy may lack a settlement, which its larger debt would undo. So may a replica that the holder has released.
 	isReleased := own.whole > 0 && !own.isWhole(q.namedVersion)
-	isSuperseded := (q.saved.isDamaged || isReleased) && q.completeTerm >= q.savedTerm && q.newestCopy.compare(own.last) >= 0
+	isSuperseded := q.saved.isSuperseded || (q.saved.isDamaged || isReleased) && q.completeTerm >= q.savedTerm && q.newestCopy.compare(own.last) >= 0
 	if !isBehindHeir && !isSuperseded && !q.hasAllOf(q.savedTerm) {
 		n.backlog.importCopy(now, p, n.Saved, n.Store)
 	}

@@ -37,10 +37,17 @@ type replica struct {
 	at    *member // the member that has the replica; nil for this node
 	last  version // the version of the last message that was applied to the replica
 	whole uint64  // the number of the last whole replica that has arrived there, 0 if none is complete
+
+	// savedSeq is set for the saved buckets of a holder, whose last.round is lastWhole. It is the number of the last message whose
+	// changes have reached that holder's disk, or 0 if an older release has reported them.
+	savedSeq uint64
 }
 
 // isOld reports whether r is older than the given version, and so lacks changes.
 func (r *replica) isOld(named version) bool { return r.last.compare(named) < 0 }
+
+// isWithin reports whether r has nothing that a holder's buckets at the given version lack.
+func (r *replica) isWithin(v version) bool { return r.last.term == v.term && r.last.round <= v.round }
 
 // isWhole reports whether r has all buckets of its partition, and is at least as new as the given version.
 func (r *replica) isWhole(named version) bool {
@@ -61,9 +68,10 @@ func (q *partition) recordNamed(v version, by *member) {
 }
 
 // report returns this node's knowledge of the replicas of wanted partitions, if their holders are gone. It returns up to
-// three Places for a partition, in which Term and Copy have special meanings. If Status is Nothing, they are the last version that
+// four Places for a partition, in which Term and Copy have special meanings. If Status is Nothing, they are the last version that
 // a holder has announced. If Status is Keeps, they are replicaSeq and replicaWhole of this node's own replica. If it is Sends,
-// they are the watermark, which older releases ignore.
+// they are the watermark, which older releases ignore. A holder's saved buckets have two Places with Keeps: the first has savedSeq,
+// and older releases keep only the second.
 func (s *replicaStore) report(wanted []ring.Partition) (reports []Place) {
 	for _, part := range wanted {
 		q := &s.parts[part]
@@ -77,6 +85,9 @@ func (s *replicaStore) report(wanted []ring.Partition) (reports []Place) {
 			reports = append(reports, Place{Partition: part, Status: Nothing, Term: q.namedVersion.term, Copy: Term(q.namedVersion.round)})
 		}
 		if saved := q.savedReplica(); q.replicaTerm == 0 && q.savedTerm > 0 && q.saved.isJournaled {
+			if saved.whole == lastWhole {
+				reports = append(reports, Place{Partition: part, Status: Keeps, Term: Term(q.saved.seq), Copy: lastWhole})
+			}
 			reports = append(reports, Place{Partition: part, Status: Keeps, Term: Term(saved.last.round), Copy: Term(saved.whole)})
 		} else if q.maybeLastCopy {
 			reports = append(reports, Place{Partition: part, Status: Keeps, Term: Term(q.replicaSeq), Copy: Term(q.replicaWhole)})
@@ -116,7 +127,7 @@ func (n *Core) learnReplicas(m *member, reports []Place) map[ring.Partition]repl
 		case r.Status == Nothing:
 			n.parts[r.Partition].recordNamed(version{r.Term, uint64(r.Copy)}, nil)
 		case r.Status == Keeps:
-			own[r.Partition] = replica{at: m, last: version{round: uint64(r.Term)}, whole: uint64(r.Copy)}
+			own[r.Partition] = replica{at: m, last: version{round: uint64(r.Term)}, whole: uint64(r.Copy), savedSeq: own[r.Partition].last.round}
 		case r.Status == Sends:
 			q := &n.parts[r.Partition]
 			q.watermark = q.watermark.later(version{r.Term, uint64(r.Copy)})
