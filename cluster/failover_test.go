@@ -134,3 +134,35 @@ func TestCrashAmongIdleHolders(t *testing.T) {
 		})
 	}
 }
+
+// A holder crashes after it has replicated a sync charge, and before its response arrives. The check is charged once if the
+// failover ends within bucket.HoldFor. With a request ID, the failover may take longer.
+func TestSlowFailoverChargesOnce(t *testing.T) {
+	for _, tc := range []struct {
+		stall time.Duration // of the third node, without which there is no quorum
+		id    string
+	}{{0, ""}, {6 * time.Second, ""}, {12 * time.Second, "1"}} {
+		t.Run(tc.stall.String(), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				patient := func(c *cluster.Config) { c.HolderWait, c.Fence = 30*time.Second, 20*time.Second }
+				c := clustertest.StartWith(t, clustertest.Setup{Config: patient}, "a", "b", "c")
+				time.Sleep(time.Second) // until the heir has all replicas
+				c.Net.SetLatency(10 * time.Millisecond)
+				time.AfterFunc(25*time.Millisecond, func() {
+					c.Kill("a")
+					c.Freeze("c")
+					time.Sleep(tc.stall)
+					c.Thaw("c")
+				})
+				r := bucket.Request{Key: c.KeyAt("a", "key"), Limit: limit(t, "quota 5"), Cost: 1, ID: tc.id, Durability: bucket.Sync, OnLost: bucket.Deny}
+				if d, err := c.Node("b").Check(t.Context(), r); err != nil || !d.Allowed || d.Node == "a" {
+					t.Fatalf("%+v, %v; want it allowed by the next holder", d, err)
+				}
+				time.Sleep(2 * bucket.HoldFor)
+				if d, err := c.Node("b").Peek(t.Context(), r.Key, r.Limit); err != nil || d.Remaining != 4 {
+					t.Errorf("%+v, %v; want 4 tokens left", d, err)
+				}
+			})
+		})
+	}
+}
