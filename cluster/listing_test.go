@@ -25,12 +25,12 @@ func listTeams(t *testing.T, n *cluster.Node) []cluster.Findings {
 	return all
 }
 
-// A listing has each key once, although JSON makes the keys too long for one message.
+// A listing has each key once, with its limit, although JSON makes the keys too long for one message.
 func TestListingSpansMessages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, spent := clustertest.Start(t, "a", "b"), map[string]int64{}
 		for i := range int64(400) {
-			r := bucket.Request{Key: fmt.Sprintf("4:team500:%s%03d", strings.Repeat("<", 497), i), Limit: bucket.MustParseLimit("quota 1000"), Cost: i + 1}
+			r := bucket.Request{Key: fmt.Sprintf("4:team500:%s%03d", strings.Repeat("<", 497), i), Limit: bucket.Limit{Burst: 1000 + (i+1)/5}, Cost: i + 1}
 			if _, err := c.Node("a").Check(t.Context(), r); err != nil {
 				t.Fatal(err)
 			}
@@ -38,8 +38,8 @@ func TestListingSpansMessages(t *testing.T) {
 		}
 		for _, f := range listTeams(t, c.Node("a")) {
 			for _, k := range f.Listed {
-				if want, ok := spent[k.Key]; !ok || k.Level.Spent != want {
-					t.Errorf("%s lists %+v, want it once with %d spent", f.Node, k, want)
+				if want, ok := spent[k.Key]; !ok || k.Level.Spent != want || k.Limit.Burst != 1000+want/5 {
+					t.Errorf("%s lists %+v, want it once with %d spent of %d", f.Node, k, want, 1000+want/5)
 				}
 				delete(spent, k.Key)
 			}

@@ -49,7 +49,9 @@ func parseDecimal(s string, places int) (int64, error) {
 }
 
 // isDigits reports whether s is one or more digits.
-func isDigits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
+func isDigits(s string) bool {
+	return s != "" && !strings.ContainsFunc(s, func(r rune) bool { return r < '0' || r > '9' })
+}
 
 // decimalHint returns advice for s, which is no decimal number.
 func decimalHint(s string) string {

@@ -20,6 +20,13 @@ const unlimited = "unlimited"
 // describe returns the amount in force at now for the bucket of r with the given parts, and a description without its level. The
 // argument tier is the caller's tier. If it is "", the tier in parts counts, if there is one.
 func describe(v ledger.View, now time.Time, r rule, parts []keyparts.Part, tier string) (bucket.Limit, LimitUsage) {
+	amount, u := describeWithoutText(v, now, r, parts, tier)
+	u.Amount = amountText(r.unit(), amount)
+	return amount, u
+}
+
+// describeWithoutText is describe, but leaves LimitUsage.Amount empty.
+func describeWithoutText(v ledger.View, now time.Time, r rule, parts []keyparts.Part, tier string) (bucket.Limit, LimitUsage) {
 	tier = cmp.Or(tier, valueOf(parts, keyparts.Tier))
 	configured, from := r.amountFor(tier)
 	x := override.Of(v, r.storedName()).Explain(now.UnixNano(), override.Bucket{
@@ -29,7 +36,7 @@ func describe(v ledger.View, now time.Time, r rule, parts []keyparts.Part, tier 
 	})
 	u := LimitUsage{
 		Limit: r.name(), Unit: r.unit().String(), Shadow: r.isShadow(), Parts: append([]keyparts.Part{}, parts...),
-		Amount: amountText(r.unit(), x.Amount), From: "policy", Size: x.Amount.Burst, BansOff: dropsBan(configured, x.Amount),
+		From: "policy", Size: x.Amount.Burst, BansOff: dropsBan(configured, x.Amount),
 	}
 	switch {
 	case x.Override != nil:

@@ -40,7 +40,7 @@ func (s *Service) Report(ctx context.Context, q ReportQuery) (Report, error) {
 	case <-ctx.Done():
 		return Report{}, ctx.Err()
 	}
-	r := reporter{survey: s.newSurvey(), selection: scope, query: q}
+	r := reporter{survey: s.newSurvey(), selection: scope, query: q, amountTexts: map[bucket.Limit]string{}}
 	return r.run(ctx, after)
 }
 
@@ -76,8 +76,9 @@ type reporter struct {
 	selection
 	query ReportQuery
 
-	plainParts map[keyparts.Part]keyparts.Part // by their hashed forms; nil until a key has a hash
-	hasGaps    bool
+	plainParts  map[keyparts.Part]keyparts.Part // by their hashed forms; nil until a key has a hash
+	amountTexts map[bucket.Limit]string         // results of textOf
+	hasGaps     bool
 }
 
 // A reportRow is one key of a Report.
@@ -205,18 +206,27 @@ func (r *reporter) describeBatch(ctx context.Context, batch []*reportRow) error 
 		if !isCurrent || k.isFormer {
 			k.usage = LimitUsage{
 				Limit: r.rule.name(), Unit: unit.String(), Shadow: r.rule.isShadow(), Parts: append([]keyparts.Part{}, k.parts...),
-				Amount: amountText(unit, k.Limit), From: "last use", Size: k.Limit.Burst,
+				Amount: r.textOf(k.Limit), From: "last use", Size: k.Limit.Burst,
 			}
 			continue
 		}
 		var amount bucket.Limit
-		amount, k.usage = describe(r.view, r.now, r.rule, k.parts, r.tierOf(rows[i], ""))
+		amount, k.usage = describeWithoutText(r.view, r.now, r.rule, k.parts, r.tierOf(rows[i], ""))
+		k.usage.Amount = r.textOf(amount)
 		if amount.Burst > 0 && amount != k.Limit { // deny and unlimited count nothing, so the last limit shows what was spent
 			l := cmp.Or(asks[k.holder], new(cluster.Lookup))
 			asks[k.holder], changed[k.Key], l.Levels = l, k, append(l.Levels, bucket.Match{Key: k.Key, Limit: amount})
 		}
 	}
 	return r.measureAgain(ctx, asks, changed)
+}
+
+// textOf is amountText, but formats each amount once, because most rows have the same one.
+func (r *reporter) textOf(amount bucket.Limit) string {
+	if r.amountTexts[amount] == "" {
+		r.amountTexts[amount] = amountText(r.rule.unit(), amount)
+	}
+	return r.amountTexts[amount]
 }
 
 // measureAgain sends asks, and sets the levels of the rows in changed, which has them by key.

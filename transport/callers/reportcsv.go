@@ -40,8 +40,12 @@ func (r *Report) WriteCSV(w io.Writer) error {
 		header = append(header, "banned_until", "strikes")
 	}
 	_ = out.Write(header) // out.Error reports it
+	var unit, amount string // escaped; most rows repeat them
 	for i := range r.Rows {
 		u := &r.Rows[i]
+		if i == 0 || u.Unit != r.Rows[i-1].Unit || u.Amount != r.Rows[i-1].Amount {
+			unit, amount = asText(u.Unit), asText(u.Amount)
+		}
 		clear(cells)
 		for at, p := range u.Parts[:min(len(u.Parts), len(names))] {
 			if p.Name != names[at] { // a hash, a namesake, or an address that stands in for the value
@@ -53,7 +57,7 @@ func (r *Report) WriteCSV(w io.Writer) error {
 		if u.Amount == unlimited {
 			budget, left = "", ""
 		}
-		_ = out.Write(append(cells, number(u.Spent), number(u.Reserved), budget, left, asText(u.Unit), asText(u.Amount), timeCell(u.Resets),
+		_ = out.Write(append(cells, number(u.Spent), number(u.Reserved), budget, left, unit, amount, timeCell(u.Resets),
 			timeCell(u.BannedUntil), strconv.Itoa(u.Strikes))[:len(header)])
 	}
 	out.Flush()

@@ -58,7 +58,12 @@ func (f *reportFlags) run(cmd *cobra.Command, c *client, limit string, parts sel
 	var r callers.Report
 	var body []byte
 	err := c.get(cmd.Context(), adminapi.PathReport, query, ctl.Decoder(func(text []byte) (err error) {
-		body = text
+		if body = text; c.node.Out.Format == "json" { // the rows are printed as they came
+			return json.Unmarshal(text, &struct {
+				*callers.Report
+				Rows []struct{} `json:"rows"`
+			}{Report: &r})
+		}
 		r, err = callers.ParseReport(text)
 		return err
 	}))
@@ -98,7 +103,8 @@ func writeReport(w io.Writer, r *callers.Report) {
 		if u.Amount == "unlimited" {
 			left = "-"
 		}
-		rows = append(rows, cli.Row(cell(cmp.Or(keyparts.Join(u.Parts), "all callers")), spent, figure(u.Unit, u.Reserved), left, cell(u.Amount), sourceText(u), end))
+		cells := []string{cell(cmp.Or(keyparts.Join(u.Parts), "all callers")), spent, figure(u.Unit, u.Reserved), left, cell(u.Amount), sourceText(u), end}
+		rows = append(rows, strings.Join(cells, "\t")) // cli.Row is slow for 100,000 rows
 	}
 	var table strings.Builder // cli.Table writes each cell separately
 	cli.Table(&table, withPenalties(rows, r.Rows)...)
