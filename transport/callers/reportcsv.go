@@ -39,7 +39,7 @@ func (r *Report) WriteCSV(w io.Writer) error {
 	if r.CanBan || slices.ContainsFunc(r.Rows, LimitUsage.HasPenalty) {
 		header = append(header, "banned_until", "strikes")
 	}
-	_ = out.Write(header) // out.Error reports it
+	_ = out.Write(header)   // out.Error reports it
 	var unit, amount string // escaped; most rows repeat them
 	for i := range r.Rows {
 		u := &r.Rows[i]
