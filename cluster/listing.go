@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -25,9 +24,9 @@ type Listing struct {
 type ListedKey struct {
 	Key       string       `json:"key"`
 	Partition int          `json:"partition"`
-	Limit     bucket.Limit `json:"limit,omitzero"` // under which the key was last used
-	Level     bucket.Level `json:"level"`          // under that limit
-	Ends      time.Time    `json:"ends"`           // Level.Full as a time, or the end of the period for Listing.Previous
+	Limit     bucket.Limit `json:"limit"` // under which the key was last used
+	Level     bucket.Level `json:"level"` // under that limit
+	Ends      time.Time    `json:"ends"`  // Level.Full as a time, or the end of the period for Listing.Previous
 }
 
 // scan sets f.Listed, f.TooMany and f.Searched. It locks one shard at a time.
@@ -67,27 +66,14 @@ func (l *Listing) scanPrevious(ctx context.Context, now bucket.Instant, store *b
 	})
 }
 
-// firstPage returns a copy of the first of keys, as many as are sure to fit into a message. Most keys share their limit, which is
-// half of their JSON, so a key whose limit equals the previous one has the zero Limit.
-func firstPage(keys []ListedKey) (page []ListedKey) {
+// firstPage returns the first of keys, as many as are sure to fit into a message.
+func firstPage(keys []ListedKey) []ListedKey {
 	const escapedByte, otherFields = len(`\u0000`), 700 // the most bytes of JSON
 	room := MaxBody
-	for i, k := range keys {
-		if room -= escapedByte*len(k.Key) + len(k.Limit.Zone) + otherFields; room < 0 {
-			break
+	for i := range keys {
+		if room -= escapedByte*len(keys[i].Key) + len(keys[i].Limit.Zone) + otherFields; room < 0 {
+			return keys[:i]
 		}
-		if i > 0 && k.Limit == keys[i-1].Limit {
-			k.Limit = bucket.Limit{}
-		}
-		page = append(page, k)
 	}
-	return page
-}
-
-// appendPage appends a result of firstPage to keys, and restores the omitted limits.
-func appendPage(keys, page []ListedKey) []ListedKey {
-	for i := 1; i < len(page); i++ {
-		page[i].Limit = cmp.Or(page[i].Limit, page[i-1].Limit)
-	}
-	return append(keys, page...)
+	return keys
 }

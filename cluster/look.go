@@ -177,7 +177,7 @@ func (n *Node) awaitFindings(ctx context.Context, m *peers.Member, q lookupAsk) 
 		case a.Expired, n.self.now() >= end:
 			return Findings{}, fmt.Errorf("its search timed out after %v", q.Lookup.scanTime())
 		case len(a.Page) > 0:
-			listed = appendPage(listed, a.Page)
+			listed = append(listed, a.Page...)
 			q.Offset = len(listed)
 			continue
 		}
