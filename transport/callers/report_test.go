@@ -229,3 +229,14 @@ func TestReportCSVKeepsNamesText(t *testing.T) {
 		}
 	}
 }
+
+func TestReportCSVHasEachRowsAmount(t *testing.T) {
+	r, want := callers.Report{Key: []string{"id"}}, "id,spent,reserved,budget,left,unit,amount,resets\n"
+	for _, amount := range []string{"quota 1", "quota 1", "quota 2", "quota 1"} {
+		r.Rows = append(r.Rows, callers.LimitUsage{Parts: []keyparts.Part{{Name: "id", Value: "a"}}, Unit: "requests", Amount: amount})
+		want += "a,0,0,0,0,requests," + amount + ",\n"
+	}
+	if got := csvOf(t, r); got != want {
+		t.Errorf("the CSV is %q, want %q", got, want)
+	}
+}
