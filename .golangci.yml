@@ -1,9 +1,9 @@
-# `make lint-all`. gofumpt, go vet and staticcheck stand in `make lint` already; here is what they do not look at. Each check that is
-# switched off has its reason beside it.
+# `make lint` runs all formatters and linters, including gofumpt, go vet and staticcheck. Each disabled check states its reason.
 version: "2"
 
-run:
-  timeout: 10m
+formatters:
+  enable:
+    - gofumpt
 
 linters:
   default: none

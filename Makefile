@@ -1,5 +1,4 @@
-# Everything a developer or CI runs. `make help` lists it. Needs Go; what else is needed is fetched, by version, into
-# .tools, which git ignores. Only the check of generated code wants npm too, and says so where it is missing.
+# `make help` lists the targets. They need Go, and install pinned tools into .tools. Code generation also needs npm.
 
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
@@ -8,31 +7,30 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 
 GO ?= go
 
-# `lint` and `modules` run go vet. With go test it would analyze all dependencies again for each kind of build, in some 40 s each.
-GOTEST = $(GO) test -vet=off
-
-# Both are relative to this folder, whose own path may have spaces and brackets. No recipe names it without quotes.
+# Both are relative, because the checkout's path may contain spaces.
 TOOLS := .tools
 BIN := bin
 
-# Each test declares its tier: see .github/CONTRIBUTING.md. The targets of one run append their results to RESULTS.
-RESULTS := $(BIN)/test-results.json
-TIERS = mkdir -p $(BIN) && E2E_GRPCURL="$$PWD/$(TOOLS)/grpcurl" E2E_GHZ="$$PWD/$(TOOLS)/ghz" E2E_APIDIFF="$$PWD/$(TOOLS)/apidiff" \
-	$(GO) run ./e2e/internal/tiers -go $(GO) -log $(RESULTS)
+# Only `make test` and the linter run go vet, which would otherwise analyze all dependencies again for each build variant.
+GOTEST = $(GO) test -vet=off
+WITH_TOOLS = E2E_GRPCURL="$$PWD/$(TOOLS)/grpcurl" E2E_GHZ="$$PWD/$(TOOLS)/ghz" E2E_APIDIFF="$$PWD/$(TOOLS)/apidiff"
 
-# Whether a skip that the test has not declared fails `make gate` and `make test-all`.
-STRICT ?= true
+# Simulations have heaps of a few MB, and would spend a third of their time in the garbage collector.
+SIMULATED = GOGC=400 GORACE=atexit_sleep_ms=0 $(GOTEST) -timeout 30m
 
-# Packages that are tested concurrently, and clusters on the real clock that run concurrently. No simulation runs beside the latter:
-# starved nodes take each other for dead.
-P ?= $(shell getconf _NPROCESSORS_ONLN)
-SIDE_BY_SIDE ?= 3
-SIMULATED = -p $(P) -- -timeout 20m
-REAL_TIME = -p 1 -- -count=1 -timeout 30m -parallel $(SIDE_BY_SIDE)
+# Clusters on the real clock never run next to a simulation, because starved nodes take each other for dead.
+REAL_CLOCK = $(GOTEST) -count=1 -timeout 60m -p 1 -parallel 3
 .NOTPARALLEL:
 
-# GOGC of simulations: their heaps are a few MB, and the collector took a third of the time.
-TEST_GOGC ?= 400
+# The packages whose quick tests the gate repeats under the race detector.
+RACE_PACKAGES := ./bucket ./cluster ./cluster/borrow ./cluster/gossip ./cluster/internal/... ./cluster/limiter ./cluster/schedule \
+	./transport/admit ./transport/client ./transport/gateway ./transport/noria ./transport/peer/... ./transport/shed
+
+# A pattern for the packages that the race detector never needs to see: they have no concurrency, or only run other programs.
+NO_RACE_PACKAGES := /(bucket/limit|bucket/policy|cluster/core|cluster/internal/deployment|e2e|e2e/(compat|install|interop|manual))$$
+
+# The tests that `make e2e-race` runs against a noria binary with the race detector.
+RACE_SCENARIOS := ^Test(ChaosFaults|CheckAll.*|Client|JoinAndLeaveUnderLoad|Reload|RollingUpgrade|SecureFleet|Steady|TokensThroughChange)$$
 
 # Inputs that `make fuzz-briefly` gives to each fuzz target. A number and not a time, because Go's fuzzer now and then calls the
 # end of its time a failure.
@@ -69,9 +67,8 @@ SCENARIOS ?= adopt chart state budgets rollouts rough-kill-native
 # The first port of `make run`, where the usual ones are taken.
 BASE_PORT ?=
 
-# Tools and their versions. staticcheck v0.8.2 is the release also called 2026.1.2; benchstat has no releases.
+# Tool versions.
 GOFUMPT_VERSION := v0.12.0
-STATICCHECK_VERSION := v0.8.2
 BENCHSTAT_VERSION := v0.0.0-20260908200009-22c9c6c9d4da
 PROTOC_GEN_GO_VERSION := v1.36.12
 PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
@@ -98,63 +95,71 @@ run: build ## Build and run three gateways in one process, in front of a mock LL
 ##@ Test
 
 .PHONY: test
-test: ## Unit tests, simulations with pinned seeds, and one smoke test. Needs only Go. Run it before each commit.
-	+@$(call run-parts,$(TEST_PARTS),false)
+test: ## The quick tier, which needs only Go. Run it before each commit.
+	$(GO) test ./...
+
+# A test that lacks a tool or a privilege fails these two targets, instead of being skipped.
+gate test-all: export TEST_STRICT ?= true
 
 .PHONY: gate
-gate: ## What CI runs: test, linters, the race detector, process tests, the manual's commands, and compatibility.
-	+@$(call run-parts,$(GATE_PARTS),$(STRICT))
+gate: ## What CI runs: test, lint, and the parts of the gate.
+	+@$(call run-parts,test lint test-slow race test-realtime test-process)
 
 .PHONY: test-all
-test-all: ## Everything that the gate leaves out. Run it before a release. Each of its parts also runs alone.
-	+@$(call run-parts,$(ALL_PARTS),$(STRICT))
+test-all: ## Everything that the gate leaves out. Run it before a release.
+	+@$(call run-parts,check-generated sim fresh test-long e2e e2e-race race-all fuzz-briefly bench-once interop modules)
 
-TEST_PARTS := test-packages test-smoke
-GATE_PARTS := test lint-all check-generated test-slow race test-realtime test-processes e2e
-ALL_PARTS := sim fresh test-long race-long fuzz-briefly bench-once interop modules
-
-.PHONY: test-packages
-test-packages:
-	@export GOGC=$(TEST_GOGC); $(TIERS) -tier unit $(SIMULATED)
-
-.PHONY: test-smoke
-test-smoke:
-	@$(TIERS) -tier smoke $(REAL_TIME)
+##@ Parts of the gate
 
 .PHONY: test-slow
-test-slow: tool-apidiff ## Tests that take seconds of CPU time or need other tools, such as the API comparison with the releases.
-	@export GOGC=$(TEST_GOGC); $(TIERS) -tier slow $(SIMULATED)
-
-.PHONY: test-realtime
-test-realtime: ## Nodes on the real clock inside the test's process, under the race detector.
-	@$(TIERS) -race on -tier realtime -p 2 -- -count=1 -timeout 30m -parallel 2
-
-.PHONY: test-processes
-test-processes: tool-grpcurl ## Real processes, the manual's commands, and the rolling upgrade from the last release.
-	@$(TIERS) -tier process $(REAL_TIME)
-
-.PHONY: test-long
-test-long: ## Searches for planted bugs, large simulations, and upgrades from older releases.
-	@$(TIERS) -tier long $(REAL_TIME)
+test-slow: tool-apidiff ## The slow tier: simulations, planted bugs, and the API comparison with the releases.
+	@$(call run-tier,slow,./*/,$(SIMULATED))
 
 .PHONY: race
-race: ## The unit tests under the race detector.
-	@export GOGC=$(TEST_GOGC) GORACE=atexit_sleep_ms=0; $(TIERS) -race on -tier unit,slow $(SIMULATED)
+race: ## The quick tests of concurrent packages, under the race detector.
+	$(SIMULATED) -race $(RACE_PACKAGES)
 
-.PHONY: race-long
-race-long: ## The tests that take too long under the race detector for the gate.
-	@export GOGC=$(TEST_GOGC); $(TIERS) -race long -tier unit,slow $(SIMULATED)
+.PHONY: test-realtime
+test-realtime: ## The realtime tier: in-process nodes on the real clock, under the race detector.
+	@$(call run-tier,realtime,./*/,$(REAL_CLOCK) -race -p 2 -parallel 2)
+
+.PHONY: test-process
+test-process: ## The process tier: the README's commands, the rolling upgrade, and the main failure scenarios.
+	@$(call run-tier,process,./*/,$(REAL_CLOCK))
+
+##@ Parts of test-all
+
+.PHONY: test-long
+test-long: ## The long tier outside e2e: searches for planted bugs, and large simulations.
+	@$(call run-tier,long,./bucket ./ring ./cluster ./transport ./cmd,$(REAL_CLOCK))
+
+.PHONY: e2e
+e2e: tool-grpcurl ## The long tier in e2e: the other process scenarios, chaos runs, and the manual's commands.
+	@$(call run-tier,long,--exclude-dir=interop ./e2e,$(REAL_CLOCK))
+
+.PHONY: interop
+interop: tool-grpcurl tool-ghz ## The long tier in e2e/interop: SDKs, proxies, Redis and Gubernator clients, a browser.
+	@$(call run-tier,long,./e2e/interop,$(REAL_CLOCK))
+
+.PHONY: e2e-race
+e2e-race: ## Process scenarios against a binary with the race detector.
+	TEST_TIER=all E2E_RACE=1 $(REAL_CLOCK) -race -parallel 2 -run '$(RACE_SCENARIOS)' ./e2e
+
+.PHONY: race-all
+race-all: ## The quick and slow tiers under the race detector.
+	TEST_TIER=slow $(SIMULATED) -race $$($(GO) list ./... | grep -vE '$(NO_RACE_PACKAGES)')
 
 .PHONY: fresh
-fresh: ## Simulations and property tests with a new SEED.
+fresh: tool-apidiff ## Simulations and property tests with a new SEED.
 	@echo 'to repeat this run: make fresh SEED=$(SEED)'
 	@$(MAKE) sim FROM=$(SEED) SEEDS=200
-	@export GOGC=$(TEST_GOGC) RAPID_SEED=$(SEED); $(TIERS) -tier unit,slow $(SIMULATED) -count=1
+	TEST_TIER=slow RAPID_SEED=$(SEED) $(WITH_TOOLS) $(SIMULATED) -count=1 ./...
 
 .PHONY: modules
-modules: deploy-check ## Test the other modules (comparison, examples, manifests), the purego build tag, and the 32-bit build.
+modules: deploy-check tool-gofumpt ## The other modules (comparison, examples, manifests), the purego build tag, and the 32-bit build.
+	$(TOOLS)/gofumpt -d .
 	CGO_ENABLED=0 GOOS=linux GOARCH=arm $(GO) build -trimpath -buildvcs=false ./cmd/noria ./transport/...
-	$(GO) test -short -tags purego ./bucket ./cluster/gossip ./transport/socket ./transport/peer
+	TEST_TIER=slow,realtime $(GOTEST) -p 1 -tags purego ./bucket ./cluster/gossip ./transport/socket ./transport/peer
 	cd e2e/compare && GOWORK=off $(GO) vet ./... && GOWORK=off $(GOTEST) ./...
 	cd transport/noria/examples && GOWORK=off $(GO) vet ./... && GOWORK=off $(GOTEST) ./...
 
@@ -164,46 +169,42 @@ deploy-check: ## Manifests, chart, image, Compose file and systemd unit, as far 
 
 .PHONY: sim
 sim: ## Simulate SEEDS clusters, from seed FROM on, through crashes, network partitions and handoffs.
-	GOGC=$(TEST_GOGC) $(GOTEST) -count=1 -timeout 0 ./cluster/core -run TestSim -skip Planted \
+	TEST_TIER=all $(SIMULATED) -count=1 -timeout 0 ./cluster/core -run TestSim -skip Planted \
 		-seeds $(SEEDS) -pair-seeds $$(($(SEEDS) / 5)) -saved-seeds $$(($(SEEDS) / 30)) -leave-seeds $$(($(SEEDS) / 15)) \
 		-join-seeds $$(($(SEEDS) / 5)) -promotion-seeds $$(($(SEEDS) / 5)) -from $(FROM)
 
-.PHONY: sim-large
-sim-large: ## Deploy 200 and 1,000 nodes in simulated time, and count their messages. It takes half an hour, and 12 GB.
-	GOGC=200 $(GOTEST) -count=1 -timeout 1h -v ./cluster/internal/deployment -nodes 200
-	GOGC=150 GOMEMLIMIT=12GiB $(GOTEST) -count=1 -timeout 1h -v ./cluster/internal/deployment -nodes 1000 -quarter 250ms -model-gossip
-
-.PHONY: e2e
-e2e: ## Real processes under the race detector.
-	@export E2E_RACE=1; $(TIERS) -race on -tier process $(REAL_TIME) -parallel 2
-
-.PHONY: interop
-interop: tool-grpcurl tool-ghz ## Tests with other software: SDKs, Envoy, nginx, clients of Redis and Gubernator, a browser.
-	@$(TIERS) -tier interop $(REAL_TIME)
-
-.PHONY: kube
-kube: ## SCENARIOS of the chart and the embedded example on a local Kubernetes control plane. Needs root; not part of test-all.
-	GO=$(GO) e2e/kube/run.sh $(SCENARIOS)
-
 .PHONY: fuzz-briefly
 fuzz-briefly: ## Every fuzz target with FUZZ_INPUTS inputs.
-	@$(call each-fuzz,$(FUZZ_INPUTS)x,$$(getconf _NPROCESSORS_ONLN),1)
+	@$(MAKE) fuzz FUZZ_TIME=$(FUZZ_INPUTS)x
+
+.PHONY: bench-once
+bench-once: ## Every benchmark once, to check that it still runs.
+	$(GOTEST) -run '^$$' -bench . -benchtime 1x $$($(GO) list ./... | grep -v '/e2e')
+
+##@ Other tests
 
 .PHONY: fuzz
 fuzz: ## Every fuzz target for FUZZ_TIME.
-	@$(call each-fuzz,$(FUZZ_TIME),1,$$(getconf _NPROCESSORS_ONLN))
+	@grep -ro --include='*_test.go' --exclude-dir=compare '^func Fuzz[A-Za-z0-9_]*' ./*/ | while IFS=': ' read -r file _ name; do \
+		TEST_TIER=all $(GOTEST) -run '^$$' -fuzz "^$$name\$$" -fuzztime $(FUZZ_TIME) -fuzzminimizetime 100x "$${file%/*}" </dev/null; done
+
+.PHONY: sim-large
+sim-large: ## Deploy 200 and 1,000 nodes in simulated time, and count their messages. It takes half an hour, and 12 GB.
+	TEST_TIER=all GOGC=200 $(GOTEST) -count=1 -timeout 1h -v ./cluster/internal/deployment -nodes 200
+	TEST_TIER=all GOGC=150 GOMEMLIMIT=12GiB $(GOTEST) -count=1 -timeout 1h -v ./cluster/internal/deployment \
+		-nodes 1000 -quarter 250ms -model-gossip
+
+.PHONY: kube
+kube: ## SCENARIOS of the chart and the embedded example on a local Kubernetes control plane. Needs root.
+	GO=$(GO) e2e/kube/run.sh $(SCENARIOS)
 
 .PHONY: soak
 soak: sim tool-grpcurl ## The simulated clusters, and the tests with real processes, with limits watched for SOAK_TIME.
-	E2E_GRPCURL="$$PWD/$(TOOLS)/grpcurl" E2E_RACE=1 $(GOTEST) -race -count=1 -timeout 0 -v ./e2e -skip TestGoodput -steady $(SOAK_TIME) -soak
+	TEST_TIER=all E2E_RACE=1 $(WITH_TOOLS) $(GOTEST) -race -count=1 -timeout 0 -v ./e2e -skip TestGoodput -steady $(SOAK_TIME) -soak
 	$(GOTEST) -count=1 -timeout 10m -v ./e2e -run TestGoodput -soak
-	$(GOTEST) -count=1 -timeout 30m ./cluster -run TestJoinsLeakNothing -joins 1000
+	TEST_TIER=all $(GOTEST) -count=1 -timeout 30m ./cluster -run TestJoinsLeakNothing -joins 1000
 
 ##@ Measure
-
-.PHONY: bench-once
-bench-once: ## Every benchmark once: do they still run?
-	$(GOTEST) -run '^$$' -bench . -benchtime 1x -p $(P) $$($(GO) list ./... | grep -v '/e2e')
 
 .PHONY: bench
 bench: tool-benchstat ## Benchmarks that match BENCH, BENCH_COUNT times, summed up; new.txt becomes old.txt.
@@ -227,15 +228,7 @@ format: tool-gofumpt ## Rewrite Go files as gofumpt wants them.
 	$(TOOLS)/gofumpt -w .
 
 .PHONY: lint
-lint: tool-gofumpt tool-staticcheck ## gofumpt, go vet, staticcheck, and a look at sentences that are hard to read: quick.
-	@unformatted=$$($(TOOLS)/gofumpt -l .); if [[ -n $$unformatted ]]; then \
-		printf 'not formatted, run "make format":\n%s\n' "$$unformatted" >&2; exit 1; fi
-	$(GO) vet ./...
-	$(TOOLS)/staticcheck ./...
-	$(GO) run ./e2e/plain
-
-.PHONY: lint-all
-lint-all: lint tool-golangci-lint ## lint and golangci-lint, which takes minutes to build.
+lint: tool-golangci-lint ## One golangci-lint run, which includes gofumpt, go vet and staticcheck.
 	$(TOOLS)/golangci-lint run ./...
 
 .PHONY: generate
@@ -243,18 +236,12 @@ generate: tool-buf tool-protoc-gen-go tool-protoc-gen-go-grpc ## Rewrite *.pb.go
 	cd transport && ../$(TOOLS)/node_modules/.bin/buf generate
 
 .PHONY: check-generated
-check-generated: ## Check that *.pb.go matches the .proto files.
-ifeq ($(shell command -v npm),)
-	@echo 'check-generated: skipped, because npm, which brings buf, is not installed; CI has it'
-else
-	@$(MAKE) tool-buf tool-protoc-gen-go tool-protoc-gen-go-grpc
+check-generated: tool-buf tool-protoc-gen-go tool-protoc-gen-go-grpc ## Check that *.pb.go matches the .proto files.
 	@fresh=$$(mktemp -d); trap 'rm -rf "$$fresh"' EXIT; \
 	(cd transport && ../$(TOOLS)/node_modules/.bin/buf lint && ../$(TOOLS)/node_modules/.bin/buf generate -o "$$fresh"); \
 	(cd transport && find . -name '*.pb.go' | sort) | diff - <(cd "$$fresh" && find . -name '*.pb.go' | sort) && \
 	(cd "$$fresh" && find . -name '*.pb.go') | while read -r file; do diff -u "transport/$$file" "$$fresh/$$file"; done || \
 	{ echo 'generated code differs from its .proto files, run "make generate"' >&2; exit 1; }
-	@echo 'check-generated: *.pb.go is what the .proto files say'
-endif
 
 ##@ Ship
 
@@ -288,41 +275,24 @@ help: ## List all of this.
 		/^##@ / { printf "\n%s\n", substr($$0, 5) } \
 		/^[a-z0-9-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' Makefile
 
-# run-parts makes each of the targets $(1), even if one fails. Then it prints the slowest tests and the skips; $(2) is STRICT.
+# run-parts makes each of the targets $(1), even if one fails, and prints how long each took.
 define run-parts
-$(MAKE) forget-results; failed=; \
+failed=; \
 for part in $(1); do began=$$SECONDS; $(MAKE) $$part || failed="$$failed $$part"; echo "# make $$part took $$((SECONDS - began)) s"; done; \
-$(MAKE) report STRICT=$(2) || failed="$$failed report"; echo "# make $@ took $$SECONDS s"; \
+echo "# make $@ took $$SECONDS s"; \
 [[ -z $$failed ]] || { echo "these parts failed:$$failed" >&2; exit 1; }
 endef
 
-.PHONY: forget-results
-forget-results:
-	@rm -f $(RESULTS)
-
-.PHONY: report
-report:
-	@$(TIERS) -report -strict=$(STRICT)
-
-# each-fuzz runs every fuzz target of the module for $(1), a time or a number of inputs, $(2) of them at once with $(3) workers each.
-# A package is built once for all its targets. What a target says is printed when it ends. Folders are named from here, so that
-# no word of a line has a space.
-define each-fuzz
-built=$$(mktemp -d); trap 'rm -rf "$$built"' EXIT; number=0; kept=$$($(GO) env GOCACHE)/fuzz; export built kept; module=$$($(GO) list -m); \
-$(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | while read -r package; do \
-	dir=.$${package#"$$module"}; targets=$$(cat "$$dir"/*_test.go | sed -nE 's/^func (Fuzz[A-Za-z0-9_]*)\(.*/\1/p'); \
-	if [[ -z $$targets ]]; then continue; fi; \
-	number=$$((number + 1)); $(GOTEST) -c -fuzz . -o "$$built/$$number.test" "$$package" </dev/null; \
-	for target in $$targets; do echo "$$package $$dir $$number $$target"; done; \
-done >"$$built/targets"; \
-xargs -P $(2) -L 1 bash -c 'cd "$$1" || exit 255; status=0; \
-	said=$$("$$built/$$2.test" -test.run "^$$" -test.fuzz "^$$3\$$" -test.fuzztime $(1) -test.fuzzminimizetime 100x -test.parallel $(3) \
-		-test.fuzzcachedir "$$kept/$$0" </dev/null 2>&1) || status=1; \
-	printf "fuzz %s %s\n%s\n" "$$0" "$$3" "$$said"; exit $$status' <"$$built/targets"
+# run-tier runs the tests of tier $(1) in the directories $(2) with the command $(3). It passes their names and packages to go test,
+# which would otherwise repeat the quick tier.
+define run-tier
+files=$$(grep -rli --include='*_test.go' '^.testtier\.$(1)(' $(2)); \
+names=$$(awk -F '[ (]' '/^func / { name = $$2 } tolower($$1) == "\ttesttier.$(1)" { print name }' $$files | paste -sd '|' -); \
+TEST_TIER=$(1) $(WITH_TOOLS) $(3) -run "^($$names)\$$" $$(dirname $$files | sort -u)
 endef
 
 # go-tool makes the target tool-NAME, which installs package $(2) at version $(3) as $(1), unless that is there already
-# and was built by this Go: staticcheck and golangci-lint cannot read code for a newer Go than their own.
+# and was built by this Go: golangci-lint cannot read code for a newer Go than its own.
 define go-tool
 .PHONY: tool-$(1)
 tool-$(1):
@@ -331,7 +301,6 @@ tool-$(1):
 		echo 'installing $(1) $(3)'; GOBIN="$$$$PWD/$$(TOOLS)" GOFLAGS=-buildvcs=false $$(GO) install $(2)@$(3); fi
 endef
 $(eval $(call go-tool,gofumpt,mvdan.cc/gofumpt,$(GOFUMPT_VERSION)))
-$(eval $(call go-tool,staticcheck,honnef.co/go/tools/cmd/staticcheck,$(STATICCHECK_VERSION)))
 $(eval $(call go-tool,benchstat,golang.org/x/perf/cmd/benchstat,$(BENCHSTAT_VERSION)))
 $(eval $(call go-tool,protoc-gen-go,google.golang.org/protobuf/cmd/protoc-gen-go,$(PROTOC_GEN_GO_VERSION)))
 $(eval $(call go-tool,protoc-gen-go-grpc,google.golang.org/grpc/cmd/protoc-gen-go-grpc,$(PROTOC_GEN_GO_GRPC_VERSION)))

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // A branchCopy is a copy of a partition with one quota, and the charges that it includes.
@@ -81,9 +83,8 @@ func TestBranchesCountEachChargeOnce(t *testing.T) {
 }
 
 // A node that begins a branch again and again keeps few records, and an old copy still adds nothing.
-//
-//test:race off
 func TestSharesAreBounded(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	rapid.Check(t, func(t *rapid.T) {
 		c, old, oldAt := newBranchCopy(t), newBranchCopy(t), rapid.IntRange(0, 29).Draw(t, "copied at")
 		for i := range 30 {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // give calls Give, and fails the test if that returns an error.
@@ -216,9 +217,8 @@ func givesTwice(s *Store, now Instant, r *Request) error {
 
 // If Give is called several times with the same IDs, the bucket and its borrowers admit no more than an ideal bucket
 // that got the tokens once. The test detects a Give that ignores loans, and one that gives twice.
-//
-//test:race off
 func TestGiveNeverTooMuch(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	run := func(do giver) string {
 		for seed := range uint64(60) {
 			for _, l := range []string{"1000/s burst 500", "300/s burst 100", "70000/m burst 10000"} {

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // A request that was charged at one holder gets the same answer at the next one, until its ID is too old. Dropping a
@@ -50,9 +52,8 @@ func TestIDsMove(t *testing.T) {
 
 // Even after many costs of NewCostID, a store still remembers the IDs of other requests, and those of the last costs.
 // All of them move with their partition.
-//
-//test:race off
 func TestCostIDsApart(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	const most = 64
 	from, to := storeOf(t, StoreConfig{Partitions: 1, MaxIDs: most}), storeOf(t, StoreConfig{Partitions: 1, MaxIDs: most})
 	l := Limit{Burst: 1 << 20}

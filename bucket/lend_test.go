@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // A borrower spends borrowed tokens, as the borrowers in package cluster do.
@@ -182,9 +183,8 @@ func (p *leaseTest) step(forget bool) {
 
 // The bucket and its borrowers together never admit more than the bucket alone. This holds if messages are lost,
 // repeated or late, and if the bucket is moved, swept or evicted. The test detects a move that forgets loans.
-//
-//test:race off
 func TestLendNeverTooMuch(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	run := func(forget bool) (wrong string, spent int) {
 		for seed := range uint64(60) {
 			for _, l := range []string{"1000/s burst 500", "300/s burst 100", "70000/m burst 10000"} {

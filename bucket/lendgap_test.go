@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // All borrowers together get no more than MaxLent, whatever they ask for, and each gets its share of that.
@@ -88,9 +89,8 @@ func (p *gapTest) step(mayReset bool) {
 
 // The bucket never lacks more than the refill of one second, compared with an ideal bucket. That holds however many leases
 // are lost, also for a bucket that is never full, whose refill does not make up for a loss.
-//
-//test:race long
 func TestLendCostsOneSecondAtMost(t *testing.T) {
+	testtier.Slow(t)
 	for name, left := range map[string]int64{"often full": 20_000, "never full": 10_000} {
 		spent := 0
 		for seed := range uint64(20) {

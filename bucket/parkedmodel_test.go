@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket/testtier"
 	"pgregory.net/rapid"
 )
 
@@ -124,9 +125,8 @@ func newExpense(p *pair, l Limit, cost int64) *expense {
 
 // Under each quota and window, a key owes at least what it has spent of the present period, and at most what it has spent
 // in all. That holds for any sequence of limits, reservations, sweeps, handoffs, takeovers and resets.
-//
-//test:race long
 func TestNoSequenceOfLimitsForgets(t *testing.T) {
+	testtier.Slow(t)
 	const large = 1_000_000
 	var limits []Limit
 	for _, text := range []string{

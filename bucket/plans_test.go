@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 func quotaOf(i int) Limit { return Limit{Burst: int64(i) + 1} }
@@ -40,9 +42,8 @@ func (ps *plans) intact(refs map[planNumber]int64) error {
 func (ps *plans) count() int { return int(ps.used) - len(ps.free) }
 
 // The number of a limit that no bucket uses can be reused. A limit in use never loses its number.
-//
-//test:race off
 func TestPlansAreUsedAgain(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	s := storeOf(t, StoreConfig{Partitions: 1})
 	take := func(i int) error {
 		_, err := s.Take(0, 0, &Request{Key: fmt.Sprint(i), Limit: quotaOf(i), Cost: 1})
@@ -83,9 +84,8 @@ func TestPlansAreUsedAgain(t *testing.T) {
 }
 
 // 100,000 different amounts take at most 17 MB more than one amount does, also in a time zone.
-//
-//test:race off
 func TestPlansAreSmall(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	const keys = 100_000
 	heap := func(amounts int) int64 {
 		var before, after runtime.MemStats
@@ -111,9 +111,8 @@ func TestPlansAreSmall(t *testing.T) {
 
 // A limit with one key is neither crowded nor evicted because there are very many other limits. An eviction samples 64 buckets,
 // so the flood has half of the keys: with a quarter, one sample in 500,000 had none of them.
-//
-//test:race off
 func TestManyLimitsWithOneKey(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	const amounts, flood = 10 * familyCells, 12 * familyCells
 	take := func(s *Store, key string, i int, l Limit) {
 		t.Helper()

@@ -7,6 +7,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // A replica applies a holder's changes. The argument late is true if a newer message has already arrived.
@@ -176,8 +178,8 @@ func TestReplace(t *testing.T) {
 	}
 }
 
-//test:race off
 func TestReplicaFindsBugs(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	merge := func(s *Store, c *Change, _ bool) error { return s.Import(0, 0, []State{c.State}) }
 	replace := func(s *Store, c *Change, _ bool) error { return s.Replace(0, 0, []State{c.State}) }
 	for name, bug := range map[string]struct {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // A scannedList is the plain model of a returnList. It has the lowest debt between each reservation and the next one.
@@ -60,9 +61,8 @@ func holdPlan(t *testing.T, ps *plans, text string) planNumber {
 }
 
 // A returnList gives the results of a plain scan, also with the largest amounts.
-//
-//test:race off
 func TestReturnListEqualsScan(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	ps := &storeOf(t, StoreConfig{Partitions: 1}).plans
 	numbers := []planNumber{holdPlan(t, ps, "quota 1000 per day"), holdPlan(t, ps, "7/s"), holdPlan(t, ps, "100/m")}
 	for seed := range uint64(60) {

@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // For all kinds of calls, a Store gives the same answers as a map of exact buckets: for checks of several keys,
 // refunds, resets, sweeps, moves and merges. No client gets more than the limit.
-//
-//test:race off
 func TestStoreIsTheReference(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	seed := maphash.MakeSeed()
 	keys := machineKeys(seed)
 	checkMany(t, 5, func(t *rapid.T) {

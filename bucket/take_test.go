@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 	"unsafe"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // DenyAll denies every request forever, and adds no bucket.
@@ -46,9 +48,8 @@ func TestDenyAll(t *testing.T) {
 
 // Take does not allocate memory if the key has a bucket. This holds for an allowed request, a denial and a peek, and
 // also after the bucket was full.
-//
-//test:race off
 func TestTakeDoesNotAllocate(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	if raceEnabled {
 		t.Skip("under the race detector pools forget")
 	}

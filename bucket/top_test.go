@@ -5,12 +5,13 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // Top finds the keys with the most requests, even if all other keys together have many times more requests.
-//
-//test:race off
 func TestTopAmongNoise(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	s := storeOf(t, StoreConfig{Partitions: 64})
 	rnd := rand.New(rand.NewPCG(1, 2))
 	l := Limit{Tokens: 1000, Per: time.Second, Burst: 1000}

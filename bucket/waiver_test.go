@@ -8,6 +8,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/internal/ideal"
 	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket/testtier"
 	"pgregory.net/rapid"
 )
 
@@ -118,9 +119,8 @@ func storeWithWaivers(from *Store, now Instant, others int64) (*Store, error) {
 // If callers use several limits of one key in turn, together they never get more than the highest rate and the largest
 // burst allow. Since the last change, they get no more than the present limit allows. None of them waits longer than
 // the refill of its tokens takes. The same holds on other nodes, and if there is no room for a waiver.
-//
-//test:race off
 func TestLimitsToAndFro(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	for name, others := range map[string]int64{"room": 0, "no room": waiversMost, "room for one": waiversMost - 1} {
 		t.Run(name, func(t *testing.T) {
 			checkMany(t, 10, func(t *rapid.T) {
@@ -133,8 +133,8 @@ func TestLimitsToAndFro(t *testing.T) {
 	}
 }
 
-//test:race off
 func TestLimitsToAndFroFindsBugs(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	for name, bug := range map[string]func(s *Store, r *record){
 		"what is waived is forgotten": func(s *Store, r *record) { s.extras.setWaiver(0, r, limit.Waiver{}) },
 		"it is forgotten as soon as the bucket is full": func(s *Store, r *record) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/ring"
@@ -43,9 +44,8 @@ func spendQuotas(t *testing.T, c *clustertest.Cluster, names ...string) (allowed
 
 // Two new nodes beside one that is cut off from two others are no majority. They answer by on_lost at once, report why, and are
 // admitted when the cut heals.
-//
-//test:race off
 func TestJoinsBesideCutPassNoQuota(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	for _, after := range []time.Duration{0, time.Second, 10 * time.Second} {
 		t.Run(after.String(), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -77,9 +77,8 @@ func TestJoinsBesideCutPassNoQuota(t *testing.T) {
 }
 
 // An operator who forgets the missing members at a node that waits gives its side the majority.
-//
-//test:race off
 func TestForgetAdmitsWaitingNodes(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		joinBesideCutOff(c, 10*time.Second)

@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -227,9 +228,8 @@ func TestLedgerAfterKilledOrigin(t *testing.T) {
 
 // A node that is cut off for a week brings back nothing. After two months a revoked key still stays revoked, and the tombstone of
 // another entry is gone everywhere.
-//
-//test:race long
 func TestLedgerAfterLongCuts(t *testing.T) {
+	testtier.Slow(t)
 	inBubble(t, func(t *testing.T) {
 		const day = 24 * time.Hour
 		c := clustertest.Start(t, "a", "b")
@@ -263,9 +263,8 @@ func TestLedgerAfterLongCuts(t *testing.T) {
 }
 
 // While a member speaks the protocol of an earlier release, changes are refused and nodes still start. Its arrival is logged.
-//
-//test:race long
 func TestAmendBesideOlderMember(t *testing.T) {
+	testtier.Slow(t)
 	inBubble(t, func(t *testing.T) {
 		var log logBuffer
 		c := clustertest.StartWith(t, clustertest.Setup{Config: log.config}, "a")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // spendFor has all keys spend concurrently, twice per second, at each node in turn. It returns when the last rejection
@@ -90,20 +91,20 @@ func testOneBadDisk(t *testing.T, names ...string) {
 
 // A node with a bad disk steps down within 10 s, and returns by itself. Spend stays exact, also if all nodes restart while its
 // files are stale.
-//
-//test:race long
-func TestOneBadDiskOfThree(t *testing.T) { testOneBadDisk(t, "a", "b", "c") }
+func TestOneBadDiskOfThree(t *testing.T) {
+	testtier.Slow(t)
+	testOneBadDisk(t, "a", "b", "c")
+}
 
 // The same holds among ten nodes.
-//
-//test:race off
-//test:tier long
-func TestOneBadDiskOfTen(t *testing.T) { testOneBadDisk(t, strings.Split("abcdefghij", "")...) }
+func TestOneBadDiskOfTen(t *testing.T) {
+	testtier.Long(t)
+	testOneBadDisk(t, strings.Split("abcdefghij", "")...)
+}
 
 // No node steps down if the healthy ones would be no quorum.
-//
-//test:race long
 func TestTwoBadDisksOfThree(t *testing.T) {
+	testtier.Slow(t)
 	forEachDiskFault(t, func(t *testing.T, fault diskFault) {
 		f := startBudgets(t, "a", "b", "c")
 		f.spend("a", bucket.Empty)
@@ -124,10 +125,8 @@ func TestTwoBadDisksOfThree(t *testing.T) {
 }
 
 // A node stays down while its disk is bad. After a crash of all nodes, its stale files and those of one other node are enough.
-//
-//test:race long
-//test:tier slow
 func TestBadDiskRestartsFirst(t *testing.T) {
+	testtier.Slow(t)
 	forEachDiskFault(t, func(t *testing.T, fault diskFault) {
 		f := startBudgets(t, "a", "b", "c")
 		f.spend("a", bucket.Empty)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -141,9 +142,8 @@ func TestBanIgnoresHolds(t *testing.T) {
 }
 
 // With sync, a change survives a crash immediately after its response.
-//
-//test:race long
 func TestBanSurvivesCrash(t *testing.T) {
+	testtier.Slow(t)
 	for name, change := range map[string]func(f *banFleet, at string, r bucket.Request) (want string){
 		"denial": func(f *banFleet, at string, r bucket.Request) string {
 			f.expect(at, r, "allowed banned")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -22,10 +23,9 @@ func (f *budgetFleet) spendAll(name string) {
 }
 
 // Parts of a fleet that have gone on without each other add their spending when they meet.
-//
-//test:race off
-//test:tier slow
 func TestPartsOfFleetAreAdded(t *testing.T) {
+	testtier.Slow(t)
+	testtier.SkipUnderRace(t)
 	for name, c := range map[string]struct {
 		nodes int
 		run   func(f *budgetFleet)
@@ -142,9 +142,8 @@ func (f *budgetFleet) foundAnother() {
 }
 
 // A node without saved state keeps the branches apart too. It is cut off while one of its heirs is dead, so both have a copy to add.
-//
-//test:race long
 func TestNodeWithoutStateAddsOnce(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "c", "d", "e")
 		f.keys, f.stateless = 120, "b"
@@ -165,10 +164,9 @@ func TestNodeWithoutStateAddsOnce(t *testing.T) {
 }
 
 // A key and its shares may be in different parcels of a large partition.
-//
-//test:race off
-//test:tier slow
 func TestLargePartitionsAreAdded(t *testing.T) {
+	testtier.Slow(t)
+	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgetsOn(t, 16, forgetAfter, "a", "b", "c", "d")
 		f.keys = 2400 // with their shares, each partition has more than 256 records
@@ -199,10 +197,9 @@ func TestSecondLossIsAdded(t *testing.T) {
 }
 
 // No sequence of long cuts and of deaths of a majority forgets spending or makes any up.
-//
-//test:race off
-//test:tier slow
 func TestBranchesOutlastAnyOrder(t *testing.T) {
+	testtier.Slow(t)
+	testtier.SkipUnderRace(t)
 	for seed := range *budgetSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {

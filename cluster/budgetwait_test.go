@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -70,10 +71,8 @@ func (b *budgetCalls) run(d time.Duration, nodes ...string) {
 }
 
 // A holder or heir that stands still, or is killed, delays the calls under a sync budget. It refuses none, and each is charged once.
-//
-//test:tier slow
-//test:race long
 func TestSlowHolderRefusesNoBudget(t *testing.T) {
+	testtier.Slow(t)
 	stall := func(d time.Duration) func(*budgetCalls) {
 		return func(b *budgetCalls) {
 			b.c.Freeze("b")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -26,10 +27,9 @@ func spendEach(t *testing.T, c *clustertest.Cluster, l bucket.Limit, keys, times
 }
 
 // During joins, leaves and rolling restarts, tokens that were taken stay taken, and the others stay available.
-//
-//test:race off
-//test:tier slow
 func TestChangesForgetNothing(t *testing.T) {
+	testtier.Slow(t)
+	testtier.SkipUnderRace(t)
 	t.Parallel()
 	for _, size := range sizes() {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {

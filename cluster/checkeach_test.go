@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -56,9 +57,8 @@ func anyRequest(rng *rand.Rand) bucket.Request {
 }
 
 // CheckEach gives the same answers as calls of Check one after the other. That includes errors and several requests for one key.
-//
-//test:race off
 func TestCheckEachIsCheck(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 2))
 		one, other := clustertest.Start(t, "a", "b", "c"), clustertest.Start(t, "a", "b", "c")

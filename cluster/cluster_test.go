@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -242,9 +243,8 @@ func TestOnLost(t *testing.T) {
 }
 
 // While the holder is lost, the shares of all nodes together admit no more than the refill, and no burst.
-//
-//test:race off
 func TestSharesAddUpToTheRefill(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		key := c.KeyAt("b", "key")

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -112,9 +113,8 @@ func loseHolder(t *testing.T, l bucket.Limit, check askNode, prepare func(*clust
 
 // Before the next holder of a key decides, it learns how many tokens the shares admitted. So the limit holds while a holder is
 // lost and replaced.
-//
-//test:race off
 func TestNextHolderKnowsShares(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	for _, c := range []struct {
 		name, limit string
 		check       askNode
@@ -136,9 +136,8 @@ func TestNextHolderKnowsShares(t *testing.T) {
 }
 
 // The test above detects a planted bug: a new holder decides before it has collected the charges.
-//
-//test:race off
 func TestNextHolderTooEarly(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	worst := 0.0
 	for run := 0; run < 10 && worst <= 1; run++ { // the bug shows only if callers are faster than the charges
 		bubble.Test(t, func(t *testing.T) {
@@ -151,9 +150,8 @@ func TestNextHolderTooEarly(t *testing.T) {
 }
 
 // A quota or a window admits exactly its tokens, even if its holder is cut off, dies or leaves and is replaced.
-//
-//test:race long
 func TestQuotasWhileHolderGoes(t *testing.T) {
+	testtier.Slow(t)
 	for name, lose := range map[string]func(c *clustertest.Cluster){
 		"cut off": func(c *clustertest.Cluster) { c.Cut("a") },
 		"dies":    func(c *clustertest.Cluster) { c.Kill("a") },

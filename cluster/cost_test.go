@@ -7,16 +7,16 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/cost"
 )
 
 // Buckets and nodes take as much memory as package cost predicts.
-//
-//test:race off
-//test:tier slow
 func TestCostMemory(t *testing.T) {
+	testtier.Slow(t)
+	testtier.SkipUnderRace(t)
 	if raceEnabled {
 		t.Skip("the race detector takes memory of its own")
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -80,8 +81,8 @@ func targetsAt(c *clustertest.Cluster, name string) (targets []ring.Member) {
 	return targets
 }
 
-//test:race long
 func TestFleetChoosesHolders(t *testing.T) {
+	testtier.Slow(t)
 	for _, tc := range []struct{ nodes, fixed, want int }{{1, 0, 1}, {3, 0, 3}, {7, 0, 7}, {12, 0, 7}, {6, 3, 3}, {12, 9, 9}} {
 		t.Run(fmt.Sprintf("%d nodes, Holders %d", tc.nodes, tc.fixed), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -98,9 +99,8 @@ func TestFleetChoosesHolders(t *testing.T) {
 }
 
 // Nodes that start at the same moment, none of them as the first, also end up with seven holders.
-//
-//test:race long
 func TestNodesThatStartTogetherChooseSeven(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		var (
 			mu    sync.Mutex
@@ -126,9 +126,8 @@ func TestNodesThatStartTogetherChooseSeven(t *testing.T) {
 }
 
 // All holders leave at once, after new nodes have started. Each hands all its partitions to one new node, and no quota is forgotten.
-//
-//test:race long
 func TestSuccessorsTakeSeats(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := autoFleet(t, numbered("old", 10), nil)
 		spendQuotas(t, c, "old09")
@@ -158,9 +157,8 @@ func TestSuccessorsTakeSeats(t *testing.T) {
 }
 
 // The nodes of a StatefulSet come back under their names, which their successors use as seats.
-//
-//test:race long
 func TestRestartsUnderSameNames(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		names := numbered("n", 9)
 		c := autoFleet(t, names, nil)
@@ -213,10 +211,8 @@ func TestLostHolderIsReplaced(t *testing.T) {
 }
 
 // The side of a cut without a majority calls no holders, whether it has some holders or none, and also if nodes join it.
-//
-//test:tier slow
-//test:race long
 func TestSmallerSideCallsNoHolders(t *testing.T) {
+	testtier.Slow(t)
 	for _, holders := range []int{0, 2} {
 		t.Run(fmt.Sprint(holders, " holders"), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -249,9 +245,8 @@ func TestSmallerSideCallsNoHolders(t *testing.T) {
 }
 
 // If all holders are lost with their hosts, the others found a new fleet once an operator has forgotten them.
-//
-//test:race off
 func TestForgetFreesStrandedCandidates(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := autoFleet(t, numbered("n", 10), nil)
 		var lost []ring.Member
@@ -294,9 +289,8 @@ func TestCandidatesReplaceEndedHolders(t *testing.T) {
 }
 
 // The first nodes are all on one host. More holders are called from other hosts, until the loss of that host leaves a majority.
-//
-//test:race long
 func TestLostHostLeavesMajority(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		first := numbered("a", 5)
 		c := autoFleet(t, first, func(c *cluster.Config) { c.FailureDomain = c.Name[:1] })
@@ -314,8 +308,8 @@ func TestLostHostLeavesMajority(t *testing.T) {
 	})
 }
 
-//test:race long
 func TestMoreHoldWhenRoomIsShort(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := autoFleet(t, numbered("n", 14), func(c *cluster.Config) { c.MaxKeys = 1000 })
 		for i := range 5800 {
@@ -339,9 +333,8 @@ func TestMoreHoldWhenRoomIsShort(t *testing.T) {
 }
 
 // A rollout kills all holders within three seconds. The new nodes take over in time, so no check is degraded or times out.
-//
-//test:tier long
 func TestHoldersKilledInQuickSuccession(t *testing.T) {
+	testtier.Long(t)
 	for pause, bound := range map[time.Duration]time.Duration{600 * time.Millisecond: 5 * time.Second, 900 * time.Millisecond: 3 * time.Second} {
 		bubble.Test(t, func(t *testing.T) {
 			c := autoFleet(t, numbered("a", 8), nil)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -48,9 +49,8 @@ func checkSteadily(t *testing.T, every time.Duration, nodes ...*cluster.Node) (s
 
 // A node is killed and started again at once, while answers are slow and buckets change all the time. The changes that are on
 // their way to the new run do not keep its partitions from it.
-//
-//test:race long
 func TestQuickRestartWithSlowAnswers(t *testing.T) {
+	testtier.Slow(t)
 	for _, down := range []time.Duration{0, 300 * time.Millisecond, time.Second} {
 		t.Run(down.String(), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -77,9 +77,8 @@ func TestQuickRestartWithSlowAnswers(t *testing.T) {
 }
 
 // A new node is not ready while its partitions keep coming, however long that takes.
-//
-//test:race long
 func TestReadyWaitsWhilePartitionsCome(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		slow := func(c *cluster.Config) { c.MoveRate, c.Ring.Partitions = 1<<20, 1<<15 } // 1,024 partitions a second
 		c := clustertest.StartWith(t, clustertest.Setup{Config: slow}, "a")
@@ -117,9 +116,8 @@ func TestCrashOfOneInSeven(t *testing.T) {
 }
 
 // Idle holders notice a crash only with their next heartbeat. Failover still takes less than half a second.
-//
-//test:race long
 func TestCrashAmongIdleHolders(t *testing.T) {
+	testtier.Slow(t)
 	for phase := time.Duration(0); phase < 250*time.Millisecond; phase += 50 * time.Millisecond {
 		bubble.Test(t, func(t *testing.T) {
 			c := clustertest.Start(t, names(5)...)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -134,9 +135,8 @@ func closedPorts(addr string, count int) (addrs []string) {
 
 // With SkipRefusing, nodes become one cluster beside any number of addresses that refuse connections, and none of them is
 // ever ready by itself while another one runs.
-//
-//test:race long
 func TestSkipRefusing(t *testing.T) {
+	testtier.Slow(t)
 	for _, others := range []int{1, 3, 200} {
 		for _, apart := range []time.Duration{0, time.Millisecond, 3500 * time.Millisecond, time.Minute} {
 			bubble.Test(t, func(t *testing.T) {

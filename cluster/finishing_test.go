@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -29,9 +30,8 @@ func stopAfter(t *testing.T, n *cluster.Node, work func()) {
 }
 
 // Three nodes tolerate a crash while one of them finishes its requests.
-//
-//test:race long
 func TestFinishingNodeKeepsQuorum(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "b", "c")
 		f.spend("a", bucket.Empty)
@@ -50,9 +50,8 @@ func TestFinishingNodeKeepsQuorum(t *testing.T) {
 }
 
 // If all nodes stop, the one with long requests can still reserve and settle, and a restart remembers the cost.
-//
-//test:race long
 func TestFinishingWhileAllStop(t *testing.T) {
+	testtier.Slow(t)
 	for name, c := range map[string]struct {
 		nodes []string
 		apart time.Duration
@@ -100,9 +99,8 @@ func TestFinishingWhileAllStop(t *testing.T) {
 }
 
 // A node that joins while the last holder finishes its requests takes over the buckets and the reservations.
-//
-//test:race long
 func TestFinishingHandsOffToLateJoiner(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a")
 		f.reserveAll()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 )
 
@@ -43,10 +44,8 @@ func (f *banFleet) checkUntil(end time.Time, r bucket.Request) int64 {
 
 // While a node is half reachable, and after the repair, sync sliding windows count exactly what was admitted. No ban is lost,
 // doubled, or begun early.
-//
-//test:tier slow
-//test:race long
 func TestSlidingAndBanAtHalfReachableNode(t *testing.T) {
+	testtier.Slow(t)
 	for name, fault := range map[string]func(*banFleet){
 		"link drops":     func(f *banFleet) { f.BreakLink("a", "b", clustertest.Drop) },
 		"link rejects":   func(f *banFleet) { f.BreakLink("a", "b", clustertest.Reject) },

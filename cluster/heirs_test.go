@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -37,9 +38,8 @@ func TestHeirOfTwoHolders(t *testing.T) {
 }
 
 // Six holders on six hosts lose one of three zones, and forget nothing.
-//
-//test:race long
 func TestLostZoneForgetsNothing(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		setup := clustertest.Setup{Config: func(c *cluster.Config) { c.FailureDomain, c.Zone = c.Name, c.Name[:1] }}
 		c := clustertest.StartWith(t, setup, "a1", "a2", "b1", "b2", "c1", "c2")

@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // State files have format 5 only while they have history, so a rollback works before its first use and after it has expired.
-//
-//test:race long
 func TestFormatFollowsHistory(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "b")
 		expect := func(pattern string, want byte) {

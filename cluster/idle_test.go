@@ -5,14 +5,14 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // If a host of an idle fleet fails, the others take over its keys within 4 s.
-//
-//test:race long
 func TestIdleFleetNoticesFailedHost(t *testing.T) {
+	testtier.Slow(t)
 	for phase := time.Duration(0); phase < 10*time.Second; phase += 1230 * time.Millisecond {
 		bubble.Test(t, func(t *testing.T) {
 			c := clustertest.Start(t, "a", "b", "c")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -53,9 +54,8 @@ func TestFailedJournalAnswersAtOnce(t *testing.T) {
 }
 
 // A large state is not saved again and again for a few changes. The journal keeps them, and a snapshot follows within 30 turns.
-//
-//test:race off
 func TestShortJournalPutsOffSnapshot(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		dirs, quota := t.TempDir(), bucket.Limit{Burst: 100}
 		setup := reopen(t, saving(t, dirs))

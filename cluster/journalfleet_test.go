@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -185,9 +186,8 @@ func (f *budgetFleet) changeJournal(name string, change func([]byte) []byte) {
 }
 
 // A kill of all nodes right after an answer loses nothing, even if one node's files are lost or damaged.
-//
-//test:race long
 func TestJournalOutlastsKillOfAll(t *testing.T) {
+	testtier.Slow(t)
 	for name, harm := range map[string]func(f *budgetFleet, node string){
 		"intact":    func(*budgetFleet, string) {},
 		"disk lost": (*budgetFleet).loseDisk,
@@ -281,9 +281,8 @@ func TestOrderedStartWaitsForMajority(t *testing.T) {
 }
 
 // A node that has lost its disk does not make a majority at a start, because the missing node has the other copy of its keys.
-//
-//test:race long
 func TestEmptyNodeIsNoMajority(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "b", "c")
 		f.spend("a", bucket.Full)
@@ -302,10 +301,9 @@ func TestEmptyNodeIsNoMajority(t *testing.T) {
 }
 
 // Nodes that left one after the other wait for the last one, whose files alone have all spending.
-//
-//test:race off
-//test:tier slow
 func TestRestartWaitsForLastSurvivor(t *testing.T) {
+	testtier.Slow(t)
+	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "b", "c")
 		for _, node := range []string{"a", "b", "c"} {
@@ -363,10 +361,9 @@ func TestDamagedVotersFile(t *testing.T) {
 }
 
 // Eleven of twelve nodes leave concurrently, and the last one goes on with all spending.
-//
-//test:race off
-//test:tier slow
 func TestScaleDownToOne(t *testing.T) {
+	testtier.Slow(t)
+	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		names := strings.Fields("a b c d e f g h i j k l")
 		f := startBudgets(t, names...)
@@ -453,9 +450,8 @@ func TestUnknownSpendingReturns(t *testing.T) {
 }
 
 // The spending on both sides of a cut is added, whichever two of five nodes are cut off.
-//
-//test:race long
 func TestSidesOfCutAreAdded(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		names := []string{"a", "b", "c", "d", "e"}
 		f := startBudgets(t, names...)
@@ -528,10 +524,9 @@ func TestBeginAnew(t *testing.T) {
 var budgetSeeds = flag.Uint64("budget-seeds", 4, "how many seeds TestBudgetsOutlastAnyOrder tries")
 
 // No sequence of kills, stops, cuts and starts forgets spending or makes any up, if at most one disk is lost at a time.
-//
-//test:race off
-//test:tier slow
 func TestBudgetsOutlastAnyOrder(t *testing.T) {
+	testtier.Slow(t)
+	testtier.SkipUnderRace(t)
 	for seed := range *budgetSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {

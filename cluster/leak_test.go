@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -17,10 +18,9 @@ var joins = flag.Int("joins", 16, "how often a node joins and leaves in TestJoin
 
 // Nodes may join, leave and die as often as they like: the remaining nodes have as many goroutines, connections and file
 // descriptors as before, and not much more memory. With -joins 1000 it takes minutes.
-//
-//test:tier slow
-//test:race off
 func TestJoinsLeakNothing(t *testing.T) {
+	testtier.Slow(t)
+	testtier.SkipUnderRace(t)
 	if raceEnabled {
 		t.Skip("under the race detector half an hour of a cluster takes minutes, and leaks the same without")
 	}

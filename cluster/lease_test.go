@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -137,9 +138,8 @@ func TestLease(t *testing.T) {
 
 // If a key has more checks than its limit allows, the nodes admit the whole limit and no more. If two nodes have the same number
 // of checks, neither gets more than 60 % of the limit.
-//
-//test:race off
 func TestLeaseShared(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	for _, l := range []string{"600/s burst 1000", "600/s burst 200", "300/s burst 3000", "600/s burst 50"} {
 		t.Run(l, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -164,9 +164,8 @@ func TestLeaseShared(t *testing.T) {
 
 // Even while nodes join, leave and die, leases never admit more than the limit. They move with the bucket, and a lease that is
 // not given back counts as spent.
-//
-//test:race off
 func TestLeaseMoves(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	faults := map[string]struct {
 		do   func(c *clustertest.Cluster)
 		lost bool // the last admissions may be lost

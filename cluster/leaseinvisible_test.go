@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -181,9 +182,8 @@ func TestLeaseLoweredLimit(t *testing.T) {
 
 // Rolling restarts cost a key with leases the refill of one second together, however often it moves. They cost a key under a slow
 // limit nothing.
-//
-//test:race long
 func TestLeaseRollingRestarts(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := newKeyCaller(t, "1000/s burst 1000000")
 		k := spendHalf(t, c.fleet, c.r.Key)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -51,10 +52,9 @@ func (k *halfSpent) lost() int64 {
 
 // Without a fault, leases lose no token. Once they have ended, each bucket lacks exactly the cost of the admitted checks, however
 // many keys were hot at once, whenever their load ended, and whichever limit denied.
-//
-//test:race off
-//test:tier slow
 func TestLeasesReturnAll(t *testing.T) {
+	testtier.Slow(t)
+	testtier.SkipUnderRace(t)
 	for _, c := range []struct {
 		name         string
 		keys, rounds int   // each round makes a check of that many keys, and ends a little later than the one before
@@ -120,9 +120,8 @@ func checkBeside(t *testing.T, fleet *clustertest.Cluster, reqs []bucket.Request
 }
 
 // Tokens of a lease come back also if callers overlap, if they give up and ask again at another node, or if the borrower leaves.
-//
-//test:race long
 func TestLeasesReturnAllWhateverCallersDo(t *testing.T) {
+	testtier.Slow(t)
 	for name, c := range map[string]struct {
 		callers  int
 		patience time.Duration // of the first attempt; a round trip takes 400 µs

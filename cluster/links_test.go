@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -112,9 +113,8 @@ func (l *linkLoad) expectReturn() {
 }
 
 // After one link breaks, all nodes soon serve again, and nothing spent is forgotten. One end steps down until the repair.
-//
-//test:race long
 func TestOneBrokenLink(t *testing.T) {
+	testtier.Slow(t)
 	for name, tc := range map[string]struct {
 		nodes              int
 		verdict            clustertest.Verdict
@@ -150,9 +150,8 @@ func TestOneBrokenLink(t *testing.T) {
 }
 
 // If nobody reaches a node's peer port, the others take over its keys until the repair. It forwards its clients' requests.
-//
-//test:race long
 func TestUnreachablePeerPort(t *testing.T) {
+	testtier.Slow(t)
 	for name, tc := range map[string]struct {
 		nodes    int
 		verdict  clustertest.Verdict
@@ -198,9 +197,8 @@ func startLinkLoad(t *testing.T, hasState bool, names ...string) *linkLoad {
 }
 
 // A gateway reaches a holder through another one, and changes the relay if that fails.
-//
-//test:race long
 func TestGatewayUsesRelay(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		l := startLinkLoad(t, false, "a", "b", "c", "g")
 		l.BreakLink("g", "a", clustertest.Drop)
@@ -240,9 +238,8 @@ func TestDNSRemovesLostHost(t *testing.T) {
 }
 
 // A node whose peer connections were all rejected serves each request as soon as it reports a quorum again.
-//
-//test:tier long
 func TestServesOnceQuorumIsBack(t *testing.T) {
+	testtier.Long(t)
 	for phase := time.Duration(0); phase < time.Second; phase += 190 * time.Millisecond {
 		bubble.Test(t, func(t *testing.T) {
 			l := startLinkLoad(t, false, "a", "b", "c")

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -25,10 +26,9 @@ var (
 
 // No limit is passed while nodes join, leave, are killed and lose their hosts, although shares answer in between. The simulator of
 // package core has no shares. So this test runs whole nodes, with checks of one and of two limits and with short deadlines.
-//
-//test:race off
-//test:tier slow
 func TestRandomLosses(t *testing.T) {
+	testtier.Slow(t)
+	testtier.SkipUnderRace(t)
 	for seed := *lossFrom; seed < *lossFrom+*lossSeeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) { loseAtRandom(t, seed) })
@@ -147,9 +147,8 @@ func (k *judgedKey) excess() (worst float64) {
 
 // A holder may die while the next target of its key is silent. The shares then begin at the death of the holder, which has given
 // out the refill until then, and not at the earlier silence.
-//
-//test:race off
 func TestSharesBeginAtLossOfLastHolder(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c", "d", "e")
 		builder, err := ring.NewBuilder(ring.Params{Partitions: partitionsAt(c.Node("a"))})

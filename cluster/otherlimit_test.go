@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -81,9 +82,8 @@ func TestHigherAmountPassesCachedDenial(t *testing.T) {
 }
 
 // In a cut without a majority, the nodes that know a key's debt share what is left of a new amount, or of a month that the key has left.
-//
-//test:race off
 func TestSharesAfterAnotherLimit(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		const keys = 4

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -39,9 +40,8 @@ func (c stalledContext) Err() error {
 }
 
 // A holder pauses at each point between a sync take and its response, is replaced, and returns. Only admitted requests stay charged.
-//
-//test:race long
 func TestPausedHolderChargesOnlyAdmitted(t *testing.T) {
+	testtier.Slow(t)
 	const pause = 5 * time.Second
 	for _, hasState := range []bool{false, true} {
 		t.Run(fmt.Sprint("state ", hasState), func(t *testing.T) {

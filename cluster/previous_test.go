@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/ring"
@@ -144,9 +145,8 @@ func (f *billedFleet) listPrevious() map[string]billLine {
 }
 
 // Both periods match the bill, for idle keys and for calls that span the boundary.
-//
-//test:race long
 func TestPreviousPeriodSurvives(t *testing.T) {
+	testtier.Slow(t)
 	for name, fault := range map[string]func(*billedFleet){
 		"rollout":  func(f *billedFleet) { f.passBoundary(); f.rollOut() },
 		"failover": func(f *billedFleet) { f.passBoundary(); f.failOver("b") },
@@ -177,9 +177,8 @@ func TestPreviousPeriodSurvives(t *testing.T) {
 }
 
 // If both sides of a network partition close the period, their spend is added, and their common spend counts once.
-//
-//test:race long
 func TestPreviousPeriodOfBothSidesIsAdded(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBilled(t, forgetAfter+30*time.Second)
 		f.callEach("a", billedKeys)
@@ -196,9 +195,8 @@ func TestPreviousPeriodOfBothSidesIsAdded(t *testing.T) {
 }
 
 // Random calls, grants and faults around the boundary never make either period differ from the bill.
-//
-//test:tier long
 func TestPreviousPeriodMatchesBill(t *testing.T) {
+	testtier.Long(t)
 	for seed := range uint64(40) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {

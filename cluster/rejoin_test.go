@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -140,9 +141,8 @@ func TestFirstNodeIsReadySoon(t *testing.T) {
 
 // Two of three nodes are gone, and one of the two was replaced. The remaining nodes decide again after an operator has confirmed
 // that the two will not come back. Members that are alive, or may be, are not forgotten.
-//
-//test:race off
 func TestForget(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		a := c.Node("a")
@@ -193,9 +193,8 @@ func TestForget(t *testing.T) {
 }
 
 // The printed command can be typed as it is, with any names of members.
-//
-//test:race off
 func TestForgetCommand(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	got := cluster.ForgetCommand([]ring.Member{"web-2", "it's", "a b", "-x", "$(id)"})
 	if want := `noria members forget web-2 'it'\''s' 'a b' '-x' '$(id)'`; got != want {
 		t.Errorf("ForgetCommand = %s, want %s", got, want)

@@ -4,15 +4,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Gossip reports a member as dead that is still heard on its streams. The holders keep it, and no key moves. They drop it once it
 // falls silent, or when its gossip has not come back for half a minute.
-//
-//test:race long
 func TestHeardMemberOutlivesGossip(t *testing.T) {
+	testtier.Slow(t)
 	for _, tc := range []struct {
 		name, member string
 		fallsSilent  bool

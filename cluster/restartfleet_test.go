@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -33,9 +34,8 @@ func (f *budgetFleet) stopAll(rng *rand.Rand) {
 }
 
 // A fleet whose nodes stop at about the same time starts again with all partitions and all spending.
-//
-//test:race off
 func TestOverlappingStopsLoseNothing(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	for seed := range *budgetSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -59,9 +59,8 @@ func TestOverlappingStopsLoseNothing(t *testing.T) {
 
 // The answers to the claims of a restart describe a saved copy of each partition. They must fit into a message with the number of
 // partitions that real fleets have.
-//
-//test:race off
 func TestRestartWithAllPartitions(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgetsOn(t, 0, 0, "a", "b")
 		f.spend("a", bucket.Empty)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -173,9 +174,8 @@ func TestGatewaysAlone(t *testing.T) {
 
 // A gateway that loses all holders stays ready and answers by its share. So do nodes on the smaller side of a cut. The rate is
 // divided equally among all nodes, including gateways and nodes beyond the cut.
-//
-//test:race off
 func TestSharesOfGateways(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, roles(), "a", "b", "c", "g1", "g2", "g3")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/driver"
@@ -78,10 +79,9 @@ func tokens(t *testing.T, n *Node, key, limit string, cost int64) int64 {
 
 // After a restart, a bucket has refilled for the time between the two runs by the wall clock, but at most until it is full. If
 // the wall clock was set back, the bucket does not refill. A quota never refills.
-//
-//test:race off
-//test:tier slow
 func TestWallClock(t *testing.T) {
+	testtier.Slow(t)
+	testtier.SkipUnderRace(t)
 	saved := time.Date(2026, 3, 5, 12, 0, 0, 0, time.UTC)
 	for name, c := range map[string]struct {
 		wall       time.Time
@@ -141,9 +141,8 @@ func TestBootRises(t *testing.T) {
 }
 
 // If a save fails, the files of the last save stay, and the journal goes on. The failure is counted.
-//
-//test:race long
 func TestCannotSave(t *testing.T) {
+	testtier.Slow(t)
 	if os.Geteuid() == 0 {
 		t.Log("as root: a folder in the way instead of one that is not writable")
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -109,9 +110,8 @@ func TestReservationsOfSharesAreSettled(t *testing.T) {
 
 // If a reservation has the durability sync, its holder may die right after the settlement, and the next holder still has the settled
 // cost. That holds for costs below and above the reservation, and also after the reservation has moved to another holder.
-//
-//test:race long
 func TestSyncSettlementSurvivesHolder(t *testing.T) {
+	testtier.Slow(t)
 	for _, cost := range []int64{10, 300} {
 		for _, at := range []string{"the holder", "another node"} {
 			for _, hasMoved := range []bool{false, true} {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -48,9 +49,8 @@ func (s *slowReplication) Answer(from ring.Member, asks []cluster.Ask) {
 
 // An overloaded heir gets changes late and out of order, so sync reservations are refunded and retried. Then the holder dies.
 // Once all calls are settled, the quota is charged exactly their costs.
-//
-//test:race long
 func TestSettledExactlyWithSlowHeir(t *testing.T) {
+	testtier.Slow(t)
 	for name, delay := range map[string]func() time.Duration{
 		"reordered":          func() time.Duration { return rand.N(100 * time.Millisecond) },
 		"lost":               func() time.Duration { return min(600*time.Millisecond<<rand.N(4), lostAfter) },

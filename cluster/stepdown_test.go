@@ -5,16 +5,16 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A holder that has stepped down still votes. If it makes the quorum, it keeps the replicas again. Otherwise spend would have one
 // copy, and the other two nodes could go on without it.
-//
-//test:race off
-//test:tier slow
 func TestStepDownLeavesTwoCopies(t *testing.T) {
+	testtier.Slow(t)
+	testtier.SkipUnderRace(t)
 	for name, c := range map[string]struct {
 		fault   func(f *budgetFleet) (repair func())
 		rejects bool
@@ -56,9 +56,8 @@ func TestStepDownLeavesTwoCopies(t *testing.T) {
 }
 
 // The files of nodes that left earlier lack the last node's spend, and never pass for complete.
-//
-//test:race long
 func TestLeaversCopiesAreOutdated(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "b", "c")
 		for _, name := range f.Names() {

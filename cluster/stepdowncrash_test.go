@@ -7,13 +7,13 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Settlements that coincide with a failing disk keep their refunds, even if all nodes then crash and one loses its disk.
-//
-//test:tier long
 func TestSettlementsDuringStepDownSurviveCrash(t *testing.T) {
+	testtier.Long(t)
 	for delay := 40 * time.Millisecond; delay < 232*time.Millisecond; delay += 4 * time.Millisecond {
 		t.Run(delay.String(), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/ring"
@@ -33,6 +34,7 @@ const (
 //
 //	go test ./e2e -run TestAbuse -v -soak
 func TestAbuse(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	turns, each := 3, 600*time.Millisecond
 	if *soak {

@@ -9,13 +9,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // The binary warns of risky settings, names the setting behind each rejected path, and ends a revoked key's WebSocket.
-//
-//test:tier long
 func TestAllowedCallsMessages(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	up := httptest.NewServer(http.HandlerFunc(servePickyModel))
 	t.Cleanup(up.Close)

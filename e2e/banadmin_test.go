@@ -8,13 +8,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // An admin sees and lifts a ban, overrides the limit without losing its ban, and blocks a caller. Both changes survive a crash.
-//
-//test:tier process
 func TestBanAdministration(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	upstream := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	t.Cleanup(upstream.Close)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/e2e/harness"
@@ -13,9 +14,8 @@ import (
 )
 
 // A client's bans, outcomes and blocks work at a current node, and fail with their reason at an older one.
-//
-//test:tier long
 func TestClientBansAtOlderNode(t *testing.T) {
+	testtier.Long(t)
 	old := binaryOf(t, "fa8e2f1a5d7827108f35df393f940abe64849ce8")
 	fleet := harness.Start(t, 1, harness.Options{})
 	expect := func(name string, want error) {

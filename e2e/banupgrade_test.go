@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -12,9 +13,8 @@ import (
 const beforeBans = "fa8e2f1a5d7827108f35df393f940abe64849ce8"
 
 // An older node joins a cluster with bans. Other limits keep their buckets, and the new ones fail with its name until it is upgraded.
-//
-//test:tier long
 func TestBansBesideOlderNode(t *testing.T) {
+	testtier.Long(t)
 	old := binaryOf(t, beforeBans)
 	fleet := harness.Start(t, 2, harness.Options{})
 	a := fleet.Node("a")

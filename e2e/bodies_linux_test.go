@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -25,6 +26,7 @@ import (
 //
 //	go test ./e2e -run TestLargestBodies -v -soak
 func TestLargestBodies(t *testing.T) {
+	testtier.Process(t)
 	calls := 60
 	if *soak {
 		calls = 1000

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/money"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/e2e/internal/launch"
 )
@@ -226,6 +227,7 @@ func (d *lastDollar) loggedCost() (sum int64) {
 // 100 streams through three gateways compete for the last dollar of a budget. The provider's bill stays within the promise of
 // llm.reserve, also if one node is killed and then all. No more money is left unused than the broken calls had reserved.
 func TestLastDollar(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	harness.AvoidMidnight()
 	const margin = 100 * promptPrice // more than the estimate of a prompt

@@ -10,13 +10,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // An admin corrects, overrides and renames a budget, whose spend API tokens cannot lower on any port.
-//
-//test:tier process
 func TestBudgetAdministration(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	const (
 		admin, shop, search = "admin-token-0123456789", "shop-token-0123456789", "search-token-0123456789"

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/transport/callers"
 )
@@ -69,6 +70,7 @@ func runAt(t testing.TB, n *harness.Node, args ...string) harness.Result {
 // Overrides, a grant, API keys and a revocation hold at the gateway and at /v1/auth of all nodes. They survive the replacement of all
 // nodes, a kill, and a stop of the whole fleet, and so does the caller's spending.
 func TestChangesSurvive(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	var o harness.Options
 	o.State = t.TempDir()
@@ -131,6 +133,7 @@ limits: {budget: {key: identity.id, limit: quota 3, durability: sync}}`, "budget
 
 // Without --state, a change is made with a warning.
 func TestUnsavedChangeWarns(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	n := harness.Serve(t, "a", nil, nil, withPolicy(t, "limits: {ip: {key: client.ip, limit: 100/m}}", "ip")...)
 	n.WaitReady()

@@ -5,14 +5,14 @@ import (
 	"os/exec"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/chaos"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // Real nodes keep every guarantee through the built-in plans with partial failures.
-//
-//test:tier long
 func TestChaosPartialFailures(t *testing.T) {
+	testtier.Long(t)
 	if _, err := exec.LookPath("nft"); err != nil || os.Geteuid() != 0 {
 		t.Skip("firewalls need root and the nft command")
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -23,9 +24,8 @@ func keysOn(fleet *harness.Fleet, prefix, limit string) []string {
 
 // If one of several limits in a request denies, none is charged, whichever node gets the request and whichever nodes
 // hold the keys.
-//
-//test:race on
 func TestCheckAllDeniedChargesNothing(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	fleet := harness.Start(t, 3, raceOptions())
 	clients := fleet.Clients()
@@ -71,9 +71,8 @@ func denyAll(t *testing.T, wrong *complaints, c harness.Client, keys []string, s
 
 // Many requests run at once, each with a limit on every node. An admitted request is charged to all limits, a denied
 // one to none, and the scarcest limit is used up.
-//
-//test:race on
 func TestCheckAllAtOnce(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	fleet := harness.Start(t, 3, raceOptions())
 	clients := fleet.Clients()
@@ -123,9 +122,8 @@ func spendAll(t *testing.T, wrong *complaints, clients []harness.Client, keys []
 // Requests compete for two scarce limits in opposite orders. Each admitted request is charged to both limits, and each
 // denied one to none. Two requests may deny each other, so the number of admitted ones varies; but the remaining tokens
 // are available to later requests.
-//
-//test:race on
 func TestCheckAllInOppositeOrders(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	fleet := harness.Start(t, 3, raceOptions())
 	clients := fleet.Clients()
@@ -170,9 +168,8 @@ func contend(t *testing.T, wrong *complaints, clients []harness.Client, keys []s
 }
 
 // Clients that do not wait for the answer, and repeat the check with its ID at any node, cannot exceed a limit.
-//
-//test:race on
 func TestCheckAllSentAgainElsewhere(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	fleet := harness.Start(t, 3, raceOptions())
 	clients := fleet.Clients()
@@ -213,9 +210,8 @@ func TestCheckAllSentAgainElsewhere(t *testing.T) {
 }
 
 // A denied request takes no tokens while a node leaves and comes back.
-//
-//test:race on
 func TestCheckAllDeniedWhileANodeMoves(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	fleet := harness.Start(t, 4, raceOptions())
 	moves, clients := fleet.Alive()[3], fleet.Clients()[:6] // clients of the other nodes, over HTTP and gRPC

@@ -8,15 +8,15 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/transport/client"
 )
 
 // The users of a client do not notice when its nodes leave one after the other, except for the last one, and together
 // they get exactly the limit. When the last node is killed, they get an error.
-//
-//test:race on
 func TestClient(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	const tokens = 12000
 	fleet := harness.Start(t, 3, raceOptions())

@@ -13,6 +13,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -78,6 +79,7 @@ func waitMembers(t *testing.T, n *harness.Node, want int) {
 // Nodes find each other through the lines of a file. They read the file again until it has lines. Other nodes join through the
 // addresses of a name, and through SRV records.
 func TestDiscovery(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "nodes")
 	label := fmt.Sprintf("discover-%d", time.Now().UnixNano())

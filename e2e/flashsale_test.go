@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/transport/client"
 )
@@ -20,6 +21,7 @@ import (
 // answer, and a buyer with a ticket still has it when asking again. Tickets that were in flight at the kill may be
 // lost, unless they were reserved: then exactly 100 are sold.
 func TestFlashSale(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	t.Run("charged", func(t *testing.T) { flashSale(t, 0) })
 	t.Run("reserved", func(t *testing.T) { flashSale(t, time.Minute) })

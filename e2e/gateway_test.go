@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -95,9 +96,8 @@ func write(t testing.TB, path, text string) {
 
 // A user streams answers through three gateways, 200 at once, while a node joins and one is killed. The tokens that the
 // model sends never exceed the user's quota, and at the end no reservation is outstanding.
-//
-//test:race on
 func TestTokensThroughChange(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	const quota, most = 100_000, 300
 	up := newModel(t)

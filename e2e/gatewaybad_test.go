@@ -12,11 +12,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // Invalid requests get an answer with a reason, or their connection is closed, and the gateway continues to work.
 func TestGatewayBadInput(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	up := newModel(t)
 	fleet := harness.Start(t, 1, harness.Options{Args: []string{"--config", policyFile(t, fmt.Sprintf(`

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -16,6 +17,7 @@ const drainedLimit = "1000/h"
 // 500 drained keys never get more tokens than their refill, whatever happens to the nodes: one joins, one leaves, all
 // are restarted one after the other, and one is killed 100 ms after the last admission.
 func TestNothingIsForgotten(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	fleet := harness.Start(t, 3, harness.Options{})
 	d := drain(t, fleet, 500)

@@ -7,12 +7,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
 // The command api-keys update reports what it changed, or why it cannot.
 func TestKeyUpdateMessages(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "keys.yaml")
 	var keys []byte

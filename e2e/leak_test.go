@@ -8,12 +8,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // A node joins, sends and answers checks, and leaves or is killed, again and again. The other nodes have no more
 // goroutines and open files afterwards than before.
 func TestRealJoinsLeakNothing(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	fleet := harness.Start(t, 2, harness.Options{})
 	turn := func(i int) {

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/e2e/oracle"
 )
@@ -18,6 +19,7 @@ import (
 // While a node is frozen, checks of its keys at other nodes wait for its successor, and none is refused. Keys of other nodes are
 // not affected. When the node resumes, all is as before.
 func TestFrozenNode(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	const limit = "quota 100"
 	fleet := harness.Start(t, 3, harness.Options{Args: []string{"--holder-wait", "30s"}}) // for slow machines
@@ -49,6 +51,7 @@ func TestFrozenNode(t *testing.T) {
 
 // If a node freezes while it has many callers, all of them get an answer.
 func TestFrozenUnderLoad(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	const limit = "quota 1000000"
 	fleet := harness.Start(t, 3, harness.Options{})
@@ -93,6 +96,7 @@ type gap struct {
 // checks wait for that node. The same holds after kill -9, but there may be no degraded answers, because the heir may take over
 // at once. No check fails.
 func TestLostHolder(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	t.Run("frozen", func(t *testing.T) {
 		gaps := loseHolder(t, (*harness.Node).Pause)
@@ -209,6 +213,7 @@ func (g *gap) judgeShares(t *testing.T, lost time.Duration) {
 // A killed node comes back with its name at once, before the others have noticed its death, and the fleet works
 // normally again. The same holds for a node that left.
 func TestRestart(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	fleet := harness.Start(t, 3, harness.Options{})
 	for _, kill := range []bool{true, false} {
@@ -224,9 +229,8 @@ func TestRestart(t *testing.T) {
 
 // If a node joins or leaves a fleet under load, no caller gets an error. While nodes have different views of the
 // members, answers may be degraded.
-//
-//test:race on
 func TestJoinAndLeaveUnderLoad(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	fleet := harness.Start(t, 3, raceOptions())
 	clients := []harness.Client{fleet.Node("a").HTTP(), fleet.Node("b").GRPC(), fleet.Node("c").HTTP()}

@@ -1,7 +1,4 @@
 // Package e2e tests fleets of real processes over real sockets, with real clients.
-//
-//test:tier process
-//test:race off
 package e2e
 
 import (

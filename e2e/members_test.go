@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -63,6 +64,7 @@ func (f *homeFleet) until(n *harness.Node, members int) {
 // stays spent. The first node finds the other one through its file of members. If it has no file or was killed, the other node
 // finds it.
 func TestFirstNodeRestarted(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	for _, c := range []struct {
 		name string
@@ -129,6 +131,7 @@ func members(t *testing.T, n *harness.Node, args ...string) (out string, status 
 // names. After that, both living nodes admit new callers. If a frozen node resumes after a new node has taken its name, the
 // old node exits.
 func TestReplacedHosts(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	f := newHomeFleet(t)
 	a, b, c := f.start("a"), f.start("b"), f.start("c")

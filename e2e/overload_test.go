@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/flood"
 	"github.com/noriahq/noria/e2e/harness"
 )
@@ -21,6 +22,7 @@ import (
 // gets the status for overload. In the meantime it answers settlements and health checks, and its memory is bounded.
 // Afterwards it answers all checks.
 func TestOverload(t *testing.T) {
+	testtier.Process(t)
 	node := harness.Serve(t, "a", nil, []string{"GOMAXPROCS=1"}, "--shed-after", "5ms")
 	node.WaitReady()
 	for name, ask := range map[string]func(ctx context.Context, items int) flood.Tally{
@@ -106,8 +108,6 @@ func vital(ctx context.Context, node *harness.Node) error {
 // processor changes by a third within seconds. Over HTTP both loads use the same keys, and their connections are open
 // all the time. Otherwise the larger load would also cost the node 2,000 new connections, and 1,000 keys instead
 // of 32.
-//
-//test:tier manual
 func TestGoodput(t *testing.T) {
 	if !*soak {
 		t.Skip("takes minutes of all processors; -soak runs it")

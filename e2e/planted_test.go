@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/planted"
 )
 
@@ -32,9 +33,8 @@ steps:
 `
 
 // noria chaos detects a broken limit with each binary that has a planted bug.
-//
-//test:tier long
 func TestChaosFindsPlantedBugs(t *testing.T) {
+	testtier.Long(t)
 	dir := t.TempDir()
 	plan := filepath.Join(dir, "plan.yaml")
 	if err := os.WriteFile(plan, []byte(plantedPlan), 0o600); err != nil {

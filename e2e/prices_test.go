@@ -9,11 +9,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // The operator learns of missing and invalid multipliers, and of an import that would not load.
 func TestPriceMessages(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `{"usage":{"input_tokens":1,"output_tokens":1,"speed":"fast","inference_geo":"us"}}`)

@@ -5,12 +5,14 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // A quota of 100 gets 1,000 requests at once, through all nodes, over HTTP and gRPC. It admits exactly 100, 20 times in
 // a row.
 func TestQuotaIsExact(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	fleet := harness.Start(t, 3, harness.Options{})
 	clients := fleet.Clients()
@@ -47,6 +49,7 @@ func spendQuota(t *testing.T, wrong *complaints, clients []harness.Client, key s
 // If a check is repeated with its ID, also through other nodes and in parallel, it is charged once, and all answers are
 // the same.
 func TestRetryIsChargedOnce(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	fleet := harness.Start(t, 3, harness.Options{})
 	clients := fleet.Clients()

@@ -11,12 +11,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/e2e/transcript"
 )
 
 // The requests of the README's quick start print what it shows, against the cluster of make run.
 func TestREADME(t *testing.T) {
+	testtier.Process(t)
 	root, err := harness.Root()
 	if err != nil {
 		t.Fatal(err)
@@ -31,6 +33,7 @@ func TestREADME(t *testing.T) {
 
 // The README's gateway policy serves the request that it shows.
 func TestREADMEGateway(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	curl(t)
 	follow(t, readmeSection(t, readmeGateway))
@@ -38,6 +41,7 @@ func TestREADMEGateway(t *testing.T) {
 
 // The README's chaos test passes.
 func TestREADMEChaos(t *testing.T) {
+	testtier.Process(t)
 	commands, err := transcript.Parse(readmeSection(t, readmeChaos))
 	if err != nil || len(commands) == 0 {
 		t.Fatalf("the section has %d commands: %v", len(commands), err)
@@ -80,6 +84,7 @@ func readmeSection(t *testing.T, heading string) (text string) {
 
 // The commands in the manual print what its pages show.
 func TestPages(t *testing.T) {
+	testtier.Process(t)
 	root, err := harness.Root()
 	if err != nil {
 		t.Fatal(err)
@@ -294,6 +299,7 @@ func (f *demoFleet) shell(t *testing.T, dir, command string) (out string, status
 
 // Every command that noria fleet suggests works unchanged, and all of them use the same bucket.
 func TestFleetLines(t *testing.T) {
+	testtier.Process(t)
 	curl(t)
 	root, err := harness.Root()
 	if err != nil {
@@ -336,6 +342,7 @@ func (f *demoFleet) typeLines(t *testing.T, dir string) {
 
 // The test of the pages detects a planted error: a page that differs from the real output.
 func TestPlayerNoticesLies(t *testing.T) {
+	testtier.Process(t)
 	f := &demoFleet{ports: map[int]int{8083: 2003}}
 	dir := t.TempDir()
 	cases := []struct {

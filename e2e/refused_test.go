@@ -7,12 +7,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // A node whose certificate is from another CA is not ready, and reports the reason for each member. The members stay
 // ready.
 func TestRefusedCertificate(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	f := startLocked(t)
 	other := filepath.Join(t.TempDir(), "other")

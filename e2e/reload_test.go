@@ -12,14 +12,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // A changed configuration is read while requests pass, and none fails. SIGHUP reads it too, and environment variables
 // override it. An invalid file is rejected as a whole. Nodes report if their policies differ.
-//
-//test:race on
 func TestReload(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") }))
 	defer up.Close()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/money"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/transport/callers"
 )
@@ -42,6 +43,7 @@ routes: {r: {kind: openai, upstreams: ['http://127.0.0.1:1'], limits: [team, cal
 
 // The command and the route list a limit in each format, and explain what they reject.
 func TestUsageListing(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	n := startWithTeams(t, 1, 3).Node("a")
 	shows := func(args string, status int, want string) harness.Result {
@@ -75,9 +77,8 @@ func TestUsageListing(t *testing.T) {
 }
 
 // Without a quorum, the command fails and the route returns no CSV file.
-//
-//test:tier long
 func TestUsageListingWithoutHolders(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	fleet := startWithTeams(t, 3, 30)
 	n := fleet.Node("a")

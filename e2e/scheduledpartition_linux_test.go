@@ -11,14 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // Each of three gateways is partitioned in turn, so every scheduler and bucket loses its holder once. The majority keeps serving,
 // the minority adds only what on_lost allows, budgets stay exact, and the order is fair again after healing.
-//
-//test:tier long
 func TestSchedulerInPartition(t *testing.T) {
+	testtier.Long(t)
 	for _, onLost := range []string{"deny", "share"} {
 		t.Run(onLost, func(t *testing.T) {
 			if prefix := os.Getenv(bridgeEnv); prefix != "" {

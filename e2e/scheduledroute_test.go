@@ -7,11 +7,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // A scheduler's rejections name their cause, for the client and in noria usage.
 func TestScheduledRouteRejections(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/short/paused" {

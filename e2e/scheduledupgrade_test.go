@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -12,9 +13,8 @@ import (
 const beforeSchedulers = "fa8e2f1a5d7827108f35df393f940abe64849ce8"
 
 // Gateways are upgraded one by one while streams wait. No limit or budget is exceeded, and no waiting request fails.
-//
-//test:tier long
 func TestUpgradeWhileWaiting(t *testing.T) {
+	testtier.Long(t)
 	for name, c := range map[string]struct {
 		before, after string
 		routes        []string

@@ -4,11 +4,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // config check explains why a scheduler cannot work. Each comment in the policies is part of an expected message.
 func TestSchedulerConfigMessages(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	const invalid = `
 limits:

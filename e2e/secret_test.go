@@ -5,14 +5,14 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // A plaintext cluster of the last release adopts a secret and rotates it under load. It answers all checks, forgets no
 // bucket, and counts each token once.
-//
-//test:tier long
 func TestSecretRollout(t *testing.T) {
+	testtier.Long(t)
 	const old, next = "0123456789abcdef0123456789abcdef\n", "fedcba9876543210fedcba9876543210\n"
 	options, binary, file := raceOptions(), harness.Build(t), filepath.Join(t.TempDir(), "secret")
 	options.Binary = binaryOf(t, lastRelease)

@@ -20,15 +20,15 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // A fleet configured by config init --tls answers only clients with a token. Without its gossip key no node can join,
 // and without a node's certificate no process can talk to its nodes. Certificates and keys are replaced under load, and
 // no check fails. No secret appears in any output.
-//
-//test:race on
 func TestSecureFleet(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	f := startLocked(t)
 	secrets := f.secrets()

@@ -7,8 +7,6 @@ import (
 )
 
 // Three real processes with default settings share one quota over HTTP and gRPC. It stays spent when its holder restarts.
-//
-//test:tier smoke
 func TestSmoke(t *testing.T) {
 	fleet := harness.Start(t, 3, harness.Options{})
 	check := harness.Check{Key: "user:42", Limit: "quota 4"}

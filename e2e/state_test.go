@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -96,6 +97,7 @@ func (f *savingFleet) left(keys []string, limit string) (least, most int64) {
 // it is killed as a whole, it may give out again the tokens that were admitted since the last save. A corrupted file is
 // reported, and loses the admissions of one more save interval.
 func TestFleetStartsAgain(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	harness.AvoidMidnight()
 	const limit = "quota 100 per month"
@@ -147,6 +149,7 @@ func TestFleetStartsAgain(t *testing.T) {
 
 // A state directory belongs to one node, and can be used by one process at a time.
 func TestStateIsOnes(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	dir := t.TempDir()
 	n := harness.Serve(t, "a", nil, nil, "--state", dir, "--state-every", "100ms")

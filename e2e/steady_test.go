@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/e2e/oracle"
 )
@@ -26,9 +27,8 @@ type demand struct {
 
 // Steady limits get more requests than they allow, on all nodes and over both APIs. In every window they admit at most
 // burst plus rate times its length, and over the whole time at least 98 % of that.
-//
-//test:race on
 func TestSteady(t *testing.T) {
+	testtier.Process(t)
 	fleet := harness.Start(t, 3, raceOptions())
 	whileAgreed(t, fleet, func(wrong *complaints) {
 		name := func(s string) string { return fmt.Sprintf("steady/%s", s) }
@@ -127,6 +127,7 @@ func (d *demand) judge(t *testing.T, wrong *complaints) {
 
 // A limit with a queue lets requests wait for their turn. The limit holds if each request is counted at the time of its turn.
 func TestQueue(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	fleet := harness.Start(t, 3, harness.Options{})
 	clients := fleet.Clients()

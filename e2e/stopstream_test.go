@@ -12,13 +12,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // An LLM stream outlasts the drain timeout and is charged once, whichever nodes stop. An endless stream does not delay the exit.
-//
-//test:tier long
 func TestStopLetsModelFinish(t *testing.T) {
+	testtier.Long(t)
 	for name, c := range map[string]struct{ holders, gateways, staying int }{
 		"single node": {1, 0, 0}, "rollout": {3, 0, 2}, "all nodes": {5, 0, 0}, "all with a gateway": {3, 1, 0},
 	} {

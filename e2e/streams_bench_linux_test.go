@@ -138,8 +138,6 @@ func (l *streamLoad) streamFrom(b *testing.B, addr string) (events int64) {
 }
 
 // TestStreamLoad is not a test: it is the main function of a streamLoad process.
-//
-//test:tier manual
 func TestStreamLoad(t *testing.T) {
 	if os.Getenv(loadEnv) == "" {
 		t.Skip("BenchmarkCheckBesideStreams runs it")

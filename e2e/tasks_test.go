@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/e2e/transcript"
 	"github.com/noriahq/noria/transport/gateway/demo"
@@ -51,6 +52,7 @@ func taskPages() map[string]taskPage {
 
 // A reader who has only the binary, saves the files of a task page and types its commands, sees what the page shows.
 func TestTasks(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	curl(t)
 	for name, needs := range taskPages() {
@@ -76,9 +78,8 @@ func TestTasks(t *testing.T) {
 }
 
 // A backup of three running nodes restores spend, grants and API keys after all disks are lost.
-//
-//test:tier long
 func TestBackupTask(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	curl(t)
 	page, err := os.ReadFile("../docs/tasks/backup.md")
@@ -90,9 +91,8 @@ func TestBackupTask(t *testing.T) {
 }
 
 // On the pages about schedulers, a quiet user is served ahead of a backlog that outlasts the user's timeout.
-//
-//test:tier long
 func TestSchedulerTasks(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	curl(t)
 	for _, name := range []string{"provider-limit.md", "self-hosted-model.md"} {
@@ -110,6 +110,7 @@ func TestSchedulerTasks(t *testing.T) {
 // The gateway of the page on OpenAI replaces the caller's key by the company's. The page's stand-in takes any key, so here
 // an upstream that wants the company's key takes its place.
 func TestTaskSendsCompanysKey(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	curl(t)
 	if _, err := exec.LookPath("openssl"); err != nil {

@@ -8,12 +8,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // A quota with durability sync stays spent if a node dies while another one leaves, whichever nodes have the bucket and
 // its replica.
 func TestCrashDuringLeave(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	fleet := harness.Start(t, 3, harness.Options{})
 	for i, wait := range []time.Duration{20 * time.Millisecond, 120 * time.Millisecond} {
@@ -40,6 +42,7 @@ func TestCrashDuringLeave(t *testing.T) {
 // If the holder of a spent quota and its heir die together, the quota is lost. With cold_start empty it admits nothing
 // again, and its partition is counted as lost.
 func TestHolderAndHeirDie(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	fleet := harness.Start(t, 5, harness.Options{})
 	waitReplicas(t, fleet)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -35,26 +36,23 @@ func binaryOf(t *testing.T, commit string) string {
 
 // A cluster of the last release is replaced node by node under load. It answers all checks, forgets no bucket, and counts each
 // token once. With --state that also holds if the whole cluster stops half way.
-//
-//test:race on
 func TestRollingUpgrade(t *testing.T) {
+	testtier.Process(t)
 	old := binaryOf(t, lastRelease) // before t.Parallel, so that the compiler starves no other test
 	t.Parallel()
 	upgrade(t, old, 3, t.TempDir())
 }
 
 // The same holds for older builds. While a member lacks the ledger, changes of limits are rejected.
-//
-//test:tier long
 func TestRollingUpgradeFromOlder(t *testing.T) {
+	testtier.Long(t)
 	t.Run("release", func(t *testing.T) { upgrade(t, binaryOf(t, olderRelease), 3, t.TempDir()) })
 	t.Run("protocol 4", func(t *testing.T) { upgrade(t, binaryOf(t, protocol4), 3, "") }) // it has no --state
 }
 
 // Ten holders of a released build are replaced by nodes that choose their holders. No check fails and no bucket is forgotten.
-//
-//test:tier long
 func TestRollingUpgradeOfTen(t *testing.T) {
+	testtier.Long(t)
 	fleet, holders := upgrade(t, binaryOf(t, olderRelease), 10, ""), 0
 	for _, n := range fleet.Alive() {
 		if metric(t, n, "noria_partitions ") > 0 {

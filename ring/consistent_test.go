@@ -5,6 +5,8 @@ import (
 
 	"github.com/buraksezer/consistent"
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // hasher adapts a hash function to package consistent.
@@ -32,9 +34,8 @@ func library(t *Table) *consistent.Consistent {
 }
 
 // Tables equal those of buraksezer/consistent v1.0.0, which the first releases used. So nodes of all releases agree.
-//
-//test:race long
 func TestTablesOfConsistent(t *testing.T) {
+	testtier.Slow(t)
 	for _, c := range []struct {
 		params  Params
 		members []int

@@ -27,6 +27,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -121,9 +122,8 @@ func forEachPort(t *testing.T, fault func(*clustertest.Cluster), timeout time.Du
 func freezeHolder(c *clustertest.Cluster) { c.Freeze("c") }
 
 // A caller whose deadline passes while the holder is silent is not told that it has passed its limit.
-//
-//test:race long
 func TestUndecidedIsNotOverTheLimit(t *testing.T) {
+	testtier.Slow(t)
 	for _, timeout := range []time.Duration{20 * time.Millisecond, 300 * time.Millisecond} {
 		t.Run(timeout.String(), func(t *testing.T) {
 			forEachPort(t, freezeHolder, timeout, func(p port) []string { return []string{p.admitted, p.undecided} })
@@ -132,16 +132,14 @@ func TestUndecidedIsNotOverTheLimit(t *testing.T) {
 }
 
 // No port has a timeout of its own that ends the wait for the successor of a failed holder.
-//
-//test:race long
 func TestCallerWithoutDeadlineWaitsForSuccessor(t *testing.T) {
+	testtier.Slow(t)
 	forEachPort(t, freezeHolder, 0, func(p port) []string { return []string{p.admitted} })
 }
 
 // Without a majority on_lost decides. The wait is a minute at most, and no port reports tokens as used.
-//
-//test:race long
 func TestWithoutMajorityOnLostDecides(t *testing.T) {
+	testtier.Slow(t)
 	cutOff := func(c *clustertest.Cluster) {
 		c.Cut("a")
 		time.Sleep(10 * time.Second)
@@ -170,9 +168,8 @@ func TestShareReportsNoUse(t *testing.T) {
 }
 
 // Thousands of checks that wait for a silent holder do not keep the checks of other keys out of their stream.
-//
-//test:race long
 func TestWaitingChecksLeaveRoomInTheStream(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		ask := openClient(client.Config{NoLeases: true})(t, c.Node("a"))

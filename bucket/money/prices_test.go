@@ -7,6 +7,7 @@ import (
 	"testing"
 	"unicode/utf16"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/bucket/usage"
 )
 
@@ -48,9 +49,8 @@ func priceIn(t testing.TB, text string) *Price {
 }
 
 // A call has the prices of its step and its tier for all of its usage, and is rounded once, up.
-//
-//test:race off
 func TestCosts(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	const odd, pieces = "m: {input: 0.000001, output: 0.0004}", "m: {input: 0, output: 0, seconds: 0.000283333333, images: 0.04}"
 	for _, c := range []struct {
 		file, tier string

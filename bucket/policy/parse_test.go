@@ -1,4 +1,3 @@
-//test:race off
 package policy
 
 import (

@@ -3,10 +3,12 @@ package usage
 import (
 	"math"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
-//test:race off
 func TestCost(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	for _, c := range []struct {
 		name    string
 		weights Weights

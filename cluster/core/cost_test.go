@@ -5,13 +5,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/cost"
 )
 
 // Package cost predicts the messages of a holder under a steady load, at several sizes.
-//
-//test:tier long
 func TestCostSteady(t *testing.T) {
+	testtier.Long(t)
 	for _, f := range []cost.Fleet{
 		{Holders: 3, Keys: 2000, Active: 2000, Checks: 3000},
 		{Holders: 5, Keys: 500, Active: 500, Checks: 10_000},
@@ -48,9 +48,8 @@ func TestCostSteady(t *testing.T) {
 }
 
 // Package cost predicts the messages of a join and of a leave.
-//
-//test:tier long
 func TestCostChange(t *testing.T) {
+	testtier.Long(t)
 	for _, holders := range []int{3, 5, 9, 30} {
 		t.Run(fmt.Sprint(holders), func(t *testing.T) {
 			f := cost.Fleet{Holders: holders, Partitions: 1024, Keys: 5000, KeyLen: len("user:00000000"), NameLen: len("node-000")}
@@ -82,9 +81,8 @@ func TestCostChange(t *testing.T) {
 }
 
 // Package cost predicts how long a join takes. The fleets are so large that the pace allows many messages in that time.
-//
-//test:tier long
 func TestCostPace(t *testing.T) {
+	testtier.Long(t)
 	for _, f := range []cost.Fleet{
 		{Holders: 3, Keys: 100_000, Pace: 256 << 10}, {Holders: 9, Keys: 250_000, Pace: 256 << 10},
 	} {

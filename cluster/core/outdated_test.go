@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -41,9 +42,8 @@ func (s lossStage) expectAll(c *Core, key string, start bucket.ColdStart, cost i
 }
 
 // A copy that is older than the lost one exempts no key from the cold start, however it returns. Its bans still count.
-//
-//test:tier slow
 func TestOutdatedCopyStartsCold(t *testing.T) {
+	testtier.Slow(t)
 	banned := bucket.Request{Key: "banned", Limit: bucket.MustParseLimit("sliding 2 per 1h")}
 	for _, tt := range []struct {
 		name, wait string

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -155,9 +156,8 @@ func TestSimJoins(t *testing.T) {
 }
 
 // If nodes that join vote at once, one of a few hundred fleets breaks a promise.
-//
-//test:tier long
 func TestSimJoinsPlanted(t *testing.T) {
+	testtier.Long(t)
 	if !hasBugs(t) {
 		return
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -47,9 +48,8 @@ func TestSimLeaves(t *testing.T) {
 }
 
 // If nodes that leave stop counting when they disappear, one of a few hundred fleets breaks a promise.
-//
-//test:tier long
 func TestSimLeavesPlanted(t *testing.T) {
+	testtier.Long(t)
 	if !hasBugs(t) {
 		return
 	}

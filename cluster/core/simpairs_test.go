@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -238,9 +239,8 @@ func (s *sim) nextColdStart() bucket.ColdStart {
 }
 
 // For each planted bug, one of a few hundred fleets with two faults at once breaks a promise.
-//
-//test:tier long
 func TestSimPairsPlanted(t *testing.T) {
+	testtier.Long(t)
 	if !hasBugs(t) {
 		return
 	}

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/planted"
 )
 
@@ -81,9 +82,8 @@ func findBug(t *testing.T, bug string, story func(seed uint64, bug string) error
 
 // For each planted bug, one of a few hundred clusters breaks a promise. Other tests look for the staged bugs, savedBugs,
 // pairBugs, joinBugs and leaveBug.
-//
-//test:tier long
 func TestPlanted(t *testing.T) {
+	testtier.Long(t)
 	if !hasBugs(t) {
 		return
 	}

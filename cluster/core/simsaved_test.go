@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -252,9 +253,8 @@ func TestSimSaved(t *testing.T) {
 }
 
 // For each planted bug, one of a few hundred fleets that start again breaks a promise.
-//
-//test:tier long
 func TestSimSavedPlanted(t *testing.T) {
+	testtier.Long(t)
 	if !hasBugs(t) {
 		return
 	}

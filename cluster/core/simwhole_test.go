@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -284,9 +285,8 @@ func wholeStory(seed uint64, bug wholeBug, forget string, tables *simTables) (*s
 }
 
 // While nodes join and leave, clients that check several limits together are charged exactly for the checks that were allowed.
-//
-//test:tier slow
 func TestSimWhole(t *testing.T) {
+	testtier.Slow(t)
 	tables := newTables()
 	var made, allowed atomic.Int64
 	eachSeed(*from, *seeds/50, func(i uint64) bool {
@@ -303,9 +303,8 @@ func TestSimWhole(t *testing.T) {
 }
 
 // The simulator finds each planted bug in the handling of several limits.
-//
-//test:tier long
 func TestSimWholePlanted(t *testing.T) {
+	testtier.Long(t)
 	if !hasBugs(t) {
 		return
 	}

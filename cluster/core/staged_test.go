@@ -4,13 +4,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
 // Random clusters rarely show these bugs, so each bug has a test scene of its own.
-//
-//test:tier slow
 func TestStaged(t *testing.T) {
+	testtier.Slow(t)
 	if !hasBugs(t) {
 		return
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/cost"
 	"github.com/noriahq/noria/cluster/gossip"
@@ -57,9 +58,8 @@ func (c countedConn) Write(b []byte) (int, error) {
 }
 
 // Package cost predicts the traffic that memberlist causes while no node joins or leaves.
-//
-//test:race off
 func TestCost(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	for _, size := range []int{3, 10, 30} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {

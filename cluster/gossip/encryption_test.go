@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
 )
@@ -108,9 +109,8 @@ func roundTrip(t *testing.T, addr string, request []byte) []byte {
 }
 
 // A node that requires encryption ignores plaintext introductions, and survives valid ciphertexts with a wrong version byte.
-//
-//test:tier realtime
 func TestUnauthenticatedInput(t *testing.T) {
+	testtier.Realtime(t)
 	required := withKeys(t, gossip.RejectPlaintext, testKey(1))
 	patient := func(c *gossip.Config) { c.ProbeInterval, c.ProbeTimeout = time.Minute, 20*time.Second }
 	node := startOnSocket(t, "a", required)

@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/memberlist"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/ring"
 )
@@ -192,9 +193,8 @@ func (p *tap) recorded(text string) bool {
 
 // Over real sockets, traffic between nodes that share a key cannot be read, and a node without the key can neither join
 // nor get an answer to a packet. Without a key all of that is possible, which shows that the test can detect it.
-//
-//test:tier realtime
 func TestEncryptedSockets(t *testing.T) {
+	testtier.Realtime(t)
 	for _, encrypted := range []bool{true, false} {
 		t.Run(fmt.Sprintf("encrypted=%v", encrypted), func(t *testing.T) {
 			with := func(n int) func(*gossip.Config) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/ring"
 )
@@ -54,9 +55,8 @@ func waitForSet(t *testing.T, g *gossip.Gossip, want ...string) {
 
 // Over UDP and TCP two nodes find each other. A refused connection and another cluster have distinct errors. A node
 // that leaves releases its port.
-//
-//test:tier realtime
 func TestSockets(t *testing.T) {
+	testtier.Realtime(t)
 	a, b := startOnSocket(t, "a"), startOnSocket(t, "b")
 	_, port, _ := net.SplitHostPort(a.Addr())
 	if n, err := b.Join(t.Context(), []string{"localhost:" + port, b.Addr()}); n != 1 || err != nil {
@@ -85,9 +85,8 @@ func TestSockets(t *testing.T) {
 }
 
 // If a node's only seed is itself, by any of its addresses, Join joins no other node and returns no error.
-//
-//test:tier realtime
 func TestJoinSelf(t *testing.T) {
+	testtier.Realtime(t)
 	a := startOnSocket(t, "a", func(c *gossip.Config) { c.Bind, c.Advertise = ":0", "127.0.0.2:0" })
 	_, port, _ := net.SplitHostPort(a.Addr())
 	if n, err := a.Join(t.Context(), []string{a.Addr(), "127.0.0.1:" + port}); n != 0 || err != nil {
@@ -99,9 +98,8 @@ func TestJoinSelf(t *testing.T) {
 }
 
 // Start returns an error if the address is in use. Others see the advertised address.
-//
-//test:tier realtime
 func TestBind(t *testing.T) {
+	testtier.Realtime(t)
 	a := startOnSocket(t, "a", func(c *gossip.Config) { c.Advertise, c.PeerAddr = "127.0.0.2:0", "[::]:7947" })
 	_, port, _ := net.SplitHostPort(a.Addr())
 	if got, want := a.Addr(), "127.0.0.2:"+port; got != want || port == "0" {

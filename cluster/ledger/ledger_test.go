@@ -13,6 +13,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 const day = 24 * time.Hour
@@ -226,9 +228,8 @@ func crowded() (m *Map, keys []string) {
 }
 
 // 100,000 overrides and as many API keys take less than 35 MB, and reading them allocates nothing.
-//
-//test:race off
 func TestCompact(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	live := func() int64 {
 		var stats runtime.MemStats
 		runtime.GC()

@@ -51,8 +51,6 @@ func newExample(node *cluster.Node, limit string) *limiter.Limiter {
 }
 
 // Two instances of a service share one limit.
-//
-//test:tier realtime
 func Example() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -69,8 +67,6 @@ func Example() {
 }
 
 // Workers wait for their turn, so that the upstream gets at most 100 requests a second.
-//
-//test:tier realtime
 func ExampleLimiter_Wait() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -101,8 +97,6 @@ func ExampleLimiter_Wait() {
 }
 
 // If the tokens cannot be there before the deadline, Wait returns an error at once.
-//
-//test:tier realtime
 func ExampleLimiter_Wait_tooLate() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -120,8 +114,6 @@ func ExampleLimiter_Wait_tooLate() {
 
 // The cost of a call may be known only after its answer. The caller reserves an estimate first, and then settles the
 // actual cost.
-//
-//test:tier realtime
 func ExampleLimiter_Reserve() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -143,8 +135,6 @@ func ExampleLimiter_Reserve() {
 // A flash sale: 10,000 buyers want 100 tickets and ask three nodes, one of which dies. Each ticket is reserved under
 // its buyer's ID, so a buyer who got no answer can ask again and never gets two. If a buyer does not pay within Keep,
 // the shop calls Cancel, which returns the ticket.
-//
-//test:tier realtime
 func Example_flashSale() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()

@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -165,9 +166,8 @@ func drawAdmissions(t *rapid.T, l bucket.Limit, members int, maxCost int64) (all
 
 // At no time have all shares together admitted more than a single bucket that was empty at the loss. So they never admit a second
 // burst. That holds for every order of requests and sweeps.
-//
-//test:race off
 func TestSharesAreOneBucket(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	rapid.Check(t, func(t *rapid.T) {
 		l := bucket.Limit{Tokens: rapid.Int64Range(1, 50).Draw(t, "tokens"), Per: time.Second, Burst: rapid.Int64Range(10, 200).Draw(t, "burst")}
 		members := rapid.IntRange(2, 5).Draw(t, "members")
@@ -180,9 +180,8 @@ func TestSharesAreOneBucket(t *testing.T) {
 
 // If requests cost more than a share's part of the burst, each share holds one of them at most. So all shares together act like a
 // bucket that has the limit's rate, and room for one such request for each member.
-//
-//test:race off
 func TestSharesSaveUpForOneRequest(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	rapid.Check(t, func(t *rapid.T) {
 		l := bucket.Limit{Tokens: rapid.Int64Range(1, 50).Draw(t, "tokens"), Per: time.Second, Burst: rapid.Int64Range(1, 20).Draw(t, "burst")}
 		members := rapid.IntRange(2, 5).Draw(t, "members")
@@ -196,9 +195,8 @@ func TestSharesSaveUpForOneRequest(t *testing.T) {
 }
 
 // The check of TestSharesAreOneBucket finds two planted bugs: shares that start again after a pause, and shares that each fill up to the whole burst.
-//
-//test:race off
 func TestSharesPlanted(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	l := limitOf(t, "10/s burst 100")
 	for name, plant := range map[string]func(sh *share, now, lost bucket.Instant) bool{
 		"begins anew": func(sh *share, now, lost bucket.Instant) bool {
@@ -260,9 +258,8 @@ func TestShareGivesItsPartOnce(t *testing.T) {
 // A window that begins after the loss is divided among the shares. In the window of the loss, and for a quota that is never
 // refilled, the shares have tokens only if it is known how many were left. For keys with ColdStart Empty, and for concurrency
 // limits, they have none.
-//
-//test:race off
 func TestSharesOfWindows(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	lost := 70 * second // ten seconds into a minute
 	for _, c := range []struct {
 		limit string
@@ -314,9 +311,8 @@ func TestSharesOfWindows(t *testing.T) {
 
 // After a long loss, the next holder is charged only for the last of the admitted tokens, because its bucket has already gained
 // the others.
-//
-//test:race off
 func TestSharesOweNoMoreThanTheirPart(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	s, l := newShares(), limitOf(t, "10/s burst 100")
 	given := 0
 	for now := bucket.Instant(0); now < 600*second; now += second / 10 {
@@ -335,9 +331,8 @@ func TestSharesOweNoMoreThanTheirPart(t *testing.T) {
 }
 
 // If there are too many shares, requests for new keys are denied, and the others go on.
-//
-//test:race off
 func TestSharesAreBounded(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	s := New(time.Time{}, 10)
 	l := limitOf(t, "10/s")
 	for i := range 20 {

@@ -179,8 +179,10 @@ func joinNames(names []string) string {
 func within(name, dir string) bool { return name == dir || strings.HasPrefix(name, dir+"/") }
 
 // mayReadProcess reports whether a file or folder may read flags, arguments and environment. Tests of real processes
-// may, because they start commands.
-func mayReadProcess(name string) bool { return within(name, "cmd") || within(name, "e2e") }
+// may, because they start commands. So may testtier, which selects tests by environment variables.
+func mayReadProcess(name string) bool {
+	return within(name, "cmd") || within(name, "e2e") || within(name, "bucket/testtier")
+}
 
 // readsFlags reports whether a package reads the command line.
 func readsFlags(imported string) bool {

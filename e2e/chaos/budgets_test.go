@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/e2e/internal/nodeapi"
 )
@@ -136,9 +137,8 @@ func (b *bank) Settle(_ context.Context, node string, checks []Check) error {
 }
 
 // The plan of budgets finds each planted bug, and nothing without one.
-//
-//test:race long
 func TestBudgetBugs(t *testing.T) {
+	testtier.Slow(t)
 	text, err := BuiltIn("budgets")
 	if err != nil {
 		t.Fatal(err)

@@ -6,14 +6,14 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/oracle"
 )
 
 // The written history contains everything that Judge needs to judge the limits. From the history alone, a ledger finds the same
 // key, the same window and the same number of tokens as Judge, whether a limit is broken or not.
-//
-//test:race long
 func TestHistoryHasAll(t *testing.T) {
+	testtier.Slow(t)
 	for _, b := range []bugs{{}, {twoHolders: true}, {oneMore: true}, {oneLess: true}} {
 		h, v := runFake(t, busy(), b)
 		var written bytes.Buffer
@@ -39,9 +39,8 @@ func TestHistoryHasAll(t *testing.T) {
 }
 
 // The calls of clients that hang up are in the history with their IDs, so that repeated ones count once.
-//
-//test:race off
 func TestHistoryOfHangUps(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	for _, b := range []bugs{{}, {passTogether: true}} {
 		h, v := runFake(t, busy(Step{At: second, Do: HangUp, For: 5 * second}), b)
 		var written bytes.Buffer

@@ -138,8 +138,6 @@ func (s *replicas) Close() error {
 }
 
 // This example puts a service that embeds the limiter under load for two seconds, and judges its limits.
-//
-//test:tier realtime
 func Example() {
 	plan := chaos.New()
 	plan.Nodes, plan.Keys, plan.Rate, plan.Duration = 2, 50, 100, 2*time.Second

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // networks returns Networks with a namespace for each of nodes. It skips the test if namespaces are not available.
@@ -70,9 +72,8 @@ func (n *Networks) reaches(t *testing.T, from, to string) bool {
 
 // A node that is cut off reaches nobody and is reached by nobody. The others are not affected, and heal removes all
 // cuts.
-//
-//test:tier realtime
 func TestCutAndHeal(t *testing.T) {
+	testtier.Realtime(t)
 	n, addrs := networks(t, "a", "b", "c")
 	check := func(when string, cut bool) {
 		t.Helper()
@@ -97,9 +98,8 @@ func TestCutAndHeal(t *testing.T) {
 }
 
 // The process reaches nodes in their namespaces, and is in its own namespace again afterwards.
-//
-//test:tier realtime
 func TestDial(t *testing.T) {
+	testtier.Realtime(t)
 	n, addrs := networks(t, "a")
 	before, err := net.InterfaceAddrs()
 	if err != nil {
@@ -117,9 +117,8 @@ func TestDial(t *testing.T) {
 }
 
 // A run removes the namespaces of earlier runs that crashed. It does not remove those of running processes and of other programs.
-//
-//test:tier realtime
 func TestLeftovers(t *testing.T) {
+	testtier.Realtime(t)
 	n, _ := networks(t)
 	dead := exec.Command("true")
 	if err := dead.Run(); err != nil {
@@ -143,9 +142,8 @@ func TestLeftovers(t *testing.T) {
 }
 
 // A firewall refuses connections on the ports of its rule, only from the blocked node, and only until it is healed.
-//
-//test:tier realtime
 func TestFirewall(t *testing.T) {
+	testtier.Realtime(t)
 	if _, err := exec.LookPath("nft"); err != nil {
 		t.Skip("the nft command is missing")
 	}

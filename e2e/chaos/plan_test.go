@@ -11,6 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"pgregory.net/rapid"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // Fields that a plan does not set have the values of New.
@@ -128,9 +130,8 @@ func TestOrder(t *testing.T) {
 }
 
 // A seed always gives the same plan, which can be carried out and survives writing and reading.
-//
-//test:race long
 func TestRandom(t *testing.T) {
+	testtier.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		p := New()
 		p.Seed = rapid.Uint64().Draw(t, "seed")

@@ -5,16 +5,17 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 const second = time.Second
 
 // The judge detects each planted bug, and reports the promise that it breaks. Without a bug it reports nothing,
 // whatever the faults.
-//
-//test:race off
-//test:tier slow
 func TestPlantedBugs(t *testing.T) {
+	testtier.Slow(t)
+	testtier.SkipUnderRace(t)
 	everything := []Step{
 		{At: 5 * second, Do: Join},
 		{At: 12 * second, Do: Leave, Node: "d"},
@@ -112,9 +113,8 @@ func TestOldReplicaIsFound(t *testing.T) {
 }
 
 // A kill may lead to as many extra admissions as the limit's durability allows, and only for keys of the killed node.
-//
-//test:race long
 func TestKillByDurability(t *testing.T) {
+	testtier.Slow(t)
 	step := []Step{{At: 30 * second, Do: Kill, Node: "b"}}
 	for durability, wantKept := range map[string]bool{"none": true, "async": false, "": false, "sync": false} {
 		p := busy(step...)

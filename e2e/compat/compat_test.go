@@ -2,9 +2,6 @@
 //
 // It runs the apidiff command, because the library would add requirements to go.mod, which embedders inherit.
 // E2E_APIDIFF is the absolute path of the command. Without it, the tests search PATH.
-//
-//test:tier slow
-//test:race off
 package compat_test
 
 import (
@@ -17,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -28,6 +26,7 @@ const module = "github.com/noriahq/noria"
 // Release af89e55 is not compared. Many of its types have moved to other packages and left aliases, and apidiff wrongly
 // reports every use of such a type.
 func TestAPIOfReleases(t *testing.T) {
+	testtier.Slow(t)
 	tool := findAPIDiff(t)
 	root, err := harness.Root()
 	must(t, err)
@@ -62,6 +61,7 @@ func TestAPIOfReleases(t *testing.T) {
 
 // The comparison reports each planted break, and ignores additions and internal packages.
 func TestPlantedAPIBreaks(t *testing.T) {
+	testtier.Slow(t)
 	tool := findAPIDiff(t)
 	before := tool.export(t, writeModule(t, map[string]string{
 		"kept":            "const Max = 1; type Key struct{ Name string }; func Take(int) {}; func Gone() {}",

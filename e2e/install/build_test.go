@@ -31,8 +31,6 @@ func buildRelease(t *testing.T, dir string) {
 
 // A release has an archive with a working binary that reports its version, a list of components, and checksums.
 // Building it again gives the same bytes.
-//
-//test:tier manual
 func TestReleaseBuild(t *testing.T) {
 	if !*whole {
 		t.Skip("takes minutes: make release-check")
@@ -76,8 +74,6 @@ func TestReleaseBuild(t *testing.T) {
 }
 
 // A binary that "go install" builds from a Git URL works outside of a checkout, and reports its version.
-//
-//test:tier manual
 func TestReleaseByGo(t *testing.T) {
 	if !*whole {
 		t.Skip("takes minutes: make release-check")

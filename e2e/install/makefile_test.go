@@ -1,8 +1,5 @@
 // Package install tests how Noria is built and installed: with make in any folder, with Go from a repository, and from
 // the archive of a release.
-//
-//test:tier slow
-//test:race off
 package install
 
 import (
@@ -16,11 +13,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // The Makefile works in a folder whose path has spaces and brackets, and removes nothing outside of it.
 func TestMakeBesideOthers(t *testing.T) {
+	testtier.Slow(t)
 	home := t.TempDir()
 	dir := filepath.Join(home, "my projects (copy)")
 	precious := filepath.Join(home, "my", "thesis.txt")
@@ -57,6 +56,7 @@ func TestMakeBesideOthers(t *testing.T) {
 
 // Tools are installed into the checkout, wherever that is. make run builds and starts the binary, on the given ports.
 func TestMakeRuns(t *testing.T) {
+	testtier.Slow(t)
 	dir := filepath.Join(t.TempDir(), "my projects (copy)")
 	copyFile(t, "Makefile", dir)
 	script := "#!/bin/bash\n" + `case $1 in

@@ -30,8 +30,6 @@ var (
 
 // The README leads to every page of the manual, and the index lists it. All links, anchors and paths of pages exist, and no
 // cell of a table is longer than maxCell.
-//
-//test:tier unit
 func TestManual(t *testing.T) {
 	for _, fault := range manualFaults(t, os.DirFS(root(t))) {
 		t.Error(fault)
@@ -39,8 +37,6 @@ func TestManual(t *testing.T) {
 }
 
 // The check of the manual finds each kind of fault.
-//
-//test:tier unit
 func TestManualPlanted(t *testing.T) {
 	files := fstest.MapFS{}
 	for name, text := range map[string]string{

@@ -7,12 +7,12 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // The pages that newcomers read first link to existing files. Pages in the repository use relative links. The page of a
 // release, which is read elsewhere, links to the repository.
-//
-//test:tier unit
 func TestLinksLeadSomewhere(t *testing.T) {
 	const repository = "https://github.com/noriahq/noria/blob/main/"
 	for page, prefix := range map[string]string{"README.md": "", "CHANGELOG.md": "", "cmd/noria/deploy/release/README.md": repository} {
@@ -44,6 +44,7 @@ func TestLinksLeadSomewhere(t *testing.T) {
 
 // The README's line for installing from a checkout gives a binary that works outside of the checkout.
 func TestREADMEInstalls(t *testing.T) {
+	testtier.Slow(t)
 	page, err := os.ReadFile(filepath.Join(root(t), "README.md"))
 	if err != nil {
 		t.Fatal(err)

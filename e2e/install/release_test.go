@@ -8,6 +8,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // compiler replaces Go. The binaries that it builds only print their version.
@@ -21,6 +23,7 @@ chmod +x "$2"
 // The README in the archive of a release begins with a command that runs the binary. The archive's pages link to the
 // released commit. The script prints release notes and the commands to set the tag. "make release-check" tests the binaries.
 func TestReleaseArchive(t *testing.T) {
+	testtier.Slow(t)
 	if runtime.GOOS != "linux" {
 		t.Skip("archives are made with GNU tar")
 	}
@@ -51,6 +54,7 @@ func TestReleaseArchive(t *testing.T) {
 
 // A version that is not valid for Go modules can be released too, but the script proposes no tag for it.
 func TestReleaseWithoutTag(t *testing.T) {
+	testtier.Slow(t)
 	if runtime.GOOS != "linux" {
 		t.Skip("archives are made with GNU tar")
 	}

@@ -9,8 +9,6 @@ import (
 )
 
 // A reader who searches for one of the field's terms finds it in the page on that topic, and in that page's row of the index.
-//
-//test:tier unit
 func TestSearchTerms(t *testing.T) {
 	read := func(page string) string {
 		text, err := os.ReadFile(filepath.Join(root(t), "docs", page))

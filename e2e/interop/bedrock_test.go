@@ -7,6 +7,8 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // bedrockRules admit one call, and none of the model amazon.denied.
@@ -30,6 +32,7 @@ func findBedrock(t *testing.T) (python, folder string) {
 
 // Amazon's SDK raises the gateway's refusals as Bedrock's own exceptions, with the gateway's messages.
 func TestBedrockRefusals(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	python, folder := findBedrock(t)
 	upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

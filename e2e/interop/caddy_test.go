@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -154,6 +155,7 @@ func isClosed(c <-chan struct{}) bool {
 
 // Caddys with Noria's module share their limits, and keep the counts when one is reloaded or stops.
 func TestCaddyNode(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	path := build(t, "caddy", "./cmd/caddy")
 	t.Run("fleet", func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -43,6 +44,7 @@ func clients() (node, python []string) {
 // and they retry calls that the provider or the gateway answers with status 429. Each client is charged the tokens that the
 // provider reports.
 func TestClients(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	inNode, inPython := clients()
 	provider := startProvider(t)

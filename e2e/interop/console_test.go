@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -230,6 +231,7 @@ func joinNamed(t *testing.T, label, name string, to []*harness.Node, args ...str
 // The console shows the true state of a running fleet. It follows a death and a join, and shows the state of a key. No name
 // of a key or a node becomes part of the page's HTML.
 func TestConsole(t *testing.T) {
+	testtier.Long(t)
 	b := openBrowser(t)
 	nodes := startNamed(t, fmt.Sprintf("console-%d", time.Now().UnixNano()), "delta", "mill", "spring")
 	load(t, nodes, 6, 15*time.Millisecond)
@@ -318,6 +320,7 @@ func TestConsole(t *testing.T) {
 // If the admin port requires tokens, the page shows the fleet without one, and keys only with a valid token. It reports an
 // invalid token. A token that is removed from the file stops working while the page is open.
 func TestConsoleUnlock(t *testing.T) {
+	testtier.Long(t)
 	b := openBrowser(t)
 	dir := filepath.Join(t.TempDir(), "secure")
 	if r := harness.Run(t, nil, "config", "init", "--tls", "--dir", dir, "one", "two"); r.Status != 0 {

@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 const banPolicy = `identities: {keys: {}, anonymous: deny}
@@ -15,6 +17,7 @@ routes:
 
 // An admin finds a banned caller, raises her amount without losing the ban rule, and lifts her ban.
 func TestConsoleBan(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	b, nodes := openBrowser(t), startDeskWith(t, "```yaml\n# noria.yaml\n"+banPolicy+"```\n")
 	b.do(map[string]any{"do": "open", "url": "http://" + nodes[0].Addr.Admin + "/console", "width": 1280}, nil)

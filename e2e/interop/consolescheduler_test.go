@@ -6,11 +6,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
 // Every node's console shows a scheduler. Only admins see its tenants, whose names stay text.
 func TestConsoleShowsScheduler(t *testing.T) {
+	testtier.Long(t)
 	const tenant = "<b>ann</b>"
 	const policy = `identities: {keys: {file: keys.yaml}, anonymous: deny}
 limits: {calls: {key: model, limit: 10/s}}

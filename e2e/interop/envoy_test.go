@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -18,6 +19,7 @@ import (
 // If no node answers in time, failure_mode_deny decides. Envoy's health checks detect a node that has died or is about to
 // stop.
 func TestEnvoy(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	findEnvoy(t)
 	dir := t.TempDir()

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/rls/xds/xdstest"
@@ -81,6 +82,7 @@ func (r *replica) start(t *testing.T, plane *xdstest.Plane, certs string, added 
 // Envoy Gateway sends its limits to two replicas, and Envoy asks them with the descriptors of its routes. The limits hold
 // over both replicas, survive a rolling restart, and change when the gateway sends others.
 func TestEnvoyGateway(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	findEnvoy(t)
 	dir, server := gatewayCerts(t)
@@ -195,6 +197,7 @@ func limitHeaders(t *testing.T, h http.Header) string {
 // Clients see the headers that the gateway's filter or the variable asks for, and no others. A header that is not UTF-8 is
 // limited like any other, although Envoy admits a request after an error.
 func TestEnvoyGatewayHeaders(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for enabled, added := range map[string]string{"": "", "true": "ratelimit-limit ratelimit-remaining ratelimit-reset "} {
 		t.Run("enabled="+enabled, func(t *testing.T) {
@@ -223,6 +226,7 @@ func TestEnvoyGatewayHeaders(t *testing.T) {
 // In the mode Shared of Envoy AI Gateway, a premium tenant passes until its own bucket is used up too. Other tenants have only
 // the default bucket. Each answer costs 6,000 tokens, which Envoy reports afterwards.
 func TestAIGatewaySharedQuota(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	e := startBehindEnvoy(t, &envoy{
 		Domain: xdstest.Quota, Listeners: []listener{{Name: "http", Fields: []string{"timeout: 30s", "failure_mode_deny: true"}}},

@@ -17,6 +17,7 @@ import (
 	"github.com/miekg/dns"
 	"google.golang.org/grpc"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/transport/rls/xds/xdstest"
 )
@@ -121,6 +122,7 @@ func grpcAddrsOf(pods []*pod) (addrs []string) {
 // An old pod is a node that takes no part in the fleet. Like Envoy's service, it answers Envoy and refuses connections at the
 // port of gossip.
 func TestEnvoyGatewaySwap(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("pods need several loopback addresses")

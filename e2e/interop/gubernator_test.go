@@ -5,11 +5,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // Each node of a fleet answers Gubernator's Go client as Gubernator does.
 func TestGubernatorClient(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	client := build(t, "gubernator", ".")
 	fleet := harness.Start(t, 3, harness.Options{})

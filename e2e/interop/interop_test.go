@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // users returns the keys of the tests. Each test of a limit has a key of its own.
@@ -16,6 +18,7 @@ func users() []string {
 
 // SDKs get the same answers and usage through the gateway as without it, and in addition the headers of the limits.
 func TestSDKs(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	n := findNode(t)
 	url := startGateway(t, users()...)

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 	launcher "github.com/noriahq/noria/e2e/internal/launch"
 )
@@ -45,6 +46,7 @@ type charge struct {
 
 // A call of a real llama.cpp costs the tokens that the server counts, in the bucket and in the access log.
 func TestLlama(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	l := llama{server: startLlama(t), accessLog: filepath.Join(t.TempDir(), "access.log")}
 	l.gateway = startNode(t, llamaRules+fmt.Sprintf("log: {access: %q}\n", l.accessLog), "http://"+l.server, llamaUser)

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 const llamaSchedulerRules = `
@@ -22,6 +24,7 @@ routes:
 
 // In front of a real llama.cpp with two slots, a quiet user waits for the batch job's running calls, and not for its backlog.
 func TestLlamaScheduler(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	const backlog, slots = 16, 2
 	addr := startNode(t, llamaSchedulerRules, "http://"+startLlama(t), "batch", llamaUser).Addr.HTTP

@@ -1,8 +1,5 @@
 // Package interop tests a fleet of real processes with other people's software: SDKs of model providers, client libraries of
 // Redis and Gubernator, and proxies.
-//
-//test:tier interop
-//test:race off
 package interop
 
 import (

@@ -17,6 +17,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -66,6 +67,7 @@ func startMCPGateways(t *testing.T, one, two string) string {
 // Between the official client and two official servers, a call that asks its user counts once, a cancelled call frees its
 // slot, a subscription may be quiet, and a client without a token finds where to log in.
 func TestOfficialMCP(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	program, folder := findPython(t)
 	cmd, stderr := exec.CommandContext(t.Context(), program, "mcp_sdk.py"), &output{}

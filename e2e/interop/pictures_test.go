@@ -35,8 +35,6 @@ func pictureAt(t *testing.T, path string) string {
 }
 
 // TestShot takes the picture of the cluster for the README: four gateways with the sample policy under load, one of which has just joined.
-//
-//test:tier manual
 func TestShot(t *testing.T) {
 	dir := pictureAt(t, "transport/console")
 	upstream := httptest.NewServer(demo.New(demo.Config{}))
@@ -65,8 +63,6 @@ func TestShot(t *testing.T) {
 }
 
 // TestShotOfSpend takes the picture of budgets for the README.
-//
-//test:tier manual
 func TestShotOfSpend(t *testing.T) {
 	path := pictureAt(t, "transport/console/console.png")
 	b, _ := openCompany(t)
@@ -96,8 +92,6 @@ func callModels(t *testing.T, n *harness.Node) {
 }
 
 // TestShotOfSupport takes the picture for docs/tasks/support.md.
-//
-//test:tier manual
 func TestShotOfSupport(t *testing.T) {
 	path := pictureAt(t, "docs/tasks/support.png")
 	b, nodes := openBrowser(t), startDesk(t, "support.md")

@@ -6,11 +6,13 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket/money"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/bucket/usage"
 )
 
 // With the prices of the package genai-prices, generated usage costs what that package computes, rounded up to 10^-9 dollars.
 func TestCostsAgreeWithGenaiPrices(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	const list, calls = "requirements-prices.txt", 10_000
 	python := findPip(t)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/e2e/transcript"
 	"github.com/noriahq/noria/transport/auth"
@@ -246,6 +247,7 @@ func (s *shop) await(n *harness.Node, limit string) {
 
 // nginx asks with auth_request.
 func TestNginx(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	path := find(t, "nginx")
 	s := newShop(t)
@@ -256,6 +258,7 @@ func TestNginx(t *testing.T) {
 
 // Caddy asks with the directives that forward_auth stands for.
 func TestCaddy(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	path := find(t, "caddy")
 	s := newShop(t)
@@ -266,6 +269,7 @@ func TestCaddy(t *testing.T) {
 
 // HAProxy asks with its Lua HTTP client.
 func TestHAProxy(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	path := find(t, "haproxy")
 	s := newShop(t)
@@ -276,6 +280,7 @@ func TestHAProxy(t *testing.T) {
 
 // The policy for trying the recipes is valid, and has the route that they ask for.
 func TestRecipePolicy(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	text, err := os.ReadFile("noria.yaml")
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -20,6 +21,7 @@ const redisToken = "0123456789abcdef"
 // Programs that use redis-cell, or a library with a script, can keep their client and use the address of a node instead.
 // The manual names exactly the versions that run here.
 func TestRedisClients(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	tokens := filepath.Join(t.TempDir(), "tokens")
 	if err := os.WriteFile(tokens, []byte("login "+redisToken+"\n"), 0o600); err != nil {

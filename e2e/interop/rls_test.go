@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -105,6 +106,7 @@ func user(name, more string) string {
 // grpcurl sends the calls that Envoy would. The test covers allowed calls, denials with headers for the end client, refunds,
 // denials after a node has died, and a changed configuration file.
 func TestRLSByGrpcurl(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	program := tool(t, "grpcurl", "E2E_GRPCURL")
 	fleet, dir := envoyFleet(t)
@@ -216,6 +218,7 @@ func hits(t *testing.T, n *harness.Node, result string) int {
 // limit only by those that the node allowed just before it died. Tokens that the dead node had lent count as used, even if
 // nobody had used them.
 func TestRLSByGhz(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	program := tool(t, "ghz", "E2E_GHZ")
 	fleet, _ := envoyFleet(t)

@@ -5,10 +5,13 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // If a stopping gateway cuts a stream, client libraries raise an error that says so.
 func TestClientsSeeShutdown(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	const rules = `
 node: {stream_drain_timeout: 1s}

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // slicedRules returns a policy for startNode in which each client has a budget for about 200 tokens.
@@ -43,6 +45,7 @@ func (s endedStream) check(t *testing.T) {
 
 // If a budget runs out during a stream, client libraries pass on the text so far, and then an error that names the budget.
 func TestClientsSeeWhyStreamEnds(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	inNode, inPython := clients()
 	url := "http://" + startNode(t, slicedRules(t), startProvider(t).url, append(inNode, inPython...)...).Addr.HTTP
@@ -68,6 +71,7 @@ func TestClientsSeeWhyStreamEnds(t *testing.T) {
 
 // So does Amazon's SDK.
 func TestBedrockSeesWhyStreamEnds(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	python, folder := findBedrock(t)
 	upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

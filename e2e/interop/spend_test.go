@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
@@ -79,6 +80,7 @@ func (b *browser) downloadCSV(name string) [][]string {
 
 // An admin finds a user by part of her name, opens her team, raises its budget, and downloads the spend.
 func TestConsoleTeamSpend(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	b, nodes := openCompany(t)
 	wantCall(t, nodes, "new.hire@example.com", 1, http.StatusTooManyRequests)

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/e2e/transcript"
 	"github.com/noriahq/noria/transport/gateway/demo"
@@ -155,6 +156,7 @@ func (b *browser) review(name string) {
 // The support case of docs/tasks/support.md, behind a path prefix: an admin finds a refused caller, sees why, and grants more, and
 // the next request passes at another node. Neither a double click nor a retry grants twice. Markup in a name or a reason stays text.
 func TestConsoleSupportCase(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	const (
 		name = `<img src=x onerror=alert(1)><i>ann</i>&amp;"#?`
@@ -287,6 +289,7 @@ func (b *browser) export(why string) {
 
 // The console shows the budgets of docs/tasks/budgets.md in dollars, exactly also near the largest budget, and grants dollars.
 func TestConsoleBudgets(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	harness.AvoidMidnight()
 	b, nodes := openBrowser(t), startDesk(t, "budgets.md")

@@ -4,10 +4,13 @@ import (
 	"bytes"
 	"os"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // The task pages that need other software work as they are written. TestTasks in e2e follows them.
 func TestTaskPages(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	follow := func(t *testing.T, page string, env ...string) {
 		t.Helper()

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 var update = flag.Bool("update", false, "rewrite the generated part of commands.md")
@@ -167,6 +169,7 @@ func (p *commandsPage) writeTable(options []option, fields map[string]string) {
 
 // commands.md says what the binary's help says.
 func TestCommandsPage(t *testing.T) {
+	testtier.Process(t)
 	var fields []struct{ Field, Flag string }
 	if err := json.Unmarshal([]byte(noria(t, "config", "fields", "--output", "json")), &fields); err != nil {
 		t.Fatal(err)
@@ -190,6 +193,7 @@ func TestCommandsPage(t *testing.T) {
 
 // commands.md has every recorded command, and every flag in the section of its command, even if the help hides it.
 func TestCommandsPageHasRecord(t *testing.T) {
+	testtier.Process(t)
 	page, sections := read(t, reference+"commands.md"), map[string]string{}
 	for _, section := range regexp.MustCompile(`\n#+ noria `).Split(page, -1)[1:] {
 		name, text, _ := strings.Cut(section, "\n")

@@ -1,5 +1,3 @@
-//test:tier process
-//test:race off
 package manual
 
 import (
@@ -11,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -88,6 +87,7 @@ func wantSame(t *testing.T, page string, shown, actual []string) {
 
 // The policy's page shows a valid key file, with the fields that its table lists.
 func TestKeyFile(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	_, section, _ := strings.Cut(read(t, reference+"policy.md"), "### The key file\n")
 	section, _, _ = strings.Cut(section, "\n### ")

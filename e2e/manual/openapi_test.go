@@ -16,6 +16,7 @@ import (
 	"github.com/goccy/go-yaml"
 	"github.com/santhosh-tekuri/jsonschema/v6"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -195,6 +196,7 @@ func serveAll(t *testing.T) *harness.Node {
 
 // A node answers each example of openapi.yaml as the file says, and its API wants a token where the file says so.
 func TestOpenAPIExamples(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	s, node := readSpec(t), serveAll(t)
 	for _, o := range s.operations(t) {
@@ -229,6 +231,7 @@ func TestOpenAPIExamples(t *testing.T) {
 
 // The schemas of requests have exactly the fields that a node lists when it refuses an unknown one.
 func TestOpenAPIRequestFields(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	s, node := readSpec(t), serveAll(t)
 	for path, schemas := range map[string]string{

@@ -5,11 +5,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
 // A budget requires an explicit reservation mode, and the error's suggestion works.
 func TestBudgetRequiresReserve(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	const (
 		policy = "prices: {file: prices.yaml}\nlimits: {all: {unit: usd, limit: quota 20 per day}}\n" +

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // routesAt returns the recorded routes of a port, without their methods.
@@ -31,6 +33,7 @@ func apiSection(t *testing.T, heading string) string {
 // openapi.yaml and api.md have exactly the routes of both HTTP ports. TestOpenAPIExamples checks the methods, because the record
 // has POST for all routes of the API.
 func TestHTTPRoutes(t *testing.T) {
+	testtier.Process(t)
 	for port, heading := range map[string]string{"api": "API routes", "admin": "Admin routes"} {
 		var paths, routes []string
 		for _, o := range readSpec(t).operations(t) {
@@ -45,6 +48,7 @@ func TestHTTPRoutes(t *testing.T) {
 
 // api.md has exactly the methods of gRPC.
 func TestGRPCMethods(t *testing.T) {
+	testtier.Process(t)
 	var shown []string
 	for _, row := range findAll("(?m)^\\| (`.*)", apiSection(t, "gRPC methods")) {
 		names := findAll("`([^`]+)`", row)
@@ -57,6 +61,7 @@ func TestGRPCMethods(t *testing.T) {
 
 // redis.md names every command of the Redis port.
 func TestRedisCommands(t *testing.T) {
+	testtier.Process(t)
 	page := read(t, reference+"redis.md")
 	for _, name := range routesAt(t, "redis") {
 		if !regexp.MustCompile("`" + regexp.QuoteMeta(name) + "[ `]").MatchString(page) {
@@ -67,6 +72,7 @@ func TestRedisCommands(t *testing.T) {
 
 // api.md has the types of problems that the source has. No request can provoke them all, so the test reads the source.
 func TestProblemTypes(t *testing.T) {
+	testtier.Process(t)
 	var source strings.Builder
 	err := filepath.WalkDir("../../transport", func(path string, _ fs.DirEntry, err error) error {
 		if strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go") {

@@ -3,6 +3,8 @@ package oracle
 import (
 	"testing"
 	"time"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // Times may have the forms that Python, databases and spreadsheets write.
@@ -47,9 +49,8 @@ func TestBadTimeTexts(t *testing.T) {
 }
 
 // A cost may be any JSON number that is whole. It is never rounded.
-//
-//test:race off
 func TestCosts(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	for text, want := range map[string]int64{"1.0": 1, "0.0": 0, "-0.0": 0, "20.000": 20, "1e3": 1000, "1.5E+3": 1500, "100e-2": 1, "null": 1} {
 		if c, err := parseCall([]byte(call("1/s", 1, 2, `,"cost":`+text))); err != nil || c.Cost != want {
 			t.Errorf("cost %s: %+v, %v; want %d", text, c, err, want)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // A smallHistory has so few calls and moments that a test can try every order. Its times are whole seconds.
@@ -103,9 +104,8 @@ func (h *smallHistory) refuses(chosen []int) bool {
 
 // A ledger complains of a refusal if and only if no order of the calls explains it. So a complaint is never false, and
 // no refusal that is certainly wrong is missed.
-//
-//test:race long
 func TestRefusalsAgainstEveryOrder(t *testing.T) {
+	testtier.Slow(t)
 	const seeds = 20_000
 	complaints := map[bucket.Limit]int{}
 	for seed := range uint64(seeds) {

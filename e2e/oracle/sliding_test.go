@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // A limiter decides on the requests for one key, in order of time.
@@ -86,9 +87,8 @@ func judgeSliding(t *testing.T, n int64, allow limiter, blur time.Duration) Repo
 }
 
 // The usual approximations of a sliding window are caught. A correct one passes, however slow its responses are.
-//
-//test:race off
 func TestSlidingLimiters(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	after := func(d time.Duration) func(time.Duration) time.Duration {
 		return func(at time.Duration) time.Duration { return at + d }
 	}

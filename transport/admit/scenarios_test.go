@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -177,9 +178,8 @@ func scenarios() []scenario {
 }
 
 // Gateway, sub-requests and middleware give the same answers under the same policy, to the last header and byte.
-//
-//test:race long
 func TestScenarios(t *testing.T) {
+	testtier.Slow(t)
 	for _, s := range slices.Concat(scenarios(), overrideScenarios(), schedulerScenarios()) {
 		t.Run(s.name, func(t *testing.T) {
 			var first []string

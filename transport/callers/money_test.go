@@ -17,6 +17,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/callers"
 )
@@ -98,9 +99,8 @@ func TestMoneyIsInDollars(t *testing.T) {
 }
 
 // After a change of a limit's unit, its spending, overrides and grants are not read in the new unit. They count again in their own.
-//
-//test:race off
 func TestUnitChangesToAndFromMoney(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	for _, units := range [][2]string{{"usd", "llm_tokens"}, {"llm_tokens", "usd"}} {
 		withChanger(t, func(t *testing.T, c changer) {
 			one := map[string]int64{"usd": money.One, "llm_tokens": 1}

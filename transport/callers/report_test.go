@@ -14,6 +14,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/money"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/callers"
@@ -187,9 +188,8 @@ func csvOf(t *testing.T, r callers.Report) string {
 }
 
 // Both periods show the real spend of an overspent budget, and spend under an earlier definition of the key.
-//
-//test:race long
 func TestReportOfBothPeriods(t *testing.T) {
+	testtier.Slow(t)
 	withChanger(t, func(t *testing.T, c changer) {
 		c.useBudget("usd", "quota 5 per hour")
 		budget := bucket.MustParseLimit("quota 5 per hour")

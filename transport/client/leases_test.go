@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -46,9 +47,8 @@ func TestLease(t *testing.T) {
 }
 
 // Clients with leases and nodes that are asked directly admit the whole limit together, and nothing beyond it.
-//
-//test:race off
 func TestLeaseShared(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	for _, l := range []string{"300/s burst 500", "300/s burst 100", "200/s burst 1500"} {
 		t.Run(l, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -69,9 +69,8 @@ func TestLeaseShared(t *testing.T) {
 }
 
 // Whatever happens to clients and nodes, leases never admit more than the limit.
-//
-//test:race off
 func TestLeaseFaults(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	type victim struct {
 		client *client.Client
 		host   string
@@ -203,9 +202,8 @@ func TestLeaseReset(t *testing.T) {
 
 // Clients that vanish without Close cost the refill of a second together, however many they are. Under a slow limit they cost
 // nothing.
-//
-//test:race long
 func TestLeaseOfUnclosedClients(t *testing.T) {
+	testtier.Slow(t)
 	for l, most := range map[string]int64{"1000/s burst 1000000": 1000, "100/m burst 100000": 0, "500/h burst 100000": 0} {
 		bubble.Test(t, func(t *testing.T) {
 			f := newLender(t, l, "a", "b")
@@ -254,9 +252,8 @@ func TestLeaseRefused(t *testing.T) {
 }
 
 // A lease allows its part of an all-or-nothing check, and gets the tokens back if another limit denies.
-//
-//test:race long
 func TestLeaseInCheckAll(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := newLender(t, "2000/s burst 1000000", "a", "b")
 		f.spendHalf()
@@ -300,9 +297,8 @@ func TestLeaseInCheckAll(t *testing.T) {
 }
 
 // A node without leases for clients decides on everything, and is asked for a lease every 10 s at most.
-//
-//test:race off
 func TestLeaseUnknown(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := newFleet(t, "a:1")
 		asked := 0

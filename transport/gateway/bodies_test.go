@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
@@ -78,9 +79,8 @@ func returnBody(w http.ResponseWriter, r *http.Request) {
 }
 
 // Bodies reach the upstream unchanged, whether they are held in memory or in a file. Afterwards all room is free again.
-//
-//test:race long
 func TestBodiesArrive(t *testing.T) {
+	testtier.Slow(t)
 	for _, where := range []struct {
 		name          string
 		memory, files int64
@@ -139,9 +139,8 @@ func largeToolCall(size int) string {
 
 // The gateway's changes to a large body leave the rest of it as it is. It adds stream_options, and removes them again
 // for an upstream that refuses them. Compressed bodies arrive decompressed.
-//
-//test:race long
 func TestLargeBodiesAreEdited(t *testing.T) {
+	testtier.Slow(t)
 	dir := t.TempDir()
 	for _, memory := range []int64{64 << 20, 1} {
 		bubble.Test(t, func(t *testing.T) {
@@ -199,9 +198,8 @@ func TestLargeBodiesAreRepeated(t *testing.T) {
 
 // A caller with nothing left is refused before its body is read, if the body is large or the client waits for 100 Continue.
 // The refusal has the same text and Retry-After as any other. Limits that depend on the body are checked after it was read.
-//
-//test:race long
 func TestRefusedBeforeBody(t *testing.T) {
+	testtier.Slow(t)
 	const size = 400_000
 	for _, c := range []struct {
 		route string
@@ -442,9 +440,8 @@ routes:
 
 // Any number of bodies stays within the limits of memory and files. A large call that exceeds these limits is refused at once
 // with a Retry-After, and small ones are accepted. When clients disconnect half-way, the room is free again.
-//
-//test:race long
 func TestNoRoomForBodies(t *testing.T) {
+	testtier.Slow(t)
 	dir := t.TempDir()
 	const size, clients, memory = 600_000, 10, 4 << 20 // half of the memory holds two bodies; the other half is for processing
 	for _, c := range []struct {
@@ -513,9 +510,8 @@ func TestPlainBodiesNeedNoRoom(t *testing.T) {
 }
 
 // A caller with many endless uploads leaves room for others, in memory and in files.
-//
-//test:race long
 func TestOneCallerLeavesRoomForBodies(t *testing.T) {
+	testtier.Slow(t)
 	dir := t.TempDir()
 	for _, most := range []struct{ memory, files int64 }{{6 << 20, -1}, {1, 3 << 20}} {
 		bubble.Test(t, func(t *testing.T) {

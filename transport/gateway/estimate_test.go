@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/money"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -41,9 +42,8 @@ func (s *scripted) lastDollars(field string) float64 {
 }
 
 // Concurrent calls at three gateways overshoot by at most 15 times the remainder, and not at all in the last 10%.
-//
-//test:race long
 func TestEstimateBoundsConcurrentCalls(t *testing.T) {
+	testtier.Slow(t)
 	for name, c := range map[string]struct {
 		spent, calls, output, admitted int
 		body, total                    string
@@ -118,8 +118,8 @@ routes:
 	})
 }
 
-//test:race long
 func TestDocumentsRunAloneOnlyIfTheirBoundDoesNotFit(t *testing.T) {
+	testtier.Slow(t)
 	for _, c := range []struct {
 		reserve, part string
 		concurrent    int // $20 has room for three bounds of $5.24, and one more call runs alone
@@ -188,8 +188,8 @@ func (r *rig) streamFor(user string, d time.Duration) {
 	time.Sleep(3 * time.Second) // of the bubble's clock
 }
 
-//test:race long
 func TestAbandonedStreams(t *testing.T) {
+	testtier.Slow(t)
 	const thinking, writing = 500 * time.Millisecond, 1500 * time.Millisecond
 	for name, c := range map[string]struct {
 		fields, earlier string // earlier has completed a call at another gateway

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -27,9 +28,8 @@ func (r *rig) hangUp() {
 }
 
 // A strict call without a stream costs what it would have cost if its client had stayed.
-//
-//test:race long
 func TestStrictCallFinishesWithoutItsClient(t *testing.T) {
+	testtier.Slow(t)
 	const takes = 20 * time.Second // of the bubble's clock
 	slowly := func(status int, text string) http.Handler {
 		return &provider{takes: takes, answer: func(string) (int, string) { return status, text }}

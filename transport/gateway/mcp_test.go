@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -173,9 +174,8 @@ func TestBrokenMessages(t *testing.T) {
 }
 
 // The server's stream may be silent for hours.
-//
-//test:race long
 func TestSilentStream(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		r := newRig(t, twoSearches, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "text/event-stream")

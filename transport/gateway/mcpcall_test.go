@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -110,9 +111,8 @@ func answerTo(question, answer string) string {
 
 // A call that asks its user counts once and stays at its upstream, even if its state equals that of other calls. A state
 // that is replayed, invented or another caller's is charged.
-//
-//test:race long
 func TestRoundsCountOnce(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		a, b := twoGateways(t, "limit: quota 3", asking)
 		var questions []string

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -22,9 +23,8 @@ lucky: {input: 2, output: 10, service_tiers: {priority: {input: 3, output: 30, a
 `
 
 // A call reserves the highest prices that it can get, and is charged those of its real prompt and tier, with or without a stream.
-//
-//test:race off
 func TestStepsAndTiersOfPrices(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	for _, c := range []struct {
 		name, model    string
 		asked, served  string // the tiers in the request and in the answer

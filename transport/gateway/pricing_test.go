@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -32,9 +33,8 @@ func newPriced(t *testing.T) budgeted {
 }
 
 // A call costs the prices of the model and the mode that did the work. Each model uses 1,000 tokens.
-//
-//test:race off
 func TestPriceOfTheWork(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	const (
 		image    = `"tool_usage":{"image_gen":{"input_tokens":100,"output_tokens":900}},`
 		painter  = `"tools":[{"model":"painter","type":"image_generation"}]`
@@ -84,8 +84,8 @@ func (s *scripted) lastLogged() map[string]any {
 	return lines[len(lines)-1]
 }
 
-//test:race off
 func TestMediaIsEstimated(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	upload := func(file string) string {
 		const part = "--B\r\nContent-Disposition: form-data; name="
 		return part + "model\r\n\r\ntimed\r\n" + part + "file; filename=a\r\n\r\n" + file + "\r\n--B--\r\n"
@@ -117,9 +117,8 @@ func TestMediaIsEstimated(t *testing.T) {
 }
 
 // The usage of background work replaces exactly what its estimate has cost.
-//
-//test:race off
 func TestPricesOfBackgroundWork(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		b := newPriced(t)
 		b.send("POST /v1/videos", `{"model":"timed"}`, `{"id":"v1","status":"queued"}`)
@@ -136,8 +135,8 @@ func TestPricesOfBackgroundWork(t *testing.T) {
 	})
 }
 
-//test:race off
 func TestUpdatingMetadataIsFree(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		b := newPriced(t)
 		completion := `{"id":"chatcmpl-a","model":"small","choices":[{"message":{"content":"Hi"}}],"usage":` + used(500, 500) + "}"

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/telemetry"
@@ -16,9 +17,8 @@ import (
 
 // Every error format carries the same message, properly escaped, with the wait of Retry-After. Rejections that differ only in
 // their wait are recorded as one.
-//
-//test:race long
 func TestRejectionMessage(t *testing.T) {
+	testtier.Slow(t)
 	const reason = `Rate limit "client" (1/h) exceeded: requested 1, remaining 0`
 	for _, c := range []struct{ name, kind, path, contentType, body string }{
 		{"problem", "", "/", "application/json", "{}"},

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/callers"
 	"github.com/noriahq/noria/transport/gateway"
@@ -41,9 +42,8 @@ func (f *finalRig) spendDollar(padding int, headers ...string) (*http.Response, 
 const operatorText = `. Ask \"IT\" for 10% more."`
 
 // Only rejections that last are final, and all have the operator's text.
-//
-//test:race long
 func TestFinalRejections(t *testing.T) {
+	testtier.Slow(t)
 	for _, c := range []struct {
 		limit, text     string
 		status, padding int

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
@@ -127,9 +128,8 @@ func endings() map[string]ending {
 
 // A client that sends each request as soon as it has the last answer is never refused by one slot, or by a quota with room for
 // one reservation. That holds at every node, although a settlement takes longer to reach the holder than the next request.
-//
-//test:race long
 func TestReleasedBeforeTheEnd(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		c.Net.SetLatency(5 * time.Millisecond)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/money"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -55,9 +56,8 @@ func TestSlicesAtTheLastDollar(t *testing.T) {
 }
 
 // The charge is the reported usage, whatever the text suggested.
-//
-//test:race off
 func TestSlicesChargeTheReportedUsage(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := newSlicedFleet(t, oneDollar, plentyTokens)
 		for _, chars := range []int{1, 3, 4, 5, 12} {
@@ -166,9 +166,8 @@ func TestSlicesWaitForRefill(t *testing.T) {
 }
 
 // A stream outlives the holder of its budget under each rule for that.
-//
-//test:race long
 func TestSlicesOutliveTheHolder(t *testing.T) {
+	testtier.Slow(t)
 	for _, rule := range []string{"share", "deny", "allow"} {
 		t.Run(rule, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {

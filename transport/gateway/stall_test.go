@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/gateway"
@@ -142,9 +143,8 @@ func TestStalledClient(t *testing.T) {
 }
 
 // A client that reads slowly is never cut off. An upstream may pause for longer than a client, and its client is not cut off either.
-//
-//test:race long
 func TestSlowClient(t *testing.T) {
+	testtier.Slow(t)
 	pair := pairOf(t)
 	const size = 320 << 10
 	for way, step := range map[string]int64{"HTTP/1.1": 32 << 10, "HTTP/2": 4 << 10, "TLS": 32 << 10} {
@@ -220,9 +220,8 @@ func TestTokensOfStalledClient(t *testing.T) {
 }
 
 // The client of a WebSocket is cut off if it reads nothing, but not if there is nothing to read.
-//
-//test:race long
 func TestStalledWebSocket(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		gone := make(chan time.Duration, 1)
 		r := newRig(t, fmt.Sprintf(oneSlot, "10s"), hosts{"up": upgrades(t, func(c io.ReadWriter) {

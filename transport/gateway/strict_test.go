@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
@@ -202,8 +203,8 @@ func TestStrictCallsAtOnceStayWithinTheBudget(t *testing.T) {
 	})
 }
 
-//test:race long
 func TestCallsWaitForReservationsOfOthers(t *testing.T) {
+	testtier.Slow(t)
 	const budget = "unit: usd, limit: quota 10 per day" // for two calls at once
 	for name, c := range map[string]struct {
 		takes    time.Duration

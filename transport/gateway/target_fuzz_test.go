@@ -8,8 +8,6 @@ import (
 )
 
 // pathAfter returns the rest of the same path for every spelling of the prefix.
-//
-//test:mayskip inputs outside the route are discarded
 func FuzzBehind(f *testing.F) {
 	for _, p := range []string{"/a/b", "/a//b/c%2Fd", "/x/../%61/./b/..//b/c", "/a%2Fb/c", "/a/b/c/../../b/.."} {
 		f.Add(p)

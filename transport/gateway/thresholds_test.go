@@ -19,6 +19,7 @@ import (
 	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -243,9 +244,8 @@ func TestThresholdsFollowGrantsAndPeriods(t *testing.T) {
 }
 
 // Ten gateways see the same level. The threshold fires once, also after its holder is killed, and after all nodes have restarted.
-//
-//test:race long
 func TestThresholdFiresOnceInAFleet(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		b, dir, states := newBilling(t), t.TempDir(), map[string]*snapshot.Dir{}
 		c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {

@@ -7,15 +7,15 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/noria"
 )
 
 // In a bubble Start does not hang. Its error names the package to use.
-//
-//test:tier realtime
 func TestStartRefusesBubble(t *testing.T) {
+	testtier.Realtime(t)
 	bubble.Test(t, func(t *testing.T) {
 		_, err := noria.Start(t.Context(), noria.Config{Listen: "127.0.0.1:0"})
 		if !errors.Is(err, cluster.ErrConfig) || !strings.Contains(err.Error(), "noriatest.Start") {

@@ -7,13 +7,13 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/transport/noria"
 )
 
 // However a fleet ends, spent limits stay spent in its process. The same holds for keys that had no request before.
-//
-//test:tier realtime
 func TestSpentAfterAnyClose(t *testing.T) {
+	testtier.Realtime(t)
 	for name, end := range map[string]func(f *noria.Fleet, stop func()){
 		"closed twice": func(f *noria.Fleet, _ func()) {
 			_ = f.Close() // the second Close returns its error too
@@ -50,9 +50,8 @@ func TestSpentAfterAnyClose(t *testing.T) {
 }
 
 // A process whose fleet never started decides alone, and Close does not fill its buckets again.
-//
-//test:tier realtime
 func TestSpentAfterCloseWithoutNode(t *testing.T) {
+	testtier.Realtime(t)
 	f := alone(t)
 	l := f.Limiter("quota 2")
 	if got := allowed(t, l, "k", 1); got != 1 {
@@ -68,9 +67,8 @@ func TestSpentAfterCloseWithoutNode(t *testing.T) {
 
 // Two nodes that leave at the same time hand over to each other and to the third. The third node then knows all spent
 // tokens.
-//
-//test:tier realtime
 func TestSpentAfterTwoCloseAtOnce(t *testing.T) {
+	testtier.Realtime(t)
 	last := start(t, noria.Config{Name: "a"})
 	leaving := []*noria.Fleet{start(t, noria.Config{Name: "b", Join: []string{last.Addr()}}), start(t, noria.Config{Name: "c", Join: []string{last.Addr()}})}
 	keys := []string{"1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12"}

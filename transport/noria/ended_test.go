@@ -9,15 +9,15 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/noria"
 )
 
 // After a panic in its node a service goes on, and learns of the error. The node's ports are closed, and the other node
 // takes over.
-//
-//test:tier realtime
 func TestPanicDropsOut(t *testing.T) {
+	testtier.Realtime(t)
 	a, log := start(t, noria.Config{Name: "a"}), new(lines)
 	c := noria.Config{Name: "b", Listen: "127.0.0.1:0", Join: []string{a.Addr()}, Logger: slog.New(slog.NewTextHandler(log, nil))}
 	c.Node.Trace = func(context.Context, cluster.Hop) func(cluster.AnswerStatus, error) { panic("planted") }
@@ -54,9 +54,8 @@ func TestPanicDropsOut(t *testing.T) {
 }
 
 // If Start has failed, there is no node to wait for.
-//
-//test:tier realtime
 func TestDoneWithoutNode(t *testing.T) {
+	testtier.Realtime(t)
 	f, _ := noria.Start(t.Context(), noria.Config{Listen: "no port"})
 	if <-f.Done(); !errors.Is(f.Err(), cluster.ErrNotReady) {
 		t.Errorf("Err = %v, want ErrNotReady", f.Err())

@@ -13,8 +13,6 @@ import (
 )
 
 // Five wrong passwords ban a user at one address.
-//
-//test:tier realtime
 func ExampleLimiter_TryAndClear() {
 	fleet, err := noria.Start(context.Background(), noria.Config{Listen: "127.0.0.1:0", Node: cluster.Config{Label: "orders"}})
 	if err != nil {

@@ -16,8 +16,6 @@ import (
 )
 
 // Tenants share a model server with 16 slots and 60,000 tokens per minute.
-//
-//test:tier realtime
 func ExampleScheduler() {
 	ctx := context.Background()
 	fleet, err := noria.Start(ctx, noria.Config{Listen: "127.0.0.1:0", Node: cluster.Config{Label: "workers"}})
@@ -39,8 +37,6 @@ func ExampleScheduler() {
 }
 
 // Workers share a third party's limit, learn it from response headers, and back off together.
-//
-//test:tier realtime
 func ExampleScheduler_RoundTripper() {
 	fleet, err := noria.Start(context.Background(), noria.Config{Listen: "127.0.0.1:0", Node: cluster.Config{Label: "workers"}})
 	if err != nil {

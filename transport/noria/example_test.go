@@ -17,8 +17,6 @@ import (
 
 // Two instances of a service share one limit. In production each runs in a process of its own, and only Join connects
 // them; see the package comment.
-//
-//test:tier realtime
 func Example() {
 	ctx := context.Background()
 	first, err := noria.Start(ctx, noria.Config{Name: "orders-1", Listen: "127.0.0.1:0", Node: cluster.Config{Label: "orders"}})
@@ -42,8 +40,6 @@ func Example() {
 }
 
 // A user has two limits. Each has a name, and so a bucket of its own.
-//
-//test:tier realtime
 func ExampleFleet_NamedLimiter() {
 	ctx := context.Background()
 	fleet, err := noria.Start(ctx, noria.Config{Listen: "127.0.0.1:0", Node: cluster.Config{Label: "orders"}})
@@ -62,8 +58,6 @@ func ExampleFleet_NamedLimiter() {
 }
 
 // A Fleet is the Checker of middleware for HTTP and gRPC.
-//
-//test:tier realtime
 func Example_middleware() {
 	fleet, err := noria.Start(context.Background(), noria.Config{Listen: "127.0.0.1:0", Node: cluster.Config{Label: "orders"}})
 	if err != nil {
@@ -90,8 +84,6 @@ func Example_middleware() {
 }
 
 // A tenant runs at most two jobs at once, across all instances of the service.
-//
-//test:tier realtime
 func ExampleSlots() {
 	ctx := context.Background()
 	fleet, err := noria.Start(ctx, noria.Config{Listen: "127.0.0.1:0", Node: cluster.Config{Label: "orders"}})

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/transport/noria"
 	"github.com/noriahq/noria/transport/peer"
 )
@@ -29,9 +30,8 @@ func listen(t *testing.T) net.Listener {
 
 // A service shares its gRPC or HTTP server with its node, which then opens no port for peers. The service continues
 // to serve its own clients there.
-//
-//test:tier realtime
 func TestMount(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	ctx, l := t.Context(), listen(t)
 	mount, server := peer.NewMount(), grpc.NewServer()

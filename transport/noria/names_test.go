@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/noria"
@@ -73,9 +74,8 @@ func startWatched(t *testing.T) (*noria.Fleet, *turnWarnings) {
 }
 
 // A limit with a name holds beside a faster one. Without names the two share a bucket, and the Fleet warns once.
-//
-//test:tier realtime
 func TestTwoLimitsOnOneKey(t *testing.T) {
+	testtier.Realtime(t)
 	for name, way := range map[string]wayToAsk{
 		"Limiter": byLimiter, "package limiter": byPackageLimiter, "middleware": byMiddleware(),
 		"middleware with two limits": byMiddleware(middleware.One("all", bucket.MustParseLimit("1000/s"), "")),
@@ -102,9 +102,8 @@ func TestTwoLimitsOnOneKey(t *testing.T) {
 }
 
 // All ways to name a limit lead to the bucket that docs/start/embedding.md shows.
-//
-//test:tier realtime
 func TestOneNameOneBucket(t *testing.T) {
+	testtier.Realtime(t)
 	f, warnings := startWatched(t)
 	ways := []wayToAsk{byLimiter, byPackageLimiter, byMiddleware()}
 	for _, want := range []bool{true, false} {
@@ -120,9 +119,8 @@ func TestOneNameOneBucket(t *testing.T) {
 }
 
 // A request without a cost does not change the limit of its bucket, so it causes no warning.
-//
-//test:tier realtime
 func TestPeekUnderAnotherLimit(t *testing.T) {
+	testtier.Realtime(t)
 	f, warnings := startWatched(t)
 	passed := 0
 	for range 20 {
@@ -135,9 +133,8 @@ func TestPeekUnderAnotherLimit(t *testing.T) {
 }
 
 // Each pair of a name and a key has a bucket of its own, whatever their bytes and lengths.
-//
-//test:tier realtime
 func TestNamesAndKeysDoNotCollide(t *testing.T) {
+	testtier.Realtime(t)
 	f, long := start(t, noria.Config{}), strings.Repeat("k", 10_000)
 	texts := []string{"a", "b", "ab", "a:", ":b", "a:b", "1:a", "1:a1:b", "\x00", "\xff", "\xfe", long, long + "k", long[:96], long[:97], limiter.Key(long)}
 	for _, name := range texts {
@@ -150,9 +147,8 @@ func TestNamesAndKeysDoNotCollide(t *testing.T) {
 }
 
 // Slots with different names do not take each other's slots. Slots and a Limiter without names cause the warning.
-//
-//test:tier realtime
 func TestNamedSlots(t *testing.T) {
+	testtier.Realtime(t)
 	f, warnings := startWatched(t)
 	nothing, key := func(context.Context) error { return nil }, strings.Repeat("k", 1000)
 	err := f.NamedSlots("exports", "concurrency 1").Run(t.Context(), key, func(ctx context.Context) error {
@@ -174,9 +170,8 @@ func TestNamedSlots(t *testing.T) {
 }
 
 // An empty name is refused, because the limit would share its buckets.
-//
-//test:tier realtime
 func TestEmptyName(t *testing.T) {
+	testtier.Realtime(t)
 	defer func() {
 		if err, _ := recover().(error); !errors.Is(err, limiter.ErrConfig) {
 			t.Errorf("NamedLimiter panics with %v, want ErrConfig", err)

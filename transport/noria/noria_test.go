@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/noria"
@@ -73,9 +74,8 @@ func allowed(t *testing.T, l *noria.Limiter, key string, n int) (yes int) {
 
 // Services that are started with the same Config share their limits. The first one takes the port in Join, and the
 // next ones take free ports.
-//
-//test:tier realtime
 func TestShare(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	first := start(t, noria.Config{Name: "a"})
 	same := noria.Config{Join: []string{first.Addr()}}
@@ -97,10 +97,8 @@ func TestShare(t *testing.T) {
 }
 
 // A node is the first one if it finds only itself at the address in Join.
-//
-//test:tier realtime
-//test:mayskip another process can take the freed port
 func TestJoinItself(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -138,9 +136,8 @@ func noNode(t *testing.T) string {
 }
 
 // Start returns an error with the reason why a node does not get ready.
-//
-//test:tier realtime
 func TestStartFails(t *testing.T) {
+	testtier.Realtime(t)
 	first := start(t, noria.Config{Name: "a"})
 	nobody := noNode(t)
 	silent, err := net.Listen("tcp", "127.0.0.1:0") // it accepts connections, and never answers
@@ -184,9 +181,8 @@ func TestStartFails(t *testing.T) {
 }
 
 // A service that ends hands the state of its node over to the others, and its last requests are still limited by all.
-//
-//test:tier realtime
 func TestEnd(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	first := start(t, noria.Config{Name: "a"})
 	ctx, end := context.WithCancel(t.Context())
@@ -221,9 +217,8 @@ func TestEnd(t *testing.T) {
 
 // Tokens that were spent before Close are not granted again after it. The process continues alone with the tokens
 // that the limit adds.
-//
-//test:tier realtime
 func TestAfterClose(t *testing.T) {
+	testtier.Realtime(t)
 	f := start(t, noria.Config{})
 	spent, fast := f.Limiter("5/h"), f.Limiter("1000/s")
 	if got := allowed(t, spent, "k", 6); got != 5 {
@@ -253,18 +248,16 @@ func TestAfterClose(t *testing.T) {
 }
 
 // NewLimiter returns an error if there is no limit.
-//
-//test:tier realtime
 func TestNoLimit(t *testing.T) {
+	testtier.Realtime(t)
 	if _, err := start(t, noria.Config{}).NewLimiter(limiter.Config{}); !errors.Is(err, limiter.ErrConfig) || !strings.Contains(err.Error(), "Limit is required") {
 		t.Errorf("NewLimiter without a limit: %v", err)
 	}
 }
 
 // OnDecision calls its function with each decision that took tokens or denied them.
-//
-//test:tier realtime
 func TestOnDecision(t *testing.T) {
+	testtier.Realtime(t)
 	type seen struct {
 		key     string
 		limit   bucket.Limit
@@ -301,9 +294,8 @@ func TestOnDecision(t *testing.T) {
 }
 
 // Any text is a valid key. A limit that is not valid is an error of NewLimiter.
-//
-//test:tier realtime
 func TestLimiter(t *testing.T) {
+	testtier.Realtime(t)
 	f := start(t, noria.Config{})
 	l := f.Limiter("quota 1")
 	for _, key := range []string{"", "\xff", strings.Repeat("x", 300), strings.Repeat("x", 10_000)} {
@@ -343,9 +335,8 @@ func TestLimiter(t *testing.T) {
 }
 
 // If a limit has a queue, Allow returns when it is the caller's turn.
-//
-//test:tier realtime
 func TestQueue(t *testing.T) {
+	testtier.Realtime(t)
 	l := start(t, noria.Config{}).Limiter("100/s burst 1 queue 10")
 	began := time.Now()
 	if got := allowed(t, l, "k", 6); got != 6 {
@@ -357,9 +348,8 @@ func TestQueue(t *testing.T) {
 }
 
 // Without a Logger, warnings and errors go to the default logger, and nothing else does.
-//
-//test:tier realtime
 func TestLogger(t *testing.T) {
+	testtier.Realtime(t)
 	before := slog.Default()
 	defer slog.SetDefault(before)
 	ctx, enough := context.WithCancel(t.Context())

@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 const raftProgram = `package main
@@ -28,10 +30,8 @@ func main() {
 `
 
 // After each command that the manual offers, a module with hashicorp/raft 1.7.3 passes go mod tidy and starts a node.
-//
-//test:tier interop
-//test:race off
 func TestModuleWithRaft(t *testing.T) {
+	testtier.Long(t)
 	root, err := filepath.Abs(filepath.Join("..", ".."))
 	if err != nil {
 		t.Fatal(err)

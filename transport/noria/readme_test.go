@@ -7,13 +7,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // Each program in the README compiles as it is.
-//
-//test:tier process
-//test:race off
 func TestREADMEPrograms(t *testing.T) {
+	testtier.Process(t)
 	page, err := os.ReadFile(filepath.Join("..", "..", "README.md"))
 	if err != nil {
 		t.Fatal(err)
@@ -40,10 +40,8 @@ func TestSmallestProgram(t *testing.T) {
 }
 
 // The embedding guide begins with at most ten lines that compile.
-//
-//test:tier process
-//test:race off
 func TestGuideProgram(t *testing.T) {
+	testtier.Process(t)
 	page, err := os.ReadFile(filepath.Join("..", "..", "docs", "start", "embedding.md"))
 	if err != nil {
 		t.Fatal(err)
@@ -54,7 +52,9 @@ func TestGuideProgram(t *testing.T) {
 	}
 	compile(t, `package main
 import ("context"; "log"; "net/http"; "os")
-import "github.com/noriahq/noria/cluster"
+import (
+	"github.com/noriahq/noria/cluster"
+)
 import "github.com/noriahq/noria/transport/middleware"
 import "github.com/noriahq/noria/transport/noria"
 var mux = http.NewServeMux()

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/gossip"
@@ -45,17 +46,15 @@ func TestFirstRollout(t *testing.T) {
 }
 
 // When clusters that were founded apart meet, the larger debt of each key counts.
-//
-//test:race long
 func TestFoundersMerge(t *testing.T) {
+	testtier.Slow(t)
 	testMerge(t, 1, 1, 0, false)
 	testMerge(t, 3, 3, 0, false)
 }
 
 // The same holds for any sizes and numbers of earlier handoffs, and if a new node connects the clusters.
-//
-//test:tier long
 func TestFoundersMergeInAnyShape(t *testing.T) {
+	testtier.Long(t)
 	for _, sizes := range [][2]int{{1, 1}, {2, 2}, {3, 1}, {1, 3}, {3, 3}, {2, 4}, {4, 3}} {
 		for _, pause := range []time.Duration{0, 12 * time.Second} {
 			testMerge(t, sizes[0], sizes[1], pause, false)
@@ -90,9 +89,8 @@ func testMerge(t *testing.T, left, right int, pause time.Duration, addsNode bool
 }
 
 // A node with a state directory, or whose key a peer rejects, founds no cluster. Its limits still hold in its process.
-//
-//test:race long
 func TestNeverFounds(t *testing.T) {
+	testtier.Slow(t)
 	for name, edit := range map[string]func(*pods, *noria.Config){
 		"secret":    func(_ *pods, c *noria.Config) { c.Secret = "a3bf4f1b2b0b822cd15d6c15b0f00a08" },
 		"no secret": func(_ *pods, c *noria.Config) { c.Secret = "" },
@@ -147,9 +145,8 @@ func TestLatePeer(t *testing.T) {
 }
 
 // A Fleet that is used after its context has ended logs an error, admits new users, and keeps spent limits spent.
-//
-//test:race long
 func TestCanceledContext(t *testing.T) {
+	testtier.Slow(t)
 	for _, others := range []int{0, 2} {
 		withPods(t, func(p *pods) {
 			peers := p.startAll(p.add(others), 0)
@@ -172,9 +169,8 @@ func TestCanceledContext(t *testing.T) {
 }
 
 // A secured service starts, replaces all its pods and stops without a warning.
-//
-//test:race long
 func TestHealthyRolloutIsQuiet(t *testing.T) {
+	testtier.Slow(t)
 	for _, pause := range []time.Duration{0, 2 * time.Second} {
 		withPods(t, func(p *pods) {
 			fleets := p.startAll(p.add(3), pause)
@@ -195,9 +191,8 @@ func TestHealthyRolloutIsQuiet(t *testing.T) {
 }
 
 // Both sides warn while two programs share a cluster.
-//
-//test:race long
 func TestOtherProgram(t *testing.T) {
+	testtier.Slow(t)
 	withPods(t, func(p *pods) {
 		orders := p.start(p.add(1)[0])
 		search := p.start(p.add(1)[0], func(c *noria.Config) { c.Node.Program = "example.com/search" })
@@ -209,9 +204,8 @@ func TestOtherProgram(t *testing.T) {
 }
 
 // Without a quorum, the log names a call and a setting instead of a command.
-//
-//test:race long
 func TestAdviceForServices(t *testing.T) {
+	testtier.Slow(t)
 	withPods(t, func(p *pods) {
 		hosts := p.add(2)
 		p.awaitHealthy(p.startAll(hosts, 0)...)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -80,9 +81,8 @@ func (r *secretRollout) spendRest() {
 }
 
 // Turning a secret on and rotating it neither loses spend nor rejects a request.
-//
-//test:race long
 func TestSecretRollout(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		r := newSecretRollout(t, Config{})
 		for _, step := range []Config{
@@ -107,9 +107,8 @@ func TestSecretRollout(t *testing.T) {
 }
 
 // Nodes with a wrong secret, or that skip a step, are told so. The running fleet loses nothing.
-//
-//test:race long
 func TestSecretMismatch(t *testing.T) {
+	testtier.Slow(t)
 	for name, c := range map[string]struct{ fleet, joiner Config }{
 		"wrong secret":   {Config{Secret: oldSecret}, Config{Secret: newSecret}},
 		"no secret":      {Config{Secret: oldSecret}, Config{}},

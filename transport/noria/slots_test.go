@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/noria"
@@ -26,9 +27,8 @@ func alone(t *testing.T) *noria.Fleet {
 
 // A function runs only while it holds a slot of the whole fleet. Its slot is free again when it returns, with or without
 // an error, and when it panics.
-//
-//test:tier realtime
 func TestSlots(t *testing.T) {
+	testtier.Realtime(t)
 	first := start(t, noria.Config{Name: "a"})
 	second := start(t, noria.Config{Name: "b", Join: []string{first.Addr()}})
 	here, there := first.Slots("concurrency 1"), second.Slots("concurrency 1")
@@ -58,9 +58,8 @@ func TestSlots(t *testing.T) {
 }
 
 // A slot is kept for as long as its function runs, however short Keep is. A process without a node counts its own slots.
-//
-//test:tier realtime
 func TestSlotsAreKept(t *testing.T) {
+	testtier.Realtime(t)
 	bubble.Test(t, func(t *testing.T) {
 		slots, err := alone(t).NewSlots(limiter.Config{Limit: bucket.MustParseLimit("concurrency 1"), Keep: time.Second})
 		if err != nil {
@@ -84,9 +83,8 @@ func TestSlotsAreKept(t *testing.T) {
 }
 
 // If a slot is lost, the context of its function ends, and Run reports that.
-//
-//test:tier realtime
 func TestSlotLost(t *testing.T) {
+	testtier.Realtime(t)
 	f := start(t, noria.Config{})
 	slots, err := f.NewSlots(limiter.Config{Limit: bucket.MustParseLimit("concurrency 1"), Keep: 100 * time.Millisecond})
 	if err != nil {
@@ -105,9 +103,8 @@ func TestSlotLost(t *testing.T) {
 }
 
 // Each kind of limit has its own type, and the error for another kind names it.
-//
-//test:tier realtime
 func TestSlotsAreNoTokens(t *testing.T) {
+	testtier.Realtime(t)
 	f := alone(t)
 	if _, err := f.NewSlots(limiter.Config{Limit: bucket.MustParseLimit("100/s")}); !errors.Is(err, limiter.ErrConfig) || !strings.Contains(err.Error(), `"concurrency 20"`) {
 		t.Errorf("NewSlots of a rate: %v", err)

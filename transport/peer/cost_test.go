@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/cost"
@@ -12,9 +13,8 @@ import (
 )
 
 // The sizes of messages in the model of package cost match the encoded messages.
-//
-//test:race off
 func TestCostBytes(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	key := "user:00000042"
 	limit := bucket.Limit{Tokens: 100, Per: time.Second, Burst: 200}
 	a := cluster.NewAsk()

@@ -7,13 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/cost"
 )
 
 // The model's memory for a stream matches the measured memory of many streams between two transports, at both ends.
-//
-//test:race off
 func TestCostStreams(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	const many = 100
 	tr := mustNew(t, Config{Listen: "127.0.0.1:0"})
 	addr, err := tr.Listen()

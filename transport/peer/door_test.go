@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -19,9 +20,8 @@ func addMembers(tr *Transport, members int) (peers []protocol.Peer) {
 
 // By default a node serves 4,096 streams with a connection each, or eight for each member if that is more. A limit in Config
 // holds for any number of members.
-//
-//test:race long
 func TestCapacity(t *testing.T) {
+	testtier.Slow(t)
 	for _, test := range []struct {
 		name                string
 		config              Config

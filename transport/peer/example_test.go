@@ -15,8 +15,6 @@ import (
 )
 
 // A service starts one node and asks it at every request.
-//
-//test:tier realtime
 func ExampleNew() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -41,8 +39,6 @@ func ExampleNew() {
 }
 
 // Two nodes in one process limit one HTTP handler. A client may send three requests in total, whichever node answers.
-//
-//test:tier realtime
 func Example() {
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -80,9 +81,8 @@ func sellTickets(t *testing.T, c *clustertest.Cluster, prefix string) (once, twi
 
 // A member that responds to gossip keeps its vote while its peer port refuses connections, also if it stalls briefly. The others
 // take over its keys only by a step-down.
-//
-//test:race long
 func TestRefusedIsNotDead(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		var f firewall
 		c := f.start(t)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -17,9 +18,8 @@ import (
 
 // A check at a takes 6 of 10 tokens, and waits for the frozen holder of its second key. A request for 8 tokens lacks only these.
 // It waits for that check, and is allowed if the check is denied. A request for 11 does not wait.
-//
-//test:race long
 func TestHeldTokensAreNotSpent(t *testing.T) {
+	testtier.Slow(t)
 	for _, holder := range []string{"a", "b"} {
 		for _, asker := range []string{"a", "b", "d"} {
 			for _, isRefunded := range []bool{true, false} {

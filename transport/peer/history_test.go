@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -168,9 +169,8 @@ func (f *historyFleet) makePenalties(holder string) (verify func()) {
 }
 
 // With sync, steps, bans and strikes survive an event that follows their response immediately, and end on time.
-//
-//test:race long
 func TestHistorySurvives(t *testing.T) {
+	testtier.Slow(t)
 	for name, event := range map[string]func(*historyFleet){
 		"rollout":       (*historyFleet).rollOut,
 		"killed holder": (*historyFleet).killHolder,
@@ -199,9 +199,8 @@ func TestHistorySurvives(t *testing.T) {
 }
 
 // With sync, no interval exceeds a sliding window while traffic runs through a rollout, a full-cluster crash and a failover.
-//
-//test:race long
 func TestSlidingThroughFailures(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startHistoryFleet(t)
 		var gateway atomic.Pointer[cluster.Node]

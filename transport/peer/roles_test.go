@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -52,9 +53,8 @@ func countConnections(m *mesh) clustertest.Setup {
 
 // Three holders and six gateways over real gossip and real gRPC. Limits are exact over all nine nodes. Streams lead to
 // holders only. The cluster recovers from the death of a holder. A gateway joins and leaves without moving a partition.
-//
-//test:race long
 func TestClusterGateways(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		m := &mesh{ways: map[[2]string]int{}}
 		c := clustertest.StartWith(t, countConnections(m), "a", "b", "c", "g1", "g2", "g3", "g4", "g5", "g6")

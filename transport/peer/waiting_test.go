@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -78,9 +79,8 @@ func decide(t *testing.T, n *cluster.Node, reqs []bucket.Request) bucket.Decisio
 }
 
 // A node that stands still for a part of each second delays checks, and refuses none.
-//
-//test:race long
 func TestThrottledHolder(t *testing.T) {
+	testtier.Slow(t)
 	for _, pause := range []time.Duration{100 * time.Millisecond, 400 * time.Millisecond} {
 		t.Run(pause.String(), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {

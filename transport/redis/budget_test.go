@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/redis"
@@ -15,9 +16,8 @@ import (
 
 // Clients that leave large commands unfinished take 64 MiB together, however many they are. Meanwhile small commands are answered,
 // and afterwards large ones too.
-//
-//test:race long
 func TestLargeCommandsShareMemory(t *testing.T) {
+	testtier.Slow(t)
 	large := strings.Repeat("x", 1000<<10)
 	for name, tt := range map[string]struct {
 		unfinished string

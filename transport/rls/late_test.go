@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/rls"
@@ -222,9 +223,8 @@ func TestConfigCosts(t *testing.T) {
 }
 
 // A client can declare that costs in descriptors come before the answer. A denied request then costs nothing.
-//
-//test:race off
 func TestCostsBefore(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	inBubble(t, budgets, func(t *testing.T, r *rig) {
 		for when, want := range map[string]string{"before": "OVER: OVER 10/DAY left 10", "after": "OVER: OVER 10/DAY left 0"} {
 			m, err := r.client.ShouldRateLimit(as(t, when), ask(own(11, of("user="+when))))
@@ -248,9 +248,8 @@ func TestCostsBefore(t *testing.T) {
 
 // Envoy can send the status code of the answer. It distinguishes all cases: a weight before the answer, a cost after
 // it, and a denied request.
-//
-//test:race off
 func TestCostsByStatus(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	inBubble(t, budgets, func(t *testing.T, r *rig) {
 		for _, c := range []struct {
 			code string

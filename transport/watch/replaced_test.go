@@ -95,8 +95,6 @@ func TestVolume(t *testing.T) {
 }
 
 // A file without read permission is reported once, and read when the permission is granted.
-//
-//test:mayskip root can read every file
 func TestForbidden(t *testing.T) {
 	if os.Getuid() == 0 {
 		t.Skip("root may read all files")

@@ -7,6 +7,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // small returns a tree that parses files in the smallest possible pieces.
@@ -97,9 +99,8 @@ func TestAnyPieces(t *testing.T) {
 }
 
 // A large file is parsed whatever its blocks are, and its errors have the right positions.
-//
-//test:race long
 func TestLargeFiles(t *testing.T) {
+	testtier.Slow(t)
 	const n = 8000
 	var file strings.Builder
 	file.WriteString("a:\n  b:\n")

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -70,9 +71,8 @@ func TestBurstIsPacedAndServed(t *testing.T) {
 }
 
 // At three times the capacity, the cluster stays busy and fast, and most of the excess is shed on arrival.
-//
-//test:race long
 func TestOverloadIsShedEarly(t *testing.T) {
+	testtier.Slow(t)
 	simulate(t, func(t *testing.T, l *load) {
 		began := time.Now()
 		l.send(t.Context(), 15_000, time.Second/1500, l.saturated)
@@ -84,9 +84,8 @@ func TestOverloadIsShedEarly(t *testing.T) {
 }
 
 // The holders may be overloaded while this node's CPUs are free. Their latency is uneven then, which must not raise the bound.
-//
-//test:race long
 func TestUnevenOverloadStaysBounded(t *testing.T) {
+	testtier.Slow(t)
 	for name, latency := range map[string]func(l *load, i int) time.Duration{
 		"some checks are fast": func(l *load, i int) time.Duration {
 			if i%16 == 0 {
@@ -111,9 +110,8 @@ func TestUnevenOverloadStaysBounded(t *testing.T) {
 }
 
 // Latency without overload sheds nothing.
-//
-//test:race long
 func TestLatencyIsNoOverload(t *testing.T) {
+	testtier.Slow(t)
 	for name, c := range map[string]struct {
 		latency func(i int, elapsed time.Duration) time.Duration
 		maxWait time.Duration

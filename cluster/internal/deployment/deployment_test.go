@@ -1,5 +1,3 @@
-//test:tier slow
-//test:race off
 package deployment
 
 import (
@@ -10,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/cost"
 )
@@ -32,6 +31,7 @@ const (
 // A deployment of all nodes refuses no user who is within a limit, forgets no quota and admits nothing above a limit. It moves a
 // partition about once, and leaves the fleet with as many holders as before.
 func TestDeployment(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := newFleet(t, *nodes, *partitions)
 		f.add(1)

@@ -5,12 +5,13 @@ package disk
 import (
 	"os/exec"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // The time for which the process is frozen does not count against an operation.
-//
-//test:tier long
 func TestFrozenProcessIsNotHung(t *testing.T) {
+	testtier.Long(t)
 	freeze := exec.CommandContext(t.Context(), "sh", "-c", "sleep 0.1; kill -STOP $PPID; sleep 3; kill -CONT $PPID; sleep 0.2")
 	if err := new(Guard).Do("write", "file", freeze.Run); err != nil {
 		t.Error(err)

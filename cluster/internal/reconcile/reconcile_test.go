@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/protocol"
 )
@@ -63,9 +64,8 @@ func TestPullEqualsMerge(t *testing.T) {
 }
 
 // A joiner gets each entry once. Equal copies cost nothing, and a small difference costs little.
-//
-//test:race long
 func TestPullCost(t *testing.T) {
+	testtier.Slow(t)
 	t.Parallel()
 	entries := make([]ledger.Entry, 100_000)
 	for i := range entries {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
@@ -157,9 +158,8 @@ func TestClaimLists(t *testing.T) {
 
 // A token that fails with the known keys triggers a fetch, even if the new key has the same kid as the old one or none.
 // Made-up signatures trigger no more fetches than made-up kids do.
-//
-//test:race long
 func TestRotationWithoutNewName(t *testing.T) {
+	testtier.Slow(t)
 	for _, kid := range []string{"same", ""} {
 		bubble.Test(t, func(t *testing.T) {
 			old, next, stranger := newEd(kid), newEd(kid), newEd(kid)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
@@ -32,9 +33,8 @@ func callers(t testing.TB) (*identity.Finder, map[string]*http.Request) {
 }
 
 // Caller does not allocate, except for a token that is not cached and for a caller with Namesake set.
-//
-//test:race off
 func TestCallerAllocates(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	f, all := callers(t)
 	for what, r := range all {
 		_, _ = f.Caller(r)

@@ -9,6 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
@@ -213,9 +214,8 @@ func digits(a netip.Addr) string {
 }
 
 // ClientIP does not allocate.
-//
-//test:race off
 func TestClientIPAllocates(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	f := newFinder(t, identity.Config{TrustedProxies: inside()})
 	r := request("X-Forwarded-For", "6.6.6.6, [2001:db8::1]:80, 10.0.0.2")
 	r.RemoteAddr = "10.0.0.1:4711"

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
@@ -89,9 +90,8 @@ func callWithout(t testing.TB) (*identity.Finder, *http.Request) {
 }
 
 // ConcealQuery does not allocate for a request that has its key in one place.
-//
-//test:race off
 func TestConcealQueryAllocates(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	f, r := callWithout(t)
 	allocatesNothing(t, "ConcealQuery", func() { f.ConcealQuery(r) })
 }

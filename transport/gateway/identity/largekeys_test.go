@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // An error in one entry of a large file is reported at its position, and the library does not parse the rest. No
@@ -42,9 +44,8 @@ func TestLargeKeyFileErrors(t *testing.T) {
 }
 
 // A file that is not a list is read whole, up to a maximum size.
-//
-//test:race long
 func TestKeyFileWithoutList(t *testing.T) {
+	testtier.Slow(t)
 	text := append([]byte(`{"keys": [`+"\n"), bytes.Repeat([]byte(" \n"), maxKeyTree/2)...)
 	if _, err := parseKeys("keys.yaml", append(text, "]}"...), nil); err == nil || !strings.Contains(err.Error(), "keys.yaml exceeds 16777216 bytes, so it must be a list under keys:") {
 		t.Errorf("a long one: %v", err)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway/identity"
@@ -271,9 +272,8 @@ func TestMadeUpKeys(t *testing.T) {
 
 // If the issuer is down, slow or sends an invalid set, the old keys stay in use. The Finder retries more often than it
 // refreshes.
-//
-//test:race long
 func TestIssuerFails(t *testing.T) {
+	testtier.Slow(t)
 	for name, answer := range map[string]http.HandlerFunc{
 		"down": func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
 		"error": func(w http.ResponseWriter, _ *http.Request) {

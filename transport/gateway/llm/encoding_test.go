@@ -10,12 +10,13 @@ import (
 
 	"github.com/andybalholm/brotli"
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // A decoder stays within its memory, and returns ErrDecoderMemory if that is not enough.
-//
-//test:race long
 func TestDecoderMemory(t *testing.T) {
+	testtier.Slow(t)
 	text := strings.Repeat("some words that stand there many times ", 500_000)
 	pack := func(open func(io.Writer) io.WriteCloser) []byte {
 		var b bytes.Buffer

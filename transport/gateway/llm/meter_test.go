@@ -10,6 +10,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // Streams of all dialects are charged by the usage that the upstream reports, or else by their text. Only the event
@@ -165,9 +167,8 @@ func (f *forever) Close() error { return nil }
 
 // A meter holds back a bounded number of bytes for any stream: lines without an end, events without data, events of
 // megabytes.
-//
-//test:race long
 func TestMeterIsBounded(t *testing.T) {
+	testtier.Slow(t)
 	const most = 512 << 10
 	for name, begin := range map[string]string{
 		"no line ends": "a", "no event ends": "data: {\n", "comments": ": ping\n", "data without end": "data: [[", "empty data": "data:\n",

@@ -6,12 +6,13 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // Tokens count by their weights. The sum is rounded up.
-//
-//test:race off
 func TestCost(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	cases := []struct {
 		weights Weights
 		usage   Usage
@@ -34,9 +35,8 @@ func TestCost(t *testing.T) {
 }
 
 // Cost equals the result of exact arithmetic for all numbers.
-//
-//test:race off
 func TestCostIsExact(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	weight := rapid.OneOf(rapid.Int64(), rapid.Int64Range(-1, 20000))
 	tokens := rapid.OneOf(rapid.Int64(), rapid.Int64Range(0, 1<<40))
 	rapid.Check(t, func(t *rapid.T) {

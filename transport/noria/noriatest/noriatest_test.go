@@ -4,14 +4,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/noria/noriatest"
 )
 
 // The nodes of one call share a limit exactly, by either clock, also after one of them has left. Another call has its own buckets.
-//
-//test:tier realtime
 func TestShare(t *testing.T) {
+	testtier.Realtime(t)
 	share := func(t *testing.T) {
 		fleets, allowed := noriatest.StartN(t, 3), 0
 		for i := range 9 {

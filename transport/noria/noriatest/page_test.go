@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // docs returns a page of the manual.
@@ -20,10 +22,8 @@ func docs(t *testing.T, name string) string {
 }
 
 // The blocks of Go in the page on testing are one file, and all its tests pass.
-//
-//test:tier process
-//test:race off
 func TestTestingPage(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	var code string
 	for _, block := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(docs(t, "tasks/testing.md"), -1) {

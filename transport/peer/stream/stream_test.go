@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -80,9 +81,8 @@ func echo(c *Conn) {
 }
 
 // Messages of all sizes arrive unchanged, however the connection splits them.
-//
-//test:race long
 func TestRoundTrip(t *testing.T) {
+	testtier.Slow(t)
 	for _, holds := range []int{3, 1 << 10, 1 << 18} {
 		bubble.Test(t, func(t *testing.T) {
 			c, s := join(t, holds)

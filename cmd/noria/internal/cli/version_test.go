@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 )
 
@@ -31,16 +32,17 @@ func TestVersionOf(t *testing.T) {
 
 // The version of a commit is the one that Go gives it, whether it comes from the Makefile, from Go, or from an
 // archive by git.
-//
-//test:tier slow
-//test:race off
 func TestVersionScheme(t *testing.T) {
+	testtier.Slow(t)
+	testtier.SkipUnderRace(t)
 	t.Parallel()
 	r := repository{t, t.TempDir()}
 	r.write("go.mod", "module example.com/m\n\ngo 1.26\n")
 	r.write("main.go", `package main
 
-import "runtime/debug"
+import (
+	"runtime/debug"
+)
 
 func main() { info, _ := debug.ReadBuildInfo(); print(info.Main.Version) }
 `)

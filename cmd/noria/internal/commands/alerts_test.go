@@ -15,6 +15,7 @@ import (
 
 	"github.com/goccy/go-yaml"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/transport/metrics"
 )
@@ -194,9 +195,8 @@ func (v vocabulary) unknown(expr string) (wrong []string) {
 }
 
 // Nodes export every series and every label in the alerts and the dashboard.
-//
-//test:tier realtime
 func TestNamesInExpressions(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	v := exported(t)
 	all := expressions(t)
@@ -313,10 +313,9 @@ func TestDashboard(t *testing.T) {
 }
 
 // Prometheus' own promtool accepts the configuration, the rules with their scenes, and the expressions of the dashboard.
-//
-//test:race off
-//test:tier slow
 func TestPromtool(t *testing.T) {
+	testtier.Slow(t)
+	testtier.SkipUnderRace(t)
 	promtool, err := exec.LookPath("promtool")
 	if errors.Is(err, exec.ErrNotFound) {
 		t.Skip("promtool is not there; it is in Debian's package prometheus")

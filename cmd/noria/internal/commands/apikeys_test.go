@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/callers"
 	"github.com/noriahq/noria/transport/gateway/identity"
@@ -15,9 +16,8 @@ import (
 
 // The commands print a new key alone or in JSON, list more keys than a page has, keep the text of a key file from acting on a
 // terminal, and never repeat a key that was given in place of its name.
-//
-//test:tier realtime
 func TestAPIKeyCommands(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	dir := t.TempDir()
 	var file strings.Builder

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/e2e/bench"
 )
@@ -12,10 +13,8 @@ import (
 //
 // The keys of a worker are fixed, but its number of requests is not. With 800 requests for 10 keys, the probability that a key
 // gets fewer than 20 is 10^-12.
-//
-//test:race off
-//test:tier process
 func TestBench(t *testing.T) {
+	testtier.Process(t)
 	_, ready := serveNode(t)
 	for name, c := range map[string]struct {
 		args    []string

@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
@@ -71,9 +72,8 @@ func TestConfigFolder(t *testing.T) {
 }
 
 // A node rereads a changed folder as it does a file, even if Kubernetes replaces the target of its links.
-//
-//test:tier realtime
 func TestConfigFolderReload(t *testing.T) {
+	testtier.Realtime(t)
 	const policy = "limits: {a: {limit: LIMIT}}\nroutes: {r: {limits: a}}\n"
 	dir := plantFiles(t, map[string]string{
 		"..1/a.yaml": strings.ReplaceAll(policy, "LIMIT", "1/h"), "..2/a.yaml": strings.ReplaceAll(policy, "LIMIT", "2/h"),

@@ -6,14 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 )
 
 // If no admin's token is set, callers on this machine see raw keys and can make changes, unless the node requires a
 // token for that. Everybody can see the pages.
-//
-//test:tier realtime
 func TestAdminWithoutToken(t *testing.T) {
+	testtier.Realtime(t)
 	for _, c := range []struct {
 		flags       []string
 		key, forget int

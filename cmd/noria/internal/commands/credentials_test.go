@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/fleet"
 )
@@ -55,9 +56,8 @@ func TestSamplesDenyAnonymous(t *testing.T) {
 
 // config check, the start and a reload warn that anonymous callers can use the upstream's key. The key reaches the
 // upstream, and no output.
-//
-//test:tier realtime
 func TestOpenCredential(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	const warning = "can use the credential of route r (upstream_key)"
 	up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get("Authorization")) }))

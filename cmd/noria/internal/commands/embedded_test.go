@@ -9,15 +9,15 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/noria/noriaadmin"
 	"github.com/noriahq/noria/transport/noria/noriatest"
 )
 
 // The commands work with a service that has mounted noriaadmin under a prefix.
-//
-//test:tier realtime
 func TestEmbeddedAdmin(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	const token = "0123456789abcdef0123456789abcdef"
 	embedded, tokens := noriatest.Start(t), filepath.Join(t.TempDir(), "tokens")

@@ -23,14 +23,14 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/pki"
 	"github.com/noriahq/noria/transport/certs"
 )
 
 // After --max-conn-age, clients of all ports are asked to reconnect. None of their calls fails.
-//
-//test:tier realtime
 func TestMaxConnAge(t *testing.T) {
+	testtier.Realtime(t)
 	upstream := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer upstream.Close()
 	_, ready := serveNode(t, "--max-conn-age", "1s", "--upstream", upstream.URL, "--limit", "1000000/s")
@@ -91,10 +91,8 @@ func ask(t *testing.T, c *http.Client, url string) error {
 
 // A connection ends when the client's certificate expires. The node's log, metrics and status show that its own
 // certificate expires soon.
-//
-//test:race off
-//test:tier process
 func TestCertificatesEnd(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	s := newSecured(t, "--nodes", "1")
 	ca, err := certs.LoadAuthority(s.read(pki.FileCA), s.read(pki.FileCAKey))

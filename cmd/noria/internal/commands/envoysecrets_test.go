@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
@@ -37,9 +38,8 @@ func (w *secretWorld) envoySecrets() []secret {
 
 // No variable of Envoy's service that names a file or a folder shows a private key that stands in it. Variables that a node
 // ignores, such as passwords for Redis, are not shown either.
-//
-//test:race off
 func TestEnvoysSettingsHideSecrets(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	w := newSecretWorld(t)
 	key := w.privateKey("", nil)
 	for _, setting := range envoysSettings {

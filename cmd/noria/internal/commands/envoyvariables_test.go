@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
@@ -119,9 +120,8 @@ func standInFolder(t *testing.T) []string {
 }
 
 // Envoy is asked to add headers only if a variable says so. The names of limits are in them only by Noria's own variable.
-//
-//test:tier realtime
 func TestRatelimitHeaders(t *testing.T) {
+	testtier.Realtime(t)
 	for env, want := range map[string]string{
 		"":                                     "",
 		"LIMIT_RESPONSE_HEADERS_ENABLED=false": "",
@@ -147,9 +147,8 @@ func TestRatelimitHeaders(t *testing.T) {
 }
 
 // TRACING_* select whether calls are traced, and name the service. The collector gets no metrics unless it asks for them.
-//
-//test:tier realtime
 func TestRatelimitTracing(t *testing.T) {
+	testtier.Realtime(t)
 	for env, want := range map[string]string{
 		"TRACING_ENABLED=true": "RateLimit",
 		"TRACING_ENABLED=true TRACING_EXPORTER_PROTOCOL=grpc TRACING_SERVICE_NAME=limits": "limits",
@@ -186,9 +185,8 @@ func TestRatelimitTracing(t *testing.T) {
 }
 
 // A request as large as Envoy's service accepts gets a decision. Requests that get an error are counted, and the first is logged.
-//
-//test:tier realtime
 func TestRatelimitUnjudged(t *testing.T) {
+	testtier.Realtime(t)
 	r, ready, _ := ratelimitNode(t, standInFolder(t)...)
 	if code, err := askEnvoys(t, ready.GRPC, insecure.NewCredentials(), strings.Repeat("x", 3<<20)); code != ratelimitpb.RateLimitResponse_OK {
 		t.Errorf("a request of 3 MiB is answered %v, %v", code, err)

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/clitest"
@@ -32,9 +33,8 @@ func startFleet(t *testing.T, args ...string) (*running, fleet.Report) {
 }
 
 // Three nodes share one bucket, at all of their APIs, and name the same holder.
-//
-//test:tier realtime
 func TestFleet(t *testing.T) {
+	testtier.Realtime(t)
 	r, d := startFleet(t, "--nodes", "3")
 	if len(d.Nodes) != 3 {
 		t.Fatalf("fleet has %d nodes, want 3", len(d.Nodes))
@@ -112,10 +112,8 @@ func sameRing(t *testing.T, nodes []fleet.Node) {
 }
 
 // The commands on the screen work as they are printed.
-//
-//test:race off
-//test:tier process
 func TestFleetScreen(t *testing.T) {
+	testtier.Process(t)
 	r := start(t, nil, "fleet", "--nodes", "2", "--free-ports", "--upstream", "http://127.0.0.1:1", "--limit", "1/h")
 	r.line(r.out, "Ctrl-C stops")
 	screen := r.out.String()
@@ -144,9 +142,8 @@ func TestFleetScreen(t *testing.T) {
 }
 
 // Gateways come after the other nodes, hold no partitions, and answer checks like any node.
-//
-//test:tier realtime
 func TestFleetGateways(t *testing.T) {
+	testtier.Realtime(t)
 	_, d := startFleet(t, "--nodes", "1", "--gateways", "2")
 	if len(d.Nodes) != 3 {
 		t.Fatalf("fleet has %d nodes, want 3", len(d.Nodes))
@@ -169,9 +166,8 @@ func TestFleetGateways(t *testing.T) {
 }
 
 // With --redis, clients of Redis are answered by every node.
-//
-//test:tier realtime
 func TestFleetRedis(t *testing.T) {
+	testtier.Realtime(t)
 	_, d := startFleet(t, "--nodes", "2", "--redis")
 	for _, n := range d.Nodes {
 		c, err := net.Dial("tcp", n.Redis)

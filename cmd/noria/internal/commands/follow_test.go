@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/console"
@@ -13,9 +14,8 @@ import (
 
 // The commands events and top survive a restart of the node that they follow. They report when it is gone and when it
 // is back, and repeat no event. A command that never reached a node ends at once with an error.
-//
-//test:tier realtime
 func TestFollowThroughRestart(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	b, at := serveNode(t, "--name", "b")
 	a, first := serveNode(t, "--name", "a", "--join", at.Gossip)

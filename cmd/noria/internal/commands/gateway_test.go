@@ -14,6 +14,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/clitest"
 	"github.com/noriahq/noria/cmd/noria/internal/fleet"
@@ -21,9 +22,8 @@ import (
 )
 
 // With a certificate, the gateway speaks TLS and HTTP/2.
-//
-//test:tier realtime
 func TestServeTLS(t *testing.T) {
+	testtier.Realtime(t)
 	up := httptest.NewServer(demo.New(demo.Config{}))
 	defer up.Close()
 	cert, key, pool := clitest.SelfSigned(t)
@@ -40,9 +40,8 @@ func TestServeTLS(t *testing.T) {
 }
 
 // Behind a load balancer that uses the PROXY protocol, each client has a bucket of its own.
-//
-//test:tier realtime
 func TestServeProxyProtocol(t *testing.T) {
+	testtier.Realtime(t)
 	up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, r.Header.Get("X-Forwarded-For"))
 	}))
@@ -80,9 +79,8 @@ func TestServeProxyProtocol(t *testing.T) {
 }
 
 // A budget's rejection says how much is spent and reserved, which the gateway looks up through the server's metrics wrapper.
-//
-//test:tier realtime
 func TestServeExplainsBudget(t *testing.T) {
+	testtier.Realtime(t)
 	up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = io.WriteString(w, `{"usage":{"prompt_tokens":0,"completion_tokens":6000}}`)
@@ -151,9 +149,8 @@ func TestBadGateways(t *testing.T) {
 }
 
 // Prometheus can parse the metrics, accepts their names, and finds the hash of the policy.
-//
-//test:tier realtime
 func TestMetrics(t *testing.T) {
+	testtier.Realtime(t)
 	_, d := startFleet(t, "--nodes", "1", "--demo")
 	res, err := http.Get("http://" + d.Nodes[0].Admin + "/metrics")
 	if err != nil {

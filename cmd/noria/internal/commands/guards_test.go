@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/pki"
 	"github.com/noriahq/noria/cmd/noria/internal/server"
@@ -184,9 +185,8 @@ func TestSecurityPage(t *testing.T) {
 }
 
 // A fleet with --secure requires TLS and a token from all callers. The commands use both.
-//
-//test:tier realtime
 func TestSecureFleet(t *testing.T) {
+	testtier.Realtime(t)
 	dir := filepath.Join(t.TempDir(), "secure")
 	if status, _, errs := once(t, nil, "config", "init", "--tls", "--dir", dir, "--nodes", "2"); status != cli.StatusFine {
 		t.Fatal(errs)

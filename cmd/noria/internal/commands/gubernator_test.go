@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/transport/gubernatorpb"
@@ -29,9 +30,8 @@ func migrated(t *testing.T) []string {
 }
 
 // A node that is started as the page describes serves Gubernator's clients, which have neither TLS nor a token.
-//
-//test:tier realtime
 func TestMigratedFromGubernator(t *testing.T) {
+	testtier.Realtime(t)
 	args := migrated(t)
 	var s settings.Settings
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
@@ -72,9 +72,8 @@ func TestMigratedFromGubernator(t *testing.T) {
 }
 
 // Each node gives Gubernator's clients the addresses of all nodes.
-//
-//test:tier realtime
 func TestGubernatorPeers(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	first, a := serveNode(t, "--name", "a")
 	second, b := serveNode(t, "--name", "b", "--join", a.Gossip)

@@ -8,13 +8,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // The exit status of health distinguishes a node that is ready, one that is not, a missing one, and another program.
-//
-//test:tier realtime
 func TestHealth(t *testing.T) {
+	testtier.Realtime(t)
 	r, ready := serveNode(t, "--name", "a")
 	for _, c := range []struct {
 		args []string
@@ -97,9 +97,8 @@ func TestForgetWarnsAboutSpend(t *testing.T) {
 }
 
 // An unfinished secret rollout is a warning in the status, and leaves the node healthy.
-//
-//test:tier realtime
 func TestSecretModeWarning(t *testing.T) {
+	testtier.Realtime(t)
 	file := filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(file, []byte(strings.Repeat("ab", 16)), 0o600); err != nil {
 		t.Fatal(err)

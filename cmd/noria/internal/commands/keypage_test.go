@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/peerpb"
 )
@@ -50,9 +51,8 @@ func installed(t *testing.T, peer string) codes.Code {
 
 // Without TLS between nodes, strangers cannot change the keys of gossip, but the command keys can.
 // --gossip-keyring-open lets everybody change them, with a warning.
-//
-//test:tier realtime
 func TestKeysWithoutTLS(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	flags, keyring := keyringFlags(t, "--name", "a")
 	_, a := serveNode(t, flags...)

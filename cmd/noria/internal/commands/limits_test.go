@@ -13,6 +13,7 @@ import (
 	"testing"
 	"unicode"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/callers"
 )
@@ -99,9 +100,8 @@ func (d supportDesk) annGets(statuses ...int) {
 }
 
 // Support finds a refused caller by name, sees why, and changes its limit. Each change shows its effect, and is in the history.
-//
-//test:tier realtime
 func TestSupportCase(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	d := newSupportDesk(t)
 	d.annGets(200, 200, 429)
@@ -137,9 +137,8 @@ func TestSupportCase(t *testing.T) {
 }
 
 // A refused change has a status and a reason, and changes nothing.
-//
-//test:tier realtime
 func TestRefusedChanges(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	d := newSupportDesk(t)
 	for _, c := range []struct {
@@ -166,9 +165,8 @@ func TestRefusedChanges(t *testing.T) {
 }
 
 // Names and reasons cannot move a terminal's cursor, or begin a line.
-//
-//test:tier realtime
 func TestDeskPrintsText(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	d := newSupportDesk(t)
 	const text = "x\x1b[2J\u009b\u202e\t\nforged"
@@ -185,9 +183,8 @@ func TestDeskPrintsText(t *testing.T) {
 }
 
 // An import makes the entries of an export, over several batches and pages. A second import changes nothing, and ended entries are skipped.
-//
-//test:tier realtime
 func TestExportImport(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	from, to := newSupportDesk(t), newSupportDesk(t)
 	changes := []string{
@@ -220,9 +217,8 @@ func TestExportImport(t *testing.T) {
 }
 
 // Commands show a key in its parts, and a peek does not pass a caller's name off as a full bucket.
-//
-//test:tier realtime
 func TestRawKeys(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	d := newSupportDesk(t)
 	d.shows("ring|5:calls3:ann|user:42", "calls: ann|", "user:42|")
@@ -239,9 +235,8 @@ func TestRawKeys(t *testing.T) {
 }
 
 // The commands take and print dollars. An export of money can be imported, and an export of tokens is not taken for money.
-//
-//test:tier realtime
 func TestDeskInDollars(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	_, ready := serveNode(t, "--members-dir", "off", "--http", "127.0.0.1:0", "--config", deskFile(t, "prices: {file: "+deskFile(t, "m: {input: 1, output: 2}")+`}
 limits: {calls: {unit: usd, key: identity.id, limit: quota 5000}}

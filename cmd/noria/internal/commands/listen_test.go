@@ -6,14 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // A range of trusted proxies or load balancers that includes strangers causes a warning, in config check and when the
 // node starts.
-//
-//test:tier realtime
 func TestWideTrust(t *testing.T) {
+	testtier.Realtime(t)
 	path := filepath.Join(t.TempDir(), "n.yaml")
 	text := "trusted_proxies: [0.0.0.0/0]\nlimits: {l: {key: client.ip, limit: 1/s}}\nroutes: {r: {path: /, limits: [l], upstreams: ['http://127.0.0.1:1']}}\n"
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {

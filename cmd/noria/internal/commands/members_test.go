@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/door"
 	"github.com/noriahq/noria/transport/bearer"
@@ -17,9 +18,8 @@ import (
 
 // If there are admin's tokens, forgetting members requires one. Otherwise anybody who reaches the port may do it,
 // except for web pages that use DNS rebinding.
-//
-//test:race off
 func TestForgetIsGuarded(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	n := openNode(t, way{})
 	p := n.Declared["admin"].(door.HTTP)
 	tokens := filepath.Join(t.TempDir(), "tokens")

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/ctl"
 	"github.com/noriahq/noria/cmd/noria/internal/pki"
@@ -27,10 +28,8 @@ func (s secured) movedTo(node string, at readyLine) {
 
 // With --secure, a command finds the addresses of a node in the folder. --node selects the node in every command, by
 // its name or by any of its addresses.
-//
-//test:race off
-//test:tier process
 func TestNodeForEveryCommand(t *testing.T) {
+	testtier.Process(t)
 	s := newSecured(t, "a")
 	_, ready := serveNode(t, "--config", filepath.Join(s.dir, "a.yaml"))
 	s.movedTo("a", ready)
@@ -62,9 +61,8 @@ func TestNodeForEveryCommand(t *testing.T) {
 
 // --node on the command line overrides the admin address in the environment, and --admin overrides the node in the
 // environment.
-//
-//test:tier realtime
 func TestNodeBeforeEnvironment(t *testing.T) {
+	testtier.Realtime(t)
 	_, ready := serveNode(t, "--name", "a")
 	for _, c := range []struct{ env, flag, addr string }{
 		{"NORIA_CLIENT_ADMIN=127.0.0.1:1", "--node", ready.Admin},
@@ -82,9 +80,8 @@ func TestNodeBeforeEnvironment(t *testing.T) {
 }
 
 // Each command that asks a node by --admin needs no other address, and ignores a node in the environment.
-//
-//test:tier realtime
 func TestAdminAlone(t *testing.T) {
+	testtier.Realtime(t)
 	flags, _ := keyringFlags(t, "--name", "a")
 	_, ready := serveNode(t, append(flags, "--config", deskFile(t, deskPolicy(t)))...)
 	key := filepath.Join(t.TempDir(), "key")
@@ -142,9 +139,8 @@ func TestAdminAlone(t *testing.T) {
 }
 
 // status shows the same with --admin alone as with both addresses, and refuses the addresses of two nodes.
-//
-//test:tier realtime
 func TestStatusByAdmin(t *testing.T) {
+	testtier.Realtime(t)
 	_, a := serveNode(t, "--name", "a")
 	_, b := serveNode(t, "--name", "b")
 	for _, where := range [][]string{{"--admin", a.Admin}, {"--admin", a.Admin, "--node", a.GRPC}} {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/server"
 )
@@ -35,9 +36,8 @@ func listenNotify(t *testing.T) (socket string, heard func() string) {
 }
 
 // The node tells systemd when it is ready, that it is alive, and that it stops.
-//
-//test:tier realtime
 func TestNotify(t *testing.T) {
+	testtier.Realtime(t)
 	socket, heard := listenNotify(t)
 	env := []string{"NOTIFY_SOCKET=" + socket, "WATCHDOG_USEC=20000"}
 	r := start(t, env, append([]string{"serve"}, free()...)...)
@@ -55,9 +55,8 @@ func TestNotify(t *testing.T) {
 }
 
 // Without a socket, the notifier does nothing. It ignores a watchdog that is meant for another process.
-//
-//test:tier realtime
 func TestNotifyNobody(t *testing.T) {
+	testtier.Realtime(t)
 	for _, c := range []struct {
 		env   map[string]string
 		every time.Duration
@@ -86,9 +85,8 @@ func TestNotifyNobody(t *testing.T) {
 
 // When a node stops, it first reports that it is not ready, and still answers for a while, so that load balancers
 // notice in time.
-//
-//test:tier realtime
 func TestDrainDelay(t *testing.T) {
+	testtier.Realtime(t)
 	r, ready := serveNode(t, "--drain-delay", "400ms", "--drain-timeout", "10s")
 	readyz := func() int {
 		res, err := http.Get("http://" + ready.Admin + "/readyz")

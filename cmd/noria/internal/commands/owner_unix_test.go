@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
@@ -89,9 +90,8 @@ func TestReaders(t *testing.T) {
 
 // If everybody can read a file with secrets, a node logs one warning when it starts, and config check prints one.
 // Both show a command that fixes it. Files without secrets are ignored.
-//
-//test:tier realtime
 func TestWarnOfReaders(t *testing.T) {
+	testtier.Realtime(t)
 	openFolders(t)
 	s := newSecured(t, "--nodes", "1")
 	file := func(name string) string { return filepath.Join(s.dir, name) }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
@@ -93,9 +94,8 @@ func TestPagePolicy(t *testing.T) {
 }
 
 // If the key file has a tier that no limit names, config check reports it, and serve logs it at its start.
-//
-//test:tier realtime
 func TestUnknownTierOfKeys(t *testing.T) {
+	testtier.Realtime(t)
 	dir := plantFiles(t, map[string]string{
 		"keys.yaml":  "keys: [{sha256: " + identity.HashKey("secret") + ", id: ann, tier: Pro}]\n",
 		"noria.yaml": "identities: {keys: {file: keys.yaml}}\nlimits: {a: {key: identity.id, tiers: {pro: 9/s, default: 1/s}}}\nroutes: {r: {limits: [a]}}\n",
@@ -111,9 +111,8 @@ func TestUnknownTierOfKeys(t *testing.T) {
 
 // A change of the key file is logged only once, although two parts of the node read it: the gateway, and the handler of
 // sub-requests from other gateways.
-//
-//test:tier realtime
 func TestKeyFileChangeLog(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	keys := func(id string) string {
 		return "keys: [{sha256: " + identity.HashKey("secret") + ", id: " + id + "}]\n"

@@ -17,6 +17,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/door"
 	"github.com/noriahq/noria/cmd/noria/internal/server"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
@@ -27,10 +28,8 @@ import (
 
 // The table of security.md has a row for every route and method of a node. With each combination of settings, a node serves
 // exactly the callers that the row names. A new route fails this test until it has a row.
-//
-//test:race off
-//test:tier process
 func TestPortTable(t *testing.T) {
+	testtier.Process(t)
 	t.Parallel()
 	rows := portRows(t)
 	files := newLockFiles(t)

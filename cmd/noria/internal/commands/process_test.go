@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
@@ -153,9 +154,8 @@ func TestSecondSignal(t *testing.T) {
 }
 
 // SIGHUP makes a node read all its files again. It never ends a node, not even one without files.
-//
-//test:tier realtime
 func TestHangupServe(t *testing.T) {
+	testtier.Realtime(t)
 	r, ready := serveNode(t)
 	r.signals <- syscall.SIGHUP
 	r.line(r.err, "this node has no files to read again, and goes on")
@@ -187,9 +187,8 @@ func TestHangupServe(t *testing.T) {
 
 // Closing a terminal sends SIGHUP, often more than once. The nodes of noria fleet then leave in order, unless nohup
 // started them.
-//
-//test:tier realtime
 func TestHangupFleet(t *testing.T) {
+	testtier.Realtime(t)
 	r := start(t, nil, "fleet", "--free-ports")
 	r.line(r.out, "node-3")
 	r.signals <- syscall.SIGHUP

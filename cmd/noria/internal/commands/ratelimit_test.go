@@ -25,6 +25,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/transport/certs"
@@ -104,9 +105,8 @@ func askEnvoys(t *testing.T, addr string, how credentials.TransportCredentials, 
 }
 
 // The commands show and change one caller's limit under rules that come from a control plane.
-//
-//test:tier realtime
 func TestRatelimitOverride(t *testing.T) {
+	testtier.Realtime(t)
 	plane := xdstest.Start(t, "127.0.0.1:0")
 	_, ready, _ := ratelimitNode(t, "CONFIG_TYPE=GRPC_XDS_SOTW", "CONFIG_GRPC_XDS_SERVER_URL="+plane.Addr, "CONFIG_GRPC_XDS_NODE_ID="+xdstest.EnvoyGateway)
 	plane.Push(t, xdstest.EnvoyGateway, "1", xdstest.GatewayLimits(1)...)
@@ -132,9 +132,8 @@ func TestRatelimitOverride(t *testing.T) {
 
 // With the variables that Envoy Gateway sets, and certificates on both sides, a node applies the limits of the
 // gateway.
-//
-//test:tier realtime
 func TestRatelimit(t *testing.T) {
+	testtier.Realtime(t)
 	ca, cert, key := certFiles(t)
 	pair, err := tls.LoadX509KeyPair(cert, key)
 	if err != nil {
@@ -192,9 +191,8 @@ func TestRatelimit(t *testing.T) {
 
 // Without FORCE_START_WITHOUT_INITIAL_CONFIG, a node is healthy only after it has received its limits. The variables
 // are those of Envoy AI Gateway, which uses no TLS.
-//
-//test:tier realtime
 func TestRatelimitWaits(t *testing.T) {
+	testtier.Realtime(t)
 	plane := xdstest.Start(t, "127.0.0.1:0")
 	_, ready, plain := ratelimitNode(t, "CONFIG_TYPE=GRPC_XDS_SOTW", "CONFIG_GRPC_XDS_SERVER_URL="+plane.Addr, "CONFIG_GRPC_XDS_NODE_ID="+xdstest.AIGateway)
 	if status, _ := fetch(t, "http://"+plain.HTTP+"/healthcheck"); status != http.StatusInternalServerError {
@@ -214,9 +212,8 @@ func TestRatelimitWaits(t *testing.T) {
 }
 
 // With CONFIG_TYPE=FILE, the default, the node reads its limits from the folder that the variables name.
-//
-//test:tier realtime
 func TestRatelimitFolder(t *testing.T) {
+	testtier.Realtime(t)
 	root := t.TempDir()
 	dir := filepath.Join(root, "ratelimit", "config")
 	if err := os.MkdirAll(filepath.Join(dir, ".git"), 0o700); err != nil {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
@@ -191,9 +192,8 @@ func TestDeskRefusesBadRequests(t *testing.T) {
 }
 
 // Commands with a token for reading only see callers and change nothing. Without a token, no page shows a caller's name.
-//
-//test:tier realtime
 func TestCommandsOfReader(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	_, ready := serveNode(t, "--config", deskFile(t, deskPolicy(t)), "--members-dir", "off", adminsFlag(t), "--api-token-file", deskFile(t, "app "+appsToken))
 	d := supportDesk{t, ready}

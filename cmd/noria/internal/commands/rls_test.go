@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/transport/rls"
@@ -50,9 +51,8 @@ func askJSON(t *testing.T, api, user string) (status int, body string) {
 
 // A node answers Envoy according to the files of its ratelimit service, beside its other work. It reads a changed
 // file again. An invalid file is logged and changes nothing.
-//
-//test:tier realtime
 func TestRLS(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	dir, file := rlsFolder(t, rlsRules)
 	r, ready := serveNode(t, "--rls-config", dir)
@@ -125,9 +125,8 @@ func TestRLS(t *testing.T) {
 }
 
 // A health check for Envoy's service over HTTP needs no token. It fails as soon as the node begins to stop.
-//
-//test:tier realtime
 func TestRLSHealth(t *testing.T) {
+	testtier.Realtime(t)
 	dir, _ := rlsFolder(t, rlsRules)
 	tokens := filepath.Join(t.TempDir(), "api.tokens")
 	if err := os.WriteFile(tokens, []byte("app aaaaaaaaaaaaaaaaaaaaaaaa\n"), 0o600); err != nil {
@@ -149,9 +148,8 @@ func TestRLSHealth(t *testing.T) {
 }
 
 // Without --rls-config, the node has neither /json nor the health check of Envoy's service.
-//
-//test:tier realtime
 func TestNoRLS(t *testing.T) {
+	testtier.Realtime(t)
 	_, ready := serveNode(t)
 	if status, body := fetch(t, "http://"+ready.API+"/healthcheck"); status != http.StatusNotFound {
 		t.Errorf("/healthcheck says %d %s", status, body)
@@ -189,9 +187,8 @@ func TestRLSCheck(t *testing.T) {
 // The node reads the same files as Envoy's service: every file in the folder and below it, whatever its name. It
 // ignores files without rules, and logs their names. But a YAML file directly in the folder must have rules, and the
 // error says how to exclude it.
-//
-//test:tier realtime
 func TestRLSFolder(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	dir, file := rlsFolder(t, rlsRules)
 	write := func(name, text string) {
@@ -253,9 +250,8 @@ web               web      1
 
 // Envoy adds headers with the names of its own ratelimit service, or with those that a flag or that service's
 // variables set.
-//
-//test:tier realtime
 func TestRLSHeaders(t *testing.T) {
+	testtier.Realtime(t)
 	dir, _ := rlsFolder(t, rlsRules)
 	r, ready := serveNode(t, "--rls-config", dir, "--rls-costs", "before")
 	if _, body := askJSON(t, ready.API, "1"); !strings.Contains(body, `"key":"RateLimit-Remaining"`) || strings.Contains(body, `"key":"X-RateLimit-Remaining"`) {

@@ -6,13 +6,14 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // With the sample policy, six simultaneous requests of a free user are all answered. The same holds for a coding
 // agent, which sets the maximum length of answers to the most that its model allows.
-//
-//test:tier realtime
 func TestSampleAtOnce(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	_, d := startFleet(t, "--nodes", "2", "--demo")
 	for user, call := range map[string][2]string{

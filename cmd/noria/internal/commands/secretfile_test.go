@@ -5,12 +5,13 @@ import (
 	"testing"
 
 	"google.golang.org/grpc/codes"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // Nodes with --secret-file form a cluster, keep others out, and never show the secret.
-//
-//test:tier realtime
 func TestSecretFile(t *testing.T) {
+	testtier.Realtime(t)
 	t.Parallel()
 	w := newSecretWorld(t)
 	tokens := w.file("ops 0123456789abcdef\n")

@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/server"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
@@ -67,10 +68,8 @@ func (s secret) slips() map[string]string {
 const asItShouldBe = "as it should be"
 
 // No command shows a secret, whatever mistake a user makes with it.
-//
-//test:race off
-//test:tier process
 func TestSecretSlips(t *testing.T) {
+	testtier.Process(t)
 	w := newSecretWorld(t)
 	for _, s := range slices.Concat(w.secrets(), w.envoySecrets()) {
 		t.Run(s.name, func(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/pki"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
@@ -204,10 +205,8 @@ func (n *liveNode) ask(client *http.Client, method, url, body string, headers ..
 // A running node shows no secret in its log, access log, spans, metrics and pages. It sends none to clients, and it
 // sends upstreams only their own. The test requests all kinds of pages, causes errors, and reloads every file with
 // every mistake.
-//
-//test:race off
-//test:tier process
 func TestSecretsUnderWay(t *testing.T) {
+	testtier.Process(t)
 	w := newSecretWorld(t)
 	n := startLive(t, w)
 	secrets := append(w.secrets(), secret{name: "a client's key", mark: gatewayKey})

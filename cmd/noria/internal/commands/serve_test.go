@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
@@ -54,9 +55,8 @@ func fetch(t *testing.T, url string) (status int, body string) {
 }
 
 // When a node is ready, it logs its addresses in JSON, and all its ports answer. A signal ends it with status 0.
-//
-//test:tier realtime
 func TestServe(t *testing.T) {
+	testtier.Realtime(t)
 	r, ready := serveNode(t, "--name", "a")
 	if ready.Node != "a" || ready.Level != "INFO" || ready.HTTP != "" || ready.Peer == "" || ready.Gossip == "" {
 		t.Errorf("ready line is %+v, want the node's name, no gateway and all other addresses", ready)
@@ -90,9 +90,8 @@ func TestServe(t *testing.T) {
 }
 
 // A node that stops reports that it is not ready, answers the requests in progress, and ends.
-//
-//test:tier realtime
 func TestGracefulStop(t *testing.T) {
+	testtier.Realtime(t)
 	reached, release := make(chan struct{}), make(chan struct{})
 	upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		close(reached)
@@ -131,9 +130,8 @@ func TestGracefulStop(t *testing.T) {
 }
 
 // An endless stream does not keep a node from leaving in time. A second signal ends the node at once.
-//
-//test:tier realtime
 func TestStopWait(t *testing.T) {
+	testtier.Realtime(t)
 	reached := make(chan struct{}, 1)
 	upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(w).Flush()
@@ -168,9 +166,8 @@ func TestStopWait(t *testing.T) {
 }
 
 // An LLM call outlasts the drain timeout, also on a plain route. A second signal does not wait for it.
-//
-//test:tier realtime
 func TestStopWaitsForModel(t *testing.T) {
+	testtier.Realtime(t)
 	for _, isForced := range []bool{false, true} {
 		over := make(chan struct{})
 		upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -201,9 +198,8 @@ func TestStopWaitsForModel(t *testing.T) {
 }
 
 // If a node cannot save its buckets when it stops, it ends with an error.
-//
-//test:tier realtime
 func TestStopUnsaved(t *testing.T) {
+	testtier.Realtime(t)
 	dir := t.TempDir()
 	r, ready := serveNode(t, "--name", "a", "--state", dir)
 	if got, _, errs := once(t, nil, "check", "k", "quota 2", "--node", ready.GRPC); got != cli.StatusFine {
@@ -249,9 +245,8 @@ func TestPortInUse(t *testing.T) {
 }
 
 // The log warns about a port that other machines can reach without TLS, and about a misspelled variable.
-//
-//test:tier realtime
 func TestWarnings(t *testing.T) {
+	testtier.Realtime(t)
 	env := []string{"NORIA_LISTEN_APY=:1", "NORIA_SERVICE_HOST=10.0.0.1", "NORIA_PORT=tcp://10.0.0.1:80"}
 	r := start(t, env, append([]string{"serve"}, free("--api", "0.0.0.0:0", "--insecure")...)...)
 	r.line(r.err, `"msg":"ready"`)
@@ -265,9 +260,8 @@ func TestWarnings(t *testing.T) {
 }
 
 // A node of "config init --tls" uses TLS on all ports, so there is no warning.
-//
-//test:tier realtime
 func TestNoWarningWithTLS(t *testing.T) {
+	testtier.Realtime(t)
 	s := newSecured(t, "a")
 	open := free("--config", filepath.Join(s.dir, "a.yaml"), "--api", "0.0.0.0:0", "--grpc", "0.0.0.0:0", "--admin", "0.0.0.0:0")
 	r := start(t, nil, append([]string{"serve"}, open...)...)
@@ -279,9 +273,8 @@ func TestNoWarningWithTLS(t *testing.T) {
 
 // If neither a label nor a key separates the cluster from others in its network, a warning at the start names the
 // flags.
-//
-//test:tier realtime
 func TestWarnOfStrangers(t *testing.T) {
+	testtier.Realtime(t)
 	for _, c := range []struct {
 		args []string
 		want bool
@@ -299,9 +292,8 @@ func TestWarnOfStrangers(t *testing.T) {
 }
 
 // A node with another label cannot join. It ends with the status of a wrong configuration.
-//
-//test:tier realtime
 func TestOtherLabel(t *testing.T) {
+	testtier.Realtime(t)
 	_, first := serveNode(t, "--name", "a")
 	second := start(t, nil, append([]string{"serve", "--name", "b", "--label", "other", "--join", first.Gossip}, free()...)...)
 	if got := second.wait(); got != cli.StatusUsage {

@@ -7,13 +7,13 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
 // A route that only serves /v1/auth cannot count by status. Reloads, config check and serve all reject it.
-//
-//test:tier realtime
 func TestCountBehindAuth(t *testing.T) {
+	testtier.Realtime(t)
 	const valid = "limits: {login: {key: client.ip, limit: sliding 5 per 15m ban 15m}}\nroutes: {r: {limits: login}}\n"
 	const reason = "with count, which /v1/auth cannot enforce"
 	path := filepath.Join(plantFiles(t, map[string]string{"noria.yaml": valid}), "noria.yaml")

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/clitest"
 )
 
@@ -39,9 +40,8 @@ const (
 
 // The repository consists of packages that a reader can take in one at a time, and the growth of a large package, type or file
 // cycle is a visible change of the record. Also, no port relies on a method of the node that wrappers may drop.
-//
-//test:race off
 func TestStructure(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	t.Parallel()
 	const module = "github.com/noriahq/noria"
 	own, compiled := listPackages(t, module, "./cmd/...", "./e2e/...")
@@ -153,9 +153,8 @@ func (s *logSource) assertedInterfaces() map[token.Position]*types.Interface {
 }
 
 // A package that programs can import is kept for ever, so a new one is internal unless it is added to the record.
-//
-//test:race off
 func TestPublicPackagesStay(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	t.Parallel()
 	const module = "github.com/noriahq/noria"
 	own, _ := listPackages(t, module, "./cmd/...")

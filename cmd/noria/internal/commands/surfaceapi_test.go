@@ -15,6 +15,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // apiPackages are the packages that programs import, relative to the module. The API includes types of other packages
@@ -28,9 +30,8 @@ var apiPackages = []string{
 
 // The Go API keeps everything that programs may use: functions, constants, variables, and types with their fields and
 // methods.
-//
-//test:race off
 func TestAPIStays(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	t.Parallel()
 	const module = "github.com/noriahq/noria"
 	a := &goAPI{module: module, names: map[*types.TypeName]string{}, described: map[*types.TypeName]bool{}}

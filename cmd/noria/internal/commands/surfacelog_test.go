@@ -16,15 +16,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
 )
 
 // Each message of the log keeps its keys, and each key its type in JSON. So does the access log. The test reads the source,
 // because most messages need a failure to appear.
-//
-//test:race off
 func TestLogStays(t *testing.T) {
+	testtier.SkipUnderRace(t)
 	t.Parallel()
 	const module = "github.com/noriahq/noria"
 	own, compiled := listPackages(t, module, "./cmd/noria")

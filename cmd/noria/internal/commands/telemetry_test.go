@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/fleet"
 )
@@ -164,9 +165,8 @@ const (
 // If one node forwards a check to another, the trace of the request has spans of both nodes and of the call between
 // them. The same holds for a request that the gateway forwards, and the upstream receives the trace's ID. Metrics are
 // sent too. The test uses OpenTelemetry's variables, over HTTP and over gRPC.
-//
-//test:tier realtime
 func TestOpenTelemetry(t *testing.T) {
+	testtier.Realtime(t)
 	for _, protocol := range []string{"http/protobuf", "grpc"} {
 		t.Run(protocol, func(t *testing.T) {
 			c := &collector{metrics: map[string]bool{}, news: make(chan struct{}, 1)}
@@ -277,9 +277,8 @@ func postTraced(t *testing.T, url, body string) {
 
 // A variable with an unsupported value is an error that names the supported ones. Variables can also turn
 // OpenTelemetry off, and without any of them nothing is sent.
-//
-//test:tier realtime
 func TestOpenTelemetryVariables(t *testing.T) {
+	testtier.Realtime(t)
 	for _, c := range []struct{ env, wrong string }{
 		{"OTEL_TRACES_EXPORTER=jaeger", `OTEL_TRACES_EXPORTER is "jaeger", expected otlp, console or none`},
 		{"OTEL_METRICS_EXPORTER=statsd", `OTEL_METRICS_EXPORTER is "statsd", expected otlp, prometheus or none`},

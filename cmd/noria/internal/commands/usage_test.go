@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/clitest"
 )
@@ -177,9 +178,8 @@ func TestUnreachable(t *testing.T) {
 }
 
 // If a command uses the wrong port or certificate for a node, the error names the right one.
-//
-//test:tier realtime
 func TestWrongPort(t *testing.T) {
+	testtier.Realtime(t)
 	_, ready := serveNode(t, "--name", "a")
 	dir := filepath.Join(t.TempDir(), "secure")
 	if status, _, errs := once(t, nil, "config", "init", "--tls", "--dir", dir, "a"); status != cli.StatusFine {
