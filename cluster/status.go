@@ -223,7 +223,7 @@ type Place struct {
 	Term      Term           `json:"term"`   // the holder's term, as far as this node knows
 }
 
-// Where returns the place of key. It returns ErrNotReady, or an error that wraps bucket.ErrKey. It takes about a millisecond, so
+// Where returns the place of key. It returns ErrNotReady, or an error that wraps bucket.ErrKey. It may take some milliseconds, so
 // do not call it for each request.
 func (n *Node) Where(key string) (_ Place, err error) {
 	defer n.guard.Catch(&err)
@@ -235,15 +235,10 @@ func (n *Node) Where(key string) (_ Place, err error) {
 		return Place{}, err
 	}
 	p := v.Table.Partition(ring.Hash(key))
-	target := v.Table.Target(p)
-	place := Place{Partition: p, Target: target}
+	place := Place{Partition: p, Target: v.Table.Target(p)}
 	place.Holder, place.Term = n.driver.Route(p)
-	heirs, err := n.peers.HeirsOf(v, v.Member(target))
-	if err != nil {
+	if place.Heir, err = v.HeirOf(p); err != nil {
 		return Place{}, err
-	}
-	if heirs != nil {
-		place.Heir = heirs.Target(p)
 	}
 	return place, nil
 }

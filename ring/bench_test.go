@@ -72,7 +72,7 @@ func BenchmarkLookup(b *testing.B) {
 // Builds a first table, and tables after a change. A change is one member that joins or leaves. With 100 members, one
 // member replaces another, because a 101st member would change the number of virtual nodes.
 func BenchmarkBuild(b *testing.B) {
-	for _, n := range []int{3, 30, 100, 500} {
+	for _, n := range []int{3, 30, 100, 400} {
 		set, more := fleet(n), append(fleet(n), "one-more")
 		if n == fewMembers {
 			more = append(fleet(n-1), "one-more")

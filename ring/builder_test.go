@@ -103,6 +103,11 @@ func fleet(n int) []Member {
 	return set
 }
 
+// library returns a new ring of package consistent with t's members and parameters.
+func library(t *Table) *consistent.Consistent {
+	return newCircle(t.members, t.params, t.params.virtualNodes(len(t.members)), xxhash.Sum64).ring
+}
+
 // A table depends only on the set of members, whatever the Builder built before.
 func TestSameSetSameTable(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
@@ -130,6 +135,23 @@ func TestCollisionsAreRefused(t *testing.T) {
 	})
 	if refused == 0 || made == 0 {
 		t.Errorf("%d sets refused, %d made: want some of both", refused, made)
+	}
+}
+
+// A join or a leave updates the library's ring. Only a change of the number of virtual nodes replaces it.
+func TestCircleIsReused(t *testing.T) {
+	b := smallBuilder(xxhash.Sum64)
+	for _, step := range []struct {
+		members int
+		isNew   bool
+	}{{3, true}, {4, false}, {1, false}, {smallBorder, false}, {smallBorder + 1, true}, {smallBorder + 3, false}, {2, true}} {
+		before := b.circle
+		if err := checkHistory(b, xxhash.Sum64, [][]Member{fleet(step.members)}); err != nil {
+			t.Fatal(err)
+		}
+		if isNew := b.circle != before; isNew != step.isNew {
+			t.Errorf("%d members: new circle is %t, want %t", step.members, isNew, step.isNew)
+		}
 	}
 }
 

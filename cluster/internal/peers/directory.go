@@ -32,22 +32,24 @@ type Config struct {
 
 // A Directory builds views and publishes the current one. It is safe for concurrent use.
 type Directory struct {
-	config           Config
-	view, followed   atomic.Pointer[View]
-	silence          atomic.Int64
-	waiters          Waiters
-	rings, heirRings rings
-	asks             sync.Pool // of *protocol.Ask
+	config         Config
+	view, followed atomic.Pointer[View]
+	silence        atomic.Int64
+	waiters        Waiters
+	asks           sync.Pool // of *protocol.Ask
+
+	ring, heirRing *ring.Builder // only NewView uses them
 }
 
 // New returns a Directory without a view. It fails if c.Ring is invalid.
 func New(c Config) (d *Directory, err error) {
 	d = &Directory{config: c}
 	d.asks.New = func() any { return protocol.NewAsk() }
-	for _, r := range []*rings{&d.rings, &d.heirRings} {
-		if r.builder, err = ring.NewBuilder(c.Ring); err != nil {
-			return nil, err
-		}
+	if d.ring, err = ring.NewBuilder(c.Ring); err != nil {
+		return nil, err
+	}
+	if d.heirRing, err = ring.NewBuilder(c.Ring); err != nil {
+		return nil, err
 	}
 	return d, nil
 }
@@ -83,9 +85,12 @@ func (d *Directory) OnError(m *Member, err error) {
 
 // NewView returns a view of the given members, which are sorted by ID. Those that are also in the old view keep their connections.
 // The argument down is the holder that has stepped down, or "".
+//
+// Building the ring takes milliseconds to seconds. NewView holds no lock, so checks and heartbeats use the old view meanwhile.
+// Only one goroutine may call it.
 func (d *Directory) NewView(old *View, all []gossip.Member, down ring.Member) (*View, error) {
 	seats := withoutSeat(roles.Seats(all), down)
-	table, err := d.rings.table(seats)
+	table, err := d.ring.SeatedTable(seats)
 	if err != nil {
 		return nil, fmt.Errorf("ring of %d members: %w", len(seats), err)
 	}
@@ -106,8 +111,10 @@ func (d *Directory) NewView(old *View, all []gossip.Member, down ring.Member) (*
 	if v.Self = v.Index(d.config.Self); v.Self < 0 {
 		return nil, fmt.Errorf("%w: this node is not a member of its own set", members.ErrMismatch)
 	}
-	if v.Heirs, err = d.HeirsOf(v, v.Members[v.Self]); err != nil {
-		return nil, err
+	if heirs := v.heirSeats(v.Members[v.Self]); len(heirs) > 0 {
+		if v.Heirs, err = d.heirRing.SeatedTable(heirs); err != nil {
+			return nil, fmt.Errorf("ring of this node's heirs: %w", err)
+		}
 	}
 	return v, nil
 }

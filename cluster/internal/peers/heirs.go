@@ -10,10 +10,28 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// HeirsOf returns the ring that names the heir of each partition that m holds in v. It returns nil if m is nil or has no heirs.
-func (d *Directory) HeirsOf(v *View, m *Member) (*ring.Table, error) {
+// HeirOf returns the member that keeps the replica of p for its target, or "" if there is none. In a cluster of three holders,
+// the first call for each target builds a ring.
+func (v *View) HeirOf(p ring.Partition) (ring.Member, error) {
+	target := v.Table.Target(p)
+	seats := v.heirSeats(v.Member(target))
+	if len(seats) < 2 {
+		for id := range seats {
+			return id, nil
+		}
+		return "", nil
+	}
+	table, err := v.heirTables.get(target, seats, v.Table.Params())
+	if err != nil {
+		return "", fmt.Errorf("ring of the heirs of %s: %w", target, err)
+	}
+	return table.Target(p), nil
+}
+
+// heirSeats returns the seat of each heir of m. It is empty if m is nil or has no heirs.
+func (v *View) heirSeats(m *Member) map[ring.Member]ring.Member {
 	if m == nil || m.Gateway {
-		return nil, nil
+		return nil
 	}
 	useZones := roles.KnowZones(v.Gossiped)
 	var others []heirs.Holder
@@ -25,18 +43,11 @@ func (d *Directory) HeirsOf(v *View, m *Member) (*ring.Table, error) {
 	if m.Speaks(7) { // a node of an older release replicates to all others
 		others = heirs.Of(v.asHolder(m, useZones), others)
 	}
-	if len(others) == 0 {
-		return nil, nil
-	}
 	seats := map[ring.Member]ring.Member{}
 	for _, h := range others {
 		seats[h.ID] = h.Seat
 	}
-	table, err := d.heirRings.table(seats)
-	if err != nil {
-		return nil, fmt.Errorf("ring of the heirs of %s: %w", m.ID, err)
-	}
-	return table, nil
+	return seats
 }
 
 // asHolder describes m for the choice of heirs.
@@ -48,15 +59,30 @@ func (v *View) asHolder(m *Member, useZones bool) heirs.Holder {
 	return h
 }
 
-// rings computes the ring tables of views. With few members, each takes half a millisecond. It is safe for concurrent use.
-type rings struct {
-	mu      sync.Mutex
-	builder *ring.Builder // guarded by mu
+// heirTables caches the heir rings of one view. It has its own builders, so that a lookup never delays the next view.
+type heirTables struct {
+	mu       sync.Mutex
+	byHolder map[ring.Member]*ring.Table // guarded by mu
 }
 
-// table returns the ring table of the members with the given seats.
-func (r *rings) table(seats map[ring.Member]ring.Member) (*ring.Table, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.builder.SeatedTable(seats)
+// get returns the ring of the holder's heirs, which have the given seats.
+func (h *heirTables) get(holder ring.Member, seats map[ring.Member]ring.Member, params ring.Params) (*ring.Table, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if table := h.byHolder[holder]; table != nil {
+		return table, nil
+	}
+	builder, err := ring.NewBuilder(params)
+	if err != nil {
+		return nil, err
+	}
+	table, err := builder.SeatedTable(seats)
+	if err != nil {
+		return nil, err
+	}
+	if h.byHolder == nil {
+		h.byHolder = map[ring.Member]*ring.Table{}
+	}
+	h.byHolder[holder] = table
+	return table, nil
 }

@@ -26,6 +26,8 @@ type View struct {
 	Self     int                         // index of this node in members
 	Since    bucket.Instant              // when this node made it
 
+	heirTables heirTables
+
 	// HistoryErr wraps ErrOlderMembers and names the members that do not announce History. It is nil if there are none.
 	HistoryErr error
 }
