@@ -17,7 +17,7 @@
 //  3. A target claims its partitions from all members. A holder hands a partition over only if its own view names the same
 //     target, and it stops deciding before it sends the buckets.
 //  4. If the sender does not know whether a handoff has arrived, it does not decide again. It repeats the handoff until the
-//     receiver answers.
+//     receiver answers. If the receiver rejects the latest try and has never had its term, the sender decides again.
 //  5. A partition is an orphan if all members have the same view and each answers that it does not have the partition. The
 //     target then starts the partition from the replicas of the last term.
 //  6. A holder sends changes to its heir, which keeps the replica. Once a member has a whole replica, the holder announces the

@@ -100,12 +100,11 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 		return
 	}
 	if q.state != sending { // if the partition is sent again, its term stays, because it may have arrived already
-		q.sentStale, q.receiverTerm, q.tries = q.state == stale, q.term, 0
+		q.sentStale, q.receiverTerm = q.state == stale, q.term
 		if !q.sentStale { // stale buckets do not make the receiver the holder, so they need no new term
 			q.receiverTerm = q.term.next()
 		}
 	}
-	q.tries++
 	n.stopHolding(p, sending)
 	if q.sentStale {
 		n.replicas.merge(now, p) // the receiver will not also fetch this node's replica, and may rely on this node as its heir
@@ -372,7 +371,9 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 			if q.parcelsOut--; q.parcelsOut == 0 { // a late parcel of an earlier try has made m drop some of this one
 				n.queueHandoff(m, p)
 			}
-		case slices.Contains(r.Never, pl.Partition) && q.tries == 1 && !q.sentStale && q.term == q.ownTerm:
+		case slices.Contains(r.Never, pl.Partition) && !q.sentStale && q.term == q.ownTerm:
+			// No earlier try has arrived either: m has never had the term that all tries share. And none can still arrive,
+			// because they answer this claim or older ones, which m has voided.
 			n.becomeHolder(now, p, q.receiverTerm) // other nodes may have heard of this term, and would not accept a holder with an older one
 		default: // the partition may have arrived, and may even have moved on
 			q.holder = m

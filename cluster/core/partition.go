@@ -52,7 +52,6 @@ type partition struct {
 	acceptedFrom  uint32  // the route of that handoff's sender; after a cut in which both sides decided, two holders answer one claim
 
 	// These fields are for a partition that this node hands over.
-	tries         int32   // how often this node has sent the partition
 	parcelsOut    int32   // the number of sent parcels that are not acknowledged
 	parcelsSent   int32   // the number of parcels of the last try in receiverRound; 0 before the first
 	receiver      *member // the member that gets the partition
