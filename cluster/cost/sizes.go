@@ -36,10 +36,16 @@ const WrapBytes = 44
 // Sizes in memory, in bytes. Tests compare them with measurements of a store, a node and streams.
 const (
 	BucketBytes = 57        // a bucket without its key
-	EndBytes    = 30 << 10  // one end of a stream, with its connection
 	NodeBytes   = 9_500_000 // a node without buckets, mainly its records of the partitions and its tables
 	TableBytes  = 2_000_000 // the part of NodeBytes for leases and cached denials, which a node takes when it first needs it
+
+	streamEndBytes = 72 << 10 // one end of a stream, with its connection and gRPC's goroutines
 )
+
+// EndBytes is a lower bound for the memory of one end of a stream, in bytes.
+//
+// Deprecated: It leaves out what gRPC needs. Use HolderMemory and GatewayMemory.
+const EndBytes = 30 << 10
 
 // The sizes above are live memory. A process takes more from the system.
 const (
@@ -61,10 +67,10 @@ func (f Fleet) HolderMemory() float64 {
 	if f.Holders > 1 {
 		keys *= 2
 	}
-	return resident(keys*(BucketBytes+float64(f.KeyLen)) + float64(f.HolderStreams())*EndBytes + NodeBytes)
+	return resident(keys*(BucketBytes+float64(f.KeyLen)) + float64(f.HolderStreams())*streamEndBytes + NodeBytes)
 }
 
 // GatewayMemory returns the resident bytes of a gateway under load.
 func (f Fleet) GatewayMemory() float64 {
-	return resident(float64(f.GatewayStreams())*EndBytes + NodeBytes)
+	return resident(float64(f.GatewayStreams())*streamEndBytes + NodeBytes)
 }

@@ -247,7 +247,7 @@ func checkDecision(d *bucket.Decision, source uint32, bad bool) error {
 	case !utf8.ValidString(d.Node):
 		return errors.New("decision: node is not UTF-8")
 	}
-	if source == uint32(bucket.FromDegraded) && !d.Degraded && !d.Allowed { // the key's spending is unknown; older nodes read a plain denial
+	if source == uint32(bucket.FromDegraded) && !d.Degraded && !d.Allowed { // the key's spending is unknown
 		d.Degraded, d.Undecided = true, true
 	}
 	return nil

@@ -2,11 +2,8 @@ package peer
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"net"
-	"runtime"
 	"sync"
 	"syscall"
 	"testing"
@@ -123,48 +120,17 @@ func BenchmarkPeer(b *testing.B) {
 	}
 }
 
-// bare is a server that answers frames and does nothing else.
-type bare struct {
-	peerpb.UnimplementedPeerServer
-	pool *buffers
-}
-
-func (p bare) Talk(s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Frame]) error {
-	r := responder{me: &identity{self: cluster.Hello{ID: "b"}, handler: yes{}}, next: 1}
-	var in incoming
-	for {
-		if err := s.RecvMsg(&in); err != nil {
-			return err
-		}
-		r.next = 1
-		if err := r.answer(in.bytes); err != nil {
-			return err
-		}
-		buf := p.pool.Get(0)
-		*buf = r.encode(*buf)
-		in.release()
-		if err := s.SendMsg(&outgoing{buf}); err != nil {
-			return err
-		}
-	}
-}
-
-func (bare) Greet(context.Context, *peerpb.GreetRequest) (*peerpb.GreetResponse, error) {
-	return &peerpb.GreetResponse{}, nil
-}
-
-func bareConn(b *testing.B, pool *buffers, opts []grpc.ServerOption, dialOpts ...grpc.DialOption) *grpc.ClientConn {
+// unaryConn returns a connection to a server of oneDesc.
+func unaryConn(b *testing.B) *grpc.ClientConn {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		b.Fatal(err)
 	}
-	s := grpc.NewServer(opts...)
-	peerpb.RegisterPeerServer(s, bare{pool: pool})
-	s.RegisterService(&oneDesc, bare{pool: pool})
+	s := grpc.NewServer()
+	s.RegisterService(&oneDesc, nil)
 	go s.Serve(l)
 	b.Cleanup(s.Stop)
-	dialOpts = append(dialOpts, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	conn, err := grpc.NewClient("passthrough:///"+l.Addr().String(), dialOpts...)
+	conn, err := grpc.NewClient("passthrough:///"+l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -209,7 +175,7 @@ func askProto(i int) *peerpb.Frame {
 func BenchmarkUnary(b *testing.B) {
 	for _, n := range []int{1, 64} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			conn := bareConn(b, nil, nil)
+			conn := unaryConn(b)
 			runCallers(b, n, func(i int) func() {
 				in := askProto(i)
 				return func() {
@@ -221,123 +187,6 @@ func BenchmarkUnary(b *testing.B) {
 			})
 		})
 	}
-}
-
-func bareStream(b *testing.B, pool *buffers) grpc.ClientStream {
-	t, err := New(Config{})
-	if err != nil {
-		b.Fatal(err)
-	}
-	t.codec = codec{pool}
-	options := append(t.dialOptions(&dialer{dial: dialTCP}), grpc.WithDefaultCallOptions(grpc.ForceCodecV2(t.codec)))
-	conn := bareConn(b, pool, t.serverOptions(), options...)
-	s, err := peerpb.NewPeerClient(conn).Talk(context.Background())
-	if err != nil {
-		b.Fatal(err)
-	}
-	return s
-}
-
-func bareFrame(pool *buffers, asks ...*cluster.Ask) *outgoing {
-	buf := pool.Get(0)
-	*buf = appendSeq(*buf, 1)
-	for _, a := range asks {
-		*buf = appendAsk(*buf, a, a.Wait)
-	}
-	return &outgoing{buf}
-}
-
-func bareAnswer(b *testing.B, s grpc.ClientStream, in *incoming, f *frame, asks []*cluster.Ask) {
-	err := s.RecvMsg(in)
-	if err == nil {
-		err = f.split(in.bytes)
-	}
-	if err != nil {
-		if !errors.Is(err, io.EOF) {
-			b.Error(err)
-		}
-		return
-	}
-	for i, a := range asks {
-		if err := decodeAnswer(f.answers[i], a, "b"); err != nil {
-			b.Error(err)
-		}
-	}
-	in.release()
-}
-
-// BenchmarkBareStream measures the minimum for one message and its answer on a stream, where the caller itself sends and
-// receives.
-func BenchmarkBareStream(b *testing.B) {
-	pool := newBuffers()
-	s := bareStream(b, pool)
-	var in incoming
-	var f frame
-	a := benchAsk(1)
-	runCallers(b, 1, func(int) func() {
-		return func() {
-			if err := s.SendMsg(bareFrame(pool, a)); err != nil {
-				b.Fatal(err)
-			}
-			bareAnswer(b, s, &in, &f, []*cluster.Ask{a})
-		}
-	})
-}
-
-// BenchmarkBareBatches measures the minimum for batches from many callers: the same bytes, without deadlines, limits or
-// error handling.
-func BenchmarkBareBatches(b *testing.B) {
-	for _, n := range []int{64, 256} {
-		b.Run(fmt.Sprint(n), func(b *testing.B) { benchBareBatches(b, n) })
-	}
-}
-
-func benchBareBatches(b *testing.B, n int) {
-	pool := newBuffers()
-	s := bareStream(b, pool)
-	queue, sent := make(chan *cluster.Ask, n), make(chan []*cluster.Ask, inFlight)
-	slots := make(chan struct{}, inFlight)
-	go func() {
-		defer close(sent)
-		for a := range queue {
-			slots <- struct{}{}
-			runtime.Gosched()
-			batch := []*cluster.Ask{a}
-			for more := true; more; {
-				select {
-				case a, ok := <-queue:
-					if more = ok; ok {
-						batch = append(batch, a)
-					}
-				default:
-					more = false
-				}
-			}
-			sent <- batch
-			if s.SendMsg(bareFrame(pool, batch...)) != nil {
-				return
-			}
-		}
-	}()
-	go func() {
-		var in incoming
-		var f frame
-		for batch := range sent {
-			bareAnswer(b, s, &in, &f, batch)
-			<-slots
-			for _, a := range batch {
-				a.Done(nil)
-			}
-		}
-	}()
-	runCallers(b, n, func(i int) func() {
-		a := benchAsk(i)
-		return func() {
-			queue <- a
-			<-a.Finished()
-		}
-	})
-	close(queue)
 }
 
 // BenchmarkCodec encodes and decodes 64 asks and their answers, by hand and with the generated code. The latter would also

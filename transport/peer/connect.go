@@ -132,7 +132,7 @@ func (l *link) open(ctx context.Context) (*session, error) {
 	drain(l.renew)
 	attempt, cancel := context.WithCancel(ctx)
 	defer cancel()
-	s := &session{l: l, via: l.route.begin(cancel), done: make(chan struct{}), slots: make(chan struct{}, inFlight)}
+	s := newSession(l, l.route.begin(cancel))
 	conn, err := l.t.dial(attempt, l.endpoint(), s.via)
 	if s.socket = conn; err == nil {
 		s.conn, _, err = l.t.openStream(attempt, conn, l.endpoint(), "")

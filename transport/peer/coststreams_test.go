@@ -1,4 +1,4 @@
-//go:build !race && !purego
+//go:build !race
 
 package peer
 
@@ -41,8 +41,11 @@ func TestCostStreams(t *testing.T) {
 	before := liveBytes()
 	open(many)
 	got := float64(liveBytes()-before) / many
-	t.Logf("a stream takes %.0f bytes at both ends, the model says %d", got, 2*cost.EndBytes)
-	if err := cost.Near("memory of a stream", got, 2*cost.EndBytes); err != nil {
+	// Each holder adds cost.Each stream ends to a gateway. Resident memory is twice the live memory,
+	// so that of one end equals the live memory of both.
+	want := (cost.Fleet{Holders: 2}.GatewayMemory() - cost.Fleet{Holders: 1}.GatewayMemory()) / cost.Each
+	t.Logf("a stream takes %.0f bytes at both ends, the model says %.0f", got, want)
+	if err := cost.Near("memory of a stream", got, want); err != nil {
 		t.Error(err)
 	}
 }

@@ -4,10 +4,10 @@
 // bounded queue until fewer than two messages are unanswered. Then the stream's writer puts all queued asks into one
 // message. No ask waits for a timer, so an ask on an idle stream is sent at once. Under load the messages carry more asks,
 // which makes an ask cheap: most of the cost of a message does not depend on its size. Between processes most of that cost
-// is the waking of threads, which package stream reduces.
+// is the waking of threads.
 //
 // Two nodes that ask each other use a stream for each direction, and so four messages where one shared stream would need
-// two. A shared stream was tried on gRPC's own connections and saved a tenth of a check's processor time. But answers would
+// two. A shared stream was tried and saved a tenth of a check's processor time. But answers would
 // then wait behind asks that wait at their holder, and the two nodes would have to agree on the stream to keep.
 //
 // Every ask ends in time, whatever the peer does: when its Wait has passed, or its Most if that is longer and the peer still

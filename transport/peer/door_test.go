@@ -43,9 +43,7 @@ func TestCapacity(t *testing.T) {
 					p.Close()
 				}
 				for i := range test.want + 1 {
-					s, leave := f.rawAlone()
-					defer leave()
-					if err := exchangeHellos(s); (err == nil) != (i < test.want) {
+					if err := openStream(t, f.rawConn()); (err == nil) != (i < test.want) {
 						t.Fatalf("stream %d: error %v, want %d served and the next refused", i+1, err, test.want)
 					}
 				}

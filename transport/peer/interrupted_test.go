@@ -10,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/certs"
+	"github.com/noriahq/noria/transport/peerpb"
 )
 
 // A TLS handshake that either end abandons, as in every rollout, is neither logged nor counted as a refusal.
@@ -70,24 +71,25 @@ func loopbackPair(t *testing.T) (client, server *net.TCPConn) {
 
 // A stream that either end abandons before the hello is no refusal.
 func TestInterruptedHello(t *testing.T) {
-	for kind, open := range map[string]func(*fleet) (rawStream, func()){"shared": (*fleet).rawShared, "alone": (*fleet).rawAlone} {
-		for _, stops := range []string{"the peer", "this node"} {
-			bubble.Test(t, func(t *testing.T) {
-				f, log := &fleet{t: t, net: newNetwork()}, &lines{}
-				tr := mustNew(t, Config{Listener: f.net.listen("b", 1<<16), Logger: slog.New(slog.NewTextHandler(log, nil))})
-				defer tr.Close()
-				serve(t, tr, "b", everyone{})
-				_, leave := open(f)
-				synctest.Wait()
-				if stops == "this node" {
-					tr.Close()
-				}
-				leave()
-				synctest.Wait()
-				if got := tr.Stats().Refused; got != 0 || log.String() != "" {
-					t.Errorf("%s stream, %s stops: %d refusals and log %q, want none", kind, stops, got, log)
-				}
-			})
-		}
+	for _, stops := range []string{"the peer", "this node"} {
+		bubble.Test(t, func(t *testing.T) {
+			f, log := &fleet{t: t, net: newNetwork()}, &lines{}
+			tr := mustNew(t, Config{Listener: f.net.listen("b", 1<<16), Logger: slog.New(slog.NewTextHandler(log, nil))})
+			defer tr.Close()
+			serve(t, tr, "b", everyone{})
+			conn := f.rawConn()
+			if _, err := peerpb.NewPeerClient(conn).Talk(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+			if stops == "this node" {
+				tr.Close()
+			}
+			conn.Close()
+			synctest.Wait()
+			if got := tr.Stats().Refused; got != 0 || log.String() != "" {
+				t.Errorf("%s stops: %d refusals and log %q, want none", stops, got, log)
+			}
+		})
 	}
 }

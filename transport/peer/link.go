@@ -10,7 +10,6 @@ import (
 
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport/peer/stream"
 )
 
 // state is a link's view of its peer.
@@ -43,7 +42,7 @@ const (
 // aliveFor replaces these times in a lane that may block. It is longer than the interval of heartbeats, which is a second at most.
 const aliveFor = 1250 * time.Millisecond
 
-// If an answer is late compared with the peer's recent answers, this node sends the peer a few bytes: a nudge. It
+// If an answer is late compared with the peer's recent answers, this node sends the peer an empty frame: a nudge. It
 // repeats the nudge until the peer answers, because a nudge may get lost too. The constant nudging is both how late the
 // answer must be and the interval between the first quickNudges nudges. After those the peer is probably slow, so the interval
 // doubles with each nudge. nudgesMost limits their number.
@@ -77,9 +76,9 @@ type link struct {
 	contact  *contact     // shared with the other links to the peer
 
 	flightMu sync.Mutex
-	flight   flight       // guarded by flightMu
-	conn     *stream.Conn // guarded by flightMu; the open stream, nil if there is none
-	nudges   int          // guarded by flightMu; number of nudges since the peer's last answer
+	flight   flight   // guarded by flightMu
+	session  *session // guarded by flightMu; the open stream, nil if there is none
+	nudges   int      // guarded by flightMu; number of nudges since the peer's last answer
 
 	mu           sync.Mutex
 	queue        queue        // guarded by mu
@@ -240,7 +239,7 @@ func (l *link) hasAsks() bool {
 	return l.queue.n > 0 || l.flight.oldest() != never
 }
 
-// nudge sends the peer a few bytes if it takes longer to answer than it recently did, so that TCP detects lost packets. It
+// nudge has the writer nudge the peer if it takes longer to answer than it recently did, so that TCP detects lost packets. It
 // returns the time of the next nudge. It goes on after the caller has stopped waiting, because the next ask would be
 // delayed by the lost packet too. If this process has stalled, it skips the nudges that are due: the answer may be unread in the
 // socket, and a busy machine must not get more work.
@@ -250,8 +249,8 @@ func (l *link) nudge(now instant, stalled bool) (next instant) {
 	}
 	late := nudging + instant(l.pace.Load())
 	l.flightMu.Lock()
-	conn, sent := l.conn, l.flight.oldest()
-	if conn == nil || sent == never || l.nudges == nudgesMost {
+	s, sent := l.session, l.flight.oldest()
+	if s == nil || sent == never || l.nudges == nudgesMost {
 		l.hasSent.Store(sent != never)
 		l.flightMu.Unlock()
 		return never
@@ -264,7 +263,7 @@ func (l *link) nudge(now instant, stalled bool) (next instant) {
 	}
 	l.flightMu.Unlock()
 	if due && !stalled {
-		conn.Nudge()
+		signal(s.nudge)
 	}
 	return next
 }

@@ -159,7 +159,7 @@ type lodger struct {
 // Receive implements talker.
 func (l *lodger) Receive() ([]byte, error) {
 	if err := l.stream.RecvMsg(&l.in); err != nil {
-		return nil, l.why(err)
+		return nil, streamError(l.stream, err)
 	}
 	return l.in.ProtoReflect().GetUnknown(), nil
 }
@@ -168,13 +168,5 @@ func (l *lodger) Receive() ([]byte, error) {
 func (l *lodger) Send(frame []byte) error {
 	var out emptypb.Empty
 	out.ProtoReflect().SetUnknown(frame)
-	return l.why(l.stream.SendMsg(&out))
-}
-
-// why returns the cause with which the stream's context ended, if err is not nil and there is one. Otherwise it returns err.
-func (l *lodger) why(err error) error {
-	if gone := context.Cause(l.stream.Context()); err != nil && gone != nil {
-		return gone
-	}
-	return err
+	return streamError(l.stream, l.stream.SendMsg(&out))
 }

@@ -11,15 +11,17 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/keepalive"
 
+	"github.com/noriahq/noria/transport/peer/internal/rawcodec"
+	"github.com/noriahq/noria/transport/peer/stream"
 	"github.com/noriahq/noria/transport/socket"
 )
 
-// Settings of gRPC's server, for streams of nodes of older versions. A window smaller than two usual batches would make a
-// writer wait for the reader. Static windows avoid the pings with which gRPC estimates the bandwidth. Larger buffers save
-// system calls for large batches.
+// Settings of gRPC's server. A window smaller than two usual batches would make a writer wait for
+// the reader. Static windows avoid the pings with which gRPC estimates the bandwidth.
 const (
-	window   = 512 << 10
-	ioBuffer = 64 << 10
+	window      = 512 << 10
+	readBuffer  = 16 << 10 // one per connection
+	writeBuffer = 64 << 10 // pooled between writes
 
 	// Any connection is closed if nothing arrives for keepTime and a ping is then not answered for keepWait. On Linux it is
 	// also closed if sent data is not acknowledged for keepWait.
@@ -30,9 +32,13 @@ const (
 	unused = 30 * time.Second
 )
 
+func streamConfig() stream.Config {
+	return stream.Config{MaxMessage: maxMessage, Idle: keepTime, Wait: keepWait}
+}
+
 func (t *Transport) serverOptions() []grpc.ServerOption {
 	return append(t.guards(),
-		grpc.ForceServerCodecV2(t.codec),
+		grpc.ForceServerCodecV2(rawcodec.Codec{}),
 		grpc.MaxRecvMsgSize(maxMessage),
 		grpc.MaxSendMsgSize(maxMessage),
 		grpc.MaxConcurrentStreams(16),
@@ -40,8 +46,8 @@ func (t *Transport) serverOptions() []grpc.ServerOption {
 		grpc.ConnectionTimeout(helloWait),
 		grpc.StaticStreamWindowSize(window),
 		grpc.StaticConnWindowSize(window),
-		grpc.ReadBufferSize(ioBuffer),
-		grpc.WriteBufferSize(ioBuffer),
+		grpc.ReadBufferSize(readBuffer),
+		grpc.WriteBufferSize(writeBuffer),
 		grpc.WaitForHandlers(true),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
 			MaxConnectionIdle: unused, Time: keepTime, Timeout: keepWait,

@@ -1,19 +1,16 @@
 package peer
 
 import (
-	"io"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport/peer/stream"
 	"github.com/noriahq/noria/transport/peerpb"
 )
 
@@ -23,60 +20,23 @@ type rawStream interface {
 	Recv() (*peerpb.Frame, error)
 }
 
-// withRawStreams runs test with a new stream to b. It does so twice: with gRPC's own client, as nodes of older versions use
-// it, and with a stream that has its connection to itself.
-func withRawStreams(t *testing.T, h cluster.Handler, test func(*testing.T, *fleet, rawStream)) {
+// withRawStream runs test with a new stream to b, from the generated client.
+func withRawStream(t *testing.T, h cluster.Handler, test func(*testing.T, *fleet, rawStream)) {
 	t.Helper()
-	for _, open := range []func(*fleet) (rawStream, func()){(*fleet).rawShared, (*fleet).rawAlone} {
-		bubble.Test(t, func(t *testing.T) {
-			f := newFleet(t, Config{}, h)
-			synctest.Wait()
-			stream, leave := open(f)
-			test(t, f, stream)
-			leave()
-			if _, err := f.ask(newAsk("k", time.Second)); err != nil {
-				t.Errorf("Ask of a good peer afterwards: %v", err)
-			}
-		})
-	}
-}
-
-func (f *fleet) rawShared() (rawStream, func()) {
-	conn := f.rawConn()
-	s, err := peerpb.NewPeerClient(conn).Talk(f.t.Context())
-	if err != nil {
-		f.t.Fatalf("Talk: %v", err)
-	}
-	return s, func() { conn.Close() }
-}
-
-func (f *fleet) rawAlone() (rawStream, func()) {
-	conn, err := f.net.dial(f.t.Context(), "b")
-	if err != nil {
-		f.t.Fatal(err)
-	}
-	s := stream.Open(conn, "b", peerpb.Peer_Talk_FullMethodName, streamConfig())
-	return aloneStream{s}, func() { s.Abort(io.EOF) }
-}
-
-// aloneStream is a rawStream that has its connection to itself.
-type aloneStream struct{ *stream.Conn }
-
-func (s aloneStream) Send(f *peerpb.Frame) error {
-	b, err := proto.Marshal(f)
-	if err != nil {
-		return err
-	}
-	return s.Conn.Send(b)
-}
-
-func (s aloneStream) Recv() (*peerpb.Frame, error) {
-	b, err := s.Receive()
-	if err != nil {
-		return nil, err
-	}
-	f := &peerpb.Frame{}
-	return f, proto.Unmarshal(b, f)
+	bubble.Test(t, func(t *testing.T) {
+		f := newFleet(t, Config{}, h)
+		synctest.Wait()
+		conn := f.rawConn()
+		s, err := peerpb.NewPeerClient(conn).Talk(t.Context())
+		if err != nil {
+			t.Fatalf("Talk: %v", err)
+		}
+		test(t, f, s)
+		conn.Close()
+		if _, err := f.ask(newAsk("k", time.Second)); err != nil {
+			t.Errorf("Ask of a good peer afterwards: %v", err)
+		}
+	})
 }
 
 func (f *fleet) rawConn() *grpc.ClientConn {

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/keepalive"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -34,7 +33,7 @@ func newRelayed(t *testing.T, configs map[string]Config, h cluster.Handler) (f *
 			return f.net.dial(ctx, addr)
 		}
 		if c.Mount != nil {
-			server := grpc.NewServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: keepTime / 2}))
+			server := grpc.NewServer()
 			c.Listener = nil
 			c.Mount.Register(server)
 			go server.Serve(host)

@@ -73,6 +73,8 @@ func (s *session) retire() {
 	for s.l.awaitsAnswers() {
 		select {
 		case <-ticker.C:
+		case <-s.nudge:
+			s.sendNudge()
 		case <-s.done:
 			return
 		}

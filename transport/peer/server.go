@@ -1,11 +1,14 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
@@ -29,10 +32,45 @@ func (s *service) Greet(context.Context, *peerpb.GreetRequest) (*peerpb.GreetRes
 	return &peerpb.GreetResponse{Hello: toProto(s.me.self)}, nil
 }
 
+// Talk implements peerpb.PeerServer.
+func (s *service) Talk(stream grpc.BidiStreamingServer[peerpb.Frame, peerpb.Frame]) error {
+	return s.talk(&serverStream{stream: stream}, caller(stream.Context()))
+}
+
 // A talker is the peer at the other end of a Talk. The bytes that Receive returns are valid until its next call.
 type talker interface {
 	Receive() ([]byte, error)
 	Send(frame []byte) error
+}
+
+// A serverStream is the talker for a stream of the Transport's own server.
+type serverStream struct {
+	stream         grpc.ServerStream
+	sent, received []byte // fields, because gRPC takes their addresses
+}
+
+// Receive implements talker.
+func (s *serverStream) Receive() ([]byte, error) {
+	err := s.stream.RecvMsg(&s.received)
+	return s.received, streamError(s.stream, err)
+}
+
+// Send implements talker.
+func (s *serverStream) Send(frame []byte) error {
+	s.sent = frame
+	return streamError(s.stream, s.stream.SendMsg(&s.sent))
+}
+
+// streamError turns err, which may be nil, into an error without a gRPC status if it only means
+// that the peer has gone. An oversized message also ends the stream's context, but keeps its status.
+func streamError(stream grpc.ServerStream, err error) error {
+	if err == nil || status.Code(err) == codes.ResourceExhausted {
+		return err
+	}
+	if status.Code(err) == codes.Unavailable { // the connection is closing; the context may end later
+		return net.ErrClosed
+	}
+	return cmp.Or(context.Cause(stream.Context()), err)
 }
 
 // talk serves the given talker, which p describes, until the stream ends. It returns the status with which the stream
@@ -136,6 +174,12 @@ func (s *service) answerAll(who talker, from protocol.Hello) error {
 		in, err := who.Receive()
 		if err != nil {
 			return err
+		}
+		if len(in) == 0 { // a nudge: see session.sendNudge
+			if err := who.Send(nil); err != nil {
+				return err
+			}
+			continue
 		}
 		if err := r.answer(in); err != nil {
 			return badFrame(err)

@@ -24,7 +24,7 @@ import (
 
 // Asks that the generated code encodes are answered, and it can decode the answers.
 func TestRawRoundTrip(t *testing.T) {
-	withRawStreams(t, everyone{}, func(t *testing.T, _ *fleet, s rawStream) {
+	withRawStream(t, everyone{}, func(t *testing.T, _ *fleet, s rawStream) {
 		s.Send(rawHello("x"))
 		got, err := s.Recv()
 		if diff := cmp.Diff(got, rawHello("b"), protocmp.Transform()); err != nil || diff != "" {
@@ -78,7 +78,7 @@ func TestBadAsk(t *testing.T) {
 			a.Checks[0].Limit.Zone = strings.Repeat("z", 65)
 		},
 	} {
-		withRawStreams(t, everyone{}, func(t *testing.T, _ *fleet, s rawStream) {
+		withRawStream(t, everyone{}, func(t *testing.T, _ *fleet, s rawStream) {
 			bad := rawAsk("k")
 			spoil(bad)
 			s.Send(rawHello("x"))
@@ -99,7 +99,7 @@ func TestBadAsk(t *testing.T) {
 
 // A refund needs no keys.
 func TestKeylessRefund(t *testing.T) {
-	withRawStreams(t, everyone{}, func(t *testing.T, _ *fleet, s rawStream) {
+	withRawStream(t, everyone{}, func(t *testing.T, _ *fleet, s rawStream) {
 		s.Send(rawHello("x"))
 		s.Recv()
 		s.Send(&peerpb.Frame{Seq: 1, Asks: []*peerpb.Ask{{Op: peerpb.Op_OP_REFUND, WaitNs: 1, Checks: []*peerpb.Check{{}}}}})
@@ -150,10 +150,13 @@ func TestBrokenProtocol(t *testing.T) {
 		"too large":         {[]*peerpb.Frame{large}, codes.ResourceExhausted, "larger than max"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withRawStreams(t, everyone{}, func(t *testing.T, f *fleet, s rawStream) {
+			withRawStream(t, everyone{}, func(t *testing.T, f *fleet, s rawStream) {
 				err := sendFrames(t, s, test.frames...)
 				if status.Code(err) != test.want || !strings.Contains(err.Error(), test.say) {
 					t.Errorf("the stream ended with %v, want %v and %q", err, test.want, test.say)
+				}
+				if synctest.Wait(); name == "too large" && f.b.Stats().Refused != 1 {
+					t.Errorf("%d refusals were counted, want 1", f.b.Stats().Refused)
 				}
 			})
 		})
@@ -168,7 +171,7 @@ func TestRefusal(t *testing.T) {
 		}
 		return nil
 	}}
-	withRawStreams(t, h, func(t *testing.T, f *fleet, s rawStream) {
+	withRawStream(t, h, func(t *testing.T, f *fleet, s rawStream) {
 		err := sendFrames(t, s, rawHello("x"))
 		if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "x is of another cluster") {
 			t.Errorf("the stream ended with %v, want FailedPrecondition and the reason", err)
@@ -233,7 +236,7 @@ func TestProtocolsApart(t *testing.T) {
 
 // A stream on which the client sends nothing is closed.
 func TestSilentClient(t *testing.T) {
-	withRawStreams(t, everyone{}, func(t *testing.T, _ *fleet, s rawStream) {
+	withRawStream(t, everyone{}, func(t *testing.T, _ *fleet, s rawStream) {
 		start := time.Now()
 		err := sendFrames(t, s)
 		if took := time.Since(start); status.Code(err) != codes.DeadlineExceeded || took != helloWait {
@@ -270,7 +273,7 @@ func TestNoClient(t *testing.T) {
 // If a client sends asks without end and reads no answers, the node stops reading from it. So the node neither blocks nor
 // uses more and more memory.
 func TestEndlessBatch(t *testing.T) {
-	withRawStreams(t, everyone{}, func(t *testing.T, f *fleet, s rawStream) {
+	withRawStream(t, everyone{}, func(t *testing.T, f *fleet, s rawStream) {
 		s.Send(rawHello("x"))
 		s.Recv()
 		sent := make(chan int, 1)
@@ -324,47 +327,14 @@ func TestCaps(t *testing.T) {
 	})
 }
 
-// Streams that have a connection to themselves count toward the same limits, and make room when they end.
-func TestCapsAlone(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		n := newNetwork()
-		tr := mustNew(t, Config{Listener: n.listen("b", 1<<16), MaxConns: 4, MaxStreams: 3})
-		defer tr.Close()
-		serve(t, tr, "b", everyone{})
-		f := &fleet{t: t, net: n}
-		for round := range 3 {
-			for i, want := range []codes.Code{codes.OK, codes.OK, codes.OK, codes.ResourceExhausted, codes.Unknown} {
-				s, leave := f.rawAlone()
-				defer leave()
-				got := status.Code(exchangeHellos(s))
-				if want == codes.Unknown && got == codes.Unavailable {
-					continue // with the tag purego, package grpc has a code for refused connections
-				}
-				if got != want {
-					t.Errorf("round %d, stream %d: %v, want %v", round, i, got, want)
-				}
-			}
-			if got := tr.Stats().Streams; got != 3 {
-				t.Errorf("round %d: %d streams are open, want 3", round, got)
-			}
-			n.hosts["b"].cut()
-			synctest.Wait()
-		}
-	})
-}
-
 // openStream opens a stream and leaves it open, or returns the error.
 func openStream(t *testing.T, conn *grpc.ClientConn) error {
 	s, err := peerpb.NewPeerClient(conn).Talk(t.Context())
 	if err != nil {
 		return err
 	}
-	return exchangeHellos(s)
-}
-
-func exchangeHellos(s rawStream) error {
 	s.Send(rawHello("x"))
-	_, err := s.Recv()
+	_, err = s.Recv()
 	return err
 }
 
@@ -403,9 +373,7 @@ func TestServeEnds(t *testing.T) {
 		go func() { ended <- tr.Serve(ctx, helloOf("b"), everyone{}) }()
 		f := &fleet{t: t, net: n}
 		conn := f.rawConn()
-		alone, leave := f.rawAlone()
-		defer leave()
-		if err := errors.Join(openStream(t, conn), exchangeHellos(alone)); err != nil {
+		if err := openStream(t, conn); err != nil {
 			t.Fatal(err)
 		}
 		cancel()

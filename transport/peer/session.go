@@ -6,6 +6,7 @@ import (
 	"net"
 	"runtime"
 	"sync/atomic"
+	"time"
 
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/peer/stream"
@@ -25,12 +26,24 @@ type session struct {
 
 	wasStuck atomic.Bool // the reason for the successor
 	retiring atomic.Bool // the next batch goes to the successor
+
+	nudge     chan struct{} // has a value when the writer is to send a nudge
+	keepalive *time.Timer   // requests a nudge every nudgeKeepalive; belongs to the writer
+	hasNudged bool          // belongs to the writer
+	hasEchoed atomic.Bool   // the peer has echoed a nudge
+}
+
+func newSession(l *link, via protocol.Endpoint) *session {
+	return &session{
+		l: l, via: via,
+		done: make(chan struct{}), slots: make(chan struct{}, inFlight), nudge: make(chan struct{}, 1),
+	}
 }
 
 // talk sends asks and reads answers until the stream ends, and returns the reason.
 func (s *session) talk() error {
-	s.l.setConn(s.conn)
-	defer s.l.setConn(nil)
+	s.l.setSession(s)
+	defer s.l.setSession(nil)
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
@@ -43,16 +56,18 @@ func (s *session) talk() error {
 	return err
 }
 
-// setConn sets the stream on which l nudges the peer, nil for none.
-func (l *link) setConn(conn *stream.Conn) {
+// setSession sets the stream on which l nudges the peer, nil for none.
+func (l *link) setSession(s *session) {
 	l.flightMu.Lock()
 	defer l.flightMu.Unlock()
-	l.conn, l.nudges = conn, 0
+	l.session, l.nudges = s, 0
 }
 
 // write sends queued asks until the stream ends. A send may block while the peer does not read.
 func (s *session) write() {
 	l := s.l
+	s.keepalive = time.AfterFunc(nudgeKeepalive, func() { signal(s.nudge) })
+	defer s.keepalive.Stop()
 	var buf []byte
 	for s.ready() {
 		if s.retiring.Load() {
@@ -73,6 +88,25 @@ func (s *session) write() {
 		}
 		buf = reuse(buf)
 	}
+}
+
+// nudgeKeepalive is the longest time between two nudges. Their echoes keep gRPC from pinging an idle
+// stream: with its default settings, the server of a Mount closes connections that ping this often.
+const nudgeKeepalive = keepTime - 2*time.Second
+
+// sendNudge sends an empty frame, which the peer echoes. If the last packet of either end was lost,
+// TCP detects that by these later packets, and retransmits after a round trip instead of 200 ms.
+// Only the serving end echoes, so an echo causes no further frame.
+//
+// Nodes of the previous release ignore empty frames. So a peer that has echoed none of the earlier
+// nudges also gets a call that every gRPC server responds to, which costs more.
+func (s *session) sendNudge() {
+	if s.hasNudged && !s.hasEchoed.Load() {
+		s.conn.Nudge()
+	}
+	s.hasNudged = true
+	s.keepalive.Reset(nudgeKeepalive)
+	_ = s.conn.Send(nil) // the reader receives the reason
 }
 
 // usual is the size that most messages do not exceed, in bytes.
@@ -117,18 +151,21 @@ func (l *link) expectAgain(n int) {
 	l.expected.Store(int64(n + l.queue.n))
 }
 
-// ready waits until a batch may be sent and an ask is queued. It returns false if the stream has ended.
+// ready waits until a batch may be sent and an ask is queued, and sends nudges meanwhile. It returns
+// false if the stream has ended.
 func (s *session) ready() bool {
-	select {
-	case <-s.done:
-		return false
-	case s.slots <- struct{}{}:
-	}
-	select {
-	case <-s.done:
-		return false
-	case <-s.l.wake:
-		return true
+	slots, wake := s.slots, (chan struct{})(nil)
+	for {
+		select {
+		case <-s.done:
+			return false
+		case <-s.nudge:
+			s.sendNudge()
+		case slots <- struct{}{}:
+			slots, wake = nil, s.l.wake
+		case <-wake:
+			return true
+		}
 	}
 }
 
@@ -167,6 +204,10 @@ func (s *session) read() error {
 		b, err := s.conn.Receive()
 		if err != nil {
 			return err
+		}
+		if len(b) == 0 {
+			s.hasEchoed.Store(true)
+			continue
 		}
 		if err = f.split(b); err == nil {
 			asks, err = s.onAnswers(&f, asks[:0])

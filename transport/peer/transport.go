@@ -23,12 +23,10 @@ import (
 // use.
 type Transport struct {
 	cfg        Config
-	codec      codec
 	base       time.Time
 	alarm      *alarm
 	count      counters
 	complaints complaints
-	hosted     *hosted
 	lanes      protocol.LanePicker
 	me         atomic.Pointer[identity]
 	known      chan struct{}           // closed when me is set
@@ -58,12 +56,10 @@ func New(c Config) (*Transport, error) {
 		return nil, fmt.Errorf("peer.Config: %w", err)
 	}
 	t := &Transport{
-		cfg:    c,
-		codec:  codec{pool: newBuffers()},
-		base:   time.Now(),
-		hosted: newHosted(),
-		known:  make(chan struct{}),
-		done:   make(chan struct{}),
+		cfg:   c,
+		base:  time.Now(),
+		known: make(chan struct{}),
+		done:  make(chan struct{}),
 	}
 	t.alarm = newAlarm(func() instant { return time.Since(t.base) })
 	t.links.Store(new([]*link))
@@ -124,7 +120,6 @@ func (t *Transport) Serve(ctx context.Context, self protocol.Hello, h protocol.H
 	}
 	stop := context.AfterFunc(ctx, server.Stop)
 	defer stop()
-	defer t.hosted.end()
 	if err := server.Serve(listener); err != nil && !errors.Is(err, grpc.ErrServerStopped) && ctx.Err() == nil {
 		return fmt.Errorf("serve peers: %w", err)
 	}
@@ -255,7 +250,6 @@ func (t *Transport) Close() error {
 	if server != nil {
 		server.Stop()
 	}
-	t.hosted.end()
 	t.running.Wait()
 	if listener == nil || server != nil || again {
 		return nil

@@ -15,7 +15,6 @@ import (
 
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport/peer/stream"
 	"github.com/noriahq/noria/transport/peerpb"
 )
 
@@ -75,8 +74,7 @@ func (t *Transport) refuse(p *peer.Peer, err error) error {
 	return err
 }
 
-// hostCredentials logs failed handshakes, which gRPC does not report. It also takes over streams that have a connection to
-// themselves, so that gRPC does not serve them.
+// hostCredentials logs failed handshakes, which gRPC does not report.
 type hostCredentials struct {
 	credentials.TransportCredentials
 	t *Transport
@@ -89,15 +87,7 @@ func (c *hostCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.
 		c.t.count.refused.Add(1)
 		c.t.complain("connection of a peer refused", conn.RemoteAddr().String(), explain(err))
 	}
-	if err != nil {
-		return nil, nil, err
-	}
-	alone, other, err := stream.Accept(secured, streamConfig())
-	if alone != nil {
-		c.t.hosted.add(alone, func() error { return c.t.host(alone, &peer.Peer{Addr: conn.RemoteAddr(), AuthInfo: info}) })
-		return nil, nil, credentials.ErrConnDispatched
-	}
-	return other, info, err
+	return secured, info, err
 }
 
 // isAbandoned reports whether a handshake failed only because one end closed the connection: a node that stops, a canceled probe,

@@ -41,8 +41,7 @@ const (
 	Op_OP_RESET Op = 2
 	// Tell has a message about partitions in its body, and no checks.
 	Op_OP_TELL Op = 3
-	// Charge takes the costs whether the tokens are there or not: they were admitted without the holder, or have already happened. Nodes of
-	// protocol 5 and older ignore the ids and charge each time.
+	// Charge takes the costs whether the tokens are there or not: they were admitted without the holder, or have already happened.
 	Op_OP_CHARGE Op = 4
 	// Forget drops the asked node's cached denials of the checks' keys, which were given tokens. Any node may be asked.
 	Op_OP_FORGET Op = 5
@@ -51,26 +50,23 @@ const (
 	Op_OP_LEND Op = 6
 	// Settle settles the reservations with the checks' keys and ids at their costs, or renews them for their reserve_ns.
 	Op_OP_SETTLE Op = 7
-	// Report answers the question in the body, which is JSON, with a report. There are no checks. Nodes that do not know it call it
-	// invalid.
+	// Report answers the question in the body, which is JSON, with a report. There are no checks.
 	Op_OP_REPORT Op = 8
-	// Give gives the only check's cost back to its bucket, up to full. Nodes that do not know it call it invalid.
+	// Give gives the only check's cost back to its bucket, up to full.
 	Op_OP_GIVE Op = 9
-	// Drain takes as much of the only check's cost as is there. Nodes that do not know it call it invalid.
+	// Drain takes as much of the only check's cost as is there.
 	Op_OP_DRAIN Op = 10
 	// Collect is from a node that has taken over the checks' partitions. The asked node charges it for the requests that it admitted
-	// without a holder. The checks have no keys. Nodes that do not know it call it invalid.
+	// without a holder. The checks have no keys.
 	Op_OP_COLLECT Op = 11
 	// Inquire is from the holder of the only check's key. It asks whether a Take of the asked node, with a hold up to the given one, may
-	// still get a Refund for that key. held is 1 in the answer if so. Nodes that do not know it call it invalid.
+	// still get a Refund for that key. held is 1 in the answer if so.
 	Op_OP_INQUIRE Op = 12
-	// Ledger exchanges entries of the fleet's ledger. The ask and the answer have a body, and there are no checks. Only nodes that
-	// speak protocol 8 get it.
+	// Ledger exchanges entries of the fleet's ledger. The ask and the answer have a body, and there are no checks.
 	Op_OP_LEDGER Op = 13
-	// Schedule carries a batch of scheduler messages. The ask and the answer have a body, and there are no checks. Nodes that do not
-	// know it call it invalid.
+	// Schedule carries a batch of scheduler messages. The ask and the answer have a body, and there are no checks.
 	Op_OP_SCHEDULE Op = 14
-	// Block bans the only check's key for its block_for_ns. Only nodes that announce History in gossip get it.
+	// Block bans the only check's key for its block_for_ns.
 	Op_OP_BLOCK Op = 15
 )
 
@@ -206,7 +202,7 @@ const (
 	Window_WINDOW_YEAR  Window = 6
 	// Concurrency is not a window: tokens come back when their reservation is settled, or expires.
 	Window_WINDOW_CONCURRENCY Window = 7
-	// Sliding admits at most burst tokens in any interval of per_ns. It requires History.
+	// Sliding admits at most burst tokens in any interval of per_ns.
 	Window_WINDOW_SLIDING Window = 9
 )
 
@@ -581,7 +577,8 @@ func (KeysAction) EnumDescriptor() ([]byte, []int) {
 	return file_peerpb_peer_proto_rawDescGZIP(), []int{8}
 }
 
-// Frame is one message of a Talk.
+// Frame is one message of a Talk. After the hellos, the asker may send an empty frame at any time, except in a tunnel. The peer
+// echoes it, which lets TCP detect lost packets early. The asker ignores the echo, and does not depend on it.
 type Frame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// hello is in the first frame each way and in no other.
@@ -598,7 +595,6 @@ type Frame struct {
 	//	ABORTED      if the member's address refuses connections
 	//	UNAVAILABLE  if the connection fails otherwise
 	//
-	// Only nodes that announce voter sets in gossip get it.
 	RelayTo []byte `protobuf:"bytes,5,opt,name=relay_to,json=relayTo,proto3" json:"relay_to,omitempty"`
 	// tunnel has the next bytes of a tunnel. The peer sends a frame without bytes when it has connected, and another one when the
 	// member has closed the connection.
@@ -935,13 +931,12 @@ type Check struct {
 	// reserve_ns, if it is not 0, makes the cost a reservation for that long, which is settled by key and id; at most 3.6e12.
 	ReserveNs int64 `protobuf:"varint,10,opt,name=reserve_ns,json=reserveNs,proto3" json:"reserve_ns,omitempty"`
 	// served is set, with a Charge of a cost that has already happened, if no request was denied for that cost. The bucket may then owe
-	// more. Nodes that do not know served let it owe less. With a Give under a sliding window, it selects the oldest tokens.
+	// more. With a Give under a sliding window, it selects the oldest tokens.
 	Served bool `protobuf:"varint,11,opt,name=served,proto3" json:"served,omitempty"`
-	// has_max_delay enables max_delay_ns, the longest acceptable wait in the limit's queue. Nodes that do not know these fields
-	// assign any turn.
+	// has_max_delay enables max_delay_ns, the longest acceptable wait in the limit's queue.
 	HasMaxDelay bool  `protobuf:"varint,12,opt,name=has_max_delay,json=hasMaxDelay,proto3" json:"has_max_delay,omitempty"`
 	MaxDelayNs  int64 `protobuf:"varint,13,opt,name=max_delay_ns,json=maxDelayNs,proto3" json:"max_delay_ns,omitempty"`
-	// outcome belongs to a Settle. It requires History.
+	// outcome belongs to a Settle.
 	Outcome Outcome `protobuf:"varint,14,opt,name=outcome,proto3,enum=noria.peer.v1.Outcome" json:"outcome,omitempty"`
 	// block_for_ns is the duration of a Block. In a Forget, a positive value also recalls leases.
 	BlockForNs    int64 `protobuf:"varint,15,opt,name=block_for_ns,json=blockForNs,proto3" json:"block_for_ns,omitempty"`
@@ -1097,8 +1092,7 @@ type Limit struct {
 	Window Window `protobuf:"varint,5,opt,name=window,proto3,enum=noria.peer.v1.Window" json:"window,omitempty"`
 	// zone is the IANA name of a calendar window's time zone, empty for UTC; at most 64 bytes.
 	Zone string `protobuf:"bytes,6,opt,name=zone,proto3" json:"zone,omitempty"`
-	// ban_first_ns is the duration of a key's first ban, which doubles up to ban_max_ns; both are 0 without bans. Nodes without
-	// History would ignore them, and must not get them.
+	// ban_first_ns is the duration of a key's first ban, which doubles up to ban_max_ns; both are 0 without bans.
 	BanFirstNs    int64 `protobuf:"varint,7,opt,name=ban_first_ns,json=banFirstNs,proto3" json:"ban_first_ns,omitempty"`
 	BanMaxNs      int64 `protobuf:"varint,8,opt,name=ban_max_ns,json=banMaxNs,proto3" json:"ban_max_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1215,7 +1209,7 @@ type Answer struct {
 	// settled has one entry for each check of a decided Settle, in their order. Otherwise it is empty.
 	Settled []*Settled `protobuf:"bytes,10,rep,name=settled,proto3" json:"settled,omitempty"`
 	// flaw is the number of the error of an invalid ask, for programs: 2 limit, 3 key, 4 cost, 5 request id, 6 reservation,
-	// 7 conflict, 8 full, 9 too many bans, 1 any other; 0 from older nodes.
+	// 7 conflict, 8 full, 9 too many bans, 1 any other.
 	Flaw uint32 `protobuf:"varint,11,opt,name=flaw,proto3" json:"flaw,omitempty"`
 	// lease_ns answers a Lend with the time for which the asker may spend the held tokens, from the moment of its ask; 0 for half a second.
 	LeaseNs int64 `protobuf:"varint,12,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"`

@@ -1,122 +1,217 @@
-//go:build !purego
-
 package stream
 
 import (
-	"bufio"
-	"bytes"
+	"context"
+	"errors"
+	"io"
 	"net"
+	"path"
 	"sync"
 	"sync/atomic"
+	"time"
 
-	"golang.org/x/net/http2"
-	"golang.org/x/net/http2/hpack"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/status"
+
+	"github.com/noriahq/noria/transport/peer/internal/rawcodec"
 )
 
-// Conn is a gRPC stream that has a connection to itself. One goroutine may call Send while another calls Receive. Any
-// goroutine may call Abort.
+var errClosed = errors.New("the stream was closed")
+
+// Conn is a gRPC stream that has a connection to itself. One goroutine may call Send while another
+// calls Receive. Any goroutine may call Abort and Nudge.
 type Conn struct {
-	config Config
-	conn   net.Conn
-	serves bool   // this end was returned by Accept
-	method string // the method that the client called
+	conn   *observedConn
+	ctx    context.Context // ends with the argument of the first Abort
+	cancel context.CancelCauseFunc
 
-	frames *http2.Framer // reads from conn; this field and those up to the next empty line belong to the caller of Receive
-	rest   []byte        // the part of the last data frame that Receive has not returned
-	long   []byte        // a message that came in several frames
-	taken  uint32        // bytes received since the peer's windows were last extended
-	over   error         // what Receive returns once rest is empty; nil while more may come
+	opened  chan struct{} // closed when stream or openErr is set
+	stream  messageStream
+	openErr error
 
-	heard atomic.Bool // something was received since the last check of watch
-	watch watch
+	sent, received []byte // fields, because gRPC takes their addresses
 
-	sending turn
-	out     bytes.Buffer // collects the bytes of one write; belongs to the goroutine that holds sending
-	room    room
+	// Set by Open.
+	client      *grpc.ClientConn // valid once stream is set
+	nudgeMethod string
+	isNudging   atomic.Bool
 
-	pending controlFrames
-	gone    chan struct{} // closed by Abort
-
-	mu    sync.Mutex
-	cause error // the argument of the first Abort; guarded by mu
+	// Set by Accept.
+	method  string
+	result  chan error // the argument of End
+	endWait time.Duration
 }
 
-const (
-	streamID = 1        // the client's first stream, which is the only one
-	portion  = 64 << 10 // the largest frame, in bytes
-	ahead    = 16 << 10 // the size of the read buffer, in bytes; longer reads bypass it
+// A messageStream is a grpc.ClientStream or a grpc.ServerStream.
+type messageStream interface {
+	SendMsg(m any) error
+	RecvMsg(m any) error
+}
 
-	maxHeaders = 8 << 10 // the largest list of headers, in bytes
-)
-
-// newConn returns a Conn that reads from r, which reads from conn.
-func newConn(conn net.Conn, r *bufio.Reader, config Config) *Conn {
-	c := &Conn{config: config, conn: conn, sending: make(turn, 1), gone: make(chan struct{})}
-	c.room.init()
-	c.frames = http2.NewFramer(nil, r)
-	c.frames.SetReuseFrames()
-	c.frames.SetMaxReadFrameSize(portion)
-	c.frames.ReadMetaHeaders = hpack.NewDecoder(4096, nil)
-	c.frames.MaxHeaderListSize = maxHeaders
+func newConn(conn net.Conn) *Conn {
+	c := &Conn{conn: &observedConn{Conn: conn, closed: make(chan struct{})}, opened: make(chan struct{})}
+	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	return c
 }
 
-// The constant alone is an HTTP/2 setting with which a client announces that its connection carries one stream, and
-// that it opens the stream without waiting for the server's settings. HTTP/2 requires servers to ignore settings that
-// they do not know.
-const alone http2.SettingID = 0xf0a1
-
-// Open calls method of the gRPC server at the other end of conn and returns the stream, which then owns conn. authority is
-// the server's name. Open does not block.
+// Open calls method of the gRPC server at the other end of conn and returns the stream, which then
+// owns conn. authority is the server's name. Open does not block.
 func Open(conn net.Conn, authority, method string, config Config) *Conn {
-	c := newConn(conn, bufio.NewReaderSize(conn, ahead), config)
-	c.pending.buf.WriteString(http2.ClientPreface)
-	c.pending.add(func(f *http2.Framer) error {
-		_ = f.WriteSettings(settings(http2.Setting{ID: http2.SettingEnablePush}, http2.Setting{ID: alone, Val: 1})...)
-		_ = f.WriteWindowUpdate(0, largestWindow-firstWindow)
-		return writeHeaders(f, false, ":method", "POST", ":scheme", "http", ":path", method, ":authority", authority,
-			"content-type", "application/grpc", "te", "trailers", "user-agent", "noria")
-	})
-	c.startWatch()
-	go c.writePending()
+	c := newConn(conn)
+	c.nudgeMethod = path.Dir(method) + "/-" // the service is routed, and no method has this name
+	go func() {
+		defer close(c.opened)
+		c.stream, c.openErr = c.open(authority, method, config)
+	}()
 	return c
 }
 
-// settings returns the settings that a Conn sends first.
-func settings(more ...http2.Setting) []http2.Setting {
-	return append(more,
-		http2.Setting{ID: http2.SettingInitialWindowSize, Val: largestWindow},
-		http2.Setting{ID: http2.SettingMaxFrameSize, Val: portion},
-		http2.Setting{ID: http2.SettingMaxHeaderListSize, Val: maxHeaders},
+func (c *Conn) open(authority, method string, config Config) (_ grpc.ClientStream, err error) {
+	var isDialed atomic.Bool
+	c.client, err = grpc.NewClient("passthrough:///stream",
+		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
+			if isDialed.Swap(true) {
+				return nil, errClosed
+			}
+			return c.conn, nil
+		}),
+		grpc.WithTransportCredentials(insecure.NewCredentials()), // the caller has secured the connection
+		grpc.WithAuthority(authority),
+		grpc.WithUserAgent("noria"),
+		grpc.WithStaticStreamWindowSize(window),
+		grpc.WithStaticConnWindowSize(window),
+		grpc.WithReadBufferSize(readBuffer),
+		grpc.WithWriteBufferSize(writeBuffer),
+		grpc.WithMaxHeaderListSize(maxHeaders),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: config.Idle, Timeout: config.Wait}),
+		grpc.WithDisableRetry(),
+		grpc.WithDisableServiceConfig(),
+		grpc.WithIdleTimeout(0),
+		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(rawcodec.Codec{}), grpc.MaxCallRecvMsgSize(config.MaxMessage)),
 	)
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(c.ctx, func() { _ = c.client.Close() })
+	return c.client.NewStream(c.ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method)
 }
 
-// Method returns the full name of the called method, such as /noria.peer.v1.Peer/Talk. It is set only at the end that Accept
-// returned.
-func (c *Conn) Method() string { return c.method }
+// Send sends a message. It does not keep message. It blocks while the peer's flow control window
+// is full.
+//
+// If Send fails, Receive may return a better reason, because a peer that ends a stream sends one.
+func (c *Conn) Send(message []byte) error {
+	if err := c.waitOpen(); err != nil {
+		return err
+	}
+	c.sent = message
+	err := c.stream.SendMsg(&c.sent)
+	c.sent = nil
+	return c.reason(err)
+}
 
-// Abort closes the connection. Receive then returns err, unless the stream has already ended. Abort does not wait for calls
-// of Send or Receive.
+// Receive returns the next message, which is valid until the next call. It blocks until a message
+// has arrived.
+//
+// The error is io.EOF if the peer has ended the stream without an error. It has a gRPC status if
+// either end has rejected something, or a ping was not answered. Otherwise it is the argument of
+// Abort, or the error of the connection.
+func (c *Conn) Receive() ([]byte, error) {
+	if err := c.waitOpen(); err != nil {
+		return nil, err
+	}
+	if err := c.stream.RecvMsg(&c.received); err != nil {
+		return nil, c.reason(err)
+	}
+	return c.received, nil
+}
+
+// waitOpen blocks until the stream is open, and returns an error if it cannot be used.
+func (c *Conn) waitOpen() error {
+	<-c.opened
+	if c.openErr != nil {
+		return c.reason(c.openErr)
+	}
+	return context.Cause(c.ctx)
+}
+
+// reason returns the root cause of err, which comes from gRPC and may be nil.
+func (c *Conn) reason(err error) error {
+	if err == nil {
+		return nil
+	}
+	if cause := context.Cause(c.ctx); cause != nil {
+		return cause
+	}
+	code, readErr := status.Code(err), c.conn.readErr.Load()
+	switch {
+	case readErr == nil || code != codes.Unavailable && code != codes.Canceled:
+		return err
+	case errors.Is(*readErr, io.EOF):
+		return io.ErrUnexpectedEOF // the connection ended before the stream did
+	}
+	return *readErr
+}
+
+// Abort closes the connection. Send and Receive then return err. Abort does not wait for them.
 func (c *Conn) Abort(err error) {
-	c.mu.Lock()
-	again := c.cause != nil
-	if !again {
-		c.cause = err
-		close(c.gone)
+	c.cancel(err)
+	_ = c.conn.Close()
+}
+
+// Nudge makes the server send a few bytes, without adding a message to the stream. It calls a
+// method that does not exist, which every gRPC server rejects. It does not block, and does nothing
+// at the end that Accept returned.
+//
+// It helps when the last packet of either end was lost: TCP detects the loss by later packets, and
+// then retransmits after a round trip. Without later packets it retransmits after 200 ms.
+func (c *Conn) Nudge() {
+	if c.nudgeMethod == "" || c.isNudging.Swap(true) {
+		return
 	}
-	c.mu.Unlock()
-	if !again {
-		c.watch.stop()
-		c.conn.Close()
+	go func() {
+		defer c.isNudging.Store(false)
+		if c.waitOpen() == nil {
+			_ = c.client.Invoke(c.ctx, c.nudgeMethod, new([]byte), new([]byte))
+		}
+	}()
+}
+
+// An observedConn keeps the reason why a connection broke, because gRPC passes on only its text.
+type observedConn struct {
+	net.Conn
+	readErr   atomic.Pointer[error] // the first error of Read before Close
+	closed    chan struct{}
+	closeOnce sync.Once
+}
+
+func (c *observedConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if err != nil {
+		c.recordReadErr(err)
+	}
+	return n, err
+}
+
+func (c *observedConn) recordReadErr(err error) {
+	select {
+	case <-c.closed:
+	default:
+		c.readErr.CompareAndSwap(nil, &err)
 	}
 }
 
-// abortCause returns the argument of the first Abort, or err if Abort was not called.
-func (c *Conn) abortCause(err error) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.cause != nil {
-		return c.cause
-	}
-	return err
+// Write reports no error. Read also fails on a broken connection, and has the better reason, such
+// as the TLS alert with which a server rejects a certificate before it closes the connection.
+func (c *observedConn) Write(b []byte) (int, error) {
+	_, _ = c.Conn.Write(b)
+	return len(b), nil
+}
+
+func (c *observedConn) Close() error {
+	c.closeOnce.Do(func() { close(c.closed) })
+	return c.Conn.Close()
 }

@@ -1,5 +1,3 @@
-//go:build !purego
-
 package stream
 
 import (
@@ -7,33 +5,33 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/net/http2"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 const (
-	method  = "/test.Test/Talk"
-	largest = 1 << 20
-	idle    = 10 * time.Second
-	wait    = 3 * time.Second
+	method     = "/test.Test/Talk"
+	maxMessage = 1 << 20
+	idle       = 10 * time.Second
+	wait       = 3 * time.Second
 )
 
-func config() Config { return Config{MaxMessage: largest, Idle: idle, Wait: wait} }
+func config() Config { return Config{MaxMessage: maxMessage, Idle: idle, Wait: wait} }
 
-// pipe returns the ends of a connection. The argument holds is the size of its buffer for each direction, in bytes.
-func pipe(t testing.TB, holds int) (client, server net.Conn) {
+// pipe returns the ends of a buffered connection.
+func pipe(t *testing.T) (client, server net.Conn) {
 	t.Helper()
-	l := bufconn.Listen(holds)
+	l := bufconn.Listen(1 << 16)
 	defer l.Close()
 	dialed := make(chan net.Conn)
 	go func() {
@@ -47,26 +45,26 @@ func pipe(t testing.TB, holds int) (client, server net.Conn) {
 	return <-dialed, server
 }
 
-// join returns the ends of a stream on a new connection. The argument holds is the buffer size, as for pipe.
-func join(t testing.TB, holds int) (client, server *Conn) {
+// connect returns the ends of a stream on a new connection.
+func connect(t *testing.T) (client, server *Conn) {
 	t.Helper()
-	c, s := pipe(t, holds)
-	return openOn(t, c, s)
+	c, s := pipe(t)
+	return connectOver(t, c, s)
 }
 
-// openOn returns the two ends of a stream on a connection. Both are closed when the test ends.
-func openOn(t testing.TB, client, server net.Conn) (*Conn, *Conn) {
+// connectOver returns the ends of a stream. Both are closed when the test ends.
+func connectOver(t *testing.T, client, server net.Conn) (*Conn, *Conn) {
 	t.Helper()
-	c := Open(client, "b", method, config())
+	c := Open(client, "[fe80::1%eth0]:7947", method, config())
 	s, other, err := Accept(server, config())
 	if s == nil {
 		t.Fatalf("Accept: %v, %v, want the stream", other, err)
 	}
-	t.Cleanup(func() { c.Abort(errGone); s.Abort(errGone) })
+	t.Cleanup(func() { c.Abort(errClosed); s.Abort(errClosed) })
 	return c, s
 }
 
-// echo returns every message to its sender until Receive or Send fails, and ends the stream with that error.
+// echo returns every message to its sender, and ends the stream with the first error.
 func echo(c *Conn) {
 	for {
 		b, err := c.Receive()
@@ -80,215 +78,224 @@ func echo(c *Conn) {
 	}
 }
 
-// Messages of all sizes arrive unchanged, however the connection splits them.
+// Messages up to MaxMessage arrive unchanged, also after nudges and long pauses. A longer one ends
+// the stream.
 func TestRoundTrip(t *testing.T) {
-	testtier.Slow(t)
-	for _, holds := range []int{3, 1 << 10, 1 << 18} {
-		bubble.Test(t, func(t *testing.T) {
-			c, s := join(t, holds)
-			if s.Method() != method {
-				t.Errorf("Method: %q, want %q", s.Method(), method)
-			}
-			go echo(s)
-			for _, size := range []int{0, 1, 5, 1000, 0, ahead, portion - header - prefix, portion, 3*portion + 1, largest, 7} {
-				want := bytes.Repeat([]byte{byte(size), 1, 2}, size/3+1)[:size]
-				go func() {
-					if err := c.Send(want); err != nil {
-						t.Errorf("Send of %d bytes: %v", size, err)
-					}
-				}()
-				if got, err := c.Receive(); err != nil || !bytes.Equal(got, want) {
-					t.Fatalf("%d bytes came back as %d, %v", size, len(got), err)
-				}
-			}
-		})
-	}
-}
-
-// counted counts the reads and writes of a connection.
-type counted struct {
-	net.Conn
-	reads, writes atomic.Int64
-}
-
-func (c *counted) Read(b []byte) (int, error) {
-	c.reads.Add(1)
-	return c.Conn.Read(b)
-}
-
-func (c *counted) Write(b []byte) (int, error) {
-	c.writes.Add(1)
-	return c.Conn.Write(b)
-}
-
-// A round trip allocates nothing. A small message takes one write and one read.
-func TestMessageCost(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		client, server := pipe(t, 1<<20)
-		count := &counted{Conn: client}
-		c, s := openOn(t, count, server)
-		message := make([]byte, 1000)
-		trip := func() {
-			err := c.Send(message)
-			in, err1 := s.Receive()
-			err2 := s.Send(in)
-			if _, err3 := c.Receive(); err != nil || err1 != nil || err2 != nil || err3 != nil {
-				t.Fatal(err, err1, err2, err3)
+		c, s := connect(t)
+		if s.Method() != method {
+			t.Errorf("Method: %q, want %q", s.Method(), method)
+		}
+		go echo(s)
+		for _, size := range []int{0, 1, 1000, 0, 100_000, maxMessage, 7} {
+			c.Nudge()
+			s.Nudge()
+			time.Sleep(10 * idle)
+			want := bytes.Repeat([]byte{byte(size), 1, 2}, size/3+1)[:size]
+			if err := c.Send(want); err != nil {
+				t.Fatalf("Send of %d bytes: %v", size, err)
+			}
+			if got, err := c.Receive(); err != nil || !bytes.Equal(got, want) {
+				t.Fatalf("%d bytes came back as %d, %v", size, len(got), err)
 			}
 		}
-		trip()
-		synctest.Wait() // until settings are acknowledged
-		trip()
-		reads, writes := count.reads.Load(), count.writes.Load()
-		const runs = 100
-		if got := testing.AllocsPerRun(runs-1, trip); got > 0 {
-			t.Errorf("a round trip allocates %v times, want none", got)
+		if cap(c.received) >= maxMessage {
+			t.Errorf("%d bytes are kept after a small message", cap(c.received))
 		}
-		if reads, writes = count.reads.Load()-reads, count.writes.Load()-writes; reads != runs || writes != runs {
-			t.Errorf("%d round trips take %d reads and %d writes", runs, reads, writes)
-		}
-		message = make([]byte, 4*portion)
-		trip()
-		if got := testing.AllocsPerRun(runs, trip); got > 0 {
-			t.Errorf("a round trip of a large message allocates %v times, want none", got)
-		}
-		message = message[:1]
-		if trip(); cap(c.long) > portion || cap(s.long) > portion {
-			t.Errorf("%d and %d bytes are kept after a large message", cap(c.long), cap(s.long))
+		c.Send(make([]byte, maxMessage+1))
+		if _, err := c.Receive(); status.Code(err) != codes.ResourceExhausted {
+			t.Errorf("after an oversized message: %v, want ResourceExhausted", err)
 		}
 	})
 }
 
-// The client receives the status that the server passes to End.
+// The client receives the status that the server passes to End. End returns when the client closes
+// the connection, or after Config.Wait.
 func TestEnd(t *testing.T) {
-	long := strings.Repeat("%", 2*maxText)
-	for _, test := range []struct{ err, want error }{
-		{nil, io.EOF},
-		{errors.New("odd"), status.Error(codes.Unknown, "odd")},
-		{status.Error(codes.NotFound, ""), status.Error(codes.NotFound, "")},
-		{status.Error(codes.Aborted, "100% größer,\n%41\x00 "), status.Error(codes.Aborted, "100% größer,\n%41\x00 ")},
-		{status.Error(codes.Aborted, long), status.Error(codes.Aborted, long[:maxText])},
+	long := strings.Repeat("%", 10*maxStatusText)
+	for _, test := range []struct {
+		err, want  error
+		closeAfter time.Duration
+	}{
+		{nil, io.EOF, time.Second},
+		{errors.New("odd"), status.Error(codes.Unknown, "odd"), time.Second},
+		{status.Error(codes.Unavailable, "busy"), status.Error(codes.Unavailable, "busy"), time.Hour},
+		{status.Error(codes.Aborted, long), status.Error(codes.Aborted, long[:maxStatusText]), time.Hour},
 	} {
 		bubble.Test(t, func(t *testing.T) {
-			c, s := join(t, 1<<16)
-			began := time.Now()
+			c, s := connect(t)
+			defer time.AfterFunc(test.closeAfter, func() { c.Abort(errClosed) }).Stop()
+			began, ended := time.Now(), make(chan time.Duration)
 			go func() {
-				time.Sleep(time.Second)
-				c.Abort(errGone)
+				s.End(test.err)
+				ended <- time.Since(began)
 			}()
-			go s.End(test.err)
 			for range 2 {
 				if _, err := c.Receive(); err == nil || err.Error() != test.want.Error() {
-					t.Errorf("End(%v): the client receives %v, want %v", test.err, err, test.want)
+					t.Errorf("the client receives %v, want %v", err, test.want)
 				}
 			}
-			<-s.gone
-			if took := time.Since(began); took != time.Second {
-				t.Errorf("the server closed the connection after %v, want 1s, when the client did", took)
+			if took, want := <-ended, min(test.closeAfter, wait); took != want {
+				t.Errorf("End took %v, want %v", took, want)
 			}
 		})
 	}
 }
 
-// If the client does not close the connection after End, the server does so after Config.Wait, even if the client goes on
-// sending.
-func TestEndWaits(t *testing.T) {
-	for _, says := range []bool{false, true} {
-		bubble.Test(t, func(t *testing.T) {
-			c, s := join(t, 100)
-			go func() {
-				for says && c.Send(make([]byte, 1000)) == nil {
-					time.Sleep(time.Millisecond)
-				}
-			}()
-			began := time.Now()
-			s.End(status.Error(codes.Aborted, strings.Repeat("x", 500)))
-			if took := time.Since(began); took != wait {
-				t.Errorf("End took %v, want %v", took, wait)
-			}
-		})
-	}
-}
-
-// Abort ends calls in progress at once, with the argument of its first call.
-func TestAbort(t *testing.T) {
-	why := errors.New("enough")
-	for name, begin := range map[string]func(*Conn) error{
-		"while the peer reads nothing": func(c *Conn) error {
-			for {
+// blockingCalls returns calls that block while the other end neither sends nor receives.
+func blockingCalls() map[string]func(*Conn) error {
+	return map[string]func(*Conn) error{
+		"Receive": func(c *Conn) error {
+			_, err := c.Receive()
+			return err
+		},
+		"Send": func(c *Conn) error {
+			for sent := 0; sent < 2*window; sent += 1000 {
 				if err := c.Send(make([]byte, 1000)); err != nil {
 					return err
 				}
 			}
+			return nil
 		},
-		"while the peer has no room": func(c *Conn) error {
-			c.room.conn = 0
-			return c.Send(nil)
-		},
-		"while the peer sends nothing": func(c *Conn) error {
-			_, err := c.Receive()
-			return err
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
-				client, server := pipe(t, 1000)
-				defer server.Close()
-				c := Open(client, "b", method, config())
-				ended := make(chan error)
-				go func() { ended <- begin(c) }()
-				synctest.Wait()
-				c.Abort(why)
-				c.Abort(errGone)
-				if err := <-ended; !errors.Is(err, why) {
-					t.Errorf("it ended with %v, want %v", err, why)
-				}
-				if _, err := c.Receive(); !errors.Is(err, why) {
-					t.Errorf("Receive afterwards: %v, want %v", err, why)
-				}
-				if err := c.Send(nil); !errors.Is(err, why) {
-					t.Errorf("Send afterwards: %v, want %v", err, why)
-				}
-				if c.watch.timer != nil {
-					t.Error("the peer is still watched")
-				}
-			})
-		})
 	}
 }
 
-// A stream's windows never run out, because each end extends them in time.
-func TestWindows(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		c, s := join(t, 1<<16)
-		synctest.Wait()
-		const left = 1 << 20
-		for _, end := range []*Conn{c, s} { // as if much had been sent already
-			end.room.stream, end.room.conn = left, left
-			end.taken = largestWindow/2 - left/2
+// forBlockingCalls runs test for each blocking call at each end of a stream. freeze makes the other
+// end stall.
+func forBlockingCalls(t *testing.T, test func(t *testing.T, c *Conn, call func(*Conn) error, freeze func())) {
+	for name, call := range blockingCalls() {
+		for i, end := range []string{"client", "server"} {
+			t.Run(end+"/"+name, func(t *testing.T) {
+				bubble.Test(t, func(t *testing.T) {
+					client, server := pipe(t)
+					conns, frozen := [2]net.Conn{client, server}, make(chan struct{})
+					conns[1-i] = freezingConn{conns[1-i], frozen, t.Context().Done()}
+					c, s := connectOver(t, conns[0], conns[1])
+					synctest.Wait()
+					test(t, []*Conn{c, s}[i], call, func() { close(frozen) })
+				})
+			})
 		}
-		go echo(s)
-		for i := range 30 {
-			if err := c.Send(make([]byte, left/10)); err != nil {
-				t.Fatalf("Send %d: %v", i, err)
-			}
-			if _, err := c.Receive(); err != nil {
-				t.Fatalf("Receive %d: %v", i, err)
+	}
+}
+
+// A freezingConn neither writes nor closes between frozen and thawed.
+type freezingConn struct {
+	net.Conn
+	frozen, thawed <-chan struct{}
+}
+
+func (c freezingConn) waitThawed() {
+	select {
+	case <-c.frozen:
+		<-c.thawed
+	default:
+	}
+}
+
+func (c freezingConn) Write(b []byte) (int, error) {
+	c.waitThawed()
+	return c.Conn.Write(b)
+}
+
+func (c freezingConn) Close() error {
+	c.waitThawed()
+	return c.Conn.Close()
+}
+
+// Abort ends present and later calls with the argument of its first call.
+func TestAbort(t *testing.T) {
+	forBlockingCalls(t, func(t *testing.T, c *Conn, call func(*Conn) error, _ func()) {
+		why := errors.New("enough")
+		time.AfterFunc(time.Minute, func() {
+			c.Abort(why)
+			c.Abort(errClosed)
+		})
+		for range 2 {
+			if err := call(c); !errors.Is(err, why) {
+				t.Errorf("it ended with %v, want %v", err, why)
 			}
 		}
 	})
 }
 
-// A peer that reacts to Abort may end the stream before the connection has closed. The reason is still that of Abort.
-func TestAbortOutranksEndOfStream(t *testing.T) {
+// A stream to a stalled peer ends after Idle and Wait.
+func TestStalledPeer(t *testing.T) {
+	forBlockingCalls(t, func(t *testing.T, c *Conn, call func(*Conn) error, freeze func()) {
+		freeze()
+		began := time.Now()
+		if err := call(c); err == nil || time.Since(began) != idle+wait {
+			t.Errorf("it ended with %v after %v, want an error after %v", err, time.Since(began), idle+wait)
+		}
+	})
+}
+
+// A rejectedConn is a connection whose server has sent an error and closed it.
+type rejectedConn struct {
+	net.Conn
+	err error
+}
+
+func (c rejectedConn) Read([]byte) (int, error) { return 0, c.err }
+func (rejectedConn) Write([]byte) (int, error)  { return 0, io.ErrClosedPipe }
+
+// Receive returns the read error of a broken connection, which callers inspect.
+func TestConnectionError(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		client, server := pipe(t, 1000)
-		defer server.Close()
-		c, why := Open(client, "b", method, config()), errors.New("enough")
-		c.Abort(why)
-		c.over = io.EOF
-		if _, err := c.Receive(); !errors.Is(err, why) {
-			t.Errorf("got %v, expected %v", err, why)
+		client, _ := pipe(t)
+		alert := errors.New("remote error: tls: bad certificate")
+		c := Open(rejectedConn{client, alert}, "b", method, config())
+		defer c.Abort(errClosed)
+		if _, err := c.Receive(); !errors.Is(err, alert) {
+			t.Errorf("while the stream opens: %v, want %v", err, alert)
+		}
+
+		client, server := pipe(t)
+		open, _ := connectOver(t, client, server)
+		server.Close()
+		if _, err := open.Receive(); !errors.Is(err, io.ErrUnexpectedEOF) {
+			t.Errorf("on an open stream: %v, want %v", err, io.ErrUnexpectedEOF)
+		}
+	})
+}
+
+// prefaceWith returns the first bytes of an HTTP/2 client.
+func prefaceWith(setting http2.Setting) string {
+	b := bytes.NewBufferString(http2.ClientPreface)
+	http2.NewFramer(b, nil).WriteSettings(setting)
+	return b.String()
+}
+
+// Accept hands back the connections of other clients with all their bytes.
+func TestAcceptOtherClients(t *testing.T) {
+	for _, want := range []string{
+		"", "GET / HTTP/1.1\r\nHost: example.com\r\n\r\n", http2.ClientPreface + strings.Repeat("\xff", 100),
+		prefaceWith(http2.Setting{ID: http2.SettingMaxHeaderListSize, Val: 8 << 10}) + "more",
+	} {
+		client, server := pipe(t)
+		io.WriteString(client, want)
+		client.Close()
+		c, other, err := Accept(server, config())
+		if c != nil || err != nil {
+			t.Fatalf("Accept of %q: %v, %v, want a connection", want, c, err)
+		}
+		if got, _ := io.ReadAll(other); string(got) != want {
+			t.Errorf("the connection has %q, want %q", got, want)
+		}
+	}
+}
+
+// Accept waits for a call only until the connection's deadline.
+func TestAcceptDeadline(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		client, server := net.Pipe()
+		defer client.Close()
+		go io.WriteString(client, prefaceWith(http2.Setting{ID: legacyOpenSetting, Val: 1}))
+		go io.Copy(io.Discard, client)
+		deadline := time.Now().Add(time.Second)
+		server.SetDeadline(deadline)
+		if _, _, err := Accept(server, config()); !errors.Is(err, os.ErrDeadlineExceeded) || !time.Now().Equal(deadline) {
+			t.Errorf("Accept: %v, %v after the deadline, want a timeout", err, time.Since(deadline))
 		}
 	})
 }
