@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"slices"
@@ -18,7 +17,6 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
-	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/ring"
 )
@@ -260,55 +258,4 @@ func TestLedgerAfterLongCuts(t *testing.T) {
 			t.Errorf("beside a clock that is years ahead a node has %q, and the node with that clock %q", a, b)
 		}
 	})
-}
-
-// While a member speaks the protocol of an earlier release, changes are refused and nodes still start. Its arrival is logged.
-func TestAmendBesideOlderMember(t *testing.T) {
-	testtier.Slow(t)
-	inBubble(t, func(t *testing.T) {
-		var log logBuffer
-		c := clustertest.StartWith(t, clustertest.Setup{Config: log.config}, "a")
-		amend(t, c.Node("a"), "o=1")
-		old := joinOlder(t, c, 7)
-		time.Sleep(3 * time.Second)
-		_, err := tryAmend(c.Node("a"), entriesOf("o=2"))
-		if !errors.Is(err, cluster.ErrOlderMembers) || !strings.Contains(fmt.Sprint(err), "upgrade elder first") {
-			t.Errorf("Amend beside an older member: %v", err)
-		}
-		if n := log.count(`and ignores the overrides, grants and API keys of the ledger" node=a member=elder`); n != 1 {
-			t.Errorf("the older member is logged %d times", n)
-		}
-		c.Launch("b")
-		<-c.Node("b").Ready()
-		wantLedger(t, c, "o=1")
-		if err := old.Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		c.Settle()
-		amend(t, c.Node("b"), "o=3")
-		wantLedger(t, c, "o=3")
-	})
-}
-
-// joinOlder adds the gossip of a gateway that speaks the given protocol to the cluster of the node a.
-func joinOlder(t *testing.T, c *clustertest.Cluster, version uint32) *gossip.Gossip {
-	t.Helper()
-	host := c.Net.Host()
-	tr, err := c.Net.Transport(host + ":7946")
-	if err != nil {
-		t.Fatal(err)
-	}
-	g, err := gossip.New(gossip.Config{
-		ID: "elder", Boot: 1, Gateway: true, Bind: host + ":7946", PeerAddr: host + ":7947", Label: "noria",
-		RingParams: c.Node("a").Status().Ring, Protocol: cluster.OldestProtocol, Newest: version, Transport: tr,
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	go g.Run(t.Context()) // Join fails if it does
-	seed, _ := c.Node("a").Addrs()
-	if _, err := g.Join(t.Context(), []string{seed}); err != nil {
-		t.Fatal(err)
-	}
-	return g
 }

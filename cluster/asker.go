@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
-	"syscall"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
@@ -31,7 +30,7 @@ var errSelf = errors.New("this node is the holder")
 
 // askHolder sends q, which is not an OpTake, to the holder of p. It asks until a member gives an answer other than NotHolder, s
 // ends, or q may have been carried out and cannot be repeated. It returns errSelf if this node is the holder, ctx's error if ctx
-// ends first, and otherwise ErrOlderMembers or an error of the Transport.
+// ends first, and otherwise an error of the Transport.
 // If it returns ctx's error, q still belongs to the transport.
 func (a *asker) askHolder(ctx context.Context, q *Ask, p ring.Partition, s *search) error {
 	a.driver.Stir() // the answer may bring a lease, which has to be renewed
@@ -40,9 +39,6 @@ func (a *asker) askHolder(ctx context.Context, q *Ask, p ring.Partition, s *sear
 		v := a.peers.View()
 		if v == nil {
 			return ErrNotReady
-		}
-		if v.HistoryErr != nil && (q.Op == OpBlock || q.Checks[0].Request.Limit.KeepsHistory()) {
-			return v.HistoryErr
 		}
 		holder, _ := a.driver.Route(p)
 		if holder == a.self.name {
@@ -88,7 +84,7 @@ func noHolderError(ctx context.Context, p ring.Partition, err error) error {
 // mayAskAgain reports whether q, which m has not answered, may be sent again within s.
 func (a *asker) mayAskAgain(q *Ask, m *peers.Member, s *search, reply peers.Reply) bool {
 	switch {
-	case s.risk == riskTwice, reply == peers.Malformed:
+	case reply == peers.Malformed:
 		return false
 	case reply == peers.Gone:
 		a.onExit(m.ID, q)
@@ -102,10 +98,6 @@ func (a *asker) askMember(ctx context.Context, q *Ask, m *peers.Member, s *searc
 	sent := a.self.now()
 	a.setWaits(q, sent, s)
 	q.Answer, q.Unsent = Answer{}, false
-	risk := s.risk
-	if risk != riskNone {
-		s.prepareCharge(q, m)
-	}
 	onEnd := a.traceAsk(ctx, q, m)
 	m.Conn.Ask(q)
 	err := awaitAsk(ctx, q)
@@ -114,9 +106,6 @@ func (a *asker) askMember(ctx context.Context, q *Ask, m *peers.Member, s *searc
 	}
 	if err != nil {
 		return err
-	}
-	if q.Err == nil || q.Unsent || errors.Is(q.Err, syscall.ECONNREFUSED) {
-		s.risk = risk
 	}
 	a.recordHealth(m, q, sent)
 	return nil

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -365,23 +364,31 @@ func TestCheckHereAllocatesNothing(t *testing.T) {
 	})
 }
 
-// A holder of an older version does not know OpGive, and calls it invalid without a known Flaw. The caller gets ErrOld, and the
-// member stays a holder.
-func TestGiveBackAtOld(t *testing.T) {
+// A cost is repeated under one ID until a holder responds, so lost responses do not charge it twice.
+func TestChargeRepeatsWithOneID(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
-			if a.Op != OpGive {
-				return decided(a, to)
+		errs, charged := []error{ErrPeerLost, ErrPeerLost, ErrPeerSilent}, map[string]int64{}
+		n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) (err error) {
+			charged[a.Checks[0].Request.ID] = a.Checks[0].Request.Cost
+			if len(errs) > 0 {
+				err, errs = errs[0], errs[1:]
 			}
-			a.Answer = Answer{Status: Invalid, Reason: "op is 9, which is unknown"}
-			return nil
+			a.Answer = Answer{Status: Decided, Holder: to}
+			return err
 		})
-		if _, err := n.GiveBack(context.Background(), r); !errors.Is(err, ErrOld) || !errors.Is(err, ErrAskInvalid) {
-			t.Errorf("GiveBack = %v, want ErrOld", err)
+		r.Cost = 30
+		if err := n.Charge(t.Context(), r); err != nil {
+			t.Fatal(err)
 		}
-		if d, err := n.Check(context.Background(), r); err != nil || d.Degraded {
-			t.Errorf("Check afterwards = %+v, %v", d, err)
+		for range 5 {
+			for _, c := range n.fallback.shares.TakeCharges(maxCharges, func(ring.Partition) bool { return true }) {
+				if n.charger.deliver(t.Context(), c) != nil {
+					n.fallback.shares.PutBack(c)
+				}
+			}
 		}
-		time.Sleep(time.Second)
+		if pending := n.fallback.shares.Pending(); len(charged) != 1 || charged[""] != 0 || len(errs)+pending > 0 {
+			t.Errorf("charged %v with %d pending and %d failures left, want one ID and nothing left", charged, pending, len(errs))
+		}
 	})
 }

@@ -129,11 +129,6 @@ func (j *jointCheck) askRound(ctx context.Context) (err error) {
 	if v == nil {
 		return ErrNotReady
 	}
-	for i := range j.reqs { // in each round, because the next holder may be an older member
-		if err := v.CheckLimit(&j.reqs[i].Limit); err != nil {
-			return err
-		}
-	}
 	j.v = v
 	began := j.checker.self.now()
 	j.shortenMaxDelays(began)
@@ -382,7 +377,7 @@ func (j *jointCheck) mustRestart() bool {
 }
 
 // mayRestart reports whether another attempt may succeed. A holder waits for a replica until shortly before the deadline. If it has
-// given up earlier, it has lost the partition or runs an older release, or the deadline is beyond timing.MaxAttempt.
+// given up earlier, it has lost the partition, or the deadline is beyond timing.MaxAttempt.
 func (j *jointCheck) mayRestart() bool {
 	now := j.checker.self.now()
 	return j.failure != journalFailed && (!j.hasState(stateUnreplicated) || j.search.until.Sub(now) > now.Sub(j.began)/6)

@@ -9,7 +9,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
-	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -35,7 +34,7 @@ func TestAgreementBacksOff(t *testing.T) {
 	}
 }
 
-// A holder that has stood still lists its partitions only to members that have charges, or are too old to say so.
+// A holder that has stood still lists its partitions only to members that have charges.
 func TestPauseListsPartitionsOnDemand(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var listed [5]atomic.Bool
@@ -47,20 +46,9 @@ func TestPauseListsPartitionsOnDemand(t *testing.T) {
 			}
 			return nil
 		})
-		var members []gossip.Member
-		for _, was := range n.peers.View().Members {
-			m := was.Member
-			if m.ID != "e" {
-				m.Protocol = Protocol
-			}
-			members = append(members, m)
-		}
-		if err := n.membership.followMembers(members, nil); err != nil {
-			t.Fatal(err)
-		}
 		n.charger.onTakeovers([]core.Takeover{{Partition: 1, Term: 1}, {Partition: 2, Term: 1}}, true)
 		synctest.Wait()
-		for i, want := range []bool{false, false, true, false, true} {
+		for i, want := range []bool{false, false, true, false, false} {
 			if listed[i].Load() != want {
 				t.Errorf("%c got the list: %v, want %v", 'a'+i, !want, want)
 			}

@@ -1,7 +1,6 @@
 package cluster_test
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -14,7 +13,6 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
-	"github.com/noriahq/noria/cluster/schedule"
 )
 
 // A banFleet is the nodes a, b and c. Node b holds the keys of its requests.
@@ -241,46 +239,6 @@ func TestSlidingAndBanHaveNoShares(t *testing.T) {
 		for r, word := range want {
 			r.OnLost = bucket.Share
 			f.expect("a", r, word)
-		}
-	})
-}
-
-// While a member is older, all that it would drop fails with its name, at the holder and elsewhere. A successful attempt is refunded.
-func TestSlidingAndBanNeedNewMembers(t *testing.T) {
-	withBanFleet(t, func(t *testing.T, f *banFleet) {
-		ctx := t.Context()
-		joinOlder(t, f.Cluster, 8)
-		time.Sleep(3 * time.Second)
-		refused := func(_ any, err error) {
-			t.Helper()
-			if !errors.Is(err, cluster.ErrOlderMembers) || !strings.Contains(err.Error(), "upgrade elder first") {
-				t.Errorf("got %v, want an error that names the older member", err)
-			}
-		}
-		for _, at := range []string{"a", "b"} {
-			n, plain := f.Node(at), f.request("2/h", bucket.Async)
-			for _, l := range []string{"sliding 2 per 1h", "2/h ban 1h"} {
-				r := f.request(l, bucket.Async)
-				r.OnLost = bucket.Allow
-				refused(n.Check(ctx, r))
-				refused(n.Check(ctx, f.reservation(r)))
-				refused(n.CheckAll(ctx, []bucket.Request{plain, r}))
-				refused(n.GiveBack(ctx, r))
-				refused(n.Drain(ctx, r))
-				refused(nil, n.Charge(ctx, r))
-				one := &cluster.SingleCheck{Request: r}
-				n.CheckEach(ctx, []*cluster.SingleCheck{one})
-				if refused(nil, one.Err); !r.Limit.HasBan() {
-					refused(n.Scheduler().Wait(ctx, schedule.Call{Demands: []schedule.Demand{{Request: r}}}, nil))
-				}
-			}
-			refused(nil, n.CheckHistory())
-			refused(nil, n.Block(ctx, plain, time.Hour))
-			f.attempt(at, plain, 1, bucket.Counted)
-			open := f.reservation(plain)
-			f.expect(at, open, "allowed")
-			refused(n.Settle(ctx, bucket.Settlement{Key: open.Key, ID: open.ID, Outcome: bucket.Cleared}))
-			f.expect(at, plain, "allowed denied")
 		}
 	})
 }

@@ -17,7 +17,7 @@ import (
 // this call has reached, for up to 10,000 keys. bucket.Allow admits the key.
 //
 // If the holder or its heir cannot be reached within Config.HolderWait, the error wraps ErrPeerLost or another error of the
-// Transport. The key may then be blocked or not, and the call can be repeated. Other errors wrap ErrNotReady, ErrOlderMembers,
+// Transport. The key may then be blocked or not, and the call can be repeated. Other errors wrap ErrNotReady,
 // bucket.ErrFull, an error of bucket.Request.CheckBlock, or ctx's error.
 func (n *Node) Block(ctx context.Context, req bucket.Request, d time.Duration) (err error) {
 	defer n.guard.Catch(&err)
@@ -79,12 +79,12 @@ func (b *block) applyHere(ctx context.Context, end bucket.Instant) error {
 	return nil
 }
 
-// CheckHistory returns nil if all members support sliding limits, bans, blocks and settlements that clear a key. Otherwise it
-// returns the error with which these fail: ErrNotReady, or one that wraps ErrOlderMembers and names the members.
+// CheckHistory returns ErrNotReady before the node has joined, and nil afterward.
+//
+// Deprecated: All members support sliding limits, bans, blocks and settlements that clear a key.
 func (n *Node) CheckHistory() error {
-	v := n.peers.View()
-	if v == nil {
+	if n.peers.View() == nil {
 		return ErrNotReady
 	}
-	return v.HistoryErr
+	return nil
 }

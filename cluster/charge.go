@@ -22,12 +22,10 @@ import (
 // see bucket.Store.Overdraw for the most that it can owe.
 //
 // The cost is charged once, even if ctx ends. If the holder does not answer in time, Charge returns nil, and this node tries
-// again until a holder has charged the cost. The cost is lost only if this node dies first, or if the holder runs an older
-// release and does not answer: such a holder would charge each attempt. With an ID, a second Charge with the same ID and Key does
-// nothing.
+// again until a holder has charged the cost. The cost is lost only if this node dies first. With an ID, a second Charge with the
+// same ID and Key does nothing.
 //
-// An error wraps ErrNotReady, ErrOlderMembers, bucket.ErrFull, an error of bucket.Request.CheckGive, or ErrPeerLost if too many
-// charges wait already.
+// An error wraps ErrNotReady, bucket.ErrFull, an error of bucket.Request.CheckGive, or ErrPeerLost if too many charges wait already.
 func (n *Node) Charge(ctx context.Context, req bucket.Request) (err error) {
 	defer n.guard.Catch(&err)
 	v := n.peers.View()
@@ -37,13 +35,12 @@ func (n *Node) Charge(ctx context.Context, req bucket.Request) (err error) {
 	if err := req.CheckGive(); err != nil || req.Cost == 0 {
 		return err
 	}
-	risk := riskKnown
 	if req.ID == "" {
-		req.ID, risk = bucket.NewCostID(), riskUnsent
+		req.ID = bucket.NewCostID()
 	}
 	p := v.Table.Partition(ring.Hash(req.Key))
-	err = n.charger.chargeHolder(ctx, share.Charge{Partition: p, Request: req}, risk)
-	if err == nil || errors.Is(err, ErrAskInvalid) || errors.Is(err, bucket.ErrFull) || errors.Is(err, ErrOlderMembers) {
+	err = n.charger.chargeHolder(ctx, share.Charge{Partition: p, Request: req})
+	if err == nil || errors.Is(err, ErrAskInvalid) || errors.Is(err, bucket.ErrFull) {
 		return err
 	}
 	now := n.self.now()
@@ -120,11 +117,11 @@ func (c *charger) deliverSome(ctx context.Context) (hasMore bool) {
 
 // deliver charges the holder. If the request was settled in the meantime, it also sends the holder the settlement.
 func (c *charger) deliver(ctx context.Context, charge share.Charge) error {
-	if err := c.chargeHolder(ctx, charge, riskKnown); err != nil {
+	if err := c.chargeHolder(ctx, charge); err != nil {
 		return err
 	}
 	if s := c.shares.Delivered(charge); s != nil {
-		if _, err := c.settleAtHolders(ctx, c.asker.newSearch(ctx), *s); err != nil && !errors.Is(err, ErrOlderMembers) {
+		if _, err := c.settleAtHolders(ctx, c.asker.newSearch(ctx), *s); err != nil {
 			return err
 		}
 		c.shares.Settled(charge)
@@ -132,19 +129,12 @@ func (c *charger) deliver(ctx context.Context, charge share.Charge) error {
 	return nil
 }
 
-// chargeHolder charges the holder. The argument risk matters only for a cost that has already happened. If a retry could charge
-// such a cost twice, chargeHolder returns nil even without an answer.
-func (c *charger) chargeHolder(ctx context.Context, charge share.Charge, risk chargeRisk) error {
+// chargeHolder charges the holder.
+func (c *charger) chargeHolder(ctx context.Context, charge share.Charge) error {
 	a := c.peers.NewAsk(OpCharge)
 	a.Checks = append(a.Checks, Check{Partition: charge.Partition, Request: charge.Request})
 	s := c.asker.newSearch(ctx)
-	if isPastCost(&charge.Request) {
-		s.risk = risk
-	}
 	err := c.asker.askHolder(ctx, a, charge.Partition, &s)
-	if s.risk == riskTwice {
-		return nil
-	}
 	if err == nil || errors.Is(err, errSelf) { // after other errors the transport may still use the ask
 		c.peers.ReleaseAsk(a)
 	}
@@ -171,31 +161,3 @@ func (c *charger) chargeOwn(ctx context.Context, now bucket.Instant, charge *sha
 
 // isSyncCost reports whether the answer to r, the request of an OpCharge, waits for a replica. Only a charge with an ID can be repeated.
 func isSyncCost(r *bucket.Request) bool { return r.Durability == bucket.Sync && isPastCost(r) }
-
-// A chargeRisk describes whether a cost from Node.Charge can safely be sent again. A holder that did not answer may have charged
-// the cost anyway.
-type chargeRisk uint8
-
-const (
-	riskNone   chargeRisk = iota // the ask is not for a cost from Node.Charge
-	riskUnsent                   // no holder has charged the cost
-	riskKnown                    // a holder may have charged it, and would not charge the same ID again
-	riskTwice                    // a holder may have charged it, and would charge it a second time: it must not be sent again
-)
-
-// prepareCharge chooses the ask's operation so that m does not charge a cost twice, and raises s.risk. If m answers, or did not
-// get the ask, the caller restores the earlier risk.
-//
-// Members that do not speak protocol 6 ignore the ID of an OpCharge and charge each one. They recognize the ID of an OpDrain, but
-// an OpDrain takes only the tokens that are there. So they get an OpCharge if the cost was not sent before, and otherwise an
-// OpDrain. If they do not answer, the cost is not sent again.
-func (s *search) prepareCharge(a *Ask, m *peers.Member) {
-	switch {
-	case m.Speaks(6):
-		a.Op, s.risk = OpCharge, riskKnown
-	case s.risk == riskUnsent:
-		a.Op, s.risk = OpCharge, riskTwice
-	default:
-		a.Op, s.risk = OpDrain, riskTwice
-	}
-}

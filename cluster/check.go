@@ -53,8 +53,8 @@ type checker struct {
 // This node repeats a holder's denial until its RetryAfter has passed, for a second at most. It allows checks of a hot key with tokens that the holder
 // has lent. Both take about 100 ns and send no message.
 //
-// An error wraps ErrNotReady, an error of bucket.Request.Check, or ctx's error. Under a sliding limit or one with a ban, it may
-// also be that of CheckHistory, and the rule bucket.Share admits nothing.
+// An error wraps ErrNotReady, an error of bucket.Request.Check, or ctx's error.
+// Under a sliding limit or one with a ban, the rule bucket.Share admits nothing.
 func (n *Node) Check(ctx context.Context, req bucket.Request) (d bucket.Decision, err error) {
 	isLocal := false
 	defer func() {
@@ -140,9 +140,6 @@ func (c *checker) decideAlone(ctx context.Context, h uint64, r *bucket.Request, 
 	if err := c.store.Check(r); err != nil {
 		return false, nil, err
 	}
-	if err := c.peers.View().CheckLimit(&r.Limit); err != nil {
-		return false, nil, err
-	}
 	if r.Limit.Window == bucket.DenyAll {
 		*d = bucket.Denial([]bucket.Request{*r})[0]
 		return true, nil, nil
@@ -156,7 +153,7 @@ func (c *checker) decideAlone(ctx context.Context, h uint64, r *bucket.Request, 
 // takeHere decides on r, which needs no hold, in this node's own store. It writes the decision to *d. If this node cannot decide
 // at once, mustSearch is true of the error.
 func (c *checker) takeHere(p ring.Partition, r *bucket.Request, d *bucket.Decision) error {
-	if l := &r.Limit; (l.Window == bucket.Sliding || l.Ban.First != 0) && needsJointCheck(c.peers.View(), l) { // KeepsHistory would copy l
+	if r.Limit.Ban.First != 0 { // only Grants.Take begins bans correctly
 		return errUncertain
 	}
 	now := c.self.now()

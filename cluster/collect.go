@@ -56,10 +56,10 @@ func (c *charger) onTakeovers(all []core.Takeover, isPause bool) {
 	})
 }
 
-// mayHaveCharges reports whether m has charges for any partition, or cannot be asked that. A node that is short of processor time
+// mayHaveCharges reports whether m has charges for any partition, or is this node. A node that is short of processor time
 // stands still often, and this ask spares it and m the list of its partitions.
 func (c *charger) mayHaveCharges(m *peers.Member, end bucket.Instant) bool {
-	return m.Conn == nil || !m.Speaks(7) || c.askForCharges(m, []core.Takeover{{}}, end) > 0
+	return m.Conn == nil || c.askForCharges(m, []core.Takeover{{}}, end) > 0
 }
 
 // collectFrom waits until m has delivered its charges for the partitions that were taken over, or until the deadline. It does not
@@ -95,7 +95,7 @@ func (c *charger) askForCharges(m *peers.Member, some []core.Takeover, end bucke
 		return 0
 	}
 	m.OnAnswer()
-	return a.Answer.Held // 0 from older nodes, which call the ask invalid
+	return a.Answer.Held
 }
 
 // onCollect answers the ask of a node that has taken over partitions.

@@ -19,8 +19,8 @@ import (
 // Only the holder can give tokens back, and no OnLost rule applies. If the holder cannot be reached within Config.HolderWait, the
 // error wraps ErrPeerLost or another error of the Transport, and the tokens may or may not have been given back. A call with an
 // ID can be repeated, and gives the tokens back only once. If the Durability is Sync and no replica is made in time, the Decision
-// is Degraded: the tokens are back, but may be lost if the holder dies soon. Other errors wrap ErrNotReady, ErrOld,
-// ErrOlderMembers, an error of bucket.Request.CheckGive, or ctx's error.
+// is Degraded: the tokens are back, but may be lost if the holder dies soon. Other errors wrap ErrNotReady,
+// an error of bucket.Request.CheckGive, or ctx's error.
 func (n *Node) GiveBack(ctx context.Context, req bucket.Request) (_ bucket.Decision, err error) {
 	defer n.guard.Catch(&err)
 	return n.checker.giveOrDrain(ctx, OpGive, &req)

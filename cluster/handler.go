@@ -66,7 +66,7 @@ func (n *Node) Answer(from ring.Member, asks []Ask) {
 	}
 	if v != nil {
 		n.checker.counts.peers.AddCount(countTakes(asks))
-		n.holder.replicateAnswers(v, from, asks)
+		n.holder.replicateAnswers(asks)
 	}
 }
 
@@ -99,7 +99,7 @@ func countTakes(asks []Ask) (c telemetry.Count) {
 }
 
 // replicateAnswers is replicateAll for asks of other nodes. It stops early enough for the answers to reach them in time.
-func (h *holder) replicateAnswers(v *peers.View, from ring.Member, asks []Ask) {
+func (h *holder) replicateAnswers(asks []Ask) {
 	type settled struct {
 		ask     *Ask
 		outcome *bucket.Decision
@@ -139,10 +139,6 @@ func (h *holder) replicateAnswers(v *peers.View, from ring.Member, asks []Ask) {
 		}
 	}
 	if len(all) > 0 {
-		m := v.Member(from)
-		for i := range all {
-			all[i].blocksOthers = m != nil && !m.VoterSets
-		}
 		h.replicateAll(context.Background(), all)
 	}
 	for _, s := range settlements {

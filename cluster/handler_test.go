@@ -8,8 +8,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
-	"github.com/noriahq/noria/cluster/gossip"
-	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -20,26 +18,18 @@ func TestHelloRefused(t *testing.T) {
 	say := func(oldest, newest uint32) error {
 		return n.Hello(Hello{Protocol: oldest, Newest: newest, Label: "noria", Ring: n.self.hello().Ring, ID: "b"})
 	}
-	for _, c := range [][2]uint32{{4, 0}, {4, 5}, {4, 9}, {Protocol, Protocol + 3}} {
+	for _, c := range [][2]uint32{{8, 0}, {4, 8}, {4, 9}, {8, 11}} {
 		if err := say(c[0], c[1]); err != nil {
 			t.Errorf("Hello of %v: %v, want it to be let in", c, err)
 		}
 	}
-	err := say(OldestProtocol-1, 0)
-	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b uses protocol 3, a uses 4 to 8") {
+	err := say(4, 7)
+	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b uses protocol 4 to 7, a uses 8") {
 		t.Errorf("Hello of one that is too old: %v", err)
 	}
-	err = say(Protocol+1, Protocol+2)
-	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b uses protocol 9 to 10, a uses 4 to 8") {
+	err = say(9, 10)
+	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b uses protocol 9 to 10, a uses 8") {
 		t.Errorf("Hello of one that is too new: %v", err)
-	}
-}
-
-// A node sends another node only those operations that both know.
-func TestSpeaks(t *testing.T) {
-	old, same, newer := &peers.Member{Member: gossip.Member{Protocol: 4}}, &peers.Member{Member: gossip.Member{Protocol: Protocol}}, &peers.Member{Member: gossip.Member{Protocol: Protocol + 1}}
-	if old.Speaks(5) || !old.Speaks(4) || !same.Speaks(Protocol) || !newer.Speaks(Protocol) || newer.Speaks(Protocol+1) {
-		t.Error("speaks is wrong of one of three members")
 	}
 }
 
@@ -94,7 +84,7 @@ func TestRefundAfterCalledOffHandoff(t *testing.T) {
 	}
 }
 
-// A failed journal travels in the values that older releases send and expect.
+// A failed journal travels in the values that the previous release sends and expects.
 func TestPackedFailures(t *testing.T) {
 	for f, retry := range map[replicaFailure]time.Duration{heirLate: time.Second, journalFailed: 2 * time.Second} {
 		want := bucket.Decision{Degraded: true, Source: bucket.FromDegraded, RetryAfter: retry, Node: "a"}

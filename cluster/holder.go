@@ -57,12 +57,6 @@ func mustSearch(err error) bool {
 	return errors.Is(err, bucket.ErrMoved) || errors.Is(err, errUncertain)
 }
 
-// needsJointCheck reports whether a request under l must not take the shortcuts to this node's store. Only Grants.Take begins bans
-// correctly.
-func needsJointCheck(v *peers.View, l *bucket.Limit) bool {
-	return l.HasBan() || v.CheckLimit(l) != nil
-}
-
 // batchSize is the largest number of requests that takeAllHere decides on.
 const batchSize = 8
 
@@ -91,7 +85,7 @@ func (h *holder) takeAllHere(reqs []bucket.Request) (bucket.Decisions, error) {
 	var parts [batchSize]ring.Partition
 	for i := range reqs {
 		parts[i] = v.Table.Partition(ring.Hash(reqs[i].Key))
-		if reqs[i].Durability == bucket.Sync || !reqs[i].Limit.Window.IsAsked() || !h.driver.Holds(parts[i]) || needsJointCheck(v, &reqs[i].Limit) {
+		if reqs[i].Durability == bucket.Sync || !reqs[i].Limit.Window.IsAsked() || !h.driver.Holds(parts[i]) || reqs[i].Limit.HasBan() {
 			return nil, nil
 		}
 	}

@@ -2,16 +2,16 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
-	"github.com/noriahq/noria/cluster/internal/ledgersync"
 	"github.com/noriahq/noria/cluster/ledger"
 )
 
-// ErrOlderMembers is wrapped by the error of Amend while a member runs a release that has no ledger, and by that of
-// Node.CheckHistory.
-var ErrOlderMembers = ledgersync.ErrOlderMembers
+// ErrOlderMembers is wrapped by the errors of a remote client whose node runs an earlier release, or has such members. A Node
+// never returns it.
+var ErrOlderMembers = errors.New("members run an earlier release")
 
 // Ledger returns the node's copy of the fleet's ledger. It is the same Map for the life of the node. Only Amend may change it.
 // It is loading until the node has the ledger, which is before the node is ready.
@@ -27,8 +27,8 @@ func (n *Node) Ledger() *ledger.Map {
 // Receipt misses no member. Each record is logged at this node, and the first ten become events.
 //
 // Amend returns when all members have the change, on their disks if they have Config.State, or after a second. Other errors wrap
-// ErrNotReady, ErrOlderMembers, ErrNotSaved or ledger.ErrFull, or are ctx's or those of ledger.View.Prepare. After an error nothing
-// is changed, except that a write to a hung disk may appear after a restart. With the first two, plan was not called.
+// ErrNotReady, ErrNotSaved or ledger.ErrFull, or are ctx's or those of ledger.View.Prepare. After an error nothing
+// is changed, except that a write to a hung disk may appear after a restart. With ErrNotReady, plan was not called.
 func (n *Node) Amend(ctx context.Context, plan func(now time.Time, v ledger.View) (ledger.Amendment, error)) (ledger.Receipt, error) {
 	return n.ledger.Amend(n.guard.Context(ctx), plan)
 }

@@ -43,8 +43,7 @@ func (l lender) askForLoan(ctx context.Context, a *Ask) (borrow.Loan, error) {
 }
 
 // newLendAsk returns the ask for r. The first argument names a borrower outside the cluster, or is "" if this node borrows. The
-// name travels as the key of a second check, because older holders, which do not support such borrowers, refuse an ask with two
-// checks. With only one check, they would lend the tokens to this node.
+// name travels as the key of a second check.
 func (l lender) newLendAsk(outside string, r *borrow.Renewal) *Ask {
 	a := l.asker.peers.NewAsk(OpLend)
 	a.Checks = append(a.Checks, Check{Partition: r.Partition, Request: r.Request})

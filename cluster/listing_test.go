@@ -1,8 +1,6 @@
 package cluster_test
 
 import (
-	"bytes"
-	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -46,34 +44,6 @@ func TestListingSpansMessages(t *testing.T) {
 		}
 		if len(spent) > 0 {
 			t.Errorf("%d keys are missing", len(spent))
-		}
-	})
-}
-
-// withoutListings is the transport of a node that ignores Lookup.List, as earlier releases do.
-type withoutListings struct {
-	cluster.Transport
-	cluster.Handler
-}
-
-func (w withoutListings) Serve(ctx context.Context, self cluster.Hello, h cluster.Handler) error {
-	return w.Transport.Serve(ctx, self, withoutListings{Handler: h})
-}
-
-func (w withoutListings) Answer(from ring.Member, asks []cluster.Ask) {
-	for i := range asks {
-		if asks[i].Op == cluster.OpReport {
-			asks[i].Body = bytes.Replace(asks[i].Body, []byte(`"list"`), []byte(`"unknown"`), 1)
-		}
-	}
-	w.Handler.Answer(from, asks)
-}
-
-func TestListingNamesEarlierReleases(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) { c.Transport = withoutListings{Transport: c.Transport} }}, "a", "b")
-		if err := listTeams(t, c.Node("a"))[1].Err; !strings.Contains(fmt.Sprint(err), "earlier release, which cannot list") {
-			t.Errorf("the error of b is %v", err)
 		}
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -76,14 +75,14 @@ type Findings struct {
 	Tallies  map[string]telemetry.Tally `json:"tallies,omitempty"`
 }
 
-// A lookupAsk is the body of an OpReport that has a Lookup. A node of an earlier release reads it as the zero Question.
+// A lookupAsk is the body of an OpReport that has a Lookup.
 type lookupAsk struct {
 	Lookup *Lookup `json:"lookup,omitempty"`
 	Scan   uint64  `json:"scan,omitempty"`   // the same random number in all asks for one Lookup
 	Offset int     `json:"offset,omitempty"` // the number of listed keys that the asker has received
 }
 
-// A lookupAnswer is the answer to a lookupAsk. A node of an earlier release sets none of its fields.
+// A lookupAnswer is the answer to a lookupAsk.
 type lookupAnswer struct {
 	Findings *Findings `json:"findings,omitempty"`
 	Scanning bool      `json:"scanning,omitempty"` // the asker has to ask again
@@ -165,15 +164,11 @@ func (n *Node) awaitFindings(ctx context.Context, m *peers.Member, q lookupAsk) 
 			return Findings{}, fmt.Errorf("it did not respond: %w", err)
 		}
 		switch {
-		case a.Findings != nil && q.Lookup.List != nil && a.Findings.Partitions == 0:
-			return Findings{}, errors.New("it runs an earlier release, which cannot list keys; finish the upgrade")
 		case a.Findings != nil:
 			a.Findings.Listed = listed
 			return *a.Findings, nil
 		case a.Busy:
 			return Findings{}, fmt.Errorf("it is busy with %d other searches", maxScans)
-		case !a.Scanning:
-			return Findings{}, errors.New("it runs an earlier release, which cannot search")
 		case a.Expired, n.self.now() >= end:
 			return Findings{}, fmt.Errorf("its search timed out after %v", q.Lookup.scanTime())
 		case len(a.Page) > 0:

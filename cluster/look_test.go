@@ -1,8 +1,6 @@
 package cluster_test
 
 import (
-	"context"
-	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -62,34 +60,6 @@ func TestScansAreBounded(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		if err := lookAtAll(t, c.Node("a"))[1].Err; err != nil {
 			t.Errorf("later: %v", err)
-		}
-	})
-}
-
-// withoutLookups is the transport of a node that reads only the fields of a Question, as earlier releases do.
-type withoutLookups struct {
-	cluster.Transport
-	cluster.Handler
-}
-
-func (w withoutLookups) Serve(ctx context.Context, self cluster.Hello, h cluster.Handler) error {
-	return w.Transport.Serve(ctx, self, withoutLookups{Handler: h})
-}
-
-func (w withoutLookups) Answer(from ring.Member, asks []cluster.Ask) {
-	for i := range asks {
-		if q := new(cluster.Question); asks[i].Op == cluster.OpReport && json.Unmarshal(asks[i].Body, q) == nil {
-			asks[i].Body, _ = json.Marshal(q) // it was JSON before
-		}
-	}
-	w.Handler.Answer(from, asks)
-}
-
-func TestLookNamesEarlierReleases(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) { c.Transport = withoutLookups{Transport: c.Transport} }}, "a", "b")
-		if err := lookAtAll(t, c.Node("a"))[1].Err; !strings.Contains(fmt.Sprint(err), "earlier release") {
-			t.Errorf("the error of b is %v", err)
 		}
 	})
 }

@@ -167,9 +167,6 @@ func (m *membership) followMembers(members []gossip.Member, excluded members.Run
 	})
 	m.peers.SetFollowed(v)
 	changes.CloseUnused()
-	if v.HistoryErr != nil && old.HistoryErr == nil && len(old.Members) > 0 {
-		m.self.log.Warn("an older member has joined; any sliding limits and bans fail until it is upgraded", "err", v.HistoryErr)
-	}
 	logStepDown(m.self.log, old.SteppedDown(), v.SteppedDown())
 	if old == nil || !slices.Equal(old.Holders(), v.Holders()) { // a gateway helps no request that waits
 		m.peers.Waiters().Wake()

@@ -118,7 +118,6 @@ func New(c Config) (*Node, error) {
 	n.connectMembership()
 	n.scheduler = schedule.New(schedule.Config{
 		CheckAll: n.CheckAll, Charge: n.Charge, Logger: n.self.log, Network: schedulerNetwork{guard: n.guard, peers: n.peers, driver: n.driver},
-		CheckLimit: func(l *bucket.Limit) error { return n.peers.View().CheckLimit(l) },
 	})
 	if _, err := gossip.New(n.gossipConfig("127.0.0.1:0")); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
@@ -129,7 +128,7 @@ func New(c Config) (*Node, error) {
 
 // gossipConfig returns the configuration of the node's gossip. The argument peer is the address of the node's transport.
 func (n *Node) gossipConfig(peer string) gossip.Config {
-	c := n.self.config
+	c, hello := n.self.config, n.self.hello()
 	if c.FindSeeds != nil {
 		c.FindSeeds = n.detector.Find
 	}
@@ -137,7 +136,7 @@ func (n *Node) gossipConfig(peer string) gossip.Config {
 		ID: n.self.name, Boot: n.self.boot, Gateway: c.Role == RoleGateway, Bind: c.Gossip, Advertise: c.GossipAdvertise, PeerAddr: peer, Label: c.Label,
 		Program: c.Program, SkipOtherLabels: c.AloneAfter > 0,
 		RefuseTakenID: true, Candidate: c.Role == RoleAuto, Domain: shortDomain(c.FailureDomain), Zone: shortDomain(c.Zone), VoterSets: true, History: true,
-		RingParams: n.self.hello().Ring, Protocol: OldestProtocol, Newest: Protocol, Transport: c.GossipTransport, Settle: c.Settle,
+		RingParams: hello.Ring, Protocol: hello.Protocol, Newest: hello.Newest, Transport: c.GossipTransport, Settle: c.Settle,
 		ClientAddr: n.clients, Near: c.Seeds, Find: c.FindSeeds, SkipRefusing: c.SkipRefusing, Keyring: c.GossipKeyring, Logger: n.self.log,
 	}
 }

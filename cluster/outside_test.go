@@ -8,11 +8,9 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
-	"github.com/noriahq/noria/ring"
 )
 
 // outsider is the name of a borrower outside the cluster.
@@ -79,48 +77,6 @@ func TestLendOutsideRefused(t *testing.T) {
 			if _, err := c.Node("a").Lend(context.Background(), bad.borrower, r); !errors.Is(err, bad.want) {
 				t.Errorf("%s: %v, want %v", name, err, bad.want)
 			}
-		}
-	})
-}
-
-// An oldLender is the transport of an older node, which lends only to other nodes.
-type oldLender struct{ cluster.Transport }
-
-// Serve implements cluster.Transport.
-func (o oldLender) Serve(ctx context.Context, self cluster.Hello, h cluster.Handler) error {
-	return o.Transport.Serve(ctx, self, oldHandler{h})
-}
-
-type oldHandler struct{ cluster.Handler }
-
-// Answer implements cluster.Handler.
-func (o oldHandler) Answer(from ring.Member, asks []cluster.Ask) {
-	for i := range asks {
-		if a := &asks[i]; a.Op == cluster.OpLend && len(a.Checks) != 1 {
-			a.Answer = cluster.Answer{Status: cluster.Invalid, Reason: "invalid lease request: expected one non-sync check", Flaw: cluster.FlawOther}
-			continue
-		}
-		o.Handler.Answer(from, asks[i:i+1])
-	}
-}
-
-// A holder that does not know of borrowers outside the cluster lends them nothing, and does not mistake them for a node.
-func TestLendOutsideOldHolder(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		var wires *clustertest.Wires
-		c := clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) cluster.Transport {
-			if wires == nil { // the first node is the old one
-				wires = clustertest.NewWires(n)
-				return oldLender{wires.Transport(host)}
-			}
-			return wires.Transport(host)
-		}}, "old", "new")
-		r := borrow.Renewal{Serial: 1, Request: bucket.Request{Key: c.KeyAt("old", "hot"), Limit: limit(t, "1000/s"), Cost: 100}}
-		if got, err := c.Node("new").Lend(context.Background(), outsider, r); !errors.Is(err, cluster.ErrNotLent) {
-			t.Errorf("%+v, %v, want ErrNotLent", got, err)
-		}
-		if d, err := c.Node("old").Peek(context.Background(), r.Request.Key, r.Request.Limit); err != nil || d.Remaining != 1000 {
-			t.Errorf("%+v, %v, want all tokens there", d, err)
 		}
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
-// Older releases and third-party Transports drop new fields of an Ask. So the node packs a replicaFailure into released fields, and
+// Third-party Transports drop new fields of an Ask. So the node packs a replicaFailure into released fields, and
 // unpacks it on arrival. The values must not change.
 
 // A replicaFailure is the reason why a sync change is not durable. Higher values are worse.
@@ -19,7 +19,7 @@ const (
 	journalFailed                // the journal of the holder or of the heir has failed, so another attempt is of no use
 )
 
-// denial returns the decision with which a holder denies a take because of f. Older releases read any failure as heirLate.
+// denial returns the decision with which a holder denies a take because of f.
 func (f replicaFailure) denial(holder string) bucket.Decision {
 	d := bucket.Decision{Degraded: true, Source: bucket.FromDegraded, RetryAfter: timing.MinLostRetry, Node: holder}
 	if f == journalFailed {

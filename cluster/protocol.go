@@ -55,14 +55,17 @@ var (
 	ErrPeerRefused  = protocol.ErrPeerRefused  // the peer refuses to speak to this node
 	ErrAskInvalid   = protocol.ErrAskInvalid   // the peer calls the ask invalid
 	ErrPeerShutdown = protocol.ErrPeerShutdown // the transport has been closed
-	ErrOld          = protocol.ErrOld          // the holder runs a version that does not know the operation
+
+	// Deprecated: All members know all operations, so no call returns ErrOld.
+	ErrOld = protocol.ErrOld //nolint:staticcheck // the released alias
 )
 
-// Protocol is the newest version of the protocol between nodes that this node speaks. OldestProtocol is the oldest that it
-// accepts.
+// Protocol and OldestProtocol are the protocol versions of release eb1c8a70. Their values never change.
+//
+// Deprecated: Use protocol.Supported.
 const (
-	Protocol       = protocol.Newest
-	OldestProtocol = protocol.Oldest
+	Protocol       = 8
+	OldestProtocol = 4
 )
 
 // Bounds of an Ask.

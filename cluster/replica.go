@@ -18,8 +18,7 @@ type replica struct {
 	d    *bucket.Decision
 	end  bucket.Instant // until when the answer may wait
 
-	clears       bool // the change is a settlement with the outcome bucket.Cleared
-	blocksOthers bool // the asker runs an older release, whose plain checks wait behind this answer
+	clears bool // the change is a settlement with the outcome bucket.Cleared
 }
 
 // change returns c for the Committer. Only a settlement, a block, and a take that would otherwise be rejected, wait for a late heir. The
@@ -32,7 +31,7 @@ func (c *replica) change(soon bucket.Instant) commit.Change {
 	if c.op == OpGive {
 		change.ID = bucket.GiveID(c.req.ID)
 	}
-	if waits := c.op == OpSettle || c.op == OpBlock || c.op == OpTake && c.req.OnLost != bucket.Allow; !waits || c.blocksOthers {
+	if waits := c.op == OpSettle || c.op == OpBlock || c.op == OpTake && c.req.OnLost != bucket.Allow; !waits {
 		change.FailsFast, change.Deadline = true, min(c.end, soon)
 	}
 	return change

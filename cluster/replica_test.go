@@ -139,8 +139,8 @@ func TestCanceledSyncCostsNothing(t *testing.T) {
 	}
 }
 
-// Before a holder answers a peer of an older release, it waits PeerWait for a silent heir, or a moment if the heir has just been
-// lost. Otherwise it does not wait. It never waits longer than the peer does.
+// Before a holder answers a take whose rule is bucket.Allow, it waits PeerWait for a silent heir, or a moment if the heir has just
+// been lost. Otherwise it does not wait. It never waits longer than the peer does.
 func TestAnswerDoesNotWait(t *testing.T) {
 	for _, tt := range []struct {
 		name        string
@@ -165,6 +165,7 @@ func TestAnswerDoesNotWait(t *testing.T) {
 				var asks []Ask
 				for _, r := range reqs[:2] {
 					p := n.peers.View().Table.Partition(ring.Hash(r.Key))
+					r.OnLost = bucket.Allow
 					asks = append(asks, Ask{Op: OpTake, Wait: tt.wait, Checks: []Check{{Partition: p, Request: r}}})
 				}
 				began := time.Now()

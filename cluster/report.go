@@ -103,7 +103,7 @@ type Report struct {
 	Lost   int        `json:"lost,omitempty"` // the number of requested events that the node does not keep any more
 	Key    *KeyReport `json:"key,omitempty"`
 
-	// Schedulers has fewer instances than Service.Stats if they are too long for a message. Older releases send none.
+	// Schedulers has fewer instances than Service.Stats if they are too long for a message.
 	Schedulers []schedule.Stats `json:"schedulers,omitempty"`
 
 	// Err is the reason why the report is empty, or "". Silent is true if the node did not answer. It is false if the node is too
@@ -168,7 +168,7 @@ func (n *Node) Report(q Question) Report {
 	return r
 }
 
-// commands are the changes that a Question carries, because older releases know no other operation for them.
+// commands are the changes that a Question carries.
 type commands struct {
 	forget       []ring.Member
 	unknownTotal int

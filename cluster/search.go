@@ -42,7 +42,6 @@ type search struct {
 	woken   <-chan struct{}        // from waiters.next, after the last pause
 	wakes   int                    // how often the search was woken
 	tickets map[ring.Member]uint64 // the last Answer.Ticket of each holder
-	risk    chargeRisk             // for Node.Charge: whether a retry could charge the cost twice; otherwise riskNone
 }
 
 // newSearch returns a search for work that this node can repeat later. It does not wait for a silent holder.

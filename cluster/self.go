@@ -9,6 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -42,7 +43,8 @@ func (s *self) isGateway() bool { return s.config.Role != RoleHolder && !s.isPro
 
 // hello returns this node's introduction to peers.
 func (s *self) hello() Hello {
-	return Hello{Protocol: OldestProtocol, Newest: Protocol, Label: s.config.Label, Ring: s.config.Ring.String(), ID: s.name, Boot: s.boot}
+	oldest, newest := protocol.Supported()
+	return Hello{Protocol: oldest, Newest: newest, Label: s.config.Label, Ring: s.config.Ring.String(), ID: s.name, Boot: s.boot}
 }
 
 // hasServed reports whether this run of the node has been ready.

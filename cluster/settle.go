@@ -21,9 +21,6 @@ import (
 // settled at the holder. Known is false in the answer if a reservation never reached the holder and this node has no record of
 // it. That happens if the share could not record it, or if the rule bucket.Allow admitted it.
 //
-// While CheckHistory fails, a settlement with the outcome bucket.Cleared is charged at its Cost, but clears nothing. Settle then
-// returns all answers, and an error that wraps ErrOlderMembers. Do not repeat such a call.
-//
 // If a holder or its heir cannot be reached within Config.HolderWait, the error wraps ErrPeerLost, and the answers of that holder are the zero
 // Settled. The caller may repeat these settlements. Settle takes at most MaxChecks settlements. Other errors wrap ErrNotReady,
 // an error of bucket.Settlement.Check, or ctx's error.
@@ -67,9 +64,6 @@ func (c *charger) settleAtHolders(ctx context.Context, search search, s ...bucke
 		if v == nil {
 			return b.answers, ErrNotReady
 		}
-		if v.HistoryErr != nil {
-			b.refuseClears(v.HistoryErr)
-		}
 		if err := b.settleOnce(ctx, v, &search); err != nil {
 			return b.answers, err
 		}
@@ -83,7 +77,7 @@ func (c *charger) settleAtHolders(ctx context.Context, search search, s ...bucke
 	if len(b.dropped) > 0 {
 		c.holder.awaitDropped(ctx, b.dropped...)
 	}
-	return b.answers, b.refusal
+	return b.answers, nil
 }
 
 // settlements is the state of one call of settleAtHolders.
@@ -95,21 +89,6 @@ type settlements struct {
 	dropped  []<-chan struct{}   // results of forgetDenials
 	previous map[int]ring.Member // by the first settlement of a group: the last member that did not hold it
 	isApart  bool                // a member has refused a group, so from then on each partition has a group of its own
-	refusal  error               // why a settlement has lost its outcome bucket.Cleared, or nil
-}
-
-// refuseClears makes plain settlements of the remaining ones that would clear a key. Refusing all of such a settlement would
-// leave a successful attempt charged.
-func (b *settlements) refuseClears(cause error) {
-	for _, i := range b.left {
-		if b.all[i].Outcome != bucket.Cleared {
-			continue
-		}
-		if b.refusal == nil {
-			b.all, b.refusal = slices.Clone(b.all), fmt.Errorf("settled without clearing the key: %w", cause)
-		}
-		b.all[i].Outcome = bucket.NoOutcome
-	}
 }
 
 // A settlementGroup has the settlements for one member.

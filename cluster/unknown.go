@@ -35,7 +35,6 @@ func (n *Node) BeginAnew(ctx context.Context) (partitions int, err error) {
 // unknownSpend tracks the partitions whose spend the cluster has lost.
 type unknownSpend struct {
 	self        *self
-	peers       *peers.Directory
 	driver      *driver.Driver
 	stateStatus func() *StateStatus
 	reports     func(context.Context, func(ring.Member) Question) ([]Report, error)
@@ -104,9 +103,9 @@ type unknownCount struct {
 // announceUnknown passes the last total of unknown partitions to all members, and returns the present one. Their reports also
 // show when all state of an earlier release is back: see core.Upgrade.
 func (u *unknownSpend) announceUnknown(ctx context.Context, last int) (total int) {
-	v, upgraded := u.peers.View(), []int(nil)
-	reports, _ := u.reports(ctx, func(id ring.Member) Question { // without a view there are none
-		return Question{Unknown: last, Upgraded: v != nil && v.Member(id) != nil && v.Member(id).VoterSets}
+	var upgraded []int
+	reports, _ := u.reports(ctx, func(ring.Member) Question { // without a view there are none
+		return Question{Unknown: last, Upgraded: true}
 	})
 	for i := range reports {
 		if total += reports[i].Unknown; reports[i].Upgraded > 0 {

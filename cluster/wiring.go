@@ -40,9 +40,6 @@ func (n *Node) openPeers(params ring.Params) (err error) {
 			n.detector.OnAnswer(m)
 			wait.Signal(n.chargeNow)
 		},
-		OnHistoryDropped: func(m *gossip.Member) {
-			n.self.log.Warn("an older member cannot store sliding windows, bans or blocks; keys that move there lose them", "peer", m.ID)
-		},
 	})
 	return err
 }
@@ -150,7 +147,7 @@ func (n *Node) connectMembership() {
 		Core: n.driver, Self: n.self.name, Dir: c.State, Ring: c.Ring.String(), Boot: n.self.boot, Every: c.StateEvery, Log: n.self.log,
 		Now: n.self.now, View: n.peers.View, Modified: n.store.Modified, PanicErr: n.guard.Err,
 	}, n.journal)
-	n.unknown = unknownSpend{self: &n.self, peers: n.peers, driver: n.driver, stateStatus: n.stateStatus, reports: n.Reports}
+	n.unknown = unknownSpend{self: &n.self, driver: n.driver, stateStatus: n.stateStatus, reports: n.Reports}
 	n.scans.init()
 }
 

@@ -113,7 +113,7 @@ func failureTable() []failureRow {
 		{cluster.ErrMismatch, newFailure(codes.FailedPrecondition, http.StatusConflict, "mismatch", "Node is incompatible with this cluster")},
 		{cluster.ErrConfig, badInput("bad-configuration", "Invalid configuration")},
 		{cluster.ErrNotLent, newFailure(codes.FailedPrecondition, http.StatusConflict, "not-lent", "Lease not granted")},
-		{cluster.ErrOld, unavailable("old-holder", "Key holder runs an older version")},
+		{cluster.ErrOld, unavailable("old-holder", "Key holder runs an older version")}, //nolint:staticcheck // a released error code
 		{cluster.ErrAskInvalid, newFailure(codes.Internal, http.StatusInternalServerError, "internal", "Internal error")},
 		{cluster.ErrAlive, newFailure(codes.FailedPrecondition, http.StatusConflict, "member-alive", "Member is alive")},
 		{cluster.ErrNotMissing, newFailure(codes.NotFound, http.StatusNotFound, "not-missing", "Member is not missing")},

@@ -151,27 +151,6 @@ func TestAdmissionWithoutVoters(t *testing.T) {
 	}
 }
 
-// A node of an older release gets none of the fields that it could not read, and admits a node that joins.
-func TestAdmissionByLegacy(t *testing.T) {
-	l := newOldLab(t, "a")
-	l.startJoining("b")
-	l.sees["a"] = []Member{{ID: "a", Boot: 1}, {ID: "b", Boot: 1, Legacy: true}} // so a sends what an older node would
-	l.sees["b"] = []Member{{ID: "a", Boot: 1, Legacy: true}, {ID: "b", Boot: 1}}
-	l.updateView("a")
-	l.updateView("b")
-	if r := l.cores["b"].Tell(l.now, "a", &Message{Boot: 1}); r.Stage != Admitted || r.Inherits || r.Seated != nil {
-		t.Errorf("b replies %+v", r)
-	}
-	l.drop = func(from, _ ring.Member, m *Message) bool {
-		if m.Stage != Admitted || m.SeesJoining {
-			t.Errorf("%s sends %+v", from, m)
-		}
-		return false
-	}
-	l.settle()
-	l.wantAllHeldBy("a", "b")
-}
-
 // One of three nodes is missing, and another one restarts. Its next run gets its place back, because the missing node still counts
 // it. It does not if it had ended before, because the missing node may know that.
 func TestRestartBesideMissing(t *testing.T) {

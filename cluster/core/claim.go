@@ -283,7 +283,7 @@ func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, own 
 	n.recordTerm(p, at.Term)
 	if at.Copy > 0 {
 		r, ok := own[at.Partition]
-		if !ok { // an older release reports only the term
+		if !ok { // the reply had room only for the term
 			r = replica{at: m, last: version{round: math.MaxUint64}, whole: anyWhole}
 		}
 		if r.last.term = at.Copy; at.Copy > q.mergedTerms[m.id] && r.last.compare(c.replicas[i].last) > 0 {

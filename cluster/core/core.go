@@ -39,7 +39,7 @@
 //     never becomes a gateway in the same run: in a view that says so, it is missing.
 //  14. The end of a fence is first only a lapse, in which the node neither decides nor sends buckets. It resumes with its partitions if
 //     a majority answers that has had it in every view since before the lapse. No orphan can have been started then, because that
-//     takes a majority whose views lack the node. Otherwise, and beside nodes of an older release, its buckets become stale.
+//     takes a majority whose views lack the node. Otherwise its buckets become stale.
 //  15. A node with a journal records each copy of a partition that it gets, and each change. If it starts and the fleet does not run,
 //     its copies count as replicas.
 //  16. At a node with a journal a lost partition is unknown. It begins a branch, as do a new partition, one from a torn journal, and
@@ -190,7 +190,7 @@ func New(c Config) (*Core, error) {
 // queueMessage adds a message for m to the outbox.
 //
 // A node that joins must get no partition before a majority hears it, because it could not decide. Until then it sends its claims
-// with the round 0. Nodes of all releases answer such a claim, and hand nothing over.
+// with the round 0. Members answer such a claim, and hand nothing over.
 func (n *Core) queueMessage(now bucket.Instant, m *member, msg *Message) {
 	msg.Boot = n.Boot
 	msg.Epoch = n.epoch
@@ -199,7 +199,7 @@ func (n *Core) queueMessage(now bucket.Instant, m *member, msg *Message) {
 	}
 	m.inflight++
 	switch {
-	case m.isLegacy || !msg.hasStage():
+	case !msg.hasStage():
 	case n.Gateway: // m may see this node as a holder already, and must not count it
 		msg.Stage = Joining
 	default:

@@ -80,8 +80,8 @@ func (p *Parcel) hasHistory() bool {
 		slices.ContainsFunc(p.captured, func(c bucket.Captured) bool { return inReserved(c.Reserved()) })
 }
 
-// AppendWithoutHistory is Append for an older member, which would reject the whole message otherwise. It leaves out steps,
-// penalties, bans and the newer marks of parcels. That member's store then drops the buckets of sliding limits, and imports the others.
+// AppendWithoutHistory is Append in the encoding of state formats before 5. It leaves out steps, penalties, bans and the newer
+// marks of parcels.
 func (m *Message) AppendWithoutHistory(b []byte) []byte {
 	return m.append(b, &limitTable{omitsHistory: true})
 }

@@ -38,7 +38,7 @@ func TestHistorySize(t *testing.T) {
 	}
 }
 
-// Older members get none of the optional fields.
+// The encoding of older state formats has none of the optional fields.
 func TestAppendWithoutHistory(t *testing.T) {
 	plain := historyMessage()
 	s, r := &plain.Parts[0].States[0], &plain.Parts[0].Reserved[0]

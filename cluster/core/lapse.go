@@ -1,8 +1,6 @@
 package core
 
 import (
-	"slices"
-
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
@@ -25,7 +23,7 @@ const maxLapse = 4
 // endFence makes this node stop deciding, because its fence has ended. It begins a lapse if it can.
 func (n *Core) endFence(now bucket.Instant) {
 	l := &n.lapse
-	if !n.stopped && n.held > 0 && !slices.ContainsFunc(n.order, func(m *member) bool { return m.isLegacy }) {
+	if !n.stopped && n.held > 0 {
 		*l = lapse{isOn: true, since: min(now, bucket.Instant(n.fence.until.Load())), departures: n.roster.Departures()}
 		n.stopped = true
 		markFenced(n.parts, true)

@@ -18,7 +18,7 @@ const (
 	Fetch                 // asks for the receiver's replicas of orphans
 	Replicate             // brings changes of buckets, or whole replicas, to the heir
 	Release               // allows the receiver to drop replicas that are not needed
-	Merge                 // offers saved buckets to their holder, or sends them; since protocol 5
+	Merge                 // offers saved buckets to their holder, or sends them
 	kinds
 )
 
@@ -36,18 +36,19 @@ type Message struct {
 	Gates  []Run            // in a beat: gateways and other members without a vote that disappeared without leaving
 	Parts  []Parcel         // the buckets; in a release, and in a merge that only offers buckets, the parcels have none
 
-	Awaited bool // with changes: a request waits for them; older releases ignore it
+	Awaited bool // with changes: a request waits for them
 
 	// SavesVoters marks a recorded beat of a release that also saves voter sets. After a downgrade and another upgrade, its absence
 	// shows that the saved set is outdated.
 	SavesVoters bool
 
-	// Since protocol 7.
-	Stage       Stage // of the sender's admission
-	SeesJoining bool  // the sender's view has members that it does not count
-	Inherits    bool  // in a gateway's beat: the receiver replaces a run that counted, so it needs no admission; from a holder: it restarts the fleet from its files
+	Stage    Stage // of the sender's admission
+	Inherits bool  // in a gateway's beat: the receiver replaces a run that counted, so it needs no admission; from a holder: it restarts the fleet from its files
 
-	Quorum string // in a beat: the sender's status in the agreement on voters; "" for a Member that is Unnumbered
+	Quorum string // in a beat: the sender's status in the agreement on voters
+
+	// Deprecated: SeesJoining has no effect.
+	SeesJoining bool
 }
 
 func (m *Message) hasFleet() bool { return m.Kind == Beat || m.Kind == Handoff }
@@ -66,7 +67,7 @@ type Parcel struct {
 	Round     uint64        // in a handoff: the Round of the claim; in a whole replica: its number; in a release: the number of the heir's replica
 	Chunk     int           // the number of this parcel, from 0 to Chunks-1
 	Chunks    int           // the number of parcels for the partition; 0 if this one has only changes
-	Whole     uint64        // in a merge, without Cold: the number of the whole replica that the saved buckets include; 0 from older releases
+	Whole     uint64        // in a merge, without Cold: the number of the whole replica that the saved buckets include
 	ColdFor   time.Duration // with Cold: how long ago the partition lost buckets
 
 	Cold       bool // the partition has lost buckets before
@@ -75,11 +76,11 @@ type Parcel struct {
 	Watermark  bool // in a release: the version is only a watermark
 
 	// Incomplete marks a stale handoff or a merge whose sender does not have all buckets of the partition. Such a handoff is also
-	// Cold, so that older nodes treat the buckets as lost.
+	// Cold.
 	Incomplete bool
 
 	// LastOfHolder, without Cold, marks a stale handoff with the buckets that a holder had when it stopped deciding. The receiver
-	// then merges no replica of that term into them: see hasAllOf. Older nodes ignore it.
+	// then merges no replica of that term into them: see hasAllOf.
 	LastOfHolder bool
 
 	// Fenced marks a stale handoff with sliding windows, whose holder stopped deciding before a successor began.
@@ -115,17 +116,17 @@ type Reply struct {
 	Never  []ring.Partition // after a handoff: partitions that the receiver refuses, and has never had at that term
 	Over   []Place          // after replicas: partitions with a holder at a higher term, or with the term 0 if there was no room; after a handoff: see onHandoff; after a merge: partitions not held here; after a claim: see replicaStore.report
 
-	// Since protocol 7.
 	Stage    Stage  // of the receiver's admission
 	Inherits bool   // the sender replaces a run that counted, so it needs no admission
-	Meeting  uint64 // changes whenever the receiver has had a view without the sender; 0 if it has one, or is of an older release
-	Seated   []Run  // members of the receiver's view that stay and count there, and perhaps not yet at the sender
-	Leaving  []Run  // the same for members that leave; for a sender that is not admitted, also those that fell silent meanwhile
+	Meeting  uint64 // changes whenever the receiver has had a view without the sender; 0 if it has one
 	Left     []Run  // after a beat: the runs of its list Missed that the receiver saw leave
 
 	Quorum string // as in a Message; after other messages than beats it only identifies the voter set
 
-	UpgradeHolders int // after a claim of a Member that is not Unnumbered: the argument of Upgrade.Begin, or 0
+	UpgradeHolders int // after a claim: the argument of Upgrade.Begin, or 0
+
+	// Deprecated: Seated and Leaving have no effect.
+	Seated, Leaving []Run
 }
 
 // A Place describes what a node knows about one partition.

@@ -149,8 +149,8 @@ func (r returningCopies) expire(now bucket.Instant) {
 }
 
 // takeSavedParcel collects a parcel of another node's saved buckets of p, which this node holds. It merges them when all have
-// arrived. Unless the first parcel is Cold, it has Whole or Incomplete, or neither from an older release. An unknown
-// copy has Whole in an extra parcel, which older releases ignore.
+// arrived. Unless the first parcel is Cold, it has Whole or Incomplete, or neither if an older release saved it.
+// An unknown copy has Whole in an extra parcel.
 func (n *Core) takeSavedParcel(now bucket.Instant, from *member, p int, pl *Parcel) {
 	c := n.returning.add(now, from, pl)
 	if c == nil {
@@ -172,7 +172,7 @@ func (n *Core) takeSavedParcel(now bucket.Instant, from *member, p int, pl *Parc
 func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Reply) {
 	if r == nil {
 		r = &Reply{}
-		m.offerAt = now + bucket.Instant(20*n.Retry) // m may run an older release that does not know the message
+		m.offerAt = now + bucket.Instant(20*n.Retry)
 	}
 	taken, wanted, over := setOf(r.Taken), setOf(r.Partly), map[ring.Partition]*Place{}
 	for i := range r.Over {

@@ -11,10 +11,10 @@ import (
 // A Stage is how far the admission of a run has come. It matters only while the voter set is open.
 type Stage uint8
 
-// The stages. The zero value is Admitted, because older releases send no stage.
+// The stages. The zero value is Admitted.
 const (
 	Admitted Stage = iota // the run votes
-	Applying              // a majority has heard the run, which asks the members to count it; only older releases send it
+	Applying              // reserved: no node sends it
 	Joining               // the run neither votes nor counts
 	stages
 )
@@ -67,9 +67,7 @@ func (p *reporter) strays(now bucket.Instant) []Run {
 // newBeat returns a beat for m.
 func (p *reporter) newBeat(now bucket.Instant, m *member) *Message {
 	msg := &Message{Kind: Beat, Missed: p.missed(now), Gone: convertRuns[Run](append(p.roster.Announced(now), p.roster.EndedAmong(now, m.misses)...))}
-	if status := p.agreement.Status(m.id); !m.isUnnumbered {
-		msg.Quorum = status
-	}
+	msg.Quorum = p.agreement.Status(m.id)
 	m.misses = nil
 	return msg
 }
@@ -89,37 +87,26 @@ func (p *reporter) learnAbsent(now bucket.Instant, missed, gates, gone []Run) []
 }
 
 // onBeat records the beat of a holder or gateway of the view, and adds this node's knowledge to the reply.
-func (p *reporter) onBeat(now bucket.Instant, from ring.Member, isLegacy bool, msg *Message, r *Reply) {
+func (p *reporter) onBeat(now bucket.Instant, from ring.Member, msg *Message, r *Reply) {
 	p.agreement.Observe(now, from, msg.Quorum)
 	misses := p.learnAbsent(now, msg.Missed, msg.Gates, msg.Gone)
 	r.Missed, r.Gone = p.missed(now), convertRuns[Run](append(p.roster.Announced(now), p.roster.EndedAmong(now, misses)...))
-	if !isLegacy {
-		r.Stage, r.Left = p.stage(), convertRuns[Run](p.roster.LeftAmong(misses))
-	}
-	if msg.Quorum != "" {
-		r.Quorum = p.agreement.Status(from)
-	}
+	r.Stage, r.Left = p.stage(), convertRuns[Run](p.roster.LeftAmong(misses))
+	r.Quorum = p.agreement.Status(from)
 }
 
 // onMessage makes r, the reply to any message of the holder m, a vote for m.
 func (p *reporter) onMessage(now bucket.Instant, m *member, msg *Message, r *Reply) {
 	inherits := msg.hasStage() && p.roster.HearStage(m.id, msg.Stage != Joining)
-	switch {
-	case msg.Kind == Beat:
-		p.onBeat(now, m.id, m.isLegacy, msg, r)
-	case !m.isUnnumbered:
+	if msg.Kind == Beat {
+		p.onBeat(now, m.id, msg, r)
+	} else {
 		r.Quorum = p.agreement.Digest()
 	}
 	if p.roster.Set().IsOpen() {
 		r.Missed = p.missed(now)
 	}
-	if m.isLegacy {
-		return
-	}
 	r.Stage, r.Inherits, r.Meeting = p.stage(), inherits && msg.Stage != Admitted, m.ownMeeting
-	if m.isUnnumbered && msg.Stage != Admitted { // such a node counts only the members that are named to it
-		r.Seated = convertRuns[Run](p.roster.Electorate().Runs())
-	}
 }
 
 // onReply records the members that m's reply reports.
@@ -128,7 +115,7 @@ func (p *reporter) onReply(now bucket.Instant, m *member, r *Reply) {
 	if r.Inherits {
 		p.roster.HearStage(p.self, true)
 	}
-	if misses := p.learnAbsent(now, slices.Concat(r.Missed, r.Seated), r.Gates, r.Gone); len(misses) > 0 {
+	if misses := p.learnAbsent(now, r.Missed, r.Gates, r.Gone); len(misses) > 0 {
 		m.misses = misses
 	}
 	p.roster.Leave(now, convertRuns[quorum.Run](r.Left))

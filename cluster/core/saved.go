@@ -146,11 +146,11 @@ func (u Upgrade) Begin(now bucket.Instant, holders int) {
 }
 
 // count returns how many holders of the view have had such a snapshot, and the most holders in one of those. The snapshots differ
-// if the nodes stopped one by one. All members must have answered a claim. Those of older releases cannot tell, and count.
+// if the nodes stopped one by one. All members must have answered a claim.
 func (u Upgrade) count() (present, expected int) {
 	present, expected = min(u.core.upgradeHolders, 1), u.core.upgradeHolders
 	for _, m := range u.core.order {
-		if expected = max(expected, m.upgradeHolders); m.upgradeHolders > 0 || m.isUnnumbered {
+		if expected = max(expected, m.upgradeHolders); m.upgradeHolders > 0 {
 			present++
 		}
 	}

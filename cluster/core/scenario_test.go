@@ -96,8 +96,8 @@ func (s *stage) do(command string, args []string) string {
 			s.hosts[id] = &stageHost{Member: Member{ID: id}}
 		}
 		switch h := s.hosts[id]; command {
-		case "start", "start-old-release":
-			h.Boot, h.Draining, h.Unnumbered = h.Boot+10, false, command != "start"
+		case "start":
+			h.Boot, h.Draining = h.Boot+10, false
 			s.startHost(h)
 		case "drain": // the node exits as soon as it may
 			h.Draining = true
@@ -156,14 +156,13 @@ func (s *stage) startHost(h *stageHost) {
 	s.cores[h.ID] = c
 }
 
-// gossip shows each node those on its side. A node of an old release is imitated by one that takes all others for such nodes.
+// gossip shows each node those on its side.
 func (s *stage) gossip() {
 	for _, at := range keysOf(s.cores) {
 		c, h := s.cores[at], s.hosts[at]
 		s.sees[at], h.down = nil, c.SteppedDown()
 		for _, id := range keysOf(s.cores) {
 			if m := s.hosts[id].Member; s.hosts[id].side == h.side {
-				m.Unnumbered = m.Unnumbered || h.Unnumbered
 				if s.sees[at] = append(s.sees[at], m); id != at && s.cores[id].AllHeld() {
 					c.HearAllHeld()
 				}

@@ -20,7 +20,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	if m.boot != msg.Boot || !n.isValid(msg) || n.Gateway { // a gateway does not vote, even if m sees it as a holder already
 		return r
 	}
-	if n.Journal != nil && msg.Epoch != n.epoch && !m.isUnnumbered && n.replicas.lacksLineage(msg) {
+	if n.Journal != nil && msg.Epoch != n.epoch && n.replicas.lacksLineage(msg) {
 		return r
 	}
 	r.Known = true
@@ -38,9 +38,8 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 		}
 	case Claim:
 		r.Places, r.Over = n.onClaim(m, msg), n.replicas.report(msg.Wanted)
-		if r.fitReports(); !m.isUnnumbered {
-			r.UpgradeHolders = n.upgradeHolders
-		}
+		r.fitReports()
+		r.UpgradeHolders = n.upgradeHolders
 		if (n.roster.OthersMayDecide(now) || n.lacksNamed()) && len(msg.Wanted) > 0 {
 			r.Epoch = 0 // with the epoch 0 the claimer does not start orphans yet
 		}
@@ -58,9 +57,6 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	case Merge:
 		n.onMerge(now, m, msg, r)
 	}
-	if n.leaving && m.isUnnumbered { // an older release takes this for the news that the node leaves
-		r.Gone = append(r.Gone, Run{ID: n.Self, Boot: n.Boot})
-	}
 	return r
 }
 
@@ -70,7 +66,7 @@ func (n *Core) onGatewayBeat(now bucket.Instant, from ring.Member, msg *Message,
 	if !ok || g.Boot != msg.Boot || n.Gateway || msg.Kind != Beat {
 		return
 	}
-	n.reporter.onBeat(now, from, g.Legacy, msg, r)
+	n.reporter.onBeat(now, from, msg, r)
 	n.roster.HearGateway(now, from, msg.Epoch == n.epoch)
 	r.Known, r.Gates = true, n.reporter.strays(now)
 }

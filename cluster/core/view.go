@@ -45,9 +45,12 @@ type Member struct {
 	Boot     uint64
 	Draining bool // it leaves as soon as it has no partitions
 	Gateway  bool // it holds no partitions; a later view may name the same run as a holder
-	Legacy   bool // it speaks a protocol before 7, which has no admission
 
-	Unnumbered bool // its release has no voter sets; Legacy implies that
+	// Deprecated: Legacy has no effect. Nodes before protocol 7 cannot be members.
+	Legacy bool
+
+	// Deprecated: Unnumbered has no effect. Nodes without voter sets cannot be members.
+	Unnumbered bool
 }
 
 // A member is the state that a Core keeps for another node that is not a gateway.
@@ -58,10 +61,7 @@ type member struct {
 	draining  bool
 	hasSpoken bool // it has sent this node a message, or answered one
 	gone      bool // it has disappeared from the view, or another run has replaced it
-
-	isLegacy     bool // see Member.Legacy
-	isUnnumbered bool // see Member.Unnumbered
-	hasFiles     bool // it restarts the fleet from its files
+	hasFiles  bool // it restarts the fleet from its files
 
 	misses  []quorum.Run // members that it has reported as missing since the last beat to it
 	movedTo []*member    // the arguments of assumeMoved for it in the present view
@@ -114,8 +114,7 @@ func (m *member) name() ring.Member {
 func (v View) peers() []quorum.Peer {
 	peers := make([]quorum.Peer, len(v.Members))
 	for i, m := range v.Members {
-		m.Unnumbered = m.Unnumbered || m.Legacy
-		peers[i] = quorum.Peer(m)
+		peers[i] = quorum.Peer{ID: m.ID, Boot: m.Boot, Draining: m.Draining, Gateway: m.Gateway}
 	}
 	return peers
 }
@@ -194,7 +193,7 @@ func (n *Core) changeHolders(now bucket.Instant, v View) {
 			}
 			n.members[o.ID], fresh = m, append(fresh, m)
 			n.meetings++
-			m.isLegacy, m.isUnnumbered, m.ownMeeting = o.Legacy, o.Legacy || o.Unnumbered, n.meetings
+			m.ownMeeting = n.meetings
 		}
 	}
 	if lostVoter := n.roster.View(now, v.peers()); lostVoter && !n.voters.IsInView() {

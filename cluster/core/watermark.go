@@ -44,9 +44,9 @@ func (a *announcement) onReleased(m *member, pl *Parcel) {
 	}
 }
 
-// isInformed reports whether m needs no watermark. An older release would take one for a release.
+// isInformed reports whether m needs no watermark.
 func (a *announcement) isInformed(m *member) bool {
-	return m == a.keeper || m.isUnnumbered || slices.Contains(a.informed, m)
+	return m == a.keeper || slices.Contains(a.informed, m)
 }
 
 // awaitWatermark checks r, the reply to a Batch, for its parcel pl. Unless a quorum knows r's sender as the keeper, it queues watermarks

@@ -10,8 +10,8 @@ import (
 )
 
 // The encoding of messages. Numbers are varints, strings and lists follow their length, and fields are in a fixed order.
-// cluster.Protocol is the number of the format. Nodes with different formats do not exchange messages. The fields of
-// protocol 7 come last, and are left out if all are zero, as they are for a member with Member.Legacy.
+// The protocol version is the number of the format. The last fields are left out if all are zero, because state files have the same
+// encoding and earlier releases must be able to read them.
 //
 // Generated protobuf code would need a quarter more time for the changes to 1,000 buckets. It would also have to copy each change
 // between its own structs and those of package bucket. See BenchmarkReplicaMessage in e2e/compare.
@@ -106,7 +106,7 @@ func (r *Reply) Append(b []byte) []byte {
 	return appendQuorum(b, r.Quorum)
 }
 
-// appendQuorum appends the last field, unless it is empty: older releases could not read it.
+// appendQuorum appends the last field, unless it is empty.
 func appendQuorum(b []byte, status string) []byte {
 	if status == "" {
 		return b

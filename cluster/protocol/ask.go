@@ -2,7 +2,6 @@ package protocol
 
 import (
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -26,14 +25,14 @@ const (
 	OpForget             // drop the cached denials of the keys, which were given tokens; each node does that, not only the holder
 	OpLend               // lend tokens of the first check's key, so that the asker has Cost in all; take Back. A second check names a borrower outside the fleet
 	OpSettle             // settle the reservations with the checks' keys and ids: charge their Cost, or extend them by their Reserve
-	OpReport             // answer the question in Body with a report; there are no checks. Older nodes reject it
-	OpGive               // add the Cost of the only check to its bucket, up to a full bucket. Older nodes reject it
-	OpDrain              // take the Cost of the only check, or all tokens if there are fewer. Older nodes reject it
-	OpCollect            // send undelivered charges to the asker, the new holder of the checks' Partitions; one check without a Term stands for all. Older nodes reject it
-	OpInquire            // report whether a check of the asked node may still refund tokens of the only check's key. Older nodes reject it
-	OpLedger             // exchange entries of the ledger, as Body asks; there are no checks. Only nodes of version 8 or later get it
-	OpSchedule           // read Body, a batch of scheduler messages; there are no checks. Older nodes reject it
-	OpBlock              // deny all requests for the key of the only check, for its BlockFor. Only nodes that announce History get it
+	OpReport             // answer the question in Body with a report; there are no checks
+	OpGive               // add the Cost of the only check to its bucket, up to a full bucket
+	OpDrain              // take the Cost of the only check, or all tokens if there are fewer
+	OpCollect            // send undelivered charges to the asker, the new holder of the checks' Partitions; one check without a Term stands for all
+	OpInquire            // report whether a check of the asked node may still refund tokens of the only check's key
+	OpLedger             // exchange entries of the ledger, as Body asks; there are no checks
+	OpSchedule           // read Body, a batch of scheduler messages; there are no checks
+	OpBlock              // deny all requests for the key of the only check, for its BlockFor
 )
 
 // Tells reports whether asks with o have a Body and no checks. Such asks are messages about partitions, schedulers or the ledger, or
@@ -212,12 +211,11 @@ type Answer struct {
 	// tokens.
 	Denying bool
 
-	// Lease answers an OpLend. It is how long the asker may spend the tokens in Held, counted from the moment of its ask. Older
-	// nodes leave it 0, which means 500ms.
+	// Lease answers an OpLend. It is how long the asker may spend the tokens in Held, counted from the moment of its ask.
+	// 0 means 500ms.
 	Lease time.Duration
 
-	// Reason and Flaw belong to the Status Invalid. Reason describes the error for people. Flaw is the number of the error, or 0
-	// from an older peer.
+	// Reason and Flaw belong to the Status Invalid. Reason describes the error for people. Flaw is the number of the error.
 	Reason string
 	Flaw   Flaw
 
@@ -249,7 +247,9 @@ func (s AnswerStatus) String() string {
 	return "unknown"
 }
 
-// ErrOld is the error for an operation that the holder of a key does not know. That can happen while a fleet is being upgraded.
+// ErrOld was the error for an operation that the holder of a key does not know.
+//
+// Deprecated: All members know all operations, so no call returns it.
 var ErrOld = errors.New("the holder of the key runs an older version, which does not do this")
 
 // A Flaw is the number of the error that made an ask invalid. The asker turns it into the same error that it would get if it were
@@ -299,15 +299,10 @@ func AnswerError(a *Ask) error {
 	}
 	e := &invalidError{text: a.Answer.Reason}
 	all := flaws()
-	switch f := a.Answer.Flaw; {
-	case f > FlawOther && int(f-FlawOther) <= len(all):
-		if e.cause = all[f-FlawOther-1]; errors.Is(e.cause, bucket.ErrBansFull) {
-			e.cause = errors.Join(e.cause, bucket.ErrFull)
-		}
-	case f == 0 && slices.Contains([]Op{OpGive, OpDrain}, a.Op):
-		e.cause, e.text = ErrOld, ErrOld.Error()
-	default:
+	if f := a.Answer.Flaw; f <= FlawOther || int(f-FlawOther) > len(all) {
 		e.text = ErrAskInvalid.Error() + ": " + a.Answer.Reason
+	} else if e.cause = all[f-FlawOther-1]; errors.Is(e.cause, bucket.ErrBansFull) {
+		e.cause = errors.Join(e.cause, bucket.ErrFull)
 	}
 	return e
 }

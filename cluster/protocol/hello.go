@@ -7,17 +7,20 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Newest is the newest version of the protocol that this node speaks. Oldest is the oldest version that it accepts. Two nodes use
-// the lower of their two newest versions. If one of them does not accept that version, they refuse each other. So a fleet can be
-// upgraded node by node from any release whose newest version is at least Oldest.
+// The protocol versions of this build. Version 8 is the only one so far: 4 to 7 belong to releases that cannot be members.
+// Raise newestVersion for a new operation or field, and oldestVersion once the previous release speaks the new version.
+const (
+	oldestVersion = 8
+	newestVersion = 8
+)
+
+// Supported returns the oldest protocol version that this build accepts, and the newest that it speaks. Two nodes use the lower of
+// their newest versions, and reject each other if one does not accept it. The results may change with each release.
+func Supported() (oldest, newest uint32) { return oldestVersion, newestVersion }
+
+// Newest and Oldest are the protocol versions of release eb1c8a70. Their values never change.
 //
-//	4  the first version
-//	5  a restarted node brings the buckets that it had saved
-//	6  an OpCharge with an ID charges once
-//	7  a holder that joins is admitted by a majority
-//	8  nodes replicate the ledger
-//
-// These constants are released, so later features have flags instead, such as gossip.Member.History.
+// Deprecated: Use Supported.
 const (
 	Newest = 8
 	Oldest = 4

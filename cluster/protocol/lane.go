@@ -10,7 +10,7 @@ import (
 // A Lane is a class of asks that may wait behind each other. A Transport should keep the order within a lane, and let no lane delay
 // another one, although Handler.Answer blocks.
 //
-// Four is the number of connections per member that older releases accept in a large cluster.
+// Four is the number of connections per member that the previous release accepts in a large cluster.
 type Lane uint8
 
 // The lanes.

@@ -23,7 +23,7 @@ type Config struct {
 	CheckAll func(ctx context.Context, requests []bucket.Request) (bucket.Decisions, error)
 	// Charge lowers a bucket to the level that an upstream reports. If it is nil, only amounts and pauses are learned.
 	Charge func(ctx context.Context, r bucket.Request) error
-	// CheckLimit returns an error if other nodes do not support l. It may be nil.
+	// CheckLimit returns an error if calls must not use l. It may be nil.
 	CheckLimit func(l *bucket.Limit) error
 
 	Logger  *slog.Logger // nil discards

@@ -192,7 +192,7 @@ func TestWeightsSurviveFaults(t *testing.T) {
 			r.Heal()
 			r.Settle()
 		},
-		"older holder": func(r *rig) {
+		"rejecting holder": func(r *rig) {
 			r.expectFallback(func(_ cluster.Peer, a *cluster.Ask) { a.Answer.Status = cluster.Invalid; a.Done(nil) })
 		},
 		"one way": func(r *rig) {

@@ -11,24 +11,18 @@ import (
 	"github.com/noriahq/noria/transport/internal/capability"
 )
 
-// A blocker is a Node that supports sliding windows, bans and blocks.
-type blocker interface {
-	capability.Blocker
-	CheckHistory() error
-}
-
-// blockerOf returns n as a blocker. The error wraps cluster.ErrOlderMembers while a member lacks these features.
-func blockerOf(n Node) (blocker, error) {
-	b, ok := capability.Find[blocker](n)
+// blockerOf returns n as a node that supports sliding windows, bans and blocks.
+func blockerOf(n Node) (capability.Blocker, error) {
+	b, ok := capability.Find[capability.Blocker](n)
 	if !ok {
 		return nil, fmt.Errorf("%w: this node has no sliding windows, bans or blocks", transport.ErrUnsupported)
 	}
-	return b, b.CheckHistory()
+	return b, nil
 }
 
 // A block is a manual ban of one bucket. It is recorded first, so that no caller is blocked without an audit record.
 type block struct {
-	node    blocker
+	node    capability.Blocker
 	request bucket.Request
 	until   time.Time
 }

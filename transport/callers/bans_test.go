@@ -10,7 +10,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/admit"
@@ -158,23 +157,6 @@ func TestBlock(t *testing.T) {
 		c.wantUsage("RED", "left 0, ban 1h0m0s, strikes 0")
 		c.must("reset|paid|header.X-Team=red")
 		c.wantUsage("RED", "left 5, ban 0s")
-	})
-}
-
-// A mixedNode has a member of an older release.
-type mixedNode struct{ *cluster.Node }
-
-func (mixedNode) CheckHistory() error { return cluster.ErrOlderMembers }
-
-func TestNoBansWithOlderMembers(t *testing.T) {
-	withBans(t, func(c changer, _ func(string)) {
-		c.Service, _ = callers.New(callers.Config{Node: mixedNode{c.node}, Rules: c.rules})
-		for _, line := range []string{"set|sliding 5 per 1h", "set|5/m ban 1m", "set|7", "block|||1h", "adjust|+1|a"} {
-			c.rejects(strings.Replace(line, "|", annLogin, 1), cluster.ErrOlderMembers.Error())
-		}
-		if c.must("set" + annLogin + "5/m"); len(c.history(callers.Filter{})) != 1 {
-			c.t.Error("rejected changes are in the history")
-		}
 	})
 }
 

@@ -9,7 +9,6 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport"
 	pb "github.com/noriahq/noria/transport/gubernatorpb"
 	"github.com/noriahq/noria/transport/internal/capability"
@@ -134,7 +133,7 @@ func (s *Server) applyHits(ctx context.Context, r bucket.Request, drain bool) (d
 		return d, !d.Allowed, err
 	}
 	if drain {
-		d, err = s.drainRest(ctx, r, d)
+		d, err = s.drainRest(ctx, r)
 	}
 	return d, false, err
 }
@@ -155,36 +154,14 @@ func (s *Server) check(ctx context.Context, r bucket.Request) (bucket.Decision, 
 	return d, err
 }
 
-// drainRest takes the remaining tokens for r, which was denied with d. If the holder is too old to drain a bucket,
-// drainRest uses several checks instead.
-func (s *Server) drainRest(ctx context.Context, r bucket.Request, d bucket.Decision) (bucket.Decision, error) {
+// drainRest takes the remaining tokens for r, which was denied.
+func (s *Server) drainRest(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
 	most := r
 	most.Cost = min(r.Cost, maxCost(r.Limit))
 	all, err := s.limiter.Drain(ctx, most)
-	if !errors.Is(err, cluster.ErrOld) {
-		all.Allowed = all.Allowed && most.Cost == r.Cost
-		return all, err
-	}
-	for range drainTries {
-		if d.Remaining == 0 {
-			break
-		}
-		r.Cost = d.Remaining
-		rest, err := s.limiter.Check(ctx, r)
-		if err != nil {
-			return d, err
-		}
-		d.Remaining, d.ResetAfter = rest.Remaining, rest.ResetAfter
-		if rest.Allowed {
-			break
-		}
-	}
-	return d, nil
+	all.Allowed = all.Allowed && most.Cost == r.Cost
+	return all, err
 }
-
-// drainTries is the number of attempts to take the remaining tokens. One may not be enough, because other callers take
-// tokens at the same time.
-const drainTries = 5
 
 // responseOf converts d, the decision on m under the limit l at the time now.
 func responseOf(m *pb.RateLimitReq, l bucket.Limit, d *bucket.Decision, now time.Time) *pb.RateLimitResp {

@@ -31,8 +31,7 @@
 // bucket.
 //
 // The first refusal of an empty TOKEN_BUCKET is kept in a bucket of its own, so a key that was refused counts twice
-// for --max-keys until its window ends. HealthCheck lists the nodes that publish an address for clients. Nodes of
-// older versions do not.
+// for --max-keys until its window ends. HealthCheck lists the nodes that publish an address for clients.
 //
 // The requests of a call, up to 1,000, are decided on separately. Requests for the same bucket are decided on in
 // their order. An error in one of them is returned in its answer, with the text that Gubernator uses. A request whose
@@ -69,8 +68,7 @@ type Limiter interface {
 	// GiveBack returns r's cost to its bucket. Tokens beyond a full bucket are dropped.
 	GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision, error)
 
-	// Drain takes r's cost, or as much of it as the bucket has. It allows r if it has taken all of the cost. It
-	// returns an error that wraps cluster.ErrOld if the bucket's holder is too old for that.
+	// Drain takes r's cost, or as much of it as the bucket has. It allows r if it has taken all of the cost.
 	Drain(ctx context.Context, r bucket.Request) (bucket.Decision, error)
 
 	// Reset forgets the bucket named key: it is full again.

@@ -356,9 +356,6 @@ func (w *way) Node() *cluster.Node {
 func (w *way) Drain(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
 	began := time.Now()
 	d, err := w.Limiter.Drain(ctx, r)
-	if errors.Is(err, cluster.ErrOld) {
-		return d, err // the caller then uses Check instead
-	}
 	if err != nil {
 		w.countError(err)
 		return d, err

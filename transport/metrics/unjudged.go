@@ -61,7 +61,7 @@ func hintFor(entry string, err error, code codes.Code) string {
 		hint = "lift bans with noria limits reset, raise --max-keys, or add a limit by client.ip against invented keys"
 	case errors.Is(err, bucket.ErrFull):
 		hint = "raise the bound that the error names, such as --max-keys, or add nodes"
-	case errors.Is(err, cluster.ErrOlderMembers), errors.Is(err, cluster.ErrOld):
+	case errors.Is(err, cluster.ErrOlderMembers):
 		hint = "finish upgrading all members before you use this feature"
 	case code == codes.Unavailable:
 		hint = "send requests only to nodes that pass /readyz, and look at noria status"

@@ -37,7 +37,7 @@ type errorLog struct {
 
 // report logs err, at most once per minute, if an operator has to act on it.
 func (e *errorLog) report(ctx context.Context, err error) {
-	if !errors.Is(err, cluster.ErrOlderMembers) && !errors.Is(err, bucket.ErrBansFull) {
+	if !errors.Is(err, bucket.ErrBansFull) {
 		return
 	}
 	if minute := time.Now().Unix() / 60; e.minute.Swap(minute) != minute {
@@ -128,7 +128,7 @@ func (l *Limiter) Allow(ctx context.Context, key string) bool {
 
 // Take takes n tokens of key or none of them. It returns the whole decision, with the remaining tokens and the time
 // to wait. It takes nothing if n is 0, and does not wait for the Delay of a limit with a queue. If ctx has ended or n
-// is negative, it returns the zero Decision, which denies. It also does after cluster.ErrOlderMembers and bucket.ErrBansFull,
+// is negative, it returns the zero Decision, which denies. It also does after bucket.ErrBansFull,
 // which it logs once per minute.
 func (l *Limiter) Take(ctx context.Context, key string, n int64) bucket.Decision {
 	d, err := l.limiter.AllowN(ctx, keyOf(key, l.named), n)

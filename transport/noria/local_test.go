@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -91,7 +90,7 @@ func TestErrorLog(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var out strings.Builder
 		e := errorLog{log: slog.New(slog.NewTextHandler(&out, nil))}
-		for _, err := range []error{cluster.ErrOlderMembers, context.Canceled, bucket.ErrBansFull} {
+		for _, err := range []error{bucket.ErrBansFull, context.Canceled, bucket.ErrBansFull} {
 			e.report(t.Context(), err)
 			e.report(t.Context(), err)
 			time.Sleep(time.Minute)

@@ -219,7 +219,7 @@ func TestProtocolsApart(t *testing.T) {
 					a := newAsk("k", time.Second)
 					peer.Ask(a)
 					<-a.Finished()
-					if want := "x " + test.want + fmt.Sprintf("c uses %d to %d", cluster.OldestProtocol, cluster.Protocol); !errors.Is(a.Err, cluster.ErrPeerRefused) || !strings.Contains(a.Err.Error(), want) {
+					if want := "x " + test.want + "c uses 8"; !errors.Is(a.Err, cluster.ErrPeerRefused) || !strings.Contains(a.Err.Error(), want) {
 						t.Errorf("the ask ended with %v, want %q", a.Err, want)
 					}
 					if !asks && (tr.Stats().Refused == 0 || !strings.Contains(said.String(), test.want)) {

@@ -134,7 +134,7 @@ func (a *ask) countAlone(ctx context.Context, l Limiter) {
 // addToCounter takes r's cost under a window that is larger than the argument least, and returns the count. Only the holder can
 // count, because a share of such a window would admit nearly everything.
 //
-// It tries bucket.MaxBurst first, because nodes of older releases know no larger window. Points beyond bucket.MaxQuota are in the
+// It tries bucket.MaxBurst first, the size of the counters in saved state and at the previous release. Points beyond bucket.MaxQuota are in the
 // result, but are not recorded.
 func addToCounter(ctx context.Context, check checkFunc, r bucket.Request, least int64) (count int64, d bucket.Decision, err error) {
 	r.OnLost, r.Limit.Burst = bucket.Deny, bucket.MaxBurst

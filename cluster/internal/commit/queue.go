@@ -168,7 +168,7 @@ func Send(d *peers.Directory, out core.Out, wait, most, patience time.Duration) 
 		return nil, nil
 	}
 	a = d.NewAsk(protocol.OpTell)
-	a.Body, a.Durable, a.Wait, a.Most, a.Patience = m.Encode(out.Msg), true, wait, most, patience
+	a.Body, a.Durable, a.Wait, a.Most, a.Patience = out.Msg.Append(nil), true, wait, most, patience
 	m.Conn.Ask(a)
 	return m, a
 }

@@ -141,7 +141,7 @@ func (d *Driver) sendMessage(o core.Out) {
 		return
 	}
 	a := d.config.Peers.NewAsk(protocol.OpTell)
-	a.Body, a.Wait, a.Patience = m.Encode(o.Msg), timing.MessageWait, d.core.Fence
+	a.Body, a.Wait, a.Patience = o.Msg.Append(nil), timing.MessageWait, d.core.Fence
 	// Only some messages with parcels wait for the disk, but all share a lane: an heir ignores a refund that was overtaken.
 	a.Durable = len(o.Msg.Parts) > 0
 	if d.config.Guard.Go(func() {

@@ -259,7 +259,7 @@ func (g *Grants) inquire(k *heldKey, check protocol.Check) {
 }
 
 // keepOpen returns those of the given nodes that may still refund tokens of the check's key, up to their holds. A node that is
-// not a member any more sends no refund. Nodes of older releases call the inquiry invalid, and count as done.
+// not a member any more sends no refund.
 func (g *Grants) keepOpen(askers []ID, check protocol.Check) (open []ID) {
 	v := g.config.Peers.View()
 	if v == nil {

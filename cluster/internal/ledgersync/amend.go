@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -14,9 +13,6 @@ import (
 	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/ledger"
 )
-
-// ErrOlderMembers is wrapped by the error of Amend while a member runs a release that has no ledger.
-var ErrOlderMembers = peers.ErrOlderMembers
 
 // Amend implements cluster.Node.Amend: it makes the planned change in this node's copy, and pushes it to all members.
 func (s *Syncer) Amend(ctx context.Context, plan func(time.Time, ledger.View) (ledger.Amendment, error)) (ledger.Receipt, error) {
@@ -65,15 +61,6 @@ func (s *Syncer) checkAmendable() error {
 	case s.isSealed.Load():
 		return fmt.Errorf("%w, or is leaving: make the change on another node", s.config.ErrNotReady)
 	}
-	var older []string
-	for _, m := range v.Members {
-		if !m.Speaks(ledgerProtocol) {
-			older = append(older, string(m.ID))
-		}
-	}
-	if len(older) > 0 {
-		return fmt.Errorf("%w, and would ignore the change: upgrade %s first", ErrOlderMembers, strings.Join(older, ", "))
-	}
 	return nil
 }
 
@@ -93,7 +80,7 @@ func (s *Syncer) push(ctx context.Context, entries []ledger.Entry) ledger.Receip
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ledgerWait) // the change is made, so it has to spread
 	defer cancel()
-	members := withLedger(v.Members)
+	members := withoutSelf(v.Members)
 	isConfirmed, isSaved := make([]bool, len(members)), make([]bool, len(members))
 	var pushes sync.WaitGroup
 	for i, m := range members {

@@ -141,11 +141,11 @@ func (s *Syncer) fetch(ctx context.Context, v *peers.View) (outcomes []outcome, 
 			return outcomes, false
 		}
 	}
-	outcomes = s.exchange(ctx, slices.DeleteFunc(withLedger(v.Members), func(m *peers.Member) bool { return m.Gateway }))
+	outcomes = s.exchange(ctx, slices.DeleteFunc(withoutSelf(v.Members), func(m *peers.Member) bool { return m.Gateway }))
 	if anyMerged(outcomes, reconcile.Complete) { // so that a holder that joins opens no streams to gateways
 		return outcomes, false
 	}
-	older := slices.DeleteFunc(withLedger(v.Members), func(m *peers.Member) bool { return !m.Gateway || m.Boot >= s.config.Boot })
+	older := slices.DeleteFunc(withoutSelf(v.Members), func(m *peers.Member) bool { return !m.Gateway || m.Boot >= s.config.Boot })
 	outcomes = append(outcomes, s.exchange(ctx, older)...)
 	return outcomes, !s.lacksHolder(v) && !slices.ContainsFunc(outcomes, func(o outcome) bool { return o.err != nil })
 }
@@ -176,7 +176,7 @@ func (s *Syncer) HandOver(ctx context.Context) {
 		if v == nil {
 			return true
 		}
-		staying := slices.DeleteFunc(withLedger(v.Members), func(m *peers.Member) bool { return m.Draining })
+		staying := slices.DeleteFunc(withoutSelf(v.Members), func(m *peers.Member) bool { return m.Draining })
 		if holders := slices.DeleteFunc(slices.Clone(staying), func(m *peers.Member) bool { return m.Gateway }); len(holders) > 0 {
 			staying = holders
 		}

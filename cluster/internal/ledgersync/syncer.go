@@ -44,9 +44,6 @@ type Syncer struct {
 }
 
 const (
-	// ledgerProtocol is the first version of the protocol with the ledger.
-	ledgerProtocol = 8
-
 	// ledgerWait is how long a member may take to answer about the ledger.
 	ledgerWait = time.Second
 
@@ -114,7 +111,6 @@ func (s *Syncer) Run(ctx context.Context) error {
 	if err := s.store.entries.Distrust(); err != nil {
 		s.config.Log.Warn("the ledger is not trusted, requests with API keys get 503", "err", err)
 	}
-	var warned *peers.View
 	for turn := 1; ; turn++ {
 		if err := s.awaitTurn(ctx); err != nil {
 			return err
@@ -128,10 +124,6 @@ func (s *Syncer) Run(ctx context.Context) error {
 			s.complete(outcomes, hasAll || !s.trust.isTrusted()) // a silent member does not hold up a quorum
 		}
 		members, isEmpty := s.takeDue(v), s.store.entries.View().IsEmpty()
-		if !isEmpty && v != warned {
-			s.warnOfOlder(warned, v)
-			warned = v
-		}
 		if !isEmpty || turn%emptyTurns == 0 {
 			if m := s.partner(v); m != nil && !slices.Contains(members, m) {
 				members = append(members, m)
@@ -174,27 +166,15 @@ func (s *Syncer) collect() {
 	}
 }
 
-// warnOfOlder logs the members of v that have no ledger, unless they were in the view old, which may be nil.
-func (s *Syncer) warnOfOlder(old, v *peers.View) {
-	for _, m := range v.Members {
-		if m.Speaks(ledgerProtocol) {
-			continue
-		}
-		if old == nil || old.Member(m.ID) == nil || old.Member(m.ID).Boot != m.Boot {
-			s.config.Log.Warn("a member runs an earlier release, and ignores the overrides, grants and API keys of the ledger", "member", m.ID)
-		}
-	}
-}
-
-// withLedger returns those of the given members that are other nodes and have a ledger.
-func withLedger(members []*peers.Member) []*peers.Member {
-	return slices.DeleteFunc(slices.Clone(members), func(m *peers.Member) bool { return m.Conn == nil || !m.Speaks(ledgerProtocol) })
+// withoutSelf returns those of the given members that are other nodes.
+func withoutSelf(members []*peers.Member) []*peers.Member {
+	return slices.DeleteFunc(slices.Clone(members), func(m *peers.Member) bool { return m.Conn == nil })
 }
 
 // partner returns the holder to probe, or nil if there is no other. A holder picks one at random. A gateway stays with one until
 // a probe fails, which saves streams.
 func (s *Syncer) partner(v *peers.View) *peers.Member {
-	switch holders := withLedger(v.Holding); {
+	switch holders := withoutSelf(v.Holding); {
 	case len(holders) == 0:
 		return nil
 	case s.config.IsGateway():
@@ -224,5 +204,5 @@ func (s *Syncer) takeDue(v *peers.View) (members []*peers.Member) {
 	}
 	clear(s.due)
 	maps.DeleteFunc(s.pulled, func(id ring.Member, _ ledger.Span) bool { return v.Member(id) == nil })
-	return withLedger(members)
+	return withoutSelf(members)
 }

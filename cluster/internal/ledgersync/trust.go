@@ -62,7 +62,7 @@ func (t *trustTracker) inherit(answer *reconcile.Message) {
 	}
 }
 
-// flagsFor returns the flags that describe this node's copy to a member. It fails if they matter, and the member's release is unknown.
+// flagsFor returns the flags that describe this node's copy to a member. It fails if they matter, and the member is not in the view yet.
 func (t *trustTracker) flagsFor(id ring.Member) (reconcile.Flags, error) {
 	if t.isTrusted() {
 		return 0, nil
@@ -70,9 +70,6 @@ func (t *trustTracker) flagsFor(id ring.Member) (reconcile.Flags, error) {
 	v := t.config.Peers.Followed()
 	if v == nil || v.Member(id) == nil {
 		return 0, errors.New("the node is starting, and has not discovered the sender yet")
-	}
-	if !v.Member(id).VoterSets {
-		return 0, nil
 	}
 	flags := reconcile.Untrusted
 	if t.store.isDamaged.Load() {
@@ -136,13 +133,6 @@ func (t *trustTracker) areEnough(c *core.Core, outcomes []outcome) bool {
 	for _, o := range outcomes {
 		if o.err == nil && !o.member.Gateway {
 			count(o.member.ID, !o.answer.Has(reconcile.Damaged) && (o.hasEntries() || !hasDamage)) // an empty copy repairs nothing
-		}
-	}
-	if v := t.config.Peers.View(); v != nil {
-		for _, m := range v.Holders() {
-			if !m.Speaks(ledgerProtocol) { // it has no ledger, so there is nothing to merge
-				count(m.ID, !hasDamage)
-			}
 		}
 	}
 	return 2*intact > c.Size() || intact > 0 && merged >= c.Size()

@@ -54,7 +54,7 @@ type worldState struct {
 	dnsErr          error
 }
 
-// A world surrounds the Detector of member a, which examines b. c can relay; the gateway g and the older release o cannot.
+// A world surrounds the Detector of member a, which examines b. c can relay; the gateway g cannot.
 type world struct {
 	*Detector
 	members []gossip.Member
@@ -66,8 +66,8 @@ type world struct {
 
 func newWorld(t *testing.T, p ports) *world {
 	w := &world{state: worldState{ports: p}}
-	for _, id := range []string{"a", "b", "c", "g", "o"} {
-		w.members = append(w.members, gossip.Member{ID: ring.Member(id), Boot: 1, Peer: id, Gossip: id, Gateway: id == "g", VoterSets: id != "o"})
+	for _, id := range []string{"a", "b", "c", "g"} {
+		w.members = append(w.members, gossip.Member{ID: ring.Member(id), Boot: 1, Peer: id, Gossip: id, Gateway: id == "g"})
 	}
 	w.b = &w.members[1]
 	w.Detector = NewDetector(DetectorConfig{
@@ -259,7 +259,7 @@ func TestExitBehindRelay(t *testing.T) {
 }
 
 func TestDNSEvidence(t *testing.T) {
-	lost, all, rest := ports{drops, drops, drops}, []string{"a", "b", "c", "o"}, []string{"a", "c", "o"}
+	lost, all, rest := ports{drops, drops, drops}, []string{"a", "b", "c"}, []string{"a", "c"}
 	for name, tc := range map[string]struct {
 		ports
 		before, after []string
@@ -271,7 +271,7 @@ func TestDNSEvidence(t *testing.T) {
 		"never listed":             {lost, rest, rest, nil, false},
 		"this node is unlisted":    {lost, all, rest[1:], nil, false},
 		"one source fails":         {lost, all, rest, errors.New("timeout"), false},
-		"truncated":                {lost, all, slices.Repeat(rest, 334), nil, false},
+		"truncated":                {lost, all, slices.Repeat(rest, 501), nil, false},
 		"responds to gossip":       {ports{drops, drops, open}, all, rest, nil, false},
 		"responds directly":        {ports{open, drops, drops}, all, rest, nil, false},
 		"responds through a relay": {ports{drops, open, drops}, all, rest, nil, false},

@@ -124,7 +124,7 @@ func (p *probes) pickRelays(m *gossip.Member) []protocol.Endpoint {
 	all := p.all()
 	for _, i := range rand.Perm(len(all)) {
 		switch relay := &all[i]; {
-		case relay.Gateway || !relay.VoterSets || relay.ID == p.self || relay.ID == m.ID:
+		case relay.Gateway || relay.ID == p.self || relay.ID == m.ID:
 		case relay.Draining || p.isFailing(relay):
 			poor = append(poor, endpointOf(relay))
 		default:

@@ -26,8 +26,6 @@ type Config struct {
 	OnConnect func(*gossip.Member)        // a member has got a connection
 	OnError   func(*gossip.Member, error) // a member did not answer
 	OnAnswer  func(*gossip.Member)        // a silent member has answered
-
-	OnHistoryDropped func(*gossip.Member) // an older member has got its first buckets without their history
 }
 
 // A Directory builds views and publishes the current one. It is safe for concurrent use.
@@ -107,7 +105,6 @@ func (d *Directory) NewView(old *View, all []gossip.Member, down ring.Member) (*
 			v.Add(old.Members[was], &all[is])
 		}
 	}
-	v.HistoryErr = v.historyError()
 	if v.Self = v.Index(d.config.Self); v.Self < 0 {
 		return nil, fmt.Errorf("%w: this node is not a member of its own set", members.ErrMismatch)
 	}

@@ -6,7 +6,6 @@ import (
 	"sync"
 
 	"github.com/noriahq/noria/cluster/internal/heirs"
-	"github.com/noriahq/noria/cluster/internal/roles"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -33,16 +32,13 @@ func (v *View) heirSeats(m *Member) map[ring.Member]ring.Member {
 	if m == nil || m.Gateway {
 		return nil
 	}
-	useZones := roles.KnowZones(v.Gossiped)
 	var others []heirs.Holder
 	for _, id := range v.Table.Members() {
 		if id != m.ID {
-			others = append(others, v.asHolder(v.Member(id), useZones))
+			others = append(others, v.asHolder(v.Member(id)))
 		}
 	}
-	if m.Speaks(7) { // a node of an older release replicates to all others
-		others = heirs.Of(v.asHolder(m, useZones), others)
-	}
+	others = heirs.Of(v.asHolder(m), others)
 	seats := map[ring.Member]ring.Member{}
 	for _, h := range others {
 		seats[h.ID] = h.Seat
@@ -51,12 +47,8 @@ func (v *View) heirSeats(m *Member) map[ring.Member]ring.Member {
 }
 
 // asHolder describes m for the choice of heirs.
-func (v *View) asHolder(m *Member, useZones bool) heirs.Holder {
-	h := heirs.Holder{ID: m.ID, Seat: cmp.Or(v.seats[m.ID], m.Seat, m.ID), Domain: m.Domain}
-	if useZones {
-		h.Zone = m.Zone
-	}
-	return h
+func (v *View) asHolder(m *Member) heirs.Holder {
+	return heirs.Holder{ID: m.ID, Seat: cmp.Or(v.seats[m.ID], m.Seat, m.ID), Domain: m.Domain, Zone: m.Zone}
 }
 
 // heirTables caches the heir rings of one view. It has its own builders, so that a lookup never delays the next view.

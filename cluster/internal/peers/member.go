@@ -19,8 +19,6 @@ type Member struct {
 	lost      atomic.Int64 // the Instant since which the member has not answered, plus 1; 0 while it answers
 
 	lostIn atomic.Pointer[ring.Table] // the ring at the time at which the member fell silent
-
-	lacksHistory atomic.Bool // Encode has left history out of a message
 }
 
 // IsHealthyPeer reports whether m is another node that has answered its last ask. m may be nil.
@@ -45,10 +43,6 @@ func (m *Member) LostSince(now bucket.Instant) bucket.Instant {
 	}
 	return now
 }
-
-// Speaks reports whether m and this node both speak that version of the protocol. A node sends a newer operation only to members
-// whose version has it, because others would call it invalid.
-func (m *Member) Speaks(version uint32) bool { return min(m.Protocol, protocol.Newest) >= version }
 
 // IsSilent reports whether m has not answered its last ask.
 func (m *Member) IsSilent() bool { return m.lost.Load() != 0 }

@@ -27,9 +27,6 @@ type View struct {
 	Since    bucket.Instant              // when this node made it
 
 	heirTables heirTables
-
-	// HistoryErr wraps ErrOlderMembers and names the members that do not announce History. It is nil if there are none.
-	HistoryErr error
 }
 
 // Member returns the member with the given id, or nil if there is none.
@@ -86,7 +83,7 @@ func (v *View) ForCore() core.View {
 	for i := range v.Gossiped {
 		m := &v.Gossiped[i]
 		w.Finishing = w.Finishing || i == v.Self && m.Finishing
-		w.Members[i] = core.Member{ID: m.ID, Boot: m.Boot, Draining: m.Draining, Gateway: m.Gateway, Legacy: m.Protocol < 7, Unnumbered: !m.VoterSets}
+		w.Members[i] = core.Member{ID: m.ID, Boot: m.Boot, Draining: m.Draining, Gateway: m.Gateway}
 	}
 	return w
 }

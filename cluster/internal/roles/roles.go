@@ -25,9 +25,6 @@ import (
 // AllHold is the size up to which all nodes of a fleet hold. It is also the smallest number of holders of a larger fleet.
 const AllHold = 7
 
-// seatProtocol is the first protocol whose nodes know of candidates and seats.
-const seatProtocol = 7
-
 // Wanted returns how many holders the members should have. If fixed is more than 0, it is that number.
 func Wanted(members []gossip.Member, fixed int) int {
 	if fixed > 0 {
@@ -58,10 +55,8 @@ func Needs(keys, maxKeys int, share float64) uint16 {
 }
 
 // Called returns the candidates that should become holders, apart from successors. The argument fixed is that of Wanted.
-//
-// Holders of an older release do not count. They do not wait for a successor, so others must hold before the last of them leaves.
 func Called(members []gossip.Member, fixed int) []gossip.Member {
-	spread, lacking := newSpread(members), Wanted(members, fixed)
+	spread, lacking := newSpread(), Wanted(members, fixed)
 	for _, m := range staying(members) {
 		spread.add(m)
 		lacking--
@@ -79,7 +74,7 @@ func Called(members []gossip.Member, fixed int) []gossip.Member {
 		return called
 	}
 	more, ok := spread.complete(pool)
-	if !ok && spread.useZones { // with two zones, the cluster can still survive the loss of a host
+	if !ok { // with two zones, the cluster can still survive the loss of a host
 		spread.useZones = false
 		more, _ = spread.complete(pool)
 	}
@@ -89,7 +84,7 @@ func Called(members []gossip.Member, fixed int) []gossip.Member {
 // staying returns a member for each seat that will stay taken: the holders that do not leave or have named a successor.
 func staying(members []gossip.Member) (holders []gossip.Member) {
 	for _, m := range members {
-		if m.Gateway || m.Protocol < seatProtocol {
+		if m.Gateway {
 			continue
 		}
 		if next, ok := successorOf(members, m); ok && next.Candidate || !ok && !m.Draining {

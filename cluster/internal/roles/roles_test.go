@@ -16,7 +16,7 @@ import (
 // fleet returns the given numbers of holders and candidates, from the oldest to the youngest.
 func fleet(holders, candidates int) (members []gossip.Member) {
 	for i := range holders + candidates {
-		m := gossip.Member{ID: ring.Member(fmt.Sprintf("n%03d", i)), Boot: uint64(i + 1), Protocol: seatProtocol}
+		m := gossip.Member{ID: ring.Member(fmt.Sprintf("n%03d", i)), Boot: uint64(i + 1)}
 		m.Gateway, m.Candidate = i >= holders, i >= holders
 		members = append(members, m)
 	}
@@ -73,26 +73,6 @@ func TestOldestAreCalled(t *testing.T) {
 	for _, candidates := range []int{2, 3, 20} {
 		if diff := cmp.Diff([]ring.Member{"n005", "n006"}, idsOf(Called(fleet(5, candidates), 0))); diff != "" {
 			t.Errorf("of %d candidates:\n%s", candidates, diff)
-		}
-	}
-}
-
-// Holders of an older release neither count nor know of seats.
-func TestOlderRelease(t *testing.T) {
-	members := fleet(11, 2)
-	for i := range 10 {
-		members[i].Protocol = seatProtocol - 1
-	}
-	members[10].Seat = "other"
-	if got := Called(members, 0); len(got) != 2 {
-		t.Errorf("%v are called, want both candidates", idsOf(got))
-	}
-	if next, ok := Successor(members, members[10], 0); ok {
-		t.Errorf("%s is named as a successor, want none", next.ID)
-	}
-	for id, seat := range Seats(members) {
-		if id != seat {
-			t.Errorf("%s has the seat %q, want its name", id, seat)
 		}
 	}
 }
@@ -178,24 +158,21 @@ func TestNoSeatIsTakenTwice(t *testing.T) {
 	}
 }
 
-// Holders keep a quorum without one zone of three, and otherwise without one host. An older member turns zones off.
+// Holders keep a quorum without one zone of three, and otherwise without one host.
 func TestZones(t *testing.T) {
 	for _, c := range []struct {
 		holders            int
 		zones, hosts, want string // want has the hosts of those that are called
-		hasOld             bool
 	}{
-		{0, "111122223333", "abcdefghijkl", "aeibfjc", false},
-		{0, "111122223333", "abcdefghijkl", "abcdefg", true},
-		{7, "1111223" + "1123", "abcdefg" + "hijk", "kj", false},
-		{7, "1111223" + "1123", "abcdefg" + "hijk", "", true},
-		{7, "1111222" + "1122", "abcdefg" + "hijk", "", false},
-		{7, "1111222" + "1122", "aaaaefg" + "aajk", "jk", false},
-		{7, "1111111" + "1111", "aaaaefg" + "aajk", "jk", false},
+		{0, "111122223333", "abcdefghijkl", "aeibfjc"},
+		{7, "1111223" + "1123", "abcdefg" + "hijk", "kj"},
+		{7, "1111222" + "1122", "abcdefg" + "hijk", ""},
+		{7, "1111222" + "1122", "aaaaefg" + "aajk", "jk"},
+		{7, "1111111" + "1111", "aaaaefg" + "aajk", "jk"},
 	} {
 		members, got := fleet(c.holders, len(c.zones)-c.holders), ""
 		for i := range members {
-			members[i].Zone, members[i].Domain, members[i].VoterSets = c.zones[i:i+1], c.hosts[i:i+1], i > 0 || !c.hasOld
+			members[i].Zone, members[i].Domain = c.zones[i:i+1], c.hosts[i:i+1]
 		}
 		for _, m := range Called(members, 0) {
 			got += m.Domain

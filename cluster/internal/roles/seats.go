@@ -11,17 +11,14 @@ import (
 
 // Seats returns the seat of each holder that should have partitions. These are the holders that neither leave nor have been
 // succeeded. If all leave, it returns all holders.
-//
-// Beside a node of an older release each seat is the holder's ID, because that node computes the ring so.
 func Seats(members []gossip.Member) map[ring.Member]ring.Member {
-	hasSeats := knowSeats(members)
 	var holders, targets []gossip.Member
 	for _, m := range members {
 		if m.Gateway {
 			continue
 		}
 		holders = append(holders, m)
-		if !m.Draining && (!hasSeats || !isSucceeded(members, m)) {
+		if !m.Draining && !isSucceeded(members, m) {
 			targets = append(targets, m)
 		}
 	}
@@ -31,21 +28,13 @@ func Seats(members []gossip.Member) map[ring.Member]ring.Member {
 	slices.SortFunc(targets, byAge)
 	seats, taken := map[ring.Member]ring.Member{}, map[ring.Member]bool{}
 	for _, m := range targets {
-		seat := m.ID
-		if hasSeats {
-			seat = seatOf(m)
-		}
+		seat := seatOf(m)
 		if taken[seat] { // for example, a node is back under its name, and its successor has that seat
 			seat = spareSeat(m)
 		}
 		seats[m.ID], taken[seat] = seat, true
 	}
 	return seats
-}
-
-// knowSeats reports whether all members know of seats.
-func knowSeats(members []gossip.Member) bool {
-	return !slices.ContainsFunc(members, func(m gossip.Member) bool { return m.Protocol < seatProtocol })
 }
 
 // seatOf returns the seat that the holder m announces.
@@ -106,10 +95,10 @@ func Successor(members []gossip.Member, self gossip.Member, fixed int) (gossip.M
 	holders := staying(members)
 	slices.SortFunc(holders, byAge)
 	surplus := holders[:max(0, len(holders)-Wanted(members, fixed))]
-	if !knowSeats(members) || self.Successor == 0 && slices.ContainsFunc(surplus, func(m gossip.Member) bool { return m.ID == self.ID }) {
+	if self.Successor == 0 && slices.ContainsFunc(surplus, func(m gossip.Member) bool { return m.ID == self.ID }) {
 		return gossip.Member{}, false
 	}
-	spread, ahead := newSpread(members), 0
+	spread, ahead := newSpread(), 0
 	for _, m := range holders {
 		switch next, ok := successorOf(members, m); {
 		case m.ID == self.ID:

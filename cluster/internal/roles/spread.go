@@ -8,11 +8,6 @@ import (
 	"github.com/noriahq/noria/cluster/gossip"
 )
 
-// KnowZones reports whether all members read zones. Until then zones are ignored, so that all choose the same holders and heirs.
-func KnowZones(members []gossip.Member) bool {
-	return !slices.ContainsFunc(members, func(m gossip.Member) bool { return !m.VoterSets })
-}
-
 // A holderSpread counts holders by zone and by failure domain. A holder without either fails alone.
 type holderSpread struct {
 	useZones       bool
@@ -20,9 +15,9 @@ type holderSpread struct {
 	total          int
 }
 
-// newSpread returns an empty spread for a choice among the members.
-func newSpread(members []gossip.Member) *holderSpread {
-	return &holderSpread{useZones: KnowZones(members), zones: map[string]int{}, domains: map[string]int{}}
+// newSpread returns an empty spread.
+func newSpread() *holderSpread {
+	return &holderSpread{useZones: true, zones: map[string]int{}, domains: map[string]int{}}
 }
 
 // add counts m as a holder.

@@ -97,7 +97,7 @@ const (
 	// other nodes change the level meanwhile, and an answer has to have been true within the last second.
 	MaxRepeat = time.Second
 
-	// MaxDenial is the longest time for which a holder expects any node to repeat a denial. Older releases do so for that long.
+	// MaxDenial is the longest time for which a holder expects any node to repeat a denial.
 	MaxDenial = 10 * time.Second
 
 	// MaxAttempt is how long an attempt keeps the tokens that it has taken. That leaves time for their refunds.

@@ -137,7 +137,7 @@ func (a *Agreement) Confirm(from ring.Member, sent bucket.Instant, encoded strin
 	m := t.roster.all[from]
 	m.heardAt = max(m.heardAt, sent)
 	isEarlier := digest == a.lastDigest || digest == m.status.digest && m.status.set != nil && m.status.set.Origin == t.set.Origin
-	if m.Unnumbered || m.status.seq > 0 && (digest == a.digest || isEarlier) {
+	if m.status.seq > 0 && (digest == a.digest || isEarlier) {
 		m.confirmedAt = max(m.confirmedAt, sent)
 	}
 }
@@ -166,16 +166,13 @@ func (a *Agreement) NeedsAdvance() bool { return a.isChanged || a.revision != a.
 // Advance takes all steps that are possible at now. Afterward the members for which IsDue is true need a heartbeat.
 func (a *Agreement) Advance(now bucket.Instant, local Local) {
 	t := a.table
-	hasOlder := slices.ContainsFunc(t.holders, func(m *member) bool { return m.Unnumbered })
-	if hasOlder && !t.set.IsOpen() {
-		a.adopt(now, &Set{Origin: t.set.Origin, Forced: t.set.Forced, Number: t.set.Number + 1, Grown: t.set.Grown})
-	}
 	for range maxVoters {
 		if t.self.Gateway {
 			break
 		}
 		a.updateStatus(now, local)
-		if a.planner.watchDown(now); hasOlder || a.planner.coordinator(now) != t.self {
+		a.planner.watchDown(now)
+		if a.planner.coordinator(now) != t.self {
 			a.proposer.reset(now)
 			break
 		}
@@ -233,7 +230,7 @@ func (a *Agreement) IsDue(id ring.Member) bool { return a.table.roster.all[id].i
 // IsSteady reports whether a holder of the view has the same set and no change is under way, so that heartbeats may be rare.
 func (a *Agreement) IsSteady(id ring.Member) bool {
 	m := a.table.roster.all[id]
-	return m.Unnumbered || m.status.digest == a.digest && a.table.self.status.ballot == ballot{}
+	return m.status.digest == a.digest && a.table.self.status.ballot == ballot{}
 }
 
 // SetHealth sets this node's reasons for a step-down: its own disk, and the holders to which its direct link stays broken.

@@ -18,7 +18,7 @@
 //  7. A set names at most one holder that has stepped down because of its disk or a broken link. That holder still votes. The
 //     other healthy voters must be a quorum.
 //  8. A set without voters is open: each holder counts unless it says that it is joining. A cluster has such a set until it is
-//     founded, and while it has a holder of a release without voter sets.
+//     founded.
 //  9. A voter that was out of contact before its exit may have helped the silent voters to choose later sets. If such voters and
 //     the silent ones are more than half of the set, the others are no quorum, unless no voter is silent.
 package quorum

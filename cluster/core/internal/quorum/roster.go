@@ -45,12 +45,10 @@ type Run struct {
 
 // A Peer is a member as the view describes it.
 type Peer struct {
-	ID         ring.Member
-	Boot       uint64
-	Draining   bool
-	Gateway    bool
-	Legacy     bool // its release has no admission either
-	Unnumbered bool // its release has no voter sets
+	ID       ring.Member
+	Boot     uint64
+	Draining bool
+	Gateway  bool
 }
 
 // A member is a row of the table: a holder or gateway, present or absent.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // Stamps are the facts about its sources that were written into a binary. Unknown ones are "".
@@ -41,7 +41,8 @@ func (s Stamps) Resolve() Version {
 
 // versionOf returns the version in info. ok is false if the binary has no build info.
 func versionOf(info *debug.BuildInfo, ok bool) Version {
-	v := Version{Version: unknownVersion, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH, Protocol: cluster.Protocol, Oldest: cluster.OldestProtocol}
+	oldest, newest := protocol.Supported()
+	v := Version{Version: unknownVersion, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH, Protocol: int(newest), Oldest: int(oldest)}
 	if !ok {
 		return v
 	}

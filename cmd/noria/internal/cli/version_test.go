@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // A binary reports its version and commit, as far as they are known.
@@ -18,7 +18,8 @@ func TestVersionOf(t *testing.T) {
 	info := &debug.BuildInfo{Main: debug.Module{Version: "v1.2.3"}, Settings: []debug.BuildSetting{
 		{Key: "vcs.revision", Value: "abc"}, {Key: "vcs.modified", Value: "true"},
 	}}
-	if got := versionOf(info, true); got.Version != "v1.2.3" || got.Commit != "abc" || !got.Modified || got.Protocol != cluster.Protocol || got.Oldest != cluster.OldestProtocol {
+	oldest, newest := protocol.Supported()
+	if got := versionOf(info, true); got.Version != "v1.2.3" || got.Commit != "abc" || !got.Modified || got.Protocol != int(newest) || got.Oldest != int(oldest) {
 		t.Errorf("version is %+v", got)
 	}
 	if got := versionOf(nil, false); got.Version != "v0.0.0-unknown" || got.Commit != "" || got.Go == "" {
