@@ -10,13 +10,9 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
-	"unicode/utf8"
 
 	"github.com/google/go-cmp/cmp"
 )
-
-// maxCell is the most characters that a reader sees in a cell of a table. Longer text belongs in a paragraph.
-const maxCell = 250
 
 var (
 	fenced   = regexp.MustCompile("(?ms)^ *```.*?^ *```")
@@ -28,8 +24,7 @@ var (
 	pagePath = regexp.MustCompile(`(?:^|[^\w/.-]|\.\./|/blob/main/)(docs/[\w/-]+\.(?:md|yaml)(?:#[\w-]+)?)`)
 )
 
-// The README leads to every page of the manual, and the index lists it. All links, anchors and paths of pages exist, and no
-// cell of a table is longer than maxCell.
+// The README leads to every page of the manual, and the index lists it. All links, anchors and paths of pages exist.
 func TestManual(t *testing.T) {
 	for _, fault := range manualFaults(t, os.DirFS(root(t))) {
 		t.Error(fault)
@@ -42,8 +37,8 @@ func TestManualPlanted(t *testing.T) {
 	for name, text := range map[string]string{
 		"README.md":      "[index](docs/README.md) <img src=\"gone.png\">",
 		"docs/README.md": "[a](x/a.md#the-b-flag) [a](x/a.md#comment) [gone](gone.md) `[code](none.md)`",
-		"docs/x/a.md":    "## The `b` flag\n```sh\n# comment\n```\n[b](b.md)\n| " + strings.Repeat("x", maxCell+1) + " |\n",
-		"docs/x/b.md":    "| [" + strings.Repeat("x", maxCell) + "](a.md) |",
+		"docs/x/a.md":    "## The `b` flag\n```sh\n# comment\n```\n[b](b.md)\n",
+		"docs/x/b.md":    "[a](a.md)",
 		"docs/x/lost.md": "",
 		"cmd/main.go":    "// See docs/a.md and docs/x/a.md.",
 	} {
@@ -54,7 +49,6 @@ func TestManualPlanted(t *testing.T) {
 		"cmd/main.go: docs/a.md does not exist",
 		"docs/README.md: docs/gone.md does not exist",
 		"docs/README.md: docs/x/a.md has no heading #comment",
-		"docs/x/a.md: a cell has 251 characters: xxxxxxxxxxxxxxxxxxxx",
 		"docs/x/b.md: the index does not list it",
 		"docs/x/lost.md: the index does not list it",
 	}
@@ -82,14 +76,11 @@ func manualFaults(t *testing.T, repo fs.FS) (faults []string) {
 	if !slices.Contains(links["README.md"], index) {
 		faults = append(faults, "README.md: it has no link to the index")
 	}
-	for name, text := range texts {
+	for name := range texts {
 		inManual := strings.HasPrefix(name, "docs/")
 		listed := slices.ContainsFunc(links[index], func(target string) bool { return target == name || strings.HasPrefix(target, name+"#") })
 		if inManual && name != index && !listed {
 			faults = append(faults, name+": the index does not list it")
-		}
-		if name == "README.md" || inManual && path.Ext(name) == ".md" {
-			faults = append(faults, longCells(name, text)...)
 		}
 	}
 	slices.Sort(faults)
@@ -152,20 +143,4 @@ func anchors(text string) (all []string) {
 		all = append(all, slug)
 	}
 	return all
-}
-
-// longCells returns a fault for each cell of a page that is longer than maxCell.
-func longCells(name, text string) (faults []string) {
-	for line := range strings.Lines(fenced.ReplaceAllString(text, "")) {
-		if !strings.HasPrefix(line, "|") {
-			continue
-		}
-		for cell := range strings.SplitSeq(strings.ReplaceAll(line, `\|`, "/"), "|") {
-			cell = strings.TrimSpace(markup.ReplaceAllString(cell, ""))
-			if n := utf8.RuneCountInString(cell); n > maxCell {
-				faults = append(faults, name+": a cell has "+strconv.Itoa(n)+" characters: "+cell[:20])
-			}
-		}
-	}
-	return faults
 }

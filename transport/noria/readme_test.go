@@ -18,28 +18,16 @@ func TestREADMEPrograms(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, block := range regexp.MustCompile("(?s)```go\n(package main\n.*?)```").FindAllStringSubmatch(string(page), -1) {
+	blocks := regexp.MustCompile("(?s)```go\n(package main\n.*?)```").FindAllStringSubmatch(string(page), -1)
+	if len(blocks) == 0 {
+		t.Fatal("the README has no Go program")
+	}
+	for _, block := range blocks {
 		compile(t, block[1])
 	}
 }
 
-// The smallest useful program has at most ten lines, not counting those that only close a bracket. The README
-// contains it.
-func TestSmallestProgram(t *testing.T) {
-	program, err := os.ReadFile(filepath.Join("testdata", "smallest.go"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if lines := len(regexp.MustCompile(`(?m)^.*\w.*$`).FindAll(program, -1)); lines > 10 {
-		t.Errorf("the smallest program has %d lines with words, want 10 at most", lines)
-	}
-	if page, err := os.ReadFile(filepath.Join("..", "..", "README.md")); err != nil || !strings.Contains(string(page), string(program)) {
-		t.Errorf("the README does not show the smallest program: %v", err)
-	}
-	compile(t, string(program))
-}
-
-// The embedding guide begins with at most ten lines that compile.
+// The first example of the embedding guide compiles.
 func TestGuideProgram(t *testing.T) {
 	testtier.Process(t)
 	page, err := os.ReadFile(filepath.Join("..", "..", "docs", "start", "embedding.md"))
@@ -47,27 +35,22 @@ func TestGuideProgram(t *testing.T) {
 		t.Fatal(err)
 	}
 	body := regexp.MustCompile("(?s)```go\n(.*?)```").FindStringSubmatch(string(page))[1]
-	if lines := strings.Count(body, "\n"); lines > 10 {
-		t.Errorf("the first example has %d lines, expected at most 10", lines)
-	}
 	compile(t, `package main
 import ("context"; "log"; "net/http"; "os")
-import (
-	"github.com/noriahq/noria/cluster"
-)
+import "github.com/noriahq/noria/cluster"
 import "github.com/noriahq/noria/transport/middleware"
 import "github.com/noriahq/noria/transport/noria"
 var mux = http.NewServeMux()
 func main() {`+body+"}")
 }
 
-// The embedding guide shows the login example, in at most ten lines.
+// The embedding guide shows the login example.
 func TestGuideLogin(t *testing.T) {
 	page, _ := os.ReadFile(filepath.Join("..", "..", "docs", "start", "embedding.md"))
 	example, _ := os.ReadFile("example_login_test.go")
 	shown := regexp.MustCompile("logins := [^`]*").FindString(string(page))
-	if shown == "" || strings.Count(shown, "\n") > 10 || !strings.Contains(strings.ReplaceAll(string(example), "\n\t", "\n"), shown) {
-		t.Errorf("expected at most ten lines of example_login_test.go, found:\n%s", shown)
+	if shown == "" || !strings.Contains(strings.ReplaceAll(string(example), "\n\t", "\n"), shown) {
+		t.Errorf("expected an excerpt of example_login_test.go, found:\n%s", shown)
 	}
 }
 

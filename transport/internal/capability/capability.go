@@ -2,7 +2,7 @@
 //
 // The ports' Limiter interfaces are released and cannot gain methods, so a port detects further ones by type assertion. A wrapper
 // that lacks one would silently turn a feature off. So wrappers assert at compile time that they implement Node or Counted, and
-// TestStructure fails if a port detects a method of *cluster.Node that Node lacks.
+// TestAssertedMethodsAreCapabilities fails if a port detects a method of *cluster.Node that Node lacks.
 package capability
 
 import (

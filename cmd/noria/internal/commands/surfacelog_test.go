@@ -99,8 +99,8 @@ func readSource(t *testing.T, p listedPackage, compiled types.Importer) *logSour
 			t.Fatal(err)
 		}
 	}
-	config := types.Config{Importer: compiled, Error: func(error) {}} // Check continues, and returns the first error
-	if s.types, err = config.Check(p.ImportPath, set, files, &s.info); err != nil && !p.unbuilt {
+	config := types.Config{Importer: compiled}
+	if s.types, err = config.Check(p.ImportPath, set, files, &s.info); err != nil {
 		t.Fatal(err)
 	}
 	for _, file := range files {
