@@ -214,7 +214,7 @@ bench: tool-benchstat ## Benchmarks that match BENCH, BENCH_COUNT times, summed 
 	@cd $(BIN) && ../$(TOOLS)/benchstat $$(ls bench-old.txt 2>/dev/null) bench-new.txt
 
 .PHONY: compare
-compare: ## Benchmark Noria against other rate limiters. It takes half an hour.
+compare: ## Benchmark Noria against other rate limiters, within half an hour.
 	cd e2e/compare && GOWORK=off $(GO) run . -readme ../../README.md
 
 .PHONY: compare-users

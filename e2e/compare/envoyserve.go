@@ -66,7 +66,7 @@ type windowed struct {
 
 func newEnvoyLike(client *redis.Client) *envoyLike {
 	e := &envoyLike{redis: client, limits: map[string]windowed{}}
-	for _, l := range []limit{ordinary(), plenty(), scarce()} {
+	for _, l := range []limit{ordinary(), scarce()} {
 		w := windowed{requests: uint32(l.burst), unit: rls.RateLimitResponse_RateLimit_HOUR, seconds: 3600}
 		if l.window() == time.Second {
 			w.unit, w.seconds = rls.RateLimitResponse_RateLimit_SECOND, 1

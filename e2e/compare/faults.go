@@ -85,7 +85,7 @@ func measureFaults(ctx context.Context, args []string, stdout, stderr io.Writer)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(stdout, "| %s | checks | longest wait | refused | degraded | forgotten | ended or ready after | replicas whole after |\n", countedKeys(*keys))
+	fmt.Fprintf(stdout, "| %s | checks | longest wait | refused | degraded | forgotten | ended or ready after | replicas whole after |\n", count(int64(*keys))+" keys")
 	fmt.Fprintln(stdout, "|---|---:|---:|---:|---:|---:|---:|---:|")
 	for _, f := range chosen {
 		e, err := f.measure(ctx, binary, dir, *keys)

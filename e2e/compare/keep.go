@@ -10,11 +10,10 @@ import (
 
 // later is the record of a later run that measured some services again. The other services keep their earlier results.
 type later struct {
-	Date         time.Time `json:"date"`
-	Only         string    `json:"only"` // text that the names of the measured services contain
-	Rounds       int       `json:"rounds"`
-	Redis        string    `json:"redis_version,omitempty"`
-	Throttlecrab string    `json:"throttlecrab_version,omitempty"`
+	Date   time.Time `json:"date"`
+	Only   string    `json:"only"` // text that the names of the measured services contain
+	Rounds int       `json:"rounds"`
+	Redis  string    `json:"redis_version,omitempty"`
 }
 
 // readResults reads the JSON file of an earlier run.
@@ -33,12 +32,11 @@ func readResults(path string) (*results, error) {
 // replace overwrites results in rs with those of a later run. The last argument is that run's value of the flag -only.
 func (rs *results) replace(run *results, only string) {
 	rs.Later = slices.DeleteFunc(rs.Later, func(l later) bool { return l.Only == only })
-	rs.Later = append(rs.Later, later{run.Machine.Date, only, run.Rounds, run.Redis, run.Throttlecrab})
+	rs.Later = append(rs.Later, later{run.Machine.Date, only, run.Rounds, run.Redis})
 	// A service that fails in the later run must not keep its earlier figures under the later date.
 	rs.Remotes = slices.DeleteFunc(rs.Remotes, func(r *remote) bool { return selects(only, r.Who) })
 	rs.Skipped = slices.DeleteFunc(rs.Skipped, func(why string) bool { return selects(only, why) })
 	rs.Remotes = replaceEach(rs.Remotes, run.Remotes, func(a, b *remote) bool { return a.remoteCase == b.remoteCase })
-	rs.Targets = replaceEach(rs.Targets, run.Targets, func(a, b verdict) bool { return a.Target == b.Target })
 	rs.Skipped = replaceEach(rs.Skipped, run.Skipped, func(a, b string) bool { return a == b })
 }
 

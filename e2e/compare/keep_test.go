@@ -19,10 +19,7 @@ func TestKeep(t *testing.T) {
 		t.Fatal(err)
 	}
 	at := remoteCase{respNoria(1), spread, 1}
-	again := results{
-		Rounds: 2, Remotes: []*remote{{remoteCase: at, PerSecond: samples{7}}},
-		Targets: []verdict{{Target: before.Targets[0].Target, Verdict: "met"}, {Target: "new", Verdict: "met"}},
-	}
+	again := results{Rounds: 2, Remotes: []*remote{{remoteCase: at, PerSecond: samples{7}}}}
 	for range 2 { // the second time changes nothing
 		kept.replace(&again, "RESP")
 	}
@@ -30,10 +27,11 @@ func TestKeep(t *testing.T) {
 		t.Errorf("the service that was measured again has %v, want 7", got)
 	}
 	want := len(before.Remotes) - len(respOrder())*len(respTables()) + 1 // the others that it selects have failed
-	if len(kept.Remotes) != want || len(kept.Targets) != len(before.Targets)+1 || kept.Targets[0].Verdict != "met" || len(kept.Later) != 1 {
-		t.Errorf("%d services, %d targets, %d later runs; want %d, %d and 1", len(kept.Remotes), len(kept.Targets), len(kept.Later), want, len(before.Targets)+1)
+	if len(kept.Remotes) != want || len(kept.Later) != 1 {
+		t.Errorf("%d services, %d later runs; want %d and 1", len(kept.Remotes), len(kept.Later), want)
 	}
-	if diff := cmp.Diff(before.Heaps, kept.Heaps); diff != "" {
+	other := remoteCase{redisRate, spread, manyCallers}
+	if diff := cmp.Diff(before.remote(other).PerSecond, kept.remote(other).PerSecond); diff != "" {
 		t.Errorf("other results (-before +after):\n%s", diff)
 	}
 }

@@ -69,17 +69,12 @@ type options struct {
 	rounds int           // largest number of rounds
 	budget time.Duration // only the first round may end later
 	redis  string        // auto, none or the path of a redis-server
-	local  bool          // only within the process
-	scale  bool          // also measure growth with keys
 	only   string        // if not empty, measure only services whose names contain one of its texts, which | separates
 	keep   bool          // with -only: keep the earlier results of the other services
 
-	keys       []int         // numbers of keys within the process
-	benchTime  time.Duration // duration of one benchmark within the process
 	remoteKeys int           // number of keys for services
 	loadTime   time.Duration // duration of one load on a service
 	instances  []int         // numbers of instances of the service with users
-	growKeys   []int         // growing numbers of keys
 }
 
 // readOptions parses the arguments. It prints errors to stderr.
@@ -93,8 +88,6 @@ func readOptions(args []string, stderr io.Writer) (options, error) {
 	flags.IntVar(&o.rounds, "rounds", 8, "measure everything at most `N` times; 6 to 8 give an interval of 95 %")
 	flags.DurationVar(&o.budget, "budget", 30*time.Minute, "end within `TIME`, unless the first round takes longer")
 	flags.StringVar(&o.redis, "redis", "auto", "`PATH` of a redis-server; auto finds or installs one, none does without")
-	flags.BoolVar(&o.local, "local", false, "measure checks inside the process only")
-	flags.BoolVar(&o.scale, "scale", true, "measure too what grows with keys")
 	flags.StringVar(&o.only, "only", "", "measure nothing but services whose names contain `TEXT`, or one of several texts with | between them")
 	flags.BoolVar(&o.keep, "keep", false, "with -only, keep what -out has of all other services")
 	if err := flags.Parse(args); err != nil {
@@ -110,14 +103,10 @@ func readOptions(args []string, stderr io.Writer) (options, error) {
 // sized returns o with the numbers and durations that depend on the flag -quick.
 func (o options) sized() options {
 	if o.quick {
-		o.rounds, o.keys, o.benchTime = 1, []int{1, fewKeys, 50_000}, 2*time.Millisecond
-		o.remoteKeys, o.loadTime = 500, 50*time.Millisecond
-		o.growKeys, o.instances = []int{1000, 10_000, 50_000}, []int{3}
+		o.rounds, o.remoteKeys, o.loadTime, o.instances = 1, 500, 50*time.Millisecond, []int{3}
 		return o
 	}
-	o.keys, o.benchTime = []int{1, fewKeys, 1_000_000}, 100*time.Millisecond
-	o.remoteKeys, o.loadTime = 20_000, time.Second
-	o.growKeys, o.instances = []int{1000, 10_000, 100_000, 1_000_000, 10_000_000}, []int{3, 10, 30}
+	o.remoteKeys, o.loadTime, o.instances = 20_000, time.Second, []int{3, 10, 30}
 	return o
 }
 

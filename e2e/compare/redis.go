@@ -116,9 +116,6 @@ func findRedis(ctx context.Context, flag string, say func(string, ...any)) (stri
 //go:embed gcra.lua
 var gcra string
 
-// scriptAsk is an asker that runs the script gcra.
-func (s *redisServer) scriptAsk(_ int, l limit) ask { return gcraAsk(s.client, alone(l)) }
-
 // gcraAsk returns an ask function that runs the script gcra once for all rules, with EVALSHA.
 func gcraAsk(client *redis.Client, rules []rule) ask {
 	script := redis.NewScript(gcra)

@@ -34,11 +34,10 @@ type remote struct {
 	Degraded  int64   `json:"degraded,omitempty"` // those of them that were answered without their holder
 	Failure   string  `json:"failure,omitempty"`  // the first error
 
-	// These fields are set only for the workload "over": the number of admitted checks, the number that the limit allows
-	// in the same time, and their ratio.
+	// These fields are set only for the workload "over": the number of admitted checks, and the number
+	// that the limit allows in the same time.
 	Admitted int64   `json:"admitted,omitempty"`
 	Permits  float64 `json:"permits,omitempty"`
-	Excess   samples `json:"excess,omitempty"`
 }
 
 // A way is one way to send checks to a service.
@@ -76,9 +75,6 @@ type remotes struct {
 // openRemotes prepares all services. It leaves out those that are not available, and reports the reason to r.skip.
 func (r *run) openRemotes(ctx context.Context) (*remotes, error) {
 	rs := &remotes{}
-	if r.options.local {
-		return rs, nil
-	}
 	rs.keys = newKeySet(r.options.remoteKeys, spreadSeed).list()
 	dir, err := os.MkdirTemp("", "noria-compare-")
 	if err != nil {
@@ -86,11 +82,10 @@ func (r *run) openRemotes(ctx context.Context) (*remotes, error) {
 	}
 	rs.ends = append(rs.ends, func() { _ = os.RemoveAll(dir) }) // if this fails, the system removes the folder later
 	rs.addUsers(ctx, r, dir)
-	rs.addFleets(r)
+	rs.addEmbedded(r)
 	rs.addServed(ctx, r, dir)
 	rs.addRedis(ctx, r)
 	rs.addGubernator(ctx, r, dir)
-	rs.addThrottlecrab(ctx, r)
 	rs.services = slices.DeleteFunc(rs.services, func(s service) bool { return !r.wanted(s.names...) })
 	return rs, nil
 }

@@ -21,25 +21,17 @@ func TestMarkdown(t *testing.T) {
 // sampleRun returns a run of three rounds with some missing results.
 func sampleRun() *run {
 	r := &run{
-		keys: []keySet{{n: 1}, {n: fewKeys}, {n: 1_000_000}}, say: func(string, ...any) {},
+		say: func(string, ...any) {},
 		results: results{
 			Machine: machine{
 				Date: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), CPU: "a processor", Cores: 2, OS: "linux/amd64", Go: "go1.26",
 				Libraries: []library{{Path: "golang.org/x/time", Version: "v0.16.0"}},
 			},
-			Redis: "7.0.15", Rounds: 3, Took: 100 * time.Second,
-			Later: []later{{Date: time.Date(2026, 2, 3, 4, 5, 6, 0, time.UTC), Only: "RESP", Rounds: 5, Redis: "8.0.1", Throttlecrab: "0.4.40"}},
+			Redis: "7.0.15", Rounds: 3,
+			Later: []later{{Date: time.Date(2026, 2, 3, 4, 5, 6, 0, time.UTC), Only: "RESP", Rounds: 5, Redis: "8.0.1"}},
 		},
 	}
-	r.results.Locals = []*local{
-		{localCase: plainCase(storeTake, 1), NS: samples{60, 50, 70}, Allocs: samples{0, 0.001, 0}},
-		{localCase: plainCase(nodeCheck, 1), NS: samples{90, 90, 90}, Allocs: samples{0, 0, 0}},
-		{localCase: plainCase(rateMutex, 1), NS: samples{80, 80, 80}, Allocs: samples{0, 0, 0}, Checks: 160, Wrong: 2},
-		{localCase: plainCase(goLimiter, 1), NS: samples{120, 100, 140}, Allocs: samples{2, 2, 2}},
-	}
-	r.results.Heaps = []*weight{{Who: storeTake, Keys: 1_000_000, Bytes: samples{40.4, 40.5, 40.6}}}
 	r.results.Remotes = []*remote{
-		{remoteCase: remoteCase{noriaGateways, spread, 1}, Limit: "5000/h", PerSecond: samples{20000, 21000, 22000}, P50: samples{45, 44, 43}, P99: samples{99, 98, 97}, CPU: samples{60, 61, 62}},
 		{
 			remoteCase: remoteCase{noriaGateways, spread, manyCallers}, Limit: "5000/h", PerSecond: samples{300000}, P50: samples{200}, P99: samples{700}, CPU: samples{3.5},
 			Asked: 900, Failed: 1, Failure: "peer\ndid not answer in time",
@@ -48,15 +40,14 @@ func sampleRun() *run {
 	sampleUsers(&r.results)
 	sampleServices(&r.results)
 	r.skip(envoyShape, errors.New("there is no\nredis-server"))
-	r.judge()
 	return r
 }
 
-// sampleServices adds results of services and of growth.
+// sampleServices adds results of services.
 func sampleServices(rs *results) {
 	rs.Keys = 20_000
-	for i, who := range []string{noriaInside(3), noriaPublic(3), redisRate, gubernatorBatching(3), gubernatorGlobal(3)} {
-		for k, load := range []string{spread, hot, over} {
+	for i, who := range []string{noriaInside, noriaPublic, redisRate, gubernatorBatching, gubernatorGlobal} {
+		for k, load := range []string{spread, over} {
 			f := float64(1 + i*i + k)
 			at := &remote{
 				remoteCase: remoteCase{who, load, manyCallers}, Limit: job{Load: load}.limit().bucket().String(),
@@ -64,7 +55,7 @@ func sampleServices(rs *results) {
 				CPU: samples{5 * f, 5.1 * f}, Asked: 1000,
 			}
 			if load == over {
-				at.Admitted, at.Permits, at.Excess = int64(200*f), 420, samples{f / 2, f / 2}
+				at.Admitted, at.Permits = int64(200*f), 420
 			}
 			rs.Remotes = append(rs.Remotes, at)
 		}
@@ -78,29 +69,6 @@ func sampleServices(rs *results) {
 			})
 		}
 	}
-	for i, who := range grownCandidates() {
-		for _, n := range []int{1000, 1_000_000} {
-			g := &grownKeys{Who: who, Keys: n, NS: samples{100 * float64(1+i), 110, 120 * float64(1+i)}, Bytes: 50 * float64(1+i)}
-			if n > 1000 {
-				g.GC = gcCost{Cycles: 2, Took: samples{12, 14}, Pauses: 8, P50: 11, P99: 30, P999: 33, Most: 33, NS: 234}
-			}
-			rs.GrownKeys = append(rs.GrownKeys, g)
-		}
-	}
-	rs.Full = &full{
-		Keys: 10_000_000, Bytes: 104, Growing: gaps{0.5, 4, 1500, 2, 0}, Quiet: gaps{0.4, 3, 1200, 1, 0}, Shard: 240, ShardQuiet: 12,
-		GC: []*fullGC{
-			{
-				Load: askedFlat, Cost: gcCost{Cycles: 2, Took: samples{10, 12}, Pauses: 8, P50: 10, P99: 20, P999: 30, Most: 40},
-				Stood: &stood{Pauses: 6, P999: 50, Most: 60, Over: 1, Left50: 5, Left99: 6, Left999: 7, LeftMost: 8, Withheld: 0.05},
-			},
-			{
-				Load: askedCalm, Cost: gcCost{Cycles: 2, Took: samples{1, 2}, Pauses: 8, P50: 9, P99: 18, P999: 27, Most: 36},
-				Stood: &stood{Pauses: 6, P999: 45, Most: 46, Left50: 5, Left99: 6, Left999: 7, LeftMost: 8, Withheld: 0.04},
-			},
-		},
-	}
-	rs.Replicas = []replicaCost{{Keys: 1000, Holder: 61, Replica: 52}}
 }
 
 // golden compares got with a file in testdata.
@@ -118,28 +86,6 @@ func golden(t *testing.T, name string, got []byte) {
 	}
 	if diff := cmp.Diff(string(got), string(want)); diff != "" {
 		t.Errorf("%s (-got +want; -update rewrites it):\n%s", name, diff)
-	}
-}
-
-// A target is met if the result equals its bound or is better. A target without a result is not met.
-func TestJudge(t *testing.T) {
-	for _, c := range []struct {
-		name string
-		t    target
-		want string
-	}{
-		{"more than the least", target{bound: 1.5, measured: samples{2}}, "met"},
-		{"the least", target{bound: 1.5, measured: samples{1.5}}, "met"},
-		{"less than the least", target{bound: 1.5, measured: samples{1.49}}, "missed"},
-		{"less than the most", target{bound: 4, most: true, measured: samples{3}}, "met"},
-		{"the most", target{bound: 4, most: true, measured: samples{4}}, "met"},
-		{"more than the most", target{bound: 4, most: true, measured: samples{4.01}}, "missed"},
-		{"the median decides", target{bound: 4, most: true, measured: samples{9, 3, 3}}, "met"},
-		{"nothing", target{bound: 4, most: true}, "not measured"},
-	} {
-		if got := c.t.judge().Verdict; got != c.want {
-			t.Errorf("%s: %s, want %s", c.name, got, c.want)
-		}
 	}
 }
 

@@ -2,11 +2,9 @@ package main
 
 import (
 	"bufio"
-	"context"
 	"io"
 	"net"
 	"os/exec"
-	"strings"
 	"testing"
 	"time"
 )
@@ -81,15 +79,5 @@ func TestRESPRedis(t *testing.T) {
 		if got, err := s.load(t.Context(), j, keys, nil); err != nil || got.Asked == 0 || got.Failed > 0 {
 			t.Errorf("%s, %d connections: %d checks, %d failed, the first with %v; %v", j.Load, j.Callers, got.Asked, got.Failed, got.Failure, err)
 		}
-	}
-}
-
-// If a program is missing, the results have a line that says how to install it.
-func TestNoThrottlecrab(t *testing.T) {
-	t.Setenv("PATH", t.TempDir())
-	r, rs := newRun(options{}, t.Logf), &remotes{}
-	rs.addThrottlecrab(context.Background(), r)
-	if len(rs.services) != 0 || len(r.results.Skipped) != 1 || !strings.Contains(r.results.Skipped[0], "cargo install throttlecrab-server") {
-		t.Errorf("%d services; skipped: %q", len(rs.services), r.results.Skipped)
 	}
 }

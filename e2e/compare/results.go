@@ -10,50 +10,15 @@ import (
 
 // results has all results of a run.
 type results struct {
-	Machine      machine       `json:"machine"`
-	Redis        string        `json:"redis_version,omitempty"`
-	Throttlecrab string        `json:"throttlecrab_version,omitempty"`
-	Quick        bool          `json:"quick"` // the run was too short for meaningful figures
-	Rounds       int           `json:"rounds"`
-	Keys         int           `json:"service_keys"` // number of keys for services
-	Took         time.Duration `json:"took_ns"`
-	Stolen       float64       `json:"stolen_percent,omitempty"` // processor time that the host withheld during the rounds
-	Targets      []verdict     `json:"targets"`
-	Locals       []*local      `json:"in_process"`
-	Heaps        []*weight     `json:"heap"`
-	Remotes      []*remote     `json:"network"`
-	GrownKeys    []*grownKeys  `json:"as_keys_grow,omitempty"`
-	Replicas     []replicaCost `json:"replicas,omitempty"`
-	Full         *full         `json:"full,omitempty"`
-	Skipped      []string      `json:"not_measured,omitempty"`
-	Later        []later       `json:"measured_later,omitempty"`
-}
-
-// A weight is the memory that a candidate needs.
-type weight struct {
-	Who   string  `json:"who"`
-	Keys  int     `json:"keys"`
-	Bytes samples `json:"bytes_per_key"` // heap without the key itself
-}
-
-// local returns the results for c. They are empty if it was not measured.
-func (rs *results) local(c localCase) *local {
-	for _, l := range rs.Locals {
-		if l.localCase == c {
-			return l
-		}
-	}
-	return &local{localCase: c}
-}
-
-// weight returns the weight of a candidate. It is empty if it was not measured.
-func (rs *results) weight(who string, keys int) *weight {
-	for _, w := range rs.Heaps {
-		if w.Who == who && w.Keys == keys {
-			return w
-		}
-	}
-	return &weight{Who: who, Keys: keys}
+	Machine machine   `json:"machine"`
+	Redis   string    `json:"redis_version,omitempty"`
+	Quick   bool      `json:"quick"` // the run was too short for meaningful figures
+	Rounds  int       `json:"rounds"`
+	Keys    int       `json:"service_keys"`             // number of keys for services
+	Stolen  float64   `json:"stolen_percent,omitempty"` // processor time that the host withheld during the rounds
+	Remotes []*remote `json:"network"`
+	Skipped []string  `json:"not_measured,omitempty"`
+	Later   []later   `json:"measured_later,omitempty"`
 }
 
 // remote returns the results for c. They are empty if it was not measured.
@@ -64,31 +29,6 @@ func (rs *results) remote(c remoteCase) *remote {
 		}
 	}
 	return &remote{remoteCase: c}
-}
-
-// addLocal adds a round of c. It returns an error if most answers were wrong, because then the figures mean nothing.
-func (rs *results) addLocal(c localCase, b benched) error {
-	if b.wrong*2 > b.checks {
-		return fmt.Errorf("limit %s, %d goroutines: %d of %d answers are wrong", c.Limit, c.Goroutines, b.wrong, b.checks)
-	}
-	at := rs.local(c)
-	if len(at.NS) == 0 {
-		rs.Locals = append(rs.Locals, at)
-	}
-	at.NS = append(at.NS, float64(time.Second)/b.perSecond)
-	at.Allocs = append(at.Allocs, float64(b.allocs)/float64(b.checks))
-	at.Checks += b.checks
-	at.Wrong += b.wrong
-	return nil
-}
-
-// addHeap adds a round of a candidate's memory with n keys. bytes includes the keys themselves.
-func (rs *results) addHeap(who string, n int, bytes float64) {
-	at := rs.weight(who, n)
-	if len(at.Bytes) == 0 {
-		rs.Heaps = append(rs.Heaps, at)
-	}
-	at.Bytes = append(at.Bytes, bytes/float64(n)-keyBytes)
 }
 
 // addRemote adds a round of c, whose checks had the given limit.
@@ -113,10 +53,8 @@ func (r *remote) add(l loaded) {
 	r.Degraded += l.Degraded
 	r.Failure = cmp.Or(r.Failure, l.Failure)
 	if r.Load == over {
-		permits := scarce().permits(l.whole)
 		r.Admitted += l.Admitted
-		r.Permits += permits
-		r.Excess = append(r.Excess, float64(l.Admitted)/permits)
+		r.Permits += scarce().permits(l.whole)
 	}
 }
 

@@ -19,12 +19,8 @@ func runHidden(ctx context.Context, args []string, stdin io.Reader, stdout io.Wr
 		return serveEnvoy(args[1], stdin, stdout), true
 	case len(args) > 0 && args[0] == instanceCommand:
 		return serveInstance(ctx, args[1:], stdin, stdout), true
-	case len(args) == 1 && args[0] == lookoutCommand:
-		return serveLookout(stdin, stdout, os.Stderr), true
 	case len(args) > 0 && args[0] == faultsCommand:
 		return measureFaults(ctx, args[1:], stdout, os.Stderr), true
-	case len(args) > 0 && args[0] == fullCommand:
-		return serveFull(ctx, args[1:], stdout), true
 	}
 	return nil, false
 }

@@ -128,7 +128,7 @@ func (s *served) gateways(ctx context.Context) (asker, func(), error) {
 		}
 	}
 	for i, a := range s.addrs {
-		n, err := startNodeAs(ctx, cluster.RoleGateway, fmt.Sprintf("gateway-%d", i+1), a.Gossip)
+		n, err := startNode(ctx, cluster.RoleGateway, fmt.Sprintf("gateway-%d", i+1), a.Gossip)
 		if err != nil {
 			end()
 			return nil, nil, err

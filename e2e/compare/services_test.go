@@ -26,13 +26,14 @@ func TestQuickServices(t *testing.T) {
 		want []string
 		jobs int // number of jobs of each service
 	}{
-		{"nodes: Node.Check", []string{noriaInside(3)}, len(usualJobs())},
-		{"gateway nodes|transport/client", []string{noriaGateways, noriaClient(3)}, len(usualJobs())},
-		{"Redis", []string{redisRate, redisGCRA, envoyShape, respRedis}, len(usualJobs())},
+		{"nodes: Node.Check", []string{noriaInside}, len(usualJobs())},
+		{"gateway nodes|transport/client", []string{noriaGateways, noriaClient}, len(usualJobs())},
+		{"on Redis", []string{redisRate, envoyShape}, len(usualJobs())},
+		{respRedis, []string{respRedis}, len(respJobs())},
 	} {
 		t.Run(c.only, func(t *testing.T) {
 			redis, err := exec.LookPath("redis-server")
-			if err != nil && c.only == "Redis" {
+			if err != nil && strings.Contains(c.only, "Redis") {
 				t.Skip("there is no redis-server")
 			}
 			out := filepath.Join(t.TempDir(), "results.md")
@@ -46,11 +47,11 @@ func TestQuickServices(t *testing.T) {
 	}
 }
 
-// Noria lends tokens only in the workload whose name says so.
-func TestOnlyOneWorkloadIsLent(t *testing.T) {
-	for _, load := range []string{spread, hot, piped, hotLent, oneLimit, threeLimits} {
+// No workload uses leases, which would spare Noria the network hop.
+func TestNoWorkloadIsLeased(t *testing.T) {
+	for _, load := range []string{spread, piped, oneLimit, threeLimits} {
 		for _, r := range (job{Load: load}).rules() {
-			if l := r.limit.bucket(); l.Validate() != nil || l.Lendable() != (load == hotLent) {
+			if l := r.limit.bucket(); l.Validate() != nil || l.Lendable() {
 				t.Errorf("%s has the limit %v; Lendable = %v, %v", load, l, l.Lendable(), l.Validate())
 			}
 		}
@@ -89,12 +90,9 @@ func checkServices(t *testing.T, out string, want []string, jobs int) {
 			t.Errorf("%s was given %d jobs, want %d", who, given, jobs)
 		}
 	}
-	if _, err := os.Stat(filepath.Join(filepath.Dir(out), plotsDir, plotRate)); err != nil {
-		t.Errorf("no picture: %v", err)
-	}
 }
 
-// Askers that use Redis keep their limits. With the limit plenty(), no request is denied. With scarce(), they admit no more
+// Askers that use Redis keep their limits. With the limit ordinary(), no request is denied. With scarce(), they admit no more
 // than a bucket, or two fixed windows, would allow.
 func TestRedisAskers(t *testing.T) {
 	path, err := exec.LookPath("redis-server")
@@ -111,7 +109,8 @@ func TestRedisAskers(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer e.end()
-	for name, a := range map[string]asker{redisRate: s.libraryAsk, redisGCRA: s.scriptAsk, envoyShape: e.ask} {
+	script := func(_ int, l limit) ask { return gcraAsk(s.client, alone(l)) }
+	for name, a := range map[string]asker{redisRate: s.libraryAsk, "GCRA script": script, envoyShape: e.ask} {
 		t.Run(name, func(t *testing.T) { checkAsker(t, a) })
 	}
 }
@@ -119,7 +118,7 @@ func TestRedisAskers(t *testing.T) {
 // checkAsker tests a with two keys.
 func checkAsker(t *testing.T, a asker) {
 	t.Helper()
-	many, few := a(0, plenty()), a(0, scarce())
+	many, few := a(0, ordinary()), a(0, scarce())
 	admitted, began := 0, time.Now()
 	for range 300 {
 		if allowed, err := many(t.Context(), "plenty"); err != nil || !allowed {

@@ -7,26 +7,11 @@ import (
 	"strings"
 )
 
-// workloads returns the workloads of services in the order of the page, with their headings.
-func workloads() []struct {
-	load    string
-	callers int
-	title   string
-} {
-	return []struct {
-		load    string
-		callers int
-		title   string
-	}{
-		{spread, manyCallers, "Random keys, 64 callers"},
-		{spread, 1, "Random keys, 1 caller"},
-		{hot, manyCallers, "One hot key, 64 callers, no leases or rejections"},
-		{over, manyCallers, "One key far over its limit of 100 per second, 64 callers"},
-	}
-}
-
-// writeServices adds the tables of whole services.
+// writeServices adds the tables of whole services, if any was measured.
 func (rs *results) writeServices(p *page) {
+	if !slices.ContainsFunc(rs.Remotes, func(r *remote) bool { return slices.Contains(readOrder(), r.Who) }) {
+		return
+	}
 	p.para("## End-to-end benchmarks over loopback")
 	p.para("All callers run the same closed-loop code. Random keys are drawn from a set of %s. Each service runs in its own processes on the "+
 		"same cores. In each round it is started, warmed up with one check per key, measured and stopped. Noria uses no leases, and "+
@@ -34,23 +19,18 @@ func (rs *results) writeServices(p *page) {
 		"**Node.Check** is called in process, as in services that embed Noria. A load generator drives the rest, through three clients or "+
 		"through Node.Check on three **gateway nodes**, which own no keys. CPU is the CPU time per check across all processes, including "+
 		"the load generator and Redis. The wrong column counts errors, degraded responses and false rejections.", grouped(strconv.Itoa(rs.Keys)))
-	for _, w := range workloads() {
-		rs.writeWorkload(p, w.title, w.load, w.callers)
-	}
+	rs.writeWorkload(p, "Random keys, 64 callers", spread)
+	rs.writeWorkload(p, "One key far over its limit of 100 per second, 64 callers", over)
 	p.para("The service modeled on Envoy's ratelimit was written for this comparison, and is not envoyproxy/ratelimit itself. It implements "+
 		"Envoy's protocol and uses Redis as the original does by default: fixed windows with pipelined INCRBY and EXPIRE. Gubernator %s "+
-		"runs with default settings. %s", gubernatorVersion, gubernatorElsewhere)
+		"runs with default settings.", gubernatorVersion)
 }
 
-// gubernatorElsewhere has results of a newer version of Gubernator, which this tool cannot download.
-const gubernatorElsewhere = "Figures for v2.19 come from another machine with 2 cores and are not comparable with those above: 3 nodes served 8,000 checks/s " +
-	"to 64 callers at a p50 of 7.3 ms, and 6,700/s on one hot key (GLOBAL: 10,500/s, admitting 3.0 times the limit)."
-
 // writeWorkload adds the table of a workload, if it was measured.
-func (rs *results) writeWorkload(p *page, title, load string, callers int) {
+func (rs *results) writeWorkload(p *page, title, load string) {
 	var rows []*remote
 	for _, who := range readOrder() {
-		if r := rs.remote(remoteCase{who, load, callers}); len(r.PerSecond) > 0 {
+		if r := rs.remote(remoteCase{who, load, manyCallers}); len(r.PerSecond) > 0 {
 			rows = append(rows, r)
 		}
 	}
@@ -58,7 +38,6 @@ func (rs *results) writeWorkload(p *page, title, load string, callers int) {
 		return
 	}
 	p.para("### %s", title)
-	rs.showWorkload(p, load, callers)
 	head := []string{"candidate", "limit", "checks/s", "p50, µs", "p99, µs", "CPU, µs", "wrong"}
 	if load == over {
 		head = append(head, "admitted", "allowed", "admitted / allowed")
@@ -71,16 +50,6 @@ func (rs *results) writeWorkload(p *page, title, load string, callers int) {
 	if load == over {
 		p.para("Allowed is the number of requests that a 100-token bucket refilling at 100 per second admits between the first and last check. A " +
 			"fixed window may admit another 100 at its boundaries. Anything more exceeds the limit.")
-	}
-}
-
-// showWorkload adds the pictures of a workload.
-func (rs *results) showWorkload(p *page, load string, callers int) {
-	if callers != manyCallers {
-		return
-	}
-	for _, file := range map[string][]string{spread: {plotRate, plotLatency, plotCPU}, hot: {plotHot}, over: {plotOver}}[load] {
-		rs.show(p, file)
 	}
 }
 

@@ -15,15 +15,15 @@ func (rs *results) writeRESP(p *page) {
 	}
 	p.para("## Redis protocol")
 	p.para("Keys are random, as above. Each connection waits for all responses before sending more commands. One minimal client drives all "+
-		"servers, so these figures exclude client library overhead. It sends CL.THROTTLE to Noria's `--redis` port, EVALSHA with the same "+
-		"GCRA script to Redis, and THROTTLE to throttlecrab. With %d pipelined commands, p50 and p99 cover the whole pipeline. In a "+
-		"three-node cluster, two thirds of checks are forwarded. throttlecrab writes each response separately with Nagle's algorithm "+
-		"enabled, so its pipelines wait for delayed ACKs.", pipelined)
+		"servers, so these figures exclude client library overhead. It sends CL.THROTTLE to Noria's `--redis` port, and EVALSHA with the same "+
+		"GCRA script to Redis. With %d pipelined commands, p50 and p99 cover the whole pipeline. In a three-node cluster, two thirds of "+
+		"checks are forwarded.", pipelined)
 	for _, t := range tables {
 		p.para("### %s", t.title)
-		p.head("candidate", "limit", "checks/s", "p50, µs", "p99, µs", "CPU, µs", "wrong")
+		p.head("candidate", "limit", "checks/s", "p50, µs", "p99, µs", "CPU, µs", "wrong", "throughput / Redis")
+		redis := rs.remote(remoteCase{respRedis, t.load, t.callers})
 		for _, r := range t.rows {
-			p.row(r.cellsWithLimit()...)
+			p.row(append(r.cellsWithLimit(), figure(r.PerSecond.over(redis.PerSecond), "×"))...)
 		}
 		p.gap()
 	}
@@ -55,23 +55,4 @@ func (rs *results) respRows(load string, callers int) (rows []*remote) {
 		}
 	}
 	return rows
-}
-
-// respTargets returns the targets about services over Redis' protocol.
-func (rs *results) respTargets() []target {
-	var all []target
-	for _, nodes := range fleets() {
-		for _, t := range respTables() {
-			bound := 1.0
-			if nodes == 1 && t.load == piped {
-				bound = 4
-			}
-			noria, redis := rs.remote(remoteCase{respNoria(nodes), t.load, t.callers}), rs.remote(remoteCase{respRedis, t.load, t.callers})
-			all = append(all, target{
-				what:  fmt.Sprintf("Redis protocol, %s, %s: throughput vs. Redis with a script", fleetOf(nodes), t.title),
-				bound: bound, unit: "×", measured: noria.PerSecond.over(redis.PerSecond),
-			})
-		}
-	}
-	return all
 }

@@ -131,11 +131,6 @@ func (rs *results) usersSummary() []byte {
 			}
 		}
 	}
-	for _, n := range rs.usersSizes() {
-		if lent := rs.usersRow(embedded, n, hotLent).highest.PerSecond; len(lent) > 0 {
-			p.row(fleetOf(n)+", one leased hot key", "", "", "", pair(lent, nil, 1), "")
-		}
-	}
 	p.gap()
 	if len(behind) > 0 {
 		p.para("Noria uses more CPU time than Redis: %s.", strings.Join(behind, ", "))

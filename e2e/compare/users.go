@@ -68,13 +68,9 @@ func noServers(context.Context, int) ([]*process, []string, error) { return nil,
 
 // addUsers adds all setups at all sizes. It keeps its files in dir.
 func (rs *remotes) addUsers(ctx context.Context, r *run, dir string) {
-	for i, n := range r.options.instances {
-		js := userJobs(oneLimit, threeLimits)
-		if i == 0 {
-			js = append(js, jobs(hotLent, userCallers)...)
-		}
+	for _, n := range r.options.instances {
 		rs.addSetup(r, unlimited, n, noServers, userJobs(noLimit)[:1])
-		rs.addSetup(r, embedded, n, noServers, js)
+		rs.addSetup(r, embedded, n, noServers, userJobs(oneLimit, threeLimits))
 		rs.addSetup(r, scripted, n, r.redisWithReplica, userJobs(oneLimit, threeLimits))
 		if r.wanted(usersWay(proxied, n)) {
 			rs.addSetup(r, proxied, n, rs.proxies(ctx, r, dir), userJobs(noLimit, oneLimit, threeLimits))

@@ -44,10 +44,7 @@ func TestPagesHaveTheResults(t *testing.T) {
 func sampleUsers(rs *results) {
 	for _, n := range []int{3, 10} {
 		for setup, cpu := range map[string]float64{unlimited: 50, embedded: 50 + 30*float64(n), scripted: 200, proxied: 600} {
-			for _, j := range userJobs(noLimit, oneLimit, threeLimits, hotLent) {
-				if j.Load == hotLent && n > 3 {
-					continue
-				}
+			for _, j := range userJobs(noLimit, oneLimit, threeLimits) {
 				f := cpu + 10*float64(len(j.rules()))
 				rs.Remotes = append(rs.Remotes, &remote{
 					remoteCase: remoteCase{usersWay(setup, n), j.name(), userCallers}, Asked: 1000, Refused: int64(n / 10), Degraded: int64(n / 5),
@@ -86,8 +83,8 @@ func TestQuickUsers(t *testing.T) {
 		t.Errorf("the page has %q, %v; want %q", page, err, want)
 	}
 	summary := rs.usersSummary()
-	if missing := bytes.Count(summary, []byte("–")); len(rs.Skipped) > 0 || missing != 1 {
-		t.Errorf("not measured: %q. Only Redis' figure for a leased key may be missing:\n%s", rs.Skipped, summary)
+	if missing := bytes.Count(summary, []byte("–")); len(rs.Skipped) > 0 || missing > 0 {
+		t.Errorf("not measured: %q. No figure may be missing:\n%s", rs.Skipped, summary)
 	}
 }
 
@@ -125,7 +122,7 @@ func TestScriptChargesAllOrNone(t *testing.T) {
 	}
 	defer s.end()
 	two := alone(limit{every: time.Hour, burst: 2})
-	both, first := gcraAsk(s.client, append(two, rule{spent(), strings.ToUpper})), gcraAsk(s.client, two)
+	both, first := gcraAsk(s.client, append(two, rule{limit{every: time.Hour, burst: 1}, strings.ToUpper})), gcraAsk(s.client, two)
 	for i, c := range []struct {
 		ask  ask
 		want bool

@@ -10,11 +10,9 @@ import (
 
 // Workloads.
 const (
-	spread  = "spread" // keys picked at random from a large set, within an ordinary limit whose tokens Noria never lends
-	hot     = "hot"    // one key, with a burst far above demand and a rate so slow that Noria never lends its tokens
-	hotLent = "lent"   // one key, with a rate far above demand; only for callers that borrow tokens
-	piped   = "piped"  // the keys of "spread", in pipelines; only over Redis' protocol
-	over    = "over"   // one key that gets many more checks than its limit allows
+	spread = "spread" // keys picked at random from a large set, within an ordinary limit whose tokens Noria never lends
+	piped  = "piped"  // the keys of "spread", in pipelines; only over Redis' protocol
+	over   = "over"   // one key that gets many more checks than its limit allows
 
 	// Requests of users who are picked at random, with none, the first or all of userRules.
 	noLimit     = "no limit"
@@ -67,10 +65,6 @@ func (j job) limit() limit {
 	switch j.Load {
 	case over:
 		return scarce()
-	case hot:
-		return plenty()
-	case hotLent:
-		return fast()
 	case oneLimit, threeLimits:
 		return userRules()[0].limit
 	}
@@ -79,7 +73,7 @@ func (j job) limit() limit {
 
 // keys returns the keys of j.
 func (j job) keys() []string {
-	if j.Load == hot || j.Load == hotLent || j.Load == over {
+	if j.Load == over {
 		return []string{fmt.Sprintf("%s:%d", j.Load, j.Number)}
 	}
 	return newKeySet(j.Keys, spreadSeed).list()
@@ -96,13 +90,8 @@ func (j job) atOnce() int {
 	return 1
 }
 
-// warmup returns the time before the measurement begins. Leases need some renewals to reach their size.
-func (j job) warmup() time.Duration {
-	if j.Load == hotLent {
-		return j.For / 2
-	}
-	return j.For / 10
-}
+// warmup returns the time before the measurement begins.
+func (j job) warmup() time.Duration { return j.For / 10 }
 
 // spreadSeed determines the order of the keys in the workload "spread". The order is the same for all services.
 const spreadSeed = 7
@@ -124,11 +113,7 @@ func jobs(load string, callers ...int) []job {
 }
 
 // usualJobs returns the jobs of every service.
-func usualJobs() []job {
-	js := jobs(spread, 1, manyCallers)
-	js = append(js, jobs(hot, manyCallers)...)
-	return append(js, jobs(over, manyCallers)...)
-}
+func usualJobs() []job { return append(jobs(spread, manyCallers), jobs(over, manyCallers)...) }
 
 // sized returns j as the n-th load of a run with options o.
 func (j job) sized(o options, n int) job {
@@ -150,18 +135,8 @@ type limit struct {
 	burst int
 }
 
-// plenty is far above any demand. Tokens are refilled so slowly that no bucket becomes full during the measurement,
-// because a full bucket would be removed.
-func plenty() limit { return limit{name: "plenty", every: 20 * time.Second, burst: 100_000_000} }
-
 // ordinary is 5000/h. Callers stay within it, because 20,000 keys have 100 million tokens.
 func ordinary() limit { return limit{name: "ordinary", every: time.Hour / 5000, burst: 5000} }
-
-// fast is 100 million a second. Noria lends enough of its tokens for any demand. Redis' script cannot count such a rate.
-func fast() limit { return limit{name: "fast", every: 10 * time.Nanosecond, burst: 100_000_000} }
-
-// spent denies all requests except the first.
-func spent() limit { return limit{name: "spent", every: time.Hour, burst: 1} }
 
 // scarce is 100 a second. Callers that ask without a pause send some hundred times as many checks.
 func scarce() limit { return limit{name: "scarce", every: 10 * time.Millisecond, burst: 100} }
@@ -184,9 +159,6 @@ func (l limit) window() time.Duration {
 	}
 	return time.Hour
 }
-
-// allows reports whether requests after the first one are allowed.
-func (l limit) allows() bool { return l.burst > 1 }
 
 // permits returns the largest number of requests that l may admit in any span of length d.
 func (l limit) permits(d time.Duration) float64 { return float64(l.burst) + d.Seconds()*l.perSecond() }
@@ -226,6 +198,3 @@ func (ks keySet) list() []string {
 
 // appendKey appends the key with number i, which must be below 10,000,000.
 func appendKey(b []byte, i int) []byte { return fmt.Appendf(b, "tenant:%04d/user:%07d", i%1000, i) }
-
-// key returns the key with number i as a new string.
-func key(i int) string { return string(appendKey(make([]byte, 0, keyBytes), i)) }
