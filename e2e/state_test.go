@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -15,30 +14,18 @@ import (
 
 // A savingFleet has three nodes with a state directory each.
 type savingFleet struct {
-	t     *testing.T
-	dirs  string
-	seed  string // gossip address of a
-	label string
-	nodes []*harness.Node
+	*harness.Fleet
+	t *testing.T
 }
 
-// start starts all nodes at the same time, and returns when they are ready.
-func (f *savingFleet) start() {
+// nodes returns all three nodes. Unlike Alive, it includes a node that has crashed.
+func (f *savingFleet) nodes() []*harness.Node {
+	return []*harness.Node{f.Node("a"), f.Node("b"), f.Node("c")}
+}
+
+// awaitLoaded waits until all nodes hold their partitions and have merged their saved state.
+func (f *savingFleet) awaitLoaded() {
 	f.t.Helper()
-	f.nodes = nil
-	for _, name := range []string{"a", "b", "c"} {
-		args := []string{"--label", f.label, "--state", filepath.Join(f.dirs, name), "--state-every", "500ms"}
-		var seeds []string
-		if name == "a" {
-			args = append(args, "--gossip", f.seed)
-		} else {
-			seeds = []string{f.seed}
-		}
-		f.nodes = append(f.nodes, harness.Serve(f.t, name, seeds, nil, args...))
-	}
-	for _, n := range f.nodes {
-		n.WaitReady()
-	}
 	f.until("three members", func(n *harness.Node) bool {
 		s, err := n.Status(bounded(f.t))
 		return err == nil && s.Ready && len(s.Members) == 3 && s.Wanted == 0 && s.State != nil && s.State.Unmerged == 0
@@ -47,7 +34,7 @@ func (f *savingFleet) start() {
 
 func (f *savingFleet) until(what string, is func(n *harness.Node) bool) {
 	f.t.Helper()
-	for _, n := range f.nodes {
+	for _, n := range f.nodes() {
 		for end := time.Now().Add(harness.Hang); !is(n); time.Sleep(20 * time.Millisecond) {
 			if time.Now().After(end) {
 				f.t.Fatalf("%s: no %s", n.Name, what)
@@ -68,21 +55,12 @@ func (f *savingFleet) saved() {
 	}
 }
 
-// all calls the function do for all nodes in parallel.
-func (f *savingFleet) all(do func(n *harness.Node)) {
-	var doing sync.WaitGroup
-	for _, n := range f.nodes {
-		doing.Go(func() { do(n) })
-	}
-	doing.Wait()
-}
-
 // left returns the smallest and the largest number of remaining tokens of keys, according to all nodes.
 func (f *savingFleet) left(keys []string, limit string) (least, most int64) {
 	f.t.Helper()
 	least = 1 << 40
 	for _, key := range keys {
-		for _, n := range f.nodes {
+		for _, n := range f.nodes() {
 			a := mustCheck(f.t, n.HTTP(), harness.Check{Key: key, Limit: limit, Cost: cost(0)})
 			if a.Source == "degraded" {
 				f.t.Errorf("%s answers %s without its holder: %+v", n.Name, key, a)
@@ -101,44 +79,42 @@ func TestFleetStartsAgain(t *testing.T) {
 	t.Parallel()
 	harness.AvoidMidnight()
 	const limit = "quota 100 per month"
-	f := &savingFleet{t: t, dirs: t.TempDir(), seed: harness.FreeAddr(t), label: fmt.Sprintf("again-%d", time.Now().UnixNano())}
+	dirs := t.TempDir()
+	f := &savingFleet{Fleet: harness.Start(t, 3, harness.Options{State: dirs, Args: []string{"--state-every", "500ms"}}), t: t}
 	var keys []string
 	for i := range 20 {
 		keys = append(keys, fmt.Sprint("again/", i))
 	}
 	spend := func(tokens int64) {
 		for i, key := range keys {
-			if a := mustCheck(t, f.nodes[i%3].HTTP(), harness.Check{Key: key, Limit: limit, Cost: cost(tokens), ID: fmt.Sprint(key, tokens)}); !a.Allowed {
+			if a := mustCheck(t, f.nodes()[i%3].HTTP(), harness.Check{Key: key, Limit: limit, Cost: cost(tokens), ID: fmt.Sprint(key, tokens)}); !a.Allowed {
 				t.Errorf("check of %d of %s = %+v, want allowed", tokens, key, a)
 			}
 		}
 	}
-	f.start()
+	f.awaitLoaded()
 	spend(60)
-	f.all(func(n *harness.Node) {
-		if status := n.Stop(); status != 0 {
-			t.Errorf("stop %s: exit status %d, want 0", n.Name, status)
-		}
-	})
 
-	f.start()
+	f.RestartAll()
+	f.awaitLoaded()
 	spend(60) // with the same IDs, so they are not charged again
 	if least, most := f.left(keys, limit); least != 40 || most != 40 {
 		t.Errorf("after a stop of all %d to %d tokens are left, want 40", least, most)
 	}
 	f.saved()
 	spend(7)
-	f.all(func(n *harness.Node) { n.Kill() })
-	torn := filepath.Join(f.dirs, "c", "buckets")
+	f.KillAll()
+	torn := filepath.Join(dirs, "c", "buckets")
 	if err := os.Truncate(torn, 20); err != nil {
 		t.Fatal(err)
 	}
 
-	f.start()
+	f.StartTogether("a", "b", "c")
+	f.awaitLoaded()
 	if least, most := f.left(keys, limit); least < 33 || most > 40 {
 		t.Errorf("after kill -9 of all %d to %d tokens are left, want 33 to 40", least, most)
 	}
-	c := f.nodes[2]
+	c := f.Node("c")
 	if line := c.FindLine(1, "a file of saved buckets cannot be read", "torn"); !strings.Contains(line, torn) {
 		t.Errorf("c says %s, want the file", line)
 	}
