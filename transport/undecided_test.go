@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -20,7 +19,6 @@ import (
 	commonpb "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -37,6 +35,7 @@ import (
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/gubernator"
 	"github.com/noriahq/noria/transport/gubernatorpb"
+	"github.com/noriahq/noria/transport/internal/grpctest"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/redis"
 	"github.com/noriahq/noria/transport/rls"
@@ -222,24 +221,9 @@ func must[T any](v T, err error) T {
 
 func tenADay() bucket.Limit { return bucket.MustParseLimit("10/d") }
 
-// serveGRPC serves s in memory, and returns the option that connects to it.
-func serveGRPC(t *testing.T, s *grpc.Server) grpc.DialOption {
-	pipe := bufconn.Listen(1 << 20)
-	go s.Serve(pipe) // returns when the test ends
-	t.Cleanup(s.Stop)
-	return grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return pipe.DialContext(ctx) })
-}
-
-// dialGRPC serves s in memory, and returns a connection to it.
-func dialGRPC(t *testing.T, s *grpc.Server) *grpc.ClientConn {
-	conn := must(grpc.NewClient("passthrough:node", grpc.WithTransportCredentials(insecure.NewCredentials()), serveGRPC(t, s)))
-	t.Cleanup(func() { conn.Close() })
-	return conn
-}
-
 func openClient(config client.Config) func(*testing.T, *cluster.Node) asker {
 	return func(t *testing.T, n *cluster.Node) asker {
-		config.Targets, config.DialOptions = []string{"node:1"}, []grpc.DialOption{serveGRPC(t, api.NewGRPC(n, api.Config{}))}
+		config.Targets, config.DialOptions = []string{"node:1"}, []grpc.DialOption{grpctest.Serve(t, api.NewGRPC(n, api.Config{}))}
 		c := must(client.New(config))
 		t.Cleanup(func() { c.Close() })
 		return func(ctx context.Context, user string) string {
@@ -322,7 +306,7 @@ func openEnvoy(hits uint64) func(*testing.T, *cluster.Node) asker {
 	return func(t *testing.T, n *cluster.Node) asker {
 		s := api.NewGRPC(n, api.Config{})
 		must(rls.New(rls.Config{Limiter: n, Costs: "before", Rules: must(descriptors.Parse(descriptors.File{Name: "d.yaml", Text: []byte(text)}))})).Register(s)
-		envoy := ratelimitpb.NewRateLimitServiceClient(dialGRPC(t, s))
+		envoy := ratelimitpb.NewRateLimitServiceClient(grpctest.Dial(t, s))
 		return func(ctx context.Context, user string) string {
 			m, err := envoy.ShouldRateLimit(ctx, &ratelimitpb.RateLimitRequest{Domain: "d", Descriptors: []*commonpb.RateLimitDescriptor{{
 				Entries: []*commonpb.RateLimitDescriptor_Entry{{Key: "user", Value: user}}, HitsAddend: wrapperspb.UInt64(hits),
@@ -338,7 +322,7 @@ func openEnvoy(hits uint64) func(*testing.T, *cluster.Node) asker {
 func openGubernator(t *testing.T, n *cluster.Node) asker {
 	s := api.NewGRPC(n, api.Config{})
 	gubernatorpb.RegisterV1Server(s, gubernator.New(n, slog.New(slog.DiscardHandler)))
-	c := gubernatorpb.NewV1Client(dialGRPC(t, s))
+	c := gubernatorpb.NewV1Client(grpctest.Dial(t, s))
 	return func(ctx context.Context, user string) string {
 		m, err := c.GetRateLimits(ctx, &gubernatorpb.GetRateLimitsReq{Requests: []*gubernatorpb.RateLimitReq{{
 			Name: "n", UniqueKey: user, Hits: 1, Limit: 10, Duration: (24 * time.Hour).Milliseconds(), Algorithm: gubernatorpb.Algorithm_LEAKY_BUCKET,

@@ -2,21 +2,19 @@ package api
 
 import (
 	"context"
-	"net"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
-	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/internal/grpctest"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -24,19 +22,7 @@ import (
 func serve(t *testing.T, f Limiter, c Config) (*grpc.ClientConn, *grpc.Server) {
 	t.Helper()
 	s := NewGRPC(f, c)
-	pipe := bufconn.Listen(1 << 20)
-	go s.Serve(pipe)
-	conn, err := grpc.NewClient("passthrough:node",
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return pipe.DialContext(ctx) }))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		conn.Close()
-		s.Stop()
-	})
-	return conn, s
+	return grpctest.Dial(t, s), s
 }
 
 // inBubble runs test with a server over f in a bubble of its own.

@@ -1,23 +1,19 @@
 package api
 
 import (
-	"context"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/bearer"
+	"github.com/noriahq/noria/transport/internal/grpctest"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -42,15 +38,7 @@ func TestStreamOfRemovedToken(t *testing.T) {
 				}
 				go func() { _ = tokens.Run(t.Context()) }()
 				s := NewGRPC(newFake(t), Config{}, bearer.Guard{Tokens: tokens}.ServerOptions()...)
-				pipe := bufconn.Listen(1 << 20)
-				go func() { _ = s.Serve(pipe) }()
-				defer s.Stop()
-				conn, err := grpc.NewClient("passthrough:node", grpc.WithTransportCredentials(insecure.NewCredentials()),
-					grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return pipe.DialContext(ctx) }))
-				if err != nil {
-					t.Fatal(err)
-				}
-				defer conn.Close()
+				conn := grpctest.Dial(t, s)
 				stream, err := pb.NewNoriaClient(conn).StreamChecks(metadata.AppendToOutgoingContext(t.Context(), "authorization", "Bearer "+stolen))
 				if err != nil {
 					t.Fatal(err)

@@ -7,7 +7,6 @@ import (
 	"crypto/x509"
 	"encoding/hex"
 	"errors"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -23,11 +22,11 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/bearer"
+	"github.com/noriahq/noria/transport/internal/grpctest"
 	"github.com/noriahq/noria/transport/watch"
 )
 
@@ -232,20 +231,11 @@ func TestGuard(t *testing.T) {
 
 // Over gRPC the token is metadata, for calls and streams. Open methods need none.
 func TestServerOptions(t *testing.T) {
-	l := bufconn.Listen(1 << 16)
 	g := bearer.Guard{Tokens: tokensOf(t, "alice "+alice), Admin: tokensOf(t, "root "+digest(admin))}
 	s := grpc.NewServer(g.ServerOptions("/grpc.health.v1.Health/List")...)
 	grpc_health_v1.RegisterHealthServer(s, health.NewServer())
-	go func() { _ = s.Serve(l) }()
-	defer s.Stop()
 	conn := func(options ...grpc.DialOption) grpc_health_v1.HealthClient {
-		c, err := grpc.NewClient("passthrough:///x", append(options, grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }))...)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { c.Close() })
-		return grpc_health_v1.NewHealthClient(c)
+		return grpc_health_v1.NewHealthClient(grpctest.Dial(t, s, options...))
 	}
 	c := conn()
 	for name, md := range map[string][]string{
@@ -289,17 +279,9 @@ func TestRevoked(t *testing.T) {
 			t.Fatal(err)
 		}
 		go func() { _ = tokens.Run(t.Context()) }()
-		l := bufconn.Listen(1 << 16)
 		s := grpc.NewServer(bearer.Guard{Tokens: tokens}.ServerOptions("/grpc.health.v1.Health/Check")...)
 		grpc_health_v1.RegisterHealthServer(s, health.NewServer())
-		go func() { _ = s.Serve(l) }()
-		defer s.Stop()
-		c, err := grpc.NewClient("passthrough:///x", grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer c.Close()
+		c := grpctest.Dial(t, s)
 		watching := func(token string) <-chan error {
 			ended := make(chan error, 1)
 			stream, err := grpc_health_v1.NewHealthClient(c).Watch(metadata.AppendToOutgoingContext(t.Context(), "x-noria-token", token), &grpc_health_v1.HealthCheckRequest{})
@@ -349,21 +331,14 @@ func TestRevoked(t *testing.T) {
 
 // A panic in a stream's handler reaches the interceptors outside the guard, which may recover.
 func TestStreamPanics(t *testing.T) {
-	l, caught := bufconn.Listen(1<<16), make(chan any, 1)
+	caught := make(chan any, 1)
 	recovers := grpc.ChainStreamInterceptor(func(srv any, s grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 		defer func() { caught <- recover() }()
 		return next(srv, s)
 	})
 	broken := grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error { panic("broken") })
 	s := grpc.NewServer(append([]grpc.ServerOption{recovers, broken}, bearer.Guard{Tokens: tokensOf(t, "alice "+alice)}.ServerOptions()...)...)
-	go func() { _ = s.Serve(l) }()
-	defer s.Stop()
-	c, err := grpc.NewClient("passthrough:///x", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	c := grpctest.Dial(t, s)
 	if _, err := c.NewStream(metadata.AppendToOutgoingContext(t.Context(), "x-noria-token", alice), &grpc.StreamDesc{}, "/any.Service/Method"); err != nil {
 		t.Fatal(err)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -14,7 +13,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
@@ -22,6 +20,7 @@ import (
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/client"
+	"github.com/noriahq/noria/transport/internal/grpctest"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -104,12 +103,8 @@ func TestBlockAndLeases(t *testing.T) {
 // degradingClient returns a client of server that has a fallback.
 func degradingClient(t *testing.T, server *grpc.Server) *client.Client {
 	t.Helper()
-	door := bufconn.Listen(64 << 10)
-	go server.Serve(door)
-	t.Cleanup(server.Stop)
-	c, err := client.New(client.Config{Targets: []string{"a:1"}, Degrade: true, Clients: 1, DialOptions: []grpc.DialOption{
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return door.DialContext(ctx) }),
-	}})
+	dial := []grpc.DialOption{grpctest.Serve(t, server)}
+	c, err := client.New(client.Config{Targets: []string{"a:1"}, Degrade: true, Clients: 1, DialOptions: dial})
 	if err != nil {
 		t.Fatal(err)
 	}

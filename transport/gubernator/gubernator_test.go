@@ -1,22 +1,17 @@
 package gubernator_test
 
 import (
-	"context"
 	"fmt"
 	"log/slog"
 	"math"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
@@ -24,6 +19,7 @@ import (
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/gubernator"
 	pb "github.com/noriahq/noria/transport/gubernatorpb"
+	"github.com/noriahq/noria/transport/internal/grpctest"
 )
 
 // inBubble runs test in a bubble, with a gRPC client of the first of the nodes with these names.
@@ -33,19 +29,7 @@ func inBubble(t *testing.T, names string, test func(t *testing.T, client pb.V1Cl
 		c := clustertest.Start(t, strings.Fields(names)...)
 		s := api.NewGRPC(c.Node("a"), api.Config{})
 		pb.RegisterV1Server(s, gubernator.New(c.Node("a"), slog.New(slog.DiscardHandler)))
-		pipe := bufconn.Listen(1 << 20)
-		go s.Serve(pipe) // returns when the test ends
-		conn, err := grpc.NewClient("passthrough:node",
-			grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return pipe.DialContext(ctx) }))
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			conn.Close()
-			s.Stop()
-		})
-		test(t, pb.NewV1Client(conn))
+		test(t, pb.NewV1Client(grpctest.Dial(t, s)))
 	})
 }
 

@@ -4,47 +4,29 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"testing"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/internal/grpctest"
 	"github.com/noriahq/noria/transport/middleware"
 )
 
 // healthOf starts a server with the health service and returns a client of it.
 func healthOf(t *testing.T, server []grpc.ServerOption, client ...grpc.DialOption) healthpb.HealthClient {
 	t.Helper()
-	door := bufconn.Listen(64 << 10)
 	s := grpc.NewServer(server...)
 	healthpb.RegisterHealthServer(s, health.NewServer())
-	served := make(chan error, 1)
-	go func() { served <- s.Serve(door) }()
-	client = append(client, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return door.DialContext(ctx) }))
-	conn, err := grpc.NewClient("passthrough:///x", client...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		conn.Close()
-		s.Stop()
-		if err := <-served; err != nil {
-			t.Error(err)
-		}
-	})
-	return healthpb.NewHealthClient(conn)
+	return healthpb.NewHealthClient(grpctest.Dial(t, s, client...))
 }
 
 // interceptors returns options with the interceptors of a server and of a client, all with the same limits.

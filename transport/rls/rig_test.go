@@ -1,9 +1,7 @@
 package rls_test
 
 import (
-	"context"
 	"fmt"
-	"net"
 	"strings"
 	"testing"
 	"time"
@@ -12,13 +10,12 @@ import (
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	typepb "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
-	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/internal/grpctest"
 	"github.com/noriahq/noria/transport/rls"
 	"github.com/noriahq/noria/transport/rls/descriptors"
 )
@@ -47,18 +44,7 @@ func newRigWith(t *testing.T, n *cluster.Node, c rls.Config) *rig {
 	}
 	server := api.NewGRPC(n, api.Config{})
 	s.Register(server)
-	pipe := bufconn.Listen(1 << 16)
-	go server.Serve(pipe) // returns when the test ends
-	conn, err := grpc.NewClient("passthrough:node",
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return pipe.DialContext(ctx) }))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		conn.Close()
-		server.Stop()
-	})
+	conn := grpctest.Dial(t, server)
 	return &rig{Service: s, t: t, conn: conn, client: ratelimitpb.NewRateLimitServiceClient(conn)}
 }
 

@@ -9,13 +9,12 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
-	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/internal/grpctest"
 )
 
 // A connection whose client has stopped reading is closed. A connection whose client is slow, or has nothing to read,
@@ -180,14 +179,5 @@ func TestStreamHandlers(t *testing.T) {
 // dialBubble returns an in-memory connection to a server with options.
 func dialBubble(t *testing.T, options []grpc.ServerOption) *grpc.ClientConn {
 	t.Helper()
-	pipe, s := bufconn.Listen(1<<20), grpc.NewServer(options...)
-	served := make(chan struct{})
-	go func() { defer close(served); _ = s.Serve(pipe) }()
-	conn, err := grpc.NewClient("passthrough:///x", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return pipe.DialContext(ctx) }))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = conn.Close(); s.Stop(); <-served })
-	return conn
+	return grpctest.Dial(t, grpc.NewServer(options...))
 }

@@ -3,18 +3,16 @@ package stream_test
 import (
 	"context"
 	"errors"
-	"net"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
-	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/internal/grpctest"
 	"github.com/noriahq/noria/transport/stream"
 )
 
@@ -22,17 +20,9 @@ import (
 // sent one message.
 func open(t *testing.T, handle func(s grpc.ServerStream) error, interceptors ...grpc.StreamServerInterceptor) grpc.ClientStream {
 	t.Helper()
-	pipe := bufconn.Listen(1 << 20)
 	server := grpc.NewServer(grpc.WaitForHandlers(true), grpc.ChainStreamInterceptor(interceptors...),
 		grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error { return handle(s) }))
-	served := make(chan struct{})
-	go func() { defer close(served); _ = server.Serve(pipe) }()
-	conn, err := grpc.NewClient("passthrough:///x", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return pipe.DialContext(ctx) }))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = conn.Close(); server.Stop(); <-served })
+	conn := grpctest.Dial(t, server)
 	s, err := conn.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, "/any.Service/Method")
 	if err == nil {
 		err = s.SendMsg(wrapperspb.Bytes(nil))
