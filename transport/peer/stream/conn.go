@@ -25,7 +25,7 @@ var errClosed = errors.New("the stream was closed")
 // calls Receive. Any goroutine may call Abort and Nudge.
 type Conn struct {
 	conn   *observedConn
-	ctx    context.Context // ends with the argument of the first Abort
+	ctx    context.Context //nolint:containedctx // the stream's lifetime; its cause is that of the first Abort
 	cancel context.CancelCauseFunc
 
 	opened  chan struct{} // closed when stream or openErr is set
