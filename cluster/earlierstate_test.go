@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -17,7 +18,8 @@ import (
 // The files of earlier builds open whole, and outlast a kill of all. Each folder is named after the commit whose three nodes
 // wrote it, in the first 18 s of the simulated time. Then the nodes stopped one by one, or were killed after a save.
 // The files of fa8e2f1a have format 3. In its killed cluster, part of the spend and half of the reservations are only in the
-// journal. To add a release, see snapshot/testdata/fleets/write_test.go.
+// journal. The same holds for eb1c8a70, whose files have format 4, or 5 with history.
+// To add a release, see snapshot/testdata/fleets/write_test.go.
 func TestStateOfEarlierBuilds(t *testing.T) {
 	for commit, build := range map[string]struct {
 		partitions int
@@ -27,6 +29,9 @@ func TestStateOfEarlierBuilds(t *testing.T) {
 		"2ec3bfc9": {1024, ""},
 		"374db4fd": {1024, "!key -o p=1"},
 		"fa8e2f1a": {32, "!key -o p=1"},
+		"eb1c8a70": {32, "!key -o p=1"},
+
+		"eb1c8a70-history": {32, "!key -o p=1"},
 	} {
 		for _, name := range []string{commit + "-stopped", commit + "-killed"} {
 			t.Run(name, func(t *testing.T) {
@@ -43,6 +48,9 @@ func TestStateOfEarlierBuilds(t *testing.T) {
 						time.Sleep(time.Second) // until the replicas are whole
 						wantLedger(t, c, build.ledger)
 						wantEarlierState(t, c.Node("b"), run)
+						if strings.HasSuffix(commit, "-history") {
+							wantEarlierHistory(t, c.Node("b"), run)
+						}
 						for _, node := range c.Names() {
 							if s := c.Node(node).Status(); s.UnknownPartitions > 0 || s.State.Skipped > 0 || len(s.Warnings) > 0 {
 								t.Errorf("in run %d, %s reports %q and %+v", run, node, s.Warnings, s.State)
@@ -63,7 +71,7 @@ func TestStateOfEarlierBuilds(t *testing.T) {
 
 // Each member file of an earlier build yields the other two nodes and their addresses.
 func TestMemberFilesOfEarlierBuilds(t *testing.T) {
-	for _, name := range []string{"fa8e2f1a-stopped", "fa8e2f1a-killed"} {
+	for _, name := range []string{"fa8e2f1a-stopped", "fa8e2f1a-killed", "eb1c8a70-stopped", "eb1c8a70-killed"} {
 		for node, want := range map[string][]string{"a": {"b", "c"}, "b": {"a", "c"}, "c": {"a", "b"}} {
 			data, err := os.ReadFile(filepath.Join("snapshot", "testdata", "fleets", name, node, "members"))
 			must(t, err)
@@ -108,5 +116,20 @@ func wantEarlierState(t *testing.T, n *cluster.Node, run int64) {
 			want = 85
 		}
 		take(key, "quota 100", want)
+	}
+}
+
+// wantEarlierHistory checks the sliding window and the blocks in those files. Each run takes one token of the window.
+func wantEarlierHistory(t *testing.T, n *cluster.Node, run int64) {
+	t.Helper()
+	r := bucket.Request{Key: "sliding", Limit: bucket.MustParseLimit("sliding 30 per 1h"), Cost: 1, Durability: bucket.Sync}
+	if d, err := n.Check(t.Context(), r); err != nil || !d.Allowed || d.Remaining != 9-run {
+		t.Errorf("in run %d, the sliding window gets %+v (%v), want %d tokens left", run, d, err, 9-run)
+	}
+	for _, key := range []string{"blocked/0", "blocked/1"} {
+		r := bucket.Request{Key: key, Limit: bucket.MustParseLimit("quota 100"), Cost: 1}
+		if d, err := n.Check(t.Context(), r); err != nil || !d.Banned {
+			t.Errorf("in run %d, %s gets %+v (%v), want a ban", run, key, d, err)
+		}
 	}
 }

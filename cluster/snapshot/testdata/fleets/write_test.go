@@ -17,7 +17,12 @@ import (
 // TestWriteState writes the files for TestStateOfEarlierBuilds. Copy this file to the cluster directory of a release, and run:
 //
 //	STATE_PREFIX=/absolute/path/to/fleets/COMMIT go test ./cluster -run TestWriteState
-func TestWriteState(t *testing.T) {
+func TestWriteState(t *testing.T) { writeState(t, "", false) }
+
+// TestWriteStateWithHistory adds a sliding window and a block, which need format 5.
+func TestWriteStateWithHistory(t *testing.T) { writeState(t, "-history", true) }
+
+func writeState(t *testing.T, variant string, hasHistory bool) {
 	inBubble(t, func(t *testing.T) {
 		dirs := t.TempDir()
 		c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
@@ -43,12 +48,17 @@ func TestWriteState(t *testing.T) {
 			for i := round; i < 6; i += 2 {
 				take(bucket.Request{Key: fmt.Sprint("reserved/", i), Cost: 40, ID: "call", Reserve: 10 * time.Minute}, "quota 100")
 			}
+			if hasHistory {
+				take(bucket.Request{Key: "sliding", Cost: 10}, "sliding 30 per 1h")
+				blocked := bucket.Request{Key: fmt.Sprint("blocked/", round), Limit: bucket.MustParseLimit("quota 100"), Durability: bucket.Sync}
+				must(t, c.Node("a").Block(t.Context(), blocked, time.Hour))
+			}
 			amend(t, c.Node("a"), [][]string{{"key=1", "o=1"}, {"!key", "-o", "p=1"}}[round]...)
 			time.Sleep([]time.Duration{15 * time.Second, time.Second}[round])
 		}
 		keep := func(suffix string) {
 			synctest.Wait()
-			to := os.Getenv("STATE_PREFIX") + suffix
+			to := os.Getenv("STATE_PREFIX") + variant + suffix
 			must(t, os.CopyFS(to, os.DirFS(dirs)))
 			for _, node := range []string{"a", "b", "c"} {
 				must(t, os.Remove(filepath.Join(to, node, "lock")))
