@@ -61,6 +61,9 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 			if err := m.contestName(ctx, g.View().Conflicts); err != nil {
 				return err
 			}
+			if err := m.checkOlder(g); err != nil && (joined == nil || m.joiner.Err() != nil) { // the first attempt to join has ended
+				return err
+			}
 			m.election.Review(g, m.peers.Followed())
 			continue
 		}
@@ -73,6 +76,9 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 		}
 		if joined != nil || len(members) == 0 {
 			continue
+		}
+		if err := m.checkOlder(g); err != nil {
+			return err
 		}
 		if m.peers.View() == nil {
 			members = g.AllMet()
@@ -90,6 +96,19 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 		m.reportExits(assessed.Exited)
 		m.election.Review(g, m.peers.Followed())
 	}
+}
+
+// checkOlder returns an error that wraps ErrMismatch if this node would found a second cluster next to nodes of an unsupported
+// release. A cluster that is already running ignores such nodes, unless they outnumber it: see gossip.Gossip.Run.
+func (m *membership) checkOlder(g *gossip.Gossip) error {
+	err := g.OlderErr()
+	if err == nil || m.self.hasServed() {
+		return nil
+	}
+	if slices.ContainsFunc(g.Members(), func(o gossip.Member) bool { return o.AllHeld && !o.Gateway && o.ID != m.self.name }) {
+		return nil
+	}
+	return err
 }
 
 // reportExits reports the exited runs to the core.

@@ -32,7 +32,7 @@ var (
 	ErrNotReady  = errors.New("node has not joined yet")
 	ErrClosed    = errors.New("node is closed")
 	ErrNameTaken = gossip.ErrIDTaken
-	ErrMismatch  = members.ErrMismatch // it has another label, other ring parameters or another protocol
+	ErrMismatch  = members.ErrMismatch // it has another label, other ring parameters, or an unsupported release
 	ErrNoSeed    = members.ErrNoSeed
 	ErrNotSaved  = persist.ErrNotSaved                                   // the files of the last save stay
 	ErrTooLate   = errors.New("deadline is before the tokens are there") // Wait returns it
@@ -143,7 +143,7 @@ func (n *Node) gossipConfig(peer string) gossip.Config {
 
 // Run opens the node's ports, joins Config.Seeds and the addresses that Config.FindSeeds finds, and serves. It tries again until
 // a seed answers. It blocks until ctx ends, Close is called, or something breaks. In the first two cases it returns nil. Errors
-// wrap ErrNameTaken or ErrMismatch if the cluster refuses this node. Run is called once.
+// wrap ErrNameTaken or ErrMismatch if the cluster refuses this node, or runs a release before eb1c8a70. Run is called once.
 //
 // A panic in the node does not reach the program, whether it happens in a goroutine of the node or of a caller. The node then
 // ends as if its process had crashed. Run logs the stack, and returns an error that wraps ErrPanicked.

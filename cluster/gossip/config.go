@@ -79,14 +79,13 @@ type Config struct {
 	RingParams string
 
 	// Protocol is the oldest protocol version that the node accepts. Newest is the newest version that it speaks; 0 means the same
-	// as Protocol. Nodes without a common protocol refuse each other. A node from a release that predates Newest accepts only
-	// nodes with its own Protocol.
+	// as Protocol. Nodes without a common protocol refuse each other.
 	Protocol, Newest uint32
 
-	// VoterSets is announced as Member.VoterSets.
+	// VoterSets is announced as Member.VoterSets. A node that announces it rejects those that do not: see Gossip.OlderErr.
 	VoterSets bool
 
-	// History is announced as Member.History.
+	// History is announced as Member.History. A node that announces it rejects those that do not.
 	History bool
 
 	// Transport carries packets and streams. If it has a method DialContext, like net.Dialer, joining uses that.

@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -88,7 +89,8 @@ func (d delegate) NotifyConflict(known, other *memberlist.Node) {
 		slog.String("node", known.Name), slog.String("peer", known.Address()+" and "+other.Address()))
 }
 
-// member converts memberlist's record of a node. It returns an ErrMismatch if the node does not fit this cluster.
+// member converts memberlist's record of a node. It returns an ErrMismatch if the node does not fit this cluster, and
+// records an older one.
 func (d delegate) member(n *memberlist.Node) (Member, error) {
 	at := n.Address()
 	m, err := parseMeta(n.Meta)
@@ -96,6 +98,9 @@ func (d delegate) member(n *memberlist.Node) (Member, error) {
 		return Member{}, fmt.Errorf("%w: %w at %s", ErrMismatch, err, at)
 	}
 	if err := d.config.meta(false, 0).checkFits(m, at); err != nil {
+		if errors.Is(err, errOlder) {
+			d.older.record(n.Name, at, time.Now())
+		}
 		return Member{}, err
 	}
 	id, boot, err := parseName(n.Name)

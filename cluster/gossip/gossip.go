@@ -27,7 +27,7 @@ import (
 // Errors of a Gossip's methods. Returned errors wrap one of them and add the details.
 var (
 	ErrClosed   = errors.New("gossip is closed")
-	ErrMismatch = errors.New("node does not fit this cluster") // it has another label, other ring parameters or another protocol
+	ErrMismatch = errors.New("node does not fit this cluster") // it has another label, other ring parameters, or an unsupported release
 	ErrIDTaken  = errors.New("name is taken by a live node")   // see Config.RefuseTakenID
 	ErrNoSeed   = errors.New("no seed could be joined")
 )
@@ -38,6 +38,7 @@ type Gossip struct {
 	roster      *roster
 	journal     *journal
 	twins       *twins
+	older       *olderNodes
 	seeds       *seeds
 	updates     chan []Member
 	draining    atomic.Bool
@@ -77,6 +78,7 @@ func New(config Config) (*Gossip, error) {
 	g := &Gossip{
 		config:      config,
 		roster:      newRoster(nameOf(config.ID, config.Boot)),
+		older:       newOlderNodes(),
 		seeds:       &seeds{},
 		updates:     make(chan []Member, 1),
 		metaChanged: make(chan struct{}, 1),
@@ -141,6 +143,9 @@ func (g *Gossip) Addr() string {
 // Run takes part in the gossip until ctx ends, Close is called or Leave has finished, and then returns nil. To other nodes, the
 // end of ctx and a call of Close look like a crash. Run may be called only once. Some goroutines of memberlist may wait for
 // answers for up to ten seconds after Run has returned.
+//
+// Run returns the error of OlderErr if the older nodes outnumber the members. Then, and if the cause of ctx's end wraps
+// ErrMismatch, it first tells those nodes that this one has left.
 func (g *Gossip) Run(ctx context.Context) error {
 	w, err := g.beginRun()
 	if err != nil {
@@ -152,10 +157,10 @@ func (g *Gossip) Run(ctx context.Context) error {
 	config.Transport, config.Logger = w, log.New(g.journal, "", 0)
 	config.Delegate, config.Events, config.Conflict, config.Merge, config.Alive = d, d, d, d, d
 	config.BindPort = w.port
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancelCause(ctx)
 	var children sync.WaitGroup
 	defer children.Wait()
-	defer cancel()
+	defer cancel(nil)
 	crash.Go(ctx, &children, func() { w.routeStreams(ctx, func(r io.Reader, c net.Conn) { g.answerIntroduction(w, r, c) }) })
 	list, err := g.createList(config)
 	if err != nil {
@@ -168,11 +173,19 @@ func (g *Gossip) Run(ctx context.Context) error {
 	crash.Go(ctx, &children, func() { g.publishSets(ctx) })
 	crash.Go(ctx, &children, func() { g.rejoin(ctx) })
 	crash.Go(ctx, &children, func() { g.announceChanges(ctx, list) })
+	var outnumbered error
+	crash.Go(ctx, &children, func() {
+		outnumbered = g.awaitOlderMajority(ctx)
+		cancel(outnumbered)
+	})
 	g.left = g.waitForEnd(ctx, list)
-	cancel()
+	cancel(nil)
+	if errors.Is(context.Cause(ctx), ErrMismatch) {
+		g.withdrawFromOlder(ctx)
+	}
 	_ = list.Shutdown() // fails only if the transport's Shutdown does, which no longer matters
 	children.Wait()
-	return nil
+	return outnumbered
 }
 
 // A memberList is the part of memberlist.Memberlist that a Gossip uses.

@@ -36,8 +36,8 @@ const (
 	boundAnswer = "noria introduction answered"
 )
 
-// errUnintroduced is the error if a connection was accepted but no introduction came back. The other side may be an older node, a
-// node with other keys, or another program.
+// errUnintroduced is the error if a connection was accepted but no introduction came back. The other side may be a node
+// with other keys, or another program.
 var errUnintroduced = errors.New("no introduction")
 
 // requestIntroduction returns the introduction of the node at addr. The error wraps errUnintroduced if something

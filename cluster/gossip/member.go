@@ -37,7 +37,7 @@ type Member struct {
 	// Domain names the nodes that fail together with this one, or is "" if the node has none.
 	Domain string
 
-	// Zone is the availability zone, or "" if it is unknown. Releases without VoterSets neither send nor read it.
+	// Zone is the availability zone, or "" if it is unknown.
 	Zone string
 
 	// Finishing marks a draining node that still has requests in progress.
@@ -48,10 +48,10 @@ type Member struct {
 	// Protocol is the newest protocol that the node speaks.
 	Protocol uint32
 
-	// VoterSets marks a node that agrees on numbered voter sets, steps down, and relays asks. Older releases do not.
+	// VoterSets marks a node that agrees on numbered voter sets, steps down, and relays asks, as all have since eb1c8a70.
 	VoterSets bool
 
-	// History marks a node that supports sliding windows, bans, blocks and the outcomes of settlements. Older releases do not.
+	// History marks a node that supports sliding windows, bans, blocks and the outcomes of settlements, as all have since eb1c8a70.
 	History bool
 
 	// AllHeld reports that each partition of the fleet has had a holder.

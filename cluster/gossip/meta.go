@@ -200,6 +200,8 @@ func (m meta) checkFits(o meta, at string) error {
 	switch {
 	case m.label != o.label:
 		return differ("label", m.label, o.label)
+	case m.voterSets && !o.voterSets, m.history && !o.history:
+		return olderError(at)
 	case m.newestProtocol() < o.protocol || o.newestProtocol() < m.protocol:
 		return fmt.Errorf("%w: protocol %s here, %s at %s", ErrMismatch, m.protocolRange(), o.protocolRange(), at)
 	case m.ring != o.ring:

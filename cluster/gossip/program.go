@@ -11,8 +11,7 @@ const maxProgram = 256
 // A programOf is a member's Config.Program.
 type programOf struct{ name, program string }
 
-// LocalState returns this node's name and program. Both sides of a join send it. Older releases send nothing, and ignore it.
-// Later ones may add lines.
+// LocalState returns this node's name and program. Both sides of a join send it. Later releases may add lines.
 func (d delegate) LocalState(bool) []byte { return []byte(d.roster.self + "\n" + d.config.Program) }
 
 // MergeRemoteState warns if a member runs another program.

@@ -163,8 +163,8 @@ func (g *Gossip) retryAddr(ctx context.Context, addr string) error {
 // because an operator chose it. The address of a missing member may have passed to a node of another cluster with the same label,
 // as happens with containers. So this node asks for an introduction, and joins in two cases: the other node has had this node as
 // a member, or it is the missing member and is alone, as after a restart. If encryption is required, the keys decide which nodes
-// belong to the cluster, and this check is not necessary. If a node does not introduce itself, it is of an older version, and
-// this node joins it.
+// belong to the cluster, and this check is not necessary. If a node does not introduce itself, this node tries to join it,
+// so that the log names the mismatch.
 func (g *Gossip) mayRejoin(ctx context.Context, addr, ip string) bool {
 	if slices.Contains(g.seeds.all(), addr) || g.config.requiresEncryption() {
 		return true

@@ -17,7 +17,7 @@ import (
 
 // Errors of joining. Package cluster exports them.
 var (
-	ErrMismatch = errors.New("node does not fit this cluster")
+	ErrMismatch = gossip.ErrMismatch
 	ErrNoSeed   = errors.New("no seed answers")
 )
 
@@ -188,10 +188,8 @@ func JoinSeeds(ctx context.Context, g Gossip, seeds []string) (met int, err erro
 		return met, nil
 	case ctx.Err() != nil:
 		return 0, ctx.Err()
-	case errors.Is(err, gossip.ErrIDTaken):
+	case errors.Is(err, gossip.ErrIDTaken), errors.Is(err, ErrMismatch):
 		return 0, err
-	case errors.Is(err, gossip.ErrMismatch):
-		return 0, fmt.Errorf("%w: %w", ErrMismatch, err)
 	}
 	return 0, fmt.Errorf("%w: %w", ErrNoSeed, err)
 }
