@@ -16,10 +16,9 @@ import (
 // A client's bans, outcomes and blocks work at a current node, and fail with their reason at an older one.
 func TestClientBansAtOlderNode(t *testing.T) {
 	testtier.Long(t)
-	old := binaryOf(t, "fa8e2f1a5d7827108f35df393f940abe64849ce8")
-	fleet := harness.Start(t, 1, harness.Options{})
-	expect := func(name string, want error) {
-		c, err := client.New(client.Config{Targets: []string{fleet.Node(name).Addr.GRPC}})
+	expect := func(name, binary string, want error) {
+		fleet := harness.Start(t, 1, harness.Options{Binary: binary})
+		c, err := client.New(client.Config{Targets: []string{fleet.Node("a").Addr.GRPC}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -35,8 +34,6 @@ func TestClientBansAtOlderNode(t *testing.T) {
 			}
 		}
 	}
-	expect("a", nil)
-	fleet.Use("b", old)
-	fleet.Join("b")
-	expect("b", cluster.ErrOlderMembers)
+	expect("current", harness.Build(t), nil)
+	expect("older", binaryOf(t, unsupportedRelease), cluster.ErrOlderMembers)
 }

@@ -9,9 +9,6 @@ import (
 	"github.com/noriahq/noria/e2e/harness"
 )
 
-// beforeSchedulers is the last release without schedulers. Its queues charge on arrival.
-const beforeSchedulers = "fa8e2f1a5d7827108f35df393f940abe64849ce8"
-
 // Gateways are upgraded one by one while streams wait. No limit or budget is exceeded, and no waiting request fails.
 func TestUpgradeWhileWaiting(t *testing.T) {
 	testtier.Long(t)
@@ -24,7 +21,7 @@ func TestUpgradeWhileWaiting(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newScarceLoad(t, "127.0.0.1", c.routes...)
-			fleet := harness.Start(t, 3, harness.Options{Binary: binaryOf(t, beforeSchedulers), Env: []string{l.policy(c.before, "")}})
+			fleet := harness.Start(t, 3, harness.Options{Binary: binaryOf(t, lastRelease), Env: []string{l.policy(c.before, "")}})
 			old := fleet.Alive()
 			l.rejects = func(n *harness.Node) bool { return c.before == "" && slices.Contains(old, n) }
 			l.start(fleet)

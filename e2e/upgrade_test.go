@@ -2,10 +2,11 @@ package e2e
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
-	"net/http"
+	"os"
+	"path/filepath"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,15 +16,8 @@ import (
 	"github.com/noriahq/noria/e2e/harness"
 )
 
-// protocol4 is a commit whose nodes speak only protocol 4.
-const protocol4 = "d740d751e50f4dc430f0d8150e0d3d82a5bc4f2f"
-
-// The releases from which a cluster upgrades node by node. Nodes of the older one know neither candidates nor the admission of
-// holders, and keep no journal.
-const (
-	lastRelease  = "fa8e2f1a5d7827108f35df393f940abe64849ce8"
-	olderRelease = "2ec3bfc93f7802847ccfab5f3b0ef34d7b1221af"
-)
+// lastRelease is the release from which a cluster upgrades node by node, and to which it rolls back.
+const lastRelease = "eb1c8a70beabac9295a765f63d5dc1f1ce0a1d36"
 
 // binaryOf returns the path of a commit's binary.
 func binaryOf(t *testing.T, commit string) string {
@@ -34,86 +28,78 @@ func binaryOf(t *testing.T, commit string) string {
 	return harness.BuildCommit(t, commit)
 }
 
-// A cluster of the last release is replaced node by node under load. It answers all checks, forgets no bucket, and counts each
-// token once. With --state that also holds if the whole cluster stops half way.
+// A cluster of the last release with a secret is upgraded and rolled back node by node under load. It answers all checks, forgets no
+// bucket or override, and counts each token once. With --state that also holds if the whole cluster stops half way.
 func TestRollingUpgrade(t *testing.T) {
 	testtier.Process(t)
-	old := binaryOf(t, lastRelease) // before t.Parallel, so that the compiler starves no other test
+	old, current := binaryOf(t, lastRelease), harness.Build(t) // before t.Parallel, so that the compiler starves no other test
 	t.Parallel()
-	upgrade(t, old, 3, t.TempDir())
+	secret := filepath.Join(t.TempDir(), "secret")
+	if err := os.WriteFile(secret, []byte(rand.Text()+rand.Text()), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	options := raceOptions()
+	options.Binary, options.State, options.Env = old, t.TempDir(), []string{"NORIA_CLUSTER_SECRET_FILE=" + secret}
+	rollOut(t, 3, options, current, old)
 }
 
-// The same holds for older builds. While a member lacks the ledger, changes of limits are rejected.
-func TestRollingUpgradeFromOlder(t *testing.T) {
-	testtier.Long(t)
-	t.Run("release", func(t *testing.T) { upgrade(t, binaryOf(t, olderRelease), 3, t.TempDir()) })
-	t.Run("protocol 4", func(t *testing.T) { upgrade(t, binaryOf(t, protocol4), 3, "") }) // it has no --state
-}
-
-// Ten holders of a released build are replaced by nodes that choose their holders. No check fails and no bucket is forgotten.
+// The same holds without a secret or --state in a cluster that chooses its holders, and their number stays.
 func TestRollingUpgradeOfTen(t *testing.T) {
 	testtier.Long(t)
-	fleet, holders := upgrade(t, binaryOf(t, olderRelease), 10, ""), 0
+	options := raceOptions()
+	options.Binary = binaryOf(t, lastRelease)
+	fleet, holders := rollOut(t, 10, options, harness.Build(t), options.Binary), 0
 	for _, n := range fleet.Alive() {
 		if metric(t, n, "noria_partitions ") > 0 {
 			holders++
 		}
 	}
 	if holders != 7 {
-		t.Errorf("%d nodes hold after the upgrade, want 7", holders)
+		t.Errorf("%d nodes hold after the rollouts, want 7", holders)
 	}
 }
 
-// upgrade replaces a fleet of the binary old node by node, and returns it. If state is not "", the nodes keep their files in that
-// folder, and all of them stop and start again once the first one is replaced.
-func upgrade(t *testing.T, old string, nodes int, state string) *harness.Fleet {
+// rollOut starts a cluster, replaces its nodes one by one with each of the binaries in turn, and returns it. With options.State,
+// all nodes stop and start again after the first replacement.
+func rollOut(t *testing.T, nodes int, options harness.Options, binaries ...string) *harness.Fleet {
 	t.Helper()
-	options := raceOptions()
-	options.Binary, options.State = old, state
 	options.Args = append(options.Args, "--config", policyFile(t, "limits: {ip: {key: [client.ip], limit: 100/m}}\nroutes: {web: {limits: [ip]}}\n"))
 	fleet := harness.Start(t, nodes, options)
-	status, _, err := harness.Get(t.Context(), fleet.Node("a").Addr.Admin, "/limits/overrides")
-	if err != nil {
-		t.Fatal(err)
-	}
-	lacksLedger := status == http.StatusNotFound
-	d := drain(t, fleet, 200)
-	l := startLoad(t, fleet)
-	binary := harness.Build(t)
-	for i, n := range fleet.Alive() {
-		n = fleet.Node(n.Name) // it may have been restarted
-		l.use(fleet.Others(n))
-		fleet.Use(n.Name, binary)
-		fleet.Restart(n, false)
-		if i == 0 && state != "" {
-			l.use(nil)
-			fleet.RestartAll()
+	d, l := drain(t, fleet, 200), startLoad(t, fleet)
+	amount := 200
+	for round, binary := range binaries {
+		for i, n := range fleet.Alive() {
+			n = fleet.Node(n.Name) // it may have been restarted
+			l.use(fleet.Others(n))
+			fleet.Use(n.Name, binary)
+			fleet.Restart(n, false)
+			if round == 0 && i == 0 && options.State != "" {
+				l.use(nil)
+				fleet.RestartAll()
+			}
+			l.use(fleet.Alive())
+			d.judge(t, fleet, fmt.Sprintf("rollout %d at %s", round+1, n.Name))
+			amount++
+			checkChange(t, fleet.Node(n.Name), amount)
 		}
-		l.use(fleet.Alive())
-		d.judge(t, fleet, "a new binary at "+n.Name)
-		checkChange(t, fleet.Node(n.Name), 200+i, lacksLedger && i < nodes-1)
+		harness.AwaitLedger(t, fleet.Alive()...)
+		for _, n := range fleet.Alive() {
+			if got := limitAt(t, n); got != strconv.Itoa(amount) {
+				t.Errorf("after rollout %d, %s has the limit %s, want the override %d", round+1, n.Name, got, amount)
+			}
+		}
 	}
 	l.end(t)
 	l.checkSpending(t, fleet)
-	harness.AwaitLedger(t, fleet.Alive()...)
-	for _, n := range fleet.Alive() {
-		if got, want := limitAt(t, n), strconv.Itoa(200+nodes-1); got != want {
-			t.Errorf("after the upgrade %s has the limit %s, want the override %s", n.Name, got, want)
-		}
-	}
 	return fleet
 }
 
-// checkChange sets an override at n. If hasOlder is true, n must refuse it with the reason and keep the limit of the policy.
-func checkChange(t *testing.T, n *harness.Node, amount int, hasOlder bool) {
+// checkChange sets an override at n, which must apply it.
+func checkChange(t *testing.T, n *harness.Node, amount int) {
 	t.Helper()
 	r := harness.Run(t, nil, "limits", "set", "ip", "--for", "client.ip=127.0.0.1", fmt.Sprintf("%d/m", amount), "--admin", n.Addr.Admin, "--timeout", "1m")
-	want := strconv.Itoa(amount)
-	if hasOlder {
-		want = "100"
-	}
-	if got := limitAt(t, n); got != want || (r.Status != 0) != hasOlder || strings.Contains(r.Stderr, "earlier release") != hasOlder {
-		t.Errorf("a change at %s, with older members: %t, gives %+v and the limit %s, want %s", n.Name, hasOlder, r, got, want)
+	if got := limitAt(t, n); got != strconv.Itoa(amount) || r.Status != 0 {
+		t.Errorf("a change at %s gives %+v and the limit %s, want %d", n.Name, r, got, amount)
 	}
 }
 
