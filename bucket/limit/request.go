@@ -74,7 +74,7 @@ type Request struct {
 
 	// MaxDelay is the longest Decision.Delay that the caller accepts; 0 or less accepts none. A request whose turn would come
 	// later is denied as TooLate, and takes nothing. It has no effect on a limit without a queue. The Delay can still be longer
-	// if the request repeats an ID, or reaches a node of an older release. A node that has to retry the request subtracts the time
+	// if the request repeats an ID. A node that has to retry the request subtracts the time
 	// that has passed.
 	MaxDelay time.Duration
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // fallbackOf returns e as the fallback of its selector: the permanent override that applies when a temporary one ends. The temporary
-// one takes the selector's ordinary key, so that older releases enforce it too.
+// one takes the selector's ordinary key.
 func fallbackOf(e override.Entry) *override.Entry {
 	e.IsFallback = true
 	return &e

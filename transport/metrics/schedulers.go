@@ -35,7 +35,7 @@ func schedulersTable() []Metric {
 			}),
 		counters("noria_scheduler_requests_total", "Requests that left the queue, by result: served, canceled (by the client), or rejected as full, too_late or paused.",
 			[]string{"scheduler", "result"}, each(putSchedulerResults)),
-		counters("noria_scheduler_local_turns_total", "Turns ordered by this node alone, because the scheduler's holder was unavailable or runs an older release.",
+		counters("noria_scheduler_local_turns_total", "Turns ordered by this node alone, because the scheduler's holder was unavailable.",
 			[]string{"scheduler"}, each(func(s *schedule.Stats, put put) { put(float64(s.Local), s.Name) })),
 		gauges("noria_scheduler_tenant_share_ratio", "Share of recent use by the five largest tenants, in the longest queue that this node orders. Rank 1 is the largest; the console shows their names.",
 			[]string{"scheduler", "rank"}, each(putTenantShares)),

@@ -155,7 +155,7 @@ func (v *Verdict) AwaitTurn(ctx context.Context, c Checker, maxHold time.Duratio
 	return refusal
 }
 
-// wait is AwaitTurn without the return of tokens. It checks the delay again, because holders of older releases assign any turn.
+// wait is AwaitTurn without the return of tokens. It checks the delay again, because a remote client's node may assign any turn.
 func (v *Verdict) wait(ctx context.Context, maxHold time.Duration) *problem.Problem {
 	if end, ok := ctx.Deadline(); v.Delay > maxHold || ok && time.Until(end) < v.Delay {
 		return queueFull(v.Delay)

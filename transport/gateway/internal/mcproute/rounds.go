@@ -20,7 +20,7 @@ import (
 //
 // Before the client gets such a result, the gateway writes a note that is a pass for one more round. The note's value has
 // the upstream and the number of the round. A request without a pass is a new call, whatever state it has. The gateway changes
-// no body, so gateways of older releases still forward all rounds.
+// no body.
 
 const (
 	// followFor is how long a pass lasts, and how long the upstream of a task is remembered after the last request about it.
