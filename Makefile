@@ -287,8 +287,9 @@ endef
 # which would otherwise repeat the quick tier.
 define run-tier
 files=$$(grep -rli --include='*_test.go' '^.testtier\.$(1)(' $(2)); \
-names=$$(awk -F '[ (]' '/^func / { name = $$2 } tolower($$1) == "\ttesttier.$(1)" { print name }' $$files | paste -sd '|' -); \
-TEST_TIER=$(1) $(WITH_TOOLS) $(3) -run "^($$names)\$$" $$(dirname $$files | sort -u)
+names=$$(awk -F '[ (]' '/^func / { name = $$2 } tolower($$1) == "\ttesttier.$(1)" { print name }' $$files); \
+if grep -vE '^(Test|Fuzz)' <<<"$$names"; then echo 'only a test can name a tier, not a helper' >&2; exit 1; fi; \
+TEST_TIER=$(1) $(WITH_TOOLS) $(3) -run "^($${names//$$'\n'/|})\$$" $$(dirname $$files | sort -u)
 endef
 
 # go-tool makes the target tool-NAME, which installs package $(2) at version $(3) as $(1), unless that is there already

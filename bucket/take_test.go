@@ -50,9 +50,6 @@ func TestDenyAll(t *testing.T) {
 // also after the bucket was full.
 func TestTakeDoesNotAllocate(t *testing.T) {
 	testtier.SkipUnderRace(t)
-	if raceEnabled {
-		t.Skip("under the race detector pools forget")
-	}
 	s := storeOf(t, StoreConfig{Partitions: 16, MaxIDs: 8})
 	rate := Limit{Tokens: 1000, Per: time.Second, Burst: 1000}
 	for _, c := range []struct {

@@ -17,9 +17,6 @@ import (
 func TestCostMemory(t *testing.T) {
 	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
-	if raceEnabled {
-		t.Skip("the race detector takes memory of its own")
-	}
 	each := 0.0
 	for _, keys := range []int{250_000, 354_000, 500_000, 707_000} { // tables double in size, so this is the mean over differently filled tables
 		empty := live()

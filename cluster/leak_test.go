@@ -21,9 +21,6 @@ var joins = flag.Int("joins", 16, "how often a node joins and leaves in TestJoin
 func TestJoinsLeakNothing(t *testing.T) {
 	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
-	if raceEnabled {
-		t.Skip("under the race detector half an hour of a cluster takes minutes, and leaks the same without")
-	}
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		quota := bucket.Limit{Burst: 1_000_000}

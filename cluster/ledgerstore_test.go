@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 )
@@ -101,7 +102,7 @@ func TestLedgerFile(t *testing.T) {
 // A node with a full disk refuses changes. It applies those of others without confirming them, and saves them when it can.
 func TestLedgerOnFullDisk(t *testing.T) {
 	if _, err := os.Stat("/dev/full"); err != nil {
-		t.Skip("needs /dev/full")
+		testtier.Missing(t, "needs /dev/full")
 	}
 	inBubble(t, func(t *testing.T) {
 		dirs := t.TempDir()

@@ -285,7 +285,7 @@ func TestSuccessorByAnyAddress(t *testing.T) {
 	const soon = 2 * time.Second
 	// This first lookup is outside of a bubble. If it were in one, a lookup in another bubble would end the program.
 	if _, err := net.DefaultResolver.LookupHost(t.Context(), "localhost"); err != nil {
-		t.Skip("the name localhost is not known here:", err)
+		testtier.Missing(t, "the name localhost is not known here: %v", err)
 	}
 	for name, test := range map[string]struct {
 		seeds func(shared string, config *cluster.Config)

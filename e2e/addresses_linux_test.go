@@ -24,16 +24,16 @@ type hosts struct {
 func newHosts(t *testing.T) *hosts {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		t.Skip("network namespaces need root")
+		testtier.Missing(t, "network namespaces need root")
 	}
 	if _, err := exec.LookPath("ip"); err != nil {
-		t.Skip("there is no command ip")
+		testtier.Missing(t, "there is no command ip")
 	}
 	h := &hosts{t: t}
 	for i := range h.spaces {
 		space := fmt.Sprintf("noria-host-%d-%d", os.Getpid(), i+1)
 		if out, err := exec.CommandContext(t.Context(), "ip", "netns", "add", space).CombinedOutput(); err != nil {
-			t.Skipf("this machine gives no network namespaces: %v: %s", err, out)
+			testtier.Missing(t, "this machine gives no network namespaces: %v: %s", err, out)
 		}
 		h.spaces[i] = space
 		names := filepath.Join("/etc/netns", space)

@@ -14,7 +14,7 @@ import (
 func TestChaosPartialFailures(t *testing.T) {
 	testtier.Long(t)
 	if _, err := exec.LookPath("nft"); err != nil || os.Geteuid() != 0 {
-		t.Skip("firewalls need root and the nft command")
+		testtier.Missing(t, "firewalls need root and the nft command")
 	}
 	for _, name := range []string{"firewall", "firewall-stateless", "firewall-peer", "broken-link", "full-disk", "proxy", "quorum-loss"} {
 		t.Run(name, func(t *testing.T) {
@@ -32,7 +32,7 @@ func TestChaosPartialFailures(t *testing.T) {
 				config.State = t.TempDir()
 			}
 			if config.Networks, err = chaos.NewNetworks(t.Context(), 0, 0); err != nil {
-				t.Skipf("this machine has no network namespaces: %v", err)
+				testtier.Missing(t, "this machine has no network namespaces: %v", err)
 			}
 			h, v := runPlan(t, plan, chaos.Serve(config))
 			for _, p := range v.Promises {

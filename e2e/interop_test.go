@@ -23,7 +23,7 @@ func curl(t *testing.T) string {
 	t.Helper()
 	path, err := exec.LookPath("curl")
 	if err != nil {
-		t.Skip("curl is not installed: install it to test what its users see")
+		testtier.Missing(t, "curl is not installed: install it to test what its users see")
 	}
 	return path
 }
@@ -43,7 +43,7 @@ func grpcurl(t *testing.T) string {
 	}
 	path, err := exec.LookPath("grpcurl")
 	if err != nil {
-		t.Skip(`grpcurl is not installed: "make tool-grpcurl" installs it, "make test-processes" does so too`)
+		testtier.Missing(t, `grpcurl is not installed: "make tool-grpcurl" installs it, "make e2e" does so too`)
 	}
 	return path
 }

@@ -64,7 +64,7 @@ func holdings(t *testing.T, fleet *harness.Fleet) (sum [2]int) {
 		sum[0] += count
 		files, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", n.Pid()))
 		if err != nil {
-			t.Skip("no /proc here, so nobody says how many files are open")
+			testtier.Missing(t, "no /proc here, so nobody says how many files are open")
 		}
 		sum[1] += len(files)
 	}

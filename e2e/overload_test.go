@@ -235,7 +235,7 @@ func processorSeconds(t *testing.T, node *harness.Node) (s float64) {
 	t.Helper()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", node.Pid()))
 	if err != nil {
-		t.Skip("this system does not tell how long a process ran")
+		testtier.Missing(t, "this system does not tell how long a process ran")
 	}
 	in := bufio.NewReader(strings.NewReader(string(b[strings.LastIndexByte(string(b), ')')+1:])))
 	var user, system float64

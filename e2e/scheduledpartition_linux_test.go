@@ -94,7 +94,7 @@ func rerunOnBridge(t *testing.T) {
 	h, prefix := hosts{t: t}, fmt.Sprintf("noria-bridge-%d-", os.Getpid())
 	for _, name := range []string{"hub", "a", "b", "c"} {
 		if out, err := exec.CommandContext(t.Context(), "ip", "netns", "add", prefix+name).CombinedOutput(); err != nil {
-			t.Skipf("network namespaces need root and iproute2: %v: %s", err, out)
+			testtier.Missing(t, "network namespaces need root and iproute2: %v: %s", err, out)
 		}
 		t.Cleanup(func() { _ = exec.Command("ip", "netns", "del", prefix+name).Run() }) // the test's context has ended
 		h.ip("-n %s link set lo up", prefix+name)

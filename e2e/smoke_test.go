@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"io/fs"
+	"path/filepath"
 	"testing"
 
 	"github.com/noriahq/noria/e2e/harness"
@@ -8,6 +10,7 @@ import (
 
 // Three real processes with default settings share one quota over HTTP and gRPC. It stays spent when its holder restarts.
 func TestSmoke(t *testing.T) {
+	dependOnSources(t)
 	fleet := harness.Start(t, 3, harness.Options{})
 	check := harness.Check{Key: "user:42", Limit: "quota 4"}
 	for i, c := range fleet.Clients() {
@@ -19,6 +22,17 @@ func TestSmoke(t *testing.T) {
 	for _, c := range fleet.Clients() {
 		if a := mustCheck(t, c, check); a.Allowed || a.Source == "degraded" {
 			t.Errorf("after the restart, at %v: %+v, want the limit exceeded", c, a)
+		}
+	}
+}
+
+// dependOnSources lists the directories that the binary is built from. "go test" tracks what a test
+// reads, and would otherwise keep a cached result after a change in cmd.
+func dependOnSources(t *testing.T) {
+	t.Helper()
+	for _, dir := range []string{"../cmd", "../transport", "../cluster", "../bucket", "../ring"} {
+		if err := filepath.WalkDir(dir, func(_ string, _ fs.DirEntry, err error) error { return err }); err != nil {
+			t.Fatal(err)
 		}
 	}
 }

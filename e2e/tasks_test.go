@@ -62,7 +62,7 @@ func TestTasks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			if _, err := exec.LookPath(needs.program); err != nil {
-				t.Skipf("%s is not installed; CI has it", needs.program)
+				testtier.Missing(t, "%s is not installed; CI has it", needs.program)
 			}
 			page, err := os.ReadFile(filepath.Join("..", "docs", cmp.Or(needs.folder, "tasks"), name))
 			if err != nil {
@@ -114,7 +114,7 @@ func TestTaskSendsCompanysKey(t *testing.T) {
 	t.Parallel()
 	curl(t)
 	if _, err := exec.LookPath("openssl"); err != nil {
-		t.Skip("openssl is not installed; CI has it")
+		testtier.Missing(t, "openssl is not installed; CI has it")
 	}
 	page, err := os.ReadFile("../docs/tasks/openai-gateway.md")
 	if err != nil {

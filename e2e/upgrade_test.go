@@ -23,7 +23,7 @@ const lastRelease = "eb1c8a70beabac9295a765f63d5dc1f1ce0a1d36"
 func binaryOf(t *testing.T, commit string) string {
 	t.Helper()
 	if harness.Commit(commit) == "" {
-		t.Skipf("the checkout lacks commit %s: run git fetch --unshallow", commit)
+		testtier.Missing(t, "the checkout lacks commit %s: run git fetch --unshallow", commit)
 	}
 	return harness.BuildCommit(t, commit)
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // Names of headers match in any case, has tests for presence, and the functions for networks see the whole address.
@@ -161,9 +162,7 @@ func TestPartsInHash(t *testing.T) {
 
 // Keys by plain parameters, cookies and segments allocate nothing.
 func TestNewPartsDoNotAllocate(t *testing.T) {
-	if raceEnabled {
-		t.Skip("the race detector allocates")
-	}
+	testtier.SkipUnderRace(t)
 	p := parsed(t, "limits: {l: {key: [query.a, cookie.b, segment.2], limit: 1/s}}\nroutes: {r: {limits: l}}", nil)
 	a := requestOf(t, "GET /u/7?x=1&a=2", "Cookie: a=1; b=2")
 	var m Met

@@ -14,6 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // meets returns the limits of a request with the attributes a on the policy's first route. Each line has the limit's
@@ -314,9 +315,7 @@ func TestLongestKey(t *testing.T) {
 
 // For a request without conditions, only the keys are allocated.
 func TestMeetDoesNotAllocate(t *testing.T) {
-	if raceEnabled {
-		t.Skip("the race detector allocates")
-	}
+	testtier.SkipUnderRace(t)
 	p, a := sample(t)
 	var m Met
 	var keys []string

@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"testing"
 	"time"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // listenUDP opens a socket on a free port of ip, or skips the test if this machine has no such address.
@@ -14,7 +16,7 @@ func listenUDP(t *testing.T, ip string) (*net.UDPConn, uint16) {
 	t.Helper()
 	c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(ip), 0)))
 	if err != nil {
-		t.Skip(err)
+		testtier.Missing(t, "%v", err)
 	}
 	t.Cleanup(func() { _ = c.Close() })
 	if err := c.SetDeadline(time.Now().Add(time.Minute)); err != nil {

@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // A file that another user owns or may write to is rejected, because it could lead this node to a foreign cluster.
@@ -26,7 +28,7 @@ func TestOtherOwner(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := os.Chown(path, 12345, 12345); err != nil {
-		t.Skip("only root can give a file away")
+		testtier.Missing(t, "only root can give a file away")
 	}
 	if got, err := f.Load(); got != nil || !errors.Is(err, ErrForeign) {
 		t.Errorf("Load of another user's file = %v, %v, want ErrForeign", got, err)

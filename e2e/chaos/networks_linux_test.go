@@ -19,11 +19,11 @@ import (
 func networks(t *testing.T, nodes ...string) (n *Networks, addrs map[string]string) {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		t.Skip("network namespaces need root")
+		testtier.Missing(t, "network namespaces need root")
 	}
 	n, err := NewNetworks(t.Context(), 0, 0)
 	if err != nil {
-		t.Skipf("this machine gives no network namespaces: %v", err)
+		testtier.Missing(t, "this machine gives no network namespaces: %v", err)
 	}
 	t.Cleanup(func() {
 		if err := n.Close(); err != nil {
@@ -65,7 +65,7 @@ func (n *Networks) reaches(t *testing.T, from, to string) bool {
 	t.Helper()
 	args := append(n.inside(from)[1:], "ping", "-c", "1", "-W", "1", to)
 	if _, err := exec.LookPath("ping"); err != nil {
-		t.Skip("the command ping is missing")
+		testtier.Missing(t, "the command ping is missing")
 	}
 	return exec.Command("ip", args...).Run() == nil
 }
@@ -145,7 +145,7 @@ func TestLeftovers(t *testing.T) {
 func TestFirewall(t *testing.T) {
 	testtier.Realtime(t)
 	if _, err := exec.LookPath("nft"); err != nil {
-		t.Skip("the nft command is missing")
+		testtier.Missing(t, "the nft command is missing")
 	}
 	n, addrs := networks(t, "a", "b", "c")
 	const peer, gossip = "7947", "7946" // inside b's namespace

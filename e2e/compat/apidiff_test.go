@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 const apidiffPackage = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5"
@@ -27,7 +29,7 @@ func findAPIDiff(t *testing.T) apidiff {
 	if path == "" {
 		var err error
 		if path, err = exec.LookPath("apidiff"); err != nil {
-			t.Skipf("apidiff is not in PATH: run `go install %s`, or set E2E_APIDIFF to its absolute path", apidiffPackage)
+			testtier.Missing(t, "apidiff is not in PATH: run `go install %s`, or set E2E_APIDIFF to its absolute path", apidiffPackage)
 		}
 	}
 	info, err := buildinfo.ReadFile(path)

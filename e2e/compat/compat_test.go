@@ -42,7 +42,7 @@ func TestAPIOfReleases(t *testing.T) {
 		t.Run(release.commit, func(t *testing.T) {
 			hash := harness.Commit(release.commit)
 			if hash == "" {
-				t.Skipf("this checkout lacks release %s: use a Git clone with full history (git fetch --unshallow)", release.commit)
+				testtier.Missing(t, "this checkout lacks release %s: use a Git clone with full history (git fetch --unshallow)", release.commit)
 			}
 			got := tool.incompatibleChanges(t, tool.exportCommit(t, root, hash), current)
 			for _, change := range got {

@@ -15,6 +15,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 var whole = flag.Bool("release", false, "build a release too, which takes minutes")
@@ -36,7 +38,7 @@ func TestReleaseBuild(t *testing.T) {
 		t.Skip("takes minutes: make release-check")
 	}
 	if runtime.GOOS != "linux" {
-		t.Skip("archives are made with GNU tar")
+		testtier.Missing(t, "archives are made with GNU tar")
 	}
 	dirs := []string{filepath.Join(t.TempDir(), "one"), filepath.Join(t.TempDir(), "two")}
 	for _, dir := range dirs {
@@ -81,7 +83,7 @@ func TestReleaseByGo(t *testing.T) {
 	checkout := root(t)
 	commit, err := exec.CommandContext(t.Context(), "git", "-C", checkout, "rev-parse", "HEAD").Output()
 	if err != nil {
-		t.Skipf("this is no checkout: %v", err)
+		testtier.Missing(t, "this is no checkout: %v", err)
 	}
 	dir, hash := t.TempDir(), strings.TrimSpace(string(commit))
 	cmd := exec.CommandContext(t.Context(), "go", "install", "github.com/noriahq/noria/cmd/noria@"+hash)

@@ -25,7 +25,7 @@ chmod +x "$2"
 func TestReleaseArchive(t *testing.T) {
 	testtier.Slow(t)
 	if runtime.GOOS != "linux" {
-		t.Skip("archives are made with GNU tar")
+		testtier.Missing(t, "archives are made with GNU tar")
 	}
 	said, files := release(t, "v0.1.0")
 	for _, want := range []string{"git tag -a v0.1.0 -m 'Noria v0.1.0' 0123456789abcdef\n", "git push origin v0.1.0\n"} {
@@ -56,7 +56,7 @@ func TestReleaseArchive(t *testing.T) {
 func TestReleaseWithoutTag(t *testing.T) {
 	testtier.Slow(t)
 	if runtime.GOOS != "linux" {
-		t.Skip("archives are made with GNU tar")
+		testtier.Missing(t, "archives are made with GNU tar")
 	}
 	for _, version := range []string{"v2.0.0", "v0.0.0-20260102030405-0123456789ab", "v0.1.0+dirty", "nightly"} {
 		if said, _ := release(t, version); strings.Contains(said, "git tag") || !strings.Contains(said, "make release VERSION=v0.1.0") {

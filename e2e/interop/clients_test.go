@@ -140,7 +140,7 @@ func findPip(t *testing.T) string {
 		err = exec.CommandContext(t.Context(), program, "-m", "pip", "--version").Run()
 	}
 	if err != nil {
-		t.Skip("Python with pip is not installed: install python3 and python3-pip to run this test; CI has them")
+		testtier.Missing(t, "Python with pip is not installed: install python3 and python3-pip to run this test; CI has them")
 	}
 	return program
 }

@@ -35,7 +35,7 @@ func openBrowser(t *testing.T) *browser {
 	t.Helper()
 	chromium, err := exec.LookPath("chromium")
 	if err != nil {
-		t.Skip("chromium is not installed: install the Debian package of that name to test the console; CI has it")
+		testtier.Missing(t, "chromium is not installed: install the Debian package of that name to test the console; CI has it")
 	}
 	n := findNode(t)
 	b := &browser{t: t, cmd: exec.Command(n.program, "console.cjs", n.folder, chromium)}

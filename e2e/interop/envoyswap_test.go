@@ -125,7 +125,7 @@ func TestEnvoyGatewaySwap(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	if runtime.GOOS != "linux" {
-		t.Skip("pods need several loopback addresses")
+		testtier.Missing(t, "pods need several loopback addresses")
 	}
 	findEnvoy(t)
 	for _, c := range []struct{ replicas, surge int }{{1, 1}, {3, 1}, {2, 2}} {

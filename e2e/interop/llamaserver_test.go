@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -51,7 +52,7 @@ func findLlama(t *testing.T) string {
 	folder := installIn(t, userCache(t), "llama", []string{list}, func(folder string) {
 		if out, err := runInstaller(t, "micromamba", "create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge",
 			"--prefix", filepath.Join(folder, "env"), "--file", list); err != nil {
-			t.Skipf("llama.cpp cannot be installed from conda-forge: install micromamba, or set E2E_LLAMA_SERVER to the path of llama-server: %v\n%s", err, out)
+			testtier.Missing(t, "llama.cpp cannot be installed from conda-forge: install micromamba, or set E2E_LLAMA_SERVER to the path of llama-server: %v\n%s", err, out)
 		}
 	})
 	return filepath.Join(folder, "env", "bin", "llama-server")
@@ -68,11 +69,11 @@ func findModel(t *testing.T) string {
 	folder := installIn(t, userCache(t), "llama-model", []string{list, script}, func(folder string) {
 		python, packages := findPip(t), t.TempDir()
 		if out, err := runInstaller(t, python, pipInstall(packages, list, "--no-compile", "--only-binary", ":all:")...); err != nil {
-			t.Skipf("pip does not install %s, so llama.cpp has no model: %v\n%s", list, err, out)
+			testtier.Missing(t, "pip does not install %s, so llama.cpp has no model: %v\n%s", list, err, out)
 		}
 		out, err := runInstaller(t, python, script, packages, filepath.Join(folder, model))
 		if exit := new(exec.ExitError); errors.As(err, &exit) && exit.ExitCode() == unavailable {
-			t.Skipf("the model for llama.cpp cannot be downloaded from Hugging Face:\n%s", out)
+			testtier.Missing(t, "the model for llama.cpp cannot be downloaded from Hugging Face:\n%s", out)
 		}
 		if err != nil {
 			t.Fatalf("%s: %v\n%s", script, err, out)
@@ -86,7 +87,7 @@ func userCache(t *testing.T) string {
 	t.Helper()
 	dir, err := os.UserCacheDir()
 	if err != nil {
-		t.Skipf("there is no folder for llama.cpp: %v", err)
+		testtier.Missing(t, "there is no folder for llama.cpp: %v", err)
 	}
 	return filepath.Join(dir, "noria-tests")
 }

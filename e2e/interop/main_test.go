@@ -9,4 +9,9 @@ import (
 	"github.com/noriahq/noria/e2e/harness"
 )
 
-func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
+func TestMain(m *testing.M) {
+	if os.Getenv("TEST_TIER") == "" { // the quick tier needs no binary
+		os.Exit(m.Run())
+	}
+	os.Exit(harness.Main(m))
+}

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
 
@@ -56,7 +57,7 @@ func findNode(t *testing.T) node {
 	t.Helper()
 	program, err := exec.LookPath("node")
 	if err != nil {
-		t.Skip("Node.js is not installed: install node and npm to test what users of the SDKs see; CI has them")
+		testtier.Missing(t, "Node.js is not installed: install node and npm to test what users of the SDKs see; CI has them")
 	}
 	folder := install(t, "sdks", []string{"package.json", "package-lock.json"}, func(folder string) {
 		folder, err := filepath.EvalSymlinks(folder) // npm takes a prefix behind a link for a dependency

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	launcher "github.com/noriahq/noria/e2e/internal/launch"
 )
 
@@ -41,7 +42,7 @@ func find(t *testing.T, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
-		t.Skipf("%s is not installed: install the Debian package of that name to test its recipe; CI has it", name)
+		testtier.Missing(t, "%s is not installed: install the Debian package of that name to test its recipe; CI has it", name)
 	}
 	return path
 }
@@ -59,7 +60,7 @@ func build(t *testing.T, module, pkg string) string {
 		return cmd.CombinedOutput()
 	}
 	if out, err := command("mod", "download"); err != nil {
-		t.Skipf("the modules that %s needs cannot be downloaded: %v\n%s", module, err, out)
+		testtier.Missing(t, "the modules that %s needs cannot be downloaded: %v\n%s", module, err, out)
 	}
 	if out, err := command("build", "-o", path, pkg); err != nil {
 		t.Fatalf("build %s: %v\n%s", module, err, out)

@@ -102,7 +102,7 @@ func findJava(t *testing.T) string {
 	t.Helper()
 	for _, name := range []string{"java", "mvn"} {
 		if _, err := exec.LookPath(name); err != nil {
-			t.Skipf("%s is not installed: install a JDK and Maven to test clients of Redis in Java; CI has them", name)
+			testtier.Missing(t, "%s is not installed: install a JDK and Maven to test clients of Redis in Java; CI has them", name)
 		}
 	}
 	const list = "pom.xml"

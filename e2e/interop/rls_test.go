@@ -49,7 +49,7 @@ func tool(t *testing.T, name, variable string) string {
 		return path
 	}
 	if path, err = exec.LookPath(name); err != nil {
-		t.Skipf(`%s is not installed: "make tool-%[1]s" installs it, "make interop" does so too`, name)
+		testtier.Missing(t, `%s is not installed: "make tool-%[1]s" installs it, "make interop" does so too`, name)
 	}
 	return path
 }

@@ -255,12 +255,9 @@ func newFinder(t testing.TB, c identity.Config) *identity.Finder {
 	return f
 }
 
-// allocatesNothing checks that f does not allocate. It skips the test under the race detector, which allocates.
+// allocatesNothing checks that f does not allocate.
 func allocatesNothing(t *testing.T, what string, f func()) {
 	t.Helper()
-	if raceEnabled {
-		t.Skip("the race detector allocates")
-	}
 	if n := testing.AllocsPerRun(100, f); n != 0 {
 		t.Errorf("%s allocates %v times", what, n)
 	}

@@ -318,7 +318,7 @@ func TestPromtool(t *testing.T) {
 	testtier.SkipUnderRace(t)
 	promtool, err := exec.LookPath("promtool")
 	if errors.Is(err, exec.ErrNotFound) {
-		t.Skip("promtool is not there; it is in Debian's package prometheus")
+		testtier.Missing(t, "promtool is not there; it is in Debian's package prometheus")
 	}
 	if err != nil {
 		t.Fatal(err)

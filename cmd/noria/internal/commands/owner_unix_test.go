@@ -23,7 +23,7 @@ func openFolders(t *testing.T) {
 	}
 	for dir := filepath.Dir(t.TempDir()); ; dir = filepath.Dir(dir) {
 		if info, err := os.Stat(dir); err != nil || info.Mode()&0o001 == 0 {
-			t.Skipf("others cannot enter %s", dir)
+			testtier.Missing(t, "others cannot enter %s", dir)
 		}
 		if dir == filepath.Dir(dir) {
 			return
@@ -72,7 +72,7 @@ func TestReaders(t *testing.T) {
 			}
 			if c.owner != 0 {
 				if err := os.Chown(path, c.owner, c.owner); err != nil {
-					t.Skip("only root can give a file away")
+					testtier.Missing(t, "only root can give a file away")
 				}
 			}
 			if err := os.Chmod(path, c.mode); err != nil {

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // When a node starts, it finds out where to write large bodies. If the directory is not writable, it logs a warning
@@ -28,7 +30,7 @@ func TestPlaceBodies(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if c.tmpdir == "/dev/shm" && (tryDir(c.tmpdir) != nil || freeDisk(c.tmpdir) > 0) {
-				t.Skip("this machine has no tmpfs at /dev/shm")
+				testtier.Missing(t, "this machine has no tmpfs at /dev/shm")
 			}
 			t.Setenv("TMPDIR", c.tmpdir)
 			var log bytes.Buffer
