@@ -8,8 +8,15 @@ type recorder struct {
 	outcome string
 }
 
-func (r *recorder) Skipf(string, ...any)  { r.outcome = "skip" }
-func (r *recorder) Fatalf(string, ...any) { r.outcome = "fail" }
+func (r *recorder) Skipf(string, ...any)  { r.end("skip") }
+func (r *recorder) Fatalf(string, ...any) { r.end("fail") }
+
+// end keeps the first outcome, because a real test would stop there.
+func (r *recorder) end(outcome string) {
+	if r.outcome == "run" {
+		r.outcome = outcome
+	}
+}
 
 func TestTierRunsOnlyIfSelected(t *testing.T) {
 	for name, mark := range map[string]func(testing.TB){"slow": Slow, "realtime": Realtime, "process": Process, "long": Long} {
@@ -27,7 +34,7 @@ func TestTierRunsOnlyIfSelected(t *testing.T) {
 func TestMissingFailsIfStrict(t *testing.T) {
 	for value, want := range map[string]string{"": "skip", "false": "skip", "true": "fail"} {
 		t.Setenv("TEST_STRICT", value)
-		r := recorder{TB: t}
+		r := recorder{TB: t, outcome: "run"}
 		Missing(&r, "%s is not installed", "curl")
 		if r.outcome != want {
 			t.Errorf("TEST_STRICT=%s: got %s, want %s", value, r.outcome, want)
