@@ -218,6 +218,7 @@ func givesTwice(s *Store, now Instant, r *Request) error {
 // If Give is called several times with the same IDs, the bucket and its borrowers admit no more than an ideal bucket
 // that got the tokens once. The test detects a Give that ignores loans, and one that gives twice.
 func TestGiveNeverTooMuch(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	run := func(do giver) string {
 		for seed := range uint64(60) {

@@ -184,6 +184,7 @@ func (p *leaseTest) step(forget bool) {
 // The bucket and its borrowers together never admit more than the bucket alone. This holds if messages are lost,
 // repeated or late, and if the bucket is moved, swept or evicted. The test detects a move that forgets loans.
 func TestLendNeverTooMuch(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	run := func(forget bool) (wrong string, spent int) {
 		for seed := range uint64(60) {

@@ -43,6 +43,7 @@ func (ps *plans) count() int { return int(ps.used) - len(ps.free) }
 
 // The number of a limit that no bucket uses can be reused. A limit in use never loses its number.
 func TestPlansAreUsedAgain(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	s := storeOf(t, StoreConfig{Partitions: 1})
 	take := func(i int) error {
@@ -85,6 +86,7 @@ func TestPlansAreUsedAgain(t *testing.T) {
 
 // 100,000 different amounts take at most 17 MB more than one amount does, also in a time zone.
 func TestPlansAreSmall(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	const keys = 100_000
 	heap := func(amounts int) int64 {
@@ -112,6 +114,7 @@ func TestPlansAreSmall(t *testing.T) {
 // A limit with one key is neither crowded nor evicted because there are very many other limits. An eviction samples 64 buckets,
 // so the flood has half of the keys: with a quarter, one sample in 500,000 had none of them.
 func TestManyLimitsWithOneKey(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	const amounts, flood = 10 * familyCells, 12 * familyCells
 	take := func(s *Store, key string, i int, l Limit) {

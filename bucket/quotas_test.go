@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // The size of a smallStore, and how many quotas fit into it.
@@ -73,6 +75,7 @@ func statesOf(r Request, n int) (all []State) {
 
 // New keys under a rate are all admitted, and evict no quota, even if quotas have the most keys and are the fullest.
 func TestFloodOfRatesKeepsQuotas(t *testing.T) {
+	testtier.Slow(t)
 	for _, l := range []string{"quota 1000", "quota 1000 per month", "window 1000 per 5h"} {
 		for _, flood := range []string{"1/h", "window 1 per 1m"} {
 			s, budget := newSmallStore(t), Request{Key: "team", Limit: MustParseLimit(l), Cost: 1}
@@ -168,6 +171,7 @@ func TestImportEvictsAsyncQuotasFirst(t *testing.T) {
 
 // In a full store, an unknown partition keeps its mark and its shares, and they keep out no rate. So each token still counts once.
 func TestFloodKeepsUnknownPartitions(t *testing.T) {
+	testtier.Slow(t)
 	s, budget := newSmallStore(t), Request{Key: "team", Limit: MustParseLimit("quota 1000"), Cost: 7, Durability: Sync}
 	flood, loss := Request{Key: "ip", Limit: MustParseLimit("1/h"), Cost: 1}, Loss{Term: 3, Round: 5}
 	s.fill(budget, smallQuotas)

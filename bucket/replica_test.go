@@ -179,6 +179,7 @@ func TestReplace(t *testing.T) {
 }
 
 func TestReplicaFindsBugs(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	merge := func(s *Store, c *Change, _ bool) error { return s.Import(0, 0, []State{c.State}) }
 	replace := func(s *Store, c *Change, _ bool) error { return s.Replace(0, 0, []State{c.State}) }

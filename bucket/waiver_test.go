@@ -120,6 +120,7 @@ func storeWithWaivers(from *Store, now Instant, others int64) (*Store, error) {
 // burst allow. Since the last change, they get no more than the present limit allows. None of them waits longer than
 // the refill of its tokens takes. The same holds on other nodes, and if there is no room for a waiver.
 func TestLimitsToAndFro(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	for name, others := range map[string]int64{"room": 0, "no room": waiversMost, "room for one": waiversMost - 1} {
 		t.Run(name, func(t *testing.T) {
@@ -134,6 +135,7 @@ func TestLimitsToAndFro(t *testing.T) {
 }
 
 func TestLimitsToAndFroFindsBugs(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	for name, bug := range map[string]func(s *Store, r *record){
 		"what is waived is forgotten": func(s *Store, r *record) { s.extras.setWaiver(0, r, limit.Waiver{}) },

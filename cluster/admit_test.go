@@ -45,6 +45,7 @@ func spendQuotas(t *testing.T, c *clustertest.Cluster, names ...string) (allowed
 // Two new nodes beside one that is cut off from two others are no majority. They answer by on_lost at once, report why, and are
 // admitted when the cut heals.
 func TestJoinsBesideCutPassNoQuota(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	for _, after := range []time.Duration{0, time.Second, 10 * time.Second} {
 		t.Run(after.String(), func(t *testing.T) {

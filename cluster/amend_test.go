@@ -134,6 +134,7 @@ func TestAmendReachesAll(t *testing.T) {
 
 // An empty amendment, a plan that fails and a change beyond a bound change nothing.
 func TestAmendChangesNothing(t *testing.T) {
+	testtier.Slow(t)
 	inBubble(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		n, began := c.Node("a"), time.Now()

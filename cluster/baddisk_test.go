@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -85,6 +86,7 @@ func TestBadDiskFailsFast(t *testing.T) {
 
 // A node with a bad disk hands off from memory, and stops.
 func TestLeaveWithBadDisk(t *testing.T) {
+	testtier.Slow(t)
 	forEachDiskFault(t, func(t *testing.T, fault diskFault) {
 		f := startBudgets(t, "a", "b", "c")
 		f.spend("a", bucket.Empty)

@@ -245,6 +245,7 @@ func TestSlidingAndBanHaveNoShares(t *testing.T) {
 
 // A node that was told of a block admits nothing from its share, until the block expires or is lifted. A refund does not lift it.
 func TestBlockedKeyHasNoShare(t *testing.T) {
+	testtier.Slow(t)
 	withBanFleet(t, func(t *testing.T, f *banFleet) {
 		blocked := func(d time.Duration) bucket.Request {
 			r := f.request("60/m", bucket.Async)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -16,6 +17,7 @@ import (
 // In a check of several limits, OnLost decides only on the keys whose holder is lost. A key with a healthy holder is decided by that
 // holder, even if the lost key's partition is on its way to the same node.
 func TestHealthyKeyBesideLostOne(t *testing.T) {
+	testtier.Slow(t)
 	for name, durability := range map[string]bucket.Durability{"async": bucket.Async, "sync": bucket.Sync} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) { askBesideLost(t, durability) })
@@ -65,6 +67,7 @@ func expectDenials(t *testing.T, n *cluster.Node, reqs []bucket.Request, lasts t
 
 // A settlement reaches its healthy holder even if it is sent together with one whose partition is on its way to the same node.
 func TestSettlementBesideLostOne(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c", "d", "e")
 		healthy, lost, l := []string{"a", "b", "c"}, c.KeyAt("e", "lost"), limit(t, "quota 1000")

@@ -24,7 +24,7 @@ func (f *budgetFleet) spendAll(name string) {
 
 // Parts of a fleet that have gone on without each other add their spending when they meet.
 func TestPartsOfFleetAreAdded(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	for name, c := range map[string]struct {
 		nodes int
@@ -165,7 +165,7 @@ func TestNodeWithoutStateAddsOnce(t *testing.T) {
 
 // A key and its shares may be in different parcels of a large partition.
 func TestLargePartitionsAreAdded(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgetsOn(t, 16, forgetAfter, "a", "b", "c", "d")
@@ -178,6 +178,7 @@ func TestLargePartitionsAreAdded(t *testing.T) {
 
 // If a partition is lost again while it is unknown, the spending from before both losses is added.
 func TestSecondLossIsAdded(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "b", "c", "d", "e", "f", "g")
 		for _, pair := range [][]string{{"f", "g"}, {"d", "e"}} {
@@ -198,7 +199,7 @@ func TestSecondLossIsAdded(t *testing.T) {
 
 // No sequence of long cuts and of deaths of a majority forgets spending or makes any up.
 func TestBranchesOutlastAnyOrder(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	for seed := range *budgetSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -28,7 +28,7 @@ func spendEach(t *testing.T, c *clustertest.Cluster, l bucket.Limit, keys, times
 
 // During joins, leaves and rolling restarts, tokens that were taken stay taken, and the others stay available.
 func TestChangesForgetNothing(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	t.Parallel()
 	for _, size := range sizes() {
@@ -199,6 +199,7 @@ func TestCutAndHeal(t *testing.T) {
 // A node may be paused for so long that others take over its partitions. When it resumes, it does not decide until it knows the
 // new holders.
 func TestFrozenHolderComesBack(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, names(4)...)
 		quota := limit(t, "quota 50")
@@ -245,6 +246,7 @@ func TestCrashAndBack(t *testing.T) {
 // Callers that wait only 20 ms, as Envoy does by default, still get the answers of holders while one node after the other
 // restarts. A handoff takes longer than that only if there are too few processors.
 func TestRestartsForHastyCallers(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		c.Net.SetLatency(time.Millisecond)

@@ -58,6 +58,7 @@ func anyRequest(rng *rand.Rand) bucket.Request {
 
 // CheckEach gives the same answers as calls of Check one after the other. That includes errors and several requests for one key.
 func TestCheckEachIsCheck(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 2))

@@ -86,6 +86,7 @@ func spendAtOnce(t *testing.T, c *clustertest.Cluster, key string, l bucket.Limi
 
 // All nodes name the same holder for a key, and every decision on the key comes from that holder.
 func TestOneHolder(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		ofFleets := func(c *cluster.Config) { c.Ring.Partitions = 0 }
 		c := clustertest.StartWith(t, clustertest.Setup{Config: ofFleets}, names(5)...)
@@ -367,6 +368,7 @@ func TestBadRequests(t *testing.T) {
 
 // When a new node is ready, all others already use the ring that contains it.
 func TestReadyMeansAllAgree(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, names(5)...)
 		for range 5 {

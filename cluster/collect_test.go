@@ -114,6 +114,7 @@ func loseHolder(t *testing.T, l bucket.Limit, check askNode, prepare func(*clust
 // Before the next holder of a key decides, it learns how many tokens the shares admitted. So the limit holds while a holder is
 // lost and replaced.
 func TestNextHolderKnowsShares(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	for _, c := range []struct {
 		name, limit string
@@ -137,6 +138,7 @@ func TestNextHolderKnowsShares(t *testing.T) {
 
 // The test above detects a planted bug: a new holder decides before it has collected the charges.
 func TestNextHolderTooEarly(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	worst := 0.0
 	for run := 0; run < 10 && worst <= 1; run++ { // the bug shows only if callers are faster than the charges

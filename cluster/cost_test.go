@@ -15,7 +15,7 @@ import (
 
 // Buckets and nodes take as much memory as package cost predicts.
 func TestCostMemory(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	each := 0.0
 	for _, keys := range []int{250_000, 354_000, 500_000, 707_000} { // tables double in size, so this is the mean over differently filled tables

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -19,6 +20,7 @@ import (
 // If a key gets a hundred times as many checks as its limit allows, the denials add little to its holder's work. That is also
 // true if the latency varies.
 func TestAbuseCostsTheHolderNothing(t *testing.T) {
+	testtier.Slow(t)
 	for name, jitter := range map[string]time.Duration{"steady": 0, "jitter": 3 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) { bubble.Test(t, func(t *testing.T) { abuse(t, jitter) }) })
 	}
@@ -129,6 +131,7 @@ func wrongDenial(t *testing.T, seed uint64, bug int) (wrong string) {
 
 // No cached denial is ever wrong. The test also finds the planted bugs.
 func TestDenialNeverWrong(t *testing.T) {
+	testtier.Slow(t)
 	seeds := uint64(12)
 	if raceEnabled {
 		seeds = 2

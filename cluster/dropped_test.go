@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -14,6 +15,7 @@ import (
 
 // Once tokens are given back, by a settled reservation, GiveBack or Reset, no node repeats an earlier denial.
 func TestNoDenialAfterGivenBack(t *testing.T) {
+	testtier.Slow(t)
 	const reservation = "r"
 	for name, give := range map[string]func(n *cluster.Node, key string, l bucket.Limit) error{
 		"settle": func(n *cluster.Node, key string, _ bucket.Limit) error {

@@ -179,6 +179,7 @@ func TestRestartsUnderSameNames(t *testing.T) {
 
 // Holders with a fixed role name no successor. If all leave, they wait for the candidates that are called.
 func TestLastHoldersWaitForCandidates(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		fixed := numbered("a", 7)
 		c := autoFleet(t, append(slices.Clone(fixed), "x", "y"), func(c *cluster.Config) {
@@ -246,6 +247,7 @@ func TestSmallerSideCallsNoHolders(t *testing.T) {
 
 // If all holders are lost with their hosts, the others found a new fleet once an operator has forgotten them.
 func TestForgetFreesStrandedCandidates(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := autoFleet(t, numbered("n", 10), nil)
@@ -274,6 +276,7 @@ func TestForgetFreesStrandedCandidates(t *testing.T) {
 
 // If the processes of all holders have certainly ended, the others take over without an operator.
 func TestCandidatesReplaceEndedHolders(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := autoFleet(t, numbered("n", 10), nil)
 		for _, name := range withRole(c, cluster.RoleHolder) {

@@ -93,6 +93,7 @@ func TestReadyWaitsWhilePartitionsCome(t *testing.T) {
 
 // If one of seven holders crashes, most targets fetch its partitions from an heir. No check waits for longer than promised.
 func TestCrashOfOneInSeven(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, names(7)...)
 		c.Net.SetLatency(time.Millisecond)
@@ -136,6 +137,7 @@ func TestCrashAmongIdleHolders(t *testing.T) {
 // A holder crashes after it has replicated a sync charge, and before its response arrives. The check is charged once if the
 // failover ends within bucket.HoldFor. With a request ID, the failover may take longer.
 func TestSlowFailoverChargesOnce(t *testing.T) {
+	testtier.Slow(t)
 	for _, tc := range []struct {
 		stall time.Duration // of the third node, without which there is no quorum
 		id    string

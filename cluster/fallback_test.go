@@ -16,6 +16,7 @@ import (
 // If a node knows no holder, it admits a caller that comes back exactly after RetryAfter. Such callers get the node's part of the
 // rate. The test covers the last survivor of two nodes, and of three.
 func TestSharesForCallersWhoWait(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	for members, part := range map[int]int{2: 30, 3: 20} {
 		bubble.Test(t, func(t *testing.T) {
@@ -71,6 +72,7 @@ func checkOne(t *testing.T, n *cluster.Node, r bucket.Request, all bool) bucket.
 // If neither side of a cut has a majority, each node that knows the remainder of a quota gives out its part of it. All nodes
 // together give out no more than the remainder. If one side has a majority, nodes on the other side give out nothing.
 func TestSharesOfQuotas(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	t.Parallel()
 	for members, want := range map[int]int{2: 60, 3: 60} {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -34,6 +35,7 @@ func (s *slowStarter) Handle(_ context.Context, r slog.Record) error {
 
 // A node whose seeds answer late makes its first view from the whole fleet, and takes no buckets for lost.
 func TestFirstViewAfterLateSeeds(t *testing.T) {
+	testtier.Slow(t)
 	for _, late := range []time.Duration{0, 70 * time.Millisecond, 200 * time.Millisecond, 2 * time.Second} {
 		bubble.Test(t, func(t *testing.T) {
 			slow := new(slowStarter)

@@ -16,6 +16,7 @@ import (
 
 // If the journal of a holder or an heir cannot be written, a sync check is undecided at once at each node, and costs nothing.
 func TestFailedJournalAnswersAtOnce(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "b", "c")
 		f.spend("a", bucket.Empty)
@@ -55,6 +56,7 @@ func TestFailedJournalAnswersAtOnce(t *testing.T) {
 
 // A large state is not saved again and again for a few changes. The journal keeps them, and a snapshot follows within 30 turns.
 func TestShortJournalPutsOffSnapshot(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		dirs, quota := t.TempDir(), bucket.Limit{Burst: 100}

@@ -215,6 +215,7 @@ func TestJournalOutlastsKillOfAll(t *testing.T) {
 
 // A cost that has already happened is in the journals when Charge returns.
 func TestChargeOutlastsKillOfAll(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "b", "c")
 		for _, name := range f.Names() {
@@ -232,6 +233,7 @@ func TestChargeOutlastsKillOfAll(t *testing.T) {
 
 // A node that cannot write its journal lets no sync request through unrecorded, says why, and recovers by itself.
 func TestJournalFails(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "b", "c")
 		f.spend("a", bucket.Empty)
@@ -260,6 +262,7 @@ func TestJournalFails(t *testing.T) {
 
 // In an ordered start the first node becomes ready, and decides nothing until the second one is there.
 func TestOrderedStartWaitsForMajority(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "b", "c")
 		f.spend("a", bucket.Full)
@@ -302,7 +305,7 @@ func TestEmptyNodeIsNoMajority(t *testing.T) {
 
 // Nodes that left one after the other wait for the last one, whose files alone have all spending.
 func TestRestartWaitsForLastSurvivor(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "b", "c")
@@ -324,6 +327,7 @@ func TestRestartWaitsForLastSurvivor(t *testing.T) {
 
 // The last of three nodes that are killed in turn decides nothing, so the two others have all spending.
 func TestLastSurvivorIsNoQuorum(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "b", "c")
 		for _, node := range []string{"a", "b"} {
@@ -342,6 +346,7 @@ func TestLastSurvivorIsNoQuorum(t *testing.T) {
 
 // A node whose voters file is damaged has forgotten its votes, and needs admission by the others.
 func TestDamagedVotersFile(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "b", "c")
 		f.spendAll("a")
@@ -362,7 +367,7 @@ func TestDamagedVotersFile(t *testing.T) {
 
 // Eleven of twelve nodes leave concurrently, and the last one goes on with all spending.
 func TestScaleDownToOne(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		names := strings.Fields("a b c d e f g h i j k l")
@@ -390,6 +395,7 @@ func TestScaleDownToOne(t *testing.T) {
 
 // A long call gets its refund after a takeover and a restart, however many other calls of its key were settled meanwhile.
 func TestOpenReservationKeepsRefund(t *testing.T) {
+	testtier.Slow(t)
 	for name, down := range map[string][]string{"one killed": {"b"}, "all killed": {"a", "b", "c"}} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -409,6 +415,7 @@ func TestOpenReservationKeepsRefund(t *testing.T) {
 
 // The second copy that returns does not undo settlements that were made after the first one had.
 func TestSecondCopyKeepsSettlements(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "b", "c")
 		f.reserveAll()
@@ -424,6 +431,7 @@ func TestSecondCopyKeepsSettlements(t *testing.T) {
 
 // While a holder and its heir are missing, cold_start answers. Afterwards their spending counts, plus what was spent meanwhile.
 func TestUnknownSpendingReturns(t *testing.T) {
+	testtier.Slow(t)
 	for name, regain := range map[string]func(f *budgetFleet){
 		"both return":      func(f *budgetFleet) { f.Add("b", "c") },
 		"one by one":       func(f *budgetFleet) { f.Add("c"); f.verify(); f.Add("b") },
@@ -474,6 +482,7 @@ func TestSidesOfCutAreAdded(t *testing.T) {
 
 // A first node without its disk founds another fleet. The files of the old one are added to it.
 func TestOtherFleetIsAdded(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "b", "c")
 		f.spend("a", bucket.Full)
@@ -494,6 +503,7 @@ func TestOtherFleetIsAdded(t *testing.T) {
 
 // If two disks are lost for good, every node reports the share of the keys, until an operator lets them begin anew.
 func TestBeginAnew(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "b", "c")
 		f.spend("a", bucket.Empty)
@@ -525,7 +535,7 @@ var budgetSeeds = flag.Uint64("budget-seeds", 4, "how many seeds TestBudgetsOutl
 
 // No sequence of kills, stops, cuts and starts forgets spending or makes any up, if at most one disk is lost at a time.
 func TestBudgetsOutlastAnyOrder(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	for seed := range *budgetSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

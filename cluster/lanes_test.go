@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -41,6 +42,7 @@ func (s *stalledHeir) Answer(from ring.Member, asks []cluster.Ask) {
 
 // While sync checks wait for the disks of all heirs, the holder keeps its quorum, and other reservations are made and settled immediately.
 func TestPlainChecksPassStalledHeirs(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		var wires *clustertest.Wires
 		c := clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) cluster.Transport {

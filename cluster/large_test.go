@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -13,6 +14,7 @@ import (
 // The largest buckets count single tokens, through a reservation, a handoff and a crash. The test takes far less than the day in
 // which the slowest of its rates adds a token.
 func TestLargeLimitsAreExact(t *testing.T) {
+	testtier.Slow(t)
 	for _, text := range []string{
 		"quota 100000000000000000", "quota 100000000000000000 per year", "window 5000000000 per 7d", "1/d burst 20000000000000",
 	} {

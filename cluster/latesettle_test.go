@@ -6,11 +6,13 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // An expired reservation can be settled, once, after its key has moved or was loaded from the journal.
 func TestLateSettlementSurvives(t *testing.T) {
+	testtier.Slow(t)
 	for name, event := range map[string]func(f *budgetFleet){
 		"handoff":  func(f *budgetFleet) { f.Add("d"); f.Leave("b") },
 		"failover": func(f *budgetFleet) { f.Kill("b") },

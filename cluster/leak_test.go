@@ -19,7 +19,7 @@ var joins = flag.Int("joins", 16, "how often a node joins and leaves in TestJoin
 // Nodes may join, leave and die as often as they like: the remaining nodes have as many goroutines, connections and file
 // descriptors as before, and not much more memory. With -joins 1000 it takes minutes.
 func TestJoinsLeakNothing(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")

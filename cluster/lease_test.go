@@ -139,6 +139,7 @@ func TestLease(t *testing.T) {
 // If a key has more checks than its limit allows, the nodes admit the whole limit and no more. If two nodes have the same number
 // of checks, neither gets more than 60 % of the limit.
 func TestLeaseShared(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	for _, l := range []string{"600/s burst 1000", "600/s burst 200", "300/s burst 3000", "600/s burst 50"} {
 		t.Run(l, func(t *testing.T) {
@@ -165,6 +166,7 @@ func TestLeaseShared(t *testing.T) {
 // Even while nodes join, leave and die, leases never admit more than the limit. They move with the bucket, and a lease that is
 // not given back counts as spent.
 func TestLeaseMoves(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	faults := map[string]struct {
 		do   func(c *clustertest.Cluster)

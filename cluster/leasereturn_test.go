@@ -53,7 +53,7 @@ func (k *halfSpent) lost() int64 {
 // Without a fault, leases lose no token. Once they have ended, each bucket lacks exactly the cost of the admitted checks, however
 // many keys were hot at once, whenever their load ended, and whichever limit denied.
 func TestLeasesReturnAll(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	for _, c := range []struct {
 		name         string

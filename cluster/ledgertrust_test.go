@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/ring"
@@ -59,6 +60,7 @@ func wantTrust(t *testing.T, c *clustertest.Cluster, entries string) {
 
 // A restarted minority distrusts its ledger, as do the nodes that copy it, until a quorum is back or the others are forgotten.
 func TestMinorityDistrustsLedger(t *testing.T) {
+	testtier.Slow(t)
 	for name, resume := range map[string]func(*testing.T, *clustertest.Cluster){
 		"quorum": func(t *testing.T, c *clustertest.Cluster) {
 			startInOrder(t, c, "b", "c")
@@ -96,6 +98,7 @@ func TestMinorityDistrustsLedger(t *testing.T) {
 
 // Two of three nodes are enough, and a node that restarts in a running cluster trusts its ledger when it is ready.
 func TestQuorumTrustsLedger(t *testing.T) {
+	testtier.Slow(t)
 	inBubble(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, reopen(t, saving(t, t.TempDir())), "a", "b", "c")
 		amend(t, c.Node("a"), "!key")
@@ -127,6 +130,7 @@ func stopWithDamage(t *testing.T, dirs string, names ...string) *clustertest.Clu
 
 // Neither restarts nor copies at new nodes make a damaged ledger complete. The steps in the error do.
 func TestDamagedLedgerStaysUntrusted(t *testing.T) {
+	testtier.Slow(t)
 	inBubble(t, func(t *testing.T) {
 		dirs := t.TempDir()
 		c := stopWithDamage(t, dirs, "a")

@@ -215,6 +215,7 @@ func TestGatewayUsesRelay(t *testing.T) {
 
 // One of two nodes serves alone once DNS drops the other. If that one was only cut off, they merge within 10 s of contact.
 func TestDNSRemovesLostHost(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		var dropped atomic.Int64
 		c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {

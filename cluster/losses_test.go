@@ -27,7 +27,7 @@ var (
 // No limit is passed while nodes join, leave, are killed and lose their hosts, although shares answer in between. The simulator of
 // package core has no shares. So this test runs whole nodes, with checks of one and of two limits and with short deadlines.
 func TestRandomLosses(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	for seed := *lossFrom; seed < *lossFrom+*lossSeeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -148,6 +148,7 @@ func (k *judgedKey) excess() (worst float64) {
 // A holder may die while the next target of its key is silent. The shares then begin at the death of the holder, which has given
 // out the refill until then, and not at the earlier silence.
 func TestSharesBeginAtLossOfLastHolder(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c", "d", "e")

@@ -14,6 +14,7 @@ import (
 // The spent tokens of a month are still spent after the key had a rate, although its holder has left, the next one has died,
 // and the whole fleet has restarted.
 func TestMonthOutlastsRateAndHolders(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		setup := reopen(t, saving(t, t.TempDir()))
 		names := []string{"a", "b", "c", "d"}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -77,6 +78,7 @@ func (d *diary) String() string {
 // A node that no other node accepts does not become ready, and its log has the reason. That holds even if the refusal comes after
 // its first check for problems. Once it is accepted it becomes ready. If it is refused again, it stops being ready.
 func TestRefusedNodeIsNotReady(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		var (
 			s   stranger

@@ -142,6 +142,7 @@ func TestFirstNodeIsReadySoon(t *testing.T) {
 // Two of three nodes are gone, and one of the two was replaced. The remaining nodes decide again after an operator has confirmed
 // that the two will not come back. Members that are alive, or may be, are not forgotten.
 func TestForget(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
@@ -282,6 +283,7 @@ func TestSuccessorAtSeed(t *testing.T) {
 // The next process at a shared seed address finds the others within a second. That holds for each way to write the address, and
 // even if the process before it has crashed.
 func TestSuccessorByAnyAddress(t *testing.T) {
+	testtier.Slow(t)
 	const soon = 2 * time.Second
 	// This first lookup is outside of a bubble. If it were in one, a lookup in another bubble would end the program.
 	if _, err := net.DefaultResolver.LookupHost(t.Context(), "localhost"); err != nil {
@@ -346,6 +348,7 @@ func TestSuccessorByAnyAddress(t *testing.T) {
 
 // A node that is started with the name of a living member changes nothing in the fleet, whatever its role and its seeds.
 func TestTakenNameDisturbsNobody(t *testing.T) {
+	testtier.Slow(t)
 	for _, test := range []struct {
 		through []string
 		role    cluster.Role

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/timing"
@@ -142,6 +143,7 @@ func TestCanceledSyncCostsNothing(t *testing.T) {
 // Before a holder answers a take whose rule is bucket.Allow, it waits PeerWait for a silent heir, or a moment if the heir has just
 // been lost. Otherwise it does not wait. It never waits longer than the peer does.
 func TestAnswerDoesNotWait(t *testing.T) {
+	testtier.Slow(t)
 	for _, tt := range []struct {
 		name        string
 		keep        func(*Ask, *core.Message)

@@ -35,6 +35,7 @@ func (f *budgetFleet) stopAll(rng *rand.Rand) {
 
 // A fleet whose nodes stop at about the same time starts again with all partitions and all spending.
 func TestOverlappingStopsLoseNothing(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	for seed := range *budgetSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -60,6 +61,7 @@ func TestOverlappingStopsLoseNothing(t *testing.T) {
 // The answers to the claims of a restart describe a saved copy of each partition. They must fit into a message with the number of
 // partitions that real fleets have.
 func TestRestartWithAllPartitions(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgetsOn(t, 0, 0, "a", "b")

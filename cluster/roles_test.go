@@ -99,6 +99,7 @@ func TestGatewaysAsk(t *testing.T) {
 // Gateways that join, leave and die change neither the ring nor the holders. They do not count for the majority, so holders still
 // decide when all gateways are gone.
 func TestGatewaysComeAndGo(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, roles(), "a", "b", "c")
 		before, err := c.Node("a").Where("user")
@@ -175,6 +176,7 @@ func TestGatewaysAlone(t *testing.T) {
 // A gateway that loses all holders stays ready and answers by its share. So do nodes on the smaller side of a cut. The rate is
 // divided equally among all nodes, including gateways and nodes beyond the cut.
 func TestSharesOfGateways(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
@@ -248,6 +250,7 @@ func TestRoleChanges(t *testing.T) {
 
 // If a gateway leaves, none of many holders takes it for cut off, whenever that happens.
 func TestGatewayLeavesManyHolders(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		holders, gateways := names(7), []string{"g1", "g2", "g3"}
 		c := clustertest.StartWith(t, roles(), append(names(7), gateways...)...)

@@ -80,7 +80,7 @@ func tokens(t *testing.T, n *Node, key, limit string, cost int64) int64 {
 // After a restart, a bucket has refilled for the time between the two runs by the wall clock, but at most until it is full. If
 // the wall clock was set back, the bucket does not refill. A quota never refills.
 func TestWallClock(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	saved := time.Date(2026, 3, 5, 12, 0, 0, 0, time.UTC)
 	for name, c := range map[string]struct {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -45,6 +46,7 @@ func reopen(t *testing.T, s clustertest.Setup) clustertest.Setup {
 // If a whole fleet stops, one node after the other, and starts again, each key has as many tokens left as before. An id from
 // before the stop is not charged again.
 func TestFleetGoesOn(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		setup := reopen(t, saving(t, t.TempDir()))
 		quota := bucket.Limit{Burst: 100}
@@ -71,6 +73,7 @@ func TestFleetGoesOn(t *testing.T) {
 // If all holders stop while a gateway still runs, they start again with their saved buckets. Keys without a bucket must not
 // count as lost: they are still full.
 func TestHoldersRestartBesideGateway(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		setup := reopen(t, saving(t, t.TempDir()))
 		config := setup.Config
@@ -165,6 +168,7 @@ func TestSavedIsOutdated(t *testing.T) {
 // If a whole fleet stops and starts again without one node, it goes on from the saved replicas. The node's own saved buckets are
 // outdated when it comes back.
 func TestSavedComesLate(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		setup := reopen(t, saving(t, t.TempDir()))
 		quota := bucket.Limit{Burst: 100}

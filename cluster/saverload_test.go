@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 )
@@ -15,6 +16,7 @@ import (
 // Spend in format 1 is unknown until all nodes are back, in spite of restarts and new nodes. Then it is exact, and includes what
 // was admitted meanwhile.
 func TestFormat1WithNodeMissing(t *testing.T) {
+	testtier.Slow(t)
 	for name, first := range map[string][]string{"2ec3bfc9-killed": {"a", "b", "empty"}, "2ec3bfc9-stopped": {"a", "b"}} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {

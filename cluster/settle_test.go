@@ -48,6 +48,7 @@ func TestLateReservationIsGivenBack(t *testing.T) {
 // A share may admit a reservation while the holder is frozen. In the end the holder charges exactly the settled cost. The
 // settlement may come before or after the holder is back, and at any node.
 func TestReservationsOfSharesAreSettled(t *testing.T) {
+	testtier.Slow(t)
 	const calls, reserved, used = 3, 50, 5
 	for name, tt := range map[string]struct {
 		after time.Duration // the time between the return of the holder and the settlement

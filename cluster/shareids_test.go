@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -14,6 +15,7 @@ import (
 // A request that a share admitted is charged only once, even if it is repeated. It may be repeated at the same node while the
 // holder is lost, and at any node after that.
 func TestShareIDChargedOnce(t *testing.T) {
+	testtier.Slow(t)
 	for name, check := range map[string]askNode{"Check": askAlone, "CheckEach": askAmongOthers, "CheckAll": askTogether} {
 		t.Run(name, func(t *testing.T) { repeatIDs(t, check) })
 	}

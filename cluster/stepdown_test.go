@@ -13,7 +13,7 @@ import (
 // A holder that has stepped down still votes. If it makes the quorum, it keeps the replicas again. Otherwise spend would have one
 // copy, and the other two nodes could go on without it.
 func TestStepDownLeavesTwoCopies(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	for name, c := range map[string]struct {
 		fault   func(f *budgetFleet) (repair func())

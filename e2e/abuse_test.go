@@ -32,9 +32,9 @@ const (
 // the limit's rate. With -soak the test also measures and judges how much longer callers of the holder's other keys wait in
 // the meantime. Run it alone on the machine:
 //
-//	go test ./e2e -run TestAbuse -v -soak
+//	TEST_TIER=all go test ./e2e -run TestAbuse -v -soak
 func TestAbuse(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	turns, each := 3, 600*time.Millisecond
 	if *soak {

@@ -94,7 +94,7 @@ func (h *hosts) waitHealth(machine, status int, want ...string) {
 // Host names work too, even if each host resolves its own name to loopback. Without different addresses, neither node is
 // ready, and each reports the other node, the address and the flags to set.
 func TestSharedAddress(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	h := newHosts(t)
 	for name, c := range map[string]struct {

@@ -42,7 +42,7 @@ func serveArgs(more ...string) []string {
 
 // If a port is in use, the error names the port and the flag, whichever port it is.
 func TestPortInUse(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	for _, flag := range []string{"api", "grpc", "admin", "peer", "gossip"} {
 		t.Run(flag, func(t *testing.T) {
@@ -68,7 +68,7 @@ func contains(s string, parts ...string) bool {
 
 // A node with the label of another cluster is refused and gets the reason, and the cluster is not affected.
 func TestOtherLabel(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	fleet := harness.Start(t, 2, harness.Options{})
 	got := harness.Run(t, nil, serveArgs("--name", "stranger", "--join", fleet.Seeds()[0], "--label", "another")...)
@@ -81,7 +81,7 @@ func TestOtherLabel(t *testing.T) {
 // A second node with the name of a living one is refused, and the living one stays. For a short time the others may
 // believe that the newcomer has replaced it; then they return to the old one.
 func TestNameTaken(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	fleet := harness.Start(t, 3, harness.Options{})
 	const limit = "quota 1000000" // an heir may answer in the meantime, and it charges the key too
@@ -152,7 +152,7 @@ func readyz(ctx context.Context, t *testing.T, admin string) int {
 // A node whose seed does not answer is alive but not ready. It logs what it is waiting for, and joins as soon as the
 // seed answers.
 func TestSeedIsLate(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	seed := harness.FreeAddr(t)
 	late, admin := serveAt(t, seed)
@@ -175,7 +175,7 @@ func TestSeedIsLate(t *testing.T) {
 
 // With --serve-alone a node is ready even if no seed answers.
 func TestServeAlone(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	node := harness.Serve(t, "alone", []string{harness.FreeAddr(t)}, nil, "--serve-alone")
 	node.WaitReady()
@@ -189,7 +189,7 @@ func TestServeAlone(t *testing.T) {
 
 // A node that is still waiting for its seed ends when it gets SIGTERM.
 func TestStopBeforeReady(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	node, _ := serveAt(t, harness.FreeAddr(t))
 	node.FindLine(1, "no seed answers")
@@ -200,7 +200,7 @@ func TestStopBeforeReady(t *testing.T) {
 
 // A misspelled argument is an error that suggests the right spelling.
 func TestSuggestions(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	cases := []struct {
 		args string
@@ -230,7 +230,7 @@ func TestSuggestions(t *testing.T) {
 
 // Environment variables are used where no flag is given, and errors in them name the variable.
 func TestEnvironment(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	got := harness.Run(t, []string{"NORIA_NODE_PEER_WAIT=soon"}, "serve")
 	if got.Status != wrongUsage || !contains(got.Stderr, "NORIA_NODE_PEER_WAIT", "soon") {
@@ -246,7 +246,7 @@ func TestEnvironment(t *testing.T) {
 
 // The exit status shows scripts what happened.
 func TestExitStatus(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	node := harness.Serve(t, "one", nil, nil)
 	node.WaitReady()
@@ -277,7 +277,7 @@ func TestExitStatus(t *testing.T) {
 
 // The HTTP API answers an invalid request with the reason, and the request changes nothing.
 func TestBadRequests(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	node := harness.Serve(t, "one", nil, nil)
 	node.WaitReady()

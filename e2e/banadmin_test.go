@@ -14,7 +14,7 @@ import (
 
 // An admin sees and lifts a ban, overrides the limit without losing its ban, and blocks a caller. Both changes survive a crash.
 func TestBanAdministration(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	upstream := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	t.Cleanup(upstream.Close)

@@ -24,9 +24,9 @@ import (
 // bodies. All calls are at the upstream at the same time. With -soak there are 1,000 calls, which takes some minutes
 // and 10 GiB in $TMPDIR:
 //
-//	go test ./e2e -run TestLargestBodies -v -soak
+//	TEST_TIER=all go test ./e2e -run TestLargestBodies -v -soak
 func TestLargestBodies(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	calls := 60
 	if *soak {
 		calls = 1000

@@ -116,7 +116,7 @@ func dialed(t *testing.T, addr string) net.Conn {
 // A client that sends nothing, or stops in the middle of a request, does not occupy a connection forever: every port
 // closes it in time.
 func TestSlowClients(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	node := startGateway(t)
 	before := metric(t, node, "go_goroutines ")
@@ -151,7 +151,7 @@ func isTimeout(err error) bool {
 // Connections beyond --max-conns, and those of one client beyond --max-conns-per-client, are closed at once and
 // counted. The connections within the limit still work.
 func TestManyConnections(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	for _, flag := range []string{"--max-conns", "--max-conns-per-client"} {
 		t.Run(flag, func(t *testing.T) {
@@ -190,7 +190,7 @@ func TestManyConnections(t *testing.T) {
 // Streams are opened and reset as fast as possible on --grpc and --http. The node may close the connection or accept
 // the streams, but afterwards none of its resources remain in use.
 func TestRapidReset(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	node := startGateway(t)
 	before := metric(t, node, "go_goroutines ")
@@ -223,7 +223,7 @@ func TestRapidReset(t *testing.T) {
 
 // Headers, messages and bodies that are too large, also compressed ones, get an answer with the reason.
 func TestTooLarge(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	node := startGateway(t)
 	huge := strings.Repeat("x", 1<<20)

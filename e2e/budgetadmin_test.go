@@ -16,7 +16,7 @@ import (
 
 // An admin corrects, overrides and renames a budget, whose spend API tokens cannot lower on any port.
 func TestBudgetAdministration(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	const (
 		admin, shop, search = "admin-token-0123456789", "shop-token-0123456789", "search-token-0123456789"

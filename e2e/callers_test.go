@@ -133,7 +133,7 @@ limits: {budget: {key: identity.id, limit: quota 3, durability: sync}}`, "budget
 
 // Without --state, a change is made with a warning.
 func TestUnsavedChangeWarns(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	n := harness.Serve(t, "a", nil, nil, withPolicy(t, "limits: {ip: {key: client.ip, limit: 100/m}}", "ip")...)
 	n.WaitReady()

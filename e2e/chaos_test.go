@@ -18,7 +18,7 @@ import (
 // A fleet without faults, with several clients and a thousand keys, keeps every promise. The verdict shows that there
 // was something to judge, and no process of the fleet remains.
 func TestChaosSteady(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	plan := chaos.New()
 	plan.Keys, plan.Rate, plan.Duration = 1000, 300, 8*time.Second
@@ -41,7 +41,7 @@ func TestChaosSteady(t *testing.T) {
 // With the race detector, the handoffs alone keep two CPUs busy, and the failover takes several seconds. So the cluster then
 // runs alone and under less load, and its nodes wait for a holder as long as those of raceOptions do.
 func TestChaosFaults(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	plan, nodes := chaos.New(), chaos.ServeConfig{Binary: harness.Build(t)}
 	plan.Keys, plan.Rate, plan.Duration = 500, 200, 5*time.Minute // the run ends with its steps, in 15 to 60 s
 	if os.Getenv(harness.RaceEnv) == "" {
@@ -96,7 +96,7 @@ func budgetPlan(t *testing.T, long time.Duration, steps ...chaos.Step) chaos.Pla
 // No spending is forgotten and nobody is wrongly refused, if all nodes are killed and start in order, or one of them has
 // lost its disk.
 func TestChaosBudgets(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	plan := budgetPlan(t, 9*time.Second,
 		chaos.Step{At: 2 * time.Second, Do: chaos.KillAll, LoseDisk: chaos.Any},
@@ -146,7 +146,7 @@ func (f disksFail) LoseDisk(ctx context.Context, _ string) error {
 
 // The judge finds the spending that real nodes forget without their disks.
 func TestChaosFindsForgottenSpending(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	plan := budgetPlan(t, 2*time.Second, chaos.Step{At: 1500 * time.Millisecond, Do: chaos.KillAll, LoseDisk: "a"})
 	fleet := chaos.Serve(chaos.ServeConfig{Binary: harness.Build(t), PeerWait: plan.PeerWait, State: t.TempDir()})
@@ -176,7 +176,7 @@ func runPlan(t *testing.T, plan chaos.Plan, fleet chaos.Fleet) (*chaos.History, 
 // noria chaos carries out a plan with faults from a file, prints the faults, writes its report, and returns its verdict
 // as the exit status.
 func TestChaosCommand(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	dir := t.TempDir()
 	plan, report := filepath.Join(dir, "plan.yaml"), filepath.Join(dir, "report.html")
 	text := "nodes: 3\nrate: 100\nkeys: 200\nduration: 4s\nlimits:\n  - limit: 100/s\nsteps:\n  - {at: 1s, do: pause, node: c, for: 500ms}\n"

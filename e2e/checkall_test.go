@@ -25,7 +25,7 @@ func keysOn(fleet *harness.Fleet, prefix, limit string) []string {
 // If one of several limits in a request denies, none is charged, whichever node gets the request and whichever nodes
 // hold the keys.
 func TestCheckAllDeniedChargesNothing(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	fleet := harness.Start(t, 3, raceOptions())
 	clients := fleet.Clients()
@@ -123,7 +123,7 @@ func spendAll(t *testing.T, wrong *complaints, clients []harness.Client, keys []
 // denied one to none. Two requests may deny each other, so the number of admitted ones varies; but the remaining tokens
 // are available to later requests.
 func TestCheckAllInOppositeOrders(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	fleet := harness.Start(t, 3, raceOptions())
 	clients := fleet.Clients()
@@ -169,7 +169,7 @@ func contend(t *testing.T, wrong *complaints, clients []harness.Client, keys []s
 
 // Clients that do not wait for the answer, and repeat the check with its ID at any node, cannot exceed a limit.
 func TestCheckAllSentAgainElsewhere(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	fleet := harness.Start(t, 3, raceOptions())
 	clients := fleet.Clients()
@@ -211,7 +211,7 @@ func TestCheckAllSentAgainElsewhere(t *testing.T) {
 
 // A denied request takes no tokens while a node leaves and comes back.
 func TestCheckAllDeniedWhileANodeMoves(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	fleet := harness.Start(t, 4, raceOptions())
 	moves, clients := fleet.Alive()[3], fleet.Clients()[:6] // clients of the other nodes, over HTTP and gRPC

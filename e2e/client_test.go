@@ -16,7 +16,7 @@ import (
 // The users of a client do not notice when its nodes leave one after the other, except for the last one, and together
 // they get exactly the limit. When the last node is killed, they get an error.
 func TestClient(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	const tokens = 12000
 	fleet := harness.Start(t, 3, raceOptions())

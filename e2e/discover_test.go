@@ -79,7 +79,7 @@ func waitMembers(t *testing.T, n *harness.Node, want int) {
 // Nodes find each other through the lines of a file. They read the file again until it has lines. Other nodes join through the
 // addresses of a name, and through SRV records.
 func TestDiscovery(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "nodes")
 	label := fmt.Sprintf("discover-%d", time.Now().UnixNano())

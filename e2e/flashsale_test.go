@@ -21,7 +21,7 @@ import (
 // answer, and a buyer with a ticket still has it when asking again. Tickets that were in flight at the kill may be
 // lost, unless they were reserved: then exactly 100 are sold.
 func TestFlashSale(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	t.Run("charged", func(t *testing.T) { flashSale(t, 0) })
 	t.Run("reserved", func(t *testing.T) { flashSale(t, time.Minute) })

@@ -18,7 +18,7 @@ import (
 
 // Invalid requests get an answer with a reason, or their connection is closed, and the gateway continues to work.
 func TestGatewayBadInput(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	up := newModel(t)
 	fleet := harness.Start(t, 1, harness.Options{Args: []string{"--config", policyFile(t, fmt.Sprintf(`

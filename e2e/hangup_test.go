@@ -14,7 +14,7 @@ import (
 
 // SIGHUP does not end a node, with or without files to read. A demo fleet leaves in order when its terminal is closed.
 func TestHangup(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP) // under nohup, the fleet would inherit that SIGHUP is ignored
@@ -38,7 +38,7 @@ func TestHangup(t *testing.T) {
 
 // A node continues if its log is no longer read, and leaves in order.
 func TestLogReaderGone(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	read, write, err := os.Pipe()
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 // A node that serves its policy at the gateway and at /v1/auth has one copy of 100,000 API keys, as a node has that serves only
 // /v1/auth. It fetches a key set once.
 func TestIdentitiesLoadedOnce(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	keys, file := []byte("keys:\n"), filepath.Join(t.TempDir(), "keys.yaml")
 	for i := range 100_000 {

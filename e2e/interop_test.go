@@ -68,7 +68,7 @@ func output(t *testing.T, name string, args ...string) (stdout string, status in
 
 // curl gets consistent statuses, headers and bodies.
 func TestCurl(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	program := curl(t)
 	node := harness.Serve(t, "one", nil, nil)
@@ -119,7 +119,7 @@ func hasHeader(head, start string) bool {
 
 // grpcurl discovers the API by reflection and can call it.
 func TestGrpcurl(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	program := grpcurl(t)
 	fleet := harness.Start(t, 3, harness.Options{})

@@ -14,7 +14,7 @@ import (
 
 // The command api-keys update reports what it changed, or why it cannot.
 func TestKeyUpdateMessages(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "keys.yaml")
 	var keys []byte

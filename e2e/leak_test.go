@@ -15,7 +15,7 @@ import (
 // A node joins, sends and answers checks, and leaves or is killed, again and again. The other nodes have no more
 // goroutines and open files afterwards than before.
 func TestRealJoinsLeakNothing(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	fleet := harness.Start(t, 2, harness.Options{})
 	turn := func(i int) {

@@ -51,7 +51,7 @@ func TestFrozenNode(t *testing.T) {
 
 // If a node freezes while it has many callers, all of them get an answer.
 func TestFrozenUnderLoad(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	const limit = "quota 1000000"
 	fleet := harness.Start(t, 3, harness.Options{})
@@ -213,7 +213,7 @@ func (g *gap) judgeShares(t *testing.T, lost time.Duration) {
 // A killed node comes back with its name at once, before the others have noticed its death, and the fleet works
 // normally again. The same holds for a node that left.
 func TestRestart(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	fleet := harness.Start(t, 3, harness.Options{})
 	for _, kill := range []bool{true, false} {

@@ -20,7 +20,7 @@ var steadyFor = flag.Duration("steady", 10*time.Second, "how long steady limits 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
 // raceOptions returns default settings, except for a binary with the race detector. That one is about ten times as slow, and
-// misses the default peer wait. The gate runs these tests with both binaries.
+// misses the default peer wait. `make e2e-race` uses such a binary.
 func raceOptions() harness.Options {
 	if os.Getenv(harness.RaceEnv) == "" {
 		return harness.Options{}

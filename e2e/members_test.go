@@ -64,7 +64,7 @@ func (f *homeFleet) until(n *harness.Node, members int) {
 // stays spent. The first node finds the other one through its file of members. If it has no file or was killed, the other node
 // finds it.
 func TestFirstNodeRestarted(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	for _, c := range []struct {
 		name string
@@ -131,7 +131,7 @@ func members(t *testing.T, n *harness.Node, args ...string) (out string, status 
 // names. After that, both living nodes admit new callers. If a frozen node resumes after a new node has taken its name, the
 // old node exits.
 func TestReplacedHosts(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	f := newHomeFleet(t)
 	a, b, c := f.start("a"), f.start("b"), f.start("c")

@@ -22,7 +22,7 @@ import (
 // gets the status for overload. In the meantime it answers settlements and health checks, and its memory is bounded.
 // Afterwards it answers all checks.
 func TestOverload(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	node := harness.Serve(t, "a", nil, []string{"GOMAXPROCS=1"}, "--shed-after", "5ms")
 	node.WaitReady()
 	for name, ask := range map[string]func(ctx context.Context, items int) flood.Tally{

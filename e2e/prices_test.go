@@ -15,7 +15,7 @@ import (
 
 // The operator learns of missing and invalid multipliers, and of an import that would not load.
 func TestPriceMessages(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `{"usage":{"input_tokens":1,"output_tokens":1,"speed":"fast","inference_geo":"us"}}`)

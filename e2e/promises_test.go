@@ -29,7 +29,6 @@ func promises(t *testing.T) (page, root string) {
 
 // Each promise has a formula and tests. Every test that the page or testdata/promise-tests.txt names exists.
 func TestPromisesHaveTests(t *testing.T) {
-	testtier.Process(t)
 	page, root := promises(t)
 	named := regexp.MustCompile("`([a-z0-9/]+)\\.(Test\\w+)`")
 	for n := 1; n <= 15; n++ {
@@ -75,7 +74,7 @@ func hasTest(t *testing.T, dir, name string) bool {
 
 // The commands on the page print what the page shows.
 func TestPromisesCommands(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	page, root := promises(t)
 	commands, err := transcript.Parse(page)
 	if err != nil || len(commands) == 0 {

@@ -84,7 +84,7 @@ func readmeSection(t *testing.T, heading string) (text string) {
 
 // The commands in the manual print what its pages show.
 func TestPages(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	root, err := harness.Root()
 	if err != nil {
 		t.Fatal(err)
@@ -299,7 +299,7 @@ func (f *demoFleet) shell(t *testing.T, dir, command string) (out string, status
 
 // Every command that noria fleet suggests works unchanged, and all of them use the same bucket.
 func TestFleetLines(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	curl(t)
 	root, err := harness.Root()
 	if err != nil {
@@ -342,7 +342,7 @@ func (f *demoFleet) typeLines(t *testing.T, dir string) {
 
 // The test of the pages detects a planted error: a page that differs from the real output.
 func TestPlayerNoticesLies(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	f := &demoFleet{ports: map[int]int{8083: 2003}}
 	dir := t.TempDir()
 	cases := []struct {

@@ -14,7 +14,7 @@ import (
 // A node whose certificate is from another CA is not ready, and reports the reason for each member. The members stay
 // ready.
 func TestRefusedCertificate(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	f := startLocked(t)
 	other := filepath.Join(t.TempDir(), "other")

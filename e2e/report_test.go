@@ -43,7 +43,7 @@ routes: {r: {kind: openai, upstreams: ['http://127.0.0.1:1'], limits: [team, cal
 
 // The command and the route list a limit in each format, and explain what they reject.
 func TestUsageListing(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	n := startWithTeams(t, 1, 3).Node("a")
 	shows := func(args string, status int, want string) harness.Result {

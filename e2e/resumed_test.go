@@ -14,7 +14,7 @@ import (
 // While a holder is frozen for a moment, other nodes admit requests in its place. When it resumes, it does not give out the same
 // tokens again. A node that was frozen does not repeat denials that it cached before the freeze.
 func TestResumedNode(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	// not parallel: nodes wait for each other's charges for 0.4 s at most
 	const limit, rate, keys = "20/s burst 30", 20.0, 8
 	fleet := harness.Start(t, 3, harness.Options{})

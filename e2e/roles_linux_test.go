@@ -20,7 +20,7 @@ import (
 // Three of nine nodes hold all keys. A quota gets 1,000 requests at once through all nine and admits exactly its size,
 // 20 times in a row. Each node has connections to each holder, and to no other node.
 func TestGateways(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	var o harness.Options
 	o.Gateways = 6
@@ -67,7 +67,7 @@ func TestGateways(t *testing.T) {
 
 // An unknown role ends the process with status 2, and the error names the valid roles.
 func TestBadRole(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	p := harness.StartProcess(t, "bad", nil, "serve", "--role", "boss", "--gossip", "127.0.0.1:0")
 	if status := p.Wait(); status != 2 {

@@ -13,7 +13,7 @@ import (
 
 // A scheduler's rejections name their cause, for the client and in noria usage.
 func TestScheduledRouteRejections(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/short/paused" {

@@ -10,7 +10,7 @@ import (
 
 // config check explains why a scheduler cannot work. Each comment in the policies is part of an expected message.
 func TestSchedulerConfigMessages(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	const invalid = `
 limits:

@@ -25,7 +25,7 @@ type door func(key string) (allowed bool, retry time.Duration, err error)
 // node's half of the rate, whichever protocol they use. The node is ready but reports that it is degraded; with ?strict
 // it is not ready.
 func TestSharesAtEveryDoor(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	rls := t.TempDir()
 	write(t, filepath.Join(rls, "d.yaml"), "{domain: d, descriptors: [{key: user, rate_limit: {unit: minute, requests_per_unit: 120}}]}")

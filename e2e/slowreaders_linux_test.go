@@ -26,7 +26,7 @@ import (
 // A thousand clients stream answers of a language model through the gateway at the same time, and half of them read
 // slowly. All get their whole answer. In the meantime the API answers every check.
 func TestThousandStreams(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	talk := &talk{events: 10, every: time.Second}
 	node := serveTalk(t, talk, time.Minute)
 	ctx, cancel := context.WithCancel(bounded(t))
@@ -64,7 +64,7 @@ func TestThousandStreams(t *testing.T) {
 // Clients that stop reading their answers use up --max-calls, so other clients are refused. Then the gateway
 // disconnects them, and the gateway and the API answer again.
 func TestStoppedReaders(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	const most = 4
 	talk := &talk{events: 1000, every: 100 * time.Millisecond}
@@ -96,7 +96,7 @@ func TestStoppedReaders(t *testing.T) {
 
 // A stream continues after its gateway was frozen, even for longer than the timeouts for a silent upstream and a stalled client.
 func TestFrozenGateway(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	talk := &talk{events: 30, every: 100 * time.Millisecond}
 	node := serveTalk(t, talk, time.Second)

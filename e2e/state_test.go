@@ -125,7 +125,7 @@ func TestFleetStartsAgain(t *testing.T) {
 
 // A state directory belongs to one node, and can be used by one process at a time.
 func TestStateIsOnes(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	n := harness.Serve(t, "a", nil, nil, "--state", dir, "--state-every", "100ms")

@@ -28,7 +28,7 @@ type demand struct {
 // Steady limits get more requests than they allow, on all nodes and over both APIs. In every window they admit at most
 // burst plus rate times its length, and over the whole time at least 98 % of that.
 func TestSteady(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	fleet := harness.Start(t, 3, raceOptions())
 	whileAgreed(t, fleet, func(wrong *complaints) {
 		name := func(s string) string { return fmt.Sprintf("steady/%s", s) }
@@ -127,7 +127,7 @@ func (d *demand) judge(t *testing.T, wrong *complaints) {
 
 // A limit with a queue lets requests wait for their turn. The limit holds if each request is counted at the time of its turn.
 func TestQueue(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	fleet := harness.Start(t, 3, harness.Options{})
 	clients := fleet.Clients()

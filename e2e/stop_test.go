@@ -18,7 +18,7 @@ import (
 // A node that stops hands its partitions over while its last answer is still being sent, and the client gets the whole
 // answer.
 func TestStopBesideLongAnswer(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	began, over := make(chan struct{}), make(chan struct{})
 	up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -52,7 +52,7 @@ func taskPages() map[string]taskPage {
 
 // A reader who has only the binary, saves the files of a task page and types its commands, sees what the page shows.
 func TestTasks(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	curl(t)
 	for name, needs := range taskPages() {
@@ -110,7 +110,7 @@ func TestSchedulerTasks(t *testing.T) {
 // The gateway of the page on OpenAI replaces the caller's key by the company's. The page's stand-in takes any key, so here
 // an upstream that wants the company's key takes its place.
 func TestTaskSendsCompanysKey(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	curl(t)
 	if _, err := exec.LookPath("openssl"); err != nil {

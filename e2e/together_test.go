@@ -42,7 +42,7 @@ func TestCrashDuringLeave(t *testing.T) {
 // If the holder of a spent quota and its heir die together, the quota is lost. With cold_start empty it admits nothing
 // again, and its partition is counted as lost.
 func TestHolderAndHeirDie(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	fleet := harness.Start(t, 5, harness.Options{})
 	waitReplicas(t, fleet)

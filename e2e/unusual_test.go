@@ -63,7 +63,7 @@ func startAllPorts(t *testing.T, nodes int, args ...string) (*harness.Node, *grp
 // Every port decides on every key and limit that its protocol can carry, because many clients admit a request after an error. Three
 // requests for a third of a bucket pass, and the fourth does not. With two nodes, half of the keys cross the wire.
 func TestUnusualKeysAndLimitsAtEveryPort(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	n, conn := startAllPorts(t, 2)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
@@ -123,7 +123,7 @@ func announceUpload(t *testing.T, addr string, length int64) int {
 
 // Each request that gets an error instead of a decision is counted once, at every port, and the first of its kind is logged.
 func TestErrorsAreSeenAtEveryPort(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	n, conn := startAllPorts(t, 1)
 	post := func(path, body string) func(context.Context) error {
@@ -168,7 +168,7 @@ func TestErrorsAreSeenAtEveryPort(t *testing.T) {
 
 // A client without a valid token is seen too. Envoy admits every request after such an error, unless it is told otherwise.
 func TestWrongTokensAreSeen(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	tokens := filepath.Join(t.TempDir(), "tokens")
 	write(t, tokens, "envoy "+strings.Repeat("7f3a9c", 6)+"\n")
@@ -195,7 +195,7 @@ func TestWrongTokensAreSeen(t *testing.T) {
 
 // Envoy admits every request if it asks a node that was started without rules. That node shows it.
 func TestEnvoyWithoutRulesIsSeen(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	n := harness.Serve(t, "a", nil, nil)
 	n.WaitReady()

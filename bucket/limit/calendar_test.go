@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // windowAt returns the window of l around wall.
@@ -189,6 +191,7 @@ func TestWindowsModel(t *testing.T) {
 
 // For each billing day, the months of a common year and a leap year are those of the model, in a zone that changes its clocks.
 func TestBillingDaysModel(t *testing.T) {
+	testtier.Slow(t)
 	loc, err := time.LoadLocation("America/Havana") // its clocks change at midnight
 	if err != nil {
 		t.Fatal(err)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/bucket/usage"
 )
 
@@ -54,6 +55,7 @@ func others() map[string][2]string {
 // Setting the variable that Fields lists for a field changes that field, as an edit of the file would. The new policy
 // has another meaning, and therefore another hash.
 func TestEveryFieldHasAVariable(t *testing.T) {
+	testtier.Slow(t)
 	full := string(testdata(t, "full.yaml"))
 	plainHash := parsed(t, full, nil).Hash
 	values := others()

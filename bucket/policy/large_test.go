@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // manyRoutes returns a policy with n limits and n routes.
@@ -18,6 +20,7 @@ func manyRoutes(n int) []byte {
 
 // A policy may have as many limits and routes as fit into its file. Each request finds its own route.
 func TestLargePolicy(t *testing.T) {
+	testtier.Slow(t)
 	const n = 3000
 	p, err := Parse("f", manyRoutes(n), nil)
 	if err != nil {

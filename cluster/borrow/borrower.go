@@ -8,7 +8,7 @@
 // LeaseFor in cluster/core/lease.go is the duration of a lease, and bucket.Limit.MaxLent bounds all leases of a key. How many
 // tokens a node asks for, and when, is in size.go. This line runs the tests of leases, and no others:
 //
-//	go test ./cluster ./cluster/borrow ./transport/client -run Lease
+//	TEST_TIER=all go test ./cluster ./cluster/borrow ./transport/client -run Lease
 package borrow
 
 import (

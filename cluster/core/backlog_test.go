@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -164,6 +165,7 @@ func (l *crowdedLab) crashThird() (waiting []int) {
 
 // After a crash, the heirs start the orphans in many small steps without a pause. An orphan for which a request waits goes first.
 func TestOrphansStartInSteps(t *testing.T) {
+	testtier.Slow(t)
 	l := newCrowdedLab(t, 1, "a", "b", "c")
 	a, waiting := l.cores["a"], l.crashThird()
 	if rest := a.Rest(l.now); rest > time.Millisecond {
@@ -180,6 +182,7 @@ func TestOrphansStartInSteps(t *testing.T) {
 
 // A node that has stopped deciding, or has another view, starts no orphan that an earlier round has found.
 func TestWaitingOrphansExpire(t *testing.T) {
+	testtier.Slow(t)
 	for name, change := range map[string]func(l *crowdedLab, a *Core){
 		"fence": func(l *crowdedLab, a *Core) {
 			a.stopDeciding(l.now)
@@ -207,6 +210,7 @@ func TestWaitingOrphansExpire(t *testing.T) {
 
 // A node that leaves drops its buckets in small steps, even if one message releases all its replicas.
 func TestReplicasGoInSteps(t *testing.T) {
+	testtier.Slow(t)
 	l := newCrowdedLab(t, 3, "a", "b", "c")
 	l.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind == Release }
 	l.setMembers("a", "b", "-c")
@@ -221,6 +225,7 @@ func TestReplicasGoInSteps(t *testing.T) {
 
 // If a node stops deciding while it leaves, it first hands over the partitions for which requests wait.
 func TestAwaitedIsHandedOverFirst(t *testing.T) {
+	testtier.Slow(t)
 	l := newCrowdedLab(t, 5, "a", "b", "c")
 	l.setMembers("a", "b", "-c")
 	c := l.cores["c"]
@@ -286,6 +291,7 @@ func TestDroppedReplicaDoesNotReturn(t *testing.T) {
 
 // Nodes start from saved buckets in small steps, in a fleet and alone.
 func TestSavedStartsInSteps(t *testing.T) {
+	testtier.Slow(t)
 	for _, ids := range [][]ring.Member{{"a", "b", "c"}, {"a"}} {
 		l := newCrowdedLab(t, 4, ids...)
 		for _, id := range ids {
@@ -299,6 +305,7 @@ func TestSavedStartsInSteps(t *testing.T) {
 
 // A node that comes late with its saved buckets gets many empty partitions in one message. It merges its buckets in small steps.
 func TestSavedMergesInSteps(t *testing.T) {
+	testtier.Slow(t)
 	l := newCrowdedLab(t, 7, "a", "b")
 	saved := l.restart("b")
 	delete(l.cores, "b")

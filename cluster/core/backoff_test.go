@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/cost"
 	"github.com/noriahq/noria/ring"
 )
@@ -21,6 +22,7 @@ func (l *costLab) trafficIn(d time.Duration) (messages, bytes float64) {
 
 // However late a member answers, the fleet sends no more than before. When the member has recovered, so do its replicas.
 func TestSlowMemberAddsNoTraffic(t *testing.T) {
+	testtier.Slow(t)
 	for _, late := range []time.Duration{100 * time.Millisecond, 400 * time.Millisecond, time.Second} {
 		l := newCostLab(t, cost.Fleet{Holders: 5, Keys: 20_000, Partitions: 256})
 		l.load = 500
@@ -43,6 +45,7 @@ func TestSlowMemberAddsNoTraffic(t *testing.T) {
 
 // A join that cannot end, because the new member answers too late, sends less and less. It ends soon after the member has recovered.
 func TestSlowJoinBacksOff(t *testing.T) {
+	testtier.Slow(t)
 	join := func(late time.Duration) (*costLab, *costNode) {
 		l := newCostLab(t, cost.Fleet{Holders: 5, Keys: 20_000, Partitions: 1024})
 		l.load = 4000

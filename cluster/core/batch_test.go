@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -23,6 +24,7 @@ func reserveSync(l *lab, c *Core, key string, number int) *SyncChange {
 
 // However many changes wait, each batch fits into a message, and brings the heir all reservations and settlements that it confirms.
 func TestBatchHasWhatItConfirms(t *testing.T) {
+	testtier.Slow(t)
 	for _, keys := range []int{1, 3, 600} {
 		l := newLab(t, "a", "b")
 		a := l.cores["a"]

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -56,6 +57,7 @@ func lastWanted(c *Core) ring.Partition {
 // After a crash, a partition for which a request waits has a holder after a claim, a fetch, its answer and another claim. It needs
 // no Tick, even if the members learn of the crash one after the other.
 func TestAwaitedOrphanNeedsNoTick(t *testing.T) {
+	testtier.Slow(t)
 	l := crashOneOfSeven(t)
 	for _, id := range []ring.Member{"a", "b", "c", "d", "e"} {
 		l.loseSeventh(id)
@@ -77,6 +79,7 @@ func TestAwaitedOrphanNeedsNoTick(t *testing.T) {
 
 // If a request begins to wait while the heir sends replicas, its partition is sent next.
 func TestAwaitedIsFetchedNext(t *testing.T) {
+	testtier.Slow(t)
 	l := crashOneOfSeven(t)
 	l.loseSeventh("a", "b", "c", "d", "e", "f")
 	a, toA := l.cores["a"], l.cores["f"].members["a"]
@@ -100,6 +103,7 @@ func TestAwaitedIsFetchedNext(t *testing.T) {
 
 // If the heir is so slow that the target asks again and again, the heir sends each replica once, in answer to the last request.
 func TestRepeatedFetchIsAnsweredOnce(t *testing.T) {
+	testtier.Slow(t)
 	l := crashOneOfSeven(t)
 	l.loseSeventh("a", "b", "c", "d", "e", "f")
 	toA, wants := l.cores["f"].members["a"], l.cores["a"].Wants()

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -13,6 +14,7 @@ import (
 // holder starts from these buckets, and no partition counts as lost. That holds whichever message is the last one that the receiver
 // sends or gets.
 func TestFormerHolderKeepsWholeBuckets(t *testing.T) {
+	testtier.Slow(t)
 	for name, before := range map[string]func(*lab){
 		"the leaver decides": func(*lab) {},
 		"the leaver has stopped deciding": func(l *lab) {
@@ -83,6 +85,7 @@ func (l *lab) lostPartitions(key string) (lost []string) {
 // A handoff just after a cut gives a partition the same term on both sides. Afterwards no copy of the smaller side passes for the
 // last buckets of the present holder, so its nodes can drop theirs and leave.
 func TestSameTermOnBothSides(t *testing.T) {
+	testtier.Slow(t)
 	l := newSpentLab(t, noBug, "a", "b", "c", "d", "e")
 	l.cut([]ring.Member{"a", "b"}, []ring.Member{"c", "d", "e"})
 	for _, id := range []ring.Member{"a", "b"} { // only b is in the table, so a hands everything over to it

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
 )
@@ -45,6 +46,7 @@ func TestGatesDoNotVote(t *testing.T) {
 
 // A gateway sends a beat to each holder once a second, and holders send beats only to holders.
 func TestGatesAskSeldom(t *testing.T) {
+	testtier.Slow(t)
 	l := newLab(t, "a", "b", "c", "A", "B")
 	beats := map[string]int{}
 	l.lose = func(from, to ring.Member, m *Message) bool {
@@ -73,6 +75,7 @@ func TestGatesAskSeldom(t *testing.T) {
 // Holders report to each other and to the gateways which gateways have disappeared. New nodes learn it too. A gateway that has
 // left does not count, and a dead one stops counting after a while.
 func TestMissedGatesSpread(t *testing.T) {
+	testtier.Slow(t)
 	l := newLab(t, "a", "b", "A", "B", "C")
 	delete(l.cores, "C")
 	l.setMembers("a", "b", "A", "-B")
@@ -130,6 +133,7 @@ func TestGateTakesAName(t *testing.T) {
 
 // Even if very many gateways are missing, each message stays small, and in time all of them are reported.
 func TestManyMissedGates(t *testing.T) {
+	testtier.Slow(t)
 	l := newLab(t, "a", "b")
 	var many []Run
 	for i := range quorum.MaxMissing + 10 {

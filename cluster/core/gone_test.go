@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
 )
@@ -20,6 +21,7 @@ func manyRuns(count int) (runs []Run) {
 
 // However many members are gone, beats stay small, and a node still records an ended process and a forgotten member.
 func TestManyGone(t *testing.T) {
+	testtier.Slow(t)
 	l := newLab(t, "a", "b", "c", "d", "e", "A")
 	for i, r := range manyRuns(3*quorum.MaxMissing + 100) {
 		l.now += bucket.Instant(time.Microsecond)
@@ -52,6 +54,7 @@ func TestManyGone(t *testing.T) {
 
 // Only one node knows that hundreds of missing members have ended. All others learn it, whether that node is a holder or a gateway.
 func TestGoneReachesThoseThatMiss(t *testing.T) {
+	testtier.Slow(t)
 	for _, witness := range []ring.Member{"a", "A"} {
 		l := newLab(t, "a", "b", "A", "B")
 		runs := manyRuns(1000)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -75,6 +76,7 @@ func TestCutWhileLeaving(t *testing.T) {
 
 // However a cut divides up to five nodes, and whichever of them leave, the two sides never both decide.
 func TestEveryCutWhileLeaving(t *testing.T) {
+	testtier.Slow(t)
 	for size := 2; size <= 5; size++ {
 		for leftSize := 1; 2*leftSize <= size; leftSize++ {
 			for leftLeaving := range leftSize + 1 {

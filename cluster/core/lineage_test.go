@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -148,6 +149,7 @@ func (r partialReplica) play(t *testing.T, bug string) error {
 
 // Spend is neither doubled nor lost if an orphan starts from a partial replica, and the whole copies return later.
 func TestPartialReplicaCountsOnce(t *testing.T) {
+	testtier.Slow(t)
 	for _, r := range []partialReplica{
 		{parcel: -1, cost: 1},
 		{parcel: -1, cost: 1, isSync: true},
@@ -215,6 +217,7 @@ func TestFormerHeirIsBelowWatermark(t *testing.T) {
 
 // If the holder of an unknown partition crashes after it has merged the lost copy, and before its heir has, its disk brings that back.
 func TestReturnedSpendOutlastsCrash(t *testing.T) {
+	testtier.Slow(t)
 	l := newDiskLab(t, noBug)
 	l.spend(400, false)
 	holder, heir := l.holder().Self, l.holder().parts[0].heir.id

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -176,6 +177,7 @@ func TestForget(t *testing.T) {
 
 // Members may notice a death at different times. They still forget the dead member, and do not report it to each other forever.
 func TestForgetTogether(t *testing.T) {
+	testtier.Slow(t)
 	l := newLab(t, "a", "b", "c", "d", "e")
 	delete(l.cores, "d")
 	delete(l.cores, "e")

@@ -96,6 +96,7 @@ func TestOutdatedCopyStartsCold(t *testing.T) {
 
 // The lost copy itself is not outdated, and neither is a later one. Their keys keep exactly the tokens that they had.
 func TestCurrentCopyKeepsTokens(t *testing.T) {
+	testtier.Slow(t)
 	for _, hasDisks := range []bool{false, true} {
 		s := newLossStage(t, hasDisks)
 		s.expectAll(s.first, "k", bucket.Empty, 1, true)

@@ -8,12 +8,14 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
 // If a bucket was reset, or got all its tokens back, it stays full. That is true even if its holder is cut off for a while before
 // any other member has learned of the change.
 func TestResetSurvivesCuts(t *testing.T) {
+	testtier.Slow(t)
 	for seed := range uint64(100) {
 		l := newLab(t, "a", "b", "c")
 		rng, story := rand.New(rand.NewPCG(seed, 1)), []string{}
@@ -129,6 +131,7 @@ func TestResetSurvivesInterruptedHandoff(t *testing.T) {
 // An heir that was dropped from the view still has its old replicas when it returns. They must not undo the resets that it
 // has missed when it takes over later.
 func TestResetSurvivesReturningHeir(t *testing.T) {
+	testtier.Slow(t)
 	for _, test := range []struct {
 		name       string
 		keys       int  // of each partition

@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // A message with changes stays as it is until Done is called for it, whatever the core sends meanwhile. That includes a
@@ -92,6 +93,7 @@ func TestArena(t *testing.T) {
 
 // A Decoder leaves nothing of one message in the next.
 func TestDecoder(t *testing.T) {
+	testtier.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		var d Decoder
 		for range 4 {

@@ -148,6 +148,7 @@ var joinSeeds = flag.Uint64("join-seeds", pairsMost, "how many seeds TestSimJoin
 
 // Wherever nodes join around a cut, at most one side decides. The side with the majority keeps it, and admits its new nodes.
 func TestSimJoins(t *testing.T) {
+	testtier.Slow(t)
 	var waiting atomic.Int64
 	trySeeds(t, *joinSeeds, newJoinSim, func(s *sim) { waiting.Add(int64(s.waiting)) })
 	if *seed == 0 && waiting.Load() < int64(*joinSeeds)/4 {

@@ -44,6 +44,7 @@ var leaveSeeds = flag.Uint64("leave-seeds", pairsMost, "how many seeds TestSimLe
 
 // However a cut divides the nodes that leave, at most one side decides.
 func TestSimLeaves(t *testing.T) {
+	testtier.Slow(t)
 	trySeeds(t, *leaveSeeds, newLeaveSim, func(*sim) {})
 }
 

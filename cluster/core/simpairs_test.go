@@ -218,6 +218,7 @@ var pairSeeds = flag.Uint64("pair-seeds", pairsMost, "how many seeds TestSimPair
 // If all copies of a partition are lost at once, a key with a quota and the cold start Empty never gets tokens again.
 // If one copy is left, nothing is forgotten.
 func TestSimPairs(t *testing.T) {
+	testtier.Slow(t)
 	var lost atomic.Int64
 	trySeeds(t, *pairSeeds, newPairSim, func(s *sim) {
 		for _, n := range s.nodes {

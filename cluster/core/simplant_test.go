@@ -71,7 +71,7 @@ func findBug(t *testing.T, bug string, story func(seed uint64, bug string) error
 	case pinned[bug] == 0:
 		t.Errorf("%d seeds do not find %s", *plantedSeeds, bug)
 	case !*update:
-		t.Errorf("the seed of %s is stale, and seed %d finds it; run: go test ./cluster/core -run Planted -update", bug, pinned[bug])
+		t.Errorf("the seed of %s is stale, and seed %d finds it; run: TEST_TIER=long go test ./cluster/core -run Planted -update", bug, pinned[bug])
 	default:
 		text, err := json.MarshalIndent(pinned, "", "\t")
 		if err := errors.Join(err, os.WriteFile(pinnedSeeds, append(text, '\n'), 0o644)); err != nil {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -264,6 +265,7 @@ var promotionSeeds = flag.Uint64("promotion-seeds", pairsMost, "how many seeds T
 
 // However gateways become holders, at most one side of a cut decides, no limit is passed, and no request is wrongly refused.
 func TestSimPromotions(t *testing.T) {
+	testtier.Slow(t)
 	var promoted, waiting atomic.Int64
 	trySeeds(t, *promotionSeeds, newPromotionSim, func(s *sim) {
 		promoted.Add(int64(s.promoted))

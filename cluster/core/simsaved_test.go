@@ -223,6 +223,7 @@ var savedSeeds = flag.Uint64("saved-seeds", savedMost, "how many seeds TestSimSa
 // If a whole fleet stops and starts again from saved state, it keeps all promises. If a whole fleet crashes, it forgets only the
 // admissions since it last saved its state.
 func TestSimSaved(t *testing.T) {
+	testtier.Slow(t)
 	tables := newTables()
 	if *seed != 0 {
 		s := newSavedSim(*seed, noBug, tables)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -73,6 +74,7 @@ func TestLateOutdatedRatesStartCold(t *testing.T) {
 
 // The same holds for the outdated replica of a former heir.
 func TestSimOutdatedReplica(t *testing.T) {
+	testtier.Slow(t)
 	if err := newPairSim(100, noBug, newTables()).runStory(); err != nil {
 		t.Error(err)
 	}
@@ -81,6 +83,7 @@ func TestSimOutdatedReplica(t *testing.T) {
 // A take that a fenced holder could not confirm counts once after its retry at the successor. Unreplicated bans and keys are kept. If
 // the successor started cold, the takes of both count.
 func TestSupersededSteps(t *testing.T) {
+	testtier.Slow(t)
 	for _, tt := range []struct {
 		name, before string // a command before the holder returns
 		losesHeir    bool

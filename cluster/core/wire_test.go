@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -122,6 +123,7 @@ func drawStage(t *rapid.T) Stage { return Stage(rapid.IntRange(0, int(stages)-1)
 
 // ReadMessage returns what Append encoded.
 func TestMessageRoundTrip(t *testing.T) {
+	testtier.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		want := drawMessage(t)
 		if !want.HasHistory() && !bytes.Equal(want.Append(nil), want.AppendWithoutHistory(nil)) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // The model agrees with the processes of which docs/tasks/sizing.md has the measured memory.
@@ -23,6 +24,7 @@ func TestMemoryOfMeasuredFleets(t *testing.T) {
 
 // A process that keeps buckets and makes garbage takes as much memory from the system as the model predicts.
 func TestMemoryBetweenCollections(t *testing.T) {
+	testtier.Slow(t)
 	const keys = 600_000
 	defer debug.SetGCPercent(debug.SetGCPercent(100))
 	s, err := bucket.NewStore(bucket.StoreConfig{Partitions: Ring})

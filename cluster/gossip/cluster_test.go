@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/ring"
@@ -328,6 +329,7 @@ func TestDeathWhileDraining(t *testing.T) {
 // Clusters that were split for an hour find each other within half a minute after the cut ends. With a planted bug, no node looks
 // for missing members, and the clusters stay apart.
 func TestHeal(t *testing.T) {
+	testtier.Slow(t)
 	for interval, apart := range map[time.Duration]time.Duration{10 * time.Second: time.Hour, gossip.Never: 5 * time.Minute} {
 		t.Run(fmt.Sprint(interval), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -471,6 +473,7 @@ func TestSlowReceiver(t *testing.T) {
 
 // After a quiet minute, a fleet still spreads news at once, and notices a death within 3.5 s.
 func TestNewsAfterRest(t *testing.T) {
+	testtier.Slow(t)
 	for _, key := range []string{"", "0123456789abcdef"} {
 		bubble.Test(t, func(t *testing.T) {
 			f := newFleet(t)
@@ -497,6 +500,7 @@ func TestNewsAfterRest(t *testing.T) {
 
 // While other members change all the time, sets are held back. Each node still reports a member as draining before it is gone.
 func TestLeaveAmidChanges(t *testing.T) {
+	testtier.Slow(t)
 	for delay := time.Duration(0); delay < 500*time.Millisecond; delay += 100 * time.Millisecond {
 		bubble.Test(t, func(t *testing.T) {
 			f := newFleet(t)

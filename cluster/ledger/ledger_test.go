@@ -88,6 +88,7 @@ func TestMergeLaws(t *testing.T) {
 
 // The history has the newest records, the newest first, in whatever order they arrive.
 func TestHistoryKeepsTheNewest(t *testing.T) {
+	testtier.Slow(t)
 	t.Parallel()
 	var origin Map
 	var changes []Entry
@@ -127,6 +128,7 @@ func TestRecordsComeBack(t *testing.T) {
 
 // A large tree answers as a sorted list does, while entries come and go. An old view stays as it was.
 func TestViewAgainstList(t *testing.T) {
+	testtier.Slow(t)
 	t.Parallel()
 	r := rand.New(rand.NewPCG(3, 4))
 	key := func() string { return strconv.Itoa(r.IntN(12_000)) }
@@ -229,6 +231,7 @@ func crowded() (m *Map, keys []string) {
 
 // 100,000 overrides and as many API keys take less than 35 MB, and reading them allocates nothing.
 func TestCompact(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	live := func() int64 {
 		var stats runtime.MemStats

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -177,6 +178,7 @@ func expectReason(t *testing.T, err error, reason schedule.Reason) {
 
 // A fault fails no call and exceeds no limit. Afterward, weights apply across nodes, and the whole limit is used.
 func TestWeightsSurviveFaults(t *testing.T) {
+	testtier.Slow(t)
 	for name, fault := range map[string]func(*rig){
 		"none":    func(*rig) {},
 		"kill":    func(r *rig) { r.Kill("c"); time.Sleep(5 * time.Second) },
@@ -375,6 +377,7 @@ func TestFullPoolCountsPrioritiesSeparately(t *testing.T) {
 
 // Calls use all of a sliding limit and never more, even if their cost leaves a remainder.
 func TestSlidingLimit(t *testing.T) {
+	testtier.Slow(t)
 	for _, cost := range []int{1, 7} {
 		withRig(t, "sliding 100 per 10s", func(t *testing.T, r *rig) {
 			r.call.Demands[0].Cost = int64(cost)

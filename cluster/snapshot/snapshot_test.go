@@ -13,6 +13,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 var update = flag.Bool("update", false, "write the files in testdata")
@@ -278,6 +280,7 @@ func FuzzVerify(f *testing.F) {
 
 // For any sequence of writes with Add and Keep, the last saved state of each partition is read back.
 func TestAnyWrites(t *testing.T) {
+	testtier.Slow(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		path, err := os.MkdirTemp(t.TempDir(), "") //nolint:usetesting // one for each try, below that of the test
 		if err != nil {

@@ -40,6 +40,7 @@ func TestHistoryHasAll(t *testing.T) {
 
 // The calls of clients that hang up are in the history with their IDs, so that repeated ones count once.
 func TestHistoryOfHangUps(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	for _, b := range []bugs{{}, {passTogether: true}} {
 		h, v := runFake(t, busy(Step{At: second, Do: HangUp, For: 5 * second}), b)

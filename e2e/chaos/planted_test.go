@@ -14,7 +14,7 @@ const second = time.Second
 // The judge detects each planted bug, and reports the promise that it breaks. Without a bug it reports nothing,
 // whatever the faults.
 func TestPlantedBugs(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	everything := []Step{
 		{At: 5 * second, Do: Join},
@@ -102,6 +102,7 @@ func TestPlantedBugs(t *testing.T) {
 // A node that was frozen has old replicas. If other nodes die when it resumes, these replicas must not be used: they
 // would restore tokens that were taken in the meantime.
 func TestOldReplicaIsFound(t *testing.T) {
+	testtier.Slow(t)
 	p := busy(Step{At: second, Do: Join}, Step{At: second, Do: Join},
 		Step{At: 2 * second, Do: Pause, Node: "b", For: 6 * second, Kills: []string{"a", "d"}, After: 6*second + 50*time.Millisecond})
 	p.Limits = []Limit{{Limit: "quota 20", Durability: "sync", OnLost: "deny", ColdStart: "empty"}}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/e2e/oracle"
 )
@@ -21,6 +22,7 @@ func roomy(steps ...Step) Plan {
 
 // A degraded refusal is outside the promise only at a node without a majority.
 func TestRefusalsWithoutMajority(t *testing.T) {
+	testtier.Slow(t)
 	for _, c := range []struct {
 		name    string
 		nodes   int
@@ -69,6 +71,7 @@ func TestRefusalsAtShortDeadlines(t *testing.T) {
 
 // A bucket may start empty only with cold_start empty, and only if its durability allows it to be lost.
 func TestRefusalsAfterLostBuckets(t *testing.T) {
+	testtier.Slow(t)
 	for _, c := range []struct {
 		durability, coldStart string
 		kills                 []string

@@ -8,10 +8,13 @@ import (
 	"testing"
 
 	"golang.org/x/net/html"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // The report is one well-formed, self-contained page without scripts.
 func TestReport(t *testing.T) {
+	testtier.Slow(t)
 	h, v := runFake(t, busy(
 		Step{At: 5 * second, Do: Join},
 		Step{At: 15 * second, Do: Kill, Node: Any},

@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -58,6 +59,7 @@ func TestRunDoesNotStart(t *testing.T) {
 
 // The load has the plan's rate and covers all keys and nodes, and Watch gets the progress.
 func TestLoad(t *testing.T) {
+	testtier.Slow(t)
 	p := busy()
 	var last Progress
 	bubble.Test(t, func(t *testing.T) {
@@ -84,6 +86,7 @@ func TestLoad(t *testing.T) {
 // While a node is frozen, clients keep asking for the keys of other holders. The requests that fail at the frozen node
 // are not held against the fleet.
 func TestFrozenNodeStopsNobody(t *testing.T) {
+	testtier.Slow(t)
 	p := busy(Step{At: 20 * second, Do: Pause, Node: "b", For: 12 * second})
 	p.Rate, p.Keys, p.Duration = 400, 800, 35*second
 	p.Limits = []Limit{{Limit: "100/m"}}
@@ -102,6 +105,7 @@ func TestFrozenNodeStopsNobody(t *testing.T) {
 
 // The history has the times, nodes and keys of faults as they really were.
 func TestFaultsAreNoted(t *testing.T) {
+	testtier.Slow(t)
 	h, v := runFake(t, busy(
 		Step{At: 10 * second, Do: Kill, HolderOf: "k1"},
 		Step{At: 20 * second, Do: Join},

@@ -23,7 +23,7 @@ chmod +x "$2"
 // The README in the archive of a release begins with a command that runs the binary. The archive's pages link to the
 // released commit. The script prints release notes and the commands to set the tag. "make release-check" tests the binaries.
 func TestReleaseArchive(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	if runtime.GOOS != "linux" {
 		testtier.Missing(t, "archives are made with GNU tar")
 	}
@@ -54,7 +54,7 @@ func TestReleaseArchive(t *testing.T) {
 
 // A version that is not valid for Go modules can be released too, but the script proposes no tag for it.
 func TestReleaseWithoutTag(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	if runtime.GOOS != "linux" {
 		testtier.Missing(t, "archives are made with GNU tar")
 	}

@@ -14,7 +14,7 @@ func TestTaskPages(t *testing.T) {
 	t.Parallel()
 	follow := func(t *testing.T, page string, env ...string) {
 		t.Helper()
-		args := append(env, "go", "test", "..", "-count=1", "-v", "-run", "^TestTasks$/"+page, "-other-software")
+		args := append(env, "TEST_TIER=all", "go", "test", "..", "-count=1", "-v", "-run", "^TestTasks$/"+page, "-other-software")
 		if out := run(t, "env", args...); !bytes.Contains(out, []byte("--- PASS: TestTasks/"+page)) {
 			t.Errorf("%s was not followed:\n%s", page, out)
 		}

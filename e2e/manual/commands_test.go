@@ -18,7 +18,7 @@ import (
 var update = flag.Bool("update", false, "rewrite the generated part of commands.md")
 
 // generatedMark is the line of commands.md below which all is generated.
-const generatedMark = "<!-- The rest is generated from the help: go test ./e2e/manual -run CommandsPage -update -->\n"
+const generatedMark = "<!-- The rest is generated from the help: TEST_TIER=all go test ./e2e/manual -run CommandsPage -update -->\n"
 
 // A command is the help of a command.
 type command struct {

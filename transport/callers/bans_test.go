@@ -10,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/admit"
@@ -74,6 +75,7 @@ func (c changer) wantUsage(name, want string) {
 
 // Every view shows a ban after the window has emptied. Strikes outlast the ban, and a reset clears both.
 func TestBanIsShownAndLifted(t *testing.T) {
+	testtier.Slow(t)
 	withBans(t, func(c changer, send func(string)) {
 		ctx := c.t.Context()
 		send("User=ann cost=2")

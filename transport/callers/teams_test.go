@@ -12,6 +12,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -117,6 +118,7 @@ func TestChangeForUnknownTeamWarns(t *testing.T) {
 
 // After the loss of a holder and its heir, exactly the buckets that have lost spending are marked, until their period ends.
 func TestUsageMarksUnknownSpending(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		dirs, runs := t.TempDir(), 0
 		fleet := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {

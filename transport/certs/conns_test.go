@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/reconnect"
@@ -211,6 +212,7 @@ func TestCertificateEnds(t *testing.T) {
 // A client that renews its certificate in time loses no call, busy or not, and reconnects with the new one before the
 // old one expires.
 func TestCertificateRenewed(t *testing.T) {
+	testtier.Slow(t)
 	for _, pause := range []time.Duration{time.Second, 45 * time.Second} {
 		bubble.Test(t, func(t *testing.T) {
 			ca := newAuthority(t)

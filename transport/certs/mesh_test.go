@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/watch"
@@ -255,6 +256,7 @@ func TestMeshReload(t *testing.T) {
 // A node's connections end within seconds after the CA of its certificate was removed. They do not end when the
 // certificate expires. Run calls the function of OnChange for each change.
 func TestNodeCARemoved(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		gone, next := newAuthority(t), newAuthority(t)
 		p := place{t.TempDir(), "fleet", "b"}

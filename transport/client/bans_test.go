@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
@@ -73,6 +74,7 @@ func TestPeekOfSlidingWindow(t *testing.T) {
 
 // Sliding windows and bans have no leases, and a block ends the lease of a rate.
 func TestBlockAndLeases(t *testing.T) {
+	testtier.Slow(t)
 	for _, text := range []string{"2000/s", "2000/s ban 1m", "sliding 2000 per 1s"} {
 		bubble.Test(t, func(t *testing.T) {
 			f := newLender(t, text, "a", "b")

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/client"
 )
@@ -127,6 +128,7 @@ func TestBatchesFit(t *testing.T) {
 
 // When a node stops, its callers continue at another one. No call fails, and none is decided on twice.
 func TestNodeStops(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := newFleet(t, "a:1", "b:1")
 		c := f.client()

@@ -48,6 +48,7 @@ func TestLease(t *testing.T) {
 
 // Clients with leases and nodes that are asked directly admit the whole limit together, and nothing beyond it.
 func TestLeaseShared(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	for _, l := range []string{"300/s burst 500", "300/s burst 100", "200/s burst 1500"} {
 		t.Run(l, func(t *testing.T) {
@@ -70,6 +71,7 @@ func TestLeaseShared(t *testing.T) {
 
 // Whatever happens to clients and nodes, leases never admit more than the limit.
 func TestLeaseFaults(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	type victim struct {
 		client *client.Client
@@ -298,6 +300,7 @@ func TestLeaseInCheckAll(t *testing.T) {
 
 // A node without leases for clients decides on everything, and is asked for a lease every 10 s at most.
 func TestLeaseUnknown(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := newFleet(t, "a:1")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/middleware"
@@ -168,6 +169,7 @@ func TestAttemptsInParallel(t *testing.T) {
 
 // Each request sees the result of the previous one, at any node.
 func TestAttemptsInSequence(t *testing.T) {
+	testtier.Slow(t)
 	const login, paid = "limit: sliding 2 per 1m ban 1h, count: [401], clear: [200]", "limit: quota 1, count: [2xx]"
 	for name, c := range map[string]struct{ limit, script string }{
 		"success clears":      {login, "401=401, 200=200, 401=401, empty=200, 401=401, flush/1m=200, 401=401, 404=404, 401=401, 200=429 3600 banned"},
@@ -197,6 +199,7 @@ func TestAttemptsInSequence(t *testing.T) {
 
 // A slow request keeps its reservation beyond its lifetime, so waiters that give up begin no ban and may retry soon.
 func TestAttemptsAreRenewed(t *testing.T) {
+	testtier.Slow(t)
 	withLoginRigs(t, loginPolicy(fiveFailures), func(t *testing.T, r *loginRig) {
 		r.wantParallel("35s/200", map[string]int{"200": 5, "429 1": 2})
 		r.wantParallel("200", map[string]int{"200": 1})
@@ -205,6 +208,7 @@ func TestAttemptsAreRenewed(t *testing.T) {
 
 // A node without a quorum admits no attempt unless on_lost allows it, and the count is intact afterward.
 func TestAttemptsWithoutQuorum(t *testing.T) {
+	testtier.Slow(t)
 	for onLost, want := range map[string]string{"share": "503", "allow": "200"} {
 		withLoginRigs(t, loginPolicy(fiveFailures+", on_lost: "+onLost), func(t *testing.T, r *loginRig) {
 			r.clients = r.clients[:1]

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -28,6 +29,7 @@ func allowing(w http.ResponseWriter, r *http.Request) {
 
 // Only scripts that may read the upstream's answers can read a refusal. Preflights are free.
 func TestRefusalForScripts(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		r := newRig(t, twoAnHour, hosts{"up": http.HandlerFunc(allowing)})
 		preflight := func() {

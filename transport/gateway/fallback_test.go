@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -29,6 +30,7 @@ const call = `{"model":"m","messages":[{"role":"user","content":"hello"}],"max_t
 
 // If an upstream refuses a request, another one gets it, unless the first may have executed it.
 func TestOtherUpstream(t *testing.T) {
+	testtier.Slow(t)
 	big := strings.Repeat("x", 100<<10)
 	for _, c := range []struct {
 		method, path, body string

@@ -166,6 +166,7 @@ func TestFreeRoundsAreBounded(t *testing.T) {
 
 // The requests about a task are free, and reach its upstream through any gateway.
 func TestTaskStays(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		a, b := twoGateways(t, "limit: quota 1", asking)
 		id := "one"

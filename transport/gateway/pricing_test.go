@@ -34,6 +34,7 @@ func newPriced(t *testing.T) budgeted {
 
 // A call costs the prices of the model and the mode that did the work. Each model uses 1,000 tokens.
 func TestPriceOfTheWork(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	const (
 		image    = `"tool_usage":{"image_gen":{"input_tokens":100,"output_tokens":900}},`

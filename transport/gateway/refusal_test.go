@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -106,6 +107,7 @@ func TestReservedIsNotSpent(t *testing.T) {
 // If an SDK is refused a second time because of reservations, Retry-After is the usual duration of such requests, so
 // that its last attempt succeeds.
 func TestReservedForLong(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		for took, want := range map[time.Duration][3]string{
 			2 * time.Second: {"1", "4", "15"}, 20 * time.Second: {"1", "20", "40"}, 5 * time.Minute: {"1", "30", "55"},

@@ -170,6 +170,7 @@ func TestSlotIsKeptUntilTheEnd(t *testing.T) {
 
 // Usage that an upstream reports after its last event is charged too, once, and even beyond the limit.
 func TestUsageAfterTheLastEvent(t *testing.T) {
+	testtier.Slow(t)
 	for _, output := range []int64{1, 300, 1500} {
 		bubble.Test(t, func(t *testing.T) {
 			r := newRig(t, models, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -29,6 +29,7 @@ func TestSlicesAdmitLargeMaximums(t *testing.T) {
 
 // Streams at the last dollar use it up, and cost at most a slice each beyond it.
 func TestSlicesAtTheLastDollar(t *testing.T) {
+	testtier.Slow(t)
 	for name, call := range map[string]writing{"slow": {Max: 16000, Tokens: 16000}, "without a maximum or pauses": {Tokens: 16000, Fast: true}} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -57,6 +58,7 @@ func TestSlicesAtTheLastDollar(t *testing.T) {
 
 // The charge is the reported usage, whatever the text suggested.
 func TestSlicesChargeTheReportedUsage(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := newSlicedFleet(t, oneDollar, plentyTokens)
@@ -78,6 +80,7 @@ func TestSlicesChargeTheReportedUsage(t *testing.T) {
 
 // A stream never pauses, is at most a slice ahead, and holds few reservations. If its client leaves, it costs what has passed.
 func TestSlicesStayOneAhead(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := newSlicedFleet(t, oneDollar, plentyTokens)
 		at := f.other()
@@ -156,6 +159,7 @@ func TestSlicesWaitForOtherCalls(t *testing.T) {
 
 // A rate that refills soon slows a stream down, and does not end it.
 func TestSlicesWaitForRefill(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := newSlicedFleet(t, oneDollar, "50/s burst 300")
 		began := time.Now()
@@ -184,6 +188,7 @@ func TestSlicesOutliveTheHolder(t *testing.T) {
 
 // A gateway that is cut off from the fleet ends its streams, unless the limits allow everything then.
 func TestSlicesWithoutMajority(t *testing.T) {
+	testtier.Slow(t)
 	for rule, want := range map[string]string{"deny": endedAnswer, "allow": wholeAnswer} {
 		t.Run(rule, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {

@@ -102,6 +102,7 @@ func (r *rig) clients(pair tls.Certificate) map[string]*http.Client {
 // minutes at the latest. Then its slot is free, its request to the upstream is canceled, and the log, the access log
 // and Stats show the reason.
 func TestStalledClient(t *testing.T) {
+	testtier.Slow(t)
 	pair := pairOf(t)
 	for idle, want := range map[string]time.Duration{"2s": 10 * time.Second, "1m": time.Minute, "24h": 5 * time.Minute} {
 		for _, path := range []string{"/fixed", "/chunked", "/packed"} {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -60,6 +61,7 @@ func (b *slowBody) Close() error {
 // An upload may take any time while the client keeps sending. If it stalls or is too slow, the client is told so: on
 // each kind of route, and with both versions of HTTP.
 func TestSlowUpload(t *testing.T) {
+	testtier.Slow(t)
 	kilobyte := strings.Repeat(" ", 1000)
 	for _, c := range []struct {
 		name  string

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
@@ -36,6 +37,7 @@ func (p places) Enter(time.Duration) bool {
 // Under overload, a queue that is longer than its callers can wait serves its rate, even if several requests arrive during one
 // round trip to the holder.
 func TestOverloadedQueueServesItsRate(t *testing.T) {
+	testtier.Slow(t)
 	for _, entry := range []string{"Node.Wait", "Limiter.Wait", "client", "server", "few places", "two holders"} {
 		t.Run(entry, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {

@@ -29,7 +29,7 @@ func TestREADMEPrograms(t *testing.T) {
 
 // The first example of the embedding guide compiles.
 func TestGuideProgram(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	page, err := os.ReadFile(filepath.Join("..", "..", "docs", "start", "embedding.md"))
 	if err != nil {
 		t.Fatal(err)

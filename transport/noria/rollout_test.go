@@ -18,6 +18,7 @@ import (
 
 // The first node among refusing, dead, resetting and foreign addresses serves within 15 s, and the second one finds it.
 func TestFirstRollout(t *testing.T) {
+	testtier.Slow(t)
 	withPods(t, func(p *pods) {
 		p.start(p.add(1)[0], func(c *noria.Config) { c.Node.Label, c.Join = "search", nil })
 		old, host := p.add(100), p.add(1)[0]

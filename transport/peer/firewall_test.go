@@ -114,6 +114,7 @@ func TestRefusedIsNotDead(t *testing.T) {
 // A firewall that also blocks gossip looks like a crash. Within 5 s of its removal each key has one holder again, whether or not
 // gossip has noticed the outage.
 func TestExitVerdictIsWithdrawn(t *testing.T) {
+	testtier.Slow(t)
 	for _, outage := range []time.Duration{800 * time.Millisecond, 1500 * time.Millisecond, 10 * time.Second} {
 		t.Run(outage.String(), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {

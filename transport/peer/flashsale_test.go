@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -48,6 +49,7 @@ func (s *sale) buy(ctx context.Context, buyer int) (has bool, err error) {
 // twice. The heir has the ticket and its request ID before the buyer gets the answer, so a buyer that asks again still has
 // its ticket. Tickets in flight at the holder's death may be lost. Reserved tickets are not, so then exactly 100 are sold.
 func TestFlashSale(t *testing.T) {
+	testtier.Slow(t)
 	for _, reserve := range []time.Duration{0, bucket.MaxReserve} {
 		for _, killAfter := range []int64{10, 60, 95} {
 			t.Run(fmt.Sprintf("reserved for %v, killed after %d", reserve, killAfter), func(t *testing.T) {
@@ -68,6 +70,7 @@ func TestFlashSale(t *testing.T) {
 
 // With a limit that keeps no replica, more than 100 tickets are sold, which shows that the test can fail.
 func TestFlashSaleForgets(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		if sold := holdSale(t, bucket.Request{Durability: bucket.Ephemeral}, 60); sold <= tickets {
 			t.Errorf("%d tickets sold by a holder that forgets, want more than %d", sold, tickets)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -93,6 +94,7 @@ func outstanding(c *clustertest.Cluster) (count int) {
 // is killed. The clients use at most 1,000 tokens, plus those that a killed holder admitted just before it died. In the end
 // no reservation is open.
 func TestReservations(t *testing.T) {
+	testtier.Slow(t)
 	for name, kill := range map[string]bool{"join and leave": false, "join and kill": true} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {

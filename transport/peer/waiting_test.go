@@ -113,6 +113,7 @@ func TestFailedHostRefusesNobody(t *testing.T) {
 // Nodes that are far apart need no setting: no rule admits a check only because its answer takes several round trips. With the
 // higher latency, some sync checks always take more than half a second.
 func TestFarNodesAreNotSilent(t *testing.T) {
+	testtier.Slow(t)
 	for _, latency := range []time.Duration{40 * time.Millisecond, 55 * time.Millisecond} {
 		t.Run(latency.String(), func(t *testing.T) { checkAtFarNodes(t, latency) })
 	}

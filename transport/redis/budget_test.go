@@ -85,6 +85,7 @@ func crowd(connect func() *client, text string) (held []*client) {
 
 // Empty words count as memory after MULTI too.
 func TestQueueOfEmptyWords(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := serve(t, clustertest.Start(t, "a").Node("a"), redis.Config{})()
 		got := c.do("MULTI")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -26,6 +27,7 @@ func awaitMinute() { time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(
 
 // For any limit and any pipeline of points, the script answers like a plain counter that ends with its window.
 func TestFlexibleIsACounter(t *testing.T) {
+	testtier.Slow(t)
 	limits := []string{"5 60", "1 60", "0 60", "-3 60", "2.5 1.5", "1000000000 60", "5000000000 60", "1e+21 60", "undefined undefined", ""}
 	amounts := []int64{0, 1, 1, 1, 1, 2, 3, 10, -1, -2, -10, 400_000_000, 1_000_000_000, -1_000_000_000, 7_000_000_000, -7_000_000_000}
 	bubble.Test(t, func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/redis"
@@ -22,6 +23,7 @@ func (c *client) doAbout(key string, words ...string) string {
 
 // Each pair of a database and a key has a bucket of its own, at every command and script.
 func TestEveryKeyHasItsOwnBucket(t *testing.T) {
+	testtier.Slow(t)
 	long := strings.Repeat("x", bucket.MaxKey)
 	keys := []string{
 		"k", "1:k", "", "\x00", "\xff", "\xfe", "a b\r\n", long[20:], long, long + "a", long + "b", strings.Repeat(long, 100),

@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/redis"
@@ -139,6 +140,7 @@ func numbers(all ...int64) (list []any) {
 // once. The model computes theoretical arrival times as redis-cell does, in whole nanoseconds. With several nodes, one of
 // them may answer by a cached denial, and then does not know the tokens that others have taken since.
 func TestThrottleIsCells(t *testing.T) {
+	testtier.Slow(t)
 	alone := func(l redis.Limiter) redis.Limiter { return struct{ redis.Limiter }{l} } // has no CheckEach
 	together := func(l redis.Limiter) redis.Limiter { return l }
 	t.Run("one node", func(t *testing.T) { compareWithCell(t, 5, together, "a") })

@@ -16,6 +16,7 @@ import (
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/rls"
@@ -96,6 +97,7 @@ func TestReset(t *testing.T) {
 
 // With algorithm: fixed_window all tokens return at once when the next unit begins, and not before.
 func TestFixedWindow(t *testing.T) {
+	testtier.Slow(t)
 	inBubble(t, "domain: d\nalgorithm: fixed_window\ndescriptors:\n- {key: a, rate_limit: {unit: hour, requests_per_unit: 3}}\n", func(t *testing.T, r *rig) {
 		next := time.Now().Truncate(time.Hour).Add(time.Hour)
 		r.run([]step{

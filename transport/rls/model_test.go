@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/transport/rls"
 )
 
@@ -48,6 +49,7 @@ func (m *model) ask(all []string, costs []int64, late bool) (over []bool, allowe
 // For any requests, hard limits are charged all or not at all, soft ones if they have room, and late costs in full.
 // The answers agree with that.
 func TestModel(t *testing.T) {
+	testtier.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		names := []string{"h0", "h1", "h2", "s0", "s1", "s2"}
 		m := &model{limits: map[string]int64{}, left: map[string]int64{}}

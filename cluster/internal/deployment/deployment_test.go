@@ -31,7 +31,7 @@ const (
 // A deployment of all nodes refuses no user who is within a limit, forgets no quota and admits nothing above a limit. It moves a
 // partition about once, and leaves the fleet with as many holders as before.
 func TestDeployment(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := newFleet(t, *nodes, *partitions)
 		f.add(1)

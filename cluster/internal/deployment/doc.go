@@ -4,5 +4,5 @@
 //
 // `make sim-large` runs the fleets whose counts stand in docs/background/costs.md. For a fleet of another size:
 //
-//	go test ./cluster/internal/deployment -v -nodes 60
+//	TEST_TIER=all go test ./cluster/internal/deployment -v -nodes 60
 package deployment

@@ -8,6 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -123,6 +124,7 @@ func TestSuccessionKeepsHeirs(t *testing.T) {
 
 // A join or a leave gives one other holder a new heir if there are no domains, and few others if there are.
 func TestFewHeirsChange(t *testing.T) {
+	testtier.Slow(t)
 	const rounds = 200
 	random := rand.New(rand.NewPCG(1, 2))
 	for _, tt := range []struct {

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/ring"
 )
@@ -117,6 +118,7 @@ func TestSurplusShrinks(t *testing.T) {
 
 // Holders retire and candidates accept in any order. In the end each seat has gone to one of the youngest nodes.
 func TestSuccessionInAnyOrder(t *testing.T) {
+	testtier.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		members, leavers := fleet(7, 20), rapid.IntRange(1, 7).Draw(t, "leavers")
 		before := slices.Sorted(maps.Values(Seats(members)))

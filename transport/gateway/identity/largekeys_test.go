@@ -11,6 +11,7 @@ import (
 // An error in one entry of a large file is reported at its position, and the library does not parse the rest. No
 // message shows a secret.
 func TestLargeKeyFileErrors(t *testing.T) {
+	testtier.Slow(t)
 	const n = 12_000
 	all := string(manyKeys(n))
 	if len(all) <= maxKeyEntry {

@@ -18,6 +18,8 @@ import (
 	"github.com/andybalholm/brotli"
 	"github.com/klauspost/compress/zstd"
 	"pgregory.net/rapid"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // frame returns an event in the format of AWS event streams.
@@ -125,6 +127,7 @@ func (f foreign) charge(t testing.TB, n, how int, sizes []byte) Usage {
 // Wherever and however a stream ends, its usage is positive, and at least what it would have been one byte earlier. The usage
 // of the whole stream is the one that the provider reports.
 func TestStreamsCutAnywhere(t *testing.T) {
+	testtier.Slow(t)
 	for _, f := range foreigners() {
 		for how, end := range []string{"ends", "breaks", "is left"} {
 			var last int64
@@ -175,6 +178,7 @@ func packings() map[string]func(io.Writer) interface {
 
 // A compressed answer has the same usage as a plain one, and is forwarded unchanged.
 func TestMeterUnpacks(t *testing.T) {
+	testtier.Slow(t)
 	for name, packing := range packings() {
 		encoding, _, _ := strings.Cut(strings.ToLower(name), ",")
 		for _, f := range foreigners() {
@@ -209,6 +213,7 @@ func TestMeterUnpacks(t *testing.T) {
 
 // Decompression stops at a maximum size, and the estimate is charged.
 func TestMeterOfBomb(t *testing.T) {
+	testtier.Slow(t)
 	var packed bytes.Buffer
 	w, err := zstd.NewWriter(&packed, zstd.WithEncoderConcurrency(1))
 	if err != nil {

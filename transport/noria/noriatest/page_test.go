@@ -23,7 +23,7 @@ func docs(t *testing.T, name string) string {
 
 // The blocks of Go in the page on testing are one file, and all its tests pass.
 func TestTestingPage(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	var code string
 	for _, block := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(docs(t, "tasks/testing.md"), -1) {

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -117,6 +118,7 @@ func (s *storm) step(isRough bool) *node {
 
 // Each set has one successor, which differs by at most one voter and is not forced. Once the faults end, all nodes vote.
 func TestOneSuccessor(t *testing.T) {
+	testtier.Slow(t)
 	changes := 0
 	for seed := range uint64(25) {
 		s, chosen := newStorm(seed), map[uint64]*Set{}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 func TestSharesFollowWeights(t *testing.T) {
@@ -162,6 +163,7 @@ func TestSilentNodeIsSkippedUntilItSpeaks(t *testing.T) {
 }
 
 func TestLearning(t *testing.T) {
+	testtier.Slow(t)
 	for _, c := range []struct {
 		name, theirs  string
 		blind         bool

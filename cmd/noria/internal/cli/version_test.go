@@ -34,7 +34,7 @@ func TestVersionOf(t *testing.T) {
 // The version of a commit is the one that Go gives it, whether it comes from the Makefile, from Go, or from an
 // archive by git.
 func TestVersionScheme(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	t.Parallel()
 	r := repository{t, t.TempDir()}

@@ -314,7 +314,7 @@ func TestDashboard(t *testing.T) {
 
 // Prometheus' own promtool accepts the configuration, the rules with their scenes, and the expressions of the dashboard.
 func TestPromtool(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	promtool, err := exec.LookPath("promtool")
 	if errors.Is(err, exec.ErrNotFound) {

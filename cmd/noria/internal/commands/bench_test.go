@@ -14,7 +14,7 @@ import (
 // The keys of a worker are fixed, but its number of requests is not. With 800 requests for 10 keys, the probability that a key
 // gets fewer than 20 is 10^-12.
 func TestBench(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	_, ready := serveNode(t)
 	for name, c := range map[string]struct {
 		args    []string

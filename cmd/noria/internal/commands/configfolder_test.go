@@ -92,6 +92,7 @@ func TestConfigFolderReload(t *testing.T) {
 
 // config check reads all files that serve would read, and reports every problem that would stop serve.
 func TestCheckNamedFiles(t *testing.T) {
+	testtier.Slow(t)
 	for text, want := range map[string]string{
 		"api: {token_file: tokens}":                                       "--api-token-file: ",
 		"admin: {token_file: bad}":                                        "line 1: expected a name and a token",

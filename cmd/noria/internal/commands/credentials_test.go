@@ -91,6 +91,7 @@ func TestOpenCredential(t *testing.T) {
 
 // No command shows the key in the variable of upstream_key, whatever mistake a user makes with it.
 func TestUpstreamKeySlips(t *testing.T) {
+	testtier.Slow(t)
 	w, s := newSecretWorld(t), secret{good: marked, mark: marked}
 	const text = "routes: {r: {upstreams: 'http://127.0.0.1:1', upstream_key: {%s}}}\n"
 	runs := append(w.config(fmt.Sprintf(text, "env: "+marked)), w.config(fmt.Sprintf(text, "file: "+marked+"0123456789"))...)
@@ -105,6 +106,7 @@ func TestUpstreamKeySlips(t *testing.T) {
 // If files or variables are missing, config check names --skip-files. With that flag it finds all other mistakes, and
 // prints the same hash.
 func TestSkipFiles(t *testing.T) {
+	testtier.Slow(t)
 	const route = "routes: {r: {upstreams: 'http://127.0.0.1:1', %s}}\n"
 	for text, fine := range map[string]bool{
 		"identities: {keys: {file: keys.yaml}}":                              true,

@@ -92,7 +92,7 @@ func ask(t *testing.T, c *http.Client, url string) error {
 // A connection ends when the client's certificate expires. The node's log, metrics and status show that its own
 // certificate expires soon.
 func TestCertificatesEnd(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	t.Parallel()
 	s := newSecured(t, "--nodes", "1")
 	ca, err := certs.LoadAuthority(s.read(pki.FileCA), s.read(pki.FileCAKey))

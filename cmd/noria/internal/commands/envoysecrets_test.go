@@ -39,6 +39,7 @@ func (w *secretWorld) envoySecrets() []secret {
 // No variable of Envoy's service that names a file or a folder shows a private key that stands in it. Variables that a node
 // ignores, such as passwords for Redis, are not shown either.
 func TestEnvoysSettingsHideSecrets(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	w := newSecretWorld(t)
 	key := w.privateKey("", nil)

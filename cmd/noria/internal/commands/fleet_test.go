@@ -113,7 +113,7 @@ func sameRing(t *testing.T, nodes []fleet.Node) {
 
 // The commands on the screen work as they are printed.
 func TestFleetScreen(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	r := start(t, nil, "fleet", "--nodes", "2", "--free-ports", "--upstream", "http://127.0.0.1:1", "--limit", "1/h")
 	r.line(r.out, "Ctrl-C stops")
 	screen := r.out.String()

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/door"
 	"github.com/noriahq/noria/cmd/noria/internal/server"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
@@ -80,6 +81,7 @@ func TestNewPortIsGuarded(t *testing.T) {
 
 // A port does not open if it has no lock, or if its lock cannot enforce the access of each route.
 func TestUndeclaredAccessFailsClosed(t *testing.T) {
+	testtier.Slow(t)
 	t.Parallel()
 	page := func(a door.Access) door.Protocol {
 		return door.HTTP{Routes: []door.Route{{Path: "/", Access: a, Handler: http.NotFoundHandler()}}}

@@ -29,7 +29,7 @@ func (s secured) movedTo(node string, at readyLine) {
 // With --secure, a command finds the addresses of a node in the folder. --node selects the node in every command, by
 // its name or by any of its addresses.
 func TestNodeForEveryCommand(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	s := newSecured(t, "a")
 	_, ready := serveNode(t, "--config", filepath.Join(s.dir, "a.yaml"))
 	s.movedTo("a", ready)

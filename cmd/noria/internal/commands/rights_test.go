@@ -73,6 +73,7 @@ func (s adminSender) send(t *testing.T, n *openedNode, target, body string) (sta
 
 // With each kind of tokens, the senders that security.md names see callers and change limits, and /whoami agrees.
 func TestRightsOverCallers(t *testing.T) {
+	testtier.Slow(t)
 	t.Parallel()
 	senders := map[string]adminSender{
 		"near": {}, "far": {far: true}, "rebound": {host: "shop.example"}, "app": {far: true, token: appsToken}, "near-app": {token: appsToken},

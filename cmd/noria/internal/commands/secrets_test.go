@@ -69,7 +69,7 @@ const asItShouldBe = "as it should be"
 
 // No command shows a secret, whatever mistake a user makes with it.
 func TestSecretSlips(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	w := newSecretWorld(t)
 	for _, s := range slices.Concat(w.secrets(), w.envoySecrets()) {
 		t.Run(s.name, func(t *testing.T) {
@@ -101,6 +101,7 @@ func TestSecretSlips(t *testing.T) {
 // A policy with a mistake shows no key, even if the mistake turns the key into a name, a URL, or a section. The same
 // holds for arguments.
 func TestMistypedKeys(t *testing.T) {
+	testtier.Slow(t)
 	w := newSecretWorld(t)
 	route := "routes: {r: {upstreams: 'http://127.0.0.1:1'}}\n"
 	for _, s := range []secret{{name: "of a provider", mark: "sk-live-kimsownsecret"}, {name: "drawn", mark: "8fK2mQ7xW4Tz9bR3"}} {
@@ -208,6 +209,7 @@ func TestLongPaths(t *testing.T) {
 
 // The help of a command does not show the values of variables.
 func TestHelpShowsNoVariables(t *testing.T) {
+	testtier.Slow(t)
 	s := secret{mark: marked}
 	for _, c := range all(newRoot(&cli.Process{})) {
 		r := secretRun{args: append(strings.Fields(c.CommandPath())[1:], "--help")}

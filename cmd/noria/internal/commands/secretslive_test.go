@@ -206,7 +206,7 @@ func (n *liveNode) ask(client *http.Client, method, url, body string, headers ..
 // sends upstreams only their own. The test requests all kinds of pages, causes errors, and reloads every file with
 // every mistake.
 func TestSecretsUnderWay(t *testing.T) {
-	testtier.Process(t)
+	testtier.Long(t)
 	w := newSecretWorld(t)
 	n := startLive(t, w)
 	secrets := append(w.secrets(), secret{name: "a client's key", mark: gatewayKey})

@@ -60,6 +60,7 @@ func (s *logSource) assertedInterfaces() map[token.Position]*types.Interface {
 
 // A package that programs can import is kept for ever, so a new one is internal unless it is added to the record.
 func TestPublicPackagesStay(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	t.Parallel()
 	const module = "github.com/noriahq/noria"

@@ -46,7 +46,7 @@ func onlyGrows(t *testing.T, name string, lines []string) {
 		return
 	}
 	if !*clitest.Update {
-		t.Errorf("%s has something new, which go test -update records:\n%s", name, strings.Join(added, "\n"))
+		t.Errorf("%s has something new, which TEST_TIER=slow go test -update records:\n%s", name, strings.Join(added, "\n"))
 		return
 	}
 	all := append(recorded, added...)

@@ -24,6 +24,7 @@ import (
 // Each message of the log keeps its keys, and each key its type in JSON. So does the access log. The test reads the source,
 // because most messages need a failure to appear.
 func TestLogStays(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	t.Parallel()
 	const module = "github.com/noriahq/noria"

@@ -20,6 +20,7 @@ import (
 	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/metrics/figures"
 )
@@ -149,6 +150,7 @@ func TestRetriesEnd(t *testing.T) {
 }
 
 func TestQueueIsBounded(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		r := newReceiver(t, silent)
 		for i := range maxPending + 3 {
