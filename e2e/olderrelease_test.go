@@ -37,7 +37,7 @@ func TestOlderClusterNeedsFullStop(t *testing.T) {
 	embedded, err := noria.Start(t.Context(), noria.Config{
 		Name: "embedded", Join: fleet.Seeds(), Listen: "127.0.0.1:0", Node: cluster.Config{Label: fleet.Label()},
 	})
-	defer embedded.Close()
+	t.Cleanup(func() { _ = embedded.Close() })
 	if err == nil || !strings.Contains(err.Error(), advice) {
 		t.Errorf("Start = %v, want the advice", err)
 	}

@@ -57,7 +57,7 @@ func tcpPeer(b *testing.B) (cluster.Peer, *Transport) {
 		if addrs[i], err = t.Listen(); err != nil {
 			b.Fatal(err)
 		}
-		go t.Serve(context.Background(), cluster.Hello{Protocol: cluster.Protocol, ID: id}, yes{})
+		go t.Serve(context.Background(), cluster.Hello{Protocol: protocolVersion, ID: id}, yes{})
 		b.Cleanup(func() { t.Close() })
 		ts[i] = t
 	}

@@ -204,7 +204,7 @@ func serveAs(t *testing.T, tr *Transport, me cluster.Hello, h cluster.Handler) {
 }
 
 func helloOf(id ring.Member) cluster.Hello {
-	return cluster.Hello{Protocol: cluster.OldestProtocol, Label: "test", Ring: "16384/512", ID: id, Boot: 1}
+	return cluster.Hello{Protocol: protocolVersion, Label: "test", Ring: "16384/512", ID: id, Boot: 1}
 }
 
 // The type everyone is a handler that accepts every node and allows everything.
@@ -258,3 +258,6 @@ func (f *fleet) ask(a *cluster.Ask) (time.Duration, error) {
 	<-a.Finished()
 	return time.Since(start), a.Err
 }
+
+// protocolVersion is the only version that a cluster.Node accepts.
+const protocolVersion = 8

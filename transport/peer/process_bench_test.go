@@ -41,7 +41,7 @@ func servePeer(in io.Reader, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	go t.Serve(context.Background(), cluster.Hello{Protocol: cluster.Protocol, ID: "b"}, yes{})
+	go t.Serve(context.Background(), cluster.Hello{Protocol: protocolVersion, ID: "b"}, yes{})
 	fmt.Fprintln(out, addr)
 	for lines := bufio.NewScanner(in); lines.Scan(); {
 		fmt.Fprintln(out, int64(cpu()))
@@ -108,7 +108,7 @@ func startNode(b *testing.B, o *other) (*Transport, cluster.Peer) {
 	if _, err := t.Listen(); err != nil {
 		b.Fatal(err)
 	}
-	go t.Serve(context.Background(), cluster.Hello{Protocol: cluster.Protocol, ID: "a"}, yes{})
+	go t.Serve(context.Background(), cluster.Hello{Protocol: protocolVersion, ID: "a"}, yes{})
 	b.Cleanup(func() { t.Close() })
 	p := t.Peer("b", o.addr)
 	askAndWait(b, p, benchAsk(0))

@@ -189,8 +189,8 @@ func TestProtocolsApart(t *testing.T) {
 		says cluster.Hello
 		want string
 	}{
-		"too old":          {cluster.Hello{Protocol: cluster.OldestProtocol - 1}, fmt.Sprintf("uses protocol %d, ", cluster.OldestProtocol-1)},
-		"too new":          {cluster.Hello{Protocol: cluster.Protocol + 1, Newest: cluster.Protocol + 2}, fmt.Sprintf("uses protocol %d to %d, ", cluster.Protocol+1, cluster.Protocol+2)},
+		"too old":          {cluster.Hello{Protocol: protocolVersion - 1}, fmt.Sprintf("uses protocol %d, ", protocolVersion-1)},
+		"too new":          {cluster.Hello{Protocol: protocolVersion + 1, Newest: protocolVersion + 2}, fmt.Sprintf("uses protocol %d to %d, ", protocolVersion+1, protocolVersion+2)},
 		"newer than known": {cluster.Hello{Protocol: 1<<32 - 1, Newest: 1<<32 - 1}, "uses protocol 4294967295, "},
 	} {
 		for _, asks := range []bool{false, true} {
@@ -204,7 +204,7 @@ func TestProtocolsApart(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					mine := cluster.Hello{Protocol: cluster.OldestProtocol, Newest: cluster.Protocol, Label: "test", Ring: node.Status().Ring, ID: "c", Boot: 1}
+					mine := cluster.Hello{Protocol: protocolVersion, Newest: protocolVersion, Label: "test", Ring: node.Status().Ring, ID: "c", Boot: 1}
 					serveAs(t, tr, mine, handler{hello: node.Hello})
 					x := mustNew(t, Config{Listener: f.net.listen("x", 1<<16), Dialer: f.net.dial})
 					defer x.Close()
