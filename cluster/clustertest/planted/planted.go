@@ -46,7 +46,7 @@ func bugs() map[string][]edit {
 			{"handoff.go", "if !fresh", "OLD && !BUG"},
 		},
 		"accept-handoff-again":  {{"handoff.go", "pl.Term <= q.ownTerm", "OLD && !BUG"}},
-		"stale-handoff-counts":  {{"handoff.go", "q.state == stale, q.term, 0", "q.state == stale && !BUG, q.term, 0"}},
+		"stale-handoff-counts":  {{"handoff.go", "q.state == stale, q.term", "q.state == stale && !BUG, q.term"}},
 		"handoff-replaces":      {{"handoff.go", importStates, "if BUG { n.Store.Drop(p) }\nOLD"}},
 		"handoff-loses-buckets": {{"handoff.go", importStates, "if BUG { pl.States = nil }\nOLD"}},
 		"handoff-halves-debt":   {{"handoff.go", importStates, "if BUG { for i := range pl.States { pl.States[i].Debt /= 2 } }\nOLD"}},
