@@ -139,11 +139,17 @@ func (n *Core) scheduleRechecks(now bucket.Instant) {
 		if !withAll && (!m.draining || !m.rechecked || now < m.recheckAt) {
 			continue
 		}
-		m.rechecked, n.nothingToClaim, n.claim.recheckAt, n.claim.recheckFrom = false, false, now, 0
-		for p := range n.parts {
-			q := &n.parts[p]
-			q.othersMayHave = q.othersMayHave || q.state != away
-		}
+		n.claim.recheckWith(now, m, n.parts)
+		n.nothingToClaim = false
+	}
+}
+
+// recheckWith makes the next rounds ask m about each partition whose buckets are on this node.
+func (c *claim) recheckWith(now bucket.Instant, m *member, parts []partition) {
+	m.rechecked, c.recheckAt, c.recheckFrom = false, now, 0
+	for p := range parts {
+		q := &parts[p]
+		q.othersMayHave = q.othersMayHave || q.state != away
 	}
 }
 

@@ -192,6 +192,9 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 	if pl.Round == q.acceptedRound && pl.Round != 0 && uint32(from.route) == q.acceptedFrom {
 		return true, true // the partition has arrived before
 	}
+	if !pl.Stale && q.ownTerm < pl.Term && pl.Round == q.claimRound && !n.IsDeciding(now) {
+		q.claimRound = 0 // this node could not decide on p, so it voids the claim, and the holder resumes
+	}
 	fresh := pl.Round == q.claimRound && pl.Round != 0 && n.rings.isTarget(p)
 	if !fresh {
 		return false, false
@@ -238,7 +241,7 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 		q.acceptedRound, q.acceptedFrom = pl.Round, uint32(from.route)
 	}
 	repeated := pl.Term <= q.ownTerm
-	if pl.Stale || repeated || !n.IsDeciding(now) {
+	if pl.Stale || repeated {
 		n.takeStale(now, from, pl)
 		n.recordArrival(now, p)
 		return true, true

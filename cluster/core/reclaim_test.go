@@ -8,70 +8,122 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// In a rollout, a successor's view changes several times in a row, and each new view voids its claim. However many
-// handoffs it rejects for that reason, the holder resumes. It must not mark its buckets as stale: then no node would decide
-// on them until all members have the same view, and the successor would promote them as after a crash.
-func TestHolderResumesAfterRepeatedRejections(t *testing.T) {
-	l := newLab(t, "a", "b", "d")
-	a, c := l.cores["a"], l.start("c", false)
-	isHandoff := func(to ring.Member, m *Message) bool { return to == "c" && m.Kind == Handoff }
-	views := [][]Member{
-		{{ID: "a", Boot: 1}, {ID: "b", Boot: 1}, {ID: "c", Boot: 1}, {ID: "d", Boot: 1, Draining: true}},
-		{{ID: "a", Boot: 1}, {ID: "b", Boot: 1}, {ID: "c", Boot: 1}, {ID: "d", Boot: 1}},
-	}
-	changeView := func() {
-		l.sees["c"], views = views[0], views[1:]
-		l.updateView("c")
-	}
-
-	// Stop when a has packed its first handoff.
-	l.setMembers("a", "b", "c", "d")
-	var first *Out
-	for end := l.now + bucket.Instant(time.Second); first == nil; l.now += bucket.Instant(time.Millisecond) {
+// delayHandoff lets time pass until one node has packed a handoff for another, and returns it undelivered.
+func (l *lab) delayHandoff(from, to ring.Member) (delayed Out) {
+	l.t.Helper()
+	for end := l.now + bucket.Instant(time.Second); delayed.Msg == nil; l.now += bucket.Instant(time.Millisecond) {
 		if l.now > end {
-			t.Fatal("a hands nothing to c")
+			l.t.Fatalf("%s hands nothing to %s", from, to)
 		}
 		for _, id := range keysOf(l.cores) {
 			l.cores[id].Tick(l.now)
 			for _, o := range l.cores[id].Outbox() {
-				if id == "a" && first == nil && isHandoff(o.To, o.Msg) {
-					first = &o
+				if delayed.Msg == nil && id == from && o.To == to && o.Msg.Kind == Handoff {
+					delayed = o
 					continue
 				}
 				l.deliver(id, o)
 			}
 		}
 	}
+	return delayed
+}
+
+// wantHandedOver checks that id ends up as the holder of p, without promoting any partition.
+func (l *lab) wantHandedOver(id ring.Member, p ring.Partition) {
+	l.t.Helper()
+	l.settle()
+	if !l.cores[id].Holds(p) {
+		l.t.Errorf("the holders are %q; want %s for partition %d", l.holders(), id, p)
+	}
+	if got := l.cores[id].tally.counts.Moved[Promoted]; got > 0 {
+		l.t.Errorf("%s promoted %d partitions, want only handoffs", id, got)
+	}
+}
+
+// In a rollout, a successor's view changes several times in a row, and each new ring voids its claim. However many
+// handoffs it rejects for that reason, the holder resumes. It must not mark its buckets as stale: then no node would decide
+// on them until all members have the same view, and the successor would promote them as after a crash.
+func TestHolderResumesAfterRepeatedRejections(t *testing.T) {
+	l := newLab(t, "a", "b", "d")
+	a, c := l.cores["a"], l.start("c", false)
+	l.setMembers("a", "b", "c", "d")
+	first := l.delayHandoff("a", "c")
 	p := first.Msg.Parts[0].Partition
+	changeView := func(isDraining bool) {
+		l.sees["c"] = []Member{{ID: "a", Boot: 1}, {ID: "b", Boot: 1}, {ID: "c", Boot: 1}, {ID: "d", Boot: 1, Draining: isDraining}}
+		l.updateView("c")
+	}
 
 	// The claim of c's next view overtakes its rejection, so a sends the partition again.
-	changeView()
+	changeView(true)
 	for _, o := range c.Outbox() {
 		l.deliver("c", o)
 	}
-	l.deliver("a", *first)
+	l.deliver("a", first)
 
 	// This time the rejection arrives before the next claim.
-	changeView()
-	rejected := 0
+	changeView(false)
+	isRepeated := false
 	for _, o := range a.Outbox() {
-		if isHandoff(o.To, o.Msg) {
-			rejected++
-		}
+		isRepeated = isRepeated || o.To == "c" && o.Msg.Kind == Handoff
 		l.deliver("a", o)
 	}
-	if rejected == 0 {
+	if !isRepeated {
 		t.Fatal("a has not repeated the handoff")
 	}
 	if !a.Holds(p) {
 		t.Errorf("after two rejections, the holders are %q; want a for partition %d", l.holders(), p)
 	}
+	l.wantHandedOver("c", p)
+}
 
-	l.settle()
+// A retiring holder begins to drain after its successor has taken its seat. That changes no ring, so it voids no claim.
+func TestDrainingOffTheRingKeepsClaims(t *testing.T) {
+	l := newLab(t, "a", "b", "d")
+	c := l.start("c", false)
+	setViews := func(isDraining bool) {
+		members := []Member{{ID: "a", Boot: 1}, {ID: "b", Boot: 1}, {ID: "c", Boot: 1}, {ID: "d", Boot: 1, Draining: isDraining}}
+		for id, core := range l.cores {
+			heirs := []ring.Member{"a"}
+			if id == "a" {
+				heirs = []ring.Member{"b"}
+			}
+			core.View(l.now, View{Members: members, Table: l.tables.table([]ring.Member{"a", "b", "c"}), Heirs: l.tables.table(heirs)})
+		}
+	}
+	setViews(false)
+	handoff := l.delayHandoff("a", "c")
+	p := handoff.Msg.Parts[0].Partition
+
+	setViews(true)
+	l.deliver("a", handoff)
 	if !c.Holds(p) {
 		t.Errorf("the holders are %q; want c for partition %d", l.holders(), p)
 	}
-	if got := c.tally.counts.Moved[Promoted]; got > 0 {
-		t.Errorf("c promoted %d partitions, want only handoffs", got)
+	l.wantHandedOver("c", p)
+	if !l.cores["d"].Drained() {
+		t.Errorf("d still has %d partitions", l.cores["d"].Has())
 	}
+}
+
+// A target whose fence has ended since its claim rejects the handoff, so the holder keeps deciding.
+func TestFencedTargetRejectsHandoff(t *testing.T) {
+	l := newLab(t, "a", "b", "d")
+	a, c := l.cores["a"], l.start("c", false)
+	l.setMembers("a", "b", "c", "d")
+	handoff := l.delayHandoff("a", "c")
+	p := handoff.Msg.Parts[0].Partition
+
+	delete(l.cores, "c") // its process stalls
+	l.advance(c.Fence + 100*time.Millisecond)
+	if c.IsDeciding(l.now) {
+		t.Fatal("c still decides")
+	}
+	l.cores["c"] = c
+	l.deliver("a", handoff)
+	if !a.Holds(p) {
+		t.Errorf("the holders are %q; want a for partition %d", l.holders(), p)
+	}
+	l.wantHandedOver("c", p)
 }

@@ -132,9 +132,16 @@ func (n *Core) View(now bucket.Instant, v View) {
 	}
 	n.agreement.SetFinishing(v.Finishing)
 	n.checkFence(now)
-	if !n.hasSameHolders(v) { // otherwise no partition moves, and handoffs under way stay valid
+	if !n.hasSameHolders(v) {
 		n.changeHolders(now, v)
-	} else {
+	} else { // no target changes, so claims and the handoffs that answer them stay valid
+		for _, o := range v.Members {
+			if m := n.members[o.ID]; m != nil && m.draining != o.Draining {
+				m.draining, n.viewAt = o.Draining, now
+				n.claim.recheckWith(now, m, n.parts)
+				n.nothingToClaim = false
+			}
+		}
 		n.roster.View(now, v.peers())
 	}
 	n.updateFence(now)
@@ -150,20 +157,15 @@ func (n *Core) promote(now bucket.Instant) {
 	}
 }
 
-// hasSameHolders reports whether v has the same members and rings as this node's view, apart from gateways.
+// hasSameHolders reports whether v has the same holders and rings as this node's view. Which holders drain may differ.
 func (n *Core) hasSameHolders(v View) bool {
 	if n.rings.table == nil || n.rings.table.Epoch() != v.Table.Epoch() || n.epoch != v.epoch() {
 		return false
 	}
-	if (n.rings.heirs == nil) != (v.Heirs == nil) || n.rings.heirs != nil && n.rings.heirs.Epoch() != v.Heirs.Epoch() {
-		return false
+	if n.rings.heirs == nil || v.Heirs == nil {
+		return n.rings.heirs == v.Heirs
 	}
-	for _, m := range v.Members {
-		if was := n.members[m.ID]; !m.Gateway && m.ID != n.Self && was.draining != m.Draining {
-			return false
-		}
-	}
-	return true
+	return n.rings.heirs.Epoch() == v.Heirs.Epoch()
 }
 
 // changeHolders applies a view with other holders or rings.
