@@ -311,8 +311,10 @@ func TestGoldenFrames(t *testing.T) {
 	counted.Checks[0].Outcome = bucket.Counted
 	blocked.Op, blocked.Checks[0].BlockFor = protocol.OpBlock, time.Minute
 	moved := &cluster.Ask{Answer: cluster.Answer{Status: cluster.NotHolder, Holder: "c", Term: 6}}
+	hello := helloOf("a")
+	hello.Protocol = 4 // the recorded bytes must not follow the current version
 	frames := [][]byte{
-		openingOf(helloOf("a")),
+		openingOf(hello),
 		appendAsk(appendSeq(nil, 1), ask, 49*time.Millisecond),
 		appendInvalid(appendAnswer(appendAnswer(appendSeq(nil, 1), ask, "b"), moved, "b"), "key is empty"),
 		appendAsk(appendSeq(nil, 1), told, 49*time.Millisecond),
