@@ -29,7 +29,7 @@ const (
 var errOlder = errors.New("runs a release before eb1c8a70")
 
 func olderError(addr string) error {
-	return fmt.Errorf("%w: the node at %s %w; upgrade the cluster to eb1c8a70 first, or stop all nodes and then start them with this release",
+	return fmt.Errorf("%w: the node at %s %w; upgrade each such node to eb1c8a70 first, or stop all nodes and then start them with this release",
 		ErrMismatch, addr, errOlder)
 }
 
