@@ -594,7 +594,6 @@ type Frame struct {
 	//	NOT_FOUND    if it has no direct link to such a member
 	//	ABORTED      if the member's address refuses connections
 	//	UNAVAILABLE  if the connection fails otherwise
-	//
 	RelayTo []byte `protobuf:"bytes,5,opt,name=relay_to,json=relayTo,proto3" json:"relay_to,omitempty"`
 	// tunnel has the next bytes of a tunnel. The peer sends a frame without bytes when it has connected, and another one when the
 	// member has closed the connection.
