@@ -22,9 +22,10 @@ SIMULATED = GOGC=400 GORACE=atexit_sleep_ms=0 $(GOTEST) -timeout 30m
 REAL_CLOCK = $(GOTEST) -count=1 -timeout 60m -p 1 -parallel 3
 .NOTPARALLEL:
 
-# The packages whose quick tests the gate repeats under the race detector.
-RACE_PACKAGES := ./bucket ./cluster ./cluster/borrow ./cluster/gossip ./cluster/internal/... ./cluster/limiter ./cluster/schedule \
-	./transport/admit ./transport/client ./transport/gateway ./transport/noria ./transport/peer/... ./transport/shed
+# The packages whose quick tests the gate repeats under the race detector. It sees the bucket store through ./cluster, and the
+# gateway through the realtime tier. Their own tests are in `make race-all`.
+RACE_PACKAGES := ./cluster ./cluster/borrow ./cluster/gossip ./cluster/internal/... ./cluster/limiter ./cluster/schedule \
+	./transport/admit ./transport/client ./transport/noria ./transport/peer/... ./transport/shed
 
 # A pattern for the packages that the race detector never needs to see: they have no concurrency, or only run other programs.
 NO_RACE_PACKAGES := /(bucket/limit|bucket/policy|cluster/core|cluster/internal/deployment|e2e|e2e/(compat|install|interop|manual))$$
