@@ -175,6 +175,7 @@ func New(c Config) (*Core, error) {
 		n.stopped = true // it has never decided, so it does not count as fenced
 		n.fence.set(0)
 	}
+	clear(n.parts) // takes thousands of page faults now, instead of in a view change that delays heartbeats
 	for p := range n.parts {
 		n.Store.Freeze(p)
 		n.Replicas.Freeze(p)
