@@ -127,6 +127,7 @@ func (n *Node) connectMembership() {
 	c := &n.self.config
 	n.detector = members.NewDetector(members.DetectorConfig{
 		Self: n.self.name, Transport: c.Transport, Core: n.driver, Find: c.FindSeeds, Pulse: n.self.pulse.next, Log: n.self.log,
+		IsSlow: n.peers.IsSlow,
 	})
 	n.membership = membership{
 		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, asker: &n.asker, detector: n.detector, joiner: newJoiner(n),

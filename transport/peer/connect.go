@@ -134,7 +134,9 @@ func (l *link) open(ctx context.Context) (*session, error) {
 	defer cancel()
 	s := newSession(l, l.route.begin(cancel))
 	conn, err := l.t.dial(attempt, l.endpoint(), s.via)
-	if s.socket = conn; err == nil {
+	if err == nil {
+		s.socket = conn
+		l.contact.connected.CompareAndSwap(0, int64(max(l.t.now(), 1)))
 		s.conn, _, err = l.t.openStream(attempt, conn, l.endpoint(), "")
 	}
 	if err != nil {

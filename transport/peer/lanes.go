@@ -28,10 +28,23 @@ func newLaneSet(t *Transport, id ring.Member, addr string) *laneSet {
 var _ interface {
 	Lag() time.Duration
 	Leaving()
+	IsSlow(minSilence, maxSilence time.Duration) bool
 } = (*laneSet)(nil)
 
 // Lag returns the time that checks get on top of their Wait, for round trips to the peer.
 func (p *laneSet) Lag() time.Duration { return p.links[protocol.LaneChecks].signOfLife().lag }
+
+// IsSlow reports whether the peer's silence may only mean that it is busy. That is so for minSilence
+// plus a multiple of its recent response time, and while it has accepted a first connection but not
+// responded on it yet. It is never so for longer than maxSilence. Stalls of this process do not count.
+func (p *laneSet) IsSlow(minSilence, maxSilence time.Duration) bool {
+	checks, heartbeats := p.links[protocol.LaneChecks].signOfLife(), p.links[protocol.LaneHeartbeats].signOfLife()
+	if checks.at != 0 {
+		return p.t.now()-checks.at < min(minSilence+max(checks.lag, heartbeats.lag), maxSilence)
+	}
+	connected := instant(p.links[protocol.LaneChecks].contact.connected.Load())
+	return connected != 0 && p.t.now()-connected < maxSilence
+}
 
 // Ask implements protocol.Peer.
 func (p *laneSet) Ask(a *protocol.Ask) { p.links[p.t.lanes.Pick(p.id, a)].ask(a) }

@@ -116,6 +116,55 @@ func TestSyncLaneOpensSlowly(t *testing.T) {
 	})
 }
 
+// The longer a peer took to respond, the longer its silence may only mean that it is busy.
+func TestIsSlow(t *testing.T) {
+	const minSilence, maxSilence = 300 * time.Millisecond, 2 * time.Second
+	for responseTime, expected := range map[time.Duration]time.Duration{
+		0:                      minSilence,
+		200 * time.Millisecond: minSilence + slowness*200*time.Millisecond,
+		time.Second:            maxSilence,
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			f := newFleet(t, Config{}, handler{answer: func(ring.Member, []cluster.Ask) { time.Sleep(responseTime) }})
+			lanes := f.peer.(*laneSet)
+			time.Sleep(time.Second) // the instant 0 means "never"
+			if lanes.IsSlow(minSilence, maxSilence) {
+				t.Error("a peer that was never reached counts as slow")
+			}
+			a := patientAsk()
+			a.Patience = syncPatience
+			f.peer.Ask(a)
+			<-a.Finished()
+			time.Sleep(expected - time.Millisecond)
+			if !lanes.IsSlow(minSilence, maxSilence) {
+				t.Errorf("after a response time of %v, the peer is not slow for %v", responseTime, expected)
+			}
+			time.Sleep(2 * time.Millisecond)
+			if lanes.IsSlow(minSilence, maxSilence) {
+				t.Errorf("after a response time of %v, the peer is slow for more than %v", responseTime, expected)
+			}
+		})
+	}
+}
+
+// A new peer that has accepted the connection counts as slow for a bounded time, until its hello arrives.
+func TestIsSlowDuringFirstHandshake(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newFleet(t, Config{}, handler{hello: func(cluster.Hello) error {
+			time.Sleep(3 * time.Second)
+			return nil
+		}})
+		f.sendSync()
+		for _, expected := range []bool{true, true, false} {
+			time.Sleep(900 * time.Millisecond)
+			if got := f.peer.(*laneSet).IsSlow(0, 2*time.Second); got != expected {
+				t.Errorf("IsSlow is %v, expected %v", got, expected)
+			}
+		}
+		time.Sleep(time.Second)
+	})
+}
+
 // A stream that is stuck while others work is replaced. If that does not help, it is not replaced again.
 func TestStuckLane(t *testing.T) {
 	for stuckStreams, isAnswered := range map[int32]bool{1: true, 100: false} {

@@ -94,8 +94,9 @@ type link struct {
 
 // A contact is what all links to a peer have measured. Its fields are instants.
 type contact struct {
-	heard atomic.Int64 // when the peer last sent something, 0 if never
-	trip  atomic.Int64 // the round trip of the network: the time of recent answers, which falls at once and rises slowly
+	connected atomic.Int64 // when the peer first accepted a connection, 0 if never
+	heard     atomic.Int64 // when the peer last sent something, 0 if never
+	trip      atomic.Int64 // the round trip of the network: the time of recent answers, which falls at once and rises slowly
 }
 
 func newLink(t *Transport, id ring.Member, addr string, lane protocol.Lane, c *contact) *link {

@@ -48,6 +48,7 @@ type DetectorConfig struct {
 	Self      ring.Member
 	Transport Greeter // links are monitored if it is also a protocol.Relayer
 	Core      Core
+	IsSlow    func(ring.Member) bool                  // reports whether the member's silence may only mean that it is busy
 	Find      func(context.Context) ([]string, error) // returns the gossip addresses that DNS lists
 	Pulse     func() <-chan struct{}                  // returns a channel that is closed within about a second
 	Log       *slog.Logger
@@ -71,7 +72,7 @@ func NewDetector(c DetectorConfig) *Detector {
 	relayer, _ := c.Transport.(protocol.Relayer)
 	d.probes = probes{self: c.Self, greeter: c.Transport, relayer: relayer, isFailing: d.links.isFailing}
 	d.exits = exits{probes: &d.probes, tasks: &d.tasks, changed: d.changed, relayOf: d.links.relayOf, examined: Runs{}, exited: Runs{}}
-	d.links = links{probes: &d.probes, tasks: &d.tasks, changed: d.changed, onAlive: d.exits.withdraw, log: c.Log, byRun: map[core.Run]*link{}}
+	d.links = links{probes: &d.probes, tasks: &d.tasks, changed: d.changed, onAlive: d.exits.withdraw, isSlow: c.IsSlow, log: c.Log, byRun: map[core.Run]*link{}}
 	d.listings = listings{probes: &d.probes, byRun: map[core.Run]*listing{}}
 	d.reprieves = reprieves{core: c.Core, changed: d.changed}
 	return d

@@ -48,7 +48,7 @@ type worldState struct {
 	ports
 	route           protocol.Endpoint
 	probes, queries int
-	isHeard         bool
+	isHeard, isSlow bool
 	absent          []core.Run
 	listed          []string
 	dnsErr          error
@@ -72,6 +72,7 @@ func newWorld(t *testing.T, p ports) *world {
 	w.b = &w.members[1]
 	w.Detector = NewDetector(DetectorConfig{
 		Self: "a", Transport: w, Core: w, Log: slog.New(slog.DiscardHandler),
+		IsSlow: func(ring.Member) bool { return w.now().isSlow },
 		Find: func(context.Context) ([]string, error) {
 			s := w.with(func(s *worldState) { s.queries++ })
 			return s.listed, s.dnsErr
@@ -208,6 +209,32 @@ func TestSlowMemberIsNotProbed(t *testing.T) {
 		}
 		if got := w.now().probes; got > 0 {
 			t.Errorf("%d probes, expected none", got)
+		}
+	})
+}
+
+// A member whose requests all time out is not probed while the transport has evidence that it is only
+// busy. A closed connection is probed regardless.
+func TestBusyMemberIsNotProbed(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w := newWorld(t, ports{drops, open, open})
+		w.with(func(s *worldState) { s.isSlow = true })
+		w.failFor(5*time.Second, protocol.ErrPeerSilent)
+		if got := w.now().probes; got > 0 {
+			t.Errorf("%d probes of a busy member, expected none", got)
+		}
+		w.with(func(s *worldState) { s.isSlow = false })
+		time.Sleep(suspectPause + directLead + directGrace + time.Millisecond)
+		if w.now().route.ID != "c" {
+			t.Error("no relay is used after the evidence has ended")
+		}
+	})
+	bubble.Test(t, func(t *testing.T) {
+		w := newWorld(t, ports{distrust, open, open})
+		w.with(func(s *worldState) { s.isSlow = true })
+		w.failFor(time.Second, protocol.ErrPeerRefused)
+		if w.now().route.ID != "c" {
+			t.Error("no relay is used for a busy member that rejects connections")
 		}
 	})
 }

@@ -93,6 +93,7 @@ type links struct {
 	tasks   *tasks
 	changed chan<- struct{}
 	onAlive func(*gossip.Member)
+	isSlow  func(ring.Member) bool
 	log     *slog.Logger
 
 	mu    sync.Mutex
@@ -144,9 +145,8 @@ func (l *links) isFailing(m *gossip.Member) bool { return l.state(runOf(m)).last
 // monitor probes run until the direct link works, or run is not a member any more.
 func (l *links) monitor(ctx context.Context, run core.Run) {
 	defer l.remove(run)
-	sleep(ctx, timing.LinkDelay)
-	k := l.state(run)
-	if k.hasAnswered && !k.hasDisconnected {
+	k, needsProbe := l.awaitSilence(ctx, run)
+	if !needsProbe {
 		return
 	}
 	for m := l.probes.byRun(run); m != nil && ctx.Err() == nil; m = l.probes.byRun(run) {
@@ -162,6 +162,24 @@ func (l *links) monitor(ctx context.Context, run core.Run) {
 			return
 		}
 	}
+}
+
+// awaitSilence waits until the link to run needs a probe, and returns false if the member responds
+// first. A busy member is not probed: each probe opens up to three connections, and all nodes would
+// send theirs at the same time. The handshakes would slow it down until it loses its quorum.
+func (l *links) awaitSilence(ctx context.Context, run core.Run) (k link, needsProbe bool) {
+	for delay := timing.LinkDelay; sleep(ctx, delay); delay = suspectPause {
+		k = l.state(run)
+		switch {
+		case k.hasDisconnected:
+			return k, true
+		case k.hasAnswered:
+			return k, false
+		case !l.isSlow(run.ID):
+			return k, true
+		}
+	}
+	return k, false
 }
 
 // remove ends the monitoring of run.

@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/internal/pairs"
 	"github.com/noriahq/noria/cluster/internal/roles"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -79,6 +81,18 @@ func (d *Directory) OnError(m *Member, err error) {
 	m.lost.CompareAndSwap(0, int64(now)+1)
 	d.silence.Store(int64(now))
 	d.config.OnError(&m.Member, err)
+}
+
+// IsSlow reports whether the transport has evidence that the member id is busy rather than unreachable.
+func (d *Directory) IsSlow(id ring.Member) bool {
+	v := d.View()
+	if v == nil || v.Member(id) == nil {
+		return false
+	}
+	conn, ok := v.Member(id).Conn.(interface {
+		IsSlow(minSilence, maxSilence time.Duration) bool
+	})
+	return ok && conn.IsSlow(timing.LinkDelay, timing.MaxLinkDelay)
 }
 
 // NewView returns a view of the given members, which are sorted by ID. Those that are also in the old view keep their connections.

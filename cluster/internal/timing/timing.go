@@ -47,6 +47,9 @@ const (
 	// LinkDelay is the time from a failed ask to the first probe. A slow member answers within it, and a failover ends within it.
 	LinkDelay = 300 * time.Millisecond
 
+	// MaxLinkDelay bounds the silence after which a member that was already slow is probed.
+	MaxLinkDelay = 2 * time.Second
+
 	// MaxReprieve is how long a member that is still heard stays in the view after gossip has dropped it. After that its gossip is
 	// broken, and not just slow.
 	MaxReprieve = 30 * time.Second

@@ -28,6 +28,8 @@ func TestInequalities(t *testing.T) {
 		{CertainAfter, HolderWait, "checks never fail fast in an outage"},
 		{ExitProbeWait + Settle + Tick, HeirWait, "on_lost admits checks during the failover of a process"},
 		{HeirWait, LinkDelay, "each failover starts link probes"},
+		{LinkDelay, MaxLinkDelay, "a slow member is probed sooner than a fast one"},
+		{MaxLinkDelay + Fence, HolderWait, "checks are rejected before a slow member's broken link gets a relay"},
 		{max(PeerWait, HeirWait), MoveWait, "checks wait longer for a lost holder than for a slow one"},
 		{ChargeTick + PeerWait, DoubtFor, "a holder decides after a pause without the charges of shares"},
 		{MinLostRetry + RepairEvery, JournalRetry, "a failed journal looks like a late replica, or a retry precedes its repair"},
