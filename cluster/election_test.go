@@ -136,7 +136,7 @@ func TestSuccessorsTakeSeats(t *testing.T) {
 		c.Add(fresh...)
 		began := time.Now()
 		leaveAtOnce(t, c, holders...)
-		if took := time.Since(began); took > 4*time.Second {
+		if took := time.Since(began); took > 5*time.Second { // 2 s for replacements, then four rounds of successions
 			t.Errorf("leaving takes %v", took)
 		}
 		settleRoles(c)
@@ -152,6 +152,50 @@ func TestSuccessorsTakeSeats(t *testing.T) {
 		}
 		if got := spendQuotas(t, c, "old09", "new00"); got != 0 {
 			t.Errorf("%d spent tokens are given out again", got)
+		}
+	})
+}
+
+// Holders that stop together wait for their replacements, although those start a second later and keep
+// gossip from settling. Then at most two hand over at a time.
+func TestSuccessionsFollowTheWave(t *testing.T) {
+	testtier.Slow(t)
+	bubble.Test(t, func(t *testing.T) {
+		c := autoFleet(t, numbered("old", 14), nil)
+		holders, fresh := withRole(c, cluster.RoleHolder), numbered("new", 24)
+		var leaving sync.WaitGroup
+		var old []*cluster.Node
+		for _, name := range holders {
+			n := c.Node(name)
+			old = append(old, n)
+			leaving.Go(func() {
+				if err := n.Leave(t.Context()); err != nil {
+					t.Errorf("%s.Leave: %v", name, err)
+				}
+			})
+		}
+		time.Sleep(time.Second)
+		for _, name := range fresh {
+			c.Launch(name)
+			time.Sleep(60 * time.Millisecond)
+		}
+		for busy := len(old); busy > 0; time.Sleep(20 * time.Millisecond) {
+			busy = 0
+			for _, n := range old {
+				busy += min(n.Stats().Partitions.Held, 1)
+			}
+			successors := slices.DeleteFunc(withRole(c, cluster.RoleHolder), func(name string) bool { return slices.Contains(holders, name) })
+			if underWay := len(successors) - (len(old) - busy); underWay > 2 {
+				t.Fatalf("%d successions are under way, want at most 2", underWay)
+			}
+		}
+		leaving.Wait()
+		for _, name := range holders {
+			c.Kill(name)
+		}
+		settleRoles(c)
+		if got, want := withRole(c, cluster.RoleHolder), fresh[len(fresh)-7:]; !slices.Equal(got, want) {
+			t.Errorf("the holders are %v, want the youngest nodes %v", got, want)
 		}
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/roles"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
+	"github.com/noriahq/noria/ring"
 )
 
 // A holder with RoleAuto retires before it leaves: it finds a successor, which takes its seat on the ring.
@@ -20,15 +21,13 @@ import (
 // turn ready only after the moves, so that the next wave waits.
 
 const (
-	// calmAfter is how long no node must have joined or left before a holder names its successor. calmWait bounds that wait.
+	// calmAfter is how long no node must have joined before a holder names its successor. calmWait bounds that wait.
 	calmAfter = 400 * time.Millisecond
 	calmWait  = 8 * time.Second
 
-	// lateWait is how long a holder waits for its shortage of processor time to end. If it lasts, the moves need the remaining time.
-	lateWait = 2 * time.Second
-
-	// fewAtOnce is how many holders hand over to successors at the same time, if they are short of processor time.
-	fewAtOnce = 2
+	// waveWait is the shortest wait of a holder that leaves together with other nodes, or is short of
+	// CPU time. The nodes that replace them may still be starting.
+	waveWait = 2 * time.Second
 
 	// SuccessorWait is how long a holder waits for a successor in all. After that the other holders get its partitions.
 	SuccessorWait = 12 * time.Second
@@ -36,33 +35,51 @@ const (
 
 // A retirement is the state of this node's retirement. The fields that are not atomic belong to the caller of Review.
 type retirement struct {
-	began     time.Time
-	changedAt time.Time // when a node last joined or left
-	runs      uint64    // a hash of the members at that time
-	wasLate   bool      // this node has been short of processor time since it began
+	began    time.Time
+	joinedAt time.Time       // when a node last joined
+	runs     map[uint64]bool // the RunID of each member at the last call of mayName
 
 	isSettled atomic.Bool // this node has a successor, or goes without one
 	isOver    atomic.Bool // this node has handed over its partitions
 }
 
-// mayName reports whether this holder may name its successor. The argument isLate is true if it is short of processor time.
-func (r *retirement) mayName(members []gossip.Member, self gossip.Member, isLate bool) bool {
-	now, runs, ahead := time.Now(), uint64(0), 0
+// mayName reports whether this holder may name its successor. isLate is true if it is short of CPU time.
+//
+// members must be gossip's latest ones. The view stands still while they keep changing, so the
+// busiest part of a wave would look calm.
+func (r *retirement) mayName(now time.Time, members []gossip.Member, self ring.Member, isLate bool) bool {
+	runs, ahead, isWave := make(map[uint64]bool, len(members)), 0, false
 	for _, m := range members {
-		runs += m.RunID()
-		if m.Retiring && (m.Successor != 0 || m.ID < self.ID) {
+		runs[m.RunID()] = true
+		if !r.runs[m.RunID()] {
+			r.joinedAt = now
+		}
+		if m.ID == self {
+			continue
+		}
+		isWave = isWave || m.Retiring || m.Draining
+		if m.Retiring && (m.Successor != 0 || m.ID < self) {
 			ahead++
 		}
 	}
+	r.runs = runs
 	if r.began.IsZero() {
 		r.began = now
 	}
-	if runs != r.runs {
-		r.runs, r.changedAt = runs, now
+	switch waited := now.Sub(r.began); {
+	case waited >= calmWait:
+		return true
+	case waited < waveWait && (isWave || isLate):
+		return false
 	}
-	r.wasLate = r.wasLate || isLate
-	isCalm := now.Sub(r.changedAt) >= calmAfter && (!isLate || now.Sub(r.began) >= lateWait) && (!r.wasLate || ahead < fewAtOnce)
-	return isCalm || now.Sub(r.began) >= calmWait
+	return now.Sub(r.joinedAt) >= calmAfter && ahead < maxSuccessions(members)
+}
+
+// maxSuccessions returns how many holders hand over to successors at the same time: a quarter, and
+// at least two. Each succession makes all nodes connect to the new holder and voids the claims
+// under way. Many at once can delay heartbeats until holders lose their quorum.
+func maxSuccessions(members []gossip.Member) int {
+	return max(2, roles.Wanted(members, 0)/4)
 }
 
 // reviewRetirement names the successor of this holder, which is about to leave. The retirement is settled once the successor counts
@@ -79,7 +96,7 @@ func (e *Election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, s
 		r.isSettled.Store(true)
 		return
 	}
-	if self.Retiring = true; self.Successor != 0 || r.mayName(members, self, read(e, (*core.Core).WasLate)) {
+	if self.Retiring = true; self.Successor != 0 || r.mayName(time.Now(), g.Members(), self.ID, read(e, (*core.Core).WasLate)) {
 		self.Successor = next.RunID()
 	}
 	g.SetStanding(self.Standing)
