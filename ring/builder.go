@@ -8,8 +8,9 @@ import (
 )
 
 // A Builder builds tables with github.com/buraksezer/consistent. It keeps that library's hash ring between calls, and
-// adds or removes only the members that differ. With the default Params, each such member takes 10 to 20 ms. A first
-// table takes 10 ms with 3 members and 2 s with 400 (BenchmarkBuild), so do not build tables on a request path.
+// adds or removes only the members that differ, unless many do. With the default Params, each such member takes 10 to
+// 20 ms. A first table takes 10 ms with 3 members and 2 s with 400 (BenchmarkBuild), so do not build tables on a
+// request path.
 //
 // A Builder is not safe for concurrent use. Its tables are.
 type Builder struct {
@@ -92,7 +93,7 @@ func (b *Builder) build(set []Member) (*Table, error) {
 		if err := checkCollisions(set, virtualNodes, b.hash); err != nil {
 			return nil, err
 		}
-		if b.circle == nil || b.circle.virtualNodes != virtualNodes {
+		if b.circle == nil || b.circle.virtualNodes != virtualNodes || !b.circle.isWorthUpdating(set) {
 			b.circle = newCircle(set, b.params, virtualNodes, b.hash)
 		} else {
 			b.circle.update(set)

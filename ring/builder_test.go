@@ -138,13 +138,13 @@ func TestCollisionsAreRefused(t *testing.T) {
 	}
 }
 
-// A join or a leave updates the library's ring. Only a change of the number of virtual nodes replaces it.
+// A join or a leave updates the library's ring. Many at once, or another number of virtual nodes, replace it.
 func TestCircleIsReused(t *testing.T) {
 	b := smallBuilder(xxhash.Sum64)
 	for _, step := range []struct {
 		members int
 		isNew   bool
-	}{{3, true}, {4, false}, {1, false}, {smallBorder, false}, {smallBorder + 1, true}, {smallBorder + 3, false}, {2, true}} {
+	}{{3, true}, {4, false}, {1, false}, {smallBorder - 1, true}, {smallBorder, false}, {smallBorder + 1, true}, {smallBorder + 3, false}, {2, true}} {
 		before := b.circle
 		if err := checkHistory(b, xxhash.Sum64, [][]Member{fleet(step.members)}); err != nil {
 			t.Fatal(err)

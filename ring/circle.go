@@ -36,6 +36,18 @@ func newCircle(set []Member, p Params, virtualNodes int, hash hasher) *circle {
 	return &circle{ring: consistent.New(nodes, config), members: set, virtualNodes: virtualNodes}
 }
 
+// isWorthUpdating reports whether update is faster for this sorted set than a new circle. The library
+// redistributes all partitions after each member that it adds or removes, but only once in New.
+func (c *circle) isWorthUpdating(set []Member) bool {
+	changes := len(c.members) + len(set)
+	for _, m := range set {
+		if _, stays := slices.BinarySearch(c.members, m); stays {
+			changes -= 2
+		}
+	}
+	return changes <= max(1, len(set)/4)
+}
+
 // update replaces the members by a sorted set that has passed checkCollisions. It removes before it adds, because a
 // new member may collide with one that leaves.
 func (c *circle) update(set []Member) {
