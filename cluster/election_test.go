@@ -55,7 +55,13 @@ func withRole(c *clustertest.Cluster, role cluster.Role) []string {
 // leaveAtOnce makes the named nodes leave at the same time, and ends them.
 func leaveAtOnce(t *testing.T, c *clustertest.Cluster, names ...string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 25*time.Second)
+	leaveWithin(t, c, 25*time.Second, names...)
+}
+
+// leaveWithin is leaveAtOnce with the given drain timeout.
+func leaveWithin(t *testing.T, c *clustertest.Cluster, timeout time.Duration, names ...string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	var leaving sync.WaitGroup
 	for _, name := range names {
@@ -196,6 +202,25 @@ func TestSuccessionsFollowTheWave(t *testing.T) {
 		settleRoles(c)
 		if got, want := withRole(c, cluster.RoleHolder), fresh[len(fresh)-7:]; !slices.Equal(got, want) {
 			t.Errorf("the holders are %v, want the youngest nodes %v", got, want)
+		}
+	})
+}
+
+// With a short drain timeout, holders stop waiting for their turn in time to get a successor.
+func TestShortDrainTimeoutKeepsSuccessors(t *testing.T) {
+	testtier.Slow(t)
+	bubble.Test(t, func(t *testing.T) {
+		c := autoFleet(t, numbered("old", 10), nil)
+		spendQuotas(t, c, "old09")
+		holders, fresh := withRole(c, cluster.RoleHolder), numbered("new", 7)
+		c.Add(fresh...)
+		leaveWithin(t, c, 4*time.Second, holders...)
+		if got := withRole(c, cluster.RoleHolder); !slices.Equal(got, fresh) {
+			t.Errorf("the holders are %v, want %v", got, fresh)
+		}
+		settleRoles(c)
+		if got := spendQuotas(t, c, "old09", "new00"); got != 0 {
+			t.Errorf("%d spent tokens are given out again", got)
 		}
 	})
 }

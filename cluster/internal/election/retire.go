@@ -29,6 +29,9 @@ const (
 	// CPU time. The nodes that replace them may still be starting.
 	waveWait = 2 * time.Second
 
+	// admissionTime is how long before it gives up a holder names its successor out of turn.
+	admissionTime = 2 * time.Second
+
 	// SuccessorWait is how long a holder waits for a successor in all. After that the other holders get its partitions.
 	SuccessorWait = 12 * time.Second
 )
@@ -39,6 +42,7 @@ type retirement struct {
 	joinedAt time.Time       // when a node last joined
 	runs     map[uint64]bool // the RunID of each member at the last call of mayName
 
+	isUrgent  atomic.Bool // AwaitSuccessor is about to give up, so this node stops waiting for its turn
 	isSettled atomic.Bool // this node has a successor, or goes without one
 	isOver    atomic.Bool // this node has handed over its partitions
 }
@@ -66,13 +70,11 @@ func (r *retirement) mayName(now time.Time, members []gossip.Member, self ring.M
 	if r.began.IsZero() {
 		r.began = now
 	}
-	switch waited := now.Sub(r.began); {
-	case waited >= calmWait:
-		return true
-	case waited < waveWait && (isWave || isLate):
+	waited := now.Sub(r.began)
+	if waited < waveWait && (isWave || isLate) {
 		return false
 	}
-	return now.Sub(r.joinedAt) >= calmAfter && ahead < maxSuccessions(members)
+	return (now.Sub(r.joinedAt) >= calmAfter || waited >= calmWait) && ahead < maxSuccessions(members)
 }
 
 // maxSuccessions returns how many holders hand over to successors at the same time: a quarter, and
@@ -96,7 +98,7 @@ func (e *Election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, s
 		r.isSettled.Store(true)
 		return
 	}
-	if self.Retiring = true; self.Successor != 0 || r.mayName(time.Now(), g.Members(), self.ID, read(e, (*core.Core).WasLate)) {
+	if self.Retiring = true; self.Successor != 0 || r.isUrgent.Load() || r.mayName(time.Now(), g.Members(), self.ID, read(e, (*core.Core).WasLate)) {
 		self.Successor = next.RunID()
 	}
 	g.SetStanding(self.Standing)
@@ -126,6 +128,10 @@ func (e *Election) AwaitSuccessor(ctx context.Context, v *peers.View, isGateway 
 	}
 	ctx, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
+	defer time.AfterFunc(max(most-admissionTime, calmAfter), func() {
+		r.isUrgent.Store(true)
+		wait.Signal(e.due)
+	}).Stop()
 	wait.Signal(e.due)
 	if wait.Poll(ctx, r.isSettled.Load) != nil {
 		e.config.Log.Warn("no successor has taken over, so the other holders get this node's keys", "waited", most, "took", most)
