@@ -75,7 +75,7 @@ func TestGatesAskSeldom(t *testing.T) {
 // Holders report to each other and to the gateways which gateways have disappeared. New nodes learn it too. A gateway that has
 // left does not count, and a dead one stops counting after a while.
 func TestMissedGatesSpread(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	l := newLab(t, "a", "b", "A", "B", "C")
 	delete(l.cores, "C")
 	l.setMembers("a", "b", "A", "-B")
@@ -133,7 +133,7 @@ func TestGateTakesAName(t *testing.T) {
 
 // Even if very many gateways are missing, each message stays small, and in time all of them are reported.
 func TestManyMissedGates(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	l := newLab(t, "a", "b")
 	var many []Run
 	for i := range quorum.MaxMissing + 10 {

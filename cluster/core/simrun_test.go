@@ -208,7 +208,7 @@ func eachSeed(from, count uint64, do func(seed uint64) (more bool)) {
 
 // A seed always gives the same story, so that a failure can be repeated.
 func TestSameStory(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	for i := range uint64(scenarios) {
 		var hashes [2]string
 		for j := range hashes {

@@ -59,7 +59,7 @@ func (c countedConn) Write(b []byte) (int, error) {
 
 // Package cost predicts the traffic that memberlist causes while no node joins or leaves.
 func TestCost(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	for _, size := range []int{3, 10, 30} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {

@@ -7,8 +7,8 @@
 // is the waking of threads.
 //
 // Two nodes that ask each other use a stream for each direction, and so four messages where one shared stream would need
-// two. A shared stream was tried and saved a tenth of a check's processor time. But answers would
-// then wait behind asks that wait at their holder, and the two nodes would have to agree on the stream to keep.
+// two. A shared stream would save about a tenth of a check's CPU time. But responses would then wait behind asks that wait
+// at their holder, and the two nodes would have to agree on the stream to keep.
 //
 // Every ask ends in time, whatever the peer does: when its Wait has passed, or its Most if that is longer and the peer still
 // sends something. Up to its Most, an ask also gets three of the peer's measured round trips on top of its Wait. An ask that was
