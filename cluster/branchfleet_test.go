@@ -143,7 +143,7 @@ func (f *budgetFleet) foundAnother() {
 
 // A node without saved state keeps the branches apart too. It is cut off while one of its heirs is dead, so both have a copy to add.
 func TestNodeWithoutStateAddsOnce(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	bubble.Test(t, func(t *testing.T) {
 		f := startBudgets(t, "a", "c", "d", "e")
 		f.keys, f.stateless = 120, "b"

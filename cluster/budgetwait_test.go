@@ -72,7 +72,7 @@ func (b *budgetCalls) run(d time.Duration, nodes ...string) {
 
 // A holder or heir that stands still, or is killed, delays the calls under a sync budget. It refuses none, and each is charged once.
 func TestSlowHolderRefusesNoBudget(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	stall := func(d time.Duration) func(*budgetCalls) {
 		return func(b *budgetCalls) {
 			b.c.Freeze("b")

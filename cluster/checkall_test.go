@@ -136,7 +136,7 @@ func rushes(t *testing.T, seed uint64, change func(c *clustertest.Cluster, rng *
 // All-or-nothing checks take exactly the tokens of those checks whose clients were told that they are allowed. That holds even if
 // the client hangs up at any time and repeats the check at any node, while nodes restart or freeze.
 func TestCheckAllWithImpatientClients(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	t.Parallel()
 	for name, change := range map[string]func(c *clustertest.Cluster, rng *rand.Rand){
 		"calm": func(*clustertest.Cluster, *rand.Rand) {},

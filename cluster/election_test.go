@@ -266,6 +266,7 @@ func TestLastHoldersWaitForCandidates(t *testing.T) {
 }
 
 func TestLostHolderIsReplaced(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := autoFleet(t, numbered("n", 10), nil)
 		spendQuotas(t, c, "n09")

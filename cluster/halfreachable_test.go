@@ -45,7 +45,7 @@ func (f *banFleet) checkUntil(end time.Time, r bucket.Request) int64 {
 // While a node is half reachable, and after the repair, sync sliding windows count exactly what was admitted. No ban is lost,
 // doubled, or begun early.
 func TestSlidingAndBanAtHalfReachableNode(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	for name, fault := range map[string]func(*banFleet){
 		"link drops":     func(f *banFleet) { f.BreakLink("a", "b", clustertest.Drop) },
 		"link rejects":   func(f *banFleet) { f.BreakLink("a", "b", clustertest.Reject) },

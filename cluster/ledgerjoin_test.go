@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/internal/reconcile"
@@ -193,6 +194,7 @@ func TestLeaverHandsOverLedger(t *testing.T) {
 
 // The ledger outlives a deployment that replaces all nodes, and a kill, with changes in between.
 func TestLedgerOutlivesDeployment(t *testing.T) {
+	testtier.Slow(t)
 	inBubble(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, withGateways(clustertest.Setup{}), "a0", "b0", "g0")
 		amend(t, c.Node("g0"), "o=0", "p=1")

@@ -26,6 +26,7 @@ func must(t *testing.T, errs ...error) {
 
 // A confirmed change is on every disk: after a kill of all and a stop of months, any one node has it.
 func TestLedgerOutlivesStopOfAll(t *testing.T) {
+	testtier.Slow(t)
 	inBubble(t, func(t *testing.T) {
 		setup := withGateways(reopen(t, saving(t, t.TempDir())))
 		c := clustertest.StartWith(t, setup, "a", "b", "g")
@@ -44,6 +45,7 @@ func TestLedgerOutlivesStopOfAll(t *testing.T) {
 
 // A node that starts from files of a week ago brings back nothing that was removed, even if it is the first to start.
 func TestLedgerFromOldFiles(t *testing.T) {
+	testtier.Slow(t)
 	inBubble(t, func(t *testing.T) {
 		setup := reopen(t, saving(t, t.TempDir()))
 		c := clustertest.StartWith(t, setup, "a", "b")
@@ -127,6 +129,7 @@ func TestLedgerOnFullDisk(t *testing.T) {
 
 // State of format 1 opens whole, and takes a ledger. Two nodes of commit 2ec3bfc9 wrote the files, 10 s into the simulated time.
 func TestStateOfFormat1(t *testing.T) {
+	testtier.Slow(t)
 	inBubble(t, func(t *testing.T) {
 		dirs := t.TempDir()
 		must(t, os.CopyFS(dirs, os.DirFS(filepath.Join("snapshot", "testdata", "2ec3bfc9"))))

@@ -151,6 +151,7 @@ func TestDamagedLedgerStaysUntrusted(t *testing.T) {
 }
 
 func TestPeerRepairsDamagedLedger(t *testing.T) {
+	testtier.Slow(t)
 	inBubble(t, func(t *testing.T) {
 		c := stopWithDamage(t, t.TempDir(), "a", "b")
 		for _, skipped := range []int{1, 0} {

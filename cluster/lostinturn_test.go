@@ -16,7 +16,7 @@ import (
 // The limit of a key holds while its holders are lost one after the other. The callers of each node wait as long as they are told,
 // and some want many tokens at once. If a share still kept promises from the first loss, up to 20 extra tokens would be admitted.
 func TestHoldersLostInTurn(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	for _, text := range []string{"20/s burst 30", "1/s burst 6"} {
 		for _, between := range []time.Duration{0, 200 * time.Millisecond, time.Second} {
 			t.Run(fmt.Sprintf("%s, %v between", text, between), func(t *testing.T) {

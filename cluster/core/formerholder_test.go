@@ -14,7 +14,7 @@ import (
 // holder starts from these buckets, and no partition counts as lost. That holds whichever message is the last one that the receiver
 // sends or gets.
 func TestFormerHolderKeepsWholeBuckets(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	for name, before := range map[string]func(*lab){
 		"the leaver decides": func(*lab) {},
 		"the leaver has stopped deciding": func(l *lab) {

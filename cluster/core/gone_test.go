@@ -21,7 +21,7 @@ func manyRuns(count int) (runs []Run) {
 
 // However many members are gone, beats stay small, and a node still records an ended process and a forgotten member.
 func TestManyGone(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	l := newLab(t, "a", "b", "c", "d", "e", "A")
 	for i, r := range manyRuns(3*quorum.MaxMissing + 100) {
 		l.now += bucket.Instant(time.Microsecond)

@@ -43,7 +43,7 @@ func (s lossStage) expectAll(c *Core, key string, start bucket.ColdStart, cost i
 
 // A copy that is older than the lost one exempts no key from the cold start, however it returns. Its bans still count.
 func TestOutdatedCopyStartsCold(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	banned := bucket.Request{Key: "banned", Limit: bucket.MustParseLimit("sliding 2 per 1h")}
 	for _, tt := range []struct {
 		name, wait string

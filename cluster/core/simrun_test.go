@@ -113,6 +113,7 @@ func (s *sim) runStory() error {
 // which there are tokens. Each partition has at most one holder. Soon after all nodes see each other again, it has exactly one.
 // Every request is answered.
 func TestSim(t *testing.T) {
+	testtier.Slow(t)
 	tables := newTables()
 	if *seed != 0 {
 		s := newSim(*seed, noBug, tables)

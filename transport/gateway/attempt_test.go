@@ -145,6 +145,7 @@ const fiveFailures = "limit: sliding 5 per 15m ban 15m to 1d, count: [401, 403],
 
 // Parallel correct passwords all pass, and parallel wrong ones reach the service five times, also beside other kinds of waiting.
 func TestAttemptsInParallel(t *testing.T) {
+	testtier.Slow(t)
 	const beside = "limits: {login: {" + fiveFailures + "}, all: {limit: %s}}\nroutes: {web: {upstreams: [http://up], %s}}\n"
 	for name, text := range map[string]string{
 		"quota":     fmt.Sprintf(beside, "quota 200", "limits: [all, login]"),

@@ -24,7 +24,7 @@ lucky: {input: 2, output: 10, service_tiers: {priority: {input: 3, output: 30, a
 
 // A call reserves the highest prices that it can get, and is charged those of its real prompt and tier, with or without a stream.
 func TestStepsAndTiersOfPrices(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	for _, c := range []struct {
 		name, model    string

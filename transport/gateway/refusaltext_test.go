@@ -18,7 +18,7 @@ import (
 // Every error format carries the same message, properly escaped, with the wait of Retry-After. Rejections that differ only in
 // their wait are recorded as one.
 func TestRejectionMessage(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	const reason = `Rate limit "client" (1/h) exceeded: requested 1, remaining 0`
 	for _, c := range []struct{ name, kind, path, contentType, body string }{
 		{"problem", "", "/", "application/json", "{}"},

@@ -145,7 +145,7 @@ func TestStalledClient(t *testing.T) {
 
 // A client that reads slowly is never cut off. An upstream may pause for longer than a client, and its client is not cut off either.
 func TestSlowClient(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	pair := pairOf(t)
 	const size = 320 << 10
 	for way, step := range map[string]int64{"HTTP/1.1": 32 << 10, "HTTP/2": 4 << 10, "TLS": 32 << 10} {

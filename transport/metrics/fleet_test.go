@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/transport/metrics"
 	"github.com/noriahq/noria/transport/noria"
 )
@@ -65,6 +66,7 @@ func TestOfFleetWithoutNode(t *testing.T) {
 // A service that uses OfFleet does not link the packages that only the noria binary needs. They would double its
 // size.
 func TestLight(t *testing.T) {
+	testtier.Slow(t)
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", ".").Output()
 	if err != nil {
 		t.Fatal(err)

@@ -26,6 +26,7 @@ func TestStartRefusesBubble(t *testing.T) {
 
 // A program that embeds a node does not link package testing.
 func TestLinksNoTesting(t *testing.T) {
+	testtier.Slow(t)
 	t.Parallel()
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", ".").Output()
 	if err != nil {
@@ -38,6 +39,7 @@ func TestLinksNoTesting(t *testing.T) {
 
 // Only a service that imports noriaadmin links the console, and that one does not link CEL or register profiles on the default mux.
 func TestLinksConsoleOnRequest(t *testing.T) {
+	testtier.Slow(t)
 	t.Parallel()
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-f", "{{.Deps}}", "./noriaadmin", ".", "../middleware").Output()
 	if err != nil {

@@ -108,7 +108,7 @@ func TestSecretRollout(t *testing.T) {
 
 // Nodes with a wrong secret, or that skip a step, are told so. The running fleet loses nothing.
 func TestSecretMismatch(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	for name, c := range map[string]struct{ fleet, joiner Config }{
 		"wrong secret":   {Config{Secret: oldSecret}, Config{Secret: newSecret}},
 		"no secret":      {Config{Secret: oldSecret}, Config{}},

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -67,6 +68,7 @@ func parseLimit(t *testing.T, s string) bucket.Limit {
 
 // Clusters of 3, 10 and 30 nodes over real gossip and real gRPC enforce limits exactly, even when all clients ask at once.
 func TestClusterExact(t *testing.T) {
+	testtier.Slow(t)
 	sizes := []int{3, 10, 30}
 	if raceEnabled {
 		sizes = sizes[:2] // 30 nodes have no code path that 10 do not have

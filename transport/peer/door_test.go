@@ -21,7 +21,7 @@ func addMembers(tr *Transport, members int) (peers []protocol.Peer) {
 // By default a node serves 4,096 streams with a connection each, or eight for each member if that is more. A limit in Config
 // holds for any number of members.
 func TestCapacity(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	for _, test := range []struct {
 		name                string
 		config              Config

@@ -49,7 +49,7 @@ func (s *sale) buy(ctx context.Context, buyer int) (has bool, err error) {
 // twice. The heir has the ticket and its request ID before the buyer gets the answer, so a buyer that asks again still has
 // its ticket. Tickets in flight at the holder's death may be lost. Reserved tickets are not, so then exactly 100 are sold.
 func TestFlashSale(t *testing.T) {
-	testtier.Slow(t)
+	testtier.Long(t)
 	for _, reserve := range []time.Duration{0, bucket.MaxReserve} {
 		for _, killAfter := range []int64{10, 60, 95} {
 			t.Run(fmt.Sprintf("reserved for %v, killed after %d", reserve, killAfter), func(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -204,6 +205,7 @@ func answerToProto(a *cluster.Ask) *peerpb.Answer {
 
 // An encoded ask has the same bytes as with the generated code, and decodes to the same ask.
 func TestAskWire(t *testing.T) {
+	testtier.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		asks := rapid.SliceOfN(anyAsk, 1, 4).Draw(t, "asks")
 		seq := rapid.Uint64Min(1).Draw(t, "seq")

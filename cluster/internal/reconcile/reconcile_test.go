@@ -40,6 +40,7 @@ func pull(t rapid.TB, own, other *ledger.Map) (trips, bytes int) {
 
 // After a pull a copy has what merging the whole other copy would give, with small entries and with the largest.
 func TestPullEqualsMerge(t *testing.T) {
+	testtier.Slow(t)
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		r := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
