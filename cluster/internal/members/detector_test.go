@@ -299,6 +299,9 @@ func TestDNSEvidence(t *testing.T) {
 		"this node is unlisted":    {lost, all, rest[1:], nil, false},
 		"one source fails":         {lost, all, rest, errors.New("timeout"), false},
 		"truncated":                {lost, all, slices.Repeat(rest, 501), nil, false},
+		"half are not members":     {lost, all, []string{"a", "c", "x", "y"}, nil, false},
+		"most are members":         {lost, all, []string{"a", "c", "x"}, nil, true},
+		"dual stack":               {lost, all, []string{"a", "c", "[a]", "[c]"}, nil, true},
 		"responds to gossip":       {ports{drops, drops, open}, all, rest, nil, false},
 		"responds directly":        {ports{open, drops, drops}, all, rest, nil, false},
 		"responds through a relay": {ports{drops, open, drops}, all, rest, nil, false},
@@ -321,6 +324,23 @@ func TestDNSEvidence(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// AWS Cloud Map returns at most eight records, so a result with eight may lack living members.
+func TestEightRecordsAreNoEvidence(t *testing.T) {
+	for records, expected := range map[int]bool{7: true, 8: false, 9: true} {
+		var members []gossip.Member
+		isListed := map[string]bool{}
+		for i := range records {
+			id := string(rune('a' + i))
+			members, isListed[id] = append(members, gossip.Member{ID: ring.Member(id), Gossip: id}), true
+		}
+		l := listings{probes: &probes{self: "a"}}
+		l.probes.members.Store(&members)
+		if got := l.isEvidence(isListed); got != expected {
+			t.Errorf("%d records are evidence: %t, expected %t", records, got, expected)
+		}
 	}
 }
 

@@ -3,6 +3,7 @@ package members
 import (
 	"context"
 	"maps"
+	"strings"
 	"sync"
 	"time"
 
@@ -23,6 +24,9 @@ const (
 
 	// keepListing is how long the listing of a former member stays if the core does not miss it. The core learns of views later.
 	keepListing = 5 * time.Second
+
+	// cloudMapRecords is the number of records at which AWS Cloud Map truncates a DNS response.
+	cloudMapRecords = 8
 
 	// maxUnlisted is how many unlisted members are probed at one pulse.
 	maxUnlisted = 16
@@ -112,14 +116,38 @@ func (l *listings) prune(absent Runs, now time.Time) {
 	})
 }
 
-// record adds a DNS result. One that has an error, may be truncated, or lacks this node voids the evidence so far.
+// isEvidence reports whether the members that a DNS result lacks may be taken for gone. The result must
+// be complete and list this node, and most of its addresses must be members. Otherwise this node may be
+// cut off from a majority that is being redeployed.
+//
+// Only addresses of this node's IP version count, because dual-stack DNS lists each node twice.
+func (l *listings) isEvidence(isListed map[string]bool) bool {
+	self := l.probes.byID(l.probes.self)
+	if self == nil || !isListed[self.Gossip] {
+		return false
+	}
+	isSameVersion := func(addr string) bool { return strings.HasPrefix(addr, "[") == strings.HasPrefix(self.Gossip, "[") }
+	listed, reached := 0, 0
+	for addr := range isListed {
+		if isSameVersion(addr) {
+			listed++
+		}
+	}
+	for _, m := range l.probes.all() {
+		if isListed[m.Gossip] && isSameVersion(m.Gossip) {
+			reached++
+		}
+	}
+	return listed != cloudMapRecords && 2*reached > listed
+}
+
+// record adds a DNS result. One that has an error or is no evidence voids the evidence so far.
 func (l *listings) record(addrs []string, err error, now time.Time) {
 	isListed := make(map[string]bool, len(addrs))
 	for _, addr := range addrs {
 		isListed[addr] = true
 	}
-	self := l.probes.byID(l.probes.self)
-	isEvidence := err == nil && len(addrs) < discover.Most && self != nil && isListed[self.Gossip]
+	isEvidence := err == nil && len(addrs) < discover.Most && l.isEvidence(isListed)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.resultAt = now
