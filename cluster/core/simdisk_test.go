@@ -93,12 +93,16 @@ func (s *sim) writeSnapshot(n *simNode) {
 // failDisk makes a holder's disk hang or fill up for a while. In a cluster without disks it breaks a link.
 func (s *sim) failDisk() {
 	n := pick(s, s.voters())
-	d := n.disk
-	if d == nil || !d.works() {
+	if n.disk == nil || !n.disk.works() {
 		s.breakLink()
 		return
 	}
-	lasts := s.halfBrokenFor()
+	s.failDiskOf(n, s.halfBrokenFor())
+}
+
+// failDiskOf makes the disk of n hang or fill up for the given time.
+func (s *sim) failDiskOf(n *simNode, lasts time.Duration) {
+	d := n.disk
 	d.state, d.failedAt = pick(s, []diskState{diskHung, diskFull}), s.now
 	s.note("the disk of %s is %s for %v", n.id, d.state, lasts)
 	s.expectService(lasts)

@@ -32,10 +32,11 @@ const (
 	leavesInCuts = scenarios + 2 // several nodes leave while the network is cut; only in TestSimLeaves
 	joinsInCuts  = scenarios + 3 // nodes join on both sides of a cut; only in TestSimJoins
 	promotions   = scenarios + 4 // gateways become holders; only in TestSimPromotions
+	overlaps     = scenarios + 5 // a fault begins during one of another kind; only in TestSimOverlaps
 )
 
 func (k scenario) String() string {
-	return [...]string{"moves", "rough moves", "kills", "deaths", "pauses", "cuts", "one-way cuts", "restarts", "flaps", "rejections", "half-broken", "crashes", "lost hosts", "everything", "blackouts", "pairs", "leaves in cuts", "joins in cuts", "promotions"}[k]
+	return [...]string{"moves", "rough moves", "kills", "deaths", "pauses", "cuts", "one-way cuts", "restarts", "flaps", "rejections", "half-broken", "crashes", "lost hosts", "everything", "blackouts", "pairs", "leaves in cuts", "joins in cuts", "promotions", "overlaps"}[k]
 }
 
 // onlyMoves reports whether nodes only join and leave.
@@ -66,6 +67,7 @@ func (s *sim) nextFault(until time.Duration) {
 		leavesInCuts: {s.leaveTogetherAndCut},
 		joinsInCuts:  {s.joinAroundCut},
 		promotions:   s.promotionFaults(),
+		overlaps:     s.whenQuiet(s.breakLinkThenFailDisk),
 		everything:   {s.join, s.leave, s.kill, s.killHost, s.pause, s.cut, s.cutOneWay, s.restart, s.mistakeBySome, s.mistakeByAll, s.cutAndLeave, s.reject, s.breakLink, s.failDisk, s.restartBehindProxy},
 	}[s.kind]
 	next := kinds[s.rng.IntN(len(kinds))]

@@ -90,9 +90,9 @@ func (s *sim) shuffledHolders() []*simNode {
 	return holders
 }
 
-// expectService checks that sync requests succeed stepDownWait after a link or a disk fails, if that is the only fault so long.
+// expectService checks that sync requests succeed stepDownWait after a link or a disk fails, if no other fault begins meanwhile.
 func (s *sim) expectService(lasts time.Duration) {
-	if s.kind != halfBroken || lasts <= stepDownWait || len(s.voters()) < 3 {
+	if s.kind != halfBroken && s.kind != overlaps || lasts <= stepDownWait || len(s.voters()) < 3 {
 		return
 	}
 	s.after(stepDownWait, func() {

@@ -209,7 +209,8 @@ func (p *planner) worst(now bucket.Instant) (worst *member) {
 	return worst
 }
 
-// stepDown grants or ends a step-down. A healthy holder returns early if another one has to step down.
+// stepDown grants or ends a step-down. A healthy holder returns early if another one has to step down. One
+// with a bad disk displaces one with a broken link that still responds, because relays carry its traffic.
 func (p *planner) stepDown(now bucket.Instant) *Set {
 	t := p.table
 	down, worst := t.set.Down, p.worst(now)
@@ -224,9 +225,17 @@ func (p *planner) stepDown(now bucket.Instant) *Set {
 		return nil
 	}
 	m, healthyFor := t.roster.all[down.ID], now.Sub(p.ailingAt)
-	if hasRestarted := m != nil && m.state == present && m.Boot > down.Boot; hasRestarted || healthyFor >= p.backoff || healthyFor > 0 && worst != nil {
+	hasRestarted := m != nil && m.state == present && m.Boot > down.Boot
+	if hasRestarted || healthyFor >= p.backoff || healthyFor > 0 && worst != nil {
 		s.Down = Voter{}
 		return s
+	}
+	isRelayed := m != nil && !m.status.diskFailed && p.responds(now, m)
+	if isRelayed && worst != nil && worst.status.diskFailed {
+		s.Down = Voter{ID: worst.ID, Boot: worst.Boot}
+		if p.isViable(now, s) {
+			return s
+		}
 	}
 	return nil
 }
