@@ -27,9 +27,10 @@ type jointCheck struct {
 	leased    []leasedRequest // requests that leases allowed; they are in no group
 	search    search
 
-	began      bucket.Instant   // when the present attempt began
-	firstRound bucket.Instant   // when the first round began
-	original   []bucket.Request // reqs as the caller passed them; nil before the first round
+	began       bucket.Instant   // when the present attempt began
+	firstRound  bucket.Instant   // when the first round began
+	retakeUntil bucket.Instant   // when a take with an unknown result forbids further ones; 0 if there was none
+	original    []bucket.Request // reqs as the caller passed them; nil before the first round
 
 	refused int             // the request that an OnLost rule has not allowed in the last round
 	refusal bucket.Decision // that rule's denial; zero if there was none
@@ -83,6 +84,11 @@ func (j *jointCheck) release() {
 // back. The result again is true if another attempt has to follow.
 func (j *jointCheck) attempt(ctx context.Context) (again bool, err error) {
 	for j.began = j.checker.self.now(); ; {
+		if j.mayChargeTwice() && j.hasState(stateOpen) && !j.hasState(stateDenied) {
+			j.giveBack(ctx)
+			j.refuse(false)
+			return false, nil
+		}
 		err := j.askRound(ctx)
 		if err == nil && j.hasState(stateDenied) && j.awaitsOtherDenials(ctx) {
 			continue
@@ -106,7 +112,7 @@ func (j *jointCheck) attempt(ctx context.Context) (again bool, err error) {
 		if j.mustRestart() {
 			mayRetry := !isCutOff && j.mayRestart()
 			j.giveBack(ctx)
-			if mayRetry && j.awaitNextRound(ctx) && j.checker.self.now() < j.search.until {
+			if mayRetry && j.awaitNextRound(ctx) && j.checker.self.now() < j.search.until && !j.mayChargeTwice() {
 				return true, nil
 			}
 		} else {
@@ -374,6 +380,12 @@ func (j *jointCheck) mustRestart() bool {
 		return true
 	}
 	return j.hasState(stateTaken) && (j.doubts > maxDoubts || j.checker.self.now().Sub(j.began) > timing.MaxAttempt)
+}
+
+// mayChargeTwice reports whether another take could add to an earlier one that is too old for a refund.
+// That needs a pause of this node, or a long Config.HolderWait.
+func (j *jointCheck) mayChargeTwice() bool {
+	return j.retakeUntil != 0 && j.checker.self.now() >= j.retakeUntil
 }
 
 // mayRestart reports whether another attempt may succeed. A holder waits for a replica until shortly before the deadline. If it has

@@ -84,6 +84,9 @@ func (j *jointCheck) refundLater(g *group) {
 		if check.Request.Cost > 0 {
 			j.checker.refunds.Add(j.checker.self.now(), holds.Refund{Hold: g.hold, Check: check, Local: g.holds})
 		}
+		if check.Request.Cost > 0 && check.Request.ID == "" && j.retakeUntil == 0 { // a holder recognizes a repeated ID
+			j.retakeUntil = max(g.sent, j.began) + bucket.Instant(timing.RetakeFor)
+		}
 	}
 }
 

@@ -110,6 +110,10 @@ const (
 	// time a store does not give the tokens back.
 	RefundFor = bucket.HoldFor
 
+	// RetakeFor is how long after a take with an unknown result a check may take again. The refund of the
+	// first take needs the rest of RefundFor.
+	RetakeFor = RefundFor * 3 / 4
+
 	// ReviewAfter is when a confirmed refund is reviewed, once. A review sends the refund again if a member has been silent since
 	// the confirmation, or if the partition has another holder. The new holder may have started with an older replica, or with
 	// the buckets of a member that was away.

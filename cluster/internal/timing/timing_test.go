@@ -37,6 +37,8 @@ func TestInequalities(t *testing.T) {
 		{max(Lease, MaxRepeat), time.Second, "a response has not been true within the last second"},
 		{MaxRepeat, MaxDenial, "a cached denial survives a reset"},
 		{MaxAttempt + MaxDetection + Fence, RefundFor, "a refund does not survive a failover"},
+		{HolderWait, RetakeFor, "a check is undecided before its deadline"},
+		{RetakeFor + Fence, RefundFor, "a check is retried although its first charge cannot be refunded"},
 		{ReviewAfter, RefundFor, "a refund is reviewed after its hold has expired"},
 	} {
 		if c.shorter > c.longer {
