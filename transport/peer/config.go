@@ -77,6 +77,7 @@ type Config struct {
 
 	// MaxConns is the maximum number of connections that peers may have open to this node. Further ones are closed at once.
 	// Default: eight for each other member, and at least 4,096. A member keeps up to four open. Each takes a file descriptor.
+	// A value between two and four for each other member counts as four. The same holds for MaxStreams.
 	MaxConns int
 
 	// MaxStreams is the maximum number of streams that this node serves at a time, over all connections. Further ones

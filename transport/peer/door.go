@@ -1,7 +1,6 @@
 package peer
 
 import (
-	"cmp"
 	"fmt"
 	"net"
 	"sync"
@@ -15,8 +14,17 @@ const minCapacity = 4096
 //
 // A member opens up to as many streams to this node as this node has links to it, each on a connection of its own. The default is twice
 // that, for single calls such as Greet, and for streams that replace broken ones whose end this node has not noticed yet.
+//
+// Release fa8e2f1a had two lanes, and documented two connections per member. A limit with room for those grows to fit all lanes.
 func (t *Transport) capacity(configured int) int {
-	return cmp.Or(configured, max(minCapacity, 2*len(*t.links.Load())))
+	links := len(*t.links.Load())
+	switch {
+	case configured == 0:
+		return max(minCapacity, 2*links)
+	case 2*configured >= links:
+		return max(configured, links)
+	}
+	return configured
 }
 
 // door is a listener that limits the number of open connections. It closes further ones at once, so that idle clients cannot

@@ -19,7 +19,7 @@ func addMembers(tr *Transport, members int) (peers []protocol.Peer) {
 }
 
 // By default a node serves 4,096 streams with a connection each, or eight for each member if that is more. A limit in Config
-// holds for any number of members.
+// holds for any number of members, unless it was sized for two connections per member.
 func TestCapacity(t *testing.T) {
 	testtier.Long(t)
 	for _, test := range []struct {
@@ -31,6 +31,8 @@ func TestCapacity(t *testing.T) {
 		{name: "many members, of which some have left", members: 588, left: 75, want: 4104},
 		{name: "MaxConns", config: Config{MaxConns: 5}, members: 1030, want: 5},
 		{name: "MaxStreams", config: Config{MaxStreams: 7}, members: 1030, want: 7},
+		{name: "two per member", config: Config{MaxConns: 4, MaxStreams: 4}, members: 2, want: 8},
+		{name: "five per member", config: Config{MaxConns: 10, MaxStreams: 10}, members: 2, want: 10},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
