@@ -110,11 +110,15 @@ func (r *run) end() error {
 func (f *Fleet) awaitJoin(ctx context.Context) {
 	select {
 	case <-f.run.node.Ready():
+		if !joining.remove(f.run) { // another Start is closing it
+			return
+		}
 		f.wasReady.Store(true)
 		if failed := f.local.mergeInto(ctx, f.run.node); failed > 0 {
 			f.log.Warn("some spend from before the join could not be charged to the cluster", "key_count", failed)
 		}
 	case <-f.run.ended:
+		joining.remove(f.run)
 		if f.run.err != nil {
 			f.log.Error("the node has ended, limits are decided by this process alone", "err", f.run.err)
 		}

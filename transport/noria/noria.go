@@ -102,6 +102,7 @@ var errSlow = errors.New("Config.StartWait has elapsed")
 // reason, and wrap those of package cluster, such as cluster.ErrNameTaken, and context.Cause(ctx). The Fleet is never nil. After
 // an error it decides in this process alone, so a service may log the error and continue. If StartWait has passed because no
 // seed answers, the error wraps cluster.ErrNoSeed, and the node keeps joining in the background. So call Close after an error too.
+// Another Start with the same port closes such a node and takes the port, unless the node has become ready.
 //
 // In a bubble of testing/synctest, real sockets would stop the clock. There Start returns an error that wraps
 // cluster.ErrConfig, unless Config.Node has a GossipTransport. Package noriatest starts fleets that work in a bubble.
@@ -150,6 +151,7 @@ func Start(ctx context.Context, c Config) (_ *Fleet, err error) {
 // start starts a node with c. It returns nil when the node is ready, and else the reason why it is not. It sets f.run
 // if the node keeps running.
 func (f *Fleet) start(ctx context.Context, c Config, log *warningLog) error {
+	joining.closeConflicting(c) //nolint:contextcheck // their contexts are not this one
 	transport, err := peer.New(c.Peers)
 	if err != nil {
 		return fmt.Errorf("%w: %w", cluster.ErrConfig, err)
@@ -183,6 +185,7 @@ func (f *Fleet) start(ctx context.Context, c Config, log *warningLog) error {
 	}
 	if errors.Is(err, errSlow) && len(status.Problems) == 0 { // a member with a wrong address or certificate would disturb the others
 		f.run = r
+		joining.add(r, c)
 		return fmt.Errorf("%w; limits apply per process while it keeps joining", err)
 	}
 	r.leave(startLeaveWait) //nolint:contextcheck // ctx has ended

@@ -1,0 +1,56 @@
+package noria_test
+
+import (
+	"errors"
+	"log/slog"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport/noria"
+)
+
+// A second Start takes the port of a node that is still joining, but not of one that has become ready.
+func TestSecondStartTakesPort(t *testing.T) {
+	testtier.Realtime(t)
+	freeAddr := func() string {
+		f := start(t, noria.Config{})
+		defer f.Close()
+		return f.Addr()
+	}
+	seed := freeAddr()
+	c := noria.Config{Name: "a", Listen: freeAddr(), Join: []string{seed}, StartWait: 300 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)}
+	try := func(want error) *noria.Fleet {
+		t.Helper()
+		f, err := noria.Start(t.Context(), c)
+		t.Cleanup(func() { _ = f.Close() })
+		if !errors.Is(err, want) {
+			t.Fatalf("Start = %v, want %v", err, want)
+		}
+		return f
+	}
+	first, second := try(cluster.ErrNoSeed), try(cluster.ErrNoSeed)
+	select {
+	case <-first.Done():
+	default:
+		t.Error("the first node keeps running")
+	}
+	if limiter := first.Limiter("quota 1"); !limiter.Allow(t.Context(), "k") || limiter.Allow(t.Context(), "k") {
+		t.Error("the first Fleet does not limit per process")
+	}
+
+	start(t, noria.Config{Name: "b", Listen: seed})
+	for deadline := time.Now().Add(30 * time.Second); second.Err() != nil; time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("the second node does not join: %v", second.Err())
+		}
+	}
+	try(syscall.EADDRINUSE)
+	select {
+	case <-second.Done():
+		t.Error("a node that was ready has been closed")
+	default:
+	}
+}
