@@ -1,6 +1,9 @@
 package policy
 
-import "fmt"
+import (
+	"fmt"
+	"regexp"
+)
 
 // Advisories returns warnings about valid settings of p that carry a risk, one sentence each. Unlike Doubts, they do not fail
 // "noria config check --strict", so a release can add one without rejecting a policy that passed that check.
@@ -8,6 +11,20 @@ func (p *Policy) Advisories() []string {
 	var all []string
 	all = append(all, p.adviseAudience()...)
 	all = append(all, p.adviseSharedFiles()...)
+	all = append(all, p.adviseMonths()...)
+	return all
+}
+
+// upperCaseM matches the unit M in an amount. It means minutes here, but months in many other tools.
+var upperCaseM = regexp.MustCompile(`[/\s]\d*M\b`)
+
+// adviseMonths warns about periods with the unit M.
+func (p *Policy) adviseMonths() (all []string) {
+	for _, l := range p.Limits {
+		if l.monthLike != "" {
+			all = append(all, fmt.Sprintf(`limit %s: M in %q means minutes; write m for minutes, or "30d" or "quota AMOUNT per month" for a month`, l.Name, l.monthLike))
+		}
+	}
 	return all
 }
 

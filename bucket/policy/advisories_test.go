@@ -25,3 +25,20 @@ func TestAdvisories(t *testing.T) {
 		}
 	}
 }
+
+// The unit M means minutes, and gets an advisory because its author may mean months.
+func TestAdviseMonths(t *testing.T) {
+	for amount, want := range map[string]bool{
+		"limit: sliding 5 per 1M":                   true,
+		"limit: 5/M":                                true,
+		"tiers: {free: 5/3M, default: 5/m}":         true,
+		"limit: 5/1m":                               false,
+		"limit: 5/MS":                               false,
+		"limit: quota 5 per month in Europe/Madrid": false,
+	} {
+		p := parsed(t, "limits: {l: {"+amount+"}}", nil)
+		if got := strings.Join(p.Advisories(), "\n"); strings.Contains(got, "means minutes") != want {
+			t.Errorf("%s: advisories %q, want one about months: %t", amount, got, want)
+		}
+	}
+}

@@ -83,6 +83,8 @@ type Limit struct {
 	when     *condition              // nil if the limit always applies
 	weights  weightTable             // empty if those of the route apply
 
+	monthLike string // an amount whose period may be meant as months, or ""
+
 	scheduler *Scheduler // nil if no scheduler lists the limit
 	anonymous string     // tier of callers without identity
 }

@@ -81,8 +81,13 @@ func parseMessage(s string) (string, error) {
 	return s, nil
 }
 
-// parseAmount parses an amount.
-func (l *Limit) parseAmount(s string) (bucket.Limit, error) { return l.Unit.parseAmount(s) }
+// parseAmount parses an amount of l.
+func (l *Limit) parseAmount(s string) (bucket.Limit, error) {
+	if upperCaseM.MatchString(s) {
+		l.monthLike = s
+	}
+	return l.Unit.parseAmount(s)
+}
 
 // ParseAmount parses an amount for a limit that counts u, as the field tiers has it. The result for unlimited is the zero Limit.
 func (u Unit) ParseAmount(s string) (bucket.Limit, error) {

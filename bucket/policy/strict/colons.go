@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// In a list within braces, such as {join: [10.0.0.1:7946]}, the parser treats every colon as the end of a name. In YAML
+// Within braces, as in {join: [10.0.0.1:7946]} and {llama3:8b: 1}, the parser treats every colon as the end of a name. In YAML
 // such a colon is text unless a blank, a comma or a bracket follows it. So hideColons replaces these colons by a rune
 // that the file does not have, and restore puts them back in the parsed values.
 //
@@ -15,7 +15,7 @@ import (
 // colonMark is the rune that replaces colons. The zero value means that there are none.
 type colonMark rune
 
-// hideColons replaces the colons in b that are text in a list within braces. It returns the new text and the
+// hideColons replaces the colons in b that are text in a name or a list within braces. It returns the new text and the
 // replacement.
 func hideColons(b []byte) ([]byte, colonMark) {
 	at := textColons(b)
@@ -50,8 +50,12 @@ func (h colonMark) restore(s string) string {
 func textColons(b []byte) (at []int) {
 	var open []byte // open brackets
 	braces, last := 0, byte('\n')
+	isName := false // the next word begins an entry of a mapping in braces
 	for i := 0; i < len(b); i++ {
 		c := b[i]
+		if isName && c != '#' && !isBlank(b, i) {
+			at, isName = appendNameColons(at, b, i), false
+		}
 		switch {
 		case c == '#' && isBlank(b, i-1):
 			i += lineLeft(b[i:]) - 1
@@ -71,8 +75,29 @@ func textColons(b []byte) (at []int) {
 		case c == ':' && braces > 0 && open[len(open)-1] == '[' && strings.IndexByte(`"']}`, last) < 0 && !isBlank(b, i+1) && strings.IndexByte(",[]{}", b[i+1]) < 0:
 			at = append(at, i)
 		}
+		if (c == '{' || c == ',') && len(open) > 0 && open[len(open)-1] == '{' {
+			isName = true
+		}
 		if c != ' ' && c != '\t' && c != '\r' {
 			last = c
+		}
+	}
+	return at
+}
+
+// appendNameColons appends the positions of the colons inside the unquoted name that begins at b[start]. It takes a word for
+// a name only if that ends with a colon. So the first colon still ends the name in {limit:100/m} and {when:a ? b : c}.
+func appendNameColons(at []int, b []byte, start int) []int {
+	end := start
+	for !isBlank(b, end) && strings.IndexByte(`,[]{}"'`, b[end]) < 0 {
+		end++
+	}
+	if end == start || b[end-1] != ':' || !isBlank(b, end) && b[end] != '{' {
+		return at
+	}
+	for i := start; i < end-1; i++ {
+		if b[i] == ':' {
+			at = append(at, i)
 		}
 	}
 	return at

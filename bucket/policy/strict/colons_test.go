@@ -1,6 +1,7 @@
 package strict
 
 import (
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -44,6 +45,35 @@ func TestColonsBehindNames(t *testing.T) {
 			t.Errorf("%s: %v", file, err)
 		} else if got := text(n); got != want {
 			t.Errorf("%s is %s, want %s", file, got, want)
+		}
+	}
+}
+
+// A name with colons in braces is one name, as in block style. A colon without a space after it still ends other names.
+func TestColonsInNames(t *testing.T) {
+	positions := regexp.MustCompile(`@\d+:\d+`)
+	for file, quoted := range map[string]string{
+		"{llama3:8b: 1}":                 `{"llama3:8b": 1}`,
+		"{a: 1, ft:gpt:acme::id: 2}":     `{a: 1, "ft:gpt:acme::id": 2}`,
+		"w: {llama3:8b: {input: 2}}":     `w: {"llama3:8b": {input: 2}}`,
+		"w: {llama3:8b:{input: 2}}":      `w: {"llama3:8b": {input: 2}}`,
+		"{a: [{b:c: d}], e:f: [g:h]}":    `{a: [{"b:c": d}], "e:f": ["g:h"]}`,
+		"{ # one\n  a:b: 1,\n  c:d: 2 }": `{"a:b": 1, "c:d": 2}`,
+		"{limit:100/m}":                  `{limit: "100/m"}`,
+		"{listen:host:80, b: 1}":         `{listen: "host:80", b: 1}`,
+		"{when:a ? b : c}":               `{when: "a ? b : c"}`,
+		`{a: "x,y:z: 1", b: '{c:d: e}'}`: `{a: 'x,y:z: 1', b: "{c:d: e}"}`,
+	} {
+		var read [2]string
+		for i, s := range []string{file, quoted} {
+			n, err := Parse([]byte(s))
+			if err != nil {
+				t.Fatalf("%s: %v", s, err)
+			}
+			read[i] = positions.ReplaceAllString(text(n), "")
+		}
+		if read[0] != read[1] {
+			t.Errorf("%s is %s, want %s", file, read[0], read[1])
 		}
 	}
 }
