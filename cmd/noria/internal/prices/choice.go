@@ -43,8 +43,10 @@ func (c *choice) choose(all map[string]entry) ([]chosen, error) {
 	providers := map[string]bool{}
 	for listed, e := range all {
 		m, provider := chosen{name: listed, listed: listed, entry: e}, e.provider()
-		providers[provider] = true
-		if len(c.providers) > 0 {
+		if provider != "" {
+			providers[provider] = true
+		}
+		if provider != "" && len(c.providers) > 0 { // an entry without a provider may be meant, so it is reported as skipped
 			m.rank = slices.IndexFunc(c.providers, func(named string) bool { return isFrom(provider, named) })
 			if prefix, rest, has := strings.Cut(listed, "/"); has && isFrom(provider, prefix) {
 				m.name = rest

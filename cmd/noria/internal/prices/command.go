@@ -67,15 +67,18 @@ func (e entry) text(field string) string {
 	return s
 }
 
-// provider returns the name of e's provider, or "" if e is no model.
+// provider returns the name of e's provider, or "" if it has no valid one.
 func (e entry) provider() string {
-	if name := e.text("litellm_provider"); !strings.Contains(name, " ") { // the entry sample_spec has a sentence
+	if name := strings.TrimSpace(e.text("litellm_provider")); !strings.Contains(name, " ") {
 		return name
 	}
 	return ""
 }
 
-// readList returns the models in the file at path, by name. An alias has the entry of its model.
+// sampleEntry is the entry of LiteLLM's list that documents its fields.
+const sampleEntry = "sample_spec"
+
+// readList returns the entries in the file at path, by name, also invalid ones. An alias has the entry of its model.
 func readList(path string) (map[string]entry, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -112,17 +115,17 @@ func parseList(text string) (map[string]entry, error) {
 		return nil, errors.New("unexpected data after the list")
 	}
 	listed, _ := root.(map[string]any)
-	all := map[string]entry{}
+	all, hasModel := map[string]entry{}, false
 	for name, v := range listed {
 		e, _ := v.(map[string]any)
 		if target := entry(e).text("alias_of"); target != "" && entry(e).provider() == "" {
 			e, _ = listed[target].(map[string]any)
 		}
-		if entry(e).provider() != "" {
-			all[name] = e
+		if name != sampleEntry {
+			all[name], hasModel = e, hasModel || entry(e).provider() != ""
 		}
 	}
-	if len(all) == 0 {
+	if !hasModel {
 		return nil, errors.New("no entry has litellm_provider")
 	}
 	return all, nil

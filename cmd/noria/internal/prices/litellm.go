@@ -37,6 +37,9 @@ type conversion struct {
 
 // convertEntry returns the prices in e, or the reason why it has none that can be used.
 func convertEntry(e entry) (*model, error) {
+	if e.provider() == "" {
+		return nil, errors.New("it has no valid litellm_provider, and is no alias of a model that has one")
+	}
 	c := &conversion{entry: e, read: map[string]bool{}}
 	m := &model{tiers: map[string]ladder{"": {0: {}}}}
 	c.readRanges(m)
@@ -49,9 +52,12 @@ func convertEntry(e entry) (*model, error) {
 	if err := completeOwn(own, e.text("mode"), isPriced); c.err != nil || err != nil {
 		return nil, cmp.Or(c.err, err)
 	}
-	if n, is := e["max_output_tokens"].(json.Number); is {
+	const maxOutput = "max_output_tokens"
+	if n, is := e[maxOutput].(json.Number); is {
 		most, _ := n.Float64()
 		m.maxOutput = int64(min(max(most, 0), 1e8))
+	} else if e[maxOutput] != nil {
+		m.unread = append(m.unread, maxOutput)
 	}
 	for _, name := range slices.Sorted(maps.Keys(e)) {
 		if aboutMoney.MatchString(name) && !c.read[name] && !isZero(e[name]) {

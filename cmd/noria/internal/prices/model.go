@@ -27,7 +27,7 @@ type model struct {
 	maxOutput         int64             // 0 if it is unknown
 	multipliers       []string          // fields such as "fast: 2"
 	searchesPerPrompt bool
-	unread            []string // LiteLLM's fields about money that the entry leaves out
+	unread            []string // LiteLLM's fields about cost that the entry leaves out
 }
 
 // pricesAt returns the prices of a step in a service tier, and creates them if they are missing.

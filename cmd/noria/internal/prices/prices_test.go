@@ -113,3 +113,28 @@ func FuzzConvert(f *testing.F) {
 		}
 	})
 }
+
+// No entry or limit is dropped without a line in the report, whichever providers are selected.
+func TestDroppedEntriesAreReported(t *testing.T) {
+	const prices = `"input_cost_per_token": 1e-6, "output_cost_per_token": 2e-6`
+	all, err := parseList(`{
+		"spaced": {"litellm_provider": " acme ", "max_output_tokens": "4096", ` + prices + `},
+		"no-provider": {` + prices + `},
+		"bad-alias": {"alias_of": "nothing"},
+		"no-object": 5
+	}`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []choice{{}, {providers: []string{"acme"}}} {
+		var out, report strings.Builder
+		if err := c.convert(all, &out, &report); err != nil || !strings.Contains(out.String(), "spaced") {
+			t.Fatalf("%+v: error %v and prices %q, want the model spaced", c, err, out.String())
+		}
+		for _, want := range []string{"model no-provider", "model bad-alias", "model no-object", "field max_output_tokens", "1 model, skipped 3"} {
+			if !strings.Contains(report.String(), want) {
+				t.Errorf("%+v: the report lacks %q:\n%s", c, want, report.String())
+			}
+		}
+	}
+}
