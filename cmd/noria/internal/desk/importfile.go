@@ -47,9 +47,7 @@ func readChanges(from io.Reader, path string) ([]callers.Change, error) {
 		return nil, fmt.Errorf(`%w; expected the output of "noria limits export"`, err)
 	}
 	for i := range changes {
-		if err := trimChange(&changes[i]); err != nil {
-			return nil, fmt.Errorf("change %d of %d: %w", i+1, len(changes), err)
-		}
+		trimChange(&changes[i])
 	}
 	return changes, nil
 }
@@ -71,25 +69,22 @@ func decodeChanges(text []byte) ([]callers.Change, error) {
 	return q.Changes, err
 }
 
-// trimChange removes whitespace around the fields of c. Around a name it is an error, because the trimmed name could belong to
+// trimChange removes whitespace around the fields of c. Names keep theirs, because the trimmed name could belong to
 // another caller or grant.
-func trimChange(c *callers.Change) error {
+func trimChange(c *callers.Change) {
 	for _, field := range []*string{(*string)(&c.Action), &c.Limit, &c.Amount, &c.Until} {
 		*field = strings.TrimFunc(*field, isBlank)
 	}
-	for _, name := range namesIn(c) {
-		if strings.TrimFunc(name, isBlank) != name {
-			return fmt.Errorf("%q starts or ends with whitespace or an invisible character; remove it", strict.Clip(name))
-		}
-	}
-	return nil
 }
 
-// invisibleCharacters returns a warning for each name that has one, such as a no-break space.
+// invisibleCharacters returns a warning for each name that has one, such as a no-break space or a space at its end.
 func invisibleCharacters(changes []callers.Change) (warnings []string) {
 	for i := range changes {
 		for _, name := range namesIn(&changes[i]) {
-			if strings.ContainsFunc(name, isInvisible) {
+			switch {
+			case strings.Trim(name, " ") != name:
+				warnings = append(warnings, fmt.Sprintf("change %d: %q starts or ends with whitespace; check the spelling", i+1, strict.Clip(name)))
+			case strings.ContainsFunc(name, isInvisible):
 				warnings = append(warnings, fmt.Sprintf("change %d: %q contains an invisible character; check the spelling", i+1, strict.Clip(name)))
 			}
 		}
