@@ -7,7 +7,9 @@ package metrics
 
 import (
 	"net/http"
+	"strconv"
 	"strings"
+	"unicode"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -179,11 +181,15 @@ func (o *Metric) collect(m *Moment, to chan<- prometheus.Metric) {
 	}
 }
 
-// validLabels replaces bytes that are not UTF-8, because some labels contain text from other nodes or clients.
-// Prometheus would refuse them.
+// validLabels makes labels safe to display, because some contain text from other nodes or clients. It replaces bytes that are
+// not UTF-8, which Prometheus rejects, and quotes a label that has control characters. A label that begins with a quote is
+// quoted too, because two series with the same labels would fail the whole scrape.
 func validLabels(labels []string) []string {
 	for i := range labels {
 		labels[i] = strings.ToValidUTF8(labels[i], "?")
+		if strings.ContainsFunc(labels[i], unicode.IsControl) || strings.HasPrefix(labels[i], `"`) {
+			labels[i] = strconv.Quote(labels[i])
+		}
 	}
 	return labels
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"unicode"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
@@ -137,7 +138,7 @@ see ` + "`cmd/noria/deploy/grafana`" + ` and ` + "`cmd/noria/deploy/prometheus`"
 A *holder* is the node that owns a key, its *heir* is the backup, and a *partition* is a part of the key space. The ` + "`way`" + ` label
 is the entry point: the protocol or library through which a request arrived.
 
-Label cardinality is bounded, and keys are never labels:
+A label value with control characters is quoted and escaped. Label cardinality is bounded, and keys are never labels:
 
 - Up to 200 policy limits are tracked per API; the rest are reported as ` + "`other`" + `.
 - Up to 200 model and caller tier pairs are tracked per route.
@@ -261,6 +262,28 @@ func TestPageHasKinds(t *testing.T) {
 	for k := range usage.Kinds {
 		if !strings.Contains(after, "`"+k.String()+"`") {
 			t.Errorf("the page does not explain the kind %s", k)
+		}
+	}
+}
+
+// Control characters in a label are escaped, and no other text gives the same series.
+func TestLabelsHaveNoControlCharacters(t *testing.T) {
+	m := everything()
+	m.Tokens = nil
+	for _, model := range []string{"a\x1b[2J", "a\a[2J", `"a\x1b[2J"`, `a\x1b[2J`, "a\u0085"} {
+		m.Tokens = append(m.Tokens, figures.Tokens{Route: "chat", Model: model, Calls: 1})
+	}
+	all, err := metrics.New(func() *metrics.Moment { return m }).Registry().Gather()
+	if err != nil {
+		t.Fatalf("gather: %v", err)
+	}
+	for _, family := range all {
+		for _, series := range family.GetMetric() {
+			for _, label := range series.GetLabel() {
+				if strings.ContainsFunc(label.GetValue(), unicode.IsControl) {
+					t.Errorf("%s has the label %s=%q", family.GetName(), label.GetName(), label.GetValue())
+				}
+			}
 		}
 	}
 }
