@@ -71,6 +71,10 @@ func (b *browser) downloadCSV(name string) [][]string {
 		text, _ = os.ReadFile(filepath.Join(dir, name)) // an error means that it is not there yet
 		return len(text) > 0
 	})
+	text, hasMark := bytes.CutPrefix(text, []byte("\uFEFF"))
+	if !hasMark {
+		b.t.Errorf("%s has no byte order mark, so Excel misreads names that are not ASCII", name)
+	}
 	rows, err := csv.NewReader(bytes.NewReader(text)).ReadAll()
 	if err != nil {
 		b.t.Fatalf("%s: %v\n%s", name, err, text)

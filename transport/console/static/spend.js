@@ -33,10 +33,14 @@ export function total({ total: t, complete }) {
     t.unit === "usd" ? " spent" : ` ${unit(t.unit)} used`, t.keys > 1 && ` across ${num(t.keys)} ${t.unit === "usd" ? "budgets" : "keys"}`);
 }
 
-/** csvButton returns a button that saves all pages of a report. */
+/** csvButton returns a button that saves all pages of a report, with the byte order mark by which Excel recognizes UTF-8. */
 export function csvButton(asked) {
   const name = `${[asked.limit, asked.org, asked.period || "current"].filter(Boolean).join("-")}.csv`;
-  return button("Download CSV", reporting(async () => save(name, await getFile("limits/usage", { ...asked, format: "csv" }))), { "data-kind": "csv" });
+  const download = async () => {
+    const file = await getFile("limits/usage", { ...asked, format: "csv" });
+    save(name, new Blob(["\uFEFF", file], { type: file.type }));
+  };
+  return button("Download CSV", reporting(download), { "data-kind": "csv" });
 }
 
 /** spendList shows the rows of a report, or the sentence none. */
