@@ -85,7 +85,7 @@ func TestBudgetAdministration(t *testing.T) {
 
 	write(t, path, policy("person: {"+budget+"}"))
 	n.Signal(syscall.SIGHUP)
-	has(n.FindLine(1, "orphans a limit's spend"), `"limit":"user","bucket_count":1,"override_count":3`)
+	has(n.FindLine(1, "orphans a limit's spend"), `"limit":"user","bucket_count":1,"override_count":5`)
 	n.Kill()
 	renamed := "person: {renamed_from: user, " + budget + "}"
 	has(run("config", "check", policyFile(t, policy(renamed+", user: {limit: 1/s}"))), "would share the spend")
