@@ -7,7 +7,7 @@ import (
 
 // joining has the nodes that keep joining after Start has timed out. It is global because their ports
 // are: a program that calls Start again expects them to be free.
-var joining = joiningNodes{configs: map[*run]Config{}}
+var joining = joiningNodes{configs: map[*run]Config{}} //nolint:gochecknoglobals // see above
 
 // joiningNodes is a set of nodes that have never been ready. It is safe for concurrent use.
 type joiningNodes struct {
