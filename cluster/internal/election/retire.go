@@ -49,7 +49,7 @@ type retirement struct {
 
 // mayName reports whether this holder may name its successor. isLate is true if it is short of CPU time.
 //
-// members must be gossip's latest ones. The view stands still while they keep changing, so the
+// members must be gossip's latest ones. The view is not updated while they keep changing, so the
 // busiest part of a wave would look calm.
 func (r *retirement) mayName(now time.Time, members []gossip.Member, self ring.Member, isLate bool) bool {
 	runs, ahead, isWave := make(map[uint64]bool, len(members)), 0, false
