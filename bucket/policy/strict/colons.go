@@ -86,11 +86,14 @@ func textColons(b []byte) (at []int) {
 }
 
 // appendNameColons appends the positions of the colons inside the unquoted name that begins at b[start]. It takes a word for
-// a name only if that ends with a colon. So the first colon still ends the name in {limit:100/m} and {when:a ? b : c}.
+// a name only if a colon follows it. So the first colon still ends the name in {limit:100/m} and {when:a ? b : c}.
 func appendNameColons(at []int, b []byte, start int) []int {
 	end := start
 	for !isBlank(b, end) && strings.IndexByte(`,[]{}"'`, b[end]) < 0 {
 		end++
+	}
+	if rest := bytes.TrimLeft(b[end:], " \t"); bytes.HasPrefix(rest, []byte(":")) { // as in {llama3:8b : 1}
+		end = len(b) - len(rest) + 1
 	}
 	if end == start || b[end-1] != ':' || !isBlank(b, end) && b[end] != '{' {
 		return at

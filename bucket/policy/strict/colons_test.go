@@ -59,6 +59,7 @@ func TestColonsInNames(t *testing.T) {
 		"w: {llama3:8b:{input: 2}}":      `w: {"llama3:8b": {input: 2}}`,
 		"{a: [{b:c: d}], e:f: [g:h]}":    `{a: [{"b:c": d}], "e:f": ["g:h"]}`,
 		"{ # one\n  a:b: 1,\n  c:d: 2 }": `{"a:b": 1, "c:d": 2}`,
+		"{a:b : 1, c : 2}":               `{"a:b": 1, c: 2}`,
 		"{limit:100/m}":                  `{limit: "100/m"}`,
 		"{listen:host:80, b: 1}":         `{listen: "host:80", b: 1}`,
 		"{when:a ? b : c}":               `{when: "a ? b : c"}`,
