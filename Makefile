@@ -172,7 +172,7 @@ deploy-check: ## Manifests, chart, image, Compose file and systemd unit, as far 
 sim: ## Simulate SEEDS clusters, from seed FROM on, through crashes, network partitions and handoffs.
 	TEST_TIER=all $(SIMULATED) -count=1 -timeout 0 ./cluster/core -run TestSim -skip Planted \
 		-seeds $(SEEDS) -pair-seeds $$(($(SEEDS) / 5)) -saved-seeds $$(($(SEEDS) / 30)) -leave-seeds $$(($(SEEDS) / 15)) \
-		-join-seeds $$(($(SEEDS) / 5)) -promotion-seeds $$(($(SEEDS) / 5)) -overlap-seeds $$(($(SEEDS) / 15)) -from $(FROM)
+		-join-seeds $$(($(SEEDS) / 5)) -promotion-seeds $$(($(SEEDS) / 5)) -overlap-seeds $$(($(SEEDS) / 5)) -from $(FROM)
 
 .PHONY: fuzz-briefly
 fuzz-briefly: ## Every fuzz target with FUZZ_INPUTS inputs.

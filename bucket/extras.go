@@ -36,8 +36,9 @@ type extraTable struct {
 	keys    atomic.Int64           // keys with extras
 	waivers atomic.Int64           // keys with an exact waiver
 
-	steps stepTable
-	bans  banCounts
+	steps   stepTable
+	assumed assumedTable
+	bans    banCounts
 }
 
 // hasLeaseRoom reports whether a further key may get leases.
@@ -176,7 +177,7 @@ func (xs *extraTable) writeState(now Instant, i int, r *record, debt int64, st *
 	plan := xs.plans.at(r.plan())
 	st.Limit, st.Debt, st.Waived = plan.Limit(), debt, xs.waiverOf(i, r).Units
 	if debt > 0 {
-		st.Left = plan.Left(now, r.bucket)
+		st.Left, st.Assumed = plan.Left(now, r.bucket), xs.assumed.owed(now, i, r)
 		if x := xs.find(i, r); x != nil {
 			st.Lent, st.LentFor = x.leases.export(now)
 		}

@@ -331,6 +331,9 @@ func (g *group) writeBuckets() {
 		}
 		item := &g.items[w.item]
 		r := g.s.addRecord(g.now, item.Partition, item.tag, item.Request.Key, item.plan, w.bucket)
+		if !w.resumes {
+			g.s.extras.assumed.set(g.s.table.shardIndex(item.Partition), r, w.before)
+		}
 		if w.loud {
 			g.s.tracker.markChanged(item.Partition, r, 0)
 		}

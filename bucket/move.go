@@ -26,6 +26,9 @@ type State struct {
 	// larger burst.
 	Waived int64
 
+	// Assumed is the part of Debt that a cold start has assumed, and that nobody has spent: see Store.DropAssumed.
+	Assumed int64
+
 	// Lent is how many of the missing tokens are lent. Borrowers may still spend them for the time LentFor (see
 	// Store.Lend). It includes the tokens of lost leases until refill has replaced them. If there are only those, LentFor is 0.
 	Lent    int64
@@ -271,16 +274,21 @@ func (s *Store) mergeState(now Instant, part int, number planNumber, st *State, 
 		s.extras.mergePenalty(now, i, r, st.Penalty)
 		s.tracker.markChanged(part, r, 0)
 	}
+	b, waived := s.extras.bucketUnder(now, i, r, number)
+	owed, assumed := b.Owed(now, plan), int64(0)
+	if countsAlike(s.plans.at(r.plan()), plan) {
+		assumed = s.extras.assumed.owed(now, i, r)
+	}
 	if plan.Slides() {
 		s.mergeSliding(now, part, r, number, st, isCopy)
+		s.extras.assumed.merge(now, i, r, st, owed, assumed)
 		return true
 	}
-	b, waived := s.extras.bucketUnder(now, i, r, number)
-	owed := b.Owed(now, plan)
 	if b.MergeArrived(now, plan, came); isCopy && b != r.bucket {
 		s.extras.forbidReturns(i, r)
 	}
 	s.writeBucket(now, part, r, number, b, waived, false)
+	s.extras.assumed.merge(now, i, r, st, owed, assumed)
 	if w := plan.NewWaiver(now, st.Waived); w.Units > waived.Units {
 		s.extras.setWaiver(i, r, w)
 	}
@@ -313,6 +321,7 @@ func (s *Store) replaceState(now Instant, part int, number planNumber, st *State
 	s.writeBucket(now, part, r, number, came, waived, true)
 	s.extras.setWaiver(i, r, plan.NewWaiver(now, st.Waived))
 	s.extras.replaceHistory(now, i, r, st)
+	s.extras.assumed.replace(now, i, r, st)
 	if l := s.extras.returnableOf(i, r); l != nil && !plan.Slides() {
 		l.noteReplaced(plan, before, r.bucket.Owed(now, plan))
 	}
@@ -337,6 +346,7 @@ func (s *Store) addState(now Instant, part int, number planNumber, st *State, b 
 	r := s.addRecord(now, part, s.table.tagFor(part, st.Key), st.Key, number, b)
 	s.extras.setWaiver(s.table.shardIndex(part), r, waived)
 	s.extras.replaceHistory(now, s.table.shardIndex(part), r, st)
+	s.extras.assumed.replace(now, s.table.shardIndex(part), r, st)
 	s.extras.importLoans(now, s.table.shardIndex(part), r, st, false)
 	s.tracker.markChanged(part, r, 0)
 	return true

@@ -17,7 +17,9 @@ func (s *Store) findOrAddRecord(now Instant, part int, tag uint32, number planNu
 	if p := s.findParked(now, part, tag, r.Key, number); p != nil {
 		s.resume(now, part, rec, p, number)
 	} else {
-		s.writeBucket(now, part, rec, number, s.newBucket(now, part, s.plans.at(number), r.ColdStart), limit.Waiver{}, true)
+		first := s.newBucket(now, part, s.plans.at(number), r.ColdStart)
+		s.writeBucket(now, part, rec, number, first, limit.Waiver{}, true)
+		s.extras.assumed.set(s.table.shardIndex(part), rec, first)
 	}
 	return rec
 }
@@ -72,6 +74,7 @@ func (s *Store) dropRecord(i int, r *record) {
 func (s *Store) removeRecord(i int, r *record) {
 	s.extras.drop(i, r)
 	s.extras.steps.drop(i, r)
+	s.extras.assumed.drop(i, r)
 	s.ids.clearChanges(s.table.partitionOf(i, r), r.key())
 	s.capacity.uncountKey(r.plan(), r.key())
 	s.table.shards[i].remove(r)
@@ -91,6 +94,7 @@ func (s *Store) writeBucket(now Instant, part int, r *record, plan planNumber, b
 		s.capacity.countKey(plan, r.key())
 		if !countsAlike(from, s.plans.at(plan)) {
 			s.refunds.recordForgotten(i, r)
+			s.extras.assumed.drop(i, r)
 		}
 		s.reservations.convert(i, r, plan, w.Units)
 		s.capacity.uncountKey(have, r.key())

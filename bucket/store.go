@@ -130,6 +130,7 @@ func NewStore(c StoreConfig) (*Store, error) {
 	s.tracker = changeTracker{table: &s.table, changed: make([]places, n), changedShards: make(shardSet, (n+63)/64), deferred: make([]map[shardKey]bool, n)}
 	s.extras = extraTable{table: &s.table, plans: &s.plans, byShard: make([]map[shardKey]*extras, n)}
 	s.extras.steps = stepTable{table: &s.table, plans: &s.plans, byShard: make([]map[logID]packedLog, n)}
+	s.extras.assumed = assumedTable{table: &s.table, plans: &s.plans, byShard: make([]map[shardKey]limit.Bucket, n)}
 	s.extras.bans = banCounts{capacity: &s.capacity, byFamily: map[family]int64{}}
 	s.refunds = refunds{table: &s.table, plans: &s.plans, tracker: &s.tracker, extras: &s.extras, byShard: make([]*shardCharges, n)}
 	s.reservations = reservations{
@@ -207,6 +208,7 @@ func (s *Store) resetRecord(part int, r *record) {
 		s.extras.endLeftWindow(s.table.shardIndex(part), r)
 	}
 	r.bucket = limit.Bucket{}
+	s.extras.assumed.drop(s.table.shardIndex(part), r)
 	s.extras.setPenalty(0, s.table.shardIndex(part), r, penalty{})
 	s.extras.setWaiver(s.table.shardIndex(part), r, limit.Waiver{})
 	s.tracker.markChanged(part, r, lowered)

@@ -16,7 +16,7 @@ import (
 // that the node leaves. If ctx ends before that, the others continue with replicas, as after a crash. The node also waits until a
 // member that stays has all of its ledger, for at most 10 s.
 //
-// With Config.State the node saves its buckets first. At the end it stops deciding, so that the files miss no admission, and
+// With Config.State the node first waits 1.25 s, in case the whole cluster is being stopped, and then saves its buckets. At the end it stops deciding, so that the files miss no admission, and
 // saves the buckets that the others have not taken over.
 //
 // The node answers peers and callers until Run's context ends. Status reports at once that it is not ready. Leave returns
@@ -55,6 +55,9 @@ func (n *Node) HandOver(ctx context.Context) (err error) {
 	}
 	if isFirst {
 		n.self.log.Info("leaving")
+		if awaitOtherLeavers(ctx, n.driver) {
+			g.SetDraining(true) // or the others would hand their partitions to this node while it saves
+		}
 		n.saver.SaveFirst(ctx)
 	}
 	n.borrower.ReturnAll(n.guard.Context(ctx))
@@ -69,6 +72,24 @@ func (n *Node) HandOver(ctx context.Context) (err error) {
 		n.self.log.Warn("leaving before the others have made all replicas anew", "replica_count", kept, "replicas", kept)
 	}
 	return nil
+}
+
+// awaitOtherLeavers waits until the node may drain, for at most half of the time until ctx ends. It reports whether all holders
+// stop together.
+func awaitOtherLeavers(ctx context.Context, d *driver.Driver) (isTogether bool) {
+	if end, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(end)/2)
+		defer cancel()
+	}
+	shutdown := driver.Read(d, core.NewShutdown)
+	for {
+		mayDrain := true // after a panic Step does nothing
+		d.Step(func(_ *core.Core, now bucket.Instant) { mayDrain, isTogether = shutdown.MayDrain(now) })
+		if mayDrain || wait.Sleep(ctx, wait.PollTick) != nil { // wait.Poll slows down, and a late node would claim all partitions
+			return isTogether
+		}
+	}
 }
 
 // maxKeepTime is how long a node that leaves waits for the others to replace the replicas that it keeps. If a replica were

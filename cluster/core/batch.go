@@ -176,7 +176,7 @@ func (b *batchBuilder) finish() Out {
 		}
 	}
 	n.seq++
-	if n.recorder.recordChanges(all, n.seq); b.keeper == nil {
+	if n.recorder.recordChanges(all, n.seq, n.seq); b.keeper == nil {
 		n.feed.confirm(all)
 		return Out{}
 	}

@@ -15,7 +15,6 @@ type claim struct {
 	wanted       []int          // the partitions asked for, in ascending order
 	elsewhere    []bool         // for each wanted partition: another member has it, or may have it
 	replicas     []replica      // for each wanted partition: the newest replica at another member that this node has not merged
-	merged       []version      // for each wanted partition: the version of its last holder's saved buckets, once they are merged here
 	waiting      []*member      // members that have not answered yet
 	repeated     []*member      // members that were asked a second time
 	unanswered   bool           // a member could not be asked
@@ -176,10 +175,9 @@ func (n *Core) sendClaims(now bucket.Instant, ask func(m *member) bool) {
 	n.tally.counts.Claims++
 	n.stall.sentAt = now
 	c.round, c.elsewhere, c.replicas = n.seq, make([]bool, len(c.wanted)), make([]replica, len(c.wanted))
-	c.merged = make([]version, len(c.wanted))
 	wanted := make([]ring.Partition, len(c.wanted))
 	for i, p := range c.wanted {
-		wanted[i], n.parts[p].newestCopy = ring.Partition(p), version{}
+		wanted[i], n.parts[p].origin = ring.Partition(p), origin{}
 	}
 	for _, m := range n.order {
 		if ask(m) {
@@ -295,10 +293,8 @@ func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, own 
 		if r.last.term = at.Copy; at.Copy > q.mergedTerms[m.id] && r.last.compare(c.replicas[i].last) > 0 {
 			c.replicas[i] = r
 		}
-		if r.savedSeq > 0 && at.Copy == q.mergedTerms[m.id] && at.Copy == q.completeTerm {
-			c.merged[i] = version{at.Copy, r.savedSeq}
-		}
-		q.newestCopy = q.newestCopy.later(r.last)
+		q.origin.newest = q.origin.newest.later(r.last)
+		q.origin.add(q, r, at.Copy == q.mergedTerms[m.id] && at.Copy == q.completeTerm)
 		n.queueRelease(m, p)
 	}
 	c.hasDuplicates = c.hasDuplicates || at.Status != Nothing && c.elsewhere[i] || at.Status == Sends && q.state == holding && q.othersMayHave

@@ -23,13 +23,14 @@ func TestFoundBucketsEndOneLoss(t *testing.T) {
 			}
 			term := q.term
 			a.markLost(l.now, p)
+			a.becomeHolder(l.now, p, (term.era()+1)<<eraBits)
 			if twice {
 				a.stopHolding(p, stale)
 				a.keepColdReplica(l, p)
 				a.startOrphan(l.now, p)
 			}
-			a.parts[p].incoming = newChunks(&Parcel{Partition: ring.Partition(p), Chunks: 1}, "b")
-			a.takeStale(0, b, &Parcel{Partition: ring.Partition(p), Term: term, Stale: true})
+			q.claimRound = 999
+			a.takeParcel(l.now, b, &Parcel{Partition: ring.Partition(p), Term: term, Round: 999, Chunks: 1, Stale: true})
 			if _, cold := a.Store.Cold(p); cold != twice {
 				t.Errorf("partition %d is cold: %[3]v; lost twice: %[2]v", p, twice, cold)
 			}
@@ -40,7 +41,7 @@ func TestFoundBucketsEndOneLoss(t *testing.T) {
 // keepColdReplica gives n the whole replica of a later holder of p. That holder had also lost buckets.
 func (n *Core) keepColdReplica(l *lab, p int) {
 	q := &n.parts[p]
-	q.replicaTerm, q.replicaSeq, q.replicaWhole = q.term.next(), 2, firstWhole
+	q.replicaTerm, q.replicaSeq, q.replicaWhole, q.lastLoss = (q.term.era()+1)<<eraBits, 2, firstWhole, q.term
 	n.Replicas.SetCold(p, l.now-bucket.Instant(time.Second), true)
 	n.recordTerm(p, q.replicaTerm)
 }

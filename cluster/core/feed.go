@@ -76,8 +76,10 @@ func (f *changeFeed) confirm(changes []bucket.Change) {
 // countUnconfirmed records that msg, which this node sends as a holder, has changes that the heir has not confirmed yet.
 func (f *changeFeed) countUnconfirmed(msg *Message) {
 	for i := range msg.Parts {
-		if pl := &msg.Parts[i]; len(pl.Changes) > 0 {
-			f.parts[pl.Partition].unconfirmed++
+		q := &f.parts[msg.Parts[i].Partition]
+		q.changeSeq = msg.Round
+		if len(msg.Parts[i].Changes) > 0 {
+			q.unconfirmed++
 		}
 	}
 }

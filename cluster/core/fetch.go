@@ -90,7 +90,7 @@ func (n *Core) cutFetched(now bucket.Instant, p int, round uint64) (parcels []Pa
 			parcels = markLastOfHolder(parcels, first)
 		}
 	case q.savedTerm > 0:
-		first.Term = q.savedTerm
+		first.Term, first.FromDisk = q.savedTerm, true
 		parcels = n.cutParcels(now, p, n.Saved, first)
 		parcels[0].markCold(now, n.Saved)
 	}

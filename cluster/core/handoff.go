@@ -27,6 +27,8 @@ type chunks struct {
 
 	cold     bool           // the partition has lost buckets before
 	lacks    bucket.Loss    // that loss, if isMerged
+	ownMark  coldMark       // of the buckets that a handoff meets, if comparesLosses
+	sentMark coldMark       // of the handoff
 	partial  bool           // the sender does not have all buckets
 	last     bool           // the stale buckets are the last ones of their holder: see Parcel.LastOfHolder
 	whole    uint64         // of saved buckets: see takeSavedParcel
@@ -105,11 +107,15 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 			q.receiverTerm = q.term.next()
 		}
 	}
+	wasHolding := q.state == holding
 	n.stopHolding(p, sending)
-	if q.sentStale {
+	if wasHolding {
+		n.recordCopy(now, p) // see isSentAsReplica
+	}
+	if q.sentStale && !q.hasPartOfLaterEra() {
 		n.replicas.merge(now, p) // the receiver will not also fetch this node's replica, and may rely on this node as its heir
 	}
-	first := Parcel{Partition: ring.Partition(p), Round: q.receiverRound, Stale: q.sentStale}
+	first := Parcel{Partition: ring.Partition(p), Round: q.receiverRound, Stale: q.sentStale, FromDisk: q.sentStale && q.isFromDisk}
 	if first.Term = q.ownTerm; !q.sentStale {
 		first.Term = q.receiverTerm
 	}
@@ -206,6 +212,9 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 		}
 		q.incoming = newChunks(pl, from.id)
 		q.incoming.isMerged, q.incoming.filter = q.state != away && n.Store.HasBranch(p), filterFor(n, now, pl)
+		if comparesLosses(&n.Config, n.agreement.IsMerging(now)) {
+			q.incoming.ownMark, q.incoming.sentMark.lost = q.ownColdMark(n.Store, p), pl.LostTerm
+		}
 		q.lastLoss = max(q.lastLoss, pl.LostTerm)
 	}
 	if q.incoming.add(pl.Chunk) {
@@ -217,9 +226,11 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 		case pl.Incomplete:
 			q.incoming.partial = true
 		case pl.Cold:
-			hasAll := q.incoming.isMerged && (q.state == holding || q.completeTerm >= pl.Term)
-			if q.incoming.cold = true; !hasAll && q.incoming.filter != dropsSentExempting {
-				n.Store.SetCold(p, now-bucket.Instant(max(pl.ColdFor, 0)), true)
+			sent := &q.incoming.sentMark
+			q.incoming.cold, sent.isCold, sent.since = true, true, now-bucket.Instant(max(pl.ColdFor, 0))
+			hasAll := q.incoming.isMerged && (q.state == holding || q.completeTerm >= pl.Term) || q.incoming.ownMark.covers(*sent)
+			if !hasAll && q.incoming.filter != dropsSentExempting {
+				n.Store.SetCold(p, sent.since, true)
 			}
 		}
 	}
@@ -237,6 +248,7 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 	}
 	q.incoming.lacks = bucket.LossIn(q.incoming.states)
 	q.incoming.contents = contents{}
+	n.unmarkLost(from, pl)
 	if !pl.Stale { // after stale buckets, the holder's buckets may still arrive in answer to the same claim
 		q.acceptedRound, q.acceptedFrom = pl.Round, uint32(from.route)
 	}
@@ -267,8 +279,11 @@ func (n *Core) takeParcel(now bucket.Instant, from *member, pl *Parcel) (accepte
 	return true, true
 }
 
-// collectsStates reports whether the buckets are imported only when all have arrived.
-func (c *chunks) collectsStates() bool { return c.isMerged || c.filter != keepsAll }
+// collectsStates reports whether the buckets are imported only when all have arrived. A holder must not decide on the assumed
+// spend of a cold copy meanwhile.
+func (c *chunks) collectsStates() bool {
+	return c.isMerged || c.filter != keepsAll || c.sentMark.lost > 0 && c.ownMark.complete > 0
+}
 
 // importOrCollect imports the buckets and request IDs of pl, unless they have to wait for the rest of their handoff.
 func (n *Core) importOrCollect(now bucket.Instant, pl *Parcel) {
@@ -302,7 +317,7 @@ func (n *Core) takeStale(now bucket.Instant, from *member, pl *Parcel) {
 			n.onReturned(p, returnedCopy{version{term, anyWhole}, true, q.incoming.lacks})
 		}
 	case whole:
-		n.unmarkLost(p, term)
+		n.onReturned(p, returnedCopy{whole: version{term, anyWhole}})
 	}
 	q.promisedBy, q.incoming, q.partialFrom, q.heirHadAll = nil, nil, nil, false
 	if q.state == holding {
@@ -332,10 +347,22 @@ func (n *Core) takeStale(now bucket.Instant, from *member, pl *Parcel) {
 		q.mergedTerms = map[ring.Member]Term{}
 	}
 	q.mergedTerms[from.id] = term
-	q.state, q.ownTerm = stale, max(q.ownTerm, term)
+	q.state, q.ownTerm, q.isFromDisk = stale, max(q.ownTerm, term), q.isFromDisk || pl.FromDisk
 	n.recordTerm(p, term)
 	n.nothingToClaim = false
 	n.routes.publish(p)
+}
+
+// completeHandoff records that p has arrived at its receiver, which has it at the given term.
+func (n *Core) completeHandoff(now bucket.Instant, p int, term Term) {
+	q := &n.parts[p]
+	if !q.sentStale {
+		if q.wasHandedOver = true; n.Journal != nil {
+			q.notice = newHandoffNotice(q.receiver, q.receiverTerm)
+		}
+		n.tally.countMove(HandedOver, q.receiver.id)
+	}
+	n.keepAsReplica(now, p, q.receiver, term)
 }
 
 // onHandoffReply records m's reply to a handoff. r is nil if there was none.
@@ -359,17 +386,11 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 			q.parcelsOut = 0
 			n.queueHandoff(m, p)
 		case slices.Contains(r.Taken, pl.Partition):
-			if !q.sentStale {
-				if q.wasHandedOver = true; n.Journal != nil {
-					q.notice = newHandoffNotice(m, pl.Term)
-				}
-				n.tally.countMove(HandedOver, m.id)
-			}
 			term := pl.Term
 			if i := slices.IndexFunc(r.Over, func(at Place) bool { return at.Partition == pl.Partition }); i >= 0 {
 				term = r.Over[i].Term
 			}
-			n.keepAsReplica(now, p, m, term)
+			n.completeHandoff(now, p, term)
 		case slices.Contains(r.Partly, pl.Partition):
 			if q.parcelsOut--; q.parcelsOut == 0 { // a late parcel of an earlier try has made m drop some of this one
 				n.queueHandoff(m, p)

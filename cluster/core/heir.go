@@ -18,6 +18,9 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (over
 		if q.replicaTerm == 0 && pl.Term == q.releasedTerm && msg.Round < q.releasedSeq {
 			continue // the holder sent this message before it released the replica here
 		}
+		if pl.Chunks == 0 && q.state == sending && !q.sentStale && q.receiver == from && pl.Term == q.receiverTerm && n.IsDeciding(now) {
+			n.completeHandoff(now, p, pl.Term) // the new holder's changes have overtaken its reply
+		}
 		n.onOtherHolder(now, from, pl)
 		if pl.Supersedes && q.replicaTerm > 0 && (version{pl.Term, pl.Round}).compare(version{q.replicaTerm, q.replicaSeq}) > 0 {
 			n.replicas.drop(p) // the whole replica was made after everything here, whose larger debts would undo resets and refunds

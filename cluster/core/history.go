@@ -19,6 +19,7 @@ const (
 	staleMark  = 1 << iota
 	fencedMark // only with staleMark
 	lossMark   // Parcel.LostTerm and Parcel.StoppedFor follow
+	diskMark   // only with staleMark
 )
 
 // appendMarks appends that byte, and the fields that it announces.
@@ -29,6 +30,9 @@ func (p *Parcel) appendMarks(b []byte, stale bool) []byte {
 	}
 	if stale && p.Fenced {
 		marks |= fencedMark
+	}
+	if stale && p.FromDisk {
+		marks |= diskMark
 	}
 	if !p.hasLossMark() {
 		return append(b, marks)
@@ -42,7 +46,7 @@ func (p *Parcel) hasLossMark() bool { return p.LostTerm != 0 || p.StoppedFor != 
 func (r *reader) marks(p *Parcel) {
 	marks := r.byte()
 	p.Stale = marks&staleMark != 0
-	p.Fenced = p.Stale && marks&fencedMark != 0
+	p.Fenced, p.FromDisk = p.Stale && marks&fencedMark != 0, p.Stale && marks&diskMark != 0
 	if p.LostTerm, p.StoppedFor = 0, 0; marks&lossMark != 0 {
 		p.LostTerm, p.StoppedFor = r.term(), time.Duration(r.int())
 	}

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -51,6 +52,11 @@ type Message struct {
 	SeesJoining bool
 }
 
+// NeedsCommit reports whether the sender's journal must be committed before m is sent. If that fails, m is sent all the same.
+func (m *Message) NeedsCommit() bool {
+	return m.Kind == Handoff && slices.ContainsFunc(m.Parts, func(pl Parcel) bool { return !pl.Stale })
+}
+
 func (m *Message) hasFleet() bool { return m.Kind == Beat || m.Kind == Handoff }
 
 // A Run is one run of a member that is missing or gone.
@@ -64,7 +70,7 @@ type Run struct {
 type Parcel struct {
 	Partition ring.Partition
 	Term      Term          // in a handoff that is not stale: the receiver's new term; otherwise the term of the sender's buckets
-	Round     uint64        // in a handoff: the Round of the claim; in a whole replica: its number; in a release: the number of the heir's replica
+	Round     uint64        // in a handoff: the Round of the claim; in a whole replica: its number; in a release: the number of the heir's replica; in an offer: that of the last change
 	Chunk     int           // the number of this parcel, from 0 to Chunks-1
 	Chunks    int           // the number of parcels for the partition; 0 if this one has only changes
 	Whole     uint64        // in a merge, without Cold: the number of the whole replica that the saved buckets include
@@ -85,6 +91,9 @@ type Parcel struct {
 
 	// Fenced marks a stale handoff with sliding windows, whose holder stopped deciding before a successor began.
 	Fenced bool
+
+	// FromDisk marks a stale handoff with buckets that an earlier run has saved.
+	FromDisk bool
 
 	// These fields show whether one copy predates the cold start of another. They are 0 if unknown, and are never saved.
 	LostTerm   Term          // in a handoff or whole replica of a cold partition: the term of the lost buckets

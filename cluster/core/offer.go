@@ -51,7 +51,8 @@ func (n *Core) sendOffers(now bucket.Instant, m *member) {
 		msg := &Message{Kind: Merge}
 		for _, p := range next {
 			if q := &n.parts[p]; q.savedTerm > 0 && q.savedFor == m {
-				msg.Parts = append(msg.Parts, Parcel{Partition: ring.Partition(p), Term: q.savedTerm, Stale: q.saved.isJournaled && q.saved.whole != lastWhole})
+				isReplica := q.saved.isJournaled && q.saved.whole != lastWhole
+				msg.Parts = append(msg.Parts, Parcel{Partition: ring.Partition(p), Term: q.savedTerm, Round: q.saved.seq, Stale: isReplica})
 			}
 		}
 		if len(msg.Parts) > 0 {
@@ -99,6 +100,7 @@ func (n *Core) onMerge(now bucket.Instant, from *member, msg *Message, r *Reply)
 			r.Over = append(r.Over, at)
 			continue
 		case isOutdated(pl.Term, q.term), pl.Stale && pl.Term == q.term: // the second is a replica of the buckets here
+		case pl.Chunks == 0 && descendsFrom(n.Store, p, q.term, version{pl.Term, cmp.Or(pl.Round, lastWhole)}):
 		case pl.Chunks == 0:
 			r.Partly = append(r.Partly, pl.Partition)
 			continue
@@ -164,6 +166,9 @@ func (n *Core) takeSavedParcel(now bucket.Instant, from *member, p int, pl *Parc
 	}
 	_ = n.Store.Restore(now, p, c.states, c.reserved)
 	n.onReturned(p, returnedCopy{version{pl.Term, c.whole}, c.cold, bucket.LossIn(c.states)})
+	if c.whole > 0 && c.whole != anyWhole {
+		addAncestor(now, n.Store, p, version{term: pl.Term})
+	}
 	n.recordCopy(now, p) // the sender drops its copy after the reply
 	n.queueReplica(p)    // the heir gets imported request IDs only with a whole replica
 }
@@ -182,8 +187,12 @@ func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Repl
 		pl := &msg.Parts[i]
 		p := int(pl.Partition)
 		q := &n.parts[p]
+		round := pl.Round
+		if pl.Chunks == 0 { // an offer
+			round = 0
+		}
 		switch {
-		case q.savedTerm == 0 || q.savedFor != m || q.savedRound != pl.Round:
+		case q.savedTerm == 0 || q.savedFor != m || q.savedRound != round:
 		case taken[pl.Partition] && pl.Chunks == 0:
 			n.endOffer(now, p)
 		case taken[pl.Partition]:

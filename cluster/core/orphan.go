@@ -34,7 +34,9 @@ func (n *Core) concludeRound(now bucket.Instant) {
 		if c.elsewhere[i] || !n.wantsPartition(p) || q.claimRound != round || q.term == 0 && !n.mayFound(now) {
 			continue
 		}
-		c.skipSuperseded(i, q)
+		if n.Journal != nil {
+			n.replicas.skipSuperseded(p, &c.replicas[i])
+		}
 		m := n.nextReplica(p, c.replicas[i])
 		if m == nil {
 			c.orphans = append(c.orphans, i)
@@ -54,14 +56,24 @@ func (n *Core) concludeRound(now bucket.Instant) {
 	n.startOrphans(now)
 }
 
-// skipSuperseded excludes the replicas of q, the i-th wanted partition, that add nothing to the merged buckets of its last holder.
-// They may lack a settlement or a reset, which their larger debt would undo.
-func (c *claim) skipSuperseded(i int, q *partition) {
-	if c.replicas[i].isWithin(c.merged[i]) {
-		c.replicas[i] = replica{}
+// skipSuperseded excludes the copies of the orphan p that add nothing to a newer one here. best is the newest replica at another member
+// that is not merged yet.
+func (s *replicaStore) skipSuperseded(p int, best *replica) {
+	q := &s.parts[p]
+	saved := q.savedReplica()
+	if q.savedTerm > 0 && q.saved.isJournaled {
+		q.origin.add(q, saved, true)
 	}
-	own := q.savedReplica()
-	q.saved.isSuperseded = q.savedTerm > 0 && own.isWithin(c.merged[i])
+	if q.replicaTerm > 0 {
+		q.origin.add(q, q.ownReplica(), true)
+	}
+	if q.origin.supersedes(q, *best) {
+		*best = replica{}
+	}
+	if q.replicaTerm > 0 && q.origin.supersedes(q, q.ownReplica()) {
+		s.drop(p)
+	}
+	q.saved.isSuperseded = q.savedTerm > 0 && q.origin.supersedes(q, saved)
 }
 
 // mayStartOrphans reports whether this node decides, and no member that it does not see may do so.
@@ -104,7 +116,6 @@ func (n *Core) nextReplica(p int, best replica) *member {
 		return nil
 	}
 	if q.hasBetterSaved(best) {
-		q.saved.isTorn = q.saved.isTorn && best.last.term < q.savedTerm // otherwise the heir has shown that it has no more
 		return nil
 	}
 	q.isInexact = q.isInexact || best.whole == anyWhole
@@ -178,7 +189,7 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 	if complete && q.savedTerm == had && q.saved.isJournaled { // a replica that its holder had released
 		n.saved.drop(p)
 	}
-	q.lostTerm = 0 // if p is marked as cold already, another loss was the reason, and unmarkLost must not remove the mark
+	q.lostTerm = 0
 	how, since, cold := Promoted, now, false
 	isPartial := false
 	switch ever := q.term > 0 || n.allHeld; {
@@ -194,12 +205,15 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 		how = Cold
 		n.markLost(now, p)
 	}
-	isExact := replica || complete && n.Journal != nil && !q.isInexact
+	isExact := replica || complete && n.Journal != nil && !q.isInexact && !q.mayBeBehind(n.voters.Seen() < n.Size())
 	_, isUnknown := n.Store.Unknown(p) // the lost copy may have returned to the last holder, and be only on its disk
 	isBranch := n.Journal != nil && (isUnknown || n.isMinority(now) || how != Promoted || complete && !isExact)
 	term := n.orphanTerm(now, q, how, isExact && !isBranch && !n.lacksEra(p, had))
 	if isBranch {
 		n.beginBranch(now, p, term)
+	}
+	if complete && term.era() != q.completeTerm.era() {
+		addAncestor(now, n.Store, p, q.base())
 	}
 	if isBranch && how == Founded {
 		n.fleet = cmp.Or(n.fleet, term)

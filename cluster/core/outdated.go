@@ -151,6 +151,14 @@ func (q *partition) isOutdatedBy(c coldStart) bool {
 	return hasBuckets && q.state != holding && c.outdates(q.ownTerm, q.decidedUntil)
 }
 
+// sentTerm returns the term of the buckets in a handoff.
+func (p *Parcel) sentTerm() Term {
+	if p.Stale {
+		return p.Term
+	}
+	return max(p.Term, 1) - 1
+}
+
 // decidedUntil is partition.decidedUntil for the buckets of a handoff that arrives at now.
 func (p *Parcel) decidedUntil(now bucket.Instant) bucket.Instant {
 	return now - bucket.Instant(max(p.StoppedFor, 0))
@@ -175,10 +183,7 @@ const (
 
 // filterFor returns the filter for the handoff to n that pl belongs to.
 func filterFor(n *Core, now bucket.Instant, pl *Parcel) handoffFilter {
-	p, sent := int(pl.Partition), pl.Term
-	if !pl.Stale {
-		sent = max(sent, 1) - 1
-	}
+	p, sent := int(pl.Partition), pl.sentTerm()
 	switch q := &n.parts[p]; {
 	case q.state == away || n.agreement.IsMerging(now):
 	case pl.Stale && q.coldStartIn(n.Store, p, q.ownTerm).outdates(sent, pl.decidedUntil(now)):

@@ -1,6 +1,10 @@
 package core
 
-import "time"
+import (
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+)
 
 // Older releases reject a message or a record with new fields. So some fields are packed into the place of an older one, with values
 // that those releases ignore or read safely. Only this file knows these values, and they must not change.
@@ -38,6 +42,21 @@ func (p *Parcel) packed(isAwaited bool) (round uint64, coldFor time.Duration, st
 		coldFor = time.Duration(p.Whole)
 	}
 	return round, coldFor, p.Stale || p.Supersedes || p.Watermark
+}
+
+// packedLentFor returns what the encoding of s has in the place of LentFor, which means nothing without lent tokens. With them,
+// Assumed is left out, and counts as spent.
+func packedLentFor(s *bucket.State) time.Duration {
+	if s.Assumed > 0 && s.Lent == 0 {
+		return -time.Duration(s.Assumed)
+	}
+	return s.LentFor
+}
+
+func unpackLentFor(s *bucket.State) {
+	if assumed := -int64(s.LentFor); assumed > 0 && s.Lent == 0 {
+		s.Assumed, s.LentFor = assumed, 0
+	}
 }
 
 // unpack moves the packed values of a message that was just read to their own fields.

@@ -21,6 +21,7 @@ type partition struct {
 	wasHandedOver  bool    // this node decided on the partition until its handoff, and the receiver has confirmed that
 	isDiscarded    bool    // Replicas still has the buckets of a replica that was dropped: see replicaStore.drop
 	isInexact      bool    // a copy was merged that may lack changes although it seems whole
+	isFromDisk     bool    // a saved copy was merged into the frozen buckets here
 	heirHadAll     bool    // when this node stopped holding the partition, no change was left to be sent to an heir with a whole replica
 	wasFenced      bool    // the holder of the buckets here lost its quorum while its heir had a whole replica
 	term           Term    // the highest term of which this node has heard; its own term while it holds the partition
@@ -75,7 +76,8 @@ type partition struct {
 	announcement announcement    // of the replica's keeper, while this node holds the partition
 	notice       *handoffNotice  // of this node's last handoff; nil without a journal
 	watermark    version         // the newest one that a holder has announced
-	newestCopy   version         // the newest one that a member has reported in this node's last claim
+	origin       origin          // of the orphan that this node has last claimed
+	changeSeq    uint64          // the number of this holder's last message with the buckets, or a later one if it has more
 
 	// These fields are for buckets that this node saved in an earlier run.
 	saved      savedCopy
@@ -198,7 +200,7 @@ func (n *Core) becomeHolder(now bucket.Instant, p int, term Term) {
 	q.receiver, q.receiverRound, q.receiverTerm, q.parcelsOut, q.heir, q.formerHeir = nil, 0, 0, 0, nil, nil // there is no handoff of p any more
 	q.incoming, q.mergedTerms, q.completeTerm, q.heldTerm, q.heirRound, q.heirMissedSome = nil, nil, 0, 0, 0, false
 	q.unconfirmed, q.heirHadAll, q.announcement, q.watermark = 0, false, announcement{}, version{}
-	q.notice, q.wasFenced = nil, false
+	q.notice, q.wasFenced, q.isFromDisk = nil, false, false
 	if n.Journal != nil { // buckets of an older release have no branch
 		_ = n.Store.Branch(now, p, bucket.Trunk)
 	}
@@ -225,6 +227,7 @@ func (n *Core) stopHolding(p int, to state) {
 	q.state, q.isClosed, q.isInDoubt = to, false, false
 	if to == away {
 		delete(n.returned, p)
+		q.isFromDisk = false
 	}
 	if to == away && q.othersMayHave {
 		q.othersMayHave, n.nothingToClaim = false, false
@@ -239,6 +242,7 @@ func (n *Core) stopHolding(p int, to state) {
 // allow this node to drop the replica once its own heir has one.
 func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Term) {
 	q := &n.parts[p]
+	isRecorded := q.isSentAsReplica() && q.receiverTerm == term && q.replicaTerm == 0 && q.savedTerm == 0
 	n.stopHolding(p, away)
 	if q.releasedTerm < term {
 		n.replicas.addOwn(now, p, holder)
@@ -259,7 +263,9 @@ func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Ter
 	q.holder, q.receiver, q.receiverRound, q.parcelsOut, q.heir, q.formerHeir, q.completeTerm, q.heldTerm, q.lostTerm = holder, nil, 0, 0, nil, nil, 0, 0, 0
 	n.recordTerm(p, term)
 	n.routes.publish(p)
-	n.recordCopy(now, p)
+	if !isRecorded {
+		n.recordCopy(now, p)
+	}
 }
 
 // recordTerm records that p has had a holder at term.

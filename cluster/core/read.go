@@ -210,7 +210,8 @@ func (r *reader) state(s *bucket.State) {
 		r.history(s)
 	}
 	s.Key, s.Debt, s.Left = key, r.int(), time.Duration(r.int())
-	s.Lent, s.LentFor = r.int(), time.Duration(r.int())
+	s.Lent, s.LentFor, s.Assumed = r.int(), time.Duration(r.int()), 0
+	unpackLentFor(s)
 	if s.Limit = r.limit(); s.Limit.Window == bucket.None {
 		s.Waived, s.Left = int64(s.Left), 0
 	}

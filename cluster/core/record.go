@@ -82,11 +82,15 @@ func (n *Core) cutCopy(now bucket.Instant, p int) (parcels []Parcel, isJournaled
 	store, r, isJournaled := n.Store, replica{last: version{term: q.ownTerm}}, true
 	switch {
 	case q.state == holding:
-		r.last.round, r.whole = n.seq, lastWhole
+		r.last.round, r.whole = q.changeSeq, lastWhole
 	case q.hasOtherSaved(q.newestTerm()):
 		store, r, isJournaled = n.Saved, replica{last: version{q.savedTerm, q.saved.seq}, whole: q.saved.whole}, q.saved.isJournaled
+	case q.isSentAsReplica() && (q.replicaTerm < q.receiverTerm || q.replicaTerm == q.receiverTerm && q.replicaWhole == 0):
+		r = replica{last: version{q.receiverTerm, firstWhole}, whole: firstWhole}
 	case q.state != away && q.ownTerm >= q.replicaTerm:
-		if q.heldTerm >= q.ownTerm {
+		if q.heirHadAll && q.heldTerm == q.ownTerm {
+			r.last.round = q.changeSeq
+		} else if q.heldTerm >= q.ownTerm {
 			r.last.round = lastWhole
 		}
 		if q.completeTerm >= q.ownTerm {
@@ -104,6 +108,12 @@ func (n *Core) cutCopy(now bucket.Instant, p int) (parcels []Parcel, isJournaled
 	return append(parcels, first), isJournaled
 }
 
+// isSentAsReplica reports whether the frozen buckets of q have been sent to the next holder. That holder announces them as its
+// first replica, so the disk must have them at its term before it can.
+func (q *partition) isSentAsReplica() bool {
+	return (q.state == sending || q.state == stale) && !q.sentStale && q.heldTerm == q.ownTerm && q.receiverTerm > q.ownTerm
+}
+
 // hasOtherSaved reports whether q has saved buckets that a copy at the given term may lack. The disk keeps those until they are
 // merged.
 func (q *partition) hasOtherSaved(term Term) bool {
@@ -112,7 +122,12 @@ func (q *partition) hasOtherSaved(term Term) bool {
 
 // recordCopy records the whole copy of p, which is new or has been merged with another one.
 func (n *Core) recordCopy(now bucket.Instant, p int) {
-	n.parts[p].lineage = nil
+	q := &n.parts[p]
+	q.lineage = nil
+	if q.state == holding {
+		n.Store.DropAssumed(now, p)
+		q.changeSeq = n.seq
+	}
 	if n.Journal == nil {
 		return
 	}
@@ -122,16 +137,20 @@ func (n *Core) recordCopy(now bucket.Instant, p int) {
 }
 
 // recordChanges records changes that this node has made as a holder, after it has numbered the messages for the heirs. The changes
-// are sorted by partition, and seq is the number of the last message.
-func (r *recorder) recordChanges(all []bucket.Change, seq uint64) {
+// are sorted by partition, and the last arguments are the numbers of the first and the last message.
+func (r *recorder) recordChanges(all []bucket.Change, first, last uint64) {
 	if r.config.Journal == nil || len(all) == 0 {
 		return
 	}
 	var parcels []Parcel
 	for some := range chunkBy(all, func(a, b bucket.Change) bool { return a.Partition == b.Partition }) {
 		p := some[0].Partition
+		q := &r.parts[p]
+		if q.changeSeq < first { // no message had the changes
+			q.changeSeq = max(last, q.changeSeq)
+		}
 		for changes := range chunkBySize(some, changeSize) {
-			parcels = append(parcels, Parcel{Partition: ring.Partition(p), Term: r.parts[p].ownTerm, Round: seq, Changes: changes})
+			parcels = append(parcels, Parcel{Partition: ring.Partition(p), Term: q.ownTerm, Round: q.changeSeq, Changes: changes})
 		}
 	}
 	r.record(parcels...)

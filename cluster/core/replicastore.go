@@ -104,10 +104,16 @@ func (s *replicaStore) merge(now bucket.Instant, p int) bool {
 		return true
 	}
 	s.dropOutdatedOwn(now, p)
-	s.backlog.importCopy(now, p, s.config.Replicas, s.config.Store)
+	complete := Term(0)
 	if own := q.ownReplica(); own.isWhole(q.namedVersion) {
-		q.completeTerm = max(q.completeTerm, q.replicaTerm)
+		complete = q.replicaTerm
 	}
+	mark, isCovered := covering(q.ownColdMark(s.config.Store, p), q.coldMarkIn(s.config.Replicas, p, q.replicaTerm, complete))
+	s.backlog.importCopy(now, p, s.config.Replicas, s.config.Store)
+	if isCovered && comparesLosses(s.config, s.isMerging(now)) {
+		s.config.Store.SetCold(p, mark.since, mark.isCold)
+	}
+	q.completeTerm = max(q.completeTerm, complete)
 	q.ownTerm, q.wasFenced, q.decidedUntil = max(q.ownTerm, q.replicaTerm), false, now
 	return true
 }
@@ -136,31 +142,9 @@ func (s *replicaStore) addOwn(now bucket.Instant, p int, holder *member) {
 	if since, isCold := s.config.Store.Cold(p); isCold && !hasColdMark {
 		s.config.Replicas.SetCold(p, since, true)
 	}
-	switch {
-	case !isLater || q.sentStale || q.replicaFrom != holder || q.replicaTerm != q.receiverTerm:
+	if !isLater || q.sentStale || q.replicaFrom != holder || q.replicaTerm != q.receiverTerm || q.replicaWhole == 0 {
 		s.backlog.importBuckets(now, p, s.config.Store, s.config.Replicas)
-	case q.replicaWhole == 0:
-		s.addOvertaken(now, p)
 	}
-}
-
-// addOvertaken is addOwn for a replica with changes of the new holder, which have overtaken its reply to the handoff.
-func (s *replicaStore) addOvertaken(now bucket.Instant, p int) {
-	q, own := &s.parts[p], exportContents(now, p, s.config.Store)
-	var replacing []bucket.State
-	for i := range own.states {
-		if st := &own.states[i]; s.replaced.last(ring.Partition(p), st.Key).term == q.replicaTerm {
-			later, ok := s.config.Replicas.State(now, p, st.Key)
-			if !ok {
-				later = bucket.State{Key: st.Key, Limit: st.Limit}
-			}
-			replacing = append(replacing, later)
-		}
-	}
-	s.backlog.touched += len(own.states)
-	_ = s.config.Replicas.Restore(now, p, own.states, own.reserved)
-	_ = s.config.Replicas.Replace(now, p, replacing)
-	s.importIDs(now, p, version{q.ownTerm, lastWhole}, own.ids)
 }
 
 // drop drops the replica of p. Its buckets stay in Replicas until purge, because one step may drop thousands of

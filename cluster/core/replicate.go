@@ -70,10 +70,11 @@ func (n *Core) replicateChanges(now bucket.Instant) {
 			}
 		}
 	}
+	first := n.seq + 1
 	for _, m := range n.order {
 		n.sendChanges(now, m)
 	}
-	n.recorder.recordChanges(all, n.seq)
+	n.recorder.recordChanges(all, first, n.seq)
 }
 
 // isBusy reports whether m has so many unconfirmed messages that changes have to wait.

@@ -27,9 +27,8 @@ type restart struct {
 // A savedCopy describes the saved buckets of a partition.
 type savedCopy struct {
 	isJournaled  bool   // a journal has kept it current; false for an older snapshot
-	isTorn       bool   // the end of that journal is torn, so the heir may have more
 	isDamaged    bool   // that journal lacks records before its end
-	isSuperseded bool   // the buckets of its holder, which are merged here, have all of it
+	isSuperseded bool   // a copy that is merged here has all of it
 	seq, whole   uint64 // as replicaSeq and replicaWhole; whole is lastWhole for a holder's own buckets
 }
 
@@ -37,7 +36,7 @@ type savedCopy struct {
 func (q *partition) savedReplica() replica {
 	r := replica{last: version{q.savedTerm, q.saved.seq}, whole: q.saved.whole}
 	if r.whole == lastWhole { // a holder's own buckets are at least as new as each version that it has announced
-		r.last.round = lastWhole
+		r.last.round, r.savedSeq = lastWhole, q.saved.seq
 	}
 	return r
 }
@@ -78,12 +77,11 @@ func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
 // LoadDamage records that the journal lacks messages after those that were loaded so far. If only the end of a file is torn, the
 // copies count as whole. Otherwise only a copy at another member can make them whole.
 func (n *Core) LoadDamage(isEnd bool) {
+	if isEnd { // any disk may lack its last writes: see origin
+		return
+	}
 	for p := range n.parts {
-		if c := &n.parts[p].saved; isEnd {
-			c.isTorn = true
-		} else {
-			c.whole, c.isDamaged = 0, true
-		}
+		n.parts[p].saved.whole, n.parts[p].saved.isDamaged = 0, true
 	}
 }
 
@@ -183,16 +181,15 @@ func (n *Core) adoptSaved(now bucket.Instant, p int, had Term) Term {
 		return had
 	}
 	isBehindHeir := own.whole == lastWhole && q.completeTerm >= q.savedTerm // otherwise the heir's copy would not have been fetched
-	// A damaged copy may lack a settlement, which its larger debt would undo. So may a replica that the holder has released.
-	isReleased := own.whole > 0 && !own.isWhole(q.namedVersion)
-	isSuperseded := q.saved.isSuperseded || (q.saved.isDamaged || isReleased) && q.completeTerm >= q.savedTerm && q.newestCopy.compare(own.last) >= 0
+	// A damaged copy may lack a settlement, which its larger debt would undo.
+	isSuperseded := q.saved.isSuperseded || q.saved.isDamaged && q.completeTerm >= q.savedTerm && q.origin.newest.compare(own.last) >= 0
 	if !isBehindHeir && !isSuperseded && !q.hasAllOf(q.savedTerm) {
 		n.backlog.importCopy(now, p, n.Saved, n.Store)
 	}
 	if own.isWhole(q.namedVersion) {
 		q.completeTerm = max(q.completeTerm, q.savedTerm)
 	}
-	q.ownTerm, q.isInexact = max(q.ownTerm, q.savedTerm), q.isInexact || q.saved.isTorn && !isBehindHeir
+	q.ownTerm, q.isFromDisk = max(q.ownTerm, q.savedTerm), true
 	had = q.savedTerm
 	n.recordTerm(p, had)
 	n.saved.drop(p)

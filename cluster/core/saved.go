@@ -92,7 +92,7 @@ func (n *Core) mergeSaved(now bucket.Instant, p int, term Term) {
 	if q.savedTerm == 0 {
 		return
 	}
-	if !isOutdated(q.savedTerm, term) {
+	if !descendsFrom(n.Store, p, term, q.savedVersion()) {
 		if predatesLoss(n, now, p, version{q.savedTerm, q.savedWhole()}) {
 			n.Saved.DropRates(p)
 		}
@@ -100,6 +100,9 @@ func (n *Core) mergeSaved(now bucket.Instant, p int, term Term) {
 		_, isCold := n.Saved.Cold(p)
 		lacks, _ := n.Saved.Unknown(p)
 		n.onReturned(p, returnedCopy{version{q.savedTerm, q.savedWhole()}, isCold, lacks})
+		if q.saved.isJournaled && q.saved.whole > 0 {
+			addAncestor(now, n.Store, p, version{q.savedTerm, q.saved.seq})
+		}
 	}
 	n.saved.drop(p)
 }
@@ -119,7 +122,7 @@ func (n *Core) mergeHeld(now bucket.Instant, p int) {
 		n.backlog.hasMerges = true
 		return
 	}
-	if !isOutdated(q.savedTerm, q.term) {
+	if !descendsFrom(n.Store, p, q.term, q.savedVersion()) {
 		n.queueReplica(p) // the heir gets imported request IDs only with a whole replica
 	}
 	n.mergeSaved(now, p, q.term)
@@ -142,6 +145,19 @@ func (u Upgrade) Begin(now bucket.Instant, holders int) {
 		if q := &n.parts[p]; q.savedTerm > 0 && !q.saved.isJournaled {
 			_ = n.Saved.Branch(now, p, bucket.Trunk) // so that later spend is added; if the store is full, the larger debt counts
 		}
+	}
+}
+
+// FilterCarried prepares a message of such a snapshot for Load. Those releases copy the records of later ones along without
+// updating them. Of those, a replica is outdated, and a holder's buckets must not be added to the ones that went on from them.
+func (Upgrade) FilterCarried(msg *Message) {
+	if msg.Round == 0 {
+		return
+	}
+	msg.Boot, msg.Round = 0, 0
+	msg.Parts = slices.DeleteFunc(msg.Parts, func(pl Parcel) bool { return pl.Chunks == 0 || pl.Round != lastWhole })
+	for i := range msg.Parts {
+		msg.Parts[i].States = bucket.WithoutLineage(msg.Parts[i].States)
 	}
 }
 

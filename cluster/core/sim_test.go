@@ -28,6 +28,9 @@ type sim struct {
 	broken   map[[2]ring.Member]*brokenLink
 	evidence falseEvidence
 
+	overlap       overlap // only in the scenario overlaps
+	hasOverlapped bool
+
 	sets        simVoters
 	hasJournals bool
 	disks       map[ring.Member]*simDisk

@@ -20,6 +20,7 @@ type simBudget struct {
 	start     bucket.ColdStart
 	charged   int64 // by any holder
 	confirmed int64 // to clients
+	resets    int   // that have begun
 }
 
 // budgetSize is more than clients spend, so that each request tests the count.
@@ -32,7 +33,9 @@ func (s *sim) startSpending() {
 	}
 	for p := range ring.Partition(simPartitions) {
 		for _, start := range []bucket.ColdStart{bucket.Full, bucket.Empty} {
-			s.budgets = append(s.budgets, &simBudget{name: fmt.Sprint("budget ", start), part: p, start: start})
+			if start == bucket.Full || !s.overlap.budgetsOnly {
+				s.budgets = append(s.budgets, &simBudget{name: fmt.Sprint("budget ", start), part: p, start: start})
+			}
 		}
 	}
 	s.spendOften()
@@ -43,6 +46,9 @@ func (s *sim) spendOften() {
 	b := pick(s, s.budgets)
 	for _, n := range s.alive {
 		s.spend(n, b, 1+s.rng.Int64N(100))
+	}
+	if s.overlap.hasResets && s.rng.IntN(4) == 0 {
+		s.resetBudget(pick(s, s.budgets))
 	}
 	if !s.book.over {
 		s.after(s.randomTime(40*time.Millisecond), s.spendOften)
@@ -74,7 +80,33 @@ func (s *sim) spend(n *simNode, b *simBudget, cost int64) {
 	if spent < b.confirmed && b.start == bucket.Empty && !s.maySplit() {
 		s.fail("sold twice: %s counts %d of %s, partition %d, and %d were confirmed%s", n.id, spent, b.name, b.part, b.confirmed, s.describe(b.part))
 	}
-	s.replicateSync(n, b.part, b.name, "", func() { b.confirmed += cost })
+	resets := b.resets
+	s.replicateSync(n, b.part, b.name, "", func() {
+		if b.resets == resets {
+			b.confirmed += cost
+		}
+	})
+}
+
+// resetBudget resets b at its holder. Once that is confirmed, the spend that the holder had counted must
+// not come back.
+func (s *sim) resetBudget(b *simBudget) {
+	for _, id := range s.holdersOf(b.part) {
+		n := s.nodes[id]
+		spent, _ := s.charge(n, b, 0)
+		if _, isUnknown := n.store.Unknown(int(b.part)); isUnknown || n.store.Reset(int(b.part), b.name) != nil {
+			continue
+		}
+		b.confirmed = 0
+		b.resets++
+		resets := b.resets
+		s.enqueueSync(n, &simWaiter{SyncChange{Partition: b.part, Key: b.name, Lowers: true}, func() {
+			if b.resets == resets {
+				s.note("%s has reset %s, partition %d, from %d", n.id, b.name, b.part, spent)
+				b.charged -= spent
+			}
+		}})
+	}
 }
 
 // checkBudgets checks the spend after all faults.

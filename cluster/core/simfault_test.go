@@ -67,7 +67,7 @@ func (s *sim) nextFault(until time.Duration) {
 		leavesInCuts: {s.leaveTogetherAndCut},
 		joinsInCuts:  {s.joinAroundCut},
 		promotions:   s.promotionFaults(),
-		overlaps:     s.whenQuiet(s.breakLinkThenFailDisk),
+		overlaps:     {s.beginOverlap},
 		everything:   {s.join, s.leave, s.kill, s.killHost, s.pause, s.cut, s.cutOneWay, s.restart, s.mistakeBySome, s.mistakeByAll, s.cutAndLeave, s.reject, s.breakLink, s.failDisk, s.restartBehindProxy},
 	}[s.kind]
 	next := kinds[s.rng.IntN(len(kinds))]

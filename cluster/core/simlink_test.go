@@ -121,7 +121,11 @@ func (s *sim) findUnserved(p ring.Partition) error {
 
 // reject puts some nodes behind a firewall that refuses connections. Each side takes that as evidence that the other has exited.
 func (s *sim) reject() {
-	side := map[ring.Member]bool{pick(s, s.alive).id: true, pick(s, s.alive).id: true}
+	s.rejectBetween(map[ring.Member]bool{pick(s, s.alive).id: true, pick(s, s.alive).id: true})
+}
+
+// rejectBetween is reject for the given side. It returns how long that lasts.
+func (s *sim) rejectBetween(side map[ring.Member]bool) time.Duration {
 	s.note("a firewall rejects connections from and to %v", keysOf(side))
 	lasts := s.cutLinks(func(a, b ring.Member) bool { return side[a] != side[b] })
 	s.evidence.gatewaysUntil = max(s.evidence.gatewaysUntil, s.now+lasts+splitWait)
@@ -136,6 +140,7 @@ func (s *sim) reject() {
 			}
 		}
 	}
+	return lasts
 }
 
 // falseEvidence is the only case in which two sides may decide. It needs a cluster without journals, or one that never had more than

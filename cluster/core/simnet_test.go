@@ -48,6 +48,9 @@ func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 			}
 		})
 	}
+	if o.Msg.NeedsCommit() {
+		n.disk.commit()
+	}
 	d, ok := s.travel(n.id, o.To)
 	if !to.alive && to.refuses {
 		s.after(2*d, func() { finish(nil) })

@@ -67,6 +67,9 @@ func (s *sim) startAs(id ring.Member, gateway bool) *simNode {
 	}
 	if was := s.nodes[id]; was != nil {
 		n.boot, n.seat = was.boot+1, was.seat
+		if s.disks[id] != nil { // the copies on its disk are as late as they were
+			n.lateBy = was.lateBy
+		}
 	}
 	n.store, n.replicas = simStore(), simStore()
 	saved, epoch := s.savedConfig(n)
@@ -246,6 +249,9 @@ func (s *sim) updateView(n *simNode) {
 		names = slices.DeleteFunc(names, func(id ring.Member) bool { return id == n.down })
 	}
 	v.Table = s.seatedTable(names)
+	if len(names) == 0 && !n.gateway {
+		names = slices.DeleteFunc(keysOf(n.sees), func(id ring.Member) bool { return n.sees[id].Gateway })
+	}
 	if others := heirsAmong(names, n.id); len(others) > 0 {
 		v.Heirs = s.seatedTable(others)
 	}

@@ -2,22 +2,73 @@ package core
 
 import (
 	"flag"
+	"math/bits"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
 
-// newOverlapSim returns the cluster of a seed, in which a fault begins during another. It has at least
-// five nodes, so that a quorum is healthy during both.
+// In these clusters a second event happens during a fault. Often it is an operator's reaction.
+
+// An overlap is such a pair of events.
+type overlap struct {
+	name  string
+	size  int // of the cluster
+	fault func(*sim)
+
+	// budgetsOnly is set if a disk goes back in time. No node can know that until a newer copy returns, so
+	// the only clients are those of budgets that fail open. Their final spend must still be exact.
+	budgetsOnly bool
+
+	// hasResets is set if clients also reset budgets. After a network partition the higher usage wins.
+	hasResets bool
+}
+
+func overlapsWith(hasJournals bool) []overlap {
+	both := []overlap{
+		{name: "redeploy during a network partition", size: 3, fault: (*sim).cutAndRedeploy},
+		{name: "pause during a failover", size: 3, fault: (*sim).killAndPauseOthers, hasResets: true},
+	}
+	if !hasJournals {
+		return append(both,
+			overlap{name: "cold start behind a firewall", size: 3, fault: (*sim).rejectAndStartCold},
+			overlap{name: "cold start of two behind a firewall", size: 5, fault: (*sim).rejectAndStartCold},
+		)
+	}
+	return append(both,
+		overlap{name: "disk during a broken link", size: 5, fault: (*sim).breakLinkThenFailDisk, hasResets: true},
+		overlap{name: "stop in turn", size: 3, fault: (*sim).stopInTurn, hasResets: true},
+		overlap{name: "stop five in turn", size: 5, fault: (*sim).stopInTurn, hasResets: true},
+		overlap{name: "lost disk during a handoff", size: 4, fault: (*sim).loseDiskInHandoff, hasResets: true},
+		overlap{name: "restored disk", size: 3, fault: (*sim).restoreOneDisk, budgetsOnly: true},
+	)
+}
+
+// newOverlapSim returns the cluster of a seed.
 func newOverlapSim(seed uint64, bug string, tables *simTables) *sim {
 	s := newSim(seed, bug, tables)
-	s.kind, s.mixed, s.hasJournals = overlaps, false, true
-	for i := range 4 {
-		s.after(time.Duration(i+3)*100*time.Millisecond, func() { s.start(s.spareName()) })
-	}
+	s.kind, s.mixed, s.hasJournals = overlaps, false, bits.OnesCount64(seed)%2 == 1
+	all := overlapsWith(s.hasJournals)
+	s.overlap = all[seed/2%uint64(len(all))]
 	return s
+}
+
+// beginOverlap starts the cluster's only fault as soon as all holders vote.
+func (s *sim) beginOverlap() {
+	if s.hasOverlapped {
+		return
+	}
+	if s.isQuiet() && len(s.sets.latest.Voters) == s.overlap.size {
+		s.hasOverlapped = true
+		s.note("%s", s.overlap.name)
+		s.overlap.fault(s)
+		return
+	}
+	s.after(100*time.Millisecond, s.beginOverlap)
 }
 
 // breakLinkThenFailDisk breaks the link between two holders. Before it heals, and usually after one of
@@ -30,10 +81,232 @@ func (s *sim) breakLinkThenFailDisk() {
 	s.faultAfter(delay, func() { s.failDiskOf(pick(s, holders), lasts) })
 }
 
-var overlapSeeds = flag.Uint64("overlap-seeds", savedMost, "how many seeds TestSimOverlaps tries")
+// cutAndRedeploy cuts one holder off. The others are replaced in turn by nodes with new names.
+func (s *sim) cutAndRedeploy() {
+	holders, lasts := s.shuffledHolders(), 8*time.Second+s.randomTime(6*time.Second)
+	isolated, healsAt := holders[0].id, s.now+lasts
+	isAcross := func(a, b ring.Member) bool { return (a == isolated) != (b == isolated) }
+	s.cutLinksFor(lasts, isAcross)
+	var replace func(old []*simNode)
+	replace = func(old []*simNode) {
+		if len(old) == 0 {
+			return
+		}
+		s.note("%s replaces %s", s.spareName(), old[0].id)
+		s.start(s.spareName())
+		if s.now < healsAt {
+			s.cutLinksFor(healsAt-s.now, isAcross)
+		}
+		s.faultAfter(3*time.Second, func() { s.startLeaving(old[0], func() { replace(old[1:]) }) })
+	}
+	s.faultAfter(s.randomTime(3*time.Second), func() { replace(holders[1:]) })
+}
 
-// A second fault during the first ends as soon as it would alone.
+// killAndPauseOthers kills a holder. During the failover all others stall for longer than any timeout
+// of a message, a fence or a lapse.
+func (s *sim) killAndPauseOthers() {
+	holders, lasts := s.shuffledHolders(), 11*time.Second+s.randomTime(2*time.Second)
+	s.crashAndReturn(holders[0], s.rng.IntN(2) == 0, s.randomTime(2*lasts), func(*simNode) {})
+	s.faultAfter(s.randomTime(2*time.Second), func() {
+		for _, n := range holders[1:] {
+			s.pauseFor(n, lasts+s.randomTime(100*time.Millisecond))
+		}
+	})
+}
+
+// rejectAndStartCold puts a minority behind a rejecting firewall, where it starts the partitions of the
+// others cold. Once the network has healed, quotas with the cold start Empty must have their tokens,
+// whether or not the minority has rejected their requests.
+func (s *sim) rejectAndStartCold() {
+	side := map[ring.Member]bool{}
+	for _, n := range s.shuffledHolders()[:s.overlap.size/2] {
+		side[n.id] = true
+	}
+	take := func(n *simNode, p ring.Partition, key string) bucket.Decision {
+		r := bucket.Request{Key: key, Limit: bucket.Limit{Burst: 1000}, Cost: 1, ColdStart: bucket.Empty}
+		d, _ := n.store.Take(s.clock(n), int(p), &r) // an error leaves it denied
+		return d
+	}
+	eachHolder := func(do func(n *simNode, p ring.Partition)) {
+		for p := range ring.Partition(simPartitions) {
+			for _, id := range s.holdersOf(p) {
+				do(s.nodes[id], p)
+			}
+		}
+	}
+	lasts := s.rejectBetween(side)
+	for at := time.Duration(0); at < lasts+2*time.Second; at += 200 * time.Millisecond {
+		s.after(at, func() { eachHolder(func(n *simNode, p ring.Partition) { take(n, p, "used") }) })
+	}
+	s.faultAfter(lasts+splitWait, func() {
+		eachHolder(func(n *simNode, p ring.Partition) {
+			for _, key := range []string{"used", "unused"} {
+				if !take(n, p, key).Allowed {
+					s.fail("assumed spend stays: %s rejects the %s quota of partition %d%s", n.id, key, p, s.describe(p))
+				}
+			}
+		})
+	})
+}
+
+// stopInTurn stops all holders, within a second or more slowly. Then a quorum restarts, with the last
+// one if they stopped slowly, and must decide before the others return.
+func (s *sim) stopInTurn() {
+	s.net.loss, s.net.spike = 0, 0
+	holders, isSlow := s.shuffledHolders(), s.rng.IntN(2) == 0
+	running, at := len(holders), time.Duration(0)
+	for _, n := range holders {
+		s.faultAfter(at, func() {
+			s.stopGracefully(n, func() {
+				if running--; running == 0 {
+					s.restartQuorum(holders, isSlow)
+				}
+			})
+		})
+		if at += s.randomTime(time.Second / time.Duration(len(holders)-1)); isSlow {
+			at += s.randomTime(3 * time.Second)
+		}
+	}
+}
+
+// stopGracefully is what a node does on SIGTERM, also if no other node stays.
+func (s *sim) stopGracefully(n *simNode, then func()) {
+	shutdown := NewShutdown(n.core)
+	hasSuccessor := func() bool { return n.core.rings.countStaying() > 0 }
+	s.await(func() bool {
+		mayDrain, _ := shutdown.MayDrain(s.clock(n))
+		s.sendOutbox(n)
+		return mayDrain
+	}, func() {
+		s.note("%s leaves", n.id)
+		n.draining, n.drainingSince = true, s.now
+		n.sees[n.id] = n.member()
+		s.announce(n)
+		s.await(func() bool { return n.core.leaving && (!hasSuccessor() || n.core.Drained() && !n.core.Keeps()) }, func() {
+			s.openFaults++
+			s.resign(n, s.now+maxResignTime, func() {
+				s.openFaults--
+				s.note("%s has left", n.id)
+				n.core.Seal(s.clock(n))
+				s.writeSnapshot(n)
+				s.beginFault(n)
+				s.endNode(n, true)
+				for _, o := range s.alive {
+					s.forgetLater(o, n, s.gossipDelay(), true)
+				}
+				then()
+			})
+		})
+	})
+}
+
+// await calls then as soon as isDone returns true.
+func (s *sim) await(isDone func() bool, then func()) {
+	if isDone() {
+		then()
+		return
+	}
+	s.faultAfter(2*time.Millisecond, func() { s.await(isDone, then) })
+}
+
+// restartQuorum restarts more than half of the stopped nodes, and the others after it has checked those.
+func (s *sim) restartQuorum(stopped []*simNode, needsLast bool) {
+	order := slices.Clone(stopped)
+	slices.Reverse(order)
+	free := order
+	if needsLast {
+		free = order[1:]
+	}
+	s.rng.Shuffle(len(free), func(i, j int) { free[i], free[j] = free[j], free[i] })
+	quorum := len(order)/2 + 1
+	s.restartAfter(time.Second, order[:quorum]...)
+	s.faultAfter(9*time.Second, func() {
+		if err := s.findStuck(); err != nil {
+			s.fail("a quorum has restarted, and %v", err)
+		}
+		s.restartAfter(0, order[quorum:]...)
+	})
+}
+
+// restartAfter restarts nodes within half a second after the given time.
+func (s *sim) restartAfter(d time.Duration, nodes ...*simNode) {
+	for _, n := range nodes {
+		s.faultAfter(d+s.randomTime(500*time.Millisecond), func() {
+			s.note("%s comes back", n.id)
+			next := s.start(n.id)
+			next.joined = len(s.alive) == 1
+		})
+	}
+}
+
+// loseDiskInHandoff crashes all nodes while one of them takes its partitions back, and that one loses
+// its disk. No spend may become unknown.
+func (s *sim) loseDiskInHandoff() {
+	left := pick(s, s.voters())
+	isSending := func(n *simNode) bool {
+		return slices.ContainsFunc(n.core.parts, func(q partition) bool { return q.state == sending })
+	}
+	s.startLeaving(left, func() {
+		s.faultAfter(2*time.Second, func() {
+			receiver := s.start(left.id)
+			s.await(func() bool { return receiver.core.held > 0 || slices.ContainsFunc(s.alive, isSending) }, func() {
+				if i := slices.IndexFunc(s.alive, isSending); i >= 0 {
+					s.pauseFor(s.alive[i], s.randomTime(10*simTick)) // so it learns late that its handoff has arrived
+				}
+				s.faultAfter(s.randomTime(pick(s, []time.Duration{3 * simTick, 15 * simTick})), func() {
+					all := s.voters()
+					for _, n := range all {
+						s.killNode(n)
+					}
+					s.loseDisk(receiver)
+					s.crashed = slices.DeleteFunc(s.crashed, func(n *simNode) bool { return n == receiver }) // so its disk excuses nothing
+					s.restartAfter(time.Second, all...)
+				})
+			})
+		})
+	})
+}
+
+// restoreOneDisk crashes all nodes, and restores one from a backup. Another one starts late.
+func (s *sim) restoreOneDisk() {
+	holders := s.shuffledHolders()
+	disk := holders[0].disk
+	backup := *disk
+	backup.written, backup.buffered = slices.Clone(disk.written), nil
+	s.faultAfter(s.randomTime(3*time.Second), func() {
+		for _, n := range holders {
+			s.killNode(n)
+		}
+		s.note("%s is restored from a backup", holders[0].id)
+		*disk = backup
+		s.restartAfter(time.Second, holders[:2]...)
+		s.restartAfter(s.randomTime(10*time.Second)+time.Second, holders[2])
+	})
+}
+
+var overlapSeeds = flag.Uint64("overlap-seeds", 14, "how many seeds TestSimOverlaps tries")
+
+// overlapBugs show only in these clusters.
+var overlapBugs = []string{"assumed-spend-stays", "cold-start-spreads", "handoff-unrecorded", "one-disk-trusted", "stop-is-scale-down"}
+
+// For each planted bug, one of a few hundred such clusters breaks a promise.
+func TestSimOverlapsPlanted(t *testing.T) {
+	testtier.Long(t)
+	if !hasBugs(t) {
+		return
+	}
+	tables := newTables()
+	for _, bug := range overlapBugs {
+		findBug(t, bug, func(seed uint64, bug string) error { return newOverlapSim(seed, bug, tables).runStory() })
+	}
+}
+
+// A second event during a fault loses nothing, and ends as soon as it would alone.
 func TestSimOverlaps(t *testing.T) {
 	testtier.Slow(t)
-	trySeeds(t, *overlapSeeds, newOverlapSim, func(*sim) {})
+	trySeeds(t, *overlapSeeds, newOverlapSim, func(s *sim) {
+		if s.failure == nil && !s.hasOverlapped {
+			t.Errorf("%s did not begin", s.overlap.name)
+		}
+	})
 }

@@ -81,7 +81,7 @@ func findBug(t *testing.T, bug string, story func(seed uint64, bug string) error
 }
 
 // For each planted bug, one of a few hundred clusters breaks a promise. Other tests look for the staged bugs, savedBugs,
-// pairBugs, joinBugs and leaveBug.
+// pairBugs, joinBugs, overlapBugs and leaveBug.
 func TestPlanted(t *testing.T) {
 	testtier.Long(t)
 	if !hasBugs(t) {
@@ -89,7 +89,7 @@ func TestPlanted(t *testing.T) {
 	}
 	tables := newTables()
 	for _, bug := range slices.Concat(planted.Names(), clientBugs) {
-		if scenes()[bug] != nil || slices.Contains(slices.Concat(pairBugs, savedBugs, joinBugs), bug) || bug == leaveBug {
+		if scenes()[bug] != nil || slices.Contains(slices.Concat(pairBugs, savedBugs, joinBugs, overlapBugs), bug) || bug == leaveBug {
 			continue
 		}
 		findBug(t, bug, func(seed uint64, bug string) error { return newSim(seed, bug, tables).runStory() })

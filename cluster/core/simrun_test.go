@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"math/bits"
@@ -74,6 +75,7 @@ func (s *sim) runStory() error {
 	if s.kind >= halfBroken && s.kind <= lostHosts {
 		size = max(size, 3+2*s.rng.IntN(2))
 	}
+	size = cmp.Or(s.overlap.size, size)
 	for i := range size {
 		s.after(time.Duration(i)*s.randomTime(200*time.Millisecond), func() { s.start(s.spareName()) })
 	}
@@ -83,6 +85,10 @@ func (s *sim) runStory() error {
 		}
 	}
 	s.after(2*time.Second, func() {
+		if s.overlap.budgetsOnly {
+			s.startSpending()
+			return
+		}
 		s.askOften()
 		s.hammer()
 		s.addKeysOften()
@@ -99,7 +105,7 @@ func (s *sim) runStory() error {
 	case s.failure != nil:
 	case !s.isCalm():
 		s.fail("a quorum lives and all views are the same: %v, since %v; %d faults go on", s.agree, s.agreed, s.openFaults)
-	case s.asked < 100:
+	case s.asked < 100 && !s.overlap.budgetsOnly:
 		s.fail("only %d requests", s.asked)
 	default:
 		s.checkSettled()
@@ -176,7 +182,7 @@ func trySeeds(t *testing.T, count uint64, newFleet func(seed uint64, bug string,
 			t.Log(strings.Join(s.notes, "\n"))
 		}
 		if err != nil {
-			t.Errorf("seed %d: %v", i, err)
+			t.Errorf("seed %d %s: %v", i, s.overlap.name, err)
 			failed.Add(1)
 		}
 		ended(s)

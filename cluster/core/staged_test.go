@@ -122,6 +122,7 @@ func stageRepeat(t *testing.T, bug string) (shows bool) {
 	t.Helper()
 	l := newLab(t, "a")
 	l.lose = func(from, _ ring.Member, m *Message) bool { return from == "a" && m.Kind == Handoff }
+	l.drop = func(_, to ring.Member, m *Message) bool { return to == "a" && m.Kind == Replicate } // a replica would confirm the handoff
 	l.start("b", false)
 	l.plantBug(bug)
 	l.setMembers("a", "b")

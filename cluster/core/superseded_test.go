@@ -187,14 +187,16 @@ func TestKeptReplicaHasRefunds(t *testing.T) {
 		p := slices.IndexFunc(a.parts, func(q partition) bool { return q.state == holding })
 		l.takeTokens(p, "k", 6)
 		a.stopHolding(p, sending)
-		a.parts[p].receiverTerm = a.parts[p].term.next()
 		from := a.members["b"]
+		a.parts[p].receiver, a.parts[p].receiverTerm = from, a.parts[p].term.next()
 		if tt.terms == 0 { // as if c had held the partition, and a were passing on its last buckets
 			from, a.parts[p].sentStale = a.members["c"], true
 		}
 		tt.parcel.Partition, tt.parcel.Term = ring.Partition(p), a.parts[p].term+tt.terms
 		a.onReplicate(l.now, from, &Message{Kind: Replicate, Round: 1000, Parts: []Parcel{tt.parcel}})
-		a.keepAsReplica(l.now, p, a.members["b"], tt.parcel.Term)
+		if a.parts[p].state == sending {
+			a.completeHandoff(l.now, p, tt.parcel.Term)
+		}
 		if got, _ := a.Replicas.State(l.now, p, "k"); got.Debt != tt.debt {
 			t.Errorf("%s: the replica has a debt of %d, expected %d", name, got.Debt, tt.debt)
 		}

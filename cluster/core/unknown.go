@@ -45,8 +45,8 @@ func isRecovered(returned []returnedCopy, loss bucket.Loss) bool {
 	})
 }
 
-// onReturned records that c has been merged, and ends the unknown state of p if nothing is missing. It reports whether p was unknown.
-func (n *Core) onReturned(p int, c returnedCopy) (wasUnknown bool) {
+// onReturned records that c has been merged, and ends the unknown state of p if nothing is missing.
+func (n *Core) onReturned(p int, c returnedCopy) {
 	loss, isUnknown := n.Store.Unknown(p)
 	if isUnknown && c.whole.round > 0 {
 		if n.returned == nil {
@@ -57,7 +57,6 @@ func (n *Core) onReturned(p int, c returnedCopy) (wasUnknown bool) {
 			n.setKnown(p)
 		}
 	}
-	return isUnknown
 }
 
 func (n *Core) setKnown(p int) {

@@ -175,14 +175,17 @@ func (n *Core) markLost(now bucket.Instant, p int) {
 	n.Store.SetCold(p, now, true)
 }
 
-// unmarkLost undoes markLost, because the buckets of the former holder have arrived.
-func (n *Core) unmarkLost(p int, term Term) {
-	if n.onReturned(p, returnedCopy{whole: version{term, anyWhole}}) {
+// unmarkLost undoes markLost if the handoff that has arrived from m has the lost buckets. pl is its last parcel.
+func (n *Core) unmarkLost(from *member, pl *Parcel) {
+	p := int(pl.Partition)
+	q := &n.parts[p]
+	own, sent := q.incoming.ownMark, q.incoming.sentMark
+	if sent.complete = pl.sentTerm(); !q.hasWholeFrom(from) || own.covers(sent) || !sent.covers(own) {
 		return
 	}
-	if q := &n.parts[p]; q.state == holding && q.lostTerm > 0 && term >= q.lostTerm {
-		q.lostTerm = 0
-		n.Store.SetCold(p, 0, false)
+	q.lostTerm = 0
+	n.Store.SetCold(p, sent.since, sent.isCold)
+	if q.state == holding {
 		n.queueReplica(p) // the heir's replica has the same mark
 	}
 }

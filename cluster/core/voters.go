@@ -65,6 +65,22 @@ func (n *Core) Resign(now bucket.Instant) bool {
 	return n.rings.table == nil || n.Gateway || n.agreement.Resign(now)
 }
 
+// A Shutdown tells a stop of the whole cluster from a scale-down. A call of its method counts as a use of the Core.
+type Shutdown struct {
+	core *Core
+	wait *quorum.Shutdown
+}
+
+// NewShutdown returns the Shutdown of n, which has been told to stop.
+func NewShutdown(n *Core) Shutdown { return Shutdown{n, quorum.NewShutdown(n.agreement)} }
+
+// MayDrain reports whether the node may announce that it drains. The owner calls it until then, which takes at most 10 s, and no
+// time without a journal. If isTogether is true, all holders stop, so the announcement must not wait for anything else.
+func (s Shutdown) MayDrain(now bucket.Instant) (ok, isTogether bool) {
+	defer s.core.updateFence(now)
+	return s.wait.MayDrain(now)
+}
+
 // Health has a node's reasons for a step-down.
 type Health struct {
 	DiskFailed  bool          // its journal fails or hangs

@@ -122,7 +122,7 @@ func (v version) later(o version) version {
 
 // reachesWatermark reports whether a copy of the orphan q, here or at another member, has reached its watermark.
 func (q *partition) reachesWatermark() bool {
-	newest := q.newestCopy.later(version{q.replicaTerm, q.replicaSeq}).later(q.savedReplica().last)
+	newest := q.origin.newest.later(version{q.replicaTerm, q.replicaSeq}).later(q.savedReplica().last)
 	if q.state != away {
 		newest = newest.later(version{q.heldTerm, lastWhole}).later(version{q.ownTerm, firstWhole})
 	}

@@ -282,7 +282,7 @@ func (l *limitTable) appendState(b []byte, s *bucket.State) []byte {
 		b = binary.AppendVarint(b, int64(s.Left))
 	}
 	b = binary.AppendVarint(b, s.Lent)
-	b = binary.AppendVarint(b, int64(s.LentFor))
+	b = binary.AppendVarint(b, int64(packedLentFor(s)))
 	return l.appendLimit(b, &s.Limit)
 }
 

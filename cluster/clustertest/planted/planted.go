@@ -131,6 +131,16 @@ func bugs() map[string][]edit {
 		"stale-gateway-is-gone":  {{quorumTable, isForgotten, "OLD || BUG && m.Gateway"}},
 		"restart-ends-at-once":   {{quorumTable, "if m.counts && !m.isRetired", "OLD && BUG || m.counts && !m.isRetired"}},
 
+		// These bugs show only when a second event happens during a fault.
+		"assumed-spend-stays": {{"record.go", "n.Store.DropAssumed(now, p)", "if !BUG { OLD }"}},
+		"cold-start-spreads":  {{"handoff.go", "q.incoming.ownMark.covers(*sent)", "OLD && !BUG"}},
+		"handoff-unrecorded": {
+			{"handoff.go", "if wasHolding", "OLD && !BUG"},
+			{"partition.go", "if !isRecorded", "OLD || BUG"},
+		},
+		"one-disk-trusted":   {{"orphan.go", "n.voters.Seen() < n.Size()", "OLD && !BUG"}},
+		"stop-is-scale-down": {{quorumDir + "shutdown.go", "t.set.IsOpen()", "OLD || BUG"}},
+
 		// Saved state.
 		"saved-replaces": {
 			{"saved.go", "n.backlog.importBuckets(now, p, n.Saved, n.Store)", "if BUG { n.Store.Drop(p) }\nOLD"},

@@ -29,6 +29,7 @@ type Config struct {
 	Clock  *clock.Clock
 	Log    *slog.Logger
 
+	Commit    func() error // commits the core's journal; called without the lock
 	IsGateway func() bool // reports whether the node is a gateway at the moment; called under the lock
 }
 
@@ -144,7 +145,12 @@ func (d *Driver) sendMessage(o core.Out) {
 	a.Body, a.Wait, a.Patience = o.Msg.Append(nil), timing.MessageWait, d.core.Fence
 	// Only some messages with parcels wait for the disk, but all share a lane: an heir ignores a refund that was overtaken.
 	a.Durable = len(o.Msg.Parts) > 0
+	needsCommit := d.config.Core.Journal != nil && o.Msg.NeedsCommit()
 	if d.config.Guard.Go(func() {
+		if needsCommit {
+			_ = d.config.Commit() // a node whose disk fails must still hand off
+			m.Conn.Ask(a)
+		}
 		select {
 		case <-a.Finished():
 		case <-a.Overdue():
@@ -154,7 +160,7 @@ func (d *Driver) sendMessage(o core.Out) {
 			}
 		}
 		d.OnReply(o, d.ReadReply(m, a))
-	}) {
+	}) && !needsCommit {
 		m.Conn.Ask(a) // outside the goroutine, so that messages keep their order
 	}
 }

@@ -33,9 +33,10 @@ func (v *View) heirSeats(m *Member) map[ring.Member]ring.Member {
 		return nil
 	}
 	var others []heirs.Holder
-	for _, id := range v.Table.Members() {
-		if id != m.ID {
-			others = append(others, v.asHolder(v.Member(id)))
+	for _, o := range v.Holding {
+		// If all holders leave, they keep their heirs, so that any quorum can restart the cluster.
+		if _, isOnRing := v.Table.Index(o.ID); o.ID != m.ID && (isOnRing || len(v.Table.Members()) == 0) {
+			others = append(others, v.asHolder(o))
 		}
 	}
 	others = heirs.Of(v.asHolder(m), others)

@@ -71,10 +71,11 @@ func (s *Saver) Load(ctx context.Context) {
 func (s *Saver) loadFiles(ctx context.Context) (damaged int, err error) {
 	now, decoder, invalid := s.journal.WallTime(), new(core.Decoder), error(nil)
 	began := s.config.Now() // the same moment, so that the time for loading counts as downtime
+	isOlder := s.hasOlderSnapshot()
 	load := func(saved time.Time, message []byte) error {
 		msg, err := decoder.ReadMessage(message)
 		if err == nil {
-			err = s.loadMessage(began-bucket.Instant(min(max(now.Sub(saved), 0), maxElapsed)), msg)
+			err = s.loadMessage(began-bucket.Instant(min(max(now.Sub(saved), 0), maxElapsed)), msg, isOlder)
 		}
 		if err != nil {
 			invalid = err
@@ -82,6 +83,7 @@ func (s *Saver) loadFiles(ctx context.Context) (damaged int, err error) {
 		return ctx.Err()
 	}
 	err = s.config.Dir.Read(func(p snapshot.Part) error { return load(p.Saved, p.Message) })
+	isOlder = false
 	journalErr := s.config.Dir.ReadJournal(load, func(d snapshot.Damage) {
 		if d.IsEnd {
 			s.config.Log.Warn("the end of a journal is torn, as after a loss of power; the rest is loaded", "err", d.Err)
@@ -95,7 +97,15 @@ func (s *Saver) loadFiles(ctx context.Context) (damaged int, err error) {
 }
 
 // loadMessage passes a message to the core, with the time at which it was saved.
-func (s *Saver) loadMessage(saved bucket.Instant, msg *core.Message) (err error) {
-	s.config.Core.Inspect(func(c *core.Core) { err = c.Load(s.config.Now(), saved, msg) })
+func (s *Saver) loadMessage(saved bucket.Instant, msg *core.Message, isOfOlderRelease bool) (err error) {
+	s.config.Core.Inspect(func(c *core.Core) {
+		if isOfOlderRelease {
+			core.UpgradeOf(c).FilterCarried(msg)
+		}
+		err = c.Load(s.config.Now(), saved, msg)
+	})
 	return err
 }
+
+// hasOlderSnapshot reports whether a release without a journal has written the last snapshot, or there is none.
+func (s *Saver) hasOlderSnapshot() bool { return s.config.Dir.Info().Journal == 0 }

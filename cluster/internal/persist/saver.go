@@ -322,7 +322,7 @@ func (s *Saver) writePartition(w *snapshot.Writer, p int) error {
 	if err := s.config.PanicErr(); err != nil { // the buckets may be wrong, so the last save stays
 		return err
 	}
-	if len(messages) == 0 && s.isLeaving.Load() {
+	if len(messages) == 0 && s.isLeaving.Load() && !s.hasOlderSnapshot() { // see core.Upgrade.FilterCarried
 		return w.Keep(p)
 	}
 	for _, msg := range messages {

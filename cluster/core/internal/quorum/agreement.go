@@ -34,7 +34,7 @@ type Local struct {
 
 // NewAgreement returns the Agreement for t.
 func NewAgreement(t *Table) *Agreement {
-	a := &Agreement{table: t, digest: t.set.digest(), acceptor: acceptor{table: t}, proposer: proposer{table: t}, planner: planner{table: t}}
+	a := &Agreement{table: t, digest: t.set.digest(), acceptor: acceptor{table: t}, proposer: proposer{table: t}, planner: planner{table: t, shrunkAt: Never}}
 	t.self.status.digest = a.digest
 	return a
 }
@@ -186,12 +186,11 @@ func (a *Agreement) Advance(now bucket.Instant, local Local) {
 	a.isChanged, a.revision = false, t.revision
 }
 
-// stopTogether is how long a node waits for the others if all leave. If they stop within that time, the set stays as it is, and any
-// quorum of it can restart the cluster. Otherwise the node resigns, so that the last ones can finish their requests.
-const stopTogether = time.Second
-
 // updateStatus updates this node's requests to the coordinator. A holder applies only after a quorum has heard it, so one that
 // cannot be reached never counts. It first waits up to Config.Fence for the other holders, which could not hear its vote.
+//
+// If all holders leave, a protected voter stays in the set, so that any quorum can restart the cluster. Others resign after
+// stopTogether, so that the last ones can finish their requests.
 func (a *Agreement) updateStatus(now bucket.Instant, local Local) {
 	t := a.table
 	s, since := &t.self.status, now-bucket.Instant(t.config.Fence)
@@ -201,7 +200,8 @@ func (a *Agreement) updateStatus(now bucket.Instant, local Local) {
 	s.hasQuorum = t.electorate.ConfirmedAt(nil) > since
 	applies := s.hasQuorum && (a.quorumSince <= since || !slices.ContainsFunc(t.holders, func(m *member) bool { return m.confirmedAt <= since }))
 	anyStays := slices.ContainsFunc(t.holders, func(m *member) bool { return !m.Draining })
-	resigns := anyStays && (local.IsDrained && !a.keepsVote() || s.isStopping) || s.isStopping && now.Sub(a.stoppingSince) >= stopTogether
+	hasWaited := s.isStopping && now.Sub(a.stoppingSince) >= stopTogether && !t.isProtected(t.self)
+	resigns := anyStays && (local.IsDrained && !a.keepsVote() || s.isStopping) || hasWaited
 	if applies == s.applies && resigns == s.resigns {
 		return
 	}

@@ -21,4 +21,6 @@
 //     founded.
 //  9. A voter that was out of contact before its exit may have helped the silent voters to choose later sets. If such voters and
 //     the silent ones are more than half of the set, the others are no quorum, unless no voter is silent.
+//  10. A leaver with a disk drains only after a second without a further leaver. If all holders leave before that, the set stays. If
+//     they leave more slowly, the last one waits until it is the only voter, because it alone has all partitions.
 package quorum

@@ -27,6 +27,7 @@ const (
 type planner struct {
 	table     *Table
 	resizedAt bucket.Instant
+	shrunkAt  bucket.Instant // the same, or Never if the set has grown then
 
 	lastDown Voter
 	ailingAt bucket.Instant // when lastDown was last unhealthy while it was down
@@ -37,7 +38,10 @@ type planner struct {
 func (p *planner) onAdopt(now bucket.Instant, s *Set) {
 	old := p.table.set
 	if len(s.Voters) != len(old.Voters) {
-		p.resizedAt = now
+		p.resizedAt, p.shrunkAt = now, Never
+	}
+	if len(s.Voters) < len(old.Voters) {
+		p.shrunkAt = now
 	}
 	if s.Down == old.Down || s.Down.ID == "" {
 		return

@@ -27,6 +27,7 @@ type status struct {
 	resigns    bool // it asks for its removal
 	isStopping bool // it waits only for that
 	diskFailed bool
+	isLeaving  bool // it has been told to stop, and may not be draining yet
 
 	set             *Set // nil if the receiver probably has it
 	unreachable     []ring.Member
@@ -38,8 +39,8 @@ type status struct {
 }
 
 // flags returns the fields that are bits of the first number, the lowest first.
-func (s *status) flags() [7]*bool {
-	return [...]*bool{&s.durable, &s.isSaved, &s.hasQuorum, &s.applies, &s.resigns, &s.isStopping, &s.diskFailed}
+func (s *status) flags() [8]*bool {
+	return [...]*bool{&s.durable, &s.isSaved, &s.hasQuorum, &s.applies, &s.resigns, &s.isStopping, &s.diskFailed, &s.isLeaving}
 }
 
 func (s *status) appendBody(b []byte) []byte {

@@ -1,0 +1,123 @@
+package bucket
+
+import (
+	"strings"
+
+	"github.com/noriahq/noria/bucket/internal/steps"
+	"github.com/noriahq/noria/bucket/limit"
+)
+
+// An assumedTable records how much of each debt a cold start has assumed. That part is no spend, so it
+// is dropped when the lost buckets return. Each amount is a bucket under the plan of its record, and
+// therefore refills and expires with it.
+type assumedTable struct {
+	table   *table
+	plans   *plans
+	byShard []map[shardKey]limit.Bucket // guarded by the shard's mu
+}
+
+// DropAssumed lowers the debts in partition part by the amounts that a cold start has assumed, as far
+// as the present mark of SetCold no longer implies them. Call it after removing that mark, and after
+// importing states into a held partition. Tokens that were really taken stay charged.
+func (s *Store) DropAssumed(now Instant, part int) {
+	if !s.table.hasPartition(part) {
+		return
+	}
+	i, sh := s.table.shardIndex(part), s.table.shardOf(part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	assumed := &s.extras.assumed
+	if assumed.byShard[i] == nil {
+		return
+	}
+	for _, r := range sh.recordsOf(s.table.numberOf(part), s.table.width) {
+		s.extras.refresh(now, i, r)
+		plan := s.plans.at(r.plan())
+		implied := s.newBucket(now, part, plan, Empty)
+		excess := assumed.owed(now, i, r) - implied.Owed(now, plan)
+		if excess <= 0 {
+			continue
+		}
+		if plan.Slides() {
+			s.extras.steps.lower(now, i, r, func(log *steps.Log) { log.Give(excess, true) })
+		} else {
+			r.bucket.Give(now, plan, excess)
+		}
+		assumed.set(i, r, implied)
+		s.refunds.recordLowered(i, r, excess)
+		s.extras.refresh(now, i, r)
+		s.tracker.markChanged(part, r, lowered)
+		s.markModified()
+	}
+}
+
+// The caller of each method below has locked shard i.
+
+// owed returns the assumed part of the debt of r, in units.
+func (t *assumedTable) owed(now Instant, i int, r *record) int64 {
+	if t.byShard[i] == nil {
+		return 0
+	}
+	b, plan := t.byShard[i][t.table.shardKey(r)], t.plans.at(r.plan())
+	return min(b.Owed(now, plan), r.bucket.Owed(now, plan))
+}
+
+// set replaces the assumed part of the debt of r. The zero Bucket means none.
+func (t *assumedTable) set(i int, r *record, b limit.Bucket) {
+	if b == (limit.Bucket{}) {
+		t.drop(i, r)
+		return
+	}
+	if t.byShard[i] == nil {
+		t.byShard[i] = make(map[shardKey]limit.Bucket)
+	}
+	key := t.table.shardKey(r)
+	key.key = strings.Clone(key.key)
+	t.byShard[i][key] = b
+}
+
+func (t *assumedTable) drop(i int, r *record) {
+	if t.byShard[i] == nil {
+		return
+	}
+	delete(t.byShard[i], t.table.shardKey(r))
+	if len(t.byShard[i]) == 0 {
+		t.byShard[i] = nil
+	}
+}
+
+// replace gives r the assumed amount of st, whose debt it has got.
+func (t *assumedTable) replace(now Instant, i int, r *record, st *State) {
+	t.set(i, r, t.arrive(now, r, st, min(st.Assumed, st.Debt)))
+}
+
+// merge updates r after st was merged into it. The last arguments are its debt and the assumed part
+// before that. Of the real spend of both copies, the larger amount counts.
+func (t *assumedTable) merge(now Instant, i int, r *record, st *State, owed, assumed int64) {
+	if assumed == 0 && st.Assumed <= 0 {
+		t.drop(i, r)
+		return
+	}
+	plan := t.plans.at(r.plan())
+	merged := r.bucket.Owed(now, plan)
+	units := merged - max(owed-assumed, st.Debt-max(st.Assumed, 0))
+	if plan.Slides() { // steps merge as a union, which may already know that the assumed one was returned
+		units = min(assumed+merged-owed, max(assumed, st.Assumed))
+	}
+	if units != assumed || !plan.Slides() {
+		t.set(i, r, t.arrive(now, r, st, units))
+	}
+}
+
+// arrive returns an assumed amount that came with st. In a sliding window it is the oldest step.
+func (t *assumedTable) arrive(now Instant, r *record, st *State, units int64) limit.Bucket {
+	plan := t.plans.at(r.plan())
+	if units <= 0 || !plan.Slides() {
+		return plan.Arrive(now, units, st.Left)
+	}
+	log, err := steps.Decode(st.Steps, now, 0)
+	if err != nil || log.Tokens() == 0 {
+		return limit.Bucket{}
+	}
+	return limit.SlidingBucket(units, log.Oldest())
+}

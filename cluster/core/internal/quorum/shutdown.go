@@ -1,0 +1,72 @@
+package quorum
+
+import (
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+const (
+	// stopTogether is how far apart nodes may be told to stop, and still count as stopping together.
+	stopTogether = time.Second
+
+	// noticeWait is how long a leaver waits for a further one. The extra time is for the notice to arrive.
+	noticeWait = stopTogether + stopTogether/4
+
+	// slowStop is how long after the removal of a voter the cluster may still be stopping, not scaled down.
+	slowStop = 10 * time.Second
+
+	// maxShutdownWait bounds the waits of a Shutdown.
+	maxShutdownWait = 10 * time.Second
+)
+
+// A Shutdown tells a stop of the whole cluster from a scale-down, for a holder with a disk: see rule 10.
+type Shutdown struct {
+	agreement *Agreement
+	hasBegun  bool
+	began     bucket.Instant
+	noticeAt  bucket.Instant // when the number of leavers last rose
+	leavers   int
+}
+
+// NewShutdown returns the Shutdown of the node with the Agreement a. It begins at the first MayDrain.
+func NewShutdown(a *Agreement) *Shutdown { return &Shutdown{agreement: a} }
+
+// MayDrain reports whether this node may begin to drain. If isTogether is true, all holders do, and
+// none will take over partitions.
+func (s *Shutdown) MayDrain(now bucket.Instant) (ok, isTogether bool) {
+	t := s.agreement.table
+	self := &t.self.status
+	if !s.hasBegun {
+		s.hasBegun, s.began = true, now
+	}
+	if !t.config.Durable || t.self.Gateway || t.set.IsOpen() || !self.hasQuorum {
+		return true, false
+	}
+	isOverdue := now.Sub(s.began) >= maxShutdownWait
+	if !self.isLeaving {
+		if s.isLast(now) && !isOverdue {
+			return false, false
+		}
+		self.isLeaving = true
+		s.agreement.proposer.notifyAll()
+	}
+	leavers := count(t.holders, (*member).isLeaving)
+	if leavers > s.leavers {
+		s.noticeAt = now
+	}
+	s.leavers = leavers
+	isTogether = leavers == len(t.holders)
+	return isTogether || isOverdue || now.Sub(s.noticeAt) >= noticeWait, isTogether
+}
+
+// isLast reports whether this node is the last of a slow stop, and other voters have yet to resign.
+func (s *Shutdown) isLast(now bucket.Instant) bool {
+	t := s.agreement.table
+	isSlow := now.Sub(s.agreement.planner.shrunkAt) < slowStop || slices.ContainsFunc(t.holders, func(m *member) bool { return m.Draining })
+	hasOtherVoter := slices.ContainsFunc(t.holders, func(m *member) bool { return m != t.self && m.counts })
+	return isSlow && hasOtherVoter && count(t.holders, (*member).isLeaving) == len(t.holders)-1
+}
+
+func (m *member) isLeaving() bool { return m.Draining || m.status.isLeaving }
