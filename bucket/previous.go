@@ -2,7 +2,6 @@ package bucket
 
 import (
 	"context"
-	"runtime"
 	"strings"
 	"time"
 )
@@ -24,13 +23,7 @@ type Closing struct {
 // It searches the partitions that are held here until ctx ends, and returns their bits as Find does. It locks one shard at a time,
 // and calls visit in no particular order, under no lock.
 func (s *Store) ScanPrevious(ctx context.Context, now Instant, prefix string, visit func(Closing)) (searched []byte) {
-	searched = make([]byte, (s.table.parts+7)/8)
-	for i := 0; i < len(s.table.shards) && ctx.Err() == nil; i++ {
-		for _, c := range s.closer.scanShard(now, i, prefix, searched) {
-			visit(c)
-		}
-		runtime.Gosched() // a check that waits for a processor goes first
-	}
+	searched, _ = Scan{Store: s, Pattern: Pattern{Prefix: prefix}}.Previous(ctx, now, visit)
 	return searched
 }
 

@@ -18,6 +18,11 @@ const listWait = 15 * time.Second
 type Listing struct {
 	Pattern  bucket.Pattern `json:"pattern"`
 	Previous bool           `json:"previous,omitempty"` // the figures of the last period: see bucket.Store.ScanPrevious
+
+	// Batch makes a member stop after about that many keys, and set Findings.HasMore. 0 means all keys. Skip has the bits of the
+	// partitions that earlier batches have searched. eb1c8a70 and earlier ignore both.
+	Batch int    `json:"batch,omitempty"`
+	Skip  []byte `json:"skip,omitempty"`
 }
 
 // A ListedKey is one result of a Listing. It is valid only if Findings.Searched has its partition.
@@ -29,41 +34,41 @@ type ListedKey struct {
 	Ends      time.Time    `json:"ends"`  // Level.Full as a time, or the end of the period for Listing.Previous
 }
 
-// scan sets f.Listed, f.TooMany and f.Searched. It locks one shard at a time.
+// scan sets f.Listed, f.TooMany, f.HasMore and f.Searched. It locks one shard at a time.
 func (l *Listing) scan(ctx context.Context, now bucket.Instant, store *bucket.Store, table *ring.Table, f *Findings) {
+	batch := bucket.Scan{Store: store, Pattern: l.Pattern, Skip: l.Skip, Most: MaxListed + 1}
+	if l.Batch > 0 {
+		batch.Most = min(l.Batch, batch.Most)
+	}
 	if l.Previous {
-		l.scanPrevious(ctx, now, store, f)
-		return
+		f.Searched, f.HasMore = batch.Previous(ctx, now, func(c bucket.Closing) {
+			level := bucket.Level{Spent: c.Spent, Reserved: c.Reserved, Left: max(c.Limit.Burst-c.Spent-c.Reserved, 0), Unknown: c.Unknown}
+			f.Listed = append(f.Listed, ListedKey{Key: c.Key, Partition: c.Partition, Limit: c.Limit, Level: level, Ends: c.End})
+		})
+	} else {
+		scanLevels(ctx, now, batch, table, f)
 	}
-	began := time.Now()
-	matches, searched := store.Find(ctx, now, []bucket.Pattern{l.Pattern}, MaxListed)
-	if f.TooMany = matches[0].Count > MaxListed; f.TooMany {
-		return
-	}
-	f.Searched, f.Listed = searched, make([]ListedKey, 0, len(matches[0].Keys))
-	for _, m := range matches[0].Keys {
-		p := int(table.Partition(ring.Hash(m.Key)))
-		wall := time.Now()
-		if level, err := store.Level(now+bucket.Instant(wall.Sub(began)), p, m.Key, m.Limit); err == nil {
-			f.Listed = append(f.Listed, ListedKey{Key: m.Key, Partition: p, Limit: m.Limit, Level: level, Ends: wall.Add(level.Full).Round(time.Second)})
-		} else {
-			f.Searched[p/8] &^= 1 << (p % 8) // the partition has moved since Find
-		}
+	if len(f.Listed) > MaxListed {
+		f.TooMany, f.Listed, f.Searched, f.HasMore = true, nil, nil, false
 	}
 }
 
-// scanPrevious is scan for the last period.
-func (l *Listing) scanPrevious(ctx context.Context, now bucket.Instant, store *bucket.Store, f *Findings) {
-	f.Searched = store.ScanPrevious(ctx, now, l.Pattern.Prefix, func(c bucket.Closing) {
-		switch {
-		case f.TooMany, !l.Pattern.Matches(c.Key):
-		case len(f.Listed) == MaxListed:
-			f.TooMany, f.Listed = true, nil
-		default:
-			level := bucket.Level{Spent: c.Spent, Reserved: c.Reserved, Left: max(c.Limit.Burst-c.Spent-c.Reserved, 0), Unknown: c.Unknown}
-			f.Listed = append(f.Listed, ListedKey{Key: c.Key, Partition: c.Partition, Limit: c.Limit, Level: level, Ends: c.End})
+// scanLevels is Listing.scan for the current period.
+func scanLevels(ctx context.Context, now bucket.Instant, batch bucket.Scan, table *ring.Table, f *Findings) {
+	began := time.Now()
+	var moved []int
+	f.Searched, f.HasMore = batch.Keys(ctx, now, func(m bucket.Match) {
+		p, wall := int(table.Partition(ring.Hash(m.Key))), time.Now()
+		level, err := batch.Store.Level(now+bucket.Instant(wall.Sub(began)), p, m.Key, m.Limit)
+		if err != nil {
+			moved = append(moved, p)
+			return
 		}
+		f.Listed = append(f.Listed, ListedKey{Key: m.Key, Partition: p, Limit: m.Limit, Level: level, Ends: wall.Add(level.Full).Round(time.Second)})
 	})
+	for _, p := range moved {
+		f.Searched[p/8] &^= 1 << (p % 8)
+	}
 }
 
 // firstPage returns the first of keys, as many as are sure to fit into a message.

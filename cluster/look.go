@@ -68,6 +68,7 @@ type Findings struct {
 	// Listed has the keys for Lookup.List, unless TooMany is true: more than MaxListed match.
 	Listed  []ListedKey `json:"-"`
 	TooMany bool        `json:"too_many,omitempty"`
+	HasMore bool        `json:"has_more,omitempty"` // see Listing.Batch
 
 	Refusals []telemetry.Refusal        `json:"refusals,omitempty"` // the newest first
 	Levels   map[string]bucket.Level    `json:"levels,omitempty"`   // by key, of the keys that the node holds

@@ -21,12 +21,13 @@ type StateStatus struct {
 	Unmerged   int           `json:"unmerged"`       // those of the loaded partitions that are not merged yet with the buckets of other members
 	Skipped    int           `json:"skipped"`        // torn or corrupted files, which the node could not read completely at the start
 
-	Founded      time.Time     `json:"founded,omitzero"`        // the identity of the fleet; zero if an older release has founded it
-	Awaited      []ring.Member `json:"awaited,omitempty"`       // holders that the files name, while the node waits for a majority of them
-	Unknown      int           `json:"unknown"`                 // partitions held here whose spending is lost: see Node.BeginAnew
-	JournalBytes int64         `json:"journal_bytes"`           // the size of the journal since the last save began
-	JournalErr   string        `json:"journal_error,omitempty"` // why the journal cannot be written; "" if it can
-	Unrecorded   uint64        `json:"unrecorded"`              // changes with the durability sync that were refused for that reason
+	Founded        time.Time     `json:"founded,omitzero"`        // the identity of the fleet; zero if an older release has founded it
+	Awaited        []ring.Member `json:"awaited,omitempty"`       // holders that the files name, while the node waits for a majority of them
+	Unknown        int           `json:"unknown"`                 // partitions held here whose spending is lost: see Node.BeginAnew
+	JournalBytes   int64         `json:"journal_bytes"`           // the size of the journal since the last save began
+	JournalErr     string        `json:"journal_error,omitempty"` // why the journal cannot be written; "" if it can
+	PredatesVoters bool          `json:"-"`                       // the loaded files are from a release before state format 4
+	Unrecorded     uint64        `json:"unrecorded"`              // changes with the durability sync that were refused for that reason
 }
 
 // openState checks Config.State and makes its journal. It may raise the node's boot, so it must precede any other use of that.
@@ -55,6 +56,7 @@ func (n *Node) stateStatus() *StateStatus {
 	s := n.saver.Status()
 	status := &StateStatus{
 		Dir: dir.Path(), Saved: s.Saved, Took: s.Took, Partitions: s.Partitions, Bytes: s.Bytes, Failures: s.Failures, Loaded: s.Loaded, Skipped: s.Skipped,
+		PredatesVoters: s.PredatesVoters,
 	}
 	n.driver.Inspect(func(c *core.Core) {
 		status.Unmerged, status.Founded, status.Awaited = c.Unsaved(), c.Founded(), c.Awaited()

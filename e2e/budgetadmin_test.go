@@ -74,7 +74,7 @@ func TestBudgetAdministration(t *testing.T) {
 	has(postWithToken(t, n.Addr.API+"/v1/reset", shop, key+"}"), "--api-budget-resets")
 	const block = `,"limit":"quota 30000000000","duration_ms":60000}`
 	has(postWithToken(t, n.Addr.API+"/v1/block", shop, key+block), "a block requires an admin token")
-	has(postWithToken(t, n.Addr.API+"/v1/check", shop, `{"key":"1$x","limit":"5/s"}`), "whose policy has that limit")
+	has(postWithToken(t, n.Addr.API+"/v1/check", shop, `{"key":"5$offer","limit":"5/s"}`), `"allowed":true`)
 	has(run("check", "4$user3:ann", "5/s", "--node", n.Addr.GRPC, "--token-file", policyFile(t, "shop "+shop)), "must use its limit")
 	has(postWithToken(t, n.Addr.API+"/v1/reserve", shop, key+`,"limit":"quota 30000000000","cost":9,"id":"r"}`), `"allowed":true`)
 	has(postWithToken(t, n.Addr.API+"/v1/cancel", search, key+`,"id":"r"}`), `"known":false`)

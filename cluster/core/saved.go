@@ -148,6 +148,9 @@ func (u Upgrade) Begin(now bucket.Instant, holders int) {
 	}
 }
 
+// PredatesVoters reports whether a release without voter sets has written the last records. Call it right after Load.
+func (u Upgrade) PredatesVoters() bool { return u.core.restart.hasOlderFiles }
+
 // FilterCarried prepares a message of such a snapshot for Load. Those releases copy the records of later ones along without
 // updating them. Of those, a replica is outdated, and a holder's buckets must not be added to the ones that went on from them.
 func (Upgrade) FilterCarried(msg *Message) {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -96,13 +97,7 @@ type reportJSON struct {
 }
 
 // WriteJSON writes r as one line of JSON. For a long listing it is faster than json.Marshal.
-func (r *Report) WriteJSON(w io.Writer) error {
-	j := reportJSON{r, make([]*usageJSON, len(r.Rows))}
-	for i := range r.Rows {
-		j.Rows[i] = r.Rows[i].jsonForm()
-	}
-	return json.NewEncoder(w).Encode(j)
-}
+func (r *Report) WriteJSON(w io.Writer) error { return r.writeJSON(w, slices.Values(r.Rows)) }
 
 // ParseReport decodes the JSON of a Report. For a long listing it is faster than json.Unmarshal.
 func ParseReport(text []byte) (r Report, _ error) {

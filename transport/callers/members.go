@@ -8,10 +8,20 @@ import (
 
 // keepMembers returns the rows that belong to the query's organization, or all rows if it has none. Under a limit whose key lacks
 // the organization, these are the rows of callers with a valid API key in it.
-func (r *reporter) keepMembers(rows []*reportRow) []*reportRow {
+func (r *reporter) keepMembers(rows []batchRow) []batchRow {
 	if r.query.Org == "" {
 		return rows
 	}
+	if r.members == nil {
+		r.members = r.findMembers()
+	}
+	return slices.DeleteFunc(rows, func(k batchRow) bool {
+		return !slices.ContainsFunc(k.parts, func(p keyparts.Part) bool { return r.members[p] })
+	})
+}
+
+// findMembers returns the key parts that show that a row belongs to the query's organization.
+func (r *reporter) findMembers() map[keyparts.Part]bool {
 	wanted := map[keyparts.Part]bool{}
 	add := func(name, value string) {
 		if p, err := r.rule.partOf(name, value); err == nil {
@@ -25,7 +35,5 @@ func (r *reporter) keepMembers(rows []*reportRow) []*reportRow {
 			}
 		}
 	}
-	return slices.DeleteFunc(rows, func(k *reportRow) bool {
-		return !slices.ContainsFunc(k.parts, func(p keyparts.Part) bool { return wanted[p] })
-	})
+	return wanted
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unique"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
@@ -19,28 +20,27 @@ import (
 	"github.com/noriahq/noria/transport/internal/override"
 )
 
-// Report lists the keys of a limit that have usage. Every call makes all members scan their keys, and calls run one at a time.
-// Errors wrap ErrRequest or cluster.ErrNotReady, or are ctx's.
-func (s *Service) Report(ctx context.Context, q ReportQuery) (Report, error) {
+// Export is Report for a caller that only writes the result.
+func (s *Service) Export(ctx context.Context, q ReportQuery) (*Export, error) {
 	if err := s.checkLoaded(); err != nil {
-		return Report{}, err
+		return nil, err
 	}
 	q.Period, q.Sort = cmp.Or(q.Period, PeriodCurrent), cmp.Or(q.Sort, SortSpend)
 	scope, err := q.scope(s.rules())
 	if err != nil {
-		return Report{}, err
+		return nil, err
 	}
 	after, err := q.cursor()
 	if err != nil {
-		return Report{}, err
+		return nil, err
 	}
 	select {
 	case s.reportTurn <- struct{}{}:
 		defer func() { <-s.reportTurn }()
 	case <-ctx.Done():
-		return Report{}, ctx.Err()
+		return nil, ctx.Err()
 	}
-	r := reporter{survey: s.newSurvey(), selection: scope, query: q, amountTexts: map[bucket.Limit]string{}}
+	r := &reporter{survey: s.newSurvey(), selection: scope, query: q, amountTexts: map[bucket.Limit]string{}}
 	return r.run(ctx, after)
 }
 
@@ -78,17 +78,29 @@ type reporter struct {
 
 	plainParts  map[keyparts.Part]keyparts.Part // by their hashed forms; nil until a key has a hash
 	amountTexts map[bucket.Limit]string         // results of textOf
+	members     map[keyparts.Part]bool          // see keepMembers; nil before its first call
 	hasGaps     bool
 }
 
-// A reportRow is one key of a Report.
+// A reportRow is one key of a Report. A full export keeps one for each key, so it has no description.
 type reportRow struct {
-	*cluster.ListedKey
+	Key   string
+	Limit unique.Handle[bucket.Limit] // under which the key was last used
+	Level bucket.Level
+	Ends  time.Time
+	name  string // the values of the parts in lowercase, to search and sort by
+}
+
+func (k *reportRow) hasPenalty() bool {
+	return k.Level.Penalty.BannedFor > 0 || k.Level.Penalty.Strikes > 0
+}
+
+// A batchRow is a reportRow while its batch is measured.
+type batchRow struct {
+	*reportRow
 	holder   ring.Member
 	parts    []keyparts.Part // as in the key
 	isFormer bool            // the key is from an earlier definition of the limit's key
-	name     string          // the values of the parts in lowercase, to search and sort by
-	usage    LimitUsage
 }
 
 // gapf adds a note about keys or spend that may be missing.
@@ -98,52 +110,63 @@ func (r *reporter) gapf(format string, args ...any) {
 }
 
 // run returns the page after the given cursor, or the first one for nil.
-func (r *reporter) run(ctx context.Context, after *reportCursor) (Report, error) {
-	rows, err := r.collect(ctx)
-	if err != nil {
-		return Report{}, err
-	}
-	if len(rows) == 0 && r.query.Period == PeriodPrevious {
-		r.notef("no closing figures were found; they exist only for calendar quotas, such as per month, that had spend in the last period")
-	}
-	rows = r.keepMembers(r.filter(rows))
-	for batch := range slices.Chunk(rows, maxRows) {
-		if err := r.describeBatch(ctx, batch); err != nil {
-			return Report{}, err
-		}
-	}
-	rows = slices.DeleteFunc(rows, func(k *reportRow) bool {
-		return k.Level.Spent == 0 && k.Level.Reserved == 0 && k.Level.Penalty.BannedFor == 0 && k.Level.Penalty.Strikes == 0
-	})
+func (r *reporter) run(ctx context.Context, after *reportCursor) (*Export, error) {
 	unit := r.rule.unit().String()
 	a := Report{
 		Limit: r.rule.name(), Unit: unit, Key: append([]string{}, r.rule.partNames()...), Period: r.query.Period, At: r.now.UTC(),
-		Total: ReportTotal{Keys: len(rows), Unit: unit}, CanBan: hasAmount(r.rule, bucket.Limit.HasBan),
+		Total: ReportTotal{Unit: unit}, CanBan: hasAmount(r.rule, bucket.Limit.HasBan),
 	}
-	for _, k := range rows {
-		a.Total.Spent += min(k.Level.Spent, math.MaxInt64-a.Total.Spent)
-		a.Total.Reserved += min(k.Level.Reserved, math.MaxInt64-a.Total.Reserved)
+	page := pager{query: &r.query, after: after}
+	listed, err := r.collect(ctx, func(rows []batchRow) error {
+		for batch := range slices.Chunk(r.keepMembers(r.filter(rows)), maxRows) {
+			if err := r.measureBatch(ctx, batch); err != nil {
+				return err
+			}
+			for _, k := range batch {
+				if k.Level.Spent != 0 || k.Level.Reserved != 0 || k.hasPenalty() {
+					a.Total.add(k.Level)
+					page.add(k.reportRow)
+				}
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
 	}
-	rows, a.Next = r.page(rows, after)
-	a.Rows = make([]LimitUsage, len(rows))
-	for i, k := range rows {
-		a.Rows[i] = r.usageOf(k)
+	if listed == 0 && r.query.Period == PeriodPrevious {
+		r.notef("no closing figures were found; they exist only for calendar quotas, such as per month, that had spend in the last period")
 	}
-	a.Complete, a.Notes = !r.hasGaps, slices.Compact(r.notes)
-	return a, nil
+	if page.hasShifted() {
+		r.gapf("earlier pages have changed, so keys may be skipped or repeated; start again, or list all keys without paging")
+	}
+	rows, next := page.finish()
+	a.Next, a.Complete, a.Notes = next, !r.hasGaps, slices.Compact(r.notes)
+	return &Export{head: a, reporter: r, rows: rows}, nil
 }
 
-// filter sets the parts and names of rows, and returns those that the query selects.
-func (r *reporter) filter(rows []*reportRow) []*reportRow {
+func (t *ReportTotal) add(l bucket.Level) {
+	t.Keys++
+	t.Spent += min(l.Spent, math.MaxInt64-t.Spent)
+	t.Reserved += min(l.Reserved, math.MaxInt64-t.Reserved)
+}
+
+// split returns k with the parts of its key.
+func (r *reporter) split(k *reportRow) batchRow {
+	parts, ok := r.rule.split(k.Key)
+	if !ok {
+		parts = []keyparts.Part{{Name: "former_key", Value: keyparts.Show(k.Key)}}
+	}
+	return batchRow{reportRow: k, parts: parts, isFormer: !ok}
+}
+
+// filter sets the names of rows, and returns those that the query selects.
+func (r *reporter) filter(rows []batchRow) []batchRow {
 	search, exact := foldCase(r.query.Search), partsWithValue(r.rule, r.query.Search)
 	isHashOfSearch := func(p keyparts.Part) bool { return strings.HasSuffix(p.Name, hashed) && slices.Contains(exact, p) }
-	return slices.DeleteFunc(rows, func(k *reportRow) bool {
-		var ok bool
-		if k.parts, ok = r.rule.split(k.Key); !ok {
-			if !isOfPolicy(r.rule) { // Envoy's rules share prefixes
-				return true
-			}
-			k.isFormer, k.parts = true, []keyparts.Part{{Name: "former_key", Value: keyparts.Show(k.Key)}}
+	return slices.DeleteFunc(rows, func(k batchRow) bool {
+		if k.isFormer && !isOfPolicy(r.rule) { // Envoy's rules share prefixes
+			return true
 		}
 		for _, p := range k.parts {
 			k.name += foldCase(r.plain(p).Value) + "\x00"
@@ -189,36 +212,44 @@ func (r *reporter) learnHashes() {
 	}
 }
 
-// describeBatch sets the amounts in force of batch. It measures a key again if its amount has changed since it was last used.
-func (r *reporter) describeBatch(ctx context.Context, batch []*reportRow) error {
-	rows := make([]row, len(batch))
-	for i, k := range batch {
-		rows[i] = row{selection{r.rule, k.parts}, bucket.Match{Key: k.Key, Limit: k.Limit}, k.holder}
+// measureBatch measures those keys of batch again whose amounts have changed since they were last used.
+func (r *reporter) measureBatch(ctx context.Context, batch []batchRow) error {
+	if r.query.Period != PeriodCurrent {
+		return nil
 	}
-	isCurrent, unit := r.query.Period == PeriodCurrent, r.rule.unit()
-	if isCurrent && (r.rule.tiers() != nil || !override.Of(r.view, r.rule.storedName()).IsEmpty()) {
+	if r.rule.tiers() != nil || !override.Of(r.view, r.rule.storedName()).IsEmpty() {
+		rows := make([]row, len(batch))
+		for i, k := range batch {
+			rows[i] = r.rowOf(k)
+		}
 		if err := r.learnTiers(ctx, rows); err != nil {
 			return err
 		}
 	}
 	asks, changed := map[ring.Member]*cluster.Lookup{}, map[string]*reportRow{}
-	for i, k := range batch {
-		if !isCurrent || k.isFormer {
-			k.usage = LimitUsage{
-				Limit: r.rule.name(), Unit: unit.String(), Shadow: r.rule.isShadow(), Parts: append([]keyparts.Part{}, k.parts...),
-				Amount: r.textOf(k.Limit), From: "last use", Size: k.Limit.Burst,
-			}
-			continue
-		}
-		var amount bucket.Limit
-		amount, k.usage = describeWithoutText(r.view, r.now, r.rule, k.parts, r.tierOf(rows[i], ""))
-		k.usage.Amount = r.textOf(amount)
-		if amount.Burst > 0 && amount != k.Limit { // deny and unlimited count nothing, so the last limit shows what was spent
+	for _, k := range batch {
+		// deny and unlimited count nothing, so the last limit shows what was spent
+		if amount, _ := r.describe(k); amount.Burst > 0 && amount != k.Limit.Value() {
 			l := cmp.Or(asks[k.holder], new(cluster.Lookup))
-			asks[k.holder], changed[k.Key], l.Levels = l, k, append(l.Levels, bucket.Match{Key: k.Key, Limit: amount})
+			asks[k.holder], changed[k.Key], l.Levels = l, k.reportRow, append(l.Levels, bucket.Match{Key: k.Key, Limit: amount})
 		}
 	}
 	return r.measureAgain(ctx, asks, changed)
+}
+
+func (r *reporter) rowOf(k batchRow) row {
+	return row{selection{r.rule, k.parts}, bucket.Match{Key: k.Key, Limit: k.Limit.Value()}, k.holder}
+}
+
+// describe returns the amount in force for k, and its description without the amount's text and the level.
+func (r *reporter) describe(k batchRow) (bucket.Limit, LimitUsage) {
+	if r.query.Period == PeriodCurrent && !k.isFormer {
+		return describeWithoutText(r.view, r.now, r.rule, k.parts, r.tierOf(r.rowOf(k), ""))
+	}
+	return k.Limit.Value(), LimitUsage{
+		Limit: r.rule.name(), Unit: r.rule.unit().String(), Shadow: r.rule.isShadow(), Parts: append([]keyparts.Part{}, k.parts...),
+		From: "last use", Size: k.Limit.Value().Burst,
+	}
 }
 
 // textOf is amountText, but formats each amount once, because most rows have the same one.
@@ -248,7 +279,9 @@ func (r *reporter) measureAgain(ctx context.Context, asks map[ring.Member]*clust
 
 // usageOf returns k as a Report has it.
 func (r *reporter) usageOf(k *reportRow) LimitUsage {
-	u := withLevel(k.usage, k.Level)
+	amount, u := r.describe(r.split(k))
+	u.Amount = r.textOf(amount)
+	u = withLevel(u, k.Level)
 	for i, p := range u.Parts {
 		u.Parts[i] = r.plain(p)
 	}

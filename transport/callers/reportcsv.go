@@ -4,6 +4,7 @@ import (
 	"encoding/csv"
 	"fmt"
 	"io"
+	"iter"
 	"regexp"
 	"slices"
 	"strconv"
@@ -19,6 +20,10 @@ import (
 // the notes, so the caller has to check r.Complete. Names are escaped for spreadsheets and terminals. The columns banned_until
 // and strikes come last, and only if r.CanBan or a row has a penalty.
 func (r *Report) WriteCSV(w io.Writer) error {
+	return r.writeCSV(w, slices.Values(r.Rows), slices.ContainsFunc(r.Rows, LimitUsage.HasPenalty))
+}
+
+func (r *Report) writeCSV(w io.Writer, rows iter.Seq[LimitUsage], hasPenalty bool) error {
 	out, asText := csv.NewWriter(w), newCellEscaper()
 	number := func(n int64) string { return strconv.FormatInt(n, 10) }
 	if r.Unit == policy.USD.String() {
@@ -36,15 +41,15 @@ func (r *Report) WriteCSV(w io.Writer) error {
 		cells = append(cells, asText(name))
 	}
 	header := slices.Concat(cells, []string{"spent", "reserved", "budget", "left", "unit", "amount", end})
-	if r.CanBan || slices.ContainsFunc(r.Rows, LimitUsage.HasPenalty) {
+	if r.CanBan || hasPenalty {
 		header = append(header, "banned_until", "strikes")
 	}
-	_ = out.Write(header)   // out.Error reports it
+	_ = out.Write(header) // out.Error reports it
+	var last LimitUsage
 	var unit, amount string // escaped; most rows repeat them
-	for i := range r.Rows {
-		u := &r.Rows[i]
-		if i == 0 || u.Unit != r.Rows[i-1].Unit || u.Amount != r.Rows[i-1].Amount {
-			unit, amount = asText(u.Unit), asText(u.Amount)
+	for u := range rows {
+		if u.Unit != last.Unit || u.Amount != last.Amount {
+			unit, amount, last = asText(u.Unit), asText(u.Amount), u
 		}
 		clear(cells)
 		for at, p := range u.Parts[:min(len(u.Parts), len(names))] {
@@ -57,8 +62,11 @@ func (r *Report) WriteCSV(w io.Writer) error {
 		if u.Amount == unlimited {
 			budget, left = "", ""
 		}
-		_ = out.Write(append(cells, number(u.Spent), number(u.Reserved), budget, left, unit, amount, timeCell(u.Resets),
+		err := out.Write(append(cells, number(u.Spent), number(u.Reserved), budget, left, unit, amount, timeCell(u.Resets),
 			timeCell(u.BannedUntil), strconv.Itoa(u.Strikes))[:len(header)])
+		if err != nil {
+			return err
+		}
 	}
 	out.Flush()
 	return out.Error()

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"sort"
 	"strings"
 
 	"github.com/noriahq/noria/bucket/policy/strict"
@@ -57,28 +56,49 @@ func (q *ReportQuery) cursor() (c *reportCursor, _ error) {
 	return c, nil
 }
 
-// digestOfKeys returns a hash of the keys of rows that does not depend on their order.
-func digestOfKeys(rows []*reportRow) (sum uint64) {
-	for _, k := range rows {
-		sum += ring.Hash(k.Key)
-	}
-	return sum
+// A pager keeps the rows of one page, from rows that arrive in any order.
+type pager struct {
+	query *ReportQuery
+	after *reportCursor // nil for the first page
+
+	rows    []*reportRow // at most twice the page size
+	earlier uint64       // the sum of the hashes of the keys up to after
+	hasNext bool
 }
 
-// page sorts rows, and returns the page after the given cursor, with the cursor of the next one.
-func (r *reporter) page(rows []*reportRow, after *reportCursor) (_ []*reportRow, next string) {
-	q, from := &r.query, 0
-	slices.SortFunc(rows, func(a, b *reportRow) int { return q.positionOf(a).compare(q.positionOf(b)) })
-	if after != nil {
-		from = sort.Search(len(rows), func(i int) bool { return q.positionOf(rows[i]).compare(after.Last) > 0 })
-		if digestOfKeys(rows[:from]) != after.Listed {
-			r.gapf("earlier pages have changed, so keys may be skipped or repeated; start again, or list all keys without paging")
-		}
+func (p *pager) add(k *reportRow) {
+	if p.after != nil && p.query.positionOf(k).compare(p.after.Last) <= 0 {
+		p.earlier += ring.Hash(k.Key)
+		return
 	}
-	if q.Most == 0 || q.Most >= len(rows)-from {
-		return rows[from:], ""
+	p.rows = append(p.rows, k)
+	if p.query.Most > 0 && len(p.rows)/2 >= p.query.Most {
+		p.trim()
 	}
-	end := from + q.Most
-	text, _ := json.Marshal(reportCursor{q.positionOf(rows[end-1]), q.digest(), digestOfKeys(rows[:end])}) // strings and numbers cannot fail
-	return rows[from:end], base64.RawURLEncoding.EncodeToString(text)
+}
+
+// trim sorts the rows, and drops those of later pages.
+func (p *pager) trim() {
+	q := p.query
+	slices.SortFunc(p.rows, func(a, b *reportRow) int { return q.positionOf(a).compare(q.positionOf(b)) })
+	if q.Most > 0 && len(p.rows) > q.Most {
+		p.rows, p.hasNext = p.rows[:q.Most], true
+	}
+}
+
+// hasShifted reports whether keys have moved across the cursor since the previous page.
+func (p *pager) hasShifted() bool { return p.after != nil && p.earlier != p.after.Listed }
+
+// finish returns the page, and the cursor of the next one or "".
+func (p *pager) finish() (_ []*reportRow, next string) {
+	p.trim()
+	if !p.hasNext {
+		return p.rows, ""
+	}
+	c := reportCursor{p.query.positionOf(p.rows[len(p.rows)-1]), p.query.digest(), p.earlier}
+	for _, k := range p.rows {
+		c.Listed += ring.Hash(k.Key)
+	}
+	text, _ := json.Marshal(c) // strings and numbers cannot fail
+	return p.rows, base64.RawURLEncoding.EncodeToString(text)
 }

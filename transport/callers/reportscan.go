@@ -1,10 +1,12 @@
 package callers
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"time"
+	"unique"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/ring"
@@ -16,82 +18,120 @@ const (
 	rescanPause    = 250 * time.Millisecond
 )
 
+// reportBatch is about how many keys a member lists at a time. Larger clusters list fewer, down to
+// minReportBatch, because their batches arrive together.
+const (
+	reportBatch    = 1 << 14
+	minReportBatch = 1 << 9
+)
+
 // A keyCollector merges listings. It takes each partition from the first member that has searched it, so that a handoff
 // doubles no key.
 type keyCollector struct {
-	rows    []*reportRow
-	covered []bool // by partition
-	tooMany bool
+	covered    []byte // a bit for each partition
+	partitions int
+	keys       int
 }
 
-// add adds the keys in those partitions of f that are not yet covered.
-func (c *keyCollector) add(f *cluster.Findings) {
-	c.covered = append(c.covered, make([]bool, max(f.Partitions-len(c.covered), 0))...)
-	isNew := func(p int) bool {
-		return p >= 0 && p < min(len(c.covered), 8*len(f.Searched)) && !c.covered[p] && f.Searched[p/8]&(1<<(p%8)) != 0
-	}
+func hasBit(bits []byte, p int) bool { return p >= 0 && p/8 < len(bits) && bits[p/8]&(1<<(p%8)) != 0 }
+
+// add returns the keys in those partitions of f that were not yet covered.
+func (c *keyCollector) add(f *cluster.Findings) (fresh []*reportRow) {
+	c.partitions = max(c.partitions, f.Partitions)
+	c.covered = append(c.covered, make([]byte, (c.partitions+7)/8-len(c.covered))...)
 	seen := make(map[string]bool, len(f.Listed)) // a key that has both tokens and slots is listed twice
 	for i := range f.Listed {
-		if k := &f.Listed[i]; isNew(k.Partition) && !seen[k.Key] {
-			seen[k.Key], c.rows = true, append(c.rows, &reportRow{ListedKey: k, holder: f.Node})
+		if k := &f.Listed[i]; hasBit(f.Searched, k.Partition) && !hasBit(c.covered, k.Partition) && !seen[k.Key] {
+			seen[k.Key] = true
+			fresh = append(fresh, &reportRow{Key: k.Key, Limit: unique.Make(k.Limit), Level: k.Level, Ends: k.Ends})
 		}
 	}
-	for p := range c.covered {
-		c.covered[p] = c.covered[p] || isNew(p)
+	for i := range min(len(c.covered), len(f.Searched)) {
+		c.covered[i] |= f.Searched[i]
 	}
-	c.tooMany = c.tooMany || f.TooMany || len(c.rows) > cluster.MaxListed
+	c.keys += len(fresh)
+	return fresh
 }
 
-func (c *keyCollector) isComplete() bool {
-	return len(c.covered) > 0 && !slices.Contains(c.covered, false)
+// missing returns the number of partitions that are not covered.
+func (c *keyCollector) missing() (count int) {
+	for p := range c.partitions {
+		if !hasBit(c.covered, p) {
+			count++
+		}
+	}
+	return count
 }
 
-// collect returns each key that may belong to the report, once, and adds notes about those that may be missing.
-func (r *reporter) collect(ctx context.Context) ([]*reportRow, error) {
-	l := cluster.Lookup{List: &cluster.Listing{Pattern: r.pattern(), Previous: r.query.Period == PeriodPrevious}}
+// collect passes each key that may belong to the report to visit, once and in batches, and returns their number. It adds notes about
+// keys that may be missing.
+func (r *reporter) collect(ctx context.Context, visit func([]batchRow) error) (keys int, _ error) {
 	var c keyCollector
 	for scans := 1; ; scans++ {
-		// Look bounds its own wait. A listing that is not fetched would occupy its member's scan queue until it expires.
-		all, err := r.node.Look(context.WithoutCancel(ctx), func(ring.Member) *cluster.Lookup { return &l })
-		if err != nil {
-			return nil, err
-		}
-		for i := range all {
-			if c.add(&all[i]); c.tooMany {
-				return nil, fmt.Errorf("%w: limit %s has more than %d keys, too many to list; select some by a key part, with for",
-					ErrRequest, r.rule.name(), cluster.MaxListed)
-			}
-			if all[i].Err != nil {
-				r.failed[all[i].Node] = true
-			}
-		}
-		if !r.hasUnknown {
-			r.checkUnknown(all)
-			r.hasGaps = r.hasUnknown
-		}
-		if c.isComplete() { // members that failed hold no keys
-			return c.rows, nil
+		failures, err := r.scanAll(ctx, &c, visit)
+		if err != nil || c.partitions > 0 && c.missing() == 0 { // members that failed hold no keys
+			return c.keys, err
 		}
 		if scans == maxReportScans || len(r.failed) > 0 {
-			r.noteMissing(&c, all)
-			return c.rows, nil
+			for _, f := range failures {
+				r.gapf("keys from member %s are missing: %v", f.Node, f.Err)
+			}
+			r.gapf(`%d of %d partitions were not listed, so keys may be missing from the rows and the total; check "noria status" and try again`,
+				c.missing(), c.partitions)
+			return c.keys, nil
 		}
 		select {
 		case <-time.After(rescanPause):
 		case <-ctx.Done():
-			return nil, ctx.Err()
+			return 0, ctx.Err()
 		}
 	}
 }
 
-// noteMissing adds the reasons why c is incomplete.
-func (r *reporter) noteMissing(c *keyCollector, all []cluster.Findings) {
-	for _, f := range all {
-		if f.Err != nil {
-			r.gapf("keys from member %s are missing: %v", f.Node, f.Err)
+// scanAll lists the partitions that c lacks at all members, and returns the findings of those that failed.
+func (r *reporter) scanAll(ctx context.Context, c *keyCollector, visit func([]batchRow) error) (failures []cluster.Findings, _ error) {
+	isDone := map[ring.Member]bool{}
+	for batch, hasMore := minReportBatch, true; hasMore; {
+		l := cluster.Listing{Pattern: r.pattern(), Previous: r.query.Period == PeriodPrevious, Batch: batch, Skip: slices.Clone(c.covered)}
+		// Look bounds its own wait. A listing that is not fetched would occupy its member's scan queue until it expires.
+		all, err := r.node.Look(context.WithoutCancel(ctx), func(m ring.Member) *cluster.Lookup {
+			if isDone[m] {
+				return nil
+			}
+			return &cluster.Lookup{List: &l}
+		})
+		if err := cmp.Or(err, ctx.Err()); err != nil {
+			return nil, err
+		}
+		if !r.hasUnknown {
+			r.checkUnknown(all)
+			r.hasGaps = r.hasGaps || r.hasUnknown
+		}
+		batch, hasMore = max(reportBatch/max(len(all), 1), minReportBatch), false
+		for i := range all {
+			f := &all[i]
+			if f.Err != nil {
+				r.failed[f.Node], failures = true, append(failures, *f)
+			}
+			isDone[f.Node], hasMore = !f.HasMore, hasMore || f.HasMore
+			if err := r.visitFindings(c, f, visit); err != nil {
+				return nil, err
+			}
 		}
 	}
-	missing := slices.DeleteFunc(slices.Clone(c.covered), func(isCovered bool) bool { return isCovered })
-	r.gapf(`%d of %d partitions were not listed, so keys may be missing from the rows and the total; check "noria status" and try again`,
-		len(missing), len(c.covered))
+	return failures, nil
+}
+
+func (r *reporter) visitFindings(c *keyCollector, f *cluster.Findings, visit func([]batchRow) error) error {
+	fresh := c.add(f)
+	if f.TooMany || c.keys > cluster.MaxListed {
+		return fmt.Errorf("%w: limit %s has more than %d keys, too many to list; select some by a key part, with for",
+			ErrRequest, r.rule.name(), cluster.MaxListed)
+	}
+	rows := make([]batchRow, len(fresh))
+	for i, k := range fresh {
+		rows[i] = r.split(k)
+		rows[i].holder = f.Node
+	}
+	return visit(rows)
 }

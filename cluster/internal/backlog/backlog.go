@@ -42,8 +42,10 @@ type Gate struct {
 	mu          sync.Mutex // guards the fields below
 	inFlight    int
 	limit       int
-	average     float64     // of the suggested limits
-	congestedAt time.Time   // when a slow commit last left checks in the queue
+	average     float64 // of the suggested limits
+	fastest     minLatency
+	congestedAt time.Time   // when a commit that load had delayed last left checks in the queue
+	stalledAt   time.Time   // when no check had been admitted for a while, as during a failover
 	progressAt  time.Time   // when a check was last admitted
 	queue       list.List   // of chan Slot
 	queuedSince time.Time   // when the queue was last empty
@@ -82,7 +84,7 @@ func (g *Gate) Enter(ctx context.Context, maxWait time.Duration) (Slot, bool) {
 func (g *Gate) arrive(now time.Time) (_ Slot, place *list.Element, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	switch queued, age := g.queue.Len(), now.Sub(g.queuedSince); {
+	switch queued := g.queue.Len(); {
 	case g.inFlight < g.limit:
 		return g.take(now), nil, true
 	case queued == 0:
@@ -90,11 +92,25 @@ func (g *Gate) arrive(now time.Time) (_ Slot, place *list.Element, ok bool) {
 		if g.watchdog == nil {
 			g.watchdog = time.AfterFunc(timing.SyncLatency, g.widenIfStalled)
 		}
-	case queued >= maxQueued, queued >= g.limit && (now.Before(g.shedUntil) || age > timing.MaxBurst || queued >= burstQueued && age > timing.MoveWait):
+	case queued >= maxQueued, queued >= g.limit && !g.isBurst(now):
 		g.shedUntil = now.Add(timing.MinLostRetry)
 		return Slot{}, nil, false
 	}
 	return Slot{}, g.queue.PushBack(make(chan Slot, 1)), false
+}
+
+// isBurst reports whether the queue may still drain by itself. After a stall it gets that time again,
+// whatever its length. The caller holds mu.
+func (g *Gate) isBurst(now time.Time) bool {
+	age := now.Sub(g.queuedSince)
+	switch {
+	case now.Before(g.shedUntil):
+		return false
+	case g.stalledAt.After(g.queuedSince):
+		return now.Sub(g.stalledAt) <= timing.MaxBurst
+	default:
+		return age <= timing.MaxBurst && (g.queue.Len() < burstQueued || age <= timing.MoveWait)
+	}
 }
 
 // await waits until the check at place has a Slot, or leaves the queue after maxWait.
@@ -116,7 +132,7 @@ func (g *Gate) await(ctx context.Context, place *list.Element, maxWait time.Dura
 
 // widenIfStalled admits all queued checks if none in flight ends although the CPUs are free. Those then wait for a failover, which
 // is no overload, and which the queued ones may not need. But a stall that follows congestion is probably an overloaded holder, and
-// more checks would prolong it. That holder commits again within a fence.
+// more checks would prolong it. That holder commits again within a fence. Until then they stay queued, and are not shed.
 func (g *Gate) widenIfStalled() {
 	began := time.Now()
 	g.yield()
@@ -124,7 +140,11 @@ func (g *Gate) widenIfStalled() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	isOverloaded := now.Sub(began) >= busyYield || now.Before(g.shedUntil) || now.Sub(g.congestedAt) < timing.Fence
-	if now.Sub(g.progressAt) >= timing.SyncLatency && !isOverloaded {
+	isStalled := now.Sub(g.progressAt) >= timing.SyncLatency
+	if isStalled && now.Sub(g.queuedSince) <= 2*timing.MaxBurst { // a queue that outlasts a burst and a failover is an overload
+		g.stalledAt = now
+	}
+	if isStalled && !isOverloaded {
 		g.limit = min(max(g.limit, g.inFlight+g.queue.Len()), maxInFlight)
 		g.admitQueued(now)
 	}
@@ -144,11 +164,28 @@ func (g *Gate) Leave(s Slot, isCommitted bool) {
 		took := max(now.Sub(s.began), timing.SyncLatency/2) // the limit at most doubles per round trip
 		suggested := float64(s.inFlight) * float64(timing.SyncLatency) / float64(took)
 		g.average = min(max(g.average+(suggested-g.average)/smoothing, minInFlight), maxInFlight)
-		if g.limit = int(g.average); took > timing.SyncLatency/2 && g.inFlight+g.queue.Len() > g.limit {
+		g.limit = int(g.average)
+		// A slow disk or a long round trip delays all checks alike, however few there are.
+		isDelayed := took > min(timing.SyncLatency, g.fastest.observe(now, now.Sub(s.began))+timing.SyncLatency/2)
+		if isDelayed && g.inFlight+g.queue.Len() > g.limit {
 			g.congestedAt = now
 		}
 	}
 	g.admitQueued(now)
+}
+
+// A minLatency is the lowest latency of about the last fence.
+type minLatency struct {
+	took time.Duration
+	at   time.Time
+}
+
+// observe records a latency, and returns the lowest one.
+func (m *minLatency) observe(now time.Time, took time.Duration) time.Duration {
+	if took <= m.took || now.Sub(m.at) > timing.Fence {
+		m.took, m.at = took, now
+	}
+	return m.took
 }
 
 // admitQueued fills the free slots. The caller holds mu.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
 // A load sends checks through a Gate, and records how they end.
@@ -102,7 +103,7 @@ func TestUnevenOverloadStaysBounded(t *testing.T) {
 	} {
 		simulate(t, func(t *testing.T, l *load) {
 			l.send(t.Context(), 6000, time.Second/1500, func(int) time.Duration { return latency(l, l.served) })
-			if l.served < 1000 || l.inServer > time.Second { // half of the capacity
+			if l.served < 1500 || l.inServer > time.Second {
 				t.Errorf("%s: served %d, with up to %v in flight", name, l.served, l.inServer)
 			}
 		})
@@ -121,11 +122,11 @@ func TestLatencyIsNoOverload(t *testing.T) {
 		"one slow heir":    {func(i int, _ time.Duration) time.Duration { return time.Duration(i%3/2) * time.Second }, 0},
 		"most checks wait": {func(i int, at time.Duration) time.Duration { return time.Duration(min(i%10, 1)) * (3*time.Second - at) }, 400 * time.Millisecond},
 		"slow disk, then all checks wait": {func(i int, at time.Duration) time.Duration {
-			if i < 2500 { // the queue of the first second has drained by then
+			if i < 500 { // checks are still queued then, because the bound starts low
 				return 200 * time.Millisecond
 			}
-			return 5*time.Second - at
-		}, 500 * time.Millisecond},
+			return 3*time.Second - at
+		}, 400*time.Millisecond + timing.SyncLatency},
 		"all checks wait": {func(_ int, at time.Duration) time.Duration { return 3*time.Second - at }, 400 * time.Millisecond},
 	} {
 		simulate(t, func(t *testing.T, l *load) {
@@ -136,6 +137,24 @@ func TestLatencyIsNoOverload(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A node that is short of CPU starts no further checks during a failover. They wait for its end.
+func TestFailoverDuringCongestionShedsNothing(t *testing.T) {
+	testtier.Slow(t)
+	simulate(t, func(t *testing.T, l *load) {
+		l.gate.yield = func() { time.Sleep(busyYield) }
+		began := time.Now()
+		l.send(t.Context(), 6000, time.Second/1200, func(int) time.Duration {
+			if at := time.Since(began); at > time.Second {
+				return max(3*time.Second-at, 20*time.Millisecond)
+			}
+			return 160 * time.Millisecond
+		})
+		if l.served != 6000 {
+			t.Errorf("served %d of 6000", l.served)
+		}
+	})
 }
 
 func TestCanceledChecksLeaveTheQueue(t *testing.T) {

@@ -30,7 +30,7 @@ type Config struct {
 	Log    *slog.Logger
 
 	Commit    func() error // commits the core's journal; called without the lock
-	IsGateway func() bool // reports whether the node is a gateway at the moment; called under the lock
+	IsGateway func() bool  // reports whether the node is a gateway at the moment; called under the lock
 }
 
 // A Driver passes the core the time, the members and the messages of other cores, and sends the core's own messages. It is safe

@@ -39,7 +39,7 @@ func (s *Saver) Load(ctx context.Context) {
 		s.config.Log.Error("cannot keep the member count of state from an earlier release", "err", upgradeErr)
 	}
 	beginErr := s.journal.files.Begin(s.head(false))
-	loaded := 0
+	loaded, predatesVoters := 0, false
 	s.config.Core.Inspect(func(c *core.Core) {
 		if upgraded > 0 {
 			core.UpgradeOf(c).Begin(s.config.Now(), upgraded)
@@ -53,13 +53,13 @@ func (s *Saver) Load(ctx context.Context) {
 		if skipped+len(s.config.Dir.Skipped()) > 0 {
 			c.LostSaved()
 		}
-		loaded = c.Unsaved()
+		loaded, predatesVoters = c.Unsaved(), core.UpgradeOf(c).PredatesVoters()
 	})
 	if beginErr != nil {
 		wait.Signal(s.saveNow) // which logs the error, and tries again
 	}
 	s.statusMu.Lock()
-	s.status.Loaded = loaded
+	s.status.Loaded, s.status.PredatesVoters = loaded, predatesVoters
 	s.status.Skipped += skipped
 	s.statusMu.Unlock()
 	if info.Node != "" {

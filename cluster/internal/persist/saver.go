@@ -79,6 +79,7 @@ type Status struct {
 	Bytes                       int64
 	Failures                    uint64
 	Partitions, Loaded, Skipped int
+	PredatesVoters              bool
 }
 
 const (

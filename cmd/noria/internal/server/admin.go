@@ -50,7 +50,7 @@ func (s *Server) clientLimiter() metrics.Limiter {
 		return s.limiter
 	}
 	tokens := bearer.Guard{Tokens: s.Locks.API.Tokens, Admin: s.Locks.API.Admins}
-	return &spendguard.Guard{Node: s.limiter, Rules: s.admit, Sender: tokens.Sender, AllowsResets: s.Settings.Guards.BudgetResets}
+	return &spendguard.Guard{Node: s.limiter, Budgets: &s.budgets, Sender: tokens.Sender, AllowsResets: s.Settings.Guards.BudgetResets}
 }
 
 // A consoleNode sends the console's test checks through the clients' limiter: without admin tokens, any local program can make them.

@@ -19,9 +19,9 @@ func (s *Server) serveReport(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), deskWait)
 	defer cancel()
-	report, err := s.callers.Report(ctx, q)
+	export, err := s.callers.Export(ctx, q)
 	if err == nil && isCSV { // a file has no place for the notes
-		err = report.Err()
+		err = export.Head().Err()
 	}
 	if err != nil {
 		s.answerDesk(w, r, nil, err)
@@ -31,13 +31,13 @@ func (s *Server) serveReport(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	if !isCSV {
 		w.Header().Set("Content-Type", "application/json")
-		_ = report.WriteJSON(w) // an error means that the client has disconnected
+		_ = export.WriteJSON(w) // an error means that the client has disconnected
 		return
 	}
-	name := fmt.Sprintf("usage-%s-%s.csv", report.Limit, report.Period)
+	name := fmt.Sprintf("usage-%s-%s.csv", export.Head().Limit, export.Head().Period)
 	w.Header().Set("Content-Type", "text/csv; charset=utf-8")
 	w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": name}))
-	_ = report.WriteCSV(w) // an error means that the client has disconnected
+	_ = export.WriteCSV(w) // an error means that the client has disconnected
 }
 
 // readReportQuery returns the parameters of r.

@@ -16,6 +16,7 @@ import (
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/door"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/cmd/noria/internal/spendguard"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/callers"
@@ -44,7 +45,8 @@ type Server struct {
 	systemd  notifier
 	Front    []door.Door // the ports for clients
 	Admin    door.Door
-	admit    *admit.Rules     // the policy in force, for auth and gateway
+	admit    *admit.Rules // the policy in force, for auth and gateway
+	budgets  spendguard.Registry
 	auth     *auth.Handler    // answers sub-requests
 	gateway  *gateway.Gateway // nil for none
 	callers  *callers.Service
@@ -172,6 +174,7 @@ func (s *Server) openDoors() error {
 	}
 	s.inForce.say = s.Node.SetPolicy
 	if s.admit, err = admit.New(admit.Config{Policy: s.policy, Logger: s.log}.At(s.Node)); err == nil {
+		s.budgets.Node, s.budgets.Rules = s.Node, s.admit
 		s.auth, err = auth.New(auth.Config{Rules: s.admit, Limiter: s.counted("auth"), Logger: s.log})
 	}
 	if err != nil {
@@ -238,6 +241,7 @@ func (s *Server) attend(ctx context.Context, g *errgroup.Group) {
 	g.Go(func() error { return s.Locks.run(ctx) })
 	g.Go(func() error { return s.remind(ctx) })
 	g.Go(func() error { return s.admit.Run(ctx) })
+	g.Go(func() error { return s.budgets.Run(ctx) })
 	g.Go(func() error { return s.intake.gate.Run(ctx) })
 	for _, l := range s.intake.listeners {
 		g.Go(func() error { return l.Run(ctx) }) // closes connections of clients that accept no data

@@ -12,23 +12,16 @@ import (
 	"github.com/noriahq/noria/transport/admit"
 )
 
-// isBudget reports whether key has the form of a usd limit's keys. It needs no policy, because some nodes may run without one.
-func isBudget(key string) bool {
-	ok := keyparts.IsMoney(key)
-	for ok && key != "" {
-		_, _, key, ok = keyparts.Cut(key)
-	}
-	return ok
-}
-
 // restricts reports whether key is a budget and the request is not an admin's. If so, it returns the sender's name.
 func (g *Guard) restricts(ctx context.Context, key string) (sender string, ok bool) {
-	if !isBudget(key) {
+	if !g.Budgets.isBudget(key) {
 		return "", false
 	}
 	sender, isAdmin := g.Sender(ctx)
 	return sender, !isAdmin
 }
+
+const scopedPrefix = "api-"
 
 // scopedID returns the request ID under which holders know a sender's id. So a client cannot name another's reservation.
 func scopedID(sender, id string) string {
@@ -36,7 +29,7 @@ func scopedID(sender, id string) string {
 		return ""
 	}
 	sum := sha256.Sum256([]byte(sender + " " + id)) // token names have no spaces
-	return fmt.Sprintf("api-%x", sum[:16])
+	return fmt.Sprintf("%s%x", scopedPrefix, sum[:16])
 }
 
 // confine changes r so that it can only add to a budget's spend, or returns an error.
@@ -45,7 +38,7 @@ func (g *Guard) confine(ctx context.Context, r *bucket.Request) error {
 	if !ok {
 		return nil
 	}
-	v := g.Rules.Current()
+	v := g.Budgets.Rules.Current()
 	l, parts := limitOf(v.Policy, r.Key)
 	if l == nil {
 		return forbidden("a check requires an admin token, or a node whose policy has that limit")

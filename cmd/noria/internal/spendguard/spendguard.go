@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -16,7 +17,6 @@ import (
 	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/metrics"
 )
 
@@ -31,8 +31,8 @@ type Node interface {
 
 // A Guard is a limiter in front of a Node. Its rejections wrap transport.ErrForbidden. It is safe for concurrent use.
 type Guard struct {
-	Node  Node // not embedded, so that no operation passes unchecked
-	Rules *admit.Rules
+	Node    Node // not embedded, so that no operation passes unchecked
+	Budgets *Registry
 
 	// Sender returns the name of a request's token, or "" if it has none.
 	Sender func(context.Context) (name string, isAdmin bool)
@@ -61,7 +61,7 @@ func (g *Guard) Drain(ctx context.Context, r bucket.Request) (bucket.Decision, e
 
 // CheckAll implements metrics.Limiter.
 func (g *Guard) CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error) {
-	if slices.ContainsFunc(rs, func(r bucket.Request) bool { return isBudget(r.Key) }) {
+	if slices.ContainsFunc(rs, func(r bucket.Request) bool { return g.Budgets.isBudget(r.Key) }) {
 		rs = slices.Clone(rs)
 		for i := range rs {
 			if err := g.confine(ctx, &rs[i]); err != nil {
@@ -74,7 +74,7 @@ func (g *Guard) CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decis
 
 // CheckEach is cluster.Node.CheckEach.
 func (g *Guard) CheckEach(ctx context.Context, checks []*cluster.SingleCheck) {
-	if !slices.ContainsFunc(checks, func(c *cluster.SingleCheck) bool { return isBudget(c.Request.Key) }) {
+	if !slices.ContainsFunc(checks, func(c *cluster.SingleCheck) bool { return g.Budgets.isBudget(c.Request.Key) }) {
 		g.Node.CheckEach(ctx, checks)
 		return
 	}
@@ -88,18 +88,33 @@ func (g *Guard) CheckEach(ctx context.Context, checks []*cluster.SingleCheck) {
 // Settle implements metrics.Limiter. Another client's reservation of a budget is reported as unknown. Not even an admin may clear a
 // budget, because that would be a reset without a record.
 func (g *Guard) Settle(ctx context.Context, all ...bucket.Settlement) ([]bucket.Settled, error) {
-	if slices.ContainsFunc(all, func(s bucket.Settlement) bool { return isBudget(s.Key) }) {
-		all = slices.Clone(all)
-		for i := range all {
-			if all[i].Outcome == bucket.Cleared && isBudget(all[i].Key) {
-				return nil, forbidden("a settlement cannot clear it; omit the outcome, or use noria limits reset")
-			}
-			if sender, ok := g.restricts(ctx, all[i].Key); ok {
-				all[i].ID = scopedID(sender, all[i].ID)
-			}
+	if !slices.ContainsFunc(all, func(s bucket.Settlement) bool { return g.Budgets.isBudget(s.Key) }) {
+		return g.Node.Settle(ctx, all...)
+	}
+	scoped := slices.Clone(all)
+	for i, s := range all {
+		if s.Outcome == bucket.Cleared && g.Budgets.isBudget(s.Key) {
+			return nil, forbidden("a settlement cannot clear it; omit the outcome, or use noria limits reset")
+		}
+		if sender, ok := g.restricts(ctx, s.Key); ok {
+			scoped[i].ID = scopedID(sender, s.ID)
 		}
 	}
-	return g.Node.Settle(ctx, all...)
+	results, err := g.Node.Settle(ctx, scoped...)
+	if err != nil || !g.Budgets.mayHaveUnscoped() {
+		return results, err
+	}
+	for i, s := range all {
+		if results[i].Known || s.ID == scoped[i].ID || strings.HasPrefix(s.ID, scopedPrefix) {
+			continue
+		}
+		unscoped, err := g.Node.Settle(ctx, s)
+		if err != nil {
+			return nil, err
+		}
+		results[i] = unscoped[0]
+	}
+	return results, nil
 }
 
 // GiveBack implements metrics.Limiter.
@@ -120,7 +135,7 @@ func (g *Guard) Lend(ctx context.Context, borrower string, r borrow.Renewal) (bo
 
 // Reset implements metrics.Limiter. It resets a budget only after the history has recorded that.
 func (g *Guard) Reset(ctx context.Context, key string) error {
-	if !isBudget(key) {
+	if !g.Budgets.isBudget(key) {
 		return g.Node.Reset(ctx, key)
 	}
 	if err := g.authorize(ctx, key, "reset", "spent 0.00"); err != nil {
@@ -131,7 +146,7 @@ func (g *Guard) Reset(ctx context.Context, key string) error {
 
 // Block is cluster.Node.Block. For a budget it is authorized and recorded like Reset, and its limit is restricted as in a check.
 func (g *Guard) Block(ctx context.Context, r bucket.Request, d time.Duration) error {
-	if !isBudget(r.Key) {
+	if !g.Budgets.isBudget(r.Key) {
 		return g.Node.Block(ctx, r, d)
 	}
 	if err := cmp.Or(r.CheckBlock(d), g.confine(ctx, &r)); err != nil {
@@ -153,7 +168,7 @@ func (g *Guard) authorize(ctx context.Context, key, action, after string) error 
 		sender = "API client " + cmp.Or(sender, "without a token")
 	}
 	r := ledger.Record{Who: sender, Action: action, Limit: policy.LimitOf(key), For: keyparts.Show(key), After: after}
-	if l, parts := limitOf(g.Rules.Current().Policy, key); l != nil {
+	if l, parts := limitOf(g.Budgets.Rules.Current().Policy, key); l != nil {
 		r.Limit, r.For = l.Name, cmp.Or(keyparts.Join(parts), "all callers")
 	}
 	_, err := g.Node.Amend(ctx, func(time.Time, ledger.View) (ledger.Amendment, error) {

@@ -42,7 +42,7 @@ func TestOnlyOwnSettlementLowersSpend(t *testing.T) {
 		n, ctx, sender := clustertest.Start(t, "a").Node("a"), t.Context(), "shop"
 		rules, err := admit.New(admit.Config{Policy: p}.At(n))
 		expect(err, nil)
-		g := Guard{Node: n, Rules: rules, Sender: func(context.Context) (string, bool) { return sender, false }}
+		g := Guard{Node: n, Budgets: &Registry{Node: n, Rules: rules}, Sender: func(context.Context) (string, bool) { return sender, false }}
 		own := bucket.Request{Key: key, Limit: bucket.MustParseLimit("quota 1000000000 per month"), Cost: 100, ID: "call", Reserve: time.Minute}
 		budget := bucket.Request{Key: key, Limit: own.Limit}
 		expectUsed := func(used int64) {
