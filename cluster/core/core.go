@@ -32,7 +32,7 @@
 //     exit makes it stop counting.
 //  11. Two copies of a bucket are merged by taking the larger debt, so messages may arrive late, twice and in any order.
 //     If two nodes gave out tokens at the same time, only the larger amount counts. A former holder whose heir had all its
-//     changes has nothing to add, and drops its copy.
+//     changes has nothing to add, and drops its copy. Debt that a cold start has assumed is dropped when the lost buckets return.
 //  12. A gateway holds no partition, keeps no replica and does not count for the majority. It asks the holders which members
 //     are missing. If a holder is lost, several nodes answer in its place, and each must know how many do so.
 //  13. A gateway becomes a holder when its view names it as one. Answers that it gave or got as a gateway are no votes. A holder
@@ -41,8 +41,8 @@
 //     a majority answers that has had it in every view since before the lapse. No orphan can have been started then, because that
 //     takes a majority whose views lack the node. Otherwise its buckets become stale.
 //  15. A node with a journal records each copy of a partition that it gets, and each change. If it starts and the fleet does not run,
-//     its copies count as replicas.
-//  16. At a node with a journal a lost partition is unknown. It begins a branch, as do a new partition, one from a torn journal, and
+//     its copies count as replicas. A handoff is on the sender's disk, as the receiver's replica, before it is sent.
+//  16. At a node with a journal a lost partition is unknown. It begins a branch, as do a new partition, one from a single disk, and
 //     all partitions of a side that has a majority only because missing holders have stopped counting. The quotas of different
 //     branches are added, in place of rule 11.
 //  17. A node with a journal confirms a sync change only if a quorum can tell that the replicas of former heirs lack it: by rule 6,

@@ -9,7 +9,7 @@ import (
 )
 
 // Saved buckets may be old, so they do not make a node the holder. An orphan starts from them if no replica is newer. Otherwise
-// they are merged into the holder's buckets, unless the terms show that the holder already had them.
+// they are merged into the holder's buckets, unless these descend from them: see descendsFrom.
 //
 // As long as each holder takes over all buckets of the last one, the terms rise one by one. If a node starts a partition without
 // a complete replica, it begins a new era. The upper bits of a term are its era. A holder has had everything that was saved at a

@@ -10,6 +10,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/reconcile"
 	"github.com/noriahq/noria/cluster/internal/wait"
+	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -190,8 +191,18 @@ func (s *Syncer) HandOver(ctx context.Context) {
 	case isKept, err == nil && s.store.dir != nil, s.hasWarned.Swap(true):
 	case err != nil:
 		s.config.Log.Warn("leaving although no member that stays has confirmed the ledger", "err", err, "saved", s.store.dir != nil)
-	default:
+	case hasValues(s.store.entries.View()):
 		s.config.Log.Warn("no member stays and this node saves nothing: unless another node has saved them, its overrides, grants and API keys are lost",
 			"entry_count", s.store.entries.View().Len(), "help", "--state keeps them")
 	}
+}
+
+// hasValues reports whether v has more than marks, such as the names of budgets, which nodes write again.
+func hasValues(v ledger.View) bool {
+	for e := range v.From("") {
+		if e.Value != "" {
+			return true
+		}
+	}
+	return false
 }

@@ -3,14 +3,10 @@ package spendguard
 import (
 	"context"
 	"errors"
-	"fmt"
-	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/clustertest"
@@ -23,14 +19,7 @@ func errorOf(_ any, err error) error { return err }
 
 // No operation of a client lowers a budget's spend, except for settling its own reservation.
 func TestOnlyOwnSettlementLowersSpend(t *testing.T) {
-	prices := filepath.Join(t.TempDir(), "prices.yaml")
-	if err := os.WriteFile(prices, []byte("m: {input: 1, output: 2}"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	p, err := policy.Parse("noria.yaml", fmt.Appendf(nil, "prices: {file: %q}\nlimits: {user: {unit: usd, key: identity.id, limit: quota 1 per month}}", prices), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	p := budgetPolicy(t)
 	bubble.Test(t, func(t *testing.T) {
 		const key = "4$user3:ann"
 		expect := func(got, want error) {
