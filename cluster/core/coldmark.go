@@ -45,7 +45,8 @@ func covering(own, other coldMark) (m coldMark, ok bool) {
 // hasPartOfLaterEra reports whether q has complete frozen buckets, and a partial replica from after a cold
 // start. Their merge would count as incomplete, and so could not end that cold start.
 func (q *partition) hasPartOfLaterEra() bool {
-	return q.completeTerm >= q.ownTerm && q.replicaWhole == 0 && q.replicaTerm.era() > q.ownTerm.era()
+	own := q.ownReplica()
+	return q.completeTerm >= q.ownTerm && !own.isWhole(q.namedVersion) && q.replicaTerm.era() > q.ownTerm.era()
 }
 
 // comparesLosses reports whether coldMarks apply. The terms of separately founded clusters are unrelated.

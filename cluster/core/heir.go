@@ -53,7 +53,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (over
 		case n.Journal == nil || q.hasOtherSaved(q.replicaTerm):
 		case q.replicaWhole != whole, isFirst:
 			n.recordCopy(now, p)
-		case len(msg.Parts[i].Changes) > 0:
+		case len(msg.Parts[i].Changes) > 0, msg.Awaited: // a watermark may name even an empty one
 			records = append(records, q.replicaRecord(pl, ordered))
 		}
 	}
