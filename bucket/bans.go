@@ -198,7 +198,14 @@ func (xs *extraTable) banIfSpent(now Instant, i int, r *record, cost int64) bool
 	}
 	strikes := xs.penaltyOf(i, r).export(now).Strikes
 	length, wait := l.Ban.Length(strikes), xs.probe(now, i, r, plan, r.bucket, cost).RetryAfter
-	xs.setPenalty(now, i, r, Penalty{BannedFor: length, Strikes: strikes + 1, StrikesFor: length + l.Ban.Max, ExemptFor: wait}.at(now))
+	if plan.Slides() && wait <= plan.Resolution() { // the window rounds up by that much, so the key may be within its limit
+		return false
+	}
+	strikesFor := length + l.Ban.Max
+	if wait != Never {
+		strikesFor = max(strikesFor, wait) // the exemption ends with the strikes
+	}
+	xs.setPenalty(now, i, r, Penalty{BannedFor: length, Strikes: strikes + 1, StrikesFor: strikesFor, ExemptFor: wait}.at(now))
 	xs.bans.begun.Add(1)
 	return true
 }

@@ -255,3 +255,35 @@ func TestSlidingAndBanSyntax(t *testing.T) {
 		}
 	}
 }
+
+// A client that retries early is still admitted when its first Retry-After has passed, even if the window outlasts its strikes.
+func TestNoSecondBanBeforeRetryAfter(t *testing.T) {
+	k := newTimedKey(t, "sliding 2 per 12s ban 4s")
+	k.take(2)
+	wait := k.take(1).RetryAfter
+	for range wait / time.Second {
+		if d := k.take(1); d.Allowed || d.BanBegan {
+			t.Fatalf("at %v: %+v, want a denial without a new ban", time.Duration(k.now), d)
+		}
+		k.wait(time.Second)
+	}
+	if d := k.take(1); !d.Allowed {
+		t.Errorf("after %v: %+v", wait, d)
+	}
+}
+
+func TestRoundingOfSlidingWindowBansNobody(t *testing.T) {
+	k, denials := newTimedKey(t, "sliding 100 per 1m ban 10m"), 0
+	for i := range 1000 {
+		if d := k.take(1); d.Banned {
+			t.Fatalf("request %d of 100 per minute: %+v", i, d)
+		} else if !d.Allowed {
+			denials++
+		}
+		k.wait(time.Minute/100 + time.Microsecond)
+	}
+	k.wait(2 * time.Minute)
+	if k.take(100); denials == 0 || !k.take(1).Banned {
+		t.Errorf("%d denials by rounding; want some, and a ban for a real excess", denials)
+	}
+}
