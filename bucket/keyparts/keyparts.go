@@ -3,6 +3,8 @@
 package keyparts
 
 import (
+	"cmp"
+	"net/netip"
 	"strconv"
 	"strings"
 )
@@ -15,6 +17,20 @@ type Part struct {
 
 // Tier is the name of the part that has a caller's tier.
 const Tier = "identity.tier"
+
+// ClientAddress returns the address under which keys count the client at a. An IPv6 address is cut to its first ipv6Bits, or 64 if
+// that is 0, because a client usually has a whole network. An IPv4 address that NAT64 has embedded in one of the well-known prefixes,
+// 64:ff9b::/96 or a /96 in 64:ff9b:1::/48, is unwrapped first. Otherwise all clients behind the translator would count as one.
+func ClientAddress(a netip.Addr, ipv6Bits int) netip.Addr {
+	if a = a.Unmap(); !a.Is6() {
+		return a
+	}
+	b := a.As16()
+	if isLocal := b[4] == 0 && b[5] == 1; [4]byte(b[:4]) == [4]byte{0, 0x64, 0xff, 0x9b} && (isLocal || [4]byte(b[4:8]) == [4]byte{}) && [4]byte(b[8:12]) == [4]byte{} {
+		return netip.AddrFrom4([4]byte(b[12:]))
+	}
+	return netip.PrefixFrom(a, cmp.Or(ipv6Bits, 64)).Masked().Addr()
+}
 
 // IsID reports whether the part with the given name has a caller's ID, or its hash.
 func IsID(name string) bool {

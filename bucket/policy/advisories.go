@@ -12,6 +12,7 @@ func (p *Policy) Advisories() []string {
 	all = append(all, p.adviseAudience()...)
 	all = append(all, p.adviseSharedFiles()...)
 	all = append(all, p.adviseMonths()...)
+	all = append(all, p.adviseLogins()...)
 	return all
 }
 

@@ -121,7 +121,7 @@ func (a *draft) compileCondition(owner, s string) (*condition, error) {
 	}
 	c := &condition{owner: owner, text: s, env: a.words, tree: tree.NativeRep(), program: program}
 	for _, ref := range c.tree.ReferenceMap() {
-		if ref.Name == attributes()[partModel] || ref.Name == mcpToolName || ref.Name == mcpMethodName {
+		if ref.Name == attributes()[partModel] || ref.Name == mcpToolName || ref.Name == mcpMethodName || ref.Name == bodyVariable {
 			c.uses = append(c.uses, ref.Name)
 		}
 	}
@@ -134,6 +134,9 @@ func (c *condition) holdsFor(q request) (bool, error) {
 	got, _, err := c.program.Eval(&q)
 	if is, ok := got.(types.Bool); ok && err == nil {
 		return bool(is), nil
+	}
+	if invalid, ok := errors.AsType[*BodyError](err); ok {
+		return false, invalid
 	}
 	f := &failure{condition: c, cause: badValue}
 	if errors.Is(err, errAmbiguous) {

@@ -161,6 +161,8 @@ func (k Kind) checkLimit(l *Limit) error {
 		return fmt.Errorf("the limit counts %s, which requires a route of kind openai or anthropic", l.Unit)
 	case k != MCP && (l.usesAttribute(mcpTool) || l.usesAttribute(mcpMethod)):
 		return errors.New("its key or condition uses mcp.tool or mcp.method, which requires a route of kind mcp")
+	case k != HTTP && l.usesAttribute(partBody):
+		return errors.New("its key or condition uses a body field, which requires a route of kind http")
 	}
 	return nil
 }

@@ -30,7 +30,7 @@ func (a *draft) limitFields(l *Limit) ([]field, func(place)) {
 	table := []field{
 		wordField("unit", "unit that the limit counts", &l.Unit, Requests, LLMTokens, Concurrency, Bytes, USD),
 		listField("key", "parts that select the bucket: client.ip, identity.id, identity.tier, identity.org, identity.attributes.NAME, "+
-			"header.NAME, query.NAME, cookie.NAME, host, method, path, segment.NUMBER, route, model, mcp.tool, mcp.method, const.TEXT, lower(PART) (default: one shared bucket)", form{kind: "part"}, &l.parts, "", parsePart),
+			"header.NAME, query.NAME, cookie.NAME, body.NAME, host, method, path, segment.NUMBER, route, model, mcp.tool, mcp.method, const.TEXT, lower(PART), trim(PART) (default: one shared bucket)", form{kind: "part"}, &l.parts, "", parsePart),
 		scalarField("limit", "amount for all tiers, such as 100/s burst 200, sliding 3 per 1h, quota 10000 per month or deny; a number for concurrency; dollars for usd",
 			amount, &l.single, "", l.parseAmount),
 		{
@@ -189,8 +189,8 @@ func (l *Limit) checkFields() error {
 		}
 	}
 	for _, p := range l.parts {
-		if plain := (part{what: p.what, name: p.name, number: p.number}); p.lower && slices.Contains(l.parts, plain) {
-			return fmt.Errorf("key has both %s and %s, so case still matters; remove one", plain, p)
+		if plain := (part{what: p.what, name: p.name, number: p.number}); p != plain && slices.Contains(l.parts, plain) {
+			return fmt.Errorf("key has both %s and %s, so the spelling still matters; remove one", plain, p)
 		}
 	}
 	switch {

@@ -58,6 +58,9 @@ func (l *Limit) usesAttribute(what attribute) bool {
 			return true
 		}
 	}
+	if what == partBody {
+		return l.when.usesAttribute(bodyVariable)
+	}
 	return l.when.usesAttribute(attributes()[what])
 }
 

@@ -2,6 +2,7 @@ package policy
 
 import (
 	"errors"
+	"net/url"
 	"strings"
 
 	"github.com/noriahq/noria/bucket"
@@ -13,17 +14,20 @@ import (
 // then a route that lists the method.
 //
 // host may have a port, which is ignored. path is the decoded path of a URL. Route cleans it before the comparison.
-func (p *Policy) Route(host, method, path string) *Route { return p.table.find(host, method, path) }
+func (p *Policy) Route(host, method, path string) *Route {
+	return p.Match(host, method, &url.URL{Path: path}, false)
+}
 
 // Meet appends to m the limits that apply to a request on r with the attributes a, and the keys of their buckets. It
 // allocates nothing for limits without conditions if m is reused, except to decode or clean a value for a key.
 //
 // A condition that cannot be evaluated counts as true. In this case Meet returns an error, and m is still complete. The
-// error has no text from the request. LogLevel returns the level at which to log it.
+// error has no text from the request. LogLevel returns the level at which to log it. A limit that cannot read a field
+// of the body is left out, and m.BodyError tells whether to reject the request.
 func (r *Route) Meet(a *Attributes, m *Met) error { return r.collectLimits(a, m, false) }
 
 // MeetEarly is Meet for a request whose body was not read. It leaves out the limits that depend on the body: those
-// whose key or condition uses the model, or the tool or method of MCP.
+// whose key or condition uses a body field, the model, or the tool or method of MCP.
 func (r *Route) MeetEarly(a *Attributes, m *Met) error { return r.collectLimits(a, m, true) }
 
 // collectLimits implements Meet, and MeetEarly if early is set.
@@ -36,7 +40,7 @@ func (r *Route) collectLimits(a *Attributes, m *Met, early bool) error {
 		if early && l.readsBody() {
 			continue
 		}
-		q.granted = granted
+		q.granted, q.invalid = granted, nil
 		configured := amount
 		if m.Overrides != nil && m.Overrides.Has(l) {
 			begin := len(m.keys)
@@ -49,21 +53,28 @@ func (r *Route) collectLimits(a *Attributes, m *Met, early bool) error {
 		}
 		if l.when != nil {
 			is, err := l.when.holdsFor(q)
-			if err != nil {
+			if invalid, ok := errors.AsType[*BodyError](err); ok {
+				q.invalid = invalid
+			} else if err != nil {
 				undecided = errors.Join(undecided, err)
 			} else if !is {
 				continue
 			}
 		}
-		m.keys = l.appendKey(m.keys, &q)
-		m.met = append(m.met, metLimit{limit: l, bucket: amount, end: len(m.keys), isOverridden: amount != configured})
+		keys := l.appendKey(m.keys, &q)
+		if q.invalid == nil {
+			m.keys = keys
+			m.met = append(m.met, metLimit{limit: l, bucket: amount, end: len(keys), isOverridden: amount != configured})
+		} else if !l.Shadow && m.invalid == nil {
+			m.invalid = q.invalid
+		}
 	}
 	return undecided
 }
 
 // readsBody reports whether l's key or condition depends on the request's body.
 func (l *Limit) readsBody() bool {
-	return l.usesAttribute(partModel) || l.usesAttribute(mcpTool) || l.usesAttribute(mcpMethod)
+	return l.usesAttribute(partBody) || l.usesAttribute(partModel) || l.usesAttribute(mcpTool) || l.usesAttribute(mcpMethod)
 }
 
 // A request has the values for keys and conditions.
@@ -72,6 +83,8 @@ type request struct {
 	route   *Route
 	tier    string // tier of the caller
 	granted string // the key in Limit.tiers whose amount applies to tier
+
+	invalid *BodyError // why the current limit cannot read the body, or nil
 }
 
 // tierOf returns the tier of c. For a caller without identity, it returns the argument anonymous.
@@ -111,7 +124,12 @@ type Met struct {
 
 	met  []metLimit
 	keys []byte // all keys, one after the other
+
+	invalid *BodyError
 }
+
+// BodyError returns the reason why the request has to be rejected for its body, or nil. Shadow limits cause none.
+func (m *Met) BodyError() *BodyError { return m.invalid }
 
 // Overrides replace the amounts of limits for some buckets.
 type Overrides interface {

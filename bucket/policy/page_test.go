@@ -69,6 +69,8 @@ func requestOf(t testing.TB, lines ...string) Attributes {
 			a.Model = rest
 		case "tool":
 			a.Message = &Message{Method: "tools/call", Tool: rest}
+		case "body":
+			a.Body, _, _ = new(Route).ReadBody(&a, strings.NewReader(rest))
 		case "Host:":
 			a.Host = rest
 		case "GET", "POST":
@@ -90,6 +92,8 @@ func withLimit(t testing.TB, field, value string) *Policy {
 	kind := "openai"
 	if strings.Contains(value, "mcp.") {
 		kind = "mcp"
+	} else if strings.Contains(value, "body") {
+		kind = "http"
 	}
 	return parsed(t, fmt.Sprintf(`
 identities: {keys: {file: keys.yaml}}
@@ -123,7 +127,7 @@ func TestManualParts(t *testing.T) {
 		what := p.Limits[0].parts[0].what
 		seen[what] = true
 		want := appendPart([]byte("l 1/s 1:l"), markValue, row[3][0])
-		if what == partHeader || what == partQuery || what == partCookie {
+		if what == partHeader || what == partQuery || what == partCookie || what == partBody {
 			want = appendHash([]byte("l 1/s 1:l"), row[3][0])
 		}
 		if got := meets(t, p, requestOf(t, row[2]...)); got[0] != string(want) {

@@ -52,7 +52,7 @@ func TestParse(t *testing.T) {
 	}
 	r.Limits = nil
 	want := Route{
-		Name: "chat", Kind: OpenAI, Hosts: []string{"api.example.com", "*.ai.example.com"}, Path: "/v1", Methods: []string{"POST", "GET"}, Headers: map[string]string{"Authorization": "Bearer sk-upstream"},
+		Name: "chat", Kind: OpenAI, Hosts: []string{"api.example.com", "*.ai.example.com"}, Path: "/v1", ExactPath: "/v1", Methods: []string{"POST", "GET"}, Headers: map[string]string{"Authorization": "Bearer sk-upstream"},
 		CORS:      []string{"https://app.example.com"},
 		Upstreams: []*url.URL{{Scheme: "http", Host: "10.1.0.1:8000"}, {Scheme: "http", Host: "10.1.0.2:8000"}},
 		Health:    HealthCheck{Path: "/healthz", Interval: 5 * time.Second, Timeout: 2 * time.Second}, Retries: 1,
@@ -74,7 +74,7 @@ func TestDefaults(t *testing.T) {
 	p := parsed(t, "limits: {a: {limit: 1/s}}\nroutes: {r: {}, l: {kind: openai, path: /v1}}\n", nil)
 	r, l := p.Routes[0], p.Routes[1]
 	want := Route{
-		Name: "r", Path: "/", UpstreamIdle: 4 * time.Second, Retries: 1, Timeout: time.Minute, ReadTimeout: time.Minute, IdleTimeout: 5 * time.Minute,
+		Name: "r", Path: "/", ExactPath: "/", UpstreamIdle: 4 * time.Second, Retries: 1, Timeout: time.Minute, ReadTimeout: time.Minute, IdleTimeout: 5 * time.Minute,
 		MaxHeader: 32 << 10, MaxBody: 10 << 20, Health: HealthCheck{Interval: 5 * time.Second, Timeout: 2 * time.Second},
 		Queue: Queue{Wait: 30 * time.Second, Requests: 1000},
 		LLM:   LLM{DefaultMaxTokens: 1024, Reserve: "estimate", OnDisconnect: "auto", Slice: 1024, CharsPerToken: 4, Tokenizer: "chars", Rejections: "standard", UnknownPaths: "count", Unmetered: "deny", IncludeUsage: true},

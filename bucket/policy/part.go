@@ -16,9 +16,10 @@ import (
 // A part is a part of a key.
 type part struct {
 	what   attribute
-	name   string // canonical name of a header; name of a parameter, cookie or custom attribute; or text of a constant
+	name   string // canonical name of a header; name of a parameter, cookie, body field or custom attribute; or text of a constant
 	number int    // of a segment, from 1
 	lower  bool   // the value is converted to lower case
+	trim   bool   // white space around the value is removed
 }
 
 // An attribute is the source of a key's part.
@@ -35,6 +36,7 @@ const (
 	partHeader
 	partQuery
 	partCookie
+	partBody
 	partSegment
 	requestHost
 	requestMethod
@@ -57,23 +59,23 @@ func attributes() []string {
 
 // parsePart parses a part of a key.
 func parsePart(s string) (part, error) {
-	inner, isLower := strings.CutPrefix(s, "lower(")
-	if !isLower {
+	function, inner, _ := strings.Cut(s, "(")
+	if function == s || function != "lower" && function != "trim" {
 		return parseSource(s)
 	}
 	inner, isClosed := strings.CutSuffix(inner, ")")
-	if !isClosed || strings.HasPrefix(inner, "lower(") {
-		return part{}, errors.New("expected one key part in parentheses, such as lower(header.X-User)")
+	if !isClosed || strings.Contains(inner, function+"(") {
+		return part{}, fmt.Errorf("expected one key part in parentheses, such as %s(header.X-User)", function)
 	}
-	p, err := parseSource(strings.TrimSpace(inner))
-	if err == nil && !slices.Contains([]attribute{partHeader, partQuery, partCookie, partSegment, requestPath}, p.what) {
-		err = fmt.Errorf("lower applies only to header.NAME, query.NAME, cookie.NAME, segment.NUMBER and path; use %s", p)
+	p, err := parsePart(strings.TrimSpace(inner))
+	if err == nil && !slices.Contains([]attribute{partHeader, partQuery, partCookie, partBody, partSegment, requestPath}, p.what) {
+		err = fmt.Errorf("%s applies only to header.NAME, query.NAME, cookie.NAME, body.NAME, segment.NUMBER and path; use %s", function, p)
 	}
-	p.lower = true
+	p.lower, p.trim = p.lower || function == "lower", p.trim || function == "trim"
 	return p, err
 }
 
-// parseSource parses a part of a key without lower().
+// parseSource parses a part of a key without lower() and trim().
 func parseSource(s string) (part, error) {
 	if name, ok := strings.CutPrefix(s, "header."); ok {
 		name, err := parseHeaderName(name)
@@ -84,6 +86,9 @@ func parseSource(s string) (part, error) {
 	}
 	if name, ok := strings.CutPrefix(s, "cookie."); ok {
 		return part{what: partCookie, name: name}, isPairName(name)
+	}
+	if name, ok := strings.CutPrefix(s, bodyVariable+"."); ok {
+		return part{what: partBody, name: name}, isFieldName(name)
 	}
 	if digits, ok := strings.CutPrefix(s, "segment."); ok {
 		number, err := strconv.Atoi(digits)
@@ -119,9 +124,9 @@ func parseSource(s string) (part, error) {
 		hint = ", did you mean lower(PART)?"
 	}
 	if end := strings.IndexAny(s+".", ".["); hint == "" {
-		hint = strict.DidYouMean(s[:end], []string{"header", "query", "cookie"}, "%s.NAME")
+		hint = strict.DidYouMean(s[:end], []string{"header", "query", "cookie", bodyVariable}, "%s.NAME")
 	}
-	return part{}, fmt.Errorf("expected %s, header.NAME, query.NAME, cookie.NAME, segment.NUMBER, identity.attributes.NAME or const.TEXT%s", strings.Join(known, ", "), hint)
+	return part{}, fmt.Errorf("expected %s, header.NAME, query.NAME, cookie.NAME, body.NAME, segment.NUMBER, identity.attributes.NAME or const.TEXT%s", strings.Join(known, ", "), hint)
 }
 
 // isPairName returns an error if s cannot be the name of a parameter or a cookie.
@@ -132,16 +137,31 @@ func isPairName(s string) error {
 	return nil
 }
 
+// isFieldName returns an error if s cannot be the name of a body field.
+func isFieldName(s string) error {
+	if isPairName(s) != nil || strings.ContainsAny(s, "[]") || slices.Contains(strings.Split(s, "."), "") {
+		return errors.New("expected a field name such as body.username, or body.user.email for a nested field such as user[email]")
+	}
+	return nil
+}
+
 // String returns p in the form that parsePart accepts.
 func (p part) String() string {
-	if p.lower {
-		return "lower(" + p.source() + ")"
+	text := p.source()
+	if p.trim {
+		text = "trim(" + text + ")"
 	}
-	return p.source()
+	if p.lower {
+		text = "lower(" + text + ")"
+	}
+	return text
 }
 
 // normalize returns value as it enters a key.
 func (p part) normalize(value string) string {
+	if p.trim {
+		value = strings.TrimFunc(value, isBlank)
+	}
 	if p.lower {
 		return strings.ToLower(value)
 	}
@@ -157,6 +177,8 @@ func (p part) source() string {
 		return "query." + p.name
 	case partCookie:
 		return "cookie." + p.name
+	case partBody:
+		return bodyVariable + "." + p.name
 	case partSegment:
 		return "segment." + strconv.Itoa(p.number)
 	case identityAttribute:
@@ -216,6 +238,8 @@ func (p part) appendTo(dst []byte, q *request) []byte {
 		return q.appendHeader(dst, p)
 	case partQuery, partCookie:
 		return q.appendPair(dst, p)
+	case partBody:
+		return q.appendField(dst, p)
 	case partSegment:
 		return q.appendSegment(dst, p)
 	case requestHost:

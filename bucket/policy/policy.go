@@ -84,6 +84,12 @@ type Attributes struct {
 	// Query is the query of the request's URL, without the question mark and not decoded.
 	Query string
 
+	// IsExactPath is the second result of Route.Respell. Route.MayClear needs it.
+	IsExactPath bool
+
+	// Body is the result of Route.ReadBody. nil has no fields.
+	Body *Body
+
 	// Message is the message in a request on a route of kind MCP. It is nil on other routes, and if the message was not
 	// read. If a request has several messages, Meet is called for each.
 	Message *Message

@@ -45,6 +45,12 @@ type Route struct {
 	Path    string   // matches the path itself and all paths below it; "/" for all
 	Methods []string // in capitals; empty for all
 
+	// Loose makes the route also match the requests that applications may take for its own: Path in any case, with path parameters or
+	// with a format suffix, and other methods if the request has a body or a key's body field in its query. See Match and MayClear.
+	Loose bool
+
+	ExactPath string // Path as the policy has it, which may end with a slash
+
 	// Headers are set in requests to upstreams, and replace those of the client. They have canonical names.
 	// Their values are sent as they are written, and are part of Policy.Hash.
 	Headers map[string]string

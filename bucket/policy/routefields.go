@@ -20,8 +20,12 @@ func (a *draft) routeFields(r *Route) ([]field, func(place)) {
 	return []field{
 		wordField("kind", "request protocol", &r.Kind, HTTP, OpenAI, Anthropic, MCP),
 		listField("hosts", "hosts without a port, such as api.example.com or *.example.com (default: all)", form{kind: "host"}, &r.Hosts, "", parseHost),
-		scalarField("path", "path to match, including all paths below it", form{kind: "path"}, &r.Path, "/", pathPrefix),
+		scalarField("path", "path to match, including all paths below it", form{kind: "path"}, &r.Path, "/", func(s string) (string, error) {
+			r.ExactPath = s
+			return pathPrefix(s)
+		}),
 		listField("methods", "HTTP methods to match (default: all)", form{kind: "method"}, &r.Methods, "", parseMethod),
+		r.looseField(),
 		listField("upstreams", "backend servers, least busy first; h2c://HOST:PORT is HTTP/2 without TLS, as for gRPC",
 			form{kind: "url"}, &r.Upstreams, "", ParseUpstream),
 		a.limitsField(r),
@@ -49,6 +53,13 @@ func (a *draft) routeFields(r *Route) ([]field, func(place)) {
 		{name: "queue", usage: "request queuing, for a scheduler or limits with a queue", section: func() ([]field, func(place)) { return r.queueFields() }},
 		{name: "llm", usage: "token metering, for kind openai or anthropic", section: func() ([]field, func(place)) { return a.llmFields(r) }},
 	}, func(at place) { a.finishRoute(r, at) }
+}
+
+// looseField returns the field loose. With it, a slash at the end of the path has a meaning, and so is part of the hash.
+func (r *Route) looseField() field {
+	f := scalarField("loose", "also match other spellings of the request, which count but never clear", form{kind: "bool", boolean: true}, &r.Loose, "false", strict.YesNo)
+	f.hashed = func(string) (string, bool) { return r.ExactPath, r.Loose }
+	return f
 }
 
 // limitsField returns the field with the names of a route's limits.

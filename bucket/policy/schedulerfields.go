@@ -195,6 +195,8 @@ func (r *Route) addScheduledLimits() error {
 		return fmt.Errorf("limit %s has a queue, but a request waits only in the scheduler; remove queue from the limit", r.Limits[queued].Name)
 	case r.Kind != MCP && (s.usesAttribute(mcpTool) || s.usesAttribute(mcpMethod)):
 		return errors.New("its tenant or low uses mcp.tool or mcp.method, which requires a route of kind mcp")
+	case s.low.usesAttribute(bodyVariable) || slices.ContainsFunc(s.tenant, func(p part) bool { return p.what == partBody }):
+		return errors.New("its tenant or low uses a body field, which only limits can read; use a header or the identity")
 	case r.Queue.Requests == 0:
 		return errors.New("queue.requests is 0, so no request can wait; raise it")
 	}

@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
@@ -131,7 +130,7 @@ func (p *Policy) PartOf(l *Limit, name, value string) (keyparts.Part, error) {
 				strict.Clip(value), l.fallback, l.Name, strings.Join(l.Tiers(), " or "))
 		}
 		encoded = appendPart(nil, markValue, value)
-	case partHeader, partQuery, partCookie:
+	case partHeader, partQuery, partCookie, partBody:
 		encoded = appendHash(nil, value)
 	case requestHost:
 		encoded = appendPart(nil, markValue, plainHost(value))
@@ -168,6 +167,7 @@ func (l *Limit) partNamed(name string) (_ part, ok bool) {
 		return part{}, false
 	}
 	want.lower = slices.ContainsFunc(l.parts, func(p part) bool { return p.lower && p.source() == want.source() })
+	want.trim = slices.ContainsFunc(l.parts, func(p part) bool { return p.trim && p.source() == want.source() })
 	return want, slices.ContainsFunc(l.parts, func(p part) bool {
 		return p.source() == want.source() || want.what == clientIP && p.fallsBackToAddress()
 	})
@@ -184,10 +184,7 @@ func (p *Policy) clientAddress(text string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("client.ip is %q, expected a single address, such as 203.0.113.7", strict.Clip(text))
 	}
-	if a = a.Unmap().WithZone(""); a.Is6() {
-		a = netip.PrefixFrom(a, cmp.Or(p.IPv6Bits, 64)).Masked().Addr()
-	}
-	return a.String(), nil
+	return keyparts.ClientAddress(a, p.IPv6Bits).String(), nil
 }
 
 // AmountFor returns the amount of l for callers of a tier, and the name in l's tiers under which it stands, or "" if l has no

@@ -80,7 +80,7 @@ func (p *Policy) doubtLogins() (all []string) {
 	for _, l := range p.Limits {
 		if !l.Clear.IsZero() && !slices.ContainsFunc(l.parts, part.mayNameAccount) {
 			all = append(all, fmt.Sprintf("limit %s has clear, but its key %s does not include the account, so attackers can reset the count by logging in to their own; "+
-				"add the account, as in key: [lower(header.X-User), client.ip], or remove clear", l.Name, l.parts))
+				"add the account, as in key: [lower(trim(body.username)), client.ip], or remove clear", l.Name, l.parts))
 		}
 		if len(l.parts) == 0 && slices.ContainsFunc(l.amounts(), hasBan) {
 			all = append(all, fmt.Sprintf("limit %s has a ban but no key, so one caller can get everyone banned; add a key, such as client.ip", l.Name))

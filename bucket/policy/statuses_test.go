@@ -47,7 +47,7 @@ func TestStatusMistakes(t *testing.T) {
 		{"limit: 5/m, key: lower(client.ip)", "error: use client.ip"},
 		{"limit: 5/m, key: lower(path", "error: in parentheses"},
 		{"limit: 5/m, key: lowercase(path)", "error: did you mean lower(PART)"},
-		{"limit: 5/m, key: [path, lower(path)]", "error: case still matters"},
+		{"limit: 5/m, key: [path, lower(path)]", "error: the spelling still matters"},
 		{"limit: 5/m, key: client.ip, count: 401, clear: 2xx", "warning: does not include the account"},
 		{"tiers: {a: 5/m}, key: [route, client.ip], count: 401, clear: 2xx", "warning: does not include the account"},
 		{"unit: llm_tokens, limit: 5000/m ban 1h", "error: only estimated"},

@@ -13,6 +13,7 @@ type table struct {
 	hosts  map[string]byPath // by the exact host
 	below  map[string]byPath // by the domain after *.
 	others byPath            // routes for all hosts
+	loose  []*Route          // those with Loose, which Policy.Match also tries
 }
 
 // byPath has the routes of a host by their paths.
@@ -22,6 +23,9 @@ type byPath map[string][]*Route
 func (t *table) add(r *Route) error {
 	if t.hosts == nil {
 		t.hosts, t.below, t.others = map[string]byPath{}, map[string]byPath{}, byPath{}
+	}
+	if r.Loose {
+		t.loose = append(t.loose, r)
 	}
 	for _, h := range r.Hosts {
 		in, name := t.hosts, h
@@ -86,7 +90,7 @@ func (t *table) find(host, method, path string) *Route {
 func (p byPath) find(method, path string) *Route {
 	for len(p) > 0 {
 		for _, r := range p[path] {
-			if len(r.Methods) == 0 || slices.Contains(r.Methods, method) {
+			if r.hasMethod(method) {
 				return r
 			}
 		}

@@ -33,6 +33,7 @@ func variables() []variable {
 		{"header", texts, named},
 		{"query", texts, named},
 		{"cookie", texts, named},
+		{bodyVariable, texts, named},
 		{"host", text, ""},
 		{"method", text, ""},
 		{"path", text, ""},
@@ -66,6 +67,8 @@ func (q *request) ResolveName(name string) (any, bool) {
 		return pairMap(a.appendParameters(nil)), true
 	case "cookie":
 		return pairMap(a.appendCookies(nil)), true
+	case bodyVariable:
+		return bodyMap(a.Body), true
 	case "host":
 		return plainHost(a.Host), true
 	case "method":

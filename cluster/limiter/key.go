@@ -3,8 +3,11 @@ package limiter
 import (
 	"crypto/sha256"
 	"encoding/base64"
+	"net/netip"
 	"strconv"
 	"unicode/utf8"
+
+	"github.com/noriahq/noria/bucket/keyparts"
 )
 
 // Key returns the key of a bucket from parts, which may be any bytes. Each part is preceded by its length, so
@@ -28,6 +31,18 @@ func Key(parts ...string) string {
 
 // maxPart is the length up to which a part of a key is not hashed. Five such parts fit in a key.
 const maxPart = 96
+
+// withClientKey calls change for key. If that is an address whose client counts under another key, it calls change for that too.
+func withClientKey(key string, change func(key string) error) error {
+	if a, err := netip.ParseAddr(key); err == nil {
+		if client := keyparts.ClientAddress(a, 0).String(); client != key {
+			if err := change(client); err != nil {
+				return err
+			}
+		}
+	}
+	return change(key)
+}
 
 // bucketKey returns the key of key's bucket.
 func (l *Limiter) bucketKey(key string) string {

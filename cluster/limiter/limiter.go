@@ -206,18 +206,20 @@ func (l *Limiter) Peek(ctx context.Context, key string) (bucket.Decision, error)
 	return d, err
 }
 
-// Reset makes the bucket of key full again, lifts its ban or block, and forgets its strikes.
+// Reset makes the bucket of key full again, lifts its ban or block, and forgets its strikes. It treats an address as Block does.
 func (l *Limiter) Reset(ctx context.Context, key string) error {
-	return l.config.Cluster.Reset(ctx, l.bucketKey(key))
+	return withClientKey(key, func(key string) error { return l.config.Cluster.Reset(ctx, l.bucketKey(key)) })
 }
 
 // Block denies all requests for key for d, which must be positive and at most bucket.MaxBan. Their Decisions are Banned. The limit
 // needs no ban, but must not be a concurrency limit. Block never shortens a ban or block, and adds no strike. It does not revoke
 // leased tokens or turns in a queue. The error wraps errors.ErrUnsupported if the Cluster is not a Blocker.
+//
+// If key is an IP address, Block also blocks the key that middleware.ByIP gives it, such as its IPv6 /64.
 func (l *Limiter) Block(ctx context.Context, key string, d time.Duration) error {
 	blocker, ok := l.config.Cluster.(Blocker)
 	if !ok {
 		return fmt.Errorf("%w: %T cannot block keys; implement limiter.Blocker", errors.ErrUnsupported, l.config.Cluster)
 	}
-	return blocker.Block(ctx, l.request(key, 0), d)
+	return withClientKey(key, func(key string) error { return blocker.Block(ctx, l.request(key, 0), d) })
 }

@@ -47,16 +47,27 @@ type attempts struct {
 // Errors are those of Reserve. The only error after attempt was called wraps cluster.ErrOlderMembers: the reservation is settled,
 // but an older node could not clear the key or begin its ban.
 func (l *Limiter) Try(ctx context.Context, key string, attempt func() (failed bool)) (bucket.Decision, error) {
-	return l.try(ctx, key, attempt, bucket.NoOutcome)
+	return l.TryOutcome(ctx, key, outcomeOf(attempt, bucket.NoOutcome))
 }
 
 // TryAndClear is Try, except that a success also forgets the key's earlier failures and strikes. It lifts no ban. The key should
 // name the account: with only an address, an attacker could clear it by logging in to an account of their own.
 func (l *Limiter) TryAndClear(ctx context.Context, key string, attempt func() (failed bool)) (bucket.Decision, error) {
-	return l.try(ctx, key, attempt, bucket.Cleared)
+	return l.TryOutcome(ctx, key, outcomeOf(attempt, bucket.Cleared))
 }
 
-func (l *Limiter) try(ctx context.Context, key string, attempt func() bool, success bucket.Outcome) (_ bucket.Decision, err error) {
+func outcomeOf(attempt func() (failed bool), success bucket.Outcome) func() bucket.Outcome {
+	return func() bucket.Outcome {
+		if attempt() {
+			return bucket.Counted
+		}
+		return success
+	}
+}
+
+// TryOutcome is Try for an attempt with three results. bucket.Counted is a failure, and bucket.Cleared a success as in TryAndClear.
+// bucket.NoOutcome neither counts nor clears: it is for an attempt that could not be checked, such as during a database outage.
+func (l *Limiter) TryOutcome(ctx context.Context, key string, attempt func() bucket.Outcome) (_ bucket.Decision, err error) {
 	if limit := l.config.Limit; limit.Window == bucket.Concurrency || limit.Queue > 0 {
 		return bucket.Decision{}, fmt.Errorf("%w: %q cannot count failures; use a limit such as %q", bucket.ErrLimit, limit, "sliding 5 per 15m")
 	}
@@ -76,8 +87,8 @@ func (l *Limiter) try(ctx context.Context, key string, attempt func() bool, succ
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	go r.keepRenewing(running)
-	if !attempt() {
-		final.Cost, final.Outcome = 0, success
+	if outcome := attempt(); outcome == bucket.NoOutcome || outcome == bucket.Cleared {
+		final.Cost, final.Outcome = 0, outcome
 	}
 	return r.Decision, nil
 }

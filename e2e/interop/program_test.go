@@ -51,7 +51,7 @@ func find(t *testing.T, name string) string {
 // the dependencies cannot be downloaded. The first build takes minutes.
 func build(t *testing.T, module, pkg string) string {
 	t.Helper()
-	path := filepath.Join(t.TempDir(), module)
+	path := filepath.Join(t.TempDir(), filepath.Base(module))
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 	command := func(args ...string) ([]byte, error) {

@@ -22,13 +22,14 @@ import (
 type route struct {
 	*policy.Route
 	usesAddress bool // a limit reads client.ip
+	readsBody   bool // caches ReadsBody
 	waiting     atomic.Int64
 }
 
 var _ verdict.BoundedQueue = (*route)(nil)
 
 func newRoute(r *policy.Route) *route {
-	return &route{Route: r, usesAddress: slices.ContainsFunc(r.Limits, func(l *policy.Limit) bool { return l.Uses("client.ip") })}
+	return &route{Route: r, readsBody: r.ReadsBody(), usesAddress: slices.ContainsFunc(r.Limits, func(l *policy.Limit) bool { return l.Uses("client.ip") })}
 }
 
 // Enter implements verdict.Queue.
@@ -54,7 +55,8 @@ func (r *route) Leave() { r.waiting.Add(-1) }
 // AttributesOf returns the attributes of r, which comes from its client or through a proxy, without its caller. The argument on is
 // r's route in v.Policy.
 func (v *Version) AttributesOf(on *policy.Route, r *http.Request) policy.Attributes {
-	a := policy.Attributes{Header: r.Header, Host: r.Host, Method: r.Method, Path: r.URL.Path, Query: r.URL.RawQuery}
+	a := policy.Attributes{Header: r.Header, Host: r.Host, Method: r.Method, Query: r.URL.RawQuery}
+	a.Path, a.IsExactPath = on.Respell(r.URL)
 	a.ClientIP, a.FullIP = v.Callers.ClientIPs(r)
 	if v.routes[on].usesAddress {
 		v.Callers.WarnUntrusted(r)
@@ -62,7 +64,7 @@ func (v *Version) AttributesOf(on *policy.Route, r *http.Request) policy.Attribu
 	return a
 }
 
-// A Request is one request on its way to a verdict. An adapter calls Identify and Resolve, and then lets the Verdict decide. One
+// A Request is one request on its way to a verdict. An adapter calls Identify, ReadBody and Resolve, and then lets the Verdict decide. One
 // goroutine uses a Request at a time. It may be used again, and then allocates little.
 type Request struct {
 	// Attributes are those of the request, with its caller. An adapter that reads the body adds the model.
@@ -130,7 +132,7 @@ func (q *Request) Recorder(v *Version, r *http.Request) verdict.Recorder {
 
 // Resolve replaces q.Verdict by one with the limits of the request. On a route of kind MCP these are the limits of all the given
 // messages. The error is not nil if the request needs credentials that it does not have, or if they cannot be checked. The verdict
-// is a refusal then, and also if the request names too many models. A bucket that several of q.Models share is in the verdict once.
+// is a refusal then, and also after a *policy.BodyError or too many models. A bucket that several of q.Models share is in the verdict once.
 // Resolve may be called again, with other models.
 func (q *Request) Resolve(ctx context.Context, messages ...policy.Message) error {
 	q.resetMet()
@@ -205,6 +207,8 @@ func (q *Request) conclude() error {
 		err = q.version.Callers.Admit(q.Attributes.Caller, &q.met)
 	}
 	switch {
+	case err == nil && q.met.BodyError() != nil:
+		return q.rejectBody(q.met.BodyError())
 	case err == nil:
 		q.addLimits(false)
 		if len(q.ends) > 1 && len(q.Verdict.Limits) > cluster.MaxChecks {
@@ -270,7 +274,10 @@ func (q *Request) addLimits(byAddress bool) {
 		})
 		if !byAddress && !l.Count.IsZero() { // otherwise the status is known to be 401
 			added := &q.Verdict.Limits[len(q.Verdict.Limits)-1]
-			added.Count, added.Clear = &l.Count, &l.Clear
+			added.Count = &l.Count
+			if q.route.MayClear(&q.Attributes) {
+				added.Clear = &l.Clear
+			}
 		}
 	}
 }

@@ -57,6 +57,9 @@ func whyUnfit(route *policy.Route) string {
 		if !l.Count.IsZero() {
 			return fmt.Sprintf("route %s has limit %s with count, which /v1/auth cannot enforce because it does not see the response status", route.Name, l.Name)
 		}
+		if l.Uses("body") {
+			return fmt.Sprintf("route %s has limit %s with a body field, which /v1/auth cannot enforce because it does not see the body", route.Name, l.Name)
+		}
 		if l.Unit != policy.Requests {
 			return fmt.Sprintf("route %s has limit %s with unit %s, which a sub-request cannot enforce because it does not see the request finish", route.Name, l.Name, l.Unit)
 		}

@@ -159,7 +159,7 @@ func isPreflight(r *http.Request) bool {
 // routeOf returns the route of r, or nil. For a preflight it returns the route of the announced request, unless the preflight
 // matches a route that lists the method OPTIONS.
 func routeOf(p *policy.Policy, r *http.Request) *policy.Route {
-	route := p.Route(r.Host, r.Method, r.URL.Path)
+	route := p.Match(r.Host, r.Method, r.URL, r.ContentLength != 0)
 	if !isPreflight(r) || route != nil && slices.Contains(route.Methods, http.MethodOptions) {
 		return route
 	}

@@ -69,6 +69,10 @@ func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 	v, route := x.rules.Version, x.site.route
 	x.keyWatch = newKeyWatch(x.gateway, v.Callers, route.Name, r) // first, so that it misses no revocation after Identify
 	isKnown := x.shared.Admission.Identify(v, route, v.AttributesOf(route, r), r) == nil
+	if err := x.shared.Admission.ReadBody(r); err != nil {
+		x.refuseBody(w, r, err)
+		return nil
+	}
 	if !x.call.Prepare(w, r, isKnown) || !x.readBeforeWait(w, r) {
 		return nil
 	}

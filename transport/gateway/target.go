@@ -43,6 +43,10 @@ func (s *site) hostFor(r *http.Request) string {
 func (s *site) innerPath(u, from *url.URL) string {
 	escaped := rawPath(from)
 	if s.route.UpstreamPath != "" {
+		if s.route.Loose && !strings.HasPrefix(path.Clean(from.Path)+"/", s.route.Path+"/") { // it has no prefix to replace
+			respelled, _ := s.route.Respell(from)
+			escaped = rawPath(&url.URL{Path: respelled})
+		}
 		escaped = pathAfter(escaped, s.route.Path)
 	}
 	if escaped = s.innerPrefix(u) + escaped; escaped == "" {

@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"sync/atomic"
 
 	"golang.org/x/net/http/httpguts"
 
@@ -31,13 +30,13 @@ type IPConfig struct {
 	TrustedProxies []string
 
 	// Header has the client's address: X-Forwarded-For (the default), Forwarded, or a header with one address, such as
-	// CF-Connecting-IP. It requires TrustedProxies.
+	// CF-Connecting-IP or CloudFront-Viewer-Address. It requires TrustedProxies.
 	Header string
 
 	// IPv6Bits is the length of the IPv6 prefix that counts as one client, from 1 to 128. Default: 64.
 	IPv6Bits int
 
-	// Log receives one warning if a private address that is not trusted sends Header. Default: slog.Default().
+	// Log receives one warning per cause if clients probably share a proxy's address, or can choose their own. Default: slog.Default().
 	Log *slog.Logger
 }
 
@@ -48,7 +47,10 @@ func (c IPConfig) KeyFunc() (KeyFunc, error) {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
 	log := cmp.Or(c.Log, slog.Default())
-	var warned atomic.Bool
+	if proxies.TrustsStrangers() {
+		log.Warn("clients can choose their own address, because the trusted proxies include them: list only your own proxies", "trusted", c.TrustedProxies)
+	}
+	var fallbacks clientip.Warnings
 	return func(r *http.Request) (string, error) {
 		peer := clientip.Peer(r.RemoteAddr)
 		if !peer.IsValid() {
@@ -57,9 +59,8 @@ func (c IPConfig) KeyFunc() (KeyFunc, error) {
 			}
 			peer = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 		}
-		if !warned.Load() && proxies.IsUnlisted(peer, r.Header) && !warned.Swap(true) {
-			log.WarnContext(r.Context(), "all clients behind an untrusted proxy share one rate limit: pass the proxy's network to middleware.ByIP",
-				"peer", peer.String(), "header", proxies.Header)
+		if cause := fallbacks.Check(proxies, peer, r.Header, "the trusted proxies of middleware.ByIP"); cause != "" {
+			log.WarnContext(r.Context(), "all clients behind a proxy share one rate limit", "peer", peer.String(), "header", proxies.Header, "err", cause)
 		}
 		return proxies.Network(proxies.Addr(peer, r.Header)).String(), nil
 	}, nil

@@ -2,7 +2,7 @@
 // for clients, and as gRPC interceptors for both sides. A Checker decides on the requests. It is a node in the same
 // process, or a client of a cluster. A function of the service lists the limits of each request.
 //
-// One line limits each client address. See also ByHeader and KeyFunc:
+// One line limits each client address. See also ByHashedHeader and KeyFunc:
 //
 //	handler = middleware.Limit(fleet, "address", "100/m", middleware.ByIP())(handler)
 //
@@ -12,7 +12,7 @@
 //	perKey, perAll := bucket.Limit{Tokens: 2, Per: time.Hour, Burst: 2}, bucket.Limit{Tokens: 1000, Per: time.Second, Burst: 1000}
 //	limit, err := middleware.HTTP(middleware.Config{Checker: node}, func(r *http.Request) ([]middleware.Met, error) {
 //		return []middleware.Met{
-//			middleware.One("key", perKey, r.Header.Get("X-Api-Key")),
+//			middleware.One("key", perKey, middleware.HashValue(r.Header.Get("X-Api-Key"))),
 //			middleware.One("all", perAll, ""),
 //		}, nil
 //	})

@@ -3,6 +3,7 @@ package middleware
 import (
 	"cmp"
 	"errors"
+	"log/slog"
 	"net/http"
 
 	"github.com/noriahq/noria/transport/internal/problem"
@@ -23,11 +24,13 @@ type HTTPLimits func(r *http.Request) ([]Met, error)
 // Middleware may be nested. RateLimit then lists the limits of all layers, and the X-RateLimit headers describe the tightest.
 // Layers charge separately: a request that an inner one rejects has counted in the outer ones.
 func HTTP(c Config, limits HTTPLimits) (func(http.Handler) http.Handler, error) {
+	log := cmp.Or(c.Log, slog.Default())
 	c, err := c.withDefaults(limits == nil)
 	if err != nil {
 		return nil, err
 	}
 	g, warn := &guard{Config: c}, ratelog.New(c.Log)
+	warnings := &statusWarnings{unknown: warn, log: log}
 	if l, ok := c.Checker.(settle.Limiter); ok {
 		g.settler = settle.NewOnDemand(l, warn)
 	}
@@ -37,7 +40,7 @@ func HTTP(c Config, limits HTTPLimits) (func(http.Handler) http.Handler, error) 
 			switch {
 			case !g.admit(w, r, limits, &attempt):
 			case attempt.IsOpen():
-				(&statusWriter{w, r, attempt}).serve(r.Context(), next, warn)
+				(&statusObserver{attempt: attempt, warnings: warnings}).serve(w, r, next)
 			default:
 				next.ServeHTTP(w, r)
 			}
@@ -81,7 +84,7 @@ func (g *guard) judge(answer http.Header, r *http.Request, limits HTTPLimits, at
 		v = g.newVerdict(met)
 		defer g.release(v)
 	case isUnknown:
-		if v = &unknown.Verdict; !errors.Is(unmet, ErrCaller) {
+		if v = &unknown.Verdict; v.Unknown.Status >= http.StatusInternalServerError {
 			g.log(r.Context(), unmet)
 		}
 	case errors.Is(unmet, ErrCaller):

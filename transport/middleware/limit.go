@@ -1,6 +1,8 @@
 package middleware
 
 import (
+	"crypto/sha256"
+	"encoding/base64"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -28,7 +30,7 @@ func Limit(c Checker, name, limit string, key KeyFunc) func(http.Handler) http.H
 	case l.Window == bucket.Concurrency:
 		panic(fmt.Errorf("%w: %q is a concurrency limit, whose slots must be released: use Fleet.NamedSlots", ErrConfig, limit))
 	case key == nil:
-		panic(fmt.Errorf("%w: limit %q has no KeyFunc; use ByIP(), ByHeader(name) or your own", ErrConfig, name))
+		panic(fmt.Errorf("%w: limit %q has no KeyFunc; use ByIP, ByHashedHeader or your own", ErrConfig, name))
 	}
 	return must(HTTP(Config{Checker: c, Log: slog.Default()}, PerKey(name, l, key)))
 }
@@ -44,28 +46,35 @@ func PerKey(name string, l bucket.Limit, key KeyFunc) HTTPLimits {
 	}
 }
 
-// ByHeader returns a KeyFunc whose key is the first value of a header. Requests without one are limited as by ByIP().
-// Clients can invent values, so authenticate the header first, or also limit by address. It panics if name is not a header name.
-func ByHeader(name string) KeyFunc { return ByHeaderOr(name, ByIP()) }
+// ByHashedHeader returns a KeyFunc whose key is HashValue of a header's first value, so that API keys reach neither state files nor
+// the console. Requests without the header get the key of fallback, such as ByIP(). Clients can invent values, so authenticate the
+// header first, or also limit by address. ByHashedHeader panics if name is not a header name, or fallback is nil.
+func ByHashedHeader(name string, fallback KeyFunc) KeyFunc {
+	valueOf := headerReader(name, fallback)
+	return func(r *http.Request) (string, error) {
+		if value := valueOf(r); value != "" {
+			return HashValue(value), nil
+		}
+		return fallback(r)
+	}
+}
 
-// ByHeaderOr is ByHeader with another KeyFunc for requests without the header, such as ByIP with trusted proxies. Its keys get a
-// leading newline, which no header can contain, so that a client cannot spend another's tokens by sending that one's address.
-func ByHeaderOr(name string, fallback KeyFunc) KeyFunc {
+// HashValue returns the key that ByHashedHeader gives a header's value, for Limiter.Block and Limiter.Reset.
+func HashValue(value string) string {
+	sum := sha256.Sum256([]byte(value))
+	return "#" + base64.RawURLEncoding.EncodeToString(sum[:])
+}
+
+// headerReader returns a function that reads the first value of a header. It panics if name or fallback is not valid.
+func headerReader(name string, fallback KeyFunc) func(*http.Request) string {
 	if !httpguts.ValidHeaderFieldName(name) || fallback == nil {
 		panic(fmt.Errorf("%w: header %q: expected a name such as X-Api-Key, and a fallback that is not nil", ErrConfig, name))
 	}
 	canonical := http.CanonicalHeaderKey(name)
-	return func(r *http.Request) (string, error) {
-		value := r.Header.Get(canonical)
-		if canonical == "Host" { // net/http removes it from the headers
-			value = r.Host
-		}
-		if value != "" {
-			return value, nil
-		}
-		key, err := fallback(r)
-		return "\n" + key, err
+	if canonical == "Host" { // net/http removes it from the headers
+		return func(r *http.Request) string { return r.Host }
 	}
+	return func(r *http.Request) string { return r.Header.Get(canonical) }
 }
 
 // must returns v, or panics with err.

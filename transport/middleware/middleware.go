@@ -89,7 +89,7 @@ type Config struct {
 	MaxWaiting int
 
 	// Log receives the errors of requests that could not be decided on, at most one a second. Default: none are
-	// logged.
+	// logged, and only the warning of ByStatus about a page that clears goes to slog.Default().
 	Log *slog.Logger
 }
 

@@ -1,27 +1,25 @@
 package middleware
 
 import (
-	"bufio"
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/httpstatus"
 	"github.com/noriahq/noria/transport/internal/problem"
-	"github.com/noriahq/noria/transport/internal/ratelog"
 	"github.com/noriahq/noria/transport/internal/settle"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
 // ByStatus returns limits that count only responses with a status in counted, such as "401, 403". A status in cleared, such as
 // "2xx" or "" for none, resets the key's count and strikes. ByStatus sets Met.Count and Met.Clear, and panics if an argument is not valid.
+//
+// Only the request that checks the password may clear, or an attacker resets the count by loading any page. Around a whole router,
+// limits must therefore return no limits for other requests. HTTP logs a warning if a GET without an Authorization header clears.
 //
 // HTTP reserves the cost before the handler runs, and settles it before the status is sent. Requests wait for up to Config.MaxHold
 // while others have reserved the rest. A panic counts as 500. Unless 200 is counted, a disconnect cancels the handler's context only
@@ -102,97 +100,3 @@ func (r reserver) Plan() {
 		}
 	}
 }
-
-// A statusWriter settles an attempt before it passes on the final status.
-type statusWriter struct {
-	http.ResponseWriter
-	request *http.Request
-	attempt settle.Attempt
-}
-
-// serve calls next, and settles the attempt however that ends.
-func (w *statusWriter) serve(ctx context.Context, next http.Handler, warn *ratelog.Warner) {
-	ctx, stop := w.attempt.Detach(ctx)
-	defer stop()
-	w.request = w.request.WithContext(ctx)
-	defer func() { // the attempt is still open after a panic, or if the client has left
-		if w.hasClientLeft() {
-			w.attempt.Abandon(ctx)
-		}
-		w.attempt.Fail(ctx, http.StatusInternalServerError)
-	}()
-	switch next.ServeHTTP(w, w.request); {
-	case !w.attempt.IsOpen(), w.hasClientLeft():
-	case isStandardWriter(w.ResponseWriter):
-		w.attempt.Respond(ctx, http.StatusOK)
-	default:
-		warn.Log("request counted because its response status is unknown", "the handler wrote nothing to the middleware's ResponseWriter",
-			"help", "call WriteHeader in the handler, or put the middleware around the whole router")
-		w.attempt.Abandon(ctx)
-	}
-}
-
-// isStandardWriter reports whether w is the server's own writer, where no status means 200. A framework may write the status
-// past the middleware, or after it has returned. Taking that for 200 would let failed logins clear the count.
-func isStandardWriter(w http.ResponseWriter) bool {
-	switch w := w.(type) {
-	case *statusWriter:
-		return isStandardWriter(w.ResponseWriter)
-	case interface{ Unwrap() http.ResponseWriter }:
-		return false
-	case interface{ SetWriteDeadline(time.Time) error }: // wrappers leave this to Unwrap
-		return true
-	}
-	return false
-}
-
-func (w *statusWriter) hasClientLeft() bool {
-	return errors.Is(w.request.Context().Err(), context.Canceled)
-}
-
-func (w *statusWriter) onStatus(status int) {
-	switch {
-	case status < http.StatusOK && status != http.StatusSwitchingProtocols: // the final status follows
-	case status >= problem.ClientGone && w.hasClientLeft(): // it reports the cancellation, not the result
-		w.attempt.Abandon(w.request.Context())
-	default:
-		w.attempt.Respond(w.request.Context(), status)
-	}
-}
-
-// WriteHeader implements http.ResponseWriter.
-func (w *statusWriter) WriteHeader(status int) {
-	w.onStatus(status)
-	w.ResponseWriter.WriteHeader(status)
-}
-
-// Write implements http.ResponseWriter.
-func (w *statusWriter) Write(p []byte) (int, error) {
-	w.onStatus(http.StatusOK)
-	return w.ResponseWriter.Write(p)
-}
-
-// Flush implements http.Flusher.
-func (w *statusWriter) Flush() { _ = w.FlushError() }
-
-// FlushError is Flush for http.ResponseController.
-func (w *statusWriter) FlushError() error {
-	w.onStatus(http.StatusOK)
-	return http.NewResponseController(w.ResponseWriter).Flush()
-}
-
-// Hijack implements http.Hijacker. It stands for 101 if the request asks for an upgrade. Otherwise the status stays unknown.
-func (w *statusWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	conn, buffer, err := http.NewResponseController(w.ResponseWriter).Hijack()
-	switch {
-	case err != nil:
-	case w.request.Header.Get("Upgrade") != "":
-		w.onStatus(http.StatusSwitchingProtocols)
-	default:
-		w.attempt.Abandon(w.request.Context())
-	}
-	return conn, buffer, err
-}
-
-// Unwrap returns the underlying writer, for http.ResponseController.
-func (w *statusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -158,6 +158,12 @@ func (l *Limiter) TryAndClear(ctx context.Context, key string, attempt func() (f
 	return l.limiter.TryAndClear(ctx, keyOf(key, l.named), attempt)
 }
 
+// TryOutcome is Try for an attempt with three results: bucket.Counted for a failure, bucket.Cleared for a success, and
+// bucket.NoOutcome if it could not be checked. See limiter.Limiter.TryOutcome.
+func (l *Limiter) TryOutcome(ctx context.Context, key string, attempt func() bucket.Outcome) (bucket.Decision, error) {
+	return l.limiter.TryOutcome(ctx, keyOf(key, l.named), attempt)
+}
+
 // Block denies all requests for key at all nodes, for d or until Reset. See limiter.Limiter.Block.
 func (l *Limiter) Block(ctx context.Context, key string, d time.Duration) error {
 	return l.limiter.Block(ctx, keyOf(key, l.named), d)

@@ -61,6 +61,7 @@ routes:
     hosts: [api.example.com, "*.ai.example.com"]
     path: /v1
     methods: [POST, GET]
+    loose: false
     upstreams: [http://10.1.0.1:8000, http://10.1.0.2:8000]
     limits: [ip, user, global, tokens, slots]
     cors: [https://app.example.com]

@@ -13,14 +13,11 @@ func (f *Finder) ClientIPs(r *http.Request) (network, full netip.Addr) {
 	return f.proxies.Network(full), full
 }
 
-// WarnUntrusted logs, once, that r has Config.ClientHeader and comes from a private address that is not a trusted proxy. Such
-// a sender is probably a proxy. Call it if limits use the client's address.
+// WarnUntrusted logs, once per cause, that r probably gets a proxy's address as its client's: the proxy is not trusted, or has sent
+// no readable Config.ClientHeader. Call it if limits use the client's address.
 func (f *Finder) WarnUntrusted(r *http.Request) {
-	if len(r.Header[f.proxies.Header]) == 0 || f.warnedUntrusted.Load() {
-		return
-	}
-	if f.proxies.IsUnlisted(clientip.Peer(r.RemoteAddr), r.Header) && !f.warnedUntrusted.Swap(true) {
+	if cause := f.fallbacks.Check(f.proxies, clientip.Peer(r.RemoteAddr), r.Header, "trusted_proxies"); cause != "" {
 		f.logger.Warn("a request's header with its client's address is ignored", "peer", r.RemoteAddr,
-			"err", f.proxies.Header+" came from an address that is not in trusted_proxies, so all clients behind it share that address as client.ip")
+			"err", "all clients behind a proxy share its address as client.ip: "+cause)
 	}
 }

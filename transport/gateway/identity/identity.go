@@ -11,7 +11,6 @@ import (
 	"log/slog"
 	"net/http"
 	"net/netip"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -112,7 +111,7 @@ type Finder struct {
 	identities   policy.Identities
 	unknownTiers unknownTiers
 
-	warnedUntrusted atomic.Bool
+	fallbacks clientip.Warnings
 }
 
 // New returns a Finder for c. It reads the key files that c names, and returns an error if one is bad. It does not

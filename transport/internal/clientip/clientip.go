@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"net/textproto"
 	"strings"
+
+	"github.com/noriahq/noria/bucket/keyparts"
 )
 
 // maxHops is the maximum number of entries that are read from a forwarding header.
@@ -15,6 +17,11 @@ const maxHops = 32
 const (
 	ForwardedFor = "X-Forwarded-For"
 	forwarded    = "Forwarded" // RFC 7239
+)
+
+const (
+	realIP     = "X-Real-Ip"
+	cloudFront = "Cloudfront-Viewer-Address"
 )
 
 // Proxies are the trusted proxies, and the header in which they send a client's address.
@@ -48,41 +55,68 @@ func (p Proxies) Trusts(a netip.Addr) bool {
 
 // Addr returns the client's address for a request with the headers h from peer.
 func (p Proxies) Addr(peer netip.Addr, h http.Header) netip.Addr {
+	a, _ := p.resolve(peer, h)
+	return keyparts.ClientAddress(a, 128)
+}
+
+// resolve returns the client's address. If that is probably a proxy's address instead, it also returns why.
+func (p Proxies) resolve(peer netip.Addr, h http.Header) (netip.Addr, Fallback) {
 	lines := h[p.Header]
-	switch p.Header {
-	case ForwardedFor:
+	switch {
+	case !p.Trusts(peer):
+		if isInternal(peer) && len(lines)+len(h[ForwardedFor])+len(h[realIP])+len(h[forwarded]) > 0 {
+			return peer, Untrusted
+		}
+		return peer, none
+	case len(lines) == 0:
+		return peer, NoHeader
+	case p.Header == ForwardedFor:
 		return p.walkHops(peer, lines, parseHop)
-	case forwarded:
+	case p.Header == forwarded:
 		return p.walkHops(peer, lines, forwardedHop)
 	}
-	if len(lines) == 1 && p.Trusts(peer) { // if there are two lines, the client may have sent one
-		if a := parseHop(strings.Trim(lines[0], " \t")); a.IsValid() {
-			return a
-		}
+	read := parseHop
+	if p.Header == cloudFront {
+		read = cloudFrontHop
 	}
-	return peer
+	if a := read(strings.Trim(lines[0], " \t")); a.IsValid() && len(lines) == 1 { // if there are two lines, the client may have sent one
+		return a, none
+	}
+	return peer, Unreadable
 }
 
 // walkHops returns the first address that is not a trusted proxy's. It starts at peer, and then goes backwards through the
 // comma-separated entries in lines. The function read returns the address in an entry, or the zero Addr if the entry has
 // none.
-func (p Proxies) walkHops(peer netip.Addr, lines []string, read func(entry string) netip.Addr) netip.Addr {
+func (p Proxies) walkHops(peer netip.Addr, lines []string, read func(entry string) netip.Addr) (netip.Addr, Fallback) {
 	looked := 0
 	for i := len(lines) - 1; i >= 0; i-- {
 		for rest, more := lines[i], true; more; looked++ {
-			if looked == maxHops || !p.Trusts(peer) {
-				return peer
+			if isTrusted := p.Trusts(peer); !isTrusted && isInternal(peer) {
+				return peer, UntrustedHop
+			} else if !isTrusted || looked == maxHops {
+				return peer, none
 			}
 			var entry string
 			rest, entry, more = cutLast(rest, ',')
 			a := read(strings.Trim(entry, " \t"))
 			if !a.IsValid() {
-				return peer
+				return peer, Unreadable
 			}
 			peer = a
 		}
 	}
-	return peer
+	return peer, none
+}
+
+// cloudFrontHop parses ADDRESS:PORT, in which an IPv6 address need not have brackets.
+func cloudFrontHop(s string) netip.Addr {
+	if colon := strings.LastIndexByte(s, ':'); colon > 0 && isPort(s[colon:]) {
+		if a := parseHop(s[:colon]); a.IsValid() {
+			return a
+		}
+	}
+	return parseHop(s)
 }
 
 // forwardedHop returns the address in an entry of Forwarded, such as for=192.0.2.1;proto=https or
@@ -127,16 +161,7 @@ func cutLast(s string, separator byte) (before, after string, found bool) {
 }
 
 // Network truncates an address to the network that counts as one client.
-func (p Proxies) Network(a netip.Addr) netip.Addr {
-	if !a.Is6() {
-		return a
-	}
-	n, err := a.Prefix(p.ipv6Bits)
-	if err != nil {
-		return a // cannot happen: p.bits is 1 to 128
-	}
-	return n.Addr()
-}
+func (p Proxies) Network(a netip.Addr) netip.Addr { return keyparts.ClientAddress(a, p.ipv6Bits) }
 
 // Peer returns the address in remote, a request's RemoteAddr. It returns the zero Addr if there is none, as with a Unix
 // socket.
@@ -181,9 +206,4 @@ func isPort(s string) bool {
 		}
 	}
 	return true
-}
-
-// IsUnlisted reports whether a request with the headers h from peer probably passed a proxy that is missing from p.
-func (p Proxies) IsUnlisted(peer netip.Addr, h http.Header) bool {
-	return len(h[p.Header]) > 0 && (peer.IsPrivate() || peer.IsLoopback()) && !p.Trusts(peer)
 }

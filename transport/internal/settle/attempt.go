@@ -2,6 +2,7 @@ package settle
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -38,6 +39,11 @@ func (a *Attempt) Begin(s *Settler, limits []verdict.Limit) {
 
 // IsOpen reports whether a has reservations to settle.
 func (a *Attempt) IsOpen() bool { return len(a.open) > 0 }
+
+// Clears reports whether Respond with the status would clear a key.
+func (a *Attempt) Clears(status int) bool {
+	return slices.ContainsFunc(a.open, func(c attemptCharge) bool { return c.clear != nil && c.clear.Has(status) })
+}
 
 // Respond settles by the status of the service's response.
 func (a *Attempt) Respond(ctx context.Context, status int) {

@@ -23,11 +23,14 @@ import (
 )
 
 // Rules are the limits of a policy, which can be replaced while requests use it. They are safe for concurrent use.
-type Rules struct{ inForce *admit.Rules }
+type Rules struct {
+	inForce *admit.Rules
+	log     *slog.Logger // nil for none
+}
 
 // New returns Rules for p, which comes from policy.Parse. The routes of p need no upstreams. All its limits have to
-// count requests; otherwise the error wraps middleware.ErrConfig. log receives conditions that cannot be decided, and
-// may be nil. These Rules know no overrides, grants or API keys of a fleet; those of NewAt do.
+// count requests; otherwise the error wraps middleware.ErrConfig. log receives warnings about p and its conditions,
+// and may be nil. These Rules know no overrides, grants or API keys of a fleet; those of NewAt do.
 func New(p *policy.Policy, log *slog.Logger) (*Rules, error) { return NewAt(nil, p, log) }
 
 // NewAt is New for a service that embeds node, such as the Node of a *noria.Fleet. The Rules follow the overrides, grants and API
@@ -40,7 +43,19 @@ func NewAt(node *cluster.Node, p *policy.Policy, log *slog.Logger) (*Rules, erro
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", middleware.ErrConfig, err)
 	}
-	return &Rules{inForce}, nil
+	r := &Rules{inForce, log}
+	r.warn(p)
+	return r, nil
+}
+
+// warn logs the warnings of "noria config check" about p.
+func (r *Rules) warn(p *policy.Policy) {
+	if r.log == nil {
+		return
+	}
+	for _, warning := range append(p.Doubts(), p.Advisories()...) {
+		r.log.Warn("the policy has a risky setting", "err", warning)
+	}
 }
 
 // check returns an error if middleware cannot serve p.
@@ -66,6 +81,7 @@ func (r *Rules) Replace(p *policy.Policy) error {
 		return fmt.Errorf("%w: %w", middleware.ErrConfig, err)
 	}
 	use()
+	r.warn(p)
 	return nil
 }
 
@@ -75,17 +91,21 @@ func (r *Rules) Run(ctx context.Context) error { return r.inForce.Run(ctx) }
 // Limits is a middleware.HTTPLimits. A request that matches no route has no limits. If its credentials are invalid,
 // the error wraps middleware.ErrCaller, and the middleware charges the request to the route's limits by address. If they cannot be
 // checked yet, the error has the status Unavailable. If the route's queue is the default, only middleware.Config.MaxHold bounds waits.
+// If a limit uses a body field, Limits replaces in.Body by a reader with the same content, and may return a *policy.BodyError.
 func (r *Rules) Limits(in *http.Request) ([]middleware.Met, error) {
 	v := r.inForce.Current()
-	route := v.Policy.Route(in.Host, in.Method, in.URL.Path)
+	route := v.Policy.Match(in.Host, in.Method, in.URL, in.ContentLength != 0)
 	if route == nil {
 		return nil, nil
 	}
 	var q admit.Request
 	_ = q.Identify(v, route, v.AttributesOf(route, in), in) // Resolve returns the same error
+	_ = q.ReadBody(in)                                      // likewise, if a limit needs the body
 	switch err := q.Resolve(in.Context()); {
 	case errors.Is(err, identity.ErrUnavailable), errors.Is(err, cluster.ErrNotReady):
 		return nil, &verdict.UnknownCaller{Err: status.Error(codes.Unavailable, err.Error()), Verdict: q.Verdict}
+	case err != nil && q.Verdict.Unknown.Status != http.StatusUnauthorized:
+		return nil, &verdict.UnknownCaller{Err: err, Verdict: q.Verdict}
 	case err != nil:
 		return nil, &verdict.UnknownCaller{Err: fmt.Errorf("%w: %w", middleware.ErrCaller, err), Verdict: q.Verdict}
 	}

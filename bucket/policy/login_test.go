@@ -1,0 +1,125 @@
+package policy
+
+import (
+	"net/url"
+	"strings"
+	"testing"
+)
+
+func TestLooseRouteMatchesOtherSpellings(t *testing.T) {
+	p := parsed(t, `
+limits: {l: {key: body.user, limit: 1/s}}
+routes:
+  login: {path: /login, methods: [POST], loose: true, limits: [l]}
+  logout: {path: /login, methods: [DELETE]}
+  help: {path: /login/help}
+  static: {path: /static-files}
+  other: {hosts: [other.example]}
+  site: {}`, nil)
+	for request, want := range map[string]string{
+		"POST /login":                     "login /login clears",
+		"POST /login?next=/a":             "login /login clears",
+		"POST /login?_method=GET":         "login /login",
+		"POST /login/":                    "login /login",
+		"POST //login":                    "login /login",
+		"POST /%6cogin":                   "login /login",
+		"POST /LOGIN":                     "login /login",
+		"POST /log%C4%B1n":                "login /login",
+		"POST /login;x":                   "login /login",
+		"POST /login%3Bx":                 "login /login",
+		"POST /;%2Fa/login":               "login /login",
+		"POST /login;%2F..%2Fa":           "login /login",
+		"POST /static-files/..;/login":    "login /login",
+		"POST /login/help/..;/":           "login /login/help/..;",
+		"POST /a%5C..%5Clogin":            "login /login",
+		"POST /login%20":                  "login /login",
+		"POST /Login.json":                "login /login",
+		"POST /Login/Otp":                 "login /login/otp",
+		"PUT /Login body":                 "login /login",
+		"GET /login?user=ann":             "login /login",
+		"GET /login?next=/a":              "site",
+		"GET /login.css":                  "site",
+		"POST /login-help":                "site",
+		"DELETE /login body":              "logout",
+		"POST /login/help":                "help",
+		"POST http://other.example/Login": "other",
+	} {
+		words := strings.Fields(request)
+		u, err := url.ParseRequestURI(words[1])
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := p.Match(u.Host, words[0], u, len(words) > 2)
+		got, a := r.Name, Attributes{Method: words[0], Query: u.RawQuery}
+		if a.Path, a.IsExactPath = r.Respell(u); r.Loose {
+			got += " " + a.Path
+			if r.MayClear(&a) {
+				got += " clears"
+			}
+		}
+		if got != want {
+			t.Errorf("%s: %s, want %s", request, got, want)
+		}
+	}
+}
+
+// A limit that cannot read its field gets no bucket, and rejects the request unless it is a shadow limit or does not apply.
+func TestBodyFieldErrors(t *testing.T) {
+	for _, c := range []struct {
+		limit, body  string
+		limits, want int
+	}{
+		{"key: body.user", "user=ann", 1, 0},
+		{"key: body.user", "x=1", 0, 400},
+		{"key: body.user", "user=%ff", 0, 415},
+		{"key: body.user", strings.Repeat("x", 1<<17), 0, 413},
+		{"key: body.user, shadow: true", "x=1", 0, 0},
+		{"key: body.user, when: has(body.user)", "x=1", 0, 0},
+		{"key: body.user, when: has(body.user)", "user=a&user=b", 0, 400},
+		{"key: body.user, when: has(body.user)", `{"user": 1}`, 0, 400},
+		{"when: has(body.user)", `{"user": 1}`, 1, 0},
+		{`key: body.user, when: 'method == "PUT"'`, "<a/>", 0, 0},
+		{`when: 'body["user"] == "ann"'`, "x=1", 0, 400},
+		{`when: 'body.user == "ann"', shadow: true`, "x=1", 0, 0},
+	} {
+		p := parsed(t, "limits: {l: {limit: 1/s, "+c.limit+"}}\nroutes: {web: {limits: [l]}}", nil)
+		var m Met
+		err, status := p.Routes[0].Meet(new(requestOf(t, "body "+c.body)), &m), 0
+		if m.BodyError() != nil {
+			status = m.BodyError().Status()
+		}
+		if err != nil || m.Len() != c.limits || status != c.want {
+			t.Errorf("%s, %.20s: %d limits, status %d, %v; want %d and %d", c.limit, c.body, m.Len(), status, err, c.limits, c.want)
+		}
+	}
+}
+
+func TestTrimmedKeyMatchesItsLookup(t *testing.T) {
+	p := withLimit(t, "key", "trim(lower(body.user))")
+	want, err := p.PartOf(p.Limits[0], "body.user", " ANN")
+	for _, body := range []string{"user=ann", "user=+Ann%09%00", `{"user": "\ufeffann\u00a0"}`} {
+		if got := meets(t, p, requestOf(t, "body "+body)); err != nil || !strings.HasSuffix(got[0], "#"+want.Value) {
+			t.Errorf("%s: %q, %v; want the hash %s", body, got, err, want.Value)
+		}
+	}
+}
+
+func TestLoginAdvisories(t *testing.T) {
+	const login = "login: {path: /login, methods: [POST], upstreams: [http://app], limits: [l]"
+	for _, c := range []struct{ limit, routes, want string }{
+		{"sliding 5 per 15m ban 15m", login + ", loose: true}, site: {upstreams: [http://app]}", ""},
+		{"5/h ban 1m", login + "}, site: {upstreams: [http://cdn]}, pages: {methods: [GET], upstreams: [http://app]}", ""},
+		{"sliding 3 per 2d ban 1h", login + "}", "outlasts its ban"},
+		{"quota 9 per day ban 1h", login + "}", "outlasts its ban"},
+		{"5/h", "login: {path: /login, upstreams: [http://app], limits: [l]}", "loading any page"},
+		{"5/h", login + "}, site: {upstreams: [http://app]}", "set loose: true on route login"},
+		{"5/h", login + ", loose: true}, api: {path: /api, upstream_path: /, upstreams: [http://app]}", "add the limit to route api"},
+		{"5/h", login + ", loose: true}, www: {hosts: [www.example], upstreams: [http://app]}", "add the limit to route www"},
+	} {
+		p := parsed(t, "limits: {l: {key: header.X-User, count: [401], clear: [2xx], limit: "+c.limit+"}}\nroutes: {"+c.routes+"}", nil)
+		got := p.Advisories()
+		if len(p.Doubts()) > 0 || len(got) != min(len(c.want), 1) || !strings.Contains(strings.Join(got, ""), c.want) {
+			t.Errorf("%s, %s: advisories %q and doubts %q; want only %q", c.limit, c.routes, got, p.Doubts(), c.want)
+		}
+	}
+}

@@ -1,0 +1,83 @@
+package gateway_test
+
+import (
+	"cmp"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/middleware"
+	"github.com/noriahq/noria/transport/middleware/rules"
+)
+
+const bodyPolicy = `
+limits:
+  login: {key: lower(trim(body.user)), limit: quota 2, count: [401], clear: [2xx]}
+  watch: {key: body.user, limit: quota 1, shadow: true}
+routes:
+  login: {path: /login, methods: [POST], loose: true, upstreams: [http://up], limits: [login]}
+  site: {upstreams: [http://up], limits: [watch]}`
+
+// echoLogin responds with the request's body, and with 401 if that has a guess.
+func echoLogin(w http.ResponseWriter, r *http.Request) {
+	body, _ := io.ReadAll(r.Body)
+	if strings.Contains(string(body), "guess") {
+		w.WriteHeader(http.StatusUnauthorized)
+	}
+	w.Write(body)
+}
+
+// The gateway and policy middleware count by a body field, pass the body on unchanged, and let only the exact request clear.
+func TestBodyKeyOnLooseRoute(t *testing.T) {
+	large := "user=ann&x=" + strings.Repeat("x", 200_000)
+	steps := []struct {
+		request, body string
+		status        int
+		detail        string // of a rejection
+	}{
+		{"POST /login", "user=ann&guess", 401, ""},
+		{"POST /login", "user=ann", 200, ""},
+		{"POST /Login", `{"user": " Ann", "guess": 1}`, 401, ""},
+		{"POST /login/", "user=ann", 200, ""},
+		{"POST /login", "user=ann&_method=GET", 200, ""},
+		{"GET /login", "", 200, ""},
+		{"GET /login?user=ann", "", 200, ""},
+		{"PUT /login", "user=ann&guess", 401, ""},
+		{"POST /login", "user=ann", 429, "login"},
+		{"POST /login", "user=bob", 200, ""},
+		{"POST /login", "guess", 400, `requires the body field \"user\", but it is missing`},
+		{"POST /login?user=ann", "user=bob", 400, "in the query"},
+		{"POST /login", large, 413, "exceeds 65536 bytes"},
+		{"POST /upload", large, 200, ""},
+	}
+	for _, adapter := range []string{"gateway", "middleware"} {
+		bubble.Test(t, func(t *testing.T) {
+			n := clustertest.Start(t, "a").Node("a")
+			client := newRigAt(t, n, bodyPolicy, hosts{"up": http.HandlerFunc(echoLogin)}).client
+			if adapter == "middleware" {
+				limits, err := rules.NewAt(n, parse(t, bodyPolicy), nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				limit, _ := middleware.HTTP(middleware.Config{Checker: n}, limits.Limits)
+				client = &http.Client{Transport: &http.Transport{DialContext: serve(t, &http.Server{Handler: limit(http.HandlerFunc(echoLogin))})}}
+			}
+			for _, s := range steps {
+				method, target, _ := strings.Cut(s.request, " ")
+				req, _ := http.NewRequestWithContext(t.Context(), method, "http://gateway"+target, strings.NewReader(s.body))
+				res, err := client.Do(req)
+				if err != nil {
+					t.Fatal(err)
+				}
+				got, _ := io.ReadAll(res.Body)
+				res.Body.Close()
+				if res.StatusCode != s.status || !strings.Contains(string(got), cmp.Or(s.detail, s.body)) {
+					t.Errorf("%s: %s %.40s: %d %.200s, want %d %s", adapter, s.request, s.body, res.StatusCode, got, s.status, s.detail)
+				}
+			}
+		})
+	}
+}
