@@ -1054,6 +1054,7 @@ components:
         left: {$ref: "#/components/schemas/Figure"}
         resets: {type: string, format: date-time, description: "When the bucket will be full. Omitted if it is already full or never refills."}
         banned_until: {type: string, format: date-time, description: "The end of the current ban or block."}
+        rejected_until: {type: string, format: date-time, description: "When a banned key is admitted again, if its limit has no room when the ban ends."}
         strikes: {type: integer, description: "The number of recent bans. Each doubles the next one."}
         strikes_until: {type: string, format: date-time, description: "When the strikes expire."}
         bans_off: {type: boolean, description: "The policy's limit has a ban, but the override does not."}

@@ -99,6 +99,10 @@ func warnOfDroppedBan(r rule, current []tierAmount, s *step) {
 
 // setPenalty sets the ban and strikes of u.
 func (u *LimitUsage) setPenalty(p bucket.Penalty, now time.Time) {
+	// A quota that never refills exempts for longer than the strikes last.
+	if u.Left <= 0 && u.Amount != unlimited && p.ExemptFor > p.BannedFor+time.Second && p.ExemptFor <= p.StrikesFor {
+		u.RejectedUntil = new(now.Add(p.ExemptFor).Round(time.Second))
+	}
 	if p.BannedFor > 0 && u.Amount != unlimited { // requests of an unlimited caller never reach the bucket
 		u.Left, u.BannedUntil = 0, new(now.Add(p.BannedFor).Round(time.Second))
 	}

@@ -73,6 +73,23 @@ func (c changer) wantUsage(name, want string) {
 	c.contains(fmt.Sprint(banLines(u.Limits), err), want)
 }
 
+// If the window outlasts the ban, usage shows when the key is admitted again, also after the ban has ended.
+func TestUsageShowsReadmission(t *testing.T) {
+	withBans(t, func(c changer, send func(string)) {
+		c.usePolicy(strings.Replace(bannedLimits, "per 1m ban 15m to 1d", "per 2h ban 1m", 1))
+		send("User=ann cost=2")
+		send("User=ann")
+		admitted := time.Now().Add(2 * time.Hour)
+		for range 2 {
+			u, err := c.Usage(c.t.Context(), callers.UsageQuery{Name: "ann"})
+			if err != nil || u.Limits[0].RejectedUntil == nil || u.Limits[0].RejectedUntil.Sub(admitted).Abs() > 5*time.Second {
+				t.Fatalf("%+v, %v; want a rejection until %v", u, err, admitted)
+			}
+			time.Sleep(3 * time.Minute)
+		}
+	})
+}
+
 // Every view shows a ban after the window has emptied. Strikes outlast the ban, and a reset clears both.
 func TestBanIsShownAndLifted(t *testing.T) {
 	testtier.Slow(t)

@@ -64,6 +64,10 @@ type LimitUsage struct { //nolint:recvcheck // MarshalJSON must also work on val
 	// BannedUntil is the end of the bucket's ban or block, or nil. Until then requests are rejected, and Left is 0.
 	BannedUntil *time.Time `json:"banned_until,omitempty"`
 
+	// RejectedUntil is the time at which a key that was banned is admitted again, if its limit has no room when the ban ends. Otherwise
+	// it is nil.
+	RejectedUntil *time.Time `json:"rejected_until,omitempty"`
+
 	// Strikes is the number of bans that lengthen the next one. They expire at StrikesUntil.
 	Strikes      int        `json:"strikes,omitempty"`
 	StrikesUntil *time.Time `json:"strikes_until,omitempty"`

@@ -64,7 +64,7 @@ function limitRow(b, rights) {
     el("div", null, el("h3", null, limitName(b)), parts(b.parts)),
     el("div", { class: "amount" }, el("b", null, amountText(b.amount, b.unit)), sources(b)),
     figures(b),
-    rights.changes && el("div", { class: "acts" }, b.banned_until ? change("reset", "Lift ban") : isQuota(b.amount) && change("grant", "Grant"), change("set", "Change")));
+    rights.changes && el("div", { class: "acts" }, b.banned_until || b.rejected_until ? change("reset", "Lift ban") : isQuota(b.amount) && change("grant", "Grant"), change("set", "Change")));
 }
 
 /** sources shows where the amount of a bucket comes from. */
@@ -86,6 +86,7 @@ function figures(b) {
   const amount = (name, n) => figure(name, el("span", { title: exact(n) }, brief(n)));
   return el("div", { class: "figures" },
     b.banned_until && el("p", { class: "ban" }, el("span", { class: "health", "data-tone": "bad" }, "Banned"), " until ", moment(b.banned_until)),
+    b.rejected_until && el("p", { class: "ban" }, el("span", { class: "health", "data-tone": "bad" }, "Rejected"), " until ", moment(b.rejected_until)),
     el("p", { class: "spent", "data-tone": toneOf(b) }, b.spending_unknown && "Spend unknown: at least ", el("strong", { title: exact(b.spent) }, brief(b.spent)), ` of ${brief(b.size)} ${b.unit === "usd" ? "spent" : `${unit(b.unit)} used`}`), level(b),
     el("dl", null, amount(b.spending_unknown ? "Remaining at most" : "Remaining", b.left), b.reserved > 0 && amount("Reserved", b.reserved), b.resets && figure("Resets", distance(b.resets)),
       b.strikes > 0 && figure("Strikes", [num(b.strikes), ", expiring ", distance(b.strikes_until)])));

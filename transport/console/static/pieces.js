@@ -19,6 +19,7 @@ import { queryOf } from "./stream.js";
  * @property {Figure} left
  * @property {boolean} [spending_unknown] the figures count only the spending that is known since a loss
  * @property {string} [banned_until]
+ * @property {string} [rejected_until]
  * @property {number} [strikes]
  * @property {string} [strikes_until]
  * @property {boolean} [bans_off] the override lacks the ban of the policy

@@ -7,7 +7,7 @@
 // with the line "admin TOKEN":
 //
 //	noria status --admin orders:8080/noria --token-file tokens
-//	noria limits reset login --for key=ann --admin orders:8080/noria --token-file tokens
+//	noria limits reset login --for key.1=ann --for key.2=192.0.2.1 --admin orders:8080/noria --token-file tokens
 //
 // The commands health, members, ring, state, top and events work too. Overrides, grants, usage and API keys are not served.
 //

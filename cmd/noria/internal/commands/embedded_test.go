@@ -8,9 +8,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/noria/noriaadmin"
 	"github.com/noriahq/noria/transport/noria/noriatest"
 )
@@ -33,6 +36,12 @@ func TestEmbeddedAdmin(t *testing.T) {
 	named, unnamed := embedded.NamedLimiter("login", "1/h"), embedded.Limiter("1/h")
 	named.Allow(t.Context(), "ann")
 	unnamed.Allow(t.Context(), "bob")
+	keys := []string{limiter.Key("kim", "2001:db8::"), middleware.HashValue("secret"), "2001:db8::"}
+	named.Allow(t.Context(), keys[0])
+	named.Allow(t.Context(), keys[1])
+	if err := named.Block(t.Context(), "2001:db8::7", time.Hour); err != nil || named.Allow(t.Context(), keys[2]) {
+		t.Errorf("the block of an address does not apply to its key from ByIP: %v", err)
+	}
 	for _, c := range []struct {
 		command        string
 		status         int
@@ -45,7 +54,11 @@ func TestEmbeddedAdmin(t *testing.T) {
 		{"members forget nobody --yes", 1, "", "nobody"},
 		{"limits reset login --for key=ann", 0, "0 of 1 left", ""},
 		{"limits reset bob", 0, "0 of 1 left", ""},
-		{"limits reset logon --for key=ann", 0, "full", "had no usage"},
+		{"limits reset logon --for key=ann", 0, "Nothing was changed", "had no usage"},
+		{"limits reset login --for key.1=kim --for key.2=2001:db8::7", 0, "0 of 1 left", ""},
+		{"limits reset login --for key=secret", 0, "0 of 1 left", ""},
+		{"limits reset login --for key=2001:db8::7", 0, "done", ""},
+		{"limits reset login --for key.2=kim", 2, "", "--for key.1=PART"},
 		{"limits reset login --for user=ann", 2, "", "--for key=KEY"},
 		{"limits set login --for key=ann 5/h", 2, "", "no other changes"},
 		{"usage ann", 1, "", "embedded node does not serve"},
@@ -56,6 +69,11 @@ func TestEmbeddedAdmin(t *testing.T) {
 		status := p.Run(newRoot(p), append(strings.Fields(c.command), "--admin", service.Listener.Addr().String()+"/ops/noria/", "--token-file", tokens))
 		if status != c.status || !strings.Contains(stdout.String(), c.stdout) || !strings.Contains(stderr.String(), c.stderr) || c.stderr == "" && stderr.Len() > 0 {
 			t.Errorf("got status %d, %q and %q, want %+v", status, &stdout, &stderr, c)
+		}
+	}
+	for _, key := range keys {
+		if !named.Allow(t.Context(), key) {
+			t.Errorf("%s is rejected after its reset", key)
 		}
 	}
 	if !named.Allow(t.Context(), "ann") || !unnamed.Allow(t.Context(), "bob") {

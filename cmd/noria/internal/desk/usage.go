@@ -1,6 +1,7 @@
 package desk
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net/url"
@@ -133,6 +134,12 @@ func withPenalties(table []string, all []callers.LimitUsage) []string {
 	rows := []string{cli.Row(table[0], "BANNED UNTIL", "STRIKES")}
 	for i := range all {
 		rows = append(rows, cli.Row(table[i+1], moment(all[i].BannedUntil, "-"), all[i].Strikes))
+	}
+	if slices.ContainsFunc(all, func(u callers.LimitUsage) bool { return u.RejectedUntil != nil }) {
+		rows[0] = cli.Row(rows[0], "ADMITTED AGAIN")
+		for i := range all {
+			rows[i+1] = cli.Row(rows[i+1], moment(cmp.Or(all[i].RejectedUntil, all[i].BannedUntil), "-"))
+		}
 	}
 	return rows
 }
