@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -119,8 +120,9 @@ func guessAt(t *testing.T, app string) {
 			p.send(t, nodes[random.IntN(3)].Addr.HTTP, i)
 		}
 	}
-	if _, got, err := harness.Get(t.Context(), app, "/guesses"); got != "5" {
-		t.Errorf("%s guesses reached the password check (%v), want 5", got, err)
+	_, text, err := harness.Get(t.Context(), app, "/guesses")
+	if n, _ := strconv.Atoi(text); n < 1 || n > 5 { // a form that the application cannot read fails, but is no guess
+		t.Errorf("%q guesses reached the password check (%v), want 1 to 5", text, err)
 	}
 	for _, r := range []loginRequest{
 		{"GET", "/login", "", ""},

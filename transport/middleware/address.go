@@ -60,7 +60,8 @@ func (c IPConfig) KeyFunc() (KeyFunc, error) {
 			peer = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 		}
 		if cause := fallbacks.Check(proxies, peer, r.Header, "the trusted proxies of middleware.ByIP"); cause != "" {
-			log.WarnContext(r.Context(), "all clients behind a proxy share one rate limit", "peer", peer.String(), "header", proxies.Header, "err", cause)
+			log.WarnContext(r.Context(), "all clients behind an untrusted proxy share one rate limit: pass the proxy's network to middleware.ByIP",
+				"peer", peer.String(), "header", proxies.Header, "err", cause)
 		}
 		return proxies.Network(proxies.Addr(peer, r.Header)).String(), nil
 	}, nil
