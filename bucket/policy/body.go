@@ -38,7 +38,7 @@ func (e *BodyError) Status() int {
 	switch {
 	case errors.Is(e.cause, bodyfield.ErrTooLarge):
 		return 413
-	case errors.Is(e.cause, bodyfield.ErrEncoding):
+	case errors.Is(e.cause, bodyfield.ErrEncoding), errors.Is(e.cause, bodyfield.ErrMultipart):
 		return 415
 	}
 	return 400

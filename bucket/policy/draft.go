@@ -162,7 +162,7 @@ func (k Kind) checkLimit(l *Limit) error {
 	case k != MCP && (l.usesAttribute(mcpTool) || l.usesAttribute(mcpMethod)):
 		return errors.New("its key or condition uses mcp.tool or mcp.method, which requires a route of kind mcp")
 	case k != HTTP && l.usesAttribute(partBody):
-		return errors.New("its key or condition uses a body field, which requires a route of kind http")
+		return errors.New("the limit uses a body field, which requires a route of kind http")
 	}
 	return nil
 }

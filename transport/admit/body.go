@@ -13,7 +13,7 @@ import (
 // the same content. The error is that of reading; Resolve then rejects the request if it needs a field.
 func (q *Request) ReadBody(r *http.Request) (err error) {
 	if !q.route.readsBody || q.unknown != nil {
-		return nil
+		return nil //nolint:nilerr // Resolve reports an unknown caller
 	}
 	var content io.Reader
 	if r.Body != nil && r.Body != http.NoBody && r.ContentLength != 0 {

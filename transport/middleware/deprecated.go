@@ -18,7 +18,7 @@ func ByHeader(name string) KeyFunc { return ByHeaderOr(name, ByIP()) }
 func ByHeaderOr(name string, fallback KeyFunc) KeyFunc {
 	valueOf := headerReader(name, fallback)
 	if regexp.MustCompile(`(?i)auth|cookie|credential|jwt|key|pass|secret|session|token`).MatchString(name) {
-		slog.Warn("a header that looks secret is stored in state files and shown in the console: use middleware.ByHashedHeader", "header", name)
+		slog.Default().Warn("a header that looks secret is stored in state files and shown in the console: use middleware.ByHashedHeader", "header", name)
 	}
 	return func(r *http.Request) (string, error) {
 		if value := valueOf(r); value != "" {

@@ -43,7 +43,7 @@ type observerKey struct{}
 func (o *statusObserver) serve(w http.ResponseWriter, r *http.Request, next http.Handler) {
 	ctx, stop := o.attempt.Detach(r.Context())
 	defer stop()
-	o.isStandard, o.writer = isStandardWriter(ctx, w), httpsnoop.Wrap(w, o.hooks())
+	o.isStandard, o.writer = isStandardWriter(ctx, w), httpsnoop.Wrap(w, o.hooks()) //nolint:contextcheck // they use o.request
 	o.request = r.WithContext(context.WithValue(ctx, observerKey{}, o))
 	defer keepEffects(r, o.request)
 	defer func() { // the attempt is still open after a panic, or if the client has left
@@ -55,7 +55,7 @@ func (o *statusObserver) serve(w http.ResponseWriter, r *http.Request, next http
 	switch next.ServeHTTP(o.writer, o.request); {
 	case !o.attempt.IsOpen(), o.hasClientLeft():
 	case o.isStandard:
-		o.onStatus(http.StatusOK)
+		o.onStatus(http.StatusOK) //nolint:contextcheck // it uses o.request
 	default:
 		o.warnings.unknown.Log("request counted because its response status is unknown", "the handler wrote nothing to the middleware's ResponseWriter",
 			"help", "call WriteHeader in the handler, or put the middleware around the whole router")

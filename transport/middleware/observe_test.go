@@ -21,7 +21,8 @@ type notifyingWriter struct{ *httptest.ResponseRecorder }
 func (notifyingWriter) CloseNotify() <-chan bool { return nil }
 
 func TestByStatusIsInvisible(t *testing.T) {
-	t.Setenv("TMPDIR", t.TempDir())
+	uploads := t.TempDir()
+	t.Setenv("TMPDIR", uploads)
 	bubble.Test(t, func(t *testing.T) {
 		limit, _ := middleware.HTTP(middleware.Config{Checker: clustertest.Start(t, "a").Node("a")}, oneFailure("login"))
 		router := http.NewServeMux()
@@ -40,7 +41,7 @@ func TestByStatusIsInvisible(t *testing.T) {
 			t.Fatalf("the outer handler sees %+v", r)
 		}
 		err := r.MultipartForm.RemoveAll() // as the server does
-		if left, _ := os.ReadDir(os.TempDir()); err != nil || len(left) > 0 {
+		if left, _ := os.ReadDir(uploads); err != nil || len(left) > 0 {
 			t.Errorf("files %v are left: %v", left, err)
 		}
 	})

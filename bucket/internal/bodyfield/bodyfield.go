@@ -23,13 +23,14 @@ const MaxSize = 64 << 10
 var (
 	ErrTooLarge  = fmt.Errorf("the body exceeds %d bytes", MaxSize)
 	ErrEncoding  = errors.New("the body has an unsupported Content-Type, charset or Content-Encoding; send an uncompressed form or JSON object in UTF-8")
+	ErrMultipart = errors.New("the multipart body has a file, or a field in an unusual form; send only text fields, or a URL-encoded form")
 	ErrMalformed = errors.New("the body is neither a valid form nor a valid JSON object")
-	ErrMissing   = errors.New("it is missing")
-	ErrNotString = errors.New("it is not a string")
+	ErrMissing   = errors.New("it is missing; add it to the body")
+	ErrNotString = errors.New("it is not a string; send a single string")
 	ErrRepeated  = errors.New("it is repeated, or also has another spelling; send it once")
-	ErrSpelling  = errors.New("its name is spelled differently")
+	ErrSpelling  = errors.New("its name is spelled differently; use exactly that name")
 	ErrInQuery   = errors.New("it is in the query; send it only in the body")
-	ErrTwoForms  = errors.New("the body has it both as JSON and as a form")
+	ErrTwoForms  = errors.New("another value contains it after & or ;, which an application could read as a form field; send a URL-encoded form instead")
 )
 
 // A Body is a parsed request body. The zero Body is empty. It is safe for concurrent use.
@@ -62,6 +63,9 @@ func Read(header map[string][]string, query string, content io.Reader) (b *Body,
 		b.err = ErrTooLarge
 	case len(consumed) > 0 && !b.parse(header, mediaType, consumed):
 		b.err = ErrMalformed
+		if mediaType == typeMultipart {
+			b.err = ErrMultipart
+		}
 	}
 	return b, consumed, err
 }

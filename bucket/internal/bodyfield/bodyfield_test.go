@@ -39,7 +39,7 @@ func TestLookupReadsOrdinaryLogins(t *testing.T) {
 		{"application/vnd.api+json", "", "\uFEFF" + `{"user":{"email":"ann"}}`, "user.email", "ann"},
 		{typeText, "", `{"user":"ann"}`, "user", "ann"},
 		{"", "", "user=ann", "user", "ann"},
-		{withBoundary, "", part("user", "ann") + part("password", "a\r\nb") + "--b--\r\n", "user", "ann"},
+		{withBoundary, "", part("user", "ann") + part("mot de passé", "a\r\nb") + "--b--\r\n", "user", "ann"},
 	} {
 		if got, err := lookup(c.contentType, c.query, c.content, c.name); got != c.want || err != nil {
 			t.Errorf("%q: %q, %v; want %q", c.content, got, err, c.want)
@@ -83,8 +83,8 @@ func TestLookupRejectsWhatApplicationsReadDifferently(t *testing.T) {
 		{typeJSON, "", "user=a", ErrMalformed},
 		{typeJSON, "", `{"user":"a"}{"user":"b"}`, ErrMalformed},
 		{typeJSON, "", `[{"user":"a"}]`, ErrMalformed},
-		{withBoundary, "", part("user", "a") + "--b\r\nContent-Disposition: form-data; name=user\r\n\r\nb\r\n--b--", ErrMalformed},
-		{withBoundary + "; x=y", "", part("user", "a") + "--b--", ErrMalformed},
+		{withBoundary, "", part("user", "a") + "--b\r\nContent-Disposition: form-data; name=user\r\n\r\nb\r\n--b--", ErrMultipart},
+		{withBoundary + "; x=y", "", part("user", "a") + "--b--", ErrMultipart},
 		{"application/xml", "", "user=a", ErrEncoding},
 		{typeForm + "\napplication/xml", "", "user=a", ErrEncoding},
 		{typeJSON + "; charset=utf-7", "", `{"user":"+AGE-"}`, ErrEncoding},

@@ -41,7 +41,7 @@ func unescapeName(name string) string {
 
 var (
 	multipartType = regexp.MustCompile(`^multipart/form-data; ?boundary=([\w-]+)$`)
-	partHeader    = regexp.MustCompile(`^\r\n(?i:content-disposition): form-data; name="([\w.\[\]$:-]+)"\r\n\r\n`)
+	partHeader    = regexp.MustCompile(`^\r\n(?i:content-disposition): form-data; name="([^"\\%;=\x00-\x1f]+)"\r\n\r\n`)
 )
 
 // splitMultipart returns the fields of a multipart form. Parsers disagree on nearly every variation of the format, so it accepts only

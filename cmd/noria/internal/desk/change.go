@@ -168,7 +168,9 @@ func (c *changer) run(cmd *cobra.Command, args []string) (err error) {
 	c.warn(r.Warnings...)
 	return c.print(r, func(w io.Writer) {
 		writeResult(w, &r)
-		c.writeEffect(cmd.Context(), w)
+		if len(r.Changes) > 0 || q.Action != callers.Reset {
+			c.writeEffect(cmd.Context(), w)
+		}
 	})
 }
 
