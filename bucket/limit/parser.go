@@ -25,8 +25,9 @@ const maxText = 200
 //	concurrency 20                      20 at once, given back when their requests end
 //	deny                                nothing at all
 //
-// A period is a whole number and a unit: ms, s, m, h, d, us or ns. The number can be left out if it is 1. All numbers
-// are integers. White space and the case of letters do not matter. s has at most 200 bytes.
+// A period is a whole number and a unit: ms, s, m, h, d, us or ns. The number can be left out if it is 1, the unit may be
+// spelled out, and per may replace the slash: 100/min, 20 per minute. All numbers are integers.
+// White space and the case of letters do not matter. s has at most 200 bytes.
 //
 // The returned limit is valid. An error wraps ErrLimit. Its message has the column of the mistake in s (in bytes, from
 // 1), the text at that place, and a suggestion. It contains at most about 100 bytes of s.

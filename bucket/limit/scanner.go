@@ -160,33 +160,23 @@ func unitOf(word string) time.Duration {
 		return time.Nanosecond
 	case "us":
 		return time.Microsecond
-	case "ms":
+	case "ms", "msec", "msecs", "milli", "millis", "millisecond", "milliseconds":
 		return time.Millisecond
-	case "s":
+	case "s", "sec", "secs", "second", "seconds":
 		return time.Second
-	case "m":
+	case "m", "min", "mins", "minute", "minutes":
 		return time.Minute
-	case "h":
+	case "h", "hr", "hrs", "hour", "hours":
 		return time.Hour
-	case "d":
+	case "d", "day", "days":
 		return day
 	}
 	return 0
 }
 
-// unitHint returns the unit that word is an alternative name for, or "" if there is none.
+// unitHint returns the period in days that word may stand for, or "" if there is none.
 func unitHint(word string) string {
 	switch word {
-	case "msec", "msecs", "milli", "millis", "millisecond", "milliseconds":
-		return "ms"
-	case "sec", "secs", "second", "seconds":
-		return "s"
-	case "min", "mins", "minute", "minutes":
-		return "m"
-	case "hr", "hrs", "hour", "hours":
-		return "h"
-	case "day", "days":
-		return "d"
 	case "w", "week", "weeks":
 		return "7d"
 	case "month", "months":

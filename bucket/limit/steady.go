@@ -12,7 +12,7 @@ type steady struct{}
 // parse parses a rate, and the optional burst and queue.
 func (steady) parse(p *parser) Limit {
 	l := Limit{Tokens: p.count(fieldTokens)}
-	if !p.skip("/") {
+	if !p.skip("/") && !p.skip("per") {
 		p.unexpected(`"/" and a period, such as "100/s"`)
 	}
 	l.Per = p.period()

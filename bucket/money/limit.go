@@ -69,6 +69,9 @@ func parseLimit(s string) (l bucket.Limit, err error) {
 	if len(amounts) == 0 { // deny or concurrency
 		return l, nil
 	}
+	if l.Tokens > 0 && !strings.Contains(s, "/") { // most people who write "20 per day" mean a budget
+		return l, errors.New(`a budget starts with "quota", and a rate has a slash, such as "20/d"`)
+	}
 	l.Burst = amounts[len(amounts)-1]
 	if l.Tokens > 0 {
 		l.Tokens = amounts[0]

@@ -14,7 +14,7 @@ func TestHintsAtAmounts(t *testing.T) {
 		`limit: 20.00 per day`:                          `use unit: usd and "quota 20.00 per day"`,
 		`limit: $20/h`:                                  `use unit: usd and "20/h"`,
 		`unit: llm_tokens, tiers: {a: 20 USD per week}`: `use unit: usd and "quota 20 per week"`,
-		`limit: 20 per day`:                             `did you mean "quota 20 per day"?`,
+		`limit: 20 per month`:                           `did you mean "quota 20 per month"?`,
 		`limit: "1,000/s"`:                              `did you mean "1000/s"?`,
 		`unit: usd, limit: 20.00 per day`:               `did you mean "quota 20.00 per day"?`,
 		`unit: usd, limit: "$1,002,500.50 per month"`:   `did you mean "quota 1002500.50 per month"?`,

@@ -70,7 +70,7 @@ func TestParseErrors(t *testing.T) {
 		{plan: "duration: 25h\nrate: 1", want: "line 1: duration: is 25h0m0s, expected a duration from 1s to 24h0m0s"},
 		{plan: "timeout: 20ms", want: "line 1: timeout: is 20ms, but must exceed peer_wait (250ms)"},
 		{plan: "limits: []", want: "limits: 0 limits, expected 1 to 100"},
-		{plan: "limits:\n  - limit: 10 per s", want: "line 2: limits[0].limit: bad limit \"10 per s\": column 4"},
+		{plan: "limits:\n  - limit: 10 a day", want: "line 2: limits[0].limit: bad limit \"10 a day\": column 4"},
 		{plan: "limits:\n  - limit: 5/m ban 1h", want: "line 2: limits[0].limit: \"5/m ban 1h\" has a ban, which the checker does not model"},
 		{plan: "limits:\n  - limit: window 5 per 1m", want: "line 2: limits[0].limit: \"window 5 per 1m\" is a window, which depends on a node clock that the checker cannot see: use a steady rate"},
 		{plan: "limits:\n  - limit: 10/s\n    cost: 11", want: "line 3: limits[0].cost: is 11, expected 1 to the burst, 10"},

@@ -209,6 +209,16 @@ func checkTier(r rule, s *step) error {
 // lacksPeriod matches a number with at most a currency.
 var lacksPeriod = regexp.MustCompile(`(?i)^(?:[\d\s.,_$]|usd|dollars?)+$`)
 
+// parseOverride parses the amount that replaces current. "5000 per day" is a rate, but the console shows a quota in the same words,
+// so only a slash turns a quota or window into a rate.
+func parseOverride(u policy.Unit, text string, current bucket.Limit) (bucket.Limit, error) {
+	amount, err := u.ParseAmount(text)
+	if err == nil && amount.Tokens > 0 && current.Tokens == 0 && current.Burst > 0 && !strings.Contains(text, "/") {
+		err = fmt.Errorf("it would replace %q by a rate; if that is intended, write %q", current, amount)
+	}
+	return amount, err
+}
+
 // planSet completes the step of an override.
 func (p *planner) planSet(ctx context.Context, c *Change, r rule, s *step) (err error) {
 	amounts := p.amounts(ctx, r, s)
@@ -216,7 +226,7 @@ func (p *planner) planSet(ctx context.Context, c *Change, r rule, s *step) (err 
 		if s.entry.Amount, err = keepPeriod(r, amounts, number.Burst); err != nil {
 			return err
 		}
-	} else if s.entry.Amount, err = r.unit().ParseAmount(c.Amount); err != nil {
+	} else if s.entry.Amount, err = parseOverride(r.unit(), c.Amount, amounts[0].amount); err != nil {
 		kind := "quota "
 		if amounts[0].amount.Window == bucket.Sliding {
 			kind = "sliding "
