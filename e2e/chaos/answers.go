@@ -9,7 +9,7 @@ import (
 
 // The longest times for which clients may notice a fault.
 const (
-	refusedWait = 200 * time.Millisecond // if the address of the killed holder refuses connections
+	refusedWait = 500 * time.Millisecond // if the killed holder refuses connections; the bound in docs/background/promises.md
 	gossipWait  = 3 * time.Second        // if only gossip can show that a node is gone; for several nodes, Plan.Detection applies
 	overrun     = 100 * time.Millisecond // allowance for a client that notices its deadline late
 )
