@@ -133,6 +133,9 @@ func (h *hub) run(ctx context.Context) {
 	follows.Go(func() { h.followEvents(following, news) })
 	defer follows.Wait()
 	defer stop()
+	for _, m := range h.seen {
+		m.samples = nil // a rate since the last viewer left would not be current
+	}
 	for first := true; ctx.Err() == nil && h.isNeeded(); first = false {
 		began := time.Now()
 		busy := h.poll(ctx)

@@ -7,7 +7,7 @@ import { membersCard } from "./team.js";
 import { amountOf, openChange } from "./change.js";
 import { keyTable, openCreate } from "./apikeys.js";
 import { historyTable, overrideTable } from "./lists.js";
-import { button, callerLink, card, distance, failure, gaps, href, isQuota, level, limitName, moment, parts, partsOf, table, toneOf, unit } from "./pieces.js";
+import { button, callerLink, card, distance, failure, gaps, href, isQuota, level, limitName, moment, parts, partsOf, table, toneOf, unit, used } from "./pieces.js";
 
 const listed = 20; // entries of each list; a link leads to the others
 const tierSources = { given: "as selected", "api key": "from the API key", "last seen": "as last seen" };
@@ -87,7 +87,7 @@ function figures(b) {
   return el("div", { class: "figures" },
     b.banned_until && el("p", { class: "ban" }, el("span", { class: "health", "data-tone": "bad" }, "Banned"), " until ", moment(b.banned_until)),
     b.rejected_until && el("p", { class: "ban" }, el("span", { class: "health", "data-tone": "bad" }, "Rejected"), " until ", moment(b.rejected_until)),
-    el("p", { class: "spent", "data-tone": toneOf(b) }, b.spending_unknown && "Spend unknown: at least ", el("strong", { title: exact(b.spent) }, brief(b.spent)), ` of ${brief(b.size)} ${b.unit === "usd" ? "spent" : `${unit(b.unit)} used`}`), level(b),
+    el("p", { class: "spent", "data-tone": toneOf(b) }, b.spending_unknown && "Spend unknown: at least ", el("strong", { title: exact(used(b)) }, brief(used(b))), ` of ${brief(b.size)} ${b.unit === "usd" ? "spent" : `${unit(b.unit)} used`}`), level(b),
     el("dl", null, amount(b.spending_unknown ? "Remaining at most" : "Remaining", b.left), b.reserved > 0 && amount("Reserved", b.reserved), b.resets && figure("Resets", distance(b.resets)),
       b.strikes > 0 && figure("Strikes", [num(b.strikes), ", expiring ", distance(b.strikes_until)])));
 }

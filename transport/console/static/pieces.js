@@ -78,10 +78,13 @@ export function isQuota(amount) { return /^(quota|sliding) /.test(amount); }
  */
 export function level(b) {
   const share = (n) => (b.size > 0 ? Math.max(0, Math.min(100, (100 * n) / b.size)) : 0), spent = share(b.spent);
-  return el("span", { class: "level", "data-tone": toneOf(b) }, svg("svg", { role: "img", "aria-label": `${brief(b.spent)} of ${brief(b.size)} used` },
+  return el("span", { class: "level", "data-tone": toneOf(b) }, svg("svg", { role: "img", "aria-label": `${brief(used(b))} of ${brief(b.size)} used` },
     svg("rect", { width: `${spent.toFixed(2)}%`, height: "100%" }),
     svg("rect", { class: "reserved", x: `${spent.toFixed(2)}%`, width: `${share(b.reserved).toFixed(2)}%`, height: "100%" })));
 }
+
+/** used returns the figure to show as used. Occupied slots are reservations, and never spent. */
+export function used(b) { return b.unit === "concurrency" ? b.spent + b.reserved : b.spent; }
 
 /** toneOf returns "bad" for a bucket with nothing left, and "warn" for one with less than a fifth or with unknown spending. */
 export function toneOf(b) {

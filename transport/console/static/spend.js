@@ -3,7 +3,7 @@
 import { brief, date, el, exact, num, visible } from "./format.js";
 import { get, getFile } from "./stream.js";
 import { filterHeading, pageSize, pager } from "./lists.js";
-import { button, callerOf, card, gaps, href, level, moment, reporting, save, toneOf, unit } from "./pieces.js";
+import { button, callerOf, card, gaps, href, level, moment, reporting, save, toneOf, unit, used } from "./pieces.js";
 
 /** @type {import("./desk.js").View} */
 export const spend = {
@@ -52,5 +52,5 @@ export function spendList({ rows }, none = "No usage in this period.") {
 function spendRow(b) {
   const budget = { deny: ", blocked", unlimited: ", unlimited" }[b.amount] || ` of ${brief(b.size)}`;
   return el("li", { "data-tone": toneOf(b) }, callerOf(b.parts), level(b),
-    el("span", { class: "n" }, b.spending_unknown && "at least ", el("b", { title: exact(b.spent) }, brief(b.spent)), budget, b.banned_until && [", ", el("b", { title: `until ${date(b.banned_until)}` }, "banned")]));
+    el("span", { class: "n" }, b.spending_unknown && "at least ", el("b", { title: exact(used(b)) }, brief(used(b))), budget, b.banned_until && [", ", el("b", { title: `until ${date(b.banned_until)}` }, "banned")]));
 }
