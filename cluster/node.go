@@ -162,6 +162,9 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 	_, peer := n.Addrs()
 	n.self.log.Info("opened", "gossip", g.Addr(), "peer", peer)
+	if hasLoopbackPeer(g.Addr(), peer) {
+		n.self.log.Warn("other machines cannot forward checks to this node's loopback peer address", "gossip", g.Addr(), "peer", peer, "help", loopbackPeerAdvice)
+	}
 	close(n.opened)
 	tasks, ctx := errgroup.WithContext(ctx)
 	for _, run := range n.tasks(g) {

@@ -2,13 +2,16 @@ package cluster
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -91,6 +94,10 @@ func (s Status) Trouble() string {
 	if s.Outage == 0 {
 		return ""
 	}
+	if len(s.Missing) == 0 && s.Role == RoleHolder && len(s.Members) > 1 && len(s.Members) >= s.Holders {
+		return fmt.Sprintf("on_lost decides all checks: no quorum for %s, although gossip lists all holders; "+
+			"check that no firewall blocks a peer port (%s), which differs from the gossip port", s.Outage.Round(time.Second), s.peerAddresses())
+	}
 	if s.Joining {
 		return fmt.Sprintf("on_lost decides all checks: the node has waited %s for a quorum of the holders (%d) to admit it; "+
 			"restart those that `noria members` shows as missing or, if they are permanently lost, use `noria members forget`", s.Outage.Round(time.Second), s.Holders)
@@ -100,6 +107,25 @@ func (s Status) Trouble() string {
 		hear = "are reachable"
 	}
 	return fmt.Sprintf("on_lost decides all checks: no quorum for %s, because at most half of the holders (%d) %s", s.Outage.Round(time.Second), s.Holders, hear)
+}
+
+// peerAddresses returns the peer addresses of the first few members.
+func (s Status) peerAddresses() string {
+	var all []string
+	for i := range s.Members[:min(len(s.Members), peers.MaxNames)] {
+		all = append(all, s.Members[i].Peer)
+	}
+	return strings.Join(all, ", ")
+}
+
+// loopbackPeerAdvice is the fix for a node for which hasLoopbackPeer is true.
+const loopbackPeerAdvice = "set its --peer to an address that other machines can reach"
+
+// hasLoopbackPeer reports whether other machines can gossip with a node at these addresses, but cannot forward checks to it.
+func hasLoopbackPeer(gossipAddr, peerAddr string) bool {
+	g, gossipErr := netip.ParseAddrPort(gossipAddr)
+	p, peerErr := netip.ParseAddrPort(peerAddr)
+	return gossipErr == nil && peerErr == nil && p.Addr().IsLoopback() && !g.Addr().IsLoopback()
 }
 
 // Status returns the present status. Most of it is empty before the node is ready.
@@ -167,6 +193,10 @@ func (n *Node) Status() Status {
 		})
 	}
 	s.Policies = len(policies)
+	if i := slices.IndexFunc(s.Members, func(m MemberStatus) bool { return hasLoopbackPeer(m.Gossip, m.Peer) }); i >= 0 {
+		m := &s.Members[i]
+		s.Warnings = append(s.Warnings, fmt.Sprintf("%s gossips on %s, but advertises the loopback peer address %s; %s", m.ID, m.Gossip, m.Peer, loopbackPeerAdvice))
+	}
 	return s
 }
 
