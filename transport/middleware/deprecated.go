@@ -1,10 +1,35 @@
 package middleware
 
 import (
+	"fmt"
 	"log/slog"
 	"net/http"
 	"regexp"
+
+	"github.com/noriahq/noria/bucket"
 )
+
+// Limit returns middleware that applies a limit such as "100/m" to each key; see bucket.ParseLimit. It responds as HTTP does, and
+// logs to slog.Default(). It shares its buckets with all limits of the same name, such as a NamedLimiter of a Fleet, which can reset them.
+//
+// Limit panics if an argument is not valid, so it is meant for constants.
+//
+// Deprecated: Use Fleet.NewMiddleware of package noria, whose Rule of the same name keeps the buckets. For another Checker, pass
+// PerKey to HTTP.
+func Limit(c Checker, name, limit string, key KeyFunc) func(http.Handler) http.Handler {
+	l, err := bucket.ParseLimit(limit)
+	switch {
+	case err != nil:
+		panic(fmt.Errorf("%w: limit %q: %w", ErrConfig, name, err))
+	case name == "":
+		panic(fmt.Errorf("%w: limit %q has an empty name; use a name such as %q", ErrConfig, limit, "login"))
+	case l.Window == bucket.Concurrency:
+		panic(fmt.Errorf("%w: %q is a concurrency limit, whose slots must be released: use Fleet.NamedSlots", ErrConfig, limit))
+	case key == nil:
+		panic(fmt.Errorf("%w: limit %q has no KeyFunc; use ByIP, ByHashedHeader or your own", ErrConfig, name))
+	}
+	return must(HTTP(Config{Checker: c, Log: slog.Default()}, PerKey(name, l, key)))
+}
 
 // ByHeader is ByHeaderOr(name, ByIP()).
 //

@@ -2,9 +2,8 @@
 // for clients, and as gRPC interceptors for both sides. A Checker decides on the requests. It is a node in the same
 // process, or a client of a cluster. A function of the service lists the limits of each request.
 //
-// One line limits each client address. See also ByHashedHeader and KeyFunc:
-//
-//	handler = middleware.Limit(fleet, "address", "100/m", middleware.ByIP())(handler)
+// A service that embeds a node usually needs only the Rules of package noria, which are built on this package. Use it directly with a
+// remote cluster, for outbound requests, or for limits that Rules cannot express.
 //
 // HTTP applies several limits together. This service embeds a node. Each API key may send 2 requests an hour,
 // and all keys together 1,000 a second:

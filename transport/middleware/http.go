@@ -98,7 +98,9 @@ func (g *guard) judge(answer http.Header, r *http.Request, limits HTTPLimits, at
 	} else {
 		refusal, err = g.decide(r.Context(), v)
 	}
-	writeHeaders(answer, v)
+	if !g.HideHeaders {
+		writeHeaders(answer, v)
+	}
 	if refusal != v.Unknown {
 		unmet = nil
 	}

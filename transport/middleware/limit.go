@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
-	"log/slog"
 	"net/http"
 
 	"golang.org/x/net/http/httpguts"
@@ -15,25 +14,6 @@ import (
 // A KeyFunc returns the key of a request, such as its user's ID. Requests with equal keys share a bucket, also if the key is
 // empty. Errors are handled as those of HTTPLimits. It is called concurrently.
 type KeyFunc func(r *http.Request) (string, error)
-
-// Limit returns middleware that applies a limit such as "100/m" to each key; see bucket.ParseLimit. It responds as HTTP does, and
-// logs to slog.Default(). It shares its buckets with all limits of the same name, such as a NamedLimiter of a Fleet, which can reset them.
-//
-// Limit panics if an argument is not valid, so it is meant for constants. For other settings, pass PerKey to HTTP.
-func Limit(c Checker, name, limit string, key KeyFunc) func(http.Handler) http.Handler {
-	l, err := bucket.ParseLimit(limit)
-	switch {
-	case err != nil:
-		panic(fmt.Errorf("%w: limit %q: %w", ErrConfig, name, err))
-	case name == "":
-		panic(fmt.Errorf("%w: limit %q has an empty name; use a name such as %q", ErrConfig, limit, "login"))
-	case l.Window == bucket.Concurrency:
-		panic(fmt.Errorf("%w: %q is a concurrency limit, whose slots must be released: use Fleet.NamedSlots", ErrConfig, limit))
-	case key == nil:
-		panic(fmt.Errorf("%w: limit %q has no KeyFunc; use ByIP, ByHashedHeader or your own", ErrConfig, name))
-	}
-	return must(HTTP(Config{Checker: c, Log: slog.Default()}, PerKey(name, l, key)))
-}
 
 // PerKey returns HTTPLimits that charge each request to its key, as One does.
 func PerKey(name string, l bucket.Limit, key KeyFunc) HTTPLimits {

@@ -80,6 +80,9 @@ type Config struct {
 	// for clients that have disconnected. Default: nil, the answer is an RFC 9457 problem.
 	Refuse func(w http.ResponseWriter, r *http.Request, why Refusal)
 
+	// HideHeaders omits the RateLimit and X-RateLimit headers from HTTP responses. Rejections keep Retry-After.
+	HideHeaders bool
+
 	// MaxHold is the longest time that a server's request waits for its turn, if a limit has a queue or Count. A request that
 	// would wait longer is rejected, and takes neither a turn nor tokens. Default: 30s; api.NoHold for none.
 	MaxHold time.Duration

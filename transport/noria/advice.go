@@ -24,7 +24,8 @@ func newAdviser() adviser {
 			"--serve-alone", "Config.Node.Alone",
 			"--advertise-peer", "Config.Peers.Advertise",
 			"--advertise-gossip", "Config.Node.GossipAdvertise",
-			"--state", "Config.Node.State",
+			"--peer", "Config.Peers.Listen",
+			"--state", "Config.StateDir",
 		),
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/schedule"
+	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/transport/internal/turns"
 	"github.com/noriahq/noria/transport/peer"
 )
@@ -52,6 +53,7 @@ func newFleet(log *slog.Logger) *Fleet {
 type run struct {
 	node    *cluster.Node
 	peers   *peer.Transport
+	state   *snapshot.Dir // opened for Config.StateDir, or nil
 	leaving sync.Once
 	left    error // guarded by leaving
 	ended   chan struct{}
@@ -72,6 +74,9 @@ func (r *run) endTime() time.Time {
 // serve runs the node until it ends.
 func (r *run) serve(ctx context.Context, log *slog.Logger) {
 	r.err = r.node.Run(ctx)
+	if err := r.closeState(); r.err == nil {
+		r.err = err
+	}
 	r.at = time.Now()
 	if r.err != nil {
 		select {
@@ -81,6 +86,13 @@ func (r *run) serve(ctx context.Context, log *slog.Logger) {
 		}
 	}
 	close(r.ended)
+}
+
+func (r *run) closeState() error {
+	if r.state == nil {
+		return nil
+	}
+	return r.state.Close()
 }
 
 // leave hands over the node's partitions. It returns when that is done, or after the given duration.

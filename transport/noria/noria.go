@@ -1,12 +1,12 @@
-// Package noria embeds a node of a fleet into a service. The service then shares its rate limits with all other
-// instances:
+// Package noria shares rate limits between the instances of a service, without a separate server. It is the only import that a
+// service needs:
 //
-//	fleet, err := noria.Start(ctx, noria.Config{Join: []string{"dns://orders-gossip:7946"}, Node: cluster.Config{Label: "orders"}})
-//	limiter := fleet.NamedLimiter("orders", "100/s burst 200")
-//	if ok := limiter.Allow(ctx, "tenant:42"); !ok { ... }
+//	fleet, err := noria.Start(ctx, noria.Config{Join: []string{"dns://orders-gossip:7946"}, Label: "orders", PeerPort: 7947})
+//	limits, err := fleet.NewMiddleware(noria.MiddlewareConfig{Rules: []noria.Rule{{Name: "ip", Limit: "100/m", Key: noria.ByIP()}}})
+//	err = http.ListenAndServe(":8080", limits.HTTP(mux))
 //
-// It combines the packages cluster, transport/peer and cluster/limiter, with defaults for a laptop and for a
-// container. A Fleet can be the Cluster of cluster/limiter and the Checker of transport/middleware.
+// Rules limit HTTP requests and gRPC calls. For other work, such as logins and jobs, see Fleet.NamedLimiter, Fleet.NamedSlots and
+// Fleet.NamedScheduler.
 //
 // # How nodes find each other
 //
@@ -37,6 +37,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/transport/noria/internal/simulated"
 	"github.com/noriahq/noria/transport/peer"
 )
@@ -58,6 +59,18 @@ type Config struct {
 	// address of another machine, and else all addresses.
 	Listen string
 
+	// PeerPort is the TCP port on which nodes forward checks to each other. A firewall has to pass it, like the port of Listen. Default:
+	// a free port, which differs after each start.
+	PeerPort int
+
+	// Label is the name of the cluster, at most 64 bytes. Nodes with different labels never join each other, so give each service its
+	// own. Default: "noria".
+	Label string
+
+	// StateDir is a directory in which the node saves its buckets, so that they survive a restart of all instances. Each instance needs
+	// its own directory, and the same Name after a restart. Default: nothing is saved.
+	StateDir string
+
 	// Secret encrypts gossip and enables mutual TLS between nodes. It is a random value of at least 32 characters, such as the
 	// output of "openssl rand -hex 32", and the same on all nodes. For rotation, separate up to 16 values by white space: the
 	// first is used, and all are accepted. Node.GossipKeyring and the credentials in Peers each replace it for their port.
@@ -74,7 +87,7 @@ type Config struct {
 	// Logger receives the node's log. Default: warnings and errors go to slog.Default().
 	Logger *slog.Logger
 
-	// Node has all other settings of the node, such as GossipKeyring and State. Start sets Name, Gossip, Seeds, FindSeeds, Transport and
+	// Node has all other settings of the node, such as Zone and MaxKeys. Start sets Name, Gossip, Seeds, FindSeeds, Transport and
 	// Logger. The default of Role is cluster.RoleAuto, with which a fleet of more than seven nodes chooses some as its holders.
 	Node cluster.Config
 
@@ -120,6 +133,9 @@ func Start(ctx context.Context, c Config) (_ *Fleet, err error) {
 	if err != nil {
 		return f, err
 	}
+	if c, err = c.withShorthands(); err != nil {
+		return f, err
+	}
 	if c, err = c.withSecret(); err != nil {
 		return f, err
 	}
@@ -158,11 +174,18 @@ func (f *Fleet) start(ctx context.Context, c Config, log *warningLog) error {
 	}
 	c.Node.Transport, c.Node.Role = transport, cmp.Or(c.Node.Role, cluster.RoleAuto)
 	c.Node.AloneAfter, c.Node.Program = cmp.Or(c.Node.AloneAfter, aloneAfter), cmp.Or(c.Node.Program, ownProgram())
+	r := &run{peers: transport, ended: make(chan struct{})}
+	if c.StateDir != "" {
+		if r.state, err = snapshot.Open(c.StateDir, c.Name, cmp.Or(c.Node.Label, "noria")); err != nil {
+			return fmt.Errorf("open StateDir: %w", err)
+		}
+		c.Node.State = r.state
+	}
 	node, err := cluster.New(c.Node)
 	if err != nil {
-		return err
+		return errors.Join(err, r.closeState())
 	}
-	r := &run{node: node, peers: transport, ended: make(chan struct{})}
+	r.node = node
 	go r.serve(context.WithoutCancel(ctx), c.Node.Logger)
 	select {
 	case <-node.Ready():

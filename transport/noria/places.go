@@ -1,6 +1,7 @@
 package noria
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime/debug"
+	"strconv"
 	"strings"
 
 	"github.com/noriahq/noria/cluster"
@@ -72,16 +74,35 @@ func isLoopback(host string) bool {
 	return host == "localhost" || err == nil && ip.IsLoopback()
 }
 
+// withShorthands checks the fields of c that stand for fields of c.Node and c.Peers, and returns c with the label in c.Node.
+func (c Config) withShorthands() (Config, error) {
+	var wrong string
+	switch {
+	case c.PeerPort < 0 || c.PeerPort > 65535:
+		wrong = fmt.Sprintf("PeerPort is %d; expected 1 to 65535, or 0 for a free port", c.PeerPort)
+	case c.PeerPort != 0 && (c.Peers.Listen != "" || c.Peers.Listener != nil || c.Peers.Mount != nil):
+		wrong = "PeerPort is set together with Peers.Listen, Peers.Listener or Peers.Mount; remove one"
+	case c.Label != "" && c.Node.Label != "" && c.Label != c.Node.Label:
+		wrong = fmt.Sprintf("Label is %q, but Node.Label is %q; remove one", c.Label, c.Node.Label)
+	case c.StateDir != "" && c.Node.State != nil:
+		wrong = "StateDir and Node.State are both set; remove one"
+	default:
+		c.Node.Label = cmp.Or(c.Label, c.Node.Label)
+		return c, nil
+	}
+	return c, fmt.Errorf("%w: %s", ErrConfig, wrong)
+}
+
 // configAt returns c with all settings that start needs for a node at p.
 func (c Config) configAt(p place, log *warningLog) Config {
 	if c.Name == "" {
-		c.Name = ownName(p.port)
+		c.Name = ownName(p.port == "0" && c.StateDir == "")
 	}
 	logger := log.logger()
 	n := &c.Node
 	n.Name, n.Gossip, n.Seeds, n.FindSeeds, n.Logger = c.Name, net.JoinHostPort(p.host, p.port), p.seeds, p.find, logger
 	if c.Peers.Listen == "" && c.Peers.Mount == nil {
-		c.Peers.Listen = net.JoinHostPort(p.host, "0")
+		c.Peers.Listen = net.JoinHostPort(p.host, strconv.Itoa(c.PeerPort))
 	}
 	if host, _, err := net.SplitHostPort(c.Peers.Listen); err == nil && c.Peers.Advertise == "" && isAll(host) {
 		c.Peers.Advertise = "0.0.0.0" // gossip then sends the node's own address to the others
@@ -96,13 +117,13 @@ func isAll(host string) bool {
 	return host == "" || err == nil && ip.IsUnspecified()
 }
 
-// ownName returns the default name of a node that uses port for gossip.
-func ownName(port string) string {
+// ownName returns the default name of a node.
+func ownName(withProcessID bool) string {
 	host, err := os.Hostname()
 	if err != nil || host == "" {
 		host = "node"
 	}
-	if port == "0" {
+	if withProcessID {
 		return fmt.Sprintf("%s-%d", host, os.Getpid())
 	}
 	return host

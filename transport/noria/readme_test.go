@@ -27,30 +27,15 @@ func TestREADMEPrograms(t *testing.T) {
 	}
 }
 
-// The first example of the embedding guide compiles.
-func TestGuideProgram(t *testing.T) {
-	testtier.Long(t)
-	page, err := os.ReadFile(filepath.Join("..", "..", "docs", "start", "embedding.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	body := regexp.MustCompile("(?s)```go\n(.*?)```").FindStringSubmatch(string(page))[1]
-	compile(t, `package main
-import ("context"; "log"; "net/http"; "os")
-import "github.com/noriahq/noria/cluster"
-import "github.com/noriahq/noria/transport/middleware"
-import "github.com/noriahq/noria/transport/noria"
-var mux = http.NewServeMux()
-func main() {`+body+"}")
-}
-
-// The embedding guide shows the login example.
-func TestGuideLogin(t *testing.T) {
+// The embedding guide shows the service that Example_service runs.
+func TestGuideShowsExample(t *testing.T) {
 	page, _ := os.ReadFile(filepath.Join("..", "..", "docs", "start", "embedding.md"))
-	example, _ := os.ReadFile("example_login_test.go")
-	shown := regexp.MustCompile("logins := [^`]*").FindString(string(page))
-	if shown == "" || !strings.Contains(strings.ReplaceAll(string(example), "\n\t", "\n"), shown) {
-		t.Errorf("expected an excerpt of example_login_test.go, found:\n%s", shown)
+	example, _ := os.ReadFile("example_service_test.go")
+	for _, start := range []string{"fleet, err := ", "logins := "} {
+		shown := regexp.MustCompile(start + "[^`]*").FindString(string(page))
+		if shown == "" || !strings.Contains(strings.ReplaceAll(string(example), "\n\t", "\n"), shown) {
+			t.Errorf("expected an excerpt of example_service_test.go, found:\n%s", shown)
+		}
 	}
 }
 
