@@ -25,7 +25,7 @@ func others() map[string][2]string {
 		"limits.NAME.unit": {"bytes", "ip"}, "limits.NAME.key": {"identity.id, model", "user"}, "limits.NAME.limit": {"1/s", "ip"},
 		"limits.NAME.tiers.TIER": {"900/m", "user"}, "limits.NAME.on_lost": {"deny", "user"}, "limits.NAME.durability": {"none", "user"},
 		"limits.NAME.cold_start": {"empty", "user"}, "limits.NAME.shadow": {"true", "user"}, "limits.NAME.when": {"true", "user"},
-		"routes.NAME.kind": {"anthropic"}, "routes.NAME.hosts": {"x.com"}, "routes.NAME.path": {"/v2"}, "routes.NAME.methods": {"PUT"},
+		"routes.NAME.kind": {"anthropic"}, "routes.NAME.hosts": {"x.com"}, "routes.NAME.path": {"/v2"}, "routes.NAME.methods": {"PUT"}, "routes.NAME.loose": {"true"},
 		"routes.NAME.upstreams": {"http://a, http://b"}, "routes.NAME.limits": {"ip"}, "routes.NAME.headers.HEADER": {"Bearer other"}, "routes.NAME.retries": {"2"},
 		"routes.NAME.upstream_host": {"x.com"}, "routes.NAME.upstream_path": {"/x"}, "routes.NAME.upstream_idle": {"2s"},
 		"routes.NAME.upstream_tls.ca": {"/x"}, "routes.NAME.upstream_tls.cert": {"/x"}, "routes.NAME.upstream_tls.key": {"/x"}, "routes.NAME.upstream_tls.name": {"x"},
