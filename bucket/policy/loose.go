@@ -24,9 +24,10 @@ func (p *Policy) Match(host, method string, u *url.URL, hasBody bool) *Route {
 			}
 			own := method
 			if !r.hasMethod(method) {
-				if own = r.Methods[0]; !hasBody && !r.hasFieldIn(u.RawQuery) {
+				if !hasBody && !r.hasFieldIn(u.RawQuery) {
 					continue
 				}
+				own = r.Methods[0]
 			}
 			if p.table.find(host, own, r.Path) == r { // the host matches, and has no route that is more specific
 				best = r

@@ -132,7 +132,7 @@ func (q *Request) Recorder(v *Version, r *http.Request) verdict.Recorder {
 
 // Resolve replaces q.Verdict by one with the limits of the request. On a route of kind MCP these are the limits of all the given
 // messages. The error is not nil if the request needs credentials that it does not have, or if they cannot be checked. The verdict
-// is a refusal then, and also after a *policy.BodyError or too many models. A bucket that several of q.Models share is in the verdict once.
+// is a rejection then, and also after a *policy.BodyError or too many models. A bucket that several of q.Models share is in the verdict once.
 // Resolve may be called again, with other models.
 func (q *Request) Resolve(ctx context.Context, messages ...policy.Message) error {
 	q.resetMet()

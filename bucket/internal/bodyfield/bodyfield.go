@@ -19,9 +19,13 @@ import (
 // MaxSize is the size in bytes of the largest body that Read accepts.
 const MaxSize = 64 << 10
 
+// maxFields bounds the work for a body, which is parsed before any limit applies. PHP and Express have the same bound.
+const maxFields = 1000
+
 // Errors of Lookup. None contains text from the request.
 var (
 	ErrTooLarge  = fmt.Errorf("the body exceeds %d bytes", MaxSize)
+	ErrTooMany   = fmt.Errorf("the body has more than %d fields, counting each & and ; as a separator; send fewer", maxFields)
 	ErrEncoding  = errors.New("the body has an unsupported Content-Type, charset or Content-Encoding; send an uncompressed form or JSON object in UTF-8")
 	ErrMultipart = errors.New("the multipart body has a file, or a field in an unusual form; send only text fields, or a URL-encoded form")
 	ErrMalformed = errors.New("the body is neither a valid form nor a valid JSON object")
@@ -61,6 +65,8 @@ func Read(header map[string][]string, query string, content io.Reader) (b *Body,
 		b.err = ErrMalformed
 	case len(consumed) > MaxSize:
 		b.err = ErrTooLarge
+	case bytes.Count(consumed, []byte("&"))+bytes.Count(consumed, []byte(";")) >= maxFields:
+		b.err = ErrTooMany
 	case len(consumed) > 0 && !b.parse(header, mediaType, consumed):
 		b.err = ErrMalformed
 		if mediaType == typeMultipart {
@@ -119,7 +125,8 @@ func (b *Body) parse(header map[string][]string, mediaType string, content []byt
 		b.form, ok = pairs, true
 	default:
 		content = bytes.TrimPrefix(content, []byte("\uFEFF"))
-		if b.misread = pairs; json.Valid(content) && utf8.Valid(content) {
+		b.misread = pairs
+		if json.Valid(content) && utf8.Valid(content) {
 			b.object, ok = splitObject(content)
 		}
 	}

@@ -90,6 +90,7 @@ func TestLookupRejectsWhatApplicationsReadDifferently(t *testing.T) {
 		{typeJSON + "; charset=utf-7", "", `{"user":"+AGE-"}`, ErrEncoding},
 		{typeForm + "; charset=iso-8859-1", "", "user=%C3%A4", ErrEncoding},
 		{typeForm, "", "user=%E4", ErrEncoding},
+		{typeForm, "", "user=a" + strings.Repeat("&x", maxFields), ErrTooMany},
 		{typeForm, "", "user=a&x=" + strings.Repeat("x", MaxSize), ErrTooLarge},
 	} {
 		if got, err := lookup(c.contentType, c.query, c.content, "user"); got != "" || !errors.Is(err, c.want) {
