@@ -3,6 +3,7 @@ package bodyfield
 import (
 	"net/url"
 	"regexp"
+	"strconv"
 	"strings"
 )
 
@@ -25,19 +26,26 @@ func splitForm(text string) (all []field) {
 	return all
 }
 
-// escape matches the escape of a byte, also in the form %u0061 that ASP.NET reads.
-var escape = regexp.MustCompile(`%(?:u00)?[[:xdigit:]]{2}`)
-
-// unescapeName decodes the valid escapes in name, and keeps the others.
+// unescapeName decodes the valid escapes in name, also in the form %u0061 that ASP.NET reads, and keeps the others.
 func unescapeName(name string) string {
-	if plain, err := url.QueryUnescape(name); err == nil {
-		return plain
+	plain := make([]byte, 0, len(name))
+	for name = strings.ReplaceAll(name, "+", " "); ; {
+		before, after, found := strings.Cut(name, "%")
+		plain = append(plain, before...)
+		if !found {
+			return string(plain)
+		}
+		digits := strings.TrimPrefix(after, "u00")
+		if len(digits) >= 2 && isHex(digits[0]) && isHex(digits[1]) {
+			b, _ := strconv.ParseUint(digits[:2], 16, 8) // both digits are valid
+			plain, name = append(plain, byte(b)), digits[2:]
+		} else {
+			plain, name = append(plain, '%'), after
+		}
 	}
-	return escape.ReplaceAllStringFunc(strings.ReplaceAll(name, "+", " "), func(s string) string {
-		plain, _ := url.QueryUnescape("%" + s[len(s)-2:]) // it is valid
-		return plain
-	})
 }
+
+func isHex(c byte) bool { return '0' <= c && c <= '9' || 'a' <= c|0x20 && c|0x20 <= 'f' }
 
 var (
 	multipartType = regexp.MustCompile(`^multipart/form-data; ?boundary=([\w-]+)$`)
