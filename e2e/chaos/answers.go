@@ -7,12 +7,8 @@ import (
 	"time"
 )
 
-// The longest times for which clients may notice a fault.
-const (
-	refusedWait = 500 * time.Millisecond // if the killed holder refuses connections; the bound in docs/background/promises.md
-	gossipWait  = 3 * time.Second        // if only gossip can show that a node is gone; for several nodes, Plan.Detection applies
-	overrun     = 100 * time.Millisecond // allowance for a client that notices its deadline late
-)
+// overrun is the allowance for a client that notices its deadline late.
+const overrun = 100 * time.Millisecond
 
 // answerPromises returns the promises about answers: that there were any, that they were in time, and that they were
 // not degraded for longer than promised.
@@ -139,7 +135,7 @@ func (j *judge) deadlinePromise() Promise {
 	}
 	took := longest.Returned - longest.Called
 	return Promise{
-		Number: 10, Name: "by its deadline", Bound: "at most " + brief(j.Plan.Timeout), Kept: took <= j.Plan.Timeout+overrun+j.Late,
+		Number: 10, Name: inTime, Bound: "at most " + brief(j.Plan.Timeout), Kept: took <= j.Plan.Timeout+overrun+j.Late,
 		Seen: "longest without an answer " + brief(took), Key: keyName(int(longest.Key)), Window: fmt.Sprintf("from %s on", brief(longest.Called)),
 	}
 }
@@ -198,14 +194,14 @@ func (j *judge) recoveryPromises(i int, r FaultReport) []Promise {
 		if f.Kind == KillAll || j.hasCompany(f) {
 			return nil // there is no promise for the case that other nodes are gone too
 		}
-		took, wait := r.degradedUntil, refusedWait
+		took, wait := r.degradedUntil, crashFailover
 		if j.hasFixedQuorum(f.Began) {
 			if j.lacksMajority("", j.spanOf(f)) {
 				return nil
 			}
 			wait = failoverWait
 		}
-		p := Promise{Number: 3, Name: "answered in full again", Bound: "within " + brief(wait), Kept: took <= wait+f.Late, Seen: "not degraded", Window: after}
+		p := Promise{Number: 3, Name: failsOver, Bound: "within " + brief(wait), Kept: took <= wait+f.Late, Seen: "not degraded", Window: after}
 		if r.Degraded > 0 {
 			p.Seen = fmt.Sprintf("%d degraded, the last %s after it", r.Degraded, brief(took))
 		}
@@ -218,7 +214,7 @@ func (j *judge) recoveryPromises(i int, r FaultReport) []Promise {
 		return nil // the cut was not healed before the end of the run
 	}
 	wait := j.healWaitOf(f)
-	p := Promise{Number: 5, Name: "one holder each after heal", Bound: "within " + brief(wait), Kept: f.Calm-f.Over <= wait+f.Late, Seen: "agreed " + brief(f.Calm-f.Over) + " after it", Window: after}
+	p := Promise{Number: 5, Name: converges, Bound: "within " + brief(wait), Kept: f.Calm-f.Over <= wait+f.Late, Seen: "agreed " + brief(f.Calm-f.Over) + " after it", Window: after}
 	if f.Calm == 0 {
 		left := j.Took - f.Over
 		p.Kept, p.Seen = left < wait, fmt.Sprintf("not agreed %s after it, when the run ended", brief(left))
@@ -234,7 +230,7 @@ func (j *judge) hasCompany(f Fault) bool {
 // otherSidePromise returns the promise about the larger side of a cut: how long its answers were degraded or late. ok is
 // false if there was no smaller side, or if the cut ended before the promised time was over.
 func (j *judge) otherSidePromise(f Fault) (p Promise, ok bool) {
-	wait := either(len(f.Side) == 1, gossipWait, j.Plan.Detection)
+	wait := either(len(f.Side) == 1, hostFailover, j.Plan.Detection)
 	if f.Side == nil || f.Over-f.Down <= wait {
 		return Promise{}, false
 	}
@@ -245,7 +241,7 @@ func (j *judge) otherSidePromise(f Fault) (p Promise, ok bool) {
 		}
 	}
 	p = Promise{
-		Number: 3, Name: "others answer in full again", Bound: "within " + brief(wait), Kept: last <= wait+f.Late,
+		Number: 3, Name: quorumFailsOver, Bound: "within " + brief(wait), Kept: last <= wait+f.Late,
 		Seen: "not degraded", Window: f.label(),
 	}
 	if degraded > 0 {

@@ -17,8 +17,8 @@
 //
 // # Fleets
 //
-// Serve returns a Fleet of noria serve processes. To test a service that embeds the limiter, implement Fleet for it:
-// six methods that start, end, freeze and ask one of its nodes, and Close. If possible, implement Cutter, AllChecker,
+// Serve returns a Fleet of noria serve processes. Service returns one of your own HTTP service's replicas. For other
+// systems, implement Fleet: six methods that start, end, freeze and ask one of its nodes, and Close. If possible, implement Cutter, AllChecker,
 // Locator, Settler, Saver, Firewall and DiskFiller too. The example shows how.
 //
 // Everything is bounded: the plan limits the rate and the number of requests, and every wait has a deadline. When a

@@ -150,7 +150,7 @@ func (h *History) mayBeCharged(q *request) bool {
 		return true
 	}
 	return len(q.keys) > 1 && slices.ContainsFunc(h.Faults, func(f Fault) bool {
-		return f.isLoss() && h.isDuring(f, oracle.Span{From: q.From, To: q.To + replicaEvery + h.Plan.Delay + f.Late})
+		return f.isLoss() && h.isDuring(f, oracle.Span{From: q.From, To: q.To + asyncReplication + h.Plan.Delay + f.Late})
 	})
 }
 

@@ -120,7 +120,7 @@ func tooMuch(promises []Promise) Half {
 			return Half{Name: TooMuch, Seen: p.Seen}
 		}
 		if p.Half == TooMuch && !p.Kept {
-			return Half{Name: TooMuch, Seen: either(p.Name == notForgotten, "holders do not confirm what clients spent", fmt.Sprintf("%s got %s", p.Key, p.Seen))}
+			return Half{Name: TooMuch, Seen: either(p.Name == notForgotten, "holders do not confirm what clients spent", fmt.Sprintf("%s: %s", p.Key, p.Seen))}
 		}
 	}
 	return Half{Name: TooMuch, Kept: true, Seen: "no key got more than its limit and the faults allow"}

@@ -9,11 +9,8 @@ import (
 	"github.com/noriahq/noria/e2e/oracle"
 )
 
-const (
-	failoverWait = 2 * time.Second  // a node without a quorum decides for 1.25 s, and its leases last another 0.5 s
-	mergeWait    = 10 * time.Second // a permitted split brain ends this long after contact
-	forgetAfter  = 10 * time.Minute // the default of --forget-after without --state
-)
+// forgetAfter is the default of --forget-after without --state.
+const forgetAfter = 10 * time.Minute
 
 // SplitBrain counts the effects of network partitions in which both sides may decide: those that look like a crash to a
 // cluster without Plan.State or with two nodes, and those that outlast --forget-after. They violate no guarantee.

@@ -57,10 +57,8 @@ import (
 //   - A quota is a bucket with r = 0.
 //   - So is a sliding limit, in windows shorter than its period. With sync and disks, it outlasts the faults that a budget does.
 const (
-	replicaEvery = 20 * time.Millisecond
-	doubleLoss   = 5 * time.Second
-	quickPause   = 1500 * time.Millisecond
-	healWait     = 5 * time.Second
+	doubleLoss = 5 * time.Second
+	quickPause = 1500 * time.Millisecond
 )
 
 // isKill reports whether a fault of the kind destroys the node's memory.
@@ -161,7 +159,7 @@ func (h *History) lostBy(f Fault, until time.Duration, l Limit, admissions []ora
 	case "none":
 		return either(l.ColdStart == "empty", 0, l.parsed.Burst)
 	}
-	delta := replicaEvery + h.Plan.Delay + f.Late
+	delta := asyncReplication + h.Plan.Delay + f.Late
 	return min(l.parsed.Burst, admittedDuring(admissions, oracle.Span{From: f.Began - delta, To: until}))
 }
 

@@ -7,9 +7,6 @@ import (
 	"github.com/noriahq/noria/e2e/oracle"
 )
 
-// stepDownWait is how long one broken link, blocked peer port or full disk may cause rejections.
-const stepDownWait = 10 * time.Second
-
 // needsStepDown reports whether f leaves one holder alive but unable to serve, while the others are a quorum.
 func (h *History) needsStepDown(f Fault) bool {
 	switch {
@@ -63,7 +60,7 @@ func (h *History) stepDownPromises(rejected []oracle.Span) (lines []Promise) {
 			}
 		}
 		lines = append(lines, Promise{
-			Number: refusalPromise, Half: TooLittle, Name: "wrong rejections end", Bound: "within " + brief(stepDownWait),
+			Number: refusalPromise, Half: TooLittle, Name: stepsDown, Bound: "within " + brief(stepDownWait),
 			Kept: last <= stepDownWait+overrun+f.Late, Window: f.label(),
 			Seen: either(count == 0, "0 rejected", fmt.Sprintf("%d rejected, the last %s after it", count, brief(last))),
 		})

@@ -49,7 +49,10 @@ const maxAsked = 50_000
 // heldKeys reports for each key whether one of the nodes holds it. If that cannot be determined, it returns nil and the reason.
 func (r *runner) heldKeys(ctx context.Context, nodes ...string) (hit []bool, why string) {
 	l, ok := r.fleet.(Locator)
-	if !ok || r.plan.Keys > maxAsked {
+	if !ok {
+		return nil, ""
+	}
+	if r.plan.Keys > maxAsked {
 		return nil, "the holders of the keys are not known, so it counts as the holder of all"
 	}
 	checks := make([]Check, r.plan.Keys)

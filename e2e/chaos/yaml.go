@@ -63,12 +63,16 @@ func BuiltIn(name string) ([]byte, error) {
 	if b, err := plans.ReadFile("plans/" + name + ".yaml"); err == nil {
 		return b, nil
 	}
-	files, _ := plans.ReadDir("plans") // the folder is in the binary
-	var names []string
+	return nil, fmt.Errorf("the built-in plans are %s", strings.Join(BuiltInNames(), ", "))
+}
+
+// BuiltInNames returns the names of the built-in plans, sorted. The first line of each is a comment that summarizes it.
+func BuiltInNames() (names []string) {
+	files, _ := plans.ReadDir("plans") // the directory is embedded
 	for _, f := range files {
 		names = append(names, strings.TrimSuffix(f.Name(), ".yaml"))
 	}
-	return nil, fmt.Errorf("the built-in plans are %s", strings.Join(names, ", "))
+	return names
 }
 
 // decode decodes a plan without checking it.

@@ -1,3 +1,5 @@
+# Two nodes lose contact, while a third reaches both (--netns)
+#
 # Two of three nodes lose contact, while the third reaches both. Wrong rejections must end within 10 seconds. Requires --netns.
 nodes: 3
 rate: 200

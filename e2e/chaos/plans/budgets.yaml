@@ -1,3 +1,5 @@
+# Monthly budgets through full-cluster crashes and lost disks
+#
 # Tests monthly budgets through full-cluster crashes and disk loss. New keys keep arriving, so each fault hits exhausted, half-
 # spent, reserved and unused budgets. No spend may be lost, and no caller with tokens may be rejected.
 nodes: 3

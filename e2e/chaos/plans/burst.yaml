@@ -1,3 +1,5 @@
+# 1,000 LLM calls arrive concurrently
+#
 # Three LLM gateways charge streamed calls to user, team and company budgets. Then 1,000 more calls arrive concurrently.
 nodes: 3
 state: true

@@ -1,3 +1,5 @@
+# A node crashes while another leaves
+#
 # Kills a node just after another starts to leave, three times. Synchronously replicated quotas are exhausted by then and must
 # stay exhausted.
 nodes: 3

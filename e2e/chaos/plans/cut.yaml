@@ -1,3 +1,5 @@
+# A network partition splits five nodes for 30 s (--netns)
+#
 # A network partition splits five nodes into two and three for 30 seconds. Requires --netns.
 nodes: 5
 rate: 1000

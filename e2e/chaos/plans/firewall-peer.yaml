@@ -1,3 +1,5 @@
+# A firewall blocks one peer port, while gossip works (--netns)
+#
 # A firewall rejects peer connections between one node and the others, first briefly and then for 16 seconds. Gossip still
 # works, so only the quorum may decide, even without state. Requires --netns.
 nodes: 3

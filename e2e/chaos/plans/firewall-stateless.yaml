@@ -1,3 +1,5 @@
+# The firewall plan without --state: a permitted split brain (--netns)
+#
 # The firewall plan without state. Both sides may decide until 10 seconds after the heal, and the report counts the effects.
 # Requires --netns.
 nodes: 3

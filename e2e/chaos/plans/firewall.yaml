@@ -1,3 +1,5 @@
+# A firewall rejects all traffic of one node (--netns)
+#
 # A firewall rejects all traffic between one node and the others, so each side sees what looks like a crash. With state, only
 # the quorum may decide. Requires --netns.
 nodes: 3

@@ -1,3 +1,5 @@
+# One disk is full for 20 s
+#
 # One of three disks is full for 20 seconds. Wrong rejections must end within 10 seconds, and no spend may be lost. Requires Linux.
 nodes: 3
 rate: 200

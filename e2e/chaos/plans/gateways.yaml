@@ -1,3 +1,5 @@
+# Nodes with and without keys leave, crash and stall
+#
 # Three nodes hold all keys, and six gateways hold none. Nodes of both roles leave, crash, rejoin and stall.
 nodes: 3
 gateways: 6

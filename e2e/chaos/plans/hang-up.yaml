@@ -1,3 +1,5 @@
+# Clients disconnect and retry multi-limit checks
+#
 # Clients send multi-limit checks, disconnect after a few milliseconds and retry on another node, while one node leaves and
 # rejoins.
 nodes: 3

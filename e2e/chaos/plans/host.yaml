@@ -1,3 +1,5 @@
+# One of five hosts drops off the network (--netns)
+#
 # One of five hosts silently drops off the network. Requires --netns.
 nodes: 5
 rate: 1000

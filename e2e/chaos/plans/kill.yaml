@@ -1,3 +1,5 @@
+# Nodes crash and rejoin, under each durability
+#
 # Kills and restarts nodes under load. Each limit's durability determines how much state may be lost.
 nodes: 3
 rate: 2000

@@ -1,3 +1,5 @@
+# A join, a leave and a rolling restart under heavy load
+#
 # A join, a leave and a rolling restart, none of which may affect clients. Keys limited to 1000/h barely refill, which exposes any
 # lost bucket.
 nodes: 3

@@ -1,3 +1,5 @@
+# Typical limits during CPU throttling and a deployment
+#
 # Tests typical limits, three of them in one check, while a node is throttled and all nodes are deployed in waves. Most callers
 # stay within their limits and must not be rejected.
 nodes: 4

@@ -1,3 +1,5 @@
+# LLM calls arrive at three times the capacity
+#
 # Three LLM gateways charge streamed calls to user, team and company budgets. Then they get three times their measured capacity.
 nodes: 3
 state: true

@@ -1,3 +1,5 @@
+# Nodes crash behind sidecar proxies
+#
 # Kills nodes whose peer ports are behind proxies, as in a service mesh. The proxies keep accepting connections.
 nodes: 3
 rate: 200

@@ -1,3 +1,5 @@
+# Two of three nodes crash, and return with their disks
+#
 # Two of three nodes crash and return with their disks. The survivor must not decide alone, and no spend may be lost.
 nodes: 3
 rate: 200

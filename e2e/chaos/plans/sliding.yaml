@@ -1,3 +1,5 @@
+# Sliding windows through stalls, restarts and crashes
+#
 # Tests sliding windows, exact and above 32, alone and in multi-limit checks. A holder pauses and resumes, a node crashes, all
 # restart in turn, and then all crash. No interval may exceed its limit, and no caller with tokens may be rejected.
 nodes: 3

@@ -1,3 +1,5 @@
+# Two nodes crash as a frozen one resumes
+#
 # Freezes a node for six seconds while quotas are spent, so its replicas go stale. When it resumes, two other nodes crash.
 nodes: 5
 rate: 400

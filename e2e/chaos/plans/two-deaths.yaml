@@ -1,3 +1,5 @@
+# Two of five nodes crash together
+#
 # Two of five nodes crash together, losing both copies of some buckets, which cold_start: empty restarts without tokens. Nodes
 # cache denials, so the plan uses many keys: most get no request between spending their only token and the crash.
 nodes: 5

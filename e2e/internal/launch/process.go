@@ -33,6 +33,10 @@ type Command struct {
 	Stdout, Stderr io.Writer // if not nil, they get the output instead of the log
 	Input          bool      // open Process.Stdin
 	OwnGroup       bool      // start a process group, so that Ctrl-C does not reach the process
+
+	// WholeGroup is for a shell command. It implies OwnGroup. Signals go to the whole group, and the process counts as
+	// running while a child has its output open, for up to a minute.
+	WholeGroup bool
 }
 
 // A Process is a started Command. Its methods are safe for concurrent use.
@@ -43,6 +47,8 @@ type Process struct {
 
 	cmd   *exec.Cmd
 	ended chan struct{}
+
+	isGroup bool // see Command.WholeGroup
 }
 
 // Start starts c. The caller must end the process.
@@ -52,8 +58,11 @@ func Start(c Command) (p *Process, err error) {
 	cmd.Dir = c.Dir
 	cmd.Env = append(slices.DeleteFunc(cmd.Environ(), func(e string) bool { return strings.HasPrefix(e, "NORIA_") }), c.Env...)
 	cmd.Stdout, cmd.Stderr = cmp.Or[io.Writer](c.Stdout, p.Log), cmp.Or[io.Writer](c.Stderr, p.Log)
-	cmd.SysProcAttr = attributes(c.OwnGroup)
+	cmd.SysProcAttr = attributes(c.OwnGroup || c.WholeGroup)
 	cmd.WaitDelay = 5 * time.Second // a grandchild may hold the output open
+	if c.WholeGroup {
+		p.isGroup, cmd.WaitDelay = true, time.Minute
+	}
 	if c.Input {
 		p.Stdin, err = cmd.StdinPipe()
 	}
@@ -102,7 +111,11 @@ func (p *Process) Alive() bool {
 
 // Signal sends sig. It is no error if the process has ended already.
 func (p *Process) Signal(sig syscall.Signal) error {
-	if err := p.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	send := p.cmd.Process.Signal
+	if p.isGroup && p.Alive() { // the ID of an ended group may be reused
+		send = func(os.Signal) error { return signalGroup(p.Pid(), sig) }
+	}
+	if err := send(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("signal %v to %s: %w", sig, p.Name, err)
 	}
 	return nil
@@ -133,7 +146,7 @@ func (p *Process) Wait(ctx context.Context) (status int, err error) {
 
 // Kill ends the process as kill -9 would, and waits until it is gone.
 func (p *Process) Kill() {
-	_ = p.cmd.Process.Kill() // the process may have ended already
+	_ = p.Signal(syscall.SIGKILL) // the process may have ended already
 	<-p.ended
 }
 

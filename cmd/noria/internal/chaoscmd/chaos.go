@@ -27,6 +27,7 @@ type chaosRun struct {
 		duration                             time.Duration
 	}
 
+	service   serviceFlags
 	binary    string
 	netns     bool
 	printPlan bool
@@ -39,41 +40,19 @@ type chaosRun struct {
 func New(p *cli.Process) *cobra.Command {
 	var c chaosRun
 	cmd := &cobra.Command{
-		Use:   "chaos",
-		Short: "Inject faults into a cluster under load and verify its guarantees",
-		Long: `Starts a local cluster and sends requests for thousands of keys while running a fault plan. Nodes join, leave, lose their
-disks or crash together, and are killed, restarted, frozen, throttled, deployed in waves or isolated. The report shows
-the worst observed value for each guarantee, and two verdicts:
-
-  never too much     No limit is exceeded. Counts only tokens that were provably admitted within a time window.
-  never too little   Counts rejections, including degraded ones, for which an ideal bucket had enough tokens throughout
-                     the request. Excludes nodes without quorum, deadlines that expire while a holder (the key's owner)
-                     is unresponsive, and state loss that the limit's durability allows.
-
-Use a YAML plan file, a built-in plan or --random. --print-plan prints the plan, which makes a good template. The built-in
-plan "budgets" kills all nodes, wipes disks, and counts lost or wrongly rejected spend. Size flags override the plan.
-The plans "firewall", "firewall-peer", "broken-link", "proxy" and "full-disk" test partial failures.
-The plans "burst" and "overload" flood LLM gateways that share a budget, and check their recovery.
-
-Network partitions, firewalls, delay and packet loss require --netns, which gives each node its own network namespace and
-leaves the host's network unchanged. It needs Linux, and either unprivileged user namespaces or root.
-
---history records all calls for "noria judge". That checker is unaware of the faults, so it also reports overshoot that a
-limit's durability allows after a crash, and rejections due to tokens lost in a fault.
-
-Exit status: 0 all guarantees held, 1 violation or interrupted run, 2 invalid usage or plan, 3 the cluster did not
-start. All nodes and namespaces are always cleaned up.`,
-		Example: `  noria chaos --random --duration 60s
-  noria chaos --random --seed 7 --print-plan > plan.yaml
-  noria chaos --plan budgets --seed 3
-  noria chaos --plan plan.yaml --report chaos.html --history calls.jsonl
-  noria chaos --random --netns --duration 2m --output json`,
-		Args: cli.Exactly(),
+		Use:     "chaos",
+		Short:   "Inject faults into a cluster under load and verify its guarantees",
+		Long:    fmt.Sprintf(longHelp, planList()),
+		Example: examples,
+		Args:    cli.Exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := c.checkFlags(cmd); err != nil {
+				return err
+			}
 			if c.netns && !c.printPlan && os.Geteuid() != 0 {
 				return runRootless(cmd.Context(), p)
 			}
-			plan, err := c.plan(cmd)
+			plan, err := c.plan()
 			if err != nil {
 				return err
 			}
@@ -96,7 +75,7 @@ start. All nodes and namespaces are always cleaned up.`,
 
 // addFlags defines the flags of c.
 func (c *chaosRun) addFlags(s cli.Section) {
-	s.Add("plan", "plan", "YAML plan `FILE`, or a built-in plan such as budgets", cli.Of(&c.file, "file", "", cli.Text))
+	s.Add("plan", "plan", "YAML plan `FILE`, or a built-in plan such as churn", cli.Of(&c.file, "file", "", cli.Text))
 	s.Toggle("random", "random", "inject random faults", &c.random)
 	s.Add("seed", "seed", "`NUMBER` that seeds all random choices; 0 picks a new seed each run", cli.Of(&c.seed, "number", "0", cli.Whole(0, math.MaxInt)))
 	s.Add("duration", "duration", "`TIME` to send requests for (default 30s or the plan's)", cli.Of(&c.sizes.duration, "duration", "", cli.Duration(time.Second, chaos.MaxDuration)))
@@ -105,6 +84,7 @@ func (c *chaosRun) addFlags(s cli.Section) {
 	s.Add("clients", "clients", "`NUMBER` of clients (default 4 or the plan's)", cli.Of(&c.sizes.clients, "number", "", cli.Whole(1, chaos.MaxClients)))
 	s.Add("keys", "keys", "`NUMBER` of distinct keys (default 2000 or the plan's; with --random, at most twice the rate)", cli.Of(&c.sizes.keys, "number", "", cli.Whole(1, chaos.MaxKeys)))
 	s.Add("rate", "rate", "`REQUESTS` per second (default 1000 or the plan's; with --random, at most 250 per CPU)", cli.Of(&c.sizes.rate, "number", "", cli.Whole(1, chaos.MaxRate)))
+	c.service.addTo(s)
 	s.Add("binary", "binary", "`PATH` to the noria binary to test (default: this one)", cli.Of(&c.binary, "path", "", cli.Text))
 	s.Toggle("netns", "netns", "give each node its own network namespace, for network faults; requires Linux", &c.netns)
 	s.Toggle("print-plan", "print_plan", "print the plan as YAML and exit", &c.printPlan)
@@ -112,13 +92,26 @@ func (c *chaosRun) addFlags(s cli.Section) {
 	s.Add("report", "report", "write an HTML report with charts to `FILE`", cli.Of(&c.report, "file", "", cli.Text))
 }
 
-// plan returns the plan that the flags ask for.
-func (c *chaosRun) plan(cmd *cobra.Command) (chaos.Plan, error) {
+// checkFlags returns a usage error for flags that conflict or are incomplete.
+func (c *chaosRun) checkFlags(cmd *cobra.Command) error {
+	if err := c.service.check(); err != nil {
+		return err
+	}
 	switch {
+	case c.service.isSet() && (c.netns || c.binary != ""):
+		return cli.Usagef("--exec supports neither --netns nor --binary: remove the flag")
 	case c.file != "" && c.random:
-		return chaos.Plan{}, cli.Usagef("--plan and --random are mutually exclusive: a plan defines its own faults\n%s", cli.SeeHelp(cmd))
-	case c.file == "" && !c.random:
-		return chaos.Plan{}, cli.Usagef("no faults specified: pass --plan FILE or --random\n%s", cli.SeeHelp(cmd))
+		return cli.Usagef("--plan and --random are mutually exclusive: a plan defines its own faults\n%s", cli.SeeHelp(cmd))
+	case c.file == "" && !c.random && !c.service.isSet():
+		return cli.Usagef("no faults specified: pass --plan churn, --plan FILE or --random\n%s", cli.SeeHelp(cmd))
+	}
+	return nil
+}
+
+// plan returns the plan that the flags ask for.
+func (c *chaosRun) plan() (chaos.Plan, error) {
+	if c.file == "" && !c.random {
+		c.file = servicePlan
 	}
 	plan := chaos.New()
 	if c.file != "" {
@@ -145,6 +138,11 @@ func (c *chaosRun) plan(cmd *cobra.Command) (chaos.Plan, error) {
 		plan = chaos.Random(plan, c.netns)
 	} else if c.seed != 0 {
 		plan.Seed = uint64(c.seed)
+	}
+	if c.service.isSet() {
+		if err := c.service.adapt(&plan, c.sizes.keys != 0); err != nil {
+			return plan, err
+		}
 	}
 	if err := plan.Check(c.netns); err != nil {
 		return plan, cli.Usagef("plan after applying the size flags:\n%w", err)
@@ -205,7 +203,15 @@ func (c *chaosRun) run(ctx context.Context, p *cli.Process, plan chaos.Plan) err
 		return err
 	}
 	defer files.close()
-	h, err := chaos.Run(ctx, chaos.Config{Plan: plan, Fleet: fleet, Watch: watchChaos(p)})
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	show := watchChaos(p)
+	h, err := chaos.Run(running, chaos.Config{Plan: plan, Fleet: fleet, Watch: func(now chaos.Progress) {
+		show(now)
+		if c.service.isSet() && now.Failed > 0 && now.Allowed+now.Denied == 0 {
+			stop() // the URL or a header is wrong, and the report shows the status
+		}
+	}})
 	if cli.IsTerminal(p.Stderr) {
 		fmt.Fprint(p.Stderr, "\r\x1b[K")
 	}
@@ -218,7 +224,17 @@ func (c *chaosRun) run(ctx context.Context, p *cli.Process, plan chaos.Plan) err
 	case err != nil:
 		return &cli.Exit{Status: cli.StatusFailed, Err: err}
 	}
+	return c.conclude(p, h, &files)
+}
+
+// conclude judges h, writes the reports, and returns the error for the exit status.
+func (c *chaosRun) conclude(p *cli.Process, h *chaos.History, files *chaosFiles) error {
 	v := chaos.Judge(h)
+	if c.service.isSet() {
+		if err := c.service.explain(&v); err != nil {
+			return &cli.Exit{Status: cli.StatusFailed, Err: err}
+		}
+	}
 	if err := files.write(h, v); err != nil {
 		return &cli.Exit{Status: cli.StatusFailed, Err: err}
 	}
@@ -280,6 +296,13 @@ func (f *chaosFiles) close() {
 
 // prepare returns the fleet, which is not started yet, and the files to write. Nodes save in the folder state, unless it is "".
 func (c *chaosRun) prepare(ctx context.Context, plan chaos.Plan, state string) (fleet chaos.Fleet, files chaosFiles, err error) {
+	if c.service.isSet() {
+		if fleet, err = chaos.Service(c.service.ServiceConfig); err != nil {
+			return nil, files, cli.Usagef("--exec: %w", err)
+		}
+		files, err = c.open()
+		return fleet, files, err
+	}
 	binary := c.binary
 	if binary == "" {
 		if binary, err = os.Executable(); err != nil {

@@ -14,11 +14,10 @@ import (
 	"github.com/noriahq/noria/e2e/chaos"
 )
 
-// watchChaos returns a function that shows a run's progress on one line of the terminal, or nil if there is no
-// terminal.
+// watchChaos returns a function that shows a run's progress on one line of the terminal, if there is one.
 func watchChaos(p *cli.Process) func(chaos.Progress) {
 	if !cli.IsTerminal(p.Stderr) {
-		return nil
+		return func(chaos.Progress) {}
 	}
 	c := p.Paint(p.Stderr)
 	var before int64
@@ -48,9 +47,9 @@ func chaosText(c cli.Paint, v chaos.Verdict) func(io.Writer) {
 		}
 		fmt.Fprintf(w, "%s requests in %.1f s over %s keys, seed %d: %s allowed, %s of them by leases, %s denied, %s degraded, %s failed\n\n", cli.Count(v.Requests.All), v.Seconds,
 			cli.Count(v.Plan.Keys), v.Plan.Seed, cli.Count(v.Requests.Allowed), cli.Count(v.Requests.Leased), cli.Count(v.Requests.Denied), cli.Count(v.Requests.Degraded), cli.Count(v.Requests.Failed))
-		rows := []string{cli.Row("PROMISE", "", "BOUND", "WORST SEEN", "KEY", "WINDOW", "VERDICT")}
+		rows := []string{cli.Row("NO.", "GUARANTEE", "BOUND", "WORST OBSERVED", "KEY", "WHEN", "RESULT")}
 		for _, p := range v.Promises {
-			rows = append(rows, cli.Row(number(p.Number), p.Name, p.Bound, p.Seen, dash(cli.Printable(p.Key)), dash(p.Window), keptOrBroken(c, p.Kept)))
+			rows = append(rows, cli.Row(number(p.Number), p.Title(), p.Bound, p.Seen, dash(cli.Printable(p.Key)), dash(p.Window), result(c, p.Kept)))
 		}
 		cli.Table(w, rows...)
 		for _, rows := range [][]string{faultRows(v.Faults), wrongRows(v.Refusals.First), undoneRows(v.Undone)} {
@@ -74,31 +73,31 @@ func chaosText(c cli.Paint, v chaos.Verdict) func(io.Writer) {
 			fmt.Fprintln(w)
 		}
 		for _, half := range v.Halves {
-			fmt.Fprintf(w, "%-17s %s: %s\n", half.Name, keptOrBroken(c, half.Kept), half.Seen)
+			fmt.Fprintf(w, "%-20s %s: %s\n", half.Title(), result(c, half.Kept), half.Seen)
 		}
 		fmt.Fprintln(w)
 		switch {
 		case !v.Kept:
-			fmt.Fprintln(w, c.Red("A promise was broken."))
+			fmt.Fprintln(w, c.Red(v.Conclusion()))
 		case v.Stopped:
-			fmt.Fprintln(w, c.Yellow("No promise was broken until the run was stopped."))
+			fmt.Fprintln(w, c.Yellow(v.Conclusion()))
 		default:
-			fmt.Fprintln(w, c.Green("All promises were kept."))
+			fmt.Fprintln(w, c.Green(v.Conclusion()))
 		}
 	}
 }
 
-// keptOrBroken returns the verdict on a promise.
-func keptOrBroken(c cli.Paint, kept bool) string {
+// result returns the verdict on a promise.
+func result(c cli.Paint, kept bool) string {
 	if kept {
-		return c.Green("kept")
+		return c.Green("passed")
 	}
-	return c.Red("BROKEN")
+	return c.Red("FAILED")
 }
 
 // wrongRows returns a table of wrong refusals.
 func wrongRows(refusals []chaos.WrongRefusal) []string {
-	rows := []string{cli.Row("WRONGLY REFUSED", "LIMIT", "COST", "SPARE TOKENS", "FIRST AT", "TOOK", "ASKED", "DEGRADED", "LAST FAULT")}
+	rows := []string{cli.Row("FALSELY REJECTED", "LIMIT", "COST", "SPARE TOKENS", "FIRST AT", "TOOK", "NODE", "DEGRADED", "LAST FAULT")}
 	for _, r := range refusals {
 		degraded := "no"
 		if r.Degraded {
@@ -111,7 +110,7 @@ func wrongRows(refusals []chaos.WrongRefusal) []string {
 
 // undoneRows returns a table of the steps that did not happen.
 func undoneRows(steps []chaos.Undone) []string {
-	rows := []string{cli.Row("DID NOT HAPPEN", "NODE", "PLANNED AT", "WHY")}
+	rows := []string{cli.Row("SKIPPED STEP", "NODE", "PLANNED AT", "REASON")}
 	for _, s := range steps {
 		rows = append(rows, cli.Row(s.Do, dash(s.Node), fmt.Sprintf("%.1fs", s.At), cli.Printable(s.Why)))
 	}
@@ -120,7 +119,7 @@ func undoneRows(steps []chaos.Undone) []string {
 
 // faultRows returns a table of the effects of faults on clients.
 func faultRows(faults []chaos.FaultReport) []string {
-	rows := []string{cli.Row("FAULT", "NODE", "AT", "TOOK", "AGREED AFTER", "DEGRADED", "FROM", "TO", "FAILED", "WRONGLY REFUSED", "P50 BEFORE", "DURING", "P99 BEFORE", "DURING")}
+	rows := []string{cli.Row("FAULT", "NODE", "AT", "TOOK", "CONVERGED", "DEGRADED", "FROM", "TO", "ERRORS", "FALSE REJECTIONS", "P50 BEFORE", "DURING", "P99 BEFORE", "DURING")}
 	after := func(s *float64) string {
 		if s == nil {
 			return "-"

@@ -16,7 +16,16 @@ func TestChaosBadUsage(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ line, want string }{
-		{"", "no faults specified: pass --plan FILE or --random"},
+		{"", "no faults specified: pass --plan churn, --plan FILE or --random"},
+		{"--limit|10/m", "require --exec"},
+		{"--exec|shop {port}", "--exec requires --url and --limit"},
+		{"--exec|shop|--url|http://127.0.0.1:{port}|--limit|10/m", "the command has no {port}"},
+		{"--exec|shop {port}|--url|http://example.com:{port}|--limit|10/m", "expected one that begins with http://127.0.0.1:{port}"},
+		{"--exec|shop {port}|--url|http://127.0.0.1:{port}@example.com|--limit|10/m", "expected one that begins with http://127.0.0.1:{port}"},
+		{"--exec|shop {port}|--url|http://127.0.0.1:{port}|--limit|10/m|--header|X-User", "header 1 is invalid"},
+		{"--exec|shop {port}|--url|http://127.0.0.1:{port}|--limit|1000/s", "cannot exhaust 1000/s"},
+		{"--exec|shop {port}|--url|http://127.0.0.1:{port}|--limit|10/m|--plan|budgets", "supports no plan with state"},
+		{"--exec|shop {port}|--url|http://127.0.0.1:{port}|--limit|10/m|--netns", "supports neither --netns"},
 		{"--random|--plan|" + plan, "--plan and --random are mutually exclusive"},
 		{"--plan|testdata/none.yaml", "testdata/none.yaml"},
 		{"--plan|" + plan, "line 5: unknown field \"nod\", did you mean node?"},

@@ -1,0 +1,91 @@
+package chaos
+
+import (
+	"slices"
+	"strings"
+)
+
+// Title returns the name of the guarantee for people. Name identifies it in JSON.
+func (p Promise) Title() string {
+	titles := map[string]string{
+		"steady: B + r*t": "limit without faults",
+		"join, leave, rolling restart, deploy: B + r*t": "limit during joins and leaves",
+		"kill: B + r*t + lost":                          "limit during crashes",
+		"pause, throttle, cut, slow: B + r*t + split":   "limit during stalls and network faults",
+		"all faults together":                           "limit over the whole run",
+		"several limits, hang up, retry: B":             "limit during disconnects and retries",
+		"charged everywhere or nowhere":                 "multi-limit checks are atomic",
+		"nobody notices":                                "no errors during joins and leaves",
+		"nobody with tokens is refused":                 "no false rejections",
+		"no spending is made up":                        "no overcharges",
+		"every request is answered":                     "every request gets a response",
+		"nodes stay up and come back":                   "no unexpected exits",
+		"service is normal again":                       "recovery after the surge",
+		notForgotten:                                    "no spend is lost",
+		inTime:                                          "response time",
+		failsOver:                                       "failover time",
+		quorumFailsOver:                                 "failover time on the quorum side",
+		converges:                                       "convergence after a partition heals",
+		stepsDown:                                       "step-down time",
+	}
+	if title, ok := titles[p.Name]; ok {
+		return title
+	}
+	return p.Name
+}
+
+// The names of the guarantees that bound a time, which an overloaded machine can make a correct cluster miss.
+const (
+	inTime          = "by its deadline"
+	failsOver       = "answered in full again"
+	quorumFailsOver = "others answer in full again"
+	converges       = "one holder each after heal"
+	stepsDown       = "wrong rejections end"
+)
+
+func (p Promise) isTimeBound() bool {
+	return slices.Contains([]string{inTime, failsOver, quorumFailsOver, converges, stepsDown}, p.Name)
+}
+
+// Title returns the name of h for people. Name identifies it in JSON.
+func (h Half) Title() string {
+	return either(h.Name == TooMuch, "no over-admission", "no false rejections")
+}
+
+// Conclusion returns the result for people. It names each guarantee that failed, and separates violated limits from missed time bounds.
+func (v Verdict) Conclusion() string {
+	var limits, times, others []string
+	for i := range v.Promises {
+		p, group := &v.Promises[i], &others
+		if p.isTimeBound() {
+			group = &times
+		} else if p.Half != "" {
+			group = &limits
+		}
+		if !p.Kept && !slices.Contains(*group, p.Title()) {
+			*group = append(*group, p.Title())
+		}
+	}
+	switch {
+	case v.Kept && v.Stopped:
+		return "All guarantees held until the run was stopped."
+	case v.Kept:
+		return "All guarantees held."
+	}
+	text := listAfter("Limit violated", limits) + listAfter("Time bound missed", times) + listAfter("Guarantee violated", others)
+	if len(limits) == 0 {
+		text += "No limit was violated. "
+		if v.Overloaded != "" {
+			text += "This machine was overloaded, which may be the cause: repeat the run on an idle one, or lower --rate."
+		}
+	}
+	return strings.TrimSpace(text)
+}
+
+// listAfter returns a sentence that lists the items after a heading, or "" if there are none.
+func listAfter(heading string, items []string) string {
+	if len(items) == 0 {
+		return ""
+	}
+	return heading + ": " + strings.Join(items, "; ") + ". "
+}

@@ -1,0 +1,26 @@
+package chaos
+
+import "testing"
+
+// The conclusion names what failed. Overload may excuse a time bound, but never a violated limit.
+func TestConclusion(t *testing.T) {
+	late, exceeded := Promise{Name: failsOver}, Promise{Name: "kill: B + r*t + lost", Half: TooMuch}
+	for _, c := range []struct {
+		verdict Verdict
+		want    string
+	}{
+		{Verdict{Kept: true, Promises: []Promise{{Name: failsOver, Kept: true}}}, "All guarantees held."},
+		{Verdict{Promises: []Promise{late, late}}, "Time bound missed: failover time. No limit was violated."},
+		{Verdict{Promises: []Promise{{Name: "nobody notices"}}}, "Guarantee violated: no errors during joins and leaves. No limit was violated."},
+		{Verdict{Promises: []Promise{late, exceeded}, Overloaded: "busy"}, "Limit violated: limit during crashes. Time bound missed: failover time."},
+		{
+			Verdict{Promises: []Promise{late}, Overloaded: "busy"},
+			"Time bound missed: failover time. No limit was violated. " +
+				"This machine was overloaded, which may be the cause: repeat the run on an idle one, or lower --rate.",
+		},
+	} {
+		if got := c.verdict.Conclusion(); got != c.want {
+			t.Errorf("conclusion of %+v\n got %q\nwant %q", c.verdict.Promises, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,206 @@
+package chaos
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/noriahq/noria/e2e/internal/launch"
+)
+
+// ServiceConfig describes how to start the replicas of an HTTP service, and how to send them a limited request.
+type ServiceConfig struct {
+	// Command is the shell command that runs one replica in the foreground. It must contain {port}, and these are replaced:
+	//
+	//	{port}    a free TCP port for HTTP
+	//	{name}    the replica's name in the plan, such as a
+	//	{gossip}  a free HOST:PORT for gossip
+	//	{seeds}   that address and those of the running replicas, separated by commas
+	Command string
+
+	// URL is the limited endpoint, such as http://127.0.0.1:{port}/orders. In URL, Headers and Body, {key} stands for the caller.
+	// On Linux, each caller also has its own source address in 127.0.0.0/8.
+	URL     string
+	Headers []string // "Name: value"
+	Body    string   // if not empty, requests are POSTs
+
+	// ReadyURL responds with 200 once a replica is ready. Default: it is ready once its port accepts connections.
+	ReadyURL string
+}
+
+// Service returns a Fleet of the replicas that c describes. It starts nothing yet. The service applies its own limits, so a plan
+// for it has one Limit, which names the limit to expect, with a cost of 1.
+//
+// A response counts as allowed if its status is below 400, and as denied if it is 429 or 503. It counts as degraded if it is 503,
+// or if its RateLimit header omits a limit that RateLimit-Policy lists.
+func Service(c ServiceConfig) (Fleet, error) {
+	if !strings.Contains(c.Command, "{port}") {
+		return nil, errors.New(`the command has no {port}, so replicas would share one port; use a command such as "PORT={port} ./shop"`)
+	}
+	client, err := newServiceClient(c)
+	if err != nil {
+		return nil, err
+	}
+	return &service{command: c.Command, client: client, replicas: map[string]*replica{}}, nil
+}
+
+// A service is the Fleet of Service. It also implements Witness.
+type service struct {
+	command string
+	client  *serviceClient
+
+	mu       sync.Mutex
+	replicas map[string]*replica // the latest process of each name; guarded by mu
+}
+
+// A replica is one process group of a service.
+type replica struct {
+	*launch.Process
+	port, gossip string
+	isStopped    bool // by the plan; guarded by service.mu
+}
+
+// Start implements Fleet.
+func (s *service) Start(ctx context.Context, name string) error {
+	r, err := s.launch(ctx, name)
+	if err != nil {
+		return err
+	}
+	for {
+		err := s.client.probe(ctx, r.port)
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-r.Ended():
+			return fmt.Errorf("exited before it was ready; %s", r.Log.Tail(10))
+		case <-ctx.Done():
+			return fmt.Errorf("not ready on port %s: %w; %s", r.port, err, r.Log.Tail(10))
+		case <-time.After(20 * time.Millisecond):
+		}
+	}
+}
+
+// launch starts the process of a replica.
+func (s *service) launch(ctx context.Context, name string) (*replica, error) {
+	ports, err := freePorts(ctx, 2)
+	if err != nil {
+		return nil, err
+	}
+	r := &replica{port: ports[0], gossip: net.JoinHostPort(loopback, ports[1])}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	seeds := []string{r.gossip}
+	for _, other := range s.replicas {
+		if other.Alive() && !other.isStopped {
+			seeds = append(seeds, other.gossip)
+		}
+	}
+	command := strings.NewReplacer("{port}", r.port, "{name}", name, "{gossip}", r.gossip, "{seeds}", strings.Join(seeds, ",")).Replace(s.command)
+	r.Process, err = launch.Start(launch.Command{Name: name, Path: "sh", Args: []string{"-c", command}, Env: os.Environ(), WholeGroup: true})
+	if err != nil {
+		return nil, err
+	}
+	s.replicas[name] = r
+	return r, nil
+}
+
+// freePorts returns n different TCP ports that were just free on loopback.
+func freePorts(ctx context.Context, n int) (ports []string, err error) {
+	listeners := make([]net.Listener, 0, n)
+	defer func() {
+		for _, l := range listeners {
+			_ = l.Close() // it has accepted nothing
+		}
+	}()
+	for range n {
+		l, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(loopback, "0"))
+		if err != nil {
+			return nil, fmt.Errorf("find a free port: %w", err)
+		}
+		listeners = append(listeners, l)
+		ports = append(ports, strconv.Itoa(l.Addr().(*net.TCPAddr).Port))
+	}
+	return ports, nil
+}
+
+// replica returns the latest replica with the given name, which has been started.
+func (s *service) replica(name string) *replica {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.replicas[name]
+}
+
+// Leave implements Fleet. It ignores the exit status, which may be that of a shell.
+func (s *service) Leave(ctx context.Context, name string) error {
+	return s.stop(ctx, name, syscall.SIGTERM)
+}
+
+// Kill implements Fleet.
+func (s *service) Kill(ctx context.Context, name string) error {
+	return s.stop(ctx, name, syscall.SIGKILL)
+}
+
+func (s *service) stop(ctx context.Context, name string, sig syscall.Signal) error {
+	r := s.replica(name)
+	s.mu.Lock()
+	r.isStopped = true
+	s.mu.Unlock()
+	if !r.Alive() {
+		return fmt.Errorf("%s had exited unexpectedly; %s", name, r.Log.Tail(10))
+	}
+	if err := r.Signal(sig); err != nil {
+		return err
+	}
+	if _, err := r.Wait(ctx); err != nil {
+		r.Kill() // its name may be reused, and Close would miss it
+		return err
+	}
+	return nil
+}
+
+// Pause implements Fleet.
+func (s *service) Pause(_ context.Context, name string) error { return s.replica(name).Pause() }
+
+// Resume implements Fleet.
+func (s *service) Resume(_ context.Context, name string) error { return s.replica(name).Resume() }
+
+// Check implements Fleet.
+func (s *service) Check(ctx context.Context, name string, c Check) (Answer, error) {
+	answer, err := s.client.send(ctx, s.replica(name).port, c.Key)
+	answer.Node = name
+	return answer, err
+}
+
+// Fallen implements Witness.
+func (s *service) Fallen() (exited []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name, r := range s.replicas {
+		if !r.Alive() && !r.isStopped {
+			exited = append(exited, fmt.Sprintf("%s exited unexpectedly; %s", name, r.Log.Tail(10)))
+		}
+	}
+	return exited
+}
+
+// Changes implements Witness. A service does not report its members.
+func (s *service) Changes() int { return 0 }
+
+// Close implements Fleet.
+func (s *service) Close() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, r := range s.replicas {
+		r.Kill()
+	}
+	s.client.close()
+	return nil
+}
