@@ -17,6 +17,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/persist"
 	"github.com/noriahq/noria/cluster/internal/wait"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -300,17 +301,8 @@ func (n *Node) Wait(ctx context.Context, req bucket.Request) (bucket.Decision, e
 
 // MaxDelay returns the longest wait in a limit's queue that ctx's deadline allows, for bucket.Request.CapDelay. It returns
 // bucket.Never if ctx has no deadline.
-//
-// It reserves a tenth of the remaining time, at most 50 ms, for the round trip to the holder. Under overload, each turn goes to
-// the first request that just accepts it. Without a margin, all of these requests would miss their deadlines.
-func MaxDelay(ctx context.Context) time.Duration {
-	end, ok := ctx.Deadline()
-	if !ok {
-		return bucket.Never
-	}
-	left := max(time.Until(end), 0)
-	return left - min(left/10, 50*time.Millisecond)
-}
+// It leaves a tenth of the remaining time, at most 50 ms, for the round trip to the holder.
+func MaxDelay(ctx context.Context) time.Duration { return protocol.MaxDelay(ctx) }
 
 // minRetry is the shortest pause between two checks of Wait.
 const minRetry = time.Millisecond

@@ -51,6 +51,10 @@ type Config struct {
 	// noria.Start is the import path of the main package, without major versions.
 	Program string
 
+	// Embedded makes errors, logs and Status recommend the Go API of package transport/noria instead of the noria binary's
+	// flags and commands. noria.Start sets it.
+	Embedded bool
+
 	// Label names the cluster, up to 64 bytes. Nodes with another label are refused. Default: "noria".
 	Label string
 

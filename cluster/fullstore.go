@@ -1,10 +1,10 @@
 package cluster
 
 import (
-	"log/slog"
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/advice"
 )
 
 // A fullStore counts what has happened to quotas because one of the node's stores had no room for them.
@@ -33,18 +33,18 @@ func (q *quotaCount) takeUnlogged() uint64 {
 }
 
 // report logs the quotas that were dropped or refused since its last lines, once in undecidedRepeat at most.
-func (f *fullStore) report(now bucket.Instant, log *slog.Logger, store *bucket.Store) {
+func (f *fullStore) report(now bucket.Instant, node *self, store *bucket.Store) {
 	if now < f.nextLog {
 		return
 	}
 	maxKeys, _ := store.Most()
 	dropped, refused := f.dropped.takeUnlogged(), f.refused.takeUnlogged()
 	if dropped > 0 {
-		log.Error("the spending of quotas was dropped for lack of room; raise --max-keys",
+		node.log.Error("key capacity reached; quota spend dropped", "help", node.advise(advice.StoreFull),
 			"key_count", dropped, "limit", f.dropped.last.Load().String(), "max_keys", maxKeys)
 	}
 	if refused > 0 {
-		log.Error("new keys under quotas were refused for lack of room; raise --max-keys",
+		node.log.Error("key capacity reached; new quota keys rejected", "help", node.advise(advice.StoreFull),
 			"request_count", refused, "limit", f.refused.last.Load().String(), "max_keys", maxKeys)
 	}
 	if dropped+refused > 0 {

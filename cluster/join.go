@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/advice"
 	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/ring"
@@ -50,7 +51,7 @@ func addJoinWarnings(s *Status, n *Node) {
 	if err := n.JoinErr(); err != nil && v == nil {
 		s.JoinError = fmt.Sprintf("%v: %v", ErrNotReady, err)
 		if errors.Is(err, ErrNoSeed) && !errors.Is(err, gossip.ErrSecret) {
-			s.JoinError += "; start a seed or, if none will come back, restart this node with --serve-alone"
+			s.JoinError += "; " + n.self.advise(advice.NoSeed)
 		}
 		s.Warnings = append(s.Warnings, s.JoinError)
 	}

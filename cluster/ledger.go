@@ -2,16 +2,16 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // ErrOlderMembers is wrapped by the errors of a remote client whose node runs an earlier release, or has such members. A Node
 // never returns it.
-var ErrOlderMembers = errors.New("members run an earlier release")
+var ErrOlderMembers = protocol.ErrOlderMembers
 
 // Ledger returns the node's copy of the fleet's ledger. It is the same Map for the life of the node. Only Amend may change it.
 // It is loading until the node has the ledger, which is before the node is ready.

@@ -11,6 +11,7 @@ import (
 	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/commit"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -62,7 +63,7 @@ func loanOf(a *Ask) borrow.Loan {
 }
 
 // ErrNotLent is the error of Node.Lend if the holder of the key cannot be reached, or does not lend at the moment.
-var ErrNotLent = errors.New("the holder of the key does not lend")
+var ErrNotLent = protocol.ErrNotLent
 
 // The bounds on the length of an outside borrower's name, in bytes. The minimum is enough for a random name that cannot be
 // guessed.

@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/advice"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
@@ -21,6 +22,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/persist"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/schedule"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
@@ -28,14 +30,14 @@ import (
 
 // Errors of a Node's methods. A returned error wraps one of them, or one of package bucket's, and has the details.
 var (
-	ErrConfig    = errors.New("bad configuration")
-	ErrNotReady  = errors.New("node has not joined yet")
-	ErrClosed    = errors.New("node is closed")
+	ErrConfig    = protocol.ErrConfig
+	ErrNotReady  = protocol.ErrNotReady
+	ErrClosed    = protocol.ErrClosed
 	ErrNameTaken = gossip.ErrIDTaken
 	ErrMismatch  = members.ErrMismatch // it has another label, other ring parameters, or an unsupported release
 	ErrNoSeed    = members.ErrNoSeed
-	ErrNotSaved  = persist.ErrNotSaved                                   // the files of the last save stay
-	ErrTooLate   = errors.New("deadline is before the tokens are there") // Wait returns it
+	ErrNotSaved  = persist.ErrNotSaved // the files of the last save stay
+	ErrTooLate   = protocol.ErrTooLate // Wait returns it
 )
 
 // A Node is one member of a cluster. Its methods are safe for concurrent use. It answers checks once Ready is closed.
@@ -150,7 +152,8 @@ func (n *Node) gossipConfig(peer string) gossip.Config {
 func (n *Node) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(n.guard.Context(ctx))
 	defer cancel()
-	if n.load(ctx); n.guard.Err() != nil {
+	n.load(ctx)
+	if n.guard.Err() != nil {
 		return n.guard.Log()
 	}
 	if err := n.ledger.Load(); err != nil {
@@ -163,7 +166,7 @@ func (n *Node) Run(ctx context.Context) error {
 	_, peer := n.Addrs()
 	n.self.log.Info("opened", "gossip", g.Addr(), "peer", peer)
 	if hasLoopbackPeer(g.Addr(), peer) {
-		n.self.log.Warn("other machines cannot forward checks to this node's loopback peer address", "gossip", g.Addr(), "peer", peer, "help", loopbackPeerAdvice)
+		n.self.log.Warn("other machines cannot forward checks to this node's loopback peer address", "gossip", g.Addr(), "peer", peer, "help", n.self.advise(advice.LoopbackPeer))
 	}
 	close(n.opened)
 	tasks, ctx := errgroup.WithContext(ctx)
@@ -211,6 +214,9 @@ func (n *Node) open(stop context.CancelFunc) (*gossip.Gossip, error) {
 	g, err := gossip.New(n.gossipConfig(peer))
 	if err == nil {
 		err = g.Start()
+	}
+	if errors.Is(err, gossip.ErrNoAddress) {
+		err = fmt.Errorf("%w; %s", err, n.self.advise(advice.NoAddress))
 	}
 	if err != nil {
 		return nil, errors.Join(err, n.self.config.Transport.Close())

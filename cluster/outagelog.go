@@ -7,6 +7,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/advice"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
@@ -89,7 +90,11 @@ func (o *outageLog) warnOfMinority(ctx context.Context) error {
 			continue
 		}
 		logged, named = now, missing
-		attrs := []any{"missing", missing, "silent", o.peers.View().SilentHolders(), "help", "start them again or, if they will not come back: " + ForgetCommand(missing)}
+		help := "restart them or, if they are permanently lost, run: " + ForgetCommand(missing)
+		if o.self.config.Embedded {
+			help = o.self.advise(advice.MissingHolders)
+		}
+		attrs := []any{"missing", missing, "silent", o.peers.View().SilentHolders(), "help", help}
 		if o.driver.Outage().IsJoining() {
 			o.self.log.Warn("this node waits to be admitted: too many members are missing", attrs...)
 		} else {

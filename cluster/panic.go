@@ -1,9 +1,8 @@
 package cluster
 
 import (
-	"errors"
-
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // After a panic the state of a node may be wrong, so the node ends like a process that crashes. It decides nothing more, sends
@@ -13,7 +12,7 @@ import (
 // because its caller may recover a panic and go on, as net/http does.
 
 // ErrPanicked is the error of Run after a panic in the node. The errors of later calls wrap both it and ErrNotReady.
-var ErrPanicked = errors.New("node has ended after a panic")
+var ErrPanicked = protocol.ErrPanicked
 
 // catchAnswers is Guard.Catch for Node.Answer. No answer of a node that has panicked counts, so the askers look for the next holder.
 func (n *Node) catchAnswers(asks []Ask) {

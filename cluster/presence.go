@@ -13,6 +13,8 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/advice"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -93,9 +95,9 @@ func (n *Node) Missing() []ring.Member {
 
 // Errors of Forget.
 var (
-	ErrAlive      = errors.New("member is alive")                        // a member that is alive leaves by itself when it is stopped
-	ErrNotMissing = errors.New("no such member is missing")              // it has left, was forgotten, or has never been a member
-	ErrUnsure     = errors.New("members may be alive where nobody sees") // an operator has to confirm that they are dead
+	ErrAlive      = protocol.ErrAlive      // a member that is alive leaves by itself when it is stopped
+	ErrNotMissing = protocol.ErrNotMissing // it has left, was forgotten, or has never been a member
+	ErrUnsure     = protocol.ErrUnsure     // an operator has to confirm that they are dead
 )
 
 // Forget removes members that are missing, as if they had left. They stop counting for the majority: at this node at once, and at
@@ -110,7 +112,7 @@ func (n *Node) Forget(ctx context.Context, ids []ring.Member, sure bool) (err er
 	defer n.guard.Catch(&err)
 	v := n.peers.View()
 	if v == nil {
-		return fmt.Errorf("%w: if no seed will come back, restart it with --serve-alone first", ErrNotReady)
+		return fmt.Errorf("%w: %s", ErrNotReady, n.self.advise(advice.NoSeed))
 	}
 	missing := n.driver.Absent()
 	for _, id := range ids {

@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/advice"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/election"
 	"github.com/noriahq/noria/cluster/internal/ledgersync"
@@ -296,7 +297,7 @@ func (r *readiness) twinProblems(v *peers.View, twins []gossip.Twin) (lines []st
 		if t.Boot > r.self.boot && v != nil && v.HasThird(r.self.name, t.ID) {
 			continue
 		}
-		lines = append(lines, fmt.Sprintf("%s advertises this node's address, %s: %s", t.ID, t.Address, gossip.TwinAdvice))
+		lines = append(lines, fmt.Sprintf("%s advertises this node's address, %s: %s", t.ID, t.Address, r.self.advise(advice.DuplicateAddress)))
 	}
 	return lines
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/advice"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
@@ -40,6 +41,9 @@ func (s *self) now() bucket.Instant { return bucket.Instant(s.clock.Now()) }
 
 // isGateway reports whether this node is a gateway at the moment.
 func (s *self) isGateway() bool { return s.config.Role != RoleHolder && !s.isPromoted.Load() }
+
+// advise returns a in the terms of the program that runs this node.
+func (s *self) advise(a advice.Advice) string { return a.For(s.config.Embedded) }
 
 // hello returns this node's introduction to peers.
 func (s *self) hello() Hello {

@@ -10,6 +10,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/advice"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/telemetry"
@@ -53,6 +54,8 @@ type Status struct {
 
 	UnknownPartitions int      `json:"unknown_partitions,omitempty"` // partitions in the whole fleet whose spending is lost: see Node.BeginAnew
 	Warnings          []string `json:"warnings,omitempty"`           // one line for each problem with saved state or other members or configuration
+
+	Embedded bool `json:"embedded,omitempty"` // see Config.Embedded
 
 	RejectedReload string `json:"rejected_reload,omitempty"` // see Config.RejectedReload
 	JoinError      string `json:"join_error,omitempty"`      // why the node has not joined yet, with advice; also in Warnings
@@ -99,14 +102,10 @@ func (s Status) Trouble() string {
 			"check that no firewall blocks a peer port (%s), which differs from the gossip port", s.Outage.Round(time.Second), s.peerAddresses())
 	}
 	if s.Joining {
-		return fmt.Sprintf("on_lost decides all checks: the node has waited %s for a quorum of the holders (%d) to admit it; "+
-			"restart those that `noria members` shows as missing or, if they are permanently lost, use `noria members forget`", s.Outage.Round(time.Second), s.Holders)
+		return fmt.Sprintf("on_lost decides all checks: the node has waited %s for a quorum of the holders (%d) to admit it; %s",
+			s.Outage.Round(time.Second), s.Holders, advice.MissingHolders.For(s.Embedded))
 	}
-	hear := "hear from this node"
-	if s.Role == RoleGateway {
-		hear = "are reachable"
-	}
-	return fmt.Sprintf("on_lost decides all checks: no quorum for %s, because at most half of the holders (%d) %s", s.Outage.Round(time.Second), s.Holders, hear)
+	return fmt.Sprintf("on_lost decides all checks: no quorum for %s; this node reaches fewer than %d of %d holders", s.Outage.Round(time.Second), s.Holders/2+1, s.Holders)
 }
 
 // peerAddresses returns the peer addresses of the first few members.
@@ -117,9 +116,6 @@ func (s Status) peerAddresses() string {
 	}
 	return strings.Join(all, ", ")
 }
-
-// loopbackPeerAdvice is the fix for a node for which hasLoopbackPeer is true.
-const loopbackPeerAdvice = "set its --peer to an address that other machines can reach"
 
 // hasLoopbackPeer reports whether other machines can gossip with a node at these addresses, but cannot forward checks to it.
 func hasLoopbackPeer(gossipAddr, peerAddr string) bool {
@@ -133,7 +129,7 @@ func (n *Node) Status() Status {
 	defer n.guard.Catch(nil)
 	s := Status{
 		Node: n.self.name, Role: RoleHolder, Label: n.self.config.Label, Ring: n.self.config.Ring.String(), Degraded: n.fallback.decided.Load(),
-		Policy: telemetry.PolicyHash(n.policy.Load()), Policies: 1,
+		Policy: telemetry.PolicyHash(n.policy.Load()), Policies: 1, Embedded: n.self.config.Embedded,
 		Repeated: n.denials.Repeated(), Leased: n.borrower.Checks(),
 	}
 	if n.self.isGateway() {
@@ -158,7 +154,7 @@ func (n *Node) Status() Status {
 	if v := n.peers.View(); v != nil {
 		s.SteppedDown = v.SteppedDown()
 	}
-	s.Impaired = impairment(n.driver.Health(), s.SteppedDown == n.self.name, n.driver.IsDeciding(n.self.now()))
+	s.Impaired = s.impairment(n.driver.Health(), n.driver.IsDeciding(n.self.now()))
 	s.Warnings = s.warnings(n.driver.Partitions())
 	addJoinWarnings(&s, n)
 	n.addLedgerProblems(&s)
@@ -195,7 +191,8 @@ func (n *Node) Status() Status {
 	s.Policies = len(policies)
 	if i := slices.IndexFunc(s.Members, func(m MemberStatus) bool { return hasLoopbackPeer(m.Gossip, m.Peer) }); i >= 0 {
 		m := &s.Members[i]
-		s.Warnings = append(s.Warnings, fmt.Sprintf("%s gossips on %s, but advertises the loopback peer address %s; %s", m.ID, m.Gossip, m.Peer, loopbackPeerAdvice))
+		s.Warnings = append(s.Warnings, fmt.Sprintf("%s gossips on %s, but advertises the loopback peer address %s; %s",
+			m.ID, m.Gossip, m.Peer, advice.LoopbackPeer.For(s.Embedded)))
 	}
 	return s
 }
@@ -288,7 +285,8 @@ func (n *Node) Targets() (members []ring.Member, targets []uint16) {
 }
 
 // impairment returns Status.Impaired.
-func impairment(h core.Health, hasSteppedDown, isHeard bool) string {
+func (s Status) impairment(h core.Health, isHeard bool) string {
+	hasSteppedDown := s.SteppedDown == s.Node
 	switch {
 	case h.DiskFailed && hasSteppedDown:
 		return "the node has stepped down because its state directory cannot be written; check the disk"
@@ -297,7 +295,7 @@ func impairment(h core.Health, hasSteppedDown, isHeard bool) string {
 	case hasSteppedDown && len(h.Unreachable) > 0:
 		return fmt.Sprintf("the node has stepped down because its link to %v is broken; check the network and firewalls", h.Unreachable)
 	case hasSteppedDown && !isHeard:
-		return "the node has stepped down because no other holder reaches its peer port; check firewalls, --advertise-peer and certificates"
+		return "the node has stepped down because no other holder reaches its peer port; " + advice.PeerUnreachable.For(s.Embedded)
 	case hasSteppedDown:
 		return "the node has stepped down, and returns by itself once its disk works and all holders have reached its peer port for a while"
 	}

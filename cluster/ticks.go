@@ -101,7 +101,7 @@ func (n *Node) sweep(now bucket.Instant) {
 	n.hot.Update(now, n.store)
 	n.traffic.Update(now)
 	n.checker.watches.Sweep(now)
-	n.fullStore.report(now, n.self.log, n.store)
+	n.fullStore.report(now, &n.self, n.store)
 }
 
 // followWallClock adjusts the windows of limits if the wall time of Instant 0 is not the given one any more. It returns the wall

@@ -8,6 +8,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/advice"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/persist"
@@ -75,13 +76,12 @@ func (u *unknownSpend) watchUnknown(ctx context.Context) error {
 			total = u.announceUnknown(ctx, max(total, status.Unknown))
 		}
 		if len(status.Awaited) > 0 && len(status.Awaited) != awaited {
-			u.self.log.Warn("this node's files name other holders, and it decides nothing until a majority is back; "+
-				"if they are gone for good, run: noria members forget NAME", "peer", status.Awaited)
+			u.self.log.Warn("waiting for a quorum of the holders in the saved state", "peer", status.Awaited, "help", u.self.advise(advice.MissingHolders))
 		}
 		switch awaited = len(status.Awaited); {
 		case status.Unknown > 0 && (total != last || time.Since(logged) >= remindEvery):
 			logged = time.Now()
-			u.self.log.Error("the spending of some keys is unknown; start the nodes that have it, or run: noria state begin-anew",
+			u.self.log.Error("spend is unknown for some keys", "help", u.self.advise(advice.UnknownSpend),
 				"partition_count", total, "percent_of_keys", 100*float64(total)/float64(u.driver.Partitions()))
 		case status.Unknown == 0 && last > 0:
 			u.self.log.Info("this node holds no more keys whose spending is unknown")
@@ -134,8 +134,8 @@ func (u *unknownSpend) unknownInFleet() int {
 // warnings returns a line for each problem with saved state that an operator has to know of.
 func (s Status) warnings(partitions int) (lines []string) {
 	if s.UnknownPartitions > 0 {
-		lines = append(lines, fmt.Sprintf("spend is unknown for %.1f%% of keys: start the nodes that have it, "+
-			`or accept the loss with "noria state begin-anew"`, 100*float64(s.UnknownPartitions)/float64(partitions)))
+		lines = append(lines, fmt.Sprintf("spend is unknown for %.1f%% of keys: %s",
+			100*float64(s.UnknownPartitions)/float64(partitions), advice.UnknownSpend.For(s.Embedded)))
 	}
 	if s.SteppedDown == s.Node {
 		lines = append(lines, s.Impaired)
@@ -151,8 +151,8 @@ func (s Status) warnings(partitions int) (lines []string) {
 	if len(s.State.Awaited) > 0 {
 		lines = append(lines, fmt.Sprintf("this node's persisted state lists other holders, and it is waiting for a quorum: %v", s.State.Awaited))
 	} else if len(s.Missing) > 1 || len(s.Missing) == 1 && s.Missing[0] != s.SteppedDown {
-		lines = append(lines, fmt.Sprintf("holders are missing: %v; any usage they recorded without this node counts only after they return; "+
-			`start them, or see "noria members"`, s.Missing[:min(len(s.Missing), peers.MaxNames)]))
+		lines = append(lines, fmt.Sprintf("holders are missing: %v; any usage they recorded without this node counts only after they return; %s",
+			s.Missing[:min(len(s.Missing), peers.MaxNames)], advice.MissingHolders.For(s.Embedded)))
 	}
 	if s.State.JournalErr != "" && s.SteppedDown == s.Node {
 		lines = append(lines, "the journal cannot be written: "+s.State.JournalErr)

@@ -10,6 +10,7 @@ import (
 	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/advice"
 	"github.com/noriahq/noria/cluster/internal/backlog"
 	"github.com/noriahq/noria/cluster/internal/commit"
 	"github.com/noriahq/noria/cluster/internal/denials"
@@ -140,7 +141,7 @@ func (n *Node) connectMembership() {
 	}
 	n.ledger = ledgersync.New(ledgersync.Config{
 		Core: n.driver, Peers: n.peers, Self: n.self.name, Boot: n.self.boot, GatewayOnly: c.Role == RoleGateway, Dir: c.State, Log: n.self.log,
-		ErrNotReady: ErrNotReady, ForgetAfter: cmp.Or(c.ForgetAfter, timing.ForgetAfter), OthersWait: othersWait, LogEvery: problemsTick,
+		QuorumAdvice: n.self.advise(advice.MissingHolders), ForgetAfter: cmp.Or(c.ForgetAfter, timing.ForgetAfter), OthersWait: othersWait, LogEvery: problemsTick,
 		Now: n.self.now, IsGateway: n.self.isGateway, IsLeaving: n.self.leaving.Load, Problems: n.readiness.problems, Pulse: n.self.pulse.next,
 		Gossiped: func() gossip.View { return n.self.openGossip().View() }, OnAmend: n.self.events.AddChanges,
 	})

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // Errors of requests that do not get as far as a limiter.
@@ -100,28 +100,28 @@ func failureTable() []failureRow {
 		{ErrUndecided, unavailable("undecided", "Rate limit check unavailable")},
 		{ErrRequest, badInput("bad-request", "Bad request")},
 
-		{cluster.ErrNotReady, unavailable("not-ready", "Node not ready")},
-		{cluster.ErrPanicked, unavailable("closed", "Node is shutting down")},
-		{cluster.ErrClosed, unavailable("closed", "Node is shutting down")},
-		{cluster.ErrPeerLost, unavailable("peer-lost", "Key holder unreachable")},
-		{cluster.ErrPeerSilent, unavailable("peer-lost", "Key holder unreachable")},
-		{cluster.ErrPeerBusy, unavailable("peer-lost", "Key holder unreachable")},
-		{cluster.ErrPeerRefused, unavailable("peer-lost", "Key holder unreachable")},
-		{cluster.ErrPeerShutdown, unavailable("closed", "Node is shutting down")},
-		{cluster.ErrNoSeed, unavailable("not-ready", "Node not ready")},
-		{cluster.ErrNameTaken, newFailure(codes.AlreadyExists, http.StatusConflict, "name-taken", "Name already in use")},
-		{cluster.ErrMismatch, newFailure(codes.FailedPrecondition, http.StatusConflict, "mismatch", "Node is incompatible with this cluster")},
-		{cluster.ErrConfig, badInput("bad-configuration", "Invalid configuration")},
-		{cluster.ErrNotLent, newFailure(codes.FailedPrecondition, http.StatusConflict, "not-lent", "Lease not granted")},
-		{cluster.ErrOld, unavailable("old-holder", "Key holder runs an older version")}, //nolint:staticcheck // a released error code
-		{cluster.ErrAskInvalid, newFailure(codes.Internal, http.StatusInternalServerError, "internal", "Internal error")},
-		{cluster.ErrAlive, newFailure(codes.FailedPrecondition, http.StatusConflict, "member-alive", "Member is alive")},
-		{cluster.ErrNotMissing, newFailure(codes.NotFound, http.StatusNotFound, "not-missing", "Member is not missing")},
-		{cluster.ErrUnsure, newFailure(codes.FailedPrecondition, http.StatusConflict, "may-be-alive", "Member may be alive")},
-		{cluster.ErrOlderMembers, newFailure(codes.FailedPrecondition, http.StatusConflict, "older-members", "Member runs an older version")},
-		{cluster.ErrNotSaved, newFailure(codes.Internal, http.StatusInternalServerError, "internal", "Internal error")},
+		{protocol.ErrNotReady, unavailable("not-ready", "Node not ready")},
+		{protocol.ErrPanicked, unavailable("closed", "Node is shutting down")},
+		{protocol.ErrClosed, unavailable("closed", "Node is shutting down")},
+		{protocol.ErrPeerLost, unavailable("peer-lost", "Key holder unreachable")},
+		{protocol.ErrPeerSilent, unavailable("peer-lost", "Key holder unreachable")},
+		{protocol.ErrPeerBusy, unavailable("peer-lost", "Key holder unreachable")},
+		{protocol.ErrPeerRefused, unavailable("peer-lost", "Key holder unreachable")},
+		{protocol.ErrPeerShutdown, unavailable("closed", "Node is shutting down")},
+		{protocol.ErrNoSeed, unavailable("not-ready", "Node not ready")},
+		{protocol.ErrNameTaken, newFailure(codes.AlreadyExists, http.StatusConflict, "name-taken", "Name already in use")},
+		{protocol.ErrMismatch, newFailure(codes.FailedPrecondition, http.StatusConflict, "mismatch", "Node is incompatible with this cluster")},
+		{protocol.ErrConfig, badInput("bad-configuration", "Invalid configuration")},
+		{protocol.ErrNotLent, newFailure(codes.FailedPrecondition, http.StatusConflict, "not-lent", "Lease not granted")},
+		{protocol.ErrOld, unavailable("old-holder", "Key holder runs an older version")}, //nolint:staticcheck // a released error code
+		{protocol.ErrAskInvalid, newFailure(codes.Internal, http.StatusInternalServerError, "internal", "Internal error")},
+		{protocol.ErrAlive, newFailure(codes.FailedPrecondition, http.StatusConflict, "member-alive", "Member is alive")},
+		{protocol.ErrNotMissing, newFailure(codes.NotFound, http.StatusNotFound, "not-missing", "Member is not missing")},
+		{protocol.ErrUnsure, newFailure(codes.FailedPrecondition, http.StatusConflict, "may-be-alive", "Member may be alive")},
+		{protocol.ErrOlderMembers, newFailure(codes.FailedPrecondition, http.StatusConflict, "older-members", "Member runs an older version")},
+		{protocol.ErrNotSaved, newFailure(codes.Internal, http.StatusInternalServerError, "internal", "Internal error")},
 
-		{cluster.ErrTooLate, newFailure(codes.DeadlineExceeded, http.StatusGatewayTimeout, "too-late", "Wait would exceed the deadline")},
+		{protocol.ErrTooLate, newFailure(codes.DeadlineExceeded, http.StatusGatewayTimeout, "too-late", "Wait would exceed the deadline")},
 		{context.DeadlineExceeded, newFailure(codes.DeadlineExceeded, http.StatusGatewayTimeout, "deadline", "Deadline exceeded")},
 		{context.Canceled, newFailure(codes.Canceled, statusClosedRequest, "canceled", "Client closed the request")},
 	}

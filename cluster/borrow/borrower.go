@@ -19,7 +19,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
-	"github.com/noriahq/noria/cluster/telemetry"
+	"github.com/noriahq/noria/cluster/internal/hotkeys"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -29,7 +29,7 @@ import (
 // If the set of a key is full, the key gets no lease.
 type Borrower struct {
 	holders Holders
-	hot     *telemetry.HotKeys
+	hot     *hotkeys.HotKeys
 
 	tables   func() *tables // makes them at its first call, so that a node that never borrows has none
 	renewals chan renewal
@@ -89,7 +89,7 @@ type Lease struct {
 
 // New returns a Borrower without leases. The Borrower uses holders to get leases. If hot is not nil, the Borrower reports to it
 // the checks that leases allow.
-func New(holders Holders, hot *telemetry.HotKeys) *Borrower {
+func New(holders Holders, hot *hotkeys.HotKeys) *Borrower {
 	return &Borrower{holders: holders, hot: hot, tables: sync.OnceValue(newTables), renewals: make(chan renewal, maxRenewals)}
 }
 
@@ -173,7 +173,7 @@ func (b *Borrower) take(now bucket.Instant, l *Lease, r *bucket.Request, d *buck
 		l.missed.Add(1)
 		return false
 	}
-	if l.spends.Add(1)%telemetry.SampleEvery == 0 && b.hot != nil {
+	if l.spends.Add(1)%hotkeys.SampleEvery == 0 && b.hot != nil {
 		b.hot.AddLeased(r.Key)
 	}
 	d.Allowed, d.Source, d.Node = true, bucket.FromLease, string(*l.holder.Load())

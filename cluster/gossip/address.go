@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// errNoAddress names the settings to use when a node cannot find the IP at which others reach it.
-var errNoAddress = errors.New("set Advertise (--advertise-gossip, or --advertise-peer for both ports) to the IP at which others reach this node")
+// ErrNoAddress reports that a node cannot determine the IP at which others reach it. Config.Advertise fixes that.
+var ErrNoAddress = errors.New("no IP address to advertise")
 
 // resolveWait limits how long a starting node looks up the host name of its own peer address.
 const resolveWait = 3 * time.Second
@@ -145,10 +145,10 @@ func (w *wire) setAdvertised(c Config) error {
 	wish := c.advertiseAddr()
 	if wish == "" {
 		if err != nil {
-			return fmt.Errorf("%w: %w", err, errNoAddress)
+			return fmt.Errorf("%w: %w", err, ErrNoAddress)
 		}
 		if ip.IsUnspecified() {
-			return errNoAddress
+			return ErrNoAddress
 		}
 		w.ip, w.port = ip, port
 		return nil

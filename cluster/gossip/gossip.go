@@ -21,14 +21,15 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
 // Errors of a Gossip's methods. Returned errors wrap one of them and add the details.
 var (
 	ErrClosed   = errors.New("gossip is closed")
-	ErrMismatch = errors.New("node does not fit this cluster") // it has another label, other ring parameters, or an unsupported release
-	ErrIDTaken  = errors.New("name is taken by a live node")   // see Config.RefuseTakenID
+	ErrMismatch = protocol.ErrMismatch  // it has another label, other ring parameters, or an unsupported release
+	ErrIDTaken  = protocol.ErrNameTaken // see Config.RefuseTakenID
 	ErrNoSeed   = errors.New("no seed could be joined")
 )
 

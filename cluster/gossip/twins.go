@@ -126,15 +126,17 @@ func (g *Gossip) checkTwin(w *wire, m Member, now time.Time) error {
 }
 
 // TwinAdvice is the advice to operators about a Twin.
+//
+// Deprecated: cluster.Status.Problems has the advice that fits the program.
 const TwinAdvice = "set --advertise-peer, or --advertise-gossip, on both to the address at which others reach them"
 
 func errTwin(id ring.Member, addr string) error {
-	return fmt.Errorf("node %s advertises this node's address, %s: %s", id, addr, TwinAdvice)
+	return fmt.Errorf("node %s advertises this node's address, %s: each node must advertise its own", id, addr)
 }
 
 // warnOfTwin logs that t is confirmed. It is not called again for t until t has been forgotten.
 func (g *Gossip) warnOfTwin(t Twin) {
-	g.journal.enqueue(slog.LevelWarn, "another node tells others the address of this node, so that neither can be reached: "+TwinAdvice,
+	g.journal.enqueue(slog.LevelWarn, "another node advertises this node's address, so neither is reachable; each must advertise its own",
 		slog.String("peer", string(t.ID)), slog.String("address", t.Address))
 }
 

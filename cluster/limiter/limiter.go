@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // Errors of a Limiter. A Limiter returns errors of its Cluster unchanged. Errors of Wait may also wrap cluster.ErrTooLate.
@@ -40,8 +40,6 @@ type Blocker interface {
 	// Block denies all requests for r's key for d.
 	Block(ctx context.Context, r bucket.Request, d time.Duration) error
 }
-
-var _ Blocker = (*cluster.Node)(nil)
 
 // Config configures a Limiter.
 type Config struct {
@@ -186,12 +184,12 @@ func (l *Limiter) Wait(ctx context.Context, key string, n int64) (bucket.Decisio
 	if isExcess(&r) {
 		d, err := l.check(ctx, r)
 		if err == nil {
-			err = fmt.Errorf("%w: %w: cost %d exceeds the burst of limit %q", cluster.ErrTooLate, bucket.ErrCost, n, r.Limit)
+			err = fmt.Errorf("%w: %w: cost %d exceeds the burst of limit %q", protocol.ErrTooLate, bucket.ErrCost, n, r.Limit)
 		}
 		return d, err
 	}
 	return l.lines.Wait(ctx, r.Key, n, r.Limit, func(ctx context.Context) (bucket.Decision, error) {
-		r.CapDelay(cluster.MaxDelay(ctx))
+		r.CapDelay(protocol.MaxDelay(ctx))
 		return l.config.Cluster.Check(ctx, r)
 	})
 }

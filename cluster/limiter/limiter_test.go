@@ -16,6 +16,8 @@ import (
 	"github.com/noriahq/noria/cluster/limiter"
 )
 
+var _ limiter.Blocker = (*cluster.Node)(nil)
+
 func parse(t testing.TB, text string) bucket.Limit {
 	t.Helper()
 	l, err := bucket.ParseLimit(text)

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // Lines order the callers that wait for tokens: there is one line for each key, and its callers are served in the order
@@ -139,7 +139,7 @@ func (ls *Lines) waitTurn(ctx context.Context, w *waiter, d bucket.Decision, hea
 		}
 		heard = false
 		if d.RetryAfter == bucket.Never {
-			return d, fmt.Errorf("%w: the limit will never have enough tokens", cluster.ErrTooLate)
+			return d, fmt.Errorf("%w: the limit will never have enough tokens", protocol.ErrTooLate)
 		}
 		if d.TooLate {
 			return d, lateTurnError(d.RetryAfter)
@@ -171,7 +171,7 @@ func (ls *Lines) setWait(w *waiter, wait time.Duration) error {
 			continue
 		}
 		if i == 0 {
-			return fmt.Errorf("%w: tokens will be available in %v", cluster.ErrTooLate, wait) // the next waiter will ask on its own
+			return fmt.Errorf("%w: tokens will be available in %v", protocol.ErrTooLate, wait) // the next waiter will ask on its own
 		}
 		cost -= o.cost // o will not take its tokens
 		o.signal(err)
@@ -199,7 +199,7 @@ func (at *line) checkDeadline(cost int64, w *waiter) error {
 	if left := time.Until(w.end); more != bucket.Never && time.Until(at.ready) <= left-more {
 		return nil
 	}
-	return fmt.Errorf("%w: too many callers are ahead in the queue", cluster.ErrTooLate)
+	return fmt.Errorf("%w: too many callers are ahead in the queue", protocol.ErrTooLate)
 }
 
 // dequeue removes w from its line. If w was the first, the next waiter gets its turn.
@@ -241,7 +241,7 @@ func waitDelay(ctx context.Context, delay time.Duration) error {
 
 // lateTurnError returns the error for a turn that comes too late by the given time.
 func lateTurnError(excess time.Duration) error {
-	return fmt.Errorf("%w: the wait in the queue is %v too long", cluster.ErrTooLate, excess)
+	return fmt.Errorf("%w: the wait in the queue is %v too long", protocol.ErrTooLate, excess)
 }
 
 // sleep waits for d, or until ctx ends.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 const (
@@ -98,7 +98,7 @@ func isBusy(d *bucket.Decision) bool { return !d.Banned && d.MayReturn(1) }
 
 // awaitAttempt reserves a token of key, and waits in line while running attempts may return one.
 func (l *Limiter) awaitAttempt(ctx context.Context, key string) (r *Reservation, err error) {
-	waiting, cancel := context.WithTimeout(ctx, min(l.config.TryWait, cluster.MaxDelay(ctx)))
+	waiting, cancel := context.WithTimeout(ctx, min(l.config.TryWait, protocol.MaxDelay(ctx)))
 	defer cancel()
 	pause := firstTryPoll / 2
 	// The check uses ctx, so that the end of the wait does not interrupt it.
@@ -138,10 +138,10 @@ func (l *Limiter) settleAttempt(ctx context.Context, s bucket.Settlement, repeat
 	sending, cancel := context.WithTimeout(ctx, settleWait)
 	defer cancel()
 	_, err := l.config.Cluster.Settle(sending, s)
-	if errors.Is(err, cluster.ErrOlderMembers) {
+	if errors.Is(err, protocol.ErrOlderMembers) {
 		return err
 	}
-	if err != nil && !errors.Is(err, cluster.ErrNotReady) && repeats > 0 {
+	if err != nil && !errors.Is(err, protocol.ErrNotReady) && repeats > 0 {
 		l.settleLater(ctx, s, repeats-1)
 	}
 	return nil

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -36,7 +36,7 @@ func (c *Client) Block(ctx context.Context, r bucket.Request, d time.Duration) e
 
 // olderNodeError returns the error for a node that lacks a feature.
 func olderNodeError(lack string) error {
-	return withCause(status.Errorf(codes.FailedPrecondition, "%v: the node %s; upgrade all nodes", cluster.ErrOlderMembers, lack))
+	return withCause(status.Errorf(codes.FailedPrecondition, "%v: the node %s; upgrade all nodes", protocol.ErrOlderMembers, lack))
 }
 
 // explainUnknownLimit returns err, a node's response to rs, with its cause if the node cannot parse a limit. Only valid limits are
@@ -53,8 +53,8 @@ func explainUnknownLimit(rs []bucket.Request, err error) error {
 // because errors in a stream have no details.
 func withCause(err error) error {
 	switch code := status.Code(err); {
-	case code == codes.FailedPrecondition && strings.Contains(err.Error(), cluster.ErrOlderMembers.Error()):
-		return &causedError{err, []error{cluster.ErrOlderMembers}}
+	case code == codes.FailedPrecondition && strings.Contains(err.Error(), protocol.ErrOlderMembers.Error()):
+		return &causedError{err, []error{protocol.ErrOlderMembers}}
 	case code == codes.Unavailable && strings.Contains(err.Error(), bucket.ErrBansFull.Error()):
 		return &causedError{err, []error{bucket.ErrBansFull, bucket.ErrFull}}
 	}

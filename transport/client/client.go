@@ -47,8 +47,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/limiter"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/bearer"
 	"github.com/noriahq/noria/transport/internal/turns"
 	pb "github.com/noriahq/noria/transport/noriapb"
@@ -346,7 +346,7 @@ func (c *Client) Peek(ctx context.Context, key string, l bucket.Limit) (bucket.D
 // limiter.ErrCrowded. Other errors are those of Check.
 func (c *Client) Wait(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
 	return c.lines.Wait(ctx, r.Key, r.Cost, r.Limit, func(ctx context.Context) (bucket.Decision, error) {
-		r.CapDelay(cluster.MaxDelay(ctx))
+		r.CapDelay(protocol.MaxDelay(ctx))
 		return c.Check(ctx, r)
 	})
 }

@@ -167,10 +167,16 @@ func (d *Decisions) wayIn(name string, l Limiter, limit func(key string) string)
 	if i := slices.IndexFunc(d.ways, func(w *way) bool { return w.name == name }); i >= 0 {
 		return d.ways[i]
 	}
-	w := &way{Limiter: l, of: d, name: name, limit: limit}
+	w := newWay(name)
+	w.Limiter, w.of, w.limit = l, d, limit
 	w.together, _ = l.(capability.BatchChecker)
-	w.tallies.Store(&map[string]*tally{})
 	d.ways = append(d.ways, w)
+	return w
+}
+
+func newWay(name string) *way {
+	w := &way{name: name}
+	w.tallies.Store(&map[string]*tally{})
 	return w
 }
 

@@ -23,19 +23,25 @@ type Fleet interface {
 	OnDecision(f func(key string, limit bucket.Limit, d bucket.Decision, took time.Duration))
 }
 
+// A limitNamer is a Fleet that knows the names of its limits.
+type limitNamer interface {
+	LimitName(key string) string
+}
+
 // Embedded names the entry point for a service's requests to its own node.
 const Embedded = "embedded"
 
 // OfFleet returns the metrics of a service's node, for a registry of the service. From then on decisions are counted
-// by the text of their limit, such as 100/s, which costs some 200 ns each. Call it once for a Fleet.
+// by the text of their limit, such as 100/s, and by its name. That costs about 200 ns each. Call it once for a Fleet.
 func OfFleet(f Fleet) prometheus.Collector {
-	e := &embedded{fleet: f, texts: map[bucket.Limit]string{}}
+	e := &embedded{fleet: f, texts: map[bucket.Limit]string{}, named: newWay(Embedded)}
 	self := ""
 	if n := f.Node(); n != nil {
 		self = string(n.Status().Node)
 	}
 	e.decided = NewDecisions(self)
 	e.way = e.decided.wayIn(Embedded, nil, nil)
+	e.namer, _ = f.(limitNamer)
 	e.Collector = New(e.moment)
 	f.OnDecision(e.observe)
 	return e
@@ -46,7 +52,9 @@ type embedded struct {
 	*Collector
 	fleet   Fleet
 	decided *Decisions
-	way     *way
+	way     *way       // counts by the text of the limit
+	named   *way       // counts by its name
+	namer   limitNamer // nil if the Fleet is none
 
 	mu    sync.RWMutex
 	texts map[bucket.Limit]string // at most a few more than MaxLimits; guarded by mu
@@ -66,7 +74,7 @@ func (e *embedded) Collect(to chan<- prometheus.Metric) {
 
 // moment returns the node's current values.
 func (e *embedded) moment() *Moment {
-	m := &Moment{Decisions: e.decided, Peers: e.fleet.PeerStats()}
+	m := &Moment{Decisions: e.decided, Peers: e.fleet.PeerStats(), named: e.named}
 	if n := e.fleet.Node(); n != nil {
 		m.Node, m.Stats, m.Schedulers = n.Status(), n.Stats(), n.Scheduler().Stats()
 	}
@@ -74,9 +82,15 @@ func (e *embedded) moment() *Moment {
 }
 
 // observe counts a decision.
-func (e *embedded) observe(_ string, limit bucket.Limit, d bucket.Decision, took time.Duration) {
+func (e *embedded) observe(key string, limit bucket.Limit, d bucket.Decision, took time.Duration) {
 	e.decided.paths[e.decided.pathOf(&d)].Observe(took.Seconds())
 	e.way.tallyOf(e.text(limit)).record(&d, true)
+	if e.namer == nil {
+		return
+	}
+	if name := e.namer.LimitName(key); name != "" {
+		e.named.tallyOf(name).record(&d, true)
+	}
 }
 
 // text returns the text of limit, or Other beyond MaxLimits.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log"
 	"log/slog"
+	"maps"
 	"os/exec"
 	"strings"
 	"testing"
@@ -46,6 +47,38 @@ func ExampleOfFleet() {
 	// Output:
 	// 2/h allowed 2
 	// 2/h denied 1
+}
+
+// Limits with the same amount are told apart by name, and a key that looks like a name never becomes a label.
+func TestDecisionsByName(t *testing.T) {
+	f, err := noria.Start(t.Context(), noria.Config{Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(metrics.OfFleet(f))
+	for _, name := range []string{"login", "login", "signup"} {
+		f.NamedLimiter(name, "1/h").Allow(t.Context(), "ann")
+	}
+	f.Limiter("1/h").Allow(t.Context(), noria.Key("ann", "10.0.0.1"))
+	all, err := registry.Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := map[string]float64{}
+	for _, family := range all {
+		if family.GetName() != "noria_named_decisions_total" {
+			continue
+		}
+		for _, m := range family.GetMetric() {
+			got[m.GetLabel()[0].GetValue()+" "+m.GetLabel()[1].GetValue()] += m.GetCounter().GetValue()
+		}
+	}
+	want := map[string]float64{"login allowed": 1, "login denied": 1, "signup allowed": 1, "signup denied": 0}
+	if !maps.Equal(got, want) {
+		t.Errorf("decisions by name = %v, want %v", got, want)
+	}
 }
 
 // For a node that could not be started, the metrics show that it is not ready.

@@ -44,6 +44,8 @@ type Moment struct {
 	Thresholds *figures.Thresholds  // of the gateway
 
 	Schedulers []schedule.Stats // of the node
+
+	named *way // decisions of an embedded node, by the name of their limit
 }
 
 // Reloads counts how often a file was read again.

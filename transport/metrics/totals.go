@@ -69,6 +69,17 @@ const (
 	checkDurationHelp = "Check latency, by path: local, forwarded to the holder, or degraded (without a holder). Excludes time queued for tokens."
 )
 
+// export puts t's decisions, with outcome and source after the given labels.
+func (t *tally) export(put put, labels ...string) {
+	for o := range t.decided {
+		for s := range t.decided[o] {
+			if n := t.decided[o][s].Load(); n > 0 || outcome(o) != uncharged && bucket.Source(s) == bucket.FromHolder {
+				put(float64(n), slices.Concat(labels, []string{outcome(o).String(), bucket.Source(s).String()})...)
+			}
+		}
+	}
+}
+
 // decisionsTable returns the metrics about decisions.
 func decisionsTable() []Metric {
 	return []Metric{
@@ -78,14 +89,17 @@ func decisionsTable() []Metric {
 					return
 				}
 				m.Decisions.each(func(way, limit string, t *tally) {
-					for o := range t.decided {
-						for s := range t.decided[o] {
-							if n := t.decided[o][s].Load(); n > 0 || outcome(o) != uncharged && bucket.Source(s) == bucket.FromHolder {
-								put(float64(n), way, limit, outcome(o).String(), bucket.Source(s).String())
-							}
-						}
-					}
+					t.export(put, way, limit)
 				})
+			}),
+		counters("noria_named_decisions_total", "Decisions of an embedded node, by the name of the rule or limiter. Outcome and source are as in noria_decisions_total.",
+			[]string{"name", "outcome", "source"}, func(m *Moment, put put) {
+				if m.named == nil {
+					return
+				}
+				for name, t := range *m.named.tallies.Load() {
+					t.export(put, name)
+				}
 			}),
 		counters("noria_decisions_undecided_total", "Limit requests rejected because they timed out while a holder might still have responded. The callers may have been within their limits. noria_decisions_total counts them as denied and degraded.",
 			[]string{"way", "limit"}, func(m *Moment, put put) {

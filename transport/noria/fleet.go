@@ -37,6 +37,7 @@ type Fleet struct {
 	local    local
 	log      *slog.Logger
 	turns    *turns.Detector
+	names    limitNames
 	hooks    atomic.Pointer[[]hook] // nil if there are none; replaced, never modified
 
 	localScheduler *schedule.Service // orders calls while the node is not running

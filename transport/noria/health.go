@@ -34,9 +34,6 @@ func (f *Fleet) Health() Health {
 			h.Problems = append(h.Problems, fmt.Sprintf("this node serves alone and keeps looking for peers: %v", err))
 		}
 	}
-	for i, problem := range h.Problems {
-		h.Problems[i] = newAdviser().rewrite(problem)
-	}
 	return h
 }
 

@@ -103,6 +103,7 @@ func (f *Fleet) NewLimiter(c limiter.Config) (*Limiter, error) {
 			return nil, err
 		}
 	}
+	f.names.add(c.Name)
 	return &Limiter{limiter: l, named: c.Name != "", queued: queued, errors: &errorLog{log: f.log, limit: c.Limit}}, nil
 }
 

@@ -10,15 +10,14 @@ import (
 // which explains why a node does not get ready.
 type warningLog struct {
 	slog.Handler
-	least   slog.Level
-	said    *atomic.Pointer[string]
-	adviser adviser
+	least slog.Level
+	said  *atomic.Pointer[string]
 }
 
 // newLog returns a warningLog that passes records on to l. If l is nil, it passes warnings and errors on to the
 // default logger.
 func newLog(l *slog.Logger) *warningLog {
-	r := &warningLog{said: new(atomic.Pointer[string]), adviser: newAdviser()}
+	r := &warningLog{said: new(atomic.Pointer[string])}
 	if l == nil {
 		l, r.least = slog.Default(), slog.LevelWarn
 	} else {
@@ -47,7 +46,6 @@ func (r *warningLog) Enabled(ctx context.Context, level slog.Level) bool {
 // Handle implements slog.Handler.
 func (r *warningLog) Handle(ctx context.Context, record slog.Record) error {
 	if record.Level >= slog.LevelWarn {
-		record = r.adviser.rewriteRecord(record)
 		said := record.Message
 		record.Attrs(func(a slog.Attr) bool {
 			if a.Key == "err" {
@@ -65,10 +63,10 @@ func (r *warningLog) Handle(ctx context.Context, record slog.Record) error {
 
 // WithAttrs implements slog.Handler.
 func (r *warningLog) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return &warningLog{r.Handler.WithAttrs(attrs), r.least, r.said, r.adviser}
+	return &warningLog{r.Handler.WithAttrs(attrs), r.least, r.said}
 }
 
 // WithGroup implements slog.Handler.
 func (r *warningLog) WithGroup(name string) slog.Handler {
-	return &warningLog{r.Handler.WithGroup(name), r.least, r.said, r.adviser}
+	return &warningLog{r.Handler.WithGroup(name), r.least, r.said}
 }

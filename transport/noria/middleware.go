@@ -54,7 +54,9 @@ func (f *Fleet) NewMiddleware(c MiddlewareConfig) (*Middleware, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%w: rule %q: %w", ErrConfig, r.Name, err)
 		}
-		m.rules, config.FailOpen = append(m.rules, parsed), config.FailOpen && r.OnOutage == FailOpen
+		f.names.add(r.Name)
+		m.rules = append(m.rules, parsed)
+		config.FailOpen = config.FailOpen && r.OnOutage == FailOpen
 	}
 	var errs [3]error
 	m.wrap, errs[0] = middleware.HTTP(config, m.limitsOf)

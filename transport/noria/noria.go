@@ -123,12 +123,7 @@ func Start(ctx context.Context, c Config) (_ *Fleet, err error) {
 	c.StartWait = cmp.Or(c.StartWait, defaultWait)
 	log := newLog(c.Logger)
 	f := newFleet(log.logger())
-	defer func() {
-		if err != nil {
-			err = advisedError{err}
-		}
-		f.startErr = err
-	}()
+	defer func() { f.startErr = err }()
 	places, err := c.places()
 	if err != nil {
 		return f, err

@@ -101,6 +101,7 @@ func (c Config) configAt(p place, log *warningLog) Config {
 	logger := log.logger()
 	n := &c.Node
 	n.Name, n.Gossip, n.Seeds, n.FindSeeds, n.Logger = c.Name, net.JoinHostPort(p.host, p.port), p.seeds, p.find, logger
+	n.Embedded = true
 	if c.Peers.Listen == "" && c.Peers.Mount == nil {
 		c.Peers.Listen = net.JoinHostPort(p.host, strconv.Itoa(c.PeerPort))
 	}

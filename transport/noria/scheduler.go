@@ -100,6 +100,7 @@ func (f *Fleet) NewScheduler(c SchedulerConfig) (*Scheduler, error) {
 		return nil, fmt.Errorf("%w: scheduler %q: %w", limiter.ErrConfig, c.Name, err)
 	}
 	c.Limits, c.Keep, c.MaxWait = slices.Clone(c.Limits), cmp.Or(c.Keep, defaultKeep), cmp.Or(c.MaxWait, defaultMaxWait)
+	f.names.add(c.Name)
 	s := &Scheduler{fleet: f, config: c}
 	for _, l := range c.Limits {
 		s.learn = append(s.learn, l.Learn)

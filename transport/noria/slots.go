@@ -60,6 +60,7 @@ func (f *Fleet) NewSlots(c limiter.Config) (*Slots, error) {
 	if c.Limit.Window != bucket.Concurrency {
 		return nil, fmt.Errorf("%w: %q is not a concurrency limit, expected a limit such as %q", limiter.ErrConfig, c.Limit, "concurrency 20")
 	}
+	f.names.add(c.Name)
 	return &Slots{limiter: l, named: c.Name != "", keep: c.Keep}, nil
 }
 

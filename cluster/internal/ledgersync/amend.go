@@ -12,6 +12,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/reconcile"
 	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // Amend implements cluster.Node.Amend: it makes the planned change in this node's copy, and pushes it to all members.
@@ -57,9 +58,9 @@ func (s *Syncer) checkAmendable() error {
 	v := s.config.Peers.View()
 	switch {
 	case v == nil || !s.HasStarted():
-		return s.config.ErrNotReady
+		return protocol.ErrNotReady
 	case s.isSealed.Load():
-		return fmt.Errorf("%w, or is leaving: make the change on another node", s.config.ErrNotReady)
+		return fmt.Errorf("%w, or is leaving: make the change on another node", protocol.ErrNotReady)
 	}
 	return nil
 }

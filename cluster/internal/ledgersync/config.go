@@ -40,7 +40,8 @@ type Config struct {
 	GatewayOnly bool          // the node never becomes a holder
 	Dir         *snapshot.Dir // nil for a node that saves nothing
 	Log         *slog.Logger
-	ErrNotReady error // wrapped by Amend while the node starts or leaves
+
+	QuorumAdvice string // how an operator restores a quorum
 
 	ForgetAfter time.Duration // how long a missing node counts as a member
 	OthersWait  time.Duration // how long a node that restarts the fleet waits for a quorum

@@ -2,6 +2,7 @@ package ledgersync
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/noriahq/noria/cluster/core"
@@ -11,10 +12,9 @@ import (
 
 // The reasons for which a node does not trust its ledger. Unauthenticated callers see them, so they name no path or member.
 var (
-	errLedgerStale = errors.New("API keys cannot be verified: the ledger has not synced with a quorum since a restart; " +
-		`start the missing nodes or, if they are permanently lost, run "noria members forget"`)
+	errLedgerStale   = errors.New("API keys cannot be verified: the ledger has not synced with a quorum since a restart")
 	errLedgerDamaged = errors.New("API keys cannot be verified: the saved ledger is damaged and may lack revocations; start the other nodes or, " +
-		"if none has a copy, repeat the revocations, delete ledger.damaged in a holder's --state directory and restart that node")
+		"if none has a copy, repeat the revocations, delete ledger.damaged in a holder's state directory and restart that node")
 )
 
 // A trustTracker decides whether the node's ledger may lack revocations, and publishes that as ledger.Map.Distrust.
@@ -48,7 +48,7 @@ func (t *trustTracker) distrust() {
 	if t.store.isDamaged.Load() {
 		t.store.entries.SetDistrust(errLedgerDamaged)
 	} else {
-		t.store.entries.SetDistrust(errLedgerStale)
+		t.store.entries.SetDistrust(fmt.Errorf("%w; %s", errLedgerStale, t.config.QuorumAdvice))
 	}
 }
 

@@ -12,13 +12,14 @@ import (
 
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/known"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
 // Errors of joining. Package cluster exports them.
 var (
 	ErrMismatch = gossip.ErrMismatch
-	ErrNoSeed   = errors.New("no seed answers")
+	ErrNoSeed   = protocol.ErrNoSeed
 )
 
 // Gossip is the part of *gossip.Gossip that a Joiner uses.

@@ -6,7 +6,6 @@ package persist
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -18,12 +17,13 @@ import (
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/ring"
 )
 
 // ErrNotSaved is wrapped by the error of a failed save.
-var ErrNotSaved = errors.New("buckets could not be saved")
+var ErrNotSaved = protocol.ErrNotSaved
 
 // Core gives a Saver access to the node's core.
 type Core interface {

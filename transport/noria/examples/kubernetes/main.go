@@ -14,11 +14,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/noria"
-	"github.com/noriahq/noria/transport/peer"
 )
 
 const (
@@ -45,15 +42,16 @@ func main() {
 // config returns the settings with which a pod finds the other pods.
 func config() noria.Config {
 	return noria.Config{
-		Name:  os.Getenv("POD_NAME"),
-		Join:  []string{"dns://orders-gossip:7946"},
-		Peers: peer.Config{Listen: ":7947"}, // a fixed port, for the NetworkPolicy
+		Name:     os.Getenv("POD_NAME"),
+		Join:     []string{"dns://orders-gossip:7946"},
+		PeerPort: 7947, // a fixed port, for the NetworkPolicy
+
+		// Pod addresses are reused, so give each service and namespace its own label, of at most 64 bytes.
+		Label: fmt.Sprintf("%.64s", "orders."+os.Getenv("POD_NAMESPACE")),
 
 		Secret:     os.Getenv("NORIA_SECRET"),
 		SecretMode: os.Getenv("NORIA_SECRET_MODE"),
 		Node: cluster.Config{
-			// Pod addresses are reused, so give each service and namespace its own label, of at most 64 bytes.
-			Label:         fmt.Sprintf("%.64s", "orders."+os.Getenv("POD_NAMESPACE")),
 			FailureDomain: os.Getenv("HOST_NAME"),
 			Zone:          os.Getenv("ZONE"),
 
@@ -69,7 +67,7 @@ func config() noria.Config {
 func run(ctx context.Context, door net.Listener, c noria.Config) error {
 	fleet, err := noria.Start(ctx, c)
 	defer fleet.Close() //nolint:contextcheck // ctx has ended by then
-	if errors.Is(err, cluster.ErrConfig) {
+	if errors.Is(err, noria.ErrConfig) {
 		return err // stalls the rollout, while the old pods keep serving
 	}
 	if err != nil {
@@ -102,16 +100,16 @@ func run(ctx context.Context, door net.Listener, c noria.Config) error {
 
 // handler returns the service. Callers without a key share one limit, and /healthz has none.
 func handler(fleet *noria.Fleet) (http.Handler, error) {
-	perCaller := bucket.MustParseLimit("1000/h burst 100")
-	limit, err := middleware.HTTP(middleware.Config{Checker: fleet}, func(r *http.Request) ([]middleware.Met, error) {
-		return []middleware.Met{middleware.One("caller", perCaller, r.Header.Get("X-Api-Key"))}, nil
+	caller := func(r *http.Request) (string, error) { return r.Header.Get("X-Api-Key"), nil }
+	limits, err := fleet.NewMiddleware(noria.MiddlewareConfig{
+		Rules: []noria.Rule{{Name: "caller", Limit: "1000/h burst 100", Key: caller}},
 	})
 	if err != nil {
 		return nil, err
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) {})
-	mux.Handle("GET /orders/{id}", limit(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	mux.Handle("GET /orders/{id}", limits.HTTP(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintln(w, "order", r.PathValue("id"))
 	})))
 	return mux, nil

@@ -164,7 +164,7 @@ func TestManifestFinds(t *testing.T) {
 	for _, p := range container.Ports {
 		ports[p.Name] = strconv.Itoa(int(p.ContainerPort)) + "/" + string(p.Protocol)
 	}
-	_, peers, _ := strings.Cut(c.Peers.Listen, ":")
+	peers := strconv.Itoa(c.PeerPort)
 	for name, want := range map[string]string{"gossip": gossip + "/", "gossip-udp": gossip + "/UDP", "peer": peers + "/", "http": "8080/"} {
 		if ports[name] != want {
 			t.Errorf("the container's port %s is %s, want %s", name, ports[name], want)
@@ -198,7 +198,7 @@ func TestManifestEnvironment(t *testing.T) {
 		}
 	}
 	c := config()
-	got := []string{c.Name, c.Node.Label, c.Node.FailureDomain, c.Node.Zone, c.Secret, c.SecretMode}
+	got := []string{c.Name, c.Label, c.Node.FailureDomain, c.Node.Zone, c.Secret, c.SecretMode}
 	expected := []string{
 		"metadata.name", "orders.metadata.namespace", "spec.nodeName", "metadata.labels['" + corev1.LabelTopologyZone + "']",
 		"optional secret", "optional mode",

@@ -6,33 +6,27 @@ import (
 	"fmt"
 	"net/http"
 
-	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/middleware"
+	"github.com/noriahq/noria/transport/noria"
 )
 
 // A Middleware lets requests pass to a handler, or answers them.
 type Middleware = func(http.Handler) http.Handler
 
 // Limits returns the middleware of a service. The first result is for most routes. The second is for search routes, which have
-// an additional limit. checker is the *noria.Fleet that the service has started.
-func Limits(checker middleware.Checker) (all, searches Middleware, err error) {
-	perCaller, perShop := bucket.MustParseLimit("100/s burst 200"), bucket.MustParseLimit("30/m")
-	config := middleware.Config{Checker: checker}
-	all, err = middleware.HTTP(config, func(r *http.Request) ([]middleware.Met, error) {
-		name, err := caller(r)
-		return []middleware.Met{middleware.One("caller", perCaller, name)}, err
-	})
+// an additional limit.
+func Limits(fleet *noria.Fleet) (all, searches Middleware, err error) {
+	shop := func(r *http.Request) (string, error) { return r.PathValue("shop"), nil }
+	perCaller := noria.Rule{Name: "caller", Limit: "100/s burst 200", Key: caller}
+	perShop := noria.Rule{Name: "shop", Limit: "30/m", Key: shop}
+	general, err := fleet.NewMiddleware(noria.MiddlewareConfig{Rules: []noria.Rule{perCaller}})
 	if err != nil {
 		return nil, nil, err
 	}
-	searches, err = middleware.HTTP(config, func(r *http.Request) ([]middleware.Met, error) {
-		name, err := caller(r)
-		return []middleware.Met{
-			middleware.One("caller", perCaller, name),
-			middleware.One("shop", perShop, r.PathValue("shop")),
-		}, err
-	})
-	return all, searches, err
+	search, err := fleet.NewMiddleware(noria.MiddlewareConfig{Rules: []noria.Rule{perCaller, perShop}})
+	if err != nil {
+		return nil, nil, err
+	}
+	return general.HTTP, search.HTTP, nil
 }
 
 // caller returns the name of the caller that a limit is for. The key has to be verified first. Otherwise a client could
@@ -40,7 +34,7 @@ func Limits(checker middleware.Checker) (all, searches Middleware, err error) {
 func caller(r *http.Request) (string, error) {
 	key := r.Header.Get("X-Api-Key")
 	if key == "" {
-		return "", fmt.Errorf("%w: X-Api-Key is missing", middleware.ErrCaller) // answered with 401
+		return "", fmt.Errorf("%w: X-Api-Key is missing", noria.ErrUnauthenticated) // answered with 401
 	}
 	return key, nil
 }

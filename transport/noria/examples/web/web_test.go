@@ -3,12 +3,14 @@ package web_test
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/gin-gonic/gin"
@@ -16,9 +18,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/labstack/echo/v5"
 
-	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport/noria"
 	"github.com/noriahq/noria/transport/noria/examples/web"
+	"github.com/noriahq/noria/transport/noria/noriatest"
 )
 
 func TestMain(m *testing.M) {
@@ -26,24 +28,14 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// A judge denies all keys with "denied" in them.
-type judge struct{}
-
-func (judge) CheckAll(_ context.Context, rs []bucket.Request) (bucket.Decisions, error) {
-	ds := make(bucket.Decisions, len(rs))
-	for i, r := range rs {
-		ds[i] = bucket.Decision{Allowed: true, Remaining: 7, ResetAfter: time.Second}
-		if strings.Contains(r.Key, "denied") {
-			ds[i] = bucket.Decision{RetryAfter: 9 * time.Second, ResetAfter: time.Minute}
-		}
-	}
-	return ds, nil
-}
-
-// limits returns the limits of package web, with a judge as the Checker.
+// limits returns the limits of package web on a new node, where the caller and the shop named "denied" are blocked.
 func limits(t *testing.T) (all, searches web.Middleware) {
 	t.Helper()
-	all, searches, err := web.Limits(judge{})
+	fleet := noriatest.Start(t)
+	all, searches, err := web.Limits(fleet)
+	err = errors.Join(err,
+		fleet.NamedLimiter("caller", "100/s burst 200").Block(t.Context(), "denied", time.Hour),
+		fleet.NamedLimiter("shop", "30/m").Block(t.Context(), "denied", time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,9 +56,7 @@ func reference(all, searches web.Middleware) http.Handler {
 
 // In every framework a caller gets the same status, headers and body as in net/http.
 func TestAnswers(t *testing.T) {
-	all, searches := limits(t)
-	want := reference(all, searches)
-	for name, service := range map[string]http.Handler{"chi": web.Chi(all, searches), "gin": web.Gin(all, searches), "echo": web.Echo(all, searches)} {
+	for name, service := range map[string]func(all, searches web.Middleware) http.Handler{"chi": web.Chi, "gin": web.Gin, "echo": web.Echo} {
 		for _, ask := range []struct {
 			path, key string
 			status    int
@@ -79,7 +69,11 @@ func TestAnswers(t *testing.T) {
 			{"/shops/denied/search", "k1", 429},
 		} {
 			t.Run(name+ask.path+" of "+ask.key, func(t *testing.T) {
-				got, like := answer(service, ask.path, ask.key), answer(want, ask.path, ask.key)
+				var got, like *httptest.ResponseRecorder
+				synctest.Test(t, func(t *testing.T) { // with a fake clock, both have the same retry times
+					got = answer(service(limits(t)), ask.path, ask.key)
+					like = answer(reference(limits(t)), ask.path, ask.key)
+				})
 				if got.Code != ask.status {
 					t.Errorf("status %d, want %d", got.Code, ask.status)
 				}
@@ -196,8 +190,7 @@ func TestChain(t *testing.T) {
 
 // A service starts its node and gives the Fleet to the limits.
 func Example() {
-	c := noria.Config{Listen: "127.0.0.1:0"} // Join and Secret: see package noria
-	c.Node.Label = "web"
+	c := noria.Config{Listen: "127.0.0.1:0", Label: "web"} // Join and Secret: see package noria
 	fleet, err := noria.Start(context.Background(), c)
 	if err != nil {
 		fmt.Println(err)
