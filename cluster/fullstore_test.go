@@ -47,7 +47,7 @@ func TestFullNodeIsLoud(t *testing.T) {
 				if s := c.Node("a").Status(); lost != room || s.QuotasDropped != room || s.QuotasRefused != 1 {
 					t.Errorf("%d quotas are lost; the status has %d as dropped and %d as refused, want %d and 1", lost, s.QuotasDropped, s.QuotasRefused, room)
 				}
-				for _, line := range []string{"new keys under quotas were refused", "the spending of quotas was dropped"} {
+				for _, line := range []string{"new quota keys rejected", "quota spend dropped"} {
 					if n := log.count(line); n < 1 || n > 2 {
 						t.Errorf("the log has %q %d times", line, n)
 					}

@@ -66,10 +66,10 @@ func (n *Node) HandOver(ctx context.Context) (err error) {
 	n.ledger.HandOver(n.guard.Context(ctx)) // first, because the partitions may take all the time; they move meanwhile
 	err = wait.Poll(ctx, n.hasNothingToHandOver)
 	if n.membership.election.EndRetirement(); err != nil {
-		n.self.log.Warn("leaving before all is handed over", "err", err)
+		n.self.log.Warn("leaving before the handoff is complete", "err", err)
 	} else if err := n.awaitReplicas(ctx); err != nil {
 		kept := driver.Read(n.driver, (*core.Core).Kept)
-		n.self.log.Warn("leaving before the others have made all replicas anew", "replica_count", kept, "replicas", kept)
+		n.self.log.Warn("leaving before the other nodes have rebuilt all replicas", "replica_count", kept, "replicas", kept)
 	}
 	return nil
 }

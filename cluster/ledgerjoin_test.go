@@ -110,7 +110,7 @@ func TestJoinerWarnsOfLostSource(t *testing.T) {
 		time.Sleep(time.Second)
 		c.Kill("a")
 		<-c.Node("b").Ready()
-		if n := log.count("not all members have answered about the ledger"); n != 1 || time.Since(began) < 10*time.Second {
+		if n := log.count("sync timed out for some members"); n != 1 || time.Since(began) < 10*time.Second {
 			t.Errorf("b is ready after %v with %d warnings, want 10 s and one", time.Since(began), n)
 		}
 	})
@@ -148,8 +148,8 @@ func TestGatewayGetsLedgerWithoutHolder(t *testing.T) {
 // The first part of a stop deals with the ledger, because no time may be left for the second. A loss is logged once.
 func TestHandOverWarnsOfLedger(t *testing.T) {
 	for warning, joiners := range map[string][]string{
-		`has confirmed the ledger" node=a err="context deadline exceeded"`:    {"b"},
-		`its overrides, grants and API keys are lost" node=a entry_count=1 h`: nil,
+		`confirmed the latest overrides and API keys" node=a err="context deadline exceeded"`: {"b"},
+		`are lost unless another node saved them" node=a entry_count=1 h`:                     nil,
 	} {
 		t.Run(fmt.Sprint(len(joiners), " joiners"), func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {

@@ -95,7 +95,7 @@ func TestLedgerFile(t *testing.T) {
 			}
 			c.Kill("a")
 		}
-		if n := log.count("a part of the saved ledger cannot be read"); n != 1 {
+		if n := log.count("skipped an unreadable part of the saved overrides"); n != 1 {
 			t.Errorf("the torn write is logged %d times", n)
 		}
 	})

@@ -190,7 +190,12 @@ func (m *membership) followMembers(members []gossip.Member, excluded members.Run
 	if old == nil || !slices.Equal(old.Holders(), v.Holders()) { // a gateway helps no request that waits
 		m.peers.Waiters().Wake()
 	}
-	m.self.log.Info("members changed", append([]any{"members", len(v.Members), "member_count", len(v.Members), "took", time.Since(began)}, changes.LogAttrs()...)...)
+	attrs := changes.LogAttrs()
+	if len(attrs) == 0 && !slices.EqualFunc(old.Gossiped, v.Gossiped, func(a, b gossip.Member) bool { return a.Policy == b.Policy }) {
+		m.self.log.Info("member policy changed")
+		return nil
+	}
+	m.self.log.Info("members changed", append([]any{"members", len(v.Members), "member_count", len(v.Members), "took", time.Since(began)}, attrs...)...)
 	return nil
 }
 
@@ -273,9 +278,9 @@ func (t *turn) end() {
 // logStepDown logs the difference between two views, if there is one.
 func logStepDown(log *slog.Logger, was, is ring.Member) {
 	if was != is && was != "" {
-		log.Info("a holder's step-down has ended", "peer", was)
+		log.Info("node resumed holding keys after stepping down", "peer", was)
 	}
 	if was != is && is != "" {
-		log.Warn("a holder steps down because of its disk or a broken link; the others take over its keys", "peer", is)
+		log.Warn("node stepped down because its disk or peer port failed; other nodes take over its keys", "peer", is)
 	}
 }

@@ -164,7 +164,7 @@ func (n *Node) Run(ctx context.Context) error {
 		return err
 	}
 	_, peer := n.Addrs()
-	n.self.log.Info("opened", "gossip", g.Addr(), "peer", peer)
+	n.self.log.Info("listening", "gossip", g.Addr(), "peer", peer)
 	if hasLoopbackPeer(g.Addr(), peer) {
 		n.self.log.Warn("other machines cannot forward checks to this node's loopback peer address", "gossip", g.Addr(), "peer", peer, "help", n.self.advise(advice.LoopbackPeer))
 	}

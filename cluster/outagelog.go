@@ -34,13 +34,13 @@ func (o *outageLog) logOutages(ctx context.Context) error {
 		start, isOut := o.driver.Outage().Start()
 		if isLogged && (!isOut || start != began) {
 			isLogged = false
-			o.self.log.Info("this node has a majority again", "took", o.self.now().Sub(began))
+			o.self.log.Info("quorum restored", "took", o.self.now().Sub(began))
 		}
 		if !isLogged && isOut && o.driver.Outage().IsCertain() && !o.self.leaving.Load() {
 			// While nodes start together, there is briefly no quorum although all of them respond.
 			if silent, missing := o.peers.View().SilentHolders(), firstNames(o.driver.Absent()); len(silent)+len(missing) > 0 || o.self.now().Sub(start) >= quietOutage {
 				began, isLogged = start, true
-				o.self.log.Warn("this node has no majority: on_lost admits or refuses its requests", "silent", silent, "missing", missing)
+				o.self.log.Warn("quorum lost; applying on_lost", "silent", silent, "missing", missing)
 			}
 		}
 		select {
@@ -96,9 +96,9 @@ func (o *outageLog) warnOfMinority(ctx context.Context) error {
 		}
 		attrs := []any{"missing", missing, "silent", o.peers.View().SilentHolders(), "help", help}
 		if o.driver.Outage().IsJoining() {
-			o.self.log.Warn("this node waits to be admitted: too many members are missing", attrs...)
+			o.self.log.Warn("waiting to join: the cluster has no quorum", attrs...)
 		} else {
-			o.self.log.Warn("this node decides on nothing: too many members are missing", attrs...)
+			o.self.log.Warn("still no quorum: too many members are missing", attrs...)
 		}
 	}
 }

@@ -134,7 +134,7 @@ func (n *Node) Forget(ctx context.Context, ids []ring.Member, sure bool) (err er
 	}
 	n.membership.forgetMembers(ids)
 	_, _ = n.Reports(ctx, func(ring.Member) Question { return Question{Forget: ids} }) // if this is lost, a member keeps looking
-	n.self.log.Warn("members are forgotten, buckets that only they had are lost", "peer", ids)
+	n.self.log.Warn("members forgotten; buckets stored only on them are lost", "peer", ids)
 	return nil
 }
 

@@ -127,7 +127,7 @@ func (r *readiness) awaitRole(ctx context.Context) error {
 		return !r.self.isGateway() || !r.election.IsCalled() && driver.Read(r.driver, (*core.Core).AllHeld)
 	})
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		r.self.log.Warn("the fleet has no holders for all keys, serving in spite of that", "waited", most, "took", most)
+		r.self.log.Warn("some keys have no holder yet; serving", "waited", most, "took", most)
 		return nil
 	}
 	return err
@@ -148,7 +148,7 @@ func (r *readiness) awaitHolder(ctx context.Context) error {
 		}
 		if time.Since(logged) >= problemsTick {
 			logged = time.Now()
-			r.self.log.Warn("not ready: this node is a gateway and knows no holder", r.memberAttrs()...)
+			r.self.log.Warn("not ready: this gateway has not discovered a holder", r.memberAttrs()...)
 		}
 		return false
 	})
@@ -164,7 +164,7 @@ func (r *readiness) awaitAgreement(ctx context.Context) error {
 		err = wait.Sleep(soon, max(wait.PollTick, time.Since(began)/4))
 	}
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		r.self.log.Warn("other members have another ring, serving in spite of that", "waited", agreeWait, "took", agreeWait)
+		r.self.log.Warn("members have not converged on one ring yet; serving", "waited", agreeWait, "took", agreeWait)
 		return nil
 	}
 	return err
@@ -209,7 +209,7 @@ func (r *readiness) awaitPartitions(ctx context.Context) (isSound bool, err erro
 		missing := driver.Read(r.driver, (*core.Core).Wants)
 		if missing >= fewest {
 			took := time.Since(began)
-			r.self.log.Warn("not all partitions have come, serving in spite of that", "waited", took, "took", took)
+			r.self.log.Warn("partition transfer timed out; serving", "waited", took, "took", took)
 			return isSound, nil
 		}
 		fewest = missing
@@ -251,7 +251,7 @@ func (r *readiness) logProblems(ctx context.Context) error {
 		case <-tick.C:
 		}
 		if lines := r.problems(); len(lines) > 0 {
-			r.self.log.Warn("not ready any more", "err", strings.Join(lines, "\n"))
+			r.self.log.Warn("no longer ready", "err", strings.Join(lines, "\n"))
 		}
 	}
 }

@@ -42,14 +42,14 @@ func TestShortOutageIsLogged(t *testing.T) {
 			t.Fatalf("%+v, %v, want a denial by on_lost", d, err)
 		}
 		time.Sleep(time.Millisecond)
-		if got := lines("has no majority"); len(got) != 1 || !strings.Contains(got[0], `silent="[b c]"`) {
+		if got := lines("quorum lost"); len(got) != 1 || !strings.Contains(got[0], `silent="[b c]"`) {
 			t.Errorf("at the first refusal the log has %q, want one line with b and c", got)
 		}
 		time.Sleep(time.Second)
 		c.Thaw("b")
 		c.Thaw("c")
 		time.Sleep(15 * time.Second)
-		for text, want := range map[string]int{"has no majority": 1, "has a majority again": 1, "undecided": 0} {
+		for text, want := range map[string]int{"quorum lost": 1, "quorum restored": 1, "undecided": 0} {
 			if got := lines(text); len(got) != want {
 				t.Errorf("the log has %q, want %d lines with %q", got, want, text)
 			}

@@ -115,7 +115,7 @@ func TestRefusedNodeIsNotReady(t *testing.T) {
 		if err := n.Leave(ctx); err != nil {
 			t.Error(err)
 		}
-		if got := strings.Count(log.String(), "no other member accepts this node"); got < 2 || strings.Contains(log.String(), "serving in spite of that") {
+		if got := strings.Count(log.String(), "no other member accepts this node"); got < 2 || strings.Contains(log.String(), "; serving") {
 			t.Errorf("the log says %d times that no other member accepts the node, want it after the start and later:\n%s", got, &log)
 		}
 	})

@@ -140,6 +140,6 @@ func (a *asker) pauseBriefly(ctx context.Context, end bucket.Instant) bool {
 // warnOfWaiters logs that maxWaiting was reached, once in problemsTick.
 func (a *asker) warnOfWaiters(now bucket.Instant) {
 	if next := a.peers.Waiters().NextWarning.Load(); int64(now) >= next && a.peers.Waiters().NextWarning.CompareAndSwap(next, int64(now)+int64(problemsTick)) {
-		a.self.log.Warn("too many checks wait for holders, further ones are answered as undecided", "max_waiting", maxWaiting)
+		a.self.log.Warn("too many checks are waiting for holders; rejecting new ones as undecided", "max_waiting", maxWaiting)
 	}
 }

@@ -115,6 +115,6 @@ func (n *Node) followWallClock(epoch time.Time) time.Time {
 	n.store.SetEpoch(is)
 	n.replicas.SetEpoch(is)
 	n.fallback.shares.SetEpoch(is)
-	n.self.log.Info("wall clock was set", "step", step, "took", step)
+	n.self.log.Info("wall clock changed", "step", step, "took", step)
 	return is
 }

@@ -47,7 +47,7 @@ type unknownSpend struct {
 func (u *unknownSpend) beginAnew() (partitions int) {
 	u.driver.Step(func(c *core.Core, now bucket.Instant) { partitions = c.BeginAnew(now) })
 	if u.hearUnknown(0); partitions > 0 {
-		u.self.log.Warn("lost spending is given up, its keys begin anew", "partition_count", partitions)
+		u.self.log.Warn("lost spend written off; its keys start from their known usage", "partition_count", partitions)
 	}
 	return partitions
 }
@@ -84,7 +84,7 @@ func (u *unknownSpend) watchUnknown(ctx context.Context) error {
 			u.self.log.Error("spend is unknown for some keys", "help", u.self.advise(advice.UnknownSpend),
 				"partition_count", total, "percent_of_keys", 100*float64(total)/float64(u.driver.Partitions()))
 		case status.Unknown == 0 && last > 0:
-			u.self.log.Info("this node holds no more keys whose spending is unknown")
+			u.self.log.Info("spend is known again for all keys on this node")
 		}
 		if status.Unknown == 0 {
 			total = 0

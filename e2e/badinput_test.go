@@ -156,7 +156,7 @@ func TestSeedIsLate(t *testing.T) {
 	t.Parallel()
 	seed := harness.FreeAddr(t)
 	late, admin := serveAt(t, seed)
-	late.FindLine(2, "no seed answers", seed)
+	late.FindLine(2, "cannot join any seed", seed)
 	if status := readyz(bounded(t), t, admin); status != 503 {
 		t.Errorf("/readyz of a node that has not joined: %d, want 503", status)
 	}
@@ -192,7 +192,7 @@ func TestStopBeforeReady(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	node, _ := serveAt(t, harness.FreeAddr(t))
-	node.FindLine(1, "no seed answers")
+	node.FindLine(1, "cannot join any seed")
 	if status := node.Stop(); status != fine {
 		t.Errorf("exit status of a node that was stopped before it was ready: %d, want %d; it wrote\n%s", status, fine, node.Log)
 	}

@@ -184,7 +184,7 @@ func TestChaosCommand(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := harness.Run(t, nil, "chaos", "--plan", plan, "--report", report)
-	kept := strings.Contains(r.Stdout, "All promises were kept.")
+	kept := strings.Contains(r.Stdout, "All guarantees held.")
 	if r.Status != 0 && r.Status != 1 || kept != (r.Status == 0) || !strings.Contains(r.Stdout, "pause") {
 		t.Errorf("chaos = %d, %s\n%s\nwant a verdict that agrees with the status, and the pause", r.Status, r.Stdout, r.Stderr)
 	}

@@ -90,7 +90,7 @@ func TestDiscovery(t *testing.T) {
 		gossip = append(gossip, addr)
 		nodes = append(nodes, harness.Serve(t, name, []string{"file://" + path}, nil, "--label", label, "--gossip", addr))
 	}
-	nodes[0].FindLine(1, "no seed answers, trying again", "no such file")
+	nodes[0].FindLine(1, "cannot join any seed; retrying", "no such file")
 	if err := os.WriteFile(path, []byte("# the fleet\n"+strings.Join(gossip, "\n")+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -22,7 +22,7 @@ func TestHangup(t *testing.T) {
 	n := harness.Serve(t, "a", nil, nil)
 	n.WaitReady()
 	n.Signal(syscall.SIGHUP)
-	n.FindLine(1, "no files to read again")
+	n.FindLine(1, "no files to reload")
 	if status := n.Stop(); status != 0 {
 		t.Errorf("after SIGHUP and SIGTERM a node ends with %d", status)
 	}
@@ -33,7 +33,7 @@ func TestHangup(t *testing.T) {
 	if status := f.Wait(); status != 0 {
 		t.Errorf("after SIGHUP a fleet ends with %d", status)
 	}
-	f.FindLine(1, "3 nodes have left")
+	f.FindLine(1, "3 nodes stopped")
 }
 
 // A node continues if its log is no longer read, and leaves in order.

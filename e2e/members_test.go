@@ -97,8 +97,8 @@ func TestFirstNodeRestarted(t *testing.T) {
 			}
 			f.until(a, 2)
 			f.until(b, 2)
-			if line := warning(b); line != "" && !c.kill {
-				t.Errorf("b warns of a graceful leave: %s", line)
+			if lines := warnings(b); len(lines) > 1 || len(lines) == 1 && !c.kill {
+				t.Errorf("b warns %q; want no warning of a graceful leave, and at most one of a crash", lines)
 			}
 			b.Stop()
 			b = f.start("b")
@@ -109,14 +109,14 @@ func TestFirstNodeRestarted(t *testing.T) {
 	}
 }
 
-// warning returns the first line in which n warns of a broken connection to another node, or "".
-func warning(n *harness.Node) string {
+// warnings returns the lines in which n warns of a broken connection to another node.
+func warnings(n *harness.Node) (lines []string) {
 	for _, line := range n.Log.Lines() {
-		if strings.Contains(line, `"WARN"`) && (strings.Contains(line, "stream to peer broke") || strings.Contains(line, "peer cannot be reached")) {
-			return line
+		if strings.Contains(line, `"WARN"`) && (strings.Contains(line, "lost connection to peer") || strings.Contains(line, "cannot connect to peer")) {
+			lines = append(lines, line)
 		}
 	}
-	return ""
+	return lines
 }
 
 // members runs noria members with args, and returns its output and its exit status.

@@ -59,12 +59,12 @@ routes:
 	}
 	write(t, path, strings.Replace(text, "10000000/s", "20000000/s", 1))
 	for _, n := range []*harness.Node{a, b} {
-		n.FindLine(1, `"msg":"configuration read"`)
+		n.FindLine(1, `"msg":"policy reloaded"`)
 	}
 	wantPolicies(t, fleet, 1)
 	write(t, path, "limits: {all: {limit: many}}\n")
 	a.Signal(syscall.SIGHUP)
-	a.FindLine(1, `"msg":"configuration refused`)
+	a.FindLine(1, `"msg":"policy reload failed`)
 	if n := admitted(t, a, 3); n != 0 {
 		t.Errorf("%d of /few admitted after a bad file, want 0: the bucket owes what it owed", n)
 	}

@@ -129,10 +129,10 @@ func (f *locked) intruders(t *testing.T) {
 		"gossip is encrypted with another key":                          harness.Serve(t, "x", []string{f.seed}, nil, "--config", config),
 	}
 	for want, n := range wait {
-		n.FindLine(1, "no seed answers", want)
+		n.FindLine(1, "cannot join any seed", want)
 	}
 	f.agree(3)
-	f.nodes["a"].FindLine(1, "a member's gossip is")
+	f.nodes["a"].FindLine(1, `"msg":"a member `, "gossip")
 	for _, n := range wait {
 		if strings.Contains(n.Log.String(), `"msg":"ready"`) {
 			t.Errorf("%s has joined", n.Name)
@@ -272,8 +272,8 @@ func (f *locked) hides(t *testing.T, secrets map[string]string) {
 			t.Fatal(err)
 		}
 	}
-	n.FindLine(1, "changed tokens refused", "line 1")
-	n.FindLine(1, "changed gossip keys refused", "line 2")
+	n.FindLine(1, "token reload failed", "line 1")
+	n.FindLine(1, "gossip key reload failed", "line 2")
 	var said strings.Builder
 	for _, c := range []struct{ method, url, token, body string }{
 		{"GET", n.Addr.Admin + "/status", admin, ""},

@@ -115,7 +115,7 @@ func TestFleetStartsAgain(t *testing.T) {
 		t.Errorf("after kill -9 of all %d to %d tokens are left, want 33 to 40", least, most)
 	}
 	c := f.Node("c")
-	if line := c.FindLine(1, "a file of saved buckets cannot be read", "torn"); !strings.Contains(line, torn) {
+	if line := c.FindLine(1, "skipped an unreadable snapshot file", "torn"); !strings.Contains(line, torn) {
 		t.Errorf("c says %s, want the file", line)
 	}
 	if s, err := c.Status(bounded(t)); err != nil || s.State.Skipped != 1 {

@@ -29,6 +29,7 @@ type taskPage struct {
 	program string // is needed beside curl
 	folder  string // in docs; default: tasks
 	interop bool   // the page needs other software
+	from    string // heading before which another test follows the page, or ""
 	upTo    string // heading from which on the page needs other software, or ""
 }
 
@@ -40,7 +41,7 @@ func taskPages() map[string]taskPage {
 		"models-and-teams.md": {program: "openssl"},
 		"api-keys.md":         {program: "cat", folder: "reference"},
 		"support.md":          {program: "grep"},
-		"chaos.md":            {program: "cat"},
+		"chaos.md":            {program: "cat", from: "## Built-in plans"},
 		"budgets.md":          {program: "grep"},
 		"coding-agents.md":    {program: "grep", upTo: "## Connect Codex"},
 		"flash-sale.md":       {program: "python3"},
@@ -71,6 +72,7 @@ func TestTasks(t *testing.T) {
 			if needs.upTo != "" && !*otherSoftware {
 				page, _, _ = bytes.Cut(page, []byte(needs.upTo))
 			}
+			_, page, _ = bytes.Cut(page, []byte(needs.from))
 			harness.AvoidMidnight()
 			follow(t, string(page))
 		})

@@ -208,13 +208,13 @@ func TestEnvoyWithoutRulesIsSeen(t *testing.T) {
 		_, err := envoypb.NewRateLimitServiceClient(conn).ShouldRateLimit(ctx, envoyRequest("k", 3, 1))
 		return err
 	})
-	n.FindLine(1, "request not judged", "--rls-config")
+	n.FindLine(1, "check failed without a decision", "--rls-config")
 }
 
 // expectSeen calls ask twice. Both calls must fail and be counted, and n must log one of them under the given way.
 func expectSeen(t *testing.T, n *harness.Node, way string, ask func(context.Context) error) {
 	t.Helper()
-	line := []string{`"msg":"request not judged"`, `"way":"` + way + `"`}
+	line := []string{`"msg":"check failed without a decision"`, `"way":"` + way + `"`}
 	logged := func() (count int) {
 		for _, l := range n.Log.Lines() {
 			if strings.Contains(l, line[0]) && strings.Contains(l, line[1]) {

@@ -27,7 +27,7 @@ var (
 
 	ErrForbidden = errors.New("not allowed") // the caller may not do this, such as with a token for reading only
 
-	ErrForeignPage = errors.New("asked by another site") // a browser sent it for a page of another site
+	ErrForeignPage = errors.New("cross-site request") // a browser sent it for a page of another site
 
 	ErrUnsupported = errors.New("not supported") // the protocol has the operation, this node does not
 
@@ -35,7 +35,7 @@ var (
 	ErrOverloaded = errors.New("overloaded")
 
 	// ErrUndecided stands for a decision that is bucket.Decision.Undecided, where a protocol can only admit, deny or fail.
-	ErrUndecided = errors.New("undecided: the holder of the limit did not answer in time")
+	ErrUndecided = errors.New("undecided: the node that owns the key did not respond in time")
 )
 
 // An overloaded node answers with the status RESOURCE_EXHAUSTED and two details: a RetryInfo, and an ErrorInfo with

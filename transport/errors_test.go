@@ -99,7 +99,8 @@ func TestTableIsComplete(t *testing.T) {
 	}
 	for _, room := range []string{"bucket", "cluster"} {
 		for _, name := range exportedErrors(t, "../"+room) {
-			if !strings.Contains(string(table), "{"+room+"."+name+", ") {
+			defined := strings.Replace(room, "cluster", "protocol", 1) // cluster exports the errors of package protocol
+			if !strings.Contains(string(table), "{"+defined+"."+name+", ") {
 				t.Errorf("%s.%s has no row in the table of errors.go", room, name)
 			}
 		}

@@ -57,7 +57,7 @@ type asker func(ctx context.Context, user string) string
 
 func ports() map[string]port {
 	const (
-		tryAgain = "-TRYAGAIN undecided: the holder of the limit did not answer in time"
+		tryAgain = "-TRYAGAIN undecided: the node that owns the key did not respond in time"
 		flexible = "EVALSHA a1de965f42e177aa339706bd580f049065eca79a 1 USER 1 86400 10 86400"
 	)
 	return map[string]port{

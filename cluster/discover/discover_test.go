@@ -155,7 +155,7 @@ func TestFile(t *testing.T) {
 	write("# the nodes\n10.0.0.1:7946\r\n\n  host.example:7947  \ndns://noria.example.:7946\n10.0.0.1:7946")
 	want(t, f, "", "10.0.0.1:7946", "10.0.0.8:7946", "10.0.0.9:7946", "host.example:7947")
 	for text, wrong := range map[string]string{
-		"10.0.0.1:7946\n10.0.0.2\n":       `line 2: not where nodes can be found: "10.0.0.2", expected HOST:PORT: missing port`,
+		"10.0.0.1:7946\n10.0.0.2\n":       `line 2: invalid discovery address: "10.0.0.2", expected HOST:PORT: missing port`,
 		"file:///other\n":                 "a file cannot include another file",
 		strings.Repeat("a:1\n", 1001):     "line 1001: more than 1000 addresses",
 		strings.Repeat("#\n", 200_000):    "more than 307200 bytes",

@@ -34,7 +34,7 @@ const (
 )
 
 // ErrSource is wrapped by all errors of Parse, which show the right format.
-var ErrSource = errors.New("not where nodes can be found")
+var ErrSource = errors.New("invalid discovery address")
 
 // Parse reads a source:
 //

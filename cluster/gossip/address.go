@@ -55,7 +55,7 @@ func (c Config) peerIP() netip.Addr {
 	defer cancel()
 	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	if err != nil {
-		c.Logger.Warn("cannot resolve the host of the peer address, gossip uses another address", "peer", c.PeerAddr, "err", err)
+		c.Logger.Warn("cannot resolve the peer address; gossip uses another address", "peer", c.PeerAddr, "err", err)
 		return netip.Addr{}
 	}
 	var first netip.Addr

@@ -85,7 +85,7 @@ func (d delegate) NotifyLeave(n *memberlist.Node) { d.roster.drop(n.Name, time.N
 
 // NotifyConflict logs that two nodes have the same ID and the same boot, which happens only with a fixed Config.Boot.
 func (d delegate) NotifyConflict(known, other *memberlist.Node) {
-	d.journal.warn("conflict "+known.Name, "two nodes have the same id and boot, the second is not let in",
+	d.journal.warn("conflict "+known.Name, "rejected a second node with the same name and boot ID",
 		slog.String("node", known.Name), slog.String("peer", known.Address()+" and "+other.Address()))
 }
 
@@ -117,5 +117,5 @@ func (d delegate) member(n *memberlist.Node) (Member, error) {
 // refuse counts and logs that this node refuses the node at addr because of err.
 func (d delegate) refuse(addr string, err error) {
 	d.journal.troubles.refused.Add(1)
-	d.journal.warn("refuse "+addr, "node is not let in", slog.String("peer", addr), slog.Any("err", err))
+	d.journal.warn("refuse "+addr, "node rejected from the cluster", slog.String("peer", addr), slog.Any("err", err))
 }

@@ -30,7 +30,7 @@ var (
 	ErrClosed   = errors.New("gossip is closed")
 	ErrMismatch = protocol.ErrMismatch  // it has another label, other ring parameters, or an unsupported release
 	ErrIDTaken  = protocol.ErrNameTaken // see Config.RefuseTakenID
-	ErrNoSeed   = errors.New("no seed could be joined")
+	ErrNoSeed   = protocol.ErrNoSeed
 )
 
 // A Gossip is this node's membership in the gossip. All methods are safe for concurrent use.

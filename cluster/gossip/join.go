@@ -86,7 +86,7 @@ func (g *Gossip) summarizeJoin(ctx context.Context, seeds []string, errs []error
 		case err == nil:
 			n++
 		case listsSelf && g.isForeign(seeds[i], err):
-			g.config.Logger.Info("an address refuses connections, and counts as no member", "address", seeds[i])
+			g.config.Logger.Info("seed refuses connections; not counted as a member", "address", seeds[i])
 		case !errors.Is(err, errSelf):
 			levels = append(levels, g.seedLevel(seeds[i], err))
 			failed = append(failed, fmt.Errorf("seed %s: %w", seeds[i], err))
@@ -94,7 +94,7 @@ func (g *Gossip) summarizeJoin(ctx context.Context, seeds []string, errs []error
 	}
 	if n > 0 || len(failed) == 0 {
 		for i, err := range failed {
-			g.config.Logger.Log(ctx, levels[i], "seed cannot be used", "err", err)
+			g.config.Logger.Log(ctx, levels[i], "cannot join through seed", "err", err)
 		}
 		return n, nil
 	}

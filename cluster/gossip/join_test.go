@@ -76,7 +76,7 @@ func TestMismatch(t *testing.T) {
 				if got := nodes[0].Health().Refused; got < 5 {
 					t.Errorf("%d refusals were counted, want one for each of 5 joins at least", got)
 				}
-				if got := strings.Count(l.String(), "node is not let in"); got != 1 || !strings.Contains(l.String(), "10.0.0.3:7946") {
+				if got := strings.Count(l.String(), "node rejected from the cluster"); got != 1 || !strings.Contains(l.String(), "10.0.0.3:7946") {
 					t.Errorf("the cluster logged it %d times, want once, with the address:\n%s", got, &l)
 				}
 			})
@@ -197,7 +197,7 @@ func TestSameBoot(t *testing.T) {
 		if got := other.last()[0].Gossip; got != a.Addr() {
 			t.Errorf("a is at %s, want %s", got, a.Addr())
 		}
-		if want := "two nodes have the same id and boot"; !strings.Contains(l.String(), want) || !strings.Contains(l.String(), second.Addr()) {
+		if want := "same name and boot ID"; !strings.Contains(l.String(), want) || !strings.Contains(l.String(), second.Addr()) {
 			t.Errorf("the log has no %q with the second address:\n%s", want, &l)
 		}
 	})

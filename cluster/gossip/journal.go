@@ -107,11 +107,11 @@ type warningRule struct{ part, message string }
 
 // warningRules returns the rules, the most specific first.
 func warningRules() [9]warningRule {
-	const other = "a member's gossip is encrypted with another key"
+	const other = "a member uses a different gossip key"
 	return [...]warningRule{
 		{"installed keys could decrypt", other}, // packets and streams
-		{"remote state is encrypted and encryption is not configured", "a member's gossip is encrypted, and this node has no key"},
-		{"encryption is configured but remote state is not encrypted", "a member's gossip is not encrypted, and this node's is"},
+		{"remote state is encrypted and encryption is not configured", "a member encrypts gossip, but this node has no key"},
+		{"encryption is configured but remote state is not encrypted", "a member sends plaintext gossip, but this node requires encryption"},
 		{"Decrypt packet failed", "received gossip that is not encrypted with a key of this node"},
 		{"without encryption", "memberlist"},         // a public address and no secret key
 		{"UDP probes failed", "memberlist"},          // TCP works and UDP does not

@@ -31,10 +31,10 @@ func TestJournal(t *testing.T) {
 		cancel()
 		j.run(ctx)
 		for part, want := range map[string]int{
-			`level=WARN msg="a member's gossip is encrypted with another key" err="Decrypt packet failed`: 2,
-			`level=DEBUG msg=memberlist err="Stream connection from=10.0.0.1:1"`:                          1,
-			`level=DEBUG msg=memberlist err=odd`:                                                          1,
-			"msg=flood":                                                                                   journalLines - 4,
+			`level=WARN msg="a member uses a different gossip key" err="Decrypt packet failed`: 2,
+			`level=DEBUG msg=memberlist err="Stream connection from=10.0.0.1:1"`:               1,
+			`level=DEBUG msg=memberlist err=odd`:                                               1,
+			"msg=flood":                                                                        journalLines - 4,
 		} {
 			if got := strings.Count(text.String(), part); got != want {
 				t.Errorf("%q is logged %d times, want %d", part, got, want)

@@ -19,7 +19,7 @@ import (
 const MaxKeys = 16
 
 // ErrKey is wrapped by errors about keys that are invalid or missing.
-var ErrKey = errors.New("bad gossip key")
+var ErrKey = errors.New("invalid gossip key")
 
 // A Keyring holds the keys that encrypt gossip with AES-GCM. Messages are encrypted with the first key, and accepted
 // with any of them. To change the key, first install the new one on all members, then use it on all, and then remove

@@ -100,9 +100,9 @@ func TestParseKeys(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                             "no key found",
 		"# " + good:                    "no key found",
-		good + "\n" + good:             "line 2: bad gossip key: duplicate key",
-		good + "\n\nsecretsecret":      "line 3: bad gossip key: it has 9 bytes",
-		"not base64 secretsecret":      "line 1: bad gossip key: not base64",
+		good + "\n" + good:             "line 2: invalid gossip key: duplicate key",
+		good + "\n\nsecretsecret":      "line 3: invalid gossip key: it has 9 bytes",
+		"not base64 secretsecret":      "line 1: invalid gossip key: not base64",
 		strings.Repeat("#\n", 1<<15+1): "more than",
 	} {
 		keys, err := gossip.ParseKeys([]byte(text))

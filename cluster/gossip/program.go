@@ -22,9 +22,9 @@ func (d delegate) MergeRemoteState(state []byte, _ bool) {
 		return
 	}
 	d.otherProgram.Store(&programOf{name, program})
-	d.journal.warn("program "+program, "two different programs share this cluster, and so the buckets of limits with the same name",
+	d.journal.warn("program "+program, "two different programs share this cluster, so limits with the same name share buckets",
 		slog.String("program", d.config.Program), slog.String("peer", name), slog.String("peer_program", program),
-		slog.String("help", "give each service its own Config.Node.Label; to share limits on purpose, set the same Label and Program"))
+		slog.String("help", "give each service its own Config.Label; to share limits on purpose, set the same Label and Node.Program"))
 }
 
 // OtherProgram returns the Config.Program of a live member if it differs from this node's, or "". Nodes compare programs when one

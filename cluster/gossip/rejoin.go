@@ -87,7 +87,7 @@ func (g *Gossip) refreshFound(ctx context.Context) {
 		return
 	}
 	if news := g.seeds.recordFound(found, err); news && err != nil {
-		g.config.Logger.Warn("cannot look for nodes in all places, trying again", "err", err, "retry_in", g.config.RejoinInterval, "took", g.config.RejoinInterval)
+		g.config.Logger.Warn("discovery failed for some sources; retrying", "err", err, "retry_in", g.config.RejoinInterval, "took", g.config.RejoinInterval)
 	}
 }
 
@@ -148,7 +148,7 @@ func (g *Gossip) retryAddr(ctx context.Context, addr string) error {
 		}
 		switch err = g.joinAddr(ctx, ip); {
 		case err == nil:
-			g.config.Logger.Info("joined a missing node again", "peer", ip)
+			g.config.Logger.Info("reconnected to a missing node", "peer", ip)
 			return nil
 		case ctx.Err() != nil:
 			return err
@@ -186,7 +186,7 @@ func (g *Gossip) mayRejoin(ctx context.Context, addr, ip string) bool {
 		return true
 	}
 	if g.seeds.recordStranger(ip, who.Name) {
-		g.config.Logger.Info("the address of a missing member belongs to a node of another cluster, which is not joined", "address", ip, "peer", id)
+		g.config.Logger.Info("a missing member's address now belongs to another cluster; not joining it", "address", ip, "peer", id)
 	}
 	return false
 }

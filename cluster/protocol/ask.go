@@ -250,7 +250,7 @@ func (s AnswerStatus) String() string {
 // ErrOld was the error for an operation that the holder of a key does not know.
 //
 // Deprecated: All members know all operations, so no call returns it.
-var ErrOld = errors.New("the holder of the key runs an older version, which does not do this")
+var ErrOld = errors.New("the key's holder runs an older version that does not support this")
 
 // A Flaw is the number of the error that made an ask invalid. The asker turns it into the same error that it would get if it were
 // the holder itself.

@@ -15,7 +15,7 @@ var (
 	ErrNotReady     = errors.New("node has not joined yet")
 	ErrClosed       = errors.New("node is closed")
 	ErrPanicked     = errors.New("node stopped after a panic")
-	ErrNoSeed       = errors.New("cannot reach any seed")
+	ErrNoSeed       = errors.New("cannot join any seed")
 	ErrNameTaken    = errors.New("name is taken by a live node")
 	ErrMismatch     = errors.New("node is incompatible with this cluster")
 	ErrOlderMembers = errors.New("members run an earlier release")

@@ -16,12 +16,12 @@ import (
 
 // Errors with which a Transport finishes an Ask that the peer did not answer. The limit's OnLost rule then answers the request.
 var (
-	ErrPeerLost     = errors.New("peer cannot be reached")       // the stream broke, or was refused (then with syscall.ECONNREFUSED)
-	ErrPeerSilent   = errors.New("peer did not answer in time")  // Wait or Most has passed, or earlier asks have no answers yet
-	ErrPeerBusy     = errors.New("queue to the peer is full")    // nothing was sent
-	ErrPeerRefused  = errors.New("peer refuses to speak to us")  // it has other ring parameters, another label or another protocol
-	ErrAskInvalid   = errors.New("peer calls the ask invalid")   // Answer.Reason has the reason
-	ErrPeerShutdown = errors.New("transport has been shut down") // Close was called
+	ErrPeerLost     = errors.New("peer unreachable")                     // the stream broke, or was refused (then with syscall.ECONNREFUSED)
+	ErrPeerSilent   = errors.New("peer did not respond in time")         // Wait or Most has passed, or earlier asks have no answers yet
+	ErrPeerBusy     = errors.New("queue to the peer is full")            // nothing was sent
+	ErrPeerRefused  = errors.New("peer connection rejected")             // it has other ring parameters, another label or another protocol
+	ErrAskInvalid   = errors.New("peer rejected the request as invalid") // Answer.Reason has the reason
+	ErrPeerShutdown = errors.New("transport has been shut down")         // Close was called
 )
 
 // ErrPeerHungUp is an error of Greet: the connection was accepted and promptly closed without any data, as by a sidecar proxy

@@ -35,8 +35,8 @@ const (
 // Errors of Open. ErrTorn is not among them: Skipped and Read return it.
 var (
 	ErrInUse   = errors.New("another process uses the directory")
-	ErrForeign = errors.New("the directory is another node's")
-	ErrVersion = errors.New("a newer release has written it")
+	ErrForeign = errors.New("the directory belongs to another node")
+	ErrVersion = errors.New("written by a newer release")
 	ErrTorn    = errors.New("torn or corrupted")
 )
 

@@ -17,6 +17,9 @@ func (j *judge) answerPromises(faults []FaultReport) []Promise {
 	if p, ok := j.unnoticedPromise(faults); ok {
 		lines = append(lines, p)
 	}
+	if j.isService {
+		lines = append(lines, sharingPromise(faults))
+	}
 	for i, f := range j.Faults {
 		lines = append(lines, j.recoveryPromises(i, faults[i])...)
 		if p, ok := j.otherSidePromise(f); ok && !j.isOverlapped(i) {
@@ -77,7 +80,7 @@ func (h *History) lastWait(f Fault, within time.Duration) (last time.Duration) {
 // addWait adds to p, a promise of full answers within the given time after f, how long requests had to wait.
 func (h *History) addWait(p *Promise, f Fault, within time.Duration) {
 	if last := h.lastWait(f, within); last > 0 {
-		p.Seen += fmt.Sprintf(", waits until %s after it", brief(last))
+		p.Seen += fmt.Sprintf(", waits ended after %s", brief(last))
 		p.Kept = p.Kept && last <= within+f.Late
 	}
 }
@@ -107,7 +110,7 @@ func (j *judge) answeredPromise() Promise {
 	p := Promise{Number: 10, Name: "every request is answered", Bound: "0 failed", Kept: broken == 0}
 	p.Seen = fmt.Sprintf("%d failed of %d", broken, len(j.Records))
 	if broken > 0 {
-		p.Window = fmt.Sprintf("from %s on", brief(first.Called))
+		p.Window = fmt.Sprintf("at %s", brief(first.Called))
 		for _, f := range j.Failures {
 			if node := j.Nodes[first.Asked]; f.Called == first.Called && f.Node == node {
 				p.Seen += fmt.Sprintf(", the first at %s: %s", node, f.Error)
@@ -119,7 +122,7 @@ func (j *judge) answeredPromise() Promise {
 		p.Seen += fmt.Sprintf(", and %d at nodes that were killed or frozen", excused)
 	}
 	if impatient > 0 {
-		p.Seen += fmt.Sprintf(", and %d whose client did not wait for a silent holder", impatient)
+		p.Seen += fmt.Sprintf(", and %d whose client did not wait for an unresponsive holder", impatient)
 	}
 	return p
 }
@@ -136,7 +139,7 @@ func (j *judge) deadlinePromise() Promise {
 	took := longest.Returned - longest.Called
 	return Promise{
 		Number: 10, Name: inTime, Bound: "at most " + brief(j.Plan.Timeout), Kept: took <= j.Plan.Timeout+overrun+j.Late,
-		Seen: "longest without an answer " + brief(took), Key: keyName(int(longest.Key)), Window: fmt.Sprintf("from %s on", brief(longest.Called)),
+		Seen: "slowest response " + brief(took), Key: keyName(int(longest.Key)), Window: fmt.Sprintf("at %s", brief(longest.Called)),
 	}
 }
 
@@ -160,10 +163,22 @@ func (j *judge) unnoticedPromise(faults []FaultReport) (p Promise, ok bool) {
 	}
 	p.Seen = fmt.Sprintf("%d failed, %d degraded", failed, degraded)
 	if withheld > 0 {
-		p.Seen += fmt.Sprintf(", and %d without processors", withheld)
+		p.Seen += fmt.Sprintf(", and %d during CPU steal", withheld)
 	}
 	p.Kept = failed+degraded == 0
 	return p, ok
+}
+
+// sharingPromise returns the promise that a service degrades no response without a fault. Replicas that fail open and never
+// reach each other would otherwise pass, because their admissions are all degraded.
+func sharingPromise(faults []FaultReport) Promise {
+	degraded := 0
+	for i := range faults {
+		if faults[i].Kind == Slow {
+			degraded += faults[i].Degraded - faults[i].withheld
+		}
+	}
+	return Promise{Name: "replicas reach each other", Bound: "0 degraded", Seen: fmt.Sprintf("%d degraded without a fault", degraded), Kept: degraded == 0}
 }
 
 // isOverlapped reports whether fault i overlaps with a fault that clients may notice, or with the time shortly after
@@ -201,9 +216,9 @@ func (j *judge) recoveryPromises(i int, r FaultReport) []Promise {
 			}
 			wait = failoverWait
 		}
-		p := Promise{Number: 3, Name: failsOver, Bound: "within " + brief(wait), Kept: took <= wait+f.Late, Seen: "not degraded", Window: after}
+		p := Promise{Number: 3, Name: failsOver, Bound: "within " + brief(wait), Kept: took <= wait+f.Late, Seen: "no degraded responses", Window: after}
 		if r.Degraded > 0 {
-			p.Seen = fmt.Sprintf("%d degraded, the last %s after it", r.Degraded, brief(took))
+			p.Seen = fmt.Sprintf("%d degraded, the last after %s", r.Degraded, brief(took))
 		}
 		if !j.isOverlapped(i) {
 			j.addWait(&p, f, wait)
@@ -214,10 +229,10 @@ func (j *judge) recoveryPromises(i int, r FaultReport) []Promise {
 		return nil // the cut was not healed before the end of the run
 	}
 	wait := j.healWaitOf(f)
-	p := Promise{Number: 5, Name: converges, Bound: "within " + brief(wait), Kept: f.Calm-f.Over <= wait+f.Late, Seen: "agreed " + brief(f.Calm-f.Over) + " after it", Window: after}
+	p := Promise{Number: 5, Name: converges, Bound: "within " + brief(wait), Kept: f.Calm-f.Over <= wait+f.Late, Seen: "converged after " + brief(f.Calm-f.Over), Window: after}
 	if f.Calm == 0 {
 		left := j.Took - f.Over
-		p.Kept, p.Seen = left < wait, fmt.Sprintf("not agreed %s after it, when the run ended", brief(left))
+		p.Kept, p.Seen = left < wait, fmt.Sprintf("not converged after %s, when the run ended", brief(left))
 	}
 	return []Promise{p}
 }
@@ -242,10 +257,10 @@ func (j *judge) otherSidePromise(f Fault) (p Promise, ok bool) {
 	}
 	p = Promise{
 		Number: 3, Name: quorumFailsOver, Bound: "within " + brief(wait), Kept: last <= wait+f.Late,
-		Seen: "not degraded", Window: f.label(),
+		Seen: "no degraded responses", Window: f.label(),
 	}
 	if degraded > 0 {
-		p.Seen = fmt.Sprintf("%d degraded, the last asked %s after it", degraded, brief(last))
+		p.Seen = fmt.Sprintf("%d degraded, the last sent after %s", degraded, brief(last))
 	}
 	j.addWait(&p, f, wait)
 	return p, true
@@ -253,7 +268,7 @@ func (j *judge) otherSidePromise(f Fault) (p Promise, ok bool) {
 
 // standingPromise returns the promise that no node ends by itself.
 func (j *judge) standingPromise() Promise {
-	p := Promise{Name: "nodes stay up and come back", Bound: "0 break down", Kept: len(j.Fallen) == 0, Seen: "0"}
+	p := Promise{Name: "nodes stay up and come back", Bound: "0 exits", Kept: len(j.Fallen) == 0, Seen: "0"}
 	if len(j.Fallen) > 0 {
 		first, _, _ := strings.Cut(j.Fallen[0], "\n") // the verdict's notes have the rest
 		p.Seen = fmt.Sprintf("%d: %s", len(j.Fallen), first)

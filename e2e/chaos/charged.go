@@ -112,14 +112,14 @@ func (j *judge) jointPromises() []Promise {
 		if over := w.Over(l.parsed); ok && (limit.Key == "" || over > most) {
 			most = over
 			limit.Key, limit.Kept, limit.Bound = j.Shared[i].Name, over <= 0, plural(int(w.Allowed(l.parsed)), "token")
-			limit.Window = fmt.Sprintf("%s from %s on", brief(w.To-w.From), brief(w.From))
-			limit.Seen = fmt.Sprintf("%d of %s%s", w.Cost, l.Limit, options(l))
+			limit.Window = fmt.Sprintf("%.2f-%.2fs", w.From.Seconds(), w.To.Seconds())
+			limit.Seen = fmt.Sprintf("%d admitted under %s%s", w.Cost, l.Limit, options(l))
 		}
 	}
 	charged := Promise{Number: 8, Name: "charged everywhere or nowhere", Bound: "0 tokens differ", Kept: true, Seen: "0 in " + plural(len(j.Joints), "check")}
 	if key, differs := j.worstCharge(); differs != 0 {
 		charged.Kept, charged.Key = false, j.Shared[key].Name
-		charged.Seen = either(differs > 0, fmt.Sprintf("%d charged for checks that were denied", differs), fmt.Sprintf("%d admitted and not charged", -differs))
+		charged.Seen = either(differs > 0, fmt.Sprintf("%d charged for denied checks", differs), fmt.Sprintf("%d admitted and not charged", -differs))
 	}
 	return []Promise{limit, charged}
 }

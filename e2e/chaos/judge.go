@@ -101,10 +101,13 @@ func Judge(h *History) Verdict {
 	if len(h.Fallen) > 0 && strings.Contains(h.Fallen[0], "\n") {
 		v.Notes = append(slices.Clone(v.Notes), h.Fallen[0])
 	}
+	if !v.Kept {
+		v.Notes = slices.Concat(v.Notes, h.serviceOutput)
+	}
 	v.Halves = []Half{tooMuch(v.Promises), {Name: TooLittle, Kept: v.Refusals.Wrong == 0, Seen: v.Refusals.summary()}}
 	if s := v.Spending; s != nil {
-		v.Halves[0].Seen += fmt.Sprintf("; %d of %s spent of budgets forgotten", s.Forgotten, plural(int(s.Spent), "token"))
-		v.Halves[1].Seen += fmt.Sprintf("; %s of budgets wrongly refused, %d charged and not spent", plural(int(s.WronglyRefused), "token"), s.Overcharged)
+		v.Halves[0].Seen += fmt.Sprintf("; %d of %s of budget spend lost", s.Forgotten, plural(int(s.Spent), "token"))
+		v.Halves[1].Seen += fmt.Sprintf("; %s of budgets falsely rejected, %d overcharged", plural(int(s.WronglyRefused), "token"), s.Overcharged)
 		v.Halves[1].Kept = v.Halves[1].Kept && s.Overcharged == 0
 	}
 	if v.SplitBrain = j.countSplitBrain(); v.SplitBrain != nil {
@@ -120,10 +123,10 @@ func tooMuch(promises []Promise) Half {
 			return Half{Name: TooMuch, Seen: p.Seen}
 		}
 		if p.Half == TooMuch && !p.Kept {
-			return Half{Name: TooMuch, Seen: either(p.Name == notForgotten, "holders do not confirm what clients spent", fmt.Sprintf("%s: %s", p.Key, p.Seen))}
+			return Half{Name: TooMuch, Seen: either(p.Name == notForgotten, "holders do not show what clients spent", fmt.Sprintf("%s: %s", p.Key, p.Seen))}
 		}
 	}
-	return Half{Name: TooMuch, Kept: true, Seen: "no key got more than its limit and the faults allow"}
+	return Half{Name: TooMuch, Kept: true, Seen: "no key exceeded its limit, beyond the allowance for faults"}
 }
 
 // overload describes how the machine was short of processor time, or returns "" if it was not.

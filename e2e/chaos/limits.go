@@ -174,7 +174,7 @@ func (j *judge) describe(line *Promise, over int64, broken int) {
 	line.Key = keyName(line.key)
 	line.Window = fmt.Sprintf("%.2f-%.2fs", w.From.Seconds(), w.To.Seconds())
 	line.Bound = plural(int(w.Cost-over), "token")
-	line.Seen = fmt.Sprintf("%d admitted under %s%s", w.Cost, l.Limit, options(l))
+	line.Seen = fmt.Sprintf("%d admitted under %s%s", w.Cost, l.Limit, either(j.isService, "", options(l)))
 	if broken > 0 {
 		line.Seen += fmt.Sprintf(", %d too many; %s", over, plural(broken, "key"))
 	}

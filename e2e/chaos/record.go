@@ -128,6 +128,10 @@ type History struct {
 	// degraded answers ignore those from these spans, because a node cannot answer without processors.
 	Withheld []Span
 
+	// isService is set if the fleet is from Service. serviceOutput then has the end of each replica's output.
+	isService     bool
+	serviceOutput []string
+
 	// surge is set if the plan has a Surge. Records then have only times and outcomes.
 	surge *surge.History
 }

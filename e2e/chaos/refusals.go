@@ -144,7 +144,7 @@ func (h *History) levelsOf(key int32, calls *oracle.Charges, held []oracle.Charg
 func (h *History) describeRefusal(f *finding) WrongRefusal {
 	l := h.anyLimit(f.key)
 	w := WrongRefusal{
-		Key: h.anyName(f.key), Limit: l.Limit + options(l), Cost: f.cost, Spare: f.spare,
+		Key: h.anyName(f.key), Limit: l.Limit + either(h.isService, "", options(l)), Cost: f.cost, Spare: f.spare,
 		At: f.From.Seconds(), Took: (f.To - f.From).Seconds(), Node: h.Nodes[f.asked], Degraded: f.degraded,
 	}
 	for _, fault := range h.Faults {
@@ -165,23 +165,23 @@ const refusalPromise = 13
 
 // promise returns the line of the verdict about r.
 func (r *Refusals) promise() Promise {
-	p := Promise{Number: refusalPromise, Half: TooLittle, Name: "nobody with tokens is refused", Bound: "0 wrong refusals", Kept: r.Wrong == 0}
-	p.Seen = fmt.Sprintf("%d wrong of %d", r.Wrong, r.All)
+	p := Promise{Number: refusalPromise, Half: TooLittle, Name: "nobody with tokens is refused", Bound: "0 requests", Kept: r.Wrong == 0}
+	p.Seen = fmt.Sprintf("%d of %d rejections", r.Wrong, r.All)
 	if r.Wrong > 0 {
 		p.Seen += fmt.Sprintf(", %d degraded; %s", r.Degraded, plural(r.Keys, "key"))
-		p.Key, p.Window = r.First[0].Key, fmt.Sprintf("from %s on", brief(r.wrong[0].From))
+		p.Key, p.Window = r.First[0].Key, fmt.Sprintf("at %s", brief(r.wrong[0].From))
 	}
 	return p
 }
 
 // summary returns one sentence about r, without the full stop.
 func (r *Refusals) summary() string {
-	text := fmt.Sprintf("%d of %s had the tokens", r.Wrong, plural(r.All, "refused request"))
+	text := fmt.Sprintf("%d of %s had tokens left", r.Wrong, plural(r.All, "rejected request"))
 	if n := r.Outside[noMajority]; n > 0 {
-		text += fmt.Sprintf(", and %d more at nodes without a majority", n)
+		text += fmt.Sprintf(", and %d more at nodes without a quorum", n)
 	}
 	if n := r.Outside[shortDeadline]; n > 0 {
-		text += fmt.Sprintf(", and %d more whose deadline came before the holder's answer", n)
+		text += fmt.Sprintf(", and %d more whose deadline expired before the holder responded", n)
 	}
 	if n := r.Outside[fullDisk]; n > 0 {
 		text += fmt.Sprintf(", and %d more before a node with a full disk had to step down", n)

@@ -55,7 +55,7 @@ func WriteReport(w io.Writer, h *History, v Verdict) error {
 		return err
 	}
 	r := report{Verdict: v, Answers: h.answersChart(&v.Refusals), Latency: h.latencyChart(), Keys: keyFigures(h, v), Plan: string(plan)}
-	r.Summary = fmt.Sprintf("%d requests in %.1f s from %s over %d keys to %s, seed %d: %d allowed, %d of them by leases, %d denied, %d of all degraded, %d failed.",
+	r.Summary = fmt.Sprintf("%d requests in %.1f s from %s over %d keys to %s, seed %d: %d allowed, %d of them by leases, %d denied, %d degraded, %d failed.",
 		v.Requests.All, v.Seconds, plural(h.Plan.Clients, "client"), h.Plan.Keys, fleetSize(h.Plan), h.Plan.Seed,
 		v.Requests.Allowed, v.Requests.Leased, v.Requests.Denied, v.Requests.Degraded, v.Requests.Failed)
 	return t.Execute(w, r)

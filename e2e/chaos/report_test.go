@@ -32,7 +32,7 @@ func TestReport(t *testing.T) {
 		t.Errorf("the page contains %q", bad)
 	}
 	for _, want := range []string{
-		"A promise was broken", "join, leave, rolling restart", "too many", "prefers-color-scheme: dark", "quota 20",
+		"Limit violated", "limit during joins and leaves", "too many", "prefers-color-scheme: dark", "quota 20",
 		"never too much: broken", "never too little: broken", "Wrong refusals", `<rect class="wrong"`, "Steps that did not happen",
 	} {
 		if !strings.Contains(page, want) {

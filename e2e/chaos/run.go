@@ -169,7 +169,7 @@ func (r *runner) waitSettled(ctx context.Context) error {
 		return nil
 	}
 	if err := launch.Poll(ctx, 10*time.Millisecond, func() error { return s.Settled(ctx, r.frozenNodes()) }); err != nil {
-		return fmt.Errorf("nodes do not agree: %w", err)
+		return fmt.Errorf("nodes did not converge: %w", err)
 	}
 	return nil
 }
@@ -229,6 +229,9 @@ func (r *runner) history(records []Record, took time.Duration, stopped bool) *Hi
 		if f.Over == 0 {
 			f.Over = took
 		}
+	}
+	if s, ok := r.fleet.(*service); ok {
+		h.isService, h.serviceOutput = true, s.output()
 	}
 	h.Fallen = r.fallen
 	if w, ok := r.fleet.(Witness); ok {

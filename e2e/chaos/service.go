@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"math/rand/v2"
 	"net"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -48,16 +51,18 @@ func Service(c ServiceConfig) (Fleet, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &service{command: c.Command, client: client, replicas: map[string]*replica{}}, nil
+	return &service{command: c.Command, client: client, portOffset: rand.IntN(1 << 20), replicas: map[string]*replica{}}, nil //nolint:gosec // a port is no secret
 }
 
 // A service is the Fleet of Service. It also implements Witness.
 type service struct {
-	command string
-	client  *serviceClient
+	command    string
+	client     *serviceClient
+	portOffset int // random, so that concurrent runs use different ports
 
-	mu       sync.Mutex
-	replicas map[string]*replica // the latest process of each name; guarded by mu
+	mu         sync.Mutex
+	portsTried int                 // guarded by mu
+	replicas   map[string]*replica // the latest process of each name; guarded by mu
 }
 
 // A replica is one process group of a service.
@@ -90,13 +95,17 @@ func (s *service) Start(ctx context.Context, name string) error {
 
 // launch starts the process of a replica.
 func (s *service) launch(ctx context.Context, name string) (*replica, error) {
-	ports, err := freePorts(ctx, 2)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	port, err := s.freePort(ctx)
 	if err != nil {
 		return nil, err
 	}
-	r := &replica{port: ports[0], gossip: net.JoinHostPort(loopback, ports[1])}
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	gossipPort, err := s.freePort(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r := &replica{port: port, gossip: net.JoinHostPort(loopback, gossipPort)}
 	seeds := []string{r.gossip}
 	for _, other := range s.replicas {
 		if other.Alive() && !other.isStopped {
@@ -112,23 +121,20 @@ func (s *service) launch(ctx context.Context, name string) (*replica, error) {
 	return r, nil
 }
 
-// freePorts returns n different TCP ports that were just free on loopback.
-func freePorts(ctx context.Context, n int) (ports []string, err error) {
-	listeners := make([]net.Listener, 0, n)
-	defer func() {
-		for _, l := range listeners {
-			_ = l.Close() // it has accepted nothing
+// freePort returns a port that is free on loopback, and that no earlier replica got. It is below the range from which
+// systems assign ports, so no connection takes it while the replica starts. s.mu must be held.
+func (s *service) freePort(ctx context.Context) (string, error) {
+	const first, count = 10_000, 10_000
+	var err error
+	for range 100 {
+		s.portsTried++
+		port := strconv.Itoa(first + (s.portOffset+s.portsTried)%count)
+		var l net.Listener
+		if l, err = new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(loopback, port)); err == nil {
+			return port, l.Close()
 		}
-	}()
-	for range n {
-		l, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(loopback, "0"))
-		if err != nil {
-			return nil, fmt.Errorf("find a free port: %w", err)
-		}
-		listeners = append(listeners, l)
-		ports = append(ports, strconv.Itoa(l.Addr().(*net.TCPAddr).Port))
 	}
-	return ports, nil
+	return "", fmt.Errorf("find a free port: %w", err)
 }
 
 // replica returns the latest replica with the given name, which has been started.
@@ -189,6 +195,18 @@ func (s *service) Fallen() (exited []string) {
 		}
 	}
 	return exited
+}
+
+// output returns the last lines of each replica that has written any.
+func (s *service) output() (all []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(s.replicas)) {
+		if log := s.replicas[name].Log; len(log.Lines()) > 0 {
+			all = append(all, strings.TrimSpace(name+"'s "+log.Tail(3)))
+		}
+	}
+	return all
 }
 
 // Changes implements Witness. A service does not report its members.

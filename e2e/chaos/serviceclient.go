@@ -57,7 +57,7 @@ func newServiceClient(c ServiceConfig) (*serviceClient, error) {
 func checkServiceURL(text string) error {
 	u, err := url.Parse(strings.NewReplacer("{port}", "1", "{key}", "k").Replace(text))
 	if err != nil || u.Scheme != "http" || u.Host != loopback+":1" && u.Host != "localhost:1" || !strings.Contains(text, ":{port}") {
-		return fmt.Errorf("the URL is %q; expected one that begins with http://127.0.0.1:{port}", clip(text))
+		return errors.New("invalid URL; expected one that begins with http://127.0.0.1:{port}") // it may have credentials
 	}
 	return nil
 }

@@ -62,7 +62,7 @@ func (h *History) stepDownPromises(rejected []oracle.Span) (lines []Promise) {
 		lines = append(lines, Promise{
 			Number: refusalPromise, Half: TooLittle, Name: stepsDown, Bound: "within " + brief(stepDownWait),
 			Kept: last <= stepDownWait+overrun+f.Late, Window: f.label(),
-			Seen: either(count == 0, "0 rejected", fmt.Sprintf("%d rejected, the last %s after it", count, brief(last))),
+			Seen: either(count == 0, "0 rejected", fmt.Sprintf("%d rejected, the last after %s", count, brief(last))),
 		})
 	}
 	return lines

@@ -15,7 +15,7 @@ import (
 func (r *runner) throttleNode(ctx context.Context, node string, s Step, lasting *sync.WaitGroup) {
 	fault := r.beginFault(Throttle, node)
 	r.updateFault(fault, func(f *Fault) {
-		f.Down, f.Note = f.Began, fmt.Sprintf("stands still for %v of each %v", s.Stall, s.Every)
+		f.Down, f.Note = f.Began, fmt.Sprintf("stalls for %v every %v", s.Stall, s.Every)
 	})
 	lasting.Go(func() {
 		var err error

@@ -53,7 +53,7 @@ func (r *runner) heldKeys(ctx context.Context, nodes ...string) (hit []bool, why
 		return nil, ""
 	}
 	if r.plan.Keys > maxAsked {
-		return nil, "the holders of the keys are not known, so it counts as the holder of all"
+		return nil, "the holders are unknown, so the checker assumes that it held every key"
 	}
 	checks := make([]Check, r.plan.Keys)
 	for i := range checks {
@@ -61,7 +61,7 @@ func (r *runner) heldKeys(ctx context.Context, nodes ...string) (hit []bool, why
 	}
 	holders, err := l.Holders(ctx, checks, nodes[0])
 	if err != nil {
-		return nil, fmt.Sprintf("the holders of the keys are not known, so it counts as the holder of all: %v", err)
+		return nil, fmt.Sprintf("the holders are unknown, so the checker assumes that it held every key: %v", err)
 	}
 	hit = make([]bool, len(checks))
 	for i, h := range holders {
@@ -85,7 +85,7 @@ func (r *runner) planKills(ctx context.Context, s Step, node string, lasting *sy
 		for _, n := range doomed {
 			lasting.Go(func() {
 				if loadgen.Sleep(ctx, s.After) {
-					r.killBeside(ctx, n, fmt.Sprintf("beside %s %s", s.Do, node))
+					r.killBeside(ctx, n, fmt.Sprintf("concurrent with %s %s", s.Do, node))
 				} else {
 					r.addUndone(Step{At: s.At + s.After, Do: Kill, Node: n}, "the run ended before it began")
 				}

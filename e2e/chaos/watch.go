@@ -75,7 +75,7 @@ func (r *runner) recordMissed() {
 	r.updateFault(fault, func(f *Fault) {
 		f.Down, f.Over = r.now(), r.now()
 		f.Began = max(0, f.Began-r.plan.Detection)
-		f.Note = "members changed without a fault: this machine is too slow, or a node does not answer"
+		f.Note = "membership changed without a fault: this machine is too slow, or a node is unresponsive"
 	})
 }
 
@@ -133,7 +133,7 @@ func (h *History) withSlow() *History {
 	with := *h
 	with.Faults = slices.Concat(h.Faults, slow)
 	slices.SortStableFunc(with.Faults, func(a, b Fault) int { return cmp.Compare(a.Began, b.Began) })
-	with.Notes = append(slices.Clone(h.Notes), fmt.Sprintf("%s degraded at %s without a fault: holders did not answer their peers within %v", plural(answers, "answer"), plural(len(slow), "time"), h.Plan.PeerWait))
+	with.Notes = append(slices.Clone(h.Notes), fmt.Sprintf("%s degraded in %s without a fault: holders did not respond to their peers within %v", plural(answers, "response"), plural(len(slow), "period"), h.Plan.PeerWait))
 	return &with
 }
 

@@ -167,7 +167,7 @@ func (q *Request) Resolve(ctx context.Context, messages ...policy.Message) error
 // logUndecided logs the error of a condition, unless it is nil.
 func (q *Request) logUndecided(ctx context.Context, undecided error) {
 	if undecided != nil {
-		q.version.logger.Log(ctx, policy.LogLevel(undecided), "a condition could not be decided and counts as true", "route", q.route.Name, "err", undecided)
+		q.version.logger.Log(ctx, policy.LogLevel(undecided), "cannot evaluate a condition; treating it as true", "route", q.route.Name, "err", undecided)
 	}
 }
 

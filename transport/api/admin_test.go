@@ -41,7 +41,7 @@ func TestAdmin(t *testing.T) {
 	f.mu.Lock()
 	f.status.Outage, f.status.Holders = 90*time.Second, 2
 	f.mu.Unlock()
-	const trouble = "on_lost decides all checks: no quorum for 1m30s, because at most half of the holders (2) hear from this node"
+	const trouble = "on_lost decides all checks: no quorum for 1m30s; this node reaches fewer than 2 of 2 holders"
 	check("/readyz", 200, "ready: a, one of 1 in noria; degraded: "+trouble)
 	check("/readyz?strict", 503, "not ready: a: "+trouble)
 	f.setReady(false)

@@ -25,6 +25,6 @@ func notJudged(l Limiter, err error) error { return unjudged.Count(unjudged.Coun
 // writeProblem answers r with err and logs it if it is the node's fault.
 func (h *handler) writeProblem(w http.ResponseWriter, r *http.Request, err error) {
 	if WriteProblem(w, r, err).Code == codes.Internal {
-		h.log.ErrorContext(r.Context(), "request not decided", "err", err)
+		h.log.ErrorContext(r.Context(), "cannot decide request", "err", err)
 	}
 }

@@ -132,7 +132,7 @@ func (s *service) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse
 func (s *service) convertError(ctx context.Context, err error) error {
 	told := transport.GRPC(err)
 	if status.Code(told) == codes.Internal {
-		s.log.ErrorContext(ctx, "request not decided", "err", err)
+		s.log.ErrorContext(ctx, "cannot decide request", "err", err)
 	}
 	return told
 }

@@ -72,7 +72,7 @@ import (
 const Path = "/v1/auth/"
 
 // ErrConfig is wrapped by errors about a Config or a policy.
-var ErrConfig = errors.New("bad configuration of sub-requests")
+var ErrConfig = errors.New("invalid sub-request configuration")
 
 // A Limiter decides on requests. *cluster.Node is one. Its methods are called concurrently.
 type Limiter interface {
@@ -202,7 +202,7 @@ func (h *Handler) decide(answer http.Header, r *http.Request) *problem.Problem {
 			return refusal
 		}
 		if refusal = problem.Unchecked(err); refusal.Status == http.StatusInternalServerError {
-			h.config.Logger.Error("sub-request not decided", "err", err)
+			h.config.Logger.Error("cannot decide sub-request", "err", err)
 		}
 		return refusal
 	}

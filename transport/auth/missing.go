@@ -79,7 +79,7 @@ func (s *site) warnMissing(r *http.Request, trusted bool, logger *slog.Logger) {
 func (rs *rules) warnUntrusted(r *http.Request, logger *slog.Logger) {
 	for _, n := range rs.needs {
 		if name := n.headerIn(r.Header); name != "" && !rs.warned.Swap(true) {
-			logger.Warn("a sub-request's headers about its origin are ignored", "peer", r.RemoteAddr,
+			logger.Warn("ignored forwarding headers of an untrusted sub-request", "peer", r.RemoteAddr,
 				"err", name+" came from an address that is not in trusted_proxies, so keys and conditions see that address as the client, the "+
 					"path / without a query, and the sub-request's own method and Host")
 			return

@@ -15,7 +15,7 @@ import (
 )
 
 // ErrConfig is wrapped by errors about a file of tokens.
-var ErrConfig = errors.New("bad tokens")
+var ErrConfig = errors.New("invalid token file")
 
 // Tokens are the tokens of a file, in its last valid version. New returns them. They are safe for concurrent use.
 type Tokens struct {
@@ -58,10 +58,10 @@ func New(path string, logger *slog.Logger) (*Tokens, error) {
 func (t *Tokens) Run(ctx context.Context) error {
 	return t.files.Run(ctx, func(err error) {
 		if err != nil {
-			t.logger.Error("changed tokens refused, the old ones stay", "err", err)
+			t.logger.Error("token reload failed; keeping the previous tokens", "err", err)
 			return
 		}
-		t.logger.Info("changed tokens read")
+		t.logger.Info("tokens reloaded")
 	})
 }
 

@@ -15,7 +15,7 @@ import (
 )
 
 // ErrConfig is wrapped by errors about a Config, and about the files that it names.
-var ErrConfig = errors.New("bad TLS configuration")
+var ErrConfig = errors.New("invalid TLS configuration")
 
 // Config configures a Pair. CertFile and KeyFile are required.
 type Config struct {
@@ -71,7 +71,7 @@ func New(c Config) (*Pair, error) {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
 	if ends := p.Ends(); p.now().After(ends) {
-		p.logger.Error("certificate has ended", "ended", ends)
+		p.logger.Error("certificate expired", "ended", ends)
 	}
 	return p, nil
 }
@@ -82,10 +82,10 @@ func New(c Config) (*Pair, error) {
 func (p *Pair) Run(ctx context.Context) error {
 	return p.files.Run(ctx, func(err error) {
 		if err != nil {
-			p.logger.Error("changed certificate refused, the old one stays", "err", err)
+			p.logger.Error("certificate reload failed; keeping the previous certificate", "err", err)
 			return
 		}
-		p.logger.Info("changed certificate read", "ends", p.Ends())
+		p.logger.Info("certificate reloaded", "ends", p.Ends())
 	})
 }
 

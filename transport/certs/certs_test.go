@@ -152,13 +152,13 @@ func TestReload(t *testing.T) {
 		r.write(t, r.cert, second.cert)
 		time.Sleep(3 * time.Second)
 		r.expect(t, "without its key", 1)
-		if r.logged("refused") != 1 {
+		if r.logged("reload failed") != 1 {
 			t.Error("the log does not say that a certificate is without its key")
 		}
 		r.write(t, r.key, second.key)
 		time.Sleep(3 * time.Second)
 		r.expect(t, "with its key", 2)
-		if !r.pair.Ends().Equal(ends.Truncate(time.Second)) || r.logged("changed certificate read") != 1 {
+		if !r.pair.Ends().Equal(ends.Truncate(time.Second)) || r.logged("certificate reloaded") != 1 {
 			t.Errorf("it ends %v, want %v, and the log says so", r.pair.Ends(), ends)
 		}
 
@@ -167,12 +167,12 @@ func TestReload(t *testing.T) {
 			"one that has ended": ended, "one that has not begun": early, "nonsense": {[]byte("x"), []byte("y")}, "nothing": {nil, nil},
 			"too much": {append(second.cert, make([]byte, 1<<20)...), second.key}, "key and certificate": {second.key, second.cert},
 		} {
-			before := r.logged("refused")
+			before := r.logged("reload failed")
 			r.write(t, r.cert, bad.cert)
 			r.write(t, r.key, bad.key)
 			time.Sleep(time.Minute)
 			r.expect(t, when, 2)
-			if got := r.logged("refused") - before; got != 1 {
+			if got := r.logged("reload failed") - before; got != 1 {
 				t.Errorf("%s: the log says so %d times", when, got)
 			}
 		}
@@ -209,7 +209,7 @@ func TestNew(t *testing.T) {
 	m := newCert(t, 1, time.Now().Add(-time.Hour), time.Now().Add(-time.Minute))
 	r := newRig(t, m)
 	r.expect(t, "one that has ended", 1)
-	if r.logged("has ended") != 1 {
+	if r.logged("expired") != 1 {
 		t.Error("the log does not say that the certificate has ended")
 	}
 	for name, c := range map[string]certs.Config{

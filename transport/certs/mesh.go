@@ -20,7 +20,7 @@ import (
 )
 
 // ErrName is wrapped by errors about valid certificates that belong to another node or cluster.
-var ErrName = errors.New("certificate of another")
+var ErrName = errors.New("certificate name mismatch")
 
 // MeshConfig configures a Mesh. The files are required.
 type MeshConfig struct {
@@ -107,10 +107,10 @@ func (m *Mesh) Run(ctx context.Context) error {
 	defer sweeping.Wait()
 	return m.files.Run(ctx, func(err error) {
 		if err != nil {
-			m.config.Logger.Error("changed certificates of nodes refused, the old ones stay", "err", err)
+			m.config.Logger.Error("peer certificate reload failed; keeping the previous certificates", "err", err)
 			return
 		}
-		m.config.Logger.Info("changed certificates of nodes read", "ends", m.Ends())
+		m.config.Logger.Info("peer certificates reloaded", "ends", m.Ends())
 		if m.changed != nil {
 			m.changed()
 		}

@@ -60,16 +60,16 @@ func (r reminder) due(now time.Time, all []Lifetime) (due []Lifetime) {
 
 // remind writes one line about l.
 func (l Lifetime) remind(ctx context.Context, log *slog.Logger, now time.Time) {
-	level, text := slog.LevelInfo, "a certificate will have to be renewed"
+	level, text := slog.LevelInfo, "certificate is due for renewal"
 	switch u := l.Urgency(now); {
 	case u == Ended && l.CA:
-		level, text = slog.LevelError, "a CA has ended, and all certificates that it has signed: add a new CA to the file, and renew them with it"
+		level, text = slog.LevelError, "CA expired: add a new CA to the file, and reissue all certificates"
 	case u == Ended:
-		level, text = slog.LevelError, "a certificate has ended, and others refuse it: put a new one into its file"
+		level, text = slog.LevelError, "certificate expired, and clients reject it: replace its file"
 	case u == Soon && l.CA:
-		level, text = slog.LevelWarn, "a CA ends soon, and all certificates that it has signed: add a new CA to the file, and renew them with it"
+		level, text = slog.LevelWarn, "CA expires soon: add a new CA to the file, and reissue all certificates"
 	case u == Soon:
-		level, text = slog.LevelWarn, "a certificate ends soon: put a new one into its file"
+		level, text = slog.LevelWarn, "certificate expires soon: replace its file"
 	}
 	log.Log(ctx, level, text, "file", l.File, "name", l.Name, "ends", l.Ends, "time_left", max(0, l.Ends.Sub(now)).Round(time.Second)) //nolint:sloglint // one of the five constants above
 }

@@ -61,10 +61,10 @@ func (r *Roots) Run(ctx context.Context) error {
 	defer sweeping.Wait()
 	return r.files.Run(ctx, func(err error) {
 		if err != nil {
-			r.logger.Error("changed CAs of clients refused, the old ones stay", "err", err)
+			r.logger.Error("client CA reload failed; keeping the previous CAs", "err", err)
 			return
 		}
-		r.logger.Info("changed CAs of clients read")
+		r.logger.Info("client CAs reloaded")
 	})
 }
 

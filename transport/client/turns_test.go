@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"log/slog"
+	"os/exec"
 	"strings"
 	"testing"
 
@@ -12,6 +13,14 @@ import (
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/client"
 )
+
+// A remote client does not link the gossip library.
+func TestLinksNoMemberlist(t *testing.T) {
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", ".").Output()
+	if err != nil || strings.Contains(string(out), "hashicorp/") {
+		t.Errorf("go list -deps: %v\n%s", err, out)
+	}
+}
 
 // A client warns once if two limits take turns on a key, in Check and CheckAll. With names they do not.
 func TestWarnsOfTurns(t *testing.T) {
@@ -33,7 +42,7 @@ func TestWarnsOfTurns(t *testing.T) {
 					t.Fatal(err1, err2)
 				}
 			}
-			if got := strings.Count(log.String(), "two limits take turns"); got != want {
+			if got := strings.Count(log.String(), "two limits share one key"); got != want {
 				t.Errorf("keys %q: %d warnings, want %d", keys, got, want)
 			}
 		}

@@ -342,7 +342,7 @@ func TestSilentAndGone(t *testing.T) {
 			case round >= 6:
 				return all[:1]
 			case round >= 4:
-				all[1] = cluster.Report{Node: "b", Err: "peer did not answer in time", Silent: true}
+				all[1] = cluster.Report{Node: "b", Err: "peer did not respond in time", Silent: true}
 			}
 			return all
 		})

@@ -153,7 +153,7 @@ func (c *Console) serveCheck(w http.ResponseWriter, r *http.Request) {
 		writeError(w, r, err)
 		return
 	}
-	c.config.Logger.Info("a test check was made in the console", "peer", d.Node, "took", time.Since(began))
+	c.config.Logger.Info("test check sent from the console", "peer", d.Node, "took", time.Since(began))
 	c.writeJSON(w, r, http.StatusOK, aboutKey{q.Key, checkAnswer{
 		Allowed: d.Allowed, Banned: d.Banned, Limit: check.Limit.String(), Cost: check.Cost, Remaining: d.Remaining, Retry: d.RetryAfter, Reset: d.ResetAfter,
 		Node: d.Node, Source: d.Source.String(), Degraded: d.Degraded, Took: time.Since(began),

@@ -43,7 +43,7 @@ func (l *accessLog) queueLine(line *plugin.LogLine) {
 	case l.lines <- append(escapeHidden(text), '\n'):
 	default:
 		l.dropped.Add(1)
-		l.warn.Log("lines of the access log are dropped", "its writer is too slow")
+		l.warn.Log("access log lines dropped", "its writer is too slow")
 	}
 }
 
@@ -83,7 +83,7 @@ func (l *accessLog) run(ctx context.Context) {
 	select {
 	case <-ended:
 	case <-timer.C:
-		l.warn.Log("the end of the access log is not written", "its writer is too slow")
+		l.warn.Log("access log not fully flushed", "its writer is too slow")
 	}
 }
 
@@ -94,7 +94,7 @@ func (l *accessLog) writeQueued(ctx context.Context) {
 	done := func(err error) {
 		if err != nil { // drops the failed lines; later ones may succeed, for example when the disk has room again
 			l.dropped.Add(pending)
-			l.warn.Log("the access log cannot be written", err.Error())
+			l.warn.Log("cannot write the access log", err.Error())
 			b.Reset(to)
 		}
 		pending = 0

@@ -43,7 +43,7 @@ func (x *exchange) decide(r *http.Request) *problem.Problem {
 	case err != nil:
 		p := problem.Unchecked(err)
 		if p.Status == http.StatusInternalServerError {
-			x.gateway.config.Logger.Error("limits could not be checked", "err", err)
+			x.gateway.config.Logger.Error("cannot check limits", "err", err)
 		}
 		return p
 	case !allowed:

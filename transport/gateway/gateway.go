@@ -36,7 +36,7 @@ import (
 )
 
 // ErrConfig is wrapped by errors about a Config.
-var ErrConfig = errors.New("bad gateway configuration")
+var ErrConfig = errors.New("invalid gateway configuration")
 
 var errNoPolicy = fmt.Errorf("%w: Policy is nil; create one with policy.Parse", ErrConfig)
 

@@ -84,7 +84,7 @@ func TestStrictShowsWhyAnAnswerIsCutOff(t *testing.T) {
 			r := b.next([]string{chatUsage(5, c.output)})
 			res, _ := r.do("POST", "/v1/chat/completions", chatWith("small", c.more), "X-User", "ann")
 			r.settled()
-			if got := res.Header.Get("X-Noria-Added-Max-Tokens"); got != c.header || strings.Contains(r.log.String(), "answer cut off") != c.isLogged {
+			if got := res.Header.Get("X-Noria-Added-Max-Tokens"); got != c.header || strings.Contains(r.log.String(), "response truncated") != c.isLogged {
 				t.Errorf("%+v: the header is %q, and the log has %q", c, got, r.log)
 			}
 		}

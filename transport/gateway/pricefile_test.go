@@ -35,7 +35,7 @@ func TestPricesFollowTheirFile(t *testing.T) {
 				t.Errorf("the log is %q, want %q", log, logged)
 			}
 		}
-		expect(write("m: {input: 0, output: 2000}"), "2.00", "changed file read")
+		expect(write("m: {input: 0, output: 2000}"), "2.00", "file reloaded")
 		expect(write("m: {input: 0}"), "4.00", "1:1: m has no output")
 		expect(write(""), "6.00", "the file is empty")
 		expect(os.Remove(path), "8.00", "no such file")

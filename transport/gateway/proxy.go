@@ -150,7 +150,7 @@ func (x *exchange) onFailure(warn *ratelog.Warner, w http.ResponseWriter, r *htt
 	if x.shared.Upstream.Server() != nil {
 		at = append(at, "upstream", x.shared.Upstream.Server().URL.Host)
 	}
-	warn.Log("upstream does not answer", err.Error(), at...)
+	warn.Log("upstream request failed", err.Error(), at...)
 	x.call.WriteHeaders(w.Header(), nil)
 	x.Refuse(w, r, f)
 }

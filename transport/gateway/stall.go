@@ -113,7 +113,7 @@ func (s *stalls) checkAll(now time.Time) {
 		}
 		if waited := p.client.cutOff(p.seen, now, crowded); waited > 0 {
 			s.cut.Add(1)
-			s.warn.Log("client cut off", "it does not read its answer", "route", p.route, "waited", waited.Round(time.Second))
+			s.warn.Log("slow client disconnected", "it stopped reading the response", "route", p.route, "waited", waited.Round(time.Second))
 		}
 	}
 }

@@ -133,7 +133,7 @@ func TestStalledClient(t *testing.T) {
 						if n, err := io.Copy(io.Discard, res.Body); err == nil {
 							t.Errorf("the client read %d bytes and no error, want one", n)
 						}
-						if got := lines(t, access); r.gateway.Stats().Stalled != 1 || got[0]["client_stalled"] != true || !strings.Contains(r.log.String(), "client cut off") {
+						if got := lines(t, access); r.gateway.Stats().Stalled != 1 || got[0]["client_stalled"] != true || !strings.Contains(r.log.String(), "slow client disconnected") {
 							t.Errorf("Stats are %+v, the access log is %v, the log is %s; want one client that stalled", r.gateway.Stats(), got, r.log)
 						}
 					})

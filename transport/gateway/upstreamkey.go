@@ -66,10 +66,10 @@ func (k *upstreamKey) run(ctx context.Context, path string, logger *slog.Logger)
 	logger = logger.With("file", "upstream key", "path", path)
 	_ = k.file.Run(ctx, func(err error) { // it returns nil
 		if err != nil {
-			logger.Error("changed file refused, its previous content stays in use", "err", err)
+			logger.Error("file reload failed; keeping the previous version", "err", err)
 			return
 		}
-		logger.Info("changed file read")
+		logger.Info("file reloaded")
 	})
 }
 

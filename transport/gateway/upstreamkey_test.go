@@ -91,7 +91,7 @@ func TestUpstreamKeyRotation(t *testing.T) {
 					t.Errorf("after change %d the upstream of %s gets %q, want %s", i, route, got, c.want)
 				}
 			}
-			if log := r.log.String(); strings.Count(log, "changed file") != i || strings.Contains(log, "sk-") {
+			if log := r.log.String(); strings.Count(log, "file reload") != i || strings.Contains(log, "sk-") {
 				t.Errorf("after change %d the log is\n%s", i, log)
 			}
 		}

@@ -36,7 +36,7 @@ func (s *Server) answer(ctx context.Context, now time.Time, m *pb.RateLimitReq) 
 	} else {
 		told := transport.FailureOf(err)
 		if reason = told.Detail; told.Code == codes.Internal {
-			s.log.ErrorContext(ctx, "request not decided", "err", err)
+			s.log.ErrorContext(ctx, "cannot decide request", "err", err)
 		}
 	}
 	return &pb.RateLimitResp{Error: fmt.Sprintf("Error while apply rate limit for '%s_%s': %s", m.GetName(), m.GetUniqueKey(), reason)}

@@ -27,11 +27,11 @@ import (
 
 // Errors of Do.
 var (
-	ErrRequest = errors.New("bad request for keys")         // the request is not valid
+	ErrRequest = errors.New("invalid keyring request")      // the request is not valid
 	ErrNoKeys  = errors.New("gossip is not encrypted")      // at this node
-	ErrMissing = errors.New("not all members can be asked") // some members are missing, and Force is not set
-	ErrBusy    = errors.New("keys are being changed already")
-	ErrMembers = errors.New("not all members have done it") // Result has the state of each member
+	ErrMissing = errors.New("some members are unreachable") // some members are missing, and Force is not set
+	ErrBusy    = errors.New("another key change is in progress")
+	ErrMembers = errors.New("some members did not apply the change") // Result has the state of each member
 )
 
 // Bounds of a run.

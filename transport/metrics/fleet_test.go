@@ -7,10 +7,12 @@ import (
 	"log/slog"
 	"maps"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/transport/metrics"
@@ -49,8 +51,9 @@ func ExampleOfFleet() {
 	// 2/h denied 1
 }
 
-// Limits with the same amount are told apart by name, and a key that looks like a name never becomes a label.
-func TestDecisionsByName(t *testing.T) {
+// namedDecisions returns the decisions by name, after checks of two named limits and of an unnamed one.
+func namedDecisions(t *testing.T) *dto.MetricFamily {
+	t.Helper()
 	f, err := noria.Start(t.Context(), noria.Config{Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
@@ -66,14 +69,18 @@ func TestDecisionsByName(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	i := slices.IndexFunc(all, func(f *dto.MetricFamily) bool { return f.GetName() == "noria_named_decisions_total" })
+	if i < 0 {
+		t.Fatal("no decisions by name")
+	}
+	return all[i]
+}
+
+// Limits with the same amount are told apart by name, and a key that looks like a name never becomes a label.
+func TestDecisionsByName(t *testing.T) {
 	got := map[string]float64{}
-	for _, family := range all {
-		if family.GetName() != "noria_named_decisions_total" {
-			continue
-		}
-		for _, m := range family.GetMetric() {
-			got[m.GetLabel()[0].GetValue()+" "+m.GetLabel()[1].GetValue()] += m.GetCounter().GetValue()
-		}
+	for _, m := range namedDecisions(t).GetMetric() {
+		got[m.GetLabel()[0].GetValue()+" "+m.GetLabel()[1].GetValue()] += m.GetCounter().GetValue()
 	}
 	want := map[string]float64{"login allowed": 1, "login denied": 1, "signup allowed": 1, "signup denied": 0}
 	if !maps.Equal(got, want) {

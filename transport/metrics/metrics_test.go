@@ -64,6 +64,7 @@ func gather(t *testing.T) []*dto.MetricFamily {
 	if err != nil {
 		t.Fatalf("gather: %v", err)
 	}
+	all = append(all, namedDecisions(t)) // only an embedded node has them
 	return slices.DeleteFunc(all, func(f *dto.MetricFamily) bool { return !strings.HasPrefix(f.GetName(), "noria_") })
 }
 

@@ -49,7 +49,7 @@ func (w *way) CountUnjudged(kind string, err error) {
 		return
 	}
 	if _, seen := w.logged.LoadOrStore(kind, true); !seen {
-		log.Warn("request not judged", "way", w.name, "kind", kind, "err", err, "hint", hintFor(w.name, err, code))
+		log.Warn("check failed without a decision", "way", w.name, "kind", kind, "err", err, "hint", hintFor(w.name, err, code))
 	}
 }
 
@@ -66,7 +66,7 @@ func hintFor(entry string, err error, code codes.Code) string {
 	case code == codes.Unavailable:
 		hint = "send requests only to nodes that pass /readyz, and look at noria status"
 	case code == codes.ResourceExhausted && !errors.Is(err, transport.ErrTooLarge):
-		hint = "send less at once, or add nodes"
+		hint = "send fewer concurrent requests, or add nodes"
 	case code == codes.DeadlineExceeded:
 		hint = "give the client a longer timeout"
 	case code == codes.Unauthenticated || code == codes.PermissionDenied:

@@ -105,6 +105,6 @@ func (g *guard) log(ctx context.Context, err error) {
 		return
 	}
 	if now := time.Now().Unix(); g.logged.Swap(now) != now {
-		g.Log.WarnContext(ctx, "request not decided", "err", err)
+		g.Log.WarnContext(ctx, "cannot decide request", "err", err)
 	}
 }

@@ -15,9 +15,9 @@ import (
 
 // Errors of this package.
 var (
-	ErrConfig = errors.New("middleware configuration") // the arguments of a constructor are not valid
-	ErrCaller = errors.New("unknown caller")           // from HTTPLimits or GRPCLimits: the sender is not authenticated
-	ErrQueue  = errors.New("the turn comes too late")  // never returned: such a request gets a Refusal
+	ErrConfig = errors.New("middleware configuration")          // the arguments of a constructor are not valid
+	ErrCaller = errors.New("unknown caller")                    // from HTTPLimits or GRPCLimits: the sender is not authenticated
+	ErrQueue  = errors.New("the wait in the queue is too long") // never returned: such a request gets a Refusal
 )
 
 // A Checker decides on requests. *cluster.Node is one, and so are *noria.Fleet of package transport/noria and

@@ -82,7 +82,7 @@ func (r *run) serve(ctx context.Context, log *slog.Logger) {
 	if r.err != nil {
 		select {
 		case <-r.node.Ready():
-			log.Error("the node has ended, limits are decided by this process alone", "err", r.err)
+			log.Error("node stopped; limits apply per process", "err", r.err)
 		default: // Start or awaitJoin reports the error
 		}
 	}
@@ -133,7 +133,7 @@ func (f *Fleet) awaitJoin(ctx context.Context) {
 	case <-f.run.ended:
 		joining.remove(f.run)
 		if f.run.err != nil {
-			f.log.Error("the node has ended, limits are decided by this process alone", "err", f.run.err)
+			f.log.Error("node stopped; limits apply per process", "err", f.run.err)
 		}
 	}
 }

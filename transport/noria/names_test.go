@@ -21,7 +21,7 @@ import (
 type turnWarnings struct{ atomic.Int64 }
 
 func (w *turnWarnings) Write(line []byte) (int, error) {
-	if strings.Contains(string(line), "two limits take turns on one key") {
+	if strings.Contains(string(line), "two limits share one key") {
 		w.Add(1)
 	}
 	return len(line), nil

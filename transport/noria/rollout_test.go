@@ -131,7 +131,7 @@ func TestLatePeer(t *testing.T) {
 		if !errors.Is(err, cluster.ErrNoSeed) || !errors.Is(first.Err(), cluster.ErrNotReady) {
 			p.Errorf("Start = %v and Err = %v, expected ErrNoSeed and ErrNotReady", err, first.Err())
 		}
-		p.expectProblem(first, "no seed answers")
+		p.expectProblem(first, "cannot join any seed")
 		p.spend(first, "user", 3, 3)
 		p.check(first.NamedSlots("jobs", "concurrency 1").Run(p.Context(), "ann", func(ctx context.Context) error {
 			second := p.start(hosts[1], fixed)

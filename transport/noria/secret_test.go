@@ -215,10 +215,10 @@ func TestStatusWithSeedsDown(t *testing.T) {
 	})
 }
 
-// Errors of Start name fields instead of flags, and keep their cause.
-func TestStartErrorAdvice(t *testing.T) {
+// Errors of Start keep their cause unchanged.
+func TestStartErrorKeepsCause(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		cause := errors.New("set Advertise (--advertise-gossip, or --advertise-peer for both ports)")
+		cause := errors.New("the flag --state is missing")
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(cause)
 		network, c := clustertest.NewNet(1), Config{Logger: slog.New(slog.DiscardHandler)}
@@ -227,7 +227,7 @@ func TestStartErrorAdvice(t *testing.T) {
 		c.Node.GossipTransport, _ = network.Transport(c.Listen)
 		c.Peers.Listener, _ = network.Listen(host + ":7947")
 		f, err := Start(ctx, c)
-		if !errors.Is(err, cause) || !strings.Contains(err.Error(), "set Config.Node.GossipAdvertise") {
+		if !errors.Is(err, cause) || !strings.Contains(err.Error(), cause.Error()) {
 			t.Errorf("Start: %v", err)
 		}
 		f.Close()

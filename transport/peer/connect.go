@@ -78,7 +78,7 @@ func (l *link) runStream(ctx context.Context, open opener) (lasted time.Duration
 	s, err := open(ctx)
 	if err != nil {
 		if ctx.Err() == nil && l.reachable() {
-			log.Log(ctx, l.lossLevel(), "peer cannot be reached", "err", err)
+			log.Log(ctx, l.lossLevel(err), "cannot connect to peer", "err", err)
 		}
 		return 0, l.open, err
 	}
@@ -86,7 +86,8 @@ func (l *link) runStream(ctx context.Context, open opener) (lasted time.Duration
 	began := l.t.now()
 	l.t.count.opened.Add(1)
 	l.onOpened()
-	log.Info("stream to peer opened")
+	l.t.losses.reconnected(l.id)
+	log.Info("connected to peer")
 	successor := make(chan opener)
 	go func() { successor <- s.awaitRenewal(ctx) }()
 	err = askError(s.talk())
@@ -94,24 +95,27 @@ func (l *link) runStream(ctx context.Context, open opener) (lasted time.Duration
 	lasted = max(l.t.now()-began, 1)
 	switch {
 	case errors.Is(err, errRenewed) && s.via != l.route.relay():
-		log.Debug("stream to peer reopens on another route", "took", lasted)
+		log.Debug("reconnecting to peer on another route", "took", lasted)
 	case errors.Is(err, errRenewed) && s.wasStuck.Load():
-		log.Warn("stream to peer reopens, because it stopped responding", "took", lasted)
+		log.Warn("reconnecting to unresponsive peer", "took", lasted)
 	case errors.Is(err, errRenewed):
-		log.Info("stream to peer reopens, because certificates have changed", "took", lasted)
+		log.Info("reconnecting to peer after a certificate change", "took", lasted)
 	case ctx.Err() == nil:
-		log.Log(ctx, l.lossLevel(), "stream to peer broke", "err", err, "took", lasted)
+		log.Log(ctx, l.lossLevel(err), "lost connection to peer", "err", err, "took", lasted)
 	}
 	return lasted, <-successor, err
 }
 
 // lossLevel returns the level at which to log the loss of the peer. The loss is expected if the peer has announced that it
-// leaves.
-func (l *link) lossLevel() slog.Level {
-	if l.leaving.Load() {
+// leaves. A rejection always needs an operator.
+func (l *link) lossLevel(err error) slog.Level {
+	switch {
+	case l.leaving.Load():
 		return slog.LevelDebug
+	case errors.Is(err, protocol.ErrPeerRefused):
+		return slog.LevelWarn
 	}
-	return slog.LevelWarn
+	return l.t.losses.level(l.id, l.t.now())
 }
 
 // reachable reports whether the link's state is other than lost. The caller uses it to log each loss only once.
@@ -184,10 +188,10 @@ func (t *Transport) checkPeer(me *identity, expected protocol.Endpoint, hello pr
 		return fmt.Errorf("%w: %s now belongs to %q", protocol.ErrPeerRefused, expected.Addr, hello.ID)
 	}
 	if err := t.identify(auth, hello.ID); err != nil {
-		return fmt.Errorf("%w, and we to it: %w", protocol.ErrPeerRefused, err)
+		return fmt.Errorf("%w by this node: %w", protocol.ErrPeerRefused, err)
 	}
 	if err := me.handler.Hello(hello); err != nil {
-		return fmt.Errorf("%w, and we to it: %w", protocol.ErrPeerRefused, err)
+		return fmt.Errorf("%w by this node: %w", protocol.ErrPeerRefused, err)
 	}
 	return nil
 }

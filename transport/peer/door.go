@@ -58,7 +58,7 @@ func (d *door) Accept() (net.Conn, error) {
 			return nil, net.ErrClosed
 		}
 		d.t.count.refused.Add(1)
-		d.t.complain("connection of a peer refused", conn.RemoteAddr().String(), fmt.Errorf("too many connections: at most %d may be open", most))
+		d.t.complain("rejected a peer connection", conn.RemoteAddr().String(), fmt.Errorf("too many connections: at most %d may be open", most))
 		conn.Close()
 	}
 }

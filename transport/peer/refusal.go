@@ -45,7 +45,7 @@ func (e refusedError) Unwrap() error { return e.error }
 // refusalOf converts err, which ended an attempt to open a stream to id, and finds out which side refused.
 func refusalOf(id ring.Member, err error) protocol.Refusal {
 	why := strings.TrimPrefix(err.Error(), protocol.ErrPeerRefused.Error())
-	why = strings.TrimPrefix(strings.TrimPrefix(why, ", and we to it"), ": ")
+	why = strings.TrimPrefix(strings.TrimPrefix(why, " by this node"), ": ")
 	var unknown x509.UnknownAuthorityError
 	switch {
 	case errors.As(err, new(refusedError)), strings.Contains(why, "remote error: tls: "):

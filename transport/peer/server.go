@@ -95,7 +95,7 @@ func (s *service) talk(who talker, p *peer.Peer) error {
 	if _, says := status.FromError(err); !says {
 		return nil // the peer has gone
 	}
-	s.t.complain("stream of a peer ended", string(hello.ID), err)
+	s.t.complain("inbound peer stream ended", string(hello.ID), err)
 	return err
 }
 

@@ -23,6 +23,7 @@ import (
 // use.
 type Transport struct {
 	cfg        Config
+	losses     lossLog
 	base       time.Time
 	alarm      *alarm
 	count      counters

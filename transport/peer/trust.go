@@ -70,7 +70,7 @@ func caller(ctx context.Context) *peer.Peer {
 // refuse counts and logs that p is refused with err, and returns err.
 func (t *Transport) refuse(p *peer.Peer, err error) error {
 	t.count.refused.Add(1)
-	t.complain("stream of a peer refused", p.Addr.String(), err)
+	t.complain("rejected a peer stream", p.Addr.String(), err)
 	return err
 }
 
@@ -85,7 +85,7 @@ func (c *hostCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.
 	secured, info, err := c.TransportCredentials.ServerHandshake(conn)
 	if err != nil && !errors.Is(err, credentials.ErrConnDispatched) && !isAbandoned(err) {
 		c.t.count.refused.Add(1)
-		c.t.complain("connection of a peer refused", conn.RemoteAddr().String(), explain(err))
+		c.t.complain("rejected a peer connection", conn.RemoteAddr().String(), explain(err))
 	}
 	return secured, info, err
 }

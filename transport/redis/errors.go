@@ -43,7 +43,7 @@ func (c *conn) replyError(q *call, err error) {
 	code := "ERR"
 	switch {
 	case told.Code == codes.Internal && c.client.Err() == nil:
-		c.server.Log.Error("command not answered", "err", err)
+		c.server.Log.Error("cannot serve Redis command", "err", err)
 	case errors.Is(err, cluster.ErrNotReady):
 		code = "LOADING"
 	case told.RetryAfter > 0:

@@ -167,7 +167,7 @@ func TestEachDataCommandIsLogged(t *testing.T) {
 
 // The port warns once if a key has two limits, whichever command brings them.
 func TestTwoLimitsOnAKeyAreLogged(t *testing.T) {
-	const turns, custom = "two limits take turns", "a customDuration"
+	const turns, custom = "two limits share one key", "a customDuration"
 	bubble.Test(t, func(t *testing.T) {
 		node := clustertest.Start(t, "a").Node("a")
 		for _, tt := range []struct{ one, other, logs string }{

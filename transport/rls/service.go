@@ -27,7 +27,7 @@ import (
 const MaxDescriptors = api.MaxChecks
 
 // ErrConfig is wrapped by errors about a Config.
-var ErrConfig = errors.New("bad configuration of the rate limit service")
+var ErrConfig = errors.New("invalid rate limit service configuration")
 
 // A Limiter decides on requests. *cluster.Node is one. Its methods are called concurrently.
 type Limiter interface {
@@ -207,6 +207,6 @@ func (s *Service) countError(kind string, err error) error {
 // logFault logs err if it is the node's fault.
 func (s *Service) logFault(ctx context.Context, err error) {
 	if transport.FailureOf(err).Code == codes.Internal {
-		s.log.ErrorContext(ctx, "request not decided", "err", err)
+		s.log.ErrorContext(ctx, "cannot decide request", "err", err)
 	}
 }

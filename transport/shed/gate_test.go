@@ -106,7 +106,7 @@ func TestPriorities(t *testing.T) {
 		for p := range priorities {
 			everybody(p)
 		}
-		for _, line := range []string{"the node is overloaded", "the overload has ended: no requests are held back"} {
+		for _, line := range []string{"overloaded; shedding", "overload ended"} {
 			if n := strings.Count(log.String(), line); n != 1 {
 				t.Errorf("the log says %q %d times, want once:\n%s", line, n, &log)
 			}

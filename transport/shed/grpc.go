@@ -109,7 +109,7 @@ func (g *Gate) awaitStall(ctx context.Context, s *countedStream, method string) 
 			}
 			if now.Sub(since) >= g.config.Stall {
 				g.stalled.Add(1)
-				g.config.Log.Warn("stream ended: its client does not read the answers", "method", method, "waited", g.config.Stall)
+				g.config.Log.Warn("stream closed: the client stopped reading responses", "method", method, "waited", g.config.Stall)
 				return status.Errorf(codes.Aborted, "the client has not read a response for %v", g.config.Stall)
 			}
 		}

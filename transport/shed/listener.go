@@ -139,7 +139,7 @@ func (l *Listener) leave(client netip.Addr, g *clientConn) {
 func (l *Listener) logRefused(why string) {
 	now := time.Now().Unix()
 	if last := l.lastLogged.Load(); now-last >= 10 && l.lastLogged.CompareAndSwap(last, now) {
-		l.config.Log.Warn("connections refused", "port", l.config.Name, "err", why)
+		l.config.Log.Warn("connections rejected", "port", l.config.Name, "err", why)
 	}
 }
 
@@ -251,6 +251,6 @@ func (l *Listener) closeStalled(now time.Time) {
 	}
 	if n := len(stalled); n > 0 {
 		l.stalled.Add(uint64(n))
-		l.config.Log.Warn("connections closed: their clients do not read", "port", l.config.Name, "closed", n, "waited", l.config.Stall)
+		l.config.Log.Warn("connections closed: their clients stopped reading", "port", l.config.Name, "closed", n, "waited", l.config.Stall)
 	}
 }

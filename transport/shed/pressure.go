@@ -137,12 +137,12 @@ func (w *regulator) logChange(over bool, passed time.Duration) {
 		w.quietFor = 0
 		if !w.logged {
 			w.logged = true
-			w.gate.config.Log.Warn("the node is overloaded: reads are refused, checks are held back and refused if that lasts")
+			w.gate.config.Log.Warn("overloaded; shedding load")
 		}
 	case w.logged:
 		if w.quietFor += passed; w.quietFor >= quiet {
 			w.logged = false
-			w.gate.config.Log.Info("the overload has ended: no requests are held back")
+			w.gate.config.Log.Info("overload ended")
 		}
 	}
 }

@@ -28,7 +28,7 @@ func SetErrors(log *slog.Logger) {
 		if errors.Is(err, context.Canceled) || now-was < int64(errorPause) || !last.CompareAndSwap(was, now) {
 			return
 		}
-		log.Warn("traces or metrics cannot be sent", "err", withoutAnswer(err))
+		log.Warn("cannot export traces or metrics", "err", withoutAnswer(err))
 	}))
 }
 
@@ -57,7 +57,7 @@ func (sink) Info(int, string, ...any) {}
 
 // Error implements logr.LogSink.
 func (s sink) Error(_ error, text string, _ ...any) {
-	s.to.Warn("OpenTelemetry cannot do something, and leaves it out", "what", text)
+	s.to.Warn("OpenTelemetry warning", "what", text)
 }
 
 // WithValues implements logr.LogSink.

@@ -43,7 +43,7 @@ import (
 )
 
 // ErrConfig is wrapped by errors about OpenTelemetry's variables.
-var ErrConfig = errors.New("bad OpenTelemetry configuration")
+var ErrConfig = errors.New("invalid OpenTelemetry configuration")
 
 // Config configures a Sender.
 type Config struct {
@@ -115,7 +115,7 @@ func New(ctx context.Context, c Config) (*Sender, error) {
 		all := bridge.NewMetricProducer(bridge.WithGatherer(c.Metrics))
 		s.metrics = metric.NewMeterProvider(metric.WithResource(of), metric.WithReader(metric.NewPeriodicReader(to, metric.WithProducer(all))))
 	}
-	c.Logger.Info("OpenTelemetry is on", "node", c.Node, "traces", w.traces, "metrics", w.metrics)
+	c.Logger.Info("OpenTelemetry enabled", "node", c.Node, "traces", w.traces, "metrics", w.metrics)
 	return s, nil
 }
 

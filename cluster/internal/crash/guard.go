@@ -106,7 +106,7 @@ func (g *Guard) Await(wait func() error, stop context.CancelFunc) error {
 // Log logs the node's panic with its stack, and returns its error.
 func (g *Guard) Log() error {
 	first := g.panicked.Load()
-	g.log.Error("the node ends after a panic", "err", fmt.Sprint(first.value), "stack", string(first.stack))
+	g.log.Error("node stopped after a panic", "err", fmt.Sprint(first.value), "stack", string(first.stack))
 	return first
 }
 

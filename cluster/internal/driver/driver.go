@@ -107,7 +107,7 @@ func (d *Driver) Step(do func(c *core.Core, now bucket.Instant)) {
 	}
 	d.config.Events.AddMoves(moves)
 	if lost := moves[core.Move{How: core.Cold}]; lost > 0 {
-		d.config.Log.Warn("buckets are lost: their holders are gone and no member has a replica", "partition_count", lost)
+		d.config.Log.Warn("buckets lost: their holders are gone and no member has a replica", "partition_count", lost)
 	}
 	for i := range out {
 		d.sendMessage(out[i])
@@ -186,7 +186,7 @@ func (d *Driver) ReadReply(m *peers.Member, a *protocol.Ask) *core.Reply {
 	}
 	r, err := core.ReadReply(a.Answer.Body)
 	if err != nil {
-		d.config.Log.Warn("a member's reply cannot be read", "peer", m.ID, "err", err)
+		d.config.Log.Warn("cannot decode a member's response", "peer", m.ID, "err", err)
 		return nil
 	}
 	return r

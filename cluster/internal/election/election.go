@@ -121,7 +121,7 @@ func (e *Election) reviewCandidate(g *gossip.Gossip, v *peers.View, members []go
 	}
 	if seat, ok := roles.Offered(members, self); ok {
 		e.promote(g, seat)
-		e.config.Log.Info("this node holds keys from now on, as the successor of a node that leaves")
+		e.config.Log.Info("promoted to holder to replace a leaving node")
 		return
 	}
 	isBlocked := read(e, func(c *core.Core) bool { return c.Size() > 0 && v.LacksMajority(c, e.config.Now()) })
@@ -140,7 +140,7 @@ func (e *Election) reviewCandidate(g *gossip.Gossip, v *peers.View, members []go
 		e.wakeAfter(wait)
 	case time.Since(e.calledSince) >= wait:
 		e.promote(g, roles.NewSeat(members, self))
-		e.config.Log.Info("this node holds keys from now on, because the fleet needs another holder", "holder_count", roles.Wanted(members, e.config.Holders))
+		e.config.Log.Info("promoted to holder because the cluster needs another one", "holder_count", roles.Wanted(members, e.config.Holders))
 	}
 }
 

@@ -109,7 +109,7 @@ func (e *Election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, s
 	case read(e, func(c *core.Core) bool { return c.IsJoining(next.ID) }):
 		e.wakeAfter(timing.Tick)
 	default:
-		e.config.Log.Info("a successor takes over", "peer", next.ID)
+		e.config.Log.Info("a successor is taking over", "peer", next.ID)
 		r.isSettled.Store(true)
 	}
 }
@@ -134,7 +134,7 @@ func (e *Election) AwaitSuccessor(ctx context.Context, v *peers.View, isGateway 
 	}).Stop()
 	wait.Signal(e.due)
 	if wait.Poll(ctx, r.isSettled.Load) != nil {
-		e.config.Log.Warn("no successor has taken over, so the other holders get this node's keys", "waited", most, "took", most)
+		e.config.Log.Warn("no successor took over; handing off keys to the other holders", "waited", most, "took", most)
 	}
 }
 

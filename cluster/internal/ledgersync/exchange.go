@@ -23,7 +23,7 @@ func (s *Syncer) covers(id ring.Member, theirs ledger.Span) bool {
 	return theirs.Count == 0 || theirs == s.whole() || theirs == s.pulled[id]
 }
 
-var errPanicked = errors.New("the probe has panicked")
+var errPanicked = errors.New("the probe panicked")
 
 // An outcome is the result of an exchange with one member.
 type outcome struct {

@@ -55,11 +55,11 @@ func (s *Syncer) awaitLedger(ctx context.Context) error {
 		case waited >= s.config.OthersWait && len(missing.hasEntries) == 0 && s.trust.needsOthers(outcomes):
 			return true
 		case time.Since(silentSince) >= maxLedgerWait && !missing.hasOwnerIn(v):
-			s.config.Log.Warn("not all members have answered about the ledger, serving in spite of that", "err", missing.why(), "waited", waited)
+			s.config.Log.Warn("override and API key sync timed out for some members; serving", "err", missing.why(), "waited", waited)
 			return true
 		case time.Since(logged) >= s.config.LogEvery:
 			logged = time.Now()
-			s.config.Log.Warn("not ready: the ledger has not come yet", "err", missing.why(), "waited", waited)
+			s.config.Log.Warn("not ready: overrides and API keys have not synced yet", "err", missing.why(), "waited", waited)
 		}
 		return false
 	})
@@ -76,7 +76,7 @@ func (s *Syncer) complete(outcomes []outcome, hasAll bool) {
 	s.isComplete.Store(s.trust.verify(outcomes))
 	s.completing.Unlock()
 	if wasReported && s.isComplete.Load() {
-		s.config.Log.Info("the ledger has synced, API keys are accepted")
+		s.config.Log.Info("overrides and API keys synced; accepting API keys")
 	}
 }
 
@@ -190,9 +190,9 @@ func (s *Syncer) HandOver(ctx context.Context) {
 	switch {
 	case isKept, err == nil && s.store.dir != nil, s.hasWarned.Swap(true):
 	case err != nil:
-		s.config.Log.Warn("leaving although no member that stays has confirmed the ledger", "err", err, "saved", s.store.dir != nil)
+		s.config.Log.Warn("leaving before another member confirmed the latest overrides and API keys", "err", err, "saved", s.store.dir != nil)
 	case hasValues(s.store.entries.View()):
-		s.config.Log.Warn("no member stays and this node saves nothing: unless another node has saved them, its overrides, grants and API keys are lost",
+		s.config.Log.Warn("last member is leaving without saved state; overrides, grants and API keys are lost unless another node saved them",
 			"entry_count", s.store.entries.View().Len(), "help", "--state keeps them")
 	}
 }

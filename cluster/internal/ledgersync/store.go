@@ -91,7 +91,7 @@ func (s *store) load() error {
 		if s.isMarked {
 			help = errLedgerDamaged.Error()
 		}
-		s.log.Error("a part of the saved ledger cannot be read, it is skipped", "err", err, "help", help)
+		s.log.Error("skipped an unreadable part of the saved overrides and API keys", "err", err, "help", help)
 		s.rewriteSoon()
 	} else if err != nil {
 		return fmt.Errorf("read the saved ledger: %w", err)
@@ -187,7 +187,7 @@ func (s *store) run(ctx context.Context) error {
 		hasFailed := s.lastFailure() != nil
 		if err := s.flush(); err != nil {
 			if wake, retry = nil, time.After(saveRetry); !hasFailed {
-				s.log.Error("cannot save the ledger, trying again", "err", err)
+				s.log.Error("cannot save overrides and API keys; retrying", "err", err)
 			}
 		}
 	}

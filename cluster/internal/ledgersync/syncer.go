@@ -109,7 +109,7 @@ func (s *Syncer) Run(ctx context.Context) error {
 	}
 	s.store.entries.SetLoading(false)
 	if err := s.store.entries.Distrust(); err != nil {
-		s.config.Log.Warn("the ledger is not trusted, requests with API keys get 503", "err", err)
+		s.config.Log.Warn("API keys cannot be verified yet; requests that use them get 503", "err", err)
 	}
 	for turn := 1; ; turn++ {
 		if err := s.awaitTurn(ctx); err != nil {

@@ -65,7 +65,7 @@ func (j *Joiner) ServeAlone(ctx context.Context, g Gossip) error {
 		}
 		if failed := j.sweep(ctx, g); failed > 0 && mayFound() && ctx.Err() == nil {
 			j.search.servesAlone.Store(true)
-			j.log.Warn("no peer responds, so this node serves alone and keeps looking", "address_count", failed, "err", j.Err(),
+			j.log.Warn("no peer responds; serving alone and retrying", "address_count", failed, "err", j.Err(),
 				"help", "this is normal in a first rollout; otherwise check that the instances can reach each other's gossip and peer ports")
 			j.SetJoined()
 		}

@@ -121,12 +121,12 @@ func (j *Joiner) Join(ctx context.Context, g Gossip) error {
 		isExpected := time.Since(began) < quietStart && !errors.Is(err, gossip.ErrSecret) || len(g.Members()) > 1
 		switch {
 		case errors.Is(err, errNobodyElse):
-			j.log.Info("no other node is found yet, looking again", "pause", pause, "took", pause)
+			j.log.Info("no other node found yet; retrying", "pause", pause, "took", pause)
 		case isExpected || servesAlone && time.Since(warned) < aloneRepeat:
-			j.log.Info("no seed answers, trying again", "err", err, "pause", pause, "took", pause)
+			j.log.Info("cannot join any seed; retrying", "err", err, "pause", pause, "took", pause)
 		default:
 			warned = time.Now()
-			j.log.Warn("no seed answers, trying again", "err", err, "pause", pause, "took", pause)
+			j.log.Warn("cannot join any seed; retrying", "err", err, "pause", pause, "took", pause)
 		}
 		if !sleep(ctx, pause) {
 			return ctx.Err()
@@ -171,7 +171,7 @@ func (j *Joiner) seekOnce(ctx context.Context, g Gossip, mayBeFirst bool) error 
 		if !mayBeFirst {
 			return errNobodyElse
 		}
-		j.log.Info("no other node is found, this node is the first")
+		j.log.Info("no other node found; starting a new cluster")
 	}
 	if met == 0 {
 		return j.beFirst(ctx, g)
@@ -189,7 +189,7 @@ func JoinSeeds(ctx context.Context, g Gossip, seeds []string) (met int, err erro
 		return met, nil
 	case ctx.Err() != nil:
 		return 0, ctx.Err()
-	case errors.Is(err, gossip.ErrIDTaken), errors.Is(err, ErrMismatch):
+	case errors.Is(err, gossip.ErrIDTaken), errors.Is(err, ErrMismatch), errors.Is(err, ErrNoSeed):
 		return 0, err
 	}
 	return 0, fmt.Errorf("%w: %w", ErrNoSeed, err)

@@ -41,7 +41,7 @@ func (j *Joiner) LoadKnown() {
 	}
 	members, err := j.config.Known.Load()
 	if err != nil {
-		j.log.Warn("the members of the last run cannot be read, going on without them", "err", err)
+		j.log.Warn("cannot read the saved member list; ignoring it", "err", err)
 	}
 	j.known.addSaved(members, time.Now())
 }
@@ -67,7 +67,7 @@ func (j *Joiner) SaveKnown(ctx context.Context) error {
 		}
 		err := j.config.Known.Save(members)
 		if err != nil && !hasFailed { // one line is enough for a folder that is not writable
-			j.log.Info("members are not saved for the next start", "err", err)
+			j.log.Info("cannot save the member list", "err", err)
 		}
 		hasFailed = err != nil
 	}
@@ -101,13 +101,13 @@ func (j *Joiner) joinKnown(ctx context.Context, g Gossip) (bool, error) {
 		}
 		err := g.Meet(ctx, m.Gossip)
 		if err == nil {
-			j.log.Info("joined by a member that this node knew before", "peer", m.ID)
+			j.log.Info("rejoined through a previously known member", "peer", m.ID)
 			return true, nil
 		}
 		if errors.Is(err, gossip.ErrIDTaken) {
 			return false, err
 		}
-		j.log.Warn("a member that this node knew before answers, and cannot be joined", "peer", m.ID, "err", err)
+		j.log.Warn("cannot rejoin through a previously known member", "peer", m.ID, "err", err)
 	}
 	return false, nil
 }
@@ -157,10 +157,10 @@ func (j *Joiner) joinRestarted(ctx context.Context, g Gossip, m *Known) {
 		return
 	}
 	if err := g.Meet(ctx, m.Gossip); err != nil {
-		j.log.Debug("a member was started again, and cannot be joined yet", "peer", m.ID, "err", err)
+		j.log.Debug("cannot join a restarted member yet", "peer", m.ID, "err", err)
 		return
 	}
-	j.log.Info("found a member that was started again", "peer", m.ID)
+	j.log.Info("found a restarted member", "peer", m.ID)
 }
 
 // joinSuccessor joins the node that has replaced m at its address, if that is the address of a seed. If all nodes have the same
@@ -170,7 +170,7 @@ func (j *Joiner) joinSuccessor(ctx context.Context, g Gossip, m *Known) {
 		return
 	}
 	if g.Meet(ctx, m.Gossip) == nil {
-		j.log.Info("found another node at the address of a member that is gone", "peer", m.ID, "gossip", m.Gossip)
+		j.log.Info("found a different node at a missing member's address", "peer", m.ID, "gossip", m.Gossip)
 	}
 }
 
@@ -186,7 +186,7 @@ func (j *Joiner) seedAddrs(ctx context.Context, g Gossip) []string {
 	}
 	found, err := g.Find(ctx)
 	if err != nil {
-		j.log.Debug("some seeds cannot be found", "err", err)
+		j.log.Debug("cannot resolve some seeds", "err", err)
 	}
 	addrs = nil
 	for _, seed := range slices.Concat(found, j.config.Seeds) {

@@ -21,7 +21,7 @@ func (s *Saver) Load(ctx context.Context) {
 	}
 	began, info := time.Now(), s.config.Dir.Info()
 	for _, err := range s.config.Dir.Skipped() {
-		s.config.Log.Error("a file of saved buckets cannot be read, it is skipped", "err", err)
+		s.config.Log.Error("skipped an unreadable snapshot file", "err", err)
 	}
 	skipped, err := s.loadFiles(ctx)
 	if ctx.Err() != nil {
@@ -32,7 +32,7 @@ func (s *Saver) Load(ctx context.Context) {
 	}
 	if err != nil {
 		skipped++
-		s.config.Log.Error("some saved buckets cannot be read, they are skipped", "err", err)
+		s.config.Log.Error("skipped unreadable saved buckets", "err", err)
 	}
 	upgraded, upgradeErr := s.config.Dir.RecordUpgrade()
 	if upgradeErr != nil {
@@ -63,7 +63,7 @@ func (s *Saver) Load(ctx context.Context) {
 	s.status.Skipped += skipped
 	s.statusMu.Unlock()
 	if info.Node != "" {
-		s.config.Log.Info("loaded the saved buckets", "partition_count", loaded, "partition", loaded, "took", time.Since(began))
+		s.config.Log.Info("saved buckets loaded", "partition_count", loaded, "partition", loaded, "took", time.Since(began))
 	}
 }
 
@@ -86,10 +86,10 @@ func (s *Saver) loadFiles(ctx context.Context) (damaged int, err error) {
 	isOlder = false
 	journalErr := s.config.Dir.ReadJournal(load, func(d snapshot.Damage) {
 		if d.IsEnd {
-			s.config.Log.Warn("the end of a journal is torn, as after a loss of power; the rest is loaded", "err", d.Err)
+			s.config.Log.Warn("journal ends in an incomplete write, as after a power loss; loaded the rest", "err", d.Err)
 		} else {
 			damaged++
-			s.config.Log.Error("a journal is damaged; its keys are unknown unless another holder has them", "err", d.Err)
+			s.config.Log.Error("journal is corrupted; its spend is unknown unless another holder has a copy", "err", d.Err)
 		}
 		s.config.Core.Inspect(func(c *core.Core) { c.LoadDamage(d.IsEnd) })
 	})

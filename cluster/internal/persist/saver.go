@@ -143,9 +143,9 @@ func (s *Saver) Run(ctx context.Context) error {
 			if spread = 0; time.Since(logged) >= failureLogEvery {
 				logged = time.Now()
 				if v := s.config.View(); v != nil && v.SteppedDown() == s.config.Self {
-					s.config.Log.Error("cannot write the journal, so this node has stepped down until its disk works", "err", err)
+					s.config.Log.Error("cannot write the journal; stepped down until the disk recovers", "err", err)
 				} else {
-					s.config.Log.Error("cannot write the journal: checks with the durability sync follow on_lost until there is room on the disk", "err", err)
+					s.config.Log.Error("cannot write the journal; checks with sync durability follow on_lost until the disk recovers", "err", err)
 				}
 			}
 		} else if s.journal.files.Size() > s.longJournal.Load() {
@@ -250,7 +250,7 @@ func (s *Saver) Save(ctx context.Context, spread time.Duration, isLast bool) err
 		s.statusMu.Unlock()
 		if isLast || time.Since(s.logged) >= failureLogEvery {
 			s.logged = time.Now()
-			s.config.Log.Error("cannot save, the buckets that were saved before stay", "err", err)
+			s.config.Log.Error("cannot write a snapshot; keeping the previous one", "err", err)
 		}
 		return fmt.Errorf("%w: %w", ErrNotSaved, err)
 	}

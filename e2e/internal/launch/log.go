@@ -87,9 +87,9 @@ func (l *Log) Tail(n int) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.lines)+len(l.rest) == 0 {
-		return "it wrote nothing"
+		return "no output"
 	}
-	return strings.Join(slices.Concat([]string{"it wrote"}, l.lines[max(0, len(l.lines)-n):], []string{string(l.rest)}), "\n")
+	return strings.Join(slices.Concat([]string{"output:"}, l.lines[max(0, len(l.lines)-n):], []string{string(l.rest)}), "\n")
 }
 
 // State returns what the log shows so far.

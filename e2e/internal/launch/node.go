@@ -81,7 +81,7 @@ func (p *Process) WaitReady(ctx context.Context) (Addrs, error) {
 	case err == nil:
 		return p.Log.State().Addrs, nil
 	case ctx.Err() == nil:
-		return Addrs{}, fmt.Errorf("ended before it was ready: %s", p.Log.Tail(5))
+		return Addrs{}, fmt.Errorf("exited before it was ready: %s", p.Log.Tail(5))
 	}
 	return Addrs{}, fmt.Errorf("not ready: %w; %s", ctx.Err(), p.Log.Tail(5))
 }

@@ -5,7 +5,7 @@ import { el, color, num, rate, span, hue, short, text } from "./format.js";
 const words = {
   well: ["Healthy", "good"], moving: ["Rebalancing", "warn"], joining: ["Joining", "warn"], draining: ["Leaving", "warn"],
   stepped_down: ["Stepped down", "warn"], reload_rejected: ["Reload rejected", "warn"],
-  cut: ["No quorum", "bad"], silent: ["No response", "bad"], unknown: ["Older version", "quiet"], left: ["Left", "quiet"], dead: ["Gone", "bad"],
+  cut: ["No quorum", "bad"], silent: ["Unresponsive", "bad"], unknown: ["Older version", "quiet"], left: ["Left", "quiet"], dead: ["Down", "bad"],
 };
 const gone = (m) => m.health === "dead" || m.health === "left";
 

@@ -17,7 +17,7 @@ func (f *Finder) ClientIPs(r *http.Request) (network, full netip.Addr) {
 // no readable Config.ClientHeader. Call it if limits use the client's address.
 func (f *Finder) WarnUntrusted(r *http.Request) {
 	if cause := f.fallbacks.Check(f.proxies, clientip.Peer(r.RemoteAddr), r.Header, "trusted_proxies"); cause != "" {
-		f.logger.Warn("a request's header with its client's address is ignored", "peer", r.RemoteAddr,
+		f.logger.Warn("ignored a client address header", "peer", r.RemoteAddr,
 			"err", "all clients behind a proxy share its address as client.ip: "+cause)
 	}
 }

@@ -74,7 +74,7 @@ func (f *fetcher) run(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return nil //nolint:nilerr // ctx was canceled
 			}
-			f.logger.Warn("key set not fetched, the old keys stay", "err", err)
+			f.logger.Warn("cannot fetch the JWKS; keeping the previous keys", "err", err)
 			wait, again = min(wait, again), min(2*again, lastWait)
 		} else {
 			again = firstWait

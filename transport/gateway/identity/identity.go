@@ -23,7 +23,7 @@ import (
 
 var (
 	// ErrConfig is wrapped by errors about a Config, and about the files that it names.
-	ErrConfig = errors.New("bad identity configuration")
+	ErrConfig = errors.New("invalid identity configuration")
 
 	// ErrCredentials is wrapped by the errors of Caller about bad credentials. Answer with status 401 and Challenge.
 	// The text gives the reason, and may be shown to the sender.
@@ -189,10 +189,10 @@ func (f *Finder) logReload(what, path string, then func()) func(error) {
 	logger := f.logger.With("file", what, "path", path)
 	return func(err error) {
 		if err != nil {
-			logger.Error("changed file refused, its previous content stays in use", "err", err)
+			logger.Error("file reload failed; keeping the previous version", "err", err)
 			return
 		}
-		logger.Info("changed file read")
+		logger.Info("file reloaded")
 		then()
 	}
 }

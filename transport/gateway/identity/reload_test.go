@@ -86,13 +86,13 @@ func TestKeyFileChanges(t *testing.T) {
 		for i, bad := range []string{"keys: nonsense", keysOf("one", "kim") + "more: 1\n"} {
 			rewrite(t, path, bad, 2+i)
 			time.Sleep(30 * time.Second)
-			if knows(t, f, "one") || !knows(t, f, "two") || l.count("refused") != i+1 {
-				t.Errorf("%q: the old keys are not in use, or the log has %d errors", bad, l.count("refused")-i)
+			if knows(t, f, "one") || !knows(t, f, "two") || l.count("reload failed") != i+1 {
+				t.Errorf("%q: the old keys are not in use, or the log has %d errors", bad, l.count("reload failed")-i)
 			}
 		}
 		rewrite(t, path, keysOf("one", "kim"), 9)
 		time.Sleep(3 * time.Second)
-		if !knows(t, f, "one") || knows(t, f, "two") || l.count("read") != 2 {
+		if !knows(t, f, "one") || knows(t, f, "two") || l.count("reloaded") != 2 {
 			t.Error("a good file after bad ones is not in use")
 		}
 	})
@@ -306,7 +306,7 @@ func TestIssuerFails(t *testing.T) {
 				i.does(answer)
 				time.Sleep(time.Hour)
 				asked := i.asked.Load()
-				if !knows(t, f, token) || l.count("old keys stay") == 0 {
+				if !knows(t, f, token) || l.count("keeping the previous keys") == 0 {
 					t.Error("the old keys are not in use, or the log has no error")
 				}
 				if asked < 60 || asked > 2000 {

@@ -66,7 +66,7 @@ func (f *Finder) doubtKeyFile() (all []string) {
 // logDoubts logs the warnings about the key file.
 func (f *Finder) logDoubts() {
 	for _, doubt := range f.doubtKeyFile() {
-		f.logger.Warn("the key file has a probable mistake", "what", doubt)
+		f.logger.Warn("probable mistake in the key file", "what", doubt)
 	}
 }
 

@@ -111,9 +111,9 @@ func (t *tokens) useKeySet(b []byte) error {
 	t.set.Store(set)
 	for _, why := range set.dropped {
 		if errors.Is(why, errOtherUse) {
-			t.logger.Info("a key of the key set is for another use", "err", why)
+			t.logger.Info("skipped a JWKS key that is not for signatures", "err", why)
 		} else {
-			t.logger.Warn("a key of the key set is dropped, and its tokens are refused", "err", why)
+			t.logger.Warn("skipped an invalid JWKS key; its tokens are rejected", "err", why)
 		}
 	}
 	return nil

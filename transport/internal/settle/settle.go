@@ -262,7 +262,7 @@ func (s *Settler) dropSettlement(u unsettled, why string) {
 	s.overdue.remove(u.Settlement)
 	s.pending.Add(-1)
 	s.dropped.Add(1)
-	s.warn.Log("reservations are not settled", why)
+	s.warn.Log("settlements dropped", why)
 }
 
 // Stats returns the counters of reservations and settlements. The other fields are zero.
@@ -294,7 +294,7 @@ func (s *Settler) Run(ctx context.Context) {
 func (s *Settler) sendBatch(ctx context.Context, batch []unsettled) (failed []unsettled) {
 	answers, err := s.callSettle(ctx, batch, Timeout)
 	if err != nil {
-		s.warn.Log("reservations are not settled yet", err.Error())
+		s.warn.Log("settlements delayed; retrying", err.Error())
 		sleep.For(ctx, settlePause)
 	}
 	now := time.Now()
@@ -340,7 +340,7 @@ func (s *Settler) renewDue(ctx context.Context, now time.Time) {
 		_, err := s.sendSettlements(call, due[:n])
 		cancel()
 		if err != nil {
-			s.warn.Log("reservations are not renewed yet", err.Error())
+			s.warn.Log("reservation renewals delayed; retrying", err.Error())
 			return // the next check retries in time
 		}
 		s.mu.Lock()

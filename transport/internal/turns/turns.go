@@ -79,7 +79,7 @@ func (d *Detector) Observe(r *bucket.Request) {
 		return
 	}
 	if other, alternates := d.countChange(last, this, &r.Limit); alternates && !d.warned.Swap(true) {
-		d.log.Warn("two limits take turns on one key and share its bucket, so the stricter one may not hold",
+		d.log.Warn("two limits share one key and its bucket, so the stricter one may not hold",
 			"limit", r.Limit.String(), "other_limit", other.String(), "help", d.Help)
 	}
 }

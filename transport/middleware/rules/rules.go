@@ -54,7 +54,7 @@ func (r *Rules) warn(p *policy.Policy) {
 		return
 	}
 	for _, warning := range append(p.Doubts(), p.Advisories()...) {
-		r.log.Warn("the policy has a risky setting", "err", warning)
+		r.log.Warn("risky setting in the policy", "err", warning)
 	}
 }
 

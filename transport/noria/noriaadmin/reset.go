@@ -105,7 +105,7 @@ func (s resetter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if len(result.Changes) > 0 {
-		s.log.InfoContext(r.Context(), "a bucket was reset through the admin API", "peer", r.RemoteAddr, "why", q.Changes[0].Why)
+		s.log.InfoContext(r.Context(), "bucket reset through the admin API", "peer", r.RemoteAddr, "why", q.Changes[0].Why)
 	}
 	writeJSON(w, result)
 }

@@ -30,7 +30,7 @@ import (
 )
 
 // ErrConfig is wrapped by errors about a Config.
-var ErrConfig = errors.New("bad configuration of the xDS client")
+var ErrConfig = errors.New("invalid xDS client configuration")
 
 // pingEvery is how long a connection may be silent before the client sends a ping. By default, gRPC servers close
 // connections with more than one ping in 5 minutes.
@@ -131,7 +131,7 @@ func (c *Client) Run(ctx context.Context) error {
 			wait = c.config.MinWait
 		}
 		pause := wait/2 + rand.N(wait/2+1) // varies so that the nodes of a fleet do not all come back at once
-		c.config.Logger.Warn("control plane of the rate limits cannot be reached, those before stay", "server", c.config.Server, "err", err, "next_try_in", pause)
+		c.config.Logger.Warn("cannot reach the xDS control plane; keeping the previous limits", "server", c.config.Server, "err", err, "next_try_in", pause)
 		_ = sleep(ctx, pause) // if ctx has ended, the next attempt ends too
 	}
 }

@@ -175,6 +175,6 @@ func TestRejectedReload(t *testing.T) {
 		writeFile(t, path, []byte("{"))
 		await(fmt.Sprint("reload rejected, the previous version stays in use: ", path))
 		writeFile(t, path, valid)
-		await("2 members, all well")
+		await("2 members, all healthy")
 	}
 }

@@ -91,7 +91,7 @@ groups:
         annotations:
           summary: "A client of {{ $labels.job }} keeps getting {{ $labels.code }} errors via {{ $labels.way }}"
           description: "Retrying does not fix this error, and many clients fail open on it. A limit may be unenforced, even if the error rate is low."
-          runbook: "Search the node logs for 'request not judged'. Each node logs the first error of each kind, with a suggested fix."
+          runbook: "Search the node logs for 'check failed without a decision'. Each node logs the first error of each kind, with a suggested fix."
       # A series starts at 1, which increase() does not count. So a series that is younger than an hour counts with its value.
       - alert: NoriaUsageNotReported
         expr: |
@@ -121,7 +121,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot open a stream to {{ $labels.peer }}, although gossip reports it alive"
           description: "On this node, checks on keys owned by {{ $labels.peer }} wait, then return degraded or undecided."
-          runbook: "Search the log on {{ $labels.instance }} for 'peer cannot be reached'. Likely causes are a firewall on the peer port, a wrong --advertise-peer, or a rejected certificate."
+          runbook: "Search the log on {{ $labels.instance }} for 'cannot connect to peer'. Likely causes are a firewall on the peer port, a wrong --advertise-peer, or a rejected certificate."
       - alert: NoriaPeerQueueFull
         expr: sum by (job, instance) (rate(noria_peer_asks_total{result="full"}[2m])) > 0
         for: 1m

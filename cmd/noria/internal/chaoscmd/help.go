@@ -34,7 +34,7 @@ Exit status: 0 all guarantees held, 1 violation or interrupted run, 2 invalid us
 start. All nodes and namespaces are always cleaned up.`
 
 const examples = `  noria chaos --plan churn
-  noria chaos --exec 'PORT={port} SEEDS={seeds} ./shop' --url 'http://127.0.0.1:{port}/orders' --limit 10/m
+  noria chaos --exec 'PORT={port} SEEDS=127.0.0.1:7946 ./shop' --url 'http://127.0.0.1:{port}/orders' --limit 10/m
   noria chaos --random --seed 7 --print-plan > plan.yaml
   noria chaos --plan plan.yaml --report chaos.html --history calls.jsonl
   noria chaos --random --netns --duration 2m --output json`

@@ -14,10 +14,10 @@ func TestChaosOutput(t *testing.T) {
 	at, last := 0.021, 2.812
 	v := chaos.Verdict{
 		Seconds: 30, Overloaded: "its timers fired up to 120ms late", Plan: chaos.New(),
-		Notes: []string{"3 answers degraded at 1 time without a fault: holders did not answer their peers within 250ms"},
+		Notes: []string{"3 responses degraded in 1 period without a fault: holders did not respond to their peers within 250ms"},
 		Halves: []chaos.Half{
 			{Name: chaos.TooMuch, Seen: "k4 got 37 of quota 20, 17 too many; 5 keys"},
-			{Name: chaos.TooLittle, Seen: "2 of 9990 refused requests had the tokens"},
+			{Name: chaos.TooLittle, Seen: "2 of 9990 rejected requests had tokens left"},
 		},
 		Refusals: chaos.Refusals{All: 9_990, Wrong: 2, Degraded: 2, Keys: 1, First: []chaos.WrongRefusal{
 			{Key: "k9", Limit: "100/m", Cost: 1, Spare: 96, At: 6.1, Took: 0.25, Node: "a", Degraded: true, After: "kill d at 6s"},
@@ -29,7 +29,7 @@ func TestChaosOutput(t *testing.T) {
 		Promises: []chaos.Promise{
 			{Number: 1, Name: "steady: B + r*t", Bound: "20 tokens", Seen: "20 of quota 20", Key: "k0", Window: "1.05s from 18.5ms on", Kept: true},
 			{Number: 3, Name: "kill: B + r*t + lost", Bound: "20 tokens", Seen: "37 of quota 20, 17 too many; 5 keys", Key: "k4", Window: "8.04s from 3.47s on"},
-			{Name: "nodes stay up and come back", Bound: "0 break down", Seen: "0", Kept: true},
+			{Name: "nodes stay up and come back", Bound: "0 exits", Seen: "0", Kept: true},
 		},
 		Faults: []chaos.FaultReport{
 			{

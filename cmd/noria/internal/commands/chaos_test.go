@@ -48,7 +48,7 @@ func TestChaosBadUsage(t *testing.T) {
 // If the binary is not a node, chaos ends with status 3 and shows the binary's output.
 func TestChaosDoesNotStart(t *testing.T) {
 	status, out, errs := once(t, nil, "chaos", "--random", "--duration", "1s", "--binary", "/bin/false")
-	if status != cli.StatusUnreachable || out != "" || !strings.Contains(errs, "ended before it was ready") {
+	if status != cli.StatusUnreachable || out != "" || !strings.Contains(errs, "exited before it was ready") {
 		t.Errorf("chaos with a binary that fails = %d, %q, %q; want %d", status, out, errs, cli.StatusUnreachable)
 	}
 }

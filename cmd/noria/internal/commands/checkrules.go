@@ -59,13 +59,13 @@ type checkedFile struct {
 
 // text writes c for people.
 func (c checkedRules) text(w io.Writer) {
-	fmt.Fprintf(w, "%s is fine: %d domains with %d limits\n", c.Folder, c.Domains, c.Limits)
+	fmt.Fprintf(w, "%s is valid: %s with %s\n", c.Folder, cli.Plural(c.Domains, "domain"), cli.Plural(c.Limits, "limit"))
 	rows := []string{cli.Row("FILE", "DOMAIN", "LIMITS")}
 	for _, f := range c.Files {
 		rows = append(rows, cli.Row(cli.Printable(f.File), cli.Printable(f.Domain), f.Limits))
 	}
 	cli.Table(w, rows...)
 	if len(c.Left) > 0 {
-		fmt.Fprintf(w, "left out: %s\n", cli.Printable(strings.Join(c.Left, ", ")))
+		fmt.Fprintf(w, "ignored: %s\n", cli.Printable(strings.Join(c.Left, ", ")))
 	}
 }

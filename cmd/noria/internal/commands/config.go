@@ -137,19 +137,18 @@ func (c checked) text(w io.Writer) {
 	if c.Close != "" {
 		defer fmt.Fprintf(w, "this node's secrets are world-readable; to restrict access, run\n  %s\n", c.Close)
 	}
-	fine, has := "is fine", fmt.Sprintf("%d fields", c.Fields)
+	result, has := "is valid", cli.Plural(c.Fields, "setting")
 	if len(c.Doubts) > 0 {
-		fine = "is valid, but has probable mistakes"
+		result = "is valid, but has probable mistakes"
 	}
-	switch {
-	case c.Hash != "":
-		has += fmt.Sprintf(", and a policy of %d limits and %d routes with the hash %s", c.Limits, c.Routes, c.Hash)
-	case c.Fields == 0:
-		fine, has = "says nothing", "no fields, no limits, no routes"
-	default:
-		has += ", no limits, no routes"
+	if c.Hash != "" {
+		has = fmt.Sprintf("%s, %s, %s; policy hash %s", cli.Plural(c.Limits, "limit"), cli.Plural(c.Routes, "route"), has, c.Hash)
+	} else if c.Fields > 0 {
+		has += ", no policy"
+	} else {
+		result, has = "is empty", "no settings, no policy"
 	}
-	fmt.Fprintf(w, "%s %s: %s\n", c.File, fine, has)
+	fmt.Fprintf(w, "%s %s: %s\n", c.File, result, has)
 	for _, doubt := range c.Doubts {
 		fmt.Fprintf(w, "  %s\n", doubt)
 	}

@@ -47,10 +47,10 @@ func TestConfigFolder(t *testing.T) {
 		"parts": {map[string]string{
 			"a.yaml": "limits:\n  a: {limit: 1/s}\nlisten: {api: ':0'}\n", "b/c.yml": "limits:\n  b: {limit: 1/s}\nidentities: {keys: {file: ../d/keys}}\n",
 			"d/keys": keys, "e.YAML": "routes:\n  r: {" + upstream + ", limits: [a, b]}\n", "README.md": "# no YAML", ".hidden.yaml": "no: [",
-		}, "is fine: 1 fields, and a policy of 2 limits and 1 routes"},
+		}, "is valid: 2 limits, 1 route, 1 setting"},
 		"a volume of Kubernetes": {map[string]string{
 			"..2026/a.yaml": "limits: {a: {limit: 1/s}}\n", "..data": "-> ..2026", "a.yaml": "-> ..data/a.yaml",
-		}, "is fine: 0 fields, and a policy of 1 limits and 0 routes"},
+		}, "is valid: 1 limit, 0 routes, 0 settings"},
 		"a name twice":           {map[string]string{"a.yaml": "limits: {a: {limit: 1/s}}\n", "b.yaml": "\nlimits:\n  a: {limit: 2/s}\n"}, "DIR/b.yaml:3:3: limits.a is already defined at DIR/a.yaml:1"},
 		"a setting twice":        {map[string]string{"a.yaml": "node: {name: a}\n", "b.yaml": "node: {name: b}\n"}, "DIR/b.yaml:1:8: node.name is already defined at DIR/a.yaml:1"},
 		"an error":               {map[string]string{"a.yaml": "limits: {a: {limit: 1/s}}\n", "b.yaml": "\nlimits: {b: {limit: no}}\n"}, "DIR/b.yaml:2:21: limits.b.limit is"},
@@ -59,7 +59,7 @@ func TestConfigFolder(t *testing.T) {
 		"API keys":               {map[string]string{"keys.yaml": keys, "a.yaml": "limits: {a: {limit: 1/s}}\n"}, "DIR/keys.yaml:1:1: keys is a list, so this looks like an API key file"},
 		"an empty folder":        {nil, "configuration file: directory DIR contains no *.yaml or *.yml files"},
 		"an empty file of rules": {map[string]string{"a.yaml": ""}, "domain is missing"},
-		"rules of Envoy":         {map[string]string{"a.yaml": "domain: d\ndescriptors: [{key: a, rate_limit: {unit: second, requests_per_unit: 1}}]\n"}, "is fine: 1 domains with 1 limits"},
+		"rules of Envoy":         {map[string]string{"a.yaml": "domain: d\ndescriptors: [{key: a, rate_limit: {unit: second, requests_per_unit: 1}}]\n"}, "is valid: 1 domain with 1 limit"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := plantFiles(t, c.files)
@@ -80,7 +80,7 @@ func TestConfigFolderReload(t *testing.T) {
 		"..3/a.yaml": strings.ReplaceAll(policy, "LIMIT", "many"), "..data": "-> ..1", "a.yaml": "-> ..data/a.yaml",
 	})
 	r, _ := serveNode(t, "--config", dir)
-	for _, c := range []struct{ version, want string }{{"..2", `"msg":"configuration read"`}, {"..3", "a.yaml:1:21: limits.a.limit is"}} {
+	for _, c := range []struct{ version, want string }{{"..2", `"msg":"policy reloaded"`}, {"..3", "a.yaml:1:21: limits.a.limit is"}} {
 		next := filepath.Join(dir, "..next")
 		if err := errors.Join(os.Symlink(c.version, next), os.Rename(next, filepath.Join(dir, "..data"))); err != nil {
 			t.Fatal(err)
@@ -105,9 +105,9 @@ func TestCheckNamedFiles(t *testing.T) {
 		"node: {role: gateway}\nstate: {dir: x}":                          "--role gateway holds no keys",
 		"gateway: {upstream: http://a}\nroutes: {r: {}}":                  "only one of them",
 		"routes: {r: {upstreams: [https://a], upstream_tls: {ca: none}}}": "none: no such file",
-		"":                "says nothing: no fields, no limits, no routes",
-		"# a: b\n":        "says nothing: no fields, no limits, no routes",
-		"node: {name: a}": "is fine: 1 fields, no limits, no routes",
+		"":                "is empty: no settings, no policy",
+		"# a: b\n":        "is empty: no settings, no policy",
+		"node: {name: a}": "is valid: 1 setting, no policy",
 	} {
 		dir := plantFiles(t, map[string]string{"noria.yaml": text, "bad": "no\n", "empty/.x": ""})
 		t.Chdir(t.TempDir())

@@ -83,7 +83,7 @@ func TestOpenCredential(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.signals <- syscall.SIGHUP
-	r.line(r.err, "SIGHUP: files read again")
+	r.line(r.err, "SIGHUP: files reloaded")
 	if log := r.err.String(); strings.Count(log, warning) < 2 || strings.Contains(out+log, marked) {
 		t.Errorf("want the warning at the start and at the reload, and no key:\n%s", log)
 	}

@@ -114,7 +114,7 @@ func TestCertificatesEnd(t *testing.T) {
 	}
 	cert, key := issue("server", time.Now().Add(-23*time.Hour), 24*time.Hour)
 	r, ready := serveNode(t, "--api-tls-cert", cert, "--api-tls-key", key, "--api-client-ca", filepath.Join(s.dir, pki.FileCA))
-	r.line(r.err, "a certificate ends soon")
+	r.line(r.err, "certificate expires soon")
 	if _, body := fetch(t, "http://"+ready.Admin+"/metrics"); !strings.Contains(body, `noria_certificate_not_after_timestamp_seconds{file="`+cert+`",setting="api-tls-cert"} `) {
 		t.Error("/metrics does not say when the certificate ends")
 	}

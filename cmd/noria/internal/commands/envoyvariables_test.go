@@ -204,7 +204,7 @@ func TestRatelimitUnjudged(t *testing.T) {
 	})
 	r.stop()
 	r.wait()
-	if got := strings.Count(r.err.String(), "request not judged"); got != 3 {
+	if got := strings.Count(r.err.String(), "check failed without a decision"); got != 3 {
 		t.Errorf("the log has %d lines about three kinds of errors:\n%s", got, r.err)
 	}
 }

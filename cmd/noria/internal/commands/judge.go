@@ -149,9 +149,9 @@ const (
 // judgeText returns a function that prints r for people.
 func judgeText(c cli.Paint, r oracle.Report) func(io.Writer) {
 	return func(w io.Writer) {
-		fmt.Fprintf(w, "%s for %s: %s admitted, %s denied, %s without an answer", cli.Plural(r.Calls, "call"), cli.Plural(r.Keys, "key"), cli.Count(r.Admitted), cli.Count(r.Denied), cli.Count(r.Unanswered))
+		fmt.Fprintf(w, "%s for %s: %s admitted, %s denied, %s without a response", cli.Plural(r.Calls, "call"), cli.Plural(r.Keys, "key"), cli.Count(r.Admitted), cli.Count(r.Denied), cli.Count(r.Unanswered))
 		if r.Exempt > 0 {
-			fmt.Fprintf(w, ", %s let through uncounted", cli.Count(r.Exempt))
+			fmt.Fprintf(w, ", %s exempt", cli.Count(r.Exempt))
 		}
 		fmt.Fprint(w, "\n\n")
 		if r.Nearest != nil {
@@ -171,11 +171,11 @@ func judgeText(c cli.Paint, r oracle.Report) func(io.Writer) {
 
 // windowRows returns a table of the worst windows of the broken keys, or of the key that came nearest to its limit.
 func windowRows(c cli.Paint, r oracle.Report) []string {
-	shown, verdict := r.Broken[:min(len(r.Broken), mostBroken)], c.Red("BROKEN")
+	shown, verdict := r.Broken[:min(len(r.Broken), mostBroken)], c.Red("EXCEEDED")
 	if r.Kept {
-		shown, verdict = []oracle.Finding{*r.Nearest}, c.Green("kept")
+		shown, verdict = []oracle.Finding{*r.Nearest}, c.Green("ok")
 	}
-	rows := []string{cli.Row("WORST WINDOW OF", "LIMIT", "ADMITTED", "ALLOWED", "IN", "FROM", "CALLS", "LINES", "VERDICT")}
+	rows := []string{cli.Row("KEY", "LIMIT", "ADMITTED", "ALLOWED", "IN", "FROM", "CALLS", "LINES", "VERDICT")}
 	for _, f := range shown {
 		rows = append(rows, cli.Row(cli.Printable(f.Key), f.Limit, cli.Count(f.Admitted), cli.Count(f.Allowed), f.To.Unix-f.From.Unix, f.From, cli.Count(f.Calls), linesOf(f), verdict))
 	}
@@ -184,7 +184,7 @@ func windowRows(c cli.Paint, r oracle.Report) []string {
 
 // refusalRows returns a table of the keys with wrong refusals.
 func refusalRows(r oracle.RefusalReport) []string {
-	rows := []string{cli.Row("WRONGLY REFUSED", "LIMIT", "CALLS", "FIRST AT", "LINE", "COST", "SPARE TOKENS")}
+	rows := []string{cli.Row("FALSELY REJECTED", "LIMIT", "CALLS", "FIRST AT", "LINE", "COST", "SPARE TOKENS")}
 	for _, k := range r.Keys[:min(len(r.Keys), mostBroken)] {
 		rows = append(rows, cli.Row(cli.Printable(k.Key), k.Limit, cli.Count(k.Wrong), k.Began, k.Line, cli.Count(k.Cost), cli.Count(k.Spare)))
 	}
@@ -197,22 +197,22 @@ func limitVerdict(c cli.Paint, r oracle.Report) string {
 	case r.Nearest == nil:
 		return c.Yellow("Nothing was admitted, so no limit was exceeded.")
 	case r.Kept && r.Refusals.Wrong > 0:
-		return "No limit admitted too much, but callers with tokens were refused."
+		return "No limit was exceeded, but calls were falsely rejected."
 	case r.Kept:
-		return c.Green("All limits were kept.")
+		return c.Green("No limit was exceeded.")
 	}
-	return c.Red(cli.Plural(len(r.Broken), "limit")+" broken.") + notShown(len(r.Broken))
+	return c.Red(cli.Plural(len(r.Broken), "limit")+" exceeded.") + notShown(len(r.Broken))
 }
 
 // refusalVerdict returns the sentence about refusals.
 func refusalVerdict(c cli.Paint, r oracle.RefusalReport) string {
 	switch {
 	case !r.Judged:
-		return c.Yellow("Refusals were not judged. There are " + tooManyRefusals + ".")
+		return c.Yellow("Rejections were not checked. There are " + tooManyRefusals + ".")
 	case r.Wrong == 0:
-		return c.Green("No call was wrongly refused.")
+		return c.Green("No call was falsely rejected.")
 	}
-	return c.Red(cli.Plural(r.Wrong, "call")+" wrongly refused.") + notShown(len(r.Keys))
+	return c.Red(cli.Plural(r.Wrong, "call")+" falsely rejected.") + notShown(len(r.Keys))
 }
 
 // notShown returns a sentence about the keys that a table leaves out, or "" if it has all of them.

@@ -71,7 +71,7 @@ func TestKeysWithoutTLS(t *testing.T) {
 
 	flags, _ = keyringFlags(t, "--name", "c", "--gossip-keyring-open")
 	r, c := serveNode(t, flags...)
-	r.line(r.err, "everybody who reaches --peer can change the keys of gossip")
+	r.line(r.err, "anyone who can reach --peer can change the gossip keys")
 	if got := installed(t, c.Peer); got != codes.OK {
 		t.Errorf("with --gossip-keyring-open a stranger who installs a key gets %v, want %v", got, codes.OK)
 	}

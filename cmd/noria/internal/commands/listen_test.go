@@ -25,5 +25,5 @@ func TestWideTrust(t *testing.T) {
 	}
 	r, _ := serveNode(t, "--config", path, "--proxy-protocol-from", "0.0.0.0/1,128.0.0.0/1")
 	r.line(r.err, warning)
-	r.line(r.err, "--proxy-protocol-from includes addresses of strangers")
+	r.line(r.err, "--proxy-protocol-from includes public addresses")
 }

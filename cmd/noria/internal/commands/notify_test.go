@@ -75,7 +75,7 @@ func TestNotifyNobody(t *testing.T) {
 		n.Tell("READY=1") // a missing socket is not an error
 	}
 	r := start(t, []string{"NOTIFY_SOCKET=" + filepath.Join(t.TempDir(), "none")}, append([]string{"serve"}, free()...)...)
-	r.line(r.err, "systemd cannot be notified")
+	r.line(r.err, "cannot notify systemd")
 	r.line(r.err, `"msg":"ready"`)
 	r.stop()
 	if got := r.wait(); got != cli.StatusFine {

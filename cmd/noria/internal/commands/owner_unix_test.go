@@ -115,7 +115,7 @@ routes: {all: {path: /, upstreams: ["http://127.0.0.1:1"], limits: [a], headers:
 		t.Fatal(err)
 	}
 	const warning = "secrets are world-readable"
-	const logged = "all users of this machine can read secrets"
+	const logged = "secrets are world-readable"
 	want := "chmod o= " + file("node-1.gossip") + " " + file("node-1.key") + " " + file("open.yaml") + " '" + file("other tokens") + "'"
 	for _, mode := range []os.FileMode{0o640, 0o644} {
 		for _, name := range []string{"other tokens", "node-1.key", "node-1.gossip", "digests", "open.yaml"} {

@@ -87,7 +87,7 @@ func TestPagePolicy(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(filepath.Dir(path), "keys.yaml"), []byte(keys), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if status, out, errs := once(t, []string{"UPSTREAM_KEY=k"}, "config", "check", path); status != cli.StatusFine || !strings.Contains(out, "is fine") {
+		if status, out, errs := once(t, []string{"UPSTREAM_KEY=k"}, "config", "check", path); status != cli.StatusFine || !strings.Contains(out, "is valid") {
 			t.Errorf("%s\nconfig check ends with %d, %q, %q", b[1], status, out, errs)
 		}
 	}
@@ -125,10 +125,10 @@ func TestKeyFileChangeLog(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "keys.yaml"), []byte(keys("bob")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r.line(r.err, "changed file read")
+	r.line(r.err, "file reloaded")
 	r.stop()
 	r.wait()
-	if got := strings.Count(r.err.String(), `"changed file read","file":"key file","path":"`+dir); got != 1 {
+	if got := strings.Count(r.err.String(), `"file reloaded","file":"key file","path":"`+dir); got != 1 {
 		t.Errorf("the change is logged %d times, want once:\n%s", got, r.err)
 	}
 }

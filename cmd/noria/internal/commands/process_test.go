@@ -158,7 +158,7 @@ func TestHangupServe(t *testing.T) {
 	testtier.Realtime(t)
 	r, ready := serveNode(t)
 	r.signals <- syscall.SIGHUP
-	r.line(r.err, "this node has no files to read again, and goes on")
+	r.line(r.err, "no files to reload")
 	if status, _ := fetch(t, "http://"+ready.Admin+"/readyz"); status != 200 {
 		t.Errorf("after SIGHUP /readyz says %d", status)
 	}
@@ -175,8 +175,8 @@ func TestHangupServe(t *testing.T) {
 	r, ready = serveNode(t, "--api-token-file", tokens, "--config", policy)
 	write(tokens, "app short\n")
 	r.signals <- syscall.SIGHUP
-	r.line(r.err, "changed tokens refused, the old ones stay")
-	line := r.line(r.err, "SIGHUP: files read again")
+	r.line(r.err, "token reload failed; keeping the previous tokens")
+	line := r.line(r.err, "SIGHUP: files reloaded")
 	if !strings.Contains(line, `"files":["`+tokens+`","`+policy+`"]`) || !strings.Contains(line, `"refused":["`+tokens+`"]`) {
 		t.Errorf("the log names other files: %s", line)
 	}
@@ -193,7 +193,7 @@ func TestHangupFleet(t *testing.T) {
 	r.line(r.out, "node-3")
 	r.signals <- syscall.SIGHUP
 	r.signals <- syscall.SIGHUP
-	if got := r.wait(); got != cli.StatusFine || !strings.Contains(r.out.String(), "3 nodes have left.") {
+	if got := r.wait(); got != cli.StatusFine || !strings.Contains(r.out.String(), "3 nodes stopped.") {
 		t.Errorf("fleet ends with %d", got)
 	}
 

@@ -79,7 +79,7 @@ func runRatelimit(p *cli.Process, cmd *cobra.Command, s *settings.Settings, igno
 	warnOfSlips(p, log, cmd.Flags())
 	v.LogIgnored(log)
 	if ignored > 0 {
-		log.Warn("arguments are ignored: settings are variables", "ignored", ignored) // the text may have a secret, so it is not logged
+		log.Warn("arguments ignored: this command reads only environment variables", "ignored", ignored) // the text may have a secret, so it is not logged
 	}
 	return server.Serve(cmd.Context(), p, *s, settings.Contents{}, log)
 }

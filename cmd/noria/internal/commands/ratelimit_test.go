@@ -52,7 +52,7 @@ func ratelimitNode(t *testing.T, env ...string) (*running, readyLine, standInLin
 		plain standInLine
 		ready readyLine
 	)
-	if err := json.Unmarshal([]byte(r.line(r.err, "standing in for Envoy's ratelimit service")), &plain); err != nil {
+	if err := json.Unmarshal([]byte(r.line(r.err, "running as Envoy's ratelimit service")), &plain); err != nil {
 		t.Fatal(err)
 	}
 	if err := json.Unmarshal([]byte(r.line(r.err, `"msg":"ready"`)), &ready); err != nil {
@@ -160,7 +160,7 @@ func TestRatelimit(t *testing.T) {
 		"FORCE_START_WITHOUT_INITIAL_CONFIG=true",
 	)
 	var said struct{ Names []string }
-	if err := json.Unmarshal([]byte(r.line(r.err, "mean nothing here are ignored")), &said); err != nil || !slices.Equal(said.Names, []string{
+	if err := json.Unmarshal([]byte(r.line(r.err, "variables that do not apply")), &said); err != nil || !slices.Equal(said.Names, []string{
 		"GRPC_SERVER_TLS_CA_CERT", "PROMETHEUS_MAPPER_YAML", "REDIS_SOCKET_TYPE", "REDIS_URL", "RUNTIME_WATCH_ROOT", "USE_STATSD",
 	}) {
 		t.Errorf("the log says that %q are ignored, %v", said.Names, err)

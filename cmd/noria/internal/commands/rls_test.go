@@ -94,7 +94,7 @@ func TestRLS(t *testing.T) {
 		}
 	}
 	change("domain: d\ndescriptors:\n- {key: user, rate_limit: {unit: moon, requests_per_unit: 2}}\n")
-	if line := r.line(r.err, "rate limit rules refused"); !strings.Contains(line, `d.yaml:3:34: unit is \"moon\"`) {
+	if line := r.line(r.err, "rule reload failed"); !strings.Contains(line, `d.yaml:3:34: unit is \"moon\"`) {
 		t.Errorf("a bad file is told as %s", line)
 	}
 	if status, _ := askJSON(t, ready.API, "1"); status != http.StatusTooManyRequests {
@@ -104,7 +104,7 @@ func TestRLS(t *testing.T) {
 		t.Errorf("after a bad file the policy is %s, want %s as before", now, before)
 	}
 	change(strings.ReplaceAll(rlsRules, "unit: 1}", "unit: 2}"))
-	if line := r.line(r.err, "rate limit rules read"); !strings.Contains(line, `"domains":["d"]`) {
+	if line := r.line(r.err, "rate limit rules reloaded"); !strings.Contains(line, `"domains":["d"]`) {
 		t.Errorf("the new rules are logged as %s, want their domains", line)
 	}
 	if status, _ := askJSON(t, ready.API, "1"); status != http.StatusOK {
@@ -162,7 +162,7 @@ func TestNoRLS(t *testing.T) {
 // config check and serve report everything that is wrong with a folder.
 func TestRLSCheck(t *testing.T) {
 	good, _ := rlsFolder(t, rlsRules)
-	if status, out, errs := once(t, nil, "config", "check", good); status != cli.StatusFine || out != good+" is fine: 1 domains with 1 limits\nFILE     DOMAIN   LIMITS\nd.yaml   d        1\n" {
+	if status, out, errs := once(t, nil, "config", "check", good); status != cli.StatusFine || out != good+" is valid: 1 domain with 1 limit\nFILE     DOMAIN   LIMITS\nd.yaml   d        1\n" {
 		t.Errorf("config check of a good folder ends with %d, %q, %q", status, out, errs)
 	}
 	if status, out, _ := once(t, nil, "config", "check", good, "--output", "json"); status != cli.StatusFine || !strings.Contains(out, `"limits": 1`) && !strings.Contains(out, `"limits":1`) {
@@ -200,7 +200,7 @@ func TestRLSFolder(t *testing.T) {
 	write("web", strings.ReplaceAll(rlsRules, "domain: d", "domain: web"))
 	write("teams/.one.conf", strings.ReplaceAll(rlsRules, "key: user", "key: path"))
 	status, out, errs := once(t, nil, "config", "check", dir)
-	want := dir + ` is fine: 2 domains with 3 limits
+	want := dir + ` is valid: 2 domains with 3 limits
 FILE              DOMAIN   LIMITS
 d.yaml            d        1
 teams/.one.conf   d        1
@@ -232,7 +232,7 @@ web               web      1
 		t.Errorf("config check with a bad pattern ends with %d, %q", status, errs)
 	}
 	r, ready := serveNode(t, "--rls-config", dir, "--rls-ignore", "logo")
-	r.line(r.err, "a file without rate limits is left out")
+	r.line(r.err, "skipped a file without rate limits")
 	if line := r.line(r.err, "starting with rate limit rules"); !strings.Contains(line, `"domains":["d","web"]`) {
 		t.Errorf("the first rules are logged as %s, want their domains", line)
 	}
@@ -242,7 +242,7 @@ web               web      1
 	if err := errors.Join(os.Remove(file), os.WriteFile(filepath.Join(dir, "teams", "d"), []byte(rlsRules), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	r.line(r.err, "rate limit rules read")
+	r.line(r.err, "rate limit rules reloaded")
 	if status, _ := askJSON(t, ready.API, "1"); status != http.StatusTooManyRequests {
 		t.Errorf("once its rule is in another file a second request is answered %d", status)
 	}

@@ -126,7 +126,7 @@ func TestMistypedKeys(t *testing.T) {
 		}
 		for _, r := range runs {
 			out := r.run(t)
-			if out == "" || strings.Contains(out, "is fine") {
+			if out == "" || strings.Contains(out, "is valid") {
 				t.Errorf("%q prints %q, want an error", r.args, out)
 			}
 			s.mustHide(t, s.name, r, out)
@@ -254,7 +254,7 @@ var closedKinds = strings.Fields(`address addresses algorithm bool claim conditi
 
 // openNames are the flags and fields of other types that have no secret.
 var openNames = strings.Fields(`--access-log --admin-tls-cert --api-client-ca --api-tls-cert --binary --config --history --members-dir --peer-ca
-	--node --peer-cert --plan --prefix --report --rls-config --state --tls-ca --tls-cert
+	--exec --url --ready-url --data --node --peer-cert --plan --prefix --report --rls-config --state --tls-ca --tls-cert
 	--attribute --expires --for --grace --until --why --after --by --period --search --sort limits.NAME.message
 	identities.jwt.audience identities.jwt.issuer routes.NAME.health.path routes.NAME.path routes.NAME.upstream_path
 	models.MODEL prices.file routes.NAME.upstream_tls.ca routes.NAME.upstream_tls.cert`)

@@ -167,7 +167,7 @@ func (n *liveNode) reload() string {
 	n.running.signals <- syscall.SIGHUP
 	for deadline := time.After(patience); ; {
 		_, changed := n.running.err.find("\x00") // no line contains this
-		if said := n.running.err.String(); strings.Count(said, `"msg":"SIGHUP: files read again"`) == n.hangups {
+		if said := n.running.err.String(); strings.Count(said, `"msg":"SIGHUP: files reloaded"`) == n.hangups {
 			return said[before:]
 		}
 		select {
@@ -252,7 +252,7 @@ func TestSecretsUnderWay(t *testing.T) {
 		}
 	}
 	n.running.line(n.running.err, `"upstream GET"`) // a span
-	n.running.line(n.running.err, "cannot be sent") // because the collector refuses data
+	n.running.line(n.running.err, "cannot export")  // because the collector refuses data
 	n.search("at requests", n.running.err.String(), secrets)
 	n.search("in an answer", n.answers.String(), secrets)
 	n.mu.Lock()

@@ -108,7 +108,7 @@ func warnOfSlips(p *cli.Process, log *slog.Logger, flags *pflag.FlagSet) {
 		// A variable with a very different name belongs to another program: Kubernetes sets NORIA_SERVICE_HOST for a
 		// service called noria.
 		if near := nearest.To(env, names, 3); near != "" && nearest.Distance(env, near) <= 2 {
-			log.Warn("an environment variable is not read", "err", env+" is not known, did you mean "+near+"?")
+			log.Warn("unknown environment variable ignored", "err", env+" is not known, did you mean "+near+"?")
 		}
 	}
 }

@@ -285,7 +285,7 @@ func TestWarnOfStrangers(t *testing.T) {
 	} {
 		r := start(t, nil, append([]string{"serve"}, free(c.args...)...)...)
 		r.line(r.err, `"msg":"ready"`)
-		if got := strings.Contains(r.err.String(), "give each a --label of its own"); got != c.want {
+		if got := strings.Contains(r.err.String(), "set a unique --label"); got != c.want {
 			t.Errorf("serve %q warns: %v, want %v", c.args, got, c.want)
 		}
 	}

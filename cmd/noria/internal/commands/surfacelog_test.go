@@ -22,7 +22,7 @@ import (
 )
 
 // Each message of the log keeps its keys, and each key its type in JSON. So does the access log. The test reads the source,
-// because most messages need a failure to appear.
+// because most messages need a failure to appear. A message other than "ready" may be reworded: edit it in the record too.
 func TestLogStays(t *testing.T) {
 	testtier.Slow(t)
 	testtier.SkipUnderRace(t)

@@ -87,7 +87,7 @@ func answerText(c cli.Paint, checks []*noriapb.CheckRequest, a *noriapb.CheckAll
 			if len(checks) > 1 {
 				verdict += " of " + keyText(a.GetDeniedBy())
 			}
-			verdict += " did not answer in time"
+			verdict += " did not respond in time"
 		case !a.GetAllowed():
 			verdict = c.Red("denied")
 		}
@@ -101,7 +101,7 @@ func answerText(c cli.Paint, checks []*noriapb.CheckRequest, a *noriapb.CheckAll
 			return
 		}
 		if !a.GetAllowed() && !a.GetUndecided() {
-			verdict += " by " + keyText(a.GetDeniedBy()) + ", nothing was taken"
+			verdict += " by " + keyText(a.GetDeniedBy()) + ", nothing was charged"
 		}
 		fmt.Fprintln(w, verdict)
 		rows := []string{cli.Row("  KEY", "LIMIT", "ALLOWED", "REMAINING", "RETRY AFTER", "NODE", "SOURCE")}
@@ -113,7 +113,7 @@ func answerText(c cli.Paint, checks []*noriapb.CheckRequest, a *noriapb.CheckAll
 			case hasLevel(one):
 				remaining = cli.Count(one.GetRemaining())
 			case one.GetAllowed() && one.GetNode() == "":
-				allowed, source = "not asked", ""
+				allowed, source = "not checked", ""
 			}
 			if one.GetBanned() {
 				allowed = "banned"

@@ -18,7 +18,7 @@ func TestUndecidedAnswerIsShown(t *testing.T) {
 		plain cli.Paint
 	)
 	answerText(plain, checks, a)(&text)
-	if got := text.String(); !strings.HasPrefix(got, "undecided: the holder did not answer in time\n") || strings.Contains(got, "remaining") {
+	if got := text.String(); !strings.HasPrefix(got, "undecided: the holder did not respond in time\n") || strings.Contains(got, "remaining") {
 		t.Errorf("the text is\n%s", got)
 	}
 	if got := answerJSON(checks, a); !got.Undecided || got.Allowed {
@@ -26,7 +26,7 @@ func TestUndecidedAnswerIsShown(t *testing.T) {
 	}
 }
 
-// The text shows no level for a degraded decision, or for a limit that was not asked.
+// The text shows no level for a degraded decision, or for a limit that was not checked.
 func TestUnknownLevelIsNotShown(t *testing.T) {
 	text := func(all ...*noriapb.CheckResponse) string {
 		var (
@@ -43,7 +43,7 @@ func TestUnknownLevelIsNotShown(t *testing.T) {
 	}
 	spent := &noriapb.CheckResponse{RetryAfterNs: 1e9, Source: noriapb.Source_SOURCE_DENIAL, Node: "a"}
 	got := text(spent, lost, &noriapb.CheckResponse{Allowed: true})
-	for _, want := range []string{"k 10/d no 0 ", "l 10/d no unknown ", "m 10/d not asked unknown "} {
+	for _, want := range []string{"k 10/d no 0 ", "l 10/d no unknown ", "m 10/d not checked unknown "} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the table %q lacks %q", got, want)
 		}

@@ -173,14 +173,14 @@ func keysText(c cli.Paint, r keys.Result) func(io.Writer) {
 		for _, s := range r.Steps {
 			done := c.Green("done")
 			if s.Confirmed < s.Members {
-				done = c.Yellow("not done by all")
+				done = c.Yellow("failed on some members")
 			}
 			fmt.Fprintf(w, "%-7s %s at %d of %d members: %s\n", s.Action, s.Key, s.Confirmed, s.Members, done)
 		}
 		if len(r.Steps) > 0 {
 			fmt.Fprintln(w)
 		}
-		rows := []string{cli.Row("MEMBER", "USES", "UNDERSTANDS TOO")}
+		rows := []string{cli.Row("MEMBER", "ACTIVE KEY", "OTHER KEYS")}
 		for _, m := range r.Members {
 			switch {
 			case m.Error != "":

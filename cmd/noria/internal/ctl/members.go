@@ -70,7 +70,7 @@ func membersText(c cli.Paint, a clusteradmin.MembersAnswer) func(io.Writer) {
 				state = c.Red(state)
 			}
 			if m.Self {
-				self = "(asked)"
+				self = "(this node)"
 			}
 			cells := cli.Row(m.ID, cmp.Or(string(m.Role), "-"), cmp.Or(m.Peer, "-"), cmp.Or(m.Gossip, "-"), state, cli.Lasting(time.Since(m.Since).Round(time.Second)))
 			if hasDomains {

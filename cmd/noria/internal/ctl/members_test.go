@@ -19,7 +19,7 @@ func TestMembersText(t *testing.T) {
 		{ID: "a", Role: cluster.RoleHolder, Peer: "10.0.0.1:7947", Gossip: "10.0.0.1:7946", State: cluster.PresenceAlive, Since: now, Self: true},
 		{ID: "b c", State: cluster.PresenceMissing, Since: now.Add(-time.Minute)},
 	}})(&b)
-	for _, want := range []string{"(asked)", "1 of 2 members are missing", "noria members forget 'b c'\n"} {
+	for _, want := range []string{"(this node)", "1 of 2 members are missing", "noria members forget 'b c'\n"} {
 		if !strings.Contains(b.String(), want) {
 			t.Errorf("the list is\n%swant %q in it", b.String(), want)
 		}

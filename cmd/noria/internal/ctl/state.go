@@ -62,7 +62,7 @@ Prompts for confirmation unless you pass --yes. Requires an admin token, if conf
 					fmt.Fprintln(w, "no keys have unknown spend, so nothing was changed")
 					return
 				}
-				fmt.Fprintf(w, "the keys of %s partitions begin anew\n", cli.Count(a.Partitions))
+				fmt.Fprintf(w, "resumed the keys of %s partitions\n", cli.Count(a.Partitions))
 			})
 		},
 	}

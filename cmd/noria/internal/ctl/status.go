@@ -99,14 +99,14 @@ func statusText(c cli.Paint, s cluster.Status) func(io.Writer) {
 		}
 		fmt.Fprintf(w, "%s %s, %s %q, up %s\n", c.Bold(string(s.Node)), ready, membership, s.Label, cli.Lasting(s.Uptime))
 		if trouble := s.Trouble(); trouble != "" {
-			fmt.Fprintln(w, c.Yellow("degraded: "+trouble))
+			fmt.Fprintln(w, c.Yellow("degraded: "+cli.Printable(trouble)))
 			fmt.Fprintln(w, `  "noria members" lists missing members; if they are permanently lost, run "noria members forget NAME..." to restore quorum`)
 			if s.State != nil && len(s.Members) > 1 {
 				fmt.Fprintln(w, "  a holder that returned without its disk does not count toward quorum until the others admit it")
 			}
 		}
 		if s.QuotasDropped+s.QuotasRefused > 0 {
-			fmt.Fprintln(w, c.Yellow(fmt.Sprintf("no room for quotas or bans: spend was dropped for %s keys, and %s requests for new keys were rejected; raise --max-keys",
+			fmt.Fprintln(w, c.Yellow(fmt.Sprintf("key capacity reached: spend was dropped for %s keys, and %s requests for new keys were rejected; raise --max-keys",
 				cli.Count(s.QuotasDropped), cli.Count(s.QuotasRefused))))
 		}
 		for _, line := range s.Problems {
@@ -135,9 +135,11 @@ func statusText(c cli.Paint, s cluster.Status) func(io.Writer) {
 			note := ""
 			switch {
 			case m.Self:
-				note = "(asked)"
+				note = "(this node)"
 			case m.Refusal != "":
 				note = c.Yellow("cannot be reached: " + cli.Printable(m.Refusal))
+			case m.Policy != s.Policy:
+				note = c.Yellow("different policy")
 			}
 			rows = append(rows, cli.Row(m.ID, m.Role, m.Peer, m.Gossip, cli.Count(m.Partitions), cmp.Or(m.Policy, "none"), note))
 		}
@@ -205,10 +207,10 @@ func (c *Client) fleet(ctx context.Context, s cluster.Status) (*console.State, e
 // fleetText returns a function that prints the state of all members.
 func fleetText(st *console.State) func(io.Writer) {
 	return func(w io.Writer) {
-		fmt.Fprintf(w, "\n%s: %s decisions a second, %s allowed, %s denied, %s degraded; %s of %s partitions held, %s moving\n", summary(st),
+		fmt.Fprintf(w, "\n%s: %s decisions per second, %s allowed, %s denied, %s degraded; %s of %s partitions assigned, %s moving\n", summary(st),
 			perSecond(st.Rates.Sum()), perSecond(st.Rates.Allowed), perSecond(st.Rates.Denied), perSecond(st.Rates.Degraded),
 			cli.Count(st.Partitions-st.Unheld), cli.Count(st.Partitions), cli.Count(st.Moving))
-		rows := []string{cli.Row("MEMBER", "HEALTH", "HELD", "DECISIONS/S", "FOR PEERS", "KEYS", "UP", "VERSION", "")}
+		rows := []string{cli.Row("MEMBER", "HEALTH", "PARTITIONS", "DECISIONS/S", "FORWARDED/S", "KEYS", "UP", "VERSION", "")}
 		for i := range st.Members {
 			m := &st.Members[i]
 			rows = append(rows, cli.Row(m.ID, healthText(m.Health), unlessGone(m, cli.Count(m.Held)), unlessGone(m, perSecond(m.Rates.Sum())), unlessGone(m, perSecond(m.Peers)),

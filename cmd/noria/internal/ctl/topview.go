@@ -15,7 +15,7 @@ import (
 )
 
 // narrow is the screen width below which less important columns are hidden.
-const narrow = 96
+const narrow = 98
 
 // View implements tea.Model.
 func (s *screen) View() string {
@@ -53,13 +53,13 @@ func (s *screen) retry() string {
 
 // title returns the first line.
 func (s *screen) title() string {
-	name, right := "noria top  "+s.admin, "q quits"
+	name, right := "noria top  "+s.admin, "q to quit"
 	if s.state != nil {
 		name = fmt.Sprintf("noria top  %s, as seen by %s", s.state.Label, s.state.Node)
 		right = summary(s.state) + "   " + right
 	}
 	if s.down != nil {
-		right = "no connection   q quits"
+		right = "no connection   q to quit"
 	}
 	return s.bar(name, right)
 }
@@ -88,21 +88,23 @@ func summary(st *console.State) string {
 	case !st.Ready:
 		return "not joined yet"
 	case sick > 0:
-		return fmt.Sprintf("%d of %d members in trouble", sick, here)
+		return fmt.Sprintf("%d of %d members unhealthy", sick, here)
 	case st.Unheld > 0:
 		return cli.Count(st.Unheld) + " partitions without a holder"
 	case st.Unknown > 0:
-		return "spending unknown in " + cli.Plural(st.Unknown, "partition")
+		return "spend unknown in " + cli.Plural(st.Unknown, "partition")
 	case st.JournalFails > 0:
 		return fmt.Sprintf("%d of %d members cannot write the journal", st.JournalFails, here)
+	case st.Policies > 1:
+		return fmt.Sprintf("%d members, %d different policies", here, st.Policies)
 	case st.Moving > 0:
 		return cli.Count(st.Moving) + " partitions moving"
 	case gone > 0:
-		return fmt.Sprintf("%d members, %d gone", here, gone)
+		return fmt.Sprintf("%d members, %d left or down", here, gone)
 	case here == 1:
-		return "1 member, well"
+		return "1 member, healthy"
 	}
-	return fmt.Sprintf("%d members, all well", here)
+	return fmt.Sprintf("%d members, all healthy", here)
 }
 
 // body returns all lines except the title. The argument room is their maximum number.
@@ -150,7 +152,7 @@ func (s *screen) partitions() string {
 	for i := range st.Members {
 		keys += st.Members[i].Keys
 	}
-	text := fmt.Sprintf("partitions   %s held of %s", cli.Count(st.Partitions-st.Unheld), cli.Count(st.Partitions))
+	text := fmt.Sprintf("partitions   %s of %s assigned", cli.Count(st.Partitions-st.Unheld), cli.Count(st.Partitions))
 	if st.Moving > 0 {
 		text += ", " + s.paint.Yellow(cli.Count(st.Moving)+" moving")
 	}
@@ -174,9 +176,9 @@ func (s *screen) members() []string {
 	if wide {
 		bars = 14
 	}
-	head := fmt.Sprintf("%s %-13s %10s  %-*s %9s  %-*s %8s", pad("MEMBER", long), "HEALTH", "PARTITIONS", bars, "", "DECIS./S", bars/2, "", "KEYS")
+	head := fmt.Sprintf("%s %-13s %10s  %-*s %9s  %-*s %8s", pad("MEMBER", long), "HEALTH", "PARTITIONS", bars, "", "CHECKS/S", bars/2, "", "KEYS")
 	if wide {
-		head += fmt.Sprintf(" %9s  %-8s %-8s %s", "FOR PEERS", "POLICY", "UP", "VERSION")
+		head += fmt.Sprintf(" %11s  %-8s %-8s %s", "FORWARDED/S", "POLICY", "UP", "VERSION")
 	}
 	lines := []string{s.paint.Bold(head)}
 	most, part := 1.0, 1
@@ -188,7 +190,7 @@ func (s *screen) members() []string {
 		line := fmt.Sprintf("%s %s %10s  %s %9s  %s %8s", pad(string(m.ID), long), s.health(m), unlessGone(m, cli.Count(m.Held)),
 			meter(float64(m.Held)/float64(part), bars), unlessGone(m, perSecond(m.Rates.Sum())), meter(m.Rates.Sum()/most, bars/2), unlessGone(m, cli.Count(m.Keys)))
 		if wide {
-			line += fmt.Sprintf(" %9s  %-8s %-8s %s", unlessGone(m, perSecond(m.Peers)), ansi.Truncate(cmp.Or(m.Policy, "none"), 8, ""), unlessGone(m, up(m.Uptime)), m.Version)
+			line += fmt.Sprintf(" %11s  %-8s %-8s %s", unlessGone(m, perSecond(m.Peers)), ansi.Truncate(cmp.Or(m.Policy, "none"), 8, ""), unlessGone(m, up(m.Uptime)), m.Version)
 		}
 		lines = append(lines, line)
 	}
@@ -220,7 +222,7 @@ func unlessGone(m *console.Member, text string) string {
 func healthText(h console.Health) string {
 	switch h {
 	case console.Moving:
-		return "moving in"
+		return "rebalancing"
 	case console.Draining:
 		return "leaving"
 	case console.SteppedDown:
@@ -228,14 +230,16 @@ func healthText(h console.Health) string {
 	case console.ReloadRejected:
 		return "reload failed"
 	case console.Cut:
-		return "cut off"
+		return "no quorum"
 	case console.Silent:
-		return "no answer"
+		return "unresponsive"
 	case console.Unknown:
 		return "older version"
 	case console.Dead:
-		return "gone"
-	case console.Well, console.Joining, console.Left:
+		return "down"
+	case console.Well:
+		return "healthy"
+	case console.Joining, console.Left:
 	}
 	return string(h)
 }

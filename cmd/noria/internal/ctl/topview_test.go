@@ -56,8 +56,8 @@ func TestTopScreens(t *testing.T) {
 // A fleet that has lost spending, or cannot record it, is not called well.
 func TestSummaryOfSavedState(t *testing.T) {
 	for want, st := range map[string]console.State{
-		"2 members, all well":                     {},
-		"spending unknown in 5,461 partitions":    {Unknown: 5461},
+		"2 members, all healthy":                  {},
+		"spend unknown in 5,461 partitions":       {Unknown: 5461},
 		"1 of 2 members cannot write the journal": {JournalFails: 1},
 	} {
 		st.Ready, st.Members = true, []console.Member{{Health: console.Well}, {Health: console.Well}}

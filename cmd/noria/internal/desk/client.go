@@ -119,7 +119,7 @@ func (c *client) warn(warnings ...string) {
 
 // spread returns how far a change has come: "at 3 of 3 nodes, saved".
 func spread(o callers.Outcome) string {
-	text := fmt.Sprintf("at %d of %s", o.Members-len(o.Missing), cli.Plural(o.Members, "node"))
+	text := fmt.Sprintf("on %d of %s", o.Members-len(o.Missing), cli.Plural(o.Members, "node"))
 	if o.Saved {
 		return text + ", saved"
 	}

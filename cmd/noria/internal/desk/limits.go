@@ -74,7 +74,7 @@ func writeOverview(w io.Writer, limits []callers.LimitOverview, now time.Time) {
 		fmt.Fprintln(w, "This node has no named limits. Define them in a policy (--config) or with --rls-config.")
 		return
 	}
-	rows := []string{cli.Row("LIMIT", "UNIT", "KEY", "REQUESTS/MIN", "REFUSED/MIN", "OVERRIDES", "AMOUNT")}
+	rows := []string{cli.Row("LIMIT", "UNIT", "KEY", "REQUESTS/MIN", "REJECTED/MIN", "OVERRIDES", "AMOUNT")}
 	var nearest []callers.LimitUsage
 	for i := range limits {
 		l := &limits[i]
@@ -84,7 +84,7 @@ func writeOverview(w io.Writer, limits []callers.LimitOverview, now time.Time) {
 	}
 	cli.Table(w, rows...)
 	if len(nearest) > 0 {
-		fmt.Fprintln(w, "\nNearest to their limits:")
+		fmt.Fprintln(w, "\nClosest to their limits:")
 		writeBuckets(w, nearest, now)
 	}
 }

@@ -119,7 +119,7 @@ Changes are applied in atomic batches of %s.`, cli.Count(callers.MaxChanges)),
 			return err
 		}
 		return c.print(r, func(w io.Writer) {
-			fmt.Fprintf(w, "%s changed, %s unchanged, %s ended\n", cli.Count(r.Changed), cli.Count(r.Unchanged), cli.Count(r.Ended))
+			fmt.Fprintf(w, "%s changed, %s unchanged, %s expired\n", cli.Count(r.Changed), cli.Count(r.Unchanged), cli.Count(r.Ended))
 			if r.Changed > 0 {
 				fmt.Fprintf(w, "done %s\n", spread(r.Outcome))
 			}

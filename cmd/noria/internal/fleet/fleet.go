@@ -131,7 +131,7 @@ func (f *Fleet) run(ctx context.Context, p *cli.Process) error {
 		return err
 	}
 	if f.out.Format == "text" {
-		fmt.Fprintf(p.Stdout, "\n%d nodes have left.\n", len(all))
+		fmt.Fprintf(p.Stdout, "\n%d nodes stopped.\n", len(all))
 	}
 	return nil
 }

@@ -125,7 +125,7 @@ func (f *Fleet) data(nodes []*server.Server) Report {
 func (f *Fleet) screen(program string, c cli.Paint, nodes []*server.Server) func(io.Writer) {
 	d := f.data(nodes)
 	return func(w io.Writer) {
-		fmt.Fprintf(w, "%s The ring has epoch %s.\n\n", c.Green(agreed(len(nodes))), d.Epoch)
+		fmt.Fprintf(w, "%s\n\n", c.Green(readyLine(len(nodes))))
 		head := cli.Row("NODE", "HTTP API", "GRPC", "ADMIN", "PEERS", "GOSSIP", "PARTITIONS")
 		if f.gateways > 0 {
 			head = cli.Row(head, "ROLE")
@@ -179,12 +179,12 @@ func (f *Fleet) adminFlags(n Node) string {
 	return line
 }
 
-// agreed returns the sentence that n nodes are ready and agree.
-func agreed(n int) string {
+// readyLine returns the sentence that n nodes are ready. Scripts wait for the words "nodes are ready".
+func readyLine(n int) string {
 	if n == 1 {
 		return "One node is ready."
 	}
-	return fmt.Sprintf("%d nodes are ready and agree.", n)
+	return fmt.Sprintf("%d nodes are ready.", n)
 }
 
 // lines returns commands to try. Each of them works unchanged.

@@ -21,10 +21,10 @@ func placeBodies(given int64, log *slog.Logger) (dir string, most int64) {
 	}
 	switch {
 	case err != nil:
-		log.Warn("large bodies cannot be written to files, so many at once are answered 503", "dir", dir, "err", err,
+		log.Warn("cannot spill large request bodies to disk; bursts of them get 503", "dir", dir, "err", err,
 			"fix", "set $TMPDIR to a writable directory, or --max-body-files to 0")
 	case most == 0:
-		log.Info("large bodies are held in memory alone, so many at once are answered 503", "dir", dir, "fix", "set --max-body-files")
+		log.Info("large request bodies are buffered only in memory; bursts of them get 503", "dir", dir, "fix", "set --max-body-files")
 	}
 	if most == 0 {
 		most = -1

@@ -71,7 +71,7 @@ func (s *Server) answerDesk(w http.ResponseWriter, r *http.Request, a any, err e
 	case err == nil:
 		writeAnswer(w, http.StatusOK, a)
 	case callers.WriteProblem(w, r, err):
-		s.log.Error("request of an admin not answered", "node", s.Settings.Name, "path", r.URL.Path, "err", err)
+		s.log.Error("admin request failed", "node", s.Settings.Name, "path", r.URL.Path, "err", err)
 	}
 }
 

@@ -30,7 +30,7 @@ func (s *Server) leave(ctx context.Context) (unsaved error) {
 		case errors.Is(err, cluster.ErrNotSaved):
 			unsaved = &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf("node %s: %w", s.Settings.Name, err)}
 		case err != nil:
-			s.log.Warn("left without handing over everything", "node", s.Settings.Name, "err", err)
+			s.log.Warn("left before the handoff was complete", "node", s.Settings.Name, "err", err)
 		default:
 			s.log.Info("left", "node", s.Settings.Name, "took", time.Since(began))
 		}
@@ -126,7 +126,7 @@ func (d *drain) hasCalls() bool { return d.server.gateway != nil && d.server.gat
 func (d *drain) cut(ctx context.Context, help string) {
 	s := d.server
 	if calls := s.intake.gate.Stats().Calls; calls > 0 {
-		s.log.Warn("cut off calls that were not answered in time", "node", s.Settings.Name, "calls", calls, "help", help)
+		s.log.Warn("aborted requests that did not finish before shutdown", "node", s.Settings.Name, "calls", calls, "help", help)
 	}
 	if s.gateway != nil {
 		s.gateway.Cut()

@@ -26,10 +26,10 @@ func (s *Server) goBy(p *policy.Policy) {
 		return
 	}
 	for _, doubt := range p.Doubts() {
-		s.log.Warn("the policy has a probable mistake", "node", s.Settings.Name, "what", doubt)
+		s.log.Warn("probable mistake in the policy", "node", s.Settings.Name, "what", doubt)
 	}
 	for _, advisory := range p.Advisories() {
-		s.log.Warn("the policy has a risky setting", "node", s.Settings.Name, "what", advisory)
+		s.log.Warn("risky setting in the policy", "node", s.Settings.Name, "what", advisory)
 	}
 }
 

@@ -96,9 +96,9 @@ func (f *keyFile) run(ctx context.Context) error {
 	return watch.New(gossip.MaxKeyFile, use, f.path).Run(ctx, func(err error) {
 		switch {
 		case err != nil:
-			f.log.Error("changed gossip keys refused, the old ones stay", "err", err)
+			f.log.Error("gossip key reload failed; keeping the previous keys", "err", err)
 		case changed:
-			f.log.Info("changed gossip keys read")
+			f.log.Info("gossip keys reloaded")
 		}
 	})
 }

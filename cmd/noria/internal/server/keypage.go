@@ -34,13 +34,13 @@ func (s *Server) guarded(p *peer.Config, c *cluster.Config) error {
 
 // warnOfKeys logs a warning if strangers can change the keys of gossip, or read new ones.
 func (s *Server) warnOfKeys() {
-	const way = "want --peer-ca, --peer-cert and --peer-key"
+	const way = "set --peer-ca, --peer-cert and --peer-key"
 	switch g := &s.Settings.Guards; {
 	case g.Keyring == "" || g.Peer.CA != "" || g.SecretFile != "" && !g.RollsOutSecret():
 	case g.OpenKeys:
-		s.log.Warn("everybody who reaches --peer can change the keys of gossip, and join: "+way, "peer", s.Settings.Listen[settings.PortPeer])
+		s.log.Warn("anyone who can reach --peer can change the gossip keys and join: "+way, "peer", s.Settings.Listen[settings.PortPeer])
 	case s.Settings.Listen.Beyond()[settings.PortPeer] != "":
-		s.log.Warn("noria keys sends new keys of gossip to --peer unencrypted, where others may read them: "+way, "peer", s.Settings.Listen[settings.PortPeer])
+		s.log.Warn("noria keys sends new gossip keys to --peer unencrypted: "+way, "peer", s.Settings.Listen[settings.PortPeer])
 	}
 }
 
@@ -68,7 +68,7 @@ func (s *Server) serveKeys(w http.ResponseWriter, r *http.Request) {
 	}
 	switch {
 	case err != nil:
-		s.log.Warn("gossip keys not changed at all members", "node", s.Settings.Name, "members", len(result.Members), "err", err)
+		s.log.Warn("gossip key change failed on some members", "node", s.Settings.Name, "members", len(result.Members), "err", err)
 	case q.Action != "list":
 		s.log.Info("gossip keys changed", "node", s.Settings.Name, "members", len(result.Members))
 	}

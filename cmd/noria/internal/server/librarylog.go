@@ -23,6 +23,6 @@ func (l libraryLog) Write(p []byte) (int, error) {
 	if quotes {
 		what += " ..."
 	}
-	l.to.Warn("message of a library", "what", what)
+	l.to.Warn("library message", "what", what)
 	return len(p), nil
 }

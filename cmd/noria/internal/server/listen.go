@@ -63,7 +63,7 @@ func listenError(name, addr string, err error) error {
 // includes addresses of clients.
 func (s *Server) warnOfStrangers() {
 	if at := s.Settings.Listen.Beyond()[settings.PortGossip]; at != "" && s.Settings.Guards.Keyring == "" && s.Locks.secret == nil && s.Settings.Label == settings.DefaultLabel {
-		s.log.Warn("nodes of any cluster in this network can join this one: give each a --label of its own, or --gossip-keyring",
+		s.log.Warn("nodes of any cluster in this network can join this one: set a unique --label, or --secret-file",
 			"gossip", at, "label", s.Settings.Label)
 	}
 	var balancers []netip.Prefix
@@ -73,7 +73,7 @@ func (s *Server) warnOfStrangers() {
 		}
 	}
 	if policy.CoversStrangers(balancers) {
-		s.log.Warn("--proxy-protocol-from includes addresses of strangers, who can then choose their client.ip and evade limits: want only the addresses of your load balancers",
+		s.log.Warn("--proxy-protocol-from includes public addresses, whose clients can choose their client.ip and evade limits: list only your load balancers",
 			"networks", s.Settings.Front.Balancers)
 	}
 }

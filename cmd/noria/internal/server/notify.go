@@ -37,7 +37,7 @@ func (n notifier) Tell(state string) {
 		_ = conn.Close() // the datagram has been sent
 	}
 	if err != nil {
-		n.log.Warn("systemd cannot be notified", "err", err)
+		n.log.Warn("cannot notify systemd", "err", err)
 	}
 }
 

@@ -27,7 +27,8 @@ type reloader struct {
 	good, bad atomic.Uint64 // numbers of changes that were applied and refused
 	stale     atomic.Bool   // whether the last change was refused
 
-	was settings.Contents // contents of the file at the last change; its text is dropped after the first comparison
+	hash string            // of the active policy, as noria status shows it
+	was  settings.Contents // contents of the file at the last change; its text is dropped after the first comparison
 }
 
 // run reads the file again whenever it changes or SIGHUP comes, until ctx ends.
@@ -62,11 +63,11 @@ func (r *reloader) told(err error) {
 	r.stale.Store(err != nil)
 	if err != nil {
 		r.bad.Add(1)
-		r.log.Error("configuration refused, the previous one stays in use", "err", err)
+		r.log.Error("policy reload failed; keeping the previous policy", "err", err)
 		return
 	}
 	r.good.Add(1)
-	r.log.Info("configuration read")
+	r.log.Info("policy reloaded", "policy", r.hash)
 }
 
 // use makes s apply the policy in c. If c is invalid, s changes nothing.
@@ -86,9 +87,10 @@ func (r *reloader) use(s *Server, c settings.ConfigText) error {
 		return err
 	}
 	if !slices.EqualFunc(in.Settings, r.was.Settings, settings.Setting.Equal) {
-		r.log.Warn("settings in the configuration file changed and need a restart; changes of the policy do not")
+		r.log.Warn("node settings in the configuration file changed; restart the node to apply them")
 	}
 	in.Warn(r.log)
+	r.hash = s.Node.Status().Policy
 	r.was, r.was.Text = in, settings.ConfigText{}
 	return nil
 }
@@ -145,10 +147,10 @@ func (s *Server) reread(ctx context.Context) {
 		}
 	}
 	if len(files) == 0 {
-		s.log.Info("SIGHUP: this node has no files to read again, and goes on", "node", s.Settings.Name)
+		s.log.Info("SIGHUP: no files to reload", "node", s.Settings.Name)
 		return
 	}
-	s.log.Info("SIGHUP: files read again", "node", s.Settings.Name, "files", slices.Compact(files), "changed", slices.Compact(changed), "refused", slices.Compact(refused))
+	s.log.Info("SIGHUP: files reloaded", "node", s.Settings.Name, "files", slices.Compact(files), "changed", slices.Compact(changed), "refused", slices.Compact(refused))
 }
 
 // errNoDoor is returned for a policy with routes if the node has no port for a gateway.

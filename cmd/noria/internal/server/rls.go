@@ -64,7 +64,7 @@ func (r *rules) current() *descriptors.Rules {
 // use makes the service apply the rules.
 func (r *rules) use(read *descriptors.Rules, hash uint64) {
 	for _, why := range read.LeftOut() {
-		r.log.Warn("a file without rate limits is left out", "err", why)
+		r.log.Warn("skipped a file without rate limits", "err", why)
 	}
 	r.service.Use(read)
 	r.inUse.Store(read)
@@ -96,9 +96,9 @@ func (r *rules) told(err error) {
 	r.stale.Store(err != nil)
 	if err != nil {
 		r.bad.Add(1)
-		r.log.Error("rate limit rules refused, the previous ones stay in use", "err", settings.Hinted(err))
+		r.log.Error("rule reload failed; keeping the previous rate limit rules", "err", settings.Hinted(err))
 		return
 	}
 	r.good.Add(1)
-	r.log.Info("rate limit rules read", "domains", r.inUse.Load().Domains())
+	r.log.Info("rate limit rules reloaded", "domains", r.inUse.Load().Domains())
 }

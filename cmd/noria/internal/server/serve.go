@@ -41,7 +41,7 @@ func (s *Server) warnOfReaders() {
 		config = s.reload.path
 	}
 	if command := settings.Closing(settings.SecretFiles(&s.Settings, config), true); command != "" {
-		s.log.Warn("all users of this machine can read secrets of this node", "node", s.Settings.Name, "command", command)
+		s.log.Warn("this node's secrets are world-readable", "node", s.Settings.Name, "command", command)
 	}
 }
 

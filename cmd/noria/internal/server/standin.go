@@ -55,7 +55,7 @@ func (s *Server) openStandIn() error {
 		attrs, err = append(attrs, "metrics", open), errors.Join(err, wrong)
 	}
 	if err == nil {
-		s.log.Info("standing in for Envoy's ratelimit service", attrs...)
+		s.log.Info("running as Envoy's ratelimit service", attrs...)
 	}
 	return err
 }

@@ -24,10 +24,10 @@ func (v *EnvoyVariables) LogIgnored(log *slog.Logger) {
 		}
 	}
 	if len(needless) > 0 {
-		log.Info("variables of Envoy's ratelimit service that mean nothing here are ignored", "names", needless)
+		log.Info("ignored Envoy ratelimit variables that do not apply", "names", needless)
 	}
 	if len(missed) > 0 {
-		log.Warn("variables of Envoy's ratelimit service that would change its answers are ignored", "names", missed,
+		log.Warn("ignored Envoy ratelimit variables that would change responses", "names", missed,
 			"hint", "a month has 30 days and a year 365, fixed windows count from the Unix epoch, and only responses get headers")
 	}
 }

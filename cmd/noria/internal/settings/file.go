@@ -166,7 +166,7 @@ func InFileError(files strict.Files, err error) error {
 // Warn logs the warnings about c.
 func (c Contents) Warn(log *slog.Logger) {
 	for _, doubt := range c.Doubts {
-		log.Warn("a file is not where the configuration says", "what", doubt)
+		log.Warn("file found in the working directory instead of next to the configuration", "what", doubt)
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 )
 
 // errUnknownFile is logged for a batch whose estimate is not known.
-var errUnknownFile = errors.New("a file of the batch did not pass the gateway, so the batch is charged only when its usage does")
+var errUnknownFile = errors.New("a batch file bypassed the gateway; the batch is charged only when its usage is fetched through it")
 
 // maxObjectCells is the number of buckets that the objects of one caller may add in 15 days.
 const maxObjectCells = 1_000_000
@@ -66,7 +66,7 @@ func (mc *modelCall) book(ctx context.Context, r *llm.Result) {
 // noteError logs and counts err, an error of the book of objects, unless it is nil.
 func (mc *modelCall) noteError(err error) {
 	if err != nil {
-		mc.plugin.services.Warn.Log("the usage of an object may be missed", err.Error(), "route", mc.shared.Route.Name)
+		mc.plugin.services.Warn.Log("usage of a stored object may go uncharged", err.Error(), "route", mc.shared.Route.Name)
 		mc.plugin.Tallies.addUnreported(mc.shared.Route.Name, mc.shared.Admission.Attributes.Path, unrecorded)
 	}
 }

@@ -41,16 +41,16 @@ func (f *priceFile) run(ctx context.Context, logger *slog.Logger) {
 	logger = logger.With("file", "prices", "path", f.path)
 	logDoubts := func() {
 		for _, doubt := range f.current.Load().Doubts() {
-			logger.Warn("the prices have a probable mistake", "what", doubt)
+			logger.Warn("probable mistake in the price file", "what", doubt)
 		}
 	}
 	logDoubts()
 	_ = f.file.Run(ctx, func(err error) { // it returns nil
 		if err != nil {
-			logger.Error("changed file refused, its previous content stays in use", "err", err)
+			logger.Error("file reload failed; keeping the previous version", "err", err)
 			return
 		}
-		logger.Info("changed file read")
+		logger.Info("file reloaded")
 		logDoubts()
 	})
 }

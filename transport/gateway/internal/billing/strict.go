@@ -84,7 +84,7 @@ func (mc *modelCall) editMaximum(r *http.Request, newer bool) {
 // warnIfCutOff logs if r, the result of the call, has reached the maximum that the gateway wrote into the request.
 func (mc *modelCall) warnIfCutOff(r *llm.Result) {
 	if most := mc.strict.maximum; most > 0 && r.Exact && r.Usage().Output >= mc.request.MaxOutput {
-		mc.plugin.cutOffs.Log("answer cut off at the maximum that the gateway added", "the call names no maximum",
+		mc.plugin.cutOffs.Log("response truncated at the token maximum that the gateway added", "the request sets no maximum",
 			"route", mc.shared.Route.Name, "model", plugin.Clip(mc.model()), "added_max_tokens", most,
 			"help", "set a maximum in the request, set max_output in the model's price, or raise llm.default_max_tokens")
 	}

@@ -115,7 +115,7 @@ var ErrNoRoom = errors.New("no buffer space for another request body")
 // refuseBody returns ErrNoRoom for a body that is refused, and logs the reason why.
 func (b *Store) refuseBody(why error) error {
 	b.refused.Add(1)
-	b.warn.Log("a request body was refused for lack of room", why.Error())
+	b.warn.Log("request rejected: body buffers are full", why.Error())
 	return &ReadError{fmt.Errorf("%w: %w", ErrNoRoom, why)}
 }
 

@@ -115,7 +115,7 @@ func (s *Notes) Write(ctx context.Context, n Note, v NoteValue) bool {
 	} else if d.Degraded {
 		why = "the holder cannot be reached"
 	}
-	s.warn.Log("state of an MCP call is not recorded", why, "kind", n.kind.Name)
+	s.warn.Log("cannot record the state of an MCP call", why, "kind", n.kind.Name)
 	return false
 }
 

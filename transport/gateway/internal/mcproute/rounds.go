@@ -66,7 +66,7 @@ func (rc *rpcCall) readPasses(ctx context.Context, state string) (passes []pass,
 func (rc *rpcCall) issuePass(ctx context.Context, state string) {
 	_, free := rc.readPasses(ctx, state)
 	if len(free) == 0 {
-		rc.plugin.warn.Log("state of an MCP call is not recorded", "the caller has too many identical calls", "kind", "pass")
+		rc.plugin.warn.Log("cannot record the state of an MCP call", "the caller has too many identical calls", "kind", "pass")
 		return
 	}
 	place := free[rand.N(len(free))] //nolint:gosec // the choice only keeps concurrent calls apart

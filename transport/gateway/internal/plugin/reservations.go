@@ -117,7 +117,7 @@ func (rs *Reservations) Correct(ctx context.Context, r bucket.Request, more int6
 		_, err = l.GiveBack(ctx, r)
 	}
 	if err != nil {
-		rs.services.Warn.Log("usage after the last event of an answer is not charged", err.Error())
+		rs.services.Warn.Log("usage reported after the last event of a response was not charged", err.Error())
 	}
 }
 

@@ -104,7 +104,7 @@ func (p *Pool) WatchHealth(ctx context.Context, logger *slog.Logger) {
 			asking.Go(func() {
 				if was := u.unhealthy.Load(); p.isHealthy(ctx, u) == was && ctx.Err() == nil {
 					u.unhealthy.Store(!was)
-					logger.Info("health of an upstream changed", "route", p.route.Name, "upstream", u.URL.Redacted(), "well", was)
+					logger.Info("upstream health changed", "route", p.route.Name, "upstream", u.URL.Redacted(), "well", was)
 				}
 			})
 		}

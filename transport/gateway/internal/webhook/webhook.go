@@ -158,7 +158,7 @@ func (s *Sender) deliver(ctx context.Context, m message) error {
 // warn logs a failed request, unless it has logged one recently.
 func (s *Sender) warn(m message, err error) {
 	if now, last := time.Now().UnixNano(), s.warned.Load(); now-last >= int64(warnEvery) && s.warned.CompareAndSwap(last, now) {
-		s.logger.Warn("webhook not delivered yet", "id", m.id, "err", err)
+		s.logger.Warn("webhook delivery failed; retrying", "id", m.id, "err", err)
 	}
 }
 

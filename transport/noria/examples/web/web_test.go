@@ -10,7 +10,6 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/gin-gonic/gin"
@@ -18,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/labstack/echo/v5"
 
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/noria"
 	"github.com/noriahq/noria/transport/noria/examples/web"
 	"github.com/noriahq/noria/transport/noria/noriatest"
@@ -70,7 +70,7 @@ func TestAnswers(t *testing.T) {
 		} {
 			t.Run(name+ask.path+" of "+ask.key, func(t *testing.T) {
 				var got, like *httptest.ResponseRecorder
-				synctest.Test(t, func(t *testing.T) { // with a fake clock, both have the same retry times
+				bubble.Test(t, func(t *testing.T) { // with a fake clock, both have the same retry times
 					got = answer(service(limits(t)), ask.path, ask.key)
 					like = answer(reference(limits(t)), ask.path, ask.key)
 				})

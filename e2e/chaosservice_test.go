@@ -1,0 +1,72 @@
+package e2e
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/e2e/transcript"
+)
+
+// buildShop builds the embedding guide's service in dir, with the main function of the chaos guide.
+func buildShop(t *testing.T, dir, page string) {
+	t.Helper()
+	service, err := os.ReadFile("../transport/noria/example_service_test.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	source := strings.NewReplacer("package noria_test", "package main", `"os"`, `"os"; "os/signal"; "syscall"`).Replace(string(service))
+	source += regexp.MustCompile("func main[^`]*").FindString(page)
+	path := filepath.Join(dir, "main.go")
+	if err := os.WriteFile(path, []byte(source), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-o", filepath.Join(dir, "shop"), path).CombinedOutput(); err != nil {
+		t.Fatalf("build the service: %v\n%s", err, out)
+	}
+}
+
+// The chaos guide's command passes for the embedding guide's service. It fails if the replicas do not share their limits, and
+// says why if the URL or the command is wrong.
+func TestChaosService(t *testing.T) {
+	testtier.Long(t)
+	page, err := os.ReadFile("../docs/tasks/chaos.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	section, _, _ := strings.Cut(string(page), "\n## Built-in plans")
+	commands, err := transcript.Parse(section)
+	if err != nil || len(commands) != 1 {
+		t.Fatalf("the section has %d commands, want 1: %v", len(commands), err)
+	}
+	dir := t.TempDir()
+	addPrograms(t, dir)
+	buildShop(t, dir, section)
+	term := openTerminal(t, dir, freeTaskPorts(t))
+	defer term.close()
+	expect(t, term, commands[0], false)
+
+	const short = "nodes: 3\nrate: 100\nduration: 3s\n"
+	if err := os.WriteFile(filepath.Join(dir, "short.yaml"), []byte(short), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		old, planted, want string
+		status             int
+	}{
+		{"127.0.0.1:7946", "{gossip}", "Limit violated: limit without faults", 1},
+		{"127.0.0.1:7946", "{seeds}", "Guarantee violated: replicas reach each other", 1}, // they have one name, and fail open
+		{"--limit 10/m", "--limit 20/m", "Limit violated: no false rejections", 1},
+		{"/orders", "/typo", "HTTP 404 Not Found", 1},
+		{"./shop", "./typo", "exited before it was ready", 3},
+	} {
+		path, status := term.enter(strings.Replace(commands[0].Text, c.old, c.planted, 1) + " --plan short.yaml")
+		if out := term.read(path); status != c.status || !strings.Contains(out, c.want) {
+			t.Errorf("with %s for %s: exit status %d, want %d and %q:\n%s", c.planted, c.old, status, c.status, c.want, out)
+		}
+	}
+}
