@@ -24,7 +24,7 @@ REAL_CLOCK = $(GOTEST) -count=1 -timeout 60m -p 1 -parallel 3
 
 # The packages whose quick tests the gate repeats under the race detector. It sees the bucket store through ./cluster, and the
 # gateway through the realtime tier. Their own tests are in `make race-all`.
-RACE_PACKAGES := ./cluster ./cluster/borrow ./cluster/gossip ./cluster/internal/... ./cluster/limiter ./cluster/schedule \
+RACE_PACKAGES := ./cluster ./cluster/lease ./cluster/gossip ./cluster/internal/... ./cluster/limiter ./cluster/schedule \
 	./transport/admit ./transport/client ./transport/noria ./transport/peer/... ./transport/shed
 
 # A pattern for the packages that the race detector never needs to see: they have no concurrency, or only run other programs.

@@ -281,6 +281,6 @@ func logStepDown(log *slog.Logger, was, is ring.Member) {
 		log.Info("node resumed holding keys after stepping down", "peer", was)
 	}
 	if was != is && is != "" {
-		log.Warn("node stepped down because its disk or peer port failed; other nodes take over its keys", "peer", is)
+		log.Warn("a member stepped down: its disk failed or its peer port is unreachable", "peer", is)
 	}
 }

@@ -151,7 +151,7 @@ func (s Status) warnings(partitions int) (lines []string) {
 	if len(s.State.Awaited) > 0 {
 		lines = append(lines, fmt.Sprintf("this node's persisted state lists other holders, and it is waiting for a quorum: %v", s.State.Awaited))
 	} else if len(s.Missing) > 1 || len(s.Missing) == 1 && s.Missing[0] != s.SteppedDown {
-		lines = append(lines, fmt.Sprintf("holders are missing: %v; any usage they recorded without this node counts only after they return; %s",
+		lines = append(lines, fmt.Sprintf("holders are missing: %v; %s",
 			s.Missing[:min(len(s.Missing), peers.MaxNames)], advice.MissingHolders.For(s.Embedded)))
 	}
 	if s.State.JournalErr != "" && s.SteppedDown == s.Node {

@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -46,8 +48,19 @@ func TestChaosService(t *testing.T) {
 	dir := t.TempDir()
 	addPrograms(t, dir)
 	buildShop(t, dir, section)
-	term := openTerminal(t, dir, freeTaskPorts(t))
+	term := openTerminal(t, dir, freeTaskPorts(t), "XDG_STATE_HOME="+dir)
 	defer term.close()
+	expect(t, term, commands[0], false)
+
+	gateway := regexp.MustCompile("`(noria serve .*)`").FindStringSubmatch(section)[1]
+	upstream := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer upstream.Close()
+	policy := "limits: {client: {key: client.ip, limit: 10/m}}\nroutes: {api: {upstreams: [" + upstream.URL + "], limits: [client]}}\n"
+	if err := os.WriteFile(filepath.Join(dir, "noria.yaml"), []byte(policy), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	service := commands[0].Text
+	commands[0].Text = "noria chaos --exec '" + gateway + "' --url 'http://127.0.0.1:{port}/' --limit 10/m"
 	expect(t, term, commands[0], false)
 
 	const short = "nodes: 3\nrate: 100\nduration: 3s\n"
@@ -59,12 +72,12 @@ func TestChaosService(t *testing.T) {
 		status             int
 	}{
 		{"127.0.0.1:7946", "{gossip}", "Limit violated: limit without faults", 1},
-		{"127.0.0.1:7946", "{seeds}", "Guarantee violated: replicas reach each other", 1}, // they have one name, and fail open
-		{"--limit 10/m", "--limit 20/m", "Limit violated: no false rejections", 1},
+		{"127.0.0.1:7946", "{seeds}", "Guarantee violated: contact between replicas", 1}, // they have one name, and fail open
+		{"--limit 10/m", "--limit 20/m", "Limit violated: false rejections", 1},
 		{"/orders", "/typo", "HTTP 404 Not Found", 1},
 		{"./shop", "./typo", "exited before it was ready", 3},
 	} {
-		path, status := term.enter(strings.Replace(commands[0].Text, c.old, c.planted, 1) + " --plan short.yaml")
+		path, status := term.enter(strings.Replace(service, c.old, c.planted, 1) + " --plan short.yaml")
 		if out := term.read(path); status != c.status || !strings.Contains(out, c.want) {
 			t.Errorf("with %s for %s: exit status %d, want %d and %q:\n%s", c.planted, c.old, status, c.status, c.want, out)
 		}

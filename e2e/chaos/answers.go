@@ -80,7 +80,7 @@ func (h *History) lastWait(f Fault, within time.Duration) (last time.Duration) {
 // addWait adds to p, a promise of full answers within the given time after f, how long requests had to wait.
 func (h *History) addWait(p *Promise, f Fault, within time.Duration) {
 	if last := h.lastWait(f, within); last > 0 {
-		p.Seen += fmt.Sprintf(", waits ended after %s", brief(last))
+		p.Seen += fmt.Sprintf(", requests were delayed for %s", brief(last))
 		p.Kept = p.Kept && last <= within+f.Late
 	}
 }
@@ -178,7 +178,7 @@ func sharingPromise(faults []FaultReport) Promise {
 			degraded += faults[i].Degraded - faults[i].withheld
 		}
 	}
-	return Promise{Name: "replicas reach each other", Bound: "0 degraded", Seen: fmt.Sprintf("%d degraded without a fault", degraded), Kept: degraded == 0}
+	return Promise{Name: "contact between replicas", Bound: "0 degraded", Seen: fmt.Sprintf("%d degraded without a fault", degraded), Kept: degraded == 0}
 }
 
 // isOverlapped reports whether fault i overlaps with a fault that clients may notice, or with the time shortly after

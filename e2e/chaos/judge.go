@@ -139,7 +139,7 @@ func (h *History) overload() string {
 		signs = append(signs, fmt.Sprintf("on average %.1f threads were runnable per CPU", h.Crowded))
 	}
 	if h.Stolen > 0.02 {
-		signs = append(signs, fmt.Sprintf("CPU steal time was %.0f%%, and reached a quarter or more %s", 100*h.Stolen, plural(len(h.Withheld), "time")))
+		signs = append(signs, fmt.Sprintf("CPU steal time was %.0f%%, with %s above 25%%", 100*h.Stolen, plural(len(h.Withheld), "peak")))
 	}
 	return strings.Join(signs, "; ")
 }

@@ -176,6 +176,6 @@ func (j *judge) describe(line *Promise, over int64, broken int) {
 	line.Bound = plural(int(w.Cost-over), "token")
 	line.Seen = fmt.Sprintf("%d admitted under %s%s", w.Cost, l.Limit, either(j.isService, "", options(l)))
 	if broken > 0 {
-		line.Seen += fmt.Sprintf(", %d too many; %s", over, plural(broken, "key"))
+		line.Seen += fmt.Sprintf(", %d too many; %s over the limit", over, plural(broken, "key"))
 	}
 }

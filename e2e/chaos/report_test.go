@@ -33,7 +33,7 @@ func TestReport(t *testing.T) {
 	}
 	for _, want := range []string{
 		"Limit violated", "limit during joins and leaves", "too many", "prefers-color-scheme: dark", "quota 20",
-		"never too much: broken", "never too little: broken", "Wrong refusals", `<rect class="wrong"`, "Steps that did not happen",
+		"no over-admission: failed", "no false rejections: failed", "False rejections", `<rect class="wrong"`, "Skipped steps",
 	} {
 		if !strings.Contains(page, want) {
 			t.Errorf("the page does not say %q", want)

@@ -34,8 +34,12 @@ type ServiceConfig struct {
 	Headers []string // "Name: value"
 	Body    string   // if not empty, requests are POSTs
 
-	// ReadyURL responds with 200 once a replica is ready. Default: it is ready once its port accepts connections.
+	// ReadyURL responds with 200 once a replica is ready. Default: it is ready once URL responds with anything
+	// but 503, or with OneBucket once its port is open.
 	ReadyURL string
+
+	// OneBucket is true if all callers share one bucket.
+	OneBucket bool
 }
 
 // Service returns a Fleet of the replicas that c describes. It starts nothing yet. The service applies its own limits, so a plan

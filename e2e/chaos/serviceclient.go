@@ -62,15 +62,30 @@ func checkServiceURL(text string) error {
 	return nil
 }
 
-// probe returns nil if the replica on the given port is ready.
+// probe returns nil if the replica on the given port is ready. Without a ReadyURL it sends a limited request as a caller
+// that the plan does not have, unless all callers share one bucket, from which it must take nothing.
 func (c *serviceClient) probe(ctx context.Context, port string) error {
-	if c.config.ReadyURL == "" {
+	switch {
+	case c.config.ReadyURL != "":
+		return c.probeReadyURL(ctx, port)
+	case c.config.OneBucket:
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(loopback, port))
 		if err != nil {
 			return err
 		}
 		return conn.Close()
 	}
+	answer, err := c.send(ctx, port, "probe")
+	if errors.Is(err, nodeapi.ErrUnreachable) || ctx.Err() != nil {
+		return err
+	}
+	if answer.Degraded && !answer.Allowed {
+		return errors.New("it responds with HTTP 503, or rejects requests as degraded")
+	}
+	return nil // the load reports other statuses
+}
+
+func (c *serviceClient) probeReadyURL(ctx context.Context, port string) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.ReplaceAll(c.config.ReadyURL, "{port}", port), http.NoBody)
 	if err != nil {
 		return err
@@ -121,7 +136,7 @@ func (c *serviceClient) roundTrip(r *http.Request, key string) (status int, head
 	return response.StatusCode, response.Header, nil
 }
 
-// transportOf returns the transport of a key, or that of probes if key is "".
+// transportOf returns the transport of a key, which for probes has the default source address.
 func (c *serviceClient) transportOf(key string) *http.Transport {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -51,6 +51,8 @@ func writeReadyz(w http.ResponseWriter, s cluster.Status, strict bool) {
 			why = cmp.Or(s.JoinError, why)
 		case s.Role == cluster.RoleGateway && !s.HasHolder():
 			why = "this gateway has not discovered a holder"
+		case s.Impaired != "":
+			why = s.Impaired
 		default:
 			why = "the node is leaving, or has not converged with the cluster yet"
 		}

@@ -14,22 +14,22 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/ring"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
 // leases decides on requests by the tokens that holders have lent to this client. Package borrow chooses the keys, the
-// number of tokens and the times, as it does in a node. leases implements borrow.Holders, through which that package
+// number of tokens and the times, as it does in a node. leases implements lease.Holders, through which that package
 // reaches the holders.
 type leases struct {
 	client   *Client
 	name     string // of this client as a borrower; no other client ever has it
 	clock    *clock.Clock
 	serial   atomic.Uint64
-	borrower *borrow.Borrower
+	borrower *lease.Borrower
 	pause    atomic.Int64 // the Instant before which no node is asked for tokens, because the nodes do not lend
 
 	mu       sync.Mutex
@@ -49,7 +49,7 @@ const (
 	// lendPause is the pause after a node has answered that it does not lend to clients.
 	lendPause = 10 * time.Second
 
-	// renewTick is the interval at which some of the leases are checked for renewal; see borrow.Borrower.RenewDue.
+	// renewTick is the interval at which some of the leases are checked for renewal; see lease.Borrower.RenewDue.
 	renewTick = 20 * time.Millisecond
 
 	// closeWait is how long Close waits until all tokens are given back.
@@ -61,7 +61,7 @@ var errNotLent = errors.New("the nodes do not grant leases")
 
 func newLeases(c *Client) *leases {
 	l := &leases{client: c, name: rand.Text(), clock: clock.New(time.Now())}
-	l.borrower = borrow.New(l, nil)
+	l.borrower = lease.New(l, 0, nil)
 	return l
 }
 
@@ -76,7 +76,7 @@ func (l *leases) decide(r *bucket.Request, d *bucket.Decision) bool {
 }
 
 // find returns the lease of r's key, or nil if there is none. Only the holder can make reservations.
-func (l *leases) find(r *bucket.Request) *borrow.Lease {
+func (l *leases) find(r *bucket.Request) *lease.Lease {
 	if r.Reserve != 0 || l.isClosed.Load() {
 		return nil
 	}
@@ -86,7 +86,7 @@ func (l *leases) find(r *bucket.Request) *borrow.Lease {
 // The type leased describes one request that a lease has allowed as part of an all-or-nothing check.
 type leased struct {
 	index int // the position of the request in the check
-	hold  borrow.Hold
+	hold  lease.Hold
 }
 
 // checkAll decides on rs together. It calls ask for those requests that leases do not allow. If one of them is denied,
@@ -220,20 +220,20 @@ func (l *leases) close() {
 	l.running.Wait()
 }
 
-// Now implements borrow.Holders.
+// Now implements lease.Holders.
 func (l *leases) Now() bucket.Instant { return bucket.Instant(l.clock.Now()) }
 
-// Holds implements borrow.Holders: a client holds nothing.
+// Holds implements lease.Holders: a client holds nothing.
 func (l *leases) Holds(ring.Partition) bool { return false }
 
-// NextSerial implements borrow.Holders.
+// NextSerial implements lease.Holders.
 func (l *leases) NextSerial() uint64 { return l.serial.Add(1) }
 
-// Lend implements borrow.Holders. A node passes r on to the holder, and keeps nothing of it. So any node will do, and r
+// Lend implements lease.Holders. A node passes r on to the holder, and keeps nothing of it. So any node will do, and r
 // may be sent to a second one: the holder ignores a serial number that it has already seen.
-func (l *leases) Lend(ctx context.Context, r borrow.Renewal) (borrow.Loan, error) {
+func (l *leases) Lend(ctx context.Context, r lease.Renewal) (lease.Loan, error) {
 	if int64(l.Now()) < l.pause.Load() {
-		return borrow.Loan{}, errNotLent
+		return lease.Loan{}, errNotLent
 	}
 	ctx, cancel := context.WithTimeout(ctx, lendWait)
 	defer cancel()
@@ -244,13 +244,13 @@ func (l *leases) Lend(ctx context.Context, r borrow.Renewal) (borrow.Loan, error
 		l.pause.Store(int64(l.Now()) + int64(lendPause))
 	}
 	if err != nil {
-		return borrow.Loan{}, err
+		return lease.Loan{}, err
 	}
 	loan := answer.GetLent()
 	if loan.GetHeld() < 0 || loan.GetHeld() > bucket.MaxCost || loan.GetLeaseNs() <= 0 {
-		return borrow.Loan{}, fmt.Errorf("%w: a node responded with %d tokens for %d ns", errNotLent, loan.GetHeld(), loan.GetLeaseNs())
+		return lease.Loan{}, fmt.Errorf("%w: a node responded with %d tokens for %d ns", errNotLent, loan.GetHeld(), loan.GetLeaseNs())
 	}
-	return borrow.Loan{
+	return lease.Loan{
 		Holder: ring.Member(loan.GetNode()), Level: loan.GetRemaining(), Held: loan.GetHeld(), Next: loan.GetNext(),
 		Lease: time.Duration(loan.GetLeaseNs()),
 	}, nil

@@ -316,10 +316,10 @@ func healthOf(of *cluster.MemberStatus, r *cluster.Report) (Health, string) {
 		return Draining, "finishing requests in progress before leaving"
 	case of.Draining:
 		return Draining, "handing off its partitions before leaving"
-	case !r.Ready:
-		return Joining, "not ready yet"
 	case r.SteppedDown:
 		return SteppedDown, "holds no keys because of its disk or a broken link"
+	case !r.Ready:
+		return Joining, "not ready yet"
 	case of.Role == cluster.RoleHolder && !r.Deciding:
 		return Cut, "lost quorum and stopped deciding"
 	case r.RejectedReload != "":

@@ -31,7 +31,7 @@ func (f *Fleet) Health() Health {
 			h.Problems = append(h.Problems, trouble)
 		}
 		if err := f.run.node.JoinErr(); err != nil {
-			h.Problems = append(h.Problems, fmt.Sprintf("this node serves alone and keeps looking for peers: %v", err))
+			h.Problems = append(h.Problems, fmt.Sprintf("serving alone, and still looking for peers: %v", err))
 		}
 	}
 	return h

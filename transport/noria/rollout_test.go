@@ -38,7 +38,7 @@ func TestFirstRollout(t *testing.T) {
 		if took := time.Since(began); took > 15*time.Second || !first.Health().Alone {
 			p.Errorf("after %v the health is %+v, expected it alone within 15s", took, first.Health())
 		}
-		p.expectProblem(first, "serves alone")
+		p.expectProblem(first, "serving alone")
 		p.spend(first, "user", 3, 3)
 		second := p.start(p.add(1)[0])
 		p.spend(second, "user", 5, 2)

@@ -187,7 +187,7 @@ func TestLoneNodeReportsSecretMismatch(t *testing.T) {
 				r.addNode(Config{Secret: c.own})
 			}
 			other, _ := r.startNode(Config{Secret: c.other, StartWait: 3 * time.Second})
-			if s := other.Node().Status(); !strings.Contains(s.JoinError, "cluster secret") || strings.Contains(s.JoinError, "--serve-alone") {
+			if s := other.Node().Status(); !strings.Contains(s.JoinError, "cluster secret") || strings.Contains(s.JoinError, "Config.Node.Alone") {
 				t.Errorf("%+v: the join error is %q", c, s.JoinError)
 			}
 			seed := r.nodes[0]
@@ -209,7 +209,7 @@ func TestStatusWithSeedsDown(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) })
 		r := &secretRollout{t: t, network: clustertest.NewNet(1)}
 		f, _ := r.startNode(Config{Join: []string{r.network.Host() + ":7946"}})
-		if s := f.Node().Status(); len(s.Problems) > 0 || !strings.Contains(fmt.Sprint(s.Warnings), "--serve-alone") {
+		if s := f.Node().Status(); len(s.Problems) > 0 || !strings.Contains(fmt.Sprint(s.Warnings), "Config.Node.Alone") {
 			t.Errorf("problems %q, warnings %q", s.Problems, s.Warnings)
 		}
 	})

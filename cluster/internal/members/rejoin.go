@@ -170,7 +170,7 @@ func (j *Joiner) joinSuccessor(ctx context.Context, g Gossip, m *Known) {
 		return
 	}
 	if g.Meet(ctx, m.Gossip) == nil {
-		j.log.Info("found a different node at a missing member's address", "peer", m.ID, "gossip", m.Gossip)
+		j.log.Info("joined the node at a missing member's address", "peer", m.ID, "gossip", m.Gossip)
 	}
 }
 

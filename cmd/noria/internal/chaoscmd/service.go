@@ -27,7 +27,7 @@ func (f *serviceFlags) addTo(s cli.Section) {
 	s.Add("limit", "limit", "with --exec, the `LIMIT` that the service applies to each caller, such as 10/m", cli.Of(&f.limit, "limit", "", checkLimit))
 	s.Add("header", "header", "with --exec, a request `HEADER` such as 'X-User: {key}'; repeatable", (*headers)(&f.Headers))
 	s.Add("data", "data", "with --exec, the `BODY` to POST instead of a GET", cli.Of(&f.Body, "text", "", cli.Text))
-	s.Add("ready-url", "ready_url", "with --exec, a `URL` that responds with 200 once a replica is ready (default: its port is open)", cli.Of(&f.ReadyURL, "url", "", cli.Text))
+	s.Add("ready-url", "ready_url", "with --exec, a `URL` that responds with 200 once a replica is ready (default: --url does not respond with 503)", cli.Of(&f.ReadyURL, "url", "", cli.Text))
 }
 
 func checkLimit(text string) (string, error) {
@@ -90,6 +90,7 @@ func (f *serviceFlags) adapt(plan *chaos.Plan, keepKeys bool) error {
 	default:
 		plan.Keys = int(min(max(1, sent/(3*max(allowed, 1))), chaos.MaxServiceKeys/4))
 	}
+	f.OneBucket = plan.Keys == 1
 	return nil
 }
 
@@ -105,7 +106,7 @@ func (f *serviceFlags) explain(v *chaos.Verdict) error {
 			v.Notes = append(v.Notes, fmt.Sprintf("check that the replicas join one cluster, with the same label and secret, and that %s is the limit of this URL", f.limit))
 		default:
 			v.Notes = append(v.Notes, "check that no stricter limit applies, and that the service can tell callers apart by {key} or by address; "+
-				"for a limit that all callers share, pass --keys 1")
+				"for a limit that all callers share, pass --keys 1; if replicas get requests too early, pass --ready-url")
 		}
 	}
 	return nil

@@ -45,8 +45,8 @@ func chaosText(c cli.Paint, v chaos.Verdict) func(io.Writer) {
 		if v.Overloaded != "" {
 			fmt.Fprintf(w, "%s %s.\nThis may explain high latency, failed requests and degraded responses.\n\n", c.Yellow("This machine was overloaded:"), v.Overloaded)
 		}
-		fmt.Fprintf(w, "%s requests in %.1f s over %s keys, seed %d: %s allowed, %s of them by leases, %s denied, %s degraded, %s failed\n\n", cli.Count(v.Requests.All), v.Seconds,
-			cli.Count(v.Plan.Keys), v.Plan.Seed, cli.Count(v.Requests.Allowed), cli.Count(v.Requests.Leased), cli.Count(v.Requests.Denied), cli.Count(v.Requests.Degraded), cli.Count(v.Requests.Failed))
+		fmt.Fprintf(w, "%s requests in %.1f s over %s keys, seed %d: %s allowed, %s denied, %s degraded, %s failed\n\n", cli.Count(v.Requests.All), v.Seconds,
+			cli.Count(v.Plan.Keys), v.Plan.Seed, cli.Count(v.Requests.Allowed), cli.Count(v.Requests.Denied), cli.Count(v.Requests.Degraded), cli.Count(v.Requests.Failed))
 		rows := []string{cli.Row("NO.", "GUARANTEE", "BOUND", "WORST OBSERVED", "KEY", "WHEN", "RESULT")}
 		for _, p := range v.Promises {
 			rows = append(rows, cli.Row(number(p.Number), p.Title(), p.Bound, p.Seen, dash(cli.Printable(p.Key)), dash(p.Window), result(c, p.Kept)))
@@ -119,7 +119,7 @@ func undoneRows(steps []chaos.Undone) []string {
 
 // faultRows returns a table of the effects of faults on clients.
 func faultRows(faults []chaos.FaultReport) []string {
-	rows := []string{cli.Row("FAULT", "NODE", "AT", "TOOK", "CONVERGED", "DEGRADED", "FROM", "TO", "ERRORS", "FALSE REJECTIONS", "P50 BEFORE", "DURING", "P99 BEFORE", "DURING")}
+	rows := []string{cli.Row("FAULT", "NODE", "AT", "TOOK", "CONVERGED", "DEGRADED", "FIRST", "LAST", "ERRORS", "FALSE REJECTIONS", "P50 BEFORE", "P50 DURING", "P99 BEFORE", "P99 DURING")}
 	after := func(s *float64) string {
 		if s == nil {
 			return "-"

@@ -112,7 +112,7 @@ func TestCheckNamedFiles(t *testing.T) {
 		dir := plantFiles(t, map[string]string{"noria.yaml": text, "bad": "no\n", "empty/.x": ""})
 		t.Chdir(t.TempDir())
 		status, out, errs := once(t, nil, "config", "check", filepath.Join(dir, "noria.yaml"))
-		if fine := strings.Contains(want, "no routes"); !strings.Contains(out+errs, want) || (status == cli.StatusFine) != fine {
+		if fine := strings.Contains(want, "no policy"); !strings.Contains(out+errs, want) || (status == cli.StatusFine) != fine {
 			t.Errorf("%s: config check ends with %d and says\n%s%s\nwant\n%s", text, status, out, errs, want)
 		}
 	}

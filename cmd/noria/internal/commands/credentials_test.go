@@ -135,7 +135,7 @@ func TestSkipFiles(t *testing.T) {
 		t.Errorf("a malformed key gives %d, %q, want an error without the flag", status, errs)
 	}
 	_, whole, _ := once(t, []string{"KEY=k"}, "config", "check", path)
-	if _, skipped, _ := once(t, nil, "config", "check", "--skip-files", path); skipped != whole || !strings.Contains(whole, "with the hash") {
+	if _, skipped, _ := once(t, nil, "config", "check", "--skip-files", path); skipped != whole || !strings.Contains(whole, "policy hash") {
 		t.Errorf("with --skip-files the output is %q, want %q", skipped, whole)
 	}
 }

@@ -92,6 +92,8 @@ func statusText(c cli.Paint, s cluster.Status) func(io.Writer) {
 		ready := c.Green("ready")
 		if !s.Ready {
 			ready = c.Yellow("not ready")
+		} else if s.Outage > 0 {
+			ready = c.Yellow("ready but without a quorum")
 		}
 		membership := "not a member of"
 		if len(s.Members) > 0 {
@@ -100,7 +102,9 @@ func statusText(c cli.Paint, s cluster.Status) func(io.Writer) {
 		fmt.Fprintf(w, "%s %s, %s %q, up %s\n", c.Bold(string(s.Node)), ready, membership, s.Label, cli.Lasting(s.Uptime))
 		if trouble := s.Trouble(); trouble != "" {
 			fmt.Fprintln(w, c.Yellow("degraded: "+cli.Printable(trouble)))
-			fmt.Fprintln(w, `  "noria members" lists missing members; if they are permanently lost, run "noria members forget NAME..." to restore quorum`)
+			if !strings.Contains(trouble+strings.Join(s.Warnings, ""), "noria members forget") {
+				fmt.Fprintln(w, `  "noria members" lists missing members; if they are permanently lost, run "noria members forget NAME..." to restore quorum`)
+			}
 			if s.State != nil && len(s.Members) > 1 {
 				fmt.Fprintln(w, "  a holder that returned without its disk does not count toward quorum until the others admit it")
 			}

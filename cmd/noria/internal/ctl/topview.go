@@ -73,11 +73,16 @@ func (s *screen) bar(left, right string) string {
 
 // summary describes the state of a fleet in a few words.
 func summary(st *console.State) string {
-	sick, gone, here := 0, 0, 0
+	sick, gone, down, joining, here := 0, 0, 0, 0, 0
 	for i := range st.Members {
 		switch h := st.Members[i].Health; {
+		case h == console.Joining:
+			joining++
 		case h.Gone():
 			gone++
+			if h == console.Dead {
+				down++
+			}
 			continue
 		case h == console.Silent || h == console.Cut || h == console.SteppedDown || h == console.ReloadRejected:
 			sick++
@@ -88,7 +93,7 @@ func summary(st *console.State) string {
 	case !st.Ready:
 		return "not joined yet"
 	case sick > 0:
-		return fmt.Sprintf("%d of %d members unhealthy", sick, here)
+		return fmt.Sprintf("%d of %d members unhealthy", sick+down, here+down)
 	case st.Unheld > 0:
 		return cli.Count(st.Unheld) + " partitions without a holder"
 	case st.Unknown > 0:
@@ -99,6 +104,8 @@ func summary(st *console.State) string {
 		return fmt.Sprintf("%d members, %d different policies", here, st.Policies)
 	case st.Moving > 0:
 		return cli.Count(st.Moving) + " partitions moving"
+	case joining > 0:
+		return fmt.Sprintf("%d of %d members not ready yet", joining, here)
 	case gone > 0:
 		return fmt.Sprintf("%d members, %d left or down", here, gone)
 	case here == 1:

@@ -1,4 +1,4 @@
-package borrow
+package lease
 
 import (
 	"time"
@@ -17,11 +17,6 @@ const (
 	// maxFirst is the largest number of checks that the first lease of a key covers. Each renewal at most doubles the lease.
 	maxFirst = 256
 )
-
-// LongPart is the divisor with which holders of older releases bound the lease of a key with few checks.
-//
-// Deprecated: bucket.Limit.MaxLent bounds all leases of a key.
-const LongPart = 64
 
 // sizing has the data from which a lease computes the size of its next renewal.
 type sizing struct {

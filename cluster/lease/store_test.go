@@ -1,4 +1,4 @@
-package borrow
+package lease
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-// Package borrow spends tokens that holders lend to this node, so that a key with many checks costs its holder almost nothing.
+// Package lease spends tokens that holders lend to this node, so that a key with many checks costs its holder almost nothing.
 // transport/client borrows with it too.
 //
 // The life of a lease: Record counts the checks of a key that its holder allows. If there are many, it asks the holder for a
@@ -8,8 +8,8 @@
 // LeaseFor in cluster/core/lease.go is the duration of a lease, and bucket.Limit.MaxLent bounds all leases of a key. How many
 // tokens a node asks for, and when, is in size.go. This line runs the tests of leases, and no others:
 //
-//	TEST_TIER=all go test ./cluster ./cluster/borrow ./transport/client -run Lease
-package borrow
+//	TEST_TIER=all go test ./cluster ./cluster/lease ./transport/client -run Lease
+package lease
 
 import (
 	"strings"
@@ -19,7 +19,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
-	"github.com/noriahq/noria/cluster/internal/hotkeys"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -29,7 +28,9 @@ import (
 // If the set of a key is full, the key gets no lease.
 type Borrower struct {
 	holders Holders
-	hot     *hotkeys.HotKeys
+
+	sampleEvery uint64
+	onSample    func(key string) // nil for no samples
 
 	tables   func() *tables // makes them at its first call, so that a node that never borrows has none
 	renewals chan renewal
@@ -51,13 +52,13 @@ type tables struct {
 
 func newTables() *tables { return new(tables) }
 
-type leaseSet [LeaseWays]atomic.Pointer[Lease]
+type leaseSet [Ways]atomic.Pointer[Lease]
 
 const (
 	leaseSets = 1 << 11
 
-	// LeaseWays is the number of places in one set.
-	LeaseWays = 8
+	// Ways is the number of places in one set.
+	Ways = 8
 )
 
 // A Lease has tokens of one key that its holder lent to this node.
@@ -87,10 +88,10 @@ type Lease struct {
 	sizing
 }
 
-// New returns a Borrower without leases. The Borrower uses holders to get leases. If hot is not nil, the Borrower reports to it
-// the checks that leases allow.
-func New(holders Holders, hot *hotkeys.HotKeys) *Borrower {
-	return &Borrower{holders: holders, hot: hot, tables: sync.OnceValue(newTables), renewals: make(chan renewal, maxRenewals)}
+// New returns a Borrower without leases. The Borrower uses holders to get leases. If onSample is not nil, it gets
+// the key of one in sampleEvery checks that a lease allows.
+func New(holders Holders, sampleEvery uint64, onSample func(key string)) *Borrower {
+	return &Borrower{holders: holders, sampleEvery: sampleEvery, onSample: onSample, tables: sync.OnceValue(newTables), renewals: make(chan renewal, maxRenewals)}
 }
 
 // SetOf returns the number of the set for keys with the hash h. It uses high bits of h, because the low bits select the
@@ -173,8 +174,8 @@ func (b *Borrower) take(now bucket.Instant, l *Lease, r *bucket.Request, d *buck
 		l.missed.Add(1)
 		return false
 	}
-	if l.spends.Add(1)%hotkeys.SampleEvery == 0 && b.hot != nil {
-		b.hot.AddLeased(r.Key)
+	if spends := l.spends.Add(1); b.onSample != nil && spends%b.sampleEvery == 0 {
+		b.onSample(r.Key)
 	}
 	d.Allowed, d.Source, d.Node = true, bucket.FromLease, string(*l.holder.Load())
 	d.Remaining = min(min(left, r.Limit.Burst)+l.level.Load(), r.Limit.Burst-r.Cost)

@@ -1,4 +1,4 @@
-package borrow
+package lease
 
 import (
 	"context"
@@ -8,7 +8,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
-	"github.com/noriahq/noria/cluster/internal/hotkeys"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -42,7 +41,7 @@ func newCaller(t *testing.T) *caller {
 		t.Fatal(err)
 	}
 	h := &fakeHolder{now: bucket.Instant(time.Second)}
-	return &caller{h, New(h, hotkeys.New()), bucket.Request{Key: "k", Limit: l, Cost: 1}}
+	return &caller{h, New(h, 0, nil), bucket.Request{Key: "k", Limit: l, Cost: 1}}
 }
 
 // check makes a check, and then carries out the renewals that the check has queued. It reports whether a lease allowed it.
