@@ -57,7 +57,7 @@ func newSteady(t *testing.T, limit string, cost int64) *steady {
 		t.Fatal(err)
 	}
 	h := &storeHolder{store: store, now: bucket.Instant(time.Minute)}
-	c := &steady{storeHolder: h, t: t, b: New(h, nil), r: bucket.Request{Key: "k", Limit: l, Cost: cost}, ideal: ideal}
+	c := &steady{storeHolder: h, t: t, b: New(h, 0, nil), r: bucket.Request{Key: "k", Limit: l, Cost: cost}, ideal: ideal}
 	c.takeFromBoth(bucket.Request{Key: "k", Limit: l, Cost: l.Burst / 2})
 	return c
 }

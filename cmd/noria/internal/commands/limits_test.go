@@ -109,7 +109,7 @@ func TestSupportCase(t *testing.T) {
 		"team|identity.org=acme|quota 100|policy|2|0|98", "Recent rejections", "|ann|calls|identity.id=ann|1|1|0|")
 	d.shows("usage|--for|identity.org=acme|--limit|team", "team|identity.org=acme|quota 100")
 	d.shows("usage|newcomer|--tier|pro", "tier pro (given)", "calls|identity.id=newcomer|quota 2")
-	d.shows("limits", "calls|requests|identity.id|3|1|0|default: quota 1; pro: quota 2", "Nearest", "calls|identity.id=ann")
+	d.shows("limits", "calls|requests|identity.id|3|1|0|default: quota 1; pro: quota 2", "Closest", "calls|identity.id=ann")
 
 	const grant = "limits|grant|calls|--for|identity.id=ann|1|--id|ticket-1"
 	if errs := d.shows(grant, "before|quota 2", "after|quota 3", "on 1 of 1 node", "quota 3|tier pro + 1 grant|2|0|1"); !strings.Contains(errs, "--state") {
@@ -195,7 +195,7 @@ func TestExportImport(t *testing.T) {
 		changes = append(changes, fmt.Sprintf(`{"action":"set","limit":"calls","for":{"identity.id":"u%d"},"amount":"quota %d"}`, i, i+1))
 	}
 	file := func(changes ...string) string { return deskFile(t, `{"changes":[`+strings.Join(changes, ",")+"]}") }
-	if errs := from.shows("limits|import|"+file(changes...), "1,001 changed, 0 unchanged, 1 ended"); !strings.Contains(errs, "identity.id=gone was skipped") {
+	if errs := from.shows("limits|import|"+file(changes...), "1,001 changed, 0 unchanged, 1 expired"); !strings.Contains(errs, "identity.id=gone was skipped") {
 		t.Errorf("import warns %q, want the entry that has ended", errs)
 	}
 	exported, _ := from.run(cli.StatusFine, "limits|export")

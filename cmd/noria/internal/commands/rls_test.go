@@ -211,7 +211,7 @@ web               web      1
 	}
 	write("README.md", "# Limits\n\nThese are ours.\n")
 	write("logo", "\x89PNG\r\n\x1a\n\x00")
-	if status, out, errs = once(t, nil, "config", "check", dir); status != cli.StatusFine || !strings.Contains(out, "left out: README.md, logo\n") {
+	if status, out, errs = once(t, nil, "config", "check", dir); status != cli.StatusFine || !strings.Contains(out, "ignored: README.md, logo\n") {
 		t.Errorf("config check with other files ends with %d, %q, %q", status, out, errs)
 	}
 	write("values.yaml", "replicas: 3\n")
@@ -225,7 +225,7 @@ web               web      1
 		t.Fatal(err)
 	}
 	status, out, errs = once(t, []string{"NORIA_RLS_IGNORE=*.md"}, "config", "check", dir, "--rls-ignore", "logo,*.md,.*")
-	if status != cli.StatusFine || !strings.Contains(out, "left out: README.md, logo, teams/.one.conf\n") {
+	if status != cli.StatusFine || !strings.Contains(out, "ignored: README.md, logo, teams/.one.conf\n") {
 		t.Errorf("config check without them ends with %d, %q, %q", status, out, errs)
 	}
 	if status, _, errs := once(t, nil, "config", "check", dir, "--rls-ignore", "[a"); status != cli.StatusUsage || !strings.Contains(errs, "expected a name") {
