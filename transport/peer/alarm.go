@@ -23,11 +23,19 @@ const (
 //
 // Each link has an instant before which none of its asks is due. Nearly always, the asks are answered long before that
 // instant, and only the instant changes. So an ask costs the alarm one comparison, and a link costs it one pass over its
-// asks per Wait. A timing wheel would insert and remove each ask.
+// asks per Wait. A timing wheel would insert and remove each ask. The timer stops when the last ask is answered, so at
+// moderate load it rarely fires.
+//
+// Locks are taken in the order timerMu, mu. The caller of a method that takes timerMu holds no lock of a link.
 type alarm struct {
 	time func() instant
-	next atomic.Int64 // when run checks the links next, as an instant
-	kick chan struct{}
+	next atomic.Int64 // when the links are due for a check, as an instant
+	busy atomic.Int64 // number of links with queued or unanswered asks
+
+	timerMu sync.Mutex
+	timer   timer   // guarded by timerMu; nil before open and after close
+	wake    instant // guarded by timerMu; when the timer fires
+	stalled instant // guarded by timerMu; total time of stalls at the last check
 
 	mu   sync.Mutex
 	span atomic.Pointer[span] // written under mu; nil while it is being replaced
@@ -52,7 +60,7 @@ func (s *span) at(wall instant) moment { return moment{now: min(wall-s.stalled, 
 
 // newAlarm returns an alarm. time returns the real time since the Transport was made.
 func newAlarm(time func() instant) *alarm {
-	a := &alarm{time: time, kick: make(chan struct{}, 1)}
+	a := &alarm{time: time, wake: never}
 	a.next.Store(int64(never))
 	a.span.Store(&span{most: never})
 	return a
@@ -91,42 +99,89 @@ func (a *alarm) expect(wake instant) (now instant) {
 	return m.now
 }
 
-// scheduleBy makes run check the links at due or earlier.
+// scheduleBy makes the alarm check the links at due or earlier.
 func (a *alarm) scheduleBy(due instant) {
 	if int64(due) >= a.next.Load() {
 		return
 	}
-	if s := a.span.Load(); s != nil && s.most == never {
-		a.expect(a.clock() + stride) // a stall before run is scheduled does not count either
+	a.timerMu.Lock()
+	defer a.timerMu.Unlock()
+	a.next.Store(min(int64(due), a.next.Load()))
+	if wake := min(due, a.clock()+stride); wake < a.wake {
+		a.setTimer(wake)
 	}
-	signal(a.kick)
 }
 
-// run checks the links whenever one of them may have overdue asks, until done is closed.
-func (a *alarm) run(done <-chan struct{}, links func() []*link) {
-	timer := time.NewTimer(never)
-	defer timer.Stop()
-	defer a.expect(never)
-	stalled := instant(0)
-	for {
-		select {
-		case <-done:
-			return
-		case <-timer.C:
-		case <-a.kick:
-		}
-		m := a.read()
-		// While the links are checked, next is never. So an ask that arrives meanwhile wakes run again.
-		a.next.Store(int64(never))
-		next := expireLinks(m, links(), m.stalled() != stalled)
-		a.next.Store(int64(next))
-		stalled = m.stalled()
-		wake := next
-		if next != never {
-			wake = min(next, m.now+stride)
-		}
-		timer.Reset(wake - a.expect(wake))
+// onLinkBusy records that an idle link has queued an ask. It must precede the ask's scheduleBy.
+func (a *alarm) onLinkBusy() { a.busy.Add(1) }
+
+// onLinkIdle records that a link has no asks left, and stops the timer after the last such link.
+func (a *alarm) onLinkIdle() {
+	if a.busy.Add(-1) > 0 {
+		return
 	}
+	a.timerMu.Lock()
+	defer a.timerMu.Unlock()
+	// A link that becomes busy meanwhile is either counted below, or its scheduleBy finds that next is never.
+	next := a.next.Swap(int64(never))
+	if a.busy.Load() > 0 {
+		a.next.Store(next)
+		return
+	}
+	a.setTimer(never)
+	a.stalled = a.read().stalled()
+}
+
+// setTimer sets the time of the next check. The caller holds timerMu.
+func (a *alarm) setTimer(wake instant) {
+	if a.timer == nil || wake == never && a.wake == never {
+		return
+	}
+	a.wake = wake
+	delay, now := never, a.expect(wake)
+	if wake != never {
+		delay = wake - now
+	}
+	a.timer.set(delay)
+}
+
+// open gives a its timer. It must precede the first scheduleBy.
+func (a *alarm) open(t timer) {
+	a.timerMu.Lock()
+	defer a.timerMu.Unlock()
+	a.timer = t
+}
+
+// close releases the timer, if there is one. The clock then runs without stops.
+func (a *alarm) close() {
+	a.timerMu.Lock()
+	defer a.timerMu.Unlock()
+	if a.timer != nil {
+		a.setTimer(never)
+		a.timer.close()
+		a.timer = nil
+	}
+}
+
+// check ends the overdue asks of links, and sets the timer for the next check. It is called when the timer has fired.
+func (a *alarm) check(links func() []*link) {
+	a.timerMu.Lock()
+	m := a.read()
+	hasStalled := m.stalled() != a.stalled
+	a.stalled = m.stalled()
+	a.next.Store(int64(never)) // an ask that arrives while the links are checked lowers it again
+	a.timerMu.Unlock()
+
+	next := expireLinks(m, links(), hasStalled)
+
+	a.timerMu.Lock()
+	defer a.timerMu.Unlock()
+	next = min(next, instant(a.next.Load()))
+	a.next.Store(int64(next))
+	if next != never {
+		next = min(next, m.now+stride)
+	}
+	a.setTimer(next)
 }
 
 // expireLinks ends the overdue asks of links and returns when to check again, rounded up to a whole tick. The argument

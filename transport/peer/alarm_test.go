@@ -181,6 +181,8 @@ func TestClock(t *testing.T) {
 func TestStallAtFirstAsk(t *testing.T) {
 	wall := instant(0)
 	a := newAlarm(func() instant { return wall })
+	a.open(newTimer(false))
+	defer a.close()
 	a.scheduleBy(after(a.clock(), slowWait))
 	wall = longStall
 	if got := a.clock(); got != stride+slack {

@@ -87,6 +87,7 @@ type link struct {
 	heardAt      instant      // guarded by mu; when the peer last sent something on this link, 0 if never
 	waitingSince instant      // guarded by mu; when the first ask after heardAt was made, 0 if there is none
 	silent       bool         // guarded by mu; asks end at once until the peer sends something, but see keepsLate
+	isBusy       bool         // guarded by mu; counted in alarm.busy
 	nextProbe    instant      // guarded by mu; when the next ask may test whether the peer is still silent
 	cancel       func()       // guarded by mu; ends run, nil while idle
 	due          atomic.Int64 // written under mu; no ask is due before this instant
@@ -150,6 +151,10 @@ func (l *link) enqueue(e entry, now instant) (first, sooner bool, err error) {
 		return false, false, err
 	}
 	l.queue.push(e)
+	if !l.isBusy {
+		l.isBusy = true
+		l.t.alarm.onLinkBusy()
+	}
 	if l.waitingSince == 0 {
 		l.waitingSince = max(now, 1)
 	}
@@ -194,7 +199,7 @@ func (l *link) start() error {
 // call, which makes asks due sooner.
 func (l *link) expire(m moment, stalled bool) instant {
 	again := l.nudge(m.now, stalled)
-	if due := instant(l.due.Load()); due == never || due > m.now && !stalled && l.hasAsks() {
+	if due := instant(l.due.Load()); due == never || due > m.now && !stalled {
 		return min(due, again)
 	}
 	// With one lock at a time, an ask that moves from the queue to a batch in between would be missed.
@@ -219,25 +224,32 @@ func (l *link) expire(m moment, stalled bool) instant {
 		a.Late()
 	}
 	l.flightMu.Unlock()
+	l.reportIfIdle()
 	l.t.count.expired.Add(uint64(len(dead)))
 	finish(dead, protocol.ErrPeerSilent)
 	return min(next, again)
+}
+
+// reportIfIdle tells the alarm if l has run out of queued and unanswered asks.
+func (l *link) reportIfIdle() {
+	l.flightMu.Lock()
+	l.mu.Lock()
+	becameIdle := l.isBusy && l.queue.n == 0 && l.flight.oldest() == never
+	if becameIdle {
+		l.isBusy = false
+		l.due.Store(int64(never))
+	}
+	l.mu.Unlock()
+	l.flightMu.Unlock()
+	if becameIdle {
+		l.t.alarm.onLinkIdle()
+	}
 }
 
 // keepsLate reports whether late asks stay queued, because the peer is alive and probably waits for its heir or disk. The caller
 // holds mu.
 func (l *link) keepsLate(now instant) bool {
 	return l.lane.MayBlock() && now-max(l.waitingSince, instant(l.contact.heard.Load())) < aliveFor
-}
-
-// hasAsks reports whether an ask waits. Without asks, the alarm has nothing to wait for: l.due is then left over from
-// an ask that was answered.
-func (l *link) hasAsks() bool {
-	l.flightMu.Lock()
-	defer l.flightMu.Unlock()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.queue.n > 0 || l.flight.oldest() != never
 }
 
 // nudge has the writer nudge the peer if it takes longer to answer than it recently did, so that TCP detects lost packets. It
@@ -347,6 +359,7 @@ func (l *link) onBroken(err error) {
 		l.state = opening
 	}
 	l.mu.Unlock()
+	l.reportIfIdle()
 	l.t.count.failed.Add(uint64(len(dead)))
 	finish(dead, err)
 }
@@ -363,6 +376,7 @@ func (l *link) lose(state state, err error) {
 	l.silent, l.waitingSince = false, 0
 	l.mu.Unlock()
 	l.flightMu.Unlock()
+	l.reportIfIdle()
 	l.t.count.failed.Add(uint64(len(dead)))
 	finish(dead, err)
 }

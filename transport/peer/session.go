@@ -258,6 +258,7 @@ func (s *session) onAnswers(f *frame, asks []*protocol.Ask) ([]*protocol.Ask, er
 	case free:
 		<-s.slots
 	}
+	l.reportIfIdle()
 	return asks, l.endAnswered(f.answers, asks)
 }
 

@@ -34,6 +34,8 @@ type Transport struct {
 	done       chan struct{}           // closed by Close
 	links      atomic.Pointer[[]*link] // replaced under mu
 
+	hasRealSockets bool // cfg.Dialer is the default
+
 	mu       sync.Mutex
 	running  sync.WaitGroup // Add under mu, and not after closed is set
 	started  bool           // guarded by mu; the alarm is running
@@ -52,6 +54,7 @@ var _ protocol.Transport = (*Transport)(nil)
 
 // New returns a Transport with the settings of c. It starts and opens nothing.
 func New(c Config) (*Transport, error) {
+	hasRealSockets := c.Dialer == nil
 	c = c.withDefaults()
 	if err := c.check(); err != nil {
 		return nil, fmt.Errorf("peer.Config: %w", err)
@@ -61,6 +64,8 @@ func New(c Config) (*Transport, error) {
 		base:  time.Now(),
 		known: make(chan struct{}),
 		done:  make(chan struct{}),
+
+		hasRealSockets: hasRealSockets,
 	}
 	t.alarm = newAlarm(func() instant { return time.Since(t.base) })
 	t.links.Store(new([]*link))
@@ -211,7 +216,13 @@ func (t *Transport) start(f func()) bool {
 	}
 	if !t.started {
 		t.started = true
-		t.running.Go(func() { t.alarm.run(t.done, func() []*link { return *t.links.Load() }) })
+		timer := newTimer(t.hasRealSockets)
+		t.alarm.open(timer)
+		t.running.Go(func() {
+			for timer.wait() {
+				t.alarm.check(func() []*link { return *t.links.Load() })
+			}
+		})
 	}
 	t.running.Go(f)
 	return true
@@ -244,6 +255,7 @@ func (t *Transport) Close() error {
 	t.mu.Unlock()
 	if !again {
 		close(t.done)
+		t.alarm.close()
 	}
 	for _, l := range *t.links.Load() {
 		l.shut(protocol.ErrPeerShutdown)
