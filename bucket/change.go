@@ -89,19 +89,21 @@ func (s *Store) Changes(now Instant, most int, to []Change) []Change {
 	if !s.tracker.beginPass() {
 		return to
 	}
-	for range s.table.shards {
+	shards := len(s.table.shards)
+	for left := shards; left > 0; {
 		if most <= 0 {
 			s.tracker.interruptPass() // the remaining shards may have some
 			break
 		}
-		if !s.tracker.isAnnounced(t.shard) { // locking all shards would cost more than a few changes do
-			t.shard = (t.shard + 1) % len(s.table.shards)
+		// Visiting all shards would cost more than a few changes do.
+		if skip := min(s.tracker.changedShards.gapAt(t.shard), shards-t.shard, left); skip > 0 {
+			t.shard, left = (t.shard+skip)%shards, left-skip
 			continue
 		}
 		before := len(to)
 		to = s.shardChanges(now, t.shard, most, to)
 		most -= len(to) - before
-		t.shard = (t.shard + 1) % len(s.table.shards) // even if this shard has more, so that a busy shard does not delay the others
+		t.shard, left = (t.shard+1)%shards, left-1 // even if this shard has more, so that a busy shard does not delay the others
 	}
 	return to
 }

@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"math/bits"
 	"slices"
 	"sync/atomic"
 )
@@ -27,6 +28,11 @@ type shardSet []atomic.Uint64
 
 func (b shardSet) has(i int) bool { return b[i/64].Load()&(1<<(i%64)) != 0 }
 
+// gapAt returns how many consecutive shards from i on are not in b. It counts only to the end of i's word.
+func (b shardSet) gapAt(i int) int {
+	return min(bits.TrailingZeros64(b[i/64].Load()>>(i%64)), 64-i%64)
+}
+
 func (b shardSet) remove(i int) { b[i/64].And(^(uint64(1) << (i % 64))) }
 
 func (b shardSet) add(i int) {
@@ -43,8 +49,6 @@ func (ct *changeTracker) switchTo(on bool) (wasOn bool) { return ct.tracks.Swap(
 func (ct *changeTracker) beginPass() bool { return ct.isOn() && ct.mayHaveChanges.Swap(false) }
 
 func (ct *changeTracker) interruptPass() { ct.mayHaveChanges.Store(true) }
-
-func (ct *changeTracker) isAnnounced(i int) bool { return ct.changedShards.has(i) }
 
 // announce makes the next call of Changes look at shard i. A caller that lists a change holds the lock of its
 // shard. So if a running call of Changes has passed that shard, it has cleared the flag before.
