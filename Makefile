@@ -215,12 +215,16 @@ bench: tool-benchstat ## Benchmarks that match BENCH, BENCH_COUNT times, summed 
 	@cd $(BIN) && ../$(TOOLS)/benchstat $$(ls bench-old.txt 2>/dev/null) bench-new.txt
 
 .PHONY: compare
-compare: ## Benchmark Noria against other rate limiters, within half an hour.
-	cd e2e/compare && GOWORK=off $(GO) run . -readme ../../README.md
+compare: ## Benchmark peak throughput against other rate limiters, within half an hour.
+	cd e2e/compare && GOWORK=off $(GO) run .
 
 .PHONY: compare-users
-compare-users: ## Only its first section, which the README shows: 100,000 users, compared with Redis, within 9 minutes.
-	cd e2e/compare && GOWORK=off $(GO) run . -readme ../../README.md -only Users -keep -rounds 5 -budget 8m30s
+compare-users: ## CPU per pod and latency, next to Redis and Gubernator, within 5 minutes. Updates the README's table.
+	cd e2e/compare && GOWORK=off $(GO) run . users -write ../..
+
+.PHONY: compare-llm
+compare-llm: ## The gateway's cost per LLM call. With LITELLM=VENV, next to LiteLLM's proxy, and updates the manual's table.
+	cd e2e/compare && GOWORK=off $(GO) run . llm $(if $(LITELLM),-litellm '$(abspath $(LITELLM))' -write ../..)
 
 ##@ Code
 

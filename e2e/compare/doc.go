@@ -1,14 +1,15 @@
 // Command compare benchmarks Noria and its usual alternatives in the same run:
 //
-//	make compare                                  # writes results.md, results.json and the README's table
-//	make compare-users                            # only the first section and the README's table, within 9 minutes
+//	make compare-users                            # cost per pod and latency, within 5 minutes
+//	make compare-llm LITELLM=VENV                 # the LLM gateway next to LiteLLM's proxy
+//	make compare                                  # peak throughput; writes results.md and results.json
 //	cd e2e/compare && go run . -quick             # smoke test; ignore its figures
 //	cd e2e/compare && go run . -only Redis        # only services with this text in their names
 //	cd e2e/compare && go run . -only RESP -keep   # the Redis protocol, keeping the other results
 //	cd e2e/compare && go run . faults             # failover and restart times
 //
-// It measures a service with 100,000 users under ordinary limits, peak throughput over loopback, and
-// the Redis protocol. The package's Go benchmarks measure in-process checks, synchronous durability,
+// docs/background/comparison.md describes the first two. The third measures peak throughput over loopback
+// and the Redis protocol. The package's Go benchmarks measure in-process checks, synchronous durability,
 // sliding window memory and message encoding. It is a separate module, so that users of Noria do not
 // download the alternatives.
 //

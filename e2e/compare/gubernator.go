@@ -44,8 +44,7 @@ func startGubernators(ctx context.Context, binary string, n int) (*gubernators, 
 			g.end()
 			return nil, err
 		}
-		conn, err := grpc.NewClient(addrs[i], grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithDefaultCallOptions(grpc.ForceCodecV2(kept{})))
+		conn, err := dialGubernator(addrs[i])
 		if err != nil {
 			g.end()
 			return nil, err
@@ -65,16 +64,31 @@ const (
 // call. It encodes the messages itself, because Gubernator's generated code is not compatible with newer versions of
 // gRPC. This is faster than generated code by a fraction of a microsecond.
 func (g *gubernators) asker(behaviour uint64) asker {
-	return func(caller int, l limit) ask {
-		conn := g.conns[caller%len(g.conns)]
-		return func(ctx context.Context, key string) (bool, error) {
-			var answer frames
-			in := frames(gubernatorRequest(key, l, behaviour))
-			if err := conn.Invoke(ctx, "/pb.gubernator.V1/GetRateLimits", in, &answer); err != nil {
+	return func(caller int, l limit) ask { return gubernatorAsk(g.conns[caller%len(g.conns)], alone(l), behaviour) }
+}
+
+func dialGubernator(addr string) (*grpc.ClientConn, error) {
+	return grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.ForceCodecV2(kept{})))
+}
+
+// gubernatorAsk returns an ask function that sends an item for each rule in one call. Gubernator charges them separately.
+func gubernatorAsk(conn *grpc.ClientConn, rules []rule, behaviour uint64) ask {
+	return func(ctx context.Context, key string) (allowed bool, err error) {
+		var request, response frames
+		for _, r := range rules {
+			request = append(request, gubernatorRequest(r.key(key), r.limit, behaviour)...) // concatenated messages merge their lists
+		}
+		if err := conn.Invoke(ctx, "/pb.gubernator.V1/GetRateLimits", request, &response); err != nil {
+			return false, err
+		}
+		for range rules {
+			if allowed, err = gubernatorAnswer(response); !allowed {
 				return false, err
 			}
-			return gubernatorAnswer(answer)
+			_, _, size := protowire.ConsumeField(response)
+			response = response[size:]
 		}
+		return true, nil
 	}
 }
 

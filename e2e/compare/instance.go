@@ -6,11 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"runtime"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/redis/rueidis"
+	"google.golang.org/grpc"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
@@ -79,6 +81,7 @@ type instance struct {
 	fleet   *noria.Fleet // nil unless the process embeds a node
 	users   []string
 	callers callers
+	load    string // the workload of callers
 	took    time.Duration
 }
 
@@ -91,11 +94,13 @@ func (in *instance) connect(ctx context.Context, setup, addr string) (err error)
 		in.fleet, err = noria.Start(ctx, noria.Config{Join: strings.Fields(addr), Listen: "127.0.0.1:0", Node: cluster.Config{Label: label}})
 		in.askFor = func(rules []rule) ask { return insideAsk(in.fleet, rules) }
 	case scripted:
-		client := redisClient(addr)
-		in.askFor = func(rules []rule) ask { return gcraAsk(client, rules) }
-	case proxied:
-		client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: userCallers}}
-		in.askFor = func(rules []rule) ask { return proxyAsk(client, addr, len(rules)) }
+		var client rueidis.Client
+		client, err = rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{addr}, DisableCache: true})
+		in.askFor = func(rules []rule) ask { return pipelinedAsk(client, rules) }
+	case sidecar:
+		var conn *grpc.ClientConn
+		conn, err = dialGubernator(addr)
+		in.askFor = func(rules []rule) ask { return gubernatorAsk(conn, rules, batching) }
 	default:
 		return fmt.Errorf("there is no setup %q", setup)
 	}
@@ -112,14 +117,16 @@ func (in *instance) obey(ctx context.Context, o order) (report, error) {
 	case "prime":
 		return report{}, primeKeys(ctx, asker, ordinary(), j.keys())
 	case "warm":
-		in.callers = newCallers(j, asker, in.keys(j))
+		if !j.ofUsers() || j.Load != in.load { // new callers in each slice would cause garbage collections
+			in.callers, in.load = newCallers(j, asker, in.keys(j)), j.Load
+		}
+		defer in.callers.forget()
 		if j.Rate > 0 {
 			return report{}, in.callers.arrive(ctx, j, j.warmup())
 		}
 		in.callers.ask(ctx, j.warmup(), endless)
 		return report{}, nil
 	case "run":
-		in.callers.forget()
 		if j.Rate > 0 {
 			in.took = j.For
 			return report{}, in.callers.arrive(ctx, j, j.For)
@@ -127,6 +134,7 @@ func (in *instance) obey(ctx context.Context, o order) (report, error) {
 		in.took = in.callers.ask(ctx, 8*j.For, j.Each)
 		return report{}, nil
 	case "tell":
+		defer in.callers.forget()
 		return report{Tally: new(in.callers.sum()), Took: in.took}, nil
 	}
 	return report{}, fmt.Errorf("%q is nothing that an instance does", o.Do)

@@ -123,20 +123,28 @@ func (cs callers) arrive(ctx context.Context, j job, d time.Duration) error {
 	defer running.Wait()
 	dues := make(chan time.Time)
 	defer close(dues)
-	for _, c := range cs {
-		running.Go(func() {
-			for due := range dues {
-				c.count(c.next(ctx, c.pickKey()))
-				c.Latency.Record(time.Since(due))
-			}
-		})
+	work := func(c *caller) {
+		for due := range dues {
+			c.count(c.next(ctx, c.pickKey()))
+			c.Latency.Record(time.Since(due))
+		}
 	}
-	chance, rate := rand.New(rand.NewPCG(uint64(j.First), 1)), j.Rate*float64(j.Callers)/float64(j.Of)
+	chance, rate := rand.New(rand.NewPCG(uint64(j.First), uint64(j.Number)+1)), j.Rate*float64(j.Callers)/float64(j.Of)
 	p := loadgen.Pacer{Began: time.Now(), For: d, Schedule: loadgen.Poisson(rate, chance), Sleep: func(_ context.Context, d time.Duration) bool {
 		err = alarm.sleep(d)
 		return err == nil
 	}}
-	for p.Next(ctx) {
+	for idle := cs; p.Next(ctx); {
+		select {
+		case dues <- p.Due:
+			continue
+		default:
+		}
+		if len(idle) > 0 { // only when needed: a new goroutine grows its stack, which a server's have already done
+			c := idle[0]
+			idle = idle[1:]
+			running.Go(func() { work(c) })
+		}
 		dues <- p.Due
 	}
 	if err = cmp.Or(err, ctx.Err()); err != nil {

@@ -49,7 +49,7 @@ func command(ctx context.Context, args []string, stdin io.Reader, stdout, stderr
 		before.replace(rs, o.only)
 		rs = before
 	}
-	return exitStatus(stderr, errors.Join(rs.write(o.out), rs.writeHeadline(o.readme)))
+	return exitStatus(stderr, rs.write(o.out))
 }
 
 // exitStatus prints err, if it is not nil, and returns the exit status.
@@ -64,7 +64,6 @@ func exitStatus(stderr io.Writer, err error) int {
 // options configure a run.
 type options struct {
 	out    string        // path of the results
-	readme string        // if not empty, path of a page that shows the headline
 	quick  bool          // one short round
 	rounds int           // largest number of rounds
 	budget time.Duration // only the first round may end later
@@ -74,7 +73,6 @@ type options struct {
 
 	remoteKeys int           // number of keys for services
 	loadTime   time.Duration // duration of one load on a service
-	instances  []int         // numbers of instances of the service with users
 }
 
 // readOptions parses the arguments. It prints errors to stderr.
@@ -83,7 +81,6 @@ func readOptions(args []string, stderr io.Writer) (options, error) {
 	flags := flag.NewFlagSet("compare", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	flags.StringVar(&o.out, "out", "results.md", "write results to `FILE`, which ends in .md, and to the .json beside it")
-	flags.StringVar(&o.readme, "readme", "", "replace the table about users in the page `FILE` too")
 	flags.BoolVar(&o.quick, "quick", false, "measure once and briefly, to see that everything runs")
 	flags.IntVar(&o.rounds, "rounds", 8, "measure everything at most `N` times; 6 to 8 give an interval of 95 %")
 	flags.DurationVar(&o.budget, "budget", 30*time.Minute, "end within `TIME`, unless the first round takes longer")
@@ -103,10 +100,10 @@ func readOptions(args []string, stderr io.Writer) (options, error) {
 // sized returns o with the numbers and durations that depend on the flag -quick.
 func (o options) sized() options {
 	if o.quick {
-		o.rounds, o.remoteKeys, o.loadTime, o.instances = 1, 500, 50*time.Millisecond, []int{3}
+		o.rounds, o.remoteKeys, o.loadTime = 1, 500, 50*time.Millisecond
 		return o
 	}
-	o.remoteKeys, o.loadTime, o.instances = 20_000, time.Second, []int{3, 10, 30}
+	o.remoteKeys, o.loadTime = 20_000, time.Second
 	return o
 }
 

@@ -8,11 +8,13 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/go-redis/redis_rate/v10"
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/rueidis"
 
 	"github.com/noriahq/noria/e2e/internal/launch"
 )
@@ -136,5 +138,43 @@ func gcraAsk(client *redis.Client, rules []rule) ask {
 			return false, fmt.Errorf("the script answers %d numbers, want 3", len(answer))
 		}
 		return answer[0] == 1, nil
+	}
+}
+
+// startRedisPair starts a Redis and its replica, each with further arguments. It returns what it has started, also with an error.
+func startRedisPair(ctx context.Context, path string, ofPrimary, ofReplica []string) (primary *redisServer, servers []*process, err error) {
+	primary, err = startRedis(ctx, path, append(ofPrimary, "--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "0")...)
+	if err != nil {
+		return nil, nil, err
+	}
+	host, port, _ := strings.Cut(primary.addr, ":")
+	replica, err := startRedis(ctx, path, append(ofReplica, "--replicaof", host, port, "--repl-diskless-load", "swapdb")...)
+	if err != nil {
+		return primary, []*process{primary.process}, err
+	}
+	defer replica.client.Close()
+	return primary, []*process{primary.process, replica.process}, retry(ctx, func() error {
+		info, err := primary.client.Info(ctx, "replication").Result()
+		if err == nil && !strings.Contains(info, "state=online") {
+			return errors.New("the replica of Redis is not online")
+		}
+		return err
+	})
+}
+
+// pipelinedAsk is gcraAsk for rueidis, which pipelines the commands of concurrent callers.
+func pipelinedAsk(client rueidis.Client, rules []rule) ask {
+	script := rueidis.NewLuaScript(gcra)
+	var args []string
+	for _, r := range rules {
+		args = append(args, strconv.FormatInt(r.limit.every.Microseconds(), 10), strconv.Itoa(r.limit.burst), "1")
+	}
+	keys := make([]string, len(rules))
+	return func(ctx context.Context, key string) (bool, error) {
+		for i, r := range rules {
+			keys[i] = "gcra:" + r.key(key)
+		}
+		result, err := script.Exec(ctx, client, keys, args).AsIntSlice()
+		return len(result) == 3 && result[0] == 1, err
 	}
 }

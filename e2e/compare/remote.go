@@ -81,7 +81,6 @@ func (r *run) openRemotes(ctx context.Context) (*remotes, error) {
 		return rs, err
 	}
 	rs.ends = append(rs.ends, func() { _ = os.RemoveAll(dir) }) // if this fails, the system removes the folder later
-	rs.addUsers(ctx, r, dir)
 	rs.addEmbedded(r)
 	rs.addServed(ctx, r, dir)
 	rs.addRedis(ctx, r)
@@ -147,9 +146,9 @@ func (r *run) measureService(ctx context.Context, s service) error {
 			r.loads++
 			l, err := w.load(ctx, j.sized(r.options, r.loads))
 			if err != nil {
-				return fmt.Errorf("%s, %s with %d callers: %w", w.name, j.name(), j.Callers, err)
+				return fmt.Errorf("%s, %s with %d callers: %w", w.name, j.Load, j.Callers, err)
 			}
-			r.results.addRemote(remoteCase{Who: w.name, Load: j.name(), Callers: j.Callers}, j.limit(), l)
+			r.results.addRemote(remoteCase{Who: w.name, Load: j.Load, Callers: j.Callers}, j.limit(), l)
 		}
 	}
 	return nil

@@ -60,7 +60,6 @@ func (rs *results) markdown() []byte {
 	for _, l := range rs.Later {
 		p.para("Services matching “%s” were measured separately, on %s. Rounds: %d.", l.Only, l.Date.Format("2006-01-02 15:04 MST"), l.Rounds)
 	}
-	rs.writeUsers(&p)
 	rs.writeServices(&p)
 	rs.writeRESP(&p)
 	rs.writeFailures(&p)

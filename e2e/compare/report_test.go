@@ -37,7 +37,6 @@ func sampleRun() *run {
 			Asked: 900, Failed: 1, Failure: "peer\ndid not answer in time",
 		},
 	}
-	sampleUsers(&r.results)
 	sampleServices(&r.results)
 	r.skip(envoyShape, errors.New("there is no\nredis-server"))
 	return r

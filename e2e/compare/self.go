@@ -19,6 +19,10 @@ func runHidden(ctx context.Context, args []string, stdin io.Reader, stdout io.Wr
 		return serveEnvoy(args[1], stdin, stdout), true
 	case len(args) > 0 && args[0] == instanceCommand:
 		return serveInstance(ctx, args[1:], stdin, stdout), true
+	case len(args) > 0 && args[0] == usersCommand:
+		return measureUsers(ctx, args[1:], stdout, os.Stderr), true
+	case len(args) > 0 && args[0] == llmCommand:
+		return measureLLM(ctx, args[1:], stdout, os.Stderr), true
 	case len(args) > 0 && args[0] == faultsCommand:
 		return measureFaults(ctx, args[1:], stdout, os.Stderr), true
 	}

@@ -3,31 +3,32 @@ package main
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
 	"slices"
-	"strings"
 	"time"
 )
 
-// The first section of the results measures a service with many users under ordinary limits. Each instance of the service is a
-// process of a fleet. The setups differ only in the limiter that these processes call.
+// usersCommand measures what each pod of a service pays for rate limits, and how long a check takes. All candidates keep running,
+// and are loaded in alternating short slices, so that the machine's changing speed affects them alike.
+const usersCommand = "users"
 
 const (
 	userCount   = 100_000
-	userRate    = 1000 // requests a second at the fixed rate, of all instances together
-	userCallers = 240  // requests in flight, at most, of all instances together
+	userRate    = 1000 // requests per second of all pods together
+	userCallers = 240  // maximum requests in flight, of all pods together
 )
 
-// Setups, by the limiter that the instances call.
+// Setups, by the limiter that the pods call.
 const (
 	unlimited = "generator" // none: this measures the cost of the load itself
-	embedded  = "embedded"  // a node of their own
-	scripted  = "script"    // Redis with a replica
-	proxied   = "proxy"     // noria serve as a reverse proxy, one for each instance
+	embedded  = "Noria"     // an embedded node
+	scripted  = "Redis"     // Redis with a replica
+	sidecar   = "Gubernator"
 )
-
-// usersWay returns the name of a setup with n instances.
-func usersWay(setup string, n int) string { return fmt.Sprintf("Users, %s: %s", fleetOf(n), setup) }
 
 // A rule is one of the limits of a request.
 type rule struct {
@@ -38,7 +39,7 @@ type rule struct {
 // alone returns the rules of a request whose only limit is l.
 func alone(l limit) []rule { return []rule{{l, func(user string) string { return user }}} }
 
-// userRules returns the limits of a user, of the user's address, and of the user's tenant. Noria lends the tokens of none.
+// userRules returns the limits of a user, of the user's address, and of the user's tenant. Noria leases the tokens of none.
 func userRules() []rule {
 	return append(alone(limit{name: "user", every: time.Minute / 100, burst: 100}),
 		rule{limit{name: "address", every: time.Hour / 1000, burst: 1000}, func(user string) string { return "address:" + user[len("tenant:0000/user:"):] }},
@@ -46,91 +47,164 @@ func userRules() []rule {
 	)
 }
 
-// userJobs returns a job at the fixed rate for each workload, and then one at the highest rate for each. In this order no backlog
-// of replicas or expired keys is left over for the fixed rate.
-func userJobs(loads ...string) []job {
-	var fixed, highest []job
-	for _, load := range loads {
-		j := jobs(load, userCallers)[0]
-		highest = append(highest, j)
-		j.Rate = userRate
-		fixed = append(fixed, j)
-	}
-	return append(fixed, highest...)
+// A usersRun has the settings of the command.
+type usersRun struct {
+	pods             []int
+	rate             float64
+	turns, peakTurns int // slices of each candidate and workload
+	slice            time.Duration
+
+	redis, gubernator string // paths of binaries
+	redisVersion      string
+	slices            int // number of slices so far
 }
 
-// A setup starts the servers for n instances. It returns the servers that it has started, also with an error, and the address for
-// each instance to call.
-type setup func(ctx context.Context, n int) (servers []*process, addrs []string, err error)
-
-// noServers is the setup of instances that call no other process.
-func noServers(context.Context, int) ([]*process, []string, error) { return nil, nil, nil }
-
-// addUsers adds all setups at all sizes. It keeps its files in dir.
-func (rs *remotes) addUsers(ctx context.Context, r *run, dir string) {
-	for _, n := range r.options.instances {
-		rs.addSetup(r, unlimited, n, noServers, userJobs(noLimit)[:1])
-		rs.addSetup(r, embedded, n, noServers, userJobs(oneLimit, threeLimits))
-		rs.addSetup(r, scripted, n, r.redisWithReplica, userJobs(oneLimit, threeLimits))
-		if r.wanted(usersWay(proxied, n)) {
-			rs.addSetup(r, proxied, n, rs.proxies(ctx, r, dir), userJobs(noLimit, oneLimit, threeLimits))
-		}
-	}
-}
-
-// addSetup adds n instances with their servers as a service.
-func (rs *remotes) addSetup(r *run, name string, n int, start setup, js []job) {
-	rs.add(func(ctx context.Context) ([]way, func(), error) {
-		servers, addrs, err := start(ctx, n)
-		var f fleet
-		if err == nil {
-			f, err = startFleet(ctx, n, name, addrs)
-		}
-		end := func() { endAll(slices.Concat(f, servers)) }
-		if err == nil && name != unlimited { // opens the connections, and lets the gossip about the joins end
-			_, err = f.load(ctx, js[0].sized(r.options, 0), nil)
-		}
-		if err != nil {
-			end()
-			return nil, nil, err
-		}
-		load := func(ctx context.Context, j job) (loaded, error) { return f.load(ctx, j, pidsOf(servers)) }
-		return []way{{name: usersWay(name, n), jobs: js, load: load}}, end, nil
-	}, usersWay(name, n))
-}
-
-// redisWithReplica is the setup of a Redis with one replica, to which it copies its changes without waiting, as a holder does.
-func (r *run) redisWithReplica(ctx context.Context, n int) ([]*process, []string, error) {
-	path, err := findRedis(ctx, r.options.redis, r.say)
-	if err != nil {
-		return nil, nil, err
-	}
-	primary, servers, err := startRedisPair(ctx, path, nil, nil)
-	if primary == nil {
-		return nil, nil, err
-	}
-	defer primary.client.Close()
-	r.results.Redis = primary.version(ctx)
-	return servers, slices.Repeat([]string{primary.addr}, n), err
-}
-
-// startRedisPair starts a Redis and its replica, each with further arguments. It returns what it has started, also with an error.
-func startRedisPair(ctx context.Context, path string, ofPrimary, ofReplica []string) (primary *redisServer, servers []*process, err error) {
-	primary, err = startRedis(ctx, path, append(ofPrimary, "--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "0")...)
-	if err != nil {
-		return nil, nil, err
-	}
-	host, port, _ := strings.Cut(primary.addr, ":")
-	replica, err := startRedis(ctx, path, append(ofReplica, "--replicaof", host, port, "--repl-diskless-load", "swapdb")...)
-	if err != nil {
-		return primary, []*process{primary.process}, err
-	}
-	defer replica.client.Close()
-	return primary, []*process{primary.process, replica.process}, retry(ctx, func() error {
-		info, err := primary.client.Info(ctx, "replication").Result()
-		if err == nil && !strings.Contains(info, "state=online") {
-			return errors.New("the replica of Redis is not online")
-		}
+// measureUsers runs the command.
+func measureUsers(ctx context.Context, args []string, stdout, stderr io.Writer) error {
+	r := usersRun{pods: []int{3, 10}, turns: 16, peakTurns: 3, slice: 500 * time.Millisecond}
+	flags := flag.NewFlagSet("compare users", flag.ContinueOnError)
+	flags.SetOutput(stderr)
+	flags.Float64Var(&r.rate, "rate", userRate, "`REQUESTS` per second of all pods together")
+	quick := flags.Bool("quick", false, "measure briefly, to see that everything runs")
+	root := flags.String("write", "", "replace the tables in the README and the manual of the checkout in `DIR`")
+	maxSteal := flags.Float64("max-steal", 5, "`PERCENT` of steal time above which -write fails, because the host has distorted the figures")
+	if err := flags.Parse(args); err != nil {
 		return err
-	})
+	}
+	if r.rate < 1 || flags.NArg() > 0 {
+		return errors.New("expected only flags, and a -rate of 1 or more")
+	}
+	if *quick {
+		r.pods, r.turns, r.peakTurns, r.slice = []int{3}, 1, 1, 100*time.Millisecond
+	}
+	dir, err := os.MkdirTemp("", "noria-compare-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	if r.redis, err = findRedis(ctx, "auto", func(format string, args ...any) { fmt.Fprintf(stderr, format+"\n", args...) }); err != nil {
+		return err
+	}
+	if r.gubernator, err = buildGubernator(ctx, dir); err != nil {
+		return err
+	}
+	result, err := r.measure(ctx)
+	if err != nil {
+		return err
+	}
+	if _, err := stdout.Write(result.table()); err != nil || *root == "" {
+		return err
+	}
+	if result.steal > *maxSteal {
+		return fmt.Errorf("tables not updated: steal time was above %g%%; repeat the run when the host is quiet", *maxSteal)
+	}
+	return result.write(*root)
+}
+
+func (r *usersRun) measure(ctx context.Context) (*usersResult, error) {
+	result, began := &usersResult{machine: thisMachine(), rate: r.rate}, readTicks()
+	for _, n := range r.pods {
+		rows, err := r.measureSize(ctx, n)
+		if err != nil {
+			return nil, fmt.Errorf("%d pods: %w", n, err)
+		}
+		result.rows = append(result.rows, rows...)
+	}
+	result.steal, result.redisVersion = readTicks().stolenSince(began), r.redisVersion
+	return result, nil
+}
+
+// measureSize returns a row for each workload with n pods.
+func (r *usersRun) measureSize(ctx context.Context, n int) ([]usersRow, error) {
+	var all []candidate
+	defer func() {
+		for _, c := range all {
+			endAll(slices.Concat(c.pods, c.servers))
+		}
+	}()
+	for _, setup := range []string{embedded, scripted, sidecar, unlimited} {
+		c, err := r.start(ctx, setup, n)
+		all = append(all, c)
+		if err != nil {
+			return nil, fmt.Errorf("start %s: %w", setup, err)
+		}
+	}
+	rows := []usersRow{{pods: n, load: oneLimit}, {pods: n, load: threeLimits}}
+	var err error
+	for i := range rows {
+		if rows[i].fixed, err = r.alternate(ctx, all, job{Load: rows[i].load, Rate: r.rate}, r.turns); err != nil {
+			return nil, err
+		}
+	}
+	for i := range rows { // last, because it leaves a backlog of replication and expiry
+		if rows[i].peak, err = r.alternate(ctx, all[:len(all)-1], job{Load: rows[i].load}, r.peakTurns); err != nil {
+			return nil, err
+		}
+	}
+	return rows, nil
+}
+
+// alternate loads the candidates in turns, each turn in another order, and returns the sum of each one's slices by setup. A
+// first turn at a fixed rate does not count: it opens the connections.
+func (r *usersRun) alternate(ctx context.Context, all []candidate, j job, turns int) (map[string]*loaded, error) {
+	j.Callers, j.Of, j.Keys, j.For = userCallers, userCallers, userCount, r.slice
+	sums, first := map[string]*loaded{}, 0
+	for _, c := range all {
+		sums[c.setup] = &loaded{}
+		sums[c.setup].Latency = newHistogram()
+	}
+	if j.Rate > 0 {
+		first = -1
+	}
+	for turn := first; turn < turns; turn++ {
+		r.slices++
+		j.Number = r.slices
+		for _, i := range rand.Perm(len(all)) {
+			c := all[i]
+			l, err := c.pods.load(ctx, j, pidsOf(c.servers))
+			if err != nil {
+				return nil, fmt.Errorf("%s, %s: %w", c.setup, j.Load, err)
+			}
+			if sum := sums[c.setup]; turn >= 0 {
+				sum.Merge(&l.Tally)
+				sum.cpu += l.cpu
+				sum.took += l.took
+			}
+		}
+	}
+	return sums, nil
+}
+
+// A candidate is a running setup.
+type candidate struct {
+	setup   string
+	pods    fleet
+	servers []*process
+}
+
+// start starts a setup with n pods. It returns what it has started, also with an error.
+func (r *usersRun) start(ctx context.Context, setup string, n int) (c candidate, err error) {
+	c.setup = setup
+	var addrs []string
+	switch setup {
+	case scripted:
+		var primary *redisServer
+		if primary, c.servers, err = startRedisPair(ctx, r.redis, nil, nil); err != nil {
+			return c, err
+		}
+		defer primary.client.Close()
+		r.redisVersion, addrs = primary.version(ctx), slices.Repeat([]string{primary.addr}, n)
+	case sidecar:
+		g, err := startGubernators(ctx, r.gubernator, n)
+		if err != nil {
+			return c, err
+		}
+		c.servers = g.nodes
+		for _, conn := range g.conns {
+			addrs = append(addrs, conn.Target())
+			_ = conn.Close() // it is unused
+		}
+	}
+	c.pods, err = startFleet(ctx, n, setup, addrs)
+	return c, err
 }

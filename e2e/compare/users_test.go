@@ -1,11 +1,8 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,77 +11,61 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/redis/rueidis"
 )
 
-// results.md and the README's table have the figures of results.json.
-func TestPagesHaveTheResults(t *testing.T) {
-	const readme = "../../README.md"
+// results.md has the figures of results.json.
+func TestPageHasTheResults(t *testing.T) {
 	rs, err := readResults("results.json")
+	if err == nil && *update {
+		err = rs.write("results.md")
+	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	if *update {
-		if err := errors.Join(rs.write("results.md"), rs.writeHeadline(readme)); err != nil {
+	got, err := os.ReadFile("results.md")
+	if diff := cmp.Diff(string(got), string(rs.markdown())); err != nil || diff != "" {
+		t.Errorf("results.md: %v (-got +want; -update rewrites it):\n%s", err, diff)
+	}
+}
+
+// A pod's CPU excludes the load generator's, and includes its share of the servers'.
+func TestMillicores(t *testing.T) {
+	r := usersRow{pods: 4, fixed: map[string]*loaded{
+		scripted:  {cpu: 600 * time.Millisecond, took: 2 * time.Second},
+		unlimited: {cpu: 100 * time.Millisecond, took: time.Second},
+	}}
+	if got := rounded(r.millicores(scripted)); got != "50" {
+		t.Errorf("%s millicores, want 50", got)
+	}
+}
+
+// Quick runs measure every candidate with real processes, and replace only their own tables in the pages.
+func TestQuickUsersAndLLM(t *testing.T) {
+	if _, err := exec.LookPath("redis-server"); err != nil {
+		t.Skip("there is no redis-server")
+	}
+	root := t.TempDir()
+	for _, name := range []string{"README.md", comparisonPage} {
+		text, err := os.ReadFile(filepath.Join("..", "..", name))
+		path := filepath.Join(root, name)
+		if err := errors.Join(err, os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, text, 0o600)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	withHeadline, err := rs.withHeadline(readme)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for path, want := range map[string][]byte{readme: withHeadline, "results.md": rs.markdown()} {
-		got, err := os.ReadFile(path)
-		if diff := cmp.Diff(string(got), string(want)); err != nil || diff != "" {
-			t.Errorf("%s: %v (-got +want; -update rewrites it):\n%s", path, err, diff)
+	var tables [2]strings.Builder
+	for i, args := range [][]string{{usersCommand, "-quick", "-max-steal", "100"}, {llmCommand, "-turns", "1"}} {
+		var stderr strings.Builder
+		if got := command(t.Context(), append(args, "-write", root), nil, &tables[i], &stderr); got != 0 {
+			t.Fatalf("%v: exit status %d, want 0; stderr:\n%s", args, got, &stderr)
 		}
 	}
-}
-
-// sampleUsers adds results of users, in which Noria is ahead of Redis at 3 nodes and behind it at 10.
-func sampleUsers(rs *results) {
-	for _, n := range []int{3, 10} {
-		for setup, cpu := range map[string]float64{unlimited: 50, embedded: 50 + 30*float64(n), scripted: 200, proxied: 600} {
-			for _, j := range userJobs(noLimit, oneLimit, threeLimits) {
-				f := cpu + 10*float64(len(j.rules()))
-				rs.Remotes = append(rs.Remotes, &remote{
-					remoteCase: remoteCase{usersWay(setup, n), j.name(), userCallers}, Asked: 1000, Refused: int64(n / 10), Degraded: int64(n / 5),
-					PerSecond: samples{1e7 / f}, P50: samples{f}, P99: samples{9 * f}, CPU: samples{f - 1, f, f + 2},
-				})
-			}
+	page, err := os.ReadFile(filepath.Join(root, comparisonPage))
+	for i, want := range []string{"| 3 pods, three limits | ", "| Noria | "} {
+		table := tables[i].String()
+		if err != nil || !strings.Contains(string(page), table) || !strings.Contains(table, want) || strings.Contains(table, "NaN") {
+			t.Errorf("expected this table in the page, with %q: %v\n%s", want, err, table)
 		}
-	}
-}
-
-// A quick run measures every setup with real processes, and writes the headline into a page.
-func TestQuickUsers(t *testing.T) {
-	redis, err := exec.LookPath("redis-server")
-	if err != nil {
-		t.Skip("there is no redis-server")
-	}
-	out, readme := filepath.Join(t.TempDir(), "results.md"), filepath.Join(t.TempDir(), "README.md")
-	if err := os.WriteFile(readme, []byte("above\n"+headlineBegin+"old\n"+headlineEnd+"below\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	var stderr strings.Builder
-	if got := command(t.Context(), []string{"-quick", "-only", "Users", "-redis", redis, "-out", out, "-readme", readme}, nil, nil, &stderr); got != 0 {
-		t.Fatalf("exit status %d, want 0; stderr:\n%s", got, &stderr)
-	}
-	rs, err := readResults(options{out: out}.beside())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, r := range rs.Remotes {
-		if r.Asked == 0 || r.Failed*2 > r.Asked {
-			t.Errorf("%s, %s: %d requests, %d failed, the first with %q", r.Who, r.Load, r.Asked, r.Failed, r.Failure)
-		}
-	}
-	page, err := os.ReadFile(readme)
-	if want := "above\n" + headlineBegin + string(rs.headline()) + headlineEnd + "below\n"; err != nil || string(page) != want {
-		t.Errorf("the page has %q, %v; want %q", page, err, want)
-	}
-	summary := rs.usersSummary()
-	if missing := bytes.Count(summary, []byte("–")); len(rs.Skipped) > 0 || missing > 0 {
-		t.Errorf("not measured: %q. No figure may be missing:\n%s", rs.Skipped, summary)
 	}
 }
 
@@ -122,39 +103,18 @@ func TestScriptChargesAllOrNone(t *testing.T) {
 	}
 	defer s.end()
 	two := alone(limit{every: time.Hour, burst: 2})
-	both, first := gcraAsk(s.client, append(two, rule{limit{every: time.Hour, burst: 1}, strings.ToUpper})), gcraAsk(s.client, two)
+	client, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{s.addr}, DisableCache: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	both, first := pipelinedAsk(client, append(two, rule{limit{every: time.Hour, burst: 1}, strings.ToUpper})), gcraAsk(s.client, two)
 	for i, c := range []struct {
 		ask  ask
 		want bool
 	}{{both, true}, {both, false}, {first, true}, {first, false}} {
 		if got, err := c.ask(t.Context(), "key"); err != nil || got != c.want {
 			t.Errorf("request %d is allowed: %v, %v; want %v", i, got, err, c.want)
-		}
-	}
-}
-
-// Answers of the gateway that refuse a user, or that lack the decision of a holder, are counted.
-func TestProxyAnswersAreCounted(t *testing.T) {
-	for _, c := range []struct {
-		status            int
-		header            string
-		refused, degraded int64
-	}{
-		{http.StatusOK, `"user";r=9;t=1, "address";r=9;t=1, "tenant";r=9;t=1`, 0, 0},
-		{http.StatusOK, `"user";r=9;t=1, "tenant";r=9;t=1`, 0, 1},
-		{http.StatusTooManyRequests, `"user";r=0;t=1`, 1, 0},
-		{http.StatusServiceUnavailable, "", 1, 1},
-		{http.StatusBadGateway, "", 1, 0},
-	} {
-		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("RateLimit", c.header)
-			w.WriteHeader(c.status)
-		}))
-		var got caller
-		got.count(proxyAsk(s.Client(), s.Listener.Addr().String(), 3)(t.Context(), key(1)))
-		s.Close()
-		if got.Refused != c.refused || got.Degraded != c.degraded {
-			t.Errorf("%d, %s: %d refused and %d degraded, want %d and %d", c.status, c.header, got.Refused, got.Degraded, c.refused, c.degraded)
 		}
 	}
 }

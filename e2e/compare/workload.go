@@ -14,14 +14,10 @@ const (
 	piped  = "piped"  // the keys of "spread", in pipelines; only over Redis' protocol
 	over   = "over"   // one key that gets many more checks than its limit allows
 
-	// Requests of users who are picked at random, with none, the first or all of userRules.
-	noLimit     = "no limit"
+	// Requests of users who are picked at random, with the first or all of userRules.
 	oneLimit    = "one limit"
 	threeLimits = "three limits"
 )
-
-// atFixedRate follows the name of a workload in the results of a job with a Rate.
-const atFixedRate = ", fixed rate"
 
 // A job describes the callers and their checks.
 type job struct {
@@ -36,19 +32,9 @@ type job struct {
 	Rate    float64       `json:"rate"` // checks a second of all callers in all processes; with 0 they ask without a pause
 }
 
-// name returns the name of j's workload in the results.
-func (j job) name() string {
-	if j.Rate > 0 {
-		return j.Load + atFixedRate
-	}
-	return j.Load
-}
-
 // rules returns the limits of each request of j.
 func (j job) rules() []rule {
 	switch j.Load {
-	case noLimit:
-		return nil
 	case oneLimit:
 		return userRules()[:1]
 	case threeLimits:
@@ -58,7 +44,7 @@ func (j job) rules() []rule {
 }
 
 // ofUsers reports whether the keys of j are users.
-func (j job) ofUsers() bool { return j.Load == noLimit || j.Load == oneLimit || j.Load == threeLimits }
+func (j job) ofUsers() bool { return j.Load == oneLimit || j.Load == threeLimits }
 
 // limit returns the limit of j, or the first of several.
 func (j job) limit() limit {
@@ -118,12 +104,6 @@ func usualJobs() []job { return append(jobs(spread, manyCallers), jobs(over, man
 // sized returns j as the n-th load of a run with options o.
 func (j job) sized(o options, n int) job {
 	j.Keys, j.Number, j.For = o.remoteKeys, n, o.loadTime
-	if j.ofUsers() {
-		j.Keys = userCount
-	}
-	if j.Rate > 0 {
-		j.For *= 2 // it has few checks
-	}
 	return j
 }
 
@@ -154,10 +134,7 @@ func (l limit) perSecond() float64 { return 1 / l.every.Seconds() }
 
 // window returns the length of the fixed window, with burst requests, that is nearest to l.
 func (l limit) window() time.Duration {
-	if l == scarce() {
-		return time.Second
-	}
-	return time.Hour
+	return l.every * time.Duration(l.burst)
 }
 
 // permits returns the largest number of requests that l may admit in any span of length d.
