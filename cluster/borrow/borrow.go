@@ -22,12 +22,16 @@ const LongPart = 64
 // ErrHeldHere is the error of Holders.Lend for a key that this node holds.
 var ErrHeldHere = lease.ErrHeldHere
 
-// These are the types of package lease with the same names.
 type (
-	Renewal  lease.Renewal
-	Loan     lease.Loan
-	Lease    lease.Lease
-	Hold     lease.Hold
+	// Renewal is lease.Renewal.
+	Renewal lease.Renewal
+	// Loan is lease.Loan.
+	Loan lease.Loan
+	// Lease is lease.Lease.
+	Lease lease.Lease
+	// Hold is lease.Hold.
+	Hold lease.Hold
+	// Borrower is lease.Borrower.
 	Borrower struct{ *lease.Borrower }
 )
 

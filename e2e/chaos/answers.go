@@ -80,7 +80,7 @@ func (h *History) lastWait(f Fault, within time.Duration) (last time.Duration) {
 // addWait adds to p, a promise of full answers within the given time after f, how long requests had to wait.
 func (h *History) addWait(p *Promise, f Fault, within time.Duration) {
 	if last := h.lastWait(f, within); last > 0 {
-		p.Seen += fmt.Sprintf(", requests were delayed for %s", brief(last))
+		p.Seen += ", requests were delayed for " + brief(last)
 		p.Kept = p.Kept && last <= within+f.Late
 	}
 }
@@ -110,7 +110,7 @@ func (j *judge) answeredPromise() Promise {
 	p := Promise{Number: 10, Name: "every request is answered", Bound: "0 failed", Kept: broken == 0}
 	p.Seen = fmt.Sprintf("%d failed of %d", broken, len(j.Records))
 	if broken > 0 {
-		p.Window = fmt.Sprintf("at %s", brief(first.Called))
+		p.Window = "at " + brief(first.Called)
 		for _, f := range j.Failures {
 			if node := j.Nodes[first.Asked]; f.Called == first.Called && f.Node == node {
 				p.Seen += fmt.Sprintf(", the first at %s: %s", node, f.Error)
@@ -139,7 +139,7 @@ func (j *judge) deadlinePromise() Promise {
 	took := longest.Returned - longest.Called
 	return Promise{
 		Number: 10, Name: inTime, Bound: "at most " + brief(j.Plan.Timeout), Kept: took <= j.Plan.Timeout+overrun+j.Late,
-		Seen: "slowest response " + brief(took), Key: keyName(int(longest.Key)), Window: fmt.Sprintf("at %s", brief(longest.Called)),
+		Seen: "slowest response " + brief(took), Key: keyName(int(longest.Key)), Window: "at " + brief(longest.Called),
 	}
 }
 

@@ -169,7 +169,7 @@ func (r *Refusals) promise() Promise {
 	p.Seen = fmt.Sprintf("%d of %d rejections", r.Wrong, r.All)
 	if r.Wrong > 0 {
 		p.Seen += fmt.Sprintf(", %d degraded; %s", r.Degraded, plural(r.Keys, "key"))
-		p.Key, p.Window = r.First[0].Key, fmt.Sprintf("at %s", brief(r.wrong[0].From))
+		p.Key, p.Window = r.First[0].Key, "at "+brief(r.wrong[0].From)
 	}
 	return p
 }
