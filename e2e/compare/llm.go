@@ -38,7 +38,7 @@ func llmFiles() map[string]string {
 		"noria.yaml": `identities: {keys: {file: keys.yaml}, anonymous: deny}
 prices: {file: prices.yaml}
 limits: {budget: {unit: usd, key: identity.id, limit: quota 1000000 per day}}
-routes: {llm: {kind: openai, path: /v1, upstreams: ["%[1]s"], limits: [budget]}}
+routes: {llm: {kind: openai, path: /v1, upstreams: ["%[1]s"], limits: [budget], llm: {reserve: estimate}}}
 `,
 		"litellm.yaml": `general_settings: {master_key: %[2]s}
 model_list:

@@ -67,7 +67,7 @@ func measureUsers(ctx context.Context, args []string, stdout, stderr io.Writer) 
 	flags.Float64Var(&r.rate, "rate", userRate, "`REQUESTS` per second of all pods together")
 	quick := flags.Bool("quick", false, "measure briefly, to see that everything runs")
 	root := flags.String("write", "", "replace the tables in the README and the manual of the checkout in `DIR`")
-	maxSteal := flags.Float64("max-steal", 5, "`PERCENT` of steal time above which -write fails, because the host has distorted the figures")
+	maxSteal := flags.Float64("max-steal", 2, "`PERCENT` of steal time above which -write fails, because the host has distorted the figures")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
