@@ -46,24 +46,24 @@ type block struct {
 // deliver applies b at the holder of its key.
 func (b *block) deliver(ctx context.Context) error {
 	h := b.holder
-	for s := h.asker.searchAt(ctx, h.self.now()); ; {
+	for budget := h.forwarder.newRetryBudget(ctx, h.self.now()); ; {
 		a := h.peers.NewAsk(OpBlock)
 		a.Checks = append(a.Checks, b.Check)
-		if err := h.asker.askHolder(ctx, a, b.Partition, &s); !errors.Is(err, errSelf) {
+		if err := h.forwarder.forwardToHolder(ctx, a, b.Partition, &budget); !errors.Is(err, errLocalHolder) {
 			return err
 		}
 		h.peers.ReleaseAsk(a)
-		if err := b.applyHere(ctx, s.until); !errors.Is(err, bucket.ErrMoved) {
+		if err := b.applyLocal(ctx, budget.deadline); !errors.Is(err, bucket.ErrMoved) {
 			return err
 		}
-		if !h.asker.awaitHolder(ctx, &s) {
+		if !h.forwarder.awaitHolder(ctx, &budget) {
 			return noHolderError(ctx, b.Partition, nil)
 		}
 	}
 }
 
-// applyHere applies b in this node's store. It returns bucket.ErrMoved if b has to be repeated, here or at the next holder.
-func (b *block) applyHere(ctx context.Context, end bucket.Instant) error {
+// applyLocal applies b in this node's store. It returns bucket.ErrMoved if b has to be repeated, here or at the next holder.
+func (b *block) applyLocal(ctx context.Context, end bucket.Instant) error {
 	h, now := b.holder, b.holder.self.now()
 	if !h.driver.Decides(now) {
 		return bucket.ErrMoved

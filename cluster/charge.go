@@ -61,7 +61,7 @@ type charger struct {
 	guard     *crash.Guard
 	peers     *peers.Directory
 	driver    *driver.Driver
-	asker     *asker
+	forwarder *forwarder
 	holder    *holder
 	fallback  *fallback
 	chargeNow chan struct{}
@@ -121,7 +121,7 @@ func (c *charger) deliver(ctx context.Context, charge share.Charge) error {
 		return err
 	}
 	if s := c.shares.Delivered(charge); s != nil {
-		if _, err := c.settleAtHolders(ctx, c.asker.newSearch(ctx), *s); err != nil {
+		if _, err := c.settleAtHolders(ctx, c.forwarder.newShortRetryBudget(ctx), *s); err != nil {
 			return err
 		}
 		c.shares.Settled(charge)
@@ -133,12 +133,12 @@ func (c *charger) deliver(ctx context.Context, charge share.Charge) error {
 func (c *charger) chargeHolder(ctx context.Context, charge share.Charge) error {
 	a := c.peers.NewAsk(OpCharge)
 	a.Checks = append(a.Checks, Check{Partition: charge.Partition, Request: charge.Request})
-	s := c.asker.newSearch(ctx)
-	err := c.asker.askHolder(ctx, a, charge.Partition, &s)
-	if err == nil || errors.Is(err, errSelf) { // after other errors the transport may still use the ask
+	budget := c.forwarder.newShortRetryBudget(ctx)
+	err := c.forwarder.forwardToHolder(ctx, a, charge.Partition, &budget)
+	if err == nil || errors.Is(err, errLocalHolder) { // after other errors the transport may still use the ask
 		c.peers.ReleaseAsk(a)
 	}
-	if errors.Is(err, errSelf) {
+	if errors.Is(err, errLocalHolder) {
 		if now := c.self.now(); c.driver.IsHolder(charge.Partition) && c.driver.Decides(now) {
 			return c.chargeOwn(ctx, now, &charge)
 		}
@@ -148,11 +148,11 @@ func (c *charger) chargeHolder(ctx context.Context, charge share.Charge) error {
 
 // chargeOwn charges this node's own store, and waits for the replica if the charge needs one.
 func (c *charger) chargeOwn(ctx context.Context, now bucket.Instant, charge *share.Charge) error {
-	if err := c.holder.chargeHere(now, charge.Partition, &charge.Request); err != nil || !isSyncCost(&charge.Request) {
+	if err := c.holder.chargeLocal(now, charge.Partition, &charge.Request); err != nil || !isSyncCost(&charge.Request) {
 		return err
 	}
 	var outcome bucket.Decision
-	c.holder.replicateAll(ctx, []replica{{part: charge.Partition, op: OpCharge, req: &charge.Request, d: &outcome, end: now + bucket.Instant(c.asker.slowWait())}})
+	c.holder.replicateAll(ctx, []replica{{part: charge.Partition, op: OpCharge, req: &charge.Request, d: &outcome, end: now + bucket.Instant(c.forwarder.slowPeerWait())}})
 	if outcome.Degraded {
 		return ErrPeerSilent // the charge is repeated under its ID
 	}

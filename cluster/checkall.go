@@ -12,16 +12,18 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// CheckAll decides on reqs together: it takes all their costs or none. It asks all holders at once. If one denies, the others
-// give back the tokens that they took, before CheckAll returns or as soon as they can be reached. If a holder is late and all
-// others allow, CheckAll waits for it as Check does. Leases and cached denials answer as in Check.
+// CheckAll charges all of reqs or none. It contacts all holders concurrently. If one denies, the
+// others are refunded, before CheckAll returns or as soon as they are reachable. If one is late and
+// all others allow, CheckAll waits for it as Check does. Leases and cached denials apply as in
+// Check.
 //
-// If a request is denied, nothing is taken. The Decisions on the other requests are then Allowed and show the levels of their
-// buckets. If a cached denial decides, no holder is asked, and these Decisions are only marked as Allowed, without levels.
+// After a denial, the other Decisions are Allowed and show their buckets' levels. If the denial was
+// cached, no holder is contacted, and they have no levels.
 //
-// If ctx ends first, CheckAll returns its error at once, and nothing stays charged for it. A caller that sends the requests again
-// with the same IDs, to any node, is charged once, even if the two calls overlap. CheckAll takes at most MaxChecks requests.
-// Other errors are those of Check, and bucket.ErrConflict.
+// If ctx ends first, CheckAll returns its error immediately, and nothing stays charged. Requests
+// that are sent again with the same IDs, to any node, are charged once, even if the calls overlap.
+// CheckAll accepts at most MaxChecks requests. Other errors are those of Check, and
+// bucket.ErrConflict.
 func (n *Node) CheckAll(ctx context.Context, reqs []bucket.Request) (_ bucket.Decisions, err error) {
 	defer n.guard.Catch(&err)
 	if len(reqs) > MaxChecks {
@@ -30,9 +32,9 @@ func (n *Node) CheckAll(ctx context.Context, reqs []bucket.Request) (_ bucket.De
 	return n.checker.checkAll(ctx, reqs, nil)
 }
 
-// checkAll is CheckAll within the search s. If s is nil, a new search begins.
-func (c *checker) checkAll(ctx context.Context, reqs []bucket.Request, s *search) (bucket.Decisions, error) {
-	if ds, err := c.holder.takeAllHere(reqs); ds != nil || err != nil {
+// checkAll implements CheckAll. A nil budget starts a new one.
+func (c *checker) checkAll(ctx context.Context, reqs []bucket.Request, budget *retryBudget) (bucket.Decisions, error) {
+	if ds, err := c.holder.takeAllLocal(reqs); ds != nil || err != nil {
 		c.countAll(reqs, ds)
 		return ds, err
 	}
@@ -44,32 +46,34 @@ func (c *checker) checkAll(ctx context.Context, reqs []bucket.Request, s *search
 	if ds := bucket.Denial(reqs); ds != nil {
 		return ds, nil
 	}
-	if s == nil {
-		began := c.asker.searchAt(ctx, c.self.now())
-		s = &began
+	if budget == nil {
+		began := c.forwarder.newRetryBudget(ctx, c.self.now())
+		budget = &began
 	}
-	ds, turn := c.denials.RepeatAny(ctx, reqs, s.until)
+	ds, expired := c.denials.RepeatAny(ctx, reqs, budget.deadline)
 	if ds != nil {
 		c.countAll(reqs, ds)
 		return ds, nil
 	}
 	if i := slices.IndexFunc(reqs, isNewSyncWork); i >= 0 {
-		return c.decideInTurn(ctx, reqs, i, s, turn)
+		return c.runBehindBacklog(ctx, reqs, i, budget, expired)
 	}
-	return c.decideJointly(ctx, c.newJointCheck(reqs, s), turn)
+	return c.runMultiCheck(ctx, c.newMultiCheck(reqs, budget), expired)
 }
 
-// isNewSyncWork reports whether r will wait for a replica, and may be shed. The records of calls that were served may not.
+// isNewSyncWork reports whether r will wait for a replica and may be shed. Records of calls that
+// were already served are never shed.
 func isNewSyncWork(r bucket.Request) bool {
 	return r.Durability == bucket.Sync && r.Cost > 0 && !r.Continues && !bucket.IsBookkeeping(r.Key)
 }
 
-// decideInTurn is decideJointly behind the backlog of sync checks. If the check is shed, the request with index i is rejected.
-func (c *checker) decideInTurn(ctx context.Context, reqs []bucket.Request, i int, s *search, turn *denials.Denial) (bucket.Decisions, error) {
+// runBehindBacklog queues behind other sync checks, and then calls runMultiCheck. If the check is
+// shed, request i gets the rejection.
+func (c *checker) runBehindBacklog(ctx context.Context, reqs []bucket.Request, i int, budget *retryBudget, expired *denials.Denial) (bucket.Decisions, error) {
 	arrived := c.self.now()
-	slot, ok := c.backlog.Enter(ctx, s.until.Sub(arrived)*3/4) // the rest is for the holders
+	slot, ok := c.backlog.Enter(ctx, budget.deadline.Sub(arrived)*3/4) // the rest is for the holders
 	if !ok {
-		if c.denials.PassTurn(turn); ctx.Err() != nil {
+		if c.denials.PassTurn(expired); ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
 		ds := slices.Repeat(bucket.Decisions{{Allowed: true}}, len(reqs))
@@ -77,39 +81,33 @@ func (c *checker) decideInTurn(ctx context.Context, reqs []bucket.Request, i int
 		c.fallback.markDegraded(&ds[i])
 		return ds, nil
 	}
-	j := c.newJointCheck(reqs, s)
+	mc := c.newMultiCheck(reqs, budget)
 	if slot.WasQueued { // that time counts against MaxDelay, but does not make a holder late
-		j.original, j.firstRound = reqs, arrived
-		j.search.movingUntil = min(s.movingUntil+c.self.now()-arrived, s.until)
+		mc.original, mc.firstRound = reqs, arrived
+		mc.budget.softDeadline = min(budget.softDeadline+c.self.now()-arrived, budget.deadline)
 	}
-	ds, err := c.decideJointly(ctx, j, turn)
+	ds, err := c.runMultiCheck(ctx, mc, expired)
 	c.backlog.Leave(slot, err == nil && ds.Allowed() && !ds[i].Degraded)
 	return ds, err
 }
 
-// decideJointly makes attempts at j until one decides, and releases j. It counts the decisions. The argument turn is the expired
-// denial that has given the caller its turn to ask, or nil.
-func (c *checker) decideJointly(ctx context.Context, j *jointCheck, turn *denials.Denial) (bucket.Decisions, error) {
-	defer j.release()
-	for {
-		again, err := j.attempt(ctx)
-		if err == nil && !again && j.hasEarlyDenial() {
-			err = ErrNotReady
-		}
-		if err != nil {
-			c.denials.PassTurn(turn)
-			return nil, err
-		}
-		if !again {
-			break
-		}
-		j.reset()
+// runMultiCheck runs and releases mc, and records its decisions. expired is the cached denial that
+// this caller refreshes, or nil.
+func (c *checker) runMultiCheck(ctx context.Context, mc *multiCheck, expired *denials.Denial) (bucket.Decisions, error) {
+	defer mc.release()
+	err := mc.run(ctx)
+	if err == nil && mc.hasStartupDenial() {
+		err = ErrNotReady
 	}
-	j.cacheDenials(turn)
-	j.restoreRetryAfters()
-	j.recordDemands()
-	c.countAll(j.reqs, j.decisions)
-	return j.decisions, nil
+	if err != nil {
+		c.denials.PassTurn(expired)
+		return nil, err
+	}
+	mc.cacheDenials(expired)
+	mc.restoreRetryAfters()
+	mc.recordDemands()
+	c.countAll(mc.reqs, mc.decisions)
+	return mc.decisions, nil
 }
 
 // countAll counts the decisions on reqs, an all-or-nothing check.
@@ -130,29 +128,29 @@ func (c *checker) countAll(reqs []bucket.Request, ds bucket.Decisions) {
 			continue // the request took nothing, or a lease, cached denial or fallback has counted it
 		}
 		if d.Node == string(c.self.name) {
-			c.counts.here.Add(d.Allowed)
+			c.counts.local.Add(d.Allowed)
 		} else {
-			c.counts.asked.Add(d.Allowed)
+			c.counts.forwarded.Add(d.Allowed)
 		}
 	}
 }
 
-// hasEarlyDenial reports whether this node denied one of the requests only because it is still starting: see isTooEarly.
-func (j *jointCheck) hasEarlyDenial() bool {
-	for k := range j.decisions {
-		if d := &j.decisions[k]; d.Degraded && j.checker.asker.isTooEarly(j.partition(k), d) {
+// hasStartupDenial reports whether isDeniedByStartup is true of a decision.
+func (mc *multiCheck) hasStartupDenial() bool {
+	for k := range mc.decisions {
+		if d := &mc.decisions[k]; d.Degraded && mc.checker.forwarder.isDeniedByStartup(mc.partition(k), d) {
 			return true
 		}
 	}
 	return false
 }
 
-// hasKeyTwice reports whether more than one request is for key. A request may then be denied only because of the other one, so
-// its denial must not be cached.
-func (j *jointCheck) hasKeyTwice(key string) bool {
+// hasDuplicateKey reports whether several requests are for key. One may then be denied only because
+// of another, so the denial must not be cached.
+func (mc *multiCheck) hasDuplicateKey(key string) bool {
 	count := 0
-	for i := range j.reqs {
-		if j.reqs[i].Key == key {
+	for i := range mc.reqs {
+		if mc.reqs[i].Key == key {
 			count++
 		}
 	}
@@ -160,49 +158,49 @@ func (j *jointCheck) hasKeyTwice(key string) bool {
 }
 
 // recordDemands records the requests that other nodes have allowed, so that hot keys get leases.
-func (j *jointCheck) recordDemands() {
-	now := j.checker.self.now()
-	for i := range j.groups {
-		g := &j.groups[i]
+func (mc *multiCheck) recordDemands() {
+	now := mc.checker.self.now()
+	for i := range mc.groups {
+		g := &mc.groups[i]
 		if g.ask == nil || g.state != stateTaken {
 			continue
 		}
 		for _, k := range g.reqs {
-			j.checker.recordDemand(now, ring.Hash(j.reqs[k].Key), j.partition(k), &j.reqs[k], &j.decisions[k])
+			mc.checker.recordDemand(now, ring.Hash(mc.reqs[k].Key), mc.partition(k), &mc.reqs[k], &mc.decisions[k])
 		}
 	}
 }
 
-// cacheDenials caches the denials from other members, and ends the given turn.
-func (j *jointCheck) cacheDenials(turn *denials.Denial) {
-	for i := range j.groups {
-		g := &j.groups[i]
+// cacheDenials caches remote denials, and ends this caller's refresh of expired.
+func (mc *multiCheck) cacheDenials(expired *denials.Denial) {
+	for i := range mc.groups {
+		g := &mc.groups[i]
 		if g.ask == nil || g.state != stateDenied && g.state != stateTaken {
 			continue
 		}
 		for _, k := range g.reqs {
-			r, d := &j.reqs[k], &j.decisions[k]
-			j.checker.fallback.blocks.OnDecision(g.sent, r, d)
-			isTurn := turn != nil && turn.Key() == r.Key
-			if !isTurn && d.Allowed || j.hasKeyTwice(r.Key) {
+			r, d := &mc.reqs[k], &mc.decisions[k]
+			mc.checker.fallback.blocks.OnDecision(g.sent, r, d)
+			isRefresh := expired != nil && expired.Key() == r.Key
+			if !isRefresh && d.Allowed || mc.hasDuplicateKey(r.Key) {
 				continue
 			}
 			h := ring.Hash(r.Key)
 			var next *denials.Denial
 			if !d.Allowed {
-				next = j.checker.denials.FromAnswer(g.sent, j.partition(k), r, d, &g.ask.Answer)
+				next = mc.checker.denials.FromAnswer(g.sent, mc.partition(k), r, d, &g.ask.Answer)
 			}
-			if isTurn {
-				j.checker.denials.OnAnswer(h, r.Key, g.sent, turn, next, d.Remaining)
-				turn = nil
+			if isRefresh {
+				mc.checker.denials.OnAnswer(h, r.Key, g.sent, expired, next, d.Remaining)
+				expired = nil
 				continue
 			}
-			j.checker.denials.OnAnswer(h, r.Key, g.sent, nil, next, 0)
+			mc.checker.denials.OnAnswer(h, r.Key, g.sent, nil, next, 0)
 		}
 	}
-	if j.hasState(stateDenied) { // another limit has denied
-		j.checker.denials.PassTurn(turn)
+	if mc.hasState(stateDenied) { // another limit has denied
+		mc.checker.denials.PassTurn(expired)
 		return
 	}
-	j.checker.denials.ReleaseTurn(turn)
+	mc.checker.denials.ReleaseTurn(expired)
 }

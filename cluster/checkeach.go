@@ -12,7 +12,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A SingleCheck is one request of CheckEach, with the answer to it.
+// A SingleCheck is one request of CheckEach, with its result.
 type SingleCheck struct {
 	Request bucket.Request
 
@@ -20,63 +20,62 @@ type SingleCheck struct {
 	Decision bucket.Decision
 	Err      error
 
-	// Took is how long the decision took. It leaves out the time that CheckEach spent on earlier requests.
+	// Took is how long the decision took. It excludes time spent on earlier requests.
 	Took time.Duration
 }
 
-// CheckEach decides on each check independently, as Check does, and sets all of its fields but Request. It asks the holders of
-// all keys at the same time, and returns once all have answered. So it suits requests that arrive together.
+// CheckEach decides each check independently, as Check does, and sets all fields but Request. It
+// contacts the holders concurrently, so it suits requests that arrive together.
 //
-// Once a request has waited in vain for its holder, later ones wait for half a second at most.
-//
-// Requests for one key are decided in their order. The slice must not contain the same SingleCheck twice.
+// After one request has timed out waiting for its holder, later ones wait at most half a second.
+// Requests for one key are decided in order. checks must not contain a SingleCheck twice.
 func (n *Node) CheckEach(ctx context.Context, checks []*SingleCheck) {
-	r, ok := n.checker.rounds.Get().(*round)
+	b, ok := n.checker.checkBatches.Get().(*checkBatch)
 	if !ok {
-		r = new(round)
+		b = new(checkBatch)
 	}
-	r.checker = &n.checker
-	r.hasWaited.Store(false)
-	defer n.catchChecks(r, checks)
+	b.checker = &n.checker
+	b.hasWaited.Store(false)
+	defer n.catchChecks(b, checks)
 	for len(checks) > 0 {
-		checks = r.decide(ctx, checks)
+		checks = b.decide(ctx, checks)
 	}
-	n.checker.rounds.Put(r)
+	n.checker.checkBatches.Put(b)
 }
 
-// maxAsked is the maximum number of asks of one CheckEach that are under way at once.
-const maxAsked = 128
+// maxInFlight is the maximum number of concurrent Asks of one CheckEach.
+const maxInFlight = 128
 
-// A round is a part of a CheckEach: checks whose decisions do not depend on each other.
-type round struct {
+// A checkBatch is a part of a CheckEach in which no decision depends on another.
+type checkBatch struct {
 	checker *checker
-	keys    []uint64 // hashes of the keys of checks that are not decided yet
-	asked   []sentCheck
-	later   []*SingleCheck // checks for the next round
-	next    []*SingleCheck // memory for later
-	running sync.WaitGroup // counts the checks that other goroutines decide on
+	keys    []uint64 // hashes of the keys of undecided checks
+	sent    []sentCheck
+	later   []*SingleCheck // checks for the next batch
+	next    []*SingleCheck // spare buffer for later
+	running sync.WaitGroup // checks that other goroutines decide
 
-	hasWaited atomic.Bool // a check has waited in vain, so that later rounds do not wait for silent holders again
+	hasWaited atomic.Bool // a check has timed out, so later batches skip silent holders
 }
 
-// A sentCheck is a check whose holder was asked.
+// A sentCheck is a check that was forwarded.
 type sentCheck struct {
 	*SingleCheck
-	askedCheck
+	forwardedCheck
 }
 
-// decide decides on the given checks, and returns those that have to wait for the next round.
-func (r *round) decide(ctx context.Context, checks []*SingleCheck) (later []*SingleCheck) {
-	v := r.checker.peers.View()
-	began := r.checker.self.now()
-	s := r.checker.asker.searchAt(ctx, began)
-	if r.hasWaited.Load() {
-		s.endSoon()
+// decide decides checks, and returns those that must wait for the next batch.
+func (b *checkBatch) decide(ctx context.Context, checks []*SingleCheck) (later []*SingleCheck) {
+	v := b.checker.peers.View()
+	began := b.checker.self.now()
+	budget := b.checker.forwarder.newRetryBudget(ctx, began)
+	if b.hasWaited.Load() {
+		budget.shorten()
 	}
 	last := began
 	for i, c := range checks {
-		if len(r.keys) == maxAsked {
-			r.later = append(r.later, checks[i:]...)
+		if len(b.keys) == maxInFlight {
+			b.later = append(b.later, checks[i:]...)
 			break
 		}
 		c.Decision, c.Err = bucket.Decision{}, nil
@@ -85,99 +84,101 @@ func (r *round) decide(ctx context.Context, checks []*SingleCheck) (later []*Sin
 			continue
 		}
 		h := ring.Hash(c.Request.Key)
-		if slices.Contains(r.keys, h) {
-			r.later = append(r.later, c)
+		if slices.Contains(b.keys, h) {
+			b.later = append(b.later, c)
 			continue
 		}
-		if r.decideAtOnce(ctx, v, h, c) {
-			now := r.checker.self.now()
+		if b.decideWithoutWaiting(ctx, v, h, c) {
+			now := b.checker.self.now()
 			c.Took, last = now.Sub(last), now
 			continue
 		}
-		r.keys = append(r.keys, h)
-		k := askedCheck{hash: h, part: v.Table.Partition(h), sent: began}
-		if k.to = r.checker.driver.HolderOf(k.part); !k.to.IsHealthyPeer() || needsHold(&c.Request) || r.checker.denials.Find(h, &c.Request) != nil {
-			r.goCheck(ctx, c, k, s) // a denial found here has expired: one caller asks, and others wait
+		b.keys = append(b.keys, h)
+		k := forwardedCheck{hash: h, part: v.Table.Partition(h), sent: began}
+		k.to = b.checker.driver.HolderOf(k.part)
+		if !k.to.IsHealthyPeer() || needsHold(&c.Request) || b.checker.denials.Find(h, &c.Request) != nil {
+			b.goCheck(ctx, c, k, budget) // a denial found here has expired, and may have to wait for a refresh
 			continue
 		}
-		r.checker.prepareAsk(ctx, &k, &c.Request, &s)
-		r.asked = append(r.asked, sentCheck{c, k})
+		b.checker.prepareAsk(ctx, &k, &c.Request, &budget)
+		b.sent = append(b.sent, sentCheck{c, k})
 	}
-	r.send()
-	r.await(ctx, &s)
-	clear(r.next) // all of these are decided
-	clear(r.asked)
-	later = r.later
-	r.later, r.next = r.next[:0], later
-	r.keys, r.asked = r.keys[:0], r.asked[:0]
+	b.send()
+	b.await(ctx, &budget)
+	clear(b.next) // all of these are decided
+	clear(b.sent)
+	later = b.later
+	b.later, b.next = b.next[:0], later
+	b.keys, b.sent = b.keys[:0], b.sent[:0]
 	return later
 }
 
-// goCheck decides on c in another goroutine, with its own copy of the search. If k has an ask, that has brought no decision.
-func (r *round) goCheck(ctx context.Context, c *SingleCheck, k askedCheck, s search) {
-	r.running.Go(func() {
-		defer r.checker.guard.Catch(&c.Err)
+// goCheck decides c in a goroutine, with its own copy of the budget. If k has an Ask, that failed
+// to bring a final decision.
+func (b *checkBatch) goCheck(ctx context.Context, c *SingleCheck, k forwardedCheck, budget retryBudget) {
+	b.running.Go(func() {
+		defer b.checker.guard.Catch(&c.Err)
 		if k.ask != nil {
-			c.Err = r.checker.searchOn(ctx, &k, &c.Request, &s, &c.Decision)
+			c.Err = b.checker.retryForward(ctx, &k, &c.Request, &budget, &c.Decision)
 		} else {
-			c.Err = r.checker.checkElsewhere(ctx, k.hash, k.part, &c.Request, &s, &c.Decision)
+			c.Err = b.checker.forwardCheck(ctx, k.hash, k.part, &c.Request, &budget, &c.Decision)
 		}
-		if c.Took = r.checker.self.now().Sub(k.sent); c.Decision.Undecided {
-			r.hasWaited.Store(true)
+		if c.Took = b.checker.self.now().Sub(k.sent); c.Decision.Undecided {
+			b.hasWaited.Store(true)
 		}
 	})
 }
 
-// decideAtOnce decides on c, whose key has the hash h, if it can do so without waiting.
-func (r *round) decideAtOnce(ctx context.Context, v *peers.View, h uint64, c *SingleCheck) bool {
+// decideWithoutWaiting reports whether it could decide c, whose key has hash h, locally.
+func (b *checkBatch) decideWithoutWaiting(ctx context.Context, v *peers.View, h uint64, c *SingleCheck) bool {
 	req, d := &c.Request, &c.Decision
 	if needsHold(req) {
 		return false
 	}
-	if p := v.Table.Partition(h); r.checker.driver.Holds(p) {
-		if c.Err = r.checker.takeHere(p, req, d); c.Err == nil {
-			r.checker.counts.here.Add(d.Allowed)
-			r.checker.recordWatched(h, req, d)
+	if p := v.Table.Partition(h); b.checker.driver.Holds(p) {
+		if c.Err = b.checker.takeLocal(p, req, d); c.Err == nil {
+			b.checker.counts.local.Add(d.Allowed)
+			b.checker.recordWatched(h, req, d)
 		}
-		if !mustSearch(c.Err) {
+		if !needsRetry(c.Err) {
 			return true
 		}
 		*d = bucket.Decision{}
 	}
 	var isDecided bool
-	if isDecided, _, c.Err = r.checker.decideAlone(ctx, h, req, d, false); isDecided {
-		r.checker.recordWatched(h, req, d)
+	if isDecided, _, c.Err = b.checker.decideFromLeaseOrCache(ctx, h, req, d, false); isDecided {
+		b.checker.recordWatched(h, req, d)
 	}
 	return isDecided || c.Err != nil
 }
 
-// send sends all asks within a few microseconds, so that each member gets its asks in one message.
-func (r *round) send() {
-	if len(r.asked) == 0 {
+// send queues all Asks within microseconds, so that each member gets one message.
+func (b *checkBatch) send() {
+	if len(b.sent) == 0 {
 		return
 	}
-	for i := range r.asked {
-		k := &r.asked[i]
+	for i := range b.sent {
+		k := &b.sent[i]
 		k.to.Conn.Ask(k.ask)
 	}
 }
 
-// await waits until all checks are decided, within the search s.
-func (r *round) await(ctx context.Context, s *search) {
-	for i := range slices.Backward(r.asked) { // a member's last ask is answered last, so this goroutine waits only once for each member
-		k := &r.asked[i]
+// await waits until all checks are decided.
+func (b *checkBatch) await(ctx context.Context, budget *retryBudget) {
+	for i := range slices.Backward(b.sent) { // responses come in order, so this blocks once per member
+		k := &b.sent[i]
 		var err error
-		if k.isFinished = peers.IsFinished(k.ask); !k.isFinished { // takes a tenth of the time of waiting for several channels
+		if k.isFinished = peers.IsFinished(k.ask); !k.isFinished { // a tenth of the cost of a select
 			k.isFinished, err = awaitAskOrLate(ctx, k.ask)
 		}
 		switch {
 		case err != nil:
-			k.Err = r.checker.onCallerGone(&k.askedCheck, err)
-		case r.checker.readDecision(&k.askedCheck, &k.Request, &k.Decision):
-			k.Took = r.checker.self.now().Sub(k.sent)
+			k.Err = b.checker.onCanceled(&k.forwardedCheck, err)
+		case b.checker.readDecision(&k.forwardedCheck, &k.Request, &k.Decision):
+			k.Took = b.checker.self.now().Sub(k.sent)
 		default:
-			r.goCheck(ctx, k.SingleCheck, k.askedCheck, *s)
+			b.goCheck(ctx, k.SingleCheck, k.forwardedCheck, *budget)
 		}
 	}
-	r.running.Wait()
+	b.running.Wait()
 }

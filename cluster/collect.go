@@ -66,7 +66,7 @@ func (c *charger) mayHaveCharges(m *peers.Member, end bucket.Instant) bool {
 // wait for a member that does not answer.
 func (c *charger) collectFrom(m *peers.Member, all []core.Takeover, end bucket.Instant) {
 	for some := range slices.Chunk(all, MaxChecks) {
-		for c.askForCharges(m, some, end) > 0 && c.asker.pauseBriefly(context.Background(), end) {
+		for c.askForCharges(m, some, end) > 0 && c.forwarder.backOffBriefly(context.Background(), end) {
 		}
 	}
 }

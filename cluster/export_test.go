@@ -21,7 +21,7 @@ func (n *Node) PlantDenials(bug int) { n.denials.Plant = bug }
 
 // Lendings returns how often n has asked for a lease or given one back. The number is wrong once n has made an all-or-nothing
 // check.
-func (n *Node) Lendings() uint64 { return n.asker.lastHold.Load() - n.self.boot }
+func (n *Node) Lendings() uint64 { return n.forwarder.lastHold.Load() - n.self.boot }
 
 // AddEvent adds ev to n's events.
 func (n *Node) AddEvent(ev Event) { n.self.events.Add(ev) }

@@ -18,7 +18,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A fallback decides on requests whose holder does not answer, by their OnLost rules.
+// A fallback decides requests by their OnLost rules while their holder does not respond.
 type fallback struct {
 	self      *self
 	guard     *crash.Guard
@@ -34,7 +34,7 @@ type fallback struct {
 	undecided undecidedCount
 }
 
-// applyRule decides on req by its OnLost rule.
+// applyRule decides req by its OnLost rule.
 func (f *fallback) applyRule(p ring.Partition, req *bucket.Request) bucket.Decision {
 	now := f.self.now()
 	lost := f.driver.LostSince(now, p)
@@ -52,14 +52,13 @@ func (f *fallback) applyRule(p ring.Partition, req *bucket.Request) bucket.Decis
 	return d
 }
 
-// retryAfterLoss returns the RetryAfter of a denial that lasts until a holder answers again. The result is the duration of the
-// loss so far, clamped to the range from timing.MinLostRetry to share.MaxRetry.
+// retryAfterLoss returns the RetryAfter of a denial during an outage: its duration so far, clamped
+// to [timing.MinLostRetry, share.MaxRetry].
 func retryAfterLoss(lasted time.Duration) time.Duration {
 	return min(max(lasted, timing.MinLostRetry), share.MaxRetry)
 }
 
-// takeShare decides on req by this node's share of its bucket. The argument lost is the Instant since which the holder has not
-// answered.
+// takeShare decides req from this node's share of the bucket. lost is when the holder fell silent.
 func (f *fallback) takeShare(now, lost bucket.Instant, p ring.Partition, req *bucket.Request) bucket.Decision {
 	if f.blocks.Has(now, req.Key) {
 		return bucket.Decision{Allowed: req.Cost == 0}
@@ -75,7 +74,7 @@ func (f *fallback) takeShare(now, lost bucket.Instant, p ring.Partition, req *bu
 	return f.shares.TakeWindow(now, lost, members, left, p, req)
 }
 
-// markDegraded marks d as a decision of this node without the holder, and counts it.
+// markDegraded marks d as decided without the holder, and counts it.
 func (f *fallback) markDegraded(d *bucket.Decision) {
 	f.decided.Add(1)
 	d.Degraded, d.Source, d.Node = true, bucket.FromDegraded, string(f.self.name)
@@ -83,19 +82,20 @@ func (f *fallback) markDegraded(d *bucket.Decision) {
 	f.charges.Add(chargeRound{})
 }
 
-// chargeOnce waits in the background for the late answer to g, whose requests the OnLost rules have admitted. If the member has
-// charged them, the shares do not. Until then the member gets no charges. It recognizes requests with an ID by itself.
-func (j *jointCheck) chargeOnce(g *group) {
+// chargeOnce waits in the background for the late response to g, which OnLost has admitted. If the
+// holder charged the requests after all, the shares do not report them again. Until then they send
+// it no charges. The holder itself deduplicates requests with an ID.
+func (mc *multiCheck) chargeOnce(g *group) {
 	var shared []bucket.Request
 	for _, k := range g.reqs {
-		if r := &j.reqs[k]; r.OnLost == bucket.Share && r.ID == "" && r.Cost > 0 {
+		if r := &mc.reqs[k]; r.OnLost == bucket.Share && r.ID == "" && r.Cost > 0 {
 			shared = append(shared, bucket.Request{Key: strings.Clone(r.Key), Cost: r.Cost})
 		}
 	}
 	if len(shared) == 0 {
 		return
 	}
-	f, m, a := j.checker.fallback, g.m, g.ask
+	f, m, a := mc.checker.fallback, g.m, g.ask
 	m.Abandoned.Add(1)
 	f.guard.Go(func() {
 		if <-a.Finished(); a.Err == nil && a.Answer.Status == Decided && isAllAllowed(a.Checks) {
@@ -114,66 +114,66 @@ func (f *fallback) isChargeable(p ring.Partition) bool {
 	return m != nil && !m.IsSilent() && m.Abandoned.Load() == 0
 }
 
-// admitLate reports whether the OnLost rules allow all requests that no holder has allowed, and takes their tokens if so. A rule
-// applies only once its holder is late, or if this node is cut off from the majority.
-func (j *jointCheck) admitLate(isCutOff bool) bool {
-	for i := range j.groups {
-		if g := &j.groups[i]; g.state == stateAsked && g.isSlow && !g.isSilent {
-			j.search.expectUntil(j.firstRound + bucket.Instant(j.checker.asker.slowWait()+g.m.SyncLag()))
+// admitByFallback reports whether OnLost admits all requests that no holder has allowed, and
+// charges their shares if so. OnLost applies only once a holder is late, or without a quorum.
+func (mc *multiCheck) admitByFallback(hasNoQuorum bool) bool {
+	for i := range mc.groups {
+		if g := &mc.groups[i]; g.state == stateSent && g.isSlow && !g.isSilent {
+			mc.budget.extendSoftDeadline(mc.firstRound + bucket.Instant(mc.checker.forwarder.slowPeerWait()+g.m.SyncLag()))
 		}
 	}
-	isLate := isCutOff || j.checker.self.now() >= j.search.movingUntil
+	isLate := hasNoQuorum || mc.checker.self.now() >= mc.budget.softDeadline
 	var late []int
-	j.refusal = bucket.Decision{}
-	for i := range j.groups {
-		switch g := &j.groups[i]; {
+	mc.rejection = bucket.Decision{}
+	for i := range mc.groups {
+		switch g := &mc.groups[i]; {
 		case g.state == stateTaken:
-		case g.isDoubted, g.state == stateUnreplicated, !g.isSilent && !isLate, !isCutOff && j.awaitsReplica(g):
+		case g.isUncertain, g.state == stateUnreplicated, !g.isSilent && !isLate, !hasNoQuorum && mc.awaitsReplica(g):
 			return false
 		default:
 			late = append(late, g.reqs...)
 		}
 	}
 	for n, k := range late {
-		if j.decisions[k] = j.checker.fallback.applyRule(j.partition(k), &j.reqs[k]); !j.decisions[k].Allowed {
+		if mc.decisions[k] = mc.checker.fallback.applyRule(mc.partition(k), &mc.reqs[k]); !mc.decisions[k].Allowed {
 			for _, k := range late[:n] {
-				j.checker.fallback.shares.Refund(&j.reqs[k])
+				mc.checker.fallback.shares.Refund(&mc.reqs[k])
 			}
-			j.refused, j.refusal = k, j.decisions[k]
+			mc.rejected, mc.rejection = k, mc.decisions[k]
 			return false
 		}
 	}
-	for i := range j.groups {
-		if g := &j.groups[i]; g.state == stateAsked {
+	for i := range mc.groups {
+		if g := &mc.groups[i]; g.state == stateSent {
 			g.endTrace(Decided, ErrPeerSilent)
-			j.chargeOnce(g)
+			mc.chargeOnce(g)
 		}
 	}
 	for _, k := range late {
-		j.checker.fallback.markDegraded(&j.decisions[k])
+		mc.checker.fallback.markDegraded(&mc.decisions[k])
 	}
 	return true
 }
 
-// awaitsReplica reports whether g keeps waiting for a holder that is alive and may be waiting for its heir. As at that holder, only
-// the rule bucket.Allow ends such a wait before the deadline.
-func (j *jointCheck) awaitsReplica(g *group) bool {
-	return g.state == stateAsked && g.isSlow && !g.isSilent && j.checker.self.now() < j.search.until &&
-		slices.ContainsFunc(g.reqs, func(k int) bool { return j.reqs[k].Durability == bucket.Sync && j.reqs[k].OnLost != bucket.Allow })
+// awaitsReplica reports whether g keeps waiting for a live holder that may be waiting for its heir.
+// As at the holder, only bucket.Allow ends that wait before the deadline.
+func (mc *multiCheck) awaitsReplica(g *group) bool {
+	return g.state == stateSent && g.isSlow && !g.isSilent && mc.checker.self.now() < mc.budget.deadline &&
+		slices.ContainsFunc(g.reqs, func(k int) bool { return mc.reqs[k].Durability == bucket.Sync && mc.reqs[k].OnLost != bucket.Allow })
 }
 
-// refuse denies a request for which the check has waited in vain, after all tokens were given back. If this node is cut off from
-// the majority, the denial is that of the request's OnLost rule. Otherwise it is undecided.
-func (j *jointCheck) refuse(isCutOff bool) {
-	i := slices.IndexFunc(j.groups, func(g group) bool { return g.state != stateTaken })
-	k, d := j.groups[i].reqs[0], bucket.Decision{Undecided: true, RetryAfter: timing.MinLostRetry}
-	if j.refusal.RetryAfter > 0 {
-		k = j.refused
+// reject denies one request of a check that was rolled back: by its OnLost rule without a quorum,
+// and otherwise as undecided.
+func (mc *multiCheck) reject(hasNoQuorum bool) {
+	i := slices.IndexFunc(mc.groups, func(g group) bool { return g.state != stateTaken })
+	k, d := mc.groups[i].reqs[0], bucket.Decision{Undecided: true, RetryAfter: timing.MinLostRetry}
+	if mc.rejection.RetryAfter > 0 {
+		k = mc.rejected
 	}
-	if isCutOff && j.refusal.RetryAfter > 0 {
-		d = j.refusal
+	if hasNoQuorum && mc.rejection.RetryAfter > 0 {
+		d = mc.rejection
 	}
-	j.decisions[k] = d
-	j.checker.fallback.markDegraded(&j.decisions[k])
-	j.recordRefusal(k)
+	mc.decisions[k] = d
+	mc.checker.fallback.markDegraded(&mc.decisions[k])
+	mc.recordUndecided(k)
 }

@@ -22,28 +22,28 @@ func TestLargeLimitsAreExact(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				ctx, c, l := context.Background(), clustertest.Start(t, "a", "b", "c", "d"), limit(t, text)
 				key, half := c.KeyAt("b", "large"), l.Burst/2
-				var asker string
+				var forwarder string
 				take := func(r bucket.Request, allowed bool, left int64) {
 					t.Helper()
 					r.Key, r.Limit, r.Durability = key, l, bucket.Sync
-					if d, err := c.Node(asker).Check(ctx, r); err != nil || d.Degraded || d.Allowed != allowed || d.Remaining != left {
+					if d, err := c.Node(forwarder).Check(ctx, r); err != nil || d.Degraded || d.Allowed != allowed || d.Remaining != left {
 						t.Fatalf("cost %d: %+v, %v; want allowed %t with %d left", r.Cost, d, err, allowed, left)
 					}
 				}
-				asker = "a"
+				forwarder = "a"
 				take(bucket.Request{Cost: 1}, true, l.Burst-1)
 				take(bucket.Request{Cost: l.Burst - 1, ID: "call", Reserve: time.Hour}, true, 0)
 
 				c.Leave("b")
 				c.Settle()
-				if said, err := c.Node(asker).Settle(ctx, bucket.Settlement{Key: key, ID: "call", Cost: half}); err != nil || said[0].Charged != half {
+				if said, err := c.Node(forwarder).Settle(ctx, bucket.Settlement{Key: key, ID: "call", Cost: half}); err != nil || said[0].Charged != half {
 					t.Fatalf("settlement: %+v, %v", said, err)
 				}
 				take(bucket.Request{Cost: 2}, true, half-3)
 
 				holder := c.Holder(key)
-				if holder == asker {
-					asker = "c"
+				if holder == forwarder {
+					forwarder = "c"
 				}
 				c.Kill(holder)
 				c.Settle()

@@ -16,11 +16,11 @@ import (
 )
 
 // A lender connects package borrow with the holders of keys: it sends them the renewals of this node's leases.
-type lender struct{ asker *asker }
+type lender struct{ forwarder *forwarder }
 
-func (l lender) Now() bucket.Instant         { return l.asker.self.now() }
-func (l lender) Holds(p ring.Partition) bool { return l.asker.driver.Holds(p) }
-func (l lender) NextSerial() uint64          { return l.asker.lastHold.Add(1) }
+func (l lender) Now() bucket.Instant         { return l.forwarder.self.now() }
+func (l lender) Holds(p ring.Partition) bool { return l.forwarder.driver.Holds(p) }
+func (l lender) NextSerial() uint64          { return l.forwarder.lastHold.Add(1) }
 
 // Lend implements borrow.Holders.
 func (l lender) Lend(ctx context.Context, r borrow.Renewal) (borrow.Loan, error) {
@@ -29,12 +29,12 @@ func (l lender) Lend(ctx context.Context, r borrow.Renewal) (borrow.Loan, error)
 
 // askForLoan sends a new ask to the holder of its key.
 func (l lender) askForLoan(ctx context.Context, a *Ask) (borrow.Loan, error) {
-	s := l.asker.newSearch(ctx)
-	err := l.asker.askHolder(ctx, a, a.Checks[0].Partition, &s)
+	budget := l.forwarder.newShortRetryBudget(ctx)
+	err := l.forwarder.forwardToHolder(ctx, a, a.Checks[0].Partition, &budget)
 	if err == nil || ctx.Err() == nil { // else the transport may still have the ask
-		defer l.asker.peers.ReleaseAsk(a)
+		defer l.forwarder.peers.ReleaseAsk(a)
 	}
-	if errors.Is(err, errSelf) {
+	if errors.Is(err, errLocalHolder) {
 		return borrow.Loan{}, borrow.ErrHeldHere
 	}
 	if err != nil {
@@ -46,7 +46,7 @@ func (l lender) askForLoan(ctx context.Context, a *Ask) (borrow.Loan, error) {
 // newLendAsk returns the ask for r. The first argument names a borrower outside the cluster, or is "" if this node borrows. The
 // name travels as the key of a second check.
 func (l lender) newLendAsk(outside string, r *borrow.Renewal) *Ask {
-	a := l.asker.peers.NewAsk(OpLend)
+	a := l.forwarder.peers.NewAsk(OpLend)
 	a.Checks = append(a.Checks, Check{Partition: r.Partition, Request: r.Request})
 	if outside != "" {
 		a.Checks = append(a.Checks, Check{Partition: r.Partition, Request: bucket.Request{Key: outside}})
@@ -97,18 +97,18 @@ func (n *Node) Lend(ctx context.Context, borrower string, r borrow.Renewal) (_ b
 		return borrow.Loan{}, err
 	}
 	r.Partition = v.Table.Partition(ring.Hash(r.Request.Key))
-	l, s := lender{&n.asker}, n.asker.newSearch(ctx)
+	l, budget := lender{&n.forwarder}, n.forwarder.newShortRetryBudget(ctx)
 	for {
 		loan, err := l.askForLoan(ctx, l.newLendAsk(borrower, &r))
 		if errors.Is(err, borrow.ErrHeldHere) {
-			loan, err = n.holder.lendHere(l.newLendAsk(borrower, &r))
+			loan, err = n.holder.lendLocal(l.newLendAsk(borrower, &r))
 		}
 		switch {
 		case err == nil:
 			return loan, nil
 		case ctx.Err() != nil:
 			return borrow.Loan{}, ctx.Err()
-		case !errors.Is(err, bucket.ErrMoved) || !n.asker.pauseBriefly(ctx, s.movingUntil):
+		case !errors.Is(err, bucket.ErrMoved) || !n.forwarder.backOffBriefly(ctx, budget.softDeadline):
 			return borrow.Loan{}, fmt.Errorf("%w: %w", ErrNotLent, err)
 		}
 	}
@@ -125,9 +125,9 @@ func checkRenewal(r *borrow.Renewal) error {
 	return nil
 }
 
-// lendHere calls onLend with a new ask for a key that this node holds. The error wraps bucket.ErrMoved if this node may not
+// lendLocal calls onLend with a new ask for a key that this node holds. The error wraps bucket.ErrMoved if this node may not
 // decide.
-func (h *holder) lendHere(a *Ask) (borrow.Loan, error) {
+func (h *holder) lendLocal(a *Ask) (borrow.Loan, error) {
 	defer h.peers.ReleaseAsk(a)
 	now := h.self.now()
 	if !h.driver.Decides(now) || !h.driver.Holds(a.Checks[0].Partition) {
@@ -195,7 +195,7 @@ func (h *holder) replicateLoan(p ring.Partition, r *bucket.Request, ln bucket.Le
 		h.store.Lent(int(p), key, &ln)
 		return
 	}
-	m, a := commit.Send(h.peers, out, h.self.config.PeerWait, h.asker.slowWait(), 0) // a loan does not wait for this node's journal
+	m, a := commit.Send(h.peers, out, h.self.config.PeerWait, h.forwarder.slowPeerWait(), 0) // a loan does not wait for this node's journal
 	if a == nil {
 		h.driver.OnReply(out, nil)
 		return

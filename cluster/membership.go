@@ -21,12 +21,12 @@ import (
 
 // A membership makes a view of the members that gossip reports, and connects to them.
 type membership struct {
-	self     *self
-	guard    *crash.Guard
-	peers    *peers.Directory
-	driver   *driver.Driver
-	asker    *asker
-	detector *members.Detector
+	self      *self
+	guard     *crash.Guard
+	peers     *peers.Directory
+	driver    *driver.Driver
+	forwarder *forwarder
+	detector  *members.Detector
 
 	joiner    *members.Joiner
 	election  *election.Election
@@ -155,7 +155,7 @@ func (m *membership) isReplacedBy(ctx context.Context, newer gossip.Member) bool
 	}
 	peer := m.self.config.Transport.Peer(newer.ID, newer.Peer)
 	defer peer.Close()
-	r := m.asker.askForReport(ctx, &peers.Member{Member: newer, Conn: peer}, Question{})
+	r := m.forwarder.askForReport(ctx, &peers.Member{Member: newer, Conn: peer}, Question{})
 	return r.Err == "" && r.Boot == newer.Boot && r.Served
 }
 

@@ -40,8 +40,18 @@ var (
 	ErrTooLate   = protocol.ErrTooLate // Wait returns it
 )
 
-// A Node is one member of a cluster. Its methods are safe for concurrent use. It answers checks once Ready is closed.
+// A Node is one member of a cluster. Its methods are safe for concurrent use. It serves checks once Ready is closed.
 type Node struct {
+	// A goroutine takes locks in this order, and may skip any:
+	//
+	//  1. The locks of long operations. In ledgersync: amending, then writing; or completing. In
+	//     persist: the save, then the journal's syncing, then its writing.
+	//  2. Either the core's lock, which is private to internal/driver, or one of internal/holds. No
+	//     code waits for a peer or the disk under these. The lock of internal/commit follows the core's.
+	//  3. The locks of a bucket.Store, in the order that it documents.
+	//  4. The locks of one leaf: the journal's buffer, the cached denials, a retry queue, or
+	//     ledgersync's store and then its Map.
+
 	self      self
 	guard     *crash.Guard
 	peers     *peers.Directory
@@ -56,7 +66,7 @@ type Node struct {
 
 	chargeNow chan struct{} // signaled when a silent holder answers again, or a new one asks for its charges
 
-	asker      asker
+	forwarder  forwarder
 	checker    checker
 	holder     holder
 	borrower   *borrow.Borrower

@@ -14,7 +14,8 @@ import (
 // ErrPanicked is the error of Run after a panic in the node. The errors of later calls wrap both it and ErrNotReady.
 var ErrPanicked = protocol.ErrPanicked
 
-// catchAnswers is Guard.Catch for Node.Answer. No answer of a node that has panicked counts, so the askers look for the next holder.
+// catchAnswers is Guard.Catch for Node.Answer. After a panic, senders are told to find the next
+// holder.
 func (n *Node) catchAnswers(asks []Ask) {
 	if value := recover(); value != nil {
 		n.guard.OnRecover(value, nil)
@@ -27,10 +28,10 @@ func (n *Node) catchAnswers(asks []Ask) {
 }
 
 // catchChecks is Guard.Catch for Node.CheckEach. After a panic all checks get its error.
-func (n *Node) catchChecks(r *round, checks []*SingleCheck) {
+func (n *Node) catchChecks(b *checkBatch, checks []*SingleCheck) {
 	if value := recover(); value != nil {
 		n.guard.OnRecover(value, nil)
-		r.running.Wait()
+		b.running.Wait()
 	}
 	if first := n.guard.Err(); first != nil {
 		for _, c := range checks {

@@ -6,23 +6,24 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/commit"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
-// A replica is a change to one bucket on its way to the heir of its partition. The answer to a request with the durability sync
-// waits until it has arrived.
+// A replica is a change of one bucket on its way to the heir. The response to a sync request waits
+// for it.
 type replica struct {
 	part ring.Partition
 	op   Op // the operation that changed the bucket
 	req  *bucket.Request
 	d    *bucket.Decision
-	end  bucket.Instant // until when the answer may wait
+	end  bucket.Instant // deadline of the response
 
 	clears bool // the change is a settlement with the outcome bucket.Cleared
 }
 
-// change returns c for the Committer. Only a settlement, a block, and a take that would otherwise be rejected, wait for a late heir. The
-// others wait until soon at most.
+// change converts c for the Committer. Only settlements, blocks and takes that would otherwise be
+// rejected wait for a late heir. The others wait until soon at most.
 func (c *replica) change(soon bucket.Instant) commit.Change {
 	change := commit.Change{
 		SyncChange: core.SyncChange{Partition: c.part, Key: c.req.Key, ID: c.req.ID, Lowers: c.op == OpGive || c.op == OpRefund || c.clears},
@@ -37,8 +38,8 @@ func (c *replica) change(soon bucket.Instant) commit.Change {
 	return change
 }
 
-// addSettled appends the replica for which the answer to s has to wait, if there is one. The settlement s of the partition p must be
-// done. The second result becomes Degraded if that replica does not arrive, and is nil if there is none.
+// addSettled appends the replica that the completed settlement s must wait for, if any. The
+// Decision becomes Degraded if that replica does not arrive, and is nil if there is none.
 func (h *holder) addSettled(all []replica, p ring.Partition, s *bucket.Settlement, end bucket.Instant) ([]replica, *bucket.Decision) {
 	if !h.store.MayBeSync(h.self.now(), int(p), s.Key, s.ID) {
 		return all, nil
@@ -58,10 +59,10 @@ func (h *holder) addRefunded(all []replica, checks []Check) []replica {
 	return all
 }
 
-// replicateAll waits until the heirs and the journal have all replicas. If one does not arrive in time, or a journal fails, the
-// request's answer is degraded: see onNoReplica.
+// replicateAll waits until the heirs and the journal have all replicas. It calls onNoReplica for
+// each one that is late, or whose journal fails.
 func (h *holder) replicateAll(ctx context.Context, all []replica) {
-	soon := h.self.now() + bucket.Instant(h.asker.slowWait())
+	soon := h.self.now() + bucket.Instant(h.forwarder.slowPeerWait())
 	changes := make([]commit.Change, len(all))
 	for i := range all {
 		changes[i] = all[i].change(soon)
@@ -77,8 +78,8 @@ func (h *holder) replicateAll(ctx context.Context, all []replica) {
 	}
 }
 
-// onNoReplica marks the answer of c as degraded, because its replica did not arrive. The bucket keeps the change. A take is denied
-// unless its OnLost rule is bucket.Allow. The asking node then gives the tokens back: see jointCheck.mayRestart.
+// onNoReplica marks c's decision as degraded. The bucket keeps the change. A take is denied unless
+// its OnLost is bucket.Allow, and its sender then rolls it back: see multiCheck.mayRestart.
 func (h *holder) onNoReplica(ctx context.Context, c *replica, failure replicaFailure) {
 	switch {
 	case c.op != OpTake:
@@ -89,4 +90,65 @@ func (h *holder) onNoReplica(ctx context.Context, c *replica, failure replicaFai
 	default:
 		*c.d = failure.denial(string(h.self.name))
 	}
+}
+
+// needsReplica reports whether d, the result of op on r, must wait for a replica.
+func needsReplica(op Op, r *bucket.Request, d *bucket.Decision) bool {
+	return r.Durability == bucket.Sync && (d.Allowed || d.BanBegan || op == OpDrain) && r.Cost > 0
+}
+
+// replicateResponses is replicateAll for forwarded operations. It gives up early enough for the
+// responses to arrive in time.
+func (h *holder) replicateResponses(asks []Ask) {
+	type settled struct {
+		ask     *Ask
+		outcome *bucket.Decision
+	}
+	var all []replica
+	var settlements []settled
+	for i := range asks {
+		a := &asks[i]
+		if a.Answer.Status != Decided {
+			continue
+		}
+		if a.Op == OpRefund {
+			all = h.addRefunded(all, a.Checks)
+		}
+		isTaken := a.Op != OpTake || isAllAllowed(a.Checks)
+		for k := range a.Checks {
+			c := &a.Checks[k]
+			switch a.Op {
+			case OpTake, OpGive, OpDrain:
+				if (isTaken || c.Decision.BanBegan) && needsReplica(a.Op, &c.Request, &c.Decision) {
+					all = append(all, replica{part: c.Partition, op: a.Op, req: &c.Request, d: &c.Decision, end: h.replicaDeadline(a)})
+				}
+			case OpCharge, OpBlock:
+				if isSyncCost(&c.Request) || a.Op == OpBlock && c.Request.Durability == bucket.Sync {
+					outcome := new(bucket.Decision)
+					all = append(all, replica{part: c.Partition, op: a.Op, req: &c.Request, d: outcome, end: h.replicaDeadline(a)})
+					settlements = append(settlements, settled{a, outcome})
+				}
+			case OpSettle:
+				s := settlementOf(c)
+				var outcome *bucket.Decision
+				if all, outcome = h.addSettled(all, c.Partition, &s, h.replicaDeadline(a)); outcome != nil {
+					settlements = append(settlements, settled{a, outcome})
+				}
+			default:
+			}
+		}
+	}
+	if len(all) > 0 {
+		h.replicateAll(context.Background(), all)
+	}
+	for _, s := range settlements {
+		if s.outcome.Degraded { // the sender retries, here or at the next holder
+			s.ask.Answer.Status = NotHolder
+		}
+	}
+}
+
+// replicaDeadline returns how long the response to a may wait for replicas.
+func (h *holder) replicaDeadline(a *Ask) bucket.Instant {
+	return h.self.now() + bucket.Instant(min(timing.MaxAttempt, a.Wait-min(a.Wait/8, timing.MoveWait/2)))
 }

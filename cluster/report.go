@@ -349,7 +349,7 @@ func (n *Node) Reports(ctx context.Context, q func(ring.Member) Question) (_ []R
 			reports[i] = n.Report(q(m.ID))
 			continue
 		}
-		crash.Go(n.guard.Context(ctx), &all, func() { reports[i] = n.asker.askForReport(ctx, m, q(m.ID)) })
+		crash.Go(n.guard.Context(ctx), &all, func() { reports[i] = n.forwarder.askForReport(ctx, m, q(m.ID)) })
 	}
 	all.Wait()
 	slices.SortFunc(reports, func(a, b Report) int { return cmp.Compare(a.Node, b.Node) })
@@ -357,9 +357,9 @@ func (n *Node) Reports(ctx context.Context, q func(ring.Member) Question) (_ []R
 }
 
 // askForReport returns m's answer to q.
-func (a *asker) askForReport(ctx context.Context, m *peers.Member, q Question) Report {
+func (f *forwarder) askForReport(ctx context.Context, m *peers.Member, q Question) Report {
 	var r Report
-	if isSilent, err := a.askInJSON(ctx, m, q, &r); err != nil {
+	if isSilent, err := f.askInJSON(ctx, m, q, &r); err != nil {
 		return Report{Node: m.ID, Role: roleOf(m.Member), Policy: telemetry.PolicyHash(m.Policy), Err: err.Error(), Silent: isSilent}
 	}
 	r.Node, r.Err, r.Silent = m.ID, "", false
@@ -368,7 +368,7 @@ func (a *asker) askForReport(ctx context.Context, m *peers.Member, q Question) R
 
 // askInJSON sends question to m in an OpReport, and decodes the body of the answer. After an error, isSilent is false if m has
 // rejected the ask.
-func (a *asker) askInJSON(ctx context.Context, m *peers.Member, question, answer any) (isSilent bool, _ error) {
+func (f *forwarder) askInJSON(ctx context.Context, m *peers.Member, question, answer any) (isSilent bool, _ error) {
 	body, err := json.Marshal(question)
 	if err != nil {
 		return true, err
@@ -376,13 +376,13 @@ func (a *asker) askInJSON(ctx context.Context, m *peers.Member, question, answer
 	if len(body) > MaxBody {
 		return true, fmt.Errorf("the query has %d bytes, expected at most %d", len(body), MaxBody)
 	}
-	ask := a.peers.NewAsk(OpReport)
+	ask := f.peers.NewAsk(OpReport)
 	ask.Body, ask.Wait = body, reportWait
 	m.Conn.Ask(ask)
 	if err := awaitAsk(ctx, ask); err != nil {
 		return true, err // the transport still uses the ask
 	}
-	defer a.peers.ReleaseAsk(ask)
+	defer f.peers.ReleaseAsk(ask)
 	switch {
 	case ask.Err != nil:
 		return true, ask.Err

@@ -35,11 +35,11 @@ func (n *Node) Settle(ctx context.Context, s ...bucket.Settlement) (_ []bucket.S
 		}
 	}
 	ours := n.fallback.shares.Settle(s) // before the holders are asked, because a charge may be on its way to them
-	search := n.asker.searchAt(ctx, n.self.now())
+	budget := n.forwarder.newRetryBudget(ctx, n.self.now())
 	if ours != nil && !slices.ContainsFunc(ours, func(s bucket.Settled) bool { return !s.Known }) {
-		search.endSoon()
+		budget.shorten()
 	}
-	answers, err := n.charger.settleAtHolders(ctx, search, s...)
+	answers, err := n.charger.settleAtHolders(ctx, budget, s...)
 	hasUnknown := false
 	for i := range answers {
 		if !answers[i].Known && ours != nil {
@@ -53,8 +53,8 @@ func (n *Node) Settle(ctx context.Context, s ...bucket.Settlement) (_ []bucket.S
 	return answers, err
 }
 
-// settleAtHolders settles reservations at their holders, within the given search. The caller has checked s.
-func (c *charger) settleAtHolders(ctx context.Context, search search, s ...bucket.Settlement) ([]bucket.Settled, error) {
+// settleAtHolders settles reservations at their holders, within the given retry budget. The caller has checked s.
+func (c *charger) settleAtHolders(ctx context.Context, budget retryBudget, s ...bucket.Settlement) ([]bucket.Settled, error) {
 	b := &settlements{charger: c, all: s, answers: make([]bucket.Settled, len(s)), left: make([]int, len(s))}
 	for i := range b.left {
 		b.left[i] = i
@@ -64,10 +64,10 @@ func (c *charger) settleAtHolders(ctx context.Context, search search, s ...bucke
 		if v == nil {
 			return b.answers, ErrNotReady
 		}
-		if err := b.settleOnce(ctx, v, &search); err != nil {
+		if err := b.settleOnce(ctx, v, &budget); err != nil {
 			return b.answers, err
 		}
-		if len(b.left) > 0 && !c.asker.awaitHolder(ctx, &search) {
+		if len(b.left) > 0 && !c.forwarder.awaitHolder(ctx, &budget) {
 			if ctx.Err() != nil {
 				return b.answers, ctx.Err()
 			}
@@ -82,13 +82,13 @@ func (c *charger) settleAtHolders(ctx context.Context, search search, s ...bucke
 
 // settlements is the state of one call of settleAtHolders.
 type settlements struct {
-	charger  *charger
-	all      []bucket.Settlement
-	answers  []bucket.Settled
-	left     []int               // the settlements that are not done yet, as indexes into the field all
-	dropped  []<-chan struct{}   // results of forgetDenials
-	previous map[int]ring.Member // by the first settlement of a group: the last member that did not hold it
-	isApart  bool                // a member has refused a group, so from then on each partition has a group of its own
+	charger           *charger
+	all               []bucket.Settlement
+	answers           []bucket.Settled
+	left              []int               // the settlements that are not done yet, as indexes into the field all
+	dropped           []<-chan struct{}   // results of forgetDenials
+	previous          map[int]ring.Member // by the first settlement of a group: the last member that did not hold it
+	splitsByPartition bool                // a member has refused a group, so from then on each partition has a group of its own
 }
 
 // A settlementGroup has the settlements for one member.
@@ -100,14 +100,14 @@ type settlementGroup struct {
 }
 
 // settleOnce sends the remaining settlements to their holders, as far as this node knows them. Unanswered ones stay in b.left.
-func (b *settlements) settleOnce(ctx context.Context, v *peers.View, s *search) error {
+func (b *settlements) settleOnce(ctx context.Context, v *peers.View, s *retryBudget) error {
 	var groups []*settlementGroup
 	type place struct{ to, partition int }
 	byPlace := make(map[place]*settlementGroup)
 	for _, i := range b.left {
 		p := v.Table.Partition(ring.Hash(b.all[i].Key))
 		at := place{b.charger.driver.HolderIndex(v, p), anyPartition}
-		if b.isApart { // a member refuses a whole group if it lacks one of the partitions
+		if b.splitsByPartition { // a member refuses a whole group if it lacks one of the partitions
 			at.partition = int(p)
 		}
 		if byPlace[at] == nil {
@@ -124,7 +124,7 @@ func (b *settlements) settleOnce(ctx context.Context, v *peers.View, s *search) 
 	}
 	var failed error
 	for _, g := range groups {
-		if err := b.awaitAnswer(ctx, v, g, s.until); err != nil {
+		if err := b.awaitAnswer(ctx, v, g, s.deadline); err != nil {
 			failed = err
 		}
 	}
@@ -132,14 +132,14 @@ func (b *settlements) settleOnce(ctx context.Context, v *peers.View, s *search) 
 }
 
 // sendAsk asks the member of g to settle.
-func (b *settlements) sendAsk(v *peers.View, g *settlementGroup, within *search) {
+func (b *settlements) sendAsk(v *peers.View, g *settlementGroup, within *retryBudget) {
 	m := v.Members[g.to]
 	if m.Conn == nil {
 		return
 	}
 	g.ask, g.sent = b.charger.peers.NewAsk(OpSettle), b.charger.self.now()
 	g.ask.Epoch = v.Table.Epoch()
-	b.charger.asker.setWaits(g.ask, g.sent, within)
+	b.charger.forwarder.setWaits(g.ask, g.sent, within)
 	for _, i := range g.of {
 		s := &b.all[i]
 		g.ask.Checks = append(g.ask.Checks, Check{
@@ -162,10 +162,10 @@ func (b *settlements) awaitAnswer(ctx context.Context, v *peers.View, g *settlem
 		return ctx.Err() // the transport still uses the ask
 	}
 	defer b.charger.peers.ReleaseAsk(g.ask)
-	b.charger.asker.recordHealth(m, g.ask, g.sent)
+	b.charger.forwarder.recordHealth(m, g.ask, g.sent)
 	switch b.charger.peers.Classify(m, g.ask) {
 	case peers.Gone:
-		b.charger.asker.onExit(m.ID, g.ask)
+		b.charger.forwarder.onExit(m.ID, g.ask)
 		fallthrough
 	case peers.Unanswered, peers.Malformed:
 		b.left = append(b.left, g.of...)
@@ -177,13 +177,13 @@ func (b *settlements) awaitAnswer(ctx context.Context, v *peers.View, g *settlem
 			}
 		}
 	case peers.NotHolder:
-		b.charger.asker.onNotHolder(m.ID, g.ask, b.previous[g.of[0]])
+		b.charger.forwarder.onNotHolder(m.ID, g.ask, b.previous[g.of[0]])
 		if b.previous == nil {
 			b.previous = make(map[int]ring.Member)
 		}
 		b.previous[g.of[0]] = m.ID
 		b.left = append(b.left, g.of...)
-		b.isApart = b.isApart || g.ask.Answer.Holder != m.ID // a holder whose heir is late names itself
+		b.splitsByPartition = b.splitsByPartition || g.ask.Answer.Holder != m.ID // a holder whose heir is late names itself
 	case peers.Rejected:
 		return protocol.AnswerError(g.ask)
 	}
@@ -194,8 +194,8 @@ func (b *settlements) awaitAnswer(ctx context.Context, v *peers.View, g *settlem
 // until one of the keys has another holder or this node has no quorum.
 func (b *settlements) awaitAsk(ctx context.Context, v *peers.View, g *settlementGroup) bool {
 	c, m := b.charger, v.Members[g.to]
-	hasMoved := func(i int) bool { return c.asker.isReplaced(v.Table.Partition(ring.Hash(b.all[i].Key)), m) }
-	return c.asker.awaitSlowAsk(ctx, m, g.ask, g.sent, func() bool { return !c.driver.Outage().IsCertain() && !slices.ContainsFunc(g.of, hasMoved) })
+	hasMoved := func(i int) bool { return c.forwarder.isReplaced(v.Table.Partition(ring.Hash(b.all[i].Key)), m) }
+	return c.forwarder.awaitSlowAsk(ctx, m, g.ask, g.sent, func() bool { return !c.driver.Outage().IsCertain() && !slices.ContainsFunc(g.of, hasMoved) })
 }
 
 // settleOwn settles the settlements of g in this node's own store. If this node does not hold a key, or its heir is late, the
@@ -209,7 +209,7 @@ func (b *settlements) settleOwn(ctx context.Context, v *peers.View, g *settlemen
 		p, err := v.Table.Partition(ring.Hash(s.Key)), bucket.ErrMoved
 		if b.charger.driver.Decides(now) {
 			var dropped <-chan struct{}
-			b.answers[i], dropped, err = b.charger.holder.settleHere(now, p, s)
+			b.answers[i], dropped, err = b.charger.holder.settleLocal(now, p, s)
 			if dropped != nil {
 				b.dropped = append(b.dropped, dropped)
 			}

@@ -53,14 +53,14 @@ const (
 
 // counts has the numbers of decisions by holders. Leases, cached denials and the fallback count their own decisions.
 type counts struct {
-	here, asked telemetry.Counter // decisions for this node's own callers: by this node, and by other holders
-	peers       telemetry.Counter // decisions of this node for other nodes
+	local, forwarded telemetry.Counter // decisions for this node's own callers: by this node, and by other holders
+	peers            telemetry.Counter // decisions of this node for other nodes
 }
 
 // Decisions returns how many checks the node has answered, by the source of the decision.
 func (n *Node) Decisions() Decisions {
 	return Decisions{
-		Here: n.checker.counts.here.Sum(), Asked: n.checker.counts.asked.Sum(), Degraded: n.fallback.outcomes.Sum(), Peers: n.checker.counts.peers.Sum(),
+		Here: n.checker.counts.local.Sum(), Asked: n.checker.counts.forwarded.Sum(), Degraded: n.fallback.outcomes.Sum(), Peers: n.checker.counts.peers.Sum(),
 		Lease:  Count{Allowed: n.borrower.Checks()},
 		Denial: Count{Denied: n.denials.Repeated()},
 	}

@@ -92,33 +92,33 @@ func (n *Node) openCore(partitions int) error {
 func (n *Node) connectRequestPath() {
 	maxKeys, _ := n.store.Most()
 	shares := share.New(n.self.base, maxKeys)
-	n.asker = asker{self: &n.self, peers: n.peers, driver: n.driver}
-	n.asker.lastHold.Store(n.self.boot) // above every Ask.Hold of earlier runs, which other nodes may still remember
-	n.borrower = borrow.New(lender{&n.asker}, n.hot)
+	n.forwarder = forwarder{self: &n.self, peers: n.peers, driver: n.driver}
+	n.forwarder.lastHold.Store(n.self.boot) // above every Ask.Hold of earlier runs, which other nodes may still remember
+	n.borrower = borrow.New(lender{&n.forwarder}, n.hot)
 
 	n.denials = denials.Cache{Routes: n.driver, View: n.peers.View, Now: n.self.now, Hot: n.hot, PeerWait: n.self.config.PeerWait}
 
 	n.fallback = fallback{self: &n.self, guard: n.guard, driver: n.driver, chargeNow: n.chargeNow, shares: shares, charges: newChargeQueue()}
 	n.holder = holder{
-		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, store: n.store, journal: n.journal, asker: &n.asker,
+		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, store: n.store, journal: n.journal, forwarder: &n.forwarder,
 		chargeNow: n.chargeNow, denials: &n.denials, borrower: n.borrower, fallback: &n.fallback,
 	}
 	n.holder.committer = commit.New(commit.Config{
 		Driver: n.driver, Peers: n.peers, Journal: n.journal, Guard: n.guard, Now: n.self.now,
-		PeerWait: n.self.config.PeerWait, SlowWait: n.asker.slowWait(), IsJournalRejection: isJournalRejection,
+		PeerWait: n.self.config.PeerWait, SlowWait: n.forwarder.slowPeerWait(), IsJournalRejection: isJournalRejection,
 	})
 	n.holder.grants, n.refunds = holds.New(holds.Config{
 		Now: n.self.now, Routes: n.driver, Store: n.store, Peers: n.peers, Tasks: n.guard, SendRefund: n.holder.sendQueuedRefund,
-		PeerWait: n.self.config.PeerWait, SlowWait: n.asker.slowWait(), MinPause: pauseMin, MaxPause: pauseMax,
+		PeerWait: n.self.config.PeerWait, SlowWait: n.forwarder.slowPeerWait(), MinPause: minBackoffStep, MaxPause: maxBackoffStep,
 	})
 	n.holder.refunds = n.refunds
 	n.charger = charger{
-		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, asker: &n.asker, holder: &n.holder, fallback: &n.fallback,
+		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, forwarder: &n.forwarder, holder: &n.holder, fallback: &n.fallback,
 		chargeNow: n.chargeNow, shares: shares,
 	}
 	n.driver.OnTakeovers = n.charger.onTakeovers
 	n.checker = checker{
-		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, store: n.store, journal: n.journal, asker: &n.asker,
+		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, store: n.store, journal: n.journal, forwarder: &n.forwarder,
 		holder: &n.holder, borrower: n.borrower, denials: &n.denials, fallback: &n.fallback, refunds: n.refunds,
 		backlog: backlog.New(n.self.log),
 	}
@@ -132,7 +132,7 @@ func (n *Node) connectMembership() {
 		IsSlow: n.peers.IsSlow,
 	})
 	n.membership = membership{
-		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, asker: &n.asker, detector: n.detector, joiner: newJoiner(n),
+		self: &n.self, guard: n.guard, peers: n.peers, driver: n.driver, forwarder: &n.forwarder, detector: n.detector, joiner: newJoiner(n),
 		election: election.New(election.Config{
 			Self: n.self.name, Boot: n.self.boot, Auto: c.Role == RoleAuto, Gateway: c.Role == RoleGateway, Holders: c.Holders, Log: n.self.log,
 			Now: n.self.now, IsLeaving: n.self.leaving.Load, Inspect: n.driver.Inspect,

@@ -4,7 +4,7 @@
 // Handler answers. Package cluster has the Handler, and transport/peer a Transport over gRPC.
 //
 // To add an operation: add an Op in ask.go, its fields in transport/peer's askwire.go and answerwire.go, and its handler in
-// cluster/handler.go. Raise newestVersion if a node has to know whether another one supports the operation.
+// cluster/decide.go. Raise newestVersion if a node has to know whether another one supports the operation.
 package protocol
 
 import (

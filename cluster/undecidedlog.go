@@ -29,12 +29,12 @@ func (u *undecidedCount) take() (count int, silent []ring.Member) {
 	return count, silent
 }
 
-// recordRefusal counts the request with index k for the log, if it is undecided.
-func (j *jointCheck) recordRefusal(k int) {
-	if !j.decisions[k].Undecided {
+// recordUndecided counts request k for the log, if it is undecided.
+func (mc *multiCheck) recordUndecided(k int) {
+	if !mc.decisions[k].Undecided {
 		return
 	}
-	u, m := &j.checker.fallback.undecided, j.checker.driver.HolderOf(j.partition(k))
+	u, m := &mc.checker.fallback.undecided, mc.checker.driver.HolderOf(mc.partition(k))
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.count++

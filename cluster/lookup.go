@@ -161,7 +161,7 @@ func (n *Node) awaitFindings(ctx context.Context, m *peers.Member, q lookupAsk) 
 		var a lookupAnswer
 		if m.Conn == nil {
 			a = n.answerLookup(q)
-		} else if _, err := n.asker.askInJSON(ctx, m, q, &a); err != nil {
+		} else if _, err := n.forwarder.askInJSON(ctx, m, q, &a); err != nil {
 			return Findings{}, fmt.Errorf("it did not respond: %w", err)
 		}
 		switch {

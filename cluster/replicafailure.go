@@ -39,14 +39,14 @@ func failureInDecision(d *bucket.Decision) replicaFailure {
 	return heirLate
 }
 
-// journalReason begins the reason for which an heir refuses a change that it cannot record.
+// journalReason begins the reason for which an heir rejects a change that it cannot record.
 const journalReason = "the heir cannot write its journal: "
 
 func journalRejection(err error) Answer {
 	return Answer{Status: Invalid, Flaw: FlawOther, Reason: journalReason + err.Error()}
 }
 
-// isJournalRejection reports whether the answer to a, which is finished, is a journalRejection.
+// isJournalRejection reports whether the finished a got a journalRejection.
 func isJournalRejection(a *Ask) bool {
 	return a.Err == nil && strings.HasPrefix(a.Answer.Reason, journalReason)
 }

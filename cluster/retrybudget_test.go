@@ -99,7 +99,7 @@ func TestMovingPartition(t *testing.T) {
 	for _, tt := range []struct {
 		rule        bucket.OnLost
 		least, most time.Duration
-	}{{bucket.Allow, timing.MoveWait, timing.MoveWait}, {bucket.Deny, arrives, arrives + 2*pauseMax}} {
+	}{{bucket.Allow, timing.MoveWait, timing.MoveWait}, {bucket.Deny, arrives, arrives + 2*maxBackoffStep}} {
 		bubble.Test(t, func(t *testing.T) {
 			var began time.Time
 			n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {

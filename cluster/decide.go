@@ -1,0 +1,316 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/denials"
+	"github.com/noriahq/noria/cluster/internal/holds"
+	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/cluster/telemetry"
+	"github.com/noriahq/noria/ring"
+)
+
+// Answer implements Handler. It serves a batch of Asks from another node, with one clock reading.
+func (n *Node) Answer(from ring.Member, asks []Ask) {
+	defer n.catchAnswers(asks)
+	now := n.self.now()
+	v := n.peers.View()
+	if len(asks) > 1 && v != nil {
+		n.holder.prefetch(asks)
+	}
+	var awaited []int
+	mustCommit := false
+	for i := range asks {
+		a := &asks[i]
+		switch {
+		case a.Op == OpTell:
+			a.Answer = Answer{}
+			isAwaited, isMoved := n.driver.OnTell(from, a)
+			if mustCommit = mustCommit || isAwaited || isMoved; isAwaited && n.journal.IsEnabled() {
+				awaited = append(awaited, i)
+			}
+		case a.Op == OpReport:
+			a.Answer = Answer{}
+			n.onReport(a)
+		case a.Op == protocol.OpLedger:
+			a.Answer = Answer{}
+			n.ledger.Answer(from, a)
+		case a.Op == protocol.OpSchedule:
+			a.Answer = answerSchedule(n.scheduler, from, a.Body)
+		case v == nil:
+			a.Answer = Answer{Status: NotHolder}
+		default:
+			n.holder.serveAsk(now, v, from, a)
+		}
+	}
+	if mustCommit {
+		n.commitTells(asks, awaited)
+	}
+	if v != nil {
+		n.checker.counts.peers.AddCount(countTakes(asks))
+		n.holder.replicateResponses(asks)
+	}
+}
+
+// serveAsk executes a forwarded operation, or redirects it if this node is not the active holder.
+func (h *holder) serveAsk(now bucket.Instant, v *peers.View, from ring.Member, a *Ask) {
+	a.Answer = Answer{Epoch: v.Table.Epoch()}
+	if reason := h.validateAsk(a); reason != "" {
+		a.Answer.Status, a.Answer.Reason, a.Answer.Flaw = Invalid, reason, FlawOther
+		return
+	}
+	if a.Op == OpForget {
+		for i := range a.Checks {
+			h.onForget(a.Checks[i].Request.Key, a.Checks[i].BlockFor)
+		}
+		a.Answer.Status, a.Answer.Holder = Decided, h.self.name
+		return
+	}
+	if a.Op == OpInquire {
+		if a.Answer.Status, a.Answer.Holder = Decided, h.self.name; h.refunds.MayRefund(a.Checks[0].Request.Key, a.Hold) {
+			a.Answer.Held = 1
+		}
+		return
+	}
+	if a.Op == OpCollect {
+		h.onCollect(from, a)
+		return
+	}
+	if p, ok := h.firstNotHeld(now, a); ok {
+		a.Answer.Status = NotHolder
+		if a.Answer.Holder, a.Answer.Term = h.driver.Route(p); a.Answer.Holder == h.self.name && !h.driver.Decides(now) {
+			a.Answer.Holder = ""
+		}
+		return
+	}
+	_, a.Answer.Term = h.driver.Route(a.Checks[0].Partition)
+	switch err := h.doOperation(now, from, a); {
+	case err == nil:
+		a.Answer.Status, a.Answer.Holder = Decided, h.self.name
+	case errors.Is(err, bucket.ErrMoved): // the members are changing, and the next holder will be known soon
+		a.Answer.Status = NotHolder
+	default:
+		a.Answer.Status, a.Answer.Reason, a.Answer.Flaw = Invalid, err.Error(), protocol.FlawOf(err)
+	}
+}
+
+// validateAsk describes what is wrong with the number or the partitions of a's checks, or returns
+// "". The store validates the requests.
+func (h *holder) validateAsk(a *Ask) string {
+	if len(a.Checks) == 0 || len(a.Checks) > MaxChecks {
+		return fmt.Sprintf("%d checks, expected 1 to %d", len(a.Checks), MaxChecks)
+	}
+	for i := range a.Checks {
+		c := &a.Checks[i]
+		if int(c.Partition) >= h.driver.Partitions() {
+			return fmt.Sprintf("partition %d, expected 0 to %d", c.Partition, h.driver.Partitions()-1)
+		}
+	}
+	return ""
+}
+
+// firstNotHeld returns the first of a's partitions that this node may not decide, if any.
+func (h *holder) firstNotHeld(now bucket.Instant, a *Ask) (ring.Partition, bool) {
+	decides := h.driver.Decides(now)
+	for i := range a.Checks {
+		if c := &a.Checks[i]; !decides || !h.driver.Holds(c.Partition) && !h.mayServeEarly(now, a.Op, c) {
+			h.driver.Await(c.Partition)
+			return c.Partition, true
+		}
+	}
+	return 0, false
+}
+
+// mayServeEarly reports whether this node holds c's partition, and may execute op before the
+// charges of shares from a failover have arrived.
+func (h *holder) mayServeEarly(now bucket.Instant, op Op, c *Check) bool {
+	switch op {
+	case OpCharge:
+		return h.driver.IsHolder(c.Partition)
+	case OpTake, OpRefund:
+		return h.fallback.mayTake(now, c.Partition, &c.Request.Limit)
+	default:
+		h.driver.ResolveDoubt(c.Partition)
+		return false
+	}
+}
+
+// doOperation executes a's operation. This node must hold its partitions.
+func (h *holder) doOperation(now bucket.Instant, from ring.Member, a *Ask) error {
+	switch a.Op {
+	case OpTake:
+		return h.onTake(now, holds.ID{From: from, Number: a.Hold}, a)
+	case OpRefund:
+		return h.onRefund(now, holds.ID{From: from, Number: a.Hold}, a)
+	case OpReset:
+		return eachCheck(a, func(c *Check) error {
+			_, err := h.resetLocal(c.Partition, c.Request.Key)
+			return err
+		})
+	case OpBlock:
+		return eachCheck(a, func(c *Check) error { return h.store.Block(now, int(c.Partition), &c.Request, c.BlockFor) })
+	case OpLend:
+		return h.onLend(now, from, a)
+	case OpSettle:
+		return eachCheck(a, func(c *Check) (err error) {
+			s := settlementOf(c)
+			var dropped <-chan struct{}
+			c.Settled, dropped, err = h.settleLocal(now, c.Partition, &s)
+			a.Answer.Denying = a.Answer.Denying || dropped != nil
+			return err
+		})
+	case OpCharge:
+		return eachCheck(a, func(c *Check) error { return h.chargeLocal(now, c.Partition, &c.Request) })
+	case OpGive, OpDrain:
+		if len(a.Checks) != 1 {
+			return fmt.Errorf("a refund or drain requires exactly one check, not %d", len(a.Checks))
+		}
+		return eachCheck(a, func(c *Check) (err error) {
+			var dropped <-chan struct{}
+			c.Decision, dropped, err = h.giveOrDrain(now, a.Op, c.Partition, &c.Request)
+			a.Answer.Denying = dropped != nil
+			return err
+		})
+	default:
+		return fmt.Errorf("unknown operation %d", a.Op)
+	}
+}
+
+// eachCheck calls do for each check of a, until the first error.
+func eachCheck(a *Ask, do func(c *Check) error) error {
+	for i := range a.Checks {
+		if err := do(&a.Checks[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// onTake charges a's checks, and records how long the sender may cache denials. A concurrent refund
+// may miss that record, so onTake checks h.given afterward, and invalidates the denials itself.
+func (h *holder) onTake(now bucket.Instant, id holds.ID, a *Ask) error {
+	given := h.given.Load()
+	if err := h.takeForPeer(now, id, a); err != nil {
+		return err
+	}
+	for i := range a.Checks {
+		c := &a.Checks[i]
+		wait := denials.Lifetime(&c.Request, &c.Decision)
+		if wait <= 0 {
+			continue
+		}
+		h.denialExpiries.extend(c.Request.Key, now+bucket.Instant(wait))
+		if h.given.Load() != given {
+			h.forgetUnlessBlocked(now, c.Partition, c.Request.Key)
+		}
+	}
+	return nil
+}
+
+// takeForPeer charges a's checks. If a refund may follow, it records the tokens under id.
+func (h *holder) takeForPeer(now bucket.Instant, id holds.ID, a *Ask) error {
+	if len(a.Checks) == 1 && id.Number == 0 && !a.Checks[0].Request.Limit.HasBan() {
+		c := &a.Checks[0]
+		err := h.store.TakeInto(now, int(c.Partition), &c.Request, &c.Decision)
+		if d := &c.Decision; err == nil && (!d.Allowed || d.Remaining < c.Request.Cost) { // an allowed request may lead to a cached denial
+			a.Answer.Ticket = h.grants.TicketFor(now, c.Partition, &c.Request, &c.Decision, a.Ticket)
+		}
+		return err
+	}
+	b := h.newBatch()
+	items := appendItems(b.items[:0], a.Checks)
+	defer func() {
+		clear(b.items[:min(len(items), batchSize)])
+		h.batches.Put(b)
+	}()
+	revoked, ticket, err := h.grants.TakeForPeer(now, id, items, a.Ticket)
+	if len(revoked) > 0 {
+		h.refundLocal(now, id, a.Checks, revoked)
+	}
+	if err != nil {
+		return err
+	}
+	for i := range items {
+		a.Checks[i].Decision = items[i].Decision
+	}
+	a.Answer.Ticket = ticket
+	return nil
+}
+
+// appendItems appends store items that point into checks.
+func appendItems(items []bucket.Item, checks []Check) []bucket.Item {
+	items = slices.Grow(items, len(checks))
+	for i := range checks {
+		items = append(items, bucket.Item{Partition: int(checks[i].Partition), Request: &checks[i].Request})
+	}
+	return items
+}
+
+// onRefund refunds the earlier take with the same id.
+func (h *holder) onRefund(now bucket.Instant, id holds.ID, a *Ask) error {
+	if !h.refundLocal(now, id, a.Checks, h.grants.Revoke(now, id)) {
+		return bucket.ErrMoved
+	}
+	return nil
+}
+
+// prefetch loads the routes of asks into the CPU cache. With many keys, sequential cache misses
+// take longer than the decisions.
+func (h *holder) prefetch(asks []Ask) {
+	for i := range asks {
+		if checks := asks[i].Checks; len(checks) > 0 && int(checks[0].Partition) < h.driver.Partitions() {
+			h.driver.Holds(checks[0].Partition) // in a short loop these loads overlap
+		}
+	}
+}
+
+// countTakes counts the final decisions in asks, by outcome.
+func countTakes(asks []Ask) (c telemetry.Count) {
+	for i := range asks {
+		a := &asks[i]
+		if a.Op != OpTake || a.Answer.Status != Decided || a.Answer.Ticket != 0 && !isAllAllowed(a.Checks) {
+			continue
+		}
+		for k := range a.Checks {
+			if a.Checks[k].Decision.Allowed {
+				c.Allowed++
+			} else {
+				c.Denied++
+			}
+		}
+	}
+	return c
+}
+
+func isAllAllowed(checks []Check) bool {
+	for i := range checks {
+		if !checks[i].Decision.Allowed {
+			return false
+		}
+	}
+	return true
+}
+
+// settlementOf converts a check of an OpSettle.
+func settlementOf(c *Check) bucket.Settlement {
+	r := &c.Request
+	return bucket.Settlement{Key: r.Key, ID: r.ID, Cost: r.Cost, Renew: r.Reserve, Outcome: c.Outcome}
+}
+
+// Hello implements Handler. It rejects nodes with another label or ring, or no common protocol.
+func (n *Node) Hello(h Hello) error {
+	mine := n.self.hello()
+	switch {
+	case !protocol.HaveCommonVersion(h, mine):
+		return fmt.Errorf("%w: %s uses protocol %s, %s uses %s", ErrMismatch, h.ID, protocol.Versions(h), mine.ID, protocol.Versions(mine))
+	case h.Label != mine.Label:
+		return fmt.Errorf("%w: %s belongs to cluster %q, %s to %q", ErrMismatch, h.ID, h.Label, mine.ID, mine.Label)
+	case h.Ring != mine.Ring:
+		return fmt.Errorf("%w: %s has the ring %q, %s has %q", ErrMismatch, h.ID, h.Ring, mine.ID, mine.Ring)
+	}
+	return nil
+}

@@ -1,0 +1,182 @@
+package cluster
+
+import (
+	"context"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/denials"
+	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/ring"
+)
+
+// forwardCheck decides a request that the local store has not, and writes the result to d. The key
+// has hash h and is in partition p. A nil budget starts a new one.
+func (c *checker) forwardCheck(ctx context.Context, h uint64, p ring.Partition, req *bucket.Request, budget *retryBudget, d *bucket.Decision) error {
+	*d = bucket.Decision{}
+	if needsHold(req) {
+		return storeOnlyDecision(d)(c.checkAll(ctx, []bucket.Request{*req}, budget))
+	}
+	isDecided, expired, err := c.decideFromLeaseOrCache(ctx, h, req, d, true)
+	if isDecided {
+		c.recordWatched(h, req, d)
+	}
+	if isDecided || err != nil {
+		return err
+	}
+	k := forwardedCheck{hash: h, part: p, to: c.driver.HolderOf(p), sent: c.self.now(), expired: expired}
+	if budget == nil {
+		began := c.forwarder.newRetryBudget(ctx, k.sent)
+		budget = &began
+	}
+	if !k.to.IsHealthyPeer() {
+		return storeOnlyDecision(d)(c.runMultiCheck(ctx, c.newMultiCheck([]bucket.Request{*req}, budget), expired))
+	}
+	c.prepareAsk(ctx, &k, req, budget)
+	k.to.Conn.Ask(k.ask)
+	if k.isFinished, err = awaitAskOrLate(ctx, k.ask); err != nil {
+		return c.onCanceled(&k, err)
+	}
+	if c.readDecision(&k, req, d) {
+		return nil
+	}
+	return c.retryForward(ctx, &k, req, budget, d)
+}
+
+// storeOnlyDecision returns a function that stores the result of a one-request check in d.
+func storeOnlyDecision(d *bucket.Decision) func(bucket.Decisions, error) error {
+	return func(ds bucket.Decisions, err error) error {
+		if err == nil {
+			*d = ds[0]
+		}
+		return err
+	}
+}
+
+// A forwardedCheck is the first Ask for one request, to a healthy holder. It rarely needs a retry.
+type forwardedCheck struct {
+	hash       uint64 // of the key
+	part       ring.Partition
+	expired    *denials.Denial // from decideFromLeaseOrCache; may be nil
+	to         *peers.Member
+	ask        *Ask
+	sent       bucket.Instant
+	isFinished bool                            // the Ask is done, not just late
+	onEnd      func(s AnswerStatus, err error) // from Config.Trace; may be nil
+}
+
+// prepareAsk builds k's Ask for req.
+func (c *checker) prepareAsk(ctx context.Context, k *forwardedCheck, req *bucket.Request, budget *retryBudget) {
+	k.ask = c.forwarder.newTake(k.sent, budget)
+	k.ask.Checks = append(k.ask.Checks, Check{})
+	k.ask.Checks[0].Partition, k.ask.Checks[0].Request = k.part, *req
+	k.onEnd = c.forwarder.traceAsk(ctx, k.ask, k.to)
+}
+
+// onCanceled ends k with its context's error. The transport still owns the Ask.
+func (c *checker) onCanceled(k *forwardedCheck, err error) error {
+	if k.onEnd != nil {
+		k.onEnd(Decided, err)
+	}
+	c.denials.PassTurn(k.expired)
+	return err
+}
+
+// readDecision reports whether k's response is a final decision. If so, it writes that to d,
+// releases the Ask, and records the decision for leases and cached denials.
+func (c *checker) readDecision(k *forwardedCheck, req *bucket.Request, d *bucket.Decision) bool {
+	a := k.ask
+	if !k.isFinished || a.Err != nil || a.Answer.Status != Decided || a.Answer.Ticket != 0 && !a.Checks[0].Decision.Allowed {
+		return false
+	}
+	if k.onEnd != nil {
+		k.onEnd(Decided, nil)
+	}
+	k.to.OnAnswer()
+	*d = a.Checks[0].Decision
+	d.Node = string(a.Answer.Holder)
+	c.counts.forwarded.Add(d.Allowed)
+	next := c.denials.FromAnswer(k.sent, k.part, req, d, &a.Answer)
+	c.peers.ReleaseAsk(a)
+	c.fallback.blocks.OnDecision(k.sent, req, d)
+	c.recordDemand(k.sent, k.hash, k.part, req, d)
+	if k.expired != nil || next != nil {
+		c.denials.OnAnswer(k.hash, req.Key, k.sent, k.expired, next, d.Remaining)
+	}
+	c.recordWatched(k.hash, req, d)
+	return true
+}
+
+// retryForward continues with a multiCheck after k has failed to bring a final decision.
+func (c *checker) retryForward(ctx context.Context, k *forwardedCheck, req *bucket.Request, budget *retryBudget, d *bucket.Decision) error {
+	mc := c.newMultiCheck([]bucket.Request{*req}, budget)
+	mc.groups = append(mc.groups, group{
+		m: k.to, reqs: []int{0}, state: stateSent, isSilent: !k.isFinished, ask: k.ask, sent: k.sent, isFinished: k.isFinished, onEnd: k.onEnd,
+	})
+	if !k.isFinished {
+		c.peers.OnError(k.to, ErrPeerSilent)
+	}
+	mc.renewAfterStall(ctx, k.sent)
+	return storeOnlyDecision(d)(c.runMultiCheck(ctx, mc, k.expired))
+}
+
+// newTake returns an OpTake to be sent at now. Its Patience outlasts the budget, so that this node
+// learns the outcome even if the caller has stopped waiting.
+func (f *forwarder) newTake(now bucket.Instant, budget *retryBudget) *Ask {
+	q := f.peers.NewAsk(OpTake)
+	f.setWaits(q, now, budget)
+	q.Patience = f.self.config.HolderWait
+	return q
+}
+
+// awaitAsk waits until q is done. After ctx's error, the transport still owns q.
+func awaitAsk(ctx context.Context, q *Ask) error {
+	end := ctx.Done()
+	if end == nil { // a receive costs half as much as a select
+		<-q.Finished()
+		return nil
+	}
+	select {
+	case <-q.Finished():
+		return nil
+	case <-end:
+		return ctx.Err()
+	}
+}
+
+// awaitAskOrLate is awaitAsk, but also returns when q is late. The transport owns q until it is
+// finished.
+func awaitAskOrLate(ctx context.Context, q *Ask) (finished bool, err error) {
+	select {
+	case <-q.Finished():
+		return true, nil
+	case <-q.Overdue():
+		return peers.IsFinished(q), nil
+	case <-ctx.Done():
+		return false, ctx.Err()
+	}
+}
+
+// A Hop is one message to another node on behalf of a request. See Config.Trace.
+type Hop struct {
+	Peer      ring.Member    // the recipient
+	Number    int            // redirects before this hop, from 0 to 2
+	Op        Op             // OpTake for a check
+	Checks    int            // number of requests in the message
+	Partition ring.Partition // the partition of the first request
+}
+
+// traceAsk calls Config.Trace before q is sent, and returns its callback, or nil.
+func (f *forwarder) traceAsk(ctx context.Context, q *Ask, m *peers.Member) func(s AnswerStatus, err error) {
+	if f.self.config.Trace == nil || len(q.Checks) == 0 {
+		return nil
+	}
+	return f.self.config.Trace(ctx, Hop{Peer: m.ID, Number: int(q.Hop), Op: q.Op, Checks: len(q.Checks), Partition: q.Checks[0].Partition})
+}
+
+// traceResult returns the arguments of Config.Trace's callback. err is the result of awaitAsk.
+func traceResult(a *Ask, err error) (AnswerStatus, error) {
+	if err != nil {
+		return Decided, err
+	}
+	return a.Answer.Status, a.Err
+}

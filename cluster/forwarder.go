@@ -1,0 +1,192 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
+)
+
+// A forwarder sends Asks to the holders of partitions, and follows redirects and failovers.
+type forwarder struct {
+	self   *self
+	peers  *peers.Directory
+	driver *driver.Driver
+
+	lastHold atomic.Uint64 // the last Ask.Hold
+}
+
+// errLocalHolder means that there is nothing to forward, because this node holds the partition.
+var errLocalHolder = errors.New("this node is the holder")
+
+// forwardToHolder sends q, any operation but OpTake, to the holder of p. It retries until a member
+// responds with something other than NotHolder, the budget ends, or q may have been executed and is
+// not safe to repeat.
+//
+// The error is errLocalHolder, ctx's error, or a Transport error. After ctx's error, the transport
+// still owns q.
+func (f *forwarder) forwardToHolder(ctx context.Context, q *Ask, p ring.Partition, budget *retryBudget) error {
+	f.driver.Stir() // the response may bring a lease, which ticks renew
+	var previous ring.Member
+	for q.Hop = 0; ; {
+		v := f.peers.View()
+		if v == nil {
+			return ErrNotReady
+		}
+		holder, _ := f.driver.Route(p)
+		if holder == f.self.name {
+			return errLocalHolder
+		}
+		var err error
+		if m := v.Member(holder); m != nil {
+			if err := f.forwardToMember(ctx, q, m, budget); err != nil {
+				return err
+			}
+			switch reply := f.peers.Classify(m, q); reply {
+			case peers.Decided, peers.Rejected:
+				return protocol.AnswerError(q)
+			case peers.NotHolder:
+				isRedirected := f.onNotHolder(m.ID, q, previous)
+				if previous = m.ID; isRedirected && q.Hop < maxRedirects {
+					q.Hop++
+					continue
+				}
+			default:
+				if err = q.Err; ctx.Err() != nil || !f.mayResend(q, m, budget, reply) {
+					return err
+				}
+			}
+		}
+		if q.Hop = 0; !f.awaitHolder(ctx, budget) {
+			return noHolderError(ctx, p, err)
+		}
+	}
+}
+
+// noHolderError returns the error for an exhausted retry budget. err is the last Ask's, or nil.
+func noHolderError(ctx context.Context, p ring.Partition, err error) error {
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case err != nil:
+		return err
+	}
+	return fmt.Errorf("%w: partition %d has no holder yet", ErrPeerLost, p)
+}
+
+// mayResend reports whether q, to which m has not responded, may be sent again.
+func (f *forwarder) mayResend(q *Ask, m *peers.Member, budget *retryBudget, reply peers.Reply) bool {
+	switch {
+	case reply == peers.Malformed:
+		return false
+	case reply == peers.Gone:
+		f.onExit(m.ID, q)
+		return true
+	}
+	return (q.Unsent || isRepeatable(q)) && (budget.waitsForSilent || f.hasJustClosed(m, q.Err))
+}
+
+// forwardToMember sends q to m and waits until it is done, or returns ctx's error.
+func (f *forwarder) forwardToMember(ctx context.Context, q *Ask, m *peers.Member, budget *retryBudget) error {
+	sent := f.self.now()
+	f.setWaits(q, sent, budget)
+	q.Answer, q.Unsent = Answer{}, false
+	onEnd := f.traceAsk(ctx, q, m)
+	m.Conn.Ask(q)
+	err := awaitAsk(ctx, q)
+	if onEnd != nil {
+		onEnd(traceResult(q, err))
+	}
+	if err != nil {
+		return err
+	}
+	f.recordHealth(m, q, sent)
+	return nil
+}
+
+// recordHealth records whether m responded to the finished q. A member that is only slow with sync
+// work does not count as lost.
+func (f *forwarder) recordHealth(m *peers.Member, q *Ask, sent bucket.Instant) {
+	isSync := q.Op == OpSettle || q.Checks[0].Request.Durability == bucket.Sync
+	isLoaded := errors.Is(q.Err, ErrPeerBusy) || errors.Is(q.Err, ErrPeerSilent) && peers.IsSlow(f.self.now().Sub(sent), q.Most)
+	if !isSync || !isLoaded {
+		f.peers.RecordHealth(m, q)
+	}
+}
+
+// awaitSlowAsk is peers.AwaitLate for an Ask that may wait for m's heir or disk.
+func (f *forwarder) awaitSlowAsk(ctx context.Context, m *peers.Member, q *Ask, sent bucket.Instant, isWanted func() bool) bool {
+	return peers.AwaitLate(ctx.Done(), q, func() {
+		if !peers.IsSlow(f.self.now().Sub(sent), q.Most) {
+			f.peers.OnError(m, ErrPeerSilent)
+		}
+	}, isWanted)
+}
+
+// isRepeatable reports whether q is charged only once even if it is sent twice.
+func isRepeatable(q *Ask) bool {
+	for i := range q.Checks {
+		if r := &q.Checks[i].Request; r.ID == "" && r.Cost != 0 {
+			return false
+		}
+	}
+	return q.Hold == 0
+}
+
+// hasJustClosed reports whether err means that m closed its connection less than timing.HeirWait
+// ago. Its process has probably exited, and then its heir takes over within that time.
+func (f *forwarder) hasJustClosed(m *peers.Member, err error) bool {
+	now := f.self.now()
+	return errors.Is(err, ErrPeerLost) && now.Sub(m.LostSince(now)) < timing.HeirWait
+}
+
+// isReplaced reports whether p has moved from the unresponsive m to a holder not known to be lost.
+func (f *forwarder) isReplaced(p ring.Partition, m *peers.Member) bool {
+	next, _ := f.driver.Route(p)
+	return next != m.ID && f.driver.AnswersFor(p)
+}
+
+// onNotHolder updates the routes from a NotHolder response, and reports whether an immediate retry
+// is useful. previous is the member that was tried before from, or "".
+func (f *forwarder) onNotHolder(from ring.Member, q *Ask, previous ring.Member) (isRedirected bool) {
+	p := q.Checks[0].Partition
+	if slices.ContainsFunc(q.Checks, func(c Check) bool { return c.Partition != p }) {
+		return true // the response does not say which partition, so each is retried separately
+	}
+	f.driver.Step(func(c *core.Core, _ bucket.Instant) {
+		c.Learn(p, q.Answer.Holder, q.Answer.Term)
+		if previous != "" && previous != from && q.Answer.Holder == previous { // the two name each other: see Unlearn
+			c.Unlearn(p)
+		}
+	})
+	next, _ := f.driver.Route(p)
+	return next != from && next != previous && next != ""
+}
+
+// onExit records, for each partition in q, that m's process has exited.
+func (f *forwarder) onExit(m ring.Member, q *Ask) {
+	f.driver.Step(func(c *core.Core, _ bucket.Instant) {
+		for i := range q.Checks {
+			c.Lost(q.Checks[i].Partition, m)
+		}
+	})
+}
+
+// isDeniedByStartup reports whether dec is a denial only because this node is starting and p has
+// never had a holder. The key is then unused, so the caller gets ErrNotReady instead.
+func (f *forwarder) isDeniedByStartup(p ring.Partition, dec *bucket.Decision) bool {
+	if dec.Allowed || f.self.config.Role == RoleGateway || f.self.hasServed() { // a gateway without holders applies OnLost
+		return false
+	}
+	_, term := f.driver.Route(p)
+	return term == 0
+}

@@ -1,0 +1,164 @@
+package cluster
+
+import (
+	"context"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/holds"
+	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/ring"
+)
+
+// rollBack refunds all charges, including uncertain ones, and waits for the holders that are not
+// late. holds.Refunds retries unconfirmed refunds, at whichever member then holds the partition.
+func (mc *multiCheck) rollBack(ctx context.Context) {
+	type sentRefund struct {
+		g   *group
+		ask *Ask
+	}
+	var replicas []replica
+	sent := make([]sentRefund, 0, len(mc.groups))
+	for i := range mc.groups {
+		switch g := &mc.groups[i]; {
+		case g.state == stateSent:
+			mc.abandon(g)
+		case g.hold == 0:
+		case g.ask != nil:
+			sent = append(sent, sentRefund{g, mc.sendRefund(g)})
+		case mc.checker.holder.refundLocal(mc.checker.self.now(), holds.ID{From: mc.checker.self.name, Number: g.hold}, mc.appendChecks(nil, g), g.holds):
+			if mc.onRefunded(g); mc.checker.journal.IsEnabled() {
+				replicas = mc.checker.holder.addRefunded(replicas, mc.appendChecks(nil, g))
+			}
+		default:
+			mc.refundLater(g)
+		}
+	}
+	mc.restoreDecisions()
+	mc.returnToLeases()
+	if len(replicas) > 0 {
+		mc.checker.holder.replicateAll(ctx, replicas)
+	}
+	for _, r := range sent {
+		if awaitAsk(ctx, r.ask) != nil {
+			mc.refundLater(r.g) // the outcome is unknown
+			continue
+		}
+		if mc.checker.peers.Classify(r.g.m, r.ask) == peers.Decided {
+			mc.onRefunded(r.g)
+		} else {
+			mc.refundLater(r.g)
+		}
+		mc.checker.peers.ReleaseAsk(r.ask)
+	}
+	for i := range mc.groups {
+		mc.closeHold(&mc.groups[i])
+	}
+}
+
+// abandon stops waiting for g's Ask. The holder may still execute it, so a hold gets a refund.
+func (mc *multiCheck) abandon(g *group) {
+	g.endTrace(Decided, ErrPeerSilent)
+	mc.refundLater(g)
+	mc.closeHold(g)
+	g.state, g.ask, g.isFinished, mc.needsHolds = stateUndecided, nil, false, true
+}
+
+func (mc *multiCheck) sendRefund(g *group) *Ask {
+	a := mc.checker.peers.NewAsk(OpRefund)
+	mc.checker.forwarder.setWaits(a, mc.checker.self.now(), &retryBudget{deadline: mc.budget.deadline})
+	a.Hold, a.Epoch = g.hold, mc.v.Table.Epoch()
+	a.Checks = mc.appendChecks(a.Checks, g)
+	g.m.Conn.Ask(a)
+	return a
+}
+
+// refundLater retries the refund of g's hold in the background.
+func (mc *multiCheck) refundLater(g *group) {
+	if g.hold == 0 {
+		return
+	}
+	mc.hasRefunds = true
+	for _, check := range mc.appendChecks(nil, g) {
+		if check.Request.Cost > 0 {
+			mc.checker.refunds.Add(mc.checker.self.now(), holds.Refund{Hold: g.hold, Check: check, Local: g.holds})
+		}
+		if check.Request.Cost > 0 && check.Request.ID == "" && mc.retakeUntil == 0 { // a holder recognizes a repeated ID
+			mc.retakeUntil = max(g.sent, mc.began) + bucket.Instant(timing.RetakeFor)
+		}
+	}
+}
+
+// sendQueuedRefund implements holds.Config.SendRefund.
+func (h *holder) sendQueuedRefund(to ring.Member, r *holds.Refund) (await func(context.Context) bool) {
+	v := h.peers.View()
+	if v == nil || to == h.self.name || v.Member(to) == nil {
+		return func(context.Context) bool {
+			now := h.self.now()
+			return to == h.self.name && h.driver.Decides(now) && h.refundLocal(now, holds.ID{From: to, Number: r.Hold}, []Check{r.Check}, r.Local)
+		}
+	}
+	a, m, sent := h.peers.NewAsk(OpRefund), v.Member(to), h.self.now()
+	a.Hold, a.Epoch, a.Wait, a.Most = r.Hold, v.Table.Epoch(), h.self.config.PeerWait, timing.MoveWait
+	if a.Checks = append(a.Checks, r.Check); r.Check.Request.Durability == bucket.Sync {
+		a.Patience = timing.MaxAttempt // it may be queued behind takes that wait for their heir
+	}
+	m.Conn.Ask(a)
+	return func(ctx context.Context) bool {
+		return h.forwarder.awaitSlowAsk(ctx, m, a, sent, m.IsHealthyPeer) && h.forwarder.onRefundResponse(m, a, sent)
+	}
+}
+
+// onRefundResponse reports whether m's response completes the refund, and releases q. It learns
+// from a redirect.
+func (f *forwarder) onRefundResponse(m *peers.Member, q *Ask, sent bucket.Instant) bool {
+	defer f.peers.ReleaseAsk(q)
+	reply := f.peers.Classify(m, q)
+	if reply == peers.NotHolder {
+		f.onNotHolder(m.ID, q, "")
+		return false
+	}
+	if f.recordHealth(m, q, sent); reply == peers.Gone {
+		f.onExit(m.ID, q)
+	}
+	return reply != peers.Gone && reply != peers.Unanswered
+}
+
+// onRefunded records that g's current holder has confirmed the refund.
+func (mc *multiCheck) onRefunded(g *group) {
+	for _, i := range g.reqs {
+		r := &mc.reqs[i]
+		if r.Cost == 0 || r.Durability != bucket.Sync { // no replica records this attempt, so the refund needs no review
+			continue
+		}
+		mc.checker.refunds.Confirm(mc.checker.self.now(), holds.Refund{Hold: g.hold, Check: Check{Partition: mc.partition(i), Request: *r}, Local: g.holds})
+	}
+}
+
+// restoreLevel adds r's refunded cost back to the level in d.
+func restoreLevel(d *bucket.Decision, r *bucket.Request) {
+	d.Remaining = min(d.Remaining+r.Cost, r.Limit.Burst)
+	switch {
+	case d.Remaining == r.Limit.Burst:
+		d.ResetAfter = 0
+	case d.ResetAfter != bucket.Never:
+		d.ResetAfter = max(0, d.ResetAfter-r.Limit.Refill(r.Cost))
+	}
+}
+
+// restoreDecisions corrects the levels in the decisions after a rollback.
+func (mc *multiCheck) restoreDecisions() {
+	for i := range mc.groups {
+		g := &mc.groups[i]
+		for _, k := range g.reqs {
+			d := &mc.decisions[k]
+			switch g.state {
+			case stateTaken:
+				restoreLevel(d, &mc.reqs[k])
+			case stateDenied:
+			default: // no member decided on the request
+				*d = bucket.Decision{Allowed: true}
+			}
+		}
+	}
+}

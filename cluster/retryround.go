@@ -1,0 +1,232 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/denials"
+	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
+)
+
+// forwardRound sends the undecided requests to their holders, and waits until each has responded or
+// is late.
+func (mc *multiCheck) forwardRound(ctx context.Context) (err error) {
+	v := mc.checker.peers.View()
+	if v == nil {
+		return ErrNotReady
+	}
+	mc.v = v
+	began := mc.checker.self.now()
+	mc.shortenMaxDelays(began)
+	if len(mc.groups) == 0 || began < mc.budget.deadline {
+		mc.regroup()
+	}
+	local := mc.sendGroups(ctx, began)
+	if local != nil && mc.needsReplica(local) { // first, so that replication overlaps with the remote calls
+		err = mc.takeLocalGroup(ctx, local)
+		local, began = nil, min(mc.checker.self.now(), max(began, mc.replicaDeadline(began))) // that wait is not a stall
+	}
+	if e := mc.awaitResponses(ctx); e != nil {
+		err = e
+	}
+	if err == nil && local != nil { // last, so that local charges rarely need a rollback
+		err = mc.takeLocalGroup(ctx, local)
+	}
+	mc.renewAfterStall(ctx, began)
+	return err
+}
+
+// sendGroups forwards all new remote groups, and returns the new local group, or nil.
+func (mc *multiCheck) sendGroups(ctx context.Context, now bucket.Instant) (local *group) {
+	for i := range mc.groups {
+		g := &mc.groups[i]
+		if g.state != stateNew {
+			continue
+		}
+		g.overtakesRefund = mc.hasRefunds && slices.ContainsFunc(g.reqs, func(k int) bool {
+			return mc.checker.refunds.IsPending(mc.reqs[k].Key, math.MaxUint64)
+		})
+		switch {
+		case g.m.Conn == nil:
+			local = g
+			continue
+		case mc.needsHolds || g.m.IsSilent():
+			mc.openHold(g)
+		}
+		a := mc.checker.forwarder.newTake(now, &mc.budget)
+		a.Epoch, a.Hop, a.Hold, a.Ticket = mc.v.Table.Epoch(), uint8(mc.redirects), g.hold, mc.budget.tickets[g.m.ID]
+		a.Checks = mc.appendChecks(a.Checks, g)
+		g.ask, g.sent, g.state, g.onEnd = a, now, stateSent, mc.checker.forwarder.traceAsk(ctx, a, g.m)
+		g.m.Conn.Ask(a)
+	}
+	return local
+}
+
+// awaitResponses waits until each holder has responded or is late. The error is that of an invalid
+// request, or ctx's.
+func (mc *multiCheck) awaitResponses(ctx context.Context) (err error) {
+	for i := range mc.groups {
+		g := &mc.groups[i]
+		if g.state != stateSent {
+			continue
+		}
+		if e := mc.awaitResponse(ctx, g); e != nil {
+			err = e
+		}
+	}
+	return err
+}
+
+// awaitResponse is awaitResponses for one group.
+func (mc *multiCheck) awaitResponse(ctx context.Context, g *group) error {
+	switch {
+	case g.isFinished:
+	case g.isSilent, g.isSlow:
+		g.isFinished, g.isSilent = peers.IsFinished(g.ask), g.isSilent || g.m.IsSilent()
+	default:
+		var err error
+		if g.isFinished, err = awaitAskOrLate(ctx, g.ask); err != nil {
+			return err
+		}
+		g.isSlow = !g.isFinished && mc.isSlow(g)
+		if g.isSilent = !g.isFinished && !g.isSlow; g.isSilent {
+			mc.checker.peers.OnError(g.m, ErrPeerSilent)
+		}
+	}
+	if g.isFinished {
+		return mc.onResponse(g)
+	}
+	if slices.ContainsFunc(g.reqs, func(k int) bool { return mc.checker.forwarder.isReplaced(mc.partition(k), g.m) }) {
+		mc.abandon(g)
+		g.isSilent, g.isRedirected = false, true
+	}
+	return nil
+}
+
+// isSlow reports whether g's late holder may just be waiting for its heir or disk.
+func (mc *multiCheck) isSlow(g *group) bool {
+	maxWait := min(mc.checker.forwarder.slowPeerWait(), mc.budget.deadline.Sub(g.sent))
+	return mc.needsReplica(g) && peers.IsSlow(mc.checker.self.now().Sub(g.sent), maxWait)
+}
+
+// onResponse handles g's finished Ask. It returns an error if a request is invalid.
+func (mc *multiCheck) onResponse(g *group) error {
+	a := g.ask
+	g.endTrace(a.Answer.Status, a.Err)
+	g.state, g.isSilent = stateUndecided, false
+	reply := mc.checker.peers.Classify(g.m, a)
+	if a.Err == nil {
+		g.m.OnAnswer()
+	}
+	switch reply {
+	case peers.Malformed:
+		mc.closeHold(g)
+		return a.Err
+	case peers.Unanswered, peers.Gone:
+		mc.onForwardError(g, reply)
+		return nil
+	case peers.NotHolder:
+		mc.splitsByPartition, g.isRedirected = true, mc.checker.forwarder.onNotHolder(g.m.ID, a, g.previous)
+	case peers.Rejected:
+		g.state = stateDenied
+	case peers.Decided:
+		for k, i := range g.reqs {
+			mc.decisions[i] = a.Checks[k].Decision
+			mc.decisions[i].Node = string(g.m.ID)
+		}
+		mc.onDecisions(g, a.Answer.Ticket)
+		return nil
+	}
+	mc.closeHold(g)
+	return protocol.AnswerError(a)
+}
+
+// onForwardError handles an Ask that ended without a response.
+func (mc *multiCheck) onForwardError(g *group, reply peers.Reply) {
+	a := g.ask
+	if !a.Unsent { // the member may have taken the tokens
+		mc.needsHolds = true
+		mc.refundLater(g)
+	}
+	mc.closeHold(g)
+	isLoaded := errors.Is(a.Err, ErrPeerBusy) && mc.needsReplica(g) || errors.Is(a.Err, ErrPeerSilent) && mc.isSlow(g)
+	if !isLoaded {
+		mc.checker.peers.OnError(g.m, a.Err)
+	}
+	if reply == peers.Gone {
+		mc.checker.forwarder.onExit(g.m.ID, a)
+	}
+	g.isRedirected = slices.ContainsFunc(g.reqs, func(k int) bool { return mc.checker.forwarder.isReplaced(mc.partition(k), g.m) })
+	g.isSilent = !g.isRedirected && !mc.checker.forwarder.hasJustClosed(g.m, a.Err)
+}
+
+// onDecisions sets g's state from its decisions. A nonzero ticket makes a denial uncertain.
+func (mc *multiCheck) onDecisions(g *group, ticket uint64) {
+	g.state = stateTaken
+	for _, i := range g.reqs {
+		switch failure := failureInDecision(&mc.decisions[i]); {
+		case mc.decisions[i].Allowed:
+		case failure != noFailure:
+			g.state, mc.failure = stateUnreplicated, max(mc.failure, failure)
+		default:
+			g.state = stateDenied
+		}
+	}
+	if g.state != stateDenied {
+		return
+	}
+	mc.closeHold(g)
+	if g.overtakesRefund {
+		g.state, g.isUncertain = stateUndecided, true
+	} else if ticket != 0 {
+		if mc.budget.tickets == nil {
+			mc.budget.tickets = make(map[ring.Member]uint64)
+		}
+		g.state, g.isUncertain, mc.budget.tickets[g.m.ID] = stateUndecided, true, ticket
+	}
+}
+
+// shortenMaxDelays subtracts the time since the first round from each MaxDelay, so that a later
+// round cannot be assigned a delay beyond the caller's deadline.
+func (mc *multiCheck) shortenMaxDelays(now bucket.Instant) {
+	if mc.original == nil {
+		mc.original, mc.firstRound = mc.reqs, now
+		return
+	}
+	if !slices.ContainsFunc(mc.reqs, func(r bucket.Request) bool { return r.HasMaxDelay }) {
+		return
+	}
+	mc.reqs = slices.Clone(mc.reqs)
+	for k := range mc.reqs {
+		if r := &mc.original[k]; r.HasMaxDelay && r.MaxDelay > 0 && !mc.isDenied(k) {
+			mc.reqs[k].CapDelay(r.MaxDelay - now.Sub(mc.firstRound))
+		}
+	}
+}
+
+// isDenied reports whether request k's group has a final denial.
+func (mc *multiCheck) isDenied(k int) bool {
+	return slices.ContainsFunc(mc.groups, func(g group) bool { return g.state == stateDenied && slices.Contains(g.reqs, k) })
+}
+
+// restoreRetryAfters makes each TooLate denial relative to the caller's original MaxDelay.
+func (mc *multiCheck) restoreRetryAfters() {
+	for k := range mc.decisions {
+		if d := &mc.decisions[k]; d.TooLate && d.RetryAfter != bucket.Never {
+			d.RetryAfter = max(d.RetryAfter-(denials.LongestDelay(&mc.original[k])-denials.LongestDelay(&mc.reqs[k])), 1)
+		}
+	}
+}
+
+// renewAfterStall renews the retry budget if the step that started at began took far longer than it
+// can. This process has then stalled, which is not the holders' fault.
+func (mc *multiCheck) renewAfterStall(ctx context.Context, began bucket.Instant) {
+	if now := mc.checker.self.now(); now.Sub(began) > 3*mc.checker.forwarder.slowPeerWait() && mc.budget.waitsForSilent {
+		mc.budget = mc.checker.forwarder.newRetryBudget(ctx, now)
+	}
+}
