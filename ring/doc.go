@@ -1,5 +1,7 @@
 // Package ring assigns each partition of the key space to a member.
 //
+// This package is part of Noria's engine. Applications do not need it.
+//
 // A [Table] is immutable: the same set of members and the same [Params] give the same table on every node, whatever the
 // order in which the members came and went. A [Builder] builds tables with github.com/buraksezer/consistent, which
 // implements consistent hashing with bounded loads (Mirrokni et al., arXiv:1608.01350). Each member owns many points

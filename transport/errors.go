@@ -1,4 +1,3 @@
-// Package transport defines what an error means to a caller: its gRPC code, its HTTP status and its problem type.
 package transport
 
 import (

@@ -1,5 +1,7 @@
 // Package keyparts reads keys that consist of parts, as a policy and the rules of Envoy's service make them. Each part is its
 // length in decimal digits, a mark for its kind, and its text: 6:tokens3:ann.
+//
+// This package is part of Noria's engine. Applications do not need it.
 package keyparts
 
 import (

@@ -171,7 +171,7 @@ func TestPlanRefill(t *testing.T) {
 	})
 }
 
-// overdrawnWithin returns an error if more tokens were taken in any interval than the package comment allows: the
+// overdrawnWithin returns an error if more tokens were taken in any interval than proofs.go allows: the
 // burst, the refill, and the debt of the empty bucket at the end. The steps give the times and costs of requests. The
 // function charge is Overdraw or a planted bug.
 func overdrawnWithin(l Limit, steps []overdrawStep, charge func(b *Bucket, now Instant, p *Plan, cost int64)) error {

@@ -13,7 +13,7 @@ import (
 // tick.
 const MaxDebt = 1 << 62
 
-// A Plan is a Limit with precomputed values for its arithmetic. The package comment explains n, p and ticks. A Plan
+// A Plan is a Limit with precomputed values for its arithmetic. proofs.go explains n, p and ticks. A Plan
 // is safe for concurrent use.
 type Plan struct {
 	limit amounts

@@ -3,7 +3,7 @@ package limit
 import "math/bits"
 
 // A Waiver is the part of a bucket's debt that does not count while the bucket is under its present limit. It is the
-// debt that exceeded the burst when the bucket got that limit. See "Another limit" in the package comment.
+// debt that exceeded the burst when the bucket got that limit. See "Another limit" in proofs.go.
 //
 // Refill pays the counted debt first, and then the waived one.
 type Waiver struct {

@@ -1,5 +1,7 @@
 // Package money has amounts of money and the prices of models. An amount is an int64 that counts billionths of a dollar, so a
 // bucket counts money as it counts tokens.
+//
+// This package is for applications.
 package money
 
 import (

@@ -1,4 +1,6 @@
 // Package nearest finds the known word that is most similar to a misspelled one.
+//
+// This package is part of Noria's engine. Applications do not need it.
 package nearest
 
 import "strings"

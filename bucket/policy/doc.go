@@ -1,6 +1,8 @@
 // Package policy determines the limits of a request and their keys. It reads the rules from YAML. It uses no network,
 // opens no files and reads no clock.
 //
+// This package is for building servers. Applications use transport/noria.
+//
 // The manual describes the file: [the policy] has every field, and [keys and conditions] has the parts of keys and the
 // variables of conditions. Editors can use noria.schema.json, which is next to this package.
 //

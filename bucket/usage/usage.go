@@ -1,5 +1,7 @@
 // Package usage names the kinds of usage that providers of models price, and weighs them. Policies have weights by kind, and the
 // gateway reads counts by kind from answers.
+//
+// This package is part of Noria's engine. Applications do not need it.
 package usage
 
 import (

@@ -1,4 +1,6 @@
 // Package clock measures the time since a base with the system's monotonic clock.
+//
+// This package is part of Noria's engine. Applications do not need it.
 package clock
 
 import "time"

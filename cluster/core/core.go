@@ -1,5 +1,7 @@
 // Package core decides which node holds each partition of a cluster. The holder alone decides on the keys of a partition.
 //
+// This package is part of Noria's engine. Applications do not need it.
+//
 // A [Core] has no goroutines, no clock and no network. Its owner passes it the time, the membership and each message that
 // arrives, and sends the messages that it returns. Package cluster and the simulator in the tests run the same code:
 //

@@ -1,6 +1,8 @@
 // Package cost estimates how many messages and bytes, and how much memory, each node of a fleet needs. Its functions are pure:
 // they depend only on the size of the fleet and its load.
 //
+// This package is part of Noria's engine. Applications do not need it.
+//
 // Only tests import this package. The tests generate the tables of docs/background/costs.md and docs/tasks/sizing.md from it, and
 // compare its figures with measurements of the real parts.
 package cost

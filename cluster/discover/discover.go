@@ -1,6 +1,8 @@
 // Package discover finds the gossip addresses of a cluster's nodes in DNS and in files, for clusters without a fixed
 // list of addresses.
 //
+// This package is for applications.
+//
 // The method Find of a Finder can be used as cluster.Config.FindSeeds. It caches nothing, so each call reads names and files
 // again.
 package discover

@@ -1,6 +1,8 @@
 // Package gossip maintains the member set of the cluster: it joins other nodes, and reports the
 // living and the missing members.
 //
+// This package is part of Noria's engine. Applications do not need it.
+//
 // It wraps hashicorp's memberlist and adds what a cluster needs: member sets that are reported once they have settled,
 // a clear error for nodes of another cluster, a distinction between the runs of a node, and the repair of split
 // clusters.

@@ -1,6 +1,8 @@
 // Package lease spends tokens that holders lend to this node, so that a key with many checks costs its holder almost nothing.
 // transport/client borrows with it too.
 //
+// This package is part of Noria's engine. Applications do not need it.
+//
 // The life of a lease: Record counts the checks of a key that its holder allows. If there are many, it asks the holder for a
 // lease. Spend takes tokens of the lease without asking the holder. RenewDue asks for more tokens before the lease ends, and
 // gives back a lease that nobody uses. The holder's side is cluster/lender.go.

@@ -1,6 +1,8 @@
 // Package ledger is the small map that every node of a fleet has in full: overrides, grants and API keys, with the history
 // of their changes. It does not interpret keys or values, but keys that begin with "h" belong to the history. It does no I/O and
 // reads no clock: package cluster replicates and saves it.
+//
+// This package is part of Noria's engine. Applications do not need it.
 package ledger
 
 import (

@@ -1,6 +1,8 @@
 // Package limiter limits the requests of a program by one limit that all nodes of a cluster share. It has the usual
 // methods of a limiter: Allow, Wait, Reserve. Try counts only failures, such as wrong passwords.
 //
+// This package is for applications.
+//
 // It works with a cluster.Node in the same process, or with a client of a cluster that runs elsewhere.
 package limiter
 

@@ -1,5 +1,7 @@
 // Package protocol has the messages between the nodes of a cluster, and the interfaces that a network transport implements.
 //
+// This package is part of Noria's engine. Applications do not need it.
+//
 // A node gets a Peer from its Transport, passes an Ask to it, and gets the Ask back with an Answer. On the other node, the
 // Handler answers. Package cluster has the Handler, and transport/peer a Transport over gRPC.
 //

@@ -1,6 +1,8 @@
 // Package schedule orders calls that wait for shared limits, fairly across the nodes of a cluster. Most programs use it through
 // a policy or package noria.
 //
+// This package is part of Noria's engine. Applications do not need it.
+//
 // A scheduler only gives turns. At its turn a call makes an ordinary check, so a lost or duplicated scheduler cannot exceed a
 // limit, and nothing is replicated or saved. Waiters stay at their node and hold no tokens. Each node sends them to the holder
 // of the scheduler's key, or orders them itself while that holder is unavailable.

@@ -1,6 +1,8 @@
 // Package share decides on keys whose holder cannot be reached: each node may admit its share of the tokens that the holder's bucket gains
 // meanwhile.
 //
+// This package is part of Noria's engine. Applications do not need it.
+//
 // All shares of a key together admit no more tokens than its bucket would have gained since the loss, and never a second burst.
 // The next holder is charged for the tokens that shares admitted.
 //

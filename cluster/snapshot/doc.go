@@ -1,5 +1,7 @@
 // Package snapshot saves a node's buckets, a journal of their changes, and its copy of the ledger in a directory. With them, a fleet that was stopped as a whole continues where it was.
 //
+// This package is part of Noria's engine. Applications do not need it.
+//
 // # The directory
 //
 // The directory belongs to one node of one cluster. The process that uses it holds a lock on the file named lock. The

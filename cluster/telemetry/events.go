@@ -1,6 +1,8 @@
 // Package telemetry records data about a node for monitoring: events, hot keys, counts of decisions, and the decisions on keys
 // that somebody watches.
 //
+// This package is part of Noria's engine. Applications do not need it.
+//
 // All of its data has a fixed bound, and a check never waits for a reader. Package cluster records the data and puts it into
 // reports, which the console and the metrics read.
 package telemetry

@@ -1,6 +1,8 @@
 // Package chaos injects faults into a fleet while clients send requests, and judges whether the fleet kept its
 // promises.
 //
+// This package is for applications.
+//
 // It is part of the product: the command noria chaos runs it, so it must not depend on test code.
 //
 // A Plan has the size of the fleet, the limits of the keys, the rate of requests, and the faults with their times:

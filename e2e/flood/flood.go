@@ -1,6 +1,8 @@
 // Package flood sends more requests to a node than it can answer, and needs only a fraction of the node's processor
 // time for them.
 //
+// This package is part of Noria's own test tooling.
+//
 // It writes requests that were encoded in advance, and reads only the status of the answers. Otherwise it behaves like
 // callers with a deadline: it gives up on late answers, and skips a request if all its connections or streams are in
 // use.

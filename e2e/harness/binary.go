@@ -1,6 +1,8 @@
 // Package harness runs fleets of real noria processes for tests. It builds the binary, starts nodes on free loopback
 // ports, waits until they agree, sends checks to them, and kills, freezes, stops and restarts them.
 //
+// This package is part of Noria's own test tooling.
+//
 // It waits for events: log lines, the end of a process, or a status. Every wait has a limit that is reached only if
 // something hangs. Processes end with the test, even if it fails or panics, and on Linux also with the test's process.
 // The harness sends signals only to processes that it has started. If a test fails, the logs of its nodes are in

@@ -2,6 +2,8 @@
 // the limiter may admit at most burst plus rate times the window's length. And it may refuse a call only if one ideal
 // bucket would refuse it. Under a sliding limit, the first half covers the windows that are shorter than its period.
 //
+// This package is for applications.
+//
 // A Ledger judges whole histories, which ReadHistory reads from files with one call on each line. For the calls of one
 // key, Worst and WorstOf judge the first half, and Levels judges the second.
 //

@@ -1,6 +1,8 @@
 // Package transcript finds commands with their expected output in a Markdown page, and compares it with their real
 // output.
 //
+// This package is part of Noria's own test tooling.
+//
 // A block that begins with ```console is a transcript. A line that starts with "$ " is a command, and the lines up to
 // the next command are its output.
 //

@@ -1,6 +1,8 @@
 // Package admit holds the policy in force, and takes a request from its credentials to a verdict. The gateway, the sub-requests of
 // package auth and the middleware of package rules are its adapters: they read a request and write the answer, and decide nothing.
 //
+// This package is for building servers. Applications use transport/noria.
+//
 // Most programs do not need it, because each adapter makes its own Rules from a policy. A program that serves one policy
 // through several adapters gives them the same Rules. It then has one copy of the API keys, fetches a key set once, and replaces the
 // policy everywhere or nowhere.

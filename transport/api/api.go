@@ -1,5 +1,7 @@
 // Package api is the public interface of a node: gRPC and HTTP/JSON for checks, and HTTP for operators.
 //
+// This package is for building servers. Applications use transport/noria.
+//
 // It decodes and validates a request, asks a Limiter and encodes the decision. A denial is a normal answer, not an error. An
 // error means that nothing was decided; transport.FailureOf converts it to the form that callers get.
 package api

@@ -1,5 +1,7 @@
 // Package auth answers the sub-requests by which nginx, Caddy, Traefik and HAProxy ask whether a request may go ahead.
 //
+// This package is for building servers. Applications use transport/noria.
+//
 // They send GET /v1/auth/ROUTE to the port of --api. The policy's route of that name lists the limits:
 //
 //	$ cat noria.yaml

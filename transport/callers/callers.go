@@ -1,5 +1,7 @@
 // Package callers serves a support desk. It shows the usage of a caller by name, and changes a caller's limits and API keys while
 // the fleet runs. The admin port, and through it the commands and the console, are its clients.
+//
+// This package is for building servers. Applications use transport/noria.
 package callers
 
 import (

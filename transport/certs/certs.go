@@ -1,4 +1,6 @@
 // Package certs provides the TLS certificates of servers and of nodes, and reads them again when their files change.
+//
+// This package is for building servers. Applications use transport/noria.
 package certs
 
 import (

@@ -3,6 +3,8 @@
 // while a message is on its way are sent together in the next one. If a node does not answer, the client switches to
 // another one.
 //
+// This package is for applications.
+//
 // # Leases
 //
 // A client borrows tokens of keys with many checks, and decides on those checks in its own memory. Nodes do the same

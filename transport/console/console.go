@@ -1,5 +1,7 @@
 // Package console shows a fleet to its operators, on one page and as JSON.
 //
+// This package is for building servers. Applications use transport/noria.
+//
 // A Console belongs to one node and asks all others through it, so the page of any node shows the whole fleet. It polls
 // them only while a client is watching. The page is embedded and loads nothing from elsewhere. Only admins see keys.
 //

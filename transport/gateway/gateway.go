@@ -1,5 +1,7 @@
 // Package gateway is a reverse proxy that forwards a request if the limits of a policy allow it.
 //
+// This package is for building servers. Applications use transport/noria.
+//
 // The route of a request determines its limits, which may count by the client's address, by the caller, or for the
 // upstream as a whole. One check covers all of them, and charges all or none. The tokens of a language model are reserved
 // before a call and settled after its answer. A request holds a slot of each concurrency limit until it ends. Slots and

@@ -9,6 +9,8 @@
 //	{"status":"healthy","message":"","peer_count":3,"advertise_address":"127.0.0.1:8081","local_peers":[
 //	    {"grpc_address":"127.0.0.1:8081","data_center":""},...],"region_peers":[]}
 //
+// This package is for building servers. Applications use transport/noria.
+//
 // The fields of a request have these meanings:
 //
 //	TOKEN_BUCKET           limit hits in duration, all back at once when it is over: "window LIMIT per DURATION", or

@@ -1,5 +1,7 @@
 // Package keys lists and changes the keys that encrypt gossip, at all members of a cluster together.
 //
+// This package is for building servers. Applications use transport/noria.
+//
 // Any member can be asked to do so, and asks the others at their peer ports. All members install a new key before one
 // of them uses it, and all use it before the old one is removed. So at any time all members can read each other's
 // gossip. A step begins only when all members have confirmed the previous one.

@@ -1,5 +1,7 @@
 // Package metrics exports the counts of a node to Prometheus.
 //
+// This package is for applications.
+//
 // A metric is one line of a table: its name, its meaning, and a function that reads it from a Moment. A Moment is a
 // snapshot of a node. To add a metric, add a field to Moment, which cmd fills in, and a line to one of the tables
 // that the function tables lists. docs/reference/metrics.md lists all metrics, and a test compares it with the tables.

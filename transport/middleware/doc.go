@@ -2,6 +2,8 @@
 // for clients, and as gRPC interceptors for both sides. A Checker decides on the requests. It is a node in the same
 // process, or a client of a cluster. A function of the service lists the limits of each request.
 //
+// This package is for applications.
+//
 // A service that embeds a node usually needs only the Rules of package noria, which are built on this package. Use it directly with a
 // remote cluster, for outbound requests, or for limits that Rules cannot express.
 //

@@ -1,5 +1,7 @@
 // Package peer implements protocol.Transport over gRPC: it carries asks between the nodes of a cluster.
 //
+// This package is for building servers. Applications use transport/noria.
+//
 // A node opens a stream to a peer for each protocol.Lane, at its first ask. Each has its own connection. Asks wait in a
 // bounded queue until fewer than two messages are unanswered. Then the stream's writer puts all queued asks into one
 // message. No ask waits for a timer, so an ask on an idle stream is sent at once. Under load the messages carry more asks,

@@ -1,5 +1,7 @@
 // Package proxyheader accepts connections that begin with a header of the PROXY protocol, version 1 or 2. TCP load
 // balancers open such connections. The header has the address of the client.
+//
+// This package is for building servers. Applications use transport/noria.
 package proxyheader
 
 import (

@@ -1,6 +1,8 @@
 // Package reconnect asks clients to open new connections. A load balancer that distributes connections, such as a
 // Kubernetes Service, can then distribute them again.
 //
+// This package is for building servers. Applications use transport/noria.
+//
 // Otherwise a node that joins would get no clients, and one that restarts would get none back, because the clients
 // stay connected to the other nodes. No call fails: calls and streams under way complete, and the client sends its
 // next ones over the new connection.

@@ -1,4 +1,6 @@
 // Package redact removes possible secrets from the errors of libraries, so that logs and spans can contain them.
+//
+// This package is part of Noria's engine. Applications do not need it.
 package redact
 
 import (

@@ -1,6 +1,8 @@
 // Package redis serves clients of Redis, so that a program in any language can use a node with the client library
 // that it has.
 //
+// This package is for building servers. Applications use transport/noria.
+//
 // A Server speaks RESP2 and RESP3. It supports the command of the module redis-cell, the scripts with which common
 // libraries limit requests in Redis, and commands of its own for everything that Noria does:
 //

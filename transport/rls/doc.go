@@ -1,6 +1,8 @@
 // Package rls is a replacement for Envoy's ratelimit service, and reads its configuration. It serves
 // envoy.service.ratelimit.v3.RateLimitService over gRPC, and POST /json.
 //
+// This package is for building servers. Applications use transport/noria.
+//
 // Put your YAML files, or this one, into a folder:
 //
 //	domain: messaging

@@ -1,6 +1,8 @@
 // Package shed protects a node from overload. It refuses connections beyond a maximum. If the processors are
 // overloaded it holds requests back, and refuses the least important ones first.
 //
+// This package is for building servers. Applications use transport/noria.
+//
 // The signal for overload is how long runnable goroutines wait for a processor, which the Go runtime measures. A
 // request that the node has not begun to read also waits for a processor, so a bound on requests under way would not
 // notice it. While more than one wait in ten is longer than Config.Delay, reads are refused and checks held back.

@@ -1,5 +1,7 @@
 // Package socket provides TCP connections whose system calls bypass Go's scheduler.
 //
+// This package is part of Noria's engine. Applications do not need it.
+//
 // These calls never block, because connections wait in the runtime's poller. So the scheduler does not need to know
 // of them. Package net announces each call to the scheduler, which wakes the runtime's monitor thread if the process
 // was idle before. A node that waits for clients, peers and upstreams is idle between any two messages. This caused

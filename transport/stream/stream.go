@@ -1,4 +1,6 @@
 // Package stream ends streams of gRPC servers while their handlers run.
+//
+// This package is part of Noria's engine. Applications do not need it.
 package stream
 
 import (

@@ -2,6 +2,8 @@
 // incoming request, for each check that is forwarded to another node, and for each request that the gateway forwards.
 // The metrics are those of package metrics.
 //
+// This package is for applications.
+//
 // Everything is off by default. These variables select the signals and the receiver:
 //
 //	OTEL_EXPORTER_OTLP_ENDPOINT             such as http://localhost:4318: both, unless one of the next says none

@@ -1,4 +1,6 @@
 // Package watch reads files again when their contents change.
+//
+// This package is for building servers. Applications use transport/noria.
 package watch
 
 import (

@@ -1,5 +1,7 @@
 // Package strict parses YAML files that people write by hand, and reports errors with their positions.
 //
+// This package is part of Noria's engine. Applications do not need it.
+//
 // It supports a subset of YAML: one document of mappings, lists and single values. Anchors, aliases, merges and tags are
 // errors, and so are duplicate names. Values are returned as text, exactly as written, for parsers such as Whole and
 // Duration. So no text becomes a number or a date by accident.

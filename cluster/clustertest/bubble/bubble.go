@@ -1,6 +1,8 @@
 // Package bubble runs tests in bubbles of [testing/synctest], where time is simulated, and works around a crash of the
 // race detector.
 //
+// This package is part of Noria's own test tooling.
+//
 // In a bubble, all timers share one context of the race detector. If the timers of several goroutines are due at once, two
 // processors may use that context at the same time. The detector does not support that: it ends the program with "ThreadSanitizer:
 // CHECK failed", or reads foreign memory (https://go.dev/issue/78156, in Go 1.25 and 1.26). A cluster in a bubble has hundreds of

@@ -1,6 +1,8 @@
 // Package planted has bugs for package cluster/core, which tests have to find. The product contains none of them: each bug is an
 // edit of the source, and go build -overlay compiles the edited files instead.
 //
+// This package is part of Noria's own test tooling.
+//
 // One build contains all the bugs, but in each Core at most one is active. By default that is the bug that the linker sets:
 //
 //	go build -overlay FILE -ldflags '-X github.com/noriahq/noria/cluster/core.plantedBug=handoff-halves-debt'

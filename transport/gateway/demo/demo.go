@@ -1,5 +1,7 @@
 // Package demo is a small server with the APIs of model providers, for trying out a gateway. It has no model. The
 // Config and the headers of a request set the length, the pace and the usage of an answer.
+//
+// This package is for building servers. Applications use transport/noria.
 package demo
 
 import (

@@ -1,5 +1,7 @@
 // Package identity finds the caller and the client address of a request. The caller comes from an API key, a JSON web
 // token or a header that a trusted proxy sets.
+//
+// This package is for building servers. Applications use transport/noria.
 package identity
 
 import (

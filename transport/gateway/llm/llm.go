@@ -1,6 +1,8 @@
 // Package llm finds the cost of a call to a language model. It estimates the cost from the request, and reads the actual cost
 // from the answer while that is forwarded.
 //
+// This package is for building servers. Applications use transport/noria.
+//
 // It knows the APIs of OpenAI, Anthropic, Google, Amazon, Ollama, Cohere and the common self-hosted servers. Each is a dialect
 // in a file of its own, with its paths, its fields and its errors: see dialects.go. Headers with limits have the forms that the
 // SDKs of OpenAI and Anthropic read. The package opens no connections.

@@ -1,5 +1,7 @@
 // Package mcp reads the requests of clients of the Model Context Protocol, and writes refusals that these clients
 // understand. It supports streamable HTTP, and opens no connections.
+//
+// This package is for building servers. Applications use transport/noria.
 package mcp
 
 import (

@@ -1,5 +1,7 @@
 // Package figures has the types of the counts of the gateway and of Envoy's rate limit service. It is separate so
 // that package metrics, which every node needs, does not import those two.
+//
+// This package is part of Noria's engine. Applications do not need it.
 package figures
 
 // Gateway has the counts of a gateway; see gateway.Stats.

@@ -1,5 +1,7 @@
 // Package rules provides middleware with the limits of a policy file.
 //
+// This package is for applications.
+//
 // It is separate so that a service without a policy does not link the code that reads one.
 package rules
 

@@ -3,6 +3,8 @@
 //	admin, err := noriaadmin.New(fleet, noriaadmin.Config{Token: token})
 //	mux.Handle("/noria/", http.StripPrefix("/noria", admin))
 //
+// This package is for applications.
+//
 // Open /noria/ in a browser, with any user name and the token as the password. The noria command reads the token from a file
 // with the line "admin TOKEN":
 //

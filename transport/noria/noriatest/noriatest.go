@@ -1,6 +1,8 @@
 // Package noriatest starts fleets for the tests of code that uses package noria. It cannot kill a node or cut the network:
 // cluster/clustertest does that.
 //
+// This package is for applications.
+//
 // The nodes are those of noria.Start, on a network in memory. They open no port, and work both in a bubble of testing/synctest,
 // where they follow its clock, and outside of one.
 //

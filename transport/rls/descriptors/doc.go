@@ -1,5 +1,7 @@
 // Package descriptors finds the limit of a request's descriptor in the configuration of Envoy's ratelimit service.
 //
+// This package is for building servers. Applications use transport/noria.
+//
 // A document in a file has one domain and a tree of descriptors. Each descriptor has a key, and may have a value:
 //
 //	domain: messaging

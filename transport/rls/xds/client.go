@@ -1,6 +1,8 @@
 // Package xds receives the limits of a rate limit service from a control plane, such as Envoy Gateway or Envoy AI
 // Gateway.
 //
+// This package is for building servers. Applications use transport/noria.
+//
 // The control plane serves xDS: a stream of the Aggregated Discovery Service, state of the world, with resources of
 // the type ratelimit.config.ratelimit.v3.RateLimitConfig. A Client acknowledges each valid configuration. It refuses
 // an invalid configuration with the reason, and keeps the last valid one. It also keeps that one while the control

@@ -1,5 +1,7 @@
 // Package xdstest provides a control plane for tests. It serves rate limits by xDS with go-control-plane, as Envoy
 // Gateway and Envoy AI Gateway do. It also has resources like those that they generate.
+//
+// This package is part of Noria's own test tooling.
 package xdstest
 
 import (
