@@ -34,7 +34,8 @@ func TestAssumedSpendIsDropped(t *testing.T) {
 			take(cold, now, c.during)
 			take(cold, now, 500)
 			level := take(cold, now, 0).Remaining
-			if cold.DropAssumed(now, 0); take(cold, now, 0).Remaining != level {
+			cold.DropAssumed(now, 0)
+			if take(cold, now, 0).Remaining != level {
 				t.Errorf("%s: the cold partition got tokens back", name)
 			}
 			from, to := cold, lost
@@ -68,7 +69,8 @@ func TestRealSpendIsNotAssumed(t *testing.T) {
 		t.Fatal("the keys could not be spent")
 	}
 	s.SetCold(0, 0, false)
-	if s.DropAssumed(1, 0); take("full", Full) || take("reset", Empty) {
+	s.DropAssumed(1, 0)
+	if take("full", Full) || take("reset", Empty) {
 		t.Error("spent tokens have come back")
 	}
 }

@@ -86,7 +86,8 @@ func (c *banCounts) add(p *penalty, n int64) {
 	c.running.Add(n)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.byFamily[p.family] += n; c.byFamily[p.family] == 0 {
+	c.byFamily[p.family] += n
+	if c.byFamily[p.family] == 0 {
 		delete(c.byFamily, p.family)
 	}
 }
@@ -173,7 +174,8 @@ func (xs *extraTable) setPenalty(now Instant, i int, r *record, p penalty) {
 		return
 	}
 	x := xs.open(i, r)
-	if x.penalty = nil; !isOver {
+	x.penalty = nil
+	if !isOver {
 		kept := p
 		kept.family, x.penalty = xs.bans.capacity.familyOf(r.plan(), r.key()), &kept
 	}
@@ -223,7 +225,8 @@ func (s *Store) banDenied(now Instant, part int, r *Request, d *Decision) {
 		return
 	}
 	s.extras.penaltyOf(i, rec).deny(now, d)
-	if d.BanBegan = true; r.Durability != Ephemeral {
+	d.BanBegan = true
+	if r.Durability != Ephemeral {
 		s.tracker.markChanged(part, rec, 0)
 	}
 }

@@ -64,7 +64,8 @@ func TestBansDoubleAndStrikesExpire(t *testing.T) {
 		k.expectLeft(2)
 	}
 	k.wait(time.Hour)
-	if k.store.Sweep(k.now, 1); k.store.Stats() != (bucket.Stats{Swept: 1, Bans: 4}) {
+	k.store.Sweep(k.now, 1)
+	if k.store.Stats() != (bucket.Stats{Swept: 1, Bans: 4}) {
 		t.Errorf("after the strikes: %+v", k.store.Stats())
 	}
 	k.fail(2)
@@ -91,7 +92,8 @@ func TestOnlyTheExceededLimitBans(t *testing.T) {
 	for want, isTentative := range []bool{true, false} {
 		items[0].Request.Tentative = isTentative
 		_, err := k.store.TakeAll(k.now, items, false)
-		if k.must(err); k.store.Stats().Banned != want {
+		k.must(err)
+		if k.store.Stats().Banned != want {
 			t.Errorf("Tentative %v: %d bans", isTentative, k.store.Stats().Banned)
 		}
 	}
@@ -175,7 +177,8 @@ func TestFloodLiftsNoBan(t *testing.T) {
 		t.Errorf("another limit got %+v, %v", d, err)
 	}
 	k.wait(time.Hour)
-	if k.store.Sweep(k.now, 1); !k.take(1).Allowed {
+	k.store.Sweep(k.now, 1)
+	if !k.take(1).Allowed {
 		t.Error("ended bans still reject new keys")
 	}
 }
@@ -283,7 +286,8 @@ func TestRoundingOfSlidingWindowBansNobody(t *testing.T) {
 		k.wait(time.Minute/100 + time.Microsecond)
 	}
 	k.wait(2 * time.Minute)
-	if k.take(100); denials == 0 || !k.take(1).Banned {
+	k.take(100)
+	if denials == 0 || !k.take(1).Banned {
 		t.Errorf("%d denials by rounding; want some, and a ban for a real excess", denials)
 	}
 }

@@ -89,7 +89,8 @@ func TestSharesAreBounded(t *testing.T) {
 		c, old, oldAt := newBranchCopy(t), newBranchCopy(t), rapid.IntRange(0, 29).Draw(t, "copied at")
 		for i := range 30 {
 			c.must(c.Branch(0, 0, uint64(Trunk+i)))
-			if c.spend(i, rapid.Int64Range(1, 100).Draw(t, "cost")); i == oldAt {
+			c.spend(i, rapid.Int64Range(1, 100).Draw(t, "cost"))
+			if i == oldAt {
 				old.restore(c)
 			}
 		}
@@ -153,7 +154,8 @@ func TestBranchesLeaveOtherRecordsAlone(t *testing.T) {
 		}
 	}
 	for i := range 70 {
-		if take(fmt.Sprint("k", i)); i == 59 {
+		take(fmt.Sprint("k", i))
+		if i == 59 {
 			err = s.Branch(0, 0, 20)
 		}
 	}

@@ -29,7 +29,8 @@ func TestNextFreeSlotEqualsScan(t *testing.T) {
 			continue
 		}
 		first := slices.Min(slices.DeleteFunc(slices.Clone(ends), func(end Instant) bool { return end <= now }))
-		if denials++; d.RetryAfter != first.Sub(now) {
+		denials++
+		if d.RetryAfter != first.Sub(now) {
 			t.Fatalf("at %v: retry after %v, expected %v", now, d.RetryAfter, first.Sub(now))
 		}
 	}
@@ -42,7 +43,8 @@ func TestNextFreeSlotEqualsScan(t *testing.T) {
 func TestCaptureKeepsItsMoment(t *testing.T) {
 	s, l := storeOf(t, StoreConfig{Partitions: 1}), mustParse(t, "quota 1000000 per day")
 	for i := range 500 {
-		if reserve(t, s, 0, l, 10, strconv.Itoa(i), time.Hour); i%10 > 0 {
+		reserve(t, s, 0, l, 10, strconv.Itoa(i), time.Hour)
+		if i%10 > 0 {
 			settle(t, s, 0, strconv.Itoa(i), 5)
 		}
 	}
@@ -111,7 +113,8 @@ func benchmarkCalls(b *testing.B, open, keys int) {
 	for call := 0; b.Loop(); call++ {
 		now := Instant(call) * second / 250
 		step(now, call+open, false)
-		if step(now, call, true); call%5 == 0 { // a tick
+		step(now, call, true)
+		if call%5 == 0 { // a tick
 			changes = holder.Changes(now, 20_000, changes[:0])
 		}
 	}

@@ -79,7 +79,8 @@ func (l *reservationLog) noteEnded(res *reservation) {
 
 func (l *reservationLog) remove(res *reservation) {
 	l.entries[res.logAt] = logEntry{}
-	if l.count--; 2*l.count >= len(l.entries) {
+	l.count--
+	if 2*l.count >= len(l.entries) {
 		return
 	}
 	l.entries = slices.Clone(slices.DeleteFunc(l.entries, func(e logEntry) bool { return e.res == nil }))

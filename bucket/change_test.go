@@ -117,7 +117,8 @@ func TestChangesMissNone(t *testing.T) {
 		if err := <-charged; err != nil {
 			t.Fatal(err)
 		}
-		if found += changedKeys(s, 10)[key]; found != 1 {
+		found += changedKeys(s, 10)[key]
+		if found != 1 {
 			t.Fatalf("%q is in %d Changes, want 1", key, found)
 		}
 	}
@@ -153,7 +154,8 @@ func TestChange(t *testing.T) {
 	if got := s.Changes(second, 10, []Change{{}}); len(got) != 2 || !cmp.Equal(got[1], want) {
 		t.Errorf("Changes after a reset = %+v, want %+v", got, want)
 	}
-	if s.Sweep(second, 3); s.Stats().Keys != 0 {
+	s.Sweep(second, 3)
+	if s.Stats().Keys != 0 {
 		t.Errorf("%+v after a sweep, want no keys", s.Stats())
 	}
 	for _, part := range []int{-1, 3} {

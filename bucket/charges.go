@@ -224,7 +224,8 @@ func (rf *refunds) dropPastCharges(now Instant, i int, isFull bool) {
 	for c := all.queue.first(); c != nil && c.end() < now; c = all.queue.first() {
 		rf.dropOldestCharge(i)
 	}
-	if all.quietUntil = now + Instant(HoldFor); all.queue.first() != nil {
+	all.quietUntil = now + Instant(HoldFor)
+	if all.queue.first() != nil {
 		all.quietUntil = all.queue.first().end()
 	}
 }

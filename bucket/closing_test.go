@@ -57,7 +57,8 @@ func TestClosingLastsOnePeriod(t *testing.T) {
 		if got := previousOf(t, s, 2*endOfDayOne-1); !slices.Equal(got, want) {
 			t.Errorf("after %s: %+v, expected %+v", name, got, want)
 		}
-		if s.Sweep(3*endOfDayOne, 1); s.Len(0) != 0 || s.capacity.keys.Load() != 0 {
+		s.Sweep(3*endOfDayOne, 1)
+		if s.Len(0) != 0 || s.capacity.keys.Load() != 0 {
 			t.Errorf("after %s: %d records remain, and %d are counted", name, s.Len(0), s.capacity.keys.Load())
 		}
 	}
@@ -70,7 +71,8 @@ func TestOnlyCalendarBudgetsAreClosed(t *testing.T) {
 	} {
 		spendBudget(t, s, 0, &Request{Key: key, Limit: mustParse(t, l), Cost: 1})
 	}
-	if s.Sweep(endOfDayOne, 1); s.Len(0) != 0 || s.closer.due[0] != nil {
+	s.Sweep(endOfDayOne, 1)
+	if s.Len(0) != 0 || s.closer.due[0] != nil {
 		t.Errorf("%d records remain, deadlines are %v", s.Len(0), s.closer.due[0])
 	}
 }
@@ -140,7 +142,8 @@ func TestClosingMatchesBill(t *testing.T) {
 		settle := func() {
 			cost := rapid.Int64Range(0, 100).Draw(rt, "cost")
 			_, err := s.Settle(now, 0, &Settlement{Key: budgetKey, ID: open[0], Cost: cost})
-			if check(err); isEarly[open[0]] {
+			check(err)
+			if isEarly[open[0]] {
 				bill += cost
 			}
 			open = open[1:]
@@ -166,7 +169,8 @@ func TestClosingMatchesBill(t *testing.T) {
 		}
 		now += 10 * second
 		s.Sweep(now, 1)
-		if replicate(); rapid.Bool().Draw(rt, "failover") {
+		replicate()
+		if rapid.Bool().Draw(rt, "failover") {
 			s = replica
 		}
 		for {

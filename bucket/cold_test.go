@@ -97,11 +97,13 @@ func TestResetOfCold(t *testing.T) {
 		t.Fatal(err)
 	}
 	left("moved", 0, 5)
-	if s.SetCold(0, 0, false); s.Sweep(0, 1) != 1 {
+	s.SetCold(0, 0, false)
+	if s.Sweep(0, 1) != 1 {
 		t.Errorf("%+v after a sweep, want no keys", s.Stats())
 	}
 	for _, part := range []int{-1, 1} {
-		if s.SetCold(part, 0, true); s.cold.has(part) {
+		s.SetCold(part, 0, true)
+		if s.cold.has(part) {
 			t.Errorf("partition %d is there", part)
 		}
 	}

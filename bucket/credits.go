@@ -180,7 +180,8 @@ func (k *keyCharges) overcounted(c *charge, lowered uint64, most int) (units int
 			continue
 		}
 		before := p.Units(int64(lowered-(total-r.total))) - units // what had lowered c before r
-		if units += p.Units(int64(p.TokensUp(r.units))); !r.below.Covers(p, c.receipt, before) {
+		units += p.Units(int64(p.TokensUp(r.units)))
+		if !r.below.Covers(p, c.receipt, before) {
 			units -= r.units
 		}
 	}

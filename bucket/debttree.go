@@ -119,7 +119,8 @@ func (t debtTree) oldestExpired() *reservation {
 	}
 	at := 1
 	for !t.isLeaf(at) {
-		if at *= 2; t[at].expired == 0 {
+		at *= 2
+		if t[at].expired == 0 {
 			at++
 		}
 	}

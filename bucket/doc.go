@@ -1,6 +1,6 @@
 // Package bucket has the limits, requests and decisions of a check, and stores token buckets.
 //
-// Applications need only a few of its names, which package transport/noria also exports. Parse a
+// Applications that go beyond the rules of package transport/noria need a few of its names. Parse a
 // [Limit] with [ParseLimit], put it in a [Request] with a key and a cost, and read the [Decision].
 // These are aliases: package bucket/limit documents their fields and the syntax of limits.
 //

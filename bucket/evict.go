@@ -145,7 +145,8 @@ func (s *Store) findVictim(now Instant, ofQuotas, isImport bool) (best *candidat
 			continue
 		}
 		scanned++
-		if seen += n; seen >= evictKeys || scanned >= evictShards {
+		seen += n
+		if seen >= evictKeys || scanned >= evictShards {
 			break
 		}
 	}
@@ -173,7 +174,8 @@ func (s *Store) offerVictims(now Instant, i int, turn uint64, ofQuotas, isImport
 		if isQuota(plan.Limit(), r.key()) != ofQuotas || isExempt(r.key()) {
 			continue
 		}
-		if s.extras.refresh(now, i, r); s.extras.isInUse(i, r) {
+		s.extras.refresh(now, i, r)
+		if s.extras.isInUse(i, r) {
 			continue // a borrower may still spend its tokens
 		}
 		seen++

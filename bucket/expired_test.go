@@ -94,7 +94,8 @@ func TestExpiredReservationsAreBounded(t *testing.T) {
 		if settle(t, s, second, "1", 0).Known || !settle(t, s, second, "2", 0).Known || s.Stats().Reservations != 0 {
 			t.Errorf("MaxReservations %d: expected exactly the last %d to be kept, and none to count", most, kept)
 		}
-		if s.Expire(11 * minute); s.reservations.counts.expired.Load() != 0 || len(s.reservations.byShard[0].byKey) != 0 {
+		s.Expire(11 * minute)
+		if s.reservations.counts.expired.Load() != 0 || len(s.reservations.byShard[0].byKey) != 0 {
 			t.Errorf("MaxReservations %d: reservations outlast the grace period", most)
 		}
 	}

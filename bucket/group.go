@@ -247,7 +247,8 @@ func (g *group) showLevels() {
 		w := &g.work[item.work]
 		level := g.s.extras.probe(g.now, g.s.table.shardIndex(item.Partition), w.record, g.s.plans.at(item.plan), w.before, 0)
 		item.Decision.Remaining, item.Decision.ResetAfter = level.Remaining, level.ResetAfter
-		if item.receipt = (limit.Receipt{}); w.slots {
+		item.receipt = (limit.Receipt{})
+		if w.slots {
 			g.setSlotTimes(item)
 		}
 	}

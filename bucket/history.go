@@ -122,7 +122,8 @@ func (xs *extraTable) level(now Instant, i int, r *record) Decision {
 func (xs *extraTable) spentUnits(now Instant, i int, r *record) int64 {
 	plan, open := xs.plans.at(r.plan()), int64(0)
 	if x := xs.find(i, r); x != nil {
-		if open = x.leases.lent; x.returnable != nil {
+		open = x.leases.lent
+		if x.returnable != nil {
 			open += x.returnable.livingTokens(xs.plans)
 		}
 	}
@@ -167,7 +168,8 @@ func (s *Store) applyOutcome(now Instant, part int, st *Settlement, silent bool)
 	if !s.extras.isBanned(i, r) {
 		s.extras.setPenalty(now, i, r, penalty{})
 	}
-	if s.extras.refresh(now, i, r); !silent {
+	s.extras.refresh(now, i, r)
+	if !silent {
 		s.tracker.markChanged(part, r, lowered)
 	}
 }

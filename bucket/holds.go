@@ -202,7 +202,8 @@ func (rf *refunds) importHold(now Instant, part int, number planNumber, h *holdS
 	case h.isGivenUp && c == nil:
 		rf.importUnknownEnd(now, part, number, h)
 	case h.isGivenUp:
-		if c.recordGivenUp(by); !c.final {
+		c.recordGivenUp(by)
+		if !c.final {
 			c.importGivenUp(by, h.givenBack)
 		}
 	case c != nil && slices.Contains(c.gaveUp, by) && rf.byShard[rf.table.shardIndex(part)].merging[rf.table.numberOf(part)] == nil: // a later message arrived first
@@ -229,7 +230,8 @@ func (c *charge) importGivenUp(by Attempt, units int64) {
 	if len(c.attempts) == 0 {
 		c.final, c.refunded = true, true
 	}
-	if there := &c.siblings.there; units > 0 { // these tokens count as refunded, and not as forgotten
+	there := &c.siblings.there
+	if units > 0 { // these tokens count as refunded, and not as forgotten
 		tokens := min(c.plan.TokensUp(units), there.forgotten)
 		there.forgotten -= tokens
 		there.given += tokens

@@ -200,7 +200,8 @@ func (m *idMemory) takeChangesLocked(part int, key string) []string {
 		return nil
 	}
 	m.changes.some.Add(-1)
-	if delete(keys, key); len(keys) == 0 {
+	delete(keys, key)
+	if len(keys) == 0 {
 		delete(m.changes.byPart, part)
 	}
 	return ids

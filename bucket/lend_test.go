@@ -107,7 +107,8 @@ func (p *leaseTest) borrow(b *borrower, want int64) {
 		b.left += ln.Held - rest
 		b.until = max(b.until, p.now+Instant(lendFor))
 	}
-	if again := b.old[p.rng.IntN(len(b.old))]; p.rng.IntN(4) == 0 {
+	again := b.old[p.rng.IntN(len(b.old))]
+	if p.rng.IntN(4) == 0 {
 		r.Cost = p.rng.Int64N(2) * want
 		if _, err := p.s.Lend(p.now, 1, &r, &again); err != nil {
 			p.t.Fatal(err)
@@ -193,7 +194,8 @@ func TestLendNeverTooMuch(t *testing.T) {
 				for range 600 {
 					p.step(forget)
 				}
-				if spent += p.spent; p.wrong != "" {
+				spent += p.spent
+				if p.wrong != "" {
 					return fmt.Sprintf("seed %d, %s: %s", seed, l, p.wrong), spent
 				}
 			}

@@ -91,7 +91,8 @@ func (m *machine) checkChange(t *rapid.T, store int, c *Change) {
 	if rapid.IntRange(0, 9).Draw(t, "lost") == 0 {
 		m.stores[store].Touch(c.Partition, c.Key, c.Replaces)
 	}
-	if delete(m.silent, c.Key); c.Debt > 0 {
+	delete(m.silent, c.Key)
+	if c.Debt > 0 {
 		m.copies = append(m.copies, machineCopy{c.Partition, []State{c.State}})
 	}
 }

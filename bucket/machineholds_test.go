@@ -46,7 +46,8 @@ func (c *machineClaims) gaveUp(t *rapid.T, h Hold) bool {
 	if !h.charge.refunded || c.ended[h.charge] {
 		return false
 	}
-	if c.ended[h.charge] = true; len(c.by[h.charge]) > 0 || c.good[h.charge] {
+	c.ended[h.charge] = true
+	if len(c.by[h.charge]) > 0 || c.good[h.charge] {
 		t.Fatalf("%+v is given back, and %d others hold it (for good: %v)", h.charge, len(c.by[h.charge]), c.good[h.charge])
 	}
 	return true

@@ -150,7 +150,8 @@ func (m *machine) importStates(t *rapid.T, part int, states []State, whole bool)
 		other := m.ref.newBucket(st.Limit)
 		m.setArrived(other, plan, st)
 		if m.ref.owesMore(b, other) {
-			if owed := b.debt(m.now, plan); st.Limit.Window != None { // even if the other debt belongs to a future window
+			owed := b.debt(m.now, plan)
+			if st.Limit.Window != None { // even if the other debt belongs to a future window
 				other.win.Taken = max(other.win.Taken, owed)
 			}
 			b = other

@@ -186,7 +186,8 @@ func (r *roll) each(part int, do func(c *memo)) {
 	turn, ok := r.last[part]
 	for ok && turn >= r.head {
 		c := r.memo(turn)
-		if turn, ok = c.before, c.before < turn; !c.gone {
+		turn, ok = c.before, c.before < turn
+		if !c.gone {
 			do(c)
 		}
 	}

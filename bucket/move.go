@@ -284,7 +284,8 @@ func (s *Store) mergeState(now Instant, part int, number planNumber, st *State, 
 		s.extras.assumed.merge(now, i, r, st, owed, assumed)
 		return true
 	}
-	if b.MergeArrived(now, plan, came); isCopy && b != r.bucket {
+	b.MergeArrived(now, plan, came)
+	if isCopy && b != r.bucket {
 		s.extras.forbidReturns(i, r)
 	}
 	s.writeBucket(now, part, r, number, b, waived, false)

@@ -166,7 +166,8 @@ func (s *Store) park(now Instant, part int, r *record) *record {
 		s.writeBucket(now, part, p, number, merged, limit.Waiver{}, false)
 	}
 	s.tracker.markChanged(part, p, 0)
-	if s.reservations.copyToParked(now, part, owner, p); p.bucket.Debt() != b.Debt() {
+	s.reservations.copyToParked(now, part, owner, p)
+	if p.bucket.Debt() != b.Debt() {
 		s.extras.forbidReturns(i, p) // the larger debt does not include the reservations
 	}
 	return s.table.shardOf(part).find(tag, owner)
@@ -251,7 +252,8 @@ func (s *Store) mergeParked(now Instant, part int, key string) {
 		return
 	}
 	b := r.bucket
-	if b.MergeArrived(now, s.plans.at(r.plan()), p.bucket); b != r.bucket {
+	b.MergeArrived(now, s.plans.at(r.plan()), p.bucket)
+	if b != r.bucket {
 		s.extras.forbidReturns(s.table.shardIndex(part), r)
 		s.writeBucket(now, part, r, r.plan(), b, limit.Waiver{}, false)
 	}

@@ -106,7 +106,8 @@ type expenses []*expense
 func (all expenses) bounds(now Instant, l Limit) (ofPeriod, total int64) {
 	l.Burst = 0
 	for _, s := range all {
-		if total += s.cost; s.period == l && now < s.ends {
+		total += s.cost
+		if s.period == l && now < s.ends {
 			ofPeriod += s.counts
 		}
 	}
@@ -158,7 +159,8 @@ func TestNoSequenceOfLimitsForgets(t *testing.T) {
 			if !p.take(r).Allowed || r.Limit.Window == Concurrency {
 				return
 			}
-			if spent = append(spent, newExpense(p, r.Limit, r.Cost)); r.Reserve > 0 {
+			spent = append(spent, newExpense(p, r.Limit, r.Cost))
+			if r.Reserve > 0 {
 				open = append(open, spent[len(spent)-1])
 			}
 		}

@@ -106,7 +106,8 @@ func TestPlansAreSmall(t *testing.T) {
 		return int64(after.HeapAlloc) - int64(before.HeapAlloc)
 	}
 	each := (heap(keys) - heap(1)) / keys
-	if t.Logf("%d bytes for each plan", each); each > 170 {
+	t.Logf("%d bytes for each plan", each)
+	if each > 170 {
 		t.Error("want at most 170")
 	}
 }

@@ -35,7 +35,8 @@ func (s *Store) openRecord(now Instant, part int, number planNumber, r *Request)
 	if rec == nil {
 		return nil
 	}
-	if s.extras.refresh(now, s.table.shardIndex(part), rec); rec.plan() == number {
+	s.extras.refresh(now, s.table.shardIndex(part), rec)
+	if rec.plan() == number {
 		return rec
 	}
 	if rec = s.parkIfLeaving(now, part, rec, number); rec == nil {

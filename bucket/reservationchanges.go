@@ -19,7 +19,8 @@ func (rs *reservations) queueChange(i int, res *reservation) {
 	if res.silent || !rs.tracker.isOn() || rs.table.shards[i].isFrozen(res.siblings.key.number) {
 		return
 	}
-	if rs.byShard[i].addUnconfirmed(res); res.changed {
+	rs.byShard[i].addUnconfirmed(res)
+	if res.changed {
 		return
 	}
 	res.changed = true
@@ -57,7 +58,8 @@ func (rs *reservations) completeChanges(now Instant, i, most int, to []Change, f
 		return to
 	}
 	if len(all.changed) > 0 {
-		if to = rs.appendChanges(now, i, most, to, first); len(all.changed) > 0 {
+		to = rs.appendChanges(now, i, most, to, first)
+		if len(all.changed) > 0 {
 			rs.tracker.announce(i)
 		}
 	}
@@ -81,7 +83,8 @@ func (rs *reservations) appendChanges(now Instant, i, most int, to []Change, fir
 	seen, kept := 0, 0
 	for ; seen < len(all.changed) && seen-kept < most; seen++ {
 		res := all.changed[seen]
-		if res.changed = false; !res.isUnconfirmed() {
+		res.changed = false
+		if !res.isUnconfirmed() {
 			continue
 		}
 		if rs.tracker.isDeferred(i, res.siblings.key) {

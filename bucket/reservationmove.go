@@ -29,7 +29,8 @@ func (rs *reservations) export(now Instant, i int, res *reservation) Reserved {
 		return r
 	}
 	if rec := rs.table.find(part, r.Key); rec != nil {
-		if r.Debt = rs.extras.owed(now, i, rec); res.siblings.returnable.has(res) { // its take may just have left a sliding window
+		r.Debt = rs.extras.owed(now, i, rec)
+		if res.siblings.returnable.has(res) { // its take may just have left a sliding window
 			r.Least = res.siblings.returnable.mostReturned(res)
 		}
 		plan := rs.plans.at(res.plan)
@@ -92,7 +93,8 @@ func (rs *reservations) merge(now Instant, part int, r arrival, old, res *reserv
 		return // r belongs to another state of the bucket, perhaps from before a reset or from the last period
 	}
 	hasMoved := old.plan != res.plan && !rs.plans.at(old.plan).HasSlots() && !rs.plans.at(res.plan).HasSlots()
-	if rs.extras.endReturnable(i, old); hasMoved {
+	rs.extras.endReturnable(i, old)
+	if hasMoved {
 		rs.moveToPlan(old, res.plan)
 	}
 	if wasListed || hasMoved || res.take != 0 { // a key that has resumed a parked debt can return tokens again

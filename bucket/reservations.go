@@ -364,7 +364,8 @@ func (rs *reservations) remove(i int, res *reservation) {
 	res.removed = true
 	res.unconfirmed.unlink()
 	rs.plans.release(res.plan)
-	if res.siblings.count--; res.siblings.count == 0 {
+	res.siblings.count--
+	if res.siblings.count == 0 {
 		delete(all.byKey, res.siblings.key)
 	}
 }

@@ -199,7 +199,8 @@ func TestReserveUndone(t *testing.T) {
 		}
 		settle(t, s, 0, "i", 1)
 		want := level(t, s, 0, l)
-		if s.Refund(0, holds); level(t, s, 0, l) != want {
+		s.Refund(0, holds)
+		if level(t, s, 0, l) != want {
 			t.Errorf("%v: settled and then undone: %d left, want %d", l, level(t, s, 0, l), want)
 		}
 		r.ID = "j"
@@ -325,7 +326,8 @@ func TestReservedApart(t *testing.T) {
 			t.Errorf("%q is settled: %+v, and %d are left, want 50: the bucket does not owe it", lost, got, level(t, a, 0, quota))
 		}
 		settle(t, a, 0, "of "+more, 0)
-		if settle(t, a, 0, "more", 0); level(t, a, 0, quota) != 100 {
+		settle(t, a, 0, "more", 0)
+		if level(t, a, 0, quota) != 100 {
 			t.Errorf("%d are left after all was settled, want 100", level(t, a, 0, quota))
 		}
 	}

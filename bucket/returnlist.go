@@ -34,7 +34,8 @@ func (l *returnList) oldestExpired() *reservation { return l.tree.oldestExpired(
 func (l *returnList) all(yield func(*reservation, int64) bool) {
 	least := int64(0)
 	for _, leaf := range l.tree[len(l.tree)/2 : l.next] {
-		if least += leaf.rise; leaf.res != nil && !yield(leaf.res, least) {
+		least += leaf.rise
+		if leaf.res != nil && !yield(leaf.res, least) {
 			return
 		}
 	}
@@ -49,7 +50,8 @@ func (l *returnList) backward(yield func(*reservation, int64) bool) {
 
 // add appends res, which can return at most the given units of its plan p.
 func (l *returnList) add(res *reservation, p *limit.Plan, units int64) {
-	if l.noteOwed(units); l.next == len(l.tree) {
+	l.noteOwed(units)
+	if l.next == len(l.tree) {
 		l.compact()
 	}
 	leaf := debtNode{res: res, count: 1, expired: 1}
@@ -92,7 +94,8 @@ func (l *returnList) remove(res *reservation) bool {
 // truncate removes and returns all reservations but the n oldest.
 func (l *returnList) truncate(n int) (removed []*reservation) {
 	for res := range l.all {
-		if n--; n < 0 {
+		n--
+		if n < 0 {
 			removed = append(removed, res)
 		}
 	}
@@ -187,7 +190,8 @@ func (l *returnList) mayReturn(plan *limit.Plan, number planNumber, waived, miss
 	seen := 0
 	units, first := int64(0), -waived // the part that pays waived units; it is negative while older debt is waived
 	for res, least := range l.backward {
-		if seen++; seen > addedMost || least == 0 || units+max(first, 0) >= plan.Units(missing) {
+		seen++
+		if seen > addedMost || least == 0 || units+max(first, 0) >= plan.Units(missing) {
 			break
 		}
 		if res.plan == number && res.state == living {

@@ -48,7 +48,8 @@ func (s *Store) trySettle(now Instant, part int, st *Settlement) (answer Settled
 	}
 	hasOutcome := st.Outcome != NoOutcome && st.Renew == 0 && !s.plans.at(res.plan).HasSlots()
 	if answer, done = s.applySettlement(now, part, res, st); done {
-		if s.settleCopies(now, part, st); hasOutcome {
+		s.settleCopies(now, part, st)
+		if hasOutcome {
 			s.applyOutcome(now, part, st, res.silent)
 		}
 	}

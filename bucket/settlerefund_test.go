@@ -38,7 +38,8 @@ func TestRefundBesideReservation(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if settle(t, s, 0, "r", 0); level(t, s, 0, l) != 1000 {
+			settle(t, s, 0, "r", 0)
+			if level(t, s, 0, l) != 1000 {
 				t.Errorf("%v, %s: %d are left, want 1000", l, steps, level(t, s, 0, l))
 			}
 		}
@@ -99,7 +100,8 @@ func TestSettledAndRefundedExactly(t *testing.T) {
 			if !items[0].Decision.Allowed {
 				continue
 			}
-			if all = append(all, a); a.Reserve > 0 || a.by != (Attempt{}) {
+			all = append(all, a)
+			if a.Reserve > 0 || a.by != (Attempt{}) {
 				open = append(open, a)
 			}
 		}

@@ -101,7 +101,8 @@ func (sh *shard) find(tag uint32, key string) *record {
 		if e.tag == 0 {
 			return nil
 		}
-		if i++; i == n {
+		i++
+		if i == n {
 			i = 0
 		}
 	}
@@ -129,7 +130,8 @@ func (sh *shard) add(tag uint32, key string, plan planNumber) *record {
 func (sh *shard) remove(r *record) {
 	i := startOf(r.entryTag(), len(sh.index))
 	for sh.index[i].tag != r.entryTag() || sh.record(sh.index[i].at) != r {
-		if i++; i == len(sh.index) {
+		i++
+		if i == len(sh.index) {
 			i = 0
 		}
 	}
@@ -250,7 +252,8 @@ func (sh *shard) addEntry(tag, at uint32) {
 			sh.index[i] = entry{tag, at}
 			return
 		}
-		if i++; i == n {
+		i++
+		if i == n {
 			i = 0
 		}
 	}
@@ -261,7 +264,8 @@ func (sh *shard) addEntry(tag, at uint32) {
 func (sh *shard) removeEntry(hole int) {
 	n := len(sh.index)
 	for i := hole; ; {
-		if i++; i == n {
+		i++
+		if i == n {
 			i = 0
 		}
 		e := sh.index[i]

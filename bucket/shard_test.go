@@ -96,7 +96,8 @@ func (s *Store) listed(i int) error {
 		return errors.New("it lists changes that Changes would not look for")
 	}
 	for _, at := range s.tracker.changed[i] {
-		if times[at]++; times[at] > 1 {
+		times[at]++
+		if times[at] > 1 {
 			return fmt.Errorf("place %d is listed twice", at)
 		}
 	}
@@ -233,7 +234,8 @@ func TestPartitionsOfShards(t *testing.T) {
 				t.Errorf("of %d partitions, %d has %+v and is held: %v", parts, part, states, s.Held(part))
 			}
 		}
-		if s.Drop(parts / 2); parts > 2 && (len(s.Export(0, parts/2)) != 0 || len(s.Export(0, 1)) != 5) {
+		s.Drop(parts / 2)
+		if parts > 2 && (len(s.Export(0, parts/2)) != 0 || len(s.Export(0, 1)) != 5) {
 			t.Errorf("of %d partitions, Drop(%d) left %v and %v", parts, parts/2, s.Export(0, parts/2), s.Export(0, 1))
 		}
 		if err := s.intact(); err != nil {

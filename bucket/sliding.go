@@ -98,7 +98,8 @@ func (t *stepTable) drop(i int, r *record) {
 	if t.byShard[i] == nil {
 		return
 	}
-	if delete(t.byShard[i], t.idOf(r)); len(t.byShard[i]) == 0 {
+	delete(t.byShard[i], t.idOf(r))
+	if len(t.byShard[i]) == 0 {
 		t.byShard[i] = nil
 	}
 }
@@ -199,7 +200,8 @@ func (xs *extraTable) followWrite(now Instant, i int, r *record, from *limit.Pla
 	if !from.Slides() {
 		take, below := xs.steps.latest(i, r), int64(0)
 		for res, least := range open.all {
-			if res.take = 0; least-below >= res.cost { // otherwise refill has replaced some of its tokens
+			res.take = 0
+			if least-below >= res.cost { // otherwise refill has replaced some of its tokens
 				res.take, below = take, below+res.cost
 			}
 		}

@@ -138,7 +138,8 @@ func (m *eventLog) owed(at bucket.Instant) (least, most int64) {
 }
 
 func (m *eventLog) add(e *loggedEvent) {
-	if e.at = m.now; m.limit.Burst > 32 {
+	e.at = m.now
+	if m.limit.Burst > 32 {
 		e.late = m.limit.Per / 32
 	}
 	m.events = append(m.events, e)
@@ -175,7 +176,8 @@ func (m *eventLog) drawEvent(t *rapid.T, fits func(*loggedEvent) bool) *loggedEv
 func (m *eventLog) Wait(t *rapid.T) {
 	m.wait(time.Duration(rapid.Int64Range(0, 80).Draw(t, "wait") * int64(m.limit.Per) / 160))
 	for _, e := range m.events {
-		if e.mayEnd = e.mayEnd || m.now.Sub(e.at) >= m.limit.Per; m.now.Sub(e.at) >= m.limit.Per+e.late {
+		e.mayEnd = e.mayEnd || m.now.Sub(e.at) >= m.limit.Per
+		if m.now.Sub(e.at) >= m.limit.Per+e.late {
 			e.tokens = 0
 		}
 	}
@@ -196,7 +198,8 @@ func (m *eventLog) Reserve(t *rapid.T) {
 func (m *eventLog) Settle(t *rapid.T) {
 	e := m.drawEvent(t, func(e *loggedEvent) bool { return e.id != "" })
 	cost := rapid.Int64Range(0, 2*e.tokens).Draw(t, "final")
-	if m.settle(e.id, cost, bucket.NoOutcome); cost > e.tokens {
+	m.settle(e.id, cost, bucket.NoOutcome)
+	if cost > e.tokens {
 		m.add(&loggedEvent{tokens: cost - e.tokens})
 	}
 	e.id, e.tokens = "", min(e.tokens, cost)
@@ -279,7 +282,8 @@ func TestSlidingStateIsBounded(t *testing.T) {
 		t.Errorf("a busy key has %d bytes of steps", len(st.Steps))
 	}
 	k.wait(2 * time.Hour)
-	if k.store.Sweep(k.now, 1); k.store.Stats().Keys != 0 {
+	k.store.Sweep(k.now, 1)
+	if k.store.Stats().Keys != 0 {
 		t.Error("the key outlives its window")
 	}
 	all := k.store
@@ -371,7 +375,8 @@ func FuzzImportSteps(f *testing.F) {
 		}
 		k.take(1)
 		before := k.level()
-		if k.store = k.copyTo(k.newStore(0), k.store); k.level() != before {
+		k.store = k.copyTo(k.newStore(0), k.store)
+		if k.level() != before {
 			t.Errorf("a copy has %+v instead of %+v", k.level(), before)
 		}
 	})

@@ -111,7 +111,8 @@ func (t *table) attachedTo(part int, tag uint32, key string, selects func(closin
 				parked = append(parked, r)
 			}
 		}
-		if i++; i == len(sh.index) {
+		i++
+		if i == len(sh.index) {
 			i = 0
 		}
 	}

@@ -112,7 +112,8 @@ func TestStoreKeepsNoStrings(t *testing.T) {
 	if err := s.intact(); err != nil {
 		t.Error(err)
 	}
-	if s.Refund(0, holds); s.Export(0, 0)[0].Debt != 2 {
+	s.Refund(0, holds)
+	if s.Export(0, 0)[0].Debt != 2 {
 		t.Errorf("after a refund: %+v, want a debt of 2: another request got the answer of the charge", s.Export(0, 0))
 	}
 	if got := states[0]; got.Key != "key" || got.Limit.Zone != "Europe/Berlin" {

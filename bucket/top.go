@@ -62,7 +62,8 @@ func (t *Top) Add(key string, weight uint64) {
 		return
 	}
 	defer t.mu.Unlock()
-	if t.total += weight; t.total >= topHalf {
+	t.total += weight
+	if t.total >= topHalf {
 		t.halve()
 	}
 	i, ok := t.indexes[key]

@@ -106,7 +106,8 @@ func (ct *changeTracker) relistChanged(i int) {
 			listed = append(listed, sh.placeOf(r))
 		}
 	})
-	if ct.changed[i] = listed; len(listed) == 0 {
+	ct.changed[i] = listed
+	if len(listed) == 0 {
 		ct.changed[i] = nil
 	}
 }

@@ -21,7 +21,8 @@ func (l *unconfirmedList) add(res *reservation) {
 	if res.hasEnded() || res.round > 1 { // a later round stands for the end of the earlier one
 		head = &l.ended
 	}
-	if res.unconfirmed = (unconfirmedLinks{older: *head, from: head}); *head != nil {
+	res.unconfirmed = (unconfirmedLinks{older: *head, from: head})
+	if *head != nil {
 		(*head).unconfirmed.from = &res.unconfirmed.older
 	}
 	*head = res
@@ -32,7 +33,8 @@ func (u *unconfirmedLinks) unlink() {
 	if u.from == nil {
 		return
 	}
-	if *u.from = u.older; u.older != nil {
+	*u.from = u.older
+	if u.older != nil {
 		u.older.unconfirmed.from = u.from
 	}
 	*u = unconfirmedLinks{}

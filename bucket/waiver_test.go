@@ -234,7 +234,8 @@ func TestLateCostsAreWaivedOnce(t *testing.T) {
 		if !d.Allowed {
 			continue
 		}
-		if r.Cost = 600; s.Charge(now, 0, r) != nil {
+		r.Cost = 600
+		if s.Charge(now, 0, r) != nil {
 			t.Fatal("no late cost")
 		}
 		calls++
@@ -339,7 +340,8 @@ func TestWaiversAreEvicted(t *testing.T) {
 	if got := s.extras.waivers.Load(); got > 100 || got != s.extras.keys.Load() {
 		t.Errorf("%d waivers, %d keys with something lent, want at most 100 of both", got, s.extras.keys.Load())
 	}
-	if s.Drop(0); s.extras.waivers.Load() != 0 || s.extras.keys.Load() != 0 {
+	s.Drop(0)
+	if s.extras.waivers.Load() != 0 || s.extras.keys.Load() != 0 {
 		t.Errorf("%d waivers and %d keys with something lent after all was dropped", s.extras.waivers.Load(), s.extras.keys.Load())
 	}
 }
@@ -404,7 +406,8 @@ func TestWaiversBeyondTheBound(t *testing.T) {
 				t.Errorf("%+v under the large limit again, want what the small burst had, and at most what came since all was taken", d)
 			}
 			take(now, small, 0, "")
-			if s.Sweep(now+Instant(4*time.Hour), 1); s.Stats().Keys != 0 {
+			s.Sweep(now+Instant(4*time.Hour), 1)
+			if s.Stats().Keys != 0 {
 				t.Error("the key stays after its waiver was paid")
 			}
 			if err := s.table.shards[0].intact(); err != nil {

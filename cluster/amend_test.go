@@ -175,7 +175,8 @@ func TestAmendWithManyRecords(t *testing.T) {
 				t.Fatal(err, reports[0].Err)
 			}
 			for _, e := range reports[0].Events {
-				if q.Boot, q.After, hasJoin = reports[0].Boot, e.Seq, hasJoin || e.Kind == cluster.EventJoined; e.Change != nil {
+				q.Boot, q.After, hasJoin = reports[0].Boot, e.Seq, hasJoin || e.Kind == cluster.EventJoined
+				if e.Change != nil {
 					changes += 1 + e.More
 				}
 			}

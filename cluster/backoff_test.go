@@ -63,7 +63,8 @@ func TestCollectWithoutTerm(t *testing.T) {
 		r.OnLost = bucket.Share
 		for want := range int64(2) {
 			a := &Ask{Op: OpCollect, Checks: []Check{{}}}
-			if n.holder.onCollect("b", a); a.Answer.Held != want {
+			n.holder.onCollect("b", a)
+			if a.Answer.Held != want {
 				t.Errorf("%d charges are reported, want %d", a.Answer.Held, want)
 			}
 			time.Sleep(time.Second)

@@ -66,7 +66,8 @@ func TestBadDiskFailsFast(t *testing.T) {
 			t.Errorf("%d keys are rejected in %v, expected all in about 2s", refused, time.Since(began))
 		}
 		for range 300 {
-			if time.Sleep(100 * time.Millisecond); !f.isJournalFailing("a") || f.Spend("async", monthly(), 1) != 1 {
+			time.Sleep(100 * time.Millisecond)
+			if !f.isJournalFailing("a") || f.Spend("async", monthly(), 1) != 1 {
 				t.Fatalf("after %v: %+v, expected a failing journal and an admitted async request", time.Since(began), f.Node("a").Status().State)
 			}
 			f.spent["async"]++
@@ -75,7 +76,8 @@ func TestBadDiskFailsFast(t *testing.T) {
 			t.Errorf("%d goroutines have accumulated", more)
 		}
 		repair()
-		if time.Sleep(1100 * time.Millisecond); f.isJournalFailing("a") {
+		time.Sleep(1100 * time.Millisecond)
+		if f.isJournalFailing("a") {
 			t.Error("the journal still fails a second after the repair")
 		}
 		f.kill("a")

@@ -132,7 +132,8 @@ func TestBadDiskRestartsFirst(t *testing.T) {
 		f.spend("a", bucket.Empty)
 		repair := f.stepDownForDisk(fault)
 		for range 400 {
-			if time.Sleep(100 * time.Millisecond); f.Node("b").Status().Partitions > 0 {
+			time.Sleep(100 * time.Millisecond)
+			if f.Node("b").Status().Partitions > 0 {
 				t.Fatal("b has returned with a bad disk")
 			}
 		}

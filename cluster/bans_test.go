@@ -88,7 +88,8 @@ func TestBanAfterParallelGuesses(t *testing.T) {
 					}
 				})
 			}
-			if all.Wait(); admitted.Load() != 5 {
+			all.Wait()
+			if admitted.Load() != 5 {
 				t.Errorf("%v: admitted %d, want 5", durability, admitted.Load())
 			}
 			levels, err := f.Node("a").Levels(t.Context(), []bucket.Match{{Key: r.Key, Limit: r.Limit}})
@@ -168,10 +169,12 @@ func TestBanSurvivesCrash(t *testing.T) {
 					r := f.request(c.limit+" ban 1h", bucket.Sync)
 					f.expect(c.at, r, "allowed")
 					want := change(f, c.at, r)
-					if saved.kill(strings.Fields(c.killed)...); len(f.Names()) == 0 {
+					saved.kill(strings.Fields(c.killed)...)
+					if len(f.Names()) == 0 {
 						f.Add("a", "b", "c")
 					}
-					if f.Settle(); want == "banned" {
+					f.Settle()
+					if want == "banned" {
 						r.Cost = 0 // so that it begins no new ban
 					}
 					f.expect("c", r, want)
@@ -220,7 +223,8 @@ func TestSlidingDenialsStayRight(t *testing.T) {
 			f.expect("a", r, "denied")
 			s.Key, s.ID = r.Key, open.ID
 			_, err := f.Node("c").Settle(t.Context(), s)
-			if f.must(err); s.Outcome == bucket.Cleared {
+			f.must(err)
+			if s.Outcome == bucket.Cleared {
 				f.expect("a", r, "allowed")
 			}
 			f.expect("a", r, "allowed denied")

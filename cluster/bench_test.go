@@ -92,7 +92,8 @@ func BenchmarkAllHere(b *testing.B) {
 		for i := range reqs {
 			reqs[i] = bucket.Request{Key: keys[at+i], Limit: limit, Cost: 1}
 		}
-		if at++; at+3 > len(keys) {
+		at++
+		if at+3 > len(keys) {
 			at = 0
 		}
 		if _, err := node.CheckAll(ctx, reqs); err != nil {
@@ -110,7 +111,8 @@ func benchTour(b *testing.B, name string, keys []string, ask func(key string)) {
 		b.ReportAllocs()
 		i := 0
 		for b.Loop() {
-			if i++; i >= len(keys) {
+			i++
+			if i >= len(keys) {
 				i = 0
 			}
 			ask(keys[i])

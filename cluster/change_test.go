@@ -256,7 +256,8 @@ func TestRestartsForHastyCallers(t *testing.T) {
 			// No caller asks the node that restarts.
 			ctx, cancel := context.WithCancel(context.Background())
 			for _, other := range c.Names() {
-				if n := c.Node(other); other != name {
+				n := c.Node(other)
+				if other != name {
 					callers.Go(func() { callHastily(ctx, t, n, limit(t, "1000/h")) })
 				}
 			}

@@ -73,7 +73,8 @@ func (c *checker) runBehindBacklog(ctx context.Context, reqs []bucket.Request, i
 	arrived := c.self.now()
 	slot, ok := c.backlog.Enter(ctx, budget.deadline.Sub(arrived)*3/4) // the rest is for the holders
 	if !ok {
-		if c.denials.PassTurn(expired); ctx.Err() != nil {
+		c.denials.PassTurn(expired)
+		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
 		ds := slices.Repeat(bucket.Decisions{{Allowed: true}}, len(reqs))

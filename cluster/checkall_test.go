@@ -80,7 +80,8 @@ func (r *rush) client(number, times int, seed uint64) {
 		}
 		for patient := rng.IntN(8) > 0; patient && !allowed; time.Sleep(time.Millisecond) {
 			yes, decided := r.attempt(rng, reqs, time.Minute)
-			if allowed = allowed || yes; decided {
+			allowed = allowed || yes
+			if decided {
 				break
 			}
 		}

@@ -123,7 +123,8 @@ func (b *checkBatch) goCheck(ctx context.Context, c *SingleCheck, k forwardedChe
 		} else {
 			c.Err = b.checker.forwardCheck(ctx, k.hash, k.part, &c.Request, &budget, &c.Decision)
 		}
-		if c.Took = b.checker.self.now().Sub(k.sent); c.Decision.Undecided {
+		c.Took = b.checker.self.now().Sub(k.sent)
+		if c.Decision.Undecided {
 			b.hasWaited.Store(true)
 		}
 	})

@@ -47,7 +47,8 @@ func anyRequest(rng *rand.Rand) bucket.Request {
 	case 0:
 		r.ID = fmt.Sprint(rng.IntN(10))
 	case 1:
-		if r.ID = fmt.Sprint("r", rng.IntN(10)); r.Limit.Queue == 0 {
+		r.ID = fmt.Sprint("r", rng.IntN(10))
+		if r.Limit.Queue == 0 {
 			r.Reserve = time.Minute
 		}
 	case 2:

@@ -77,7 +77,8 @@ func (c *charger) askForCharges(m *peers.Member, some []core.Takeover, end bucke
 		return c.holder.hurryCharges(partitionsOf(some))
 	}
 	a := c.peers.NewAsk(OpCollect)
-	if a.Wait = end.Sub(c.self.now()); m.IsSilent() {
+	a.Wait = end.Sub(c.self.now())
+	if m.IsSilent() {
 		a.Wait = min(a.Wait, c.self.config.PeerWait)
 	}
 	for _, t := range some {

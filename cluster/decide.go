@@ -30,7 +30,8 @@ func (n *Node) Answer(from ring.Member, asks []Ask) {
 		case a.Op == OpTell:
 			a.Answer = Answer{}
 			isAwaited, isMoved := n.driver.OnTell(from, a)
-			if mustCommit = mustCommit || isAwaited || isMoved; isAwaited && n.journal.IsEnabled() {
+			mustCommit = mustCommit || isAwaited || isMoved
+			if isAwaited && n.journal.IsEnabled() {
 				awaited = append(awaited, i)
 			}
 		case a.Op == OpReport:
@@ -71,7 +72,8 @@ func (h *holder) serveAsk(now bucket.Instant, v *peers.View, from ring.Member, a
 		return
 	}
 	if a.Op == OpInquire {
-		if a.Answer.Status, a.Answer.Holder = Decided, h.self.name; h.refunds.MayRefund(a.Checks[0].Request.Key, a.Hold) {
+		a.Answer.Status, a.Answer.Holder = Decided, h.self.name
+		if h.refunds.MayRefund(a.Checks[0].Request.Key, a.Hold) {
 			a.Answer.Held = 1
 		}
 		return

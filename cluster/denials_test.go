@@ -94,7 +94,8 @@ func TestDenialsBounded(t *testing.T) {
 			t.Errorf("the holder was asked %d times, want once", s.asks())
 		}
 		time.Sleep(timing.MaxRepeat)
-		if n.Check(t.Context(), r); s.asks() != 2 {
+		n.Check(t.Context(), r)
+		if s.asks() != 2 {
 			t.Errorf("the holder was asked %d times after %v, want twice", s.asks(), timing.MaxRepeat)
 		}
 	})
@@ -211,7 +212,8 @@ func TestDenialForgotten(t *testing.T) {
 		var n *Node
 		forget := func(r bucket.Request) {
 			asks := []Ask{{Op: OpForget, Wait: time.Second, Checks: []Check{{Request: bucket.Request{Key: r.Key}}}}}
-			if n.Answer("b", asks); asks[0].Answer.Status != Decided {
+			n.Answer("b", asks)
+			if asks[0].Answer.Status != Decided {
 				t.Errorf("OpForget: %+v", asks[0].Answer)
 			}
 		}
@@ -223,12 +225,14 @@ func TestDenialForgotten(t *testing.T) {
 			return denies(a, to, time.Second)
 		})
 		for i, want := range []int{1, 1, 2, 3, 4, 4} {
-			switch meanwhile = i == 3 || i == 2; {
+			meanwhile = i == 3 || i == 2
+			switch {
 			case i == 2:
 				forget(r)
 			}
 			time.Sleep(time.Millisecond)
-			if n.Check(t.Context(), r); s.asks() != want {
+			n.Check(t.Context(), r)
+			if s.asks() != want {
 				t.Errorf("check %d: the holder was asked %d times, want %d", i, s.asks(), want)
 			}
 		}
@@ -258,7 +262,8 @@ func TestRefundIsTold(t *testing.T) {
 			r.Key, r.Cost = key, cost
 			p := n.peers.View().Table.Partition(ring.Hash(r.Key))
 			asks := []Ask{{Op: op, Hold: hold, Wait: time.Second, Checks: []Check{{Partition: p, Request: r}}}}
-			if n.Answer(from, asks); asks[0].Answer.Status != Decided {
+			n.Answer(from, asks)
+			if asks[0].Answer.Status != Decided {
 				t.Fatalf("%+v", asks[0].Answer)
 			}
 			synctest.Wait()

@@ -44,7 +44,8 @@ func abuse(t *testing.T, jitter time.Duration) {
 				if err != nil || d.Degraded {
 					t.Errorf("%+v, %v", d, err)
 				}
-				if asked.Add(1); d.Allowed {
+				asked.Add(1)
+				if d.Allowed {
 					allowed.Add(1)
 				}
 				time.Sleep(300 * time.Microsecond)

@@ -85,7 +85,8 @@ func TestMemberFilesOfEarlierBuilds(t *testing.T) {
 					got = append(got, string(m.ID))
 				}
 			}
-			if slices.Sort(got); !slices.Equal(got, want) {
+			slices.Sort(got)
+			if !slices.Equal(got, want) {
 				t.Errorf("%s/%s lists %+v, want %q", name, node, members, want)
 			}
 		}

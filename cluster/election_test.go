@@ -20,7 +20,8 @@ import (
 func autoFleet(t *testing.T, names []string, change func(*cluster.Config)) *clustertest.Cluster {
 	t.Helper()
 	c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
-		if c.Role = cluster.RoleAuto; change != nil {
+		c.Role = cluster.RoleAuto
+		if change != nil {
 			change(c)
 		}
 	}}, names[0])

@@ -33,7 +33,8 @@ func checkSteadily(t *testing.T, every time.Duration, nodes ...*cluster.Node) (s
 				d, err := nodes[i%len(nodes)].Check(t.Context(), bucket.Request{Key: fmt.Sprint("user", i), Limit: quota, Cost: 1})
 				mu.Lock()
 				defer mu.Unlock()
-				if longest = max(longest, time.Since(began)); err != nil || d.Degraded {
+				longest = max(longest, time.Since(began))
+				if err != nil || d.Degraded {
 					degraded++
 				}
 			})

@@ -98,7 +98,8 @@ func (mc *multiCheck) chargeOnce(g *group) {
 	f, m, a := mc.checker.fallback, g.m, g.ask
 	m.Abandoned.Add(1)
 	f.guard.Go(func() {
-		if <-a.Finished(); a.Err == nil && a.Answer.Status == Decided && isAllAllowed(a.Checks) {
+		<-a.Finished()
+		if a.Err == nil && a.Answer.Status == Decided && isAllAllowed(a.Checks) {
 			for i := range shared {
 				f.shares.Uncharge(shared[i].Key, shared[i].Cost)
 			}

@@ -56,17 +56,20 @@ func (f *forwarder) forwardToHolder(ctx context.Context, q *Ask, p ring.Partitio
 				return protocol.AnswerError(q)
 			case peers.NotHolder:
 				isRedirected := f.onNotHolder(m.ID, q, previous)
-				if previous = m.ID; isRedirected && q.Hop < maxRedirects {
+				previous = m.ID
+				if isRedirected && q.Hop < maxRedirects {
 					q.Hop++
 					continue
 				}
 			default:
-				if err = q.Err; ctx.Err() != nil || !f.mayResend(q, m, budget, reply) {
+				err = q.Err
+				if ctx.Err() != nil || !f.mayResend(q, m, budget, reply) {
 					return err
 				}
 			}
 		}
-		if q.Hop = 0; !f.awaitHolder(ctx, budget) {
+		q.Hop = 0
+		if !f.awaitHolder(ctx, budget) {
 			return noHolderError(ctx, p, err)
 		}
 	}

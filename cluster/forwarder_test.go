@@ -331,13 +331,15 @@ func TestRefundBeforeTake(t *testing.T) {
 			}
 			return d.Remaining
 		}
-		if do(OpRefund, 1); do(OpTake, 1) != Invalid || level() != 10 {
+		do(OpRefund, 1)
+		if do(OpTake, 1) != Invalid || level() != 10 {
 			t.Errorf("take after its refund left %d, want it refused and 10 left", level())
 		}
 		do(OpTake, 2)
 		do(OpTake, 3)
 		do(OpRefund, 2)
-		if do(OpRefund, 2); level() != 9 {
+		do(OpRefund, 2)
+		if level() != 9 {
 			t.Errorf("two takes and one refund, twice, left %d, want 9", level())
 		}
 	})

@@ -39,7 +39,8 @@ func (c *commitTransport) Serve(ctx context.Context, self cluster.Hello, h clust
 
 func (c *commitTransport) Answer(from ring.Member, asks []cluster.Ask) {
 	for i := range asks {
-		if c.fleet.asks[asks[i].Op].Add(1); bytes.Contains(asks[i].Body, []byte(slowKey)) {
+		c.fleet.asks[asks[i].Op].Add(1)
+		if bytes.Contains(asks[i].Body, []byte(slowKey)) {
 			c.fleet.replicas.Add(1)
 			c.fleet.calls.Add(int64(bytes.Count(asks[i].Body, []byte("call-"))))
 			if msg, err := core.ReadMessage(asks[i].Body); err == nil && msg.Awaited {
@@ -181,7 +182,8 @@ func TestWaitThroughChangeOfHeir(t *testing.T) {
 				}
 			})
 		}
-		if all.Wait(); quick.Load() == 0 || quick.Load() == calls/2 {
+		all.Wait()
+		if quick.Load() == 0 || quick.Load() == calls/2 {
 			t.Errorf("%d of %d calls were quick, expected those of the other heir", quick.Load(), calls/2)
 		}
 		f.expectAsks(t, cluster.OpTake, calls/2)

@@ -83,7 +83,8 @@ func TestShortJournalPutsOffSnapshot(t *testing.T) {
 		if !isSavedAfter(5 * time.Minute) {
 			t.Error("no snapshot has followed the change")
 		}
-		if spendOnAll(); !isSavedAfter(12 * time.Second) {
+		spendOnAll()
+		if !isSavedAfter(12 * time.Second) {
 			t.Error("a long journal has caused no snapshot")
 		}
 		c.Spend("k", quota, 30)

@@ -58,7 +58,8 @@ func startBudgetsOn(t *testing.T, partitions int, forget time.Duration, names ..
 	setup := reopen(t, saving(t, f.dirs))
 	config := setup.Config
 	setup.Config = func(c *cluster.Config) {
-		if c.Ring.Partitions, c.ForgetAfter = partitions, forget; c.Name != f.stateless {
+		c.Ring.Partitions, c.ForgetAfter = partitions, forget
+		if c.Name != f.stateless {
 			config(c)
 			c.StateSyncAlways, f.states[c.Name] = c.Name == "c", c.State
 		}
@@ -79,7 +80,8 @@ func (f *budgetFleet) spend(name string, start bucket.ColdStart) (refused int) {
 		}
 		d, err := f.Node(name).Check(context.Background(), r)
 		if err != nil || !d.Allowed {
-			if refused++; err == nil && !d.Degraded {
+			refused++
+			if err == nil && !d.Degraded {
 				f.t.Errorf("%s is refused as if it had no money: %+v", r.Key, d)
 			}
 			continue

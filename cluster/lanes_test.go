@@ -35,7 +35,8 @@ func (s *stalledHeir) Answer(from ring.Member, asks []cluster.Ask) {
 		msg, err := new(core.Decoder).ReadMessage(a.Body)
 		return a.Op == cluster.OpTell && err == nil && msg.IsAwaited()
 	})
-	if s.Handler.Answer(from, asks); isAwaited {
+	s.Handler.Answer(from, asks)
+	if isAwaited {
 		time.Sleep(heirStall)
 	}
 }

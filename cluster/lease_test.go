@@ -111,7 +111,8 @@ func TestLease(t *testing.T) {
 		before := c.Node("a").Lendings() + c.Node("c").Lendings()
 		h.source, h.asked = map[bucket.Source]int{}, 0
 		h.load(2*time.Second, 2000, "a", "c")
-		if n := h.source[bucket.FromLease]; h.leased() < 0.99 {
+		n := h.source[bucket.FromLease]
+		if h.leased() < 0.99 {
 			t.Errorf("%d of %d from leases, want 99%%: %v", n, h.asked, h.source)
 		}
 		if h.over > 0 || h.sum() < h.asked-1 {
@@ -307,7 +308,8 @@ func TestLeaseInCheckAll(t *testing.T) {
 			t.Errorf("%d admitted, %d denied, %d of %d from leases, want 2000, 1000 and nearly all", admitted, denied, leased, asked)
 		}
 		time.Sleep(2 * time.Second)
-		if k.spent += int64(admitted); k.lost() != 0 {
+		k.spent += int64(admitted)
+		if k.lost() != 0 {
 			t.Errorf("%d tokens are lost", k.lost())
 		}
 	})

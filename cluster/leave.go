@@ -65,7 +65,8 @@ func (n *Node) HandOver(ctx context.Context) (err error) {
 	g.SetDraining(true)                     // so that the others claim its partitions, and do not count it as missing later
 	n.ledger.HandOver(n.guard.Context(ctx)) // first, because the partitions may take all the time; they move meanwhile
 	err = wait.Poll(ctx, n.hasNothingToHandOver)
-	if n.membership.election.EndRetirement(); err != nil {
+	n.membership.election.EndRetirement()
+	if err != nil {
 		n.self.log.Warn("leaving before the handoff is complete", "err", err)
 	} else if err := n.awaitReplicas(ctx); err != nil {
 		kept := driver.Read(n.driver, (*core.Core).Kept)

@@ -53,7 +53,8 @@ func (p tappedPeer) Ask(a *cluster.Ask) {
 	if a.Op == protocol.OpLedger {
 		p.tap.asks.Add(1)
 		m, _ := reconcile.Decode(a.Body)
-		if p.tap.bytes.Add(int64(len(a.Body))); p.tap.failsTo.Load() == p.id || m.Flags == 0 && p.tap.failsPulls.Load() {
+		p.tap.bytes.Add(int64(len(a.Body)))
+		if p.tap.failsTo.Load() == p.id || m.Flags == 0 && p.tap.failsPulls.Load() {
 			a.Done(cluster.ErrPeerBusy)
 			return
 		}
@@ -70,7 +71,8 @@ func launchAndWatch(t *testing.T, c *clustertest.Cluster, want string, names ...
 		c.Launch(name)
 		n := c.Node(name)
 		ready.Go(func() {
-			if <-n.Ready(); ledgerOf(n) != want {
+			<-n.Ready()
+			if ledgerOf(n) != want {
 				t.Errorf("%s is ready with %q, want %q", name, ledgerOf(n), want)
 			}
 		})

@@ -191,7 +191,8 @@ func (h *holder) replicateLoan(p ring.Partition, r *bucket.Request, ln bucket.Le
 	}
 	var out core.Out
 	hasHeir := false
-	if h.driver.Inspect(func(n *core.Core) { out, hasHeir = n.Copy(h.self.now(), p, key, "", false) }); !hasHeir {
+	h.driver.Inspect(func(n *core.Core) { out, hasHeir = n.Copy(h.self.now(), p, key, "", false) })
+	if !hasHeir {
 		h.store.Lent(int(p), key, &ln)
 		return
 	}
@@ -203,7 +204,8 @@ func (h *holder) replicateLoan(p ring.Partition, r *bucket.Request, ln bucket.Le
 	h.guard.Go(func() {
 		<-a.Finished()
 		r := h.driver.ReadReply(m, a)
-		if h.driver.OnReply(out, r); r.Confirms(p) {
+		h.driver.OnReply(out, r)
+		if r.Confirms(p) {
 			h.store.Lent(int(p), key, &ln)
 		}
 	})

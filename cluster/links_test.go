@@ -76,7 +76,8 @@ func (l *linkLoad) run(d time.Duration, at ...string) time.Duration {
 func (l *linkLoad) expectRecovery(within time.Duration, at ...string) {
 	l.t.Helper()
 	got := l.run(12*time.Second, at...)
-	if l.t.Logf("rejections and delays ended after %v", got.Round(time.Millisecond)); got > within {
+	l.t.Logf("rejections and delays ended after %v", got.Round(time.Millisecond))
+	if got > within {
 		l.t.Errorf("expected them to end within %v", within)
 	}
 }

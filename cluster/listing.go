@@ -76,7 +76,8 @@ func firstPage(keys []ListedKey) []ListedKey {
 	const escapedByte, otherFields = len(`\u0000`), 700 // the most bytes of JSON
 	room := MaxBody
 	for i := range keys {
-		if room -= escapedByte*len(keys[i].Key) + len(keys[i].Limit.Zone) + otherFields; room < 0 {
+		room -= escapedByte*len(keys[i].Key) + len(keys[i].Limit.Zone) + otherFields
+		if room < 0 {
 			return keys[:i]
 		}
 	}

@@ -50,7 +50,8 @@ func TestScansAreBounded(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		for i := range 16 {
 			asks := []cluster.Ask{{Op: cluster.OpReport, Body: fmt.Appendf(nil, `{"lookup":{"patterns":[{"prefix":"1:l"}]},"scan":%d}`, i)}}
-			if c.Node("b").Answer("a", asks); string(asks[0].Answer.Body) != `{"scanning":true}` {
+			c.Node("b").Answer("a", asks)
+			if string(asks[0].Answer.Body) != `{"scanning":true}` {
 				t.Fatalf("scan %d gets %s", i, asks[0].Answer.Body)
 			}
 		}

@@ -175,7 +175,8 @@ func (m *membership) followMembers(members []gossip.Member, excluded members.Run
 		return err
 	}
 	changes := old.ChangesTo(v)
-	if m.peers.SetView(v); m.guard.Err() != nil { // a panic may have cleared the view just before
+	m.peers.SetView(v)
+	if m.guard.Err() != nil { // a panic may have cleared the view just before
 		m.peers.SetView(nil)
 	}
 	m.joiner.OnView(old.Gossiped, v.Gossiped)

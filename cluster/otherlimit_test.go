@@ -89,7 +89,8 @@ func TestSharesAfterAnotherLimit(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		const keys = 4
 		for i := range keys {
-			if c.Spend(fmt.Sprint(i), limit(t, "quota 50 per month"), 40); i%2 == 1 {
+			c.Spend(fmt.Sprint(i), limit(t, "quota 50 per month"), 40)
+			if i%2 == 1 {
 				c.Spend(fmt.Sprint(i), limit(t, "1000/s"), 1)
 			}
 		}

@@ -62,7 +62,8 @@ func (f *billedFleet) reserve(name string, k int, grant int64) {
 	if d, err := f.Node(name).Check(f.t.Context(), c.Request); err != nil || !d.Allowed {
 		f.t.Fatalf("reserve %s: %+v, %v", c.Key, d, err)
 	}
-	if f.open = append(f.open, c); c.isEarly {
+	f.open = append(f.open, c)
+	if c.isEarly {
 		f.previous[c.Key] = billLine{f.previous[c.Key].Spent, c.Limit.Burst}
 	}
 }
@@ -71,8 +72,10 @@ func (f *billedFleet) reserve(name string, k int, grant int64) {
 func (f *billedFleet) settleLast(name string, cost int64) {
 	f.t.Helper()
 	c, early := f.open[len(f.open)-1], int64(0)
-	if f.open = f.open[:len(f.open)-1]; c.isEarly {
-		if early = cost; !f.isEarly() {
+	f.open = f.open[:len(f.open)-1]
+	if c.isEarly {
+		early = cost
+		if !f.isEarly() {
 			early = min(cost, c.Cost)
 		}
 		f.previous[c.Key] = billLine{f.previous[c.Key].Spent + early, f.previous[c.Key].Amount}
@@ -226,7 +229,8 @@ func TestPreviousPeriodMatchesBill(t *testing.T) {
 
 func (f *billedFleet) callAtRandom(r *rand.Rand) {
 	for range 20 {
-		if name := f.Names()[r.IntN(3)]; len(f.open) == 0 || r.IntN(5) < 3 {
+		name := f.Names()[r.IntN(3)]
+		if len(f.open) == 0 || r.IntN(5) < 3 {
 			f.reserve(name, r.IntN(billedKeys), r.Int64N(2)*500)
 		} else {
 			r.Shuffle(len(f.open), func(i, j int) { f.open[i], f.open[j] = f.open[j], f.open[i] })

@@ -35,7 +35,8 @@ func (p *pulse) onTick(now time.Time, rest time.Duration) {
 	if now.Sub(p.last) <= pulseTime+timing.Tick-rest {
 		return
 	}
-	if p.last = now; p.waiting != nil {
+	p.last = now
+	if p.waiting != nil {
 		close(p.waiting)
 		p.waiting = nil
 	}

@@ -22,7 +22,8 @@ func (mc *multiCheck) needsReplica(g *group) bool {
 func (mc *multiCheck) takeLocalGroup(ctx context.Context, g *group) error {
 	now := mc.checker.self.now()
 	mustWait := func(i int) bool { return !mc.checker.fallback.mayTake(now, mc.partition(i), &mc.reqs[i].Limit) }
-	if g.state = stateUndecided; !mc.checker.driver.Decides(now) || slices.ContainsFunc(g.reqs, mustWait) {
+	g.state = stateUndecided
+	if !mc.checker.driver.Decides(now) || slices.ContainsFunc(g.reqs, mustWait) {
 		return nil
 	}
 	if mc.needsReplica(g) || mc.hasUndecided(g) {
@@ -31,7 +32,8 @@ func (mc *multiCheck) takeLocalGroup(ctx context.Context, g *group) error {
 	items := mc.localItems(g)
 	taken, ticket, err := mc.checker.holder.grants.Take(now, holds.ID{From: mc.checker.self.name, Number: g.hold}, items, mc.budget.tickets[mc.checker.self.name])
 	if err != nil {
-		if mc.closeHold(g); errors.Is(err, bucket.ErrMoved) {
+		mc.closeHold(g)
+		if errors.Is(err, bucket.ErrMoved) {
 			return nil
 		}
 		return err

@@ -27,7 +27,8 @@ func (mc *multiCheck) rollBack(ctx context.Context) {
 		case g.ask != nil:
 			sent = append(sent, sentRefund{g, mc.sendRefund(g)})
 		case mc.checker.holder.refundLocal(mc.checker.self.now(), holds.ID{From: mc.checker.self.name, Number: g.hold}, mc.appendChecks(nil, g), g.holds):
-			if mc.onRefunded(g); mc.checker.journal.IsEnabled() {
+			mc.onRefunded(g)
+			if mc.checker.journal.IsEnabled() {
 				replicas = mc.checker.holder.addRefunded(replicas, mc.appendChecks(nil, g))
 			}
 		default:
@@ -100,7 +101,8 @@ func (h *holder) sendQueuedRefund(to ring.Member, r *holds.Refund) (await func(c
 	}
 	a, m, sent := h.peers.NewAsk(OpRefund), v.Member(to), h.self.now()
 	a.Hold, a.Epoch, a.Wait, a.Most = r.Hold, v.Table.Epoch(), h.self.config.PeerWait, timing.MoveWait
-	if a.Checks = append(a.Checks, r.Check); r.Check.Request.Durability == bucket.Sync {
+	a.Checks = append(a.Checks, r.Check)
+	if r.Check.Request.Durability == bucket.Sync {
 		a.Patience = timing.MaxAttempt // it may be queued behind takes that wait for their heir
 	}
 	m.Conn.Ask(a)
@@ -118,7 +120,8 @@ func (f *forwarder) onRefundResponse(m *peers.Member, q *Ask, sent bucket.Instan
 		f.onNotHolder(m.ID, q, "")
 		return false
 	}
-	if f.recordHealth(m, q, sent); reply == peers.Gone {
+	f.recordHealth(m, q, sent)
+	if reply == peers.Gone {
 		f.onExit(m.ID, q)
 	}
 	return reply != peers.Gone && reply != peers.Unanswered

@@ -31,7 +31,8 @@ func (d *delays) add(took time.Duration) {
 func (d *delays) at(part float64) float64 {
 	left := int(part * float64(d.all))
 	for i, n := range d.counts {
-		if left -= n; left < 0 {
+		left -= n
+		if left < 0 {
 			shift := (i - 32) / 32
 			return float64(uint64(i-shift*32)<<shift) / 1e3
 		}
@@ -77,7 +78,8 @@ func BenchmarkCheckBesideSave(b *testing.B) {
 				req.Key = keys[r.IntN(len(keys))]
 				began := time.Now()
 				d, err := n.Check(ctx, req)
-				if took.add(time.Since(began)); err != nil || !d.Allowed {
+				took.add(time.Since(began))
+				if err != nil || !d.Allowed {
 					b.Fatal(d, err)
 				}
 			}

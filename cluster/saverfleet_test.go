@@ -78,7 +78,8 @@ func TestHoldersRestartBesideGateway(t *testing.T) {
 		setup := reopen(t, saving(t, t.TempDir()))
 		config := setup.Config
 		setup.Config = func(c *cluster.Config) {
-			if c.Role = cluster.RoleGateway; c.Name != "g" {
+			c.Role = cluster.RoleGateway
+			if c.Name != "g" {
 				c.Role = cluster.RoleHolder
 				config(c)
 			}

@@ -118,7 +118,8 @@ func (b *settlements) settleOnce(ctx context.Context, v *peers.View, s *retryBud
 	}
 	b.left = b.left[:0]
 	for i, g := range groups {
-		if b.sendAsk(v, g, s); g.ask == nil { // this node's own settlements must not wait for a late member
+		b.sendAsk(v, g, s)
+		if g.ask == nil { // this node's own settlements must not wait for a late member
 			groups[0], groups[i] = g, groups[0]
 		}
 	}

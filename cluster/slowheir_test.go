@@ -39,7 +39,8 @@ func (s *slowReplication) Serve(ctx context.Context, self cluster.Hello, h clust
 func (s *slowReplication) Answer(from ring.Member, asks []cluster.Ask) {
 	if bytes.Contains(asks[0].Body, []byte(slowKey)) {
 		delay := s.delay()
-		if time.Sleep(delay); delay >= lostAfter {
+		time.Sleep(delay)
+		if delay >= lostAfter {
 			asks[0].Answer = cluster.Answer{Status: cluster.NotHolder}
 			return
 		}
@@ -110,7 +111,8 @@ func settleWithSlowHeir(t *testing.T, delay func() time.Duration) {
 func reserveAndSettle(t *testing.T, n *cluster.Node, r bucket.Request, id string) int64 {
 	r.ID, r.Cost, r.Reserve = id, 300, time.Minute
 	d, err := n.Check(t.Context(), r)
-	if time.Sleep(rand.N(time.Second)); err != nil || !d.Allowed {
+	time.Sleep(rand.N(time.Second))
+	if err != nil || !d.Allowed {
 		return 0
 	}
 	s := bucket.Settlement{Key: r.Key, ID: id, Cost: rand.Int64N(r.Cost)}

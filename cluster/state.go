@@ -33,7 +33,8 @@ type StateStatus struct {
 // openState checks Config.State and makes its journal. It may raise the node's boot, so it must precede any other use of that.
 func (n *Node) openState() error {
 	c := &n.self.config
-	if n.journal = persist.NewJournal(c.State, c.StateSyncAlways); c.State == nil {
+	n.journal = persist.NewJournal(c.State, c.StateSyncAlways)
+	if c.State == nil {
 		return nil
 	}
 	if n.self.isGateway() {

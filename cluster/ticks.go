@@ -78,7 +78,8 @@ func (n *Node) runSweeps(ctx context.Context) error {
 		}
 		n.sweep(n.self.now())
 		epoch = n.followWallClock(epoch)
-		if fired = nil; n.store.Stats().Keys+n.replicas.Stats().Keys > 0 {
+		fired = nil
+		if n.store.Stats().Keys+n.replicas.Stats().Keys > 0 {
 			tick.Reset(sweepTick)
 		} else {
 			fired = n.self.pulse.next()

@@ -26,7 +26,8 @@ func (n *Node) BeginAnew(ctx context.Context) (partitions int, err error) {
 	reports, err := n.Reports(ctx, func(ring.Member) Question { return Question{BeginAnew: true} })
 	for i := range reports {
 		r := &reports[i]
-		if partitions += r.BegunAnew; r.Silent && r.Role != RoleGateway && err == nil {
+		partitions += r.BegunAnew
+		if r.Silent && r.Role != RoleGateway && err == nil {
 			err = fmt.Errorf("%w: %s; try again", ErrPeerSilent, r.Node)
 		}
 	}
@@ -46,7 +47,8 @@ type unknownSpend struct {
 // beginAnew is this node's part of BeginAnew.
 func (u *unknownSpend) beginAnew() (partitions int) {
 	u.driver.Step(func(c *core.Core, now bucket.Instant) { partitions = c.BeginAnew(now) })
-	if u.hearUnknown(0); partitions > 0 {
+	u.hearUnknown(0)
+	if partitions > 0 {
 		u.self.log.Warn("lost spend written off; its keys start from their known usage", "partition_count", partitions)
 	}
 	return partitions
@@ -78,7 +80,8 @@ func (u *unknownSpend) watchUnknown(ctx context.Context) error {
 		if len(status.Awaited) > 0 && len(status.Awaited) != awaited {
 			u.self.log.Warn("waiting for a quorum of the holders in the saved state", "peer", status.Awaited, "help", u.self.advise(advice.MissingHolders))
 		}
-		switch awaited = len(status.Awaited); {
+		awaited = len(status.Awaited)
+		switch {
 		case status.Unknown > 0 && (total != last || time.Since(logged) >= remindEvery):
 			logged = time.Now()
 			u.self.log.Error("spend is unknown for some keys", "help", u.self.advise(advice.UnknownSpend),
@@ -108,7 +111,8 @@ func (u *unknownSpend) announceUnknown(ctx context.Context, last int) (total int
 		return Question{Unknown: last, Upgraded: true}
 	})
 	for i := range reports {
-		if total += reports[i].Unknown; reports[i].Upgraded > 0 {
+		total += reports[i].Unknown
+		if reports[i].Upgraded > 0 {
 			upgraded = append(upgraded, reports[i].Upgraded)
 		}
 	}

@@ -39,7 +39,8 @@ routes: {sms: {upstreams: [%q], limits: [sms]}}`, upstream.URL))}
 			if err != nil {
 				t.Fatal(err)
 			}
-			if res.Body.Close(); res.StatusCode != want {
+			res.Body.Close()
+			if res.StatusCode != want {
 				t.Fatalf("request %d of %s got %d, expected %d", i+1, user, res.StatusCode, want)
 			}
 		}

@@ -71,7 +71,8 @@ func whileAgreed(t *testing.T, fleet *harness.Fleet, run func(wrong *complaints)
 	t.Helper()
 	var wrong complaints
 	before := fleet.Changes()
-	if run(&wrong); len(wrong.texts) > 0 {
+	run(&wrong)
+	if len(wrong.texts) > 0 {
 		t.Errorf("with %d membership changes:\n%s", fleet.Changes()-before, strings.Join(wrong.texts[:min(10, len(wrong.texts))], "\n"))
 	}
 }

@@ -56,7 +56,8 @@ func TestThousandStreams(t *testing.T) {
 	clients.Wait()
 	cancel()
 	checks.Wait()
-	if t.Logf("%d checks were answered", answered); answered < 10 {
+	t.Logf("%d checks were answered", answered)
+	if answered < 10 {
 		t.Errorf("%d checks were answered beside the streams, want hundreds", answered)
 	}
 }
@@ -83,7 +84,8 @@ func TestStoppedReaders(t *testing.T) {
 		t.Errorf("a check beside as many calls as there may be: %v, want 503 and why", err)
 	}
 	for err := error(full); err != nil; time.Sleep(100 * time.Millisecond) {
-		if _, err = client.Check(ctx, harness.Check{Key: "ann", Limit: "5/s"}); ctx.Err() != nil {
+		_, err = client.Check(ctx, harness.Check{Key: "ann", Limit: "5/s"})
+		if ctx.Err() != nil {
 			t.Fatalf("the API refuses still: %v", err)
 		}
 	}

@@ -51,7 +51,8 @@ routes: {r: {kind: openai, limits: [t], upstreams: %q}}
 			}
 			var names []string
 			for _, n := range stopping {
-				if names = append(names, n.Name); n.Wait() != 0 {
+				names = append(names, n.Name)
+				if n.Wait() != 0 {
 					t.Errorf("%s did not exit with status 0", n.Name)
 				}
 			}

@@ -127,9 +127,13 @@ func TestCollisionsAreRefused(t *testing.T) {
 		if err := checkHistory(b, weak, sets); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := b.Table(sets[len(sets)-1]); err == nil {
+		_, err := b.Table(sets[len(sets)-1])
+		if err == nil {
 			made++
-		} else if refused++; !strings.Contains(err.Error(), "collide on the ring; rename") {
+			return
+		}
+		refused++
+		if !strings.Contains(err.Error(), "collide on the ring; rename") {
 			t.Fatalf("error is %q, want one that says what to do", err)
 		}
 	})

@@ -51,7 +51,8 @@ func TestFailureOf(t *testing.T) {
 		if got.Title == "" {
 			t.Errorf("FailureOf(%v) has no title", c.err)
 		}
-		if got.Title = ""; got != want {
+		got.Title = ""
+		if got != want {
 			t.Errorf("FailureOf(%v) = %+v, want %+v", c.err, got, want)
 		}
 		if told := status.Convert(GRPC(c.err)); told.Code() != c.code || told.Message() != c.err.Error() {

@@ -39,7 +39,8 @@ func showValues(parts string) (words []string, ok bool) {
 	for parts != "" {
 		mark, text, rest, ok := Cut(parts)
 		var word string
-		switch parts = rest; {
+		parts = rest
+		switch {
 		case !ok:
 			return nil, false
 		case mark == '!' && text == "" && rest != "":

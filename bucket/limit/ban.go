@@ -41,7 +41,8 @@ func (p *parser) ban() (b Ban) {
 	periodColumn := p.column[fieldPer]
 	p.next()
 	b.First = p.period()
-	if b.Max = b.First; p.skip("to") {
+	b.Max = b.First
+	if p.skip("to") {
 		b.Max = p.period()
 	}
 	p.column[fieldPer] = periodColumn

@@ -56,7 +56,8 @@ func (b *Bucket) takePlain(now Instant, p *Plan, cost int64, d *Decision) {
 	if gap := int64(now) - at; gap > 0 {
 		hi, paid := bits.Mul64(uint64(gap), uint64(p.n))
 		at = int64(now)
-		if debt -= int64(min(paid, MaxDebt)); hi != 0 || debt < 0 {
+		debt -= int64(min(paid, MaxDebt))
+		if hi != 0 || debt < 0 {
 			debt = 0
 		}
 	}
@@ -84,7 +85,8 @@ func (b *Bucket) Drain(now Instant, p *Plan, cost int64, d *Decision) (taken int
 	most := p.limit.Burst
 	*d = Decision{}
 	if cost <= most {
-		if b.TakeInto(now, p, cost, d); d.Allowed {
+		b.TakeInto(now, p, cost, d)
+		if d.Allowed {
 			return cost
 		}
 	}
@@ -127,7 +129,8 @@ func (b *Bucket) add(now Instant, p *Plan, debt, at, units int64) (newDebt, newA
 	if p.tick != 1 {
 		debt, at = p.roundUp(now, debt, at)
 	}
-	if debt += units; debt > MaxDebt || debt < 0 {
+	debt += units
+	if debt > MaxDebt || debt < 0 {
 		debt = MaxDebt
 	}
 	b.debt, b.at = debt, at

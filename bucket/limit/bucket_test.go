@@ -146,7 +146,8 @@ func TestPlanIs(t *testing.T) {
 		func(l *Limit) { l.Zone = "Asia/Seoul" },
 	} {
 		l := base
-		if change(&l); p.Is(&l) {
+		change(&l)
+		if p.Is(&l) {
 			t.Errorf("the plan of %+v is that of %+v", base, l)
 		}
 	}

@@ -35,7 +35,8 @@ func (p *parser) billingDay(w Window) time.Duration {
 	if w != Month {
 		p.fail(p.start, `"from" is only valid for monthly quotas, such as "quota 100 per month from day 15"`)
 	}
-	if p.next(); !p.skip("day") {
+	p.next()
+	if !p.skip("day") {
 		p.unexpected(`"day" and a number, such as "from day 15"`, "day")
 	}
 	at := p.start
@@ -43,7 +44,8 @@ func (p *parser) billingDay(w Window) time.Duration {
 	if p.symbol != symbolNumber {
 		p.unexpected("a day of the month, 1 to 31")
 	}
-	if p.next(); err != nil || n < 1 || n > lastBillingDay || p.follows(symbolLetters) || p.follows(symbolOther) {
+	p.next()
+	if err != nil || n < 1 || n > lastBillingDay || p.follows(symbolLetters) || p.follows(symbolOther) {
 		p.fail(at, "found %s, expected a day of the month, 1 to 31; 31 is the last day of every month", p.run(at))
 	}
 	return time.Duration(n-1) * day

@@ -236,7 +236,8 @@ func TestBillingDayText(t *testing.T) {
 		}
 	}
 	for _, l := range []Limit{{Window: Month, Per: -day}, {Window: Month, Per: time.Hour}, {Window: Month, Per: 31 * day}, {Window: Year, Per: day}} {
-		if l.Burst = 1; l.Validate() == nil {
+		l.Burst = 1
+		if l.Validate() == nil {
 			t.Errorf("%#v is valid", l)
 		}
 	}

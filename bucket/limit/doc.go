@@ -2,8 +2,8 @@
 //
 //	l, err := limit.ParseLimit("100/s burst 200")
 //
-// [ParseLimit] lists all forms. Applications meet [Limit], [Request] and [Decision] through their
-// aliases in package transport/noria.
+// [ParseLimit] lists all forms. Applications use [Limit], [Request] and [Decision] through their
+// aliases in package bucket.
 //
 // The rest is part of Noria's engine: the exact integer arithmetic of one bucket. It takes the time
 // as an argument, has no locks, and stores nothing. kind.go lists the kinds of limits, and

@@ -87,7 +87,8 @@ func bugsThatAdmitTooMuch() map[string]takeBug {
 		"charges coarse ticks as of their begin": func(b *Bucket, now Instant, p *Plan, cost int64) Decision {
 			before := *b
 			d := b.Take(now, p, cost)
-			if debt, at := before.readTicks(now, p); d.Allowed && cost > 0 && d.Delay == 0 {
+			debt, at := before.readTicks(now, p)
+			if d.Allowed && cost > 0 && d.Delay == 0 {
 				b.debt, b.at = debt+cost*p.p, at
 			}
 			return d

@@ -75,7 +75,8 @@ func judgeRefunds(s refundStory, refund refunder, loose bool) error {
 	d.trial = trial{p: p, ideal: newIdeal(s.Limit), now: s.Start}
 	for i, st := range s.Steps {
 		d.move(st.Step)
-		if d.latest = max(d.latest, d.now); st.Do == "refund" {
+		d.latest = max(d.latest, d.now)
+		if st.Do == "refund" {
 			d.now = max(d.now, d.merged)
 		}
 		if !d.step(st) {
@@ -146,7 +147,8 @@ func (d *refundTrial) step(st refundStep) bool {
 				since = 0
 			}
 			units := d.refund(&d.b, now, d.p, h.receipt, since)
-			if d.given += units; units > 0 {
+			d.given += units
+			if units > 0 {
 				d.ideal.Last = max(d.ideal.Last, d.now) // the bucket has seen the time d.now
 			}
 			d.undone[h.index] = true

@@ -64,7 +64,8 @@ func (b *Bucket) takeSliding(now Instant, p *Plan, cost int64, d *Decision) {
 		debt += cost
 		b.debt, b.at = debt, at
 	}
-	if d.Remaining = p.Level(debt); debt > 0 {
+	d.Remaining = p.Level(debt)
+	if debt > 0 {
 		d.ResetAfter = b.LastTake().Sub(now) + p.limit.Per
 	}
 	if !d.Allowed {

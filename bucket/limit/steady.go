@@ -148,7 +148,8 @@ func (b *Bucket) takeTicks(now Instant, p *Plan, cost int64, d *Decision) {
 	default:
 		d.Allowed = true
 		over = debt + units - p.empty
-		if debt, at = b.add(now, p, debt, at, units); over > 0 { // only limits with a queue allow this
+		debt, at = b.add(now, p, debt, at, units)
+		if over > 0 { // only limits with a queue allow this
 			b.wait(now, p, units, over, d)
 			debt = b.debt
 		}

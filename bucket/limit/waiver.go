@@ -60,7 +60,8 @@ func (b *Bucket) Convert(now Instant, from, to *Plan, w Waiver) Waiver {
 	all := to.Rescale(from, AddDebts(units, w.Units))
 	units = to.Rescale(from, units)
 	units, waived := to.Waive(from, units, all-units)
-	if *b = (Bucket{}); units != 0 {
+	*b = (Bucket{})
+	if units != 0 {
 		b.chargeUnits(now, to, units)
 	}
 	return Waiver{waived, to.ceil(now)}

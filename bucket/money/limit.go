@@ -51,7 +51,8 @@ func parseLimit(s string) (l bucket.Limit, err error) {
 	var amounts []int64
 	shape := replaceAmounts(s, func(text string) string {
 		n, bad := parseBudget(text)
-		if amounts = append(amounts, n); err == nil {
+		amounts = append(amounts, n)
+		if err == nil {
 			err = bad
 		}
 		return strings.Repeat("0", len(text)-1) + "1"

@@ -122,7 +122,8 @@ func (p *Policy) routeFormula(r *Route) formula {
 			taken.texts, takenBelow.texts = append(taken.texts, o.Path), append(takenBelow.texts, o.Path+"/")
 		}
 	}
-	if f = f.and(allOf(taken, takenBelow)); len(r.Hosts) == 0 {
+	f = f.and(allOf(taken, takenBelow))
+	if len(r.Hosts) == 0 {
 		return f
 	}
 	exact, below := compare("host", equals), compare("host", endsWith)

@@ -60,7 +60,8 @@ func (d *decoder) readFields(table []field, n *strict.Node, path []string) {
 	for _, f := range table {
 		g, ok := given[f.name]
 		if ok && g.Value.Kind == strict.Empty {
-			if ok = false; f.one != nil || f.many != nil {
+			ok = false
+			if f.one != nil || f.many != nil {
 				d.addErrorf(nameOf(g), "%s has no value", pathName(append(path, f.name)))
 			}
 		}

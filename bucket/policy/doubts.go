@@ -163,7 +163,8 @@ func CoversStrangers(networks []netip.Prefix) bool {
 		if slices.ContainsFunc(privateNetworks(), covered) || slices.ContainsFunc(networks[:i], covered) {
 			continue
 		}
-		if share := math.Pow(2, -float64(n.Bits())); n.Addr().Is4() {
+		share := math.Pow(2, -float64(n.Bits()))
+		if n.Addr().Is4() {
 			share4 += share
 		} else {
 			share6 += share

@@ -142,7 +142,8 @@ func (a *draft) findLimit(name string) (*Limit, error) {
 		return l, nil
 	}
 	var names []string
-	if a.misses++; a.misses <= maxWrong { // further errors are not reported
+	a.misses++
+	if a.misses <= maxWrong { // further errors are not reported
 		for _, l := range a.policy.Limits {
 			names = append(names, l.Name)
 		}

@@ -96,7 +96,8 @@ func TestEveryFieldHasAVariable(t *testing.T) {
 			hashes[parsed(t, text, nil).Hash] = "the file without reserve_at_most"
 		}
 		if path[0] == "webhook" || f.Path == "limits.NAME.thresholds" {
-			if text = string(testdata(t, "thresholds.yaml")); f.Path == "webhook.secret.env" {
+			text = string(testdata(t, "thresholds.yaml"))
+			if f.Path == "webhook.secret.env" {
 				text = strings.Replace(text, "file: secret", "env: SECRET", 1)
 			}
 			hashes[parsed(t, text, nil).Hash] = "the file with thresholds"

@@ -190,7 +190,8 @@ func whyNoAddress(test, text string, bits int) string {
 		return fmt.Sprintf(inNetwork, "an address never equals a CIDR range", plainNetwork(n).Masked())
 	}
 	ip, err := netip.ParseAddr(text)
-	if ip = ip.Unmap().WithZone(""); err == nil {
+	ip = ip.Unmap().WithZone("")
+	if err == nil {
 		if n, _ := ip.Prefix(bits); ip.Is6() && n.Addr() != ip {
 			return fmt.Sprintf(inNetwork, fmt.Sprintf("client.ip keeps only the first %d bits of an IPv6 address", bits), netip.PrefixFrom(ip, ip.BitLen()))
 		}

@@ -51,7 +51,8 @@ routes:
 		}
 		r := p.Match(u.Host, words[0], u, len(words) > 2)
 		got, a := r.Name, Attributes{Method: words[0], Query: u.RawQuery}
-		if a.Path, a.IsExactPath = r.Respell(u); r.Loose {
+		a.Path, a.IsExactPath = r.Respell(u)
+		if r.Loose {
 			got += " " + a.Path
 			if r.MayClear(&a) {
 				got += " clears"

@@ -123,7 +123,8 @@ func parseSource(s string) (part, error) {
 	if strings.Contains(strings.ToLower(s), "lower") {
 		hint = ", did you mean lower(PART)?"
 	}
-	if end := strings.IndexAny(s+".", ".["); hint == "" {
+	end := strings.IndexAny(s+".", ".[")
+	if hint == "" {
 		hint = strict.DidYouMean(s[:end], []string{"header", "query", "cookie", bodyVariable}, "%s.NAME")
 	}
 	return part{}, fmt.Errorf("expected %s, header.NAME, query.NAME, cookie.NAME, body.NAME, segment.NUMBER, identity.attributes.NAME or const.TEXT%s", strings.Join(known, ", "), hint)

@@ -172,7 +172,8 @@ func (a *draft) schedulerField(r *Route) field {
 				return name, nil
 			}
 			var names []string
-			if a.misses++; a.misses <= maxWrong { // further errors are not reported
+			a.misses++
+			if a.misses <= maxWrong { // further errors are not reported
 				names = slices.Sorted(maps.Keys(a.schedulers))
 			}
 			return "", fmt.Errorf("not defined in schedulers%s", strict.DidYouMean(name, names, "%s"))

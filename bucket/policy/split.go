@@ -53,7 +53,8 @@ func (l *Limit) AppendParts(dst []keyparts.Part, key string) (_ []keyparts.Part,
 		if !ok {
 			return dst, false
 		}
-		switch key = rest; {
+		key = rest
+		switch {
 		case p.what == partConstant:
 			continue
 		case mark == markHash:

@@ -205,7 +205,8 @@ func (p *pipe) setDeadline(d *deadline, t time.Time) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	d.stop()
-	if d.at = t; !t.IsZero() {
+	d.at = t
+	if !t.IsZero() {
 		d.timer = time.AfterFunc(time.Until(t), p.wake)
 	}
 	p.moved.Broadcast()

@@ -226,7 +226,8 @@ func (e *wirePeer) await(path path, a *cluster.Ask, answer <-chan *cluster.Ask, 
 				return cluster.ErrPeerSilent
 			}
 		case <-path.replaced:
-			if path.replaced = nil; !path.responds() {
+			path.replaced = nil
+			if !path.responds() {
 				return cluster.ErrPeerLost
 			}
 		case <-e.done:

@@ -81,7 +81,8 @@ func TestTell(t *testing.T) {
 		if a.Err != nil || string(a.Answer.Body) != "told" {
 			t.Fatalf("tell: %q, %v; want what was told", a.Answer.Body, a.Err)
 		}
-		if copy(a.Answer.Body, "yyyy"); string(body) != "told" {
+		copy(a.Answer.Body, "yyyy")
+		if string(body) != "told" {
 			t.Errorf("the asker has %q after its answer was written to, want %q", body, "told")
 		}
 		if got := string(e.told[0]); got != "????" {
@@ -90,7 +91,8 @@ func TestTell(t *testing.T) {
 		a = cluster.NewAsk()
 		a.Checks, a.Wait = []cluster.Check{{Request: bucket.Request{Key: "key"}}}, time.Second
 		p.Ask(a)
-		if <-a.Finished(); a.Err != nil || a.Checks[0].Request.Key != "key" || e.keys[0] != "???" {
+		<-a.Finished()
+		if a.Err != nil || a.Checks[0].Request.Key != "key" || e.keys[0] != "???" {
 			t.Errorf("ask for %q: %v, and a handler has the key %q after its answer, want it spoiled", a.Checks[0].Request.Key, a.Err, e.keys[0])
 		}
 	})
@@ -108,7 +110,8 @@ func TestTellInvalid(t *testing.T) {
 		a := cluster.NewAsk()
 		a.Checks, a.Body, a.Wait = make([]cluster.Check, 1), bytes.Repeat([]byte("b"), 9), time.Second
 		p.Ask(a)
-		if <-a.Finished(); !errors.Is(a.Err, cluster.ErrAskInvalid) {
+		<-a.Finished()
+		if !errors.Is(a.Err, cluster.ErrAskInvalid) {
 			t.Errorf("a check with a body: %v, want ErrAskInvalid", a.Err)
 		}
 	})
@@ -172,7 +175,8 @@ func TestSlow(t *testing.T) {
 			if c.do != nil {
 				c.do(n, ha, hb)
 			}
-			if <-a.Finished(); !errors.Is(a.Err, c.err) || time.Since(began) != c.want {
+			<-a.Finished()
+			if !errors.Is(a.Err, c.err) || time.Since(began) != c.want {
 				t.Errorf("Most %v, %v to answer: %v after %v, want %v after %v", c.most, c.takes, a.Err, time.Since(began), c.err, c.want)
 			}
 			time.Sleep(c.takes) // the handler ends

@@ -112,7 +112,8 @@ func TestNextRunInherits(t *testing.T) {
 	l.startJoining("c")
 	l.setMembers("a", "c")
 	l.settle()
-	if l.wantAllHeldBy(); l.cores["a"].Size() != 2 {
+	l.wantAllHeldBy()
+	if l.cores["a"].Size() != 2 {
 		t.Errorf("a counts %d members, want 2", l.cores["a"].Size())
 	}
 	l.drop = nil
@@ -134,7 +135,8 @@ func TestAdmissionWithoutVoters(t *testing.T) {
 		l.startJoining("b", "c")
 		l.setMembers("a", "b", "c")
 		delete(l.cores, "a")
-		if l.setMembers("b", "c"); c.isCut {
+		l.setMembers("b", "c")
+		if c.isCut {
 			l.setMembers("b")
 			l.setMembers("c")
 		}
@@ -143,7 +145,8 @@ func TestAdmissionWithoutVoters(t *testing.T) {
 				n.Gone(l.now, Run{ID: "a", Boot: 1})
 			}
 		}
-		if l.settle(); c.isGone && !c.isCut {
+		l.settle()
+		if c.isGone && !c.isCut {
 			l.wantAllHeldBy("b", "c")
 		} else {
 			l.wantAllHeldBy()
@@ -180,7 +183,8 @@ func TestRestartBesideMissing(t *testing.T) {
 			l.sees[id] = []Member{{ID: "a", Boot: 1}, {ID: "b", Boot: 2}}
 			l.updateView(id)
 		}
-		if l.settle(); c.isEarly {
+		l.settle()
+		if c.isEarly {
 			l.wantAllHeldBy()
 		} else {
 			l.wantAllHeldBy("a", "b")
@@ -194,7 +198,8 @@ func TestLoneFounderHearsOfAnother(t *testing.T) {
 	a := l.start("a", false)
 	l.setMembers("a")
 	a.roster.Miss(l.now, []quorum.Run{{ID: "b", Boot: 1}}, true)
-	if l.advance(a.Fence - a.Config.Tick); a.tally.counts.Fenced > 0 {
+	l.advance(a.Fence - a.Config.Tick)
+	if a.tally.counts.Fenced > 0 {
 		t.Error("a has stopped deciding before gossip could report b")
 	}
 	l.advance(2 * a.Config.Tick)

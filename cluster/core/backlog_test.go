@@ -173,7 +173,8 @@ func TestOrphansStartInSteps(t *testing.T) {
 	}
 	last := ring.Partition(waiting[len(waiting)-1])
 	a.Await(last)
-	if l.step(func() { a.Tick(l.now) }); !a.Holds(last) || a.Wants() == 0 {
+	l.step(func() { a.Tick(l.now) })
+	if !a.Holds(last) || a.Wants() == 0 {
 		t.Errorf("one step later, a holds the awaited partition: %v; it lacks %d others, want some", a.Holds(last), a.Wants())
 	}
 	l.run()
@@ -199,7 +200,8 @@ func TestWaitingOrphansExpire(t *testing.T) {
 			a := l.cores["a"]
 			change(l, a)
 			held := a.Held()
-			if a.Tick(l.now); a.Held() != held || !a.IsDeciding(l.now) {
+			a.Tick(l.now)
+			if a.Held() != held || !a.IsDeciding(l.now) {
 				t.Errorf("a went from %d to %d partitions without a new round; it decides: %v", held, a.Held(), a.IsDeciding(l.now))
 			}
 			l.run()
@@ -279,7 +281,8 @@ func TestDroppedReplicaDoesNotReturn(t *testing.T) {
 		l.settle()
 		b := l.cores["b"]
 		b.Replicas.SetCold(p, l.now, true)
-		if b.replicas.drop(p); b.Replicas.Len(p) != 1 {
+		b.replicas.drop(p)
+		if b.Replicas.Len(p) != 1 {
 			t.Fatalf("%d buckets wait for their removal, want 1", b.Replicas.Len(p))
 		}
 		fill(l, b, p)

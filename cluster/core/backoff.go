@@ -25,7 +25,8 @@ func (m *member) backOff(now bucket.Instant, o Out, isAnswered bool, config *Con
 	b, kind := &m.backoff, o.Msg.Kind
 	switch {
 	case isAnswered:
-		if b.trip = min(now.Sub(o.Sent), config.Call); b.failures > 0 && o.Sent >= b.failedAt {
+		b.trip = min(now.Sub(o.Sent), config.Call)
+		if b.failures > 0 && o.Sent >= b.failedAt {
 			b.failures, m.resumeAt = 0, min(m.resumeAt, b.failedAt+bucket.Instant(config.Retry))
 		}
 	case kind == Handoff, kind == Replicate, kind == Release:

@@ -65,7 +65,8 @@ func TestSlowJoinBacksOff(t *testing.T) {
 		t.Errorf("%.0f messages and %.0f bytes a second, and %.0f and %.0f in a quick join", m, b, messages, bytes)
 	}
 	l.late = nil
-	if l.advance(1500 * time.Millisecond); n.core.Wants() > 0 {
+	l.advance(1500 * time.Millisecond)
+	if n.core.Wants() > 0 {
 		t.Errorf("the new member lacks %d partitions", n.core.Wants())
 	}
 }
@@ -89,7 +90,8 @@ func TestClaimsBackOff(t *testing.T) {
 		t.Errorf("%d rounds in 4 s of disagreement, want at most 10", got)
 	}
 	l.setMembers("a", "b")
-	if l.advance(100 * time.Millisecond); l.cores["a"].Wants() > 0 {
+	l.advance(100 * time.Millisecond)
+	if l.cores["a"].Wants() > 0 {
 		t.Errorf("a lacks %d partitions after the views agree", l.cores["a"].Wants())
 	}
 }
@@ -115,10 +117,12 @@ func TestFirstFailedRoundAddsNoPause(t *testing.T) {
 			l.advance(timeout)
 			a.Done(l.now, lost, nil)
 		}
-		if l.advance(pause); a.Wants() == 0 {
+		l.advance(pause)
+		if a.Wants() == 0 {
 			t.Errorf("%d failed rounds: a did not pause for %v", rounds, pause)
 		}
-		if l.advance(3 * tick); a.Wants() > 0 {
+		l.advance(3 * tick)
+		if a.Wants() > 0 {
 			t.Errorf("%d failed rounds: a lacks %d partitions after a pause of %v", rounds, a.Wants(), pause)
 		}
 	}

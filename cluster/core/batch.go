@@ -148,7 +148,8 @@ func (b *batchBuilder) addParcel(pl *Parcel) bool {
 	if b.keeper != nil {
 		b.core.parts[pl.Partition].attachLineage(b.now, b.core.Store, pl)
 	}
-	if b.size += pl.size(); b.size > maxBatchBytes && len(b.parcels) > 0 {
+	b.size += pl.size()
+	if b.size > maxBatchBytes && len(b.parcels) > 0 {
 		return false
 	}
 	for i := range b.parcels {
@@ -170,13 +171,15 @@ func (b *batchBuilder) finish() Out {
 	var all []bucket.Change
 	for i := range b.parcels {
 		pl := &b.parcels[i]
-		if all = append(all, pl.Changes...); b.keeper != n.rings.heirOf(int(pl.Partition)) {
+		all = append(all, pl.Changes...)
+		if b.keeper != n.rings.heirOf(int(pl.Partition)) {
 			formerOnly = true
 			n.feed.retry(pl.Changes) // the next heir also needs them
 		}
 	}
 	n.seq++
-	if n.recorder.recordChanges(all, n.seq, n.seq); b.keeper == nil {
+	n.recorder.recordChanges(all, n.seq, n.seq)
+	if b.keeper == nil {
 		n.feed.confirm(all)
 		return Out{}
 	}

@@ -22,7 +22,8 @@ func (n *Core) sendBeats(now bucket.Instant, interval time.Duration) {
 // missing members.
 func (n *Core) sendBeat(now bucket.Instant, m *member) {
 	msg := n.reporter.newBeat(now, m)
-	if m.beatAt = now; now-m.gatewaysAt >= bucket.Instant(n.Call) {
+	m.beatAt = now
+	if now-m.gatewaysAt >= bucket.Instant(n.Call) {
 		m.gatewaysAt, msg.Gates = now, n.reporter.strays(now)
 	}
 	n.queueMessage(now, m, msg)

@@ -34,7 +34,8 @@ func (n *Core) onExcused(now bucket.Instant, id ring.Member) {
 	}
 	m := &n.minority
 	maps.DeleteFunc(m.dropped, func(id ring.Member, _ bool) bool { return n.members[id] != nil })
-	if m.since = now; len(m.dropped) < quorum.MaxMissing {
+	m.since = now
+	if len(m.dropped) < quorum.MaxMissing {
 		m.dropped[id] = true
 	}
 	if n.restart.isOn || 2*n.voters.Seen() <= n.Size()+len(m.dropped) {

@@ -290,7 +290,8 @@ func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, own 
 		if !ok { // the reply had room only for the term
 			r = replica{at: m, last: version{round: math.MaxUint64}, whole: anyWhole}
 		}
-		if r.last.term = at.Copy; at.Copy > q.mergedTerms[m.id] && r.last.compare(c.replicas[i].last) > 0 {
+		r.last.term = at.Copy
+		if at.Copy > q.mergedTerms[m.id] && r.last.compare(c.replicas[i].last) > 0 {
 			c.replicas[i] = r
 		}
 		q.origin.newest = q.origin.newest.later(r.last)

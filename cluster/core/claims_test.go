@@ -44,7 +44,8 @@ func TestLearn(t *testing.T) {
 		}
 	}
 	own := ring.Partition(strings.IndexByte(l.holders(), 'a'))
-	if a.Learn(own, "c", 99); !a.Holds(own) {
+	a.Learn(own, "c", 99)
+	if !a.Holds(own) {
 		t.Error("Learn made a holder give up its partition")
 	}
 }

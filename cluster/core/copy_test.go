@@ -108,7 +108,8 @@ func TestTickAfterCopy(t *testing.T) {
 			}
 			l.advance(time.Second)
 			heir := l.cores["b"].Replicas
-			if heir.Hold(p); take(heir, 0) != want {
+			heir.Hold(p)
+			if take(heir, 0) != want {
 				t.Errorf("the heir has %d left, want %d", take(heir, 0), want)
 			}
 		})

@@ -104,7 +104,8 @@ func TestAbandonedHandoffKeepsRefund(t *testing.T) {
 	b.settleCall("a", 0)
 	b.setMembers("-a", "b", "c")
 	for q, end := &b.cores[heir].parts[b.part], b.now+bucket.Instant(5*time.Second); q.incoming == nil || !q.incoming.ended.hasBegun; {
-		if b.advance(time.Millisecond); b.now > end {
+		b.advance(time.Millisecond)
+		if b.now > end {
 			t.Fatal("no ended reservations were imported, expected some")
 		}
 	}

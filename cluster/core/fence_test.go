@@ -38,7 +38,8 @@ func TestFailoverAfterTwoLosses(t *testing.T) {
 			}
 			s.do(tt.fault, []string{"e"})
 			held := func() int { return s.cores["a"].Held() + s.cores["b"].Held() + s.cores["c"].Held() }
-			if s.wait("300ms"); (held() < simPartitions) != tt.waits {
+			s.wait("300ms")
+			if (held() < simPartitions) != tt.waits {
 				t.Errorf("after 300ms the holders are %s; expected to wait: %v", s.holders(), tt.waits)
 			}
 			if state := s.wait("3s"); held() != simPartitions || strings.Contains(state, "two holders") {

@@ -116,11 +116,13 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 		n.replicas.merge(now, p) // the receiver will not also fetch this node's replica, and may rely on this node as its heir
 	}
 	first := Parcel{Partition: ring.Partition(p), Round: q.receiverRound, Stale: q.sentStale, FromDisk: q.sentStale && q.isFromDisk}
-	if first.Term = q.ownTerm; !q.sentStale {
+	first.Term = q.ownTerm
+	if !q.sentStale {
 		first.Term = q.receiverTerm
 	}
 	first.Fenced = q.sentStale && q.wasFenced && slices.ContainsFunc(n.Store.Export(now, p), hasSteps)
-	if first.LostTerm = q.coldStartIn(n.Store, p, q.ownTerm).lost; q.sentStale {
+	first.LostTerm = q.coldStartIn(n.Store, p, q.ownTerm).lost
+	if q.sentStale {
 		first.StoppedFor = now.Sub(min(q.decidedUntil, now))
 	}
 	n.routes.publish(p)
@@ -357,7 +359,8 @@ func (n *Core) takeStale(now bucket.Instant, from *member, pl *Parcel) {
 func (n *Core) completeHandoff(now bucket.Instant, p int, term Term) {
 	q := &n.parts[p]
 	if !q.sentStale {
-		if q.wasHandedOver = true; n.Journal != nil {
+		q.wasHandedOver = true
+		if n.Journal != nil {
 			q.notice = newHandoffNotice(q.receiver, q.receiverTerm)
 		}
 		n.tally.countMove(HandedOver, q.receiver.id)
@@ -392,7 +395,8 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 			}
 			n.completeHandoff(now, p, term)
 		case slices.Contains(r.Partly, pl.Partition):
-			if q.parcelsOut--; q.parcelsOut == 0 { // a late parcel of an earlier try has made m drop some of this one
+			q.parcelsOut--
+			if q.parcelsOut == 0 { // a late parcel of an earlier try has made m drop some of this one
 				n.queueHandoff(m, p)
 			}
 		case slices.Contains(r.Never, pl.Partition) && !q.sentStale && q.term == q.ownTerm:

@@ -32,7 +32,8 @@ func newHandoffLab(t *testing.T) *handoffLab {
 	for _, id := range l.pair {
 		l.cores[id].View(l.now, View{Members: l.sees[id], Table: l.tables.table([]ring.Member{to}), Heirs: l.cores[id].rings.heirs})
 	}
-	if l.advance(100 * time.Millisecond); !l.sender.parts[0].wasHandedOver {
+	l.advance(100 * time.Millisecond)
+	if !l.sender.parts[0].wasHandedOver {
 		t.Fatal("the partition was not handed over")
 	}
 	return l
@@ -58,7 +59,8 @@ func (l *handoffLab) commit() bool {
 			return true
 		}
 		r := l.cores[o.To].Tell(l.now, l.sender.Self, o.Msg)
-		if l.sender.Done(l.now, o, r); r.Confirms(0) {
+		l.sender.Done(l.now, o, r)
+		if r.Confirms(0) {
 			return true
 		}
 		l.exchange()
@@ -76,7 +78,8 @@ func TestHiddenHandoffConfirmsNothing(t *testing.T) {
 	l.settle()
 	l.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind == Claim }
 	l.showLiving()
-	if l.settle(); l.commit() {
+	l.settle()
+	if l.commit() {
 		t.Error("the change is confirmed after the failover")
 	}
 }
@@ -123,7 +126,8 @@ func TestLeaverConfirmsHandoff(t *testing.T) {
 		ids := keysOf(l.cores)
 		ids[slices.Index(ids, l.sender.Self)] = "-" + l.sender.Self
 		l.setMembers(ids...)
-		if l.advance(wait); !l.sender.Drained() || !l.commit() {
+		l.advance(wait)
+		if !l.sender.Drained() || !l.commit() {
 			t.Errorf("after %v the change is not confirmed; drained: %t", wait, l.sender.Drained())
 		}
 	}

@@ -47,7 +47,8 @@ func (r *reader) marks(p *Parcel) {
 	marks := r.byte()
 	p.Stale = marks&staleMark != 0
 	p.Fenced, p.FromDisk = p.Stale && marks&fencedMark != 0, p.Stale && marks&diskMark != 0
-	if p.LostTerm, p.StoppedFor = 0, 0; marks&lossMark != 0 {
+	p.LostTerm, p.StoppedFor = 0, 0
+	if marks&lossMark != 0 {
 		p.LostTerm, p.StoppedFor = r.term(), time.Duration(r.int())
 	}
 }

@@ -54,7 +54,8 @@ func TestLapseEndsIfOthersMissedTheNode(t *testing.T) {
 		t.Errorf("a resumes with %d partitions, want none", held)
 	}
 	l.drop = nil
-	if l.settle(); l.takeTokens(p, "k", 1) {
+	l.settle()
+	if l.takeTokens(p, "k", 1) {
 		t.Error("a spent token is given out again")
 	}
 }

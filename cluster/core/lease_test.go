@@ -27,7 +27,8 @@ func TestLeaseHold(t *testing.T) {
 		l.Answered(0, 0, 110, LeaseFor)
 		_, kept, _ := l.Hold(now, 10)
 		left, h, ok := l.Hold(now, 30)
-		if kept.Keep(); !ok || left != 70 || l.Report(now) != 100 || !l.HasHolds() {
+		kept.Keep()
+		if !ok || left != 70 || l.Report(now) != 100 || !l.HasHolds() {
 			t.Fatalf("Hold = %d, %v, and the report is %d; want 70, true and 100", left, ok, l.Report(now))
 		}
 		c.meanwhile(&l)

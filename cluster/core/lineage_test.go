@@ -47,7 +47,8 @@ func (l *diskLab) boot(ids ...ring.Member) {
 				l.t.Fatal(err)
 			}
 		}
-		if l.cores[id] = c; isRunning {
+		l.cores[id] = c
+		if isRunning {
 			c.HearAllHeld()
 		}
 	}
@@ -97,7 +98,8 @@ func (l *diskLab) spend(cost int64, isSync bool) (totals []int64) {
 		if err != nil {
 			l.t.Fatal(err)
 		}
-		if totals = append(totals, 10_000-d.Remaining); isSync {
+		totals = append(totals, 10_000-d.Remaining)
+		if isSync {
 			o, _ := c.Copy(l.now, 0, key, "", false)
 			l.deliver(c.Self, o)
 		}
@@ -136,7 +138,8 @@ func (r partialReplica) play(t *testing.T, bug string) error {
 		l.spend(r.cost, r.isSync)
 		l.drop = nil
 		l.crash(holder)
-		if l.spend(20, false); r.losesDisk {
+		l.spend(20, false)
+		if r.losesDisk {
 			delete(l.journals, holder)
 		}
 		l.boot(holder, heir)

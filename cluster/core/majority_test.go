@@ -216,7 +216,8 @@ func TestTakenForDead(t *testing.T) {
 		t.Errorf("the others hold %d, want %d", got, simPartitions-held)
 	}
 	l.advance(time.Second)
-	if got := l.countHeld(); l.cores["a"].Held()+l.cores["b"].Held() != simPartitions {
+	got := l.countHeld()
+	if l.cores["a"].Held()+l.cores["b"].Held() != simPartitions {
 		t.Errorf("after the fence %s, want all at a and b", got)
 	}
 }

@@ -74,7 +74,8 @@ func (n *Core) sendSaved(now bucket.Instant, m *member) {
 		}
 		n.seq++
 		parcels := n.cutParcels(now, p, n.Saved, Parcel{Partition: ring.Partition(p), Term: q.savedTerm, Round: n.seq})
-		if parcels[0].markCold(now, n.Saved); !parcels[0].Cold {
+		parcels[0].markCold(now, n.Saved)
+		if !parcels[0].Cold {
 			parcels[0].Whole, parcels[0].Incomplete = q.savedWhole(), q.savedWhole() == 0 // see takeSavedParcel
 		} else if _, isUnknown := n.Saved.Unknown(p); isUnknown {
 			parcels = appendParcel(parcels, Parcel{Partition: ring.Partition(p), Term: q.savedTerm, Round: n.seq, Whole: q.savedWhole()})
@@ -158,7 +159,8 @@ func (n *Core) takeSavedParcel(now bucket.Instant, from *member, p int, pl *Parc
 	if c == nil {
 		return
 	}
-	if _ = n.Store.ImportIDs(now, p, pl.IDs); c.left > 0 {
+	_ = n.Store.ImportIDs(now, p, pl.IDs)
+	if c.left > 0 {
 		return
 	}
 	if predatesLoss(n, now, p, version{pl.Term, c.whole}) {
@@ -196,7 +198,8 @@ func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Repl
 		case taken[pl.Partition] && pl.Chunks == 0:
 			n.endOffer(now, p)
 		case taken[pl.Partition]:
-			if q.savedLeft--; q.savedLeft == 0 {
+			q.savedLeft--
+			if q.savedLeft == 0 {
 				n.endOffer(now, p)
 			}
 		case wanted[pl.Partition]:
@@ -218,7 +221,8 @@ func (n *Core) endOffer(now bucket.Instant, p int) {
 	if wasKept && n.Journal != nil { // a later run could not tell from the terms that the holder has them
 		n.recorder.record(Parcel{Partition: ring.Partition(p), Term: q.savedTerm, Stale: true})
 	}
-	if n.saved.drop(p); wasKept {
+	n.saved.drop(p)
+	if wasKept {
 		n.recordCopy(now, p)
 	}
 }

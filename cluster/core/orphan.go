@@ -119,7 +119,8 @@ func (n *Core) nextReplica(p int, best replica) *member {
 		return nil
 	}
 	q.isInexact = q.isInexact || best.whole == anyWhole
-	if q.partialFrom = nil; !best.isWhole(q.namedVersion) {
+	q.partialFrom = nil
+	if !best.isWhole(q.namedVersion) {
 		q.partialFrom = best.at
 	}
 	return best.at

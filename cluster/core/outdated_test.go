@@ -75,11 +75,13 @@ func TestOutdatedCopyStartsCold(t *testing.T) {
 					s.wait("3s")
 					s.expectAll(s.holderOf(0), "spent", bucket.Empty, 1, true)
 					s.withHeir("kill", s.holderOf(0))
-					if s.wait(tt.wait); tt.successor != "" {
+					s.wait(tt.wait)
+					if tt.successor != "" {
 						s.doTo(tt.successor, s.holderOf(0))
 						s.wait(settles)
 					}
-					if s.doTo("repair", s.first); tt.leaves {
+					s.doTo("repair", s.first)
+					if tt.leaves {
 						s.doTo("drain", s.first)
 					}
 					s.wait("6s")
@@ -163,7 +165,8 @@ func TestOutdatedCopyMeetsColdReplica(t *testing.T) {
 		parcels := s.cores[holder.parts[0].heir.id].cutFetched(s.now, 0, 999)
 		s.doTo("repair", s.first)
 		from := s.first.members[holder.Self]
-		if s.first.onReplicate(s.now, from, &Message{Kind: Replicate, Round: 1000, Parts: parcels}); isKept {
+		s.first.onReplicate(s.now, from, &Message{Kind: Replicate, Round: 1000, Parts: parcels})
+		if isKept {
 			s.first.keepAsReplica(s.now, 0, from, s.first.parts[0].ownTerm)
 		}
 		s.first.startOrphan(s.now, 0)

@@ -27,7 +27,8 @@ func (n *Core) cutParcels(now bucket.Instant, p int, of *bucket.Store, first Par
 	}
 	for captured := range chunkBySize(of.CaptureReserved(now, p), capturedSize) {
 		pl := first
-		if pl.captured = captured; !n.DefersExport {
+		pl.captured = captured
+		if !n.DefersExport {
 			pl.exportCaptured()
 		}
 		add(pl)

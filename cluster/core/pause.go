@@ -42,7 +42,8 @@ func (n *Core) expectTick(now bucket.Instant, rest time.Duration) {
 
 // updateDoubt puts all partitions of this node in doubt if its process was paused, and ends a doubt that has lasted long enough.
 func (n *Core) updateDoubt(now bucket.Instant) {
-	if d := &n.doubt; n.IsLate(now) && len(n.order) > 0 {
+	d := &n.doubt
+	if n.IsLate(now) && len(n.order) > 0 {
 		d.begin(now, d.tickedAt, n.held)
 	} else if d.until != 0 && now >= d.until {
 		d.end()
@@ -55,7 +56,8 @@ func (d *doubt) begin(now, since bucket.Instant, held int) {
 	if d.until == 0 || int64(since) < d.since.Load() {
 		d.since.Store(int64(since))
 	}
-	if d.until = now + bucket.Instant(DoubtFor); held == 0 {
+	d.until = now + bucket.Instant(DoubtFor)
+	if held == 0 {
 		return
 	}
 	d.hasParts = true

@@ -66,7 +66,8 @@ func TestPromotedKeepsMissing(t *testing.T) {
 	l.endHosts("a", "b", "c", "e")
 	l.showAll("?d", 0)
 	l.showAll("d", 3*time.Second)
-	if l.wantAllHeldBy(); l.cores["d"].Size() != 3 || l.cores["d"].Counted() != 5 {
+	l.wantAllHeldBy()
+	if l.cores["d"].Size() != 3 || l.cores["d"].Counted() != 5 {
 		t.Errorf("Size = %d, Counted = %d; want 3 and 5", l.cores["d"].Size(), l.cores["d"].Counted())
 	}
 
@@ -104,7 +105,8 @@ func TestQuickRestartStopsNobody(t *testing.T) {
 	l := newOldLab(t, "a", "b", "c")
 	l.showAll("a ?b' ?c'", 500*time.Millisecond)
 	l.showAll("a b' c'", 3*time.Second)
-	if l.wantAllHeldBy("a", "b", "c"); l.cores["a"].tally.counts.Fenced > 0 {
+	l.wantAllHeldBy("a", "b", "c")
+	if l.cores["a"].tally.counts.Fenced > 0 {
 		t.Error("a has stopped deciding")
 	}
 }
@@ -116,7 +118,8 @@ func TestPromotedDecidesInOtherView(t *testing.T) {
 	l.showAll("a b c d", 3*time.Second)
 	l.endHosts("c")
 	l.show("a b", "a b d")
-	if l.settle(); !l.cores["d"].IsDeciding(l.now) {
+	l.settle()
+	if !l.cores["d"].IsDeciding(l.now) {
 		t.Error("d has stopped deciding")
 	}
 }

@@ -56,7 +56,8 @@ func (r *reader) uint() (v uint64) {
 			r.fail("a number has more than 64 bits")
 			return 0
 		}
-		if v |= uint64(c&0x7f) << (shift & 63); c < 0x80 {
+		v |= uint64(c&0x7f) << (shift & 63)
+		if c < 0x80 {
 			r.at = at + 1
 			return v
 		}
@@ -224,7 +225,8 @@ func (r *reader) limit() bucket.Limit {
 	}
 	l := bucket.Limit{Tokens: r.int(), Per: time.Duration(r.int()), Burst: r.int(), Queue: r.int(), Window: bucket.Window(r.byte())}
 	zone, hasBan := r.extendedText(maxZone)
-	if l.Zone = zone; hasBan {
+	l.Zone = zone
+	if hasBan {
 		l.Ban = bucket.Ban{First: time.Duration(r.int()), Max: time.Duration(r.int())}
 	}
 	r.limits = append(r.limits, l)

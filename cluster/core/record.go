@@ -160,7 +160,8 @@ func (r *recorder) recordChanges(all []bucket.Change, first, last uint64) {
 // replicaStore.apply.
 func (q *partition) replicaRecord(pl *Parcel, ordered bool) Parcel {
 	r := *pl
-	if r.Term, r.Round = q.replicaTerm, q.replicaSeq; !ordered {
+	r.Term, r.Round = q.replicaTerm, q.replicaSeq
+	if !ordered {
 		r.Changes = slices.Clone(r.Changes)
 		for i := range r.Changes {
 			r.Changes[i].Replaces = false
@@ -213,7 +214,8 @@ func (n *Core) recordHolders() {
 		}
 	}
 	fleet := cmp.Or(n.fleet, r.fleet)
-	if r.basis = basis; fleet != r.fleet || n.restart.hasOlderFiles || !slices.Equal(runs, r.holders) {
+	r.basis = basis
+	if fleet != r.fleet || n.restart.hasOlderFiles || !slices.Equal(runs, r.holders) {
 		r.holders, r.fleet, n.restart.hasOlderFiles = runs, fleet, false
 		n.Journal(&Message{Kind: Beat, SavesVoters: true, Fleet: fleet, Missed: runs})
 	}

@@ -77,7 +77,8 @@ func restartAt(l *diskLab, next ring.Member) {
 	l.t.Helper()
 	clear(l.cores)
 	l.drop, l.staying = nil, next
-	if l.boot("a", "b", "c"); l.holder().Self != next {
+	l.boot("a", "b", "c")
+	if l.holder().Self != next {
 		l.t.Fatalf("%s holds the budget, expected %s", l.holder().Self, next)
 	}
 }

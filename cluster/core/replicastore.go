@@ -47,7 +47,8 @@ func (s *replicaStore) apply(now bucket.Instant, p int, pl *Parcel, round uint64
 	one := s.oneState[:]
 	for i := range pl.Changes {
 		c := &pl.Changes[i]
-		if one[0] = c.State; c.Replaces && ordered {
+		one[0] = c.State
+		if c.Replaces && ordered {
 			check(s.config.Replicas.Replace(now, p, one))
 		} else {
 			check(s.config.Replicas.Follow(now, p, one))

@@ -193,7 +193,8 @@ func (n *Core) onReplicateReply(now bucket.Instant, m *member, msg *Message, r *
 			n.queueReplica(int(pl.Partition))
 			continue
 		}
-		if q.fillLeft--; q.fillLeft == 0 {
+		q.fillLeft--
+		if q.fillLeft == 0 {
 			n.setHeir(m, int(pl.Partition))
 		}
 	}

@@ -56,7 +56,8 @@ func (p *reporter) strays(now bucket.Instant) []Run {
 	from, size := p.nextStray%len(all), 0
 	all = slices.Concat(all[from:], all[:from])
 	for i, r := range all {
-		if size += runBytes + len(r.ID); size > maxGatewayBytes {
+		size += runBytes + len(r.ID)
+		if size > maxGatewayBytes {
 			p.nextStray = from + i
 			return all[:i]
 		}

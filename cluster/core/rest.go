@@ -30,7 +30,8 @@ func (n *Core) restFor(now bucket.Instant) time.Duration {
 		n.fence.set(n.fence.until.Load())
 		return n.Config.Tick
 	}
-	if n.fence.resting = true; (len(n.order) > 0 || n.Journal != nil) && !n.fence.watches.Swap(true) {
+	n.fence.resting = true
+	if (len(n.order) > 0 || n.Journal != nil) && !n.fence.watches.Swap(true) {
 		n.fence.quick.Store(0)
 		// Another goroutine may have called Decides just before watches was set, and may still change a bucket. So there is one
 		// more normal Tick, which finds that change.

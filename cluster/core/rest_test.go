@@ -29,7 +29,8 @@ func newRestLab(t *testing.T, ids ...ring.Member) *restLab {
 func (l *restLab) advance(d time.Duration) {
 	for end := l.now + bucket.Instant(d); l.now < end; l.now += bucket.Instant(time.Millisecond) {
 		for _, id := range keysOf(l.cores) {
-			if c := l.cores[id]; l.now >= l.next[id] {
+			c := l.cores[id]
+			if l.now >= l.next[id] {
 				c.Tick(l.now)
 				l.ticks[id]++
 				l.next[id] = l.now + bucket.Instant(c.Rest(l.now))
@@ -140,7 +141,8 @@ func TestIsQuiet(t *testing.T) {
 		l.advance(time.Second)
 		a := l.cores["a"]
 		for range 100 {
-			if l.advance(11 * time.Millisecond); a.IsQuiet(l.now) != (test.happen != nil) {
+			l.advance(11 * time.Millisecond)
+			if a.IsQuiet(l.now) != (test.happen != nil) {
 				t.Fatalf("%s: at rest, IsQuiet = %v", test.name, test.happen == nil)
 			}
 		}
@@ -148,7 +150,8 @@ func TestIsQuiet(t *testing.T) {
 			continue
 		}
 		test.happen(l)
-		if l.advance(test.within); a.IsQuiet(l.now) {
+		l.advance(test.within)
+		if a.IsQuiet(l.now) {
 			t.Errorf("%v after %s the core is still quiet", test.within, test.name)
 		}
 	}
@@ -160,7 +163,8 @@ func TestGatewayRestsDuringMoves(t *testing.T) {
 	l.setMembers("a", "b", "-c", "G")
 	l.advance(time.Second)
 	clear(l.ticks)
-	if l.advance(10 * time.Second); l.ticks["G"] > 10 {
+	l.advance(10 * time.Second)
+	if l.ticks["G"] > 10 {
 		t.Errorf("the gateway ticked %d times in 10 s, want at most 10", l.ticks["G"])
 	}
 }
@@ -169,7 +173,8 @@ func TestGatewayRestsDuringMoves(t *testing.T) {
 func TestGatewayKeepsNothing(t *testing.T) {
 	l := newLab(t, "a", "b", "c", "G")
 	l.sees["G"] = l.sees["G"][1:]
-	if l.updateView("G"); l.cores["G"].Keeps() {
+	l.updateView("G")
+	if l.cores["G"].Keeps() {
 		t.Error("Keeps = true, want false")
 	}
 }

@@ -61,7 +61,8 @@ func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
 			continue
 		}
 		q := &n.parts[pl.Partition] // also in a running fleet, this node may be the only one left that has heard of the version
-		if q.watermark = q.watermark.later(version{pl.Term, pl.Round}); pl.Watermark {
+		q.watermark = q.watermark.later(version{pl.Term, pl.Round})
+		if pl.Watermark {
 			continue
 		}
 		if n.restart.named == nil {
@@ -97,7 +98,8 @@ func (n *Core) beginRestart(now bucket.Instant) {
 		n.stopped = true
 		n.fence.set(0)
 	}
-	if n.restart.named = nil; n.allHeld || n.Journal == nil {
+	n.restart.named = nil
+	if n.allHeld || n.Journal == nil {
 		return
 	}
 	if n.roster.Set().IsOpen() {
@@ -109,7 +111,8 @@ func (n *Core) beginRestart(now bucket.Instant) {
 	}
 	for p := range n.parts {
 		n.parts[p].recordNamed(named[p], nil)
-		if n.recordTerm(p, named[p].term); n.parts[p].saved.isJournaled {
+		n.recordTerm(p, named[p].term)
+		if n.parts[p].saved.isJournaled {
 			n.recordTerm(p, n.parts[p].savedTerm)
 		}
 	}

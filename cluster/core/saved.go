@@ -34,7 +34,8 @@ func (n *Core) newEra(now bucket.Instant, term Term) Term {
 		return term.next()
 	}
 	era := Term(max(n.Epoch.Add(time.Duration(now)).Unix()-eraZero, 0))
-	if era = max(era, term.era()+1); n.minority.isOn {
+	era = max(era, term.era()+1)
+	if n.minority.isOn {
 		era = n.ownEra(era)
 	}
 	return max(min(era<<eraBits, maxTerm), term.next())
@@ -169,7 +170,8 @@ func (Upgrade) FilterCarried(msg *Message) {
 func (u Upgrade) count() (present, expected int) {
 	present, expected = min(u.core.upgradeHolders, 1), u.core.upgradeHolders
 	for _, m := range u.core.order {
-		if expected = max(expected, m.upgradeHolders); m.upgradeHolders > 0 {
+		expected = max(expected, m.upgradeHolders)
+		if m.upgradeHolders > 0 {
 			present++
 		}
 	}

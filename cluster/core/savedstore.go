@@ -51,10 +51,12 @@ func (s *savedStore) loadParcel(now, then bucket.Instant, record version, pl *Pa
 		*c, progress.nextChunk = savedCopy{}, 0
 	}
 	q.savedTerm, progress.record = max(q.savedTerm, pl.Term, 1), record
-	if c.isJournaled = isJournaled; pl.Chunks == 0 {
+	c.isJournaled = isJournaled
+	if pl.Chunks == 0 {
 		c.seq = max(c.seq, pl.Round)
 	} else if pl.Chunk == progress.nextChunk {
-		if progress.nextChunk++; progress.nextChunk == pl.Chunks {
+		progress.nextChunk++
+		if progress.nextChunk == pl.Chunks {
 			c.whole = pl.Round
 		}
 	}
@@ -69,7 +71,8 @@ func (s *savedStore) importParcel(now, then bucket.Instant, pl *Parcel) {
 	}
 	_ = s.config.Saved.Follow(then, p, pl.States)
 	for i := range pl.Changes {
-		if s.oneState[0] = pl.Changes[i].State; pl.Changes[i].Replaces {
+		s.oneState[0] = pl.Changes[i].State
+		if pl.Changes[i].Replaces {
 			_ = s.config.Saved.Replace(then, p, s.oneState[:])
 		} else {
 			_ = s.config.Saved.Follow(then, p, s.oneState[:])
@@ -107,7 +110,8 @@ func (s *savedStore) add(now bucket.Instant, p int, from *bucket.Store, term Ter
 func (s *savedStore) drop(p int) {
 	q := &s.parts[p]
 	q.savedTerm, q.savedFor, q.savedRound, q.savedLeft, q.saved = 0, nil, 0, 0, savedCopy{}
-	if s.unmerged--; s.unmerged == 0 {
+	s.unmerged--
+	if s.unmerged == 0 {
 		s.config.Saved = nil
 	}
 }

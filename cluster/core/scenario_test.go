@@ -119,7 +119,8 @@ func (s *stage) do(command string, args []string) string {
 			s.t.Fatalf("unknown command %q", command)
 		}
 	}
-	if s.gossip(); command == "kill" || command == "reject" {
+	s.gossip()
+	if command == "kill" || command == "reject" {
 		s.refuseConnections(args)
 	}
 	return ""
@@ -162,8 +163,10 @@ func (s *stage) gossip() {
 		c, h := s.cores[at], s.hosts[at]
 		s.sees[at], h.down = nil, c.SteppedDown()
 		for _, id := range keysOf(s.cores) {
-			if m := s.hosts[id].Member; s.hosts[id].side == h.side {
-				if s.sees[at] = append(s.sees[at], m); id != at && s.cores[id].AllHeld() {
+			m := s.hosts[id].Member
+			if s.hosts[id].side == h.side {
+				s.sees[at] = append(s.sees[at], m)
+				if id != at && s.cores[id].AllHeld() {
 					c.HearAllHeld()
 				}
 			}

@@ -86,7 +86,8 @@ func TestArena(t *testing.T) {
 		t.Errorf("a round allocates %v times, want 0", allocs)
 	}
 	round(1)
-	if round(1); cap(a.block) > 3 {
+	round(1)
+	if cap(a.block) > 3 {
 		t.Errorf("after small rounds it keeps room for %d values, want 3", cap(a.block))
 	}
 }

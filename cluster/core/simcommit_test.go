@@ -35,7 +35,8 @@ func (s *sim) enqueueSync(n *simNode, w *simWaiter) {
 		n.commits[keeper] = new(simQueue)
 	}
 	q := n.commits[keeper]
-	if q.waiters = append(q.waiters, w); !q.isBusy {
+	q.waiters = append(q.waiters, w)
+	if !q.isBusy {
 		s.sendBatch(n, keeper, q)
 	}
 }

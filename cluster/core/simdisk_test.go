@@ -110,7 +110,8 @@ func (s *sim) failDiskOf(n *simNode, lasts time.Duration) {
 	s.faultAfter(lasts, func() {
 		s.note("the disk of %s works", n.id)
 		hasGap, n := d.state == diskFull, s.nodes[n.id]
-		if d.state = diskWorks; n.alive && n.disk == d && d.commit() && hasGap {
+		d.state = diskWorks
+		if n.alive && n.disk == d && d.commit() && hasGap {
 			s.writeSnapshot(n)
 		}
 		s.updateFaults()

@@ -301,7 +301,8 @@ func (s *sim) restart() {
 	if n == nil {
 		return
 	}
-	if s.killNode(n); s.rng.IntN(4) == 0 {
+	s.killNode(n)
+	if s.rng.IntN(4) == 0 {
 		s.loseDisk(n)
 	}
 	s.openFaults++

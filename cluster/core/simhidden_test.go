@@ -54,7 +54,8 @@ func TestHidden(t *testing.T) {
 		t.Errorf("the bucket owes %d, and should owe %d at least", st.Debt, least)
 	}
 	for _, at := range []time.Duration{0, 4 * time.Second} {
-		if other.at = at; k.hiddenDebt() != 0 {
+		other.at = at
+		if k.hiddenDebt() != 0 {
 			t.Errorf("%d tokens may be hidden of those taken at %v", k.hiddenDebt(), at)
 		}
 	}

@@ -85,7 +85,8 @@ func (s *sim) beginSplit(c *split) {
 	s.note("the network is cut: %v", c.side)
 	c.isOpen, c.isKnown = true, true
 	for _, n := range s.alive {
-		if s.separate(c, n); n.gateway {
+		s.separate(c, n)
+		if n.gateway {
 			c.isKnown = c.isKnown && !n.isCalled
 			continue
 		}

@@ -95,7 +95,8 @@ func (s *sim) borrow(n *simNode, k *simKey, l *simLease, want int64) {
 		if sent >= l.Until() {
 			ln.Back = l.End(sent)
 		}
-		if ln.Rest = l.Report(sent); s.bug == "returned-after-report" { // the report leaves out the tokens on hold
+		ln.Rest = l.Report(sent)
+		if s.bug == "returned-after-report" { // the report leaves out the tokens on hold
 			ln.Rest -= l.onHold
 		}
 	} else {

@@ -61,10 +61,12 @@ func (s *sim) watchLinks() {
 			}
 			is := brokenLink{s.now - s.brokenFor(a.id, b.id), s.isProbed(a.id, b.id), s.isRelayed(a.id, b.id)}
 			was := s.broken[way]
-			if s.broken[way] = &is; was == nil || *was == is {
+			s.broken[way] = &is
+			if was == nil || *was == is {
 				continue
 			}
-			if s.updateFaults(); was.isProbed != is.isProbed {
+			s.updateFaults()
+			if was.isProbed != is.isProbed {
 				s.refusals.lastEnd = s.now
 				s.learnLater(a, b, s.gossipDelay())
 				s.forgetLater(a, b, s.detectionDelay(), false)
@@ -161,7 +163,8 @@ func (s *sim) mayBeTakenForExited(n *simNode) bool {
 
 // onTwoHolders fails, or counts a split that is allowed.
 func (s *sim) onTwoHolders(p ring.Partition, ids ...ring.Member) {
-	if s.evidence.hasSplit = true; !s.maySplit() {
+	s.evidence.hasSplit = true
+	if !s.maySplit() {
 		s.fail("partition %d is held by %v:%s", p, ids, s.describe(p))
 	}
 }

@@ -158,12 +158,14 @@ func (s *sim) stopInTurn() {
 	for _, n := range holders {
 		s.faultAfter(at, func() {
 			s.stopGracefully(n, func() {
-				if running--; running == 0 {
+				running--
+				if running == 0 {
 					s.restartQuorum(holders, isSlow)
 				}
 			})
 		})
-		if at += s.randomTime(time.Second / time.Duration(len(holders)-1)); isSlow {
+		at += s.randomTime(time.Second / time.Duration(len(holders)-1))
+		if isSlow {
 			at += s.randomTime(3 * time.Second)
 		}
 	}

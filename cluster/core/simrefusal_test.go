@@ -82,7 +82,8 @@ func (s *sim) lastFaultChange() (last time.Duration) {
 	last = s.refusals.lastEnd // the fault of that node counts from an earlier cut, if there was one
 	for _, n := range s.nodes {
 		for _, f := range n.faults {
-			if last = max(last, f.from); f.to != open {
+			last = max(last, f.from)
+			if f.to != open {
 				last = max(last, f.to)
 			}
 		}

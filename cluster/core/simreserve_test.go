@@ -60,7 +60,8 @@ func (b *simBooking) hasSlots(now time.Duration) bool {
 func (s *sim) owed(k *simBooked) (least, most int64) {
 	for _, b := range k.all {
 		tokens := s.owedFor(k, b)
-		if most += tokens; !b.forgiven {
+		most += tokens
+		if !b.forgiven {
 			least += tokens
 		}
 		if b.waived && !b.forgiven {

@@ -45,7 +45,8 @@ func (s *sim) retry(r *request) {
 
 // forward sends r to the named node, which sends the answer back.
 func (s *sim) forward(r *request, to ring.Member) {
-	if r.chain++; r.chain > 3 { // the first member, and two more after redirects
+	r.chain++
+	if r.chain > 3 { // the first member, and two more after redirects
 		s.fail("a request for %s went through %d nodes", r.key.name, r.chain)
 		return
 	}
@@ -164,7 +165,8 @@ func (s *sim) answer(r *request, d bucket.Decision) {
 
 // admit is judge.admit. While two sides may decide, the other one need not know of the admission.
 func (s *sim) admit(k *simKey, cost int64, by *simNode) (over float64) {
-	if over = k.judge.admit(s.now, cost, by); !s.maySplit() {
+	over = k.judge.admit(s.now, cost, by)
+	if !s.maySplit() {
 		return over
 	}
 	k.judge.forgive(s.now, func(a *admission) bool { return a.at == s.now })

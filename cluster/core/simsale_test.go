@@ -161,11 +161,13 @@ func (s *sim) onSaleReply(m, n *simNode, b *simBuyer, allowed bool) {
 				b.ends = true
 				return
 			}
-			if b.sale.sold++; b.sale.sold > int(b.sale.limit.Burst) {
+			b.sale.sold++
+			if b.sale.sold > int(b.sale.limit.Burst) {
 				s.fail("%d of %s are sold, want at most %d%s", b.sale.sold, b.sale.name, b.sale.limit.Burst, s.describe(b.sale.part))
 			}
 		}
-		if b.ends = true; s.fair.rng.IntN(2) == 0 { // the client is not sure of the answer, and asks again with the same ID
+		b.ends = true
+		if s.fair.rng.IntN(2) == 0 { // the client is not sure of the answer, and asks again with the same ID
 			s.after(time.Duration(s.fair.rng.Int64N(int64(4*time.Second))), func() {
 				b.ends = false
 				s.fair.again++

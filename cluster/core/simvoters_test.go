@@ -26,7 +26,8 @@ func (s *sim) checkVoters(n *simNode) {
 	if set == n.set {
 		return
 	}
-	if n.set = set; set.Forced > 0 && s.hasJournals && set.Forced > s.sets.latest.Forced && s.sets.latest.Grown {
+	n.set = set
+	if set.Forced > 0 && s.hasJournals && set.Forced > s.sets.latest.Forced && s.sets.latest.Grown {
 		s.fail("%s has forced the voter set %v, although the cluster has journals", n.id, *set)
 	}
 	key := [2]uint64{set.Origin, set.Number}

@@ -25,7 +25,8 @@ func (s *sim) beginFault(n *simNode) {
 		clear(n.keptBy[:])
 	}
 	for p := range n.keptBy { // a fault may begin before the node holds anything, as for a node that has just joined, so add later partitions too
-		if q := &n.core.parts[p]; n.keptBy[p] == "" {
+		q := &n.core.parts[p]
+		if n.keptBy[p] == "" {
 			n.keptBy[p] = cmp.Or(q.heir.name(), q.formerHeir.name())
 		}
 	}
@@ -146,7 +147,8 @@ func (s *sim) seesAll(n *simNode, holders int) bool {
 	gateways := 0
 	for id := range s.nodes {
 		if m, _, ok := n.core.roster.Gateway(id); ok {
-			if gateways++; !lives(id, m.Boot, true) {
+			gateways++
+			if !lives(id, m.Boot, true) {
 				return false
 			}
 		}
@@ -197,7 +199,8 @@ func (s *sim) checkHolds(n *simNode) {
 		case !holds && n.holds[p]:
 			n.holds[p] = false
 		}
-		if id, _ := n.core.Holder(ring.Partition(p)); n.core.rings.table != nil {
+		id, _ := n.core.Holder(ring.Partition(p))
+		if n.core.rings.table != nil {
 			if got, _ := n.core.Route(ring.Partition(p)); got != id {
 				s.fail("%s routes partition %d to %q, and takes %q for the holder", n.id, p, got, id)
 			}

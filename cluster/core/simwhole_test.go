@@ -179,7 +179,8 @@ func (s *sim) decideAttempt(t *wholeTry, m *simNode, k *simWholeKey) {
 
 // onAttemptReply records a holder's answer to t.
 func (s *sim) onAttemptReply(t *wholeTry, allowed bool) {
-	if t.left--; !allowed || t.left == 0 {
+	t.left--
+	if !allowed || t.left == 0 {
 		s.endAttempt(t, allowed, true)
 	}
 }
@@ -205,7 +206,8 @@ func (s *sim) endAttempt(t *wholeTry, allowed, tidy bool) {
 	c.told = true
 	s.whole.allowed++
 	for _, k := range c.keys {
-		if k.sold++; k.sold > int(k.limit.Burst) && !s.whole.over {
+		k.sold++
+		if k.sold > int(k.limit.Burst) && !s.whole.over {
 			s.fail("%d checks were allowed of %s, partition %d, limit %v%s", k.sold, k.name, k.part, k.limit, s.describe(k.part))
 		}
 	}

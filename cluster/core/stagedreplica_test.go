@@ -81,7 +81,8 @@ func stageLastReplica(t *testing.T, bug string) (shows bool) {
 	staying := slices.DeleteFunc(keysOf(l.cores), func(id ring.Member) bool { return id == heir })
 	l.setMembers(append(staying, "-"+heir)...)
 	for range 500 {
-		if l.advance(20 * time.Millisecond); l.cores[heir].Drained() && !l.cores[heir].Keeps() {
+		l.advance(20 * time.Millisecond)
+		if l.cores[heir].Drained() && !l.cores[heir].Keeps() {
 			break
 		}
 	}

@@ -58,7 +58,8 @@ func TestLateOutdatedRatesStartCold(t *testing.T) {
 			s.takeAt(next, p, rate)
 			s.do("kill", []string{string(next.Self), string(next.parts[p].heir.id)})
 			s.wait("6s")
-			if s.do("repair", []string{string(first.Self)}); !hasDisks {
+			s.do("repair", []string{string(first.Self)})
+			if !hasDisks {
 				s.do("drain", []string{string(first.Self)})
 			}
 			s.wait("6s")
@@ -110,12 +111,14 @@ func TestSupersededSteps(t *testing.T) {
 			}
 			s.wait("1500ms") // until gossip notices
 			s.drop = drop
-			if s.do("isolate", []string{"a"}); tt.losesHeir {
+			s.do("isolate", []string{"a"})
+			if tt.losesHeir {
 				s.do("kill", []string{string(heir)})
 			}
 			s.wait("6s")
 			s.takeAt(s.holderOf(p), p, slidingRequest("retried", 2))
-			switch s.wait("1s"); tt.before {
+			s.wait("1s")
+			switch tt.before {
 			case "drain":
 				s.do("repair", []string{"a"})
 				s.do("drain", []string{"a"})

@@ -12,7 +12,8 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	defer n.followQuorum(now)
 	m := n.members[from]
 	if m == nil || m.boot < msg.Boot {
-		if n.onGatewayBeat(now, from, msg, r); !r.Known {
+		n.onGatewayBeat(now, from, msg, r)
+		if !r.Known {
 			n.onStranger(now, from, msg, r)
 		}
 		return r
@@ -74,7 +75,8 @@ func (n *Core) onGatewayBeat(now bucket.Instant, from ring.Member, msg *Message,
 // onStranger replies to a node that is not in this node's view, or not yet. That node gets no partitions. But it learns the
 // holders of the partitions that it claims, because other new nodes already send it requests for them.
 func (n *Core) onStranger(now bucket.Instant, from ring.Member, msg *Message, r *Reply) {
-	if n.strangerAt = now; msg.Quorum != "" && n.rings.table != nil {
+	n.strangerAt = now
+	if msg.Quorum != "" && n.rings.table != nil {
 		r.Quorum = n.agreement.Status("") // it may have to learn that it has stepped down
 	}
 	if msg.Kind == Claim && n.isValid(msg) && !n.Gateway {
@@ -187,7 +189,8 @@ func (n *Core) learnReply(now bucket.Instant, m *member, o Out, r *Reply) {
 	}
 	m.epoch, m.hasSpoken = r.Epoch, true
 	m.upgradeHolders = max(m.upgradeHolders, r.UpgradeHolders)
-	if n.founded = n.founded || r.Founded; !n.IsAdmitted() {
+	n.founded = n.founded || r.Founded
+	if !n.IsAdmitted() {
 		n.updateFence(now)
 	}
 }

@@ -62,7 +62,8 @@ func (n *Core) onReturned(p int, c returnedCopy) {
 func (n *Core) setKnown(p int) {
 	n.Store.SetKnown(p)
 	delete(n.returned, p)
-	if n.parts[p].lostTerm = 0; n.parts[p].state == holding {
+	n.parts[p].lostTerm = 0
+	if n.parts[p].state == holding {
 		n.queueReplica(p) // the heir's replica has the same mark
 	}
 }

@@ -150,7 +150,8 @@ func (q *partition) recordWhole(pl *Parcel, from *member) {
 	case q.replicaComing.round > pl.Round:
 		return
 	}
-	if q.replicaComing.add(pl.Chunk); q.replicaComing.left == 0 {
+	q.replicaComing.add(pl.Chunk)
+	if q.replicaComing.left == 0 {
 		q.replicaWhole, q.replicaComing = pl.Round, nil
 	}
 }
@@ -180,7 +181,8 @@ func (n *Core) unmarkLost(from *member, pl *Parcel) {
 	p := int(pl.Partition)
 	q := &n.parts[p]
 	own, sent := q.incoming.ownMark, q.incoming.sentMark
-	if sent.complete = pl.sentTerm(); !q.hasWholeFrom(from) || own.covers(sent) || !sent.covers(own) {
+	sent.complete = pl.sentTerm()
+	if !q.hasWholeFrom(from) || own.covers(sent) || !sent.covers(own) {
 		return
 	}
 	q.lostTerm = 0

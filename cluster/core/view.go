@@ -126,7 +126,8 @@ func (n *Core) View(now bucket.Instant, v View) {
 		n.beginRestart(now)
 	}
 	if i := slices.IndexFunc(v.Members, func(m Member) bool { return m.ID == n.Self }); i >= 0 {
-		if n.leaving = v.Members[i].Draining; n.Gateway && !v.Members[i].Gateway {
+		n.leaving = v.Members[i].Draining
+		if n.Gateway && !v.Members[i].Gateway {
 			n.promote(now)
 		}
 	}
@@ -249,7 +250,8 @@ func (n *Core) dropMember(m *member) {
 			q.savedFor = nil
 		}
 		if q.state == sending && q.receiver == m { // the partition may have arrived at m, and m may have admitted requests before it crashed
-			if q.holder = nil; !q.sentStale { // the buckets that were sent to m are still here, and the replica has m's later changes
+			q.holder = nil
+			if !q.sentStale { // the buckets that were sent to m are still here, and the replica has m's later changes
 				q.ownTerm, q.completeTerm = q.receiverTerm, q.receiverTerm
 			}
 			n.makeStale(p)

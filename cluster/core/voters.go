@@ -101,7 +101,8 @@ func (n *Core) SteppedDown() ring.Member { return n.agreement.SteppedDown() }
 func (n *Core) followQuorum(now bucket.Instant) {
 	if n.agreement.NeedsAdvance() {
 		departures := n.roster.Departures()
-		if n.updateFence(now); n.stopped && !n.Gateway || n.minority.isOn || departures != n.roster.Departures() {
+		n.updateFence(now)
+		if n.stopped && !n.Gateway || n.minority.isOn || departures != n.roster.Departures() {
 			n.fence.endRest()
 		}
 	}

@@ -65,7 +65,8 @@ func (n *Core) awaitWatermark(o Out, pl *Parcel, r *Reply) {
 	if isKeeper && a.checkQuorum(n, o.To) {
 		return
 	}
-	if r.Over = append(r.Over, Place{Partition: pl.Partition}); !isKeeper || o.Msg.Round < a.after {
+	r.Over = append(r.Over, Place{Partition: pl.Partition})
+	if !isKeeper || o.Msg.Round < a.after {
 		return
 	}
 	a.watermark = cmp.Or(a.watermark, o.Msg.Round)

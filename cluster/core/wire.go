@@ -258,7 +258,8 @@ func (l *limitTable) number(limit *bucket.Limit) (int, bool) {
 		return i, true
 	}
 	i = l.count
-	if l.count++; i < len(l.few) {
+	l.count++
+	if i < len(l.few) {
 		l.few[i] = *limit
 		return i, false
 	}
@@ -288,7 +289,8 @@ func (l *limitTable) appendState(b []byte, s *bucket.State) []byte {
 
 func (l *limitTable) appendLimit(b []byte, limit *bucket.Limit) []byte {
 	i, named := l.number(limit)
-	if b = binary.AppendUvarint(b, uint64(i)); named {
+	b = binary.AppendUvarint(b, uint64(i))
+	if named {
 		return b
 	}
 	b = binary.AppendVarint(b, limit.Tokens)

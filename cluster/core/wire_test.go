@@ -113,7 +113,8 @@ func drawMessage(t *rapid.T) *Message {
 		Quorum: rapid.String().Draw(t, "quorum"), Stage: drawStage(t), SeesJoining: rapid.Bool().Draw(t, "sees joining"), Inherits: rapid.Bool().Draw(t, "inherits"),
 	}
 	wire := m.Append(nil)
-	if m.unpack(); !bytes.Equal(m.Append(nil), wire) {
+	m.unpack()
+	if !bytes.Equal(m.Append(nil), wire) {
 		t.Fatalf("unpacking changes the encoding %x of %+v", wire, m)
 	}
 	return m

@@ -114,7 +114,8 @@ func (g *Gossip) Leave(ctx context.Context) error {
 // leaveCluster announces to the others that this node leaves. If they do not know yet that it drains, it announces that first. It
 // waits until their member sets have that flag. Otherwise they would treat the node as missing.
 func (g *Gossip) leaveCluster(ctx context.Context, list memberList) error {
-	if g.SetDraining(true); len(g.View().Members) > 1 {
+	g.SetDraining(true)
+	if len(g.View().Members) > 1 {
 		select {
 		case <-g.drainSent:
 			g.awaitSettledElsewhere(ctx, g.drainSentAt)

@@ -88,7 +88,8 @@ func TestDrainTogether(t *testing.T) {
 				for i := range 3 {
 					n := f.start(ring.Member(fmt.Sprintf("node-%d", i+1)), "")
 					n.SetPolicy(1) // leaves a message in the queue while there is no other member
-					if time.Sleep(time.Duration(round) * time.Millisecond); i > 0 {
+					time.Sleep(time.Duration(round) * time.Millisecond)
+					if i > 0 {
 						f.join(n, nodes[0])
 					}
 					nodes = append(nodes, n)

@@ -199,7 +199,8 @@ func TestEncryptedSockets(t *testing.T) {
 		t.Run(fmt.Sprintf("encrypted=%v", encrypted), func(t *testing.T) {
 			with := func(n int) func(*gossip.Config) {
 				return func(c *gossip.Config) {
-					if c.Boot = 7; n > 0 {
+					c.Boot = 7
+					if n > 0 {
 						c.Keyring, _ = gossip.NewKeyring([][]byte{testKey(n)}, nil)
 					}
 				}

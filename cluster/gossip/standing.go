@@ -87,7 +87,8 @@ func appendStanding(b []byte, m *meta) []byte {
 	if s.Successor != 0 {
 		b = binary.BigEndian.AppendUint64(b, s.Successor)
 	}
-	if b = appendText(appendText(b, string(s.Seat)), m.domain); m.zone != "" {
+	b = appendText(appendText(b, string(s.Seat)), m.domain)
+	if m.zone != "" {
 		b = appendText(b, m.zone)
 	}
 	return b

@@ -118,7 +118,8 @@ func (b *Borrower) Run(ctx context.Context) error {
 func (b *Borrower) renewQueued(ctx context.Context, r renewal) {
 	for {
 		b.renew(ctx, r.lease, r.end)
-		if r.lease.busy.Store(false); ctx.Err() != nil {
+		r.lease.busy.Store(false)
+		if ctx.Err() != nil {
 			return
 		}
 		select {

@@ -48,7 +48,8 @@ func regrouped(r *rand.Rand, changes []Entry, largestGroup int) *Map {
 	for len(changes) > 0 {
 		size := 1 + r.IntN(min(len(changes), largestGroup))
 		copies[r.IntN(3)].Merge(changes[:size]...)
-		if changes = changes[size:]; r.IntN(4) == 0 {
+		changes = changes[size:]
+		if r.IntN(4) == 0 {
 			copies[r.IntN(3)].Merge(all(&copies[r.IntN(3)])...)
 		}
 	}
@@ -106,7 +107,8 @@ func TestHistoryKeepsTheNewest(t *testing.T) {
 	}
 	next := made
 	for r := range got.View().History() {
-		if next--; r.Why != strconv.Itoa(next) {
+		next--
+		if r.Why != strconv.Itoa(next) {
 			t.Fatalf("the record %s stands where %d should", r.Why, next)
 		}
 	}
@@ -139,7 +141,8 @@ func TestViewAgainstList(t *testing.T) {
 		edits := map[string]edit{}
 		for range r.IntN(6000) {
 			e := Entry{Key: key(), Value: key(), Stamp: r.Int64(), Until: -r.Int64()}
-			if edits[e.Key], model[e.Key] = (edit{Entry: e}), e; r.IntN(12) < round {
+			edits[e.Key], model[e.Key] = (edit{Entry: e}), e
+			if r.IntN(12) < round {
 				edits[e.Key] = edit{Entry: e, drops: true}
 				delete(model, e.Key)
 			}
@@ -173,7 +176,8 @@ func checkRange(t *testing.T, v View, list []Entry, from, to string) {
 	between.Merge(where(func(k string) bool { return from <= k && k < to })...)
 	want, sum := between.View().Span("", ""), Span{}
 	for _, s := range v.Split(from, to, 8) {
-		if sum.Count, sum.Digest = sum.Count+s.Count, sum.Digest+s.Digest; s.Count > want.Count/8+1 {
+		sum.Count, sum.Digest = sum.Count+s.Count, sum.Digest+s.Digest
+		if s.Count > want.Count/8+1 {
 			t.Fatalf("a part of %d entries has %d", want.Count, s.Count)
 		}
 	}
@@ -199,7 +203,8 @@ func TestCollect(t *testing.T) {
 		}
 	}
 	away.Collect(start().Add(100 * day))
-	if away.Merge(removals...); !slices.Equal(all(&away), all(&m)) {
+	away.Merge(removals...)
+	if !slices.Equal(all(&away), all(&m)) {
 		t.Errorf("a copy that got the removals late has %q", keysOf(&away))
 	}
 }
@@ -243,7 +248,8 @@ func TestCompact(t *testing.T) {
 	m, keys := crowded()
 	key := []byte(keys[0])
 	size := live() - before
-	if t.Logf("%d entries take %d bytes", m.View().Len(), size); size > 35e6 {
+	t.Logf("%d entries take %d bytes", m.View().Len(), size)
+	if size > 35e6 {
 		t.Errorf("the ledger takes %d bytes, want at most 35 MB", size)
 	}
 	found := 0

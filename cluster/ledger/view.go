@@ -118,7 +118,8 @@ func (v View) Span(from, to string) Span {
 		return s
 	}
 	root := v.content.root
-	if s.Count, s.Digest = root.count, root.digest; to != "" {
+	s.Count, s.Digest = root.count, root.digest
+	if to != "" {
 		s.Count, s.Digest = root.before(to)
 	}
 	count, digest := root.before(from)

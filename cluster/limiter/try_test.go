@@ -184,7 +184,8 @@ func TestWaitForSlidingWindow(t *testing.T) {
 			})
 		}
 		all.Wait()
-		if slices.Sort(served); !slices.Equal(served, []int64{1000, 1000, 1000, 3000, 3000, 3000, 5000, 5000, 5000}) {
+		slices.Sort(served)
+		if !slices.Equal(served, []int64{1000, 1000, 1000, 3000, 3000, 3000, 5000, 5000, 5000}) {
 			t.Errorf("served after %v ms", served)
 		}
 	})

@@ -101,10 +101,12 @@ func (q *Queue[T]) Run(ctx context.Context, send func(ctx context.Context, batch
 			continue
 		}
 		failed := send(ctx, batch)
-		if pause = min(2*pause, q.config.MaxPause); 2*len(failed) <= len(batch) { // most succeeded, so the receivers keep up
+		pause = min(2*pause, q.config.MaxPause)
+		if 2*len(failed) <= len(batch) { // most succeeded, so the receivers keep up
 			pause = q.config.MinPause
 		}
-		if q.endBatch(&batch, failed); pause > 0 {
+		q.endBatch(&batch, failed)
+		if pause > 0 {
 			await(ctx, time.After(pause))
 		}
 	}

@@ -28,7 +28,8 @@ func TestQueue(t *testing.T) {
 				if !q.Contains(func(i *int) bool { return *i == batch[0] }) {
 					t.Errorf("item %d is invisible while it is sent", batch[0])
 				}
-				if got += fmt.Sprintf("%v%v ", time.Since(began), batch); time.Since(began) < 5*time.Second {
+				got += fmt.Sprintf("%v%v ", time.Since(began), batch)
+				if time.Since(began) < 5*time.Second {
 					return batch
 				}
 				return nil

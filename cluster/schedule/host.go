@@ -47,11 +47,13 @@ func (h *host) onMessage(from string, m *message) {
 		return
 	}
 	delete(in.arrivals.unanswered, id)
-	switch h.markChanged(in); m.kind {
+	h.markChanged(in)
+	switch m.kind {
 	case kindChecked:
 		in.order.Checked(now, id, m.took, m.decisions)
 	case kindObserve:
-		if in.order.Observe(now, id, m.feedback); m.feedback.Rejected {
+		in.order.Observe(now, id, m.feedback)
+		if m.feedback.Rejected {
 			in.pausedUntil = now + bucket.Instant(in.order.Stats(now).Paused)
 			for node := range in.nodes {
 				h.tellPause(in, node)
@@ -75,7 +77,8 @@ func (h *host) onJoin(id order.ID, m *message) {
 		in.arrivals.unanswered = map[order.ID]bool{}
 		h.instances[m.key], in.recency = in, h.recent.PushBack(in)
 	}
-	if m.call.ID = id; m.pause > 0 {
+	m.call.ID = id
+	if m.pause > 0 {
 		in.order.Observe(h.service.now(), id, order.Feedback{Rejected: true, RetryAfter: m.pause})
 	}
 	in.order.Join(h.service.now(), m.call)
@@ -161,7 +164,8 @@ func (h *host) step(in *instance) {
 	if len(effects.Charges)+len(effects.Peek) > 0 {
 		s.config.Network.Go(func() { h.chargeAndPeek(in, effects.Charges, effects.Peek) })
 	}
-	switch h.recent.MoveToBack(in.recency); {
+	h.recent.MoveToBack(in.recency)
+	switch {
 	case effects.Idle:
 		h.drop(in)
 	case in.timer == nil:

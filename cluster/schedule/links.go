@@ -87,7 +87,8 @@ func (ls *links) flush(l *link) {
 	s.config.Network.Go(func() {
 		var batch, reply []byte
 		var err error
-		if s.update(func() { batch, err = l.nextBatch(s.now()) }); err == nil {
+		s.update(func() { batch, err = l.nextBatch(s.now()) })
+		if err == nil {
 			reply, err = s.config.Network.Send(l.node, batch)
 		}
 		s.update(func() { ls.onReply(l, reply, err) })
@@ -95,7 +96,8 @@ func (ls *links) flush(l *link) {
 }
 
 func (l *link) nextBatch(now bucket.Instant) ([]byte, error) {
-	switch l.sentAt = now; {
+	l.sentAt = now
+	switch {
 	case len(l.batches) == 0:
 		return newBatch(l.err != nil), nil
 	case len(l.batches) > maxBatches:
@@ -111,8 +113,10 @@ func (ls *links) onReply(l *link, reply []byte, err error) {
 		err = cmp.Or(err, errMalformed)
 	}
 	wasUp := l.err == nil
-	if l.isSending, l.err = false, err; err != nil {
-		if l.batches = nil; wasUp {
+	l.isSending, l.err = false, err
+	if err != nil {
+		l.batches = nil
+		if wasUp {
 			ls.endSession(l)
 			ls.service.waiters.onSessionLost(l.node)
 		}
@@ -167,7 +171,8 @@ func (s *Service) Receive(from string, body []byte) ([]byte, error) {
 		if followsLoss {
 			s.links.endSession(l)
 		}
-		if binary.BigEndian.PutUint64(reply[1:], l.hosted); l.err != nil {
+		binary.BigEndian.PutUint64(reply[1:], l.hosted)
+		if l.err != nil {
 			reply[0] = 1
 			return
 		}

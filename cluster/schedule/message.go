@@ -77,7 +77,8 @@ func decodeBatch(batch []byte) (messages []*message, followsLoss bool, _ error) 
 		}
 		end := 4 + binary.BigEndian.Uint32(rest)
 		c, m := codec{data: rest[4:end], isReading: true}, new(message)
-		if c.message(m); c.isBad {
+		c.message(m)
+		if c.isBad {
 			return nil, false, errMalformed
 		}
 		messages, rest = append(messages, m), rest[end:]
@@ -172,7 +173,8 @@ func codeNumbers[T ~uint8 | ~uint64 | ~int | ~int64](c *codec, numbers ...*T) {
 
 func codeList[T any](c *codec, items *[]T, codeItem func(*T)) {
 	n := uint64(len(*items))
-	if codeNumbers(c, &n); c.isReading && n > 0 && c.require(n <= maxDemands) {
+	codeNumbers(c, &n)
+	if c.isReading && n > 0 && c.require(n <= maxDemands) {
 		*items = make([]T, n)
 	}
 	for i := range *items {
@@ -182,7 +184,8 @@ func codeList[T any](c *codec, items *[]T, codeItem func(*T)) {
 
 func (c *codec) text(s *string) {
 	n := uint64(len(*s))
-	if codeNumbers(c, &n); !c.isReading {
+	codeNumbers(c, &n)
+	if !c.isReading {
 		c.data = append(c.data, *s...)
 	} else if c.require(n <= uint64(min(len(c.data), maxText))) {
 		*s, c.data = string(c.data[:n]), c.data[n:]
@@ -196,7 +199,8 @@ func (c *codec) flags(flags ...*bool) {
 			bits |= 1 << i
 		}
 	}
-	if codeNumbers(c, &bits); c.isReading {
+	codeNumbers(c, &bits)
+	if c.isReading {
 		for i, flag := range flags {
 			*flag = bits&(1<<i) != 0
 		}
@@ -206,7 +210,8 @@ func (c *codec) flags(flags ...*bool) {
 // fraction codes a number from 0 to 1. Others are clamped, and NaN is read as 0.
 func (c *codec) fraction(f *float64) {
 	bits := math.Float64bits(*f)
-	if codeNumbers(c, &bits); c.isReading && math.Float64frombits(bits) > 0 {
+	codeNumbers(c, &bits)
+	if c.isReading && math.Float64frombits(bits) > 0 {
 		*f = min(math.Float64frombits(bits), 1)
 	}
 }

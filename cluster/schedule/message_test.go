@@ -72,7 +72,8 @@ func FuzzReceive(f *testing.F) {
 					roundTrip(t, messages)
 				}
 				for i := 0; i < len(n.tasks); i++ { //nolint:intrange // tasks add more
-					if n.tasks[i](); i > 10+len(first)+len(second) {
+					n.tasks[i]()
+					if i > 10+len(first)+len(second) {
 						t.Fatalf("%d tasks without an end", i)
 					}
 				}

@@ -53,7 +53,8 @@ func (p *pool) remove(w *waiter) {
 	t := p.tenants[w.tenantKey()]
 	p.swap(t.rank, p.countAbove(t.waiters.Len()-1)-1) // behind its equals
 	p.count--
-	if t.waiters.Remove(w.place); t.waiters.Len() == 0 {
+	t.waiters.Remove(w.place)
+	if t.waiters.Len() == 0 {
 		delete(p.tenants, w.tenantKey())
 		p.ranking = p.ranking[:t.rank]
 	}

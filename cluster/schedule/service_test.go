@@ -162,7 +162,8 @@ func (r *rig) expectWithinLimit() {
 			if c.began.Before(first.began) {
 				continue
 			}
-			if count++; count > limit.Burst+int64(c.ended.Sub(first.began)/limit.Refill(1)) {
+			count++
+			if count > limit.Burst+int64(c.ended.Sub(first.began)/limit.Refill(1)) {
 				r.t.Fatalf("allowed %d calls from %v to %v", count, first.began, c.ended)
 			}
 		}
@@ -281,7 +282,8 @@ func TestFullPoolDropsNewestOfLargestTenant(t *testing.T) {
 			results = append(results, r.start(t.Context(), "a", tenant))
 		}
 		for i, result := range results {
-			if err := <-result; i == 3 || i == 5 {
+			err := <-result
+			if i == 3 || i == 5 {
 				expectReason(t, err, schedule.Full)
 			} else if err != nil {
 				t.Errorf("call %d: %v", i, err)
@@ -366,7 +368,8 @@ func TestFullPoolCountsPrioritiesSeparately(t *testing.T) {
 			results = append(results, r.start(t.Context(), "a", "team"))
 		}
 		for i, result := range results {
-			if err := <-result; i == 3 {
+			err := <-result
+			if i == 3 {
 				expectReason(t, err, schedule.Full)
 			} else if err != nil {
 				t.Errorf("call %d: %v", i, err)

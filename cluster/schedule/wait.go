@@ -169,7 +169,8 @@ func (t *Turn) Observe(f Feedback) {
 		m.feedback.Levels = append(m.feedback.Levels, order.Level(l))
 	}
 	t.service.update(func() {
-		if t.service.send(t.holder, m); f.Rejected {
+		t.service.send(t.holder, m)
+		if f.Rejected {
 			t.service.waiters.keepPause(t.holder, m)
 		}
 	})

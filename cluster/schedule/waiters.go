@@ -64,7 +64,8 @@ func (ws *waiters) add(w *waiter) {
 	ws.followHolder(q)
 	w.queue = q
 	ws.service.countsOf(w.call.Name).Waiters++
-	if ws.count++; ws.count > maxNodeWaiters {
+	ws.count++
+	if ws.count > maxNodeWaiters {
 		ws.reject(w, Full)
 		return
 	}
@@ -110,7 +111,8 @@ func (ws *waiters) followHolder(q *queue) {
 		err = s.links.use(holder).problem()
 	}
 	if q.isFallback = err != nil; q.isFallback {
-		if name := holder; s.now() >= ws.nextWarning {
+		name := holder
+		if s.now() >= ws.nextWarning {
 			ws.nextWarning = s.now() + bucket.Instant(warnEvery)
 			s.config.Network.Go(func() {
 				s.config.Logger.Warn("scheduling locally: limits apply, but shares are fair only within this node", "holder", name, "err", err)
@@ -140,7 +142,8 @@ func (ws *waiters) onSessionLost(holder string) {
 		if q.holder != holder {
 			continue
 		}
-		if ws.followHolder(q); q.holder == holder {
+		ws.followHolder(q)
+		if q.holder == holder {
 			ws.rejoin(q)
 		}
 	}
@@ -185,7 +188,8 @@ func (ws *waiters) onMessage(from string, m *message) {
 func (ws *waiters) keepPause(gaveTurn string, m *message) {
 	q := ws.queueOf(m.key)
 	q.pausedUntil = max(q.pausedUntil, ws.service.now()+bucket.Instant(min(m.feedback.RetryAfter, maxOwnPause)))
-	if ws.followHolder(q); q.holder != gaveTurn {
+	ws.followHolder(q)
+	if q.holder != gaveTurn {
 		q.carriesPause = true
 		ws.service.send(q.holder, m)
 	}
@@ -224,7 +228,8 @@ func (ws *waiters) onQueued(w *waiter) {
 		p = &pool{tenants: map[tenantKey]*tenantWaiters{}}
 		ws.pools[w.call.Pool] = p
 	}
-	if p.add(w); p.count > w.call.MaxWaiters {
+	p.add(w)
+	if p.count > w.call.MaxWaiters {
 		ws.reject(p.victim(w.tenantKey()), Full)
 	}
 }
@@ -248,7 +253,8 @@ func (ws *waiters) abandon(w *waiter) {
 func (ws *waiters) end(w *waiter, err error) {
 	if w.place != nil {
 		p := ws.pools[w.call.Pool]
-		if p.remove(w); p.count == 0 {
+		p.remove(w)
+		if p.count == 0 {
 			delete(ws.pools, w.call.Pool)
 		}
 	}

@@ -95,7 +95,8 @@ func (s *Shares) addCharge(c *idCharge) {
 
 // addDue adds the given count to the number of undelivered charges of partition p. The caller holds mu.
 func (s *Shares) addDue(p ring.Partition, count int) {
-	if s.due[p] += count; s.due[p] == 0 {
+	s.due[p] += count
+	if s.due[p] == 0 {
 		delete(s.due, p)
 	}
 }
@@ -151,7 +152,8 @@ func (s *Shares) TakeCharges(limit int, isReachable func(ring.Partition) bool) (
 	defer s.mu.Unlock()
 	look := sweepShares
 	for _, c := range s.byID { // the order is random, so that in time all are found
-		if look--; len(charges) >= limit/2 || look < 0 { // leave room for sums
+		look--
+		if len(charges) >= limit/2 || look < 0 { // leave room for sums
 			break
 		}
 		if c.sent || !isReachable(c.part) {
@@ -162,7 +164,8 @@ func (s *Shares) TakeCharges(limit int, isReachable func(ring.Partition) bool) (
 	}
 	look = sweepShares
 	for key, sh := range s.owing {
-		if look--; len(charges) == limit || look < 0 {
+		look--
+		if len(charges) == limit || look < 0 {
 			break
 		}
 		if !isReachable(sh.part) {

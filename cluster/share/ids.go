@@ -61,7 +61,8 @@ func (s *Shares) forgetRepeat(req *bucket.Request) bool {
 func (s *Shares) dropOldIDs(now bucket.Instant) {
 	left := sweepShares
 	for _, c := range s.byID { // the order is random, so all old IDs are dropped sooner or later
-		if left--; s.sentIDs == 0 || left < 0 {
+		left--
+		if s.sentIDs == 0 || left < 0 {
 			return
 		}
 		if c.isOnlyID() && !c.sent && now.Sub(c.made) > idAge {

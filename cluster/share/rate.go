@@ -66,7 +66,8 @@ func (sh *share) take(now, lost bucket.Instant, members int, l *bucket.Limit, co
 		sh.saving = max(sh.saving, price)
 		sh.savingUntil = max(sh.savingUntil, now+bucket.Instant(min(d.RetryAfter, bucket.Never-time.Duration(now)-savingGrace)+savingGrace))
 	case cost > 0:
-		if sh.empty += bucket.Instant(price); price >= sh.saving {
+		sh.empty += bucket.Instant(price)
+		if price >= sh.saving {
 			sh.savingUntil = 0
 		}
 	}

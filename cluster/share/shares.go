@@ -156,7 +156,8 @@ func (s *Shares) Sweep(now bucket.Instant, lost func(ring.Partition) bucket.Inst
 	s.dropOldIDs(now)
 	left := sweepShares
 	for key, sh := range s.byKey { // the order is random, so each share is checked sooner or later
-		if left--; left < 0 {
+		left--
+		if left < 0 {
 			return
 		}
 		if sh.isFresh(now, lost(sh.part)) {

@@ -30,7 +30,8 @@ type window struct {
 // newWindow returns nil if the share is less than one token.
 func newWindow(spent bucket.Instant, epoch time.Time, members int, l bucket.Limit) *window {
 	tokens := l.Burst / int64(members)
-	if l.Burst = tokens; tokens == 0 {
+	l.Burst = tokens
+	if tokens == 0 {
 		return nil
 	}
 	plan, err := bucket.NewPlan(l, epoch)

@@ -243,7 +243,8 @@ func (h *Head) append(b []byte) []byte {
 	b = appendText(b, h.Ring)
 	b = binary.AppendUvarint(b, h.Boot)
 	b = binary.AppendVarint(b, h.Written.UnixNano())
-	if b = binary.AppendUvarint(b, uint64(max(h.Members, 0))); h.Journal > 0 {
+	b = binary.AppendUvarint(b, uint64(max(h.Members, 0)))
+	if h.Journal > 0 {
 		b = binary.AppendUvarint(b, h.Journal)
 	}
 	return b

@@ -125,11 +125,13 @@ func (j *Journal) write() error {
 	if len(b) > 0 && err == nil {
 		_, err = j.file.Write(b)
 	}
-	if j.spare = nil; cap(b) <= bodyMost { // a large buffer is needed only while partitions move
+	j.spare = nil
+	if cap(b) <= bodyMost { // a large buffer is needed only while partitions move
 		j.spare = b
 	}
 	j.mu.Lock()
-	if j.written = max(j.written, end); err != nil {
+	j.written = max(j.written, end)
+	if err != nil {
 		j.failLocked(err)
 	}
 	mustTear, err := j.mustTear, j.err
@@ -165,7 +167,8 @@ func (j *Journal) syncFile() {
 	j.mu.Lock()
 	end, isFailed := j.written, j.isFailed
 	j.mu.Unlock()
-	if j.synced = end; isFailed {
+	j.synced = end
+	if isFailed {
 		return
 	}
 	if err := j.file.Sync(); err != nil { // the system may have dropped the data, so a second try would prove nothing
@@ -248,7 +251,8 @@ func (j *Journal) Rotate(h Head) (number uint64, err error) {
 	old := j.file
 	_ = j.write() // j keeps the error
 	j.mu.Lock()
-	if err := j.err; j.mustTear { // the old file would look complete
+	if j.mustTear { // the old file would look complete
+		err := j.err
 		j.mu.Unlock()
 		j.writing.Unlock()
 		return 0, cmp.Or(err, next.Close())
@@ -272,7 +276,8 @@ func (j *Journal) Rotate(h Head) (number uint64, err error) {
 func (j *Journal) onSnapshot(number uint64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.isUnused = false; j.number == number && !j.isFailed {
+	j.isUnused = false
+	if j.number == number && !j.isFailed {
 		j.awaits, j.err = false, nil
 	}
 }
@@ -287,7 +292,8 @@ func (j *Journal) close() error {
 	j.failLocked(errNoFile)
 	j.mu.Unlock()
 	file := j.file
-	if j.file = nil; file == nil {
+	j.file = nil
+	if file == nil {
 		return nil
 	}
 	return file.Close()

@@ -165,7 +165,8 @@ func writeBatches(f *disk.File, h *Head, batches iter.Seq[[]byte]) error {
 	}
 	for batch := range batches {
 		w.body = append(append(w.body[:0], isBatch), batch...)
-		if w.writeFrame(w.body); w.err != nil {
+		w.writeFrame(w.body)
+		if w.err != nil {
 			break
 		}
 	}

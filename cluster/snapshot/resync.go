@@ -28,7 +28,8 @@ func readFrames(r *bufio.Reader, version, letter byte, do func(body []byte) erro
 		if skipped > 0 {
 			onSkipped(skipped, body == nil)
 		}
-		if skipped = 0; body == nil {
+		skipped = 0
+		if body == nil {
 			return nil
 		}
 		if body[0] == letter {

@@ -49,7 +49,8 @@ func (d *Dir) Write(h Head, save func(w *Writer) error) (_ Info, err error) {
 	w := &Writer{to: bufio.NewWriterSize(f, 1<<17), table: crcTable(), last: -1, info: Info{Head: h}}
 	if from != "" {
 		before, err := d.guard.Open(from, os.O_RDONLY)
-		if w.failIfHung(err); err == nil {
+		w.failIfHung(err)
+		if err == nil {
 			defer before.Close()
 			w.openOld(before)
 		}

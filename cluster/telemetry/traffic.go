@@ -77,7 +77,8 @@ func (t *Traffic) Count(limit string, isRefused bool) {
 			return
 		}
 	}
-	if c.requests.Add(1); isRefused {
+	c.requests.Add(1)
+	if isRefused {
 		c.refusals.Add(1)
 	}
 }
@@ -119,7 +120,8 @@ func (t *Traffic) Update(now bucket.Instant) {
 			c.past[s%minute] = c.total()
 		}
 	}
-	if t.second = second; len(all) >= maxCounted {
+	t.second = second
+	if len(all) >= maxCounted {
 		busy := maps.Clone(all)
 		maps.DeleteFunc(busy, func(_ string, c *counter) bool { return t.lastMinute(c) == Tally{} })
 		t.counters.Store(&busy)

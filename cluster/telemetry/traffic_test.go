@@ -43,7 +43,8 @@ func TestLastSeenIsBounded(t *testing.T) {
 	const callers = 300_000
 	regular := telemetry.Caller{Who: telemetry.Who{ID: "ann"}, Tier: "pro", Org: "acme", At: time.Unix(7, 0)}
 	for i := range callers {
-		if traffic.AddCaller(telemetry.Caller{Who: telemetry.Who{ID: strconv.Itoa(i)}}); i%50_000 == 0 {
+		traffic.AddCaller(telemetry.Caller{Who: telemetry.Who{ID: strconv.Itoa(i)}})
+		if i%50_000 == 0 {
 			traffic.AddCaller(regular)
 		}
 	}
@@ -70,7 +71,8 @@ func TestTalliesCoverOneMinute(t *testing.T) {
 	if got, want := traffic.Tallies()["l"], (telemetry.Tally{Requests: 60, Refusals: 30}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-	if traffic.Update(bucket.Instant(time.Hour)); len(traffic.Tallies()) > 0 {
+	traffic.Update(bucket.Instant(time.Hour))
+	if len(traffic.Tallies()) > 0 {
 		t.Errorf("an hour later: %v", traffic.Tallies())
 	}
 }

@@ -147,7 +147,8 @@ func (l *load) work(ctx, until context.Context, p loadgen.Pacer, number int) {
 func (s *shard) add(o loadgen.Outcome, latency time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.tally.Count(o); o.Err == "" {
+	s.tally.Count(o)
+	if o.Err == "" {
 		s.tally.Latency.Record(latency)
 	}
 }

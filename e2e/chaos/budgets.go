@@ -88,7 +88,8 @@ func (r *runner) readBudgets(run context.Context, h *History) {
 			}
 			return err
 		})
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return
 		}
 	}

@@ -113,7 +113,8 @@ func (r *runner) flap(ctx context.Context, node string, s Step) {
 			}
 		})
 		awake := loadgen.Sleep(ctx, s.Every/2)
-		if err := r.withFleet(func() error { return r.fleet.(Cutter).Heal(context.WithoutCancel(ctx)) }); wrong == nil {
+		err := r.withFleet(func() error { return r.fleet.(Cutter).Heal(context.WithoutCancel(ctx)) })
+		if wrong == nil {
 			wrong = err
 		}
 		if !awake || !loadgen.Sleep(ctx, s.Every-time.Since(began)) {

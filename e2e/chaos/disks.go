@@ -136,7 +136,8 @@ func (r *runner) killTogether(ctx context.Context) error {
 		defer r.seats.disable(node)
 		return r.fleet.Kill(ending, node)
 	})
-	if r.up = nil; err != nil {
+	r.up = nil
+	if err != nil {
 		r.fallen = append(r.fallen, fmt.Sprintf("kill of all: %v", err))
 	}
 	return err

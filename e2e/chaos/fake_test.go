@@ -210,7 +210,8 @@ func (f *fake) awaitHolder(ctx context.Context, c Check) bool {
 		return true
 	}
 	wait := nodeWait
-	if deadline, _ := ctx.Deadline(); c.Client%2 == 0 {
+	deadline, _ := ctx.Deadline()
+	if c.Client%2 == 0 {
 		wait = time.Until(deadline) - 10*time.Millisecond
 	}
 	select {

@@ -247,7 +247,8 @@ func (r *runner) pauseNode(ctx context.Context, node string, long time.Duration,
 	}
 	r.frozen[node] = fault
 	r.updateFault(fault, func(f *Fault) {
-		if f.Down = r.now(); len(r.up) > 2 {
+		f.Down = r.now()
+		if len(r.up) > 2 {
 			f.Side = []string{node}
 		}
 	})

@@ -128,7 +128,8 @@ func (l *load) ask(ctx context.Context, record Record, choice uint32) {
 func (l *load) pickKey(r *rand.Rand, few *rand.Zipf, due time.Duration) int {
 	at := r.Float64()
 	for key, limit := range l.hot {
-		if at -= l.plan.Limits[limit].Hot; at < 0 {
+		at -= l.plan.Limits[limit].Hot
+		if at < 0 {
 			return key
 		}
 	}

@@ -102,7 +102,8 @@ func readProcessors(path string) (p processors, err error) {
 		if err != nil {
 			return p, fmt.Errorf("%s: %w", path, err)
 		}
-		if p.all += n; i == 7 {
+		p.all += n
+		if i == 7 {
 			p.stolen = n
 		}
 	}

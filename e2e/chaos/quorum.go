@@ -115,7 +115,8 @@ func (h *History) loneSurvivors() (all []isolation) {
 		case f.Kind == Leave:
 			up--
 		case f.Kind == Kill:
-			if up--; up > 1 || !h.hasFixedQuorum(f.Began) {
+			up--
+			if up > 1 || !h.hasFixedQuorum(f.Began) {
 				continue
 			}
 			in := isolation{Span: oracle.Span{From: f.Down + failoverWait + f.Late, To: h.Took}, nodes: h.Nodes, cause: f}

@@ -127,7 +127,8 @@ func (h *History) measureRefusals() []finding {
 func (h *History) levelsOf(key int32, calls *oracle.Charges, held []oracle.Charge) *oracle.Levels {
 	l, charges := h.anyLimit(key), slices.Concat(calls.All(), h.faultCharges(key))
 	for i := range charges {
-		if c := &charges[i]; len(held) > 0 {
+		c := &charges[i]
+		if len(held) > 0 {
 			c.To = oracle.Forever
 		} else if c.To == oracle.Forever {
 			c.To = h.chargedBy(c.From)

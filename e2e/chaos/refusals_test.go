@@ -104,7 +104,8 @@ func TestGroup(t *testing.T) {
 		for _, k := range keys {
 			limits = append(limits, h.Limits[k])
 		}
-		if slices.Sort(limits); keys[0] != int32(key) || !slices.Equal(limits, []uint8{0, 1, 2}) {
+		slices.Sort(limits)
+		if keys[0] != int32(key) || !slices.Equal(limits, []uint8{0, 1, 2}) {
 			t.Errorf("k%d is checked with %v, whose limits are %v; want one key of each limit", key, keys, limits)
 		}
 	}

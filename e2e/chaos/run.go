@@ -139,7 +139,8 @@ func limitsOfKeys(p Plan) []uint8 {
 		}
 		at := r.IntN(all)
 		for i, l := range p.Limits {
-			if at -= l.weight(); at < 0 {
+			at -= l.weight()
+			if at < 0 {
 				limits[key] = uint8(i)
 				break
 			}

@@ -114,7 +114,8 @@ func (s *seats) release(taken seat) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.under[taken.node][taken.client]--
-	if s.taken[taken]--; s.taken[taken] == 0 {
+	s.taken[taken]--
+	if s.taken[taken] == 0 {
 		delete(s.taken, taken)
 	}
 }

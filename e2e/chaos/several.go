@@ -203,7 +203,8 @@ func (s *several) try(ctx context.Context, pick *rand.Rand, checks []Check, wait
 	defer hangUp()
 	defer time.AfterFunc(wait, hangUp).Stop()
 	a, err := s.fleet.CheckAll(asking, node, checks)
-	if t.Returned = s.now(); err != nil {
+	t.Returned = s.now()
+	if err != nil {
 		return t, false
 	}
 	t.Outcome, t.Degraded = either(a.Allowed, Allowed, Denied), a.Degraded

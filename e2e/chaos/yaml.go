@@ -97,7 +97,8 @@ func checkDocuments(file *ast.File) error {
 		if doc.Body == nil || doc.Body.Type() == ast.CommentGroupType {
 			continue
 		}
-		if documents++; documents > 1 {
+		documents++
+		if documents > 1 {
 			return errors.New("found a second YAML document after the plan, expected only one")
 		}
 		ast.Walk(&refused, doc.Body)

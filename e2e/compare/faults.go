@@ -126,7 +126,8 @@ func (f fault) measure(ctx context.Context, binary, dir string, keys int) (*effe
 	var checks sync.WaitGroup
 	watching, stop := context.WithCancel(ctx)
 	err = f.begin(ctx, c, func(n *crowdNode) { checks.Go(func() { e.watch(ctx, watching.Done(), n) }) })
-	if e.changed = time.Since(c.changedAt); err == nil {
+	e.changed = time.Since(c.changedAt)
+	if err == nil {
 		err = c.awaitWhole(ctx)
 	}
 	e.whole = time.Since(c.changedAt)
@@ -183,7 +184,8 @@ func (e *effect) countForgotten(ctx context.Context, n *crowdNode, keys int) err
 		if err != nil || answer.GetSource() == noriapb.Source_SOURCE_DEGRADED {
 			return fmt.Errorf("check %s at the end: %w", spentKey(i), errors.Join(err, errDegraded))
 		}
-		if e.sampled++; answer.GetAllowed() {
+		e.sampled++
+		if answer.GetAllowed() {
 			e.forgotten++
 		}
 	}

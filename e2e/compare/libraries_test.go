@@ -37,7 +37,8 @@ type replay struct {
 }
 
 func (r *replay) Read(b []byte) (int, error) {
-	if r.times--; r.times < 0 {
+	r.times--
+	if r.times < 0 {
 		return 0, io.EOF
 	}
 	return copy(b, r.text), nil

@@ -96,7 +96,8 @@ func fillSliding(b *testing.B, replica *bucket.Store) *bucket.Store {
 			if !endsBatch(key) {
 				continue
 			}
-			if changes = holder.Changes(now, slidingBatch, changes[:0]); replica == nil {
+			changes = holder.Changes(now, slidingBatch, changes[:0])
+			if replica == nil {
 				continue
 			}
 			for i := range changes {

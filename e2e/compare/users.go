@@ -165,7 +165,8 @@ func (r *usersRun) alternate(ctx context.Context, all []candidate, j job, turns 
 			if err != nil {
 				return nil, fmt.Errorf("%s, %s: %w", c.setup, j.Load, err)
 			}
-			if sum := sums[c.setup]; turn >= 0 {
+			sum := sums[c.setup]
+			if turn >= 0 {
 				sum.Merge(&l.Tally)
 				sum.cpu += l.cpu
 				sum.took += l.took

@@ -118,7 +118,8 @@ func mainJob(t *testing.T, path string) {
 	}
 	for i, n := range said.Nodes {
 		check := exec.CommandContext(t.Context(), path, "check", "user:42", "quota 2", "--node", n.GRPC)
-		if out, _ := check.CombinedOutput(); check.ProcessState.ExitCode() != i/2 { // the third check is denied
+		out, _ := check.CombinedOutput()
+		if check.ProcessState.ExitCode() != i/2 { // the third check is denied
 			t.Errorf("check %d ends with %d, %s", i, check.ProcessState.ExitCode(), out)
 		}
 	}

@@ -137,7 +137,8 @@ func anchors(text string) (all []string) {
 	seen := map[string]int{}
 	for _, m := range heading.FindAllStringSubmatch(fenced.ReplaceAllString(text, ""), -1) {
 		slug := strings.ReplaceAll(notSlug.ReplaceAllString(strings.ToLower(markup.ReplaceAllString(m[1], "")), ""), " ", "-")
-		if seen[slug]++; seen[slug] > 1 {
+		seen[slug]++
+		if seen[slug] > 1 {
 			slug += "-" + strconv.Itoa(seen[slug]-1)
 		}
 		all = append(all, slug)

@@ -264,14 +264,16 @@ func TestConsole(t *testing.T) {
 	b.look(t, s.Hot[0].Key)
 	b.shoot("light")
 	var low []string
-	if b.do(map[string]any{"do": "contrast"}, &low); len(low) > 0 {
+	b.do(map[string]any{"do": "contrast"}, &low)
+	if len(low) > 0 {
 		t.Errorf("in light these texts have too little contrast:\n%s", strings.Join(low, "\n"))
 	}
 	var paper [2]string
 	b.do(map[string]any{"do": "paper"}, &paper[0])
 	b.do(map[string]any{"do": "theme", "dark": true}, nil)
 	b.do(map[string]any{"do": "paper"}, &paper[1])
-	if b.do(map[string]any{"do": "contrast"}, &low); paper[0] == paper[1] || len(low) > 0 {
+	b.do(map[string]any{"do": "contrast"}, &low)
+	if paper[0] == paper[1] || len(low) > 0 {
 		t.Errorf("in dark the paper is %s, in light %s; too little contrast:\n%s", paper[1], paper[0], strings.Join(low, "\n"))
 	}
 	b.shoot("dark")

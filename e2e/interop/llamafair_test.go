@@ -44,7 +44,8 @@ func TestLlamaScheduler(t *testing.T) {
 	}
 	readAnswer(t, postJSON(t, addr, llamaUser, chatPath, object{"model": "smollm2", "messages": chatMessages(), "max_tokens": 1}), http.StatusOK)
 	ahead := len(finished)
-	if t.Logf("%d of %d remaining batch calls finished before the quiet user's", ahead, backlog-slots); ahead > slots+1 {
+	t.Logf("%d of %d remaining batch calls finished before the quiet user's", ahead, backlog-slots)
+	if ahead > slots+1 {
 		t.Errorf("expected at most %d", slots+1)
 	}
 }

@@ -90,7 +90,8 @@ func TestConsoleTeamSpend(t *testing.T) {
 	wantCall(t, nodes, "new.hire@example.com", 1, http.StatusTooManyRequests)
 	b.untilCard("budget-user", "$200.00 of $200.00")
 	var bars []int
-	if b.do(map[string]any{"do": "bars"}, &bars); len(bars) != 17 || bars[0] != 48 || bars[1] != 95 || bars[9] != 100 {
+	b.do(map[string]any{"do": "bars"}, &bars)
+	if len(bars) != 17 || bars[0] != 48 || bars[1] != 95 || bars[9] != 100 {
 		t.Errorf("the bars are filled to %v percent", bars)
 	}
 	b.review("spend")

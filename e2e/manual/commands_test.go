@@ -96,7 +96,8 @@ func (p *commandsPage) generate(commands []command) {
 		}
 		for _, o := range c.options {
 			isFirst := !slices.ContainsFunc(p.shared, func(s option) bool { return s.name == o.name })
-			if users[o]++; users[o] == 3 && isFirst {
+			users[o]++
+			if users[o] == 3 && isFirst {
 				p.shared = append(p.shared, o)
 			}
 		}

@@ -156,7 +156,8 @@ func (o operation) send(t *testing.T, node *harness.Node, token string, body []b
 	t.Helper()
 	url := "http://" + map[string]string{"api": node.Addr.API, "admin": node.Addr.Admin}[o.port] + o.path + "?"
 	for _, p := range o.Parameters {
-		if example := strings.Trim(fmt.Sprint(p.Example), "[]"); p.In == "path" {
+		example := strings.Trim(fmt.Sprint(p.Example), "[]")
+		if p.In == "path" {
 			url = strings.Replace(url, "{"+p.Name+"}", example, 1)
 		} else {
 			url += p.Name + "=" + example + "&"
@@ -207,7 +208,8 @@ func TestOpenAPIExamples(t *testing.T) {
 			}
 			if o.Security == nil && o.port == "api" { // at 127.0.0.1, the admin port shows most pages without a token
 				a := o.send(t, node, "", nil)
-				if s.checkAnswer(t, o, "default", a); a.StatusCode != http.StatusUnauthorized {
+				s.checkAnswer(t, o, "default", a)
+				if a.StatusCode != http.StatusUnauthorized {
 					t.Errorf("the status without a token is %s", a.Status)
 				}
 			}

@@ -84,7 +84,8 @@ func (l *Ledger) Add(line int, c *Call) error {
 	if err != nil {
 		return err
 	}
-	if l.costs += c.Cost; l.costs > maxCosts {
+	l.costs += c.Cost
+	if l.costs > maxCosts {
 		return fmt.Errorf("the total cost exceeds the maximum of %d: split the history, or use a larger unit", int64(maxCosts))
 	}
 	l.countOutcome(c)

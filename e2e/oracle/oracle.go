@@ -117,7 +117,8 @@ func WorstOf(l bucket.Limit, admissions []Admission, slacks []Slack, touching *S
 			continue
 		}
 		debt, at := debts.most(first, last)
-		if debt += l.Tokens * int64(a.Called); debt > most {
+		debt += l.Tokens * int64(a.Called)
+		if debt > most {
 			most, worst, ok = debt, Window{From: a.Called, To: ends[at]}, true
 		}
 	}

@@ -111,7 +111,8 @@ func (l *Ledger) judgeRefusals() (RefusalReport, error) {
 			if !wrong[r.Span] {
 				continue
 			}
-			if first.Wrong++; first.Wrong == 1 {
+			first.Wrong++
+			if first.Wrong == 1 {
 				first.Line, first.Began, first.Cost, first.Spare = int(r.line), Moment{r.From, l.number}, r.cost, r.spare
 			}
 		}
@@ -143,7 +144,8 @@ func (l *Ledger) wrongRequests() map[Span]bool {
 				continue
 			}
 			costs[r.Span] += r.cost
-			if r.cost = costs[r.Span]; !r.hadTokens() {
+			r.cost = costs[r.Span]
+			if !r.hadTokens() {
 				delete(wrong, r.Span)
 			}
 		}

@@ -129,7 +129,8 @@ func (s *Series) mostHeld() Window {
 	var held int64
 	worst := Window{From: changes[0].at, To: changes[0].at}
 	for _, c := range changes {
-		if held += c.cost; held > worst.Cost {
+		held += c.cost
+		if held > worst.Cost {
 			worst = Window{From: c.at, To: c.at, Cost: held}
 		}
 	}

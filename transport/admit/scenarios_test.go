@@ -184,7 +184,8 @@ func TestScenarios(t *testing.T) {
 		t.Run(s.name, func(t *testing.T) {
 			var first []string
 			for _, a := range adapters() {
-				if answers := s.play(t, a); first == nil {
+				answers := s.play(t, a)
+				if first == nil {
 					first = answers
 				} else if diff := cmp.Diff(first, answers); diff != "" {
 					t.Errorf("answers differ (-gateway +%s):\n%s", a.name, diff)

@@ -47,7 +47,8 @@ func checkFields() []string {
 // decode reads the whole body: either the fields of one check, or a field "checks" with an array of checks.
 func (d *decoder) decode() error {
 	d.in = single
-	if d.peek(); d.at == len(d.data) {
+	d.peek()
+	if d.at == len(d.data) {
 		return d.fail(`the body is empty; expected an object such as {"key":"user:42","limit":"100/s"}`)
 	}
 	one := check{req: bucket.Request{Cost: 1}}

@@ -46,7 +46,8 @@ func TestDeny(t *testing.T) {
 			names = append(names, m.Name)
 		}
 		says := strings.Contains(got.Detail, c.says)
-		if got.Detail = ""; got != c.want || !says || strings.Join(names, " ") != c.names {
+		got.Detail = ""
+		if got != c.want || !says || strings.Join(names, " ") != c.names {
 			t.Errorf("%s: %+v, names %v, says %q: %v; want %+v, %s", c.name, got, names, c.says, says, c.want, c.names)
 		}
 	}
@@ -84,7 +85,8 @@ func TestDenyDetail(t *testing.T) {
 	} {
 		got := Deny(c.met, func(int) (bucket.OnLost, int64) { return bucket.Deny, c.cost })
 		h := http.Header{}
-		if WriteHeaders(h, c.met); got.Detail != c.detail || h.Get("Retry-After") != c.header {
+		WriteHeaders(h, c.met)
+		if got.Detail != c.detail || h.Get("Retry-After") != c.header {
 			t.Errorf("%s with Retry-After %q, want %s with %q", got.Detail, h.Get("Retry-After"), c.detail, c.header)
 		}
 	}

@@ -129,7 +129,8 @@ func (s *scanner) readSeparator(closing byte) (more bool, err error) {
 
 // checkEnd returns an error if anything but white space follows.
 func (s *scanner) checkEnd() error {
-	if s.peek(); s.at < len(s.data) {
+	s.peek()
+	if s.at < len(s.data) {
 		return s.fail("found %s after the end of the request", s.describeNext())
 	}
 	return nil

@@ -204,7 +204,8 @@ func TestGuard(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			isAdmin := false
 			h := c.guard.Wrap(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-				if isAdmin = bearer.Admin(r); r.Header.Get("X-Noria-Token") != "" {
+				isAdmin = bearer.Admin(r)
+				if r.Header.Get("X-Noria-Token") != "" {
 					t.Error("the token goes on to who answers")
 				}
 			}))

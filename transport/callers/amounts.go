@@ -91,7 +91,8 @@ func keepPeriod(r rule, current []tierAmount, n int64) (bucket.Limit, error) {
 		l.Burst = n
 		found = append(found, l)
 	}
-	if number := numberText(r.unit(), n); isAmbiguous || len(slices.Compact(found)) != 1 {
+	number := numberText(r.unit(), n)
+	if isAmbiguous || len(slices.Compact(found)) != 1 {
 		return bucket.Limit{}, refuse("%s is ambiguous, because %s is %s for these callers; write the full amount, such as %q or %q",
 			number, r.name(), amountsText(r.unit(), current), "quota "+number+" per month", number+"/m")
 	}

@@ -56,7 +56,8 @@ func (p *planner) planBlock(ctx context.Context, r rule, s *step) (err error) {
 	b.request.Durability = bucket.Sync
 	s.block, s.before, s.after = b, "not banned", bannedText(b.until)
 	if end := level.BannedUntil; end != nil {
-		if s.before = bannedText(*end); end.After(b.until) {
+		s.before = bannedText(*end)
+		if end.After(b.until) {
 			s.after = s.before
 			s.warnings = append(s.warnings, "a block does not shorten a ban; reset the limit for this caller first")
 		}

@@ -48,7 +48,8 @@ func (f *figure) UnmarshalJSON(text []byte) (err error) {
 		return fmt.Errorf("read a dollar amount: %w", err)
 	}
 	dollars, isDebt := strings.CutPrefix(dollars, "-")
-	if *f.n, err = money.Parse(dollars); isDebt {
+	*f.n, err = money.Parse(dollars)
+	if isDebt {
 		*f.n = -*f.n
 	}
 	return err

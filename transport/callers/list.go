@@ -133,7 +133,8 @@ func (s *Service) History(f Filter) (History, error) {
 	var last, sameTime int64
 	for r := range s.config.Node.Ledger().View().History() {
 		at := r.At.UnixNano()
-		if sameTime++; at != last {
+		sameTime++
+		if at != last {
 			last, sameTime = at, 0
 		}
 		switch hasBegun = hasBegun || at == from && sameTime == skip; {

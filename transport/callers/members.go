@@ -28,7 +28,8 @@ func (r *reporter) findMembers() map[keyparts.Part]bool {
 			wanted[p] = true
 		}
 	}
-	if add(orgPart, r.query.Org); len(wanted) == 0 {
+	add(orgPart, r.query.Org)
+	if len(wanted) == 0 {
 		for c := range r.keyOwners() {
 			if c.Org == r.query.Org {
 				add(idPart, c.ID)

@@ -46,7 +46,8 @@ func (c changer) spend(cost int64, id string) bool {
 		c.t.Fatal(err)
 	}
 	r := q.Verdict.Limits[0].Request
-	if r.Cost = cost; id != "" {
+	r.Cost = cost
+	if id != "" {
 		r.Reserve, r.ID = time.Minute, id
 	}
 	d, err := c.node.Check(c.t.Context(), r)

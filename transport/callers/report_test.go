@@ -166,7 +166,8 @@ func TestReportNeverHidesGaps(t *testing.T) {
 
 		f.cluster.Launch("d")
 		for end := time.Now().Add(time.Minute); f.cluster.Node("d").Status().Keys == 0; time.Sleep(50 * time.Millisecond) {
-			if wantAll(f.Service); time.Now().After(end) {
+			wantAll(f.Service)
+			if time.Now().After(end) {
 				t.Fatal("d has received no keys")
 			}
 		}

@@ -22,7 +22,8 @@ const (
 // planReset completes the step of a reset.
 func (p *planner) planReset(ctx context.Context, r rule, s *step) error {
 	selector := s.entry.Selector
-	if p.resets++; p.resets > maxResets {
+	p.resets++
+	if p.resets > maxResets {
 		return refuse("more than %d resets; split them across requests", maxResets)
 	}
 	if valueOf(selector, keyparts.Tier) != "" && !slices.Contains(r.partNames(), keyparts.Tier) {
@@ -48,7 +49,8 @@ func (p *planner) planReset(ctx context.Context, r rule, s *step) error {
 	for _, row := range rows {
 		s.keys = append(s.keys, row.Key)
 	}
-	if s.before, s.after = "spent "+numberText(r.unit(), spent), "spent "+numberText(r.unit(), 0); len(rows) > 1 {
+	s.before, s.after = "spent "+numberText(r.unit(), spent), "spent "+numberText(r.unit(), 0)
+	if len(rows) > 1 {
 		s.before += fmt.Sprintf(" in %d buckets", len(rows))
 	}
 	if bans := bansText(levels); bans != "" {

@@ -41,7 +41,8 @@ func newSubject(c *policy.Caller, tierFrom string) *subject {
 	for name, value := range c.Attributes {
 		s.facts[attributesPart+name] = value
 	}
-	switch s.known = variablesOf(c); tierFrom {
+	s.known = variablesOf(c)
+	switch tierFrom {
 	case "":
 		s.known = variables{idPart: c.ID}
 	case "last seen": // members do not remember attributes

@@ -152,7 +152,8 @@ func (v *survey) scan(ctx context.Context, selections []selection, l cluster.Loo
 
 // addRows adds those of the first most keys of m that belong to s and are in holders, and removes them from holders.
 func (h *harvest) addRows(s selection, m *bucket.Matches, most int, holders map[string]ring.Member) {
-	if m.Keep(most); m.Count > len(m.Keys) {
+	m.Keep(most)
+	if m.Count > len(m.Keys) {
 		h.cut[s.rule.name()] = max(h.cut[s.rule.name()], m.Count)
 	}
 	for _, k := range m.Keys {

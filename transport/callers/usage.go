@@ -127,7 +127,8 @@ func (q *UsageQuery) scope(rules []rule) ([]selection, error) {
 	)
 	for _, r := range rules {
 		s, err := selectionOf(r, q.For)
-		if first = cmp.Or(first, err); err == nil {
+		first = cmp.Or(first, err)
+		if err == nil {
 			scope = append(scope, s)
 		}
 	}
@@ -224,7 +225,8 @@ func (s *Service) OwnUsage(ctx context.Context, c *policy.Caller, from netip.Add
 			continue
 		}
 		v.addSubject(me, r)
-		if scope = append(scope, selection{rule: r}); !slices.ContainsFunc(me.selections(r), selection.isShared) {
+		scope = append(scope, selection{rule: r})
+		if !slices.ContainsFunc(me.selections(r), selection.isShared) {
 			own = append(own, me.selections(r))
 		}
 	}

@@ -51,7 +51,8 @@ func TestTry(t *testing.T) {
 					}
 				})
 			}
-			if all.Wait(); ran.Load() != want {
+			all.Wait()
+			if ran.Load() != want {
 				t.Errorf("%d attempts ran, want %d", ran.Load(), want)
 			}
 		}
@@ -86,7 +87,8 @@ func TestBlockAndLeases(t *testing.T) {
 				}
 				return last
 			}
-			if hammer(); (f.sources[bucket.FromLease] == 0) != f.limit.KeepsHistory() {
+			hammer()
+			if (f.sources[bucket.FromLease] == 0) != f.limit.KeepsHistory() {
 				t.Errorf("%s: decisions by source: %v", text, f.sources)
 			}
 			if err := c.Block(t.Context(), bucket.Request{Key: f.key, Limit: f.limit}, time.Hour); err != nil {

@@ -87,7 +87,8 @@ func TestBatches(t *testing.T) {
 			t.Errorf("%d of 5000 allowed, want 1000", got)
 		}
 		asks, messages := int64(2*callers*each), f.nodes["a:1"].messages.Load()
-		if t.Logf("%d asks in %d messages", asks, messages); messages > asks/4 {
+		t.Logf("%d asks in %d messages", asks, messages)
+		if messages > asks/4 {
 			t.Errorf("%d asks went in %d messages: they were not put together", asks, messages)
 		}
 	})

@@ -163,7 +163,8 @@ func TestLeaseExact(t *testing.T) {
 		"tokens set aside are spent": {overScarce, bug{after: func(a *pb.LendResponse) { a.Held += a.Next }}},
 	} {
 		over := planted.over(t, &planted.bug)
-		if t.Logf("%s: %d tokens beyond the limit", name, over); over <= 0 {
+		t.Logf("%s: %d tokens beyond the limit", name, over)
+		if over <= 0 {
 			t.Errorf("the test does not find that %s", name)
 		}
 	}
@@ -337,7 +338,8 @@ func TestNoLeases(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		if f.load(time.Second, 1000, c); f.leased() > 0 || f.failed > 0 {
+		f.load(time.Second, 1000, c)
+		if f.leased() > 0 || f.failed > 0 {
 			t.Errorf("some checks were decided by leases, or %d failed", f.failed)
 		}
 	})

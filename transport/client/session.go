@@ -280,8 +280,11 @@ func (s *session) deliver(m *pb.StreamChecksResponse) {
 		if isUnavailable(q.err) {
 			q.err = wrapUndecided(q.err)
 		}
-	} else if q.answer = m; m.GetDecision() == nil && m.GetLent() == nil {
-		q.err = status.Error(codes.Internal, "the response has no decision")
+	} else {
+		q.answer = m
+		if m.GetDecision() == nil && m.GetLent() == nil {
+			q.err = status.Error(codes.Internal, "the response has no decision")
+		}
 	}
 	close(q.done)
 }
@@ -298,7 +301,8 @@ func (s *session) end(err error, rest bool) {
 		close(q.done)
 	}
 	for _, q := range sent {
-		if q.err = wrapUndecided(err); !rest {
+		q.err = wrapUndecided(err)
+		if !rest {
 			q.err = fmt.Errorf("%w: %w", ErrLost, err)
 		}
 		close(q.done)

@@ -190,7 +190,8 @@ func TestLive(t *testing.T) {
 		before := f.asked.Load()
 		time.Sleep(linger + 5*time.Second)
 		after := f.asked.Load()
-		if time.Sleep(time.Minute); f.asked.Load() != after || after == before {
+		time.Sleep(time.Minute)
+		if f.asked.Load() != after || after == before {
 			t.Errorf("asked %d times while somebody looked, %d a while after, %d a minute later", before, after, f.asked.Load())
 		}
 	})
@@ -257,26 +258,29 @@ func TestStreamsEnd(t *testing.T) {
 		time.Sleep(time.Second)
 		three, stopThree := get(c, "/console/live")
 		time.Sleep(time.Second)
-		if stopThree(); three.Code != 503 || three.Header().Get("Retry-After") == "" {
+		stopThree()
+		if three.Code != 503 || three.Header().Get("Retry-After") == "" {
 			t.Errorf("the third of two is answered %d %s", three.Code, three.Body)
 		}
 		stopTwo()
 		four, stopFour := get(c, "/console/state")
 		time.Sleep(2 * time.Second)
-		if stopFour(); four.Code != 200 || !strings.Contains(four.Body.String(), `"label":"test"`) {
+		stopFour()
+		if four.Code != 200 || !strings.Contains(four.Body.String(), `"label":"test"`) {
 			t.Errorf("with room again: %d %s", four.Code, four.Body)
 		}
 		began := time.Now()
 		c.Close()
 		synctest.Wait()
-		if stopOne(); time.Since(began) > 0 || len(said[string](t, one.Body.String(), "bye")) != 1 {
+		stopOne()
+		if time.Since(began) > 0 || len(said[string](t, one.Body.String(), "bye")) != 1 {
 			t.Errorf("after Close it took %v, the stream ends with %q", time.Since(began), last(one.Body.String(), 60))
 		}
-		if bad, stop := get(c, "/console/live?back=many"); true {
-			synctest.Wait()
-			if stop(); bad.Code != 400 {
-				t.Errorf("back=many is answered %d", bad.Code)
-			}
+		bad, stop := get(c, "/console/live?back=many")
+		synctest.Wait()
+		stop()
+		if bad.Code != 400 {
+			t.Errorf("back=many is answered %d", bad.Code)
 		}
 	})
 }

@@ -227,7 +227,8 @@ func (h *hub) newEvents(self ring.Member, reports []cluster.Report) []Told {
 		}
 		for _, ev := range r.Events {
 			m.after = ev.Seq
-			if ev.Node = r.Node; ev.Kind.IsMembership() {
+			ev.Node = r.Node
+			if ev.Kind.IsMembership() {
 				if r.Node != self {
 					continue
 				}
@@ -265,7 +266,8 @@ func (h *hub) fillMembers(s *State, status cluster.Status, reports []cluster.Rep
 			m.Version, m.Held, m.Wanted, m.Keys, m.Reserved = r.Version, r.Partitions, r.Wanted, r.Keys, r.Reserved
 			m.Leases, m.Evicted, m.Uptime, m.Policy = r.Leases, r.Evicted, r.Uptime, r.Policy
 			m.Rates, m.Peers = known.updateRates(now, r.Decisions)
-			if s.Unknown += r.Unknown; r.JournalFails {
+			s.Unknown += r.Unknown
+			if r.JournalFails {
 				s.JournalFails++
 			}
 		}

@@ -17,7 +17,8 @@ import (
 // parse returns the request that q stands for. If the key holds money, q has dollars.
 func (q *checkRequest) parse() (r bucket.Request, err error) {
 	parseLimit, parseCost := bucket.ParseLimit, func(s string) (int64, error) { return strconv.ParseInt(s, 10, 64) }
-	if r.Key = q.Key; keyparts.IsMoney(q.Key) {
+	r.Key = q.Key
+	if keyparts.IsMoney(q.Key) {
 		parseLimit, parseCost = money.ParseLimit, money.Parse
 	}
 	if r.Cost, err = parseCost(cmp.Or(q.Cost.String(), "0")); err == nil {

@@ -119,7 +119,8 @@ func countsOf(s *schedule.Stats) schedulerCounts {
 func (v *schedulerView) addRates(before, after schedulerCounts, elapsed time.Duration) {
 	rate := func(from, to float64) float64 { return max(to-from, 0) / elapsed.Seconds() }
 	waited := float64(v.Wait)*v.Served + rate(before.waited, after.waited)
-	if v.Served += rate(before.served, after.served); v.Served > 0 {
+	v.Served += rate(before.served, after.served)
+	if v.Served > 0 {
 		v.Wait = time.Duration(waited / v.Served)
 	}
 	v.Rejected += rate(before.rejected, after.rejected)

@@ -19,7 +19,8 @@ type shownState struct {
 // visible returns s without the keys unless admin is set.
 func visible(s *State, admin bool) shownState {
 	v := shownState{State: *s, Shown: map[string]string{}, Schedulers: visibleSchedulers(s.schedulers, admin)}
-	if v.Admin = admin; !admin {
+	v.Admin = admin
+	if !admin {
 		v.Hot = nil
 	}
 	for _, k := range v.Hot {

@@ -52,7 +52,8 @@ func TestRejectedFieldsAreLearnedPerModel(t *testing.T) {
 func TestRetryWithoutMaximumRunsAlone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := &provider{answer: func(body string) (int, string) {
-			if time.Sleep(100 * time.Millisecond); strings.Contains(body, "max_") {
+			time.Sleep(100 * time.Millisecond)
+			if strings.Contains(body, "max_") {
 				return http.StatusBadRequest, "max_tokens or max_completion_tokens exceeds the context"
 			}
 			return http.StatusOK, chatUsage(0, 300_000) // $0.60
@@ -70,7 +71,8 @@ routes: {r: {kind: openai, upstreams: ["http://up"], limits: [calls, budget, bus
 		if got := (&scripted{rigs: []*rig{r}}).atOnce(6, postChat, chatWith("small", "")); got[200] != 2 || got[429] != 4 {
 			t.Errorf("with $0.90 left the statuses are %v, want 2 successes and 4 rejections", got)
 		}
-		if r.settled(); strings.Contains(r.log.String(), "upstream rejects") {
+		r.settled()
+		if strings.Contains(r.log.String(), "upstream rejects") {
 			t.Errorf("the gateway learned from it: %s", r.log)
 		}
 	})

@@ -20,7 +20,8 @@ type attempt struct {
 func (a *attempt) forward(proxy http.Handler, w http.ResponseWriter, r *http.Request, isMetered bool) {
 	if a.IsOpen() {
 		ctx, hadConn := r.Context(), new(atomic.Bool)
-		if a.hadConn = hadConn; !isMetered && ctx.Err() == nil {
+		a.hadConn = hadConn
+		if !isMetered && ctx.Err() == nil {
 			var stop func()
 			ctx, stop = a.Detach(ctx)
 			defer stop()

@@ -132,7 +132,8 @@ func (r *loginRig) wantParallel(path string, want map[string]int) {
 			})
 		}
 	}
-	if all.Wait(); !cmp.Equal(got, want) {
+	all.Wait()
+	if !cmp.Equal(got, want) {
 		r.t.Errorf("%s: got %v, want %v", path, got, want)
 	}
 }
@@ -236,7 +237,8 @@ func TestAttemptsSurviveFailover(t *testing.T) {
 		r.clients = slices.Delete(r.clients, at, at+1)
 		var crash sync.WaitGroup
 		crash.Go(func() {
-			if time.Sleep(time.Second); r.cluster.Node(holder).Status().Reservations != 5 {
+			time.Sleep(time.Second)
+			if r.cluster.Node(holder).Status().Reservations != 5 {
 				t.Errorf("%s does not have the reservations", holder)
 			}
 			r.cluster.Kill(holder)

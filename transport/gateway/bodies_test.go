@@ -147,7 +147,8 @@ func TestLargeBodiesAreEdited(t *testing.T) {
 			var seen []string
 			r := newRig(t, large, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				b, _ := io.ReadAll(r.Body)
-				if seen = append(seen, string(b)); strings.Contains(string(b), "stream_options") && r.Header.Get("X-Strict") != "" {
+				seen = append(seen, string(b))
+				if strings.Contains(string(b), "stream_options") && r.Header.Get("X-Strict") != "" {
 					w.WriteHeader(http.StatusBadRequest)
 				}
 			})}, func(c *gateway.Config) { c.BodyMemory, c.BodyDir = memory, dir })
@@ -287,7 +288,8 @@ func TestEarlyRefusalArrives(t *testing.T) {
 			}()
 			const size = 900_000
 			_, err := fmt.Fprintf(conn, "POST /user/v1/chat/completions HTTP/1.1\r\nHost: gateway\r\nX-User: ann\r\nContent-Length: %d\r\n\r\n%s", size, bodyOf(size, ""))
-			if <-answer; err != nil || !strings.Contains(string(text), `limit \"user\"`) {
+			<-answer
+			if err != nil || !strings.Contains(string(text), `limit \"user\"`) {
 				t.Fatalf("request %d: %v, answer %q, want all sent and a 429", i, err, text)
 			}
 		}

@@ -163,7 +163,8 @@ func TestAnswersOfNoModel(t *testing.T) {
 			})})
 			r.client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 			res, text := r.do("POST", "/v1/chat/completions", chat(900, ""), "X-User", "ann")
-			if r.settled(); res.StatusCode != status {
+			r.settled()
+			if res.StatusCode != status {
 				t.Errorf("%d %s, want %d", res.StatusCode, text, status)
 			}
 			if left := r.left("ann"); left != 1000 {
@@ -186,7 +187,8 @@ func TestCreatedOnce(t *testing.T) {
 limits: {tokens: {unit: llm_tokens, key: [], limit: quota 1000000}}
 routes: {llm: {path: /, kind: openai, upstreams: ["http://a", "http://b"], limits: [tokens]}}
 `, hosts{"a": fails, "b": fails})
-			if r.do("POST", path, chat(10, "")); came.Load() != want {
+			r.do("POST", path, chat(10, ""))
+			if came.Load() != want {
 				t.Errorf("%s was sent %d times, want %d", path, came.Load(), want)
 			}
 		})
@@ -249,7 +251,8 @@ func TestCreatedOnceWithoutAnswer(t *testing.T) {
 limits: {tokens: {unit: llm_tokens, key: [], limit: quota 1000000}}
 routes: {llm: {path: /, kind: openai, upstreams: ["http://a", "http://b"], limits: [tokens]}}
 `, hosts{"a": breaks, "b": breaks})
-			if r.do("POST", path, chat(10, "")); came.Load() != want {
+			r.do("POST", path, chat(10, ""))
+			if came.Load() != want {
 				t.Errorf("%s was sent %d times, want %d", path, came.Load(), want)
 			}
 		})

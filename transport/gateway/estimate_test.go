@@ -167,7 +167,8 @@ func (p *reasoner) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for range 10 {
 		_, _ = io.WriteString(w, sse(`{"choices":[{"index":0,"delta":{"content":"word"}}]}`))
 		_ = http.NewResponseController(w).Flush()
-		if time.Sleep(200 * time.Millisecond); r.Context().Err() != nil {
+		time.Sleep(200 * time.Millisecond)
+		if r.Context().Err() != nil {
 			return
 		}
 	}

@@ -285,7 +285,8 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		g.awaited.Add(1)
 		defer g.awaited.Add(-1)
 	}
-	if x.writer = w; seen != nil {
+	x.writer = w
+	if seen != nil {
 		x.shared.Log.APIKey, _ = rules.Callers.KeyOf(r) // before forwarding strips it
 	}
 	ctx := r.Context()
@@ -295,7 +296,8 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			x.logAccess(seen, r)
 		}
 		upload := x.upload
-		if x.finish(ctx); upload != nil {
+		x.finish(ctx)
+		if upload != nil {
 			upload.Drain()
 		}
 	}()

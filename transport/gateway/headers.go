@@ -64,7 +64,8 @@ func keepSingle(h, theirs http.Header) {
 		return
 	}
 	for _, name := range names {
-		if delete(h, name); len(theirs[name]) > 0 {
+		delete(h, name)
+		if len(theirs[name]) > 0 {
 			h[name] = theirs[name]
 		}
 	}

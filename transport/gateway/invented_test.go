@@ -41,7 +41,8 @@ func (s *scripted) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	answer := s.answer
 	s.mu.Unlock()
-	if w.Header().Set("Content-Type", "application/json"); strings.HasPrefix(answer[0], "data:") {
+	w.Header().Set("Content-Type", "application/json")
+	if strings.HasPrefix(answer[0], "data:") {
 		w.Header().Set("Content-Type", "text/event-stream")
 	}
 	for _, piece := range answer {
@@ -53,7 +54,8 @@ func (s *scripted) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		case silence:
 			<-r.Context().Done()
 		default:
-			if _, _ = io.WriteString(w, piece); len(answer) > 1 {
+			_, _ = io.WriteString(w, piece)
+			if len(answer) > 1 {
 				_ = http.NewResponseController(w).Flush()
 			}
 		}

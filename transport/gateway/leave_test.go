@@ -62,7 +62,8 @@ func TestStrictCallFinishesWithoutItsClient(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				s := newStrict(t, c.upstream, "unit: usd, limit: quota 10 per day", c.more)
-				if s.rigs[0].hangUp(); c.isCut {
+				s.rigs[0].hangUp()
+				if c.isCut {
 					s.rigs[0].gateway.Cut()
 				}
 				time.Sleep(takes)

@@ -46,7 +46,8 @@ func TestCancelledCall(t *testing.T) {
 				a, b := twoGateways(t, "unit: concurrency, limit: 2", func(string) http.HandlerFunc {
 					return func(w http.ResponseWriter, r *http.Request) {
 						if body, _ := io.ReadAll(r.Body); strings.Contains(string(body), `"id":1,`) {
-							if w.Header().Set("Content-Type", "text/event-stream"); begins {
+							w.Header().Set("Content-Type", "text/event-stream")
+							if begins {
 								_ = http.NewResponseController(w).Flush()
 							}
 							<-r.Context().Done()
@@ -158,7 +159,8 @@ func TestFreeRoundsAreBounded(t *testing.T) {
 				}
 			})
 		}
-		if replays.Wait(); rounds != 16 || booked.Load() != 1 {
+		replays.Wait()
+		if rounds != 16 || booked.Load() != 1 {
 			t.Errorf("round %d was refused and %d replays passed, want 16 and 1", rounds, booked.Load())
 		}
 	})

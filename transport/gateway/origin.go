@@ -29,7 +29,8 @@ func describeOrigin(out http.Header, in *http.Request, trusted bool) {
 	}
 	proto, host, port := claims.Get("X-Forwarded-Proto"), claims.Get("X-Forwarded-Host"), claims.Get("X-Forwarded-Port")
 	if proto == "" {
-		if proto = "http"; in.TLS != nil {
+		proto = "http"
+		if in.TLS != nil {
 			proto = "https"
 		}
 	}

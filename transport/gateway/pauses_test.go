@@ -37,7 +37,8 @@ func TestSilentUpstream(t *testing.T) {
 			s.checkAll(now)
 		}
 	}
-	if lookFor(time.Hour); up.closed {
+	lookFor(time.Hour)
+	if up.closed {
 		t.Error("the upstream was closed before anybody read from it")
 	}
 	up.pause = func() { lookFor(idle) }
@@ -47,7 +48,8 @@ func TestSilentUpstream(t *testing.T) {
 		}
 	}
 	up.pause = func() { lookFor(idle + 2*stallEvery) }
-	if _, _ = p.readPiece(up, make([]byte, 1)); !up.closed {
+	_, _ = p.readPiece(up, make([]byte, 1))
+	if !up.closed {
 		t.Errorf("the upstream was not closed within %v", idle+2*stallEvery)
 	}
 }

@@ -73,7 +73,8 @@ func (t callTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 func (s *site) RoundTrip(r *http.Request) (*http.Response, error) {
 	x := exchangeOf(r)
 	o := x.shared.Forwarding.Retry
-	if o.Buffer = x.bufferBody; o.HasLeft == nil {
+	o.Buffer = x.bufferBody
+	if o.HasLeft == nil {
 		o.HasLeft = func() bool { return false } // the context of r shows it
 	}
 	if s.route.Scheduler != nil && x.shared.Verdict().Ticket.HasTurn() {
@@ -86,7 +87,8 @@ func (s *site) RoundTrip(r *http.Request) (*http.Response, error) {
 func (x *exchange) bufferBody(r *http.Request) (func() (io.ReadCloser, error), error) {
 	x.shared.Body.Free() // left over from an earlier attempt, if the transport of Config.Wrap retries
 	whole := x.gateway.bodies.NewBuffer(&x.shared.Admission.Attributes)
-	if x.shared.Body = whole; !whole.Resize(r.ContentLength + 1) { // one more byte to read the end
+	x.shared.Body = whole
+	if !whole.Resize(r.ContentLength + 1) { // one more byte to read the end
 		return nil, nil
 	}
 	_, err := whole.Fill(r.Body, r.ContentLength, math.MaxInt64)
@@ -135,7 +137,8 @@ func (x *exchange) onFailure(warn *ratelog.Warner, w http.ResponseWriter, r *htt
 	}
 	isBroken := broken != nil || errors.As(err, &broken)
 	hasLeft := errors.Is(cmp.Or(x.shared.Forwarding.Client, r.Context()).Err(), context.Canceled)
-	if x.attempt.endUnanswered(r.Context(), f.Status, isBroken || hasLeft); isBroken {
+	x.attempt.endUnanswered(r.Context(), f.Status, isBroken || hasLeft)
+	if isBroken {
 		x.refuseBody(w, r, broken)
 		return
 	}

@@ -79,7 +79,8 @@ func (x *exchange) newDenial(r *http.Request) *problem.Problem {
 		f.Detail = strings.Replace(f.Detail, ": requested ", ": requested at least ", 1)
 	}
 	x.call.Explain(r.Context(), f, by)
-	if f.Detail += hint; a.Decision.Shed {
+	f.Detail += hint
+	if a.Decision.Shed {
 		x.site.shed.record(x.site.route, l.Name, r, f)
 	}
 	if a.Limit.Window == bucket.DenyAll && f.Status == http.StatusTooManyRequests {

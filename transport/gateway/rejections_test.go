@@ -111,7 +111,8 @@ func TestEveryRejectionIsRecorded(t *testing.T) {
 			f.do("POST", path, body, "Authorization", "Bearer placeholder", "X-Api-Key", "sk-ann", "Expect", "100-continue")
 			time.Sleep(time.Second)
 			u, err := f.desk.Usage(t.Context(), callers.UsageQuery{Name: "ann"})
-			if sent++; err != nil || len(u.Refusals) != sent || u.Refusals[0].Limit != limit || u.Refusals[0].Count != 1 || !strings.Contains(u.Refusals[0].Reason, reason) {
+			sent++
+			if err != nil || len(u.Refusals) != sent || u.Refusals[0].Limit != limit || u.Refusals[0].Count != 1 || !strings.Contains(u.Refusals[0].Reason, reason) {
 				t.Fatalf("got %+v, %v; expected %d rejections, the newest with %q", u.Refusals, err, sent, reason)
 			}
 		}

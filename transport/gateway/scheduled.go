@@ -33,7 +33,8 @@ func (c scheduledCall) requeue(ctx context.Context, res *http.Response, mayRetry
 	stalled := time.AfterFunc(c.Route.IdleTimeout, func() { _ = body.Close() }) // the next Read reports it
 	f := feedback.ReadResponse(res, time.Now(), learn)
 	stalled.Stop()
-	if ticket.Observe(f); !f.Rejected || !mayRetry {
+	ticket.Observe(f)
+	if !f.Rejected || !mayRetry {
 		return false
 	}
 	ctx, cancel := context.WithCancel(ctx)

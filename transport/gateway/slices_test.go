@@ -21,7 +21,8 @@ func TestSlicesAdmitLargeMaximums(t *testing.T) {
 		if ends := f.writeAll(50, writing{Max: 16000, Tokens: 260}); ends[wholeAnswer] != 50 {
 			t.Errorf("the answers are %v, want 50 whole ones", ends)
 		}
-		if f.wantBillCharged(); f.bill()*100/money.One != 13 {
+		f.wantBillCharged()
+		if f.bill()*100/money.One != 13 {
 			t.Errorf("the calls cost $%s, want 13 %% of the budget", money.Format(f.bill()))
 		}
 	})
@@ -163,7 +164,8 @@ func TestSlicesWaitForRefill(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newSlicedFleet(t, oneDollar, "50/s burst 300")
 		began := time.Now()
-		if f.wantEnd("a", writing{Tokens: 2000}, wholeAnswer); time.Since(began) < 30*time.Second {
+		f.wantEnd("a", writing{Tokens: 2000}, wholeAnswer)
+		if time.Since(began) < 30*time.Second {
 			t.Errorf("2000 tokens pass in %v, faster than the limit allows", time.Since(began))
 		}
 	})

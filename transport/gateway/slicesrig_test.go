@@ -85,7 +85,8 @@ func (f *slicedFleet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		to = packer
 	}
 	for range call.Tokens / eventTokens {
-		if _ = http.NewResponseController(w).Flush(); !call.Fast {
+		_ = http.NewResponseController(w).Flush()
+		if !call.Fast {
 			time.Sleep(eventTokens * 10 * time.Millisecond) // of the bubble's clock
 		}
 		if r.Context().Err() != nil {
@@ -100,7 +101,8 @@ func (f *slicedFleet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // open sends call to the named gateway, and returns the answer with its body unread.
 func (f *slicedFleet) open(at string, call writing) *http.Response {
-	if call.Stream = !call.Unasked; call.Chars == 0 {
+	call.Stream = !call.Unasked
+	if call.Chars == 0 {
 		call.Chars = 4
 	}
 	if call.Model == "" {

@@ -90,7 +90,8 @@ func pathAfter(escaped, prefix string) string {
 				begin = 0
 			}
 		default:
-			if depth++; depth == want {
+			depth++
+			if depth == want {
 				begin = next
 			}
 		}

@@ -123,7 +123,8 @@ func (b *billing) wantNow(after string, want ...string) {
 		got = append(got, fmt.Sprintf("%d%%: %s of %s%s", t.Percent, t.Spent, t.Budget, map[bool]string{true: ", refused"}[t.Refused]))
 	}
 	b.got = nil
-	if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+	slices.Sort(got)
+	if !slices.Equal(got, slices.Sorted(slices.Values(want))) {
 		b.t.Errorf("after %s the webhooks are %q, want %q", after, got, want)
 	}
 }

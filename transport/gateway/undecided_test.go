@@ -73,7 +73,8 @@ func TestShadowLimitDoesNotWaitForSuccessor(t *testing.T) {
 				}
 			})
 		}
-		if users.Wait(); time.Since(began) > 510*time.Millisecond {
+		users.Wait()
+		if time.Since(began) > 510*time.Millisecond {
 			t.Errorf("the requests take %v, want half a second at most", time.Since(began))
 		}
 	})

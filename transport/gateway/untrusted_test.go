@@ -28,7 +28,8 @@ func TestUntrustedProxyIsLogged(t *testing.T) {
 			r := newRig(t, text, hosts{"up": http.NotFoundHandler()})
 			for range 2 {
 				q := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)
-				if q.RemoteAddr = c.peer; c.forwarded != "" {
+				q.RemoteAddr = c.peer
+				if c.forwarded != "" {
 					q.Header.Set("X-Forwarded-For", c.forwarded)
 				}
 				r.gateway.ServeHTTP(httptest.NewRecorder(), q)

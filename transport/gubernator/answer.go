@@ -35,7 +35,8 @@ func (s *Server) answer(ctx context.Context, now time.Time, m *pb.RateLimitReq) 
 		s.unjudged.CountUnjudged("bad-limit", errBadLimit)
 	} else {
 		told := transport.FailureOf(err)
-		if reason = told.Detail; told.Code == codes.Internal {
+		reason = told.Detail
+		if told.Code == codes.Internal {
 			s.log.ErrorContext(ctx, "cannot decide request", "err", err)
 		}
 	}

@@ -217,7 +217,8 @@ func (s *Service) Do(ctx context.Context, r Request) (Result, error) {
 	}
 	run := &run{s: s, name: rand.Text(), members: members, result: Result{Missing: missing}}
 	err := run.execute(ctx, r)
-	if listErr := run.listKeys(ctx); err == nil {
+	listErr := run.listKeys(ctx)
+	if err == nil {
 		err = listErr
 	}
 	if err != nil {

@@ -66,7 +66,8 @@ func (f *fleet) members() (all []keys.Member, missing []ring.Member) {
 func (f *fleet) ask(ctx context.Context, m keys.Member, r *peerpb.KeysRequest) (*peerpb.KeysResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.left--; f.left < 0 && r.GetAction() != peerpb.KeysAction_KEYS_ACTION_END {
+	f.left--
+	if f.left < 0 && r.GetAction() != peerpb.KeysAction_KEYS_ACTION_END {
 		return nil, errors.New("connection lost")
 	}
 	a, err := f.services[m.ID].Answer(arrived(ctx), r)
@@ -188,7 +189,8 @@ func TestJoinsMeanwhile(t *testing.T) {
 	asked := 0
 	inner := f.services["b"]
 	f.services["a"] = keys.New(keys.Config{Keyring: f.rings["a"], Self: "a", Members: f.members, Ask: func(ctx context.Context, _ keys.Member, r *peerpb.KeysRequest) (*peerpb.KeysResponse, error) {
-		if asked++; r.GetAction() == peerpb.KeysAction_KEYS_ACTION_USE {
+		asked++
+		if r.GetAction() == peerpb.KeysAction_KEYS_ACTION_USE {
 			f.extra = []keys.Member{{ID: "late", Peer: "late"}}
 		}
 		return inner.Answer(ctx, r)

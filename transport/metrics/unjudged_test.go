@@ -22,7 +22,8 @@ func TestHintsForOperators(t *testing.T) {
 		d.LogErrorsTo(slog.New(slog.NewTextHandler(&log, nil)))
 		count := d.ErrorCounter("http", scripted{})
 		count(bucket.ErrFull)
-		if count(err); !strings.Contains(log.String(), `hint="`+want) {
+		count(err)
+		if !strings.Contains(log.String(), `hint="`+want) {
 			t.Errorf("the log has %s, want the hint %q", log.String(), want)
 		}
 	}

@@ -52,7 +52,8 @@ func (o *statusObserver) serve(w http.ResponseWriter, r *http.Request, next http
 		}
 		o.attempt.Fail(ctx, http.StatusInternalServerError)
 	}()
-	switch next.ServeHTTP(o.writer, o.request); {
+	next.ServeHTTP(o.writer, o.request)
+	switch {
 	case !o.attempt.IsOpen(), o.hasClientLeft():
 	case o.isStandard:
 		o.onStatus(http.StatusOK) //nolint:contextcheck // it uses o.request

@@ -94,7 +94,8 @@ func TestByIPBehindProxies(t *testing.T) {
 		var log strings.Builder
 		keyOf, _ := middleware.IPConfig{TrustedProxies: []string{c.trusted}, Header: c.header, Log: slog.New(slog.NewTextHandler(&log, nil))}.KeyFunc()
 		r := httptest.NewRequest(http.MethodGet, "/", nil)
-		if r.RemoteAddr = c.peer + ":4000"; c.value != "" {
+		r.RemoteAddr = c.peer + ":4000"
+		if c.value != "" {
 			r.Header.Set(c.header, c.value)
 		}
 		keyOf(r)

@@ -110,13 +110,15 @@ func TestQueueOfImpatientClients(t *testing.T) {
 				ctx, leave := context.WithCancel(t.Context())
 				time.AfterFunc(510*time.Millisecond, leave)
 				w := httptest.NewRecorder()
-				if h.ServeHTTP(w, get("").WithContext(ctx)); w.Body.String() == "served" {
+				h.ServeHTTP(w, get("").WithContext(ctx))
+				if w.Body.String() == "served" {
 					admitted.Add(1)
 				}
 			})
 			time.Sleep(20 * time.Millisecond)
 		}
-		if all.Wait(); admitted.Load() != 18 {
+		all.Wait()
+		if admitted.Load() != 18 {
 			t.Errorf("5/s admitted %d requests in 3.5s, expected 18", admitted.Load())
 		}
 	})

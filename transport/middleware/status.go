@@ -76,10 +76,12 @@ func (g *guard) decideAttempt(ctx context.Context, v *verdict.Verdict, a *settle
 	v.Reserver = reserver{g.settler, v}
 	v.Reserver.Plan()
 	refusal, err := g.decide(ctx, v)
-	if a.Begin(g.settler, v.Limits); refusal == nil {
+	a.Begin(g.settler, v.Limits)
+	if refusal == nil {
 		return nil, err
 	}
-	if a.Refund(ctx); ctx.Err() != nil || slices.ContainsFunc(v.Applied, verdict.MayHaveReserved) {
+	a.Refund(ctx)
+	if ctx.Err() != nil || slices.ContainsFunc(v.Applied, verdict.MayHaveReserved) {
 		g.settler.CancelUndecided(v.Limits)
 	}
 	return refusal, err

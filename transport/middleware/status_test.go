@@ -72,7 +72,8 @@ func TestByStatusUnsupported(t *testing.T) {
 	c := middleware.Config{Checker: erringChecker{cluster.ErrNotReady}, FailOpen: true, Log: slog.New(slog.NewTextHandler(&log, nil))}
 	limits, r, w := oneFailure("login"), httptest.NewRequest(http.MethodPost, "http://127.0.0.1/", nil), httptest.NewRecorder()
 	limit, _ := middleware.HTTP(c, limits)
-	if limit(http.NotFoundHandler()).ServeHTTP(w, r); w.Code != http.StatusInternalServerError {
+	limit(http.NotFoundHandler()).ServeHTTP(w, r)
+	if w.Code != http.StatusInternalServerError {
 		t.Errorf("HTTP: got %d, want 500", w.Code)
 	}
 	tripper, _ := middleware.RoundTripper(c, http.NewFileTransport(http.Dir(t.TempDir())), limits)
@@ -109,7 +110,8 @@ func TestFailOpenWhenFull(t *testing.T) {
 		limits := middleware.PerKey("login", bucket.MustParseLimit(one.limit), middleware.ByIP())
 		r, w := httptest.NewRequest(http.MethodGet, "http://127.0.0.1/", nil), httptest.NewRecorder()
 		limit, _ := middleware.HTTP(c, limits)
-		if limit(http.NotFoundHandler()).ServeHTTP(w, r); (w.Code != http.StatusNotFound) != one.rejects || strings.Contains(w.Body.String(), "--max-keys") != one.rejects {
+		limit(http.NotFoundHandler()).ServeHTTP(w, r)
+		if (w.Code != http.StatusNotFound) != one.rejects || strings.Contains(w.Body.String(), "--max-keys") != one.rejects {
 			t.Errorf("HTTP, %s after %v: got %d %s", one.limit, one.err, w.Code, w.Body)
 		}
 		intercept, _ := middleware.UnaryClient(c, func(context.Context, string) ([]middleware.Met, error) { return limits(r) })

@@ -85,7 +85,8 @@ func (f *Fleet) checkAll(ctx context.Context, rs []bucket.Request) (bucket.Decis
 // serving returns the node that gets requests, or nil if they go to the local buckets. The node may have ended.
 func (f *Fleet) serving() *cluster.Node {
 	if c := f.canceled.Load(); c != nil && !f.isClosed.Load() {
-		if c.logUse(); c.isCutOff.Load() {
+		c.logUse()
+		if c.isCutOff.Load() {
 			return nil
 		}
 	}

@@ -57,7 +57,8 @@ func TestPanicDropsOut(t *testing.T) {
 func TestDoneWithoutNode(t *testing.T) {
 	testtier.Realtime(t)
 	f, _ := noria.Start(t.Context(), noria.Config{Listen: "no port"})
-	if <-f.Done(); !errors.Is(f.Err(), cluster.ErrNotReady) {
+	<-f.Done()
+	if !errors.Is(f.Err(), cluster.ErrNotReady) {
 		t.Errorf("Err = %v, want ErrNotReady", f.Err())
 	}
 }

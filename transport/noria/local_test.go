@@ -112,11 +112,13 @@ func TestSignalIsQuiet(t *testing.T) {
 	<-ctx.Done()
 	var log strings.Builder
 	c := newCancellation(ctx, slog.New(slog.NewTextHandler(&log, nil)))
-	if c.logUse(); log.Len() > 0 {
+	c.logUse()
+	if log.Len() > 0 {
 		t.Errorf("the log has %s", &log)
 	}
 	c.at = c.at.Add(-lingerWait)
-	if c.logUse(); !strings.Contains(log.String(), "level=ERROR") {
+	c.logUse()
+	if !strings.Contains(log.String(), "level=ERROR") {
 		t.Error("expected an error after a minute")
 	}
 }

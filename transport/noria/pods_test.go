@@ -99,7 +99,8 @@ func (p *pods) awaitHealthy(fleets ...*noria.Fleet) {
 	began := time.Now()
 	for _, f := range fleets {
 		for h := f.Health(); h.Members != len(fleets) || len(h.Problems) > 0; h = f.Health() {
-			if time.Sleep(time.Second); time.Since(began) > time.Minute {
+			time.Sleep(time.Second)
+			if time.Since(began) > time.Minute {
 				p.Fatalf("health is %+v, expected %d members and no problems", h, len(fleets))
 			}
 		}

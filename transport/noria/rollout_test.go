@@ -75,7 +75,8 @@ func testMerge(t *testing.T, left, right int, pause time.Duration, addsNode bool
 			p.spend(b, "a", 2, 2)
 			p.spend(a, "b", 2, 2)
 			p.spend(b, "b", 4, 4)
-			if p.net.Heal(); addsNode {
+			p.net.Heal()
+			if addsNode {
 				all = append(all, p.start(p.add(1)[0]))
 			}
 			for i := 0; a.Health().Members < len(all) && i < 100 || i < 3; i++ {

@@ -152,7 +152,8 @@ func TestSchedulerOutlivesNode(t *testing.T) {
 		s := f.NamedScheduler("api", "1/5s")
 		began, checks := time.Now(), 0
 		f.OnDecision(func(string, bucket.Limit, bucket.Decision, time.Duration) {
-			if checks++; checks > 1000 {
+			checks++
+			if checks > 1000 {
 				t.Fatal("a denied call is checked again without a delay")
 			}
 		})

@@ -168,7 +168,8 @@ func TestOpenPortWarning(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if config.warnIfOpen(); !strings.Contains(log.String(), c.expected) || (log.Len() == 0) != (c.expected == "") {
+		config.warnIfOpen()
+		if !strings.Contains(log.String(), c.expected) || (log.Len() == 0) != (c.expected == "") {
 			t.Errorf("%+v: logged %q", c, &log)
 		}
 	}

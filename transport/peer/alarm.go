@@ -71,7 +71,8 @@ func newAlarm(time func() instant) *alarm {
 func (a *alarm) read() moment {
 	if s := a.span.Load(); s != nil {
 		// If the span is still the same, it also applied when the time was read.
-		if m := s.at(a.time()); a.span.Load() == s {
+		m := s.at(a.time())
+		if a.span.Load() == s {
 			return m
 		}
 	}

@@ -167,7 +167,8 @@ func TestClusterFrozenHolder(t *testing.T) {
 		waited := time.Duration(0)
 		for range 100 {
 			d, took := check()
-			if waited += took; !d.Degraded {
+			waited += took
+			if !d.Degraded {
 				t.Errorf("Check of a frozen holder = %+v, want it degraded", d)
 			}
 		}

@@ -32,7 +32,8 @@ func TestCostStreams(t *testing.T) {
 		for range n {
 			ask := newAsk("k", 10*time.Second)
 			a.Peer("b", addr).Ask(ask)
-			if <-ask.Finished(); ask.Err != nil {
+			<-ask.Finished()
+			if ask.Err != nil {
 				t.Fatal(ask.Err)
 			}
 		}

@@ -137,7 +137,8 @@ func TestChecksThatHoldEachOthersTokens(t *testing.T) {
 					}
 				})
 			}
-			if both.Wait(); allowed.Load() != 1 {
+			both.Wait()
+			if allowed.Load() != 1 {
 				t.Errorf("round %d: %d checks were allowed, want 1", round, allowed.Load())
 			}
 		}
@@ -195,7 +196,8 @@ func TestDenialsOfHotKeyEnd(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		all.Wait()
-		if slices.Sort(took); took[1800] > 20*time.Millisecond {
+		slices.Sort(took)
+		if took[1800] > 20*time.Millisecond {
 			t.Errorf("nine checks in ten took up to %v, want ten round trips at most", took[1800])
 		}
 	})

@@ -29,7 +29,8 @@ var historyHolders = []string{"a", "b", "c"}
 func startHistoryFleet(t *testing.T) *historyFleet {
 	f, root, dirs := &historyFleet{t: t, setup: overGRPC}, t.TempDir(), map[string]*snapshot.Dir{}
 	f.setup.Config = func(c *cluster.Config) {
-		if c.Ring.Partitions, c.Role = 128, cluster.RoleGateway; c.Name == "g" {
+		c.Ring.Partitions, c.Role = 128, cluster.RoleGateway
+		if c.Name == "g" {
 			return
 		}
 		if last := dirs[c.Name]; last != nil {

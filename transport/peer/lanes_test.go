@@ -72,7 +72,8 @@ func TestStalledDisk(t *testing.T) {
 			}
 		}
 		for i, a := range asks {
-			if <-a.Finished(); a.Err != nil || len(a.Overdue()) != 1 {
+			<-a.Finished()
+			if a.Err != nil || len(a.Overdue()) != 1 {
 				t.Errorf("ask %d: error %v, late %d times, expected a late answer", i, a.Err, len(a.Overdue()))
 			}
 		}
@@ -92,7 +93,8 @@ func TestSyncLaneOfFrozenPeer(t *testing.T) {
 			f.sendSync()
 		}
 		began, queued := time.Now(), f.sendSync()
-		if <-queued.Finished(); !queued.Unsent || time.Since(began) > aliveFor+probing+tick {
+		<-queued.Finished()
+		if !queued.Unsent || time.Since(began) > aliveFor+probing+tick {
 			t.Errorf("queued ask: %v after %v, expected it unsent after %v", queued.Err, time.Since(began), aliveFor)
 		}
 		f.sendSync() // the probe
@@ -110,7 +112,8 @@ func TestSyncLaneOpensSlowly(t *testing.T) {
 			return nil
 		}})
 		a := f.sendSync()
-		if <-a.Finished(); a.Err != nil {
+		<-a.Finished()
+		if a.Err != nil {
 			t.Error(a.Err)
 		}
 	})
@@ -180,7 +183,8 @@ func TestStuckLane(t *testing.T) {
 				last = f.sendSync()
 				f.beatFor(syncPatience + time.Second)
 			}
-			if <-last.Finished(); (last.Err == nil) != isAnswered || f.a.Stats().Opened != 4 {
+			<-last.Finished()
+			if (last.Err == nil) != isAnswered || f.a.Stats().Opened != 4 {
 				t.Errorf("%d stuck streams: error %v, %d opened, expected 3 lanes and 1 replacement", stuckStreams, last.Err, f.a.Stats().Opened)
 			}
 		})

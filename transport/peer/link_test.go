@@ -234,7 +234,8 @@ func TestFullQueue(t *testing.T) {
 			synctest.Wait()
 			select {
 			case <-a.Finished():
-				if busy++; !errors.Is(a.Err, cluster.ErrPeerBusy) || !a.Unsent {
+				busy++
+				if !errors.Is(a.Err, cluster.ErrPeerBusy) || !a.Unsent {
 					t.Errorf("Ask with a full queue: %v, unsent %v, want ErrPeerBusy and true", a.Err, a.Unsent)
 				}
 			default:
@@ -354,7 +355,8 @@ func TestAskBeforeServe(t *testing.T) {
 		f.peer.Ask(a)
 		synctest.Wait()
 		serve(t, tr, "c", everyone{})
-		if <-a.Finished(); a.Err != nil {
+		<-a.Finished()
+		if a.Err != nil {
 			t.Errorf("Ask: %v", a.Err)
 		}
 	})

@@ -53,7 +53,8 @@ func TestNudge(t *testing.T) {
 		if got := nudges(); got != nudgesMost {
 			t.Errorf("%d nudges after half a second, want %d", got, nudgesMost)
 		}
-		if <-a.Finished(); a.Err != nil || nudges() != 0 {
+		<-a.Finished()
+		if a.Err != nil || nudges() != 0 {
 			t.Errorf("after the answer, %v, there are %d nudges, want 0", a.Err, nudges())
 		}
 	})

@@ -178,7 +178,8 @@ func tellUntil(b *testing.B, p cluster.Peer, done <-chan struct{}) (n int64) {
 		default:
 		}
 		p.Ask(a)
-		if <-a.Finished(); a.Err != nil {
+		<-a.Finished()
+		if a.Err != nil {
 			b.Error(a.Err)
 			return n
 		}

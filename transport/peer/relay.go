@@ -84,7 +84,8 @@ func (r *route) change(via protocol.Endpoint) bool {
 	if r.via == via {
 		return false
 	}
-	if r.via = via; r.cancel != nil {
+	r.via = via
+	if r.cancel != nil {
 		r.cancel()
 	}
 	return true

@@ -72,7 +72,8 @@ func TestRelayCarriesAsks(t *testing.T) {
 		mounted := func() Config { return Config{Mount: NewMount(), Listen: "host:1", TrustNetwork: true} }
 		for name, configs := range map[string]map[string]Config{"plain": nil, "TLS": secured(t, "a", "b", "r"), "mounts": {"b": mounted(), "r": mounted()}} {
 			f, relay := newRelayed(t, configs, handler{answer: func(from ring.Member, asks []cluster.Ask) {
-				if asks[0].Answer.Body = bytes.Clone(asks[0].Body); from != "a" {
+				asks[0].Answer.Body = bytes.Clone(asks[0].Body)
+				if from != "a" {
 					t.Errorf("%s: the sender is %q, expected a", name, from)
 				}
 			}})
@@ -80,13 +81,15 @@ func TestRelayCarriesAsks(t *testing.T) {
 				check, tell := newAsk("k", time.Second), cluster.NewAsk()
 				tell.Op, tell.Wait, tell.Body = cluster.OpTell, time.Second, bytes.Repeat([]byte("abc"), cluster.MaxBody/3)
 				f.ask(check)
-				if f.ask(tell); !check.Checks[0].Decision.Allowed || !bytes.Equal(tell.Answer.Body, tell.Body) {
+				f.ask(tell)
+				if !check.Checks[0].Decision.Allowed || !bytes.Equal(tell.Answer.Body, tell.Body) {
 					t.Fatalf("%s: wrong answers, with the errors %v and %v", name, check.Err, tell.Err)
 				}
 				time.Sleep(time.Minute)
 			}
 			f.peer.Close()
-			if time.Sleep(time.Second); f.a.Stats().Opened != 2 || relay.Stats().Streams+f.b.Stats().Streams != 0 {
+			time.Sleep(time.Second)
+			if f.a.Stats().Opened != 2 || relay.Stats().Streams+f.b.Stats().Streams != 0 {
 				t.Errorf("%s: a opened %d streams and the relay keeps %d, expected 2 and none", name, f.a.Stats().Opened, relay.Stats().Streams)
 			}
 		}

@@ -59,7 +59,8 @@ func (s *session) awaitRenewal(ctx context.Context) opener {
 	stuck := time.AfterFunc(2*renewWait, func() { s.conn.Abort(errRenewed) })
 	defer stuck.Stop()
 	next, err := s.l.open(ctx)
-	if retire(); err == nil && next.via != s.via && s.l.isSilent() {
+	retire()
+	if err == nil && next.via != s.via && s.l.isSilent() {
 		s.conn.Abort(errRenewed) // the old route will bring no answers
 	}
 	<-s.done

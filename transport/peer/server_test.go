@@ -155,7 +155,8 @@ func TestBrokenProtocol(t *testing.T) {
 				if status.Code(err) != test.want || !strings.Contains(err.Error(), test.say) {
 					t.Errorf("the stream ended with %v, want %v and %q", err, test.want, test.say)
 				}
-				if synctest.Wait(); name == "too large" && f.b.Stats().Refused != 1 {
+				synctest.Wait()
+				if name == "too large" && f.b.Stats().Refused != 1 {
 					t.Errorf("%d refusals were counted, want 1", f.b.Stats().Refused)
 				}
 			})

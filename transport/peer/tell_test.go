@@ -48,7 +48,8 @@ func TestTell(t *testing.T) {
 				f.peer.Ask(a)
 			}
 			for i, a := range told {
-				if <-a.Finished(); a.Err != nil {
+				<-a.Finished()
+				if a.Err != nil {
 					t.Fatalf("tell %d: %v", i, a.Err)
 				}
 			}
@@ -101,7 +102,8 @@ func TestChecksPassTells(t *testing.T) {
 		close(stuck)
 		busy := 0
 		for _, a := range told {
-			switch <-a.Finished(); {
+			<-a.Finished()
+			switch {
 			case errors.Is(a.Err, cluster.ErrPeerBusy):
 				busy++
 			case a.Err != nil:

@@ -140,7 +140,8 @@ func checkAtFarNodes(t *testing.T, latency time.Duration) {
 			})
 			time.Sleep(7 * time.Millisecond)
 		}
-		if all.Wait(); degraded.Load() > 0 {
+		all.Wait()
+		if degraded.Load() > 0 {
 			t.Errorf("%d of 400 checks were degraded", degraded.Load())
 		}
 	})

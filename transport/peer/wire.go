@@ -51,7 +51,8 @@ func (c *cursor) varint() (v uint64) {
 		if shift == 63 && b > 1 {
 			break
 		}
-		if v |= uint64(b&0x7f) << (shift & 63); b < 0x80 {
+		v |= uint64(b&0x7f) << (shift & 63)
+		if b < 0x80 {
 			c.at = at + 1
 			return v
 		}

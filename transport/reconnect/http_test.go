@@ -94,7 +94,8 @@ func TestUpgrade(t *testing.T) {
 	if !a.shouldAsk(&life, r) {
 		t.Error("a client is not asked on an old connection")
 	}
-	if r.Header.Set("Upgrade", "websocket"); a.shouldAsk(&life, r) {
+	r.Header.Set("Upgrade", "websocket")
+	if a.shouldAsk(&life, r) {
 		t.Error("a client is asked while it opens a WebSocket")
 	}
 }

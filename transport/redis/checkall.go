@@ -72,7 +72,8 @@ func numberRepeats(asks []ask) {
 	seen := make(map[string]int, len(asks))
 	for i := range asks {
 		r := &asks[i].Request
-		if seen[r.Key]++; seen[r.Key] > 1 {
+		seen[r.Key]++
+		if seen[r.Key] > 1 {
 			r.ID = fmt.Sprintf("%s\x1f%d", r.ID, seen[r.Key])
 		}
 	}

@@ -114,7 +114,8 @@ func restoreLimit(ctx context.Context, l Limiter, r bucket.Request) {
 	drainer, ok := l.(interface {
 		Drain(ctx context.Context, r bucket.Request) (bucket.Decision, error)
 	})
-	if r.Cost = 0; ok && r.Limit.Burst > 0 {
+	r.Cost = 0
+	if ok && r.Limit.Burst > 0 {
 		_, _ = drainer.Drain(ctx, r) // after an error, the next check of the key has the same effect
 	}
 }
@@ -124,7 +125,8 @@ func (a *ask) countAlone(ctx context.Context, l Limiter) {
 	r := a.Request
 	if a.points < 0 {
 		a.Request.Limit.Burst, r.Cost = bucket.MaxBurst, 0
-		if a.giveBack(ctx, l); a.Err != nil {
+		a.giveBack(ctx, l)
+		if a.Err != nil {
 			return
 		}
 	}
@@ -175,7 +177,8 @@ func replyFlexible(w *writer, a *ask) {
 	if a.Decision.Banned {
 		left = a.Decision.RetryAfter
 	}
-	if per := a.Request.Limit.Per; left == 0 || left == bucket.Never { // the decision does not have the end of the window
+	per := a.Request.Limit.Per
+	if left == 0 || left == bucket.Never { // the decision does not have the end of the window
 		left = per - time.Duration(time.Now().UnixNano())%per
 	}
 	w.array(2)

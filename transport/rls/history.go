@@ -27,7 +27,8 @@ func (q *evaluation) decideDespiteFull(ctx context.Context, l Limiter) error {
 		for i := range q.items { // nothing was taken, so the other limits start over
 			it := &q.items[i]
 			it.cost, it.inferred, it.answered, it.over = 0, false, false, it.noRoom != ""
-			if it.decision = (bucket.Decision{Allowed: true}); it.over {
+			it.decision = (bucket.Decision{Allowed: true})
+			if it.over {
 				it.decision = bucket.Decision{RetryAfter: p.After, ResetAfter: p.After}
 			}
 		}

@@ -130,7 +130,8 @@ func (l *Listener) leave(client netip.Addr, g *clientConn) {
 	defer l.mu.Unlock()
 	delete(l.all, g)
 	l.in--
-	if l.from[client]--; l.from[client] <= 0 {
+	l.from[client]--
+	if l.from[client] <= 0 {
 		delete(l.from, client)
 	}
 }

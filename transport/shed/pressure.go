@@ -70,7 +70,8 @@ func (g *Gate) Run(ctx context.Context) error {
 				ticker.Reset(releaseEvery)
 				continue
 			}
-			if w.adjust(time.Now()); w.unused >= restAfter {
+			w.adjust(time.Now())
+			if w.unused >= restAfter {
 				ticker.Reset(releaseAfter)
 				g.rests.Store(true)
 				if g.calls.Load() > 0 && g.rests.Swap(false) { // the request began before g.rests was set
@@ -125,7 +126,8 @@ func (w *regulator) adjust(now time.Time) {
 		}
 	}
 	w.logChange(over, passed)
-	if w.unused += passed; over || w.logged || g.calls.Load() > 0 {
+	w.unused += passed
+	if over || w.logged || g.calls.Load() > 0 {
 		w.unused = 0
 	}
 }
@@ -140,7 +142,8 @@ func (w *regulator) logChange(over bool, passed time.Duration) {
 			w.gate.config.Log.Warn("overloaded; shedding load")
 		}
 	case w.logged:
-		if w.quietFor += passed; w.quietFor >= quiet {
+		w.quietFor += passed
+		if w.quietFor >= quiet {
 			w.logged = false
 			w.gate.config.Log.Info("overload ended")
 		}

@@ -59,11 +59,13 @@ func TestHandler(t *testing.T) {
 	full := NewGate(Config{MaxCalls: 1})
 	full.Enter(t.Context(), API, Read)
 	w := httptest.NewRecorder()
-	if Handler(full, kind, h).ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/v1/check", nil)); w.Code != 503 || !strings.Contains(w.Body.String(), "--max-calls") {
+	Handler(full, kind, h).ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/v1/check", nil))
+	if w.Code != 503 || !strings.Contains(w.Body.String(), "--max-calls") {
 		t.Errorf("beyond MaxCalls: %d %s, want 503 and the flag that says so", w.Code, w.Body)
 	}
 	w = httptest.NewRecorder()
-	if h.ServeHTTP(w, httptest.NewRequest(http.MethodDelete, "/", nil)); w.Code != http.StatusNoContent {
+	h.ServeHTTP(w, httptest.NewRequest(http.MethodDelete, "/", nil))
+	if w.Code != http.StatusNoContent {
 		t.Errorf("what gives back is answered %d, want 204", w.Code)
 	}
 }

@@ -51,7 +51,8 @@ func (w *waitMeter) now() time.Duration {
 	}
 	longer := 0.0
 	for i := len(w.recent) - 1; i > 0; i-- {
-		if longer += w.recent[i]; longer > total/10 {
+		longer += w.recent[i]
+		if longer > total/10 {
 			return histogramSeconds(h.Buckets[i])
 		}
 	}

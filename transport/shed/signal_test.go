@@ -15,7 +15,8 @@ func TestReleaseMemory(t *testing.T) {
 	}()
 	releaseMemory()
 	free := []metrics.Sample{{Name: "/memory/classes/heap/free:bytes"}}
-	if metrics.Read(free); free[0].Value.Uint64() > 8<<20 {
+	metrics.Read(free)
+	if free[0].Value.Uint64() > 8<<20 {
 		t.Errorf("the heap keeps %d free bytes, want at most 8 MB", free[0].Value.Uint64())
 	}
 }

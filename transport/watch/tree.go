@@ -99,7 +99,8 @@ func (t *tree) add(path, resolved string, folder bool) error {
 	if t.seen[resolved] {
 		return nil
 	}
-	if t.seen[resolved] = true; len(t.seen) > maxFiles+1 {
+	t.seen[resolved] = true
+	if len(t.seen) > maxFiles+1 {
 		return fmt.Errorf("%s: %w, expected at most %d including directories", t.dir, ErrMany, maxFiles)
 	}
 	if folder {

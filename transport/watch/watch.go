@@ -126,7 +126,8 @@ func (f *Files) readNow(told func(error)) Outcome {
 		told(err)
 		return o
 	}
-	if o.Err = err; err != nil {
+	o.Err = err
+	if err != nil {
 		told(err)
 	}
 	return o

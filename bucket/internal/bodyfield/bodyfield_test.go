@@ -130,7 +130,8 @@ func FuzzLookup(f *testing.F) {
 		parameters, _ := url.ParseQuery(query)
 		found := append(form["user"], parameters["user"]...)
 		var object struct{ User *string }
-		if _ = json.NewDecoder(strings.NewReader(content)).Decode(&object); object.User != nil {
+		_ = json.NewDecoder(strings.NewReader(content)).Decode(&object)
+		if object.User != nil {
 			found = append(found, *object.User)
 		}
 		for parts := multipart.NewReader(bytes.NewBufferString(content), "b"); contentType == withBoundary; {
@@ -138,7 +139,8 @@ func FuzzLookup(f *testing.F) {
 			if err != nil {
 				break
 			}
-			if value, _ := io.ReadAll(p); p.FormName() == "user" {
+			value, _ := io.ReadAll(p)
+			if p.FormName() == "user" {
 				found = append(found, string(value))
 			}
 		}

@@ -47,7 +47,8 @@ func (l *Log) Append(b []byte, origin limit.Instant) []byte {
 		b = appendNumbers(binary.BigEndian.AppendUint32(b, w.last.writer()), int64(w.last.number()))
 		b = binary.AppendVarint(b, int64(w.at-origin))
 	}
-	if b = appendNumbers(b, int64(len(l.steps))); len(l.steps) == 0 {
+	b = appendNumbers(b, int64(len(l.steps)))
+	if len(l.steps) == 0 {
 		return b
 	}
 	at, unit, last := l.steps[0].at, l.unit(), Name(0)
@@ -137,7 +138,8 @@ func (r *reader) require(ok bool) { r.failed = r.failed || !ok }
 
 func (r *reader) number(least, most int64) int64 {
 	n, size := binary.Uvarint([]byte(r.data[:min(len(r.data), binary.MaxVarintLen64)]))
-	if r.require(size > 0 && n >= uint64(least) && n <= uint64(most)); r.failed {
+	r.require(size > 0 && n >= uint64(least) && n <= uint64(most))
+	if r.failed {
 		return least
 	}
 	r.data = r.data[size:]
@@ -150,7 +152,8 @@ func (r *reader) time() limit.Instant {
 }
 
 func (r *reader) id() (id uint32) {
-	if r.require(len(r.data) >= 4); !r.failed {
+	r.require(len(r.data) >= 4)
+	if !r.failed {
 		id, r.data = binary.BigEndian.Uint32([]byte(r.data[:4])), r.data[4:]
 	}
 	return id

@@ -73,7 +73,8 @@ func (l *Log) Oldest() limit.Instant {
 // Freeing returns the time of the step at whose expiry the given tokens, or all, have returned. It returns none if l has no tokens.
 func (l *Log) Freeing(tokens int64, none limit.Instant) limit.Instant {
 	for i := range l.steps {
-		if tokens -= l.steps[i].tokens(); tokens <= 0 || i == len(l.steps)-1 {
+		tokens -= l.steps[i].tokens()
+		if tokens <= 0 || i == len(l.steps)-1 {
 			return l.steps[i].at
 		}
 	}
@@ -190,7 +191,8 @@ func (l *Log) Slide(start, end limit.Instant) {
 		if slices.ContainsFunc(l.steps, func(s step) bool { return s.last.writer() == w.last.writer() }) {
 			continue
 		}
-		if idle++; w.at <= start || idle > maxIdleWriters {
+		idle++
+		if w.at <= start || idle > maxIdleWriters {
 			l.writers = slices.Delete(l.writers, i, i+1)
 		}
 	}

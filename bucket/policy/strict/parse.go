@@ -151,7 +151,8 @@ func (t *tree) convertFields(made *Node, entries []*ast.MappingValueNode, depth 
 	lines, merged := make(map[string]int, len(entries)), map[string]bool{}
 	for i, e := range entries {
 		if _, ok := e.Key.(*ast.MergeKeyNode); ok && t.anchors != nil {
-			if at := e.Key.GetToken().Position; i == 0 {
+			at := e.Key.GetToken().Position
+			if i == 0 {
 				made.Line, made.Column = t.above+at.Line, at.Column
 			}
 			t.mergeFields(made, e, merged, depth)

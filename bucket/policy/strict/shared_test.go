@@ -91,7 +91,8 @@ func FuzzParseShared(f *testing.F) {
 		nodes := 0
 		var count func(*Node, int)
 		count = func(n *Node, depth int) {
-			if nodes++; nodes > maxShared || depth > maxNodes+1 {
+			nodes++
+			if nodes > maxShared || depth > maxNodes+1 {
 				t.Fatalf("more than %d nodes, or %d in each other", nodes, depth)
 			}
 			for _, f := range n.Fields {

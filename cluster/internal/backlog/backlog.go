@@ -124,7 +124,8 @@ func (g *Gate) await(ctx context.Context, place *list.Element, maxWait time.Dura
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.queue.Remove(place); len(admitted) > 0 {
+	g.queue.Remove(place)
+	if len(admitted) > 0 {
 		return <-admitted, true
 	}
 	return Slot{}, false
@@ -160,7 +161,8 @@ func (g *Gate) Leave(s Slot, isCommitted bool) {
 	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.inFlight--; isCommitted {
+	g.inFlight--
+	if isCommitted {
 		took := max(now.Sub(s.began), timing.SyncLatency/2) // the limit at most doubles per round trip
 		suggested := float64(s.inFlight) * float64(timing.SyncLatency) / float64(took)
 		g.average = min(max(g.average+(suggested-g.average)/smoothing, minInFlight), maxInFlight)

@@ -27,7 +27,8 @@ func simulate(t *testing.T, f func(*testing.T, *load)) {
 	t.Helper()
 	bubble.Test(t, func(t *testing.T) {
 		l := &load{gate: New(slog.New(slog.DiscardHandler))}
-		if f(t, l); l.gate.inFlight != 0 || l.gate.Queued() != 0 {
+		f(t, l)
+		if l.gate.inFlight != 0 || l.gate.Queued() != 0 {
 			t.Errorf("%d checks are left in flight, and %d queued", l.gate.inFlight, l.gate.Queued())
 		}
 	})
@@ -65,7 +66,8 @@ func (l *load) send(ctx context.Context, count int, gap time.Duration, latency f
 
 func TestBurstIsPacedAndServed(t *testing.T) {
 	simulate(t, func(t *testing.T, l *load) {
-		if l.send(t.Context(), 1500, 0, l.saturated); l.served != 1500 || l.inServer > 400*time.Millisecond {
+		l.send(t.Context(), 1500, 0, l.saturated)
+		if l.served != 1500 || l.inServer > 400*time.Millisecond {
 			t.Errorf("served %d of 1500, with up to %v in flight", l.served, l.inServer)
 		}
 	})
@@ -161,7 +163,8 @@ func TestCanceledChecksLeaveTheQueue(t *testing.T) {
 	simulate(t, func(t *testing.T, l *load) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		if l.send(ctx, 200, 0, l.saturated); l.served != minInFlight || l.gate.Shed() != 0 {
+		l.send(ctx, 200, 0, l.saturated)
+		if l.served != minInFlight || l.gate.Shed() != 0 {
 			t.Errorf("served %d and shed %d, expected %d and 0", l.served, l.gate.Shed(), minInFlight)
 		}
 	})
@@ -171,7 +174,8 @@ func TestCanceledChecksLeaveTheQueue(t *testing.T) {
 func TestStarvedNodeDoesNotWiden(t *testing.T) {
 	simulate(t, func(t *testing.T, l *load) {
 		l.gate.yield = func() { time.Sleep(busyYield) }
-		if l.send(t.Context(), 200, 0, func(int) time.Duration { return 5 * time.Second }); l.served != minInFlight {
+		l.send(t.Context(), 200, 0, func(int) time.Duration { return 5 * time.Second })
+		if l.served != minInFlight {
 			t.Errorf("%d checks were started, expected %d", l.served, minInFlight)
 		}
 	})

@@ -51,7 +51,8 @@ func (q *queue) add(w *waiter) bool {
 func (q *queue) run() {
 	for !q.closeIfEmpty() {
 		var b core.Batch
-		if q.committer.withCore(func(n *core.Core) { b = q.takeBatch(n) }); len(b.Has) > 0 {
+		q.committer.withCore(func(n *core.Core) { b = q.takeBatch(n) })
+		if len(b.Has) > 0 {
 			q.commit(&b)
 		}
 	}

@@ -17,7 +17,8 @@ func TestBlocksAreBounded(t *testing.T) {
 		t.Errorf("got %d blocks, want %d", len(b.byKey), maxBlocks)
 	}
 	later := bucket.Instant(time.Second)
-	if b.Add(later, "k", time.Hour); !b.Has(later, "k") {
+	b.Add(later, "k", time.Hour)
+	if !b.Has(later, "k") {
 		t.Error("expired blocks left no room")
 	}
 }

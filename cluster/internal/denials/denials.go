@@ -223,7 +223,8 @@ func (d *Cache) FromAnswer(sent bucket.Instant, p ring.Partition, r *bucket.Requ
 	if d.Plant == DenyLong {
 		e.until += bucket.Instant(wait)
 	}
-	if e.decision.Node = string(holder); dec.Allowed {
+	e.decision.Node = string(holder)
+	if dec.Allowed {
 		e.decision.Allowed, e.decision.RetryAfter, e.decision.Delay = false, dec.Short(&r.Limit, r.Cost), 0
 	}
 	return e

@@ -110,7 +110,8 @@ func (f *fleet) launch() *pod {
 	if f.model != nil {
 		c.GossipTransport = modelTransport{sockets, f.model}
 	}
-	if c.Ring.Partitions = f.partitions; f.started == 0 {
+	c.Ring.Partitions = f.partitions
+	if f.started == 0 {
 		c.Alone = true
 	}
 	if p.Node, err = cluster.New(c); err != nil {
@@ -244,7 +245,8 @@ func (f *fleet) isSettled() (holders int, ok bool) {
 		if !s.Ready || s.Wanted > 0 || len(s.Members) != len(pods) || s.Epoch != epoch {
 			return 0, false
 		}
-		if held += s.Partitions; s.Role == cluster.RoleHolder {
+		held += s.Partitions
+		if s.Role == cluster.RoleHolder {
 			holders++
 		}
 	}

@@ -80,7 +80,8 @@ func (l *modelList) hear(r *record) {
 	for len(l.heard) <= r.of {
 		l.heard = append(l.heard, nil)
 	}
-	if l.heard[r.of] = r; r.State == memberlist.StateLeft {
+	l.heard[r.of] = r
+	if r.State == memberlist.StateLeft {
 		l.config.Events.NotifyLeave(&r.Node)
 	} else {
 		l.config.Events.NotifyUpdate(&r.Node)

@@ -46,7 +46,8 @@ func (f *File) Write(p []byte) (written int, err error) {
 		n, err := f.transfer("write", (*os.File).Write)
 		f.guard.unsynced.Add(int64(n))
 		f.unsynced.Add(int64(n))
-		if written += n; err != nil {
+		written += n
+		if err != nil {
 			return written, err
 		}
 	}

@@ -117,7 +117,8 @@ func (g *Guard) finish(c *call, err error) {
 		_ = f.Close() // its owner already has an error
 		g.mu.Lock()
 	}
-	if g.abandoned--; g.abandoned == 0 {
+	g.abandoned--
+	if g.abandoned == 0 {
 		g.hung = nil
 	}
 }

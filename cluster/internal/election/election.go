@@ -126,13 +126,15 @@ func (e *Election) reviewCandidate(g *gossip.Gossip, v *peers.View, members []go
 	}
 	isBlocked := read(e, func(c *core.Core) bool { return c.Size() > 0 && v.LacksMajority(c, e.config.Now()) })
 	wait := callWait
-	if self.Stranded = isBlocked && !hasHolder(members); !hasHolder(members) {
+	self.Stranded = isBlocked && !hasHolder(members)
+	if !hasHolder(members) {
 		wait = foundWait
 		isBlocked = isBlocked || slices.ContainsFunc(members, func(m gossip.Member) bool { return m.Stranded && m.ID != e.config.Self })
 	}
 	g.SetStanding(self.Standing)
 	isCalled := !isBlocked && slices.ContainsFunc(roles.Called(members, e.config.Holders), func(m gossip.Member) bool { return m.ID == e.config.Self })
-	switch e.isCalled.Store(isCalled); {
+	e.isCalled.Store(isCalled)
+	switch {
 	case !isCalled:
 		e.calledSince = time.Time{}
 	case e.calledSince.IsZero():

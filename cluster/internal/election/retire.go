@@ -98,7 +98,8 @@ func (e *Election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, s
 		r.isSettled.Store(true)
 		return
 	}
-	if self.Retiring = true; self.Successor != 0 || r.isUrgent.Load() || r.mayName(time.Now(), g.Members(), self.ID, read(e, (*core.Core).WasLate)) {
+	self.Retiring = true
+	if self.Successor != 0 || r.isUrgent.Load() || r.mayName(time.Now(), g.Members(), self.ID, read(e, (*core.Core).WasLate)) {
 		self.Successor = next.RunID()
 	}
 	g.SetStanding(self.Standing)

@@ -86,7 +86,8 @@ func TestReplicasAreSpreadEvenly(t *testing.T) {
 		load, sizes, largest := map[Holder]int{}, map[string]int{}, 1
 		for _, h := range all {
 			load[Of(h, all)[0]]++
-			if sizes[h.Domain]++; h.Domain != "" {
+			sizes[h.Domain]++
+			if h.Domain != "" {
 				largest = max(largest, sizes[h.Domain])
 			}
 		}

@@ -282,7 +282,8 @@ func (g *Grants) keepOpen(askers []ID, check protocol.Check) (open []ID) {
 		if a == nil {
 			continue
 		}
-		if <-a.Finished(); a.Err != nil || a.Answer.Held > 0 {
+		<-a.Finished()
+		if a.Err != nil || a.Answer.Held > 0 {
 			open = append(open, askers[i])
 		}
 		g.config.Peers.ReleaseAsk(a)

@@ -33,7 +33,8 @@ func TestReceiptsAreBounded(t *testing.T) {
 	if all.holds == 0 {
 		t.Error("what may be given back is forgotten")
 	}
-	if all.sweep(bucket.Instant(receiptAge + time.Nanosecond)); all.holds != 0 || len(all.entries) != 0 || all.queue != nil {
+	all.sweep(bucket.Instant(receiptAge + time.Nanosecond))
+	if all.holds != 0 || len(all.entries) != 0 || all.queue != nil {
 		t.Errorf("%d of %d entries are left after their time", all.holds, len(all.entries))
 	}
 }

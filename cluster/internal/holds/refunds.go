@@ -101,7 +101,8 @@ func (r *Refund) cloneStrings() {
 
 // push puts a copy of r into the queue.
 func (q *Refunds) push(now bucket.Instant, r *Refund) {
-	if r.until = now + bucket.Instant(timing.RefundFor); !q.queue.Add(*r) {
+	r.until = now + bucket.Instant(timing.RefundFor)
+	if !q.queue.Add(*r) {
 		q.failures.Add(1)
 	}
 }
@@ -198,7 +199,8 @@ func (q *Refunds) sendBatch(ctx context.Context, batch []Refund) (left []Refund)
 		awaits[i] = q.config.SendRefund(c.route.holder, &c.refund)
 	}
 	for i, await := range awaits {
-		if sent[i].at = q.config.Now(); await(ctx) {
+		sent[i].at = q.config.Now()
+		if await(ctx) {
 			q.reviewLater(sent[i])
 		} else {
 			left = append(left, batch[i])

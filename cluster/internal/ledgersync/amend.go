@@ -89,7 +89,8 @@ func (s *Syncer) push(ctx context.Context, entries []ledger.Entry) ledger.Receip
 	}
 	pushes.Wait()
 	for i, m := range members {
-		if r.Saved = r.Saved || isSaved[i]; !isConfirmed[i] {
+		r.Saved = r.Saved || isSaved[i]
+		if !isConfirmed[i] {
 			r.Missing = append(r.Missing, string(m.ID))
 			s.markDue(m.ID)
 		}

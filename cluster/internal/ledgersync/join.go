@@ -43,7 +43,8 @@ func (s *Syncer) awaitLedger(ctx context.Context) error {
 		outcomes, hasAll := s.fetch(ctx, v)
 		missing.record(outcomes)
 		isOverdue := time.Since(silentSince) >= maxLedgerWait && !missing.hasOwnerIn(v)
-		if s.complete(outcomes, hasAll && len(missing.hasEntries) == 0 || isOverdue && !s.trust.isTrusted()); s.isComplete.Load() {
+		s.complete(outcomes, hasAll && len(missing.hasEntries) == 0 || isOverdue && !s.trust.isTrusted())
+		if s.isComplete.Load() {
 			return true
 		}
 		if s.config.IsGateway() && slices.ContainsFunc(outcomes, func(o outcome) bool { return o.answer.Has(reconcile.Loading) && !o.member.Gateway }) {
@@ -158,7 +159,8 @@ func failures(all []outcome) []outcome {
 // HandOver ends the node's changes, and waits until a member that stays has all of its ledger, or until there is no such member.
 // A later call waits again only in the second case, because a member may have joined. The node logs one warning at most.
 func (s *Syncer) HandOver(ctx context.Context) {
-	if s.isSealed.Store(true); s.hasHandedOver.Load() {
+	s.isSealed.Store(true)
+	if s.hasHandedOver.Load() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxLedgerWait)

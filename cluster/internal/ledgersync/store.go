@@ -153,7 +153,8 @@ func (s *store) confirm(flush int) reconcile.Message {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if flush == 0 {
-		if flush = s.begun; s.isDirty {
+		flush = s.begun
+		if s.isDirty {
 			flush++
 		}
 	}
@@ -186,7 +187,8 @@ func (s *store) run(ctx context.Context) error {
 		wake, retry = s.wake, nil
 		hasFailed := s.lastFailure() != nil
 		if err := s.flush(); err != nil {
-			if wake, retry = nil, time.After(saveRetry); !hasFailed {
+			wake, retry = nil, time.After(saveRetry)
+			if !hasFailed {
 				s.log.Error("cannot save overrides and API keys; retrying", "err", err)
 			}
 		}
@@ -234,7 +236,8 @@ func (s *store) append(entries []ledger.Entry) error {
 	if err != nil {
 		return err
 	}
-	if s.inFile += len(entries); s.inFile > 2*(s.entries.View().Span("", "").Count+len(entries))+1000 {
+	s.inFile += len(entries)
+	if s.inFile > 2*(s.entries.View().Span("", "").Count+len(entries))+1000 {
 		s.rewriteSoon()
 	}
 	return nil

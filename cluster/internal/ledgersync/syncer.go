@@ -119,7 +119,8 @@ func (s *Syncer) Run(ctx context.Context) error {
 		if v == nil {
 			continue
 		}
-		if s.collect(); !s.isComplete.Load() {
+		s.collect()
+		if !s.isComplete.Load() {
 			outcomes, hasAll := s.fetch(ctx, v)
 			s.complete(outcomes, hasAll || !s.trust.isTrusted()) // a silent member does not hold up a quorum
 		}

@@ -97,7 +97,8 @@ func (t *trustTracker) verify(outcomes []outcome) bool {
 		return true
 	}
 	areEnough := false
-	if t.config.Core.Inspect(func(c *core.Core) { areEnough = t.areEnough(c, outcomes) }); !areEnough {
+	t.config.Core.Inspect(func(c *core.Core) { areEnough = t.areEnough(c, outcomes) })
+	if !areEnough {
 		return false
 	}
 	if t.store.isDamaged.Swap(false) && t.store.dir != nil {
@@ -125,7 +126,8 @@ func (t *trustTracker) areEnough(c *core.Core, outcomes []outcome) bool {
 		if c.IsJoining(id) {
 			return
 		}
-		if merged++; isIntact {
+		merged++
+		if isIntact {
 			intact++
 		}
 	}

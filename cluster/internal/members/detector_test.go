@@ -159,7 +159,8 @@ func TestVerdicts(t *testing.T) {
 					return verdicts{a.Exited.Has(w.b), w.now().route.ID == "c", len(w.Unreachable()) > 0, a.Excluded.Has(w.b)}
 				}
 				for range 30 {
-					if w.failFor(100*time.Millisecond, tc.err); len(w.Unreachable()) > 0 || w.hasExited() && !tc.expected.exited {
+					w.failFor(100*time.Millisecond, tc.err)
+					if len(w.Unreachable()) > 0 || w.hasExited() && !tc.expected.exited {
 						t.Fatalf("within 3 s the verdicts are %+v", read())
 					}
 				}
@@ -167,15 +168,18 @@ func TestVerdicts(t *testing.T) {
 				if w.Assess(w.members, nil, "c").Excluded.Has(w.b) != tc.expected.exited {
 					t.Error("without a step-down, expected only an exit to exclude b")
 				}
-				if time.Sleep(time.Minute); read() != tc.expected {
+				time.Sleep(time.Minute)
+				if read() != tc.expected {
 					t.Errorf("the verdicts are %+v, expected %+v", read(), tc.expected)
 				}
 				w.set(ports{open, open, open})
-				if time.Sleep(3 * time.Second); read() != (verdicts{}) {
+				time.Sleep(3 * time.Second)
+				if read() != (verdicts{}) {
 					t.Errorf("after the repair the verdicts are %+v, expected none", read())
 				}
 				before := w.now().probes
-				if time.Sleep(time.Minute); w.now().probes != before {
+				time.Sleep(time.Minute)
+				if w.now().probes != before {
 					t.Error("a healthy link is probed")
 				}
 			})
@@ -189,7 +193,8 @@ func TestOverloadIsNotABrokenLink(t *testing.T) {
 		bubble.Test(t, func(t *testing.T) {
 			w := newWorld(t, ports{stalls(period), stalls(period), open})
 			for range 200 {
-				if w.failFor(100*time.Millisecond, protocol.ErrPeerSilent); w.now().route.ID != "" || len(w.Unreachable()) > 0 {
+				w.failFor(100*time.Millisecond, protocol.ErrPeerSilent)
+				if w.now().route.ID != "" || len(w.Unreachable()) > 0 {
 					t.Fatalf("stalls of %v count as a broken link", period)
 				}
 			}
@@ -243,7 +248,8 @@ func TestBusyMemberIsNotProbed(t *testing.T) {
 func TestGreetsAreSpaced(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t, ports{open, open, open})
-		if w.failFor(time.Second, protocol.ErrPeerLost); w.now().probes == 0 || w.now().probes > 11 {
+		w.failFor(time.Second, protocol.ErrPeerLost)
+		if w.now().probes == 0 || w.now().probes > 11 {
 			t.Errorf("%d probes in a second, expected up to 10 for an exit and 1 for the link", w.now().probes)
 		}
 	})
@@ -255,7 +261,8 @@ func TestExitVerdict(t *testing.T) {
 		bubble.Test(t, func(t *testing.T) {
 			w, began := newWorld(t, ports{rejects, relayed, drops}), time.Now()
 			w.OnError(w.b, protocol.ErrPeerLost)
-			if <-w.Changed(); time.Since(began) != expected || !w.hasExited() {
+			<-w.Changed()
+			if time.Since(began) != expected || !w.hasExited() {
 				t.Errorf("the verdict took %v, expected %v", time.Since(began), expected)
 			}
 			if a := w.Assess(w.withoutB(), nil, ""); !a.Exited.Has(w.b) || a.Exited.Has(&gossip.Member{ID: "b"}) || w.hasExited() {
@@ -271,15 +278,18 @@ func TestExitBehindRelay(t *testing.T) {
 		w := newWorld(t, ports{rejects, open, drops})
 		w.failFor(time.Second, syscall.ECONNREFUSED)
 		w.set(ports{rejects, breaks, drops})
-		if w.failFor(5*time.Second, protocol.ErrPeerLost); w.hasExited() {
+		w.failFor(5*time.Second, protocol.ErrPeerLost)
+		if w.hasExited() {
 			t.Error("b counts as exited because its relay has failed")
 		}
 		w.set(ports{rejects, rejects, drops})
-		if w.failFor(250*time.Millisecond, protocol.ErrPeerLost); !w.hasExited() {
+		w.failFor(250*time.Millisecond, protocol.ErrPeerLost)
+		if !w.hasExited() {
 			t.Error("the exit of b is not noticed")
 		}
 		w.set(ports{rejects, open, drops})
-		if time.Sleep(3 * time.Second); w.hasExited() {
+		time.Sleep(3 * time.Second)
+		if w.hasExited() {
 			t.Error("b responds through the relay, and counts as exited")
 		}
 	})
@@ -310,7 +320,8 @@ func TestDNSEvidence(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				w := newWorld(t, tc.ports)
 				w.with(func(s *worldState) { s.listed = tc.before })
-				if time.Sleep(time.Minute); w.now().queries > 10 {
+				time.Sleep(time.Minute)
+				if w.now().queries > 10 {
 					t.Errorf("%d queries in a healthy cluster, expected at most 10", w.now().queries)
 				}
 				w.with(func(s *worldState) {

@@ -34,7 +34,8 @@ func TestFirstNodeWaitsForOthers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		j, began := NewJoiner(JoinerConfig{Self: "a", CanFind: true, Log: slog.New(slog.DiscardHandler)}), time.Now()
 		go j.Join(t.Context(), new(loneNode))
-		if <-j.Joined(); time.Since(began) < aloneAfter || time.Since(began) > aloneAfter+time.Second {
+		<-j.Joined()
+		if time.Since(began) < aloneAfter || time.Since(began) > aloneAfter+time.Second {
 			t.Errorf("the node started a cluster after %v, expected about %v", time.Since(began), aloneAfter)
 		}
 	})
@@ -58,10 +59,12 @@ func TestRejoin(t *testing.T) {
 		if meets() {
 			t.Error("the node joins b although it may not")
 		}
-		if may.Store(true); !meets() {
+		may.Store(true)
+		if !meets() {
 			t.Error("the node does not join the restarted b")
 		}
-		if j.Forget("b"); meets() {
+		j.Forget("b")
+		if meets() {
 			t.Error("the node joins the forgotten b")
 		}
 	})

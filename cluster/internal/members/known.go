@@ -196,7 +196,8 @@ func knocksFor(self ring.Member, members []gossip.Member, gone ring.Member) bool
 	mine, before := rank(self), 0
 	for i := range members {
 		if rank(members[i].ID) < mine {
-			if before++; before == knockers {
+			before++
+			if before == knockers {
 				return false
 			}
 		}

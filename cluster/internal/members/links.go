@@ -158,7 +158,8 @@ func (l *links) monitor(ctx context.Context, run core.Run) {
 		var was link
 		was, k = l.update(run, func(k *link) { k.record(f, via, began, time.Now()) })
 		l.apply(m, was, k, cause)
-		if sleep(ctx, l.interval(m, k)-time.Since(began)); f == foundDirect {
+		sleep(ctx, l.interval(m, k)-time.Since(began))
+		if f == foundDirect {
 			return
 		}
 	}
@@ -240,7 +241,8 @@ func (l *links) probeRound(ctx context.Context, m *gossip.Member, via protocol.E
 		}
 	})
 	f := foundNothing
-	if sleep(pending, directLead); ctx.Err() == nil {
+	sleep(pending, directLead)
+	if ctx.Err() == nil {
 		f, via = l.probeIndirectly(ctx, m, via)
 	}
 	if f == foundRelay {
@@ -249,7 +251,8 @@ func (l *links) probeRound(ctx context.Context, m *gossip.Member, via protocol.E
 		sleep(pending, max(directGrace, GreetWait-time.Since(began)))
 	}
 	cancel()
-	switch direct.Wait(); {
+	direct.Wait()
+	switch {
 	case err == nil:
 		f = foundDirect
 	case f == foundIsolated && errors.Is(err, protocol.ErrPeerSilent): // an overloaded member may manage a ping, but no handshake

@@ -65,7 +65,8 @@ func (d *Detector) reviewListings(ctx context.Context) {
 	for _, run := range d.config.Core.Absent() {
 		absent[core.Run{ID: run.ID, Boot: run.Boot}] = struct{}{}
 	}
-	if d.listings.prune(absent, time.Now()); !d.listings.needsResult(absent, time.Now()) {
+	d.listings.prune(absent, time.Now())
+	if !d.listings.needsResult(absent, time.Now()) {
 		return
 	}
 	_, _ = d.Find(ctx) // gossip logs errors
@@ -77,7 +78,8 @@ func (d *Detector) reviewListings(ctx context.Context) {
 			isRelayed := false
 			crash.Go(ctx, &indirect, func() { _, isRelayed = d.probes.findRelay(ctx, &m) })
 			responds := d.probes.respondsDirectly(ctx, &m)
-			if indirect.Wait(); responds || isRelayed || ctx.Err() != nil || !d.listings.markReported(&m) {
+			indirect.Wait()
+			if responds || isRelayed || ctx.Err() != nil || !d.listings.markReported(&m) {
 				return
 			}
 			d.config.Log.Info("missing member is not listed by discovery and does not respond", "peer", m.ID, "gossip", m.Gossip)

@@ -89,7 +89,8 @@ func (s *Saver) WriteJournal(ctx context.Context) error {
 		if err := wait.Sleep(ctx, timing.Tick); err != nil {
 			return err
 		}
-		if wait.Signal(s.hasWritten); s.journal.files.Flush() != nil || s.journal.files.Size() > s.longJournal.Load() {
+		wait.Signal(s.hasWritten)
+		if s.journal.files.Flush() != nil || s.journal.files.Size() > s.longJournal.Load() {
 			wait.Signal(s.saveNow)
 		}
 	}

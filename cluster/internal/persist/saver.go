@@ -140,7 +140,8 @@ func (s *Saver) Run(ctx context.Context) error {
 		}
 		spread := every / 8
 		if err := s.journal.files.Err(); err != nil {
-			if spread = 0; time.Since(logged) >= failureLogEvery {
+			spread = 0
+			if time.Since(logged) >= failureLogEvery {
 				logged = time.Now()
 				if v := s.config.View(); v != nil && v.SteppedDown() == s.config.Self {
 					s.config.Log.Error("cannot write the journal; stepped down until the disk recovers", "err", err)
@@ -233,7 +234,8 @@ func (s *Saver) Save(ctx context.Context, spread time.Duration, isLast bool) err
 	}
 	s.fresh++
 	info, err := s.write(head, func(w *snapshot.Writer) error { return s.writePartitions(ctx, w, spread) })
-	if s.took = time.Since(began); err != nil {
+	s.took = time.Since(began)
+	if err != nil {
 		s.fresh = 0
 	}
 	switch {

@@ -62,7 +62,8 @@ func (f *VoterFile) Run(ctx context.Context, onSaved func(seq uint64)) error {
 		if wasFailing := f.isFailing.Swap(err != nil); err != nil && !wasFailing {
 			f.log.Error("cannot save the voters file, so this node does not vote on membership changes", "err", err)
 		}
-		if retry = nil; err != nil {
+		retry = nil
+		if err != nil {
 			retry = time.After(timing.RepairEvery)
 		} else {
 			onSaved(r.seq)

@@ -21,7 +21,8 @@ func pull(t rapid.TB, own, other *ledger.Map) (trips, bytes int) {
 	send := func(m Message) Message {
 		b := m.Encode()
 		got, err := Decode(b)
-		if bytes += len(b); err != nil || len(b) > protocol.MaxBody {
+		bytes += len(b)
+		if err != nil || len(b) > protocol.MaxBody {
 			t.Fatalf("a message of %d bytes: %v", len(b), err)
 		}
 		return got
@@ -58,7 +59,8 @@ func TestPullEqualsMerge(t *testing.T) {
 		own.Merge(lists[0]...)
 		other.Merge(lists[1]...)
 		want.Merge(slices.Concat(lists[0], lists[1])...)
-		if pull(t, &own, &other); !slices.Equal(slices.Collect(own.View().From("")), slices.Collect(want.View().From(""))) {
+		pull(t, &own, &other)
+		if !slices.Equal(slices.Collect(own.View().From("")), slices.Collect(want.View().From(""))) {
 			t.Fatalf("the copy has %d entries, want %d, or they differ", own.View().Len(), want.View().Len())
 		}
 	})

@@ -23,7 +23,8 @@ func newSpread() *holderSpread {
 // add counts m as a holder.
 func (s *holderSpread) add(m gossip.Member) {
 	s.total++
-	if s.zones[m.Zone]++; m.Domain != "" {
+	s.zones[m.Zone]++
+	if m.Domain != "" {
 		s.domains[m.Domain]++
 	}
 }

@@ -91,7 +91,8 @@ func TestLogIsBounded(t *testing.T) {
 	at := 0
 	for _, want := range []string{"one", "two"} {
 		line, next, err := l.FindFrom(t.Context(), at, func(string) bool { return true })
-		if at = next; line != want || err != nil {
+		at = next
+		if line != want || err != nil {
 			t.Errorf("FindFrom = %q, %v, want %q", line, err, want)
 		}
 	}

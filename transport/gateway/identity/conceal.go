@@ -23,7 +23,8 @@ func (f *Finder) Conceal(in *http.Request, h http.Header) {
 			if len(lines) > 1 { // a single line is the key, and needs no second lookup
 				others = slices.DeleteFunc(slices.Clone(lines), f.isGatewayKey)
 			}
-			if h[name] = others; len(others) == 0 {
+			h[name] = others
+			if len(others) == 0 {
 				delete(h, name)
 			}
 		}

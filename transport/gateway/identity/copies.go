@@ -50,7 +50,8 @@ func (c concealer) concealHeader(r *http.Request, name string) {
 		}
 	}
 	r.Header = maps.Clone(r.Header)
-	if r.Header[name] = rest; len(rest) == 0 {
+	r.Header[name] = rest
+	if len(rest) == 0 {
 		delete(r.Header, name)
 	}
 }

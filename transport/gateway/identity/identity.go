@@ -230,7 +230,8 @@ func (f *Finder) Caller(r *http.Request) (*policy.Caller, error) {
 			distrust := f.keys.ledger.Distrust()
 			c, err := f.keys.owner(&sum)
 			if distrust != nil && (c != nil || !s.tokens || !isTokenShaped(secret)) {
-				if unverified = (untrustedError{distrust}); c != nil {
+				unverified = (untrustedError{distrust})
+				if c != nil {
 					return nil, unverified
 				}
 			}

@@ -126,7 +126,8 @@ func (f *keyFile) result() (keyRing, error) {
 
 // readEntries reads the entries of a list. It stops early if the text is not YAML, or after too many errors.
 func (f *keyFile) readEntries(l *keyList) {
-	if f.parseTree(l.head, 0); len(f.errs) > 0 {
+	f.parseTree(l.head, 0)
+	if len(f.errs) > 0 {
 		return
 	}
 	f.hasList = true

@@ -219,7 +219,8 @@ func (f *Finder) KeyOf(r *http.Request) (name, owner string) {
 			continue
 		}
 		if key, ok := f.keys.all().Get(digestOf(secret)); ok {
-			if name, owner = apikey.NameOf(key.Digest).String(), key.Owner.ID; key.IsValid(f.keys.now()) {
+			name, owner = apikey.NameOf(key.Digest).String(), key.Owner.ID
+			if key.IsValid(f.keys.now()) {
 				break
 			}
 		}

@@ -70,7 +70,8 @@ func TestBadTokens(t *testing.T) {
 	claims := func(change object) object {
 		c := with(with(good(), "iss", "https://issuer.example"), "aud", []string{"web", "api"})
 		for name, v := range change {
-			if c[name] = v; v == nil {
+			c[name] = v
+			if v == nil {
 				delete(c, name)
 			}
 		}

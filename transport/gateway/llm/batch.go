@@ -68,7 +68,8 @@ func readBatch(s Style, role BatchRole, path string, parts *multipart.Reader, o 
 func (q *Request) addLines(s Style, text []byte, o Options) error {
 	number := 0
 	for line := range bytes.Lines(text) {
-		if number++; len(bytes.TrimSpace(line)) == 0 {
+		number++
+		if len(bytes.TrimSpace(line)) == 0 {
 			continue
 		}
 		if err := q.addLine(s, line, o); err != nil {
@@ -129,7 +130,8 @@ func (r *reader) readFiles(param string) {
 	case '[':
 		r.readArray(func() { r.readFiles(param) })
 	case '"':
-		if id := unquoteJSON(r.readString()); len(r.files) < maxFiles {
+		id := unquoteJSON(r.readString())
+		if len(r.files) < maxFiles {
 			r.files = append(r.files, id)
 		} else {
 			r.setError(param, "the batch has more than %d files", maxFiles)

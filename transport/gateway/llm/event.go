@@ -118,7 +118,8 @@ func (a *answer) OnStringEnd(s *jsonscan.Scanner[key]) {
 			*keep = span{}
 		}
 	case label == modelKey:
-		if keep = &o.model; a.wantsModel || a.model == "" && isInEnvelope(s) {
+		keep = &o.model
+		if a.wantsModel || a.model == "" && isInEnvelope(s) {
 			a.model, a.wantsModel = string(text), false
 		}
 	default:

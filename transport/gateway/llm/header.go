@@ -108,7 +108,8 @@ func KeepTighter(h, theirs http.Header) {
 			continue
 		}
 		for _, name := range all {
-			if delete(h, name); len(theirs[name]) > 0 {
+			delete(h, name)
+			if len(theirs[name]) > 0 {
 				h[name] = theirs[name]
 			}
 		}

@@ -106,7 +106,8 @@ func Inspect(s Style, u *url.URL, h http.Header, body []byte, o Options) (Reques
 		if q.media.kind == transcript {
 			q.media.seconds = max(form.seconds, 1)
 		}
-		if q.Edit, q.gap = (Edit{}), nil; q.cost == unknown {
+		q.Edit, q.gap = (Edit{}), nil
+		if q.cost == unknown {
 			q.Prompt += int64(form.files) * o.MediaTokens
 		}
 	}
@@ -147,7 +148,8 @@ func inspectCall(s Style, path string, body []byte, o Options) (Request, error) 
 	if model != "" {
 		r.call.Model = model // upstreams ignore the model in the body if the path names one
 	}
-	if r.finishCall(); r.err != nil {
+	r.finishCall()
+	if r.err != nil {
 		return Request{}, r.err
 	}
 	q := Request{Edit: r.bodyEdit(), Models: r.models, ServiceTier: r.serviceTier, cost: e.cost, input: r.input, isSeveral: max(r.choices, r.prompts) > 1}

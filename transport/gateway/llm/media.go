@@ -62,7 +62,8 @@ func mediaOf(p string, body []byte) media {
 
 // eachField calls visit with the plain name and the value of each field of raw, if that is an object.
 func eachField(raw []byte, visit func(name string, value *cursor)) {
-	if c := (cursor{text: raw}); startsObject(raw) {
+	c := (cursor{text: raw})
+	if startsObject(raw) {
 		c.readObject(func(key string) { visit(plainName(key), &cursor{text: c.readRaw()}) })
 	}
 }
@@ -95,7 +96,8 @@ func videoSeconds(body []byte, byDefault int64) int64 {
 		}
 	}
 	eachField(body, func(name string, value *cursor) {
-		if read(name, value); name == "parameters" {
+		read(name, value)
+		if name == "parameters" {
 			eachField(value.text, read)
 		}
 	})
@@ -183,7 +185,8 @@ func imageModelIn(tools []byte) (found string) {
 	if c := (cursor{text: tools}); c.peekByte() == '[' && bytes.Contains(tools, []byte(imageTool)) {
 		c.readArray(func() {
 			labels := map[string]string{}
-			if eachField(c.readRaw(), func(name string, value *cursor) { labels[name] = value.readText() }); labels["type"] == imageTool {
+			eachField(c.readRaw(), func(name string, value *cursor) { labels[name] = value.readText() })
+			if labels["type"] == imageTool {
 				found = labels["model"]
 			}
 		})

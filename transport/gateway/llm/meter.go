@@ -272,7 +272,8 @@ func (m *Meter) Leave() time.Duration {
 	case m.form == formWhole && !m.isSequence():
 		return markedWait
 	}
-	switch a.isLeft = true; {
+	a.isLeft = true
+	switch {
 	case m.request.Background, a.output.weight+a.guess.weight == 0:
 		return 0
 	case a.isQuiet:

@@ -131,7 +131,8 @@ func (s *subject) see(f *finder) {
 // endEvent records that an event ends. The flag isBlank is set if the answer has neither usage nor output so far. If the object in
 // the path has failed then, it has used nothing.
 func (s *subject) endEvent(isBlank bool) {
-	if s.isFixed = s.id != ""; isBlank && s.progress == failed && s.quality == inPath && len(s.sightings) == 0 {
+	s.isFixed = s.id != ""
+	if isBlank && s.progress == failed && s.quality == inPath && len(s.sightings) == 0 {
 		s.sightings, s.progress = append(s.sightings, Sighting{ID: s.id, IsFinal: true}), over
 	}
 }
@@ -233,7 +234,8 @@ func (s *subject) addWork(r *Result, q *Request) {
 			w.Parent = ""
 		}
 	}
-	if isOpen := s.isOpen(); r.Basis == Reported {
+	isOpen := s.isOpen()
+	if r.Basis == Reported {
 		w.IsTotal = !w.IsNew && (q.Background || isOpen)
 		if w.IsNew && !q.Background && !isOpen {
 			w.ID, w.IsOver = "", true // an ordinary call

@@ -117,7 +117,8 @@ func (f foreign) charge(t testing.TB, n, how int, sizes []byte) Usage {
 	} else {
 		_, _ = io.Copy(io.Discard, m)
 	}
-	if _ = m.Close(); len(usages) != 1 {
+	_ = m.Close()
+	if len(usages) != 1 {
 		t.Fatalf("%s, %d bytes: done was called %d times, want once", f.name, n, len(usages))
 	}
 	usages[0].Exact = false

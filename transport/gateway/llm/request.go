@@ -112,7 +112,8 @@ func (r *reader) readAs(name string, as meaning) {
 		r.tries = r.readNumber(1)
 	case asDefinition:
 		raw := r.readRaw()
-		if r.prompt.addDefinition(raw); strings.HasSuffix(name, "tools") {
+		r.prompt.addDefinition(raw)
+		if strings.HasSuffix(name, "tools") {
 			r.walk(&cursor{text: raw}, "tools", 0)
 			r.imageModel = imageModelIn(raw)
 		}

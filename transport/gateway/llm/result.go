@@ -83,7 +83,8 @@ func (a *answer) result(q *Request, end ending) Result {
 		a.subject = nil // it has only looked for the ID
 	}
 	r := a.charge(q, end)
-	if a.subject = s; q.Hidden.Continues && s.hasID() {
+	a.subject = s
+	if q.Hidden.Continues && s.hasID() {
 		r.ID = s.id
 	}
 	return r
@@ -122,7 +123,8 @@ func (a *answer) charge(q *Request, end ending) Result {
 	case q.cost == free, q.cost == stored && !hasOutput && !q.Background:
 		return Result{}
 	case q.cost == unknown && !q.MakesVideo() && !hasOutput && !end.isOpaque && !end.isEarly && !(q.input == hasInput && a.subject.isRunning()):
-		if r.Basis = Uncounted; a.subject.isOpen() {
+		r.Basis = Uncounted
+		if a.subject.isOpen() {
 			r.Basis = Pending
 		}
 	default:

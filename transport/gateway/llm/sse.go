@@ -217,7 +217,8 @@ func (e *events) readPiece(text []byte) (n int, to destination, over bool) {
 		return 1, to, over
 	}
 	isData := e.part == inData
-	if n = e.readLine(text); !isData {
+	n = e.readLine(text)
+	if !isData {
 		e.length += copy(e.line[e.length:], text[:n])
 	}
 	return n, withEvent, false

@@ -104,7 +104,8 @@ func unpackAll(decoder func(io.Reader) (io.Reader, error), r io.Reader, sink fun
 
 // write decompresses as much as piece allows. It does not keep piece.
 func (u *unpacker) write(piece []byte) {
-	if u.piece = piece; len(piece) > 0 {
+	u.piece = piece
+	if len(piece) > 0 {
 		u.next()
 	}
 	u.piece = nil // a decoder that has finished does not read the rest

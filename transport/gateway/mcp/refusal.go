@@ -57,7 +57,8 @@ func WriteRefusal(w http.ResponseWriter, r *http.Request, b Body, f Refusal) {
 		for i, id := range b.IDs {
 			all[i] = answer{Version: "2.0", ID: id, Error: e}
 		}
-		if body = all; !b.Batch {
+		body = all
+		if !b.Batch {
 			body = all[0]
 		}
 	}

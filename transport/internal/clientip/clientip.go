@@ -184,7 +184,8 @@ func parseHop(s string) netip.Addr {
 			return netip.Addr{}
 		}
 	} else if colon := strings.IndexByte(s, ':'); colon >= 0 && strings.IndexByte(s[colon+1:], ':') < 0 {
-		if host = s[:colon]; !isPort(s[colon:]) {
+		host = s[:colon]
+		if !isPort(s[colon:]) {
 			return netip.Addr{}
 		}
 	}

@@ -180,7 +180,8 @@ func nextHead(v ledger.View, prefix, from string) (head string, ok bool) {
 			break
 		}
 		r := reader{text: e.Key[len(prefix):]}
-		if r.string(); !r.isBad {
+		r.string()
+		if !r.isBad {
 			return e.Key[:len(e.Key)-len(r.text)], true
 		}
 	}
@@ -200,7 +201,8 @@ func keyFor(head string, offset int, parts []keyparts.Part) (key string, by matc
 			return "", match{}
 		}
 		b = appendString(b, parts[i].Value)
-		if by.rank += 2; name == keyparts.Tier {
+		by.rank += 2
+		if name == keyparts.Tier {
 			by.rank--
 		}
 		by.namesCaller = by.namesCaller || name == keyparts.Tier || keyparts.IsID(name)

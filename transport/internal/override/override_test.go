@@ -125,7 +125,8 @@ func TestFormatWithBan(t *testing.T) {
 	e := Entry{Amount: bucket.Limit{Burst: 5, Ban: bucket.Ban{First: 2, Max: 3}}, Who: "bo"}
 	const want = "\xfd\xff\xff\xff\xff\xff\xff\xff\xff\x01\x02\x03\x00\x00\x05\x00\x00\x00\x02bo\x00"
 	older := reader{text: want}
-	if older.number(); e.Encode().Value != want || !older.isBad {
+	older.number()
+	if e.Encode().Value != want || !older.isBad {
 		t.Errorf("got %q, want %q; rejected by older releases: %v", e.Encode().Value, want, older.isBad)
 	}
 }

@@ -38,7 +38,8 @@ func (o *overdue) remove(s bucket.Settlement) {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if delete(o.byKey[s.Key], s.ID); len(o.byKey[s.Key]) == 0 {
+	delete(o.byKey[s.Key], s.ID)
+	if len(o.byKey[s.Key]) == 0 {
 		delete(o.byKey, s.Key)
 	}
 	o.keys.Store(int64(len(o.byKey)))

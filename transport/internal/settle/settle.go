@@ -188,7 +188,8 @@ func (s *Settler) Release(ctx context.Context, due []Charge) {
 	wait := DegradedWait
 	for _, c := range due {
 		if u, isFirst := s.endRenewal(c); isFirst {
-			if batch = append(batch, u); !u.mayComeLate {
+			batch = append(batch, u)
+			if !u.mayComeLate {
 				wait = releaseWait
 			}
 		}

@@ -20,7 +20,8 @@ type partitionedLimiter struct {
 func (l partitionedLimiter) Settle(_ context.Context, all ...bucket.Settlement) (answers []bucket.Settled, err error) {
 	for _, s := range all {
 		isReached := s.Key == "near" || time.Now().After(l.heals)
-		if answers = append(answers, bucket.Settled{Known: isReached}); !isReached {
+		answers = append(answers, bucket.Settled{Known: isReached})
+		if !isReached {
 			err = errors.New("the holder cannot be reached")
 		}
 	}

@@ -59,11 +59,13 @@ func checkAttempt(ctx context.Context, v *Verdict, c Checker, maxHold time.Durat
 			w.shortenRetry()
 			return false, nil
 		}
-		if v.replan(ctx); at < 0 {
+		v.replan(ctx)
+		if at < 0 {
 			break
 		}
 	}
-	if w.leave(); ctx.Err() != nil {
+	w.leave()
+	if ctx.Err() != nil {
 		return false, ctx.Err()
 	}
 	allowed, err = v.checkInTurn(ctx, c, maxHold) // the last check counts in the metrics
@@ -95,7 +97,8 @@ func (w *attemptWaiter) bottleneck() int {
 // shortenRetry keeps a rejected client from waiting a whole period for tokens that may return at any moment.
 func (w *attemptWaiter) shortenRetry() {
 	for i := range w.verdict.Applied {
-		if d := &w.verdict.Applied[i].Decision; w.verdict.Limits[i].CountsByStatus() && w.mayReturn(i) {
+		d := &w.verdict.Applied[i].Decision
+		if w.verdict.Limits[i].CountsByStatus() && w.mayReturn(i) {
 			d.RetryAfter = min(d.RetryAfter, time.Second)
 		}
 	}
@@ -198,7 +201,8 @@ func (ls *attemptLines) leave(line *attemptLine) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	ls.waiters--
-	if line.waiters--; line.waiters == 0 && ls.byKey[line.key] == line {
+	line.waiters--
+	if line.waiters == 0 && ls.byKey[line.key] == line {
 		delete(ls.byKey, line.key)
 	}
 }

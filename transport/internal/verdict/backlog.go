@@ -70,7 +70,8 @@ func (b *backlog) remove(claims []claim) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, c := range claims {
-		if b.costs[c.claimKey] -= c.cost; b.costs[c.claimKey] == 0 {
+		b.costs[c.claimKey] -= c.cost
+		if b.costs[c.claimKey] == 0 {
 			delete(b.costs, c.claimKey)
 		}
 	}

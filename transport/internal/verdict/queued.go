@@ -73,7 +73,8 @@ func (q *queuedRequest) readLevels(ctx context.Context, at int) (allowed bool, e
 	levels, err := Peek(ctx, q.checker, v.Limits[:len(v.Applied)])
 	isShort := false
 	for i := 0; i < len(levels) && err == nil; i++ {
-		if r, d := &v.Limits[i].Request, levels[i]; i != at {
+		r, d := &v.Limits[i].Request, levels[i]
+		if i != at {
 			isShort = isShort || !d.Allowed || r.Limit.Queue == 0 && !d.Degraded && d.Remaining < r.Cost
 			v.Applied[i].Decision = d
 		}

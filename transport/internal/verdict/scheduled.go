@@ -103,7 +103,8 @@ func (t *Ticket) await(ctx context.Context, v *Verdict, c Checker, maxHold time.
 	call, began := t.Call, time.Now()
 	call.MaxWait = max(min(min(call.MaxWait, maxHold)-v.Queued, cluster.MaxDelay(ctx)), 0)
 	t.turn, err = t.Schedulers.Of(c).Wait(ctx, call, t.checkAtTurn)
-	if v.Queued += time.Since(began); t.turn == nil {
+	v.Queued += time.Since(began)
+	if t.turn == nil {
 		t.refundPrecheck(ctx)
 		return false, t.reject(ctx, err)
 	}
@@ -173,7 +174,8 @@ func (t *Ticket) charge(ctx context.Context, limits []Limit, at []int) (allowed 
 	allowed = ds.Allowed()
 	for i := range limits {
 		l := &limits[i]
-		if v.Applied[at[i]] = l.applied(ds[i]); allowed {
+		v.Applied[at[i]] = l.applied(ds[i])
+		if allowed {
 			l.Charged, l.Degraded = true, ds[i].Degraded
 			v.Limits[at[i]] = *l
 		}
@@ -212,7 +214,8 @@ func (t *Ticket) checkAtTurn(ctx context.Context, planned []bucket.Request) (sch
 
 // applyPlan gives r the learned limit and, if a settlement will correct it, the estimated cost.
 func applyPlan(r, planned *bucket.Request) {
-	if r.Limit = planned.Limit; r.Reserve > 0 {
+	r.Limit = planned.Limit
+	if r.Reserve > 0 {
 		r.Cost = max(min(planned.Cost, r.Limit.Burst), 1)
 	} else {
 		r.ID = planned.ID
@@ -263,7 +266,8 @@ func (t *Ticket) Rejoin(ctx context.Context) bool {
 	v, began := t.verdict, time.Now()
 	before := slices.Clone(v.Applied)
 	t.turn, _ = t.turn.Retry(ctx, t.checkAtTurn) // whatever the reason, the upstream's rejection stands
-	if v.Queued += time.Since(began); t.turn == nil {
+	v.Queued += time.Since(began)
+	if t.turn == nil {
 		v.Applied = before
 	}
 	return t.turn != nil
@@ -279,7 +283,8 @@ func (t *Ticket) Done(actual func(*Limit) int64) {
 	for i := range t.verdict.Limits {
 		l := &t.verdict.Limits[i]
 		if at := t.demandOf(l); at >= 0 {
-			if used[at] = l.Request.Cost; actual != nil && l.Unit != Requests && l.Unit != Slots {
+			used[at] = l.Request.Cost
+			if actual != nil && l.Unit != Requests && l.Unit != Slots {
 				used[at] = actual(l)
 			}
 		}

@@ -131,7 +131,8 @@ func (v *Verdict) preferExceededLimits() {
 		return
 	}
 	for i := range v.Applied {
-		if d := &v.Applied[i].Decision; v.isOnlyLate(v.Applied[i]) {
+		d := &v.Applied[i].Decision
+		if v.isOnlyLate(v.Applied[i]) {
 			d.Allowed, d.TooLate, d.RetryAfter = true, false, 0
 		}
 	}
@@ -147,7 +148,8 @@ func (v *Verdict) AwaitTurn(ctx context.Context, c Checker, maxHold time.Duratio
 	v.LeaveQueue()
 	by := -1
 	if refusal != nil {
-		if v.GiveBack(ctx, c); refusal.Status != problem.ClientGone {
+		v.GiveBack(ctx, c)
+		if refusal.Status != problem.ClientGone {
 			by = v.slowest()
 		}
 	}

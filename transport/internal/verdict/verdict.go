@@ -291,7 +291,8 @@ func (v *Verdict) Refusal() (refusal *problem.Problem, by int) {
 	}
 	a := &v.Applied[d.Main]
 	refusal.Limit, refusal.DeniedBy, refusal.Banned = a.Limit.String(), a.Name, a.Decision.Banned
-	if refusal.Needed = new(v.Limits[d.Main].Request.Cost); !a.Decision.Degraded {
+	refusal.Needed = new(v.Limits[d.Main].Request.Cost)
+	if !a.Decision.Degraded {
 		refusal.Left = new(a.Decision.Remaining)
 	}
 	if v.Unknown != nil && a.Limit.Window != bucket.DenyAll { // a blocked address learns nothing about its credentials

@@ -45,7 +45,8 @@ func expect(t *testing.T, h http.Handler, request string, status int, part strin
 		name, value, _ := strings.Cut(line, ": ")
 		r.Header.Set(name, value)
 	}
-	if h.ServeHTTP(w, r); w.Code != status || !strings.Contains(w.Body.String(), part) {
+	h.ServeHTTP(w, r)
+	if w.Code != status || !strings.Contains(w.Body.String(), part) {
 		t.Errorf("%s: %d %s, want %d with %q", request, w.Code, w.Body, status, part)
 	}
 	return w

@@ -40,7 +40,8 @@ func splitDocuments(text []byte) []document {
 		}
 		at += length
 	}
-	if end(len(text)); all == nil {
+	end(len(text))
+	if all == nil {
 		return []document{{text: text}}
 	}
 	return all

@@ -41,7 +41,8 @@ func assignIDs(all []*Rule) {
 		}
 		words := make([]string, len(r.path))
 		for i, s := range r.path {
-			switch words[i] = escape(s.key); s.value {
+			words[i] = escape(s.key)
+			switch s.value {
 			case "":
 			case s.key:
 				words[i] += "="
@@ -114,7 +115,8 @@ func (r *Rule) AppendParts(dst []keyparts.Part, entries []Entry) []keyparts.Part
 func (r *Rule) KeyPrefix() string {
 	b := beginKey(r.domain)
 	for _, s := range r.path {
-		if b = appendPart(b, ':', s.key); s.value == "" || isWild(s.value) {
+		b = appendPart(b, ':', s.key)
+		if s.value == "" || isWild(s.value) {
 			break
 		}
 		b = appendPart(b, ':', s.value)

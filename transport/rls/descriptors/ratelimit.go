@@ -44,7 +44,8 @@ func (d *decoder) rateLimit(n *strict.Node, one *draft) {
 func (d *decoder) requests(n *strict.Node, r *Rule) {
 	var all int64
 	readValue(d, n, "requests_per_unit", &all, parseRequests)
-	if r.Requests = uint32(min(all, MaxRequests)); all > MaxRequests {
+	r.Requests = uint32(min(all, MaxRequests))
+	if all > MaxRequests {
 		r.Large = all
 	}
 }

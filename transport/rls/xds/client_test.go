@@ -132,7 +132,8 @@ func TestCredentials(t *testing.T) {
 	c, err := xds.New(xds.Config{
 		Server: plane.Addr, MinWait: time.Millisecond, Use: func(*descriptors.Rules, uint64) { close(used) },
 		Credentials: func() (credentials.TransportCredentials, error) {
-			if tries++; tries < 3 {
+			tries++
+			if tries < 3 {
 				return nil, errors.New("half a file")
 			}
 			return insecure.NewCredentials(), nil

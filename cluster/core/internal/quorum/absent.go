@@ -29,7 +29,8 @@ func (t *Table) Miss(now bucket.Instant, runs []Run, areVoters bool) {
 			m.Peer, m.since, m.presumed, m.announced, isChanged = Peer{ID: r.ID, Boot: r.Boot, Gateway: !areVoters}, since, m.counts, false, true
 			t.roster.setState(m, missing)
 		}
-		if m.since = min(m.since, since); areVoters && !m.presumed && len(t.voters)+len(runs) <= 2*maxVoters {
+		m.since = min(m.since, since)
+		if areVoters && !m.presumed && len(t.voters)+len(runs) <= 2*maxVoters {
 			m.presumed, isChanged = true, true
 		}
 	}

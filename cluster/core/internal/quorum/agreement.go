@@ -43,7 +43,8 @@ func NewAgreement(t *Table) *Agreement {
 // view. If an older release has used the disk last, the record is outdated, but the node keeps its vote.
 func (a *Agreement) Start(now bucket.Instant, record []byte, hasOlderFiles bool) {
 	t := a.table
-	if r, err := readRecord(record); hasOlderFiles {
+	r, err := readRecord(record)
+	if hasOlderFiles {
 		t.self.status.diskSince = 0
 	} else if err == nil {
 		t.self.status.diskSince = r.diskSince
@@ -144,7 +145,8 @@ func (a *Agreement) Confirm(from ring.Member, sent bucket.Instant, encoded strin
 
 func (a *Agreement) setVoters(now bucket.Instant, s *Set) {
 	t := a.table
-	if a.lastDigest, a.digest, a.adoptedAt = a.digest, s.digest(), now; s.Origin != t.set.Origin {
+	a.lastDigest, a.digest, a.adoptedAt = a.digest, s.digest(), now
+	if s.Origin != t.set.Origin {
 		a.lastDigest = a.digest
 	}
 	a.planner.onAdopt(now, s)
@@ -205,7 +207,8 @@ func (a *Agreement) updateStatus(now bucket.Instant, local Local) {
 	if applies == s.applies && resigns == s.resigns {
 		return
 	}
-	if s.applies, s.resigns = applies, resigns; applies && t.set.IsOpen() && !t.self.presumed {
+	s.applies, s.resigns = applies, resigns
+	if applies && t.set.IsOpen() && !t.self.presumed {
 		t.HearStage(t.self.ID, true)
 		a.proposer.notifyAll()
 	}

@@ -95,7 +95,8 @@ func (e *Electorate) quorumAt(respondedAt func(*member) bucket.Instant) bucket.I
 		if m.isHolder() {
 			at = respondedAt(m)
 		}
-		if all = min(all, at); !e.votes(m) {
+		all = min(all, at)
+		if !e.votes(m) {
 			at = Never
 		}
 		e.times = append(e.times, at)

@@ -41,7 +41,8 @@ func (a *acceptor) onRequest(m *member) {
 	if s.ballot.compare(a.vote.promised) < 0 {
 		return
 	}
-	if a.vote.promised = s.ballot; s.proposal != nil && s.ballot != a.vote.accepted {
+	a.vote.promised = s.ballot
+	if s.proposal != nil && s.ballot != a.vote.accepted {
 		a.vote.accepted, a.vote.value = s.ballot, s.proposal
 	}
 	if a.vote != before {
@@ -54,7 +55,8 @@ func (a *acceptor) save() {
 	s := &t.self.status
 	s.vote, s.isSaved = vote{}, false
 	t.isGrown = t.isGrown || a.vote.value != nil && a.vote.value.Grown
-	if a.seq++; t.config.Save == nil {
+	a.seq++
+	if t.config.Save == nil {
 		a.onSaved(a.seq)
 		return
 	}

@@ -46,7 +46,8 @@ func (p *planner) onAdopt(now bucket.Instant, s *Set) {
 	if s.Down == old.Down || s.Down.ID == "" {
 		return
 	}
-	if p.backoff = min(2*p.backoff, maxReturn); s.Down != p.lastDown || now.Sub(p.ailingAt) > forgiveAfter {
+	p.backoff = min(2*p.backoff, maxReturn)
+	if s.Down != p.lastDown || now.Sub(p.ailingAt) > forgiveAfter {
 		p.backoff = minReturn
 	}
 	p.lastDown, p.ailingAt = s.Down, now
@@ -223,7 +224,8 @@ func (p *planner) stepDown(now bucket.Instant) *Set {
 	}
 	s := t.set.successor()
 	if down.ID == "" {
-		if s.Down = (Voter{ID: worst.ID, Boot: worst.Boot}); p.isViable(now, s) {
+		s.Down = (Voter{ID: worst.ID, Boot: worst.Boot})
+		if p.isViable(now, s) {
 			return s
 		}
 		return nil

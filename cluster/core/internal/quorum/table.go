@@ -105,7 +105,8 @@ func (t *Table) appear(now bucket.Instant, p Peer) {
 		m.since, m.presumed, m.announced = now, m.counts || !p.Gateway, false
 		t.roster.setState(m, present)
 	}
-	if m.Peer = p; !p.Gateway {
+	m.Peer = p
+	if !p.Gateway {
 		m.lingersUntil = 0
 	}
 }
@@ -117,7 +118,8 @@ func (t *Table) disappear(now bucket.Instant, m *member, hearsHolder bool) {
 	if t.self.Gateway {
 		wasHeard = m.Gateway && hearsHolder || !m.Gateway && now.Sub(m.heardAt) < t.config.Fence+t.config.Call
 	}
-	switch m.since = now; {
+	m.since = now
+	switch {
 	case !m.status.isStopping && (!wasHeard || !m.Draining && !m.status.resigns):
 		t.roster.setState(m, missing)
 	case m.Gateway && !m.hasSpoken && !t.isVoter(m): // others may know better
@@ -227,7 +229,8 @@ func (t *Table) recount() {
 		if m.counts {
 			continue
 		}
-		if t.departures++; t.isVoter(m) && (!m.Draining || m.state == forgotten) {
+		t.departures++
+		if t.isVoter(m) && (!m.Draining || m.state == forgotten) {
 			t.excused = append(t.excused, m.ID)
 		}
 	}

@@ -117,7 +117,8 @@ func appendVoter(b []byte, v Voter) []byte {
 }
 
 func appendSet(b []byte, s *Set) []byte {
-	if b = appendUints(b, bit(s != nil)); s == nil {
+	b = appendUints(b, bit(s != nil))
+	if s == nil {
 		return b
 	}
 	b = appendUints(b, s.Origin, s.Forced, s.Number, uint64(s.Target), bit(s.Grown))
@@ -125,7 +126,8 @@ func appendSet(b []byte, s *Set) []byte {
 }
 
 func appendBallot(b []byte, v ballot) []byte {
-	if b = appendUints(b, v.round); v.round == 0 {
+	b = appendUints(b, v.round)
+	if v.round == 0 {
 		return b
 	}
 	return appendUints(appendID(b, v.id), v.boot)

@@ -94,7 +94,8 @@ func (c *call) setAccepted(accepted bool) {
 		if !accepted {
 			tokens = -tokens
 		}
-		if s.queued += tokens; !isRefundable(d) {
+		s.queued += tokens
+		if !isRefundable(d) {
 			*c.flow.backlog.of(s) += tokens
 		}
 	}

@@ -27,7 +27,8 @@ type history struct {
 
 // start notes a turn. Until a call completes, calls are assumed to last as long as the first has run.
 func (h *history) start(now bucket.Instant) {
-	if h.running++; h.running == 1 {
+	h.running++
+	if h.running == 1 {
 		h.busySince = now
 	}
 	if !h.measured {

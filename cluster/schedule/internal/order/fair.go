@@ -94,7 +94,8 @@ func (q *fairQueue) push(c *call) {
 
 func (q *fairQueue) remove(now bucket.Instant, c *call) {
 	f, p := c.flow, c.flow.priority
-	if f.waiters.remove(&c.position); f.waiters.len() > 0 {
+	f.waiters.remove(&c.position)
+	if f.waiters.len() > 0 {
 		f.reorder()
 		return
 	}

@@ -39,7 +39,8 @@ func (h *heap[T]) remove(position *int) {
 	i, n := *position-1, h.len()-1
 	last := h.entries[n]
 	h.entries[n], *position = entry[T]{}, 0
-	if h.entries = h.entries[:n]; i < n {
+	h.entries = h.entries[:n]
+	if i < n {
 		h.sift(i, last)
 	}
 }

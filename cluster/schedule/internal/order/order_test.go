@@ -133,7 +133,8 @@ func TestRaisedLimitRefillsAnEmptyBucket(t *testing.T) {
 		for _, restarts := range []bool{false, true} {
 			simulate(t, func(w *world) {
 				w.start(1, ask("old", "1/h", 1))
-				if w.run(time.Second); restarts {
+				w.run(time.Second)
+				if restarts {
 					w.Scheduler = New()
 				}
 				j := ask("new", "10/s burst 1", 1)

@@ -45,8 +45,11 @@ func (s *Scheduler) screenArrivals(now bucket.Instant) {
 			s.reject(now, c, Full, retry)
 		} else if retry, late := s.peek.isLate(c, c != c.flow.waiters.first()); late {
 			s.reject(now, c, TooLate, retry)
-		} else if c.setAccepted(true); c.isUnsure() && now.Sub(c.since)-c.Age < turnTimeout {
-			again = append(again, c)
+		} else {
+			c.setAccepted(true)
+			if c.isUnsure() && now.Sub(c.since)-c.Age < turnTimeout {
+				again = append(again, c)
+			}
 		}
 	}
 	for _, c := range again[max(len(again)-maxRescreened, 0):] {

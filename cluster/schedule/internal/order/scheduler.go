@@ -96,7 +96,8 @@ func (s *Scheduler) Checked(now bucket.Instant, id ID, took bool, decisions []bu
 			s.retryAt = after(now, min(max(d.RetryAfter, time.Millisecond), peekEvery))
 		}
 	}
-	if c.took = took; took {
+	c.took = took
+	if took {
 		s.move(now, c, running)
 	} else {
 		s.Leave(now, id)
@@ -106,7 +107,8 @@ func (s *Scheduler) Checked(now bucket.Instant, id ID, took bool, decisions []bu
 // Done ends a call, and bills its tenant for the used tokens, in the order of Demands. Missing amounts count as estimated.
 func (s *Scheduler) Done(now bucket.Instant, id ID, used []int64) {
 	c := s.hear(now, id)
-	if s.retryAt = 0; c == nil || !c.hasTurn() {
+	s.retryAt = 0
+	if c == nil || !c.hasTurn() {
 		return
 	}
 	used, took := used[:min(len(used), len(c.parts))], now.Sub(c.given)
@@ -186,7 +188,8 @@ func (s *Scheduler) enqueue(now bucket.Instant, c *call) {
 		return
 	}
 	returns := c.Rejoined || c.state == skipped
-	if s.move(now, c, waiting); returns {
+	s.move(now, c, waiting)
+	if returns {
 		c.setAccepted(true)
 		return
 	}
@@ -212,7 +215,8 @@ func (s *Scheduler) move(now bucket.Instant, c *call, to state) {
 		c.countTurn(-1)
 	case detached:
 	}
-	switch c.state = to; to {
+	c.state = to
+	switch to {
 	case waiting:
 		s.queue.push(c)
 	case skipped:

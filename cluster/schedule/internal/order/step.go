@@ -78,7 +78,8 @@ func (s *Scheduler) Step(now bucket.Instant) Effects {
 func (s *Scheduler) expire(now bucket.Instant) {
 	for c := s.offered.first(); c != nil && now.Sub(c.given) >= turnTimeout; c = s.offered.first() {
 		s.move(now, c, running)
-		if s.peek.due = now; s.silenceOf(c.ID.Node) == nil {
+		s.peek.due = now
+		if s.silenceOf(c.ID.Node) == nil {
 			s.silent = append(s.silent, &silence{node: c.ID.Node, until: after(now, silenceLasts)})
 		}
 	}
@@ -89,7 +90,8 @@ func (s *Scheduler) expire(now bucket.Instant) {
 		s.forget(now, c)
 	}
 	for key, b := range s.supplies {
-		if b.learner.relax(now, b.latest.Limit.Per); b.calls == 0 && now.Sub(b.lastUsed) >= retention {
+		b.learner.relax(now, b.latest.Limit.Per)
+		if b.calls == 0 && now.Sub(b.lastUsed) >= retention {
 			delete(s.supplies, key)
 		}
 	}

@@ -56,7 +56,8 @@ func (b *tokens) take(now bucket.Instant, l bucket.Limit, cost int64) (d bucket.
 		return d
 	}
 	if old := b.plan; old == nil || !old.Is(&l) {
-		if b.plan, _ = limit.NewPlan(l, time.Unix(0, 0)); old != nil {
+		b.plan, _ = limit.NewPlan(l, time.Unix(0, 0))
+		if old != nil {
 			b.waiver = b.Convert(now, old, b.plan, b.waiver)
 		}
 	}
@@ -164,7 +165,8 @@ func (w *world) step() {
 func (w *world) check(j *job, g Grant) {
 	d := w.ours.take(w.now, g.Limit, g.Cost)
 	w.send(func() {
-		if w.Checked(w.now, j.ID, d.Allowed, []bucket.Decision{d}); d.Allowed {
+		w.Checked(w.now, j.ID, d.Allowed, []bucket.Decision{d})
+		if d.Allowed {
 			w.forward(j, g)
 			return
 		}
@@ -205,7 +207,8 @@ func (w *world) forward(j *job, g Grant) {
 		}
 		w.Observe(w.now, j.ID, f)
 		w.Done(w.now, j.ID, []int64{used})
-		if delete(w.jobs, j.ID); j.loops {
+		delete(w.jobs, j.ID)
+		if j.loops {
 			w.start(1, *j)
 		}
 	})

@@ -125,7 +125,8 @@ func exported(t *testing.T) vocabulary {
 	t.Helper()
 	v := vocabulary{"up": nil, "ALERTS": {"alertname", "alertstate"}}
 	for _, m := range metrics.All() {
-		if v[m.Name] = m.Labels; m.Kind == metrics.Histogram {
+		v[m.Name] = m.Labels
+		if m.Kind == metrics.Histogram {
 			v[m.Name+"_bucket"] = append(slices.Clone(m.Labels), "le")
 			v[m.Name+"_sum"], v[m.Name+"_count"] = m.Labels, m.Labels
 		}

@@ -44,7 +44,8 @@ func TestSamplesDenyAnonymous(t *testing.T) {
 	credential, found := regexp.MustCompile(`upstream_key:|upstream_tls:|(?is:headers:.*(authorization|key|token)"?:)|_HEADERS_`), 0
 	for name, text := range texts {
 		if strings.Contains(text, "upstreams:") && credential.MatchString(text) {
-			if found++; !strings.Contains(text, "anonymous: deny") {
+			found++
+			if !strings.Contains(text, "anonymous: deny") {
 				t.Errorf("%s has a credential, and does not say anonymous: deny", name)
 			}
 		}

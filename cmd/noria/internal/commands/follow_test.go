@@ -57,7 +57,8 @@ func TestFollowThroughRestart(t *testing.T) {
 		if seen[id] {
 			t.Errorf("told twice: %s", line)
 		}
-		if seen[id] = true; e.Kind == cluster.EventJoined && e.Member == "a" {
+		seen[id] = true
+		if e.Kind == cluster.EventJoined && e.Member == "a" {
 			joined++
 		}
 	}

@@ -93,7 +93,8 @@ func (d supportDesk) annGets(statuses ...int) {
 		if err != nil {
 			d.t.Fatal(err)
 		}
-		if res.Body.Close(); res.StatusCode != want {
+		res.Body.Close()
+		if res.StatusCode != want {
 			d.t.Fatalf("request %d of ann gets %s, want %d", i+1, res.Status, want)
 		}
 	}

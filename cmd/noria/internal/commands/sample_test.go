@@ -36,7 +36,8 @@ func TestSampleAtOnce(t *testing.T) {
 					return
 				}
 				defer res.Body.Close()
-				if body, _ := io.ReadAll(res.Body); res.StatusCode != http.StatusOK {
+				body, _ := io.ReadAll(res.Body)
+				if res.StatusCode != http.StatusOK {
 					t.Errorf("%s of %s: %d %s", call[0], user, res.StatusCode, body)
 				}
 			})

@@ -95,7 +95,8 @@ func startLive(t *testing.T, w *secretWorld) *liveNode {
 	}))
 	t.Cleanup(collector.Close)
 	for _, s := range w.secrets() {
-		if text := s.good; s.inFile && !s.refused {
+		text := s.good
+		if s.inFile && !s.refused {
 			n.write(n.path(s.name), text)
 		}
 	}

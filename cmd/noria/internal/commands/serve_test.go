@@ -184,7 +184,8 @@ func TestStopWaitsForModel(t *testing.T) {
 		r.stop()
 		r.line(r.err, "waiting for LLM responses")
 		if isForced {
-			if r.stop(); r.wait() != cli.StatusFailed {
+			r.stop()
+			if r.wait() != cli.StatusFailed {
 				t.Error("the second signal did not abort the stop")
 			}
 			close(over)

@@ -189,7 +189,8 @@ func missingText(members []cluster.Presence) string {
 		if m.Role == cluster.RoleGateway {
 			continue
 		}
-		if holders++; isMissing {
+		holders++
+		if isMissing {
 			missingHolders++
 		}
 	}

@@ -62,7 +62,8 @@ func TestStatusWithoutQuorum(t *testing.T) {
 		"returned without its disk":          {Outage: 1, State: &cluster.StateStatus{}, Members: make([]cluster.MemberStatus, 2)},
 	} {
 		var b strings.Builder
-		if statusText(false, s)(&b); !strings.Contains(b.String(), expected) {
+		statusText(false, s)(&b)
+		if !strings.Contains(b.String(), expected) {
 			t.Errorf("expected %q in %s", expected, &b)
 		}
 	}

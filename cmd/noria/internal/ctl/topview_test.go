@@ -115,7 +115,8 @@ func TestTopAfterRestart(t *testing.T) {
 	told := len(s.told)
 	s.Update(outage{errors.New("gone"), time.Unix(0, 0)})
 	s.take(said{event: "events", told: append([]console.Told{}, s.told...)})
-	if s.take(said{event: "events", told: []console.Told{{Event: cluster.Event{Node: "ams-1", Seq: 99}, Text: "new"}}}); len(s.told) != told+1 {
+	s.take(said{event: "events", told: []console.Told{{Event: cluster.Event{Node: "ams-1", Seq: 99}, Text: "new"}}})
+	if len(s.told) != told+1 {
 		t.Errorf("%d events are told, want %d", len(s.told), told+1)
 	}
 }

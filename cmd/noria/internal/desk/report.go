@@ -58,7 +58,8 @@ func (f *reportFlags) run(cmd *cobra.Command, c *client, limit string, parts sel
 	var r callers.Report
 	var body []byte
 	err := c.get(cmd.Context(), adminapi.PathReport, query, ctl.Decoder(func(text []byte) (err error) {
-		if body = text; c.node.Out.Format == "json" { // the rows are printed as they came
+		body = text
+		if c.node.Out.Format == "json" { // the rows are printed as they came
 			return json.Unmarshal(text, &struct {
 				*callers.Report
 				Rows []struct{} `json:"rows"`
@@ -77,7 +78,8 @@ func (f *reportFlags) run(cmd *cobra.Command, c *client, limit string, parts sel
 	default:
 		writeReport(c.p.Stdout, &r)
 	}
-	if c.warn(r.Notes...); r.Next != "" && c.node.Out.Format != "json" {
+	c.warn(r.Notes...)
+	if r.Next != "" && c.node.Out.Format != "json" {
 		fmt.Fprintf(c.p.Stderr, "For the next page, add --after %s\n", cli.Printable(r.Next))
 	}
 	if err == nil && !r.Complete {

@@ -115,7 +115,8 @@ Changes are applied in atomic batches of %s.`, cli.Count(callers.MaxChanges)),
 			return err
 		}
 		r, err := c.importChanges(cmd.Context(), changes)
-		if c.warnOfEach(r.Warnings); err != nil {
+		c.warnOfEach(r.Warnings)
+		if err != nil {
 			return err
 		}
 		return c.print(r, func(w io.Writer) {
@@ -161,7 +162,8 @@ func (c *client) importChanges(ctx context.Context, changes []callers.Change) (r
 			}
 			return isOver
 		})
-		if r.Ended += len(ended) - skipped; len(batch) == 0 {
+		r.Ended += len(ended) - skipped
+		if len(batch) == 0 {
 			continue
 		}
 		var made callers.ChangeResult

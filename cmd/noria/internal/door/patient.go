@@ -102,7 +102,8 @@ func (w *waiting) Read(b []byte) (int, error) {
 	switch {
 	case n > 0 && w.stage.Load() == silent:
 		w.stage.Store(header)
-		if late := w.Conn.SetReadDeadline(time.Now().Add(w.then)); err == nil {
+		late := w.Conn.SetReadDeadline(time.Now().Add(w.then))
+		if err == nil {
 			err = late
 		}
 	case err != nil && w.stage.Load() == header && errors.Is(err, os.ErrDeadlineExceeded):

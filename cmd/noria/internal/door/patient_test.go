@@ -205,7 +205,8 @@ type joining struct {
 
 // Write implements io.Writer.
 func (j *joining) Write(b []byte) (int, error) {
-	if j.writes++; j.writes == 2 {
+	j.writes++
+	if j.writes == 2 {
 		j.held = append(j.held, b...)
 		return len(b), nil
 	}

@@ -189,7 +189,8 @@ func (f *Fleet) Settings(i int) settings.Settings {
 		Name: "node-" + strconv.Itoa(i+1), Label: "fleet", MaxKeys: 1_000_000,
 		PeerWait: f.peerWait, Drain: settings.Drain{Timeout: 5 * time.Second, Old: settings.Unsaid}, Front: f.front, Policy: f.policy, Telemetry: f.telemetry, Bounds: settings.UsualBounds(),
 	}
-	if s.Role = cluster.RoleHolder; i >= f.Nodes {
+	s.Role = cluster.RoleHolder
+	if i >= f.Nodes {
 		s.Role = cluster.RoleGateway
 	}
 	for id, one := range settings.PortTable() {

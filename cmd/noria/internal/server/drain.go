@@ -80,7 +80,8 @@ func (d *drain) run(ctx context.Context) {
 	d.finishRequests(ctx, handed)
 	d.settle(ctx)
 	finishing.Done()
-	if <-handed; finishing.IsNeeded() {
+	<-handed
+	if finishing.IsNeeded() {
 		s.log.Info("all holders are stopping, waiting for requests on other nodes", "node", s.Settings.Name)
 		d.extendWhile(ctx, finishing.IsNeeded, d.latest.Add(-d.reserve/2))
 	}
@@ -109,7 +110,8 @@ func (d *drain) finishRequests(ctx context.Context, handed <-chan struct{}) {
 	awaitClosed(ctx, closed, earlier(usualEnd, callsEnd)) // open connections may still bring calls
 	if d.hasCalls() {
 		s.log.Info("waiting for LLM responses", "node", s.Settings.Name, "call_count", s.gateway.ModelCalls())
-		if d.extendWhile(ctx, d.hasCalls, callsEnd); d.hasCalls() {
+		d.extendWhile(ctx, d.hasCalls, callsEnd)
+		if d.hasCalls() {
 			cut()
 		}
 		awaitClosed(ctx, closed, time.Now().Add(min(flushWait, d.reserve/8)))

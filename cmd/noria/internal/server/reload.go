@@ -36,7 +36,8 @@ func (r *reloader) run(ctx context.Context, s *Server) error {
 	r.was.Warn(r.log)
 	files := watch.NewListed(strict.MaxText, func(paths []string, contents [][]byte) error {
 		now, before := settings.ConfigText{Path: r.path, Files: paths, Texts: contents}, r.was.Text
-		if r.was.Text = (settings.ConfigText{}); now.Equal(before) {
+		r.was.Text = (settings.ConfigText{})
+		if now.Equal(before) {
 			return nil
 		}
 		defer r.warnOfOrphans(ctx, s, s.admit.Current().Policy)

@@ -49,7 +49,8 @@ func (g *Guard) confine(ctx context.Context, r *bucket.Request) error {
 		if amount.Burst == 0 {
 			continue
 		}
-		if isCounted = true; !refillsAlike(amount, r.Limit) {
+		isCounted = true
+		if !refillsAlike(amount, r.Limit) {
 			return forbidden(fmt.Sprintf("a check must use its limit, %q in billionths of a dollar, or an admin token", amount))
 		}
 	}

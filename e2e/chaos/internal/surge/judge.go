@@ -76,7 +76,8 @@ func (h *History) Judge() []Finding {
 	if h.Stopped {
 		return all
 	}
-	if all = append(all, h.judgeRecovery()); h.Load.Overload > 0 {
+	all = append(all, h.judgeRecovery())
+	if h.Load.Overload > 0 {
 		all = append(all, h.judgeThroughput())
 	}
 	if h.AuditErr != nil {

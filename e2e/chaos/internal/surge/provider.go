@@ -83,7 +83,8 @@ func (p *Provider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (p *Provider) charge(user int) (output int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.calls++; p.billed == nil {
+	p.calls++
+	if p.billed == nil {
 		p.billed = map[Budget]int64{}
 	}
 	output = 1 + p.calls%(maxOutput/2)

@@ -145,7 +145,8 @@ func (a *amender) conclude(res *http.Response, err error) (*http.Response, error
 	}
 	for _, field := range a.blamed {
 		mc := a.mc
-		if q := (quirk{strings.Clone(mc.request.Model), field}); field == maximumField && !mc.strict.isNewer {
+		q := (quirk{strings.Clone(mc.request.Model), field})
+		if field == maximumField && !mc.strict.isNewer {
 			mc.route.quirks.remove(q)
 		} else if mc.route.quirks.add(q, time.Now()) {
 			mc.plugin.services.Logger.Warn("upstream rejects a field that the gateway adds; avoiding it for this model",

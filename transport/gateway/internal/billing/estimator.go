@@ -82,7 +82,8 @@ func (e *estimator) conclude(ctx context.Context, r *llm.Result) {
 	case r.Exact && (l.Reserve != "strict" || l.OnDisconnect == "abort"):
 		mc.plugin.history.Record(e.subject(ctx), summarize(c, seen.Output, mc.request.Answers()))
 	case r.Basis == llm.Interrupted && mc.request.Stream:
-		if e.load(ctx); !seen.HasPromptUsage {
+		e.load(ctx)
+		if !seen.HasPromptUsage {
 			e.discountCacheHits(c)
 		}
 		c[usage.Reasoning] += e.hiddenReasoning(c, seen)

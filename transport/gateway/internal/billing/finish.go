@@ -47,7 +47,8 @@ func (mc *modelCall) releaseFor(ctx context.Context, o *llm.Result) {
 // Conclude completes the result of mc, whose answer has ended. It charges only the received part of an incomplete answer if the
 // upstream failed or the gateway is stopping. Streams are always charged in this way.
 func (mc *modelCall) Conclude(ctx context.Context) {
-	if r := &mc.result; mc.isMetered {
+	r := &mc.result
+	if mc.isMetered {
 		if len(r.Parts) > 0 && !r.Exact && !mc.request.Stream && (mc.shared.IsBroken || mc.plugin.shutdown.isCut.Load()) {
 			perToken, output := max(mc.route.options.CharsPerToken, 1), &r.Parts[0].Counts[usage.Output]
 			*output = min(*output, (mc.shared.Received+perToken-1)/perToken)
@@ -96,7 +97,8 @@ func (mc *modelCall) logUsage(line *plugin.LogLine) {
 	line.Model = plugin.Clip(mc.model())
 	result := &mc.result
 	c := result.Counts()
-	if c.Add(&mc.objectCharges.charged); c != (usage.Counts{}) || mc.isMetered && mc.request.Endpoint != llm.Other {
+	c.Add(&mc.objectCharges.charged)
+	if c != (usage.Counts{}) || mc.isMetered && mc.request.Endpoint != llm.Other {
 		line.Tokens = &plugin.LogTokens{Input: c.InputTokens(), Cached: c[usage.Cached], Output: c.OutputTokens(), Estimated: len(result.Parts) > 0 && !result.Exact}
 		line.Service = plugin.Clip(result.ServiceTier)
 	}
@@ -114,7 +116,8 @@ func (mc *modelCall) logMoney(line *plugin.LogLine) {
 		line.Reserved = money.Format(amount)
 	}
 	if mc.isMoneyDenial {
-		if line.NeededUSD = money.Format(*line.Needed); line.Remains != nil {
+		line.NeededUSD = money.Format(*line.Needed)
+		if line.Remains != nil {
 			line.RemainsUSD = money.Format(*line.Remains)
 		}
 		line.Needed, line.Remains = nil, nil

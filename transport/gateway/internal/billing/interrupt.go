@@ -44,7 +44,8 @@ func (mc *modelCall) detach(r *http.Request) *http.Request {
 	} else {
 		ctx, l.cancel = context.WithCancel(context.WithoutCancel(client))
 	}
-	if l.ended = ctx.Done(); (l.drains || mc.strict.isOn && !mc.request.Stream) && client.Err() == nil {
+	l.ended = ctx.Done()
+	if (l.drains || mc.strict.isOn && !mc.request.Stream) && client.Err() == nil {
 		l.finishWait = mc.shared.Route.Timeout + time.Second // the route's own timeout comes first
 	}
 	l.unwatch = context.AfterFunc(client, func() {
@@ -109,7 +110,8 @@ func (l *clientLink) hasLeft() bool { return l != nil && errors.Is(l.client.Err(
 
 // readOn reads the rest of the answer after the client has left, if the usage is about to come.
 func (l *clientLink) readOn(mayDrain bool) {
-	if l.leave(mayDrain); l.isReadingOn {
+	l.leave(mayDrain)
+	if l.isReadingOn {
 		_, _ = io.Copy(io.Discard, l.meter.Load()) // the meter has the result in any case
 	}
 }

@@ -37,7 +37,8 @@ type objectCharges struct {
 // for some of them. A later call with the final result records nothing more.
 func (mc *modelCall) book(ctx context.Context, r *llm.Result) {
 	b := &mc.objectCharges
-	if ctx = context.WithoutCancel(ctx); !b.isDone {
+	ctx = context.WithoutCancel(ctx)
+	if !b.isDone {
 		switch {
 		case !mc.rules.countsTokens:
 		case r.File != "" || mc.request.Batch == llm.UploadsPart:
@@ -49,7 +50,8 @@ func (mc *modelCall) book(ctx context.Context, r *llm.Result) {
 		case r.Work != nil:
 			b.isDone = true
 			due, err := mc.plugin.objects.Start(ctx, mc.owner(ctx), mc.pricer.recordedModel(r), keysOf(mc.payingLimits()), r)
-			if mc.noteError(err); due.Charge != r.Counts() {
+			mc.noteError(err)
+			if due.Charge != r.Counts() {
 				b.instead = []llm.Part{{Counts: due.Charge}}
 			}
 			due.Charge = usage.Counts{} // the reservations are settled with it
@@ -186,13 +188,15 @@ func (mc *modelCall) prepareBatch(ctx context.Context) {
 		if err == nil && len(files) < len(c.Files) && mc.route.countsTokens {
 			err = errUnknownFile
 		}
-		if mc.noteError(err); len(files) > 0 {
+		mc.noteError(err)
+		if len(files) > 0 {
 			c.Prompt = 0
 		}
 		sum := c.Estimate()
 		for i := range files {
 			sum.Add(&files[i].Estimate)
-			if model := files[i].Model; c.Model == "" {
+			model := files[i].Model
+			if c.Model == "" {
 				c.Model = model
 			} else if model != "" && !slices.Contains(c.Models, model) && len(c.Models) < llm.MaxModels-1 {
 				c.Models = append(c.Models, model)

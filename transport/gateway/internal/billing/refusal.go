@@ -95,7 +95,8 @@ const levelWait = 100 * time.Millisecond
 func (mc *modelCall) explainBudget(ctx context.Context, f *problem.Problem, by int) {
 	a, l := &mc.shared.Verdict().Applied[by], &mc.shared.Verdict().Limits[by]
 	d, cost := &a.Decision, money.Format(l.Request.Cost)
-	switch f.Limit = money.FormatLimit(a.Limit); {
+	f.Limit = money.FormatLimit(a.Limit)
+	switch {
 	case a.Limit.Window == bucket.DenyAll, d.Shed:
 		return
 	case d.Undecided:

@@ -74,7 +74,8 @@ func (s *sizer) cost(l *verdict.Limit) (cost int64, isFree bool) {
 	switch {
 	case mc.request.Endpoint == llm.Unknown && !mc.request.IsBatch() && most > burst:
 		// The body may be no prompt at all. The whole burst would rarely be available.
-		if c[usage.Input] = 0; mc.strict.isOn {
+		c[usage.Input] = 0
+		if mc.strict.isOn {
 			cost, _ = mc.pricer.mostCost(l, &c)
 		}
 		return max(cost, burst/2), isFree

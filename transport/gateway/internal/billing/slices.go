@@ -148,13 +148,15 @@ func (s *slicer) onRefusal(t *topUp, mustWait bool) {
 // recordRefusal records s.refused for the access log and the support desk.
 func (s *slicer) recordRefusal(reason string) {
 	mc, t := s.mc, s.refused
-	if mc.shared.Log.Reason, mc.shared.Log.DeniedBy = reason, t.DeniedBy; t.by < 0 {
+	mc.shared.Log.Reason, mc.shared.Log.DeniedBy = reason, t.DeniedBy
+	if t.by < 0 {
 		return
 	}
 	if a := &t.verdict.Applied[t.by]; !a.Decision.Degraded {
 		what, amount, state := "Rate limit", a.Limit.String(), ""
 		if l := &t.verdict.Limits[t.by]; l.Unit == verdict.Money {
-			if what, amount = "Budget", money.FormatLimit(a.Limit); a.Limit.Burst > 0 {
+			what, amount = "Budget", money.FormatLimit(a.Limit)
+			if a.Limit.Burst > 0 {
 				state = ": " + mc.describeBudget(mc.link.client, &a.Decision, &l.Request)
 			}
 		}

@@ -171,7 +171,8 @@ func (a *sliceAccount) settleUsed(k *settle.Settler, used int64) {
 
 // pay returns the settlement of one, which pays up to due.
 func (a *sliceAccount) pay(one slice, due int64) settle.Charge {
-	if one.Cost = min(max(due, 0), one.Cost); one.isUnsure {
+	one.Cost = min(max(due, 0), one.Cost)
+	if one.isUnsure {
 		one.Cost = 0
 	}
 	a.paid += one.Cost
@@ -184,7 +185,8 @@ func (s *slicer) closeSlices(o *llm.Result) (due []settle.Charge) {
 	if s == nil {
 		return nil
 	}
-	if s.next = noMoreSlices; s.pending != nil {
+	s.next = noMoreSlices
+	if s.pending != nil {
 		timer := time.AfterFunc(settle.DegradedWait, s.pending.cancel)
 		s.takeTopUp(true)
 		timer.Stop()

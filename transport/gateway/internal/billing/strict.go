@@ -63,7 +63,8 @@ func (mc *modelCall) boundOutput(r *http.Request) {
 	if !mc.isSigned(r) {
 		b.maximum = mc.request.WriteMaximum()
 	}
-	if b.isEndless = b.maximum == 0 && !mc.request.Background; b.maximum > 0 {
+	b.isEndless = b.maximum == 0 && !mc.request.Background
+	if b.maximum > 0 {
 		mc.editMaximum(r, mc.amender.modelRejects(maximumField))
 	}
 }
@@ -183,7 +184,8 @@ func (mc *modelCall) Reconsider(r *http.Request) (allowed bool, err error) {
 	}
 	for pause := firstReturnPoll; err == nil && mc.MayWait() && mc.shared.Waited < longest; pause = min(2*pause, lastReturnPoll) {
 		sleep.For(ctx, min(pause/2+rand.N(pause/2), longest-mc.shared.Waited)) //nolint:gosec // it only spreads the checks
-		if mc.shared.Waited = time.Since(began); ctx.Err() != nil {
+		mc.shared.Waited = time.Since(began)
+		if ctx.Err() != nil {
 			return false, nil //nolint:nilerr // the client is gone, so the denial stands
 		}
 		mc.sizer.replan(ctx)

@@ -39,7 +39,8 @@ func (p *Buffer) Open(unedited bool) (io.ReadCloser, error) {
 	}
 	parts, at := make([]io.Reader, 0, 5), int64(p.Edit.Skip)
 	for _, e := range edits {
-		if begin := int64(p.Edit.Skip + e.At); e.Text != "" {
+		begin := int64(p.Edit.Skip + e.At)
+		if e.Text != "" {
 			parts, at = append(parts, io.NewSectionReader(all, at, begin-at), strings.NewReader(e.Text)), begin+int64(e.Over)
 		}
 	}

@@ -72,7 +72,8 @@ func (b *Store) openAccount(o owner) *ownerAccount {
 func (b *Store) closeAccount(h *ownerAccount) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if h.buffers--; h.buffers == 0 {
+	h.buffers--
+	if h.buffers == 0 {
 		delete(b.accounts, h.owner)
 	}
 }

@@ -46,7 +46,8 @@ func checkUntil(ctx context.Context, l Limiter, rs []bucket.Request, isDone func
 		if err != nil || isDone(ds) {
 			return ds, err
 		}
-		if sleep.For(ctx, retryPause); ctx.Err() != nil {
+		sleep.For(ctx, retryPause)
+		if ctx.Err() != nil {
 			return nil, fmt.Errorf("wait for the holders of %d buckets: %w", len(rs), ctx.Err())
 		}
 	}

@@ -42,7 +42,8 @@ func (h Hint) Raise(ctx context.Context, l Limiter, now time.Time, key string, v
 		h.stored = 0
 	}
 	more := hintRequest(key, newest, bucket.MaxCost, min(value, bucket.MaxCost)-h.stored)
-	if more.ID = strconv.FormatInt(h.stored, 10); more.Cost > 0 {
+	more.ID = strconv.FormatInt(h.stored, 10)
+	if more.Cost > 0 {
 		_, _ = l.CheckAll(ctx, []bucket.Request{hintRequest(payer, newest, maxRaised, 1), more}) // it stays as it was
 	}
 }

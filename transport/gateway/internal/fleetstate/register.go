@@ -61,7 +61,8 @@ func (r Register) Write(ctx context.Context, l Limiter, value int64, payer strin
 		return
 	}
 	rs := []bucket.Request{hintRequest(r.key, r.generation, bucket.MaxQuota, next-r.stored)}
-	if rs[0].ID = strconv.FormatInt(r.stored, 10); r.stored == 0 {
+	rs[0].ID = strconv.FormatInt(r.stored, 10)
+	if r.stored == 0 {
 		rs = append(rs, hintRequest(payer, r.generation, maxAdded, 1))
 	}
 	_, _ = l.CheckAll(ctx, rs) // after an error, the old value stays

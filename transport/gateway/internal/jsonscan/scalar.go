@@ -37,7 +37,8 @@ func (s *Scanner[K]) readHexDigit(b byte, to Handler[K]) bool {
 		return false
 	}
 	s.hex = s.hex<<4 | rune(d)
-	if s.digits++; s.digits < 4 {
+	s.digits++
+	if s.digits < 4 {
 		return true
 	}
 	s.state = inString

@@ -130,7 +130,8 @@ func (f *Finder) readData(text []byte) {
 			*m = message{rule: f.rule, isEvent: f.events, isOpen: true, isLast: f.rule == AtObject, scan: jsonscan.Scanner[field]{Lenient: true}}
 		}
 		text = m.scan.Feed(text, m)
-		if m.isSkipped = m.isOpen && m.scan.IsStopped(); !m.isOpen && m.isLast {
+		m.isSkipped = m.isOpen && m.scan.IsStopped()
+		if !m.isOpen && m.isLast {
 			f.left--
 		}
 	}
@@ -142,7 +143,8 @@ func (f *Finder) readOutside(b byte) {
 	case b <= ' ':
 	case f.rule == AtResponse: // the brackets and commas of a batch
 	case f.events && b == doneMark[m.matched]:
-		if m.matched++; m.matched == len(doneMark) {
+		m.matched++
+		if m.matched == len(doneMark) {
 			f.left, m.isSkipped = 0, true
 		}
 	default:

@@ -146,7 +146,8 @@ func sessionLabel(u *upstream.Server) string {
 // upstream is gone, any other upstream may get the request. That one answers with a 404, and the client starts a new session.
 func (rc *rpcCall) followSession(r *http.Request) {
 	id := r.Header.Get(sessionHeader)
-	if rc.links.session = id; id == "" {
+	rc.links.session = id
+	if id == "" {
 		return
 	}
 	for i, u := range rc.Request.Pool.Servers() {

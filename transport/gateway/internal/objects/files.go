@@ -20,7 +20,8 @@ func (b *Book) AddFile(ctx context.Context, o Owner, id string, f *File, isPart 
 	keys := []string{fleetstate.Key("file", id)}
 	return b.update(ctx, o.payer(), keys, nil, func(c *fleetstate.Txn) error {
 		r := record{c, keys[0]}
-		if r.start(f.Model); isPart {
+		r.start(f.Model)
+		if isPart {
 			r.add(estimatedCell, &f.Estimate)
 		} else {
 			r.raise(estimatedCell, &f.Estimate)

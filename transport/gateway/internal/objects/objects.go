@@ -186,7 +186,8 @@ func (b *Book) Start(ctx context.Context, o Owner, model string, buckets []strin
 			parent.start(model)
 		}
 		if r.Basis == llm.Reported {
-			if parent.add(childrenCells, &changed.Charge); parent != own {
+			parent.add(childrenCells, &changed.Charge)
+			if parent != own {
 				parent.add(chargedCell, &changed.Charge)
 			}
 		}

@@ -80,7 +80,8 @@ func TestReadersAtOnce(t *testing.T) {
 		for i := range 30 {
 			readers.Go(func() { sum.Add(f.read(i%3, ann(), "/v1/responses/r", total("r", int64(1000+i%7*100)))) })
 		}
-		if readers.Wait(); sum.Load() != 1600-500 {
+		readers.Wait()
+		if sum.Load() != 1600-500 {
 			t.Errorf("%d tokens are due, want the largest total of 1600 less the estimate of 500", sum.Load())
 		}
 	})

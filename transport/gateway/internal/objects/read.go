@@ -144,7 +144,8 @@ func (one claim) appendDues(dues []Due, c *fleetstate.Txn) []Due {
 	} else {
 		key := one.partKey(c)
 		seen := usage.Counts{usage.Input: c.Get(key + "input"), usage.Output: c.Get(key + "output")}
-		if due.Charge = Growth(&seen, &one.Counts); seen != (usage.Counts{}) {
+		due.Charge = Growth(&seen, &one.Counts)
+		if seen != (usage.Counts{}) {
 			clear(due.Charge[usage.Seconds:])
 		}
 		c.Raise(key+"input", max(one.Counts.InputTokens(), 1-min(one.Counts.OutputTokens(), 1))) // at least one cell shows that it was seen
@@ -157,7 +158,8 @@ func (one claim) appendDues(dues []Due, c *fleetstate.Txn) []Due {
 	parent := record{c, one.parent}
 	sum := parent.add(one.class, &due.Charge)
 	outer := parent.reach(&sum, one.own == "" && one.IsFinal && one.IsAlone)
-	if outer.Maker, outer.Region = one.Model, one.Region; one.own == "" {
+	outer.Maker, outer.Region = one.Model, one.Region
+	if one.own == "" {
 		return append(dues, outer)
 	}
 	due.Charge, outer.Charge = outer.Charge, usage.Counts{}

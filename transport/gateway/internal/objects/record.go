@@ -114,7 +114,8 @@ func (r record) isKnown() bool { return r.change.Get(r.key+knownCell) > 0 }
 
 // start records that work on the object starts. The first model stays.
 func (r record) start(model string) {
-	if model = model[:min(len(model), maxName)]; !r.isKnown() {
+	model = model[:min(len(model), maxName)]
+	if !r.isKnown() {
 		r.change.Raise(r.key+knownCell, int64(len(model))+1)
 		for i := 0; i*nameBytes < len(model); i++ {
 			var digits [8]byte
@@ -173,7 +174,8 @@ func Growth(charged, total *usage.Counts) (more usage.Counts) {
 	room := [...]int64{max(total.InputTokens()-charged.InputTokens(), 0), max(total.OutputTokens()-charged.OutputTokens(), 0)}
 	for k := range usage.Kinds {
 		more[k] = max(total[k]-charged[k], 0)
-		if side := min(k/usage.Output, 1); k < usage.Seconds {
+		side := min(k/usage.Output, 1)
+		if k < usage.Seconds {
 			more[k] = min(more[k], room[side])
 			room[side] -= more[k]
 		}

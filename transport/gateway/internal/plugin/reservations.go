@@ -41,7 +41,8 @@ func (rs *Reservations) Plan() {
 		if rs.ID == "" {
 			rs.ID = rs.services.NextID()
 		}
-		if l.Request.Reserve, l.Request.ID = settle.SpendLifetime, rs.ID; l.Unit == verdict.Slots {
+		l.Request.Reserve, l.Request.ID = settle.SpendLifetime, rs.ID
+		if l.Unit == verdict.Slots {
 			l.Request.Reserve = SlotLifetime
 		}
 	}

@@ -98,7 +98,8 @@ func (w *Watcher) Use(v *admit.Version) {
 	for _, l := range v.Policy.Limits {
 		for _, percent := range l.Thresholds {
 			c := counter{l.Name, percent}
-			if limits[l.StoredName()] = l; len(limits) > maxCounted {
+			limits[l.StoredName()] = l
+			if len(limits) > maxCounted {
 				c = counter{}
 			}
 			fired[c] = w.fired[c] // a counter exists before its first report, or Prometheus would miss that one

@@ -72,7 +72,8 @@ func (r *receiver) dial(context.Context, string, string) (net.Conn, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	answer := r.answers[min(len(r.times), len(r.answers)-1)]
-	if r.times = append(r.times, time.Now()); answer == unreachable {
+	r.times = append(r.times, time.Now())
+	if answer == unreachable {
 		return nil, errors.New("connection refused")
 	}
 	ours, theirs := net.Pipe()
@@ -159,7 +160,8 @@ func TestQueueIsBounded(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		r.Flush(ctx)
-		if r.want(figures.Webhook{Pending: maxPending, Dropped: 3}); len(r.times) != maxAttempts {
+		r.want(figures.Webhook{Pending: maxPending, Dropped: 3})
+		if len(r.times) != maxAttempts {
 			t.Errorf("%d requests ran at the same time, want %d", len(r.times), maxAttempts)
 		}
 	})
@@ -172,7 +174,8 @@ func TestFlushEndsThePause(t *testing.T) {
 		r.Send("2", nil)
 		time.Sleep(time.Second) // of the bubble's clock
 		began := time.Now()
-		if r.Flush(t.Context()); time.Since(began) > time.Second {
+		r.Flush(t.Context())
+		if time.Since(began) > time.Second {
 			t.Errorf("Flush took %v", time.Since(began))
 		}
 		r.want(figures.Webhook{Delivered: 1, Dropped: 1, Failed: 3})
