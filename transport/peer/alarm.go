@@ -6,31 +6,34 @@ import (
 	"time"
 )
 
-// tick is the granularity of deadlines: an ask ends up to this much after its Wait or Most. A smaller one wakes the
-// processor more often while peers are silent.
+// tick is the granularity of deadlines: a request ends up to this much after its Wait or Most. A
+// smaller one wakes the processor more often while peers are silent.
 const tick = 2 * time.Millisecond
 
-// While asks wait, the alarm runs at the interval stride. If the alarm is late by more than the duration slack, this
-// process counts as stalled by a busy machine. That time does not count as silence of peers, whose answers may be unread
-// in the sockets. Stalls extend an ask's deadline by at most stallMost, because its caller measures real time.
+// While requests wait, the alarm runs every checkInterval. If it is more than stallThreshold late,
+// this process counts as stalled. That time does not count as silence of peers, whose responses may
+// be unread in the sockets. Stalls extend a deadline by at most maxStallExtension, because the
+// caller measures real time.
 const (
-	stride    = 10 * time.Millisecond
-	slack     = 2 * time.Millisecond
-	stallMost = 250 * time.Millisecond
+	checkInterval     = 10 * time.Millisecond
+	stallThreshold    = 2 * time.Millisecond
+	maxStallExtension = 250 * time.Millisecond
 )
 
-// alarm ends overdue asks on all links of a Transport, with one goroutine and one timer.
+// alarm ends overdue requests on all links of a Transport, with one goroutine and one timer.
 //
-// Each link has an instant before which none of its asks is due. Nearly always, the asks are answered long before that
-// instant, and only the instant changes. So an ask costs the alarm one comparison, and a link costs it one pass over its
-// asks per Wait. A timing wheel would insert and remove each ask. The timer stops when the last ask is answered, so at
-// moderate load it rarely fires.
+// Each link has an instant before which none of its requests is due. Nearly always, the requests
+// are answered long before that instant, and only the instant changes. So a request costs the alarm
+// one comparison, and a link costs it one pass over its requests per Wait. A timing wheel would
+// insert and remove each request. The timer stops when the last request is answered, so at moderate
+// load it rarely fires.
 //
-// Locks are taken in the order timerMu, mu. The caller of a method that takes timerMu holds no lock of a link.
+// Locks are taken in the order timerMu, mu. The caller of a method that takes timerMu holds no lock
+// of a link.
 type alarm struct {
 	time func() instant
 	next atomic.Int64 // when the links are due for a check, as an instant
-	busy atomic.Int64 // number of links with queued or unanswered asks
+	busy atomic.Int64 // number of links with queued or unanswered requests
 
 	timerMu sync.Mutex
 	timer   timer   // guarded by timerMu; nil before open and after close
@@ -66,8 +69,9 @@ func newAlarm(time func() instant) *alarm {
 	return a
 }
 
-// read reads the clock. The clock stops while the process is stalled, and it never steps back. A goroutine that runs after a
-// stall, but before the alarm, reads the instant at which the clock will continue.
+// read reads the clock. The clock stops while the process is stalled, and it never steps back. A
+// goroutine that runs after a stall, but before the alarm, reads the instant at which the clock
+// will continue.
 func (a *alarm) read() moment {
 	if s := a.span.Load(); s != nil {
 		// If the span is still the same, it also applied when the time was read.
@@ -84,8 +88,8 @@ func (a *alarm) read() moment {
 // clock returns the time since the Transport was made, without stalls.
 func (a *alarm) clock() instant { return a.read().now }
 
-// expect records when the alarm will run next, and returns the present instant. If the clock has stopped, the time
-// since it stopped is recorded as a stall.
+// expect records when the alarm will run next, and returns the current instant. If the clock has
+// stopped, the time since it stopped is recorded as a stall.
 func (a *alarm) expect(wake instant) (now instant) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -94,7 +98,7 @@ func (a *alarm) expect(wake instant) (now instant) {
 	m := s.at(a.time())
 	most := never
 	if wake != never {
-		most = after(max(wake, m.now), slack)
+		most = after(max(wake, m.now), stallThreshold)
 	}
 	a.span.Store(&span{stalled: m.stalled(), most: most})
 	return m.now
@@ -108,22 +112,23 @@ func (a *alarm) scheduleBy(due instant) {
 	a.timerMu.Lock()
 	defer a.timerMu.Unlock()
 	a.next.Store(min(int64(due), a.next.Load()))
-	if wake := min(due, a.clock()+stride); wake < a.wake {
+	if wake := min(due, a.clock()+checkInterval); wake < a.wake {
 		a.setTimer(wake)
 	}
 }
 
-// onLinkBusy records that an idle link has queued an ask. It must precede the ask's scheduleBy.
+// onLinkBusy records that an idle link has queued a request. It must precede the request's scheduleBy.
 func (a *alarm) onLinkBusy() { a.busy.Add(1) }
 
-// onLinkIdle records that a link has no asks left, and stops the timer after the last such link.
+// onLinkIdle records that a link has no requests left, and stops the timer after the last such link.
 func (a *alarm) onLinkIdle() {
 	if a.busy.Add(-1) > 0 {
 		return
 	}
 	a.timerMu.Lock()
 	defer a.timerMu.Unlock()
-	// A link that becomes busy meanwhile is either counted below, or its scheduleBy finds that next is never.
+	// A link that becomes busy meanwhile is either counted below, or its scheduleBy finds that next
+	// is never.
 	next := a.next.Swap(int64(never))
 	if a.busy.Load() > 0 {
 		a.next.Store(next)
@@ -164,13 +169,14 @@ func (a *alarm) close() {
 	}
 }
 
-// check ends the overdue asks of links, and sets the timer for the next check. It is called when the timer has fired.
+// check ends the overdue requests of links, and sets the timer for the next check. It is called
+// when the timer has fired.
 func (a *alarm) check(links func() []*link) {
 	a.timerMu.Lock()
 	m := a.read()
 	hasStalled := m.stalled() != a.stalled
 	a.stalled = m.stalled()
-	a.next.Store(int64(never)) // an ask that arrives while the links are checked lowers it again
+	a.next.Store(int64(never)) // a request that arrives while the links are checked lowers it again
 	a.timerMu.Unlock()
 
 	next := expireLinks(m, links(), hasStalled)
@@ -180,13 +186,13 @@ func (a *alarm) check(links func() []*link) {
 	next = min(next, instant(a.next.Load()))
 	a.next.Store(int64(next))
 	if next != never {
-		next = min(next, m.now+stride)
+		next = min(next, m.now+checkInterval)
 	}
 	a.setTimer(next)
 }
 
-// expireLinks ends the overdue asks of links and returns when to check again, rounded up to a whole tick. The argument
-// stalled is true if the clock has stopped since the last check.
+// expireLinks ends the overdue requests of links and returns when to check again, rounded up to a
+// whole tick. The argument stalled is true if the clock has stopped since the last check.
 func expireLinks(m moment, links []*link, stalled bool) instant {
 	next := never
 	for _, l := range links {

@@ -31,7 +31,7 @@ func TestStall(t *testing.T) {
 		stall, takes time.Duration
 		want         error
 	}{
-		{"a stall longer than the wait", 4 * slowWait, slowWait - stride, nil},
+		{"a stall longer than the wait", 4 * slowWait, slowWait - checkInterval, nil},
 		{"and a peer that is silent after it", 4 * slowWait, 2 * slowWait, cluster.ErrPeerSilent},
 		{"no stall", 0, 2 * slowWait, cluster.ErrPeerSilent},
 	} {
@@ -42,7 +42,7 @@ func TestStall(t *testing.T) {
 				if a := tellAndWait(f.peer, time.Second); a.Err != nil {
 					t.Fatalf("tell: %v", a.Err)
 				}
-				time.AfterFunc(stride/2, func() { ahead.Add(int64(c.stall)) })
+				time.AfterFunc(checkInterval/2, func() { ahead.Add(int64(c.stall)) })
 				took, err := f.ask(patientAsk())
 				if !errors.Is(err, c.want) || took > slowWait+2*tick {
 					t.Errorf("Ask = %v after %v without the stall, want %v", err, took, c.want)
@@ -68,18 +68,18 @@ func TestStallBeforeAlarm(t *testing.T) {
 		waits := cluster.NewAsk() // so that the alarm runs every stride
 		waits.Op, waits.Wait = cluster.OpTell, time.Hour
 		f.peer.Ask(waits)
-		time.Sleep(2*probing + stride/2)
+		time.Sleep(2*probeInterval + checkInterval/2)
 		ahead.Add(int64(longStall))
 		for _, probe := range []string{"the first", "the next"} {
-			if took, err := f.ask(patientAsk()); !errors.Is(err, cluster.ErrPeerSilent) || took < slowWait || took > slowWait+stride+tick {
+			if took, err := f.ask(patientAsk()); !errors.Is(err, cluster.ErrPeerSilent) || took < slowWait || took > slowWait+checkInterval+tick {
 				t.Errorf("%s Ask after a stall: %v after %v, want ErrPeerSilent after %v", probe, err, took, slowWait)
 			}
-			time.Sleep(2 * probing)
+			time.Sleep(2 * probeInterval)
 		}
 	})
 }
 
-// However often the process is stalled, an ask ends at most stallMost after its Wait or its Most.
+// However often the process is stalled, an ask ends at most maxStallExtension after its Wait or its Most.
 func TestStallsManyTimes(t *testing.T) {
 	const stall = 30 * time.Millisecond
 	for name, talks := range map[string]time.Duration{"a silent peer": 0, "a peer that sends other answers": 3 * slowMost} {
@@ -98,12 +98,12 @@ func TestStallsManyTimes(t *testing.T) {
 					select {
 					case <-a.Finished():
 						done = true
-					case <-time.After(stride / 2):
+					case <-time.After(checkInterval / 2):
 						ahead.Add(int64(stall))
 					}
 				}
-				took, most := f.a.alarm.time()-began, slowMost+stallMost
-				if !errors.Is(a.Err, cluster.ErrPeerSilent) || took < most || took > most+3*(stall+stride) {
+				took, most := f.a.alarm.time()-began, slowMost+maxStallExtension
+				if !errors.Is(a.Err, cluster.ErrPeerSilent) || took < most || took > most+3*(stall+checkInterval) {
 					t.Errorf("Ask: %v after %v of real time, want ErrPeerSilent after %v", a.Err, took, most)
 				}
 			})
@@ -114,18 +114,18 @@ func TestStallsManyTimes(t *testing.T) {
 // A stall before an ask does not shorten the measured round trip, whether the alarm runs before the answer or after it. So
 // the peer does not become near, and two batches may be unanswered.
 func TestStallIsNotNear(t *testing.T) {
-	for name, at := range map[string]time.Duration{"the alarm runs after the answer": 1, "the alarm runs before the answer": stride - 1} {
+	for name, at := range map[string]time.Duration{"the alarm runs after the answer": 1, "the alarm runs before the answer": checkInterval - 1} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				f, _ := slowFleet(t, stride/2)
+				f, _ := slowFleet(t, checkInterval/2)
 				ahead := f.skipClock()
 				if a := tellAndWait(f.peer, slowWait); a.Err != nil { // while an ask waits for slowWait, the alarm runs every stride
 					t.Fatalf("tell: %v", a.Err)
 				}
 				time.Sleep(at)
 				ahead.Add(int64(longStall))
-				if took, err := f.ask(patientAsk()); err != nil || took != stride/2 {
-					t.Fatalf("Ask: %v after %v, want an answer after %v", err, took, stride/2)
+				if took, err := f.ask(patientAsk()); err != nil || took != checkInterval/2 {
+					t.Fatalf("Ask: %v after %v, want an answer after %v", err, took, checkInterval/2)
 				}
 				before := f.a.count.batches.Load()
 				for range 2 {
@@ -159,7 +159,7 @@ func TestClock(t *testing.T) {
 		})
 	}
 	for i := range 10_000 {
-		wake := a.clock() + stride
+		wake := a.clock() + checkInterval
 		if i%7 == 0 {
 			wake = never
 		}
@@ -167,7 +167,7 @@ func TestClock(t *testing.T) {
 		wall.Add(int64(longStall))
 		want := after(now, longStall)
 		if wake != never {
-			want = wake + slack
+			want = wake + stallThreshold
 		}
 		if got := a.clock(); got != want {
 			t.Fatalf("%v after the alarm set its timer from %v to %v the clock is %v, want %v", longStall, now, wake, got, want)
@@ -185,8 +185,8 @@ func TestStallAtFirstAsk(t *testing.T) {
 	defer a.close()
 	a.scheduleBy(after(a.clock(), slowWait))
 	wall = longStall
-	if got := a.clock(); got != stride+slack {
-		t.Errorf("the clock is %v after a stall, want %v", got, stride+slack)
+	if got := a.clock(); got != checkInterval+stallThreshold {
+		t.Errorf("the clock is %v after a stall, want %v", got, checkInterval+stallThreshold)
 	}
 }
 
@@ -201,10 +201,10 @@ func TestClockReadMeanwhile(t *testing.T) {
 		return wall
 	})
 	meanwhile = func() {
-		a.expect(stride)
+		a.expect(checkInterval)
 		wall = longStall
 	}
-	if got := a.clock(); got != stride+slack {
-		t.Errorf("the clock is %v after a stall, want %v", got, stride+slack)
+	if got := a.clock(); got != checkInterval+stallThreshold {
+		t.Errorf("the clock is %v after a stall, want %v", got, checkInterval+stallThreshold)
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// appendAnswer appends the answer to the ask a, as an item of a frame. The argument self is this node's name.
+// appendAnswer appends the response to a, as an item of a frame. self is this node's name.
 func appendAnswer(b []byte, a *protocol.Ask, self ring.Member) []byte {
 	if err := checkAnswerBody(a); err != nil {
 		return appendInvalid(b, err.Error())
@@ -53,7 +53,7 @@ func appendAnswer(b []byte, a *protocol.Ask, self ring.Member) []byte {
 	return end(b, at)
 }
 
-// appendInvalid appends the answer to an ask that could not be decoded.
+// appendInvalid appends the response to a request that could not be decoded.
 func appendInvalid(b []byte, reason string) []byte {
 	b, at := begin(b, 4)
 	b = appendUint(b, 1, uint64(protocol.Invalid))
@@ -85,11 +85,12 @@ func appendDecision(b []byte, d *bucket.Decision, self ring.Member) []byte {
 	return end(b, at)
 }
 
-// decodeAnswer decodes the peer's answer b into the ask a. It returns an error if b is not a valid answer to that ask.
+// decodeAnswer decodes the peer's response b into a. It returns an error if b is not a valid
+// response to that request.
 func decodeAnswer(b []byte, a *protocol.Ask, peer ring.Member) error {
 	a.Answer = protocol.Answer{}
 	var status uint64
-	decisions, settled := 0, 0
+	decisions, stableStreamAge := 0, 0
 	c := cursor{b: b}
 	for tag := c.next(); tag != 0; tag = c.next() {
 		switch tag {
@@ -112,13 +113,13 @@ func decodeAnswer(b []byte, a *protocol.Ask, peer ring.Member) error {
 			}
 			decisions++
 		case 10<<3 | asBytes:
-			if settled == len(a.Checks) {
+			if stableStreamAge == len(a.Checks) {
 				return errors.New("it has more settlements than the ask has checks")
 			}
-			if err := decodeSettled(c.bytes(), &a.Checks[settled].Settled); err != nil {
+			if err := decodeSettled(c.bytes(), &a.Checks[stableStreamAge].Settled); err != nil {
 				return err
 			}
-			settled++
+			stableStreamAge++
 		case 7<<3 | asBytes:
 			a.Answer.Body = bytes.Clone(c.bytes())
 		case 8<<3 | asVarint:
@@ -138,10 +139,10 @@ func decodeAnswer(b []byte, a *protocol.Ask, peer ring.Member) error {
 		}
 	}
 	a.Answer.Status = protocol.AnswerStatus(status)
-	return checkAnswer(a, uint32(status), decisions, settled, peer, c.bad)
+	return checkAnswer(a, uint32(status), decisions, stableStreamAge, peer, c.bad)
 }
 
-func checkAnswer(a *protocol.Ask, status uint32, decisions, settled int, peer ring.Member, bad bool) error {
+func checkAnswer(a *protocol.Ask, status uint32, decisions, stableStreamAge int, peer ring.Member, bad bool) error {
 	want, settles := 0, 0
 	switch {
 	case status != uint32(protocol.Decided):
@@ -157,8 +158,8 @@ func checkAnswer(a *protocol.Ask, status uint32, decisions, settled int, peer ri
 		return fmt.Errorf("status is %d, which is unknown", status)
 	case decisions != want:
 		return fmt.Errorf("it has %d decisions: expected %d", decisions, want)
-	case settled != settles:
-		return fmt.Errorf("it has %d settlements: expected %d", settled, settles)
+	case stableStreamAge != settles:
+		return fmt.Errorf("it has %d settlements: expected %d", stableStreamAge, settles)
 	case len(a.Answer.Holder) > maxName || !utf8.ValidString(string(a.Answer.Holder)):
 		return fmt.Errorf("holder: expected at most %d bytes of UTF-8", maxName)
 	case a.Answer.Held < 0 || a.Answer.Next < 0 || a.Answer.Lease < 0:
@@ -175,7 +176,7 @@ func checkAnswer(a *protocol.Ask, status uint32, decisions, settled int, peer ri
 	return nil
 }
 
-// decides reports whether the answer to op has a decision for each check.
+// decides reports whether the response to op has a decision for each check.
 func decides(op protocol.Op) bool {
 	switch op {
 	case protocol.OpTake, protocol.OpLend, protocol.OpGive, protocol.OpDrain:
@@ -185,8 +186,8 @@ func decides(op protocol.Op) bool {
 	}
 }
 
-// checkAnswerBody returns an error if the answer to the ask a has a body where none is allowed, or one that is too
-// long.
+// checkAnswerBody returns an error if the response to a has a body where none is allowed, or one
+// that is too long.
 func checkAnswerBody(a *protocol.Ask) error {
 	switch n := len(a.Answer.Body); {
 	case !a.Op.Tells() && n > 0:

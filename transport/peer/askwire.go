@@ -12,14 +12,14 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// The largest encoded sizes of an ask and a check without their texts, in bytes.
+// The largest encoded sizes of a request and a check without their texts, in bytes.
 const (
 	askBytes   = 108
 	checkBytes = 192
 )
 
-// measure returns an upper bound on the encoded size of the ask a, in bytes. It returns an error if no peer would
-// accept the ask.
+// measure returns an upper bound on the encoded size of a, in bytes. It returns an error if no peer
+// would accept the request.
 func measure(a *protocol.Ask) (int, error) {
 	if err := checkBody(a); err != nil {
 		return 0, fmt.Errorf("%w: %w", protocol.ErrAskInvalid, err)
@@ -41,7 +41,7 @@ func measure(a *protocol.Ask) (int, error) {
 	return size, nil
 }
 
-// appendAsk appends the ask a as an item of a frame. The argument wait is how long the asker still waits.
+// appendAsk appends a as an item of a frame. wait is how long the sender still waits.
 func appendAsk(b []byte, a *protocol.Ask, wait time.Duration) []byte {
 	b, at := begin(b, 3)
 	b = appendUint(b, 1, uint64(a.Op))
@@ -94,8 +94,9 @@ func appendLimit(b []byte, l *bucket.Limit) []byte {
 	return end(b, at)
 }
 
-// decodeAsk decodes b into the ask a. It appends the ask's checks to the given slice, and a.Checks shares that memory. The
-// ask's strings and body share the memory of b. After an error, the ask cannot be answered and must not be used.
+// decodeAsk decodes b into a. It appends the request's checks to the given slice, and a.Checks
+// shares that memory. The request's strings and body share the memory of b. After an error, the request
+// cannot be answered and must not be used.
 func decodeAsk(b []byte, a *protocol.Ask, checks []protocol.Check) ([]protocol.Check, error) {
 	*a = protocol.Ask{}
 	var op, hop uint64
@@ -166,7 +167,7 @@ func checkAsk(a *protocol.Ask, op, hop uint32, bad bool) error {
 	return checkBody(a)
 }
 
-// checkBody returns an error if the ask a has a body that is not allowed, or has both a body and checks.
+// checkBody returns an error if a has a body that is not allowed, or has both a body and checks.
 func checkBody(a *protocol.Ask) error {
 	switch n := len(a.Body); {
 	case !a.Op.Tells() && n > 0:

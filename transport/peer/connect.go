@@ -21,17 +21,19 @@ import (
 	"github.com/noriahq/noria/transport/peerpb"
 )
 
-// Limits for opening streams. The first pauses between attempts are short: the system may still accept a connection to a
-// process that is dying. Only the next attempt is refused, which shows that the process is gone.
+// Limits for opening streams. The first pauses between attempts are short: the system may still
+// accept a connection to a process that is dying. Only the next attempt is refused, which shows
+// that the process is gone.
 const (
-	helloWait  = 5 * time.Second
-	firstPause = 5 * time.Millisecond
-	longPause  = time.Second
-	settled    = 100 * time.Millisecond // after a stream that lasted this long, the next opens without a pause
+	helloWait         = 5 * time.Second
+	minReconnectDelay = 5 * time.Millisecond
+	maxReconnectDelay = time.Second
+	stableStreamAge   = 100 * time.Millisecond // after a stream that lasted this long, the next opens without a pause
 )
 
-// run opens a stream, uses it until it breaks, and opens the next, until ctx ends. It pauses after a failed attempt. It also
-// pauses after a short-lived stream, but only from the second one in a row.
+// run opens a stream, uses it until it breaks, and opens the next, until ctx ends. It pauses after
+// a failed attempt. It also pauses after a short-lived stream, but only from the second one in a
+// row.
 func (l *link) run(ctx context.Context) {
 	var pause time.Duration
 	for open := opener(l.open); ctx.Err() == nil; {
@@ -40,25 +42,25 @@ func (l *link) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if lasted >= settled || errors.Is(err, errRenewed) {
+		if lasted >= stableStreamAge || errors.Is(err, errRenewed) {
 			pause = 0
 		}
 		if lasted > 0 && pause == 0 {
-			pause = firstPause
+			pause = minReconnectDelay
 			continue
 		}
 		l.lose(lost, err)
-		pause = max(pause, firstPause)
+		pause = max(pause, minReconnectDelay)
 		if l.waitToRetry(ctx, pause) {
-			pause = min(2*pause, longPause)
+			pause = min(2*pause, maxReconnectDelay)
 		} else {
-			pause = firstPause
+			pause = minReconnectDelay
 		}
 	}
 }
 
-// waitToRetry waits for about pause. It returns false if the wait ended early, because the peer is known to be back or ctx
-// has ended.
+// waitToRetry waits for about pause. It returns false if the wait ended early, because the peer is
+// known to be back or ctx has ended.
 func (l *link) waitToRetry(ctx context.Context, pause time.Duration) bool {
 	timer := time.NewTimer(pause - rand.N(pause/4))
 	defer timer.Stop()
@@ -71,8 +73,8 @@ func (l *link) waitToRetry(ctx context.Context, pause time.Duration) bool {
 	return false
 }
 
-// runStream opens a stream and uses it until it breaks. It returns how long the stream lasted, 0 if it did not open, the
-// way to open the next one, and the error for the asks that end with it.
+// runStream opens a stream and uses it until it breaks. It returns how long the stream lasted, 0 if
+// it did not open, the way to open the next one, and the error for the requests that end with it.
 func (l *link) runStream(ctx context.Context, open opener) (lasted time.Duration, next opener, err error) {
 	log := l.t.cfg.Logger.With("peer", l.id, "stream", l.lane.String())
 	s, err := open(ctx)
@@ -106,8 +108,8 @@ func (l *link) runStream(ctx context.Context, open opener) (lasted time.Duration
 	return lasted, <-successor, err
 }
 
-// lossLevel returns the level at which to log the loss of the peer. The loss is expected if the peer has announced that it
-// leaves. A rejection always needs an operator.
+// lossLevel returns the level at which to log the loss of the peer. The loss is expected if the
+// peer has announced that it leaves. A rejection always needs an operator.
 func (l *link) lossLevel(err error) slog.Level {
 	switch {
 	case l.leaving.Load():
@@ -118,7 +120,8 @@ func (l *link) lossLevel(err error) slog.Level {
 	return l.t.losses.level(l.id, l.t.now())
 }
 
-// reachable reports whether the link's state is other than lost. The caller uses it to log each loss only once.
+// reachable reports whether the link's state is other than lost. The caller uses it to log each
+// loss only once.
 func (l *link) reachable() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -152,8 +155,8 @@ func (l *link) open(ctx context.Context) (*session, error) {
 
 var errNoHello = errors.New("peer did not send its hello in time")
 
-// openStream secures conn, opens a Talk on it and exchanges hellos. If relayTo is not empty, it requests a tunnel to that member.
-// ctx bounds only these steps. After an error conn is closed.
+// openStream secures conn, opens a Talk on it and exchanges hellos. If relayTo is not empty, it
+// requests a tunnel to that member. ctx bounds only these steps. After an error conn is closed.
 func (t *Transport) openStream(ctx context.Context, conn net.Conn, to protocol.Endpoint, relayTo ring.Member) (*stream.Conn, protocol.Hello, error) {
 	me, err := t.identity(ctx)
 	if err != nil {
@@ -170,7 +173,7 @@ func (t *Transport) openStream(ctx context.Context, conn net.Conn, to protocol.E
 	talk := stream.Open(secured, to.Addr, peerpb.Peer_Talk_FullMethodName, streamConfig())
 	defer context.AfterFunc(ctx, func() { talk.Abort(context.Cause(ctx)) })()
 	defer time.AfterFunc(helloWait, func() { talk.Abort(errNoHello) }).Stop()
-	sent := talk.Send(appendText(openingOf(me.self), 5, string(relayTo))) // if this fails, Receive may return the reason
+	sent := talk.Send(appendText(helloFrame(me.self), 5, string(relayTo))) // if this fails, Receive may return the reason
 	hello, err := receiveHello(talk)
 	if err = cmp.Or(err, sent); err == nil {
 		err = t.checkPeer(me, to, hello, auth)
@@ -213,7 +216,8 @@ func receiveHello(talk *stream.Conn) (protocol.Hello, error) {
 	return hello, nil
 }
 
-// askError returns the error for asks that end because err ended a stream or prevented it from opening.
+// askError returns the error for requests that end because err ended a stream or prevented it from
+// opening.
 func askError(err error) error {
 	switch {
 	case errors.Is(err, protocol.ErrPeerRefused):

@@ -9,12 +9,12 @@ import (
 	"time"
 )
 
-// hangUpWait is how soon a connection must be closed to count as a hang-up. A proxy that closes it later may have timed out on
-// a network partition.
+// hangUpWait is how soon a connection must be closed to count as a hang-up. A proxy that closes it
+// later may have timed out on a network partition.
 const hangUpWait = 500 * time.Millisecond
 
-// A hangUpConn notices if the other end closes a new connection without sending anything. A sidecar proxy does that where the
-// operating system would refuse the connection.
+// A hangUpConn notices if the other end closes a new connection without sending anything. A sidecar
+// proxy does that where the operating system would refuse the connection.
 type hangUpConn struct {
 	net.Conn
 	opened               time.Time

@@ -18,8 +18,8 @@ func appendHello(b []byte, h protocol.Hello) []byte {
 	return appendUint(b, 6, uint64(h.Newest))
 }
 
-// openingOf returns the first frame of a stream, which has the hello.
-func openingOf(h protocol.Hello) []byte {
+// helloFrame returns the first frame of a stream, which has the hello.
+func helloFrame(h protocol.Hello) []byte {
 	b, at := begin(nil, 1)
 	return end(appendHello(b, h), at)
 }

@@ -42,7 +42,7 @@ func TestInterruptedHandshake(t *testing.T) {
 			defer tr.Close()
 			client, server := loopbackPair(t)
 			test.interrupt(client, server)
-			_, _, err := (&hostCredentials{config.ServerCredentials, tr}).ServerHandshake(server)
+			_, _, err := (&serverCredentials{config.ServerCredentials, tr}).ServerHandshake(server)
 			if got := tr.Stats().Refused; err == nil || got != test.refusals || (log.String() != "") != (got > 0) {
 				t.Errorf("error %v, %d refusals and log %q, want %d refusals", err, got, log, test.refusals)
 			}

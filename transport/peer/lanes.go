@@ -8,8 +8,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A laneSet is the links to one member, by protocol.Lane. Each opens its own stream and connection at its first ask, so that no
-// lane waits behind another: not in a queue, not for a full connection, and not for the peer to read. It implements protocol.Peer.
+// A laneSet is the links to one member, by protocol.Lane. Each opens its own stream and connection
+// at its first request, so that no lane waits behind another: not in a queue, not for a full
+// connection, and not for the peer to read. It implements protocol.Peer.
 type laneSet struct {
 	t     *Transport
 	id    ring.Member
@@ -28,22 +29,22 @@ func newLaneSet(t *Transport, id ring.Member, addr string) *laneSet {
 var _ interface {
 	Lag() time.Duration
 	Leaving()
-	IsSlow(minSilence, maxSilence time.Duration) bool
+	IsSlow(least, most time.Duration) bool
 } = (*laneSet)(nil)
 
 // Lag returns the time that checks get on top of their Wait, for round trips to the peer.
-func (p *laneSet) Lag() time.Duration { return p.links[protocol.LaneChecks].signOfLife().lag }
+func (p *laneSet) Lag() time.Duration { return p.links[protocol.LaneChecks].lastContact().lag }
 
-// IsSlow reports whether the peer's silence may only mean that it is busy. That is so for minSilence
+// IsSlow reports whether the peer's silence may only mean that it is busy. That is so for the duration least
 // plus a multiple of its recent response time, and while it has accepted a first connection but not
-// responded on it yet. It is never so for longer than maxSilence. Stalls of this process do not count.
-func (p *laneSet) IsSlow(minSilence, maxSilence time.Duration) bool {
-	checks, heartbeats := p.links[protocol.LaneChecks].signOfLife(), p.links[protocol.LaneHeartbeats].signOfLife()
+// responded on it yet. It is never so for longer than most. Stalls of this process do not count.
+func (p *laneSet) IsSlow(least, most time.Duration) bool {
+	checks, heartbeats := p.links[protocol.LaneChecks].lastContact(), p.links[protocol.LaneHeartbeats].lastContact()
 	if checks.at != 0 {
-		return p.t.now()-checks.at < min(minSilence+max(checks.lag, heartbeats.lag), maxSilence)
+		return p.t.now()-checks.at < min(least+max(checks.lag, heartbeats.lag), most)
 	}
 	connected := instant(p.links[protocol.LaneChecks].contact.connected.Load())
-	return connected != 0 && p.t.now()-connected < maxSilence
+	return connected != 0 && p.t.now()-connected < most
 }
 
 // Ask implements protocol.Peer.

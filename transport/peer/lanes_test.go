@@ -89,13 +89,13 @@ func TestSyncLaneOfFrozenPeer(t *testing.T) {
 		f := newFleet(t, Config{}, everyone{})
 		<-f.sendSync().Finished()
 		f.host.freeze()
-		for range inFlight {
+		for range maxInFlight {
 			f.sendSync()
 		}
 		began, queued := time.Now(), f.sendSync()
 		<-queued.Finished()
-		if !queued.Unsent || time.Since(began) > aliveFor+probing+tick {
-			t.Errorf("queued ask: %v after %v, expected it unsent after %v", queued.Err, time.Since(began), aliveFor)
+		if !queued.Unsent || time.Since(began) > blockingLaneSilence+probeInterval+tick {
+			t.Errorf("queued ask: %v after %v, expected it unsent after %v", queued.Err, time.Since(began), blockingLaneSilence)
 		}
 		f.sendSync() // the probe
 		if next := f.sendSync(); len(next.Finished()) != 1 {
@@ -124,7 +124,7 @@ func TestIsSlow(t *testing.T) {
 	const minSilence, maxSilence = 300 * time.Millisecond, 2 * time.Second
 	for responseTime, expected := range map[time.Duration]time.Duration{
 		0:                      minSilence,
-		200 * time.Millisecond: minSilence + slowness*200*time.Millisecond,
+		200 * time.Millisecond: minSilence + slowPeerFactor*200*time.Millisecond,
 		time.Second:            maxSilence,
 	} {
 		bubble.Test(t, func(t *testing.T) {

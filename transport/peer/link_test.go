@@ -291,7 +291,7 @@ func checkRefused(t *testing.T, p cluster.Peer, fits *atomic.Bool) {
 		time.Sleep(time.Second)
 	}
 	fits.Store(true)
-	time.Sleep(2 * longPause)
+	time.Sleep(2 * maxReconnectDelay)
 	if _, err := f.ask(newAsk("k", time.Second)); err != nil {
 		t.Errorf("Ask once they are compatible: %v", err)
 	}

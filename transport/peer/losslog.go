@@ -12,7 +12,8 @@ import (
 // lossWindow is how long after a warning further failures of the same peer count as the same loss.
 const lossWindow = 10 * time.Second
 
-// A lossLog reduces the failures of all streams to a peer to one warning. The zero value is ready to use.
+// A lossLog reduces the failures of all streams to a peer to one warning. The zero value is ready
+// to use.
 type lossLog struct {
 	mu     sync.Mutex
 	warned map[ring.Member]time.Duration // when each peer caused its warning, within the last lossWindow; guarded by mu

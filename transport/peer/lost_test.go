@@ -42,8 +42,8 @@ func TestFrozenPeer(t *testing.T) {
 			}
 			time.Sleep(time.Millisecond)
 		}
-		if most := int(time.Since(start)/probing) + 1; paid > most || paid < most/2 {
-			t.Errorf("%d of 1000 asks in %v waited, want one in %v", paid, time.Since(start), probing)
+		if most := int(time.Since(start)/probeInterval) + 1; paid > most || paid < most/2 {
+			t.Errorf("%d of 1000 asks in %v waited, want one in %v", paid, time.Since(start), probeInterval)
 		}
 		f.host.thaw()
 		synctest.Wait()
@@ -129,7 +129,7 @@ func TestFrozenForLong(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		f.host.thaw()
-		time.Sleep(2 * longPause)
+		time.Sleep(2 * maxReconnectDelay)
 		if _, err := f.ask(newAsk("k", time.Second)); err != nil {
 			t.Errorf("Ask after the peer thawed: %v", err)
 		}
@@ -204,9 +204,9 @@ func TestDeadPeer(t *testing.T) {
 			time.Sleep(13 * time.Millisecond)
 		}
 		f.start(everyone{})
-		time.Sleep(longPause)
+		time.Sleep(maxReconnectDelay)
 		if _, err := f.ask(newAsk("k", time.Second)); err != nil {
-			t.Errorf("Ask %v after the peer's return: %v", longPause, err)
+			t.Errorf("Ask %v after the peer's return: %v", maxReconnectDelay, err)
 		}
 	})
 }
@@ -238,7 +238,7 @@ func TestStreamBreaks(t *testing.T) {
 			}
 		}})
 		f.ask(newAsk("first", time.Second))
-		time.Sleep(2 * settled)
+		time.Sleep(2 * stableStreamAge)
 		f.host.freeze()
 		var asks []*cluster.Ask
 		for i := range 10 { // two batches of one ask are in flight then, and the others are queued
@@ -259,8 +259,8 @@ func TestStreamBreaks(t *testing.T) {
 				t.Errorf("ask %d: %v", i, a.Err)
 			}
 		}
-		if took := time.Since(start); took > 0 || lost > inFlight {
-			t.Errorf("%d asks were lost after %v, want at most %d at once", lost, took, inFlight)
+		if took := time.Since(start); took > 0 || lost > maxInFlight {
+			t.Errorf("%d asks were lost after %v, want at most %d at once", lost, took, maxInFlight)
 		}
 		for key, n := range seen {
 			if n != 1 {

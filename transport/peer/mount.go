@@ -18,16 +18,17 @@ import (
 // MountPath is the start of the paths that a Mount serves.
 const MountPath = "/noria.peer.v1.Peer/"
 
-// A Mount answers peers on a server that a service runs for its own clients, so that the node needs no further TCP port for
-// asks. Register adds it to a gRPC server. It is also an http.Handler for MountPath, on a server of net/http that speaks
-// HTTP/2. Without TLS such a server needs UnencryptedHTTP2 in its Protocols.
+// A Mount serves peers on a server that a service runs for its own clients, so that the node needs
+// no further TCP port for requests. Register adds it to a gRPC server. It is also an http.Handler
+// for MountPath, on a server of net/http that speaks HTTP/2. Without TLS such a server needs
+// UnencryptedHTTP2 in its Protocols.
 //
-// Start the server before the node, because a node is ready only once the others reach it. Until the node serves, peers
-// receive the status UNAVAILABLE. Stop the server after the node has ended, because Shutdown and GracefulStop wait for the
-// streams of peers. If the service does something with each call, such as checking a token, it must leave out the calls of
-// peers.
+// Start the server before the node, because a node is ready only once the others reach it. Until
+// the node serves, peers receive the status UNAVAILABLE. Stop the server after the node has ended,
+// because Shutdown and GracefulStop wait for the streams of peers. If the service does something
+// with each call, such as checking a token, it must leave out the calls of peers.
 //
-// An ask costs more processor time than on a port of the node's own.
+// A request costs more CPU time than on a port of the node's own.
 type Mount struct {
 	peerpb.UnimplementedPeerServer
 	http func() *grpc.Server // the server behind ServeHTTP; made when first used
@@ -36,7 +37,7 @@ type Mount struct {
 	now *mounted // guarded by mu; nil while no node serves
 }
 
-// The type mounted holds the Transport that serves on a Mount.
+// mounted holds the Transport that serves on a Mount.
 type mounted struct {
 	*service
 	done    chan struct{}  // closed when it ends
@@ -65,8 +66,8 @@ func (m *Mount) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	m.http().ServeHTTP(w, r)
 }
 
-// errAbsent is the answer to peers while no node serves.
-var errAbsent = status.Error(codes.Unavailable, "this node does not serve its peers")
+// errNotServing is the response to peers while no node serves.
+var errNotServing = status.Error(codes.Unavailable, "this node does not serve its peers")
 
 // enter returns the Transport that serves, and a function to call at the end of the call.
 func (m *Mount) enter(ctx context.Context) (*mounted, func(), error) {
@@ -77,7 +78,7 @@ func (m *Mount) enter(ctx context.Context) (*mounted, func(), error) {
 	}
 	m.mu.Unlock()
 	if now == nil {
-		return nil, nil, errAbsent
+		return nil, nil, errNotServing
 	}
 	if err := now.t.admit(caller(ctx), ""); err != nil {
 		now.running.Done()
@@ -115,17 +116,17 @@ func (m *Mount) Talk(stream grpc.BidiStreamingServer[peerpb.Frame, peerpb.Frame]
 	ended := make(chan error, 1)
 	go func() {
 		defer leave()
-		ended <- now.talk(&lodger{stream: stream}, caller(stream.Context()))
+		ended <- now.talk(&mountedStream{stream: stream}, caller(stream.Context()))
 	}()
 	select {
 	case err := <-ended:
 		return err
 	case <-now.done: // the goroutine ends with the stream, which ends when Talk returns
-		return errAbsent
+		return errNotServing
 	}
 }
 
-// serve lets t answer peers as me until ctx ends or t is closed.
+// serve lets t serve peers as me until ctx ends or t is closed.
 func (m *Mount) serve(ctx context.Context, t *Transport, me *identity) error {
 	now := &mounted{service: &service{t: t, me: me}, done: make(chan struct{})}
 	m.mu.Lock()
@@ -149,23 +150,23 @@ func (m *Mount) serve(ctx context.Context, t *Transport, me *identity) error {
 	return nil
 }
 
-// lodger is the talker for a stream of a server that the Transport does not own. The codec of that server accepts protobuf
-// messages only, so each frame is sent as the unknown fields of an empty message.
-type lodger struct {
+// mountedStream is the frameStream of a server that the Transport does not own. Its codec accepts
+// only protobuf messages, so each frame travels as the unknown fields of an empty message.
+type mountedStream struct {
 	stream grpc.ServerStream
 	in     emptypb.Empty
 }
 
-// Receive implements talker.
-func (l *lodger) Receive() ([]byte, error) {
+// Receive implements frameStream.
+func (l *mountedStream) Receive() ([]byte, error) {
 	if err := l.stream.RecvMsg(&l.in); err != nil {
 		return nil, streamError(l.stream, err)
 	}
 	return l.in.ProtoReflect().GetUnknown(), nil
 }
 
-// Send implements talker.
-func (l *lodger) Send(frame []byte) error {
+// Send implements frameStream.
+func (l *mountedStream) Send(frame []byte) error {
 	var out emptypb.Empty
 	out.ProtoReflect().SetUnknown(frame)
 	return streamError(l.stream, l.stream.SendMsg(&out))

@@ -37,21 +37,21 @@ func TestNudge(t *testing.T) {
 		takes = 600 * time.Millisecond
 		a := newAsk("k", time.Second)
 		f.peer.Ask(a)
-		time.Sleep(nudging)
+		time.Sleep(nudgeInterval)
 		if got := nudges(); got != 0 {
-			t.Errorf("%d nudges after %v, want none yet", got, nudging)
+			t.Errorf("%d nudges after %v, want none yet", got, nudgeInterval)
 		}
-		time.Sleep(4 * nudging)
+		time.Sleep(4 * nudgeInterval)
 		if got := nudges(); got < 2 || got > 4 {
-			t.Errorf("%d nudges after %v, want some 3", got, 5*nudging)
+			t.Errorf("%d nudges after %v, want some 3", got, 5*nudgeInterval)
 		}
 		time.Sleep(100 * time.Millisecond)
-		if got := nudges(); got <= quickNudges || got >= nudgesMost {
+		if got := nudges(); got <= quickNudges || got >= maxNudges {
 			t.Errorf("%d nudges after 0.14 s, want more than %d, at growing intervals", got, quickNudges)
 		}
 		time.Sleep(400 * time.Millisecond)
-		if got := nudges(); got != nudgesMost {
-			t.Errorf("%d nudges after half a second, want %d", got, nudgesMost)
+		if got := nudges(); got != maxNudges {
+			t.Errorf("%d nudges after half a second, want %d", got, maxNudges)
 		}
 		<-a.Finished()
 		if a.Err != nil || nudges() != 0 {
@@ -122,7 +122,7 @@ func (p *mutePeer) Talk(s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Frame]) 
 // Nudges make a peer send packets whether or not it echoes them, and an echo causes no further
 // nudge. They also keep an idle stream open on a server with gRPC's default limit on pings.
 func TestNudgesGetResponses(t *testing.T) {
-	for echoes, wantWrites := range map[bool]int64{true: nudgesMost, false: nudgesMost - 1} {
+	for echoes, wantWrites := range map[bool]int64{true: maxNudges, false: maxNudges - 1} {
 		bubble.Test(t, func(t *testing.T) {
 			f := newFleet(t, Config{}, everyone{})
 			f.kill()
@@ -135,8 +135,8 @@ func TestNudgesGetResponses(t *testing.T) {
 			synctest.Wait()
 			p.writes.Store(0)
 			time.Sleep(time.Second)
-			if nudges, writes := p.nudges.Load(), p.writes.Load(); nudges != nudgesMost || writes != wantWrites {
-				t.Errorf("echoes %t: %d nudges and %d responses, want %d and %d", echoes, nudges, writes, nudgesMost, wantWrites)
+			if nudges, writes := p.nudges.Load(), p.writes.Load(); nudges != maxNudges || writes != wantWrites {
+				t.Errorf("echoes %t: %d nudges and %d responses, want %d and %d", echoes, nudges, writes, maxNudges, wantWrites)
 			}
 			time.Sleep(10 * time.Minute)
 			if got := f.a.Stats().Opened; got != 1 {

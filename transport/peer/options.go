@@ -23,17 +23,19 @@ const (
 	readBuffer  = 16 << 10 // one per connection
 	writeBuffer = 64 << 10 // pooled between writes
 
-	// Any connection is closed if nothing arrives for keepTime and a ping is then not answered for keepWait. On Linux it is
-	// also closed if sent data is not acknowledged for keepWait.
-	keepTime = 10 * time.Second
-	keepWait = 3 * time.Second
+	// Any connection is closed if nothing arrives for keepaliveTime and a ping is then not answered
+	// for keepaliveTimeout. On Linux it is also closed if sent data is not acknowledged for
+	// keepaliveTimeout.
+	keepaliveTime    = 10 * time.Second
+	keepaliveTimeout = 3 * time.Second
 
-	// A connection without a stream serves single calls such as Greet. It is closed after it was unused for this long.
-	unused = 30 * time.Second
+	// A connection without a stream serves single calls such as Greet. It is closed after it was
+	// unused for this long.
+	idleConnTimeout = 30 * time.Second
 )
 
 func streamConfig() stream.Config {
-	return stream.Config{MaxMessage: maxMessage, Idle: keepTime, Wait: keepWait}
+	return stream.Config{MaxMessage: maxMessage, Idle: keepaliveTime, Wait: keepaliveTimeout}
 }
 
 func (t *Transport) serverOptions() []grpc.ServerOption {
@@ -50,18 +52,19 @@ func (t *Transport) serverOptions() []grpc.ServerOption {
 		grpc.WriteBufferSize(writeBuffer),
 		grpc.WaitForHandlers(true),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
-			MaxConnectionIdle: unused, Time: keepTime, Timeout: keepWait,
+			MaxConnectionIdle: idleConnTimeout, Time: keepaliveTime, Timeout: keepaliveTimeout,
 		}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
-			MinTime: keepTime / 2, PermitWithoutStream: true,
+			MinTime: keepaliveTime / 2, PermitWithoutStream: true,
 		}),
 	)
 }
 
-// dialOptions returns the options for a connection that serves a few calls and is not reopened when it breaks.
+// dialOptions returns the options for a connection that serves a few calls and is not reopened when
+// it breaks.
 func (t *Transport) dialOptions(d *dialer) []grpc.DialOption {
 	return []grpc.DialOption{
-		grpc.WithTransportCredentials(&guestCredentials{t.cfg.ClientCredentials, d}),
+		grpc.WithTransportCredentials(&clientCredentials{t.cfg.ClientCredentials, d}),
 		grpc.WithContextDialer(d.connect),
 		grpc.WithDefaultCallOptions(
 			grpc.MaxCallRecvMsgSize(maxMessage),
@@ -75,7 +78,7 @@ func (t *Transport) dialOptions(d *dialer) []grpc.DialOption {
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff: backoff.DefaultConfig, MinConnectTimeout: t.cfg.ConnectTimeout,
 		}),
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepTime, Timeout: keepWait}),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveTime, Timeout: keepaliveTimeout}),
 	}
 }
 
@@ -99,11 +102,11 @@ func (d *dialer) connect(ctx context.Context, addr string) (net.Conn, error) {
 	return watched, nil
 }
 
-// direct prepares a connection between peers. On Linux its system calls bypass Go's scheduler, and it fails when sent data
-// is not acknowledged for keepWait.
+// direct prepares a connection between peers. On Linux its system calls bypass Go's scheduler, and
+// it fails when sent data is not acknowledged for keepaliveTimeout.
 func direct(c net.Conn) net.Conn {
 	c = socket.Direct(c)
-	socket.GiveUp(c, keepWait)
+	socket.GiveUp(c, keepaliveTimeout)
 	return c
 }
 

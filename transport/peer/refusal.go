@@ -11,8 +11,8 @@ import (
 
 var _ protocol.RefusalReporter = (*Transport)(nil)
 
-// Refusals implements protocol.RefusalReporter. It returns the members for which the last attempt to open a stream was
-// refused, by either side, in the order of the calls of Peer.
+// Refusals implements protocol.RefusalReporter. It returns the members for which the last attempt
+// to open a stream was rejected, by either side, in the order of the calls of Peer.
 func (t *Transport) Refusals() []protocol.Refusal {
 	var all []protocol.Refusal
 	seen := map[ring.Member]bool{}
@@ -27,7 +27,7 @@ func (t *Transport) Refusals() []protocol.Refusal {
 	return all
 }
 
-// refusal returns the error of the last attempt to open a stream if it was refused, and nil otherwise.
+// refusal returns the error of the last attempt to open a stream if it was rejected, and nil otherwise.
 func (l *link) refusal() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -42,7 +42,8 @@ type refusedError struct{ error }
 
 func (e refusedError) Unwrap() error { return e.error }
 
-// refusalOf converts err, which ended an attempt to open a stream to id, and finds out which side refused.
+// refusalOf converts err, which ended an attempt to open a stream to id, and finds out which side
+// rejected.
 func refusalOf(id ring.Member, err error) protocol.Refusal {
 	why := strings.TrimPrefix(err.Error(), protocol.ErrPeerRefused.Error())
 	why = strings.TrimPrefix(strings.TrimPrefix(why, " by this node"), ": ")

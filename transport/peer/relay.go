@@ -19,8 +19,9 @@ import (
 	"github.com/noriahq/noria/transport/peer/stream"
 )
 
-// A relay is a tunnel, like HTTP's CONNECT: it copies bytes between a stream and a new connection to the target. TLS and the hellos
-// are end to end, so a relay cannot vouch for a node. Each tunnel has its own connections, so a dead target blocks nothing else.
+// A relay is a tunnel, like HTTP's CONNECT: it copies bytes between a stream and a new connection
+// to the target. TLS and the hellos are end to end, so a relay cannot vouch for a node. Each tunnel
+// has its own connections, so a dead target blocks nothing else.
 
 const (
 	tunnelChunk = 32 << 10 // the most bytes that one frame of a tunnel carries
@@ -70,7 +71,7 @@ func (r *route) begin(cancel func()) protocol.Endpoint {
 	return r.via
 }
 
-// relay returns the present relay.
+// relay returns the current relay.
 func (r *route) relay() protocol.Endpoint {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -91,7 +92,8 @@ func (r *route) change(via protocol.Endpoint) bool {
 	return true
 }
 
-// reroute replaces the stream of l by one through via. A stream that works first gets its open answers.
+// reroute replaces the stream of l by one through via. A stream that works first gets its open
+// responses.
 func (l *link) reroute(via protocol.Endpoint) {
 	if !l.route.change(via) {
 		return
@@ -100,8 +102,8 @@ func (l *link) reroute(via protocol.Endpoint) {
 	l.retry()
 }
 
-// discardOnClose makes conn drop its undelivered bytes when it closes. Otherwise TCP could deliver them after the link has healed,
-// when their asks have been repeated on another route.
+// discardOnClose makes conn drop its undelivered bytes when it closes. Otherwise TCP could deliver
+// them after the link has healed, when their requests have been repeated on another route.
 func discardOnClose(conn net.Conn) {
 	if t, ok := conn.(*tunnelConn); ok {
 		conn = t.Conn
@@ -132,7 +134,8 @@ func (t *Transport) dial(ctx context.Context, to, via protocol.Endpoint) (net.Co
 	return nil, &relayError{via.ID, err}
 }
 
-// A relayError is the failure of a relay. It does not unwrap, because its cause says nothing about the target.
+// A relayError is the failure of a relay. It does not unwrap, because its cause says nothing about
+// the target.
 type relayError struct {
 	via   ring.Member
 	cause error
@@ -155,12 +158,12 @@ func (t *Transport) openTunnel(ctx context.Context, target ring.Member, via prot
 		talk.Abort(err)
 		return nil, err
 	}
-	return &tunnelConn{Conn: conn, via: via.ID, talk: talk, tunnel: tunnel{talker: talk}}, nil
+	return &tunnelConn{Conn: conn, via: via.ID, talk: talk, tunnel: tunnel{frameStream: talk}}, nil
 }
 
 // A tunnel carries bytes in the frames of a Talk. One goroutine may read while another writes.
 type tunnel struct {
-	talker
+	frameStream
 	in  frame // in.tunnel has the bytes that Read has not returned
 	out []byte
 }
@@ -196,10 +199,12 @@ func (t *tunnel) Write(b []byte) (n int, err error) {
 	return n, nil
 }
 
-// sendEmpty sends a frame without bytes. The relay's first one opens the tunnel, and its second one closes it.
+// sendEmpty sends a frame without bytes. The relay's first one opens the tunnel, and its second one
+// closes it.
 func (t *tunnel) sendEmpty() error { return t.Send(end(begin(nil, 6))) }
 
-// A tunnelConn is the asking end of a tunnel. Its addresses and deadlines are those of the connection to the relay.
+// A tunnelConn is the calling end of a tunnel. Its addresses and deadlines are those of the
+// connection to the relay.
 type tunnelConn struct {
 	net.Conn
 	via    ring.Member
@@ -230,8 +235,9 @@ func (c *tunnelConn) opError(op string, err error) error {
 	return &net.OpError{Op: op, Net: "tunnel", Err: &relayError{c.via, err}}
 }
 
-// relay copies bytes between who and the target until one of them ends. It returns a status if it does not reach the target.
-func (t *Transport) relay(who talker, target ring.Member) error {
+// relay copies bytes between inbound and the target until one of them ends. It returns a status if
+// it does not reach the target.
+func (t *Transport) relay(inbound frameStream, target ring.Member) error {
 	defer t.count.tunnels.Add(-1)
 	if most := t.capacity(t.cfg.MaxStreams) / tunnelShare; t.count.tunnels.Add(1) > int64(most) {
 		return status.Errorf(codes.ResourceExhausted, "too many relayed streams: at most %d may be open", most)
@@ -252,13 +258,13 @@ func (t *Transport) relay(who talker, target ring.Member) error {
 		return err
 	}
 	context.AfterFunc(ctx, func() { conn.Close() })
-	asker := &tunnel{talker: who}
-	tasks.Go(func() { // after an error in either direction, the asker sees its connection break
-		_ = asker.sendEmpty()
-		_, _ = io.Copy(asker, conn)
-		_ = asker.sendEmpty()
+	sender := &tunnel{frameStream: inbound}
+	tasks.Go(func() { // after an error in either direction, the sender sees its connection break
+		_ = sender.sendEmpty()
+		_, _ = io.Copy(sender, conn)
+		_ = sender.sendEmpty()
 	})
-	_, _ = io.Copy(timedWriter{conn}, asker)
+	_, _ = io.Copy(timedWriter{conn}, sender)
 	return nil
 }
 
@@ -284,7 +290,7 @@ func (t *Transport) dialMember(ctx context.Context, id ring.Member) (net.Conn, e
 type timedWriter struct{ conn net.Conn }
 
 func (w timedWriter) Write(b []byte) (int, error) {
-	if err := w.conn.SetWriteDeadline(time.Now().Add(keepWait)); err != nil {
+	if err := w.conn.SetWriteDeadline(time.Now().Add(keepaliveTimeout)); err != nil {
 		return 0, err
 	}
 	return w.conn.Write(b)

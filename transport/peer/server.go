@@ -18,14 +18,14 @@ import (
 	"github.com/noriahq/noria/transport/peerpb"
 )
 
-// service answers peers.
+// service serves peers.
 type service struct {
 	peerpb.UnimplementedPeerServer
 	t  *Transport
 	me *identity
 }
 
-var errLate = status.Errorf(codes.DeadlineExceeded, "no hello within %v", helloWait)
+var errHelloTimeout = status.Errorf(codes.DeadlineExceeded, "no hello within %v", helloWait)
 
 // Greet implements peerpb.PeerServer.
 func (s *service) Greet(context.Context, *peerpb.GreetRequest) (*peerpb.GreetResponse, error) {
@@ -37,25 +37,25 @@ func (s *service) Talk(stream grpc.BidiStreamingServer[peerpb.Frame, peerpb.Fram
 	return s.talk(&serverStream{stream: stream}, caller(stream.Context()))
 }
 
-// A talker is the peer at the other end of a Talk. The bytes that Receive returns are valid until its next call.
-type talker interface {
+// A frameStream is the serving end of a Talk. The bytes from Receive are valid until its next call.
+type frameStream interface {
 	Receive() ([]byte, error)
 	Send(frame []byte) error
 }
 
-// A serverStream is the talker for a stream of the Transport's own server.
+// A serverStream is the frameStream for a stream of the Transport's own server.
 type serverStream struct {
 	stream         grpc.ServerStream
 	sent, received []byte // fields, because gRPC takes their addresses
 }
 
-// Receive implements talker.
+// Receive implements frameStream.
 func (s *serverStream) Receive() ([]byte, error) {
 	err := s.stream.RecvMsg(&s.received)
 	return s.received, streamError(s.stream, err)
 }
 
-// Send implements talker.
+// Send implements frameStream.
 func (s *serverStream) Send(frame []byte) error {
 	s.sent = frame
 	return streamError(s.stream, s.stream.SendMsg(&s.sent))
@@ -73,41 +73,41 @@ func streamError(stream grpc.ServerStream, err error) error {
 	return cmp.Or(context.Cause(stream.Context()), err)
 }
 
-// talk serves the given talker, which p describes, until the stream ends. It returns the status with which the stream
-// ends, or nil if the peer has gone.
-func (s *service) talk(who talker, p *peer.Peer) error {
+// talk serves conn, whose peer is p, until the stream ends. It returns the final status, or nil if
+// the peer has gone.
+func (s *service) talk(conn frameStream, p *peer.Peer) error {
 	count := &s.t.count
 	defer count.streams.Add(-1)
 	if most := s.t.capacity(s.t.cfg.MaxStreams); count.streams.Add(1) > int64(most) {
 		return s.t.refuse(p, status.Errorf(codes.ResourceExhausted, "too many streams: at most %d may be open", most))
 	}
-	hello, err := s.exchangeHello(who, p)
-	if _, says := status.FromError(err); !says {
-		return nil // the stream broke, so nobody was refused
+	hello, err := s.exchangeHello(conn, p)
+	if _, hasStatus := status.FromError(err); !hasStatus {
+		return nil // the stream broke, so nobody was rejected
 	}
 	if err != nil {
 		return s.t.refuse(p, err)
 	}
 	if hello.relayTo != "" {
-		return s.t.relay(who, hello.relayTo)
+		return s.t.relay(conn, hello.relayTo)
 	}
-	err = s.answerAll(who, hello.Hello)
-	if _, says := status.FromError(err); !says {
+	err = s.serveFrames(conn, hello.Hello)
+	if _, hasStatus := status.FromError(err); !hasStatus {
 		return nil // the peer has gone
 	}
-	s.t.complain("inbound peer stream ended", string(hello.ID), err)
+	s.t.logPeerError("inbound peer stream ended", string(hello.ID), err)
 	return err
 }
 
 // A streamRequest is the first frame from a peer that opens a stream.
 type streamRequest struct {
 	protocol.Hello
-	relayTo ring.Member // the target of a tunnel; empty if the peer asks this node
+	relayTo ring.Member // the target of a tunnel; empty if the stream is for this node
 }
 
 // exchangeHello exchanges hellos with a peer, and returns an error if this node does not serve it.
-func (s *service) exchangeHello(who talker, p *peer.Peer) (streamRequest, error) {
-	hello, err := callWithin(helloWait, func() (streamRequest, error) { return firstHello(who) })
+func (s *service) exchangeHello(conn frameStream, p *peer.Peer) (streamRequest, error) {
+	hello, err := callWithin(helloWait, func() (streamRequest, error) { return firstHello(conn) })
 	if err != nil {
 		return streamRequest{}, err
 	}
@@ -117,11 +117,11 @@ func (s *service) exchangeHello(who talker, p *peer.Peer) (streamRequest, error)
 	if err := s.me.handler.Hello(hello.Hello); err != nil {
 		return streamRequest{}, status.Error(codes.FailedPrecondition, err.Error())
 	}
-	return hello, who.Send(openingOf(s.me.self))
+	return hello, conn.Send(helloFrame(s.me.self))
 }
 
-// callWithin returns the result of f, or errLate if f takes longer than the given duration. In that case f keeps running
-// until the stream that it reads ends.
+// callWithin returns the result of f, or errHelloTimeout after wait. f then keeps running until its
+// stream ends.
 func callWithin(wait time.Duration, f func() (streamRequest, error)) (streamRequest, error) {
 	type result struct {
 		hello streamRequest
@@ -138,12 +138,12 @@ func callWithin(wait time.Duration, f func() (streamRequest, error)) (streamRequ
 	case r := <-done:
 		return r.hello, r.err
 	case <-timer.C:
-		return streamRequest{}, errLate
+		return streamRequest{}, errHelloTimeout
 	}
 }
 
-func firstHello(who talker) (streamRequest, error) {
-	b, err := who.Receive()
+func firstHello(conn frameStream) (streamRequest, error) {
+	b, err := conn.Receive()
 	if err != nil {
 		return streamRequest{}, err
 	}
@@ -166,17 +166,17 @@ func badFrame(err error) error {
 	return status.Error(codes.InvalidArgument, err.Error())
 }
 
-// answerAll answers frames until the Talk ends, and returns the reason.
-func (s *service) answerAll(who talker, from protocol.Hello) error {
+// serveFrames responds to frames until the Talk ends, and returns the reason.
+func (s *service) serveFrames(conn frameStream, from protocol.Hello) error {
 	var out []byte
 	r := responder{me: s.me, from: from, next: 1}
 	for {
-		in, err := who.Receive()
+		in, err := conn.Receive()
 		if err != nil {
 			return err
 		}
 		if len(in) == 0 { // a nudge: see session.sendNudge
-			if err := who.Send(nil); err != nil {
+			if err := conn.Send(nil); err != nil {
 				return err
 			}
 			continue
@@ -187,7 +187,7 @@ func (s *service) answerAll(who talker, from protocol.Hello) error {
 		s.t.count.countAnswered(&r)
 		for r.more() {
 			out = r.encode(out[:0])
-			if err := who.Send(out); err != nil {
+			if err := conn.Send(out); err != nil {
 				return err
 			}
 		}
@@ -195,26 +195,26 @@ func (s *service) answerAll(who talker, from protocol.Hello) error {
 	}
 }
 
-// responder answers the frames of one stream. It reuses its memory for each.
+// responder serves the frames of one stream. It reuses its memory for each.
 type responder struct {
 	me     *identity
 	from   protocol.Hello
-	next   uint64 // the number of the next ask
+	next   uint64 // the number of the next request
 	frame  frame
 	asks   []protocol.Ask
 	checks []protocol.Check
 	bad    []invalid
-	sent   int // how many asks of frame have encoded answers
+	sent   int // how many requests of frame have encoded responses
 	good   int // how many of those could be decoded, and so are in the field asks
 }
 
-// invalid is an ask of a frame that could not be decoded.
+// invalid is a request of a frame that could not be decoded.
 type invalid struct {
 	index  int
 	reason string
 }
 
-// answer decides on the asks of the frame in b. b must not change until all answers are encoded.
+// answer executes the requests of the frame in b. b must not change until all responses are encoded.
 func (r *responder) answer(b []byte) error {
 	f := &r.frame
 	r.sent, r.good = 0, 0
@@ -264,14 +264,15 @@ func (r *responder) decode(asks [][]byte) (err error) {
 	return nil
 }
 
-// more reports whether there are answers that are not encoded.
+// more reports whether there are responses that are not encoded.
 func (r *responder) more() bool { return r.sent < len(r.frame.asks) }
 
-// encode appends a frame with answers in the order of the asks: all that are left, or as many as fit into a message.
+// encode appends a frame with responses in the order of the requests: all that are left, or as many
+// as fit into a message.
 func (r *responder) encode(out []byte) []byte {
 	out = appendSeq(out, r.next-uint64(len(r.frame.asks)-r.sent))
 	for first := r.sent; r.more() && len(out) <= batchBytes; r.sent++ {
-		bad := r.sent - r.good // how many earlier asks were bad
+		bad := r.sent - r.good // how many earlier requests were bad
 		if bad < len(r.bad) && r.bad[bad].index == r.sent {
 			out = appendInvalid(out, r.bad[bad].reason)
 			continue

@@ -12,8 +12,8 @@ import (
 	"github.com/noriahq/noria/transport/peer/stream"
 )
 
-// session is one open stream to a peer. Its writer moves asks from the link's queue into batches and sends them. Its reader
-// assigns the answers to the asks.
+// session is one open stream to a peer. Its writer sends queued requests in batches, and its reader
+// matches responses to them.
 type session struct {
 	l      *link
 	conn   *stream.Conn
@@ -36,11 +36,11 @@ type session struct {
 func newSession(l *link, via protocol.Endpoint) *session {
 	return &session{
 		l: l, via: via,
-		done: make(chan struct{}), slots: make(chan struct{}, inFlight), nudge: make(chan struct{}, 1),
+		done: make(chan struct{}), slots: make(chan struct{}, maxInFlight), nudge: make(chan struct{}, 1),
 	}
 }
 
-// talk sends asks and reads answers until the stream ends, and returns the reason.
+// talk sends requests and reads responses until the stream ends, and returns the reason.
 func (s *session) talk() error {
 	s.l.setSession(s)
 	defer s.l.setSession(nil)
@@ -63,7 +63,7 @@ func (l *link) setSession(s *session) {
 	l.session, l.nudges = s, 0
 }
 
-// write sends queued asks until the stream ends. A send may block while the peer does not read.
+// write sends queued requests until the stream ends. A send may block while the peer does not read.
 func (s *session) write() {
 	l := s.l
 	s.keepalive = time.AfterFunc(nudgeKeepalive, func() { signal(s.nudge) })
@@ -80,7 +80,7 @@ func (s *session) write() {
 			<-s.slots
 			continue
 		}
-		l.t.count.batches.Add(1) // before the send, so that no answer arrives for an ask that is not counted
+		l.t.count.batches.Add(1) // before the send, so that no response arrives for a request that is not counted
 		l.t.count.asks.Add(uint64(n))
 		l.batches.add(int64(n))
 		if s.conn.Send(buf) != nil {
@@ -90,52 +90,34 @@ func (s *session) write() {
 	}
 }
 
-// nudgeKeepalive is the longest time between two nudges. Their echoes keep gRPC from pinging an idle
-// stream: with its default settings, the server of a Mount closes connections that ping this often.
-const nudgeKeepalive = keepTime - 2*time.Second
+// typicalMessageSize is a size in bytes that most messages stay below.
+const typicalMessageSize = 64 << 10
 
-// sendNudge sends an empty frame, which the peer echoes. If the last packet of either end was lost,
-// TCP detects that by these later packets, and retransmits after a round trip instead of 200 ms.
-// Only the serving end echoes, so an echo causes no further frame.
-//
-// Nodes of the previous release ignore empty frames. So a peer that has echoed none of the earlier
-// nudges also gets a call that every gRPC server responds to, which costs more.
-func (s *session) sendNudge() {
-	if s.hasNudged && !s.hasEchoed.Load() {
-		s.conn.Nudge()
-	}
-	s.hasNudged = true
-	s.keepalive.Reset(nudgeKeepalive)
-	_ = s.conn.Send(nil) // the reader receives the reason
-}
-
-// usual is the size that most messages do not exceed, in bytes.
-const usual = 64 << 10
-
-// reuse returns the memory of message for the next one. It drops a large buffer after a message of usual size. So a sender
-// of many large messages does not allocate for each, and after a single large one the memory is released.
+// reuse empties message for the next one. It drops a large buffer only after a typical message, so
+// a run of large messages allocates once, and a single one does not pin its memory.
 func reuse(message []byte) []byte {
-	if cap(message) > usual && len(message) <= usual {
+	if cap(message) > typicalMessageSize && len(message) <= typicalMessageSize {
 		return nil
 	}
 	return message[:0]
 }
 
-// turns is how often other goroutines may run before a batch is sent. Each turn takes less than a microsecond if none is
-// ready.
-const turns = 4
+// maxYields is how often the writer yields before it sends a batch. A yield takes less than a
+// microsecond if nothing else is runnable.
+const maxYields = 4
 
-// gatherAsks lets goroutines that are about to ask run first. Without it each batch would have one ask. It expects the callers
-// of the last answered batch to ask again. The other processors need a moment to wake them all.
+// gatherAsks yields to goroutines that are about to send a request; otherwise each batch would have
+// one. It expects the callers of the last batch to come back, which takes a moment after they are
+// woken.
 //
-// Each turn goes to the back of the run queue, which takes hundreds of milliseconds during a burst. Heartbeats and replicas do not
-// wait like that: their answers renew the node's quorum, and their senders batch them.
+// During a burst, a yield can take hundreds of milliseconds. So heartbeats and replicas skip it:
+// their responses renew the node's quorum, and their senders batch them.
 func (l *link) gatherAsks(yield func()) {
 	if l.lane == protocol.LaneHeartbeats || l.lane == protocol.LaneMoves {
 		return
 	}
 	expected := int(l.expected.Load())
-	for i, n := 0, 0; i < turns && n < max(expected, 1) || i == 0; i++ {
+	for i, n := 0, 0; i < maxYields && n < max(expected, 1) || i == 0; i++ {
 		yield()
 		l.mu.Lock()
 		n = l.queue.n
@@ -143,15 +125,15 @@ func (l *link) gatherAsks(yield func()) {
 	}
 }
 
-// expectAgain records that n asks are about to get their answers. If the queued asks were not expected besides these, as
-// many asks would miss each later batch.
-func (l *link) expectAgain(n int) {
+// expectNextBatch records that n requests are about to complete. It adds the queued ones, or as
+// many would miss every later batch.
+func (l *link) expectNextBatch(n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.expected.Store(int64(n + l.queue.n))
 }
 
-// ready waits until a batch may be sent and an ask is queued, and sends nudges meanwhile. It returns
+// ready waits until a batch may be sent and a request is queued, and sends nudges meanwhile. It returns
 // false if the stream has ended.
 func (s *session) ready() bool {
 	slots, wake := s.slots, (chan struct{})(nil)
@@ -169,7 +151,8 @@ func (s *session) ready() bool {
 	}
 }
 
-// fillBatch moves queued asks into a batch, appends its frame to buf and returns the number of asks.
+// fillBatch moves queued requests into a batch, appends its frame to buf and returns the number of
+// requests.
 func (l *link) fillBatch(buf []byte) ([]byte, int) {
 	m := l.t.alarm.read()
 	l.flightMu.Lock()
@@ -177,8 +160,8 @@ func (l *link) fillBatch(buf []byte) ([]byte, int) {
 	l.mu.Lock()
 	b.entries = l.queue.pop(b.entries, l.t.cfg.MaxBatch, batchBytes)
 	more := l.queue.n > 0
-	heard := l.signOfLife()
-	heard.keepsLate = l.keepsLate(m.now)
+	heard := l.lastContact()
+	heard.keepsLateAsks = l.keepsLateAsks(m.now)
 	l.mu.Unlock()
 	dead := b.drop(m, heard)
 	if len(b.entries) > 0 {
@@ -196,7 +179,7 @@ func (l *link) fillBatch(buf []byte) ([]byte, int) {
 	return buf, n
 }
 
-// read handles answers until the stream ends, and returns the reason.
+// read handles responses until the stream ends, and returns the reason.
 func (s *session) read() error {
 	var f frame
 	var asks []*protocol.Ask
@@ -210,7 +193,7 @@ func (s *session) read() error {
 			continue
 		}
 		if err = f.split(b); err == nil {
-			asks, err = s.onAnswers(&f, asks[:0])
+			asks, err = s.onResponses(&f, asks[:0])
 		}
 		if err != nil {
 			return fmt.Errorf("%w: its response: %w", errProtocol, err)
@@ -221,8 +204,8 @@ func (s *session) read() error {
 // errProtocol means that a peer violates the protocol.
 var errProtocol = errors.New("peer protocol violation")
 
-// onAnswers ends the asks that f answers. It returns the slice asks for reuse.
-func (s *session) onAnswers(f *frame, asks []*protocol.Ask) ([]*protocol.Ask, error) {
+// onResponses ends the requests that f responds to. It returns the slice asks for reuse.
+func (s *session) onResponses(f *frame, asks []*protocol.Ask) ([]*protocol.Ask, error) {
 	if f.hasHello || len(f.asks) > 0 {
 		return asks, errors.New("the frame has a hello or asks")
 	}
@@ -233,12 +216,12 @@ func (s *session) onAnswers(f *frame, asks []*protocol.Ask) ([]*protocol.Ask, er
 	var sent moment
 	l.flightMu.Lock()
 	asks, of, err := l.flight.claim(f.seq, len(f.answers), asks)
-	free := err == nil && of.owed == 0
+	free := err == nil && of.pending == 0
 	if err == nil {
 		sent = of.sent
 	}
 	if free {
-		l.expectAgain(len(of.entries))
+		l.expectNextBatch(len(of.entries))
 	}
 	l.nudges = 0
 	l.flightMu.Unlock()
@@ -247,7 +230,7 @@ func (s *session) onAnswers(f *frame, asks []*protocol.Ask) ([]*protocol.Ask, er
 		return asks, err
 	}
 	l.isStuck.Store(false)
-	l.recordHeard(m.now)
+	l.recordContact(m.now)
 	l.recordTrip(m.now - sent.now)
 	if free {
 		l.trips.add(int64(max(m.now-sent.now, 0)))
@@ -259,11 +242,11 @@ func (s *session) onAnswers(f *frame, asks []*protocol.Ask) ([]*protocol.Ask, er
 		<-s.slots
 	}
 	l.reportIfIdle()
-	return asks, l.endAnswered(f.answers, asks)
+	return asks, l.finishAsks(f.answers, asks)
 }
 
-// endAnswered ends asks with their answers. An ask that is nil was done already.
-func (l *link) endAnswered(answers [][]byte, asks []*protocol.Ask) (bad error) {
+// finishAsks ends requests with their responses. A request that is nil was done already.
+func (l *link) finishAsks(answers [][]byte, asks []*protocol.Ask) (bad error) {
 	late := 0
 	for i, a := range asks {
 		if a == nil {

@@ -145,7 +145,7 @@ func TestMost(t *testing.T) {
 func TestSlowDrop(t *testing.T) {
 	for heard, want := range map[instant]int{slowWait / 2: 1, 2 * slowWait: 0} {
 		b := batch{entries: []entry{newEntry(patientAsk(), moment{}, 1)}}
-		if got := len(b.drop(moment{now: 2 * slowWait, wall: 2 * slowWait}, signOfLife{at: heard})); got != want {
+		if got := len(b.drop(moment{now: 2 * slowWait, wall: 2 * slowWait}, lastContact{at: heard})); got != want {
 			t.Errorf("drop removes %[2]d asks if the peer sent something at %[1]v, want %[3]d", heard, got, want)
 		}
 	}

@@ -13,42 +13,42 @@ import (
 
 // Stats has the counts of a Transport since New.
 type Stats struct {
-	// Asks that this node made.
-	Batches uint64 // messages of asks that were sent; Asks / Batches shows how well asks share messages
-	Asks    uint64 // asks in them
-	Failed  uint64 // asks that ended with an error, except those in Expired
+	// Requests that this node sent.
+	Batches uint64 // messages of requests that were sent; Asks / Batches shows how well requests share messages
+	Asks    uint64 // requests in them
+	Failed  uint64 // requests that ended with an error, except those in Expired
 	Full    uint64 // the part of Failed that found a full queue
-	Expired uint64 // asks that were not answered in time
-	Late    uint64 // answers to asks that were done already
+	Expired uint64 // requests that were not answered in time
+	Late    uint64 // responses to requests that were done already
 	Opened  uint64 // streams that were opened, the first and each that replaced a broken one
 	Peers   []LinkStats
 
 	MaxQueue int // Config.MaxQueue
 
-	// Asks that this node answered.
+	// Requests that this node served.
 	Streams         int    // open now
-	Refused         uint64 // connections and streams that were refused
+	Refused         uint64 // connections and streams that were rejected
 	BatchesAnswered uint64
-	AsksAnswered    uint64 // asks in them, including Invalid
-	Invalid         uint64 // asks that could not be decoded
+	AsksAnswered    uint64 // requests in them, including Invalid
+	Invalid         uint64 // requests that could not be decoded
 }
 
-// LinkStats is the present state of a link to one peer. A peer has a link for protocol.LaneChecks, and one for each other lane
-// that was used.
+// LinkStats is the current state of a link to one peer. A peer has a link for protocol.LaneChecks,
+// and one for each other lane that was used.
 type LinkStats struct {
 	ID     ring.Member
 	Addr   string
 	Lane   protocol.Lane
-	Tells  bool   // the link carries asks with a Body, not checks
+	Tells  bool   // the link carries requests with a Body, not checks
 	State  string // idle, opening, open, lost or closed
-	Silent bool   // asks end at once because the peer has not answered older ones
-	Queue  int    // asks that wait to be sent
+	Silent bool   // requests end immediately because the peer has not answered older ones
+	Queue  int    // requests that wait to be sent
 
-	Trips   Histogram // seconds from sending a batch of asks until all of them were answered
-	Batches Histogram // asks in a batch
+	Trips   Histogram // seconds from sending a batch of requests until all of them were answered
+	Batches Histogram // requests in a batch
 }
 
-// Stats returns the present counts. They are read one after the other, so they may not match exactly.
+// Stats returns the current counts. They are read one after the other, so they may not match exactly.
 func (t *Transport) Stats() Stats {
 	c := &t.count
 	s := Stats{
@@ -70,7 +70,7 @@ func (l *link) stats() LinkStats {
 	defer l.mu.Unlock()
 	return LinkStats{
 		ID: l.id, Addr: l.addr, Lane: l.lane, Tells: l.lane == protocol.LaneHeartbeats || l.lane == protocol.LaneMoves,
-		State: l.state.String(), Silent: l.silent && !l.keepsLate(l.t.now()), Queue: l.queue.n,
+		State: l.state.String(), Silent: l.silent && !l.keepsLateAsks(l.t.now()), Queue: l.queue.n,
 		Trips: l.trips.read(), Batches: l.batches.read(),
 	}
 }
@@ -89,15 +89,15 @@ func (c *counters) countAnswered(r *responder) {
 	c.invalid.Add(uint64(len(r.bad)))
 }
 
-// complaints limits warnings about bad peers to one log line a second, with the number of omitted ones.
-type complaints struct {
+// peerErrorLog limits warnings about bad peers to one log line a second, with the number of omitted ones.
+type peerErrorLog struct {
 	mu      sync.Mutex
 	last    instant // guarded by mu
 	omitted int     // guarded by mu
 }
 
-func (t *Transport) complain(msg, who string, err error) {
-	c, now := &t.complaints, t.now()
+func (t *Transport) logPeerError(msg, who string, err error) {
+	c, now := &t.peerErrorLog, t.now()
 	c.mu.Lock()
 	if c.last > 0 && now-c.last < time.Second {
 		c.omitted++
@@ -128,16 +128,17 @@ func (h Histogram) Count() (all uint64) {
 	return all
 }
 
-// tripBounds returns the bounds for round trips in seconds. They reach from two processes on one machine to the longest time
-// that an ask may take.
+// tripBounds returns the bounds for round trips in seconds. They reach from two processes on one
+// machine to the longest time that a request may take.
 func tripBounds() []float64 {
 	return []float64{50e-6, 100e-6, 200e-6, 500e-6, 1e-3, 2e-3, 5e-3, 10e-3, 20e-3, 50e-3, 100e-3, 200e-3, 500e-3}
 }
 
-// batchBounds returns the bounds for the number of asks in a message.
+// batchBounds returns the bounds for the number of requests in a message.
 func batchBounds() []float64 { return []float64{1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024} }
 
-// sizes is a Histogram that can be added to concurrently. An addition costs some nanoseconds, once per batch.
+// sizes is a Histogram that can be added to concurrently. An addition costs some nanoseconds, once
+// per batch.
 type sizes struct {
 	bounds []float64
 	unit   float64 // the size of one unit of sum

@@ -50,7 +50,7 @@ func TestAlarmStopsWhenIdle(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				f, _ := slowFleet(t, stride/2)
+				f, _ := slowFleet(t, checkInterval/2)
 				isSet := func() bool {
 					synctest.Wait()
 					f.a.alarm.timerMu.Lock()
@@ -67,7 +67,7 @@ func TestAlarmStopsWhenIdle(t *testing.T) {
 				if set := isSet(); set || !errors.Is(a.Err, c.want) {
 					t.Errorf("timer set = %t after an ask that ended with %v, want false and %v", set, a.Err, c.want)
 				}
-				time.Sleep(stride) // lets the peer's handler return
+				time.Sleep(checkInterval) // lets the peer's handler return
 			})
 		})
 	}

@@ -19,20 +19,20 @@ import (
 	"github.com/noriahq/noria/transport/peerpb"
 )
 
-// Transport carries asks to peers over gRPC and answers theirs. It implements protocol.Transport and is safe for concurrent
-// use.
+// Transport forwards requests to peers over gRPC, and serves theirs. It implements
+// protocol.Transport and is safe for concurrent use.
 type Transport struct {
-	cfg        Config
-	losses     lossLog
-	base       time.Time
-	alarm      *alarm
-	count      counters
-	complaints complaints
-	lanes      protocol.LanePicker
-	me         atomic.Pointer[identity]
-	known      chan struct{}           // closed when me is set
-	done       chan struct{}           // closed by Close
-	links      atomic.Pointer[[]*link] // replaced under mu
+	cfg          Config
+	losses       lossLog
+	base         time.Time
+	alarm        *alarm
+	count        counters
+	peerErrorLog peerErrorLog
+	lanes        protocol.LanePicker
+	me           atomic.Pointer[identity]
+	known        chan struct{}           // closed when me is set
+	done         chan struct{}           // closed by Close
+	links        atomic.Pointer[[]*link] // replaced under mu
 
 	hasRealSockets bool // cfg.Dialer is the default
 
@@ -44,7 +44,7 @@ type Transport struct {
 	server   *grpc.Server   // guarded by mu
 }
 
-// The type identity holds this node's hello and the handler that answers asks.
+// identity holds this node's hello and its request handler.
 type identity struct {
 	self    protocol.Hello
 	handler protocol.Handler
@@ -98,7 +98,7 @@ func (t *Transport) Listen() (addr string, err error) {
 		listener.Close()
 		return "", err
 	}
-	t.listener = newDoor(listener, t)
+	t.listener = newLimitListener(listener, t)
 	return addr, nil
 }
 
@@ -110,8 +110,8 @@ func listenError(addr string, err error) error {
 	return fmt.Errorf("listen for peers on %s, which Listen (--peer) sets: %w", addr, err)
 }
 
-// Serve implements protocol.Transport. It returns the error of the listener, or nil after ctx or Close has ended it. A
-// Transport serves once.
+// Serve implements protocol.Transport. It returns the error of the listener, or nil after ctx or
+// Close has ended it. A Transport serves once.
 func (t *Transport) Serve(ctx context.Context, self protocol.Hello, h protocol.Handler) error {
 	if t.cfg.Mount != nil {
 		me, err := t.setIdentity(self, h)
@@ -178,12 +178,14 @@ func (t *Transport) identity(ctx context.Context) (*identity, error) {
 	}
 }
 
-// Peer implements protocol.Transport. Each call returns a Peer with streams of its own, even for a member that already has
-// one. Its asks wait until Serve is called, because until then this node has no identity to send.
+// Peer implements protocol.Transport. Each call returns a Peer with streams of its own, even for a
+// member that already has one. Its requests wait until Serve is called, because until then this
+// node has no identity to send.
 //
-// If no process listens at addr, the errors of its asks wrap syscall.ECONNREFUSED besides protocol.ErrPeerLost. An ask that
-// no peer would accept is not sent and ends with protocol.ErrAskInvalid. An ask that the peer rejects as invalid ends
-// without an error, and its Answer has the status Invalid.
+// If no process listens at addr, the errors of its requests wrap syscall.ECONNREFUSED besides
+// protocol.ErrPeerLost. A request that no peer would accept is not sent and ends with
+// protocol.ErrAskInvalid. A request that the peer rejects as invalid ends without an error, and its
+// Answer has the status Invalid.
 func (t *Transport) Peer(id ring.Member, addr string) protocol.Peer {
 	p := newLaneSet(t, id, addr)
 	t.mu.Lock()
@@ -207,7 +209,8 @@ func (t *Transport) forget(p *laneSet) {
 	t.links.Store(&links)
 }
 
-// start runs f in a goroutine that Close waits for, and starts the alarm at its first call. It returns false after Close.
+// start runs f in a goroutine that Close waits for, and starts the alarm at its first call. It
+// returns false after Close.
 func (t *Transport) start(f func()) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -18,8 +18,8 @@ import (
 	"github.com/noriahq/noria/transport/peerpb"
 )
 
-// identify returns an error if the other end of a connection, which has presented the credentials auth, may not act as the
-// node with the given id. An empty id stands for any node.
+// identify returns an error if the other end of a connection, which has presented the credentials
+// auth, may not act as the node with the given id. An empty id stands for any node.
 func (t *Transport) identify(auth credentials.AuthInfo, id ring.Member) error {
 	if t.cfg.Identify == nil {
 		return nil
@@ -30,7 +30,7 @@ func (t *Transport) identify(auth credentials.AuthInfo, id ring.Member) error {
 	return t.cfg.Identify(auth, id)
 }
 
-// admit returns the status with which p is refused, if it may not act as the node with the given id.
+// admit returns the status with which p is rejected, if it may not act as the node with the given id.
 func (t *Transport) admit(p *peer.Peer, id ring.Member) error {
 	if err := t.identify(p.AuthInfo, id); err != nil {
 		return status.Error(codes.PermissionDenied, err.Error())
@@ -38,10 +38,11 @@ func (t *Transport) admit(p *peer.Peer, id ring.Member) error {
 	return nil
 }
 
-// guards returns the options with which a server refuses every call except those of nodes of its cluster.
+// guards returns the options with which a server refuses every call except those of nodes of its
+// cluster.
 func (t *Transport) guards() []grpc.ServerOption {
 	return []grpc.ServerOption{
-		grpc.Creds(&hostCredentials{t.cfg.ServerCredentials, t}),
+		grpc.Creds(&serverCredentials{t.cfg.ServerCredentials, t}),
 		grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 			p := caller(ctx)
 			if err := t.admit(p, ""); err != nil {
@@ -67,48 +68,48 @@ func caller(ctx context.Context) *peer.Peer {
 	return &peer.Peer{Addr: &net.TCPAddr{}}
 }
 
-// refuse counts and logs that p is refused with err, and returns err.
+// refuse counts and logs that p is rejected with err, and returns err.
 func (t *Transport) refuse(p *peer.Peer, err error) error {
 	t.count.refused.Add(1)
-	t.complain("rejected a peer stream", p.Addr.String(), err)
+	t.logPeerError("rejected a peer stream", p.Addr.String(), err)
 	return err
 }
 
-// hostCredentials logs failed handshakes, which gRPC does not report.
-type hostCredentials struct {
+// serverCredentials logs failed handshakes, which gRPC does not report.
+type serverCredentials struct {
 	credentials.TransportCredentials
 	t *Transport
 }
 
 // ServerHandshake implements credentials.TransportCredentials.
-func (c *hostCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (c *serverCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	secured, info, err := c.TransportCredentials.ServerHandshake(conn)
 	if err != nil && !errors.Is(err, credentials.ErrConnDispatched) && !isAbandoned(err) {
 		c.t.count.refused.Add(1)
-		c.t.complain("rejected a peer connection", conn.RemoteAddr().String(), explain(err))
+		c.t.logPeerError("rejected a peer connection", conn.RemoteAddr().String(), explain(err))
 	}
 	return secured, info, err
 }
 
-// isAbandoned reports whether a handshake failed only because one end closed the connection: a node that stops, a canceled probe,
-// or a TCP health check.
+// isAbandoned reports whether a handshake failed only because one end closed the connection: a node
+// that stops, a canceled probe, or a TCP health check.
 func isAbandoned(err error) bool {
 	return isClosedByPeer(err) || errors.Is(err, net.ErrClosed)
 }
 
 // Clone implements credentials.TransportCredentials.
-func (c *hostCredentials) Clone() credentials.TransportCredentials {
-	return &hostCredentials{c.TransportCredentials.Clone(), c.t}
+func (c *serverCredentials) Clone() credentials.TransportCredentials {
+	return &serverCredentials{c.TransportCredentials.Clone(), c.t}
 }
 
-// guestCredentials keeps the error of a failed handshake, because gRPC passes on only its text.
-type guestCredentials struct {
+// clientCredentials keeps the error of a failed handshake, because gRPC passes on only its text.
+type clientCredentials struct {
 	credentials.TransportCredentials
 	d *dialer
 }
 
 // ClientHandshake implements credentials.TransportCredentials.
-func (c *guestCredentials) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (c *clientCredentials) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	secured, info, err := c.TransportCredentials.ClientHandshake(ctx, authority, conn)
 	if err != nil && ctx.Err() == nil {
 		c.d.setErr(handshakeError(err))
@@ -117,12 +118,12 @@ func (c *guestCredentials) ClientHandshake(ctx context.Context, authority string
 }
 
 // Clone implements credentials.TransportCredentials.
-func (c *guestCredentials) Clone() credentials.TransportCredentials {
-	return &guestCredentials{c.TransportCredentials.Clone(), c.d}
+func (c *clientCredentials) Clone() credentials.TransportCredentials {
+	return &clientCredentials{c.TransportCredentials.Clone(), c.d}
 }
 
-// handshakeError returns the error for asks that end because a handshake failed with err. The peer counts as refused if one
-// end rejected the other, and as lost if the connection broke.
+// handshakeError returns the error for requests that end because a handshake failed with err. The
+// peer counts as rejected if one end rejected the other, and as lost if the connection broke.
 func handshakeError(err error) error {
 	if _, ok := errors.AsType[net.Error](err); ok && !strings.Contains(err.Error(), "tls: ") || isClosedByPeer(err) {
 		return err
@@ -162,8 +163,9 @@ type explained struct {
 func (e *explained) Error() string { return e.means + " (" + e.err.Error() + ")" }
 func (e *explained) Unwrap() error { return e.err }
 
-// Keys sends one step of a request to inspect or change gossip keys. The receiver is the member id, which its peers
-// reach at addr. Errors have a gRPC status, or wrap protocol.ErrPeerRefused or protocol.ErrPeerLost.
+// Keys sends one step of a request to inspect or change gossip keys. The receiver is the member id,
+// which its peers reach at addr. Errors have a gRPC status, or wrap protocol.ErrPeerRefused or
+// protocol.ErrPeerLost.
 func (t *Transport) Keys(ctx context.Context, id ring.Member, addr string, r *peerpb.KeysRequest) (*peerpb.KeysResponse, error) {
 	var answer *peerpb.KeysResponse
 	err := t.withConn(ctx, addr, func(ctx context.Context, c peerpb.PeerClient) error {
@@ -185,7 +187,7 @@ func (t *Transport) Keys(ctx context.Context, id ring.Member, addr string, r *pe
 	return answer, err
 }
 
-// withConn calls f with a new connection to addr, and closes it afterwards.
+// withConn calls f with a new connection to addr, and closes it afterward.
 func (t *Transport) withConn(ctx context.Context, addr string, f func(context.Context, peerpb.PeerClient) error) error {
 	d := &dialer{dial: t.cfg.Dialer}
 	conn, err := grpc.NewClient("passthrough:///"+addr, t.dialOptions(d)...)

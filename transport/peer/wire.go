@@ -11,9 +11,11 @@ import (
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
-// This package encodes and decodes frames by hand. BenchmarkCodec compares that with the generated code.
+// This package encodes and decodes frames by hand. BenchmarkCodec compares that with the generated
+// code.
 
-// cursor reads the fields of one protobuf message. After a malformed field it is at its end, and bad is set.
+// cursor reads the fields of one protobuf message. After a malformed field it is at its end, and
+// bad is set.
 type cursor struct {
 	b   []byte
 	at  int // the index of the first byte that is not read
@@ -106,8 +108,8 @@ func (c *cursor) skip(tag uint64) {
 
 func (c *cursor) fail() { c.bad, c.at = true, len(c.b) }
 
-// The functions below append fields of a protobuf message, and omit those that are zero. Field numbers are below 16, so
-// that a tag is one byte.
+// The functions below append fields of a protobuf message, and omit those that are zero. Field
+// numbers are below 16, so that a tag is one byte.
 
 func appendUint(b []byte, num protowire.Number, v uint64) []byte {
 	if v == 0 {
@@ -144,14 +146,16 @@ func appendBool(b []byte, num protowire.Number, v bool) []byte {
 	return append(b, byte(num<<3)|byte(asVarint), 1)
 }
 
-// begin appends the tag of an embedded message and one byte for its length, and returns where its content starts.
+// begin appends the tag of an embedded message and one byte for its length, and returns where its
+// content starts.
 func begin(b []byte, num protowire.Number) (_ []byte, at int) {
 	b = append(b, byte(num<<3)|byte(asBytes), 0)
 	return b, len(b)
 }
 
-// end fills in the length of the message whose content starts at b[at]. Nearly all messages are below 128 bytes, so
-// their length fits in the one byte that the function begin reserved. The content of a longer message is moved.
+// end fills in the length of the message whose content starts at b[at]. Nearly all messages are
+// below 128 bytes, so their length fits in the one byte that the function begin reserved. The
+// content of a longer message is moved.
 func end(b []byte, at int) []byte {
 	n := len(b) - at
 	if n < 0x80 {
@@ -167,7 +171,8 @@ func end(b []byte, at int) []byte {
 	return b
 }
 
-// frame is a received Frame whose asks and answers are not decoded yet. Its framing is valid; its items may not be.
+// frame is a received Frame whose requests and responses are not decoded yet. Its framing is valid;
+// its items may not be.
 type frame struct {
 	hello    []byte
 	hasHello bool
@@ -226,5 +231,5 @@ func (f *frame) opening() (protocol.Hello, error) {
 	return decodeHello(f.hello)
 }
 
-// appendSeq begins a frame of asks or answers, of which the first has the number seq.
+// appendSeq begins a frame of requests or responses, of which the first has the number seq.
 func appendSeq(b []byte, seq uint64) []byte { return appendUint(b, 2, seq) }

@@ -269,7 +269,7 @@ func TestHelloWire(t *testing.T) {
 			Protocol: rapid.Uint32().Draw(t, "protocol"), Label: anyText.Draw(t, "label"), Ring: anyText.Draw(t, "ring"),
 			ID: "b", Boot: rapid.Uint64().Draw(t, "boot"), Newest: rapid.Uint32().Draw(t, "newest"),
 		}
-		b := openingOf(want)
+		b := helloFrame(want)
 		if diff := cmp.Diff(b, marshal(t, &peerpb.Frame{Hello: toProto(want)})); diff != "" {
 			t.Fatalf("bytes (-got +generated):\n%s", diff)
 		}
@@ -316,7 +316,7 @@ func TestGoldenFrames(t *testing.T) {
 	hello := helloOf("a")
 	hello.Protocol = 4 // the recorded bytes must not follow the current version
 	frames := [][]byte{
-		openingOf(hello),
+		helloFrame(hello),
 		appendAsk(appendSeq(nil, 1), ask, 49*time.Millisecond),
 		appendInvalid(appendAnswer(appendAnswer(appendSeq(nil, 1), ask, "b"), moved, "b"), "key is empty"),
 		appendAsk(appendSeq(nil, 1), told, 49*time.Millisecond),
