@@ -17,7 +17,7 @@ func TestAgreementBacksOff(t *testing.T) {
 	for _, tt := range []struct {
 		agreesAfter, within time.Duration
 		most                int // asks to each member
-	}{{100 * time.Millisecond, 130 * time.Millisecond, 12}, {time.Minute, agreeWait, 30}} {
+	}{{100 * time.Millisecond, 130 * time.Millisecond, 12}, {time.Minute, convergeWait, 30}} {
 		bubble.Test(t, func(t *testing.T) {
 			var n *Node
 			began := time.Now()

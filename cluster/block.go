@@ -9,16 +9,19 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Block denies all requests for req.Key for the duration d, as a ban does. It uses the Key, Limit and Durability of req. A block
-// never shortens an earlier one, and adds no strike. Reset lifts it. With the durability bucket.Sync, Block waits for the replica.
+// Block denies all requests for req.Key for the duration d, as a ban does. It uses the Key, Limit
+// and Durability of req. A block never shortens an earlier one, and adds no strike. Reset lifts it.
+// With the durability bucket.Sync, Block waits for the replica.
 //
-// Once Block returns, no node admits the key from a lease. Borrowers outside the cluster, and nodes that did not answer within
-// Config.PeerWait, may do so for half a second. While the holder is lost, bucket.Share acts as bucket.Deny at the nodes that
-// this call has reached, for up to 10,000 keys. bucket.Allow admits the key.
+// Once Block returns, no node admits the key from a lease. Borrowers outside the cluster, and nodes
+// that did not respond within Config.PeerWait, may do so for half a second. While the holder is
+// lost, bucket.Share acts as bucket.Deny at the nodes that this call has reached, for up to 10,000
+// keys. bucket.Allow admits the key.
 //
-// If the holder or its heir cannot be reached within Config.HolderWait, the error wraps ErrPeerLost or another error of the
-// Transport. The key may then be blocked or not, and the call can be repeated. Other errors wrap ErrNotReady,
-// bucket.ErrFull, an error of bucket.Request.CheckBlock, or ctx's error.
+// If the holder or its heir cannot be reached within Config.HolderWait, the error wraps ErrPeerLost
+// or another error of the Transport. The key may then be blocked or not, and the call can be
+// repeated. Other errors wrap ErrNotReady, bucket.ErrFull, an error of bucket.Request.CheckBlock,
+// or ctx's error.
 func (n *Node) Block(ctx context.Context, req bucket.Request, d time.Duration) (err error) {
 	defer n.guard.Catch(&err)
 	v := n.peers.View()
@@ -62,7 +65,8 @@ func (b *block) deliver(ctx context.Context) error {
 	}
 }
 
-// applyLocal applies b in this node's store. It returns bucket.ErrMoved if b has to be repeated, here or at the next holder.
+// applyLocal applies b in this node's store. It returns bucket.ErrMoved if b has to be repeated,
+// here or at the next holder.
 func (b *block) applyLocal(ctx context.Context, end bucket.Instant) error {
 	h, now := b.holder, b.holder.self.now()
 	if !h.driver.Decides(now) {

@@ -17,15 +17,17 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Charge takes req.Cost from the bucket of req.Key, even if the bucket does not have that many tokens. It is for a cost that has
-// already happened. The Cost may be more than the limit's burst. The bucket then admits nothing until it has paid back the debt;
-// see bucket.Store.Overdraw for the most that it can owe.
+// Charge takes req.Cost from the bucket of req.Key, even if the bucket does not have that many
+// tokens. It is for a cost that has already happened. The Cost may be more than the limit's burst.
+// The bucket then admits nothing until it has paid back the debt; see bucket.Store.Overdraw for the
+// most that it can owe.
 //
-// The cost is charged once, even if ctx ends. If the holder does not answer in time, Charge returns nil, and this node tries
-// again until a holder has charged the cost. The cost is lost only if this node dies first. With an ID, a second Charge with the
-// same ID and Key does nothing.
+// The cost is charged once, even if ctx ends. If the holder does not respond in time, Charge
+// returns nil, and this node tries again until a holder has charged the cost. The cost is lost only
+// if this node dies first. With an ID, a second Charge with the same ID and Key does nothing.
 //
-// An error wraps ErrNotReady, bucket.ErrFull, an error of bucket.Request.CheckGive, or ErrPeerLost if too many charges wait already.
+// An error wraps ErrNotReady, bucket.ErrFull, an error of bucket.Request.CheckGive, or ErrPeerLost
+// if too many charges wait already.
 func (n *Node) Charge(ctx context.Context, req bucket.Request) (err error) {
 	defer n.guard.Catch(&err)
 	v := n.peers.View()
@@ -51,11 +53,13 @@ func (n *Node) Charge(ctx context.Context, req bucket.Request) (err error) {
 	return nil
 }
 
-// isPastCost reports whether r, the request of an OpCharge, is a cost that has already happened: one of Node.Charge, or a
-// request with an ID that a share admitted. The other charges of shares are totals, which have no ID, and reservations.
+// isPastCost reports whether r, the request of an OpCharge, is a cost that has already happened:
+// one of Node.Charge, or a request with an ID that a share admitted. The other charges of shares
+// are totals, which have no ID, and reservations.
 func isPastCost(r *bucket.Request) bool { return r.ID != "" && r.Reserve == 0 }
 
-// A charger sends charges to holders: for requests that were admitted without them, and for costs that have already happened.
+// A charger sends charges to holders: for requests that were admitted without them, and for costs
+// that have already happened.
 type charger struct {
 	self      *self
 	guard     *crash.Guard
@@ -70,12 +74,12 @@ type charger struct {
 }
 
 const (
-	maxCharges    = 500 // the most charges in one round
-	chargesAtOnce = 64
+	maxCharges           = 500 // the most charges in one round
+	maxConcurrentCharges = 64
 )
 
-// A chargeRound is a pending call of deliverSome. The charges themselves stay in the shares, which bound them, sum them by key
-// and apply later settlements.
+// A chargeRound is a pending call of deliverSome. The charges themselves stay in the shares, which
+// bound them, sum them by key and apply later settlements.
 type chargeRound struct{}
 
 func newChargeQueue() *retry.Queue[chargeRound] {
@@ -98,10 +102,11 @@ func (c *charger) run(ctx context.Context) error {
 	})
 }
 
-// deliverSome delivers up to maxCharges charges to holders that answer, and reports whether any are left.
+// deliverSome delivers up to maxCharges charges to holders that respond, and reports whether any
+// are left.
 func (c *charger) deliverSome(ctx context.Context) (hasMore bool) {
 	var all errgroup.Group
-	all.SetLimit(chargesAtOnce)
+	all.SetLimit(maxConcurrentCharges)
 	for _, charge := range c.shares.TakeCharges(maxCharges, c.fallback.isChargeable) {
 		all.Go(func() error {
 			defer c.guard.Catch(nil)
@@ -115,7 +120,8 @@ func (c *charger) deliverSome(ctx context.Context) (hasMore bool) {
 	return c.shares.Pending() > 0
 }
 
-// deliver charges the holder. If the request was settled in the meantime, it also sends the holder the settlement.
+// deliver charges the holder. If the request was settled in the meantime, it also sends the holder
+// the settlement.
 func (c *charger) deliver(ctx context.Context, charge share.Charge) error {
 	if err := c.chargeHolder(ctx, charge); err != nil {
 		return err
@@ -135,19 +141,19 @@ func (c *charger) chargeHolder(ctx context.Context, charge share.Charge) error {
 	a.Checks = append(a.Checks, Check{Partition: charge.Partition, Request: charge.Request})
 	budget := c.forwarder.newShortRetryBudget(ctx)
 	err := c.forwarder.forwardToHolder(ctx, a, charge.Partition, &budget)
-	if err == nil || errors.Is(err, errLocalHolder) { // after other errors the transport may still use the ask
+	if err == nil || errors.Is(err, errLocalHolder) { // after other errors the transport may still use the Ask
 		c.peers.ReleaseAsk(a)
 	}
 	if errors.Is(err, errLocalHolder) {
 		if now := c.self.now(); c.driver.IsHolder(charge.Partition) && c.driver.Decides(now) {
-			return c.chargeOwn(ctx, now, &charge)
+			return c.chargeLocal(ctx, now, &charge)
 		}
 	}
 	return err
 }
 
-// chargeOwn charges this node's own store, and waits for the replica if the charge needs one.
-func (c *charger) chargeOwn(ctx context.Context, now bucket.Instant, charge *share.Charge) error {
+// chargeLocal charges the local store, and waits for the replica if the charge needs one.
+func (c *charger) chargeLocal(ctx context.Context, now bucket.Instant, charge *share.Charge) error {
 	if err := c.holder.chargeLocal(now, charge.Partition, &charge.Request); err != nil || !isSyncCost(&charge.Request) {
 		return err
 	}
@@ -159,5 +165,6 @@ func (c *charger) chargeOwn(ctx context.Context, now bucket.Instant, charge *sha
 	return nil
 }
 
-// isSyncCost reports whether the answer to r, the request of an OpCharge, waits for a replica. Only a charge with an ID can be repeated.
+// isSyncCost reports whether the response to r, the request of an OpCharge, waits for a replica.
+// Only a charge with an ID can be repeated.
 func isSyncCost(r *bucket.Request) bool { return r.Durability == bucket.Sync && isPastCost(r) }

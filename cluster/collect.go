@@ -12,16 +12,18 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// While a holder is lost, other nodes admit requests by their shares, and the heir's buckets are not charged for them. So a
-// node that takes over partitions asks all members for the charges before it decides. Until then checks wait, as they do for
-// every partition that moves.
+// While a holder is lost, other nodes admit requests from their shares, which the heir's buckets do
+// not reflect. So after a failover, the new holder collects those charges from all members before
+// it decides. Until then checks wait, as for any partition that moves.
 
-// collectMost is the longest time that a node waits for charges after it has taken over partitions. Checks wait a little longer.
-// For a member that did not answer the last time, the node waits only Config.PeerWait.
-const collectMost = core.DoubtFor
+// maxCollectTime is the longest time that a node waits for charges after it has taken over
+// partitions. Checks wait a little longer. For a member that did not respond the last time, the node
+// waits only Config.PeerWait.
+const maxCollectTime = core.DoubtFor
 
-// mayTake reports whether this node holds p, and knows all tokens that requests under the limit l have taken there. After a pause
-// that is not so for a limit whose shares fill quickly. Then mayTake makes this node collect their charges.
+// mayTake reports whether this node holds p, and knows all tokens that requests under the limit l
+// have taken there. After a stall that is not so for a limit whose shares fill quickly. Then
+// mayTake makes this node collect their charges.
 func (f *fallback) mayTake(now bucket.Instant, p ring.Partition, l *bucket.Limit) bool {
 	if f.driver.Holds(p) {
 		return true
@@ -34,11 +36,12 @@ func (f *fallback) mayTake(now bucket.Instant, p ring.Partition, l *bucket.Limit
 	return false
 }
 
-// onTakeovers collects the charges of all members for partitions that this node has taken over. Then it makes this node decide on
-// them. If isPause is true, this node has only stood still, and the members already know it as the holder.
+// onTakeovers collects the charges of all members for partitions that this node has taken over.
+// Then it makes this node decide on them. If isPause is true, this node has only stalled, and the
+// members already know it as the holder.
 func (c *charger) onTakeovers(all []core.Takeover, isPause bool) {
 	c.guard.Go(func() {
-		end := c.self.now() + bucket.Instant(collectMost)
+		end := c.self.now() + bucket.Instant(maxCollectTime)
 		if v := c.peers.View(); v != nil {
 			var members sync.WaitGroup
 			for _, m := range v.Members {
@@ -56,25 +59,26 @@ func (c *charger) onTakeovers(all []core.Takeover, isPause bool) {
 	})
 }
 
-// mayHaveCharges reports whether m has charges for any partition, or is this node. A node that is short of processor time
-// stands still often, and this ask spares it and m the list of its partitions.
+// mayHaveCharges reports whether m has charges for any partition, or is this node. A node that is
+// short of CPU stalls often, and this call spares it sending the list of its partitions.
 func (c *charger) mayHaveCharges(m *peers.Member, end bucket.Instant) bool {
-	return m.Conn == nil || c.askForCharges(m, []core.Takeover{{}}, end) > 0
+	return m.Conn == nil || c.requestCharges(m, []core.Takeover{{}}, end) > 0
 }
 
-// collectFrom waits until m has delivered its charges for the partitions that were taken over, or until the deadline. It does not
-// wait for a member that does not answer.
+// collectFrom waits until m has delivered its charges for the partitions that were taken over, or
+// until the deadline. It does not wait for a member that does not respond.
 func (c *charger) collectFrom(m *peers.Member, all []core.Takeover, end bucket.Instant) {
 	for some := range slices.Chunk(all, MaxChecks) {
-		for c.askForCharges(m, some, end) > 0 && c.forwarder.backOffBriefly(context.Background(), end) {
+		for c.requestCharges(m, some, end) > 0 && c.forwarder.backOffBriefly(context.Background(), end) {
 		}
 	}
 }
 
-// askForCharges makes m deliver its charges for the given takeovers. It returns how many charges m still has to deliver.
-func (c *charger) askForCharges(m *peers.Member, some []core.Takeover, end bucket.Instant) int64 {
+// requestCharges makes m deliver its charges for the given takeovers. It returns how many charges m
+// still has to deliver.
+func (c *charger) requestCharges(m *peers.Member, some []core.Takeover, end bucket.Instant) int64 {
 	if m.Conn == nil {
-		return c.holder.hurryCharges(partitionsOf(some))
+		return c.holder.flushCharges(partitionsOf(some))
 	}
 	a := c.peers.NewAsk(OpCollect)
 	a.Wait = end.Sub(c.self.now())
@@ -99,10 +103,10 @@ func (c *charger) askForCharges(m *peers.Member, some []core.Takeover, end bucke
 	return a.Answer.Held
 }
 
-// onCollect answers the ask of a node that has taken over partitions.
+// onCollect serves the Ask of a node that has taken over partitions.
 func (h *holder) onCollect(from ring.Member, a *Ask) {
 	if len(a.Checks) == 1 && a.Checks[0].Term == 0 { // see mayHaveCharges
-		a.Answer.Status, a.Answer.Holder, a.Answer.Held = Decided, h.self.name, h.hurryCharges(nil)
+		a.Answer.Status, a.Answer.Holder, a.Answer.Held = Decided, h.self.name, h.flushCharges(nil)
 		return
 	}
 	all := make([]core.Takeover, len(a.Checks))
@@ -113,12 +117,12 @@ func (h *holder) onCollect(from ring.Member, a *Ask) {
 		}
 	})
 	h.peers.Waiters().Wake()
-	a.Answer.Status, a.Answer.Holder, a.Answer.Held = Decided, h.self.name, h.hurryCharges(partitionsOf(all))
+	a.Answer.Status, a.Answer.Holder, a.Answer.Held = Decided, h.self.name, h.flushCharges(partitionsOf(all))
 }
 
-// hurryCharges makes this node deliver its charges for the given partitions at once, and returns how many there are. A member has
-// just taken over these partitions. No partitions stand for all.
-func (h *holder) hurryCharges(partitions []ring.Partition) int64 {
+// flushCharges sends this node's charges for partitions that a member has just taken over, and
+// returns their number. nil means all partitions.
+func (h *holder) flushCharges(partitions []ring.Partition) int64 {
 	count := h.fallback.shares.Pending(partitions...)
 	if count > 0 {
 		wait.Signal(h.chargeNow)

@@ -41,7 +41,7 @@ func (n *Node) Answer(from ring.Member, asks []Ask) {
 			a.Answer = Answer{}
 			n.ledger.Answer(from, a)
 		case a.Op == protocol.OpSchedule:
-			a.Answer = answerSchedule(n.scheduler, from, a.Body)
+			a.Answer = serveSchedule(n.scheduler, from, a.Body)
 		case v == nil:
 			a.Answer = Answer{Status: NotHolder}
 		default:

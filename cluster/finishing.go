@@ -7,17 +7,20 @@ import (
 	"github.com/noriahq/noria/cluster/internal/peers"
 )
 
-// gatewayNotice is how long the last holders wait to hear from gateways that are stopping at the same time.
+// gatewayNotice is how long the last holders wait to hear from gateways that are stopping at the
+// same time.
 const gatewayNotice = time.Second
 
-// Finishing is the time between HandOver and Leave in which a node completes long requests. The node keeps its vote if the cluster
-// would otherwise tolerate one failure less. Its methods are safe for concurrent use, and do not block.
+// Finishing is the time between HandOver and Leave in which a node completes long requests. The
+// node keeps its vote if the cluster would otherwise tolerate one failure less. Its methods are
+// safe for concurrent use, and do not block.
 type Finishing struct {
 	node  *Node
 	began time.Time
 }
 
-// BeginFinishing announces that n has requests to complete and settle, until Done. Call it before HandOver.
+// BeginFinishing announces that n has requests to complete and settle, until Done. Call it before
+// HandOver.
 func BeginFinishing(n *Node) *Finishing {
 	f := &Finishing{node: n, began: time.Now()}
 	f.announce(true)
@@ -33,8 +36,8 @@ func (f *Finishing) announce(is bool) {
 	}
 }
 
-// IsNeeded reports whether the node should delay Leave: all holders are leaving, and another member still needs them to settle its
-// requests.
+// IsNeeded reports whether the node should delay Leave: all holders are leaving, and another member
+// still needs them to settle its requests.
 func (f *Finishing) IsNeeded() bool {
 	v := f.node.peers.View()
 	if v == nil || f.node.self.isGateway() || f.node.peers.View().HasOtherHolder() {

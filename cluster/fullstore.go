@@ -32,7 +32,8 @@ func (q *quotaCount) takeUnlogged() uint64 {
 	return q.logged - before
 }
 
-// report logs the quotas that were dropped or refused since its last lines, once in undecidedRepeat at most.
+// report logs the quotas that were dropped or rejected since its last lines, once in
+// undecidedRepeat at most.
 func (f *fullStore) report(now bucket.Instant, node *self, store *bucket.Store) {
 	if now < f.nextLog {
 		return

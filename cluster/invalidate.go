@@ -38,7 +38,8 @@ func (h *holder) forgetUnlessBlocked(now bucket.Instant, p ring.Partition, key s
 	return h.forgetDenials(p, key)
 }
 
-// onForget drops this node's cached denial of key, and its lease if the key was blocked. It records whether the key is blocked.
+// onForget drops this node's cached denial of key, and its lease if the key was blocked. It records
+// whether the key is blocked.
 func (h *holder) onForget(key string, blockFor time.Duration) {
 	now := h.self.now()
 	h.denials.Forget(now, key)

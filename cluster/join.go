@@ -33,8 +33,9 @@ func newJoiner(n *Node) *members.Joiner {
 	})
 }
 
-// JoinErr returns the error of Run's last attempt to join, if the node has no other member. It is nil before the first attempt has
-// ended, and after one has succeeded or the node has found that it is the first.
+// JoinErr returns the error of Run's last attempt to join, if the node has no other member. It is
+// nil before the first attempt has ended, and after one has succeeded or the node has found that it
+// is the first.
 func (n *Node) JoinErr() error {
 	if v := n.peers.View(); v != nil && len(v.Members) > 1 {
 		return nil
@@ -63,9 +64,10 @@ func addJoinWarnings(s *Status, n *Node) {
 	}
 }
 
-// Join joins a cluster through the given seeds, which are gossip addresses. After a seed has answered, Join waits until all
-// reachable members use the ring that includes this node, but for a few seconds at most. It blocks until Run has opened the
-// node's ports. Errors wrap ErrNoSeed if none answers, ErrMismatch, ErrNameTaken, or ctx's error.
+// Join joins a cluster through the given seeds, which are gossip addresses. After a seed has
+// responded, Join waits until all reachable members use the ring that includes this node, but for a
+// few seconds at most. It blocks until Run has opened the node's ports. Errors wrap ErrNoSeed if
+// none responds, ErrMismatch, ErrNameTaken, or ctx's error.
 func (n *Node) Join(ctx context.Context, seeds ...string) (err error) {
 	defer n.guard.Catch(&err)
 	select {

@@ -11,16 +11,19 @@ import (
 	"github.com/noriahq/noria/cluster/internal/wait"
 )
 
-// Leave takes the node out of the cluster. It blocks until three things are done. The other nodes have all its partitions with
-// their buckets. They also have copies of the replicas that it keeps; for that it waits at most 10 s. And gossip has told them
-// that the node leaves. If ctx ends before that, the others continue with replicas, as after a crash. The node also waits until a
-// member that stays has all of its ledger, for at most 10 s.
+// Leave takes the node out of the cluster. It blocks until three things are done. The other nodes
+// have all its partitions with their buckets. They also have copies of the replicas that it keeps;
+// for that it waits at most 10 s. And gossip has told them that the node leaves. If ctx ends before
+// that, the others continue with replicas, as after a crash. The node also waits until a member
+// that stays has all of its ledger, for at most 10 s.
 //
-// With Config.State the node first waits 1.25 s, in case the whole cluster is being stopped, and then saves its buckets. At the end it stops deciding, so that the files miss no admission, and
+// With Config.State the node first waits 1.25 s, in case the whole cluster is being stopped, and
+// then saves its buckets. At the end it stops deciding, so that the files miss no admission, and
 // saves the buckets that the others have not taken over.
 //
-// The node answers peers and callers until Run's context ends. Status reports at once that it is not ready. Leave returns
-// ErrNotReady before Run has opened the ports, and ErrNotSaved if the last save failed.
+// The node serves peers and callers until Run's context ends. Status reports immediately that it is
+// not ready. Leave returns ErrNotReady before Run has opened the ports, and ErrNotSaved if the last
+// save failed.
 func (n *Node) Leave(ctx context.Context) (err error) {
 	defer n.guard.Catch(&err)
 	if err := n.HandOver(ctx); err != nil {
@@ -40,9 +43,10 @@ func (n *Node) Leave(ctx context.Context) (err error) {
 // maxResignTime is how long a node that leaves waits for its removal from the voters.
 const maxResignTime = 10 * time.Second
 
-// HandOver is the first and longest part of Leave: the node hands over its ledger and all that it holds, and stays. It refuses Amend
-// from then on. It still answers its callers by asking the other nodes, so that long calls can end in the meantime. If ctx ends
-// first, it logs what is left. It returns ErrNotReady before Run has opened the ports.
+// HandOver is the first and longest part of Leave: the node hands over its ledger and all that it
+// holds, and stays. It rejects Amend from then on. It still serves its callers by forwarding, so
+// that long calls can end in the meantime. If ctx ends first, it logs what is left. It returns
+// ErrNotReady before Run has opened the ports.
 func (n *Node) HandOver(ctx context.Context) (err error) {
 	defer n.guard.Catch(&err)
 	if first := n.guard.Err(); first != nil {
@@ -75,8 +79,8 @@ func (n *Node) HandOver(ctx context.Context) (err error) {
 	return nil
 }
 
-// awaitOtherLeavers waits until the node may drain, for at most half of the time until ctx ends. It reports whether all holders
-// stop together.
+// awaitOtherLeavers waits until the node may drain, for at most half of the time until ctx ends. It
+// reports whether all holders stop together.
 func awaitOtherLeavers(ctx context.Context, d *driver.Driver) (isTogether bool) {
 	if end, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
@@ -93,12 +97,12 @@ func awaitOtherLeavers(ctx context.Context, d *driver.Driver) (isTogether bool) 
 	}
 }
 
-// maxKeepTime is how long a node that leaves waits for the others to replace the replicas that it keeps. If a replica were
-// missing when its holder crashed, buckets would be lost.
+// maxKeepTime is how long a node that leaves waits for the others to replace the replicas that it
+// keeps. If a replica were missing when its holder crashed, buckets would be lost.
 const maxKeepTime = 10 * time.Second
 
-// awaitReplicas waits until each replica on this node also exists elsewhere, or until all members are leaving. It waits at most
-// for maxKeepTime, and at most for half of the time until ctx ends.
+// awaitReplicas waits until each replica on this node also exists elsewhere, or until all members
+// are leaving. It waits at most for maxKeepTime, and at most for half of the time until ctx ends.
 func (n *Node) awaitReplicas(ctx context.Context) error {
 	most := maxKeepTime
 	if end, ok := ctx.Deadline(); ok {

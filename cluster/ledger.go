@@ -9,12 +9,13 @@ import (
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
-// ErrOlderMembers is wrapped by the errors of a remote client whose node runs an earlier release, or has such members. A Node
-// never returns it.
+// ErrOlderMembers is wrapped by the errors of a remote client whose node runs an earlier release,
+// or has such members. A Node never returns it.
 var ErrOlderMembers = protocol.ErrOlderMembers
 
-// Ledger returns the node's copy of the fleet's ledger. It is the same Map for the life of the node. Only Amend may change it.
-// It is loading until the node has the ledger, which is before the node is ready.
+// Ledger returns the node's copy of the cluster's ledger. It is the same Map for the life of the
+// node. Only Amend may change it. It is loading until the node has the ledger, which is before the
+// node is ready.
 func (n *Node) Ledger() *ledger.Map {
 	if n.ledger == nil { // the zero Node, with which callers validate a gateway's configuration
 		return new(ledger.Map)
@@ -22,13 +23,15 @@ func (n *Node) Ledger() *ledger.Map {
 	return n.ledger.Entries()
 }
 
-// Amend changes the fleet's ledger. It calls plan with the present content, one call at a time, and applies the result as a
-// whole. If plan returns an error, Amend returns it and changes nothing. An empty Amendment changes and sends nothing, and its
-// Receipt misses no member. Each record is logged at this node, and the first ten become events.
+// Amend changes the cluster's ledger. It calls plan with the current content, one call at a time,
+// and applies the result as a whole. If plan returns an error, Amend returns it and changes
+// nothing. An empty Amendment changes and sends nothing, and its Receipt misses no member. Each
+// record is logged at this node, and the first ten become events.
 //
-// Amend returns when all members have the change, on their disks if they have Config.State, or after a second. Other errors wrap
-// ErrNotReady, ErrNotSaved or ledger.ErrFull, or are ctx's or those of ledger.View.Prepare. After an error nothing
-// is changed, except that a write to a hung disk may appear after a restart. With ErrNotReady, plan was not called.
+// Amend returns when all members have the change, on their disks if they have Config.State, or
+// after a second. Other errors wrap ErrNotReady, ErrNotSaved or ledger.ErrFull, or are ctx's or
+// those of ledger.View.Prepare. After an error nothing is changed, except that a write to a hung
+// disk may appear after a restart. With ErrNotReady, plan was not called.
 func (n *Node) Amend(ctx context.Context, plan func(now time.Time, v ledger.View) (ledger.Amendment, error)) (ledger.Receipt, error) {
 	return n.ledger.Amend(n.guard.Context(ctx), plan)
 }
@@ -39,7 +42,8 @@ type LedgerStatus struct {
 	Digest  string `json:"digest"`            // a short hash, in hexadecimal; nodes with the same content have the same
 	Unsaved string `json:"unsaved,omitempty"` // why the node cannot write its copy to Config.State; empty if it can
 
-	// Untrusted is why the copy may lack revocations, so that the node accepts no API key. It is empty if the copy is trusted.
+	// Untrusted is why the copy may lack revocations, so that the node accepts no API key. It is
+	// empty if the copy is trusted.
 	Untrusted string `json:"untrusted,omitempty"`
 }
 

@@ -15,7 +15,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A lender connects package borrow with the holders of keys: it sends them the renewals of this node's leases.
+// A lender connects package borrow with the holders of keys: it sends them the renewals of this
+// node's leases.
 type lender struct{ forwarder *forwarder }
 
 func (l lender) Now() bucket.Instant         { return l.forwarder.self.now() }
@@ -24,14 +25,14 @@ func (l lender) NextSerial() uint64          { return l.forwarder.lastHold.Add(1
 
 // Lend implements borrow.Holders.
 func (l lender) Lend(ctx context.Context, r borrow.Renewal) (borrow.Loan, error) {
-	return l.askForLoan(ctx, l.newLendAsk("", &r))
+	return l.requestLoan(ctx, l.newLendAsk("", &r))
 }
 
-// askForLoan sends a new ask to the holder of its key.
-func (l lender) askForLoan(ctx context.Context, a *Ask) (borrow.Loan, error) {
+// requestLoan sends a new Ask to the holder of its key.
+func (l lender) requestLoan(ctx context.Context, a *Ask) (borrow.Loan, error) {
 	budget := l.forwarder.newShortRetryBudget(ctx)
 	err := l.forwarder.forwardToHolder(ctx, a, a.Checks[0].Partition, &budget)
-	if err == nil || ctx.Err() == nil { // else the transport may still have the ask
+	if err == nil || ctx.Err() == nil { // else the transport may still have the Ask
 		defer l.forwarder.peers.ReleaseAsk(a)
 	}
 	if errors.Is(err, errLocalHolder) {
@@ -43,8 +44,8 @@ func (l lender) askForLoan(ctx context.Context, a *Ask) (borrow.Loan, error) {
 	return loanOf(a), nil
 }
 
-// newLendAsk returns the ask for r. The first argument names a borrower outside the cluster, or is "" if this node borrows. The
-// name travels as the key of a second check.
+// newLendAsk returns the Ask for r. The first argument names a borrower outside the cluster, or is
+// "" if this node borrows. The name travels as the key of a second check.
 func (l lender) newLendAsk(outside string, r *borrow.Renewal) *Ask {
 	a := l.forwarder.peers.NewAsk(OpLend)
 	a.Checks = append(a.Checks, Check{Partition: r.Partition, Request: r.Request})
@@ -55,32 +56,34 @@ func (l lender) newLendAsk(outside string, r *borrow.Renewal) *Ask {
 	return a
 }
 
-// loanOf returns the loan in the ask's answer.
+// loanOf returns the loan in the Ask's response.
 func loanOf(a *Ask) borrow.Loan {
 	return borrow.Loan{
 		Holder: a.Answer.Holder, Level: a.Checks[0].Decision.Remaining, Held: a.Answer.Held, Next: a.Answer.Next, Lease: a.Answer.Lease,
 	}
 }
 
-// ErrNotLent is the error of Node.Lend if the holder of the key cannot be reached, or does not lend at the moment.
+// ErrNotLent is the error of Node.Lend if the holder of the key cannot be reached, or does not lend
+// at the moment.
 var ErrNotLent = protocol.ErrNotLent
 
-// The bounds on the length of an outside borrower's name, in bytes. The minimum is enough for a random name that cannot be
-// guessed.
+// The bounds on the length of an outside borrower's name, in bytes. The minimum is enough for a
+// random name that cannot be guessed.
 const (
 	minBorrower = 16
 	maxBorrower = 64
 )
 
-// Lend lends tokens to a borrower outside the cluster, or takes them back. An implementation of borrow.Holders outside the
-// cluster calls it. r.Partition need not be set.
+// Lend lends tokens to a borrower outside the cluster, or takes them back. An implementation of
+// borrow.Holders outside the cluster calls it. r.Partition need not be set.
 //
-// The node passes r on to the holder of the key, and keeps no state. So the borrower may send each renewal to a different node,
-// and its leases outlive this node. The borrower's name has 16 to 64 bytes, and must differ from the names of all other
-// borrowers, including past ones.
+// The node passes r on to the holder of the key, and keeps no state. So the borrower may send each
+// renewal to a different node, and its leases outlive this node. The borrower's name has 16 to 64
+// bytes, and must differ from the names of all other borrowers, including past ones.
 //
-// Errors wrap ErrNotLent, ErrNotReady, bucket.ErrID for a bad name, another error of bucket.Request.Check, or ctx's error. If the
-// holder has lent tokens although Lend returns an error, they count as spent.
+// Errors wrap ErrNotLent, ErrNotReady, bucket.ErrID for a bad name, another error of
+// bucket.Request.Check, or ctx's error. If the holder has lent tokens although Lend returns an
+// error, they count as spent.
 func (n *Node) Lend(ctx context.Context, borrower string, r borrow.Renewal) (_ borrow.Loan, err error) {
 	defer n.guard.Catch(&err)
 	v := n.peers.View()
@@ -99,7 +102,7 @@ func (n *Node) Lend(ctx context.Context, borrower string, r borrow.Renewal) (_ b
 	r.Partition = v.Table.Partition(ring.Hash(r.Request.Key))
 	l, budget := lender{&n.forwarder}, n.forwarder.newShortRetryBudget(ctx)
 	for {
-		loan, err := l.askForLoan(ctx, l.newLendAsk(borrower, &r))
+		loan, err := l.requestLoan(ctx, l.newLendAsk(borrower, &r))
 		if errors.Is(err, borrow.ErrHeldHere) {
 			loan, err = n.holder.lendLocal(l.newLendAsk(borrower, &r))
 		}
@@ -125,8 +128,8 @@ func checkRenewal(r *borrow.Renewal) error {
 	return nil
 }
 
-// lendLocal calls onLend with a new ask for a key that this node holds. The error wraps bucket.ErrMoved if this node may not
-// decide.
+// lendLocal calls onLend with a new Ask for a key that this node holds. The error wraps
+// bucket.ErrMoved if this node may not decide.
 func (h *holder) lendLocal(a *Ask) (borrow.Loan, error) {
 	defer h.peers.ReleaseAsk(a)
 	now := h.self.now()
@@ -140,8 +143,8 @@ func (h *holder) lendLocal(a *Ask) (borrow.Loan, error) {
 	return loanOf(a), nil
 }
 
-// borrowerOf returns the name under which the ask's tokens are lent: that of the asking node, or of an outside borrower. It
-// returns "" if the ask is not valid.
+// borrowerOf returns the name under which the Ask's tokens are lent: that of the sender, or of an
+// outside borrower. It returns "" if the Ask is not valid.
 func borrowerOf(from ring.Member, a *Ask) string {
 	switch len(a.Checks) {
 	case 1:
@@ -152,8 +155,9 @@ func borrowerOf(from ring.Member, a *Ask) string {
 	return ""
 }
 
-// onLend lends the tokens that the ask requests, and takes back those that it returns. The borrower is the asking node, unless
-// the ask names a borrower outside the cluster. Every lease lasts for core.LeaseFor, whatever time the ask names.
+// onLend lends the tokens that the Ask requests, and takes back those that it returns. The borrower
+// is the sender, unless the Ask names a borrower outside the cluster. Every lease lasts for
+// core.LeaseFor, whatever time the Ask names.
 func (h *holder) onLend(now bucket.Instant, from ring.Member, a *Ask) error {
 	to := borrowerOf(from, a)
 	if to == "" || a.Rest < 0 || a.Back < 0 || a.Checks[0].Request.Durability == bucket.Sync {
@@ -181,8 +185,9 @@ func (h *holder) onLend(now bucket.Instant, from ring.Member, a *Ask) error {
 	return nil
 }
 
-// replicateLoan replicates r's bucket to the heir, including the tokens that ln has set aside. The tokens are lent only once the
-// heir knows of them, so that the next holder counts everything that a lease may spend. replicateLoan does not wait for the heir.
+// replicateLoan replicates r's bucket to the heir, including the tokens that ln has set aside. The
+// tokens are lent only once the heir knows of them, so that the next holder counts everything that
+// a lease may spend. replicateLoan does not wait for the heir.
 func (h *holder) replicateLoan(p ring.Partition, r *bucket.Request, ln bucket.Lending) {
 	key := strings.Clone(r.Key)
 	if r.Durability == bucket.Ephemeral {

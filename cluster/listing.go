@@ -8,7 +8,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// MaxListed is the largest number of keys that a node returns for a Listing.
+// MaxListed is the maximum number of keys that a node returns for a Listing.
 const MaxListed = 500_000
 
 // listWait is how long Look waits for all pages of a member's listing.
@@ -19,8 +19,9 @@ type Listing struct {
 	Pattern  bucket.Pattern `json:"pattern"`
 	Previous bool           `json:"previous,omitempty"` // the figures of the last period: see bucket.Store.ScanPrevious
 
-	// Batch makes a member stop after about that many keys, and set Findings.HasMore. 0 means all keys. Skip has the bits of the
-	// partitions that earlier batches have searched. eb1c8a70 and earlier ignore both.
+	// Batch makes a member stop after about that many keys, and set Findings.HasMore. 0 means all
+	// keys. Skip has the bits of the partitions that earlier batches have searched. eb1c8a70 and
+	// earlier ignore both.
 	Batch int    `json:"batch,omitempty"`
 	Skip  []byte `json:"skip,omitempty"`
 }

@@ -33,17 +33,18 @@ type membership struct {
 	isAllHeld bool // the core knows that each partition has had a holder; only watchMembers uses it
 }
 
-// greetWait is how long a node may take to answer Transport.Greet.
+// greetWait is how long a node may take to respond to Transport.Greet.
 const greetWait = members.GreetWait
 
 // watchMembers makes a new view of each set of members on which gossip settles, until ctx ends.
 //
-// A settled set may be older than the join, or lack members that have fallen silent since. With such a first view the node would
-// take itself for the whole fleet, and all buckets for lost. So the first view has all members that the node has met.
+// A settled set may be older than the join, or lack members that have fallen silent since. With
+// such a first view the node would consider itself the whole cluster, and all buckets lost. So the
+// first view has all members that the node has met.
 func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 	defer m.closePeers()
 	var members []gossip.Member
-	var turn turn
+	var delay switchTimer
 	joined := m.joiner.Joined()
 	for {
 		select {
@@ -55,10 +56,10 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 		case <-m.detector.Changed():
 		case <-m.election.Due():
 		case <-m.driver.StepDownChanged():
-		case <-turn.come:
-			turn.hasCome = true
-		case <-m.self.pulse.next(): // a node with the same name may have started, or may answer again
-			if err := m.contestName(ctx, g.View().Conflicts); err != nil {
+		case <-delay.fired:
+			delay.hasFired = true
+		case <-m.self.pulse.next(): // a node with the same name may have started, or may respond again
+			if err := m.resolveNameConflict(ctx, g.View().Conflicts); err != nil {
 				return err
 			}
 			if err := m.checkOlder(g); err != nil && (joined == nil || m.joiner.Err() != nil) { // the first attempt to join has ended
@@ -67,7 +68,7 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 			m.election.Review(g, m.peers.Followed())
 			continue
 		}
-		if err := m.contestName(ctx, g.View().Conflicts); err != nil {
+		if err := m.resolveNameConflict(ctx, g.View().Conflicts); err != nil {
 			return err
 		}
 		if joined != nil && m.joiner.IsFound(ctx, g, members) {
@@ -86,10 +87,10 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 		}
 		m.election.WithOwnStanding(g, members)
 		assessed := m.detector.Assess(members, cmp.Or(m.peers.View(), &peers.View{}).Gossiped, m.driver.SteppedDown())
-		if !turn.await(m.turnAfter(assessed.Members, assessed.Excluded)) {
+		if !delay.await(m.switchDelay(assessed.Members, assessed.Excluded)) {
 			continue
 		}
-		turn.end()
+		delay.end()
 		if err := m.followMembers(assessed.Members, assessed.Excluded); err != nil {
 			return err
 		}
@@ -98,8 +99,9 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 	}
 }
 
-// checkOlder returns an error that wraps ErrMismatch if this node would found a second cluster next to nodes of an unsupported
-// release. A cluster that is already running ignores such nodes, unless they outnumber it: see gossip.Gossip.Run.
+// checkOlder returns an error that wraps ErrMismatch if this node would found a second cluster next
+// to nodes of an unsupported release. A cluster that is already running ignores such nodes, unless
+// they outnumber it: see gossip.Gossip.Run.
 func (m *membership) checkOlder(g *gossip.Gossip) error {
 	err := g.OlderErr()
 	if err == nil || m.self.hasServed() {
@@ -123,10 +125,11 @@ func (m *membership) reportExits(exited members.Runs) {
 	})
 }
 
-// contestName returns an error that wraps ErrNameTaken if another living node has this one's name and this node has to end.
-// Exactly one of the two keeps running. If the newer run has not served yet, it ends, because its name is not free. If the newer
-// run serves, the older run ends: it did not answer when the newer one took its place.
-func (m *membership) contestName(ctx context.Context, conflicts []gossip.Conflict) error {
+// resolveNameConflict returns an error that wraps ErrNameTaken if another live node has this one's
+// name and this node has to end. Exactly one of the two keeps running. If the newer run has not
+// served yet, it ends, because its name is not free. If the newer run serves, the older run ends:
+// it did not respond when the newer one took its place.
+func (m *membership) resolveNameConflict(ctx context.Context, conflicts []gossip.Conflict) error {
 	for _, c := range conflicts {
 		switch {
 		case c.Newer.ID != m.self.name:
@@ -134,7 +137,7 @@ func (m *membership) contestName(ctx context.Context, conflicts []gossip.Conflic
 			greeting, cancel := context.WithTimeout(ctx, greetWait)
 			h, err := m.self.config.Transport.Greet(greeting, c.Older.Peer)
 			cancel()
-			if err == nil && h.ID == m.self.name && h.Boot == c.Older.Boot { // a dead older run that gossip has not noticed yet does not answer
+			if err == nil && h.ID == m.self.name && h.Boot == c.Older.Boot { // a dead older run that gossip has not noticed yet does not respond
 				return fmt.Errorf("%w: %q is running at %s; every node needs a unique name", ErrNameTaken, m.self.name, c.Older.Gossip)
 			}
 		case c.Older.Boot == m.self.boot && m.isReplacedBy(ctx, c.Newer):
@@ -145,7 +148,7 @@ func (m *membership) contestName(ctx context.Context, conflicts []gossip.Conflic
 	return nil
 }
 
-// isReplacedBy reports whether the given later run of this node answers and has served.
+// isReplacedBy reports whether the given later run of this node responds and has served.
 func (m *membership) isReplacedBy(ctx context.Context, newer gossip.Member) bool {
 	ctx, cancel := context.WithTimeout(ctx, greetWait)
 	defer cancel()
@@ -155,17 +158,18 @@ func (m *membership) isReplacedBy(ctx context.Context, newer gossip.Member) bool
 	}
 	peer := m.self.config.Transport.Peer(newer.ID, newer.Peer)
 	defer peer.Close()
-	r := m.forwarder.askForReport(ctx, &peers.Member{Member: newer, Conn: peer}, Question{})
+	r := m.forwarder.requestReport(ctx, &peers.Member{Member: newer, Conn: peer}, Question{})
 	return r.Err == "" && r.Boot == newer.Boot && r.Served
 }
 
-// followMembers makes a view of the given members, without the excluded ones. This node then uses that view.
+// followMembers makes a view of the given members, without the excluded ones. This node then uses
+// that view.
 func (m *membership) followMembers(members []gossip.Member, excluded members.Runs) error {
 	began := time.Now()
 	members = slices.DeleteFunc(slices.Clone(members), func(other gossip.Member) bool {
 		return other.ID != m.self.name && excluded.Has(&other)
 	})
-	m.hearAllHeld(members)
+	m.noteAllHeld(members)
 	old := cmp.Or(m.peers.View(), &peers.View{})
 	if slices.Equal(old.Gossiped, members) && old.Down == m.driver.SteppedDown() {
 		return nil
@@ -200,10 +204,11 @@ func (m *membership) followMembers(members []gossip.Member, excluded members.Run
 	return nil
 }
 
-// hearAllHeld informs the core if one of the given members reports that each partition has had a holder. It ignores gateways:
-// they may still run after all holders have stopped and started again from saved buckets. It clears AllHeld in the given members,
-// so that a change of that flag alone does not make a new view.
-func (m *membership) hearAllHeld(members []gossip.Member) {
+// noteAllHeld informs the core if one of the given members reports that each partition has had a
+// holder. It ignores gateways: they may still run after all holders have stopped and started again
+// from saved buckets. It clears AllHeld in the given members, so that a change of that flag alone
+// does not make a new view.
+func (m *membership) noteAllHeld(members []gossip.Member) {
 	isHeld := false
 	for i := range members {
 		isHeld = isHeld || members[i].AllHeld && !members[i].Gateway
@@ -222,58 +227,60 @@ func (m *membership) closePeers() {
 	}
 }
 
-// All nodes learn of a new member at the same time, and a new ring takes each of them some milliseconds. The nodes switch to the
-// new ring in turns, so that callers do not meet several busy nodes at once. That matters most if they share one machine. The new
-// node is last, so that all others know it when it claims its partitions.
+// All nodes learn of a new member at the same time, and each needs a few milliseconds for the new
+// ring. They stagger the switch, so that callers do not meet several busy nodes together, which
+// matters most on a shared machine. The new node is last, so that all others know it when it claims
+// its partitions.
 //
-// This was measured with 4 nodes on a machine with 2 processors, at 2,000 checks a second. While a node joined, the slowest 1% of
-// the checks took 1.8 times as long as before. Without turns it took 2.5 times as long. These are medians of 52 joins with turns
-// and 28 joins without. The factor stayed below 3 in 50 of the 52 joins with turns, and in 19 of the 28 without.
+// With 4 nodes on 2 cores at 2,000 checks per second, a join raised p99 latency 1.8 times with
+// staggering, and 2.5 times without (medians of 52 and 28 joins). It stayed below 3 times in 50 of
+// 52 and 19 of 28 joins.
 const (
-	turns    = 4 // the fifth node has its turn together with the first
-	turnTime = 15 * time.Millisecond
+	switchSlots    = 4 // the fifth node switches together with the first
+	switchInterval = 15 * time.Millisecond
 )
 
-// turnAfter returns how long this node waits before it makes a view of the given members. It does not wait if a member has
-// changed or is gone, or if one is excluded, because partitions may then be without a holder.
-func (m *membership) turnAfter(members []gossip.Member, excluded members.Runs) time.Duration {
+// switchDelay returns how long this node waits before it makes a view of the given members. It does
+// not wait if a member has changed or is gone, or if one is excluded, because partitions may then
+// be without a holder.
+func (m *membership) switchDelay(members []gossip.Member, excluded members.Runs) time.Duration {
 	v := m.peers.View()
 	switch {
 	case len(excluded) > 0:
 		return 0
 	case v == nil && len(members) > 1:
-		return turns * turnTime
+		return switchSlots * switchInterval
 	case v == nil, !v.IsPartOf(members):
 		return 0
 	}
-	return time.Duration(v.Self%turns) * turnTime
+	return time.Duration(v.Self%switchSlots) * switchInterval
 }
 
-// A turn is a timer that delays this node's switch to a new ring. The zero value waits for nothing.
-type turn struct {
-	timer   *time.Timer
-	come    <-chan time.Time
-	hasCome bool
+// A switchTimer delays this node's switch to a new ring. The zero value is stopped.
+type switchTimer struct {
+	timer    *time.Timer
+	fired    <-chan time.Time
+	hasFired bool
 }
 
-// await reports whether the turn has come. The first call starts the timer with the given delay, and the method end resets it.
-func (t *turn) await(wait time.Duration) bool {
-	if wait <= 0 || t.hasCome {
+// await reports whether the delay is over. The first call starts the timer.
+func (t *switchTimer) await(wait time.Duration) bool {
+	if wait <= 0 || t.hasFired {
 		return true
 	}
 	if t.timer == nil {
 		t.timer = time.NewTimer(wait)
-		t.come = t.timer.C
+		t.fired = t.timer.C
 	}
 	return false
 }
 
-// end ends the turn.
-func (t *turn) end() {
+// end stops and resets the timer.
+func (t *switchTimer) end() {
 	if t.timer != nil {
 		t.timer.Stop()
 	}
-	*t = turn{}
+	*t = switchTimer{}
 }
 
 // logStepDown logs the difference between two views, if there is one.

@@ -52,7 +52,7 @@ func TestTurnAfter(t *testing.T) {
 				}
 				n.peers.SetView(v)
 			}
-			if got := n.membership.turnAfter(test.now, test.ended); got != test.want {
+			if got := n.membership.switchDelay(test.now, test.ended); got != test.want {
 				t.Errorf("waits %v, want %v", got, test.want)
 			}
 		})
@@ -62,29 +62,29 @@ func TestTurnAfter(t *testing.T) {
 // A second change does not delay the turn of the first. If a change must not wait, the node follows all changes at once.
 func TestTurn(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		var turn turn
+		var delay switchTimer
 		began := time.Now()
-		if turn.await(30 * time.Millisecond) {
+		if delay.await(30 * time.Millisecond) {
 			t.Fatal("the turn has come at once")
 		}
 		time.Sleep(20 * time.Millisecond)
-		if turn.await(30 * time.Millisecond) {
+		if delay.await(30 * time.Millisecond) {
 			t.Fatal("the turn has come with the second change")
 		}
-		<-turn.come
-		turn.hasCome = true
-		if waited := time.Since(began); waited != 30*time.Millisecond || !turn.await(30*time.Millisecond) {
+		<-delay.fired
+		delay.hasFired = true
+		if waited := time.Since(began); waited != 30*time.Millisecond || !delay.await(30*time.Millisecond) {
 			t.Errorf("the turn came after %v, want 30ms", waited)
 		}
-		turn.end()
+		delay.end()
 
-		if turn.await(30*time.Millisecond) || !turn.await(0) {
+		if delay.await(30*time.Millisecond) || !delay.await(0) {
 			t.Error("what must not wait waits for a turn that was there before")
 		}
-		turn.end()
+		delay.end()
 		time.Sleep(time.Second)
 		select {
-		case <-turn.come:
+		case <-delay.fired:
 			t.Error("a turn that has ended comes")
 		default:
 		}

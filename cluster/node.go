@@ -28,7 +28,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Errors of a Node's methods. A returned error wraps one of them, or one of package bucket's, and has the details.
+// Errors of a Node's methods. A returned error wraps one of them, or one of package bucket's, and
+// has the details.
 var (
 	ErrConfig    = protocol.ErrConfig
 	ErrNotReady  = protocol.ErrNotReady
@@ -40,7 +41,8 @@ var (
 	ErrTooLate   = protocol.ErrTooLate // Wait returns it
 )
 
-// A Node is one member of a cluster. Its methods are safe for concurrent use. It serves checks once Ready is closed.
+// A Node is one member of a cluster. Its methods are safe for concurrent use. It serves checks once
+// Ready is closed.
 type Node struct {
 	// A goroutine takes locks in this order, and may skip any:
 	//
@@ -64,7 +66,7 @@ type Node struct {
 	voterFile *persist.VoterFile
 	unknown   unknownSpend
 
-	chargeNow chan struct{} // signaled when a silent holder answers again, or a new one asks for its charges
+	chargeNow chan struct{} // signaled when a silent holder responds again, or a new one asks for its charges
 
 	forwarder  forwarder
 	checker    checker
@@ -134,11 +136,12 @@ func New(c Config) (*Node, error) {
 	if _, err := gossip.New(n.gossipConfig("127.0.0.1:0")); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	c.warnOfUnsafeFence(n.self.log)
+	c.warnUnsafeFence(n.self.log)
 	return n, nil
 }
 
-// gossipConfig returns the configuration of the node's gossip. The argument peer is the address of the node's transport.
+// gossipConfig returns the configuration of the node's gossip. peer is the address of the node's
+// transport.
 func (n *Node) gossipConfig(peer string) gossip.Config {
 	c, hello := n.self.config, n.self.hello()
 	if c.FindSeeds != nil {
@@ -153,12 +156,14 @@ func (n *Node) gossipConfig(peer string) gossip.Config {
 	}
 }
 
-// Run opens the node's ports, joins Config.Seeds and the addresses that Config.FindSeeds finds, and serves. It tries again until
-// a seed answers. It blocks until ctx ends, Close is called, or something breaks. In the first two cases it returns nil. Errors
-// wrap ErrNameTaken or ErrMismatch if the cluster refuses this node, or runs a release before eb1c8a70. Run is called once.
+// Run opens the node's ports, joins Config.Seeds and the addresses that Config.FindSeeds finds, and
+// serves. It tries again until a seed responds. It blocks until ctx ends, Close is called, or
+// something breaks. In the first two cases it returns nil. Errors wrap ErrNameTaken or ErrMismatch
+// if the cluster rejects this node, or runs a release before eb1c8a70. Run is called once.
 //
-// A panic in the node does not reach the program, whether it happens in a goroutine of the node or of a caller. The node then
-// ends as if its process had crashed. Run logs the stack, and returns an error that wraps ErrPanicked.
+// A panic in the node does not reach the program, whether it happens in a goroutine of the node or
+// of a caller. The node then ends as if its process had crashed. Run logs the stack, and returns an
+// error that wraps ErrPanicked.
 func (n *Node) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(n.guard.Context(ctx))
 	defer cancel()
@@ -236,8 +241,8 @@ func (n *Node) open(stop context.CancelFunc) (*gossip.Gossip, error) {
 	return g, nil
 }
 
-// Addrs returns the addresses of gossip and of the transport, with the ports that were chosen. They are empty before Run has
-// opened them.
+// Addrs returns the addresses of gossip and of the transport, with the ports that were chosen. They
+// are empty before Run has opened them.
 func (n *Node) Addrs() (gossip, peer string) {
 	n.self.mu.Lock()
 	defer n.self.mu.Unlock()
@@ -247,8 +252,8 @@ func (n *Node) Addrs() (gossip, peer string) {
 	return n.self.gossip.Addr(), n.peer
 }
 
-// SetPolicy sends all members the hash of this node's policy, so that Status shows where they differ. hash is 0 for none. It does
-// not block and may be called at any time.
+// SetPolicy sends all members the hash of this node's policy, so that Status shows where they
+// differ. hash is 0 for none. It does not block and may be called at any time.
 func (n *Node) SetPolicy(hash uint64) {
 	n.self.mu.Lock()
 	defer n.self.mu.Unlock()
@@ -258,8 +263,9 @@ func (n *Node) SetPolicy(hash uint64) {
 	}
 }
 
-// SetClientAddr sends all members the host:port at which this node answers clients. They show it in MemberStatus.Clients. If the
-// host is a wildcard, such as 0.0.0.0, the host of the node's peer address replaces it. It has no effect after Run has begun.
+// SetClientAddr sends all members the host:port at which this node serves clients. They show it in
+// MemberStatus.Clients. If the host is a wildcard, such as 0.0.0.0, the host of the node's peer
+// address replaces it. It has no effect after Run has begun.
 func (n *Node) SetClientAddr(addr string) {
 	n.self.mu.Lock()
 	defer n.self.mu.Unlock()
@@ -269,13 +275,14 @@ func (n *Node) SetClientAddr(addr string) {
 // Opened returns a channel that is closed when the node's ports are open.
 func (n *Node) Opened() <-chan struct{} { return n.opened }
 
-// Ready returns a channel that is closed when the node is ready. By then it has joined the others, if there are any, and all
-// members that answer use the same ring. A gateway also waits for a holder. If the channel stays open, Status.Problems has the
-// reasons. The node starts to answer checks a little earlier.
+// Ready returns a channel that is closed when the node is ready. By then it has joined the others,
+// if there are any, and all members that respond use the same ring. A gateway also waits for a
+// holder. If the channel stays open, Status.Problems has the reasons. The node starts to serve
+// checks a little earlier.
 func (n *Node) Ready() <-chan struct{} { return n.self.ready }
 
-// Close ends Run like a crash: the node does not announce it to the others. Close does not wait. To hand over the buckets, call
-// Leave first.
+// Close ends Run like a crash: the node does not announce it to the others. Close does not wait. To
+// hand over the buckets, call Leave first.
 func (n *Node) Close() error {
 	n.self.mu.Lock()
 	defer n.self.mu.Unlock()

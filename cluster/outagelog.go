@@ -23,7 +23,8 @@ type outageLog struct {
 // quietOutage is how long an outage stays out of the log if no member is silent or missing.
 const quietOutage = 10 * time.Second
 
-// logOutages runs until ctx ends. It logs once when this node becomes certain of an outage, and once when that outage has ended.
+// logOutages runs until ctx ends. It logs once when this node becomes certain of an outage, and
+// once when that outage has ended.
 func (o *outageLog) logOutages(ctx context.Context) error {
 	var (
 		began    bucket.Instant // of the outage that is in the log
@@ -53,14 +54,15 @@ func (o *outageLog) logOutages(ctx context.Context) error {
 }
 
 const (
-	// If a node does not decide, it logs advice for the operator after minorityWait, and repeats it every minorityRepeat.
-	minorityWait   = 3 * time.Second
-	minorityRepeat = time.Minute
+	// If a node does not decide, it logs advice for the operator after noQuorumWarnAfter, and
+	// repeats it every noQuorumWarnInterval.
+	noQuorumWarnAfter    = 3 * time.Second
+	noQuorumWarnInterval = time.Minute
 )
 
-// warnOfMinority runs until ctx ends. If this node does not decide because too many members are missing, it logs that with the
-// command that helps.
-func (o *outageLog) warnOfMinority(ctx context.Context) error {
+// warnWithoutQuorum runs until ctx ends. If this node does not decide because too many members are
+// missing, it logs that with the command that helps.
+func (o *outageLog) warnWithoutQuorum(ctx context.Context) error {
 	if o.self.config.Role == RoleGateway {
 		return nil
 	}
@@ -83,7 +85,7 @@ func (o *outageLog) warnOfMinority(ctx context.Context) error {
 			since = now
 		}
 		missing := firstNames(o.driver.Absent())
-		if now.Sub(since) < minorityWait || now.Sub(logged) < minorityRepeat && slices.Equal(missing, named) {
+		if now.Sub(since) < noQuorumWarnAfter || now.Sub(logged) < noQuorumWarnInterval && slices.Equal(missing, named) {
 			continue
 		}
 		if len(missing) == 0 {

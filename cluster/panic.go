@@ -5,13 +5,16 @@ import (
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
-// After a panic the state of a node may be wrong, so the node ends like a process that crashes. It decides nothing more, sends
-// and saves nothing, and closes its ports. The others continue with their replicas.
+// After a panic the state of a node may be wrong, so the node ends like a process that crashes. It
+// decides nothing more, sends and saves nothing, and closes its ports. The others continue with
+// their replicas.
 //
-// For that, each goroutine of a node defers Guard.Catch or crash.Catch. So does each method of Node that uses the core or a store,
-// because its caller may recover a panic and go on, as net/http does.
+// For that, each goroutine of a node defers Guard.Catch or crash.Catch. So does each method of Node
+// that uses the core or a store, because its caller may recover a panic and go on, as net/http
+// does.
 
-// ErrPanicked is the error of Run after a panic in the node. The errors of later calls wrap both it and ErrNotReady.
+// ErrPanicked is the error of Run after a panic in the node. The errors of later calls wrap both it
+// and ErrNotReady.
 var ErrPanicked = protocol.ErrPanicked
 
 // catchAnswers is Guard.Catch for Node.Answer. After a panic, senders are told to find the next

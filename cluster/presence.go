@@ -38,11 +38,11 @@ type PresenceState string
 const (
 	PresenceAlive   PresenceState = "alive"
 	PresenceLeaving PresenceState = "leaving" // it hands over its partitions
-	PresenceMissing PresenceState = "missing" // it disappeared without leaving, and still counts for the majority
+	PresenceMissing PresenceState = "missing" // it disappeared without leaving, and still counts for the quorum
 )
 
-// Presences returns all members in order of their ids, including missing ones that still count for the majority. Before the node
-// has joined there are none.
+// Presences returns all members in order of their ids, including missing ones that still count for
+// the quorum. Before the node has joined there are none.
 func (n *Node) Presences() []Presence {
 	defer n.guard.Catch(nil)
 	v := n.peers.View()
@@ -78,8 +78,9 @@ func (n *Node) Presences() []Presence {
 	return all
 }
 
-// Missing returns the ids of members that disappeared from gossip in the last 24 hours without leaving: they are dead, cut off or
-// slow, and may come back. Before Run has opened the node's ports there are none.
+// Missing returns the ids of members that disappeared from gossip in the last 24 hours without
+// leaving: they are dead, cut off or slow, and may come back. Before Run has opened the node's
+// ports there are none.
 func (n *Node) Missing() []ring.Member {
 	defer n.guard.Catch(nil)
 	g := n.self.openGossip()
@@ -100,12 +101,14 @@ var (
 	ErrUnsure     = protocol.ErrUnsure     // an operator has to confirm that they are dead
 )
 
-// Forget removes members that are missing, as if they had left. They stop counting for the majority: at this node at once, and at
-// the others some 100 ms later. Buckets that only they had are lost. If a removed member is started again, it is a normal member.
+// Forget removes members that are missing, as if they had left. They stop counting for the quorum:
+// at this node immediately, and at the others about 100 ms later. Buckets that only they had are
+// lost. If a removed member is started again, it is a normal member.
 //
-// If a removed member is still alive beyond a network cut, both sides decide, and each admits the full limits. So Forget first
-// asks the members at their last addresses, which takes up to a second. It does not remove a member that answers. If a host does
-// not confirm that the member's process has exited, Forget removes the member only if the argument sure is true.
+// If a removed member is still alive beyond a network partition, both sides decide, and each admits
+// the full limits. So Forget first asks the members at their last addresses, which takes up to a
+// second. It does not remove a member that responds. If a host does not confirm that the member's
+// process has exited, Forget removes the member only if sure is true.
 //
 // Errors wrap ErrAlive, ErrNotMissing, ErrUnsure or ErrNotReady. Then no member was removed.
 func (n *Node) Forget(ctx context.Context, ids []ring.Member, sure bool) (err error) {
@@ -125,7 +128,7 @@ func (n *Node) Forget(ctx context.Context, ids []ring.Member, sure bool) (err er
 			return fmt.Errorf("%w: %s", ErrNotMissing, id)
 		}
 	}
-	unsure, err := n.membership.askMissing(ctx, ids)
+	unsure, err := n.membership.probeMissing(ctx, ids)
 	if err != nil {
 		return err
 	}
@@ -138,7 +141,8 @@ func (n *Node) Forget(ctx context.Context, ids []ring.Member, sure bool) (err er
 	return nil
 }
 
-// forgetMembers makes this node stop counting and looking for the gone members among ids. It has no effect on living members.
+// forgetMembers makes this node stop counting and looking for the gone members among ids. It has no
+// effect on live members.
 func (m *membership) forgetMembers(ids []ring.Member) {
 	m.driver.Step(func(c *core.Core, now bucket.Instant) {
 		for _, id := range ids {
@@ -154,9 +158,9 @@ func (m *membership) forgetMembers(ids []ring.Member) {
 	}
 }
 
-// askMissing asks the given members at their last addresses whether they are alive. It returns the members that may be alive, or
-// an error that wraps ErrAlive if one answers.
-func (m *membership) askMissing(ctx context.Context, ids []ring.Member) (unsure []string, err error) {
+// probeMissing asks the given members at their last addresses whether they are alive. It returns
+// the members that may be alive, or an error that wraps ErrAlive if one responds.
+func (m *membership) probeMissing(ctx context.Context, ids []ring.Member) (unsure []string, err error) {
 	seen := m.joiner.Known()
 	ctx, cancel := context.WithTimeout(ctx, greetWait)
 	defer cancel()
@@ -191,7 +195,8 @@ func (m *membership) askMissing(ctx context.Context, ids []ring.Member) (unsure 
 	return unsure, nil
 }
 
-// ForgetCommand returns the command that removes missing members from a fleet, quoted for a shell.
+// ForgetCommand returns the command that removes missing members from a cluster, quoted for a
+// shell.
 func ForgetCommand(ids []ring.Member) string {
 	words := []string{"noria members forget"}
 	for _, id := range ids {

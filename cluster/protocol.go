@@ -2,7 +2,8 @@ package cluster
 
 import "github.com/noriahq/noria/cluster/protocol"
 
-// These names of package protocol are repeated here for programs that run a node or implement a Transport.
+// These names of package protocol are repeated here for programs that run a node or implement a
+// Transport.
 type (
 	// A Transport carries Asks between nodes. A node uses Config.Transport.
 	Transport = protocol.Transport
@@ -10,16 +11,16 @@ type (
 	// A Peer is a Transport's connection to one member.
 	Peer = protocol.Peer
 
-	// A Handler answers what a Transport receives. *Node implements it.
+	// A Handler serves what a Transport receives. *Node implements it.
 	Handler = protocol.Handler
 
-	// An Ask is one question from a node to a peer, with room for its answer.
+	// An Ask is one request from a node to a peer, with room for its response.
 	Ask = protocol.Ask
 
 	// A Check is one request inside an Ask, and its decision.
 	Check = protocol.Check
 
-	// An Answer is the answer of a peer to an Ask.
+	// An Answer is the response of a peer to an Ask.
 	Answer = protocol.Answer
 
 	// An AnswerStatus is the kind of an Answer: Decided, NotHolder or Invalid.
@@ -37,23 +38,26 @@ type (
 	// A Term counts the holders that a partition has had. The higher term replaces the lower.
 	Term = protocol.Term
 
-	// A Refusal describes a member with which this node cannot speak, because one of the two refuses the other.
+	// A Refusal describes a member with which this node cannot communicate, because one of the two
+	// rejects the other.
 	Refusal = protocol.Refusal
 
-	// A Refuser identifies which of two nodes refuses the other.
+	// A Refuser identifies which of two nodes rejects the other.
 	Refuser = protocol.Refuser
 
-	// A RefusalReporter is a Transport that reports which members refuse this node, so that Node.Status can name them.
+	// A RefusalReporter is a Transport that reports which members reject this node, so that
+	// Node.Status can name them.
 	RefusalReporter = protocol.RefusalReporter
 )
 
-// Errors with which a Transport finishes an Ask. Node's methods return them for requests without an OnLost rule.
+// Errors with which a Transport finishes an Ask. Node's methods return them for requests without an
+// OnLost rule.
 var (
 	ErrPeerLost     = protocol.ErrPeerLost     // the peer cannot be reached
-	ErrPeerSilent   = protocol.ErrPeerSilent   // the peer did not answer in time
+	ErrPeerSilent   = protocol.ErrPeerSilent   // the peer did not respond in time
 	ErrPeerBusy     = protocol.ErrPeerBusy     // the queue to the peer is full
-	ErrPeerRefused  = protocol.ErrPeerRefused  // the peer refuses to speak to this node
-	ErrAskInvalid   = protocol.ErrAskInvalid   // the peer calls the ask invalid
+	ErrPeerRefused  = protocol.ErrPeerRefused  // the peer rejects this node
+	ErrAskInvalid   = protocol.ErrAskInvalid   // the peer finds the Ask invalid
 	ErrPeerShutdown = protocol.ErrPeerShutdown // the transport has been closed
 
 	// Deprecated: All members know all operations, so no call returns ErrOld.
@@ -95,9 +99,9 @@ const (
 
 // The statuses of an Answer.
 const (
-	Decided   = protocol.Decided   // the answer has the decisions
+	Decided   = protocol.Decided   // the response has the decisions
 	NotHolder = protocol.NotHolder // the peer does not hold all of the partitions; nothing was taken
-	Invalid   = protocol.Invalid   // the ask breaks a rule; nothing was taken
+	Invalid   = protocol.Invalid   // the Ask breaks a rule; nothing was taken
 )
 
 // FlawOther is the Flaw of every error that has no number of its own.
@@ -105,10 +109,11 @@ const FlawOther = protocol.FlawOther
 
 // The refusers.
 const (
-	RefusedByUs     = protocol.RefusedByUs     // this node refuses the member
-	RefusedByMember = protocol.RefusedByMember // the member refuses this node
+	RefusedByUs     = protocol.RefusedByUs     // this node rejects the member
+	RefusedByMember = protocol.RefusedByMember // the member rejects this node
 	RefusedByBoth   = protocol.RefusedByBoth   // neither trusts the other
 )
 
-// NewAsk returns an Ask to fill in and pass to a Peer. Once it is done it may be filled in and passed again.
+// NewAsk returns an Ask to fill in and pass to a Peer. Once it is done it may be filled in and
+// passed again.
 func NewAsk() *Ask { return protocol.NewAsk() }

@@ -10,15 +10,17 @@ import (
 // pulseTime is the usual interval at which a pulse fires.
 const pulseTime = time.Second
 
-// A pulse wakes the goroutines that have a little work about once a second. It fires at a tick of the core, when the process is
-// awake anyway. A timer for each of them would wake an idle process each time, which costs more than their work.
+// A pulse wakes the goroutines that have a little work about once a second. It fires at a tick of
+// the core, when the process is awake anyway. A timer for each of them would wake an idle process
+// each time, which costs more than their work.
 type pulse struct {
 	mu      sync.Mutex
 	waiting chan struct{} // closed when the pulse fires next, nil if no goroutine waits; guarded by mu
 	last    time.Time     // when it fired last; guarded by mu
 }
 
-// next returns a channel that is closed when p fires next. While runCore runs, that is within pulseTime and one timing.Tick.
+// next returns a channel that is closed when p fires next. While runCore runs, that is within
+// pulseTime and one timing.Tick.
 func (p *pulse) next() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()

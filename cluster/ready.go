@@ -33,28 +33,29 @@ type readiness struct {
 }
 
 const (
-	// agreeWait is how long a new node waits until the other members use the same ring. After that it serves even if they do not.
-	agreeWait = 5 * time.Second
+	// convergeWait is how long a new node waits until the other members use the same ring. After
+	// that it serves even if they do not.
+	convergeWait = 5 * time.Second
 
-	// othersWait is how long a node that restarts the fleet waits for a majority before it is ready. In an ordered start, the next
-	// node starts only then.
-	othersWait = 3 * time.Second
+	// restartQuorumWait is how long a node that restarts the cluster waits for a quorum before it
+	// is ready. In an ordered start, the next node starts only then.
+	restartQuorumWait = 3 * time.Second
 
 	// problemsTick is how often a node logs that it is not ready.
 	problemsTick = 10 * time.Second
 
-	// maxProblems is the largest number of lines in Status.Problems for each kind of problem.
+	// maxProblems is the maximum number of lines in Status.Problems for each kind of problem.
 	maxProblems = 8
 )
 
-// run closes the channel r.ready once the node has its partitions and the ledger, and the others use the same ring. Then it logs
-// problems until ctx ends.
+// run closes the channel r.ready once the node has its partitions and the ledger, and the others
+// use the same ring. Then it logs problems until ctx ends.
 func (r *readiness) run(ctx context.Context) error {
 	if err := r.awaitMembers(ctx); err != nil {
 		return err
 	}
 	mayFetch := sync.OnceFunc(r.ledger.AllowFetch)
-	if r.self.config.Role == RoleGateway { // it answers by on_lost while there is no holder, and needs the ledger for that
+	if r.self.config.Role == RoleGateway { // it applies on_lost while there is no holder, and needs the ledger for that
 		mayFetch()
 	}
 	if err := r.awaitHolder(ctx); err != nil {
@@ -68,13 +69,13 @@ func (r *readiness) run(ctx context.Context) error {
 		return err
 	}
 	var logged time.Time
-	for isSound := false; !isSound; { // a refusal may come only after the first check for problems
+	for isHealthy := false; !isHealthy; { // a refusal may come only after the first check for problems
 		err := r.awaitNoProblems(ctx, &logged)
 		if err == nil {
-			isSound, err = r.awaitPartitions(ctx)
+			isHealthy, err = r.awaitPartitions(ctx)
 		}
-		if err == nil && isSound {
-			err = wait.Poll(ctx, func() bool { isSound = r.ledger.HasStarted(); return isSound || len(r.problems()) > 0 })
+		if err == nil && isHealthy {
+			err = wait.Poll(ctx, func() bool { isHealthy = r.ledger.HasStarted(); return isHealthy || len(r.problems()) > 0 })
 		}
 		if err != nil {
 			return err
@@ -94,15 +95,15 @@ func (r *readiness) memberAttrs() []any {
 	return []any{"members", count, "member_count", count}
 }
 
-// awaitMembers returns when the core's view has all members that gossip knows. Before that, the core may believe that this node
-// is the only member, and then it lacks no partition. awaitMembers waits at most agreeWait after the first view, because some
-// members may have gone.
+// awaitMembers returns when the core's view has all members that gossip knows. Before that, the
+// core may believe that this node is the only member, and then it lacks no partition. awaitMembers
+// waits at most convergeWait after the first view, because some members may have gone.
 func (r *readiness) awaitMembers(ctx context.Context) error {
 	if err := wait.Poll(ctx, func() bool { return r.followsAll(nil) }); err != nil {
 		return err
 	}
 	g := r.self.openGossip()
-	soon, cancel := context.WithTimeout(ctx, agreeWait)
+	soon, cancel := context.WithTimeout(ctx, convergeWait)
 	defer cancel()
 	err := wait.Poll(soon, func() bool { return r.followsAll(g.Members()) })
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
@@ -117,10 +118,11 @@ func (r *readiness) followsAll(members []gossip.Member) bool {
 	return v != nil && v.HasAll(members)
 }
 
-// awaitRole makes a node with RoleAuto wait until it is a holder, or until other nodes hold all partitions and it is not needed.
-// After some seconds it goes on regardless, as a holder without a majority does.
+// awaitRole makes a node with RoleAuto wait until it is a holder, or until other nodes hold all
+// partitions and it is not needed. After some seconds it continues anyway, as a holder without a
+// quorum does.
 func (r *readiness) awaitRole(ctx context.Context) error {
-	const most = 2 * agreeWait
+	const most = 2 * convergeWait
 	soon, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
 	err := wait.Poll(soon, func() bool {
@@ -133,7 +135,7 @@ func (r *readiness) awaitRole(ctx context.Context) error {
 	return err
 }
 
-// awaitHolder makes a gateway wait until it knows a holder. At a holder it returns at once.
+// awaitHolder makes a gateway wait until it knows a holder. At a holder it returns immediately.
 func (r *readiness) awaitHolder(ctx context.Context) error {
 	if r.self.config.Role == RoleAuto {
 		return r.awaitRole(ctx)
@@ -154,23 +156,25 @@ func (r *readiness) awaitHolder(ctx context.Context) error {
 	})
 }
 
-// awaitAgreement returns when all holders that answer use this node's ring. Before that, two nodes may both believe that they
-// hold a key. It waits at most agreeWait, and returns an error only if ctx has ended.
+// awaitAgreement returns when all holders that respond use this node's ring. Before that, two nodes
+// may both believe that they hold a key. It waits at most convergeWait, and returns an error only
+// if ctx has ended.
 func (r *readiness) awaitAgreement(ctx context.Context) error {
-	soon, cancel := context.WithTimeout(ctx, agreeWait)
+	soon, cancel := context.WithTimeout(ctx, convergeWait)
 	defer cancel()
 	var err error
 	for began := time.Now(); err == nil && !r.haveSameRing(soon); { // each try asks all holders, so the tries become rarer
 		err = wait.Sleep(soon, max(wait.PollTick, time.Since(began)/4))
 	}
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		r.self.log.Warn("members have not converged on one ring yet; serving", "waited", agreeWait, "took", agreeWait)
+		r.self.log.Warn("members have not converged on one ring yet; serving", "waited", convergeWait, "took", convergeWait)
 		return nil
 	}
 	return err
 }
 
-// haveSameRing asks all holders for the epoch of their ring. It reports whether all that answer have the same epoch as this node.
+// haveSameRing asks all holders for the epoch of their ring. It reports whether all that respond
+// have the same epoch as this node.
 func (r *readiness) haveSameRing(ctx context.Context) bool {
 	v := r.peers.View()
 	if v == nil {
@@ -200,35 +204,36 @@ func (r *readiness) haveSameRing(ctx context.Context) bool {
 	return isSame
 }
 
-// awaitPartitions returns when this node is admitted, has all partitions that it should hold, and its saved buckets are merged. It
-// gives up if the number of missing partitions has not fallen for some seconds. If there are problems, it returns false at once.
-func (r *readiness) awaitPartitions(ctx context.Context) (isSound bool, err error) {
-	const most = 2 * agreeWait
+// awaitPartitions returns when this node is admitted, has all partitions that it should hold, and
+// its saved buckets are merged. It gives up if the number of missing partitions has not fallen for
+// some seconds. If there are problems, it returns false immediately.
+func (r *readiness) awaitPartitions(ctx context.Context) (isHealthy bool, err error) {
+	const most = 2 * convergeWait
 	began := time.Now()
 	for fewest := math.MaxInt; ; {
 		missing := driver.Read(r.driver, (*core.Core).Wants)
 		if missing >= fewest {
 			took := time.Since(began)
 			r.self.log.Warn("partition transfer timed out; serving", "waited", took, "took", took)
-			return isSound, nil
+			return isHealthy, nil
 		}
 		fewest = missing
 		soon, cancel := context.WithTimeout(ctx, most)
 		err = wait.Poll(soon, func() bool {
-			isSound = len(r.problems()) == 0
-			return !isSound || driver.Read(r.driver, func(c *core.Core) bool {
-				return c.IsAdmitted() && !c.Lacks() && c.Unsaved() == 0 || time.Since(began) >= othersWait && len(c.Awaited()) > 0
+			isHealthy = len(r.problems()) == 0
+			return !isHealthy || driver.Read(r.driver, func(c *core.Core) bool {
+				return c.IsAdmitted() && !c.Lacks() && c.Unsaved() == 0 || time.Since(began) >= restartQuorumWait && len(c.Awaited()) > 0
 			})
 		})
 		cancel()
 		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
-			return isSound, err
+			return isHealthy, err
 		}
 	}
 }
 
-// awaitNoProblems returns when there are no problems. It logs them every problemsTick. It keeps the time of the last such log
-// line in *logged.
+// awaitNoProblems returns when there are no problems. It logs them every problemsTick. It keeps the
+// time of the last such log line in *logged.
 func (r *readiness) awaitNoProblems(ctx context.Context, logged *time.Time) error {
 	return wait.Poll(ctx, func() bool {
 		lines := r.problems()
@@ -256,15 +261,15 @@ func (r *readiness) logProblems(ctx context.Context) error {
 	}
 }
 
-// problems returns the reasons why this node runs but is not ready: a line for each node that advertises this node's address,
-// then a heading and a line for each refusal.
+// problems returns the reasons why this node runs but is not ready: a line for each node that
+// advertises this node's address, then a heading and a line for each refusal.
 func (r *readiness) problems() []string {
 	g := r.self.openGossip()
 	if g == nil {
 		return nil
 	}
 	v := r.peers.View()
-	lines := r.twinProblems(v, g.Twins())
+	lines := r.duplicateAddressProblems(v, g.Twins())
 	if v == nil {
 		return lines
 	}
@@ -277,7 +282,8 @@ func (r *readiness) problems() []string {
 	return lines
 }
 
-// refusals returns the members with which this node cannot speak because one of the two refuses the other.
+// refusals returns the members with which this node cannot communicate because one of the two
+// rejects the other.
 func (r *readiness) refusals() map[ring.Member]Refusal {
 	reporter, ok := r.self.config.Transport.(RefusalReporter)
 	if !ok {
@@ -290,9 +296,10 @@ func (r *readiness) refusals() map[ring.Member]Refusal {
 	return byID
 }
 
-// twinProblems returns a line for each node that advertises an address of this one. It skips a younger node if this node also has
-// other members. That way a new node with a wrong address does not stop a node that works.
-func (r *readiness) twinProblems(v *peers.View, twins []gossip.Twin) (lines []string) {
+// duplicateAddressProblems returns a line for each node that advertises an address of this one. It
+// skips a younger node if this node also has other members. That way a new node with a wrong
+// address does not stop a node that works.
+func (r *readiness) duplicateAddressProblems(v *peers.View, twins []gossip.Twin) (lines []string) {
 	for _, t := range twins[:min(len(twins), maxProblems)] {
 		if t.Boot > r.self.boot && v != nil && v.HasThird(r.self.name, t.ID) {
 			continue
@@ -302,9 +309,9 @@ func (r *readiness) twinProblems(v *peers.View, twins []gossip.Twin) (lines []st
 	return lines
 }
 
-// isolatingRefusals returns the refusals that keep this node from being ready. It returns none if this node can speak with any
-// other holder. If there is only one other holder, this node must also be at fault. If two nodes do not trust each other, the
-// younger one is at fault.
+// isolatingRefusals returns the refusals that keep this node from being ready. It returns none if
+// this node can communicate with any other holder. If there is only one other holder, this node
+// must also be at fault. If two nodes do not trust each other, the younger one is at fault.
 func (r *readiness) isolatingRefusals(v *peers.View, refusals map[ring.Member]Refusal) (all []Refusal) {
 	isFaulty := false
 	for _, m := range v.Holders() {
@@ -324,8 +331,8 @@ func (r *readiness) isolatingRefusals(v *peers.View, refusals map[ring.Member]Re
 	return all[:min(len(all), maxProblems)]
 }
 
-// awaitSuccessions makes a new node with RoleAuto wait while holders retire, for election.SuccessorWait at most. It returns an error only if
-// ctx has ended.
+// awaitSuccessions makes a new node with RoleAuto wait while holders retire, for
+// election.SuccessorWait at most. It returns an error only if ctx has ended.
 func (r *readiness) awaitSuccessions(ctx context.Context) error {
 	if r.self.config.Role != RoleAuto {
 		return nil

@@ -90,7 +90,7 @@ func TestTwinProblems(t *testing.T) {
 		{"b", "bc", gossip.Twin{ID: "a", Boot: 1}, 1},
 	} {
 		n, v := viewOf(c.self, c.members)
-		if got := n.readiness.twinProblems(v, []gossip.Twin{c.twin}); len(got) != c.want {
+		if got := n.readiness.duplicateAddressProblems(v, []gossip.Twin{c.twin}); len(got) != c.want {
 			t.Errorf("%s among %s, with the twin %s: %q, want %d", c.self, c.members, c.twin.ID, got, c.want)
 		}
 	}

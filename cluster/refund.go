@@ -8,27 +8,29 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// GiveBack returns req.Cost tokens to the bucket of req.Key. It is for callers that were charged too much and have no
-// reservation. A caller with a reservation uses Settle, which knows the charge. The tokens in the bucket and the lent tokens
-// together never exceed the burst. The Decision is Allowed and has the new level. Once GiveBack returns, no node repeats an
-// earlier denial, with the exception that Reset describes.
+// GiveBack returns req.Cost tokens to the bucket of req.Key. It is for callers that were charged
+// too much and have no reservation. A caller with a reservation uses Settle, which knows the
+// charge. The tokens in the bucket and the lent tokens together never exceed the burst. The
+// Decision is Allowed and has the new level. Once GiveBack returns, no node repeats an earlier
+// denial, with the exception that Reset describes.
 //
-// A caller of GiveBack can get as many tokens as it likes, so a program should not offer it to its clients. This project's
-// network APIs offer it only where their users expect such an operation.
+// A caller of GiveBack can get as many tokens as it likes, so a program should not offer it to its
+// clients. This project's network APIs offer it only where their users expect such an operation.
 //
-// Only the holder can give tokens back, and no OnLost rule applies. If the holder cannot be reached within Config.HolderWait, the
-// error wraps ErrPeerLost or another error of the Transport, and the tokens may or may not have been given back. A call with an
-// ID can be repeated, and gives the tokens back only once. If the Durability is Sync and no replica is made in time, the Decision
-// is Degraded: the tokens are back, but may be lost if the holder dies soon. Other errors wrap ErrNotReady,
-// an error of bucket.Request.CheckGive, or ctx's error.
+// Only the holder can give tokens back, and no OnLost rule applies. If the holder cannot be reached
+// within Config.HolderWait, the error wraps ErrPeerLost or another error of the Transport, and the
+// tokens may or may not have been given back. A call with an ID can be repeated, and gives the
+// tokens back only once. If the Durability is Sync and no replica is made in time, the Decision is
+// Degraded: the tokens are back, but may be lost if the holder dies soon. Other errors wrap
+// ErrNotReady, an error of bucket.Request.CheckGive, or ctx's error.
 func (n *Node) GiveBack(ctx context.Context, req bucket.Request) (_ bucket.Decision, err error) {
 	defer n.guard.Catch(&err)
 	return n.checker.giveOrDrain(ctx, OpGive, &req)
 }
 
-// Drain takes req.Cost tokens at the holder, or all that are left if there are fewer. The Decision is Allowed if it took all of
-// req.Cost. The Cost may be more than the limit's burst. Drain is for callers that charge rejected requests too. Errors are those
-// of GiveBack.
+// Drain takes req.Cost tokens at the holder, or all that are left if there are fewer. The Decision
+// is Allowed if it took all of req.Cost. The Cost may be more than the limit's burst. Drain is for
+// callers that charge rejected requests too. Errors are those of GiveBack.
 func (n *Node) Drain(ctx context.Context, req bucket.Request) (_ bucket.Decision, err error) {
 	defer n.guard.Catch(&err)
 	return n.checker.giveOrDrain(ctx, OpDrain, &req)
@@ -60,7 +62,7 @@ func (c *checker) giveOrDrain(ctx context.Context, op Op, r *bucket.Request) (d 
 			c.peers.ReleaseAsk(a)
 			return d, nil
 		case !errors.Is(err, errLocalHolder):
-			return d, err // after ctx's error the transport still uses the ask
+			return d, err // after ctx's error the transport still uses the Ask
 		}
 		c.peers.ReleaseAsk(a)
 		if d, err = c.giveOrDrainLocal(ctx, op, p, r, &budget); !errors.Is(err, bucket.ErrMoved) {
@@ -72,7 +74,8 @@ func (c *checker) giveOrDrain(ctx context.Context, op Op, r *bucket.Request) (d 
 	}
 }
 
-// giveOrDrainLocal is giveOrDrain for a key that this node holds. The error wraps bucket.ErrMoved if this node may not decide.
+// giveOrDrainLocal is giveOrDrain for a key that this node holds. The error wraps bucket.ErrMoved
+// if this node may not decide.
 func (c *checker) giveOrDrainLocal(ctx context.Context, op Op, p ring.Partition, r *bucket.Request, budget *retryBudget) (d bucket.Decision, err error) {
 	now := c.self.now()
 	if !c.driver.Decides(now) {

@@ -48,8 +48,9 @@ func (h *holder) addSettled(all []replica, p ring.Partition, s *bucket.Settlemen
 	return append(all, replica{part: p, op: OpSettle, req: &bucket.Request{Key: s.Key, ID: s.ID}, d: d, end: end, clears: s.Outcome == bucket.Cleared}), d
 }
 
-// addRefunded appends the replicas for which the refund of the given checks waits. A denial must not stay charged if all nodes die
-// right after it, so that is needed only with a journal. The wait is short: if it fails, the next tick sends the change.
+// addRefunded appends the replicas for which the refund of the given checks waits. A denial must
+// not stay charged if all nodes die right after it, so that is needed only with a journal. The wait
+// is short: if it fails, the next tick sends the change.
 func (h *holder) addRefunded(all []replica, checks []Check) []replica {
 	for i := range checks {
 		if c := &checks[i]; h.journal.IsEnabled() && c.Request.Durability == bucket.Sync && c.Request.Cost > 0 {

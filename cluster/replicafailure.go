@@ -7,8 +7,8 @@ import (
 	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
-// Third-party Transports drop new fields of an Ask. So the node packs a replicaFailure into released fields, and
-// unpacks it on arrival. The values must not change.
+// Third-party Transports drop new fields of an Ask. So the node packs a replicaFailure into
+// released fields, and unpacks it on arrival. The values must not change.
 
 // A replicaFailure is the reason why a sync change is not durable. Higher values are worse.
 type replicaFailure uint8

@@ -19,8 +19,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A Question asks a node for a Report. The zero value asks for the basic parts only. Forget, BeginAnew and Unknown are
-// commands that change the node. The other fields ask for more parts.
+// A Question asks a node for a Report. The zero value asks for the basic parts only. Forget,
+// BeginAnew and Unknown are commands that change the node. The other fields ask for more parts.
 type Question struct {
 	// Hot is how many of the hottest keys to report, 0 to 100.
 	Hot int `json:"hot,omitempty"`
@@ -28,19 +28,20 @@ type Question struct {
 	// Holds asks for the partitions that the node holds.
 	Holds bool `json:"holds,omitempty"`
 
-	// Events asks for up to 100 events. If Boot is the node's present run, these are the events whose Seq is greater than the
-	// field After. Otherwise they are the node's latest events.
+	// Events asks for up to 100 events. If Boot is the node's current run, these are the events
+	// whose Seq is greater than the field After. Otherwise they are the node's latest events.
 	Events bool   `json:"events,omitempty"`
 	After  uint64 `json:"after,omitempty"`
 	Boot   uint64 `json:"boot,omitempty"`
 
-	// Forget names members that Node.Forget has removed. The node neither counts them nor looks for them any more.
+	// Forget names members that Node.Forget has removed. The node neither counts them nor looks for
+	// them any more.
 	Forget []ring.Member `json:"forget,omitempty"`
 
 	// BeginAnew makes the node do its part of Node.BeginAnew.
 	BeginAnew bool `json:"begin_anew,omitempty"`
 
-	// Unknown, where not 0, announces the number of unknown partitions in the fleet.
+	// Unknown, if not 0, announces the number of unknown partitions in the cluster.
 	Unknown int `json:"unknown,omitempty"`
 
 	// Schedulers asks for Report.Schedulers.
@@ -49,8 +50,8 @@ type Question struct {
 	// Upgraded asks for Report.Upgraded.
 	Upgraded bool `json:"upgraded,omitempty"`
 
-	// Key, where not empty, asks for a KeyReport, and makes the node keep the key's decisions for 15 s. Seen is the Seq of the
-	// last Sight that the asker has.
+	// Key, if not empty, asks for a KeyReport, and makes the node keep the key's decisions for 15
+	// s. Seen is the Seq of the last Sight that the sender has.
 	Key  string `json:"key,omitempty"`
 	Seen uint64 `json:"seen,omitempty"`
 }
@@ -66,7 +67,7 @@ const (
 // A Report is a node's description of itself.
 type Report struct {
 	Node    ring.Member `json:"node"`
-	Boot    uint64      `json:"boot,string"` // tells apart two runs of the node
+	Boot    uint64      `json:"boot,string"` // distinguishes two runs of the node
 	Version string      `json:"version"`
 	Role    Role        `json:"role"`
 	Ready   bool        `json:"ready"`
@@ -85,16 +86,16 @@ type Report struct {
 	Leases     int64         `json:"leases"`     // the number of leases that it has from holders
 	Decisions  Decisions     `json:"decisions"`
 
-	Unknown   int `json:"unknown,omitempty"`    // the number of partitions that it holds and whose spending is lost
-	BegunAnew int `json:"begun_anew,omitempty"` // the number of those that Question.BeginAnew has given up
+	Unknown   int `json:"unknown,omitempty"`    // the number of partitions that it holds and whose spend is lost
+	BegunAnew int `json:"begun_anew,omitempty"` // the number of those that Question.BeginAnew has written off
 
 	SteppedDown  bool `json:"stepped_down,omitempty"`  // it holds no keys because of its disk or a broken link
 	JournalFails bool `json:"journal_fails,omitempty"` // it cannot write its journal
 
 	RejectedReload string `json:"rejected_reload,omitempty"` // see Config.RejectedReload
 
-	// Upgraded is the number of holders in the node's last snapshot from a release without a journal. It is 0 if there was none, and
-	// until the cluster has merged it.
+	// Upgraded is the number of holders in the node's last snapshot from a release without a
+	// journal. It is 0 if there was none, and until the cluster has merged it.
 	Upgraded int `json:"upgraded,omitempty"`
 
 	Hot    []HotKey   `json:"hot,omitempty"`
@@ -106,8 +107,8 @@ type Report struct {
 	// Schedulers has fewer instances than Service.Stats if they are too long for a message.
 	Schedulers []schedule.Stats `json:"schedulers,omitempty"`
 
-	// Err is the reason why the report is empty, or "". Silent is true if the node did not answer. It is false if the node is too
-	// old to know the question.
+	// Err is the reason why the report is empty, or "". Silent is true if the node did not respond.
+	// It is false if the node is too old to know the question.
 	Err    string `json:"error,omitempty"`
 	Silent bool   `json:"silent,omitempty"`
 }
@@ -120,15 +121,16 @@ type KeyReport struct {
 	Term      Term           `json:"term"`    // the holder's term, as far as the node knows
 	Replica   bool           `json:"replica"` // the node keeps a replica of the bucket
 
-	// Bucket describes the bucket if this node is the holder. It is nil if the bucket is full, or if another node holds it.
+	// Bucket describes the bucket if this node is the holder. It is nil if the bucket is full, or
+	// if another node holds it.
 	Bucket *BucketReport `json:"bucket,omitempty"`
 
 	// Lease and Denial are the node's lease and its cached denial of the key, or nil.
 	Lease  *LeaseReport  `json:"lease,omitempty"`
 	Denial *DenialReport `json:"denial,omitempty"`
 
-	// Seen has the last decisions on the key at this node, the oldest first, and at most 64. The node keeps them only while
-	// somebody watches the key.
+	// Seen has the last decisions on the key at this node, the oldest first, and at most 64. The
+	// node keeps them only while somebody watches the key.
 	Seen []Sight `json:"seen,omitempty"`
 }
 
@@ -158,7 +160,8 @@ type DenialReport struct {
 	For    time.Duration `json:"left_ns"` // the time until the node asks the holder again
 }
 
-// Report runs the commands in q, and answers the rest. Most of the report is empty before the node has joined.
+// Report runs the commands in q, and reports the rest. Most of the report is empty before the node
+// has joined.
 func (n *Node) Report(q Question) Report {
 	defer n.guard.Catch(nil)
 	s := n.Status()
@@ -180,7 +183,7 @@ func (n *Node) runCommands(c commands) (begunAnew int) {
 		n.membership.forgetMembers(c.forget)
 	}
 	if c.unknownTotal > 0 {
-		n.unknown.hearUnknown(c.unknownTotal)
+		n.unknown.setUnknown(c.unknownTotal)
 	}
 	if c.beginAnew {
 		begunAnew = n.unknown.beginAnew()
@@ -227,8 +230,8 @@ func (n *Node) describe(s *Status, q Question) Report {
 	return r
 }
 
-// reportKey reports on key, including its decisions after the given sequence number. It returns nil before the node has joined,
-// and for an invalid key.
+// reportKey reports on key, including its decisions after the given sequence number. It returns nil
+// before the node has joined, and for an invalid key.
 func (n *Node) reportKey(key string, seen uint64) *KeyReport {
 	v := n.peers.View()
 	if v == nil || bucket.CheckKey(key) != nil {
@@ -270,11 +273,11 @@ func reportBucket(store *bucket.Store, now bucket.Instant, p ring.Partition, key
 	return b
 }
 
-// onReport answers a Question or a Lookup from another node.
+// onReport serves a Question or a Lookup from another node.
 func (n *Node) onReport(a *Ask) {
 	var q struct {
 		Question
-		lookupAsk
+		lookupRequest
 	}
 	if err := json.Unmarshal(a.Body, &q); err != nil {
 		a.Answer.Status, a.Answer.Reason = Invalid, "the query is not JSON: "+err.Error()
@@ -285,7 +288,7 @@ func (n *Node) onReport(a *Ask) {
 		err  error
 	)
 	if q.Lookup != nil {
-		body, err = n.onLookup(q.lookupAsk)
+		body, err = n.onLookup(q.lookupRequest)
 	} else {
 		body, err = n.encodeReport(q.Question)
 	}
@@ -299,8 +302,9 @@ func (n *Node) onReport(a *Ask) {
 	}
 }
 
-// encodeReport returns the answer to q as JSON. It reports less about schedulers if it is too long for a message, then fewer hot
-// keys, and then fewer events. The asker gets the other events with its next question.
+// encodeReport returns the response to q as JSON. It reports less about schedulers if it is too
+// long for a message, then fewer hot keys, and then fewer events. The sender gets the other events
+// with its next question.
 func (n *Node) encodeReport(q Question) ([]byte, error) {
 	for r := n.Report(q); ; {
 		switch body, err := json.Marshal(r); {
@@ -333,9 +337,10 @@ func halveSchedulers(all []schedule.Stats) []schedule.Stats {
 	return all
 }
 
-// Reports asks all members, including this one, and returns their reports in order of their ids. The function q returns the
-// question for each member. If a member has not answered after half a second, or when ctx ends, its report has an Err. Reports
-// returns ErrNotReady before the node has joined.
+// Reports asks all members, including this one, and returns their reports in order of their ids.
+// The function q returns the question for each member. If a member has not responded after half a
+// second, or when ctx ends, its report has an Err. Reports returns ErrNotReady before the node has
+// joined.
 func (n *Node) Reports(ctx context.Context, q func(ring.Member) Question) (_ []Report, err error) {
 	defer n.guard.Catch(&err)
 	v := n.peers.View()
@@ -349,26 +354,26 @@ func (n *Node) Reports(ctx context.Context, q func(ring.Member) Question) (_ []R
 			reports[i] = n.Report(q(m.ID))
 			continue
 		}
-		crash.Go(n.guard.Context(ctx), &all, func() { reports[i] = n.forwarder.askForReport(ctx, m, q(m.ID)) })
+		crash.Go(n.guard.Context(ctx), &all, func() { reports[i] = n.forwarder.requestReport(ctx, m, q(m.ID)) })
 	}
 	all.Wait()
 	slices.SortFunc(reports, func(a, b Report) int { return cmp.Compare(a.Node, b.Node) })
 	return reports, nil
 }
 
-// askForReport returns m's answer to q.
-func (f *forwarder) askForReport(ctx context.Context, m *peers.Member, q Question) Report {
+// requestReport returns m's response to q.
+func (f *forwarder) requestReport(ctx context.Context, m *peers.Member, q Question) Report {
 	var r Report
-	if isSilent, err := f.askInJSON(ctx, m, q, &r); err != nil {
+	if isSilent, err := f.callJSON(ctx, m, q, &r); err != nil {
 		return Report{Node: m.ID, Role: roleOf(m.Member), Policy: telemetry.PolicyHash(m.Policy), Err: err.Error(), Silent: isSilent}
 	}
 	r.Node, r.Err, r.Silent = m.ID, "", false
 	return r
 }
 
-// askInJSON sends question to m in an OpReport, and decodes the body of the answer. After an error, isSilent is false if m has
-// rejected the ask.
-func (f *forwarder) askInJSON(ctx context.Context, m *peers.Member, question, answer any) (isSilent bool, _ error) {
+// callJSON sends question to m in an OpReport, and decodes the body of the response. After an
+// error, isSilent is false if m has rejected the Ask.
+func (f *forwarder) callJSON(ctx context.Context, m *peers.Member, question, answer any) (isSilent bool, _ error) {
 	body, err := json.Marshal(question)
 	if err != nil {
 		return true, err
@@ -380,7 +385,7 @@ func (f *forwarder) askInJSON(ctx context.Context, m *peers.Member, question, an
 	ask.Body, ask.Wait = body, reportWait
 	m.Conn.Ask(ask)
 	if err := awaitAsk(ctx, ask); err != nil {
-		return true, err // the transport still uses the ask
+		return true, err // the transport still uses the Ask
 	}
 	defer f.peers.ReleaseAsk(ask)
 	switch {

@@ -9,33 +9,36 @@ import (
 )
 
 const (
-	// maxScans is the largest number of scans that a node has accepted and whose results nobody has fetched.
+	// maxScans is the maximum number of scans that a node has accepted and whose results nobody has
+	// fetched.
 	maxScans = 16
 
 	maxScannedKeys     = 10_000 // for one pattern
 	maxScannedRefusals = 20
 )
 
-// scans are the searches through all keys or all refusals of a node. One goroutine runs them in turn, so they use one processor at most.
+// scans are the searches through all keys or all rejections of a node. One goroutine runs them
+// sequentially, so they use one CPU at most.
 type scans struct {
 	queue chan *scan // has room for maxScans
 
 	mu       sync.Mutex
-	accepted map[uint64]*scan // by lookupAsk.Scan; guarded by mu
+	accepted map[uint64]*scan // by lookupRequest.Scan; guarded by mu
 }
 
 // A scan is the slow part of one Lookup.
 type scan struct {
 	lookup *Lookup
-	until  bucket.Instant // when its asker stops waiting
+	until  bucket.Instant // when its sender stops waiting
 	result chan *Findings // has room for one
 	found  *Findings      // the result, while its pages are fetched; guarded by scans.mu
 }
 
 func (s *scans) init() { s.queue, s.accepted = make(chan *scan, maxScans), map[uint64]*scan{} }
 
-// poll returns the next page of q's scan, and after the last one its findings, once. It queues the scan if it is new and there is room.
-func (s *scans) poll(now bucket.Instant, q lookupAsk) lookupAnswer {
+// poll returns the next page of q's scan, and after the last one its findings, once. It queues the
+// scan if it is new and there is room.
+func (s *scans) poll(now bucket.Instant, q lookupRequest) lookupResponse {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if one := s.accepted[q.Scan]; one != nil {
@@ -45,24 +48,24 @@ func (s *scans) poll(now bucket.Instant, q lookupAsk) lookupAnswer {
 		}
 		switch {
 		case one.found == nil:
-			return lookupAnswer{Scanning: true}
+			return lookupResponse{Scanning: true}
 		case uint(q.Offset) < uint(len(one.found.Listed)):
-			return lookupAnswer{Scanning: true, Page: firstPage(one.found.Listed[q.Offset:])}
+			return lookupResponse{Scanning: true, Page: firstPage(one.found.Listed[q.Offset:])}
 		}
 		delete(s.accepted, q.Scan)
-		return lookupAnswer{Findings: one.found}
+		return lookupResponse{Findings: one.found}
 	}
 	if q.Offset != 0 { // another scan would have another order
-		return lookupAnswer{Scanning: true, Expired: true}
+		return lookupResponse{Scanning: true, Expired: true}
 	}
 	maps.DeleteFunc(s.accepted, func(_ uint64, one *scan) bool { return one.until <= now })
 	if len(s.accepted) >= maxScans || len(s.queue) == cap(s.queue) {
-		return lookupAnswer{Busy: true}
+		return lookupResponse{Busy: true}
 	}
 	one := &scan{lookup: q.Lookup, until: now + bucket.Instant(q.Lookup.scanTime()), result: make(chan *Findings, 1)}
 	s.accepted[q.Scan] = one
 	s.queue <- one
-	return lookupAnswer{Scanning: true}
+	return lookupResponse{Scanning: true}
 }
 
 // runScans runs the queued scans until ctx ends.
@@ -77,7 +80,8 @@ func (n *Node) runScans(ctx context.Context) error {
 	}
 }
 
-// runScan returns the findings of one scan. It leaves out the buckets of a node without a majority, because they may be stale.
+// runScan returns the findings of one scan. It leaves out the buckets of a node without a quorum,
+// because they may be stale.
 func (n *Node) runScan(ctx context.Context, one *scan) *Findings {
 	l, now := one.lookup, n.self.now()
 	ctx, cancel := context.WithTimeout(ctx, one.until.Sub(now))

@@ -14,7 +14,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Scheduler returns the service that orders waiting calls across the cluster. It keeps serving during HandOver and Leave.
+// Scheduler returns the service that orders waiting calls across the cluster. It keeps serving
+// during HandOver and Leave.
 func (n *Node) Scheduler() *schedule.Service { return n.scheduler }
 
 // scheduleWait is how long a holder may be silent before a node orders its waiters itself.
@@ -83,8 +84,8 @@ func (s schedulerNetwork) Go(f func()) {
 	}
 }
 
-// answerSchedule answers an OpSchedule.
-func answerSchedule(s *schedule.Service, from ring.Member, body []byte) Answer {
+// serveSchedule serves an OpSchedule.
+func serveSchedule(s *schedule.Service, from ring.Member, body []byte) Answer {
 	reply, err := s.Receive(string(from), body)
 	if err != nil {
 		return Answer{Status: Invalid, Reason: err.Error(), Flaw: FlawOther}

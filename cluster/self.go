@@ -75,8 +75,8 @@ func (s *self) startTime() time.Time {
 	return s.started
 }
 
-// wallEpoch returns the wall time of Instant 0. isSure is false if reading both clocks took too long, because this goroutine had
-// to wait for a processor.
+// wallEpoch returns the wall time of Instant 0. isSure is false if reading both clocks took too
+// long, because this goroutine had to wait for a CPU.
 func (s *self) wallEpoch() (at time.Time, isSure bool) {
 	before := s.now()
 	wall := time.Now().Round(0)

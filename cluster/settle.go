@@ -12,18 +12,21 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Settle charges reservations at their real costs, or renews them. Each is settled at the holder of its key, with one message for
-// each holder. A repeated settlement gets the answer of the first one and changes nothing. If a settlement gives tokens back, no
-// node repeats an earlier denial of its key once Settle returns, with the exception that Reset describes. If a reservation has the
+// Settle charges reservations at their real costs, or renews them. Each is settled at the holder of
+// its key, with one message for each holder. A repeated settlement gets the result of the first one
+// and changes nothing. If a settlement gives tokens back, no node repeats an earlier denial of its
+// key once Settle returns, with the exception that Reset describes. If a reservation has the
 // durability bucket.Sync, Settle waits until the heir has the settlement or the renewal.
 //
-// A reservation that this node's share admitted is settled here until the holder has been charged for it. After that it is
-// settled at the holder. Known is false in the answer if a reservation never reached the holder and this node has no record of
-// it. That happens if the share could not record it, or if the rule bucket.Allow admitted it.
+// A reservation that this node's share admitted is settled here until the holder has been charged
+// for it. After that it is settled at the holder. Known is false in the result if a reservation
+// never reached the holder and this node has no record of it. That happens if the share could not
+// record it, or if the rule bucket.Allow admitted it.
 //
-// If a holder or its heir cannot be reached within Config.HolderWait, the error wraps ErrPeerLost, and the answers of that holder are the zero
-// Settled. The caller may repeat these settlements. Settle takes at most MaxChecks settlements. Other errors wrap ErrNotReady,
-// an error of bucket.Settlement.Check, or ctx's error.
+// If a holder or its heir cannot be reached within Config.HolderWait, the error wraps ErrPeerLost,
+// and the results of that holder are the zero Settled. The caller may repeat these settlements.
+// Settle takes at most MaxChecks settlements. Other errors wrap ErrNotReady, an error of
+// bucket.Settlement.Check, or ctx's error.
 func (n *Node) Settle(ctx context.Context, s ...bucket.Settlement) (_ []bucket.Settled, err error) {
 	defer n.guard.Catch(&err)
 	if len(s) > MaxChecks {
@@ -39,84 +42,86 @@ func (n *Node) Settle(ctx context.Context, s ...bucket.Settlement) (_ []bucket.S
 	if ours != nil && !slices.ContainsFunc(ours, func(s bucket.Settled) bool { return !s.Known }) {
 		budget.shorten()
 	}
-	answers, err := n.charger.settleAtHolders(ctx, budget, s...)
+	results, err := n.charger.settleAtHolders(ctx, budget, s...)
 	hasUnknown := false
-	for i := range answers {
-		if !answers[i].Known && ours != nil {
-			answers[i] = ours[i]
+	for i := range results {
+		if !results[i].Known && ours != nil {
+			results[i] = ours[i]
 		}
-		hasUnknown = hasUnknown || !answers[i].Known
+		hasUnknown = hasUnknown || !results[i].Known
 	}
 	if !hasUnknown && errors.Is(err, ErrPeerLost) {
 		err = nil
 	}
-	return answers, err
+	return results, err
 }
 
-// settleAtHolders settles reservations at their holders, within the given retry budget. The caller has checked s.
+// settleAtHolders settles reservations at their holders, within the given retry budget. The caller
+// has checked s.
 func (c *charger) settleAtHolders(ctx context.Context, budget retryBudget, s ...bucket.Settlement) ([]bucket.Settled, error) {
-	b := &settlements{charger: c, all: s, answers: make([]bucket.Settled, len(s)), left: make([]int, len(s))}
-	for i := range b.left {
-		b.left[i] = i
+	b := &settlements{charger: c, all: s, results: make([]bucket.Settled, len(s)), pending: make([]int, len(s))}
+	for i := range b.pending {
+		b.pending[i] = i
 	}
-	for len(b.left) > 0 {
+	for len(b.pending) > 0 {
 		v := c.peers.View()
 		if v == nil {
-			return b.answers, ErrNotReady
+			return b.results, ErrNotReady
 		}
 		if err := b.settleOnce(ctx, v, &budget); err != nil {
-			return b.answers, err
+			return b.results, err
 		}
-		if len(b.left) > 0 && !c.forwarder.awaitHolder(ctx, &budget) {
+		if len(b.pending) > 0 && !c.forwarder.awaitHolder(ctx, &budget) {
 			if ctx.Err() != nil {
-				return b.answers, ctx.Err()
+				return b.results, ctx.Err()
 			}
-			return b.answers, fmt.Errorf("%w: of %d settlements, %d did not reach a holder", ErrPeerLost, len(s), len(b.left))
+			return b.results, fmt.Errorf("%w: of %d settlements, %d did not reach a holder", ErrPeerLost, len(s), len(b.pending))
 		}
 	}
 	if len(b.dropped) > 0 {
 		c.holder.awaitDropped(ctx, b.dropped...)
 	}
-	return b.answers, nil
+	return b.results, nil
 }
 
 // settlements is the state of one call of settleAtHolders.
 type settlements struct {
 	charger           *charger
 	all               []bucket.Settlement
-	answers           []bucket.Settled
-	left              []int               // the settlements that are not done yet, as indexes into the field all
+	results           []bucket.Settled
+	pending           []int               // the settlements that are not done yet, as indexes into the field all
 	dropped           []<-chan struct{}   // results of forgetDenials
 	previous          map[int]ring.Member // by the first settlement of a group: the last member that did not hold it
-	splitsByPartition bool                // a member has refused a group, so from then on each partition has a group of its own
+	splitsByPartition bool                // a member has rejected a group, so from then on each partition has a group of its own
 }
 
 // A settlementGroup has the settlements for one member.
 type settlementGroup struct {
-	to   int // index of the member in the view
-	of   []int
-	ask  *Ask // nil for this node itself
-	sent bucket.Instant
+	to      int // index of the member in the view
+	indexes []int
+	ask     *Ask // nil for this node itself
+	sent    bucket.Instant
 }
 
-// settleOnce sends the remaining settlements to their holders, as far as this node knows them. Unanswered ones stay in b.left.
+// settleOnce sends the remaining settlements to their holders, as far as this node knows them.
+// Unanswered ones stay in b.pending.
 func (b *settlements) settleOnce(ctx context.Context, v *peers.View, s *retryBudget) error {
 	var groups []*settlementGroup
 	type place struct{ to, partition int }
 	byPlace := make(map[place]*settlementGroup)
-	for _, i := range b.left {
+	for _, i := range b.pending {
 		p := v.Table.Partition(ring.Hash(b.all[i].Key))
 		at := place{b.charger.driver.HolderIndex(v, p), anyPartition}
-		if b.splitsByPartition { // a member refuses a whole group if it lacks one of the partitions
+		if b.splitsByPartition { // a member rejects a whole group if it lacks one of the partitions
 			at.partition = int(p)
 		}
 		if byPlace[at] == nil {
 			byPlace[at] = &settlementGroup{to: at.to}
 			groups = append(groups, byPlace[at])
 		}
-		byPlace[at].of = append(byPlace[at].of, i)
+		byPlace[at].indexes = append(byPlace[at].indexes, i)
 	}
-	b.left = b.left[:0]
+	b.pending = b.pending[:0]
 	for i, g := range groups {
 		b.sendAsk(v, g, s)
 		if g.ask == nil { // this node's own settlements must not wait for a late member
@@ -125,7 +130,7 @@ func (b *settlements) settleOnce(ctx context.Context, v *peers.View, s *retryBud
 	}
 	var failed error
 	for _, g := range groups {
-		if err := b.awaitAnswer(ctx, v, g, s.deadline); err != nil {
+		if err := b.awaitResponse(ctx, v, g, s.deadline); err != nil {
 			failed = err
 		}
 	}
@@ -141,7 +146,7 @@ func (b *settlements) sendAsk(v *peers.View, g *settlementGroup, within *retryBu
 	g.ask, g.sent = b.charger.peers.NewAsk(OpSettle), b.charger.self.now()
 	g.ask.Epoch = v.Table.Epoch()
 	b.charger.forwarder.setWaits(g.ask, g.sent, within)
-	for _, i := range g.of {
+	for _, i := range g.indexes {
 		s := &b.all[i]
 		g.ask.Checks = append(g.ask.Checks, Check{
 			Partition: v.Table.Partition(ring.Hash(s.Key)),
@@ -152,15 +157,16 @@ func (b *settlements) sendAsk(v *peers.View, g *settlementGroup, within *retryBu
 	m.Conn.Ask(g.ask)
 }
 
-// awaitAnswer records the answers of g's member. It returns an error if a settlement is invalid, or ctx's error.
-func (b *settlements) awaitAnswer(ctx context.Context, v *peers.View, g *settlementGroup, end bucket.Instant) error {
+// awaitResponse records the responses of g's member. It returns an error if a settlement is
+// invalid, or ctx's error.
+func (b *settlements) awaitResponse(ctx context.Context, v *peers.View, g *settlementGroup, end bucket.Instant) error {
 	if g.ask == nil {
-		return b.settleOwn(ctx, v, g, end)
+		return b.settleLocal(ctx, v, g, end)
 	}
 	m := v.Members[g.to]
 	if !b.awaitAsk(ctx, v, g) {
-		b.left = append(b.left, g.of...)
-		return ctx.Err() // the transport still uses the ask
+		b.pending = append(b.pending, g.indexes...)
+		return ctx.Err() // the transport still uses the Ask
 	}
 	defer b.charger.peers.ReleaseAsk(g.ask)
 	b.charger.forwarder.recordHealth(m, g.ask, g.sent)
@@ -169,21 +175,21 @@ func (b *settlements) awaitAnswer(ctx context.Context, v *peers.View, g *settlem
 		b.charger.forwarder.onExit(m.ID, g.ask)
 		fallthrough
 	case peers.Unanswered, peers.Malformed:
-		b.left = append(b.left, g.of...)
+		b.pending = append(b.pending, g.indexes...)
 	case peers.Decided:
-		for k, i := range g.of {
-			b.answers[i] = g.ask.Checks[k].Settled
-			if g.ask.Answer.Denying && freesTokens(&b.all[i], b.answers[i]) {
+		for k, i := range g.indexes {
+			b.results[i] = g.ask.Checks[k].Settled
+			if g.ask.Answer.Denying && freesTokens(&b.all[i], b.results[i]) {
 				b.dropped = append(b.dropped, b.charger.holder.forgetDenials(g.ask.Checks[k].Partition, b.all[i].Key))
 			}
 		}
 	case peers.NotHolder:
-		b.charger.forwarder.onNotHolder(m.ID, g.ask, b.previous[g.of[0]])
+		b.charger.forwarder.onNotHolder(m.ID, g.ask, b.previous[g.indexes[0]])
 		if b.previous == nil {
 			b.previous = make(map[int]ring.Member)
 		}
-		b.previous[g.of[0]] = m.ID
-		b.left = append(b.left, g.of...)
+		b.previous[g.indexes[0]] = m.ID
+		b.pending = append(b.pending, g.indexes...)
 		b.splitsByPartition = b.splitsByPartition || g.ask.Answer.Holder != m.ID // a holder whose heir is late names itself
 	case peers.Rejected:
 		return protocol.AnswerError(g.ask)
@@ -191,33 +197,34 @@ func (b *settlements) awaitAnswer(ctx context.Context, v *peers.View, g *settlem
 	return nil
 }
 
-// awaitAsk reports whether the ask of g has finished. It waits for a late member, because a repetition would only add to its load,
-// until one of the keys has another holder or this node has no quorum.
+// awaitAsk reports whether the Ask of g has finished. It waits for a late member, because a
+// repetition would only add to its load, until one of the keys has another holder or this node has
+// no quorum.
 func (b *settlements) awaitAsk(ctx context.Context, v *peers.View, g *settlementGroup) bool {
 	c, m := b.charger, v.Members[g.to]
 	hasMoved := func(i int) bool { return c.forwarder.isReplaced(v.Table.Partition(ring.Hash(b.all[i].Key)), m) }
-	return c.forwarder.awaitSlowAsk(ctx, m, g.ask, g.sent, func() bool { return !c.driver.Outage().IsCertain() && !slices.ContainsFunc(g.of, hasMoved) })
+	return c.forwarder.awaitSlowAsk(ctx, m, g.ask, g.sent, func() bool { return !c.driver.Outage().IsCertain() && !slices.ContainsFunc(g.indexes, hasMoved) })
 }
 
-// settleOwn settles the settlements of g in this node's own store. If this node does not hold a key, or its heir is late, the
-// settlement stays in b.left. It waits for replicas until end at most.
-func (b *settlements) settleOwn(ctx context.Context, v *peers.View, g *settlementGroup, end bucket.Instant) error {
+// settleLocal applies g in the local store. If this node does not hold a key, or its heir is late,
+// the settlement stays in b.pending. It waits for replicas until end at most.
+func (b *settlements) settleLocal(ctx context.Context, v *peers.View, g *settlementGroup, end bucket.Instant) error {
 	var replicas []replica
 	outcomes := make(map[int]*bucket.Decision) // of the replicas, by settlement
 	now := b.charger.self.now()
-	for _, i := range g.of {
+	for _, i := range g.indexes {
 		s := &b.all[i]
 		p, err := v.Table.Partition(ring.Hash(s.Key)), bucket.ErrMoved
 		if b.charger.driver.Decides(now) {
 			var dropped <-chan struct{}
-			b.answers[i], dropped, err = b.charger.holder.settleLocal(now, p, s)
+			b.results[i], dropped, err = b.charger.holder.settleLocal(now, p, s)
 			if dropped != nil {
 				b.dropped = append(b.dropped, dropped)
 			}
 		}
 		switch {
 		case errors.Is(err, bucket.ErrMoved):
-			b.left = append(b.left, i)
+			b.pending = append(b.pending, i)
 		case err != nil:
 			return err
 		default:
@@ -230,9 +237,9 @@ func (b *settlements) settleOwn(ctx context.Context, v *peers.View, g *settlemen
 	if len(replicas) > 0 {
 		b.charger.holder.replicateAll(ctx, replicas)
 	}
-	for _, i := range g.of {
+	for _, i := range g.indexes {
 		if d := outcomes[i]; d != nil && d.Degraded {
-			b.answers[i], b.left = bucket.Settled{}, append(b.left, i)
+			b.results[i], b.pending = bucket.Settled{}, append(b.pending, i)
 		}
 	}
 	return nil

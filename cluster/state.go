@@ -21,16 +21,17 @@ type StateStatus struct {
 	Unmerged   int           `json:"unmerged"`       // those of the loaded partitions that are not merged yet with the buckets of other members
 	Skipped    int           `json:"skipped"`        // torn or corrupted files, which the node could not read completely at the start
 
-	Founded        time.Time     `json:"founded,omitzero"`        // the identity of the fleet; zero if an older release has founded it
-	Awaited        []ring.Member `json:"awaited,omitempty"`       // holders that the files name, while the node waits for a majority of them
-	Unknown        int           `json:"unknown"`                 // partitions held here whose spending is lost: see Node.BeginAnew
+	Founded        time.Time     `json:"founded,omitzero"`        // the identity of the cluster; zero if an older release has founded it
+	Awaited        []ring.Member `json:"awaited,omitempty"`       // holders that the files name, while the node waits for a quorum of them
+	Unknown        int           `json:"unknown"`                 // partitions held here whose spend is lost: see Node.BeginAnew
 	JournalBytes   int64         `json:"journal_bytes"`           // the size of the journal since the last save began
 	JournalErr     string        `json:"journal_error,omitempty"` // why the journal cannot be written; "" if it can
 	PredatesVoters bool          `json:"-"`                       // the loaded files are from a release before state format 4
-	Unrecorded     uint64        `json:"unrecorded"`              // changes with the durability sync that were refused for that reason
+	Unrecorded     uint64        `json:"unrecorded"`              // changes with the durability sync that were rejected for that reason
 }
 
-// openState checks Config.State and makes its journal. It may raise the node's boot, so it must precede any other use of that.
+// openState checks Config.State and makes its journal. It may raise the node's boot, so it must
+// precede any other use of that.
 func (n *Node) openState() error {
 	c := &n.self.config
 	n.journal = persist.NewJournal(c.State, c.StateSyncAlways)
@@ -69,8 +70,9 @@ func (n *Node) stateStatus() *StateStatus {
 	return status
 }
 
-// commitTells commits the records of the messages among asks, if their senders rely on that. If the journal fails, the sender of a
-// change for which a request waits gets no reply. Partitions are taken all the same: their former holder may be leaving.
+// commitTells commits the records of the messages among asks, if their senders rely on that. If the
+// journal fails, the sender of a change for which a request waits gets no reply. Partitions are
+// taken all the same: their former holder may be leaving.
 func (n *Node) commitTells(asks []Ask, awaited []int) {
 	err := n.journal.Commit()
 	if err == nil {

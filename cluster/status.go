@@ -32,17 +32,17 @@ type Status struct {
 	Partitions    int            `json:"partitions"`               // partitions that this node holds
 	Wanted        int            `json:"wanted"`                   // partitions that it should hold and does not have yet
 	Deciding      bool           `json:"deciding"`                 // true while more than half of the holders hear this node; always false at a gateway
-	Outage        time.Duration  `json:"outage_ns"`                // how long it has been without a majority, so that on_lost answers all checks; or 0
-	Holders       int            `json:"holders"`                  // holders that count for the majority, including missing ones
+	Outage        time.Duration  `json:"outage_ns"`                // how long it has been without a quorum, so that on_lost decides all checks; or 0
+	Holders       int            `json:"holders"`                  // holders that count for the quorum, including missing ones
 	Missing       []ring.Member  `json:"missing,omitempty"`        // holders that disappeared without leaving and still count, in order of their ids
-	Joining       bool           `json:"joining,omitempty"`        // the node waits until a majority of the holders admits it
+	Joining       bool           `json:"joining,omitempty"`        // the node waits until a quorum of the holders admits it
 	Keys          int            `json:"keys"`                     // buckets in memory
 	Reservations  int            `json:"reservations"`             // outstanding reservations for the keys that this node holds
 	Evicted       uint64         `json:"evicted"`                  // buckets dropped because MaxKeys was reached
-	QuotasDropped uint64         `json:"quotas_dropped,omitempty"` // quotas with spending, or replicas of them, that were dropped because of MaxKeys
-	QuotasRefused uint64         `json:"quotas_refused,omitempty"` // requests for new keys that were refused so that no quota is dropped
+	QuotasDropped uint64         `json:"quotas_dropped,omitempty"` // quotas with spend, or replicas of them, that were dropped because of MaxKeys
+	QuotasRefused uint64         `json:"quotas_refused,omitempty"` // requests for new keys that were rejected so that no quota is dropped
 	Shared        uint64         `json:"shared"`                   // checks decided by a shared bucket because LimitKeys was reached
-	Degraded      uint64         `json:"degraded"`                 // checks that were answered without their holder
+	Degraded      uint64         `json:"degraded"`                 // checks that were decided without their holder
 	Repeated      uint64         `json:"repeated"`                 // checks that were denied by a cached denial
 	Leased        uint64         `json:"leased"`                   // checks that were allowed by a lease
 	Uptime        time.Duration  `json:"uptime_ns"`                // time since Run was called
@@ -52,7 +52,7 @@ type Status struct {
 	SteppedDown ring.Member `json:"stepped_down,omitempty"` // the holder that holds no keys because of its disk or a broken link
 	Impaired    string      `json:"impaired,omitempty"`     // why this node should get no traffic while others are healthy; "" if it is healthy
 
-	UnknownPartitions int      `json:"unknown_partitions,omitempty"` // partitions in the whole fleet whose spending is lost: see Node.BeginAnew
+	UnknownPartitions int      `json:"unknown_partitions,omitempty"` // partitions in the whole cluster whose spend is lost: see Node.BeginAnew
 	Warnings          []string `json:"warnings,omitempty"`           // one line for each problem with saved state or other members or configuration
 
 	Embedded bool `json:"embedded,omitempty"` // see Config.Embedded
@@ -64,7 +64,8 @@ type Status struct {
 	Admin       string             `json:"admin,omitempty"`       // address of the admin port; empty without one; Node.Status leaves it empty
 }
 
-// CertificateStatus is the state of one of a node's certificates. The program that runs the node fills it in.
+// CertificateStatus is the state of one of a node's certificates. The program that runs the node
+// fills it in.
 type CertificateStatus struct {
 	Setting string    `json:"setting"` // the flag that names the certificate's file, or the route that has it
 	Ends    time.Time `json:"ends"`
@@ -77,10 +78,10 @@ type MemberStatus struct {
 	Role       Role        `json:"role"`
 	Peer       string      `json:"peer"`               // address for node-to-node checks
 	Gossip     string      `json:"gossip"`             // address for membership
-	Clients    string      `json:"clients,omitempty"`  // address at which it answers clients over gRPC; empty if it has sent none
+	Clients    string      `json:"clients,omitempty"`  // address at which it serves clients over gRPC; empty if it has sent none
 	Partitions int         `json:"partitions"`         // partitions whose target is this member
 	Policy     string      `json:"policy,omitempty"`   // hash of its policy, in hexadecimal; empty for none
-	Refusal    string      `json:"refusal,omitempty"`  // why this node cannot speak with the member, if one of the two refuses the other
+	Refusal    string      `json:"refusal,omitempty"`  // why this node cannot reach the member, if one of the two rejects the other
 	Domain     string      `json:"domain,omitempty"`   // its failure domain; empty for none
 	Zone       string      `json:"zone,omitempty"`     // its availability zone; empty if unknown
 	Draining   bool        `json:"draining,omitempty"` // the member leaves as soon as it has handed over all that it holds
@@ -92,7 +93,8 @@ func (s Status) HasHolder() bool {
 	return slices.ContainsFunc(s.Members, func(m MemberStatus) bool { return m.Role == RoleHolder })
 }
 
-// Trouble explains in plain words why on_lost answers all checks. It returns "" if there is no such outage.
+// Trouble explains in plain words why on_lost decides all checks. It returns "" if there is no such
+// outage.
 func (s Status) Trouble() string {
 	if s.Outage == 0 {
 		return ""
@@ -117,14 +119,15 @@ func (s Status) peerAddresses() string {
 	return strings.Join(all, ", ")
 }
 
-// hasLoopbackPeer reports whether other machines can gossip with a node at these addresses, but cannot forward checks to it.
+// hasLoopbackPeer reports whether other machines can gossip with a node at these addresses, but
+// cannot forward checks to it.
 func hasLoopbackPeer(gossipAddr, peerAddr string) bool {
 	g, gossipErr := netip.ParseAddrPort(gossipAddr)
 	p, peerErr := netip.ParseAddrPort(peerAddr)
 	return gossipErr == nil && peerErr == nil && p.Addr().IsLoopback() && !g.Addr().IsLoopback()
 }
 
-// Status returns the present status. Most of it is empty before the node is ready.
+// Status returns the current status. Most of it is empty before the node is ready.
 func (n *Node) Status() Status {
 	defer n.guard.Catch(nil)
 	s := Status{
@@ -146,7 +149,7 @@ func (n *Node) Status() Status {
 		s.Uptime = time.Since(started)
 	}
 	s.State, s.Ledger, s.Problems = n.stateStatus(), n.ledgerStatus(), n.readiness.problems()
-	s.UnknownPartitions = n.unknown.unknownInFleet()
+	s.UnknownPartitions = n.unknown.unknownInCluster()
 	for _, run := range driver.Read(n.driver, func(c *core.Core) []core.Run { return c.AbsentHolders(n.self.now()) }) {
 		s.Missing = append(s.Missing, run.ID)
 	}
@@ -218,8 +221,8 @@ type Borrowed struct {
 	Tokens int64
 }
 
-// Stats returns the node's counts. It looks at all partitions and leases, which takes some 100 us: do not call it for each
-// request. After a panic in the node all counts are 0.
+// Stats returns the node's counts. It looks at all partitions and leases, which takes about 100 us:
+// do not call it for each request. After a panic in the node all counts are 0.
 func (n *Node) Stats() Stats {
 	defer n.guard.Catch(nil)
 	if n.guard.Err() != nil {
@@ -250,8 +253,8 @@ type Place struct {
 	Term      Term           `json:"term"`   // the holder's term, as far as this node knows
 }
 
-// Where returns the place of key. It returns ErrNotReady, or an error that wraps bucket.ErrKey. It may take some milliseconds, so
-// do not call it for each request.
+// Where returns the place of key. It returns ErrNotReady, or an error that wraps bucket.ErrKey. It
+// may take some milliseconds, so do not call it for each request.
 func (n *Node) Where(key string) (_ Place, err error) {
 	defer n.guard.Catch(&err)
 	v := n.peers.View()
@@ -270,8 +273,8 @@ func (n *Node) Where(key string) (_ Place, err error) {
 	return place, nil
 }
 
-// Targets returns the members of the ring, and for each partition the index of its target among them. It is nil before the node
-// has joined. The caller owns both slices.
+// Targets returns the members of the ring, and for each partition the index of its target among
+// them. It is nil before the node has joined. The caller owns both slices.
 func (n *Node) Targets() (members []ring.Member, targets []uint16) {
 	v := n.peers.View()
 	if v == nil {

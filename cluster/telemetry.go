@@ -4,7 +4,8 @@ import "github.com/noriahq/noria/cluster/telemetry"
 
 // These types of package telemetry appear in the reports of a node.
 type (
-	// An Event is a change of the membership, or of the partitions that a node holds. Node.Events returns them.
+	// An Event is a change of the membership, or of the partitions that a node holds. Node.Events
+	// returns them.
 	Event = telemetry.Event
 
 	// An EventKind is the kind of an Event, such as EventJoined.
@@ -51,13 +52,14 @@ const (
 	EventThreshold = telemetry.EventThreshold
 )
 
-// counts has the numbers of decisions by holders. Leases, cached denials and the fallback count their own decisions.
+// counts has the numbers of decisions by holders. Leases, cached denials and the fallback count
+// their own decisions.
 type counts struct {
 	local, forwarded telemetry.Counter // decisions for this node's own callers: by this node, and by other holders
 	peers            telemetry.Counter // decisions of this node for other nodes
 }
 
-// Decisions returns how many checks the node has answered, by the source of the decision.
+// Decisions returns how many checks the node has decided, by the source of the decision.
 func (n *Node) Decisions() Decisions {
 	return Decisions{
 		Here: n.checker.counts.local.Sum(), Asked: n.checker.counts.forwarded.Sum(), Degraded: n.fallback.outcomes.Sum(), Peers: n.checker.counts.peers.Sum(),
@@ -66,7 +68,8 @@ func (n *Node) Decisions() Decisions {
 	}
 }
 
-// Events returns the events that the node keeps, up to 1,024 of them, the oldest first. It does not block.
+// Events returns the events that the node keeps, up to 1,024 of them, the oldest first. It does not
+// block.
 func (n *Node) Events() []Event { return n.self.events.All() }
 
 // AddThreshold records an event of the kind EventThreshold. A gateway calls it. It does not block.
@@ -74,7 +77,7 @@ func (n *Node) AddThreshold(t telemetry.Threshold) {
 	n.self.events.Add(Event{Kind: EventThreshold, Threshold: &t})
 }
 
-// Follow returns a follower of the node's events. The argument back is the number of past events that the follower reads first.
-// With 0 it begins with the next event. The node does not wait for a slow follower: one that is more than 1,024 events behind
-// loses the oldest.
+// Follow returns a follower of the node's events. back is the number of past events that the
+// follower reads first. With 0 it begins with the next event. The node does not wait for a slow
+// follower: one that is more than 1,024 events behind loses the oldest.
 func (n *Node) Follow(back int) *Follower { return n.self.events.Follow(back) }

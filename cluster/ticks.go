@@ -10,8 +10,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// runCore makes the core tick until ctx ends, and then waits for the goroutines of Guard.Go. It ticks every timing.Tick while there is
-// work, and otherwise when the next beat is due.
+// runCore makes the core tick until ctx ends, and then waits for the goroutines of Guard.Go. It
+// ticks every timing.Tick while there is work, and otherwise when the next beat is due.
 func (n *Node) runCore(ctx context.Context) error {
 	defer n.guard.Close()
 	tick := time.NewTimer(timing.Tick)
@@ -36,8 +36,8 @@ func (n *Node) runCore(ctx context.Context) error {
 	}
 }
 
-// tickCore does the core's periodic work, and returns the time until the next call. hasTold records whether this node has told
-// the others that each partition has had a holder.
+// tickCore does the core's periodic work, and returns the time until the next call. hasTold records
+// whether this node has told the others that each partition has had a holder.
 func (n *Node) tickCore(hasTold *bool) (rest time.Duration) {
 	health := core.Health{DiskFailed: n.journal.IsFailing() || n.voterFile.IsFailing(), Unreachable: n.detector.Unreachable()}
 	rest, isAllHeld := n.driver.Tick(health, n.denials.OnPause)
@@ -59,12 +59,13 @@ const (
 	sweepTick = 250 * time.Millisecond
 	sweepTime = 30 * time.Second // the time in which each partition is swept once
 
-	// clockStep is how far the wall clock may move against the monotonic clock before the windows of limits are adjusted.
+	// clockStep is how far the wall clock may move against the monotonic clock before the windows
+	// of limits are adjusted.
 	clockStep = 20 * time.Millisecond
 )
 
-// runSweeps calls sweep until ctx ends: every sweepTick, or with the pulse while the node has no buckets. If the wall
-// clock was set, it adjusts the windows of limits.
+// runSweeps calls sweep until ctx ends: every sweepTick, or with the pulse while the node has no
+// buckets. If the wall clock was set, it adjusts the windows of limits.
 func (n *Node) runSweeps(ctx context.Context) error {
 	tick := time.NewTimer(sweepTick)
 	defer tick.Stop()
@@ -105,8 +106,8 @@ func (n *Node) sweep(now bucket.Instant) {
 	n.fullStore.report(now, &n.self, n.store)
 }
 
-// followWallClock adjusts the windows of limits if the wall time of Instant 0 is not the given one any more. It returns the wall
-// time that the stores use from then on.
+// followWallClock adjusts the windows of limits if the wall time of Instant 0 is not the given one
+// any more. It returns the wall time that the stores use from then on.
 func (n *Node) followWallClock(epoch time.Time) time.Time {
 	is, isSure := n.self.wallEpoch()
 	step := is.Sub(epoch.Round(0))

@@ -13,7 +13,8 @@ import (
 // undecidedRepeat is the shortest time between two log lines about undecided requests.
 const undecidedRepeat = 10 * time.Second
 
-// An undecidedCount has the undecided requests that are not in the log yet. It is safe for concurrent use.
+// An undecidedCount has the undecided requests that are not in the log yet. It is safe for
+// concurrent use.
 type undecidedCount struct {
 	mu     sync.Mutex
 	count  int           // guarded by mu
@@ -43,7 +44,8 @@ func (mc *multiCheck) recordUndecided(k int) {
 	}
 }
 
-// logUndecided runs until ctx ends. It logs how many requests were undecided since its last line. So no request waits for the log.
+// logUndecided runs until ctx ends. It logs how many requests were undecided since its last line.
+// So no request waits for the log.
 func (f *fallback) logUndecided(ctx context.Context) error {
 	var logged time.Time
 	for ctx.Err() == nil {

@@ -16,11 +16,12 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// BeginAnew gives up the spending that the fleet has lost. The keys of all unknown partitions go on from the known spending, whatever their
-// ColdStart is. If the lost files return later, their spending is added. It returns the number of these partitions.
+// BeginAnew writes off the spend that the cluster has lost. The keys of all unknown partitions
+// continue from the known spend, whatever their ColdStart is. If the lost files return later, their
+// spend is added. It returns the number of these partitions.
 //
-// It asks all members. If a holder does not answer, the error wraps ErrPeerSilent, and the others have done their part. Other errors
-// wrap ErrNotReady.
+// It asks all members. If a holder does not respond, the error wraps ErrPeerSilent, and the others
+// have done their part. Other errors wrap ErrNotReady.
 func (n *Node) BeginAnew(ctx context.Context) (partitions int, err error) {
 	defer n.guard.Catch(&err)
 	reports, err := n.Reports(ctx, func(ring.Member) Question { return Question{BeginAnew: true} })
@@ -47,7 +48,7 @@ type unknownSpend struct {
 // beginAnew is this node's part of BeginAnew.
 func (u *unknownSpend) beginAnew() (partitions int) {
 	u.driver.Step(func(c *core.Core, now bucket.Instant) { partitions = c.BeginAnew(now) })
-	u.hearUnknown(0)
+	u.setUnknown(0)
 	if partitions > 0 {
 		u.self.log.Warn("lost spend written off; its keys start from their known usage", "partition_count", partitions)
 	}
@@ -62,8 +63,8 @@ const (
 	remindEvery = 10 * time.Minute
 )
 
-// watchUnknown logs the share of all keys whose spending is unknown, while this node holds some of them. It also logs the holders
-// for which this node waits. It runs until ctx ends.
+// watchUnknown logs the share of all keys whose spend is unknown, while this node holds some of
+// them. It also logs the holders for which this node waits. It runs until ctx ends.
 func (u *unknownSpend) watchUnknown(ctx context.Context) error {
 	var (
 		last, total, awaited int
@@ -97,14 +98,16 @@ func (u *unknownSpend) watchUnknown(ctx context.Context) error {
 	return nil
 }
 
-// An unknownCount is the number of unknown partitions in the whole fleet, as a holder of some has announced it.
+// An unknownCount is the number of unknown partitions in the whole cluster, as a holder of some has
+// announced it.
 type unknownCount struct {
 	partitions int
 	until      bucket.Instant
 }
 
-// announceUnknown passes the last total of unknown partitions to all members, and returns the present one. Their reports also
-// show when all state of an earlier release is back: see core.Upgrade.
+// announceUnknown passes the last total of unknown partitions to all members, and returns the
+// current one. Their reports also show when all state of an earlier release is back: see
+// core.Upgrade.
 func (u *unknownSpend) announceUnknown(ctx context.Context, last int) (total int) {
 	var upgraded []int
 	reports, _ := u.reports(ctx, func(ring.Member) Question { // without a view there are none
@@ -122,13 +125,14 @@ func (u *unknownSpend) announceUnknown(ctx context.Context, last int) (total int
 	return total
 }
 
-// hearUnknown records an announced total, or 0 after BeginAnew.
-func (u *unknownSpend) hearUnknown(partitions int) {
+// setUnknown records an announced total, or 0 after BeginAnew.
+func (u *unknownSpend) setUnknown(partitions int) {
 	u.count.Store(&unknownCount{min(partitions, u.driver.Partitions()), u.self.now() + bucket.Instant(unknownTick*3/2)})
 }
 
-// unknownInFleet returns the number of unknown partitions in the fleet. It is a few seconds old.
-func (u *unknownSpend) unknownInFleet() int {
+// unknownInCluster returns the number of unknown partitions in the cluster. It is a few seconds
+// old.
+func (u *unknownSpend) unknownInCluster() int {
 	if c := u.count.Load(); c != nil && u.self.now() < c.until {
 		return c.partitions
 	}

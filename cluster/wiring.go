@@ -141,7 +141,7 @@ func (n *Node) connectMembership() {
 	}
 	n.ledger = ledgersync.New(ledgersync.Config{
 		Core: n.driver, Peers: n.peers, Self: n.self.name, Boot: n.self.boot, GatewayOnly: c.Role == RoleGateway, Dir: c.State, Log: n.self.log,
-		QuorumAdvice: n.self.advise(advice.MissingHolders), ForgetAfter: cmp.Or(c.ForgetAfter, timing.ForgetAfter), OthersWait: othersWait, LogEvery: problemsTick,
+		QuorumAdvice: n.self.advise(advice.MissingHolders), ForgetAfter: cmp.Or(c.ForgetAfter, timing.ForgetAfter), OthersWait: restartQuorumWait, LogEvery: problemsTick,
 		Now: n.self.now, IsGateway: n.self.isGateway, IsLeaving: n.self.leaving.Load, Problems: n.readiness.problems, Pulse: n.self.pulse.next,
 		Gossiped: func() gossip.View { return n.self.openGossip().View() }, OnAmend: n.self.events.AddChanges,
 	})
@@ -154,8 +154,9 @@ func (n *Node) connectMembership() {
 	n.scans.init()
 }
 
-// tasks returns the node's background tasks. Run gives each a goroutine. A task must return when ctx ends, and may return nil
-// earlier. An error or a panic stops the node. For light periodic work, wait on n.self.pulse.next() instead of a timer.
+// tasks returns the node's background tasks. Run gives each a goroutine. A task must return when
+// ctx ends, and may return nil earlier. An error or a panic stops the node. For light periodic
+// work, wait on n.self.pulse.next() instead of a timer.
 func (n *Node) tasks(g *gossip.Gossip) []func(ctx context.Context) error {
 	outages := outageLog{self: &n.self, peers: n.peers, driver: n.driver}
 	return []func(context.Context) error{
@@ -168,7 +169,7 @@ func (n *Node) tasks(g *gossip.Gossip) []func(ctx context.Context) error {
 		n.membership.joiner.SaveKnown,
 		func(ctx context.Context) error { return n.detector.Run(ctx, g) },
 		n.readiness.run,
-		outages.warnOfMinority,
+		outages.warnWithoutQuorum,
 		func(ctx context.Context) error {
 			return n.voterFile.WarnOfTwoVoters(ctx, n.self.pulse.next, n.driver.Outage().Majority)
 		},
