@@ -37,18 +37,18 @@ type Change struct {
 // requestsMost returns for how many requests a Change of key has room. Each may have an ID, a hold and a reservation.
 func requestsMost(key string) int { return copyMost(key) / 3 }
 
-// A turn is the shard at which the next call of Changes starts.
-type turn struct {
+// A changeCursor is the shard at which the next call of Changes starts.
+type changeCursor struct {
 	mu    sync.Mutex
 	shard int             // guarded by mu
 	keys  strings.Builder // its free room is for the keys of the next Changes; guarded by mu
 }
 
-// keysAtOnce is the number of bytes that a turn allocates for the keys of many Changes together.
+// keysAtOnce is the number of bytes that a changeCursor allocates for the keys of many Changes together.
 const keysAtOnce = 4 << 10
 
 // cloneKey returns a copy of key. The caller holds t.mu.
-func (t *turn) cloneKey(key string) string {
+func (t *changeCursor) cloneKey(key string) string {
 	if t.keys.Cap()-t.keys.Len() < len(key) {
 		t.keys.Reset()
 		t.keys.Grow(keysAtOnce)
@@ -60,8 +60,8 @@ func (t *turn) cloneKey(key string) string {
 // Track sets whether s records changes for Changes. The default is false. Changes does not return buckets that changed
 // before tracking began, unless TouchAll marks them.
 func (s *Store) Track(on bool) {
-	s.turn.mu.Lock()
-	defer s.turn.mu.Unlock()
+	s.changeCursor.mu.Lock()
+	defer s.changeCursor.mu.Unlock()
 	if wasOn := s.tracker.switchTo(on); on || !wasOn {
 		return
 	}
@@ -83,7 +83,7 @@ func (s *Store) Track(on bool) {
 // give back. Refill is not a change. The eviction of a bucket is not a change either, because a leftover replica does
 // no harm.
 func (s *Store) Changes(now Instant, most int, to []Change) []Change {
-	t := &s.turn
+	t := &s.changeCursor
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !s.tracker.beginPass() {
@@ -143,7 +143,7 @@ func (s *Store) appendChange(now Instant, i int, r *record, to []Change) []Chang
 	}
 	to = append(to, Change{})
 	c := &to[len(to)-1]
-	c.Partition, c.Key, c.Replaces, c.IDs, c.Reserved = part, s.turn.cloneKey(r.key()), replaces, ids, holds
+	c.Partition, c.Key, c.Replaces, c.IDs, c.Reserved = part, s.changeCursor.cloneKey(r.key()), replaces, ids, holds
 	s.extras.writeState(now, i, r, debt, &c.State)
 	return to
 }

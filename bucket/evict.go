@@ -136,8 +136,8 @@ func (s *Store) findVictim(now Instant, ofQuotas, isImport bool) (best *candidat
 	}
 	seen, scanned := 0, 0
 	for range s.table.shards {
-		turn := s.cursor.Add(1)
-		n, full := s.offerVictims(now, int(turn%uint64(len(s.table.shards))), turn, ofQuotas, isImport, &best)
+		visit := s.cursor.Add(1)
+		n, full := s.offerVictims(now, int(visit%uint64(len(s.table.shards))), visit, ofQuotas, isImport, &best)
 		if full > 0 {
 			return nil, true
 		}
@@ -155,15 +155,15 @@ func (s *Store) findVictim(now Instant, ofQuotas, isImport bool) (best *candidat
 
 // offerVictims examines up to evictKeys buckets of shard i. If one is full, it drops all full ones. Otherwise it picks
 // the best victim among them, and stores it in *best if it should be evicted before the current *best. It returns how
-// many buckets it examined and how many it dropped. The argument turn determines where in the index it starts.
-func (s *Store) offerVictims(now Instant, i int, turn uint64, ofQuotas, isImport bool, best **candidate) (seen, dropped int) {
+// many buckets it examined and how many it dropped. visit determines where in the index it starts.
+func (s *Store) offerVictims(now Instant, i int, visit uint64, ofQuotas, isImport bool, best **candidate) (seen, dropped int) {
 	sh := &s.table.shards[i]
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	s.closer.closeShard(now, i)
 	var first *record
 	top, least, n := candidate{missing: math.Inf(1)}, math.Inf(1), len(sh.index)
-	from := startOf(uint32(turn*0x9E3779B97F4A7C15>>32), n)
+	from := startOf(uint32(visit*0x9E3779B97F4A7C15>>32), n)
 	for k := 0; k < n && seen < evictKeys; k++ {
 		e := sh.index[(from+k)%n]
 		if e.tag == 0 || sh.isFrozen(numberIn(e.tag, s.table.width)) {

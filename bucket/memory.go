@@ -6,24 +6,24 @@ import (
 	"time"
 )
 
-// An idMemory remembers the decisions on requests with an ID, so that a repeated request is charged only once. It
-// remembers only requests that were charged: a denied request may be sent again with its ID, and then be allowed. The
-// number and the age of IDs are limited, and the oldest are dropped first. The IDs of NewCostID have a limit of their
-// own, so they do not displace others.
+// An idMemory remembers the decisions on requests with an ID, so that a repeated request is charged
+// only once. It remembers only requests that were charged: a denied request may be sent again with
+// its ID, and then be allowed. The number and the age of IDs are limited, and the oldest are
+// dropped first. The IDs of NewCostID have a limit of their own, so they do not displace others.
 type idMemory struct {
 	mu      sync.Mutex
 	age     time.Duration
-	turns   map[memoKey]uint64 // turn of each memo in its roll; guarded by mu, like the fields below
+	seqs    map[memoKey]uint64 // sequence number of each memo in its roll; guarded by mu, like the fields below
 	plain   roll
 	costs   roll      // for the IDs of NewCostID
 	changes idChanges // guarded by mu
 }
 
-// A roll has memos in order of age. Each memo has a turn, which is its sequence number.
+// A roll has memos in order of age. Each memo has a sequence number.
 type roll struct {
 	most int
-	last map[int]uint64 // the last turn of each partition with memos
-	ring []memo         // the memos from head to tail, each at its turn modulo the length
+	last map[int]uint64 // the last sequence number of each partition with memos
+	ring []memo         // the memos from head to tail, each at its sequence number modulo the length
 	head uint64
 	tail uint64
 }
@@ -33,18 +33,18 @@ type memoKey struct {
 	id, key string
 }
 
-// A memo is the remembered decision for one ID and key. A removed memo keeps its place, and its link to the previous
-// memo of the partition.
+// A memo is the remembered decision for one ID and key. A removed memo keeps its place, and its
+// link to the previous memo of the partition.
 type memo struct {
 	k        memoKey
 	decision Decision
 	at       Instant
-	before   uint64 // turn of the partition's previous memo; none if it is below roll.head, or not below this memo's turn
+	before   uint64 // sequence number of the partition's previous memo; none if it is below roll.head, or not below this memo's
 	gone     bool
 }
 
 func (m *idMemory) init(most int, age time.Duration) {
-	m.age, m.turns = age, make(map[memoKey]uint64)
+	m.age, m.seqs = age, make(map[memoKey]uint64)
 	m.plain = roll{most: most, last: make(map[int]uint64)}
 	m.costs = roll{most: max(most/CostIDShare, 1), last: make(map[int]uint64)}
 	m.changes.init()
@@ -60,11 +60,11 @@ func (m *idMemory) rollOf(id string) *roll {
 
 // findMemo returns the memo of k, or nil. The caller has locked m.
 func (m *idMemory) findMemo(now Instant, k memoKey) *memo {
-	turn, ok := m.turns[k]
+	seq, ok := m.seqs[k]
 	if !ok {
 		return nil
 	}
-	c := m.rollOf(k.id).memo(turn)
+	c := m.rollOf(k.id).memo(seq)
 	if now.Sub(c.at) > m.age {
 		return nil
 	}
@@ -95,8 +95,9 @@ func (m *idMemory) remember(now Instant, part int, r *Request, d *Decision) {
 	m.rememberAt(now, now, memoKey{part, r.ID, r.Key}, d)
 }
 
-// rememberAt records the decision d on k with the time when it was made, unless m already has a decision on k. This
-// method and all methods below, except forget, require that the caller has locked m.
+// rememberAt records the decision d on k with the time when it was made, unless m already has a
+// decision on k. This method and all methods below, except forget, require that the caller has
+// locked m.
 func (m *idMemory) rememberAt(now, at Instant, k memoKey, d *Decision) {
 	if m.findMemo(now, k) != nil {
 		return
@@ -104,7 +105,7 @@ func (m *idMemory) rememberAt(now, at Instant, k memoKey, d *Decision) {
 	m.remove(k)
 	m.dropOld(now, m.rollOf(k.id))
 	k.id, k.key = strings.Clone(k.id), strings.Clone(k.key)
-	m.turns[k] = m.rollOf(k.id).push(memo{k: k, decision: *d, at: at})
+	m.seqs[k] = m.rollOf(k.id).push(memo{k: k, decision: *d, at: at})
 }
 
 // count returns how many IDs of a partition are remembered.
@@ -127,7 +128,7 @@ func (m *idMemory) dropOld(now Instant, r *roll) {
 			return
 		}
 		if !first.gone {
-			delete(m.turns, first.k)
+			delete(m.seqs, first.k)
 		}
 		if r.last[first.k.part] == r.head {
 			delete(r.last, first.k.part)
@@ -149,24 +150,24 @@ func (m *idMemory) forget(part int, id, key string) {
 
 // remove removes the memo of k.
 func (m *idMemory) remove(k memoKey) {
-	turn, ok := m.turns[k]
+	seq, ok := m.seqs[k]
 	if !ok {
 		return
 	}
-	delete(m.turns, k)
-	c := m.rollOf(k.id).memo(turn)
+	delete(m.seqs, k)
+	c := m.rollOf(k.id).memo(seq)
 	*c = memo{k: memoKey{part: k.part}, before: c.before, gone: true}
 }
 
-// memo returns the memo with the given turn, which must be between r.head and r.tail.
-func (r *roll) memo(turn uint64) *memo { return &r.ring[turn%uint64(len(r.ring))] }
+// memo returns the memo with the given sequence number, which must be between r.head and r.tail.
+func (r *roll) memo(seq uint64) *memo { return &r.ring[seq%uint64(len(r.ring))] }
 
-// push appends c to the ring, and returns c's turn. r.most is the maximum size of the ring.
+// push appends c to the ring, and returns c's sequence number. r.most is the maximum size of the ring.
 func (r *roll) push(c memo) uint64 {
 	if int(r.tail-r.head) == len(r.ring) {
 		grown := make([]memo, min(r.most, max(64, 2*len(r.ring))))
-		for turn := r.head; turn < r.tail; turn++ {
-			grown[turn%uint64(len(grown))] = *r.memo(turn)
+		for seq := r.head; seq < r.tail; seq++ {
+			grown[seq%uint64(len(grown))] = *r.memo(seq)
 		}
 		r.ring = grown
 	}
@@ -183,10 +184,10 @@ func (r *roll) push(c memo) uint64 {
 
 // each calls the function do with the memos of a partition, the newest first.
 func (r *roll) each(part int, do func(c *memo)) {
-	turn, ok := r.last[part]
-	for ok && turn >= r.head {
-		c := r.memo(turn)
-		turn, ok = c.before, c.before < turn
+	seq, ok := r.last[part]
+	for ok && seq >= r.head {
+		c := r.memo(seq)
+		seq, ok = c.before, c.before < seq
 		if !c.gone {
 			do(c)
 		}

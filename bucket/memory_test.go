@@ -65,8 +65,8 @@ func TestMemoryIsAList(t *testing.T) {
 						t.Fatalf("recall(%s): nothing, want %+v", r.ID, *e)
 					}
 				}
-				if r := &m.plain; len(m.turns) > most || len(r.ring) > most || r.tail-r.head > most {
-					t.Fatalf("%d remembered in %d places, want at most %d", len(m.turns), len(r.ring), most)
+				if r := &m.plain; len(m.seqs) > most || len(r.ring) > most || r.tail-r.head > most {
+					t.Fatalf("%d remembered in %d places, want at most %d", len(m.seqs), len(r.ring), most)
 				}
 			},
 		})

@@ -93,21 +93,21 @@ type Store struct {
 	// A shard's lock guards its records, and the state of that shard in changeTracker, extraTable, reservations and refunds. So a
 	// decision changes all of them atomically. Locks are taken in this order:
 	//
-	//  1. turn.mu, which serializes Store.Changes and Store.Track.
+	//  1. changeCursor.mu, which serializes Store.Changes and Store.Track.
 	//  2. Shards, in ascending order. Only an all-or-nothing check locks more than one.
 	//  3. crowds.mu.
 	//  4. One of idMemory.mu, coldMarks.mu, banCounts.mu, Top.mu and plans.idleMu.
 	//
 	// The lock plans.mu is taken under no other, and only plans.idleMu is taken under it. The callbacks of StoreConfig run under no lock.
 
-	table    table
-	tracker  changeTracker
-	seen     []Instant   // when each shard last dropped a full bucket; guarded by the shard's mu
-	modified atomic.Bool // see Modified
-	groups   sync.Pool   // of *group
-	top      *Top
-	turn     turn // of Changes
-	cold     coldMarks
+	table        table
+	tracker      changeTracker
+	seen         []Instant   // when each shard last dropped a full bucket; guarded by the shard's mu
+	modified     atomic.Bool // see Modified
+	groups       sync.Pool   // of *group
+	top          *Top
+	changeCursor changeCursor
+	cold         coldMarks
 
 	plans        plans
 	extras       extraTable

@@ -186,7 +186,7 @@ func BenchmarkGRPCStream(b *testing.B) {
 // BenchmarkService measures the service's part of one Check, without gRPC and the limiter.
 func BenchmarkService(b *testing.B) {
 	c := Config{}.withDefaults()
-	s := &service{limits: newLimits(), turns: newTurns(c), limiter: newFake(b), log: c.Log}
+	s := &service{limits: newLimits(), delayer: newDelayer(c), limiter: newFake(b), log: c.Log}
 	m := benchCheck()
 	b.ReportAllocs()
 	for b.Loop() {

@@ -102,7 +102,7 @@ func FuzzCheckProto(f *testing.F) {
 		f.Add(b)
 	}
 	c := Config{MaxHold: NoHold}.withDefaults()
-	s := &service{limiter: newFake(f), limits: newLimits(), turns: newTurns(c), log: c.Log}
+	s := &service{limiter: newFake(f), limits: newLimits(), delayer: newDelayer(c), log: c.Log}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var m pb.CheckAllRequest
 		if proto.Unmarshal(b, &m) != nil {

@@ -48,7 +48,7 @@ func NewGRPC(l Limiter, c Config, opts ...grpc.ServerOption) *grpc.Server {
 		limiter:  l,
 		lender:   c.lenderOf(l),
 		limits:   newLimits(),
-		turns:    newTurns(c),
+		delayer:  newDelayer(c),
 		inFlight: int64(c.MaxInFlight),
 		parked:   semaphore.NewWeighted(int64(c.MaxHeld)),
 		gate:     c.Gate,

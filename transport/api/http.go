@@ -41,7 +41,7 @@ const (
 // it cannot delay the answer (see Config.MaxHold), the field delay_ms has the time that the caller has to wait.
 func NewHTTP(l Limiter, c Config) http.Handler {
 	c = c.withDefaults()
-	h := &handler{limiter: l, limits: newLimits(), turns: newTurns(c), log: c.Log, routes: routes()}
+	h := &handler{limiter: l, limits: newLimits(), delayer: newDelayer(c), log: c.Log, routes: routes()}
 	h.buffers.New = func() any { return new(buffers) }
 	return h
 }
@@ -80,7 +80,7 @@ func routes() []route {
 type handler struct {
 	limiter Limiter
 	limits  *limits
-	turns   *turns
+	delayer *delayer
 	log     *slog.Logger
 	routes  []route
 	buffers sync.Pool // of *buffers
@@ -241,7 +241,7 @@ func (h *handler) answerChecks(w http.ResponseWriter, r *http.Request, k *buffer
 	if err != nil {
 		return err
 	}
-	left, err := h.turns.wait(r.Context(), v.delay)
+	left, err := h.delayer.wait(r.Context(), v.delay)
 	if err != nil {
 		return err
 	}

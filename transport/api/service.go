@@ -21,7 +21,7 @@ type service struct {
 	limiter  Limiter
 	lender   Lender // nil for none
 	limits   *limits
-	turns    *turns
+	delayer  *delayer
 	inFlight int64               // maximum number of checks in flight on one stream
 	parked   *semaphore.Weighted // checks of all streams that wait for their holders, and are not in flight
 	gate     *shed.Gate
@@ -39,7 +39,7 @@ func (s *service) Check(ctx context.Context, m *pb.CheckRequest) (*pb.CheckRespo
 	if err != nil {
 		return nil, s.convertError(ctx, err)
 	}
-	left, err := s.turns.wait(ctx, d.Delay)
+	left, err := s.delayer.wait(ctx, d.Delay)
 	if err != nil {
 		return nil, transport.GRPC(err)
 	}
@@ -53,7 +53,7 @@ func (s *service) CheckAll(ctx context.Context, m *pb.CheckAllRequest) (*pb.Chec
 	if err != nil {
 		return nil, s.convertError(ctx, err)
 	}
-	left, err := s.turns.wait(ctx, v.delay)
+	left, err := s.delayer.wait(ctx, v.delay)
 	if err != nil {
 		return nil, transport.GRPC(err)
 	}

@@ -147,16 +147,16 @@ func (st *stream) decide(ctx context.Context, m *pb.StreamChecksRequest, weight 
 		return
 	}
 	v, isParked, err := st.checkOrPark(ctx, m, weight)
-	if err != nil || !st.turns.hold(ctx, v.delay) {
+	if err != nil || !st.delayer.hold(ctx, v.delay) {
 		st.answer(ctx, m.GetSequence(), &v, err)
 		st.leave(weight, isParked)
 		return
 	}
-	defer st.turns.release() // only once the client has taken the answer, or delayed answers could pile up without a bound
+	defer st.delayer.release() // only once the client has taken the answer, or delayed answers could pile up without a bound
 	st.held.Add(1)
 	defer st.held.Done()
 	st.leave(weight, isParked)
-	left, err := st.turns.sleep(ctx, v.delay)
+	left, err := st.delayer.sleep(ctx, v.delay)
 	v.setDelayLeft(left)
 	st.answer(ctx, m.GetSequence(), &v, err)
 }
