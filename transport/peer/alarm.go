@@ -85,6 +85,15 @@ func (a *alarm) read() moment {
 	return a.span.Load().at(a.time())
 }
 
+// readForRequest reads the clock for a new request. It first sets a stopped timer, because stalls
+// are detected only while the timer is set.
+func (a *alarm) readForRequest() moment {
+	if instant(a.next.Load()) == never {
+		a.scheduleBy(a.clock() + checkInterval)
+	}
+	return a.read()
+}
+
 // clock returns the time since the Transport was made, without stalls.
 func (a *alarm) clock() instant { return a.read().now }
 
@@ -111,6 +120,9 @@ func (a *alarm) scheduleBy(due instant) {
 	}
 	a.timerMu.Lock()
 	defer a.timerMu.Unlock()
+	if a.timer == nil {
+		return
+	}
 	a.next.Store(min(int64(due), a.next.Load()))
 	if wake := min(due, a.clock()+checkInterval); wake < a.wake {
 		a.setTimer(wake)
@@ -151,7 +163,7 @@ func (a *alarm) setTimer(wake instant) {
 	a.timer.set(delay)
 }
 
-// open gives a its timer. It must precede the first scheduleBy.
+// open gives a its timer. Until then, scheduleBy does nothing.
 func (a *alarm) open(t timer) {
 	a.timerMu.Lock()
 	defer a.timerMu.Unlock()

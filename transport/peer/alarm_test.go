@@ -208,3 +208,28 @@ func TestClockReadMeanwhile(t *testing.T) {
 		t.Errorf("the clock is %v after a stall, want %v", got, checkInterval+stallThreshold)
 	}
 }
+
+// The timer is stopped between requests, but a stall does not count wherever it hits a new one.
+func TestStallWhileQueuing(t *testing.T) {
+	for readsBeforeStall := range int64(8) {
+		bubble.Test(t, func(t *testing.T) {
+			f, _ := slowFleet(t, checkInterval/2)
+			base := time.Now()
+			var reads, stallAfter atomic.Int64
+			f.a.alarm.time = func() instant {
+				if n := reads.Add(1); stallAfter.Load() != 0 && n > stallAfter.Load() {
+					return time.Since(base) + 4*slowWait
+				}
+				return time.Since(base)
+			}
+			if _, err := f.ask(patientAsk()); err != nil { // opens the stream
+				t.Fatal(err)
+			}
+			synctest.Wait()
+			stallAfter.Store(reads.Load() + readsBeforeStall)
+			if _, err := f.ask(patientAsk()); err != nil {
+				t.Errorf("Ask with a stall after %d clock reads: %v", readsBeforeStall, err)
+			}
+		})
+	}
+}

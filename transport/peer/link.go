@@ -119,7 +119,7 @@ func (l *link) queueAsk(a *protocol.Ask) error {
 	if a.Wait <= 0 {
 		return fmt.Errorf("%w: its Wait has expired", protocol.ErrPeerSilent)
 	}
-	m := l.t.alarm.read()
+	m := l.t.alarm.readForRequest()
 	e := newEntry(a, m, size)
 	first, sooner, err := l.enqueue(e, m.now)
 	if err != nil {
