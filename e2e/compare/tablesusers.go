@@ -59,7 +59,7 @@ func (u *usersResult) table() []byte {
 	var p page
 	setups := []string{embedded, scripted, sidecar}
 	var requests, wrong [3]int64
-	p.head(strings.Join(setups, " / "), "millicores per pod", "p50, ms", "peak, 1,000 requests/s")
+	p.head(strings.Join(setups, " / "), "millicores per pod", "p50, ms", "peak, thousand requests/s")
 	for _, r := range u.rows {
 		p.row(r.title(), sideBySide(r.millicores, setups...), sideBySide(r.p50, setups...), sideBySide(r.throughput, setups...))
 		for i, setup := range setups {
@@ -69,7 +69,7 @@ func (u *usersResult) table() []byte {
 	}
 	p.gap()
 	p.para("%s requests per second on %s, %d cores, %s, with %.1f%% steal time. Redis %s, Gubernator %s.\n"+
-		"Failed, degraded or falsely rejected: %s of %s / %s of %s / %s of %s requests.",
+		"Failed, degraded or falsely rejected, at both loads: %s of %s / %s of %s / %s of %s requests.",
 		count(int64(u.rate)), u.machine.CPU, u.machine.Cores, u.machine.Go, u.steal, u.redisVersion, gubernatorVersion,
 		count(wrong[0]), count(requests[0]), count(wrong[1]), count(requests[1]), count(wrong[2]), count(requests[2]))
 	return p.Bytes()
