@@ -55,7 +55,7 @@ routes:
 	if status, body := fetch(t, "http://"+n.Addr.Admin+"/readyz"); status != 200 || !strings.Contains(body, "degraded: on_lost decides all checks") {
 		t.Errorf("/readyz of a node without a majority: %d %s, want 200 and that it is degraded", status, body)
 	}
-	if status, body := fetch(t, "http://"+n.Addr.Admin+"/readyz?strict"); status != 503 || !strings.Contains(body, "holders (2)") {
+	if status, body := fetch(t, "http://"+n.Addr.Admin+"/readyz?strict"); status != 503 || !strings.Contains(body, "fewer than 2 of 2 holders") {
 		t.Errorf("/readyz?strict of a node without a majority: %d %s, want 503 and why", status, body)
 	}
 }
