@@ -284,7 +284,7 @@ func TestConsole(t *testing.T) {
 		sum, well := s.held()
 		return sum == 16384 && len(well) == 2 && len(s.Arcs) == 2 && s.has("dead", "spring") && s.has("promoted", "")
 	})
-	if m := s.Members[2]; m.ID != "spring" || m.Health != "Gone" || !slices.Contains(s.Tags, "spring") {
+	if m := s.Members[2]; m.ID != "spring" || m.Health != "Down" || !slices.Contains(s.Tags, "spring") {
 		t.Errorf("the page shows the dead node as %+v, and the wheel has the labels %v", m, s.Tags)
 	}
 	b.shoot("killed")
