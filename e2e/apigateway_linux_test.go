@@ -60,6 +60,15 @@ func (m *machine) mustRun(t *testing.T, script string) {
 	}
 }
 
+func requireMachines(t *testing.T) {
+	t.Helper()
+	requireCurl(t)
+	if out, err := exec.Command("unshare", "--net", "--mount", "--uts", "--pid", "--fork", "sh", "-c",
+		"openssl version; python3 -V").CombinedOutput(); err != nil {
+		testtier.Missing(t, "the test needs root, namespaces, openssl and python3: %v: %s", err, out)
+	}
+}
+
 // startMachine starts a machine without a network. All its processes end with the test.
 func startMachine(t *testing.T, ip string) *machine {
 	t.Helper()
@@ -92,11 +101,7 @@ func startMachine(t *testing.T, ip string) *machine {
 func TestAPIGatewayPage(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
-	requireCurl(t)
-	if out, err := exec.Command("unshare", "--net", "--mount", "--uts", "--pid", "--fork", "sh", "-c",
-		"openssl version; python3 -V").CombinedOutput(); err != nil {
-		testtier.Missing(t, "the test needs root, namespaces, openssl and python3: %v: %s", err, out)
-	}
+	requireMachines(t)
 	page, err := os.ReadFile("../docs/tasks/api-gateway.md")
 	if err != nil {
 		t.Fatal(err)

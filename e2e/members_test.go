@@ -153,7 +153,9 @@ func TestReplacedHosts(t *testing.T) {
 		!strings.Contains(out, "both sides admit their full limits") || !strings.Contains(out, "--yes") {
 		t.Errorf("members forget without a terminal: status %d, %s; want the cost and how to say yes", status, out)
 	}
-	if out, status := runMembers(t, a, "forget", "b", "c", "--yes"); status != 0 || !strings.Contains(out, "forgotten: b, c") {
+	documented := strings.NewReplacer("noria members", "", "web-2", "b", "web-3", "c").
+		Replace(codeBlock(t, "tasks/operating.md", "noria members"))
+	if out, status := runMembers(t, a, strings.Fields(documented+" --yes")...); status != 0 || !strings.Contains(out, "forgotten: b, c") {
 		t.Errorf("members forget: status %d, %s", status, out)
 	}
 	d.WaitReady()

@@ -44,6 +44,7 @@ func TestTaskPages(t *testing.T) {
 	})
 	t.Run("python", func(t *testing.T) {
 		_, dir := findPython(t)
-		follow(t, "python.md", "PYTHONPATH="+dir)
+		// The page's pip command finds the pinned SDK, so a new release cannot break the test.
+		follow(t, "python.md", "PYTHONPATH="+dir, "PIP_NO_INDEX=1")
 	})
 }

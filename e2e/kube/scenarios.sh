@@ -149,6 +149,46 @@ run_budgets() {
 	done
 }
 
+# page_block PAGE TEXT prints a task page's code block that contains TEXT, without prompts.
+page_block() {
+	awk -v text="$2" '
+		/^```/ { if (inside && index(block, text)) { printf "%s", block; found = 1; exit } inside = !inside; block = ""; next }
+		{ sub(/^\$ /, ""); block = block $0 "\n" }
+		END { if (!found) { print FILENAME " has no block with " text > "/dev/stderr"; exit 1 } }' "$repo/docs/tasks/$1"
+}
+# follow PAGE TEXT runs that block in $ns, and replaces kubectl exec with the rig's stand-in.
+follow() {
+	page_block "$@" | sed -E 's#kubectl exec (\S+) -- noria#sh \1/exec#; s/(kubectl|helm) /&-n $ns /g' >block.sh
+	timeout 300 bash -eo pipefail block.sh >>pages.log
+}
+expect_cluster() {
+	settle
+	expect 'ready, one of 3' sh "$RIG/$ns/noria-0/exec" status
+	echo "ok   $ns: $1"
+}
+run_pages() {
+	workload=statefulset/noria selector=statefulset.kubernetes.io/pod-name
+	ln -s "$repo/cmd" cmd
+	page_block kubernetes.md '# values.yaml' >values.yaml
+	follow kubernetes.md 'helm install'
+	expect_cluster "the chart with generated credentials"
+	page_block kubernetes.md 'get secret' | grep '^kubectl' | sed 's/^kubectl/k/' | bash -eo pipefail
+	expect '^[1-9]' wc -c api.token
+	helm -n "$ns" uninstall noria >/dev/null
+	await_pods 0
+	k delete secret noria >/dev/null
+	follow kubernetes.md secrets.sh
+	follow kubernetes.md 'helm install'
+	expect_cluster "the chart with per-pod certificates"
+	rm -r secrets
+	ns=default follow_manifests
+}
+follow_manifests() (
+	trap '{ k delete -k cmd/noria/deploy/kubernetes; k delete pods --all --force; k delete secret noria; } &>/dev/null' EXIT
+	follow operating.md secrets.sh
+	expect_cluster "the plain manifests"
+)
+
 run_rollouts() {
 	install_example 3
 	step "rollout of 3" roll
