@@ -65,3 +65,39 @@ func TestRestartAfterStoppingInTurn(t *testing.T) {
 		})
 	}
 }
+
+// A recent scale-down does not make a simultaneous stop a slow one, after which the restart would
+// depend on a single node.
+func TestStopSoonAfterScaleDown(t *testing.T) {
+	testtier.Slow(t)
+	inBubble(t, func(t *testing.T) {
+		c := clustertest.StartWith(t, reopen(t, saving(t, t.TempDir())), "a", "b", "c", "d")
+		if got := spendQuotas(t, c, "a"); got != 60 {
+			t.Fatalf("%d requests are allowed, expected 60", got)
+		}
+		c.Leave("d")
+		var leaving sync.WaitGroup
+		for _, name := range c.Names() {
+			n := c.Node(name)
+			leaving.Go(func() {
+				if err := n.Leave(t.Context()); err != nil {
+					t.Errorf("%s.Leave: %v", name, err)
+				}
+			})
+			time.Sleep(100 * time.Millisecond)
+		}
+		leaving.Wait()
+		for _, name := range c.Names() {
+			c.Kill(name)
+		}
+		c.Launch("a")
+		c.Launch("b")
+		time.Sleep(10 * time.Second)
+		if s := c.Node("a").Status(); !s.Deciding {
+			t.Fatalf("two of three nodes have no quorum, and wait for %v", s.State.Awaited)
+		}
+		if got := spendQuotas(t, c, "a"); got != 0 {
+			t.Errorf("%d spent tokens are given out again", got)
+		}
+	})
+}

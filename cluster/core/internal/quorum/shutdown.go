@@ -61,9 +61,11 @@ func (s *Shutdown) MayDrain(now bucket.Instant) (ok, isTogether bool) {
 }
 
 // isLast reports whether this node is the last of a slow stop, and other voters have yet to resign.
+// An earlier removal matters only if it left too few voters for a restart to do without one.
 func (s *Shutdown) isLast(now bucket.Instant) bool {
 	t := s.agreement.table
-	isSlow := now.Sub(s.agreement.planner.shrunkAt) < slowStop || slices.ContainsFunc(t.holders, func(m *member) bool { return m.Draining })
+	hasShrunk := len(t.voters) < minVoters && now.Sub(s.agreement.planner.shrunkAt) < slowStop
+	isSlow := hasShrunk || slices.ContainsFunc(t.holders, func(m *member) bool { return m.Draining })
 	hasOtherVoter := slices.ContainsFunc(t.holders, func(m *member) bool { return m != t.self && m.counts })
 	return isSlow && hasOtherVoter && count(t.holders, (*member).isLeaving) == len(t.holders)-1
 }
