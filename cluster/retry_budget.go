@@ -106,8 +106,11 @@ func (f *forwarder) backOff(ctx context.Context, budget *retryBudget, done <-cha
 	}
 	step := min(max(now.Sub(budget.since)/4, minBackoffStep), maxBackoffStep)
 	end := budget.deadline
-	if now < budget.softDeadline {
+	switch left := end.Sub(now); {
+	case now < budget.softDeadline:
 		end = budget.softDeadline
+	case left > 2*f.self.config.PeerWait: // nothing is sent at the deadline, so leave time for another attempt
+		end -= bucket.Instant(left / 2)
 	}
 	timer := time.NewTimer(min(step+rand.N(step), end.Sub(now)))
 	defer timer.Stop()

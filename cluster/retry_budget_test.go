@@ -98,6 +98,27 @@ func TestUndecided(t *testing.T) {
 	}
 }
 
+// Backoffs grow to most of a second, but must not use up the end of HolderWait.
+func TestHolderArrivesJustBeforeDeadline(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var began time.Time
+		n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
+			if time.Since(began) < timing.HolderWait-2*timing.PeerWait {
+				a.Answer = Answer{Status: NotHolder, Holder: to, Term: 9}
+				return nil
+			}
+			return respondAllowed(a, to)
+		})
+		r.OnLost = bucket.Deny
+		for range 10 { // backoffs are random
+			began = time.Now()
+			if d, err := n.Check(t.Context(), r); err != nil || !d.Allowed {
+				t.Fatalf("Check = %+v, %v after %v, want it allowed", d, err, time.Since(began))
+			}
+		}
+	})
+}
+
 // A check waits for a partition that moves. After half a second on_lost may admit it.
 func TestMovingPartition(t *testing.T) {
 	const arrives = 800 * time.Millisecond
