@@ -88,11 +88,14 @@ func (n *Core) steadyHeartbeat() time.Duration { return max(n.Fence/timing.Heart
 const maxInflight = 16
 
 // Hears reports whether id's next heartbeat is less than Config.Fence overdue. Any message or
-// response counts. Gateways do not hear each other.
+// response counts. Gateways do not hear each other. A holder that has announced its exit is not
+// heard, so that it leaves the view with gossip even if it still responds.
 func (n *Core) Hears(now bucket.Instant, id ring.Member) bool {
 	var at bucket.Instant
 	interval := n.Call
 	switch m := n.members[id]; {
+	case m != nil && n.agreement.IsStopping(id):
+		return false
 	case m != nil && m.hasContact && n.Gateway:
 		at = m.ackedAt
 	case m != nil && m.hasContact:

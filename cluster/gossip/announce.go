@@ -14,12 +14,12 @@ import (
 // directPeers is the fan-out of pushDirectly.
 const directPeers = 3
 
-// Role changes are gossiped repeatedly because they follow failures, when memberlist wastes
-// retransmissions on dead members. With seven of ten dead, 5% of elections would stall until the
-// next push-pull.
+// Election changes are gossiped repeatedly, with a doubling pause. They often coincide, so
+// memberlist may drop them (see broadcast), or follow failures, when it wastes retransmissions on
+// dead members. With seven of ten dead, 5% of elections would stall until the next push-pull.
 const (
-	roleRepeats = 4
-	rolePause   = time.Second
+	electionRepeats = 5
+	electionPause   = 150 * time.Millisecond
 )
 
 // announceChanges broadcasts local metadata changes, including the election state (Standing), until
@@ -29,7 +29,7 @@ func (g *Gossip) announceChanges(ctx context.Context, list memberList) {
 	for {
 		var again <-chan time.Time
 		if repeats > 0 && !g.draining.Load() {
-			again = time.After(rolePause)
+			again = time.After(electionPause << (electionRepeats - repeats))
 		}
 		select {
 		case <-ctx.Done():
@@ -38,10 +38,12 @@ func (g *Gossip) announceChanges(ctx context.Context, list memberList) {
 			repeats--
 			_ = list.UpdateNode(time.Nanosecond) // queues the update without waiting
 		case <-g.metaChanged:
-			if s := g.Standing(); s.Candidate != announced.Candidate || s.Stranded != announced.Stranded {
-				announced, repeats = s, roleRepeats
+			s, draining := g.Standing(), g.draining.Load()
+			if s != announced && !draining { // a broadcast could delay the election's next step by seconds
+				announced, repeats = s, electionRepeats
+				_ = list.UpdateNode(time.Nanosecond)
+				continue
 			}
-			draining := g.draining.Load()
 			_ = g.broadcast(ctx, list.UpdateNode, drainIntervals) // the next push-pull covers a failure
 			if draining && g.drainSentAt.IsZero() {
 				g.drainSentAt = time.Now()

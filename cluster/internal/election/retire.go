@@ -130,8 +130,11 @@ func (e *Election) AwaitSuccessor(ctx context.Context, v *peers.View, isGateway 
 		wait.Signal(e.due)
 	}).Stop()
 	wait.Signal(e.due)
-	if wait.Poll(ctx, r.isSettled.Load) != nil {
-		e.config.Log.Warn("no successor took over; handing off keys to the other holders", "waited", timeout, "took", timeout)
+	for !r.isSettled.Load() { // wait.Poll slows down, and other holders are waiting for their turn
+		if wait.Sleep(ctx, wait.PollTick) != nil {
+			e.config.Log.Warn("no successor took over; handing off keys to the other holders", "waited", timeout, "took", timeout)
+			return
+		}
 	}
 }
 

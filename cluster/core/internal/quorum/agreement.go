@@ -263,6 +263,9 @@ func (a *Agreement) HasFailedDisk(id ring.Member) bool {
 	return a.table.roster.all[id].status.diskFailed
 }
 
+// IsStopping reports whether a present holder has announced its exit.
+func (a *Agreement) IsStopping(id ring.Member) bool { return a.table.roster.all[id].status.isStopping }
+
 // SteppedDown returns the holder that has stepped down, or "".
 func (a *Agreement) SteppedDown() ring.Member {
 	down := a.table.set.Down
