@@ -39,7 +39,8 @@ func (n *Node) openPeers(params ring.Params) (err error) {
 	n.chargeNow = make(chan struct{}, 1)
 	n.peers, err = peers.New(peers.Config{
 		Self: n.self.name, Ring: params, Transport: n.self.config.Transport, Now: n.self.now,
-		OnConnect: func(m *gossip.Member) { n.detector.OnConnect(m) },
+		OnConnect:    func(m *gossip.Member) { n.detector.OnConnect(m) },
+		OnDisconnect: func(m *gossip.Member) { n.detector.OnDisconnect(m) },
 		OnError: func(m *gossip.Member, err error) {
 			n.driver.Wake()            // the next tick finds out whether this is an outage
 			n.detector.OnError(m, err) // finds out whether the process has exited, or the link is broken

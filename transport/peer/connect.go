@@ -22,11 +22,13 @@ import (
 )
 
 // Reconnect backoff starts short: a dying process may still accept a connection, and only the next,
-// refused attempt shows that it is gone.
+// refused attempt shows that it is gone. It then grows quickly, because behind a sidecar each
+// attempt of every lane and node costs a TLS hello, while the failover needs the CPU.
 const (
 	helloTimeout      = 5 * time.Second
 	minReconnectDelay = 5 * time.Millisecond
 	maxReconnectDelay = time.Second
+	reconnectGrowth   = 8
 	stableStreamAge   = 100 * time.Millisecond // resets the backoff
 )
 
@@ -50,7 +52,7 @@ func (l *link) run(ctx context.Context) {
 		l.failAll(lost, err)
 		pause = max(pause, minReconnectDelay)
 		if l.waitToRetry(ctx, pause) {
-			pause = min(2*pause, maxReconnectDelay)
+			pause = min(reconnectGrowth*pause, maxReconnectDelay)
 		} else {
 			pause = minReconnectDelay
 		}
@@ -101,6 +103,9 @@ func (l *link) runStream(ctx context.Context, open opener) (lasted time.Duration
 		log.Info("reconnecting to peer after a certificate change", "took", lasted)
 	case ctx.Err() == nil:
 		log.Log(ctx, l.lossLevel(err), "lost connection to peer", "err", err, "took", lasted)
+		if l.onDisconnect != nil && !l.leaving.Load() {
+			l.onDisconnect()
+		}
 	}
 	return lasted, <-successor, err
 }

@@ -28,6 +28,7 @@ func newLaneSet(t *Transport, id ring.Member, addr string) *laneSet {
 var _ interface {
 	Lag() time.Duration
 	Leaving()
+	OnDisconnect(func())
 	IsSlow(least, most time.Duration) bool
 } = (*laneSet)(nil)
 
@@ -61,6 +62,14 @@ func (p *laneSet) Back() {
 func (p *laneSet) Leaving() {
 	for _, l := range p.links {
 		l.leaving.Store(true)
+	}
+}
+
+// OnDisconnect registers f, which is called when a stream breaks unexpectedly, even an idle one. It
+// must precede the first Ask, and f must not block.
+func (p *laneSet) OnDisconnect(f func()) {
+	for _, l := range p.links {
+		l.onDisconnect = f
 	}
 }
 

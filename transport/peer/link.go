@@ -57,6 +57,8 @@ type link struct {
 	lane  protocol.Lane
 	route route
 
+	onDisconnect func() // may be nil; see laneSet.OnDisconnect
+
 	wake     chan struct{} // signals the writer
 	retryNow chan struct{} // interrupts the reconnect backoff
 	renew    chan struct{} // requests a new stream

@@ -15,6 +15,8 @@ type Outage struct {
 	voters atomic.Int64
 
 	isJoining, isHalved, isCertain atomic.Bool
+
+	fencedAt bucket.Instant // when a joining node would have stopped, had it been a voter; guarded by Driver.mu
 }
 
 // The caller holds mu.
@@ -33,7 +35,13 @@ func (d *Driver) updateOutage(c *core.Core, now bucket.Instant) {
 		o.since.CompareAndSwap(0, int64(now)+1)
 	}
 	start, isOut := o.Start()
-	isCertain := isOut && v != nil && now.Sub(start) >= timing.CertainAfter && v.LacksQuorum(c, now)
+	lacksQuorum := isOut && v != nil && v.LacksQuorum(c, now)
+	// A joining node is already in an outage. If voters crash then, it waits for the failover as
+	// long as a voter does.
+	if isOut && !lacksQuorum && !c.IsAdmitted() {
+		o.fencedAt = now + bucket.Instant(c.Fence)
+	}
+	isCertain := lacksQuorum && now.Sub(max(start, o.fencedAt)) >= timing.CertainAfter
 	if o.isCertain.Swap(isCertain) != isCertain {
 		d.config.Peers.Waiters().Wake()
 	}

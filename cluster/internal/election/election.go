@@ -14,6 +14,7 @@ import (
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/roles"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/ring"
 )
@@ -40,6 +41,7 @@ type Election struct {
 	timer         *time.Timer // signals due when a wait has passed
 	selectedSince time.Time   // zero unless selected for promotion
 	needsAt       time.Time   // time of the last capacity estimate
+	voters        voterState
 
 	retirement retirement
 
@@ -54,7 +56,24 @@ const (
 	// a quorum (Stranded).
 	bootstrapDelay = time.Second
 
+	// Once all voters have exited, checks are waiting, and one new holder serves sooner than many
+	// that must agree. The last selected candidate therefore starts immediately; a rollout stops the
+	// older ones first. The others start after recoveryDelay if it has not.
+	//
+	// Stranded candidates do not block this, because only a holder can tell them of exits that they
+	// missed. If they know of further voters, the core does not serve.
+	recoveryDelay = timing.CertainAfter / 2
+
 	estimateInterval = 5 * time.Second
+)
+
+// A voterState is what a candidate knows of the cluster's voters.
+type voterState uint8
+
+const (
+	votersUnknown voterState = iota
+	votersKnown
+	votersExited // or left, or were forgotten
 )
 
 // New returns the Election of a node that has no view yet.
@@ -125,26 +144,46 @@ func (e *Election) reviewCandidate(g *gossip.Gossip, v *peers.View, members []go
 		return
 	}
 	isBlocked := read(e, func(c *core.Core) bool { return c.Size() > 0 && v.LacksQuorum(c, e.config.Now()) })
-	wait := promotionDelay
 	self.Stranded = isBlocked && !hasHolder(members)
-	if !hasHolder(members) {
+	g.SetStanding(self.Standing)
+	e.observeVoters(read(e, (*core.Core).Size))
+	selected := roles.Selected(members, e.config.Holders)
+	rank := slices.IndexFunc(selected, func(m gossip.Member) bool { return m.ID == e.config.Self })
+	wait := promotionDelay
+	switch {
+	case hasHolder(members):
+	case e.voters != votersExited:
 		wait = bootstrapDelay
 		isBlocked = isBlocked || slices.ContainsFunc(members, func(m gossip.Member) bool { return m.Stranded && m.ID != e.config.Self })
+	case rank == len(selected)-1:
+		wait = 0
+	default:
+		wait = recoveryDelay
 	}
-	g.SetStanding(self.Standing)
-	isSelected := !isBlocked &&
-		slices.ContainsFunc(roles.Selected(members, e.config.Holders), func(m gossip.Member) bool { return m.ID == e.config.Self })
+	isSelected := !isBlocked && rank >= 0
 	e.isSelected.Store(isSelected)
-	switch {
-	case !isSelected:
+	if !isSelected {
 		e.selectedSince = time.Time{}
-	case e.selectedSince.IsZero():
+		return
+	}
+	if e.selectedSince.IsZero() {
 		e.selectedSince = time.Now()
-		e.wakeAfter(wait)
-	case time.Since(e.selectedSince) >= wait:
-		e.promote(g, roles.NewSeat(members, self))
-		e.config.Log.Info("promoted to holder because the cluster needs another one",
-			"holder_count", roles.Wanted(members, e.config.Holders))
+	}
+	if left := wait - time.Since(e.selectedSince); left > 0 {
+		e.wakeAfter(left)
+		return
+	}
+	e.promote(g, roles.NewSeat(members, self))
+	e.config.Log.Info("promoted to holder because the cluster needs another one", "holder_count", roles.Wanted(members, e.config.Holders))
+}
+
+// observeVoters restarts the wait for a promotion when the last voter exits.
+func (e *Election) observeVoters(count int) {
+	switch {
+	case count > 0:
+		e.voters = votersKnown
+	case e.voters == votersKnown:
+		e.voters, e.selectedSince = votersExited, time.Time{}
 	}
 }
 

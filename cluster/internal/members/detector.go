@@ -124,6 +124,14 @@ func (d *Detector) OnError(m *gossip.Member, err error) {
 	}
 }
 
+// OnDisconnect probes m if it is a holder. The next failed request may come too late: a gateway
+// sends one heartbeat per second, and by then a killed pod's address is silent, which proves nothing.
+func (d *Detector) OnDisconnect(m *gossip.Member) {
+	if current := d.probes.byRun(runOf(m)); current != nil && !current.Gateway {
+		d.exits.suspect(current)
+	}
+}
+
 // OnResponse records m's first response after an error.
 func (d *Detector) OnResponse(m *gossip.Member) { d.links.onResponse(m) }
 

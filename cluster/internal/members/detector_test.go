@@ -345,19 +345,23 @@ func TestDNSEvidence(t *testing.T) {
 	}
 }
 
-// AWS Cloud Map returns at most eight records, so a result with eight may lack living members.
+// AWS Cloud Map returns at most eight records, so a result with eight may lack living members,
+// unless the server has returned more before.
 func TestEightRecordsAreNoEvidence(t *testing.T) {
-	for records, expected := range map[int]bool{7: true, 8: false, 9: true} {
+	l := listings{probes: &probes{self: "a"}}
+	for step, tc := range []struct {
+		records  int
+		expected bool
+	}{{7, true}, {8, false}, {9, true}, {8, true}} {
 		var members []gossip.Member
 		isListed := map[string]bool{}
-		for i := range records {
+		for i := range tc.records {
 			id := string(rune('a' + i))
 			members, isListed[id] = append(members, gossip.Member{ID: ring.Member(id), Gossip: id}), true
 		}
-		l := listings{probes: &probes{self: "a"}}
 		l.probes.members.Store(&members)
-		if got := l.isEvidence(isListed); got != expected {
-			t.Errorf("%d records are evidence: %t, expected %t", records, got, expected)
+		if got := l.isEvidence(isListed); got != tc.expected {
+			t.Errorf("step %d: %d records are evidence: %t, expected %t", step, tc.records, got, tc.expected)
 		}
 	}
 }

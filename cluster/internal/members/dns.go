@@ -5,6 +5,7 @@ import (
 	"maps"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/noriahq/noria/cluster/core"
@@ -45,6 +46,8 @@ type listing struct {
 // listings uses DNS to detect vanished hosts, which refuse no connections.
 type listings struct {
 	probes *probes
+
+	isUncapped atomic.Bool // a result has had more than cloudMapRecords
 
 	mu       sync.Mutex
 	byRun    map[core.Run]*listing // guarded by mu
@@ -137,7 +140,10 @@ func (l *listings) isEvidence(isListed map[string]bool) bool {
 			reached++
 		}
 	}
-	return listed != cloudMapRecords && 2*reached > listed
+	if listed > cloudMapRecords {
+		l.isUncapped.Store(true)
+	}
+	return (listed != cloudMapRecords || l.isUncapped.Load()) && 2*reached > listed
 }
 
 // record adds a DNS result. One that has an error or is no evidence voids the evidence so far.

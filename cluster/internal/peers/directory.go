@@ -25,9 +25,10 @@ type Config struct {
 	Transport protocol.Transport
 	Now       func() bucket.Instant
 
-	OnConnect  func(*gossip.Member)
-	OnError    func(*gossip.Member, error) // a request failed
-	OnResponse func(*gossip.Member)        // a silent member responded
+	OnConnect    func(*gossip.Member)
+	OnDisconnect func(*gossip.Member)        // a connection broke; not all transports report this
+	OnError      func(*gossip.Member, error) // a request failed
+	OnResponse   func(*gossip.Member)        // a silent member responded
 }
 
 // A Directory builds views and publishes the current one. It is safe for concurrent use.
@@ -143,6 +144,9 @@ func (d *Directory) connectMember(was *Member, is *gossip.Member) *Member {
 		made.lastOutageStart.Store(was.lastOutageStart.Load())
 	} else if is.ID != d.config.Self {
 		made.Conn = d.config.Transport.Peer(is.ID, is.Peer)
+		if conn, ok := made.Conn.(interface{ OnDisconnect(func()) }); ok {
+			conn.OnDisconnect(func() { d.config.OnDisconnect(&made.Member) })
+		}
 		d.config.OnConnect(is)
 	}
 	return made
