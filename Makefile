@@ -68,7 +68,7 @@ REGISTRY := ghcr.io/noriahq
 SEMVER = $(VERSION:v%=%)
 
 # What `make kube` runs: see e2e/kube/README.md.
-SCENARIOS ?= adopt chart state budgets rollouts rough-kill-native
+SCENARIOS ?= adopt chart state budgets pages rollouts rough-kill-native
 
 # The first port of `make run`, where the usual ones are taken.
 BASE_PORT ?=

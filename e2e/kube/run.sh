@@ -13,6 +13,7 @@ build() {
 	cp "$here/testdata/switches.go" "$RIG/src"
 	"${GO:-go}" build -o "$RIG/images/orders" "$RIG"/src/*.go
 	"${GO:-go}" build -o "$RIG/images/noria" ./cmd/noria
+	"${GO:-go}" build -o "$RIG/images/sidecar" "$here/testdata/sidecar"
 }
 
 start_control_plane() {

@@ -7,7 +7,6 @@ import re
 import shlex
 import shutil
 import subprocess
-import sys
 import time
 from pathlib import Path
 
@@ -62,9 +61,7 @@ class Sandbox:
         sh(f"ip link del {self.link}", f"ip netns del {self.link}")
 
     def start_sidecar(self) -> subprocess.Popen[bytes]:
-        sidecar = subprocess.Popen(
-            [*self.enter, sys.executable, Path(__file__).with_name("sidecar.py")], stdout=subprocess.PIPE, start_new_session=True
-        )
+        sidecar = subprocess.Popen([*self.enter, RIG / "images/sidecar"], stdout=subprocess.PIPE, start_new_session=True)
         if not sidecar.stdout or not sidecar.stdout.readline():
             raise RuntimeError("the sidecar did not start: is nft installed?")
         return sidecar
