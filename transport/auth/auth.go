@@ -33,7 +33,7 @@
 // policy invalid on a route without upstreams. On a gateway route, they make sub-requests return
 // 404.
 //
-// See docs/tasks/other-gateways.md for proxy configurations.
+// See docs/tasks/nginx-and-caddy.md for proxy configurations.
 package auth
 
 import (

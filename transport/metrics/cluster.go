@@ -39,7 +39,7 @@ func partitionsTable() []Metric {
 		intGauge("noria_partitions_replicated", "Partitions that the node replicates for other holders.",
 			func(m *Moment) int { return m.Stats.Partitions.Copies }),
 		intGauge("noria_partition_term_max",
-			"Highest term (number of successive holders) among the node's partitions.", func(m *Moment) uint64 {
+			"Highest term among the node's partitions. It rises when a holder changes.", func(m *Moment) uint64 {
 				return uint64(m.Stats.Partitions.Term)
 			}),
 		counters("noria_handoffs_total", "Partitions handed off with their buckets, by direction: out or in.",

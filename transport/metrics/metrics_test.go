@@ -142,7 +142,7 @@ Each node serves Prometheus metrics at ` + "`/metrics`" +
 	` on its admin port, and can also export them over OTLP. For a dashboard and alerts,
 see ` + "`cmd/noria/deploy/grafana`" + ` and ` + "`cmd/noria/deploy/prometheus`" + `.
 
-A *holder* is the node that owns a key, its *heir* is the backup, and a *partition* is a part of the key space. The ` + "`way`" + ` label
+[How Noria works](../start/how-it-works.md#terms) defines holder, heir and partition. The ` + "`way`" + ` label
 is the entry point: the protocol or library through which a request arrived.
 
 A label value with control characters is quoted and escaped. Label cardinality is bounded, and keys are never labels:
