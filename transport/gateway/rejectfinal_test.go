@@ -114,6 +114,8 @@ func TestFinalEndOfStream(t *testing.T) {
 func TestEveryRejectionIsRecorded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, name, sent := newFinalFixture(t, "unit: usd, limit: quota 1 per month", "strict"), identity.HashKey("sk-ann")[:16], 0
+		// Without this, the client ignores its Expect header, and an oversized upload races with the rejection.
+		f.client.Transport.(*http.Transport).ExpectContinueTimeout = time.Minute
 		reject := func(path, body, limit, reason string) {
 			t.Helper()
 			f.do("POST", path, body, "Authorization", "Bearer placeholder", "X-Api-Key", "sk-ann", "Expect", "100-continue")
