@@ -67,7 +67,7 @@ func TestReleaseWithoutTag(t *testing.T) {
 	}
 	for _, version := range []string{"v2.0.0", "v0.0.0-20260102030405-0123456789ab", "v0.1.0+dirty", "nightly"} {
 		if output, _ := release(t, version); strings.Contains(output, "git tag") ||
-			!strings.Contains(output, "make release VERSION=v0.1.0") {
+			!strings.Contains(output, "make release VERSION=v1.0.0") {
 			t.Errorf("release.sh says of %s:\n%s", version, output)
 		}
 	}

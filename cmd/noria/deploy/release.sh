@@ -82,7 +82,7 @@ done
 ls -l "$dist"
 
 if [[ ! $version =~ ^v[01]\.[0-9]+\.[0-9]+(-[0-9A-Za-z.-]+)?$ || $version =~ [0-9]{14}-[0-9a-f]{12}$ ]]; then
-	echo "$version is not a release version. To prepare one: make release VERSION=v0.1.0"
+	echo "$version is not a release version. To prepare one: make release VERSION=v1.0.0"
 	exit
 fi
 echo "To publish $version, with $dist/NOTES.md as its notes:"

@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/name: noria
     app.kubernetes.io/instance: noria
     app.kubernetes.io/part-of: noria
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "1.0.0"
 spec:
   podSelector:
     matchLabels:

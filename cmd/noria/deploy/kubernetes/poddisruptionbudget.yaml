@@ -8,7 +8,7 @@ metadata:
     app.kubernetes.io/name: noria
     app.kubernetes.io/instance: noria
     app.kubernetes.io/part-of: noria
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "1.0.0"
 spec:
   maxUnavailable: 1
   # A node that never became ready holds no keys and can be evicted.

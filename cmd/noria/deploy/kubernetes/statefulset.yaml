@@ -8,7 +8,7 @@ metadata:
     app.kubernetes.io/name: noria
     app.kubernetes.io/instance: noria
     app.kubernetes.io/part-of: noria
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "1.0.0"
 spec:
   replicas: 3
   serviceName: noria-gossip
@@ -28,7 +28,7 @@ spec:
         app.kubernetes.io/name: noria
         app.kubernetes.io/instance: noria
         app.kubernetes.io/part-of: noria
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "1.0.0"
     spec:
       serviceAccountName: noria
       # Covers the handoff and responses in progress. SIGTERM starts both, and an idle node exits early.
@@ -64,7 +64,7 @@ spec:
               app.kubernetes.io/instance: noria
       containers:
         - name: noria
-          image: "ghcr.io/noriahq/noria:0.1.0"
+          image: "ghcr.io/noriahq/noria:1.0.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false

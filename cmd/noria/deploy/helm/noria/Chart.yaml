@@ -4,7 +4,7 @@ description: A distributed, peer-to-peer rate limiter and LLM gateway that needs
 type: application
 # "make chart" replaces both versions with the release tag.
 version: 0.2.0
-appVersion: "0.1.0"
+appVersion: "1.0.0"
 kubeVersion: ">=1.27.0-0"
 home: https://github.com/noriahq/noria
 sources: [https://github.com/noriahq/noria]
