@@ -1,8 +1,8 @@
 package cluster_test
 
 import (
+	"context"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
@@ -44,14 +44,7 @@ func TestRestartAfterStoppingInTurn(t *testing.T) {
 				}
 				spend(6)
 				time.Sleep(2 * time.Second)
-				var leaving sync.WaitGroup
-				for i, name := range c.Names() {
-					if i > 0 {
-						time.Sleep(tt.gaps[i-1])
-					}
-					leaving.Go(func() { c.Leave(name) })
-				}
-				leaving.Wait()
+				stopInTurn(t, c, tt.gaps)
 				for _, name := range tt.restart {
 					c.Launch(name)
 				}
@@ -76,20 +69,7 @@ func TestStopSoonAfterScaleDown(t *testing.T) {
 			t.Fatalf("%d requests are allowed, expected 60", got)
 		}
 		c.Leave("d")
-		var leaving sync.WaitGroup
-		for _, name := range c.Names() {
-			n := c.Node(name)
-			leaving.Go(func() {
-				if err := n.Leave(t.Context()); err != nil {
-					t.Errorf("%s.Leave: %v", name, err)
-				}
-			})
-			time.Sleep(100 * time.Millisecond)
-		}
-		leaving.Wait()
-		for _, name := range c.Names() {
-			c.Kill(name)
-		}
+		stopInTurn(t, c, [...]time.Duration{100 * time.Millisecond, 100 * time.Millisecond})
 		c.Launch("a")
 		c.Launch("b")
 		time.Sleep(10 * time.Second)
@@ -100,4 +80,24 @@ func TestStopSoonAfterScaleDown(t *testing.T) {
 			t.Errorf("%d spent tokens are given out again", got)
 		}
 	})
+}
+
+// stopInTurn makes three nodes begin to leave with the given gaps, and ends each once it has left.
+func stopInTurn(t *testing.T, c *clustertest.Cluster, gaps [2]time.Duration) {
+	t.Helper()
+	delays, left := [...]time.Duration{0, gaps[0], gaps[0] + gaps[1]}, make(chan string)
+	for i, name := range c.Names() {
+		n := c.Node(name)
+		time.AfterFunc(delays[i], func() {
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			defer cancel()
+			if err := n.Leave(ctx); err != nil {
+				t.Errorf("%s.Leave: %v", name, err)
+			}
+			left <- name
+		})
+	}
+	for range delays {
+		c.Kill(<-left)
+	}
 }
