@@ -22,13 +22,11 @@ import (
 )
 
 // Reconnect backoff starts short: a dying process may still accept a connection, and only the next,
-// refused attempt shows that it is gone. It then grows quickly, because behind a sidecar each
-// attempt of every lane and node costs a TLS hello, while the failover needs the CPU.
+// refused attempt shows that it is gone.
 const (
 	helloTimeout      = 5 * time.Second
 	minReconnectDelay = 5 * time.Millisecond
 	maxReconnectDelay = time.Second
-	reconnectGrowth   = 8
 	stableStreamAge   = 100 * time.Millisecond // resets the backoff
 )
 
@@ -52,7 +50,7 @@ func (l *link) run(ctx context.Context) {
 		l.failAll(lost, err)
 		pause = max(pause, minReconnectDelay)
 		if l.waitToRetry(ctx, pause) {
-			pause = min(reconnectGrowth*pause, maxReconnectDelay)
+			pause = min(2*pause, maxReconnectDelay)
 		} else {
 			pause = minReconnectDelay
 		}
