@@ -8,7 +8,7 @@ formatters:
 linters:
   default: none
   enable:
-    # Arrows and globals.
+    # Import rules and global state.
     - depguard
     - gochecknoglobals
     - gochecknoinits
@@ -18,18 +18,18 @@ linters:
     - errorlint
     - nilerr
     - nilnesserr
-    # Contexts, connections, what is left open.
+    # Contexts and resource leaks.
     - bodyclose
     - containedctx
     - contextcheck
     - fatcontext
     - noctx
-    # Words: doc comments, logs, spelling.
+    # Doc comments, logs and spelling.
     - godot
     - misspell
     - revive
     - sloglint
-    # Code that does nothing, or not what it seems to do.
+    # Dead code and likely bugs.
     - asasalint
     - bidichk
     - copyloopvar
@@ -57,8 +57,8 @@ linters:
   settings:
     depguard:
       rules:
-        # The arrows of the rooms: cmd -> transport -> cluster -> {bucket, ring}; policy -> bucket. The test in e2e/arrows
-        # keeps the same ones, and also looks at who reads the environment.
+        # Imports follow the layers: cmd -> transport -> cluster -> {bucket, ring}; policy -> bucket. The test in e2e/arrows
+        # enforces the same rules, and also checks which packages read the environment.
         bucket:
           list-mode: lax
           files: ["**/bucket/*.go", "!**/bucket/policy/**", "!$test"]
@@ -68,48 +68,48 @@ linters:
             - github.com/noriahq/noria/bucket/limit
             - github.com/noriahq/noria/bucket/nearest
           deny:
-            - { pkg: github.com/noriahq/noria, desc: bucket stands alone }
-            - { pkg: google.golang.org/grpc, desc: bucket knows no wire }
-            - { pkg: github.com/hashicorp/memberlist, desc: bucket knows no cluster }
-            - { pkg: github.com/goccy/go-yaml, desc: policy alone reads YAML }
-            - { pkg: github.com/google/cel-go, desc: policy alone has conditions }
+            - { pkg: github.com/noriahq/noria, desc: bucket must not import other layers }
+            - { pkg: google.golang.org/grpc, desc: bucket must not import gRPC }
+            - { pkg: github.com/hashicorp/memberlist, desc: bucket must not import memberlist }
+            - { pkg: github.com/goccy/go-yaml, desc: parse YAML in bucket/policy }
+            - { pkg: github.com/google/cel-go, desc: evaluate CEL conditions in bucket/policy }
         policy:
           list-mode: lax
           files: ["**/bucket/policy/**", "!$test"]
           allow: [github.com/noriahq/noria/bucket]
           deny:
-            - { pkg: github.com/noriahq/noria, desc: policy knows bucket alone }
-            - { pkg: google.golang.org/grpc, desc: policy knows no wire }
-            - { pkg: github.com/hashicorp/memberlist, desc: policy knows no cluster }
+            - { pkg: github.com/noriahq/noria, desc: policy must not import layers other than bucket }
+            - { pkg: google.golang.org/grpc, desc: policy must not import gRPC }
+            - { pkg: github.com/hashicorp/memberlist, desc: policy must not import memberlist }
         ring:
           list-mode: lax
           files: ["**/ring/**", "!$test"]
           deny:
-            - { pkg: github.com/noriahq/noria, desc: ring stands alone }
-            - { pkg: google.golang.org/grpc, desc: ring knows no wire }
-            - { pkg: github.com/hashicorp/memberlist, desc: ring knows no cluster }
+            - { pkg: github.com/noriahq/noria, desc: ring must not import other layers }
+            - { pkg: google.golang.org/grpc, desc: ring must not import gRPC }
+            - { pkg: github.com/hashicorp/memberlist, desc: ring must not import memberlist }
         cluster:
           list-mode: lax
           files: ["**/cluster/**", "!$test"]
           deny:
-            - { pkg: github.com/noriahq/noria/transport, desc: cluster declares what it needs and transport implements it }
-            - { pkg: github.com/noriahq/noria/cmd, desc: nothing knows cmd }
-            - { pkg: github.com/noriahq/noria/e2e, desc: nothing knows e2e }
-            - { pkg: google.golang.org/grpc, desc: gRPC is transport's }
-            - { pkg: github.com/prometheus, desc: transport/metrics tells Prometheus }
-            - { pkg: go.opentelemetry.io, desc: transport/traces tells OpenTelemetry }
+            - { pkg: github.com/noriahq/noria/transport, desc: declare an interface in cluster and implement it in transport }
+            - { pkg: github.com/noriahq/noria/cmd, desc: lower layers must not import cmd }
+            - { pkg: github.com/noriahq/noria/e2e, desc: lower layers must not import e2e }
+            - { pkg: google.golang.org/grpc, desc: gRPC code belongs in transport }
+            - { pkg: github.com/prometheus, desc: Prometheus code belongs in transport/metrics }
+            - { pkg: go.opentelemetry.io, desc: OpenTelemetry code belongs in transport/traces }
         transport:
           list-mode: lax
           files: ["**/transport/**", "!$test"]
           deny:
-            - { pkg: github.com/noriahq/noria/cmd, desc: nothing knows cmd }
-            - { pkg: github.com/noriahq/noria/e2e, desc: nothing knows e2e }
-            - { pkg: github.com/hashicorp/memberlist, desc: memberlist is cluster's }
+            - { pkg: github.com/noriahq/noria/cmd, desc: lower layers must not import cmd }
+            - { pkg: github.com/noriahq/noria/e2e, desc: lower layers must not import e2e }
+            - { pkg: github.com/hashicorp/memberlist, desc: memberlist code belongs in cluster }
         envoy:
           list-mode: lax
           files: ["!**/transport/rls/*.go", "!**/transport/rls/xds/*.go", "!**/transport/rls/xds/xdstest/*.go", "!**/cmd/**", "!$test"]
           deny:
-            - { pkg: github.com/envoyproxy, desc: transport/rls alone speaks Envoy's words }
+            - { pkg: github.com/envoyproxy, desc: Envoy API types belong in transport/rls }
         flags:
           list-mode: lax
           files: ["!**/cmd/**", "!**/e2e/**", "!$test"]
@@ -120,28 +120,28 @@ linters:
           list-mode: lax
           files: ["$test"]
           deny:
-            - { pkg: github.com/stretchr/testify, desc: the standard library and go-cmp say it }
-            - { pkg: go.uber.org/mock, desc: fakes are written by hand }
+            - { pkg: github.com/stretchr/testify, desc: use the standard library and go-cmp }
+            - { pkg: go.uber.org/mock, desc: write fakes by hand }
 
     errcheck:
       exclude-functions:
-        - (io.Closer).Close # closing what was only read loses nothing; writers are flushed and checked before
+        - (io.Closer).Close # closing a reader loses no data, and writers are flushed and checked first
         - (net.Conn).Close
         - (net.Listener).Close
         - (*net/http.Response.Body).Close
-        - fmt.Fprint # to a terminal or an HTTP client: one that is gone reads no error either
+        - fmt.Fprint # a disconnected terminal or HTTP client cannot receive the error either
         - fmt.Fprintf
         - fmt.Fprintln
 
     exhaustive:
-      default-signifies-exhaustive: true # a default says on purpose what happens to the rest
-      ignore-constants: '\.(statuses|kinds|plants)$' # how many there are
+      default-signifies-exhaustive: true # a default case handles the remaining values explicitly
+      ignore-constants: '\.(statuses|kinds|plants)$' # these constants count an enum's values
 
     govet:
       enable-all: true
       disable:
-        - fieldalignment # order of fields is for readers; hot structs are laid out by hand and say so
-        - shadow # err := in an inner block is how Go is written
+        - fieldalignment # fields are ordered for readability; hot structs document their manual layout
+        - shadow # shadowing err in an inner block is idiomatic
 
     revive:
       enable-default-rules: false
@@ -177,12 +177,12 @@ linters:
     staticcheck:
       checks:
         - all
-        - -ST1000 # revive's package-comments looks at that
-        - -ST1003 # revive's var-naming looks at that
-        - -ST1020 # revive's exported looks at doc comments
+        - -ST1000 # covered by revive's package-comments rule
+        - -ST1003 # covered by revive's var-naming rule
+        - -ST1020 # this and the next two are covered by revive's exported rule
         - -ST1021
         - -ST1022
-        - -QF1001 # how a condition reads best is for its writer to say
+        - -QF1001 # this and the next two are style choices, left to the author
         - -QF1002
         - -QF1008
 
@@ -191,43 +191,43 @@ linters:
       require-specific: true
 
     thelper:
-      test: { begin: false } # what runs beside a test is no helper of it
+      test: { begin: false } # not every function that takes a *testing.T is a helper
       benchmark: { begin: false }
-      tb: { begin: false, name: false } # t is a test's name wherever it comes from
+      tb: { begin: false, name: false } # a testing.TB is also named t
       fuzz: { begin: false }
 
     unparam:
-      check-exported: false # what others call is not ours alone to narrow
+      check-exported: false # exported signatures have external callers
 
     usetesting:
       os-temp-dir: true
 
   exclusions:
-    generated: strict # nobody edits it
+    generated: strict # generated code is not edited by hand
     rules:
       - path: _test\.go
         linters:
-          - gochecknoglobals # -update and its like are flags, which are globals
-          - bodyclose # the test's cleanup closes them
-          - containedctx # tables of cases carry contexts
-          - contextcheck # what a test waits for has a bound of its own
-          - errcheck # a test looks at what it promises; what it sets up fails there
-          - perfsprint # tests are read more often than they are run
-          - noctx # a test that hangs is ended by go test
-          - unparam # the helpers of tests say with what they are called
+          - gochecknoglobals # test flags such as -update are globals
+          - bodyclose # test cleanup closes response bodies
+          - containedctx # test tables contain contexts
+          - contextcheck # waits in tests have their own timeouts
+          - errcheck # a setup error surfaces in the test's assertions
+          - perfsprint # readability matters more than speed in tests
+          - noctx # go test times out a test that hangs
+          - unparam # constant arguments make calls to test helpers readable
       - path: _test\.go
         linters: [revive]
-        text: unused-parameter # a fake has the parameters of what it stands for
+        text: unused-parameter # a fake must match the signature that it replaces
       - path: (cmd|e2e)/
         linters:
-          - noctx # a command is its process: SIGINT ends both
+          - noctx # SIGINT stops both the command and its subprocesses
         text: exec\.Command must not be called
       - linters: [noctx]
-        text: net\.Listen # takes no time that could be cut short
+        text: net\.Listen # does not block, so there is nothing to cancel
       - linters: [errname]
-        text: error type name # a type that is an error among other things is named for what it is; the rule for ErrX stays
+        text: error type name # some types implement error as a secondary role; the ErrX rule still applies
       - linters: [errcheck]
-        source: "^\\s*defer " # what a deferred call says comes too late to act on
+        source: "^\\s*defer " # a deferred call's error comes too late to handle
 
 issues:
   max-issues-per-linter: 0

@@ -18,44 +18,44 @@ WITH_TOOLS = E2E_GRPCURL="$$PWD/$(TOOLS)/grpcurl" E2E_GHZ="$$PWD/$(TOOLS)/ghz" E
 # Simulations have heaps of a few MB, and would spend a third of their time in the garbage collector.
 SIMULATED = GOGC=400 GORACE=atexit_sleep_ms=0 $(GOTEST) -timeout 30m
 
-# Clusters on the real clock never run next to a simulation, because starved nodes take each other for dead.
+# Real-clock clusters never run in parallel with a simulation, because CPU-starved nodes declare each other dead.
 REAL_CLOCK = $(GOTEST) -count=1 -timeout 60m -p 1 -parallel 3
 .NOTPARALLEL:
 
-# The packages whose quick tests the gate repeats under the race detector. It sees the bucket store through ./cluster, and the
+# The packages whose quick tests the gate repeats under the race detector. It covers the bucket store through ./cluster, and the
 # gateway through the realtime tier. Their own tests are in `make race-all`.
 RACE_PACKAGES := ./cluster ./cluster/lease ./cluster/gossip ./cluster/internal/... ./cluster/limiter ./cluster/schedule \
 	./transport/admit ./transport/client ./transport/noria ./transport/peer/... ./transport/shed
 
-# A pattern for the packages that the race detector never needs to see: they have no concurrency, or only run other programs.
+# Matches the packages that never need the race detector: they have no concurrency, or only run other programs.
 NO_RACE_PACKAGES := /(bucket/limit|bucket/policy|cluster/core|cluster/internal/deployment|e2e|e2e/(compat|install|interop|manual))$$
 
 # The tests that `make e2e-race` runs against a noria binary with the race detector.
 RACE_SCENARIOS := ^Test(ChaosFaults|CheckAll.*|Client|JoinAndLeaveUnderLoad|Reload|RollingUpgrade|SecureFleet|Steady|TokensThroughChange)$$
 
-# Inputs that `make fuzz-briefly` gives to each fuzz target. A number and not a time, because Go's fuzzer now and then calls the
-# end of its time a failure.
+# Inputs per fuzz target in `make fuzz-briefly`. It is a count rather than a duration, because Go's fuzzer occasionally
+# reports its own deadline as a failure.
 FUZZ_INPUTS ?= 1000
 
-# The seed of property tests, so that a commit that passes once passes always. With 0 each run takes another, and may find a new case.
+# The property test seed, pinned so that results are reproducible. With 0, each run uses a random seed.
 export RAPID_SEED ?= 1
 
-# How many clusters `make sim` simulates, and from which seed on. `make soak` takes as many as asked too.
+# The number of clusters that `make sim` and `make soak` simulate, and the first seed.
 SEEDS ?= 600
 FROM ?= 1
 
 # The seed of `make fresh`, which prints it.
 SEED := $(shell date +%s)
 
-# How long `make fuzz` tries each target and `make soak` each limit, and how often `make bench` runs each benchmark.
+# The duration per target of `make fuzz` and per limit of `make soak`, and the repeat count and filter of `make bench`.
 FUZZ_TIME ?= 1m
 SOAK_TIME ?= 10m
 BENCH_COUNT ?= 6
 BENCH ?= .
 
-# What binaries say of themselves. VERSION is a version such as v0.1.0, or what git says of the last tag before the commit:
-# The command version makes the version of it that Go gives the commit. Git is not asked in the sources of an archive, which
-# know their commit and may lie in somebody else's repository. IMAGE is the name of the image.
+# Build metadata. VERSION is a tag such as v0.1.0, or the output of `git describe`, which `noria version` converts to Go's
+# pseudo-version. Git is not run in a source archive, which records its own commit and may be unpacked inside another
+# repository. IMAGE is the container image name.
 GIT := $(if $(wildcard .git),git,false)
 VERSION ?= $(shell $(GIT) describe --tags --match 'v[0-9]*.[0-9]*.[0-9]*' 2>/dev/null)
 COMMIT ?= $(shell $(GIT) describe --always --abbrev=40 --match=none --dirty 2>/dev/null)
@@ -67,10 +67,10 @@ DOCKER_FLAGS = -f cmd/noria/deploy/docker/Dockerfile --build-arg VERSION=$(VERSI
 REGISTRY := ghcr.io/noriahq
 SEMVER = $(VERSION:v%=%)
 
-# What `make kube` runs: see e2e/kube/README.md.
+# The scenarios that `make kube` runs: see e2e/kube/README.md.
 SCENARIOS ?= adopt chart state budgets pages rollouts rough-kill-native
 
-# The first port of `make run`, where the usual ones are taken.
+# The first port that `make run` listens on. Set it if the default ports are in use.
 BASE_PORT ?=
 
 # The newest Go release. The oldest supported one is in go.mod.
@@ -92,11 +92,11 @@ BUF_VERSION := 1.75.0
 
 .DEFAULT_GOAL := help
 
-##@ Use
+##@ Build and run
 
 .PHONY: build
-build: ## Build bin/noria, as releases and the image are built.
-	@[[ -e $(BIN)/noria ]] || echo 'The first build fetches modules and takes some minutes.'
+build: ## Build bin/noria with the same flags as releases and the image.
+	@[[ -e $(BIN)/noria ]] || echo 'The first build downloads modules and takes a few minutes.'
 	CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -o $(BIN)/noria \
 		-ldflags '-s -w -X main.stampVersion=$(VERSION) -X main.stampCommit=$(COMMIT) -X main.stampDate=$(DATE)' ./cmd/noria
 
@@ -125,7 +125,7 @@ test-all: ## Everything that the gate leaves out. Run it before a release.
 
 # Go's test cache takes -exec into account, but not the variable GOMAXPROCS, which would also start eight builds at a time.
 .PHONY: test-cpus
-test-cpus: ## The quick tier with GOMAXPROCS=8, whatever this machine has.
+test-cpus: ## The quick tier with GOMAXPROCS=8, regardless of the CPU count.
 	$(GO) test -exec 'env GOMAXPROCS=8' ./...
 
 .PHONY: test-slow
@@ -187,11 +187,11 @@ modules: deploy-check tool-gofumpt ## The other modules (comparison, examples, m
 	cd transport/noria/examples && GOWORK=off $(GO) vet ./... && GOWORK=off $(GOTEST) -count=1 ./...
 
 .PHONY: deploy-check
-deploy-check: ## Manifests, chart, image, Compose file and systemd unit, as far as that goes without a cluster.
+deploy-check: ## Validate the manifests, chart, image, Compose file and systemd unit without a cluster.
 	cd cmd/noria/deploy/check && GOWORK=off $(GO) vet ./... && GOWORK=off $(GOTEST) -count=1 ./...
 
 .PHONY: sim
-sim: ## Simulate SEEDS clusters, from seed FROM on, through crashes, network partitions and handoffs.
+sim: ## Simulate SEEDS clusters, starting at seed FROM, with crashes, network partitions and handoffs.
 	TEST_TIER=all $(SIMULATED) -count=1 -timeout 0 ./cluster/core -run TestSim -skip Planted \
 		-seeds $(SEEDS) -pair-seeds $$(($(SEEDS) / 5)) -saved-seeds $$(($(SEEDS) / 30)) -leave-seeds $$(($(SEEDS) / 15)) \
 		-join-seeds $$(($(SEEDS) / 5)) -promotion-seeds $$(($(SEEDS) / 5)) -overlap-seeds $$(($(SEEDS) / 5)) -from $(FROM)
@@ -212,7 +212,7 @@ fuzz: ## Every fuzz target for FUZZ_TIME.
 		TEST_TIER=all $(GOTEST) -run '^$$' -fuzz "^$$name\$$" -fuzztime $(FUZZ_TIME) -fuzzminimizetime 100x "$${file%/*}" </dev/null; done
 
 .PHONY: sim-large
-sim-large: ## Deploy 200 and 1,000 nodes in simulated time, and count their messages. It takes half an hour, and 12 GB.
+sim-large: ## Deploy 200 and 1,000 nodes in simulated time, and count their messages. Needs 30 minutes and 12 GB of memory.
 	TEST_TIER=all GOGC=200 $(GOTEST) -count=1 -timeout 1h -v ./cluster/internal/deployment -nodes 200
 	TEST_TIER=all GOGC=150 GOMEMLIMIT=12GiB $(GOTEST) -count=1 -timeout 1h -v ./cluster/internal/deployment \
 		-nodes 1000 -quarter 250ms -model-gossip
@@ -222,40 +222,40 @@ kube: ## SCENARIOS of the chart and the embedded example on a local Kubernetes c
 	GO=$(GO) e2e/kube/run.sh $(SCENARIOS)
 
 .PHONY: soak
-soak: sim tool-grpcurl ## The simulated clusters, and the tests with real processes, with limits watched for SOAK_TIME.
+soak: sim tool-grpcurl ## Simulations and process tests, with each limit under load for SOAK_TIME.
 	TEST_TIER=all E2E_RACE=1 $(WITH_TOOLS) $(GOTEST) -race -count=1 -timeout 0 -v ./e2e -skip TestGoodput -steady $(SOAK_TIME) -soak
 	$(GOTEST) -count=1 -timeout 10m -v ./e2e -run TestGoodput -soak
 	TEST_TIER=all $(GOTEST) -count=1 -timeout 30m ./cluster -run TestJoinsLeakNothing -joins 1000
 
-##@ Measure
+##@ Benchmarks
 
 .PHONY: bench
-bench: tool-benchstat ## Benchmarks that match BENCH, BENCH_COUNT times, summed up; new.txt becomes old.txt.
+bench: tool-benchstat ## Run the benchmarks that match BENCH, BENCH_COUNT times each, and compare with the previous run.
 	@mkdir -p $(BIN)
 	@if [[ -e $(BIN)/bench-new.txt ]]; then mv $(BIN)/bench-new.txt $(BIN)/bench-old.txt; fi
 	$(GOTEST) -run '^$$' -bench '$(BENCH)' -count $(BENCH_COUNT) -p 1 $$($(GO) list ./... | grep -v '/e2e') | tee $(BIN)/bench-new.txt
 	@cd $(BIN) && ../$(TOOLS)/benchstat $$(ls bench-old.txt 2>/dev/null) bench-new.txt
 
 .PHONY: compare
-compare: ## Benchmark peak throughput against other rate limiters, within half an hour.
+compare: ## Benchmark peak throughput against other rate limiters. Takes up to 30 minutes.
 	cd e2e/compare && GOWORK=off $(GO) run .
 
 .PHONY: compare-users
-compare-users: ## CPU per pod and latency, next to Redis and Gubernator, within 5 minutes. Updates the README's table.
+compare-users: ## CPU per pod and latency, compared with Redis and Gubernator. Takes up to 5 minutes. Updates the README's table.
 	cd e2e/compare && GOWORK=off $(GO) run . users -write ../..
 
 .PHONY: compare-llm
-compare-llm: ## The gateway's cost per LLM call. With LITELLM=VENV, next to LiteLLM's proxy, and updates the manual's table.
+compare-llm: ## The gateway's cost per LLM call. With LITELLM=VENV, compares it with LiteLLM's proxy and updates the manual's table.
 	cd e2e/compare && GOWORK=off $(GO) run . llm $(if $(LITELLM),-litellm '$(abspath $(LITELLM))' -write ../..)
 
 ##@ Code
 
 .PHONY: format
-format: tool-gofumpt ## Rewrite Go files as gofumpt wants them.
+format: tool-gofumpt ## Format Go files with gofumpt.
 	$(TOOLS)/gofumpt -w .
 
 .PHONY: lint
-lint: tool-golangci-lint ## One golangci-lint run, which includes gofumpt, go vet and staticcheck.
+lint: tool-golangci-lint ## Run golangci-lint, which includes gofumpt, go vet and staticcheck.
 	$(TOOLS)/golangci-lint run ./...
 
 .PHONY: lint-workflows
@@ -267,7 +267,7 @@ vulncheck: tool-govulncheck ## Report known vulnerabilities in reachable code. D
 	$(TOOLS)/govulncheck ./...
 
 .PHONY: generate
-generate: tool-buf tool-protoc-gen-go tool-protoc-gen-go-grpc ## Rewrite *.pb.go from the .proto files.
+generate: tool-buf tool-protoc-gen-go tool-protoc-gen-go-grpc ## Regenerate *.pb.go from the .proto files.
 	cd transport && ../$(TOOLS)/node_modules/.bin/buf generate
 
 .PHONY: check-generated
@@ -276,12 +276,12 @@ check-generated: tool-buf tool-protoc-gen-go tool-protoc-gen-go-grpc ## Check th
 	(cd transport && ../$(TOOLS)/node_modules/.bin/buf lint && ../$(TOOLS)/node_modules/.bin/buf generate -o "$$fresh"); \
 	(cd transport && find . -name '*.pb.go' | sort) | diff - <(cd "$$fresh" && find . -name '*.pb.go' | sort) && \
 	(cd "$$fresh" && find . -name '*.pb.go') | while read -r file; do diff -u "transport/$$file" "$$fresh/$$file"; done || \
-	{ echo 'generated code differs from its .proto files, run "make generate"' >&2; exit 1; }
+	{ echo 'generated code differs from its .proto files: run "make generate"' >&2; exit 1; }
 
-##@ Ship
+##@ Release
 
 .PHONY: release
-release: tool-nfpm ## Archives for Linux and macOS, deb and rpm packages, SBOMs and checksums, into dist.
+release: tool-nfpm ## Build Linux and macOS archives, deb and rpm packages, SBOMs and checksums into dist.
 	GO=$(GO) NFPM="$$PWD/$(TOOLS)/nfpm" VERSION=$(VERSION) COMMIT=$(COMMIT) DATE=$(DATE) cmd/noria/deploy/release.sh dist
 
 .PHONY: release-check
@@ -293,12 +293,12 @@ deploy-update: ## Regenerate the plain manifests from the Helm chart with its de
 	cd cmd/noria/deploy/check && GOWORK=off $(GOTEST) . -run TestPlain -update
 
 .PHONY: docker
-docker: ## Build the image IMAGE, which is noria:local by default, with docker.
+docker: ## Build the container image IMAGE (default noria:local). Needs docker.
 	docker build $(DOCKER_FLAGS) -t $(IMAGE) .
 
 .PHONY: chart
 chart: ## Package the Helm chart into dist/chart, with VERSION as its version and image tag. Needs helm.
-	@[[ -n '$(VERSION)' ]] || { echo 'there is no tag, so pass a version: make chart VERSION=v1.0.0' >&2; exit 1; }
+	@[[ -n '$(VERSION)' ]] || { echo 'no version tag found; pass a version: make chart VERSION=v1.0.0' >&2; exit 1; }
 	helm package cmd/noria/deploy/helm/noria --version $(SEMVER) --app-version $(SEMVER) --destination dist/chart
 
 # The GitHub release comes last, so that it never announces a missing image.
@@ -317,17 +317,17 @@ check-tag:
 ##@ Other
 
 .PHONY: clean
-clean: ## Remove what was built. Tools stay; rm -r .tools removes them.
+clean: ## Remove build artifacts. To remove the installed tools too, delete .tools.
 	rm -rf $(BIN) dist e2e/artifacts
 	find . -name '*.test' -type f -not -path './.tools/*' -delete
 
 .PHONY: help
-help: ## List all of this.
+help: ## List the targets.
 	@awk 'BEGIN { FS = ":.*## " } \
 		/^##@ / { printf "\n%s\n", substr($$0, 5) } \
 		/^[a-z0-9-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' Makefile
 
-# run-parts makes each of the targets $(1), even if one fails, and prints how long each took.
+# run-parts runs each of the targets $(1), even if one fails, and prints how long each took.
 define run-parts
 failed=; \
 for part in $(1); do began=$$SECONDS; $(MAKE) $$part || failed="$$failed $$part"; echo "# make $$part took $$((SECONDS - began)) s"; done; \
@@ -344,8 +344,8 @@ if grep -vE '^(Test|Fuzz)' <<<"$$names"; then echo 'only a test can name a tier,
 TEST_TIER=$(1) $(WITH_TOOLS) $(3) -run "^($${names//$$'\n'/|})\$$" $$(dirname $$files | sort -u)
 endef
 
-# go-tool makes the target tool-NAME, which installs package $(2) at version $(3) as $(1), unless that is there already
-# and was built by this Go: golangci-lint cannot read code for a newer Go than its own.
+# go-tool defines the target tool-NAME, which installs package $(2) at version $(3) as $(1), unless that version is installed
+# and was built by the current toolchain: golangci-lint cannot analyze code for a newer Go than it was built with.
 define go-tool
 .PHONY: tool-$(1)
 tool-$(1):
