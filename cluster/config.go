@@ -192,6 +192,8 @@ type Config struct {
 
 	// Logger receives the node's log. Default: nothing is logged.
 	Logger *slog.Logger
+
+	newestProtocol uint32 // lets tests run a node of an older protocol version; 0 means this build's newest
 }
 
 func (c Config) withDefaults() Config {

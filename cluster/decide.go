@@ -311,5 +311,6 @@ func (n *Node) Hello(h Hello) error {
 	case h.Ring != mine.Ring:
 		return fmt.Errorf("%w: %s has the ring %q, %s has %q", ErrMismatch, h.ID, h.Ring, mine.ID, mine.Ring)
 	}
+	n.peers.OnHello(h)
 	return nil
 }

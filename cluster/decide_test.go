@@ -21,17 +21,17 @@ func TestHelloRejectsUnsupportedVersions(t *testing.T) {
 	hello := func(oldest, newest uint32) error {
 		return n.Hello(Hello{Protocol: oldest, Newest: newest, Label: "noria", Ring: n.self.hello().Ring, ID: "b"})
 	}
-	for _, c := range [][2]uint32{{8, 0}, {4, 8}, {4, 9}, {8, 11}} {
+	for _, c := range [][2]uint32{{8, 0}, {4, 8}, {4, 9}, {8, 11}, {9, 10}} {
 		if err := hello(c[0], c[1]); err != nil {
 			t.Errorf("Hello of %v: %v, want it to be let in", c, err)
 		}
 	}
 	err := hello(4, 7)
-	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b uses protocol 4 to 7, a uses 8") {
+	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b uses protocol 4 to 7, a uses 8 to 9") {
 		t.Errorf("Hello of one that is too old: %v", err)
 	}
-	err = hello(9, 10)
-	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b uses protocol 9 to 10, a uses 8") {
+	err = hello(10, 11)
+	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b uses protocol 10 to 11, a uses 8 to 9") {
 		t.Errorf("Hello of one that is too new: %v", err)
 	}
 }

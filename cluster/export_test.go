@@ -6,6 +6,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/denials"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -40,3 +41,9 @@ func (n *Node) ShiftLedgerClock(d time.Duration) { n.ledger.SetClockSkew(d) }
 
 // HasLost reports whether the given member has ever counted as silent at n.
 func (n *Node) HasLost(id ring.Member) bool { return n.peers.View().Member(id).LostIn() != nil }
+
+// SetNewestProtocol makes the node speak no protocol version above newest. 0 means this build's newest.
+func (c *Config) SetNewestProtocol(newest uint32) { c.newestProtocol = newest }
+
+// PeerView returns n's current view of the members.
+func (n *Node) PeerView() *peers.View { return n.peers.View() }

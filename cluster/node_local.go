@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -44,6 +45,7 @@ func (s *localNode) advise(a advice.Advice) string { return a.For(s.config.Embed
 
 func (s *localNode) hello() Hello {
 	oldest, newest := protocol.Supported()
+	newest = cmp.Or(s.config.newestProtocol, newest)
 	return Hello{Protocol: oldest, Newest: newest, Label: s.config.Label, Ring: s.config.Ring.String(), ID: s.name, Boot: s.boot}
 }
 

@@ -11,7 +11,7 @@ import (
 // and oldestVersion once the previous release supports it.
 const (
 	oldestVersion = 8
-	newestVersion = 8
+	newestVersion = 9
 )
 
 // Supported returns this build's protocol version range, which may change with each release. Two

@@ -254,5 +254,8 @@ func (f *testPair) forward(a *cluster.Ask) (time.Duration, error) {
 	return time.Since(start), a.Err
 }
 
-// protocolVersion is the only version that a cluster.Node accepts.
-const protocolVersion = 8
+// The oldest and newest versions that a cluster.Node accepts.
+const (
+	protocolVersion = 8
+	newestVersion   = 9
+)

@@ -191,8 +191,8 @@ func TestDisjointProtocolVersionsAreRejected(t *testing.T) {
 	}{
 		"too old": {cluster.Hello{Protocol: protocolVersion - 1}, fmt.Sprintf("uses protocol %d, ", protocolVersion-1)},
 		"too new": {
-			cluster.Hello{Protocol: protocolVersion + 1, Newest: protocolVersion + 2},
-			fmt.Sprintf("uses protocol %d to %d, ", protocolVersion+1, protocolVersion+2),
+			cluster.Hello{Protocol: newestVersion + 1, Newest: newestVersion + 2},
+			fmt.Sprintf("uses protocol %d to %d, ", newestVersion+1, newestVersion+2),
 		},
 		"newer than known": {cluster.Hello{Protocol: 1<<32 - 1, Newest: 1<<32 - 1}, "uses protocol 4294967295, "},
 	} {
@@ -210,7 +210,7 @@ func TestDisjointProtocolVersionsAreRejected(t *testing.T) {
 						t.Fatal(err)
 					}
 					mine := cluster.Hello{
-						Protocol: protocolVersion, Newest: protocolVersion, Label: "test", Ring: node.Status().Ring, ID: "c", Boot: 1,
+						Protocol: protocolVersion, Newest: newestVersion, Label: "test", Ring: node.Status().Ring, ID: "c", Boot: 1,
 					}
 					serveAs(t, tr, mine, handler{hello: node.Hello})
 					x := mustNew(t, Config{Listener: f.net.listen("x", 1<<16), Dialer: f.net.dial})
