@@ -99,11 +99,10 @@ func (b *Builder) build(set []Member) (*Table, error) {
 	return newTable(b.params, set, slots), nil
 }
 
-// Without returns the table of t's members without m. A node that calls it for itself gets the heirs of its own
-// partitions:
+// Without returns the table of t's members without m. It shows where m's partitions would go if m left:
 //
-//	w, err := b.Without(t, self)
-//	heir := w.Target(p) // where t.Target(p) is self
+//	w, err := b.Without(t, m)
+//	next := w.Target(p) // where t.Target(p) is m
 //
 // t must come from a Builder with the same Params, which need not be b; otherwise Without returns an error. If m is not
 // in t, it returns t. A call takes as long as building a table after a leave, and makes the next call of Table as slow
@@ -128,8 +127,11 @@ func (b *Builder) Without(t *Table, m Member) (*Table, error) {
 	return made, nil
 }
 
-// Heir returns p's backup: its target if the current target left, or "" if t has at most one
-// member. Because of load bounds, this is not always the next member on the ring.
+// Heir returns the member that p would move to if its current target left, or "" if t has at most
+// one member. Because of load bounds, this is not always the next member on the ring.
+//
+// The result need not be the member that keeps p's replica. Package cluster places replicas by its
+// own rules, which consider failure domains, and does not call Heir.
 //
 // It calls Without, so group calls by target to reuse the cached result.
 func (b *Builder) Heir(t *Table, p Partition) (Member, error) {
