@@ -10,8 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// The step "hold" takes tokens and keeps the Receipt, which a later "refund" needs to undo it. A
-// Plan is a compiled limit. It counts in units (token fractions) and ticks (its time resolution).
+// The step "hold" takes tokens and keeps the Receipt, which a later "refund" needs to undo it.
 
 type refundScenario struct {
 	Limit Limit
@@ -98,7 +97,7 @@ func verifyRefunds(s refundScenario, refund refunder, loose bool) error {
 	return newIdeal(s.Limit).CheckAdmitted(kept)
 }
 
-// checkDebt compares the debt (consumed tokens) with an ideal bucket that never saw the refunded takes.
+// checkDebt compares the debt with an ideal bucket that never saw the refunded takes.
 func (d *refundChecker) checkDebt() error {
 	m := newIdeal(d.p.Limit())
 	for i, a := range d.admitted {
@@ -269,5 +268,38 @@ func TestRefundAmounts(t *testing.T) {
 				t.Errorf("Refund = %d/%d tokens, want %d", got, p.p, c.want)
 			}
 		})
+	}
+}
+
+// Refunds of overlapping takes, in either order, create no tokens, however much is refilled and
+// taken between them. Random scenarios rarely have that shape, so this test tries all small ones.
+func TestOverlappingRefundsCreateNoTokens(t *testing.T) {
+	const burst = 8
+	p := planOf(t, Limit{Tokens: 1, Per: time.Second, Burst: burst})
+	check := func(costs [2]int64, first int, now Instant, retaken int64) {
+		var b Bucket
+		var receipts [2]Receipt
+		for i, cost := range costs {
+			b.Take(0, p, cost)
+			receipts[i] = b.Receipt(p, cost)
+		}
+		since := b.Refund(0, p, receipts[first], 0)
+		if !b.Take(now, p, retaken).Allowed {
+			return
+		}
+		b.Refund(now, p, receipts[1-first], since)
+		if left := b.Take(now, p, 0).Remaining; left > burst-retaken {
+			t.Fatalf("costs %v, take %d refunded first: %d tokens are left just after taking %d at %v", costs, first, left, retaken, now)
+		}
+	}
+	for a := int64(1); a < burst; a++ {
+		for b := int64(1); a+b <= burst; b++ {
+			for seconds := range Instant(burst) {
+				for retaken := range int64(burst + 1) {
+					check([2]int64{a, b}, 0, seconds*Instant(time.Second), retaken)
+					check([2]int64{a, b}, 1, seconds*Instant(time.Second), retaken)
+				}
+			}
+		}
 	}
 }
