@@ -36,6 +36,8 @@ type Net struct {
 	rules       map[rule]Verdict       // of firewalls
 	frozen      map[string]struct{}    // hosts
 	dead        map[string]struct{}    // killed and not reused
+	vanished map[string]bool // hosts
+	delays map[string]time.Duration // by host
 	changed     chan struct{}          // closed and replaced on each fault change
 	latency     time.Duration
 	loss        float64
@@ -57,7 +59,8 @@ func NewNet(seed uint64) *Net {
 	return &Net{
 		rng: rand.New(rand.NewPCG(seed, 0)), sockets: map[string]*socket{}, conns: map[*conn]struct{}{},
 		partitioned: map[[2]string]struct{}{}, frozen: map[string]struct{}{}, dead: map[string]struct{}{},
-		rules: map[rule]Verdict{}, changed: make(chan struct{}), port: 49151,
+		vanished: map[string]bool{}, delays: map[string]time.Duration{},
+rules: map[rule]Verdict{}, changed: make(chan struct{}), port: 49151,
 	}
 }
 
@@ -71,6 +74,15 @@ func (n *Net) Host() string {
 
 // SetLatency sets the one-way delay.
 func (n *Net) SetLatency(oneWay time.Duration) { n.update(func() { n.latency = oneWay }) }
+
+// SetDelay delays all packets and bytes to and from a host by d, in addition to the latency, as the
+// run queue of a busy process does. Dials are not delayed, because the kernel accepts them.
+func (n *Net) SetDelay(host string, d time.Duration) { n.update(func() { n.delays[hostOf(host)] = d }) }
+
+// transitTime requires n.mu.
+func (n *Net) transitTime(from, to string) time.Duration {
+	return n.latency + n.delays[from] + n.delays[to]
+}
 
 // SetLoss sets the packet loss rate, 0 to 1. Connections lose nothing.
 func (n *Net) SetLoss(share float64) { n.update(func() { n.loss = share }) }
@@ -91,6 +103,10 @@ func (n *Net) CutOneWay(from, to []string) {
 		}
 	})
 }
+
+// Vanish cuts a host off from all others, including later ones, like a deleted pod's address. Heal
+// does not undo it.
+func (n *Net) Vanish(host string) { n.update(func() { n.vanished[hostOf(host)] = true }) }
 
 // Heal removes all network partitions and firewall rules, and delivers queued bytes.
 func (n *Net) Heal() {
@@ -183,12 +199,13 @@ func (n *Net) wake() {
 
 // updateRoute requires n.mu.
 func (n *Net) updateRoute(c *conn) {
-	in, out := n.isBlocked(c.remote.IP.String(), c.local.IP.String()), n.isBlocked(c.local.IP.String(), c.remote.IP.String())
+	local, remote := c.local.IP.String(), c.remote.IP.String()
+	in, out := n.isBlocked(remote, local), n.isBlocked(local, remote)
 	if n.connVerdict(c) == Drop {
 		in, out = true, true
 	}
-	c.in.setRoute(in, out, n.latency)
-	c.out.setRoute(out, in, n.latency)
+	c.in.setRoute(in, out, n.transitTime(remote, local))
+	c.out.setRoute(out, in, n.transitTime(local, remote))
 }
 
 // isBlocked requires n.mu.
@@ -206,7 +223,7 @@ func (n *Net) losesPackets(from, to string) bool {
 
 func (n *Net) isPartitioned(from, to string) bool {
 	_, ok := n.partitioned[[2]string{from, to}]
-	return ok && from != to
+	return (ok || n.vanished[from] || n.vanished[to]) && from != to
 }
 
 // Listen listens for connections at addr, "host:port"; port 0 picks a free one.
@@ -411,12 +428,13 @@ func (n *Net) sendPacket(from *socket, addr string, b []byte) {
 		return
 	}
 	p := &memberlist.Packet{Buf: append([]byte(nil), b...), From: &net.UDPAddr{IP: from.addr.IP, Port: from.addr.Port}}
-	if n.latency == 0 {
+	transit := n.transitTime(from.addr.IP.String(), to.addr.IP.String())
+	if transit == 0 {
 		n.deliverPacket(to, p)
 		return
 	}
 	n.inFlight++
-	time.AfterFunc(n.latency, func() {
+	time.AfterFunc(transit, func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		n.inFlight--
