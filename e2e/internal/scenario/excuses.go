@@ -1,0 +1,168 @@
+package scenario
+
+import (
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+// This file has the exceptions to the guarantees. Each quotes the manual.
+
+// A loss is spend that the cluster may forget.
+type loss struct {
+	spent   span // when it was admitted
+	missing span // when responses may lack it
+	isTotal bool // no copy is available, so cold_start applies
+}
+
+// losses returns what the faults may cost a key. A pause or slowness never excuses a total loss,
+// because the process still has its copies.
+func (m *model) losses(d bucket.Durability) (all []loss) {
+	for _, s := range m.splitBrains {
+		all = append(all, loss{spent: span{0, s.to}, missing: s, isTotal: true})
+	}
+	var failures []*fault
+	for _, f := range filter(m.faults, func(f *fault) bool { return f.isHolder }) {
+		if d != bucket.Sync {
+			all = append(all, loss{spent: m.unreplicated(f), missing: span{f.from, forever}})
+		}
+		if f.verb == Pause || f.verb == Slow {
+			continue
+		}
+		// "A second failure within that window can lose buckets."
+		for _, first := range failures {
+			if f.from < first.repaired && first.node != f.node {
+				all = append(all, m.lossOfBoth(first, f)...)
+			}
+		}
+		if f.isLast && !slices.ContainsFunc(failures, func(o *fault) bool { return f.from < o.repaired }) {
+			all = append(all, m.lossOfBoth(f, f)...)
+		}
+		failures = append(failures, f)
+	}
+	return all
+}
+
+// unreplicated returns when a holder may have admitted requests that its heir lacks. "Usage that a
+// crash loses with durability: async, plus the network delay: 20ms." A holder that is cut off
+// "stops deciding after 1.25 s".
+func (m *model) unreplicated(f *fault) span {
+	s := span{f.from - asyncLag - m.transit(), f.from}
+	if m.State {
+		s.from -= journalLag - asyncLag
+	}
+	if !f.isFatal() {
+		s.to += fenceTime
+	}
+	return s
+}
+
+// lossOfBoth follows "A key's holder and heir fail". With state, "its spend is unknown until either
+// returns". Without, "its bucket is lost", and after a partition "each key keeps the higher usage".
+func (m *model) lossOfBoth(first, second *fault) []loss {
+	returned := forever
+	for _, f := range []*fault{first, second} {
+		if !f.isFatal() || m.State && !f.isWiped {
+			returned = min(returned, max(f.to, second.from))
+		}
+	}
+	missing := span{second.from, returned + healTime}
+	all := []loss{{spent: span{0, second.from}, missing: missing, isTotal: true}}
+	if !m.State && returned != forever {
+		all = append(all, loss{spent: missing, missing: span{second.from, forever}})
+	}
+	return all
+}
+
+// mayBeCold reports whether cold_start: empty may have applied to r during s.
+func (m *model) mayBeCold(r bucket.Request, s span) bool {
+	return r.ColdStart == bucket.Empty && slices.ContainsFunc(m.losses(r.Durability), func(l loss) bool {
+		return l.isTotal && l.missing.overlaps(s)
+	})
+}
+
+// lacksQuorum reports whether a node may have lacked a quorum during s: "without one, each limit's
+// on_lost rule decides". An empty name matches any node.
+func (m *model) lacksQuorum(node string, s span) bool {
+	return slices.ContainsFunc(m.outages, func(o *outage) bool {
+		return (node == "" || o.node == node) && o.extended(healTime).overlaps(s)
+	})
+}
+
+// isDisturbed reports whether a node may have been unresponsive during s, and not yet replaced.
+func (m *model) isDisturbed(s span) bool {
+	return slices.ContainsFunc(m.faults, func(f *fault) bool {
+		hasReturned := !f.isFatal() && span{f.to, f.to + healTime}.overlaps(s)
+		return hasReturned || span{f.from, f.repaired}.overlaps(s)
+	}) || m.isSlow(s) || m.mayHaveDeadHeir(s)
+}
+
+// mayHaveDeadHeir reports whether a node was joining during s, while gossip may have listed a dead
+// member. "A sync check also waits for a late heir."
+func (m *model) mayHaveDeadHeir(s span) bool {
+	return slices.ContainsFunc(m.Events, func(e Event) bool {
+		return e.Verb == Start && span{e.At, m.recovered(e.At)}.overlaps(s) && m.next(e.At-detectionTime, is(Vanish)) <= e.At
+	})
+}
+
+// awaitsGateway reports whether a gateway failed together with all holders. A new holder then
+// "serves once every other gateway has reported to it or been declared dead".
+func (m *model) awaitsGateway(s span) bool {
+	open := filter(m.faults, func(f *fault) bool { return span{f.from, min(f.repaired, f.from+detectionTime)}.overlaps(s) })
+	return slices.ContainsFunc(open, func(f *fault) bool { return f.isLast }) &&
+		slices.ContainsFunc(open, func(f *fault) bool { return !f.isHolder })
+}
+
+func (m *model) isSlow(s span) bool {
+	return slices.ContainsFunc(m.faults, func(f *fault) bool { return f.verb == Slow && f.extended(healTime).overlaps(s) })
+}
+
+// mayBeUndecided reports whether c may be rejected without its holder. Guarantee 13 needs a quorum,
+// and excludes "deadlines that expire while the holder is unresponsive". The default wait outlasts
+// a failover.
+func (m *model) mayBeUndecided(c *Call) bool {
+	return m.lacksQuorum(c.Node, c.span) || m.awaitsGateway(c.span) || c.Timeout > 0 && m.isDisturbed(c.span) || m.isSlow(c.span)
+}
+
+// mayExceed reports whether a share's admission may come on top of the limit: "during a network
+// partition", if a holder is disconnected and "keeps deciding", or if the admitting node fails, since
+// "the next holder skips nodes that do not respond".
+func (m *model) mayExceed(c *Call) bool {
+	return slices.ContainsFunc(m.faults, func(f *fault) bool {
+		return !f.isFatal() && f.extended(healTime).overlaps(c.span) ||
+			f.node == c.Node && f.from >= c.from && f.from <= m.next(c.to, is(replicated))
+	})
+}
+
+// failoverBound returns the manual's bound for a single failure.
+func (m *model) failoverBound(f *fault) (bound time.Duration, ok bool) {
+	switch {
+	case f.verb == Slow || f.verb == Stop || f.isLast:
+		return 0, false
+	case f.verb != Kill:
+		return hostFailover, true
+	case m.State:
+		return stateCrashFailover, true
+	}
+	return crashFailover, true
+}
+
+func is(verbs ...Verb) func(Event) bool {
+	return func(e Event) bool { return slices.Contains(verbs, e.Verb) }
+}
+
+// hasReset reports whether the last holder ended without leaving files, so that "everything resets".
+func (m *model) hasReset() bool {
+	return slices.ContainsFunc(m.faults, func(f *fault) bool { return f.isLast && f.isFatal() && !m.State })
+}
+
+// recovered returns when the cluster was next stable, with all nodes in contact.
+func (m *model) recovered(at time.Duration) time.Duration {
+	for _, f := range m.faults {
+		if !f.isFatal() && f.from <= at {
+			at = max(at, f.to)
+		}
+	}
+	return min(m.next(at+1, is(replicated)), at+maxWait)
+}

@@ -1,0 +1,290 @@
+package scenario
+
+import (
+	"slices"
+	"time"
+)
+
+// The manual's times, from docs/background/promises.md and failures.md. They are deliberately not
+// the product's constants.
+const (
+	crashFailover      = 500 * time.Millisecond
+	stateCrashFailover = 2 * time.Second
+	hostFailover       = 3 * time.Second
+	healTime           = 5 * time.Second
+	mergeTime          = 10 * time.Second
+	fenceTime          = 1250 * time.Millisecond
+	asyncLag           = 20 * time.Millisecond
+	journalLag         = 40 * time.Millisecond
+	peerWait           = 50 * time.Millisecond
+	holderWait         = 5 * time.Second
+	exitProbeTime      = 100 * time.Millisecond // until a member whose port is closed counts as crashed
+	jointStopTime      = time.Second            // holders that stop within it keep their votes
+	scaleDownTime      = 10 * time.Second       // a holder that left earlier is no part of a full stop
+	truncatedRecords   = 8                      // a DNS result of this size may be incomplete
+)
+
+// detectionTime is how long gossip and DNS together may take to notice that hosts are gone. The
+// manual has no bound for several failures. This one is below maxWait, so that they must be noticed.
+const detectionTime = 20 * time.Second
+
+// A fault is a period in which a node is unavailable or slow.
+type fault struct {
+	span
+	verb     Verb // Kill, Vanish, Partition, Pause, Slow, or Stop if the node could not hand off
+	node     string
+	isHolder bool
+	isLast   bool          // no other holder was running
+	isWiped  bool          // the node's state directory was deleted
+	repaired time.Duration // when all partitions next had replicas
+}
+
+// isFatal reports whether the process ended.
+func (f *fault) isFatal() bool { return f.verb == Kill || f.verb == Vanish || f.verb == Stop }
+
+// An outage is a period in which the manual allows a node to lack a quorum.
+type outage struct {
+	span
+	node string
+}
+
+// A member is the model's state of one node.
+type member struct {
+	isAlive, isListed, isPaused, isCutOff bool
+
+	isVoter    bool
+	isGateway bool // with auto roles, and not promoted since it started
+	hasFiles   bool          // of a voter
+	isLeaving  bool          // alive, and told to stop
+	isStranded bool          // leaving, without a quorum or a successor
+	stoppedAt  time.Duration // the latest stop
+	votesUntil time.Duration // when its vote must have lapsed, or forever
+	outage     *outage       // the current one
+}
+
+// A model derives from a history's events who must have had a quorum, and which copies must have
+// survived. It follows the manual's rules, and takes from the nodes only when voters were admitted
+// or replaced, and when replicas were complete. So a node cannot excuse itself by reporting an outage.
+type model struct {
+	*History
+	members  map[string]*member
+	needsAll bool // a slow full stop made the restart depend on one of the voters
+
+	faults      []*fault
+	outages     []*outage
+	splitBrains []span
+}
+
+func newModel(h *History) *model {
+	m := &model{History: h, members: map[string]*member{}}
+	for _, e := range h.Events {
+		m.expireVotes(e.At)
+		if e.Node == "" {
+			m.onClusterEvent(e)
+		} else {
+			m.onNodeEvent(e)
+		}
+		m.updateOutages(e.At)
+	}
+	return m
+}
+
+func (m *model) expireVotes(now time.Duration) {
+	last := time.Duration(0)
+	for _, n := range m.members {
+		if n.isVoter && n.votesUntil <= now {
+			n.isVoter, last = false, max(last, n.votesUntil)
+		}
+	}
+	if last > 0 {
+		m.updateOutages(last)
+	}
+}
+
+func (m *model) onClusterEvent(e Event) {
+	if e.Verb == replicated {
+		m.needsAll = false
+		for _, f := range m.faults {
+			f.repaired = min(f.repaired, e.At)
+		}
+	}
+	if e.Verb == replaced {
+		for _, n := range m.members {
+			n.isVoter = n.isVoter && n.isHolder()
+		}
+	}
+}
+
+func (m *model) onNodeEvent(e Event) {
+	if m.members[e.Node] == nil {
+		m.members[e.Node] = &member{}
+	}
+	switch n := m.members[e.Node]; e.Verb {
+	case Start:
+		m.onStart(e, n)
+	case admitted:
+		n.isVoter, n.isGateway, n.hasFiles, n.votesUntil = true, false, m.State, forever
+	case Stop:
+		m.onStop(e, n)
+	case exited:
+		m.onExit(e, n)
+	case Kill:
+		m.onKill(e, n)
+	case Wipe:
+		n.hasFiles = false
+		for _, f := range m.faults {
+			f.isWiped = f.isWiped || f.node == e.Node && f.to == forever
+		}
+	case Pause, Slow:
+		n.isPaused = n.isPaused || e.Verb == Pause
+		m.beginFault(e, e.Verb)
+	case Resume:
+		n.isPaused = false
+		m.endFaults(e, Pause, Slow)
+	case Partition:
+		n.isCutOff = true
+		m.beginFault(e, Partition)
+	case Heal:
+		n.isCutOff = false
+		m.endFaults(e, Partition)
+	case List, Unlist:
+		n.isListed = e.Verb == List
+		m.expireUnlisted(e.At)
+	default:
+	}
+}
+
+func (m *model) onStart(e Event, n *member) {
+	// "A node without state files finds no holder at startup and bootstraps a cluster."
+	findsHolder := m.count(func(o *member) bool { return o.isAlive && (o.isVoter || o.isGateway) && o.isListed && !o.isCutOff }) > 0
+	if !n.hasFiles && !findsHolder && m.count(func(o *member) bool { return o.isVoter }) > 0 {
+		m.splitBrains = append(m.splitBrains, span{e.At, forever})
+	}
+	*n = member{isAlive: true, isListed: true, isVoter: n.isVoter, hasFiles: n.hasFiles, outage: n.outage, votesUntil: forever}
+	if m.Auto > 0 { // a voter that restarts as a gateway counts for a while, but cannot vote
+		n.isGateway, n.votesUntil = true, e.At+detectionTime
+	}
+	m.endFaults(e, Kill, Vanish, Stop, Partition)
+}
+
+func (m *model) onStop(e Event, n *member) {
+	n.isLeaving, n.stoppedAt = true, e.At
+	if !m.State || m.count((*member).isStaying) > 0 {
+		return
+	}
+	// "Stop all holders within a second of each other. [...] In a slower stop, keys move to the last
+	// holder, so the restart needs that node."
+	isSmall := m.count(func(o *member) bool { return o.isVoter }) < 3
+	m.needsAll = m.needsAll || m.count(func(o *member) bool {
+		ago := e.At - o.stoppedAt
+		return ago > jointStopTime && (o.isLeaving || isSmall && ago < scaleDownTime)
+	}) > 0
+}
+
+func (m *model) onExit(e Event, n *member) {
+	n.isAlive, n.isLeaving, n.isListed = false, false, false
+	m.endFaults(e, Pause, Slow)
+	if n.isStranded {
+		m.beginFault(e, Stop)
+	}
+	// "If the remaining healthy voters would be no quorum, it exits but stays a voter."
+	healthy := m.count(func(o *member) bool { return o.isHolder() && !o.isCutOff })
+	isNeeded := 2*healthy < m.count(func(o *member) bool { return o.isVoter })
+	n.isVoter = n.isVoter && (n.isCutOff || m.State && (n.isStranded || isNeeded))
+}
+
+// onKill follows "Crash detection": without state, a member whose port refuses connections stops
+// counting as a voter.
+func (m *model) onKill(e Event, n *member) {
+	n.isAlive, n.isLeaving = false, false
+	m.endFaults(e, Pause, Slow)
+	vanished := m.next(e.At, func(o Event) bool { return o.Node == e.Node && o.Verb == Vanish })
+	if n.isCutOff || vanished <= e.At+exitProbeTime+m.transit() {
+		m.beginFault(e, Vanish)
+		return
+	}
+	m.beginFault(e, Kill)
+	n.isVoter = n.isVoter && m.State
+}
+
+// expireUnlisted ends the votes of dead members that a trustworthy DNS result lacks.
+func (m *model) expireUnlisted(now time.Duration) {
+	listed := m.count(func(n *member) bool { return n.isListed })
+	live := m.count(func(n *member) bool { return n.isListed && n.isAlive && !n.isCutOff })
+	if m.DNS && !m.State && 2*live > listed && listed != truncatedRecords {
+		for _, n := range m.members {
+			if !n.isAlive && !n.isListed {
+n.votesUntil = min(n.votesUntil, now+detectionTime)
+}
+		}
+	}
+}
+
+func (m *model) beginFault(e Event, v Verb) {
+	n := m.members[e.Node]
+	m.faults = append(m.faults, &fault{
+		span: span{e.At, forever}, verb: v, node: e.Node, repaired: forever, isHolder: !n.isGateway,
+		isLast: m.count(func(o *member) bool { return o != n && o.isHolder() }) == 0,
+	})
+}
+
+func (m *model) endFaults(e Event, verbs ...Verb) {
+	for _, f := range m.faults {
+		if f.node == e.Node && slices.Contains(verbs, f.verb) {
+			f.to = min(f.to, e.At)
+		}
+	}
+}
+
+func (m *model) updateOutages(now time.Duration) {
+	for name, n := range m.members {
+		// A pause excuses rejections, but not a leaver that discards its copies.
+		isOut := n.isAlive && (n.isPaused || !m.hasQuorum(n, func(o *member) bool { return !o.isPaused }))
+		if n.isLeaving && (m.count((*member).isStaying) == 0 || !m.hasQuorum(n, func(*member) bool { return true })) {
+			n.isStranded = true
+		}
+		switch {
+		case isOut && n.outage == nil:
+			n.outage = &outage{span{now, forever}, name}
+			m.outages = append(m.outages, n.outage)
+		case !isOut && n.outage != nil:
+			n.outage.to = now
+			n.outage = nil
+		}
+	}
+}
+
+// hasQuorum reports whether n reaches enough voters that respond. With state, "all holders are
+// running, or more than half are running with their files". If no voter is left, the survivors take over.
+func (m *model) hasQuorum(n *member, responds func(*member) bool) bool {
+	isReached := func(o *member) bool { return o.isHolder() && o.isCutOff == n.isCutOff && responds(o) }
+	voters := m.count(func(o *member) bool { return o.isVoter })
+	votes := m.count(func(o *member) bool { return isReached(o) && o.hasFiles == m.State })
+	return m.count(isReached) == voters || 2*votes > voters && !m.needsAll
+}
+
+func (n *member) isHolder() bool { return n.isAlive && n.isVoter && !n.isGateway }
+
+func (n *member) isStaying() bool { return n.isAlive && !n.isLeaving }
+
+func (m *model) count(matches func(*member) bool) (count int) {
+	for _, n := range m.members {
+		if matches(n) {
+			count++
+		}
+	}
+	return count
+}
+
+// next returns the time of the first matching event at or after from, or forever.
+func (m *model) next(from time.Duration, matches func(Event) bool) time.Duration {
+	for _, e := range m.Events {
+		if e.At >= from && matches(e) {
+			return e.At
+		}
+	}
+	return forever
+}
+
+// transit is the network's part in a time bound: the round trips of a connection and a failover.
+func (m *model) transit() time.Duration { return 20 * m.Latency }

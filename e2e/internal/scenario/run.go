@@ -1,0 +1,339 @@
+package scenario
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/snapshot"
+	"github.com/noriahq/noria/ring"
+)
+
+const (
+	// The default ring would dominate the CPU time.
+	partitions, virtualNodes = 64, 16
+
+	// tick is the interval between checks, and between observations.
+	tick = 40 * time.Millisecond
+
+	// maxWait bounds a command's wait for the cluster. It exceeds the drain deadlines.
+	maxWait = 30 * time.Second
+)
+
+// Run plays a script on simulated time. Then it ends all pauses and partitions, lets the cluster
+// settle, and reads every key. Nodes and events are logged to log.
+//
+// It fails t only if it cannot start a node. Goroutine order and gossip's random choices differ
+// between runs, and so do their histories.
+func Run(t *testing.T, s Script, log *slog.Logger) *History {
+	h := &History{Setup: s.Setup}
+	bubble.Test(t, func(t *testing.T) {
+		r := &runner{
+			history: h, log: log, dir: t.TempDir(), net: clustertest.NewNet(1), latest: map[string]*process{},
+			addresses: addressList{byName: map[string]string{}},
+			load:      load{began: time.Now(), rng: rand.New(rand.NewPCG(1, 1)), classes: keyClasses()},
+		}
+		defer r.close()
+		r.net.SetLatency(s.Latency)
+		for _, step := range s.Steps {
+			if err := r.play(step); err != nil {
+				t.Fatalf("%v: %v", step, err)
+			}
+		}
+		r.finish()
+	})
+	return h
+}
+
+// A runner is the operator, the network and the load balancer of one run.
+type runner struct {
+	history   *History
+	log       *slog.Logger
+	dir       string
+	net       *clustertest.Net
+	addresses addressList
+	latest    map[string]*process // by name, alive or not
+	alive     []*process
+	load      load
+	isLoaded  bool   // the cluster has formed, so checks are sent
+	reached   []Verb // the observations about the whole cluster that hold now
+}
+
+func (r *runner) play(s Step) error {
+	switch s.Verb {
+	case Wait:
+		r.wait(s.Duration)
+	case Ready:
+		r.await(s.Verb, func() bool {
+			return !slices.ContainsFunc(r.reachable(), func(p *process) bool { return !p.isLeaving() && !p.isServing() })
+		})
+	case Drained:
+		r.await(s.Verb, func() bool { return !slices.ContainsFunc(r.alive, (*process).isLeaving) })
+	case Settle:
+		r.settle()
+	case Heal:
+		r.heal()
+	default:
+		for _, name := range s.Nodes {
+			if err := r.apply(s, name); err != nil {
+				return err
+			}
+		}
+		r.cutNetwork()
+	}
+	return nil
+}
+
+// apply carries out a command for one node.
+func (r *runner) apply(s Step, name string) (err error) {
+	p := r.latest[name]
+	switch isAlive := slices.Contains(r.alive, p); {
+	case s.Verb == Start:
+		err = r.start(name)
+	case s.Verb == Vanish:
+		p.hasVanished = true
+		r.net.Vanish(p.host)
+		err = r.apply(Step{Verb: Kill}, name)
+	case s.Verb == Wipe:
+		<-p.ended
+		err = os.RemoveAll(filepath.Join(r.dir, name))
+	case s.Verb == List:
+		r.addresses.add(p)
+	case s.Verb == Unlist:
+		r.addresses.remove(p)
+	case !isAlive: // a stopped node may have exited already
+		return nil
+	case s.Verb == Stop:
+		p.stop(r.history.Auto > 0)
+	case s.Verb == Kill:
+		r.kill(p)
+	case s.Verb == Pause:
+		p.isPaused = true
+		r.net.Freeze(p.host)
+	case s.Verb == Slow:
+		r.net.SetDelay(p.host, s.Duration)
+	case s.Verb == Resume:
+		r.resume(p)
+	case s.Verb == Partition:
+		p.isCutOff = true
+	}
+	r.reached = nil
+	r.record(s.Verb, name, "")
+	return err
+}
+
+// start runs a node, once its previous process has exited. Like a pod, a node that uses DNS gets a
+// new address each time.
+func (r *runner) start(name string) error {
+	host, old := r.net.Host(), r.latest[name]
+	if old != nil {
+		if !r.await(Start, func() bool { return isClosed(old.killed) && isClosed(old.ended) }) {
+			return fmt.Errorf("the previous process of %s has not exited", name)
+		}
+		if !r.history.DNS && !old.hasVanished && !old.isCutOff {
+			host = old.host
+		}
+		r.addresses.remove(old)
+	}
+	time.Sleep(time.Millisecond) // start times order the nodes
+	config, err := r.configure(name)
+	if err != nil {
+		return err
+	}
+	p, err := launch(r.net, host, config)
+	if err != nil {
+		return err
+	}
+	r.addresses.add(p)
+	r.latest[name], r.alive = p, append(r.alive, p)
+	return nil
+}
+
+func (r *runner) configure(name string) (c cluster.Config, err error) {
+	c = cluster.Config{Name: name, Logger: r.log, Ring: ring.Params{Partitions: partitions, VirtualNodes: virtualNodes}}
+	if r.history.DNS {
+		c.FindSeeds = func(context.Context) ([]string, error) { return r.addresses.all(), nil }
+	} else {
+		c.Seeds = r.addresses.all()
+	}
+	if r.history.Auto > 0 {
+		c.Role, c.Holders, c.Embedded, c.AloneAfter = cluster.RoleAuto, r.history.Auto, true, embeddedAloneAfter
+	}
+	if r.history.State {
+		c.State, err = snapshot.Open(filepath.Join(r.dir, name), name, "noria")
+	}
+	return c, err
+}
+
+func (r *runner) kill(p *process) {
+	p.kill(r.net)
+	r.alive = filter(r.alive, func(o *process) bool { return o != p })
+}
+
+func (r *runner) resume(p *process) {
+	p.isPaused = false
+	r.net.SetDelay(p.host, 0)
+	r.net.Thaw(p.host)
+}
+
+// cutNetwork separates the partitioned hosts from all others.
+func (r *runner) cutNetwork() {
+	hosts := map[bool][]string{}
+	for _, p := range r.latest {
+		hosts[p.isCutOff] = append(hosts[p.isCutOff], p.host)
+	}
+	r.net.Cut(hosts[true], hosts[false])
+}
+
+func (r *runner) heal() {
+	for _, p := range r.latest {
+		if p.isCutOff {
+			p.isCutOff, r.reached = false, nil
+			r.record(Heal, p.name, "")
+		}
+	}
+	r.net.Heal()
+}
+
+// settle starts the load when the cluster has first formed.
+func (r *runner) settle() bool {
+	isSettled := len(r.reachable()) > 0 && r.await(Settle, func() bool { return slices.Contains(r.reached, replicated) })
+	if isSettled && !r.isLoaded {
+		r.isLoaded = true
+		r.load.sweep(r.reachable(), 1)
+		r.wait(2 * tick) // for asynchronous replication
+	}
+	return isSettled
+}
+
+func (r *runner) finish() {
+	r.heal()
+	for _, p := range r.alive {
+		r.resume(p)
+		r.record(Resume, p.name, "")
+	}
+	r.reached = nil
+	if r.settle() {
+		r.load.pending.Wait()
+		time.Sleep(time.Second) // for refunds and cached denials
+		r.load.sweep(r.alive, 0)
+	}
+}
+
+func (r *runner) close() {
+	for _, p := range r.alive {
+		r.kill(p)
+	}
+	r.load.pending.Wait()
+	r.history.Calls = r.load.calls
+	time.Sleep(3 * time.Minute) // for the last probes and dials
+}
+
+func (r *runner) now() time.Duration { return time.Since(r.load.began) }
+
+func (r *runner) record(v Verb, node, detail string) {
+	r.log.Info("scenario event", "event", v, "node", node)
+	r.history.Events = append(r.history.Events, Event{At: r.now(), Verb: v, Node: node, Detail: detail})
+}
+
+// wait lets time pass under load.
+func (r *runner) wait(d time.Duration) {
+	for ; d > 0; d -= tick {
+		if serving := filter(r.alive, (*process).isServing); r.isLoaded && len(serving) > 0 {
+			r.load.sendRandom(serving)
+		}
+		time.Sleep(min(d, tick))
+		r.reap()
+		r.observe()
+	}
+}
+
+// await waits until isDone, and reports whether that happened within maxWait.
+func (r *runner) await(v Verb, isDone func() bool) bool {
+	for end := r.now() + maxWait; !isDone(); r.wait(tick) {
+		if r.now() >= end {
+			r.record(stuck, "", fmt.Sprintf("%s timed out after %v:%s", v, maxWait, describe(r.alive)))
+			return false
+		}
+	}
+	return true
+}
+
+// reap ends the processes that have left or failed.
+func (r *runner) reap() {
+	for _, p := range r.alive {
+		switch {
+		case isClosed(p.ended):
+			r.record(failed, p.name, fmt.Sprint("Run: ", p.runErr))
+		case !isClosed(p.left) || p.isPaused:
+			continue
+		case errors.Is(p.leaveErr, context.DeadlineExceeded):
+			r.record(overdue, p.name, "")
+		case p.leaveErr != nil:
+			r.record(failed, p.name, fmt.Sprint("Leave: ", p.leaveErr))
+		}
+		r.kill(p)
+		r.addresses.remove(p)
+		r.record(exited, p.name, "")
+	}
+}
+
+// observe records new voters, and progress toward convergence.
+func (r *runner) observe() {
+	for _, p := range filter(r.alive, func(p *process) bool { return !p.isVoter }) {
+		if s := p.node.Status(); s.Deciding && !s.Joining {
+			p.isVoter = true
+			r.record(admitted, p.name, "")
+		}
+	}
+	reached := convergence(r.reachable(), r.history.Auto)
+	for _, v := range reached[min(len(r.reached), len(reached)):] {
+		r.record(v, "", "")
+	}
+	r.reached = reached
+}
+
+func (r *runner) reachable() []*process {
+	return filter(r.alive, func(p *process) bool { return !p.isPaused && !p.isCutOff })
+}
+
+// filter returns a new slice with the elements that satisfy keep.
+func filter[T any](all []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(all), func(v T) bool { return !keep(v) })
+}
+
+// An addressList has the gossip addresses that discovery returns. It is safe for concurrent use.
+type addressList struct {
+	mu     sync.Mutex
+	byName map[string]string // guarded by mu
+}
+
+func (l *addressList) add(p *process) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.byName[p.name] = p.host + gossipPort
+}
+
+func (l *addressList) remove(p *process) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.byName, p.name)
+}
+
+func (l *addressList) all() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Sorted(maps.Values(l.byName))
+}
