@@ -143,10 +143,16 @@ func (e *Election) reviewCandidate(g *gossip.Gossip, v *peers.View, members []go
 		e.config.Log.Info("promoted to holder to replace a leaving node")
 		return
 	}
-	isBlocked := read(e, func(c *core.Core) bool { return c.Size() > 0 && v.LacksQuorum(c, e.config.Now()) })
+	voters := read(e, func(c *core.Core) int {
+		if !hasHolder(members) { // voters that restarted as gateways form no quorum until one is promoted
+			return len(c.AbsentHolders(e.config.Now()))
+		}
+		return c.Size()
+	})
+	isBlocked := voters > 0 && read(e, func(c *core.Core) bool { return v.LacksQuorum(c, e.config.Now()) })
 	self.Stranded = isBlocked && !hasHolder(members)
 	g.SetStanding(self.Standing)
-	e.observeVoters(read(e, (*core.Core).Size))
+	e.observeVoters(voters)
 	selected := roles.Selected(members, e.config.Holders)
 	rank := slices.IndexFunc(selected, func(m gossip.Member) bool { return m.ID == e.config.Self })
 	wait := promotionDelay
