@@ -16,6 +16,7 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -65,6 +66,7 @@ type Detector struct {
 	links    links
 	listings listings
 	grace    gracePeriods
+	leavers  leavers
 }
 
 // NewDetector returns a Detector, which probes nothing before Run.
@@ -159,6 +161,10 @@ func (d *Detector) Assess(gossiped, inView []gossip.Member, steppedDown ring.Mem
 	}
 	a := Assessment{Members: members, Exited: d.exits.collect(), Excluded: d.links.exclude(steppedDown)}
 	maps.Copy(a.Excluded, a.Exited)
+	d.leavers.track(&d.probes, inView, time.Now())
+	if slices.ContainsFunc(members, func(m gossip.Member) bool { return a.Exited.Has(&m) && !m.Draining && !m.Gateway }) {
+		d.leavers.examine(&d.exits)
+	}
 	return a
 }
 

@@ -3,6 +3,7 @@ package members
 import (
 	"context"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -140,4 +141,32 @@ func (e *exits) isAlive(ctx context.Context, m *gossip.Member, useRelay bool) bo
 	gossips := e.probes.gossip.Probe(soon, *m)
 	indirect.Wait()
 	return gossips || isRelayed
+}
+
+// leavers has the holders that recently left the view. Without evidence of their exit, the core
+// waits out their fences before any failover, so they are probed when another holder crashes. Only
+// Detector.Assess uses it.
+type leavers struct{ recent []leaver }
+
+type leaver struct {
+	gossip.Member
+	leftAt time.Time
+}
+
+// track adds the draining holders of the view that are no longer members.
+func (l *leavers) track(p *probes, inView []gossip.Member, now time.Time) {
+	l.recent = slices.DeleteFunc(l.recent, func(m leaver) bool { return now.Sub(m.leftAt) > timing.MinDetection })
+	for _, m := range inView {
+		if m.Draining && p.isBetweenHolders(&m) && p.byID(m.ID) == nil {
+			l.recent = append(l.recent, leaver{m, now})
+		}
+	}
+}
+
+// examine probes each leaver once.
+func (l *leavers) examine(e *exits) {
+	for _, m := range l.recent {
+		e.suspect(&m.Member)
+	}
+	l.recent = nil
 }
