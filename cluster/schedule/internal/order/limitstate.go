@@ -8,9 +8,8 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// The Scheduler predicts when a bucket has room for the next turn, a call's permission to check its
-// limits. It starts from a peek, which reads the level without charging, and subtracts the turns
-// whose checks are not yet reported (acknowledged).
+// The Scheduler predicts when a bucket has room for the next turn. It starts from a peek, and
+// subtracts the unacknowledged turns.
 
 // A limitState is what a Scheduler knows about one bucket.
 type limitState struct {
@@ -36,7 +35,7 @@ type limitState struct {
 type reading struct {
 	peek       uint64 // its number
 	limit      bucket.Limit
-	known      bool    // false if the holder did not respond; the check then decides
+	known      bool    // false without a bucket or a response from its holder; the check then decides
 	level      float64 // negative in overdraft
 	reset      time.Duration
 	retry      time.Duration // until a block ends, or an empty sliding window regains a token; otherwise 0
@@ -47,7 +46,7 @@ type reading struct {
 }
 
 func (r *reading) set(d *bucket.Decision) {
-	r.known = !d.Degraded && r.limit.Window != bucket.DenyAll
+	r.known = !d.Degraded
 	r.level, r.reset = float64(d.Remaining), d.ResetAfter
 	r.retry, r.isBlocked = d.RetryAfter, d.Banned
 	if l := r.limit; l.Tokens > 0 && r.reset > 0 && r.reset != bucket.Never {

@@ -308,9 +308,10 @@ func (s *scenario) step() {
 	s.t.Fatalf("the scheduler is in a busy loop:\n%s", s.out)
 }
 
+// peek reads levels like cluster.Node.CheckAll, which reads no bucket if one limit denies everything.
 func (s *scenario) peek(requests []bucket.Request) {
-	var levels []bucket.Decision
-	for _, r := range requests {
+	levels := bucket.Denial(requests)
+	for _, r := range requests[len(levels):] {
 		d, err := s.store.Take(s.now, 0, &r)
 		must(s.t, err)
 		levels = append(levels, d)
@@ -359,7 +360,8 @@ func (s *scenario) check(turn Turn) {
 	must(s.t, err)
 	allowed, decisions := true, make([]bucket.Decision, len(r.Demands))
 	for at, i := range demands {
-		allowed, decisions[i] = allowed && items[at].Decision.Allowed, items[at].Decision
+		decisions[i] = items[at].Decision
+		allowed = allowed && decisions[i].Allowed && turn.Grants[i].Limit.Window != bucket.DenyAll
 	}
 	s.scheduler.Checked(s.now, r.ID, allowed, decisions)
 	if !allowed {

@@ -8,8 +8,8 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// Each cycle reads the bucket levels, and gives the waiters that fit a turn: permission to check
-// their limits. A turn is offered until the call's node acknowledges it with the check's result.
+// Each cycle reads the bucket levels, and gives the waiters that fit a turn. A turn is offered
+// until the call's node acknowledges it with the check's result.
 
 const (
 	maxBlindTurns  = 64  // unacknowledged turns while a level is unknown
@@ -134,12 +134,17 @@ func (s *Scheduler) park(now bucket.Instant, c *call, until bucket.Instant) {
 // beginPeek requests the levels under the limits of c, which may differ from other waiters'.
 func (s *Scheduler) beginPeek(now bucket.Instant, c *call) {
 	s.sequence++
-	s.peek = peek{number: s.sequence, began: now, limits: s.peek.limits[:0], pending: len(c.parts) > 0, due: after(now, peekEvery)}
+	s.peek = peek{number: s.sequence, began: now, limits: s.peek.limits[:0], due: after(now, peekEvery)}
 	for i, p := range c.parts {
 		r, b := c.request(i), p.limitState
 		b.reading = reading{peek: s.sequence, limit: r.Limit, pending: b.offered, refundable: b.refundable}
-		s.peek.limits, s.effects.Peek = append(s.peek.limits, b), append(s.effects.Peek, r)
+		// A limit that denies everything has no bucket, and a check that includes it reads no other
+		// bucket either. Its level stays unknown.
+		if r.Limit.Window != bucket.DenyAll {
+			s.peek.limits, s.effects.Peek = append(s.peek.limits, b), append(s.effects.Peek, r)
+		}
 	}
+	s.peek.pending = len(s.peek.limits) > 0
 	if !s.peek.pending {
 		s.giveTurns(now)
 	}
