@@ -12,13 +12,12 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
-// Status.Repeated counts cached denials served. The planted bugs make the cache double a denial's
-// lifetime (DenyLong), ignore invalidation (DenyKept), or ignore a new holder (DenyMoved).
+// Status.Repeated counts cached denials served. internal/denials/planted_test.go checks that these
+// tests find planted bugs.
 
 // Load at 100 times the limit barely reaches the holder.
 func TestAbuseCostsTheHolderNothing(t *testing.T) {
@@ -70,7 +69,7 @@ func abuse(t *testing.T, jitter time.Duration) {
 }
 
 // wrongDenial runs random operations, and describes the first stale cached denial, or returns "".
-func wrongDenial(t *testing.T, seed uint64, bug int) (wrong string) {
+func wrongDenial(t *testing.T, seed uint64) (wrong string) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -81,9 +80,6 @@ func wrongDenial(t *testing.T, seed uint64, bug int) (wrong string) {
 		}
 		l, none := limits[rng.IntN(len(limits))], limit(t, "quota 1")
 		names := []string{"a", "b", "c"}
-		for _, name := range names {
-			c.Node(name).PlantDenials(bug)
-		}
 		check := func(name string, reqs ...bucket.Request) bucket.Decisions {
 			all, err := c.Node(name).CheckAll(context.Background(), reqs)
 			if len(reqs) == 1 {
@@ -143,49 +139,26 @@ func TestDenialNeverWrong(t *testing.T) {
 		seeds = 2
 	}
 	for seed := range seeds {
-		if wrong := wrongDenial(t, seed, 0); wrong != "" {
+		if wrong := wrongDenial(t, seed); wrong != "" {
 			t.Errorf("seed %d: %s", seed, wrong)
-		}
-	}
-	if raceEnabled {
-		return
-	}
-	for name, bug := range map[string]int{"long": cluster.DenyLong, "kept": cluster.DenyKept} {
-		found := false
-		for seed := range uint64(12) {
-			found = found || wrongDenial(t, seed, bug) != ""
-		}
-		if !found {
-			t.Errorf("nothing finds a denial that is remembered too %s", name)
 		}
 	}
 }
 
 func TestFailoverDropsCachedDenial(t *testing.T) {
-	again := func(bug int) (d bucket.Decision) {
-		bubble.Test(t, func(t *testing.T) {
-			c := clustertest.Start(t, "a", "b", "c")
-			c.Node("a").PlantDenials(bug)
-			time.Sleep(2 * time.Second) // the initial full replication would include even an ephemeral bucket
-			r := bucket.Request{Key: c.KeyAt("b", "key"), Limit: limit(t, "quota 3"), Cost: 3, Durability: bucket.Ephemeral}
-			for range 2 {
-				if _, err := c.Node("a").Check(context.Background(), r); err != nil {
-					t.Fatal(err)
-				}
-			}
-			c.Kill("b")
-			c.Settle()
-			var err error
-			if d, err = c.Node("a").Check(context.Background(), r); err != nil {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, "a", "b", "c")
+		time.Sleep(2 * time.Second) // the initial full replication would include even an ephemeral bucket
+		r := bucket.Request{Key: c.KeyAt("b", "key"), Limit: limit(t, "quota 3"), Cost: 3, Durability: bucket.Ephemeral}
+		for range 2 {
+			if _, err := c.Node("a").Check(context.Background(), r); err != nil {
 				t.Fatal(err)
 			}
-		})
-		return d
-	}
-	if d := again(0); !d.Allowed {
-		t.Errorf("with a new holder and a full bucket: %+v, want it allowed", d)
-	}
-	if d := again(cluster.DenyMoved); d.Allowed {
-		t.Errorf("with the bug planted: %+v, want it denied", d)
-	}
+		}
+		c.Kill("b")
+		c.Settle()
+		if d, err := c.Node("a").Check(context.Background(), r); err != nil || !d.Allowed {
+			t.Errorf("with a new holder and a full bucket: %+v, %v; want it allowed", d, err)
+		}
+	})
 }
