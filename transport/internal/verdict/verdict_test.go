@@ -187,7 +187,9 @@ func TestBan(t *testing.T) {
 
 type noDecisions struct{}
 
-func (noDecisions) CheckAll(context.Context, []bucket.Request) (bucket.Decisions, error) { return nil, nil }
+func (noDecisions) CheckAll(context.Context, []bucket.Request) (bucket.Decisions, error) {
+	return nil, nil
+}
 
 func TestMissingDecisionsDoNotAdmit(t *testing.T) {
 	v := Verdict{Limits: []Limit{newLimit("user", "1/s", 1)}}

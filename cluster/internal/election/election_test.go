@@ -1,0 +1,177 @@
+package election
+
+import (
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/ring"
+)
+
+const never = time.Minute
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+// parseMembers reads members such as "a:holder b c:stranded", oldest first. The default is a candidate.
+func parseMembers(text string) (members []gossip.Member) {
+	for word := range strings.FieldsSeq(text) {
+		id, state, _ := strings.Cut(word, ":")
+		m := gossip.Member{ID: ring.Member(id), Boot: uint64(id[0]), Draining: state == "draining"}
+		m.Stranded, m.Retiring = state == "stranded", state == "retiring" || strings.HasPrefix(state, "names-")
+		m.Candidate = state == "" || m.Stranded
+		m.Gateway = m.Candidate
+		if successor, ok := strings.CutPrefix(state, "names-"); ok {
+			m.Successor = parseMembers(successor)[0].RunID()
+		}
+		members = append(members, m)
+	}
+	return members
+}
+
+// A candidate is member m of a cluster that wants three holders. Its gossip and core send nothing.
+type candidate struct {
+	*Election
+	gossip    *gossip.Gossip
+	isLeaving bool
+}
+
+func newCandidate() *candidate {
+	store := func() *bucket.Store { return must(bucket.NewStore(bucket.StoreConfig{Partitions: 1})) }
+	state := must(core.New(core.Config{Self: "m", Boot: 'm', Gateway: true, Store: store(), Replicas: store(), Partitions: 1}))
+	c := &candidate{gossip: must(gossip.New(gossip.Config{ID: "m", Boot: 'm', PeerAddr: "127.0.0.1:1", Gateway: true, Candidate: true}))}
+	c.Election = New(Config{
+		Self: "m", Boot: 'm', Auto: true, Holders: 3, Log: slog.New(slog.DiscardHandler),
+		Now: func() bucket.Instant { return 0 }, IsLeaving: func() bool { return c.isLeaving }, Inspect: func(f func(*core.Core)) { f(state) },
+	})
+	return c
+}
+
+// run reviews the members whenever that is due, and returns the time until the promotion or the timeout.
+func (c *candidate) run(members string, timeout time.Duration) time.Duration {
+	v, began, end := new(peers.View), time.Now(), time.After(timeout)
+	for _, m := range parseMembers(members) {
+		v.Add(&peers.Member{Member: m}, &m)
+	}
+	for c.Review(c.gossip, v); c.gossip.Standing().Candidate; c.Review(c.gossip, v) {
+		select {
+		case <-c.Due():
+		case <-end:
+			return timeout
+		}
+	}
+	return time.Since(began)
+}
+
+func TestPromotionDelay(t *testing.T) {
+	for name, test := range map[string]struct {
+		members              string
+		hadVoters, isLeaving bool
+		want                 time.Duration
+	}{
+		"enough holders":                {members: "a:holder b:holder c:holder m", want: never},
+		"oldest candidate":              {members: "a:holder b:holder m n", want: promotionDelay},
+		"younger candidate":             {members: "a:holder b:holder c m", want: never},
+		"successor":                     {members: "a:holder b:holder c:names-m d m", want: 0},
+		"leaving successor":             {members: "a:holder c:names-m m", isLeaving: true, want: never},
+		"bootstrap":                     {members: "a m n", want: bootstrapDelay},
+		"holders may be unreachable":    {members: "a:stranded m n", want: never},
+		"voters exited, selected last":  {members: "a:stranded b m n", hadVoters: true, want: 0},
+		"voters exited, selected first": {members: "m n o", hadVoters: true, want: recoveryDelay},
+		"voters exited, not selected":   {members: "a b c m", hadVoters: true, want: never},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			c := newCandidate()
+			c.isLeaving = test.isLeaving
+			if test.hadVoters {
+				c.observeVoters(3)
+			}
+			if got := c.run(test.members, never); got != test.want || c.IsSelected() != (got != never) {
+				t.Errorf("%s: promoted after %v (selected: %v), want %v", name, got, c.IsSelected(), test.want)
+			}
+		})
+	}
+}
+
+// The delay runs while the candidate stays selected, whoever else joins, and otherwise restarts.
+func TestPromotionNeedsUninterruptedSelection(t *testing.T) {
+	const lacking = "a:holder b:holder m"
+	for between, want := range map[string]time.Duration{lacking + " n": promotionDelay / 2, lacking + " n:holder": promotionDelay} {
+		bubble.Test(t, func(t *testing.T) {
+			c := newCandidate()
+			c.run(lacking, promotionDelay/4)
+			c.run(between, promotionDelay/4)
+			if got := c.run(lacking, never); got != want {
+				t.Errorf("after %q: promoted in %v, want %v", between, got, want)
+			}
+		})
+	}
+}
+
+func TestSuccessorInheritsSeat(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := newCandidate()
+		c.run("a:holder b:names-m c:holder m", never)
+		if got := c.gossip.Standing(); got != (gossip.Standing{Seat: "b"}) {
+			t.Errorf("standing: %+v", got)
+		}
+	})
+}
+
+// A node holds from its start if it is alone, or joins holders that need every candidate.
+func TestBegin(t *testing.T) {
+	for members, want := range map[string]bool{
+		"m": true, "a:holder m n": true, "m n": false, "a:holder m n o": false, "a:holder b:holder c:holder m": false,
+	} {
+		c := newCandidate()
+		c.Begin(c.gossip, parseMembers(members))
+		if got := !c.gossip.Standing().Candidate; got != want {
+			t.Errorf("%s: promoted %v, want %v", members, got, want)
+		}
+	}
+}
+
+// Holder m names its successor once a rollout wave has ended, and few other successions are under way.
+func TestSuccessorIsNamedAfterWave(t *testing.T) {
+	for name, test := range map[string]struct {
+		others   string
+		isLate   bool
+		joinsFor time.Duration
+		want     time.Duration
+	}{
+		"single leaver":       {others: "a:holder", want: quietPeriod},
+		"short of CPU":        {isLate: true, want: waveWait},
+		"another node drains": {others: "a:draining", want: waveWait},
+		"nodes join":          {joinsFor: 3 * time.Second, want: 3*time.Second + quietPeriod},
+		"nodes keep joining":  {joinsFor: never, want: maxQuietWait},
+		"second in line":      {others: "a:retiring n:retiring o:retiring", want: waveWait},
+		"third in line":       {others: "a:retiring b:retiring", want: never},
+		"two successions":     {others: "n:names-x o:names-y", want: never},
+	} {
+		var r retirement
+		var waited time.Duration
+		members := slices.Concat(parseMembers("z m:retiring"), parseMembers(test.others))
+		for ; waited < never; waited += quietPeriod / 4 {
+			if waited <= test.joinsFor {
+				members[0].Boot++
+			}
+			if r.mayNameSuccessor(time.Unix(0, 0).Add(waited), members, "m", test.isLate) {
+				break
+			}
+		}
+		if waited != test.want {
+			t.Errorf("%s: named after %v, want %v", name, waited, test.want)
+		}
+	}
+}
