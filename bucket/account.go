@@ -1,8 +1,6 @@
 package bucket
 
 import (
-	"crypto/sha256"
-	"encoding/binary"
 	"maps"
 	"slices"
 )
@@ -15,35 +13,10 @@ import (
 // branch.go). The oldest are coalesced, and then merge by maximum.
 const maxShares = 8
 
-// An accountID identifies a key's debt (consumed tokens) in a limit's period, even after the key
-// switches limits.
-type accountID [16]byte
-
-func accountOf(st *State) accountID {
-	key := st.Key
-	if !isParked(key) {
-		key = parkedKey(stemOf(key), &st.Limit)
-	}
-	sum := sha256.Sum256([]byte(key))
-	return accountID(sum[:len(accountID{})])
-}
-
 // hasAccount reports whether st is a quota or window, whose spend adds up across branches.
 func hasAccount(st *State) bool {
-	return !IsBookkeeping(st.Key) && st.Limit.Tokens == 0 && st.Limit.Window != Concurrency && st.Limit.Window != Sliding
-}
-
-const (
-	sharePrefixLen = 1 + len(accountID{})
-	shareKeyLen    = sharePrefixLen + 8 + 1
-)
-
-func isShare(key string) bool { return isInternal(key) && len(key) == shareKeyLen }
-
-// shareKey returns the key of one of a share's two records. The share is the '+' record's debt
-// minus the '-' record's.
-func shareKey(id accountID, branch uint64, sign byte) string {
-	return string(append(binary.BigEndian.AppendUint64(append([]byte{internalMark}, id[:]...), branch), sign))
+	l := &st.Limit
+	return kindOf(st.Key).rules().merge == mergeSum && l.Tokens == 0 && l.Window != Concurrency && l.Window != Sliding
 }
 
 // An account is a key's quota or window spend in one copy.
@@ -53,15 +26,15 @@ type account struct {
 	shares  map[uint64]int64 // by branch, excluding the current one
 }
 
-func (a *account) addShare(st *State) {
+func (a *account) addShare(share shareID, st *State) {
 	if slices.ContainsFunc(a.records, func(r State) bool { return r.Key == st.Key }) {
 		return // a partial copy can list a record twice
 	}
 	if a.shares == nil {
 		a.shares = map[uint64]int64{}
 	}
-	branch, debt := binary.BigEndian.Uint64([]byte(st.Key[sharePrefixLen:])), st.Debt
-	if st.Key[shareKeyLen-1] == '-' {
+	branch, debt := share.branch, st.Debt
+	if share.isNegative {
 		debt = -debt
 	}
 	a.records, a.shares[branch] = append(a.records, *st), a.shares[branch]+debt
@@ -107,11 +80,13 @@ type partitionCopy struct {
 func groupByAccount(states []State) *partitionCopy {
 	c := &partitionCopy{accounts: map[accountID]*account{}}
 	for i := range states {
-		switch st := &states[i]; {
-		case st.Key == branchKey:
+		st := &states[i]
+		switch rule := kindOf(st.Key).rules().merge; {
+		case rule == mergeBranch:
 			c.branch = decodeMetadata(*st).branch
-		case isShare(st.Key):
-			c.account(accountID([]byte(st.Key[1:]))).addShare(st)
+		case rule == mergeShare:
+			id, share := decodeShareKey(st.Key)
+			c.account(id).addShare(share, st)
 		case !hasAccount(st) || st.Debt <= 0:
 			c.others = append(c.others, *st)
 		default:
@@ -146,11 +121,9 @@ func (a *account) endBranch(id accountID, present, next uint64) []State {
 	maps.DeleteFunc(shares, func(_ uint64, share int64) bool { return share == 0 })
 	shares = coalesceShares(shares, coalesceCutoff(append(slices.Collect(maps.Keys(shares)), next)))
 	for _, branch := range slices.Sorted(maps.Keys(shares)) {
-		st := State{Key: shareKey(id, branch, '+'), Limit: a.debt.Limit, Debt: shares[branch], Left: a.debt.Left}
-		if st.Debt < 0 {
-			st.Key, st.Debt = shareKey(id, branch, '-'), -st.Debt
-		}
-		changes = append(changes, st)
+		amount := shares[branch]
+		key := shareKey(id, shareID{branch: branch, isNegative: amount < 0})
+		changes = append(changes, State{Key: key, Limit: a.debt.Limit, Debt: max(amount, -amount), Left: a.debt.Left})
 	}
 	return changes
 }

@@ -1,8 +1,6 @@
 package bucket
 
 import (
-	"crypto/sha256"
-	"encoding/base64"
 	"fmt"
 
 	"github.com/noriahq/noria/bucket/internal/steps"
@@ -104,18 +102,6 @@ func (s *Store) refundableUnits(now Instant, i int, r *record, p *limit.Plan) in
 		units -= p.Units(x.leases.lent)
 	}
 	return max(units, 0)
-}
-
-// GiveID returns the ID that deduplicates a Give with id, distinct from that of a Take.
-func GiveID(id string) string {
-	switch {
-	case id == "":
-		return ""
-	case len(id) < MaxID:
-		return "\x00" + id
-	}
-	sum := sha256.Sum256([]byte(id))
-	return "\x00#" + base64.RawURLEncoding.EncodeToString(sum[:])
 }
 
 // Drain takes as much of r.Cost as is available; Cost may exceed Burst. The Decision is allowed if

@@ -15,20 +15,9 @@ import (
 // shares, one per branch, and a merge takes the maximum of each, as in a counter CRDT. The current
 // branch's share is the remainder of the debt, so requests need not track it. A share is negative
 // if its branch refunded earlier tokens.
-//
-// Earlier shares and the branch number are ordinary records, so full copies include them. Their
-// keys are not UTF-8: no request can name them, and older releases skip them.
-//
-// An account is one key's debt and shares for one quota period. If the key has switched to a plan
-// (compiled limit) with another period, that debt is parked: saved under a separate key.
-
-// internalMark starts the keys of these records and of other partition metadata.
-const internalMark = 0xfd
 
 // Trunk is the first branch of buckets that had none.
 const Trunk = 1
-
-func isInternal(key string) bool { return len(key) > 1 && key[0] == internalMark }
 
 // branchOf returns the current branch, or 0.
 func (s *Store) branchOf(part int) uint64 {
@@ -98,7 +87,7 @@ func (s *Store) restoreAccount(now Instant, part int, id accountID, here *partit
 			continue
 		}
 		earlier += missing.Debt
-		if err := s.importAll(now, part, []State{missing}, s.shareImporter(st.Key, shareKey(id, branch, '+'))); err != nil {
+		if err := s.importAll(now, part, []State{missing}, s.shareImporter(st.Key, shareKey(id, shareID{branch: branch}))); err != nil {
 			return err
 		}
 	}
@@ -114,7 +103,7 @@ func (s *Store) restoreAccount(now Instant, part int, id accountID, here *partit
 func allowReturns(all []Reserved) []Reserved {
 	all = slices.Clone(all)
 	for i := range all {
-		if r := &all[i]; r.Limit.Tokens == 0 && r.Debt > 0 && !r.isHold() {
+		if r := &all[i]; r.Limit.Tokens == 0 && r.Debt > 0 && r.kind().rules().merge == mergeRound {
 			r.Debt = limit.MaxDebt
 		}
 	}
@@ -148,15 +137,15 @@ func (s *Store) shareImporter(key, share string) stateImporter {
 
 // debtKey returns the key, original or parked, that stores key's debt for the plan's period.
 func (s *Store) debtKey(now Instant, part int, key string, number planNumber) string {
-	owner, l := stemOrKey(key), s.plans.at(number).Limit()
+	owner, l := withoutPeriod(key), s.plans.at(number).Limit()
 	r := s.table.find(part, owner)
 	switch {
 	case r != nil && compatiblePlans(s.plans.at(r.plan()), s.plans.at(number)):
 		return owner
-	case isParked(key), r == nil && s.findParked(now, part, s.table.tagFor(part, key), key, number) == nil:
+	case kindOf(key).rules().scope == scopeOwner, r == nil && s.findParked(now, part, s.table.tagFor(part, key), key, number) == nil:
 		return key
 	}
-	return parkedKey(stemOf(key), &l)
+	return parkedKey(key, &l)
 }
 
 // addDebt charges key's record, whose plan must be compatible, and returns the number of records
@@ -169,7 +158,7 @@ func (s *Store) addDebt(now Instant, part int, key string, number planNumber, de
 	s.extras.refresh(now, s.table.shardIndex(part), r)
 	r.bucket.Charge(now, s.plans.at(r.plan()), debt)
 	s.closer.watch(part, r)
-	if !isShare(key) { // a share must not reach a replica without its key: see Lineage
+	if kindOf(key).rules().merge != mergeShare { // a share must not reach a replica without its key: see Lineage
 		s.tracker.markChanged(part, r, 0)
 	}
 	return added

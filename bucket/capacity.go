@@ -18,7 +18,7 @@ type capacity struct {
 	limitKeys int64
 	keys      atomic.Int64
 	quotas    atomic.Int64 // see isQuota
-	internal  atomic.Int64 // see isExempt
+	internal  atomic.Int64 // records with countNever
 	perLimit  limitSketch  // last, because it is large
 }
 
@@ -27,9 +27,6 @@ type capacity struct {
 func (cp *capacity) makeRoom(n int64) bool {
 	return addUpTo(&cp.keys, n, cp.maxKeys+min(cp.internal.Load(), math.MaxInt64-cp.maxKeys))
 }
-
-// isExempt reports whether key is exempt from eviction and MaxKeys.
-func isExempt(key string) bool { return isInternal(key) || isClosing(key) }
 
 func (cp *capacity) makeInternalRoom() { cp.keys.Add(1) }
 
@@ -41,7 +38,7 @@ func (cp *capacity) errNoRoom() error {
 
 func (cp *capacity) countQuota(number planNumber, key string, n int64) {
 	switch {
-	case isExempt(key):
+	case kindOf(key).rules().count == countNever:
 		cp.internal.Add(n)
 	case isQuota(cp.plans.at(number).Limit(), key):
 		cp.quotas.Add(n)
@@ -124,10 +121,10 @@ const gubernatorNames = 256
 // hashName hashes the limit name, the first part of keys from transport/middleware.Key and
 // bucket/policy. It returns 0 for other keys.
 func (cp *capacity) hashName(key string) uint64 {
-	if isExempt(key) { // internal records must not count among the unnamed keys of their limit
-		return maphash.Comparable(cp.seed, internalMark)
+	if kindOf(key).rules().count == countNever { // internal records must not count among the unnamed keys of their limit
+		return maphash.Comparable(cp.seed, countNever)
 	}
-	key = stemOrKey(key)
+	key = ownerOf(key)
 	if rest, ok := strings.CutPrefix(key, gubernatorKeys); ok {
 		_, rest, _ = strings.Cut(rest, "/") // after the algorithm
 		name, _, _ := cutPart(rest)

@@ -156,7 +156,7 @@ func (s *Store) Arrived(c *Change) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	for i := range c.Reserved {
-		if r := &c.Reserved[i]; !r.isHold() {
+		if r := &c.Reserved[i]; r.kind() != kindHold {
 			s.reservations.confirm(c.Partition, r, c.Version)
 		} else if h, ok := decodeHold(r); ok {
 			s.refunds.ackHold(c.Partition, &h)
@@ -179,7 +179,7 @@ func (s *Store) Retell(c *Change) {
 		}
 	}
 	for i := range c.Reserved {
-		if r := &c.Reserved[i]; !r.isHold() {
+		if r := &c.Reserved[i]; r.kind() != kindHold {
 			s.reservations.requeue(c.Partition, c.Key, r.ID)
 		} else if h, ok := decodeHold(r); ok {
 			s.refunds.requeueHold(c.Partition, &h)

@@ -21,7 +21,7 @@ import (
 //   - A duplicate request outside any attempt finalizes the charge.
 //   - An attempt that keeps its holds for HoldFor has succeeded. So success needs no message, and a
 //     crash in mid-check refunds nothing.
-//   - Charges move with their partition, and holds on Sync charges are replicated: see holdstate.go.
+//   - Charges move with their partition, and holds on Sync charges are replicated: see holds.go.
 
 // HoldFor is the minimum time for which an attempt can refund its charges.
 const HoldFor = 10 * time.Second

@@ -1,10 +1,8 @@
 package bucket
 
 import (
-	"encoding/binary"
 	"math"
 	"strings"
-	"time"
 
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/limit"
@@ -14,38 +12,16 @@ import (
 // after the next period. Unsettled reservations are copied there, so a late settlement refunds the
 // period that reserved, and charges any excess to the current one.
 //
-// A closing record is a parked record (saved debt, see parked.go) keyed by closingMark, the
-// period's end and the original key, whose tag (index hash) it shares. Replication, handoffs,
-// merges and snapshots treat it as ordinary, and older releases carry it unused.
-//
 // Each store closes its own copy of a partition before first changing or exporting it in the new
 // period. The holder also replicates the result, marked as lowered so that it overwrites a lagging
 // replica. Period boundaries come from the plan (compiled limit).
-
-const (
-	closingMark      = 0xfc
-	closingPrefixLen = parkedPrefixLen + 1 + 8 // bytes before the owner's key
-)
-
-func isClosing(key string) bool {
-	return len(key) > closingPrefixLen && key[0] == parkedMark && key[parkedPrefixLen] == closingMark
-}
-
-// closingKey accepts a parked key too.
-func closingKey(key string, l Limit, end time.Time) string {
-	return parkedKey(string(binary.BigEndian.AppendUint64([]byte{closingMark}, uint64(end.Unix())))+stemOrKey(key), &l)
-}
-
-func closingEnd(key string) time.Time {
-	return time.Unix(int64(binary.BigEndian.Uint64([]byte(key[parkedPrefixLen+1:closingPrefixLen]))), 0).UTC()
-}
 
 // needsClosing reports whether key's debt moves to a closing record. It is inlined to keep rate checks fast.
 func needsClosing(p *limit.Plan, key string) bool { return p.HasWindows() && isCalendarBudget(p, key) }
 
 func isCalendarBudget(p *limit.Plan, key string) bool {
-	key = stemOrKey(key)
-	return keyparts.IsMoney(key) && len(key) <= MaxKey-closingPrefixLen && p.Limit().Window != Fixed
+	key = withoutPeriod(key)
+	return keyparts.IsMoney(key) && len(key) <= maxClosingOwner && p.Limit().Window != Fixed
 }
 
 const neverDue = Instant(math.MaxInt64)
@@ -106,7 +82,7 @@ func (c *closer) closePartition(now Instant, part int) {
 			s.tracker.markChanged(part, r, lowered)
 		case !r.bucket.Full(now, plan):
 			c.watch(part, r)
-		case isShare(r.key()):
+		case kindOf(r.key()) == kindShare:
 			shares = append(shares, strings.Clone(r.key()))
 		case needsClosing(plan, r.key()):
 			budgets = append(budgets, strings.Clone(r.key()))
@@ -138,13 +114,14 @@ func (c *closer) closeShares(now Instant, part int, shares []string) {
 	t, successors := &c.s.table, map[accountID]accountID{}
 	for _, r := range t.shardOf(part).recordsOf(t.numberOf(part), t.width) {
 		if c.isPrevious(now, r) {
-			owner := State{Key: r.key()[closingPrefixLen:], Limit: c.s.plans.at(r.plan()).Limit()}
+			owner := State{Key: ownerOf(r.key()), Limit: c.s.plans.at(r.plan()).Limit()}
 			successors[accountOf(&owner)] = accountOf(&State{Key: r.key()})
 		}
 	}
 	for _, key := range shares {
-		if id, ok := successors[accountID([]byte(key[1:]))]; ok {
-			c.carryOver(now, part, key, key[:1]+string(id[:])+key[sharePrefixLen:])
+		id, share := decodeShareKey(key)
+		if successor, ok := successors[id]; ok {
+			c.carryOver(now, part, key, shareKey(successor, share))
 		}
 	}
 }
@@ -166,7 +143,8 @@ func (c *closer) carryOver(now Instant, part int, from, to string) *record {
 // isPrevious reports whether r is a closing record with spend for the previous period.
 func (c *closer) isPrevious(now Instant, r *record) bool {
 	plan := c.s.plans.at(r.plan())
-	return isClosing(r.key()) && !r.bucket.Full(now, plan) && closingEnd(r.key()).Equal(plan.WindowStart(now))
+	return kindOf(r.key()).rules().list == listAsPrevious && !r.bucket.Full(now, plan) &&
+		closingEnd(r.key()).Equal(plan.WindowStart(now))
 }
 
 // closedInTransit returns st's closing record if its period has ended here but had not at the sender.

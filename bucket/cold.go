@@ -96,7 +96,7 @@ func (s *Store) newBucket(now Instant, part int, p *limit.Plan, start ColdStart)
 
 // isCold reports whether r's key could start empty if it had no record.
 func (s *Store) isCold(now Instant, i int, r *record) bool {
-	if !s.cold.hasAny.Load() || isParked(r.key()) || isInternal(r.key()) {
+	if !s.cold.hasAny.Load() || kindOf(r.key()).rules().scope != scopeRequest {
 		return false
 	}
 	return s.newBucket(now, s.table.partitionOf(i, r), s.plans.at(r.plan()), Empty) != (limit.Bucket{})

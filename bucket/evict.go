@@ -169,7 +169,7 @@ func (s *Store) sampleShard(now Instant, i int, visit uint64, ofQuotas, isImport
 		}
 		r := sh.record(e.at)
 		plan := s.plans.at(r.plan())
-		if isQuota(plan.Limit(), r.key()) != ofQuotas || isExempt(r.key()) {
+		if isQuota(plan.Limit(), r.key()) != ofQuotas || kindOf(r.key()).rules().evict == evictNever {
 			continue
 		}
 		s.extras.refresh(now, i, r)

@@ -132,12 +132,14 @@ func (f *finder) searchShard(i int) uint32 {
 		}
 	}
 	sh.each(func(r *record) {
-		if !sh.isFrozen(tagPartition(r.tag, s.table.width)) && !isInternal(r.key()) &&
-			(!isParked(r.key()) || s.representsOwner(f.now, i, r)) {
+		if sh.isFrozen(tagPartition(r.tag, s.table.width)) {
+			return
+		}
+		if rule := kindOf(r.key()).rules().list; rule == listByKey || rule == listByOwner && s.representsOwner(f.now, i, r) {
 			if s.extras.hasHistory(i, r) {
 				s.extras.refresh(f.now, i, r)
 			}
-			f.offer(stemOrKey(r.key()), s.plans.at(r.plan()), r.bucket, s.extras.isBanned(i, r))
+			f.offer(ownerOf(r.key()), s.plans.at(r.plan()), r.bucket, s.extras.isBanned(i, r))
 		}
 	})
 	s.reservations.eachKeyWithSlots(f.now, i, func(key string, plan *limit.Plan, b limit.Bucket) { f.offer(key, plan, b, false) })

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"math/rand/v2"
 	"slices"
+	"time"
 
+	"github.com/noriahq/noria/bucket/internal/steps"
 	"github.com/noriahq/noria/bucket/limit"
 )
 
@@ -12,6 +14,22 @@ import (
 // still roll back after a failover. A charge's name identifies it across nodes, and its round
 // distinguishes reservations that reuse a request ID. Refunds are in units, the token fractions of
 // a plan (compiled limit).
+
+// A holdState is a hold as stores exchange it. A Sync charge replicates together with its holds,
+// and a refund with the last release.
+type holdState struct {
+	key     string
+	name    uint64 // of the charge
+	attempt Attempt
+	cost    int64         // tokens
+	round   uint64        // of the request's reservation, 0 for none
+	left    time.Duration // until the attempt counts as successful
+	take    steps.TakeID  // under a sliding window
+
+	isFinal, isReleased bool
+	refundedUnits       int64 // if isReleased
+	refundable, debt    int64 // otherwise the maximum refund and the bucket's consumption, in units
+}
 
 // A holdChange is an unacknowledged change to a hold, an attempt's right to refund a charge (see
 // charges.go). Every message about the bucket repeats it, because any may be the last before a

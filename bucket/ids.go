@@ -1,7 +1,6 @@
 package bucket
 
 import (
-	"crypto/rand"
 	"fmt"
 	"slices"
 	"strings"
@@ -23,17 +22,6 @@ type Remembered struct {
 
 // CostIDShare is the number of other IDs for which a Store remembers one ID of NewCostID.
 const CostIDShare = 4
-
-// costMark prefixes NewCostID's IDs. Older releases treat them as ordinary IDs.
-const costMark = "\x01"
-
-// NewCostID returns an ID for reporting an incurred cost, which a node retries until a holder
-// responds. Retries arrive soon, so these IDs have a smaller, separate cache. A retry is
-// deduplicated within IDAge and MaxIDs / CostIDShare other costs: by default, 16 seconds at 1,000
-// costs per second.
-func NewCostID() string { return costMark + rand.Text() }
-
-func isCostID(id string) bool { return strings.HasPrefix(id, costMark) }
 
 // ExportIDs returns a partition's cached request IDs, oldest first, with cost IDs before the
 // others. The partition may be frozen (not served here).

@@ -3,7 +3,6 @@ package bucket
 import (
 	"time"
 
-	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/limit"
 )
 
@@ -71,7 +70,7 @@ const MaxOverdraft = limit.MaxOverdraft
 // IsBookkeeping reports whether key stores a gateway record, such as a background response's usage.
 // Such buckets limit nobody, are never shared, and are excluded from decision counts and hot key
 // lists.
-func IsBookkeeping(key string) bool { return keyparts.IsReserved(key) || isInternal(key) }
+func IsBookkeeping(key string) bool { return kindOf(key).rules().isBookkeeping }
 
 // CheckKey returns nil if key is 1 to MaxKey bytes of UTF-8, and an error that wraps ErrKey if not.
 func CheckKey(key string) error { return limit.CheckKey(key) }

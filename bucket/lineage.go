@@ -10,10 +10,10 @@ import (
 //
 // It is valid until the partition branches or merges, and is safe for concurrent use.
 type Lineage struct {
-	store    *Store
-	part     int
-	branch   uint64
-	suffixes []string // of the keys of all shares, after the hash of key and period
+	store  *Store
+	part   int
+	branch uint64
+	shares []shareID // of all accounts, in key order
 }
 
 // Lineage returns the Lineage of partition part, or nil if it has no branch. It visits all keys of the partition.
@@ -26,11 +26,14 @@ func (s *Store) Lineage(part int) *Lineage {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	for _, r := range sh.recordsOf(s.table.numberOf(part), s.table.width) {
-		if key := r.key(); isShare(key) && !slices.Contains(l.suffixes, key[sharePrefixLen:]) {
-			l.suffixes = append(l.suffixes, strings.Clone(key[sharePrefixLen:]))
+		if kindOf(r.key()).rules().merge != mergeShare {
+			continue
+		}
+		if _, share := decodeShareKey(r.key()); !slices.Contains(l.shares, share) {
+			l.shares = append(l.shares, share)
 		}
 	}
-	slices.Sort(l.suffixes)
+	slices.SortFunc(l.shares, func(a, b shareID) int { return strings.Compare(shareKey(accountID{}, a), shareKey(accountID{}, b)) })
 	return l
 }
 
@@ -40,12 +43,12 @@ func (l *Lineage) Branch() State { return encodeBranch(l.branch) }
 // Shares returns the records of st.Key's spend in earlier branches, one share per branch. Most keys
 // have none.
 func (l *Lineage) Shares(now Instant, st *State) (records []State) {
-	if len(l.suffixes) == 0 || !hasAccount(st) {
+	if len(l.shares) == 0 || !hasAccount(st) {
 		return nil
 	}
-	prefix := shareKey(accountOf(st), 0, '+')[:sharePrefixLen]
-	for _, suffix := range l.suffixes {
-		if record, ok := l.store.State(now, l.part, prefix+suffix); ok {
+	id := accountOf(st)
+	for _, share := range l.shares {
+		if record, ok := l.store.State(now, l.part, shareKey(id, share)); ok {
 			records = append(records, record)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // A hold is a handle for refunding a charge, a tag is a key's hash in the shard index, and a plan
-// is a compiled limit. A store does not serve its frozen partitions. stemOrKey maps the record of a
+// is a compiled limit. A store does not serve its frozen partitions. ownerOf maps the record of a
 // key's spend under a former limit back to that key.
 
 func machineLimits() []Limit {
@@ -106,7 +106,7 @@ func newMachine(t rapid.TB, seed maphash.Seed, keys []string) *machine {
 	return m
 }
 
-func partOf(key string) int { return len(stemOrKey(key)) % machineParts }
+func partOf(key string) int { return len(ownerOf(key)) % machineParts }
 
 // timeAt returns the machine's time on a store's clock. It is never before a time that the store has seen.
 func (m *machine) timeAt(store int) Instant { return m.now + m.offsets[store] }

@@ -165,7 +165,7 @@ func (m *machine) importStates(t *rapid.T, part int, states []State, whole bool)
 		}
 		m.ref.park(m.now, st.Key, st.Limit)
 		m.ref.buckets[st.Key] = b
-		m.ref.mergeParked(m.now, stemOrKey(st.Key))
+		m.ref.mergeParked(m.now, ownerOf(st.Key))
 	}
 }
 

@@ -340,7 +340,7 @@ func (s *Store) addState(now Instant, part int, number planNumber, st *State, b 
 	if s.capacity.checkQuotaRoom(number, st.Key) != nil || !s.capacity.makeRoom(1) {
 		return false
 	}
-	if isParked(st.Key) {
+	if kindOf(st.Key).rules().scope == scopeOwner {
 		s.boundParked(now, part, st.Key)
 	}
 	r := s.addRecord(now, part, s.table.tagFor(part, st.Key), st.Key, number, b)

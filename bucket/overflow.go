@@ -28,7 +28,7 @@ func (tx *txn) overflows(i int) bool {
 		return false
 	}
 	item := &tx.items[i]
-	if tx.s.plans.at(item.plan).HasSlots() || IsBookkeeping(item.Request.Key) {
+	if tx.s.plans.at(item.plan).HasSlots() || kindOf(item.Request.Key).rules().count != countPerLimit {
 		return false
 	}
 	id := tx.limitIDOf(i)

@@ -2,9 +2,6 @@ package bucket
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/binary"
-	"hash/fnv"
 	"slices"
 	"strings"
 	"time"
@@ -12,25 +9,15 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// A key that switches from a quota or window to another period parks (saves) its debt (consumed
-// tokens), and resumes it on return: see "Another period" in package limit. The parked debt is an
-// ordinary record, so sweeps, replication, handoffs and snapshots need no special code. Its key is
-// parkedMark, a hash of the period, and the stem of the owning key.
+// A key that switches from a quota or window to another period parks its debt, and resumes it on
+// return: see "Another period" in package limit. A period is a quota or window regardless of its
+// amount, such as "per month in UTC".
 //
-// That key is not UTF-8, so no request can name it and older releases skip it. It shares the stem's
-// tag, so looking up a new key already loads its parked index entries.
-//
-// The stem is that key itself, or its hash if it is too long. A tag is a key's hash in the shard
-// index, and a plan is a compiled limit. A period is a quota or window regardless of its amount,
-// such as "per month in UTC".
+// A parked record shares its owner's tag, so looking up a new key already loads the index entries
+// of its parked records.
 
-const (
-	parkedMark      = 0xff
-	parkedPrefixLen = 1 + 8 // bytes before the stem
-
-	// maxParked bounds a key's parked records. Beyond it, the first to expire is evicted.
-	maxParked = 16
-)
+// maxParked bounds a key's parked records. Beyond it, the first to expire is evicted.
+const maxParked = 16
 
 // hasPeriod reports whether p's buckets keep their debt until a window ends, or forever.
 func hasPeriod(p *limit.Plan) bool {
@@ -47,39 +34,6 @@ func periodOf(p *limit.Plan) Limit {
 // quotas or windows that differ only in amount.
 func compatiblePlans(a, b *limit.Plan) bool {
 	return a == b || hasPeriod(a) && periodOf(a) == periodOf(b)
-}
-
-func isParked(key string) bool { return len(key) > parkedPrefixLen && key[0] == parkedMark }
-
-// stemOf returns the owning key, or its hash if it is too long.
-func stemOf(owner string) string {
-	if len(owner) <= MaxKey-parkedPrefixLen {
-		return owner
-	}
-	sum := sha256.Sum256([]byte(owner))
-	return "\xfe" + string(sum[:])
-}
-
-func stemOrKey(key string) string {
-	if isParked(key) {
-		return key[parkedPrefixLen:]
-	}
-	return key
-}
-
-// parkedKey is the same on all nodes.
-func parkedKey(stem string, l *Limit) string {
-	h := fnv.New64a()
-	h.Write(append(binary.BigEndian.AppendUint64([]byte{byte(l.Window)}, uint64(l.Per)), l.Zone...))
-	return string(h.Sum([]byte{parkedMark})) + stem
-}
-
-// checkStoredKey is like CheckKey, but accepts parked and internal keys.
-func checkStoredKey(key string, l *Limit) error {
-	if len(key) <= MaxKey && l.Tokens == 0 && (isInternal(key) || isParked(key) && key == parkedKey(key[parkedPrefixLen:], l)) {
-		return nil
-	}
-	return CheckKey(key)
 }
 
 // Parked returns key's spend under quotas and windows that it has switched away from, one Change
@@ -119,7 +73,7 @@ func (s *Store) findParked(now Instant, part int, tag uint32, key string, number
 // representsOwner reports whether listings show p under its owning key. A key without a record is
 // listed once, through its first parked record with debt.
 func (s *Store) representsOwner(now Instant, i int, p *record) bool {
-	owner, tag := stemOrKey(p.key()), p.entryTag()
+	owner, tag := ownerOf(p.key()), p.entryTag()
 	if CheckKey(owner) != nil || s.table.shards[i].find(tag, owner) != nil { // a stem that is a hash is no key
 		return false
 	}
@@ -155,7 +109,7 @@ func (s *Store) parkIfLeaving(now Instant, part int, r *record, number planNumbe
 func (s *Store) park(now Instant, part int, r *record) *record {
 	i, number, b, tag, owner := s.table.shardIndex(part), r.plan(), r.bucket, r.entryTag(), strings.Clone(r.key())
 	l := s.plans.at(number).Limit()
-	key := parkedKey(stemOf(owner), &l)
+	key := parkedKey(owner, &l)
 	p := s.table.find(part, key)
 	if p == nil {
 		s.boundParked(now, part, key)
@@ -177,7 +131,7 @@ func (s *Store) park(now Instant, part int, r *record) *record {
 
 // boundParked enforces maxParked before key is added.
 func (s *Store) boundParked(now Instant, part int, key string) {
-	parked := s.table.parkedOf(part, s.table.tagFor(part, key), key[parkedPrefixLen:])
+	parked := s.table.parkedOf(part, s.table.tagFor(part, key), withoutPeriod(key))
 	if len(parked) < maxParked {
 		return
 	}
@@ -228,7 +182,7 @@ func (s *Store) dropParked(part int, p *record) {
 // dropResumed drops a replica's parked debt for the period that the holder has key in. The replica
 // may have missed its removal, which would undo a reset or refund after a failover.
 func (s *Store) dropResumed(now Instant, part int, key string, number planNumber) {
-	if isParked(key) {
+	if kindOf(key).rules().scope == scopeOwner {
 		return
 	}
 	if p := s.findParked(now, part, s.table.tagFor(part, key), key, number); p != nil {
@@ -240,7 +194,7 @@ func (s *Store) dropResumed(now Instant, part int, key string, number planNumber
 // larger debt counts. A hashed stem cannot be resolved, so its debt stays parked until the key
 // leaves the period and returns.
 func (s *Store) mergeParked(now Instant, part int, key string) {
-	key = stemOrKey(key)
+	key = withoutPeriod(key)
 	tag := s.table.tagFor(part, key)
 	r := s.table.shardOf(part).find(tag, key)
 	if r == nil {

@@ -49,7 +49,7 @@ func TestReservationWithoutCopy(t *testing.T) {
 	}
 	other.take(Request{Key: "bob", Limit: MustParseLimit("1000/s"), Cost: 1})
 	for _, r := range other.holder.ExportReserved(0, 0) {
-		if isParked(r.Key) {
+		if r.kind() == kindReservationCopy {
 			p.must(p.holder.ImportReserved(0, 0, []Reserved{r}))
 		}
 	}

@@ -41,7 +41,7 @@ func (c *closer) scanShard(now Instant, i int, prefix string, searched []byte) m
 	}
 	t.shards[i].each(func(r *record) {
 		part := t.partitionOf(i, r)
-		if !c.isPrevious(now, r) || t.isFrozen(part) || !strings.HasPrefix(r.key()[closingPrefixLen:], prefix) {
+		if !c.isPrevious(now, r) || t.isFrozen(part) || !strings.HasPrefix(ownerOf(r.key()), prefix) {
 			return
 		}
 		one := c.describe(now, part, r)
@@ -56,7 +56,7 @@ func (c *closer) scanShard(now Instant, i int, prefix string, searched []byte) m
 func (c *closer) describe(now Instant, part int, r *record) Closing {
 	rs, plan := &c.s.reservations, c.s.plans.at(r.plan())
 	one := Closing{
-		Partition: part, Key: strings.Clone(r.key()[closingPrefixLen:]), Limit: plan.Limit(),
+		Partition: part, Key: strings.Clone(ownerOf(r.key())), Limit: plan.Limit(),
 		Start: plan.PreviousWindowStart(now), End: closingEnd(r.key()), Unknown: c.s.lossOf(part).Term > 0,
 	}
 	if copies := rs.ofKey(now, part, r.key()); copies != nil {

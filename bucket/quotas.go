@@ -21,10 +21,10 @@ const (
 
 var errQuotaRoom = errors.New("no room for a new key under a quota")
 
-// isQuota reports whether a bucket is evicted as a quota. Bookkeeping records (see IsBookkeeping)
-// are not, because their users detect a loss.
+// isQuota reports whether a bucket is evicted as a quota.
 func isQuota(l Limit, key string) bool {
-	return l.Tokens == 0 && l.Window != Concurrency && (l.Window != Fixed || l.Per >= quotaWindow) && !IsBookkeeping(key) && !isClosing(key)
+	return l.Tokens == 0 && l.Window != Concurrency && (l.Window != Fixed || l.Per >= quotaWindow) &&
+		kindOf(key).rules().evict == evictByLimit
 }
 
 // checkNewQuota is checkQuotaRoom for a key that may exist. It requires the shard lock.

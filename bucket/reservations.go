@@ -112,14 +112,14 @@ func (c *reservationCounts) makeExtraRoom(key string, state reservationState) bo
 	if state == expired {
 		return addUpTo(&c.expired, 1, c.maxActive*importFactor)
 	}
-	if isParked(key) {
+	if reservationKind(key).rules().count == countAsCopy {
 		return addUpTo(&c.copies, 1, c.maxActive*maxParked)
 	}
 	return c.makeRoom(1, c.maxActive*importFactor)
 }
 
 func (c *reservationCounts) release(key string) {
-	if isParked(key) {
+	if reservationKind(key).rules().count == countAsCopy {
 		c.copies.Add(-1)
 	} else {
 		c.active.Add(-1)

@@ -85,17 +85,17 @@ func (s *Store) importAllReserved(now Instant, part int, all []Reserved, isRepli
 }
 
 func (r *Reserved) check() error {
-	if r.Cost < 1 || r.Cost > MaxQuota || r.Charged < 0 || r.Charged > MaxQuota || r.Round == 0 || r.Limit.Queue != 0 && !r.isHold() {
+	if r.Cost < 1 || r.Cost > MaxQuota || r.Charged < 0 || r.Charged > MaxQuota || r.Round == 0 || r.Limit.Queue != 0 && r.kind() != kindHold {
 		return fmt.Errorf("%w: cost %d, charged %d, round %d under %q", ErrReserve, r.Cost, r.Charged, r.Round, r.Limit)
 	}
-	if isParked(r.Key) && !r.isHold() {
+	if r.kind().rules().scope == scopeOwner {
 		return cmp.Or(limit.CheckID(r.ID), checkStoredKey(r.Key, &r.Limit))
 	}
 	return (&Settlement{Key: r.Key, ID: r.ID}).Check()
 }
 
 func (r *Reserved) isPastRetention() bool {
-	if r.Settled || r.Undone || r.isHold() || r.Limit.Window == Concurrency {
+	if r.Settled || r.Undone || r.kind() == kindHold || r.Limit.Window == Concurrency {
 		return r.Left <= 0
 	}
 	return r.Left <= -SettleGrace
@@ -119,7 +119,7 @@ func (s *Store) importReserved(now Instant, part int, r *Reserved, isReplica boo
 	defer sh.mu.Unlock()
 	s.closer.closeDue(now, part)
 	now = max(now, s.minTime[i])
-	if r.isHold() {
+	if r.kind().rules().merge == mergeHold {
 		if h, ok := decodeHold(r); ok {
 			s.refunds.importHold(now, part, plan, &h)
 		}

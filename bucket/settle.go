@@ -140,7 +140,7 @@ func (s *Store) settleCopies(now Instant, part int, st *Settlement) {
 	for _, copied := range s.reservations.copiesOf(now, part, st.Key, st.ID) {
 		parked := *st
 		parked.Key = copied.perKey.key.key
-		if isClosing(parked.Key) {
+		if kindOf(parked.Key) == kindClosing {
 			parked.Cost = min(st.Cost, copied.cost) // the current period has paid the excess
 		}
 		s.applySettlement(now, part, copied, &parked) // the record exists, so it needs no room

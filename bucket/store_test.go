@@ -13,7 +13,7 @@ import (
 
 // Random actions must affect the stores and the reference alike (see machine). "hold" makes a
 // refundable charge, and "freeze, hold" stops and resumes serving a partition. Debt is consumed
-// tokens, and stemOrKey maps a key's saved spend under former limits back to that key.
+// tokens, and ownerOf maps a key's saved spend under former limits back to that key.
 func TestStoreMatchesReferenceModel(t *testing.T) {
 	testtier.SkipUnderRace(t)
 	seed := maphash.MakeSeed()
@@ -47,7 +47,7 @@ func TestStoreMatchesReferenceModel(t *testing.T) {
 					t.Fatal(err)
 				}
 				for at, b := range m.ref.buckets {
-					if stemOrKey(at) == key {
+					if ownerOf(at) == key {
 						m.ref.buckets[at] = m.ref.newBucket(b.limit)
 					}
 				}

@@ -44,14 +44,8 @@ func (t *table) partitionOf(i int, r *record) int {
 	return i<<t.width | int(tagPartition(r.tag, t.width))
 }
 
-// tagFor returns key's index tag. Records that save a key's spend under former limits (parked) or
-// periods (closing) share its tag.
-func (t *table) tagFor(part int, key string) uint32 {
-	if isClosing(key) {
-		return t.requestTag(part, key[closingPrefixLen:])
-	}
-	return t.requestTag(part, stemOrKey(key))
-}
+// tagFor returns key's index tag. A record with an owner shares the owner's tag.
+func (t *table) tagFor(part int, key string) uint32 { return t.requestTag(part, ownerOf(key)) }
 
 // requestTag is tagFor for an unvalidated request key. It never leads to parked records.
 func (t *table) requestTag(part int, key string) uint32 {
@@ -101,9 +95,9 @@ func (t *table) attachedTo(part int, tag uint32, key string, selects func(closin
 	}
 	for i := probeStart(tag, len(sh.index)); sh.index[i].tag != 0; {
 		if e := sh.index[i]; e.tag == tag {
-			if r := sh.record(e.at); isParked(r.key()) && r.key()[parkedPrefixLen:] == stem {
+			if r := sh.record(e.at); hasOwner(r.key()) && withoutPeriod(r.key()) == stem {
 				parked = append(parked, r)
-			} else if selects != nil && isClosing(r.key()) && r.key()[closingPrefixLen:] == key && selects(r) {
+			} else if selects != nil && kindOf(r.key()) == kindClosing && ownerOf(r.key()) == key && selects(r) {
 				parked = append(parked, r)
 			}
 		}

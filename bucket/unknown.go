@@ -71,6 +71,17 @@ func (s *Store) UnknownPartitions() []int {
 
 // The methods below require the shard lock.
 
+// lossOf returns the Loss from SetUnknown, or zero.
+func (s *Store) lossOf(part int) Loss {
+	number := func(key string) uint64 {
+		if r := s.table.find(part, key); r != nil {
+			return uint64(r.bucket.Debt())
+		}
+		return 0
+	}
+	return Loss{Term: number(lossTermKey), Round: number(lossRoundKey)}
+}
+
 func (s *Store) mayBeUnknown(r *Request) bool { return r.ColdStart == Empty && s.cold.hasAny.Load() }
 
 // rejectUnknown sets *d and returns true if r's spend is unknown.
