@@ -52,6 +52,10 @@ const (
 	maxClosingOwner = MaxKey - closingPrefixLen // bytes; a longer key gets no closing record
 )
 
+// hasMarker reports whether key starts with a marker. It protects internal records where CheckKey
+// is skipped.
+func hasMarker(key string) bool { return key != "" && key[0] >= closingMark[0] }
+
 // kindOf returns the kind of the State with that key. A malformed key counts as kindBucket, so
 // CheckKey rejects it. kindOf is inlined, and the first byte decides for most keys.
 func kindOf(key string) recordKind {

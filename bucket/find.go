@@ -185,11 +185,14 @@ type Level struct {
 }
 
 // Level returns what the next request for key would find under l, whatever its previous limit. It
-// changes nothing. It returns ErrMoved if the partition is not held here, and Take's errors about
-// l.
+// changes nothing. It returns ErrMoved if the partition is not held here, ErrKey for an internal
+// record, and Take's errors about l.
 func (s *Store) Level(now Instant, part int, key string, l Limit) (Level, error) {
 	if !s.table.hasPartition(part) {
 		return Level{}, ErrMoved
+	}
+	if hasMarker(key) {
+		return Level{}, CheckKey(key)
 	}
 	if l.Window == DenyAll {
 		return Level{}, l.Validate()

@@ -233,3 +233,35 @@ func FuzzStoredKey(f *testing.F) {
 		}
 	})
 }
+
+// The fast paths skip validation for a key that has a record, which must not apply to internal ones.
+func TestRequestsCannotNameRecords(t *testing.T) {
+	const now = endOfDayOne
+	s := storeWithAllKinds(t)
+	for _, st := range s.Export(now, 0) {
+		if CheckKey(st.Key) == nil {
+			continue
+		}
+		r := &Request{Key: st.Key, Limit: st.Limit, Cost: 1}
+		errs := map[string]error{}
+		_, errs["Take"] = s.Take(now, 0, r)
+		_, errs["TakeAll"] = s.TakeAll(now, []Item{{Request: r}}, false)
+		_, _, errs["Give"] = s.Give(now, 0, r)
+		_, _, errs["Drain"] = s.Drain(now, 0, r)
+		_, errs["Lend"] = s.Lend(now, 0, r, &Lending{})
+		_, errs["Level"] = s.Level(now, 0, r.Key, r.Limit)
+		_, errs["Settle"] = s.Settle(now, 0, &Settlement{Key: r.Key, ID: "call"})
+		errs["Charge"] = s.Charge(now, 0, r)
+		errs["Overdraw"] = s.Overdraw(now, 0, r)
+		errs["Block"] = s.Block(now, 0, r, time.Minute)
+		errs["Reset"] = s.Reset(0, r.Key)
+		for method, err := range errs {
+			if !errors.Is(err, ErrKey) {
+				t.Errorf("%s of %q: error %v, want ErrKey", method, r.Key, err)
+			}
+		}
+		if got, _ := s.State(now, 0, st.Key); got != st {
+			t.Errorf("record %q has debt %d, want %d", st.Key, got.Debt, st.Debt)
+		}
+	}
+}

@@ -200,11 +200,15 @@ func (s *Store) lockHeld(now Instant, part int) (*shard, Instant, error) {
 }
 
 // Reset fills key's bucket, lifts its ban, clears its ban count, frees its slots, and clears its
-// spend under former limits. It returns ErrMoved if the partition is not held here. A key that
-// starts empty (see SetCold) can be reset only after it has requested tokens.
+// spend under former limits. It returns ErrMoved if the partition is not held here, and ErrKey for
+// an internal record. A key that starts empty (see SetCold) can be reset only after it has
+// requested tokens.
 //
 // Reset does not know the time, so call State first to keep a just-ended period for ScanPrevious.
 func (s *Store) Reset(part int, key string) error {
+	if hasMarker(key) {
+		return CheckKey(key)
+	}
 	if !s.table.hasPartition(part) {
 		return ErrMoved
 	}

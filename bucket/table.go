@@ -47,7 +47,7 @@ func (t *table) partitionOf(i int, r *record) int {
 // tagFor returns key's index tag. A record with an owner shares the owner's tag.
 func (t *table) tagFor(part int, key string) uint32 { return t.requestTag(part, ownerOf(key)) }
 
-// requestTag is tagFor for an unvalidated request key. It never leads to parked records.
+// requestTag is tagFor for a request's key, which has no owner.
 func (t *table) requestTag(part int, key string) uint32 {
 	return tagOf(t.numberOf(part), t.width, maphash.String(t.seed, key))
 }

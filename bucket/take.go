@@ -41,7 +41,7 @@ func (s *Store) takeIntoZero(now Instant, part int, r *Request, d *Decision) err
 			sh.mu.Unlock()
 		}
 	}()
-	if rec := sh.find(tag, r.Key); rec != nil && !sh.isFrozen(number) {
+	if rec := sh.find(tag, r.Key); rec != nil && !sh.isFrozen(number) && !hasMarker(r.Key) {
 		if plan := s.plans.at(rec.plan()); plan.Covers(r) && !s.mayBeUnknown(r) && !needsClosing(plan, r.Key) {
 			if rec.bits&hasExtras == 0 {
 				rec.bucket.TakeRequest(now, plan, r, d)

@@ -113,7 +113,7 @@ func (tx *txn) loadBucket(i int) (err error) {
 	item := &tx.items[i]
 	w := workingCopy{item: i, record: tx.s.table.shardOf(item.Partition).find(item.tag, item.Request.Key)}
 	if tx.checked == 0 {
-		if w.record == nil || !tx.s.plans.at(w.record.plan()).Covers(item.Request) {
+		if w.record == nil || hasMarker(item.Request.Key) || !tx.s.plans.at(w.record.plan()).Covers(item.Request) {
 			return errUnchecked
 		}
 		item.plan = w.record.plan()
