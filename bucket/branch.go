@@ -120,15 +120,16 @@ func (s *Store) shareImporter(key, share string) stateImporter {
 		sh.mu.Lock()
 		defer sh.mu.Unlock()
 		s.closer.closeDue(now, part)
-		// the share, the key, and its saved debt (see parked.go)
-		if s.checkNewQuota(part, number, st.Key) != nil || !s.capacity.makeRoom(3) {
+		charged := s.debtKey(now, part, st.Key, number)
+		makeRoom := func(key string) bool { return s.table.find(part, key) != nil || s.capacity.makeRoomFor(key) }
+		if s.checkNewQuota(part, number, st.Key) != nil || !makeRoom(charged) || !makeRoom(share) { // a share always fits
 			return false
 		}
 		plan := s.plans.at(number)
 		incoming := plan.Arrive(now, st.Debt, st.Left)
 		debt := incoming.Owed(now, plan)
-		added := s.addDebt(now, part, share, number, debt) + s.addDebt(now, part, s.debtKey(now, part, st.Key, number), number, debt)
-		s.capacity.releaseRoom(int64(3 - added))
+		s.addDebt(now, part, share, number, debt)
+		s.addDebt(now, part, charged, number, debt)
 		return true
 	}
 }
@@ -148,12 +149,11 @@ func (s *Store) debtKey(now Instant, part int, key string, number planNumber) st
 	return parkedKey(key, &l)
 }
 
-// addDebt charges key's record, whose plan must be compatible, and returns the number of records
-// added. The caller has made room.
-func (s *Store) addDebt(now Instant, part int, key string, number planNumber, debt int64) (added int) {
+// addDebt charges key's record, whose plan must be compatible. The caller has made room.
+func (s *Store) addDebt(now Instant, part int, key string, number planNumber, debt int64) {
 	r := s.table.find(part, key)
 	if r == nil {
-		r, added = s.addRecord(now, part, s.table.tagFor(part, key), key, number, limit.Bucket{}), 1
+		r = s.addRecord(now, part, s.table.tagFor(part, key), key, number, limit.Bucket{})
 	}
 	s.extras.refresh(now, s.table.shardIndex(part), r)
 	r.bucket.Charge(now, s.plans.at(r.plan()), debt)
@@ -161,5 +161,4 @@ func (s *Store) addDebt(now Instant, part int, key string, number planNumber, de
 	if kindOf(key).rules().merge != mergeShare { // a share must not reach a replica without its key: see Lineage
 		s.tracker.markChanged(part, r, 0)
 	}
-	return added
 }

@@ -28,7 +28,14 @@ func (cp *capacity) makeRoom(n int64) bool {
 	return addUpTo(&cp.keys, n, cp.maxKeys+min(cp.internal.Load(), math.MaxInt64-cp.maxKeys))
 }
 
-func (cp *capacity) makeInternalRoom() { cp.keys.Add(1) }
+// makeRoomFor is makeRoom for one record of any kind. One with countNever always fits.
+func (cp *capacity) makeRoomFor(key string) bool {
+	if kindOf(key).rules().count != countNever {
+		return cp.makeRoom(1)
+	}
+	cp.keys.Add(1)
+	return true
+}
 
 func (cp *capacity) releaseRoom(n int64) { cp.keys.Add(-n) }
 

@@ -136,7 +136,7 @@ func (c *closer) carryOver(now Instant, part int, from, to string) *record {
 	}
 	var b limit.Bucket
 	b.Charge(now, plan, r.bucket.Debt())
-	s.capacity.makeInternalRoom()
+	s.capacity.makeRoomFor(to) // closing records and shares always fit
 	return s.addRecord(now, part, s.table.tagFor(part, to), to, r.plan(), b)
 }
 

@@ -265,3 +265,26 @@ func TestRequestsCannotNameRecords(t *testing.T) {
 		}
 	}
 }
+
+// A record that does not count against MaxKeys fits into a full store, and evicts nothing.
+func TestUncountedRecordsNeedNoRoom(t *testing.T) {
+	const now = endOfDayOne
+	states, _ := samplesByKind(t)
+	for _, isFrozen := range []bool{false, true} {
+		spent := states[kindBucket]
+		s := storeWithState(t, StoreConfig{MaxKeys: 1}, spent)
+		if isFrozen {
+			s.Freeze(0)
+		}
+		noErrors(t, s.Branch(now, 0, 3), s.Restore(now, 0, []State{encodeBranch(2), spent, states[kindClosing]}, nil))
+		for kind, st := range states {
+			if kind.rules().count == countNever {
+				noErrors(t, s.Follow(now, 0, []State{st}))
+			}
+		}
+		if got, _ := s.State(now, 0, spent.Key); got.Debt != 2*spent.Debt || s.Stats().Evicted > 0 {
+			t.Errorf("debt %d after %d evictions, want %d after none", got.Debt, s.Stats().Evicted, 2*spent.Debt)
+		}
+		noErrors(t, s.checkInvariants())
+	}
+}
