@@ -18,3 +18,13 @@ func TestBookkeepingIsNotShared(t *testing.T) {
 		}
 	}
 }
+
+func TestBookkeepingIsNeverHot(t *testing.T) {
+	s := storeOf(t, StoreConfig{Partitions: 1})
+	for range 2 * sampleEvery {
+		spendBudget(t, s, 0, &Request{Key: "noria/object/x", Limit: Limit{Burst: 1000}, Cost: 1})
+	}
+	if hot := s.Top(1); len(hot) > 0 {
+		t.Errorf("hot keys: %+v, want none", hot)
+	}
+}

@@ -128,8 +128,8 @@ const gubernatorNames = 256
 // hashName hashes the limit name, the first part of keys from transport/middleware.Key and
 // bucket/policy. It returns 0 for other keys.
 func (cp *capacity) hashName(key string) uint64 {
-	if kindOf(key).rules().count == countNever { // internal records must not count among the unnamed keys of their limit
-		return maphash.Comparable(cp.seed, countNever)
+	if rule := kindOf(key).rules().count; rule != countPerLimit { // apart from the unnamed keys of its limit
+		return maphash.Comparable(cp.seed, rule)
 	}
 	key = ownerOf(key)
 	if rest, ok := strings.CutPrefix(key, gubernatorKeys); ok {

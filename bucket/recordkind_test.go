@@ -115,7 +115,7 @@ func TestStateKindsFollowTheirRules(t *testing.T) {
 	}
 	want := map[recordKind]behavior{
 		kindBucket:      {"request", "LimitKeys", "as quota", "bob", 70, false},
-		kindGateway:     {"request", "LimitKeys", "as rate", "noria/object/x", 40, true},
+		kindGateway:     {"request", "MaxKeys", "as rate", "noria/object/x", 40, true},
 		kindParked:      {"owner", "LimitKeys", "as quota", "ann", 70, false},
 		kindClosing:     {"owner", "no", "no", "previous " + budgetKey, 70, false},
 		kindShare:       {"partition", "no", "no", "", 0, true}, // dropped, because its key has no debt

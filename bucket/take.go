@@ -57,7 +57,7 @@ func (s *Store) takeIntoZero(now Instant, part int, r *Request, d *Decision) err
 			weight := sh.sample()
 			isLocked = false
 			sh.mu.Unlock()
-			if weight != 0 {
+			if weight != 0 && !IsBookkeeping(r.Key) {
 				s.top.Add(r.Key, weight)
 			}
 			return nil
