@@ -95,3 +95,15 @@ func TestAncestry(t *testing.T) {
 		t.Errorf("got %v and %d keys, expected %v and none", got, b.Stats().Keys, want)
 	}
 }
+
+func TestSweepFreesAssumedDebt(t *testing.T) {
+	s := storeOf(t, StoreConfig{Partitions: 1})
+	s.SetCold(0, 0, true)
+	_, err := s.Take(0, 0, &Request{Key: "k", Limit: MustParseLimit("10/s"), Cost: 1, ColdStart: Empty})
+	if st, _ := s.State(0, 0, "k"); err != nil || st.Assumed == 0 {
+		t.Fatalf("state %+v, error %v, want an assumed debt", st, err)
+	}
+	if swept := s.Sweep(Instant(day), 1); swept != 1 || len(s.extras.assumed.byShard[0]) > 0 {
+		t.Errorf("%d buckets were swept, and %d assumed debts remain; want 1 and 0", swept, len(s.extras.assumed.byShard[0]))
+	}
+}

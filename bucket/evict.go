@@ -257,6 +257,7 @@ func (s *Store) compact(now Instant, i int, mayDrop func(now Instant, i int, r *
 		}
 		s.extras.drop(i, r)
 		s.extras.steps.drop(i, r)
+		s.extras.assumed.drop(i, r)
 		s.capacity.uncountKey(r.plan(), r.key())
 		dropped++
 		return false
