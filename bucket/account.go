@@ -6,11 +6,9 @@ import (
 )
 
 // This file splits a key's quota spend by the copy of the partition that admitted it, so that a
-// merge after a network partition counts each token once. A parked key stores the spend under a
-// limit that the key has left, and its stem is the original key: see parked.go.
+// merge after a network partition counts each token once.
 
-// maxShares bounds a key's shares: its spend per branch, or diverged copy, of a partition (see
-// branch.go). The oldest are coalesced, and then merge by maximum.
+// maxShares bounds a key's shares. The oldest are coalesced, and then merge by maximum.
 const maxShares = 8
 
 // hasAccount reports whether st is a quota or window, whose spend adds up across branches.

@@ -7,10 +7,7 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// This file changes buckets outside a normal check: refunds, partial takes and late charges. Each
-// call looks up the plan (compiled limit), which counts in units (fractions of a token), and passes
-// on any waived units: consumption beyond a reduced burst. A refund marks its record as lowered, so
-// the replica overwrites its copy instead of keeping the higher consumption.
+// This file changes buckets outside a normal check: refunds, partial takes and late charges.
 
 // Give refunds r.Cost tokens, for callers that were overcharged and have no reservation to settle.
 // It never overfills the bucket or refunds leased tokens. It returns the tokens refunded, rounded

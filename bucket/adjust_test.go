@@ -10,10 +10,6 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 )
 
-// Give refunds tokens by amount, and Refund by hold (a handle on one charge). Drain takes whatever
-// is available. Debt is a bucket's consumed tokens, counted in units (token fractions) of its plan
-// (compiled limit). A frozen partition is one that the store does not serve.
-
 func give(t *testing.T, s *Store, now Instant, part int, r Request) (int64, Decision) {
 	t.Helper()
 	given, d, err := s.Give(now, part, &r)

@@ -7,13 +7,11 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// After a failover that lost buckets (a cold start), keys with ColdStart Empty are assumed to have
-// spent everything. This file reverses that assumption. Amounts are in units, the token fractions
-// of a plan (compiled limit). The mark lowered makes the replica accept the decrease.
+// After a cold start, keys with ColdStart Empty are assumed to have spent everything. This file
+// reverses that assumption.
 
-// An assumedTable tracks how much of each debt (consumed tokens) a cold start merely assumed, so it
-// can be dropped when the lost buckets return. Each amount is a bucket that refills and expires
-// with its record.
+// An assumedTable tracks how much of each debt a cold start merely assumed, so it can be dropped
+// when the lost buckets return. Each amount is a bucket that refills and expires with its record.
 type assumedTable struct {
 	table   *table
 	plans   *plans

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A cold start (after bucket loss) assumes spend. When the lost copy returns, only the larger real
-// spend remains, in either merge direction.
+// A cold start assumes spend. When the lost copy returns, only the larger real spend remains, in
+// either merge direction.
 func TestAssumedSpendIsDropped(t *testing.T) {
 	const lostAt, now = Instant(time.Hour), Instant(time.Hour + 30*time.Second)
 	for name, c := range map[string]struct {
@@ -74,8 +74,8 @@ func TestRealSpendIsNotAssumed(t *testing.T) {
 	}
 }
 
-// An Ancestor names an earlier copy that a partition includes, by term and round (sequence number).
-// Ancestors travel with their partition. A merge keeps the later round of each term, and Add the newest terms.
+// Ancestors travel with their partition. A merge keeps the later round of each term, and Add the
+// newest terms.
 func TestAncestry(t *testing.T) {
 	a, b := storeOf(t, StoreConfig{}), storeOf(t, StoreConfig{})
 	add := func(s *Store, all ...Ancestor) {

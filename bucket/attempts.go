@@ -6,14 +6,13 @@ import (
 )
 
 // An Attempt identifies one try of a multi-limit check across nodes. Until it succeeds, it has a
-// hold on each of its charges: the right to refund it. The zero value means none.
+// Hold on each of its charges. The zero value means none.
 type Attempt struct {
 	Asker  uint64 // the coordinating node
 	Number uint64 // its sequence number
 }
 
-// The methods below require the shard lock. A charge's name is a hash of its request ID. An imported
-// charge came from another node, by handoff or replication, with only that name.
+// The methods below require the shard lock.
 
 // joinCharge adds a duplicate request's hold to the original charge, and returns that charge, or
 // nil if it added none. Without an attempt, it finalizes the charge.

@@ -8,9 +8,6 @@ import (
 	"time"
 )
 
-// Each ban of a key is a strike, which doubles the length of its next ban: see limit.Ban. A block
-// is a ban that the caller sets directly. The ban rule comes from the key's plan (compiled limit).
-
 // ErrBansFull means that a key was rejected because the Store has too many bans, which it never
 // evicts. A limit with MaxKeys / 8 bans rejects new keys. At MaxKeys / 2 in total, limits with a
 // Ban reject every key. Such errors also wrap ErrFull.
@@ -19,8 +16,9 @@ var ErrBansFull = errors.New("too many bans")
 // maxStrikes is enough to double any ban to MaxBan.
 const maxStrikes = 64
 
-// A Penalty describes a key's ban and its strikes. The zero Penalty means none. Copies merge by the
-// maximum of each field.
+// A Penalty describes a key's ban and its strikes. Each ban is a strike, which doubles the length
+// of the next: see limit.Ban. The zero Penalty means none. Copies merge by the maximum of each
+// field.
 type Penalty struct {
 	BannedFor  time.Duration `json:"banned_ns,omitempty"`  // the time until the ban or block ends
 	Strikes    int           `json:"strikes,omitempty"`    // the number of recent bans

@@ -10,9 +10,8 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// A strike is a recent ban, and doubles the next one. An attempt, such as a login, is a
-// reservation: it settles as Counted if it failed, or as Cleared to wipe the key's failures. Block
-// is a manual ban, and a Tentative request never starts a ban.
+// An attempt, such as a login, is a reservation: it settles as Counted if it failed, or as Cleared
+// to wipe the key's failures.
 
 func (k *timedKey) fail(times int) {
 	k.t.Helper()

@@ -11,10 +11,10 @@ import (
 // Copies of a partition can diverge, as in a network partition. A merge must count each quota token
 // once, even if several copies arrive in any order or repeatedly.
 //
-// A diverging copy therefore starts a branch. A key's debt (consumed tokens) is the sum of its
-// shares, one per branch, and a merge takes the maximum of each, as in a counter CRDT. The current
-// branch's share is the remainder of the debt, so requests need not track it. A share is negative
-// if its branch refunded earlier tokens.
+// A diverging copy therefore starts a branch. A key's debt is the sum of its shares, one per
+// branch, and a merge takes the maximum of each, as in a counter CRDT. The current branch's share
+// is the remainder of the debt, so requests need not track it. A share is negative if its branch
+// refunded earlier tokens.
 
 // Trunk is the first branch of buckets that had none.
 const Trunk = 1

@@ -10,11 +10,7 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 )
 
-// Restore merges diverged copies of a partition by adding the spend that the local one lacks. Trunk
-// is the branch number from before any divergence.
-
-// A branchCopy is a partition copy with one quota, and the charges that it includes. Each
-// divergence starts a branch, and a share is one branch's spend.
+// A branchCopy is a partition copy with one quota, and the charges that it includes.
 type branchCopy struct {
 	*Store
 	t       *rapid.T
@@ -48,7 +44,7 @@ func (c *branchCopy) restore(from *branchCopy) {
 	}
 }
 
-// debts returns the quota's consumed tokens, and the sum of the charges.
+// debts returns the quota's debt, and the sum of the charges.
 func (c *branchCopy) debts() (got, want int64) {
 	for _, cost := range c.charges {
 		want += cost

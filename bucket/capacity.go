@@ -64,8 +64,8 @@ func (cp *capacity) checkQuotaRoom(number planNumber, key string) error {
 	return nil
 }
 
-// A limitID identifies a limit by its plan (compiled form) and the name that prefixes its keys,
-// because equal limits share a plan.
+// A limitID identifies a limit by its plan and the name that prefixes its keys, because equal
+// limits share a plan.
 type limitID struct {
 	plan planNumber
 	cell [sketchRows]uint16 // indexes into limitSketch

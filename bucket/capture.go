@@ -2,11 +2,8 @@ package bucket
 
 import "slices"
 
-// This file snapshots a partition's reservations cheaply. The snapshot includes holds: the rights
-// of unfinished multi-limit checks to refund their charges.
-
-// A Captured is a snapshot of a reservation. Its methods are lock-free and safe for concurrent use,
-// even while the Store changes. The zero value is invalid.
+// A Captured is a snapshot of a reservation or a hold. Its methods are lock-free and safe for
+// concurrent use, even while the Store changes. The zero value is invalid.
 type Captured struct {
 	ended *reservation // what it exports never changes again; nil if open is set
 	open  *Reserved

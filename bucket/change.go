@@ -5,27 +5,25 @@ import (
 	"sync"
 )
 
-// This file produces the stream of bucket changes for replicas. A record is marked lowered if it
-// regained tokens other than by refill. Holds, the rights of unfinished multi-limit checks to
-// refund their charges, travel in Change.Reserved together with reservations.
+// This file produces the stream of bucket changes for replicas.
 
 // A Change is a modified bucket's state, for replication.
 type Change struct {
 	Partition int
 	State
 
-	// Replaces means that the bucket's debt (consumed tokens) may be lower than the replica's,
-	// after a refund, reset, replacement or limit change. The replica uses Replace if it knows that
-	// no newer Change arrived first. Otherwise it uses Follow, which can overcount but never
-	// undercount. A full bucket yields a Change only with Replaces, HasHistory, IDs or Reserved.
+	// Replaces means that the bucket's debt may be lower than the replica's, after a refund, reset,
+	// replacement or limit change. The replica uses Replace if it knows that no newer Change
+	// arrived first. Otherwise it uses Follow, which can overcount but never undercount. A full
+	// bucket yields a Change only with Replaces, HasHistory, IDs or Reserved.
 	Replaces bool
 
 	// IDs are the request IDs charged or refunded since the last Change: the last 64, or a few
 	// hundred while requests wait for replicas.
 	IDs []Remembered
 
-	// Reserved has the key's changed reservations, about 128 KiB at most. They repeat until
-	// Store.Arrived acknowledges them, because Debt includes their tokens.
+	// Reserved has the key's changed reservations and holds, about 128 KiB at most. They repeat
+	// until Store.Arrived acknowledges them, because Debt includes their tokens.
 	Reserved []Reserved
 
 	// Asides is always 0.

@@ -8,10 +8,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// Changes drains the modified buckets for replication, and Touch marks one as modified. A Change
-// has the bucket's Debt (consumed tokens), and sets Replaces if that may have decreased. Freeze
-// stops serving a partition, and Hold resumes.
-
 func changedKeys(s *Store, most int) map[string]int {
 	keys := make(map[string]int)
 	for _, c := range s.Changes(0, most, nil) {

@@ -6,10 +6,6 @@ import (
 	"time"
 )
 
-// Charge and Overdraw record costs that were already incurred, even beyond an empty bucket. Served
-// marks the final cost of an admitted request. An Attempt is one try of a multi-limit check, and
-// its holds let it refund its charges. A frozen partition is one that the store does not serve.
-
 func TestStoreCharge(t *testing.T) {
 	s := storeOf(t, StoreConfig{Partitions: 2, MaxKeys: 1})
 	s.Freeze(1)
@@ -90,7 +86,7 @@ func overdraw(t testing.TB, s *Store, now Instant, l Limit, cost int64, id strin
 	}
 }
 
-// The next request waits until refill covers the debt (consumed tokens), up to MaxOverdraft bursts per cost.
+// The next request waits until refill covers the debt, up to MaxOverdraft bursts per cost.
 func TestOverdraw(t *testing.T) {
 	for _, tt := range []struct {
 		limit string

@@ -13,8 +13,8 @@ import (
 )
 
 // A multi-limit check contacts all holders concurrently. If one denies, the others must refund.
-// Meanwhile the client may retry with the same request IDs on other nodes. Each try is an attempt,
-// and a hold is its right to refund a charge. The rules are:
+// Meanwhile the client may retry with the same request IDs on other nodes. Each try is an Attempt.
+// The rules are:
 //
 //   - Each attempt has a hold on each of its charges. A duplicate attempt holds the original charge.
 //   - A charge is refunded when its last hold is released.
@@ -38,18 +38,17 @@ const (
 	chargeScanInterval = HoldFor / 2
 )
 
-// A charge records what one request took, while it is refundable. Amounts are in units, the token
-// fractions of its plan (compiled limit).
+// A charge records what one request took, while it is refundable.
 type charge struct {
 	perKey       *keyCharges // nil until needed
 	until        Instant     // when the last hold expires
 	number       uint64      // sequence number in the shard
-	name         uint64      // identifies it across stores; 0 if it has no ID and is local only
+	name         uint64      // identifies it across stores: see chargeName; 0 if it has no ID and is local only
 	final        bool        // not refundable anymore
 	refunded     bool
 	ephemeral    bool // not replicated
 	isReplicated bool // a replica may know which attempts hold it
-	imported     bool // another store made it
+	imported     bool // another store made it, and sent its name but not its ID
 	inOneCopy    bool // only one of two merged copies has it: see merging.go
 
 	key           shardKey // cloned
@@ -81,8 +80,8 @@ func (c *charge) recordRelease(by Attempt) {
 	c.releasedBy = append(c.releasedBy, by)
 }
 
-// keyCharges tracks one key's charges. It exists only if a charge is named, or the key's debt
-// (consumed tokens) was lowered after one.
+// keyCharges tracks one key's charges. It exists only if a charge is named, or the key's debt was
+// lowered after one.
 type keyCharges struct {
 	key             shardKey // cloned
 	loweredAt       uint64   // chargeQueue.added when the debt was last lowered

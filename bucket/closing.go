@@ -8,13 +8,13 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// When a calendar budget's period ends, its debt (spend) moves to a closing record, which expires
-// after the next period. Unsettled reservations are copied there, so a late settlement refunds the
-// period that reserved, and charges any excess to the current one.
+// When a calendar budget's period ends, its debt moves to a closing record, which expires after the
+// next period. Unsettled reservations are copied there, so a late settlement refunds the period
+// that reserved, and charges any excess to the current one.
 //
 // Each store closes its own copy of a partition before first changing or exporting it in the new
 // period. The holder also replicates the result, marked as lowered so that it overwrites a lagging
-// replica. Period boundaries come from the plan (compiled limit).
+// replica.
 
 // needsClosing reports whether key's debt moves to a closing record. It is inlined to keep rate checks fast.
 func needsClosing(p *limit.Plan, key string) bool { return p.HasWindows() && isCalendarBudget(p, key) }
@@ -108,8 +108,8 @@ func (c *closer) closeBudget(now Instant, part int, key string) {
 	s.extras.forbidReturns(s.table.shardIndex(part), r)
 }
 
-// closeShares moves shares (per-branch spend, see branch.go) to the closing records. Otherwise
-// Restore would double-count a period that two branches closed.
+// closeShares moves shares to the closing records. Otherwise Restore would double-count a period
+// that two branches closed.
 func (c *closer) closeShares(now Instant, part int, shares []string) {
 	t, successors := &c.s.table, map[accountID]accountID{}
 	for _, r := range t.shardOf(part).recordsOf(t.numberOf(part), t.width) {

@@ -11,10 +11,6 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A Closing reports a dollar budget's spend in the previous calendar period. Debt is the spend in
-// the current one. A replica applies updates with Follow, or with Replace if spend may decrease,
-// and Arrived acknowledges them.
-
 const (
 	budgetKey   = "4$team3:red"
 	endOfDayOne = Instant(day)
@@ -37,8 +33,8 @@ func spendBudget(t *testing.T, s *Store, now Instant, r *Request) {
 	}
 }
 
-// A budget's closing record (last period's totals) is kept whatever call comes first in the new
-// period, even in a full store.
+// A budget's closing record is kept whatever call comes first in the new period, even in a full
+// store.
 func TestClosingLastsOnePeriod(t *testing.T) {
 	for name, touch := range map[string]func(*Store){
 		"nothing": func(*Store) {},

@@ -8,8 +8,7 @@ import (
 )
 
 // After a failover without a replica, nobody knows what a partition's keys had spent.
-// Request.ColdStart chooses whether their buckets restart full or empty, and the plan (compiled
-// limit) computes the refill since the loss.
+// Request.ColdStart chooses whether their buckets restart full or empty.
 
 // coldMarks tracks cold partitions: those whose buckets were lost with their former holders.
 type coldMarks struct {

@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// In a cold partition (one whose buckets were lost), ColdStart Empty starts keys as if empty at the
-// time of the loss.
+// In a cold partition, ColdStart Empty starts keys as if empty at the time of the loss.
 func TestColdStart(t *testing.T) {
 	hour := Instant(time.Hour)
 	rate := Limit{Tokens: 1, Per: time.Second, Burst: 10}

@@ -60,8 +60,7 @@ func TestTakeAllIsAtomic(t *testing.T) {
 	}
 }
 
-// The jobs race checks against refunds (of holds, the handles on charges), replication and
-// handoffs. Freeze stops serving a partition, Hold resumes, and SetCold marks its buckets as lost.
+// The jobs race checks against refunds, replication and handoffs.
 func TestConcurrentCallsKeepInvariants(t *testing.T) {
 	s := storeOf(t, StoreConfig{Partitions: 8, MaxKeys: 300, MaxIDs: 50, IDAge: time.Microsecond})
 	base := time.Now()

@@ -6,13 +6,10 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// A refund returns at most the bucket's lowest debt (consumed tokens) since the charge, because
-// refill has replaced the rest. So each charge must know how far its part of the debt was lowered.
-// Charges form a stack, oldest at the bottom. Refill pays from the bottom, and a refund lowers only
-// the charges above it.
-//
-// Debts are in units, the token fractions of a plan (compiled limit). A charge's slack is the most
-// that it can still refund, and its receipt records the debt at the time of the charge.
+// A refund returns at most the bucket's lowest debt since the charge, because refill has replaced
+// the rest. So each charge must know how far its part of the debt was lowered. Charges form a
+// stack, oldest at the bottom. Refill pays from the bottom, and a refund lowers only the charges
+// above it.
 
 // credits are wrapping counters of debt reductions other than refill, in tokens, rounded up.
 type credits struct {

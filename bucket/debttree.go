@@ -3,11 +3,11 @@ package bucket
 import "math/bits"
 
 // A reservation can refund at most the bucket's lowest consumption since it was made: see
-// returnlist.go. This tree stores that bound for each reservation, in units (fractions of a token).
+// returnlist.go. This tree stores that bound for each reservation, in units.
 
-// A debtTree is a segment tree over reservations with nondecreasing debts (consumed tokens). Leaves
-// store deltas, so lowering one lowers all later debts. The root is at 1, node i has children 2i
-// and 2i+1, and the leaves fill the second half.
+// A debtTree is a segment tree over reservations with nondecreasing debts. Leaves store deltas, so
+// lowering one lowers all later debts. The root is at 1, node i has children 2i and 2i+1, and the
+// leaves fill the second half.
 type debtTree []debtNode
 
 // A debtNode aggregates its leaves. Its base is the sum of all earlier leaves' deltas.

@@ -9,6 +9,6 @@
 // aliases: package bucket/limit documents their fields and the limit syntax.
 //
 // The rest is part of Noria's engine. A [Store] keeps one node's token buckets: it decides
-// requests, settles reservations, leases tokens, and moves partitions between nodes. It tracks each
-// bucket's debt (consumed tokens), and reads no clock: callers pass an [Instant].
+// requests, settles reservations, leases tokens, and moves partitions between nodes. It reads no
+// clock: callers pass an [Instant]. See [Bucket] for debt, and [Plan] for units.
 package bucket

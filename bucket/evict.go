@@ -10,9 +10,7 @@ import (
 )
 
 // This file frees memory. Sweeping drops full buckets, which loses nothing. Eviction at MaxKeys
-// also forgets what a bucket owes: its consumed tokens, in the units (token fractions) of its plan
-// (compiled limit). A tag is a key's hash in the shard index, and a frozen partition is one that
-// this node does not serve.
+// also forgets a bucket's debt.
 
 // Sample size of an eviction.
 const (
@@ -241,8 +239,8 @@ func (s *Store) isFull(now Instant, i int, r *record) bool {
 }
 
 // canDrop reports whether r is full and removing it has no effect. It would have one if a replica
-// lacks a refund, the key would start empty or has a history, or consumption beyond a reduced burst
-// (a waiver) could count again under a larger burst.
+// lacks a refund, the key would start empty or has a history, or its waiver could count again under
+// a larger burst.
 func (s *Store) canDrop(now Instant, i int, r *record) bool {
 	return s.isFull(now, i, r) && r.bits&lowered == 0 && !s.isCold(now, i, r) && s.extras.waiverOf(i, r).Units == 0 &&
 		!s.extras.hasHistory(i, r)

@@ -7,9 +7,6 @@ import (
 	"time"
 )
 
-// Stats.Forgotten counts the consumed tokens (Debt) that evictions lose. Buckets of a frozen
-// partition, which the store does not serve until Hold, cannot be evicted.
-
 func TestEvictsTheFullest(t *testing.T) {
 	const most = 50
 	s := storeOf(t, StoreConfig{Partitions: 4, MaxKeys: most})

@@ -7,16 +7,13 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// Leases, reservations and bans live in a side table, which keeps ordinary records small. Amounts
-// are in units, the token fractions of a plan (compiled limit). A waiver is consumption that
-// stopped counting when the key's burst was reduced. A reservation is returnable while settling it
-// can still refund tokens.
+// Leases, reservations and bans live in a side table, which keeps ordinary records small.
 
 // extras is the side data that few records need.
 type extras struct {
 	leases     leases
-	returnable *returnList  // refundable reservations, or nil
-	waived     limit.Waiver // debt (consumed tokens) set aside when the burst was lowered
+	returnable *returnList // refundable reservations, or nil
+	waived     limit.Waiver
 	penalty    *penalty
 }
 

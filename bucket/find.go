@@ -13,9 +13,7 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// This file lists and inspects keys without charging them. It skips frozen partitions, which this
-// node does not serve. Spend that a key saved when it switched limits (a parked record) is reported
-// under the original key (its stem). A plan is a compiled limit.
+// This file lists and inspects keys without charging them. It skips frozen partitions.
 
 // A Pattern selects keys that consist of parts, as package keyparts describes them.
 type Pattern struct {

@@ -14,9 +14,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// Keys consist of length-prefixed parts, as in "6:tokens3:ann". A partition is held if this store
-// serves it, and otherwise frozen. Level reads a key's spent and remaining tokens.
-
 func TestPatternMatchesWholeParts(t *testing.T) {
 	p := bucket.Pattern{Prefix: "6:tokens", Texts: []string{"ann", "m"}}
 	for key, want := range map[string]bool{

@@ -8,11 +8,7 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// A key's history is its state besides the debt (consumed tokens): sliding window steps
-// (timestamped counts), bans and strikes.
-//
-// Strikes count a key's recent bans. Debts are in units, the token fractions of a plan (compiled
-// limit). Returnable reservations are those that can still refund tokens.
+// A key's history is its state besides the debt: sliding window steps, bans and strikes.
 
 // HasHistory reports whether st has steps or a penalty. Such a State matters even without a debt.
 func (st *State) HasHistory() bool { return st.Steps != "" || st.Penalty != Penalty{} }

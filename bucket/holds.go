@@ -10,10 +10,7 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// This file replicates refundable charges, so that an attempt (one try of a multi-limit check) can
-// still roll back after a failover. A charge's name identifies it across nodes, and its round
-// distinguishes reservations that reuse a request ID. Refunds are in units, the token fractions of
-// a plan (compiled limit).
+// This file replicates refundable charges, so that an attempt can still roll back after a failover.
 
 // A holdState is a hold as stores exchange it. A Sync charge replicates together with its holds,
 // and a refund with the last release.
@@ -31,9 +28,8 @@ type holdState struct {
 	refundable, debt    int64 // otherwise the maximum refund and the bucket's consumption, in units
 }
 
-// A holdChange is an unacknowledged change to a hold, an attempt's right to refund a charge (see
-// charges.go). Every message about the bucket repeats it, because any may be the last before a
-// failover.
+// A holdChange is an unacknowledged change to a hold. Every message about the bucket repeats it,
+// because any may be the last before a failover.
 type holdChange struct {
 	charge  *charge
 	attempt Attempt
@@ -318,8 +314,8 @@ func (c *charge) unindexImportedHold(by Attempt) {
 	}
 }
 
-// importReceipt sets c's receipt from h. A bucket whose debt (consumed tokens) exceeds h.debt comes
-// from a copy without the charge, and gets no refund.
+// importReceipt sets c's receipt from h. A bucket whose debt exceeds h.debt comes from a copy
+// without the charge, and gets no refund.
 func (rf *refunds) importReceipt(now Instant, c *charge, h *holdState) {
 	c.credits, c.receipt = c.perKey.importedCredits, new(limit.Bucket).ReceiptOf(now, c.plan, c.plan.Units(h.cost), 0)
 	i, rec := rf.table.shardIndex(c.part), rf.table.find(c.part, h.key)

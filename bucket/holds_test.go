@@ -7,10 +7,6 @@ import (
 	"time"
 )
 
-// An Attempt is one try of a multi-limit check. TakeFor charges for it, and Cancel rolls back.
-// Store.Hold is unrelated to an attempt's holds: it starts serving a partition, and Freeze stops. A
-// replica applies updates with Follow, or with Replace after a refund; Arrived acknowledges them.
-
 func movePartition(t *testing.T, now Instant, part int, from, to *Store) {
 	t.Helper()
 	from.Freeze(part)
@@ -27,8 +23,7 @@ func movePartition(t *testing.T, now Instant, part int, from, to *Store) {
 	to.Hold(part)
 }
 
-// Holds (an attempt's right to refund a charge) move with their partition, and releasing the last
-// one refunds.
+// Holds move with their partition, and releasing the last one refunds.
 func TestHoldsMove(t *testing.T) {
 	for _, id := range []string{"", "id"} {
 		stores := [2]*Store{storeOf(t, StoreConfig{}), storeOf(t, StoreConfig{})}

@@ -10,8 +10,7 @@ import (
 	"time"
 )
 
-// These tests cover keys with many reservations. CaptureReserved snapshots them for a later export.
-// The heir applies updates with Follow, or with Replace after a refund; Arrived acknowledges them.
+// These tests cover keys with many reservations.
 
 func TestSlotRetryAfterIsFirstExpiry(t *testing.T) {
 	s, l, rnd := storeOf(t, StoreConfig{Partitions: 1}), Limit{Burst: 20, Window: Concurrency}, rand.New(rand.NewPCG(1, 0))

@@ -24,7 +24,7 @@ type Remembered struct {
 const CostIDShare = 4
 
 // ExportIDs returns a partition's cached request IDs, oldest first, with cost IDs before the
-// others. The partition may be frozen (not served here).
+// others. The partition may be frozen.
 func (s *Store) ExportIDs(now Instant, part int) []Remembered {
 	m := &s.ids
 	m.mu.Lock()

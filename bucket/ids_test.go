@@ -11,10 +11,6 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 )
 
-// Request IDs deduplicate retries, and a Remembered is an exported ID with its decision. Cost IDs
-// do the same for costs reported after a call, in a separate cache that is CostIDShare times
-// smaller. Freeze stops serving a partition before its handoff.
-
 func TestRequestIDsSurviveHandoff(t *testing.T) {
 	from, to := storeOf(t, StoreConfig{Partitions: 2}), storeOf(t, StoreConfig{Partitions: 2})
 	take := func(s *Store, now time.Duration, part int, id string) Decision {

@@ -9,9 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 )
 
-// A lease is lost if its borrower never reports again. A borrower reports the tokens that it keeps
-// (rest) and returns (back). The response has those that it may spend (Held), and those set aside
-// for its next request (Next). Loans sums all leases.
+// A lease is lost if its borrower never reports again.
 
 func TestLendAtMostMaxLent(t *testing.T) {
 	for text, most := range map[string]int64{"30000/m": 250, "100/s burst 200": 50, "1000/s burst 100000000": 500, "5000/d": 0} {

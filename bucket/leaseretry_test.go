@@ -5,8 +5,6 @@ import (
 	"time"
 )
 
-// A Lending is a lease request. Lend sets its Next to the tokens set aside for the borrower.
-
 // If leased tokens could cover a denied request, RetryAfter is the lease's end, even under a slower
 // limit. Otherwise it is the refill time.
 func TestRetryWhenLeaseEnds(t *testing.T) {

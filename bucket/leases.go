@@ -9,10 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// This file is the holder's lease accounting. Each Lending is a borrower's request, and reports the
-// tokens that it keeps (Rest) and returns (Back). The response has the tokens that it may spend
-// (Held) and those that await replication (Next). The Plan (compiled limit) converts tokens to
-// units, the fractions in which a bucket counts.
+// This file is the holder's lease accounting. Lending describes the exchange with a borrower.
 
 const (
 	minLeaseTokens  = 16 // smallest grant
@@ -28,8 +25,8 @@ const (
 	leaseGrace = 250 * time.Millisecond
 )
 
-// A lease lets a borrower spend tokens until a deadline. Meanwhile the bucket's debt (consumed
-// tokens) stays at least that high, so level plus leases never exceed the burst.
+// A lease lets a borrower spend tokens until a deadline. Meanwhile the bucket's debt stays at least
+// that high, so level plus leases never exceed the burst.
 type lease struct {
 	to     string // the borrower; "" for imported leases
 	serial uint64 // of the borrower's last Lending

@@ -70,8 +70,8 @@ func (s *Store) Lend(now Instant, part int, r *Request, ln *Lending) (d Decision
 	return d, err
 }
 
-// tryLend is Lend under the plan (compiled limit) with the given number. It marks the record as
-// lowered, so that the replica accepts returned tokens. done is false if a new key does not fit.
+// tryLend marks the record as lowered, so that the replica accepts returned tokens. done is false
+// if a new key does not fit.
 func (s *Store) tryLend(now Instant, part int, number planNumber, r *Request, ln *Lending, d *Decision) (done bool, err error) {
 	sh, now, err := s.lockHeld(now, part)
 	if err != nil {

@@ -12,11 +12,6 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 )
 
-// A Lending is a lease request and its response. The borrower reports the tokens that it keeps
-// (Rest) and returns (Back). Lend responds with those that it may spend (Held), and sets more aside
-// (Next), to be granted after Store.Lent confirms their replication. Debt is a bucket's consumed
-// tokens, a plan is a compiled limit, and a hold is a handle for refunding a charge.
-
 type borrower struct {
 	name   string
 	left   int64

@@ -150,14 +150,16 @@ var (
 	ErrConflict = limit.ErrConflict // one key with two limits in one all-or-nothing check
 )
 
-// A Bucket is a token bucket for use without a Store. It tracks debt (consumed tokens), so the zero
-// value is full. All calls must pass the same Plan. It is not safe for concurrent use.
+// A Bucket is a token bucket for use without a Store. It tracks debt, the consumed tokens in the
+// units of its Plan, so the zero value is full. All calls must pass the same Plan. It is not safe
+// for concurrent use.
 //
 // Bans and exact sliding windows need a Store: a Bucket frees all tokens of a sliding window with
 // the last one.
 type Bucket limit.Bucket
 
-// A Plan is a compiled Limit. It is safe for concurrent use.
+// A Plan is a compiled Limit. It counts in units, which are exact fractions of a token. It is safe
+// for concurrent use.
 type Plan limit.Plan
 
 // A Receipt has the data about a Take that Bucket.Refund needs.
@@ -210,9 +212,9 @@ func (b *Bucket) Receipt(p *Plan, cost int64) Receipt {
 	return Receipt((*limit.Bucket)(b).Receipt((*limit.Plan)(p), cost))
 }
 
-// Refund returns r's tokens, except those already refilled, and reports the units (token fractions)
-// refunded. Use a receipt only once. since is the units by which anything but refill lowered the
-// debt after the Take. An overestimate is safe.
+// Refund returns r's tokens, except those already refilled, and reports the units refunded. Use a
+// receipt only once. since is the units by which anything but refill lowered the debt after the
+// Take. An overestimate is safe.
 func (b *Bucket) Refund(now Instant, p *Plan, r Receipt, since int64) (units int64) {
 	return (*limit.Bucket)(b).Refund(now, (*limit.Plan)(p), limit.Receipt(r), since)
 }

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// A Lineage finds the records that attribute spend to branches, the diverged copies of a partition
-// (see Store.Branch). A partial copy must include them atomically, or Restore double-counts.
+// A Lineage finds the records that attribute spend to branches (see Store.Branch). A partial copy
+// must include them atomically, or Restore double-counts.
 //
 // It is valid until the partition branches or merges, and is safe for concurrent use.
 type Lineage struct {

@@ -12,10 +12,6 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A hold is a handle for refunding a charge, a tag is a key's hash in the shard index, and a plan
-// is a compiled limit. A store does not serve its frozen partitions. ownerOf maps the record of a
-// key's spend under a former limit back to that key.
-
 func machineLimits() []Limit {
 	return []Limit{
 		{Tokens: 10, Per: time.Second, Burst: 20},
@@ -168,7 +164,7 @@ func (m *machine) take(t *rapid.T, requests []*Request, hold bool) {
 	}
 }
 
-// syncWaivers copies waivers (consumption beyond a lowered burst) to the reference.
+// syncWaivers copies waivers to the reference.
 func (m *machine) syncWaivers(now Instant, store int, requests ...*Request) {
 	for _, r := range requests {
 		s, part := m.stores[store], partOf(r.Key)

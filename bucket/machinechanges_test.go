@@ -7,10 +7,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// These actions of the model-based test (see machine) cover replication. A Change is one bucket's
-// update, and Touch requeues it. Freeze stops serving a partition, and Hold resumes. A cold
-// partition has lost its buckets. Plans are compiled limits, and a waiver is consumption beyond a
-// reduced burst.
+// These actions of the model-based test (see machine) cover replication.
 
 func (m *machine) charge(t *rapid.T) {
 	r := m.request(t)
@@ -42,7 +39,7 @@ func (m *machine) markUnreplicated(requests []*Request) {
 	}
 }
 
-// changes compares a store's Changes with the reference's debts (consumed tokens) and with earlier Changes.
+// changes compares a store's Changes with the reference's debts and with earlier Changes.
 func (m *machine) changes(t *rapid.T) {
 	for key, b := range m.ref.buckets {
 		m.now = max(m.now, m.sweptAt, Instant(b.ideal.Last))

@@ -2,10 +2,10 @@ package bucket
 
 import "pgregory.net/rapid"
 
-// An attempt is one try of a multi-limit check. Retries with the same request ID share a charge,
-// which may be refunded only after all of them have rolled back (released it).
+// Retries with the same request ID share a charge, which may be refunded only after all of them
+// have rolled back (released it).
 
-// holdModel tracks which attempts hold (can still refund) which charge.
+// holdModel tracks which attempts hold which charge.
 type holdModel struct {
 	by         map[*charge]map[Attempt]bool
 	final      map[*charge]bool

@@ -12,15 +12,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// These state machine actions refund and move buckets. Amounts are in units, the token fractions of
-// a plan (compiled limit).
-//
-// Freeze stops serving a partition, Store.Hold starts, and a cold one has lost its buckets. The
-// type Hold is a handle for refunding a charge. A key that switches limits parks (saves) its quota
-// spend under a derived key, whose stem is the original. A waiver is consumption beyond a reduced
-// burst.
+// These state machine actions refund and move buckets.
 
-// refund undoes a charge, and checks that the debt (consumed tokens) falls by at most that much.
+// refund undoes a charge, and checks that the debt falls by at most that much.
 func (m *machine) refund(t *rapid.T) {
 	if len(m.holds) == 0 {
 		return

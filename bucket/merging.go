@@ -6,15 +6,11 @@ import (
 	"github.com/noriahq/noria/bucket/internal/steps"
 )
 
-// Merging two copies of a bucket after a network partition keeps the larger debt (consumed tokens).
-// Refunding a charge that only one copy has can therefore lower the debt only to that of the other
-// copy. Earlier charges are in both, and are refunded in full.
-//
-// Debts are in units, the token fractions of a plan (compiled limit). A charge's slack is the most
-// that it can refund. A step is a timestamped count in a sliding window.
+// Merging two copies of a bucket after a network partition keeps the larger debt. Refunding a
+// charge that only one copy has can therefore lower the debt only to that of the other copy.
+// Earlier charges are in both, and are refunded in full.
 
-// A pendingMerge is a partition import in progress: first buckets, then holds (rights to refund,
-// see charges.go).
+// A pendingMerge is a partition import in progress: first buckets, then holds.
 type pendingMerge struct {
 	wasEmpty bool                    // no local buckets, so there is only one copy
 	owed     map[shardKey]int64      // debts of the buckets that were here

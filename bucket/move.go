@@ -6,20 +6,18 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// This file exports and imports buckets for handoffs, replication and merges. A partition is held
-// if this store serves it, and otherwise frozen. A plan is a compiled limit, and a key's history is
-// its sliding window log and its bans.
+// This file exports and imports buckets for handoffs, replication and merges.
 
 // A State is a bucket as stores exchange it. It has amounts and durations, but no clock readings.
 type State struct {
-	// Key is a request's key. A non-UTF-8 key is only for other stores, such as the parked (saved)
-	// spend of a key's former quota or window.
+	// Key is a request's key. A non-UTF-8 key is only for other stores, such as the parked spend of
+	// a key's former quota or window.
 	Key string
 
 	Limit Limit
 
-	// Debt is the consumed tokens, in the limit's node-independent units (token fractions, see
-	// package limit). It does not refill in transit.
+	// Debt is in the units of the limit's Plan, which are the same on all nodes. It does not refill
+	// in transit.
 	Debt int64
 
 	// Left is the time until the window ends, 0 for limits without windows.
@@ -46,12 +44,12 @@ type State struct {
 	Penalty Penalty
 }
 
-// Hold makes s serve a partition. Call it after Import. It marks nothing as changed, so a new
-// replica needs Export or TouchAll.
+// Hold makes s serve a partition, which is then held. Call it after Import. It marks nothing as
+// changed, so a new replica needs Export or TouchAll.
 func (s *Store) Hold(part int) { s.setFrozen(part, false) }
 
-// Freeze makes s return ErrMoved for a partition, and discards unsent changes. The buckets stay
-// exportable until Drop.
+// Freeze stops serving a partition, and discards its unsent changes. Requests for a frozen
+// partition get ErrMoved. The buckets stay exportable until Drop.
 func (s *Store) Freeze(part int) { s.setFrozen(part, true) }
 
 // FreezeChanged is Freeze, and reports whether it has discarded unsent changes.

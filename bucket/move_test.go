@@ -10,10 +10,6 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// A handoff freezes (stops serving) a partition, exports it, and imports it into the store that
-// will hold (serve) it. Debt is a bucket's consumed tokens. The holds from TakeAll are unrelated:
-// they are handles for refunding a charge.
-
 func TestFreeze(t *testing.T) {
 	s := storeOf(t, StoreConfig{Partitions: 2})
 	r := &Request{Key: "k", Limit: Limit{Burst: 5}, Cost: 1}

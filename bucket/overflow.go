@@ -12,7 +12,7 @@ import (
 // buckets are node-local, belong to no partition, and are lost on exit.
 type overflowBuckets struct {
 	mu      sync.Mutex
-	buckets map[limitID]*limit.Bucket // each references its plan (compiled limit); guarded by mu
+	buckets map[limitID]*limit.Bucket // each references its plan; guarded by mu
 
 	shared atomic.Uint64 // counts decisions by these buckets
 }

@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// The test corrupts a key's list of refundable (returnable) reservations, so that each call panics
-// under the shard lock. A Hold is a handle for refunding a charge.
+// The test corrupts a key's returnList, so that each call panics under the shard lock.
 func TestPanicUnlocksShard(t *testing.T) {
 	r := &Request{Key: "k", Limit: Limit{Burst: 10}, Cost: 1}
 	for name, call := range map[string]func(s *Store, holds []Hold){

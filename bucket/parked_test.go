@@ -46,8 +46,8 @@ func (p *replicaPair) wantLeft(l string, want int64) {
 	}
 }
 
-// A key that switches limits parks (saves) its quota debt (spend), here 80 of 100, and resumes it
-// on return. Sweeps, handoffs and failovers change nothing.
+// A key that switches limits parks its quota debt, here 80 of 100, and resumes it on return.
+// Sweeps, handoffs and failovers change nothing.
 func TestReturnToMonth(t *testing.T) {
 	type step = func(p *replicaPair)
 	spend := func(l string, cost int64) step { return func(p *replicaPair) { p.spend(l, cost) } }

@@ -8,8 +8,6 @@ import (
 	"time"
 )
 
-// A key that leaves a quota or window parks (saves) its debt (spend) in a separate record.
-
 func newPairWithRoom(t *testing.T, reservations int) *replicaPair {
 	c := StoreConfig{Partitions: 1, Epoch: pairEpoch(), MaxReservations: reservations}
 	p := &replicaPair{t: t, holder: storeOf(t, c), heir: storeOf(t, c)}
@@ -17,8 +15,8 @@ func newPairWithRoom(t *testing.T, reservations int) *replicaPair {
 	return p
 }
 
-// A key that switches limits parks (saves) its debt (spend) with copies of its reservations. These
-// must not crowd out other keys' reservations or copies.
+// A key that switches limits parks its debt with copies of its reservations. These must not crowd
+// out other keys' reservations or copies.
 func TestCopiesLeaveRoomForReservations(t *testing.T) {
 	p := newPairWithRoom(t, 2)
 	p.take(Request{Key: "bob", Limit: MustParseLimit(monthly), Cost: 1, ID: "id", Reserve: time.Minute})

@@ -11,9 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A key that switches limits must keep its spend (what it owes) under each quota. The heir applies
-// updates with Follow, or with Replace if spend may decrease, and Arrived acknowledges them. A plan
-// is a compiled limit.
+// A key that switches limits must keep its spend under each quota.
 
 // A replicaPair is the holder of partition 0 and its heir.
 type replicaPair struct {

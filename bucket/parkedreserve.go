@@ -2,13 +2,11 @@ package bucket
 
 import "github.com/noriahq/noria/bucket/limit"
 
-// This file keeps reservations correct when their key changes its plan (compiled limit). A key's
-// returnable list has the reservations that can still refund tokens, each with its maximum refund
-// (least). An undone reservation is a canceled one.
+// This file keeps reservations correct when their key changes its plan.
 
-// A parked debt (spend saved when a key switches limits, see parked.go) includes the reservations
-// active at that time. Each is copied, with its ID, to the parked key. The copy is renewed, settled
-// and canceled with the original, so the parked debt reflects the final cost.
+// A parked debt includes the reservations active at that time. Each is copied, with its ID, to the
+// parked key. The copy is renewed, settled and canceled with the original, so the parked debt
+// reflects the final cost.
 //
 // The methods below require the shard lock.
 

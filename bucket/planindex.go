@@ -5,8 +5,8 @@ import (
 	"hash/maphash"
 )
 
-// The index of plans (compiled limits) is a hash table chained through the pages. A map would
-// duplicate each Limit, at 100 bytes per plan.
+// The index of plans is a hash table chained through the pages. A map would duplicate each Limit,
+// at 100 bytes per plan.
 
 // trimBatch bounds the work of one trim, which blocks most requests.
 const trimBatch = 1 << 10

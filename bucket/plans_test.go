@@ -13,7 +13,7 @@ import (
 
 func quotaOf(i int) Limit { return Limit{Burst: int64(i) + 1} }
 
-// checkInvariants verifies the reference counts, index and idle list of plans (compiled limits).
+// checkInvariants verifies the reference counts, index and idle list of plans.
 func (ps *plans) checkInvariants(refs map[planNumber]int64) error {
 	free := 0
 	for i := range ps.used {

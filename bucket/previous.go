@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// This file reports last period's spend. It reads closing records, which keep a budget's debt
-// (spend) and unsettled reservations after the period ends: see closing.go.
+// This file reports last period's spend from closing records: see closing.go.
 
 // A Closing is a key's totals for the previous period of a calendar budget, in the units of package money.
 type Closing struct {

@@ -67,8 +67,8 @@ func (tx *txn) reportRejectedQuota() {
 	}
 }
 
-// A planUse is a bit set of the durabilities that have used a plan (compiled limit). Imports carry
-// no durability and set none.
+// A planUse is a bit set of the durabilities that have used a plan. Imports carry no durability and
+// set none.
 type planUse = uint32
 
 const (

@@ -9,9 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 )
 
-// These tests cover which quotas a full store evicts. Debt is a key's spend, and Follow imports
-// buckets as a replica. A branch numbers a diverged copy of a partition, starting at Trunk, and a
-// Loss is the version (Term and Round) of a missing copy.
+// These tests cover which quotas a full store evicts.
 
 // The size of a smallStore, and how many quotas fit into it.
 const smallKeys, smallQuotas = 320, 300

@@ -2,9 +2,7 @@ package bucket
 
 import "github.com/noriahq/noria/bucket/limit"
 
-// This file adds, writes and removes records. A record is a key's bucket in the hash table. It is
-// found by its tag (key hash), and refers to its plan (compiled limit) by number. A parked record
-// saves the key's spend under a quota or window that it has left.
+// This file adds, writes and removes records.
 
 // The methods below require the shard lock.
 
@@ -28,7 +26,7 @@ func (s *Store) findOrAddRecord(now Instant, part int, tag uint32, number planNu
 }
 
 // openRecord is findOrAddRecord for writing. It refreshes the record, and saves or restores its
-// debt (consumed tokens) if the period changes: see parked.go.
+// debt if the period changes: see parked.go.
 func (s *Store) openRecord(now Instant, part int, number planNumber, r *Request) *record {
 	tag := s.table.tagFor(part, r.Key)
 	if s.checkNewQuota(part, number, r.Key) != nil {

@@ -10,10 +10,6 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// A plan is a compiled limit, and counts in units (token fractions). Debt is what a bucket has
-// consumed. A key that leaves a quota parks (saves) its debt, and resumes it on return. A turn is
-// the time at which a queued request may proceed.
-
 // reference models a Store as a map of arbitrary-precision buckets with nanosecond ticks.
 type reference struct {
 	buckets map[string]*refBucket

@@ -5,10 +5,7 @@ import (
 	"strings"
 )
 
-// This file rolls back the charges of a failed attempt: one try of a multi-limit check (see
-// charges.go). Refunds are in units, the token fractions of a plan (compiled limit). They mark the
-// record as lowered, so the replica accepts the decrease. A round distinguishes reservations that
-// reuse a request ID, and is 0 for a charge without a reservation.
+// This file rolls back the charges of a failed attempt: see charges.go.
 
 // A Hold is an attempt's right to refund one of TakeFor's charges with Store.Refund.
 type Hold struct {

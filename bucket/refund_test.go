@@ -12,10 +12,6 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// An Attempt is one try of a multi-limit check, and releasing it refunds its charges. Credits count
-// the tokens that a bucket has regained other than by refill, which reduce later refunds. Units are
-// token fractions, and MaxDebt caps those consumed. Freeze stops serving a partition.
-
 // A refundFixture is a store with one key. take returns holds, the handles for a refund.
 type refundFixture struct {
 	*testing.T

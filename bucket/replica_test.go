@@ -11,9 +11,8 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 )
 
-// Import can only raise a replica's consumed tokens. Replace can lower them, so it needs updates in
-// order. Touch requeues an update. The step "hold" makes a refundable charge, and "freeze" stops
-// and resumes serving the partition, which discards unsent updates.
+// The step "hold" makes a refundable charge, and "freeze" stops and resumes serving the partition,
+// which discards unsent updates.
 
 // An applyFunc applies a change to a replica. late means that a newer one has arrived.
 type applyFunc func(s *Store, c *Change, late bool) error
@@ -110,8 +109,8 @@ func (tr *historyPlayer) message(step string) error {
 	return nil
 }
 
-// playHistory verifies that the replica's final debt (consumed tokens) is at least the holder's,
-// and equal if no message was late.
+// playHistory verifies that the replica's final debt is at least the holder's, and equal if no
+// message was late.
 func playHistory(r lossyHistory, apply applyFunc, lose resender) error {
 	holder, err := NewStore(StoreConfig{Partitions: 1})
 	if err != nil {

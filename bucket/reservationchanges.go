@@ -6,8 +6,7 @@ import (
 )
 
 // This file replicates reservations. A change is unconfirmed, and is resent, until a replica
-// acknowledges it. In a Reserved, Undone means canceled, and a Round above 1 means that the request
-// ID was reused. A hold is a refundable charge that is sent in the same format.
+// acknowledges it.
 
 // maxReservedPerChange keeps a Change within one message: from 192 entries for the longest key to about 700.
 func maxReservedPerChange(key string) int {
@@ -149,8 +148,8 @@ func (rs *reservations) appendInOrder(now Instant, i int, to []Reserved, some []
 }
 
 // repeatUnconfirmed adds unacknowledged reservations to c, preferring ended ones, then the newest.
-// c.Debt (consumed tokens) reflects them, but their first message may be late or lost. After a
-// failover, a replica without them could not settle new ones, and would refund ended ones twice.
+// c.Debt reflects them, but their first message may be late or lost. After a failover, a replica
+// without them could not settle new ones, and would refund ended ones twice.
 func (rs *reservations) repeatUnconfirmed(now Instant, i int, c *Change) {
 	all := rs.byShard[i]
 	k := all.byKey[shardKey{rs.table.numberOf(c.Partition), c.Key}]

@@ -9,11 +9,7 @@ import (
 )
 
 // This file exports reservations and merges imported ones. Of two with the same ID, the higher
-// round (use count of that ID) wins, and then the one that is settled or undone (canceled).
-//
-// A reservation is returnable while it can refund tokens. Least is its maximum refund in units, the
-// token fractions of its plan (compiled limit). Waived units are consumption that stopped counting
-// when the burst was reduced.
+// round wins, and then the one that is settled or undone.
 
 // export fills in the fields that do not depend on the bucket.
 func (res *reservation) export(now Instant, p *limit.Plan) Reserved {
@@ -122,9 +118,8 @@ func (rs *reservations) importNew(now Instant, part int, r incomingReservation, 
 	return nil
 }
 
-// importReturnable records how much of res is refundable. A debt (consumed tokens) above r.Debt
-// does not include res, so nothing is, except for a replicated quota, whose debt may come from a
-// later message.
+// importReturnable records how much of res is refundable. A debt above r.Debt does not include res,
+// so nothing is, except for a replicated quota, whose debt may come from a later message.
 func (rs *reservations) importReturnable(now Instant, part int, r incomingReservation, res *reservation) {
 	if r.Least <= 0 && (res.state == expired || rs.plans.at(res.plan).HasWindows()) {
 		return // at the end of the list, it would keep newer reservations from returning tokens

@@ -28,7 +28,7 @@ const (
 type reservation struct {
 	perKey    *keyReservations
 	id        string
-	plan      planNumber   // its compiled limit, reference-counted
+	plan      planNumber   // reference-counted
 	round     uint64       // counts the reservations with the same key and ID
 	version   uint64       // shardReservations.version at its last change
 	cost      int64        // reserved tokens
@@ -41,8 +41,8 @@ type reservation struct {
 	changed   bool    // in shardReservations.changed
 	removed   bool    // from shardReservations
 
-	// waived is the peak debt (consumed tokens) set aside by a lowered burst since the reservation.
-	// A settlement refunds these units (token fractions) first, as if they had never been consumed.
+	// waived is the peak debt set aside by a lowered burst since the reservation. A settlement
+	// refunds these units first, as if they had never been consumed.
 	waived int64
 
 	// endedUnder is an ended reservation's plan. Once it is set, a Captured may call export without a lock.

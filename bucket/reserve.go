@@ -2,9 +2,7 @@ package bucket
 
 import "fmt"
 
-// This file creates, renews and cancels reservations as part of a check. A reservation's round
-// counts the uses of its request ID, so a late cancellation cannot hit a newer one. It is
-// returnable while it can refund tokens, and undone once canceled. A plan is a compiled limit.
+// This file creates, renews and cancels reservations as part of a check.
 
 // checkReservationKind rejects a slot request whose ID belongs to an active token reservation, and
 // vice versa.
@@ -96,7 +94,8 @@ func (tx *txn) reserve(item *Item) (round uint64) {
 	return 0
 }
 
-// cancelReservation undoes c's reservation, and reports whether it was active. The caller refunds c.
+// cancelReservation undoes c's reservation, and reports whether it was active. The caller refunds
+// c. Comparing rounds keeps a late cancellation from hitting a newer reservation with that ID.
 func (s *Store) cancelReservation(now Instant, c *charge) bool {
 	res := s.reservations.find(now, c.part, c.key.key, c.id)
 	if res == nil || res.state != active || res.round != c.round {

@@ -8,10 +8,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// Holds are handles for refunding (undoing) a charge. In handoffs and failovers, Freeze stops
-// serving a partition and Store.Hold starts. A replica applies updates with Follow, or with Replace
-// after a refund, and Retell requeues a lost one.
-
 func reserve(t *testing.T, s *Store, now Instant, l Limit, cost int64, id string, ttl time.Duration) Decision {
 	t.Helper()
 	d, err := s.Take(now, 0, &Request{Key: "k", Limit: l, Cost: cost, ID: id, Reserve: ttl})

@@ -9,8 +9,8 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// Reserved is a reservation, possibly ended, as stores exchange it. It has amounts and durations,
-// but no clock readings.
+// Reserved is a reservation or a Hold, possibly ended, as stores exchange it. It has amounts and
+// durations, but no clock readings.
 type Reserved struct {
 	Key, ID string
 	Limit   Limit
@@ -23,7 +23,7 @@ type Reserved struct {
 	// during SettleGrace, and older releases then ignore the reservation.
 	Left time.Duration
 
-	// Least is the maximum refund, in the units (token fractions) of Limit. It is 0 for slots.
+	// Least is the maximum refund, in the units of Limit. It is 0 for slots.
 	Least int64
 
 	// Debt is the bucket's consumed units, set only while the reservation is refundable. A copy
@@ -31,8 +31,7 @@ type Reserved struct {
 	Debt int64
 
 	// Charged is the final cost if Settled. While active, it is how many refunded tokens would go
-	// to State.Waived, the consumption beyond a reduced burst. An Undone reservation was canceled,
-	// and counts as never made.
+	// to State.Waived. An Undone reservation was canceled, and counts as never made.
 	Charged         int64
 	Settled, Undone bool
 
@@ -41,7 +40,7 @@ type Reserved struct {
 }
 
 // ExportReserved returns the reservations of partition part, the oldest first, including those that
-// expired or ended recently. The partition may be frozen (not served here).
+// expired or ended recently. The partition may be frozen.
 func (s *Store) ExportReserved(now Instant, part int) []Reserved {
 	captured := s.CaptureReserved(now, part)
 	all := slices.Grow([]Reserved(nil), len(captured))
@@ -101,7 +100,7 @@ func (r *Reserved) isPastRetention() bool {
 	return r.Left <= -SettleGrace
 }
 
-// importReserved imports a reservation or a hold (a refundable charge).
+// importReserved imports a reservation or a hold.
 func (s *Store) importReserved(now Instant, part int, r *Reserved, isReplica bool) error {
 	if err := r.check(); err != nil {
 		return err

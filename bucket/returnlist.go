@@ -3,18 +3,16 @@ package bucket
 import "github.com/noriahq/noria/bucket/limit"
 
 // Settling for less should leave the bucket as if the final cost had been reserved from the start.
-// Its debt (consumed tokens) would have been lower since then, but never below 0. So the refund is
-// the smaller of the unused tokens and the lowest debt since the reservation. Each refund in turn
-// lowers the debts recorded since its reservation.
+// Its debt would have been lower since then, but never below 0. So the refund is the smaller of the
+// unused tokens and the lowest debt since the reservation. Each refund in turn lowers the debts
+// recorded since its reservation.
 //
 // A key therefore lists its unsettled reservations, oldest first, each with the lowest debt since
 // it was made, excluding leased tokens. This is exact, and free for keys without reservations.
-//
-// The code calls that lowest debt least. Debts are in units, the token fractions of a plan
-// (compiled limit).
 
-// A returnList is that list. Single operations take amortized logarithmic time. It owns the tree
-// and reservation.leaf, and is guarded by the shard's mu.
+// A returnList is that list. Its reservations are returnable, and the lowest debt of each is called
+// least. Single operations take amortized logarithmic time. It owns the tree and reservation.leaf,
+// and is guarded by the shard's mu.
 type returnList struct {
 	tree debtTree // nil if the list is empty
 	next int      // index of the first unused leaf
@@ -142,7 +140,7 @@ func (l *returnList) noteReplaced(p *limit.Plan, before, owed int64) {
 }
 
 // convert rescales the reservations and passes each to done, newest first. was and waived are the
-// waived units (debt beyond a lowered burst) under the two plans.
+// waived units under the two plans.
 func (l *returnList) convert(from, to *limit.Plan, was, waived int64, done func(*reservation)) {
 	more := waived - to.Rescale(from, was)
 	for res, least := range l.backward {

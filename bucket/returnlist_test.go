@@ -9,10 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 )
 
-// A returnList bounds what each reservation can refund, in the units (token fractions) of its plan
-// (compiled limit).
-
-// A scannedList models a returnList: the lowest debt (consumed tokens) between each reservation and the next.
+// A scannedList models a returnList: the lowest debt between each reservation and the next.
 type scannedList struct {
 	list  []*reservation
 	least []int64

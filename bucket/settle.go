@@ -3,11 +3,7 @@ package bucket
 import "github.com/noriahq/noria/bucket/limit"
 
 // A settlement charges the excess over a reservation, or refunds the unused part if the reservation
-// is still returnable (refundable). Undone (canceled) reservations are ignored.
-//
-// Refunds are in units, the token fractions of a plan (compiled limit). They may also reduce the
-// waiver: consumption that stopped counting when the burst was reduced. The mark lowered makes the
-// replica accept the decrease.
+// is still returnable. Undone reservations are ignored.
 
 // Settle records a reservation's final cost, or renews it. It returns the errors of st.Check,
 // ErrMoved if the partition is not held here, and ErrFull if an excess cost needs a bucket that

@@ -10,10 +10,6 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A bucket's Debt, or what it owes, is its consumed tokens in the units (token fractions) of its
-// plan (compiled limit). MayReturn reports whether settling other reservations could allow a denied
-// request. Freeze keeps a replica from serving until Hold promotes it.
-
 // Once all is settled, a bucket is exactly as if each request had taken its final cost from the start.
 func TestSettledExactly(t *testing.T) {
 	limits := []Limit{

@@ -10,9 +10,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// These tests mix settlements with rollbacks (Cancel) of an Attempt, one try of a multi-limit
-// check. Debt is the consumed tokens, in the units (token fractions) of a plan (compiled limit).
-// The second store is frozen (not serving) until a handoff.
+// These tests mix settlements with rollbacks (Cancel) of an Attempt. The second store is frozen
+// until a handoff.
 
 // The steps are Reserve, Charge, Undo the oldest charge, and Move.
 func TestRefundDoesNotAffectOpenReservation(t *testing.T) {

@@ -9,8 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// This file is the memory layout of buckets. A tag is 32 bits that combine a key's hash and its
-// partition. A plan number refers to a compiled limit: see plans.go.
+// This file is the memory layout of buckets.
 
 // A shard stores the buckets of adjacent partitions under one lock. A linear-probing index points
 // into a log of records. Neither has pointers, so the garbage collector skips them. A decision
@@ -45,7 +44,7 @@ type record struct {
 // The marks of a record.
 const (
 	changed   uint32 = maxPlans      // listed in changeTracker.changed
-	lowered   uint32 = maxPlans << 1 // gained tokens other than by refill since its last Change
+	lowered   uint32 = maxPlans << 1 // gained tokens other than by refill since its last Change: see Change.Replaces
 	hasExtras uint32 = maxPlans << 2 // it is in Store.extras
 )
 
@@ -212,7 +211,8 @@ func (sh *shard) recordsOf(partition uint32, width int) []*record {
 // probe. 7/8 would save 5 bytes per key, but slow decisions by 10%.
 const minIndexSize = 8
 
-// tagOf packs hash bits, the partition number in width bits, and waiverBits zeros.
+// tagOf returns a tag, by which the index finds a record. It packs bits of the key's hash, the
+// partition number in width bits, and waiverBits zeros.
 //
 // The hash comes first, because the upper bits select the entry. A node holds only some of a
 // shard's partitions, so per-partition index ranges would overflow and cost hundreds of probes.

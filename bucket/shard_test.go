@@ -13,12 +13,6 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A shard finds a record by its tag (key hash and partition). Each record references a plan
-// (compiled limit).
-//
-// A partition is held if the store serves it, and otherwise frozen. Debt is a bucket's consumed
-// tokens, and the flag lowered tells the replica to accept a decrease.
-
 func (sh *shard) checkInvariants() error {
 	var err error
 	used, dead := 0, 0

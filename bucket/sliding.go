@@ -9,16 +9,14 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// This file makes sliding windows exact by logging each take (admitted charge). The plan (compiled
-// limit) sets the window's length and resolution. A reservation is returnable (refundable) only
+// This file makes sliding windows exact by logging each take. A reservation is returnable only
 // while its take is in the window.
 
 // MaxStepBytes is the maximum length of State.Steps.
 const MaxStepBytes = steps.MaxBytes
 
 // A stepTable stores each sliding window's log of steps (timestamped counts), whose sum is the
-// bucket's debt (consumed tokens). Decisions use the bucket, and writes update the log. Only the
-// log lowers the debt.
+// bucket's debt. Decisions use the bucket, and writes update the log. Only the log lowers the debt.
 type stepTable struct {
 	table *table
 	plans *plans

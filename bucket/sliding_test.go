@@ -12,11 +12,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// A sliding window exports its log of admissions as Steps, and their sum as Debt. Follow applies a
-// replication update. An Attempt is one try of a multi-limit check, and holds (can refund) its
-// charge. Served marks the final cost of an admitted request, and SetCold simulates a failover that
-// lost the buckets.
-
 // A timedKey is one key of a Store, with a clock.
 type timedKey struct {
 	t     rapid.TB

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// Tags (key hash and partition) must spread evenly over a shard's hash index.
-// A cluster node holds only some of a shard's partitions.
+// Tags must spread evenly over a shard's hash index. A cluster node holds only some of a shard's
+// partitions.
 func TestFewProbesWithSomePartitions(t *testing.T) {
 	const keys = 3000
 	for _, parts := range [][]int{{0}, {15}, {7, 8}, {1, 2, 6, 9, 14}, {0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}} {

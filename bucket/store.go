@@ -69,8 +69,8 @@ type StoreConfig struct {
 // only within a shard, usually one of 1,024.
 type Store struct {
 	// A Store validates a call, locks its shards, and coordinates its parts. It adds, evicts, parks
-	// (saves under a former limit, see parked.go) and merges records itself. Only the closer can
-	// reach the Store, to add the records that keep a budget's last period: see closing.go.
+	// and merges records itself. Only the closer can reach the Store, to add the records that keep
+	// a budget's last period: see closing.go.
 	//
 	//	part           owns                                        may use
 	//	table          the hash table: shards, locks and records   nothing

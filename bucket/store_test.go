@@ -12,8 +12,7 @@ import (
 )
 
 // Random actions must affect the stores and the reference alike (see machine). "hold" makes a
-// refundable charge, and "freeze, hold" stops and resumes serving a partition. Debt is consumed
-// tokens, and ownerOf maps a key's saved spend under former limits back to that key.
+// refundable charge, and "freeze, hold" stops and resumes serving a partition.
 func TestStoreMatchesReferenceModel(t *testing.T) {
 	testtier.SkipUnderRace(t)
 	seed := maphash.MakeSeed()

@@ -8,16 +8,15 @@ import (
 // A Sync request waits until a replica has its change. Changes may already have sent that in a late
 // or lost message, so the request's own message must not depend on the queues that Changes drains.
 //
-// The message also covers the key's parked records (spend under former limits) and closing records
-// (last period's spend). A record is marked lowered if it regained tokens other than by refill.
+// The message also covers the key's parked and closing records.
 
 // Change returns key's bucket for synchronous replication. ok is false if there is nothing to
 // replicate. lowers means that tokens were refunded, so the replica must replace its state. The
 // partition may be frozen.
 //
-// The Change includes unacknowledged reservations and holds (refundable charges) as far as they
-// fit; Changes returns them too. It also has the state and reservation of id, unless empty, and the
-// request ID changes since the last call of Changes, which then repeats only refunded IDs.
+// The Change includes unacknowledged reservations and holds as far as they fit; Changes returns
+// them too. It also has the state and reservation of id, unless empty, and the request ID changes
+// since the last call of Changes, which then repeats only refunded IDs.
 func (s *Store) Change(now Instant, part int, key, id string, lowers bool) (c Change, ok bool) {
 	if !s.table.hasPartition(part) {
 		return Change{Partition: part}, false

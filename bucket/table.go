@@ -5,10 +5,6 @@ import (
 	"math/bits"
 )
 
-// A record is found by its tag, which combines the key's hash and its partition. A record derived
-// from another key embeds that key's stem: the key itself, or its hash if it is too long. A frozen
-// partition is one that this node does not serve.
-
 // A table is a Store's sharded hash table. Its fields are immutable, and each shard has its own lock.
 type table struct {
 	seed   maphash.Seed

@@ -8,10 +8,8 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// This file has the entry points for checks. The fast path finds the record by its tag (key hash)
-// and reuses its plan (compiled limit). Everything else runs as a transaction: see txn.go. Extras
-// are a key's leases, reservations and bans. A Hold lets an Attempt (one try of a multi-limit
-// check) refund a charge.
+// This file has the entry points for checks. The fast path finds the record by its tag and reuses
+// its plan. Everything else runs as a transaction: see txn.go.
 
 // Take decides r and, if allowed, takes its cost. Errors wrap ErrKey, ErrLimit, ErrCost, ErrID or
 // ErrReserve for an invalid request, ErrMoved if the partition is not held here, and ErrFull if a

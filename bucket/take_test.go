@@ -78,8 +78,7 @@ func TestTakeDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// The caller overwrites its buffer. Cached IDs, holds (refund handles) and the key's Debt (consumed
-// tokens) must be unaffected.
+// The caller overwrites its buffer. Cached IDs, holds and the key's Debt must be unaffected.
 func TestStoreDoesNotRetainCallerStrings(t *testing.T) {
 	s := storeOf(t, StoreConfig{Partitions: 1})
 	buffer := []byte("key id Europe/Berlin")

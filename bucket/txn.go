@@ -7,8 +7,7 @@ import (
 )
 
 // This file decides several requests atomically: it locks their shards, charges copies of their
-// buckets, and commits if all are allowed. Each item has a tag (key hash), a plan (compiled limit)
-// and, if it may be refunded, a receipt for the units (token fractions) that it took.
+// buckets, and commits if all are allowed.
 
 // A workingCopy is one key's bucket in a txn. It is written back if all items are allowed.
 type workingCopy struct {
@@ -16,13 +15,13 @@ type workingCopy struct {
 	record     *record      // nil if the key has no record; valid until another key gets one
 	before     limit.Bucket // under the item's limit
 	bucket     limit.Bucket
-	waived     limit.Waiver // debt (consumed tokens) set aside when the burst was lowered
-	hasCost    bool         // an item requests tokens
-	replicated bool         // such an item is not Ephemeral
-	shared     bool         // see overflow.go
-	slots      bool         // a Concurrency limit, which has no bucket
+	waived     limit.Waiver
+	hasCost    bool // an item requests tokens
+	replicated bool // such an item is not Ephemeral
+	shared     bool // see overflow.go
+	slots      bool // a Concurrency limit, which has no bucket
 
-	parks   bool // the key switches periods and must park (save) its debt: see parked.go
+	parks   bool // the key switches periods and must park its debt: see parked.go
 	resumes bool // the bucket includes a parked debt
 }
 

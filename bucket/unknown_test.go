@@ -6,10 +6,6 @@ import (
 	"time"
 )
 
-// After a loss, a partition counts new spend on a new branch (diverged copy). Restore adds the Debt
-// (spend) of the recovered original, branch Trunk. Until SetKnown, quota requests that fail closed
-// (ColdStart Empty) are rejected as Undecided: the key may be within its limit.
-
 // unknownStore returns a store whose partition is missing spend (see SetUnknown). The key "seeded"
 // has a known spend of 30.
 func unknownStore(t *testing.T, l Limit) *Store {

@@ -6,12 +6,8 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// When a key moves to a plan (compiled limit) with a smaller burst, consumption beyond that burst
-// stops counting. It is remembered, so that switching limits back and forth gains no tokens.
-// Amounts are in units (fractions of a token).
-
-// maxExactWaivers bounds exact waivers, about 200 bytes each. Further keys get approximate ones. A
-// waiver is debt (consumed tokens) set aside when a burst is lowered: see limit.Waiver.
+// maxExactWaivers bounds exact waivers, about 200 bytes each. Further keys get approximate ones.
+// See limit.Waiver.
 const maxExactWaivers = 1 << 18
 
 // An approximate waiver needs no extra memory: the record stores only its bit length, which rounds

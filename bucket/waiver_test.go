@@ -12,12 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Late costs are charged after admission, and turns are the start times of queued requests. Beyond
-// maxExactWaivers keys, a store keeps only a rounded-up waiver, in spare bits of the record's tag
-// (hash). Import, Follow and Replace are the three ways to receive a bucket from another store.
-
-// tiers returns limits that one key alternates between. Lowering the burst sets excess debt
-// (consumed tokens) aside as a waiver.
+// tiers returns limits that one key alternates between.
 func tiers() []Limit {
 	return []Limit{
 		{Tokens: 100, Per: time.Minute, Burst: 100},

@@ -58,9 +58,8 @@ func playReservations(t *rapid.T, s *Store, limits []Limit) (all []spendEvent, n
 	return all, now
 }
 
-// The final debt (consumed tokens) is as if each request had taken its final cost. The waiver (debt
-// beyond a lowered burst) is equal, or smaller after a raise. Without room for a waiver, the debt
-// is never lower.
+// The final debt is as if each request had taken its final cost. The waiver is equal, or smaller
+// after a raise. Without room for a waiver, the debt is never lower.
 func TestSettledWhileLimitsChange(t *testing.T) {
 	t.Run("room", func(t *testing.T) { settledWhileLimitsChange(t, 0) })
 	t.Run("no room", func(t *testing.T) { settledWhileLimitsChange(t, maxExactWaivers) })

@@ -5,11 +5,8 @@ import (
 	"time"
 )
 
-// A Plan is a compiled Limit. To keep the arithmetic exact, it counts tokens in units (p.p per
-// token) and time in ticks, usually nanoseconds, each of which refills p.n units. See proofs.go.
-
-// A Bucket is a token bucket. It tracks debt (consumed tokens, in the Plan's units), so the zero
-// value is full. All calls must pass the same Plan. It is not safe for concurrent use.
+// A Bucket is a token bucket. It tracks debt, the consumed tokens in the units of its Plan, so the
+// zero value is full. All calls must pass the same Plan. It is not safe for concurrent use.
 type Bucket struct {
 	debt int64 // as of at
 	at   int64 // a tick, or a window's ID

@@ -81,7 +81,7 @@ func (d *Decision) MayReturn(cost int64) bool {
 // Short returns how long after d, an allowed decision under l, a request for cost tokens will be
 // denied, absent refunds. It may be a few nanoseconds low, but is never high. It is 0 if there are
 // enough tokens, and if unknown: for queues, windows, quotas, and rates so slow that their ticks
-// (refill intervals) exceed a nanosecond.
+// exceed a nanosecond.
 func (d *Decision) Short(l *Limit, cost int64) time.Duration {
 	if d.Remaining >= cost || l.Tokens <= 0 || l.Queue > 0 || l.Window != None || cost > l.Burst || d.ResetAfter == Never {
 		return 0

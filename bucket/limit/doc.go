@@ -7,6 +7,6 @@
 // Applications use these types through their aliases in package bucket.
 //
 // The rest is part of Noria's engine: the exact integer arithmetic of one [Bucket], without clocks,
-// locks or storage. A bucket tracks its debt (consumed tokens) in units, which are fixed fractions
-// of a token. kind.go lists the kinds of limits, and proofs.go shows that none is ever exceeded.
+// locks or storage. kind.go lists the kinds of limits, and proofs.go shows that none is ever
+// exceeded.
 package limit

@@ -28,9 +28,8 @@ type syntax interface {
 	windows(l Limit) (windows, error)
 }
 
-// A counter does one kind's bucket arithmetic on debts (consumed tokens, in the fractions that the
-// Plan, a compiled limit, counts in). It passes values, because pointers would make each Bucket and
-// Decision escape to the heap.
+// A counter does one kind's bucket arithmetic. It passes values, because pointers would make each
+// Bucket and Decision escape to the heap.
 type counter interface {
 	// read returns the debt of b at now, and its timestamp or window.
 	read(now Instant, p *Plan, b Bucket) (debt, at int64)

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// MaxDebt caps a bucket's debt (consumed tokens), in units. To prevent overflow, Validate limits
-// both the debt at a full queue and one tick's refill to half of it.
+// MaxDebt caps a bucket's debt, in units. To prevent overflow, Validate limits both the debt at a
+// full queue and one tick's refill to half of it.
 const MaxDebt = 1 << 62
 
 // A Plan is a compiled Limit. It counts in units, exact fractions of a token, and in ticks, usually

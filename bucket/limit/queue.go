@@ -3,8 +3,7 @@ package limit
 import "time"
 
 // A queued request is charged immediately, and told to wait for its turn: the time at which refill
-// covers its cost. The Plan (compiled limit) counts in units (fractions of a token) and ticks
-// (usually nanoseconds). Slack is the most that a charge can refund.
+// covers its cost.
 
 // queued implements rates with a queue, such as 5/s burst 5 queue 50. An empty bucket admits
 // requests with a delay.
@@ -26,8 +25,8 @@ func (b *Bucket) takeWithin(now Instant, p *Plan, cost int64, maxDelay time.Dura
 	d.Remaining, d.ResetAfter = p.Level(debt), p.timeToRefill(now, at, debt)
 }
 
-// enqueue sets the delay of an admitted request that lacked over units. It raises the debt
-// (consumed tokens) as if the request had arrived at its turn.
+// enqueue sets the delay of an admitted request that lacked over units. It raises the debt as if
+// the request had arrived at its turn.
 func (b *Bucket) enqueue(now Instant, p *Plan, units, over int64, d *Decision) {
 	d.Delay = p.timeToRefill(now, b.at, over)
 	ticks := (over-1)/p.n + 1

@@ -2,13 +2,12 @@ package limit
 
 import "math/bits"
 
-// A refund must not return tokens that refill has already replaced: see "Refund" in proofs.go. The
-// Plan (compiled limit) counts in units (fractions of a token) and ticks (usually nanoseconds).
+// A refund must not return tokens that refill has already replaced: see "Refund" in proofs.go.
 
 // A Receipt has the data about a Take that Bucket.Refund needs.
 type Receipt struct {
 	units int64 // taken units
-	owed  int64 // debt (consumed units) as of at, without these units
+	owed  int64 // debt as of at, without these units
 	at    int64 // a tick, or a window's ID
 }
 

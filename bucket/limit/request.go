@@ -28,8 +28,8 @@ const (
 // A Request requests tokens from the bucket of Key, under Limit.
 type Request struct {
 	// Key identifies who is limited: 1 to MaxKey bytes of UTF-8. Equal keys share one bucket, even
-	// under different limits. A limit change keeps the debt (consumed tokens), but a rate counts it
-	// only up to its burst.
+	// under different limits. A limit change keeps the debt, but a rate counts it only up to its
+	// burst.
 	Key string
 
 	// Limit is the rule for the bucket.

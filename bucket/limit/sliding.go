@@ -8,7 +8,7 @@ import (
 // sliding admits at most Burst tokens in any interval of length Per.
 //
 // A Bucket stores one timestamp, so all its tokens return Per after the last take. That is safe but
-// too strict, so a Store also logs each take, and lowers the debt (consumed tokens) as they expire.
+// too strict, so a Store also logs each take, and lowers the debt as they expire.
 type sliding struct{}
 
 const (

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// To avoid rounding, a rate's Plan (compiled limit) counts tokens in fractions called units, and
-// time in ticks, so that each tick refills a whole number of units. See proofs.go.
+// To avoid rounding, a rate's Plan chooses units and ticks so that each tick refills a whole number
+// of units. See proofs.go.
 
 // steady implements rates without a queue, such as 100/s burst 200.
 type steady struct{}
@@ -50,7 +50,7 @@ func (steady) windows(Limit) (windows, error) { return nil, nil }
 
 const (
 	maxRate  = 1_000_000_000 // tokens per second: one per nanosecond
-	maxUnits = 1 << 61       // bounds the debt (consumed units) at a full queue, and one tick's refill
+	maxUnits = 1 << 61       // bounds the debt at a full queue, and one tick's refill
 )
 
 func (steady) validate(l Limit) (at field, problem string) {

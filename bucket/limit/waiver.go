@@ -2,13 +2,11 @@ package limit
 
 import "math/bits"
 
-// This file converts a bucket to another Plan (compiled limit). A smaller burst must not lock the
-// key out for long, and switching back must not gain it tokens. Amounts are in units (fractions of
-// a token), and times in ticks (usually nanoseconds).
+// This file converts a bucket to another Plan. A smaller burst must not lock the key out for long,
+// and switching back must not gain it tokens.
 
-// A Waiver is the debt (consumed tokens) that exceeded the burst when a bucket got its current
-// limit, and does not count under it. Refill pays it after the counted debt. See "Another limit" in
-// proofs.go.
+// A Waiver is the debt that exceeded the burst when a bucket got its current limit, and does not
+// count under it. Refill pays it after the counted debt. See "Another limit" in proofs.go.
 type Waiver struct {
 	Units int64 // in units of the bucket's plan
 	At    int64 // the refill up to this tick is already subtracted from Units

@@ -6,7 +6,7 @@ import (
 )
 
 // window implements fixed windows, such as window 100 per 1m, and the arithmetic of calendar
-// windows. A bucket has debt (consumed tokens) in one window only.
+// windows. A bucket has debt in one window only.
 type window struct{}
 
 func (window) parse(p *parser) Limit {
@@ -59,7 +59,7 @@ func (window) windows(l Limit) (windows, error) {
 type span struct {
 	id         int64
 	begin, end Instant
-	epoch      int64 // epoch of the Plan (compiled limit) when the span was computed
+	epoch      int64 // epoch of the Plan when the span was computed
 }
 
 func (p *Plan) spanNow(now Instant) *span {
