@@ -48,6 +48,7 @@ var kindTable = [kindCount]kindRules{ //nolint:gochecknoglobals // read-only, an
 	kindLoss:        {scopePartition, countNever, evictNever, listNever, mergeMax, true},
 	kindNewMetadata: {scopePartition, countNever, evictNever, listNever, mergeMax, true},
 
+	// These are stored outside the hash table, so evictions and listings never see them.
 	kindReservation:     {scopeRequest, countAsReservation, evictNever, listNever, mergeRound, false},
 	kindReservationCopy: {scopeOwner, countAsCopy, evictNever, listNever, mergeRound, false},
 	kindHold:            {scopeRequest, countNever, evictNever, listNever, mergeHold, false},

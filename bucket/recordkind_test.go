@@ -67,22 +67,24 @@ func observeCount(t *testing.T, st State) string {
 	return "no"
 }
 
-// floodWithRates imports empty buckets, which are the last choice of an eviction.
-func floodWithRates(t *testing.T, s *Store) {
-	l := MustParseLimit("1/h")
+// floodStore imports empty buckets, which are the last choice of an eviction.
+func floodStore(t *testing.T, s *Store, text string) {
+	l := MustParseLimit(text)
 	for i := range 3 {
-		noErrors(t, s.Follow(endOfDayOne, 0, []State{{Key: strconv.Itoa(i), Limit: l, Debt: planOf(t, l).Units(1)}}))
+		noErrors(t, s.Follow(endOfDayOne, 0, []State{{Key: text + strconv.Itoa(i), Limit: l, Debt: planOf(t, l).Units(1)}}))
 	}
 }
 
 func observeEviction(t *testing.T, st State) string {
 	how := "as rate"
 	s := storeWithState(t, StoreConfig{MaxKeys: 1, OnQuotaDropped: func(Limit) { how = "as quota" }}, st)
-	floodWithRates(t, s)
-	if _, isKept := s.State(endOfDayOne, 0, st.Key); isKept {
-		return "no"
+	for _, l := range []string{"1/h", "quota 1"} {
+		floodStore(t, s, l)
+		if _, isKept := s.State(endOfDayOne, 0, st.Key); !isKept {
+			return how
+		}
 	}
-	return how
+	return "no"
 }
 
 func observeListing(t *testing.T, s *Store) string {
@@ -158,7 +160,7 @@ func TestReservedKindsFollowTheirRules(t *testing.T) {
 			}
 		}
 		got := behavior{counted: s.Stats().Reservations, listed: observeListing(t, s), holds: len(s.ImportedHolds(now, 0, r.Key))}
-		floodWithRates(t, s)
+		floodStore(t, s, "1/h")
 		for part := range offered {
 			got.kept += len(s.ExportReserved(now, part))
 		}
@@ -212,7 +214,7 @@ func TestUserKeysAreNotRecords(t *testing.T) {
 func FuzzStoredKey(f *testing.F) {
 	l := dailyBudget(0).Limit
 	for _, key := range []string{
-		closingKey(budgetKey, l, time.Unix(0, 0).Add(day)), shareKey(accountID{}, shareID{}), encodeAncestor(Ancestor{}).Key,
+		closingKey(budgetKey, l, time.Unix(0, 0).Add(day)), shareKey(accountID{}, shareID{}), encodeAncestor(Ancestor{}).Key, branchKey,
 	} {
 		for length := range len(key) + 1 {
 			f.Add(key[:length])
