@@ -15,14 +15,11 @@ import (
 	"github.com/noriahq/noria/cluster/known"
 )
 
-// The ledger is the replicated set of overrides and API keys. In its test notation, "k=v" is an
-// entry, "-k" a removal, and "!k" a permanent revocation. History is the state of sliding windows
-// and bans. bucket.Empty rejects keys whose buckets were lost, so a loss cannot pass unnoticed.
-
 // Each directory is named after the commit whose three nodes wrote it, in the first 18 simulated
 // seconds, before they stopped in turn or were killed after a save. fa8e2f1a has format 3; eb1c8a70
-// has 4, or 5 with history. In their killed clusters, some spend and half the reservations are only
-// in the journal. To add a release, see snapshot/testdata/fleets/write_test.go.
+// and 9bddbda6 have 4, or 5 with history. In their killed clusters, some spend and half the
+// reservations are only in the journal. bucket.Empty keeps a lost bucket from passing unnoticed.
+// To add a release, see snapshot/testdata/fleets/write_test.go.
 func TestStateOfEarlierBuilds(t *testing.T) {
 	for commit, build := range map[string]struct {
 		partitions int
@@ -33,8 +30,10 @@ func TestStateOfEarlierBuilds(t *testing.T) {
 		"374db4fd": {1024, "!key -o p=1"},
 		"fa8e2f1a": {32, "!key -o p=1"},
 		"eb1c8a70": {32, "!key -o p=1"},
+		"9bddbda6": {32, "!key -o p=1"},
 
 		"eb1c8a70-history": {32, "!key -o p=1"},
+		"9bddbda6-history": {32, "!key -o p=1"},
 	} {
 		for _, name := range []string{commit + "-stopped", commit + "-killed"} {
 			t.Run(name, func(t *testing.T) {
@@ -73,7 +72,9 @@ func TestStateOfEarlierBuilds(t *testing.T) {
 }
 
 func TestMemberFilesOfEarlierBuilds(t *testing.T) {
-	for _, name := range []string{"fa8e2f1a-stopped", "fa8e2f1a-killed", "eb1c8a70-stopped", "eb1c8a70-killed"} {
+	for _, name := range []string{
+		"fa8e2f1a-stopped", "fa8e2f1a-killed", "eb1c8a70-stopped", "eb1c8a70-killed", "9bddbda6-stopped", "9bddbda6-killed",
+	} {
 		for node, want := range map[string][]string{"a": {"b", "c"}, "b": {"a", "c"}, "c": {"a", "b"}} {
 			data, err := os.ReadFile(filepath.Join("snapshot", "testdata", "fleets", name, node, "members"))
 			must(t, err)

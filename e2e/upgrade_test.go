@@ -16,8 +16,11 @@ import (
 	"github.com/noriahq/noria/e2e/harness"
 )
 
-// lastRelease is the release from which a cluster upgrades node by node, and to which it rolls back.
-const lastRelease = "eb1c8a70beabac9295a765f63d5dc1f1ce0a1d36"
+// The releases from which a cluster upgrades node by node, and to which it rolls back.
+const (
+	lastRelease          = "9bddbda680e6c11e9a017141b3e49896f8a73302"
+	oldestRollingRelease = "eb1c8a70beabac9295a765f63d5dc1f1ce0a1d36"
+)
 
 func binaryOf(t *testing.T, commit string) string {
 	t.Helper()
@@ -31,7 +34,17 @@ func binaryOf(t *testing.T, commit string) string {
 // each token once, even with a full restart halfway.
 func TestRollingUpgrade(t *testing.T) {
 	testtier.Process(t)
-	old, current := binaryOf(t, lastRelease), harness.Build(t) // before t.Parallel, so that the compiler starves no other test
+	upgradeAndRollBack(t, lastRelease)
+}
+
+func TestRollingUpgradeFromOldestRelease(t *testing.T) {
+	testtier.Long(t)
+	upgradeAndRollBack(t, oldestRollingRelease)
+}
+
+func upgradeAndRollBack(t *testing.T, release string) {
+	t.Helper()
+	old, current := binaryOf(t, release), harness.Build(t) // before t.Parallel, so that the compiler starves no other test
 	t.Parallel()
 	secret := filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(secret, []byte(rand.Text()+rand.Text()), 0o600); err != nil {

@@ -20,7 +20,7 @@ import (
 
 const module = "github.com/noriahq/noria"
 
-// The API has no incompatible change since the latest two releases. Since an older one, it has exactly the changes in
+// The API has no incompatible change since fa8e2f1a or a later release. Since an older one, it has exactly the changes in
 // testdata, which a later release already shipped. There is no -update flag: undo a new change instead of recording it.
 //
 // Release af89e55 is not compared. Many of its types have moved to other packages and left aliases, and apidiff wrongly
@@ -36,6 +36,7 @@ func TestAPIOfReleases(t *testing.T) {
 		commit string
 		want   []string
 	}{
+		{"9bddbda6", nil},
 		{"eb1c8a70", nil},
 		{"fa8e2f1a", nil},
 		{"2ec3bfc9", recordedChanges(t, "2ec3bfc9.txt")},
