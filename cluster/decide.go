@@ -9,14 +9,11 @@ import (
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/version8"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
-
-// This is the receiving side of peer requests (Asks). A take charges buckets. With a hold ID, its
-// sender can refund it later. A ticket in the response marks a denial that such a refund may
-// reverse, so that the sender retries instead of caching it.
 
 // Answer implements Handler. It serves a batch of peer requests with one clock reading.
 func (n *Node) Answer(from ring.Member, asks []Ask) {
@@ -30,6 +27,7 @@ func (n *Node) Answer(from ring.Member, asks []Ask) {
 	mustCommit := false
 	for i := range asks {
 		a := &asks[i]
+		version8.DecodeRequest(a)
 		switch {
 		case a.Op == OpTell:
 			a.Answer = Answer{}
@@ -59,6 +57,9 @@ func (n *Node) Answer(from ring.Member, asks []Ask) {
 		n.checker.counts.peers.AddCount(countTakes(asks))
 		n.holder.replicateResponses(asks)
 	}
+	for i := range asks {
+		version8.EncodeResponse(&asks[i])
+	}
 }
 
 // serveAsk executes a forwarded operation, or redirects it if this node is not the active holder.
@@ -77,9 +78,7 @@ func (h *holder) serveAsk(now bucket.Instant, v *peers.View, from ring.Member, a
 	}
 	if a.Op == OpInquire {
 		a.Answer.Status, a.Answer.Holder = Decided, h.self.name
-		if h.refunds.MayRefund(a.Checks[0].Request.Key, a.Hold) {
-			peers.SetMayRefund(&a.Answer)
-		}
+		a.Answer.MayRefund = h.refunds.MayRefund(a.Checks[0].Request.Key, a.Hold)
 		return
 	}
 	if a.Op == OpCollect {
@@ -297,7 +296,7 @@ func isAllAllowed(checks []Check) bool {
 
 func settlementOf(c *Check) bucket.Settlement {
 	r := &c.Request
-	return bucket.Settlement{Key: r.Key, ID: r.ID, Cost: r.Cost, Renew: r.Reserve, Outcome: c.Outcome}
+	return bucket.Settlement{Key: r.Key, ID: r.ID, Cost: r.Cost, Renew: c.Renew, Outcome: c.Outcome}
 }
 
 // Hello implements Handler. It rejects nodes with another label or ring, or no common protocol.

@@ -4,16 +4,11 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/ring"
 )
-
-// These tests cover the receiving side of peer requests (Asks). OpTell carries a message of the
-// ownership protocol, such as a heartbeat (Beat). Ask.Hold is the ID by which OpRefund rolls back
-// an OpTake. Store.Freeze stops serving a partition, and Store.Hold resumes it.
 
 func TestHelloRejectsUnsupportedVersions(t *testing.T) {
 	n := bareNode()
@@ -82,19 +77,5 @@ func TestRefundAfterCanceledHandoff(t *testing.T) {
 		if got := tokens(t, n, c.Request.Key, "quota 100", 0); got != 100 {
 			t.Errorf("%s has %d tokens, want 100", c.Request.Key, got)
 		}
-	}
-}
-
-// The encoding must match the previous release.
-func TestReplicaFailureEncoding(t *testing.T) {
-	for f, retry := range map[replicaFailure]time.Duration{heirLate: time.Second, journalFailed: 2 * time.Second} {
-		want := bucket.Decision{Degraded: true, Source: bucket.FromDegraded, RetryAfter: retry, Node: "a"}
-		if f.denial("a") != want || failureInDecision(&want) != f {
-			t.Errorf("failure %d is packed as %+v, and %+v unpacked as %d", f, f.denial("a"), want, failureInDecision(&want))
-		}
-	}
-	if a := (&Ask{Answer: journalRejection(errors.New("full"))}); a.Answer.Reason != "the heir cannot write its journal: full" ||
-		!isJournalRejection(a) {
-		t.Errorf("%+v is not a journal rejection", a.Answer)
 	}
 }

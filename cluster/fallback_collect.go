@@ -8,13 +8,13 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/version8"
 	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/ring"
 )
 
-// While a holder is lost, other nodes admit requests from their shares (local fractions of each
-// limit). After a failover, checks wait until the new holder has collected those charges from all
-// members.
+// While a holder is lost, other nodes admit requests from their shares. After a failover, checks
+// wait until the new holder has collected those charges from all members.
 
 // maxCollectTime bounds the collection; checks wait slightly longer. A member known to be silent
 // gets only Config.PeerWait.
@@ -58,7 +58,7 @@ func (c *charger) onFailovers(all []core.Takeover, isStall bool) {
 
 // mayHaveCharges saves a CPU-starved node, which stalls often, from sending its partition list.
 func (c *charger) mayHaveCharges(m *peers.Member, end bucket.Instant) bool {
-	return m.Conn == nil || c.requestCharges(m, []core.Takeover{{}}, end) > 0
+	return m.Conn == nil || c.requestCharges(m, nil, end) > 0
 }
 
 // collectFrom waits until m has delivered its charges, m stops responding, or end.
@@ -69,8 +69,8 @@ func (c *charger) collectFrom(m *peers.Member, all []core.Takeover, end bucket.I
 	}
 }
 
-// requestCharges makes m deliver its charges with a peer request (Ask), and returns how many are
-// pending.
+// requestCharges makes m deliver its charges for some partitions, or for all if there are none,
+// and returns how many are pending.
 func (c *charger) requestCharges(m *peers.Member, some []core.Takeover, end bucket.Instant) int64 {
 	if m.Conn == nil {
 		return c.holder.flushCharges(partitionsOf(some))
@@ -82,6 +82,9 @@ func (c *charger) requestCharges(m *peers.Member, some []core.Takeover, end buck
 	}
 	for _, t := range some {
 		a.Checks = append(a.Checks, Check{Partition: t.Partition, Term: t.Term})
+	}
+	if len(some) == 0 {
+		a.Checks = append(a.Checks, Check{AllPartitions: true})
 	}
 	if a.Wait <= 0 {
 		c.peers.ReleaseAsk(a)
@@ -95,13 +98,14 @@ func (c *charger) requestCharges(m *peers.Member, some []core.Takeover, end buck
 		return 0
 	}
 	m.OnResponse()
-	return peers.PendingCharges(&a.Answer)
+	version8.DecodeResponse(a)
+	return a.Answer.PendingCharges
 }
 
 func (h *holder) onCollect(from ring.Member, a *Ask) {
-	if len(a.Checks) == 1 && a.Checks[0].Term == 0 { // see mayHaveCharges
+	if a.Checks[0].AllPartitions {
 		a.Answer.Status, a.Answer.Holder = Decided, h.self.name
-		peers.SetPendingCharges(&a.Answer, h.flushCharges(nil))
+		a.Answer.PendingCharges = h.flushCharges(nil)
 		return
 	}
 	all := make([]core.Takeover, len(a.Checks))
@@ -113,7 +117,7 @@ func (h *holder) onCollect(from ring.Member, a *Ask) {
 	})
 	h.peers.Waiters().Wake()
 	a.Answer.Status, a.Answer.Holder = Decided, h.self.name
-	peers.SetPendingCharges(&a.Answer, h.flushCharges(partitionsOf(all)))
+	a.Answer.PendingCharges = h.flushCharges(partitionsOf(all))
 }
 
 // flushCharges triggers delivery, and returns the number of pending charges. nil means all partitions.

@@ -16,7 +16,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A forwarder sends peer requests (Asks) to holders, following redirects and failovers.
+// A forwarder sends requests to holders, following redirects and failovers.
 type forwarder struct {
 	self   *localNode
 	peers  *peers.Directory
@@ -135,7 +135,7 @@ func isIdempotent(q *Ask) bool {
 			return false
 		}
 	}
-	return q.Hold == 0
+	return q.Hold == 0 && q.Serial == 0
 }
 
 // hasJustClosed reports whether m has probably just exited, so that failover is imminent.

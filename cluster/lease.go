@@ -11,14 +11,10 @@ import (
 	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/commit"
-	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/version8"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
-
-// A borrower renews its lease with an OpLend peer request (Ask). It reports the unspent tokens that
-// it keeps (Rest) and returns (Back), and numbers its renewals in Ask.Hold. The response, a Loan,
-// has the total leased (Held) and the tokens set aside for the next renewal (Next).
 
 // A lender sends this node's lease renewals to the holders.
 type lender struct{ forwarder *forwarder }
@@ -47,22 +43,19 @@ func (l lender) requestLease(ctx context.Context, a *Ask) (borrow.Loan, error) {
 	return leaseOf(a), nil
 }
 
-// newLendAsk builds the peer request for r. An external borrower's name, if any, travels as the key
-// of a second check.
+// newLendAsk builds the peer request for r. external is "" if this node is the borrower.
 func (l lender) newLendAsk(external string, r *borrow.Renewal) *Ask {
 	a := l.forwarder.peers.NewAsk(OpLend)
 	a.Checks = append(a.Checks, Check{Partition: r.Partition, Request: r.Request})
-	if external != "" {
-		a.Checks = append(a.Checks, Check{Partition: r.Partition, Request: bucket.Request{Key: external}})
-	}
-	a.Hold, a.Rest, a.Back, a.Lease = r.Serial, r.Rest, r.Back, r.Lease
+	a.Borrower, a.Serial, a.Rest, a.Back, a.Lease = external, r.Serial, r.Rest, r.Back, r.Lease
+	version8.EncodeRequest(a)
 	return a
 }
 
 func leaseOf(a *Ask) borrow.Loan {
 	return borrow.Loan{
 		Holder: a.Answer.Holder, Level: a.Checks[0].Decision.Remaining,
-		Held: peers.LeasedTokens(&a.Answer), Next: a.Answer.Next, Lease: a.Answer.Lease,
+		Held: a.Answer.Held, Next: a.Answer.Next, Lease: a.Answer.Lease,
 	}
 }
 
@@ -144,26 +137,22 @@ func (h *holder) lendLocal(a *Ask) (borrow.Loan, error) {
 	return leaseOf(a), nil
 }
 
-// borrowerOf returns the sender or the external borrower, or "" if a is invalid.
+// borrowerOf returns the sender or the external borrower.
 func borrowerOf(from ring.Member, a *Ask) string {
-	switch len(a.Checks) {
-	case 1:
+	if a.Borrower == "" {
 		return string(from)
-	case 2:
-		return "outside\x00" + a.Checks[1].Request.Key // no node has such a name
 	}
-	return ""
+	return "outside\x00" + a.Borrower // no node has such a name
 }
 
 // onLend grants and takes back leased tokens. Leases last core.LeaseFor, regardless of the
 // requested duration.
 func (h *holder) onLend(now bucket.Instant, from ring.Member, a *Ask) error {
-	to := borrowerOf(from, a)
-	if to == "" || a.Rest < 0 || a.Back < 0 || a.Checks[0].Request.Durability == bucket.Sync {
-		return errors.New("invalid lease request: expected one non-sync check, an optional second one with the borrower, and rest and back of 0 or more")
+	if a.Rest < 0 || a.Back < 0 || a.Checks[0].Request.Durability == bucket.Sync {
+		return errors.New("invalid lease request: expected a non-sync check, and rest and back of 0 or more")
 	}
 	c := &a.Checks[0]
-	ln := bucket.Lending{To: to, Serial: a.Hold, Rest: a.Rest, Back: a.Back, For: core.LeaseFor}
+	ln := bucket.Lending{To: borrowerOf(from, a), Serial: a.Serial, Rest: a.Rest, Back: a.Back, For: core.LeaseFor}
 	if !h.driver.IsDeciding(now + bucket.Instant(core.LeaseOver(core.LeaseFor))) {
 		return errors.New("the holder grants no leases without a quorum")
 	}
@@ -174,8 +163,7 @@ func (h *holder) onLend(now bucket.Instant, from ring.Member, a *Ask) error {
 	case ln.Held < 0:
 		return errors.New("the request arrived too late")
 	}
-	c.Decision, a.Answer.Next, a.Answer.Lease = d, ln.Next, ln.For
-	peers.SetLeasedTokens(&a.Answer, ln.Held)
+	c.Decision, a.Answer.Held, a.Answer.Next, a.Answer.Lease = d, ln.Held, ln.Next, ln.For
 	if ln.Next > 0 {
 		h.replicateLease(c.Partition, &c.Request, ln)
 	}

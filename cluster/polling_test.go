@@ -12,10 +12,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// While a holder is unreachable, other nodes may admit a fraction of its limits (bucket.Share). It
-// fetches these charges with a peer request (Ask) of type OpCollect, whose Answer.Held counts the
-// undelivered ones. Nodes agree on the ring when their Epochs are equal.
-
 func TestRingConvergencePollBacksOff(t *testing.T) {
 	for _, tt := range []struct {
 		agreesAfter, within time.Duration
@@ -58,15 +54,15 @@ func TestStalledHolderCollectsOnlyFromMembersWithCharges(t *testing.T) {
 	})
 }
 
-func TestCollectWithoutTermCoversAllPartitions(t *testing.T) {
+func TestCollectCoversAllPartitions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n, _, r := scriptedNode(t, func(ring.Member, *Ask) error { return nil })
 		r.OnLost = bucket.Share
 		for want := range int64(2) {
-			a := &Ask{Op: OpCollect, Checks: []Check{{}}}
-			n.holder.onCollect("b", a)
-			if a.Answer.Held != want {
-				t.Errorf("%d charges are reported, want %d", a.Answer.Held, want)
+			asks := []Ask{{Op: OpCollect, Checks: []Check{{AllPartitions: true}}}, {Op: OpCollect, Checks: []Check{{}}}}
+			n.Answer("b", asks)
+			if named, old := asks[0].Answer.PendingCharges, asks[1].Answer.Held; named != want || old != want {
+				t.Errorf("%d charges are reported, and %d to version 8, want %d", named, old, want)
 			}
 			time.Sleep(time.Second)
 			n.fallback.shares.Take(n.self.now(), 0, 5, 7, &r)

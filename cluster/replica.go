@@ -7,6 +7,7 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/commit"
 	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -18,7 +19,8 @@ type replica struct {
 	d    *bucket.Decision
 	end  bucket.Instant // deadline of the response
 
-	clears bool // a bucket.Cleared settlement
+	response *Answer // gets the Failure of a forwarded operation; may be nil
+	clears   bool    // a bucket.Cleared settlement
 }
 
 // change converts c for the Committer. Only settlements, blocks and takes that would otherwise be
@@ -65,91 +67,100 @@ func (h *holder) addRefunded(all []replica, checks []Check) []replica {
 	return all
 }
 
-// replicateAll waits for the heirs and the journal, and calls onNoReplica for each failure.
-func (h *holder) replicateAll(ctx context.Context, all []replica) {
+// replicateAll waits for the heirs and the journal, and calls onNoReplica for each failure. It
+// returns the worst one that made an operation fail.
+func (h *holder) replicateAll(ctx context.Context, all []replica) (worst protocol.ReplicaFailure) {
 	soon := h.self.now() + bucket.Instant(h.forwarder.slowPeerWait())
 	changes := make([]commit.Change, len(all))
 	for i := range all {
 		changes[i] = all[i].change(soon)
 	}
 	for i, outcome := range h.committer.Wait(ctx, changes) {
-		switch outcome {
-		case commit.Durable:
-		case commit.JournalFailed:
-			h.onNoReplica(ctx, &all[i], journalFailed)
-		default:
-			h.onNoReplica(ctx, &all[i], heirLate)
+		c := &all[i]
+		if outcome == commit.Durable || !h.onNoReplica(ctx, c) {
+			continue
+		}
+		failure := protocol.HeirLate
+		if outcome == commit.JournalFailed {
+			failure = protocol.JournalFailed
+		}
+		worst = max(worst, failure)
+		if c.response != nil {
+			c.response.Failure = max(c.response.Failure, failure)
 		}
 	}
+	return worst
 }
 
 // onNoReplica marks c's decision as degraded. The bucket keeps the change. A take is denied unless
 // its OnLost is bucket.Allow, and its sender then rolls it back: see multiCheck.mayRestart.
-func (h *holder) onNoReplica(ctx context.Context, c *replica, failure replicaFailure) {
+func (h *holder) onNoReplica(ctx context.Context, c *replica) (hasFailed bool) {
 	switch {
 	case c.op != OpTake:
 		c.d.Degraded = true
+		return c.op != OpGive && c.op != OpDrain // their callers get the degraded decision
 	case c.d.BanBegan: // the denial is right anyway, and the next tick sends the ban
+		return false
 	case c.req.OnLost == bucket.Allow && ctx.Err() == nil: // a caller that has gone is not admitted
 		h.fallback.markDegraded(c.d)
-	default:
-		*c.d = failure.denial(string(h.self.name))
+		return false
 	}
+	*c.d = bucket.Decision{Degraded: true, Source: bucket.FromDegraded, RetryAfter: timing.MinLostRetry, Node: string(h.self.name)}
+	return true
 }
 
 func needsReplica(op Op, r *bucket.Request, d *bucket.Decision) bool {
 	return r.Durability == bucket.Sync && (d.Allowed || d.BanBegan || op == OpDrain) && r.Cost > 0
 }
 
-// replicateResponses is replicateAll for forwarded operations (Asks). It gives up early enough for
-// the responses to arrive in time.
+// replicateResponses is replicateAll for forwarded operations. It gives up early enough for the
+// responses to arrive in time.
 func (h *holder) replicateResponses(asks []Ask) {
-	type settled struct {
-		ask     *Ask
-		outcome *bucket.Decision
-	}
 	var all []replica
-	var settlements []settled
 	for i := range asks {
-		a := &asks[i]
-		if a.Answer.Status != Decided {
-			continue
+		if a := &asks[i]; a.Answer.Status == Decided {
+			all = h.addForwarded(all, a)
 		}
-		if a.Op == OpRefund {
-			all = h.addRefunded(all, a.Checks)
+	}
+	if len(all) == 0 {
+		return
+	}
+	h.replicateAll(context.Background(), all)
+	for _, c := range all {
+		if c.op != OpTake && c.response != nil && c.response.Failure != protocol.NoFailure {
+			c.response.Status = NotHolder // the sender retries, here or at the next holder
 		}
-		isTaken := a.Op != OpTake || isAllAllowed(a.Checks)
-		for k := range a.Checks {
-			c := &a.Checks[k]
-			switch a.Op {
-			case OpTake, OpGive, OpDrain:
-				if (isTaken || c.Decision.BanBegan) && needsReplica(a.Op, &c.Request, &c.Decision) {
-					all = append(all, replica{part: c.Partition, op: a.Op, req: &c.Request, d: &c.Decision, end: h.replicaDeadline(a)})
-				}
-			case OpCharge, OpBlock:
-				if isSyncCost(&c.Request) || a.Op == OpBlock && c.Request.Durability == bucket.Sync {
-					outcome := new(bucket.Decision)
-					all = append(all, replica{part: c.Partition, op: a.Op, req: &c.Request, d: outcome, end: h.replicaDeadline(a)})
-					settlements = append(settlements, settled{a, outcome})
-				}
-			case OpSettle:
-				s := settlementOf(c)
-				var outcome *bucket.Decision
-				if all, outcome = h.addSettled(all, c.Partition, &s, h.replicaDeadline(a)); outcome != nil {
-					settlements = append(settlements, settled{a, outcome})
-				}
-			default:
+	}
+}
+
+// addForwarded appends the replicas that the response to a waits for.
+func (h *holder) addForwarded(all []replica, a *Ask) []replica {
+	if a.Op == OpRefund {
+		return h.addRefunded(all, a.Checks)
+	}
+	first := len(all)
+	isTaken := a.Op != OpTake || isAllAllowed(a.Checks)
+	for k := range a.Checks {
+		c := &a.Checks[k]
+		switch a.Op {
+		case OpTake, OpGive, OpDrain:
+			if (isTaken || c.Decision.BanBegan) && needsReplica(a.Op, &c.Request, &c.Decision) {
+				all = append(all, replica{part: c.Partition, op: a.Op, req: &c.Request, d: &c.Decision, end: h.replicaDeadline(a)})
 			}
+		case OpCharge, OpBlock:
+			if isSyncCost(&c.Request) || a.Op == OpBlock && c.Request.Durability == bucket.Sync {
+				all = append(all, replica{part: c.Partition, op: a.Op, req: &c.Request, d: new(bucket.Decision), end: h.replicaDeadline(a)})
+			}
+		case OpSettle:
+			s := settlementOf(c)
+			all, _ = h.addSettled(all, c.Partition, &s, h.replicaDeadline(a))
+		default:
 		}
 	}
-	if len(all) > 0 {
-		h.replicateAll(context.Background(), all)
+	for i := first; i < len(all); i++ {
+		all[i].response = &a.Answer
 	}
-	for _, s := range settlements {
-		if s.outcome.Degraded { // the sender retries, here or at the next holder
-			s.ask.Answer.Status = NotHolder
-		}
-	}
+	return all
 }
 
 func (h *holder) replicaDeadline(a *Ask) bucket.Instant {

@@ -19,10 +19,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Nodes query each other for monitoring. A Question, sent as JSON in a peer request (Ask), selects
-// the parts of a Report. It may also carry commands: to remove missing members (Forget), to record
-// how many partitions have lost their spend (Unknown), or to write that spend off (BeginAnew).
-
 const (
 	maxReportedHot    = 100
 	maxReportedEvents = 100
@@ -141,12 +137,15 @@ func reportBucket(store *bucket.Store, now bucket.Instant, p ring.Partition, key
 	return b
 }
 
+// A reportRequest is the body of an OpReport. It has one of its two parts.
+type reportRequest struct {
+	Question
+	lookupRequest
+}
+
 // onReport serves a Question or a Lookup from another node.
 func (n *Node) onReport(a *Ask) {
-	var q struct {
-		Question
-		lookupRequest
-	}
+	var q reportRequest
 	if err := json.Unmarshal(a.Body, &q); err != nil {
 		a.Answer.Status, a.Answer.Reason = Invalid, "the query is not JSON: "+err.Error()
 		return

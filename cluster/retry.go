@@ -7,6 +7,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // A multiCheck charges several requests atomically. It also decides single ones that are sync,
@@ -52,7 +53,7 @@ type multiCheck struct {
 	rejected  int             // the request that OnLost denied in the last round
 	rejection bucket.Decision // that denial; zero if none
 
-	failure replicaFailure // the worst that a holder has reported
+	failure protocol.ReplicaFailure // the worst that a holder has reported
 
 	splitsByPartition bool // after a NotHolder response, each partition gets its own group
 	hasNoQuorum       bool // as of the last fallback state; false while a denial is uncertain
@@ -240,7 +241,7 @@ func (mc *multiCheck) mayChargeTwice() bool {
 // beyond timing.MaxAttempt.
 func (mc *multiCheck) mayRestart() bool {
 	now := mc.checker.self.now()
-	return mc.failure != journalFailed && (!mc.hasState(stateUnreplicated) || mc.budget.deadline.Sub(now) > now.Sub(mc.began)/6)
+	return mc.failure != protocol.JournalFailed && (!mc.hasState(stateUnreplicated) || mc.budget.deadline.Sub(now) > now.Sub(mc.began)/6)
 }
 
 // awaitNextRound backs off, and reports whether there is time for another round. A late response

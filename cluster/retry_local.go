@@ -9,12 +9,11 @@ import (
 	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
 // These requests of a multiCheck need no forwarding: this node owns their keys, or has leases.
-// Their charges are holds, which stay refundable until all limits have decided. A nonzero ticket
-// marks a denial that another check's refund may reverse.
 
 func (mc *multiCheck) needsReplica(g *group) bool {
 	return slices.ContainsFunc(g.reqs, func(i int) bool { return mc.reqs[i].Durability == bucket.Sync })
@@ -44,7 +43,7 @@ func (mc *multiCheck) takeLocalGroup(ctx context.Context, g *group) error {
 	}
 	g.holds = taken
 	mc.copyLocalDecisions(g, items)
-	mc.onDecisions(g, ticket)
+	mc.onDecisions(g, ticket, protocol.NoFailure)
 	var replicas []replica
 	for i := range items {
 		it := &items[i]
@@ -56,9 +55,9 @@ func (mc *multiCheck) takeLocalGroup(ctx context.Context, g *group) error {
 	if len(replicas) == 0 {
 		return nil
 	}
-	mc.checker.holder.replicateAll(ctx, replicas)
+	failure := mc.checker.holder.replicateAll(ctx, replicas)
 	mc.copyLocalDecisions(g, items)
-	mc.onDecisions(g, 0)
+	mc.onDecisions(g, 0, failure)
 	return ctx.Err()
 }
 

@@ -9,13 +9,10 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/version8"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
-
-// Each round of a multiCheck sends every holder its group of requests, in one peer request (Ask). A
-// hold is an ID that makes the group's charge refundable. A holder adds a ticket to a denial that
-// pending refunds may reverse, and the next round presents it to get a final decision.
 
 // forwardRound sends the undecided requests to their holders, and waits until each has responded or
 // is late.
@@ -128,6 +125,9 @@ func (mc *multiCheck) onResponse(g *group) error {
 	}
 	switch reply {
 	case peers.Malformed:
+		if !a.Unsent { // the transport rejected the response, so the member may have taken the tokens
+			mc.refundLater(g)
+		}
 		mc.closeHold(g)
 		return a.Err
 	case peers.NoResponse, peers.Gone:
@@ -142,7 +142,8 @@ func (mc *multiCheck) onResponse(g *group) error {
 			mc.decisions[i] = a.Checks[k].Decision
 			mc.decisions[i].Node = string(g.m.ID)
 		}
-		mc.onDecisions(g, a.Answer.Ticket)
+		version8.DecodeResponse(a)
+		mc.onDecisions(g, a.Answer.Ticket, a.Answer.Failure)
 		return nil
 	}
 	mc.closeHold(g)
@@ -168,20 +169,16 @@ func (mc *multiCheck) onForwardError(g *group, reply peers.Reply) {
 }
 
 // onDecisions sets g's state from its decisions. A nonzero ticket makes a denial uncertain.
-func (mc *multiCheck) onDecisions(g *group, ticket uint64) {
-	g.state = stateTaken
-	for _, i := range g.reqs {
-		switch failure := failureInDecision(&mc.decisions[i]); {
-		case mc.decisions[i].Allowed:
-		case failure != noFailure:
-			g.state, mc.failure = stateUnreplicated, max(mc.failure, failure)
-		default:
-			g.state = stateDenied
-		}
-	}
-	if g.state != stateDenied {
+func (mc *multiCheck) onDecisions(g *group, ticket uint64, failure protocol.ReplicaFailure) {
+	if failure != protocol.NoFailure {
+		g.state, mc.failure = stateUnreplicated, max(mc.failure, failure)
 		return
 	}
+	if !slices.ContainsFunc(g.reqs, func(i int) bool { return !mc.decisions[i].Allowed }) {
+		g.state = stateTaken
+		return
+	}
+	g.state = stateDenied
 	mc.closeHold(g)
 	if g.overtakesRefund {
 		g.state, g.isUncertain = stateUndecided, true

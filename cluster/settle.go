@@ -8,6 +8,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/version8"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -90,7 +91,7 @@ type settlements struct {
 	splitsByPartition bool                // after a redirect, each partition gets its own group
 }
 
-// A settlementGroup has the settlements for one member, sent in one peer request (Ask).
+// A settlementGroup has the settlements for one member, sent in one request.
 type settlementGroup struct {
 	to      int // index of the member in the view
 	indexes []int
@@ -143,10 +144,12 @@ func (b *settlements) sendAsk(v *peers.View, g *settlementGroup, within *retryBu
 		s := &b.all[i]
 		g.ask.Checks = append(g.ask.Checks, Check{
 			Partition: v.Table.Partition(ring.Hash(s.Key)),
-			Request:   bucket.Request{Key: s.Key, ID: s.ID, Cost: s.Cost, Reserve: s.Renew},
+			Request:   bucket.Request{Key: s.Key, ID: s.ID, Cost: s.Cost},
+			Renew:     s.Renew,
 			Outcome:   s.Outcome,
 		})
 	}
+	version8.EncodeRequest(g.ask)
 	m.Conn.Ask(g.ask)
 }
 
@@ -166,7 +169,7 @@ func (b *settlements) awaitResponse(ctx context.Context, v *peers.View, g *settl
 	case peers.Gone:
 		b.charger.forwarder.onExit(m.ID, g.ask)
 		fallthrough
-	case peers.NoResponse, peers.Malformed:
+	case peers.NoResponse:
 		b.pending = append(b.pending, g.indexes...)
 	case peers.Decided:
 		for k, i := range g.indexes {
@@ -183,6 +186,8 @@ func (b *settlements) awaitResponse(ctx context.Context, v *peers.View, g *settl
 		b.previous[g.indexes[0]] = m.ID
 		b.pending = append(b.pending, g.indexes...)
 		b.splitsByPartition = b.splitsByPartition || g.ask.Answer.Holder != m.ID // a holder whose heir is late names itself
+	case peers.Malformed:
+		return g.ask.Err
 	case peers.Rejected:
 		return protocol.AnswerError(g.ask)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/persist"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -78,6 +79,6 @@ func (n *Node) commitCoreMessages(asks []Ask, awaited []int) {
 	}
 	for _, i := range awaited {
 		n.journal.CountRejected()
-		asks[i].Answer = journalRejection(err)
+		asks[i].Answer = Answer{Status: Invalid, Failure: protocol.JournalFailed, Flaw: FlawOther, Reason: err.Error()}
 	}
 }

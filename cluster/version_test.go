@@ -11,7 +11,10 @@ import (
 
 // withVersions gives the named nodes another newest protocol version, as of their next start.
 func withVersions(newest map[string]uint32) clustertest.Setup {
-	return clustertest.Setup{Config: func(c *cluster.Config) { c.SetNewestProtocol(newest[c.Name]) }}
+	return clustertest.Setup{Config: func(c *cluster.Config) {
+		c.SetNewestProtocol(newest[c.Name])
+		c.Ring.Partitions = 32
+	}}
 }
 
 func TestSharedVersionFollowsUpgradeAndRollback(t *testing.T) {

@@ -28,12 +28,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file connects the parts of a Node. The core decides which node owns each partition, and the
-// driver runs it. Holds are refundable charges, shares are the fractions of limits that apply while
-// a holder is lost, and the ledger has the replicated overrides and API keys. The holder tracks
-// its holds in grants, and the charger reports what shares admitted once a holder is back.
-// unknownSpend handles quotas whose usage was lost. Fence is how long a holder serves without
-// hearing from a quorum.
+// This file connects the parts of a Node.
 
 func (n *Node) openPeers(params ring.Params) (err error) {
 	n.chargeNow = make(chan struct{}, 1)
@@ -114,7 +109,7 @@ func (n *Node) connectRequestPath() {
 	}
 	n.holder.committer = commit.New(commit.Config{
 		Driver: n.driver, Peers: n.peers, Journal: n.journal, Guard: n.guard, Now: n.self.now,
-		PeerWait: n.self.config.PeerWait, SlowWait: n.forwarder.slowPeerWait(), IsJournalRejection: isJournalRejection,
+		PeerWait: n.self.config.PeerWait, SlowWait: n.forwarder.slowPeerWait(),
 	})
 	n.holder.grants, n.refunds = holds.New(holds.Config{
 		Now: n.self.now, Routes: n.driver, Store: n.store, Peers: n.peers, Tasks: n.guard, SendRefund: n.holder.sendQueuedRefund,

@@ -15,7 +15,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Wires are in-memory transports that pass requests (cluster.Ask) directly to the peer's Handler,
+// Wires are in-memory transports that pass requests directly to the peer's Handler,
 // subject to a Net's faults. Without a listener, errors wrap syscall.ECONNREFUSED; a frozen or
 // partitioned host is silent. A blocked Handler delays later requests from the same peer and
 // protocol.Lane.
@@ -236,8 +236,7 @@ func (e *wirePeer) await(path path, a *cluster.Ask, responses <-chan *cluster.As
 	}
 }
 
-// checkBody validates the body against the operation. Op.Tells reports whether an operation
-// carries a body instead of checks.
+// checkBody validates the body against the operation.
 func checkBody(a *cluster.Ask) error {
 	n, needsBody := len(a.Body), a.Op.Tells()
 	if n > cluster.MaxBody || (n > 0) != needsBody || needsBody && len(a.Checks) > 0 {
@@ -335,6 +334,7 @@ func copyRequest(a *cluster.Ask, lane protocol.Lane) *requestCopy {
 		b.Wait = max(b.Wait, a.Patience)
 	}
 	b.Holder, b.Body = ring.Member(l.text(string(a.Holder))), l.bytes(string(a.Body))
+	b.Borrower = l.text(a.Borrower)
 	b.Checks = append([]cluster.Check(nil), a.Checks...)
 	for i := range b.Checks {
 		r := &b.Checks[i].Request

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/noriahq/noria/cluster/internal/tagged"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -17,8 +18,8 @@ import (
 //
 // It is encoded as magic byte, format version, flags, protocol (varint), label, ring parameters and
 // peer address. Flagged optional fields follow: policy hash (8 bytes), newest protocol (varint),
-// client address, and election state (appendStanding). Strings have a varint length prefix. Readers
-// ignore trailing bytes for forward compatibility.
+// client address, and election state (appendStanding). Strings have a varint length prefix. Tagged
+// fields come last.
 type meta struct {
 	draining bool
 	gateway  bool
@@ -184,11 +185,16 @@ func parseMeta(b []byte) (meta, error) {
 	if flags&flagClients != 0 && !cutText(&b, &m.clients) {
 		return meta{}, errShortMeta
 	}
-	var err error
 	if flags&flagStanding != 0 {
-		err = parseStanding(b, &m)
+		var err error
+		if b, err = parseStanding(b, &m); err != nil {
+			return meta{}, err
+		}
 	}
-	return m, err
+	if err := tagged.Read(b, nil); err != nil {
+		return meta{}, fmt.Errorf("metadata: %w", err)
+	}
+	return m, nil
 }
 
 // checkCompatible returns an error if the node with metadata o and address at may not join m's cluster.

@@ -6,11 +6,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
-)
 
-// meta is the metadata that a node gossips. protocol and newest bound its protocol versions, and
-// policy is a hash. A gateway is a node with no partitions and no vote. A run is one incarnation of
-// a node, identified by Boot.
+	"github.com/noriahq/noria/cluster/internal/tagged"
+)
 
 func TestMetaRoundTripIgnoresTrailingFields(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
@@ -27,7 +25,7 @@ func TestMetaRoundTripIgnoresTrailingFields(t *testing.T) {
 		if newest := rapid.Uint32().Draw(t, "newest"); newest > m.protocol {
 			m.newest = newest
 		}
-		b := append(m.encode(), rapid.SliceOf(rapid.Byte()).Draw(t, "more")...)
+		b := tagged.Append(m.encode(), 999, rapid.SliceOf(rapid.Byte()).Draw(t, "more"))
 		got, err := parseMeta(b)
 		if err != nil {
 			t.Fatalf("parseMeta(%q): %v", b, err)

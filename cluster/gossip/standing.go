@@ -93,15 +93,15 @@ func appendStanding(b []byte, m *meta) []byte {
 	return b
 }
 
-// parseStanding reverses appendStanding, ignoring trailing bytes.
-func parseStanding(b []byte, m *meta) error {
+// parseStanding reverses appendStanding.
+func parseStanding(b []byte, m *meta) (rest []byte, _ error) {
 	if len(b) == 0 {
-		return errShortMeta
+		return nil, errShortMeta
 	}
 	flags := b[0]
 	needs, k := binary.Uvarint(b[1:])
 	if k <= 0 || needs > math.MaxUint16 {
-		return errShortMeta
+		return nil, errShortMeta
 	}
 	b = b[1+k:]
 	s := Standing{
@@ -110,15 +110,15 @@ func parseStanding(b []byte, m *meta) error {
 	}
 	if flags&standingSuccessor != 0 {
 		if len(b) < 8 {
-			return errShortMeta
+			return nil, errShortMeta
 		}
 		s.Successor, b = binary.BigEndian.Uint64(b), b[8:]
 	}
 	var seat string
 	if !cutText(&b, &seat) || !cutText(&b, &m.domain) || len(seat) > ring.MaxMember || flags&standingZone != 0 && !cutText(&b, &m.zone) {
-		return errShortMeta
+		return nil, errShortMeta
 	}
 	s.Seat = ring.Member(seat)
 	m.standing, m.finishing, m.history = s, flags&standingFinishing != 0, flags&standingHistory != 0
-	return nil
+	return b, nil
 }

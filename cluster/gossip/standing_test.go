@@ -6,11 +6,9 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/noriahq/noria/cluster/internal/tagged"
 	"github.com/noriahq/noria/ring"
 )
-
-// A Candidate may be promoted to a holder, and is Stranded if it sees none. A Retiring holder hands
-// off to a Successor. Needs estimates the required holder count.
 
 // A Standing (election state) round-trips, and truncated metadata is rejected.
 func TestStandingRoundTrip(t *testing.T) {
@@ -19,7 +17,7 @@ func TestStandingRoundTrip(t *testing.T) {
 	} {
 		sent := meta{label: "l", ring: "r", peer: "p:1", clients: "c:1", standing: s, domain: "host-1"}
 		b := sent.encode()
-		if got, err := parseMeta(append(b, "later fields"...)); err != nil || got != sent {
+		if got, err := parseMeta(tagged.Append(b, 999, []byte("a later field"))); err != nil || got != sent {
 			t.Errorf("%+v arrives as %+v, %v", sent, got, err)
 		}
 		for size := range b {

@@ -23,12 +23,12 @@ const (
 	OpTell               // deliver Body, a message between cores
 	OpCharge             // charge costs already incurred, even beyond the available tokens
 	OpForget             // invalidate the keys' cached denials; sent to every node
-	OpLend               // top up a lease of the first key to Cost, and return Back; a second check names an external borrower
-	OpSettle             // settle reservations at their Cost, or extend them by Reserve
+	OpLend               // top up a lease of the first key to Cost, and return Back
+	OpSettle             // settle reservations at their Cost, or extend them by Renew
 	OpReport             // run the query in Body
 	OpGive               // refund the only check's Cost, up to the burst
 	OpDrain              // take up to the only check's Cost
-	OpCollect            // deliver pending charges to the sender, the Partitions' new holder; one check without a Term means all
+	OpCollect            // deliver pending charges to the sender, the Partitions' new holder
 	OpInquire            // report whether the receiver may still refund the only check's key
 	OpLedger             // sync the overrides and API keys in Body
 	OpSchedule           // deliver Body, a batch of scheduler messages
@@ -57,6 +57,9 @@ type Check struct {
 	// Partition is that of Request.Key. The holder does not verify it.
 	Partition ring.Partition
 
+	// AllPartitions makes the only check of an OpCollect cover every partition. It has no Term.
+	AllPartitions bool
+
 	// Term is the last term known to the sender, or 0.
 	Term Term
 
@@ -66,7 +69,8 @@ type Check struct {
 	// the peer also ends its lease.
 	BlockFor time.Duration
 
-	// Outcome is the Settlement.Outcome of an OpSettle.
+	// Renew and Outcome are those of an OpSettle's bucket.Settlement.
+	Renew   time.Duration
 	Outcome bucket.Outcome
 
 	// Decision is the result. Its Node is empty on the wire, meaning the responder.
@@ -111,8 +115,14 @@ type Ask struct {
 	// Ticket, for OpTake, is this peer's last Answer.Ticket for these checks, or 0.
 	Ticket uint64
 
-	// Rest and Back, for OpLend, are the leased tokens kept and returned. Each OpLend increases Hold.
+	// Rest and Back, for OpLend, are the leased tokens kept and returned.
 	Rest, Back int64
+
+	// Serial, for OpLend, is higher than in the borrower's earlier renewals.
+	Serial uint64
+
+	// Borrower, for OpLend, names a borrower outside the cluster; "" means the sender.
+	Borrower string
 
 	// Lease, for OpLend, is the requested duration from the time of sending. 0 means 500ms.
 	Lease time.Duration
@@ -183,6 +193,14 @@ type Answer struct {
 	// Status must be Decided for the Checks to have decisions.
 	Status AnswerStatus
 
+	// Failure is set if the operation failed because its change is not durable. An OpTake is then
+	// Decided and denied, and its sender must refund it. An OpTell is Invalid. An OpSettle, OpCharge
+	// or OpBlock gets NotHolder, so that it is repeated; version 8 gives no Failure for those three.
+	Failure ReplicaFailure
+
+	// MayRefund, for OpInquire, reports whether the peer may still send a refund.
+	MayRefund bool
+
 	// Holder is the responder if Decided. With NotHolder it is the redirect target, or "" if unknown.
 	Holder ring.Member
 
@@ -193,9 +211,11 @@ type Answer struct {
 	Epoch uint64
 
 	// Held and Next, for OpLend, are the tokens leased to the sender, and those set aside for its
-	// next OpLend. Held also carries OpCollect's count of undelivered charges, and 1 for an
-	// OpInquire if a refund may follow. Otherwise both are 0.
+	// next OpLend.
 	Held, Next int64
+
+	// PendingCharges, for OpCollect, is how many charges the peer has yet to deliver.
+	PendingCharges int64
 
 	// Ticket, if not 0, makes an OpTake's denial provisional, because other checks may refund the
 	// missing tokens. The sender must not cache it, and retries with this ticket.
@@ -214,6 +234,17 @@ type Answer struct {
 	// Body is the response to Ask.Body, if any: at most MaxBody bytes, owned by the requester.
 	Body []byte
 }
+
+// A ReplicaFailure is the reason why a change with sync durability is not durable. The holder's
+// bucket keeps the change. Higher values are worse.
+type ReplicaFailure uint8
+
+// The replica failures.
+const (
+	NoFailure     ReplicaFailure = iota
+	HeirLate                     // the heir did not confirm the change in time
+	JournalFailed                // the holder or its heir cannot write its journal, so a retry is useless
+)
 
 // An AnswerStatus is the kind of an Answer.
 type AnswerStatus uint8

@@ -7,8 +7,12 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Versions 4 to 7 belong to unsupported releases. Raise newestVersion for a new operation or field,
-// and oldestVersion once the previous release supports it.
+// The package comment says when to raise newestVersion. Raise oldestVersion only to a version that
+// the previous release supports.
+//
+//   - 4 to 7: unsupported releases.
+//   - 8: eb1c8a70 and 9bddbda6.
+//   - 9: tagged fields that are ignorable or required.
 const (
 	oldestVersion = 8
 	newestVersion = 9

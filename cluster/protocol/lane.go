@@ -34,7 +34,7 @@ func (l Lane) String() string {
 	return "unknown"
 }
 
-// A LanePicker assigns one node's peer requests (Asks) to lanes. The zero value is ready for
+// A LanePicker assigns one node's requests to lanes. The zero value is ready for
 // concurrent use.
 //
 // Settlements do not state their durability, so it remembers at least the last 16,384 reservations
@@ -64,8 +64,9 @@ func (p *LanePicker) Pick(to ring.Member, a *Ask) Lane {
 		}
 	}
 	for i := range a.Checks {
-		if r := &a.Checks[i].Request; r.Reserve > 0 && r.Durability != bucket.Sync && (a.Op == OpTake || a.Op == OpSettle) {
-			p.remember(reservationHash(to, r))
+		c := &a.Checks[i]
+		if (c.Request.Reserve > 0 || c.Renew > 0) && c.Request.Durability != bucket.Sync && (a.Op == OpTake || a.Op == OpSettle) {
+			p.remember(reservationHash(to, &c.Request))
 		}
 	}
 	return LaneChecks

@@ -5,8 +5,34 @@
 // in the Answer (the response). Package cluster implements Handler, and transport/peer a gRPC
 // Transport.
 //
-// To add an operation: add an Op in ask.go, its encoding in transport/peer, and its handler in
-// cluster/decide.go. Raise newestVersion if nodes must know whether peers support it.
+// Nodes also copy the fields that version 9 added into older ones, such as Answer.PendingCharges
+// into Answer.Held: see cluster/internal/version8. So a Transport must carry each field that it
+// knows, whatever the operation.
+//
+// # Adding a field
+//
+// A new fact gets a new, named field, never a special value of an old one. Its zero value means
+// what older nodes do, and is not sent.
+//
+//  1. Give it an unused number. A number below [FirstRequiredField] makes it ignorable: a node that
+//     does not know it skips it. A higher one makes it required: such a node rejects that one request
+//     or response with [ErrRequiredField]. Use that if skipping the field would give a wrong result.
+//  2. Encode it. For an Ask or Answer, edit transport/peerpb/peer.proto, run "make generate", and
+//     extend requestwire.go or responsewire.go in transport/peer. Ledger messages, scheduler messages
+//     and gossip metadata use cluster/internal/tagged. Package core encodes the bodies of OpTell.
+//     Tests named TestEvery...FieldIsEncoded fail until the field is encoded or listed as local.
+//  3. For a required field, raise newestVersion, and send the field only to members that share that
+//     version: see Member.Version in cluster/internal/peers. Put it in a response only if the request
+//     asked for it, because rejecting a response does not undo the operation.
+//
+// The rejection is a safety net, not a way to negotiate: version 8 skips every unknown field, and a
+// third-party Transport may drop new fields of an Ask or Answer. All fields of a Hello, and of the
+// JSON body of an OpReport, are ignorable.
+//
+// # Adding an operation
+//
+// Add an Op in ask.go, its encoding in transport/peer, and its handler in cluster/decide.go. Older
+// nodes reject it, so raise newestVersion as for a required field.
 package protocol
 
 import (
@@ -26,6 +52,13 @@ var (
 	ErrAskInvalid   = errors.New("peer rejected the request as invalid") // Answer.Reason has the reason
 	ErrPeerShutdown = errors.New("transport has been shut down")         // Close was called
 )
+
+// FirstRequiredField is the lowest number of a field that a receiver must not skip.
+const FirstRequiredField = 1000
+
+// ErrRequiredField means that a message has a required field that this release does not know.
+// For a response, the error of the Ask also wraps ErrAskInvalid, although it may have been executed.
+var ErrRequiredField = errors.New("unknown required field; upgrade the node that received it")
 
 // ErrPeerHungUp is an error of Greet: the connection was accepted and promptly closed without any
 // data, as by a sidecar proxy whose process has exited.

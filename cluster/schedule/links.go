@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/tagged"
 )
 
 const (
@@ -112,6 +113,8 @@ func (l *link) nextBatch(now bucket.Instant) ([]byte, error) {
 func (ls *links) onReply(l *link, reply []byte, err error) {
 	if len(reply) < replyBytes {
 		err = cmp.Or(err, errMalformed)
+	} else {
+		err = cmp.Or(err, tagged.Read(reply[replyBytes:], nil))
 	}
 	wasUp := l.err == nil
 	l.isSending, l.err = false, err
@@ -153,7 +156,7 @@ func (ls *links) tick() {
 	}
 }
 
-// A reply has one byte for link.isOneWay, and eight for the session.
+// A reply has one byte for link.isOneWay, and eight for the session. Tagged fields follow.
 const replyBytes = 9
 
 // Receive handles what another node has passed to Network.Send, and returns the reply. It does no

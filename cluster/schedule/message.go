@@ -3,19 +3,17 @@ package schedule
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"math"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/tagged"
 	"github.com/noriahq/noria/cluster/schedule/internal/order"
 )
 
-// A call joins a scheduler with its demands, one per limit. Its turn, the permission to check them,
-// has a grant for each: the limit and cost to use, and what was learned about the upstream's own
-// limit. The node then reports the check, the upstream's response, and the final cost.
-
 // A batch is the format's version, a flag for "follows a loss", and messages with a length prefix.
-// Decoders skip unknown kinds and trailing fields, so later releases can add both.
+// Each message ends with tagged fields. Decoders skip unknown kinds.
 const (
 	wireVersion = 1
 	maxDemands  = 100
@@ -88,6 +86,9 @@ func decodeBatch(batch []byte) (messages []*message, followsLoss bool, _ error) 
 		if c.isBad {
 			return nil, false, errMalformed
 		}
+		if err := tagged.Read(c.data, nil); err != nil {
+			return nil, false, fmt.Errorf("scheduler message: %w", err)
+		}
 		messages, rest = append(messages, m), rest[end:]
 	}
 	return messages, batch[1]&1 != 0, nil
@@ -153,6 +154,10 @@ func (c *codec) message(m *message) {
 	case kindPaused:
 		codeNumbers(c, &m.pause)
 	case kindLeave, kindQueued:
+	default:
+		if c.isReading {
+			c.data = nil // the layout is unknown, so its tagged fields cannot be found
+		}
 	}
 }
 

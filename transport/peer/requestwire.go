@@ -7,20 +7,17 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
-// This file encodes and decodes a request to a peer, a protocol.Ask. Hold identifies a charge so
-// that it can be refunded. Ticket comes from a provisional denial that the request retries. Rest
-// and Back are the leased tokens kept and returned. OnLost is the fallback rule without a holder,
-// and ColdStart is how full a bucket starts if a failover lost it.
-
 // Maximum encoded sizes, excluding strings.
 const (
-	requestBytes = 108
-	checkBytes   = 192
+	requestBytes = 122
+	checkBytes   = 207
 )
 
 // maxEncodedSize bounds the size of request a in bytes, or fails if no peer would accept it.
@@ -29,12 +26,12 @@ func maxEncodedSize(a *protocol.Ask) (int, error) {
 		return 0, fmt.Errorf("%w: %w", protocol.ErrAskInvalid, err)
 	}
 	if a.Op.Tells() {
-		return requestBytes + len(a.Holder) + len(a.Body), nil
+		return requestBytes + len(a.Holder) + len(a.Borrower) + len(a.Body), nil
 	}
 	if n := len(a.Checks); n < 1 || n > protocol.MaxChecks {
 		return 0, fmt.Errorf("%w: it has %d checks: expected 1 to %d", protocol.ErrAskInvalid, n, protocol.MaxChecks)
 	}
-	size := requestBytes + len(a.Holder)
+	size := requestBytes + len(a.Holder) + len(a.Borrower)
 	for i := range a.Checks {
 		r := &a.Checks[i].Request
 		if len(r.Key) > bucket.MaxKey || len(r.ID) > bucket.MaxID || len(r.Limit.Zone) > maxZone {
@@ -62,6 +59,8 @@ func appendRequest(b []byte, a *protocol.Ask, wait time.Duration) []byte {
 	b = appendUint(b, 10, uint64(a.Back))
 	b = appendUint(b, 11, uint64(a.Lease))
 	b = appendUint(b, 12, a.Ticket)
+	b = appendUint(b, 13, a.Serial)
+	b = appendText(b, 14, a.Borrower)
 	return end(b, at)
 }
 
@@ -82,6 +81,8 @@ func appendCheck(b []byte, c *protocol.Check) []byte {
 	b = appendUint(b, 13, uint64(c.Request.MaxDelay))
 	b = appendUint(b, 14, uint64(c.Outcome))
 	b = appendUint(b, 15, uint64(c.BlockFor))
+	b = appendWide(b, 16, uint64(c.Renew))
+	b = appendWide(b, 17, protowire.EncodeBool(c.AllPartitions))
 	return end(b, at)
 }
 
@@ -137,9 +138,16 @@ func decodeRequest(b []byte, a *protocol.Ask, checks []protocol.Check) ([]protoc
 			a.Lease = time.Duration(c.varint())
 		case 12<<3 | asVarint:
 			a.Ticket = c.varint()
+		case 13<<3 | asVarint:
+			a.Serial = c.varint()
+		case 14<<3 | asBytes:
+			a.Borrower = c.text()
 		default:
 			c.skip(tag)
 		}
+	}
+	if c.required != 0 {
+		return checks[:from], c.requiredError()
 	}
 	a.Op, a.Hop, a.Checks = protocol.Op(op), uint8(hop), checks[from:len(checks):len(checks)]
 	if err := validateRequest(a, uint32(op), uint32(hop), c.bad); err != nil {
@@ -166,6 +174,8 @@ func validateRequest(a *protocol.Ask, op, hop uint32, bad bool) error {
 		return errors.New("rest, back or lease is negative")
 	case len(a.Holder) > maxName || !utf8.ValidString(string(a.Holder)):
 		return fmt.Errorf("holder: expected at most %d bytes of UTF-8", maxName)
+	case a.Borrower != "" && (len(a.Borrower) > maxName || !utf8.ValidString(a.Borrower)):
+		return fmt.Errorf("borrower: expected at most %d bytes of UTF-8", maxName)
 	}
 	return validateBody(a)
 }
@@ -230,12 +240,19 @@ func decodeCheck(b []byte, k *protocol.Check) error {
 			outcome = c.varint()
 		case 15<<3 | asVarint:
 			k.BlockFor = time.Duration(c.varint())
+		case 16<<3 | asVarint:
+			k.Renew = time.Duration(c.varint())
+		case 17<<3 | asVarint:
+			k.AllPartitions = c.varint() != 0
 		default:
 			c.skip(tag)
 		}
 	}
 	if c.bad {
 		return errors.New("its bytes cannot be decoded")
+	}
+	if c.required != 0 {
+		return c.requiredError()
 	}
 	k.Partition, k.Outcome = ring.Partition(partition), bucket.Outcome(outcome)
 	r.OnLost, r.Durability, r.ColdStart = bucket.OnLost(onLost), bucket.Durability(durability), bucket.ColdStart(coldStart)
@@ -251,6 +268,8 @@ func validateCheck(k *protocol.Check, partition, onLost, durability, coldStart, 
 		return fmt.Errorf("cost is %d tokens: expected 0 to %d", r.Cost, int64(bucket.MaxQuota))
 	case r.Reserve < 0 || r.Reserve > bucket.MaxReserve:
 		return fmt.Errorf("reserve is %dns: expected 0 to %d", r.Reserve, bucket.MaxReserve)
+	case k.Renew < 0 || k.Renew > bucket.MaxReserve:
+		return fmt.Errorf("renew is %dns: expected 0 to %d", k.Renew, bucket.MaxReserve)
 	case onLost > uint32(bucket.Allow):
 		return fmt.Errorf("on_lost is %d, which is unknown", onLost)
 	case durability > uint32(bucket.Ephemeral):
@@ -307,6 +326,9 @@ func decodeLimit(b []byte, l *bucket.Limit) error {
 	}
 	if c.bad {
 		return errors.New("limit: its bytes cannot be decoded")
+	}
+	if c.required != 0 {
+		return fmt.Errorf("limit: %w", c.requiredError())
 	}
 	if uint32(window) > math.MaxUint8 || !bucket.Window(window).IsAsked() {
 		return fmt.Errorf("limit: window is %d, which is unknown", uint32(window))

@@ -16,11 +16,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file encodes and decodes the response (Answer) to a peer request (Ask). Flaw is an error
-// code. A Ticket makes a denial provisional, and the requester retries with it. Held and Next are
-// the tokens leased and those set aside for the next renewal. Op.Tells marks control messages. An
-// Undecided rejection does not mean that the limit was exceeded.
-
 // appendResponse encodes a.Answer, the response to request a.
 func appendResponse(b []byte, a *protocol.Ask, self ring.Member) []byte {
 	if err := validateResponseBody(a); err != nil {
@@ -55,6 +50,9 @@ func appendResponse(b []byte, a *protocol.Ask, self ring.Member) []byte {
 	b = appendUint(b, 12, uint64(a.Answer.Lease))
 	b = appendBool(b, 13, a.Answer.Denying)
 	b = appendUint(b, 14, a.Answer.Ticket)
+	b = appendWide(b, 16, uint64(a.Answer.Failure))
+	b = appendWide(b, 17, uint64(a.Answer.PendingCharges))
+	b = appendWide(b, 18, protowire.EncodeBool(a.Answer.MayRefund))
 	return end(b, at)
 }
 
@@ -75,7 +73,7 @@ func truncateReason(reason string) string {
 func appendDecision(b []byte, d *bucket.Decision, self ring.Member) []byte {
 	b, at := begin(b, 6)
 	b = appendBool(b, 1, d.Allowed)
-	b = appendBool(b, 2, d.Degraded && !d.Undecided) // see validateDecision
+	b = appendBool(b, 2, version8Degraded(d))
 	b = appendUint(b, 3, uint64(d.Source))
 	b = appendUint(b, 4, uint64(d.Remaining))
 	b = appendUint(b, 5, uint64(d.RetryAfter))
@@ -87,6 +85,7 @@ func appendDecision(b []byte, d *bucket.Decision, self ring.Member) []byte {
 	b = appendUint(b, 9, uint64(d.Reserved))
 	b = appendBool(b, 10, d.TooLate)
 	b = appendBool(b, 11, d.Banned)
+	b = appendBool(b, 12, d.Undecided)
 	return end(b, at)
 }
 
@@ -138,9 +137,18 @@ func decodeResponse(b []byte, a *protocol.Ask, peer ring.Member) error {
 			a.Answer.Denying = protowire.DecodeBool(c.varint())
 		case 14<<3 | asVarint:
 			a.Answer.Ticket = c.varint()
+		case 16<<3 | asVarint:
+			a.Answer.Failure = protocol.ReplicaFailure(min(uint32(c.varint()), uint32(protocol.JournalFailed))) // the worst known
+		case 17<<3 | asVarint:
+			a.Answer.PendingCharges = int64(c.varint())
+		case 18<<3 | asVarint:
+			a.Answer.MayRefund = protowire.DecodeBool(c.varint())
 		default:
 			c.skip(tag)
 		}
+	}
+	if c.required != 0 {
+		return c.requiredError()
 	}
 	a.Answer.Status = protocol.AnswerStatus(status)
 	return validateResponse(a, uint32(status), decisions, settlements, peer, c.bad)
@@ -166,8 +174,8 @@ func validateResponse(a *protocol.Ask, status uint32, decisions, settlements int
 		return fmt.Errorf("it has %d settlements: expected %d", settlements, settles)
 	case len(a.Answer.Holder) > maxName || !utf8.ValidString(string(a.Answer.Holder)):
 		return fmt.Errorf("holder: expected at most %d bytes of UTF-8", maxName)
-	case a.Answer.Held < 0 || a.Answer.Next < 0 || a.Answer.Lease < 0:
-		return errors.New("held, next or lease is negative")
+	case a.Answer.Held < 0 || a.Answer.Next < 0 || a.Answer.Lease < 0 || a.Answer.PendingCharges < 0:
+		return errors.New("held, next, lease or pending_charges is negative")
 	case !utf8.ValidString(a.Answer.Reason):
 		return errors.New("reason is not UTF-8")
 	}
@@ -227,14 +235,22 @@ func decodeDecision(b []byte, d *bucket.Decision, peer ring.Member) error {
 			d.TooLate = protowire.DecodeBool(c.varint())
 		case 11<<3 | asVarint:
 			d.Banned = protowire.DecodeBool(c.varint())
+		case 12<<3 | asVarint:
+			d.Undecided = protowire.DecodeBool(c.varint())
 		default:
 			c.skip(tag)
 		}
+	}
+	if c.required != 0 {
+		return fmt.Errorf("decision: %w", c.requiredError())
 	}
 	if d.Node == "" {
 		d.Node = string(peer)
 	}
 	d.Source = bucket.Source(source)
+	if d.Undecided || version8Undecided(d) {
+		d.Degraded, d.Undecided = true, true
+	}
 	return validateDecision(d, uint32(source), c.bad)
 }
 
@@ -248,9 +264,6 @@ func validateDecision(d *bucket.Decision, source uint32, bad bool) error {
 		return errors.New("decision: an amount or duration is negative")
 	case !utf8.ValidString(d.Node):
 		return errors.New("decision: node is not UTF-8")
-	}
-	if source == uint32(bucket.FromDegraded) && !d.Degraded && !d.Allowed { // the key's spending is unknown
-		d.Degraded, d.Undecided = true, true
 	}
 	return nil
 }
@@ -281,6 +294,8 @@ func decodeSettled(b []byte, s *bucket.Settled) error {
 	switch {
 	case c.bad:
 		return errors.New("settled: its bytes cannot be decoded")
+	case c.required != 0:
+		return fmt.Errorf("settled: %w", c.requiredError())
 	case s.Reserved < 0 || s.Charged < 0:
 		return errors.New("settled: an amount is negative")
 	}

@@ -22,10 +22,6 @@ import (
 	"github.com/noriahq/noria/transport/peerpb"
 )
 
-// A peer stream (Talk) carries a hello, then batches of requests (Asks) and responses (Answers). A
-// request that "tells" is a control message with a body. Rest and Back are leased tokens kept and
-// returned, and Flaw is an error code.
-
 func TestGeneratedClientInteroperates(t *testing.T) {
 	withRawStream(t, allowAll{}, func(t *testing.T, _ *testPair, s rawStream) {
 		s.Send(rawHello("x"))

@@ -12,7 +12,7 @@ import (
 	"github.com/noriahq/noria/transport/peer/stream"
 )
 
-// session is one open stream to a peer. Its writer sends queued requests (protocol.Ask) in batches,
+// session is one open stream to a peer. Its writer sends queued requests in batches,
 // and its reader matches responses to them.
 type session struct {
 	l            *link
@@ -248,7 +248,11 @@ func (l *link) finishRequests(responses [][]byte, requests []*protocol.Ask) (bad
 		}
 		requests[i] = nil
 		err := decodeResponse(responses[i], a, l.id)
-		if err != nil {
+		switch {
+		case err == nil:
+		case errors.Is(err, protocol.ErrRequiredField): // the other responses are still readable
+			err = unreadableResponseError{fmt.Errorf("cannot read the response of %s: %w", l.id, err)}
+		default:
 			bad = err
 			err = fmt.Errorf("%w: %w: %w", protocol.ErrPeerLost, errProtocol, err)
 		}
@@ -257,6 +261,12 @@ func (l *link) finishRequests(responses [][]byte, requests []*protocol.Ask) (bad
 	l.t.count.late.Add(uint64(late))
 	return bad
 }
+
+// An unreadableResponseError counts as protocol.ErrAskInvalid, because a retry would only execute
+// the request again.
+type unreadableResponseError struct{ error }
+
+func (e unreadableResponseError) Unwrap() []error { return []error{e.error, protocol.ErrAskInvalid} }
 
 func withoutNil(requests []*protocol.Ask) []*protocol.Ask {
 	n := 0

@@ -20,6 +20,8 @@ type cursor struct {
 	b   []byte
 	at  int // read offset
 	bad bool
+
+	required protowire.Number // a required field that was skipped, or 0
 }
 
 // A tag is the field number << 3 | wire type.
@@ -104,11 +106,28 @@ func (c *cursor) skip(tag uint64) {
 		return
 	}
 	c.at += n
+	if num >= protocol.FirstRequiredField {
+		c.required = num
+	}
+}
+
+// requiredError returns the error for a message in which c.required is set.
+func (c *cursor) requiredError() error {
+	return fmt.Errorf("field %d: %w", c.required, protocol.ErrRequiredField)
 }
 
 func (c *cursor) fail() { c.bad, c.at = true, len(c.b) }
 
-// The append functions omit zero values. Field numbers are below 16, so tags are one byte.
+// The append functions omit zero values. Except for appendWide, they write one-byte tags, and so
+// require field numbers below 16.
+
+// appendWide is appendUint for any field number.
+func appendWide(b []byte, num protowire.Number, v uint64) []byte {
+	if v == 0 {
+		return b
+	}
+	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(num)<<3|asVarint), v)
+}
 
 func appendUint(b []byte, num protowire.Number, v uint64) []byte {
 	if v == 0 {

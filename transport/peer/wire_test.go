@@ -24,11 +24,6 @@ import (
 	"github.com/noriahq/noria/transport/peerpb"
 )
 
-// The handwritten codec must match the generated one for requests (Asks) and responses (Answers).
-// OpTell is a control message, Hold the ID for rolling back a charge, and Flaw an error code.
-// Leased tokens are kept (Rest), returned (Back), granted (Held) or set aside (Next). ColdStart is
-// the rule for lost buckets, and Undecided a rejection without a verdict on the limit.
-
 var update = flag.Bool("update", false, "rewrite testdata")
 
 var (
@@ -49,6 +44,10 @@ var anyRequest = rapid.Custom(func(t *rapid.T) cluster.Ask {
 		Rest:   anyAmount.Draw(t, "rest"),
 		Back:   anyAmount.Draw(t, "back"),
 		Lease:  time.Duration(anyAmount.Draw(t, "lease")),
+		Ticket: rapid.Uint64().Draw(t, "ticket"),
+		Serial: rapid.Uint64().Draw(t, "serial"),
+
+		Borrower: anyText.Draw(t, "borrower"),
 	}
 	if a.Op == cluster.OpTell {
 		a.Body = rapid.SliceOfN(rapid.Byte(), 1, 300).Draw(t, "body")
@@ -64,6 +63,9 @@ var anyCheck = rapid.Custom(func(t *rapid.T) cluster.Check {
 		Term:      cluster.Term(rapid.Uint64().Draw(t, "term")),
 		Outcome:   bucket.Outcome(rapid.IntRange(0, 2).Draw(t, "outcome")),
 		BlockFor:  time.Duration(anyAmount.Draw(t, "block_for")),
+		Renew:     time.Duration(rapid.Int64Range(0, int64(bucket.MaxReserve)).Draw(t, "renew")),
+
+		AllPartitions: rapid.Bool().Draw(t, "all_partitions"),
 		Request: bucket.Request{
 			Key: anyKey.Draw(t, "key"),
 			Limit: bucket.Limit{
@@ -109,6 +111,9 @@ var anyCompletedRequest = rapid.Custom(func(t *rapid.T) cluster.Ask {
 	a.Answer = cluster.Answer{
 		Status: cluster.AnswerStatus(rapid.IntRange(0, 2).Draw(t, "status")),
 		Term:   cluster.Term(rapid.Uint64().Draw(t, "term")), Epoch: rapid.Uint64().Draw(t, "epoch"),
+		Ticket: rapid.Uint64().Draw(t, "ticket"), Denying: rapid.Bool().Draw(t, "denying"),
+		PendingCharges: anyAmount.Draw(t, "pending_charges"), MayRefund: rapid.Bool().Draw(t, "may_refund"),
+		Failure: protocol.ReplicaFailure(rapid.IntRange(0, 2).Draw(t, "failure")),
 	}
 	if body := rapid.SliceOfN(rapid.Byte(), 0, 300).Draw(t, "body"); a.Op == cluster.OpTell && len(body) > 0 {
 		a.Answer.Body = body
@@ -140,7 +145,7 @@ var anyCompletedRequest = rapid.Custom(func(t *rapid.T) cluster.Ask {
 func requestToProto(a *cluster.Ask) *peerpb.Ask {
 	p := &peerpb.Ask{
 		Op: peerpb.Op(a.Op), Epoch: a.Epoch, Holder: string(a.Holder), Hop: uint32(a.Hop), WaitNs: int64(a.Wait), Hold: a.Hold,
-		Body: a.Body, Rest: a.Rest, Back: a.Back, LeaseNs: int64(a.Lease),
+		Body: a.Body, Rest: a.Rest, Back: a.Back, LeaseNs: int64(a.Lease), Ticket: a.Ticket, Serial: a.Serial, Borrower: a.Borrower,
 	}
 	for _, c := range a.Checks {
 		r := c.Request
@@ -153,7 +158,7 @@ func requestToProto(a *cluster.Ask) *peerpb.Ask {
 			},
 			OnLost: peerpb.OnLost(r.OnLost), Durability: peerpb.Durability(r.Durability), ColdStart: peerpb.ColdStart(r.ColdStart),
 			ReserveNs: int64(r.Reserve), Served: r.Served, HasMaxDelay: r.HasMaxDelay, MaxDelayNs: int64(r.MaxDelay),
-			Outcome: peerpb.Outcome(c.Outcome), BlockForNs: int64(c.BlockFor),
+			Outcome: peerpb.Outcome(c.Outcome), BlockForNs: int64(c.BlockFor), RenewNs: int64(c.Renew), AllPartitions: c.AllPartitions,
 		})
 	}
 	return p
@@ -163,12 +168,13 @@ func requestFromProto(p *peerpb.Ask) cluster.Ask {
 	a := cluster.Ask{
 		Op: cluster.Op(p.Op), Epoch: p.Epoch, Holder: ring.Member(p.Holder), Hop: uint8(p.Hop), Wait: time.Duration(p.WaitNs),
 		Hold: p.Hold, Body: p.Body, Rest: p.Rest, Back: p.Back, Lease: time.Duration(p.LeaseNs),
+		Ticket: p.Ticket, Serial: p.Serial, Borrower: p.Borrower,
 	}
 	for _, c := range p.Checks {
 		l := c.GetLimit()
 		a.Checks = append(a.Checks, cluster.Check{
 			Partition: ring.Partition(c.Partition), Term: cluster.Term(c.Term), Outcome: bucket.Outcome(c.Outcome),
-			BlockFor: time.Duration(c.BlockForNs),
+			BlockFor: time.Duration(c.BlockForNs), Renew: time.Duration(c.RenewNs), AllPartitions: c.AllPartitions,
 			Request: bucket.Request{
 				Key: c.Key, Cost: c.Cost, ID: c.Id,
 				Limit: bucket.Limit{
@@ -188,7 +194,8 @@ func responseToProto(a *cluster.Ask) *peerpb.Answer {
 	p := &peerpb.Answer{
 		Status: peerpb.Status(a.Answer.Status), Holder: string(a.Answer.Holder), Term: uint64(a.Answer.Term), Epoch: a.Answer.Epoch,
 		Reason: a.Answer.Reason, Flaw: uint32(a.Answer.Flaw), Body: a.Answer.Body, Held: a.Answer.Held, Next: a.Answer.Next,
-		LeaseNs: int64(a.Answer.Lease),
+		LeaseNs: int64(a.Answer.Lease), Ticket: a.Answer.Ticket, Denying: a.Answer.Denying,
+		Failure: peerpb.ReplicaFailure(a.Answer.Failure), PendingCharges: a.Answer.PendingCharges, MayRefund: a.Answer.MayRefund,
 	}
 	if a.Answer.Status == cluster.Decided && a.Answer.Holder == "b" {
 		p.Holder = ""
@@ -206,7 +213,7 @@ func responseToProto(a *cluster.Ask) *peerpb.Answer {
 		p.Decisions = append(p.Decisions, &peerpb.Decision{
 			Allowed: d.Allowed, Degraded: d.Degraded && !d.Undecided, Source: peerpb.Source(d.Source), Remaining: d.Remaining,
 			RetryAfterNs: int64(d.RetryAfter), ResetAfterNs: int64(d.ResetAfter), DelayNs: int64(d.Delay),
-			Node: strings.TrimPrefix(d.Node, "b"), Reserved: d.Reserved, TooLate: d.TooLate, Banned: d.Banned,
+			Node: strings.TrimPrefix(d.Node, "b"), Reserved: d.Reserved, TooLate: d.TooLate, Banned: d.Banned, Undecided: d.Undecided,
 		})
 	}
 	return p
@@ -464,11 +471,15 @@ func FuzzAnswers(f *testing.F) {
 		}
 		got := responseToProto(a)
 		want.Flaw = min(want.Flaw, 255) // unknown error codes must not wrap to known ones
+		want.Failure = peerpb.ReplicaFailure(min(uint32(want.Failure), uint32(protocol.JournalFailed)))
 		if want.Status == 0 && want.Holder == "b" {
 			want.Holder = ""
 		}
 		for _, d := range want.Decisions {
 			d.ProtoReflect().SetUnknown(nil) // without its unknown fields, a decision may be empty, and is then ignored
+			if d.Undecided || d.Source == peerpb.Source_SOURCE_DEGRADED && !d.Degraded && !d.Allowed {
+				d.Undecided, d.Degraded = true, false
+			}
 			d.Node = strings.TrimPrefix(d.Node, "b")
 		}
 		for _, d := range got.Decisions {

@@ -18,7 +18,6 @@ import (
 	"github.com/noriahq/noria/cluster/internal/persist"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
-	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -31,8 +30,6 @@ type Config struct {
 	Now     func() bucket.Instant
 
 	PeerWait, SlowWait time.Duration // timeouts for a silent and a slow heir
-
-	IsJournalRejection func(*protocol.Ask) bool // the heir's journal has failed
 }
 
 // An Outcome is the result of waiting for a Change. In any case the bucket keeps the change.

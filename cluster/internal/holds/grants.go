@@ -10,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/version8"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -285,7 +286,8 @@ func (g *Grants) stillOpen(senders []ID, check protocol.Check) (open []ID) {
 			continue
 		}
 		<-a.Finished()
-		if a.Err != nil || peers.MayRefund(&a.Answer) {
+		version8.DecodeResponse(a)
+		if a.Err != nil || a.Answer.MayRefund {
 			open = append(open, senders[i])
 		}
 		g.config.Peers.ReleaseAsk(a)

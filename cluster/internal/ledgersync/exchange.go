@@ -9,13 +9,14 @@ import (
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/reconcile"
+	"github.com/noriahq/noria/cluster/internal/version8"
 	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
-// Two nodes sync their ledgers (overrides and API keys) in an exchange. A probe compares digests,
+// Two nodes sync their ledgers in an exchange. A probe compares digests,
 // and a pull fetches the entries that differ. A copy is complete once it has synced since startup.
 
 // covers reports whether the local ledger includes a member's, given its span (count and digest).
@@ -99,12 +100,12 @@ func (s *Syncer) call(ctx context.Context, m *peers.Member, body []byte) (reconc
 	if err := errors.Join(a.Err, protocol.AnswerError(a)); err != nil {
 		return reconcile.Message{}, err
 	}
-	return reconcile.Decode(a.Answer.Body)
+	return version8.DecodeLedger(a.Answer.Body)
 }
 
 // Serve handles a ledger request, even before the node has joined.
 func (s *Syncer) Serve(from ring.Member, a *protocol.Ask) {
-	m, err := reconcile.Decode(a.Body)
+	m, err := version8.DecodeLedger(a.Body)
 	if err != nil {
 		a.Answer.Status, a.Answer.Reason, a.Answer.Flaw = protocol.Invalid, err.Error(), protocol.FlawOther
 		return
@@ -118,11 +119,11 @@ func (s *Syncer) Serve(from ring.Member, a *protocol.Ask) {
 			return
 		}
 	case m.Has(reconcile.Confirm):
-		response = s.store.confirm(m.Done)
+		response = s.store.confirm(m.Flush)
 	default:
 		response = reconcile.Respond(s.store.entries.View(), m.Spans)
 	}
-	a.Answer.Status, a.Answer.Holder, a.Answer.Body = protocol.Decided, s.config.Self, response.Encode()
+	a.Answer.Status, a.Answer.Holder, a.Answer.Body = protocol.Decided, s.config.Self, version8.EncodeLedger(response)
 }
 
 // onProbe describes the local copy, and schedules a pull if theirs may have more.

@@ -163,7 +163,7 @@ func (s *store) confirm(flush int) reconcile.Message {
 	case s.failure != nil:
 		return reconcile.Message{Flags: reconcile.SaveFails}
 	}
-	return reconcile.Message{Flags: reconcile.Saving, Done: flush}
+	return reconcile.Message{Flags: reconcile.Saving, Flush: flush}
 }
 
 func (s *store) lastFailure() error {

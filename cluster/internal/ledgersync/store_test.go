@@ -29,7 +29,7 @@ func TestConfirmFollowsItsOwnFlush(t *testing.T) {
 			if response.Flags != flags || time.Since(began) > 0 {
 				t.Errorf("confirm(%d) = %+v after %v, want the flags %d immediately", flush, response, time.Since(began), flags)
 			}
-			return response.Done
+			return response.Flush
 		}
 		want(0, reconcile.Saved)
 		s.merge([]ledger.Entry{{Key: "first"}})

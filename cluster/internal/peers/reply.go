@@ -7,7 +7,7 @@ import (
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
-// A Reply is the outcome of a request (Ask) to a holder.
+// A Reply is the outcome of a request to a holder.
 type Reply uint8
 
 // The first three outcomes are responses. The others set Ask.Err.
@@ -15,7 +15,7 @@ const (
 	Decided    Reply = iota // executed
 	NotHolder               // the member lacks a partition, and changed nothing
 	Rejected                // invalid: see protocol.AnswerError
-	Malformed               // rejected by the transport, so a retry is useless
+	Malformed               // the transport rejected the request or its response, so a retry is useless
 	NoResponse              // possibly executed, unless Unsent; the member may still be the holder
 
 	// Gone means that the member has exited or left, so another may be tried. Any tokens it took

@@ -3,8 +3,10 @@ package reconcile
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"iter"
 
+	"github.com/noriahq/noria/cluster/internal/tagged"
 	"github.com/noriahq/noria/cluster/ledger"
 )
 
@@ -13,16 +15,21 @@ import (
 //
 // It encodes Flags, Done, entries (key, value, state, stamp, expiry) and spans (two keys, count,
 // digest). Numbers are unsigned varints; lists and strings are length-prefixed. Readers ignore
-// unknown flags and trailing bytes, for forward compatibility.
+// unknown flags. Tagged fields follow.
 type Message struct {
 	Flags   Flags
 	Entries []ledger.Entry // for the receiver to merge
 	Spans   []ledger.Span  // as the sender has them
 
-	// Done is how many requested spans a response covers. With Saving it identifies the awaited
-	// write, which the next Confirm repeats to avoid waiting for later ones.
+	// Done is how many requested spans a response covers.
 	Done int
+
+	// Flush, with Saving, identifies the awaited write. The next Confirm repeats it, to avoid waiting
+	// for later ones.
+	Flush int
 }
+
+const tagFlush = 1
 
 // Flags qualify a Message.
 type Flags uint64
@@ -90,6 +97,9 @@ func (m *Message) Encode() []byte {
 	for _, s := range m.Spans {
 		b = appendNumbers(appendText(appendText(b, s.From), s.To), uint64(s.Count), s.Digest)
 	}
+	if m.Flush != 0 {
+		b = tagged.Append(b, tagFlush, appendNumbers(nil, uint64(m.Flush)))
+	}
 	return b
 }
 
@@ -118,8 +128,20 @@ func Decode(b []byte) (Message, error) {
 	for n := c.number(); n > 0 && !c.isBad; n-- {
 		m.Spans = append(m.Spans, ledger.Span{From: c.string(), To: c.string(), Count: int(c.upTo(maxCount)), Digest: c.number()})
 	}
+	err := tagged.Read(b[c.at:], func(number uint64, value []byte) bool {
+		if number != tagFlush {
+			return false
+		}
+		field := cursor{bytes: value}
+		m.Flush = int(field.upTo(maxCount))
+		c.isBad = c.isBad || field.isBad
+		return true
+	})
 	if c.isBad {
 		return Message{}, errMalformed
+	}
+	if err != nil {
+		return Message{}, fmt.Errorf("ledger message: %w", err)
 	}
 	return m, nil
 }

@@ -90,10 +90,6 @@ const (
 
 	// RepairEvery is how often a node tries to save while its journal has a gap.
 	RepairEvery = time.Second
-
-	// JournalRetry is the RetryAfter that encodes a failed journal between nodes. Other releases
-	// know the value, so it must not change.
-	JournalRetry = 2 * time.Second
 )
 
 // Leases, cached denials and holds (refundable charges).

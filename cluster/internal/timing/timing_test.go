@@ -5,10 +5,6 @@ import (
 	"time"
 )
 
-// The fence is how long a holder may serve without hearing a quorum. on_lost is a limit's rule for
-// an unreachable holder, and a share is one node's fraction of the limit meanwhile. A hold is a
-// refundable charge. timing.go documents each duration.
-
 // Each duration leaves room for those that must fit into it.
 func TestInequalities(t *testing.T) {
 	const steadyHeartbeat = Fence / HeartbeatsPerFence
@@ -46,8 +42,6 @@ func TestInequalities(t *testing.T) {
 		// Nodes report what their shares admitted every ChargeTick. DoubtFor is how long a holder
 		// expects those reports after a stall.
 		{ChargeTick + PeerWait, DoubtFor, "a holder decides after a pause without the charges of shares"},
-		// Peers recognize a failed journal by its RetryAfter, JournalRetry.
-		{MinLostRetry + RepairEvery, JournalRetry, "a failed journal looks like a late replica, or a retry precedes its repair"},
 		{Lease + Lease/8, Fence - steadyHeartbeat - Tick, "a holder cannot lend between two heartbeats"},
 		{max(Lease, MaxDenialTTL), time.Second, "a response has not been true within the last second"},
 		// A node caches a denial for up to MaxDenialTTL; holders assume up to MaxDenial.

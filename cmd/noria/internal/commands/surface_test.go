@@ -130,7 +130,7 @@ func TestMetricsStay(t *testing.T) {
 	checkAppendOnly(t, "metrics", lines)
 }
 
-// Field numbers and types are compiled into clients.
+// Field numbers and types are compiled into clients, and into the nodes of earlier releases.
 func TestMessagesStay(t *testing.T) {
 	var lines []string
 	var walk func(messages protoreflect.MessageDescriptors)
@@ -146,7 +146,7 @@ func TestMessagesStay(t *testing.T) {
 		}
 	}
 	protoregistry.GlobalFiles.RangeFiles(func(file protoreflect.FileDescriptor) bool {
-		if p := file.Package(); p == "noria.v1" || p == "pb.gubernator" {
+		if p := file.Package(); p == "noria.v1" || p == "noria.peer.v1" || p == "pb.gubernator" {
 			walk(file.Messages())
 			for i := range file.Enums().Len() {
 				values := file.Enums().Get(i).Values()

@@ -1,0 +1,45 @@
+// Package tagged encodes the fields that follow the fixed layout of a ledger message, a scheduler
+// message or gossip metadata. Nodes of protocol version 8 ignore all of them. Package protocol
+// explains how to add a field.
+//
+// A field is its number and the length of its value, both as unsigned varints, and then the value.
+package tagged
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/noriahq/noria/cluster/protocol"
+)
+
+var errTruncated = errors.New("a tagged field is truncated")
+
+// Append appends a field to b.
+func Append(b []byte, number uint64, value []byte) []byte {
+	b = binary.AppendUvarint(b, number)
+	b = binary.AppendUvarint(b, uint64(len(value)))
+	return append(b, value...)
+}
+
+// Read passes each field in b to read, with a value that aliases b. A nil read knows no fields.
+// The error for an unknown required field wraps protocol.ErrRequiredField.
+func Read(b []byte, read func(number uint64, value []byte) (isKnown bool)) error {
+	for len(b) > 0 {
+		number, n := binary.Uvarint(b)
+		if n <= 0 {
+			return errTruncated
+		}
+		size, k := binary.Uvarint(b[n:])
+		if k <= 0 || size > uint64(len(b)-n-k) {
+			return errTruncated
+		}
+		b = b[n+k:]
+		isKnown := read != nil && read(number, b[:size:size])
+		if !isKnown && number >= protocol.FirstRequiredField {
+			return fmt.Errorf("field %d: %w", number, protocol.ErrRequiredField)
+		}
+		b = b[size:]
+	}
+	return nil
+}

@@ -1,0 +1,242 @@
+package cluster_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/borrow"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/cluster/snapshot"
+	"github.com/noriahq/noria/ring"
+)
+
+// A fieldFilter passes a request to serve, and decides which fields get there and back.
+type fieldFilter func(a *cluster.Ask, serve func([]cluster.Ask))
+
+// releasedFields carries the fields that release 9bddbda6 has. Never extend these lists.
+func releasedFields(a *cluster.Ask, serve func([]cluster.Ask)) {
+	asks := []cluster.Ask{{Checks: make([]cluster.Check, len(a.Checks))}}
+	b := &asks[0]
+	copyFields(b, a, "Op Epoch Holder Hop Wait Hold Ticket Rest Back Lease Body")
+	for i := range a.Checks {
+		copyFields(&b.Checks[i], &a.Checks[i], "Partition Term Request BlockFor Outcome")
+	}
+	serve(asks)
+	copyFields(&a.Answer, &b.Answer, "Status Holder Term Epoch Held Next Ticket Denying Lease Reason Flaw Body")
+	for i := range a.Checks {
+		copyFields(&a.Checks[i], &b.Checks[i], "Decision Settled")
+	}
+}
+
+func copyFields[T any](to, from *T, names string) {
+	for name := range strings.FieldsSeq(names) {
+		reflect.ValueOf(to).Elem().FieldByName(name).Set(reflect.ValueOf(from).Elem().FieldByName(name))
+	}
+}
+
+// namedFields removes the encodings of version 8, as a release without them would.
+func namedFields(a *cluster.Ask, serve func([]cluster.Ask)) {
+	asks := []cluster.Ask{*a}
+	switch b := &asks[0]; b.Op {
+	case cluster.OpLend:
+		b.Hold, b.Checks = 0, b.Checks[:1]
+	case cluster.OpSettle:
+		b.Checks[0].Request.Reserve = 0
+	default:
+	}
+	serve(asks)
+	a.Answer = asks[0].Answer
+	if a.Op != cluster.OpLend {
+		a.Answer.Held = 0
+	}
+	if a.Answer.Failure != protocol.NoFailure {
+		a.Answer.Reason = ""
+		for i := range a.Checks {
+			a.Checks[i].Decision = bucket.Decision{}
+		}
+	}
+}
+
+type filteredTransport struct {
+	cluster.Transport
+	cluster.Handler
+	filter fieldFilter
+}
+
+func (f *filteredTransport) Serve(ctx context.Context, self cluster.Hello, h cluster.Handler) error {
+	f.Handler = h
+	return f.Transport.Serve(ctx, self, f)
+}
+
+func (f *filteredTransport) Answer(from ring.Member, asks []cluster.Ask) {
+	for i := range asks {
+		f.filter(&asks[i], func(filtered []cluster.Ask) { f.Handler.Answer(from, filtered) })
+	}
+}
+
+// forEachMix runs test in a bubble for each way in which the nodes a, b and c may differ in what they read.
+func forEachMix(t *testing.T, test func(t *testing.T, configure func(*cluster.Config))) {
+	for name, mix := range map[string]struct {
+		newest map[string]uint32
+		filter fieldFilter
+	}{
+		"third-party transport": {nil, releasedFields},
+		"a speaks 8":            {map[string]uint32{"a": 8}, releasedFields},
+		"only a speaks 9":       {map[string]uint32{"b": 8, "c": 8}, releasedFields},
+		"only named fields":     {nil, namedFields},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				test(t, func(c *cluster.Config) {
+					c.SetNewestProtocol(mix.newest[c.Name])
+					c.Ring.Partitions, c.Transport = 32, &filteredTransport{Transport: c.Transport, filter: mix.filter}
+				})
+			})
+		})
+	}
+}
+
+func TestOperationsWorkInMixedClusters(t *testing.T) {
+	forEachMix(t, func(t *testing.T, configure func(*cluster.Config)) {
+		c := clustertest.StartWith(t, clustertest.Setup{Config: configure}, "a", "b", "c")
+		time.Sleep(time.Second) // for replication
+		expectSeparateOrderedLeases(t, c)
+		expectRenewalKeepsReservation(t, c)
+		expectDenialAwaitsRefund(t, c)
+
+		quota, key := limit(t, "quota 10"), c.KeyAt("b", "moved")
+		admitted := c.Spend(key, quota, 4)
+		c.Leave("b")
+		admitted += c.Spend(key, quota, 4)
+		c.Add("b")
+		time.Sleep(time.Second)
+		c.Kill("b")
+		c.Settle()
+		if admitted += c.Spend(key, quota, 10); admitted != 10 {
+			t.Errorf("%d requests are admitted across two handoffs and a failover, want 10", admitted)
+		}
+	})
+}
+
+func expectSeparateOrderedLeases(t *testing.T, c *clustertest.Cluster) {
+	t.Helper()
+	r := borrow.Renewal{Request: bucket.Request{Key: c.KeyAt("b", "leased"), Limit: limit(t, "1000/s burst 100000"), Cost: 100}}
+	for _, step := range []struct {
+		borrower string
+		serial   uint64
+		want     error
+	}{{externalBorrower, 5, nil}, {externalBorrower, 4, cluster.ErrNotLent}, {externalBorrower + "!", 4, nil}, {externalBorrower, 6, nil}} {
+		r.Serial = step.serial
+		if _, err := c.Node("a").Lend(t.Context(), step.borrower, r); !errors.Is(err, step.want) {
+			t.Errorf("renewal %d of %q: %v, want %v", step.serial, step.borrower, err, step.want)
+		}
+	}
+}
+
+func expectRenewalKeepsReservation(t *testing.T, c *clustertest.Cluster) {
+	t.Helper()
+	a, r := c.Node("a"), bucket.Request{Key: c.KeyAt("b", "reserved"), Limit: limit(t, "quota 100"), Cost: 40, ID: "call", Reserve: time.Minute}
+	_, err := a.Check(t.Context(), r)
+	must(t, err)
+	_, err = a.Settle(t.Context(), bucket.Settlement{Key: r.Key, ID: r.ID, Renew: time.Minute})
+	must(t, err)
+	if got, err := a.Settle(t.Context(), bucket.Settlement{Key: r.Key, ID: r.ID, Cost: 15}); err != nil || got[0].Charged != 15 {
+		t.Errorf("the settlement after a renewal gets %+v, %v, want 15 tokens charged", got, err)
+	}
+}
+
+// expectDenialAwaitsRefund lets a check hold a key's last token until a late holder denies its other request.
+func expectDenialAwaitsRefund(t *testing.T, c *clustertest.Cluster) {
+	t.Helper()
+	last := bucket.Request{Key: c.KeyAt("b", "last"), Limit: limit(t, "quota 1"), Cost: 1}
+	spent := bucket.Request{Key: c.KeyAt("c", "spent"), Limit: last.Limit, Cost: 1}
+	_, err := c.Node("c").Check(t.Context(), spent)
+	must(t, err)
+	expect := func(n *cluster.Node, want bool, reqs ...bucket.Request) func() {
+		return func() {
+			if ds, err := n.CheckAll(t.Context(), reqs); err != nil || ds.Allowed() != want {
+				t.Errorf("a check of %d requests gets %+v, %v, want allowed: %t", len(reqs), ds, err, want)
+			}
+		}
+	}
+	var checks sync.WaitGroup
+	c.Freeze("c")
+	checks.Go(expect(c.Node("a"), false, last, spent))
+	time.Sleep(time.Millisecond)
+	checks.Go(expect(c.Node("b"), true, last))
+	time.Sleep(40 * time.Millisecond)
+	c.Thaw("c")
+	checks.Wait()
+}
+
+// The heir reports its failed journal to the holder, and the holder to the sender, which does not retry.
+func TestFailedJournalFailsFastInMixedClusters(t *testing.T) {
+	forEachMix(t, func(t *testing.T, configure func(*cluster.Config)) {
+		f, dirs := &budgetCluster{t: t, states: map[string]*snapshot.Dir{}}, t.TempDir()
+		f.Cluster = clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
+			configure(c)
+			saving(t, dirs).Config(c)
+			f.states[c.Name] = c.State
+		}}, "a", "b")
+		time.Sleep(time.Second) // for replication
+		f.breakDisk("a", fullDisk)
+		began := time.Now()
+		d, err := f.Node("a").Check(t.Context(), bucket.Request{
+			Key: f.KeyAt("b", "k"), Limit: monthly(), Cost: 1, Durability: bucket.Sync, OnLost: bucket.Deny,
+		})
+		if took := time.Since(began); err != nil || !d.Undecided || took > 200*time.Millisecond {
+			t.Errorf("%+v, %v after %v, want it undecided immediately", d, err, took)
+		}
+	})
+}
+
+// An unreadableTransport rejects the responses to requests with an ID, except for refunds.
+type (
+	unreadableTransport struct{ cluster.Transport }
+	unreadablePeer      struct{ cluster.Peer }
+)
+
+func (u unreadableTransport) Peer(id ring.Member, addr string) cluster.Peer {
+	return unreadablePeer{u.Transport.Peer(id, addr)}
+}
+
+func (u unreadablePeer) Ask(a *cluster.Ask) {
+	if len(a.Checks) == 0 || a.Checks[0].Request.ID == "" || a.Op == cluster.OpRefund {
+		u.Peer.Ask(a)
+		return
+	}
+	sent := cluster.NewAsk()
+	copyFields(sent, a, "Op Wait Hold Checks")
+	u.Peer.Ask(sent)
+	<-sent.Finished()
+	a.Done(fmt.Errorf("%w: %w", cluster.ErrAskInvalid, protocol.ErrRequiredField))
+}
+
+func TestUnreadableResponseIsReportedAndRefunded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
+			c.Ring.Partitions, c.Transport = 32, unreadableTransport{c.Transport}
+		}}, "a", "b")
+		r := bucket.Request{Key: c.KeyAt("b", "k"), Limit: limit(t, "quota 10"), Cost: 4, ID: "call", Reserve: time.Minute}
+		if _, err := c.Node("a").Check(t.Context(), r); !errors.Is(err, protocol.ErrRequiredField) {
+			t.Errorf("Check: %v, want ErrRequiredField", err)
+		}
+		time.Sleep(time.Second)
+		if got := c.Spend(r.Key, r.Limit, 11); got != 10 {
+			t.Errorf("%d tokens are left, want 10", got)
+		}
+		if _, err := c.Node("a").Settle(t.Context(), bucket.Settlement{Key: r.Key, ID: r.ID}); !errors.Is(err, protocol.ErrRequiredField) {
+			t.Errorf("Settle: %v, want ErrRequiredField", err)
+		}
+	})
+}
