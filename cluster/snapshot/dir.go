@@ -24,7 +24,7 @@ const (
 type Dir struct {
 	path        string
 	node, label string
-	lock        *os.File
+	lock        disk.Handle
 	skipped     []error
 	journals    []uint64 // earlier runs' files that follow the snapshot
 	journal     Journal
@@ -48,15 +48,18 @@ type Info struct {
 // Open opens or creates a node's directory, blocking while it verifies the files. Errors wrap
 // ErrInUse, ErrForeign or ErrVersion, or come from the file system. Corrupt files are not an error;
 // see Skipped.
-func Open(path, node, label string) (*Dir, error) {
-	if err := os.MkdirAll(path, 0o700); err != nil {
+func Open(path, node, label string) (*Dir, error) { return openFS(disk.OS(), path, node, label) }
+
+func openFS(fsys disk.FS, path, node, label string) (*Dir, error) {
+	if err := fsys.MkdirAll(path); err != nil {
 		return nil, err
 	}
-	lock, err := lockFile(filepath.Join(path, nameLock))
+	lock, err := fsys.Lock(filepath.Join(path, nameLock))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	d := &Dir{path: path, node: node, label: label, lock: lock}
+	d.guard.SetFS(fsys)
 	if err = d.checkLedger(); err == nil {
 		err = d.chooseFile()
 	}
@@ -72,18 +75,24 @@ func Open(path, node, label string) (*Dir, error) {
 	return d, nil
 }
 
+// fs returns the filesystem without timeouts, for use at startup and within Guard.Do.
+func (d *Dir) fs() disk.FS { return d.guard.FS() }
+
+// open opens a file for reading at startup.
+func (d *Dir) open(path string) (disk.Handle, error) { return d.fs().OpenFile(path, os.O_RDONLY) }
+
 // chooseFile selects the newest file that is intact.
 func (d *Dir) chooseFile() error {
 	for _, name := range []string{nameCurrent, nameOld} {
 		path := filepath.Join(d.path, name)
-		info, err := checkFile(path)
+		info, err := d.checkFile(path)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
 			continue
 		case errors.Is(err, ErrTorn):
 			d.skipped = append(d.skipped, fmt.Errorf("%s: %w", path, err))
 			if name == nameCurrent {
-				if err := os.Rename(path, filepath.Join(d.path, nameBad)); err != nil {
+				if err := d.fs().Rename(path, filepath.Join(d.path, nameBad)); err != nil {
 					return err
 				}
 			}
@@ -131,7 +140,7 @@ func (d *Dir) Read(do func(p Part) error) error {
 	if from == "" {
 		return nil
 	}
-	f, err := os.Open(from)
+	f, err := d.open(from)
 	if err != nil {
 		return err
 	}

@@ -8,8 +8,9 @@ import (
 	"hash/crc32"
 	"io"
 	"math"
-	"os"
 	"time"
+
+	"github.com/noriahq/noria/cluster/internal/disk"
 )
 
 const (
@@ -34,7 +35,7 @@ const (
 
 // Errors of Open, except ErrTorn, which Skipped and Read return.
 var (
-	ErrInUse   = errors.New("another process uses the directory")
+	ErrInUse   = disk.ErrLocked
 	ErrForeign = errors.New("the directory belongs to another node")
 	ErrVersion = errors.New("written by a newer release")
 	ErrTorn    = errors.New("torn or corrupted")
@@ -160,8 +161,8 @@ func (r *reader) next() (p Part, err error) {
 }
 
 // checkFile verifies a whole snapshot.
-func checkFile(path string) (Info, error) {
-	f, err := os.Open(path)
+func (d *Dir) checkFile(path string) (Info, error) {
+	f, err := d.open(path)
 	if err != nil {
 		return Info{}, err
 	}

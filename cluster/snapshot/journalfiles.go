@@ -35,9 +35,9 @@ func (d *Dir) journalPath(number uint64) string {
 
 // journalNumbers returns the sorted file numbers.
 func (d *Dir) journalNumbers() (numbers []uint64, err error) {
-	entries, err := os.ReadDir(d.path)
-	for _, e := range entries {
-		if text, is := strings.CutPrefix(e.Name(), journalPrefix); is {
+	names, err := d.fs().List(d.path)
+	for _, name := range names {
+		if text, is := strings.CutPrefix(name, journalPrefix); is {
 			if n, err := strconv.ParseUint(text, 10, 63); err == nil {
 				numbers = append(numbers, n)
 			}
@@ -59,7 +59,7 @@ func (d *Dir) chooseJournals() error {
 	d.journal.failLocked(errNoFile)
 	for _, n := range numbers {
 		d.journal.number = max(d.journal.number, n)
-		h, err := readHead(d.journalPath(n))
+		h, err := d.readHead(d.journalPath(n))
 		switch {
 		case n < saved.Journal:
 			continue
@@ -79,8 +79,8 @@ func (d *Dir) chooseJournals() error {
 	return nil
 }
 
-func readHead(path string) (Head, error) {
-	f, err := os.Open(path)
+func (d *Dir) readHead(path string) (Head, error) {
+	f, err := d.open(path)
 	if err != nil {
 		return Head{}, err
 	}
@@ -100,7 +100,7 @@ func (d *Dir) ReadJournal(do func(saved time.Time, message []byte) error, onDama
 		if n != next && (i > 0 || d.Info().Journal > 0) {
 			onDamage(Damage{Err: fmt.Errorf("%s: %w", d.journalPath(next), tornError("the file is missing"))})
 		}
-		if err := readJournalFile(d.journalPath(n), do, onDamage); err != nil {
+		if err := d.readJournalFile(d.journalPath(n), do, onDamage); err != nil {
 			return err
 		}
 		next = n + 1
@@ -111,8 +111,8 @@ func (d *Dir) ReadJournal(do func(saved time.Time, message []byte) error, onDama
 	return nil
 }
 
-func readJournalFile(path string, do func(saved time.Time, message []byte) error, onDamage func(Damage)) error {
-	f, err := os.Open(path)
+func (d *Dir) readJournalFile(path string, do func(saved time.Time, message []byte) error, onDamage func(Damage)) error {
+	f, err := d.open(path)
 	if err != nil {
 		return err
 	}
@@ -150,11 +150,11 @@ func (d *Dir) markJournalTorn(number uint64) (isDone bool) {
 	const zeros = 64 // too many to complete a partial frame
 	path := d.journalPath(number)
 	err := d.guard.Do("truncate", path, func() error {
-		info, err := os.Stat(path)
+		size, err := d.fs().Size(path)
 		if err != nil {
 			return err
 		}
-		return os.Truncate(path, info.Size()+zeros)
+		return d.fs().Truncate(path, size+zeros)
 	})
 	return !errors.Is(err, disk.ErrHung)
 }

@@ -31,14 +31,14 @@ var ErrLedgerDamaged = fmt.Errorf("%w: confirmed changes may be missing", ErrTor
 
 // HasLedger reports whether the directory has a ledger file.
 func (d *Dir) HasLedger() bool {
-	_, err := os.Stat(filepath.Join(d.path, nameLedger))
+	_, err := d.fs().Size(filepath.Join(d.path, nameLedger))
 	return err == nil
 }
 
 // checkLedger rejects a foreign or newer ledger. ReadLedger reports damage.
 func (d *Dir) checkLedger() error {
 	path := filepath.Join(d.path, nameLedger)
-	f, err := os.Open(path)
+	f, err := d.open(path)
 	if err != nil {
 		return ignoreMissing(err)
 	}
@@ -59,35 +59,35 @@ func (d *Dir) checkLedger() error {
 // not run concurrently.
 func (d *Dir) ReadLedger(do func(batch []byte) error) error {
 	path, marker := filepath.Join(d.path, nameLedger), filepath.Join(d.path, nameLedgerDamaged)
-	err := readLedgerFile(path, do)
+	err := d.readLedgerFile(path, do)
 	if errors.Is(err, ErrTorn) {
 		bad := filepath.Join(d.path, nameLedgerBad)
-		err = errors.Join(fmt.Errorf("%s: %w", path, err), ignoreMissing(os.Remove(bad)), os.Link(path, bad))
+		err = errors.Join(fmt.Errorf("%s: %w", path, err), ignoreMissing(d.fs().Remove(bad)), d.fs().Link(path, bad))
 	} else if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	if _, statErr := os.Stat(marker); statErr != nil {
+	if _, statErr := d.fs().Size(marker); statErr != nil {
 		return cmp.Or(ignoreMissing(statErr), err)
 	}
 	return errors.Join(err, fmt.Errorf("%s: %w", marker, ErrLedgerDamaged))
 }
 
-func readLedgerFile(path string, do func(batch []byte) error) error {
-	f, err := os.Open(path)
+func (d *Dir) readLedgerFile(path string, do func(batch []byte) error) error {
+	f, err := d.open(path)
 	if err != nil {
 		return ignoreMissing(err)
 	}
 	defer f.Close()
-	info, err := f.Stat()
+	size, err := d.fs().Size(path)
 	if err != nil {
 		return err
 	}
 	skipped, isInside := 0, false
-	err = readFrames(bufio.NewReaderSize(f, frameHeaderSize+maxBodySize), ledgerVersion, frameTypeBatch, do, func(size int, isEnd bool) {
-		skipped, isInside = skipped+size, isInside || !isEnd
+	err = readFrames(bufio.NewReaderSize(f, frameHeaderSize+maxBodySize), ledgerVersion, frameTypeBatch, do, func(n int, isEnd bool) {
+		skipped, isInside = skipped+n, isInside || !isEnd
 	})
-	end := info.Size() - int64(skipped)
-	damaged := fmt.Errorf("%w: %d of %d bytes are skipped", ErrLedgerDamaged, skipped, info.Size())
+	end := size - int64(skipped)
+	damaged := fmt.Errorf("%w: %d of %d bytes are skipped", ErrLedgerDamaged, skipped, size)
 	switch {
 	case err != nil:
 		return err
@@ -129,14 +129,14 @@ func (d *Dir) AppendLedger(batches iter.Seq[[]byte]) error {
 		return err
 	}
 	defer f.Close() // after Sync it has no error to report
-	var info os.FileInfo
-	if err := d.guard.Do("stat", path, func() (err error) { info, err = os.Stat(path); return err }); err != nil {
+	var size int64
+	if err := d.guard.Do("stat", path, func() (err error) { size, err = d.fs().Size(path); return err }); err != nil {
 		return err
 	}
 	if err = writeBatches(f, nil, batches); err == nil || errors.Is(err, disk.ErrHung) {
 		return err
 	}
-	return errors.Join(err, d.guard.Do("truncate", path, func() error { return os.Truncate(path, info.Size()) }))
+	return errors.Join(err, d.guard.Do("truncate", path, func() error { return d.fs().Truncate(path, size) }))
 }
 
 // WriteLedger atomically replaces the saved ledger, blocking until it is synced.
@@ -148,7 +148,7 @@ func (d *Dir) WriteLedger(batches iter.Seq[[]byte]) error {
 	}
 	err = writeBatches(f, &Head{Node: d.node, Label: d.label}, batches)
 	if err = cmp.Or(err, f.Close()); err == nil {
-		err = d.guard.Do("rename", path, func() error { return os.Rename(path, filepath.Join(d.path, nameLedger)) })
+		err = d.guard.Rename(path, filepath.Join(d.path, nameLedger))
 	}
 	if err != nil {
 		return cmp.Or(err, ignoreMissing(d.guard.Remove(path)))

@@ -3,6 +3,7 @@ package snapshot
 import (
 	"cmp"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -33,9 +34,14 @@ func (d *Dir) RecordUpgrade() (members int, err error) {
 		return info.Members, d.writeMarker(nameUpgraded, strconv.Itoa(info.Members))
 	}
 	path := filepath.Join(d.path, nameUpgraded)
-	text, err := os.ReadFile(path)
+	f, err := d.open(path)
 	if err != nil {
 		return 0, ignoreMissing(err)
+	}
+	defer f.Close()
+	text, err := io.ReadAll(f)
+	if err != nil {
+		return 0, err
 	}
 	number, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 31)
 	if err != nil {

@@ -266,7 +266,7 @@ func FuzzVerify(f *testing.F) {
 		if err := os.WriteFile(path, b, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if info, err := checkFile(path); err == nil && info.Bytes != int64(len(b)) {
+		if info, err := new(Dir).checkFile(path); err == nil && info.Bytes != int64(len(b)) {
 			t.Errorf("a file of %d bytes is whole with %d", len(b), info.Bytes)
 		} else if err != nil && !errors.Is(err, ErrTorn) && !errors.Is(err, ErrVersion) {
 			t.Errorf("verify = %v, want ErrTorn or ErrVersion", err)

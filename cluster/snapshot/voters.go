@@ -18,7 +18,7 @@ const (
 // loadVoters reads the voter set record, skipping a damaged file.
 func (d *Dir) loadVoters() error {
 	path := filepath.Join(d.path, nameVoters)
-	f, err := os.Open(path)
+	f, err := d.open(path)
 	if err != nil {
 		return ignoreMissing(err)
 	}
@@ -56,10 +56,8 @@ func (d *Dir) WriteVoters(record []byte) error {
 	if err := errors.Join(w.err, w.to.Flush(), f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	return d.guard.Do("rename", path, func() error {
-		if err := os.Rename(path, filepath.Join(d.path, nameVoters)); err != nil {
-			return err
-		}
-		return syncDir(d.path)
-	})
+	if err := d.guard.Rename(path, filepath.Join(d.path, nameVoters)); err != nil {
+		return err
+	}
+	return d.syncEntries()
 }

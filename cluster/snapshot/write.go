@@ -94,10 +94,10 @@ func ignoreMissing(err error) error {
 func (d *Dir) replaceCurrent(path string) error {
 	now := filepath.Join(d.path, nameCurrent)
 	err := d.guard.Do("rename", path, func() error {
-		if err := ignoreMissing(os.Rename(now, filepath.Join(d.path, nameOld))); err != nil {
+		if err := ignoreMissing(d.fs().Rename(now, filepath.Join(d.path, nameOld))); err != nil {
 			return err
 		}
-		return os.Rename(path, now)
+		return d.fs().Rename(path, now)
 	})
 	if err != nil {
 		return err
@@ -106,17 +106,7 @@ func (d *Dir) replaceCurrent(path string) error {
 }
 
 // syncEntries fsyncs the directory.
-func (d *Dir) syncEntries() error {
-	return d.guard.Do("sync", d.path, func() error { return syncDir(d.path) })
-}
-
-func syncDir(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
-}
+func (d *Dir) syncEntries() error { return d.guard.Sync(d.path) }
 
 func (w *Writer) write(h *Head, save func(w *Writer) error) error {
 	if _, err := w.to.WriteString(magic + string(rune(version))); err != nil {

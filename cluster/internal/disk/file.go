@@ -2,7 +2,6 @@ package disk
 
 import (
 	"errors"
-	"os"
 	"slices"
 	"sync/atomic"
 )
@@ -10,19 +9,19 @@ import (
 // maxTransfer is the most bytes in one read or write, so that a slow disk shows progress.
 const maxTransfer = 1 << 20
 
-// A File is an os.File whose operations run under a Guard. Only Sync may run concurrently with Read or Write.
+// A File is a Handle whose operations run under a Guard. Only Sync may run concurrently with Read or Write.
 type File struct {
 	guard    *Guard
-	file     *os.File
+	file     Handle
 	buffer   []byte       // an abandoned operation keeps this, and not the caller's memory
 	unsynced atomic.Int64 // this file's part of Guard.unsynced
 }
 
-// Open is os.OpenFile with a timeout. Only the owner has access to a file that it creates.
+// Open is FS.OpenFile with a timeout.
 func (g *Guard) Open(path string, flag int) (*File, error) {
 	f := &File{guard: g}
 	err := g.Do("open", path, func() (err error) {
-		f.file, err = os.OpenFile(path, flag, 0o600) // if it is abandoned, the garbage collector closes the file
+		f.file, err = g.FS().OpenFile(path, flag) // if it is abandoned, the garbage collector closes the file
 		return err
 	})
 	if err != nil {
@@ -35,7 +34,7 @@ func (g *Guard) Open(path string, flag int) (*File, error) {
 func (f *File) Read(p []byte) (int, error) {
 	size := min(len(p), maxTransfer)
 	f.buffer = slices.Grow(f.buffer[:0], size)[:size]
-	n, err := f.transfer("read", (*os.File).Read)
+	n, err := f.transfer("read", Handle.Read)
 	return copy(p, f.buffer[:n]), err
 }
 
@@ -43,7 +42,7 @@ func (f *File) Read(p []byte) (int, error) {
 func (f *File) Write(p []byte) (written int, err error) {
 	for chunk := range slices.Chunk(p, maxTransfer) {
 		f.buffer = append(f.buffer[:0], chunk...)
-		n, err := f.transfer("write", (*os.File).Write)
+		n, err := f.transfer("write", Handle.Write)
 		f.guard.unsynced.Add(int64(n))
 		f.unsynced.Add(int64(n))
 		written += n
@@ -54,7 +53,7 @@ func (f *File) Write(p []byte) (written int, err error) {
 	return written, nil
 }
 
-func (f *File) transfer(op string, move func(*os.File, []byte) (int, error)) (int, error) {
+func (f *File) transfer(op string, move func(Handle, []byte) (int, error)) (int, error) {
 	n, buffer := 0, f.buffer
 	err := f.guard.Do(op, f.file.Name(), func() (err error) {
 		n, err = move(f.file, buffer)
@@ -67,7 +66,7 @@ func (f *File) transfer(op string, move func(*os.File, []byte) (int, error)) (in
 	return n, err
 }
 
-// Sync is os.File.Sync with a timeout.
+// Sync is Handle.Sync with a timeout.
 func (f *File) Sync() error {
 	defer f.guard.unsynced.Add(-f.unsynced.Swap(0))
 	return f.guard.Do("sync", f.file.Name(), f.file.Sync)

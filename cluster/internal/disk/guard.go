@@ -1,4 +1,5 @@
-// Package disk bounds the wait for file operations, so that a hung disk causes errors as a full one does.
+// Package disk is the filesystem under a node's state. A Guard bounds the wait for its operations,
+// so that a hung disk causes errors as a full one does. Package disktest simulates power loss.
 //
 // A system call on a file cannot be canceled. So each runs in its own goroutine, which the caller
 // abandons after a timeout. An abandoned call may still take effect. No other call starts until it
@@ -9,7 +10,6 @@ import (
 	"cmp"
 	"errors"
 	"io/fs"
-	"os"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -33,19 +33,26 @@ const (
 
 // A Guard runs the operations on one disk. The zero value is ready to use. Its methods are safe for concurrent use.
 type Guard struct {
+	fs        FS           // nil for OS
 	unsynced  atomic.Int64 // bytes, in all open files
 	intercept atomic.Pointer[func(op, path string) error]
 
 	mu        sync.Mutex
-	abandoned int        // operations that are still running; guarded by mu
-	hung      error      // of the first of them, or nil; guarded by mu
-	unclosed  []*os.File // closed when the last of them returns; guarded by mu
+	abandoned int      // operations that are still running; guarded by mu
+	hung      error    // of the first of them, or nil; guarded by mu
+	unclosed  []Handle // closed when the last of them returns; guarded by mu
 }
 
 type call struct {
 	result      chan error
 	isAbandoned bool // guarded by Guard.mu
 }
+
+// FS returns the filesystem that g operates on, which is OS by default.
+func (g *Guard) FS() FS { return cmp.Or(g.fs, OS()) }
+
+// SetFS replaces the filesystem. It must not run concurrently with other methods.
+func (g *Guard) SetFS(fsys FS) { g.fs = fsys }
 
 // Intercept has fault run before each operation, which fails if fault does. Tests simulate bad disks with it.
 func (g *Guard) Intercept(fault func(op, path string) error) { g.intercept.Store(&fault) }
@@ -127,7 +134,7 @@ func (g *Guard) finish(c *call, err error) {
 
 // Close closes f. If the error wraps ErrHung, f stays open, and keeps its lock, until all abandoned
 // operations have returned.
-func (g *Guard) Close(f *os.File) error {
+func (g *Guard) Close(f Handle) error {
 	for {
 		err := g.Do("close", f.Name(), f.Close)
 		if !errors.Is(err, ErrHung) || g.closeLater(f) {
@@ -137,7 +144,7 @@ func (g *Guard) Close(f *os.File) error {
 }
 
 // closeLater queues f for finish. It returns false if the disk has recovered in the meantime.
-func (g *Guard) closeLater(f *os.File) bool {
+func (g *Guard) closeLater(f Handle) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.hung != nil {
@@ -146,7 +153,17 @@ func (g *Guard) closeLater(f *os.File) bool {
 	return g.hung != nil
 }
 
-// Remove is os.Remove with a timeout.
+// Remove is FS.Remove with a timeout.
 func (g *Guard) Remove(path string) error {
-	return g.Do("remove", path, func() error { return os.Remove(path) })
+	return g.Do("remove", path, func() error { return g.FS().Remove(path) })
+}
+
+// Rename is FS.Rename with a timeout.
+func (g *Guard) Rename(from, to string) error {
+	return g.Do("rename", from, func() error { return g.FS().Rename(from, to) })
+}
+
+// Sync is FS.Sync with a timeout.
+func (g *Guard) Sync(path string) error {
+	return g.Do("sync", path, func() error { return g.FS().Sync(path) })
 }

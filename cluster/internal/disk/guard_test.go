@@ -59,7 +59,7 @@ func TestSlowDiskIsNotHung(t *testing.T) {
 			return nil
 		})
 		_, err := f.Write(data)
-		_, seekErr := f.file.Seek(0, io.SeekStart)
+		_, seekErr := f.file.(io.Seeker).Seek(0, io.SeekStart)
 		got, readErr := io.ReadAll(f)
 		if err := errors.Join(err, seekErr, readErr, f.Sync()); err != nil || !bytes.Equal(got, data) {
 			t.Errorf("read %d of %d bytes; %v", len(got), len(data), err)

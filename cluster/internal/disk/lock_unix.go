@@ -1,6 +1,6 @@
 //go:build unix
 
-package snapshot
+package disk
 
 import (
 	"errors"
@@ -8,8 +8,7 @@ import (
 	"syscall"
 )
 
-// lockFile opens and locks path. The OS releases the lock on any exit.
-func lockFile(path string) (*os.File, error) {
+func (osFS) Lock(path string) (Handle, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, err
@@ -22,7 +21,7 @@ func lockFile(path string) (*os.File, error) {
 	}
 	switch {
 	case errors.Is(err, syscall.EWOULDBLOCK):
-		return nil, errors.Join(ErrInUse, f.Close())
+		return nil, errors.Join(ErrLocked, f.Close())
 	case err != nil:
 		return nil, errors.Join(&os.PathError{Op: "flock", Path: path, Err: err}, f.Close())
 	}
