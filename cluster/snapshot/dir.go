@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"syscall"
 
 	"github.com/noriahq/noria/cluster/internal/disk"
 )
@@ -51,7 +52,7 @@ type Info struct {
 func Open(path, node, label string) (*Dir, error) { return openFS(disk.OS(), path, node, label) }
 
 func openFS(fsys disk.FS, path, node, label string) (*Dir, error) {
-	if err := fsys.MkdirAll(path); err != nil {
+	if err := makeDir(fsys, path); err != nil {
 		return nil, err
 	}
 	lock, err := fsys.Lock(filepath.Join(path, nameLock))
@@ -73,6 +74,25 @@ func openFS(fsys disk.FS, path, node, label string) (*Dir, error) {
 		return nil, errors.Join(err, lock.Close())
 	}
 	return d, nil
+}
+
+// makeDir creates the directory, and syncs its ancestors so that a power loss cannot remove it. The
+// lock file shows that an earlier run has done so.
+func makeDir(fsys disk.FS, path string) error {
+	if _, err := fsys.Size(filepath.Join(path, nameLock)); err == nil {
+		return nil
+	}
+	if err := fsys.MkdirAll(path); err != nil {
+		return err
+	}
+	for path != filepath.Dir(path) {
+		path = filepath.Dir(path)
+		// Other errors are normal: an ancestor may be unreadable, or on a read-only filesystem.
+		if err := fsys.Sync(path); errors.Is(err, syscall.EIO) {
+			return err
+		}
+	}
+	return nil
 }
 
 // fs returns the filesystem without timeouts, for use at startup and within Guard.Do.

@@ -1,0 +1,66 @@
+package snapshot
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"github.com/noriahq/noria/cluster/internal/disk/disktest"
+)
+
+func openOn(t *testing.T, files *disktest.FS) *Dir {
+	t.Helper()
+	d, err := openFS(files, "/var/state", "a", "noria")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return d
+}
+
+func noErrors(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// failOn makes op fail on the file or directory with the given base name.
+func failOn(files *disktest.FS, op, name string, err error) {
+	files.Fault = func(o, path string) error {
+		if o == op && filepath.Base(path) == name {
+			return err
+		}
+		return nil
+	}
+}
+
+// wantAfterPowerLoss checks the result of read in several of the states that a power loss can leave.
+func wantAfterPowerLoss[T comparable](t *testing.T, files *disktest.FS, read func(*Dir) (T, error), want T) {
+	t.Helper()
+	for range 12 {
+		if got, err := read(openOn(t, files.AfterPowerLoss())); got != want || err != nil {
+			t.Fatalf("read %#v after a power loss, want %#v; %v", got, want, err)
+		}
+	}
+}
+
+func readVoters(d *Dir) (string, error) {
+	record, err := d.Voters()
+	return string(record), err
+}
+
+func TestNewDirSurvivesPowerLoss(t *testing.T) {
+	files := disktest.New(1)
+	noErrors(t, openOn(t, files).WriteVoters([]byte("vote")))
+	wantAfterPowerLoss(t, files, readVoters, "vote")
+}
+
+func TestOpenToleratesAncestorsThatCannotBeSynced(t *testing.T) {
+	for _, err := range []error{os.ErrPermission, syscall.EINVAL, syscall.EROFS} {
+		files := disktest.New(1)
+		failOn(files, "sync", "var", err)
+		openOn(t, files)
+	}
+}
