@@ -215,8 +215,12 @@ func (j *Journal) Size() int64 {
 }
 
 // Begin starts the first file of a run, which continues the files that Dir.ReadJournal reads.
+// It syncs those first.
 func (j *Journal) Begin(h Head) error {
-	_, err := j.Rotate(h)
+	err := j.dir.syncRecovered()
+	if err == nil {
+		_, err = j.Rotate(h)
+	}
 	j.mu.Lock()
 	j.awaitsSnapshot, j.isUnused, j.err = false, false, err
 	j.mustMarkTorn = err != nil // the previous run's file must not look complete

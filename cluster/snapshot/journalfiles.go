@@ -126,6 +126,16 @@ func (d *Dir) readJournalFile(path string, do func(saved time.Time, message []by
 	})
 }
 
+// syncRecovered syncs the names and the journal files that Open found. After a process crash they
+// may be only in the page cache, but this run builds on them.
+func (d *Dir) syncRecovered() error {
+	err := d.syncEntries()
+	for _, n := range d.journals {
+		err = cmp.Or(err, d.guard.Sync(d.journalPath(n)))
+	}
+	return err
+}
+
 // createJournal creates a file and syncs its header.
 func (d *Dir) createJournal(number uint64, h Head) (*disk.File, error) {
 	path := d.journalPath(number)

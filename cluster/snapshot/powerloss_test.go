@@ -4,8 +4,10 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/noriahq/noria/cluster/internal/disk/disktest"
 )
@@ -63,4 +65,40 @@ func TestOpenToleratesAncestorsThatCannotBeSynced(t *testing.T) {
 		failOn(files, "sync", "var", err)
 		openOn(t, files)
 	}
+}
+
+// readJournal returns the messages, and an error for any damage but a torn end.
+func readJournal(d *Dir) (_ string, gap error) {
+	var messages []string
+	err := d.ReadJournal(func(_ time.Time, message []byte) error {
+		messages = append(messages, string(message))
+		return nil
+	}, func(damage Damage) {
+		if !damage.IsEnd {
+			gap = damage.Err
+		}
+	})
+	return strings.Join(messages, " "), errors.Join(err, gap)
+}
+
+func flush(d *Dir, message string) error {
+	d.journal.Append(time.Now(), func(b []byte) []byte { return append(b, message...) })
+	return d.journal.Flush()
+}
+
+// What a run has recovered from a crash survives a power loss, even if the disk is full.
+func TestBeginSyncsRecoveredFiles(t *testing.T) {
+	files := disktest.New(1)
+	d := openOn(t, files)
+	noErrors(t, d.journal.Begin(Head{}), flush(d, "one"))
+	failOn(files, "sync", "state", syscall.EIO)
+	_ = d.WriteVoters([]byte("vote")) // ends after the rename
+
+	files = files.AfterCrash()
+	failOn(files, "open", "journal.2", syscall.ENOSPC)
+	if err := openOn(t, files).journal.Begin(Head{}); !errors.Is(err, syscall.ENOSPC) {
+		t.Errorf("Begin = %v, want the disk's error", err)
+	}
+	wantAfterPowerLoss(t, files, readJournal, "one")
+	wantAfterPowerLoss(t, files, readVoters, "vote")
 }
