@@ -162,13 +162,12 @@ func (j *Journal) Sync() error {
 	return nil
 }
 
-// syncFile requires j.syncing.
+// syncFile syncs even a failed file, whose earlier messages were acknowledged. It requires j.syncing.
 func (j *Journal) syncFile() {
 	j.mu.Lock()
-	end, isFailed := j.written, j.isFailed
+	j.synced = j.written
 	j.mu.Unlock()
-	j.synced = end
-	if isFailed {
+	if j.file == nil {
 		return
 	}
 	if err := j.file.Sync(); err != nil { // no retry: the OS may have dropped the data

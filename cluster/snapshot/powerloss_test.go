@@ -102,3 +102,14 @@ func TestBeginSyncsRecoveredFiles(t *testing.T) {
 	wantAfterPowerLoss(t, files, readJournal, "one")
 	wantAfterPowerLoss(t, files, readVoters, "vote")
 }
+
+func TestFullDiskStillSyncsEarlierMessages(t *testing.T) {
+	files := disktest.New(1)
+	d := openOn(t, files)
+	noErrors(t, d.journal.Begin(Head{}), flush(d, "one"))
+	failOn(files, "write", "journal.1", syscall.ENOSPC)
+	if err := commit(d, "lost"); !errors.Is(err, syscall.ENOSPC) {
+		t.Errorf("Sync = %v, want the disk's error", err)
+	}
+	wantAfterPowerLoss(t, files, readJournal, "one")
+}
