@@ -275,11 +275,23 @@ func (j *Journal) Rotate(h Head) (number uint64, err error) {
 	return number + 1, nil
 }
 
+// beforeSnapshot prepares for a snapshot that makes file number the first to replay. That file
+// begins with the cluster metadata, which snapshots lack. So it must be intact, and it must stay
+// even if the snapshot fails after its rename.
+func (j *Journal) beforeSnapshot(number uint64) error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if number > 0 && number == j.number && j.isFailed {
+		return j.err
+	}
+	j.isUnused = false
+	return nil
+}
+
 // onSnapshot records that a snapshot covers all files before number.
 func (j *Journal) onSnapshot(number uint64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.isUnused = false
 	if j.number == number && !j.isFailed {
 		j.awaitsSnapshot, j.err = false, nil
 	}

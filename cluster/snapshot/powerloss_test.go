@@ -113,3 +113,31 @@ func TestFullDiskStillSyncsEarlierMessages(t *testing.T) {
 	}
 	wantAfterPowerLoss(t, files, readJournal, "one")
 }
+
+// Each journal file begins with the cluster metadata. A snapshot never leaves the journal without it.
+func TestSnapshotKeepsMetadata(t *testing.T) {
+	files := disktest.New(1)
+	d := openOn(t, files)
+	failSnapshot := func(op, name, metadata string) {
+		t.Helper()
+		files.Fault = nil
+		number, err := d.journal.Rotate(Head{})
+		noErrors(t, err)
+		failOn(files, op, name, syscall.EIO)
+		_ = commit(d, metadata)
+		if _, err := d.Write(Head{Journal: number}, func(*Writer) error { return nil }); !errors.Is(err, syscall.EIO) {
+			t.Errorf("Write = %v, want the error of the %s of %s", err, op, name)
+		}
+	}
+	noErrors(t, d.journal.Begin(Head{}), commit(d, "first"))
+	failSnapshot("write", "journal.2", "lost")
+	wantAfterPowerLoss(t, files, readJournal, "first")
+
+	failSnapshot("sync", "state", "second") // after the rename
+	failOn(files, "write", "journal.3", syscall.EIO)
+	_ = commit(d, "lost")
+	files.Fault = nil
+	_, err := d.journal.Rotate(Head{})
+	noErrors(t, err)
+	wantAfterPowerLoss(t, files, readJournal, "second")
+}

@@ -33,7 +33,8 @@ type Writer struct {
 }
 
 // Write atomically replaces the snapshot with the parts that save adds, blocking until it is
-// synced. It sets h's node and label. Calls must not overlap.
+// synced. It sets h's node and label. It fails if the journal file that h names has failed.
+// Calls must not overlap.
 func (d *Dir) Write(h Head, save func(w *Writer) error) (_ Info, err error) {
 	defer func() { d.journal.failIfHung(err) }()
 	d.mu.Lock()
@@ -61,6 +62,9 @@ func (d *Dir) Write(h Head, save func(w *Writer) error) (_ Info, err error) {
 		err = f.Sync()
 	}
 	if err = cmp.Or(err, f.Close()); err == nil {
+		err = d.journal.beforeSnapshot(h.Journal)
+	}
+	if err == nil {
 		err = d.replaceCurrent(path)
 	}
 	if err != nil {
