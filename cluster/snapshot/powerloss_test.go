@@ -141,3 +141,18 @@ func TestSnapshotKeepsMetadata(t *testing.T) {
 	noErrors(t, err)
 	wantAfterPowerLoss(t, files, readJournal, "second")
 }
+
+func TestKeepSurvivesDiskErrors(t *testing.T) {
+	for op, name := range map[string]string{"open": nameCurrent, "read": nameCurrent, "rename": nameNew} {
+		files := disktest.New(1)
+		d, keep := openOn(t, files), func(w *Writer) error { return w.Keep(1) }
+		write(t, d, Head{}, part{1, 10, "a"})
+		failOn(files, op, name, syscall.EIO)
+		_, failure := d.Write(Head{}, keep)
+		files.Fault = nil
+		_, err := d.Write(Head{}, keep)
+		if got := parts(t, d); len(got) != 1 || err != nil || !errors.Is(failure, syscall.EIO) {
+			t.Errorf("after a failed %s (%v), the snapshot has %v; %v", op, failure, got, err)
+		}
+	}
+}

@@ -11,8 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"time"
-
-	"github.com/noriahq/noria/cluster/internal/disk"
 )
 
 // A Writer writes one snapshot in ascending partition order. Use it only in the goroutine of
@@ -28,6 +26,7 @@ type Writer struct {
 	info  Info
 
 	old     *reader // previous snapshot, or nil
+	oldErr  error   // from opening or reading it
 	next    Part    // the next part of old
 	hasNext bool    // next is valid
 }
@@ -49,7 +48,10 @@ func (d *Dir) Write(h Head, save func(w *Writer) error) (_ Info, err error) {
 	w := &Writer{to: bufio.NewWriterSize(f, 1<<17), table: crcTable(), last: -1, info: Info{Head: h}}
 	if from != "" {
 		before, err := d.guard.Open(from, os.O_RDONLY)
-		w.failIfHung(err)
+		if errors.Is(err, os.ErrNotExist) { // the last Write failed between its renames
+			before, err = d.guard.Open(filepath.Join(d.path, nameOld), os.O_RDONLY)
+		}
+		w.oldErr = ignoreMissing(err)
 		if err == nil {
 			defer before.Close()
 			w.openOld(before)
@@ -194,7 +196,7 @@ func (w *Writer) nextOld() {
 	w.next, w.hasNext = p, err == nil
 }
 
-// An oldFile reads the previous snapshot for w. It reports timeouts itself, because a reader takes
+// An oldFile reads the previous snapshot for w. It records I/O errors itself, because a reader takes
 // every error for a torn file.
 type oldFile struct {
 	from io.Reader
@@ -203,18 +205,14 @@ type oldFile struct {
 
 func (f oldFile) Read(p []byte) (int, error) {
 	n, err := f.from.Read(p)
-	f.w.failIfHung(err)
+	if !errors.Is(err, io.EOF) {
+		f.w.oldErr = cmp.Or(f.w.oldErr, err)
+	}
 	return n, err
 }
 
-// failIfHung fails the snapshot if reading the previous one has timed out. Otherwise Keep would drop intact partitions.
-func (w *Writer) failIfHung(err error) {
-	if errors.Is(err, disk.ErrHung) {
-		w.err = err
-	}
-}
-
-// Keep copies a partition's parts, if any, with their times from the previous snapshot.
+// Keep copies a partition's parts, if any, with their times from the previous snapshot. An I/O
+// error on that file fails the new snapshot, which would otherwise drop intact partitions.
 func (w *Writer) Keep(partition int) error {
 	for w.hasNext && w.next.Partition <= partition && w.err == nil {
 		if w.next.Partition == partition {
@@ -222,5 +220,6 @@ func (w *Writer) Keep(partition int) error {
 		}
 		w.nextOld()
 	}
+	w.err = cmp.Or(w.err, w.oldErr)
 	return w.err
 }
