@@ -29,10 +29,10 @@ const (
 // changes. It wraps ErrTorn.
 var ErrLedgerDamaged = fmt.Errorf("%w: confirmed changes may be missing", ErrTorn)
 
-// HasLedger reports whether the directory has a ledger file.
+// HasLedger reports whether the directory has a ledger file. If the disk cannot tell, it returns true.
 func (d *Dir) HasLedger() bool {
 	_, err := d.fs().Size(filepath.Join(d.path, nameLedger))
-	return err == nil
+	return !errors.Is(err, os.ErrNotExist)
 }
 
 // checkLedger rejects a foreign or newer ledger. ReadLedger reports damage.

@@ -156,3 +156,20 @@ func TestKeepSurvivesDiskErrors(t *testing.T) {
 		}
 	}
 }
+
+// A ledger that cannot be read is neither damaged nor missing.
+func TestLedgerReadError(t *testing.T) {
+	files := disktest.New(1)
+	d := openOn(t, files)
+	noErrors(t, d.WriteLedger(batches("one")))
+	files.Fault = func(op, _ string) error {
+		if op == "read" {
+			failOn(files, "stat", nameLedger, syscall.EIO)
+			return syscall.EIO
+		}
+		return nil
+	}
+	if _, err := readLedger(d); !errors.Is(err, syscall.EIO) || errors.Is(err, ErrTorn) || !d.HasLedger() {
+		t.Errorf("ReadLedger = %v and HasLedger = %t, want the disk's error and true", err, d.HasLedger())
+	}
+}

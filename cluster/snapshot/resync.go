@@ -11,7 +11,10 @@ import (
 // readFrames calls do with the payload of each frame of type letter. After damage, it scans
 // bytewise for an intact frame and calls onSkipped, with isEnd set if there is none.
 func readFrames(r *bufio.Reader, version, letter byte, do func(body []byte) error, onSkipped func(bytes int, isEnd bool)) error {
-	begin, _ := r.Peek(len(magic) + 1)
+	begin, err := r.Peek(len(magic) + 1)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
 	if string(begin) == magic+string(rune(version)) || string(begin) == magic+string(rune(historyVersion)) {
 		_, _ = r.Discard(len(begin)) // buffered
 	}
