@@ -28,8 +28,8 @@ func (n *Node) Ledger() *ledger.Map {
 //
 // Amend returns once all members have the change (on disk, with Config.State), or after a second.
 // Other errors wrap ErrNotReady (plan was not called), ErrNotSaved or ledger.ErrFull, or come from
-// ctx or ledger.View.Prepare. An error changes nothing, though a write to a hung disk may appear
-// after a restart.
+// ctx or ledger.View.Prepare. An error changes nothing, though a write to a hung or failing disk may
+// appear after a restart, in which case the error says so.
 func (n *Node) Amend(ctx context.Context, plan func(now time.Time, v ledger.View) (ledger.Amendment, error)) (ledger.Receipt, error) {
 	return n.ledger.Amend(n.guard.Context(ctx), plan)
 }

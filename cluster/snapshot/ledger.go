@@ -121,7 +121,8 @@ func isTornAppend(tail []byte) bool {
 }
 
 // AppendLedger appends and syncs batches of up to 1 MB each. It rolls back on failure, unless the
-// disk hangs. Before WriteLedger creates the file, the error wraps fs.ErrNotExist.
+// disk hangs or fails again; call WriteLedger then. Before WriteLedger creates the file, the error
+// wraps fs.ErrNotExist.
 func (d *Dir) AppendLedger(batches iter.Seq[[]byte]) error {
 	path := filepath.Join(d.path, nameLedger)
 	f, err := d.guard.Open(path, os.O_WRONLY|os.O_APPEND)
@@ -136,7 +137,24 @@ func (d *Dir) AppendLedger(batches iter.Seq[[]byte]) error {
 	if err = writeBatches(f, nil, batches); err == nil || errors.Is(err, disk.ErrHung) {
 		return err
 	}
-	return errors.Join(err, d.guard.Do("truncate", path, func() error { return d.fs().Truncate(path, size) }))
+	return errors.Join(err, indeterminate(d.rollBack(path, size)))
+}
+
+// rollBack truncates a file to its earlier size and syncs it, unless nothing was appended.
+func (d *Dir) rollBack(path string, size int64) error {
+	return d.guard.Do("truncate", path, func() error {
+		if current, err := d.fs().Size(path); err == nil && current == size {
+			return nil
+		}
+		return cmp.Or(d.fs().Truncate(path, size), d.fs().Sync(path))
+	})
+}
+
+func indeterminate(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: %w", disk.ErrIndeterminate, err)
 }
 
 // WriteLedger atomically replaces the saved ledger, blocking until it is synced.
@@ -153,7 +171,7 @@ func (d *Dir) WriteLedger(batches iter.Seq[[]byte]) error {
 	if err != nil {
 		return cmp.Or(err, ignoreMissing(d.guard.Remove(path)))
 	}
-	return d.syncEntries()
+	return indeterminate(d.syncEntries())
 }
 
 // writeBatches writes and syncs an optional header and batches.

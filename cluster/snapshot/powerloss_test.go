@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/cluster/internal/disk"
 	"github.com/noriahq/noria/cluster/internal/disk/disktest"
 )
 
@@ -171,5 +172,26 @@ func TestLedgerReadError(t *testing.T) {
 	}
 	if _, err := readLedger(d); !errors.Is(err, syscall.EIO) || errors.Is(err, ErrTorn) || !d.HasLedger() {
 		t.Errorf("ReadLedger = %v and HasLedger = %t, want the disk's error and true", err, d.HasLedger())
+	}
+}
+
+// A failed change is either undone for good, or reported as indeterminate.
+func TestFailedLedgerChange(t *testing.T) {
+	files := disktest.New(1)
+	d := openOn(t, files)
+	noErrors(t, d.WriteLedger(batches("one")))
+	failOn(files, "write", nameLedger, syscall.ENOSPC)
+	if err := d.AppendLedger(batches("two", "three")); err == nil || errors.Is(err, disk.ErrIndeterminate) {
+		t.Errorf("AppendLedger on a full disk = %v, want a definite failure", err)
+	}
+	wantAfterPowerLoss(t, files, readLedger, "one")
+
+	failOn(files, "sync", nameLedger, syscall.EIO)
+	if err := d.AppendLedger(batches("two")); !errors.Is(err, disk.ErrIndeterminate) {
+		t.Errorf("AppendLedger with an unsynced rollback = %v", err)
+	}
+	failOn(files, "sync", "state", syscall.EIO)
+	if err := d.WriteLedger(batches("two")); !errors.Is(err, disk.ErrIndeterminate) {
+		t.Errorf("WriteLedger with an unsynced rename = %v", err)
 	}
 }

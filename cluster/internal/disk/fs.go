@@ -9,6 +9,9 @@ import (
 // ErrLocked is wrapped by the error of FS.Lock if another process has the lock.
 var ErrLocked = errors.New("another process uses the directory")
 
+// ErrIndeterminate is wrapped by the error of a failed change that could not be rolled back.
+var ErrIndeterminate = errors.New("the write may still take effect")
+
 // An FS is the filesystem under a state directory. Its methods behave like their namesakes in
 // package os, have no timeout, and are safe for concurrent use. Only the owner has access to what
 // they create.

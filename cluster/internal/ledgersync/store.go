@@ -103,9 +103,9 @@ func (s *store) commit(entries []ledger.Entry) error {
 	defer func() { <-s.writing }()
 	if s.dir != nil {
 		switch err := s.append(entries); {
-		case errors.Is(err, disk.ErrHung):
+		case errors.Is(err, disk.ErrHung), errors.Is(err, disk.ErrIndeterminate):
 			s.isTorn = true
-			s.rewriteSoon() // the abandoned write may still reach the file
+			s.rewriteSoon() // the file may have the change, or a part of it
 			return fmt.Errorf("%w; the change is not applied, but may appear if this node restarts before its disk recovers: use another node",
 				unsavedError{err})
 		case err != nil:
