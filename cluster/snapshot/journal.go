@@ -275,17 +275,21 @@ func (j *Journal) Rotate(h Head) (number uint64, err error) {
 	return number + 1, nil
 }
 
-// beforeSnapshot prepares for a snapshot that makes file number the first to replay. That file
-// begins with the cluster metadata, which snapshots lack. So it must be intact, and it must stay
-// even if the snapshot fails after its rename.
-func (j *Journal) beforeSnapshot(number uint64) error {
+// fileErr returns the cause of the gap if number is the current file and has failed.
+func (j *Journal) fileErr(number uint64) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if number > 0 && number == j.number && j.isFailed {
 		return j.err
 	}
-	j.isUnused = false
 	return nil
+}
+
+// keepFile stops Rotate from replacing the current file, which a snapshot is about to reference.
+func (j *Journal) keepFile() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.isUnused = false
 }
 
 // onSnapshot records that a snapshot covers all files before number.

@@ -195,3 +195,19 @@ func TestFailedLedgerChange(t *testing.T) {
 		t.Errorf("WriteLedger with an unsynced rename = %v", err)
 	}
 }
+
+// The snapshot completes, because it frees disk space. But it cannot close a gap that began after it.
+func TestJournalFailsDuringSnapshot(t *testing.T) {
+	files := disktest.New(1)
+	d := openOn(t, files)
+	number, err := d.journal.Rotate(Head{})
+	noErrors(t, err)
+	failOn(files, "write", "journal.1", syscall.ENOSPC)
+	_, err = d.Write(Head{Journal: number}, func(*Writer) error {
+		_ = commit(d, "lost")
+		return nil
+	})
+	if err != nil || !d.journal.Failing() {
+		t.Errorf("Write = %v, and the journal's error is %v", err, d.journal.Err())
+	}
+}

@@ -32,10 +32,13 @@ type Writer struct {
 }
 
 // Write atomically replaces the snapshot with the parts that save adds, blocking until it is
-// synced. It sets h's node and label. It fails if the journal file that h names has failed.
-// Calls must not overlap.
+// synced. It sets h's node and label. It fails if the journal file that h names has already
+// failed. Calls must not overlap.
 func (d *Dir) Write(h Head, save func(w *Writer) error) (_ Info, err error) {
 	defer func() { d.journal.failIfHung(err) }()
+	if err := d.journal.fileErr(h.Journal); err != nil {
+		return Info{}, err // the file may lack the cluster metadata, which only the journal has
+	}
 	d.mu.Lock()
 	from := d.current
 	d.mu.Unlock()
@@ -64,9 +67,7 @@ func (d *Dir) Write(h Head, save func(w *Writer) error) (_ Info, err error) {
 		err = f.Sync()
 	}
 	if err = cmp.Or(err, f.Close()); err == nil {
-		err = d.journal.beforeSnapshot(h.Journal)
-	}
-	if err == nil {
+		d.journal.keepFile()
 		err = d.replaceCurrent(path)
 	}
 	if err != nil {
