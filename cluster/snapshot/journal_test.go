@@ -63,7 +63,13 @@ func TestJournalReplayAfterCorruption(t *testing.T) {
 			edit("journal.3", func(s string) string { return strings.Replace(s, "three", "thrée", 1) }), []string{"gap", "four"},
 		},
 		"snapshot truncated": {edit("buckets", func(s string) string { return s[:9] }), []string{"two", "three", "four"}},
-		"file removed":       {func(dir string) error { return os.Remove(filepath.Join(dir, "journal.3")) }, []string{"torn"}},
+		"earlier file removed": {
+			func(dir string) error {
+				return errors.Join(os.Remove(filepath.Join(dir, nameCurrent)), os.Remove(filepath.Join(dir, "journal.2")))
+			},
+			[]string{"gap", "three", "four"},
+		},
+		"file removed": {func(dir string) error { return os.Remove(filepath.Join(dir, "journal.3")) }, []string{"torn"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()

@@ -211,3 +211,71 @@ func TestJournalFailsDuringSnapshot(t *testing.T) {
 		t.Errorf("Write = %v, and the journal's error is %v", err, d.journal.Err())
 	}
 }
+
+// Sync covers the messages from before a rotation.
+func TestRotateSyncsPreviousFile(t *testing.T) {
+	files := disktest.New(1)
+	d := openOn(t, files)
+	noErrors(t, d.journal.Begin(Head{}), flush(d, "one"))
+	_, err := d.journal.Rotate(Head{})
+	noErrors(t, err, commit(d, "two"))
+	wantAfterPowerLoss(t, files, readJournal, "one two")
+}
+
+// A failed fsync may have dropped data, so the error stays until a snapshot, even if the disk recovers.
+func TestFailedSyncIsNotRetried(t *testing.T) {
+	for name, sync := range map[string]func(*Journal){
+		"Sync":   func(j *Journal) { j.Sync() },
+		"Rotate": func(j *Journal) { j.Rotate(Head{}) },
+	} {
+		files := disktest.New(1)
+		d := openOn(t, files)
+		noErrors(t, d.journal.Begin(Head{}), flush(d, "lost"))
+		failOn(files, "sync", "journal.1", syscall.EIO)
+		sync(&d.journal)
+		files.Fault = nil
+		if err := d.journal.Sync(); !errors.Is(err, syscall.EIO) {
+			t.Errorf("after a failed fsync in %s, Sync = %v", name, err)
+		}
+		noErrors(t, snapshotNow(d, 0), commit(d, "one"))
+		wantAfterPowerLoss(t, files, readJournal, "one")
+	}
+}
+
+// A message that arrives during a Sync needs one of its own.
+func TestAppendDuringSync(t *testing.T) {
+	files := disktest.New(1)
+	d := openOn(t, files)
+	noErrors(t, d.journal.Begin(Head{}))
+	files.Fault = func(string, string) error {
+		files.Fault = nil
+		d.journal.Append(time.Now(), func(b []byte) []byte { return append(b, "two"...) })
+		return nil
+	}
+	noErrors(t, commit(d, "one"), d.journal.Sync())
+	wantAfterPowerLoss(t, files, readJournal, "one two")
+}
+
+// The next run must choose a higher boot number, even if this one has recorded nothing.
+func TestBootSurvivesPowerLoss(t *testing.T) {
+	files := disktest.New(1)
+	noErrors(t, openOn(t, files).journal.Begin(Head{Boot: 7}))
+	wantAfterPowerLoss(t, files, func(d *Dir) (uint64, error) { return d.Info().Boot, nil }, 7)
+}
+
+func TestMarkersSurvivePowerLoss(t *testing.T) {
+	files := disktest.New(1)
+	d := openOn(t, files)
+	write(t, d, Head{Members: 3}) // as a release without a journal would
+	_, err := d.RecordUpgrade()
+	noErrors(t, err, snapshotNow(d, 1))
+	wantAfterPowerLoss(t, files, (*Dir).RecordUpgrade, 3)
+
+	for _, isDamaged := range []bool{true, false} {
+		noErrors(t, d.MarkLedgerDamaged(isDamaged))
+		wantAfterPowerLoss(t, files, func(d *Dir) (bool, error) {
+			_, err := readLedger(d)
+			return errors.Is(err, ErrLedgerDamaged), nil
+		}, isDamaged)
+	}
+}

@@ -322,3 +322,11 @@ func TestRandomWritesMatchModel(t *testing.T) {
 		}
 	})
 }
+
+func TestOpenRejectsForeignVoters(t *testing.T) {
+	d := mustOpen(t, t.TempDir())
+	noErrors(t, d.WriteVoters([]byte("vote")), d.Close())
+	if _, err := Open(d.path, "b", "noria"); !errors.Is(err, ErrForeign) {
+		t.Errorf("Open by another node: %v", err)
+	}
+}

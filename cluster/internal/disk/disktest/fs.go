@@ -84,6 +84,14 @@ func (m *FS) Export(from, to string) (err error) {
 	return err
 }
 
+// IsSynced reports whether a file's name and content would survive any power loss.
+func (m *FS) IsSynced(path string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	n := m.visible[path]
+	return m.durable.has(path) && m.durable[path] == n && len(n.pending) == 0 && slices.Equal(n.visible, n.durable)
+}
+
 // AfterCrash returns what the next process would find if this one were killed: the same files,
 // with the same parts still unsynced. It does not affect m's files.
 func (m *FS) AfterCrash() *FS {

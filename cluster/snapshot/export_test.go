@@ -1,0 +1,4 @@
+package snapshot
+
+// OpenFS is Open on another filesystem.
+var OpenFS = openFS
