@@ -82,7 +82,7 @@ func (s *store) load() error {
 	})
 	s.entries.Merge(read...)
 	if errors.Is(err, snapshot.ErrTorn) {
-		s.isTorn, s.isMarked = true, errors.Is(err, snapshot.ErrLedgerDamaged)
+		s.isMarked = errors.Is(err, snapshot.ErrLedgerDamaged)
 		s.wasDamaged.Store(s.isMarked)
 		s.isDamaged.Store(s.isMarked)
 		help := "only an unconfirmed write is incomplete, as after a power loss; no action is needed"
@@ -90,9 +90,14 @@ func (s *store) load() error {
 			help = errLedgerDamaged.Error()
 		}
 		s.log.Error("skipped an unreadable part of the saved overrides and API keys", "err", err, "help", help)
-		s.rewriteSoon()
 	} else if err != nil {
 		return fmt.Errorf("read the saved ledger: %w", err)
+	}
+	// After a crash, entries may be only in the page cache. If their fsync has failed, another one
+	// would not write them. So nothing is confirmed or appended before the file is replaced.
+	if s.hadFile || s.isMarked {
+		s.isTorn = true
+		s.rewriteSoon()
 	}
 	return nil
 }
