@@ -12,8 +12,6 @@ import (
 	"github.com/noriahq/noria/cluster/snapshot"
 )
 
-// A Merge message carries saved buckets, in chunks called parcels.
-
 // A slowCore takes a minute of its own clock for each access.
 type slowCore struct {
 	core *core.Core
@@ -41,19 +39,25 @@ func must[T any](v T, err error) T {
 // loadSlowly begins a run at the given wall time, and loads the files in path.
 func loadSlowly(t *testing.T, path string, wall time.Time) (*Saver, *slowCore) {
 	t.Helper()
-	newStore := func() *bucket.Store { return must(bucket.NewStore(bucket.StoreConfig{Partitions: 1})) }
-	c := &slowCore{
-		core: must(core.New(core.Config{Self: "a", Boot: 1, Partitions: 1, Store: newStore(), Replicas: newStore(), Saved: newStore()})),
-	}
-	dir := must(snapshot.Open(path, "a", "noria"))
-	journal := NewJournal(dir, false)
-	journal.WallTime = func() time.Time { return wall.Add(time.Duration(c.now)) }
-	s := NewSaver(Config{
-		Core: c, Self: "a", Dir: dir, Log: slog.New(slog.DiscardHandler),
-		Now: func() bucket.Instant { return c.now }, View: func() *peers.View { return nil },
-	}, journal)
+	s, c := newSaver(path, wall)
 	s.Load(t.Context())
 	return s, c
+}
+
+func newSaver(path string, wall time.Time) (*Saver, *slowCore) {
+	dir := must(snapshot.Open(path, "a", "noria"))
+	journal := NewJournal(dir, false)
+	newStore := func() *bucket.Store { return must(bucket.NewStore(bucket.StoreConfig{Partitions: 1})) }
+	c := &slowCore{core: must(core.New(core.Config{
+		Self: "a", Boot: 1, Partitions: 1, Epoch: wall, Journal: journal.Record,
+		Store: newStore(), Replicas: newStore(), Saved: newStore(), NewSaved: newStore,
+	}))}
+	journal.WallTime = func() time.Time { return wall.Add(time.Duration(c.now)) }
+	return NewSaver(Config{
+		Core: c, Self: "a", Dir: dir, Every: time.Minute, Log: slog.New(slog.DiscardHandler), Modified: c.core.Store.Modified,
+		Now: func() bucket.Instant { return c.now }, View: func() *peers.View { return new(peers.View) },
+		PanicErr: func() error { return nil },
+	}, journal), c
 }
 
 // A saved ban ends at the same wall time, however long the files take to load.
