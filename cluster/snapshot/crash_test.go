@@ -14,6 +14,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/disk/disktest"
 	"github.com/noriahq/noria/cluster/internal/peers"
@@ -313,6 +314,50 @@ func (n *holder) take(key int, isSync bool) {
 		}
 		if isSync {
 			core.NewBatch(c, now, []*core.SyncChange{{Partition: ring.Partition(key % partitions), Key: r.Key}})
+		}
+	})
+}
+
+// A restart journals a full copy of each partition, and a large one takes several messages. A power
+// loss between them must not cost the earlier copy.
+func TestTornCopyKeepsEarlierCharges(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const keys = 2000
+		time.Sleep(time.Hour)
+		load := func(files *disktest.FS) *holder {
+			return loadHolder(t, must(snapshot.OpenFS(files, "/state", "a", "noria")), true)
+		}
+		files := disktest.New(1)
+		n := load(files)
+		n.start(nil)
+		for i := range keys {
+			n.take(i*partitions, false)
+		}
+		time.Sleep(2 * time.Second)
+		n.stop()
+
+		n = load(files)
+		n.start(nil)
+		n.stop()
+		const path = "/state/journal.2"
+		size := must(files.Size(path))
+		if files.IsSynced(path) {
+			t.Fatal("the copy is synced, so it cannot be torn")
+		}
+		for _, kept := range []int64{size * 3 / 4, size / 2, size / 4} {
+			torn := files.AfterCrash()
+			torn.Truncate(path, kept)
+			n, lost := load(torn), 0
+			n.start(nil)
+			n.stop()
+			for i := range keys {
+				if got, _ := n.core.Store.State(n.now(), 0, strconv.Itoa(i*partitions)); got.Debt == 0 {
+					lost++
+				}
+			}
+			if unknown := n.core.Store.UnknownPartitions(); lost > 0 || len(unknown) > 0 {
+				t.Errorf("with %d of %d bytes, %d charges are lost and partitions %v are unknown", kept, size, lost, unknown)
+			}
 		}
 	})
 }
