@@ -10,6 +10,12 @@
 // file, synced and renamed, so a crash always leaves an intact one. If "buckets" fails its
 // checksums, it becomes "buckets.bad" and "buckets.old" is used.
 //
+// # Power loss
+//
+// A file is synced before it is renamed, and the directory before a new name is relied on. A failed
+// fsync may have dropped data, so the file is replaced. After a process crash, the files that a run
+// recovers may still be unsynced, so it syncs the journal and rewrites the ledger.
+//
 // # Hung disks
 //
 // Journal, ledger and snapshot writes time out after 2 s, plus 1 s per 4 MiB of unsynced data, up

@@ -126,11 +126,12 @@ func TestLedgerTornOrDamaged(t *testing.T) {
 		file      []byte
 		isDamaged bool
 	}{
-		"zeros after a frame":  {slices.Concat(whole, make([]byte, 100)), false},
-		"zeros within a frame": {slices.Concat(whole[:len(whole)-5], make([]byte, 5)), false},
-		"empty":                {nil, true},
-		"half a header":        {whole[:12], true},
-		"only zeros":           {make([]byte, len(whole)), true},
+		"zeros after a frame":     {slices.Concat(whole, make([]byte, 100)), false},
+		"zeros within a frame":    {slices.Concat(whole[:len(whole)-5], make([]byte, 5)), false},
+		"zeros in its last bytes": {slices.Concat(whole[:len(whole)-4], make([]byte, 4)), true}, // as if a confirmed batch were corrupt
+		"empty":                   {nil, true},
+		"half a header":           {whole[:12], true},
+		"only zeros":              {make([]byte, len(whole)), true},
 	} {
 		overwrite(t, path, c.file)
 		if _, err := readLedger(d); !errors.Is(err, ErrTorn) || errors.Is(err, ErrLedgerDamaged) != c.isDamaged {

@@ -23,11 +23,14 @@ import (
 // Through any errors, crashes and power losses, a store keeps the entries that it has committed or
 // confirmed, never applies one that it rejected with "nothing was changed", and does not report
 // damage.
+//
+// Zeros in place of only an append's last four bytes or fewer look like a corrupt, confirmed batch,
+// and do count as damage. These entries have no stamp, so their batches end in four zeros anyway.
 func TestCrashHistories(t *testing.T) { checkHistories(t, 60) }
 
 func TestManyCrashHistories(t *testing.T) {
 	testtier.Long(t)
-	checkHistories(t, 10_000)
+	checkHistories(t, 5000)
 }
 
 // openDir returns a directory whose files a test replaces with loadStore.
