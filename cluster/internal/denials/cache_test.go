@@ -3,6 +3,7 @@ package denials
 import (
 	"errors"
 	"math/rand/v2"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -205,5 +206,72 @@ func TestRefreshHoldsBackCrowd(t *testing.T) {
 				t.Errorf("%d tokens: %d forwarded, %d allowed", tokens, forwarded.Load(), allowed.Load())
 			}
 		})
+	}
+}
+
+// If a refresh hangs, other callers wait for PeerWait or their own deadline, and then forward.
+func TestWaitForRefreshIsBounded(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f, r := newFixture(t), request("1/s")
+		f.check(r)
+		time.Sleep(time.Second)
+		expect := func(deadline time.Duration, noWait bool, want time.Duration) *Denial {
+			began := f.Now()
+			_, isDenied, expired := f.Deny(t.Context(), ring.Hash(r.Key), &r, began+bucket.Instant(deadline), noWait)
+			if took := f.Now().Sub(began); isDenied || took != want {
+				t.Errorf("deadline %v, noWait %v: denied %v after %v, want to forward after %v", deadline, noWait, isDenied, took, want)
+			}
+			return expired
+		}
+		refresh := expect(time.Hour, false, 0)
+		expect(time.Hour, false, f.PeerWait)
+		expect(time.Millisecond, false, time.Millisecond)
+		expect(time.Hour, true, 0)
+		time.AfterFunc(time.Millisecond, func() { f.AbortRefresh(refresh) })
+		expect(time.Hour, false, time.Millisecond)
+	})
+}
+
+func TestDeniedRefreshDoesNotDenySmallerWaiter(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f, small := newFixture(t), request("1/s burst 2")
+		f.check(small)
+		f.check(small)
+		time.Sleep(time.Second)
+		large := small
+		large.Cost = 2
+		go f.check(large, func() { time.Sleep(time.Millisecond) })
+		synctest.Wait()
+		if d := f.check(small); !d.Allowed {
+			t.Errorf("with one token left: %+v", d)
+		}
+	})
+}
+
+// An atomic check is denied by exactly the key that has a denial, even among keys of the same set.
+func TestDenyAny(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f, spent, other := newFixture(t), request("1/h"), request("1/h")
+		for i := 0; other.Key == spent.Key || f.setOf(ring.Hash(other.Key)) != f.setOf(ring.Hash(spent.Key)); i++ {
+			other.Key = strconv.Itoa(i)
+		}
+		f.check(spent)
+		f.Invalidate(f.Now(), other.Key)
+		if ds, _ := f.DenyAny(t.Context(), []bucket.Request{other, spent}, 1); len(ds) != 2 || !ds[0].Allowed || ds[1].Allowed {
+			t.Errorf("decisions: %+v", ds)
+		}
+	})
+}
+
+// Only a real admission by the holder, after the block, shows that the block was lifted.
+func TestBlockEndsOnEvidenceOrExpiry(t *testing.T) {
+	for flaws := range 1 << 4 {
+		var b Blocks
+		b.Add(1, "key", 9)
+		r, d := bucket.Request{Key: "key", Cost: int64(1 - flaws&1)}, bucket.Decision{Allowed: flaws&2 == 0, Degraded: flaws&4 != 0}
+		b.OnDecision(bucket.Instant(1-flaws>>3), &r, &d)
+		if b.Has(9, "key") != (flaws != 0) || b.Has(10, "key") {
+			t.Errorf("flaws %04b: blocked %v before the expiry, and %v at it", flaws, b.Has(9, "key"), b.Has(10, "key"))
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package election
 
 import (
+	"context"
 	"log/slog"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -40,6 +42,19 @@ func parseMembers(text string) (members []gossip.Member) {
 	return members
 }
 
+// viewOf returns the view of member m. Its connections must not be used.
+func viewOf(members []gossip.Member) *peers.View {
+	v := new(peers.View)
+	for _, m := range members {
+		peer := &peers.Member{Member: m}
+		if m.ID != "m" {
+			peer.Conn = struct{ protocol.Peer }{}
+		}
+		v.Add(peer, &m)
+	}
+	return v
+}
+
 // A candidate is member m of a cluster that wants three holders. Its gossip and core send nothing.
 type candidate struct {
 	*Election
@@ -60,10 +75,7 @@ func newCandidate() *candidate {
 
 // run reviews the members whenever that is due, and returns the time until the promotion or the timeout.
 func (c *candidate) run(members string, timeout time.Duration) time.Duration {
-	v, began, end := new(peers.View), time.Now(), time.After(timeout)
-	for _, m := range parseMembers(members) {
-		v.Add(&peers.Member{Member: m}, &m)
-	}
+	v, began, end := viewOf(parseMembers(members)), time.Now(), time.After(timeout)
 	for c.Review(c.gossip, v); c.gossip.Standing().Candidate; c.Review(c.gossip, v) {
 		select {
 		case <-c.Due():
@@ -150,9 +162,9 @@ func TestSuccessorIsNamedAfterWave(t *testing.T) {
 		joinsFor time.Duration
 		want     time.Duration
 	}{
-		"single leaver":       {others: "a:holder", want: quietPeriod},
+		"single leaver":       {others: "a:holder b:holder", want: quietPeriod},
 		"short of CPU":        {isLate: true, want: waveWait},
-		"another node drains": {others: "a:draining", want: waveWait},
+		"another node drains": {others: "a:draining b:holder", want: waveWait},
 		"nodes join":          {joinsFor: 3 * time.Second, want: 3*time.Second + quietPeriod},
 		"nodes keep joining":  {joinsFor: never, want: maxQuietWait},
 		"second in line":      {others: "a:retiring n:retiring o:retiring", want: waveWait},
@@ -173,5 +185,46 @@ func TestSuccessorIsNamedAfterWave(t *testing.T) {
 		if waited != test.want {
 			t.Errorf("%s: named after %v, want %v", name, waited, test.want)
 		}
+	}
+}
+
+// A retiring holder waits until its successor has taken the seat, or for a part of its drain time.
+func TestRetirement(t *testing.T) {
+	const drainTime, acceptAfter = 10 * time.Second, time.Second
+	for name, test := range map[string]struct {
+		members string
+		accepts bool
+		want    time.Duration
+	}{
+		"no candidate":          {"a:holder b:holder m:holder", false, 0},
+		"surplus holder":        {"m:holder n:holder o:holder p:holder q", false, 0},
+		"the successor accepts": {"a:holder b:holder m:holder n o", true, acceptAfter},
+		"the successor hangs":   {"a:holder b:holder m:holder n o", false, drainTime * 3 / 5},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			c, members, began := newCandidate(), parseMembers(test.members), time.Now()
+			c.promote(c.gossip, "")
+			c.isLeaving = true
+			ctx, cancel := context.WithTimeout(t.Context(), drainTime)
+			go func(v *peers.View) {
+				defer cancel()
+				c.AwaitSuccessor(ctx, v, false)
+			}(viewOf(members))
+			for newest := &members[len(members)-1]; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
+				if test.accepts && time.Since(began) == acceptAfter && c.gossip.Standing().Successor == newest.RunID() {
+					newest.Gateway, newest.Standing = false, gossip.Standing{Seat: "m"}
+				}
+				c.Review(c.gossip, viewOf(members))
+			}
+			c.Review(c.gossip, viewOf(members))
+			if took := time.Since(began).Round(quietPeriod / 2); took != test.want || c.gossip.Standing().Retiring != (took > 0) {
+				t.Errorf("%s: waited %v, want %v; standing %+v", name, took, test.want, c.gossip.Standing())
+			}
+			c.EndRetirement()
+			c.Review(c.gossip, viewOf(members))
+			if c.gossip.Standing().Retiring {
+				t.Errorf("%s: still retiring after the handoff", name)
+			}
+		})
 	}
 }

@@ -60,7 +60,7 @@ func withNode(t *testing.T, text string, test func(*testing.T, *node)) {
 }
 
 func (n *node) now() bucket.Instant                      { return bucket.Instant(time.Since(n.began)) }
-func (n *node) MayHaveImportedHolds(bucket.Instant) bool { return false }
+func (n *node) MayHaveImportedHolds(bucket.Instant) bool { return true }
 func (n *node) IsClosing() bool                          { return n.t.Context().Err() != nil }
 
 func (n *node) Go(task func()) bool {
@@ -246,4 +246,38 @@ func TestConfirmedRefundIsResent(t *testing.T) {
 			}
 		})
 	}
+}
+
+// One final denial decides an atomic check, whatever may be refunded to its other keys.
+func TestOneFinalDenialSuffices(t *testing.T) {
+	withNode(t, "quota 1", func(t *testing.T, n *node) {
+		spent, held := n.items(1), n.items(1)
+		spent[0].Request.Key = "spent"
+		n.grants.Take(n.now(), ID{}, spent, 0)
+		n.hold(1, 1)
+		for _, items := range [][]bucket.Item{slices.Concat(spent, held), slices.Concat(held, spent)} {
+			if _, ticket, err := n.grants.Take(n.now(), ID{}, items, 0); ticket != 0 || err != nil {
+				t.Errorf("%s first: ticket %d, %v", items[0].Request.Key, ticket, err)
+			}
+		}
+	})
+}
+
+// A hold that an earlier holder granted also makes a denial provisional, until its check ends.
+func TestImportedHold(t *testing.T) {
+	withNode(t, "quota 1", func(t *testing.T, n *node) {
+		earlier, err := bucket.NewStore(bucket.StoreConfig{Partitions: 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		n.refunds.Open(1, []bucket.Request{{Key: "key"}}, []int{0})
+		earlier.TakeFor(0, n.items(1), ID{"a", 1}.Attempt())
+		n.store.Import(0, 0, earlier.Export(0, 0))
+		n.store.ImportReserved(0, 0, earlier.ExportReserved(0, 0))
+		_, whileOpen := n.check(1, 0)
+		n.refunds.Close(1)
+		if _, afterward := n.check(1, whileOpen); whileOpen == 0 || afterward != 0 {
+			t.Errorf("ticket %d while the check is open, and %d afterward", whileOpen, afterward)
+		}
+	})
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/reconcile"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -208,8 +209,9 @@ func outcomeOf(member, state int) outcome {
 	o.response.Flags = [copyStates]reconcile.Flags{
 		damagedCopy: reconcile.Damaged, completeCopy: reconcile.Complete, awaitingCopy: reconcile.Awaiting, unmergedCopy: reconcile.Complete,
 	}[state]
+	o.response.Spans = []ledger.Span{{}}
 	if state != emptyCopy {
-		o.response.Spans = []ledger.Span{{Count: 1}}
+		o.response.Spans[0].Count = 1
 	}
 	if state == unmergedCopy {
 		o.err = protocol.ErrPeerLost
@@ -259,6 +261,42 @@ func TestOnlyIncompleteCopiesInheritDistrust(t *testing.T) {
 			s.inherit(&reconcile.Message{Flags: flags})
 			if got := s.Entries().Distrust(); !errors.Is(got, want) {
 				t.Errorf("flags %b, complete %v: distrust %v, want %v", flags, s == complete, got, want)
+			}
+		}
+	}
+}
+
+// A saved ledger may lack the revocations that were made while the node was down.
+func TestRestartDistrustsLedger(t *testing.T) {
+	path := t.TempDir()
+	for _, want := range []error{nil, errLedgerStale} {
+		bubble.Test(t, func(t *testing.T) {
+			dir := orPanic(snapshot.Open(path, "a", "noria"))
+			defer dir.Close()
+			s := New(Config{Dir: dir})
+			if err := s.Load(); err != nil || !errors.Is(s.Entries().Distrust(), want) {
+				t.Errorf("Load: %v; distrust %v, want %v", err, s.Entries().Distrust(), want)
+			}
+			if err := s.store.commit([]ledger.Entry{{Key: "key"}}); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+}
+
+// A member that has once reported entries is awaited, even if it leaves, until they arrive.
+func TestReportedEntriesStayMissing(t *testing.T) {
+	for _, isDraining := range []bool{false, true} {
+		missing := missingCopies{hasEntries: map[ring.Member]bool{}}
+		silent := outcomeOf(1, emptyCopy)
+		silent.err = protocol.ErrPeerLost
+		for i, o := range []outcome{silent, outcomeOf(1, unmergedCopy), silent, outcomeOf(1, intactCopy)} {
+			o.member.Draining = isDraining
+			missing.record([]outcome{o})
+			isOwner := i == 1 || i == 2
+			if missing.hasOwnerIn(&peers.View{Members: []*peers.Member{o.member}}) != isOwner ||
+				(len(missing.hasEntries) > 0) != (isOwner || i == 0 && !isDraining) {
+				t.Errorf("draining %v, after exchange %d: %v", isDraining, i, missing.hasEntries)
 			}
 		}
 	}

@@ -176,3 +176,52 @@ func TestClassifyFailures(t *testing.T) {
 		}
 	}
 }
+
+func TestClassifyResponses(t *testing.T) {
+	for want, answer := range map[Reply]protocol.Answer{
+		Decided: {Status: protocol.Decided}, NotHolder: {Status: protocol.NotHolder}, Rejected: {Status: protocol.Invalid},
+	} {
+		if got := newTestDirectory(t).Classify(nil, &protocol.Ask{Answer: answer}); got != want {
+			t.Errorf("status %v: got %d, want %d", answer.Status, got, want)
+		}
+	}
+}
+
+// Only another member that stays can take over, and a gateway only if it is a candidate.
+func TestWhoCanTakeOver(t *testing.T) {
+	for _, role := range []string{"holder", "candidate", "gateway"} {
+		for _, stays := range []bool{false, true} {
+			b := gossip.Member{ID: "b", Gateway: role != "holder", Draining: !stays, Standing: gossip.Standing{Candidate: role == "candidate"}}
+			v := newTestDirectory(t).update("", gossip.Member{ID: "a"}, b)
+			if v.HasCandidate() != (stays && role == "candidate") || v.HasOtherHolder() != (stays && role != "gateway") {
+				t.Errorf("%s (stays: %v): HasCandidate %v, HasOtherHolder %v", role, stays, v.HasCandidate(), v.HasOtherHolder())
+			}
+		}
+	}
+}
+
+// Each step of a member's life is logged once, and only joins leave the old view intact.
+func TestChanges(t *testing.T) {
+	d, a := newTestDirectory(t), gossip.Member{ID: "a"}
+	d.update("", a)
+	for _, step := range []struct {
+		b    []gossip.Member
+		want string
+	}{
+		{[]gossip.Member{{ID: "b", Gateway: true}}, "[joined [b]]"},
+		{[]gossip.Member{{ID: "b", Gateway: true, Policy: 1}}, "[]"},
+		{[]gossip.Member{{ID: "b"}}, "[holding [b]]"},
+		{[]gossip.Member{{ID: "b", Boot: 1}}, "[restarted [b]]"},
+		{nil, "[lost [b]]"},
+		{[]gossip.Member{{ID: "b"}}, "[joined [b]]"},
+		{[]gossip.Member{{ID: "b", Draining: true}}, "[leaving [b]]"},
+		{[]gossip.Member{{ID: "b", Draining: true, Finishing: true}}, "[]"},
+		{nil, "[left [b]]"},
+	} {
+		old := d.View()
+		v := d.update("", append([]gossip.Member{a}, step.b...)...)
+		if got := fmt.Sprint(old.ChangesTo(v).LogAttrs()); got != step.want || old.IsPartOf(v.Gossiped) != (got == "[joined [b]]") {
+			t.Errorf("logged %s, want %s; IsPartOf: %v", got, step.want, old.IsPartOf(v.Gossiped))
+		}
+	}
+}

@@ -73,3 +73,16 @@ func TestAttemptWaitsOnlyWhileThatHelps(t *testing.T) {
 		r.start().expect("denied by login", 0)
 	})
 }
+
+// Shadow limits report what would have been rejected for good. Slots are never overdrawn.
+func TestShadowReservations(t *testing.T) {
+	withNode(t, func(f *fixture) {
+		login, slot := shadow(failureLimit("login", 1)), shadow(reserving(newLimit("slot", "concurrency 1", 1), Slots))
+		f.settle(f.request(login, slot).start().expect("admitted", 0).Limits[:1], 1)
+		r := f.request(login, slot).start().expect("admitted", 0)
+		equal(f, "shadow denials", r.Shadowed, []string{"login", "slot"})
+		if r.Limits[1].Charged || r.Ignored != nil {
+			f.Errorf("slot: %+v, %v", r.Limits[1], r.Ignored)
+		}
+	})
+}

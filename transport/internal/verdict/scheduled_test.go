@@ -12,6 +12,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/schedule"
+	"github.com/noriahq/noria/transport/internal/problem"
 )
 
 // scheduledBy gives r a Ticket for the scheduler that has the given limits.
@@ -251,5 +252,41 @@ func TestBlockedUpstreamIsSkipped(t *testing.T) {
 			f.must(f.node.Block(f.Context(), rt.limits[0].Request, time.Hour))
 			equal(f, "upstream", rt.request(f, 0b11, nil).admit().Ticket.Upstream(), 1)
 		}
+	})
+}
+
+// Load shedding and bans end the wait, although the limit will have room later.
+func TestFinalDenialAtTurnIsNotRetried(t *testing.T) {
+	withNode(t, func(f *fixture) {
+		for outcome, denial := range map[string]bucket.Decision{
+			"denied by provider":         {Banned: true, RetryAfter: time.Second},
+			problem.Undecided("").Kind(): {Shed: true, Undecided: true, Degraded: true, RetryAfter: time.Second},
+		} {
+			f.checker = faultyNode{f.node, func(_ bucket.Request, d *bucket.Decision) error {
+				*d = denial
+				return nil
+			}}
+			provider := newLimit("provider", "9/s", 1)
+			f.request(provider).scheduledBy(provider).start().expect(outcome, 0)
+		}
+	})
+}
+
+func TestFailedCheckAtTurnKeepsNoReservation(t *testing.T) {
+	withNode(t, func(f *fixture) {
+		f.checker = faultyNode{f.node, func(bucket.Request, *bucket.Decision) error { return errLost }}
+		slots := reserving(newLimit("slots", "concurrency 5", 1), Slots)
+		f.request(slots).scheduledBy(slots).start().expect(errLost.Error(), 0)
+		f.expectLeft(slots, 5)
+	})
+}
+
+func TestOwnLimitRejectsOnArrivalWhateverTheUpstream(t *testing.T) {
+	withNode(t, func(f *fixture) {
+		rt := newRoute("route", 2)
+		for _, l := range append(rt.limits, rt.own) {
+			f.take(l, 9)
+		}
+		rt.request(f, 0b11, nil).start().expect("denied by route-own", 0)
 	})
 }

@@ -102,8 +102,8 @@ func TestShadowQuotaCountsOnce(t *testing.T) {
 					l := shadow(newLimit(fmt.Sprint(err, id, cost), "quota 10 per day", cost))
 					l.Request.ID = id
 					r := f.request(l).start().expect("admitted", 0)
-					if !errors.Is(r.Ignored, err) || len(r.Shadowed) > 0 && cost <= 10 {
-						f.Errorf("%s: ignored %v, shadowed %v", l.Name, r.Ignored, r.Shadowed)
+					if !errors.Is(r.Ignored, err) || len(r.Shadowed) > 0 && cost <= 10 || !r.Limits[0].Degraded {
+						f.Errorf("%s: ignored %v, shadowed %v, degraded %v", l.Name, r.Ignored, r.Shadowed, r.Limits[0].Degraded)
 					}
 					l.Request.Limit.Burst = 100 // reveals the overdraft
 					f.expectLeft(l, 100-cost)

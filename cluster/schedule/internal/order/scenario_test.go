@@ -113,11 +113,12 @@ func (c command) duration(name string, fallback time.Duration) time.Duration {
 
 // A scenario plays the nodes around a Scheduler, with a real Store and no network delay.
 type scenario struct {
-	t         *testing.T
-	out       *strings.Builder
-	scheduler *Scheduler
-	store     *bucket.Store
-	now, wake bucket.Instant
+	t           *testing.T
+	out         *strings.Builder
+	scheduler   *Scheduler
+	store       *bucket.Store
+	now, wake   bucket.Instant
+	failoverEnd bucket.Instant // peeks are undecided before it
 
 	limits    []Demand
 	shared    []int // the limits that apply at every upstream
@@ -163,6 +164,8 @@ func (s *scenario) do(c command) {
 		s.frozen = c.args[0]
 	case "thaw":
 		s.frozen = ""
+	case "failover":
+		s.failoverEnd = after(s.now, c.duration("for", 0))
 	case "crash":
 		s.scheduler.NodeLost(s.now, c.args[0])
 	case "wait":
@@ -314,6 +317,9 @@ func (s *scenario) peek(requests []bucket.Request) {
 	for _, r := range requests[len(levels):] {
 		d, err := s.store.Take(s.now, 0, &r)
 		must(s.t, err)
+		if s.now < s.failoverEnd {
+			d = bucket.Decision{Degraded: true, Undecided: true}
+		}
 		levels = append(levels, d)
 	}
 	s.scheduler.Levels(s.now, levels)
