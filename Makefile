@@ -44,6 +44,9 @@ export RAPID_SEED ?= 1
 SEEDS ?= 600
 FROM ?= 1
 
+# The number of scripts that `make scenarios` generates.
+SCRIPTS ?= 2000
+
 # The seed of `make fresh`, which prints it.
 SEED := $(shell date +%s)
 
@@ -119,7 +122,7 @@ gate: ## What CI runs: lint, and the parts of the gate.
 
 .PHONY: test-all
 test-all: ## Everything that the gate leaves out. Run it before a release.
-	+@$(call run-parts,lint-workflows check-generated test-newer-go sim fresh test-long e2e e2e-race race-all fuzz-briefly bench-once interop modules)
+	+@$(call run-parts,lint-workflows check-generated test-newer-go sim scenarios fresh test-long e2e e2e-race race-all fuzz-briefly bench-once interop modules)
 
 ##@ Parts of the gate
 
@@ -195,6 +198,10 @@ sim: ## Simulate SEEDS clusters, starting at seed FROM, with crashes, network pa
 	TEST_TIER=all $(SIMULATED) -count=1 -timeout 0 ./cluster/core -run TestSim -skip Planted \
 		-seeds $(SEEDS) -pair-seeds $$(($(SEEDS) / 5)) -saved-seeds $$(($(SEEDS) / 30)) -leave-seeds $$(($(SEEDS) / 15)) \
 		-join-seeds $$(($(SEEDS) / 5)) -promotion-seeds $$(($(SEEDS) / 5)) -overlap-seeds $$(($(SEEDS) / 5)) -from $(FROM)
+
+.PHONY: scenarios
+scenarios: ## Run whole nodes through SCRIPTS generated scripts, starting at seed FROM.
+	TEST_TIER=slow $(SIMULATED) -count=1 -timeout 0 ./e2e/internal/scenario -run '^TestGeneratedScripts$$' -seeds $(SCRIPTS) -from $(FROM)
 
 .PHONY: fuzz-briefly
 fuzz-briefly: ## Every fuzz target with FUZZ_INPUTS inputs.

@@ -29,16 +29,16 @@ const (
 // Host arguments may also be "host:port". Methods are safe for concurrent use, and only Dial blocks.
 type Net struct {
 	mu          sync.Mutex
-	rng         *rand.Rand             // guarded by mu, like all fields below
-	sockets     map[string]*socket     // by host:port
-	conns       map[*conn]struct{}     // both ends of each connection
-	partitioned map[[2]string]struct{} // by source and destination host
-	rules       map[rule]Verdict       // of firewalls
-	frozen      map[string]struct{}    // hosts
-	dead        map[string]struct{}    // killed and not reused
-	vanished map[string]bool // hosts
-	delays map[string]time.Duration // by host
-	changed     chan struct{}          // closed and replaced on each fault change
+	rng         *rand.Rand               // guarded by mu, like all fields below
+	sockets     map[string]*socket       // by host:port
+	conns       map[*conn]struct{}       // both ends of each connection
+	partitioned map[[2]string]struct{}   // by source and destination host
+	rules       map[rule]Verdict         // of firewalls
+	frozen      map[string]struct{}      // hosts
+	dead        map[string]struct{}      // killed and not reused
+	vanished    map[string]bool          // hosts
+	delays      map[string]time.Duration // by host
+	changed     chan struct{}            // closed and replaced on each fault change
 	latency     time.Duration
 	loss        float64
 	host        int // the last one assigned
@@ -60,7 +60,7 @@ func NewNet(seed uint64) *Net {
 		rng: rand.New(rand.NewPCG(seed, 0)), sockets: map[string]*socket{}, conns: map[*conn]struct{}{},
 		partitioned: map[[2]string]struct{}{}, frozen: map[string]struct{}{}, dead: map[string]struct{}{},
 		vanished: map[string]bool{}, delays: map[string]time.Duration{},
-rules: map[rule]Verdict{}, changed: make(chan struct{}), port: 49151,
+		rules: map[rule]Verdict{}, changed: make(chan struct{}), port: 49151,
 	}
 }
 

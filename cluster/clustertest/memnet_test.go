@@ -68,6 +68,43 @@ func TestConn(t *testing.T) {
 	})
 }
 
+func TestDelayAppliesToOneHostBothWays(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n := clustertest.NewNet(1)
+		a, b, slow := n.Host(), n.Host(), n.Host()
+		n.SetDelay(slow, time.Second)
+		for host, want := range map[string]time.Duration{b: 0, slow: 2 * time.Second} {
+			began := time.Now()
+			client, server := pair(t, n, a, host)
+			write(t, client, "ping")
+			wantRead(t, server, "ping")
+			write(t, server, "pong")
+			wantRead(t, client, "pong")
+			if took := time.Since(began); took != want {
+				t.Errorf("a round trip to %s takes %v, want %v", host, took, want)
+			}
+		}
+		from, _ := n.Transport(a + ":1")
+		to, _ := n.Transport(slow + ":1")
+		sent, _ := from.WriteTo([]byte("ping"), slow+":1")
+		if took := (<-to.PacketCh()).Timestamp.Sub(sent); took != time.Second {
+			t.Errorf("a packet takes %v, want 1s", took)
+		}
+	})
+}
+
+func TestVanishedHostStaysSilent(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n := clustertest.NewNet(1)
+		gone := n.Host()
+		n.Vanish(gone)
+		n.Heal()
+		if _, err := n.Dial(timeoutContext(t, time.Second), n.Host(), gone+":1"); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Dial: %v, want a timeout", err)
+		}
+	})
+}
+
 func TestAddressErrors(t *testing.T) {
 	n := clustertest.NewNet(1)
 	a, b := n.Host(), n.Host()

@@ -60,7 +60,7 @@ func Check(h *History) []Violation {
 
 type checker struct {
 	*model
-	levels map[string]*oracle.Levels // of each key's ideal bucket
+	levels     map[string]*oracle.Levels // of each key's ideal bucket
 	violations []Violation
 }
 

@@ -92,7 +92,7 @@ func (c *checker) checkSpend(k *keyHistory) {
 			mayBeLost := func(l loss) bool { return l.spent.overlaps(earlier.span) && l.missing.overlaps(call.span) }
 			return earlier.Call == call.Call || earlier.to < call.from && earlier.isDecided() && !slices.ContainsFunc(k.losses, mayBeLost)
 		})
-		if counted := k.Limit.Burst - call.decision.Remaining; counted < spent {
+		if counted := k.Limit.Burst - call.decision.Remaining; counted < min(spent, k.Limit.Burst) {
 			c.report(ForgottenSpend, call.to, "%s has spent %d, but only %d are counted: %v", k.Key, spent, counted, call.Call)
 			return
 		}

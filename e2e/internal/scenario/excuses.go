@@ -7,7 +7,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// This file has the exceptions to the guarantees. Each quotes the manual.
+// This file has the exceptions to the guarantees. Each quotes the manual or the design notes.
 
 // A loss is spend that the cluster may forget.
 type loss struct {
@@ -44,6 +44,16 @@ func (m *model) losses(d bucket.Durability) (all []loss) {
 	return all
 }
 
+// restoredAt returns when all temporary losses must have ended.
+func (m *model) restoredAt() (at time.Duration) {
+	for _, l := range m.losses(bucket.Sync) {
+		if l.missing.to < forever {
+			at = max(at, l.missing.to)
+		}
+	}
+	return at
+}
+
 // unreplicated returns when a holder may have admitted requests that its heir lacks. "Usage that a
 // crash loses with durability: async, plus the network delay: 20ms." A holder that is cut off
 // "stops deciding after 1.25 s".
@@ -68,7 +78,7 @@ func (m *model) lossOfBoth(first, second *fault) []loss {
 		}
 	}
 	missing := span{second.from, returned + healTime}
-	all := []loss{{spent: span{0, second.from}, missing: missing, isTotal: true}}
+	all := []loss{{spent: span{0, m.unreplicated(second).to}, missing: missing, isTotal: true}}
 	if !m.State && returned != forever {
 		all = append(all, loss{spent: missing, missing: span{second.from, forever}})
 	}
@@ -99,7 +109,7 @@ func (m *model) isDisturbed(s span) bool {
 }
 
 // mayHaveDeadHeir reports whether a node was joining during s, while gossip may have listed a dead
-// member. "A sync check also waits for a late heir."
+// member. "A sync check also waits for a late heir".
 func (m *model) mayHaveDeadHeir(s span) bool {
 	return slices.ContainsFunc(m.Events, func(e Event) bool {
 		return e.Verb == Start && span{e.At, m.recovered(e.At)}.overlaps(s) && m.next(e.At-detectionTime, is(Vanish)) <= e.At
@@ -122,7 +132,8 @@ func (m *model) isSlow(s span) bool {
 // and excludes "deadlines that expire while the holder is unresponsive". The default wait outlasts
 // a failover.
 func (m *model) mayBeUndecided(c *Call) bool {
-	return m.lacksQuorum(c.Node, c.span) || m.awaitsGateway(c.span) || c.Timeout > 0 && m.isDisturbed(c.span) || m.isSlow(c.span)
+	return m.lacksQuorum(c.Node, c.span) || m.awaitsGateway(c.span) || slices.ContainsFunc(m.splitBrains, c.overlaps) ||
+		c.Timeout > 0 && m.isDisturbed(c.span) || m.isSlow(c.span)
 }
 
 // mayExceed reports whether a share's admission may come on top of the limit: "during a network

@@ -23,8 +23,8 @@ const (
 func Generate(seed uint64, o Options) Script {
 	g := &generator{rng: rand.New(rand.NewPCG(seed, 0))}
 	g.DNS = g.chance(2)
-	g.Latency = oneOf[time.Duration](g.rng, 1, 1, 4, 20) * 250 * time.Microsecond
-	size := minNodes + g.rng.IntN(3)
+	g.Latency = time.Duration(oneOf(g.rng, 250, 250, 1000, 5000)) * time.Microsecond
+	size := minNodes + oneOf(g.rng, 0, 0, 1, 2)
 	episodes := []func(){g.scaleUp, g.scaleDown, g.rollOut, g.restart, g.crash, g.loseHost, g.partition, g.churn}
 	switch seed % 3 {
 	case 0:
@@ -36,6 +36,9 @@ func Generate(seed uint64, o Options) Script {
 		fallthrough
 	default:
 		episodes = append(episodes, g.rollOut, g.deletePods, g.deletePods)
+	}
+	if g.Auto != 3 { // three holders would lose their quorum
+		episodes = append(episodes, g.failTwice)
 	}
 	if g.DNS {
 		episodes = append(episodes, g.flapDNS)
@@ -100,6 +103,7 @@ func (g *generator) restart() {
 }
 
 func (g *generator) crash() {
+	g.outlastFences()
 	victim := g.take(1)
 	g.emit(Kill, victim...)
 	g.waitUpTo(3 * time.Second)
@@ -125,6 +129,9 @@ func (g *generator) loseHost() {
 // deletePods kills the oldest nodes, whose addresses refuse connections only briefly.
 func (g *generator) deletePods() {
 	victims := g.takeOldest(len(g.live) - g.upTo(len(g.live)-1))
+	if len(victims) == 1 {
+		g.outlastFences()
+	}
 	g.emit(Kill, victims...)
 	g.wait(250*time.Millisecond + g.duration(250*time.Millisecond))
 	g.emit(Vanish, victims...)
@@ -143,6 +150,7 @@ func (g *generator) partition() {
 
 // churn overlaps a failure with a join and a leave, in any order.
 func (g *generator) churn() {
+	g.outlastFences()
 	victim := g.take(1)
 	changes := []func(){g.scaleUp, func() { g.emit(oneOf(g.rng, Kill, Kill, Vanish), victim...) }}
 	if len(g.live) >= minNodes {
@@ -156,6 +164,21 @@ func (g *generator) churn() {
 	g.replace(victim)
 }
 
+// failTwice fails a second node during or just after the failover of the first.
+func (g *generator) failTwice() {
+	if missing := 5 - len(g.live); missing > 0 {
+		g.start(g.newNames(missing)...)
+		g.emit(Settle)
+	}
+	g.outlastFences()
+	victims := g.take(2)
+	for _, victim := range victims {
+		g.emit(oneOf(g.rng, Kill, Vanish), victim)
+		g.waitUpTo(3 * time.Second)
+	}
+	g.replace(victims)
+}
+
 // flapDNS drops healthy nodes from DNS for a while.
 func (g *generator) flapDNS() {
 	names := g.sample(g.upTo(len(g.live)))
@@ -166,13 +189,13 @@ func (g *generator) flapDNS() {
 
 func (g *generator) stopCluster() {
 	all := g.take(len(g.live))
-	g.stopWithin(oneOf[time.Duration](g.rng, 1, 1, 1, 6)*jointStopTime, all)
+	g.stopWithin(time.Duration(oneOf(g.rng, 1, 1, 1, 6))*jointStopTime, all)
 	g.emit(Drained)
 	g.startInStages(all)
 }
 
-// crashMany kills several nodes, up to all, of which one may lose its disk. That one starts last,
-// as the manual requires.
+// crashMany kills several nodes, up to all, of which one may lose its disk. If that one starts
+// first and alone, it bootstraps a second cluster, which must merge.
 func (g *generator) crashMany() {
 	victims := g.take(min(1+g.upTo(len(g.live)), len(g.live)))
 	wiped := victims[:g.rng.IntN(2)]
@@ -181,6 +204,16 @@ func (g *generator) crashMany() {
 		g.emit(Wipe, wiped...)
 	}
 	g.waitUpTo(3 * time.Second)
+	if len(wiped) > 0 && len(g.live) == 0 && g.chance(2) {
+		g.emit(Unlist, victims...)
+		g.wait(2 * time.Second) // clusters are told apart by the second of their founding
+		g.start(wiped...)
+		g.emit(Ready)
+		g.waitUpTo(time.Second)
+		g.start(victims[1:]...)
+		g.wait(mergeTime)
+		return
+	}
 	g.startInStages(victims[len(wiped):])
 	g.start(wiped...)
 }
@@ -196,6 +229,15 @@ func (g *generator) stall() {
 	oneOf(g.rng, func() {}, g.scaleUp, g.scaleDown, g.rollOut)()
 	g.waitUpTo(8 * time.Second)
 	g.emit(Resume, names...)
+}
+
+// outlastFences precedes a single crash. Its failover would miss the time bound while a node waits
+// out the fence of an earlier member: see testdata/crash-after-replacement.txt.
+func (g *generator) outlastFences() {
+	hasDeparture := slices.ContainsFunc(g.Steps, func(s Step) bool { return slices.Contains([]Verb{Stop, Kill, Vanish, Partition}, s.Verb) })
+	if hasDeparture && !g.State {
+		g.wait(2 * fenceTime)
+	}
 }
 
 // startInStages starts a random majority of the nodes, often long enough before the rest that it

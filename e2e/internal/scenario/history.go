@@ -3,6 +3,7 @@ package scenario
 import (
 	"fmt"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -49,15 +50,16 @@ func (c *Call) isAdmitted() bool { return c.Err == nil && c.Decisions.Allowed() 
 
 // String describes the call and its result.
 func (c *Call) String() string {
-	text := fmt.Sprintf("check at %s from %v to %v", c.Node, c.from, c.to)
+	var b strings.Builder
+	fmt.Fprintf(&b, "check at %s from %v to %v", c.Node, c.from, c.to)
 	for i, d := range c.Decisions {
-		text += fmt.Sprintf(" [%s cost=%d allowed=%t degraded=%t undecided=%t remaining=%d by=%s]",
+		fmt.Fprintf(&b, " [%s cost=%d allowed=%t degraded=%t undecided=%t remaining=%d by=%s]",
 			c.Requests[i].Key, c.Requests[i].Cost, d.Allowed, d.Degraded, d.Undecided, d.Remaining, d.Node)
 	}
 	if c.Err != nil {
-		text += ": " + c.Err.Error()
+		fmt.Fprintf(&b, ": %v", c.Err)
 	}
-	return text
+	return b.String()
 }
 
 // A span is a period that includes both ends.

@@ -19,9 +19,10 @@ const (
 	peerWait           = 50 * time.Millisecond
 	holderWait         = 5 * time.Second
 	exitProbeTime      = 100 * time.Millisecond // until a member whose port is closed counts as crashed
-	jointStopTime      = time.Second            // holders that stop within it keep their votes
-	scaleDownTime      = 10 * time.Second       // a holder that left earlier is no part of a full stop
-	truncatedRecords   = 8                      // a DNS result of this size may be incomplete
+	resolveInterval    = 10 * time.Second
+	jointStopTime      = time.Second      // holders that stop within it keep their votes
+	scaleDownTime      = 10 * time.Second // a holder that left earlier is no part of a full stop
+	truncatedRecords   = 8                // a DNS result of this size may be incomplete
 )
 
 // detectionTime is how long gossip and DNS together may take to notice that hosts are gone. The
@@ -52,14 +53,15 @@ type outage struct {
 type member struct {
 	isAlive, isListed, isPaused, isCutOff bool
 
-	isVoter    bool
-	isGateway bool // with auto roles, and not promoted since it started
-	hasFiles   bool          // of a voter
-	isLeaving  bool          // alive, and told to stop
-	isStranded bool          // leaving, without a quorum or a successor
-	stoppedAt  time.Duration // the latest stop
-	votesUntil time.Duration // when its vote must have lapsed, or forever
-	outage     *outage       // the current one
+	isVoter               bool
+	isGateway             bool // with auto roles, and not promoted since it started
+	hasFiles              bool // of a voter
+	isLeaving             bool // alive, and told to stop
+	isStranded            bool // leaving, without a quorum or a successor
+	startedAt, unlistedAt time.Duration
+	stoppedAt             time.Duration // the latest stop
+	votesUntil            time.Duration // when its vote must have lapsed, or forever
+	outage                *outage       // the current one
 }
 
 // A model derives from a history's events who must have had a quorum, and which copies must have
@@ -102,6 +104,9 @@ func (m *model) expireVotes(now time.Duration) {
 }
 
 func (m *model) onClusterEvent(e Event) {
+	if slices.ContainsFunc(m.splitBrains, func(s span) bool { return s.to == forever }) {
+		return // the observation may be of the second cluster
+	}
 	if e.Verb == replicated {
 		m.needsAll = false
 		for _, f := range m.faults {
@@ -148,6 +153,9 @@ func (m *model) onNodeEvent(e Event) {
 		n.isCutOff = false
 		m.endFaults(e, Partition)
 	case List, Unlist:
+		if n.isListed {
+			n.unlistedAt = e.At
+		}
 		n.isListed = e.Verb == List
 		m.expireUnlisted(e.At)
 	default:
@@ -160,11 +168,17 @@ func (m *model) onStart(e Event, n *member) {
 	if !n.hasFiles && !findsHolder && m.count(func(o *member) bool { return o.isVoter }) > 0 {
 		m.splitBrains = append(m.splitBrains, span{e.At, forever})
 	}
-	*n = member{isAlive: true, isListed: true, isVoter: n.isVoter, hasFiles: n.hasFiles, outage: n.outage, votesUntil: forever}
+	*n = member{startedAt: e.At, isAlive: true, isListed: true, isVoter: n.isVoter, hasFiles: n.hasFiles, outage: n.outage, votesUntil: forever}
 	if m.Auto > 0 { // a voter that restarts as a gateway counts for a while, but cannot vote
 		n.isGateway, n.votesUntil = true, e.At+detectionTime
 	}
 	m.endFaults(e, Kill, Vanish, Stop, Partition)
+	// "With --state, the spend of quotas and windows is summed" once the parts reconnect.
+	if m.State && m.count(func(o *member) bool { return o.isVoter && !o.isAlive }) == 0 {
+		for i := range m.splitBrains {
+			m.splitBrains[i].to = min(m.splitBrains[i].to, e.At+mergeTime)
+		}
+	}
 }
 
 func (m *model) onStop(e Event, n *member) {
@@ -207,15 +221,26 @@ func (m *model) onKill(e Event, n *member) {
 	n.isVoter = n.isVoter && m.State
 }
 
-// expireUnlisted ends the votes of dead members that a trustworthy DNS result lacks.
+// expireUnlisted ends the votes of dead members that are "absent from DNS results that once listed"
+// them. "Most of the listed addresses must be live members".
 func (m *model) expireUnlisted(now time.Duration) {
 	listed := m.count(func(n *member) bool { return n.isListed })
 	live := m.count(func(n *member) bool { return n.isListed && n.isAlive && !n.isCutOff })
-	if m.DNS && !m.State && 2*live > listed && listed != truncatedRecords {
-		for _, n := range m.members {
-			if !n.isAlive && !n.isListed {
-n.votesUntil = min(n.votesUntil, now+detectionTime)
-}
+	isEvidence := m.DNS && !m.State && 2*live > listed && listed != truncatedRecords
+	lookupTime := resolveInterval
+	if m.Auto == 0 {
+		lookupTime = 2 * time.Second // holders look up a new holder every second
+	}
+	for _, n := range m.members {
+		sawListed := func(o *member) bool {
+			return o.isAlive && n.unlistedAt-max(o.startedAt, n.startedAt) > lookupTime
+		}
+		switch {
+		case n.isAlive:
+		case isEvidence && !n.isListed && m.count(sawListed) > 0:
+			n.votesUntil = min(n.votesUntil, now+detectionTime)
+		default:
+			n.votesUntil = forever
 		}
 	}
 }

@@ -40,6 +40,7 @@ const (
 func Run(t *testing.T, s Script, log *slog.Logger) *History {
 	h := &History{Setup: s.Setup}
 	bubble.Test(t, func(t *testing.T) {
+		time.Sleep(24 * time.Hour) // a bubble begins at the instant from which the core counts its eras
 		r := &runner{
 			history: h, log: log, dir: t.TempDir(), net: clustertest.NewNet(1), latest: map[string]*process{},
 			addresses: addressList{byName: map[string]string{}},
@@ -227,7 +228,7 @@ func (r *runner) finish() {
 	r.reached = nil
 	if r.settle() {
 		r.load.pending.Wait()
-		time.Sleep(time.Second) // for refunds and cached denials
+		time.Sleep(max(time.Second, newModel(r.history).restoredAt()-r.now()+tick)) // cached denials last a second
 		r.load.sweep(r.alive, 0)
 	}
 }
@@ -297,6 +298,9 @@ func (r *runner) observe() {
 			p.isVoter = true
 			r.record(admitted, p.name, "")
 		}
+	}
+	if slices.Contains(r.reached, replaced) { // until the next command
+		return
 	}
 	reached := convergence(r.reachable(), r.history.Auto)
 	for _, v := range reached[min(len(r.reached), len(reached)):] {

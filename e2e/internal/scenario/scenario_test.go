@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -24,6 +25,7 @@ var (
 func TestGeneratedScripts(t *testing.T) {
 	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // more threads only cost CPU time
 	for seed := *from; seed < *from+*seeds; seed++ {
 		isFirst := !t.Failed()
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

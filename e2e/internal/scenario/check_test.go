@@ -1,0 +1,110 @@
+package scenario
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+// Each rule reports its violation, and each excuse ends where the manual says.
+func TestCheck(t *testing.T) {
+	quota := bucket.Request{Key: "quota", Limit: bucket.Limit{Burst: 10}, Cost: 1}
+	syncQuota := quota
+	syncQuota.Durability = bucket.Sync
+	rate := bucket.Request{Key: "rate", Limit: bucket.Limit{Tokens: 1, Per: time.Second, Burst: 1}, Cost: 1}
+	read := quota
+	read.Cost = 0
+
+	allowed := func(remaining int64) bucket.Decision { return bucket.Decision{Allowed: true, Remaining: remaining} }
+	denied, degraded, shared := bucket.Decision{}, bucket.Decision{Degraded: true}, bucket.Decision{Allowed: true, Degraded: true}
+	call := func(fromMS, toMS int, r bucket.Request, d bucket.Decision) Call {
+		s := span{time.Duration(fromMS) * time.Millisecond, time.Duration(toMS) * time.Millisecond}
+		return Call{span: s, Node: "a", Requests: []bucket.Request{r}, Decisions: bucket.Decisions{d}}
+	}
+	// forgets spends at the given time, and finds the token again at 30 s.
+	forgets := func(ms int, r bucket.Request) []Call {
+		return []Call{call(ms, ms, r, allowed(9)), call(30_000, 30_000, r, allowed(9))}
+	}
+	rejects := []Call{call(30_000, 30_000, quota, degraded)}
+	waits := func(ms int) []Call { return []Call{call(10_000, 10_000+ms, quota, allowed(9))} }
+	twice := func(first, second bucket.Decision) []Call {
+		return []Call{call(11_000, 11_000, rate, first), call(11_900, 11_900, rate, second)}
+	}
+	const fullStop = "; 13s exited a b c; 14s start a b"
+
+	for name, tc := range map[string]struct {
+		options, events string
+		calls           []Call
+		expected        Rule
+	}{
+		"rate kept":                 {"", "", twice(allowed(0), denied), ""},
+		"rate exceeded":             {"", "", twice(allowed(0), allowed(0)), OverAdmission},
+		"share after a crash":       {"", "10s kill b", twice(allowed(0), shared), OverAdmission},
+		"share in a partition":      {"", "5s partition a", twice(allowed(0), shared), ""},
+		"shares exceed the limit":   {"", "5s partition a", twice(shared, shared), OverAdmission},
+		"denied with tokens":        {"", "", []Call{call(5000, 5000, quota, denied)}, FalseRejection},
+		"tokens lost":               {"", "", []Call{call(5000, 5000, read, allowed(9))}, FalseRejection},
+		"error":                     {"", "", []Call{{Err: errors.New("broken")}}, FalseRejection},
+		"degraded in the majority":  {"", "10s partition b", rejects, FalseRejection},
+		"degraded in the minority":  {"", "10s partition a", rejects, ""},
+		"degraded after healing":    {"", "10s partition a; 24s heal a; 25s agreed", rejects, FalseRejection},
+		"most crash with state":     {"state", "10s kill b c", rejects, ""},
+		"most crash without state":  {"", "10s kill b c", rejects, FalseRejection},
+		"most hosts fail":           {"dns", "2s kill b c; 2s vanish b c", rejects, ""},
+		"DNS drops the hosts":       {"dns", "10s kill b c; 10s vanish b c; 11s unlist b c; 41s stuck", nil, Convergence},
+		"quorum after a joint stop": {"state", "10s stop a b; 11s stop c" + fullStop, rejects, FalseRejection},
+		"quorum after a slow stop":  {"state", "10s stop a b; 12s stop c" + fullStop, rejects, ""},
+		"forgotten in a leave":      {"", "10s stop b; 10s exited b", forgets(9990, quota), ForgottenSpend},
+		"async before a crash":      {"", "10s kill b", forgets(9990, quota), ""},
+		"async long before a crash": {"", "10s kill b", forgets(9970, quota), ForgottenSpend},
+		"sync before a crash":       {"", "10s kill b", forgets(9990, syncQuota), ForgottenSpend},
+		"both copies crash":         {"", "10s kill b c", forgets(5000, syncQuota), ""},
+		"crashes in turn":           {"", "10s kill b; 11s replicated; 12s kill c", forgets(5000, syncQuota), ForgottenSpend},
+		"one disk returns":          {"state", "10s kill b c; 11s start b", forgets(5000, syncQuota), ForgottenSpend},
+		"an empty disk returns":     {"state", "10s kill b c; 10s wipe b; 11s start b", forgets(5000, syncQuota), ""},
+		"both copies pause":         {"", "10s pause b c", forgets(5000, syncQuota), ForgottenSpend},
+		"stuck":                     {"", "40s stuck", nil, Convergence},
+		"stuck without a quorum":    {"state", "10s kill b c; 40s stuck", nil, ""},
+		"node fails":                {"", "10s failed b", nil, Convergence},
+		"late response":             {"", "", waits(5100), TimeBound},
+		"failover":                  {"", "10s kill b", waits(500), ""},
+		"late failover":             {"", "10s kill b", waits(600), TimeBound},
+		"failover with state":       {"state", "10s kill b", waits(2000), ""},
+		"late failover with state":  {"state", "10s kill b", waits(2100), TimeBound},
+		"host failover":             {"", "10s kill b; 10s vanish b", waits(3000), ""},
+		"late host failover":        {"", "10s kill b; 10s vanish b", waits(3100), TimeBound},
+		"late heal":                 {"", "10s partition b; 15s heal b; 21s agreed", nil, TimeBound},
+		"late drain":                {"", "10s stop b; 35s overdue b", nil, TimeBound},
+		"drain without a quorum":    {"", "10s partition b; 10s stop b; 35s overdue b", nil, ""},
+	} {
+		got := Check(&History{
+			Setup: mustParse(t, "cluster "+tc.options).Setup, Calls: tc.calls,
+			Events: parseEvents(t, "0s start a b c; 1s admitted a b c; 1s replicated;"+tc.events),
+		})
+		if len(got) == 0 && tc.expected != "" || slices.ContainsFunc(got, func(v Violation) bool { return v.Rule != tc.expected }) {
+			t.Errorf("%s: got %v, expected %q", name, got, tc.expected)
+		}
+	}
+}
+
+// parseEvents reads entries of the form "TIME VERB NODES", separated by semicolons.
+func parseEvents(t *testing.T, text string) (events []Event) {
+	for entry := range strings.SplitSeq(strings.TrimSuffix(text, ";"), ";") {
+		words := strings.Fields(entry)
+		at, err := time.ParseDuration(words[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		if len(words) == 2 {
+			words = append(words, "")
+		}
+		for _, node := range words[2:] {
+			events = append(events, Event{At: at, Verb: Verb(words[1]), Node: node})
+		}
+	}
+	return events
+}

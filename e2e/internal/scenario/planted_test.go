@@ -1,0 +1,84 @@
+package scenario
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
+)
+
+// An edit replaces text that occurs once in a file.
+type edit struct{ file, old, text string }
+
+// plantedBugs revert fixes for bugs that lie outside the core's simulator.
+var plantedBugs = map[string][]edit{
+	"stop-after-scale-down": { // 0008ce66
+		{"cluster/core/internal/quorum/shutdown.go", "len(t.voters) < minVoters && ", ""},
+	},
+	"rollout-kills-all-holders": { // 202da779
+		{"cluster/internal/members/detector.go", "current != nil && !current.Gateway", "false"},
+		{"cluster/internal/members/dns.go", "l.isUncapped.Store(true)", ""},
+		{"cluster/internal/election/election.go", "e.observeVoters(voters)", ""},
+		{"cluster/internal/driver/outage.go", "max(start, o.fencedAt)", "start"},
+	},
+}
+
+func TestPlantedBugsApply(t *testing.T) {
+	for _, edits := range plantedBugs {
+		writeOverlay(t, edits)
+	}
+}
+
+// The search pins no seed, so it survives changes to the generator, and unlucky goroutine orders.
+func TestGeneratedScriptsFindPlantedBugs(t *testing.T) {
+	testtier.Long(t)
+	for name, edits := range plantedBugs {
+		t.Run(name, func(t *testing.T) {
+			search := exec.Command("go", "test", "-vet=off", "-count=1", "-timeout=30m", "-failfast", "-overlay", writeOverlay(t, edits),
+				"-run=^TestGeneratedScripts$", ".", "-seeds=1000", "-reduce=0")
+			search.Env = append(os.Environ(), "TEST_TIER=slow")
+			out, _ := search.CombinedOutput()
+			found := regexp.MustCompile(`FAIL: TestGeneratedScripts/(\d+).*\n.* violations in .*\n\s*(.*)`).FindSubmatch(out)
+			if found == nil {
+				t.Fatalf("no script finds the bug:\n%s", out)
+			}
+			t.Logf("seed %s: %s", found[1], found[2])
+			seed, _ := strconv.ParseUint(string(found[1]), 10, 64)
+			if violations := Check(Run(t, Generate(seed, Options{}), logger(t))); len(violations) > 0 {
+				t.Errorf("seed %d fails without the bug too: %v", seed, violations[0])
+			}
+		})
+	}
+}
+
+// writeOverlay returns a file for go build -overlay. Each edit must be in a different file.
+func writeOverlay(t *testing.T, edits []edit) string {
+	dir, replace := t.TempDir(), map[string]string{}
+	write := func(name string, content []byte) string {
+		path := filepath.Join(dir, name)
+		if err := os.WriteFile(path, content, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+	for i, e := range edits {
+		path, _ := filepath.Abs(filepath.Join("..", "..", "..", e.file))
+		source, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if n := strings.Count(string(source), e.old); n != 1 {
+			t.Fatalf("%s has %q %d times, expected once; update plantedBugs", e.file, e.old, n)
+		}
+		replace[path] = write(fmt.Sprint(i, ".go"), []byte(strings.Replace(string(source), e.old, e.text, 1)))
+	}
+	overlay, _ := json.Marshal(map[string]any{"Replace": replace})
+	return write("overlay.json", overlay)
+}
