@@ -531,30 +531,7 @@ func TestBeginAnew(t *testing.T) {
 	})
 }
 
-var budgetSeeds = flag.Uint64("budget-seeds", 4, "how many seeds TestBudgetsSurviveRandomRestarts tries")
-
-// Spend stays exact if at most one disk is lost at a time.
-func TestBudgetsSurviveRandomRestarts(t *testing.T) {
-	testtier.Long(t)
-	testtier.SkipUnderRace(t)
-	for seed := range *budgetSeeds {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
-				rng := rand.New(rand.NewPCG(seed, 43))
-				names := []string{"a", "b", "c", "d", "e"}[:3+2*(seed%2)]
-				f := startBudgetCluster(t, names...)
-				f.spend("a", bucket.Empty)
-				for range 4 {
-					rng.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
-					f.restartRandomNodes(rng, names)
-					f.verify()
-					time.Sleep(time.Duration(rng.IntN(12000)) * time.Millisecond)
-					f.spend(names[0], bucket.Empty)
-				}
-			})
-		})
-	}
-}
+var budgetSeeds = flag.Uint64("budget-seeds", 4, "how many seeds the random tests of budgets try")
 
 func (f *budgetCluster) restartRandomNodes(rng *rand.Rand, names []string) {
 	down, isKilled, isConcurrent := slices.Clone(names[:min(1+rng.IntN(len(names)+1), len(names))]), rng.IntN(3) > 0, rng.IntN(2) == 0

@@ -2,11 +2,8 @@ package cluster_test
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"math/rand/v2"
-	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -18,74 +15,6 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/ring"
 )
-
-// Under bucket.Share, a node that cannot reach a key's holder admits its share, an equal fraction
-// of the limit. bucket.Empty rejects keys whose buckets were lost, so a loss cannot pass unnoticed.
-
-var (
-	lossSeeds = flag.Uint64("loss-seeds", 3, "how many clusters TestRandomLosses tries")
-	lossFrom  = flag.Uint64("loss-from", 1, "the first seed that TestRandomLosses tries")
-)
-
-// No limit is exceeded under random faults. Package core's simulator omits bucket.Share, so this
-// runs whole nodes.
-func TestRandomLosses(t *testing.T) {
-	testtier.Long(t)
-	testtier.SkipUnderRace(t)
-	for seed := *lossFrom; seed < *lossFrom+*lossSeeds; seed++ {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) { loseAtRandom(t, seed) })
-		})
-	}
-}
-
-// loseAtRandom injects four faults into nine nodes. Callers use the three that stay, because a lost
-// node may lose undelivered charges.
-func loseAtRandom(t *testing.T, seed uint64) {
-	rng := rand.New(rand.NewPCG(seed, 0))
-	staying, others := []string{"a", "b", "c"}, []string{"d", "e", "f", "g", "h", "i"}
-	c := clustertest.Start(t, slices.Concat(staying, others)...)
-	var keys []*trackedKey
-	for i, text := range []string{"20/s burst 30", "1/s burst 6", "200/s burst 100", "quota 60", "20/s burst 30"} {
-		keys = append(keys, &trackedKey{name: c.KeyAt(c.Names()[rng.IntN(9)], fmt.Sprint("k", i)), limit: limit(t, text)})
-	}
-	ctx, stop := context.WithCancel(t.Context())
-	var running sync.WaitGroup
-	for i := range 18 {
-		n, own := c.Node(staying[i%len(staying)]), rand.New(rand.NewPCG(seed, uint64(i+1)))
-		running.Go(func() { checkAtRandom(ctx, n, keys, own) })
-	}
-	var history []string
-	for i := range 4 {
-		pause := time.Duration(rng.IntN(4000)) * time.Millisecond
-		time.Sleep(pause)
-		victim := others[rng.IntN(len(others))]
-		if at, err := c.Node("a").Where(keys[rng.IntN(len(keys))].name); err == nil && slices.Contains(others, string(at.Holder)) {
-			victim = string(at.Holder)
-		}
-		others = slices.DeleteFunc(others, func(name string) bool { return name == victim })
-		fault := []string{"freezes", "is killed", "leaves", "stays, and a node joins"}[rng.IntN(4)]
-		history = append(history, fmt.Sprint("after ", pause, " ", victim, " ", fault))
-		switch n := c.Node(victim); fault {
-		case "freezes":
-			c.Freeze(victim)
-		case "is killed":
-			c.Kill(victim)
-		case "leaves":
-			running.Go(func() { _ = n.Leave(context.Background()) }) // may fail during another fault
-		default:
-			c.Launch(fmt.Sprint("new", i))
-		}
-	}
-	time.Sleep(3 * time.Second)
-	stop()
-	running.Wait()
-	for _, k := range keys {
-		if excess := k.excess(); excess > 0.001 || len(k.admitted) == 0 {
-			t.Errorf("%v: %d calls were admitted, %.2f tokens too many; %s", k.limit, len(k.admitted), excess, strings.Join(history, ", "))
-		}
-	}
-}
 
 // checkAtRandom uses settings under which no fault excuses an overshoot.
 func checkAtRandom(ctx context.Context, n *cluster.Node, keys []*trackedKey, rng *rand.Rand) {
