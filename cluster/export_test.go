@@ -43,7 +43,7 @@ func (n *Node) ShiftLedgerClock(d time.Duration) { n.ledger.SetClockSkew(d) }
 func (n *Node) HasLost(id ring.Member) bool { return n.peers.View().Member(id).LostIn() != nil }
 
 // SetNewestProtocol makes the node speak no protocol version above newest. 0 means this build's newest.
-func (c *Config) SetNewestProtocol(newest uint32) { c.newestProtocol = newest }
+func SetNewestProtocol(c *Config, newest uint32) { c.newestProtocol = newest }
 
 // PeerView returns n's current view of the members.
 func (n *Node) PeerView() *peers.View { return n.peers.View() }

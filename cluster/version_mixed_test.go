@@ -98,7 +98,7 @@ func forEachMix(t *testing.T, test func(t *testing.T, configure func(*cluster.Co
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				test(t, func(c *cluster.Config) {
-					c.SetNewestProtocol(mix.newest[c.Name])
+					cluster.SetNewestProtocol(c, mix.newest[c.Name])
 					c.Ring.Partitions, c.Transport = 32, &filteredTransport{Transport: c.Transport, filter: mix.filter}
 				})
 			})

@@ -12,7 +12,7 @@ import (
 // withVersions gives the named nodes another newest protocol version, as of their next start.
 func withVersions(newest map[string]uint32) clustertest.Setup {
 	return clustertest.Setup{Config: func(c *cluster.Config) {
-		c.SetNewestProtocol(newest[c.Name])
+		cluster.SetNewestProtocol(c, newest[c.Name])
 		c.Ring.Partitions = 32
 	}}
 }

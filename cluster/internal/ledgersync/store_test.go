@@ -11,7 +11,7 @@ import (
 )
 
 // The ledger is the replicated map of overrides and API keys. confirm reports whether it is saved.
-// A caller first passes 0, then polls with the flush number returned in Done.
+// A caller first passes 0, then polls with the flush number returned in Flush.
 
 // A confirmation never waits for the disk, and a saved change is confirmed although later ones are not saved yet.
 func TestConfirmFollowsItsOwnFlush(t *testing.T) {
