@@ -126,14 +126,19 @@ func (g *generator) loseHost() {
 	g.replace(victims)
 }
 
-// deletePods kills the oldest nodes, whose addresses refuse connections only briefly.
+// deletePods kills the oldest nodes, often as many as there are holders. Their addresses refuse
+// connections only briefly, and no check may come in that time.
 func (g *generator) deletePods() {
-	victims := g.takeOldest(len(g.live) - g.upTo(len(g.live)-1))
+	count := g.upTo(len(g.live) - 1)
+	if g.Auto > 0 && g.chance(2) {
+		count = min(g.Auto, len(g.live)-1)
+	}
+	victims := g.takeOldest(count)
 	if len(victims) == 1 {
 		g.outlastFences()
 	}
 	g.emit(Kill, victims...)
-	g.wait(250*time.Millisecond + g.duration(250*time.Millisecond))
+	g.pass(oneOf(g.rng, Wait, Idle), 250*time.Millisecond+g.duration(250*time.Millisecond))
 	g.emit(Vanish, victims...)
 	g.emit(Unlist, victims...)
 }
@@ -211,7 +216,7 @@ func (g *generator) crashMany() {
 		g.emit(Ready)
 		g.waitUpTo(time.Second)
 		g.start(victims[1:]...)
-		g.wait(mergeTime)
+		g.pass(Idle, mergeTime)
 		return
 	}
 	g.startInStages(victims[len(wiped):])
@@ -236,7 +241,7 @@ func (g *generator) stall() {
 func (g *generator) outlastFences() {
 	hasDeparture := slices.ContainsFunc(g.Steps, func(s Step) bool { return slices.Contains([]Verb{Stop, Kill, Vanish, Partition}, s.Verb) })
 	if hasDeparture && !g.State {
-		g.wait(2 * fenceTime)
+		g.pass(oneOf(g.rng, Wait, Idle), 2*fenceTime)
 	}
 }
 
@@ -279,7 +284,11 @@ func (g *generator) emit(v Verb, names ...string) {
 	g.Steps = append(g.Steps, Step{Verb: v, Nodes: slices.Clone(names)})
 }
 
-func (g *generator) wait(d time.Duration) { g.Steps = append(g.Steps, Step{Verb: Wait, Duration: d}) }
+func (g *generator) pass(v Verb, d time.Duration) {
+	g.Steps = append(g.Steps, Step{Verb: v, Duration: d})
+}
+
+func (g *generator) wait(d time.Duration) { g.pass(Wait, d) }
 
 func (g *generator) waitUpTo(d time.Duration) { g.wait(g.duration(d)) }
 

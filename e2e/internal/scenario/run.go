@@ -76,6 +76,10 @@ func (r *runner) play(s Step) error {
 	switch s.Verb {
 	case Wait:
 		r.wait(s.Duration)
+	case Idle:
+		for d := s.Duration; d > 0; d -= tick {
+			r.advance(min(d, tick))
+		}
 	case Ready:
 		r.await(s.Verb, func() bool {
 			return !slices.ContainsFunc(r.reachable(), func(p *process) bool { return !p.isLeaving() && !p.isServing() })
@@ -255,10 +259,14 @@ func (r *runner) wait(d time.Duration) {
 		if serving := filter(r.alive, (*process).isServing); r.isLoaded && len(serving) > 0 {
 			r.load.sendRandom(serving)
 		}
-		time.Sleep(min(d, tick))
-		r.reap()
-		r.observe()
+		r.advance(min(d, tick))
 	}
+}
+
+func (r *runner) advance(d time.Duration) {
+	time.Sleep(d)
+	r.reap()
+	r.observe()
 }
 
 // await waits until isDone, and reports whether that happened within maxWait.

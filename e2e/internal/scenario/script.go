@@ -54,6 +54,7 @@ const (
 	List      Verb = "list"
 	Unlist    Verb = "unlist"
 	Wait      Verb = "wait"
+	Idle      Verb = "idle"
 	Ready     Verb = "ready"
 	Drained   Verb = "drained"
 	Settle    Verb = "settle"
@@ -93,6 +94,7 @@ func (v Verb) syntax() (syntax, bool) {
 		List:      {from: started},
 		Unlist:    {from: started},
 		Wait:      {hasDuration: true},
+		Idle:      {hasDuration: true},
 		Ready:     {},
 		Drained:   {},
 		Settle:    {},

@@ -46,7 +46,7 @@ func TestGeneratedScriptsRoundTrip(t *testing.T) {
 func TestGeneratorUsesEveryCommand(t *testing.T) {
 	for _, hasStalls := range []bool{false, true} {
 		expected := map[Verb]bool{}
-		for _, v := range []Verb{Start, Stop, Kill, Vanish, Wipe, Partition, Heal, List, Unlist, Wait, Ready, Drained, Settle} {
+		for _, v := range []Verb{Start, Stop, Kill, Vanish, Wipe, Partition, Heal, List, Unlist, Wait, Idle, Ready, Drained, Settle} {
 			expected[v] = true
 		}
 		if hasStalls {
