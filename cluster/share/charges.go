@@ -62,6 +62,7 @@ func (s *Shares) AddCost(now, lost bucket.Instant, members int, p ring.Partition
 
 // recordCharge records cost for a request that sh just admitted. The caller holds mu.
 func (s *Shares) recordCharge(now bucket.Instant, p ring.Partition, sh *share, req *bucket.Request, cost int64) {
+	sh.coldStart = req.ColdStart
 	isKnown := s.byID[chargeID{req.Key, req.ID}] != nil // an earlier attempt was refunded in flight
 	room := maxIDCharges
 	if req.Reserve == 0 {
@@ -167,7 +168,8 @@ func (s *Shares) TakeCharges(limit int, isReachable func(ring.Partition) bool) (
 			continue
 		}
 		cost := min(sh.owed, max(sh.limit.Burst, bucket.MaxCost))
-		charges = append(charges, Charge{Partition: sh.part, Request: bucket.Request{Key: key, Limit: sh.limit, Cost: cost}, share: sh})
+		req := bucket.Request{Key: key, Limit: sh.limit, Cost: cost, ColdStart: sh.coldStart}
+		charges = append(charges, Charge{Partition: sh.part, Request: req, share: sh})
 		s.addPending(sh.part, 1) // pending until delivered
 		s.subtractOwed(key, sh, cost)
 	}

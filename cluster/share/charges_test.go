@@ -84,3 +84,14 @@ func TestSettlementKeepsOutcome(t *testing.T) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
+
+// A charge may create the key's bucket after a cold start, so it must say how that bucket starts.
+func TestAggregateChargeKeepsColdStart(t *testing.T) {
+	for _, want := range []bucket.ColdStart{bucket.Full, bucket.Empty} {
+		s := newShares()
+		s.Take(7*second, 5*second, 2, 0, &bucket.Request{Key: "k", Limit: limitOf(t, "10/s burst 20"), Cost: 1, ColdStart: want})
+		if got := s.TakeCharges(100, allReachable); len(got) != 1 || got[0].Request.ColdStart != want {
+			t.Errorf("charges are %+v, want one with cold start %v", got, want)
+		}
+	}
+}

@@ -23,6 +23,8 @@ type share struct {
 	part     ring.Partition
 	members  int32 // N
 
+	coldStart bucket.ColdStart // of the last admitted request; the charge may create the holder's bucket
+
 	saving      time.Duration // refill time of the largest denied request
 	savingUntil bucket.Instant
 
