@@ -115,11 +115,18 @@ func (m *membership) reportExits(exited members.Runs) {
 	if len(exited) == 0 {
 		return
 	}
+	v, hasVotingGateway := m.peers.Followed(), false
 	m.driver.Step(func(c *core.Core, now bucket.Instant) {
 		for run := range exited {
 			c.Gone(now, run)
 		}
+		hasVotingGateway = c.Size() > len(v.Voters(c))+len(c.AbsentHolders(now))
 	})
+	// A holder that restarted as a gateway votes for a few more seconds. If it has crashed too, the
+	// quorum may depend on evidence of that.
+	if hasVotingGateway && !m.self.isGateway() {
+		m.detector.ProbeGateways()
+	}
 }
 
 // resolveNameConflict returns ErrNameTaken if this node must yield its name to another live

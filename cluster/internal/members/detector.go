@@ -134,6 +134,15 @@ func (d *Detector) OnDisconnect(m *gossip.Member) {
 	}
 }
 
+// ProbeGateways finds out which gateways have exited. They rarely get requests, so no error shows it.
+func (d *Detector) ProbeGateways() {
+	for _, m := range d.probes.all() {
+		if m.Gateway && m.ID != d.config.Self {
+			d.exits.suspect(&m)
+		}
+	}
+}
+
 // OnResponse records m's first response after an error.
 func (d *Detector) OnResponse(m *gossip.Member) { d.links.onResponse(m) }
 
