@@ -256,10 +256,10 @@ func TestFencedNodeHandsOffAwaitedPartitionsFirst(t *testing.T) {
 func TestQueuesAreSentInSteps(t *testing.T) {
 	for keys := 100; keys <= 3000; keys += 50 {
 		m, queue := &member{}, make([]int, 100)
-		k := &packer{send: func([]Parcel) { m.bulk++ }}
+		k := &packer{maxParcels: maxMessageParcels, send: func([]Parcel) { m.bulk++ }}
 		states := make([]bucket.State, keys)
 		drainQueue(m, &queue, k, func(int) {
-			for some := range chunkBySize(states, stateSize) {
+			for some := range chunkBySize(states, maxParcelEntries, stateSize) {
 				k.add(Parcel{States: some})
 			}
 		})

@@ -66,7 +66,8 @@ type Core struct {
 	lastSession  uint64     // the last member.localSession
 	stats        stats
 	pacers       pacers // throttle handoffs and full replicas
-	keptFrom     int    // where Keeps resumes its scan
+	sizes        transferSizes
+	keptFrom     int // where Keeps resumes its scan
 	ticks        int
 	seq          uint64 // the last claim round or replication sequence number
 	out          []Out
@@ -102,6 +103,7 @@ func New(c Config) (*Core, error) {
 	n := &Core{
 		Config: c.withDefaults(), members: map[ring.Member]*member{}, me: &member{id: c.Self, route: routeSelf, gone: true},
 		parts: make([]partition, c.Partitions), returning: returningCopies{}, minority: minority{dropped: map[ring.Member]bool{}},
+		sizes: transferSizes{parcelEntries: maxParcelEntries, messageParcels: maxMessageParcels},
 	}
 	n.routes.init(n.parts, &n.rings, n.me)
 	n.fence.config, n.backlog.parts = &n.Config, n.parts

@@ -63,7 +63,7 @@ func (n *Core) sendFetched(now bucket.Instant, m *member) {
 		return
 	}
 	n.backlog.moveAwaitedFirst(f.order)
-	k := n.handoffPacker(now, m)
+	k := n.bulkPacker(now, m, Handoff)
 	drainQueue(m, &f.order, k, func(p int) {
 		if round := f.rounds[p]; round > 0 {
 			k.add(n.exportFetched(now, p, round)...)

@@ -13,16 +13,6 @@ import (
 // ownership. A copy is cold after a cold start, a failover that lost buckets. Such a loss begins an
 // era, a new range of terms, and with a journal a branch, whose spend is counted separately.
 
-// Partitions travel in chunks called parcels. A message stays below maxMessageBytes +
-// maxParcelBytes + one entry, half the transport's 256 KiB limit.
-const (
-	maxParcelEntries  = 256      // buckets, request IDs or reservations
-	maxParcelBytes    = 64 << 10 // soft limit
-	maxMessageParcels = 256
-	maxMessageBytes   = 48 << 10 // soft limit
-	maxBulk           = 4        // in-flight handoffs, full replicas and merges per member
-)
-
 // chunks reassembles a partition's parcels.
 type chunks struct {
 	round uint64 // identifies the transfer: its claim round or sequence number
@@ -75,7 +65,7 @@ func (n *Core) sendHandoffs(now bucket.Instant, m *member) {
 	if now < m.resumeAt || len(m.handoffs) == 0 {
 		return
 	}
-	k := n.handoffPacker(now, m)
+	k := n.bulkPacker(now, m, Handoff)
 	switch urgent := n.parts[m.handoffs[0]].state != holding; {
 	case urgent: // unserved, so unthrottled
 		n.backlog.moveAwaitedFirst(m.handoffs) // partitions with waiting requests
@@ -87,8 +77,10 @@ func (n *Core) sendHandoffs(now bucket.Instant, m *member) {
 	drainQueue(m, &m.handoffs, k, func(p int) { n.packHandoff(now, m, p, k) })
 }
 
-func (n *Core) handoffPacker(now bucket.Instant, m *member) *packer {
-	return &packer{send: func(parts []Parcel) { n.queueBulk(now, m, &Message{Kind: Handoff, Parts: parts}) }}
+// bulkPacker returns a packer that sends m full copies, in a Handoff or a Merge.
+func (n *Core) bulkPacker(now bucket.Instant, m *member, kind Kind) *packer {
+	send := func(parts []Parcel) { n.queueBulk(now, m, &Message{Kind: kind, Parts: parts}) }
+	return &packer{maxParcels: n.sizes.messageParcels, send: send}
 }
 
 // packHandoff freezes p and packs it for m, unless the handoff is obsolete.

@@ -153,7 +153,7 @@ func (r *recorder) recordChanges(all []bucket.Change, first, last uint64) {
 		if q.changeSeq < first { // no message had the changes
 			q.changeSeq = max(last, q.changeSeq)
 		}
-		for changes := range chunkBySize(some, changeSize) {
+		for changes := range chunkBySize(some, maxParcelEntries, changeSize) {
 			pl := versionedParcel(ring.Partition(p), version{q.ownTerm, q.changeSeq})
 			pl.Changes = changes
 			parcels = append(parcels, pl)

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 
@@ -17,7 +18,7 @@ import (
 
 // chunkWithLineage is chunkBySize that also yields each chunk's records in l, which may be nil.
 func chunkWithLineage[T any](
-	now bucket.Instant, l *bucket.Lineage, all []T, size func(*T) int, state func(*T) *bucket.State,
+	now bucket.Instant, l *bucket.Lineage, all []T, maxEntries int, size func(*T) int, state func(*T) *bucket.State,
 ) iter.Seq2[[]T, []bucket.State] {
 	return func(yield func([]T, []bucket.State) bool) {
 		var records []bucket.State
@@ -30,7 +31,7 @@ func chunkWithLineage[T any](
 			}
 			return bytes
 		}
-		for piece := range chunkBySize(all, sizeWithShares) {
+		for piece := range chunkBySize(all, maxEntries, sizeWithShares) {
 			if l != nil {
 				records = append(records, l.Branch())
 			}
@@ -42,9 +43,12 @@ func chunkWithLineage[T any](
 	}
 }
 
-func chunkStates(now bucket.Instant, p int, of *bucket.Store) [][]bucket.State {
+func chunkStates(now bucket.Instant, p int, of *bucket.Store, sizes transferSizes) [][]bucket.State {
 	all := of.Export(now, p)
-	pieces := slices.Collect(chunkBySize(all, stateSize))
+	if sizes.sortsKeys {
+		slices.SortFunc(all, func(a, b bucket.State) int { return cmp.Compare(a.Key, b.Key) })
+	}
+	pieces := slices.Collect(chunkBySize(all, sizes.parcelEntries, stateSize))
 	if len(pieces) <= 1 {
 		return pieces
 	}
@@ -59,7 +63,7 @@ func chunkStates(now bucket.Instant, p int, of *bucket.Store) [][]bucket.State {
 		}
 	}
 	all, pieces = slices.DeleteFunc(all, func(st bucket.State) bool { return isAttached[st.Key] }), nil
-	for states, records := range chunkWithLineage(now, l, all, stateSize, func(st *bucket.State) *bucket.State { return st }) {
+	for states, records := range chunkWithLineage(now, l, all, sizes.parcelEntries, stateSize, func(st *bucket.State) *bucket.State { return st }) {
 		pieces = append(pieces, append(records, states...))
 	}
 	return pieces
@@ -67,7 +71,7 @@ func chunkStates(now bucket.Instant, p int, of *bucket.Store) [][]bucket.State {
 
 // chunkChanges yields the Changes and States of parcels for the heir.
 func (q *partition) chunkChanges(now bucket.Instant, of *bucket.Store, all []bucket.Change) iter.Seq2[[]bucket.Change, []bucket.State] {
-	return chunkWithLineage(now, q.unreplicatedLineage(of, all[0].Partition), all, changeSize,
+	return chunkWithLineage(now, q.unreplicatedLineage(of, all[0].Partition), all, maxParcelEntries, changeSize,
 		func(c *bucket.Change) *bucket.State { return &c.State })
 }
 

@@ -69,7 +69,8 @@ func (n *Core) sendSaved(now bucket.Instant, m *member) {
 	if len(m.saved) == 0 {
 		return
 	}
-	k := &packer{pacer: &n.pacers.normal, send: func(parts []Parcel) { n.queueBulk(now, m, &Message{Kind: Merge, Parts: parts}) }}
+	k := n.bulkPacker(now, m, Merge)
+	k.pacer = &n.pacers.normal
 	drainQueue(m, &m.saved, k, func(p int) {
 		q := &n.parts[p]
 		if q.savedTerm == 0 || q.savedFor != m {

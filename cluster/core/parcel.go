@@ -8,24 +8,41 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// exportParcels splits p into one or more chunks, called parcels, using first as the template.
+// A message stays below maxMessageBytes + maxParcelBytes + one entry, half the transport's 256 KiB limit.
+const (
+	maxParcelEntries  = 256      // buckets, request IDs or reservations
+	maxParcelBytes    = 64 << 10 // soft limit
+	maxMessageParcels = 256
+	maxMessageBytes   = 48 << 10 // soft limit
+	maxBulk           = 4        // in-flight handoffs, full replicas and merges per member
+)
+
+// transferSizes says where a full copy of a partition is split. The simulator lowers them, so that
+// its small partitions span several messages, as large ones do.
+type transferSizes struct {
+	parcelEntries, messageParcels int
+
+	sortsKeys bool // a store exports in random order, and a simulation must be reproducible
+}
+
+// exportParcels splits p into one or more parcels, using first as the template.
 func (n *Core) exportParcels(now bucket.Instant, p int, store *bucket.Store, first Parcel) (parcels []Parcel) {
 	add := func(pl Parcel) {
 		pl.Chunk = len(parcels)
 		parcels = append(parcels, pl)
 	}
-	for _, states := range chunkStates(now, p, store) {
+	for _, states := range chunkStates(now, p, store, n.sizes) {
 		pl := first
 		pl.States = states
 		add(pl)
 	}
-	for ids := range chunkBySize(store.ExportIDs(now, p), idSize) {
+	for ids := range chunkBySize(store.ExportIDs(now, p), n.sizes.parcelEntries, idSize) {
 		pl := first
 		pl.IDs = ids
 		add(pl)
 	}
 	// Captured reservations can be exported later, outside the caller's lock.
-	for captured := range chunkBySize(store.CaptureReserved(now, p), capturedSize) {
+	for captured := range chunkBySize(store.CaptureReserved(now, p), n.sizes.parcelEntries, capturedSize) {
 		pl := first
 		pl.captured = captured
 		if !n.DefersExport {
@@ -75,12 +92,12 @@ func (p *Parcel) markCold(now bucket.Instant, of *bucket.Store) {
 }
 
 // chunkBySize splits a slice into pieces of bounded length and size.
-func chunkBySize[T any](all []T, size func(*T) int) iter.Seq[[]T] {
+func chunkBySize[T any](all []T, maxEntries int, size func(*T) int) iter.Seq[[]T] {
 	return func(yield func([]T) bool) {
 		from, bytes := 0, 0
 		for i := range all {
 			bytes += size(&all[i])
-			if i+1 < len(all) && i+1-from < maxParcelEntries && bytes < maxParcelBytes {
+			if i+1 < len(all) && i+1-from < maxEntries && bytes < maxParcelBytes {
 				continue
 			}
 			if !yield(all[from : i+1 : i+1]) {
@@ -146,12 +163,13 @@ func (p *Parcel) size() int {
 
 // A packer batches parcels into messages.
 type packer struct {
-	parts    []Parcel
-	size     int
-	spare    []Parcel // preallocated; may be too small
-	pacer    *pacer   // nil for no limit
-	flatCost bool     // each parcel costs parcelCost
-	send     func(parts []Parcel)
+	maxParcels int // per message
+	parts      []Parcel
+	size       int
+	spare      []Parcel // preallocated; may be too small
+	pacer      *pacer   // nil for no limit
+	flatCost   bool     // each parcel costs parcelCost
+	send       func(parts []Parcel)
 }
 
 // A pacer is a token bucket of bytes.
@@ -183,7 +201,7 @@ func (a *pacers) refill(now bucket.Instant, config *Config) {
 // allows reports whether budget remains after cost. A message may overdraw it, delaying later ones.
 func (a *pacer) allows(cost int) bool { return a == nil || a.left > cost }
 
-func (k *packer) full() bool { return len(k.parts) >= maxMessageParcels || k.size >= maxMessageBytes }
+func (k *packer) full() bool { return len(k.parts) >= k.maxParcels || k.size >= maxMessageBytes }
 
 func (k *packer) add(parcels ...Parcel) {
 	for i := range parcels {
@@ -205,10 +223,10 @@ func (k *packer) keepTogether(parcels []Parcel) bool {
 	for i := range parcels[1:] { // the last parcel may exceed the limit
 		size += parcels[i].size()
 	}
-	if len(parcels) > maxMessageParcels || size >= maxMessageBytes {
+	if len(parcels) > k.maxParcels || size >= maxMessageBytes {
 		return false
 	}
-	if len(k.parts)+len(parcels) > maxMessageParcels || k.size+size >= maxMessageBytes {
+	if len(k.parts)+len(parcels) > k.maxParcels || k.size+size >= maxMessageBytes {
 		k.flush()
 	}
 	return true

@@ -115,7 +115,8 @@ func (n *Core) sendChanges(now bucket.Instant, m *member) {
 }
 
 func (n *Core) replicaPacker(now bucket.Instant, m *member) *packer {
-	return &packer{send: func(parts []Parcel) { n.queueNumbered(now, m, &Message{Kind: Replicate, Parts: parts}) }}
+	send := func(parts []Parcel) { n.queueNumbered(now, m, &Message{Kind: Replicate, Parts: parts}) }
+	return &packer{maxParcels: maxMessageParcels, send: send}
 }
 
 // sortedKeys keeps map iteration deterministic.
@@ -126,7 +127,7 @@ func (n *Core) sendReplicas(now bucket.Instant, m *member) {
 		return
 	}
 	k := n.replicaPacker(now, m)
-	k.pacer = &n.pacers.normal
+	k.pacer, k.maxParcels = &n.pacers.normal, n.sizes.messageParcels
 	drainQueue(m, &m.replicas, k, func(p int) {
 		q := &n.parts[p]
 		if q.fillFor != m {

@@ -67,7 +67,7 @@ func (n *Core) Save(now bucket.Instant, p ring.Partition) (parcels []Parcel, has
 // Messages packs the result of Save into bounded messages for Load.
 func Messages(parcels []Parcel) []*Message {
 	var all []*Message
-	k := packer{send: func(parts []Parcel) { all = append(all, &Message{Kind: Merge, Parts: parts}) }}
+	k := packer{maxParcels: maxMessageParcels, send: func(parts []Parcel) { all = append(all, &Message{Kind: Merge, Parts: parts}) }}
 	k.add(parcels...)
 	k.flush()
 	return all

@@ -20,6 +20,7 @@ type sim struct {
 	kind        scenario
 	bug         string // see package planted
 	pace        int    // Config.Pace
+	sizes       transferSizes
 	hasGateways bool
 	now         time.Duration // the true time
 	events      events
@@ -60,6 +61,8 @@ type sim struct {
 	leaseHits                                         int
 	serial                                            uint64           // of the last lease request
 	charged                                           map[string]int64 // remaining tokens, by request ID
+
+	handoffs, splitHandoffs int // accepted messages, and those that left a partition half received
 
 	waiting     int  // joiners that waited for the network to heal
 	promoted    int  // gateways that became holders

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
 )
@@ -55,7 +57,10 @@ func (s *sim) mountDisk(n *simNode, c *Config) {
 	c.Saved, c.NewSaved, c.Epoch = simStore(), simStore, time.Unix(eraZero+1000, 0).Add(n.born-time.Second)
 	c.Voters, c.SaveVoters = d.voters, func(record []byte, seq uint64) { s.saveVoters(n, record, seq) }
 	c.Journal = func(msg *Message) {
-		if d.buffered = append(d.buffered, simRecord{s.now, msg.Append(nil)}); len(d.buffered) == 1 {
+		wire := msg.Append(nil)
+		s.hashIn(xxhash.Sum64(wire))
+		d.buffered = append(d.buffered, simRecord{s.now, wire})
+		if len(d.buffered) == 1 {
 			s.after(simTick, func() { s.runAt(n, func() { d.commit() }) })
 		}
 	}

@@ -1,7 +1,11 @@
 package core
 
 import (
+	"fmt"
+	"slices"
 	"time"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/noriahq/noria/ring"
 )
@@ -63,12 +67,15 @@ func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 	}
 	s.after(messageTimeout, func() { finish(nil) })
 	sent, wire := s.now, o.Msg.Append(nil) // the core may reuse o.Msg before a late copy arrives
+	s.hashIn(xxhash.Sum64(wire))
 	arrive := func() {
 		s.runAt(to, func() {
 			msg := s.decode(wire)
 			s.recordTransit(n, to, msg, s.now-sent)
 			s.recordLateHandoff(to, msg, s.now-sent)
 			r := to.core.Tell(s.clock(to), n.id, msg)
+			s.countHandoff(msg, r)
+			s.traceParcels(n, to, msg)
 			isRefused := (msg.IsAwaited() || msg.HasCopies()) && !to.disk.commit() && msg.IsAwaited()
 			s.sendOutbox(to)
 			if back, ok := s.travel(o.To, n.id); ok && !isRefused {
@@ -84,6 +91,42 @@ func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 		if ok {
 			s.after(d+s.randomTime(3*time.Second), arrive)
 		}
+	}
+}
+
+// traceParcels traces the messages about -partition, with the entries of -key.
+func (s *sim) traceParcels(from, to *simNode, msg *Message) {
+	for _, pl := range msg.Parts {
+		if !s.keepTrace || int(pl.Partition) != *tracedPartition {
+			continue
+		}
+		line := fmt.Sprintf("%8v %s to %s: kind %d #%d, term %x round %d, chunk %d of %d, stale %v cold %v",
+			s.now.Round(time.Millisecond), from.id, to.id, msg.Kind, msg.Round, pl.Term, pl.Round, pl.Chunk, pl.Chunks, pl.Stale, pl.Cold)
+		states := slices.Clone(pl.States)
+		for _, c := range pl.Changes {
+			states = append(states, c.State)
+		}
+		for _, st := range states {
+			if st.Key == *tracedKey {
+				line += fmt.Sprint(", debt ", st.Debt)
+			}
+		}
+		for _, r := range pl.Reserved {
+			if r.Key == *tracedKey {
+				line += fmt.Sprintf(", %q costs %d (settled %v at %d)", r.ID, r.Cost, r.Settled, r.Charged)
+			}
+		}
+		s.traceLines = append(s.traceLines, line)
+	}
+}
+
+func (s *sim) countHandoff(msg *Message, r *Reply) {
+	if msg.Kind != Handoff || len(r.Taken)+len(r.Partly) == 0 {
+		return
+	}
+	s.handoffs++
+	if slices.ContainsFunc(r.Partly, func(p ring.Partition) bool { return !slices.Contains(r.Taken, p) }) {
+		s.splitHandoffs++
 	}
 }
 
@@ -117,6 +160,7 @@ func (s *sim) decode(wire []byte) *Message {
 
 func (s *sim) reencodeReply(r *Reply) *Reply {
 	s.buf = r.Append(s.buf[:0])
+	s.hashIn(xxhash.Sum64(s.buf))
 	got, err := ReadReply(s.buf)
 	if err != nil {
 		s.fail("%+v: %v", r, err)

@@ -86,7 +86,7 @@ func (s *sim) startAs(id ring.Member, gateway bool) *simNode {
 		panic(err)
 	}
 	plantIn(c, s.bug)
-	n.core = c
+	n.core, c.sizes = c, s.sizes
 	s.loadSaved(n)
 	s.loadDisk(n)
 	s.nodes[id] = n

@@ -36,8 +36,12 @@ var (
 	from  = flag.Uint64("from", 1, "the first seed that TestSim tries")
 	seed  = flag.Uint64("seed", 0, "the only seed that TestSim tries, with its trace printed")
 
+	tracedPartition = flag.Int("partition", -1, "with -seed, also trace the messages about this partition")
+	tracedKey       = flag.String("key", "", "with -partition, also trace this key's bucket and reservations")
+
 	only        = flag.String("scenario", "", "a regular expression for the scenarios whose seeds TestSim tries")
 	maxFailures = flag.Int64("max-failures", 5, "after how many failed seeds a test stops")
+	digests     = flag.Bool("digests", false, "print a hash of each trace, to show that a refactoring changes none")
 	faultsFor   = flag.Duration("faults-for", 11*time.Second, "how long each simulated cluster has faults")
 )
 
@@ -54,6 +58,7 @@ func newSim(seed uint64, bug string, tables *simTables) *sim {
 	s.sales.rng = rand.New(rand.NewPCG(seed, 10))
 	s.pace = []int{0, 32 << 10, 128 << 10}[seed/uint64(scenarios)%3] // a partition has about 100 bytes, and more in longer tests
 	s.pace *= max(int(*faultsFor/(11*time.Second)), 1)
+	s.sizes = randomSizes(rand.New(rand.NewPCG(seed, 11)))
 	s.hasGateways = seed/uint64(scenarios)%6 == 1
 	s.net.delay = time.Duration(100+s.rng.IntN(2000)) * time.Microsecond
 	if s.kind != moves && s.rng.IntN(4) > 0 {
@@ -68,6 +73,14 @@ func newSim(seed uint64, bug string, tables *simTables) *sim {
 		s.addKey()
 	}
 	return s
+}
+
+// randomSizes splits the transfers of two clusters in three.
+func randomSizes(rng *rand.Rand) transferSizes {
+	if rng.IntN(3) == 0 {
+		return transferSizes{maxParcelEntries, maxMessageParcels, true}
+	}
+	return transferSizes{parcelEntries: 2 << rng.IntN(8), messageParcels: 1 + rng.IntN(6), sortsKeys: true}
 }
 
 // simulate runs the scenario and returns the first violated guarantee.
@@ -135,7 +148,7 @@ func TestSim(t *testing.T) {
 	}
 	var failed atomic.Int64
 	wanted := regexp.MustCompile(*only)
-	var all, spent, made, settled, renewed, crashed, unknown, verified, outside, waited, splits atomic.Int64
+	var all, spent, made, settled, renewed, crashed, unknown, verified, outside, waited, splits, handoffs, splitHandoffs atomic.Int64
 	eachSeed(*from, *seeds, func(i uint64) bool {
 		s := newSim(i, noBug, tables)
 		if !wanted.MatchString(s.kind.String()) {
@@ -148,6 +161,9 @@ func TestSim(t *testing.T) {
 		if s.evidence.hasSplit {
 			splits.Add(1)
 		}
+		s.printDigest(t, i)
+		handoffs.Add(int64(s.handoffs))
+		splitHandoffs.Add(int64(s.splitHandoffs))
 		all.Add(int64(s.requests))
 		spent.Add(int64(s.leaseHits))
 		made.Add(int64(s.reservations.made))
@@ -162,11 +178,22 @@ func TestSim(t *testing.T) {
 	})
 	t.Logf("%d rejections were verified, and %d were outside the guarantee; %d requests waited for a holder",
 		verified.Load(), outside.Load(), waited.Load())
+	t.Logf("%d of %d handoff messages left a partition half received", splitHandoffs.Load(), handoffs.Load())
+	if handoffs.Load() > 500 && splitHandoffs.Load() == 0 {
+		t.Error("no handoff was split")
+	}
 	t.Logf("in %d clusters both sides decided after false evidence of an exit", splits.Load())
 	t.Logf("%d seeds, %d requests, %d of them answered from leases", *seeds, all.Load(), spent.Load())
 	t.Logf("%d reservations: %d were settled, %d times renewed, %d of clients that crashed, %d settlements unknown",
 		made.Load(), settled.Load(),
 		renewed.Load(), crashed.Load(), unknown.Load())
+}
+
+// printDigest prints the hash of all events, messages, replies and journal records.
+func (s *sim) printDigest(t *testing.T, seed uint64) {
+	if *digests {
+		fmt.Printf("digest %s %d %016x %d %d\n", t.Name(), seed, s.hash, s.order, s.allowed)
+	}
 }
 
 // trySeeds runs count seeds, or traces -seed. It calls ended concurrently for each.
@@ -188,6 +215,7 @@ func trySeeds(t *testing.T, count uint64, newCluster func(seed uint64, bug strin
 			t.Errorf("seed %d %s: %v", i, s.overlap.name, err)
 			failed.Add(1)
 		}
+		s.printDigest(t, i)
 		ended(s)
 		return failed.Load() < *maxFailures
 	})

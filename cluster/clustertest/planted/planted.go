@@ -96,9 +96,9 @@ func bugs() map[string][]edit {
 
 		// Partial replicas.
 		"changes-lack-lineage": {{"replicate.go", "chunkChanges(now, n.Store, all) {", "OLD\nif BUG { lineage = nil }"}},
-		"parcels-lack-lineage": {{"parcel.go", "range chunkStates(now, p, store)", `range func() [][]bucket.State {
-		if BUG { return slices.Collect(chunkBySize(store.Export(now, p), stateSize)) }
-		return chunkStates(now, p, store)
+		"parcels-lack-lineage": {{"parcel.go", "range chunkStates(now, p, store, n.sizes)", `range func() [][]bucket.State {
+		if BUG { return slices.Collect(chunkBySize(store.Export(now, p), n.sizes.parcelEntries, stateSize)) }
+		return chunkStates(now, p, store, n.sizes)
 	}()`}},
 
 		// Claims and failover.
