@@ -21,18 +21,18 @@ type chunks struct {
 	left  int      // parcels outstanding
 	got   []uint64 // bitmap
 
-	cold     bool           // the partition has lost buckets
-	loss     bucket.Loss    // the version of the lost buckets, if isMerged
-	ownMark  coldMark       // what the local copy lost or can restore; unset with a journal
-	sentMark coldMark       // the same for the incoming copy
-	partial  bool           // the sender lacks some buckets
-	last     bool           // the buckets are a holder's final state
-	fullSeq  uint64         // for buckets from disk: the last full replica that they include
-	began    bucket.Instant // arrival of their first parcel
-	isMerged bool           // local buckets exist, so the import is buffered
-	filter   handoffFilter  // which outdated buckets to drop; any but keepsAll needs buffering
-	contents                // the buffer; reservations always use it
-	ended    endedImport    // progress of importing settled and canceled reservations early
+	cold         bool           // the partition has lost buckets
+	loss         bucket.Loss    // the version of the lost buckets, if isMerged
+	ownMark      coldMark       // what the local copy lost or can restore; unset with a journal
+	sentMark     coldMark       // the same for the incoming copy
+	partial      bool           // the sender lacks some buckets
+	last         bool           // the buckets are a holder's final state
+	fullSeq      uint64         // for buckets from disk: the last full replica that they include
+	began        bucket.Instant // arrival of their first parcel
+	isMerged     bool           // local buckets exist, so the import is buffered
+	filter       handoffFilter  // which outdated buckets to drop; any but keepsAll needs buffering
+	contents                    // the buffer
+	reservations reservationBuffer
 }
 
 func newChunks(pl *Parcel, from ring.Member) *chunks {
@@ -218,7 +218,7 @@ func (n *Core) receiveParcel(now bucket.Instant, from *member, pl *Parcel) (acce
 	}
 	if q.incoming.add(pl.Chunk) {
 		n.importOrBuffer(now, pl)
-		q.incoming.reserved = append(q.incoming.reserved, pl.Reserved...)
+		q.incoming.reservations.add(pl)
 		switch {
 		case pl.LastOfHolder:
 			q.incoming.last = true
@@ -238,10 +238,11 @@ func (n *Core) receiveParcel(now bucket.Instant, from *member, pl *Parcel) (acce
 	}
 	if q.incoming.left > 0 {
 		if q.state == absent && q.savedTerm == 0 && !q.incoming.buffersStates() {
-			q.incoming.importEnded(now, pl, n.Store) // leaves less work for the last parcel
+			q.incoming.reservations.importEnded(now, p, q.incoming, n.Store) // leaves less work for the last parcel
 		}
 		return true, false
 	}
+	q.incoming.reserved = q.incoming.reservations.inOrder()
 	if q.incoming.buffersStates() {
 		q.applyFilter(now, pl, &n.Config, q.hasFullFrom(from))
 		q.incoming.mergeInto(now, p, n.Store)

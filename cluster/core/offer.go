@@ -146,8 +146,10 @@ func (r returningCopies) add(now bucket.Instant, from *member, pl *Parcel) *chun
 		c.fullSeq = cmp.Or(pl.Whole, unknownSeq)
 	}
 	c.cold = c.cold || pl.Cold
-	c.states, c.reserved = append(c.states, pl.States...), append(c.reserved, pl.Reserved...)
+	c.states = append(c.states, pl.States...)
+	c.reservations.add(pl)
 	if c.left == 0 {
+		c.reserved = c.reservations.inOrder()
 		delete(r, key)
 	}
 	return c

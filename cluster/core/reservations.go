@@ -1,43 +1,62 @@
 package core
 
 import (
-	"slices"
-
 	"github.com/noriahq/noria/bucket"
 )
 
-// Most reservations of a hot key have ended, and their order is irrelevant. A handoff receiver
-// without its own copy imports them incrementally, leaving little work for the last chunk.
-
-// endedBatchSize is the number of reservations between imports.
+// endedBatchSize is the number of reservations between early imports.
 const endedBatchSize = 1 << 10
 
-// An endedImport tracks the early import of ended reservations: settled, or undone (canceled). It
-// is part of chunks, which reassembles a handoff.
-type endedImport struct {
-	firstChunk int  // 1 + the lowest chunk received with reservations; all buckets precede it
-	open       int  // length of the prefix of chunks.reserved that is still open
-	hasBegun   bool // some are already in the store
+// A reservationBuffer collects the reservations of a transfer. A store must import open ones in the
+// sender's order, because each bounds the refunds of those before it, but parcels arrive in any order.
+type reservationBuffer struct {
+	byChunk map[int][]bucket.Reserved
+
+	recent      []int // the chunks since the last early import
+	recentCount int   // their reservations
+	firstChunk  int   // the lowest chunk in byChunk; all buckets precede it
+	hasImported bool  // some ended reservations are already in the store
 }
 
-// importEnded imports a batch once all buckets have arrived. pl is the latest chunk.
-func (c *chunks) importEnded(now bucket.Instant, pl *Parcel, to *bucket.Store) {
-	e := &c.ended
-	if len(pl.Reserved) > 0 && (e.firstChunk == 0 || pl.Chunk < e.firstChunk) {
-		e.firstChunk = pl.Chunk + 1
+func (b *reservationBuffer) add(pl *Parcel) {
+	if len(pl.Reserved) == 0 {
+		return
 	}
-	if len(c.reserved)-e.open < endedBatchSize || !c.hasFirst(e.firstChunk) {
+	if b.byChunk == nil {
+		b.byChunk, b.firstChunk = map[int][]bucket.Reserved{}, pl.Chunk
+	}
+	b.byChunk[pl.Chunk], b.firstChunk = pl.Reserved, min(b.firstChunk, pl.Chunk)
+	b.recent, b.recentCount = append(b.recent, pl.Chunk), b.recentCount+len(pl.Reserved)
+}
+
+// inOrder returns the reservations that are not imported yet.
+func (b *reservationBuffer) inOrder() (all []bucket.Reserved) {
+	for _, chunk := range sortedKeys(b.byChunk) {
+		all = append(all, b.byChunk[chunk]...)
+	}
+	return all
+}
+
+// importEnded imports a batch of settled and canceled reservations, once all buckets have arrived.
+// A hot key has mostly those, and their order is irrelevant, so little work is left for the last parcel.
+func (b *reservationBuffer) importEnded(now bucket.Instant, p int, arrived *chunks, to *bucket.Store) {
+	if b.recentCount < endedBatchSize || !arrived.hasFirst(b.firstChunk) {
 		return
 	}
 	var ended []bucket.Reserved
-	e.open += len(slices.DeleteFunc(c.reserved[e.open:], func(r bucket.Reserved) bool {
-		if r.Settled || r.Undone {
-			ended = append(ended, r)
+	for _, chunk := range b.recent {
+		var open []bucket.Reserved
+		for _, r := range b.byChunk[chunk] {
+			if r.Settled || r.Undone {
+				ended = append(ended, r)
+			} else {
+				open = append(open, r)
+			}
 		}
-		return r.Settled || r.Undone
-	}))
-	c.reserved, e.hasBegun = c.reserved[:e.open], true
-	_ = to.ImportReserved(now, int(pl.Partition), ended) // skips invalid entries
+		b.byChunk[chunk] = open
+	}
+	b.recent, b.recentCount, b.hasImported = nil, 0, true
+	_ = to.ImportReserved(now, p, ended) // skips invalid entries
 }
 
 // hasFirst reports whether the first n chunks have arrived.
@@ -56,5 +75,5 @@ func (c *chunks) hasFirst(n int) bool {
 func (q *partition) hasAbortedImport() bool {
 	// q.announced is the version that a replica needs to count as full.
 	own := q.ownReplica()
-	return q.state == absent && q.incoming != nil && q.incoming.ended.hasBegun && own.isFull(q.announced)
+	return q.state == absent && q.incoming != nil && q.incoming.reservations.hasImported && own.isFull(q.announced)
 }

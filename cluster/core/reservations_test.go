@@ -2,6 +2,7 @@ package core
 
 import (
 	"bytes"
+	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,9 +12,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
 )
-
-// A parcel is a chunk of one partition's state. DefersExport postpones copying its reservations
-// until the message is encoded.
 
 // A busyBudget is a key at node a with busyCalls reservations of 10 tokens. Nine in ten are settled for 5.
 type busyBudget struct {
@@ -77,7 +75,7 @@ func TestHandoffImportsReservationsIncrementally(t *testing.T) {
 	b, most := newBusyBudget(t, "a", "b"), 0
 	b.dropReply = func(_, _ ring.Member, _ *Message) bool {
 		if c := b.cores["b"].parts[b.part].incoming; c != nil {
-			most = max(most, len(c.reserved))
+			most = max(most, len(c.reservations.inOrder()))
 		}
 		return false
 	}
@@ -104,7 +102,7 @@ func TestAbandonedHandoffKeepsRefund(t *testing.T) {
 	}
 	b.settleCall("a", 0)
 	b.setMembers("-a", "b", "c")
-	for q, end := &b.cores[heir].parts[b.part], b.now+bucket.Instant(5*time.Second); q.incoming == nil || !q.incoming.ended.hasBegun; {
+	for q, end := &b.cores[heir].parts[b.part], b.now+bucket.Instant(5*time.Second); q.incoming == nil || !q.incoming.reservations.hasImported; {
 		b.advance(time.Millisecond)
 		if b.now > end {
 			t.Fatal("no ended reservations were imported, expected some")
@@ -115,5 +113,32 @@ func TestAbandonedHandoffKeepsRefund(t *testing.T) {
 	b.advance(10 * time.Second)
 	if got := b.settleCall(heir, 0); got != busyDebt-5 {
 		t.Errorf("the debt is %d, expected %d", got, busyDebt-5)
+	}
+}
+
+// Whatever order a handoff's messages arrive in, each open reservation can be refunded in full.
+func TestReorderedHandoffKeepsRefunds(t *testing.T) {
+	const calls, burst = 8, 100
+	limit := bucket.Limit{Tokens: 1, Per: time.Hour, Burst: burst}
+	for seed := range uint64(10) {
+		rng, tc := rand.New(rand.NewPCG(seed, 1)), newTestCluster(t, "a", "b")
+		a, b, p := tc.cores["a"], tc.cores["b"], strings.Index(tc.holders(), "a")
+		for i := range calls {
+			r := &bucket.Request{Key: "k", Limit: limit, Cost: 10, ID: strconv.Itoa(i), Reserve: time.Hour}
+			if _, err := a.Store.Take(tc.now, p, r); err != nil {
+				t.Fatal(err)
+			}
+		}
+		a.sizes, tc.shuffle = transferSizes{parcelEntries: 1, messageParcels: 1}, rng
+		tc.setMembers("-a", "b")
+		tc.settle()
+		for _, i := range rng.Perm(calls) {
+			if _, err := b.Store.Settle(tc.now, p, &bucket.Settlement{Key: "k", ID: strconv.Itoa(i), Cost: 1}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if d, err := b.Store.Take(tc.now, p, &bucket.Request{Key: "k", Limit: limit}); err != nil || d.Remaining != burst-calls {
+			t.Errorf("seed %d: %d tokens remain, want %d; error: %v", seed, d.Remaining, burst-calls, err)
+		}
 	}
 }

@@ -58,7 +58,6 @@ func newSim(seed uint64, bug string, tables *simTables) *sim {
 	s.sales.rng = rand.New(rand.NewPCG(seed, 10))
 	s.pace = []int{0, 32 << 10, 128 << 10}[seed/uint64(scenarios)%3] // a partition has about 100 bytes, and more in longer tests
 	s.pace *= max(int(*faultsFor/(11*time.Second)), 1)
-	s.sizes = randomSizes(rand.New(rand.NewPCG(seed, 11)))
 	s.hasGateways = seed/uint64(scenarios)%6 == 1
 	s.net.delay = time.Duration(100+s.rng.IntN(2000)) * time.Microsecond
 	if s.kind != moves && s.rng.IntN(4) > 0 {
@@ -66,6 +65,7 @@ func newSim(seed uint64, bug string, tables *simTables) *sim {
 		s.net.loss = 0.05 * s.rng.Float64()
 		s.net.spike = 0.02 * s.rng.Float64()
 	}
+	s.sizes = randomSizes(rand.New(rand.NewPCG(seed, 11)), s.net.loss > 0)
 	if s.kind == crashes && s.rng.IntN(2) == 0 {
 		s.net.replicaDelay = 150 * time.Millisecond
 	}
@@ -75,12 +75,19 @@ func newSim(seed uint64, bug string, tables *simTables) *sim {
 	return s
 }
 
-// randomSizes splits the transfers of two clusters in three.
-func randomSizes(rng *rand.Rand) transferSizes {
+// randomSizes splits the transfers of two clusters in three. A transfer is repeated as a whole if
+// one message is lost, and the simulator loses each independently, unlike a stream. So only a
+// lossless network gets transfers of dozens of messages.
+func randomSizes(rng *rand.Rand, isLossy bool) transferSizes {
+	sizes := transferSizes{parcelEntries: maxParcelEntries, messageParcels: maxMessageParcels, sortsKeys: true}
 	if rng.IntN(3) == 0 {
-		return transferSizes{maxParcelEntries, maxMessageParcels, true}
+		return sizes
 	}
-	return transferSizes{parcelEntries: 2 << rng.IntN(8), messageParcels: 1 + rng.IntN(6), sortsKeys: true}
+	sizes.parcelEntries, sizes.messageParcels = 2<<rng.IntN(8), 1+rng.IntN(6)
+	if isLossy {
+		sizes.messageParcels = max(sizes.messageParcels, 64/sizes.parcelEntries)
+	}
+	return sizes
 }
 
 // simulate runs the scenario and returns the first violated guarantee.

@@ -2,6 +2,7 @@ package core
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -24,6 +25,7 @@ type testCluster struct {
 	views     map[ring.Member][]Member
 	drop      func(from, to ring.Member, m *Message) bool // optional
 	dropReply func(from, to ring.Member, m *Message) bool // optional
+	shuffle   *rand.Rand                                  // optional; reorders each outbox
 	sent      []string                                    // all messages but heartbeats
 	maxBytes  int                                         // largest message or reply
 }
@@ -108,7 +110,11 @@ func (tc *testCluster) exchange() {
 	for more := true; more; {
 		more = false
 		for _, id := range sortedKeys(tc.cores) {
-			for _, o := range tc.cores[id].Outbox() {
+			out := tc.cores[id].Outbox()
+			if tc.shuffle != nil {
+				tc.shuffle.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
+			}
+			for _, o := range out {
 				more = true
 				tc.deliver(id, o)
 			}

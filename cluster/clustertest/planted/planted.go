@@ -70,7 +70,7 @@ func bugs() map[string][]edit {
 			{"handoff.go", importStates, "if BUG { _ = n.Store.Import(n.sent, p, pl.States); pl.States = nil }\nOLD"},
 		},
 		"handoff-loses-request-ids":  {{"handoff.go", "_ = n.Store.ImportIDs(now, p, pl.IDs)", "if !BUG { OLD }"}},
-		"handoff-loses-reservations": {{"handoff.go", "q.incoming.reserved = append(q.incoming.reserved, pl.Reserved...)", "if !BUG { OLD }"}},
+		"handoff-loses-reservations": {{"handoff.go", "q.incoming.reservations.add(pl)", "if !BUG { OLD }"}},
 
 		// Reservations elsewhere.
 		"settled-twice": onImportReserved(`
