@@ -1,7 +1,6 @@
 package core
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
@@ -24,10 +23,12 @@ type origin struct {
 	included replica // the newest local one; for a holder's buckets, last has savedSeq
 }
 
+func (o *origin) onReported(v version) { o.newest = o.newest.later(v) }
+
 // add records a copy of q. isHere means it is local or merged locally.
 func (o *origin) add(q *partition, r replica, isHere bool) {
-	// q.announced is the newest full replica that a holder reported; older ones were released.
-	if !r.isFull(q.announced) || r.fullSeq == unknownSeq || r.last.term < o.lastTerm {
+	// q.floor.announced is the newest full replica that a holder reported; older ones were released.
+	if !r.isFull(q.floor.announced) || r.fullSeq == unknownSeq || r.last.term < o.lastTerm {
 		return
 	}
 	if r.last.term > o.lastTerm {
@@ -49,7 +50,7 @@ func (o *origin) supersedes(q *partition, r replica) bool {
 	if r.fullSeq == finalSeq || !r.isWithin(o.included.last) {
 		return false
 	}
-	mayBeKeeper := r.isFull(q.announced) && r.fullSeq < o.included.fullSeq && r.last.compare(q.watermark) >= 0
+	mayBeKeeper := r.isFull(q.floor.announced) && r.fullSeq < o.included.fullSeq && r.last.compare(q.floor.watermark) >= 0
 	return o.included.fullSeq == finalSeq || r.last != o.included.last && !mayBeKeeper
 }
 
@@ -57,17 +58,12 @@ func (o *origin) supersedes(q *partition, r replica) bool {
 func (q *partition) base() version {
 	// completeTerm is the last term with all buckets here, and heldTerm the last with the holder's
 	// final state.
-	return q.origin.included.last.later(version{term: q.completeTerm}).later(version{q.heldTerm, finalSeq})
+	return q.claim.origin.included.last.later(version{term: q.frozen.completeTerm}).later(version{q.frozen.heldTerm, finalSeq})
 }
 
 // mayBeBehind reports whether a missing voter may have a newer copy.
 func (q *partition) mayBeBehind(isVoterMissing bool) bool {
-	return q.isFromDisk && isVoterMissing && (q.origin.current < 2 || q.origin.lastTerm < q.completeTerm)
-}
-
-// savedVersion assumes that a pre-journal snapshot may have any change of its term.
-func (q *partition) savedVersion() version {
-	return version{q.savedTerm, cmp.Or(q.saved.seq, finalSeq)}
+	return q.frozen.isFromDisk && isVoterMissing && (q.claim.origin.current < 2 || q.claim.origin.lastTerm < q.frozen.completeTerm)
 }
 
 // descendsFrom reports whether the store's copy of p, at term, includes v.

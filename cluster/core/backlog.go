@@ -52,7 +52,7 @@ func (b *backlog) moveAwaitedFirst(queue []int) {
 func (b *backlog) listAwaited(m *member) (places []Place) {
 	for p := range b.awaited.below(len(b.parts)) {
 		// promisedBy is the member that agreed to send p. Each Place only names a partition.
-		if q := &b.parts[p]; q.promisedBy == m && q.state != holding {
+		if q := &b.parts[p]; q.claim.promisedBy == m && q.state != holding {
 			if places = append(places, Place{Partition: ring.Partition(p)}); len(places) == maxMessageParcels {
 				break
 			}

@@ -35,13 +35,13 @@ func (c *SyncChange) Keeper(n *Core) (keeper ring.Member, ok bool) {
 	q := &n.parts[c.Partition]
 	switch c.term = cmp.Or(c.term, q.ownTerm); {
 	case q.state == absent && c.term == q.ownTerm: // handed off since the change
-		return q.handoffKeeper()
+		return q.receipt.keeper()
 	// Stale buckets may have another holder by now, and a suspended node has lost its quorum.
-	case q.state == stale, q.state == sending && q.sentStale, n.suspension.isActive, c.term != q.ownTerm:
+	case q.state == stale, q.state == sending && q.outgoing.isStale, n.suspension.isActive, c.term != q.ownTerm:
 		return "", false
 	}
 	if m := n.rings.heirOf(int(c.Partition)); m != nil {
-		return cmp.Or(q.formerHeir, m).id, true
+		return cmp.Or(q.replication.formerHeir, m).id, true
 	}
 	return "", true
 }
@@ -129,7 +129,7 @@ func (b *batchBuilder) addKey(indexes []int) bool {
 	p, q := int(first.Partition), &n.parts[first.Partition]
 	if q.state != absent {
 		b.keeper = n.replicaKeeper(p)
-	} else if h := q.notice; h != nil && !h.hasQuorum { // the receiver already has the change
+	} else if h := q.receipt.notice; q.receipt.awaitsQuorum() { // the receiver already has the change
 		b.keeper, b.notices = h.keeper, &awaitedNotice{first.Partition, h, b.notices}
 	}
 	count := len(indexes)

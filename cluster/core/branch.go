@@ -78,7 +78,7 @@ func (n *Core) expireMinority(now bucket.Instant) {
 // in that era would make its real buckets look outdated.
 func (n *Core) lacksEra(p int, term Term) bool {
 	q := &n.parts[p]
-	return n.Journal != nil && q.term.era() > max(term, q.savedTerm).era()
+	return n.Journal != nil && q.term.era() > max(term, q.saved.term).era()
 }
 
 // uniqueEra returns the first era at or after era that no other holder, even a missing one, would
@@ -108,28 +108,29 @@ func (n *Core) stashOlderEra(now bucket.Instant, p int, term Term) {
 	if n.Journal == nil {
 		return
 	}
-	if term >= q.term && term.era() < q.watermark.term.era() { // the watermark is from another cluster's files
-		q.watermark = version{}
+	if term >= q.term && term.era() < q.floor.watermark.term.era() { // the watermark is from another cluster's files
+		q.floor.clearWatermark()
 	}
 	if q.state == holding && q.ownTerm.era() < term.era() { // split brain; the new holder may never claim p again
 		n.stopHolding(p, stale)
 		n.stats.countMove(GivenUp, "")
 	}
 	if q.state == stale && q.ownTerm.era() < term.era() { // frozen buckets that this node may not serve
-		c := savedCopy{isJournaled: true}
-		if q.completeTerm >= q.ownTerm {
+		c := replica{last: version{term: q.ownTerm}}
+		if q.frozen.completeTerm >= q.ownTerm {
 			c.fullSeq = finalSeq // complete, and newer than any replica of that term
 		}
-		n.saved.add(now, p, n.Store, q.ownTerm, c)
+		n.saved.add(now, p, n.Store, c)
 		n.stopHolding(p, absent)
 		n.Store.Drop(p)
-		q.completeTerm, q.heldTerm, q.incoming = 0, 0, nil
+		q.frozen.onDropped()
+		q.incoming = nil
 	}
-	if q.replicaTerm == 0 || q.replicaTerm.era() >= term.era() {
+	if !q.replica.exists() || q.replica.term.era() >= term.era() {
 		return
 	}
-	if q.maybeLastCopy {
-		n.saved.add(now, p, n.Replicas, q.replicaTerm, savedCopy{isJournaled: true, seq: q.replicaSeq, fullSeq: q.replicaFullSeq})
+	if q.replica.maybeLastCopy {
+		n.saved.add(now, p, n.Replicas, q.replica.describe())
 	}
 	n.replicas.drop(p)
 }

@@ -76,23 +76,23 @@ func (f *changeFeed) confirm(changes []bucket.Change) {
 func (f *changeFeed) countUnconfirmed(msg *Message) {
 	for i := range msg.Parts {
 		q := &f.parts[msg.Parts[i].Partition]
-		q.changeSeq = msg.Round
+		q.replication.advanceTo(msg.Round)
 		if len(msg.Parts[i].Changes) > 0 {
-			q.unconfirmed++
+			q.replication.onChangesSent()
 		}
 	}
 }
 
 // onDone undoes countUnconfirmed. r may be nil.
 func (f *changeFeed) onDone(msg *Message, r *Reply) {
-	// Known is false if the receiver ignored msg. heirHadAll, which lets a former holder discard
-	// its copy, survives only if the receiver kept every change.
 	isKept := r != nil && r.Known && len(r.rejections()) == 0
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		if q := &f.parts[pl.Partition]; len(pl.Changes) > 0 && pl.Term == q.ownTerm {
-			q.unconfirmed--
-			q.heirHadAll = q.heirHadAll && isKept // a former holder does not resend lost changes
+			q.replication.onChangesDone()
+			if !isKept { // a former holder does not resend lost changes
+				q.frozen.divergeFromHeir()
+			}
 		}
 	}
 }

@@ -43,8 +43,7 @@ func (n *Core) claimAll(now bucket.Instant) {
 	unasked := slices.ContainsFunc(n.order, func(m *member) bool { return !m.rechecked })
 	for p := range n.parts {
 		q := &n.parts[p]
-		// Forget which member agreed to send p (promisedBy), and whose copies were merged.
-		q.promisedBy, q.mergedTerms, q.claimRound = nil, nil, 0
+		q.claim.restart()
 		q.othersMayHave = q.state != absent && (q.othersMayHave || unasked)
 	}
 	n.claim.claimAt, n.claim.recheckAt, n.claim.recheckFrom = now, now, 0
@@ -53,15 +52,6 @@ func (n *Core) claimAll(now bucket.Instant) {
 	n.backlog.awaited.clear() // waiting requests call Await again
 	n.beginRound(now)
 }
-
-// isPromised reports whether a handoff of q is expected. retry is Config.Retry.
-func (q *partition) isPromised(now bucket.Instant, retry time.Duration) bool {
-	m := q.promisedBy
-	return m != nil && now < max(q.promisedUntil, m.handedAt+bucket.Instant(promiseRetries*retry))+m.backoff.extraWait()
-}
-
-// promiseRetries times Config.Retry is the timeout for a promised handoff.
-const promiseRetries = 10
 
 // maxClaim limits a round so that its statuses fit in one reply. Replica reports may not: see fitReports.
 const maxClaim = 8192
@@ -91,14 +81,14 @@ func (n *Core) beginRound(now bucket.Instant) {
 		}
 		n.nothingToClaim = false
 		switch {
-		case q.isPromised(now, n.Retry):
+		case q.claim.isPromised(now, n.Retry):
 		case q.state == holding:
 			toRecheck = append(toRecheck, p)
 		case isDue && len(c.wanted) < maxClaim:
 			c.wanted = append(c.wanted, p)
-			q.claimRound = n.seq
 		case isDue: // leave p for a later round
-			q.claimRound, more = 0, true
+			q.claim.void()
+			more = true
 		}
 	}
 	c.toRecheck = toRecheck
@@ -155,7 +145,7 @@ func (c *claim) recheckWith(now bucket.Instant, m *member, parts []partition) {
 	}
 }
 
-// nextRechecks selects the next partitions to recheck, and marks them as claimed.
+// nextRechecks selects the next partitions to recheck.
 func (n *Core) nextRechecks(now bucket.Instant, toRecheck []int) []int {
 	c := &n.claim
 	i, _ := slices.BinarySearch(toRecheck, c.recheckFrom)
@@ -165,9 +155,6 @@ func (n *Core) nextRechecks(now bucket.Instant, toRecheck []int) []int {
 		c.recheckFrom, c.recheckAt = 0, now+bucket.Instant(n.Retry)
 	default:
 		c.recheckFrom = toRecheck[last]
-	}
-	for _, p := range some {
-		n.parts[p].claimRound = n.seq
 	}
 	return some
 }
@@ -179,7 +166,8 @@ func (n *Core) sendClaims(now bucket.Instant, include func(m *member) bool) {
 	c.round, c.elsewhere, c.replicas = n.seq, make([]bool, len(c.wanted)), make([]replica, len(c.wanted))
 	wanted := make([]ring.Partition, len(c.wanted))
 	for i, p := range c.wanted {
-		wanted[i], n.parts[p].origin = ring.Partition(p), origin{}
+		wanted[i] = ring.Partition(p)
+		n.parts[p].claim.begin(c.round)
 	}
 	for _, m := range n.order {
 		if include(m) {
@@ -197,9 +185,9 @@ func (n *Core) onClaim(m *member, msg *Message) []Place {
 		p := int(part)
 		q := &n.parts[p]
 		// Copy is the term of this node's replica, or 0.
-		places[i] = Place{Partition: part, Term: max(q.term, q.receiverTerm), Copy: q.replicaTerm, Status: n.statusFor(m, p)}
-		if q.replicaTerm == 0 && q.state == absent { // failover can use saved buckets instead
-			places[i].Copy = q.savedTerm
+		places[i] = Place{Partition: part, Term: max(q.term, q.outgoing.term), Copy: q.replica.term, Status: n.statusFor(m, p)}
+		if !q.replica.exists() && q.state == absent { // failover can use saved buckets instead
+			places[i].Copy = q.saved.term
 		}
 		if q.state == absent && q.term > 0 && q.holder != m { // otherwise q.holder is only a guess
 			places[i].Holder = q.holder.name()
@@ -218,7 +206,7 @@ func (n *Core) statusFor(m *member, p int) Status {
 	q := &n.parts[p]
 	isTarget := n.rings.targetOf(p) == m
 	switch {
-	case q.state == sending && q.receiver != m:
+	case q.state == sending && q.outgoing.receiver != m:
 		return Keeps // the other receiver may have it
 	case q.state != absent && isTarget:
 		return Sends
@@ -231,20 +219,15 @@ func (n *Core) statusFor(m *member, p int) Status {
 // promiseHandoff queues p in response to m's claim round.
 func (n *Core) promiseHandoff(m *member, p int, round uint64) {
 	q := &n.parts[p]
-	if q.state == sending && q.receiverRound >= round {
+	if q.state == sending && q.outgoing.round >= round {
 		return // already in flight for this claim
 	}
-	q.receiverRound, q.parcelsSent = round, 0
-	if q.state == sending {
-		q.parcelsOut = 0 // m will reject data sent for an older claim
-	}
-	q.receiver = m
+	q.outgoing.promise(m, round)
 	n.queueHandoff(m, p)
 }
 
 func (n *Core) queueHandoff(m *member, p int) {
-	if q := &n.parts[p]; q.queuedFor != m {
-		q.queuedFor = m
+	if q := &n.parts[p]; q.queued.addHandoff(m) {
 		if q.state != holding { // unserved partitions go first
 			m.handoffs = slices.Insert(m.handoffs, 0, p)
 			return
@@ -293,12 +276,12 @@ func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, own 
 			r = replica{at: m, last: version{seq: math.MaxUint64}, fullSeq: unknownSeq}
 		}
 		r.last.term = at.Copy
-		if at.Copy > q.mergedTerms[m.id] && r.last.compare(c.replicas[i].last) > 0 {
+		if at.Copy > q.claim.mergedTerms[m.id] && r.last.compare(c.replicas[i].last) > 0 {
 			c.replicas[i] = r
 		}
 		// origin collects the copies from which a failover could start.
-		q.origin.newest = q.origin.newest.later(r.last)
-		q.origin.add(q, r, at.Copy == q.mergedTerms[m.id] && at.Copy == q.completeTerm)
+		q.claim.origin.onReported(r.last)
+		q.claim.origin.add(q, r, at.Copy == q.claim.mergedTerms[m.id] && at.Copy == q.frozen.completeTerm)
 		n.queueRelease(m, p) // lets m drop its replica if it is no longer needed
 	}
 	c.hasDuplicates = c.hasDuplicates || at.Status != Nothing && c.elsewhere[i] ||
@@ -309,8 +292,8 @@ func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, own 
 			q.holder = n.nextHop(m, at.Holder)
 		}
 	case Sends:
-		if q.claimRound == c.round {
-			q.promisedBy, q.promisedUntil = m, now+bucket.Instant(promiseRetries*n.Retry)
+		if q.claim.round == c.round {
+			q.claim.expect(now, m, n.Retry)
 		}
 		if q.state != holding {
 			q.holder = m

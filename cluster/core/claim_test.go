@@ -115,10 +115,10 @@ func TestClaimRoundsAreBounded(t *testing.T) {
 	m := &member{id: "b", boot: 1}
 	msg := &Message{Kind: Claim, Round: 1}
 	for p := range maxClaim {
-		n.parts[p].state, n.parts[p].term, n.parts[p].replicaTerm = absent, maxTerm, maxTerm
+		n.parts[p].state, n.parts[p].term, n.parts[p].replica.term = absent, maxTerm, maxTerm
 		n.parts[p].holder = &member{id: ring.Member(strings.Repeat(string(rune('a'+p%20)), ring.MaxMember))}
-		n.parts[p].announced, n.parts[p].maybeLastCopy = version{maxTerm, finalSeq}, true
-		n.parts[p].replicaSeq, n.parts[p].replicaFullSeq = finalSeq, finalSeq
+		n.parts[p].floor.announced, n.parts[p].replica.maybeLastCopy = version{maxTerm, finalSeq}, true
+		n.parts[p].replica.seq, n.parts[p].replica.fullSeq = finalSeq, finalSeq
 		msg.Wanted = append(msg.Wanted, ring.Partition(p))
 	}
 	n.rings.self = noIndex
@@ -191,8 +191,8 @@ func TestRejectedHandoffResumesAtNewTerm(t *testing.T) {
 			t.Errorf("%s gave up %d partitions that no other node has", id, got)
 		}
 		for p := range c.parts {
-			if q := &c.parts[p]; q.state == holding && q.receiverTerm > q.ownTerm {
-				t.Errorf("%s holds partition %d at term %d, and reports term %d to claimers", id, p, q.ownTerm, q.receiverTerm)
+			if q := &c.parts[p]; q.state == holding && q.outgoing.term > q.ownTerm {
+				t.Errorf("%s holds partition %d at term %d, and reports term %d to claimers", id, p, q.ownTerm, q.outgoing.term)
 			}
 		}
 	}

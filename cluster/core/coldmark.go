@@ -5,6 +5,18 @@ import "github.com/noriahq/noria/bucket"
 // A cold start is a failover that lost buckets. When two copies of a partition merge, this file
 // decides whether the result still lacks them. Each loss begins an era, a new range of terms.
 
+// losses has the terms whose buckets a partition lost in cold starts.
+type losses struct {
+	own  Term // lost when this node became the holder, or 0
+	last Term // the highest known, of any holder
+}
+
+func (l *losses) recordOwn(term Term) { l.own, l.last = term, max(l.last, term) }
+
+func (l *losses) clearOwn() { l.own = 0 }
+
+func (l *losses) learn(term Term) { l.last = max(l.last, term) }
+
 // A coldMark records whether a copy of a partition is cold (has lost buckets), and which losses it
 // can repair. Journaling nodes use bucket.Loss instead.
 type coldMark struct {
@@ -25,7 +37,7 @@ func (q *partition) ownColdMark(store *bucket.Store, p int) coldMark {
 	case holding:
 		return q.coldMarkIn(store, p, q.ownTerm, q.ownTerm)
 	default:
-		return q.coldMarkIn(store, p, q.ownTerm, q.completeTerm)
+		return q.coldMarkIn(store, p, q.ownTerm, q.frozen.completeTerm)
 	}
 }
 
@@ -46,9 +58,9 @@ func covering(own, other coldMark) (m coldMark, ok bool) {
 // hasPartOfLaterEra reports whether q has complete frozen buckets and a partial replica from after
 // a cold start. Merged, they would count as incomplete and could not end the cold start.
 func (q *partition) hasPartOfLaterEra() bool {
-	// q.announced is the version that a replica needs to count as full.
-	own := q.ownReplica()
-	return q.completeTerm >= q.ownTerm && !own.isFull(q.announced) && q.replicaTerm.era() > q.ownTerm.era()
+	// q.floor.announced is the version that a replica needs to count as full.
+	own := q.replica.describe()
+	return q.frozen.completeTerm >= q.ownTerm && !own.isFull(q.floor.announced) && q.replica.term.era() > q.ownTerm.era()
 }
 
 // comparesLosses reports whether coldMarks apply. Merging clusters have unrelated terms.

@@ -32,7 +32,7 @@ func TestRecoveredBucketsClearOneLoss(t *testing.T) {
 				a.keepColdReplica(tc, p)
 				a.startOrphan(tc.now, p)
 			}
-			q.claimRound = 999
+			q.claim.round = 999
 			a.receiveParcel(tc.now, b, &Parcel{Partition: ring.Partition(p), Term: term, Round: 999, Chunks: 1, Stale: true})
 			if _, cold := a.Store.Cold(p); cold != twice {
 				t.Errorf("partition %d is cold: %[3]v; lost twice: %[2]v", p, twice, cold)
@@ -44,9 +44,9 @@ func TestRecoveredBucketsClearOneLoss(t *testing.T) {
 // keepColdReplica gives n the full replica of a later holder that also lost buckets.
 func (n *Core) keepColdReplica(tc *testCluster, p int) {
 	q := &n.parts[p]
-	q.replicaTerm, q.replicaSeq, q.replicaFullSeq, q.lastLoss = (q.term.era()+1)<<eraBits, 2, handoffSeq, q.term
+	q.replica.term, q.replica.seq, q.replica.fullSeq, q.losses.last = (q.term.era()+1)<<eraBits, 2, handoffSeq, q.term
 	n.Replicas.SetCold(p, tc.now-bucket.Instant(time.Second), true)
-	n.recordTerm(p, q.replicaTerm)
+	n.recordTerm(p, q.replica.term)
 }
 
 func TestSavedCopyStaysCold(t *testing.T) {
@@ -93,8 +93,8 @@ func TestFormerHolderDoesNotMarkNewerReplicaCold(t *testing.T) {
 	a.onReplicate(tc.now, b,
 		&Message{Kind: Replicate, Round: 1000, Parts: []Parcel{{Partition: ring.Partition(p), Term: next, Round: 999, Chunks: 1}}})
 	a.keepAsReplica(tc.now, p, b, next)
-	if _, cold := a.Replicas.Cold(p); cold || a.parts[p].replicaTerm != next {
-		t.Errorf("the replica has the term %d, want %d; it is cold: %v", a.parts[p].replicaTerm, next, cold)
+	if _, cold := a.Replicas.Cold(p); cold || a.parts[p].replica.term != next {
+		t.Errorf("the replica has the term %d, want %d; it is cold: %v", a.parts[p].replica.term, next, cold)
 	}
 }
 
@@ -121,7 +121,7 @@ func TestOutdatedRatesStartCold(t *testing.T) {
 			next := ring.Member(s.holders()[p : p+1])
 			takeRate(next)
 			s.wait("200ms")
-			s.do("kill", []string{string(next), string(s.cores[next].parts[p].heir.id)})
+			s.do("kill", []string{string(next), string(s.cores[next].parts[p].replication.heir.id)})
 			s.do(repair, []string{"a"})
 			s.wait("6s")
 			if takeRate("a") {

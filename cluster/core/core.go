@@ -110,7 +110,7 @@ func New(c Config) (*Core, error) {
 	n.stall = stallTracker{parts: n.parts, routes: &n.routes}
 	n.recorder = recorder{config: &n.Config, parts: n.parts}
 	n.feed = changeFeed{config: &n.Config, parts: n.parts}
-	n.replicas = replicaStore{config: &n.Config, parts: n.parts, backlog: &n.backlog}
+	n.replicas = replicaStore{config: &n.Config, parts: n.parts, backlog: &n.backlog, isDiscarded: make([]bool, c.Partitions)}
 	n.saved = savedStore{config: &n.Config, parts: n.parts, backlog: &n.backlog}
 	n.roster = quorum.NewTable(quorum.Config{
 		Self: quorum.Peer{ID: c.Self, Boot: c.Boot, Gateway: c.Gateway}, Durable: c.Journal != nil, Save: c.SaveVoters,
@@ -207,7 +207,8 @@ func (n *Core) Learn(p ring.Partition, holder ring.Member, term Term) {
 // Unlearn routes p to its target. It breaks redirect loops after the real holder is gone.
 func (n *Core) Unlearn(p ring.Partition) {
 	if q := &n.parts[p]; q.state == absent {
-		q.holder, q.maybeLastCopy = nil, q.maybeLastCopy || q.replicaTerm > 0 // the holder may be gone
+		q.holder = nil
+		q.replica.onHolderLost() // it may be gone
 		n.routes.publish(int(p))
 	}
 }
@@ -215,7 +216,8 @@ func (n *Core) Unlearn(p ring.Partition) {
 // Lost records that holder has exited. If it was p's presumed holder, p is routed to its target.
 func (n *Core) Lost(p ring.Partition, holder ring.Member) {
 	if q := &n.parts[p]; q.holder.name() == holder {
-		q.holder, q.maybeLastCopy = nil, q.replicaTerm > 0
+		q.holder = nil
+		q.replica.onHolderLost()
 		n.routes.publish(int(p))
 	}
 }

@@ -59,7 +59,7 @@ func FuzzTell(f *testing.F) {
 		for i := range 20 {
 			msg.Boot = 1
 			for j := range msg.Parts { // match the last claim
-				msg.Parts[j].Round = tc.cores["a"].parts[int(msg.Parts[j].Partition)%simPartitions].claimRound
+				msg.Parts[j].Round = tc.cores["a"].parts[int(msg.Parts[j].Partition)%simPartitions].claim.round
 			}
 			r := tc.cores["a"].Tell(tc.now, "b", msg)
 			if _, err := ReadReply(r.Append(nil)); err != nil {
@@ -85,8 +85,8 @@ func (n *Core) checkBounds() error {
 		}
 	}
 	for p := range n.parts {
-		if len(n.parts[p].mergedTerms) > len(n.members) || n.parts[p].incoming != nil && len(n.parts[p].incoming.got) > maxChunks/64+1 {
-			return fmt.Errorf("partition %d: merged from %d, parcels %+v", p, len(n.parts[p].mergedTerms), n.parts[p].incoming)
+		if len(n.parts[p].claim.mergedTerms) > len(n.members) || n.parts[p].incoming != nil && len(n.parts[p].incoming.chunks.got) > maxChunks/64+1 {
+			return fmt.Errorf("partition %d: merged from %d, parcels %+v", p, len(n.parts[p].claim.mergedTerms), n.parts[p].incoming)
 		}
 	}
 	return nil

@@ -25,7 +25,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 	round := c.round
 	c.round = 0
 	for i, p := range c.wanted {
-		if q := &n.parts[p]; !c.unanswered && !c.elsewhere[i] && q.claimRound == round {
+		if q := &n.parts[p]; !c.unanswered && !c.elsewhere[i] && q.claim.round == round {
 			q.othersMayHave = false
 		}
 	}
@@ -38,7 +38,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 	var fetch map[*member][]int
 	for i, p := range c.wanted {
 		q := &n.parts[p]
-		if c.elsewhere[i] || !n.wantsPartition(p) || q.claimRound != round || q.term == 0 && !n.mayBootstrap(now) {
+		if c.elsewhere[i] || !n.wantsPartition(p) || q.claim.round != round || q.term == 0 && !n.mayBootstrap(now) {
 			continue
 		}
 		if n.Journal != nil {
@@ -54,7 +54,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 		}
 		fetch[m] = append(fetch[m], p)
 		// Expect the replica from m, and do not claim p again meanwhile.
-		q.promisedBy, q.promisedUntil = m, now+bucket.Instant(promiseRetries*n.Retry)
+		q.claim.expect(now, m, n.Retry)
 	}
 	for _, m := range n.order {
 		if ps := fetch[m]; len(ps) > 0 {
@@ -67,21 +67,21 @@ func (n *Core) concludeRound(now bucket.Instant) {
 // skipSuperseded excludes copies that a newer local one includes. best is the newest unmerged remote replica.
 func (s *replicaStore) skipSuperseded(p int, best *replica) {
 	q := &s.parts[p]
-	// q.origin collects the copies that the failover can start from.
-	saved := q.savedReplica()
-	if q.savedTerm > 0 && q.saved.isJournaled {
-		q.origin.add(q, saved, true)
+	// q.claim.origin collects the copies that the failover can start from.
+	saved := q.saved.describe()
+	if q.saved.exists() && q.saved.isJournaled {
+		q.claim.origin.add(q, saved, true)
 	}
-	if q.replicaTerm > 0 {
-		q.origin.add(q, q.ownReplica(), true)
+	if q.replica.exists() {
+		q.claim.origin.add(q, q.replica.describe(), true)
 	}
-	if q.origin.supersedes(q, *best) {
+	if q.claim.origin.supersedes(q, *best) {
 		*best = replica{}
 	}
-	if q.replicaTerm > 0 && q.origin.supersedes(q, q.ownReplica()) {
+	if q.replica.exists() && q.claim.origin.supersedes(q, q.replica.describe()) {
 		s.drop(p)
 	}
-	q.saved.isSuperseded = q.savedTerm > 0 && q.origin.supersedes(q, saved)
+	q.saved.setSuperseded(q.claim.origin.supersedes(q, saved))
 }
 
 // mayStartOrphans reports whether this node has a quorum and all missing members are fenced.
@@ -118,28 +118,24 @@ func (n *Core) startOrphans(now bucket.Instant) {
 // Outdated replicas are skipped, and dropped if local.
 func (n *Core) nextReplica(p int, best replica) *member {
 	q := &n.parts[p]
-	// q.announced is the version of the newest full replica that a holder reported.
-	if own := q.ownReplica(); q.replicaTerm > 0 && own.isOld(q.announced) {
+	// q.floor.announced is the version of the newest full replica that a holder reported.
+	if own := q.replica.describe(); q.replica.exists() && own.isOld(q.floor.announced) {
 		n.replicas.drop(p)
 	}
-	if best.at == nil || best.isOld(q.announced) || best.last.term < q.newestTerm() || q.hasAllOf(best.last.term) {
+	if best.at == nil || best.isOld(q.floor.announced) || best.last.term < q.newestTerm() || q.hasAllOf(best.last.term) {
 		return nil
 	}
-	if q.hasBetterSaved(best) {
+	if q.saved.includes(best) {
 		return nil
 	}
-	q.isInexact = q.isInexact || best.fullSeq == unknownSeq // without a sequence number, it may lack changes
-	q.partialFrom = nil
-	if !best.isFull(q.announced) {
-		q.partialFrom = best.at
-	}
+	q.claim.onFetch(best, q.floor.announced)
 	return best.at
 }
 
 // hasAllOf reports whether this node has a holder's final state at term or later. Merging a replica
 // of that term could only undo resets and refunds.
 func (q *partition) hasAllOf(term Term) bool {
-	return q.state != absent && q.heldTerm >= term
+	return q.state != absent && q.frozen.heldTerm >= term
 }
 
 // mayBootstrap reports whether this node may start never-held partitions.
@@ -154,7 +150,7 @@ func (n *Core) AllHeld() bool {
 		return n.allHeld
 	}
 	for p := range n.parts {
-		if q := &n.parts[p]; q.term == 0 && q.announced.term == 0 {
+		if q := &n.parts[p]; q.term == 0 && q.floor.announced.term == 0 {
 			return false
 		}
 	}
@@ -172,9 +168,9 @@ func (n *Core) HearAllHeld() {
 // newestTerm returns the highest term of the local buckets and replica, or 0.
 func (q *partition) newestTerm() Term {
 	if q.state != absent {
-		return max(q.replicaTerm, q.ownTerm)
+		return max(q.replica.term, q.ownTerm)
 	}
-	return q.replicaTerm
+	return q.replica.term
 }
 
 // startOrphan makes this node the holder of p, using its local copies. If they may lack spend, it
@@ -183,7 +179,7 @@ func (q *partition) newestTerm() Term {
 func (n *Core) startOrphan(now bucket.Instant, p int) {
 	q := &n.parts[p]
 	isCurrent := q.reachesWatermark()
-	n.recordTerm(p, q.watermark.term)
+	n.recordTerm(p, q.floor.watermark.term)
 	if isCurrent && q.hasAbortedImport() { // leftovers of an unfinished handoff
 		n.Store.Drop(p)
 	}
@@ -197,18 +193,18 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 	}
 	localTerm = n.adoptSaved(now, p, localTerm)
 	isCurrent = isCurrent && !q.lacksHandoff()
-	complete := isCurrent && q.completeTerm > 0 && q.completeTerm >= q.announced.term
-	if complete && q.savedTerm == localTerm && q.saved.isJournaled { // a released replica
+	complete := isCurrent && q.frozen.completeTerm > 0 && q.frozen.completeTerm >= q.floor.announced.term
+	if complete && q.saved.term == localTerm && q.saved.isJournaled { // a released replica
 		n.saved.drop(p)
 	}
-	q.lostTerm = 0
+	q.losses.clearOwn()
 	// how is Promoted (from a complete copy), Founded (never held before) or Cold.
 	how, since, cold := Promoted, now, false
 	isPartial := false
 	switch wasHeld := q.term > 0 || n.allHeld; {
 	case UpgradeOf(n).isPartial(q, wasHeld): // from pre-journal snapshots, of which one is missing
 		how, isPartial = Founded, true
-	case q.savedTerm > 0 && (complete || !wasHeld):
+	case q.saved.exists() && (complete || !wasHeld):
 		if !replica && !q.saved.isJournaled {
 			since, cold = n.Saved.Cold(p)
 		}
@@ -218,14 +214,14 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 		how = Cold
 		n.markLost(now, p)
 	}
-	isExact := replica || complete && n.Journal != nil && !q.isInexact && !q.mayBeBehind(n.voters.Seen() < n.Size())
+	isExact := replica || complete && n.Journal != nil && !q.claim.isInexact && !q.mayBeBehind(n.voters.Seen() < n.Size())
 	_, isUnknown := n.Store.Unknown(p) // the lost copy may be only on the last holder's disk
 	isBranch := n.Journal != nil && (isUnknown || n.isMinority(now) || how != Promoted || complete && !isExact)
 	term := n.orphanTerm(now, q, how, isExact && !isBranch && !n.lacksEra(p, localTerm))
 	if isBranch {
 		n.beginBranch(now, p, term)
 	}
-	if complete && term.era() != q.completeTerm.era() {
+	if complete && term.era() != q.frozen.completeTerm.era() {
 		addAncestor(now, n.Store, p, q.base()) // so that included copies are not merged again
 	}
 	if isBranch && how == Founded {
@@ -250,7 +246,7 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 
 // orphanTerm returns q's starting term. isExact means it starts from a replica or a current journaled copy.
 func (n *Core) orphanTerm(now bucket.Instant, q *partition, how How, isExact bool) Term {
-	switch term := max(q.term, q.savedTerm); {
+	switch term := max(q.term, q.saved.term); {
 	case how == Cold && n.Epoch.IsZero(): // outrank any later term that a partitioned node may know
 		return max(min((term.era()+1)<<eraBits, maxTerm), term.next())
 	case how == Cold, !isExact:
@@ -262,7 +258,7 @@ func (n *Core) orphanTerm(now bucket.Instant, q *partition, how How, isExact boo
 
 // closePartition keeps p unserved until Open: see Takeovers.
 func (n *Core) closePartition(p int, term Term) {
-	n.parts[p].isClosed = true
+	n.parts[p].closure = afterFailover
 	n.takeovers = append(n.takeovers, Takeover{ring.Partition(p), term})
 	n.routes.publish(p)
 }
@@ -287,10 +283,10 @@ func (n *Core) Open(all []Takeover) {
 	for _, t := range all {
 		switch q := &n.parts[t.Partition]; {
 		case q.term != t.Term:
-		case q.isClosed:
-			q.isClosed = false
+		case q.closure == afterFailover:
+			q.closure = notClosed
 			n.routes.publish(int(t.Partition))
-		case q.isUnreconciled && n.IsDoubtReported(): // paused after a stall, for the same charges
+		case q.closure == afterStall && n.IsDoubtReported():
 			n.stall.end()
 		}
 	}

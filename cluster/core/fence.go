@@ -165,7 +165,7 @@ func (n *Core) stopDeciding(now bucket.Instant) {
 		case sending: // the handoff must not transfer ownership
 			n.makeStale(p)
 		case absent, stale:
-			q.abandonNotice() // fails requests that wait for a quorum to learn of a handoff
+			q.receipt.abandon()
 		}
 	}
 }

@@ -51,7 +51,7 @@ func (n *Core) sendFetch(now bucket.Instant, m *member, round uint64, orphans []
 func (n *Core) onFetch(m *member, msg *Message) {
 	for _, part := range msg.Wanted {
 		p := int(part)
-		if (n.parts[p].replicaTerm > 0 || n.parts[p].savedTerm > 0) && n.rings.targetOf(p) == m {
+		if (n.parts[p].replica.exists() || n.parts[p].saved.exists()) && n.rings.targetOf(p) == m {
 			m.fetches.add(p, msg.Round)
 		}
 	}
@@ -81,15 +81,15 @@ func (n *Core) exportFetched(now bucket.Instant, p int, round uint64) (parcels [
 	first := handoffParcel(ring.Partition(p), round, true)
 	switch {
 	case q.state != absent:
-	case q.replicaTerm > 0:
-		first.Term, first.LostTerm = q.replicaTerm, q.coldStartIn(n.Replicas, p, q.replicaTerm).lost
+	case q.replica.exists():
+		first.Term, first.LostTerm = q.replica.term, q.coldStartIn(n.Replicas, p, q.replica.term).lost
 		parcels = n.exportParcels(now, p, n.Replicas, first)
 		parcels[0].markCold(now, n.Replicas)
-		if q.replicaFullSeq == finalSeq { // a holder's final state, so no replica is newer
+		if q.replica.fullSeq == finalSeq { // a holder's final state, so no replica is newer
 			parcels = markLastOfHolder(parcels, first)
 		}
-	case q.savedTerm > 0:
-		first.Term, first.FromDisk = q.savedTerm, true
+	case q.saved.exists():
+		first.Term, first.FromDisk = q.saved.term, true
 		parcels = n.exportParcels(now, p, n.Saved, first)
 		parcels[0].markCold(now, n.Saved)
 	}

@@ -20,30 +20,43 @@ type handoffNotice struct {
 	term         Term // of the receiver
 }
 
-func newHandoffNotice(receiver *member, term Term) *handoffNotice {
-	// handoffSeq numbers the receiver's first full replica: the copy that the sender retains.
-	return &handoffNotice{announcement{keeper: receiver, watermark: handoffSeq}, term}
+// A handoffReceipt lets sync changes be confirmed after their partition has left. It lasts until
+// this node holds the partition again.
+type handoffReceipt struct {
+	isValid bool           // the partition was served until an acknowledged handoff
+	notice  *handoffNotice // nil without a journal
 }
 
-// handoffKeeper is SyncChange.Keeper after a handoff.
-func (q *partition) handoffKeeper() (keeper ring.Member, ok bool) {
-	if h := q.notice; h != nil && !h.hasQuorum {
-		return h.keeper.id, q.wasHandedOver && !h.keeper.gone
+func (r *handoffReceipt) reset() { *r = handoffReceipt{} }
+
+func (r *handoffReceipt) issue(o *outgoingHandoff, hasJournal bool) {
+	*r = handoffReceipt{isValid: true}
+	if hasJournal {
+		r.notice = &handoffNotice{announcement{keeper: o.receiver, watermark: handoffSeq}, o.term}
 	}
-	return "", q.wasHandedOver
 }
 
-// abandonNotice fails the changes waiting for q's notice.
-func (q *partition) abandonNotice() {
-	if q.notice != nil && !q.notice.hasQuorum {
-		q.notice, q.wasHandedOver = nil, false
+func (r *handoffReceipt) awaitsQuorum() bool { return r.notice != nil && !r.notice.hasQuorum }
+
+// keeper is SyncChange.Keeper after a handoff.
+func (r *handoffReceipt) keeper() (keeper ring.Member, ok bool) {
+	if r.awaitsQuorum() {
+		return r.notice.keeper.id, !r.notice.keeper.gone
+	}
+	return "", r.isValid
+}
+
+// abandon fails the changes that wait for a quorum to learn of the handoff.
+func (r *handoffReceipt) abandon() {
+	if r.awaitsQuorum() {
+		r.reset()
 	}
 }
 
 // lacksHandoff reports whether q has a handoff's watermark but no full copy from after it. A
 // partial copy may reach the watermark without the handoff's changes.
 func (q *partition) lacksHandoff() bool {
-	return q.watermark.seq == handoffSeq && q.completeTerm < q.watermark.term
+	return q.floor.watermark.seq == handoffSeq && q.frozen.completeTerm < q.floor.watermark.term
 }
 
 // An awaitedNotice is a linked list of the notices that a Batch waits for.
@@ -61,7 +74,7 @@ func (w *awaitedNotice) await(n *Core, now bucket.Instant, r *Reply) {
 		if h.hasQuorum || !r.Confirms(w.partition) {
 			continue
 		}
-		if n.parts[w.partition].notice == h && !h.keeper.gone && n.IsDeciding(now) {
+		if n.parts[w.partition].receipt.notice == h && !h.keeper.gone && n.IsDeciding(now) {
 			if h.checkQuorum(n, "") {
 				continue
 			}

@@ -29,7 +29,7 @@ func newHandoffCluster(t *testing.T) *handoffCluster {
 	tc := &handoffCluster{diskCluster: newDiskCluster(t, noBug), change: SyncChange{Key: "k"}}
 	tc.sender = tc.holder()
 	ids := sortedKeys(tc.cores)
-	to := ids[slices.IndexFunc(ids, func(id ring.Member) bool { return id != tc.sender.Self && id != tc.sender.parts[0].heir.id })]
+	to := ids[slices.IndexFunc(ids, func(id ring.Member) bool { return id != tc.sender.Self && id != tc.sender.parts[0].replication.heir.id })]
 	tc.pair = []ring.Member{tc.sender.Self, to}
 	tc.others = slices.DeleteFunc(ids, func(id ring.Member) bool { return slices.Contains(tc.pair, id) })
 	tc.split(tc.others, tc.pair)
@@ -38,7 +38,7 @@ func newHandoffCluster(t *testing.T) *handoffCluster {
 		tc.cores[id].View(tc.now, View{Members: tc.views[id], Table: tc.tables.table([]ring.Member{to}), Heirs: tc.cores[id].rings.heirs})
 	}
 	tc.advance(100 * time.Millisecond)
-	if !tc.sender.parts[0].wasHandedOver {
+	if !tc.sender.parts[0].receipt.isValid {
 		t.Fatal("the partition was not handed off")
 	}
 	return tc

@@ -15,19 +15,19 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (reje
 		pl := &msg.Parts[i]
 		p := int(pl.Partition)
 		q := &n.parts[p]
-		if last := max(q.term, q.releasedTerm); last > pl.Term {
+		if last := max(q.term, q.floor.released.term); last > pl.Term {
 			rejected = append(rejected, Place{Partition: pl.Partition, Term: last, Holder: q.holder.name()})
 			continue
 		}
-		if q.replicaTerm == 0 && pl.Term == q.releasedTerm && msg.Round < q.releasedSeq {
+		if !q.replica.exists() && pl.Term == q.floor.released.term && msg.Round < q.floor.released.seq {
 			continue // sent before the replica was released
 		}
 		// Changes (no Chunks) from the receiver of a pending handoff prove that it took ownership.
-		if pl.Chunks == 0 && q.state == sending && !q.sentStale && q.receiver == from && pl.Term == q.receiverTerm && n.IsDeciding(now) {
+		if pl.Chunks == 0 && q.state == sending && !q.outgoing.isStale && q.outgoing.receiver == from && pl.Term == q.outgoing.term && n.IsDeciding(now) {
 			n.completeHandoff(now, p, pl.Term) // the new holder's changes outran its reply
 		}
 		n.onOtherHolder(now, from, pl)
-		if pl.Supersedes && q.replicaTerm > 0 && pl.version().compare(version{q.replicaTerm, q.replicaSeq}) > 0 {
+		if pl.Supersedes && q.replica.exists() && pl.version().compare(q.replica.version()) > 0 {
 			n.replicas.drop(p) // merging the older replica would undo resets and refunds
 		}
 		n.recordTerm(p, pl.Term)
@@ -35,30 +35,22 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (reje
 			q.holder = from
 			n.routes.publish(p)
 		}
-		isFirst := q.replicaTerm == 0 // the disk may have a dropped replica with a divergent history
-		// msg.Round is the holder's sequence number.
-		ordered := pl.Term >= q.replicaTerm && (pl.Term > q.replicaTerm || msg.Round > q.replicaSeq)
-		if ordered {
-			if pl.Term > q.replicaTerm {
-				q.replicaFullSeq, q.replicaIncoming = 0, nil
-			}
-			q.replicaTerm, q.replicaSeq, q.replicaFrom, q.maybeLastCopy = pl.Term, msg.Round, from, false
-		} else {
+		isFirst := !q.replica.exists() // the disk may have a dropped replica with a divergent history
+		ordered := q.replica.advance(from, version{pl.Term, msg.Round})
+		if !ordered {
 			// A delayed message must not undo later refunds and resets.
 			pl = n.replicas.replaced.withoutReplaced(pl, msg.Round)
 		}
-		whole := q.replicaFullSeq
-		if pl.Term == q.replicaTerm {
-			q.recordFullChunk(pl, from)
-		}
+		whole := q.replica.fullSeq
+		q.replica.recordFullChunk(pl)
 		if !n.replicas.apply(now, p, pl, msg.Round, ordered) {
 			rejected = append(rejected, Place{Partition: pl.Partition})
 		} else if ordered {
 			n.replicas.replaced.record(pl, msg.Round)
 		}
 		switch {
-		case n.Journal == nil || q.hasOtherSaved(q.replicaTerm): // or the disk must keep an unmerged copy
-		case q.replicaFullSeq != whole, isFirst:
+		case n.Journal == nil || q.saved.mayExceed(q.replica.term): // or the disk must keep an unmerged copy
+		case q.replica.fullSeq != whole, isFirst:
 			n.recordCopy(now, p)
 		// Awaited means that a request waits for this message to be journaled.
 		case len(msg.Parts[i].Changes) > 0, msg.Awaited: // a watermark may refer to an empty message
@@ -75,9 +67,9 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (reje
 // target wins ties.
 func (n *Core) onOtherHolder(now bucket.Instant, m *member, pl *Parcel) {
 	p := int(pl.Partition)
-	if q := &n.parts[p]; q.state == holding && (pl.Term > q.term || pl.Term == q.term && n.rings.targetOf(p) == m && q.receiver != m) {
+	if q := &n.parts[p]; q.state == holding && (pl.Term > q.term || pl.Term == q.term && n.rings.targetOf(p) == m && q.outgoing.receiver != m) {
 		n.stopHolding(p, stale) // keeps the buckets, frozen
-		q.onDeposed(n.IsDeciding(now))
+		q.frozen.onDeposed(n.IsDeciding(now))
 		n.stats.countMove(GivenUp, m.id)
 		q.holder = m
 		n.routes.publish(p)

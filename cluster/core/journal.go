@@ -86,22 +86,22 @@ func (n *Core) exportCopy(now bucket.Instant, p int) (parcels []Parcel, isJourna
 	store, r, isJournaled := n.Store, replica{last: version{term: q.ownTerm}}, true
 	switch {
 	case q.state == holding:
-		r.last.seq, r.fullSeq = q.changeSeq, finalSeq
-	case q.hasOtherSaved(q.newestTerm()):
-		store, r, isJournaled = n.Saved, replica{last: version{q.savedTerm, q.saved.seq}, fullSeq: q.saved.fullSeq}, q.saved.isJournaled
-	case q.isSentAsReplica() && (q.replicaTerm < q.receiverTerm || q.replicaTerm == q.receiverTerm && q.replicaFullSeq == 0):
-		r = replica{last: version{q.receiverTerm, handoffSeq}, fullSeq: handoffSeq}
-	case q.state != absent && q.ownTerm >= q.replicaTerm:
-		if q.heirHadAll && q.heldTerm == q.ownTerm { // every change was sent to the heir
-			r.last.seq = q.changeSeq
-		} else if q.heldTerm >= q.ownTerm {
+		r.last.seq, r.fullSeq = q.replication.changeSeq, finalSeq
+	case q.saved.mayExceed(q.newestTerm()):
+		store, r, isJournaled = n.Saved, replica{last: version{q.saved.term, q.saved.seq}, fullSeq: q.saved.fullSeq}, q.saved.isJournaled
+	case q.isSentAsReplica() && (q.replica.term < q.outgoing.term || q.replica.term == q.outgoing.term && q.replica.fullSeq == 0):
+		r = replica{last: version{q.outgoing.term, handoffSeq}, fullSeq: handoffSeq}
+	case q.state != absent && q.ownTerm >= q.replica.term:
+		if q.frozen.heirHadAll && q.frozen.heldTerm == q.ownTerm { // every change was sent to the heir
+			r.last.seq = q.replication.changeSeq
+		} else if q.frozen.heldTerm >= q.ownTerm {
 			r.last.seq = finalSeq
 		}
-		if q.completeTerm >= q.ownTerm {
+		if q.frozen.completeTerm >= q.ownTerm {
 			r.fullSeq = finalSeq
 		}
-	case q.replicaTerm > 0:
-		store, r = n.Replicas, q.ownReplica()
+	case q.replica.exists():
+		store, r = n.Replicas, q.replica.describe()
 	default:
 		return nil, false
 	}
@@ -115,22 +115,16 @@ func (n *Core) exportCopy(now bucket.Instant, p int) (parcels []Parcel, isJourna
 // isSentAsReplica reports whether q was sent to the next holder, which announces this copy as its
 // first replica. It must be durable at the new term before that.
 func (q *partition) isSentAsReplica() bool {
-	return (q.state == sending || q.state == stale) && !q.sentStale && q.heldTerm == q.ownTerm && q.receiverTerm > q.ownTerm
-}
-
-// hasOtherSaved reports whether q has saved buckets that a copy at term may lack. They stay on disk
-// until merged.
-func (q *partition) hasOtherSaved(term Term) bool {
-	return q.savedTerm > 0 && (q.savedTerm > term || q.savedTerm.era() != term.era())
+	return (q.state == sending || q.state == stale) && !q.outgoing.isStale && q.frozen.heldTerm == q.ownTerm && q.outgoing.term > q.ownTerm
 }
 
 // recordCopy journals a new or merged copy of p.
 func (n *Core) recordCopy(now bucket.Instant, p int) {
 	q := &n.parts[p]
-	q.lineage = nil // invalidates the cached spend history
+	q.replication.invalidateLineage()
 	if q.state == holding {
 		n.Store.DropAssumed(now, p) // usage presumed for lost buckets that have since returned
-		q.changeSeq = n.seq
+		q.replication.advanceTo(n.seq)
 	}
 	if n.Journal == nil {
 		return
@@ -150,11 +144,11 @@ func (r *recorder) recordChanges(all []bucket.Change, first, last uint64) {
 	for some := range chunkBy(all, func(a, b bucket.Change) bool { return a.Partition == b.Partition }) {
 		p := some[0].Partition
 		q := &r.parts[p]
-		if q.changeSeq < first { // no message had the changes
-			q.changeSeq = max(last, q.changeSeq)
+		if q.replication.changeSeq < first { // no message had the changes
+			q.replication.advanceTo(last)
 		}
 		for changes := range chunkBySize(some, maxParcelEntries, changeSize) {
-			pl := versionedParcel(ring.Partition(p), version{q.ownTerm, q.changeSeq})
+			pl := versionedParcel(ring.Partition(p), version{q.ownTerm, q.replication.changeSeq})
 			pl.Changes = changes
 			parcels = append(parcels, pl)
 		}
@@ -165,7 +159,7 @@ func (r *recorder) recordChanges(all []bucket.Change, first, last uint64) {
 // replicaRecord returns the record for changes passed to replicaStore.apply.
 func (q *partition) replicaRecord(pl *Parcel, ordered bool) Parcel {
 	r := *pl
-	r.setVersion(version{q.replicaTerm, q.replicaSeq})
+	r.setVersion(q.replica.version())
 	if !ordered {
 		r.Changes = slices.Clone(r.Changes)
 		for i := range r.Changes {
@@ -186,11 +180,11 @@ func (n *Core) RecordFleet() {
 	n.Journal(&Message{Kind: Beat, SavesVoters: true, Fleet: n.recorder.clusterID, Missed: n.recorder.holders})
 	var announced []Parcel
 	for p := range n.parts {
-		if v := cmp.Or(n.parts[p].announced, n.restart.announced[p]); v.term > 0 {
+		if v := cmp.Or(n.parts[p].floor.announced, n.restart.announced[p]); v.term > 0 {
 			announced = append(announced, versionedParcel(ring.Partition(p), v))
 		}
-		if q := &n.parts[p]; q.watermark.compare(cmp.Or(q.announced, n.restart.announced[p])) > 0 {
-			announced = append(announced, watermarkParcel(ring.Partition(p), q.watermark))
+		if q := &n.parts[p]; q.floor.watermark.compare(cmp.Or(q.floor.announced, n.restart.announced[p])) > 0 {
+			announced = append(announced, watermarkParcel(ring.Partition(p), q.floor.watermark))
 		}
 	}
 	for some := range slices.Chunk(announced, maxReleases) {

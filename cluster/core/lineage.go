@@ -71,23 +71,12 @@ func chunkStates(now bucket.Instant, p int, of *bucket.Store, sizes transferSize
 
 // chunkChanges yields the Changes and States of parcels for the heir.
 func (q *partition) chunkChanges(now bucket.Instant, of *bucket.Store, all []bucket.Change) iter.Seq2[[]bucket.Change, []bucket.State] {
-	return chunkWithLineage(now, q.unreplicatedLineage(of, all[0].Partition), all, maxParcelEntries, changeSize,
+	return chunkWithLineage(now, q.replication.unreplicatedLineage(of, all[0].Partition), all, maxParcelEntries, changeSize,
 		func(c *bucket.Change) *bucket.State { return &c.State })
 }
 
-// unreplicatedLineage returns nil if there is no lineage or the heir has it.
-func (q *partition) unreplicatedLineage(of *bucket.Store, p int) *bucket.Lineage {
-	if q.heir != nil { // set only once the heir has a full replica
-		return nil
-	}
-	if q.lineage == nil {
-		q.lineage = of.Lineage(p)
-	}
-	return q.lineage
-}
-
 func (q *partition) attachLineage(now bucket.Instant, of *bucket.Store, pl *Parcel) {
-	l := q.unreplicatedLineage(of, int(pl.Partition))
+	l := q.replication.unreplicatedLineage(of, int(pl.Partition))
 	if l == nil {
 		return
 	}
@@ -104,8 +93,8 @@ func (s *replicaStore) lacksLineage(msg *Message) bool {
 	return msg.Kind == Replicate && slices.ContainsFunc(msg.Parts, func(pl Parcel) bool {
 		q := &s.parts[pl.Partition]
 		// onReplicate handles these
-		isLate := pl.Term < q.term || (version{pl.Term, msg.Round}).compare(version{q.releasedTerm, q.releasedSeq}) < 0
+		isLate := pl.Term < q.term || (version{pl.Term, msg.Round}).compare(q.floor.released) < 0
 		// Changes have no Chunks, and carry their lineage in States.
-		return pl.Chunks == 0 && len(pl.States) == 0 && q.state == absent && q.replicaFullSeq == 0 && !isLate
+		return pl.Chunks == 0 && len(pl.States) == 0 && q.state == absent && q.replica.fullSeq == 0 && !isLate
 	})
 }

@@ -139,7 +139,7 @@ func (r partialReplica) play(t *testing.T, bug string) error {
 	tc := newDiskCluster(t, bug)
 	for round := range int64(2) {
 		tc.spend(400, false)
-		holder, heir := tc.holder().Self, tc.holder().parts[0].heir.id
+		holder, heir := tc.holder().Self, tc.holder().parts[0].replication.heir.id
 		tc.drop = r.filter
 		tc.crash(heir)
 		tc.spend(r.cost, r.isSync)
@@ -185,7 +185,7 @@ func reproHiddenHeir(t *testing.T, bug string) (shows bool) {
 	tc := newDiskCluster(t, bug)
 	tc.spend(400, false)
 	c := tc.holder()
-	others := slices.DeleteFunc(sortedKeys(tc.cores), func(id ring.Member) bool { return id == c.Self || id == c.parts[0].heir.id })
+	others := slices.DeleteFunc(sortedKeys(tc.cores), func(id ring.Member) bool { return id == c.Self || id == c.parts[0].replication.heir.id })
 	tc.views[c.Self] = []Member{{ID: c.Self, Boot: 1}, {ID: others[0], Boot: 1}, {ID: others[1], Boot: 1}}
 	tc.updateView(c.Self)
 	tc.split(nil, []ring.Member{c.Self, c.rings.heirOf(0).id})
@@ -203,7 +203,7 @@ func reproHiddenHeir(t *testing.T, bug string) (shows bool) {
 func (tc *diskCluster) loseHeir() (holder, heir, next ring.Member) {
 	tc.t.Helper()
 	tc.spend(400, false)
-	holder, heir = tc.holder().Self, tc.holder().parts[0].heir.id
+	holder, heir = tc.holder().Self, tc.holder().parts[0].replication.heir.id
 	tc.drop = partialReplica{parcel: -1}.filter
 	tc.crash(heir)
 	tc.spend(1, true)
@@ -230,7 +230,7 @@ func TestRecoveredSpendSurvivesCrash(t *testing.T) {
 	testtier.Slow(t)
 	tc := newDiskCluster(t, noBug)
 	tc.spend(400, false)
-	holder, heir := tc.holder().Self, tc.holder().parts[0].heir.id
+	holder, heir := tc.holder().Self, tc.holder().parts[0].replication.heir.id
 	tc.crash(holder, heir)
 	tc.spend(20, false)
 	tc.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind == Replicate }

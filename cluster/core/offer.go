@@ -30,13 +30,13 @@ func (n *Core) offerSaved(now bucket.Instant) {
 	for p := range n.parts {
 		q := &n.parts[p]
 		switch {
-		case q.savedTerm == 0 || q.savedFor != nil: // nothing saved, or already offered
+		case !q.saved.exists() || q.saved.offeredTo != nil: // nothing saved, or already offered
 		case q.state == holding:
 			n.mergeHeld(now, p)
 		case q.state == absent && !n.rings.isTarget(p):
 			m, _ := n.routes.holderOf(p)
 			if m != nil && !m.gone && now >= m.offerAt {
-				q.savedFor, q.transferSeq = m, 0
+				q.saved.offerTo(m)
 				m.offers = append(m.offers, p)
 			}
 		}
@@ -53,8 +53,8 @@ func (n *Core) sendOffers(now bucket.Instant, m *member) {
 		m.offers = m.offers[len(next):]
 		msg := &Message{Kind: Merge}
 		for _, p := range next {
-			if q := &n.parts[p]; q.savedTerm > 0 && q.savedFor == m {
-				offer := versionedParcel(ring.Partition(p), version{q.savedTerm, q.saved.seq})
+			if q := &n.parts[p]; q.saved.exists() && q.saved.offeredTo == m {
+				offer := versionedParcel(ring.Partition(p), version{q.saved.term, q.saved.seq})
 				offer.Stale = q.saved.isJournaled && q.saved.fullSeq != finalSeq // a replica
 				msg.Parts = append(msg.Parts, offer)
 			}
@@ -73,22 +73,22 @@ func (n *Core) sendSaved(now bucket.Instant, m *member) {
 	k.pacer = &n.pacers.normal
 	drainQueue(m, &m.saved, k, func(p int) {
 		q := &n.parts[p]
-		if q.savedTerm == 0 || q.savedFor != m {
+		if !q.saved.exists() || q.saved.offeredTo != m {
 			return
 		}
 		n.seq++
-		header := versionedParcel(ring.Partition(p), version{q.savedTerm, n.seq})
+		header := versionedParcel(ring.Partition(p), version{q.saved.term, n.seq})
 		parcels := n.exportParcels(now, p, n.Saved, header)
 		parcels[0].markCold(now, n.Saved)
 		// Whole numbers the last full replica that the copy includes. The holder uses it to decide
 		// whether the copy restores lost buckets, whose spend is marked unknown until then.
 		if !parcels[0].Cold {
-			parcels[0].Whole, parcels[0].Incomplete = q.savedFullSeq(), q.savedFullSeq() == 0 // see receiveSavedParcel
+			parcels[0].Whole, parcels[0].Incomplete = q.saved.fullVersion().seq, q.saved.fullVersion().seq == 0 // see receiveSavedParcel
 		} else if _, isUnknown := n.Saved.Unknown(p); isUnknown {
-			header.Whole = q.savedFullSeq()
+			header.Whole = q.saved.fullVersion().seq
 			parcels = appendParcel(parcels, header)
 		}
-		q.transferSeq, q.savedLeft = n.seq, int32(len(parcels))
+		q.saved.onSent(n.seq, len(parcels))
 		k.add(parcels...)
 	})
 }
@@ -128,16 +128,26 @@ type returningKey struct {
 	partition int
 }
 
-// returningCopies reassembles other nodes' saved buckets from their chunks (parcels).
-type returningCopies map[returningKey]*chunks
+// A returningCopy is another node's saved copy while its parcels arrive.
+type returningCopy struct {
+	chunks
+	contents
+	reservations reservationBuffer
+
+	began   bucket.Instant // arrival of the first parcel
+	cold    bool
+	fullSeq uint64 // of the last full replica that it includes
+}
+
+type returningCopies map[returningKey]*returningCopy
 
 // add returns pl's copy, or nil if pl is late or a duplicate. It removes complete copies from r.
-func (r returningCopies) add(now bucket.Instant, from *member, pl *Parcel) *chunks {
+func (r returningCopies) add(now bucket.Instant, from *member, pl *Parcel) *returningCopy {
 	key := returningKey{Run{ID: from.id, Boot: from.boot}, int(pl.Partition)}
 	c := r[key]
 	if c == nil || c.round < pl.seq() {
-		c = newChunks(pl, from.id)
-		r[key], c.began = c, now
+		c = &returningCopy{chunks: newChunks(pl), began: now}
+		r[key] = c
 	}
 	if c.round != pl.seq() || c.count != pl.Chunks || !c.add(pl.Chunk) {
 		return nil
@@ -156,7 +166,7 @@ func (r returningCopies) add(now bucket.Instant, from *member, pl *Parcel) *chun
 }
 
 func (r returningCopies) expire(now bucket.Instant) {
-	maps.DeleteFunc(r, func(_ returningKey, c *chunks) bool { return now.Sub(c.began) > reassemblyTimeout })
+	maps.DeleteFunc(r, func(_ returningKey, c *returningCopy) bool { return now.Sub(c.began) > reassemblyTimeout })
 }
 
 // receiveSavedParcel buffers pl, and merges the copy once complete. A first parcel that is not Cold
@@ -201,18 +211,17 @@ func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Repl
 			seq = 0
 		}
 		switch {
-		case q.savedTerm == 0 || q.savedFor != m || q.transferSeq != seq:
+		case !q.saved.exists() || q.saved.offeredTo != m || q.saved.transferSeq != seq:
 		case taken[pl.Partition] && pl.Chunks == 0:
 			n.endOffer(now, p)
 		case taken[pl.Partition]:
-			q.savedLeft--
-			if q.savedLeft == 0 {
+			if q.saved.onAcked() {
 				n.endOffer(now, p)
 			}
 		case wanted[pl.Partition]:
 			m.saved = append(m.saved, p)
 		default: // m is not the holder, at least yet
-			q.savedFor = nil
+			q.saved.offerTo(nil)
 			m.offerAt = max(m.offerAt, now+bucket.Instant(offerRetries*n.Retry))
 			if at := redirects[pl.Partition]; at.Holder != "" {
 				n.Learn(pl.Partition, at.Holder, at.Term)
@@ -224,9 +233,9 @@ func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Repl
 // endOffer drops saved buckets that the holder has. Any local replica replaces them on disk.
 func (n *Core) endOffer(now bucket.Instant, p int) {
 	q := &n.parts[p]
-	wasKept := q.hasOtherSaved(q.newestTerm())
+	wasKept := q.saved.mayExceed(q.newestTerm())
 	if wasKept && n.Journal != nil { // after a restart, terms alone would not show this
-		n.recorder.record(Parcel{Partition: ring.Partition(p), Term: q.savedTerm, Stale: true})
+		n.recorder.record(Parcel{Partition: ring.Partition(p), Term: q.saved.term, Stale: true})
 	}
 	n.saved.drop(p)
 	if wasKept {

@@ -122,7 +122,7 @@ func dropAllButPenalized(now bucket.Instant, p int, of *bucket.Store) (touched i
 
 // predatesLoss reports whether p started cold and v is older than the lost copy.
 func predatesLoss(n *Core, now bucket.Instant, p int, v version) bool {
-	lost := version{term: n.parts[p].lostTerm}
+	lost := version{term: n.parts[p].losses.own}
 	if loss, isUnknown := n.Store.Unknown(p); isUnknown && loss.Term < maxTerm { // see Upgrade
 		lost = version{Term(loss.Term), loss.Round}
 	}
@@ -136,8 +136,8 @@ type coldStart struct {
 }
 
 func (q *partition) coldStartIn(store *bucket.Store, p int, term Term) coldStart {
-	if since, isCold := store.Cold(p); isCold && q.lastLoss < term {
-		return coldStart{q.lastLoss, since}
+	if since, isCold := store.Cold(p); isCold && q.losses.last < term {
+		return coldStart{q.losses.last, since}
 	}
 	return coldStart{}
 }
@@ -149,8 +149,8 @@ func (c coldStart) outdates(term Term, decidedUntil bucket.Instant) bool {
 }
 
 func (q *partition) isOutdatedBy(c coldStart) bool {
-	hasBuckets := q.state != absent || q.completeTerm > 0 // the latter during keepAsReplica
-	return hasBuckets && q.state != holding && c.outdates(q.ownTerm, q.decidedUntil)
+	hasBuckets := q.state != absent || q.frozen.completeTerm > 0 // the latter during keepAsReplica
+	return hasBuckets && q.state != holding && c.outdates(q.ownTerm, q.frozen.decidedUntil)
 }
 
 // sentTerm returns the term of the buckets in a handoff.
@@ -169,7 +169,7 @@ func (p *Parcel) decidedUntil(now bucket.Instant) bucket.Instant {
 // isSupersededBy reports whether q is a fenced holder's copy whose confirmed changes a full copy at
 // term includes.
 func (q *partition) isSupersededBy(term Term) bool {
-	return q.wasFenced && q.state != holding && isOutdated(q.ownTerm, term)
+	return q.frozen.wasFenced && q.state != holding && isOutdated(q.ownTerm, term)
 }
 
 // A handoffFilter selects what to drop when merging a handoff with local buckets.
@@ -194,26 +194,10 @@ func filterFor(n *Core, now bucket.Instant, pl *Parcel) handoffFilter {
 		return dropsOwnExempting
 	case pl.Stale && q.state == holding && predatesLoss(n, now, p, version{sent, unknownSeq}):
 		return dropsSentRates
-	case pl.Fenced && isOutdated(sent, q.ownTerm) && (q.state == holding || q.completeTerm >= q.ownTerm):
+	case pl.Fenced && isOutdated(sent, q.ownTerm) && (q.state == holding || q.frozen.completeTerm >= q.ownTerm):
 		return dropsSentSteps
 	case q.isSupersededBy(sent) && slices.ContainsFunc(n.Store.Export(now, p), hasSteps):
 		return dropsOwnSteps
 	}
 	return keepsAll
-}
-
-// applyFilter runs after the last chunk, pl. isFull is false if the sender lacks buckets.
-func (q *partition) applyFilter(now bucket.Instant, pl *Parcel, config *Config, isWhole bool) {
-	switch c, p, own := q.incoming, int(pl.Partition), config.Store; {
-	case c.filter == dropsSentExempting:
-		c.dropExempting(own.Export(now, p), config.Journal != nil)
-	case c.filter == dropsOwnExempting && c.cold && q.isOutdatedBy(q.coldStartIn(own, p, pl.Term)):
-		dropStoredExempting(now, p, config, c.states)
-	case c.filter == dropsSentRates:
-		c.dropRates()
-	case c.filter == dropsSentSteps:
-		c.dropSteps(own.Export(now, p))
-	case c.filter == dropsOwnSteps && isWhole:
-		dropStoredSteps(now, p, own, c.states)
-	}
 }

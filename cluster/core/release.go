@@ -16,15 +16,11 @@ import (
 // setHeir records that m has a full replica of p, and releases the other replicas.
 func (n *Core) setHeir(m *member, p int) {
 	q := &n.parts[p]
-	if q.heirMissedSome {
+	if q.replication.heirMissedSome {
 		n.Store.RetellHolds(p) // resends unacknowledged changes to refundable charges
 	}
-	// fillSeq numbers the full replica just sent. The announcement tracks who has heard of it.
-	q.heir, q.formerHeir, q.heirSeq, q.heirMissedSome = m, nil, q.fillSeq, false
-	if q.announcement.keeper != m {
-		q.announcement = announcement{keeper: m}
-	}
-	q.announcement.fullSeq = q.heirSeq
+	q.replication.setHeir(m)
+	q.announcement.onFullReplica(m, q.replication.heirSeq)
 	n.queueReleases(p)
 }
 
@@ -51,7 +47,7 @@ func (n *Core) canRelease(m *member, p int) bool {
 	if q.state != holding || heir == m {
 		return false
 	}
-	has := cmp.Or(q.heir, q.formerHeir)
+	has := cmp.Or(q.replication.heir, q.replication.formerHeir)
 	return has != nil && has != m || m.draining && heir == nil
 }
 
@@ -78,7 +74,7 @@ func (n *Core) sendReleases(now bucket.Instant, m *member) {
 		if !n.canRelease(m, int(p)) {
 			continue
 		}
-		seq := n.parts[p].heirSeq
+		seq := n.parts[p].replication.heirSeq
 		if n.Journal != nil && n.rings.heirOf(int(p)) == nil { // replication has stopped, so all replicas on disk are outdated
 			seq = n.seq + 1
 		}
@@ -96,8 +92,8 @@ func (n *Core) onReleaseReply(now bucket.Instant, m *member, msg *Message, hasAr
 		// Count m as informed, either of this node's handoff (notice) or of its keeper
 		// (announcement).
 		switch q := &n.parts[pl.Partition]; {
-		case hasArrived && q.notice != nil && pl.Term == q.notice.term:
-			q.notice.onReleased(m, pl)
+		case hasArrived && q.receipt.notice != nil && pl.Term == q.receipt.notice.term:
+			q.receipt.notice.onReleased(m, pl)
 		case hasArrived && pl.Term == q.ownTerm && n.Journal != nil:
 			q.announcement.onReleased(m, pl)
 		case !hasArrived && !pl.Watermark:
@@ -117,22 +113,19 @@ func (n *Core) onRelease(now bucket.Instant, from *member, msg *Message) {
 		p := int(pl.Partition)
 		q := &n.parts[p]
 		if pl.Watermark {
-			q.watermark = q.watermark.later(pl.version())
+			q.floor.raiseWatermark(pl.version())
 			continue
 		}
-		// msg.Round is the holder's sequence number.
-		if q.releasedTerm < pl.Term || q.releasedTerm == pl.Term && q.releasedSeq < msg.Round {
-			q.releasedTerm, q.releasedSeq = pl.Term, msg.Round
-		}
+		q.floor.release(version{pl.Term, msg.Round})
 		n.onOtherHolder(now, from, pl)
-		q.recordAnnounced(pl.version(), from)
+		q.floor.announce(pl.version(), from)
 		if q.state == absent && pl.Term >= q.term {
 			q.holder = from
 			n.recordTerm(p, pl.Term)
 			n.routes.publish(p)
 		}
 		// After a split brain two holders may share a term, with unrelated sequence numbers.
-		isOfOther := q.replicaTerm == pl.Term && q.replicaFrom != nil && q.replicaFrom.id != from.id && n.rings.targetOf(p) == from
+		isOfOther := q.replica.term == pl.Term && q.replica.from != nil && q.replica.from.id != from.id && n.rings.targetOf(p) == from
 		if q.state == absent && (q.isReleased() || isOfOther) {
 			n.replicas.drop(p)
 		}
@@ -141,5 +134,5 @@ func (n *Core) onRelease(now bucket.Instant, from *member, msg *Message) {
 
 // isReleased reports whether the local replica was released after its last change.
 func (q *partition) isReleased() bool {
-	return q.replicaTerm > 0 && version{q.replicaTerm, q.replicaSeq}.compare(version{q.releasedTerm, q.releasedSeq}) < 0
+	return q.replica.exists() && q.replica.version().compare(q.floor.released) < 0
 }

@@ -19,11 +19,12 @@ type replicaStore struct {
 
 	isMerging func(bucket.Instant) bool // whether two clusters, with unrelated terms, are joining
 
-	tombstones tombstones      // request IDs that refunds removed
-	replaced   replacements    // the last message that overwrote each bucket
-	discarded  int             // partitions with isDiscarded
-	oneState   [1]bucket.State // buffer for apply
-	prefetcher prefetcher
+	tombstones  tombstones      // request IDs that refunds removed
+	replaced    replacements    // the last message that overwrote each bucket
+	isDiscarded []bool          // by partition: dropped, and awaiting purge
+	discarded   int             // partitions with isDiscarded
+	oneState    [1]bucket.State // buffer for apply
+	prefetcher  prefetcher
 }
 
 func (s *replicaStore) prefetch(parcels []Parcel) {
@@ -40,7 +41,7 @@ func (s *replicaStore) apply(now bucket.Instant, p int, pl *Parcel, seq uint64, 
 	check := func(err error) { hadRoom = hadRoom && !errors.Is(err, bucket.ErrFull) }
 	if pl.Chunks > 0 && pl.Chunk == 0 {
 		s.config.Replicas.SetCold(p, now-bucket.Instant(max(pl.ColdFor, 0)), pl.Cold)
-		s.parts[p].lastLoss = max(s.parts[p].lastLoss, pl.LostTerm)
+		s.parts[p].losses.learn(pl.LostTerm)
 	}
 	// Follow keeps the higher usage, whereas Replace overwrites it.
 	check(s.config.Replicas.Follow(now, p, pl.States))
@@ -97,35 +98,36 @@ func (s *replicaStore) importReserved(now bucket.Instant, p int, all []bucket.Re
 // merge copies the replica of p into the main store, and reports whether there was one.
 func (s *replicaStore) merge(now bucket.Instant, p int) bool {
 	q := &s.parts[p]
-	if q.replicaTerm == 0 {
+	if !q.replica.exists() {
 		return false
 	}
-	if q.hasAllOf(q.replicaTerm) { // the holder's final state is already here
+	if q.hasAllOf(q.replica.term) { // the holder's final state is already here
 		return true
 	}
 	s.dropOutdatedOwn(now, p)
 	complete := Term(0)
-	if own := q.ownReplica(); own.isFull(q.announced) {
-		complete = q.replicaTerm
+	if own := q.replica.describe(); own.isFull(q.floor.announced) {
+		complete = q.replica.term
 	}
 	// If one copy has the buckets that the other lost, its cold mark applies to the result.
-	mark, isCovered := covering(q.ownColdMark(s.config.Store, p), q.coldMarkIn(s.config.Replicas, p, q.replicaTerm, complete))
+	mark, isCovered := covering(q.ownColdMark(s.config.Store, p), q.coldMarkIn(s.config.Replicas, p, q.replica.term, complete))
 	s.backlog.importCopy(now, p, s.config.Replicas, s.config.Store)
 	if isCovered && comparesLosses(s.config, s.isMerging(now)) {
 		s.config.Store.SetCold(p, mark.since, mark.isCold)
 	}
-	q.completeTerm = max(q.completeTerm, complete)
-	q.ownTerm, q.wasFenced, q.decidedUntil = max(q.ownTerm, q.replicaTerm), false, now
+	q.frozen.completeAt(complete)
+	q.frozen.mergeReplica(now)
+	q.ownTerm = max(q.ownTerm, q.replica.term)
 	return true
 }
 
 // dropOutdatedOwn prepares the local buckets for merging with a successor's replica.
 func (s *replicaStore) dropOutdatedOwn(now bucket.Instant, p int) {
 	switch q := &s.parts[p]; {
-	case q.isOutdatedBy(q.coldStartIn(s.config.Replicas, p, q.replicaTerm)) && !s.isMerging(now):
+	case q.isOutdatedBy(q.coldStartIn(s.config.Replicas, p, q.replica.term)) && !s.isMerging(now):
 		// Buckets from before the successor's cold start would exempt their keys from it.
 		dropStoredExempting(now, p, s.config, s.config.Replicas.Export(now, p))
-	case q.isSupersededBy(q.replicaTerm) && q.replicaFullSeq > 0:
+	case q.isSupersededBy(q.replica.term) && q.replica.fullSeq > 0:
 		// Sliding window admissions (steps) that the successor also has could count twice.
 		dropStoredSteps(now, p, s.config.Store, s.config.Replicas.Export(now, p))
 	}
@@ -135,36 +137,35 @@ func (s *replicaStore) dropOutdatedOwn(now bucket.Instant, p int) {
 // other, the older must not undo refunds and resets.
 func (s *replicaStore) addOwn(now bucket.Instant, p int, holder *member) {
 	q := &s.parts[p]
-	if q.replicaTerm > 0 && q.replicaFrom != holder && (q.replicaTerm == q.heldTerm || isOutdated(q.replicaTerm, q.heldTerm)) {
+	if q.replica.exists() && q.replica.from != holder && (q.replica.term == q.frozen.heldTerm || isOutdated(q.replica.term, q.frozen.heldTerm)) {
 		s.drop(p) // the holder's final state, at heldTerm, includes it
 	}
 	s.purge(p)
 	s.dropOutdatedOwn(now, p)
-	isLater := q.replicaTerm > q.ownTerm
-	hasColdMark := isLater && (q.replicaFullSeq > 0 || q.replicaIncoming != nil) // the new holder has reported its cold-start state
+	isLater := q.replica.term > q.ownTerm
+	hasColdMark := isLater && (q.replica.fullSeq > 0 || q.replica.arriving != nil) // the new holder has reported its cold-start state
 	if since, isCold := s.config.Store.Cold(p); isCold && !hasColdMark {
 		s.config.Replicas.SetCold(p, since, true)
 	}
-	if !isLater || q.sentStale || q.replicaFrom != holder || q.replicaTerm != q.receiverTerm || q.replicaFullSeq == 0 {
+	if !isLater || q.outgoing.isStale || q.replica.from != holder || q.replica.term != q.outgoing.term || q.replica.fullSeq == 0 {
 		s.backlog.importBuckets(now, p, s.config.Store, s.config.Replicas)
 	}
 }
 
 // drop hides the replica of p. Deletion is left to purge, because one step may drop thousands.
 func (s *replicaStore) drop(p int) {
-	q := &s.parts[p]
-	if !q.isDiscarded {
-		q.isDiscarded = true
+	if !s.isDiscarded[p] {
+		s.isDiscarded[p] = true
 		s.discarded++
 	}
 	s.replaced.forget(ring.Partition(p))
-	q.replicaTerm, q.replicaSeq, q.replicaFullSeq, q.replicaIncoming, q.replicaFrom, q.maybeLastCopy = 0, 0, 0, nil, nil, false
+	s.parts[p].replica.reset()
 }
 
 // purge deletes a dropped replica. It must precede every import into p.
 func (s *replicaStore) purge(p int) {
-	if q := &s.parts[p]; q.isDiscarded {
-		q.isDiscarded = false
+	if s.isDiscarded[p] {
+		s.isDiscarded[p] = false
 		s.discarded--
 		s.backlog.touched += s.config.Replicas.Drop(p)
 	}

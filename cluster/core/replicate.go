@@ -21,15 +21,11 @@ const maxChanges = 20_000
 // queueReplica queues a full replica of p for its heir.
 func (n *Core) queueReplica(p int) {
 	q := &n.parts[p]
-	if q.heir != nil {
-		q.heir, q.formerHeir = nil, q.heir
-	}
-	q.fillSeq = 0 // an in-flight replica may be dropped or incomplete
+	q.replication.restart()
 	switch m := n.rings.heirOf(p); {
 	case m == nil:
 		n.queueReleases(p)
-	case q.fillFor != m:
-		q.fillFor = m
+	case q.queued.addReplica(m):
 		m.replicas = append(m.replicas, p)
 	}
 }
@@ -39,13 +35,13 @@ func (n *Core) queueReplica(p int) {
 // An heir that is backlogged or does not know this node yet gets another full replica instead.
 func (n *Core) replicaKeeper(p int) *member {
 	q, m := &n.parts[p], n.rings.heirOf(p)
-	if m == nil || q.formerHeir == nil {
+	if m == nil || q.replication.formerHeir == nil {
 		return m
 	}
 	if m.epoch == 0 || m.isBusy() || m.isFailing() { // epoch 0: m's view is still unknown
 		n.queueReplica(p)
 	}
-	return q.formerHeir
+	return q.replication.formerHeir
 }
 
 func (n *Core) replicateChanges(now bucket.Instant) {
@@ -69,7 +65,7 @@ func (n *Core) replicateChanges(now bucket.Instant) {
 			case heir.epoch != 0 && !heir.isBusy() && !heir.isFailing():
 				heir.changes = append(heir.changes, changes)
 			default:
-				n.parts[changes[0].Partition].heirMissedSome = true
+				n.parts[changes[0].Partition].replication.onHeirSkipped()
 			}
 		}
 	}
@@ -130,10 +126,9 @@ func (n *Core) sendReplicas(now bucket.Instant, m *member) {
 	k.pacer, k.maxParcels = &n.pacers.normal, n.sizes.messageParcels
 	drainQueue(m, &m.replicas, k, func(p int) {
 		q := &n.parts[p]
-		if q.fillFor != m {
+		if !q.queued.removeReplica(m) {
 			return // queued twice and already sent
 		}
-		q.fillFor = nil
 		if q.state != holding || n.rings.heirOf(p) != m {
 			return
 		}
@@ -143,11 +138,11 @@ func (n *Core) sendReplicas(now bucket.Instant, m *member) {
 		parcels[0].markCold(now, n.Store)
 		parcels[0].LostTerm = q.coldStartIn(n.Store, p, q.term).lost
 		// The announcement tracks which members know who keeps the current replica.
-		q.announcement.onFill(m, cmp.Or(q.formerHeir, m), n.seq)
-		q.fillSeq, q.fillLeft = n.seq, int32(len(parcels))
+		q.announcement.onFill(m, cmp.Or(q.replication.formerHeir, m), n.seq)
+		q.replication.onFillSent(n.seq, len(parcels))
 		// An old replica at m has missed resets and refunds. m may drop it if another member has a
 		// full one, or the new one arrives atomically.
-		if q.formerHeir != m && (q.formerHeir != nil || k.keepTogether(parcels)) {
+		if q.replication.formerHeir != m && (q.replication.formerHeir != nil || k.keepTogether(parcels)) {
 			parcels[0].Supersedes = true
 		}
 		k.add(parcels...)
@@ -183,20 +178,19 @@ func (n *Core) onReplicateReply(now bucket.Instant, m *member, msg *Message, r *
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		q := &n.parts[pl.Partition]
-		isKept := r.Confirms(pl.Partition) && (q.formerHeir == nil || q.formerHeir == m) // see replicaKeeper
+		isKept := r.Confirms(pl.Partition) && (q.replication.formerHeir == nil || q.replication.formerHeir == m) // see replicaKeeper
 		// The store resends reservations until the heir itself has them.
-		if isKept && !formerOnly && !q.heirMissedSome && m == n.rings.heirOf(int(pl.Partition)) {
+		if isKept && !formerOnly && !q.replication.heirMissedSome && m == n.rings.heirOf(int(pl.Partition)) {
 			n.feed.confirm(pl.Changes)
 		}
-		if q.state != holding || pl.Chunks == 0 || pl.seq() != q.fillSeq {
+		if q.state != holding || pl.Chunks == 0 || pl.seq() != q.replication.fillSeq {
 			continue
 		}
 		if q.term != pl.Term { // the heir may have rejected the older term
 			n.queueReplica(int(pl.Partition))
 			continue
 		}
-		q.fillLeft--
-		if q.fillLeft == 0 {
+		if q.replication.onFillAcked() {
 			n.setHeir(m, int(pl.Partition))
 		}
 	}
@@ -204,7 +198,7 @@ func (n *Core) onReplicateReply(now bucket.Instant, m *member, msg *Message, r *
 		p := int(rejection.Partition)
 		if q := &n.parts[p]; q.state == holding && rejection.Term > q.term {
 			n.stopHolding(p, stale)
-			q.onDeposed(n.IsDeciding(now))
+			q.frozen.onDeposed(n.IsDeciding(now))
 			n.stats.countMove(GivenUp, rejection.Holder)
 			n.stashOlderEra(now, p, rejection.Term) // sets aside spend that the new holder may lack
 			n.recordTerm(p, rejection.Term)

@@ -45,7 +45,7 @@ func (tc *testCluster) killWithHeirs(holder ring.Member) {
 	lost := []ring.Member{holder}
 	for p := range simPartitions {
 		if q := &tc.cores[holder].parts[p]; q.state == holding {
-			lost = append(lost, q.heir.id)
+			lost = append(lost, q.replication.heir.id)
 		}
 	}
 	tc.kill(lost...)
@@ -53,7 +53,7 @@ func (tc *testCluster) killWithHeirs(holder ring.Member) {
 
 func (tc *testCluster) someHeir(holder ring.Member) ring.Member {
 	parts := tc.cores[holder].parts
-	return parts[slices.IndexFunc(parts, func(q partition) bool { return q.state == holding })].heir.id
+	return parts[slices.IndexFunc(parts, func(q partition) bool { return q.state == holding })].replication.heir.id
 }
 
 // forgetsSilently reports whether key regained a token although its partition is not marked as
@@ -126,7 +126,7 @@ func reproSpareReplicas(t *testing.T, bug string) (shows bool) {
 func (tc *testCluster) countReplicas() (replicas int) {
 	for _, c := range tc.cores {
 		for p := range c.parts {
-			if c.parts[p].replicaTerm > 0 {
+			if c.parts[p].replica.exists() {
 				replicas++
 			}
 		}

@@ -27,22 +27,6 @@ type restart struct {
 	hasOlderFiles bool // last written by a release without voter sets
 }
 
-// A savedCopy describes the saved buckets of a partition.
-type savedCopy struct {
-	isJournaled  bool   // false for a pre-journal snapshot
-	isDamaged    bool   // the journal has a gap
-	isSuperseded bool   // a merged copy includes it
-	seq, fullSeq uint64 // like replicaSeq and replicaFullSeq; fullSeq is finalSeq for a holder's own buckets
-}
-
-func (q *partition) savedReplica() replica {
-	r := replica{last: version{q.savedTerm, q.saved.seq}, fullSeq: q.saved.fullSeq}
-	if r.fullSeq == finalSeq { // a holder's buckets include every version that it announced
-		r.last.seq, r.savedSeq = finalSeq, q.saved.seq
-	}
-	return r
-}
-
 // Load replays a message that an earlier run saved at then, usually a negative Instant. Load
 // messages in order, snapshot first, before the first View. An error wraps ErrMessage, and nothing
 // is loaded.
@@ -64,7 +48,7 @@ func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
 			continue
 		}
 		q := &n.parts[pl.Partition] // even in a running cluster, nobody else may know this version
-		q.watermark = q.watermark.later(pl.version())
+		q.floor.raiseWatermark(pl.version())
 		if pl.Watermark {
 			continue
 		}
@@ -85,7 +69,7 @@ func (n *Core) LoadDamage(isEnd bool) {
 		return
 	}
 	for p := range n.parts {
-		n.parts[p].saved.fullSeq, n.parts[p].saved.isDamaged = 0, true
+		n.parts[p].saved.markDamaged()
 	}
 }
 
@@ -113,10 +97,10 @@ func (n *Core) beginRestart(now bucket.Instant) {
 		n.roster.MarkMissing(now, n.restart.holders, true)
 	}
 	for p := range n.parts {
-		n.parts[p].recordAnnounced(announced[p], nil)
+		n.parts[p].floor.announce(announced[p], nil)
 		n.recordTerm(p, announced[p].term)
 		if n.parts[p].saved.isJournaled {
-			n.recordTerm(p, n.parts[p].savedTerm)
+			n.recordTerm(p, n.parts[p].saved.term)
 		}
 	}
 	n.restart.isActive, n.clusterID = n.bootstrapped || n.voters.Seen() < n.Size(), n.recorder.clusterID
@@ -167,38 +151,27 @@ func (n *Core) awaitsStragglers(now bucket.Instant) bool {
 	return n.lacksRestartQuorum() || n.Journal != nil && !n.allHeld && n.voters.Seen() < n.Size() && now.Sub(n.viewAt) < n.Found
 }
 
-// hasBetterSaved reports whether the saved buckets include best. Merging an heir's copy into its
-// holder's would undo the last settlements.
-func (q *partition) hasBetterSaved(best replica) bool {
-	switch {
-	case q.savedTerm == 0 || !q.saved.isJournaled:
-		return false
-	case q.savedTerm != best.last.term:
-		return q.savedTerm > best.last.term
-	}
-	return q.saved.fullSeq == finalSeq && q.saved.seq >= best.last.seq
-}
-
 // adoptSaved merges saved buckets like a replica if they are as new as the local copies, whose term
 // is had or 0. It returns the resulting term.
 func (n *Core) adoptSaved(now bucket.Instant, p int, had Term) Term {
 	q := &n.parts[p]
-	own := q.savedReplica()
-	if q.savedTerm == 0 || !q.saved.isJournaled || own.isOld(q.announced) || had > 0 && had != q.savedTerm {
+	own := q.saved.describe()
+	if !q.saved.exists() || !q.saved.isJournaled || own.isOld(q.floor.announced) || had > 0 && had != q.saved.term {
 		return had
 	}
-	isBehindHeir := own.fullSeq == finalSeq && q.completeTerm >= q.savedTerm // otherwise the heir's copy would not have been fetched
+	isBehindHeir := own.fullSeq == finalSeq && q.frozen.completeTerm >= q.saved.term // otherwise the heir's copy would not have been fetched
 	// A damaged copy could undo a settlement that it lacks.
-	isSuperseded := q.saved.isSuperseded || q.saved.isDamaged && q.completeTerm >= q.savedTerm && q.origin.newest.compare(own.last) >= 0
+	isSuperseded := q.saved.isSuperseded || q.saved.isDamaged && q.frozen.completeTerm >= q.saved.term && q.claim.origin.newest.compare(own.last) >= 0
 	// hasAllOf means that the holder's final state is already here.
-	if !isBehindHeir && !isSuperseded && !q.hasAllOf(q.savedTerm) {
+	if !isBehindHeir && !isSuperseded && !q.hasAllOf(q.saved.term) {
 		n.backlog.importCopy(now, p, n.Saved, n.Store)
 	}
-	if own.isFull(q.announced) {
-		q.completeTerm = max(q.completeTerm, q.savedTerm)
+	if own.isFull(q.floor.announced) {
+		q.frozen.completeAt(q.saved.term)
 	}
-	q.ownTerm, q.isFromDisk = max(q.ownTerm, q.savedTerm), true
-	had = q.savedTerm
+	q.frozen.mergeSaved()
+	q.ownTerm = max(q.ownTerm, q.saved.term)
+	had = q.saved.term
 	n.recordTerm(p, had)
 	n.saved.drop(p)
 	return had

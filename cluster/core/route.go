@@ -55,7 +55,7 @@ func (t *routeTable) holderOf(p int) (*member, Term) {
 	case q.state == holding:
 		return t.me, q.term
 	case q.state == sending: // a handoff is in progress
-		return q.receiver, q.receiverTerm
+		return q.outgoing.receiver, q.outgoing.term
 	case q.holder != nil:
 		return q.holder, q.term
 	}
@@ -70,9 +70,9 @@ func (t *routeTable) publish(p int) {
 	m, term := t.holderOf(p)
 	route := uint64(term) << routeBits
 	switch {
-	case t.parts[p].isClosed:
+	case t.parts[p].closure == afterFailover:
 		route |= routeClosed
-	case t.parts[p].isUnreconciled:
+	case t.parts[p].closure == afterStall:
 		route |= routeUnreconciled
 	case m != nil:
 		route |= m.route

@@ -78,7 +78,7 @@ func TestFailoverAfterHeirChange(t *testing.T) {
 	copies := 0
 	for _, id := range sortedKeys(tc.cores) {
 		for p := range simPartitions {
-			if tc.cores[id].parts[p].replicaTerm > 0 {
+			if tc.cores[id].parts[p].replica.exists() {
 				copies++
 			}
 		}
@@ -116,7 +116,7 @@ func TestReplicaIsResentAfterTermChange(t *testing.T) {
 	}
 	for id, c := range tc.cores {
 		for p := range c.parts {
-			if q := &c.parts[p]; q.state == holding && q.heir == nil {
+			if q := &c.parts[p]; q.state == holding && q.replication.heir == nil {
 				t.Errorf("%s holds partition %d, which has no heir", id, p)
 			}
 		}

@@ -86,36 +86,28 @@ func (n *Core) Seal(now bucket.Instant) {
 func (n *Core) Unsaved() int { return n.saved.unmerged }
 
 // IsUnsaved reports whether p has unmerged saved buckets.
-func (n *Core) IsUnsaved(p ring.Partition) bool { return n.parts[p].savedTerm > 0 }
+func (n *Core) IsUnsaved(p ring.Partition) bool { return n.parts[p].saved.exists() }
 
 // mergeSaved merges p's saved buckets unless the holder at term inherited them.
 func (n *Core) mergeSaved(now bucket.Instant, p int, term Term) {
 	q := &n.parts[p]
-	if q.savedTerm == 0 {
+	if !q.saved.exists() {
 		return
 	}
-	if !descendsFrom(n.Store, p, term, q.savedVersion()) {
-		if predatesLoss(n, now, p, version{q.savedTerm, q.savedFullSeq()}) {
+	if !descendsFrom(n.Store, p, term, q.saved.version()) {
+		if predatesLoss(n, now, p, q.saved.fullVersion()) {
 			n.Saved.DropRates(p) // older than the lost buckets, so its rate limit usage is too low
 		}
 		n.backlog.importBuckets(now, p, n.Saved, n.Store)
 		_, isCold := n.Saved.Cold(p)
 		lacks, _ := n.Saved.Unknown(p)
 		// If this copy has the lost buckets, the spend is known again.
-		n.onReturned(p, returnedCopy{version{q.savedTerm, q.savedFullSeq()}, isCold, lacks})
+		n.onReturned(p, returnedCopy{q.saved.fullVersion(), isCold, lacks})
 		if q.saved.isJournaled && q.saved.fullSeq > 0 {
-			addAncestor(now, n.Store, p, version{q.savedTerm, q.saved.seq}) // so that it is not merged again
+			addAncestor(now, n.Store, p, version{q.saved.term, q.saved.seq}) // so that it is not merged again
 		}
 	}
 	n.saved.drop(p)
-}
-
-// savedFullSeq treats a pre-journal snapshot as its holder's final state.
-func (q *partition) savedFullSeq() uint64 {
-	if !q.saved.isJournaled {
-		return finalSeq
-	}
-	return q.saved.fullSeq
 }
 
 // mergeHeld is mergeSaved for a held partition. It defers the work once this Tick has copied
@@ -126,7 +118,7 @@ func (n *Core) mergeHeld(now bucket.Instant, p int) {
 		n.backlog.hasMerges = true
 		return
 	}
-	if !descendsFrom(n.Store, p, q.term, q.savedVersion()) {
+	if !descendsFrom(n.Store, p, q.term, q.saved.version()) {
 		n.queueReplica(p) // only a full replica carries imported request IDs
 	}
 	n.mergeSaved(now, p, q.term)
@@ -147,7 +139,7 @@ func (u Upgrade) Begin(now bucket.Instant, holders int) {
 	n := u.core
 	n.upgradeHolders = holders
 	for p := range n.parts {
-		if q := &n.parts[p]; q.savedTerm > 0 && !q.saved.isJournaled {
+		if q := &n.parts[p]; q.saved.exists() && !q.saved.isJournaled {
 			_ = n.Saved.Branch(now, p, bucket.Trunk) // so that later spend is summed; a full store takes the maximum
 		}
 	}
@@ -188,7 +180,7 @@ func (u Upgrade) count() (present, expected int) {
 // a snapshot, unless the cluster is running or restarts from journals.
 func (u Upgrade) isPartial(q *partition, hasTerm bool) bool {
 	n := u.core
-	isRunning := q.heldTerm > 0 || q.announced.term > 0 || n.allHeld && n.upgradeEpoch != n.epoch // fetched terms may set allHeld early
+	isRunning := q.frozen.heldTerm > 0 || q.floor.announced.term > 0 || n.allHeld && n.upgradeEpoch != n.epoch // fetched terms may set allHeld early
 	if n.Journal == nil ||
 		hasTerm && (isRunning || n.restart.hasFiles || slices.ContainsFunc(n.order, func(m *member) bool { return m.hasFiles })) {
 		return false

@@ -29,18 +29,19 @@ func (s *savedStore) loadParcel(now, then bucket.Instant, record version, pl *Pa
 	}
 	p := int(pl.Partition)
 	q, progress := &s.parts[p], &s.loading[p]
-	c := &q.saved
 	if record.compare(progress.record) < 0 {
 		return
 	}
 	if pl.Stale && pl.Chunks == 0 { // a deletion record: the holder has merged this copy
-		if q.savedTerm > 0 && q.savedTerm == pl.Term {
+		if q.saved.exists() && q.saved.term == pl.Term {
 			s.config.Saved.Drop(p)
-			s.unmerged, q.savedTerm, *c, *progress = s.unmerged-1, 0, savedCopy{}, loadProgress{record: record}
+			s.unmerged--
+			q.saved.reset()
+			*progress = loadProgress{record: record}
 		}
 		return
 	}
-	if q.savedTerm == 0 {
+	if !q.saved.exists() {
 		s.unmerged++
 	}
 	isJournaled := record.seq > 0
@@ -48,20 +49,18 @@ func (s *savedStore) loadParcel(now, then bucket.Instant, record version, pl *Pa
 	case !isJournaled:
 	case pl.Chunks > 0 && pl.Chunk == 0:
 		s.config.Saved.Drop(p)
-		q.savedTerm, *c, progress.nextChunk = 0, savedCopy{}, 0
-	case pl.Term > q.savedTerm: // changes to a partial replica
-		*c, progress.nextChunk = savedCopy{}, 0
+		q.saved.reset()
+		progress.nextChunk = 0
+	case pl.Term > q.saved.term: // changes to a partial replica
+		q.saved.reset()
+		progress.nextChunk = 0
 	}
-	q.savedTerm, progress.record = max(q.savedTerm, pl.Term, 1), record
-	c.isJournaled = isJournaled
-	if pl.Chunks == 0 { // incremental changes, not a full copy
-		c.seq = max(c.seq, pl.seq())
-	} else if pl.Chunk == progress.nextChunk {
+	progress.record = record
+	isNext := pl.Chunks > 0 && pl.Chunk == progress.nextChunk
+	if isNext {
 		progress.nextChunk++
-		if progress.nextChunk == pl.Chunks {
-			c.fullSeq = pl.seq()
-		}
 	}
+	q.saved.load(pl, isJournaled, isNext && progress.nextChunk == pl.Chunks)
 	s.importParcel(now, then, pl)
 }
 
@@ -92,26 +91,22 @@ func (s *savedStore) importParcel(now, then bucket.Instant, pl *Parcel) {
 }
 
 // add merges a copy of p into the saved buckets.
-func (s *savedStore) add(now bucket.Instant, p int, from *bucket.Store, term Term, c savedCopy) {
+func (s *savedStore) add(now bucket.Instant, p int, from *bucket.Store, r replica) {
 	q := &s.parts[p]
 	if s.config.Saved == nil {
 		s.config.Saved = s.config.NewSaved()
 	}
-	if q.savedTerm == 0 {
+	if !q.saved.exists() {
 		s.unmerged++
 		s.config.Saved.Drop(p) // left over from drop
 	}
 	s.backlog.importCopy(now, p, from, s.config.Saved)
-	if term >= q.savedTerm {
-		q.savedTerm, q.saved = term, c
-	}
-	q.savedFor = nil
+	q.saved.add(r)
 }
 
 // drop discards p's saved buckets. Memory is freed with the whole store, after the last partition.
 func (s *savedStore) drop(p int) {
-	q := &s.parts[p]
-	q.savedTerm, q.savedFor, q.transferSeq, q.savedLeft, q.saved = 0, nil, 0, 0, savedCopy{}
+	s.parts[p].saved.reset()
 	s.unmerged--
 	if s.unmerged == 0 {
 		s.config.Saved = nil

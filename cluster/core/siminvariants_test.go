@@ -29,7 +29,7 @@ func (s *sim) beginFault(n *simNode) {
 	for p := range n.keptBy { // include partitions acquired after the fault began
 		q := &n.core.parts[p]
 		if n.keptBy[p] == "" {
-			n.keptBy[p] = cmp.Or(q.heir.name(), q.formerHeir.name())
+			n.keptBy[p] = cmp.Or(q.replication.heir.name(), q.replication.formerHeir.name())
 		}
 	}
 }
@@ -85,7 +85,7 @@ func (s *sim) wereBothLost(p int) bool {
 	}
 	if keeper == nil && !h.alive {
 		for _, o := range s.nodes {
-			if q := &o.core.parts[p]; o != h && s.wasLostLately(o) && (q.replicaTerm > 0 || q.state != absent) {
+			if q := &o.core.parts[p]; o != h && s.wasLostLately(o) && (q.replica.exists() || q.state != absent) {
 				return true
 			}
 		}
@@ -173,7 +173,7 @@ func (s *sim) checkGateways() {
 			s.fail("%s counts %d nodes that may answer while a holder is missing, and knows %d", n.id, got, live)
 		}
 		for p := range n.core.parts {
-			if q := &n.core.parts[p]; n.gateway && (q.state != absent || q.replicaTerm > 0) {
+			if q := &n.core.parts[p]; n.gateway && (q.state != absent || q.replica.exists()) {
 				s.fail("%s, a gateway, has partition %d:%s", n.id, p, s.describe(ring.Partition(p)))
 			}
 		}
@@ -215,7 +215,7 @@ func (s *sim) checkNewHolder(n *simNode, p int) {
 		if o != n && n.core.IsDeciding(s.clock(n)) && q.state == holding && s.now >= o.paused && o.core.IsDeciding(s.clock(o)) {
 			s.onTwoHolders(ring.Partition(p), o.id, n.id)
 		}
-		wasHandoff = wasHandoff || q.state == sending && q.receiver.name() == n.id && q.receiverTerm == n.core.parts[p].ownTerm
+		wasHandoff = wasHandoff || q.state == sending && q.outgoing.receiver.name() == n.id && q.outgoing.term == n.core.parts[p].ownTerm
 	}
 	s.requestLeasedKeys(p)
 	s.loseTokens(n, p, wasHandoff)
@@ -293,9 +293,9 @@ func (s *sim) findStuck() error {
 // both until membership changes.
 func (s *sim) checkSpareReplicas() {
 	for p := range ring.Partition(simPartitions) {
-		heir := s.nodes[s.holdersOf(p)[0]].core.parts[p].heir
+		heir := s.nodes[s.holdersOf(p)[0]].core.parts[p].replication.heir
 		for _, n := range s.alive {
-			if q := &n.core.parts[p]; q.state == absent && q.replicaTerm > 0 && n.id != heir.name() {
+			if q := &n.core.parts[p]; q.state == absent && q.replica.exists() && n.id != heir.name() {
 				s.fail("%s keeps a replica of partition %d, whose heir is %q:%s", n.id, p, heir.name(), s.describe(p))
 				return
 			}
@@ -312,8 +312,8 @@ func (s *sim) describe(p ring.Partition) string {
 		}
 		q := n.core.parts[p]
 		fmt.Fprintf(&b, "\n  %s/%d: state %d term %x mine %x holder %q expect %q to %q copy %x heir %q, target %q, members %v voters %v decides %v",
-			n.id, n.boot, q.state, q.term, q.ownTerm, q.holder.name(), q.promisedBy.name(), q.receiver.name(),
-			q.replicaTerm, q.heir.name(), n.core.rings.table.Target(p), sortedKeys(n.core.members),
+			n.id, n.boot, q.state, q.term, q.ownTerm, q.holder.name(), q.claim.promisedBy.name(), q.outgoing.receiver.name(),
+			q.replica.term, q.replication.heir.name(), n.core.rings.table.Target(p), sortedKeys(n.core.members),
 			*n.core.roster.Set(), n.core.IsDeciding(s.clock(n)))
 	}
 	return b.String()

@@ -41,8 +41,8 @@ func (s *sim) pickPair() (holder, heir *simNode, ok bool) {
 	holder = pick(s, s.voters())
 	p := s.rng.IntN(simPartitions)
 	for range simPartitions {
-		if q := &holder.core.parts[p]; q.state == holding && q.heir != nil {
-			if heir = s.nodes[q.heir.id]; heir.alive && heir.boot == q.heir.boot {
+		if q := &holder.core.parts[p]; q.state == holding && q.replication.heir != nil {
+			if heir = s.nodes[q.replication.heir.id]; heir.alive && heir.boot == q.replication.heir.boot {
 				return holder, heir, true
 			}
 		}
@@ -114,8 +114,8 @@ func (s *sim) findPartial() (holder, heir *simNode) {
 			switch q := &n.core.parts[p]; {
 			case q.state == holding:
 				holder = n
-			case q.state != absent || q.replicaTerm == 0:
-			case q.replicaFullSeq > 0:
+			case q.state != absent || !q.replica.exists():
+			case q.replica.fullSeq > 0:
 				heir = n
 			default:
 				part = true

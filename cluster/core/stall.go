@@ -60,8 +60,8 @@ func (d *stallTracker) begin(now, since bucket.Instant, held int) {
 	d.hasParts = true
 	for p := range d.parts {
 		// A closed partition has just failed over, and already waits for these charges.
-		if q := &d.parts[p]; q.state == holding && !q.isClosed && !q.isUnreconciled {
-			q.isUnreconciled = true
+		if q := &d.parts[p]; q.state == holding && q.closure == notClosed {
+			q.closure = afterStall
 			d.routes.publish(p)
 		}
 	}
@@ -75,8 +75,8 @@ func (d *stallTracker) end() {
 	}
 	d.hasParts = false
 	for p := range d.parts {
-		if q := &d.parts[p]; q.isUnreconciled {
-			q.isUnreconciled = false
+		if q := &d.parts[p]; q.closure == afterStall {
+			q.closure = notClosed
 			d.routes.publish(p)
 		}
 	}
@@ -105,7 +105,7 @@ func (n *Core) ReportDoubt() {
 		return
 	}
 	for p := range n.parts {
-		if q := &n.parts[p]; q.isUnreconciled {
+		if q := &n.parts[p]; q.closure == afterStall {
 			n.takeovers = append(n.takeovers, Takeover{ring.Partition(p), q.term})
 		}
 	}

@@ -17,8 +17,8 @@ func (n *Core) dropSuperseded(now bucket.Instant, parts []Parcel) {
 	q := &n.parts[p]
 	// The heir must have acknowledged every change, and the handoff must respond to this node's
 	// latest claim (request) for p.
-	if q.state != stale || !q.heirHadAll || q.unconfirmed != 0 || q.incoming != nil ||
-		pl.claimRound() != q.claimRound || !n.rings.isTarget(p) {
+	if q.state != stale || !q.frozen.heirHadAll || q.replication.unconfirmed != 0 || q.incoming != nil ||
+		pl.claimRound() != q.claim.round || !n.rings.isTarget(p) {
 		return
 	}
 	isWhole := pl.Chunk == 0 && pl.Chunks <= len(parts) && parts[pl.Chunks-1].Partition == pl.Partition &&
@@ -26,25 +26,6 @@ func (n *Core) dropSuperseded(now bucket.Instant, parts []Parcel) {
 	// Two terms have passed: one for the failover, and one for this handoff.
 	if isWhole && !pl.Stale && !pl.Cold && pl.Term == q.ownTerm.next().next() && !n.agreement.IsMerging(now) {
 		n.Store.Drop(p)
-		q.heirHadAll = false
-	}
-}
-
-// onDeposed records that q has another holder. If this node was still serving, that was a split
-// brain, not a failover.
-func (q *partition) onDeposed(wasDeciding bool) {
-	if wasDeciding {
-		q.heirHadAll, q.wasFenced = false, false
-	}
-}
-
-// markFenced updates wasFenced when a suspension begins or ends, since heirs may leave the view during it.
-// A suspension is the grace period after a node loses its quorum. wasFenced means that the
-// partition was fully replicated at that point.
-func markFenced(parts []partition, isFenced bool) {
-	for p := range parts {
-		if q := &parts[p]; q.state == holding {
-			q.wasFenced = isFenced && q.heir != nil
-		}
+		q.frozen.divergeFromHeir()
 	}
 }

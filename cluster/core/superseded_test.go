@@ -60,7 +60,7 @@ func TestLateOutdatedRatesStartCold(t *testing.T) {
 			s.wait("3s")
 			next := s.holderOf(p)
 			s.takeAt(next, p, rate)
-			s.do("kill", []string{string(next.Self), string(next.parts[p].heir.id)})
+			s.do("kill", []string{string(next.Self), string(next.parts[p].replication.heir.id)})
 			s.wait("6s")
 			s.do("repair", []string{string(first.Self)})
 			if !hasDisks {
@@ -105,7 +105,7 @@ func TestSlidingWindowRetryCountsOnce(t *testing.T) {
 			s.takeAt(a, p, slidingRequest("retried", 1))
 			s.takeAt(a, p, slidingRequest("banned", 1))
 			s.wait("1s")
-			heir, drop := a.parts[p].heir.id, s.drop
+			heir, drop := a.parts[p].replication.heir.id, s.drop
 			s.split([]ring.Member{"b", "c", "d", "e"}, []ring.Member{"a"})
 			s.takeAt(a, p, slidingRequest("retried", 2))
 			s.takeAt(a, p, slidingRequest("unreplicated", 4))
@@ -193,9 +193,9 @@ func TestKeptReplicaHasRefunds(t *testing.T) {
 		tc.takeTokens(p, "k", 6)
 		a.stopHolding(p, sending)
 		from := a.members["b"]
-		a.parts[p].receiver, a.parts[p].receiverTerm = from, a.parts[p].term.next()
+		a.parts[p].outgoing.receiver, a.parts[p].outgoing.term = from, a.parts[p].term.next()
 		if tt.terms == 0 { // as if a were relaying c's final state
-			from, a.parts[p].sentStale = a.members["c"], true
+			from, a.parts[p].outgoing.isStale = a.members["c"], true
 		}
 		tt.parcel.Partition, tt.parcel.Term = ring.Partition(p), a.parts[p].term+tt.terms
 		a.onReplicate(tc.now, from, &Message{Kind: Replicate, Round: 1000, Parts: []Parcel{tt.parcel}})

@@ -81,3 +81,11 @@ func (n *Core) learnSession(now bucket.Instant, m *member, r *Reply) {
 	}
 	m.remoteSession = r.Meeting
 }
+
+func markFenced(parts []partition, isFenced bool) {
+	for p := range parts {
+		if q := &parts[p]; q.state == holding {
+			q.replication.setFenced(isFenced)
+		}
+	}
+}

@@ -1,8 +1,6 @@
 package core
 
-import (
-	"github.com/noriahq/noria/bucket"
-)
+import "github.com/noriahq/noria/bucket"
 
 // Tick does the periodic work. Call it every Config.Tick, or as Rest allows.
 func (n *Core) Tick(now bucket.Instant) {

@@ -17,8 +17,8 @@ import (
 func (n *Core) markUnknown(now bucket.Instant, p int) {
 	q := &n.parts[p]
 	// A Loss is the version of the missing buckets; its Round is a sequence number.
-	loss := bucket.Loss{Term: uint64(max(q.term, q.announced.term, 1))}
-	if v := q.announced.later(q.watermark); loss.Term == uint64(v.term) {
+	loss := bucket.Loss{Term: uint64(max(q.term, q.floor.announced.term, 1))}
+	if v := q.floor.announced.later(q.floor.watermark); loss.Term == uint64(v.term) {
 		loss.Round = v.seq
 	}
 	_ = n.Store.SetUnknown(now, p, loss) // a full store only marks a cold start
@@ -64,7 +64,7 @@ func (n *Core) onReturned(p int, c returnedCopy) {
 func (n *Core) setKnown(p int) {
 	n.Store.SetKnown(p)
 	delete(n.returned, p)
-	n.parts[p].lostTerm = 0
+	n.parts[p].losses.clearOwn()
 	if n.parts[p].state == holding {
 		n.queueReplica(p) // the heir's replica has the same mark
 	}

@@ -55,17 +55,6 @@ func (r *replica) isFull(announced version) bool {
 	return r.fullSeq > 0 && version{r.last.term, r.fullSeq}.compare(announced) >= 0
 }
 
-func (q *partition) ownReplica() replica {
-	return replica{last: version{q.replicaTerm, q.replicaSeq}, fullSeq: q.replicaFullSeq}
-}
-
-// recordAnnounced records a holder's announcement. by is nil if it was relayed.
-func (q *partition) recordAnnounced(v version, by *member) {
-	if v.compare(q.announced) > 0 {
-		q.announced, q.announcedBy = v, by
-	}
-}
-
 // report describes the replicas of wanted partitions whose holders are gone, in up to four Places
 // each. Status selects what Term and Copy mean:
 //
@@ -77,22 +66,22 @@ func (q *partition) recordAnnounced(v version, by *member) {
 func (s *replicaStore) report(wanted []ring.Partition) (reports []Place) {
 	for _, part := range wanted {
 		q := &s.parts[part]
-		if q.watermark.compare(q.announced) > 0 {
-			reports = append(reports, Place{Partition: part, Status: Sends, Term: q.watermark.term, Copy: Term(q.watermark.seq)})
+		if q.floor.watermark.compare(q.floor.announced) > 0 {
+			reports = append(reports, Place{Partition: part, Status: Sends, Term: q.floor.watermark.term, Copy: Term(q.floor.watermark.seq)})
 		}
 		if q.state != absent {
 			continue
 		}
-		if q.announced.term > 0 && (q.announcedBy == nil || q.announcedBy.gone) {
-			reports = append(reports, Place{Partition: part, Status: Nothing, Term: q.announced.term, Copy: Term(q.announced.seq)})
+		if q.floor.announced.term > 0 && (q.floor.announcedBy == nil || q.floor.announcedBy.gone) {
+			reports = append(reports, Place{Partition: part, Status: Nothing, Term: q.floor.announced.term, Copy: Term(q.floor.announced.seq)})
 		}
-		if saved := q.savedReplica(); q.replicaTerm == 0 && q.savedTerm > 0 && q.saved.isJournaled {
+		if saved := q.saved.describe(); !q.replica.exists() && q.saved.exists() && q.saved.isJournaled {
 			if saved.fullSeq == finalSeq {
 				reports = append(reports, Place{Partition: part, Status: Keeps, Term: Term(q.saved.seq), Copy: finalSeq})
 			}
 			reports = append(reports, Place{Partition: part, Status: Keeps, Term: Term(saved.last.seq), Copy: Term(saved.fullSeq)})
-		} else if q.maybeLastCopy { // the replica's holder is gone
-			reports = append(reports, Place{Partition: part, Status: Keeps, Term: Term(q.replicaSeq), Copy: Term(q.replicaFullSeq)})
+		} else if q.replica.maybeLastCopy { // the replica's holder is gone
+			reports = append(reports, Place{Partition: part, Status: Keeps, Term: Term(q.replica.seq), Copy: Term(q.replica.fullSeq)})
 		}
 	}
 	return reports
@@ -128,37 +117,18 @@ func (n *Core) learnReplicas(m *member, reports []Place) map[ring.Partition]repl
 		switch {
 		case int(r.Partition) >= len(n.parts):
 		case r.Status == Nothing:
-			n.parts[r.Partition].recordAnnounced(version{r.Term, uint64(r.Copy)}, nil)
+			n.parts[r.Partition].floor.announce(version{r.Term, uint64(r.Copy)}, nil)
 		case r.Status == Keeps:
 			own[r.Partition] = replica{
 				at: m, last: version{seq: uint64(r.Term)}, fullSeq: uint64(r.Copy), savedSeq: own[r.Partition].last.seq,
 			}
 		case r.Status == Sends:
 			q := &n.parts[r.Partition]
-			q.watermark = q.watermark.later(version{r.Term, uint64(r.Copy)})
+			q.floor.raiseWatermark(version{r.Term, uint64(r.Copy)})
 		default: // a newer release may report more
 		}
 	}
 	return own
-}
-
-// recordFullChunk tracks the arrival of a full replica. pl.Term must equal replicaTerm.
-func (q *partition) recordFullChunk(pl *Parcel, from *member) {
-	switch {
-	case pl.Chunks == 0 || pl.seq() <= q.replicaFullSeq:
-		return
-	case pl.Chunks == 1:
-		q.replicaFullSeq, q.replicaIncoming = pl.seq(), nil
-		return
-	case q.replicaIncoming == nil || q.replicaIncoming.round < pl.seq() || q.replicaIncoming.count != pl.Chunks:
-		q.replicaIncoming = newChunks(pl, from.id)
-	case q.replicaIncoming.round > pl.seq():
-		return
-	}
-	q.replicaIncoming.add(pl.Chunk)
-	if q.replicaIncoming.left == 0 {
-		q.replicaFullSeq, q.replicaIncoming = pl.seq(), nil
-	}
 }
 
 // markLost cold-starts p at now.
@@ -171,14 +141,13 @@ func (n *Core) markLost(now bucket.Instant, p int) {
 	if n.Journal != nil {
 		drop = n.Store.DropRates
 	}
-	if q.state != absent && q.completeTerm < q.announced.term && !isMerging {
+	if q.state != absent && q.frozen.completeTerm < q.floor.announced.term && !isMerging {
 		n.backlog.touched += drop(p)
 	}
-	if saved := q.savedReplica(); q.savedTerm > 0 && q.saved.isJournaled && saved.isOld(q.announced) && !isMerging {
+	if saved := q.saved.describe(); q.saved.exists() && q.saved.isJournaled && saved.isOld(q.floor.announced) && !isMerging {
 		n.backlog.touched += n.Saved.DropRates(p)
 	}
-	q.lostTerm = max(q.term, q.announced.term, 1)
-	q.lastLoss = max(q.lastLoss, q.lostTerm)
+	q.losses.recordOwn(max(q.term, q.floor.announced.term, 1))
 	n.Store.SetCold(p, now, true)
 }
 
@@ -192,7 +161,7 @@ func (n *Core) unmarkLost(from *member, pl *Parcel) {
 	if !q.hasFullFrom(from) || own.covers(sent) || !sent.covers(own) {
 		return
 	}
-	q.lostTerm = 0
+	q.losses.clearOwn()
 	n.Store.SetCold(p, sent.since, sent.isCold)
 	if q.state == holding {
 		n.queueReplica(p) // the heir's replica has the same mark

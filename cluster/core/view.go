@@ -219,7 +219,7 @@ func (n *Core) changeHolders(now bucket.Instant, v View) {
 	n.routes.publishAll()
 	n.claimAll(now)
 	for p := range n.parts {
-		if q := &n.parts[p]; q.state == holding && q.heir != n.rings.heirOf(p) {
+		if q := &n.parts[p]; q.state == holding && q.replication.heir != n.rings.heirOf(p) {
 			n.queueReplica(p)
 		}
 	}
@@ -232,47 +232,24 @@ func (n *Core) changeHolders(now bucket.Instant, v View) {
 func (n *Core) dropMember(m *member) {
 	for p := range n.parts {
 		q := &n.parts[p]
-		if q.holder == m || q.replicaFrom == m { // Lost may have cleared q.holder already
-			q.maybeLastCopy = q.replicaTerm > 0
+		if q.holder == m || q.replica.from == m { // Lost may have cleared q.holder already
+			q.replica.onHolderLost()
 		}
-		if q.holder == m {
+		clearIf(&q.holder, m)
+		q.claim.dropMember(m)
+		q.replication.dropMember(m)
+		q.queued.removeHandoff(m)
+		q.queued.removeReplica(m)
+		if q.saved.offeredTo == m {
+			q.saved.offerTo(nil)
+		}
+		if q.state == sending && q.outgoing.receiver == m { // m may have received and served it before crashing
 			q.holder = nil
-		}
-		if q.promisedBy == m { // a handoff was expected from m
-			q.promisedBy = nil
-		}
-		if q.heir == m {
-			q.heir = nil
-		}
-		if q.formerHeir == m {
-			q.formerHeir = nil
-		}
-		if q.queuedFor == m { // a handoff was queued for m
-			q.queuedFor = nil
-		}
-		if q.fillFor == m { // a full replica was queued for m
-			q.fillFor = nil
-		}
-		if q.savedFor == m { // buckets from disk were offered to m
-			q.savedFor = nil
-		}
-		if q.state == sending && q.receiver == m { // m may have received and served it before crashing
-			q.holder = nil
-			if !q.sentStale { // the sent buckets are still here, and the replica has m's later changes
-				q.ownTerm, q.completeTerm = q.receiverTerm, q.receiverTerm
+			if !q.outgoing.isStale { // the sent buckets are still here, and the replica has m's later changes
+				q.ownTerm = q.outgoing.term
+				q.frozen.completeAt(q.ownTerm)
 			}
 			n.makeStale(p)
 		}
 	}
-}
-
-// makeStale aborts a handoff whose outcome is unknown.
-// The buckets become stale: kept, but not served. sentStale means that they already were.
-func (n *Core) makeStale(p int) {
-	q := &n.parts[p]
-	q.state, q.receiver, q.receiverRound, q.parcelsOut = stale, nil, 0, 0
-	if !q.sentStale {
-		n.recordTerm(p, q.receiverTerm)
-	}
-	n.routes.publish(p)
 }

@@ -20,7 +20,9 @@ import (
 // A sync change is one whose request waits for replication. A release is the message that lets
 // members drop outdated replicas, with one Parcel per partition.
 
-// An announcement tracks which members know of a new keeper.
+// An announcement tracks which members know of the keeper, the member whose replica acknowledges a
+// holder's changes. It lasts until this node's next term, because the reply to a sync change may
+// arrive after a handoff, and still confirms it.
 type announcement struct {
 	keeper    *member
 	fullSeq   uint64 // of the keeper's full replica, as in releases, or 0
@@ -29,6 +31,24 @@ type announcement struct {
 	informed  []*member
 	hasQuorum bool
 }
+
+func (a *announcement) reset() { *a = announcement{} }
+
+// setKeeper starts over if m is a new keeper.
+func (a *announcement) setKeeper(m *member) {
+	if a.keeper != m {
+		*a = announcement{keeper: m}
+	}
+}
+
+// onFullReplica records that m has the full replica seq, which releases will announce.
+func (a *announcement) onFullReplica(m *member, seq uint64) {
+	a.setKeeper(m)
+	a.fullSeq = seq
+}
+
+// needWatermark makes seq the watermark, unless an earlier sync change has set one.
+func (a *announcement) needWatermark(seq uint64) { a.watermark = cmp.Or(a.watermark, seq) }
 
 // onFill records that a full replica was sent to m. At a non-keeper it may arrive unacknowledged
 // and miss later changes, which then need a new watermark.
@@ -62,8 +82,8 @@ func (n *Core) awaitWatermark(o Out, pl *Parcel, r *Reply) {
 	m := n.members[o.To]
 	q := &n.parts[pl.Partition]
 	a := &q.announcement
-	if a.keeper != m && m == cmp.Or(q.formerHeir, n.rings.heirOf(int(pl.Partition))) {
-		*a = announcement{keeper: m}
+	if m == cmp.Or(q.replication.formerHeir, n.rings.heirOf(int(pl.Partition))) {
+		a.setKeeper(m)
 	}
 	isKeeper := m != nil && a.keeper == m && pl.Term == q.ownTerm
 	if isKeeper && a.checkQuorum(n, o.To) {
@@ -73,7 +93,7 @@ func (n *Core) awaitWatermark(o Out, pl *Parcel, r *Reply) {
 	if !isKeeper || o.Msg.Round < a.after { // Round is the message's sequence number
 		return
 	}
-	a.watermark = cmp.Or(a.watermark, o.Msg.Round)
+	a.needWatermark(o.Msg.Round)
 	a.queueWatermarks(n.order, pl.Partition, pl.Term)
 }
 
@@ -129,9 +149,9 @@ func (v version) later(o version) version {
 func (q *partition) reachesWatermark() bool {
 	// origin.newest is the newest copy that another member reported. finalSeq and handoffSeq are a
 	// term's last and first sequence numbers.
-	newest := q.origin.newest.later(version{q.replicaTerm, q.replicaSeq}).later(q.savedReplica().last)
+	newest := q.claim.origin.newest.later(q.replica.version()).later(q.saved.describe().last)
 	if q.state != absent {
-		newest = newest.later(version{q.heldTerm, finalSeq}).later(version{q.ownTerm, handoffSeq})
+		newest = newest.later(version{q.frozen.heldTerm, finalSeq}).later(version{q.ownTerm, handoffSeq})
 	}
-	return newest.compare(q.watermark) >= 0
+	return newest.compare(q.floor.watermark) >= 0
 }

@@ -47,16 +47,16 @@ func bugs() map[string][]edit {
 		"decide-during-handoff": {{"handoff.go", "n.stopHolding(p, sending)", "if BUG { q.state = sending } else { OLD }"}},
 		"resume-without-answer": {{"handoff.go", "case r == nil:", "case r == nil && BUG: n.becomeHolder(now, p, q.term)\nOLD"}},
 		"accept-any-handoff": {
-			{"handoff.go", "pl.claimRound() == q.acceptedRound && pl.claimRound() != 0", "OLD && !BUG"},
-			{"handoff.go", "if !fresh", "OLD && !BUG"},
+			{"receive.go", "id == q.accepted && id.round != 0", "OLD && !BUG"},
+			{"receive.go", "if !n.acceptParcel(now, pl)", "OLD && !BUG"},
 		},
-		"accept-handoff-again":  {{"handoff.go", "pl.Term <= q.ownTerm", "OLD && !BUG"}},
-		"stale-handoff-counts":  {{"handoff.go", "q.state == stale, q.term", "q.state == stale && !BUG, q.term"}},
-		"handoff-replaces":      {{"handoff.go", importStates, "if BUG { n.Store.Drop(p) }\nOLD"}},
-		"handoff-loses-buckets": {{"handoff.go", importStates, "if BUG { pl.States = nil }\nOLD"}},
-		"handoff-halves-debt":   {{"handoff.go", importStates, "if BUG { for i := range pl.States { pl.States[i].Debt /= 2 } }\nOLD"}},
-		"handoff-loses-loans":   {{"handoff.go", importStates, "if BUG { for i := range pl.States { pl.States[i].Lent = 0 } }\nOLD"}},
-		"handoff-adds-debts": {{"handoff.go", importStates, `if BUG {
+		"accept-handoff-again":  {{"receive.go", "pl.Term <= q.ownTerm", "OLD && !BUG"}},
+		"stale-handoff-counts":  {{"handoff.go", "q.term, q.state == stale", "OLD && !BUG"}},
+		"handoff-replaces":      {{"receive.go", importParcel, "if BUG { n.Store.Drop(p) }\nOLD"}},
+		"handoff-loses-buckets": {{"receive.go", importParcel, "if BUG { pl.States = nil }\nOLD"}},
+		"handoff-halves-debt":   {{"receive.go", importParcel, "if BUG { for i := range pl.States { pl.States[i].Debt /= 2 } }\nOLD"}},
+		"handoff-loses-loans":   {{"receive.go", importParcel, "if BUG { for i := range pl.States { pl.States[i].Lent = 0 } }\nOLD"}},
+		"handoff-adds-debts": {{"receive.go", importParcel, `if BUG {
 		for i := range pl.States {
 			if own, ok := n.Store.State(now, p, pl.States[i].Key); ok {
 				pl.States[i].Debt += own.Debt
@@ -66,11 +66,11 @@ func bugs() map[string][]edit {
 	OLD`}},
 		"handoff-by-sender-clock": {
 			{"handoff.go", "m.bulk++", "if BUG && msg.Kind == Handoff { msg.Fleet = Term(now) }\nOLD"},
-			{"handoff.go", "from.handedAt = now", "OLD\nn.sent = bucket.Instant(msg.Fleet)"},
-			{"handoff.go", importStates, "if BUG { _ = n.Store.Import(n.sent, p, pl.States); pl.States = nil }\nOLD"},
+			{"receive.go", "from.handedAt = now", "OLD\nn.sent = bucket.Instant(msg.Fleet)"},
+			{"receive.go", importParcel, "if BUG { _ = n.Store.Import(n.sent, p, pl.States); pl.States = nil }\nOLD"},
 		},
-		"handoff-loses-request-ids":  {{"handoff.go", "_ = n.Store.ImportIDs(now, p, pl.IDs)", "if !BUG { OLD }"}},
-		"handoff-loses-reservations": {{"handoff.go", "q.incoming.reservations.add(pl)", "if !BUG { OLD }"}},
+		"handoff-loses-request-ids":  {{"receive.go", importParcel, "if BUG { pl.IDs = nil }\nOLD"}},
+		"handoff-loses-reservations": {{"receive.go", importParcel, "if BUG { pl.Reserved = nil }\nOLD"}},
 
 		// Reservations elsewhere.
 		"settled-twice": onImportReserved(`
@@ -85,8 +85,8 @@ func bugs() map[string][]edit {
 		"no-replicas":           {{"replicate.go", "n.seq++\n\tmsg.Round = n.seq\n", "if BUG { return }\nOLD"}},
 		"replicas-not-repeated": {{"replicate.go", "n.Store.Retell(&pl.Changes[i])", "if !BUG { OLD }"}},
 		"late-change-replaces":  {{replicaStore, "c.Replaces && ordered", "OLD || BUG"}},
-		"release-early":         {{"replicate.go", "q.fillSeq, q.fillLeft = n.seq, int32(len(parcels))\n", "OLD if BUG { n.setHeir(m, p) }\n"}},
-		"former-heir-forgotten": {{"replicate.go", "m == nil || q.formerHeir == nil", "OLD || BUG"}},
+		"release-early":         {{"replicate.go", "q.replication.onFillSent(n.seq, len(parcels))\n", "OLD if BUG { n.setHeir(m, p) }\n"}},
+		"former-heir-forgotten": {{"replicate.go", "m == nil || q.replication.formerHeir == nil", "OLD || BUG"}},
 		"changes-lose-request-ids": {
 			{"replicate.go", "n.feed.take(now, n.changesToTake())\n", "OLD if BUG { for i := range all { all[i].IDs = nil } }\n"},
 			{"batch.go", "if !b.addParcel(&pl)", "if BUG { for i := range pl.Changes { pl.Changes[i].IDs = nil } }\nOLD"},
@@ -138,7 +138,7 @@ func bugs() map[string][]edit {
 
 		// Overlapping faults.
 		"assumed-spend-stays": {{"journal.go", "n.Store.DropAssumed(now, p)", "if !BUG { OLD }"}},
-		"cold-start-spreads":  {{"handoff.go", "q.incoming.ownMark.covers(*sent)", "OLD && !BUG"}},
+		"cold-start-spreads":  {{"receive.go", "h.ownMark.covers(h.sentMark)", "OLD && !BUG"}},
 		"handoff-unrecorded": {
 			{"handoff.go", "if wasHolding", "OLD && !BUG"},
 			{"partition.go", "if !isRecorded", "OLD || BUG"},
@@ -158,16 +158,16 @@ func bugs() map[string][]edit {
 		}},
 
 		// Simultaneous faults.
-		"leaves-with-last-replica": {{"partition.go", "if q.maybeLastCopy", "OLD && !BUG"}},
+		"leaves-with-last-replica": {{"partition.go", "if q.replica.maybeLastCopy", "OLD && !BUG"}},
 		"lost-is-never-held":       {{"release.go", "q.state == absent && pl.Term >= q.term", "OLD && !BUG"}},
 		"old-replica-trusted": {
-			{"failover.go", "own.isOld(q.announced)", "OLD && !BUG"},
-			{"failover.go", "best.isOld(q.announced)", "OLD && !BUG"},
-			{"failover.go", "!best.isFull(q.announced)", "OLD && !BUG"},
+			{"failover.go", "own.isOld(q.floor.announced)", "OLD && !BUG"},
+			{"failover.go", "best.isOld(q.floor.announced)", "OLD && !BUG"},
+			{"failover.go", "q.claim.onFetch(best, q.floor.announced)", "OLD\nif BUG { q.claim.partialFrom = nil }"},
 		},
 		"last-replica-forgotten": {
-			{"core.go", "= nil, q.replicaTerm > 0", "OLD && !BUG"},
-			{"view.go", "q.holder == m || q.replicaFrom == m", "OLD && !BUG"},
+			{"core.go", "q.replica.onHolderLost()\n", "if !BUG { OLD }\n"},
+			{"view.go", "q.holder == m || q.replica.from == m", "OLD && !BUG"},
 		},
 		"newcomers-found-anew": {{"failover.go", "n.cancelRestart()", "n.allHeld = !BUG\nOLD"}},
 	}
@@ -180,13 +180,13 @@ const (
 	isForgotten = "case m.state == forgotten"
 
 	replicaStore = "replicastore.go"
-	importStates = "_ = n.Store.Import(now, p, pl.States)"
+	importParcel = "if isCold := h.add(now, pl, n.Store)"
 )
 
 // onImportReserved runs code before reservations, named all, are imported.
 func onImportReserved(code string) []edit {
 	return []edit{
-		{"handoff.go", "_ = n.Store.ImportReserved(", "if all := q.incoming.reserved; BUG {" + code + "}\nOLD"},
+		{"receive.go", importParcel, "if all := pl.Reserved; BUG {" + code + "}\nOLD"},
 		{replicaStore, "return !errors.Is(s.config.Replicas.FollowReserved(", "if BUG {" + code + "}\nOLD"},
 	}
 }

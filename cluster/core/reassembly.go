@@ -1,8 +1,39 @@
 package core
 
-import (
-	"github.com/noriahq/noria/bucket"
-)
+import "github.com/noriahq/noria/bucket"
+
+// chunks tracks which parcels of a transfer have arrived.
+type chunks struct {
+	round uint64 // identifies the transfer: its claim round or sequence number
+	count int
+	left  int      // parcels outstanding
+	got   []uint64 // bitmap
+}
+
+func newChunks(pl *Parcel) chunks {
+	return chunks{round: pl.Round, count: pl.Chunks, left: pl.Chunks, got: make([]uint64, pl.Chunks/64+1)}
+}
+
+// add records parcel i, and reports whether it is new.
+func (c *chunks) add(i int) bool {
+	bit := uint64(1) << (i % 64)
+	if c.got[i/64]&bit != 0 {
+		return false
+	}
+	c.got[i/64] |= bit
+	c.left--
+	return true
+}
+
+// hasFirst reports whether the first n chunks have arrived.
+func (c *chunks) hasFirst(n int) bool {
+	for i := range n {
+		if c.got[i/64]&(1<<(i%64)) == 0 {
+			return false
+		}
+	}
+	return true
+}
 
 // endedBatchSize is the number of reservations between early imports.
 const endedBatchSize = 1 << 10
@@ -57,23 +88,4 @@ func (b *reservationBuffer) importEnded(now bucket.Instant, p int, arrived *chun
 	}
 	b.recent, b.recentCount, b.hasImported = nil, 0, true
 	_ = to.ImportReserved(now, p, ended) // skips invalid entries
-}
-
-// hasFirst reports whether the first n chunks have arrived.
-func (c *chunks) hasFirst(n int) bool {
-	for i := range n {
-		if c.got[i/64]&(1<<(i%64)) == 0 {
-			return false
-		}
-	}
-	return true
-}
-
-// hasAbortedImport reports whether q has both a full replica and ended reservations from an
-// unfinished handoff. Merging them would keep the replica's higher usage, and ignore the retry of a
-// settlement that it lacks.
-func (q *partition) hasAbortedImport() bool {
-	// q.announced is the version that a replica needs to count as full.
-	own := q.ownReplica()
-	return q.state == absent && q.incoming != nil && q.incoming.reservations.hasImported && own.isFull(q.announced)
 }

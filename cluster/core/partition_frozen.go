@@ -1,0 +1,62 @@
+package core
+
+import "github.com/noriahq/noria/bucket"
+
+// A frozenCopy describes the buckets in Config.Store while they are not served: those that this
+// node last served, merged with the copies that it has received since.
+type frozenCopy struct {
+	completeTerm Term           // the highest term with all buckets here, or 0
+	heldTerm     Term           // of the holder whose final state is here, or 0
+	decidedUntil bucket.Instant // the buckets were not served after this
+
+	isFromDisk bool // they include a saved copy
+	heirHadAll bool // at freezing, all changes had been sent to a full replica
+	wasFenced  bool // their holder lost its quorum while fully replicated
+}
+
+func (f *frozenCopy) reset() { *f = frozenCopy{} }
+
+func (f *frozenCopy) onDropped() { f.completeTerm, f.heldTerm, f.isFromDisk = 0, 0, false }
+
+// freeze describes the final state of this node's own term.
+func (f *frozenCopy) freeze(term Term, decidedUntil bucket.Instant) {
+	*f = frozenCopy{completeTerm: term, heldTerm: term, decidedUntil: decidedUntil}
+}
+
+// onStopped records how much a successor will find at the heir, if this node stopped without a handoff.
+func (f *frozenCopy) onStopped(r *replication, hasUnsentChanges bool) {
+	f.heirHadAll, f.wasFenced = r.heir != nil && !hasUnsentChanges, r.heir != nil || r.hadHeirAtFence
+}
+
+// onDeposed records that there is another holder. If this node was still serving, that was a split
+// brain, not a failover.
+func (f *frozenCopy) onDeposed(wasDeciding bool) {
+	if wasDeciding {
+		f.heirHadAll, f.wasFenced = false, false
+	}
+}
+
+// divergeFromHeir records that the buckets may differ from the former heir's replica.
+func (f *frozenCopy) divergeFromHeir() { f.heirHadAll = false }
+
+// completeAt records that all buckets of term are here.
+func (f *frozenCopy) completeAt(term Term) { f.completeTerm = max(f.completeTerm, term) }
+
+// adopt describes the first copy to arrive.
+func (f *frozenCopy) adopt(sent frozenCopy) { *f = sent }
+
+// merge adds another copy. isNewest means that no local buckets have a higher term.
+func (f *frozenCopy) merge(sent frozenCopy, isNewest bool) {
+	*f = frozenCopy{
+		completeTerm: max(f.completeTerm, sent.completeTerm),
+		heldTerm:     max(f.heldTerm, sent.heldTerm),
+		decidedUntil: max(f.decidedUntil, sent.decidedUntil),
+		isFromDisk:   f.isFromDisk || sent.isFromDisk,
+		wasFenced:    f.wasFenced && (sent.wasFenced || !isNewest),
+	}
+}
+
+// mergeReplica adds the local replica, whose holder may have served until now.
+func (f *frozenCopy) mergeReplica(now bucket.Instant) { f.wasFenced, f.decidedUntil = false, now }
+
+func (f *frozenCopy) mergeSaved() { f.isFromDisk = true }

@@ -1,0 +1,78 @@
+package core
+
+// An outgoingHandoff is the sender's side of a handoff. It begins when the sender promises the
+// partition to a claimer, and ends when the buckets leave or are served here again.
+type outgoingHandoff struct {
+	receiver *member
+	round    uint64 // of the receiver's claim
+
+	// Set when the buckets are first sent. Retries keep them, because an earlier attempt may have arrived.
+	term    Term // at which the receiver serves; if isStale, the highest known
+	isStale bool // no ownership is transferred
+
+	parcels int32 // in the last attempt for round, or 0
+	unacked int32 // of those
+}
+
+func (o *outgoingHandoff) reset() { *o = outgoingHandoff{} }
+
+// promise directs the handoff at m's claim. m will reject whatever was sent for an older one.
+func (o *outgoingHandoff) promise(m *member, round uint64) {
+	*o = outgoingHandoff{receiver: m, round: round, term: o.term, isStale: o.isStale}
+}
+
+// cancel withdraws the promise. It remembers the term of buckets that were sent, since they may have arrived.
+func (o *outgoingHandoff) cancel() { o.promise(nil, 0) }
+
+// isDue reports whether m waits for an attempt, and none is in flight.
+func (o *outgoingHandoff) isDue(m *member) bool {
+	return o.receiver == m && o.round != 0 && o.unacked <= 0
+}
+
+// begin fixes the receiver's term, given the highest known one.
+func (o *outgoingHandoff) begin(term Term, isStale bool) {
+	o.term, o.isStale = term, isStale
+	if !isStale {
+		o.term = term.next()
+	}
+}
+
+func (o *outgoingHandoff) onSent(parcels int) { o.parcels, o.unacked = int32(parcels), int32(parcels) }
+
+// onLost ends an attempt whose outcome is unknown.
+func (o *outgoingHandoff) onLost() { o.unacked = 0 }
+
+// onAcked counts one parcel, and reports whether it was the attempt's last.
+func (o *outgoingHandoff) onAcked() bool {
+	o.unacked--
+	return o.unacked == 0
+}
+
+// queueMarks records whose queues have a partition, so that it is not added twice. A mark lasts as
+// long as the queue's entry, even if that has become obsolete.
+type queueMarks struct{ handoff, replica *member }
+
+// addHandoff reports whether m's handoff queue lacked the partition.
+func (k *queueMarks) addHandoff(m *member) bool { return swap(&k.handoff, m) != m }
+
+// addReplica reports whether m's replica queue lacked the partition.
+func (k *queueMarks) addReplica(m *member) bool { return swap(&k.replica, m) != m }
+
+func (k *queueMarks) removeHandoff(m *member) { clearIf(&k.handoff, m) }
+
+// removeReplica reports whether the partition was last queued for m.
+func (k *queueMarks) removeReplica(m *member) bool { return clearIf(&k.replica, m) }
+
+func swap(field **member, m *member) (old *member) {
+	old, *field = *field, m
+	return old
+}
+
+// clearIf clears a reference to m, and reports whether it was one.
+func clearIf(field **member, m *member) bool {
+	if *field != m {
+		return false
+	}
+	*field = nil
+	return true
+}

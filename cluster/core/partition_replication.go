@@ -1,0 +1,81 @@
+package core
+
+import "github.com/noriahq/noria/bucket"
+
+// A replication is a holder's progress in copying a partition to its heir: first a full replica,
+// identified by its sequence number, and then changes. It lasts while the term's buckets are here,
+// because replies arrive after they are frozen.
+type replication struct {
+	heir       *member // set once it has a full replica
+	formerHeir *member // while heir is nil: the last heir or holder, if it has a full replica
+
+	heirMissedSome bool   // the next heir missed changes that the former one got
+	hadHeirAtFence bool   // when the current suspension began; the heir may leave the view during it
+	unconfirmed    int32  // parcels of changes in flight
+	changeSeq      uint64 // of the last replication message, or later if there are unsent changes
+
+	heirSeq  uint64 // the full replica that the heir has
+	fillSeq  uint64 // the one in flight, or 0
+	fillLeft int    // its unacknowledged parcels
+
+	lineage *bucket.Lineage // cache of unreplicatedLineage
+}
+
+func (r *replication) reset() { *r = replication{} }
+
+func (r *replication) onHandedOff() { r.heir, r.formerHeir = nil, nil }
+
+// inherit makes a handoff's sender the former heir. It keeps a replica until the heir has one.
+func (r *replication) inherit(sender *member) { r.formerHeir, r.heirSeq = sender, handoffSeq }
+
+// restart calls for a new full replica. One that is in flight may be dropped or incomplete.
+func (r *replication) restart() {
+	if r.heir != nil {
+		r.heir, r.formerHeir = nil, r.heir
+	}
+	r.fillSeq = 0
+}
+
+func (r *replication) onFillSent(seq uint64, parcels int) { r.fillSeq, r.fillLeft = seq, parcels }
+
+// onFillAcked counts one parcel of the full replica, and reports whether it was the last.
+func (r *replication) onFillAcked() bool {
+	r.fillLeft--
+	return r.fillLeft == 0
+}
+
+// setHeir records that m has the full replica that was in flight.
+func (r *replication) setHeir(m *member) {
+	r.heir, r.formerHeir, r.heirSeq, r.heirMissedSome = m, nil, r.fillSeq, false
+}
+
+func (r *replication) onHeirSkipped() { r.heirMissedSome = true }
+
+// setFenced records that a suspension begins or ends.
+func (r *replication) setFenced(isFenced bool) { r.hadHeirAtFence = isFenced && r.heir != nil }
+
+// advanceTo records that the buckets have changed by sequence number seq.
+func (r *replication) advanceTo(seq uint64) { r.changeSeq = max(r.changeSeq, seq) }
+
+func (r *replication) onChangesSent() { r.unconfirmed++ }
+
+// onChangesDone ignores a reply that arrives after a reset.
+func (r *replication) onChangesDone() { r.unconfirmed = max(r.unconfirmed-1, 0) }
+
+func (r *replication) dropMember(m *member) {
+	clearIf(&r.heir, m)
+	clearIf(&r.formerHeir, m)
+}
+
+// unreplicatedLineage returns nil if there is no lineage or the heir has it.
+func (r *replication) unreplicatedLineage(of *bucket.Store, p int) *bucket.Lineage {
+	if r.heir != nil {
+		return nil
+	}
+	if r.lineage == nil {
+		r.lineage = of.Lineage(p)
+	}
+	return r.lineage
+}
+
+func (r *replication) invalidateLineage() { r.lineage = nil }
