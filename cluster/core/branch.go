@@ -121,10 +121,7 @@ func (n *Core) stashOlderEra(now bucket.Instant, p int, term Term) {
 			c.fullSeq = finalSeq // complete, and newer than any replica of that term
 		}
 		n.saved.add(now, p, n.Store, c)
-		n.stopHolding(p, absent)
-		n.Store.Drop(p)
-		q.frozen.onDropped()
-		q.incoming = nil
+		n.dropBuckets(p)
 	}
 	if !q.replica.exists() || q.replica.term.era() >= term.era() {
 		return

@@ -149,8 +149,7 @@ func (c coldStart) outdates(term Term, decidedUntil bucket.Instant) bool {
 }
 
 func (q *partition) isOutdatedBy(c coldStart) bool {
-	hasBuckets := q.state != absent || q.frozen.completeTerm > 0 // the latter during keepAsReplica
-	return hasBuckets && q.state != holding && c.outdates(q.ownTerm, q.frozen.decidedUntil)
+	return q.state != absent && q.state != holding && c.outdates(q.ownTerm, q.frozen.decidedUntil)
 }
 
 // sentTerm returns the term of the buckets in a handoff.

@@ -169,7 +169,7 @@ func (n *Core) becomeHolder(now bucket.Instant, p int, term Term) {
 	n.routes.publish(p)
 }
 
-// stopHolding freezes p and moves it to the given state.
+// stopHolding freezes p, and makes it stale or sending.
 func (n *Core) stopHolding(p int, to state) {
 	q := &n.parts[p]
 	if q.state == holding {
@@ -183,12 +183,6 @@ func (n *Core) stopHolding(p int, to state) {
 		}
 	}
 	q.state, q.closure = to, notClosed
-	if to == absent {
-		delete(n.returned, p)
-	}
-	if to == absent && q.othersMayHave {
-		q.othersMayHave, n.nothingToClaim = false, false
-	}
 	if to == stale && q.holder == n.me {
 		q.holder = nil
 	}
@@ -206,25 +200,35 @@ func (n *Core) makeStale(p int) {
 	n.routes.publish(p)
 }
 
+// dropBuckets makes the frozen partition p absent, and resets every group that describes its buckets.
+func (n *Core) dropBuckets(p int) {
+	q := &n.parts[p]
+	n.Store.Drop(p)
+	q.state, q.incoming = absent, nil
+	q.outgoing.reset()
+	q.frozen.reset()
+	q.replication.reset()
+	q.losses.clearOwn()
+	delete(n.returned, p)
+	if q.othersMayHave {
+		q.othersMayHave, n.nothingToClaim = false, false
+	}
+	n.routes.publish(p)
+}
+
 // keepAsReplica turns p's buckets into a replica for the new holder, which releases it once its heir has one.
 func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Term) {
 	q := &n.parts[p]
 	isRecorded := q.isSentAsReplica() && q.outgoing.term == term && !q.replica.exists() && !q.saved.exists()
-	n.stopHolding(p, absent)
 	if q.floor.released.term < term {
 		n.replicas.addOwn(now, p, holder)
 		q.replica.retain(holder, term, &q.frozen)
 	} else if q.isReleased() {
 		n.replicas.drop(p)
 	}
-	n.Store.Drop(p)
 	q.holder = holder
-	q.outgoing.cancel()
-	q.replication.onHandedOff()
-	q.frozen.onDropped()
-	q.losses.clearOwn()
 	n.recordTerm(p, term)
-	n.routes.publish(p)
+	n.dropBuckets(p)
 	if !isRecorded {
 		n.recordCopy(now, p)
 	}

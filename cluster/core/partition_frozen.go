@@ -16,8 +16,6 @@ type frozenCopy struct {
 
 func (f *frozenCopy) reset() { *f = frozenCopy{} }
 
-func (f *frozenCopy) onDropped() { f.completeTerm, f.heldTerm, f.isFromDisk = 0, 0, false }
-
 // freeze describes the final state of this node's own term.
 func (f *frozenCopy) freeze(term Term, decidedUntil bucket.Instant) {
 	*f = frozenCopy{completeTerm: term, heldTerm: term, decidedUntil: decidedUntil}

@@ -23,8 +23,6 @@ type replication struct {
 
 func (r *replication) reset() { *r = replication{} }
 
-func (r *replication) onHandedOff() { r.heir, r.formerHeir = nil, nil }
-
 // inherit makes a handoff's sender the former heir. It keeps a replica until the heir has one.
 func (r *replication) inherit(sender *member) { r.formerHeir, r.heirSeq = sender, handoffSeq }
 

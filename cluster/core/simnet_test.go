@@ -32,6 +32,9 @@ func (s *sim) sendOutbox(n *simNode) {
 	}
 	s.checkVoters(n)
 	s.checkHolds(n)
+	if err := checkPartitions(n.core); err != nil {
+		s.fail("%v", err)
+	}
 }
 
 func (s *sim) deliver(n *simNode, o Out) { s.deliverThen(n, o, func(*Reply) {}) }
