@@ -49,22 +49,22 @@ func (b *backlog) moveAwaitedFirst(queue []int) {
 }
 
 // listAwaited returns the awaited partitions that m is about to send, at most one message's worth.
-func (b *backlog) listAwaited(m *member) (places []Place) {
+func (b *backlog) listAwaited(m *member) (awaited []ring.Partition) {
 	for p := range b.awaited.below(len(b.parts)) {
-		// promisedBy is the member that agreed to send p. Each Place only names a partition.
 		if q := &b.parts[p]; q.claim.promisedBy == m && q.state != holding {
-			if places = append(places, Place{Partition: ring.Partition(p)}); len(places) == maxMessageParcels {
-				break
-			}
+			awaited = append(awaited, ring.Partition(p))
+		}
+		if len(awaited) == maxMessageParcels {
+			break
 		}
 	}
-	return places
+	return awaited
 }
 
 // learnAwaited records the result of another node's listAwaited.
-func (b *backlog) learnAwaited(places []Place) {
-	for i := range places {
-		if p := places[i].Partition; int(p) < len(b.parts) {
+func (b *backlog) learnAwaited(awaited []ring.Partition) {
+	for _, p := range awaited {
+		if int(p) < len(b.parts) {
 			b.awaited.add(int(p))
 		}
 	}

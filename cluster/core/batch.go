@@ -80,7 +80,7 @@ func (b *Batch) OnLate(n *Core) {
 // Confirms reports whether r, the possibly nil reply to a Batch, confirms the changes to p. Call
 // Done first, which may revoke a confirmation.
 func (r *Reply) Confirms(p ring.Partition) bool {
-	return r != nil && r.Known && !slices.ContainsFunc(r.rejections(), func(o Place) bool { return o.Partition == p })
+	return r != nil && r.Known && !slices.Contains(r.unconfirmed, p) && placeOf(r.deposedBy, p) == nil && !r.hasPackedRejection(p)
 }
 
 // deferChanges applies to the keys with holds or reservations in msg, which may be nil.
@@ -194,6 +194,7 @@ func (b *batchBuilder) finish() Out {
 		return Out{}
 	}
 	msg := &Message{Kind: Replicate, Boot: n.Boot, Epoch: n.epoch, Round: n.seq, Awaited: true, Parts: b.parcels}
+	msg.isTagged = b.keeper.isTagged()
 	n.feed.countUnconfirmed(msg)
 	return Out{To: b.keeper.id, Boot: b.keeper.boot, Msg: msg, Sent: b.now, uncounted: true, formerOnly: formerOnly, notices: b.notices}
 }

@@ -20,7 +20,7 @@ func benchPair(b *testing.B, partitions int) (cores [2]*Core) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	v := View{Members: []Member{{ID: "a", Boot: 1}, {ID: "b", Boot: 1}}, Table: table}
+	v := View{Members: []Member{{ID: "a", Boot: 1, Protocol: taggedProtocol}, {ID: "b", Boot: 1, Protocol: taggedProtocol}}, Table: table}
 	for i, id := range ids {
 		var stores [2]*bucket.Store
 		for k := range stores {

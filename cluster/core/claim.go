@@ -254,8 +254,8 @@ func (n *Core) onClaimReply(now bucket.Instant, m *member, msg *Message, r *Repl
 		c.inconclusive, c.unanswered = true, true
 	}
 	if answered { // even a member that does not know this node reports holders
-		c.inconclusive = c.inconclusive || r.Epoch != n.epoch // epochs are view hashes
-		own := n.learnReplicas(m, r.replicaReports())
+		c.inconclusive = c.inconclusive || r.Epoch != n.epoch || r.defersFailover
+		own := n.learnReplicas(m, r.reports)
 		for i := range r.Places {
 			n.recordPlace(now, m, i, &r.Places[i], own)
 		}

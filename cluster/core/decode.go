@@ -3,17 +3,11 @@ package core
 import (
 	"fmt"
 	"math"
-	"strings"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
 )
-
-// This file decodes the format of wire.go. A Parcel is a chunk of one partition's state, a Place is
-// what a node knows of a partition, a Run is an absent member's incarnation, and a Stage says
-// whether a node votes yet. bucket.State and bucket.Reserved document their fields, such as Debt
-// (consumed tokens) and Least (the maximum refund).
 
 // A reader decodes a message. After the first error it returns zeros.
 type reader struct {
@@ -22,6 +16,7 @@ type reader struct {
 	err    error
 	limits []bucket.Limit
 
+	parcels *arena[Parcel]
 	changes *arena[bucket.Change]
 }
 
@@ -48,6 +43,15 @@ func (r *reader) byte() byte {
 	}
 	r.at++
 	return r.all[r.at-1]
+}
+
+// skipByte skips the next byte if it is b, and reports whether it was.
+func (r *reader) skipByte(b byte) bool {
+	if r.left() == 0 || r.all[r.at] != b {
+		return false
+	}
+	r.at++
+	return true
 }
 
 func (r *reader) bool() bool { return r.byte() == 1 }
@@ -184,80 +188,11 @@ func (r *reader) places() []Place {
 	})
 }
 
-func (r *reader) parcel(p *Parcel) {
-	p.Partition = ring.Partition(r.uintUpTo(math.MaxUint16))
-	p.Term, p.Round = r.term(), r.uint()
-	p.Chunk, p.Chunks = r.uintUpTo(math.MaxInt32), r.uintUpTo(maxChunks)
-	p.Cold, p.ColdFor = r.bool(), time.Duration(r.int()) // whether a failover lost buckets, and how long ago
-	r.flags(p)
-	p.States = readList(r, 4, r.state)
-	p.Changes = r.changes.take(r.count(5))
-	for i := range p.Changes {
-		c := &p.Changes[i]
-		c.Partition, c.Replaces = int(p.Partition), r.bool()
-		r.state(&c.State)
-	}
-	p.IDs = readList(r, 11, r.requestID)
-	p.Reserved = readList(r, 10, r.reserved)
-}
-
 // maxChunks limits the chunks per partition.
 const maxChunks = 1 << 16
 
-func (r *reader) state(s *bucket.State) {
-	key, hasHistory := r.extendedText(bucket.MaxKey)
-	if hasHistory { // sliding window admissions or ban state
-		r.history(s)
-	}
-	s.Key, s.Debt, s.Left = key, r.int(), time.Duration(r.int())
-	s.Lent, s.LentFor, s.Assumed = r.int(), time.Duration(r.int()), 0
-	unpackLentFor(s) // the lease duration may instead carry Assumed, usage presumed after a loss
-	if s.Limit = r.limit(); s.Limit.Window == bucket.None {
-		// Without a window, the field carries Waived: usage that counts only under a larger burst.
-		s.Waived, s.Left = int64(s.Left), 0
-	}
-}
-
-func (r *reader) limit() bucket.Limit {
-	i := r.uintUpTo(uint64(len(r.limits)))
-	if i < len(r.limits) {
-		return r.limits[i]
-	}
-	l := bucket.Limit{Tokens: r.int(), Per: time.Duration(r.int()), Burst: r.int(), Queue: r.int(), Window: bucket.Window(r.byte())}
-	zone, hasBan := r.extendedText(maxZone)
-	l.Zone = zone
-	if hasBan {
-		l.Ban = bucket.Ban{First: time.Duration(r.int()), Max: time.Duration(r.int())}
-	}
-	r.limits = append(r.limits, l)
-	return l
-}
-
-// reserved decodes a reservation, cloning its strings because stores retain them.
-func (r *reader) reserved(b *bucket.Reserved) {
-	key, hasStep := r.extendedText(bucket.MaxKey)
-	if hasStep { // the part of a sliding window that it was charged to
-		b.Step = r.uint()
-	}
-	b.Key, b.ID = strings.Clone(key), strings.Clone(r.text(bucket.MaxID))
-	b.Limit = r.limit()
-	b.Cost, b.Round, b.Left = r.int(), r.uint(), time.Duration(r.int())
-	b.Least, b.Debt, b.Charged = r.int(), r.int(), r.int()
-	ended := r.byte()
-	if ended > isSettled|isUndone {
-		r.fail("a reservation has the unknown end %d", ended)
-	}
-	b.Settled, b.Undone = ended&isSettled != 0, ended&isUndone != 0
-}
+// maxHolders bounds Reply.UpgradeHolders.
+const maxHolders = 1 << 30
 
 // maxZone exceeds any time zone name.
 const maxZone = 255
-
-func (r *reader) requestID(m *bucket.Remembered) {
-	m.Key, m.ID, m.Age = strings.Clone(r.text(bucket.MaxKey)), strings.Clone(r.text(bucket.MaxID)), time.Duration(r.int())
-	d := &m.Decision
-	d.Allowed, d.Degraded, d.Source = r.bool(), r.bool(), bucket.Source(r.byte())
-	d.Remaining, d.RetryAfter = r.int(), time.Duration(r.int())
-	m.Gone = !d.Allowed // a tombstone: the request was refunded
-	d.ResetAfter, d.Delay, d.Node = time.Duration(r.int()), time.Duration(r.int()), r.text(ring.MaxMember)
-}

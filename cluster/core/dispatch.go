@@ -13,7 +13,8 @@ import (
 // Tell handles an incoming message and returns the reply. It ignores invalid messages.
 func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	n.checkFence(now) // stops serving if no quorum has responded in time
-	r := &Reply{Boot: n.Boot, Epoch: n.epoch, Founded: n.bootstrapped}
+	r := &Reply{Boot: n.Boot, Epoch: n.epoch, Founded: n.bootstrapped, isTagged: msg.isTagged}
+	defer r.pack(msg.Kind)
 	defer n.advanceQuorum(now)
 	m := n.members[from]
 	if m == nil || m.boot < msg.Boot {
@@ -44,12 +45,10 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 		}
 	case Claim:
 		r.Places = n.onClaim(m, msg) // one status per requested partition
-		r.setReplicaReports(n.replicas.report(msg.Wanted))
+		r.reports = n.replicas.report(msg.Wanted)
 		r.fitReports()
 		r.UpgradeHolders = n.upgradeHolders // the holder count in a pre-journal snapshot
-		if (n.roster.OthersMayDecide(now) || n.lacksRestartQuorum()) && len(msg.Wanted) > 0 {
-			r.Epoch = 0 // keeps the claimer from failing over yet
-		}
+		r.defersFailover = (n.roster.OthersMayDecide(now) || n.lacksRestartQuorum()) && len(msg.Wanted) > 0
 		n.sendQueued(now, m)
 		n.claimEarly(now)
 	case Handoff:
@@ -58,7 +57,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 		n.onFetch(m, msg)
 		n.sendQueued(now, m)
 	case Replicate:
-		r.addRejections(n.onReplicate(now, m, msg)...)
+		n.onReplicate(now, m, msg, r)
 	case Release:
 		n.onRelease(now, m, msg)
 	case Merge:
@@ -112,10 +111,14 @@ func (n *Core) isValid(msg *Message) bool {
 // Done records the reply to a message from Outbox, or nil if there was none.
 func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 	n.checkFence(now)
-	if o.Msg != nil && o.Msg.Kind == Replicate && !o.uncounted { // an Out from Copy may have no message
+	if o.Msg == nil { // from Copy, if there is nothing to send
+		return
+	}
+	r.unpack(o.Msg.Kind)
+	if o.Msg.Kind == Replicate && !o.uncounted {
 		n.feed.replicating--
 	}
-	if o.Msg != nil && o.Msg.Kind == Replicate {
+	if o.Msg.Kind == Replicate {
 		n.feed.onDone(o.Msg, r)
 	}
 	if o.uncounted { // a Batch: changes that requests wait for, exempt from in-flight limits
@@ -127,6 +130,7 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 				n.awaitWatermark(o, &o.Msg.Parts[i], r)
 			}
 			o.notices.await(n, now, r) // handed-off changes wait until a quorum knows of the handoff
+			r.pack(Replicate)
 			for _, m := range n.order {
 				n.sendWatermarks(now, m)
 			}
@@ -196,6 +200,9 @@ func (n *Core) learnReply(now bucket.Instant, m *member, o Out, r *Reply) {
 		n.agreement.Confirm(m.id, o.Sent, r.Quorum)
 	}
 	m.epoch, m.hasContact = r.Epoch, true
+	if r.defersFailover { // its view does not count as agreed, or claimEarly would try in vain
+		m.epoch = 0
+	}
 	m.upgradeHolders = max(m.upgradeHolders, r.UpgradeHolders)
 	n.bootstrapped = n.bootstrapped || r.Founded
 	if !n.IsAdmitted() {

@@ -40,6 +40,7 @@ func FuzzTell(f *testing.F) {
 	f.Add((&Message{
 		Kind: Beat, Boot: 1, Missed: []Run{{ID: "a", Boot: 9}, {ID: "z", Boot: 1}}, Gone: []Run{{ID: "b", Boot: 1}, {ID: "c", Boot: 7}},
 	}).Append(nil))
+	f.Add(fullMessage(f).Append(nil))
 	for _, k := range []Kind{Handoff, Replicate} {
 		f.Add((&Message{Kind: k, Boot: 1, Round: 2, Parts: []Parcel{
 			{

@@ -66,7 +66,7 @@ func (n *Core) sendFetched(now bucket.Instant, m *member) {
 	k := n.bulkPacker(now, m, Handoff)
 	drainQueue(m, &f.order, k, func(p int) {
 		if round := f.rounds[p]; round > 0 {
-			k.add(n.exportFetched(now, p, round)...)
+			k.add(n.exportFetched(now, m, p, round)...)
 		}
 		delete(f.rounds, p)
 	})
@@ -75,25 +75,24 @@ func (n *Core) sendFetched(now bucket.Instant, m *member) {
 	}
 }
 
-// exportFetched exports the local replica of p, or else its saved buckets, if any.
-func (n *Core) exportFetched(now bucket.Instant, p int, round uint64) (parcels []Parcel) {
-	q := &n.parts[p]
+// exportFetched exports the local replica of p for m, or else its saved buckets, if any.
+func (n *Core) exportFetched(now bucket.Instant, m *member, p int, round uint64) []Parcel {
+	q, store := &n.parts[p], n.Replicas
 	first := handoffParcel(ring.Partition(p), round, true)
 	switch {
 	case q.state != absent:
+		return nil
 	case q.replica.exists():
-		first.Term, first.LostTerm = q.replica.term, q.coldStartIn(n.Replicas, p, q.replica.term).lost
-		parcels = n.exportParcels(now, p, n.Replicas, first)
-		parcels[0].markCold(now, n.Replicas)
-		if q.replica.fullSeq == finalSeq { // a holder's final state, so no replica is newer
-			parcels = markLastOfHolder(parcels, first)
-		}
+		first.Term, first.LostTerm = q.replica.term, q.coldStartIn(store, p, q.replica.term).lost
 	case q.saved.exists():
-		first.Term, first.FromDisk = q.saved.term, true
-		parcels = n.exportParcels(now, p, n.Saved, first)
-		parcels[0].markCold(now, n.Saved)
+		store, first.Term, first.FromDisk = n.Saved, q.saved.term, true
+	default:
+		return nil
 	}
-	return parcels
+	parcels := n.exportParcels(now, p, store, first)
+	parcels[0].markCold(now, store)
+	parcels[0].LastOfHolder = q.replica.fullSeq == finalSeq
+	return packTransfer(m, Handoff, parcels, first, 0)
 }
 
 // recordArrival schedules a claim round after stale buckets of p arrive.

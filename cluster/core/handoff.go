@@ -59,6 +59,7 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 		n.replicas.merge(now, p) // the receiver will not fetch it, and may use this node as its heir
 	}
 	first := handoffParcel(ring.Partition(p), q.outgoing.round, q.outgoing.isStale)
+	first.attempt = q.outgoing.attempt + 1
 	first.FromDisk = q.outgoing.isStale && q.frozen.isFromDisk
 	first.Term = q.ownTerm
 	if !q.outgoing.isStale {
@@ -74,32 +75,11 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 	n.routes.publish(p)
 	parcels := n.exportParcels(now, p, n.Store, first)
 	parcels[0].markCold(now, n.Store)
-	if q.outgoing.isStale && q.frozen.completeTerm < q.ownTerm {
-		parcels[0].Cold, parcels[0].ColdFor, parcels[0].Incomplete = true, 0, true
-	}
-	if q.outgoing.isStale && q.hasAllOf(q.ownTerm) { // the holder's final state
-		parcels = markLastOfHolder(parcels, first)
-	}
-	parcels = padRetry(parcels, first, int(q.outgoing.parcels))
-	q.outgoing.onSent(len(parcels))
+	parcels[0].Incomplete = q.outgoing.isStale && q.frozen.completeTerm < q.ownTerm
+	parcels[0].LastOfHolder = q.outgoing.isStale && q.hasAllOf(q.ownTerm)
+	parcels = packTransfer(m, Handoff, parcels, first, int(q.outgoing.parcels))
+	q.outgoing.onSent(&parcels[0])
 	k.add(parcels...)
-}
-
-// maxPadding limits padRetry. Counts then repeat, which is ambiguous only if all attempts in
-// between were lost entirely.
-const maxPadding = 64
-
-// padRetry appends empty copies of first until a retry has more parcels than the last attempt. The
-// receiver distinguishes attempts by parcel count. It must not mix them, because omitting refilled
-// buckets shifts the others.
-func padRetry(parcels []Parcel, first Parcel, last int) []Parcel {
-	if len(parcels) == 1 || last >= len(parcels)+maxPadding {
-		return parcels
-	}
-	for len(parcels) <= last {
-		parcels = appendParcel(parcels, first)
-	}
-	return parcels
 }
 
 func (n *Core) queueBulk(now bucket.Instant, m *member, msg *Message) {
@@ -123,7 +103,7 @@ func (n *Core) completeHandoff(now bucket.Instant, p int, term Term) {
 // onHandoffReply completes, retries or aborts a handoff. r is nil if there was no reply.
 func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Reply) {
 	if r != nil {
-		n.backlog.learnAwaited(r.Places) // partitions that m's requests are waiting for
+		n.backlog.learnAwaited(r.awaited)
 	}
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
@@ -136,14 +116,14 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 			continue
 		}
 		switch {
-		case pl.Chunks != int(q.outgoing.parcels) && (r == nil || slices.Contains(r.Partly, pl.Partition)): // a later attempt is in flight
+		case !q.outgoing.isLastAttempt(pl) && (r == nil || slices.Contains(r.Partly, pl.Partition)): // a later attempt is in flight
 		case r == nil: // outcome unknown: resend
 			q.outgoing.onLost()
 			n.queueHandoff(m, p)
 		case slices.Contains(r.Taken, pl.Partition):
 			term := pl.Term
-			if raised, ok := r.raisedTerm(pl.Partition); ok {
-				term = raised
+			if raised := placeOf(r.raisedTerms, pl.Partition); raised != nil {
+				term = raised.Term
 			}
 			n.completeHandoff(now, p, term)
 		case slices.Contains(r.Partly, pl.Partition):

@@ -11,12 +11,18 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Refilled buckets are omitted from a retry, which shifts others into chunks (parcels) that have
+// Refilled buckets are omitted from a retry, which shifts others into parcels that have
 // already arrived.
 func TestRetriedHandoffSkipsNoBucket(t *testing.T) {
+	for _, protocol := range []uint32{8, 9} {
+		t.Run(fmt.Sprint("version ", protocol), func(t *testing.T) { testRetriedHandoff(t, protocol) })
+	}
+}
+
+func testRetriedHandoff(t *testing.T, protocol uint32) {
 	const quotas = 3*maxParcelEntries + 50      // four parcels per attempt
 	for _, lost := range [][]int{{1}, {1, 2}} { // two messages per attempt
-		tc := newTestCluster(t, "a", "b")
+		tc := newTestClusterOf(t, protocol, "a", "b")
 		a, b := tc.cores["a"], tc.cores["b"]
 		p := slices.IndexFunc(a.parts, func(q partition) bool { return q.state == holding })
 		for i := range quotas {

@@ -80,6 +80,6 @@ func (w *awaitedNotice) await(n *Core, now bucket.Instant, r *Reply) {
 			}
 			h.queueWatermarks(n.order, w.partition, h.term)
 		}
-		r.addRejections(Place{Partition: w.partition})
+		r.unconfirmed = append(r.unconfirmed, w.partition)
 	}
 }

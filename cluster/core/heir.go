@@ -6,9 +6,9 @@ import "github.com/noriahq/noria/bucket"
 // or incremental changes. A replica is released when its holder says to drop it. A watermark is the
 // oldest version that a failover may trust, and an era is a range of terms with no loss in between.
 
-// onReplicate applies replicas and changes. It returns the partitions that it rejects, because it
-// knows a higher term or has no room.
-func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (rejected []Place) {
+// onReplicate applies replicas and changes. It rejects a partition in r if it knows a higher term
+// or has no room.
+func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Reply) {
 	n.replicas.prefetch(msg.Parts)
 	var records []Parcel
 	for i := range msg.Parts {
@@ -16,7 +16,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (reje
 		p := int(pl.Partition)
 		q := &n.parts[p]
 		if last := max(q.term, q.floor.released.term); last > pl.Term {
-			rejected = append(rejected, Place{Partition: pl.Partition, Term: last, Holder: q.holder.name()})
+			r.deposedBy = append(r.deposedBy, Place{Partition: pl.Partition, Term: last, Holder: q.holder.name()})
 			continue
 		}
 		if !q.replica.exists() && pl.Term == q.floor.released.term && msg.Round < q.floor.released.seq {
@@ -44,7 +44,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (reje
 		whole := q.replica.fullSeq
 		q.replica.recordFullChunk(pl)
 		if !n.replicas.apply(now, p, pl, msg.Round, ordered) {
-			rejected = append(rejected, Place{Partition: pl.Partition})
+			r.unconfirmed = append(r.unconfirmed, pl.Partition)
 		} else if ordered {
 			n.replicas.replaced.record(pl, msg.Round)
 		}
@@ -60,7 +60,6 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message) (reje
 	if len(records) > 0 {
 		n.recorder.record(records...)
 	}
-	return rejected
 }
 
 // onOtherHolder records that m holds pl's partition. In a split brain the higher term wins, and the

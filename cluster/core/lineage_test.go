@@ -194,7 +194,7 @@ func reproHiddenHeir(t *testing.T, bug string) (shows bool) {
 		o, _ := c.Copy(tc.now, 0, "team 0", "", false)
 		r := tc.cores[o.To].Tell(tc.now, c.Self, o.Msg)
 		c.Done(tc.now, o, r)
-		shows = shows || r.Known && len(r.Over) == 0
+		shows = shows || r.Known && len(r.unconfirmed)+len(r.deposedBy) == 0
 	}
 	return shows
 }

@@ -8,11 +8,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file defines the messages between nodes. A claim round is one request to all members for
-// partitions. Saved buckets were loaded from disk, and an offer asks their holder whether it needs
-// them. A cold start is a failover that lost buckets. A watermark is the oldest replica version
-// that a failover may trust. Admission makes a node a voter, which counts toward the quorum.
-
 // A Kind is a message type.
 type Kind uint8
 
@@ -49,12 +44,14 @@ type Message struct {
 	SavesVoters bool
 
 	Stage    Stage // of the sender's admission
-	Inherits bool  // from a gateway: the receiver inherits its previous run's vote; from a holder: it is restarting the cluster from disk
+	Inherits bool  // the sender is restarting the cluster from disk
 
 	Quorum string // Beat: the sender's state in the consensus on who votes
 
 	// Deprecated: SeesJoining has no effect.
 	SeesJoining bool
+
+	isTagged bool // the recipient speaks taggedProtocol
 }
 
 // NeedsCommit reports whether to commit the journal before sending m. Send m even if that fails.
@@ -75,10 +72,10 @@ type Run struct {
 type Parcel struct {
 	Partition ring.Partition
 	Term      Term          // the receiver's new term in a non-stale handoff; otherwise the buckets' term
-	Round     uint64        // Handoff: the claim round; otherwise a sequence number: see fields.go
+	Round     uint64        // Handoff: the claim round; otherwise a sequence number
 	Chunk     int           // 0 to Chunks-1
 	Chunks    int           // 0 for incremental changes
-	Whole     uint64        // Merge, unless Cold: sequence number of the full replica that the buckets include
+	Whole     uint64        // Merge: sequence number of the full replica that the buckets include
 	ColdFor   time.Duration // with Cold: time since the loss
 
 	Cold       bool // the partition has lost buckets
@@ -86,10 +83,10 @@ type Parcel struct {
 	Supersedes bool // first parcel of a full replica: drop the older one
 	Watermark  bool // Release: only a watermark
 
-	// Incomplete marks a stale handoff or merge that lacks buckets. Such a handoff is also Cold.
+	// Incomplete marks a stale handoff or merge that lacks buckets. Cold then has no meaning.
 	Incomplete bool
 
-	// LastOfHolder, without Cold, marks a stale handoff of a holder's final state: see hasAllOf.
+	// LastOfHolder marks a stale handoff of a holder's final state: see hasAllOf.
 	LastOfHolder bool
 
 	// Fenced marks a stale handoff with sliding windows whose holder stopped before a successor began.
@@ -107,8 +104,37 @@ type Parcel struct {
 	IDs      []bucket.Remembered // request IDs; on the wire, also those of Changes
 	Reserved []bucket.Reserved   // reservations; likewise
 
+	// attempt numbers the retries of a handoff. Their parcels must not be mixed, because omitting
+	// refilled buckets shifts the others.
+	attempt uint32
+
 	captured []bucket.Captured // reservations to export during encoding: see Config.DefersExport
 }
+
+// handoffParcel returns a handoff's header.
+func handoffParcel(p ring.Partition, claimRound uint64, isStale bool) Parcel {
+	return Parcel{Partition: p, Round: claimRound, Stale: isStale}
+}
+
+// claimRound returns the claim round to which a parcel of a Handoff responds.
+func (p *Parcel) claimRound() uint64 { return p.Round }
+
+func versionedParcel(p ring.Partition, v version) Parcel {
+	return Parcel{Partition: p, Term: v.term, Round: v.seq}
+}
+
+func watermarkParcel(p ring.Partition, v version) Parcel {
+	return Parcel{Partition: p, Term: v.term, Round: v.seq, Watermark: true}
+}
+
+// seq returns the sequence number of a parcel outside a Handoff. It identifies the full copy being
+// sent, the heir's replica or a watermark in a Release, or the last change in an offer.
+// journal.go lists its use in records.
+func (p *Parcel) seq() uint64 { return p.Round }
+
+func (p *Parcel) version() version { return version{p.Term, p.seq()} }
+
+func (p *Parcel) setVersion(v version) { p.Term, p.Round = v.term, v.seq }
 
 // A Reply is the response to a Message.
 type Reply struct {
@@ -122,11 +148,15 @@ type Reply struct {
 	Missed []Run // Missed, Gone and Gates are as in Message
 	Gone   []Run
 	Gates  []Run
-	Places []Place          // Claim: parallel to Wanted; Handoff: partitions with waiting requests
+	Places []Place          // Claim: parallel to Wanted
 	Taken  []ring.Partition // Handoff: fully received; Merge: merged or outdated
-	Partly []ring.Partition // Handoff: parcels outstanding; Merge: offer accepted
+	Partly []ring.Partition // Handoff: parcels outstanding
 	Never  []ring.Partition // Handoff: rejected, and never held at that term
-	Over   []Place          // Claim: replica reports; Handoff: raised terms; Replicate: rejections; Merge: redirects
+
+	// Over is set in protocol version 8 only. It has a Claim's replica reports, a Handoff's raised
+	// terms, a Replicate's rejections or a Merge's redirects. That version also lists a Handoff's
+	// awaited partitions in Places, and a Merge's accepted offers in Partly.
+	Over []Place
 
 	Stage    Stage  // of the receiver's admission
 	Inherits bool   // the sender inherits its previous run's vote
@@ -139,6 +169,17 @@ type Reply struct {
 
 	// Deprecated: Seated and Leaving have no effect.
 	Seated, Leaving []Run
+
+	defersFailover bool             // Claim: a missing member may still serve, or a restart lacks its quorum
+	reports        []replicaReport  // Claim
+	awaited        []ring.Partition // Handoff: requests wait for these, so send them first
+	raisedTerms    []Place          // Handoff: taken at a higher term than was sent
+	deposedBy      []Place          // Replicate: rejected, with the higher term and its holder
+	unconfirmed    []ring.Partition // Replicate: retry these changes
+	wantedOffers   []ring.Partition // Merge: send the offered buckets
+	redirects      []Place          // Merge: not held here, with any known holder
+
+	isTagged bool // as in its Message
 }
 
 // A Place is a node's knowledge of one partition.
@@ -148,6 +189,14 @@ type Place struct {
 	Term      Term        // highest known
 	Copy      Term        // the replica's term, or 0
 	Holder    ring.Member // if known and not the node itself
+}
+
+// placeOf returns p's entry, or nil.
+func placeOf(places []Place, p ring.Partition) *Place {
+	if i := slices.IndexFunc(places, func(at Place) bool { return at.Partition == p }); i >= 0 {
+		return &places[i]
+	}
+	return nil
 }
 
 // A Status is the response to a claim of one partition.

@@ -80,21 +80,18 @@ func (n *Core) sendSaved(now bucket.Instant, m *member) {
 		header := versionedParcel(ring.Partition(p), version{q.saved.term, n.seq})
 		parcels := n.exportParcels(now, p, n.Saved, header)
 		parcels[0].markCold(now, n.Saved)
-		// Whole numbers the last full replica that the copy includes. The holder uses it to decide
-		// whether the copy restores lost buckets, whose spend is marked unknown until then.
-		if !parcels[0].Cold {
-			parcels[0].Whole, parcels[0].Incomplete = q.saved.fullVersion().seq, q.saved.fullVersion().seq == 0 // see receiveSavedParcel
-		} else if _, isUnknown := n.Saved.Unknown(p); isUnknown {
-			header.Whole = q.saved.fullVersion().seq
-			parcels = appendParcel(parcels, header)
+		// The holder decides by Whole whether the copy restores lost buckets.
+		if _, isUnknown := n.Saved.Unknown(p); isUnknown || !parcels[0].Cold {
+			parcels[0].Whole = q.saved.fullVersion().seq
 		}
+		parcels[0].Incomplete = !parcels[0].Cold && parcels[0].Whole == 0
+		parcels = packTransfer(m, Merge, parcels, header, 0)
 		q.saved.onSent(n.seq, len(parcels))
 		k.add(parcels...)
 	})
 }
 
 // onMerge responds to offers, and merges saved buckets into held partitions.
-// In r, Partly requests the offered buckets, and Taken means received or not needed.
 func (n *Core) onMerge(now bucket.Instant, from *member, msg *Message, r *Reply) {
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
@@ -106,12 +103,12 @@ func (n *Core) onMerge(now bucket.Instant, from *member, msg *Message, r *Reply)
 			if q.state == absent && q.term > 0 {
 				at.Holder = q.holder.name()
 			}
-			r.addRedirect(at)
+			r.redirects = append(r.redirects, at)
 			continue
 		case isOutdated(pl.Term, q.term), pl.Stale && pl.Term == q.term: // the latter is a replica of the local buckets
 		case pl.Chunks == 0 && descendsFrom(n.Store, p, q.term, version{pl.Term, cmp.Or(pl.seq(), finalSeq)}):
 		case pl.Chunks == 0:
-			r.Partly = append(r.Partly, pl.Partition)
+			r.wantedOffers = append(r.wantedOffers, pl.Partition)
 			continue
 		default:
 			n.receiveSavedParcel(now, from, p, pl)
@@ -170,8 +167,7 @@ func (r returningCopies) expire(now bucket.Instant) {
 }
 
 // receiveSavedParcel buffers pl, and merges the copy once complete. A first parcel that is not Cold
-// has Whole or Incomplete, unless an older release saved it. A copy with unknown spend has Whole in
-// an extra parcel.
+// has Whole or Incomplete, unless an older release saved it.
 func (n *Core) receiveSavedParcel(now bucket.Instant, from *member, p int, pl *Parcel) {
 	c := n.returning.add(now, from, pl)
 	if c == nil {
@@ -198,8 +194,8 @@ func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Repl
 		r = &Reply{}
 		m.offerAt = now + bucket.Instant(20*n.Retry)
 	}
-	taken, wanted, redirects := setOf(r.Taken), setOf(r.Partly), map[ring.Partition]Place{}
-	for _, at := range r.redirects() {
+	taken, wanted, redirects := setOf(r.Taken), setOf(r.wantedOffers), map[ring.Partition]Place{}
+	for _, at := range r.redirects {
 		redirects[at.Partition] = at
 	}
 	for i := range msg.Parts {

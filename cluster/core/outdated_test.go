@@ -160,10 +160,10 @@ func TestOutdatedCopyMeetsColdReplica(t *testing.T) {
 		s.withHeir("kill", s.holderOf(0))
 		s.wait("6s")
 		holder := s.holderOf(0)
-		parcels := s.cores[holder.parts[0].replication.heir.id].exportFetched(s.now, 0, 999)
+		parcels := s.cores[holder.parts[0].replication.heir.id].exportFetched(s.now, &member{}, 0, 999)
 		s.doTo("repair", s.first)
 		from := s.first.members[holder.Self]
-		s.first.onReplicate(s.now, from, &Message{Kind: Replicate, Round: 1000, Parts: parcels})
+		s.first.onReplicate(s.now, from, &Message{Kind: Replicate, Round: 1000, Parts: parcels}, &Reply{})
 		if isKept {
 			s.first.keepAsReplica(s.now, 0, from, s.first.parts[0].ownTerm)
 		}

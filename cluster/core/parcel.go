@@ -68,22 +68,6 @@ func (p *Parcel) exportCaptured() {
 	p.captured = nil
 }
 
-// markLastOfHolder flags the copy as a holder's final state. It uses an extra parcel, because the
-// flag excludes Cold (has lost buckets), which the first may need.
-func markLastOfHolder(parcels []Parcel, first Parcel) []Parcel {
-	first.LastOfHolder = true
-	return appendParcel(parcels, first)
-}
-
-func appendParcel(parcels []Parcel, pl Parcel) []Parcel {
-	pl.Chunk = len(parcels)
-	parcels = append(parcels, pl)
-	for i := range parcels {
-		parcels[i].Chunks = len(parcels)
-	}
-	return parcels
-}
-
 // markCold flags the first parcel of a partition that has lost buckets.
 func (p *Parcel) markCold(now bucket.Instant, of *bucket.Store) {
 	if since, cold := of.Cold(int(p.Partition)); cold {

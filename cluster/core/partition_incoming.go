@@ -7,8 +7,9 @@ import (
 
 // An incomingHandoff is the receiver's side of one attempt of a handoff, from its first parcel to its last.
 type incomingHandoff struct {
-	from   ring.Member
-	chunks chunks
+	from    ring.Member
+	attempt uint32
+	chunks  chunks
 
 	isMerged bool          // local buckets on a branch exist, so both must merge atomically
 	filter   handoffFilter // which outdated buckets to drop
@@ -31,14 +32,14 @@ func newIncomingHandoff(n *Core, now bucket.Instant, from *member, pl *Parcel) *
 		own, sent.lost = q.ownColdMark(n.Store, p), pl.LostTerm
 	}
 	return &incomingHandoff{
-		from: from.id, chunks: newChunks(pl), ownMark: own, sentMark: sent,
+		from: from.id, attempt: pl.attempt, chunks: newChunks(pl), ownMark: own, sentMark: sent,
 		isMerged: q.state != absent && n.Store.HasBranch(p), filter: filterFor(n, now, pl),
 	}
 }
 
 // expects reports whether pl belongs to h, which may be nil.
 func (h *incomingHandoff) expects(from *member, pl *Parcel) bool {
-	return h != nil && h.from == from.id && h.chunks.round == pl.claimRound() && h.chunks.count == pl.Chunks
+	return h != nil && h.from == from.id && h.chunks.round == pl.claimRound() && h.attempt == pl.attempt && h.chunks.count == pl.Chunks
 }
 
 // buffersStates reports whether the import waits for all parcels, so that a holder never serves
@@ -64,16 +65,12 @@ func (h *incomingHandoff) add(now bucket.Instant, pl *Parcel, to *bucket.Store) 
 		_ = to.ImportIDs(now, int(pl.Partition), pl.IDs)
 	}
 	h.reservations.add(pl)
-	switch {
-	case pl.LastOfHolder:
-		h.isFinal = true
-	case pl.Incomplete:
-		h.isPartial = true
-	case pl.Cold:
-		h.sentMark.isCold, h.sentMark.since = true, now-bucket.Instant(max(pl.ColdFor, 0))
-		return true
+	h.isFinal, h.isPartial = h.isFinal || pl.LastOfHolder, h.isPartial || pl.Incomplete
+	if !pl.Cold || pl.Incomplete {
+		return false
 	}
-	return false
+	h.sentMark.isCold, h.sentMark.since = true, now-bucket.Instant(max(pl.ColdFor, 0))
+	return true
 }
 
 // importEnded leaves less work for the last parcel. The node must have no other buckets of p.

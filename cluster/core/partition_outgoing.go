@@ -10,8 +10,9 @@ type outgoingHandoff struct {
 	term    Term // at which the receiver serves; if isStale, the highest known
 	isStale bool // no ownership is transferred
 
-	parcels int32 // in the last attempt for round, or 0
-	unacked int32 // of those
+	attempt uint32 // the last one for round
+	parcels int32  // in that attempt, or 0
+	unacked int32  // of those
 }
 
 func (o *outgoingHandoff) reset() { *o = outgoingHandoff{} }
@@ -37,7 +38,14 @@ func (o *outgoingHandoff) begin(term Term, isStale bool) {
 	}
 }
 
-func (o *outgoingHandoff) onSent(parcels int) { o.parcels, o.unacked = int32(parcels), int32(parcels) }
+// onSent begins the attempt that pl belongs to.
+func (o *outgoingHandoff) onSent(pl *Parcel) {
+	o.attempt, o.parcels, o.unacked = pl.attempt, int32(pl.Chunks), int32(pl.Chunks)
+}
+
+func (o *outgoingHandoff) isLastAttempt(pl *Parcel) bool {
+	return pl.attempt == o.attempt && pl.Chunks == int(o.parcels)
+}
 
 // onLost ends an attempt whose outcome is unknown.
 func (o *outgoingHandoff) onLost() { o.unacked = 0 }

@@ -16,7 +16,7 @@ func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Repl
 		case whole:
 			r.Taken = append(r.Taken, pl.Partition)
 			if q := &n.parts[pl.Partition]; q.state == holding && q.term > pl.Term && q.replication.formerHeir == from && q.replication.heirSeq == handoffSeq {
-				r.addRaisedTerm(pl.Partition, q.term)
+				r.raisedTerms = append(r.raisedTerms, Place{Partition: pl.Partition, Term: q.term})
 			}
 		case accepted:
 			r.Partly = append(r.Partly, pl.Partition)
@@ -24,8 +24,7 @@ func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Repl
 			r.Never = append(r.Never, pl.Partition)
 		}
 	}
-	// Places lists the partitions that requests are waiting for, so that they are sent first.
-	r.Places = n.backlog.listAwaited(from)
+	r.awaited = n.backlog.listAwaited(from)
 	n.claimEarly(now)
 }
 

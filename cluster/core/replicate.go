@@ -194,7 +194,7 @@ func (n *Core) onReplicateReply(now bucket.Instant, m *member, msg *Message, r *
 			n.setHeir(m, int(pl.Partition))
 		}
 	}
-	for _, rejection := range r.rejections() {
+	for _, rejection := range r.deposedBy {
 		p := int(rejection.Partition)
 		if q := &n.parts[p]; q.state == holding && rejection.Term > q.term {
 			n.stopHolding(p, stale)
@@ -232,7 +232,7 @@ func (n *Core) resendReplicas(msg *Message) {
 // handoff included the change. Otherwise a reply is required, even for an empty message. o.To is ""
 // if another node may have served p without the change, which must then not be retried.
 //
-// Call Done before Reply.Confirms, because Done may add to Reply.Over. The message is exempt from
+// Call Done before Reply.Confirms, because Done may revoke a confirmation. The message is exempt from
 // in-flight limits. The next Tick resends a plain charge only if the message is lost.
 func (n *Core) Copy(now bucket.Instant, p ring.Partition, key, id string, lowers bool) (o Out, ok bool) {
 	c := &SyncChange{Partition: p, Key: key, ID: id, Lowers: lowers}

@@ -57,6 +57,9 @@ func (s *sim) mountDisk(n *simNode, c *Config) {
 	c.Saved, c.NewSaved, c.Epoch = simStore(), simStore, time.Unix(eraZero+1000, 0).Add(n.born-time.Second)
 	c.Voters, c.SaveVoters = d.voters, func(record []byte, seq uint64) { s.saveVoters(n, record, seq) }
 	c.Journal = func(msg *Message) {
+		if msg.isTagged {
+			s.fail("%s journals a record that earlier releases cannot read", n.id)
+		}
 		wire := msg.Append(nil)
 		s.hashIn(xxhash.Sum64(wire))
 		d.buffered = append(d.buffered, simRecord{s.now, wire})

@@ -74,6 +74,12 @@ func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 	arrive := func() {
 		s.runAt(to, func() {
 			msg := s.decode(wire)
+			if msg.isTagged && to.protocol < taggedProtocol { // it rejects the message
+				if to.boot == o.Boot {
+					s.fail("%s sends version 9 to %s, which speaks version %d", n.id, to.id, to.protocol)
+				}
+				return
+			}
 			s.recordTransit(n, to, msg, s.now-sent)
 			s.recordLateHandoff(to, msg, s.now-sent)
 			r := to.core.Tell(s.clock(to), n.id, msg)

@@ -19,6 +19,7 @@ import (
 type simNode struct {
 	id            ring.Member
 	boot          uint64
+	protocol      uint32 // its newest
 	core          *Core
 	store         *bucket.Store
 	replicas      *bucket.Store
@@ -67,6 +68,7 @@ func (s *sim) startAs(id ring.Member, gateway bool) *simNode {
 		drift: (2*s.rng.Float64() - 1) * maxDrift, view: map[ring.Member]Member{},
 		leases: map[*simKey]*simLease{},
 	}
+	n.protocol = s.pickProtocol()
 	if was := s.nodes[id]; was != nil {
 		n.boot, n.seat = was.boot+1, was.seat
 		if s.disks[id] != nil { // transit delay persists on disk
@@ -130,7 +132,7 @@ func (s *sim) tickWithin(n *simNode, wait time.Duration) {
 }
 
 func (n *simNode) member() Member {
-	return Member{ID: n.id, Boot: n.boot, Draining: n.draining, Gateway: n.gateway}
+	return Member{ID: n.id, Boot: n.boot, Draining: n.draining, Gateway: n.gateway, Protocol: n.protocol}
 }
 
 func (s *sim) stopNode(n *simNode, refuses bool) {
@@ -238,6 +240,7 @@ func (s *sim) updateView(n *simNode) {
 	var names []ring.Member
 	for _, id := range sortedKeys(n.view) {
 		m := n.view[id]
+		m.Protocol = min(m.Protocol, n.protocol)
 		v.Members = append(v.Members, m)
 		n.met[id] = m.Boot
 		if m.Draining || m.Gateway || s.isReplaced(n, m) {

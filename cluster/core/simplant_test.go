@@ -43,7 +43,7 @@ const pinnedSeeds = "testdata/planted-seeds.json"
 
 var (
 	plantedSeeds = flag.Uint64("planted-seeds", 600, "how many seeds are tried for each planted bug")
-	update       = flag.Bool("update", false, "rewrite the stale seeds in "+pinnedSeeds)
+	update       = flag.Bool("update", false, "rewrite golden files, and the stale seeds in "+pinnedSeeds)
 )
 
 // findBug requires the pinned seed to fail with the bug and pass without it. If the seed is stale,

@@ -58,6 +58,7 @@ func newSim(seed uint64, bug string, tables *simTables) *sim {
 	s.sales.rng = rand.New(rand.NewPCG(seed, 10))
 	s.pace = []int{0, 32 << 10, 128 << 10}[seed/uint64(scenarios)%3] // a partition has about 100 bytes, and more in longer tests
 	s.pace *= max(int(*faultsFor/(11*time.Second)), 1)
+	s.pickProtocol = randomProtocols(rand.New(rand.NewPCG(seed, 12)))
 	s.hasGateways = seed/uint64(scenarios)%6 == 1
 	s.net.delay = time.Duration(100+s.rng.IntN(2000)) * time.Microsecond
 	if s.kind != moves && s.rng.IntN(4) > 0 {
@@ -66,6 +67,7 @@ func newSim(seed uint64, bug string, tables *simTables) *sim {
 		s.net.spike = 0.02 * s.rng.Float64()
 	}
 	s.sizes = randomSizes(rand.New(rand.NewPCG(seed, 11)), s.net.loss > 0)
+	s.pace *= max(64/s.sizes.parcelEntries, 1) // even a small parcel costs parcelCost
 	if s.kind == crashes && s.rng.IntN(2) == 0 {
 		s.net.replicaDelay = 150 * time.Millisecond
 	}
@@ -73,6 +75,18 @@ func newSim(seed uint64, bug string, tables *simTables) *sim {
 		s.addKey()
 	}
 	return s
+}
+
+// randomProtocols mixes versions 8 and 9 in half of the clusters, where a restart may be an upgrade
+// or a rollback.
+func randomProtocols(rng *rand.Rand) func() uint32 {
+	isMixed := rng.IntN(2) == 0
+	return func() uint32 {
+		if isMixed && rng.IntN(2) == 0 {
+			return 8
+		}
+		return taggedProtocol
+	}
 }
 
 // randomSizes splits the transfers of two clusters in three. A transfer is repeated as a whole if

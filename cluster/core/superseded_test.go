@@ -198,7 +198,7 @@ func TestKeptReplicaHasRefunds(t *testing.T) {
 			from, a.parts[p].outgoing.isStale = a.members["c"], true
 		}
 		tt.parcel.Partition, tt.parcel.Term = ring.Partition(p), a.parts[p].term+tt.terms
-		a.onReplicate(tc.now, from, &Message{Kind: Replicate, Round: 1000, Parts: []Parcel{tt.parcel}})
+		a.onReplicate(tc.now, from, &Message{Kind: Replicate, Round: 1000, Parts: []Parcel{tt.parcel}}, &Reply{})
 		if a.parts[p].state == sending {
 			a.completeHandoff(tc.now, p, tt.parcel.Term)
 		}

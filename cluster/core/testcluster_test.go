@@ -26,14 +26,21 @@ type testCluster struct {
 	drop      func(from, to ring.Member, m *Message) bool // optional
 	dropReply func(from, to ring.Member, m *Message) bool // optional
 	shuffle   *rand.Rand                                  // optional; reorders each outbox
-	sent      []string                                    // all messages but heartbeats
-	maxBytes  int                                         // largest message or reply
+	speaksV8  bool
+	sent      []string // all messages but heartbeats
+	maxBytes  int      // largest message or reply
 }
 
 func newTestCluster(t *testing.T, ids ...ring.Member) *testCluster {
 	t.Helper()
+	return newTestClusterOf(t, taggedProtocol, ids...)
+}
+
+func newTestClusterOf(t *testing.T, protocol uint32, ids ...ring.Member) *testCluster {
+	t.Helper()
 	tc := &testCluster{
-		t: t, now: bucket.Instant(time.Second), tables: newTables(), cores: map[ring.Member]*Core{}, views: map[ring.Member][]Member{},
+		speaksV8: protocol == 8,
+		t:        t, now: bucket.Instant(time.Second), tables: newTables(), cores: map[ring.Member]*Core{}, views: map[ring.Member][]Member{},
 	}
 	for i, id := range ids {
 		tc.start(id, i == 0)
@@ -76,7 +83,10 @@ func (tc *testCluster) updateView(self ring.Member) {
 	tc.t.Helper()
 	v := View{Members: tc.views[self]}
 	var names, others []ring.Member
-	for _, m := range v.Members {
+	for i, m := range v.Members {
+		if !tc.speaksV8 {
+			v.Members[i].Protocol = taggedProtocol
+		}
 		if m.Draining || m.Gateway || m.ID == tc.cores[self].SteppedDown() {
 			continue
 		}

@@ -55,36 +55,49 @@ func (r *replica) isFull(announced version) bool {
 	return r.fullSeq > 0 && version{r.last.term, r.fullSeq}.compare(announced) >= 0
 }
 
-// report describes the replicas of wanted partitions whose holders are gone, in up to four Places
-// each. Status selects what Term and Copy mean:
-//
-//	Nothing  the last announced version
-//	Keeps    replicaSeq and replicaFullSeq of the local replica
-//	Sends    the watermark, which older releases ignore
-//
-// A holder's saved buckets send an extra Keeps first, with savedSeq. Older releases keep only the second.
-func (s *replicaStore) report(wanted []ring.Partition) (reports []Place) {
-	for _, part := range wanted {
-		q := &s.parts[part]
-		if q.floor.watermark.compare(q.floor.announced) > 0 {
-			reports = append(reports, Place{Partition: part, Status: Sends, Term: q.floor.watermark.term, Copy: Term(q.floor.watermark.seq)})
-		}
-		if q.state != absent {
-			continue
-		}
-		if q.floor.announced.term > 0 && (q.floor.announcedBy == nil || q.floor.announcedBy.gone) {
-			reports = append(reports, Place{Partition: part, Status: Nothing, Term: q.floor.announced.term, Copy: Term(q.floor.announced.seq)})
-		}
-		if saved := q.saved.describe(); !q.replica.exists() && q.saved.exists() && q.saved.isJournaled {
-			if saved.fullSeq == finalSeq {
-				reports = append(reports, Place{Partition: part, Status: Keeps, Term: Term(q.saved.seq), Copy: finalSeq})
-			}
-			reports = append(reports, Place{Partition: part, Status: Keeps, Term: Term(saved.last.seq), Copy: Term(saved.fullSeq)})
-		} else if q.replica.maybeLastCopy { // the replica's holder is gone
-			reports = append(reports, Place{Partition: part, Status: Keeps, Term: Term(q.replica.seq), Copy: Term(q.replica.fullSeq)})
+// A replicaReport tells a claimer what a member knows of one partition's replicas.
+type replicaReport struct {
+	partition ring.Partition
+	announced version // zero while its holder is a member, and announces it itself
+	watermark version // zero unless it exceeds the announced version
+
+	// The member's own copy, if its holder is gone. Place.Copy has the term.
+	hasCopy                bool
+	seq, fullSeq, savedSeq uint64 // as in replica
+}
+
+// report describes the replicas of the wanted partitions, omitting those with nothing to report.
+func (s *replicaStore) report(wanted []ring.Partition) (reports []replicaReport) {
+	for _, p := range wanted {
+		if r := s.parts[p].report(); r != (replicaReport{}) {
+			r.partition = p
+			reports = append(reports, r)
 		}
 	}
 	return reports
+}
+
+func (q *partition) report() (r replicaReport) {
+	if q.floor.watermark.compare(q.floor.announced) > 0 {
+		r.watermark = q.floor.watermark
+	}
+	if q.state != absent {
+		return r
+	}
+	if by := q.floor.announcedBy; by == nil || by.gone {
+		r.announced = q.floor.announced
+	}
+	var own replica
+	switch {
+	case !q.replica.exists() && q.saved.exists() && q.saved.isJournaled:
+		own = q.saved.describe()
+	case q.replica.maybeLastCopy:
+		own = q.replica.describe()
+	default:
+		return r
+	}
+	r.hasCopy, r.seq, r.fullSeq, r.savedSeq = true, own.last.seq, own.fullSeq, own.savedSeq
+	return r
 }
 
 // maxClaimReplyBytes leaves room for other fields within the transport's 256 KiB.
@@ -93,11 +106,13 @@ const maxClaimReplyBytes = 224 << 10
 // fitReports truncates a claim reply's reports to fit a message. Affected partitions get the status
 // Keeps, so the claimer retries instead of failing over.
 func (r *Reply) fitReports() {
-	reports := r.replicaReports()
-	for len(reports) > 0 && len(appendPlaces(appendPlaces(nil, r.Places), reports)) > maxClaimReplyBytes {
-		from := reports[len(reports)*3/4].Partition
-		reports = slices.DeleteFunc(reports, func(at Place) bool { return at.Partition >= from })
-		r.setReplicaReports(reports)
+	for len(r.reports) > 0 {
+		r.pack(Claim)
+		if len(r.Append(nil)) <= maxClaimReplyBytes {
+			return
+		}
+		from := r.reports[len(r.reports)*3/4].partition
+		r.reports = slices.DeleteFunc(r.reports, func(o replicaReport) bool { return o.partition >= from })
 		for i := range r.Places {
 			if at := &r.Places[i]; at.Partition >= from && at.Status == Nothing {
 				at.Status = Keeps
@@ -106,26 +121,21 @@ func (r *Reply) fitReports() {
 	}
 }
 
-// learnReplicas decodes the result of report, and returns m's replicas.
-func (n *Core) learnReplicas(m *member, reports []Place) map[ring.Partition]replica {
+// learnReplicas records the result of report, and returns m's replicas.
+func (n *Core) learnReplicas(m *member, reports []replicaReport) map[ring.Partition]replica {
 	if len(reports) == 0 {
 		return nil
 	}
 	own := make(map[ring.Partition]replica)
-	for i := range reports {
-		r := &reports[i]
-		switch {
-		case int(r.Partition) >= len(n.parts):
-		case r.Status == Nothing:
-			n.parts[r.Partition].floor.announce(version{r.Term, uint64(r.Copy)}, nil)
-		case r.Status == Keeps:
-			own[r.Partition] = replica{
-				at: m, last: version{seq: uint64(r.Term)}, fullSeq: uint64(r.Copy), savedSeq: own[r.Partition].last.seq,
-			}
-		case r.Status == Sends:
-			q := &n.parts[r.Partition]
-			q.floor.raiseWatermark(version{r.Term, uint64(r.Copy)})
-		default: // a newer release may report more
+	for _, r := range reports {
+		if int(r.partition) >= len(n.parts) {
+			continue
+		}
+		q := &n.parts[r.partition]
+		q.floor.announce(r.announced, nil)
+		q.floor.raiseWatermark(r.watermark)
+		if r.hasCopy {
+			own[r.partition] = replica{at: m, last: version{seq: r.seq}, fullSeq: r.fullSeq, savedSeq: r.savedSeq}
 		}
 	}
 	return own

@@ -50,6 +50,9 @@ type Member struct {
 	Draining bool // leaves once it has no partitions
 	Gateway  bool // holds no partitions, but a later view may promote it
 
+	// Protocol is the newest peer protocol version that this node shares with that incarnation. 0 means 8.
+	Protocol uint32
+
 	// Deprecated: Legacy has no effect. Nodes before protocol 7 cannot be members.
 	Legacy bool
 
@@ -61,6 +64,7 @@ type Member struct {
 type member struct {
 	id         ring.Member
 	boot       uint64
+	protocol   uint32
 	route      uint64 // its number in routeTable.names
 	draining   bool
 	hasContact bool // it has sent a message or response
@@ -115,6 +119,8 @@ func (m *member) name() ring.Member {
 	}
 	return m.id
 }
+
+func (m *member) isTagged() bool { return m.protocol >= taggedProtocol }
 
 func (v View) peers() []quorum.Peer {
 	peers := make([]quorum.Peer, len(v.Members))
@@ -197,8 +203,8 @@ func (n *Core) changeHolders(now bucket.Instant, v View) {
 	for _, o := range v.Members {
 		if o.ID != n.Self && n.members[o.ID] == nil && !o.Gateway {
 			m := &member{
-				id: o.ID, boot: o.Boot, draining: o.Draining, ackedAt: now - bucket.Instant(n.Fence), respondedAt: now,
-				route:       uint64(n.routes.numberOf(o.ID)),
+				id: o.ID, boot: o.Boot, protocol: o.Protocol, draining: o.Draining,
+				ackedAt: now - bucket.Instant(n.Fence), respondedAt: now, route: uint64(n.routes.numberOf(o.ID)),
 				heartbeatAt: math.MinInt64 / 2, gatewaysAt: math.MinInt64 / 2,
 			}
 			n.members[o.ID], fresh = m, append(fresh, m)

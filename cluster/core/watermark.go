@@ -89,7 +89,7 @@ func (n *Core) awaitWatermark(o Out, pl *Parcel, r *Reply) {
 	if isKeeper && a.checkQuorum(n, o.To) {
 		return
 	}
-	r.addRejections(Place{Partition: pl.Partition})
+	r.unconfirmed = append(r.unconfirmed, pl.Partition)
 	if !isKeeper || o.Msg.Round < a.after { // Round is the message's sequence number
 		return
 	}

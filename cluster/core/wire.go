@@ -9,49 +9,38 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file encodes the types in message.go. A Place is what a node knows of a partition, a Run is
-// an absent member's incarnation, and a Stage says whether a node votes yet. In bucket state, Debt
-// is consumed tokens, and Waived is further usage that counts only under a larger burst. A
-// reservation's Least is its maximum refund, and Undone means that it was canceled.
+// Messages have two encodings. Protocol version 9 has tagged fields (wire_fields.go). Version 8 and
+// state files have a fixed layout (v8_layout.go). The first byte tells them apart, and this file has
+// what they share.
 //
-// The wire format has varints, length-prefixed strings and lists, and a fixed field order. The
-// protocol version identifies it. Trailing zero fields are omitted, so that older releases can read
-// state files, which share it.
-//
-// Protobuf would take 25% longer for 1,000 changes, plus a copy of each: see
-// BenchmarkReplicaMessage in e2e/compare.
+// Generated protobuf code would need a copy of each change: see BenchmarkReplicaMessage in e2e/compare.
+
+// taggedProtocol is the first protocol version with tagged fields.
+const taggedProtocol = 9
+
+// taggedMarker begins a tagged message or reply. It is no Kind, so a node that was just rolled back
+// rejects the message.
+const taggedMarker = 0xf9
 
 // ErrMessage reports an invalid encoding.
 var ErrMessage = errors.New("core: not a message")
 
-// Typical sizes of an empty message and of a chunk (parcel) with one change, for preallocation.
+// Typical sizes of an empty message and of a parcel with one change, for preallocation.
 const (
 	messageBytes = 64
 	parcelBytes  = 64
 )
 
-// Append appends the encoded message to b.
-func (m *Message) Append(b []byte) []byte { return m.append(b, &limitTable{}) }
-
-func (m *Message) append(b []byte, limits *limitTable) []byte {
+// Append appends the encoded message to b. A message for a member uses that Member's Protocol, a
+// decoded one keeps its version, and any other has the layout of version 8 and of state files.
+func (m *Message) Append(b []byte) []byte {
 	b = slices.Grow(b, messageBytes+parcelBytes*len(m.Parts))
-	b = append(b, byte(m.Kind))
-	b = binary.AppendUvarint(b, m.Boot)
-	epoch, round := m.packed() // these also carry newer fields: see wirecompat.go
-	b = binary.AppendUvarint(b, epoch)
-	b = binary.AppendUvarint(b, round)
-	b = appendPartitions(b, m.Wanted)
-	b = appendRuns(b, m.Missed)
-	b = appendRuns(b, m.Gone)
-	b = appendRuns(b, m.Gates)
-	b = binary.AppendUvarint(b, uint64(len(m.Parts)))
-	for i := range m.Parts {
-		b = m.Parts[i].append(b, limits, m.Awaited && i == 0)
+	if !m.isTagged {
+		return m.appendV8(b, &limitTable{})
 	}
-	if m.Stage != Admitted || m.SeesJoining || m.Inherits || m.Quorum != "" {
-		b = appendBool(appendBool(append(b, byte(m.Stage)), m.SeesJoining), m.Inherits)
-	}
-	return appendQuorum(b, m.Quorum)
+	c := codec{b: append(b, taggedMarker)}
+	c.message(m)
+	return c.b
 }
 
 // ReadMessage decodes the output of Append, without aliasing b. The error wraps ErrMessage.
@@ -63,84 +52,37 @@ type Decoder struct{ scratch scratch }
 // ReadMessage decodes a message that is valid until the next call. Core.Tell retains no reused memory.
 func (d *Decoder) ReadMessage(b []byte) (*Message, error) {
 	d.scratch.reset()
-	r := reader{all: string(b), changes: &d.scratch.changes}
-	m := &Message{Kind: Kind(r.byte()), Boot: r.uint(), Epoch: r.uint(), Round: r.uint()}
-	m.Wanted = r.partitions()
-	m.Missed, m.Gone, m.Gates = r.runs(), r.runs(), r.runs()
-	m.Parts = d.scratch.parcels.take(r.count(8))
-	for i := range m.Parts {
-		r.parcel(&m.Parts[i])
+	c, m := newDecoding(b), new(Message)
+	c.r.parcels, c.r.changes = &d.scratch.parcels, &d.scratch.changes
+	m.isTagged = c.r.skipByte(taggedMarker)
+	if m.isTagged {
+		c.message(m)
+	} else {
+		c.r.messageV8(m)
 	}
-	if r.left() > 0 {
-		m.Stage, m.SeesJoining, m.Inherits = r.stage(), r.bool(), r.bool()
-	}
-	if r.left() > 0 {
-		m.Quorum = r.text(r.left())
-	}
-	if m.Kind >= kinds {
-		r.fail("kind %d is unknown", m.Kind)
-	}
-	m.unpack()
-	return m, r.finish()
+	return m, c.r.finish()
 }
 
-// Append appends the encoded reply to b.
+// Append appends the encoded reply to b, in the protocol version of its message.
 func (r *Reply) Append(b []byte) []byte {
-	b = appendBool(b, r.Known)
-	b = appendBool(b, r.Founded)
-	b = binary.AppendUvarint(b, r.Boot)
-	b = binary.AppendUvarint(b, r.Epoch)
-	b = appendRuns(b, r.Missed)
-	b = appendRuns(b, r.Gone)
-	b = appendRuns(b, r.Gates)
-	b = appendPlaces(b, r.Places)
-	b = appendPlaces(b, r.Over)
-	b = appendPartitions(b, r.Taken)
-	b = appendPartitions(b, r.Partly)
-	b = appendPartitions(b, r.Never)
-	// Optional trailer: voting state, the session ID (Meeting), and the unused Seated and Leaving.
-	if r.Stage != Admitted || r.Inherits || r.Meeting != 0 || len(r.Seated)+len(r.Leaving)+len(r.Left)+len(r.Quorum)+r.UpgradeHolders > 0 {
-		b = appendRuns(appendBool(append(b, byte(r.Stage)), r.Inherits), r.Seated)
-		b = appendRuns(appendRuns(binary.AppendUvarint(b, r.Meeting), r.Leaving), r.Left)
+	if !r.isTagged {
+		return r.appendV8(b)
 	}
-	if r.UpgradeHolders > 0 { // only after loading a pre-journal snapshot
-		return binary.AppendUvarint(appendText(b, r.Quorum), uint64(r.UpgradeHolders))
-	}
-	return appendQuorum(b, r.Quorum)
-}
-
-func appendQuorum(b []byte, status string) []byte {
-	if status == "" {
-		return b
-	}
-	return appendText(b, status)
+	c := codec{b: append(b, taggedMarker)}
+	c.reply(r)
+	return c.b
 }
 
 // ReadReply decodes a reply that Append encoded. The error wraps ErrMessage.
 func ReadReply(b []byte) (*Reply, error) {
-	r := reader{all: string(b)}
-	m := &Reply{Known: r.bool(), Founded: r.bool(), Boot: r.uint(), Epoch: r.uint()}
-	m.Missed, m.Gone, m.Gates = r.runs(), r.runs(), r.runs()
-	m.Places, m.Over = r.places(), r.places()
-	m.Taken, m.Partly, m.Never = r.partitions(), r.partitions(), r.partitions()
-	if r.left() > 0 {
-		m.Stage, m.Inherits, m.Seated, m.Meeting = r.stage(), r.bool(), r.runs(), r.uint()
-		m.Leaving, m.Left = r.runs(), r.runs()
+	c, r := newDecoding(b), new(Reply)
+	r.isTagged = c.r.skipByte(taggedMarker)
+	if r.isTagged {
+		c.reply(r)
+	} else {
+		c.r.replyV8(r)
 	}
-	if r.left() > 0 {
-		m.Quorum = r.text(r.left())
-	}
-	if r.left() > 0 {
-		m.UpgradeHolders = int(min(r.uint(), 1<<30))
-	}
-	return m, r.finish()
-}
-
-func appendBool(b []byte, v bool) []byte {
-	if v {
-		return append(b, 1)
-	}
-	return append(b, 0)
+	return r, c.r.finish()
 }
 
 func appendText(b []byte, s string) []byte {
@@ -193,51 +135,6 @@ func appendPlaces(b []byte, places []Place) []byte {
 	return b
 }
 
-func (p *Parcel) append(b []byte, limits *limitTable, isAwaited bool) []byte {
-	round, coldFor, stale := p.packed(isAwaited)
-	b = binary.AppendUvarint(b, uint64(p.Partition))
-	b = binary.AppendUvarint(b, uint64(p.Term))
-	b = binary.AppendUvarint(b, round)
-	b = binary.AppendUvarint(b, uint64(p.Chunk))
-	b = binary.AppendUvarint(b, uint64(p.Chunks))
-	b = appendBool(b, p.Cold) // a failover lost buckets, coldFor ago
-	b = binary.AppendVarint(b, int64(coldFor))
-	if limits.omitsHistory {
-		b = appendBool(b, stale)
-	} else {
-		b = p.appendFlags(b, stale)
-	}
-	b = binary.AppendUvarint(b, uint64(len(p.States)))
-	for i := range p.States {
-		b = limits.appendState(b, &p.States[i])
-	}
-	b = binary.AppendUvarint(b, uint64(len(p.Changes)))
-	for i := range p.Changes {
-		b = appendBool(b, p.Changes[i].Replaces)
-		b = limits.appendState(b, &p.Changes[i].State)
-	}
-	return limits.appendReserved(appendIDs(b, p), p)
-}
-
-// appendIDs encodes the request IDs of p and its changes as one list, so older nodes import both.
-// They ignore tombstones.
-func appendIDs(b []byte, p *Parcel) []byte {
-	count := len(p.IDs)
-	for i := range p.Changes {
-		count += len(p.Changes[i].IDs)
-	}
-	b = binary.AppendUvarint(b, uint64(count))
-	for i := range p.IDs {
-		b = appendRequestID(b, &p.IDs[i])
-	}
-	for i := range p.Changes {
-		for k := range p.Changes[i].IDs {
-			b = appendRequestID(b, &p.Changes[i].IDs[k])
-		}
-	}
-	return b
-}
-
 // A limitTable dictionary-encodes a message's limits.
 type limitTable struct {
 	few   [4]bucket.Limit // usually enough, and faster than a map
@@ -271,103 +168,45 @@ func (l *limitTable) number(limit *bucket.Limit) (int, bool) {
 	return i, false
 }
 
-func (l *limitTable) appendState(b []byte, s *bucket.State) []byte {
-	if s.HasHistory() && !l.omitsHistory {
-		b = appendHistory(appendExtendedText(b, s.Key), s)
-	} else {
-		b = appendText(b, s.Key)
+func (p *Parcel) countIDs() int {
+	count := len(p.IDs)
+	for i := range p.Changes {
+		count += len(p.Changes[i].IDs)
 	}
-	b = binary.AppendVarint(b, s.Debt)
-	if s.Limit.Window == bucket.None { // without a window, older nodes ignore the next field
-		b = binary.AppendVarint(b, s.Waived)
-	} else {
-		b = binary.AppendVarint(b, int64(s.Left))
-	}
-	b = binary.AppendVarint(b, s.Lent)
-	b = binary.AppendVarint(b, int64(packedLentFor(s)))
-	return l.appendLimit(b, &s.Limit)
+	return count
 }
 
-func (l *limitTable) appendLimit(b []byte, limit *bucket.Limit) []byte {
-	i, named := l.number(limit)
-	b = binary.AppendUvarint(b, uint64(i))
-	if named {
-		return b
+// eachID visits the request IDs of p and of its changes.
+func (p *Parcel) eachID(visit func(bucket.Remembered)) {
+	for _, r := range p.IDs {
+		visit(r)
 	}
-	b = binary.AppendVarint(b, limit.Tokens)
-	b = binary.AppendVarint(b, int64(limit.Per))
-	b = binary.AppendVarint(b, limit.Burst)
-	b = binary.AppendVarint(b, limit.Queue)
-	b = append(b, byte(limit.Window))
-	if limit.Ban == (bucket.Ban{}) || l.omitsHistory {
-		return appendText(b, limit.Zone)
+	for i := range p.Changes {
+		for _, r := range p.Changes[i].IDs {
+			visit(r)
+		}
 	}
-	b = binary.AppendVarint(appendExtendedText(b, limit.Zone), int64(limit.Ban.First))
-	return binary.AppendVarint(b, int64(limit.Ban.Max))
 }
 
-func (l *limitTable) appendReserved(b []byte, p *Parcel) []byte {
+func (p *Parcel) countReserved() int {
 	count := len(p.Reserved) + len(p.captured)
 	for i := range p.Changes {
 		count += len(p.Changes[i].Reserved)
 	}
-	b = binary.AppendUvarint(b, uint64(count))
-	for i := range p.captured { // reservations whose export was deferred until now
-		r := p.captured[i].Reserved()
-		b = l.appendReservation(b, &r)
+	return count
+}
+
+// eachReserved visits the reservations of p and of its changes. It exports the captured ones.
+func (p *Parcel) eachReserved(visit func(bucket.Reserved)) {
+	for i := range p.captured {
+		visit(p.captured[i].Reserved())
 	}
-	for i := range p.Reserved {
-		b = l.appendReservation(b, &p.Reserved[i])
+	for _, r := range p.Reserved {
+		visit(r)
 	}
 	for i := range p.Changes {
-		for k := range p.Changes[i].Reserved {
-			b = l.appendReservation(b, &p.Changes[i].Reserved[k])
+		for _, r := range p.Changes[i].Reserved {
+			visit(r)
 		}
 	}
-	return b
-}
-
-// Flags for how a reservation ended.
-const (
-	isSettled = 1 << iota
-	isUndone
-)
-
-func (l *limitTable) appendReservation(b []byte, r *bucket.Reserved) []byte {
-	if r.Step != 0 && !l.omitsHistory {
-		b = binary.AppendUvarint(appendExtendedText(b, r.Key), r.Step)
-	} else {
-		b = appendText(b, r.Key)
-	}
-	b = appendText(b, r.ID)
-	b = l.appendLimit(b, &r.Limit)
-	b = binary.AppendVarint(b, r.Cost)
-	b = binary.AppendUvarint(b, r.Round)
-	b = binary.AppendVarint(b, int64(r.Left))
-	b = binary.AppendVarint(b, r.Least)
-	b = binary.AppendVarint(b, r.Debt)
-	b = binary.AppendVarint(b, r.Charged)
-	ended := byte(0)
-	if r.Settled {
-		ended |= isSettled
-	}
-	if r.Undone {
-		ended |= isUndone
-	}
-	return append(b, ended)
-}
-
-func appendRequestID(b []byte, r *bucket.Remembered) []byte {
-	b = appendText(b, r.Key)
-	b = appendText(b, r.ID)
-	b = binary.AppendVarint(b, int64(r.Age))
-	d := &r.Decision
-	b = appendBool(b, d.Allowed && !r.Gone) // only allowed requests are stored, so false marks a tombstone
-	b = appendBool(b, d.Degraded)
-	b = append(b, byte(d.Source))
-	b = binary.AppendVarint(b, d.Remaining)
-	b = binary.AppendVarint(b, int64(d.RetryAfter))
-	b = binary.AppendVarint(b, int64(d.ResetAfter))
-	b = binary.AppendVarint(b, int64(d.Delay))
-	return appendText(b, d.Node)
 }

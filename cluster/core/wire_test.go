@@ -20,7 +20,7 @@ import (
 // what a node knows of a partition, and a Stage is a joiner's progress toward voting. The tests
 // treat other fields as opaque values to encode; message.go documents them.
 
-var sameMessage = cmp.Options{cmpopts.EquateEmpty(), cmpopts.IgnoreUnexported(bucket.Decision{}, Parcel{})}
+var sameMessage = cmp.Options{cmpopts.EquateEmpty(), cmp.AllowUnexported(Message{}, Reply{}, Parcel{}, replicaReport{}, version{})}
 
 func drawText(most int) *rapid.Generator[string] { return rapid.StringN(0, most/4, most) }
 
@@ -141,6 +141,9 @@ func TestMessageRoundTrip(t *testing.T) {
 		if !want.HasHistory() && !bytes.Equal(want.Append(nil), want.AppendWithoutHistory(nil)) {
 			t.Fatal("HasHistory misses a field that older releases cannot read")
 		}
+		if rapid.Bool().Draw(t, "tagged") {
+			want.isTagged, want.SeesJoining, want.SavesVoters = true, false, false
+		}
 		got, err := ReadMessage(want.Append(nil))
 		if err != nil {
 			t.Fatal(err)
@@ -224,6 +227,7 @@ func FuzzReadMessage(f *testing.F) {
 		Partition: 4, Term: 2, Round: 7, Chunks: 1, States: []bucket.State{{Key: "k", Limit: bucket.Limit{Burst: 5}, Debt: 3}},
 		IDs: []bucket.Remembered{{Key: "k", ID: "i"}},
 	}}}).Append(nil))
+	f.Add(fullMessage(f).Append(nil))
 	f.Add(historyMessage().Append(nil))
 	slot := bucket.Reserved{
 		Key: "k", ID: "i", Limit: bucket.Limit{Burst: 5, Window: bucket.Concurrency}, Cost: 2, Round: 1, Left: time.Second,
@@ -249,6 +253,7 @@ func FuzzReadMessage(f *testing.F) {
 
 func FuzzReadReply(f *testing.F) {
 	f.Add((&Reply{Known: true, Places: []Place{{Partition: 3, Status: Keeps, Term: 9, Holder: "b"}, {Holder: "b"}}}).Append(nil))
+	f.Add(fullReply(f).Append(nil))
 	f.Add((&Reply{Taken: []ring.Partition{1}, Partly: []ring.Partition{2}, Never: []ring.Partition{3}}).Append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, err := ReadReply(b)

@@ -40,6 +40,13 @@ func TestSizeEstimatesCoverOptionalFields(t *testing.T) {
 	if got, most := len(limits.appendReservation(nil, &pl.Reserved[0])), reservedSize(&pl.Reserved[0]); got > most {
 		t.Errorf("a reservation has %d bytes, estimated %d", got, most)
 	}
+	var state, reservation codec
+	state.state(&pl.States[0], new(true))
+	reservation.limits = state.limits // its bucket comes first
+	reservation.reservation(&pl.Reserved[0])
+	if len(state.b) > stateSize(&pl.States[0]) || len(reservation.b) > reservedSize(&pl.Reserved[0]) {
+		t.Errorf("with tags, a state has %d bytes and a reservation %d, which is more than estimated", len(state.b), len(reservation.b))
+	}
 }
 
 func TestAppendWithoutHistory(t *testing.T) {

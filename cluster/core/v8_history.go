@@ -9,8 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// This file encodes the optional fields of a Parcel, a chunk of one partition's state. Steps are a
-// sliding window's admissions over time, and a penalty is a key's ban state.
+// This file encodes the optional fields of v8_layout.go, which state files have from format 5 on.
 
 // extendedBit, in the length of a key or time zone, signals that optional "history" fields follow:
 // sliding window steps, penalties and bans. Other entries keep their encoding. Older releases
@@ -92,7 +91,7 @@ func (p *Parcel) hasHistory() bool {
 
 // AppendWithoutHistory is Append for state formats before 5. It omits steps, penalties, bans and newer flags.
 func (m *Message) AppendWithoutHistory(b []byte) []byte {
-	return m.append(b, &limitTable{omitsHistory: true})
+	return m.appendV8(b, &limitTable{omitsHistory: true})
 }
 
 func appendExtendedText(b []byte, s string) []byte {

@@ -1,0 +1,285 @@
+package core
+
+import (
+	"encoding/binary"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// This file is the layout of protocol version 8, and of state files in formats 4 and 5: varints,
+// and length-prefixed strings and lists, in a fixed order. Trailing zero fields are omitted, and
+// extra bytes are an error, so it cannot gain a field.
+
+func (m *Message) appendV8(b []byte, limits *limitTable) []byte {
+	b = append(b, byte(m.Kind))
+	b = binary.AppendUvarint(b, m.Boot)
+	epoch, round := m.packed() // these also carry newer fields: see v8_adapter.go
+	b = binary.AppendUvarint(b, epoch)
+	b = binary.AppendUvarint(b, round)
+	b = appendPartitions(b, m.Wanted)
+	b = appendRuns(b, m.Missed)
+	b = appendRuns(b, m.Gone)
+	b = appendRuns(b, m.Gates)
+	b = binary.AppendUvarint(b, uint64(len(m.Parts)))
+	for i := range m.Parts {
+		b = m.Parts[i].appendV8(b, limits, m.Awaited && i == 0)
+	}
+	if m.Stage != Admitted || m.SeesJoining || m.Inherits || m.Quorum != "" {
+		b = appendBool(appendBool(append(b, byte(m.Stage)), m.SeesJoining), m.Inherits)
+	}
+	return appendQuorum(b, m.Quorum)
+}
+
+func (r *reader) messageV8(m *Message) {
+	m.Kind, m.Boot, m.Epoch, m.Round = Kind(r.byte()), r.uint(), r.uint(), r.uint()
+	m.Wanted = r.partitions()
+	m.Missed, m.Gone, m.Gates = r.runs(), r.runs(), r.runs()
+	m.Parts = r.parcels.take(r.count(8))
+	for i := range m.Parts {
+		r.parcel(&m.Parts[i])
+	}
+	if r.left() > 0 {
+		m.Stage, m.SeesJoining, m.Inherits = r.stage(), r.bool(), r.bool()
+	}
+	if r.left() > 0 {
+		m.Quorum = r.text(r.left())
+	}
+	if m.Kind >= kinds {
+		r.fail("kind %d is unknown", m.Kind)
+	}
+	m.unpack()
+}
+
+func (r *Reply) appendV8(b []byte) []byte {
+	b = appendBool(b, r.Known)
+	b = appendBool(b, r.Founded)
+	b = binary.AppendUvarint(b, r.Boot)
+	b = binary.AppendUvarint(b, r.Epoch)
+	b = appendRuns(b, r.Missed)
+	b = appendRuns(b, r.Gone)
+	b = appendRuns(b, r.Gates)
+	b = appendPlaces(b, r.Places)
+	b = appendPlaces(b, r.Over)
+	b = appendPartitions(b, r.Taken)
+	b = appendPartitions(b, r.Partly)
+	b = appendPartitions(b, r.Never)
+	// Optional trailer: voting state, the session ID (Meeting), and the unused Seated and Leaving.
+	if r.Stage != Admitted || r.Inherits || r.Meeting != 0 || len(r.Seated)+len(r.Leaving)+len(r.Left)+len(r.Quorum)+r.UpgradeHolders > 0 {
+		b = appendRuns(appendBool(append(b, byte(r.Stage)), r.Inherits), r.Seated)
+		b = appendRuns(appendRuns(binary.AppendUvarint(b, r.Meeting), r.Leaving), r.Left)
+	}
+	if r.UpgradeHolders > 0 { // only after loading a pre-journal snapshot
+		return binary.AppendUvarint(appendText(b, r.Quorum), uint64(r.UpgradeHolders))
+	}
+	return appendQuorum(b, r.Quorum)
+}
+
+func appendQuorum(b []byte, status string) []byte {
+	if status == "" {
+		return b
+	}
+	return appendText(b, status)
+}
+
+func (r *reader) replyV8(m *Reply) {
+	m.Known, m.Founded, m.Boot, m.Epoch = r.bool(), r.bool(), r.uint(), r.uint()
+	m.Missed, m.Gone, m.Gates = r.runs(), r.runs(), r.runs()
+	m.Places, m.Over = r.places(), r.places()
+	m.Taken, m.Partly, m.Never = r.partitions(), r.partitions(), r.partitions()
+	if r.left() > 0 {
+		m.Stage, m.Inherits, m.Seated, m.Meeting = r.stage(), r.bool(), r.runs(), r.uint()
+		m.Leaving, m.Left = r.runs(), r.runs()
+	}
+	if r.left() > 0 {
+		m.Quorum = r.text(r.left())
+	}
+	if r.left() > 0 {
+		m.UpgradeHolders = int(min(r.uint(), maxHolders))
+	}
+}
+
+func (p *Parcel) appendV8(b []byte, limits *limitTable, isAwaited bool) []byte {
+	round, coldFor, stale := p.packed(isAwaited)
+	b = binary.AppendUvarint(b, uint64(p.Partition))
+	b = binary.AppendUvarint(b, uint64(p.Term))
+	b = binary.AppendUvarint(b, round)
+	b = binary.AppendUvarint(b, uint64(p.Chunk))
+	b = binary.AppendUvarint(b, uint64(p.Chunks))
+	b = appendBool(b, p.Cold) // a failover lost buckets, coldFor ago
+	b = binary.AppendVarint(b, int64(coldFor))
+	if limits.omitsHistory {
+		b = appendBool(b, stale)
+	} else {
+		b = p.appendFlags(b, stale)
+	}
+	b = binary.AppendUvarint(b, uint64(len(p.States)))
+	for i := range p.States {
+		b = limits.appendState(b, &p.States[i])
+	}
+	b = binary.AppendUvarint(b, uint64(len(p.Changes)))
+	for i := range p.Changes {
+		b = appendBool(b, p.Changes[i].Replaces)
+		b = limits.appendState(b, &p.Changes[i].State)
+	}
+	b = binary.AppendUvarint(b, uint64(p.countIDs()))
+	p.eachID(func(r bucket.Remembered) { b = appendRequestID(b, &r) })
+	b = binary.AppendUvarint(b, uint64(p.countReserved()))
+	p.eachReserved(func(r bucket.Reserved) { b = limits.appendReservation(b, &r) })
+	return b
+}
+
+func (r *reader) parcel(p *Parcel) {
+	p.Partition = ring.Partition(r.uintUpTo(math.MaxUint16))
+	p.Term, p.Round = r.term(), r.uint()
+	p.Chunk, p.Chunks = r.uintUpTo(math.MaxInt32), r.uintUpTo(maxChunks)
+	p.Cold, p.ColdFor = r.bool(), time.Duration(r.int()) // whether a failover lost buckets, and how long ago
+	r.flags(p)
+	p.States = readList(r, 4, r.state)
+	p.Changes = r.changes.take(r.count(5))
+	for i := range p.Changes {
+		c := &p.Changes[i]
+		c.Partition, c.Replaces = int(p.Partition), r.bool()
+		r.state(&c.State)
+	}
+	p.IDs = readList(r, 11, r.requestID)
+	p.Reserved = readList(r, 10, r.reserved)
+}
+
+func (l *limitTable) appendState(b []byte, s *bucket.State) []byte {
+	if s.HasHistory() && !l.omitsHistory {
+		b = appendHistory(appendExtendedText(b, s.Key), s)
+	} else {
+		b = appendText(b, s.Key)
+	}
+	b = binary.AppendVarint(b, s.Debt)
+	left, lentFor := packState(s)
+	b = binary.AppendVarint(b, int64(left))
+	b = binary.AppendVarint(b, s.Lent)
+	b = binary.AppendVarint(b, int64(lentFor))
+	return l.appendLimit(b, &s.Limit)
+}
+
+func (r *reader) state(s *bucket.State) {
+	key, hasHistory := r.extendedText(bucket.MaxKey)
+	if hasHistory { // sliding window admissions or ban state
+		r.history(s)
+	}
+	s.Key, s.Debt, s.Left = key, r.int(), time.Duration(r.int())
+	s.Lent, s.LentFor, s.Limit = r.int(), time.Duration(r.int()), r.limit()
+	unpackState(s)
+}
+
+func (l *limitTable) appendLimit(b []byte, limit *bucket.Limit) []byte {
+	i, named := l.number(limit)
+	b = binary.AppendUvarint(b, uint64(i))
+	if named {
+		return b
+	}
+	b = binary.AppendVarint(b, limit.Tokens)
+	b = binary.AppendVarint(b, int64(limit.Per))
+	b = binary.AppendVarint(b, limit.Burst)
+	b = binary.AppendVarint(b, limit.Queue)
+	b = append(b, byte(limit.Window))
+	if limit.Ban == (bucket.Ban{}) || l.omitsHistory {
+		return appendText(b, limit.Zone)
+	}
+	b = binary.AppendVarint(appendExtendedText(b, limit.Zone), int64(limit.Ban.First))
+	return binary.AppendVarint(b, int64(limit.Ban.Max))
+}
+
+func (r *reader) limit() bucket.Limit {
+	i := r.uintUpTo(uint64(len(r.limits)))
+	if i < len(r.limits) {
+		return r.limits[i]
+	}
+	l := bucket.Limit{Tokens: r.int(), Per: time.Duration(r.int()), Burst: r.int(), Queue: r.int(), Window: bucket.Window(r.byte())}
+	zone, hasBan := r.extendedText(maxZone)
+	l.Zone = zone
+	if hasBan {
+		l.Ban = bucket.Ban{First: time.Duration(r.int()), Max: time.Duration(r.int())}
+	}
+	r.limits = append(r.limits, l)
+	return l
+}
+
+// Flags for how a reservation ended.
+const (
+	isSettled = 1 << iota
+	isUndone
+)
+
+func (l *limitTable) appendReservation(b []byte, r *bucket.Reserved) []byte {
+	if r.Step != 0 && !l.omitsHistory {
+		b = binary.AppendUvarint(appendExtendedText(b, r.Key), r.Step)
+	} else {
+		b = appendText(b, r.Key)
+	}
+	b = appendText(b, r.ID)
+	b = l.appendLimit(b, &r.Limit)
+	b = binary.AppendVarint(b, r.Cost)
+	b = binary.AppendUvarint(b, r.Round)
+	b = binary.AppendVarint(b, int64(r.Left))
+	b = binary.AppendVarint(b, r.Least)
+	b = binary.AppendVarint(b, r.Debt)
+	b = binary.AppendVarint(b, r.Charged)
+	ended := byte(0)
+	if r.Settled {
+		ended |= isSettled
+	}
+	if r.Undone {
+		ended |= isUndone
+	}
+	return append(b, ended)
+}
+
+// reserved decodes a reservation, cloning its strings because stores retain them.
+func (r *reader) reserved(b *bucket.Reserved) {
+	key, hasStep := r.extendedText(bucket.MaxKey)
+	if hasStep { // the part of a sliding window that it was charged to
+		b.Step = r.uint()
+	}
+	b.Key, b.ID = strings.Clone(key), strings.Clone(r.text(bucket.MaxID))
+	b.Limit = r.limit()
+	b.Cost, b.Round, b.Left = r.int(), r.uint(), time.Duration(r.int())
+	b.Least, b.Debt, b.Charged = r.int(), r.int(), r.int()
+	ended := r.byte()
+	if ended > isSettled|isUndone {
+		r.fail("a reservation has the unknown end %d", ended)
+	}
+	b.Settled, b.Undone = ended&isSettled != 0, ended&isUndone != 0
+}
+
+func appendRequestID(b []byte, r *bucket.Remembered) []byte {
+	b = appendText(b, r.Key)
+	b = appendText(b, r.ID)
+	b = binary.AppendVarint(b, int64(r.Age))
+	d := &r.Decision
+	b = appendBool(b, packAllowed(r))
+	b = appendBool(b, d.Degraded)
+	b = append(b, byte(d.Source))
+	b = binary.AppendVarint(b, d.Remaining)
+	b = binary.AppendVarint(b, int64(d.RetryAfter))
+	b = binary.AppendVarint(b, int64(d.ResetAfter))
+	b = binary.AppendVarint(b, int64(d.Delay))
+	return appendText(b, d.Node)
+}
+
+func (r *reader) requestID(m *bucket.Remembered) {
+	m.Key, m.ID, m.Age = strings.Clone(r.text(bucket.MaxKey)), strings.Clone(r.text(bucket.MaxID)), time.Duration(r.int())
+	d := &m.Decision
+	d.Allowed, d.Degraded, d.Source = r.bool(), r.bool(), bucket.Source(r.byte())
+	d.Remaining, d.RetryAfter = r.int(), time.Duration(r.int())
+	unpackAllowed(m)
+	d.ResetAfter, d.Delay, d.Node = time.Duration(r.int()), time.Duration(r.int()), r.text(ring.MaxMember)
+}
+
+func appendBool(b []byte, v bool) []byte {
+	if v {
+		return append(b, 1)
+	}
+	return append(b, 0)
+}
