@@ -118,7 +118,7 @@ func (n *Core) stashOlderEra(now bucket.Instant, p int, term Term) {
 	if q.state == stale && q.ownTerm.era() < term.era() { // frozen buckets that this node may not serve
 		c := replica{last: version{term: q.ownTerm}}
 		if q.frozen.completeTerm >= q.ownTerm {
-			c.fullSeq = finalSeq // complete, and newer than any replica of that term
+			c.fullSeq = q.frozen.fullVersion().seq
 		}
 		n.saved.add(now, p, n.Store, c)
 		n.dropBuckets(p)

@@ -193,7 +193,7 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 	}
 	localTerm = n.adoptSaved(now, p, localTerm)
 	isCurrent = isCurrent && !q.lacksHandoff()
-	complete := isCurrent && q.frozen.completeTerm > 0 && q.frozen.completeTerm >= q.floor.announced.term
+	complete := isCurrent && q.frozen.completeTerm > 0 && !q.frozen.isOlderThan(q.floor.announced)
 	if complete && q.saved.term == localTerm && q.saved.isJournaled { // a released replica
 		n.saved.drop(p)
 	}

@@ -61,6 +61,7 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 	first := handoffParcel(ring.Partition(p), q.outgoing.round, q.outgoing.isStale)
 	first.attempt = q.outgoing.attempt + 1
 	first.FromDisk = q.outgoing.isStale && q.frozen.isFromDisk
+	first.isAsHandedOff = q.frozen.isAsHandedOff
 	first.Term = q.ownTerm
 	if !q.outgoing.isStale {
 		first.Term = q.outgoing.term

@@ -52,3 +52,52 @@ func testRetriedHandoff(t *testing.T, protocol uint32) {
 		}
 	}
 }
+
+// A sender that never got its handoff's reply has the receiver's first replica, and no later one. If
+// the receiver fails together with its heir, the spend is unknown until they return, whichever node
+// takes over and whether or not the sender heard of that heir.
+func TestUnacknowledgedHandoffIsOutdated(t *testing.T) {
+	for next := range 3 {
+		for _, hearsRelease := range []bool{false, true} {
+			tc := &handoffCluster{diskCluster: newDiskCluster(t, noBug)}
+			sender := tc.holder().Self
+			ids := append(slices.DeleteFunc(sortedKeys(tc.cores), func(id ring.Member) bool { return id == sender }), sender)
+			receiver, heir, survivors := ids[0], ids[1], ids[2:]
+			moveTo := func(target, heir ring.Member) {
+				var members []Member
+				for _, id := range sortedKeys(tc.cores) {
+					members = append(members, Member{ID: id, Boot: 1, Protocol: taggedProtocol})
+				}
+				for id, c := range tc.cores {
+					v := View{Members: members, Table: tc.tables.table([]ring.Member{target})}
+					if id == target {
+						v.Heirs = tc.tables.table([]ring.Member{heir})
+					}
+					c.View(tc.now, v)
+				}
+				tc.settle()
+			}
+			tc.charge(7)
+			tc.dropReply = func(from, to ring.Member, m *Message) bool {
+				return from == sender && to == receiver && m.Kind == Handoff
+			}
+			tc.drop = func(from, to ring.Member, m *Message) bool {
+				return !hearsRelease && from == receiver && to == sender && m.Kind == Release
+			}
+			moveTo(receiver, heir)
+			tc.charge(20)
+			tc.advance(100 * time.Millisecond)
+			delete(tc.cores, receiver)
+			delete(tc.cores, heir)
+			moveTo(survivors[next], survivors[(next+1)%3])
+			if _, isUnknown := tc.holder().Store.Unknown(0); !isUnknown {
+				t.Errorf("%s trusts the sender's spend of %d, although 27 were replicated", survivors[next], tc.charge(0))
+			}
+			tc.drop, tc.dropReply = nil, nil
+			tc.boot(receiver, heir)
+			if _, isUnknown := tc.holder().Store.Unknown(0); isUnknown || tc.charge(0) != 27 {
+				t.Errorf("after the return, the spend is %d, want 27; unknown: %t", tc.charge(0), isUnknown)
+			}
+		}
+	}
+}

@@ -91,14 +91,17 @@ func (n *Core) exportCopy(now bucket.Instant, p int) (parcels []Parcel, isJourna
 		store, r, isJournaled = n.Saved, replica{last: version{q.saved.term, q.saved.seq}, fullSeq: q.saved.fullSeq}, q.saved.isJournaled
 	case q.isSentAsReplica() && (q.replica.term < q.outgoing.term || q.replica.term == q.outgoing.term && q.replica.fullSeq == 0):
 		r = replica{last: version{q.outgoing.term, handoffSeq}, fullSeq: handoffSeq}
-	case q.state != absent && q.ownTerm >= q.replica.term:
+	case q.state != absent && q.ownTerm >= q.replica.term && !q.hasReplicaAfterHandoff():
 		if q.frozen.heirHadAll && q.frozen.heldTerm == q.ownTerm { // every change was sent to the heir
 			r.last.seq = q.replication.changeSeq
 		} else if q.frozen.heldTerm >= q.ownTerm {
 			r.last.seq = finalSeq
 		}
 		if q.frozen.completeTerm >= q.ownTerm {
-			r.fullSeq = finalSeq
+			r.fullSeq = q.frozen.fullVersion().seq
+		}
+		if r.fullSeq == handoffSeq {
+			r.last.seq = handoffSeq
 		}
 	case q.replica.exists():
 		store, r = n.Replicas, q.replica.describe()
@@ -116,6 +119,11 @@ func (n *Core) exportCopy(now bucket.Instant, p int) (parcels []Parcel, isJourna
 // first replica. It must be durable at the new term before that.
 func (q *partition) isSentAsReplica() bool {
 	return (q.state == sending || q.state == stale) && !q.outgoing.isStale && q.frozen.heldTerm == q.ownTerm && q.outgoing.term > q.ownTerm
+}
+
+// hasReplicaAfterHandoff reports whether a lost receiver had sent back a full replica.
+func (q *partition) hasReplicaAfterHandoff() bool {
+	return q.frozen.isAsHandedOff && q.replica.term == q.ownTerm && q.replica.fullSeq > 0
 }
 
 // recordCopy journals a new or merged copy of p.

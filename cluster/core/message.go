@@ -108,6 +108,8 @@ type Parcel struct {
 	// refilled buckets shifts the others.
 	attempt uint32
 
+	isAsHandedOff bool // stale handoff: as in frozenCopy
+
 	captured []bucket.Captured // reservations to export during encoding: see Config.DefersExport
 }
 

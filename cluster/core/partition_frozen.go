@@ -9,6 +9,10 @@ type frozenCopy struct {
 	heldTerm     Term           // of the holder whose final state is here, or 0
 	decidedUntil bucket.Instant // the buckets were not served after this
 
+	// isAsHandedOff means that the buckets are complete only as they were handed to the holder of
+	// completeTerm. They are its first full replica, which a later one outdates.
+	isAsHandedOff bool
+
 	isFromDisk bool // they include a saved copy
 	heirHadAll bool // at freezing, all changes had been sent to a full replica
 	wasFenced  bool // their holder lost its quorum while fully replicated
@@ -37,8 +41,26 @@ func (f *frozenCopy) onDeposed(wasDeciding bool) {
 // divergeFromHeir records that the buckets may differ from the former heir's replica.
 func (f *frozenCopy) divergeFromHeir() { f.heirHadAll = false }
 
-// completeAt records that all buckets of term are here.
-func (f *frozenCopy) completeAt(term Term) { f.completeTerm = max(f.completeTerm, term) }
+func (f *frozenCopy) onReceiverLost(term Term) { f.completeTerm, f.isAsHandedOff = term, true }
+
+// completeAt records that a current copy of term was merged.
+func (f *frozenCopy) completeAt(term Term) {
+	if term >= f.completeTerm {
+		f.completeTerm, f.isAsHandedOff = term, false
+	}
+}
+
+// fullVersion returns the newest full replica that the buckets are taken to include.
+func (f *frozenCopy) fullVersion() version {
+	if f.isAsHandedOff {
+		return version{f.completeTerm, handoffSeq}
+	}
+	return version{f.completeTerm, finalSeq}
+}
+
+func (f *frozenCopy) isOlderThan(announced version) bool {
+	return f.fullVersion().compare(announced) < 0
+}
 
 // adopt describes the first copy to arrive.
 func (f *frozenCopy) adopt(sent frozenCopy) { *f = sent }
@@ -46,11 +68,12 @@ func (f *frozenCopy) adopt(sent frozenCopy) { *f = sent }
 // merge adds another copy. isNewest means that no local buckets have a higher term.
 func (f *frozenCopy) merge(sent frozenCopy, isNewest bool) {
 	*f = frozenCopy{
-		completeTerm: max(f.completeTerm, sent.completeTerm),
-		heldTerm:     max(f.heldTerm, sent.heldTerm),
-		decidedUntil: max(f.decidedUntil, sent.decidedUntil),
-		isFromDisk:   f.isFromDisk || sent.isFromDisk,
-		wasFenced:    f.wasFenced && (sent.wasFenced || !isNewest),
+		completeTerm:  max(f.completeTerm, sent.completeTerm),
+		heldTerm:      max(f.heldTerm, sent.heldTerm),
+		decidedUntil:  max(f.decidedUntil, sent.decidedUntil),
+		isFromDisk:    f.isFromDisk || sent.isFromDisk,
+		isAsHandedOff: f.fullVersion().later(sent.fullVersion()).seq == handoffSeq,
+		wasFenced:     f.wasFenced && (sent.wasFenced || !isNewest),
 	}
 }
 

@@ -131,14 +131,18 @@ func (n *Core) installStale(now bucket.Instant, from *member, pl *Parcel) {
 	q := &n.parts[p]
 	// A complete copy may restore buckets that a failover lost, which onReturned checks.
 	whole, held := q.hasFullFrom(from), q.incoming.heldTerm(pl)
+	full := version{term, unknownSeq}
+	if pl.isAsHandedOff {
+		full.seq = handoffSeq
+	}
 	switch {
 	case q.incoming.sentMark.isCold:
 		q.losses.clearOwn() // an earlier holder also lost buckets
 		if whole && q.state == holding {
-			n.onReturned(p, returnedCopy{version{term, unknownSeq}, true, bucket.LossIn(q.incoming.buffer.states)})
+			n.onReturned(p, returnedCopy{full, true, bucket.LossIn(q.incoming.buffer.states)})
 		}
 	case whole:
-		n.onReturned(p, returnedCopy{full: version{term, unknownSeq}})
+		n.onReturned(p, returnedCopy{full: full})
 	}
 	q.incoming = nil
 	q.claim.onArrived()
@@ -160,7 +164,8 @@ func (n *Core) installStale(now bucket.Instant, from *member, pl *Parcel) {
 		complete, held = 0, 0
 	}
 	sent := frozenCopy{
-		completeTerm: complete, heldTerm: held, decidedUntil: pl.decidedUntil(now), isFromDisk: pl.FromDisk, wasFenced: pl.Fenced,
+		completeTerm: complete, heldTerm: held, decidedUntil: pl.decidedUntil(now),
+		isAsHandedOff: pl.isAsHandedOff, isFromDisk: pl.FromDisk, wasFenced: pl.Fenced,
 	}
 	if q.state == absent {
 		q.frozen.adopt(sent)

@@ -13,7 +13,9 @@ import (
 
 // Version 8 and state files carry each field too, in the kinds of message that use it.
 func TestEveryFieldSurvivesVersion8(t *testing.T) {
-	survives := map[string]bool{"Message.isTagged": true, "Message.Parts.attempt": true} // see TestPackTransfer
+	survives := map[string]bool{ // the fields that version 9 added
+		"Message.isTagged": true, "Message.Parts.attempt": true, "Message.Parts.isAsHandedOff": true,
+	}
 	for kind := range kinds {
 		for variant := range 4 { // four fields share ColdFor
 			m := fullMessage(t)

@@ -151,7 +151,7 @@ func (n *Core) markLost(now bucket.Instant, p int) {
 	if n.Journal != nil {
 		drop = n.Store.DropRates
 	}
-	if q.state != absent && q.frozen.completeTerm < q.floor.announced.term && !isMerging {
+	if q.state != absent && q.frozen.isOlderThan(q.floor.announced) && !isMerging {
 		n.backlog.touched += drop(p)
 	}
 	if saved := q.saved.describe(); q.saved.exists() && q.saved.isJournaled && saved.isOld(q.floor.announced) && !isMerging {

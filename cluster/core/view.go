@@ -253,7 +253,7 @@ func (n *Core) dropMember(m *member) {
 			q.holder = nil
 			if !q.outgoing.isStale { // the sent buckets are still here, and the replica has m's later changes
 				q.ownTerm = q.outgoing.term
-				q.frozen.completeAt(q.ownTerm)
+				q.frozen.onReceiverLost(q.ownTerm)
 			}
 			n.makeStale(p)
 		}

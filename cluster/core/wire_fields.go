@@ -107,6 +107,7 @@ func (c *codec) parcel(p *Parcel) {
 	flagField(c, 20, &p.FromDisk)
 	uintField(c, 21, &p.LostTerm, maxTerm)
 	intField(c, 22, &p.StoppedFor)
+	flagField(c, 23, &p.isAsHandedOff)
 	c.end()
 }
 

@@ -28,7 +28,7 @@ var localFields = map[string]string{
 	"Change.Reserved":     "arrive in Parcel.Reserved",
 	"Change.Asides":       "deprecated",
 	"Change.Version":      "only for the sender's store",
-	"Decision.Reserved":   "reservations travel in Parcel.Reserved, not as request IDs",
+	"Decision.Reserved":   "denials are not remembered",
 	"Decision.Undecided":  "denials are not remembered",
 	"Decision.Shed":       "denials are not remembered",
 	"Decision.TooLate":    "denials are not remembered",
@@ -85,7 +85,8 @@ func fill[T any](t testing.TB, of *T) *T {
 }
 
 func fullMessage(t testing.TB) *Message {
-	return fill(t, &Message{isTagged: true, Parts: []Parcel{{Partition: 7, attempt: 3, Changes: []bucket.Change{{Partition: 7}}}}})
+	pl := Parcel{Partition: 7, Changes: []bucket.Change{{Partition: 7}}, attempt: 3, isAsHandedOff: true}
+	return fill(t, &Message{isTagged: true, Parts: []Parcel{pl}})
 }
 
 func fullReply(t testing.TB) *Reply {
