@@ -9,10 +9,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A joiner is admitted when the quorum makes it a voter. Size counts the voters, and Counted all
-// nodes that divide a limit during an outage. Gone reports evidence that a Run, one incarnation of
-// a node, has exited. A "-" before a name means draining.
-
 // startJoining starts nodes that know that the cluster is bootstrapped.
 func (tc *testCluster) startJoining(ids ...ring.Member) {
 	for _, id := range ids {

@@ -7,13 +7,12 @@ import (
 )
 
 // This file decides whether one copy of a partition already includes another, so that no spend is
-// lost or counted twice. A saved copy is one loaded from disk. The watermark is the version that
-// some copy must have reached to include all confirmed changes.
+// lost or counted twice.
 //
 // A saved copy is discarded only if the holder's buckets descend from it. Terms show that within an
-// era (an unbroken chain of holders), but a disk may lose its last writes or be restored from a
-// backup. So a failover from a single disk, while a voter is missing, branches into a new era and
-// records its base version. A newer copy is added when it returns.
+// era, but a disk may lose its last writes or be restored from a backup. So a failover from a
+// single disk, while a voter is missing, branches into a new era and records its base version. A
+// newer copy is added when it returns.
 
 // An origin describes the copies from which a failover starts.
 type origin struct {
@@ -27,7 +26,6 @@ func (o *origin) onReported(v version) { o.newest = o.newest.later(v) }
 
 // add records a copy of q. isHere means it is local or merged locally.
 func (o *origin) add(q *partition, r replica, isHere bool) {
-	// q.floor.announced is the newest full replica that a holder reported; older ones were released.
 	if !r.isFull(q.floor.announced) || r.fullSeq == unknownSeq || r.last.term < o.lastTerm {
 		return
 	}
@@ -56,8 +54,6 @@ func (o *origin) supersedes(q *partition, r replica) bool {
 
 // base returns the newest version that q fully includes.
 func (q *partition) base() version {
-	// completeTerm is the last term with all buckets here, and heldTerm the last with the holder's
-	// final state.
 	return q.claim.origin.included.last.later(version{term: q.frozen.completeTerm}).later(version{q.frozen.heldTerm, finalSeq})
 }
 

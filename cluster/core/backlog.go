@@ -9,9 +9,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A step is one call into the Core, such as a Tick or the handling of a message.
-// A long step delays heartbeats. One step may find thousands of orphans (partitions without a
-// holder) or released replicas, so it processes only some and leaves the rest to later Ticks.
+// A step is one call into the Core, such as a Tick or the handling of a message. A long step delays
+// heartbeats. One step may find thousands of orphans or released replicas, so it processes only
+// some and leaves the rest to later Ticks.
 
 // Per-step bucket limits, checked between partitions. Each takes about 2 ms. A request for an
 // orphan waits about ten steps, because every failover message waits for one.

@@ -12,11 +12,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A step is one call into a core, and must do bounded work. Await prioritizes a partition for which
-// a request waits, and Rest is the time to the next tick. A parcel is a chunk of one partition's
-// state. A partition is cold after a failover that lost its buckets. A Release message lets a node
-// drop its replica.
-
 const (
 	loadedPartitions = 256
 	loadedKeys       = 6 * maxStepRemovals

@@ -9,9 +9,6 @@ import (
 
 // Retries back off so that they do not add load to a CPU-starved member. A response, a new view or
 // a regained quorum ends the wait.
-//
-// A claim round asks all members for the partitions that this node should hold. A release tells a
-// member to drop its replica.
 
 // maxDoublings caps the backoff at Config.Retry << maxDoublings.
 const maxDoublings = 4
@@ -80,6 +77,5 @@ func (s *claimBackoff) delayClaims(now bucket.Instant, c *claim, config *Config)
 	}
 	pause := max(took, (now.Sub(s.since)-2*config.Fence)/4)
 	next := now + bucket.Instant(min(pause, config.Retry<<(maxDoublings-1)))
-	// A recheck is a round that looks for duplicates of partitions that this node already holds.
 	c.claimAt, c.recheckAt = max(c.claimAt, next), max(c.recheckAt, next)
 }

@@ -10,9 +10,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A claim is a node's request for the partitions that the ring assigns to it. Each round sends it
-// to all members, and Wants counts the partitions still lacking.
-
 // trafficIn advances by d and returns per-second rates.
 func (tc *costCluster) trafficIn(d time.Duration) (messages, bytes float64) {
 	tc.resetCounts()

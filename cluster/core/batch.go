@@ -9,8 +9,7 @@ import (
 )
 
 // Requests with sync durability wait until their changes are journaled and replicated. This file
-// batches those changes, with one Parcel (message entry) per partition. A hold is a charge that is
-// refunded if another limit denies the request.
+// batches those changes, with one Parcel per partition.
 
 // maxBatchBytes bounds a Batch's payload, leaving room in protocol.MaxBody for other fields.
 const maxBatchBytes = 240 << 10
@@ -154,8 +153,6 @@ func (b *batchBuilder) addKey(indexes []int) bool {
 // addParcel reports whether pl fit.
 func (b *batchBuilder) addParcel(pl *Parcel) bool {
 	if b.keeper != nil {
-		// An incomplete replica also needs the lineage, the spend history for summing diverged
-		// copies.
 		b.core.parts[pl.Partition].attachLineage(b.now, b.core.Store, pl)
 	}
 	b.size += pl.size()

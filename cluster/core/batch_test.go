@@ -11,9 +11,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A sync change is confirmed only once the heir has it. A Batch replicates several in one message,
-// and Lowers marks a refund. A hold is the right of one Attempt at a check to refund its charge.
-
 // reserveSync makes a sync reservation under a hold, with the longest ID.
 func reserveSync(tc *testCluster, c *Core, key string, number int) *SyncChange {
 	tc.t.Helper()

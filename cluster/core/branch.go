@@ -11,13 +11,12 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A journaling node branches a partition's history unless it has all spend so far and no other node
-// can continue from it. Each branch starts an era, a new range of terms. Other copies then merge
-// atomically, so that their spend is summed: see bucket.Store.Branch.
-//
 // A branch is a stretch of a partition's history whose spend is counted separately, because another
-// node may be spending from the same buckets. The saved store keeps such diverged copies until the
-// holder merges them. A watermark is the oldest version that a failover may trust.
+// node may be spending from the same buckets.
+//
+// A journaling node branches a partition's history unless it has all spend so far and no other node
+// can continue from it. Each branch starts an era. Other copies then merge atomically, so that
+// their spend is summed: see bucket.Store.Branch.
 
 // A minority records that this node may be serving without a true quorum. The others may then spend
 // independently, across a network partition or after a restart.

@@ -9,9 +9,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Stale buckets are a frozen copy that confers no ownership, and saved buckets were loaded from
-// disk. A Place is a member's reply for one partition.
-
 // A claim requests this node's target partitions from all members, one round at a time. A member
 // that has one hands it off (handoff.go). A partition that nobody has is an orphan (failover.go).
 type claim struct {
@@ -184,7 +181,6 @@ func (n *Core) onClaim(m *member, msg *Message) []Place {
 	for i, part := range msg.Wanted {
 		p := int(part)
 		q := &n.parts[p]
-		// Copy is the term of this node's replica, or 0.
 		places[i] = Place{Partition: part, Term: max(q.term, q.outgoing.term), Copy: q.replica.term, Status: n.statusFor(m, p)}
 		if !q.replica.exists() && q.state == absent { // failover can use saved buckets instead
 			places[i].Copy = q.saved.term
@@ -279,7 +275,6 @@ func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, own 
 		if at.Copy > q.claim.mergedTerms[m.id] && r.last.compare(c.replicas[i].last) > 0 {
 			c.replicas[i] = r
 		}
-		// origin collects the copies from which a failover could start.
 		q.claim.origin.onReported(r.last)
 		q.claim.origin.add(q, r, at.Copy == q.claim.mergedTerms[m.id] && at.Copy == q.frozen.completeTerm)
 		n.queueRelease(m, p) // lets m drop its replica if it is no longer needed

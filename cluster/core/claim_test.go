@@ -12,10 +12,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A claim is a node's request for the partitions that the ring assigns to it. The reply describes
-// each partition in a Place, and the responder's replicas in Over. Learn records a redirect, and
-// Lost a holder's exit. A stale handoff passes on buckets without transferring ownership.
-
 func TestLearnAndLostUpdateRoutes(t *testing.T) {
 	tc := newTestCluster(t, "a", "b", "c")
 	a := tc.cores["a"]

@@ -2,8 +2,8 @@ package core
 
 import "github.com/noriahq/noria/bucket"
 
-// A cold start is a failover that lost buckets. When two copies of a partition merge, this file
-// decides whether the result still lacks them. Each loss begins an era, a new range of terms.
+// When two copies of a partition merge, this file decides whether the result still lacks the
+// buckets that a cold start lost.
 
 // losses has the terms whose buckets a partition lost in cold starts.
 type losses struct {
@@ -58,7 +58,6 @@ func covering(own, other coldMark) (m coldMark, ok bool) {
 // hasPartOfLaterEra reports whether q has complete frozen buckets and a partial replica from after
 // a cold start. Merged, they would count as incomplete and could not end the cold start.
 func (q *partition) hasPartOfLaterEra() bool {
-	// q.floor.announced is the version that a replica needs to count as full.
 	own := q.replica.describe()
 	return q.frozen.completeTerm >= q.ownTerm && !own.isFull(q.floor.announced) && q.replica.term.era() > q.ownTerm.era()
 }

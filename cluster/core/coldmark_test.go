@@ -10,10 +10,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A cold mark records that a failover lost a partition's buckets. An era is the high bits of a
-// term, and an orphan is a partition without a holder. A parcel is a chunk of one partition's
-// state. A stale handoff passes on buckets without transferring ownership.
-
 // A partition is cold after losing buckets. Recovering one loss does not clear another.
 func TestRecoveredBucketsClearOneLoss(t *testing.T) {
 	for _, twice := range []bool{false, true} {

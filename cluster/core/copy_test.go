@@ -9,9 +9,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Copy builds the message that replicates one key immediately. Its argument lowers marks a refund.
-// Store.Hold makes the heir's replica serve requests, as after a failover.
-
 // heldBy returns a partition that c holds.
 func heldBy(c *Core) int {
 	return slices.IndexFunc(c.parts, func(q partition) bool { return q.state == holding })

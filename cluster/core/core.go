@@ -9,10 +9,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A claim asks the other members for the partitions that this node should hold. A gateway is a node
-// that holds none. The voters are the members that count toward the quorum, and the agreement is
-// the Paxos protocol that changes them. doc.go has an overview.
-
 // A Term counts a partition's holders. A higher term supersedes a lower one.
 type Term uint64
 
@@ -151,7 +147,6 @@ func (n *Core) queueMessage(now bucket.Instant, m *member, msg *Message) {
 	case n.Gateway: // m may already see a holder, but must not count it
 		msg.Stage = Joining
 	default:
-		// Stage says whether this node votes, and Inherits that it restarts the cluster from disk.
 		msg.Stage, msg.Inherits = n.reporter.stage(), n.restart.hasFiles && !n.allHeld
 	}
 	o := Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now}

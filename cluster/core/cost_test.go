@@ -9,9 +9,7 @@ import (
 	"github.com/noriahq/noria/cluster/cost"
 )
 
-// These tests compare counted messages with the formulas of package cost. A gateway is a node with
-// no partitions and no vote. A claim is a node's request for the partitions that the ring assigns
-// to it.
+// These tests compare counted messages with the formulas of package cost.
 
 func TestCostModelPredictsSteadyLoad(t *testing.T) {
 	testtier.Long(t)

@@ -12,9 +12,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A gateway is a node with no partitions and no vote. Tell delivers a message to a core. Pace
-// limits the bandwidth for moving partitions.
-
 // A costCluster counts the messages of fault-free cores, with 1 ms latency and staggered ticks.
 type costCluster struct {
 	t       *testing.T

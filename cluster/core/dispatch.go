@@ -6,9 +6,6 @@ import (
 )
 
 // This file routes incoming messages and replies to their handlers; message.go describes each kind.
-// A gateway is a member without partitions or a vote. Two things apply only with a journal:
-// lineage, the spend history that lets diverged copies be summed, and watermarks, which tell
-// members that older replicas lack confirmed changes.
 
 // Tell handles an incoming message and returns the reply. It ignores invalid messages.
 func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {

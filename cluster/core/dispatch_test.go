@@ -11,9 +11,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Tell delivers a message to a core. A claim is a node's request for the partitions that the ring
-// assigns to it. The status Sends promises a handoff. A parcel is a chunk of one partition's state.
-
 func TestNonMemberGetsNoPartitions(t *testing.T) {
 	tc := newTestCluster(t, "a", "b")
 	a := tc.cores["a"]

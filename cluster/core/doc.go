@@ -15,15 +15,15 @@
 //
 // The ring names each partition's target, the node that should hold it. The target becomes the
 // holder by a handoff or a failover. partition.go has the states: absent, holding, sending and
-// stale.
+// stale. A transition resets whole groups of fields, which the files partition_*.go define.
 //
 // # Handoff
 //
 //  1. A node joins or drains, which changes the ring. The new target sends all members a [Claim],
 //     and the holder responds with [Sends] (claim.go).
-//  2. The holder freezes the partition and sends its buckets in a [Handoff], as chunks called
-//     parcels (packHandoff in handoff.go).
-//  3. After the last parcel, the target starts serving at the next term (receiveParcel).
+//  2. The holder freezes the partition and sends its buckets in a [Handoff], in one or more
+//     parcels (handoff.go).
+//  3. After the last parcel, the target starts serving at the next term (receive.go).
 //  4. On acknowledgment, the sender keeps its copy as a replica (onHandoffReply). Once the new
 //     holder's heir has a full replica (replicate.go), a [Release] drops that copy (release.go).
 //
@@ -57,7 +57,7 @@
 //     its buckets become stale: a claimer merges them but gains no ownership. Holders need not
 //     vote; package internal/quorum decides who does.
 //  10. Nobody starts an orphan until missing members are fenced, or excluded by evidence of their exit.
-//  11. Copies of a bucket merge by taking the larger debt (consumed tokens), so messages may be
+//  11. Copies of a bucket merge by taking the larger debt, so messages may be
 //     delayed, duplicated and reordered. Concurrent spend on two nodes is not summed. A former
 //     holder whose heir had all its changes drops its copy. Debt assumed by a cold start is dropped
 //     when the lost buckets return.
@@ -82,5 +82,11 @@
 //
 // TestSim runs one cluster per seed through crashes, network partitions and handoffs. To trace one:
 //
-//	go test ./cluster/core -run 'TestSim$' -v -seed 42
+//	TEST_TIER=slow go test ./cluster/core -run 'TestSim$' -v -seed 42 -partition 3
+//
+// Seeds also vary the message sizes and the nodes' protocol versions. After every step, the simulator
+// checks that each partition has only the groups that its state permits. To show that a refactoring
+// changes no message or journal record, compare the output of this command before and after it:
+//
+//	TEST_TIER=slow go test ./cluster/core -run 'TestSim$' -v -seeds 600 -digests | grep ^digest | sort
 package core

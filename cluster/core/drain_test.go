@@ -11,11 +11,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A "-" before a name means draining. Capital letters name gateways, which have no partitions and
-// no vote. Size counts the voters, and Counted all nodes that divide a limit during an outage. Gone
-// reports evidence that a Run, one incarnation of a node, has exited. Halved reports an even split
-// in which neither side serves.
-
 // newSplitDrainingCluster drains the nodes prefixed with "-", and partitions the network before any handoff.
 func newSplitDrainingCluster(t *testing.T, left, right []ring.Member) *testCluster {
 	t.Helper()

@@ -11,9 +11,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Gone reports evidence that a Run, one incarnation of a node, has exited. Size counts the voters,
-// and Counted all nodes that divide a limit during an outage.
-
 // manyRuns returns member incarnations with pod-length names.
 func manyRuns(count int) (runs []Run) {
 	for i := range count {

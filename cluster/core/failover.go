@@ -8,11 +8,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file restarts partitions whose holder is gone, called orphans. Their target finds them by a
-// claim, a request to all members for the partitions that it should hold. It then starts from the
-// newest replica or from saved buckets, which were loaded from disk. If no copy is complete and has
-// reached the watermark (the oldest version that may be trusted), the partition starts cold: its
-// usage counts as lost.
+// This file restarts orphans. Their target starts from the newest replica or from saved buckets. If
+// no copy is complete and has reached the watermark, the partition starts cold.
 
 // concludeRound begins failover once all members have responded to a claim. A partition is an
 // orphan if all share one view and none has it. This node first merges every replica of the last
@@ -53,7 +50,6 @@ func (n *Core) concludeRound(now bucket.Instant) {
 			fetch = map[*member][]int{}
 		}
 		fetch[m] = append(fetch[m], p)
-		// Expect the replica from m, and do not claim p again meanwhile.
 		q.claim.expect(now, m, n.Retry)
 	}
 	for _, m := range n.order {
@@ -67,7 +63,6 @@ func (n *Core) concludeRound(now bucket.Instant) {
 // skipSuperseded excludes copies that a newer local one includes. best is the newest unmerged remote replica.
 func (s *replicaStore) skipSuperseded(p int, best *replica) {
 	q := &s.parts[p]
-	// q.claim.origin collects the copies that the failover can start from.
 	saved := q.saved.describe()
 	if q.saved.exists() && q.saved.isJournaled {
 		q.claim.origin.add(q, saved, true)
@@ -101,8 +96,6 @@ func (n *Core) startOrphans(now bucket.Instant) {
 	for _, onlyAwaited := range [...]bool{true, false} {
 		c.orphans = slices.DeleteFunc(c.orphans, func(i int) bool {
 			p := c.wanted[i]
-			// One call (step) copies about maxStepCopies buckets. Awaited means that a request
-			// waits.
 			if b.touched >= maxStepCopies || onlyAwaited && !b.awaited.has(p) {
 				return false
 			}
@@ -118,7 +111,6 @@ func (n *Core) startOrphans(now bucket.Instant) {
 // Outdated replicas are skipped, and dropped if local.
 func (n *Core) nextReplica(p int, best replica) *member {
 	q := &n.parts[p]
-	// q.floor.announced is the version of the newest full replica that a holder reported.
 	if own := q.replica.describe(); q.replica.exists() && own.isOld(q.floor.announced) {
 		n.replicas.drop(p)
 	}
@@ -174,8 +166,7 @@ func (q *partition) newestTerm() Term {
 }
 
 // startOrphan makes this node the holder of p, using its local copies. If they may lack spend, it
-// starts an era, a new range of terms, and with a journal a branch, whose spend is summed with
-// copies that return.
+// starts an era, and with a journal a branch.
 func (n *Core) startOrphan(now bucket.Instant, p int) {
 	q := &n.parts[p]
 	isCurrent := q.reachesWatermark()
@@ -198,7 +189,6 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 		n.saved.drop(p)
 	}
 	q.losses.clearOwn()
-	// how is Promoted (from a complete copy), Founded (never held before) or Cold.
 	how, since, cold := Promoted, now, false
 	isPartial := false
 	switch wasHeld := q.term > 0 || n.allHeld; {

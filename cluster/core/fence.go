@@ -146,7 +146,6 @@ func (n *Core) checkFence(now bucket.Instant) {
 }
 
 // stopDeciding fences this node and marks its partitions stale.
-// Stale buckets are kept, but not served until their target claims (requests) them again.
 func (n *Core) stopDeciding(now bucket.Instant) {
 	n.fence.set(min(int64(now), n.fence.until.Load()))
 	if n.held == 0 && n.stopped && !n.suspension.isActive {

@@ -7,13 +7,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// During failover, the target fetches the replica or saved buckets of each orphan (a partition
-// without a holder). Fetches are unthrottled, and the target's replies prioritize partitions with
-// waiting requests. One more claim round then starts the orphan.
-//
-// A claim round asks all members who has a partition. Saved buckets were loaded from disk. Fetched
-// copies arrive in chunks (parcels), marked stale because they transfer no ownership, and cold if
-// an earlier failover lost buckets.
+// During failover, the target fetches the replica or saved buckets of each orphan. Fetches are
+// unthrottled, and the target's replies prioritize partitions with waiting requests. One more claim
+// round then starts the orphan.
 
 // A fetchQueue is a deduplicated queue of the partitions that a member requested.
 type fetchQueue struct {

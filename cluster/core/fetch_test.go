@@ -8,10 +8,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// In a failover, the new holder claims a partition from all members, then fetches its newest
-// replica. A partition is awaited if a request waits for it. A member's bulk counts the large
-// messages in flight to it.
-
 // crashOneOfSeven crashes g, whose only heir is f, without updating views.
 func crashOneOfSeven(t *testing.T) *loadedCluster {
 	t.Helper()

@@ -6,9 +6,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// ForgetMember is the operator's way to remove a dead voter. Moved counts partitions by how they
-// started: Founded if new, and Cold after losing their buckets.
-
 // Forgetting two dead nodes of three restores the quorum, and marks their buckets lost.
 func TestForgetMember(t *testing.T) {
 	tc := newTestCluster(t, "a", "b", "c")

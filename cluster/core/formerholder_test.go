@@ -10,10 +10,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A partition is cold after a failover that lost its buckets. A Release message lets a node drop
-// its replica. Kept counts a node's replicas that may be the only copies, and Keeps reports whether
-// it must delay its exit. A "-" before a name means draining.
-
 // If a handoff's receiver dies at any point before replicating, failover uses the sender's copy.
 func TestHandoffSenderKeepsFullReplica(t *testing.T) {
 	testtier.Long(t)

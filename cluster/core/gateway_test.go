@@ -11,10 +11,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A gateway is a node with no partitions and no vote. Gateways have capital letters as names. A "-"
-// before a name means draining. Size counts the voters, and Counted all nodes that divide a limit
-// during an outage.
-
 func TestGatewaysDoNotVote(t *testing.T) {
 	holders, gateways := []ring.Member{"a", "b", "c"}, []ring.Member{"A", "B", "C", "D", "E", "F"}
 	tc := newTestCluster(t, append(append([]ring.Member{}, holders...), gateways...)...)

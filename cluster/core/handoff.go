@@ -7,11 +7,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file moves a partition from its holder to the target that claimed (requested) it. The sender
-// freezes the buckets and sends them, and the receiver serves them at the next term. A stale
-// handoff comes from a node that may not serve the partition, so it transfers buckets but no
-// ownership. A copy is cold after a cold start, a failover that lost buckets. Such a loss begins an
-// era, a new range of terms, and with a journal a branch, whose spend is counted separately.
+// This file is the sending side of a handoff. The sender freezes the buckets and sends them to the
+// target that claimed them, which serves them at the next term (receive.go).
 
 func (n *Core) sendHandoffs(now bucket.Instant, m *member) {
 	if now < m.resumeAt || len(m.handoffs) == 0 {
@@ -66,8 +63,7 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 	if !q.outgoing.isStale {
 		first.Term = q.outgoing.term
 	}
-	// hasSteps finds sliding windows, whose steps are their admissions over time. If this node was
-	// fenced (stopped for lack of a quorum), the receiver must not count them twice.
+	// The receiver must not count a fenced holder's sliding windows twice.
 	first.Fenced = q.outgoing.isStale && q.frozen.wasFenced && slices.ContainsFunc(n.Store.Export(now, p), hasSteps)
 	first.LostTerm = q.coldStartIn(n.Store, p, q.ownTerm).lost
 	if q.outgoing.isStale {

@@ -9,9 +9,6 @@ import (
 // away together, the others would trust the heir's replica. So a journaling sender confirms such
 // changes only after a quorum has a watermark for the receiver's first full replica, and only if it
 // was not fenced meanwhile.
-//
-// A sync change is one whose request waits for replication. A watermark tells members the oldest
-// replica version that a failover may trust.
 
 // A handoffNotice tracks which members know of a completed handoff. Its keeper, which acknowledges
 // changes, is the receiver. Nothing is sent unless a change waits.

@@ -9,11 +9,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A watermark tells members the oldest replica version that a failover may trust.
-//
-// A sync change is confirmed only once the heir has it. After a handoff, the node that must have it
-// (its Keeper) is the receiver. Watermarks travel in Release messages.
-
 // A handoffCluster has a sync change carried only by a handoff, to a node other than the heir.
 type handoffCluster struct {
 	*diskCluster

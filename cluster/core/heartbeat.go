@@ -9,8 +9,6 @@ import (
 )
 
 // A node stops serving Config.Fence after a quorum last responded, so heartbeats keep it serving.
-// Config.Beat is their fast interval, and Config.Call the slow one of gateways, which are members
-// without partitions or a vote. Equal epochs mean equal membership views.
 
 func (n *Core) sendHeartbeats(now bucket.Instant, interval time.Duration) {
 	for _, m := range n.order {

@@ -10,10 +10,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Beat is the heartbeat message, and an epoch is the hash of a node's membership view. Gone reports
-// evidence that a Run, one incarnation of a node, has exited. A gateway is a node with no
-// partitions and no vote.
-
 func TestReplicationReplacesHeartbeats(t *testing.T) {
 	tc := newCostCluster(t,
 		cost.Fleet{Holders: 3, Keys: 300, Active: 300, Partitions: 64, KeyLen: len("user:00000000"), NameLen: len("node-000")})

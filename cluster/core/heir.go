@@ -3,8 +3,7 @@ package core
 import "github.com/noriahq/noria/bucket"
 
 // This file is the receiving side of replication. Each Parcel has either a chunk of a full replica
-// or incremental changes. A replica is released when its holder says to drop it. A watermark is the
-// oldest version that a failover may trust, and an era is a range of terms with no loss in between.
+// or incremental changes.
 
 // onReplicate applies replicas and changes. It rejects a partition in r if it knows a higher term
 // or has no room.
@@ -52,7 +51,6 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 		case n.Journal == nil || q.saved.mayExceed(q.replica.term): // or the disk must keep an unmerged copy
 		case q.replica.fullSeq != whole, isFirst:
 			n.recordCopy(now, p)
-		// Awaited means that a request waits for this message to be journaled.
 		case len(msg.Parts[i].Changes) > 0, msg.Awaited: // a watermark may refer to an empty message
 			records = append(records, q.replicaRecord(pl, ordered))
 		}

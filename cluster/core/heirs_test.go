@@ -5,8 +5,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A holder's Seat is the name that sets its position on the ring.
-
 // heirsAmong returns the heirs that a node chooses among the members of the ring.
 func heirsAmong(onRing []ring.Member, self ring.Member) (chosen []ring.Member) {
 	holders := make([]heirs.Holder, len(onRing))

@@ -7,8 +7,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// This file lets a node without work tick less often. Work includes orphans (partitions awaiting
-// failover) and offers (buckets loaded from disk that their holder may need).
+// This file lets a node without work tick less often.
 
 // Rest returns how long to wait for the next Tick; call it right after Tick. The result is
 // Config.Tick while there is work, and a fraction of that during a failover or merge backlog. When
@@ -24,8 +23,6 @@ func (n *Core) Rest(now bucket.Instant) time.Duration {
 }
 
 func (n *Core) idleFor(now bucket.Instant) time.Duration {
-	// n.fence has the deadline for serving (until), which every request checks, and so also the
-	// idle state. wakeArmed makes the next request call Wake, and quiet slows heartbeats.
 	n.fence.quiet = false
 	if n.Wake == nil || n.hasWork(now) {
 		n.fence.idle = false

@@ -9,10 +9,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Rest returns how long a core may sleep before its next tick. After a stall, a holder closes its
-// partitions: ReportDoubt queues them, Takeovers lists them, and Open resumes serving. Node G is a
-// gateway, which has no partitions.
-
 // An idleCluster ticks its cores only as Core.Rest schedules.
 type idleCluster struct {
 	*testCluster

@@ -7,10 +7,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// AllHeld means that every partition has had a holder. One without a copy then starts Cold (its
-// buckets are lost) instead of Founded (new). Gone reports evidence that a Run, one incarnation of
-// a node, has exited.
-
 // newPartlyJoinedCluster has c holding some of a's partitions. b has messages from c, but not yet a
 // view with it.
 func newPartlyJoinedCluster(t *testing.T) *testCluster {

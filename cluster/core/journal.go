@@ -18,10 +18,6 @@ import (
 //
 // A Merge's own Round numbers the records of a run, so that Load can skip those that a snapshot
 // includes. Pre-journal snapshots have 0, and later changes to them are unknown.
-//
-// Records consist of parcels, chunks of one partition's state. Saved buckets were loaded from disk
-// and are not merged yet. Announced versions and watermarks both give the oldest replica that a
-// failover may trust. An era is a range of terms in which each holder inherited all buckets.
 
 type recorder struct {
 	config *Config
@@ -80,9 +76,6 @@ func (n *Core) SaveMessages(now bucket.Instant, p ring.Partition) []*Message {
 // exportCopy exports the copy of p to persist. isJournaled is false if it is from a pre-journal snapshot.
 func (n *Core) exportCopy(now bucket.Instant, p int) (parcels []Parcel, isJournaled bool) {
 	q := &n.parts[p]
-	// r is the copy's version: its last change, and the last full replica that it includes.
-	// finalSeq stands for a holder's own buckets, and handoffSeq for those that a handoff's sender
-	// retains.
 	store, r, isJournaled := n.Store, replica{last: version{term: q.ownTerm}}, true
 	switch {
 	case q.state == holding:

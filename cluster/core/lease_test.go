@@ -7,10 +7,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// Hold takes leased tokens provisionally: Keep spends them, and PutBack refunds them. A renewal
-// round begins with Report, which gives the unspent tokens, and ends with Answered, which applies
-// the holder's grant.
-
 // Held tokens are refundable until the holder counts them as spent.
 func TestLeaseHold(t *testing.T) {
 	const now, late = bucket.Instant(time.Millisecond), bucket.Instant(LeaseFor)

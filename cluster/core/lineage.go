@@ -8,13 +8,8 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// When two nodes may spend from the same partition, as in a split brain, each counts its spend on
-// its own branch of history, so that a merge can sum them. The lineage is that bookkeeping: a
-// record of the branch, and shares, which record a bucket's spend per branch.
-//
-// A crash may leave any subset of a partition's chunks (parcels), and failover may start from
-// those. So each carries its buckets' bucket.Lineage, their spend per branch of history, unless the
-// receiver has a full replica.
+// A crash may leave any subset of a partition's parcels, and failover may start from those. So each
+// carries its buckets' bucket.Lineage, unless the receiver has a full replica.
 
 // chunkWithLineage is chunkBySize that also yields each chunk's records in l, which may be nil.
 func chunkWithLineage[T any](

@@ -11,12 +11,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Lineage records a bucket's spend per branch of a diverged history, so that copies can be summed.
-// These tests check that it survives when only part of a replica arrives.
-//
-// A sync change is confirmed only once the heir has it. Copy builds the message that replicates one
-// key immediately. A reply's Over lists rejected partitions. A watermark is the oldest replica
-// version that a failover may trust.
+// These tests check that lineage survives when only part of a replica arrives.
 
 // A diskCluster's nodes have journals.
 type diskCluster struct {

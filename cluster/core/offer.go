@@ -9,10 +9,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// After a restart, a node may have saved buckets, loaded from disk, of partitions that others hold.
-// It sends each holder an offer: a Merge message with only their version. If the holder lacks that
-// version, the buckets follow in chunks called parcels. A copy is cold if a failover lost some of
-// its buckets.
+// After a restart, a node may have saved buckets of partitions that others hold. It sends each
+// holder an offer: a Merge message with only their version. If the holder lacks that version, the
+// buckets follow.
 
 // maxOffers limits the partitions offered per message.
 const maxOffers = 4096

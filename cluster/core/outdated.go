@@ -8,10 +8,9 @@ import (
 
 // A merge keeps everything from both copies, with two exceptions. Penalties always survive.
 //
-// After a cold start (a failover that lost buckets), a copy older than the lost one drops its rates
-// and sliding windows. They lack later admissions, and would exempt their keys from the cold start.
-// Without a journal to mark them unknown, it also drops quotas and fixed windows that the cold copy
-// lacks.
+// After a cold start, a copy older than the lost one drops its rates and sliding windows. They lack
+// later admissions, and would exempt their keys from the cold start. Without a journal to mark them
+// unknown, it also drops quotas and fixed windows that the cold copy lacks.
 //
 // A fenced holder's copy drops the sliding windows that a lossless successor has. The successor has
 // every confirmed charge, and a retried unconfirmed one would count twice, because window steps
@@ -129,7 +128,8 @@ func predatesLoss(n *Core, now bucket.Instant, p int, v version) bool {
 	return v.compare(lost) < 0 && !n.agreement.IsMerging(now)
 }
 
-// A coldStart describes a copy's last loss. It is zero if there was none or its term is unknown.
+// A coldStart is a failover that lost buckets; each limit says whether they restart full or empty. A
+// copy that went through one is cold. The value is zero if there was none or its term is unknown.
 type coldStart struct {
 	lost  Term
 	since bucket.Instant
@@ -177,7 +177,7 @@ type handoffFilter uint8
 const (
 	keepsAll           handoffFilter = iota
 	dropsSentRates                   // the sent copy predates a loss: see dropRates
-	dropsSentSteps                   // the sender was fenced (lost its quorum): see dropSteps
+	dropsSentSteps                   // the sender was fenced: see dropSteps
 	dropsOwnSteps                    // this node was fenced
 	dropsSentExempting               // the sent copy predates the local cold start: see dropExempting
 	dropsOwnExempting                // subject to the cold start time, which only one chunk carries

@@ -9,10 +9,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A gateway is a node with no partitions and no vote. Promotion makes it a holder. Size counts the
-// voters, and Counted all nodes that divide a limit during an outage. Each repro function reports
-// whether an injected bug has its effect.
-
 // parseMembers parses text like "a b' ?c", where ? marks a gateway and ' a restart.
 func parseMembers(names string) (members []Member) {
 	for name := range strings.FieldsSeq(names) {

@@ -9,9 +9,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Size counts the voters, including missing ones. Gone reports evidence that a Run, one incarnation
-// of a node, has exited. A "-" before a name means draining.
-
 func TestQuorumSideTakesAllPartitions(t *testing.T) {
 	tc := newTestCluster(t, "a", "b", "c", "d", "e")
 	before := tc.countHeld()

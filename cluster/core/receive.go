@@ -191,7 +191,6 @@ func (q *partition) hasFullFrom(m *member) bool {
 // unfinished handoff. Merging them would keep the replica's higher usage, and ignore the retry of a
 // settlement that it lacks.
 func (q *partition) hasAbortedImport() bool {
-	// q.floor.announced is the version that a replica needs to count as full.
 	own := q.replica.describe()
 	return q.state == absent && q.incoming != nil && q.incoming.reservations.hasImported && own.isFull(q.floor.announced)
 }

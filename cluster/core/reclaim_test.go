@@ -8,9 +8,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A claim is a node's request for the partitions that the ring assigns to it. A stale partition
-// keeps its buckets but is not served. Promoted counts failovers from a replica.
-
 // delayHandoff intercepts the next handoff between two nodes.
 func (tc *testCluster) delayHandoff(from, to ring.Member) (delayed Out) {
 	tc.t.Helper()

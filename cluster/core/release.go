@@ -9,9 +9,7 @@ import (
 )
 
 // Once its heir has a full replica, a holder sends the other members a release. It lets them drop
-// their replicas, and announces the oldest version that a failover may trust. A watermark announces
-// such a version without dropping anything. The keeper is the member that acknowledges the holder's
-// changes, and each Parcel in a message names one partition.
+// their replicas, and announces the oldest version that a failover may trust.
 
 // setHeir records that m has a full replica of p, and releases the other replicas.
 func (n *Core) setHeir(m *member, p int) {

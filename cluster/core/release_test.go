@@ -9,8 +9,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A Release message lets a node drop its replica. A parcel is a chunk of one partition's state.
-
 // After a full-cluster crash, an old replica on a former holder's disk must not undo later resets.
 func TestReleasedReplicaUndoesNoReset(t *testing.T) {
 	for _, losesRelease := range []bool{false, true} {

@@ -20,7 +20,6 @@ type replacements struct {
 const maxReplacements = 1 << 13
 
 // record notes the replacements in pl, which was applied in order.
-// A Parcel is one partition's part of a message, and seq is that message's sequence number.
 func (r *replacements) record(pl *Parcel, seq uint64) {
 	for i := range pl.Changes {
 		if !pl.Changes[i].Replaces { // set if usage may have dropped, as after a refund or reset

@@ -9,10 +9,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Parts with Chunks above 0 carry a full replica, and others only changes. Keeps reports whether a
-// draining node must delay its exit. A partition is cold after a failover that lost its buckets.
-// Debt is a bucket's consumed tokens.
-
 // Requests may detect a holder's exit before views change. A draining heir must still keep the last
 // copy, and a joiner must not trust a partial one.
 func TestReplicasOfLostHolder(t *testing.T) {

@@ -7,10 +7,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Replicas arrive in parcels, chunks of one partition's state. A copy is marked cold after a cold
-// start, a failover that lost buckets. "Own" buckets are those in Config.Store, such as the ones
-// that this node served earlier.
-
 // A replicaStore maintains Config.Replicas.
 type replicaStore struct {
 	config  *Config

@@ -11,9 +11,7 @@ import (
 )
 
 // This file is the sending side of replication. A holder sends its heir a full replica (a fill),
-// and then each Tick's changes. Both travel in chunks called parcels. Until the replica is full,
-// changes carry their lineage, the spend history needed to sum diverged copies. A release then
-// tells other members to drop their replicas.
+// and then each Tick's changes.
 
 // maxChanges limits the buckets replicated per Tick.
 const maxChanges = 20_000
@@ -137,7 +135,6 @@ func (n *Core) sendReplicas(now bucket.Instant, m *member) {
 		// Pass on whether a failover lost buckets, and of which term.
 		parcels[0].markCold(now, n.Store)
 		parcels[0].LostTerm = q.coldStartIn(n.Store, p, q.term).lost
-		// The announcement tracks which members know who keeps the current replica.
 		q.announcement.onFill(m, cmp.Or(q.replication.formerHeir, m), n.seq)
 		q.replication.onFillSent(n.seq, len(parcels))
 		// An old replica at m has missed resets and refunds. m may drop it if another member has a

@@ -8,11 +8,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Voters are the members that count toward the quorum. A joining node becomes one by admission, and
-// the agreement is the Paxos protocol that changes the voter set. A Run is one incarnation of an
-// absent member, and Gates lists the absent non-voters.
-
-// A Stage is a node's admission progress. It matters only before the first voter set is agreed.
+// A Stage is a node's progress toward admission as a voter, a member that counts toward the quorum.
+// It matters only before the first voter set is agreed.
 type Stage uint8
 
 // Admission stages. The zero value is Admitted.

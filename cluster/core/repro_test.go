@@ -8,10 +8,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Package planted injects the named bugs. A stale handoff passes on buckets without transferring
-// ownership. A joiner is admitted when the quorum makes it a voter. A "-" before a name means
-// draining.
-
 // Random simulation rarely exposes these planted bugs, so each has a scripted reproduction.
 func TestBugRepros(t *testing.T) {
 	testtier.Slow(t)

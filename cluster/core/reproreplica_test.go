@@ -10,9 +10,6 @@ import (
 )
 
 // Reproductions of planted bugs that lose a replica or trust a wrong one.
-//
-// A partition is cold after a failover that lost its buckets. Keeps reports whether a draining node
-// must delay its exit. Gone reports evidence that a Run, one incarnation of a node, has exited.
 
 // newSpentCluster plants bug, and exhausts key "k" in every partition.
 func newSpentCluster(t *testing.T, bug string, ids ...ring.Member) *testCluster {

@@ -12,8 +12,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A merge keeps the higher usage, so an old copy could undo a reset or a refund (Give). A stale
-// handoff passes on buckets without transferring ownership. A "-" before a name means draining.
+// A merge keeps the higher usage, so an old copy could undo a reset or a refund (Give).
 
 // The holder is isolated before it replicates the reset or refund.
 func TestResetSurvivesNetworkPartitions(t *testing.T) {

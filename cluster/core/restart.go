@@ -10,10 +10,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Saved buckets are those loaded from disk, in chunks called parcels. Announced versions and
-// watermarks both give the oldest copy of a partition that may be trusted. A term's era is its
-// upper bits, which are derived from the wall time.
-//
 // A node that starts from disk either joins a running cluster or restarts it. Only on a restart
 // does it trust its journaled metadata: recorded holders count as missing, and announced versions
 // identify outdated copies. Recovery then proceeds as after a network partition.
@@ -162,7 +158,6 @@ func (n *Core) adoptSaved(now bucket.Instant, p int, had Term) Term {
 	isBehindHeir := own.fullSeq == finalSeq && q.frozen.completeTerm >= q.saved.term // otherwise the heir's copy would not have been fetched
 	// A damaged copy could undo a settlement that it lacks.
 	isSuperseded := q.saved.isSuperseded || q.saved.isDamaged && q.frozen.completeTerm >= q.saved.term && q.claim.origin.newest.compare(own.last) >= 0
-	// hasAllOf means that the holder's final state is already here.
 	if !isBehindHeir && !isSuperseded && !q.hasAllOf(q.saved.term) {
 		n.backlog.importCopy(now, p, n.Saved, n.Store)
 	}

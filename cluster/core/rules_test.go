@@ -11,11 +11,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A claim is a node's request for the partitions that the ring assigns to it. A Release message
-// lets a node drop its replica. Kept counts a node's replicas that may be the only copies, and
-// Keeps reports whether it must delay its exit. A partition is cold after a failover that lost its
-// buckets. A "-" before a name means draining.
-
 func TestJoinerClaimsPartitions(t *testing.T) {
 	tc := newTestCluster(t, "a", "b")
 	want := tc.tables.table([]ring.Member{"a", "b", "c"})

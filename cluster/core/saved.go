@@ -8,17 +8,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file handles saved buckets, which an earlier run wrote to disk in chunks called parcels. A
-// copy is cold if a failover lost some of its buckets; with a journal, its spend is then marked
-// unknown. A branch counts spend separately so that diverged copies can be summed, and lineage is
-// its bookkeeping.
-//
 // Saved buckets may be old, so they confer no ownership. Failover uses them if no replica is newer.
 // Otherwise they merge into the holder's buckets, unless those descend from them.
-//
-// A term's upper bits are its era. Terms increment while each holder inherits all buckets; starting
-// without a complete replica begins a new era. So a holder has everything saved at lower terms of
-// its era, but not necessarily of earlier eras.
 
 // eraBits is the number of low bits, which count holders within an era.
 const eraBits = 15
@@ -26,6 +17,9 @@ const eraBits = 15
 // eraZero is 2000-01-01 in Unix seconds.
 const eraZero = 946684800
 
+// era returns t's upper bits. Terms increment while each holder inherits all buckets; starting without
+// a complete replica begins a new era. So a holder has everything saved at lower terms of its era, but
+// not necessarily of earlier eras.
 func (t Term) era() Term { return t >> eraBits }
 
 // isOutdated reports whether a holder at term has inherited the saved state.

@@ -2,9 +2,6 @@ package core
 
 import "github.com/noriahq/noria/bucket"
 
-// This file replays snapshots and journal records. Each Parcel is a chunk of one partition's state,
-// and is Cold if a failover lost some of the partition's buckets.
-
 // A savedStore keeps recovered or diverged buckets in Config.Saved until their holders merge them.
 type savedStore struct {
 	config  *Config

@@ -13,9 +13,6 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 )
 
-// Config.Encodes promises that the caller keeps only a message's encoding. Done reports the
-// message's reply or failure to the core.
-
 // A message's memory is not reused before Done, and never without Config.Encodes.
 func TestScratchKeepsMessages(t *testing.T) {
 	for _, test := range []struct {

@@ -9,10 +9,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A settlement replaces a reservation's estimate with the final cost. Copy builds the message that
-// replicates one key immediately. Tell delivers a message to a core. The reply's Over lists the
-// partitions that the heir rejected.
-
 // A quotaKey is the key "k" of a partition, under a quota of 1,000 tokens.
 type quotaKey struct {
 	tc    *testCluster

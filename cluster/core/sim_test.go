@@ -10,8 +10,7 @@ import (
 )
 
 // Besides plain checks, the simulated clients use budgets (journaled quotas with sync durability)
-// and sales (one token per buyer, retried under one request ID). Gateways are nodes without
-// partitions, and evidence is a sign that a process exited, such as a refused connection.
+// and sales (one token per buyer, retried under one request ID).
 
 // A sim is a deterministic, single-goroutine cluster simulation. Its network delays, drops,
 // duplicates and reorders messages, its membership lags and errs, and its clocks drift.

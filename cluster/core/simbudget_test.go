@@ -9,9 +9,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A cold start is a failover that lost buckets. A limit chooses whether they restart Full or Empty.
-// An Undecided request is denied for lack of information, not of tokens.
-
 // A simBudget is a journaled sync quota. These invariants hold under all faults:
 //
 //   - No holder counts more than was charged.

@@ -7,8 +7,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file simulates sync changes, whose requests wait for replication. Their keeper is the member
-// that must acknowledge them, usually the heir.
+// This file simulates sync changes, whose requests wait for replication.
 
 // A simQueue models package commit for one replica keeper, but retries only after a handoff.
 type simQueue struct {

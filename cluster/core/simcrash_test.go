@@ -7,8 +7,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// These are the simulator's crash faults. A budget is a journaled quota. A holder steps down by
-// giving up its partitions. A gateway is a node with no partitions and no vote.
+// These are the simulator's crash faults.
 
 // whenQuiet wraps faults so that they never overlap.
 func (s *sim) whenQuiet(faults ...func()) []func() {

@@ -10,9 +10,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A gateway is a node with no partitions and no vote. It gets a disk only if it may be promoted.
-// eraZero is the Unix time from which clock-based terms count.
-
 // A simDisk is a state directory, which survives restarts.
 type simDisk struct {
 	written  []simRecord // the snapshot, and then the journal

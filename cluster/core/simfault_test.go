@@ -6,9 +6,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file injects the simulator's faults. A gateway is a node with no partitions and no vote.
-// Kept counts a node's replicas that may be the only copies, and Keeps reports whether it must
-// delay its exit.
+// This file injects the simulator's faults.
 
 // A scenario is the kind of faults in a run.
 type scenario uint8

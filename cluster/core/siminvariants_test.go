@@ -13,8 +13,6 @@ import (
 )
 
 // This file checks the simulator's invariants, and tracks which admitted requests a fault may lose.
-// A partition is cold after a failover that lost its buckets. Its keeper is the node with the full
-// replica. Gateways are nodes that hold no partitions.
 
 // A span is a node's fault period. Admissions during and just before it may be lost.
 type span struct{ from, to time.Duration }

@@ -12,9 +12,6 @@ import (
 )
 
 // Nodes join on both sides of a network partition, just before and during it.
-//
-// A joiner is admitted when the quorum makes it a voter. A gateway is a node with no partitions and
-// no vote.
 
 var joinBugs = []string{"joiners-vote"}
 

@@ -6,9 +6,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// A borrower tells the holder how many leased tokens it still has (Rest) and how many it returns
-// (Back). A hold is a charge against the lease that can still be refunded.
-
 // A simLease is a node's lease of one key.
 type simLease struct {
 	Lease

@@ -9,9 +9,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file simulates broken links and firewalls. A holder with a broken link or disk steps down,
-// giving up its partitions. A sync change is confirmed only once the heir has it. A gateway is a
-// node with no partitions and no vote.
+// This file simulates broken links and firewalls.
 
 const (
 	relayAfter   = time.Second      // from a link failure to relaying

@@ -8,8 +8,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file generates the simulated clients' requests. A key's ColdStart says whether its bucket
-// restarts full or empty after a failover loses it.
+// This file generates the simulated clients' requests.
 
 type simKey struct {
 	name       string

@@ -10,8 +10,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file is the simulator's network. Tell delivers a message to a core. A message is awaited if
-// a request waits for it. A handoff's Round identifies the request (claim) that it answers.
+// This file is the simulator's network.
 
 // travel returns how long a message takes, and whether it arrives.
 func (s *sim) travel(from, to ring.Member) (time.Duration, bool) {

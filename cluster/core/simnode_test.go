@@ -11,10 +11,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A gateway is a node with no partitions and no vote. Rest is the time to a core's next tick.
-// AllHeld means that every partition has had a holder. Gone reports evidence that a Run, one
-// incarnation of a node, has exited.
-
 // A simNode is one incarnation of a node.
 type simNode struct {
 	id            ring.Member

@@ -12,9 +12,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A cold start is a failover that lost buckets. Under the rule Empty, it assumes that their tokens
-// were spent. A budget is a journaled quota with sync durability.
-
 // An overlap is a fault with a second event during it, often an operator's reaction.
 type overlap struct {
 	name  string

@@ -13,8 +13,6 @@ import (
 
 // Simultaneous faults can destroy all copies of a partition. Its new holder must detect that, so
 // that keys with the cold start bucket.Empty get no new burst.
-//
-// A cold start is a failover that lost buckets. A limit chooses whether they restart Full or Empty.
 
 const maxPairClusterSize = 7
 

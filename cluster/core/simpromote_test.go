@@ -13,9 +13,6 @@ import (
 )
 
 // Gateways become holders during network partitions, crashes, restarts and rollouts.
-//
-// A gateway is a node with no partitions and no vote. A candidate is a gateway that may be promoted
-// to a holder. A joiner is admitted when the quorum makes it a voter.
 
 func newPromotionSim(seed uint64, bug string, tables *simTables) *sim {
 	s := newSim(seed, bug, tables)

@@ -8,8 +8,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// Store.Give refunds tokens, so IDs and bug names call a refund a gift. Loans are leased tokens,
-// and a bucket's Debt is its consumed tokens.
+// Store.Give refunds tokens, so IDs and bug names call a refund a gift.
 
 // simRefunds tracks refunds without a reservation.
 type simRefunds struct {

@@ -8,8 +8,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file simulates request forwarding. Learn records a redirect, Unlearn discards it, and Lost
-// records a holder's exit. The checker compares decisions with an ideal bucket.
+// This file simulates request forwarding.
 
 // route sends r to the named node, or to the presumed holder if to is "".
 func (s *sim) route(r *request, to ring.Member) {

@@ -20,10 +20,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Each seed selects a fault scenario; in moves, nodes only join and leave. Pace limits the
-// bandwidth for moving partitions. A budget is a journaled quota. A gateway is a node with no
-// partitions and no vote.
-
 // Default seed counts. `make sim` runs many more.
 const (
 	defaultSeeds         = 33

@@ -12,9 +12,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A parcel is a chunk of one partition's state. Core.Unsaved counts the partitions loaded from disk
-// but not yet merged at their holder.
-
 // simSaves tracks snapshots, and what a blackout (a full-cluster stop) may lose.
 type simSaves struct {
 	graceful bool // nodes always save before stopping, and no message is lost

@@ -8,10 +8,6 @@ import (
 	"github.com/noriahq/noria/cluster/core/internal/quorum"
 )
 
-// Voters are the members that count toward the quorum. A change to their set is forced if no real
-// quorum chose it. A set is Grown once the cluster has had three voters, and its Origin identifies
-// the cluster.
-
 const (
 	unreachableAfter = 3 * time.Second // a broken link is reported after this time
 	diskHungAfter    = 2 * time.Second // and a hung disk after this one

@@ -61,7 +61,6 @@ func (n *Core) Standing(now bucket.Instant) Standing {
 	for _, m := range n.order {
 		s.Lag = max(s.Lag, m.replicaLag(now))
 	}
-	// A suspended node has lost its quorum, but keeps its partitions for a grace period.
 	if n.suspension.isActive { // reported like any quorum loss
 		s.Held, s.Stale, s.Exposed = 0, s.Stale+s.Held, 0
 	}

@@ -5,9 +5,6 @@ import "github.com/noriahq/noria/bucket"
 // A holder that stalled or was partitioned gets its partitions back from its successor. Merging its
 // stale buckets would undo the successor's settlements, refunds and resets, so it drops them unless
 // they have unreplicated changes.
-//
-// Stale buckets are the frozen copy that a former holder keeps. A handoff arrives in chunks called
-// parcels, and is Cold if a failover lost buckets.
 
 // dropSuperseded drops the stale buckets if parts begins with the entire partition, sent by the
 // member that failed over from this node's complete replica.
@@ -16,7 +13,7 @@ func (n *Core) dropSuperseded(now bucket.Instant, parts []Parcel) {
 	p := int(pl.Partition)
 	q := &n.parts[p]
 	// The heir must have acknowledged every change, and the handoff must respond to this node's
-	// latest claim (request) for p.
+	// latest claim for p.
 	if q.state != stale || !q.frozen.heirHadAll || q.replication.unconfirmed != 0 || q.incoming != nil ||
 		pl.claimRound() != q.claim.round || !n.rings.isTarget(p) {
 		return

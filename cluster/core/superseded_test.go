@@ -11,10 +11,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A partition starts cold when a failover loses its buckets.
-//
-// These tests merge a former holder's outdated copy into its successor's. A parcel is a chunk of
-// one partition's state. Debt is a bucket's consumed tokens.
+// These tests merge a former holder's outdated copy into its successor's.
 
 func (tc *testCluster) holderOf(p int) *Core {
 	tc.t.Helper()

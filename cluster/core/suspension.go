@@ -20,7 +20,6 @@ type suspension struct {
 const maxSuspension = 4
 
 // onFenceExpired stops serving, by suspension if possible.
-// The fence expires Config.Fence after a quorum last heard this node.
 func (n *Core) onFenceExpired(now bucket.Instant) {
 	l := &n.suspension
 	if !n.stopped && n.held > 0 {
@@ -30,7 +29,6 @@ func (n *Core) onFenceExpired(now bucket.Instant) {
 		n.stats.counts.Fenced++
 		n.fence.set(int64(l.since))
 		for _, m := range n.order {
-			// A session lasts while m keeps this node in every view. Reply.Meeting is its ID.
 			m.isWitness = m.remoteSession != 0
 		}
 	}
@@ -43,7 +41,6 @@ func (n *Core) onFenceExpired(now bucket.Instant) {
 // overlap one that has replaced this node.
 func (n *Core) mayStaySuspended(now bucket.Instant) bool {
 	l := &n.suspension
-	// A node steps down, giving up its partitions, when its disk or a link fails.
 	return l.isActive && l.departures == n.roster.Departures() && now.Sub(l.since) < maxSuspension*n.Fence && n.voters.IsInView() &&
 		n.SteppedDown() != n.Self // its partitions move anyway, and clients must follow
 }

@@ -12,9 +12,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A gateway is a node with no partitions and no vote. A founder starts a new cluster. Tell delivers
-// a message to a core. Done returns the reply to the sender.
-
 // A testCluster runs a few cores on one clock and a perfect network. Messages arrive at the next
 // step unless dropped.
 type testCluster struct {

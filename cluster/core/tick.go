@@ -17,8 +17,6 @@ func (n *Core) Tick(now bucket.Instant) {
 		n.sendHeartbeats(now, n.heartbeatInterval(now))
 		return
 	}
-	// A claim round requests the partitions that this node should hold, and a recheck looks for
-	// duplicates of held ones. Orphans, which nobody has, wait in the backlog for failover.
 	n.scheduleRechecks(now)
 	n.processBacklog(now)
 	n.claimEarly(now)

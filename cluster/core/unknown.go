@@ -9,10 +9,6 @@ import (
 
 // A journaling node marks a lost partition's spend as unknown: see bucket.Store.SetUnknown.
 // Returning copies are added, and the first that is full and recent enough clears the mark.
-//
-// A cold start is a failover that lost buckets, and a copy is cold if it went through one. The
-// announced version and the watermark give the oldest copy that can repair the loss. An era is a
-// range of terms with no loss in between.
 
 func (n *Core) markUnknown(now bucket.Instant, p int) {
 	q := &n.parts[p]

@@ -7,9 +7,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A loss is a failover without a partition's buckets. It leaves the partition cold, with unknown
-// spend. A Loss names the missing copy by term and sequence number (Round).
-
 // After two losses, spend is known only once both copies return.
 func TestSecondLossIsRecovered(t *testing.T) {
 	tc := newDiskCluster(t, noBug)

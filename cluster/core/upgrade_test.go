@@ -6,10 +6,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// A branch tracks the spend of one diverged copy, so that copies can be summed. A parcel is a chunk
-// of one partition's state. A message's Round is its record number, and a parcel's is its version:
-// finalSeq for the holder's own.
-
 // A pre-journal release may copy newer records unchanged. They must not be summed with their descendants.
 func TestCarriedRecordsAreFiltered(t *testing.T) {
 	store := simStore()

@@ -10,9 +10,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// History means the fields for sliding windows and bans, which older releases cannot decode. A
-// parcel is a chunk of one partition's state. Only the encoded size of the values matters here.
-
 // historyMessage returns a message with the largest values in all optional fields.
 func historyMessage() *Message {
 	l := bucket.Limit{Window: bucket.Sliding, Burst: 1 << 53, Per: bucket.MaxBan, Ban: bucket.Ban{First: bucket.MaxBan, Max: bucket.MaxBan}}

@@ -67,7 +67,6 @@ func (r *Reply) appendV8(b []byte) []byte {
 	b = appendPartitions(b, r.Taken)
 	b = appendPartitions(b, r.Partly)
 	b = appendPartitions(b, r.Never)
-	// Optional trailer: voting state, the session ID (Meeting), and the unused Seated and Leaving.
 	if r.Stage != Admitted || r.Inherits || r.Meeting != 0 || len(r.Seated)+len(r.Leaving)+len(r.Left)+len(r.Quorum)+r.UpgradeHolders > 0 {
 		b = appendRuns(appendBool(append(b, byte(r.Stage)), r.Inherits), r.Seated)
 		b = appendRuns(appendRuns(binary.AppendUvarint(b, r.Meeting), r.Leaving), r.Left)

@@ -8,11 +8,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file decides which replicas are recent enough for a failover. Without one, the failover is a
-// cold start: usage is lost, and each limit says whether its buckets restart full or empty. Members
-// report their versions in reply to a claim, the new target's request for a partition. A watermark
-// is a further minimum version, announced for confirmed sync changes. Saved buckets were loaded
-// from disk, and a Parcel is a chunk of a partition's state.
+// This file decides which replicas are recent enough for a failover. Members report their versions
+// in reply to a claim.
 
 // A version orders a partition's replicas, including those of one term.
 //
@@ -165,7 +162,6 @@ func (n *Core) markLost(now bucket.Instant, p int) {
 func (n *Core) unmarkLost(from *member, pl *Parcel) {
 	p := int(pl.Partition)
 	q := &n.parts[p]
-	// Each mark says what a copy has lost. One covers the other if it has those buckets.
 	own, sent := q.incoming.ownMark, q.incoming.sentMark
 	sent.complete = pl.sentTerm()
 	if !q.hasFullFrom(from) || own.covers(sent) || !sent.covers(own) {

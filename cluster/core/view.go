@@ -14,9 +14,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file applies membership changes, and keeps each peer's outgoing queues. Claims request
-// partitions, releases let the peer drop replicas, offers ask whether it needs buckets loaded from
-// disk, and watermarks tell it the oldest replica version that a failover may trust.
+// This file applies membership changes, and keeps each peer's outgoing queues.
 
 // A View is the membership as one node sees it.
 type View struct {

@@ -6,9 +6,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file exposes package quorum. Voters are the members that count toward the quorum, and the
-// agreement is the Paxos protocol that admits and removes them. A gateway has no partitions or
-// vote. A holder with a failed disk or link steps down: it gives up its partitions but still votes.
+// This file exposes package quorum.
 
 // IsAdmitted reports whether this node votes. It is also true before the first view, for gateways,
 // and while draining.
@@ -87,7 +85,7 @@ func (s Shutdown) MayDrain(now bucket.Instant) (ok, isTogether bool) {
 	return s.wait.MayDrain(now)
 }
 
-// Health has a node's reasons for a step-down.
+// Health has a node's reasons to step down: to give up its partitions, but keep its vote.
 type Health struct {
 	DiskFailed  bool          // its journal fails or hangs
 	Unreachable []ring.Member // live holders whose direct link stays broken

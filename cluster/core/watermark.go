@@ -16,9 +16,6 @@ import (
 // Usually the release after a full replica ensures that. Otherwise the holder announces a
 // watermark: the version of the new keeper's first sync change. It drops no replica, but a failover
 // is complete only if some copy has reached it.
-//
-// A sync change is one whose request waits for replication. A release is the message that lets
-// members drop outdated replicas, with one Parcel per partition.
 
 // An announcement tracks which members know of the keeper, the member whose replica acknowledges a
 // holder's changes. It lasts until this node's next term, because the reply to a sync change may
@@ -147,8 +144,6 @@ func (v version) later(o version) version {
 
 // reachesWatermark considers both local and remote copies.
 func (q *partition) reachesWatermark() bool {
-	// origin.newest is the newest copy that another member reported. finalSeq and handoffSeq are a
-	// term's last and first sequence numbers.
 	newest := q.claim.origin.newest.later(q.replica.version()).later(q.saved.describe().last)
 	if q.state != absent {
 		newest = newest.later(version{q.frozen.heldTerm, finalSeq}).later(version{q.ownTerm, handoffSeq})

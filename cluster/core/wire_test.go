@@ -16,10 +16,6 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A Parcel is a chunk of one partition's state. A Run is one incarnation of a member, a Place is
-// what a node knows of a partition, and a Stage is a joiner's progress toward voting. The tests
-// treat other fields as opaque values to encode; message.go documents them.
-
 var sameMessage = cmp.Options{cmpopts.EquateEmpty(), cmp.AllowUnexported(Message{}, Reply{}, Parcel{}, replicaReport{}, version{})}
 
 func drawText(most int) *rapid.Generator[string] { return rapid.StringN(0, most/4, most) }

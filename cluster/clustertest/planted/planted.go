@@ -17,11 +17,6 @@ import (
 	"strings"
 )
 
-// Bug names use the core's terms. Debt is consumed tokens, and loans are leases. A parcel is one
-// chunk of a partition in a message, and lineage is its record of which diverged copy spent what.
-// An orphan is a partition without a holder, and a cold start is a failover that lost its buckets.
-// A keeper has a partition's replica. A restarted node offers its saved buckets to their holder.
-
 // An edit replaces old, which must occur exactly once, with text. In text, OLD expands to old, and
 // BUG to whether the bug is active.
 type edit struct{ file, old, text string }
