@@ -74,7 +74,7 @@ func descendsFrom(store *bucket.Store, p int, term Term, v version) bool {
 
 // addAncestor records that the copy includes v, from another era.
 func addAncestor(now bucket.Instant, store *bucket.Store, p int, v version) {
-	if store.HasBranch(p) { // if the store is full, included copies are merged again
+	if store.HasBranch(p) { // on failure, included copies are merged again
 		_ = bucket.AncestryOf(store, p).Add(now, bucket.Ancestor{Term: uint64(v.term), Round: min(v.seq, finalSeq)})
 	}
 }

@@ -20,7 +20,10 @@ func benchPair(b *testing.B, partitions int) (cores [2]*Core) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	v := View{Members: []Member{{ID: "a", Boot: 1, Protocol: taggedProtocol}, {ID: "b", Boot: 1, Protocol: taggedProtocol}}, Table: table}
+	v := View{Table: table}
+	for _, id := range ids {
+		v.Members = append(v.Members, Member{ID: id, Boot: 1, Protocol: taggedProtocol})
+	}
 	for i, id := range ids {
 		var stores [2]*bucket.Store
 		for k := range stores {

@@ -95,7 +95,7 @@ func (n *Core) uniqueEra(era Term) Term {
 // two bootstrapping nodes may share an era.
 func (n *Core) beginBranch(now bucket.Instant, p int, term Term) {
 	n.backlog.touched += n.Store.Len(p)
-	// if the store is full, merges take the maximum
+	// On failure, merges take the maximum.
 	_ = n.Store.Branch(now, p, uint64(term)+xxhash.Sum64String(string(n.Self))%(1<<eraBits))
 }
 

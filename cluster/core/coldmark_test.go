@@ -87,7 +87,8 @@ func TestFormerHolderDoesNotMarkNewerReplicaCold(t *testing.T) {
 	a.markLost(tc.now, p)
 	a.stopHolding(p, sending)
 	a.onReplicate(tc.now, b,
-		&Message{Kind: Replicate, Round: 1000, Parts: []Parcel{{Partition: ring.Partition(p), Term: next, Round: 999, Chunks: 1}}}, &Reply{})
+		&Message{Kind: Replicate, Round: 1000, Parts: []Parcel{{Partition: ring.Partition(p), Term: next, Round: 999, Chunks: 1}}},
+		&Reply{})
 	a.keepAsReplica(tc.now, p, b, next)
 	if _, cold := a.Replicas.Cold(p); cold || a.parts[p].replica.term != next {
 		t.Errorf("the replica has the term %d, want %d; it is cold: %v", a.parts[p].replica.term, next, cold)

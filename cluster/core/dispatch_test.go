@@ -83,7 +83,8 @@ func (n *Core) checkBounds() error {
 		}
 	}
 	for p := range n.parts {
-		if len(n.parts[p].claim.mergedTerms) > len(n.members) || n.parts[p].incoming != nil && len(n.parts[p].incoming.chunks.got) > maxChunks/64+1 {
+		if len(n.parts[p].claim.mergedTerms) > len(n.members) ||
+			n.parts[p].incoming != nil && len(n.parts[p].incoming.chunks.got) > maxChunks/64+1 {
 			return fmt.Errorf("partition %d: merged from %d, parcels %+v", p, len(n.parts[p].claim.mergedTerms), n.parts[p].incoming)
 		}
 	}

@@ -22,7 +22,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 			continue // sent before the replica was released
 		}
 		// Changes (no Chunks) from the receiver of a pending handoff prove that it took ownership.
-		if pl.Chunks == 0 && q.state == sending && !q.outgoing.isStale && q.outgoing.receiver == from && pl.Term == q.outgoing.term && n.IsDeciding(now) {
+		if pl.Chunks == 0 && q.state == sending && q.outgoing.makesHolder(from, pl.Term) && n.IsDeciding(now) {
 			n.completeHandoff(now, p, pl.Term) // the new holder's changes outran its reply
 		}
 		n.onOtherHolder(now, from, pl)
@@ -64,7 +64,8 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 // target wins ties.
 func (n *Core) onOtherHolder(now bucket.Instant, m *member, pl *Parcel) {
 	p := int(pl.Partition)
-	if q := &n.parts[p]; q.state == holding && (pl.Term > q.term || pl.Term == q.term && n.rings.targetOf(p) == m && q.outgoing.receiver != m) {
+	q := &n.parts[p]
+	if q.state == holding && (pl.Term > q.term || pl.Term == q.term && n.rings.targetOf(p) == m && q.outgoing.receiver != m) {
 		n.stopHolding(p, stale) // keeps the buckets, frozen
 		q.frozen.onDeposed(n.IsDeciding(now))
 		n.stats.countMove(GivenUp, m.id)

@@ -111,7 +111,8 @@ func (n *Core) exportCopy(now bucket.Instant, p int) (parcels []Parcel, isJourna
 // isSentAsReplica reports whether q was sent to the next holder, which announces this copy as its
 // first replica. It must be durable at the new term before that.
 func (q *partition) isSentAsReplica() bool {
-	return (q.state == sending || q.state == stale) && !q.outgoing.isStale && q.frozen.heldTerm == q.ownTerm && q.outgoing.term > q.ownTerm
+	return (q.state == sending || q.state == stale) && !q.outgoing.isStale &&
+		q.frozen.heldTerm == q.ownTerm && q.outgoing.term > q.ownTerm
 }
 
 // hasReplicaAfterHandoff reports whether a lost receiver had sent back a full replica.

@@ -58,7 +58,8 @@ func chunkStates(now bucket.Instant, p int, of *bucket.Store, sizes transferSize
 		}
 	}
 	all, pieces = slices.DeleteFunc(all, func(st bucket.State) bool { return isAttached[st.Key] }), nil
-	for states, records := range chunkWithLineage(now, l, all, sizes.parcelEntries, stateSize, func(st *bucket.State) *bucket.State { return st }) {
+	itself := func(st *bucket.State) *bucket.State { return st }
+	for states, records := range chunkWithLineage(now, l, all, sizes.parcelEntries, stateSize, itself) {
 		pieces = append(pieces, append(records, states...))
 	}
 	return pieces

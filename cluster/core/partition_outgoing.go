@@ -30,6 +30,11 @@ func (o *outgoingHandoff) isDue(m *member) bool {
 	return o.receiver == m && o.round != 0 && o.unacked <= 0
 }
 
+// makesHolder reports whether the handoff lets m serve at term.
+func (o *outgoingHandoff) makesHolder(m *member, term Term) bool {
+	return !o.isStale && o.receiver == m && o.term == term
+}
+
 // begin fixes the receiver's term, given the highest known one.
 func (o *outgoingHandoff) begin(term Term, isStale bool) {
 	o.term, o.isStale = term, isStale

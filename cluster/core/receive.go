@@ -15,7 +15,8 @@ func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Repl
 		switch accepted, whole := n.receiveParcel(now, from, pl); {
 		case whole:
 			r.Taken = append(r.Taken, pl.Partition)
-			if q := &n.parts[pl.Partition]; q.state == holding && q.term > pl.Term && q.replication.formerHeir == from && q.replication.heirSeq == handoffSeq {
+			q := &n.parts[pl.Partition]
+			if q.state == holding && q.term > pl.Term && q.replication.formerHeir == from && q.replication.heirSeq == handoffSeq {
 				r.raisedTerms = append(r.raisedTerms, Place{Partition: pl.Partition, Term: q.term})
 			}
 		case accepted:

@@ -133,7 +133,8 @@ func (s *replicaStore) dropOutdatedOwn(now bucket.Instant, p int) {
 // other, the older must not undo refunds and resets.
 func (s *replicaStore) addOwn(now bucket.Instant, p int, holder *member) {
 	q := &s.parts[p]
-	if q.replica.exists() && q.replica.from != holder && (q.replica.term == q.frozen.heldTerm || isOutdated(q.replica.term, q.frozen.heldTerm)) {
+	if q.replica.exists() && q.replica.from != holder &&
+		(q.replica.term == q.frozen.heldTerm || isOutdated(q.replica.term, q.frozen.heldTerm)) {
 		s.drop(p) // the holder's final state, at heldTerm, includes it
 	}
 	s.purge(p)

@@ -155,9 +155,11 @@ func (n *Core) adoptSaved(now bucket.Instant, p int, had Term) Term {
 	if !q.saved.exists() || !q.saved.isJournaled || own.isOld(q.floor.announced) || had > 0 && had != q.saved.term {
 		return had
 	}
-	isBehindHeir := own.fullSeq == finalSeq && q.frozen.completeTerm >= q.saved.term // otherwise the heir's copy would not have been fetched
+	// The heir's copy is fetched only if it is ahead.
+	isBehindHeir := own.fullSeq == finalSeq && q.frozen.completeTerm >= q.saved.term
 	// A damaged copy could undo a settlement that it lacks.
-	isSuperseded := q.saved.isSuperseded || q.saved.isDamaged && q.frozen.completeTerm >= q.saved.term && q.claim.origin.newest.compare(own.last) >= 0
+	isSuperseded := q.saved.isSuperseded ||
+		q.saved.isDamaged && q.frozen.completeTerm >= q.saved.term && q.claim.origin.newest.compare(own.last) >= 0
 	if !isBehindHeir && !isSuperseded && !q.hasAllOf(q.saved.term) {
 		n.backlog.importCopy(now, p, n.Saved, n.Store)
 	}

@@ -134,7 +134,7 @@ func (u Upgrade) Begin(now bucket.Instant, holders int) {
 	n.upgradeHolders = holders
 	for p := range n.parts {
 		if q := &n.parts[p]; q.saved.exists() && !q.saved.isJournaled {
-			_ = n.Saved.Branch(now, p, bucket.Trunk) // so that later spend is summed; a full store takes the maximum
+			_ = n.Saved.Branch(now, p, bucket.Trunk) // so that later spend is summed; on failure, merges take the maximum
 		}
 	}
 }
@@ -174,7 +174,8 @@ func (u Upgrade) count() (present, expected int) {
 // a snapshot, unless the cluster is running or restarts from journals.
 func (u Upgrade) isPartial(q *partition, hasTerm bool) bool {
 	n := u.core
-	isRunning := q.frozen.heldTerm > 0 || q.floor.announced.term > 0 || n.allHeld && n.upgradeEpoch != n.epoch // fetched terms may set allHeld early
+	isRunning := q.frozen.heldTerm > 0 || q.floor.announced.term > 0 ||
+		n.allHeld && n.upgradeEpoch != n.epoch // fetched terms may set allHeld early
 	if n.Journal == nil ||
 		hasTerm && (isRunning || n.restart.hasFiles || slices.ContainsFunc(n.order, func(m *member) bool { return m.hasFiles })) {
 		return false
@@ -186,7 +187,7 @@ func (u Upgrade) isPartial(q *partition, hasTerm bool) bool {
 func (u Upgrade) markUnknown(now bucket.Instant, p int) {
 	_, expected := u.count()
 	u.core.upgradeEpoch = u.core.epoch
-	_ = u.core.Store.SetUnknown(now, p, bucket.Loss{Term: maxTerm, Round: uint64(expected)}) // a full store only marks a cold start
+	_ = u.core.Store.SetUnknown(now, p, bucket.Loss{Term: maxTerm, Round: uint64(expected)}) // on failure, it only marks a cold start
 }
 
 // Merged returns the argument of Begin once all local saved buckets are merged, and otherwise 0.

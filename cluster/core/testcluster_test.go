@@ -37,7 +37,8 @@ func newTestClusterOf(t *testing.T, protocol uint32, ids ...ring.Member) *testCl
 	t.Helper()
 	tc := &testCluster{
 		speaksV8: protocol == 8,
-		t:        t, now: bucket.Instant(time.Second), tables: newTables(), cores: map[ring.Member]*Core{}, views: map[ring.Member][]Member{},
+		t:        t, now: bucket.Instant(time.Second), tables: newTables(),
+		cores: map[ring.Member]*Core{}, views: map[ring.Member][]Member{},
 	}
 	for i, id := range ids {
 		tc.start(id, i == 0)

@@ -17,7 +17,7 @@ func (n *Core) markUnknown(now bucket.Instant, p int) {
 	if v := q.floor.announced.later(q.floor.watermark); loss.Term == uint64(v.term) {
 		loss.Round = v.seq
 	}
-	_ = n.Store.SetUnknown(now, p, loss) // a full store only marks a cold start
+	_ = n.Store.SetUnknown(now, p, loss) // on failure, it only marks a cold start
 }
 
 // unknownSeq stands for a full replica with an unknown sequence number.
