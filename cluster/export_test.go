@@ -5,21 +5,9 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
-	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
-
-// The bugs that PlantDenials plants: a cached denial lasts twice as long, survives invalidation, or
-// survives a change of holder.
-const (
-	DenyLong  = denials.DenyLong
-	DenyKept  = denials.DenyKept
-	DenyMoved = denials.DenyMoved
-)
-
-// PlantDenials plants a bug in n's cached denials.
-func (n *Node) PlantDenials(bug int) { n.denials.Plant = bug }
 
 // LeaseRequests counts n's lease messages. Checks that may be rolled back inflate it.
 func (n *Node) LeaseRequests() uint64 { return n.forwarder.lastHold.Load() - n.self.boot }

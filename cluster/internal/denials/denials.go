@@ -31,20 +31,11 @@ type Cache struct {
 	Now      func() bucket.Instant
 	Hot      *telemetry.HotKeys
 	PeerWait time.Duration // bounds the wait for another caller's refresh
-	Plant    int           // a planted bug, in tests
 
 	sets      atomic.Pointer[[denialSets]denialSet] // allocated lazily
 	hits      atomic.Uint64
 	resumedAt atomic.Int64 // the Instant at which the last stall ended
 }
-
-// The bugs that tests plant.
-const (
-	_         = iota
-	DenyLong  // doubles the lifetime
-	DenyKept  // ignores invalidation
-	DenyMoved // ignores a change of holder
-)
 
 type denialSet struct {
 	ways [denialWays]atomic.Pointer[Denial]
@@ -166,9 +157,6 @@ func (s *denialSet) place(key string) *atomic.Pointer[Denial] {
 
 // Invalidate drops key's denial, including any in flight.
 func (d *Cache) Invalidate(now bucket.Instant, key string) {
-	if d.Plant == DenyKept {
-		return
-	}
 	s := d.setOf(ring.Hash(key))
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -216,9 +204,6 @@ func (d *Cache) FromResponse(sent bucket.Instant, p ring.Partition, r *bucket.Re
 	e.permits.Store(1)
 	e.decision.BanBegan = false
 	e.limit.Zone = strings.Clone(r.Limit.Zone)
-	if d.Plant == DenyLong {
-		e.until += bucket.Instant(wait)
-	}
 	e.decision.Node = string(holder)
 	if dec.Allowed {
 		e.decision.Allowed, e.decision.RetryAfter, e.decision.Delay = false, dec.Short(&r.Limit, r.Cost), 0
@@ -231,9 +216,6 @@ func (d *Cache) FromResponse(sent bucket.Instant, p ring.Partition, r *bucket.Re
 func (d *Cache) isCurrent(now bucket.Instant, e *Denial) bool {
 	holder, term := d.Routes.Route(e.part)
 	v := d.View()
-	if d.Plant == DenyMoved {
-		return true
-	}
 	if holder != e.holder || term > e.term || v == nil || v.Table != e.table {
 		return false
 	}
