@@ -40,7 +40,11 @@ func (r *roster) put(name string, m Member) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if i, ok := r.findRun(m.ID, m.Boot); ok {
+		beginsDrain := m.Draining && !r.alive[i].Draining
 		r.alive[i] = &m
+		if beginsDrain {
+			r.dropReplacedBy(&m)
+		}
 	} else {
 		r.alive = slices.Insert(r.alive, i, &m)
 	}
@@ -48,6 +52,15 @@ func (r *roster) put(name string, m Member) {
 	r.sawPeer = r.sawPeer || name != r.self
 	delete(r.missing, m.ID)
 	r.signalChange()
+}
+
+// dropReplacedBy removes the earlier runs at m's address. They are dead, but memberlist may list
+// them for seconds, and one would become the member again when m leaves. m must have just shown
+// that it is alive, because after a clock rollback the lower boot is the live one. The caller holds mu.
+func (r *roster) dropReplacedBy(m *Member) {
+	r.alive = slices.DeleteFunc(r.alive, func(old *Member) bool {
+		return old.ID == m.ID && old.Boot < m.Boot && old.Gossip == m.Gossip && nameOf(old.ID, old.Boot) != r.self
+	})
 }
 
 // drop removes a live member. memberlist does not distinguish leaving from dying, so the draining

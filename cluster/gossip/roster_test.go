@@ -22,6 +22,7 @@ func TestRosterListsEachLiveIDOnce(t *testing.T) {
 		t.Repeat(map[string]func(*rapid.T){
 			"come": func(t *rapid.T) {
 				m := Member{ID: ring.Member(rapid.StringMatching(`[a-c]`).Draw(t, "id")), Boot: rapid.Uint64Range(1, 3).Draw(t, "boot")}
+				m.Gossip = nameOf(m.ID, m.Boot) // each run has its own address
 				m.Draining = rapid.Bool().Draw(t, "draining")
 				alive[nameOf(m.ID, m.Boot)] = m
 				r.put(nameOf(m.ID, m.Boot), m)
@@ -57,6 +58,33 @@ func checkView(t *rapid.T, v View, alive map[string]Member) {
 	for _, m := range v.Missing {
 		if _, ok := want[m.ID]; ok || m.Draining {
 			t.Fatalf("%v is missing, and alive or gone on purpose", m)
+		}
+	}
+}
+
+func TestReplacedRunDoesNotReturnAfterLeave(t *testing.T) {
+	lower, higher := Member{ID: "a", Boot: 1, Gossip: "x:1"}, Member{ID: "a", Boot: 2, Gossip: "x:1"}
+	elsewhere, draining := lower, higher
+	elsewhere.Gossip, draining.Draining = "y:1", true
+	for name, tt := range map[string]struct {
+		self    string
+		updates []Member
+		remain  int
+	}{
+		"restart":                    {"b/1", []Member{lower, higher, draining}, 0},
+		"restart, learned backwards": {"b/1", []Member{higher, lower, draining}, 0},
+		"duplicate name":             {"b/1", []Member{elsewhere, higher, draining}, 1},
+		"clock rollback":             {"b/1", []Member{higher, draining, lower}, 1},
+		"rollback, seen by a joiner": {"b/1", []Member{lower, draining}, 1},
+		"this node":                  {"a/1", []Member{lower, higher, draining}, 1},
+	} {
+		r, now := newRoster(tt.self), time.Unix(0, 0)
+		for _, m := range tt.updates {
+			r.put(nameOf(m.ID, m.Boot), m)
+		}
+		r.drop("a/2", now)
+		if v := r.view(now); len(v.Members) != tt.remain || len(v.Missing) != 0 {
+			t.Errorf("%s: View = %+v, want %d members and none missing", name, v, tt.remain)
 		}
 	}
 }
