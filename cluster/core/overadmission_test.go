@@ -32,8 +32,8 @@ func TestFailoverWaitAllowsForClockDrift(t *testing.T) {
 	n.roster.View(now, peers)
 	n.awaitFence(now, &member{id: "b", respondedAt: now})
 	n.roster.View(now, peers[:1])
-	for percent, want := range map[time.Duration]bool{99: true, 103: true, 110: false} {
-		if got := n.roster.OthersMayDecide(now + bucket.Instant(n.Fence*percent/100)); got != want {
+	for percent, want := range map[int]bool{99: true, 103: true, 110: false} {
+		if got := n.roster.OthersMayDecide(now + bucket.Instant(n.Fence*time.Duration(percent)/100)); got != want {
 			t.Errorf("after %d%% of the fence: OthersMayDecide = %t, want %t", percent, got, want)
 		}
 	}
