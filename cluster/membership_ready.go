@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -36,9 +35,6 @@ type readiness struct {
 const (
 	// convergeWait bounds the wait for all members to use the same ring.
 	convergeWait = 5 * time.Second
-
-	// resyncInterval is how long rings may differ before each gossip push-pull, and its timeout.
-	resyncInterval = 500 * time.Millisecond
 
 	// restartQuorumWait bounds the wait for a quorum after a cluster restart. In an ordered start,
 	// the next node starts only once this one is ready.
@@ -159,17 +155,8 @@ func (r *readiness) awaitAgreement(ctx context.Context) error {
 	soon, cancel := context.WithTimeout(ctx, convergeWait)
 	defer cancel()
 	var err error
-	began := time.Now()
-	for synced := began; err == nil; {
-		differing, isSame := r.compareRings(soon)
-		if isSame {
-			return nil
-		}
-		if len(differing) > 0 && time.Since(synced) >= resyncInterval {
-			r.resync(soon, differing[rand.IntN(len(differing))])
-			synced = time.Now()
-		}
-		err = wait.Sleep(soon, max(wait.PollTick, time.Since(began)/4)) // each attempt queries all holders, so back off
+	for began := time.Now(); err == nil && !r.haveSameRing(soon); { // each attempt queries all holders, so back off
+		err = wait.Sleep(soon, max(wait.PollTick, time.Since(began)/4))
 	}
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		r.self.log.Warn("members have not converged on one ring yet; serving", "waited", convergeWait, "took", convergeWait)
@@ -178,24 +165,11 @@ func (r *readiness) awaitAgreement(ctx context.Context) error {
 	return err
 }
 
-// resync exchanges the full gossip state with m. A joining node misses updates that are broadcast
-// after its seed sent the state but before the members know it, and periodic push-pulls are rare.
-func (r *readiness) resync(ctx context.Context, m *peers.Member) {
-	ctx, cancel := context.WithTimeout(ctx, resyncInterval)
-	defer cancel()
-	if g := r.self.openGossip(); g != nil {
-		_ = g.Meet(ctx, m.Gossip) // repeated while the rings differ
-	}
-}
-
-// compareRings returns the holders that respond with another ring. isSame is also false without a
-// view, or if ctx ends.
-func (r *readiness) compareRings(ctx context.Context) (differing []*peers.Member, isSame bool) {
+func (r *readiness) haveSameRing(ctx context.Context) bool {
 	v := r.peers.View()
 	if v == nil {
-		return nil, false
+		return false
 	}
-	var asked []*peers.Member
 	var asks []*Ask
 	for _, m := range v.Holders() {
 		if m.Conn == nil {
@@ -205,20 +179,19 @@ func (r *readiness) compareRings(ctx context.Context) (differing []*peers.Member
 		a.Epoch, a.Wait = v.Table.Epoch(), r.self.config.PeerWait
 		a.Checks = append(a.Checks, Check{Request: bucket.Request{Key: "?", Limit: bucket.Limit{Burst: 1}}})
 		m.Conn.Ask(a)
-		asked, asks = append(asked, m), append(asks, a)
+		asks = append(asks, a)
 	}
-	for i, a := range asks {
+	isSame := true
+	for _, a := range asks {
 		select {
 		case <-a.Finished():
-			if a.Err == nil && a.Answer.Epoch != v.Table.Epoch() {
-				differing = append(differing, asked[i])
-			}
+			isSame = isSame && (a.Err != nil || a.Answer.Epoch == v.Table.Epoch())
 			r.peers.ReleaseAsk(a)
 		case <-ctx.Done():
-			return nil, false
+			return false
 		}
 	}
-	return differing, len(differing) == 0
+	return isSame
 }
 
 // awaitPartitions waits until this node is admitted, holds its partitions, and has merged its saved

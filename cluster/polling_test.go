@@ -6,12 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/memberlist"
-
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
-	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -34,38 +31,6 @@ func TestRingConvergencePollBacksOff(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestJoinerSyncsGossipWithHolderOnAnotherRing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		var network memberlist.MockNetwork
-		start := func(id string) *gossip.Gossip {
-			g, err := gossip.New(gossip.Config{
-				ID: ring.Member(id), PeerAddr: id + ":1", Label: "test", RingParams: "test", Protocol: 1,
-				Transport: network.NewTransport(id), GossipInterval: time.Hour, ProbeInterval: time.Hour,
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
-			go g.Run(t.Context()) // the sync fails if it does
-			synctest.Wait()
-			return g
-		}
-		local, remote := start("a"), start("c")
-		var n *Node
-		n, _, _ = scriptedNode(t, func(to ring.Member, a *Ask) error {
-			if to != "c" || len(local.Members()) == 2 {
-				a.Answer.Epoch = n.peers.View().Table.Epoch()
-			}
-			return nil
-		})
-		synctest.Wait()
-		n.self.gossip, n.peers.View().Members[2].Gossip = local, remote.Addr()
-		began := time.Now()
-		if err := n.readiness.awaitAgreement(t.Context()); err != nil || time.Since(began) > time.Second {
-			t.Errorf("awaitAgreement = %v after %v, want agreement within 1s", err, time.Since(began))
-		}
-	})
 }
 
 func TestStalledHolderCollectsOnlyFromMembersWithCharges(t *testing.T) {

@@ -177,6 +177,7 @@ func (n *Node) tasks(g *gossip.Gossip) []func(ctx context.Context) error {
 		func(ctx context.Context) error { return n.membership.joiner.ServeAlone(ctx, g) },
 		n.membership.joiner.SaveKnown,
 		func(ctx context.Context) error { return n.detector.Run(ctx, g) },
+		members.ViewSync{Gossip: g, NextTick: n.self.ticker.next, Divergent: n.driver.Divergent}.Run,
 		n.readiness.run,
 		outages.warnWithoutQuorum,
 		func(ctx context.Context) error {

@@ -159,6 +159,17 @@ func (n *Core) View(now bucket.Instant, v View) {
 	n.updateFence(now)
 }
 
+// Divergent returns the hash of n's view, and the holders that are not known to share it. It requires
+// exclusive access to n.
+func Divergent(n *Core) (view uint64, holders []ring.Member) {
+	for _, m := range n.order {
+		if m.epoch != n.epoch {
+			holders = append(holders, m.id)
+		}
+	}
+	return n.epoch, holders
+}
+
 // promote turns this gateway into a holder, discarding earlier responses, which were not votes.
 func (n *Core) promote(now bucket.Instant) {
 	n.Gateway, n.stopped, n.isPromoted = false, true, true

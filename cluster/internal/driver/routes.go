@@ -130,3 +130,10 @@ func (d *Driver) IsHolder(p ring.Partition) bool {
 func (d *Driver) Hears(id ring.Member) bool {
 	return Read(d, func(c *core.Core) bool { return c.Hears(d.now(), id) })
 }
+
+// Divergent returns the hash of the core's view, and the holders that are not known to share it.
+func (d *Driver) Divergent() (view uint64, holders []ring.Member) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return core.Divergent(d.core)
+}
