@@ -80,7 +80,7 @@ func (c *connections) tlsConfig(config Config, t policy.UpstreamTLS) (*tls.Confi
 // RoundTrip implements http.RoundTripper. It also supports the scheme h2c.
 func (c *connections) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Scheme != "h2c" {
-		res, err := roundTripAbortable(c.plain, r)
+		res, err := roundTripAbortable(handshakeTransport{c.plain}, r)
 		if err != nil && strings.Contains(err.Error(), `malformed HTTP response "\x00\x00`) { // an HTTP/2 frame
 			err = fmt.Errorf("%w: the upstream supports only HTTP/2; use h2c:// instead of http://", err)
 		}

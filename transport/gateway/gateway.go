@@ -301,7 +301,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		x.serveUsage(w, r)
 	} else if admitted := x.admit(w, r); admitted != nil {
 		rules.Callers.ConcealQuery(admitted)
-		x.attempt.forward(x.backend.proxy, w, admitted, x.shared.Forwarding.Client != nil)
+		x.attempt.forward(x.backend.proxy, recordHijack(w, admitted), admitted, x.shared.Forwarding.Client != nil)
 	}
 }
 

@@ -54,7 +54,9 @@ func newProxy(c Config, s *backend) *httputil.ReverseProxy {
 		ErrorLog:       log.New(warn, "", 0),
 		ModifyResponse: func(res *http.Response) error { return exchangeOf(res.Request).onResponse(res) },
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
-			exchangeOf(r).onFailure(warn, w, r, err)
+			if !isHijacked(w) { // otherwise the client disconnected during the 101
+				exchangeOf(r).onFailure(warn, w, r, err)
+			}
 		},
 	}
 }
