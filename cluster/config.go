@@ -137,9 +137,10 @@ type Config struct {
 	HolderWait time.Duration
 
 	// Fence is how long a node keeps deciding without hearing from a quorum; use the same value
-	// everywhere. Default: 1250ms. Lower values stop an isolated node sooner, but also a briefly
-	// stalled one. New warns below 500ms, and above gossip's detection time of 1.35s: failover then
-	// waits for the fence, and a node with a shorter one may replace an active holder.
+	// everywhere. By default it is 1250ms, and grows up to 10s while heartbeats are slow. An explicit
+	// value stays fixed. Lower values stop an isolated node sooner, but also a briefly stalled one.
+	// New warns below 500ms, and above gossip's detection time of 1.35s: failover then waits for the
+	// fence, and a node with a shorter one may replace an active holder.
 	Fence time.Duration
 
 	// ForgetAfter is how long a node that disappeared without leaving still counts toward the

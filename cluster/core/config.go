@@ -84,8 +84,9 @@ type Config struct {
 	// Call is the interval of gateway heartbeats and of missing-gateway reports. Default: 1s.
 	Call time.Duration
 
-	// Fence is how long a node keeps serving without reaching a quorum. Default: 1250ms. If it
-	// differs between nodes, it must be shorter than failure detection.
+	// Fence is how long a node keeps serving without reaching a quorum. If it differs between nodes,
+	// it must be shorter than failure detection. By default it is 1250ms, and follows slow heartbeats
+	// up to 10s.
 	Fence time.Duration
 
 	// Retry is the initial backoff for claims and unacknowledged messages. Default: 50ms.
@@ -107,6 +108,9 @@ type Config struct {
 	// journaling voter once the cluster has had three voters.
 	Forget time.Duration
 }
+
+// maxFence returns the longest extension of the fence. An explicit Fence has none.
+func (c Config) maxFence() time.Duration { return cmp.Or(c.Fence, timing.MaxFence) }
 
 func (c Config) withDefaults() Config {
 	c.Tick = cmp.Or(c.Tick, timing.Tick)

@@ -110,7 +110,7 @@ func New(c Config) (*Core, error) {
 	n.saved = savedStore{config: &n.Config, parts: n.parts, backlog: &n.backlog}
 	n.roster = quorum.NewTable(quorum.Config{
 		Self: quorum.Peer{ID: c.Self, Boot: c.Boot, Gateway: c.Gateway}, Durable: c.Journal != nil, Save: c.SaveVoters,
-		Fence: n.Fence, GatewayHeartbeat: n.Call, Forget: c.Forget,
+		Fence: n.Fence, MaxFence: c.maxFence(), GatewayHeartbeat: n.Call, Forget: c.Forget,
 	})
 	n.voters, n.agreement = n.roster.Electorate(), quorum.NewAgreement(n.roster)
 	n.replicas.isMerging = n.agreement.IsMerging

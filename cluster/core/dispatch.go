@@ -28,7 +28,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 		return r
 	}
 	r.Known = true // the sender is in this node's view
-	m.respondedAt, m.epoch, m.hasContact = now, msg.Epoch, true
+	m.respondedAt, m.epoch, m.lastEpoch, m.hasContact = now, msg.Epoch, msg.Epoch, true
 	m.hasFiles = m.hasFiles || msg.Inherits // m is restarting the cluster from disk
 	n.learnClusterID(msg.Fleet)
 	if msg.Kind != Beat {
@@ -187,16 +187,19 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 // learnReply records m's response and the membership that it reports.
 func (n *Core) learnReply(now bucket.Instant, m *member, o Out, r *Reply) {
 	n.reporter.onReply(now, m, r)
-	// This node was a gateway. Meeting, a session ID, is 0 until m sees it as a holder.
-	if n.isPromoted && o.Msg.Kind == Beat && r.Epoch != n.epoch && r.Meeting == 0 {
+	switch {
+	case o.Msg.Kind != Beat:
+		m.ackedAt = max(m.ackedAt, o.Sent)
+		n.agreement.Confirm(m.id, o.Sent, r.Quorum)
+	case n.isPromoted && r.Epoch != n.epoch && r.Meeting == 0: // Meeting is 0 until m sees a holder
 		// m may still see a gateway, whose fencing it would not await. Probe with a claim, which
 		// only holders may send.
 		n.queueMessage(now, m, &Message{Kind: Claim})
-	} else {
+	default:
 		m.ackedAt = max(m.ackedAt, o.Sent)
-		n.agreement.Confirm(m.id, o.Sent, r.Quorum)
+		n.agreement.ConfirmHeartbeat(now, m.id, o.Sent, r.Quorum)
 	}
-	m.epoch, m.hasContact = r.Epoch, true
+	m.epoch, m.lastEpoch, m.hasContact = r.Epoch, r.Epoch, true
 	if r.defersFailover { // its view does not count as agreed, or claimEarly would try in vain
 		m.epoch = 0
 	}

@@ -2,6 +2,7 @@ package core
 
 import (
 	"math"
+	"slices"
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket"
@@ -97,6 +98,8 @@ func (n *Core) updateFence(now bucket.Instant) {
 	n.checkFence(now)
 	n.agreement.Advance(now, quorum.Local{
 		IsDrained: n.leaving && !n.Gateway && n.Drained(), IsSettled: n.bootstrapped && !n.restart.isActive && n.viewsAgree(),
+		ViewsAgree: !slices.ContainsFunc(n.order, func(m *member) bool { return m.lastEpoch != n.epoch }),
+		MayExtend:  !n.Gateway && !slices.ContainsFunc(n.order, func(m *member) bool { return !m.isTagged() }),
 	})
 	for _, id := range n.roster.TakeExcluded() { // voters dropped without consensus
 		n.onExcluded(now, id)
@@ -118,7 +121,8 @@ func (n *Core) updateFence(now bucket.Instant) {
 	until := int64(math.MaxInt64)
 	// at is when a quorum last heard this node, or Always if it is a quorum alone.
 	if at := n.voters.ConfirmedAt(nil); at != quorum.Always {
-		until = max(int64(at)+int64(n.Fence), min(n.fence.until.Load(), int64(now)+int64(n.Fence)))
+		length := int64(n.roster.Fences().Own())
+		until = max(int64(at)+length, min(n.fence.until.Load(), int64(now)+length))
 	}
 	if until <= int64(now) {
 		n.onFenceExpired(now)

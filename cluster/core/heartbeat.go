@@ -85,7 +85,7 @@ func (n *Core) steadyHeartbeat() time.Duration { return max(n.Fence/timing.Heart
 // may wait for its disk, and have their own limit.
 const maxInflight = 16
 
-// Hears reports whether id's next heartbeat is less than Config.Fence overdue. Any message or
+// Hears reports whether id's next heartbeat is less than a fence overdue. Any message or
 // response counts. Gateways do not hear each other. A holder that has announced its exit is not
 // heard, so that it leaves the view with gossip even if it still responds.
 func (n *Core) Hears(now bucket.Instant, id ring.Member) bool {
@@ -101,5 +101,5 @@ func (n *Core) Hears(now bucket.Instant, id ring.Member) bool {
 	default:
 		_, at, _ = n.roster.Gateway(id)
 	}
-	return now.Sub(at) < interval+n.Fence
+	return now.Sub(at) < interval+n.roster.Fences().TimeoutOf(id)
 }

@@ -16,7 +16,7 @@ type suspension struct {
 	departures uint64 // at the start; changes whenever a voter stops counting
 }
 
-// maxSuspension is in units of Config.Fence.
+// maxSuspension is in units of the fence.
 const maxSuspension = 4
 
 // onFenceExpired stops serving, by suspension if possible.
@@ -41,7 +41,8 @@ func (n *Core) onFenceExpired(now bucket.Instant) {
 // overlap one that has replaced this node.
 func (n *Core) mayStaySuspended(now bucket.Instant) bool {
 	l := &n.suspension
-	return l.isActive && l.departures == n.roster.Departures() && now.Sub(l.since) < maxSuspension*n.Fence && n.voters.IsInView() &&
+	return l.isActive && l.departures == n.roster.Departures() && n.voters.IsInView() &&
+		now.Sub(l.since) < maxSuspension*n.roster.Fences().Timeout() &&
 		n.SteppedDown() != n.Self // its partitions move anyway, and clients must follow
 }
 
@@ -60,13 +61,14 @@ func (n *Core) tryResume(now bucket.Instant) bool {
 		n.stopDeciding(now)
 		return true
 	}
-	if heardAt <= now-bucket.Instant(n.Fence) {
+	fence := bucket.Instant(n.roster.Fences().Own())
+	if heardAt <= now-fence {
 		return false
 	}
 	n.suspension.isActive = false
 	markFenced(n.parts, false)
 	if n.Pause > 0 { // others may have admitted degraded requests
-		n.stall.begin(now, n.suspension.since-bucket.Instant(n.Fence), n.held)
+		n.stall.begin(now, n.suspension.since-fence, n.held)
 	}
 	return true
 }

@@ -23,9 +23,16 @@ type testCluster struct {
 	drop      func(from, to ring.Member, m *Message) bool // optional
 	dropReply func(from, to ring.Member, m *Message) bool // optional
 	shuffle   *rand.Rand                                  // optional; reorders each outbox
+	delay     time.Duration                               // until a message is delivered
+	inTransit []delayed
 	speaksV8  bool
 	sent      []string // all messages but heartbeats
 	maxBytes  int      // largest message or reply
+}
+
+type delayed struct {
+	from ring.Member
+	Out
 }
 
 func newTestCluster(t *testing.T, ids ...ring.Member) *testCluster {
@@ -117,12 +124,19 @@ func (tc *testCluster) settle() { tc.advance(3 * time.Second) }
 func (tc *testCluster) exchange() {
 	for more := true; more; {
 		more = false
+		for ; len(tc.inTransit) > 0 && tc.now.Sub(tc.inTransit[0].Sent) >= tc.delay; tc.inTransit = tc.inTransit[1:] {
+			tc.deliver(tc.inTransit[0].from, tc.inTransit[0].Out)
+		}
 		for _, id := range sortedKeys(tc.cores) {
 			out := tc.cores[id].Outbox()
 			if tc.shuffle != nil {
 				tc.shuffle.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
 			}
 			for _, o := range out {
+				if tc.delay > 0 {
+					tc.inTransit = append(tc.inTransit, delayed{id, o})
+					continue
+				}
 				more = true
 				tc.deliver(id, o)
 			}

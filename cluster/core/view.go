@@ -83,7 +83,8 @@ type member struct {
 
 	ackedAt     bucket.Instant // send time of the last message that it acknowledged
 	respondedAt bucket.Instant // when this node last responded to it
-	epoch       uint64         // of its last known view
+	epoch       uint64         // of its last known view; 0 while it defers failover
+	lastEpoch   uint64         // of its last known view, even then
 	shared      sharedView     // the last past view that both had
 	heartbeatAt bucket.Instant // last sent
 	gatewaysAt  bucket.Instant // when missing gateways were last sent
@@ -163,7 +164,7 @@ func (n *Core) View(now bucket.Instant, v View) {
 // exclusive access to n.
 func Divergent(n *Core) (view uint64, holders []ring.Member) {
 	for _, m := range n.order {
-		if m.epoch != n.epoch {
+		if m.lastEpoch != n.epoch {
 			holders = append(holders, m.id)
 		}
 	}

@@ -142,7 +142,7 @@ func (d *Driver) sendMessage(o core.Out) {
 		return
 	}
 	a := d.config.Peers.NewAsk(protocol.OpTell)
-	a.Body, a.Wait, a.Patience = o.Msg.Append(nil), timing.MessageWait, d.core.Fence
+	a.Body, a.Wait, a.Patience = o.Msg.Append(nil), timing.MessageWait, max(d.core.Fence, timing.MaxFence)
 	// All messages with buckets share one ordered stream, because an heir ignores a reordered refund.
 	a.Durable = len(o.Msg.Parts) > 0
 	needsCommit := d.config.Core.Journal != nil && o.Msg.NeedsCommit()

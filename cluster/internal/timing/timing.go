@@ -30,12 +30,15 @@ const (
 	// MinFence is the shortest fence with room for that many.
 	MinFence = HeartbeatsPerFence * Heartbeat
 
+	// MaxFence is how far a node extends the default fence if its heartbeats are slow.
+	MaxFence = 10 * time.Second
+
 	// MinDetection and MaxDetection bound the measured time in which gossip declares one of up to 10 members dead.
 	MinDetection = 1350 * time.Millisecond
 	MaxDetection = 3100 * time.Millisecond
 
 	// MessageWait is when an unresponsive core counts as silent. Later responses still count within
-	// Config.Fence, so a CPU-starved cluster keeps its quorum and resends nothing.
+	// MaxFence, so a CPU-starved cluster keeps its quorum and resends nothing.
 	MessageWait = 500 * time.Millisecond
 
 	// SilentFor is when a silent member counts as unreachable.

@@ -94,8 +94,11 @@ func (t *Table) end(now bucket.Instant, to state, runs []Run) {
 		if to == forgotten || !m.counts || !t.isProtected(m) {
 			m.since = now - bucket.Instant(r.For)
 		}
-		if !m.mayHaveMoved && (to == forgotten || to == exited && !t.isProtected(m)) {
-			m.fencedAt = 0
+		if to == forgotten || to == exited && !t.isProtected(m) {
+			m.extension = peerExtension{isKnown: true}
+			if !m.mayHaveMoved {
+				m.fencedAt = 0
+			}
 		}
 		m.Boot, m.Draining, m.announced = r.Boot, m.Draining || to == left, to == forgotten || to == exited && (!m.Gateway || m.counts)
 		t.roster.setState(m, max(to, m.state))
@@ -179,5 +182,5 @@ func (t *Table) AwaitFence(id ring.Member, until bucket.Instant, mayHaveMoved bo
 
 // OthersMayDecide reports whether a member outside the view may still be serving.
 func (t *Table) OthersMayDecide(now bucket.Instant) bool {
-	return slices.ContainsFunc(t.unfenced, func(m *member) bool { return now < m.fencedAt })
+	return slices.ContainsFunc(t.unfenced, func(m *member) bool { return now < m.fencedAt }) || t.fences.othersMayDecide()
 }

@@ -33,8 +33,10 @@ type Agreement struct {
 
 // Local is the node state that an Agreement needs.
 type Local struct {
-	IsDrained bool // leaving, with all partitions handed off
-	IsSettled bool // bootstrapped, and views have converged
+	IsDrained  bool // leaving, with all partitions handed off
+	IsSettled  bool // bootstrapped, and views have converged
+	ViewsAgree bool // all present holders share this node's view
+	MayExtend  bool // this node may have partitions, and all present holders can honor an extended fence
 }
 
 // NewAgreement returns the Agreement for t.
@@ -58,6 +60,7 @@ func (a *Agreement) Start(now bucket.Instant, record []byte, hasOlderFiles bool)
 		t.self.status.diskSince = r.diskSince
 		a.setVoters(now, r.set)
 		a.acceptor.vote = r.vote
+		t.fences.assume(r.longestFence)
 		for _, m := range t.voters {
 			if m != t.self {
 				m.Boot++ // gateways may report the saved incarnation's exit, so wait for the next
@@ -97,7 +100,7 @@ func (a *Agreement) Status(to ring.Member) string {
 			s.forgotten = append(s.forgotten, Run{ID: v.ID, Boot: v.Boot})
 		}
 	}
-	m.isDue = false
+	s.fence, m.isDue = t.fences.statusFor(m), false
 	return string(s.appendBody(binary.AppendUvarint(append(make([]byte, 0, 64), a.digest...), s.seq)))
 }
 
@@ -132,6 +135,7 @@ func (a *Agreement) Observe(now bucket.Instant, from ring.Member, encoded string
 		t.end(now, forgotten, s.forgotten)
 		a.acceptor.onRequest(m)
 	}
+	t.fences.onStatus(m)
 }
 
 // mergeTime exceeds the time for two clusters to merge.
@@ -149,6 +153,11 @@ func (a *Agreement) Confirm(from ring.Member, sent bucket.Instant, encoded strin
 	if m.status.seq > 0 && (digest == a.digest || isEarlier) {
 		m.confirmedAt = max(m.confirmedAt, sent)
 	}
+}
+
+// ConfirmHeartbeat is Confirm for a heartbeat, whose round trip determines the fence.
+func (a *Agreement) ConfirmHeartbeat(now bucket.Instant, from ring.Member, sent bucket.Instant, encoded string) {
+	a.table.fences.confirmHeartbeat(now, sent, func() { a.Confirm(from, sent, encoded) })
 }
 
 func (a *Agreement) setVoters(now bucket.Instant, s *Set) {
@@ -176,6 +185,9 @@ func (a *Agreement) NeedsAdvance() bool { return a.isChanged || a.revision != a.
 // Advance makes all possible progress. Afterward, send heartbeats as IsDue requires.
 func (a *Agreement) Advance(now bucket.Instant, local Local) {
 	t := a.table
+	if t.fences.advance(now, local) {
+		a.acceptor.save()
+	}
 	for range maxVoters {
 		if t.self.Gateway {
 			break
@@ -204,7 +216,7 @@ func (a *Agreement) Advance(now bucket.Instant, local Local) {
 // Others resign after stopTogether, so that the last can finish their requests.
 func (a *Agreement) updateStatus(now bucket.Instant, local Local) {
 	t := a.table
-	s, since := &t.self.status, now-bucket.Instant(t.config.Fence)
+	s, since := &t.self.status, now-bucket.Instant(t.fences.Timeout())
 	if !s.hasQuorum {
 		a.quorumSince = now
 	}

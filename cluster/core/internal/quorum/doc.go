@@ -27,4 +27,6 @@
 //  10. A stopping holder with a disk drains only after a second in which no other stops. If all
 //     stop by then, the set stays. In a slower stop, the last waits until it is the only voter,
 //     because it alone has all partitions.
+//  11. A slow node may extend its fence once every voter knows of that. Each then waits for that long
+//     after a quorum has dropped the node.
 package quorum

@@ -62,11 +62,12 @@ func (a *acceptor) save() {
 	s.vote, s.isSaved = vote{}, false
 	t.isGrown = t.isGrown || a.vote.value != nil && a.vote.value.Grown
 	a.seq++
+	longestFence := t.fences.onSave()
 	if t.config.Save == nil {
 		a.onSaved(a.seq)
 		return
 	}
-	t.config.Save(record{s.diskSince, t.set, a.vote}.encode(), a.seq)
+	t.config.Save(record{s.diskSince, t.set, a.vote, longestFence}.encode(), a.seq)
 }
 
 func (a *acceptor) onSaved(seq uint64) {
@@ -75,6 +76,7 @@ func (a *acceptor) onSaved(seq uint64) {
 	}
 	t := a.table
 	t.self.status.vote, t.self.status.isSaved = a.vote, true
+	t.fences.onSaved()
 	if m := t.roster.all[a.vote.promised.id]; m != nil {
 		m.isDue = true
 	}
@@ -121,7 +123,7 @@ func (p *proposer) advance(now bucket.Instant, own *acceptor, plan func() *Set) 
 		if v.promised.compare(highest) > 0 {
 			highest = v.promised
 		}
-		isUnfinished = isUnfinished || v.accepted != ballot{} && m.confirmedAt > now-bucket.Instant(t.config.Fence)
+		isUnfinished = isUnfinished || v.accepted != ballot{} && t.fences.isRecent(now, m.confirmedAt, m)
 	}
 	switch {
 	case s.ballot == ballot{}:

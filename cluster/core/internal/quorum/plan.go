@@ -57,7 +57,7 @@ func (p *planner) onAdopt(now bucket.Instant, s *Set) {
 }
 
 func (p *planner) responds(now bucket.Instant, m *member) bool {
-	return m.isHolder() && m.confirmedAt > now-bucket.Instant(p.table.config.Fence)
+	return m.isHolder() && p.table.fences.isRecent(now, m.confirmedAt, m)
 }
 
 // coordinator returns the first holder with a quorum, preferring staying voters, or nil. Dueling

@@ -182,7 +182,7 @@ func TestSupersedes(t *testing.T) {
 // The format is stable, and truncation is detected.
 func TestRecordFormat(t *testing.T) {
 	const saved = "\x05\x01\x07\x01\x09\x01\x01\x01b\x04\x00\x01\x01a\x06\x01\x02\x01a\x06\x00\x00"
-	want := record{5, &Set{7, 1, 9, []Voter{{"a", 6, true}}, 1, true, Voter{ID: "b", Boot: 4}}, vote{promised: ballot{2, "a", 6}}}
+	want := record{5, &Set{7, 1, 9, []Voter{{"a", 6, true}}, 1, true, Voter{ID: "b", Boot: 4}}, vote{promised: ballot{2, "a", 6}}, 0}
 	got, err := readRecord([]byte(saved))
 	if diff := cmp.Diff(want, got, cmp.AllowUnexported(record{}, vote{}, ballot{})); err != nil || diff != "" ||
 		string(want.encode()) != saved {

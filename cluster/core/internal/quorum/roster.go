@@ -67,6 +67,7 @@ type member struct {
 	exitedUnseen bool           // out of contact before its exit, so it may have voted elsewhere
 	fencedAt     bucket.Instant // although absent, it may serve until then
 	mayHaveMoved bool           // may have handed off to unseen members
+	extension    peerExtension
 }
 
 // A contact is the state since a member last appeared.

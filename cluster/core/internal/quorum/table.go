@@ -19,6 +19,7 @@ type Config struct {
 	Self             Peer
 	Durable          bool          // this node has a disk
 	Fence            time.Duration // how long a response counts
+	MaxFence         time.Duration // the longest extension of Fence; 0 for none
 	GatewayHeartbeat time.Duration // gateway heartbeat interval
 
 	// Forget is how long a missing member counts. 0 means ten minutes, or forever if protected (rule 4).
@@ -38,6 +39,7 @@ type Table struct {
 	roster    roster
 	self      *member
 	set       *Set
+	fences    Fences
 	startedAt bucket.Instant // of the first view
 	isGrown   bool           // the cluster has had minVoters, or may be about to
 
@@ -57,7 +59,7 @@ type Table struct {
 // NewTable returns the table of a bootstrapping node, which counts itself.
 func NewTable(c Config) *Table {
 	t := &Table{config: c, roster: roster{all: map[ring.Member]*member{}}, set: &Set{}}
-	t.self = t.roster.add(c.Self, 0)
+	t.fences.table, t.self = t, t.roster.add(c.Self, 0)
 	t.roster.setState(t.self, present)
 	t.self.presumed, t.self.confirmedAt, t.self.statusAt = !c.Self.Gateway, Always, Always
 	t.self.status = status{durable: c.Durable, diskSince: c.Self.Boot}
@@ -85,7 +87,7 @@ func (t *Table) View(now bucket.Instant, peers []Peer) (lostVoter bool) {
 		inView[p.ID] = true
 		t.appear(now, p)
 	}
-	hearsHolder := slices.ContainsFunc(t.holders, func(m *member) bool { return now.Sub(m.confirmedAt) < t.config.Fence })
+	hearsHolder := slices.ContainsFunc(t.holders, func(m *member) bool { return t.fences.isRecent(now, m.confirmedAt, m) })
 	for id, m := range t.roster.all {
 		if m.state == present && !inView[id] && m != t.self {
 			lostVoter = lostVoter || m.counts
@@ -121,9 +123,9 @@ func (t *Table) appear(now bucket.Instant, p Peer) {
 // contact rules out a network partition. Gateways do not hear each other, and assume one if they
 // hear no holder.
 func (t *Table) disappear(now bucket.Instant, m *member, hearsHolder bool) {
-	wasHeard := now.Sub(m.heardAt) < t.config.Fence
+	wasHeard := t.fences.isRecent(now, m.heardAt, m)
 	if t.self.Gateway {
-		wasHeard = m.Gateway && hearsHolder || !m.Gateway && now.Sub(m.heardAt) < t.config.Fence+t.config.GatewayHeartbeat
+		wasHeard = m.Gateway && hearsHolder || !m.Gateway && now.Sub(m.heardAt) < t.fences.timeoutOf(m)+t.config.GatewayHeartbeat
 	}
 	m.since = now
 	switch {
@@ -246,6 +248,9 @@ func (t *Table) Set() *Set { return t.set }
 
 // Electorate returns a live view of the voters that count.
 func (t *Table) Electorate() *Electorate { return &t.electorate }
+
+// Fences returns a live view of the members' fences.
+func (t *Table) Fences() *Fences { return &t.fences }
 
 // Revision changes whenever the members or their states do.
 func (t *Table) Revision() uint64 { return t.revision }

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"strings"
+	"time"
 
 	"github.com/noriahq/noria/ring"
 )
@@ -36,6 +37,8 @@ type status struct {
 	ballot   ballot // zero unless proposing
 	proposal *Set   // nil in the prepare phase
 	vote
+
+	fence fenceStatus
 }
 
 // flags returns the bit fields, lowest first.
@@ -51,7 +54,11 @@ func (s *status) appendBody(b []byte) []byte {
 	b = appendSet(appendUints(b, bits, s.diskSince), s.set)
 	b = appendList(b, s.unreachable, appendID)
 	b = appendList(appendList(b, s.left, appendRun), s.forgotten, appendRun)
-	return appendVote(appendSet(appendBallot(b, s.ballot), s.proposal), s.vote)
+	b = appendVote(appendSet(appendBallot(b, s.ballot), s.proposal), s.vote)
+	if f := s.fence; f != (fenceStatus{}) {
+		b = appendUints(b, uint64(f.requested), f.request, f.acked, uint64(f.longest))
+	}
+	return b
 }
 
 func (r *reader) status() (s status) {
@@ -62,23 +69,35 @@ func (r *reader) status() (s status) {
 	s.diskSince, s.set, s.unreachable = r.uint(), r.set(), readList(r, r.id)
 	s.left, s.forgotten = readList(r, r.run), readList(r, r.run)
 	s.ballot, s.proposal, s.vote = r.ballot(), r.set(), r.vote()
+	if r.rest != "" {
+		s.fence = fenceStatus{r.fence(), r.uint(), r.uint(), r.fence()}
+	}
 	return s
 }
 
-// A record is what a node saves.
+// A record is what a node saves. Readers ignore trailing bytes here too.
 type record struct {
 	diskSince uint64
 	set       *Set
 	vote      vote
+
+	longestFence time.Duration // the longest extension of another member's fence, or 0
 }
 
 func (r record) encode() []byte {
-	return appendVote(appendSet(appendUints(nil, r.diskSince), r.set), r.vote)
+	b := appendVote(appendSet(appendUints(nil, r.diskSince), r.set), r.vote)
+	if r.longestFence > 0 {
+		b = appendUints(b, uint64(r.longestFence))
+	}
+	return b
 }
 
 func readRecord(b []byte) (record, error) {
 	r := reader{rest: string(b)}
-	saved := record{r.uint(), r.set(), r.vote()}
+	saved := record{diskSince: r.uint(), set: r.set(), vote: r.vote()}
+	if r.rest != "" {
+		saved.longestFence = r.fence()
+	}
 	if r.failed || saved.set == nil {
 		return record{}, errors.New("not a record of voters")
 	}
@@ -163,6 +182,9 @@ func (r *reader) upTo(most int) int {
 	}
 	return int(v)
 }
+
+// fence bounds the length, so that a faulty member cannot block failover for long.
+func (r *reader) fence() time.Duration { return time.Duration(min(r.uint(), uint64(time.Minute))) }
 
 func readList[T any](r *reader, readOne func() T) (list []T) {
 	for range r.upTo(min(maxVoters, len(r.rest))) {

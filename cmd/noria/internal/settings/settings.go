@@ -101,8 +101,9 @@ func Add(flags *pflag.FlagSet, s *Settings) {
 		cli.Of(&s.Holders, "number", "0", cli.IntRange(0, math.MaxUint16)))
 	group.Toggle("serve-alone", "serve_alone", "serve requests even if no seed node responds", &s.Alone)
 	group.Add("fence", "fence",
-		"`TIME` a node keeps deciding after losing contact with a majority of holders; use the same value on all nodes, from 500ms to 1.35s",
-		cli.Of(&s.Fence, "duration", "1.25s", cli.Duration(100*time.Millisecond, time.Minute)))
+		"`TIME` a node keeps deciding after losing contact with a majority of holders; use the same value on all nodes, from 500ms to 1.35s; "+
+			"default: 1.25s, and up to 10s while heartbeats are slow",
+		cli.Of(&s.Fence, "duration", "", cli.Duration(100*time.Millisecond, time.Minute)))
 	group.Add("move-rate", "move_rate", "maximum `BYTES` per second sent to joining nodes; a leaving node is not throttled",
 		cli.Of(&s.MoveRate, "number", "4194304", cli.IntRange(1<<20, math.MaxInt)))
 	group.Add("forget-after", "forget_after",

@@ -1,0 +1,94 @@
+package core
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/ring"
+)
+
+func (tc *testCluster) fenceOf(id ring.Member) time.Duration {
+	return tc.cores[id].roster.Fences().Own()
+}
+
+func TestFenceFollowsRoundTrip(t *testing.T) {
+	for roundTrip, want := range map[time.Duration]time.Duration{
+		280 * time.Millisecond: timing.Fence,
+		400 * time.Millisecond: 2500 * time.Millisecond,
+		time.Second:            5 * time.Second,
+		3 * time.Second:        timing.MaxFence,
+	} {
+		tc := newTestCluster(t, "a", "b", "c")
+		tc.delay = roundTrip
+		tc.advance(15 * time.Second)
+		fenced := tc.cores["a"].stats.counts.Fenced
+		tc.advance(15 * time.Second)
+		if got := tc.fenceOf("a"); got != want || tc.cores["a"].stats.counts.Fenced > fenced || strings.Contains(tc.holders(), "-") {
+			t.Errorf("round trip %v: fence %v, holders %s; want %v and no more fencing", roundTrip, got, tc.holders(), want)
+		}
+		tc.delay = 0
+		tc.advance(11 * time.Second)
+		if got := tc.fenceOf("a"); got != timing.Fence {
+			t.Errorf("the fence stays at %v after round trips of %v have ended", got, roundTrip)
+		}
+	}
+}
+
+func TestStallDoesNotExtendFence(t *testing.T) {
+	tc := newTestCluster(t, "a", "b", "c")
+	tc.delay = time.Hour
+	tc.advance(3 * time.Second)
+	tc.delay = 0
+	for range 50 {
+		if tc.advance(40 * time.Millisecond); tc.cores["a"].roster.Fences().Timeout() != timing.Fence {
+			t.Fatalf("a requests a fence of %v", tc.cores["a"].roster.Fences().Timeout())
+		}
+	}
+}
+
+func TestFenceStaysFixed(t *testing.T) {
+	for name, build := range map[string]func() *testCluster{
+		"with a holder on protocol 8": func() *testCluster { return newTestClusterOf(t, 8, "a", "b", "c") },
+		"while a voter is silent": func() *testCluster {
+			tc := newTestCluster(t, "a", "b", "c")
+			tc.split([]ring.Member{"a", "b"}, []ring.Member{"c"})
+			return tc
+		},
+		"if it is explicit": func() *testCluster {
+			tc := newTestCluster(t, "b", "c")
+			tc.cores["a"], _ = New(Config{
+				Self: "a", Boot: 1, Store: simStore(), Replicas: simStore(), Partitions: simPartitions, Fence: timing.Fence,
+			})
+			tc.setMembers("a", "b", "c")
+			tc.settle()
+			return tc
+		},
+	} {
+		tc := build()
+		tc.delay = time.Second
+		if tc.advance(10 * time.Second); tc.fenceOf("a") != timing.Fence {
+			t.Errorf("%s, the fence grows to %v", name, tc.fenceOf("a"))
+		}
+	}
+}
+
+func TestFailoverWaitsOutExtendedFence(t *testing.T) {
+	tc := newTestCluster(t, "a", "b", "c")
+	tc.delay = 1500 * time.Millisecond
+	tc.advance(15 * time.Second)
+	tc.delay = 0
+	tc.advance(100 * time.Millisecond)
+	tc.split([]ring.Member{"a"}, []ring.Member{"b", "c"})
+	tc.setMembers("b", "c")
+	for i := range 110 {
+		tc.advance(100 * time.Millisecond)
+		if holders := tc.holders(); len(holders) > simPartitions || i < 90 && !strings.Contains(holders, "a") {
+			t.Fatalf("after %d ms, the holders are %s; want a alone on its partitions until its fence", 100*i, holders)
+		}
+	}
+	if holders := tc.holders(); strings.ContainsAny(holders, "a-") {
+		t.Errorf("the holders are %s, want a failover to b and c", holders)
+	}
+}

@@ -1,0 +1,231 @@
+package quorum
+
+import (
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// A node whose heartbeats take long would keep losing its quorum, so it extends its fence (rule 11).
+// It requests a length in its status, and uses it once every voter has acknowledged the request.
+//
+// A node that knows of a member's extension waits for that long after a quorum has dropped the
+// member. So it covers for the others, which may have restarted, or rolled back to a release without
+// extensions. In case all of them restart, each saves the longest extension before acknowledging it.
+
+const (
+	// fenceRoundTrips is the fewest round trips that a fence must last. It is also the margin for jitter.
+	fenceRoundTrips = 4
+
+	// sampleWindow is how long responses must be slow before they count. Those that arrive after a
+	// stall or a network partition end with a quick one, and extend nothing.
+	sampleWindow = 500 * time.Millisecond
+
+	// shrinkAfter is how long an extension outlasts the need for it.
+	shrinkAfter = 5 * time.Second
+)
+
+// A fenceStatus is the part of a status about extensions. It is zero while there are none.
+type fenceStatus struct {
+	requested time.Duration // 0 for Config.Fence
+	request   uint64        // numbers the sender's requests; 0 if requested is
+	acked     uint64        // the receiver's request that the sender honors
+	longest   time.Duration // the longest extension that the sender knows of, except its own
+}
+
+// An extension is the state of this node's own fence.
+type extension struct {
+	requested time.Duration // 0 for Config.Fence
+	request   uint64
+	granted   time.Duration // the part of requested that all voters have acknowledged
+
+	windowStart bucket.Instant
+	roundTrip   time.Duration // the shortest in the current window; 0 between windows
+	neededAt    bucket.Instant
+	peak        time.Duration // the longest need since neededAt
+}
+
+// observe records how long a quorum took to respond.
+func (e *extension) observe(now bucket.Instant, roundTrip time.Duration, c *Config) {
+	if e.roundTrip == 0 {
+		e.windowStart, e.roundTrip = now, roundTrip
+	}
+	e.roundTrip = max(min(e.roundTrip, roundTrip), 1)
+	need := c.extensionFor(e.roundTrip)
+	if need > 0 && now.Sub(e.windowStart) < sampleWindow {
+		return
+	}
+	e.roundTrip, e.peak = 0, max(e.peak, need)
+	if need >= e.requested || now.Sub(e.neededAt) >= shrinkAfter {
+		e.setRequested(e.peak)
+		e.neededAt, e.peak = now, 0
+	}
+}
+
+func (e *extension) setRequested(d time.Duration) {
+	if d != e.requested {
+		e.requested, e.granted = d, min(e.granted, d)
+		e.request++
+	}
+}
+
+// extensionFor returns the fence that a round trip needs, or 0 if Fence suffices. It doubles, so
+// that requests rarely change.
+func (c *Config) extensionFor(roundTrip time.Duration) (extended time.Duration) {
+	for fence := c.Fence; fence < min(fenceRoundTrips*roundTrip, c.MaxFence); fence = extended {
+		extended = min(2*fence, c.MaxFence)
+	}
+	return extended
+}
+
+// A peerExtension is what a node knows of another member's extension.
+type peerExtension struct {
+	length    time.Duration  // 0 if none
+	isKnown   bool           // from its own status, or waited out; otherwise length is an assumption
+	droppedAt bucket.Instant // since when a quorum has had a view without it
+}
+
+// A Fences tracks the extensions of a Table's members.
+type Fences struct {
+	table   *Table
+	own     extension
+	longest time.Duration // of the other members
+	saving  time.Duration // longest, as in the last record passed to Config.Save
+	saved   time.Duration // a lower bound of longest in every record that a restart may load
+}
+
+// Own returns how long this node may serve after a quorum last heard it.
+func (f *Fences) Own() time.Duration { return max(f.table.config.Fence, f.own.granted) }
+
+// Timeout returns how long this node expects responses to take at most. Unlike Own, it needs no
+// acknowledgment, because safety does not depend on it.
+func (f *Fences) Timeout() time.Duration { return max(f.table.config.Fence, f.own.requested) }
+
+// TimeoutOf is Timeout for one member, which may be slower than a quorum.
+func (f *Fences) TimeoutOf(id ring.Member) time.Duration {
+	if m := f.table.roster.all[id]; m != nil {
+		return f.timeoutOf(m)
+	}
+	return f.Timeout()
+}
+
+func (f *Fences) timeoutOf(m *member) time.Duration {
+	return max(f.Timeout(), m.status.fence.requested)
+}
+
+// isRecent reports whether a response from m, to a message sent at the given time, still counts.
+func (f *Fences) isRecent(now, sent bucket.Instant, m *member) bool {
+	return sent > now-bucket.Instant(f.timeoutOf(m))
+}
+
+// confirmHeartbeat runs confirm, which records the response to a heartbeat, and measures the round
+// trip if that completes a quorum.
+func (f *Fences) confirmHeartbeat(now, sent bucket.Instant, confirm func()) {
+	t := f.table
+	if f.own.requested == 0 && f.own.roundTrip == 0 && t.config.extensionFor(now.Sub(sent)) == 0 {
+		confirm()
+		return
+	}
+	before := t.electorate.ConfirmedAt(nil)
+	confirm()
+	if at := t.electorate.ConfirmedAt(nil); at > before {
+		f.own.observe(now, now.Sub(at), &t.config)
+	} else if at == Always {
+		f.own.observe(now, 0, &t.config)
+	}
+}
+
+// statusFor returns the status for m.
+func (f *Fences) statusFor(m *member) fenceStatus {
+	s := fenceStatus{longest: f.longest}
+	if f.own.requested > 0 {
+		s.requested, s.request = f.own.requested, f.own.request
+	}
+	if m.status.fence.requested <= f.saved {
+		s.acked = m.status.fence.request
+	}
+	return s
+}
+
+// onStatus records m's request.
+func (f *Fences) onStatus(m *member) {
+	m.extension = peerExtension{isKnown: true}
+	if !m.Gateway && !m.status.isStopping { // neither uses an extension
+		m.extension.length = m.status.fence.requested
+		f.longest = max(f.longest, m.extension.length)
+	}
+	f.assume(m.status.fence.longest)
+}
+
+// assume applies an extension to the voters that this node has not heard from.
+func (f *Fences) assume(length time.Duration) {
+	if length == 0 {
+		return
+	}
+	for _, m := range f.table.voters {
+		if e := &m.extension; !e.isKnown && m != f.table.self {
+			e.length, f.longest = max(e.length, length), max(f.longest, length)
+		}
+	}
+}
+
+// advance grants this node's request, and ends the waits for others. It reports whether the record
+// must be saved.
+func (f *Fences) advance(now bucket.Instant, local Local) (mustSave bool) {
+	f.grantOwn(now, local.MayExtend && !f.table.self.status.isStopping)
+	if f.longest == 0 {
+		return f.saving > 0
+	}
+	isAgreed := local.ViewsAgree && f.table.electorate.IsInView()
+	f.longest = 0
+	for _, m := range f.table.roster.all {
+		switch e := &m.extension; {
+		case e.length == 0:
+		case m.isHolder() || !isAgreed || e.droppedAt == 0:
+			e.droppedAt = now
+		case now.Sub(e.droppedAt) > e.length+e.length/32: // allows for clock drift
+			*e = peerExtension{isKnown: true}
+		}
+		f.longest = max(f.longest, m.extension.length)
+	}
+	return f.longest != f.saving
+}
+
+func (f *Fences) grantOwn(now bucket.Instant, mayExtend bool) {
+	t, e := f.table, &f.own
+	if e.requested == 0 {
+		return
+	}
+	// After a lapse, the others may have waited the extension out, and forgotten it.
+	if e.granted > 0 && (!mayExtend || t.electorate.ConfirmedAt(nil) <= now-bucket.Instant(e.granted)) {
+		e.granted = 0
+		e.request++
+	}
+	isPending := func(m *member) bool { return m != t.self && m.state != left && m.status.fence.acked != e.request }
+	if mayExtend && !slices.ContainsFunc(t.electorate.members, isPending) {
+		e.granted = e.requested
+	}
+}
+
+// onSave returns the value for a new record. Until that is durable, a restart may load the last one.
+func (f *Fences) onSave() time.Duration {
+	f.saving, f.saved = f.longest, min(f.saved, f.longest)
+	return f.saving
+}
+
+func (f *Fences) onSaved() { f.saved = f.saving }
+
+// othersMayDecide reports whether an absent member's extension has yet to be waited out.
+func (f *Fences) othersMayDecide() bool {
+	if f.longest == 0 {
+		return false
+	}
+	for _, m := range f.table.roster.all {
+		if m.extension.length > 0 && !m.isHolder() {
+			return true
+		}
+	}
+	return false
+}

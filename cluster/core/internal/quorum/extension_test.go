@@ -1,0 +1,124 @@
+package quorum
+
+import (
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+const extended = 8 * time.Second
+
+// slowCluster returns five nodes that see each other. The first requests an extension.
+func slowCluster() *chaosCluster {
+	s := newChaosCluster(0)
+	s.setView(s.nodes...)
+	s.exchange(s.nodes...)
+	s.nodes[0].table.fences.own.setRequested(extended)
+	return s
+}
+
+func (s *chaosCluster) setView(nodes ...*node) {
+	var peers []Peer
+	for _, n := range nodes {
+		peers = append(peers, n.Peer)
+	}
+	for _, n := range nodes {
+		n.table.View(s.now, peers)
+	}
+}
+
+// exchange lets 100 ms pass, in which the nodes send each other heartbeats.
+func (s *chaosCluster) exchange(nodes ...*node) {
+	s.now += bucket.Instant(100 * time.Millisecond)
+	for _, from := range nodes {
+		for _, to := range nodes {
+			if from != to {
+				to.agreement.Observe(s.now, from.ID, from.agreement.Status(to.ID))
+				status := to.agreement.Status(from.ID)
+				from.agreement.Observe(s.now, to.ID, status)
+				from.agreement.Confirm(to.ID, s.now, status)
+			}
+		}
+		from.agreement.Advance(s.now, Local{ViewsAgree: true, MayExtend: true})
+	}
+}
+
+func (s *chaosCluster) sync(nodes ...*node) {
+	for _, n := range nodes {
+		n.saved = n.unsaved
+		n.agreement.Saved(n.seq)
+	}
+}
+
+func (s *chaosCluster) grant(t *testing.T) {
+	t.Helper()
+	for range 3 {
+		s.exchange(s.nodes...)
+		s.sync(s.nodes...)
+	}
+	if got := s.nodes[0].table.fences.Own(); got != extended {
+		t.Fatalf("the fence is %v, want %v", got, extended)
+	}
+}
+
+func TestExtensionNeedsEveryVotersDisk(t *testing.T) {
+	s := slowCluster()
+	for range 5 {
+		s.exchange(s.nodes...)
+		s.sync(s.nodes[:4]...)
+	}
+	if got := s.nodes[0].table.fences.Own(); got != time.Second {
+		t.Errorf("the fence is %v before the last voter has saved it", got)
+	}
+	s.grant(t)
+}
+
+func TestExtensionIsWaitedOutAfterRestarts(t *testing.T) {
+	for name, restart := range map[string]func(s *chaosCluster){
+		"none": func(*chaosCluster) {},
+		"all others": func(s *chaosCluster) {
+			for _, n := range s.nodes[1:] {
+				n.start(s.now)
+			}
+		},
+		"all but one, with older records": func(s *chaosCluster) {
+			for _, n := range s.nodes[2:] {
+				n.saved = record{set: n.table.set}.encode()
+				n.start(s.now)
+			}
+		},
+	} {
+		s := slowCluster()
+		s.grant(t)
+		servesUntil, others := s.now+bucket.Instant(extended), s.nodes[1:]
+		restart(s)
+		s.setView(others...)
+		for s.now < servesUntil+bucket.Instant(time.Second) {
+			s.exchange(others...)
+			for _, n := range others {
+				if s.now <= servesUntil && !n.table.OthersMayDecide(s.now) {
+					t.Fatalf("restart of %s: %s stops waiting %v early", name, n.ID, servesUntil.Sub(s.now))
+				}
+			}
+		}
+		for _, n := range others {
+			if r, _ := readRecord(n.unsaved); n.table.OthersMayDecide(s.now) || r.longestFence != 0 {
+				t.Errorf("restart of %s: %s still waits, or saves a fence of %v", name, n.ID, r.longestFence)
+			}
+		}
+	}
+}
+
+func TestLapsedExtensionNeedsNewAcknowledgments(t *testing.T) {
+	s := slowCluster()
+	s.grant(t)
+	s.now += bucket.Instant(extended)
+	s.exchange(s.nodes[0])
+	s.exchange(s.nodes[:4]...)
+	s.exchange(s.nodes[:4]...)
+	if got := s.nodes[0].table.fences.Own(); got != time.Second {
+		t.Errorf("the fence is %v, although a silent voter may have forgotten the extension", got)
+	}
+	s.grant(t)
+}
