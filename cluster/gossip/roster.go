@@ -20,12 +20,13 @@ type roster struct {
 	mu        sync.Mutex
 	alive     []*Member               // sorted by ID, and the newest run of each ID first; guarded by mu
 	missing   map[ring.Member]Missing // guarded by mu
+	replaced  map[string]*time.Timer  // by name; see hideReplacedBy; guarded by mu
 	changedAt time.Time               // last change of alive; guarded by mu
 	sawPeer   bool                    // guarded by mu
 }
 
 func newRoster(self string) *roster {
-	return &roster{self: self, changed: make(chan struct{}, 1), missing: map[ring.Member]Missing{}}
+	return &roster{self: self, changed: make(chan struct{}, 1), missing: map[ring.Member]Missing{}, replaced: map[string]*time.Timer{}}
 }
 
 // findRun binary-searches r.alive. The caller holds mu.
@@ -39,11 +40,16 @@ func (r *roster) findRun(id ring.Member, boot uint64) (i int, ok bool) {
 func (r *roster) put(name string, m Member) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.putLocked(name, m)
+}
+
+func (r *roster) putLocked(name string, m Member) {
+	r.forgetReplaced(name)
 	if i, ok := r.findRun(m.ID, m.Boot); ok {
 		beginsDrain := m.Draining && !r.alive[i].Draining
 		r.alive[i] = &m
 		if beginsDrain {
-			r.dropReplacedBy(&m)
+			r.hideReplacedBy(&m)
 		}
 	} else {
 		r.alive = slices.Insert(r.alive, i, &m)
@@ -54,13 +60,36 @@ func (r *roster) put(name string, m Member) {
 	r.signalChange()
 }
 
-// dropReplacedBy removes the earlier runs at m's address. They are dead, but memberlist may list
-// them for seconds, and one would become the member again when m leaves. m must have just shown
-// that it is alive, because after a clock rollback the lower boot is the live one. The caller holds mu.
-func (r *roster) dropReplacedBy(m *Member) {
+// replacedFor exceeds the time in which memberlist detects a failure.
+const replacedFor = 15 * time.Second
+
+// hideReplacedBy hides m's earlier runs. memberlist may list a killed one for seconds, and it would
+// become the member again when m leaves. One that stays listed is alive after all, and comes back.
+// m must have just shown that it is alive, because after a clock rollback the lower boot is the live
+// one. The caller holds mu.
+func (r *roster) hideReplacedBy(m *Member) {
 	r.alive = slices.DeleteFunc(r.alive, func(old *Member) bool {
-		return old.ID == m.ID && old.Boot < m.Boot && old.Gossip == m.Gossip && nameOf(old.ID, old.Boot) != r.self
+		name := nameOf(old.ID, old.Boot)
+		if old.ID != m.ID || old.Boot >= m.Boot || name == r.self {
+			return false
+		}
+		r.replaced[name] = time.AfterFunc(replacedFor, func() {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			if r.replaced[name] != nil {
+				r.putLocked(name, *old)
+			}
+		})
+		return true
 	})
+}
+
+// forgetReplaced requires mu.
+func (r *roster) forgetReplaced(name string) {
+	if timer := r.replaced[name]; timer != nil {
+		timer.Stop()
+		delete(r.replaced, name)
+	}
 }
 
 // drop removes a live member. memberlist does not distinguish leaving from dying, so the draining
@@ -72,6 +101,7 @@ func (r *roster) drop(name string, now time.Time) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.forgetReplaced(name)
 	i, ok := r.findRun(id, boot)
 	if !ok {
 		return

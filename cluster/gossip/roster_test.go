@@ -3,6 +3,7 @@ package gossip
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pgregory.net/rapid"
@@ -22,8 +23,8 @@ func TestRosterListsEachLiveIDOnce(t *testing.T) {
 		t.Repeat(map[string]func(*rapid.T){
 			"come": func(t *rapid.T) {
 				m := Member{ID: ring.Member(rapid.StringMatching(`[a-c]`).Draw(t, "id")), Boot: rapid.Uint64Range(1, 3).Draw(t, "boot")}
-				m.Gossip = nameOf(m.ID, m.Boot) // each run has its own address
-				m.Draining = rapid.Bool().Draw(t, "draining")
+				was, isUpdate := alive[nameOf(m.ID, m.Boot)]
+				m.Draining = rapid.Bool().Draw(t, "draining") && (!isUpdate || was.Draining) // a drain that begins hides runs
 				alive[nameOf(m.ID, m.Boot)] = m
 				r.put(nameOf(m.ID, m.Boot), m)
 			},
@@ -73,7 +74,7 @@ func TestReplacedRunDoesNotReturnAfterLeave(t *testing.T) {
 	}{
 		"restart":                    {"b/1", []Member{lower, higher, draining}, 0},
 		"restart, learned backwards": {"b/1", []Member{higher, lower, draining}, 0},
-		"duplicate name":             {"b/1", []Member{elsewhere, higher, draining}, 1},
+		"restart at a new address":   {"b/1", []Member{elsewhere, higher, draining}, 0},
 		"clock rollback":             {"b/1", []Member{higher, draining, lower}, 1},
 		"rollback, seen by a joiner": {"b/1", []Member{lower, draining}, 1},
 		"this node":                  {"a/1", []Member{lower, higher, draining}, 1},
@@ -86,6 +87,25 @@ func TestReplacedRunDoesNotReturnAfterLeave(t *testing.T) {
 		if v := r.view(now); len(v.Members) != tt.remain || len(v.Missing) != 0 {
 			t.Errorf("%s: View = %+v, want %d members and none missing", name, v, tt.remain)
 		}
+	}
+}
+
+func TestReplacedRunReturnsOnlyIfAlive(t *testing.T) {
+	for _, isAlive := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRoster("b/1")
+			for _, m := range []Member{{ID: "a", Boot: 1}, {ID: "a", Boot: 2}, {ID: "a", Boot: 2, Draining: true}} {
+				r.put(nameOf(m.ID, m.Boot), m)
+			}
+			r.drop("a/2", time.Now())
+			if !isAlive {
+				r.drop("a/1", time.Now())
+			}
+			time.Sleep(replacedFor + time.Second)
+			if v := r.view(time.Now()); (len(v.Members) == 1) != isAlive || len(v.Missing) != 0 {
+				t.Errorf("the earlier run is alive: %t; View = %+v", isAlive, v)
+			}
+		})
 	}
 }
 
