@@ -122,6 +122,9 @@ func (s *Store) tryDrain(now Instant, part int, number planNumber, r *Request, d
 		*d = was
 		return 0, true, nil
 	}
+	if s.cold.awaits(now, s, part, r) {
+		return 0, false, errAwaited
+	}
 	if s.rejectUnknown(now, part, s.plans.at(number), r, d) {
 		return 0, true, nil
 	}

@@ -15,9 +15,14 @@ type coldMarks struct {
 	hasAny atomic.Bool // whether any partition is cold; read without the lock
 	mu     sync.Mutex
 	since  map[int]Instant // guarded by mu
+
+	recovery atomic.Pointer[Recovery]
 }
 
-func (c *coldMarks) init() { c.since = make(map[int]Instant) }
+func (c *coldMarks) init() {
+	c.since = make(map[int]Instant)
+	c.recovery.Store(new(Recovery))
+}
 
 func (c *coldMarks) set(part int, since Instant, cold bool) {
 	if !cold && !c.hasAny.Load() {
@@ -87,7 +92,7 @@ func (s *Store) newBucket(now Instant, part int, p *limit.Plan, start ColdStart)
 		return limit.Bucket{}
 	}
 	since, cold := s.cold.get(part)
-	if !cold || hasPeriod(p) && s.lossOf(part).Term > 0 { // see SetUnknown
+	if !cold || hasPeriod(p) && s.cold.lacksSpend(s, part, since) { // see SetUnknown
 		return limit.Bucket{}
 	}
 	return p.EmptyAt(now, since)

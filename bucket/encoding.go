@@ -41,6 +41,7 @@ const (
 	ancestorPrefix = metadataMark + "ancestor"
 	lossTermKey    = metadataMark + "term"
 	lossRoundKey   = metadataMark + "round"
+	outdatedKey    = metadataMark + "outdated"
 )
 
 const (
@@ -79,7 +80,7 @@ func decodeKind(key string) recordKind {
 		return kindShare
 	case key == branchKey:
 		return kindBranch
-	case key == lossTermKey || key == lossRoundKey:
+	case key == lossTermKey || key == lossRoundKey || key == outdatedKey:
 		return kindLoss
 	case len(key) == len(ancestorPrefix)+8 && strings.HasPrefix(key, ancestorPrefix):
 		return kindAncestor

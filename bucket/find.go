@@ -201,7 +201,7 @@ func (s *Store) Level(now Instant, part int, key string, l Limit) (Level, error)
 	}
 	defer s.plans.release(number)
 	i, sh, plan := s.table.shardIndex(part), s.table.shardOf(part), s.plans.at(number)
-	_, isUnknown := s.Unknown(part)
+	isUnknown := lacksSpend(s, part)
 	since, _ := s.Cold(part)
 	if isUnknown {
 		isUnknown = hasPeriod(plan) && plan.EmptyAt(now, since) != (limit.Bucket{}) // a later period has lost nothing

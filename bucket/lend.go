@@ -78,6 +78,9 @@ func (s *Store) tryLend(now Instant, part int, number planNumber, r *Request, ln
 		return false, err
 	}
 	defer sh.mu.Unlock()
+	if s.cold.awaits(now, s, part, r) {
+		return false, errAwaited
+	}
 	tag, i := s.table.tagFor(part, r.Key), s.table.shardIndex(part)
 	if sh.find(tag, r.Key) == nil {
 		// shared buckets lend nothing

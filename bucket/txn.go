@@ -33,6 +33,9 @@ func (tx *txn) try() (done bool, err error) {
 		if tx.s.table.isFrozen(tx.items[i].Partition) {
 			return false, ErrMoved
 		}
+		if tx.s.cold.awaits(tx.now, tx.s, tx.items[i].Partition, tx.items[i].Request) {
+			return false, errAwaited
+		}
 		tx.s.closer.closeDue(tx.now, tx.items[i].Partition)
 		if r := tx.items[i].Request; r.Cost > 0 || r.Reserve > 0 { // even a denied request may give its key another limit
 			tx.s.markModified()

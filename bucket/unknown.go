@@ -36,7 +36,7 @@ func (s *Store) SetKnown(part int) {
 	sh := s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	for _, key := range [...]string{lossTermKey, lossRoundKey} {
+	for _, key := range [...]string{lossTermKey, lossRoundKey, outdatedKey} {
 		if r := s.table.find(part, key); r != nil {
 			s.resetRecord(part, r)
 		}
@@ -58,15 +58,25 @@ func (s *Store) Unknown(part int) (loss Loss, is bool) {
 // LossIn returns the Loss in exported states, or the zero Loss.
 func LossIn(states []State) (loss Loss) { return decodeMetadata(states...).loss }
 
-// UnknownPartitions returns the unknown partitions that s decides on, in ascending order.
+// UnknownPartitions returns the unknown partitions that s decides on, in ascending order. It omits
+// those that are written off: see Recovery.
 func (s *Store) UnknownPartitions() []int {
 	s.cold.mu.Lock()
 	parts := slices.Sorted(maps.Keys(s.cold.since))
 	s.cold.mu.Unlock()
-	return slices.DeleteFunc(parts, func(part int) bool {
-		_, is := s.Unknown(part)
-		return !is || !s.Held(part)
-	})
+	return slices.DeleteFunc(parts, func(part int) bool { return !lacksSpend(s, part) || !s.Held(part) })
+}
+
+// lacksSpend reports whether a partition is unknown, and not written off.
+func lacksSpend(s *Store, part int) bool {
+	since, isCold := s.cold.get(part)
+	if !isCold {
+		return false
+	}
+	sh := s.table.shardOf(part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	return s.cold.lacksSpend(s, part, since)
 }
 
 // The methods below require the shard lock.
@@ -82,15 +92,17 @@ func (s *Store) lossOf(part int) Loss {
 	return Loss{Term: number(lossTermKey), Round: number(lossRoundKey)}
 }
 
-func (s *Store) mayBeUnknown(r *Request) bool { return r.ColdStart == Empty && s.cold.hasAny.Load() }
+func (s *Store) mayBeUnknown(r *Request) bool {
+	return s.cold.hasAny.Load() && (r.ColdStart == Empty || s.cold.mayAwait(r))
+}
 
 // rejectUnknown sets *d and returns true if r's spend is unknown.
 func (s *Store) rejectUnknown(now Instant, part int, p *limit.Plan, r *Request, d *Decision) bool {
-	if !s.mayBeUnknown(r) || r.Cost == 0 || !hasPeriod(p) {
+	if r.ColdStart != Empty || r.Cost == 0 || !hasPeriod(p) {
 		return false
 	}
 	since, cold := s.cold.get(part)
-	if !cold || p.EmptyAt(now, since) == (limit.Bucket{}) || s.lossOf(part).Term == 0 {
+	if !cold || p.EmptyAt(now, since) == (limit.Bucket{}) || !s.cold.lacksSpend(s, part, since) {
 		return false
 	}
 	*d = Decision{Degraded: true, Undecided: true, Source: FromDegraded, RetryAfter: unknownRetryAfter}

@@ -1,0 +1,87 @@
+package bucket
+
+import (
+	"errors"
+	"testing"
+	"time"
+)
+
+func TestRecoveryDecidesLostQuotas(t *testing.T) {
+	const lostAt, soon, late = Instant(time.Hour), Instant(time.Hour + time.Second), Instant(time.Hour + RecoveryWait)
+	const waits, admits, denies, undecided = "waits", "admits", "denies", "undecided"
+	quota := func(d Durability, onLost OnLost, start ColdStart) Request {
+		return Request{Key: "k", Limit: Limit{Burst: 10}, Cost: 1, Durability: d, OnLost: onLost, ColdStart: start}
+	}
+	silent, gone := Recovery{MayReturn: true, Since: lostAt, WritesOff: true}, Recovery{WritesOff: true}
+	for name, tt := range map[string]struct {
+		recovery   Recovery
+		isOutdated bool
+		now        Instant
+		request    Request
+		want       string
+	}{
+		"sync":                   {silent, false, soon, quota(Sync, Share, Full), waits},
+		"deny":                   {silent, false, soon, quota(Async, Deny, Full), waits},
+		"neither":                {silent, false, soon, quota(Async, Share, Full), admits},
+		"after the wait":         {silent, false, late, quota(Sync, Deny, Full), admits},
+		"empty, after the wait":  {silent, false, late, quota(Sync, Deny, Empty), undecided},
+		"an earlier loss":        {Recovery{MayReturn: true, Since: soon, WritesOff: true}, false, soon, quota(Sync, Deny, Empty), denies},
+		"written off":            {gone, false, soon, quota(Sync, Deny, Empty), denies},
+		"with an outdated quota": {gone, true, soon, quota(Sync, Deny, Empty), undecided},
+		"maybe on a disk":        {Recovery{}, false, soon, quota(Sync, Deny, Empty), undecided},
+	} {
+		s, err := NewStore(StoreConfig{Partitions: 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		states := []State{{Key: "other", Limit: Limit{Burst: 10}, Debt: 1}}
+		if tt.isOutdated {
+			states = MarkOutdated(states)
+		}
+		if err := errors.Join(s.SetUnknown(lostAt, 0, Loss{Term: 1}), s.Import(lostAt, 0, states)); err != nil {
+			t.Fatal(err)
+		}
+		SetRecovery(s, tt.recovery)
+		got := denies
+		switch d, err := s.Take(tt.now, 0, &tt.request); {
+		case errors.Is(err, ErrMoved):
+			got = waits
+		case err != nil:
+			t.Fatal(err)
+		case d.Allowed:
+			got = admits
+		case d.Undecided:
+			got = undecided
+		}
+		if got != tt.want {
+			t.Errorf("%s: the store %s, want: %s", name, got, tt.want)
+		}
+	}
+}
+
+func TestEveryOperationAwaitsSilentCopies(t *testing.T) {
+	s, err := NewStore(StoreConfig{Partitions: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := Request{Key: "k", Limit: MustParseLimit("1000/s"), Cost: 1, OnLost: Deny}
+	if _, err := s.Take(0, 0, &r); err != nil { // a known key has a faster path
+		t.Fatal(err)
+	}
+	if err := s.SetUnknown(0, 0, Loss{Term: 1}); err != nil {
+		t.Fatal(err)
+	}
+	SetRecovery(s, Recovery{MayReturn: true})
+	_, takeErr := s.Take(0, 0, &r)
+	_, _, drainErr := s.Drain(0, 0, &r)
+	_, lendErr := s.Lend(0, 0, &r, &Lending{})
+	for _, err := range []error{takeErr, drainErr, lendErr} {
+		if !errors.Is(err, ErrMoved) {
+			t.Errorf("the errors are %v, %v and %v; want ErrMoved", takeErr, drainErr, lendErr)
+		}
+	}
+	s.SetKnown(0)
+	if d, err := s.Take(0, 0, &r); err != nil || !d.Allowed {
+		t.Errorf("after the copy's return, Take = %+v, %v", d, err)
+	}
+}
