@@ -1,15 +1,19 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
 )
 
@@ -18,27 +22,43 @@ import (
 
 // Leave removes the node gracefully. It blocks until its partitions are handed off, its replicas
 // and ledger exist on remaining members (at most 10 s each), and gossip has announced the
-// departure. If ctx ends first, the others fail over as after a crash.
+// departure. If the handoff is stuck after half of ctx's time, the node stops deciding and sends its
+// buckets to any staying member that responds. If ctx ends first, the others fail over as after a
+// crash.
 //
 // With Config.State the node first waits 1.25 s, in case the whole cluster is stopping, and saves.
 // Finally it stops deciding, so that the files miss nothing, and saves the remaining buckets.
 //
 // Status immediately reports not ready, but the node serves until Run's context ends. Leave returns
-// ErrNotReady before Run has opened the ports, and ErrNotSaved if the last save failed.
+// ErrNotReady before Run has opened the ports, ErrNotSaved if the last save failed, and
+// ErrBucketsLost if a member stays but the last copy of some buckets is discarded.
 func (n *Node) Leave(ctx context.Context) (err error) {
 	defer n.guard.Catch(&err)
 	if err := n.HandOver(ctx); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, n.saver.SaveLast(), n.ledger.Flush()) }() //nolint:contextcheck // the rest is saved even if ctx has ended
-	_ = wait.Poll(ctx, n.refunds.AreDone)                                           // refunds end by themselves
-	resigning, cancel := context.WithTimeout(ctx, maxResignTime)
+	defer func() { //nolint:contextcheck // the rest is saved even if ctx has ended
+		err = errors.Join(err, n.evacuator.Err(), n.saver.SaveLast(), n.ledger.Flush())
+	}()
+	refunding, cancel := withHalfOfTime(ctx, timing.RefundFor)
 	defer cancel()
-	_ = wait.Poll(resigning, func() (mayExit bool) { // on timeout the others remove it without its vote
+	_ = wait.Poll(refunding, n.refunds.AreDone)
+	resigning, cancel := withHalfOfTime(ctx, maxResignTime)
+	defer cancel()
+	_ = wait.Poll(resigning, func() (mayExit bool) {
 		n.driver.Step(func(c *core.Core, now bucket.Instant) { mayExit = c.Resign(now) })
-		return mayExit
+		return mayExit || n.evacuator.HasBegun()
 	})
+	n.evacuator.SendResignation(n.guard.Context(ctx))
 	return n.self.openGossip().Leave(ctx)
+}
+
+// withHalfOfTime returns a context that ends after timeout, or after half of ctx's remaining time.
+func withHalfOfTime(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if end, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(end)/2)
+	}
+	return context.WithTimeout(ctx, timeout)
 }
 
 // maxResignTime bounds the wait for removal from the voters.
@@ -57,8 +77,13 @@ func (n *Node) HandOver(ctx context.Context) (err error) {
 	if g == nil {
 		return ErrNotReady
 	}
+	if n.evacuator.HasBegun() {
+		return nil
+	}
+	began := time.Now()
 	if isFirst {
 		n.self.log.Info("leaving")
+		n.evacuator.Begin()
 		if awaitOtherLeavers(ctx, n.driver) {
 			g.SetDraining(true) // or the others would hand their partitions to this node while it saves
 		}
@@ -66,18 +91,25 @@ func (n *Node) HandOver(ctx context.Context) (err error) {
 	}
 	n.borrower.ReturnAll(n.guard.Context(ctx))
 	n.membership.election.AwaitSuccessor(ctx, n.peers.View(), n.self.isGateway())
-	g.SetDraining(true)                     // so that the others claim its partitions, and do not count it as missing later
-	n.ledger.HandOver(n.guard.Context(ctx)) // first, because the partitions may take all the time; they move meanwhile
-	err = wait.Poll(ctx, n.hasNothingToHandOver)
+	g.SetDraining(true) // so that the others claim its partitions, and do not count it as missing later
+	var ledger sync.WaitGroup
+	guarded := n.guard.Context(ctx)
+	crash.Go(guarded, &ledger, func() { n.ledger.HandOver(guarded) })
+	isDone := n.evacuator.AwaitHandoff(ctx, began)
 	n.membership.election.EndRetirement()
-	if err != nil {
-		n.self.log.Warn("leaving before the handoff is complete", "err", err)
+	if !isDone {
+		n.self.log.Warn("leaving before the handoff is complete", "err", cmp.Or(ctx.Err(), errTooSlow))
 	} else if err := n.awaitReplicas(ctx); err != nil {
 		kept := driver.Read(n.driver, (*core.Core).Kept)
 		n.self.log.Warn("leaving before the other nodes have rebuilt all replicas", "replica_count", kept, "replicas", kept)
 	}
+	n.evacuator.SendCopies(guarded)
+	ledger.Wait()
+	n.ledger.HandOver(guarded) // a silent member may have returned
 	return nil
 }
+
+var errTooSlow = errors.New("it would not finish before the drain deadline")
 
 // awaitOtherLeavers waits until the node may drain, for at most half of ctx's time. It reports
 // whether all holders stop together.
@@ -103,20 +135,9 @@ const maxReplicaWait = 10 * time.Second
 
 // awaitReplicas waits until this node's replicas exist elsewhere, or all members are leaving.
 func (n *Node) awaitReplicas(ctx context.Context) error {
-	timeout := maxReplicaWait
-	if end, ok := ctx.Deadline(); ok {
-		timeout = min(timeout, time.Until(end)/2)
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := withHalfOfTime(ctx, maxReplicaWait)
 	defer cancel()
 	return wait.Poll(ctx, func() bool { return !driver.Read(n.driver, (*core.Core).Keeps) || !n.peers.View().HasOtherHolder() })
-}
-
-func (n *Node) hasNothingToHandOver() bool {
-	if n.peers.View() == nil || driver.Read(n.driver, (*core.Core).Drained) {
-		return true
-	}
-	return !n.peers.View().HasOtherHolder()
 }
 
 // gatewayNotice is how long the last holders wait for news of gateways that are also stopping.

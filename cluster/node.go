@@ -17,6 +17,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/evacuation"
 	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/ledgersync"
 	"github.com/noriahq/noria/cluster/internal/members"
@@ -39,6 +40,8 @@ var (
 	ErrNoSeed    = members.ErrNoSeed
 	ErrNotSaved  = persist.ErrNotSaved // the files of the last save stay
 	ErrTooLate   = protocol.ErrTooLate // Wait returns it
+
+	ErrBucketsLost = evacuation.ErrBucketsLost // Leave returns it
 )
 
 // A Node is one member of a cluster. Its methods are safe for concurrent use. It serves checks once
@@ -79,6 +82,7 @@ type Node struct {
 	saver      *persist.Saver
 	membership membership
 	readiness  readiness
+	evacuator  *evacuation.Evacuator
 	ledger     *ledgersync.Syncer // replicates overrides and API keys
 	scheduler  *schedule.Service
 

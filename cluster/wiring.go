@@ -16,6 +16,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/election"
+	"github.com/noriahq/noria/cluster/internal/evacuation"
 	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/ledgersync"
 	"github.com/noriahq/noria/cluster/internal/members"
@@ -72,16 +73,15 @@ func (n *Node) openCore(partitions int) error {
 	config := core.Config{
 		Self: n.self.name, Boot: n.self.boot, Gateway: n.self.isGateway(), Store: n.store, Replicas: n.replicas, Partitions: partitions,
 		Founder: !c.hasSeeds() || c.Alone, Fence: c.Fence, Forget: c.ForgetAfter, Pace: c.MoveRate,
-		AwaitCharges: true, Encodes: true, DefersExport: true, Pause: c.PeerWait,
+		AwaitCharges: true, Encodes: true, DefersExport: true, Pause: c.PeerWait, Epoch: n.self.base,
 	}
 	n.voterFile, config.Voters = persist.OpenVoterFile(c.State, n.self.log)
+	config.NewSaved = func() *bucket.Store {
+		saved, _ := newStore(3*min(maxKeys, math.MaxInt/3), 0) // buckets plus replicas; the config was validated above
+		return saved
+	}
 	if c.State != nil {
-		config.Epoch, config.Journal, config.SaveVoters = n.self.base, n.journal.Record, n.voterFile.Save
-		config.NewSaved = func() *bucket.Store {
-			saved, _ := newStore(3*min(maxKeys, math.MaxInt/3), 0) // buckets plus replicas; the config was validated above
-			return saved
-		}
-		config.Saved = config.NewSaved()
+		config.Journal, config.SaveVoters, config.Saved = n.journal.Record, n.voterFile.Save, config.NewSaved()
 	}
 	n.driver, err = driver.New(driver.Config{
 		Core: config, Peers: n.peers, Guard: n.guard, Events: n.self.events, Clock: n.self.clock, Log: n.self.log,
@@ -153,6 +153,10 @@ func (n *Node) connectMembership() {
 		Now: n.self.now, IsGateway: n.self.isGateway, IsLeaving: n.self.leaving.Load, Problems: n.readiness.problems,
 		NextTick: n.self.ticker.next,
 		Gossiped: func() gossip.View { return n.self.openGossip().View() }, OnAmend: n.self.events.AddChanges,
+	})
+	n.evacuator = evacuation.New(evacuation.Config{
+		Driver: n.driver, Peers: n.peers, Transport: c.Transport, HasState: c.State != nil, Log: n.self.log,
+		Gossiped: func() gossip.View { return n.self.openGossip().View() },
 	})
 	n.readiness = readiness{self: &n.self, peers: n.peers, driver: n.driver, election: n.membership.election, ledger: n.ledger}
 	n.saver = persist.NewSaver(persist.Config{

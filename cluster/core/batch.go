@@ -25,7 +25,7 @@ type SyncChange struct {
 }
 
 // Keeper returns the member that keeps the replica and must acknowledge c. It returns "" if no
-// other member can hold partitions, or if an acknowledged handoff included c. With a journal, the
+// other member can hold partitions, or if an acknowledged handoff included c. The
 // handoff's receiver is the keeper until a quorum knows of it. ok is false, permanently, if another
 // node may have served the partition without c.
 //

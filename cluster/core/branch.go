@@ -14,7 +14,7 @@ import (
 // A branch is a stretch of a partition's history whose spend is counted separately, because another
 // node may be spending from the same buckets.
 //
-// A journaling node branches a partition's history unless it has all spend so far and no other node
+// A node branches a partition's history unless it has all spend so far and no other node
 // can continue from it. Each branch starts an era. Other copies then merge atomically, so that
 // their spend is summed: see bucket.Store.Branch.
 
@@ -77,7 +77,7 @@ func (n *Core) expireMinority(now bucket.Instant) {
 // in that era would make its real buckets look outdated.
 func (n *Core) lacksEra(p int, term Term) bool {
 	q := &n.parts[p]
-	return n.Journal != nil && q.term.era() > max(term, q.saved.term).era()
+	return q.term.era() > max(term, q.saved.term).era()
 }
 
 // uniqueEra returns the first era at or after era that no other holder, even a missing one, would
@@ -104,9 +104,6 @@ func (n *Core) beginBranch(now bucket.Instant, p int, term Term) {
 // spend, which can be summed only if kept separate.
 func (n *Core) stashOlderEra(now bucket.Instant, p int, term Term) {
 	q := &n.parts[p]
-	if n.Journal == nil {
-		return
-	}
 	if term >= q.term && term.era() < q.floor.watermark.term.era() { // the watermark is from another cluster's files
 		q.floor.clearWatermark()
 	}
@@ -120,13 +117,21 @@ func (n *Core) stashOlderEra(now bucket.Instant, p int, term Term) {
 			c.fullSeq = q.frozen.fullVersion().seq
 		}
 		n.saved.add(now, p, n.Store, c)
+		q.saved.onServed(min(q.frozen.decidedUntil, now))
 		n.dropBuckets(p)
 	}
-	if !q.replica.exists() || q.replica.term.era() >= term.era() {
+	n.saved.stashReplica(now, p, term, &n.replicas)
+}
+
+// stashReplica is stashOlderEra for the replica. After a stall, this node may not know yet that the
+// replica's holder is gone.
+func (s *savedStore) stashReplica(now bucket.Instant, p int, term Term, replicas *replicaStore) {
+	r := &s.parts[p].replica
+	if !r.exists() || r.term.era() >= term.era() {
 		return
 	}
-	if q.replica.maybeLastCopy {
-		n.saved.add(now, p, n.Replicas, q.replica.describe())
+	if r.maybeLastCopy || r.from != nil && now.Sub(r.from.ackedAt) > s.config.Fence {
+		s.add(now, p, s.config.Replicas, r.describe())
 	}
-	n.replicas.drop(p)
+	replicas.drop(p)
 }

@@ -22,6 +22,7 @@ func TestRecoveredBucketsClearOneLoss(t *testing.T) {
 			}
 			term := q.term
 			a.markLost(tc.now, p)
+			a.markUnknown(tc.now, p)
 			a.becomeHolder(tc.now, p, (term.era()+1)<<eraBits)
 			if twice {
 				a.stopHolding(p, stale)
@@ -41,7 +42,7 @@ func TestRecoveredBucketsClearOneLoss(t *testing.T) {
 func (n *Core) keepColdReplica(tc *testCluster, p int) {
 	q := &n.parts[p]
 	q.replica.term, q.replica.seq, q.replica.fullSeq, q.losses.last = (q.term.era()+1)<<eraBits, 2, handoffSeq, q.term
-	n.Replicas.SetCold(p, tc.now-bucket.Instant(time.Second), true)
+	n.Replicas.SetUnknown(tc.now-bucket.Instant(time.Second), p, bucket.Loss{Term: uint64(q.term)})
 	n.recordTerm(p, q.replica.term)
 }
 

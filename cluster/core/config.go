@@ -32,9 +32,11 @@ type Config struct {
 	Saved *bucket.Store
 
 	// Journal, if not nil, receives the records that Load replays: see journal.go. It must not
-	// block, call the Core or retain the message. It requires Saved, Epoch and NewSaved, which
-	// returns an empty store like Saved.
-	Journal  func(*Message)
+	// block, call the Core or retain the message. It requires Saved, Epoch and NewSaved.
+	Journal func(*Message)
+
+	// NewSaved returns an empty store like Saved, for copies that their holder may lack. By default
+	// it has the bounds of Replicas.
 	NewSaved func() *bucket.Store
 
 	// SaveVoters, if not nil, receives the voter set and this node's vote, replacing earlier
@@ -111,6 +113,15 @@ type Config struct {
 
 // maxFence returns the longest extension of the fence. An explicit Fence has none.
 func (c Config) maxFence() time.Duration { return cmp.Or(c.Fence, timing.MaxFence) }
+
+func (c Config) newSaved() *bucket.Store {
+	if c.NewSaved != nil {
+		return c.NewSaved()
+	}
+	keys, reservations := c.Replicas.Most()
+	s, _ := bucket.NewStore(bucket.StoreConfig{Partitions: c.Partitions, MaxKeys: keys, MaxReservations: reservations, Epoch: c.Epoch})
+	return s // Replicas has the same settings, so they are valid
+}
 
 func (c Config) withDefaults() Config {
 	c.Tick = cmp.Or(c.Tick, timing.Tick)

@@ -154,7 +154,7 @@ func TestCopyNeedsNoHeir(t *testing.T) {
 		"handed off": {func(tc *testCluster) {
 			tc.setMembers("-a", "b", "c")
 			tc.settle()
-		}, needless},
+		}, message}, // until a quorum knows of the handoff
 		"alone in a network partition": {cutOff, impossible},
 		"merged after a network partition": {func(tc *testCluster) {
 			cutOff(tc)

@@ -13,6 +13,10 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	r := &Reply{Boot: n.Boot, Epoch: n.epoch, Founded: n.bootstrapped, isTagged: msg.isTagged}
 	defer r.pack(msg.Kind)
 	defer n.advanceQuorum(now)
+	if msg.isEvacuation {
+		EvacuationOf(n).onEvacuation(now, from, msg, r)
+		return r
+	}
 	m := n.members[from]
 	if m == nil || m.boot < msg.Boot {
 		n.onGatewayHeartbeat(now, from, msg, r)
@@ -24,7 +28,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	if m.boot != msg.Boot || !n.isValid(msg) || n.Gateway { // a gateway never votes, even if m already sees a holder
 		return r
 	}
-	if n.Journal != nil && msg.Epoch != n.epoch && n.replicas.lacksLineage(msg) {
+	if msg.Epoch != n.epoch && n.replicas.lacksLineage(msg) {
 		return r
 	}
 	r.Known = true // the sender is in this node's view
@@ -120,8 +124,6 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 	}
 	if o.uncounted { // a Batch: changes that requests wait for, exempt from in-flight limits
 		defer deferChanges(n.Store, o.Msg, false)
-	}
-	if o.uncounted && n.Journal != nil {
 		defer func(r *Reply) {
 			for i := range o.Msg.Parts {
 				n.awaitWatermark(o, &o.Msg.Parts[i], r)

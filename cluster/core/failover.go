@@ -38,9 +38,8 @@ func (n *Core) concludeRound(now bucket.Instant) {
 		if c.elsewhere[i] || !n.wantsPartition(p) || q.claim.round != round || q.term == 0 && !n.mayBootstrap(now) {
 			continue
 		}
-		if n.Journal != nil {
-			n.replicas.skipSuperseded(p, &c.replicas[i])
-		}
+		n.saved.stashReplica(now, p, q.floor.announced.term, &n.replicas) // the lost copy may lack it
+		n.replicas.skipSuperseded(p, &c.replicas[i])
 		m := n.nextReplica(p, c.replicas[i])
 		if m == nil {
 			c.orphans = append(c.orphans, i)
@@ -93,6 +92,7 @@ func (n *Core) startOrphans(now bucket.Instant) {
 		c.orphans = nil
 	}
 	b.touched = 0
+	n.updateRecovery(now)
 	for _, onlyAwaited := range [...]bool{true, false} {
 		c.orphans = slices.DeleteFunc(c.orphans, func(i int) bool {
 			p := c.wanted[i]
@@ -166,7 +166,7 @@ func (q *partition) newestTerm() Term {
 }
 
 // startOrphan makes this node the holder of p, using its local copies. If they may lack spend, it
-// starts an era, and with a journal a branch.
+// starts an era and a branch.
 func (n *Core) startOrphan(now bucket.Instant, p int) {
 	q := &n.parts[p]
 	isCurrent := q.reachesWatermark()
@@ -185,7 +185,7 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 	localTerm = n.adoptSaved(now, p, localTerm)
 	isCurrent = isCurrent && !q.lacksHandoff()
 	complete := isCurrent && q.frozen.completeTerm > 0 && !q.frozen.isOlderThan(q.floor.announced)
-	if complete && q.saved.term == localTerm && q.saved.isJournaled { // a released replica
+	if complete && q.saved.term == localTerm && q.saved.isJournaled && !q.saved.isMixed { // a released replica
 		n.saved.drop(p)
 	}
 	q.losses.clearOwn()
@@ -204,9 +204,10 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 		how = Cold
 		n.markLost(now, p)
 	}
-	isExact := replica || complete && n.Journal != nil && !q.claim.isInexact && !q.mayBeBehind(n.voters.Seen() < n.Size())
-	_, isUnknown := n.Store.Unknown(p) // the lost copy may be only on the last holder's disk
-	isBranch := n.Journal != nil && (isUnknown || n.isMinority(now) || how != Promoted || complete && !isExact)
+	isExact := replica || complete && !q.claim.isInexact && !q.mayBeBehind(n.voters.Seen() < n.Size())
+	_, isUnknown := n.Store.Unknown(p)
+	mayBeOnDisk := isUnknown && n.Journal != nil // the lost copy may be only on the last holder's disk
+	isBranch := mayBeOnDisk || n.isMinority(now) || how != Promoted || complete && !isExact
 	term := n.orphanTerm(now, q, how, isExact && !isBranch && !n.lacksEra(p, localTerm))
 	if isBranch {
 		n.beginBranch(now, p, term)
@@ -237,8 +238,6 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 // orphanTerm returns q's starting term. isExact means it starts from a replica or a current journaled copy.
 func (n *Core) orphanTerm(now bucket.Instant, q *partition, how How, isExact bool) Term {
 	switch term := max(q.term, q.saved.term); {
-	case how == Cold && n.Epoch.IsZero(): // outrank any later term that a partitioned node may know
-		return max(min((term.era()+1)<<eraBits, maxTerm), term.next())
 	case how == Cold, !isExact:
 		return n.newEra(now, term)
 	default:

@@ -91,7 +91,7 @@ func (n *Core) queueBulk(now bucket.Instant, m *member, msg *Message) {
 func (n *Core) completeHandoff(now bucket.Instant, p int, term Term) {
 	q := &n.parts[p]
 	if !q.outgoing.isStale {
-		q.receipt.issue(&q.outgoing, n.Journal != nil)
+		q.receipt.issue(&q.outgoing)
 		n.stats.countMove(HandedOver, q.outgoing.receiver.id)
 	}
 	n.keepAsReplica(now, p, q.outgoing.receiver, term)

@@ -6,7 +6,7 @@ import (
 )
 
 // A handoff may carry sync changes that the heir lacks. If sender and receiver were partitioned
-// away together, the others would trust the heir's replica. So a journaling sender confirms such
+// away together, the others would trust the heir's replica. So the sender confirms such
 // changes only after a quorum has a watermark for the receiver's first full replica, and only if it
 // was not fenced meanwhile.
 
@@ -20,17 +20,13 @@ type handoffNotice struct {
 // A handoffReceipt lets sync changes be confirmed after their partition has left. It lasts until
 // this node holds the partition again.
 type handoffReceipt struct {
-	isValid bool           // the partition was served until an acknowledged handoff
-	notice  *handoffNotice // nil without a journal
+	notice *handoffNotice // nil unless the partition was served until an acknowledged handoff
 }
 
 func (r *handoffReceipt) reset() { *r = handoffReceipt{} }
 
-func (r *handoffReceipt) issue(o *outgoingHandoff, hasJournal bool) {
-	*r = handoffReceipt{isValid: true}
-	if hasJournal {
-		r.notice = &handoffNotice{announcement{keeper: o.receiver, watermark: handoffSeq}, o.term}
-	}
+func (r *handoffReceipt) issue(o *outgoingHandoff) {
+	r.notice = &handoffNotice{announcement{keeper: o.receiver, watermark: handoffSeq}, o.term}
 }
 
 func (r *handoffReceipt) awaitsQuorum() bool { return r.notice != nil && !r.notice.hasQuorum }
@@ -40,7 +36,7 @@ func (r *handoffReceipt) keeper() (keeper ring.Member, ok bool) {
 	if r.awaitsQuorum() {
 		return r.notice.keeper.id, !r.notice.keeper.gone
 	}
-	return "", r.isValid
+	return "", r.notice != nil
 }
 
 // abandon fails the changes that wait for a quorum to learn of the handoff.

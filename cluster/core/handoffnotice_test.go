@@ -33,7 +33,7 @@ func newHandoffCluster(t *testing.T) *handoffCluster {
 		tc.cores[id].View(tc.now, View{Members: tc.views[id], Table: tc.tables.table([]ring.Member{to}), Heirs: tc.cores[id].rings.heirs})
 	}
 	tc.advance(100 * time.Millisecond)
-	if !tc.sender.parts[0].receipt.isValid {
+	if tc.sender.parts[0].receipt.notice == nil {
 		t.Fatal("the partition was not handed off")
 	}
 	return tc
@@ -110,7 +110,7 @@ func (tc *handoffCluster) announceAndCrash() {
 	if _, isUnknown := tc.holder().Store.Unknown(0); !isUnknown {
 		t.Error("the spend is known, expected unknown")
 	}
-	tc.charge(20)
+	tc.holder().Store.Charge(tc.now, 0, &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 100}, Cost: 20})
 	tc.boot(tc.pair...)
 	if _, isUnknown := tc.holder().Store.Unknown(0); isUnknown || tc.charge(0) != 27 {
 		t.Errorf("the spend is %d, unknown: %t; expected 27", tc.charge(0), isUnknown)

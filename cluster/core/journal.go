@@ -76,12 +76,28 @@ func (n *Core) SaveMessages(now bucket.Instant, p ring.Partition) []*Message {
 // exportCopy exports the copy of p to persist. isJournaled is false if it is from a pre-journal snapshot.
 func (n *Core) exportCopy(now bucket.Instant, p int) (parcels []Parcel, isJournaled bool) {
 	q := &n.parts[p]
-	store, r, isJournaled := n.Store, replica{last: version{term: q.ownTerm}}, true
+	store, r := q.newestCopy(&n.Config)
+	isJournaled = true
+	if q.state != holding && q.saved.mayExceed(q.newestTerm()) {
+		store, r, isJournaled = n.Saved, q.saved.stored(), q.saved.isJournaled
+	}
+	if store == nil {
+		return nil, false
+	}
+	first := versionedParcel(ring.Partition(p), version{r.last.term, r.fullSeq})
+	parcels = n.exportParcels(now, p, store, first)
+	parcels[0].markCold(now, store) // records whether a failover lost buckets
+	first.setVersion(r.last)
+	return append(parcels, first), isJournaled
+}
+
+// newestCopy returns the store with the newer of q's buckets and its replica, and that copy's
+// version. The store is nil if there is neither.
+func (q *partition) newestCopy(c *Config) (*bucket.Store, replica) {
+	r := replica{last: version{term: q.ownTerm}}
 	switch {
 	case q.state == holding:
 		r.last.seq, r.fullSeq = q.replication.changeSeq, finalSeq
-	case q.saved.mayExceed(q.newestTerm()):
-		store, r, isJournaled = n.Saved, replica{last: version{q.saved.term, q.saved.seq}, fullSeq: q.saved.fullSeq}, q.saved.isJournaled
 	case q.isSentAsReplica() && (q.replica.term < q.outgoing.term || q.replica.term == q.outgoing.term && q.replica.fullSeq == 0):
 		r = replica{last: version{q.outgoing.term, handoffSeq}, fullSeq: handoffSeq}
 	case q.state != absent && q.ownTerm >= q.replica.term && !q.hasReplicaAfterHandoff():
@@ -97,15 +113,11 @@ func (n *Core) exportCopy(now bucket.Instant, p int) (parcels []Parcel, isJourna
 			r.last.seq = handoffSeq
 		}
 	case q.replica.exists():
-		store, r = n.Replicas, q.replica.describe()
+		return c.Replicas, q.replica.describe()
 	default:
-		return nil, false
+		return nil, replica{}
 	}
-	first := versionedParcel(ring.Partition(p), version{r.last.term, r.fullSeq})
-	parcels = n.exportParcels(now, p, store, first)
-	parcels[0].markCold(now, store) // records whether a failover lost buckets
-	first.setVersion(r.last)
-	return append(parcels, first), isJournaled
+	return c.Store, r
 }
 
 // isSentAsReplica reports whether q was sent to the next holder, which announces this copy as its

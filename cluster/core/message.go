@@ -51,6 +51,9 @@ type Message struct {
 	// Deprecated: SeesJoining has no effect.
 	SeesJoining bool
 
+	isEvacuation bool // Merge: copies that a leaving node sends unrequested; see evacuate.go
+	resigns      bool // evacuation: the sender has renounced its vote
+
 	isTagged bool // the recipient speaks taggedProtocol
 }
 
@@ -97,7 +100,7 @@ type Parcel struct {
 
 	// These fields show whether a copy predates another's cold start. They are 0 if unknown, and never saved.
 	LostTerm   Term          // cold handoff or full replica: the lost buckets' term
-	StoppedFor time.Duration // stale handoff: time since last served
+	StoppedFor time.Duration // stale handoff or merge: time since last served
 
 	States   []bucket.State
 	Changes  []bucket.Change
@@ -108,7 +111,9 @@ type Parcel struct {
 	// refilled buckets shifts the others.
 	attempt uint32
 
-	isAsHandedOff bool // stale handoff: as in frozenCopy
+	isAsHandedOff bool   // stale handoff: as in frozenCopy
+	isMixed       bool   // Merge: as in savedCopy
+	lastSeq       uint64 // evacuation: the last message that the copy includes
 
 	captured []bucket.Captured // reservations to export during encoding: see Config.DefersExport
 }

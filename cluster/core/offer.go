@@ -55,6 +55,7 @@ func (n *Core) sendOffers(now bucket.Instant, m *member) {
 			if q := &n.parts[p]; q.saved.exists() && q.saved.offeredTo == m {
 				offer := versionedParcel(ring.Partition(p), version{q.saved.term, q.saved.seq})
 				offer.Stale = q.saved.isJournaled && q.saved.fullSeq != finalSeq // a replica
+				offer.isMixed = q.saved.isMixed
 				msg.Parts = append(msg.Parts, offer)
 			}
 		}
@@ -77,8 +78,12 @@ func (n *Core) sendSaved(now bucket.Instant, m *member) {
 		}
 		n.seq++
 		header := versionedParcel(ring.Partition(p), version{q.saved.term, n.seq})
+		header.isMixed = q.saved.isMixed
 		parcels := n.exportParcels(now, p, n.Saved, header)
 		parcels[0].markCold(now, n.Saved)
+		if until := q.saved.decidedUntil; until != 0 {
+			parcels[0].StoppedFor = max(now.Sub(until), 1)
+		}
 		// The holder decides by Whole whether the copy restores lost buckets.
 		if _, isUnknown := n.Saved.Unknown(p); isUnknown || !parcels[0].Cold {
 			parcels[0].Whole = q.saved.fullVersion().seq
@@ -104,8 +109,7 @@ func (n *Core) onMerge(now bucket.Instant, from *member, msg *Message, r *Reply)
 			}
 			r.redirects = append(r.redirects, at)
 			continue
-		case isOutdated(pl.Term, q.term), pl.Stale && pl.Term == q.term: // the latter is a replica of the local buckets
-		case pl.Chunks == 0 && descendsFrom(n.Store, p, q.term, version{pl.Term, cmp.Or(pl.seq(), finalSeq)}):
+		case pl.isWithin(n.Store, q.term):
 		case pl.Chunks == 0:
 			r.wantedOffers = append(r.wantedOffers, pl.Partition)
 			continue
@@ -114,6 +118,17 @@ func (n *Core) onMerge(now bucket.Instant, from *member, msg *Message, r *Reply)
 		}
 		r.Taken = append(r.Taken, pl.Partition)
 	}
+}
+
+// isWithin reports whether the holder's buckets, at term, include the copy that p offers or carries.
+func (p *Parcel) isWithin(store *bucket.Store, term Term) bool {
+	switch {
+	case p.isMixed:
+		return false
+	case isOutdated(p.Term, term), p.Stale && p.Term == term: // the latter is a replica of those buckets
+		return true
+	}
+	return p.Chunks == 0 && descendsFrom(store, int(p.Partition), term, version{p.Term, cmp.Or(p.seq(), finalSeq)})
 }
 
 // reassemblyTimeout far exceeds the sender's timeout.
@@ -133,6 +148,9 @@ type returningCopy struct {
 	began   bucket.Instant // arrival of the first parcel
 	cold    bool
 	fullSeq uint64 // of the last full replica that it includes
+
+	coldSince    bucket.Instant
+	decidedUntil bucket.Instant // as in savedCopy
 }
 
 type returningCopies map[returningKey]*returningCopy
@@ -151,7 +169,12 @@ func (r returningCopies) add(now bucket.Instant, from *member, pl *Parcel) *retu
 	if pl.Whole != 0 || pl.Chunk == 0 && !pl.Cold && !pl.Incomplete {
 		c.fullSeq = cmp.Or(pl.Whole, unknownSeq)
 	}
-	c.cold = c.cold || pl.Cold
+	if pl.StoppedFor > 0 {
+		c.decidedUntil = pl.decidedUntil(now)
+	}
+	if pl.Cold {
+		c.cold, c.coldSince = true, now-bucket.Instant(max(pl.ColdFor, 0))
+	}
 	c.states = append(c.states, pl.States...)
 	c.reservations.add(pl)
 	if c.left == 0 {
@@ -176,8 +199,8 @@ func (n *Core) receiveSavedParcel(now bucket.Instant, from *member, p int, pl *P
 	if c.left > 0 {
 		return
 	}
-	if predatesLoss(n, now, p, version{pl.Term, c.fullSeq}) {
-		c.dropRates() // older than the lost buckets, so its rate limit usage is too low
+	if predatesLoss(n, now, p, version{pl.Term, c.fullSeq}) && !wasServedSinceLoss(n.Store, p, c.decidedUntil) {
+		c.outdate()
 	}
 	_ = n.Store.Restore(now, p, c.states, c.reserved)
 	n.onReturned(p, returnedCopy{version{pl.Term, c.fullSeq}, c.cold, bucket.LossIn(c.states)})

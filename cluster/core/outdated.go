@@ -9,8 +9,8 @@ import (
 // A merge keeps everything from both copies, with two exceptions. Penalties always survive.
 //
 // After a cold start, a copy older than the lost one drops its rates and sliding windows. They lack
-// later admissions, and would exempt their keys from the cold start. Without a journal to mark them
-// unknown, it also drops quotas and fixed windows that the cold copy lacks.
+// later admissions, and would exempt their keys from the cold start. Its quotas and fixed windows
+// stay, and the partition stays unknown.
 //
 // A fenced holder's copy drops the sliding windows that a lossless successor has. The successor has
 // every confirmed charge, and a retried unconfirmed one would count twice, because window steps
@@ -48,30 +48,24 @@ func (c *contents) dropKeys(selects func(*bucket.State) bool) bool {
 	return len(isDropped) > 0
 }
 
-// dropRates is like bucket.Store.DropRates.
-func (c *contents) dropRates() {
-	c.dropKeys(func(st *bucket.State) bool { return isRate(st) && !hasPenalty(st) })
+// outdate prepares a copy that is older than a lost one for a merge.
+func (c *contents) outdate() {
+	c.dropKeys(func(st *bucket.State) bool { return isRate(st) && !hasPenalty(st) && !bucket.IsBookkeeping(st.Key) })
+	c.states = bucket.MarkOutdated(c.states)
+}
+
+// outdateStored is outdate for a frozen partition. It returns how many buckets it has touched.
+func outdateStored(now bucket.Instant, p int, of *bucket.Store) (touched int) {
+	touched = of.DropRates(p)
+	states := of.Export(now, p)
+	_ = of.Import(now, p, bucket.MarkOutdated(states)[len(states):]) // the mark always fits
+	return touched + len(states)
 }
 
 func isRate(st *bucket.State) bool { return st.Limit.Tokens > 0 || st.Limit.Window == bucket.Sliding }
 
 // hasPenalty reports whether st has ban state.
 func hasPenalty(st *bucket.State) bool { return st.Penalty != bucket.Penalty{} }
-
-// dropExempting drops the buckets that would exempt their keys from the cold start, and reports
-// whether there were any.
-func (c *contents) dropExempting(cold []bucket.State, hasJournal bool) bool {
-	isKnown := make(map[string]bool, len(cold))
-	for i := range cold {
-		isKnown[cold[i].Key] = true
-	}
-	return c.dropKeys(func(st *bucket.State) bool {
-		if hasPenalty(st) || st.Limit.Window == bucket.Concurrency || bucket.IsBookkeeping(st.Key) {
-			return false
-		}
-		return isRate(st) || !hasJournal && !isKnown[st.Key]
-	})
-}
 
 // dropSteps drops the sliding windows that successor also has, and reports whether there were any.
 func (c *contents) dropSteps(successor []bucket.State) bool {
@@ -97,26 +91,12 @@ func dropStoredSteps(now bucket.Instant, p int, of *bucket.Store, successor []bu
 	}
 }
 
-// dropStoredExempting is dropExempting for a frozen partition.
-func dropStoredExempting(now bucket.Instant, p int, config *Config, cold []bucket.State) {
-	if c := exportContents(now, p, config.Store); c.dropExempting(cold, config.Journal != nil) {
-		c.replaceIn(now, p, config.Store)
-	}
-}
-
 // replaceIn overwrites the frozen partition p, keeping its cold mark.
 func (c *contents) replaceIn(now bucket.Instant, p int, to *bucket.Store) {
 	since, isCold := to.Cold(p)
 	to.Drop(p)
 	to.SetCold(p, since, isCold)
 	c.mergeInto(now, p, to)
-}
-
-func dropAllButPenalized(now bucket.Instant, p int, of *bucket.Store) (touched int) {
-	kept := contents{states: slices.DeleteFunc(of.Export(now, p), func(st bucket.State) bool { return !hasPenalty(&st) })}
-	touched = of.Drop(p)
-	kept.mergeInto(now, p, of)
-	return touched
 }
 
 // predatesLoss reports whether p started cold and v is older than the lost copy.
@@ -126,6 +106,12 @@ func predatesLoss(n *Core, now bucket.Instant, p int, v version) bool {
 		lost = version{Term(loss.Term), loss.Round}
 	}
 	return v.compare(lost) < 0 && !n.agreement.IsMerging(now)
+}
+
+// wasServedSinceLoss reports whether a saved copy was served after p's cold start. 0 means unknown.
+func wasServedSinceLoss(of *bucket.Store, p int, decidedUntil bucket.Instant) bool {
+	since, _ := of.Cold(p)
+	return decidedUntil != 0 && decidedUntil >= since
 }
 
 // A coldStart is a failover that lost buckets; each limit says whether they restart full or empty. A
@@ -146,6 +132,13 @@ func (q *partition) coldStartIn(store *bucket.Store, p int, term Term) coldStart
 // brain a lower term keeps serving, and its spend must count.
 func (c coldStart) outdates(term Term, decidedUntil bucket.Instant) bool {
 	return term < c.lost && decidedUntil < c.since
+}
+
+// hasPartOfLaterEra reports whether q has complete frozen buckets and a partial replica from after
+// a cold start. Merged, they would count as incomplete and could not end the cold start.
+func (q *partition) hasPartOfLaterEra() bool {
+	own := q.replica.describe()
+	return q.frozen.completeTerm >= q.ownTerm && !own.isFull(q.floor.announced) && q.replica.term.era() > q.ownTerm.era()
 }
 
 func (q *partition) isOutdatedBy(c coldStart) bool {
@@ -175,12 +168,11 @@ func (q *partition) isSupersededBy(term Term) bool {
 type handoffFilter uint8
 
 const (
-	keepsAll           handoffFilter = iota
-	dropsSentRates                   // the sent copy predates a loss: see dropRates
-	dropsSentSteps                   // the sender was fenced: see dropSteps
-	dropsOwnSteps                    // this node was fenced
-	dropsSentExempting               // the sent copy predates the local cold start: see dropExempting
-	dropsOwnExempting                // subject to the cold start time, which only one chunk carries
+	keepsAll       handoffFilter = iota
+	outdatesSent                 // the sent copy predates a loss: see outdate
+	outdatesOwn                  // subject to the cold start time, which only one chunk carries
+	dropsSentSteps               // the sender was fenced: see dropSteps
+	dropsOwnSteps                // this node was fenced
 )
 
 func filterFor(n *Core, now bucket.Instant, pl *Parcel) handoffFilter {
@@ -188,11 +180,11 @@ func filterFor(n *Core, now bucket.Instant, pl *Parcel) handoffFilter {
 	switch q := &n.parts[p]; {
 	case q.state == absent || n.agreement.IsMerging(now): // merging clusters have unrelated terms
 	case pl.Stale && q.coldStartIn(n.Store, p, q.ownTerm).outdates(sent, pl.decidedUntil(now)):
-		return dropsSentExempting
+		return outdatesSent
 	case q.state != holding && q.ownTerm < pl.LostTerm:
-		return dropsOwnExempting
+		return outdatesOwn
 	case pl.Stale && q.state == holding && predatesLoss(n, now, p, version{sent, unknownSeq}):
-		return dropsSentRates
+		return outdatesSent
 	case pl.Fenced && isOutdated(sent, q.ownTerm) && (q.state == holding || q.frozen.completeTerm >= q.ownTerm):
 		return dropsSentSteps
 	case q.isSupersededBy(sent) && slices.ContainsFunc(n.Store.Export(now, p), hasSteps):

@@ -160,10 +160,8 @@ func (n *Core) becomeHolder(now bucket.Instant, p int, term Term) {
 	q.receipt.reset()
 	q.claim.fulfill()
 	q.floor.clearWatermark()
-	if n.Journal != nil { // older releases saved no branch
-		_ = n.Store.Branch(now, p, bucket.Trunk) // Trunk is the initial branch
-	}
-	n.recordCopy(now, p) // before any request can change the buckets
+	_ = n.Store.Branch(now, p, bucket.Trunk) // copies from older releases may have no branch
+	n.recordCopy(now, p)                     // before any request can change the buckets
 	n.Store.Hold(p)
 	n.queueReplica(p)
 	n.routes.publish(p)

@@ -13,11 +13,11 @@ type incomingHandoff struct {
 
 	isMerged bool          // local buckets on a branch exist, so both must merge atomically
 	filter   handoffFilter // which outdated buckets to drop
-	ownMark  coldMark      // what the local copy lost or can restore; unset with a journal
 
-	sentMark  coldMark // the same for the incoming copy
-	isPartial bool     // the sender lacks some buckets
-	isFinal   bool     // the buckets are a holder's final state
+	isCold    bool           // the incoming copy has lost buckets
+	coldSince bucket.Instant // the time of that loss
+	isPartial bool           // the sender lacks some buckets
+	isFinal   bool           // the buckets are a holder's final state
 
 	buffer       contents
 	reservations reservationBuffer
@@ -27,12 +27,8 @@ type incomingHandoff struct {
 func newIncomingHandoff(n *Core, now bucket.Instant, from *member, pl *Parcel) *incomingHandoff {
 	p := int(pl.Partition)
 	q := &n.parts[p]
-	var own, sent coldMark
-	if comparesLosses(&n.Config, n.agreement.IsMerging(now)) {
-		own, sent.lost = q.ownColdMark(n.Store, p), pl.LostTerm
-	}
 	return &incomingHandoff{
-		from: from.id, attempt: pl.attempt, chunks: newChunks(pl), ownMark: own, sentMark: sent,
+		from: from.id, attempt: pl.attempt, chunks: newChunks(pl),
 		isMerged: q.state != absent && n.Store.HasBranch(p), filter: filterFor(n, now, pl),
 	}
 }
@@ -45,7 +41,7 @@ func (h *incomingHandoff) expects(from *member, pl *Parcel) bool {
 // buffersStates reports whether the import waits for all parcels, so that a holder never serves
 // from the spend that a cold start assumed.
 func (h *incomingHandoff) buffersStates() bool {
-	return h.isMerged || h.filter != keepsAll || h.sentMark.lost > 0 && h.ownMark.complete > 0
+	return h.isMerged || h.filter != keepsAll
 }
 
 // add imports or buffers pl, unless it is a duplicate. It reports whether pl shows that the
@@ -69,7 +65,7 @@ func (h *incomingHandoff) add(now bucket.Instant, pl *Parcel, to *bucket.Store) 
 	if !pl.Cold || pl.Incomplete {
 		return false
 	}
-	h.sentMark.isCold, h.sentMark.since = true, now-bucket.Instant(max(pl.ColdFor, 0))
+	h.isCold, h.coldSince = true, now-bucket.Instant(max(pl.ColdFor, 0))
 	return true
 }
 
@@ -81,26 +77,24 @@ func (h *incomingHandoff) importEnded(now bucket.Instant, p int, to *bucket.Stor
 }
 
 // finish imports what is buffered, after the last parcel.
-func (h *incomingHandoff) finish(now bucket.Instant, q *partition, pl *Parcel, config *Config, isWhole bool) {
+func (h *incomingHandoff) finish(now bucket.Instant, q *partition, pl *Parcel, own *bucket.Store, isWhole bool) {
 	p := int(pl.Partition)
 	h.buffer.reserved = h.reservations.inOrder()
 	if !h.buffersStates() {
-		_ = config.Store.ImportReserved(now, p, h.buffer.reserved)
+		_ = own.ImportReserved(now, p, h.buffer.reserved)
 		return
 	}
-	switch sent, own := &h.buffer, config.Store; {
-	case h.filter == dropsSentExempting:
-		sent.dropExempting(own.Export(now, p), config.Journal != nil)
-	case h.filter == dropsOwnExempting && h.sentMark.isCold && q.isOutdatedBy(q.coldStartIn(own, p, pl.Term)):
-		dropStoredExempting(now, p, config, sent.states)
-	case h.filter == dropsSentRates:
-		sent.dropRates()
+	switch sent := &h.buffer; {
+	case h.filter == outdatesSent:
+		sent.outdate()
+	case h.filter == outdatesOwn && h.isCold && q.isOutdatedBy(q.coldStartIn(own, p, pl.Term)):
+		outdateStored(now, p, own)
 	case h.filter == dropsSentSteps:
 		sent.dropSteps(own.Export(now, p))
 	case h.filter == dropsOwnSteps && isWhole:
 		dropStoredSteps(now, p, own, sent.states)
 	}
-	h.buffer.mergeInto(now, p, config.Store)
+	h.buffer.mergeInto(now, p, own)
 }
 
 // heldTerm returns the term at which the buckets' holder stopped serving, or 0 if they may be an older copy.

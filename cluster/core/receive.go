@@ -84,9 +84,9 @@ func (n *Core) assembleHandoff(now bucket.Instant, from *member, pl *Parcel) boo
 	if isCold := h.add(now, pl, n.Store); isCold {
 		// The sender's loss applies here too, unless this node has the lost buckets or the sent
 		// copy predates a local cold start.
-		hasAll := h.isMerged && (q.state == holding || q.frozen.completeTerm >= pl.Term) || h.ownMark.covers(h.sentMark)
-		if !hasAll && h.filter != dropsSentExempting {
-			n.Store.SetCold(p, h.sentMark.since, true)
+		hasAll := h.isMerged && (q.state == holding || q.frozen.completeTerm >= pl.Term)
+		if !hasAll && h.filter != outdatesSent {
+			n.Store.SetCold(p, h.coldSince, true)
 		}
 	}
 	if h.chunks.left > 0 {
@@ -95,8 +95,7 @@ func (n *Core) assembleHandoff(now bucket.Instant, from *member, pl *Parcel) boo
 		}
 		return false
 	}
-	h.finish(now, q, pl, &n.Config, q.hasFullFrom(from))
-	n.unmarkLost(from, pl)
+	h.finish(now, q, pl, n.Store, q.hasFullFrom(from))
 	return true
 }
 
@@ -137,7 +136,7 @@ func (n *Core) installStale(now bucket.Instant, from *member, pl *Parcel) {
 		full.seq = handoffSeq
 	}
 	switch {
-	case q.incoming.sentMark.isCold:
+	case q.incoming.isCold:
 		q.losses.clearOwn() // an earlier holder also lost buckets
 		if whole && q.state == holding {
 			n.onReturned(p, returnedCopy{full, true, bucket.LossIn(q.incoming.buffer.states)})

@@ -73,7 +73,7 @@ func (n *Core) sendReleases(now bucket.Instant, m *member) {
 			continue
 		}
 		seq := n.parts[p].replication.heirSeq
-		if n.Journal != nil && n.rings.heirOf(int(p)) == nil { // replication has stopped, so all replicas on disk are outdated
+		if n.rings.heirOf(int(p)) == nil { // replication has stopped, so all replicas are outdated
 			seq = n.seq + 1
 		}
 		msg.Parts = append(msg.Parts, versionedParcel(p, version{n.parts[p].term, seq}))
@@ -92,7 +92,7 @@ func (n *Core) onReleaseReply(now bucket.Instant, m *member, msg *Message, hasAr
 		switch q := &n.parts[pl.Partition]; {
 		case hasArrived && q.receipt.notice != nil && pl.Term == q.receipt.notice.term:
 			q.receipt.notice.onReleased(m, pl)
-		case hasArrived && pl.Term == q.ownTerm && n.Journal != nil:
+		case hasArrived && pl.Term == q.ownTerm:
 			q.announcement.onReleased(m, pl)
 		case !hasArrived && !pl.Watermark:
 			m.releases = append(m.releases, pl.Partition)

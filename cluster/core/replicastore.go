@@ -105,12 +105,7 @@ func (s *replicaStore) merge(now bucket.Instant, p int) bool {
 	if own := q.replica.describe(); own.isFull(q.floor.announced) {
 		complete = q.replica.term
 	}
-	// If one copy has the buckets that the other lost, its cold mark applies to the result.
-	mark, isCovered := covering(q.ownColdMark(s.config.Store, p), q.coldMarkIn(s.config.Replicas, p, q.replica.term, complete))
 	s.backlog.importCopy(now, p, s.config.Replicas, s.config.Store)
-	if isCovered && comparesLosses(s.config, s.isMerging(now)) {
-		s.config.Store.SetCold(p, mark.since, mark.isCold)
-	}
 	q.frozen.completeAt(complete)
 	q.frozen.mergeReplica(now)
 	q.ownTerm = max(q.ownTerm, q.replica.term)
@@ -122,7 +117,7 @@ func (s *replicaStore) dropOutdatedOwn(now bucket.Instant, p int) {
 	switch q := &s.parts[p]; {
 	case q.isOutdatedBy(q.coldStartIn(s.config.Replicas, p, q.replica.term)) && !s.isMerging(now):
 		// Buckets from before the successor's cold start would exempt their keys from it.
-		dropStoredExempting(now, p, s.config, s.config.Replicas.Export(now, p))
+		outdateStored(now, p, s.config.Store)
 	case q.isSupersededBy(q.replica.term) && q.replica.fullSeq > 0:
 		// Sliding window admissions (steps) that the successor also has could count twice.
 		dropStoredSteps(now, p, s.config.Store, s.config.Replicas.Export(now, p))

@@ -160,7 +160,7 @@ func (n *Core) adoptSaved(now bucket.Instant, p int, had Term) Term {
 	// A damaged copy could undo a settlement that it lacks.
 	isSuperseded := q.saved.isSuperseded ||
 		q.saved.isDamaged && q.frozen.completeTerm >= q.saved.term && q.claim.origin.newest.compare(own.last) >= 0
-	if !isBehindHeir && !isSuperseded && !q.hasAllOf(q.saved.term) {
+	if q.saved.isMixed || !isBehindHeir && !isSuperseded && !q.hasAllOf(q.saved.term) {
 		n.backlog.importCopy(now, p, n.Saved, n.Store)
 	}
 	if own.isFull(q.floor.announced) {

@@ -27,11 +27,13 @@ func isOutdated(saved, term Term) bool { return saved < term && saved.era() == t
 
 // newEra returns the first term of an era after term's. Eras are ordered by time if wall clocks agree.
 func (n *Core) newEra(now bucket.Instant, term Term) Term {
-	if n.Epoch.IsZero() {
-		return term.next()
+	era := term.era() + 1
+	switch {
+	case !n.Epoch.IsZero():
+		era = max(era, Term(max(n.Epoch.Add(time.Duration(now)).Unix()-eraZero, 0)))
+	case term == 0:
+		return 1
 	}
-	era := Term(max(n.Epoch.Add(time.Duration(now)).Unix()-eraZero, 0))
-	era = max(era, term.era()+1)
 	if n.minority.isActive { // the other side of a network partition may also start an era
 		era = n.uniqueEra(era)
 	}
@@ -88,9 +90,9 @@ func (n *Core) mergeSaved(now bucket.Instant, p int, term Term) {
 	if !q.saved.exists() {
 		return
 	}
-	if !descendsFrom(n.Store, p, term, q.saved.version()) {
-		if predatesLoss(n, now, p, q.saved.fullVersion()) {
-			n.Saved.DropRates(p) // older than the lost buckets, so its rate limit usage is too low
+	if !q.saved.isWithin(n.Store, p, term) {
+		if predatesLoss(n, now, p, q.saved.fullVersion()) && !wasServedSinceLoss(n.Store, p, q.saved.decidedUntil) {
+			outdateStored(now, p, n.Saved)
 		}
 		n.backlog.importBuckets(now, p, n.Saved, n.Store)
 		_, isCold := n.Saved.Cold(p)
@@ -112,7 +114,7 @@ func (n *Core) mergeHeld(now bucket.Instant, p int) {
 		n.backlog.hasMerges = true
 		return
 	}
-	if !descendsFrom(n.Store, p, q.term, q.saved.version()) {
+	if !q.saved.isWithin(n.Store, p, q.term) {
 		n.queueReplica(p) // only a full replica carries imported request IDs
 	}
 	n.mergeSaved(now, p, q.term)

@@ -10,6 +10,7 @@ type savedStore struct {
 
 	unmerged int             // partitions with saved buckets
 	isLost   bool            // the saved state was unreadable
+	isClosed bool            // the node is leaving, and rejects evacuations
 	oneState [1]bucket.State // buffer for importParcel
 	loading  []loadProgress  // by partition, until the first view
 }
@@ -89,16 +90,37 @@ func (s *savedStore) importParcel(now, then bucket.Instant, pl *Parcel) {
 
 // add merges a copy of p into the saved buckets.
 func (s *savedStore) add(now bucket.Instant, p int, from *bucket.Store, r replica) {
-	q := &s.parts[p]
-	if s.config.Saved == nil {
-		s.config.Saved = s.config.NewSaved()
+	if to := s.admit(p, r, false); to != nil {
+		s.backlog.importCopy(now, p, from, to)
 	}
-	if !q.saved.exists() {
+}
+
+// admit records another copy of p, and returns the store to merge it into, or nil if the saved
+// buckets include it. If it includes them, it replaces them, because a merge would undo refunds.
+func (s *savedStore) admit(p int, r replica, isMixed bool) *bucket.Store {
+	c := &s.parts[p].saved
+	if s.config.Saved == nil {
+		s.config.Saved = s.config.newSaved()
+	}
+	switch had := c.stored(); {
+	case !c.exists():
 		s.unmerged++
 		s.config.Saved.Drop(p) // left over from drop
+	case !isMixed && c.isJournaled && had.includes(r):
+		return nil
+	case !c.isMixed && r.includes(had):
+		s.config.Saved.Drop(p)
 	}
-	s.backlog.importCopy(now, p, from, s.config.Saved)
-	q.saved.add(r)
+	c.add(r, isMixed)
+	return s.config.Saved
+}
+
+// includes reports whether r descends from o. Both are as in savedCopy.stored.
+func (r *replica) includes(o replica) bool {
+	if r.last.term == o.last.term {
+		return r.fullSeq == finalSeq && r.last.seq >= o.last.seq
+	}
+	return r.fullSeq > 0 && isOutdated(o.last.term, r.last.term)
 }
 
 // drop discards p's saved buckets. Memory is freed with the whole store, after the last partition.

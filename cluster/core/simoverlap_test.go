@@ -280,7 +280,7 @@ func (s *sim) restoreOneDisk() {
 
 var overlapSeeds = flag.Uint64("overlap-seeds", 14, "how many seeds TestSimOverlaps tries")
 
-var overlapBugs = []string{"assumed-spend-stays", "cold-start-spreads", "handoff-unrecorded", "one-disk-trusted", "stop-is-scale-down"}
+var overlapBugs = []string{"assumed-spend-stays", "cold-start-stays", "handoff-unrecorded", "one-disk-trusted", "stop-is-scale-down"}
 
 func TestSimOverlapsPlanted(t *testing.T) {
 	testtier.Long(t)

@@ -7,8 +7,27 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// A journaling node marks a lost partition's spend as unknown: see bucket.Store.SetUnknown.
-// Returning copies are added, and the first that is full and recent enough clears the mark.
+// A lost partition's spend is marked as unknown: see bucket.Store.SetUnknown. Returning copies are
+// added, and the first that is full and recent enough clears the mark.
+
+// losses has the terms whose buckets a partition lost in cold starts.
+type losses struct {
+	own  Term // lost when this node became the holder, or 0
+	last Term // the highest known, of any holder
+}
+
+func (l *losses) recordOwn(term Term) { l.own, l.last = term, max(l.last, term) }
+
+func (l *losses) clearOwn() { l.own = 0 }
+
+func (l *losses) learn(term Term) { l.last = max(l.last, term) }
+
+// updateRecovery tells the store which lost buckets may return: those lost while a holder was silent.
+// Without a journal, no others can.
+func (n *Core) updateRecovery(now bucket.Instant) {
+	since, isSilent := n.roster.Silence(now, sharesView(n.order, n.epoch))
+	bucket.SetRecovery(n.Store, bucket.Recovery{MayReturn: isSilent, Since: since, WritesOff: n.Journal == nil})
+}
 
 func (n *Core) markUnknown(now bucket.Instant, p int) {
 	q := &n.parts[p]

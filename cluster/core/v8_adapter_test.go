@@ -15,6 +15,7 @@ import (
 func TestEveryFieldSurvivesVersion8(t *testing.T) {
 	survives := map[string]bool{ // the fields that version 9 added
 		"Message.isTagged": true, "Message.Parts.attempt": true, "Message.Parts.isAsHandedOff": true,
+		"Message.isEvacuation": true, "Message.resigns": true, "Message.Parts.isMixed": true, "Message.Parts.lastSeq": true,
 	}
 	for kind := range kinds {
 		for variant := range 4 { // four fields share ColdFor

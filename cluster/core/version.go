@@ -141,35 +141,14 @@ func (n *Core) learnReplicas(m *member, reports []replicaReport) map[ring.Partit
 // markLost cold-starts p at now.
 func (n *Core) markLost(now bucket.Instant, p int) {
 	q := &n.parts[p]
-	// Outdated buckets lack later admissions, and would exempt their keys from the cold start. With
-	// a journal, quotas and fixed windows stay, marked unknown, and returning copies add the rest.
-	// Keys with ban state always stay. Merging clusters have unrelated terms, so drop nothing.
-	drop, isMerging := func(p int) int { return dropAllButPenalized(now, p, n.Store) }, n.agreement.IsMerging(now)
-	if n.Journal != nil {
-		drop = n.Store.DropRates
-	}
-	if q.state != absent && q.frozen.isOlderThan(q.floor.announced) && !isMerging {
-		n.backlog.touched += drop(p)
-	}
-	if saved := q.saved.describe(); q.saved.exists() && q.saved.isJournaled && saved.isOld(q.floor.announced) && !isMerging {
-		n.backlog.touched += n.Saved.DropRates(p)
+	if !n.agreement.IsMerging(now) { // merging clusters have unrelated terms
+		if q.state != absent && q.frozen.isOlderThan(q.floor.announced) {
+			n.backlog.touched += outdateStored(now, p, n.Store)
+		}
+		if saved := q.saved.describe(); q.saved.exists() && q.saved.isJournaled && saved.isOld(q.floor.announced) {
+			n.backlog.touched += outdateStored(now, p, n.Saved)
+		}
 	}
 	q.losses.recordOwn(max(q.term, q.floor.announced.term, 1))
 	n.Store.SetCold(p, now, true)
-}
-
-// unmarkLost undoes markLost if the handoff ending with pl has the lost buckets.
-func (n *Core) unmarkLost(from *member, pl *Parcel) {
-	p := int(pl.Partition)
-	q := &n.parts[p]
-	own, sent := q.incoming.ownMark, q.incoming.sentMark
-	sent.complete = pl.sentTerm()
-	if !q.hasFullFrom(from) || own.covers(sent) || !sent.covers(own) {
-		return
-	}
-	q.losses.clearOwn()
-	n.Store.SetCold(p, sent.since, sent.isCold)
-	if q.state == holding {
-		n.queueReplica(p) // the heir's replica has the same mark
-	}
 }

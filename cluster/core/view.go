@@ -160,6 +160,11 @@ func (n *Core) View(now bucket.Instant, v View) {
 	n.updateFence(now)
 }
 
+// sharesView is like Core.viewsAgree, but includes members that defer failover.
+func sharesView(members []*member, epoch uint64) bool {
+	return !slices.ContainsFunc(members, func(m *member) bool { return m.lastEpoch != epoch })
+}
+
 // Divergent returns the hash of n's view, and the holders that are not known to share it. It requires
 // exclusive access to n.
 func Divergent(n *Core) (view uint64, holders []ring.Member) {

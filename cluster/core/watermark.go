@@ -10,7 +10,7 @@ import (
 )
 
 // A holder may move its replica to a new member, the keeper, and then be partitioned away with it.
-// The others would trust the old replica. So a journaling node confirms a sync change only once a
+// The others would trust the old replica. So a holder confirms a sync change only once a
 // quorum knows that replica is outdated.
 //
 // Usually the release after a full replica ensures that. Otherwise the holder announces a

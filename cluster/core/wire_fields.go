@@ -30,6 +30,8 @@ func (c *codec) message(m *Message) {
 	uintField(c, 12, &m.Stage, stages-1)
 	flagField(c, 13, &m.Inherits)
 	textField(c, 14, &m.Quorum, math.MaxInt)
+	flagField(c, 15, &m.resigns)
+	flagField(c, firstRequired, &m.isEvacuation)
 	c.end()
 }
 
@@ -108,6 +110,8 @@ func (c *codec) parcel(p *Parcel) {
 	uintField(c, 21, &p.LostTerm, maxTerm)
 	intField(c, 22, &p.StoppedFor)
 	flagField(c, 23, &p.isAsHandedOff)
+	flagField(c, 24, &p.isMixed)
+	uintField(c, 25, &p.lastSeq, math.MaxUint64)
 	c.end()
 }
 

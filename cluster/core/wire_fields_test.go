@@ -85,8 +85,8 @@ func fill[T any](t testing.TB, of *T) *T {
 }
 
 func fullMessage(t testing.TB) *Message {
-	pl := Parcel{Partition: 7, Changes: []bucket.Change{{Partition: 7}}, attempt: 3, isAsHandedOff: true}
-	return fill(t, &Message{isTagged: true, Parts: []Parcel{pl}})
+	pl := Parcel{Partition: 7, Changes: []bucket.Change{{Partition: 7}}, attempt: 3, isAsHandedOff: true, isMixed: true, lastSeq: 5}
+	return fill(t, &Message{isTagged: true, isEvacuation: true, resigns: true, Parts: []Parcel{pl}})
 }
 
 func fullReply(t testing.TB) *Reply {

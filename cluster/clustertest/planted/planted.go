@@ -86,7 +86,7 @@ func bugs() map[string][]edit {
 			{"replicate.go", "n.feed.take(now, n.changesToTake())\n", "OLD if BUG { for i := range all { all[i].IDs = nil } }\n"},
 			{"batch.go", "if !b.addParcel(&pl)", "if BUG { for i := range pl.Changes { pl.Changes[i].IDs = nil } }\nOLD"},
 		},
-		"keeper-unannounced": {{"dispatch.go", "o.uncounted && n.Journal != nil", "OLD && !BUG"}},
+		"keeper-unannounced": {{"dispatch.go", "n.awaitWatermark(o, &o.Msg.Parts[i], r)", "if !BUG { OLD }"}},
 		"replicas-stay":      {{"release.go", "queueRelease(m *member, p int) {\n\tif n.canRelease(m, p)", "OLD && !BUG"}},
 
 		// Partial replicas.
@@ -133,7 +133,7 @@ func bugs() map[string][]edit {
 
 		// Overlapping faults.
 		"assumed-spend-stays": {{"journal.go", "n.Store.DropAssumed(now, p)", "if !BUG { OLD }"}},
-		"cold-start-spreads":  {{"receive.go", "h.ownMark.covers(h.sentMark)", "OLD && !BUG"}},
+		"cold-start-stays":    {{"unknown.go", "if isRecovered(n.returned[p], loss)", "OLD && !BUG"}},
 		"handoff-unrecorded": {
 			{"handoff.go", "if wasHolding", "OLD && !BUG"},
 			{"partition.go", "if !isRecorded", "OLD || BUG"},

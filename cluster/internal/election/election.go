@@ -143,6 +143,11 @@ func (e *Election) reviewCandidate(g *gossip.Gossip, v *peers.View, members []go
 		e.config.Log.Info("promoted to holder to replace a leaving node")
 		return
 	}
+	if read(e, (*core.Core).Unsaved) > 0 { // a failover asks only holders for their copies
+		e.promote(g, roles.NewSeat(members, self))
+		e.config.Log.Info("promoted to holder because a leaving node has sent its buckets here")
+		return
+	}
 	voters := read(e, func(c *core.Core) int {
 		if !hasHolder(members) { // voters that restarted as gateways form no quorum until one is promoted
 			return len(c.AbsentHolders(e.config.Now()))

@@ -35,6 +35,7 @@ type Agreement struct {
 type Local struct {
 	IsDrained  bool // leaving, with all partitions handed off
 	IsSettled  bool // bootstrapped, and views have converged
+	HasCopies  bool // it has buckets that their holders may lack
 	ViewsAgree bool // all present holders share this node's view
 	MayExtend  bool // this node may have partitions, and all present holders can honor an extended fence
 }
@@ -185,6 +186,7 @@ func (a *Agreement) NeedsAdvance() bool { return a.isChanged || a.revision != a.
 // Advance makes all possible progress. Afterward, send heartbeats as IsDue requires.
 func (a *Agreement) Advance(now bucket.Instant, local Local) {
 	t := a.table
+	t.self.status.hasCopies = local.HasCopies
 	if t.fences.advance(now, local) {
 		a.acceptor.save()
 	}

@@ -40,6 +40,7 @@ type Table struct {
 	self      *member
 	set       *Set
 	fences    Fences
+	silence   silence
 	startedAt bucket.Instant // of the first view
 	isGrown   bool           // the cluster has had minVoters, or may be about to
 
@@ -102,6 +103,8 @@ func (t *Table) appear(now bucket.Instant, p Peer) {
 	m := t.roster.all[p.ID]
 	if m == nil {
 		m = t.roster.add(p, now)
+	} else if m.Boot == p.Boot && m.isSilent(now) {
+		t.silence.returnedAt = now
 	}
 	if m == t.self {
 		m.Draining, m.Gateway = p.Draining, m.Gateway && p.Gateway
@@ -129,6 +132,8 @@ func (t *Table) disappear(now bucket.Instant, m *member, hearsHolder bool) {
 	}
 	m.since = now
 	switch {
+	case m.hasRenounced:
+		t.forgetRenounced(now, m)
 	case !m.status.isStopping && (!wasHeard || !m.Draining && !m.status.resigns):
 		t.roster.setState(m, missing)
 	case m.Gateway && !m.hasHeartbeat && !t.isVoter(m): // others may know better

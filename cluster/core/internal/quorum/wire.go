@@ -28,6 +28,7 @@ type status struct {
 	resigns    bool // requests removal
 	isStopping bool // waits only for removal
 	diskFailed bool
+	hasCopies  bool // has buckets that their holders may lack
 	isLeaving  bool // shutting down, perhaps not yet draining
 
 	set             *Set // nil if the receiver probably has it
@@ -42,8 +43,8 @@ type status struct {
 }
 
 // flags returns the bit fields, lowest first.
-func (s *status) flags() [8]*bool {
-	return [...]*bool{&s.durable, &s.isSaved, &s.hasQuorum, &s.applies, &s.resigns, &s.isStopping, &s.diskFailed, &s.isLeaving}
+func (s *status) flags() [9]*bool {
+	return [...]*bool{&s.durable, &s.isSaved, &s.hasQuorum, &s.applies, &s.resigns, &s.isStopping, &s.diskFailed, &s.isLeaving, &s.hasCopies}
 }
 
 func (s *status) appendBody(b []byte) []byte {

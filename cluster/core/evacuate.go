@@ -1,0 +1,155 @@
+package core
+
+import (
+	"slices"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// Ownership needs a quorum, but data does not (rule 18). A leaving node that cannot hand off sends
+// its copies to a staying member, which need not share its view or be a holder yet. That member
+// keeps them as saved buckets, which a failover finds, or which it offers to their holder.
+
+// An Evacuation is the sender's side. It requires exclusive access to the Core.
+type Evacuation struct{ core *Core }
+
+// EvacuationOf returns n's Evacuation.
+func EvacuationOf(n *Core) Evacuation { return Evacuation{n} }
+
+// RejectOthers makes the node reject other nodes' evacuations, because it is about to leave.
+func (e Evacuation) RejectOthers() { e.core.saved.isClosed = true }
+
+// HasSilentHolder reports whether a holder has recently disappeared without leaving or exiting. It
+// may return, and take this node's partitions.
+func (e Evacuation) HasSilentHolder(now bucket.Instant) bool {
+	return e.core.roster.HasSilentStayer(now)
+}
+
+// Remaining returns the partitions whose copies here may have spend that no staying member has. It
+// also returns how many of those lack a replica at such a member, and come first.
+func (e Evacuation) Remaining() (all []ring.Partition, unreplicated int) {
+	var replicated []ring.Partition
+	for p := range e.core.parts {
+		q := &e.core.parts[p]
+		switch heir := q.replication.heir; {
+		case q.saved.exists(), q.replica.maybeLastCopy, q.state != absent && (heir == nil || heir.draining):
+			all = append(all, ring.Partition(p))
+		case q.state != absent:
+			replicated = append(replicated, ring.Partition(p))
+		}
+	}
+	return append(all, replicated...), len(all)
+}
+
+// maxEvacuationMessages is when Pack stops, so that it delays no heartbeat.
+const maxEvacuationMessages = 16
+
+// Pack stops serving permanently, and returns the messages for the first partitions of queue, and
+// the rest of queue. They need protocol version 9. Each copy appears in Reply.Taken once it has
+// arrived whole, and copies is their number.
+func (e Evacuation) Pack(now bucket.Instant, queue []ring.Partition) (all []*Message, copies int, rest []ring.Partition) {
+	n := e.core
+	n.Seal(now)
+	k := packer{maxParcels: n.sizes.messageParcels, send: func(parts []Parcel) { all = append(all, e.newMessage(parts)) }}
+	for ; len(queue) > 0 && len(all) < maxEvacuationMessages; queue = queue[1:] {
+		p := int(queue[0])
+		q := &n.parts[p]
+		if q.saved.exists() {
+			k.add(e.export(now, p, n.Saved, q.saved.stored(), q.saved.isMixed)...)
+			copies++
+		}
+		if store, r := q.newestCopy(&n.Config); store != nil {
+			k.add(e.export(now, p, store, r, false)...)
+			copies++
+		}
+	}
+	k.flush()
+	return all, copies, queue
+}
+
+func (e Evacuation) export(now bucket.Instant, p int, store *bucket.Store, r replica, isMixed bool) []Parcel {
+	e.core.seq++
+	header := versionedParcel(ring.Partition(p), version{r.last.term, e.core.seq})
+	header.Whole, header.lastSeq, header.isMixed = r.fullSeq, r.last.seq, isMixed
+	parcels := e.core.exportParcels(now, p, store, header)
+	parcels[0].markCold(now, store)
+	return parcels
+}
+
+func (e Evacuation) newMessage(parts []Parcel) *Message {
+	return &Message{Kind: Merge, Boot: e.core.Boot, Parts: parts, isEvacuation: true, isTagged: true}
+}
+
+// Resignation gives up this node's vote without a quorum, if the staying voters need that. It returns
+// the message that tells them, or nil. Poll it until isDone: the decision is saved first, and after
+// Pack it waits for the staying voters to respond.
+func (e Evacuation) Resignation(now bucket.Instant) (msg *Message, isDone bool) {
+	n := e.core
+	if n.rings.table == nil || n.Gateway {
+		return nil, true
+	}
+	if !n.agreement.Renounce(now) {
+		return nil, !n.sealed || !n.voters.Votes(n.Self)
+	}
+	n.Seal(now)
+	if !n.agreement.IsSaved() {
+		return nil, false
+	}
+	msg = e.newMessage(nil)
+	msg.resigns = true
+	return msg, true
+}
+
+// onEvacuation is the receiver's side. r.Known means that it has accepted msg.
+func (e Evacuation) onEvacuation(now bucket.Instant, from ring.Member, msg *Message, r *Reply) {
+	n := e.core
+	if n.rings.table == nil || n.saved.isClosed || !n.isValid(msg) {
+		return
+	}
+	r.Known = true
+	defer n.fence.endIdle()
+	defer n.updateFence(now) // reports the copies together with the resignation
+	if msg.resigns {
+		n.roster.OnRenounced(now, from, msg.Boot)
+	}
+	sender := &member{id: from, boot: msg.Boot}
+	for i := range msg.Parts {
+		pl := &msg.Parts[i]
+		if pl.Chunks == 0 || pl.Term == 0 {
+			continue
+		}
+		c := n.returning.add(now, sender, pl)
+		if c == nil {
+			continue
+		}
+		c.ids = append(c.ids, pl.IDs...)
+		if c.left == 0 {
+			e.keep(now, from, pl, c)
+			r.Taken = append(r.Taken, pl.Partition)
+		}
+	}
+}
+
+// keep adds a whole copy, whose last parcel is pl, to the saved buckets.
+func (e Evacuation) keep(now bucket.Instant, from ring.Member, pl *Parcel, c *returningCopy) {
+	n, p := e.core, int(pl.Partition)
+	q := &n.parts[p]
+	// Claims and fetches prefer a replica, which must not hide the newer copy.
+	if r := &q.replica; r.exists() && r.term <= pl.Term && (r.term < pl.Term || r.maybeLastCopy || r.from.name() == from) {
+		n.saved.add(now, p, n.Replicas, r.describe())
+		n.replicas.drop(p)
+	}
+	if to := n.saved.admit(p, replica{last: version{pl.Term, pl.lastSeq}, fullSeq: pl.Whole}, pl.isMixed); to != nil {
+		if c.cold {
+			to.SetCold(p, c.coldSince, true)
+		}
+		c.mergeInto(now, p, to)
+	}
+	if q.state == absent {
+		n.recordTerm(p, pl.Term)
+		n.routes.publish(p)
+	}
+	n.claim.orphans = slices.DeleteFunc(n.claim.orphans, func(i int) bool { return n.claim.wanted[i] == p }) // claim it again
+	n.recordCopy(now, p)
+}

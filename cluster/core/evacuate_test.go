@@ -1,0 +1,148 @@
+package core
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// evacuate sends from's copies and resignation to another node, whatever the network drops. It
+// reports whether all arrived.
+func (s *scenarioCluster) evacuate(from, to ring.Member) bool {
+	s.t.Helper()
+	e, taken := EvacuationOf(s.cores[from]), 0
+	send := func(msg *Message) {
+		decoded, err := ReadMessage(msg.Append(nil))
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		taken += len(s.cores[to].Tell(s.now, from, decoded).Taken)
+	}
+	queue, _ := e.Remaining()
+	messages, copies, rest := e.Pack(s.now, queue)
+	for _, msg := range messages {
+		send(msg)
+	}
+	for range 10 {
+		if msg, _ := e.Resignation(s.now); msg != nil {
+			send(msg)
+			break
+		}
+		s.wait("20ms")
+	}
+	return taken == copies && copies > 0 && len(rest) == 0
+}
+
+func (s *scenarioCluster) spendEverywhere(cost int64) {
+	s.t.Helper()
+	for p := range simPartitions {
+		if !s.takeTokens(p, "k", cost) {
+			s.t.Fatalf("partition %d lacks %d tokens", p, cost)
+		}
+	}
+}
+
+// expectLeft checks each partition's key with a request that waits for missing copies.
+func (s *scenarioCluster) expectLeft(want int64) {
+	s.t.Helper()
+	for p := range simPartitions {
+		r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Durability: bucket.Sync}
+		if d, err := s.holderOf(p).Store.Take(s.now, p, &r); err != nil || d.Remaining != want {
+			s.t.Errorf("partition %d has %d tokens left, error %v; want %d", p, d.Remaining, err, want)
+		}
+	}
+}
+
+// onlyHeartbeats makes every handoff and replication fail.
+func onlyHeartbeats(_, _ ring.Member, m *Message) bool { return m.Kind != Beat }
+
+func TestSurvivorsGetBucketsAndVotesWithoutHandoff(t *testing.T) {
+	for _, hasDisks := range []bool{false, true} {
+		s := startFive(t, hasDisks)
+		s.spendEverywhere(3)
+		s.wait("1s")
+		s.drop = onlyHeartbeats
+		s.spendEverywhere(4) // no replica has this
+		leavers := []string{"a", "b", "c"}
+		s.do("drain", leavers)
+		s.wait("1s")
+		for _, id := range leavers {
+			if !s.evacuate(ring.Member(id), "d") {
+				t.Fatalf("d did not take the copies of %s", id)
+			}
+		}
+		s.do("isolate", leavers) // their addresses go silent, so nothing proves their exit
+		s.do("kill", leavers)
+		s.drop = nil
+		s.wait("8s")
+		if got := s.cores["e"].Size(); got != 2 {
+			t.Fatalf("with disks %t: e counts %d voters, want 2", hasDisks, got)
+		}
+		s.expectLeft(3)
+	}
+}
+
+func TestLeavingNodeRejectsEvacuation(t *testing.T) {
+	s := startFive(t, false)
+	EvacuationOf(s.cores["b"]).RejectOthers()
+	if s.evacuate("a", "b") || s.cores["b"].Unsaved() > 0 {
+		t.Error("a leaving node took copies")
+	}
+}
+
+func TestRenouncedVoteSurvivesRestart(t *testing.T) {
+	s := startFive(t, true)
+	s.drop = onlyHeartbeats
+	leavers := []string{"a", "b", "c"}
+	s.do("drain", leavers)
+	s.wait("1s")
+	for _, id := range leavers {
+		s.evacuate(ring.Member(id), "d")
+	}
+	s.do("kill", leavers)
+	s.do("isolate", []string{"d", "e"})
+	s.do("start", leavers)
+	s.wait("8s")
+	if slices.ContainsFunc(leavers, func(id string) bool { return s.cores[ring.Member(id)].IsDeciding(s.now) }) {
+		t.Error("the restarted leavers are a second quorum")
+	}
+}
+
+// Both copies are silent twice in a row, so two cold starts diverge from the true spend.
+func TestSilentCopiesRestoreSpend(t *testing.T) {
+	for _, hasDisks := range []bool{false, true} {
+		s := newLossCluster(t, hasDisks)
+		strict := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 1, OnLost: bucket.Deny}
+		var silent []string
+		for range 2 {
+			s.takeTokens(0, "k", 2)
+			s.wait("1s")
+			c := s.holderOf(0)
+			pair := []string{string(c.Self), string(c.parts[0].replication.heir.id)}
+			silent = append(silent, pair...)
+			s.do("isolate", pair)
+			s.wait("5s")
+			if _, err := s.holderOf(0).Store.Take(s.now, 0, &strict); err == nil {
+				t.Fatalf("with disks %t: a strict request does not wait for silent copies", hasDisks)
+			}
+		}
+		s.takeTokens(0, "k", 2)
+		s.do("repair", silent)
+		s.wait("6s")
+		if d, err := s.holderOf(0).Store.Take(s.now, 0, &strict); err != nil || d.Remaining != 3 {
+			t.Errorf("with disks %t: %d tokens are left, error %v; want 3", hasDisks, d.Remaining, err)
+		}
+	}
+}
+
+func TestNothingWaitsForCrashedCopies(t *testing.T) {
+	s := newLossCluster(t, false)
+	s.withHeir("kill", s.first)
+	s.wait("1s")
+	r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 1, Durability: bucket.Sync, ColdStart: bucket.Empty}
+	if d, err := s.holderOf(0).Store.Take(s.now, 0, &r); err != nil || d.Allowed || d.Undecided {
+		t.Errorf("Take = %+v, %v; want the denial of an empty bucket", d, err)
+	}
+}

@@ -1,0 +1,66 @@
+package quorum
+
+import (
+	"slices"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// Removal from the set needs a quorum, which slow nodes may lack until the leavers are gone. A leaver
+// can then renounce its vote (rule 12).
+
+// Renounce gives up this leaving node's vote, and reports whether it has done so. It does not if
+// the node has been removed, or if the staying voters would be no quorum anyway, so that they may
+// need its next run.
+//
+// From then on the node counts as having lost its disk. Once IsSaved, so does its next run, and the
+// others may be told.
+func (a *Agreement) Renounce(now bucket.Instant) bool {
+	t := a.table
+	s := &t.self.status
+	if s.diskSince > t.self.Boot {
+		return true
+	}
+	stays := func(m *member) bool { return m != t.self && !m.isLeaving() }
+	staying := count(t.electorate.members, stays)
+	healthy := count(t.electorate.members, func(m *member) bool {
+		return stays(m) && m.isHolder() && t.fences.isRecent(now, m.statusAt, m) && !m.status.diskFailed && m.ID != t.set.Down.ID
+	})
+	if t.set.IsOpen() || !t.self.counts || staying > 0 && 2*healthy <= staying {
+		return false
+	}
+	s.diskSince = t.self.Boot + 1
+	a.acceptor.save()
+	a.proposer.notifyAll()
+	return true
+}
+
+// IsSaved reports whether the last record is durable.
+func (a *Agreement) IsSaved() bool { return a.table.self.status.isSaved }
+
+// OnRenounced records that an incarnation has renounced its vote. It is forgotten once it is absent.
+func (t *Table) OnRenounced(now bucket.Instant, id ring.Member, boot uint64) {
+	m := t.roster.all[id]
+	if m == nil || m == t.self || m.Boot != boot {
+		return
+	}
+	m.hasRenounced = true
+	if m.state != present {
+		t.forgetRenounced(now, m)
+		t.reindex()
+	}
+}
+
+// forgetRenounced delays failover, because m's last responses may still extend another node's fence.
+func (t *Table) forgetRenounced(now bucket.Instant, m *member) {
+	t.roster.setState(m, forgotten)
+	m.since, m.announced, m.extension = now, true, peerExtension{isKnown: true}
+	m.fencedAt = max(m.fencedAt, now+bucket.Instant(t.config.Fence))
+}
+
+// HasSilentStayer reports whether a holder that was not leaving has recently become silent.
+func (t *Table) HasSilentStayer(now bucket.Instant) bool {
+	isSilentStayer := func(m *member) bool { return m.isSilent(now) && !m.isLeaving() && now.Sub(m.since) < maxDrain }
+	return slices.ContainsFunc(t.voters, isSilentStayer) || slices.ContainsFunc(t.missingNonVoters, isSilentStayer)
+}

@@ -1,0 +1,197 @@
+package evacuation
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
+)
+
+const (
+	// minVersion is the first protocol version with evacuations.
+	minVersion = 9
+
+	// Another receiver is tried every hedgeAfter, up to maxReceivers at a time.
+	hedgeAfter   = 2 * time.Second
+	maxReceivers = 3
+
+	// retryPause precedes another attempt after a failed one.
+	retryPause = 100 * time.Millisecond
+)
+
+var (
+	errNoneStays = errors.New("no member stays")
+	errTooOld    = errors.New("the staying members run a release that accepts only handoffs")
+	errNotTaking = errors.New("it is leaving, or has restarted")
+)
+
+// staying returns the other members that are not leaving and may hold partitions, best first: those in
+// the view before recently missing ones, then holders before candidates, then the newest, since a
+// rollout stops the oldest first.
+func (e *Evacuator) staying() (all []gossip.Member) {
+	v := e.config.Peers.View()
+	if v == nil {
+		return nil
+	}
+	for _, m := range v.Members {
+		if m.Conn != nil {
+			all = append(all, m.Member)
+		}
+	}
+	absent := e.config.Driver.Absent()
+	for _, m := range e.config.Gossiped().Missing {
+		if v.Member(m.ID) == nil && time.Since(m.Since) < defaultWait && slices.ContainsFunc(absent, func(r core.Run) bool { return r.ID == m.ID }) {
+			all = append(all, m.Member)
+		}
+	}
+	all = slices.DeleteFunc(all, func(m gossip.Member) bool { return m.Draining || m.Retiring || m.Gateway && !m.Candidate })
+	slices.SortFunc(all, func(a, b gossip.Member) int {
+		return cmp.Or(falseFirst(v.Member(a.ID) == nil, v.Member(b.ID) == nil), falseFirst(a.Gateway, b.Gateway), cmp.Compare(b.Boot, a.Boot))
+	})
+	return all
+}
+
+func falseFirst(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case b:
+		return -1
+	}
+	return 1
+}
+
+// receivers returns the staying members that accept evacuations.
+func (e *Evacuator) receivers() []gossip.Member {
+	return slices.DeleteFunc(e.staying(), func(m gossip.Member) bool { return min(m.Protocol, e.config.Peers.Version()) < minVersion })
+}
+
+type outcome struct {
+	to  gossip.Member
+	err error
+}
+
+// deliver runs transfer for one receiver after another, and returns the first for which it succeeds.
+// A slow one keeps going while the next starts.
+func (e *Evacuator) deliver(ctx context.Context, transfer func(context.Context, receiver) error) (ring.Member, error) {
+	ctx, cancel := withDeadline(ctx)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	outcomes := make(chan outcome, maxReceivers)
+	active, gone, attempts := map[uint64]bool{}, map[uint64]bool{}, map[uint64]int{} // by gossip.Member.RunID
+	for pause := time.Duration(0); ; {
+		select {
+		case <-ctx.Done():
+			return "", ctx.Err()
+		case o := <-outcomes:
+			if o.err == nil {
+				return o.to.ID, nil
+			}
+			e.config.Log.Debug("cannot evacuate to a member", "peer", o.to.ID, "err", o.err)
+			delete(active, o.to.RunID())
+			gone[o.to.RunID()] = errors.Is(o.err, errNotTaking) || errors.Is(o.err, syscall.ECONNREFUSED)
+			pause = retryPause
+			continue
+		case <-time.After(pause):
+		}
+		pause = hedgeAfter
+		isUsed := func(m gossip.Member) bool { return active[m.RunID()] || gone[m.RunID()] }
+		switch idle := slices.DeleteFunc(e.receivers(), isUsed); {
+		case len(idle) > 0 && len(active) < maxReceivers:
+			m := slices.MinFunc(idle, func(a, b gossip.Member) int { return cmp.Compare(attempts[a.RunID()], attempts[b.RunID()]) })
+			active[m.RunID()] = true
+			attempts[m.RunID()]++
+			crash.Go(ctx, &running, func() { outcomes <- outcome{m, e.withReceiver(ctx, m, transfer)} })
+		case len(active) > 0:
+		case len(slices.DeleteFunc(e.staying(), isUsed)) > 0:
+			return "", errTooOld
+		default:
+			return "", errNoneStays
+		}
+	}
+}
+
+// withReceiver prefers the view's connection, because a new one takes several round trips.
+func (e *Evacuator) withReceiver(ctx context.Context, m gossip.Member, transfer func(context.Context, receiver) error) error {
+	if v := e.config.Peers.View(); v != nil {
+		if inView := v.Member(m.ID); inView != nil && inView.Boot == m.Boot {
+			return transfer(ctx, receiver{inView.Conn, m.Boot})
+		}
+	}
+	conn := e.config.Transport.Peer(m.ID, m.Peer)
+	defer conn.Close()
+	return transfer(ctx, receiver{conn, m.Boot})
+}
+
+func (e *Evacuator) remaining() (all []ring.Partition, unreplicated int) {
+	e.step(func(ev core.Evacuation, _ bucket.Instant) { all, unreplicated = ev.Remaining() })
+	return all, unreplicated
+}
+
+func (e *Evacuator) sendCopiesTo(ctx context.Context, to receiver) error {
+	for queue, _ := e.remaining(); len(queue) > 0; {
+		var messages []*core.Message
+		var rest []ring.Partition
+		copies := 0
+		e.step(func(ev core.Evacuation, now bucket.Instant) { messages, copies, rest = ev.Pack(now, queue) })
+		taken, err := to.send(ctx, messages)
+		if err != nil {
+			return err
+		}
+		if taken < copies {
+			return fmt.Errorf("only %d of %d copies arrived", taken, copies)
+		}
+		queue = rest
+	}
+	return nil
+}
+
+// A receiver is a connection to one incarnation of a member.
+type receiver struct {
+	conn protocol.Peer
+	boot uint64
+}
+
+// send sends the messages without waiting for each, and returns how many copies arrived. ctx must
+// have a deadline.
+func (r receiver) send(ctx context.Context, messages []*core.Message) (taken int, err error) {
+	end, _ := ctx.Deadline()
+	asks := make([]*protocol.Ask, len(messages))
+	for i, msg := range messages {
+		a := protocol.NewAsk()
+		a.Op, a.Body, a.Wait, a.Durable = protocol.OpTell, msg.Append(nil), max(time.Until(end), 1), true
+		asks[i] = a
+		r.conn.Ask(a)
+	}
+	for _, a := range asks {
+		select {
+		case <-a.Finished():
+		case <-ctx.Done():
+			return 0, ctx.Err()
+		}
+		if err := cmp.Or(a.Err, protocol.AnswerError(a)); err != nil {
+			return 0, err
+		}
+		reply, err := core.ReadReply(a.Answer.Body)
+		if err != nil {
+			return 0, err
+		}
+		if !reply.Known || reply.Boot != r.boot {
+			return 0, errNotTaking
+		}
+		taken += len(reply.Taken)
+	}
+	return taken, nil
+}

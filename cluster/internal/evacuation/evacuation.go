@@ -1,0 +1,163 @@
+// Package evacuation saves a leaving node's buckets and vote when a handoff is not possible in time.
+//
+// A handoff needs a quorum and agreeing views. An evacuation needs only one staying member that
+// responds before the drain deadline.
+package evacuation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/wait"
+	"github.com/noriahq/noria/cluster/protocol"
+)
+
+// ErrBucketsLost means that a node left with the last copy of some buckets, although a member stayed.
+var ErrBucketsLost = errors.New("buckets were lost")
+
+const (
+	// stuckAfter is how long a handoff may make no progress in the second half of the drain.
+	stuckAfter = time.Second
+
+	// defaultWait stands in for a drain deadline if there is none.
+	defaultWait = time.Minute
+)
+
+// Config configures an Evacuator. All fields are required.
+type Config struct {
+	Driver    *driver.Driver
+	Peers     *peers.Directory
+	Transport protocol.Transport
+	Gossiped  func() gossip.View
+	HasState  bool // buckets that nobody takes stay on disk
+	Log       *slog.Logger
+}
+
+// An Evacuator ends one node's drain. Its methods are safe for concurrent use.
+type Evacuator struct {
+	config Config
+
+	mu       sync.Mutex
+	hasBegun bool  // guarded by mu
+	err      error // guarded by mu
+}
+
+// New returns an Evacuator, which starts nothing.
+func New(c Config) *Evacuator { return &Evacuator{config: c} }
+
+func (e *Evacuator) step(do func(ev core.Evacuation, now bucket.Instant)) {
+	e.config.Driver.Step(func(c *core.Core, now bucket.Instant) { do(core.EvacuationOf(c), now) })
+}
+
+// Begin makes the node reject other nodes' buckets.
+func (e *Evacuator) Begin() {
+	e.step(func(ev core.Evacuation, _ bucket.Instant) { ev.RejectOthers() })
+}
+
+// IsAnyStaying reports whether another member, even a silent one, may take this node's partitions.
+func (e *Evacuator) IsAnyStaying() (is bool) {
+	e.step(func(ev core.Evacuation, now bucket.Instant) { is = ev.HasSilentHolder(now) })
+	return is || e.config.Peers.View().HasOtherHolder()
+}
+
+// AwaitHandoff waits until this node has handed off its partitions, or no member stays. It returns
+// false early enough for an evacuation if the handoff is stuck or too slow. The drain began at began.
+func (e *Evacuator) AwaitHandoff(ctx context.Context, began time.Time) (isDone bool) {
+	end, hasDeadline := ctx.Deadline()
+	if !hasDeadline {
+		end = began.Add(defaultWait)
+	}
+	total, left, movedAt := end.Sub(began), 0, time.Now()
+	_ = wait.Poll(ctx, func() bool {
+		if isDone = e.config.Peers.View() == nil || driver.Read(e.config.Driver, (*core.Core).Drained) || !e.IsAnyStaying(); isDone {
+			return true
+		}
+		if has := driver.Read(e.config.Driver, (*core.Core).Has); has != left {
+			left, movedAt = has, time.Now()
+		}
+		isStuck := time.Since(began) >= total/2 && time.Since(movedAt) >= stuckAfter
+		return isStuck || hasDeadline && time.Until(end) <= total/10
+	})
+	return isDone
+}
+
+// HasBegun reports whether SendCopies has stopped the node from deciding.
+func (e *Evacuator) HasBegun() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.hasBegun
+}
+
+// Err returns nil, or an error that wraps ErrBucketsLost.
+func (e *Evacuator) Err() error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.err
+}
+
+// SendCopies stops deciding, and sends the remaining copies to a staying member. It returns once one
+// has them all, no member stays, or ctx ends. It does nothing if there is no copy or no such member.
+func (e *Evacuator) SendCopies(ctx context.Context) {
+	all, _ := e.remaining()
+	if len(all) == 0 || len(e.staying()) == 0 {
+		return
+	}
+	e.mu.Lock()
+	e.hasBegun = true
+	e.mu.Unlock()
+	began := time.Now()
+	receiver, err := e.deliver(ctx, e.sendCopiesTo)
+	switch _, lost := e.remaining(); {
+	case err == nil:
+		e.config.Log.Info("sent the remaining buckets to a staying member", "peer", receiver, "partition_count", len(all), "took", time.Since(began))
+	case lost == 0 || errors.Is(err, errNoneStays):
+	case e.config.HasState:
+		e.config.Log.Warn("no member took the remaining buckets; restart this node with its state to restore them",
+			"partition_count", lost, "err", err)
+	default:
+		e.config.Log.Error("no member took the remaining buckets, so they are lost", "partition_count", lost, "err", err)
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		e.err = fmt.Errorf("%w: no staying member took %d partitions before the drain deadline: %w", ErrBucketsLost, lost, err)
+	}
+}
+
+// SendResignation gives up this node's vote if a quorum has not removed it, and tells a staying member.
+func (e *Evacuator) SendResignation(ctx context.Context) {
+	if ctx.Err() != nil || len(e.receivers()) == 0 {
+		return
+	}
+	ctx, cancel := withDeadline(ctx)
+	defer cancel()
+	var msg *core.Message
+	_ = wait.Poll(ctx, func() bool {
+		isDone := true // after a panic, step does nothing
+		e.step(func(ev core.Evacuation, now bucket.Instant) { msg, isDone = ev.Resignation(now) })
+		return isDone
+	})
+	if msg == nil {
+		return
+	}
+	if _, err := e.deliver(ctx, func(ctx context.Context, to receiver) error {
+		_, err := to.send(ctx, []*core.Message{msg})
+		return err
+	}); err != nil && !errors.Is(err, errNoneStays) {
+		e.config.Log.Warn("no member confirmed this node's resignation, so it may still count toward the quorum", "err", err)
+	}
+}
+
+func withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); ok {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(ctx, defaultWait)
+}
