@@ -32,7 +32,7 @@ func (c *checker) splitByKey() (all []*keyHistory) {
 		for j, r := range call.Requests {
 			k := byKey[r.Key]
 			if k == nil {
-				k = &keyHistory{Request: r, losses: c.losses(r.Durability)}
+				k = &keyHistory{Request: r, losses: c.losses(&r)}
 				byKey[r.Key], all = k, append(all, k)
 			}
 			part := keyCall{Call: call, cost: r.Cost}

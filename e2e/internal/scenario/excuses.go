@@ -16,37 +16,47 @@ type loss struct {
 	isTotal bool // no copy is available, so cold_start applies
 }
 
-// losses returns what the faults may cost a key. A pause or slowness never excuses a total loss,
-// because the process still has its copies.
-func (m *model) losses(d bucket.Durability) (all []loss) {
+// isStrict reports whether r waits for silent copies, instead of starting cold.
+func isStrict(r *bucket.Request) bool { return r.Durability == bucket.Sync || r.OnLost == bucket.Deny }
+
+// losses returns what the faults may cost a key.
+func (m *model) losses(r *bucket.Request) (all []loss) {
 	for _, s := range m.splitBrains {
 		all = append(all, loss{spent: span{0, s.to}, missing: s, isTotal: true})
 	}
-	var failures []*fault
-	for _, f := range filter(m.faults, func(f *fault) bool { return f.isHolder }) {
-		if d != bucket.Sync {
+	for _, f := range m.faults {
+		if f.isHolder && r.Durability != bucket.Sync {
 			all = append(all, loss{spent: m.unreplicated(f), missing: span{f.from, forever}})
 		}
-		if f.verb == Pause || f.verb == Slow {
-			continue
+	}
+	for first, second := range m.doubleFaults {
+		if l, ok := m.lossOfBoth(first, second, isStrict(r)); ok {
+			all = append(all, l)
 		}
-		// "A second failure within that window can lose buckets."
-		for _, first := range failures {
-			if f.from < first.repaired && first.node != f.node {
-				all = append(all, m.lossOfBoth(first, f)...)
-			}
-		}
-		if f.isLast && !slices.ContainsFunc(failures, func(o *fault) bool { return f.from < o.repaired }) {
-			all = append(all, m.lossOfBoth(f, f)...)
-		}
-		failures = append(failures, f)
 	}
 	return all
 }
 
+// doubleFaults yields the pairs of faults that may have hit both copies of a partition: "A second
+// failure within that window can lose buckets." The last holder's fault pairs with itself.
+func (m *model) doubleFaults(yield func(first, second *fault) bool) {
+	faults := filter(m.faults, func(f *fault) bool { return f.isHolder })
+	for i, f := range faults {
+		open := filter(faults[:i], func(o *fault) bool { return f.from < o.repaired })
+		if f.isLast && len(open) == 0 && !yield(f, f) {
+			return
+		}
+		for _, first := range open {
+			if first.node != f.node && !yield(first, f) {
+				return
+			}
+		}
+	}
+}
+
 // restoredAt returns when all temporary losses must have ended.
 func (m *model) restoredAt() (at time.Duration) {
-	for _, l := range m.losses(bucket.Sync) {
+	for _, l := range m.losses(&bucket.Request{}) {
 		if l.missing.to < forever {
 			at = max(at, l.missing.to)
 		}
@@ -62,32 +72,56 @@ func (m *model) unreplicated(f *fault) span {
 	if m.State {
 		s.from -= journalLag - asyncLag
 	}
-	if !f.isFatal() {
+	switch {
+	case f.verb == Slow: // its changes are late for as long as that lasts
+		s.to = f.to
+	case !f.isFatal():
 		s.to += fenceTime
 	}
 	return s
 }
 
-// lossOfBoth follows "A key's holder and heir fail". With state, "its spend is unknown until either
-// returns". Without, "its bucket is lost", and after a partition "each key keeps the higher usage".
-func (m *model) lossOfBoth(first, second *fault) []loss {
+// lossOfBoth follows "A key's holder and heir fail": its spend is missing until either returns, and
+// lost if neither can. A strict key waits for one that is only silent, so it misses nothing for a minute.
+func (m *model) lossOfBoth(first, second *fault, isStrict bool) (l loss, ok bool) {
 	returned := forever
 	for _, f := range []*fault{first, second} {
 		if !f.isFatal() || m.State && !f.isWiped {
 			returned = min(returned, max(f.to, second.from))
 		}
 	}
-	missing := span{second.from, returned + healTime}
-	all := []loss{{spent: span{0, m.unreplicated(second).to}, missing: missing, isTotal: true}}
-	if !m.State && returned != forever {
-		all = append(all, loss{spent: missing, missing: span{second.from, forever}})
+	l = loss{spent: span{0, m.unreplicated(second).to}, missing: span{second.from, returned + healTime}, isTotal: true}
+	if isStrict && (!first.isFatal() || !second.isFatal()) {
+		l.missing.from += recoveryWait
 	}
-	return all
+	return l, l.missing.from < l.missing.to
+}
+
+// awaitsSilentCopy reports whether c may wait for a copy: "While both copies are silent, limits with
+// sync or on_lost: deny follow on_lost, for at most a minute."
+func (m *model) awaitsSilentCopy(c *Call) bool {
+	if !slices.ContainsFunc(c.Requests, func(r bucket.Request) bool { return isStrict(&r) }) {
+		return false
+	}
+	isSilentDuring := func(s span) bool {
+		return slices.ContainsFunc(m.faults, func(f *fault) bool {
+			// A node that restarts from its files cannot know which of the absent holders have exited.
+			return f.isHolder && (f.verb != Kill || m.State) && f.overlaps(s)
+		})
+	}
+	for first, second := range m.doubleFaults {
+		l, _ := m.lossOfBoth(first, second, false)
+		s := span{l.missing.from, min(l.missing.to, second.repaired+recoveryWait)}
+		if s.overlaps(c.span) && isSilentDuring(s) {
+			return true
+		}
+	}
+	return false
 }
 
 // mayBeCold reports whether cold_start: empty may have applied to r during s.
 func (m *model) mayBeCold(r bucket.Request, s span) bool {
-	return r.ColdStart == bucket.Empty && slices.ContainsFunc(m.losses(r.Durability), func(l loss) bool {
+	return r.ColdStart == bucket.Empty && slices.ContainsFunc(m.losses(&r), func(l loss) bool {
 		return l.isTotal && l.missing.overlaps(s)
 	})
 }
@@ -132,7 +166,8 @@ func (m *model) isSlow(s span) bool {
 // and excludes "deadlines that expire while the holder is unresponsive". The default wait outlasts
 // a failover.
 func (m *model) mayBeUndecided(c *Call) bool {
-	return m.lacksQuorum(c.Node, c.span) || m.awaitsGateway(c.span) || slices.ContainsFunc(m.splitBrains, c.overlaps) ||
+	return m.lacksQuorum(c.Node, c.span) || m.awaitsGateway(c.span) || m.awaitsSilentCopy(c) ||
+		slices.ContainsFunc(m.splitBrains, c.overlaps) ||
 		c.Timeout > 0 && m.isDisturbed(c.span) || m.isSlow(c.span)
 }
 

@@ -13,6 +13,7 @@ const (
 	hostFailover       = 3 * time.Second
 	healTime           = 5 * time.Second
 	mergeTime          = 10 * time.Second
+	recoveryWait       = time.Minute
 	fenceTime          = 1250 * time.Millisecond
 	asyncLag           = 20 * time.Millisecond
 	journalLag         = 40 * time.Millisecond
