@@ -46,6 +46,11 @@ func (g *Gossip) requestHandshake(ctx context.Context, w *joinTransport, addr st
 	if err != nil {
 		return handshake{}, err
 	}
+	return g.exchangeHandshakes(ctx, w, conn)
+}
+
+// exchangeHandshakes sends a request on conn, reads the response, and closes conn.
+func (g *Gossip) exchangeHandshakes(ctx context.Context, w *joinTransport, conn net.Conn) (handshake, error) {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	request, err := g.config.sealHandshake(g.localHandshake(w), requestAAD)

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -49,11 +50,12 @@ func (g *Gossip) Join(ctx context.Context, seeds []string) (n int, err error) {
 }
 
 // Meet is like Join for one IP:port, but never retries the address later and does not wrap ErrNoSeed.
+// A node that accepts the connection has 12 s to respond, after which the error wraps ErrSilent.
 func (g *Gossip) Meet(ctx context.Context, addr string) error {
 	if err := g.waitStarted(ctx); err != nil {
 		return err
 	}
-	return g.joinAddr(ctx, addr)
+	return g.joinAddrWithin(ctx, addr, maxResponseWait)
 }
 
 func (g *Gossip) waitStarted(ctx context.Context) error {
@@ -169,6 +171,11 @@ func resolveSeed(ctx context.Context, seed string) ([]string, error) {
 }
 
 func (g *Gossip) joinAddr(ctx context.Context, addr string) error {
+	return g.joinAddrWithin(ctx, addr, g.config.StreamTimeout)
+}
+
+// joinAddrWithin allows responseWait for each step after connecting.
+func (g *Gossip) joinAddrWithin(ctx context.Context, addr string, responseWait time.Duration) error {
 	w, err := g.openTransport()
 	if err != nil {
 		return err
@@ -176,7 +183,7 @@ func (g *Gossip) joinAddr(ctx context.Context, addr string) error {
 	if addr == w.addr() {
 		return errSelf
 	}
-	token, try, err := w.startAttempt(ctx, addr)
+	token, try, err := w.startAttempt(ctx, addr, responseWait)
 	if err != nil {
 		return err
 	}
@@ -215,7 +222,11 @@ func (g *Gossip) explainJoin(try *joinAttempt, err error) error {
 			return fmt.Errorf("%w: %s", refusal, after)
 		}
 	}
-	if lost := try.firstErr(); lost != nil {
+	lost := try.firstErr()
+	if try.isAccepted && errors.Is(lost, os.ErrDeadlineExceeded) {
+		return fmt.Errorf("%w within %v: %w", ErrSilent, try.responseWait, os.ErrDeadlineExceeded)
+	}
+	if lost != nil {
 		return g.explainNetwork(lost)
 	}
 	if try.prefix != "" && !isGossip(try.prefix) {

@@ -30,13 +30,16 @@ type joinTransport struct {
 }
 
 type joinAttempt struct {
-	addr   string
-	dial   func(timeout time.Duration) (net.Conn, error)
-	cancel context.CancelFunc
-	mu     sync.Mutex
-	err    error // first network error; guarded by mu
+	addr         string
+	responseWait time.Duration
+	dial         func(timeout time.Duration) (net.Conn, error)
+	cancel       context.CancelFunc
+	mu           sync.Mutex
+	err          error // first network error; guarded by mu
 
-	prefix string // the first bytes of the response; only the joining goroutine uses it
+	// Only the joining goroutine uses these.
+	isAccepted bool
+	prefix     string // the first bytes of the response
 }
 
 // bindTries applies to port 0, because the chosen TCP port may be taken for UDP.
@@ -103,9 +106,9 @@ func (w *joinTransport) addr() string { return net.JoinHostPort(w.ip.String(), s
 
 // startAttempt registers a join, which ctx or Shutdown cancels. Pass the token to memberlist as the
 // node name, so that its dial finds the attempt.
-func (w *joinTransport) startAttempt(ctx context.Context, addr string) (token string, a *joinAttempt, err error) {
+func (w *joinTransport) startAttempt(ctx context.Context, addr string, responseWait time.Duration) (token string, a *joinAttempt, err error) {
 	ctx, cancel := context.WithCancel(ctx)
-	a = &joinAttempt{addr: addr, cancel: cancel}
+	a = &joinAttempt{addr: addr, responseWait: responseWait, cancel: cancel}
 	a.dial = func(timeout time.Duration) (net.Conn, error) {
 		dialing, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
@@ -113,6 +116,7 @@ func (w *joinTransport) startAttempt(ctx context.Context, addr string) (token st
 		if err != nil {
 			return nil, a.recordErr(err)
 		}
+		a.isAccepted = true
 		return &joinConn{Conn: c, attempt: a, stop: context.AfterFunc(ctx, func() { c.Close() })}, nil
 	}
 	w.mu.Lock()
@@ -233,6 +237,11 @@ func (c *joinConn) Read(b []byte) (int, error) {
 func (c *joinConn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
 	return n, c.attempt.recordErr(err)
+}
+
+// SetDeadline replaces memberlist's timeout, which is the same for connecting and for all streams.
+func (c *joinConn) SetDeadline(time.Time) error {
+	return c.Conn.SetDeadline(time.Now().Add(c.attempt.responseWait))
 }
 
 func (c *joinConn) Close() error {
