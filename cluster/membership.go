@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -38,12 +39,13 @@ const greetWait = members.GreetWait
 // watchMembers builds a view of each stable member set, until ctx ends.
 //
 // The first view includes every member seen so far. A stable set may predate the join or omit
-// silent members, and the node would then consider itself alone and all buckets lost.
+// silent members, and the node would then consider itself alone and all buckets lost. Neither the
+// election nor the core can bootstrap a cluster without a view, so it also waits for silent seeds.
 func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 	defer m.closePeers()
 	var members []gossip.Member
 	var delay switchTimer
-	joined := m.joiner.Joined()
+	joined, awaitSilent := m.joiner.Joined(), sync.OnceFunc(func() { m.joiner.AwaitSilent(ctx, g) })
 	for {
 		select {
 		case <-ctx.Done():
@@ -76,7 +78,8 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 		if joined != nil || len(members) == 0 {
 			continue
 		}
-		if err := m.checkOlder(g); err != nil {
+		awaitSilent()
+		if err := cmp.Or(ctx.Err(), m.checkOlder(g)); err != nil {
 			return err
 		}
 		if m.peers.View() == nil {

@@ -20,11 +20,20 @@ func (c Config) hasFixedAddress() bool {
 	return !strings.HasSuffix(c.Gossip, ":0") || c.GossipAdvertise != "" || c.GossipTransport != nil
 }
 
+// mayBootstrap is false for a gateway, and for a restart with saved voters, which needs their quorum.
+func (c Config) mayBootstrap() bool {
+	if c.Role == RoleGateway || c.State == nil {
+		return c.Role != RoleGateway
+	}
+	record, _ := c.State.Voters() // persist.OpenVoterFile reports the error
+	return len(record) == 0
+}
+
 func newJoiner(n *Node) *members.Joiner {
 	c := n.self.config
 	return members.NewJoiner(members.JoinerConfig{
 		Self: n.self.name, Label: c.Label, Seeds: c.Seeds, Alone: c.Alone, SkipRefusing: c.SkipRefusing,
-		Known: c.Known, Transport: c.Transport,
+		Known: c.Known, Transport: c.Transport, MayBootstrap: c.mayBootstrap(),
 		Log: n.self.log, AloneAfter: c.AloneAfter, CanFind: c.FindSeeds != nil, HasFixedAddress: c.hasFixedAddress(),
 		MayRejoin: func(id ring.Member) bool {
 			return n.peers.View() != nil && !n.self.leaving.Load() && !n.detector.IsIsolated(id)
@@ -32,8 +41,8 @@ func newJoiner(n *Node) *members.Joiner {
 	})
 }
 
-// JoinErr returns the error of Run's last completed join attempt. It is nil if the node has peers,
-// has joined, or has bootstrapped the cluster.
+// JoinErr returns the error of Run's last completed join attempt, or names the addresses that keep
+// the node from bootstrapping a cluster. It is nil if the node has joined or bootstrapped one.
 func (n *Node) JoinErr() error {
 	if v := n.peers.View(); v != nil && len(v.Members) > 1 {
 		return nil

@@ -1,6 +1,7 @@
 package members
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -30,7 +31,8 @@ const (
 // joinAttempts is safe for concurrent use.
 type joinAttempts struct {
 	lastErr     atomic.Pointer[error]
-	isRejected  atomic.Bool // by a peer with other gossip keys, or an incompatible one
+	silentErr   atomic.Pointer[error] // while Joiner.AwaitSilent waits
+	isRejected  atomic.Bool           // by a peer with other gossip keys, or an incompatible one
 	servesAlone atomic.Bool
 }
 
@@ -41,16 +43,16 @@ func (s *joinAttempts) record(err error) {
 	}
 }
 
-// Err returns the error of the last attempt to join, or nil.
+// Err returns why AwaitSilent is waiting, or else the error of the last attempt to join, or nil.
 func (j *Joiner) Err() error {
-	if err := j.attempts.lastErr.Load(); err != nil {
+	if err := cmp.Or(j.attempts.silentErr.Load(), j.attempts.lastErr.Load()); err != nil {
 		return *err
 	}
 	return nil
 }
 
 // ServeAlone bootstraps a cluster after JoinerConfig.AloneAfter, if discovery returns addresses but
-// the node knows no peer. Join keeps looking.
+// the node knows no peer. It first waits for silent addresses. Join keeps looking.
 func (j *Joiner) ServeAlone(ctx context.Context, g Gossip) error {
 	if j.config.AloneAfter <= 0 {
 		return nil
@@ -63,6 +65,9 @@ func (j *Joiner) ServeAlone(ctx context.Context, g Gossip) error {
 		case <-j.joined:
 			return nil
 		case <-time.After(wait):
+		}
+		if mayBootstrap() {
+			j.AwaitSilent(ctx, g)
 		}
 		if !mayBootstrap() {
 			return nil

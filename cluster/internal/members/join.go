@@ -27,6 +27,7 @@ type Gossip interface {
 	Find(ctx context.Context) ([]string, error)
 	Join(ctx context.Context, seeds []string) (met int, err error)
 	Meet(ctx context.Context, addr string) error
+	Identify(ctx context.Context, addr string, onAccept func()) (id ring.Member, boot uint64, err error)
 	Members() []gossip.Member
 }
 
@@ -44,6 +45,7 @@ type JoinerConfig struct {
 	Log          *slog.Logger
 
 	CanFind         bool                      // Gossip.Find looks for more seeds
+	MayBootstrap    bool                      // the node may become a holder, and has no voter set from an earlier run
 	HasFixedAddress bool                      // others may know the node's gossip address from an earlier run
 	MayRejoin       func(id ring.Member) bool // reports whether to look for a member that is not in the view, at the moment
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,6 +24,10 @@ func (*fakeGossip) Members() []gossip.Member                    { return []gossi
 
 func (*fakeGossip) Greet(context.Context, string) (protocol.Hello, error) {
 	return protocol.Hello{ID: "b", Boot: 2}, nil
+}
+
+func (*fakeGossip) Identify(context.Context, string, func()) (ring.Member, uint64, error) {
+	return "", 0, syscall.ECONNREFUSED
 }
 
 func (n *fakeGossip) Meet(context.Context, string) error {

@@ -187,14 +187,22 @@ func (j *Joiner) seedAddrs(ctx context.Context, g Gossip) []string {
 	if err != nil {
 		j.log.Debug("cannot resolve some seeds", "err", err)
 	}
-	addrs = nil
-	for _, seed := range slices.Concat(found, j.config.Seeds) {
-		addrs = append(addrs, resolveSeed(ctx, seed)...)
-	}
+	addrs = resolveSeeds(ctx, slices.Concat(found, j.config.Seeds))
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.seeds, k.seedsAt = addrs, time.Now()
 	return addrs
+}
+
+// resolveSeeds looks up all names concurrently, so that a slow one does not use up ctx.
+func resolveSeeds(ctx context.Context, seeds []string) []string {
+	addrs := make([][]string, len(seeds))
+	var lookups sync.WaitGroup
+	for i, seed := range seeds {
+		crash.Go(ctx, &lookups, func() { addrs[i] = resolveSeed(ctx, seed) })
+	}
+	lookups.Wait()
+	return slices.Concat(addrs...)
 }
 
 func resolveSeed(ctx context.Context, seed string) (addrs []string) {
