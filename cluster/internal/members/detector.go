@@ -42,6 +42,7 @@ type Core interface {
 // A Prober probes the gossip port of a member. *gossip.Gossip implements it.
 type Prober interface {
 	Probe(ctx context.Context, m gossip.Member) bool
+	Identify(ctx context.Context, addr string, onAccept func()) (id ring.Member, boot uint64, err error)
 }
 
 // DetectorConfig configures a Detector. Only Find is optional.
@@ -99,6 +100,14 @@ func (d *Detector) Run(ctx context.Context, g Prober) error {
 		d.exits.recheck()
 	}
 	return ctx.Err()
+}
+
+func (d *Detector) absent() Runs {
+	absent := Runs{}
+	for _, run := range d.config.Core.Absent() {
+		absent[core.Run{ID: run.ID, Boot: run.Boot}] = struct{}{}
+	}
+	return absent
 }
 
 func (d *Detector) awaitTick(ctx context.Context) bool {

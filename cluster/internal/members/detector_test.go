@@ -1,8 +1,10 @@
 package members
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"slices"
 	"sync"
@@ -47,10 +49,19 @@ func stalls(period time.Duration) port {
 	}
 }
 
+// endsAfter returns an accepted connection that ends with err.
+func endsAfter(d time.Duration, err error) port {
+	return func(ctx context.Context) error {
+		sleep(ctx, d)
+		return cmp.Or(ctx.Err(), err)
+	}
+}
+
 type ports struct{ direct, relayed, gossip port }
 
 type fixtureState struct {
 	ports
+	connection      port // what follows once the gossip port has accepted a connection; nil if it is like ports.gossip
 	route           protocol.Endpoint
 	probes, queries int
 	isHeard, isSlow bool
@@ -127,6 +138,17 @@ func (g gossipPort) Probe(ctx context.Context, _ gossip.Member) bool {
 	ctx, cancel := context.WithTimeout(ctx, 140*time.Millisecond)
 	defer cancel()
 	return g.w.snapshot().gossip(ctx) == nil
+}
+
+func (g gossipPort) Identify(ctx context.Context, _ string, onAccept func()) (ring.Member, uint64, error) {
+	connection := g.w.snapshot().connection
+	if connection == nil {
+		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+		defer cancel()
+		return "b", 1, g.w.snapshot().gossip(ctx)
+	}
+	onAccept()
+	return "b", 1, connection(ctx)
 }
 
 func (w *fixture) failFor(d time.Duration, err error) {
@@ -343,6 +365,46 @@ func TestDNSEvidence(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Discovery does not overrule a process that keeps a connection open. A sidecar closes it sooner or later.
+func TestUnlistedMemberWithOpenConnection(t *testing.T) {
+	for name, tc := range map[string]struct {
+		connection port
+		exitsAfter time.Duration // or 0
+	}{
+		"paused":                    {endsAfter(12*time.Second, gossip.ErrSilent), 0},
+		"slow":                      {endsAfter(5*time.Second, nil), 0},
+		"vanished":                  {nil, 6 * time.Second},
+		"killed behind a sidecar":   {endsAfter(0, io.EOF), 6 * time.Second},
+		"vanished behind a sidecar": {endsAfter(10*time.Second, io.EOF), 15 * time.Second},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			w := newFixture(t, ports{drops, drops, drops})
+			w.with(func(s *fixtureState) { s.listed = []string{"a", "b", "c"} })
+			time.Sleep(time.Minute)
+			w.with(func(s *fixtureState) { s.listed, s.connection = []string{"a", "c"}, tc.connection })
+			w.loseB()
+			if took, ok := w.awaitExit(); ok != (tc.exitsAfter > 0) || ok && took > tc.exitsAfter {
+				t.Errorf("%s: exited: %t after %v, expected within %v", name, ok, took, tc.exitsAfter)
+			}
+		})
+	}
+}
+
+// loseB removes b from gossip, and makes the core miss it.
+func (w *fixture) loseB() {
+	w.with(func(s *fixtureState) { s.absent = []core.Run{{ID: "b", Boot: 1, For: 1}} })
+	w.Assess(w.withoutB(), w.members, "")
+}
+
+// awaitExit waits up to a minute for the verdict on the absent b.
+func (w *fixture) awaitExit() (took time.Duration, ok bool) {
+	for ; took < time.Minute && !ok; took += 100 * time.Millisecond {
+		time.Sleep(100 * time.Millisecond)
+		ok = w.Assess(w.withoutB(), nil, "").Exited.Has(w.b)
+	}
+	return took, ok
 }
 
 // AWS Cloud Map returns at most eight records, so a result with eight may lack living members,

@@ -11,7 +11,6 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/discover"
 	"github.com/noriahq/noria/cluster/gossip"
-	"github.com/noriahq/noria/cluster/internal/crash"
 )
 
 const (
@@ -40,6 +39,7 @@ type listing struct {
 	left       time.Time // zero while it is a member
 	wasListed  bool
 	unlisted   time.Time // since when DNS has omitted it, or zero
+	isProbing  bool
 	isReported bool
 }
 
@@ -61,31 +61,21 @@ func (d *Detector) Find(ctx context.Context) ([]string, error) {
 	return addrs, err
 }
 
-// reviewListings reports the exits of absent members that DNS has stopped listing, and that no probe reaches.
+// reviewListings reports the exits of absent members that DNS has stopped listing, and that show no
+// sign of life. A health-checked registry also drops members that are merely slow.
 func (d *Detector) reviewListings(ctx context.Context) {
-	absent := Runs{}
-	for _, run := range d.config.Core.Absent() {
-		absent[core.Run{ID: run.ID, Boot: run.Boot}] = struct{}{}
-	}
+	absent := d.absent()
 	d.listings.prune(absent, time.Now())
 	if !d.listings.needsResult(absent, time.Now()) {
 		return
 	}
 	_, _ = d.Find(ctx) // gossip logs errors
-	var probing sync.WaitGroup
-	defer probing.Wait()
-	for _, m := range d.listings.unlistedAmong(absent) {
-		crash.Go(ctx, &probing, func() {
-			var indirect sync.WaitGroup
-			isRelayed := false
-			crash.Go(ctx, &indirect, func() { _, isRelayed = d.probes.findRelay(ctx, &m) })
-			responds := d.probes.respondsDirectly(ctx, &m)
-			indirect.Wait()
-			if responds || isRelayed || ctx.Err() != nil || !d.listings.markReported(&m) {
-				return
+	for _, m := range d.listings.takeUnlisted(absent) {
+		d.tasks.start(func(ctx context.Context) {
+			if d.listings.onProbed(&m, d.probes.showsLife(ctx, &m) || ctx.Err() != nil) {
+				d.config.Log.Info("missing member is not listed by discovery and does not respond", "peer", m.ID, "gossip", m.Gossip)
+				d.exits.add(&m)
 			}
-			d.config.Log.Info("missing member is not listed by discovery and does not respond", "peer", m.ID, "gossip", m.Gossip)
-			d.exits.add(&m)
 		})
 	}
 }
@@ -187,23 +177,32 @@ func (e *listing) isMissed(absent Runs) bool {
 	return e.wasListed && !e.isReported && !e.left.IsZero() && absent.Has(&e.member)
 }
 
-// unlistedAmong returns some of the absent members that DNS has not listed for unlistedFor.
-func (l *listings) unlistedAmong(absent Runs) (members []gossip.Member) {
+// takeUnlisted returns some of the absent members that DNS has not listed for unlistedFor. The caller
+// passes each to onProbed.
+func (l *listings) takeUnlisted(absent Runs) (members []gossip.Member) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range l.byRun {
-		if e.isMissed(absent) && !e.unlisted.IsZero() && l.resultAt.Sub(e.unlisted) >= unlistedFor && len(members) < maxUnlisted {
-			members = append(members, e.member)
+		if !e.isProbing && e.isMissed(absent) && l.isUnlisted(e) && len(members) < maxUnlisted {
+			e.isProbing, members = true, append(members, e.member)
 		}
 	}
 	return members
 }
 
-// markReported records the verdict on m. It returns false if m has returned meanwhile.
-func (l *listings) markReported(m *gossip.Member) bool {
+// The caller holds mu.
+func (l *listings) isUnlisted(e *listing) bool {
+	return !e.unlisted.IsZero() && l.resultAt.Sub(e.unlisted) >= unlistedFor
+}
+
+// onProbed reports whether m counts as exited. It may have returned, or been listed, during the probe.
+func (l *listings) onProbed(m *gossip.Member, mayBeAlive bool) (hasExited bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	e := l.byRun[runOf(m)]
-	e.isReported = !e.left.IsZero()
+	if e == nil {
+		return false
+	}
+	e.isProbing, e.isReported = false, !mayBeAlive && !e.left.IsZero() && l.isUnlisted(e)
 	return e.isReported
 }

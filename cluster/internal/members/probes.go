@@ -93,6 +93,31 @@ func (p *probes) respondsDirectly(ctx context.Context, m *gossip.Member) bool {
 	return responds
 }
 
+// keepsConnection reports whether m responds at its gossip port, or keeps a connection there open, as
+// a paused process does. That takes many seconds to find out. onAccept is called once it has connected.
+func (p *probes) keepsConnection(ctx context.Context, m *gossip.Member, onAccept func()) bool {
+	id, boot, err := p.gossip.Identify(ctx, m.Gossip, onAccept)
+	return errors.Is(err, gossip.ErrSilent) || err == nil && id == m.ID && boot == m.Boot
+}
+
+// showsLife tries all probes. Only an accepted connection makes it take longer than respondsDirectly.
+func (p *probes) showsLife(ctx context.Context, m *gossip.Member) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var indirect, connected sync.WaitGroup
+	var hasAccepted atomic.Bool
+	isRelayed, isKept := false, false
+	crash.Go(ctx, &indirect, func() { _, isRelayed = p.findRelay(ctx, m) })
+	crash.Go(ctx, &connected, func() { isKept = p.keepsConnection(ctx, m, func() { hasAccepted.Store(true) }) })
+	responds := p.respondsDirectly(ctx, m)
+	indirect.Wait()
+	if responds || isRelayed || !hasAccepted.Load() {
+		cancel()
+	}
+	connected.Wait()
+	return responds || isRelayed || isKept
+}
+
 // findRelay returns the first of some holders through which m responds.
 func (p *probes) findRelay(ctx context.Context, m *gossip.Member) (via protocol.Endpoint, ok bool) {
 	ctx, cancel := context.WithCancel(ctx)
