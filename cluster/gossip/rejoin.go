@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/noriahq/noria/cluster/internal/crash"
 )
 
 // seeds holds up to 1,000 addresses each from Join and from the last Config.Find.
@@ -116,6 +118,23 @@ func (g *Gossip) rejoin(ctx context.Context) {
 			turn++
 		}
 	}
+}
+
+// Rejoin tries all absent seeds and missing members concurrently, instead of one per
+// Config.RejoinInterval. It blocks for up to Config.StreamTimeout after calling Config.Find. View then
+// lists any members that it found.
+func (g *Gossip) Rejoin(ctx context.Context) {
+	if g.waitStarted(ctx) != nil {
+		return
+	}
+	g.refreshFound(ctx)
+	ctx, cancel := context.WithTimeout(ctx, g.config.StreamTimeout)
+	defer cancel()
+	var tasks sync.WaitGroup
+	for _, addr := range g.missingAddrs() {
+		crash.Go(ctx, &tasks, func() { _ = g.retryAddr(ctx, addr) }) // it logs the error
+	}
+	tasks.Wait()
 }
 
 // missingAddrs returns the addresses of absent seeds and missing members.

@@ -8,6 +8,7 @@
 //	grace.go  gossip has dropped it, but heartbeats arrive         it stays in the view
 //	links.go  it is alive, but the direct link is broken           relay requests, and report the link
 //
+// The first two also apply to members that gossip has dropped, for as long as the core misses them.
 // Package core decides what these mean for the quorum.
 package members
 
@@ -39,10 +40,12 @@ type Core interface {
 	Absent() []core.Run        // see core.Core.Absent
 }
 
-// A Prober probes the gossip port of a member. *gossip.Gossip implements it.
+// A Prober is the part of *gossip.Gossip that a Detector uses.
 type Prober interface {
 	Probe(ctx context.Context, m gossip.Member) bool
 	Identify(ctx context.Context, addr string, onAccept func()) (id ring.Member, boot uint64, err error)
+	Rejoin(ctx context.Context)
+	Members() []gossip.Member
 }
 
 // DetectorConfig configures a Detector. Only Find is optional.
@@ -67,7 +70,7 @@ type Detector struct {
 	links    links
 	listings listings
 	grace    gracePeriods
-	leavers  leavers
+	departed departures
 }
 
 // NewDetector returns a Detector, which probes nothing before Run.
@@ -75,12 +78,13 @@ func NewDetector(c DetectorConfig) *Detector {
 	d := &Detector{config: c, changed: make(chan struct{}, 1)}
 	relayer, _ := c.Transport.(protocol.Relayer)
 	d.probes = probes{self: c.Self, greeter: c.Transport, relayer: relayer, isFailing: d.links.isFailing}
-	d.exits = exits{probes: &d.probes, tasks: &d.tasks, changed: d.changed, relayOf: d.links.relayOf, examined: Runs{}, exited: Runs{}}
+	d.exits = exits{probes: &d.probes, tasks: &d.tasks, changed: d.changed, relayOf: d.departed.relayOf, examined: Runs{}, exited: Runs{}}
 	d.links = links{
 		probes: &d.probes, tasks: &d.tasks, changed: d.changed, onAlive: d.exits.withdraw, isSlow: c.IsSlow,
 		log: c.Log, byRun: map[core.Run]*link{},
 	}
 	d.listings = listings{probes: &d.probes, byRun: map[core.Run]*listing{}}
+	d.departed = departures{probes: &d.probes, links: &d.links, byRun: map[core.Run]*departure{}}
 	d.grace = gracePeriods{core: c.Core, changed: d.changed}
 	return d
 }
@@ -96,6 +100,11 @@ func (d *Detector) Run(ctx context.Context, g Prober) error {
 			}
 		})
 	}
+	d.tasks.start(func(ctx context.Context) {
+		for d.awaitTick(ctx) {
+			d.reviewDepartures(ctx)
+		}
+	})
 	for d.awaitTick(ctx) {
 		d.exits.recheck()
 	}
@@ -173,15 +182,18 @@ type Assessment struct {
 // may be "". Calls must not overlap.
 func (d *Detector) Assess(gossiped, inView []gossip.Member, steppedDown ring.Member) Assessment {
 	members := d.grace.extend(gossiped, inView, time.Now())
+	d.departed.track(members, time.Now())
 	d.probes.members.Store(&members)
 	if d.config.Find != nil {
 		d.listings.track(members, time.Now())
 	}
 	a := Assessment{Members: members, Exited: d.exits.collect(), Excluded: d.links.exclude(steppedDown)}
 	maps.Copy(a.Excluded, a.Exited)
-	d.leavers.track(&d.probes, inView, time.Now())
+	d.departed.remove(a.Exited)
 	if slices.ContainsFunc(members, func(m gossip.Member) bool { return a.Exited.Has(&m) && !m.Draining && !m.Gateway }) {
-		d.leavers.examine(&d.exits)
+		for _, m := range d.departed.leavers(time.Now()) { // a holder has crashed, so a failover is waiting
+			d.exits.suspect(&m)
+		}
 	}
 	return a
 }

@@ -66,6 +66,7 @@ type fixtureState struct {
 	probes, queries int
 	isHeard, isSlow bool
 	absent          []core.Run
+	findable, met   []gossip.Member // unknown to the Detector, before and after Rejoin
 	listed          []string
 	dnsErr          error
 }
@@ -150,6 +151,12 @@ func (g gossipPort) Identify(ctx context.Context, _ string, onAccept func()) (ri
 	onAccept()
 	return "b", 1, connection(ctx)
 }
+
+func (g gossipPort) Rejoin(context.Context) {
+	g.w.with(func(s *fixtureState) { s.met = s.findable })
+}
+
+func (g gossipPort) Members() []gossip.Member { return g.w.snapshot().met }
 
 func (w *fixture) failFor(d time.Duration, err error) {
 	for range d / (10 * time.Millisecond) {
@@ -390,6 +397,69 @@ func TestUnlistedMemberWithOpenConnection(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A member that gossip has dropped is probed until it exits, or the core stops missing it.
+func TestExitOfAbsentMember(t *testing.T) {
+	paused, killed := ports{drops, drops, drops}, ports{rejects, rejects, rejects}
+	for name, tc := range map[string]struct {
+		before   func(*fixture)
+		after    func(*fixtureState)
+		expected bool
+	}{
+		"killed":                  {after: func(s *fixtureState) { s.ports = killed }, expected: true},
+		"killed while draining":   {func(w *fixture) { w.b.Draining = true }, func(s *fixtureState) { s.ports = killed }, true},
+		"killed gateway":          {func(w *fixture) { w.b.Gateway = true }, func(s *fixtureState) { s.ports = killed }, true},
+		"killed behind a sidecar": {after: func(s *fixtureState) { s.direct, s.connection = hangsUp, endsAfter(0, io.EOF) }, expected: true},
+		"still paused":            {after: func(*fixtureState) {}},
+		"forgotten":               {after: func(s *fixtureState) { s.ports, s.absent = killed, nil }},
+		"paused behind a firewalled peer port": {
+			after: func(s *fixtureState) { s.direct, s.connection = rejects, endsAfter(12*time.Second, gossip.ErrSilent) },
+		},
+		"paused behind a rejecting link": {
+			before: func(w *fixture) {
+				w.set(ports{rejects, open, drops})
+				w.failFor(time.Second, syscall.ECONNREFUSED)
+			},
+			after: func(s *fixtureState) { s.ports = ports{rejects, drops, rejects} },
+		},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			w := newFixture(t, paused)
+			if tc.before != nil {
+				tc.before(w)
+				w.Assess(w.members, nil, "")
+			}
+			w.loseB()
+			w.set(paused)
+			time.Sleep(5 * time.Minute)
+			w.with(tc.after)
+			if took, ok := w.awaitExit(); ok != tc.expected || ok && took > 3*time.Second {
+				t.Errorf("%s: exited: %t after %v, expected %t", name, ok, took, tc.expected)
+			}
+			before := w.snapshot().probes
+			time.Sleep(time.Minute)
+			if probes := w.snapshot().probes - before; probes > 60 || probes > 0 && (tc.expected || w.snapshot().absent == nil) {
+				t.Errorf("%s: %d further probes in a minute", name, probes)
+			}
+		})
+	}
+}
+
+// b may have handed off to h behind a network partition, so its exit counts only in a view with h.
+func TestSuccessorIsFoundBeforeExit(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w, h := newFixture(t, ports{rejects, rejects, rejects}), gossip.Member{ID: "h", Boot: 1}
+		w.with(func(s *fixtureState) { s.findable = []gossip.Member{h} })
+		w.loseB()
+		if _, ok := w.awaitExit(); ok {
+			t.Error("the exit is reported before the view has the new member")
+		}
+		w.members = append(w.members, h)
+		if _, ok := w.awaitExit(); !ok {
+			t.Error("the exit is not reported")
+		}
+	})
 }
 
 // loseB removes b from gossip, and makes the core miss it.

@@ -22,8 +22,8 @@ const (
 	watchJoined = 10 * time.Second
 	watchAbsent = time.Minute
 
-	// keepListing retains a former member until the core, which lags, can report it absent.
-	keepListing = 5 * time.Second
+	// keepFormer retains a former member until the core, which lags, can report it absent.
+	keepFormer = 5 * time.Second
 
 	// cloudMapRecords is the number of records at which AWS Cloud Map truncates a DNS response.
 	cloudMapRecords = 8
@@ -105,7 +105,7 @@ func (l *listings) prune(absent Runs, now time.Time) {
 		if e.left.IsZero() && l.probes.byRun(run) == nil {
 			e.left = now
 		}
-		return !e.left.IsZero() && now.Sub(e.left) > keepListing && !absent.Has(&e.member)
+		return !e.left.IsZero() && now.Sub(e.left) > keepFormer && !absent.Has(&e.member)
 	})
 }
 

@@ -3,7 +3,6 @@ package members
 import (
 	"context"
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -54,6 +53,18 @@ func (e *exits) suspect(m *gossip.Member) {
 	}
 }
 
+// suspectAbsent examines m, which gossip has dropped, and calls onExit instead of recording a verdict.
+// There is time to rule out a paused process behind a firewalled peer port.
+func (e *exits) suspectAbsent(m *gossip.Member, onExit func(*gossip.Member)) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.examine(m, func(ctx context.Context) {
+		if e.hasExited(ctx, m) && !e.probes.keepsConnection(ctx, m, func() {}) && ctx.Err() == nil {
+			onExit(m)
+		}
+	})
+}
+
 // recheck probes exited members directly. The link monitor tries relays.
 func (e *exits) recheck() {
 	e.mu.Lock()
@@ -81,10 +92,12 @@ func (e *exits) examine(m *gossip.Member, f func(context.Context)) {
 	}
 }
 
-func (e *exits) add(m *gossip.Member) {
+func (e *exits) add(members ...*gossip.Member) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.exited[runOf(m)] = struct{}{}
+	for _, m := range members {
+		e.exited[runOf(m)] = struct{}{}
+	}
 	wait.Signal(e.changed)
 }
 
@@ -141,32 +154,4 @@ func (e *exits) isAlive(ctx context.Context, m *gossip.Member, useRelay bool) bo
 	gossips := e.probes.gossip.Probe(soon, *m)
 	indirect.Wait()
 	return gossips || isRelayed
-}
-
-// leavers has the holders that recently left the view. Without evidence of their exit, the core
-// waits out their fences before any failover, so they are probed when another holder crashes. Only
-// Detector.Assess uses it.
-type leavers struct{ recent []leaver }
-
-type leaver struct {
-	gossip.Member
-	leftAt time.Time
-}
-
-// track adds the draining holders of the view that are no longer members.
-func (l *leavers) track(p *probes, inView []gossip.Member, now time.Time) {
-	l.recent = slices.DeleteFunc(l.recent, func(m leaver) bool { return now.Sub(m.leftAt) > timing.MinDetection })
-	for _, m := range inView {
-		if m.Draining && p.isBetweenHolders(&m) && p.byID(m.ID) == nil {
-			l.recent = append(l.recent, leaver{m, now})
-		}
-	}
-}
-
-// examine probes each leaver once.
-func (l *leavers) examine(e *exits) {
-	for _, m := range l.recent {
-		e.suspect(&m.Member)
-	}
-	l.recent = nil
 }

@@ -56,10 +56,12 @@ func (p *probes) byRun(run core.Run) *gossip.Member {
 	return nil
 }
 
-func (p *probes) isBetweenHolders(m *gossip.Member) bool {
+func (p *probes) isHolder() bool {
 	self := p.byID(p.self)
-	return !m.Gateway && self != nil && !self.Gateway
+	return self != nil && !self.Gateway
 }
+
+func (p *probes) isBetweenHolders(m *gossip.Member) bool { return !m.Gateway && p.isHolder() }
 
 // scale stretches an interval with the size of the cluster, for work that all members may do at the same time.
 func (p *probes) scale(interval time.Duration) time.Duration {
