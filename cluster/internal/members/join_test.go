@@ -46,6 +46,47 @@ func TestFirstNodeWaitsForOthers(t *testing.T) {
 	})
 }
 
+// A slowMember is b, whose gossip port accepts connections, and which takes 4 s to respond.
+type slowMember struct{ fakeGossip }
+
+func (*slowMember) respond(ctx context.Context) error {
+	sleep(ctx, 4*time.Second)
+	return ctx.Err()
+}
+
+func (b *slowMember) Greet(ctx context.Context, _ string) (protocol.Hello, error) {
+	return protocol.Hello{ID: "b", Boot: 1}, b.respond(ctx)
+}
+
+func (b *slowMember) Identify(ctx context.Context, _ string, onAccept func()) (ring.Member, uint64, error) {
+	onAccept()
+	return "b", 1, b.respond(ctx)
+}
+
+func (b *slowMember) Meet(ctx context.Context, addr string) error {
+	if err := b.respond(ctx); err != nil {
+		return err
+	}
+	return b.fakeGossip.Meet(ctx, addr)
+}
+
+func TestSlowMemberIsRejoined(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var b slowMember
+		j := NewJoiner(JoinerConfig{
+			Self: "a", Transport: &b, Log: slog.New(slog.DiscardHandler), MayRejoin: func(ring.Member) bool { return true },
+		})
+		go j.Rejoin(t.Context(), &b)
+		both := []gossip.Member{{ID: "a", Boot: 1}, {ID: "b", Boot: 1}}
+		j.OnView(nil, both)
+		j.OnView(both, both[:1])
+		time.Sleep(10 * time.Second)
+		if b.meetings.Load() == 0 {
+			t.Error("the node has not joined b within 10 s")
+		}
+	})
+}
+
 // A node looks for a gone member only while it may, and until that member is forgotten.
 func TestRejoin(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

@@ -143,12 +143,17 @@ func (j *Joiner) Rejoin(ctx context.Context, g Gossip) error {
 
 // joinRestarted joins m if it was started again, or is reachable again.
 func (j *Joiner) joinRestarted(ctx context.Context, g Gossip, m *Known) {
-	ctx, cancel := context.WithTimeout(ctx, GreetWait)
+	greeting, cancel := context.WithTimeout(ctx, GreetWait)
 	defer cancel()
-	boot, ok := j.identify(ctx, m)
-	if !ok {
-		j.joinSuccessor(ctx, g, m)
+	boot, ok := j.identify(greeting, m)
+	if !ok && greeting.Err() == nil {
+		j.joinSuccessor(greeting, g, m)
 		return
+	}
+	if !ok {
+		if boot, ok = identifySlow(ctx, g, m); !ok {
+			return
+		}
 	}
 	if boot == m.Boot {
 		if !m.isDraining && time.Since(m.Since) > GreetWait { // an exiting process may still respond
@@ -161,6 +166,17 @@ func (j *Joiner) joinRestarted(ctx context.Context, g Gossip, m *Known) {
 		return
 	}
 	j.log.Info("found a restarted member", "peer", m.ID)
+}
+
+// identifySlow is identify for a node that needs more than GreetWait to respond. It gives up early unless
+// the gossip port accepts a connection, because a new attempt notices a healed network sooner.
+func identifySlow(ctx context.Context, g Gossip, m *Known) (boot uint64, ok bool) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	unaccepted := time.AfterFunc(GreetWait, cancel)
+	defer unaccepted.Stop()
+	id, boot, err := g.Identify(ctx, m.Gossip, func() { unaccepted.Stop() })
+	return boot, err == nil && id == m.ID
 }
 
 // joinSuccessor joins a new node at m's address, if that is a seed. With a single shared seed, it
