@@ -36,7 +36,8 @@ func newJoiner(n *Node) *members.Joiner {
 		Known: c.Known, Transport: c.Transport, MayBootstrap: c.mayBootstrap(),
 		Log: n.self.log, AloneAfter: c.AloneAfter, CanFind: c.FindSeeds != nil, HasFixedAddress: c.hasFixedAddress(),
 		MayRejoin: func(id ring.Member) bool {
-			return n.peers.View() != nil && !n.self.leaving.Load() && !n.detector.IsIsolated(id)
+			isLeavingGateway := n.self.leaving.Load() && n.self.isGateway() // a holder needs the others for its handoff
+			return n.peers.View() != nil && !isLeavingGateway && !n.detector.IsIsolated(id)
 		},
 	})
 }

@@ -513,3 +513,17 @@ func TestGracePeriodIsBounded(t *testing.T) {
 		}
 	})
 }
+
+// A draining holder is the busiest node, and still has buckets to hand off.
+func TestGracePeriodOfLeavers(t *testing.T) {
+	for _, isGateway := range []bool{false, true} {
+		bubble.Test(t, func(t *testing.T) {
+			w := newFixture(t, ports{drops, drops, drops})
+			w.b.Draining, w.b.Gateway = true, isGateway
+			w.with(func(s *fixtureState) { s.isHeard = true })
+			if stays := slices.Contains(w.Assess(w.withoutB(), w.members, "").Members, *w.b); stays == isGateway {
+				t.Errorf("gateway: %t, stays in the view: %t", isGateway, stays)
+			}
+		})
+	}
+}

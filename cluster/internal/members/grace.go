@@ -26,8 +26,8 @@ type gracePeriods struct {
 	timer   *time.Timer            // triggers the next check; may be nil
 }
 
-// extend adds those members to gossiped. All lists are sorted by ID. Leaving members get no grace
-// period, because gossip reports their exit like a death.
+// extend adds those members to gossiped. All lists are sorted by ID. Leaving gateways get no grace
+// period, because gossip reports their exit like a death. A holder announces its exit to the core.
 func (r *gracePeriods) extend(gossiped, inView []gossip.Member, now time.Time) []gossip.Member {
 	if r.timer != nil {
 		r.timer.Stop()
@@ -40,7 +40,8 @@ func (r *gracePeriods) extend(gossiped, inView []gossip.Member, now time.Time) [
 		}
 		dropped := &inView[was]
 		since := cmp.Or(before[runOf(dropped)], now)
-		if !dropped.Draining && now.Sub(since) < timing.MaxGracePeriod && r.core.Hears(dropped.ID) {
+		isLeavingGateway := dropped.Draining && dropped.Gateway
+		if !isLeavingGateway && now.Sub(since) < timing.MaxGracePeriod && r.core.Hears(dropped.ID) {
 			r.since[runOf(dropped)], all = since, append(all, *dropped)
 		}
 	}
