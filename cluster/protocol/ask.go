@@ -196,6 +196,7 @@ type Answer struct {
 	// Failure is set if the operation failed because its change is not durable. An OpTake is then
 	// Decided and denied, and its sender must refund it. An OpTell is Invalid. An OpSettle, OpCharge
 	// or OpBlock gets NotHolder, so that it is repeated; version 8 gives no Failure for those three.
+	// A sync OpReset is Decided, because repeating it would erase new spend.
 	Failure ReplicaFailure
 
 	// MayRefund, for OpInquire, reports whether the peer may still send a refund.

@@ -76,7 +76,7 @@ func (p *LanePicker) mayBlock(to ring.Member, op Op, r *bucket.Request) bool {
 	switch op {
 	case OpTake, OpRefund, OpCharge, OpGive, OpDrain:
 		return r.Durability == bucket.Sync && r.Cost > 0
-	case OpBlock:
+	case OpBlock, OpReset:
 		return r.Durability == bucket.Sync
 	case OpSettle:
 		return !p.remembers(reservationHash(to, r))

@@ -53,6 +53,7 @@ func TestPick(t *testing.T) {
 		{"sync charge", "b", newRequest(OpCharge, budget), LaneSync},
 		{"sync give", "b", newRequest(OpGive, budget), LaneSync},
 		{"sync drain", "b", newRequest(OpDrain, budget), LaneSync},
+		{"sync reset", "b", newRequest(OpReset, budget), LaneSync},
 	} {
 		if got := p.Pick(step.to, step.ask); got != step.lane {
 			t.Errorf("%s: lane %v, expected %v", step.name, got, step.lane)
