@@ -23,19 +23,20 @@ type replica struct {
 	clears   bool    // a bucket.Cleared settlement
 }
 
-// change converts c for the Committer. Only settlements, blocks and takes that would otherwise be
-// rejected wait for a late heir. The others wait until soon at most.
+// change converts c for the Committer. Only settlements, blocks, resets and takes that would
+// otherwise be rejected wait for a late heir. The others wait until soon at most.
 func (c *replica) change(soon bucket.Instant) commit.Change {
 	change := commit.Change{
 		SyncChange: core.SyncChange{
-			Partition: c.part, Key: c.req.Key, ID: c.req.ID, Lowers: c.op == OpGive || c.op == OpRefund || c.clears,
+			Partition: c.part, Key: c.req.Key, ID: c.req.ID,
+			Lowers: c.op == OpGive || c.op == OpRefund || c.op == OpReset || c.clears,
 		},
 		Deadline: c.end, IsUrgent: c.op != OpTake && c.op != OpDrain,
 	}
 	if c.op == OpGive {
 		change.ID = bucket.GiveID(c.req.ID)
 	}
-	if waits := c.op == OpSettle || c.op == OpBlock || c.op == OpTake && c.req.OnLost != bucket.Allow; !waits {
+	if waits := c.op == OpSettle || c.op == OpBlock || c.op == OpReset || c.op == OpTake && c.req.OnLost != bucket.Allow; !waits {
 		change.FailsFast, change.Deadline = true, min(c.end, soon)
 	}
 	return change
@@ -127,7 +128,7 @@ func (h *holder) replicateResponses(asks []Ask) {
 	}
 	h.replicateAll(context.Background(), all)
 	for _, c := range all {
-		if c.op != OpTake && c.response != nil && c.response.Failure != protocol.NoFailure {
+		if c.op != OpTake && c.op != OpReset && c.response != nil && c.response.Failure != protocol.NoFailure {
 			c.response.Status = NotHolder // the sender retries, here or at the next holder
 		}
 	}
@@ -147,8 +148,8 @@ func (h *holder) addForwarded(all []replica, a *Ask) []replica {
 			if (isTaken || c.Decision.BanBegan) && needsReplica(a.Op, &c.Request, &c.Decision) {
 				all = append(all, replica{part: c.Partition, op: a.Op, req: &c.Request, d: &c.Decision, end: h.replicaDeadline(a)})
 			}
-		case OpCharge, OpBlock:
-			if isSyncCost(&c.Request) || a.Op == OpBlock && c.Request.Durability == bucket.Sync {
+		case OpCharge, OpBlock, OpReset: // version 8 sends resets as async, in the lane of checks, which must not wait
+			if isSyncCost(&c.Request) || a.Op != OpCharge && c.Request.Durability == bucket.Sync {
 				all = append(all, replica{part: c.Partition, op: a.Op, req: &c.Request, d: new(bucket.Decision), end: h.replicaDeadline(a)})
 			}
 		case OpSettle:
