@@ -3,6 +3,7 @@ package callers
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -186,6 +187,9 @@ func (a *adjustment) apply(ctx context.Context, node adjuster) error {
 	if !a.isRefund {
 		return node.Charge(ctx, a.request)
 	}
-	_, err := node.GiveBack(ctx, a.request)
+	d, err := node.GiveBack(ctx, a.request)
+	if err == nil && d.Degraded {
+		return errors.New("the refund is not replicated and journaled yet")
+	}
 	return err
 }

@@ -80,3 +80,26 @@ func TestInterruptedAdjustmentCountsOnce(t *testing.T) {
 		c.wantTeam(`"spent":"3.00"`)
 	})
 }
+
+// An unreplicatedNode applies refunds, but its heir does not confirm them.
+type unreplicatedNode struct{ *cluster.Node }
+
+func (n unreplicatedNode) GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
+	d, err := n.Node.GiveBack(ctx, r)
+	d.Degraded = true
+	return d, err
+}
+
+func TestUnreplicatedAdjustmentIsNotConfirmed(t *testing.T) {
+	withTestService(t, func(t *testing.T, c testService) {
+		c.useBudget("usd", "quota 20 per month")
+		c.spend(10*money.One, "")
+		s, err := callers.New(callers.Config{Node: unreplicatedNode{c.node}, Rules: c.rules})
+		if err != nil {
+			t.Fatal(err)
+		}
+		testService{Service: s, t: t}.rejects(adjustAcme+"-6|a", "repeat it with the same ID")
+		c.mustChange(adjustAcme + "-6|a")
+		c.wantTeam(`"spent":"4.00"`)
+	})
+}
