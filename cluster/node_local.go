@@ -27,6 +27,8 @@ type localNode struct {
 	events *telemetry.Events
 	ticker sharedTicker
 
+	runQueue runQueueProbe
+
 	ready   chan struct{} // closed when the node serves and the others know it
 	leaving atomic.Bool
 

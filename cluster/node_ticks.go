@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"runtime"
 	"sync"
 	"time"
 
@@ -29,10 +30,13 @@ func (n *Node) runCore(ctx context.Context) error {
 			}
 		case <-tick.C:
 			began := time.Now()
+			n.self.runQueue.onTick(began.Sub(next))
 			untilNext := n.tickCore(&hasAnnounced)
 			n.self.ticker.onTick(began, untilNext)
-			next = began.Add(untilNext)
-			tick.Reset(time.Until(next))
+			ended := time.Now()
+			wait := max(untilNext-ended.Sub(began), 0) // a long tick does not make the next one late
+			next = ended.Add(wait)
+			tick.Reset(wait)
 		}
 	}
 }
@@ -54,6 +58,10 @@ func (n *Node) tickCore(hasAnnounced *bool) (untilNext time.Duration) {
 		return min(untilNext, timing.Tick)
 	}
 	return untilNext
+}
+
+func (n *Node) probeRunQueue(ctx context.Context) error {
+	return n.self.runQueue.run(ctx, n.self.ticker.next, runtime.Gosched)
 }
 
 const (

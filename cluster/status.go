@@ -54,7 +54,7 @@ type Status struct {
 
 	// partitions in the whole cluster whose spend is lost: see Node.BeginAnew
 	UnknownPartitions int      `json:"unknown_partitions,omitempty"`
-	Warnings          []string `json:"warnings,omitempty"` // problems with saved state, members or configuration
+	Warnings          []string `json:"warnings,omitempty"` // problems with saved state, members, configuration or CPU
 
 	Embedded bool `json:"embedded,omitempty"` // see Config.Embedded
 
@@ -160,6 +160,7 @@ func (n *Node) Status() Status {
 	s.Impaired = s.impairment(n.driver.Health(), n.driver.IsDeciding(n.self.now()))
 	s.Warnings = s.warnings(n.driver.Partitions())
 	addJoinWarnings(&s, n)
+	n.self.runQueue.addWarning(&s)
 	n.addLedgerProblems(&s)
 	if rejected := n.self.config.RejectedReload; rejected != nil {
 		if s.RejectedReload = rejected(); s.RejectedReload != "" {
@@ -215,6 +216,10 @@ type Stats struct {
 	Gossip     gossip.Health
 
 	MaxKeys, MaxReservations int // bounds of Buckets.Keys and Buckets.Reservations
+
+	// RunQueueDelay is how long the process's goroutines wait for a CPU: the median of about the last
+	// 10 seconds. From 50 ms, Status has a warning.
+	RunQueueDelay time.Duration
 }
 
 // Borrowed describes the tokens that other nodes have lent to a node.
@@ -233,7 +238,7 @@ func (n *Node) Stats() Stats {
 	now := n.self.now()
 	s := Stats{
 		Buckets: n.store.Stats(), Replicas: n.replicas.Stats(), Lent: n.store.Loans(now),
-		Unrefunded: n.refunds.Failures(), Shed: n.checker.backlog.Shed(),
+		Unrefunded: n.refunds.Failures(), Shed: n.checker.backlog.Shed(), RunQueueDelay: n.self.runQueue.delay(),
 	}
 	s.Borrowed.Keys, s.Borrowed.Tokens = n.borrower.Tokens(now)
 	s.MaxKeys, s.MaxReservations = n.store.Most()

@@ -191,6 +191,7 @@ func (n *Node) tasks(g *gossip.Gossip) []func(ctx context.Context) error {
 		n.fallback.logUndecided,
 		n.runCore,
 		n.runSweeps,
+		n.probeRunQueue,
 		n.scans.Run,
 		n.charger.run,
 		n.refunds.Run,

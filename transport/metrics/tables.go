@@ -42,6 +42,9 @@ func nodeTable() []Metric {
 		gauge("noria_uptime_seconds", "Time since the node started.", func(m *Moment) float64 { return m.Node.Uptime.Seconds() }),
 		gauge("noria_ready", "1 if the node has joined the cluster and is serving.",
 			func(m *Moment) float64 { return boolToFloat(m.Node.Ready) }),
+		gauge("noria_run_queue_delay_seconds",
+			"Time that the process's goroutines wait for a CPU: the median of about the last 10 seconds. From 0.05, the node's status has a warning.",
+			func(m *Moment) float64 { return m.Stats.RunQueueDelay.Seconds() }),
 		gauge("noria_outage_seconds",
 			"Time since the node lost contact with a quorum of holders, leaving on_lost to decide all checks; 0 while it has contact.",
 			func(m *Moment) float64 {

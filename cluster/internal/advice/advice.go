@@ -33,6 +33,10 @@ var (
 		"raise --max-keys",
 		"raise Config.Node.MaxKeys",
 	}
+	ShortOfCPU = Advice{
+		"raise its CPU limit, or add nodes",
+		"limit how many of the service's goroutines compute concurrently, raise its CPU limit and GOMAXPROCS, or add instances",
+	}
 	LoopbackPeer = Advice{
 		"set its --peer to an address that other machines can reach",
 		"set its Config.Peers.Listen to an address that other machines can reach",
