@@ -48,6 +48,21 @@ func TestRequestIDsSurviveHandoff(t *testing.T) {
 	}
 }
 
+// The holder has refunded the charge, so a retry at the next holder must pay.
+func TestImportedGoneIDIsChargedAgain(t *testing.T) {
+	s, l := storeOf(t, StoreConfig{Partitions: 1}), Limit{Burst: 9}
+	ids := []Remembered{{Key: "k", ID: "id", Decision: Decision{Allowed: true}}, {Key: "k", ID: "id", Gone: true}}
+	if err := s.ImportIDs(0, 0, ids); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Take(0, 0, &Request{Key: "k", Limit: l, Cost: 2, ID: "id"}); err != nil {
+		t.Fatal(err)
+	}
+	if got := level(t, s, 0, l); got != 7 {
+		t.Errorf("%d are left, want 7", got)
+	}
+}
+
 func TestCostIDsDoNotDisplaceRequestIDs(t *testing.T) {
 	testtier.SkipUnderRace(t)
 	const most = 64

@@ -162,3 +162,17 @@ func TestFailoverDropsCachedDenial(t *testing.T) {
 		}
 	})
 }
+
+// Two requests for one key exceed its limit together. That says nothing about either one alone.
+func TestDenialOfRepeatedKeyIsNotCached(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, "a", "b")
+		r := bucket.Request{Key: c.KeyAt("b", "key"), Limit: limit(t, "5/h"), Cost: 3}
+		if ds, err := c.Node("a").CheckAll(t.Context(), []bucket.Request{r, r}); err != nil || ds.Allowed() {
+			t.Fatalf("twice 3 of 5 tokens: %+v, %v; want a denial", ds, err)
+		}
+		if d, err := c.Node("a").Check(t.Context(), r); err != nil || !d.Allowed {
+			t.Errorf("3 of 5 tokens: %+v, %v; want it allowed", d, err)
+		}
+	})
+}

@@ -42,3 +42,22 @@ func TestSeatedTable(t *testing.T) {
 		t.Error("two members in one seat are accepted")
 	}
 }
+
+// A table depends on the seats, even if the members are those of the previous call.
+func TestSeatedTableFollowsSeatChange(t *testing.T) {
+	b, err := ring.NewBuilder(ring.Params{Partitions: 64, VirtualNodes: 16})
+	if err != nil {
+		t.Fatal(err)
+	}
+	before, err := b.SeatedTable(map[ring.Member]ring.Member{"a": "x", "b": "y"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	after, err := b.SeatedTable(map[ring.Member]ring.Member{"a": "y", "b": "x"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if moves := ring.Moves(before, after); len(moves) != 64 {
+		t.Errorf("%d partitions move when both members swap seats, want all 64", len(moves))
+	}
+}

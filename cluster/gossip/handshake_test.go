@@ -73,3 +73,18 @@ func FuzzIntroduction(f *testing.F) {
 		_, _ = Config{SecretKey: make([]byte, 16)}.unsealHandshake(bytes.NewReader(b), requestAAD) // must not panic
 	})
 }
+
+// Gossip and handshakes decrypt with memberlist's copy of the keys, so a removed key must leave that too.
+func TestRemovedKeyNoLongerDecrypts(t *testing.T) {
+	key, old := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)
+	k, err := NewKeyring([][]byte{key, old}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := k.Remove(KeyID(old)); err != nil {
+		t.Fatal(err)
+	}
+	if got := k.ring.GetKeys(); len(got) != 1 || !bytes.Equal(got[0], key) {
+		t.Errorf("memberlist has the keys %x, want only %x", got, key)
+	}
+}

@@ -134,3 +134,18 @@ func TestReturnAllWaitsForRenewal(t *testing.T) {
 		}
 	})
 }
+
+// Only the holder can tell whether an ID was charged before.
+func TestRequestWithIDBypassesLease(t *testing.T) {
+	c := newCaller(t)
+	for range hotChecks {
+		c.check()
+	}
+	if !c.check() {
+		t.Fatal("the lease does not allow a check")
+	}
+	c.r.ID = "id"
+	if c.check() {
+		t.Error("the lease allows a request with an ID")
+	}
+}

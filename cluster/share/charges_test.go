@@ -95,3 +95,26 @@ func TestAggregateChargeKeepsColdStart(t *testing.T) {
 		}
 	}
 }
+
+// The next holder is charged only for the requests that were not refunded.
+func TestRefundedCostIsNotCharged(t *testing.T) {
+	for refunds := range int64(3) {
+		s := newShares()
+		r := bucket.Request{Key: "k", Limit: limitOf(t, "10/s burst 20"), Cost: 3, OnLost: bucket.Share}
+		for range 2 {
+			if d := s.Take(2*second, 0, 2, 0, &r); !d.Allowed {
+				t.Fatalf("take: %+v", d)
+			}
+		}
+		for range refunds {
+			s.Refund(&r)
+		}
+		sum := int64(0)
+		for _, c := range s.TakeCharges(100, allReachable) {
+			sum += c.Request.Cost
+		}
+		if want := (2 - refunds) * r.Cost; sum != want {
+			t.Errorf("after %d refunds, %d are due, want %d", refunds, sum, want)
+		}
+	}
+}

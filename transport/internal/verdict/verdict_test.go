@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/transport/internal/problem"
 )
@@ -217,6 +218,28 @@ func TestGiveBack(t *testing.T) {
 			f.request(l).GiveBack(gone, f.node)
 			f.expectLeft(l, want)
 		}
+	})
+}
+
+// An impatientNode fails refunds whose context has ended, as a node does that must wait for a holder.
+type impatientNode struct{ *cluster.Node }
+
+func (n impatientNode) GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
+	if err := ctx.Err(); err != nil {
+		return bucket.Decision{}, err
+	}
+	return n.Node.GiveBack(ctx, r)
+}
+
+func TestGiveBackOutlivesRequestContext(t *testing.T) {
+	withNode(t, func(f *fixture) {
+		gone, cancel := context.WithCancel(f.Context())
+		cancel()
+		l := newLimit("user", "10/h", 3)
+		l.Charged = true
+		f.take(l, 3)
+		f.request(l).GiveBack(gone, impatientNode{f.node})
+		f.expectLeft(l, 10)
 	})
 }
 
