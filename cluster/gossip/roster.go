@@ -3,30 +3,36 @@ package gossip
 import (
 	"cmp"
 	"context"
+	"maps"
 	"math"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/ring"
 )
 
 // A roster tracks live and missing members by run: one process lifetime, identified by ID and Boot.
 // It is written under memberlist's lock, so its methods never block or call out.
 type roster struct {
-	self    string        // name of this node
-	changed chan struct{} // coalesces change notifications
+	self      string        // name of this node
+	changed   chan struct{} // coalesces change notifications
+	hasHidden chan struct{}
 
 	mu        sync.Mutex
 	alive     []*Member               // sorted by ID, and the newest run of each ID first; guarded by mu
 	missing   map[ring.Member]Missing // guarded by mu
-	replaced  map[string]*time.Timer  // by name; see hideReplacedBy; guarded by mu
+	hidden    map[string]Member       // by name; see hideReplacedBy; guarded by mu
 	changedAt time.Time               // last change of alive; guarded by mu
 	sawPeer   bool                    // guarded by mu
 }
 
 func newRoster(self string) *roster {
-	return &roster{self: self, changed: make(chan struct{}, 1), missing: map[ring.Member]Missing{}, replaced: map[string]*time.Timer{}}
+	return &roster{
+		self: self, changed: make(chan struct{}, 1), hasHidden: make(chan struct{}, 1),
+		missing: map[ring.Member]Missing{}, hidden: map[string]Member{},
+	}
 }
 
 // findRun binary-searches r.alive. The caller holds mu.
@@ -44,7 +50,7 @@ func (r *roster) put(name string, m Member) {
 }
 
 func (r *roster) putLocked(name string, m Member) {
-	r.forgetReplaced(name)
+	delete(r.hidden, name)
 	if i, ok := r.findRun(m.ID, m.Boot); ok {
 		beginsDrain := m.Draining && !r.alive[i].Draining
 		r.alive[i] = &m
@@ -60,35 +66,52 @@ func (r *roster) putLocked(name string, m Member) {
 	r.signalChange()
 }
 
-// replacedFor exceeds the time in which memberlist detects a failure.
-const replacedFor = 15 * time.Second
-
-// hideReplacedBy hides m's earlier runs. memberlist may list a killed one for seconds, and it would
-// become the member again when m leaves. One that stays listed is alive after all, and comes back.
-// m must have just shown that it is alive, because after a clock rollback the lower boot is the live
-// one. The caller holds mu.
+// hideReplacedBy hides m's earlier runs until they respond to a probe. memberlist may list a killed
+// one for seconds, and it would become the member again when m leaves. m must have just shown that
+// it is alive, because after a clock rollback the lower boot is the live one. The caller holds mu.
 func (r *roster) hideReplacedBy(m *Member) {
 	r.alive = slices.DeleteFunc(r.alive, func(old *Member) bool {
 		name := nameOf(old.ID, old.Boot)
 		if old.ID != m.ID || old.Boot >= m.Boot || name == r.self {
 			return false
 		}
-		r.replaced[name] = time.AfterFunc(replacedFor, func() {
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			if r.replaced[name] != nil {
-				r.putLocked(name, *old)
-			}
-		})
+		r.hidden[name] = *old
+		wait.Signal(r.hasHidden)
 		return true
 	})
 }
 
-// forgetReplaced requires mu.
-func (r *roster) forgetReplaced(name string) {
-	if timer := r.replaced[name]; timer != nil {
-		timer.Stop()
-		delete(r.replaced, name)
+func (r *roster) hiddenRuns() []Member {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Collect(maps.Values(r.hidden))
+}
+
+// unhide has no effect if memberlist has dropped the run meanwhile.
+func (r *roster) unhide(name string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if m, ok := r.hidden[name]; ok {
+		r.putLocked(name, m)
+	}
+}
+
+// probeHidden restores the hidden runs that are alive, until ctx ends.
+func (g *Gossip) probeHidden(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-g.roster.hasHidden:
+		}
+		for runs := g.roster.hiddenRuns(); len(runs) > 0 && ctx.Err() == nil; runs = g.roster.hiddenRuns() {
+			for _, m := range runs {
+				if g.Probe(ctx, m) {
+					g.roster.unhide(nameOf(m.ID, m.Boot))
+				}
+			}
+			_ = wait.Sleep(ctx, g.config.ProbeInterval)
+		}
 	}
 }
 
@@ -101,7 +124,7 @@ func (r *roster) drop(name string, now time.Time) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.forgetReplaced(name)
+	delete(r.hidden, name)
 	i, ok := r.findRun(id, boot)
 	if !ok {
 		return

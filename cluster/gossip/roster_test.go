@@ -3,7 +3,6 @@ package gossip
 import (
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"pgregory.net/rapid"
@@ -87,25 +86,6 @@ func TestReplacedRunDoesNotReturnAfterLeave(t *testing.T) {
 		if v := r.view(now); len(v.Members) != tt.remain || len(v.Missing) != 0 {
 			t.Errorf("%s: View = %+v, want %d members and none missing", name, v, tt.remain)
 		}
-	}
-}
-
-func TestReplacedRunReturnsOnlyIfAlive(t *testing.T) {
-	for _, isAlive := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
-			r := newRoster("b/1")
-			for _, m := range []Member{{ID: "a", Boot: 1}, {ID: "a", Boot: 2}, {ID: "a", Boot: 2, Draining: true}} {
-				r.put(nameOf(m.ID, m.Boot), m)
-			}
-			r.drop("a/2", time.Now())
-			if !isAlive {
-				r.drop("a/1", time.Now())
-			}
-			time.Sleep(replacedFor + time.Second)
-			if v := r.view(time.Now()); (len(v.Members) == 1) != isAlive || len(v.Missing) != 0 {
-				t.Errorf("the earlier run is alive: %t; View = %+v", isAlive, v)
-			}
-		})
 	}
 }
 

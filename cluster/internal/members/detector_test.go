@@ -401,6 +401,7 @@ func TestUnlistedMemberWithOpenConnection(t *testing.T) {
 
 // A member that gossip has dropped is probed until it exits, or the core stops missing it.
 func TestExitOfAbsentMember(t *testing.T) {
+	const maxExitDelay = GreetWait + 3500*time.Millisecond // a probe under way, and a tick each to end it, probe again and report
 	paused, killed := ports{drops, drops, drops}, ports{rejects, rejects, rejects}
 	for name, tc := range map[string]struct {
 		before   func(*fixture)
@@ -434,7 +435,7 @@ func TestExitOfAbsentMember(t *testing.T) {
 			w.set(paused)
 			time.Sleep(5 * time.Minute)
 			w.with(tc.after)
-			if took, ok := w.awaitExit(); ok != tc.expected || ok && took > 3*time.Second {
+			if took, ok := w.awaitExit(); ok != tc.expected || ok && took > maxExitDelay {
 				t.Errorf("%s: exited: %t after %v, expected %t", name, ok, took, tc.expected)
 			}
 			before := w.snapshot().probes
