@@ -107,7 +107,7 @@ func New(c Config) (*Core, error) {
 	n.recorder = recorder{config: &n.Config, parts: n.parts}
 	n.feed = changeFeed{config: &n.Config, parts: n.parts}
 	n.replicas = replicaStore{config: &n.Config, parts: n.parts, backlog: &n.backlog, isDiscarded: make([]bool, c.Partitions)}
-	n.saved = savedStore{config: &n.Config, parts: n.parts, backlog: &n.backlog}
+	n.saved = savedStore{config: &n.Config, parts: n.parts, backlog: &n.backlog, outlastsRuns: c.Saved != nil}
 	n.roster = quorum.NewTable(quorum.Config{
 		Self: quorum.Peer{ID: c.Self, Boot: c.Boot, Gateway: c.Gateway}, Durable: c.Journal != nil, Save: c.SaveVoters,
 		Fence: n.Fence, MaxFence: c.maxFence(), GatewayHeartbeat: n.Call, Forget: c.Forget,

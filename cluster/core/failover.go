@@ -238,6 +238,8 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 // orphanTerm returns q's starting term. isExact means it starts from a replica or a current journaled copy.
 func (n *Core) orphanTerm(now bucket.Instant, q *partition, how How, isExact bool) Term {
 	switch term := max(q.term, q.saved.term); {
+	case how == Founded && term == 0 && !n.saved.outlastsRuns: // no copy from an earlier cluster can turn up
+		return 1
 	case how == Cold, !isExact:
 		return n.newEra(now, term)
 	default:

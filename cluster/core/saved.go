@@ -28,11 +28,8 @@ func isOutdated(saved, term Term) bool { return saved < term && saved.era() == t
 // newEra returns the first term of an era after term's. Eras are ordered by time if wall clocks agree.
 func (n *Core) newEra(now bucket.Instant, term Term) Term {
 	era := term.era() + 1
-	switch {
-	case !n.Epoch.IsZero():
+	if !n.Epoch.IsZero() {
 		era = max(era, Term(max(n.Epoch.Add(time.Duration(now)).Unix()-eraZero, 0)))
-	case term == 0:
-		return 1
 	}
 	if n.minority.isActive { // the other side of a network partition may also start an era
 		era = n.uniqueEra(era)

@@ -8,6 +8,8 @@ type savedStore struct {
 	parts   []partition
 	backlog *backlog
 
+	outlastsRuns bool // the node saves state
+
 	unmerged int             // partitions with saved buckets
 	isLost   bool            // the saved state was unreadable
 	isClosed bool            // the node is leaving, and rejects evacuations
