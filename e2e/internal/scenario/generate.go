@@ -7,12 +7,6 @@ import (
 	"time"
 )
 
-// Options select what Generate may emit.
-type Options struct {
-	// Stalls adds pauses and slow nodes. They can lose state, so some of these scripts fail.
-	Stalls bool
-}
-
 const (
 	episodesPerScript  = 3
 	minNodes, maxNodes = 3, 7 // before an episode
@@ -20,7 +14,7 @@ const (
 
 // Generate returns the script for a seed: a random cluster, and a few random episodes, such as a
 // rollout or a network partition. After each, the cluster has what it needs to regain a quorum.
-func Generate(seed uint64, o Options) Script {
+func Generate(seed uint64) Script {
 	g := &generator{rng: rand.New(rand.NewPCG(seed, 0))}
 	g.DNS = g.chance(2)
 	g.Latency = time.Duration(oneOf(g.rng, 250, 250, 1000, 5000)) * time.Microsecond
@@ -51,7 +45,7 @@ func Generate(seed uint64, o Options) Script {
 			g.emit(Settle)
 		}
 		g.waitUpTo(time.Second)
-		if o.Stalls && g.chance(2) {
+		if g.chance(3) {
 			g.stall()
 		} else {
 			oneOf(g.rng, episodes...)()
@@ -223,7 +217,8 @@ func (g *generator) crashMany() {
 	g.start(wiped...)
 }
 
-// stall pauses or slows down some nodes, possibly during a join or a leave.
+// stall pauses or slows down some nodes, possibly during a join or a leave. Some stalls outlast a
+// leaver's wait for its handoff, but none its drain deadline.
 func (g *generator) stall() {
 	names := g.sample(g.upTo(len(g.live)))
 	if g.chance(2) {
@@ -231,8 +226,14 @@ func (g *generator) stall() {
 	} else {
 		g.Steps = append(g.Steps, Step{Verb: Slow, Duration: g.duration(time.Second), Nodes: names})
 	}
-	oneOf(g.rng, func() {}, g.scaleUp, g.scaleDown, g.rollOut)()
-	g.waitUpTo(8 * time.Second)
+	count := len(g.live)
+	oneOf(g.rng, func() {}, g.scaleUp, g.scaleDown, g.scaleDown, g.rollOut)()
+	if len(g.live) < count && g.chance(2) {
+		g.pass(Idle, 12*time.Second)
+		g.waitUpTo(3 * time.Second)
+	} else {
+		g.waitUpTo(8 * time.Second)
+	}
 	g.emit(Resume, names...)
 }
 

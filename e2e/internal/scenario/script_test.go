@@ -36,30 +36,26 @@ func TestParseRejectsInvalidScripts(t *testing.T) {
 // A seed determines its script, whose text parses back to it.
 func TestGeneratedScriptsRoundTrip(t *testing.T) {
 	for seed := range uint64(200) {
-		o := Options{Stalls: seed%2 == 0}
-		if diff := cmp.Diff(Generate(seed, o), mustParse(t, Generate(seed, o).String())); diff != "" {
+		if diff := cmp.Diff(Generate(seed), mustParse(t, Generate(seed).String())); diff != "" {
 			t.Fatalf("seed %d: %s", seed, diff)
 		}
 	}
 }
 
 func TestGeneratorUsesEveryCommand(t *testing.T) {
-	for _, hasStalls := range []bool{false, true} {
-		expected := map[Verb]bool{}
-		for _, v := range []Verb{Start, Stop, Kill, Vanish, Wipe, Partition, Heal, List, Unlist, Wait, Idle, Ready, Drained, Settle} {
-			expected[v] = true
+	expected := map[Verb]bool{}
+	for _, v := range []Verb{
+		Start, Stop, Kill, Vanish, Wipe, Partition, Heal, List, Unlist, Wait, Idle, Ready, Drained, Settle, Pause, Slow, Resume,
+	} {
+		expected[v] = true
+	}
+	got := map[Verb]bool{}
+	for seed := range uint64(100) {
+		for _, step := range Generate(seed).Steps {
+			got[step.Verb] = true
 		}
-		if hasStalls {
-			expected[Pause], expected[Slow], expected[Resume] = true, true, true
-		}
-		got := map[Verb]bool{}
-		for seed := range uint64(100) {
-			for _, step := range Generate(seed, Options{Stalls: hasStalls}).Steps {
-				got[step.Verb] = true
-			}
-		}
-		if diff := cmp.Diff(expected, got); diff != "" {
-			t.Errorf("stalls %t: %s", hasStalls, diff)
-		}
+	}
+	if diff := cmp.Diff(expected, got); diff != "" {
+		t.Error(diff)
 	}
 }
