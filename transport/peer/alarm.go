@@ -37,6 +37,8 @@ type alarm struct {
 
 	mu   sync.Mutex
 	span atomic.Pointer[clockSpan] // written under mu; nil while it is being replaced
+
+	starvation starvation
 }
 
 // A clockSpan maps real time to the stall-free clock until the next check.
@@ -97,6 +99,7 @@ func (a *alarm) expect(wake instant) (now instant) {
 	s := a.span.Load()
 	a.span.Store(nil) // keeps readers from pairing the old span with a time after m
 	m := s.at(a.time())
+	a.starvation.observe(m.now, m.stalled()-s.stalled)
 	ceiling := never
 	if wake != never {
 		ceiling = after(max(wake, m.now), stallThreshold)

@@ -68,7 +68,8 @@ type Config struct {
 	// CPU time for latency. Default: 4096.
 	MaxBatch int
 
-	// ConnectTimeout applies separately to dialing and the TLS handshake. Default: 2s.
+	// ConnectTimeout applies separately to dialing and the TLS handshake. It is extended by up to
+	// 20s while the process is starved of CPU. Default: 2s.
 	ConnectTimeout time.Duration
 
 	// MaxConns bounds inbound connections, and thus file descriptors. Excess ones are closed

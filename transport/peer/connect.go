@@ -163,7 +163,8 @@ func (t *Transport) openStream(
 		conn.Close()
 		return nil, protocol.Hello{}, err
 	}
-	handshake, cancel := context.WithTimeout(ctx, t.cfg.ConnectTimeout)
+	starvation := &t.alarm.starvation
+	handshake, cancel := context.WithTimeout(ctx, t.cfg.ConnectTimeout+starvation.allowance())
 	defer cancel()
 	secured, auth, err := t.cfg.ClientCredentials.ClientHandshake(handshake, to.Addr, conn)
 	if err != nil {
@@ -172,8 +173,9 @@ func (t *Transport) openStream(
 	}
 	talk := stream.Open(secured, to.Addr, peerpb.Peer_Talk_FullMethodName, streamConfig())
 	defer context.AfterFunc(ctx, func() { talk.Abort(context.Cause(ctx)) })()
-	defer time.AfterFunc(helloTimeout, func() { talk.Abort(errNoHello) }).Stop()
-	sent := talk.Send(appendText(helloFrame(me.self), 5, string(relayTo))) // if this fails, Receive may return the reason
+	defer time.AfterFunc(helloTimeout+starvation.allowance(), func() { talk.Abort(errNoHello) }).Stop()
+	first := starvation.pad(appendText(helloFrame(me.self), 5, string(relayTo)))
+	sent := talk.Send(first) // if this fails, Receive may return the reason
 	hello, err := receiveHello(talk)
 	if err = cmp.Or(err, sent); err == nil {
 		err = t.checkPeer(me, to, hello, auth)

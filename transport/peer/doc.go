@@ -25,4 +25,7 @@
 //
 // Local process stalls do not count toward timeouts, because responses may have arrived meanwhile.
 // This adds at most 250ms per request.
+//
+// A process that stalls repeatedly counts as starved of CPU. It pads small messages to 1,000 bytes,
+// which gRPC sends without yielding, and allows more time for opening streams.
 package peer

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"time"
 )
 
 // minCapacity, the smallest default limit, leaves room for members not yet discovered.
@@ -95,6 +96,14 @@ func (d *limitListener) Close() error {
 type limitedConn struct {
 	net.Conn
 	d *limitListener
+}
+
+// SetDeadline extends the deadline of gRPC's handshake, its only caller, in a starved process.
+func (g *limitedConn) SetDeadline(t time.Time) error {
+	if !t.IsZero() {
+		t = t.Add(g.d.t.alarm.starvation.allowance())
+	}
+	return g.Conn.SetDeadline(t)
 }
 
 // Close releases the connection's slot.

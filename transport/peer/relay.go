@@ -113,7 +113,7 @@ func discardOnClose(conn net.Conn) {
 
 // dial returns a connection to a peer, without TLS.
 func (t *Transport) dial(ctx context.Context, to, via protocol.Endpoint) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, t.cfg.ConnectTimeout)
+	ctx, cancel := context.WithTimeout(ctx, t.cfg.ConnectTimeout+t.alarm.starvation.allowance())
 	defer cancel()
 	if via.ID == "" {
 		conn, err := t.cfg.Dialer(ctx, to.Addr)

@@ -108,7 +108,8 @@ type streamRequest struct {
 
 // exchangeHello authorizes a peer and responds with this node's hello.
 func (s *service) exchangeHello(conn frameStream, p *peer.Peer) (streamRequest, error) {
-	hello, err := callWithin(helloTimeout, func() (streamRequest, error) { return firstHello(conn) })
+	starvation := &s.t.alarm.starvation
+	hello, err := callWithin(helloTimeout+starvation.allowance(), func() (streamRequest, error) { return firstHello(conn) })
 	if err != nil {
 		return streamRequest{}, err
 	}
@@ -118,7 +119,7 @@ func (s *service) exchangeHello(conn frameStream, p *peer.Peer) (streamRequest, 
 	if err := s.me.handler.Hello(hello.Hello); err != nil {
 		return streamRequest{}, status.Error(codes.FailedPrecondition, err.Error())
 	}
-	return hello, conn.Send(helloFrame(s.me.self))
+	return hello, conn.Send(starvation.pad(helloFrame(s.me.self)))
 }
 
 // callWithin returns the result of f, or errHelloTimeout after wait. f then keeps running until its
@@ -186,7 +187,7 @@ func (s *service) serveFrames(conn frameStream, from protocol.Hello) error {
 		}
 		s.t.count.countServed(&r)
 		for r.more() {
-			out = r.encode(out[:0])
+			out = s.t.alarm.starvation.pad(r.encode(out[:0]))
 			if err := conn.Send(out); err != nil {
 				return err
 			}

@@ -64,7 +64,7 @@ func (l *link) setSession(s *session) {
 
 // write sends queued requests until the stream ends. A send may block while the peer does not read.
 func (s *session) write() {
-	l := s.l
+	l, starvation := s.l, &s.l.t.alarm.starvation
 	s.keepalive = time.AfterFunc(lossProbeKeepalive, func() { signal(s.lossProbe) })
 	defer s.keepalive.Stop()
 	var buf []byte
@@ -73,7 +73,9 @@ func (s *session) write() {
 			s.retire()
 			return
 		}
-		l.gatherRequests(runtime.Gosched)
+		if !starvation.isStarved() {
+			l.gatherRequests(runtime.Gosched)
+		}
 		var n int
 		if buf, n = l.fillBatch(buf); n == 0 {
 			<-s.slots
@@ -82,6 +84,7 @@ func (s *session) write() {
 		l.t.count.batches.Add(1) // before a response can arrive
 		l.t.count.requests.Add(uint64(n))
 		l.batches.add(int64(n))
+		buf = starvation.pad(buf)
 		if s.conn.Send(buf) != nil {
 			return // the reader receives the reason
 		}
@@ -231,6 +234,10 @@ func (s *session) onResponses(f *frame, requests []*protocol.Ask) ([]*protocol.A
 	switch {
 	case free && m.wall-sent.wall < lowLatencyRTT && !s.isLowLatency: // real time, because stalls shorten the other clock
 		s.isLowLatency = true // this slot stays taken, so only one batch can be in flight
+	case free && s.isLowLatency && l.t.alarm.starvation.isStarved():
+		s.isLowLatency = false // round trips have become long, so the second slot is needed again
+		<-s.slots
+		<-s.slots
 	case free:
 		<-s.slots
 	}
