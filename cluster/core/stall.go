@@ -23,7 +23,7 @@ type stallTracker struct {
 	parts  []partition
 	routes *routeTable
 
-	tickedAt   bucket.Instant // when the next Tick was last scheduled
+	tickedAt   atomic.Int64   // when the next Tick was last scheduled
 	until      bucket.Instant // 0 if reconciled
 	hasParts   bool           // some partition was marked
 	since      atomic.Int64   // earliest possible start of the first stall
@@ -33,7 +33,7 @@ type stallTracker struct {
 // expectTick sets when the next Tick, due after rest, counts as a stall: Config.Pause later.
 func (n *Core) expectTick(now bucket.Instant, rest time.Duration) {
 	if n.Pause > 0 {
-		n.stall.tickedAt = now
+		n.stall.tickedAt.Store(int64(now))
 		n.fence.tickBy.Store(int64(now) + int64(rest+n.Pause))
 		n.fence.set(n.fence.until.Load())
 	}
@@ -42,7 +42,7 @@ func (n *Core) expectTick(now bucket.Instant, rest time.Duration) {
 func (n *Core) detectStall(now bucket.Instant) {
 	d := &n.stall
 	if n.IsLate(now) && len(n.order) > 0 {
-		d.begin(now, d.tickedAt, n.held)
+		d.begin(now, bucket.Instant(d.tickedAt.Load()), n.held)
 	} else if d.until != 0 && now >= d.until {
 		d.end()
 	}
@@ -93,6 +93,17 @@ func (n *Core) DoubtsSince(p ring.Partition) (bucket.Instant, bool) {
 		return 0, false
 	}
 	return bucket.Instant(n.stall.since.Load()), true
+}
+
+// StalledSince is DoubtsSince, but also covers a stall that no Tick has recorded yet, during which
+// Decides is false. A busy process runs requests while its Tick waits in the run queue. The caller
+// must check IsDeciding. It is safe for concurrent use.
+func (n *Core) StalledSince(now bucket.Instant, p ring.Partition) (bucket.Instant, bool) {
+	tickedAt := bucket.Instant(n.stall.tickedAt.Load()) // first, because a concurrent Tick advances it
+	if n.IsLate(now) && n.Holds(p) {
+		return tickedAt, true
+	}
+	return n.DoubtsSince(p)
 }
 
 // IsDoubtReported reports whether ReportDoubt was called for this stall. It is safe for concurrent use.
