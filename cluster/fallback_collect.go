@@ -26,7 +26,7 @@ func (f *fallback) mayTake(now bucket.Instant, p ring.Partition, l *bucket.Limit
 	if f.driver.Holds(p) {
 		return true
 	}
-	since, hasStalled := f.driver.StalledSince(p)
+	since, hasStalled := f.driver.StalledSince(now, p)
 	if hasStalled && !f.shares.MayAdmit(now, since, max(f.driver.Counted()/2, 1), l) { // other nodes may count fewer members
 		return true
 	}
