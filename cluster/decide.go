@@ -120,7 +120,7 @@ func (h *holder) validateAsk(a *Ask) string {
 func (h *holder) firstNotHeld(now bucket.Instant, a *Ask) (ring.Partition, bool) {
 	decides := h.driver.Decides(now)
 	for i := range a.Checks {
-		if c := &a.Checks[i]; !decides || !h.driver.Holds(c.Partition) && !h.mayServeEarly(now, a.Op, c) {
+		if c := &a.Checks[i]; (!decides || !h.driver.Holds(c.Partition)) && !h.mayServeEarly(now, a.Op, c) {
 			h.driver.Await(c.Partition)
 			return c.Partition, true
 		}
@@ -128,11 +128,12 @@ func (h *holder) firstNotHeld(now bucket.Instant, a *Ask) (ring.Partition, bool)
 	return 0, false
 }
 
-// mayServeEarly reports whether this node may execute op while it still collects charges after a failover.
+// mayServeEarly reports whether this node may execute op although it may lack charges, after a
+// failover or a stall.
 func (h *holder) mayServeEarly(now bucket.Instant, op Op, c *Check) bool {
 	switch op {
 	case OpCharge:
-		return h.driver.IsHolder(c.Partition)
+		return h.driver.IsDeciding(now) && h.driver.IsHolder(c.Partition)
 	case OpTake, OpRefund:
 		return h.fallback.mayTake(now, c.Partition, &c.Request.Limit)
 	default:

@@ -20,18 +20,25 @@ import (
 // gets only Config.PeerWait.
 const maxCollectTime = core.DoubtFor
 
-// mayTake reports whether this node holds p and knows all usage of l there. If shares may have
-// admitted requests during a stall, it starts collecting their charges.
+// mayTake reports whether this node may serve p, and knows all usage of l there. A stall matters
+// only once a share of l can have a token.
+//
+// The stalls of a busy node add up, so it starts collecting the shares' charges early enough to
+// finish before then.
 func (f *fallback) mayTake(now bucket.Instant, p ring.Partition, l *bucket.Limit) bool {
-	if f.driver.Holds(p) {
+	if f.driver.Decides(now) && f.driver.Holds(p) {
 		return true
 	}
 	since, hasStalled := f.driver.StalledSince(now, p)
-	if hasStalled && !f.shares.MayAdmit(now, since, max(f.driver.Counted()/2, 1), l) { // other nodes may count fewer members
+	if !hasStalled || !f.driver.IsDeciding(now) {
+		return false
+	}
+	members := max(f.driver.Counted()/2, 1) // other nodes may count fewer members
+	if !f.shares.MayAdmit(now+bucket.Instant(maxCollectTime), since, members, l) {
 		return true
 	}
 	f.driver.CollectAfterStall(p)
-	return false
+	return !f.shares.MayAdmit(now, since, members, l)
 }
 
 // onFailovers collects all charges for the partitions, then starts serving them. isStall means that

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -20,23 +21,8 @@ import (
 // admitted requests.
 func TestStallDelaysOnlyFastLimits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		var collects atomic.Int64
-		n, _, r := scriptedNode(t, func(_ ring.Member, a *Ask) error {
-			if a.Op == OpCollect {
-				collects.Add(1)
-			}
-			a.Answer = Answer{Status: Decided}
-			return nil
-		})
+		n, r, collects := newTickedHolder(t)
 		hasAnnounced := true
-		for range 5 {
-			n.tickCore(&hasAnnounced)
-			time.Sleep(timing.Tick)
-		}
-		for i := 0; !n.driver.Holds(n.peers.View().Table.Partition(ring.Hash(r.Key))); i++ {
-			r.Key = fmt.Sprint("own/", i)
-		}
-		collects.Store(0)
 		time.Sleep(400 * time.Millisecond) // longer than an idle tick
 		n.tickCore(&hasAnnounced)
 		for _, c := range []struct {
@@ -52,4 +38,77 @@ func TestStallDelaysOnlyFastLimits(t *testing.T) {
 			}
 		}
 	})
+}
+
+// In a busy process, requests run while the tick waits in the run queue.
+func TestLateTickDelaysOnlyFastLimits(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n, r, _ := newTickedHolder(t)
+		time.Sleep(400 * time.Millisecond)
+		if !n.driver.IsLate(n.self.now()) {
+			t.Fatal("the tick is not late, which this test needs")
+		}
+		r.Limit = limitOf(t, "100/m")
+		began := time.Now()
+		if d, err := n.Check(t.Context(), r); err != nil || !d.Allowed || d.Degraded || time.Since(began) > 0 {
+			t.Errorf("local check: %+v, %v after %v, want it allowed immediately", d, err, time.Since(began))
+		}
+		for limit, want := range map[string]AnswerStatus{"100/m": Decided, "1000/s": NotHolder} {
+			r.Limit = limitOf(t, limit)
+			if got := serveTake(n, &r); got != want {
+				t.Errorf("forwarded check under %s: status %v, want %v", limit, got, want)
+			}
+		}
+	})
+}
+
+// Consecutive stalls count as one long stall, so its charges are collected before they can matter.
+func TestAlwaysLateHolderKeepsDeciding(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n, r, collects := newTickedHolder(t)
+		r.Limit = limitOf(t, "100/m")
+		hasAnnounced := true
+		for i := range 20 {
+			time.Sleep(330 * time.Millisecond)
+			if got := serveTake(n, &r); got != Decided {
+				t.Errorf("before tick %d: status %v, want Decided", i, got)
+			}
+			synctest.Wait()
+			n.tickCore(&hasAnnounced)
+		}
+		if collects.Load() == 0 {
+			t.Error("the holder never collected charges")
+		}
+	})
+}
+
+// serveTake has n serve r for a peer.
+func serveTake(n *Node, r *bucket.Request) AnswerStatus {
+	asks := []Ask{{Op: OpTake, Checks: []Check{{Partition: n.peers.View().Table.Partition(ring.Hash(r.Key)), Request: *r}}}}
+	n.Answer("b", asks)
+	return asks[0].Answer.Status
+}
+
+// newTickedHolder returns a node that has just ticked, a request for a key that it holds, and the
+// count of its requests for charges.
+func newTickedHolder(t *testing.T) (*Node, bucket.Request, *atomic.Int64) {
+	t.Helper()
+	collects := new(atomic.Int64)
+	n, _, r := scriptedNode(t, func(_ ring.Member, a *Ask) error {
+		if a.Op == OpCollect {
+			collects.Add(1)
+		}
+		a.Answer = Answer{Status: Decided}
+		return nil
+	})
+	hasAnnounced := true
+	for range 5 {
+		n.tickCore(&hasAnnounced)
+		time.Sleep(timing.Tick)
+	}
+	for i := 0; !n.driver.Holds(n.peers.View().Table.Partition(ring.Hash(r.Key))); i++ {
+		r.Key = fmt.Sprint("own/", i)
+	}
+	collects.Store(0)
+	return n, r, collects
 }

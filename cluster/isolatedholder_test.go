@@ -42,3 +42,17 @@ func TestGiveBackFailsAtFencedHolder(t *testing.T) {
 		}
 	})
 }
+
+// A holder whose tick is late decides only within its fence.
+func TestStalledHolderStopsAtFence(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, "a", "b", "c")
+		r := bucket.Request{Key: c.KeyAt("a", "k"), Limit: bucket.MustParseLimit("10/h"), Cost: 1}
+		time.Sleep(2 * timing.Fence) // all nodes become voters
+		for stall, want := range map[time.Duration]bool{timing.Fence / 2: true, timing.Fence: false} {
+			if got := c.Node("a").MayTakeAfterStall(&r, stall); got != want {
+				t.Errorf("after a stall of %v, a decides: %v, want %v", stall, got, want)
+			}
+		}
+	})
+}

@@ -25,7 +25,7 @@ func (mc *multiCheck) takeLocalGroup(ctx context.Context, g *group) error {
 	now := mc.checker.self.now()
 	mustWait := func(i int) bool { return !mc.checker.fallback.mayTake(now, mc.partition(i), &mc.reqs[i].Limit) }
 	g.state = stateUndecided
-	if !mc.checker.driver.Decides(now) || slices.ContainsFunc(g.reqs, mustWait) {
+	if slices.ContainsFunc(g.reqs, mustWait) {
 		return nil
 	}
 	if mc.needsReplica(g) || mc.hasUndecided(g) {
