@@ -56,6 +56,9 @@ func (mc *multiCheck) sendGroups(ctx context.Context, now bucket.Instant) (local
 		case g.m.Conn == nil:
 			local = g
 			continue
+		case mc.isParked(g, now):
+			g.state = stateUndecided
+			continue
 		case mc.needsHolds || g.m.IsSilent():
 			mc.openHold(g)
 		}
@@ -66,6 +69,30 @@ func (mc *multiCheck) sendGroups(ctx context.Context, now bucket.Instant) (local
 		g.m.Conn.Ask(a)
 	}
 	return local
+}
+
+// isParked reports whether g skips this round, because another check probes its holder. A probe
+// covers only one partition, so g still retries once before OnLost applies, and once before it
+// gives up.
+func (mc *multiCheck) isParked(g *group, now bucket.Instant) bool {
+	if g.refusal.Next != g.m || g.m.IsSilent() || mc.redirects > 0 {
+		return false
+	}
+	hasPassed := func(t bucket.Instant) bool { return g.refusal.At < t && t <= now }
+	lastRetry := mc.budget.deadline - bucket.Instant(mc.checker.forwarder.slowPeerWait())
+	return !hasPassed(mc.budget.softDeadline) && !hasPassed(lastRetry) && !g.refusal.MayRetry(now)
+}
+
+// onRefusal records a NotHolder response to g that names no better member.
+func (mc *multiCheck) onRefusal(g *group) {
+	next := mc.checker.driver.HolderOf(mc.partition(g.reqs[0]))
+	if next != g.refusal.Next {
+		g.refusal.End()
+		g.refusal = peers.Refusal{}
+	}
+	if next != nil {
+		g.refusal = next.OnRefusal(mc.checker.self.now(), g.ask.Answer.Epoch)
+	}
 }
 
 // awaitResponses waits until each holder has responded or is late. The error is that of an invalid
@@ -135,9 +162,14 @@ func (mc *multiCheck) onResponse(g *group) error {
 		return nil
 	case peers.NotHolder:
 		mc.splitsByPartition, g.isRedirected = true, mc.checker.forwarder.onNotHolder(g.m.ID, a, g.previous)
+		if !g.isRedirected {
+			mc.onRefusal(g)
+		}
 	case peers.Rejected:
 		g.state = stateDenied
 	case peers.Decided:
+		g.refusal.End()
+		g.refusal = peers.Refusal{}
 		for k, i := range g.reqs {
 			mc.decisions[i] = a.Checks[k].Decision
 			mc.decisions[i].Node = string(g.m.ID)

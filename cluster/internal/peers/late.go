@@ -17,9 +17,12 @@ func IsSlow(waited, slowWait time.Duration) bool { return waited >= slowWait-slo
 // SyncLag returns how long the network alone may delay a sync check at m: nine round trips, and at
 // most a second. Such a check may wait for a new stream and for earlier batches, both on its way to
 // m and from there to the heir.
-func (m *Member) SyncLag() time.Duration {
+func (m *Member) SyncLag() time.Duration { return min(3*m.lag(), time.Second) }
+
+// lag returns three round trips to m, or 0 if the transport does not measure them.
+func (m *Member) lag() time.Duration {
 	if p, ok := m.Conn.(interface{ Lag() time.Duration }); ok {
-		return min(3*p.Lag(), time.Second) // a Lag is three round trips
+		return p.Lag()
 	}
 	return 0
 }

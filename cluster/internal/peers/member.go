@@ -21,6 +21,8 @@ type Member struct {
 	hasRestarted    atomic.Bool  // a later incarnation has sent a handshake
 
 	lostIn atomic.Pointer[ring.Table] // see LostIn
+
+	retries retryGate
 }
 
 // IsHealthyPeer reports whether m, which may be nil, is remote and not silent.
