@@ -156,7 +156,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	defer close(g.done)
 	config := g.config.memberlist()
 	d := delegate{g, w}
-	config.Transport, config.Logger = w, log.New(g.logs, "", 0)
+	config.Transport, config.Logger = newLoadAwareTransport(w, &g.logs.isStarved), log.New(g.logs, "", 0)
 	config.Delegate, config.Events, config.Conflict, config.Merge, config.Alive = d, d, d, d, d
 	config.BindPort = w.port
 	ctx, cancel := context.WithCancelCause(ctx)

@@ -22,7 +22,8 @@ type logQueue struct {
 	logger *slog.Logger
 	lines  chan slog.Record
 	eventCounters
-	mismatch atomic.Pointer[mismatch] // the latest one
+	mismatch  atomic.Pointer[mismatch] // the latest one
+	isStarved atomic.Bool              // late UDP probes are then no sign of a network problem
 
 	mu         sync.Mutex
 	lastWarned map[string]time.Time // guarded by mu
@@ -91,7 +92,7 @@ func (j *logQueue) Write(line []byte) (int, error) {
 		j.mismatch.Store(&mismatch{err: err, at: time.Now()})
 	}
 	for _, w := range warningRules() {
-		if strings.Contains(text, w.part) {
+		if strings.Contains(text, w.part) && (w.part != udpFailed || !j.isStarved.Load()) {
 			j.warn(w.part, w.message, slog.String("err", text))
 			return len(line), nil
 		}
@@ -99,6 +100,8 @@ func (j *logQueue) Write(line []byte) (int, error) {
 	j.enqueue(slog.LevelDebug, "memberlist", slog.String("err", text))
 	return len(line), nil
 }
+
+const udpFailed = "UDP probes failed"
 
 // A warningRule promotes memberlist lines that contain part to warnings.
 type warningRule struct{ part, message string }
@@ -115,7 +118,7 @@ func warningRules() [9]warningRule {
 		},
 		{"Decrypt packet failed", "received gossip that is not encrypted with a key of this node"},
 		{"without encryption", "memberlist"},         // a public address and no secret key
-		{"UDP probes failed", "memberlist"},          // TCP works and UDP does not
+		{udpFailed, "memberlist"},                    // TCP works and UDP does not
 		{"handler queue full", "memberlist"},         // this node is overloaded
 		{"Refuting a suspect message", "memberlist"}, // peers are missing this node's acks
 		{"Refuting a dead message", "memberlist"},

@@ -1,0 +1,66 @@
+package gossip
+
+import (
+	"net"
+	"runtime"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+const (
+	// An exchange over TCP waits in the run queues of both ends about four times. The allowance is
+	// twice that, because the waits vary.
+	runQueueWaits = 8
+	maxAllowance  = 8 * time.Second
+
+	// minRunQueueWait is two of Go's time slices. A shorter wait does not indicate starvation.
+	minRunQueueWait = 20 * time.Millisecond
+)
+
+// A loadAwareTransport extends the timeouts of memberlist's TCP exchanges while this process is
+// starved of CPU. memberlist suspects a member only after its fallback ping over TCP has failed, so
+// a busy node probes more slowly and accuses no healthy member, as Lifeguard intends.
+//
+// memberlist's own health score cannot do this. It also rises when members really fail, so a high
+// AwarenessMaxMultiplier delays the detection of further failures.
+type loadAwareTransport struct {
+	memberlist.NodeAwareTransport
+	isStarved *atomic.Bool // receives each measurement's result
+	yield     func()       // runtime.Gosched, except in tests
+}
+
+func newLoadAwareTransport(t memberlist.NodeAwareTransport, isStarved *atomic.Bool) loadAwareTransport {
+	return loadAwareTransport{t, isStarved, runtime.Gosched}
+}
+
+// DialAddressTimeout measures the run queue by waiting in it once.
+func (t loadAwareTransport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
+	began := time.Now()
+	t.yield()
+	waited := time.Since(began)
+	t.isStarved.Store(waited >= minRunQueueWait)
+	if waited < minRunQueueWait {
+		return t.NodeAwareTransport.DialAddressTimeout(a, timeout)
+	}
+	allowance := min(runQueueWaits*waited, maxAllowance)
+	conn, err := t.NodeAwareTransport.DialAddressTimeout(a, timeout+allowance)
+	if err != nil {
+		return nil, err
+	}
+	return extendedConn{conn, allowance}, nil
+}
+
+// An extendedConn adds an allowance to each deadline.
+type extendedConn struct {
+	net.Conn
+	allowance time.Duration
+}
+
+func (c extendedConn) SetDeadline(t time.Time) error {
+	if !t.IsZero() {
+		t = t.Add(c.allowance)
+	}
+	return c.Conn.SetDeadline(t)
+}
