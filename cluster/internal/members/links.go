@@ -239,15 +239,17 @@ func (l *links) probeRound(ctx context.Context, m *gossip.Member, via protocol.E
 	if ctx.Err() == nil {
 		f, via = l.probeIndirectly(ctx, m, via)
 	}
+	isRestored := false
 	if f == foundRelay {
-		sleep(pending, directGrace)
+		sleep(pending, directGrace/2)
+		isRestored = l.probeAgain(pending, m)
 	} else {
 		sleep(pending, max(directGrace, GreetWait-time.Since(began)))
 	}
 	cancel()
 	direct.Wait()
 	switch {
-	case err == nil:
+	case err == nil, isRestored:
 		f = foundDirect
 	case f == foundIsolated && errors.Is(err, protocol.ErrPeerSilent): // an overloaded member may manage a ping, but no handshake
 		f = foundNothing
@@ -255,6 +257,18 @@ func (l *links) probeRound(ctx context.Context, m *gossip.Member, via protocol.E
 		err = protocol.ErrPeerSilent
 	}
 	return f, via, err
+}
+
+// probeAgain reports whether m responds to a new direct probe in the rest of directGrace, while the first is
+// pending. The relayed probe may have won only because m has just stopped being slow.
+func (l *links) probeAgain(pending context.Context, m *gossip.Member) bool {
+	if pending.Err() != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(pending, directGrace/2)
+	defer cancel()
+	_, err := l.probes.relayer.Probe(ctx, endpointOf(m), protocol.Endpoint{})
+	return err == nil
 }
 
 func (l *links) probeIndirectly(ctx context.Context, m *gossip.Member, via protocol.Endpoint) (probeResult, protocol.Endpoint) {
