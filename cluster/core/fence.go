@@ -98,7 +98,7 @@ func (n *Core) updateFence(now bucket.Instant) {
 	n.checkFence(now)
 	n.agreement.Advance(now, quorum.Local{
 		IsDrained: n.leaving && !n.Gateway && n.Drained(), IsSettled: n.bootstrapped && !n.restart.isActive && n.viewsAgree(),
-		HasCopies: n.saved.unmerged > 0, ViewsAgree: sharesView(n.order, n.epoch),
+		IsSealed: n.sealed, HasCopies: n.saved.unmerged > 0, ViewsAgree: sharesView(n.order, n.epoch),
 		MayExtend: !n.Gateway && !slices.ContainsFunc(n.order, func(m *member) bool { return !m.isTagged() }),
 	})
 	for _, id := range n.roster.TakeExcluded() { // voters dropped without consensus

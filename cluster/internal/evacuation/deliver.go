@@ -140,13 +140,27 @@ func (e *Evacuator) remaining() (all []ring.Partition, unreplicated int) {
 	return all, unreplicated
 }
 
+// sendCopiesTo sends the resignation right behind the last copies, because a slow cluster may have no
+// time for another round trip.
 func (e *Evacuator) sendCopiesTo(ctx context.Context, to receiver) error {
 	for queue, _ := e.remaining(); len(queue) > 0; {
 		var messages []*core.Message
 		var rest []ring.Partition
 		copies := 0
 		e.step(func(ev core.Evacuation, now bucket.Instant) { messages, copies, rest = ev.Pack(now, queue) })
-		taken, err := to.send(ctx, messages)
+		sent := to.send(ctx, messages...)
+		var resigning sync.WaitGroup
+		inTransit, onArrived := context.WithCancel(ctx)
+		if len(rest) == 0 {
+			crash.Go(ctx, &resigning, func() {
+				if msg := e.awaitResignation(inTransit); msg != nil {
+					_ = e.resignTo(ctx, to, msg) // SendResignation repeats it
+				}
+			})
+		}
+		taken, err := to.await(ctx, sent)
+		onArrived()
+		resigning.Wait()
 		if err != nil {
 			return err
 		}
@@ -164,9 +178,8 @@ type receiver struct {
 	boot uint64
 }
 
-// send sends the messages without waiting for each, and returns how many copies arrived. ctx must
-// have a deadline.
-func (r receiver) send(ctx context.Context, messages []*core.Message) (taken int, err error) {
+// send sends the messages in order, without blocking. ctx must have a deadline.
+func (r receiver) send(ctx context.Context, messages ...*core.Message) []*protocol.Ask {
 	end, _ := ctx.Deadline()
 	asks := make([]*protocol.Ask, len(messages))
 	for i, msg := range messages {
@@ -175,6 +188,11 @@ func (r receiver) send(ctx context.Context, messages []*core.Message) (taken int
 		asks[i] = a
 		r.conn.Ask(a)
 	}
+	return asks
+}
+
+// await waits for the replies, and returns how many copies arrived.
+func (r receiver) await(ctx context.Context, asks []*protocol.Ask) (taken int, err error) {
 	for _, a := range asks {
 		select {
 		case <-a.Finished():

@@ -9,7 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -46,9 +46,8 @@ type Config struct {
 type Evacuator struct {
 	config Config
 
-	mu       sync.Mutex
-	hasBegun bool  // guarded by mu
-	err      error // guarded by mu
+	hasBegun, hasResigned atomic.Bool
+	err                   atomic.Pointer[error]
 }
 
 // New returns an Evacuator, which starts nothing.
@@ -91,17 +90,14 @@ func (e *Evacuator) AwaitHandoff(ctx context.Context, began time.Time) (isDone b
 }
 
 // HasBegun reports whether SendCopies has stopped the node from deciding.
-func (e *Evacuator) HasBegun() bool {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.hasBegun
-}
+func (e *Evacuator) HasBegun() bool { return e.hasBegun.Load() }
 
 // Err returns nil, or an error that wraps ErrBucketsLost.
 func (e *Evacuator) Err() error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.err
+	if err := e.err.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // SendCopies stops deciding, and sends the remaining copies to a staying member. It returns once one
@@ -111,9 +107,7 @@ func (e *Evacuator) SendCopies(ctx context.Context) {
 	if len(all) == 0 || len(e.staying()) == 0 {
 		return
 	}
-	e.mu.Lock()
-	e.hasBegun = true
-	e.mu.Unlock()
+	e.hasBegun.Store(true)
 	began := time.Now()
 	receiver, err := e.deliver(ctx, e.sendCopiesTo)
 	switch _, lost := e.remaining(); {
@@ -125,34 +119,44 @@ func (e *Evacuator) SendCopies(ctx context.Context) {
 			"partition_count", lost, "err", err)
 	default:
 		e.config.Log.Error("no member took the remaining buckets, so they are lost", "partition_count", lost, "err", err)
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		e.err = fmt.Errorf("%w: no staying member took %d partitions before the drain deadline: %w", ErrBucketsLost, lost, err)
+		e.err.Store(new(fmt.Errorf("%w: no staying member took %d partitions in time: %w", ErrBucketsLost, lost, err)))
 	}
 }
 
 // SendResignation gives up this node's vote if a quorum has not removed it, and tells a staying member.
 func (e *Evacuator) SendResignation(ctx context.Context) {
-	if ctx.Err() != nil || len(e.receivers()) == 0 {
+	if ctx.Err() != nil || e.hasResigned.Load() || len(e.receivers()) == 0 {
 		return
 	}
 	ctx, cancel := withDeadline(ctx)
 	defer cancel()
-	var msg *core.Message
+	msg := e.awaitResignation(ctx)
+	if msg == nil {
+		return
+	}
+	_, err := e.deliver(ctx, func(ctx context.Context, to receiver) error { return e.resignTo(ctx, to, msg) })
+	if err != nil && !errors.Is(err, errNoneStays) {
+		e.config.Log.Warn("no member confirmed this node's resignation, so it may still count toward the quorum", "err", err)
+	}
+}
+
+// awaitResignation returns the message with which this node resigns, or nil if it keeps its vote or
+// has none.
+func (e *Evacuator) awaitResignation(ctx context.Context) (msg *core.Message) {
 	_ = wait.Poll(ctx, func() bool {
 		isDone := true // after a panic, step does nothing
 		e.step(func(ev core.Evacuation, now bucket.Instant) { msg, isDone = ev.Resignation(now) })
 		return isDone
 	})
-	if msg == nil {
-		return
+	return msg
+}
+
+func (e *Evacuator) resignTo(ctx context.Context, to receiver, msg *core.Message) error {
+	_, err := to.await(ctx, to.send(ctx, msg))
+	if err == nil {
+		e.hasResigned.Store(true)
 	}
-	if _, err := e.deliver(ctx, func(ctx context.Context, to receiver) error {
-		_, err := to.send(ctx, []*core.Message{msg})
-		return err
-	}); err != nil && !errors.Is(err, errNoneStays) {
-		e.config.Log.Warn("no member confirmed this node's resignation, so it may still count toward the quorum", "err", err)
-	}
+	return err
 }
 
 func withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {

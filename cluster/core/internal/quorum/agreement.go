@@ -35,6 +35,7 @@ type Agreement struct {
 type Local struct {
 	IsDrained  bool // leaving, with all partitions handed off
 	IsSettled  bool // bootstrapped, and views have converged
+	IsSealed   bool // it has stopped serving permanently
 	HasCopies  bool // it has buckets that their holders may lack
 	ViewsAgree bool // all present holders share this node's view
 	MayExtend  bool // this node may have partitions, and all present holders can honor an extended fence

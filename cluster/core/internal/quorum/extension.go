@@ -152,7 +152,7 @@ func (f *Fences) statusFor(m *member) fenceStatus {
 // onStatus records m's request.
 func (f *Fences) onStatus(m *member) {
 	m.extension = peerExtension{isKnown: true}
-	if !m.Gateway && !m.status.isStopping { // neither uses an extension
+	if !m.Gateway && !m.status.isDone { // neither uses an extension
 		m.extension.length = m.status.fence.requested
 		f.longest = max(f.longest, m.extension.length)
 	}
@@ -174,7 +174,9 @@ func (f *Fences) assume(length time.Duration) {
 // advance grants this node's request, and ends the waits for others. It reports whether the record
 // must be saved.
 func (f *Fences) advance(now bucket.Instant, local Local) (mustSave bool) {
-	f.grantOwn(now, local.MayExtend && !f.table.self.status.isStopping)
+	s := &f.table.self.status
+	s.isDone = f.own.requested > 0 && (s.isStopping || local.IsSealed)
+	f.grantOwn(now, local.MayExtend && !s.isDone)
 	if f.longest == 0 {
 		return f.saving > 0
 	}

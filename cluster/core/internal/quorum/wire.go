@@ -28,6 +28,7 @@ type status struct {
 	resigns    bool // requests removal
 	isStopping bool // waits only for removal
 	diskFailed bool
+	isDone     bool // uses no extended fence any more, because it is about to exit
 	hasCopies  bool // has buckets that their holders may lack
 	isLeaving  bool // shutting down, perhaps not yet draining
 
@@ -43,8 +44,11 @@ type status struct {
 }
 
 // flags returns the bit fields, lowest first.
-func (s *status) flags() [9]*bool {
-	return [...]*bool{&s.durable, &s.isSaved, &s.hasQuorum, &s.applies, &s.resigns, &s.isStopping, &s.diskFailed, &s.isLeaving, &s.hasCopies}
+func (s *status) flags() [10]*bool {
+	return [...]*bool{
+		&s.durable, &s.isSaved, &s.hasQuorum, &s.applies, &s.resigns, &s.isStopping, &s.diskFailed, &s.isLeaving,
+		&s.hasCopies, &s.isDone,
+	}
 }
 
 func (s *status) appendBody(b []byte) []byte {
