@@ -104,7 +104,7 @@ func (c *checker) checkFailover(f *fault) {
 	for i := range c.Calls {
 		call := &c.Calls[i]
 		isLate := call.from <= deadline && call.to > deadline+peerWait+c.transit()
-		if isLate && call.Node != f.node && c.fits(call) && !c.lacksQuorum(call.Node, call.span) && !c.isSlow(call.span) {
+		if isLate && call.Node != f.node && c.fits(call) && !c.lacksQuorum(call.Node, call.span) && !c.isSlow(call.span) && !c.awaitsSilentCopy(call) {
 			c.report(TimeBound, deadline, "no failover within %v of %s %s: %v", bound, f.verb, f.node, call)
 			return
 		}

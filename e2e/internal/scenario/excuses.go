@@ -75,6 +75,8 @@ func (m *model) unreplicated(f *fault) span {
 	switch {
 	case f.verb == Slow: // its changes are late for as long as that lasts
 		s.to = f.to
+	case !f.isFatal() && m.mayAwaitExtendedFence(f):
+		s.to += maxFenceTime
 	case !f.isFatal():
 		s.to += fenceTime
 	}
@@ -168,7 +170,7 @@ func (m *model) isSlow(s span) bool {
 func (m *model) mayBeUndecided(c *Call) bool {
 	return m.lacksQuorum(c.Node, c.span) || m.awaitsGateway(c.span) || m.awaitsSilentCopy(c) ||
 		slices.ContainsFunc(m.splitBrains, c.overlaps) ||
-		c.Timeout > 0 && m.isDisturbed(c.span) || m.isSlow(c.span)
+		c.Timeout > 0 && m.isDisturbed(c.span) || m.isSlow(c.span) || m.awaitsExtendedFence(c.span)
 }
 
 // mayExceed reports whether a share's admission may come on top of the limit: "during a network
@@ -181,10 +183,23 @@ func (m *model) mayExceed(c *Call) bool {
 	})
 }
 
+// mayAwaitExtendedFence reports whether f's failover may wait for a longer fence: "It shrinks again
+// within 10 s", and only evidence of an exit, without state, ends the wait early.
+func (m *model) mayAwaitExtendedFence(f *fault) bool {
+	return f.verb != Slow && (f.verb != Kill || m.State) && slices.ContainsFunc(m.faults, func(slow *fault) bool {
+		return slow.verb == Slow && slow.extended(fenceShrinkTime).overlaps(span{f.from, f.from})
+	})
+}
+
+// awaitsExtendedFence reports whether such a failover is pending during s.
+func (m *model) awaitsExtendedFence(s span) bool {
+	return slices.ContainsFunc(m.faults, func(f *fault) bool { return span{f.from, f.repaired}.overlaps(s) && m.mayAwaitExtendedFence(f) })
+}
+
 // failoverBound returns the manual's bound for a single failure.
 func (m *model) failoverBound(f *fault) (bound time.Duration, ok bool) {
 	switch {
-	case f.verb == Slow || f.verb == Stop || f.isLast:
+	case f.verb == Slow || f.verb == Stop || f.isLast || m.mayAwaitExtendedFence(f):
 		return 0, false
 	case f.verb != Kill:
 		return hostFailover, true

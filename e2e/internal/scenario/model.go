@@ -14,6 +14,8 @@ const (
 	healTime           = 5 * time.Second
 	mergeTime          = 10 * time.Second
 	recoveryWait       = time.Minute
+	fenceShrinkTime    = 11 * time.Second // with the last slow response and a heartbeat
+	maxFenceTime       = 10 * time.Second
 	fenceTime          = 1250 * time.Millisecond
 	asyncLag           = 20 * time.Millisecond
 	journalLag         = 40 * time.Millisecond
