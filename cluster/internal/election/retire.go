@@ -112,7 +112,8 @@ func (e *Election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, s
 }
 
 // AwaitSuccessor waits until this node has a successor or needs none, for at most SuccessorWait and
-// 60% of ctx's time. Any goroutine may call it.
+// 60% of ctx's time. A slow node uses a third of ctx's time, because it may have to evacuate. Any
+// goroutine may call it.
 func (e *Election) AwaitSuccessor(ctx context.Context, v *peers.View, isGateway bool) {
 	r := &e.retirement
 	defer r.isSettled.Store(true)
@@ -123,16 +124,16 @@ func (e *Election) AwaitSuccessor(ctx context.Context, v *peers.View, isGateway 
 	if end, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(end)*3/5)
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	defer time.AfterFunc(max(timeout-admissionTime, quietPeriod), func() {
-		r.isUrgent.Store(true)
-		wait.Signal(e.due)
-	}).Stop()
 	wait.Signal(e.due)
-	for !r.isSettled.Load() { // wait.Poll slows down, and other holders are waiting for their turn
-		if wait.Sleep(ctx, wait.PollTick) != nil {
-			e.config.Log.Warn("no successor took over; handing off keys to the other holders", "waited", timeout, "took", timeout)
+	for began := time.Now(); !r.isSettled.Load(); { // wait.Poll slows down, and other holders are waiting for their turn
+		waited, limit := time.Since(began), timeout
+		if read(e, core.IsSlow) {
+			limit = timeout * 5 / 9
+		}
+		if waited >= max(limit-admissionTime, quietPeriod) && !r.isUrgent.Swap(true) {
+			wait.Signal(e.due)
+		} else if waited >= limit || wait.Sleep(ctx, wait.PollTick) != nil {
+			e.config.Log.Warn("no successor took over; handing off keys to the other holders", "waited", waited, "took", waited)
 			return
 		}
 	}
