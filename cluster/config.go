@@ -95,14 +95,16 @@ type Config struct {
 	SkipRefusing bool
 
 	// Alone makes a node ready even if no seed responds. Halves of a cluster that start separately
-	// each admit the full limits until they merge.
+	// each admit the full limits until they merge. The node waits up to 10s for a seed that accepts
+	// connections without responding.
 	Alone bool
 
 	// AloneAfter, if positive, is how long a node waits for FindSeeds addresses. After a last
 	// attempt of up to 3 s, it serves alone and keeps looking. On a merge, each key's higher usage
 	// wins. Nodes with another Label are ignored. It has no effect with State, or once the node has
 	// met a peer or had its gossip key rejected. Default: 0, never. In noria.Start the default is
-	// 7s, and negative means never.
+	// 7s, and negative means never. An address that accepts connections without responding delays
+	// it by up to a minute.
 	AloneAfter time.Duration
 
 	// Known, if set, persists the member list. If it has no responsive seed, a restarted node joins

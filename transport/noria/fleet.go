@@ -152,7 +152,8 @@ func (f *Fleet) linger(c *cancellation) {
 }
 
 // Close hands off the node's buckets and stops it, within 20 s. It returns the node's errors,
-// including an earlier failure. Later requests get only newly refilled tokens; see Check.
+// including an earlier failure, and cluster.ErrBucketsLost if no staying instance responded in time.
+// Later requests get only newly refilled tokens; see Check.
 //
 // Always call Close before exiting. Canceling Start's context also begins the handoff, and the node
 // then serves for another minute or until Close, but exiting mid-handoff looks like a crash.
