@@ -1,0 +1,107 @@
+package cluster_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+)
+
+const evacuationTimeout = 6 * time.Second
+
+// An evacuationCluster has exhausted quotas on all its holders.
+type evacuationCluster struct{ *clustertest.Cluster }
+
+func startEvacuationCluster(t *testing.T, role cluster.Role, names ...string) evacuationCluster {
+	c := evacuationCluster{clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
+		c.Ring.Partitions, c.Ring.VirtualNodes, c.Role = 64, 16, role
+		if role == cluster.RoleAuto {
+			c.Holders = 3
+		}
+	}}, names...)}
+	if allowed, _ := c.checkAll(t, "a"); allowed != 30 {
+		t.Fatalf("%d of 30 new quotas admit a request", allowed)
+	}
+	return c
+}
+
+func (c evacuationCluster) checkAll(t *testing.T, at string) (allowed, degraded int) {
+	for i := range 30 {
+		r := bucket.Request{Key: fmt.Sprint("user/", i), Limit: bucket.Limit{Burst: 1}, Cost: 1, Durability: bucket.Sync}
+		switch d, err := c.Node(at).Check(t.Context(), r); {
+		case err != nil:
+			t.Fatal(err)
+		case d.Allowed:
+			allowed++
+		case d.Degraded:
+			degraded++
+		}
+	}
+	return allowed, degraded
+}
+
+// leaveAll stops the nodes concurrently, and returns their errors.
+func (c evacuationCluster) leaveAll(t *testing.T, names ...string) error {
+	ctx, cancel := context.WithTimeout(t.Context(), evacuationTimeout)
+	defer cancel()
+	errs := make([]error, len(names))
+	var leaving sync.WaitGroup
+	for i, name := range names {
+		n := c.Node(name)
+		leaving.Go(func() { errs[i] = n.Leave(ctx) })
+	}
+	leaving.Wait()
+	for _, name := range names {
+		c.Kill(name)
+	}
+	return errors.Join(errs...)
+}
+
+// The last node resumes too late for a handoff. As a candidate, it has never held a partition.
+func TestLeaversEvacuateToLateNode(t *testing.T) {
+	for role, leavers := range map[cluster.Role][]string{cluster.RoleHolder: {"a", "b"}, cluster.RoleAuto: {"a", "b", "c"}} {
+		bubble.Test(t, func(t *testing.T) {
+			c := startEvacuationCluster(t, role, leavers...)
+			c.Add("last")
+			c.Freeze("last")
+			time.AfterFunc(evacuationTimeout*5/6, func() { c.Thaw("last") })
+			if err := c.leaveAll(t, leavers...); errors.Is(err, cluster.ErrBucketsLost) {
+				t.Errorf("role %v: Leave: %v", role, err)
+			}
+			time.Sleep(5 * time.Second)
+			if allowed, degraded := c.checkAll(t, "last"); allowed+degraded > 0 {
+				t.Errorf("role %v: %d exhausted quotas admit again, and %d are undecided", role, allowed, degraded)
+			}
+		})
+	}
+}
+
+func TestLeaveReportsDiscardedBuckets(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startEvacuationCluster(t, cluster.RoleHolder, "a", "b", "c")
+		c.Freeze("c")
+		if err := c.leaveAll(t, "a", "b"); !errors.Is(err, cluster.ErrBucketsLost) {
+			t.Errorf("Leave = %v, want ErrBucketsLost", err)
+		}
+	})
+}
+
+// Nobody could take the buckets, so there is nothing to wait for or to report.
+func TestLastNodesLeaveAtOnceAfterCrash(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startEvacuationCluster(t, cluster.RoleHolder, "a", "b", "c")
+		c.Kill("c")
+		time.Sleep(time.Second)
+		began := time.Now()
+		if err := c.leaveAll(t, "a", "b"); err != nil || time.Since(began) > evacuationTimeout/2 {
+			t.Errorf("Leave = %v after %v", err, time.Since(began))
+		}
+	})
+}
