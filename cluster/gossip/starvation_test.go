@@ -4,10 +4,11 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A silentTransport opens connections on which nothing arrives.
@@ -26,7 +27,7 @@ func TestFallbackPingWaitsLongerOnlyUnderLoad(t *testing.T) {
 		300 * time.Millisecond: timeout + 2400*time.Millisecond,
 		5 * time.Second:        timeout + maxAllowance,
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			began := time.Now()
 			transport := loadAwareTransport{silentTransport{}, new(atomic.Bool), func() { time.Sleep(wait) }}
 			conn, err := transport.DialAddressTimeout(memberlist.Address{}, timeout)
