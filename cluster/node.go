@@ -41,7 +41,7 @@ var (
 	ErrNotSaved  = persist.ErrNotSaved // the files of the last save stay
 	ErrTooLate   = protocol.ErrTooLate // Wait returns it
 
-	ErrBucketsLost = evacuation.ErrBucketsLost // Leave returns it
+	ErrBucketsLost = protocol.ErrBucketsLost // Leave returns it
 )
 
 // A Node is one member of a cluster. Its methods are safe for concurrent use. It serves checks once

@@ -125,6 +125,7 @@ func failureTable() []failureRow {
 			protocol.ErrOlderMembers,
 			newFailure(codes.FailedPrecondition, http.StatusConflict, "older-members", "Member runs an older version"),
 		},
+		{protocol.ErrBucketsLost, newFailure(codes.Internal, http.StatusInternalServerError, "internal", "Internal error")},
 		{protocol.ErrNotSaved, newFailure(codes.Internal, http.StatusInternalServerError, "internal", "Internal error")},
 
 		{protocol.ErrTooLate, newFailure(codes.DeadlineExceeded, http.StatusGatewayTimeout, "too-late", "Wait would exceed the deadline")},

@@ -20,6 +20,7 @@ var (
 	ErrMismatch     = errors.New("node is incompatible with this cluster")
 	ErrOlderMembers = errors.New("members run an earlier release")
 	ErrNotSaved     = errors.New("buckets could not be saved")
+	ErrBucketsLost  = errors.New("buckets were lost")
 	ErrTooLate      = errors.New("wait would exceed the deadline")
 	ErrNotLent      = errors.New("the key's holder did not grant a lease")
 	ErrAlive        = errors.New("member is alive")

@@ -21,9 +21,6 @@ import (
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
-// ErrBucketsLost means that a node left with the last copy of some buckets, although a member stayed.
-var ErrBucketsLost = errors.New("buckets were lost")
-
 const (
 	// stuckAfter is how long a handoff may make no progress in the second half of the drain.
 	stuckAfter = time.Second
@@ -92,7 +89,7 @@ func (e *Evacuator) AwaitHandoff(ctx context.Context, began time.Time) (isDone b
 // HasBegun reports whether SendCopies has stopped the node from deciding.
 func (e *Evacuator) HasBegun() bool { return e.hasBegun.Load() }
 
-// Err returns nil, or an error that wraps ErrBucketsLost.
+// Err returns nil, or an error that wraps protocol.ErrBucketsLost.
 func (e *Evacuator) Err() error {
 	if err := e.err.Load(); err != nil {
 		return *err
@@ -119,7 +116,7 @@ func (e *Evacuator) SendCopies(ctx context.Context) {
 			"partition_count", lost, "err", err)
 	default:
 		e.config.Log.Error("no member took the remaining buckets, so they are lost", "partition_count", lost, "err", err)
-		e.err.Store(new(fmt.Errorf("%w: no staying member took %d partitions in time: %w", ErrBucketsLost, lost, err)))
+		e.err.Store(new(fmt.Errorf("%w: no staying member took %d partitions in time: %w", protocol.ErrBucketsLost, lost, err)))
 	}
 }
 
