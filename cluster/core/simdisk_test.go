@@ -51,7 +51,7 @@ func (s *sim) mountDisk(n *simNode, c *Config) {
 	}
 	d := s.disks[n.id]
 	n.disk, d.buffered = d, nil
-	c.Saved, c.NewSaved, c.Epoch = simStore(), simStore, time.Unix(eraZero+1000, 0).Add(n.born-time.Second)
+	c.Saved = simStore()
 	c.Voters, c.SaveVoters = d.voters, func(record []byte, seq uint64) { s.saveVoters(n, record, seq) }
 	c.Journal = func(msg *Message) {
 		if msg.isTagged {

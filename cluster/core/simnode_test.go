@@ -72,11 +72,14 @@ func (s *sim) startAs(id ring.Member, gateway bool) *simNode {
 		}
 	}
 	n.store, n.replicas = simStore(), simStore()
-	saved, epoch := s.savedConfig(n)
 	config := Config{
-		Saved: saved, Epoch: epoch, Founder: first, Gateway: gateway, Self: id, Boot: n.boot, Store: n.store,
+		Founder: first, Gateway: gateway, Self: id, Boot: n.boot, Store: n.store,
 		Replicas: n.replicas, Partitions: simPartitions, Pace: s.pace, DefersExport: true, Encodes: true,
+		NewSaved: simStore, Epoch: time.Unix(eraZero+1000, 0).Add(n.born - time.Second),
 		Wake: func() { s.tickWithin(n, simTick) },
+	}
+	if s.kind == blackouts {
+		config.Saved = simStore()
 	}
 	s.mountDisk(n, &config)
 	c, err := New(config)

@@ -39,13 +39,6 @@ type simDelay struct {
 
 const saveEvery = time.Second
 
-func (s *sim) savedConfig(n *simNode) (saved *bucket.Store, epoch time.Time) {
-	if s.kind != blackouts {
-		return nil, time.Time{}
-	}
-	return simStore(), time.Unix(eraZero+1000, 0).Add(n.born - time.Second)
-}
-
 // loadSaved restores n and starts periodic saves.
 func (s *sim) loadSaved(n *simNode) {
 	if s.kind != blackouts || n.gateway {
