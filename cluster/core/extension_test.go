@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
@@ -90,5 +91,21 @@ func TestFailoverWaitsOutExtendedFence(t *testing.T) {
 	}
 	if holders := tc.holders(); strings.ContainsAny(holders, "a-") {
 		t.Errorf("the holders are %s, want a failover to b and c", holders)
+	}
+}
+
+// Peers stop waiting for an extension as soon as they hear of its end, even if the node then stalls.
+func TestDeadlineShrinksWithFence(t *testing.T) {
+	tc := newTestCluster(t, "a", "b", "c")
+	tc.delay = 1500 * time.Millisecond
+	tc.advance(15 * time.Second)
+	tc.delay = 0
+	for range 12 * time.Second / simTick {
+		tc.advance(simTick)
+		for id, c := range tc.cores {
+			if fence := tc.fenceOf(id); c.IsDeciding(tc.now + bucket.Instant(fence)) {
+				t.Fatalf("%s may serve beyond its fence of %v", id, fence)
+			}
+		}
 	}
 }

@@ -159,7 +159,10 @@ func (a *Agreement) Confirm(from ring.Member, sent bucket.Instant, encoded strin
 
 // ConfirmHeartbeat is Confirm for a heartbeat, whose round trip determines the fence.
 func (a *Agreement) ConfirmHeartbeat(now bucket.Instant, from ring.Member, sent bucket.Instant, encoded string) {
-	a.table.fences.confirmHeartbeat(now, sent, func() { a.Confirm(from, sent, encoded) })
+	f := &a.table.fences
+	before := f.Own()
+	f.confirmHeartbeat(now, sent, func() { a.Confirm(from, sent, encoded) })
+	a.isChanged = a.isChanged || f.Own() < before // the deadline must shrink before a status reports that
 }
 
 func (a *Agreement) setVoters(now bucket.Instant, s *Set) {
