@@ -146,3 +146,27 @@ func TestNothingWaitsForCrashedCopies(t *testing.T) {
 		t.Errorf("Take = %+v, %v; want the denial of an empty bucket", d, err)
 	}
 }
+
+func (s *scenarioCluster) blockHandoffsOf(ids ...ring.Member) {
+	drop := s.drop
+	s.drop = func(from, to ring.Member, m *Message) bool {
+		return drop(from, to, m) || m.Kind == Handoff && slices.Contains(ids, from)
+	}
+}
+
+// A leaver that has renounced its vote keeps running until a member confirms that.
+func TestRenouncedVoteCountsNowhere(t *testing.T) {
+	for _, hasDisks := range []bool{false, true} {
+		s := startFive(t, hasDisks)
+		s.blockHandoffsOf("a", "b")
+		s.do("drain", []string{"a", "b"})
+		s.wait("100ms")
+		s.evacuate("a", "d")
+		s.evacuate("b", "d")
+		s.do("isolate", []string{"d", "e"})
+		s.wait("4s")
+		if s.cores["c"].IsDeciding(s.now) || !s.cores["d"].IsDeciding(s.now) {
+			t.Errorf("with disks %t: the holders are %s, want only d and e", hasDisks, s.holders())
+		}
+	}
+}

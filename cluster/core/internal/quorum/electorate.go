@@ -49,7 +49,7 @@ func (e *Electorate) Votes(id ring.Member) bool {
 
 func (e *Electorate) votes(m *member) bool {
 	hasLostDisk := m.voter.Durable && e.table.isGrown && m.status.diskSince > m.voter.Boot
-	return m.counts && !hasLostDisk
+	return m.counts && !hasLostDisk && !m.isRenouncing()
 }
 
 // IsInView reports whether the present holders are a quorum.

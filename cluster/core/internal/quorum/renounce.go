@@ -14,12 +14,13 @@ import (
 // the node has been removed, or if the staying voters would be no quorum anyway, so that they may
 // need its next run.
 //
-// From then on the node counts as having lost its disk. Once IsSaved, so does its next run, and the
+// From then on the node counts as having lost its disk, even if it has none, because it keeps
+// responding while some members have forgotten it. Once IsSaved, so does its next run, and the
 // others may be told.
 func (a *Agreement) Renounce(now bucket.Instant) bool {
 	t := a.table
 	s := &t.self.status
-	if s.diskSince > t.self.Boot {
+	if t.self.isRenouncing() {
 		return true
 	}
 	stays := func(m *member) bool { return m != t.self && !m.isLeaving() }
@@ -35,6 +36,9 @@ func (a *Agreement) Renounce(now bucket.Instant) bool {
 	a.proposer.notifyAll()
 	return true
 }
+
+// isRenouncing reports whether m's status shows that this incarnation has given up its vote.
+func (m *member) isRenouncing() bool { return m.status.diskSince == m.Boot+1 }
 
 // IsSaved reports whether the last record is durable.
 func (a *Agreement) IsSaved() bool { return a.table.self.status.isSaved }
