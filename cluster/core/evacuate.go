@@ -97,7 +97,7 @@ func (e Evacuation) Resignation(now bucket.Instant) (msg *Message, isDone bool) 
 		return nil, false
 	}
 	msg = e.newMessage(nil)
-	msg.resigns = true
+	msg.resigns, msg.Quorum = true, n.agreement.Status("")
 	return msg, true
 }
 
@@ -111,7 +111,7 @@ func (e Evacuation) onEvacuation(now bucket.Instant, from ring.Member, msg *Mess
 	defer n.fence.endIdle()
 	defer n.updateFence(now) // reports the copies together with the resignation
 	if msg.resigns {
-		n.roster.OnRenounced(now, from, msg.Boot)
+		n.agreement.OnRenounced(now, from, msg.Boot, msg.Quorum)
 	}
 	sender := &member{id: from, boot: msg.Boot}
 	for i := range msg.Parts {

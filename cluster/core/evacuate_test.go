@@ -170,3 +170,23 @@ func TestRenouncedVoteCountsNowhere(t *testing.T) {
 		}
 	}
 }
+
+// The receivers must not subtract resignations from a voter set that the leavers have replaced.
+func TestResignationCarriesVoterSet(t *testing.T) {
+	s := startFive(t, true)
+	s.do("isolate", []string{"d", "e"})
+	s.do("start", []string{"f", "g"})
+	s.wait("3s")
+	s.blockHandoffsOf("a", "b")
+	s.do("drain", []string{"a", "b"})
+	s.wait("100ms")
+	for _, to := range []ring.Member{"d", "c"} {
+		s.evacuate("a", to)
+		s.evacuate("b", to)
+	}
+	s.do("kill", []string{"a", "b"})
+	s.wait("4s")
+	if s.cores["d"].IsDeciding(s.now) || !s.cores["c"].IsDeciding(s.now) {
+		t.Errorf("the holders are %s, want only c, f and g", s.holders())
+	}
+}

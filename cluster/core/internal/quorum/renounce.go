@@ -44,7 +44,19 @@ func (m *member) isRenouncing() bool { return m.status.diskSince == m.Boot+1 }
 func (a *Agreement) IsSaved() bool { return a.table.self.status.isSaved }
 
 // OnRenounced records that an incarnation has renounced its vote. It is forgotten once it is absent.
-func (t *Table) OnRenounced(now bucket.Instant, id ring.Member, boot uint64) {
+//
+// encoded is its Status for a non-member. Its set must be adopted first: without the leavers, a
+// minority of that set may be a quorum of an earlier one.
+func (a *Agreement) OnRenounced(now bucket.Instant, id ring.Member, boot uint64, encoded string) {
+	t, r := a.table, reader{rest: encoded[min(len(encoded), digestBytes):]}
+	r.uint() // the sequence number
+	s := r.status()
+	if r.failed || s.set == nil {
+		return
+	}
+	if s.set.supersedes(s.hasQuorum, t.set, t.self.status.hasQuorum) {
+		a.adopt(now, s.set)
+	}
 	m := t.roster.all[id]
 	if m == nil || m == t.self || m.Boot != boot {
 		return
