@@ -140,12 +140,13 @@ func (e Evacuation) keep(now bucket.Instant, from ring.Member, pl *Parcel, c *re
 		n.saved.add(now, p, n.Replicas, r.describe())
 		n.replicas.drop(p)
 	}
-	if to := n.saved.admit(p, replica{last: version{pl.Term, pl.lastSeq}, fullSeq: pl.Whole}, pl.isMixed); to != nil {
+	sent := replica{last: version{pl.Term, pl.lastSeq}, fullSeq: pl.Whole}
+	n.saved.merge(p, sent, pl.isMixed, returnedCopy{version{pl.Term, pl.Whole}, c.cold, bucket.LossIn(c.states)}, func(to *bucket.Store) {
 		if c.cold {
 			to.SetCold(p, c.coldSince, true)
 		}
 		c.mergeInto(now, p, to)
-	}
+	})
 	if q.state == absent {
 		n.recordTerm(p, pl.Term)
 		n.routes.publish(p)

@@ -190,3 +190,28 @@ func TestResignationCarriesVoterSet(t *testing.T) {
 		t.Errorf("the holders are %s, want only c, f and g", s.holders())
 	}
 }
+
+// The lost copy and its cold successor meet on a node that does not hold the partition.
+func TestEvacuatedCopiesEndColdStart(t *testing.T) {
+	for _, hasDisks := range []bool{false, true} {
+		s := newLossCluster(t, hasDisks)
+		s.takeTokens(0, "k", 2)
+		s.wait("1s")
+		silent := []string{string(s.first.Self), string(s.first.parts[0].replication.heir.id)}
+		s.do("isolate", silent)
+		s.wait("5s")
+		s.takeTokens(0, "k", 3)
+		second := s.holderOf(0)
+		heir := second.parts[0].replication.heir.id
+		for _, from := range []ring.Member{second.Self, s.first.Self} {
+			s.evacuate(from, heir)
+		}
+		s.do("kill", append(silent, string(second.Self)))
+		s.wait("5s")
+		r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 1, ColdStart: bucket.Empty}
+		_, isCold := s.holderOf(0).Store.Cold(0)
+		if d, err := s.holderOf(0).Store.Take(s.now, 0, &r); err != nil || d.Remaining != 4 || isCold {
+			t.Errorf("with disks %t: Take = %+v, %v, and cold is %t; want 4 tokens left", hasDisks, d, err, isCold)
+		}
+	}
+}

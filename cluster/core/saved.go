@@ -92,10 +92,8 @@ func (n *Core) mergeSaved(now bucket.Instant, p int, term Term) {
 			outdateStored(now, p, n.Saved)
 		}
 		n.backlog.importBuckets(now, p, n.Saved, n.Store)
-		_, isCold := n.Saved.Cold(p)
-		lacks, _ := n.Saved.Unknown(p)
 		// If this copy has the lost buckets, the spend is known again.
-		n.onReturned(p, returnedCopy{q.saved.fullVersion(), isCold, lacks})
+		n.onReturned(p, returnedFrom(n.Saved, p, q.saved.fullVersion()))
 		if q.saved.isJournaled && q.saved.fullSeq > 0 {
 			addAncestor(now, n.Store, p, version{q.saved.term, q.saved.seq}) // so that it is not merged again
 		}

@@ -1,6 +1,10 @@
 package core
 
-import "github.com/noriahq/noria/bucket"
+import (
+	"slices"
+
+	"github.com/noriahq/noria/bucket"
+)
 
 // A savedStore keeps recovered or diverged buckets in Config.Saved until their holders merge them.
 type savedStore struct {
@@ -92,8 +96,26 @@ func (s *savedStore) importParcel(now, then bucket.Instant, pl *Parcel) {
 
 // add merges a copy of p into the saved buckets.
 func (s *savedStore) add(now bucket.Instant, p int, from *bucket.Store, r replica) {
-	if to := s.admit(p, r, false); to != nil {
+	s.merge(p, r, false, returnedFrom(from, p, version{r.last.term, r.fullSeq}), func(to *bucket.Store) {
 		s.backlog.importCopy(now, p, from, to)
+	})
+}
+
+// merge calls importTo unless the saved buckets include the copy. If one of the two has the buckets
+// that the other lost, it clears the marks, since their holder will see only the later version.
+func (s *savedStore) merge(p int, r replica, isMixed bool, added returnedCopy, importTo func(*bucket.Store)) {
+	copies := []returnedCopy{added}
+	if c := &s.parts[p].saved; c.exists() {
+		copies = append(copies, returnedFrom(s.config.Saved, p, c.fullVersion()))
+	}
+	to := s.admit(p, r, isMixed)
+	if to == nil {
+		return
+	}
+	importTo(to)
+	loss, _ := to.Unknown(p)
+	if isRecovered(slices.DeleteFunc(copies, func(c returnedCopy) bool { return c.full.seq == 0 }), loss) {
+		to.SetKnown(p)
 	}
 }
 

@@ -49,6 +49,12 @@ type returnedCopy struct {
 	loss   bucket.Loss // its own loss, if cold and known
 }
 
+func returnedFrom(store *bucket.Store, p int, full version) returnedCopy {
+	_, isCold := store.Cold(p)
+	loss, _ := store.Unknown(p)
+	return returnedCopy{full, isCold, loss}
+}
+
 // maxReturned limits the copies remembered per partition.
 const maxReturned = 16
 
