@@ -193,8 +193,11 @@ func TestResignationCarriesVoterSet(t *testing.T) {
 
 // The lost copy and its cold successor meet on a node that does not hold the partition.
 func TestEvacuatedCopiesEndColdStart(t *testing.T) {
-	for _, hasDisks := range []bool{false, true} {
-		s := newLossCluster(t, hasDisks)
+	for _, tt := range []struct {
+		hasDisks bool
+		exit     string // with drain, the successor's buckets also arrive in a handoff
+	}{{false, "kill"}, {true, "kill"}, {true, "drain"}} {
+		s := newLossCluster(t, tt.hasDisks)
 		s.takeTokens(0, "k", 2)
 		s.wait("1s")
 		silent := []string{string(s.first.Self), string(s.first.parts[0].replication.heir.id)}
@@ -206,12 +209,13 @@ func TestEvacuatedCopiesEndColdStart(t *testing.T) {
 		for _, from := range []ring.Member{second.Self, s.first.Self} {
 			s.evacuate(from, heir)
 		}
-		s.do("kill", append(silent, string(second.Self)))
+		s.do("kill", silent)
+		s.doTo(tt.exit, second)
 		s.wait("5s")
 		r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 1, ColdStart: bucket.Empty}
 		_, isCold := s.holderOf(0).Store.Cold(0)
 		if d, err := s.holderOf(0).Store.Take(s.now, 0, &r); err != nil || d.Remaining != 4 || isCold {
-			t.Errorf("with disks %t: Take = %+v, %v, and cold is %t; want 4 tokens left", hasDisks, d, err, isCold)
+			t.Errorf("%+v: Take = %+v, %v, and cold is %t; want 4 tokens left", tt, d, err, isCold)
 		}
 	}
 }

@@ -163,6 +163,9 @@ func (n *Core) adoptSaved(now bucket.Instant, p int, had Term) Term {
 	if q.saved.isMixed || !isBehindHeir && !isSuperseded && !q.hasAllOf(q.saved.term) {
 		n.backlog.importCopy(now, p, n.Saved, n.Store)
 	}
+	if q.saved.isMixed { // it may have the buckets that another copy of its term lost
+		n.onReturned(p, returnedFrom(n.Saved, p, q.saved.fullVersion()))
+	}
 	if own.isFull(q.floor.announced) {
 		q.frozen.completeAt(q.saved.term)
 	}
