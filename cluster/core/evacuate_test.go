@@ -3,6 +3,7 @@ package core
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
@@ -217,5 +218,43 @@ func TestEvacuatedCopiesEndColdStart(t *testing.T) {
 		if d, err := s.holderOf(0).Store.Take(s.now, 0, &r); err != nil || d.Remaining != 4 || isCold {
 			t.Errorf("%+v: Take = %+v, %v, and cold is %t; want 4 tokens left", tt, d, err, isCold)
 		}
+	}
+}
+
+// Silent copies are back in every view, but too slow to reach their holders.
+func TestStrictRequestsWaitForSlowReturn(t *testing.T) {
+	for name, tt := range map[string]struct {
+		hearsOthers bool
+		joiners     []string
+	}{
+		"the returning nodes do not know of the loss": {},
+		"new holders never saw them missing":          {true, []string{"f", "g", "h", "i"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := startFive(t, false)
+			c := s.holderOf(0)
+			pair := []ring.Member{c.Self, c.parts[0].replication.heir.id}
+			names := []string{string(pair[0]), string(pair[1])}
+			s.do("isolate", names)
+			s.wait("5s")
+			s.drop = func(from, to ring.Member, m *Message) bool {
+				return slices.Contains(pair, from) && m.Kind != Beat || slices.Contains(pair, to) && !tt.hearsOthers
+			}
+			s.do("repair", names)
+			s.wait("100ms")
+			s.do("start", tt.joiners)
+			for range 4 * time.Second / simTick {
+				s.advance(simTick)
+				for id, c := range s.cores {
+					for p := range simPartitions {
+						_, isCold := c.Store.Cold(p)
+						r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Durability: bucket.Sync}
+						if _, err := c.Store.Take(s.now, p, &r); isCold && err == nil {
+							t.Fatalf("%s serves partition %d from a cold start", id, p)
+						}
+					}
+				}
+			}
+		})
 	}
 }

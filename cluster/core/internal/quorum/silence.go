@@ -15,7 +15,7 @@ const (
 	// one that is. It exceeds the usual drain timeouts.
 	maxDrain = time.Minute
 
-	// returnFences is how long a holder that is back needs to learn which of its copies others lack.
+	// returnFences is how long others need to tell a holder that is back which of its copies they lack.
 	returnFences = 2
 )
 
@@ -23,7 +23,8 @@ const (
 type silence struct {
 	isActive   bool
 	since      bucket.Instant
-	returnedAt bucket.Instant // when a silent holder was last seen to be returning
+	slack      time.Duration  // how late since may be, if a peer reported it
+	returnedAt bucket.Instant // when a silent holder was last seen to be returning, or 0
 }
 
 // isSilent includes a leaver that has not announced its exit, because gossip also drops slow ones.
@@ -44,13 +45,34 @@ func (t *Table) Silence(now bucket.Instant, viewsAgree bool) (since bucket.Insta
 			}
 		}
 	}
-	isReturning := s.returnedAt != 0 && now.Sub(s.returnedAt) < returnFences*t.fences.Timeout()
-	if isReturning && !viewsAgree {
-		s.returnedAt = now
-	}
-	if s.isActive && (isReturning || slices.ContainsFunc(t.holders, func(m *member) bool { return m.status.hasCopies })) {
+	s.advanceReturn(now, t, viewsAgree)
+	t.self.status.silentFor = 0
+	if s.isActive && (s.returnedAt != 0 || slices.ContainsFunc(t.holders, func(m *member) bool { return m.status.hasCopies })) {
 		since = min(since, s.since)
+		t.self.status.silentFor = min(max(now.Sub(since), 1), bucket.RecoveryWait)
+	}
+	// A node that joined or stalled meanwhile has seen nobody missing.
+	for _, m := range t.holders {
+		if d := m.status.silentFor; d > 0 && m != t.self && m.statusAt-bucket.Instant(d) < since {
+			since, s.slack = m.statusAt-bucket.Instant(d), max(s.slack, t.fences.timeoutOf(m))
+		}
 	}
 	s.since, s.isActive = since, since != Always
-	return s.since, s.isActive
+	if !s.isActive {
+		s.slack = 0
+	}
+	return s.since - bucket.Instant(s.slack), s.isActive
+}
+
+// advanceReturn ends a return once every holder has reported its copies. However slow it is, that
+// holds for a response to a late enough message.
+func (s *silence) advanceReturn(now bucket.Instant, t *Table, viewsAgree bool) {
+	toldAt := s.returnedAt + bucket.Instant(returnFences*t.fences.Timeout())
+	switch {
+	case s.returnedAt == 0:
+	case !viewsAgree:
+		s.returnedAt = now
+	case !slices.ContainsFunc(t.holders, func(m *member) bool { return m.confirmedAt < toldAt }):
+		s.returnedAt = 0
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -40,7 +41,8 @@ type status struct {
 	proposal *Set   // nil in the prepare phase
 	vote
 
-	fence fenceStatus
+	fence     fenceStatus
+	silentFor time.Duration // the age of a silence whose holders are returning their copies, or 0
 }
 
 // flags returns the bit fields, lowest first.
@@ -60,8 +62,11 @@ func (s *status) appendBody(b []byte) []byte {
 	b = appendList(b, s.unreachable, appendID)
 	b = appendList(appendList(b, s.left, appendRun), s.forgotten, appendRun)
 	b = appendVote(appendSet(appendBallot(b, s.ballot), s.proposal), s.vote)
-	if f := s.fence; f != (fenceStatus{}) {
+	if f := s.fence; f != (fenceStatus{}) || s.silentFor > 0 {
 		b = appendUints(b, uint64(f.requested), f.request, f.acked, uint64(f.longest))
+	}
+	if s.silentFor > 0 {
+		b = appendUints(b, uint64(s.silentFor))
 	}
 	return b
 }
@@ -76,6 +81,9 @@ func (r *reader) status() (s status) {
 	s.ballot, s.proposal, s.vote = r.ballot(), r.set(), r.vote()
 	if r.rest != "" {
 		s.fence = fenceStatus{r.fence(), r.uint(), r.uint(), r.fence()}
+	}
+	if r.rest != "" {
+		s.silentFor = time.Duration(min(r.uint(), uint64(bucket.RecoveryWait)))
 	}
 	return s
 }
