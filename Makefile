@@ -197,7 +197,8 @@ deploy-check: ## Validate the manifests, chart, image, Compose file and systemd 
 sim: ## Simulate SEEDS clusters, starting at seed FROM, with crashes, network partitions and handoffs.
 	TEST_TIER=all $(SIMULATED) -count=1 -timeout 0 ./cluster/core -run TestSim -skip Planted \
 		-seeds $(SEEDS) -pair-seeds $$(($(SEEDS) / 5)) -saved-seeds $$(($(SEEDS) / 30)) -leave-seeds $$(($(SEEDS) / 15)) \
-		-join-seeds $$(($(SEEDS) / 5)) -promotion-seeds $$(($(SEEDS) / 5)) -overlap-seeds $$(($(SEEDS) / 5)) -from $(FROM)
+		-join-seeds $$(($(SEEDS) / 5)) -promotion-seeds $$(($(SEEDS) / 5)) -overlap-seeds $$(($(SEEDS) / 5)) \
+		-slow-seeds $(SEEDS) -from $(FROM)
 
 .PHONY: scenarios
 scenarios: ## Run whole nodes through SCRIPTS generated scripts, starting at seed FROM.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -34,6 +35,7 @@ type sim struct {
 
 	overlap       overlap // only in the scenario overlaps
 	hasOverlapped bool
+	slowness      simSlowness
 
 	sets        simVoters
 	hasJournals bool
@@ -45,7 +47,9 @@ type sim struct {
 	alive   []*simNode               // sorted by name
 	keys    []*simKey
 	owner   [simPartitions]*simNode // the latest holder
-	allLost [simPartitions]bool     // all copies were lost at some time
+	allLost [simPartitions]bool     // all copies were lost or silent at some time
+
+	discarded [simPartitions]bool // a leaver reported that nobody took its last copy
 
 	reservations simReservations
 	refunds      simRefunds
@@ -157,7 +161,15 @@ func (s *sim) run(until time.Duration) {
 
 // isFinished reports whether faults are over and recovery has been verified.
 func (s *sim) isFinished() bool {
-	return s.faultsOver && s.openFaults == 0 && s.isConverged && s.now > s.convergedAt+healWait+time.Second
+	return s.faultsOver && s.openFaults == 0 && s.isConverged && s.now > s.healedAt()+time.Second
+}
+
+// healedAt returns when every partition must have a holder, given that views have converged.
+func (s *sim) healedAt() time.Duration {
+	if s.kind == slowNodes { // failover may wait out an extended fence
+		return s.convergedAt + healWait + timing.MaxFence
+	}
+	return s.convergedAt + healWait
 }
 
 func (s *sim) fail(format string, args ...any) {

@@ -9,11 +9,14 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A simBudget is a journaled sync quota. These invariants hold under all faults:
+// A simBudget is a sync quota. With journals, these invariants hold under all faults:
 //
 //   - No holder counts more than was charged.
 //   - With the cold start Empty, a holder that admits a request counts all confirmed spend.
 //   - Finally, the holder counts all confirmed spend, or reports it unknown while a disk is missing.
+//
+// Pauses, slow nodes and network partitions excuse nothing, even without journals. Unless a process
+// was killed, a holder counts all confirmed spend whenever it admits a request, whatever the cold start.
 type simBudget struct {
 	name      string
 	part      ring.Partition
@@ -26,8 +29,15 @@ type simBudget struct {
 // budgetSize is never exhausted, so every request tests the count.
 const budgetSize = 1 << 30
 
+func (s *sim) hasOnlyBudgets() bool { return s.overlap.budgetsOnly || s.kind == slowNodes }
+
+// isOnlySilent reports whether the scenario neither kills a process nor fakes its exit.
+func (s *sim) isOnlySilent() bool {
+	return slices.Contains([]scenario{pauses, networkSplits, oneWaySplits, flaps, slowNodes}, s.kind) && !s.slowness.hasCrashes
+}
+
 func (s *sim) startSpending() {
-	if !s.hasJournals {
+	if !s.hasJournals && !s.isOnlySilent() {
 		return
 	}
 	for p := range ring.Partition(simPartitions) {
@@ -61,7 +71,7 @@ func (s *sim) charge(n *simNode, b *simBudget, cost int64) (spent int64, isAllow
 	if err != nil || d.Undecided {
 		return 0, false
 	}
-	if spent = budgetSize - d.Remaining - cost; spent > b.charged {
+	if spent = budgetSize - d.Remaining - cost; spent > b.charged && !s.discarded[b.part] {
 		s.fail("spend is doubled: %s counts %d of %s, partition %d, and %d were charged%s",
 			n.id, spent, b.name, b.part, b.charged, s.describe(b.part))
 	}
@@ -77,7 +87,7 @@ func (s *sim) spend(n *simNode, b *simBudget, cost int64) {
 	if !isAllowed {
 		return
 	}
-	if spent < b.confirmed && b.start == bucket.Empty && !s.allowsSplitBrain() {
+	if spent < b.confirmed && (b.start == bucket.Empty || s.isOnlySilent()) && !s.allowsSplitBrain() && !s.discarded[b.part] {
 		s.fail("sold twice: %s counts %d of %s, partition %d, and %d were confirmed%s",
 			n.id, spent, b.name, b.part, b.confirmed, s.describe(b.part))
 	}
@@ -116,7 +126,9 @@ func (s *sim) checkBudgets() {
 		for _, id := range s.holdersOf(b.part) {
 			n := s.nodes[id]
 			_, isUnknown := n.store.Unknown(int(b.part))
+			isUnknown = isUnknown && s.hasJournals // otherwise nobody is told
 			switch spent, _ := s.charge(n, b, 0); {
+			case s.discarded[b.part]:
 			case isUnknown && !lacksDisk:
 				s.fail("spend is unknown: %s marks partition %d, although all disks are back%s", id, b.part, s.describe(b.part))
 			case !isUnknown && spent < b.confirmed:

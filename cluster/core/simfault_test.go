@@ -34,13 +34,14 @@ const (
 	joinsInSplits  = scenarios + 3 // TestSimJoins
 	promotions     = scenarios + 4 // gateways become holders; TestSimPromotions
 	overlaps       = scenarios + 5 // one fault during another; TestSimOverlaps
+	slowNodes      = scenarios + 6 // TestSimSlow
 )
 
 func (k scenario) String() string {
 	return [...]string{
 		"moves", "rough moves", "kills", "deaths", "pauses", "cuts", "one-way cuts", "restarts", "flaps", "rejections",
 		"half-broken", "crashes", "lost hosts", "everything", "blackouts", "pairs", "leaves in cuts", "joins in cuts",
-		"promotions", "overlaps",
+		"promotions", "overlaps", "slow nodes",
 	}[k]
 }
 
@@ -50,6 +51,10 @@ func (k scenario) onlyMoves() bool { return k == moves || k == lossyMoves }
 func (s *sim) nextFault(until time.Duration) {
 	if s.now >= until {
 		s.faultsOver = true
+		return
+	}
+	if s.kind == slowNodes {
+		s.nextSlowFault(until)
 		return
 	}
 	kinds := [...][]func(){

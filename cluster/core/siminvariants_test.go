@@ -71,7 +71,7 @@ func (s *sim) wasLostLately(n *simNode) bool {
 // wereBothLost reports whether all copies of p may be lost: holder and full replica failed
 // together, or the holder was isolated without a full replica. If it died without one, the
 // remaining copies suffice unless their nodes failed too, or it had just recovered from another
-// fault.
+// fault. A silent node counts as failed only for limits that do not wait for it: see simBudget.
 func (s *sim) wereBothLost(p int) bool {
 	h := s.owner[p]
 	if !s.wasLostLately(h) {
@@ -112,7 +112,7 @@ func (s *sim) updateFaults() {
 	}
 	for _, n := range s.alive {
 		agree = agree && s.seesAll(n, len(holders)) && s.now >= n.paused && n.core.epoch == s.alive[0].core.epoch &&
-			!n.dirty && n.disk.works() && n.down == ""
+			!n.dirty && n.disk.works() && n.down == "" && (n.slowUntil == 0 || s.now >= n.slowUntil+maxLag)
 	}
 	if agree != s.isConverged {
 		s.isConverged, s.convergedAt = agree, s.now
@@ -215,11 +215,13 @@ func (s *sim) checkNewHolder(n *simNode, p int) {
 		}
 		wasHandoff = wasHandoff || q.state == sending && q.outgoing.receiver.name() == n.id && q.outgoing.term == n.core.parts[p].ownTerm
 	}
-	s.requestLeasedKeys(p)
+	if s.kind != slowNodes {
+		s.requestLeasedKeys(p)
+	}
 	s.loseTokens(n, p, wasHandoff)
 	all := s.wereBothLost(p) || s.allowsSplitBrain()
 	_, cold := n.store.Cold(p)
-	if s.allLost[p] = s.allLost[p] || all; cold && !s.allLost[p] && s.kind != blackouts {
+	if s.allLost[p] = s.allLost[p] || all; cold && !s.allLost[p] && s.kind != blackouts && s.kind != slowNodes {
 		s.fail("%s takes partition %d for lost, although only one node was%s", n.id, p, s.describe(ring.Partition(p)))
 	}
 	for _, k := range s.keys {
@@ -245,7 +247,7 @@ func (s *sim) checkNewHolder(n *simNode, p int) {
 
 // checkLoop verifies safety always, and liveness after views converge.
 func (s *sim) checkLoop() {
-	if s.isConverged && s.now >= s.convergedAt+healWait && !s.allowsSplitBrain() {
+	if s.isConverged && s.now >= s.healedAt() && !s.allowsSplitBrain() {
 		if err := s.findStuck(); err != nil {
 			s.fail("all views are the same since %v, and %v", s.convergedAt, err)
 		}

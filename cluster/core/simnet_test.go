@@ -7,6 +7,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -18,6 +19,9 @@ func (s *sim) travel(from, to ring.Member) (time.Duration, bool) {
 	if s.rng.Float64() < s.net.spike {
 		d *= time.Duration(1 + s.rng.IntN(60))
 	}
+	if s.kind == slowNodes {
+		d = s.streamDelay(from, to, d)
+	}
 	if s.isRelayed(from, to) {
 		return d + s.net.delay, s.rng.Float64() >= s.net.loss
 	}
@@ -28,6 +32,13 @@ func (s *sim) travel(from, to ring.Member) (time.Duration, bool) {
 func (s *sim) sendOutbox(n *simNode) {
 	for _, o := range n.core.Outbox() {
 		s.deliver(n, o)
+	}
+	if fences := n.core.roster.Fences(); n.protocol < taggedProtocol {
+		*fences = n.noFences
+	} else if !n.hasExtended && fences.Own() > timing.Fence {
+		s.trace("%s extends its fence to %v", n.id, fences.Own())
+		n.hasExtended = true
+		s.slowness.extended++
 	}
 	s.checkVoters(n)
 	s.checkHolds(n)
@@ -67,7 +78,11 @@ func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 	if s.net.replicaDelay > 0 && o.Msg.Kind == Replicate && len(o.Msg.Parts) > 0 && o.Msg.Parts[0].Chunks > 0 {
 		d += s.randomTime(s.net.replicaDelay + 1)
 	}
-	s.after(messageTimeout, func() { finish(nil) })
+	timeout := messageTimeout
+	if s.kind == slowNodes && ok { // the simulator does not model TCP's retransmissions
+		timeout = timing.MaxFence
+	}
+	s.after(timeout, func() { finish(nil) })
 	sent, wire := s.now, o.Msg.Append(nil) // the core may reuse o.Msg before a late copy arrives
 	s.hashIn(xxhash.Sum64(wire))
 	arrive := func() {
@@ -88,6 +103,8 @@ func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 			s.sendOutbox(to)
 			if back, ok := s.travel(o.To, n.id); ok && !isRefused {
 				s.after(back, func() { finish(s.reencodeReply(r)) })
+			} else if s.kind == slowNodes {
+				s.after(messageTimeout, func() { finish(nil) })
 			}
 		})
 	}

@@ -45,11 +45,16 @@ type simNode struct {
 	keptBy        [simPartitions]ring.Member // who had the full replica when the last fault began
 	met           map[ring.Member]uint64     // latest incarnations seen
 
-	hasExited bool // others get evidence of the exit
-	set       *quorum.Set
-	savedSeq  uint64 // of the last voter record write
-	health    Health
-	down      ring.Member // the holder that has stepped down
+	slowUntil, maxLag time.Duration
+	hasExtended       bool
+	noFences          quorum.Fences // restored after every step on protocol 8, which knows no extensions
+
+	hasRenounced bool // a staying member knows
+	hasExited    bool // others get evidence of the exit
+	set          *quorum.Set
+	savedSeq     uint64 // of the last voter record write
+	health       Health
+	down         ring.Member // the holder that has stepped down
 
 	lateBy [simPartitions]time.Duration // longest transit time of its copies
 	hadAt  [simPartitions]time.Duration // the last save that included the partition
@@ -87,7 +92,7 @@ func (s *sim) startAs(id ring.Member, gateway bool) *simNode {
 		panic(err)
 	}
 	plantIn(c, s.bug)
-	n.core, c.sizes = c, s.sizes
+	n.core, n.noFences, c.sizes = c, *c.roster.Fences(), s.sizes
 	s.loadSaved(n)
 	s.loadDisk(n)
 	s.nodes[id] = n

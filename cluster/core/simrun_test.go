@@ -118,7 +118,7 @@ func (s *sim) simulate() error {
 		}
 	}
 	s.after(2*time.Second, func() {
-		if s.overlap.budgetsOnly {
+		if s.hasOnlyBudgets() {
 			s.startSpending()
 			return
 		}
@@ -133,12 +133,12 @@ func (s *sim) simulate() error {
 	})
 	s.after(faultsFrom, func() { s.nextFault(faultsTo) })
 	s.after(0, s.checkLoop)
-	s.run(faultsTo + 46*time.Second)
+	s.run(faultsTo + time.Minute)
 	switch {
 	case s.failure != nil:
 	case !s.isFinished():
 		s.fail("a quorum lives and all views are the same: %v, since %v; %d faults go on", s.isConverged, s.convergedAt, s.openFaults)
-	case s.requests < 100 && !s.overlap.budgetsOnly:
+	case s.requests < 100 && !s.hasOnlyBudgets():
 		s.fail("only %d requests", s.requests)
 	default:
 		s.checkSettled()

@@ -86,7 +86,10 @@ func (s *sim) learnAll() {
 
 // suspectBySome makes some nodes temporarily declare a live node dead.
 func (s *sim) suspectBySome() {
-	n := pick(s, s.alive)
+	s.suspectAmongOthers(pick(s, s.alive))
+}
+
+func (s *sim) suspectAmongOthers(n *simNode) {
 	s.trace("%s is taken for dead", n.id)
 	for _, o := range s.alive {
 		if o != n && s.rng.IntN(3) > 0 {

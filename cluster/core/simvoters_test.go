@@ -27,7 +27,7 @@ func (s *sim) checkVoters(n *simNode) {
 		return
 	}
 	n.set = set
-	if set.Forced > 0 && s.hasJournals && set.Forced > s.sets.latest.Forced && s.sets.latest.Grown {
+	if set.Forced > 0 && s.hasJournals && set.Forced > s.sets.latest.Forced && s.sets.latest.Grown && !s.slowness.hasSealed {
 		s.fail("%s has forced the voter set %v, although the cluster has journals", n.id, *set)
 	}
 	key := [2]uint64{set.Origin, set.Number}
@@ -67,7 +67,7 @@ func (s *sim) leadAmong(voters []quorum.Voter, match func(*simNode) bool) (lead 
 	}
 	for _, v := range voters {
 		switch n := s.nodes[v.ID]; {
-		case n.hasExited && s.trustsEvidence() && len(s.blocked) == 0:
+		case n.hasExited && s.trustsEvidence() && len(s.blocked) == 0, n.hasRenounced && !n.alive:
 		case n.alive && !n.gateway && (n.disk == nil || n.disk.since <= v.Boot || s.trustsEvidence()) && match(n):
 			lead++
 		default:

@@ -1,0 +1,186 @@
+package core
+
+import (
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/ring"
+)
+
+// A simDrain models cluster.Node.Leave with a deadline, and package evacuation.
+type simDrain struct {
+	*sim
+	node       *simNode
+	evacuation Evacuation
+	deadline   time.Duration
+}
+
+func (s *sim) drainWithin(n *simNode, timeout time.Duration) {
+	d := &simDrain{sim: s, node: n, evacuation: EvacuationOf(n.core), deadline: s.now + timeout}
+	s.trace("%s leaves within %v", n.id, timeout)
+	s.openFaults++
+	n.draining = true
+	s.runAt(n, func() {
+		d.evacuation.RejectOthers()
+		n.view[n.id] = n.member()
+		s.announce(n)
+		d.poll(d.deadline-timeout/2, d.isHandedOff, d.sendCopies)
+	})
+}
+
+// poll calls then once isDone, or at the given time.
+func (d *simDrain) poll(until time.Duration, isDone func() bool, then func()) {
+	d.runAt(d.node, func() {
+		done := d.now >= until || isDone()
+		d.sendOutbox(d.node)
+		if done {
+			then()
+			return
+		}
+		d.after(simTick, func() { d.poll(until, isDone, then) })
+	})
+}
+
+func (d *simDrain) isHandedOff() bool {
+	c := d.node.core
+	return c.Drained() && !c.Keeps() || len(d.receivers()) == 0 && !d.evacuation.HasSilentHolder(d.clock(d.node))
+}
+
+// receivers returns the staying members, with those in the view before the missing ones.
+func (d *simDrain) receivers() (all []*simNode) {
+	n := d.node
+	for _, id := range sortedKeys(n.view) {
+		if !n.view[id].Draining {
+			all = append(all, d.nodes[id])
+		}
+	}
+	for _, r := range n.core.Absent(d.clock(n)) {
+		if o := d.nodes[r.ID]; o.alive && !o.draining && !slices.Contains(all, o) {
+			all = append(all, o)
+		}
+	}
+	return all
+}
+
+// deliver offers messages to another receiver every second, until one takes all or time is up.
+func (d *simDrain) deliver(pack func() (all []*Message, copies int), then func(isTaken bool)) {
+	isTaken, attempts, next := false, 0, d.now
+	d.poll(d.deadline, func() bool {
+		if all := d.receivers(); !isTaken && d.now >= next && len(all) > 0 {
+			messages, copies := pack()
+			pending := len(messages)
+			for _, msg := range messages {
+				d.ask(all[attempts%len(all)], msg, func(r *Reply) {
+					pending, copies = pending-1, copies-len(r.Taken)
+					isTaken = isTaken || pending == 0 && copies == 0
+				})
+			}
+			isTaken, attempts, next = len(messages) == 0, attempts+1, d.now+time.Second
+		}
+		return isTaken
+	}, func() { then(isTaken) })
+}
+
+// ask calls then if the receiver accepts msg.
+func (d *simDrain) ask(to *simNode, msg *Message, then func(*Reply)) {
+	from, wire := d.node, msg.Append(nil)
+	if delay, ok := d.travel(from.id, to.id); ok {
+		d.after(delay, func() {
+			d.runAt(to, func() {
+				msg := d.decode(wire)
+				r := d.reencodeReply(to.core.Tell(d.clock(to), from.id, msg))
+				d.traceParcels(from, to, msg)
+				from.hasRenounced = from.hasRenounced || msg.resigns && r.Known
+				to.disk.commit()
+				d.sendOutbox(to)
+				if back, ok := d.travel(to.id, from.id); ok && r.Known {
+					d.after(back, func() { then(r) })
+				}
+			})
+		})
+	}
+}
+
+func (d *simDrain) sendCopies() {
+	n := d.node
+	if all, _ := d.evacuation.Remaining(); len(all) == 0 {
+		d.poll((d.now+d.deadline)/2, func() bool { return n.core.Resign(d.clock(n)) }, d.sendResignation)
+		return
+	}
+	d.trace("%s evacuates", n.id)
+	d.slowness.evacuated++
+	d.deliver(func() (all []*Message, copies int) {
+		for queue, _ := d.evacuation.Remaining(); len(queue) > 0; {
+			messages, count, rest := d.evacuation.Pack(d.clock(n), queue)
+			all, copies, queue = append(all, messages...), copies+count, rest
+		}
+		if msg, _ := d.resignation(); msg != nil {
+			all = append(all, msg)
+		}
+		return all, copies
+	}, func(isTaken bool) {
+		if all, unreplicated := d.evacuation.Remaining(); !isTaken { // Leave reports these as lost
+			d.discard(all[:unreplicated])
+		}
+		n.core.Resign(d.clock(n))
+		d.sendResignation()
+	})
+}
+
+func (d *simDrain) discard(parts []ring.Partition) {
+	d.trace("%s discards partitions %v", d.node.id, parts)
+	for _, p := range parts {
+		d.discarded[p] = true
+	}
+}
+
+func (d *simDrain) resignation() (msg *Message, isDone bool) {
+	n := d.node
+	msg, isDone = d.evacuation.Resignation(d.clock(n))
+	d.slowness.hasSealed = d.slowness.hasSealed || n.core.sealed
+	if n.disk != nil && !n.core.voters.Votes(n.id) {
+		n.disk.since = n.boot + 1 // its next run has no vote
+	}
+	return msg, isDone
+}
+
+func (d *simDrain) sendResignation() {
+	var msg *Message
+	d.poll(d.deadline, func() (isDone bool) {
+		msg, isDone = d.resignation()
+		return isDone
+	}, func() {
+		if msg == nil {
+			d.exit()
+			return
+		}
+		d.trace("%s renounces its vote", d.node.id)
+		d.slowness.renounced++
+		d.deliver(func() ([]*Message, int) { return []*Message{msg}, 0 }, func(bool) { d.exit() })
+	})
+}
+
+func (d *simDrain) exit() {
+	n := d.node
+	d.trace("%s has left", n.id)
+	d.openFaults--
+	n.disk.commit()
+	d.beginFault(n)
+	d.stopNode(n, true)
+	for _, o := range d.alive {
+		d.forgetLater(o, n, d.gossipDelay(), true)
+	}
+	d.faultAfter(maxLag+time.Second, d.restartNeededVoters)
+}
+
+// restartNeededVoters is an operator's response if leavers with journals took the quorum with them.
+func (s *sim) restartNeededVoters() {
+	if !s.hasJournals || s.isQuorum(func(*simNode) bool { return true }) {
+		return
+	}
+	for _, v := range s.sets.latest.Voters {
+		if n := s.nodes[v.ID]; !n.alive && !n.hasRenounced {
+			s.comeBack(n)
+		}
+	}
+}
