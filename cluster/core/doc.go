@@ -51,16 +51,18 @@
 //  6. A holder announces each full replica's version to all members. Failover uses only replicas
 //     at least that new.
 //  7. Without such a replica the partition is lost. It is also lost if nobody knows its holder but
-//     gossip says that every partition has had one.
+//     gossip says that every partition has had one. While a holder is only silent, requests with
+//     sync or on_lost: deny wait for its copies, for up to a minute (unknown.go).
 //  8. A draining node stays until another member has its replicas.
-//  9. A node stops serving [Config].Fence after a quorum last heard it. Unless rule 14 applies,
-//     its buckets become stale: a claimer merges them but gains no ownership. Holders need not
-//     vote; package internal/quorum decides who does.
+//  9. A node stops serving one fence after a quorum last heard it: [Config].Fence, or an extension
+//     that all voters have acknowledged. Unless rule 14 applies, its buckets become stale: a claimer
+//     merges them but gains no ownership. Holders need not vote; package internal/quorum decides
+//     who does.
 //  10. Nobody starts an orphan until missing members are fenced, or excluded by evidence of their exit.
-//  11. Copies of a bucket merge by taking the larger debt, so messages may be
-//     delayed, duplicated and reordered. Concurrent spend on two nodes is not summed. A former
-//     holder whose heir had all its changes drops its copy. Debt assumed by a cold start is dropped
-//     when the lost buckets return.
+//  11. Copies of a bucket merge by taking the larger debt, so messages may be delayed, duplicated
+//     and reordered. Concurrent spend on two nodes is summed only by rule 16. No timeout drops a
+//     copy: one that its holder may lack is set aside and offered to it (branch.go). Debt assumed by
+//     a cold start is dropped when the lost buckets return.
 //  12. A gateway has no partitions, replicas or vote. It learns the missing members from the
 //     holders, because degraded responses divide a limit among all nodes.
 //  13. A gateway becomes a holder when its view says so; its earlier exchanges are not votes. A
@@ -71,18 +73,23 @@
 //     it. Otherwise its buckets become stale.
 //  15. A journaling node records every copy and change. In a cluster restart, its copies count as
 //     replicas. A handoff is journaled, as the receiver's replica, before it is sent.
-//  16. With a journal, a lost partition's spend is unknown, and it starts a new branch of history.
-//     So do new partitions, those restored from a single disk, and all on a side whose quorum
-//     depends on excluded holders. Quota spend is summed across branches, overriding rule 11.
-//  17. A journaling node confirms a sync change, even one carried by a handoff, only once a quorum
-//     knows that former heirs lack it: by rule 6, or by announcing a minimum replica version
-//     for failover (watermark.go).
+//  16. A lost partition's spend is unknown until the lost copy returns. Without a journal, it is
+//     written off once no holder is silent. Lost and new partitions start a new branch of history.
+//     With a journal, so do those restored from a single disk, and all on a side whose quorum
+//     depends on excluded holders. Quota spend is summed across branches.
+//  17. A node confirms a sync change, even one carried by a handoff, only once a quorum knows that
+//     former heirs lack it: by rule 6, or by announcing a minimum replica version for failover
+//     (watermark.go).
+//  18. Ownership needs a quorum, but data does not. A draining node that cannot hand off stops
+//     serving, and sends its copies and its resignation to any staying member (evacuate.go).
 //
 // # Simulator
 //
 // TestSim runs one cluster per seed through crashes, network partitions and handoffs. To trace one:
 //
 //	TEST_TIER=slow go test ./cluster/core -run 'TestSim$' -v -seed 42 -partition 3
+//
+// TestSimSlow adds slow nodes and drain deadlines, and permits no loss of sync spend to a timeout.
 //
 // Seeds also vary the message sizes and the nodes' protocol versions. After every step, the simulator
 // checks that each partition has only the groups that its state permits. To show that a refactoring
