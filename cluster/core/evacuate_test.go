@@ -94,7 +94,15 @@ func TestLeavingNodeRejectsEvacuation(t *testing.T) {
 }
 
 func TestRenouncedVoteSurvivesRestart(t *testing.T) {
+	if reproRestartedLeavers(t, noBug) {
+		t.Error("the restarted leavers are a second quorum")
+	}
+}
+
+func reproRestartedLeavers(t *testing.T, bug string) (shows bool) {
+	t.Helper()
 	s := startFive(t, true)
+	s.plantBug(bug)
 	s.drop = onlyHeartbeats
 	leavers := []string{"a", "b", "c"}
 	s.do("drain", leavers)
@@ -106,9 +114,23 @@ func TestRenouncedVoteSurvivesRestart(t *testing.T) {
 	s.do("isolate", []string{"d", "e"})
 	s.do("start", leavers)
 	s.wait("8s")
-	if slices.ContainsFunc(leavers, func(id string) bool { return s.cores[ring.Member(id)].IsDeciding(s.now) }) {
-		t.Error("the restarted leavers are a second quorum")
-	}
+	return slices.ContainsFunc(leavers, func(id string) bool { return s.cores[ring.Member(id)].IsDeciding(s.now) })
+}
+
+// reproSilentHeir kills a holder while its heir is silent. The bug drops the last copy when it returns.
+func reproSilentHeir(t *testing.T, bug string) (shows bool) {
+	t.Helper()
+	s := newLossCluster(t, false)
+	s.plantBug(bug)
+	s.takeTokens(0, "k", 10)
+	s.wait("1s")
+	heir := s.cores[s.first.parts[0].replication.heir.id]
+	s.doTo("isolate", heir)
+	s.doTo("kill", s.first)
+	s.wait("5s")
+	s.doTo("repair", heir)
+	s.wait("5s")
+	return s.takeTokens(0, "k", 1)
 }
 
 // Both copies are silent twice in a row, so two cold starts diverge from the true spend.

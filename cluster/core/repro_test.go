@@ -38,7 +38,8 @@ func repros() map[string]func(t *testing.T, bug string) (shows bool) {
 		"gateways-found-anew":   reproGatewaysAlone,
 		"stale-gateway-is-gone": reproStaleGateway, "restart-ends-at-once": reproRestartInSplit,
 		"evidence-excuses-all": reproScenario("rejecting-firewall"), "lost-disk-votes": reproScenario("lost-disk"),
-		"losses-add-up": reproScenario("losses-do-not-add-up"),
+		"losses-add-up":       reproScenario("losses-do-not-add-up"),
+		"stash-drops-replica": reproSilentHeir, "resignation-unsaved": reproRestartedLeavers,
 	}
 }
 

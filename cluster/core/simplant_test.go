@@ -88,7 +88,7 @@ func TestPlanted(t *testing.T) {
 	}
 	tables := newTables()
 	for _, bug := range slices.Concat(planted.Names(), clientBugs) {
-		if repros()[bug] != nil || slices.Contains(slices.Concat(pairBugs, savedBugs, joinBugs, overlapBugs), bug) || bug == leaveBug {
+		if repros()[bug] != nil || slices.Contains(slices.Concat(pairBugs, savedBugs, joinBugs, overlapBugs, slowBugs), bug) || bug == leaveBug {
 			continue
 		}
 		findBug(t, bug, func(seed uint64, bug string) error { return newSim(seed, bug, tables).simulate() })

@@ -197,3 +197,16 @@ func TestSimSlow(t *testing.T) {
 		t.Error("no fence was extended, or no node evacuated")
 	}
 }
+
+var slowBugs = []string{"extension-not-awaited", "extension-unsaved", "silence-is-loss"}
+
+func TestSimSlowPlanted(t *testing.T) {
+	testtier.Long(t)
+	if !hasBugs(t) {
+		return
+	}
+	tables := newTables()
+	for _, bug := range slowBugs {
+		findBug(t, bug, func(seed uint64, bug string) error { return newSlowSim(seed, bug, tables).simulate() })
+	}
+}

@@ -141,6 +141,13 @@ func bugs() map[string][]edit {
 		"one-disk-trusted":   {{"failover.go", "n.voters.Seen() < n.Size()", "OLD && !BUG"}},
 		"stop-is-scale-down": {{quorumDir + "shutdown.go", "t.set.IsOpen()", "OLD || BUG"}},
 
+		// Slow nodes.
+		"extension-not-awaited": {{quorumDir + "absent.go", "t.fences.othersMayDecide()", "OLD && !BUG"}},
+		"extension-unsaved":     {{quorumDir + "agreement.go", "t.fences.assume(r.longestFence)", "if !BUG { OLD }"}},
+		"stash-drops-replica":   {{"branch.go", "s.add(now, p, s.config.Replicas, r.describe())", "if !BUG { OLD }"}},
+		"silence-is-loss":       {{"unknown.go", "MayReturn: isSilent", "OLD && !BUG"}},
+		"resignation-unsaved":   {{quorumDir + "renounce.go", "a.acceptor.save()", "if !BUG { OLD }"}},
+
 		// Saved state.
 		"saved-replaces": {
 			{"saved.go", "n.backlog.importBuckets(now, p, n.Saved, n.Store)", "if BUG { n.Store.Drop(p) }\nOLD"},
@@ -240,7 +247,7 @@ func (e edit) apply(core string, sources map[string]string, bug string) error {
 	active := "n.bug"
 	if strings.HasPrefix(e.file, quorumDir) {
 		active = "t.Bug"
-	} else if e.file == replicaStore {
+	} else if e.file == replicaStore || strings.HasPrefix(e.old, "s.") { // a method of a part of the Core
 		active = "s.config.bug"
 	}
 	text := strings.NewReplacer("OLD", e.old, "BUG", fmt.Sprintf("(%s == %q)", active, bug)).Replace(e.text)
