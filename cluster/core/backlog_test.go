@@ -123,6 +123,11 @@ func (tc *loadedCluster) run() {
 	}
 }
 
+// countKeys omits the records of branches.
+func (tc *loadedCluster) countKeys(of *bucket.Store, p int) int {
+	return len(slices.DeleteFunc(of.Export(tc.now, p), func(st bucket.State) bool { return bucket.IsBookkeeping(st.Key) }))
+}
+
 // checkReplicated checks that exactly the holders and heirs have all keys.
 func (tc *loadedCluster) checkReplicated() {
 	tc.t.Helper()
@@ -131,11 +136,12 @@ func (tc *loadedCluster) checkReplicated() {
 		if c == nil {
 			tc.t.Fatalf("no node holds partition %d", p)
 		}
-		if _, cold := c.Store.Cold(p); cold || c.Store.Len(p) != want+1 { // one record is the branch
-			tc.t.Fatalf("partition %d has %d buckets, want %d; cold: %v", p, c.Store.Len(p)-1, want, cold)
+		if _, cold := c.Store.Cold(p); cold || tc.countKeys(c.Store, p) != want {
+			tc.t.Fatalf("partition %d has %d buckets, want %d; cold: %v", p, tc.countKeys(c.Store, p), want, cold)
 		}
 		for id, o := range tc.cores {
-			if got, isHeir := o.Replicas.Len(p), c.rings.heirOf(p).name() == id; isHeir && got != want || !isHeir && got != 0 {
+			got, isHeir := tc.countKeys(o.Replicas, p), c.rings.heirOf(p).name() == id
+			if isHeir && got != want || !isHeir && o.Replicas.Len(p) != 0 {
 				tc.t.Fatalf("%s has %d replicas of the %d buckets of partition %d; it is the heir: %v", id, got, want, p, isHeir)
 			}
 		}
@@ -314,9 +320,10 @@ func TestSavedStateMergeIsIncremental(t *testing.T) {
 	tc.step(func() { tc.setMembers("a", "b") })
 	tc.run()
 	for p, want := range tc.keys {
-		if c := tc.holderOf(p); c.Store.Len(p) != want || tc.cores[c.rings.heirOf(p).id].Replicas.Len(p) != want {
-			t.Fatalf("partition %d has %d buckets, and its replica %d; want %d",
-				p, c.Store.Len(p), tc.cores[c.rings.heirOf(p).id].Replicas.Len(p), want)
+		c := tc.holderOf(p)
+		held, replicated := tc.countKeys(c.Store, p), tc.countKeys(tc.cores[c.rings.heirOf(p).id].Replicas, p)
+		if held != want || replicated != want {
+			t.Fatalf("partition %d has %d buckets, and its replica %d; want %d", p, held, replicated, want)
 		}
 	}
 }
