@@ -50,6 +50,12 @@ func (n *Core) claimAll(now bucket.Instant) {
 	n.beginRound(now)
 }
 
+// distrustReplies keeps the replies so far from starting an orphan. While this node was fenced or
+// deposed, others may have started the partitions, and a recheck does not even ask all members.
+func (c *claim) distrustReplies() {
+	c.inconclusive, c.orphans = c.inconclusive || c.round != 0, nil
+}
+
 // maxClaim limits a round so that its statuses fit in one reply. Replica reports may not: see fitReports.
 const maxClaim = 8192
 

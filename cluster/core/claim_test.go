@@ -212,3 +212,29 @@ func TestLostClaimIsRetried(t *testing.T) {
 	tc.settle()
 	tc.wantAllHeldBy("a", "b", "c")
 }
+
+// A reply may take longer than a failover from the claimer, whose view does not change meanwhile.
+func TestLateClaimReplyStartsNoOrphan(t *testing.T) {
+	tc := newTestCluster(t, "a", "b", "c", "d", "e")
+	delete(tc.cores, "e")
+	tc.advance(2 * time.Second)
+	tc.setMembers("a", "b", "c", "d")
+	var late Out
+	for _, o := range tc.cores["a"].Outbox() {
+		if o.To == "b" && o.Msg.Kind == Claim {
+			late = o
+		} else {
+			tc.deliver("a", o)
+		}
+	}
+	tc.split([]ring.Member{"a"}, []ring.Member{"b", "c", "d"})
+	tc.setMembers("b", "c", "d")
+	tc.settle()
+	tc.drop = nil
+	tc.setMembers("a", "b", "c", "d")
+	tc.advance(time.Second)
+	tc.deliver("a", late)
+	if tc.hasTwoHolders() {
+		t.Errorf("the holders are %s", tc.holders())
+	}
+}

@@ -136,6 +136,7 @@ func (n *Core) updateFence(now bucket.Instant) {
 	n.stopped = false
 	if wasStopped { // stale partitions are unserved until claimed
 		n.claimBackoff, n.claim.claimAt = claimBackoff{}, min(n.claim.claimAt, now)
+		n.claim.distrustReplies()
 	}
 	if wasStopped && (!n.IsAdmitted() || n.stats.counts.Fenced == 0) {
 		n.claimAll(now) // earlier claims were query-only

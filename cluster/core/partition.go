@@ -177,7 +177,7 @@ func (n *Core) stopHolding(p int, to state) {
 		q.frozen.freeze(q.ownTerm, bucket.Instant(n.fence.until.Load()))
 		if to == stale {
 			q.frozen.onStopped(&q.replication, hasUnsentChanges)
-			n.claim.orphans = nil // others may have moved on since their claim replies
+			n.claim.distrustReplies()
 		}
 	}
 	q.state, q.closure = to, notClosed
