@@ -46,6 +46,7 @@ type simNode struct {
 	met           map[ring.Member]uint64     // latest incarnations seen
 
 	slowUntil, maxLag time.Duration
+	suspectsNobody    bool // its gossip is too slow
 	hasExtended       bool
 	noFences          quorum.Fences // restored after every step on protocol 8, which knows no extensions
 
@@ -205,7 +206,7 @@ func (s *sim) learnLater(o, n *simNode, d time.Duration) {
 // forgetLater removes n from o's view after d, if unreachable.
 func (s *sim) forgetLater(o, n *simNode, d time.Duration, gone bool) {
 	s.after(d, func() {
-		reached := n.alive && s.now >= n.paused && s.isProbed(n.id, o.id)
+		reached := n.alive && s.now >= n.paused && s.isProbed(n.id, o.id) || o.suspectsNobody
 		if was, ok := o.view[n.id]; !o.alive || reached || !ok || was.Boot != n.boot {
 			return
 		}

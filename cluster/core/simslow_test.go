@@ -138,7 +138,7 @@ func (s *sim) isolateExtended() {
 	s.slowDown(n, 20*time.Second)
 	s.await(func() bool { return n.core.roster.Fences().Own() > timing.Fence || s.now >= until }, func() {
 		s.faultAfter(s.randomTime(3*time.Second), func() {
-			n.slowUntil = s.now
+			n.slowUntil, n.suspectsNobody = s.now, true // or it would stop as soon as its view lacks a quorum
 			s.blockLinksFor(timing.MaxFence+s.randomTime(4*time.Second), func(a, b ring.Member) bool { return (a == n.id) != (b == n.id) })
 			if s.hasJournals && s.rng.IntN(2) == 0 {
 				s.restartSoon(others[0], taggedProtocol)
