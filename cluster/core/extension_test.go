@@ -109,3 +109,22 @@ func TestDeadlineShrinksWithFence(t *testing.T) {
 		}
 	}
 }
+
+// reproRestartedVoters restarts all other voters while a holder with an extended fence is isolated.
+// The bug makes them forget the extension.
+func reproRestartedVoters(t *testing.T, bug string) (shows bool) {
+	t.Helper()
+	s, others := startFive(t, true), []string{"b", "c", "d", "e"}
+	s.bug, s.delay = bug, 1500*time.Millisecond
+	s.wait("15s")
+	s.delay = 0
+	s.wait("100ms")
+	isolated := s.cores["a"]
+	delete(s.cores, "a") // its view does not change, so it serves until its deadline
+	s.do("kill", others)
+	s.do("start", others)
+	for ; isolated.IsDeciding(s.now) && !shows; s.wait("100ms") {
+		shows = !strings.Contains(s.holders(), "-")
+	}
+	return shows
+}

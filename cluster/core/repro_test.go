@@ -39,7 +39,7 @@ func repros() map[string]func(t *testing.T, bug string) (shows bool) {
 		"stale-gateway-is-gone": reproStaleGateway, "restart-ends-at-once": reproRestartInSplit,
 		"evidence-excuses-all": reproScenario("rejecting-firewall"), "lost-disk-votes": reproScenario("lost-disk"),
 		"losses-add-up":       reproScenario("losses-do-not-add-up"),
-		"stash-drops-replica": reproSilentHeir, "resignation-unsaved": reproRestartedLeavers,
+		"stash-drops-replica": reproSilentHeir, "resignation-unsaved": reproRestartedLeavers, "extension-unsaved": reproRestartedVoters,
 	}
 }
 

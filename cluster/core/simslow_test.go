@@ -198,7 +198,7 @@ func TestSimSlow(t *testing.T) {
 	}
 }
 
-var slowBugs = []string{"extension-not-awaited", "extension-unsaved", "silence-is-loss"}
+var slowBugs = []string{"extension-not-awaited", "silence-is-loss"}
 
 func TestSimSlowPlanted(t *testing.T) {
 	testtier.Long(t)
