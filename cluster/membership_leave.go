@@ -22,7 +22,7 @@ import (
 
 // Leave removes the node gracefully. It blocks until its partitions are handed off, its replicas
 // and ledger exist on remaining members (at most 10 s each), and gossip has announced the
-// departure. If the handoff is stuck after half of ctx's time, the node stops deciding and sends its
+// departure. If the handoff cannot finish in time, the node stops deciding and sends its
 // buckets to any staying member that responds. If ctx ends first, the others fail over as after a
 // crash.
 //
@@ -90,7 +90,7 @@ func (n *Node) HandOver(ctx context.Context) (err error) {
 		n.saver.SaveFirst(ctx)
 	}
 	n.borrower.ReturnAll(n.guard.Context(ctx))
-	n.membership.election.AwaitSuccessor(ctx, n.peers.View(), n.self.isGateway())
+	n.membership.election.AwaitSuccessor(ctx, n.peers.View(), n.self.isGateway(), func() time.Duration { return n.evacuator.TimeLeft(ctx, began) })
 	g.SetDraining(true) // so that the others claim its partitions, and do not count it as missing later
 	var ledger sync.WaitGroup
 	guarded := n.guard.Context(ctx)

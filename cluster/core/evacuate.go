@@ -2,6 +2,7 @@ package core
 
 import (
 	"slices"
+	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
@@ -24,6 +25,20 @@ func (e Evacuation) RejectOthers() { e.core.saved.isClosed = true }
 // may return, and take this node's partitions.
 func (e Evacuation) HasSilentHolder(now bucket.Instant) bool {
 	return e.core.roster.HasSilentStayer(now)
+}
+
+// CanHandOff reports whether this node has a quorum, and hears a holder that stays.
+func (e Evacuation) CanHandOff(now bucket.Instant) bool {
+	n := e.core
+	return n.fence.isDeciding(now) && slices.ContainsFunc(n.order, func(m *member) bool { return !m.draining && n.Hears(now, m.id) })
+}
+
+// SlowLeadTime returns how long an evacuation needs because round trips are slow, or 0 if they are not.
+func (e Evacuation) SlowLeadTime() time.Duration {
+	if timeout := e.core.roster.Fences().Timeout(); timeout > e.core.Fence {
+		return timeout * 3 / 2 // six round trips or more, since a connection may have to open first
+	}
+	return 0
 }
 
 // Remaining returns the partitions whose copies here may have spend that no staying member has. It

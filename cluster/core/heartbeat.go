@@ -103,7 +103,3 @@ func (n *Core) Hears(now bucket.Instant, id ring.Member) bool {
 	}
 	return now.Sub(at) < interval+n.roster.Fences().TimeoutOf(id)
 }
-
-// IsSlow reports whether n's heartbeats take so long that it needs an extended fence. It requires
-// exclusive access to n.
-func IsSlow(n *Core) bool { return n.roster.Fences().Timeout() > n.Fence }

@@ -69,7 +69,17 @@ func (f *prefetcher) load(q *partition) {
 func (n *Core) Held() int { return n.held }
 
 // Drained reports whether this node is leaving and has no buckets left.
-func (n *Core) Drained() bool { return n.rings.self == noIndex && n.held == 0 && n.Has() == 0 }
+func (n *Core) Drained() bool {
+	if n.rings.self != noIndex || n.held > 0 {
+		return false
+	}
+	for p := range n.parts { // every message asks, so stop at the first
+		if n.parts[p].state != absent {
+			return false
+		}
+	}
+	return true
+}
 
 // Has returns how many partitions have buckets here.
 func (n *Core) Has() (count int) {

@@ -208,7 +208,7 @@ func TestRetirement(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), drainTime)
 			go func(v *peers.View) {
 				defer cancel()
-				c.AwaitSuccessor(ctx, v, false)
+				c.AwaitSuccessor(ctx, v, false, func() time.Duration { return time.Hour })
 			}(viewOf(members))
 			for newest := &members[len(members)-1]; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
 				if test.accepts && time.Since(began) == acceptAfter && c.gossip.Standing().Successor == newest.RunID() {

@@ -112,9 +112,8 @@ func (e *Election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, s
 }
 
 // AwaitSuccessor waits until this node has a successor or needs none, for at most SuccessorWait and
-// 60% of ctx's time. A slow node uses a third of ctx's time, because it may have to evacuate. Any
-// goroutine may call it.
-func (e *Election) AwaitSuccessor(ctx context.Context, v *peers.View, isGateway bool) {
+// 60% of ctx's time, and while timeLeft is positive. Any goroutine may call it.
+func (e *Election) AwaitSuccessor(ctx context.Context, v *peers.View, isGateway bool, timeLeft func() time.Duration) {
 	r := &e.retirement
 	defer r.isSettled.Store(true)
 	if !e.config.Auto || isGateway || !v.HasCandidate() {
@@ -126,10 +125,8 @@ func (e *Election) AwaitSuccessor(ctx context.Context, v *peers.View, isGateway 
 	}
 	wait.Signal(e.due)
 	for began := time.Now(); !r.isSettled.Load(); { // wait.Poll slows down, and other holders are waiting for their turn
-		waited, limit := time.Since(began), timeout
-		if read(e, core.IsSlow) {
-			limit = timeout * 5 / 9
-		}
+		waited := time.Since(began)
+		limit := waited + min(timeout-waited, timeLeft())
 		if waited >= max(limit-admissionTime, quietPeriod) && !r.isUrgent.Swap(true) {
 			wait.Signal(e.due)
 		} else if waited >= limit || wait.Sleep(ctx, wait.PollTick) != nil {

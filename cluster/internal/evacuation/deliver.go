@@ -14,6 +14,8 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -22,9 +24,13 @@ const (
 	// minVersion is the first protocol version with evacuations.
 	minVersion = 9
 
-	// Another receiver is tried every hedgeAfter, up to maxReceivers at a time.
+	// Another receiver is tried after hedgeAfter without a reply, up to maxReceivers at a time.
 	hedgeAfter   = 2 * time.Second
 	maxReceivers = 3
+
+	// maxInFlight is how many messages may await a receiver's reply before no more are packed. A slow
+	// cluster has time for few round trips.
+	maxInFlight = 48
 
 	// retryPause precedes another attempt after a failed one.
 	retryPause = 100 * time.Millisecond
@@ -72,9 +78,33 @@ func falseFirst(a, b bool) int {
 	return 1
 }
 
-// receivers returns the staying members that accept evacuations.
+// receivers returns the staying members that accept evacuations. Holders that leave together begin
+// with different ones, because one busy member cannot merge all of their copies in time.
 func (e *Evacuator) receivers() []gossip.Member {
-	return slices.DeleteFunc(e.staying(), func(m gossip.Member) bool { return min(m.Protocol, e.config.Peers.Version()) < minVersion })
+	all := slices.DeleteFunc(e.staying(), func(m gossip.Member) bool { return min(m.Protocol, e.config.Peers.Version()) < minVersion })
+	v := e.config.Peers.View()
+	present := slices.IndexFunc(all, func(m gossip.Member) bool { return v.Member(m.ID) == nil })
+	if present < 0 {
+		present = len(all)
+	}
+	if present == 0 {
+		return all
+	}
+	first := leaversAhead(v) % present
+	return slices.Concat(all[first:present], all[:first], all[present:])
+}
+
+// leaversAhead counts the leaving holders that precede this node in v.
+func leaversAhead(v *peers.View) (count int) {
+	for _, m := range v.Members {
+		if m.Conn == nil {
+			break
+		}
+		if !m.Gateway && (m.Draining || m.Retiring) {
+			count++
+		}
+	}
+	return count
 }
 
 type outcome struct {
@@ -83,13 +113,13 @@ type outcome struct {
 }
 
 // deliver runs transfer for one receiver after another, and returns the first for which it succeeds.
-// A slow one keeps going while the next starts.
+// A silent one keeps going while the next starts.
 func (e *Evacuator) deliver(ctx context.Context, transfer func(context.Context, receiver) error) (ring.Member, error) {
 	ctx, cancel := withDeadline(ctx)
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
-	outcomes := make(chan outcome, maxReceivers)
+	outcomes, replied := make(chan outcome, maxReceivers), make(chan struct{}, 1)
 	active, gone, attempts := map[uint64]bool{}, map[uint64]bool{}, map[uint64]int{} // by gossip.Member.RunID
 	for pause := time.Duration(0); ; {
 		select {
@@ -104,6 +134,8 @@ func (e *Evacuator) deliver(ctx context.Context, transfer func(context.Context, 
 			gone[o.to.RunID()] = errors.Is(o.err, errNotTaking) || errors.Is(o.err, syscall.ECONNREFUSED)
 			pause = retryPause
 			continue
+		case <-replied:
+			continue
 		case <-time.After(pause):
 		}
 		pause = hedgeAfter
@@ -113,7 +145,7 @@ func (e *Evacuator) deliver(ctx context.Context, transfer func(context.Context, 
 			m := slices.MinFunc(idle, func(a, b gossip.Member) int { return cmp.Compare(attempts[a.RunID()], attempts[b.RunID()]) })
 			active[m.RunID()] = true
 			attempts[m.RunID()]++
-			crash.Go(ctx, &running, func() { outcomes <- outcome{m, e.withReceiver(ctx, m, transfer)} })
+			crash.Go(ctx, &running, func() { outcomes <- outcome{m, e.withReceiver(ctx, m, replied, transfer)} })
 		case len(active) > 0:
 		case len(slices.DeleteFunc(e.staying(), isUsed)) > 0:
 			return "", errTooOld
@@ -124,15 +156,15 @@ func (e *Evacuator) deliver(ctx context.Context, transfer func(context.Context, 
 }
 
 // withReceiver prefers the view's connection, because a new one takes several round trips.
-func (e *Evacuator) withReceiver(ctx context.Context, m gossip.Member, transfer func(context.Context, receiver) error) error {
+func (e *Evacuator) withReceiver(ctx context.Context, m gossip.Member, replied chan struct{}, transfer func(context.Context, receiver) error) error {
 	if v := e.config.Peers.View(); v != nil {
 		if inView := v.Member(m.ID); inView != nil && inView.Boot == m.Boot {
-			return transfer(ctx, receiver{inView.Conn, m.Boot})
+			return transfer(ctx, receiver{inView.Conn, m.Boot, replied})
 		}
 	}
 	conn := e.config.Transport.Peer(m.ID, m.Peer)
 	defer conn.Close()
-	return transfer(ctx, receiver{conn, m.Boot})
+	return transfer(ctx, receiver{conn, m.Boot, replied})
 }
 
 func (e *Evacuator) remaining() (all []ring.Partition, unreplicated int) {
@@ -143,39 +175,47 @@ func (e *Evacuator) remaining() (all []ring.Partition, unreplicated int) {
 // sendCopiesTo sends the resignation right behind the last copies, because a slow cluster may have no
 // time for another round trip.
 func (e *Evacuator) sendCopiesTo(ctx context.Context, to receiver) error {
+	var inFlight []*protocol.Ask
+	sent, taken := 0, 0
+	awaitAllBut := func(count int) error {
+		due := max(len(inFlight)-count, 0)
+		arrived, err := to.await(ctx, inFlight[:due])
+		inFlight, taken = inFlight[due:], taken+arrived
+		return err
+	}
 	for queue, _ := e.remaining(); len(queue) > 0; {
-		var messages []*core.Message
-		var rest []ring.Partition
-		copies := 0
-		e.step(func(ev core.Evacuation, now bucket.Instant) { messages, copies, rest = ev.Pack(now, queue) })
-		sent := to.send(ctx, messages...)
-		var resigning sync.WaitGroup
-		inTransit, onArrived := context.WithCancel(ctx)
-		if len(rest) == 0 {
-			crash.Go(ctx, &resigning, func() {
-				if msg := e.awaitResignation(inTransit); msg != nil {
-					_ = e.resignTo(ctx, to, msg) // SendResignation repeats it
-				}
-			})
-		}
-		taken, err := to.await(ctx, sent)
-		onArrived()
-		resigning.Wait()
-		if err != nil {
+		if err := awaitAllBut(maxInFlight); err != nil {
 			return err
 		}
-		if taken < copies {
-			return fmt.Errorf("only %d of %d copies arrived", taken, copies)
+		var messages []*core.Message
+		rest, copies := []ring.Partition(nil), 0
+		e.step(func(ev core.Evacuation, now bucket.Instant) { messages, copies, rest = ev.Pack(now, queue) })
+		inFlight, queue, sent = append(inFlight, to.send(ctx, messages...)...), rest, sent+copies
+	}
+
+	var resigning sync.WaitGroup
+	defer resigning.Wait()
+	inTransit, onArrived := context.WithCancel(ctx)
+	defer onArrived()
+	crash.Go(ctx, &resigning, func() {
+		if msg := e.awaitResignation(inTransit); msg != nil {
+			_ = e.resignTo(ctx, to, msg) // SendResignation repeats it
 		}
-		queue = rest
+	})
+	if err := awaitAllBut(0); err != nil {
+		return err
+	}
+	if taken < sent {
+		return fmt.Errorf("only %d of %d copies arrived", taken, sent)
 	}
 	return nil
 }
 
 // A receiver is a connection to one incarnation of a member.
 type receiver struct {
-	conn protocol.Peer
-	boot uint64
+	conn    protocol.Peer
+	boot    uint64
+	replied chan struct{} // signaled for each accepted message
 }
 
 // send sends the messages in order, without blocking. ctx must have a deadline.
@@ -210,6 +250,7 @@ func (r receiver) await(ctx context.Context, asks []*protocol.Ask) (taken int, e
 			return 0, errNotTaking
 		}
 		taken += len(reply.Taken)
+		wait.Signal(r.replied)
 	}
 	return taken, nil
 }

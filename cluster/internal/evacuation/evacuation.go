@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"sync/atomic"
 	"time"
 
@@ -22,7 +23,7 @@ import (
 )
 
 const (
-	// stuckAfter is how long a handoff may make no progress in the second half of the drain.
+	// stuckAfter is how long a handoff may be impossible in the second half of the drain.
 	stuckAfter = time.Second
 
 	// defaultWait stands in for a drain deadline if there is none.
@@ -65,23 +66,40 @@ func (e *Evacuator) IsAnyStaying() (is bool) {
 	return is || e.config.Peers.View().HasOtherHolder()
 }
 
+// TimeLeft returns how long a drain that began at began may wait until it has to evacuate. That
+// takes the last tenth of ctx's time, or up to half of it on a slow node.
+func (e *Evacuator) TimeLeft(ctx context.Context, began time.Time) time.Duration {
+	end, hasDeadline := ctx.Deadline()
+	if !hasDeadline {
+		return math.MaxInt64
+	}
+	var lead time.Duration
+	e.step(func(ev core.Evacuation, _ bucket.Instant) { lead = ev.SlowLeadTime() })
+	total := end.Sub(began)
+	return time.Until(end) - min(max(lead, total/10), total/2)
+}
+
 // AwaitHandoff waits until this node has handed off its partitions, or no member stays. It returns
-// false early enough for an evacuation if the handoff is stuck or too slow. The drain began at began.
+// false early enough for an evacuation if the handoff is impossible or too slow. A handoff that is
+// merely late gets all of TimeLeft, because an evacuation makes the keys unavailable, and the retries
+// of their checks load the cluster further.
 func (e *Evacuator) AwaitHandoff(ctx context.Context, began time.Time) (isDone bool) {
 	end, hasDeadline := ctx.Deadline()
 	if !hasDeadline {
 		end = began.Add(defaultWait)
 	}
-	total, left, movedAt := end.Sub(began), 0, time.Now()
+	total, left, possibleAt := end.Sub(began), 0, time.Now()
 	_ = wait.Poll(ctx, func() bool {
 		if isDone = e.config.Peers.View() == nil || driver.Read(e.config.Driver, (*core.Core).Drained) || !e.IsAnyStaying(); isDone {
 			return true
 		}
-		if has := driver.Read(e.config.Driver, (*core.Core).Has); has != left {
-			left, movedAt = has, time.Now()
+		canHandOff := false
+		e.step(func(ev core.Evacuation, now bucket.Instant) { canHandOff = hasDeadline && ev.CanHandOff(now) })
+		if has := driver.Read(e.config.Driver, (*core.Core).Has); has != left || canHandOff {
+			left, possibleAt = has, time.Now()
 		}
-		isStuck := time.Since(began) >= total/2 && time.Since(movedAt) >= stuckAfter
-		return isStuck || hasDeadline && time.Until(end) <= total/10
+		isStuck := time.Since(began) >= total/2 && time.Since(possibleAt) >= stuckAfter
+		return isStuck || e.TimeLeft(ctx, began) <= 0
 	})
 	return isDone
 }
