@@ -85,6 +85,27 @@ func TestSurvivorsGetBucketsAndVotesWithoutHandoff(t *testing.T) {
 	}
 }
 
+func TestHandoffNeedsQuorumAndStayingHolder(t *testing.T) {
+	for name, tt := range map[string]struct {
+		leaving, isolated []string
+		want              bool
+	}{
+		"a late handoff":      {leaving: []string{"a", "b", "c"}, want: true},
+		"one stayer responds": {leaving: []string{"a", "b", "c"}, isolated: []string{"e"}, want: true},
+		"no stayer responds":  {leaving: []string{"b", "c", "d"}, isolated: []string{"e"}},
+		"no quorum":           {isolated: []string{"c", "d", "e"}},
+	} {
+		s := startFive(t, false)
+		s.drop = onlyHeartbeats
+		s.do("drain", tt.leaving)
+		s.do("isolate", tt.isolated)
+		s.wait("3s")
+		if got := EvacuationOf(s.cores["a"]).CanHandOff(s.now); got != tt.want {
+			t.Errorf("%s: CanHandOff = %t, want %t", name, got, tt.want)
+		}
+	}
+}
+
 func TestLeavingNodeRejectsEvacuation(t *testing.T) {
 	s := startFive(t, false)
 	EvacuationOf(s.cores["b"]).RejectOthers()

@@ -78,33 +78,29 @@ func falseFirst(a, b bool) int {
 	return 1
 }
 
-// receivers returns the staying members that accept evacuations. Holders that leave together begin
-// with different ones, because one busy member cannot merge all of their copies in time.
+// receivers returns the staying members that accept evacuations, best first.
 func (e *Evacuator) receivers() []gossip.Member {
 	all := slices.DeleteFunc(e.staying(), func(m gossip.Member) bool { return min(m.Protocol, e.config.Peers.Version()) < minVersion })
-	v := e.config.Peers.View()
-	present := slices.IndexFunc(all, func(m gossip.Member) bool { return v.Member(m.ID) == nil })
-	if present < 0 {
-		present = len(all)
-	}
-	if present == 0 {
-		return all
-	}
-	first := leaversAhead(v) % present
-	return slices.Concat(all[first:present], all[:first], all[present:])
+	return spread(all, e.config.Peers.View())
 }
 
-// leaversAhead counts the leaving holders that precede this node in v.
-func leaversAhead(v *peers.View) (count int) {
-	for _, m := range v.Members {
-		if m.Conn == nil {
-			break
-		}
+// spread rotates the leading receivers that are in v, so that holders that leave together begin with
+// different ones. One busy member cannot merge all of their copies in time.
+func spread(receivers []gossip.Member, v *peers.View) []gossip.Member {
+	present := 0
+	for present < len(receivers) && v.Member(receivers[present].ID) != nil {
+		present++
+	}
+	if present == 0 {
+		return receivers
+	}
+	first := 0
+	for _, m := range v.Members[:v.Self] {
 		if !m.Gateway && (m.Draining || m.Retiring) {
-			count++
+			first = (first + 1) % present
 		}
 	}
-	return count
+	return slices.Concat(receivers[first:present], receivers[:first], receivers[present:])
 }
 
 type outcome struct {
