@@ -100,7 +100,7 @@ func (m *model) lossOfBoth(first, second *fault, isStrict bool) (l loss, ok bool
 }
 
 // awaitsSilentCopy reports whether c may wait for a copy: "While both copies are silent, limits with
-// sync or on_lost: deny follow on_lost, for at most a minute."
+// sync or on_lost: deny follow on_lost, for at most a minute".
 func (m *model) awaitsSilentCopy(c *Call) bool {
 	if !slices.ContainsFunc(c.Requests, func(r bucket.Request) bool { return isStrict(&r) }) {
 		return false
