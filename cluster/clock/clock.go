@@ -25,10 +25,14 @@ type Clock struct {
 	nextProbe atomic.Int64 // in monotonic time since base
 	suspended atomic.Int64 // a lower bound, which only grows
 
-	wall         func() time.Time
-	wallAtBase   atomic.Int64                 // Unix time, as of the last reading of uptime
-	uptime       func() (time.Duration, bool) // the host's, including suspension
-	uptimeAtBase time.Duration                // an upper bound
+	host         *hostClocks   // a pointer keeps Clock comparable
+	wallAtBase   atomic.Int64  // Unix time, as of the last reading of uptime
+	uptimeAtBase time.Duration // an upper bound
+}
+
+type hostClocks struct {
+	wall   func() time.Time
+	uptime func() (time.Duration, bool) // includes suspension
 }
 
 // New returns a clock that counts from base, a time.Now reading. It follows testing/synctest's fake clock.
@@ -42,7 +46,7 @@ func New(base time.Time) *Clock {
 func noUptime() (time.Duration, bool) { return 0, false }
 
 func newClock(base time.Time, wall func() time.Time, uptime func() (time.Duration, bool)) *Clock {
-	c := &Clock{base: base, wall: wall, uptime: uptime, uptimeAtBase: math.MaxInt64}
+	c := &Clock{base: base, host: &hostClocks{wall, uptime}, uptimeAtBase: math.MaxInt64}
 	for range 3 { // preemption between the two readings loosens the bound
 		elapsed := time.Since(base)
 		up, ok := uptime()
@@ -69,7 +73,7 @@ func (c *Clock) Now() time.Duration {
 //
 // Concurrent readers probe too until it is done, so none misses a suspension.
 func (c *Clock) probe(elapsed time.Duration) {
-	if at := c.wall().UnixNano() - int64(elapsed); time.Duration(at-c.wallAtBase.Load()).Abs() > probeInterval {
+	if at := c.host.wall().UnixNano() - int64(elapsed); time.Duration(at-c.wallAtBase.Load()).Abs() > probeInterval {
 		c.measureSuspension()
 		c.wallAtBase.Store(at)
 	}
@@ -77,7 +81,7 @@ func (c *Clock) probe(elapsed time.Duration) {
 }
 
 func (c *Clock) measureSuspension() {
-	up, ok := c.uptime()
+	up, ok := c.host.uptime()
 	if !ok {
 		return
 	}
