@@ -46,7 +46,7 @@ func TestFirstRollout(t *testing.T) {
 	})
 }
 
-// The higher consumption of each key wins.
+// What each cluster spent of a quota is summed, exactly once.
 func TestSeparateClustersMerge(t *testing.T) {
 	testtier.Slow(t)
 	testMerge(t, 1, 1, 0, false)
@@ -71,10 +71,10 @@ func testMerge(t *testing.T, left, right int, pause time.Duration, addsNode bool
 			p.net.Cut(hosts[:left], hosts[left:])
 			all := append(p.startAll(hosts[:left], pause), p.startAll(hosts[left:], pause)...)
 			a, b := all[0], all[left]
-			p.spend(a, "a", 4, 4)
-			p.spend(b, "a", 2, 2)
-			p.spend(a, "b", 2, 2)
-			p.spend(b, "b", 4, 4)
+			p.spend(a, "a", 3, 3)
+			p.spend(b, "a", 1, 1)
+			p.spend(a, "b", 1, 1)
+			p.spend(b, "b", 3, 3)
 			p.net.Heal()
 			if addsNode {
 				all = append(all, p.start(p.add(1)[0]))
