@@ -110,6 +110,32 @@ func TestDeadlineShrinksWithFence(t *testing.T) {
 	}
 }
 
+// A holder that missed the end of a leaver's extension would defer all failovers for its length.
+func TestExtendedLeaverStaysUntilAllHoldersKnow(t *testing.T) {
+	s := startFive(t, true)
+	s.delay = 1500 * time.Millisecond
+	s.wait("15s")
+	s.delay = 0
+	s.wait("2s")
+	leaver := s.cores["a"]
+	if leaver.roster.Fences().Own() == leaver.Fence {
+		t.Fatal("a's fence is not extended")
+	}
+	mayExit := func() bool {
+		leaver.Resign(s.now)
+		s.wait("700ms")
+		return leaver.Resign(s.now)
+	}
+	s.drop = func(from, to ring.Member, _ *Message) bool { return from == "a" && to == "e" || from == "e" && to == "a" }
+	if mayExit() {
+		t.Error("a may exit before e knows")
+	}
+	s.drop = nil
+	if !mayExit() {
+		t.Error("a may not exit although all know")
+	}
+}
+
 // reproRestartedVoters restarts all other voters while a holder with an extended fence is isolated.
 // The bug makes them forget the extension.
 func reproRestartedVoters(t *testing.T, bug string) (shows bool) {

@@ -303,7 +303,7 @@ func (a *Agreement) Resign(now bucket.Instant) bool {
 		a.proposer.notifyAll()
 	}
 	switch {
-	case !s.isSaved && !s.diskFailed:
+	case !s.isSaved && !s.diskFailed, t.fences.isEndPending():
 		return false
 	case t.set.IsOpen() || !s.hasQuorum || !slices.ContainsFunc(t.holders, func(m *member) bool { return !m.status.isStopping }):
 		return true

@@ -94,6 +94,8 @@ type Fences struct {
 	longest time.Duration // of the other members
 	saving  time.Duration // longest, as in the last record passed to Config.Save
 	saved   time.Duration // a lower bound of longest in every record that a restart may load
+
+	mayExtend bool // as of the last advance
 }
 
 // Own returns how long this node may serve after a quorum last heard it.
@@ -143,7 +145,7 @@ func (f *Fences) statusFor(m *member) fenceStatus {
 	if f.own.requested > 0 {
 		s.requested, s.request = f.own.requested, f.own.request
 	}
-	if m.status.fence.requested <= f.saved {
+	if m.status.fence.requested <= f.saved || m.status.isDone {
 		s.acked = m.status.fence.request
 	}
 	return s
@@ -175,7 +177,11 @@ func (f *Fences) assume(length time.Duration) {
 // must be saved.
 func (f *Fences) advance(now bucket.Instant, local Local) (mustSave bool) {
 	s := &f.table.self.status
-	s.isDone = f.own.requested > 0 && (s.isStopping || local.IsSealed)
+	isDone := f.own.requested > 0 && (s.isStopping || local.IsSealed)
+	if isDone && !s.isDone {
+		f.own.request++ // its acknowledgment shows who knows; see isEndPending
+	}
+	s.isDone, f.mayExtend = isDone, local.MayExtend
 	f.grantOwn(now, local.MayExtend && !s.isDone)
 	if f.longest == 0 {
 		return f.saving > 0
@@ -209,6 +215,15 @@ func (f *Fences) grantOwn(now bucket.Instant, mayExtend bool) {
 	if mayExtend && !slices.ContainsFunc(t.electorate.members, isPending) {
 		e.granted = e.requested
 	}
+}
+
+// isEndPending reports whether a staying holder has yet to learn that this node's extension has
+// ended. If this node exited now, that holder would defer all failovers to wait the extension out.
+func (f *Fences) isEndPending() bool {
+	t := f.table
+	return f.own.requested > 0 && f.mayExtend && slices.ContainsFunc(t.holders, func(m *member) bool {
+		return m != t.self && !m.status.isStopping && (!t.self.status.isDone || m.status.fence.acked != f.own.request)
+	})
 }
 
 // onSave returns the value for a new record. Until that is durable, a restart may load the last one.
