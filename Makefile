@@ -201,8 +201,9 @@ sim: ## Simulate SEEDS clusters, starting at seed FROM, with crashes, network pa
 		-slow-seeds $(SEEDS) -from $(FROM)
 
 .PHONY: scenarios
-scenarios: ## Run whole nodes through SCRIPTS generated scripts, starting at seed FROM.
-	TEST_TIER=slow $(SIMULATED) -count=1 -timeout 0 ./e2e/internal/scenario -run '^TestGeneratedScripts$$' -seeds $(SCRIPTS) -from $(FROM)
+scenarios: ## Run whole nodes through SCRIPTS generated scripts, starting at seed FROM. STALLS=false leaves out pauses and slow nodes.
+	TEST_TIER=slow $(SIMULATED) -count=1 -timeout 0 ./e2e/internal/scenario -run '^TestGeneratedScripts$$' -seeds $(SCRIPTS) -from $(FROM) \
+		-stalls=$(or $(STALLS),true)
 
 .PHONY: fuzz-briefly
 fuzz-briefly: ## Every fuzz target with FUZZ_INPUTS inputs.

@@ -7,6 +7,11 @@ import (
 	"time"
 )
 
+// Options select what Generate may emit.
+type Options struct {
+	Stalls bool // pauses and slow nodes, which make a script cost more CPU time
+}
+
 const (
 	episodesPerScript  = 3
 	minNodes, maxNodes = 3, 7 // before an episode
@@ -14,7 +19,7 @@ const (
 
 // Generate returns the script for a seed: a random cluster, and a few random episodes, such as a
 // rollout or a network partition. After each, the cluster has what it needs to regain a quorum.
-func Generate(seed uint64) Script {
+func Generate(seed uint64, o Options) Script {
 	g := &generator{rng: rand.New(rand.NewPCG(seed, 0))}
 	g.DNS = g.chance(2)
 	g.Latency = time.Duration(oneOf(g.rng, 250, 250, 1000, 5000)) * time.Microsecond
@@ -45,7 +50,7 @@ func Generate(seed uint64) Script {
 			g.emit(Settle)
 		}
 		g.waitUpTo(time.Second)
-		if g.chance(3) {
+		if o.Stalls && g.chance(3) {
 			g.stall()
 		} else {
 			oneOf(g.rng, episodes...)()

@@ -17,7 +17,7 @@ func TestReduceKeepsOnlyTheCause(t *testing.T) {
 		return s.DNS && i >= 0 && slices.ContainsFunc(s.Steps[i:], func(s Step) bool { return s.Duration >= 300*time.Millisecond })
 	}
 	for seed, left := uint64(0), 10; left > 0; seed++ {
-		s := Generate(seed)
+		s := Generate(seed, Options{Stalls: true})
 		if !waitsAfterKill(s) {
 			continue
 		}
@@ -27,7 +27,7 @@ func TestReduceKeepsOnlyTheCause(t *testing.T) {
 			len(got.Steps) != 3 || len(got.Steps[0].Nodes) != 1 || got.Steps[2].Duration >= 600*time.Millisecond {
 			t.Errorf("seed %d: expected one start, one kill and a short wait, got:\n%v", seed, got)
 		}
-		if s.String() != Generate(seed).String() {
+		if s.String() != Generate(seed, Options{Stalls: true}).String() {
 			t.Errorf("seed %d: Reduce changed its argument", seed)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 var (
 	seeds   = flag.Uint64("seeds", 100, "how many scripts TestGeneratedScripts plays")
 	from    = flag.Uint64("from", 1, "the first seed")
+	stalls  = flag.Bool("stalls", false, "generate pauses and slow nodes too")
 	reduces = flag.Int("reduce", 150, "the most runs to spend on reducing the first failing script; 0 saves nothing")
 	logs    = flag.Bool("logs", false, "print the nodes' logs")
 )
@@ -28,7 +29,7 @@ func TestGeneratedScripts(t *testing.T) {
 	for seed := *from; seed < *from+*seeds; seed++ {
 		isFirst := !t.Failed()
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			s := Generate(seed)
+			s := Generate(seed, Options{Stalls: *stalls})
 			h := Run(t, s, logger(t))
 			violations := Check(h)
 			if len(violations) == 0 {
