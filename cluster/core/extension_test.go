@@ -126,7 +126,9 @@ func TestExtendedLeaverStaysUntilAllHoldersKnow(t *testing.T) {
 		s.wait("700ms")
 		return leaver.Resign(s.now)
 	}
-	s.drop = func(from, to ring.Member, _ *Message) bool { return from == "a" && to == "e" || from == "e" && to == "a" }
+	s.drop = func(from, to ring.Member, _ *Message) bool {
+		return from == "a" && to == "e" || from == "e" && to == "a"
+	}
 	if mayExit() {
 		t.Error("a may exit before e knows")
 	}
