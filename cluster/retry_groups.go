@@ -8,13 +8,13 @@ import (
 
 // A group is the requests of a multiCheck that go to one holder.
 type group struct {
-	m        *peers.Member // nil if no active holder is known
-	previous ring.Member   // the member that was tried before m, or ""
-	refusal  peers.Refusal // the last one of its requests, in any round
-	only     int           // the partition of all its requests, or anyPartition
-	reqs     []int         // indexes into multiCheck.reqs
-	hold     uint64        // identifies the charge for a refund; 0 if it is not refundable
-	state    groupState
+	m         *peers.Member   // nil if no active holder is known
+	previous  ring.Member     // the member that was tried before m, or ""
+	rejection peers.Rejection // the last one of its requests, in any round
+	only      int             // the partition of all its requests, or anyPartition
+	reqs      []int           // indexes into multiCheck.reqs
+	hold      uint64          // identifies the charge for a refund; 0 if it is not refundable
+	state     groupState
 
 	isSilent        bool // the member is late or unreachable, so OnLost applies
 	isSlow          bool // the member is alive, but late with sync requests
@@ -52,7 +52,7 @@ func (mc *multiCheck) regroup() {
 		for i := range mc.reqs {
 			h := ring.Hash(mc.reqs[i].Key)
 			if mc.checker.driver.Holds(mc.v.Table.Partition(h)) || !mc.spendLease(i, h) {
-				mc.place(i, "", peers.Refusal{})
+				mc.place(i, "", peers.Rejection{})
 			}
 		}
 		return
@@ -70,7 +70,7 @@ func (mc *multiCheck) regroup() {
 			previous = g.m.ID
 		}
 		for _, k := range g.reqs {
-			mc.place(k, previous, g.refusal)
+			mc.place(k, previous, g.rejection)
 		}
 		mc.clearGroup(g)
 	}
@@ -78,10 +78,10 @@ func (mc *multiCheck) regroup() {
 
 // place adds request i to the new group of its holder. Local partitions share one group, and so do
 // those without a holder.
-func (mc *multiCheck) place(i int, previous ring.Member, refusal peers.Refusal) {
+func (mc *multiCheck) place(i int, previous ring.Member, rejection peers.Rejection) {
 	p := mc.partition(i)
 	holder, _ := mc.checker.driver.Route(p)
-	want := group{m: mc.v.Member(holder), previous: previous, refusal: refusal, only: anyPartition}
+	want := group{m: mc.v.Member(holder), previous: previous, rejection: rejection, only: anyPartition}
 	switch {
 	case want.m == nil || want.m.Conn == nil && !mc.checker.fallback.mayTake(mc.checker.self.now(), p, &mc.reqs[i].Limit):
 		want.m, want.state = nil, stateUndecided

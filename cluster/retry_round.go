@@ -75,23 +75,23 @@ func (mc *multiCheck) sendGroups(ctx context.Context, now bucket.Instant) (local
 // covers only one partition, so g still retries once before OnLost applies, and once before it
 // gives up.
 func (mc *multiCheck) isParked(g *group, now bucket.Instant) bool {
-	if g.refusal.Next != g.m || g.m.IsSilent() || mc.redirects > 0 {
+	if g.rejection.Next != g.m || g.m.IsSilent() || mc.redirects > 0 {
 		return false
 	}
-	hasPassed := func(t bucket.Instant) bool { return g.refusal.At < t && t <= now }
+	hasPassed := func(t bucket.Instant) bool { return g.rejection.At < t && t <= now }
 	lastRetry := mc.budget.deadline - bucket.Instant(mc.checker.forwarder.slowPeerWait())
-	return !hasPassed(mc.budget.softDeadline) && !hasPassed(lastRetry) && !g.refusal.MayRetry(now)
+	return !hasPassed(mc.budget.softDeadline) && !hasPassed(lastRetry) && !g.rejection.MayRetry(now)
 }
 
-// onRefusal records a NotHolder response to g that names no better member.
-func (mc *multiCheck) onRefusal(g *group) {
+// onRejection records a NotHolder response to g that names no better member.
+func (mc *multiCheck) onRejection(g *group) {
 	next := mc.checker.driver.HolderOf(mc.partition(g.reqs[0]))
-	if next != g.refusal.Next {
-		g.refusal.End()
-		g.refusal = peers.Refusal{}
+	if next != g.rejection.Next {
+		g.rejection.End()
+		g.rejection = peers.Rejection{}
 	}
 	if next != nil {
-		g.refusal = next.OnRefusal(mc.checker.self.now(), g.ask.Answer.Epoch)
+		g.rejection = next.OnRejection(mc.checker.self.now(), g.ask.Answer.Epoch)
 	}
 }
 
@@ -163,13 +163,13 @@ func (mc *multiCheck) onResponse(g *group) error {
 	case peers.NotHolder:
 		mc.splitsByPartition, g.isRedirected = true, mc.checker.forwarder.onNotHolder(g.m.ID, a, g.previous)
 		if !g.isRedirected {
-			mc.onRefusal(g)
+			mc.onRejection(g)
 		}
 	case peers.Rejected:
 		g.state = stateDenied
 	case peers.Decided:
-		g.refusal.End()
-		g.refusal = peers.Refusal{}
+		g.rejection.End()
+		g.rejection = peers.Rejection{}
 		for k, i := range g.reqs {
 			mc.decisions[i] = a.Checks[k].Decision
 			mc.decisions[i].Node = string(g.m.ID)

@@ -16,30 +16,30 @@ const (
 	// handoff ends sooner, and by then a single check backs off for longer than minProbeInterval.
 	parkAfter = 4 * minProbeInterval
 
-	// maxRefusalGap is the time without a refusal after which no check is waiting.
-	maxRefusalGap = time.Second
+	// maxRejectionGap is the time without a rejection after which no check is waiting.
+	maxRejectionGap = time.Second
 )
 
-// A Refusal records that a check got a NotHolder response with no better member to try. The zero
+// A Rejection records that a check got a NotHolder response with no better member to try. The zero
 // value means that it has not.
-type Refusal struct {
+type Rejection struct {
 	Next *Member // where the check would retry
 	At   bucket.Instant
 }
 
-// A retryGate keeps waiting checks from polling a member. Once the member has refused every retry
+// A retryGate keeps waiting checks from polling a member. Once the member has rejected every retry
 // for parkAfter, only one check per round trip retries, as a probe for all. The others are parked:
 // they keep backing off and applying OnLost, but send nothing. Any progress releases them.
 //
 // A check's first request always passes, and so does its first one after a view change, because
 // they tell the member which partitions are awaited.
 type retryGate struct {
-	mu          sync.Mutex
-	views       views          // as of the last refusal; zero after progress; guarded by mu
-	parksFrom   bucket.Instant // checks refused since then are parked; guarded by mu
-	lastRefusal bucket.Instant // guarded by mu
-	nextProbe   bucket.Instant // guarded by mu
-	hasParked   bool           // guarded by mu
+	mu            sync.Mutex
+	views         views          // as of the last rejection; zero after progress; guarded by mu
+	parksFrom     bucket.Instant // checks rejected since then are parked; guarded by mu
+	lastRejection bucket.Instant // guarded by mu
+	nextProbe     bucket.Instant // guarded by mu
+	hasParked     bool           // guarded by mu
 }
 
 // views identifies the membership at both ends.
@@ -48,20 +48,20 @@ type views struct {
 	remoteEpoch uint64
 }
 
-// OnRefusal returns the Refusal of a check that will retry at m. epoch is that of the response.
-func (m *Member) OnRefusal(now bucket.Instant, epoch uint64) Refusal {
+// OnRejection returns the Rejection of a check that will retry at m. epoch is that of the response.
+func (m *Member) OnRejection(now bucket.Instant, epoch uint64) Rejection {
 	g, current := &m.retries, views{m.directory.View(), epoch}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.views != current || now.Sub(g.lastRefusal) > maxRefusalGap {
+	if g.views != current || now.Sub(g.lastRejection) > maxRejectionGap {
 		g.views, g.parksFrom = current, now+bucket.Instant(parkAfter)
 	}
-	g.lastRefusal = now
-	return Refusal{Next: m, At: now}
+	g.lastRejection = now
+	return Rejection{Next: m, At: now}
 }
 
-// MayRetry reports whether the refused check may send a request to r.Next now.
-func (r Refusal) MayRetry(now bucket.Instant) bool {
+// MayRetry reports whether the rejected check may send a request to r.Next now.
+func (r Rejection) MayRetry(now bucket.Instant) bool {
 	g := &r.Next.retries
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -76,9 +76,9 @@ func (r Refusal) MayRetry(now bucket.Instant) bool {
 	return false
 }
 
-// End records that the refused check was decided, or has moved on to another member. It releases
-// the checks that are parked with it. A zero Refusal does nothing.
-func (r Refusal) End() {
+// End records that the rejected check was decided, or has moved on to another member. It releases
+// the checks that are parked with it. A zero Rejection does nothing.
+func (r Rejection) End() {
 	if r.Next == nil {
 		return
 	}
