@@ -92,7 +92,7 @@ func (s *Store) newBucket(now Instant, part int, p *limit.Plan, start ColdStart)
 		return limit.Bucket{}
 	}
 	since, cold := s.cold.get(part)
-	if !cold || hasPeriod(p) && s.cold.lacksSpend(s, part, since) { // see SetUnknown
+	if !cold || hasPeriod(p) && s.cold.staysUnknown(s, part) { // see SetUnknown
 		return limit.Bucket{}
 	}
 	return p.EmptyAt(now, since)

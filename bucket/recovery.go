@@ -71,12 +71,15 @@ func (c *coldMarks) awaits(now Instant, s *Store, part int, r *Request) bool {
 // lacksSpend reports whether a partition that is cold since the given time is unknown, and not
 // written off.
 func (c *coldMarks) lacksSpend(s *Store, part int, since Instant) bool {
+	return c.staysUnknown(s, part) || c.recovery.Load().mayReturn(since) && s.lossOf(part).Term > 0
+}
+
+// staysUnknown reports whether a partition is unknown, and cannot be written off. Only then may a
+// quota with ColdStart Empty start from its known spend, because a write-off empties no existing bucket.
+func (c *coldMarks) staysUnknown(s *Store, part int) bool {
 	if s.lossOf(part).Term == 0 {
 		return false
 	}
-	if recovery := c.recovery.Load(); !recovery.WritesOff || recovery.mayReturn(since) {
-		return true
-	}
 	mark := s.table.find(part, outdatedKey)
-	return mark != nil && mark.bucket != limit.Bucket{}
+	return !c.recovery.Load().WritesOff || mark != nil && mark.bucket != limit.Bucket{}
 }

@@ -85,3 +85,30 @@ func TestEveryOperationAwaitsSilentCopies(t *testing.T) {
 		t.Errorf("after the copy's return, Take = %+v, %v", d, err)
 	}
 }
+
+// A silence may begin and end while a key has a bucket, or gets one. Only the lost copy reopens it.
+func TestSilenceDoesNotExemptKeysFromColdStart(t *testing.T) {
+	r := Request{Key: "k", Limit: Limit{Burst: 10}, Cost: 1, ColdStart: Empty}
+	silent, gone := Recovery{MayReturn: true, WritesOff: true}, Recovery{WritesOff: true}
+	for name, atFirstUse := range map[string]Recovery{"used before the silence": gone, "used during it": silent} {
+		s, err := NewStore(StoreConfig{Partitions: 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		SetRecovery(s, atFirstUse)
+		if err := errors.Join(s.SetUnknown(0, 0, Loss{Term: 1}), s.Overdraw(0, 0, &r)); err != nil {
+			t.Fatal(err)
+		}
+		SetRecovery(s, silent)
+		s.DropAssumed(0, 0) // as after a handoff
+		SetRecovery(s, gone)
+		if d, err := s.Take(0, 0, &r); err != nil || d.Allowed {
+			t.Errorf("%s: after the write-off, Take = %+v, %v; want a denial", name, d, err)
+		}
+		s.SetKnown(0)
+		s.DropAssumed(0, 0)
+		if d, err := s.Take(0, 0, &r); err != nil || !d.Allowed || d.Remaining != 8 {
+			t.Errorf("%s: after the copy's return, Take = %+v, %v; want 8 tokens left", name, d, err)
+		}
+	}
+}

@@ -69,9 +69,9 @@ func NewTable(c Config) *Table {
 }
 
 // Join makes this node await admission, because the cluster is running or it was a gateway. Earlier
-// responses are discarded.
+// responses are discarded, and so is a return from silence: the holders know better when that ended.
 func (t *Table) Join(now bucket.Instant) {
-	t.self.presumed = false
+	t.self.presumed, t.silence.returnedAt = false, 0
 	for _, m := range t.roster.all {
 		if m != t.self {
 			m.confirmedAt, m.heardAt = Never, now
