@@ -9,11 +9,12 @@ import (
 // tick is the deadline granularity. A smaller one costs more wakeups while peers are silent.
 const tick = 2 * time.Millisecond
 
-// The alarm runs every checkInterval while requests wait. Running over stallThreshold late
+// The alarm runs every checkInterval while requests wait (but see expireLinks). Running over stallThreshold late
 // indicates a process stall, which is not held against peers: their responses may be unread. Stalls
 // extend a deadline by at most maxStallExtension, because callers measure real time.
 const (
 	checkInterval     = 10 * time.Millisecond
+	maxCheckInterval  = 100 * time.Millisecond // while only slow peers are awaited
 	stallThreshold    = 2 * time.Millisecond
 	maxStallExtension = 250 * time.Millisecond
 )
@@ -185,27 +186,33 @@ func (a *alarm) check(links func() []*link) {
 	a.next.Store(int64(never)) // concurrent requests lower it again
 	a.timerMu.Unlock()
 
-	next := expireLinks(m, links(), hasStalled)
+	next, interval := expireLinks(m, links(), hasStalled)
 
 	a.timerMu.Lock()
 	defer a.timerMu.Unlock()
 	next = min(next, instant(a.next.Load()))
 	a.next.Store(int64(next))
 	if next != never {
-		next = min(next, m.now+checkInterval)
+		next = min(next, m.now+interval)
 	}
 	a.setTimer(next)
 }
 
-// expireLinks returns when to check again, rounded up to a tick. stalled reports a stall since the
-// last check.
-func expireLinks(m moment, links []*link, stalled bool) instant {
-	next := never
+// expireLinks returns the next deadline, rounded up to a tick, and the longest time until the next
+// check. stalled reports a stall since the last one.
+//
+// A stall between two checks goes unnoticed. That is harmless if it is shorter than the usual
+// response time, since timeouts allow for several of those.
+func expireLinks(m moment, links []*link, stalled bool) (next, interval instant) {
+	next, interval = never, maxCheckInterval
 	for _, l := range links {
-		next = min(next, l.expire(m, stalled))
+		if due := l.expire(m, stalled); due != never {
+			next, interval = min(next, due), min(interval, instant(l.responseTime.Load()))
+		}
 	}
+	interval = max(interval, checkInterval)
 	if next >= never-tick {
-		return never
+		return never, checkInterval
 	}
-	return (next + tick - 1) / tick * tick
+	return (next + tick - 1) / tick * tick, interval
 }

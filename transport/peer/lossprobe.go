@@ -11,6 +11,10 @@ const (
 	lossProbeInterval = 8 * time.Millisecond
 	quickLossProbes   = 4
 	maxLossProbes     = 9
+
+	// minRetransmitTimeout is when Linux retransmits without a probe. Probing a peer that usually
+	// takes longer would only add to its load.
+	minRetransmitTimeout = 200 * time.Millisecond
 )
 
 // scheduleLossProbe triggers a probe if one is due, and returns when the next is. It continues
@@ -23,7 +27,7 @@ func (l *link) scheduleLossProbe(now instant, stalled bool) (next instant) {
 	late := lossProbeInterval + instant(l.responseTime.Load())
 	l.flightMu.Lock()
 	s, sent := l.session, l.inFlight.oldest()
-	if s == nil || sent == never || l.lossProbes == maxLossProbes {
+	if s == nil || sent == never || l.lossProbes == maxLossProbes || late >= minRetransmitTimeout {
 		l.hasSent.Store(sent != never)
 		l.flightMu.Unlock()
 		return never

@@ -146,3 +146,31 @@ func TestLossProbesGetResponses(t *testing.T) {
 		})
 	}
 }
+
+// Probes and frequent timeout checks would add to the load that makes the peer slow.
+func TestSlowPeerIsAwaitedCheaply(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		takes := 300 * time.Millisecond
+		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []cluster.Ask) { time.Sleep(takes) }})
+		if _, err := f.forward(newRequest("k", 5*time.Second)); err != nil {
+			t.Fatal(err)
+		}
+		takes = 2 * time.Second
+		a := newRequest("k", 5*time.Second)
+		f.peer.Ask(a)
+		checks := map[instant]bool{}
+		for range 1000 {
+			time.Sleep(time.Millisecond)
+			f.a.alarm.timerMu.Lock()
+			checks[f.a.alarm.wake] = true
+			f.a.alarm.timerMu.Unlock()
+		}
+		l := f.peer.(*laneSet).links[protocol.LaneChecks]
+		l.flightMu.Lock()
+		probes := l.lossProbes
+		l.flightMu.Unlock()
+		if <-a.Finished(); a.Err != nil || probes > 0 || len(checks) > 12 {
+			t.Errorf("Ask: %v after %d probes and %d timeout checks in a second, want none and about 10", a.Err, probes, len(checks))
+		}
+	})
+}
