@@ -140,7 +140,7 @@ func TestEachHolderHandsOffToOneSuccessor(t *testing.T) {
 		c.Add(fresh...)
 		began := time.Now()
 		leaveConcurrently(t, c, holders...)
-		if took := time.Since(began); took > 5*time.Second { // 2 s for replacements, then four rounds of successions
+		if took := time.Since(began); took > 5*time.Second { // 2 s for replacements, then the successions
 			t.Errorf("leaving takes %v", took)
 		}
 		settleRoles(c)
@@ -160,18 +160,15 @@ func TestEachHolderHandsOffToOneSuccessor(t *testing.T) {
 	})
 }
 
-// Leaving holders wait for replacements, although those start late and keep gossip unsettled. At
-// most two then hand off at a time.
+// Leaving holders wait for replacements, although those start late and keep gossip unsettled.
 func TestLeavingHoldersWaitForRollout(t *testing.T) {
 	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		c := startAutoCluster(t, numbered("old", 14), nil)
 		holders, fresh := withRole(c, cluster.RoleHolder), numbered("new", 24)
 		var leaving sync.WaitGroup
-		var old []*cluster.Node
 		for _, name := range holders {
 			n := c.Node(name)
-			old = append(old, n)
 			leaving.Go(func() {
 				if err := n.Leave(t.Context()); err != nil {
 					t.Errorf("%s.Leave: %v", name, err)
@@ -182,18 +179,6 @@ func TestLeavingHoldersWaitForRollout(t *testing.T) {
 		for _, name := range fresh {
 			c.Launch(name)
 			time.Sleep(60 * time.Millisecond)
-		}
-		for busy := len(old); busy > 0; time.Sleep(20 * time.Millisecond) {
-			busy = 0
-			for _, n := range old {
-				busy += min(n.Stats().Partitions.Held, 1)
-			}
-			successors := slices.DeleteFunc(withRole(c, cluster.RoleHolder), func(name string) bool {
-				return slices.Contains(holders, name)
-			})
-			if underWay := len(successors) - (len(old) - busy); underWay > 2 {
-				t.Fatalf("%d successions are under way, want at most 2", underWay)
-			}
 		}
 		leaving.Wait()
 		for _, name := range holders {

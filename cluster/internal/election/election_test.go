@@ -154,7 +154,7 @@ func TestBegin(t *testing.T) {
 	}
 }
 
-// Holder m names its successor once a rollout wave has ended, and few other successions are under way.
+// Holder m names its successor once a rollout wave has ended. It does not wait for other successions.
 func TestSuccessorIsNamedAfterWave(t *testing.T) {
 	for name, test := range map[string]struct {
 		others   string
@@ -167,9 +167,8 @@ func TestSuccessorIsNamedAfterWave(t *testing.T) {
 		"another node drains": {others: "a:draining b:holder", want: waveWait},
 		"nodes join":          {joinsFor: 3 * time.Second, want: 3*time.Second + quietPeriod},
 		"nodes keep joining":  {joinsFor: never, want: maxQuietWait},
-		"second in line":      {others: "a:retiring n:retiring o:retiring", want: waveWait},
-		"third in line":       {others: "a:retiring b:retiring", want: never},
-		"two successions":     {others: "n:names-x o:names-y", want: never},
+		"others retire":       {others: "a:retiring b:retiring n:retiring", want: waveWait},
+		"two successions":     {others: "n:names-x o:names-y", want: waveWait},
 	} {
 		var r retirement
 		var waited time.Duration

@@ -19,6 +19,9 @@ import (
 // Each rollout wave costs the holders CPU, so waves and handoffs alternate. A holder names its
 // successor after the wave, which also brings the best candidates (gateways that can become
 // holders). New nodes become ready only after the handoffs, which delays the next wave.
+//
+// The holders of one wave name their successors together. Taking turns would cost a view change
+// for each, and send replicas to holders that are about to leave.
 
 const (
 	// A holder waits for quietPeriod without joins, but at most maxQuietWait.
@@ -50,19 +53,13 @@ type retirement struct {
 // mayNameSuccessor needs gossip's latest members, because the view is frozen while they churn.
 // isLate means that CPU is short.
 func (r *retirement) mayNameSuccessor(now time.Time, members []gossip.Member, self ring.Member, isLate bool) bool {
-	runs, ahead, isWave := make(map[uint64]bool, len(members)), 0, false
+	runs, isWave := make(map[uint64]bool, len(members)), false
 	for _, m := range members {
 		runs[m.RunID()] = true
 		if !r.runs[m.RunID()] {
 			r.joinedAt = now
 		}
-		if m.ID == self {
-			continue
-		}
-		isWave = isWave || m.Retiring || m.Draining
-		if m.Retiring && (m.Successor != 0 || m.ID < self) {
-			ahead++
-		}
+		isWave = isWave || m.ID != self && (m.Retiring || m.Draining)
 	}
 	r.runs = runs
 	if r.began.IsZero() {
@@ -72,13 +69,7 @@ func (r *retirement) mayNameSuccessor(now time.Time, members []gossip.Member, se
 	if waited < waveWait && (isWave || isLate) {
 		return false
 	}
-	return (now.Sub(r.joinedAt) >= quietPeriod || waited >= maxQuietWait) && ahead < maxSuccessions(members)
-}
-
-// maxSuccessions bounds concurrent successions. Each makes all nodes connect to the new holder and
-// voids pending handoff requests, so too many can delay heartbeats and cost the quorum.
-func maxSuccessions(members []gossip.Member) int {
-	return max(2, roles.Wanted(members, 0)/4)
+	return now.Sub(r.joinedAt) >= quietPeriod || waited >= maxQuietWait
 }
 
 // reviewRetirement names a successor. It is done once that is a voter, or there will be none.
@@ -124,7 +115,7 @@ func (e *Election) AwaitSuccessor(ctx context.Context, v *peers.View, isGateway 
 		timeout = min(timeout, time.Until(end)*3/5)
 	}
 	wait.Signal(e.due)
-	for began := time.Now(); !r.isSettled.Load(); { // wait.Poll slows down, and other holders are waiting for their turn
+	for began := time.Now(); !r.isSettled.Load(); { // wait.Poll slows down, and the handoff is waiting
 		waited := time.Since(began)
 		limit := waited + min(timeout-waited, timeLeft())
 		if waited >= max(limit-admissionTime, quietPeriod) && !r.isUrgent.Swap(true) {
