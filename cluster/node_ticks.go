@@ -46,9 +46,10 @@ func (n *Node) runCore(ctx context.Context) error {
 func (n *Node) tickCore(hasAnnounced *bool) (untilNext time.Duration) {
 	health := core.Health{DiskFailed: n.journal.IsFailing() || n.voterFile.IsFailing(), Unreachable: n.detector.Unreachable()}
 	untilNext, isAllHeld := n.driver.Tick(health, n.denials.OnStall)
-	if isAllHeld && !*hasAnnounced {
-		*hasAnnounced = true
-		if g := n.self.openGossip(); g != nil {
+	*hasAnnounced = *hasAnnounced || isAllHeld
+	if g := n.self.openGossip(); g != nil {
+		g.SetSlowRoundTrip(n.peers.ExpectedRoundTrip())
+		if isAllHeld {
 			g.SetAllHeld() // gossip passes it on to members that join later
 		}
 	}

@@ -105,6 +105,7 @@ func (f *forwarder) backOff(ctx context.Context, budget *retryBudget, done <-cha
 		budget.woken = f.peers.Waiters().Next()
 	}
 	step := min(max(now.Sub(budget.since)/4, minBackoffStep), maxBackoffStep)
+	step = max(step, f.peers.SlowRoundTrip()/4) // a holder's state changes no faster than its messages travel
 	end := budget.deadline
 	switch left := end.Sub(now); {
 	case now < budget.softDeadline:

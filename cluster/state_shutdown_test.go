@@ -82,6 +82,20 @@ func TestStopSoonAfterScaleDown(t *testing.T) {
 	})
 }
 
+// A crashed voter with a disk still counts toward the quorum, but cannot take buckets or a resignation.
+func TestFullStopDoesNotWaitForCrashedVoter(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := clustertest.StartWith(t, reopen(t, saving(t, t.TempDir())), "a", "b", "c", "d")
+		spendQuotas(t, c, "a")
+		c.Kill("d")
+		time.Sleep(3 * time.Second)
+		began := time.Now()
+		if stopInTurn(t, c, [2]time.Duration{}); time.Since(began) > 3*time.Second {
+			t.Errorf("stopping takes %v", time.Since(began))
+		}
+	})
+}
+
 // stopInTurn makes three nodes begin to leave with the given gaps, and ends each once it has left.
 func stopInTurn(t *testing.T, c *clustertest.Cluster, gaps [2]time.Duration) {
 	t.Helper()

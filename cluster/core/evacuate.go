@@ -2,7 +2,6 @@ package core
 
 import (
 	"slices"
-	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
@@ -27,18 +26,18 @@ func (e Evacuation) HasSilentHolder(now bucket.Instant) bool {
 	return e.core.roster.HasSilentStayer(now)
 }
 
+// IsMissing reports whether the member id has disappeared without evidence of its exit.
+func (e Evacuation) IsMissing(id ring.Member) bool { return e.core.roster.IsMissing(id) }
+
 // CanHandOff reports whether this node has a quorum, and hears a holder that stays.
 func (e Evacuation) CanHandOff(now bucket.Instant) bool {
 	n := e.core
 	return n.fence.isDeciding(now) && slices.ContainsFunc(n.order, func(m *member) bool { return !m.draining && n.Hears(now, m.id) })
 }
 
-// SlowLeadTime returns how long an evacuation needs because round trips are slow, or 0 if they are not.
-func (e Evacuation) SlowLeadTime() time.Duration {
-	if timeout := e.core.roster.Fences().Timeout(); timeout > e.core.Fence {
-		return timeout * 3 / 2 // six round trips or more, since a connection may have to open first
-	}
-	return 0
+// Progress returns how many partitions this node has ever handed off, and how many it still serves.
+func (e Evacuation) Progress() (handedOff uint64, held int) {
+	return e.core.stats.counts.Moved[HandedOver], e.core.held
 }
 
 // Remaining returns the partitions whose copies here may have spend that no staying member has. It

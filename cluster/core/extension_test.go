@@ -37,6 +37,45 @@ func TestFenceFollowsRoundTrip(t *testing.T) {
 	}
 }
 
+// A sudden slowdown fences holders before they can measure it, unless they expect it.
+func TestExpectedLoadExtendsFenceInAdvance(t *testing.T) {
+	for _, isExpected := range []bool{false, true} {
+		tc := newTestCluster(t, "a", "b", "c")
+		a := tc.cores["a"]
+		tc.expectsLoad = isExpected
+		tc.setMembers("a", "b", "c")
+		if tc.advance(time.Second); SlowRoundTrip(a) != 0 {
+			t.Errorf("quick round trips count as %v", SlowRoundTrip(a))
+		}
+		fenced := a.stats.counts.Fenced
+		tc.delay = 1500 * time.Millisecond
+		if tc.advance(10 * time.Second); (a.stats.counts.Fenced == fenced) != isExpected {
+			t.Errorf("with ExpectsLoad %t, a was fenced %d times", isExpected, a.stats.counts.Fenced-fenced)
+		}
+		tc.delay, tc.expectsLoad = 0, false
+		tc.setMembers("a", "b", "c")
+		if tc.advance(11 * time.Second); tc.fenceOf("a") != timing.Fence {
+			t.Errorf("the fence stays at %v", tc.fenceOf("a"))
+		}
+	}
+}
+
+func TestHeartbeatsSlowDownWithRoundTrips(t *testing.T) {
+	tc := newTestCluster(t, "a", "b", "c", "G")
+	tc.delay = 2 * time.Second
+	tc.advance(15 * time.Second)
+	sent := map[ring.Member]int{}
+	tc.drop = func(from, to ring.Member, m *Message) bool {
+		if to == "b" && m.Kind == Beat {
+			sent[from]++
+		}
+		return false
+	}
+	if tc.advance(20 * time.Second); sent["a"] > 21 || sent["G"] > 9 || strings.Contains(tc.holders(), "-") {
+		t.Errorf("heartbeats in 20 s: %v, holders %s; want about 20 from a holder and 8 from a gateway", sent, tc.holders())
+	}
+}
+
 func TestStallDoesNotExtendFence(t *testing.T) {
 	tc := newTestCluster(t, "a", "b", "c")
 	tc.delay = time.Hour

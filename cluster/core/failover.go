@@ -92,7 +92,7 @@ func (n *Core) startOrphans(now bucket.Instant) {
 		c.orphans = nil
 	}
 	b.touched = 0
-	n.updateRecovery(now)
+	updateRecovery(n, now)
 	for _, onlyAwaited := range [...]bool{true, false} {
 		c.orphans = slices.DeleteFunc(c.orphans, func(i int) bool {
 			p := c.wanted[i]

@@ -101,3 +101,38 @@ func TestUnacknowledgedHandoffIsOutdated(t *testing.T) {
 		}
 	}
 }
+
+// Every partition moves once and is replicated once, although all heirs change too.
+func TestLeaversDoNotReplicateWhatTheyHandOff(t *testing.T) {
+	tc := newTestCluster(t, "a", "b", "c")
+	for _, id := range []ring.Member{"x", "y", "z"} {
+		tc.start(id, false)
+	}
+	fills := map[ring.Member]int{}
+	tc.drop = func(from, _ ring.Member, m *Message) bool {
+		if m.Kind == Replicate && !m.hasChanges() {
+			fills[from] += len(m.Parts)
+		}
+		return false
+	}
+	tc.delay = 100 * time.Millisecond
+	tc.setMembers("-a", "-b", "-c", "x", "y", "z")
+	tc.settle()
+	if got := fills["x"] + fills["y"] + fills["z"]; got != simPartitions || len(fills) != 3 {
+		t.Errorf("full replicas by sender: %v, want %d from x, y and z only", fills, simPartitions)
+	}
+}
+
+func TestLeaverReplicatesIfNobodyClaims(t *testing.T) {
+	tc := newTestCluster(t, "a", "b")
+	tc.start("x", false)
+	hasReplicated := false
+	tc.drop = func(from, to ring.Member, m *Message) bool {
+		hasReplicated = hasReplicated || from == "a" && to == "x" && m.Kind == Replicate
+		return m.Kind == Claim
+	}
+	tc.setMembers("-a", "-b", "x")
+	if tc.settle(); !hasReplicated {
+		t.Error("the only staying member has no replica of a's partitions")
+	}
+}

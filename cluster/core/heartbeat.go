@@ -30,9 +30,9 @@ func (n *Core) sendHeartbeat(now bucket.Instant, m *member) {
 
 // heartbeatDue returns when m's next heartbeat is due; an interval of 0 means immediately. The
 // steady rate is the maximum if m shares the view but is unresponsive, or if m knows this node and
-// this node is CPU-starved.
+// this node is CPU-starved or its round trips are slow.
 func (n *Core) heartbeatDue(m *member, interval time.Duration) bucket.Instant {
-	if interval > 0 && (m.ackedAt < m.heartbeatAt && m.epoch == n.epoch || n.WasLate() && m.epoch != 0) {
+	if interval > 0 && (m.ackedAt < m.heartbeatAt && m.epoch == n.epoch || (n.WasLate() || SlowRoundTrip(n) > 0) && m.epoch != 0) {
 		interval = max(interval, n.steadyHeartbeat())
 	}
 	return m.heartbeatAt + bucket.Instant(interval)
@@ -65,21 +65,32 @@ func (n *Core) hasChurn(now bucket.Instant) bool {
 // maxAlignedPeers is the most peers with which heartbeats are aligned. More would cause response bursts.
 const maxAlignedPeers = 16
 
-// heartbeatInterval does not depend on load. A draining gateway sends more often, so that holders
-// can distinguish its exit from a network partition.
+// SlowRoundTrip returns an upper bound of the time in which a quorum responds to n, or 0 if that
+// is too short to extend the fence. It requires exclusive access to n.
+func SlowRoundTrip(n *Core) time.Duration { return n.roster.Fences().SlowRoundTrip() }
+
+// heartbeatInterval does not depend on the request rate. A draining gateway sends more often, so
+// that holders can distinguish its exit from a network partition.
 func (n *Core) heartbeatInterval(now bucket.Instant) time.Duration {
 	if n.Gateway && !n.leaving && (n.Size() == 0 || n.voters.IsInView()) { // otherwise its voter set may be outdated
-		return n.Call
+		return max(n.Call, SlowRoundTrip(n))
+	}
+	if n.Gateway {
+		return max(n.steadyHeartbeat(), SlowRoundTrip(n))
 	}
 	// quiet means idle with converged views, and admitted that this node votes.
-	if n.Gateway || n.fence.quiet || n.IsAdmitted() && n.viewsAgree() && !n.hasChurn(now) {
+	if n.fence.quiet || n.IsAdmitted() && n.viewsAgree() && !n.hasChurn(now) {
 		return n.steadyHeartbeat()
 	}
 	return n.Beat
 }
 
-// steadyHeartbeat returns the interval under stable membership. It tolerates three consecutive losses.
-func (n *Core) steadyHeartbeat() time.Duration { return max(n.Fence/timing.HeartbeatsPerFence, n.Beat) }
+// steadyHeartbeat returns the interval under stable membership. It tolerates three consecutive
+// losses. It grows with an extended fence, so that heartbeats add less load to slow nodes.
+func (n *Core) steadyHeartbeat() time.Duration {
+	slow := min(SlowRoundTrip(n), n.roster.Fences().Own()/timing.HeartbeatsPerFence, n.Call)
+	return max(n.Fence/timing.HeartbeatsPerFence, n.Beat, slow)
+}
 
 // maxInflight limits outstanding messages to a silent member before heartbeats stop. Bulk messages
 // may wait for its disk, and have their own limit.

@@ -8,7 +8,7 @@ import "github.com/noriahq/noria/bucket"
 // unexpectedly high term, or the sender would consider its retained replica outdated.
 func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Reply) {
 	from.handedAt = now
-	n.updateRecovery(now) // before serving a partition whose lost buckets may return
+	updateRecovery(n, now) // before serving a partition whose lost buckets may return
 	n.backlog.touched = 0 // counts the buckets that this call copies or removes
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]

@@ -59,8 +59,9 @@ func (n *Core) queueReleasesTo(m *member) {
 // maxReleases limits the releases per member and Tick.
 const maxReleases = 4096
 
+// sendReleases keeps one message in flight, so that a slow member gets few large ones.
 func (n *Core) sendReleases(now bucket.Instant, m *member) {
-	if len(m.releases) == 0 || now < m.resumeAt {
+	if len(m.releases) == 0 || now < m.resumeAt || m.isReleasing {
 		return
 	}
 	slices.Sort(m.releases)
@@ -79,6 +80,7 @@ func (n *Core) sendReleases(now bucket.Instant, m *member) {
 		msg.Parts = append(msg.Parts, versionedParcel(p, version{n.parts[p].term, seq}))
 	}
 	if len(msg.Parts) > 0 {
+		m.isReleasing = true
 		n.queueNumbered(now, m, msg)
 	}
 }
@@ -98,6 +100,7 @@ func (n *Core) onReleaseReply(now bucket.Instant, m *member, msg *Message, hasAr
 			m.releases = append(m.releases, pl.Partition)
 		}
 		m.watermarks.isBusy = m.watermarks.isBusy && !pl.Watermark
+		m.isReleasing = m.isReleasing && pl.Watermark
 	}
 	n.sendWatermarks(now, m)
 }

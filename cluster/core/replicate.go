@@ -116,8 +116,20 @@ func (n *Core) replicaPacker(now bucket.Instant, m *member) *packer {
 // sortedKeys keeps map iteration deterministic.
 func sortedKeys[K cmp.Ordered, V any](of map[K]V) []K { return slices.Sorted(maps.Keys(of)) }
 
+// yieldsToHandoffs reports whether full replicas must wait. A node that has left the ring is about to
+// hand those partitions off. A slow receiver needs its CPU time for the handoffs, which have a
+// deadline, and their sender keeps a replica meanwhile.
+func yieldsToHandoffs(n *Core, now bucket.Instant) bool {
+	timeout := n.roster.Fences().Timeout()
+	if n.rings.self == noIndex {
+		return now.Sub(n.viewAt) < timeout || slices.ContainsFunc(n.order, func(m *member) bool { return len(m.handoffs) > 0 && !m.isFailing() })
+	}
+	return timeout > n.Fence && n.held < n.rings.table.Count(n.rings.self) &&
+		slices.ContainsFunc(n.order, func(m *member) bool { return m.handedAt != 0 && now.Sub(m.handedAt) < timeout })
+}
+
 func (n *Core) sendReplicas(now bucket.Instant, m *member) {
-	if len(m.replicas) == 0 || now < m.resumeAt {
+	if len(m.replicas) == 0 || now < m.resumeAt || yieldsToHandoffs(n, now) {
 		return
 	}
 	k := n.replicaPacker(now, m)

@@ -98,7 +98,7 @@ func (n *Core) DoubtsSince(p ring.Partition) (bucket.Instant, bool) {
 // StalledSince is DoubtsSince, but also covers a stall that no Tick has recorded yet, during which
 // Decides is false. A busy process runs requests while its Tick waits in the run queue. The caller
 // must check IsDeciding. It is safe for concurrent use.
-func (n *Core) StalledSince(now bucket.Instant, p ring.Partition) (bucket.Instant, bool) {
+func StalledSince(n *Core, now bucket.Instant, p ring.Partition) (bucket.Instant, bool) {
 	tickedAt := bucket.Instant(n.stall.tickedAt.Load()) // first, because a concurrent Tick advances it
 	if n.IsLate(now) && n.Holds(p) {
 		return tickedAt, true

@@ -15,19 +15,20 @@ import (
 // A testCluster runs a few cores on one clock and a perfect network. Messages arrive at the next
 // step unless dropped.
 type testCluster struct {
-	t         *testing.T
-	now       bucket.Instant
-	tables    *simTables
-	cores     map[ring.Member]*Core
-	views     map[ring.Member][]Member
-	drop      func(from, to ring.Member, m *Message) bool // optional
-	dropReply func(from, to ring.Member, m *Message) bool // optional
-	shuffle   *rand.Rand                                  // optional; reorders each outbox
-	delay     time.Duration                               // until a message is delivered
-	inTransit []delayed
-	speaksV8  bool
-	sent      []string // all messages but heartbeats
-	maxBytes  int      // largest message or reply
+	t           *testing.T
+	now         bucket.Instant
+	tables      *simTables
+	cores       map[ring.Member]*Core
+	views       map[ring.Member][]Member
+	drop        func(from, to ring.Member, m *Message) bool // optional
+	dropReply   func(from, to ring.Member, m *Message) bool // optional
+	shuffle     *rand.Rand                                  // optional; reorders each outbox
+	delay       time.Duration                               // until a message is delivered
+	inTransit   []delayed
+	speaksV8    bool
+	expectsLoad bool     // as in View
+	sent        []string // all messages but heartbeats
+	maxBytes    int      // largest message or reply
 }
 
 type delayed struct {
@@ -86,7 +87,7 @@ func (tc *testCluster) setMembers(ids ...ring.Member) {
 
 func (tc *testCluster) updateView(self ring.Member) {
 	tc.t.Helper()
-	v := View{Members: tc.views[self]}
+	v := View{Members: tc.views[self], ExpectsLoad: tc.expectsLoad}
 	var names, others []ring.Member
 	for i, m := range v.Members {
 		if !tc.speaksV8 {

@@ -12,7 +12,7 @@ func (n *Core) Tick(now bucket.Instant) {
 	n.expireMinority(now)   // precautions against a split brain
 	n.returning.expire(now) // unfinished transfers of other nodes' saved buckets
 	n.updateFence(now)
-	n.updateRecovery(now)
+	updateRecovery(n, now)
 	n.detectStall(now)
 	if n.Gateway { // holds no partitions
 		n.sendHeartbeats(now, n.heartbeatInterval(now))

@@ -24,7 +24,7 @@ func (l *losses) learn(term Term) { l.last = max(l.last, term) }
 
 // updateRecovery tells the store which lost buckets may return: those lost while a holder was silent.
 // Without a journal, no others can.
-func (n *Core) updateRecovery(now bucket.Instant) {
+func updateRecovery(n *Core, now bucket.Instant) {
 	since, isSilent := n.roster.Silence(now, sharesView(n.order, n.epoch))
 	bucket.SetRecovery(n.Store, bucket.Recovery{MayReturn: isSilent, Since: since, WritesOff: n.Journal == nil})
 }

@@ -23,6 +23,10 @@ type View struct {
 	Heirs   *ring.Table // the ring for this node's replicas, or nil
 
 	Finishing bool // draining, but may stay for minutes to finish requests
+
+	// ExpectsLoad means that many holders are being replaced at once. A holder then extends its fence
+	// in advance.
+	ExpectsLoad bool
 }
 
 // epoch hashes the ring and the incarnations of all non-gateways.
@@ -93,6 +97,7 @@ type member struct {
 	inflight    int            // messages awaiting a response
 	bulk        int            // of those: handoffs, replicas and merges
 	changing    int            // of those: incremental changes
+	isReleasing bool           // a release awaits its response
 
 	handoffs []int // unserved partitions first, then in claim order
 	replicas []int // full replicas to send
@@ -142,6 +147,7 @@ func (n *Core) View(now bucket.Instant, v View) {
 		}
 	}
 	n.agreement.SetFinishing(v.Finishing)
+	n.roster.Fences().Anticipate(v.ExpectsLoad && !n.Gateway)
 	// The fence is the deadline at which this node stops serving, Config.Fence after a quorum last
 	// heard it. Enforce it under the old view, and recompute it at the end.
 	n.checkFence(now)

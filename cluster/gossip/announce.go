@@ -22,6 +22,15 @@ const (
 	electionPause   = 150 * time.Millisecond
 )
 
+// repeatsOf gives a succession only the last repeat. It is not urgent, and the repeats of a whole
+// rollout wave would take the CPU time that its handoffs need.
+func repeatsOf(s Standing) int {
+	if s.Retiring || s.Seat != "" {
+		return 1
+	}
+	return electionRepeats
+}
+
 // announceChanges broadcasts local metadata changes, including the election state (Standing), until
 // ctx ends.
 func (g *Gossip) announceChanges(ctx context.Context, list memberList) {
@@ -40,7 +49,7 @@ func (g *Gossip) announceChanges(ctx context.Context, list memberList) {
 		case <-g.metaChanged:
 			s, draining := g.Standing(), g.draining.Load()
 			if s != announced && !draining { // a broadcast could delay the election's next step by seconds
-				announced, repeats = s, electionRepeats
+				announced, repeats = s, repeatsOf(s)
 				_ = list.UpdateNode(time.Nanosecond)
 				continue
 			}

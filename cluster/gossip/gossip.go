@@ -46,6 +46,7 @@ type Gossip struct {
 	finishing     atomic.Bool
 	allHeld       atomic.Bool
 	policy        atomic.Uint64
+	roundTrip     atomic.Int64 // see SetSlowRoundTrip
 	standing      atomic.Pointer[Standing]
 	metaChanged   chan struct{} // signals unsent local metadata
 	ready         chan struct{} // closed when list is set
@@ -156,7 +157,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	defer close(g.done)
 	config := g.config.memberlist()
 	d := delegate{g, w}
-	config.Transport, config.Logger = newLoadAwareTransport(w, &g.logs.isStarved), log.New(g.logs, "", 0)
+	config.Transport, config.Logger = newLoadAwareTransport(w, &g.logs.isStarved, g.slowRoundTrip), log.New(g.logs, "", 0)
 	config.Delegate, config.Events, config.Conflict, config.Merge, config.Alive = d, d, d, d, d
 	config.BindPort = w.port
 	ctx, cancel := context.WithCancelCause(ctx)

@@ -19,27 +19,28 @@ const (
 	minRunQueueWait = 20 * time.Millisecond
 )
 
-// A loadAwareTransport extends the timeouts of memberlist's TCP exchanges while this process is
-// starved of CPU. memberlist suspects a member only after its fallback ping over TCP has failed, so
+// A loadAwareTransport extends the timeouts of memberlist's TCP exchanges while this process or
+// its peers are starved of CPU. memberlist suspects a member only after its fallback ping over TCP has failed, so
 // a busy node probes more slowly and accuses no healthy member, as Lifeguard intends.
 //
 // memberlist's own health score cannot do this. It also rises when members really fail, so a high
 // AwarenessMaxMultiplier delays the detection of further failures.
 type loadAwareTransport struct {
 	memberlist.NodeAwareTransport
-	isStarved *atomic.Bool // receives each measurement's result
-	yield     func()       // runtime.Gosched, except in tests
+	isStarved     *atomic.Bool         // receives each measurement's result
+	slowRoundTrip func() time.Duration // see Gossip.SetSlowRoundTrip
+	yield         func()               // runtime.Gosched, except in tests
 }
 
-func newLoadAwareTransport(t memberlist.NodeAwareTransport, isStarved *atomic.Bool) loadAwareTransport {
-	return loadAwareTransport{t, isStarved, runtime.Gosched}
+func newLoadAwareTransport(t memberlist.NodeAwareTransport, isStarved *atomic.Bool, slowRoundTrip func() time.Duration) loadAwareTransport {
+	return loadAwareTransport{t, isStarved, slowRoundTrip, runtime.Gosched}
 }
 
 // DialAddressTimeout measures the run queue by waiting in it once.
 func (t loadAwareTransport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	began := time.Now()
 	t.yield()
-	waited := time.Since(began)
+	waited := max(time.Since(began), t.slowRoundTrip()/2) // a round trip has one wait at each end
 	t.isStarved.Store(waited >= minRunQueueWait)
 	if waited < minRunQueueWait {
 		return t.NodeAwareTransport.DialAddressTimeout(a, timeout)
@@ -64,3 +65,10 @@ func (c extendedConn) SetDeadline(t time.Time) error {
 	}
 	return c.Conn.SetDeadline(t)
 }
+
+// SetSlowRoundTrip reports how long members take to respond while they are overloaded, or 0 if they
+// are not. Probes then wait longer, because each false suspicion and its refutation add to the load
+// of every member. It does not block.
+func (g *Gossip) SetSlowRoundTrip(d time.Duration) { g.roundTrip.Store(int64(d)) }
+
+func (g *Gossip) slowRoundTrip() time.Duration { return time.Duration(g.roundTrip.Load()) }

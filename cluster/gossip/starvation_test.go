@@ -21,15 +21,17 @@ func (silentTransport) DialAddressTimeout(memberlist.Address, time.Duration) (ne
 
 func TestFallbackPingWaitsLongerOnlyUnderLoad(t *testing.T) {
 	const timeout = 200 * time.Millisecond
-	for wait, want := range map[time.Duration]time.Duration{
-		0:                      timeout,
-		10 * time.Millisecond:  timeout,
-		300 * time.Millisecond: timeout + 2400*time.Millisecond,
-		5 * time.Second:        timeout + maxAllowance,
+	type load struct{ runQueue, roundTrip time.Duration }
+	for l, want := range map[load]time.Duration{
+		{}:                                 timeout,
+		{runQueue: 10 * time.Millisecond}:  timeout,
+		{runQueue: 300 * time.Millisecond}: timeout + 2400*time.Millisecond,
+		{runQueue: 5 * time.Second}:        timeout + maxAllowance,
+		{roundTrip: time.Second}:           timeout + 4*time.Second,
 	} {
 		bubble.Test(t, func(t *testing.T) {
 			began := time.Now()
-			transport := loadAwareTransport{silentTransport{}, new(atomic.Bool), func() { time.Sleep(wait) }}
+			transport := loadAwareTransport{silentTransport{}, new(atomic.Bool), func() time.Duration { return l.roundTrip }, func() { time.Sleep(l.runQueue) }}
 			conn, err := transport.DialAddressTimeout(memberlist.Address{}, timeout)
 			if err != nil {
 				t.Fatal(err)
@@ -39,7 +41,7 @@ func TestFallbackPingWaitsLongerOnlyUnderLoad(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, err := conn.Read(make([]byte, 1)); err == nil || time.Since(began) != want {
-				t.Errorf("with a run queue of %v: Read = %v after %v, want a timeout after %v", wait, err, time.Since(began), want)
+				t.Errorf("with %+v: Read = %v after %v, want a timeout after %v", l, err, time.Since(began), want)
 			}
 		})
 	}

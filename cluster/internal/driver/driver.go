@@ -92,6 +92,7 @@ func (d *Driver) Tick(h core.Health, onStall func(now bucket.Instant)) (untilNex
 		c.Tick(now)
 		d.stepDown.update(c, now, h)
 		d.updateOutage(c, now)
+		d.config.Peers.SetSlowRoundTrip(core.SlowRoundTrip(c))
 		isAllHeld = !d.config.IsGateway() && c.AllHeld()
 		untilNext = c.Rest(now)
 	})

@@ -26,7 +26,7 @@ func (d *Driver) IsLate(now bucket.Instant) bool { return d.core.IsLate(now) }
 // StalledSince reports whether, and since when, other nodes may have admitted requests for p while
 // this node stalled. It takes no lock.
 func (d *Driver) StalledSince(now bucket.Instant, p ring.Partition) (bucket.Instant, bool) {
-	return d.core.StalledSince(now, p)
+	return core.StalledSince(d.core, now, p)
 }
 
 // Counted returns how many nodes split a lost holder's limits, without locking.

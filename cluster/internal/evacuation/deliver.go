@@ -24,7 +24,8 @@ const (
 	// minVersion is the first protocol version with evacuations.
 	minVersion = 9
 
-	// Another receiver is tried after hedgeAfter without a reply, up to maxReceivers at a time.
+	// Another receiver is tried after hedgeAfter, or two slow round trips, without a reply,
+	// up to maxReceivers at a time.
 	hedgeAfter   = 2 * time.Second
 	maxReceivers = 3
 
@@ -55,12 +56,14 @@ func (e *Evacuator) staying() (all []gossip.Member) {
 			all = append(all, m.Member)
 		}
 	}
-	absent := e.config.Driver.Absent()
-	for _, m := range e.config.Gossiped().Missing {
-		if v.Member(m.ID) == nil && time.Since(m.Since) < defaultWait && slices.ContainsFunc(absent, func(r core.Run) bool { return r.ID == m.ID }) {
-			all = append(all, m.Member)
+	missing := e.config.Gossiped().Missing
+	e.step(func(ev core.Evacuation, _ bucket.Instant) {
+		for _, m := range missing {
+			if v.Member(m.ID) == nil && time.Since(m.Since) < defaultWait && ev.IsMissing(m.ID) {
+				all = append(all, m.Member)
+			}
 		}
-	}
+	})
 	all = slices.DeleteFunc(all, func(m gossip.Member) bool { return m.Draining || m.Retiring || m.Gateway && !m.Candidate })
 	slices.SortFunc(all, func(a, b gossip.Member) int {
 		return cmp.Or(falseFirst(v.Member(a.ID) == nil, v.Member(b.ID) == nil), falseFirst(a.Gateway, b.Gateway), cmp.Compare(b.Boot, a.Boot))
@@ -85,7 +88,8 @@ func (e *Evacuator) receivers() []gossip.Member {
 }
 
 // spread rotates the leading receivers that are in v, so that holders that leave together begin with
-// different ones. One busy member cannot merge all of their copies in time.
+// different ones. One busy member cannot merge all of their copies in time. A successor comes
+// first, because it need not pass them on.
 func spread(receivers []gossip.Member, v *peers.View) []gossip.Member {
 	present := 0
 	for present < len(receivers) && v.Member(receivers[present].ID) != nil {
@@ -99,6 +103,9 @@ func spread(receivers []gossip.Member, v *peers.View) []gossip.Member {
 		if !m.Gateway && (m.Draining || m.Retiring) {
 			first = (first + 1) % present
 		}
+	}
+	if i := slices.IndexFunc(receivers[:present], func(m gossip.Member) bool { return m.RunID() == v.Members[v.Self].Successor }); i >= 0 {
+		first = i
 	}
 	return slices.Concat(receivers[first:present], receivers[:first], receivers[present:])
 }
@@ -115,7 +122,7 @@ func (e *Evacuator) deliver(ctx context.Context, transfer func(context.Context, 
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
-	outcomes, replied := make(chan outcome, maxReceivers), make(chan struct{}, 1)
+	outcomes, progressed := make(chan outcome, maxReceivers), make(chan struct{}, 1)
 	active, gone, attempts := map[uint64]bool{}, map[uint64]bool{}, map[uint64]int{} // by gossip.Member.RunID
 	for pause := time.Duration(0); ; {
 		select {
@@ -130,18 +137,18 @@ func (e *Evacuator) deliver(ctx context.Context, transfer func(context.Context, 
 			gone[o.to.RunID()] = errors.Is(o.err, errNotTaking) || errors.Is(o.err, syscall.ECONNREFUSED)
 			pause = retryPause
 			continue
-		case <-replied:
+		case <-progressed:
 			continue
 		case <-time.After(pause):
 		}
-		pause = hedgeAfter
+		pause = max(hedgeAfter, 2*e.config.Peers.SlowRoundTrip())
 		isUsed := func(m gossip.Member) bool { return active[m.RunID()] || gone[m.RunID()] }
 		switch idle := slices.DeleteFunc(e.receivers(), isUsed); {
 		case len(idle) > 0 && len(active) < maxReceivers:
 			m := slices.MinFunc(idle, func(a, b gossip.Member) int { return cmp.Compare(attempts[a.RunID()], attempts[b.RunID()]) })
 			active[m.RunID()] = true
 			attempts[m.RunID()]++
-			crash.Go(ctx, &running, func() { outcomes <- outcome{m, e.withReceiver(ctx, m, replied, transfer)} })
+			crash.Go(ctx, &running, func() { outcomes <- outcome{m, e.withReceiver(ctx, m, progressed, transfer)} })
 		case len(active) > 0:
 		case len(slices.DeleteFunc(e.staying(), isUsed)) > 0:
 			return "", errTooOld
@@ -152,15 +159,15 @@ func (e *Evacuator) deliver(ctx context.Context, transfer func(context.Context, 
 }
 
 // withReceiver prefers the view's connection, because a new one takes several round trips.
-func (e *Evacuator) withReceiver(ctx context.Context, m gossip.Member, replied chan struct{}, transfer func(context.Context, receiver) error) error {
+func (e *Evacuator) withReceiver(ctx context.Context, m gossip.Member, progressed chan struct{}, transfer func(context.Context, receiver) error) error {
 	if v := e.config.Peers.View(); v != nil {
 		if inView := v.Member(m.ID); inView != nil && inView.Boot == m.Boot {
-			return transfer(ctx, receiver{inView.Conn, m.Boot, replied})
+			return transfer(ctx, receiver{inView.Conn, m.Boot, progressed})
 		}
 	}
 	conn := e.config.Transport.Peer(m.ID, m.Peer)
 	defer conn.Close()
-	return transfer(ctx, receiver{conn, m.Boot, replied})
+	return transfer(ctx, receiver{conn, m.Boot, progressed})
 }
 
 func (e *Evacuator) remaining() (all []ring.Partition, unreplicated int) {
@@ -209,9 +216,9 @@ func (e *Evacuator) sendCopiesTo(ctx context.Context, to receiver) error {
 
 // A receiver is a connection to one incarnation of a member.
 type receiver struct {
-	conn    protocol.Peer
-	boot    uint64
-	replied chan struct{} // signaled for each accepted message
+	conn       protocol.Peer
+	boot       uint64
+	progressed chan struct{} // signaled for each message that is sent or accepted
 }
 
 // send sends the messages in order, without blocking. ctx must have a deadline.
@@ -224,6 +231,7 @@ func (r receiver) send(ctx context.Context, messages ...*core.Message) []*protoc
 		asks[i] = a
 		r.conn.Ask(a)
 	}
+	wait.Signal(r.progressed) // a starved sender must not mistake its own delay for silence
 	return asks
 }
 
@@ -246,7 +254,7 @@ func (r receiver) await(ctx context.Context, asks []*protocol.Ask) (taken int, e
 			return 0, errNotTaking
 		}
 		taken += len(reply.Taken)
-		wait.Signal(r.replied)
+		wait.Signal(r.progressed)
 	}
 	return taken, nil
 }

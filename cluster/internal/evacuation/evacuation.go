@@ -26,6 +26,9 @@ const (
 	// stuckAfter is how long a handoff may be impossible in the second half of the drain.
 	stuckAfter = time.Second
 
+	// leadRoundTrips is how long an evacuation may take, since a connection may have to open first.
+	leadRoundTrips = 6
+
 	// defaultWait stands in for a drain deadline if there is none.
 	defaultWait = time.Minute
 )
@@ -42,7 +45,8 @@ type Config struct {
 
 // An Evacuator ends one node's drain. Its methods are safe for concurrent use.
 type Evacuator struct {
-	config Config
+	config   Config
+	forecast forecast
 
 	hasBegun, hasResigned atomic.Bool
 	err                   atomic.Pointer[error]
@@ -67,16 +71,22 @@ func (e *Evacuator) IsAnyStaying() (is bool) {
 }
 
 // TimeLeft returns how long a drain that began at began may wait until it has to evacuate. That
-// takes the last tenth of ctx's time, or up to half of it on a slow node.
+// takes the last tenth of ctx's time, or up to half of it on a slow node. A handoff that could
+// finish by itself may use half of the latter, because an evacuation of the rest is faster still.
 func (e *Evacuator) TimeLeft(ctx context.Context, began time.Time) time.Duration {
 	end, hasDeadline := ctx.Deadline()
 	if !hasDeadline {
 		return math.MaxInt64
 	}
-	var lead time.Duration
-	e.step(func(ev core.Evacuation, _ bucket.Instant) { lead = ev.SlowLeadTime() })
-	total := end.Sub(began)
-	return time.Until(end) - min(max(lead, total/10), total/2)
+	total, roundTrip := end.Sub(began), e.config.Peers.SlowRoundTrip()
+	lead := min(leadRoundTrips*roundTrip, total/2)
+	progress, remaining := sample{}, 0
+	e.step(func(ev core.Evacuation, _ bucket.Instant) { progress.count, remaining = ev.Progress() })
+	progress.at = time.Now()
+	if e.forecast.endsBy(progress, remaining, end, roundTrip) {
+		lead /= 2
+	}
+	return time.Until(end) - max(lead, total/10)
 }
 
 // AwaitHandoff waits until this node has handed off its partitions, or no member stays. It returns
@@ -133,7 +143,7 @@ func (e *Evacuator) SendCopies(ctx context.Context) {
 		e.config.Log.Warn("no member took the remaining buckets; restart this node with its state to restore them",
 			"partition_count", lost, "err", err)
 	default:
-		e.config.Log.Error("no member took the remaining buckets, so they are lost", "partition_count", lost, "err", err)
+		e.config.Log.Error("no member took the remaining buckets, so they may be lost", "partition_count", lost, "err", err)
 		e.err.Store(new(fmt.Errorf("%w: no staying member took %d partitions in time: %w", protocol.ErrBucketsLost, lost, err)))
 	}
 }
@@ -155,13 +165,13 @@ func (e *Evacuator) SendResignation(ctx context.Context) {
 	}
 }
 
-// awaitResignation returns the message with which this node resigns, or nil if it keeps its vote or
-// has none.
+// awaitResignation returns the message with which this node resigns, or nil if it keeps its vote, has
+// none, or has nobody left to tell.
 func (e *Evacuator) awaitResignation(ctx context.Context) (msg *core.Message) {
 	_ = wait.Poll(ctx, func() bool {
 		isDone := true // after a panic, step does nothing
 		e.step(func(ev core.Evacuation, now bucket.Instant) { msg, isDone = ev.Resignation(now) })
-		return isDone
+		return isDone || len(e.receivers()) == 0
 	})
 	return msg
 }

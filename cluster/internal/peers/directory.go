@@ -37,6 +37,7 @@ type Directory struct {
 	config         Config
 	view, followed atomic.Pointer[View]
 	silence        atomic.Int64
+	slowRoundTrip  atomic.Int64
 	waiters        Waiters
 	asks           sync.Pool // of *protocol.Ask
 
@@ -71,6 +72,23 @@ func (d *Directory) SetFollowed(v *View) { d.followed.Store(v) }
 // LastSilence returns when a request last failed.
 func (d *Directory) LastSilence() bucket.Instant { return bucket.Instant(d.silence.Load()) }
 
+// SlowRoundTrip returns the last value of core.SlowRoundTrip. While that is positive, the cluster is
+// overloaded or the network is slow, and retries and probes slow down with it.
+func (d *Directory) SlowRoundTrip() time.Duration { return time.Duration(d.slowRoundTrip.Load()) }
+
+// ExpectedRoundTrip is SlowRoundTrip, but also covers load that has yet to be measured.
+func (d *Directory) ExpectedRoundTrip() time.Duration {
+	if v := d.View(); v != nil && v.ExpectsLoad() {
+		return max(d.SlowRoundTrip(), timing.Fence)
+	}
+	return d.SlowRoundTrip()
+}
+
+// SetSlowRoundTrip sets the result of SlowRoundTrip.
+func (d *Directory) SetSlowRoundTrip(roundTrip time.Duration) {
+	d.slowRoundTrip.Store(int64(roundTrip))
+}
+
 // Waiters returns the requests that wait for a holder.
 func (d *Directory) Waiters() *Waiters { return &d.waiters }
 
@@ -94,7 +112,8 @@ func (d *Directory) IsSlow(id ring.Member) bool {
 	conn, ok := v.Member(id).Conn.(interface {
 		IsSlow(minSilence, maxSilence time.Duration) bool
 	})
-	return ok && conn.IsSlow(timing.LinkDelay, timing.MaxLinkDelay)
+	allowance := 2 * d.ExpectedRoundTrip()
+	return ok && conn.IsSlow(timing.LinkDelay+allowance, timing.MaxLinkDelay+allowance)
 }
 
 // NewView builds a view of all, sorted by ID, reusing old's connections. down is the holder that

@@ -83,7 +83,23 @@ func (v *View) ForCore() core.View {
 		w.Finishing = w.Finishing || i == v.Self && m.Finishing
 		w.Members[i] = core.Member{ID: m.ID, Boot: m.Boot, Draining: m.Draining, Gateway: m.Gateway, Protocol: v.Member(m.ID).Version()}
 	}
+	w.ExpectsLoad = v.ExpectsLoad()
 	return w
+}
+
+// minHeavyWave is how many concurrent successions can delay heartbeats beyond the fence. Each makes
+// all nodes connect to the new holder and install a view.
+const minHeavyWave = 3
+
+// ExpectsLoad reports whether so many holders are being replaced that responses may become slow.
+func (v *View) ExpectsLoad() bool {
+	retiring := 0
+	for _, m := range v.Holding {
+		if m.Retiring {
+			retiring++
+		}
+	}
+	return retiring >= minHeavyWave
 }
 
 // SteppedDown returns the holder that is off the ring because it has stepped down after a disk or

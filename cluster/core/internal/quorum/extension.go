@@ -25,6 +25,10 @@ const (
 
 	// shrinkAfter is how long an extension outlasts the need for it.
 	shrinkAfter = 5 * time.Second
+
+	// anticipatedFences is the extension, in units of Config.Fence, that precedes a known burst of
+	// work. Measuring and granting one takes three round trips, so the fence would lapse first.
+	anticipatedFences = 4
 )
 
 // A fenceStatus is the part of a status about extensions. It is zero while there are none.
@@ -37,7 +41,10 @@ type fenceStatus struct {
 
 // An extension is the state of this node's own fence.
 type extension struct {
-	requested time.Duration // 0 for Config.Fence
+	measured    time.Duration // what the round trips need; 0 for Config.Fence
+	anticipated time.Duration // see Fences.Anticipate
+
+	requested time.Duration // the larger of the two
 	request   uint64
 	granted   time.Duration // the part of requested that all voters have acknowledged
 
@@ -58,14 +65,14 @@ func (e *extension) observe(now bucket.Instant, roundTrip time.Duration, c *Conf
 		return
 	}
 	e.roundTrip, e.peak = 0, max(e.peak, need)
-	if need >= e.requested || now.Sub(e.neededAt) >= shrinkAfter {
-		e.setRequested(e.peak)
-		e.neededAt, e.peak = now, 0
+	if need >= e.measured || now.Sub(e.neededAt) >= shrinkAfter {
+		e.measured, e.neededAt, e.peak = e.peak, now, 0
+		e.updateRequest()
 	}
 }
 
-func (e *extension) setRequested(d time.Duration) {
-	if d != e.requested {
+func (e *extension) updateRequest() {
+	if d := max(e.measured, e.anticipated); d != e.requested {
 		e.requested, e.granted = d, min(e.granted, d)
 		e.request++
 	}
@@ -105,6 +112,18 @@ func (f *Fences) Own() time.Duration { return max(f.table.config.Fence, f.own.gr
 // acknowledgment, because safety does not depend on it.
 func (f *Fences) Timeout() time.Duration { return max(f.table.config.Fence, f.own.requested) }
 
+// SlowRoundTrip returns an upper bound of the measured round trip, or 0 if that needs no extension.
+func (f *Fences) SlowRoundTrip() time.Duration { return f.own.measured / fenceRoundTrips }
+
+// Anticipate sets whether this node expects round trips to become slow. Call Agreement.Advance next.
+func (f *Fences) Anticipate(isExpected bool) {
+	f.own.anticipated = 0
+	if c := &f.table.config; isExpected && c.MaxFence > c.Fence {
+		f.own.anticipated = min(anticipatedFences*c.Fence, c.MaxFence)
+	}
+	f.own.updateRequest()
+}
+
 // TimeoutOf is Timeout for one member, which may be slower than a quorum.
 func (f *Fences) TimeoutOf(id ring.Member) time.Duration {
 	if m := f.table.roster.all[id]; m != nil {
@@ -126,7 +145,7 @@ func (f *Fences) isRecent(now, sent bucket.Instant, m *member) bool {
 // trip if that completes a quorum.
 func (f *Fences) confirmHeartbeat(now, sent bucket.Instant, confirm func()) {
 	t := f.table
-	if f.own.requested == 0 && f.own.roundTrip == 0 && t.config.extensionFor(now.Sub(sent)) == 0 {
+	if f.own.measured == 0 && f.own.roundTrip == 0 && t.config.extensionFor(now.Sub(sent)) == 0 {
 		confirm()
 		return
 	}

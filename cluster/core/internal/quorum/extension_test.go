@@ -14,7 +14,9 @@ func slowCluster() *chaosCluster {
 	s := newChaosCluster(0)
 	s.setView(s.nodes...)
 	s.exchange(s.nodes...)
-	s.nodes[0].table.fences.own.setRequested(extended)
+	own := &s.nodes[0].table.fences.own
+	own.measured = extended
+	own.updateRequest()
 	return s
 }
 

@@ -80,3 +80,10 @@ func (t *Table) HasSilentStayer(now bucket.Instant) bool {
 	isSilentStayer := func(m *member) bool { return m.isSilent(now) && !m.isLeaving() && now.Sub(m.since) < maxDrain }
 	return slices.ContainsFunc(t.voters, isSilentStayer) || slices.ContainsFunc(t.missingNonVoters, isSilentStayer)
 }
+
+// IsMissing reports whether id is absent, but may still be running. A protected voter that has exited
+// is not, although it counts.
+func (t *Table) IsMissing(id ring.Member) bool {
+	m := t.roster.all[id]
+	return m != nil && m.state == missing
+}
