@@ -47,7 +47,17 @@ var (
 // the view before recently missing ones, then holders before candidates, then the newest, since a
 // rollout stops the oldest first.
 func (e *Evacuator) staying() (all []gossip.Member) {
-	v := e.config.Peers.View()
+	gossiped := e.config.Gossiped()
+	others := slices.Clone(gossiped.Members) // a member that returns is here before it is in the view
+	for _, m := range gossiped.Missing {
+		if time.Since(m.Since) < defaultWait {
+			others = append(others, m.Member)
+		}
+	}
+	e.step(func(ev core.Evacuation, _ bucket.Instant) {
+		others = slices.DeleteFunc(others, func(m gossip.Member) bool { return !ev.IsMissing(m.ID) })
+	})
+	v := e.config.Peers.View() // last, because the core misses a member until the view has it
 	if v == nil {
 		return nil
 	}
@@ -56,14 +66,7 @@ func (e *Evacuator) staying() (all []gossip.Member) {
 			all = append(all, m.Member)
 		}
 	}
-	missing := e.config.Gossiped().Missing
-	e.step(func(ev core.Evacuation, _ bucket.Instant) {
-		for _, m := range missing {
-			if v.Member(m.ID) == nil && time.Since(m.Since) < defaultWait && ev.IsMissing(m.ID) {
-				all = append(all, m.Member)
-			}
-		}
-	})
+	all = append(all, slices.DeleteFunc(others, func(m gossip.Member) bool { return v.Member(m.ID) != nil })...)
 	all = slices.DeleteFunc(all, func(m gossip.Member) bool { return m.Draining || m.Retiring || m.Gateway && !m.Candidate })
 	slices.SortFunc(all, func(a, b gossip.Member) int {
 		return cmp.Or(falseFirst(v.Member(a.ID) == nil, v.Member(b.ID) == nil), falseFirst(a.Gateway, b.Gateway), cmp.Compare(b.Boot, a.Boot))
