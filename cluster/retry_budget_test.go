@@ -168,7 +168,7 @@ func TestWaitingIsBounded(t *testing.T) {
 
 func TestRetriesSlowDownWithRoundTrips(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return refuse(a, to) })
+		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return respondNotHolder(a, to) })
 		n.peers.SetSlowRoundTrip(2500 * time.Millisecond)
 		if d, err := n.Check(t.Context(), r); err != nil || !d.Undecided || s.requestCount() > 16 {
 			t.Errorf("Check = %+v, %v after %d requests; want it undecided after at most 16", d, err, s.requestCount())

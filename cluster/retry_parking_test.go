@@ -44,7 +44,7 @@ func checkEvery(t *testing.T, n *Node, interval time.Duration, all []bucket.Requ
 	checks.Wait()
 }
 
-func refuse(a *Ask, to ring.Member) error {
+func respondNotHolder(a *Ask, to ring.Member) error {
 	a.Answer = Answer{Status: NotHolder, Holder: to, Term: 9}
 	return nil
 }
@@ -53,7 +53,7 @@ func refuse(a *Ask, to ring.Member) error {
 func TestWaitingChecksShareOneProbe(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const count = 500
-		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return refuse(a, to) })
+		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return respondNotHolder(a, to) })
 		began := time.Now()
 		checkEvery(t, n, 4*time.Millisecond, requestsAtB(n, r, count), func(d bucket.Decision) {
 			if !d.Undecided {
@@ -75,7 +75,7 @@ func TestProbeReleasesParkedChecks(t *testing.T) {
 				n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
 					switch {
 					case time.Now().Before(recovers):
-						return refuse(a, to)
+						return respondNotHolder(a, to)
 					case to != successor:
 						a.Answer = Answer{Status: NotHolder, Holder: successor, Term: 10}
 						return nil
@@ -102,7 +102,7 @@ func TestParkedCheckRetriesBeforeGivingUp(t *testing.T) {
 			if a.Checks[0].Request.Key == lucky && time.Now().After(arrives) {
 				return respondAllowed(a, to)
 			}
-			return refuse(a, to)
+			return respondNotHolder(a, to)
 		})
 		all := requestsAtB(n, r, 300)
 		lucky, arrives = all[0].Key, time.Now().Add(4*time.Second)
@@ -126,7 +126,7 @@ func TestParkedChecksRetryAfterViewChange(t *testing.T) {
 		var mu sync.Mutex
 		awaited := map[string]bool{} // guarded by mu
 		n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
-			_ = refuse(a, to)
+			_ = respondNotHolder(a, to)
 			if since := time.Since(changes); since > 0 {
 				a.Answer.Epoch = 1
 				mu.Lock()

@@ -24,7 +24,7 @@ type View struct {
 
 	Finishing bool // draining, but may stay for minutes to finish requests
 
-	// ExpectsLoad means that many holders are being replaced at once. A holder then extends its fence
+	// ExpectsLoad means that many holders are being replaced together. A holder then extends its fence
 	// in advance.
 	ExpectsLoad bool
 }

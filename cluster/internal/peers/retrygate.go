@@ -12,7 +12,7 @@ const (
 	// minProbeInterval is how often a holder's partitions can change.
 	minProbeInterval = timing.Tick
 
-	// parkAfter is how long a member must refuse all retries before they are parked. A healthy
+	// parkAfter is how long a member must reject all retries before they are parked. A healthy
 	// handoff ends sooner, and by then a single check backs off for longer than minProbeInterval.
 	parkAfter = 4 * minProbeInterval
 
