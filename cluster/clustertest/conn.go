@@ -196,7 +196,19 @@ func (p *pipe) closeRead() {
 func (p *pipe) setRoute(stalled, mute bool, latency time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	isFaster := latency < p.latency
 	p.stalled, p.hidesReset, p.latency = stalled, mute, latency
+	if isFaster { // a process that is no longer busy reads its backlog immediately
+		at := p.arrival()
+		for i := range p.queue {
+			if c := &p.queue[i]; c.at.After(at) {
+				c.at = at
+			}
+		}
+		if p.endAt.After(at) {
+			p.endAt = at
+		}
+	}
 	p.changed.Broadcast()
 }
 

@@ -96,15 +96,15 @@ func (e Evacuation) newMessage(parts []Parcel) *Message {
 }
 
 // Resignation gives up this node's vote without a quorum, if the staying voters need that. It returns
-// the message that tells them, or nil. Poll it until isDone: the decision is saved first, and after
-// Pack it waits for the staying voters to respond.
+// the message that tells them, or nil. Poll it until isDone: the decision is saved first, and it
+// waits for silent voters that may return, or after Pack for any.
 func (e Evacuation) Resignation(now bucket.Instant) (msg *Message, isDone bool) {
 	n := e.core
 	if n.rings.table == nil || n.Gateway {
 		return nil, true
 	}
 	if !n.agreement.Renounce(now) {
-		return nil, !n.sealed || !n.voters.Votes(n.Self)
+		return nil, !n.voters.Votes(n.Self) || !n.sealed && !n.agreement.AwaitsSilentVoter(now)
 	}
 	n.Seal(now)
 	if !n.agreement.IsSaved() {

@@ -71,3 +71,23 @@ func TestExitsPropagateFromOneNode(t *testing.T) {
 		}
 	}
 }
+
+// b and c may have admitted others before they exited. Only the gateway could know.
+func TestUnseenExitsOfMostVotersNeedGatewaysReport(t *testing.T) {
+	tc := newTestCluster(t, "a", "b", "c", "G")
+	a := tc.cores["a"]
+	tc.drop = func(from, to ring.Member, _ *Message) bool { return from == "a" || to == "a" }
+	tc.advance(3 * time.Second)
+	delete(tc.cores, "b")
+	delete(tc.cores, "c")
+	tc.setMembers("a", "G")
+	a.Gone(tc.now, Run{ID: "b", Boot: 1})
+	a.Gone(tc.now, Run{ID: "c", Boot: 1})
+	if tc.advance(3 * time.Second); a.IsDeciding(tc.now) {
+		t.Error("a decides before the gateway has reported")
+	}
+	tc.drop = nil
+	if tc.advance(1500 * time.Millisecond); !a.IsDeciding(tc.now) {
+		t.Error("a does not decide after the gateway's report")
+	}
+}

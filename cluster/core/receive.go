@@ -9,7 +9,7 @@ import "github.com/noriahq/noria/bucket"
 func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Reply) {
 	from.handedAt = now
 	updateRecovery(n, now) // before serving a partition whose lost buckets may return
-	n.backlog.touched = 0 // counts the buckets that this call copies or removes
+	n.backlog.touched = 0  // counts the buckets that this call copies or removes
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		n.dropSuperseded(now, msg.Parts[i:]) // a local stale copy that the handoff includes

@@ -155,7 +155,10 @@ func (e *Evacuator) SendResignation(ctx context.Context) {
 	}
 	ctx, cancel := withDeadline(ctx)
 	defer cancel()
-	msg := e.awaitResignation(ctx)
+	end, _ := ctx.Deadline()
+	waiting, stop := context.WithTimeout(ctx, time.Until(end)*9/10) // the rest is for announcing the departure
+	defer stop()
+	msg := e.awaitResignation(waiting)
 	if msg == nil {
 		return
 	}

@@ -145,12 +145,14 @@ func (m *model) onNodeEvent(e Event) {
 		}
 	case Pause, Slow:
 		n.isPaused = n.isPaused || e.Verb == Pause
+		m.onIsolated(e, n)
 		m.beginFault(e, e.Verb)
 	case Resume:
 		n.isPaused = false
 		m.endFaults(e, Pause, Slow)
 	case Partition:
 		n.isCutOff = true
+		m.onIsolated(e, n)
 		m.beginFault(e, Partition)
 	case Heal:
 		n.isCutOff = false
@@ -181,6 +183,13 @@ func (m *model) onStart(e Event, n *member) {
 		for i := range m.splitBrains {
 			m.splitBrains[i].to = min(m.splitBrains[i].to, e.At+mergeTime)
 		}
+	}
+}
+
+// onIsolated applies the same rule to a candidate that has yet to find a holder, because none is running.
+func (m *model) onIsolated(e Event, n *member) {
+	if e.Verb != Slow && n.isGateway && m.count((*member).isHolder) == 0 {
+		m.splitBrains = append(m.splitBrains, span{e.At, m.next(e.At, is(Resume, Heal)) + mergeTime})
 	}
 }
 

@@ -91,6 +91,9 @@ func (t *Table) end(now bucket.Instant, to state, runs []Run) {
 		if to == exited {
 			m.exitedUnseen = t.wasOutOfContact(m, now-bucket.Instant(r.For))
 		}
+		if to == exited && m.exitedUnseen && m.counts {
+			t.distrustGateways()
+		}
 		if to == forgotten || !m.counts || !t.isProtected(m) {
 			m.since = now - bucket.Instant(r.For)
 		}
@@ -106,6 +109,13 @@ func (t *Table) end(now bucket.Instant, to state, runs []Run) {
 	}
 	if isChanged {
 		t.reindex()
+	}
+}
+
+// distrustGateways discards their reports, which may predate the admission of further holders.
+func (t *Table) distrustGateways() {
+	for _, m := range t.roster.all {
+		m.sawHolders = false
 	}
 }
 

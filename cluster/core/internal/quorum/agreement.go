@@ -121,6 +121,9 @@ func (a *Agreement) Observe(now bucket.Instant, from ring.Member, encoded string
 		if r.failed {
 			return
 		}
+		if s.resigns && !m.status.resigns {
+			a.onResigned(now, m)
+		}
 		m.status, m.body, a.isChanged = s, body, true
 		m.hasDisk = s.durable
 	}
@@ -235,6 +238,9 @@ func (a *Agreement) updateStatus(now bucket.Instant, local Local) {
 	if applies == s.applies && resigns == s.resigns {
 		return
 	}
+	if resigns && !s.resigns {
+		a.onResigned(now, t.self)
+	}
 	s.applies, s.resigns = applies, resigns
 	if applies && t.set.IsOpen() && !t.self.presumed {
 		t.ObserveAdmission(t.self.ID, true)
@@ -242,6 +248,14 @@ func (a *Agreement) updateStatus(now bucket.Instant, local Local) {
 	}
 	if m := a.planner.coordinator(now); m != nil {
 		m.isDue = true
+	}
+}
+
+// onResigned makes the coordinator check who still responds: see planner.isViableSince.
+func (a *Agreement) onResigned(now bucket.Instant, m *member) {
+	m.resignedAt = now
+	if a.planner.coordinator(now) == a.table.self {
+		a.proposer.notifyAll()
 	}
 }
 

@@ -23,7 +23,7 @@
 //  8. Until bootstrap, the set is empty, or open: every holder counts unless it reports that it is joining.
 //  9. A voter that was out of contact before its exit may have helped silent voters choose later
 //     sets. If the two groups exceed half the set, the rest are no quorum, unless no voter is
-//     silent.
+//     silent. If the first group alone exceeds half, every gateway must also see the same holders.
 //  10. A stopping holder with a disk drains only after a second in which no other stops. If all
 //     stop by then, the set stays. In a slower stop, the last waits until it is the only voter,
 //     because it alone has all partitions.

@@ -90,6 +90,9 @@ func (e *Electorate) quorumAt(respondedAt func(*member) bucket.Instant) bucket.I
 	if len(e.members) == 0 {
 		return e.withoutVotersAt(respondedAt)
 	}
+	if 2*e.unseenExits() > len(e.table.voters) && e.awaitsGateway() { // those voters could have replaced themselves
+		return Never
+	}
 	all := Always
 	e.times = e.times[:0]
 	for _, m := range e.members {
@@ -109,12 +112,27 @@ func (e *Electorate) quorumAt(respondedAt func(*member) bucket.Instant) bucket.I
 
 // maxSilent returns how many voters a quorum may lack: see rule 9.
 func (e *Electorate) maxSilent() int {
-	t, minority := e.table, (len(e.members)-1)/2
+	minority := (len(e.members) - 1) / 2
+	return min(minority, max(0, len(e.table.voters)/2-e.unseenExits()))
+}
+
+// unseenExits counts the excluded voters that were out of contact before their exit.
+func (e *Electorate) unseenExits() int {
+	t := e.table
 	if len(e.members) == len(t.voters) || t.set.IsOpen() {
-		return minority
+		return 0
 	}
-	unseen := count(t.voters, func(m *member) bool { return !m.counts && m.state == exited && m.exitedUnseen })
-	return min(minority, max(0, len(t.voters)/2-unseen))
+	return count(t.voters, func(m *member) bool { return !m.counts && m.state == exited && m.exitedUnseen })
+}
+
+// awaitsGateway reports whether a gateway has yet to confirm that it knows no further holders.
+func (e *Electorate) awaitsGateway() bool {
+	for _, m := range e.table.roster.all {
+		if m.state == present && m.Gateway && m != e.table.self && !m.sawHolders {
+			return true
+		}
+	}
+	return false
 }
 
 // withoutVotersAt requires responses from all holders, even missing ones, and a report from every

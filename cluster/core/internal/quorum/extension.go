@@ -203,6 +203,7 @@ func (f *Fences) advance(now bucket.Instant, local Local) (mustSave bool) {
 	s.isDone, f.mayExtend = isDone, local.MayExtend
 	f.grantOwn(now, local.MayExtend && !s.isDone)
 	if f.longest == 0 {
+		f.ruleOutExtensions(local)
 		return f.saving > 0
 	}
 	isAgreed := local.ViewsAgree && f.table.electorate.IsInView()
@@ -218,6 +219,20 @@ func (f *Fences) advance(now bucket.Instant, local Local) (mustSave bool) {
 		f.longest = max(f.longest, m.extension.length)
 	}
 	return f.longest != f.saving
+}
+
+// ruleOutExtensions records that absent voters have none, if no holder of a quorum knows of any. They
+// cannot get one without this voter, so a later report is not about them.
+func (f *Fences) ruleOutExtensions(local Local) {
+	t := f.table
+	isUnknown := func(m *member) bool { return m.state != present && !m.extension.isKnown }
+	if !slices.ContainsFunc(t.voters, isUnknown) || !local.ViewsAgree || !t.electorate.votes(t.self) || !t.electorate.IsInView() ||
+		slices.ContainsFunc(t.holders, func(m *member) bool { return m.statusAt == Never }) {
+		return
+	}
+	for _, m := range t.voters {
+		m.extension.isKnown = m.extension.isKnown || isUnknown(m)
+	}
 }
 
 func (f *Fences) grantOwn(now bucket.Instant, mayExtend bool) {

@@ -133,7 +133,7 @@ func (p *planner) removeDeparted(now bucket.Instant) *Set {
 		isAbsent := m.state != present && !t.self.status.isStopping
 		isSilent := isAbsent && now.Sub(m.since) >= replaceFences*t.config.Fence
 		if m.status.resigns || m.isRetired || isAbsent && m.Draining || isSilent && hasReplacement {
-			if s := t.set.without(m.ID); p.isViable(now, s) && p.isInformed(now, s) {
+			if s := t.set.without(m.ID); p.isViableSince(now, s, m.resignedAt) && p.isInformed(now, s) {
 				return s
 			}
 		}
@@ -161,7 +161,11 @@ func (p *planner) raiseTarget(now bucket.Instant) *Set {
 }
 
 // isViable reports whether the healthy voters of s are a quorum of it.
-func (p *planner) isViable(now bucket.Instant, s *Set) bool {
+func (p *planner) isViable(now bucket.Instant, s *Set) bool { return p.isViableSince(now, s, Never) }
+
+// isViableSince also requires a response to a message sent at or after since. A voter that has just
+// stalled still looks healthy, and a removal that relies on it would cost the quorum.
+func (p *planner) isViableSince(now bucket.Instant, s *Set, since bucket.Instant) bool {
 	t, size, healthy := p.table, 0, 0
 	for _, v := range s.Voters {
 		m := t.roster.all[v.ID]
@@ -169,7 +173,7 @@ func (p *planner) isViable(now bucket.Instant, s *Set) bool {
 		if isNew || m.counts {
 			size++
 		}
-		if (isNew || t.electorate.votes(m)) && p.responds(now, m) && !m.status.diskFailed && v.ID != s.Down.ID {
+		if (isNew || t.electorate.votes(m)) && p.responds(now, m) && m.confirmedAt >= since && !m.status.diskFailed && v.ID != s.Down.ID {
 			healthy++
 		}
 	}

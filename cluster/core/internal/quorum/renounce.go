@@ -23,18 +23,36 @@ func (a *Agreement) Renounce(now bucket.Instant) bool {
 	if t.self.isRenouncing() {
 		return true
 	}
-	stays := func(m *member) bool { return m != t.self && !m.isLeaving() }
-	staying := count(t.electorate.members, stays)
-	healthy := count(t.electorate.members, func(m *member) bool {
-		return stays(m) && m.isHolder() && t.fences.isRecent(now, m.statusAt, m) && !m.status.diskFailed && m.ID != t.set.Down.ID
-	})
-	if t.set.IsOpen() || !t.self.counts || staying > 0 && 2*healthy <= staying {
+	if t.set.IsOpen() || !t.self.counts || !t.hasStayingQuorum(func(m *member) bool { return t.isResponding(now, m) }) {
 		return false
 	}
 	s.diskSince = t.self.Boot + 1
 	a.acceptor.save()
 	a.proposer.notifyAll()
 	return true
+}
+
+// AwaitsSilentVoter reports whether Renounce may succeed once silent voters respond again. If this
+// node exited first, the staying ones would need evidence of that or, with a disk, an operator.
+func (a *Agreement) AwaitsSilentVoter(now bucket.Instant) bool {
+	t := a.table
+	return !t.set.IsOpen() && t.hasStayingQuorum(func(m *member) bool {
+		return m.isHolder() || m.isSilent(now) && now.Sub(m.since) < maxDrain
+	})
+}
+
+func (t *Table) isResponding(now bucket.Instant, m *member) bool {
+	return m.isHolder() && t.fences.isRecent(now, m.statusAt, m)
+}
+
+// hasStayingQuorum reports whether most staying voters are healthy and match, or none stays.
+func (t *Table) hasStayingQuorum(match func(*member) bool) bool {
+	stays := func(m *member) bool { return m != t.self && !m.isLeaving() && m.state != left }
+	staying := count(t.electorate.members, stays)
+	healthy := count(t.electorate.members, func(m *member) bool {
+		return stays(m) && match(m) && !m.status.diskFailed && m.ID != t.set.Down.ID
+	})
+	return staying == 0 || 2*healthy > staying
 }
 
 // isRenouncing reports whether m's status shows that this incarnation has given up its vote.

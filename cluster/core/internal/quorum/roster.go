@@ -83,6 +83,7 @@ type contact struct {
 	hasJoined    bool           // reported as admitted
 	inherits     bool           // its previous incarnation voted
 	hasReturned  bool           // was an absent voter
+	resignedAt   bucket.Instant // when this node learned that it resigns, or 0
 	hasRenounced bool           // see Agreement.Renounce
 	isDue        bool           // see Agreement.IsDue
 }
