@@ -160,6 +160,11 @@ func (rf *refunds) holdsToCopy(now Instant, i int, r *record, ids []string, most
 }
 
 func (rf *refunds) exportHold(now Instant, c *charge, by Attempt) Reserved {
+	h := rf.stateOfHold(now, c, by)
+	return h.encode(c.plan.Limit())
+}
+
+func (rf *refunds) stateOfHold(now Instant, c *charge, by Attempt) holdState {
 	h := holdState{
 		key: c.key.key, name: c.name, attempt: by, cost: c.plan.Tokens(c.receipt.Units()), round: c.round, left: max(c.until.Sub(now), 1),
 	}
@@ -177,23 +182,33 @@ func (rf *refunds) exportHold(now Instant, c *charge, by Attempt) Reserved {
 			h.refundable = rec.bucket.Slack(now, c.plan, c.receipt, rf.loweredSince(now, rec, c, maxPastRefundsBulk))
 		}
 	}
-	return h.encode(c.plan.Limit())
+	return h
 }
 
 // exportHolds returns all releasable holds, even old ones, whose node may have stalled or failed to
 // reach the holder.
+//
+// After a merge, a quota's charges that only one copy had share one refundable amount (see
+// merging.go). An importer would refund it for each, so it is divided among them here.
 func (rf *refunds) exportHolds(now Instant, part int) (holds []Reserved) {
 	all := rf.byShard[rf.table.shardIndex(part)]
 	if all == nil {
 		return nil
 	}
+	allotted := map[shardKey]int64{}
 	for c := range all.queue.all() {
 		if c.part != part || c.final || c.until < now {
 			continue
 		}
 		rf.nameCharge(c)
+		before := allotted[c.key]
 		for _, by := range c.attempts {
-			holds = append(holds, rf.exportHold(now, c, by))
+			h := rf.stateOfHold(now, c, by)
+			if c.inOneCopy && !c.plan.Refills() && !c.plan.Slides() {
+				h.refundable = max(h.refundable-before, 0)
+				allotted[c.key] = before + min(h.refundable, c.receipt.Units())
+			}
+			holds = append(holds, h.encode(c.plan.Limit()))
 		}
 	}
 	return holds

@@ -234,3 +234,43 @@ func TestBusyShardDropsOldKeys(t *testing.T) {
 		t.Errorf("the shard has the bookkeeping of %d keys, want 1 to %d", got, most)
 	}
 }
+
+// Refunds of charges that only one copy had must not undo the other copy's spend, even after a handoff.
+func TestRefundsAfterMergeKeepOtherCopysSpend(t *testing.T) {
+	r := &Request{Key: "k", Limit: Limit{Burst: 100}, Cost: 1, Durability: Sync}
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	newStore := func(spent int64, copies ...*Store) *Store {
+		s, err := NewStore(StoreConfig{Partitions: 1})
+		must(err)
+		must(s.Import(0, 0, []State{{Key: r.Key, Limit: r.Limit, Debt: spent}}[:min(spent, 1)]))
+		must(s.ImportReserved(0, 0, nil))
+		for _, c := range copies {
+			must(s.Restore(0, 0, c.Export(0, 0), c.ExportReserved(0, 0)))
+		}
+		return s
+	}
+	for spent := int64(5); spent <= 9; spent++ {
+		for handoffs := range 3 {
+			fenced := newStore(5)
+			for i := range uint64(3) {
+				_, err := fenced.TakeFor(0, []Item{{Request: r}}, Attempt{1, i + 1})
+				must(err)
+			}
+			holder := newStore(spent, fenced)
+			for range handoffs {
+				holder = newStore(0, holder)
+			}
+			for i := range uint64(3) {
+				must(holder.Cancel(0, 0, r, Attempt{1, i + 1}))
+			}
+			if st, _ := holder.State(0, 0, r.Key); st.Debt != spent {
+				t.Errorf("after %d handoffs, the debt is %d, want %d", handoffs, st.Debt, spent)
+			}
+		}
+	}
+}
