@@ -314,17 +314,21 @@ func (r *readiness) isolatingRejections(v *peers.View, rejections map[ring.Membe
 	return all[:min(len(all), maxProblems)]
 }
 
-// awaitSuccessions makes a new RoleAuto node wait while leaving holders hand off to their
-// successors.
+// successionWait is an embedded node's drain timeout, and leaves time until Start gives up.
+const successionWait = 20 * time.Second
+
+// awaitSuccessions makes a new RoleAuto node wait while leaving holders hand off to their successors,
+// and until those have replicas and votes. The next wave of a rollout would take the CPU time for that.
 func (r *readiness) awaitSuccessions(ctx context.Context) error {
 	if r.self.config.Role != RoleAuto {
 		return nil
 	}
-	soon, cancel := context.WithTimeout(ctx, election.SuccessorWait)
+	isBeingReplaced := func(m *peers.Member) bool { return m.Retiring || m.Successor != 0 && !m.Finishing }
+	soon, cancel := context.WithTimeout(ctx, successionWait)
 	defer cancel()
 	_ = wait.Poll(soon, func() bool { // serve anyway on timeout
 		v := r.peers.View()
-		return v == nil || !slices.ContainsFunc(v.Holding, func(m *peers.Member) bool { return m.Retiring })
+		return v == nil || !slices.ContainsFunc(v.Holding, isBeingReplaced)
 	})
 	return ctx.Err()
 }

@@ -18,7 +18,7 @@ import (
 //
 // Each rollout wave costs the holders CPU, so waves and handoffs alternate. A holder names its
 // successor after the wave, which also brings the best candidates (gateways that can become
-// holders). New nodes become ready only after the handoffs, which delays the next wave.
+// holders). New nodes become ready only after those holders have left, which delays the next wave.
 //
 // The holders of one wave name their successors together. Taking turns would cost a view change
 // for each, and send replicas to holders that are about to leave.
@@ -35,8 +35,8 @@ const (
 	// admissionTime before its timeout, a holder names its successor regardless.
 	admissionTime = 2 * time.Second
 
-	// SuccessorWait bounds the whole wait. The other holders then get the partitions.
-	SuccessorWait = 12 * time.Second
+	// successorWait bounds the whole wait. The other holders then get the partitions.
+	successorWait = 12 * time.Second
 )
 
 // A retirement's non-atomic fields belong to the caller of Review.
@@ -102,7 +102,7 @@ func (e *Election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, s
 	}
 }
 
-// AwaitSuccessor waits until this node has a successor or needs none, for at most SuccessorWait and
+// AwaitSuccessor waits until this node has a successor or needs none, for at most successorWait and
 // 60% of ctx's time, and while timeLeft is positive. Any goroutine may call it.
 func (e *Election) AwaitSuccessor(ctx context.Context, v *peers.View, isGateway bool, timeLeft func() time.Duration) {
 	r := &e.retirement
@@ -110,7 +110,7 @@ func (e *Election) AwaitSuccessor(ctx context.Context, v *peers.View, isGateway 
 	if !e.config.Auto || isGateway || !v.HasCandidate() {
 		return
 	}
-	timeout := SuccessorWait
+	timeout := successorWait
 	if end, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(end)*3/5)
 	}
