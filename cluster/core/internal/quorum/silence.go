@@ -25,7 +25,17 @@ type silence struct {
 	since      bucket.Instant
 	slack      time.Duration  // how late since may be, if a peer reported it
 	returnedAt bucket.Instant // when a silent holder was last seen to be returning, or 0
+	returning  []*member      // those holders
 }
+
+func (s *silence) onReturned(now bucket.Instant, m *member) {
+	s.returnedAt = now
+	if !slices.Contains(s.returning, m) {
+		s.returning = append(s.returning, m)
+	}
+}
+
+func (s *silence) endReturn() { s.returnedAt, s.returning = 0, nil }
 
 // isSilent includes a leaver that has not announced its exit, because gossip also drops slow ones.
 func (m *member) isSilent(now bucket.Instant) bool {
@@ -70,9 +80,11 @@ func (s *silence) advanceReturn(now bucket.Instant, t *Table, viewsAgree bool) {
 	toldAt := s.returnedAt + bucket.Instant(returnFences*t.fences.Timeout())
 	switch {
 	case s.returnedAt == 0:
+	case !slices.ContainsFunc(s.returning, func(m *member) bool { return m.state < exited }): // their copies are gone
+		s.endReturn()
 	case !viewsAgree:
 		s.returnedAt = now
 	case !slices.ContainsFunc(t.holders, func(m *member) bool { return m.confirmedAt < toldAt }):
-		s.returnedAt = 0
+		s.endReturn()
 	}
 }

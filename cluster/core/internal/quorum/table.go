@@ -71,7 +71,8 @@ func NewTable(c Config) *Table {
 // Join makes this node await admission, because the cluster is running or it was a gateway. Earlier
 // responses are discarded, and so is a return from silence: the holders know better when that ended.
 func (t *Table) Join(now bucket.Instant) {
-	t.self.presumed, t.silence.returnedAt = false, 0
+	t.self.presumed = false
+	t.silence.endReturn()
 	for _, m := range t.roster.all {
 		if m != t.self {
 			m.confirmedAt, m.heardAt = Never, now
@@ -104,7 +105,7 @@ func (t *Table) appear(now bucket.Instant, p Peer) {
 	if m == nil {
 		m = t.roster.add(p, now)
 	} else if m.Boot == p.Boot && m.isSilent(now) {
-		t.silence.returnedAt = now
+		t.silence.onReturned(now, m)
 	}
 	if m == t.self {
 		m.Draining, m.Gateway = p.Draining, m.Gateway && p.Gateway
