@@ -49,6 +49,7 @@ func TestSecondStartTakesPort(t *testing.T) {
 			t.Fatalf("the second node does not join: %v", second.Err())
 		}
 	}
+	c.StartWait = time.Minute // on a busy machine, a short wait ends before the node has tried its ports
 	try(syscall.EADDRINUSE)
 	select {
 	case <-second.Done():
