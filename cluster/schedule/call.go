@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -47,7 +48,17 @@ type Call struct {
 	// Affinity, unless it is 0, breaks ties in priority and load: calls with the same one prefer the
 	// same upstream. Without it, and at older holders, equal upstreams alternate.
 	Affinity uint64
+
+	// Interrupt, if not nil, ends any wait with ErrInterrupted when it is closed. It never cancels a check.
+	Interrupt <-chan struct{}
+
+	// Age is how long an interrupted call has waited before. It gives the call its former place in the
+	// queue, and does not count toward MaxWait.
+	Age time.Duration
 }
+
+// ErrInterrupted reports that Call.Interrupt has ended a wait. The call was not charged.
+var ErrInterrupted = errors.New("the wait was interrupted")
 
 // An Upstream is a possible destination of a Call. A turn chooses the least busy one of the best
 // priority that is not paused and has room.

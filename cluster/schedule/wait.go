@@ -45,7 +45,8 @@ func (s *Service) WaitAt(ctx context.Context, c Call, check CheckAt) (*Turn, err
 	if err := c.normalize(s.config.CheckLimit); err != nil {
 		return nil, fmt.Errorf("scheduler %q: %w", c.Name, err)
 	}
-	return (&Turn{service: s, call: &c, since: s.now()}).await(ctx, check, false)
+	age := min(max(c.Age, 0), longestWait)
+	return (&Turn{service: s, call: &c, since: s.now() - bucket.Instant(age)}).await(ctx, check, age > 0)
 }
 
 // normalize validates c, applies its defaults, and bounds its size.
@@ -149,6 +150,9 @@ func (s *Service) awaitTurn(ctx context.Context, w *waiter) error {
 		case <-ctx.Done():
 			s.update(func() { s.waiters.abandon(w) })
 			return ctx.Err()
+		case <-w.call.Interrupt:
+			s.update(func() { s.waiters.abandon(w) })
+			return ErrInterrupted
 		case <-timer.C:
 			s.update(func() {
 				if w.queue != nil && (w.place != nil || isOverdue) {

@@ -26,7 +26,8 @@ func (x *exchange) setByteCosts(r *http.Request) {
 	}
 }
 
-// decide checks r's limits, queuing it if needed. It returns a rejection, or nil to forward r.
+// decide checks r's limits, queuing it if needed. It returns a rejection, or nil if r is admitted or
+// its wait is interrupted.
 func (x *exchange) decide(r *http.Request) *problem.Problem {
 	ctx, v, limiter := r.Context(), x.shared.Verdict(), x.gateway.services.Limiter
 	v.Reserver = &x.shared.Reservations
@@ -44,6 +45,8 @@ func (x *exchange) decide(r *http.Request) *problem.Problem {
 		x.gateway.services.Settler.CancelUndecided(v.Limits)
 	}
 	switch {
+	case v.Ticket.IsInterrupted():
+		return nil
 	case err != nil:
 		p := problem.Unchecked(err)
 		if p.Status == http.StatusInternalServerError {

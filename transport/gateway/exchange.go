@@ -18,6 +18,8 @@ type exchange struct {
 	call    plugin.Call
 	attempt attempt // reservations under limits that count by response status
 
+	readmission readmission
+
 	writer        http.ResponseWriter // to the client
 	upload        *body.Upload        // nil if there is no body
 	isPreflight   bool                // a CORS preflight
@@ -47,7 +49,7 @@ func exchangeOf(r *http.Request) *exchange {
 	return x
 }
 
-// admit returns the request to forward, or nil if it has responded.
+// admit returns the request to forward, or nil if it has responded or a readmission is due.
 func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 	ctx := context.WithValue(r.Context(), exchangeKey{}, x)
 	r = r.WithContext(ctx)
@@ -73,12 +75,20 @@ func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 	if !x.call.Prepare(w, r, isKnown) || !x.readBeforeWait(w, r) {
 		return nil
 	}
-	if t := x.shared.Verdict().Ticket; t != nil {
-		t.SetUpstreams(x.shared.Pool.Choices(&x.shared.Upstream))
+	ticket := x.shared.Verdict().Ticket
+	if ticket != nil {
+		ticket.SetUpstreams(x.shared.Pool.Choices(&x.shared.Upstream))
+		ticket.Call.Interrupt, ticket.Call.Age = x.shared.Pool.Replaced(), x.readmission.queued
+		x.readmission.unread = r.Body
 	}
+	x.shared.Verdict().Queued = x.readmission.queued
 	x.setByteCosts(r)
 	x.shared.Reservations.Plan() // checks of unknown cost become reservations
-	if f := x.decide(r); f != nil {
+	f := x.decide(r)
+	if x.readmission.isDue = ticket.IsInterrupted(); x.readmission.isDue {
+		return nil
+	}
+	if f != nil {
 		x.Reject(w, r, f)
 		return nil
 	}

@@ -204,8 +204,8 @@ func New(c Config) (_ *Gateway, err error) {
 	return g, c.Rules.Attach(g.prepareRules)
 }
 
-// Use applies p to new requests without waiting for running ones, which keep their policy. Errors
-// wrap ErrConfig and leave the policy unchanged.
+// Use applies p to new requests and to those that wait at a scheduler. It does not wait for running
+// ones, which keep their policy. Errors wrap ErrConfig and leave the policy unchanged.
 func (g *Gateway) Use(p *policy.Policy) error {
 	if p == nil {
 		return errNoPolicy
@@ -273,8 +273,16 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		recorder = &statusRecorder{ResponseWriter: w, began: time.Now()}
 		w = recorder
 	}
-	rules := g.rules.Load()
 	r = target.Normalize(r)
+	for next := g.serve(w, r, recorder, readmission{}); next.isDue; {
+		next = g.serve(w, next.restoreBody(r), recorder, next)
+	}
+}
+
+// serve handles r under the current policy, unless it returns a readmission that is due. last is the
+// previous one, if any. recorder is nil without an access log.
+func (g *Gateway) serve(w http.ResponseWriter, r *http.Request, recorder *statusRecorder, last readmission) (next readmission) {
+	rules := g.rules.Load()
 	for _, wrap := range rules.mounts.Writers {
 		w = wrap(w, r)
 	}
@@ -283,16 +291,18 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if f != nil {
 		new(admit.Request).Recorder(rules.Version, r).AddRejection(f)
 		f.Write(w, r)
+		last.buffer.Free()
 		if recorder != nil {
 			key, _ := rules.Callers.KeyOf(r)
 			g.access.queueLine(recorder.complete(&plugin.LogLine{APIKey: key, Reason: f.Kind()}, r))
 		}
-		return
+		return readmission{}
 	}
 	if len(r.Header["Origin"]) > 0 {
 		removeCORSHeaders(w.Header())
 	}
 	x := g.newExchange(rules, rules.backends[route])
+	x.upload, x.shared.Body, x.readmission.queued = last.upload, last.buffer, last.queued
 	x.call = rules.mounts.Routes[route](&x.shared, r)
 	if x.shared.Forwarding.DelaysShutdown {
 		g.awaited.Add(1)
@@ -305,7 +315,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx := r.Context()
 	defer func() {
 		x.call.Conclude(ctx)
-		if recorder != nil {
+		if recorder != nil && !next.isDue {
 			x.logAccess(recorder, r)
 		}
 		upload := x.upload
@@ -320,6 +330,10 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		rules.Callers.ConcealQuery(admitted)
 		x.attempt.forward(x.backend.proxyFor(admitted), recordHijack(w, admitted), admitted, x.shared.Forwarding.Client != nil)
 	}
+	if x.readmission.isDue {
+		x.readmission.takeFrom(x)
+	}
+	return x.readmission
 }
 
 // routeOf returns the route of r, or else its rejection, for which it may add response headers to h.

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster/schedule"
 	"github.com/noriahq/noria/transport/gateway/internal/body"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
 	"github.com/noriahq/noria/transport/internal/callerheaders"
@@ -83,7 +84,7 @@ func (s *backend) RoundTrip(r *http.Request) (*http.Response, error) {
 		o.HasLeft = func() bool { return false } // r's context reports a disconnect
 	}
 	if s.route.Scheduler != nil && x.shared.Verdict().Ticket.HasTurn() {
-		o.Turn = scheduledCall{x.shared.Verdict().Ticket, &x.shared}
+		o.Turn = scheduledCall{x.shared.Verdict().Ticket, &x.shared, x.upload}
 	}
 	if a := &x.shared.Admission.Attributes; a.Caller != nil && !a.Caller.Anonymous {
 		o.Caller.ID = a.Caller.ID
@@ -97,10 +98,12 @@ func (s *backend) RoundTrip(r *http.Request) (*http.Response, error) {
 func (x *exchange) bufferBody(r *http.Request) (func() (io.ReadCloser, error), error) {
 	x.shared.Body.Free() // in case Config.Wrap's transport retries
 	buf := x.gateway.bodies.NewBuffer(&x.shared.Admission.Attributes)
-	x.shared.Body = buf
 	if !buf.Resize(r.ContentLength + 1) { // one more byte to detect EOF
+		buf.Free()
+		x.shared.Body = nil
 		return nil, nil
 	}
+	x.shared.Body = buf
 	_, err := buf.Fill(r.Body, r.ContentLength, math.MaxInt64)
 	return func() (io.ReadCloser, error) { return buf.Open(false) }, err
 }
@@ -141,6 +144,12 @@ func (x *exchange) onResponse(res *http.Response) error {
 
 // onFailure responds when the upstream did not.
 func (x *exchange) onFailure(warn *ratelog.Warner, w http.ResponseWriter, r *http.Request, err error) {
+	if errors.Is(err, schedule.ErrInterrupted) { // no upstream has run the request
+		x.attempt.Refund(r.Context())
+		x.shared.Verdict().GiveBack(r.Context(), x.gateway.services.Limiter)
+		x.readmission.isDue = true
+		return
+	}
 	broken := (*body.ReadError)(nil)
 	if x.upload != nil && x.upload.MissedDeadline(time.Now()) { // the server has canceled r
 		broken = &body.ReadError{Err: os.ErrDeadlineExceeded}

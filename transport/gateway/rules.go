@@ -88,8 +88,8 @@ func (g *Gateway) prepareRules(v *admit.Version) (use func(), err error) {
 		}
 	}
 	return func() {
-		if old := g.rules.Swap(r); old != nil {
-			old.closeIdle()
+		for _, old := range g.rules.Swap(r).trackers() {
+			old.Retire()
 		}
 	}, nil
 }
@@ -151,13 +151,6 @@ func (r *rules) run(ctx context.Context) {
 		}
 	}
 	children.Wait()
-}
-
-// closeIdle closes idle connections. Active ones close when their request ends or after the idle timeout.
-func (r *rules) closeIdle() {
-	for _, s := range r.backends {
-		s.upstreams.CloseIdleConnections()
-	}
 }
 
 func formatID(n uint64) string { return strconv.FormatUint(n, 36) }

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/noriahq/noria/transport/gateway/internal/body"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
@@ -18,6 +19,7 @@ import (
 type scheduledCall struct {
 	*verdict.Ticket
 	request *plugin.Request
+	upload  *body.Upload // may be nil
 }
 
 // Learns implements upstream.Turn.
@@ -34,7 +36,9 @@ func (c scheduledCall) Requeue(ctx context.Context) bool {
 	defer cancel()
 	//nolint:contextcheck // a metered call outlives its client, but its wait must not
 	defer context.AfterFunc(cmp.Or(c.request.Forwarding.Client, ctx), cancel)()
-	return c.request.Reservations.Rejoin(ctx)
+	hasTurn := c.request.Reservations.Rejoin(ctx)
+	c.upload.KeepOpen(c.IsInterrupted()) // the proxy closes the body, which the readmitted request may need
+	return hasTurn
 }
 
 // maxWaitingBody is the largest body that a plain route buffers before queuing.

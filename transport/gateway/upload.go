@@ -27,7 +27,7 @@ func (x *exchange) checkSize(w http.ResponseWriter, r *http.Request) bool {
 		x.Reject(w, r, plugin.BodyTooLarge(route.MaxBody))
 		return false
 	}
-	if r.Body == nil || r.Body == http.NoBody {
+	if r.Body == nil || r.Body == http.NoBody || x.upload != nil { // a readmitted request has its upload
 		return true
 	}
 	u := body.NewUpload(w, r, route)
@@ -48,6 +48,9 @@ func headerSize(r *http.Request) int64 {
 
 // ReadBody implements plugin.Proxy. checkSize has already limited the body.
 func (x *exchange) ReadBody(w http.ResponseWriter, r *http.Request, early plugin.EarlyCheck) bool {
+	if x.shared.Body != nil { // the request is readmitted
+		return true
+	}
 	x.shared.Body = x.gateway.bodies.NewBuffer(&x.shared.Admission.Attributes)
 	if x.upload == nil {
 		return true

@@ -70,6 +70,8 @@ type Ticket struct {
 	turn      *schedule.Turn   // nil unless the request is admitted and has not ended
 	endProbe  func()           // nil unless the turn is a probe
 	rejection *problem.Problem // why the request got no turn, or nil
+
+	isInterrupted bool
 }
 
 // demandOf returns the index of l in t.Call.Demands, or -1 if l is one of the caller's own limits.
@@ -87,6 +89,9 @@ func (t *Ticket) firstLimit(v *Verdict) int {
 
 // IsRejected reports whether the request got no turn. t may be nil.
 func (t *Ticket) IsRejected() bool { return t != nil && t.rejection != nil }
+
+// IsInterrupted reports whether Call.Interrupt has ended the last wait. t may be nil.
+func (t *Ticket) IsInterrupted() bool { return t != nil && t.isInterrupted }
 
 // await is Verdict.Check at the request's turn. All calls together wait for at most maxHold.
 func (t *Ticket) await(ctx context.Context, v *Verdict, c *capability.Limiter, maxHold time.Duration) (allowed bool, err error) {
@@ -115,6 +120,7 @@ func (t *Ticket) await(ctx context.Context, v *Verdict, c *capability.Limiter, m
 	t.turn, err = t.Schedulers.Of(c).WaitAt(ctx, call, t.checkAtTurn)
 	v.Queued += time.Since(began)
 	if t.turn == nil {
+		t.isInterrupted = errors.Is(err, schedule.ErrInterrupted)
 		t.refundPrecheck(ctx)
 		return false, t.reject(ctx, err)
 	}
@@ -291,7 +297,8 @@ func (t *Ticket) Observer() func(schedule.Feedback) { return t.turn.Observe }
 func (t *Ticket) Rejoin(ctx context.Context) bool {
 	v, began := t.verdict, time.Now()
 	before, upstreams := slices.Clone(v.Applied), t.upstreams
-	t.turn, _ = t.turn.RetryAt(ctx, t.checkAtTurn) // whatever the reason, the upstream's rejection stands
+	turn, err := t.turn.RetryAt(ctx, t.checkAtTurn) // after any other error, the upstream's rejection stands
+	t.turn, t.isInterrupted = turn, errors.Is(err, schedule.ErrInterrupted)
 	v.Queued += time.Since(began)
 	if t.turn == nil {
 		v.Applied, t.upstreams = before, upstreams

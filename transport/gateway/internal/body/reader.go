@@ -45,6 +45,9 @@ func (p *Buffer) Open(unedited bool) (io.ReadCloser, error) {
 	return &bufferReader{from: io.MultiReader(append(parts, io.NewSectionReader(all, at, p.size-at))...), buffer: p}, nil
 }
 
+// UndoEdits clears Edit and SecondEdit.
+func (p *Buffer) UndoEdits() { p.Edit, p.SecondEdit = llm.Edit{}, llm.Edit{} }
+
 // SetBody makes the edited or original p the body of r.
 func (p *Buffer) SetBody(r *http.Request, unedited bool) {
 	size := p.size

@@ -26,6 +26,7 @@ type Upload struct {
 	waiting     atomic.Bool // a read is blocked, or the last one failed
 	hasEnded    atomic.Bool
 	duplex      atomic.Bool // the response began before the body was read
+	keepsOpen   atomic.Bool
 
 	frames   *grpcFrames // nil unless the body may be a gRPC stream
 	maxUnit  int64       // bounds the bytes since unitStart if frames is set
@@ -135,10 +136,17 @@ func (e *ReadError) Error() string { return "read the request's body: " + e.Err.
 // Unwrap returns the underlying error.
 func (e *ReadError) Unwrap() error { return e.Err }
 
+// KeepOpen sets whether Close leaves the body readable. u may be nil.
+func (u *Upload) KeepOpen(keep bool) {
+	if u != nil {
+		u.keepsOpen.Store(keep)
+	}
+}
+
 // Close implements io.Closer.
 func (u *Upload) Close() error {
 	u.clearDeadline()
-	if u.duplex.Load() { // see Drain
+	if u.duplex.Load() || u.keepsOpen.Load() { // see Drain
 		return nil
 	}
 	return u.ReadCloser.Close()

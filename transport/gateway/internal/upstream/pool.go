@@ -4,6 +4,7 @@
 package upstream
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -25,6 +26,9 @@ type Pool struct {
 	turn    atomic.Uint32 // counts requests, so that equal upstreams take turns
 	choices []schedule.Upstream
 	prober  *prober // nil without health checks
+
+	replaced <-chan struct{}
+	replace  context.CancelFunc // closes replaced
 }
 
 // A Server is an upstream in a pool, or one address of it.
@@ -85,6 +89,9 @@ func newPool(c *Config, servers []*Server) *Pool {
 	}
 	return p
 }
+
+// Replaced returns a channel that is closed once new requests get another pool.
+func (p *Pool) Replaced() <-chan struct{} { return p.replaced }
 
 func (p *Pool) everyone() upstreamset.Set { return upstreamset.Below(len(p.all)) }
 

@@ -24,6 +24,7 @@ type Turn interface {
 	IsProbe() bool                        // the turn is for an upstream whose health check fails
 	EndProbe()                            // lets another request probe
 	Requeue(context.Context) bool         // waits for another turn, and reports whether it came
+	IsInterrupted() bool                  // it did not, because the pool was replaced
 }
 
 const (
@@ -54,6 +55,11 @@ func (s *scheduledSender) run() (*http.Response, error) {
 			return s.result(err)
 		}
 		if !s.options.Turn.Requeue(s.request.Context()) {
+			if s.options.Turn.IsInterrupted() {
+				s.discardLast()
+				s.chosen.End()
+				return nil, schedule.ErrInterrupted
+			}
 			if err != nil && !s.isWanted() {
 				s.chosen.End() // no upstream is working on it
 			}

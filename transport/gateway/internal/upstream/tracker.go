@@ -49,12 +49,15 @@ type Config struct {
 const resolveEvery = 5 * time.Second
 
 // A Tracker has the current pool of a route, which changes with the addresses of its upstreams.
-// Each request keeps the pool with which it began. A Tracker is safe for concurrent use.
+// A Tracker is safe for concurrent use.
 type Tracker struct {
 	config    Config
 	upstreams []policy.Upstream
 	seed      maphash.Seed // selects this gateway's subset of too many addresses
 	current   atomic.Pointer[Pool]
+
+	lifetime context.Context    //nolint:containedctx // the parent of each pool's
+	retire   context.CancelFunc // ends lifetime
 }
 
 // NewTracker returns a Tracker that continues what previous knows about the same upstreams. previous,
@@ -62,6 +65,7 @@ type Tracker struct {
 func NewTracker(c Config, previous *Tracker) *Tracker {
 	c.warn = ratelog.New(c.Logger)
 	t := &Tracker{config: c, seed: maphash.MakeSeed()}
+	t.lifetime, t.retire = context.WithCancel(context.Background())
 	for i := range min(len(c.Route.Upstreams), upstreamset.Max) { // only a program can set more
 		t.upstreams = append(t.upstreams, c.Route.UpstreamAt(i))
 	}
@@ -114,7 +118,10 @@ func (t *Tracker) newPool(addresses map[string][]string, known, connected []*Ser
 			servers = append(servers, s)
 		}
 	}
-	return newPool(&t.config, servers)
+	p := newPool(&t.config, servers)
+	lifetime, replace := context.WithCancel(t.lifetime)
+	p.replaced, p.replace = lifetime.Done(), replace
+	return p
 }
 
 func (t *Tracker) maxAddresses() int { return upstreamset.Max / len(t.upstreams) }
@@ -138,6 +145,7 @@ func (t *Tracker) Run(ctx context.Context) {
 		if addresses, ok := t.awaitAddresses(ctx, addressesOf(old.all)); ok {
 			next := t.newPool(addresses, old.all, old.all)
 			t.current.Store(next)
+			old.replace()
 			t.config.Logger.Info("upstream addresses changed", "route", t.config.Route.Name, "server_count", len(next.all))
 		}
 		stop()
@@ -202,8 +210,10 @@ func (t *Tracker) resolve(ctx context.Context, u *policy.Upstream) (addresses []
 	return addresses
 }
 
-// CloseIdleConnections closes the idle connections to all current upstreams.
-func (t *Tracker) CloseIdleConnections() {
+// Retire marks all pools as replaced, and closes their idle connections. Active ones close when their
+// request ends or after the idle timeout.
+func (t *Tracker) Retire() {
+	t.retire()
 	for _, u := range t.Pool().all {
 		u.transport.CloseIdleConnections()
 	}
