@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -245,4 +246,24 @@ func BenchmarkFullLedger(b *testing.B) {
 	b.ReportMetric(float64(resident[bare])/1e6, "resident-MB-bare")
 	b.ReportMetric(float64(resident[full]-resident[bare])/1e6, "more-resident-MB")
 	b.ReportMetric((liveHeap(b, full)-liveHeap(b, bare))/1e6, "more-live-MB")
+}
+
+func cpuTime(tb testing.TB, pid int) (all time.Duration) {
+	tb.Helper()
+	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
+	if err != nil || len(threads) == 0 {
+		tb.Fatalf("process %d has no threads: %v", pid, err)
+	}
+	for _, path := range threads {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			tb.Fatal(err)
+		}
+		var running time.Duration
+		if _, err := fmt.Sscan(string(text), &running); err != nil {
+			tb.Fatalf("%s: %v", path, err)
+		}
+		all += running
+	}
+	return all
 }
