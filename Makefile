@@ -245,17 +245,18 @@ bench: tool-benchstat ## Run the benchmarks that match BENCH, BENCH_COUNT times 
 	$(GOTEST) -run '^$$' -bench '$(BENCH)' -count $(BENCH_COUNT) -p 1 $$($(GO) list ./... | grep -v '/e2e') | tee $(BIN)/bench-new.txt
 	@cd $(BIN) && ../$(TOOLS)/benchstat $$(ls bench-old.txt 2>/dev/null) bench-new.txt
 
-.PHONY: compare
-compare: ## Benchmark peak throughput against other rate limiters. Takes up to 30 minutes.
-	cd e2e/compare && GOWORK=off $(GO) run .
-
 .PHONY: compare-users
-compare-users: ## CPU per pod and latency, compared with Redis and Gubernator. Takes up to 5 minutes. Updates the README's table.
+compare-users: ## CPU per pod and latency, compared with Redis and Gubernator. Takes 4 minutes. Updates the README and the manual.
 	cd e2e/compare && GOWORK=off $(GO) run . users -write ../..
 
+.PHONY: compare-gateway
+compare-gateway: ## The API gateway's cost, compared with Traefik, Caddy, HAProxy and nginx. Takes 2 minutes. Updates the manual.
+	cd e2e/compare && GOWORK=off $(GO) run . gateway -write ../.. $(if $(OTHER),-other '$(abspath $(OTHER))')
+
 .PHONY: compare-llm
-compare-llm: ## The gateway's cost per LLM call. With LITELLM=VENV, compares it with LiteLLM's proxy and updates the manual's table.
-	cd e2e/compare && GOWORK=off $(GO) run . llm $(if $(LITELLM),-litellm '$(abspath $(LITELLM))' -write ../..)
+compare-llm: ## The gateway's cost per LLM call. With LITELLM=VENV, compares it with LiteLLM and updates the manual. Takes 3 minutes.
+	cd e2e/compare && GOWORK=off $(GO) run . llm $(if $(LITELLM),-litellm '$(abspath $(LITELLM))' -write ../..) \
+		$(if $(OTHER),-other '$(abspath $(OTHER))')
 
 ##@ Code
 

@@ -1,11 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/noriahq/noria/e2e/internal/launch"
@@ -27,20 +29,7 @@ func buildNoria(ctx context.Context, dir string) (string, error) {
 		return "", err
 	}
 	binary := filepath.Join(dir, "noria")
-	return binary, launch.Build(ctx, root, binary, "./cmd/noria", "-trimpath")
-}
-
-// noria builds the binary in dir once, and returns its path.
-func (r *run) noria(ctx context.Context, dir string) (string, error) {
-	if r.binary == "" {
-		r.logf("building noria")
-		binary, err := buildNoria(ctx, dir)
-		if err != nil {
-			return "", err
-		}
-		r.binary = binary
-	}
-	return r.binary, nil
+	return binary, launch.Build(ctx, root, binary, "./cmd/noria")
 }
 
 func buildGubernator(ctx context.Context, dir string) (string, error) {
@@ -50,4 +39,10 @@ func buildGubernator(ctx context.Context, dir string) (string, error) {
 	}
 	binary := filepath.Join(dir, "gubernator")
 	return binary, launch.Build(ctx, filepath.Join(here, "gubernator"), binary, ".", "-trimpath")
+}
+
+// versionOf returns the version number that a program prints.
+func versionOf(ctx context.Context, program, arg string) string {
+	out, _ := exec.CommandContext(ctx, program, arg).CombinedOutput() // a failure prints no version
+	return cmp.Or(string(regexp.MustCompile(`\d+\.\d+\.\d+`).Find(out)), "(unknown version)")
 }

@@ -39,6 +39,9 @@ type faultNode struct {
 	client noriapb.NoriaClient
 }
 
+// partitions is the default number of partitions.
+const partitions = 16384
+
 const spentLimit = "quota 1"
 
 func spentKey(i int) string { return fmt.Sprintf("quota:%010d", i) }
@@ -101,7 +104,7 @@ func (c *faultCluster) launch(n *faultNode, seeds []string) (err error) {
 	if n.conn, err = grpc.NewClient(n.addrs["grpc"], grpc.WithTransportCredentials(insecure.NewCredentials())); err != nil {
 		return err
 	}
-	if n.process, err = startProcess(c.binary, args...); err != nil {
+	if n.process, err = startProcess(nil, c.binary, args...); err != nil {
 		return errors.Join(err, n.conn.Close())
 	}
 	n.client, c.nodes = noriapb.NewNoriaClient(n.conn), append(c.nodes, n)

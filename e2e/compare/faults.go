@@ -58,9 +58,8 @@ func restartAs(nodes int) func(context.Context, *faultCluster, func(*faultNode))
 	}
 }
 
-func measureFaults(ctx context.Context, args []string, stdout, stderr io.Writer) error {
+func measureFaults(ctx context.Context, args []string, stdout io.Writer) error {
 	flags := flag.NewFlagSet(faultsCommand, flag.ContinueOnError)
-	flags.SetOutput(stderr)
 	keys := flags.Int("keys", 200_000, "spend the quotas of `N` keys before each fault")
 	only := flags.String("only", "", "measure only the fault with this `NAME`: kill, SIGTERM, start or start-as-four")
 	if err := flags.Parse(args); err != nil {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"io"
 	"regexp"
 	"strings"
 	"testing"
@@ -17,7 +16,7 @@ func TestFaults(t *testing.T) {
 		t.Skip("builds noria and starts real processes")
 	}
 	var out strings.Builder
-	if err := measureFaults(t.Context(), []string{"-keys", "100", "-only", "start"}, &out, io.Discard); err != nil {
+	if err := measureFaults(t.Context(), []string{"-keys", "100", "-only", "start"}, &out); err != nil {
 		t.Fatal(err)
 	}
 	if !regexp.MustCompile(`\| start \| [1-9].* \| 0 of 100 \|`).MatchString(out.String()) {

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
 
@@ -17,67 +17,43 @@ import (
 // gubernatorVersion is the version in the module gubernator.
 const gubernatorVersion = "v2.4.0"
 
-// A gubernatorCluster runs daemons with static peers and default settings.
-type gubernatorCluster struct {
-	nodes []*process
-	conns []*grpc.ClientConn
+// startGubernators runs n daemons with static peers and TLS, and returns their addresses.
+func (c *comparison) startGubernators(ctx context.Context, binary, cert string, n int) (addrs []string, nodes []*process, err error) {
+	if addrs, err = launch.FreeAddrs(2 * n); err != nil {
+		return nil, nil, err
+	}
+	for i := range n {
+		p, err := c.start(nil, binary, "-self", addrs[i], "-http", addrs[n+i], "-peers", strings.Join(addrs[:n], ","), "-cert", cert)
+		if err != nil {
+			return nil, nil, err
+		}
+		nodes = append(nodes, p)
+	}
+	for _, p := range nodes {
+		if _, err := p.find(ctx, "serving"); err != nil {
+			return nil, nil, err
+		}
+	}
+	return addrs[:n], nodes, nil
 }
 
-func startGubernators(ctx context.Context, binary string, n int) (*gubernatorCluster, error) {
-	addrs, err := launch.FreeAddrs(2 * n)
+// dialGubernator returns a connection for messages that are encoded by hand, because Gubernator's
+// generated code needs an older gRPC.
+func dialGubernator(addr, cert string) (*grpc.ClientConn, error) {
+	config, err := clientTLS(cert)
 	if err != nil {
 		return nil, err
 	}
-	g := &gubernatorCluster{}
-	for i := range n {
-		p, err := startProcess(binary, "-self", addrs[i], "-http", addrs[n+i], "-peers", strings.Join(addrs[:n], ","))
-		if err != nil {
-			g.stop()
-			return nil, err
-		}
-		g.nodes = append(g.nodes, p)
-	}
-	for i, p := range g.nodes {
-		if _, err := p.find(ctx, "serving"); err != nil {
-			g.stop()
-			return nil, err
-		}
-		conn, err := dialGubernator(addrs[i])
-		if err != nil {
-			g.stop()
-			return nil, err
-		}
-		g.conns = append(g.conns, conn)
-	}
-	return g, nil
-}
-
-// Gubernator's behaviors.
-const (
-	batching = 0 // the default
-	global   = 2 // each node decides by the last state that it received
-)
-
-// factory spreads callers over the daemons, with one item per unary call. It encodes messages by
-// hand, because Gubernator's generated code needs an older gRPC. That saves a fraction of a
-// microsecond.
-func (g *gubernatorCluster) factory(behavior uint64) checkFactory {
-	return func(caller int, l limit) checkFunc {
-		return gubernatorCheck(g.conns[caller%len(g.conns)], singleRule(l), behavior)
-	}
-}
-
-func dialGubernator(addr string) (*grpc.ClientConn, error) {
-	return grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
+	return grpc.NewClient(addr, grpc.WithTransportCredentials(credentials.NewTLS(config)),
 		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(rawCodec{})))
 }
 
 // gubernatorCheck sends one item per rule. Gubernator charges them separately.
-func gubernatorCheck(conn *grpc.ClientConn, rules []rule, behavior uint64) checkFunc {
+func gubernatorCheck(conn *grpc.ClientConn, rules []rule) checkFunc {
 	return func(ctx context.Context, key string) (allowed bool, err error) {
 		var request, response frames
 		for _, r := range rules {
-			request = append(request, gubernatorRequest(r.key(key), r.limit, behavior)...) // concatenated messages merge their lists
+			request = append(request, gubernatorRequest(r.key(key), r.limit)...) // concatenated messages merge their lists
 		}
 		if err := conn.Invoke(ctx, "/pb.gubernator.V1/GetRateLimits", request, &response); err != nil {
 			return false, err
@@ -94,11 +70,11 @@ func gubernatorCheck(conn *grpc.ClientConn, rules []rule, behavior uint64) check
 }
 
 // gubernatorRequest encodes a GetRateLimitsReq with one RateLimitReq.
-func gubernatorRequest(key string, l limit, behavior uint64) []byte {
+func gubernatorRequest(key string, l limit) []byte {
 	item := make([]byte, 0, 80)
 	item = protowire.AppendString(protowire.AppendTag(item, 1, protowire.BytesType), l.name)
 	item = protowire.AppendString(protowire.AppendTag(item, 2, protowire.BytesType), key)
-	for field, v := range []uint64{3: 1, 4: uint64(l.burst), 5: uint64(l.window().Milliseconds()), 6: 0, 7: behavior} {
+	for field, v := range []uint64{3: 1, 4: uint64(l.burst), 5: uint64(l.window().Milliseconds())} {
 		if v != 0 {
 			item = protowire.AppendVarint(protowire.AppendTag(item, protowire.Number(field), protowire.VarintType), v)
 		}
@@ -144,15 +120,6 @@ func parseGubernatorResponse(resp []byte) (allowed bool, err error) {
 		return false, errGubernator
 	}
 	return over == 0, nil
-}
-
-func (g *gubernatorCluster) pids() []int { return pidsOf(g.nodes) }
-
-func (g *gubernatorCluster) stop() {
-	for _, c := range g.conns {
-		_ = c.Close() // no requests are in flight
-	}
-	killAll(g.nodes)
 }
 
 // frames is an encoded message.

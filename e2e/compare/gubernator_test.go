@@ -4,18 +4,16 @@ import (
 	"encoding/hex"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
 // The encoding matches Gubernator's generated code.
 func TestGubernatorRequest(t *testing.T) {
-	got := hex.EncodeToString(gubernatorRequest("k", scarce(), global))
-	if want := "0a14" + "0a06736361726365" + "12016b" + "1801" + "2064" + "28e807" + "3802"; got != want {
+	got := hex.EncodeToString(gubernatorRequest("k", limit{name: "scarce", every: 10 * time.Millisecond, burst: 100}))
+	if want := "0a12" + "0a06736361726365" + "12016b" + "1801" + "2064" + "28e807"; got != want {
 		t.Errorf("request is %s, want %s", got, want)
-	}
-	if got := hex.EncodeToString(gubernatorRequest("k", scarce(), batching)); !strings.HasSuffix(got, "28e807") {
-		t.Errorf("request %s has a behavior, want the default", got)
 	}
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"runtime"
 	"sync"
@@ -14,21 +15,21 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport/noria"
 )
 
 // An inProcessLimiter is Noria or a Go library, used as its documentation suggests.
 type inProcessLimiter struct {
-	name    string
-	maxKeys int // with more keys, the libraries spend minutes in garbage collection
-	open    func(testing.TB, limit) (allow func(key string) bool)
+	name string
+	open func(testing.TB, limit) (allow func(key string) bool)
 }
 
 func inProcessLimiters() []inProcessLimiter {
 	return []inProcessLimiter{
-		{"noria", 10_000_000, openNode},
-		{"x-time-rate", 1_000_000, openRate},
-		{"go-limiter", 1_000_000, openGoLimiter},
-		{"throttled", 1_000_000, openThrottled},
+		{"noria", openNode},
+		{"x-time-rate", openRate},
+		{"go-limiter", openGoLimiter},
+		{"throttled", openThrottled},
 	}
 }
 
@@ -38,9 +39,9 @@ func BenchmarkInProcess(b *testing.B) {
 	// No bucket refills completely during the benchmark, so none is removed.
 	plenty := limit{every: 20 * time.Second, burst: 100_000_000}
 	for _, l := range inProcessLimiters() {
-		for n := 1000; n <= l.maxKeys; n *= 10 {
+		for _, n := range []int{10_000, 1_000_000} {
 			b.Run(fmt.Sprintf("%s/keys=%d", l.name, n), func(b *testing.B) {
-				keys := newKeySet(n, uint64(n))
+				keys := newKeySet(n)
 				before := heapBytes()
 				allow := l.open(b, plenty)
 				for i := range n {
@@ -82,11 +83,12 @@ func TestInProcessLimitersEnforceBurst(t *testing.T) {
 // openNode starts a single-node cluster with its ports open, as a service would embed it.
 func openNode(tb testing.TB, l limit) func(string) bool {
 	ctx, of := tb.Context(), l.bucket()
-	n, err := startNode(ctx, cluster.RoleHolder, "alone", "")
+	fleet, err := noria.Start(context.WithoutCancel(ctx), noria.Config{Listen: "127.0.0.1:0", Node: cluster.Config{Label: label}})
 	if err != nil {
 		tb.Fatal(err)
 	}
-	tb.Cleanup(n.stop)
+	tb.Cleanup(func() { _ = fleet.Close() }) // a single node has nothing to hand off
+	n := fleet.Node()
 	return func(key string) bool {
 		d, err := n.Check(ctx, bucket.Request{Key: key, Limit: of, Cost: 1})
 		return err == nil && d.Allowed

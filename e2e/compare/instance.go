@@ -2,10 +2,12 @@ package main
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"runtime"
 	"slices"
 	"strings"
@@ -20,12 +22,12 @@ import (
 	"github.com/noriahq/noria/transport/noria"
 )
 
-// instanceCommand runs a pod. Its arguments are a setup and an address: the server to call, or an
-// optional gossip seed.
+// instanceCommand runs a pod. Its arguments are a setup, the address of the server to call or an
+// optional gossip seed, and the certificate file.
 const instanceCommand = "instance"
 
 type podRequest struct {
-	Do  string `json:"do"` // "status", "prime", "warm", "run", or "tell" (return the results)
+	Do  string `json:"do"` // "status", "warm", "run", or "tell" (return the results)
 	Job job    `json:"job"`
 }
 
@@ -43,15 +45,15 @@ type podResponse struct {
 }
 
 // serveInstance responds to each JSON line on stdin with one on stdout.
-func serveInstance(ctx context.Context, args []string, stdin io.Reader, stdout io.Writer) error {
-	if len(args) != 2 {
-		return errors.New("want the name of a setup and an address, which may be empty")
+func serveInstance(ctx context.Context, args []string, stdout io.Writer) error {
+	if len(args) != 3 {
+		return errors.New("want a setup, an address, which may be empty, and a certificate file")
 	}
 	var pod instance
-	if err := pod.connect(ctx, args[0], args[1]); err != nil {
+	if err := pod.connect(ctx, args[0], args[1], args[2]); err != nil {
 		return err
 	}
-	in, out := json.NewDecoder(stdin), json.NewEncoder(stdout)
+	in, out := json.NewDecoder(os.Stdin), json.NewEncoder(stdout)
 	for {
 		var o podRequest
 		if err := in.Decode(&o); errors.Is(err, io.EOF) {
@@ -76,75 +78,82 @@ type instance struct {
 	fleet    *noria.Fleet // nil unless the process embeds a node
 	users    []string
 	callers  callers
-	load     string // the workload of callers
+	limits   int // of the job that callers were made for
+	work     int // of the current job
 	took     time.Duration
 }
 
 // connect opens the limiter of the named setup, which lasts as long as the process.
-func (in *instance) connect(ctx context.Context, setup, addr string) (err error) {
+func (in *instance) connect(ctx context.Context, setup, addr, cert string) (err error) {
 	switch setup {
 	case unlimited:
 		in.checkFor = func([]rule) checkFunc { return func(context.Context, string) (bool, error) { return true, nil } }
 	case embedded:
-		in.fleet, err = noria.Start(ctx,
-			noria.Config{Join: strings.Fields(addr), Listen: "127.0.0.1:0", Node: cluster.Config{Label: label}})
+		var random []byte // the pods share this file, so it can be their secret
+		if random, err = os.ReadFile(cert); err != nil {
+			return err
+		}
+		in.fleet, err = noria.Start(ctx, noria.Config{
+			Join: strings.Fields(addr), Listen: "127.0.0.1:0", Secret: fmt.Sprintf("%x", sha256.Sum256(random)),
+			Node: cluster.Config{Label: label},
+		})
 		in.checkFor = func(rules []rule) checkFunc { return embeddedCheck(in.fleet, rules) }
 	case scripted:
 		var client rueidis.Client
-		client, err = rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{addr}, DisableCache: true})
-		in.checkFor = func(rules []rule) checkFunc { return pipelinedCheck(client, rules) }
+		client, err = dialRedis(addr, cert)
+		in.checkFor = func(rules []rule) checkFunc { return redisCheck(client, rules) }
 	case sidecar:
 		var conn *grpc.ClientConn
-		conn, err = dialGubernator(addr)
-		in.checkFor = func(rules []rule) checkFunc { return gubernatorCheck(conn, rules, batching) }
+		conn, err = dialGubernator(addr, cert)
+		in.checkFor = func(rules []rule) checkFunc { return gubernatorCheck(conn, rules) }
 	default:
 		return fmt.Errorf("there is no setup %q", setup)
 	}
 	return err
 }
 
-func (in *instance) handle(ctx context.Context, o podRequest) (podResponse, error) {
-	j := o.Job
-	factory := func(int, limit) checkFunc { return in.checkFor(j.rules()) }
-	switch o.Do {
+func (in *instance) handle(ctx context.Context, o podRequest) (r podResponse, err error) {
+	switch j := o.Job; o.Do {
 	case "status":
-		return in.status(), nil
-	case "prime":
-		return podResponse{}, primeKeys(ctx, factory, ordinary(), j.keys())
+		r = in.status()
 	case "warm":
-		if !j.ofUsers() || j.Load != in.load { // new callers in each slice would cause garbage collections
-			in.callers, in.load = newCallers(j, factory, in.keys(j)), j.Load
-		}
-		defer in.callers.reset()
-		if j.Rate > 0 {
-			return podResponse{}, in.callers.runOpenLoop(ctx, j, j.warmup())
-		}
-		in.callers.runClosedLoop(ctx, j.warmup(), noCheckLimit)
-		return podResponse{}, nil
+		in.prepare(j)
+		_, err = in.callers.run(ctx, j, j.warmup())
+		in.callers.drain()
 	case "run":
 		if j.Rate > 0 {
-			in.took = j.For
-			return podResponse{}, in.callers.runOpenLoop(ctx, j, j.For)
+			in.took, err = in.callers.run(ctx, j, j.For)
+		} else {
+			in.took = in.callers.runClosedLoop(ctx, 8*j.For, j.Each)
 		}
-		in.took = in.callers.runClosedLoop(ctx, 8*j.For, j.Each)
-		return podResponse{}, nil
 	case "tell":
-		defer in.callers.reset()
-		return podResponse{Tally: new(in.callers.sum()), Took: in.took}, nil
+		r = podResponse{Tally: new(in.callers.drain()), Took: in.took}
+	default:
+		err = fmt.Errorf("unknown request %q", o.Do)
 	}
-	return podResponse{}, fmt.Errorf("%q is nothing that an instance does", o.Do)
+	return r, err
 }
 
-// keys returns j's keys. User keys are cached, to avoid garbage.
-func (in *instance) keys(j job) []string {
-	if !j.ofUsers() {
-		return j.keys()
-	}
+// prepare sets up the callers for j. It reuses keys and callers, because new ones in each slice
+// would cause garbage collections.
+func (in *instance) prepare(j job) {
+	in.work = j.Work
 	if in.users == nil {
-		in.users = j.keys()
+		in.users = newKeySet(userCount).list()
 		runtime.GC()
 	}
-	return in.users
+	if j.Limits == in.limits {
+		return
+	}
+	in.limits = j.Limits
+	in.callers = newCallers(j, func() checkFunc {
+		check := in.checkFor(userRules()[:j.Limits])
+		return func(ctx context.Context, key string) (bool, error) {
+			allowed, err := check(ctx, key)
+			work(in.work)
+			return allowed, err
+		}
+	}, in.users)
 }
 
 // status returns the node's address and its view of the cluster.
@@ -160,15 +169,9 @@ func (in *instance) status() podResponse {
 	return podResponse{Gossip: in.fleet.Addr(), View: v}
 }
 
-// A checker is a node in this process.
-type checker interface {
-	Check(context.Context, bucket.Request) (bucket.Decision, error)
-	CheckAll(context.Context, []bucket.Request) (bucket.Decisions, error)
-}
-
 // embeddedCheck calls n once for all rules, and treats a degraded decision as an error. The result
 // is not safe for concurrent use.
-func embeddedCheck(n checker, rules []rule) checkFunc {
+func embeddedCheck(n *noria.Fleet, rules []rule) checkFunc {
 	requests := make([]bucket.Request, len(rules))
 	for i, r := range rules {
 		requests[i] = bucket.Request{Limit: r.limit.bucket(), Cost: 1}

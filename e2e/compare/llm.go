@@ -2,231 +2,251 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net"
 	"net/http"
-	"net/http/httptest"
-	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/noriahq/noria/e2e/internal/launch"
-	"github.com/noriahq/noria/transport/gateway/demo"
+	"github.com/noriahq/noria/e2e/internal/loadgen"
 )
 
 // llmCommand measures the CPU time and the latency that a gateway with an API key and a dollar
 // budget adds to an LLM call.
 const llmCommand = "llm"
 
-const (
-	llmKey        = "sk-compare-0123456789abcdef0123456789abcdef"
-	callsPerRound = 20
-)
+const llmKey = "sk-compare-0123456789abcdef0123456789abcdef"
 
-// llmFiles are the configuration files of both gateways. Their operands are the upstream's URL, the
-// key and the key's hash.
-func llmFiles() map[string]string {
-	return map[string]string{
-		"keys.yaml":   "- {id: ann, sha256: %[3]x}\n",
-		"prices.yaml": "demo: {input: 2.5, output: 10, max_output: 16000}\n",
-		"noria.yaml": `identities: {keys: {file: keys.yaml}, anonymous: deny}
+// The configuration files. Their operand is the upstream's address.
+const (
+	noriaConfig = `identities: {keys: {file: keys.yaml}, anonymous: deny}
 prices: {file: prices.yaml}
 limits: {budget: {unit: usd, key: identity.id, limit: quota 1000000 per day}}
-routes: {llm: {kind: openai, path: /v1, upstreams: ["%[1]s"], limits: [budget], llm: {reserve: estimate}}}
-`,
-		"litellm.yaml": `general_settings: {master_key: %[2]s}
+routes:
+  llm: {kind: openai, path: /v1, upstreams: ["http://%[1]s"], limits: [budget], llm: {reserve: estimate}}
+  tokenized:
+    {kind: openai, path: ` + tokenizerPath + `/v1, upstreams: ["http://%[1]s"], limits: [budget], llm: {reserve: estimate, tokenizer: o200k}}
+`
+	liteLLMConfig = `general_settings: {master_key: ` + llmKey + `}
 model_list:
   - model_name: demo
-    litellm_params: {model: openai/demo, api_base: "%[1]s/v1", api_key: none, max_budget: 1000000, budget_duration: 1d,
+    litellm_params: {model: openai/demo, api_base: "http://%[1]s/v1", api_key: none, max_budget: 1000000, budget_duration: 1d,
       input_cost_per_token: 0.0000025, output_cost_per_token: 0.00001}
-`,
-	}
+`
+)
+
+// An llmRun has the settings and candidates of the command.
+type llmRun struct {
+	*comparison
+	venv, other string // paths, or ""
+
+	all     []*candidate
+	liteLLM *candidate // one of all, or nil
 }
 
-// An llmTarget is a gateway, or the mock provider itself. Its results are by kind of call: plain, then streamed.
-type llmTarget struct {
-	name, url string
-	pids      []int
-	latency   [2]samples // until the first byte of the body, in milliseconds
-	cpu       [2]time.Duration
-}
-
-func measureLLM(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	flags := flag.NewFlagSet("compare llm", flag.ContinueOnError)
-	flags.SetOutput(stderr)
-	venv := flags.String("litellm", "", "`DIR` of a Python environment with litellm[proxy]; without it, only Noria is measured")
-	turns := flags.Int("turns", 15, "`NUMBER` of turns of 20 calls")
-	root := flags.String("write", "", "replace the table in the manual of the checkout in `DIR`")
-	if err := flags.Parse(args); err != nil {
+func measureLLM(ctx context.Context, args []string, stdout io.Writer) error {
+	r := llmRun{comparison: newComparison(llmCommand)}
+	r.flags.StringVar(&r.venv, "litellm", "", "also measure LiteLLM, from the Python environment in `DIR`")
+	r.flags.StringVar(&r.other, "other", "", otherUsage)
+	if err := r.open(args); err != nil {
 		return err
 	}
-	dir, err := os.MkdirTemp("", "noria-compare-")
+	defer r.close()
+	code, err := readSourceCode(ctx)
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir)
-	provider := httptest.NewServer(demo.New(demo.Config{OutputTokens: 20}))
-	defer provider.Close()
-	gateways, processes, err := startLLMGateways(ctx, dir, provider.URL, *venv)
-	defer killAll(processes)
-	if err != nil {
+	if err := r.startAll(ctx); err != nil {
 		return err
 	}
-	direct, began := &llmTarget{name: "the provider", url: provider.URL}, readTicks()
-	if err := alternateCalls(ctx, append([]*llmTarget{direct}, gateways...), max(*turns, 1)); err != nil {
-		return err
-	}
-	table := llmTable(direct, gateways, readTicks().stolenSince(began))
-	if _, err := stdout.Write(table); err != nil || *root == "" {
-		return err
-	}
-	return replaceTable(filepath.Join(*root, comparisonPage), llmCommand, table)
-}
-
-// startLLMGateways starts the gateways in front of upstream. It returns the processes that it has
-// started, also with an error.
-func startLLMGateways(ctx context.Context, dir, upstream, venv string) (all []*llmTarget, started []*process, err error) {
-	for name, text := range llmFiles() {
-		if strings.Contains(text, "%") {
-			text = fmt.Sprintf(text, upstream, llmKey, sha256.Sum256([]byte(llmKey)))
+	workloads := llmWorkloads(code)
+	measured := make([]results, len(workloads))
+	for i := range workloads {
+		w := &workloads[i]
+		if r.isQuick {
+			w.rounds, w.calls, w.events = 1, 2, w.events/20
 		}
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			return nil, nil, err
+		measured[i], err = alternate(r.candidatesFor(*w), w.rounds, func(c *candidate, _ int) (*result, error) {
+			return r.slice(ctx, c, *w)
+		})
+		if err != nil {
+			return fmt.Errorf("%s: %w", w.name, err)
 		}
 	}
-	binary, err := buildNoria(ctx, dir)
-	if err != nil {
-		return nil, nil, err
-	}
-	p, addrs, err := serveNoria(ctx, binary, "gateway", "", "--config", filepath.Join(dir, "noria.yaml"))
-	if err != nil {
-		return nil, nil, err
-	}
-	all, started = []*llmTarget{{name: "Noria", url: "http://" + addrs.HTTP, pids: []int{p.Pid()}}}, []*process{p}
-	if venv == "" {
-		return all, started, nil
-	}
-	other, p, err := startLiteLLM(ctx, venv, filepath.Join(dir, "litellm.yaml"))
-	return append(all, other), append(started, p), err
+	return r.publish(stdout, r.tables(r.all, workloads, measured),
+		map[string][]byte{comparisonPage: r.tables(withoutOther(r.all), workloads, measured)})
 }
 
-// startLiteLLM starts LiteLLM's proxy with its default of one worker. It returns the process also
-// with an error, or nil.
-func startLiteLLM(ctx context.Context, venv, config string) (*llmTarget, *process, error) {
-	version, err := exec.CommandContext(ctx, filepath.Join(venv, "bin", "python"),
-		"-c", "import importlib.metadata as m; print(m.version('litellm'))").Output()
+func (r *llmRun) startAll(ctx context.Context) error {
+	binary, err := buildNoria(ctx, r.dir)
 	if err != nil {
-		return nil, nil, fmt.Errorf("-litellm: %s has no litellm; run pip install 'litellm[proxy]' in it: %w", venv, err)
-	}
-	addrs, err := launch.FreeAddrs(1)
-	if err != nil {
-		return nil, nil, err
-	}
-	host, port, _ := net.SplitHostPort(addrs[0])
-	p, err := launch.Start(launch.Command{
-		Path: filepath.Join(venv, "bin", "litellm"),
-		Args: []string{"--config", config, "--host", host, "--port", port, "--telemetry", "False"},
-		Env:  []string{"LITELLM_LOCAL_MODEL_COST_MAP=True"}, // it would download its price list
-	})
-	if err != nil {
-		return nil, nil, err
-	}
-	t := &llmTarget{name: "LiteLLM " + string(bytes.TrimSpace(version)), url: "http://" + addrs[0], pids: []int{p.Pid()}}
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
-	defer cancel()
-	return t, &process{Process: p}, p.Poll(ctx, 500*time.Millisecond, func() error {
-		_, err := t.call(ctx, false)
-		return err
-	})
-}
-
-// alternateCalls interleaves the targets, after one warmup round.
-func alternateCalls(ctx context.Context, all []*llmTarget, turns int) error {
-	for turn := range turns + 1 {
-		for _, i := range rand.Perm(len(all)) {
-			if err := errors.Join(all[i].measure(ctx, 0), all[i].measure(ctx, 1)); err != nil {
-				return fmt.Errorf("%s: %w", all[i].name, err)
-			}
-			if turn == 0 {
-				all[i].latency, all[i].cpu = [2]samples{}, [2]time.Duration{}
-			}
-		}
-	}
-	return nil
-}
-
-// measure sends one round of sequential calls.
-func (t *llmTarget) measure(ctx context.Context, kind int) error {
-	add := func(sign time.Duration) error {
-		for _, pid := range t.pids {
-			used, err := cpuTimeOf(pid)
-			if err != nil {
-				return err
-			}
-			t.cpu[kind] += sign * used
-		}
-		return nil
-	}
-	if err := add(-1); err != nil {
 		return err
 	}
-	for range callsPerRound {
-		took, err := t.call(ctx, kind == 1)
+	upstream, bare, err := r.startMocks(ctx)
+	if err != nil {
+		return err
+	}
+	for name, text := range map[string]string{
+		"keys.yaml":    fmt.Sprintf("- {id: ann, sha256: %x}\n", sha256.Sum256([]byte(llmKey))),
+		"prices.yaml":  "demo: {input: 2.5, output: 10, max_output: 16000}\n",
+		"noria.yaml":   fmt.Sprintf(noriaConfig, upstream.addrs[0]),
+		"litellm.yaml": fmt.Sprintf(liteLLMConfig, upstream.addrs[0]),
+	} {
+		if _, err := r.writeFile(name, text); err != nil {
+			return err
+		}
+	}
+	for _, build := range []struct{ name, binary string }{{embedded, binary}, {otherBuild, r.other}} {
+		if build.binary == "" {
+			continue
+		}
+		c, err := r.startNoria(ctx, build.name, build.binary, 1, "--config", r.path("noria.yaml"))
 		if err != nil {
 			return err
 		}
-		t.latency[kind] = append(t.latency[kind], took.Seconds()*1000)
+		r.all = append(r.all, c)
 	}
-	time.Sleep(100 * time.Millisecond) // work after the last response counts too
-	return add(1)
+	r.all = append(r.all, bare, upstream)
+	if r.venv == "" {
+		return nil
+	}
+	return r.startLiteLLM(ctx)
 }
 
-// call makes one call, and returns the time until the first byte of the response body.
-func (t *llmTarget) call(ctx context.Context, isStream bool) (time.Duration, error) {
-	prompt := strings.Repeat("How does a token bucket allow bursts? ", 10)
-	body := fmt.Sprintf(`{"model":"demo","stream":%v,"max_tokens":100,"messages":[{"role":"user","content":%q}]}`, isStream, prompt)
-	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+// startLiteLLM starts LiteLLM's proxy with its default of one worker.
+func (r *llmRun) startLiteLLM(ctx context.Context) error {
+	version, err := exec.CommandContext(ctx, filepath.Join(r.venv, "bin", "python"),
+		"-c", "import importlib.metadata as m; print(m.version('litellm'))").Output()
+	if err != nil {
+		return fmt.Errorf("-litellm: %s has no litellm; run pip install 'litellm[proxy]' in it: %w", r.venv, err)
+	}
+	addrs, err := launch.FreeAddrs(1)
+	if err != nil {
+		return err
+	}
+	host, port, _ := net.SplitHostPort(addrs[0])
+	p, err := r.start([]string{"LITELLM_LOCAL_MODEL_COST_MAP=True"}, // it would download its price list
+		filepath.Join(r.venv, "bin", "litellm"), "--config", r.path("litellm.yaml"), "--host", host, "--port", port, "--telemetry", "False")
+	if err != nil {
+		return err
+	}
+	r.liteLLM = &candidate{name: "LiteLLM " + string(bytes.TrimSpace(version)), addrs: addrs, servers: []*process{p}}
+	r.all = append(r.all, r.liteLLM)
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
 	defer cancel()
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, t.url+"/v1/chat/completions", strings.NewReader(body))
+	return p.WaitPort(ctx, addrs[0])
+}
+
+func (r *llmRun) candidatesFor(w llmWorkload) []*candidate {
+	return slices.DeleteFunc(slices.Clone(r.all), func(c *candidate) bool {
+		return c == r.liteLLM && !w.hasLiteLLM || c.name == direct && w.isPerEvent || c.name == bareProxy && w.path == tokenizerPath
+	})
+}
+
+// slice sends one uncounted call, which warms up c and begins a conversation, and then w's calls.
+func (r *llmRun) slice(ctx context.Context, c *candidate, w llmWorkload) (*result, error) {
+	if c == r.liteLLM && w.events > 0 {
+		w.calls = 1 // one stream keeps its worker busy for seconds
+	}
+	url, bodies := "http://"+c.addrs[0]+w.path+"/v1/chat/completions", make([][]byte, w.calls+1)
+	var err error
+	for i, messages := range w.prompts(len(bodies)) {
+		call := w
+		if i == 0 {
+			call.events = min(w.events, 1)
+		}
+		if bodies[i], err = call.body(messages); err != nil {
+			return nil, err
+		}
+	}
+	if _, err := callLLM(ctx, url, bodies[0]); err != nil {
+		return nil, c.servers[0].Explain(err)
+	}
+	time.Sleep(settleTime)
+	out := newResult()
+	out.cpu, err = cpuDuring(c.servers, func() error {
+		defer time.Sleep(settleTime)
+		return sendCalls(ctx, url, bodies[1:], w.events > 0, &out.Tally)
+	})
+	return out, c.servers[0].Explain(err)
+}
+
+const (
+	settleTime    = 50 * time.Millisecond // for a gateway's work after a response, which counts too
+	streamStagger = 25 * time.Millisecond // so that a prompt does not wait for the previous one
+)
+
+func sendCalls(ctx context.Context, url string, bodies [][]byte, areConcurrent bool, tally *loadgen.Tally) error {
+	took, errs := make([]time.Duration, len(bodies)), make([]error, len(bodies))
+	var calls sync.WaitGroup
+	for i, body := range bodies {
+		calls.Go(func() { took[i], errs[i] = callLLM(ctx, url, body) })
+		if areConcurrent {
+			time.Sleep(streamStagger)
+		} else {
+			calls.Wait()
+		}
+	}
+	calls.Wait()
+	for _, d := range took {
+		tally.Count(loadgen.Outcome{Allowed: true})
+		tally.Latency.Record(d)
+	}
+	return cmp.Or(errs...)
+}
+
+// callLLM returns the time until the first byte of the response body, once it has read the rest.
+func callLLM(ctx context.Context, url string, body []byte) (time.Duration, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
 	if err != nil {
 		return 0, err
 	}
 	r.Header = http.Header{"Authorization": {"Bearer " + llmKey}, "Content-Type": {"application/json"}}
 	began := time.Now()
-	response, err := http.DefaultClient.Do(r)
+	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		return 0, err
 	}
-	defer response.Body.Close()
-	_, firstErr := io.ReadFull(response.Body, make([]byte, 1))
+	defer resp.Body.Close()
+	_, firstErr := io.ReadFull(resp.Body, make([]byte, 1))
 	took := time.Since(began)
-	rest, err := io.ReadAll(response.Body)
-	if response.StatusCode != http.StatusOK || !bytes.Contains(rest, []byte(`"stop"`)) {
-		return 0, fmt.Errorf("status %d without a complete response: %.300s", response.StatusCode, rest)
+	rest, err := io.ReadAll(resp.Body)
+	if resp.StatusCode != http.StatusOK || !bytes.Contains(rest, []byte(`"stop"`)) {
+		return 0, fmt.Errorf("status %d without a complete response: %.300s", resp.StatusCode, rest)
 	}
 	return took, errors.Join(firstErr, err)
 }
 
-func llmTable(direct *llmTarget, gateways []*llmTarget, steal float64) []byte {
-	var p page
-	p.head("plain / streamed", "CPU per call, ms", "added p50, ms")
-	for _, g := range gateways {
-		var cpu, added []string
-		for kind, latency := range g.latency {
-			cpu = append(cpu, rounded(g.cpu[kind].Seconds()*1000/float64(len(latency))))
-			added = append(added, rounded(latency.median()-direct.latency[kind].median()))
+func (r *llmRun) tables(gateways []*candidate, workloads []llmWorkload, measured []results) []byte {
+	var calls, events page
+	calls.head("call", "gateway", "CPU per call, ms", "added p50, ms")
+	events.head("gateway", "CPU per streamed event, µs")
+	for i, w := range workloads {
+		title := w.name
+		for _, c := range gateways {
+			switch m := measured[i][c.name]; {
+			case m == nil || c.name == direct:
+			case w.isPerEvent:
+				events.row(c.name, rounded(1000*m.cpuMillis()/float64(w.events), 3))
+			default:
+				calls.row(title, c.name, rounded(m.cpuMillis(), 3), rounded(m.p50Millis()-measured[i][direct].p50Millis(), 2))
+				title = ""
+			}
 		}
-		p.row(g.name, strings.Join(cpu, " / "), strings.Join(added, " / "))
 	}
-	p.endTable()
-	p.para("%d calls of each kind, with %.1f%% steal time.", len(direct.latency[0]), steal)
-	return p.Bytes()
+	calls.endTable()
+	events.endTable()
+	events.para("On %s.", r.conditions())
+	return slices.Concat(calls.Bytes(), events.Bytes())
 }

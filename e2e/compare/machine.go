@@ -1,36 +1,15 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"runtime"
-	"runtime/debug"
-	"slices"
 	"strconv"
 	"strings"
-	"time"
 )
 
-// A machine describes the environment of a run.
-type machine struct {
-	Date      time.Time `json:"date"`
-	CPU       string    `json:"cpu"`
-	Cores     int       `json:"cores"`
-	OS        string    `json:"os"`
-	Go        string    `json:"go"`
-	Libraries []library `json:"libraries"`
-}
-
-// A library is a linked module with its version.
-type library struct {
-	Path    string `json:"path"`
-	Version string `json:"version"`
-}
-
-func thisMachine() machine {
-	return machine{
-		Date: time.Now().UTC(), CPU: cpuModel(), Cores: runtime.GOMAXPROCS(0),
-		OS: runtime.GOOS + "/" + runtime.GOARCH, Go: runtime.Version(), Libraries: libraries(),
-	}
+func describeMachine() string {
+	return fmt.Sprintf("%s, %d cores, %s", cpuModel(), runtime.GOMAXPROCS(0), runtime.Version())
 }
 
 // cpuModel falls back to the architecture.
@@ -77,23 +56,4 @@ func parseTicks(stat string) (t ticks) {
 // stolenSince returns the CPU steal since earlier, in percent.
 func (t ticks) stolenSince(earlier ticks) float64 {
 	return 100 * (t.stolen - earlier.stolen) / max(t.all-earlier.all, 1)
-}
-
-// libraries returns the linked modules that affect the results. It is empty for test binaries.
-func libraries() []library {
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return nil
-	}
-	wanted := []string{
-		"github.com/envoyproxy/go-control-plane/envoy", "github.com/go-redis/redis_rate/v10",
-		"github.com/redis/go-redis/v9", "google.golang.org/grpc",
-	}
-	var found []library
-	for _, m := range info.Deps {
-		if slices.Contains(wanted, m.Path) {
-			found = append(found, library{Path: m.Path, Version: m.Version})
-		}
-	}
-	return found
 }

@@ -9,116 +9,102 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"strings"
 	"syscall"
-	"time"
 )
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	status := command(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
+	err := run(ctx, os.Args[1:], os.Stdout)
 	stop()
-	os.Exit(status)
+	if err != nil && !errors.Is(err, flag.ErrHelp) {
+		fmt.Fprintln(os.Stderr, "compare:", err)
+		os.Exit(1)
+	}
 }
 
-// command returns the exit status: 0 for success, 1 for a failed measurement, 2 for invalid arguments.
-func command(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	if err, is := runSubcommand(ctx, args, stdin, stdout); is {
-		return exitStatus(stderr, err)
+func run(ctx context.Context, args []string, stdout io.Writer) error {
+	commands := map[string]func(ctx context.Context, args []string, stdout io.Writer) error{
+		usersCommand: measureUsers, gatewayCommand: measureGateways, llmCommand: measureLLM, faultsCommand: measureFaults,
+
+		// The tool re-executes itself for parts that need their own process.
+		instanceCommand: serveInstance, upstreamCommand: serveUpstream, proxyCommand: serveBareProxy,
 	}
-	o, err := readOptions(args, stderr)
-	switch {
-	case errors.Is(err, flag.ErrHelp):
-		return 0
-	case err != nil:
-		return 2
+	if len(args) == 0 || commands[args[0]] == nil {
+		return fmt.Errorf("arguments are %q, want a command: users, gateway, llm or faults", args)
 	}
-	var before *results
-	if o.keep {
-		if before, err = readResults(o.jsonPath()); err != nil {
-			return exitStatus(stderr, err)
+	return commands[args[0]](ctx, args[1:], stdout)
+}
+
+// A comparison has the flags, files and processes of a command that writes tables to the manual.
+type comparison struct {
+	flags    *flag.FlagSet
+	isQuick  bool
+	root     string  // the checkout to update, or ""
+	maxSteal float64 // percent
+
+	dir       string // for temporary files
+	processes []*process
+	began     ticks
+}
+
+func newComparison(command string) *comparison {
+	c := &comparison{flags: flag.NewFlagSet(command, flag.ContinueOnError)}
+	c.flags.BoolVar(&c.isQuick, "quick", false, "measure briefly, to see that everything runs")
+	c.flags.StringVar(&c.root, "write", "", "replace this command's tables in the checkout in `DIR`")
+	c.flags.Float64Var(&c.maxSteal, "max-steal", 2,
+		"`PERCENT` of steal time above which -write fails, because the host has distorted the figures")
+	return c
+}
+
+// open parses the flags. If it succeeds, the caller must call close.
+func (c *comparison) open(args []string) (err error) {
+	if err := c.flags.Parse(args); err != nil {
+		return err
+	}
+	if c.flags.NArg() > 0 {
+		return fmt.Errorf("unknown argument %q: %s takes only flags", c.flags.Arg(0), c.flags.Name())
+	}
+	c.began = readTicks()
+	c.dir, err = os.MkdirTemp("", "noria-compare-")
+	return err
+}
+
+func (c *comparison) close() {
+	c.stopProcesses()
+	_ = os.RemoveAll(c.dir) // temporary files
+}
+
+func (c *comparison) stopProcesses() {
+	for _, p := range c.processes {
+		p.Kill()
+	}
+	c.processes = nil
+}
+
+func (c *comparison) path(name string) string { return filepath.Join(c.dir, name) }
+
+// writeFile creates a temporary file, and returns its path.
+func (c *comparison) writeFile(name, text string) (string, error) {
+	return c.path(name), os.WriteFile(c.path(name), []byte(text), 0o600)
+}
+
+// conditions describes the machine and the run so far.
+func (c *comparison) conditions() string {
+	return fmt.Sprintf("%s, with %.1f%% steal time", describeMachine(), readTicks().stolenSince(c.began))
+}
+
+// publish prints shown. With -write, it then replaces the command's lines in each of the pages.
+func (c *comparison) publish(stdout io.Writer, shown []byte, pages map[string][]byte) error {
+	if _, err := stdout.Write(shown); err != nil || c.root == "" {
+		return err
+	}
+	if steal := readTicks().stolenSince(c.began); steal > c.maxSteal {
+		return fmt.Errorf("tables not updated: steal time was %.1f%%, above -max-steal; repeat the run when the host is quiet", steal)
+	}
+	for name, table := range pages {
+		if err := replaceTable(filepath.Join(c.root, name), c.flags.Name(), table); err != nil {
+			return err
 		}
-	}
-	r := newRun(o, func(format string, args ...any) { fmt.Fprintf(stderr, format+"\n", args...) })
-	if err := r.measure(ctx); err != nil {
-		return exitStatus(stderr, err)
-	}
-	rs := &r.results
-	if before != nil {
-		before.replace(rs, o.only)
-		rs = before
-	}
-	return exitStatus(stderr, rs.write(o.out))
-}
-
-// exitStatus prints err, if it is not nil, and returns the exit status.
-func exitStatus(stderr io.Writer, err error) int {
-	if err == nil {
-		return 0
-	}
-	fmt.Fprintln(stderr, "compare:", err)
-	return 1
-}
-
-type options struct {
-	out    string        // path of the results
-	quick  bool          // one short round
-	rounds int           // largest number of rounds
-	budget time.Duration // only the first round may end later
-	redis  string        // auto, none or the path of a redis-server
-	only   string        // "|"-separated substrings of service names; "" for all
-	keep   bool          // with -only: keep the earlier results of the other services
-
-	remoteKeys int           // number of keys for services
-	loadTime   time.Duration // duration of one load on a service
-}
-
-func readOptions(args []string, stderr io.Writer) (options, error) {
-	var o options
-	flags := flag.NewFlagSet("compare", flag.ContinueOnError)
-	flags.SetOutput(stderr)
-	flags.StringVar(&o.out, "out", "results.md", "write results to `FILE`, which ends in .md, and to the .json beside it")
-	flags.BoolVar(&o.quick, "quick", false, "measure once and briefly, to see that everything runs")
-	flags.IntVar(&o.rounds, "rounds", 8, "measure everything at most `N` times; 6 to 8 give an interval of 95 %")
-	flags.DurationVar(&o.budget, "budget", 30*time.Minute, "end within `TIME`, unless the first round takes longer")
-	flags.StringVar(&o.redis, "redis", "auto", "`PATH` of a redis-server; auto finds or installs one, none does without")
-	flags.StringVar(&o.only,
-		"only", "", "measure nothing but services whose names contain `TEXT`, or one of several texts with | between them")
-	flags.BoolVar(&o.keep, "keep", false, "with -only, keep what -out has of all other services")
-	if err := flags.Parse(args); err != nil {
-		return o, err
-	}
-	if err := o.check(flags.Args()); err != nil {
-		fmt.Fprintln(stderr, "compare:", err)
-		return o, err
-	}
-	return o.sized(), nil
-}
-
-// sized returns o with the numbers and durations that depend on the flag -quick.
-func (o options) sized() options {
-	if o.quick {
-		o.rounds, o.remoteKeys, o.loadTime = 1, 500, 50*time.Millisecond
-		return o
-	}
-	o.remoteKeys, o.loadTime = 20_000, time.Second
-	return o
-}
-
-func (o options) jsonPath() string { return strings.TrimSuffix(o.out, ".md") + ".json" }
-
-func (o options) check(rest []string) error {
-	switch {
-	case len(rest) > 0:
-		return fmt.Errorf("argument %q is unknown: there are only flags", rest[0])
-	case filepath.Ext(o.out) != ".md":
-		return fmt.Errorf("-out is %q, want a name that ends in .md", o.out)
-	case o.keep && o.only == "":
-		return errors.New("-keep keeps what -only does not name: want both")
-	case o.rounds < 1:
-		return fmt.Errorf("-rounds is %d, want 1 or more", o.rounds)
-	case o.budget <= 0:
-		return fmt.Errorf("-budget is %v, want more than 0", o.budget)
 	}
 	return nil
 }

@@ -4,58 +4,99 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
-	"time"
+	"slices"
+	"strings"
 
-	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/peer"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/noriahq/noria/e2e/internal/launch"
+	"github.com/noriahq/noria/transport/noriapb"
 )
-
-// partitions is the default number of partitions of a Store.
-const partitions = 16384
-
-// A node is a node that runs in this process.
-type node struct {
-	*cluster.Node
-	stop func() // waits for the node to exit
-}
-
-// startNode runs a node on free ports until ctx ends, and returns once it is ready. seed is optional.
-func startNode(ctx context.Context, role cluster.Role, name, seed string) (node, error) {
-	transport, err := peer.New(peer.Config{Listen: "127.0.0.1:0"})
-	if err != nil {
-		return node{}, err
-	}
-	c := cluster.Config{Name: name, Role: role, Transport: transport, Label: label, Gossip: "127.0.0.1:0"}
-	if seed != "" {
-		c.Seeds = []string{seed}
-	}
-	n, err := cluster.New(c)
-	if err != nil {
-		return node{}, err
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	ended := make(chan error, 1)
-	var running sync.WaitGroup
-	running.Go(func() { ended <- n.Run(ctx) })
-	select {
-	case <-n.Ready():
-		return node{Node: n, stop: func() {
-			cancel()
-			running.Wait()
-		}}, nil
-	case err = <-ended:
-		if err == nil {
-			err = errors.New("it ended")
-		}
-	case <-time.After(startTimeout):
-		err = fmt.Errorf("not ready after %v", startTimeout)
-	}
-	cancel()
-	return node{}, fmt.Errorf("node %s: %w", name, err)
-}
 
 // label prevents the nodes of a run from joining other nodes on this machine.
 const label = "noria-compare"
 
-const startTimeout = 30 * time.Second
+// otherBuild is the name of the binary that -other adds. Pages omit it.
+const otherBuild = "other build"
+
+const otherUsage = "also measure the noria binary at `PATH`; -write omits its rows"
+
+// startNoria runs n nodes of noria serve, and waits for convergence.
+func (c *comparison) startNoria(ctx context.Context, name, binary string, n int, flags ...string) (*candidate, error) {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	nodes := &candidate{name: name}
+	var seeds []string
+	var clients []noriapb.NoriaClient
+	for i := range n {
+		args := launch.ServeArgs(fmt.Sprint("node-", i+1), "127.0.0.1", seeds, "--label", label, "--members-dir", "off")
+		p, err := c.start(nil, binary, append(args, flags...)...)
+		if err != nil {
+			return nil, err
+		}
+		addrs, err := p.WaitReady(ctx)
+		if err != nil {
+			return nil, err
+		}
+		conn, err := grpc.NewClient(addrs.GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()))
+		if err != nil {
+			return nil, err
+		}
+		defer conn.Close()
+		nodes.servers, nodes.addrs = append(nodes.servers, p), append(nodes.addrs, addrs.HTTP)
+		seeds, clients = append(seeds, addrs.Gossip), append(clients, noriapb.NewNoriaClient(conn))
+	}
+	return nodes, awaitConverged(ctx, n, func(ctx context.Context, i int) (view, error) {
+		r, err := clients[i].Status(ctx, &noriapb.StatusRequest{})
+		v := view{Epoch: r.GetEpoch(), Held: int(r.GetPartitions())}
+		for _, m := range r.GetMembers() {
+			v.Shares = append(v.Shares, int(m.GetPartitions()))
+		}
+		return v, err
+	})
+}
+
+// withoutOther returns the candidates that belong on a page.
+func withoutOther(all []*candidate) []*candidate {
+	return slices.DeleteFunc(slices.Clone(all), func(c *candidate) bool { return strings.HasPrefix(c.name, otherBuild) })
+}
+
+// A view is a node's view of the ring.
+type view struct {
+	Epoch  string `json:"epoch"`
+	Shares []int  `json:"shares"` // target partitions per member
+	Held   int    `json:"held"`   // partitions that the node holds
+}
+
+// minHolders is the default minimum number of holders, given enough nodes.
+const minHolders = 7
+
+// awaitConverged waits until n nodes agree on a ring and hold its partitions.
+func awaitConverged(ctx context.Context, n int, viewOf func(context.Context, int) (view, error)) error {
+	return retry(ctx, func() error {
+		var (
+			first view
+			held  []int
+		)
+		for i := range n {
+			v, err := viewOf(ctx, i)
+			if err != nil {
+				return errors.Join(launch.ErrGiveUp, err)
+			}
+			if i == 0 {
+				first = v
+			}
+			if len(v.Shares) != n || v.Epoch != first.Epoch {
+				return fmt.Errorf("%d nodes do not agree: one knows %d, and has the ring %s where another has %s",
+					n, len(v.Shares), v.Epoch, first.Epoch)
+			}
+			held = append(held, v.Held)
+		}
+		slices.Sort(held)
+		if !slices.Equal(held, slices.Sorted(slices.Values(first.Shares))) || held[n-min(n, minHolders)] == 0 {
+			return fmt.Errorf("the nodes hold %v partitions, and should hold %v", held, first.Shares)
+		}
+		return nil
+	})
+}

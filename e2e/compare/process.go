@@ -2,25 +2,48 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
+	"os/exec"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/noriahq/noria/e2e/internal/launch"
 )
+
+const startTimeout = 30 * time.Second
 
 type process struct {
 	*launch.Process
 	read int // number of lines that find has read
 }
 
-func startProcess(name string, args ...string) (*process, error) {
-	p, err := launch.Start(launch.Command{Path: name, Args: args, Input: true})
+// startProcess starts a process in its own group, so that Kill also ends its workers.
+func startProcess(env []string, path string, args ...string) (*process, error) {
+	p, err := launch.Start(launch.Command{Path: path, Args: args, Env: env, Input: true, WholeGroup: true})
 	if err != nil {
 		return nil, err
 	}
 	return &process{Process: p}, nil
+}
+
+// start starts a process that runs until stopProcesses.
+func (c *comparison) start(env []string, path string, args ...string) (*process, error) {
+	p, err := startProcess(env, path, args...)
+	if err == nil {
+		c.processes = append(c.processes, p)
+	}
+	return p, err
+}
+
+// startSelf starts a command of this tool.
+func (c *comparison) startSelf(args ...string) (*process, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	return c.start(nil, self, args...)
 }
 
 // find waits for the next line that contains the given text, and returns it.
@@ -31,19 +54,27 @@ func (p *process) find(ctx context.Context, part string) (line string, err error
 	return line, p.Explain(err)
 }
 
-// cpuTime returns the user and system time of this process and, on Linux, of others.
-func cpuTime(others []int) (time.Duration, error) {
-	var u syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-		return 0, fmt.Errorf("getrusage: %w", err)
+// retry calls try until it returns nil or launch.ErrGiveUp, for up to startTimeout.
+func retry(ctx context.Context, try func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	err := launch.Poll(ctx, 20*time.Millisecond, try)
+	if err == nil || errors.Is(err, launch.ErrGiveUp) {
+		return err
 	}
-	sum := time.Duration(u.Utime.Nano() + u.Stime.Nano())
-	for _, pid := range others {
-		t, err := cpuTimeOf(pid)
-		if err != nil {
-			return 0, err
+	return fmt.Errorf("%w, after %v", err, startTimeout)
+}
+
+// requirePrograms returns an error that names all missing programs.
+func requirePrograms(names ...string) error {
+	var missing []string
+	for _, name := range names {
+		if _, err := exec.LookPath(name); err != nil {
+			missing = append(missing, name)
 		}
-		sum += t
 	}
-	return sum, nil
+	if len(missing) > 0 {
+		return fmt.Errorf("not on the PATH: %s; see e2e/compare/README.md for how to install them", strings.Join(missing, ", "))
+	}
+	return nil
 }

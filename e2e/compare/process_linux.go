@@ -1,20 +1,46 @@
 package main
 
 import (
+	"bytes"
 	"fmt"
 	"os"
+	"slices"
+	"strconv"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// cpuTimeOf is exact, whereas /proc counts in steps of 10 ms.
-func cpuTimeOf(pid int) (time.Duration, error) {
-	var t unix.Timespec
-	if err := unix.ClockGettime(int32(^pid<<3|2), &t); err != nil { // the clock that clock_getcpuclockid(3) returns
-		return 0, fmt.Errorf("processor time of process %d: %w", pid, err)
+// cpuTime sums the CPU time of processes. It is exact, whereas /proc counts in steps of 10 ms.
+func cpuTime(pids []int) (sum time.Duration, err error) {
+	for _, pid := range pids {
+		var t unix.Timespec
+		if err := unix.ClockGettime(int32(^pid<<3|2), &t); err != nil { // the clock that clock_getcpuclockid(3) returns
+			return 0, fmt.Errorf("CPU time of process %d: %w", pid, err)
+		}
+		sum += time.Duration(t.Nano())
 	}
-	return time.Duration(t.Nano()), nil
+	return sum, nil
+}
+
+// withChildren appends the processes that pids have started, such as nginx's workers.
+func withChildren(pids []int) []int {
+	parents := pids
+	entries, _ := os.ReadDir("/proc")
+	for _, e := range entries {
+		pid, err := strconv.Atoi(e.Name())
+		if err != nil {
+			continue
+		}
+		stat, _ := os.ReadFile("/proc/" + e.Name() + "/stat") // the process may have ended
+		var state string
+		var parent int
+		_, err = fmt.Sscan(string(stat[bytes.LastIndexByte(stat, ')')+1:]), &state, &parent)
+		if err == nil && slices.Contains(parents, parent) {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
 }
 
 // An alarm wakes a goroutine through the network poller, as a request does. time.Sleep would be up

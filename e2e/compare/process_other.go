@@ -6,8 +6,10 @@ import (
 	"time"
 )
 
-// cpuTimeOf returns 0: this system does not report other processes' CPU time.
-func cpuTimeOf(int) (time.Duration, error) { return 0, nil }
+// cpuTime returns 0: this system does not report other processes' CPU time.
+func cpuTime([]int) (time.Duration, error) { return 0, nil }
+
+func withChildren(pids []int) []int { return pids }
 
 // An alarm wakes a goroutine.
 type alarm struct{}

@@ -2,219 +2,218 @@ package main
 
 import (
 	"context"
-	"errors"
-	"flag"
 	"fmt"
 	"io"
-	"math/rand/v2"
-	"os"
 	"slices"
+	"strings"
 	"time"
 )
 
-// usersCommand measures what each pod of a service pays for rate limits, and how long a check
-// takes. All candidates keep running, and are loaded in alternating short slices, so that the
-// machine's changing speed affects them alike.
+// usersCommand measures what each pod of a service pays for rate limits, and how long a check takes.
 const usersCommand = "users"
 
 const (
 	userCount   = 100_000
-	userRate    = 1000 // requests per second of all pods together
-	userCallers = 240  // maximum requests in flight, of all pods together
+	userCallers = 240 // maximum requests in flight, of all pods together
 )
 
 // Setups, by the limiter that the pods call.
 const (
-	unlimited = "generator" // none: this measures the cost of the load itself
-	embedded  = "Noria"     // an embedded node
-	scripted  = "Redis"     // Redis with a replica
+	unlimited = "no limiter"
+	embedded  = "Noria"
+	scripted  = "Redis"
 	sidecar   = "Gubernator"
 )
 
-// A rule is one of the limits of a request.
-type rule struct {
-	limit limit
-	key   func(user string) string // returns the key of a user's bucket
-}
-
-func singleRule(l limit) []rule { return []rule{{l, func(user string) string { return user }}} }
-
-// userRules returns the limits of a user, of the user's address, and of the user's tenant. Noria
-// leases the tokens of none.
-func userRules() []rule {
-	return append(singleRule(limit{name: "user", every: time.Minute / 100, burst: 100}),
-		rule{
-			limit{name: "address", every: time.Hour / 1000, burst: 1000}, func(user string) string {
-				return "address:" + user[len("tenant:0000/user:"):]
-			},
-		},
-		rule{
-			limit{name: "tenant", every: time.Hour / 100_000, burst: 100_000}, func(user string) string {
-				return user[:len("tenant:0000")]
-			},
-		},
-	)
-}
-
 // A usersRun has the settings of the command.
 type usersRun struct {
-	pods               []int
+	*comparison
 	rate               float64
-	rounds, peakRounds int // slices of each candidate and workload
+	rounds, peakRounds int
 	slice              time.Duration
 
-	redis, gubernator string // paths of binaries
-	redisVersion      string
-	slices            int // number of slices so far
+	cert, gubernator string // paths
 }
 
-func measureUsers(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	r := usersRun{pods: []int{3, 10}, rounds: 16, peakRounds: 3, slice: 500 * time.Millisecond}
-	flags := flag.NewFlagSet("compare users", flag.ContinueOnError)
-	flags.SetOutput(stderr)
-	flags.Float64Var(&r.rate, "rate", userRate, "`REQUESTS` per second of all pods together")
-	quick := flags.Bool("quick", false, "measure briefly, to see that everything runs")
-	root := flags.String("write", "", "replace the tables in the README and the manual of the checkout in `DIR`")
-	maxSteal := flags.Float64("max-steal", 2,
-		"`PERCENT` of steal time above which -write fails, because the host has distorted the figures")
-	if err := flags.Parse(args); err != nil {
+// A usersRow has the results of one number of pods and of limits.
+type usersRow struct {
+	pods, limits int
+	rate         float64
+
+	fixed   results // requests consist of a check
+	working results // they also do 1 ms of work
+	peak    results
+}
+
+func measureUsers(ctx context.Context, args []string, stdout io.Writer) (err error) {
+	r := usersRun{comparison: newComparison(usersCommand), rounds: 10, peakRounds: 3, slice: 500 * time.Millisecond}
+	r.flags.Float64Var(&r.rate, "rate", 1000, "`REQUESTS` per second of all pods together")
+	if err := r.open(args); err != nil {
 		return err
 	}
-	if r.rate < 1 || flags.NArg() > 0 {
-		return errors.New("expected only flags, and a -rate of 1 or more")
+	defer r.close()
+	if r.rate < 1 {
+		return fmt.Errorf("-rate is %g, want 1 or more", r.rate)
 	}
-	if *quick {
-		r.pods, r.rounds, r.peakRounds, r.slice = []int{3}, 1, 1, 100*time.Millisecond
+	sizes := []int{3, 10}
+	if r.isQuick {
+		sizes, r.rounds, r.peakRounds, r.slice = []int{3}, 1, 1, 100*time.Millisecond
 	}
-	dir, err := os.MkdirTemp("", "noria-compare-")
+	if err := r.prepare(ctx); err != nil {
+		return err
+	}
+	var rows []usersRow
+	for _, n := range sizes {
+		more, err := r.measureSize(ctx, n)
+		if err != nil {
+			return fmt.Errorf("%d pods: %w", n, err)
+		}
+		rows = append(rows, more...)
+	}
+	tables := usersTables(rows, fmt.Sprintf("%s requests per second on %s. Redis %s, Gubernator %s.",
+		formatCount(int64(r.rate)), r.conditions(), versionOf(ctx, "redis-server", "--version"), gubernatorVersion))
+	return r.publish(stdout, tables, map[string][]byte{comparisonPage: tables, "README.md": usersHeadline(rows)})
+}
+
+func (r *usersRun) prepare(ctx context.Context) error {
+	if err := requirePrograms("redis-server"); err != nil {
+		return err
+	}
+	cert, err := newCertificate()
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir)
-	if r.redis, err = findRedis(ctx, "auto", func(format string, args ...any) { fmt.Fprintf(stderr, format+"\n", args...) }); err != nil {
+	if r.cert, err = r.writeFile("cert.pem", cert); err != nil {
 		return err
 	}
-	if r.gubernator, err = buildGubernator(ctx, dir); err != nil {
-		return err
-	}
-	result, err := r.measure(ctx)
-	if err != nil {
-		return err
-	}
-	if _, err := stdout.Write(result.table()); err != nil || *root == "" {
-		return err
-	}
-	if result.steal > *maxSteal {
-		return fmt.Errorf("tables not updated: steal time was above %g%%; repeat the run when the host is quiet", *maxSteal)
-	}
-	return result.write(*root)
+	r.gubernator, err = buildGubernator(ctx, r.dir)
+	return err
 }
 
-func (r *usersRun) measure(ctx context.Context) (*usersResult, error) {
-	result, began := &usersResult{machine: thisMachine(), rate: r.rate}, readTicks()
-	for _, n := range r.pods {
-		rows, err := r.measureSize(ctx, n)
-		if err != nil {
-			return nil, fmt.Errorf("%d pods: %w", n, err)
-		}
-		result.rows = append(result.rows, rows...)
-	}
-	result.steal, result.redisVersion = readTicks().stolenSince(began), r.redisVersion
-	return result, nil
-}
-
-// measureSize returns a row for each workload with n pods.
-func (r *usersRun) measureSize(ctx context.Context, n int) ([]usersRow, error) {
-	var all []candidate
-	defer func() {
-		for _, c := range all {
-			killAll(slices.Concat(c.pods, c.servers))
-		}
-	}()
-	for _, setup := range []string{embedded, scripted, sidecar, unlimited} {
-		c, err := r.start(ctx, setup, n)
-		all = append(all, c)
-		if err != nil {
-			return nil, fmt.Errorf("start %s: %w", setup, err)
+// measureSize returns a row for each number of limits with n pods.
+func (r *usersRun) measureSize(ctx context.Context, n int) (rows []usersRow, err error) {
+	defer r.stopProcesses()
+	work := workPerMillisecond()
+	all := []*candidate{{name: unlimited}, {name: embedded}, {name: scripted}, {name: sidecar}}
+	for _, c := range all {
+		if err := r.startService(ctx, c, n); err != nil {
+			return nil, fmt.Errorf("start %s: %w", c.name, err)
 		}
 	}
-	rows := []usersRow{{pods: n, load: oneLimit}, {pods: n, load: threeLimits}}
-	var err error
-	for i := range rows {
-		if rows[i].fixed, err = r.alternate(ctx, all, job{Load: rows[i].load, Rate: r.rate}, r.rounds); err != nil {
+	for _, limits := range []int{1, 3} {
+		row := usersRow{pods: n, limits: limits, rate: r.rate}
+		if row.fixed, err = r.alternate(ctx, all, job{Limits: limits, Rate: r.rate}, r.rounds); err != nil {
 			return nil, err
 		}
+		// Gubernator and the work together would saturate two cores.
+		if row.working, err = r.alternate(ctx, all[:3], job{Limits: limits, Rate: r.rate, Work: work}, r.rounds); err != nil {
+			return nil, err
+		}
+		rows = append(rows, row)
 	}
 	for i := range rows { // last, because it leaves a backlog of replication and expiry
-		if rows[i].peak, err = r.alternate(ctx, all[:len(all)-1], job{Load: rows[i].load}, r.peakRounds); err != nil {
+		if rows[i].peak, err = r.alternate(ctx, all[1:], job{Limits: rows[i].limits}, r.peakRounds); err != nil {
 			return nil, err
 		}
 	}
 	return rows, nil
 }
 
-// alternate loads the candidates in shuffled rounds, and sums the results by setup. At a fixed
-// rate, an uncounted first round opens the connections.
-func (r *usersRun) alternate(ctx context.Context, all []candidate, j job, turns int) (map[string]*loadResult, error) {
-	j.Callers, j.TotalCallers, j.Keys, j.For = userCallers, userCallers, userCount, r.slice
-	sums, first := map[string]*loadResult{}, 0
-	for _, c := range all {
-		sums[c.setup] = &loadResult{}
-		sums[c.setup].Latency = newHistogram()
+// alternate measures j. Without work and at a fixed rate, an uncounted round first opens the connections.
+func (r *usersRun) alternate(ctx context.Context, all []*candidate, j job, rounds int) (results, error) {
+	j.Callers, j.TotalCallers, j.For = userCallers, userCallers, r.slice
+	slice := func(c *candidate, round int) (*result, error) {
+		j.Round = round
+		return c.pods.load(ctx, j, c.servers)
 	}
-	if j.Rate > 0 {
-		first = -1
-	}
-	for turn := first; turn < turns; turn++ {
-		r.slices++
-		j.Number = r.slices
-		for _, i := range rand.Perm(len(all)) {
-			c := all[i]
-			l, err := c.pods.load(ctx, j, pidsOf(c.servers))
-			if err != nil {
-				return nil, fmt.Errorf("%s, %s: %w", c.setup, j.Load, err)
-			}
-			sum := sums[c.setup]
-			if turn >= 0 {
-				sum.Merge(&l.Tally)
-				sum.cpu += l.cpu
-				sum.took += l.took
-			}
+	if j.Rate > 0 && j.Work == 0 {
+		if _, err := alternate(all, 1, slice); err != nil {
+			return nil, err
 		}
 	}
-	return sums, nil
+	return alternate(all, rounds, slice)
 }
 
-// A candidate is a running setup.
-type candidate struct {
-	setup   string
-	pods    podSet
-	servers []*process
-}
-
-// start starts a setup with n pods. It returns what it has started, also with an error.
-func (r *usersRun) start(ctx context.Context, setup string, n int) (c candidate, err error) {
-	c.setup = setup
+// startService starts c's servers and n pods.
+func (r *usersRun) startService(ctx context.Context, c *candidate, n int) (err error) {
 	var addrs []string
-	switch setup {
+	switch c.name {
 	case scripted:
-		var primary *redisServer
-		if primary, c.servers, err = startRedisPair(ctx, r.redis, nil, nil); err != nil {
-			return c, err
-		}
-		defer primary.client.Close()
-		r.redisVersion, addrs = primary.version(ctx), slices.Repeat([]string{primary.addr}, n)
+		var addr string
+		addr, c.servers, err = r.startRedis(ctx, r.cert)
+		addrs = slices.Repeat([]string{addr}, n)
 	case sidecar:
-		g, err := startGubernators(ctx, r.gubernator, n)
-		if err != nil {
-			return c, err
-		}
-		c.servers = g.nodes
-		for _, conn := range g.conns {
-			addrs = append(addrs, conn.Target())
-			_ = conn.Close() // it is unused
-		}
+		addrs, c.servers, err = r.startGubernators(ctx, r.gubernator, r.cert, n)
 	}
-	c.pods, err = startPods(ctx, n, setup, addrs)
-	return c, err
+	if err != nil {
+		return err
+	}
+	c.pods, err = r.startPods(ctx, n, c.name, r.cert, addrs)
+	return err
+}
+
+func (r usersRow) title() string {
+	return fmt.Sprintf("%d pods, %s", r.pods, map[int]string{1: "one limit", 3: "three limits"}[r.limits])
+}
+
+// millicores returns the CPU of a setup's pods and servers, divided by the number of pods.
+func (r usersRow) millicores(of *result) float64 { return of.cpuMillis() * r.rate / float64(r.pods) }
+
+// ownCost returns the millicores that a limiter adds to those of the load generator.
+func (r usersRow) ownCost(setup string) string {
+	return rounded(r.millicores(r.fixed[setup])-r.millicores(r.fixed[unlimited]), 2)
+}
+
+func (r usersRow) ownP50(setup string) string    { return rounded(r.fixed[setup].p50Millis(), 2) }
+func (r usersRow) wholeCost(setup string) string { return rounded(r.millicores(r.working[setup]), 3) }
+
+func (r usersRow) wholeP50(setup string) string { return rounded(r.working[setup].p50Millis(), 2) }
+
+func (r usersRow) throughput(setup string) string { return rounded(r.peak[setup].perSecond()/1000, 2) }
+
+// sideBySide formats one figure of several setups.
+func sideBySide(figure func(setup string) string, setups ...string) string {
+	var cells []string
+	for _, setup := range setups {
+		cells = append(cells, figure(setup))
+	}
+	return strings.Join(cells, " / ")
+}
+
+func usersTables(rows []usersRow, conditions string) []byte {
+	var p page
+	setups := []string{embedded, scripted, sidecar}
+	p.para("The limiter's own cost:")
+	p.head(strings.Join(setups, " / "), "millicores per pod", "p50, ms", "peak, thousand requests/s")
+	for _, r := range rows {
+		p.row(r.title(), sideBySide(r.ownCost, setups...), sideBySide(r.ownP50, setups...), sideBySide(r.throughput, setups...))
+	}
+	p.endTable()
+	p.para("The whole cost of a service that does 1 ms of CPU work per request:")
+	whole := []string{embedded, scripted, unlimited}
+	p.head(strings.Join(whole, " / "), "millicores per pod", "p50 with the work, ms")
+	for _, r := range rows {
+		p.row(r.title(), sideBySide(r.wholeCost, whole...), sideBySide(r.wholeP50, whole...))
+	}
+	p.endTable()
+	p.para("%s\nFailed, degraded or falsely rejected: %s requests.", conditions, sideBySide(func(setup string) string {
+		var all []*result
+		for _, r := range rows {
+			all = append(all, r.fixed[setup], r.working[setup], r.peak[setup])
+		}
+		return countFailures(all)
+	}, setups...))
+	return p.Bytes()
+}
+
+// usersHeadline returns the README's table. It omits the peak, which varies too much between runs.
+func usersHeadline(rows []usersRow) []byte {
+	var p page
+	p.head("Noria / Redis", "Limiter's millicores per pod", "Median check latency, ms", "Millicores per pod with 1 ms of work per request")
+	for _, r := range rows {
+		p.row(r.title(), sideBySide(r.ownCost, embedded, scripted), sideBySide(r.ownP50, embedded, scripted),
+			sideBySide(r.wholeCost, embedded, scripted))
+	}
+	p.endTable()
+	return p.Bytes()
 }

@@ -1,8 +1,8 @@
 // Command gubernator runs one Gubernator daemon with static peers, for the comparison in the parent directory.
 //
-//	gubernator -self 127.0.0.1:9101 -http 127.0.0.1:9102 -peers 127.0.0.1:9101,127.0.0.1:9201
+//	gubernator -self 127.0.0.1:9101 -http 127.0.0.1:9102 -peers 127.0.0.1:9101,127.0.0.1:9201 -cert cert.pem
 //
-// It is a separate module, because it needs older versions of modules that Noria uses too. All settings are
+// It is a separate module, because it needs older versions of modules that Noria uses too. Settings other than TLS are
 // Gubernator's defaults. It ends when its standard input does.
 package main
 
@@ -32,6 +32,7 @@ func serve(args []string, stdin io.Reader, stdout io.Writer) error {
 	self := flags.String("self", "", "gRPC `ADDRESS` of this daemon, as its peers know it")
 	web := flags.String("http", "127.0.0.1:0", "HTTP `ADDRESS`")
 	peers := flags.String("peers", "", "gRPC `ADDRESSES` of all daemons, this one among them")
+	cert := flags.String("cert", "", "PEM `FILE` with a self-signed certificate and its key")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -41,6 +42,7 @@ func serve(args []string, stdin io.Reader, stdout io.Writer) error {
 	defer cancel()
 	d, err := gubernator.SpawnDaemon(ctx, gubernator.DaemonConfig{
 		GRPCListenAddress: *self, HTTPListenAddress: *web, InstanceID: *self, Logger: logs,
+		TLS: &gubernator.TLSConfig{CaFile: *cert, CertFile: *cert, KeyFile: *cert, Logger: logs},
 	})
 	if err != nil {
 		return err
