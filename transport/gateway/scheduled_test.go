@@ -188,6 +188,16 @@ func TestScheduledCounts(t *testing.T) {
 	}
 }
 
+// The provider counts the prompt that it reports, which here has 5 tokens, even if the estimate is lower.
+func TestSumCountsReportedPrompt(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newScheduledCluster(t, "sum", "retries: 0")
+		f.gateways["a"].do("POST", "/v1/chat/completions", `{"model":"m","stream":true,"max_tokens":200,"tokens":100,"chars":4}`, "X-User", "ann")
+		f.wantSettled()
+		f.expectTaken(1, streamCost, 205)
+	})
+}
+
 // A call that the upstream rejects waits again if that can help, and pays once.
 func TestScheduledRetry(t *testing.T) {
 	for _, c := range []struct {

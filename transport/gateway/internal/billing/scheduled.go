@@ -17,14 +17,19 @@ import (
 // stream.
 type providerCount struct{ mc *modelCall }
 
-// requested returns the cost on arrival. It uses the stated or default max_tokens (plainOutput),
-// even if budgets assume the worst case (strict).
+// statedOutput returns the stated or default max_tokens, even if budgets assume the worst case (strict).
+func (p providerCount) statedOutput() int64 {
+	if p.mc.strict.isOn {
+		return min(p.mc.request.MaxOutput, p.mc.sizer.plainOutput)
+	}
+	return p.mc.request.MaxOutput
+}
+
+// requested returns the cost on arrival.
 func (p providerCount) requested(l *verdict.Limit) (cost int64, isFree bool) {
 	mc := p.mc
 	c, rule := mc.request.Estimate(), p.rule(l)
-	if mc.strict.isOn {
-		c[usage.Output] = min(c[usage.Output], mc.sizer.plainOutput)
-	}
+	c[usage.Output] = p.statedOutput()
 	switch {
 	case rule == policy.CountsUsed:
 		c[usage.Output] = min(c[usage.Output], cmp.Or(mc.shared.Route.LLM.ReserveAtMost, c[usage.Output]))
@@ -43,7 +48,11 @@ func (p providerCount) charged(l *verdict.Limit, r *llm.Result) int64 {
 	}
 	requested, _ := p.requested(l)
 	if p.exceedsLimit(l, requested) { // the provider cannot have counted that, and the debt would block all tenants
-		requested = 0
+		return p.combine(l, used, r.Usage().Output)
+	}
+	if p.rule(l) == policy.CountsSum { // the reported prompt, which may exceed the estimate, and max_tokens
+		unused, _ := p.mc.pricer.maxCost(l, &usage.Counts{usage.Output: max(p.statedOutput()-r.Usage().Output, 0)})
+		used += unused
 	}
 	return max(requested, p.combine(l, used, r.Usage().Output))
 }
