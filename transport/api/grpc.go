@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/grpc/reflection"
 
 	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/transport/internal/flowcontrol"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -44,7 +46,7 @@ func NewGRPC(l Limiter, c Config, opts ...grpc.ServerOption) *grpc.Server {
 		grpc.WaitForHandlers(true),
 		grpc.NumStreamWorkers(workers),
 	}
-	s := grpc.NewServer(append(own, opts...)...)
+	s := grpc.NewServer(slices.Concat(own, flowcontrol.ServerOptions(), opts)...)
 	limiter := capability.Of(l, c.Log)
 	if c.Lender == nil {
 		c.Lender = limiter

@@ -48,6 +48,7 @@ import (
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/bearer"
 	"github.com/noriahq/noria/transport/internal/alternation"
+	"github.com/noriahq/noria/transport/internal/flowcontrol"
 	pb "github.com/noriahq/noria/transport/noriapb"
 	"github.com/noriahq/noria/transport/socket"
 )
@@ -153,7 +154,7 @@ func New(c Config) (*Client, error) {
 	if c.Token != "" {
 		own = append(own, grpc.WithPerRPCCredentials(bearer.Credentials{Token: c.Token, Plain: c.TLS == nil}))
 	}
-	own = append(own, c.DialOptions...)
+	own = append(append(own, flowcontrol.DialOptions()...), c.DialOptions...)
 	client := &Client{
 		inFlight: semaphore.NewWeighted(int64(c.MaxInFlight)), timeout: c.Timeout, probes: probes, waitQueues: limiter.NewLines(maxWaiting),
 	}

@@ -26,6 +26,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/noriahq/noria/transport/internal/flowcontrol"
 	"github.com/noriahq/noria/transport/rls/descriptors"
 )
 
@@ -138,9 +139,9 @@ func (c *Client) runStream(ctx context.Context) (received bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	conn, err := grpc.NewClient(c.config.Server, grpc.WithTransportCredentials(creds),
+	conn, err := grpc.NewClient(c.config.Server, append(flowcontrol.DialOptions(), grpc.WithTransportCredentials(creds),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveInterval, Timeout: 20 * time.Second}),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(c.config.MaxMessage)))
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(c.config.MaxMessage)))...)
 	if err != nil {
 		return false, err
 	}

@@ -94,7 +94,8 @@ func Dial(addr string, a Access) (*grpc.ClientConn, error) {
 		return nil, err
 	}
 	options = append(options,
-		grpc.WithNoProxy(), // environment proxies are meant for external hosts
+		grpc.WithNoProxy(),                                                           // environment proxies are meant for external hosts
+		grpc.WithStaticStreamWindowSize(1<<20), grpc.WithStaticConnWindowSize(1<<20), // dynamic ones cost a ping for each call
 		grpc.WithUserAgent("noria"))
 	conn, err := grpc.NewClient("passthrough:///"+addr, options...)
 	if err != nil {
