@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"strings"
 	"testing"
 
@@ -31,6 +32,30 @@ func BenchmarkReadCall(b *testing.B) {
 					}
 				}
 			})
+		}
+	}
+}
+
+// BenchmarkAgentPrompt inspects 1 MB of source code in 300 messages, as a route with a budget does.
+func BenchmarkAgentPrompt(b *testing.B) {
+	random, messages := rand.New(rand.NewPCG(1, 2)), make([]any, 300)
+	for i := range messages {
+		var code strings.Builder
+		for line := 1; code.Len() < 2800; line++ {
+			name := "customerOrderTotal"[:1+random.IntN(18)]
+			fmt.Fprintf(&code, "%d\t%sif err := find(%s, %q); err != nil { // — retry\n", line, "\t\t\t"[random.IntN(3):], name, name)
+		}
+		messages[i] = map[string]string{"role": "tool", "tool_call_id": fmt.Sprint("call_", i), "content": code.String()}
+	}
+	body, err := json.Marshal(map[string]any{"model": "m", "messages": messages})
+	if err != nil {
+		b.Fatal(err)
+	}
+	b.SetBytes(int64(len(body)))
+	b.ReportAllocs()
+	for b.Loop() {
+		if _, err := inspectCall(OpenAI, chatPath, body, Options{Strict: true}); err != nil {
+			b.Fatal(err)
 		}
 	}
 }

@@ -28,6 +28,11 @@ type Options struct {
 	// Tokenizer counts prompt tokens. Default: Chars.
 	Tokenizer Tokenizer
 
+	// TokenCache, if not nil, saves the Tokenizer from counting a text of Caller again. It is unused
+	// if Caller, which may be any identifier, is empty.
+	TokenCache *TokenCache
+	Caller     string
+
 	// MaxBody is the maximum decompressed body size in bytes. Default: 10 MiB.
 	MaxBody int64
 
@@ -153,11 +158,8 @@ func startsObject(body []byte) bool {
 	return len(body) > 0 && body[0] == '{'
 }
 
-// checkJSON reports the position of the first invalid byte.
-func checkJSON(body []byte) error {
-	if json.Valid(body) {
-		return nil
-	}
+// explainInvalidJSON reports the position of the first invalid byte.
+func explainInvalidJSON(body []byte) error {
 	var (
 		text   json.RawMessage
 		broken *json.SyntaxError

@@ -14,7 +14,8 @@ import (
 // A cursor walks JSON that passed json.Valid, so it returns no errors.
 type cursor struct {
 	text []byte
-	at   int // index of the next byte
+	at   int         // index of the next byte
+	long longStrings // may be nil
 }
 
 // peekByte skips whitespace first.
@@ -33,13 +34,17 @@ func (c *cursor) peekByte() byte {
 func (c *cursor) readString() []byte {
 	c.peekByte()
 	begin := c.at + 1
-	for c.at++; c.text[c.at] != '"'; c.at++ {
-		if c.text[c.at] == '\\' {
-			c.at++
+	end := begin
+	if size, ok := c.long[&c.text[begin]]; ok {
+		end += size.length
+	}
+	for ; c.text[end] != '"'; end++ {
+		if c.text[end] == '\\' {
+			end++
 		}
 	}
-	c.at++
-	return c.text[begin : c.at-1]
+	c.at = end + 1
+	return c.text[begin:end]
 }
 
 // readText consumes any value, returning a decoded string or "".

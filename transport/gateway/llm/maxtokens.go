@@ -1,7 +1,6 @@
 package llm
 
 import (
-	"bytes"
 	"slices"
 	"strconv"
 	"strings"
@@ -66,9 +65,9 @@ func (r *requestParser) findMaxSite() *editSite {
 	if name == "" {
 		return nil
 	}
-	g := e.fields.maxSiteIn(&cursor{text: r.text}, "", name)
+	g := e.fields.maxSiteIn(&cursor{text: r.text, long: r.long}, "", name)
 	if g != nil {
-		g.thinking = thinkingBudget(&cursor{text: r.text}, "", 0)
+		g.thinking = thinkingBudget(&cursor{text: r.text, long: r.long}, "", 0)
 	}
 	return g
 }
@@ -143,9 +142,7 @@ func (r *requestParser) readStrictly(q *Request) {
 	q.Prompt, q.densePrompt = q.Prompt+q.densePrompt, 0
 	q.Hidden = r.prompt.hidden
 	q.Hidden.Continues = q.Endpoint == Responses && !r.noStore
-	has := func(texts ...string) bool { // prompt text cannot match, because its quotes are escaped
-		return slices.ContainsFunc(texts, func(text string) bool { return bytes.Contains(r.text, []byte(text)) })
-	}
+	has := func(patterns ...string) bool { return slices.ContainsFunc(patterns, r.outline.contains) }
 	q.wantsLongCache = has(`"ttl"`)
 	q.hasAudio, q.wantsAudio = has(`"input_audio"`, `"audio_url"`, `"audio/`), has(`"audio"`, `"AUDIO"`)
 }

@@ -55,6 +55,8 @@ type prompt struct {
 	options Options
 	codec   *codec.Codec // nil for none
 	left    int          // bytes that codec may still tokenize
+	counter cachedCounter
+	long    longStrings // of the body; may be nil
 
 	tokens int64 // counted tokens
 	chars  int64 // characters of the text that is not tokenized
@@ -67,7 +69,7 @@ type prompt struct {
 
 // newPrompt requires defaults in o.
 func newPrompt(o Options) *prompt {
-	return &prompt{options: o, codec: codecOf(o.Tokenizer), left: maxTokenized}
+	return &prompt{options: o, codec: codecOf(o.Tokenizer), left: maxTokenized, counter: o.TokenCache.counterFor(o.Caller, o.Tokenizer)}
 }
 
 func (p *prompt) estimate() int64 {
@@ -82,13 +84,13 @@ func (p *prompt) addText(raw []byte) {
 	p.conversation.addMessageText(raw)
 	p.splitFiles(raw, func(plain []byte) {
 		if p.codec != nil && len(plain) <= p.left {
-			if tokens, ok := countTokens(p.codec, unquoteJSON(plain)); ok {
+			if tokens, ok := p.counter.count(plain, func() (int64, bool) { return countTokens(p.codec, unquoteJSON(plain)) }); ok {
 				p.left -= len(plain)
 				p.tokens += tokens
 				return
 			}
 		}
-		chars := charsOf(plain)
+		chars := p.long.charsOf(plain)
 		p.chars += chars
 		p.dense += sampleDensity(plain, chars, p.options.CharsPerToken)
 	})
@@ -141,7 +143,7 @@ func (p *prompt) splitFiles(raw []byte, text func([]byte)) {
 // addEncrypted estimates content such as encrypted reasoning by length, up to one file's cost.
 func (p *prompt) addEncrypted(raw []byte) {
 	p.conversation.addState(raw)
-	p.tokens += min(charsOf(raw)/p.options.CharsPerToken, p.options.MediaTokens)
+	p.tokens += min(p.long.charsOf(raw)/p.options.CharsPerToken, p.options.MediaTokens)
 }
 
 // addMessages adds text, a message, or a list of texts, messages or tokens. It returns the list

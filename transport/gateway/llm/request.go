@@ -14,6 +14,7 @@ const unset = -1
 
 type requestParser struct {
 	cursor
+	outline  outline
 	options  Options // with defaults
 	endpoint *endpoint
 	prefix   string // enclosing object names, each followed by a dot
@@ -58,11 +59,14 @@ func (r *requestParser) readAll() error {
 		if len(r.text) > 0 {
 			r.input = mayBeInput
 		}
+		r.outline.short = r.text
 		return nil
 	}
-	if err := checkJSON(r.text); err != nil {
-		return err
+	var isValid bool
+	if r.outline, isValid = readOutline(r.text); !isValid {
+		return explainInvalidJSON(r.text)
 	}
+	r.long, r.prompt.long = r.outline.long, r.outline.long
 	if !object {
 		return &RequestError{Reason: "the body is not a JSON object"}
 	}
@@ -112,7 +116,7 @@ func (r *requestParser) readAs(name string, as fieldRole) {
 		raw := r.readRaw()
 		r.prompt.addDefinition(raw)
 		if strings.HasSuffix(name, "tools") {
-			r.walk(&cursor{text: raw}, "tools", 0)
+			r.walk(&cursor{text: raw, long: r.long}, "tools", 0)
 			r.imageModel = imageModelIn(raw)
 		}
 	case asFiles:
@@ -154,7 +158,7 @@ func (r *requestParser) readRequests(name string) {
 			return
 		}
 		one := newRequestParser(r.endpoint, r.text, r.options)
-		one.at, one.prefix, one.prompt = r.at, name+".", r.prompt
+		one.cursor, one.prefix, one.prompt = r.cursor, name+".", r.prompt
 		one.readObject(one.readField)
 		r.at = one.at
 		r.addRequest(one)

@@ -32,6 +32,7 @@ type Plugin struct {
 	objects     *objects.Store
 	history     *history.History
 	issuers     issuers
+	tokenCounts llm.TokenCache
 	abandoned   atomic.Int64 // calls that finish without their clients
 	shutdown    *shutdown
 	truncations *ratelog.Warner // responses that hit the gateway's max_tokens

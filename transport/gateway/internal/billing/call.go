@@ -127,13 +127,17 @@ func (mc *modelCall) readCall(w http.ResponseWriter, r *http.Request) bool {
 // rejects them only with a model's input, and otherwise meters them.
 func (mc *modelCall) inspect(r *http.Request, body []byte) (err error) {
 	style, o := mc.route.style, mc.route.options
+	if c := mc.shared.Caller(); c != nil && !c.Anonymous {
+		o.TokenCache, o.Caller = &mc.plugin.tokenCounts, c.ID
+	}
 	if r.Method != http.MethodPost && o.UnknownPaths == llm.DenyUnknown {
-		o.UnknownPaths = llm.CountUnknown
-		if mc.request, err = llm.Inspect(style, r.URL, r.Header, body, o); err != nil || !mc.request.HasInput() {
+		lenient := o
+		lenient.UnknownPaths = llm.CountUnknown
+		if mc.request, err = llm.Inspect(style, r.URL, r.Header, body, lenient); err != nil || !mc.request.HasInput() {
 			return err
 		}
 	}
-	mc.request, err = llm.Inspect(style, r.URL, r.Header, body, mc.route.options)
+	mc.request, err = llm.Inspect(style, r.URL, r.Header, body, o)
 	return err
 }
 

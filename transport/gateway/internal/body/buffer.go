@@ -87,13 +87,14 @@ func (p *Buffer) readBuffer(length int64) ([]byte, error) {
 	return p.text, nil
 }
 
-// grow doubles the buffer, up to the declared length, if memory allows.
+// grow doubles the buffer if memory allows. Once an eighth of the declared length has arrived, it makes
+// room for all of it, which saves most of the copying. A client still cannot take memory by declaring it.
 func (p *Buffer) grow(length int64) bool {
-	size := max(2*int64(cap(p.text)), exemptBytes)
-	if length >= int64(cap(p.text)) {
-		size = min(size, length+1) // one more byte to detect EOF
+	has := int64(cap(p.text))
+	if length >= has && length < max(8*has, exemptBytes) {
+		return p.Resize(length + 1) // one more byte to detect EOF
 	}
-	return p.Resize(size)
+	return p.Resize(max(2*has, exemptBytes))
 }
 
 // Resize grows the buffer to size bytes, and reports whether memory allowed it.

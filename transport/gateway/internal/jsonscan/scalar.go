@@ -1,6 +1,9 @@
 package jsonscan
 
-import "math"
+import (
+	"math"
+	"slices"
+)
 
 func (s *Scanner[K]) readEscape(b byte, to Handler[K]) bool {
 	letter := b
@@ -99,6 +102,11 @@ func Hex4(digits []byte) (n rune) {
 		n = n<<4 | rune(hexDigit(d))
 	}
 	return n
+}
+
+// IsHex reports whether text has only hexadecimal digits.
+func IsHex(text []byte) bool {
+	return !slices.ContainsFunc(text, func(d byte) bool { return hexDigit(d) > 15 })
 }
 
 // hexDigit returns 255 for an invalid digit.

@@ -42,10 +42,10 @@ func (s *scheduledSender) watchSilence(u *Server) (stop func(hasResponse bool)) 
 	} else if longest := time.Duration(u.responses.longest.Load()); longest > 0 {
 		patience, cancel = context.WithTimeout(patience, max(minOverdue, overdueFactor*longest))
 	}
-	began, answers, observe, reported := time.Now(), u.responses.count.Load(), s.options.Turn.Observer(), make(chan struct{})
+	began, responses, observe, reported := time.Now(), u.responses.count.Load(), s.options.Turn.Observer(), make(chan struct{})
 	unwatch := context.AfterFunc(patience, func() {
 		defer close(reported)
-		if time.Since(began) >= minSilence && u.responses.count.Load() == answers {
+		if time.Since(began) >= minSilence && u.responses.count.Load() == responses {
 			observe(schedule.Feedback{Failed: true, Cause: "unanswered calls"})
 		}
 	})
