@@ -119,8 +119,6 @@ type mockLLM struct {
 	events int // per response
 	every  time.Duration
 	addr   string
-
-	eventsSent atomic.Int64
 }
 
 const (
@@ -181,7 +179,6 @@ func (t *mockLLM) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, err := fmt.Fprintf(w,
 			`data: {"object":"chat.completion.chunk","choices":[{"index":0,"delta":{"content":"%s"}}]}`+"\n\n",
 			strings.Repeat("word", size/4))
-		t.eventsSent.Add(1)
 		if err != nil || http.NewResponseController(w).Flush() != nil || sleep(r.Context(), t.every) != nil {
 			return
 		}

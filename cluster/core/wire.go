@@ -13,7 +13,7 @@ import (
 // state files have a fixed layout (v8_layout.go). The first byte tells them apart, and this file has
 // what they share.
 //
-// Generated protobuf code would need a copy of each change: see BenchmarkReplicaMessage in e2e/compare.
+// Generated protobuf code would need a copy of each change.
 
 // taggedProtocol is the first protocol version with tagged fields.
 const taggedProtocol = 9

@@ -114,7 +114,8 @@ var errStartTimeout = errors.New("Config.StartWait has elapsed")
 //
 // The node leaves when ctx ends or Close is called, so ctx is not a timeout: use Config.StartWait.
 // Using the Fleet after ctx ends logs an error, and within a minute each limit follows its Outage
-// mode. After signal.NotifyContext, last requests are normal, so that minute is not logged.
+// mode. If ctx is from signal.NotifyContext, requests that finish after the signal are expected, so the
+// error is logged only for a use over a minute later.
 //
 // Start fails if the node does, or if ctx or StartWait ends first. Errors wrap those of package
 // cluster, such as cluster.ErrNameTaken, and context.Cause(ctx). The Fleet is never nil, and applies

@@ -30,7 +30,6 @@
 //
 // # Encoding
 //
-// The codec is handwritten. A pipelined command takes 0.2 µs of CPU time, compared with 0.5 µs
-// plus allocations for tidwall/redcon; see BenchmarkRESP in e2e/compare. The go-redis parser is
-// client-only and internal.
+// The codec is handwritten, so that a pipelined command allocates nothing, unlike with tidwall/redcon.
+// The go-redis parser is client-only and internal.
 package redis
