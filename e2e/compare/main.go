@@ -24,13 +24,13 @@ func main() {
 
 func run(ctx context.Context, args []string, stdout io.Writer) error {
 	commands := map[string]func(ctx context.Context, args []string, stdout io.Writer) error{
-		usersCommand: measureUsers, gatewayCommand: measureGateways, llmCommand: measureLLM, faultsCommand: measureFaults,
+		usersCommand: measureUsers, gatewayCommand: measureGateways, llmCommand: measureLLM,
 
 		// The tool re-executes itself for parts that need their own process.
 		instanceCommand: serveInstance, upstreamCommand: serveUpstream, proxyCommand: serveBareProxy,
 	}
 	if len(args) == 0 || commands[args[0]] == nil {
-		return fmt.Errorf("arguments are %q, want a command: users, gateway, llm or faults", args)
+		return fmt.Errorf("arguments are %q, want a command: users, gateway or llm", args)
 	}
 	return commands[args[0]](ctx, args[1:], stdout)
 }
