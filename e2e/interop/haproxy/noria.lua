@@ -1,11 +1,11 @@
--- Asks Noria whether a request may go ahead: http-request lua.noria ROUTE
+-- Checks a request with Noria: http-request lua.noria ROUTE
 
 local url = "http://127.0.0.1:8089/v1/auth/" -- the section "listen noria" of haproxy.cfg
 
 -- Whether requests pass unchecked while Noria returns 503 or no node accepts a connection.
 local fail_open = false
 
--- Headers of the client that the sub-request leaves out. HAProxy sets some of them itself, so that a client cannot forge them.
+-- Headers of the client that the subrequest leaves out. HAProxy sets some of them itself, so that a client cannot forge them.
 local kept_back = {
     ["host"] = true, ["connection"] = true, ["content-length"] = true, ["transfer-encoding"] = true, ["expect"] = true,
     ["upgrade"] = true, ["te"] = true, ["trailer"] = true, ["keep-alive"] = true,
@@ -16,7 +16,7 @@ local kept_back = {
 -- Headers of Noria's response that are not passed on to the client.
 local own = { ["connection"] = true, ["content-length"] = true, ["transfer-encoding"] = true, ["keep-alive"] = true, ["date"] = true }
 
--- The most header lines of the client in a sub-request, which adds 7. Above tune.http.maxhdr (101), HAProxy 2.6 crashes.
+-- The most header lines of the client in a subrequest, which adds 7. Above tune.http.maxhdr (101), HAProxy 2.6 crashes.
 local max_lines = 93
 
 local function first(headers, name)
@@ -61,7 +61,7 @@ core.register_action("noria", { "http-req" }, function(txn, route)
         return
     end
     if status < 400 then
-        -- The sub-request failed. A client can cause that, so never let the request through here.
+        -- The subrequest failed. A client can cause that, so never let the request through here.
         txn:done(txn:reply({ status = 503, headers = { ["retry-after"] = { "1" } } }))
         return
     end

@@ -1,4 +1,4 @@
-# Traefik's dynamic configuration: it asks Noria before it passes a request on.
+# Traefik's dynamic configuration: it checks each request with Noria before forwarding it.
 http:
   routers:
     web:
@@ -19,7 +19,7 @@ http:
         trustForwardHeader: false
         # The client's headers that policies use, and no others: a client must not set X-Original-URI.
         authRequestHeaders: [Authorization, X-Api-Key, X-User]
-    again: # asks another node if one is down or not ready
+    again: # tries another node if one is down or not ready
       retry:
         attempts: 3
         initialInterval: 10ms
