@@ -328,6 +328,9 @@ func (g *Gateway) serve(w http.ResponseWriter, r *http.Request, recorder *status
 		x.serveUsage(w, r)
 	} else if admitted := x.admit(w, r); admitted != nil {
 		rules.Callers.ConcealQuery(admitted)
+		if x.upload != nil {
+			admitted.Body = body.Lend(admitted.Body)
+		}
 		x.attempt.forward(x.backend.proxyFor(admitted), recordHijack(w, admitted), admitted, x.shared.Forwarding.Client != nil)
 	}
 	if x.readmission.isDue {

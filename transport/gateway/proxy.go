@@ -84,7 +84,7 @@ func (s *backend) RoundTrip(r *http.Request) (*http.Response, error) {
 		o.HasLeft = func() bool { return false } // r's context reports a disconnect
 	}
 	if s.route.Scheduler != nil && x.shared.Verdict().Ticket.HasTurn() {
-		o.Turn = scheduledCall{x.shared.Verdict().Ticket, &x.shared, x.upload}
+		o.Turn = scheduledCall{x.shared.Verdict().Ticket, &x.shared}
 	}
 	if a := &x.shared.Admission.Attributes; a.Caller != nil && !a.Caller.Anonymous {
 		o.Caller.ID = a.Caller.ID

@@ -36,6 +36,5 @@ func (a *readmission) restoreBody(r *http.Request) *http.Request {
 		a.buffer.UndoEdits()
 		a.buffer.SetBody(r, true)
 	}
-	a.upload.KeepOpen(false)
 	return r
 }

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/noriahq/noria/transport/gateway/internal/body"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
@@ -19,7 +18,6 @@ import (
 type scheduledCall struct {
 	*verdict.Ticket
 	request *plugin.Request
-	upload  *body.Upload // may be nil
 }
 
 // Learns implements upstream.Turn.
@@ -36,9 +34,7 @@ func (c scheduledCall) Requeue(ctx context.Context) bool {
 	defer cancel()
 	//nolint:contextcheck // a metered call outlives its client, but its wait must not
 	defer context.AfterFunc(cmp.Or(c.request.Forwarding.Client, ctx), cancel)()
-	hasTurn := c.request.Reservations.Rejoin(ctx)
-	c.upload.KeepOpen(c.IsInterrupted()) // the proxy closes the body, which the readmitted request may need
-	return hasTurn
+	return c.request.Reservations.Rejoin(ctx)
 }
 
 // maxWaitingBody is the largest body that a plain route buffers before queuing.

@@ -26,7 +26,6 @@ type Upload struct {
 	waiting     atomic.Bool // a read is blocked, or the last one failed
 	hasEnded    atomic.Bool
 	duplex      atomic.Bool // the response began before the body was read
-	keepsOpen   atomic.Bool
 
 	frames   *grpcFrames // nil unless the body may be a gRPC stream
 	maxUnit  int64       // bounds the bytes since unitStart if frames is set
@@ -136,20 +135,34 @@ func (e *ReadError) Error() string { return "read the request's body: " + e.Err.
 // Unwrap returns the underlying error.
 func (e *ReadError) Unwrap() error { return e.Err }
 
-// KeepOpen sets whether Close leaves the body readable. u may be nil.
-func (u *Upload) KeepOpen(keep bool) {
-	if u != nil {
-		u.keepsOpen.Store(keep)
-	}
-}
-
 // Close implements io.Closer.
 func (u *Upload) Close() error {
 	u.clearDeadline()
-	if u.duplex.Load() || u.keepsOpen.Load() { // see Drain
-		return nil
-	}
 	return u.ReadCloser.Close()
+}
+
+// Lend returns a reader of r, a client's body, for a proxy. Its Close ends only its own reads. Since Go
+// 1.27, httputil.ReverseProxy would otherwise close the client's body, which clears the deadline of a pending
+// read, looks like a broken upload, and leaves nothing for Drain or a readmitted request.
+func Lend(r io.Reader) io.ReadCloser { return &lentBody{from: r} }
+
+type lentBody struct {
+	from     io.Reader
+	isClosed atomic.Bool
+}
+
+// Read implements io.Reader.
+func (b *lentBody) Read(p []byte) (int, error) {
+	if b.isClosed.Load() {
+		return 0, http.ErrBodyReadAfterClose
+	}
+	return b.from.Read(p)
+}
+
+// Close implements io.Closer.
+func (b *lentBody) Close() error {
+	b.isClosed.Store(true)
+	return nil
 }
 
 // setDeadline adds 25% slack to avoid an update per chunk.
