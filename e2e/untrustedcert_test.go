@@ -34,7 +34,8 @@ func TestUntrustedCertificate(t *testing.T) {
 		return ""
 	})
 	r := f.noria("status", "--secure", other, "--node", grpc)
-	if !strings.Contains(r.Stdout, "d not ready") || !strings.Contains(r.Stdout, "b: this node does not trust its certificate: ") {
+	headline, _, _ := strings.Cut(r.Stdout, "\n") // after a second, it also says that d has no quorum
+	if !strings.Contains(headline, "not ready") || !strings.Contains(r.Stdout, "b: this node does not trust its certificate: ") {
 		t.Errorf("noria status says\n%s", r.Stdout)
 	}
 	for name, n := range f.nodes {

@@ -35,7 +35,7 @@ func TestReduceKeepsOnlyTheCause(t *testing.T) {
 
 func TestFailingScriptIsReducedAndSaved(t *testing.T) {
 	testtier.Long(t)
-	known := readScript(t, "testdata/two-pauses.txt")
+	known := readScript(t, "testdata/crash-after-replacement.txt")
 	padded := mustParse(t, known.String()+"start x\nready\nstop x\ndrained\nunlist c\nwait 1s\n")
 	path := filepath.Join(t.TempDir(), "reduced.txt")
 	saveReduced(t, path, padded, known.Expect, 60)
