@@ -45,7 +45,7 @@ type Fleet struct {
 }
 
 func newFleet(log *slog.Logger) *Fleet {
-	f := &Fleet{log: log, limitConflicts: alternation.New(log), rules: ruleNames{log: log, byName: map[string]*ruleName{}}}
+	f := &Fleet{log: log, limitConflicts: alternation.New(log), rules: ruleNames{log: log}}
 	f.local.init()
 	f.localScheduler = schedule.New(schedule.Config{CheckAll: f.checkAll, Logger: log})
 	return f

@@ -64,6 +64,9 @@ type ruleUse struct {
 func (n *ruleNames) add(p *parsedRule) *ruleUse {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if n.byName == nil {
+		n.byName = map[string]*ruleName{}
+	}
 	name := n.byName[p.Name]
 	if name == nil {
 		name = &ruleName{name: p.Name, log: n.log}
