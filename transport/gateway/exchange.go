@@ -85,7 +85,8 @@ func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 	x.setByteCosts(r)
 	x.shared.Reservations.Plan() // checks of unknown cost become reservations
 	f := x.decide(r)
-	if x.readmission.isDue = ticket.IsInterrupted(); x.readmission.isDue {
+	if ticket.IsInterrupted() {
+		x.readmission.isDue = true
 		return nil
 	}
 	if f != nil {

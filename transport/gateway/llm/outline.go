@@ -70,7 +70,8 @@ func (o outline) contains(pattern string) bool {
 		if i < 0 {
 			return false
 		}
-		if at += i; at == 0 || o.short[at-1] != '\\' {
+		at += i
+		if at == 0 || o.short[at-1] != '\\' {
 			return true
 		}
 	}

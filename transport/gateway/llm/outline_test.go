@@ -55,7 +55,8 @@ func TestOutlineEqualsPlainPasses(t *testing.T) {
 			text[random.IntN(len(text))] = byte(random.IntN(256))
 		}
 		o, isValid := checkOutline(t, text)
-		if long += len(o.long); !isValid {
+		long += len(o.long)
+		if !isValid {
 			invalid++
 		}
 	}
