@@ -58,6 +58,7 @@ type charge struct {
 	receipt       limit.Receipt
 	take          steps.TakeID // its sliding window entry; 0 if not refundable
 	credits       credits      // the key's refund and reset totals at the time of the charge
+	position      logPosition  // in the shard's takeLog, as of receipt
 	round         uint64       // use count of its reservation's ID; 0 without a reservation
 	refundedUnits int64
 	copySlack     int64 // the maximum refund before a merge, in units; 0 once it is known which copies have the charge
@@ -94,10 +95,11 @@ type keyCharges struct {
 	changes         []holdChange          // for replicas
 }
 
-// shardCharges has the charges of a shard. It is guarded by the shard's mu, and fills one cache line.
+// shardCharges has the charges of a shard. It is guarded by the shard's mu.
 type shardCharges struct {
 	queue      chargeQueue
 	nextExpiry Instant // no charge in the queue ends before this time
+	takes      takeLog
 
 	byKey   map[shardKey]*keyCharges
 	merging map[uint32]*pendingMerge // imports in progress, by partition number
@@ -179,6 +181,7 @@ func (rf *refunds) addCharge(now Instant, c *charge) {
 	}
 	rf.dropExpiredCharges(now, i, rf.count.Add(1) > maxCharges)
 	all.queue.add(c)
+	c.position.next = all.takes.added
 	if c.name != 0 {
 		c.perKey.indexByName(c)
 	}

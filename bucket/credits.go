@@ -53,16 +53,20 @@ func (k *keyCharges) addCredit(p *limit.Plan, units int64, inOneCopy bool) {
 	}
 }
 
-// refundTokens refunds c, sets c.refundedUnits, and returns c's prior Bucket.Slack.
+// refundTokens refunds c, sets c.refundedUnits, and returns a lower bound on the debt since c.
 func (rf *refunds) refundTokens(now Instant, i int, r *record, c *charge) (slack int64) {
 	since := rf.loweredSince(now, r, c, maxPastRefunds)
-	slack = r.bucket.Slack(now, c.plan, c.receipt, since)
-	if c.refundedUnits = r.bucket.Refund(now, c.plan, c.receipt, since); c.refundedUnits <= 0 {
+	// Both bounds are safe. Only the first knows which settlements lowered c, and only the second knows later takes.
+	slack = max(r.bucket.Slack(now, c.plan, c.receipt, since), rf.replayedSlack(now, i, r, c))
+	if c.refundedUnits = r.bucket.Give(now, c.plan, min(c.receipt.Units(), slack)); c.refundedUnits <= 0 {
 		return slack
 	}
 	if k := rf.ensureCredits(i, r); k != nil {
 		k.recordRefund(&rf.byShard[i].queue, c.plan, c.receipt.Below(since), c.refundedUnits)
 		k.addCredit(c.plan, c.refundedUnits, c.inOneCopy)
+		if logsTakes(c.plan) {
+			rf.byShard[i].takes.recordRefund(rf.logKey(c.part, c.key.key, c.plan), c)
+		}
 	}
 	return slack
 }
@@ -104,6 +108,14 @@ func (rf *refunds) recordReplaced(i int, r *record, tokens uint64) {
 	}
 }
 
+// chargesOf returns the keyCharges that has c's credits, or nil. It may have left the shard together with c.
+func (rf *refunds) chargesOf(c *charge) *keyCharges {
+	if c.perKey != nil {
+		return c.perKey
+	}
+	return rf.findCharges(c.part, c.key.key)
+}
+
 func (k *keyCharges) creditsOf(c *charge) *credits {
 	if c.imported {
 		return &k.importedCredits
@@ -115,11 +127,9 @@ func (k *keyCharges) creditsOf(c *charge) *credits {
 // excludes refunds of later charges, unless requests are queued or more than most refunds followed
 // c.
 func (rf *refunds) loweredSince(at Instant, r *record, c *charge, most int) int64 {
-	k := c.perKey
+	k := rf.chargesOf(c)
 	if k == nil {
-		if k = rf.findCharges(c.part, c.key.key); k == nil {
-			return 0
-		}
+		return 0
 	}
 	now, then := *k.creditsOf(c), c.credits
 	if c.inOneCopy && !c.plan.Refills() { // all refunds of such charges lower the same part of the debt

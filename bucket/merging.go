@@ -66,7 +66,7 @@ func (rf *refunds) recordMerge(now Instant, part int, r *record, owed, incoming 
 		}
 		rf.linkCharge(c)
 		c.copySlack = r.bucket.Slack(now, c.plan, c.receipt, rf.loweredSince(now, r, c, maxPastRefundsBulk))
-		c.boundRefund(now, r, min(c.copySlack, owes-incoming))
+		rf.boundRefund(now, r, c, min(c.copySlack, owes-incoming))
 		c.inOneCopy = true
 	}
 }
@@ -99,9 +99,10 @@ func (rf *refunds) refundableTake(part int, h *holdState) steps.TakeID {
 	return h.take
 }
 
-func (c *charge) boundRefund(now Instant, r *record, slack int64) {
+func (rf *refunds) boundRefund(now Instant, r *record, c *charge, slack int64) {
 	c.receipt = r.bucket.ReceiptOf(now, c.plan, c.receipt.Units(), slack)
 	c.credits = *c.perKey.creditsOf(c)
+	c.position = rf.byShard[rf.table.shardIndex(c.part)].takes.end()
 }
 
 // confirmInBothCopies records that the last merged copy also has c, refundable there up to least units.
@@ -110,6 +111,6 @@ func (rf *refunds) confirmInBothCopies(now Instant, c *charge, least int64) {
 	if c.copySlack == 0 || r == nil || !compatiblePlans(rf.plans.at(r.plan()), c.plan) {
 		return
 	}
-	c.boundRefund(now, r, min(c.copySlack, least))
+	rf.boundRefund(now, r, c, min(c.copySlack, least))
 	c.inOneCopy, c.copySlack = false, 0
 }

@@ -119,8 +119,8 @@ func (s *Store) refundCharge(now Instant, c *charge) {
 }
 
 // holdCharge adds the attempt's hold to item's new charge or, for a duplicate, the original. round
-// is that of a new reservation.
-func (tx *txn) holdCharge(item *Item, round uint64) {
+// is that of a new reservation, and isLogged the result of logTake.
+func (tx *txn) holdCharge(item *Item, round uint64, isLogged bool) {
 	r, part := item.Request, item.Partition
 	if item.receipt.Units() == 0 {
 		if c := tx.s.refunds.joinCharge(tx.now, part, r, tx.by); c != nil {
@@ -140,7 +140,7 @@ func (tx *txn) holdCharge(item *Item, round uint64) {
 	*c = charge{
 		key: shardKey{tx.s.table.numberOf(part), strings.Clone(r.Key)}, part: part, id: strings.Clone(r.ID), name: chargeName(r.ID),
 		plan: tx.s.plans.at(item.plan), receipt: item.receipt, until: tx.now + Instant(HoldFor), round: round,
-		ephemeral: r.Durability == Ephemeral, attemptBuf: [1]Attempt{tx.by},
+		ephemeral: r.Durability == Ephemeral, attemptBuf: [1]Attempt{tx.by}, position: logPosition{isLogged: isLogged},
 	}
 	if c.plan.Slides() {
 		c.take = tx.s.extras.steps.latest(tx.s.table.shardIndex(part), tx.s.table.find(part, r.Key))

@@ -103,7 +103,7 @@ func (s *Store) cancelReservation(now Instant, c *charge) bool {
 	}
 	if l := &res.perKey.returnable; l.has(res) && !c.plan.Slides() && compatiblePlans(s.plans.at(res.plan), c.plan) {
 		if r := s.table.find(c.part, c.key.key); r != nil && c.imported && !c.inOneCopy && hasPeriod(c.plan) {
-			c.boundRefund(now, r, l.maxRefund(res)) // in a replica, each settlement of the key has counted against c
+			s.refunds.boundRefund(now, r, c, l.maxRefund(res)) // in a replica, each settlement of the key has counted against c
 		}
 		l.lowerFrom(res, c.receipt.Units())
 	}

@@ -48,6 +48,9 @@ func (s *Store) takeIntoZero(now Instant, part int, r *Request, d *Decision) err
 			}
 			if d.Allowed && r.Cost > 0 {
 				s.markModified()
+				if s.refunds.hasCharges(s.table.shardIndex(part)) {
+					s.refunds.logTake(part, r.Key, plan, rec.bucket.Receipt(plan, r.Cost))
+				}
 				if s.tracker.isOn() && rec.bits&changed == 0 && r.Durability != Ephemeral {
 					s.tracker.listChanged(s.table.shardIndex(part), rec)
 				}

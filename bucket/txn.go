@@ -181,9 +181,9 @@ func (tx *txn) decideItem(item *Item) {
 	}
 	w.bucket.TakeRequest(tx.now, plan, r, d)
 	switch isTaken := d.Allowed && r.Cost > 0; {
-	case isTaken && tx.needsReceipt(r):
+	case isTaken:
 		item.receipt = w.bucket.Receipt(plan, r.Cost).Without(tx.leasedUnits(item))
-	case !isTaken && plan.Slides():
+	case plan.Slides():
 		*d = tx.s.extras.probe(tx.now, i, w.record, plan, w.bucket, r.Cost)
 	}
 	if w.slots {
@@ -196,9 +196,6 @@ func (tx *txn) decideItem(item *Item) {
 		d.Reserved = tx.mayReturn(item)
 	}
 }
-
-// needsReceipt reports whether r may be refunded, retried or settled. Reservations always have an ID.
-func (tx *txn) needsReceipt(r *Request) bool { return r.ID != "" || tx.by != (Attempt{}) }
 
 func (tx *txn) leasedUnits(item *Item) int64 {
 	r := tx.work[item.work].record
@@ -388,7 +385,9 @@ func (tx *txn) finishItem(item *Item) {
 	if weight := tx.s.table.shardOf(item.Partition).sample(); weight != 0 && !IsBookkeeping(r.Key) {
 		tx.s.top.Add(r.Key, weight)
 	}
-	if tx.needsReceipt(r) {
-		tx.holdCharge(item, round)
+	isLogged := item.receipt.Units() > 0 && !tx.work[item.work].shared &&
+		tx.s.refunds.logTake(item.Partition, r.Key, tx.s.plans.at(item.plan), item.receipt)
+	if r.ID != "" || tx.by != (Attempt{}) { // it may be retried or refunded
+		tx.holdCharge(item, round, isLogged)
 	}
 }

@@ -20,6 +20,9 @@ func (r Receipt) Without(units int64) Receipt {
 	return r
 }
 
+// WasFull reports whether r's units were taken from a full bucket.
+func (r Receipt) WasFull() bool { return r.owed <= 0 }
+
 // Receipt returns the receipt for an allowed Take of cost, which must be the last change to b.
 func (b *Bucket) Receipt(p *Plan, cost int64) Receipt {
 	return Receipt{units: cost * p.p, owed: b.debt - cost*p.p, at: b.at}
@@ -38,6 +41,12 @@ func (b *Bucket) Refund(now Instant, p *Plan, r Receipt, since int64) (units int
 // Slack returns the maximum refund for r in units, ignoring how many r took.
 func (b *Bucket) Slack(now Instant, p *Plan, r Receipt, since int64) int64 {
 	return p.kind.slack(now, p, *b, r, since)
+}
+
+// SlackBefore returns the Slack that r had just before a later Take, under a limit that refills and
+// has no queue.
+func (r Receipt) SlackBefore(p *Plan, later Receipt) int64 {
+	return r.minDebt(p, p.lastTake(later.at), 0)
 }
 
 // minDebt returns a lower bound on the debt from r until the given tick, including r's units, or 0
