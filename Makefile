@@ -200,10 +200,14 @@ sim: ## Simulate SEEDS clusters, starting at seed FROM, with crashes, network pa
 		-join-seeds $$(($(SEEDS) / 5)) -promotion-seeds $$(($(SEEDS) / 5)) -overlap-seeds $$(($(SEEDS) / 5)) \
 		-slow-seeds $(SEEDS) -from $(FROM)
 
+# A script uses one CPU, so each CPU gets a range of the seeds.
 .PHONY: scenarios
 scenarios: ## Run whole nodes through SCRIPTS generated scripts, starting at seed FROM. STALLS=false leaves out pauses and slow nodes.
-	TEST_TIER=slow $(SIMULATED) -count=1 -timeout 0 ./e2e/internal/scenario -run '^TestGeneratedScripts$$' -seeds $(SCRIPTS) -from $(FROM) \
-		-stalls=$(or $(STALLS),true)
+	@cpus=$$(getconf _NPROCESSORS_ONLN); \
+	for ((i = 0; i < cpus; i++)); do \
+		echo -from $$(($(FROM) + $(SCRIPTS) * i / cpus)) -seeds $$(($(SCRIPTS) * (i + 1) / cpus - $(SCRIPTS) * i / cpus)); \
+	done | TEST_TIER=slow xargs -t -L 1 -P $$cpus env $(SIMULATED) -count=1 -timeout 0 ./e2e/internal/scenario \
+		-run '^TestGeneratedScripts$$' -stalls=$(or $(STALLS),true)
 
 .PHONY: fuzz-briefly
 fuzz-briefly: ## Every fuzz target with FUZZ_INPUTS inputs.
