@@ -111,16 +111,23 @@ func (n *Core) stashOlderEra(now bucket.Instant, p int, term Term) {
 		n.stopHolding(p, stale)
 		n.stats.countMove(GivenUp, "")
 	}
-	if q.state == stale && q.ownTerm.era() < term.era() { // frozen buckets that this node may not serve
-		c := replica{last: version{term: q.ownTerm}}
-		if q.frozen.completeTerm >= q.ownTerm {
-			c.fullSeq = q.frozen.fullVersion().seq
-		}
-		n.saved.add(now, p, n.Store, c)
-		q.saved.onServed(min(q.frozen.decidedUntil, now))
-		n.dropBuckets(p)
-	}
+	n.stashFrozen(now, p, term)
 	n.saved.stashReplica(now, p, term, &n.replicas)
+}
+
+// stashFrozen is stashOlderEra for frozen buckets, which this node may not serve.
+func (n *Core) stashFrozen(now bucket.Instant, p int, term Term) {
+	q := &n.parts[p]
+	if q.state != stale || q.ownTerm.era() >= term.era() {
+		return
+	}
+	c := replica{last: version{term: q.ownTerm}}
+	if q.frozen.completeTerm >= q.ownTerm {
+		c.fullSeq = q.frozen.fullVersion().seq
+	}
+	n.saved.add(now, p, n.Store, c)
+	q.saved.onServed(min(q.frozen.decidedUntil, now))
+	n.dropBuckets(p)
 }
 
 // stashReplica is stashOlderEra for the replica. After a stall, this node may not know yet that the

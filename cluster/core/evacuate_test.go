@@ -264,6 +264,31 @@ func TestEvacuatedCopiesEndColdStart(t *testing.T) {
 	}
 }
 
+// The cold successor evacuates to the former holder, which still has the lost buckets, frozen.
+func TestEvacuationToFormerHolderEndsColdStart(t *testing.T) {
+	for _, hasDisks := range []bool{false, true} {
+		s := newLossCluster(t, hasDisks)
+		s.takeTokens(0, "k", 2)
+		s.wait("1s")
+		silent := []string{string(s.first.Self), string(s.first.parts[0].replication.heir.id)}
+		s.do("isolate", silent)
+		s.wait("5s")
+		s.takeTokens(0, "k", 3)
+		second := s.holderOf(0)
+		successors := []string{string(second.Self), string(second.parts[0].replication.heir.id)}
+		s.evacuate(second.Self, s.first.Self)
+		s.do("kill", successors)
+		s.doTo("kill", s.cores[ring.Member(silent[1])])
+		s.do("repair", silent[:1])
+		s.wait("10s")
+		r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 1, ColdStart: bucket.Empty}
+		_, isCold := s.holderOf(0).Store.Cold(0)
+		if d, err := s.holderOf(0).Store.Take(s.now, 0, &r); err != nil || d.Remaining != 4 || isCold {
+			t.Errorf("with disks %t: Take = %+v, %v, and cold is %t; want 4 tokens left", hasDisks, d, err, isCold)
+		}
+	}
+}
+
 // Silent copies are back in every view, but too slow to reach their holders.
 func TestStrictRequestsWaitForSlowReturn(t *testing.T) {
 	for name, tt := range map[string]struct {
