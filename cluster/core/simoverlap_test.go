@@ -143,18 +143,24 @@ func (s *sim) rejectAndStartCold() {
 	})
 }
 
-// stopInTurn stops all holders. A restarted quorum, including the last node after a slow stop, must
-// serve without the others.
+// stopInTurn stops all holders. A restarted quorum must serve without the others. After a slow stop
+// it must include the last node or, if the earlier ones left as in a scale-down, most of the rest.
 func (s *sim) stopInTurn() {
 	s.net.loss, s.net.spike = 0, 0
 	holders, isSlow := s.shuffledHolders(), s.rng.IntN(2) == 0
-	running, at := len(holders), time.Duration(0)
-	for _, n := range holders {
+	running, at, needed, among := len(holders), time.Duration(0), 0, 0
+	for i, n := range holders {
 		s.faultAfter(at, func() {
+			if isSlow && i == len(holders)-1 {
+				needed, among = 1, 1
+				if running >= 3 && running < len(holders) && !slices.ContainsFunc(s.alive, func(n *simNode) bool { return n.draining }) {
+					needed, among = running/2+1, running
+				}
+			}
 			s.stopGracefully(n, func() {
 				running--
 				if running == 0 {
-					s.restartQuorum(holders, isSlow)
+					s.restartQuorum(holders, needed, among)
 				}
 			})
 		})
@@ -204,15 +210,14 @@ func (s *sim) await(isDone func() bool, then func()) {
 	s.faultAfter(2*time.Millisecond, func() { s.await(isDone, then) })
 }
 
-// restartQuorum restarts and checks a quorum, then restarts the rest.
-func (s *sim) restartQuorum(stopped []*simNode, needsLast bool) {
+// restartQuorum restarts and checks a quorum, then restarts the rest. The quorum has needed of the
+// among nodes that stopped last, including the very last.
+func (s *sim) restartQuorum(stopped []*simNode, needed, among int) {
 	order := slices.Clone(stopped)
 	slices.Reverse(order)
-	free := order
-	if needsLast {
-		free = order[1:]
+	for _, free := range [][]*simNode{order[min(among, 1):among], order[needed:]} {
+		s.rng.Shuffle(len(free), func(i, j int) { free[i], free[j] = free[j], free[i] })
 	}
-	s.rng.Shuffle(len(free), func(i, j int) { free[i], free[j] = free[j], free[i] })
 	quorum := len(order)/2 + 1
 	s.restartAfter(time.Second, order[:quorum]...)
 	s.faultAfter(9*time.Second, func() {
