@@ -20,9 +20,9 @@ func (f *banCluster) dropOneWay(from, to string) {
 	f.Net.CutOneWay([]string{source}, []string{target})
 }
 
-// checkUntil counts r's admissions at all nodes, and fails on one that follows a ban.
-func (f *banCluster) checkUntil(end time.Time, r bucket.Request) int64 {
-	var admitted atomic.Int64
+// checkUntil counts r's admissions and undecided checks at all nodes, and fails on an admission that follows a ban.
+func (f *banCluster) checkUntil(end time.Time, r bucket.Request) (int64, int64) {
+	var admitted, undecided atomic.Int64
 	var isBanned atomic.Bool
 	var all sync.WaitGroup
 	for _, at := range f.Names() {
@@ -36,12 +36,14 @@ func (f *banCluster) checkUntil(end time.Time, r bucket.Request) int64 {
 					admitted.Add(1)
 				case d.Banned:
 					isBanned.Store(true)
+				case d.Undecided:
+					undecided.Add(1)
 				}
 			}
 		})
 	}
 	all.Wait()
-	return admitted.Load()
+	return admitted.Load(), undecided.Load()
 }
 
 // Sync sliding windows stay exact, and no ban is lost, doubled or started early.
@@ -68,7 +70,10 @@ func TestSlidingAndBanAtHalfReachableNode(t *testing.T) {
 						} {
 							r := f.request("sliding "+l, bucket.Sync)
 							r.Key = f.KeyAt(holder, holder+r.Key)
-							all.Go(func() { f.expectHistory(r, f.checkUntil(end, r)) })
+							all.Go(func() {
+								admitted, undecided := f.checkUntil(end, r)
+								f.expectHistory(r, admitted, undecided)
+							})
 						}
 					}
 					time.Sleep(507500 * time.Microsecond) // the second requests are in flight
@@ -83,8 +88,9 @@ func TestSlidingAndBanAtHalfReachableNode(t *testing.T) {
 }
 
 // expectHistory compares the window of r with its admissions. Under a limit with a ban, it expects
-// a full window's admissions and one strike.
-func (f *banCluster) expectHistory(r bucket.Request, admitted int64) {
+// a full window and one strike. Undecided checks may have filled part of that window: if a successor
+// has the charge, it counts until the former holder can reach it and cancel it.
+func (f *banCluster) expectHistory(r bucket.Request, admitted, undecided int64) {
 	if !r.Limit.HasBan() {
 		if d, err := f.Node("c").Peek(f.t.Context(), r.Key, r.Limit); err != nil || d.Remaining != r.Limit.Burst-admitted {
 			f.t.Errorf("%s under %v: admitted %d, remaining %d, %v", r.Key, r.Limit, admitted, d.Remaining, err)
@@ -92,7 +98,7 @@ func (f *banCluster) expectHistory(r bucket.Request, admitted int64) {
 		return
 	}
 	levels, err := f.Node("c").Levels(f.t.Context(), []bucket.Match{{Key: r.Key, Limit: r.Limit}})
-	if p := levels[r.Key].Penalty; err != nil || admitted != r.Limit.Burst || p.Strikes != 1 ||
+	if p := levels[r.Key].Penalty; err != nil || admitted > r.Limit.Burst || admitted+undecided < r.Limit.Burst || p.Strikes != 1 ||
 		p.BannedFor.Round(time.Minute) != time.Hour {
 		f.t.Errorf("%s under %v: admitted %d, %+v, %v; want one strike and a ban of 1h", r.Key, r.Limit, admitted, p, err)
 	}

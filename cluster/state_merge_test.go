@@ -46,8 +46,6 @@ func TestDivergedSpendIsSummedOnMerge(t *testing.T) {
 			f.Heal()
 			f.Add("a", "b")
 		}},
-		"majority restarts first":     {3, func(f *budgetCluster) { f.divergeByCrashes([]string{"b", "c"}, "a") }},
-		"three of five restart first": {5, func(f *budgetCluster) { f.divergeByCrashes([]string{"c", "d", "e"}, "a", "b") }},
 		"last survivor is forgotten": {3, func(f *budgetCluster) {
 			for _, name := range []string{"a", "b", "c"} {
 				time.Sleep(3 * time.Second)
@@ -83,13 +81,34 @@ func TestDivergedSpendIsSummedOnMerge(t *testing.T) {
 				f := startWithShortForgetAfter(t, []string{"a", "b", "c", "d", "e"}[:c.nodes]...)
 				f.spendAll("a")
 				c.run(f)
-				f.verify()
-				f.kill(f.Names()...)
-				f.Add([]string{"a", "b", "c", "d", "e"}[:c.nodes]...)
-				f.verify()
+				f.verifyAcrossRestart()
 			})
 		})
 	}
+}
+
+func TestDivergedSpendIsSummedAfterCrashes(t *testing.T) {
+	testtier.Long(t)
+	testtier.SkipUnderRace(t)
+	for _, names := range [][]string{{"a", "b", "c"}, {"a", "b", "c", "d", "e"}} {
+		t.Run(fmt.Sprint(len(names), " nodes"), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				f := startBudgetCluster(t, names...)
+				f.spendAll("a")
+				f.divergeByCrashes(names[len(names)/2:], names[:len(names)/2]...)
+				f.verifyAcrossRestart()
+			})
+		})
+	}
+}
+
+func (f *budgetCluster) verifyAcrossRestart() {
+	f.t.Helper()
+	f.verify()
+	names := f.Names()
+	f.kill(names...)
+	f.Add(names...)
+	f.verify()
 }
 
 // splitBrain isolates side until it forgets the others, spends on both sides, and heals.
@@ -115,7 +134,7 @@ func (f *budgetCluster) divergeByCrashes(majority []string, rest ...string) {
 	for _, name := range majority {
 		f.Launch(name)
 	}
-	time.Sleep(15 * time.Second)
+	time.Sleep(15*time.Second + time.Minute) // if both copies of a key are silent, sync checks wait for them for a minute
 	f.spendAll(majority[0])
 	at := f.Node(majority[0])
 	for _, name := range rest {

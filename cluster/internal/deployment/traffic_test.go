@@ -93,14 +93,19 @@ func (m *meter) take() roleCounts {
 	return c
 }
 
-// countRequest relies on a core message's first byte being its kind.
 func (m *meter) countRequest(a *cluster.Ask) {
-	switch {
-	case a.Op != cluster.OpTell:
+	if a.Op != cluster.OpTell {
 		m.count(checks, 1)
-	case core.Kind(a.Body[0]) == core.Beat:
+		return
+	}
+	msg, err := core.ReadMessage(a.Body)
+	if err != nil {
+		panic(err) // a node of this build encoded it
+	}
+	switch msg.Kind {
+	case core.Beat:
 		m.count(heartbeats, 1)
-	case core.Kind(a.Body[0]) == core.Replicate:
+	case core.Replicate:
 		m.count(replicas, 1)
 	default:
 		m.count(moves, 1)
