@@ -85,6 +85,29 @@ func TestSurvivorsGetBucketsAndVotesWithoutHandoff(t *testing.T) {
 	}
 }
 
+// With one member staying, there is no other place for a replica.
+func TestLeaverKeepsReplicasOfOtherLeavers(t *testing.T) {
+	s := startFive(t, false)
+	s.wait("1s")
+	s.drop = onlyHeartbeats
+	leavers := []string{"a", "b", "c", "d"}
+	s.do("drain", leavers)
+	s.wait("1s")
+	kept, want := 0, 0
+	for _, id := range leavers {
+		c := s.cores[ring.Member(id)]
+		kept += c.Kept()
+		for p := range c.parts {
+			if r := &c.parts[p].replica; r.exists() && r.from.id != "e" {
+				want++
+			}
+		}
+	}
+	if kept != want || want == 0 {
+		t.Errorf("the leavers keep %d replicas, want %d", kept, want)
+	}
+}
+
 func TestHandoffNeedsQuorumAndStayingHolder(t *testing.T) {
 	for name, tt := range map[string]struct {
 		leaving, isolated []string

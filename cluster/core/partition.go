@@ -124,7 +124,7 @@ func (n *Core) Keeps() bool {
 }
 
 // isReplicaNeeded is true until another member, if any, has a replica or, after holder loss, until
-// the next holder has fetched it.
+// the next holder has fetched it. A holder that is leaving too may yet fail before it hands off.
 func (n *Core) isReplicaNeeded(p int) bool {
 	q := &n.parts[p]
 	if q.state != absent || !q.replica.exists() {
@@ -133,7 +133,7 @@ func (n *Core) isReplicaNeeded(p int) bool {
 	if q.replica.maybeLastCopy {
 		return true
 	}
-	return n.rings.countStaying() >= 2 && q.holder != nil && !q.holder.gone
+	return q.holder != nil && !q.holder.gone && (q.holder.draining || n.rings.countStaying() >= 2)
 }
 
 // Lacks reports whether Wants is positive, and is cheap to poll.

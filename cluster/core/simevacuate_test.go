@@ -120,11 +120,28 @@ func (d *simDrain) sendCopies() {
 		return all, copies
 	}, func(isTaken bool) {
 		if all, unreplicated := d.evacuation.Remaining(); !isTaken { // Leave reports these as lost
-			d.discard(all[:unreplicated])
+			n.missedDeadline = true
+			d.discard(append(all[:unreplicated], d.lostWithOtherCopy()...))
 		}
 		n.core.Resign(d.clock(n))
 		d.sendResignation()
 	})
+}
+
+// lostWithOtherCopy returns the partitions whose holder and heir have both missed their deadlines.
+// After a pause, neither may know that the other is leaving.
+func (d *simDrain) lostWithOtherCopy() (lost []ring.Partition) {
+	for p := range d.node.core.parts {
+		q := &d.node.core.parts[p]
+		other := q.replica.from
+		if q.state != absent {
+			other = q.replication.heir
+		}
+		if other != nil && d.nodes[other.id].missedDeadline {
+			lost = append(lost, ring.Partition(p))
+		}
+	}
+	return lost
 }
 
 func (d *simDrain) discard(parts []ring.Partition) {

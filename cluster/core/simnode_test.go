@@ -50,12 +50,13 @@ type simNode struct {
 	hasExtended       bool
 	noFences          quorum.Fences // restored after every step on protocol 8, which knows no extensions
 
-	hasRenounced bool // a staying member knows
-	hasExited    bool // others get evidence of the exit
-	set          *quorum.Set
-	savedSeq     uint64 // of the last voter record write
-	health       Health
-	down         ring.Member // the holder that has stepped down
+	hasRenounced   bool // a staying member knows
+	missedDeadline bool // it left without delivering its copies
+	hasExited      bool // others get evidence of the exit
+	set            *quorum.Set
+	savedSeq       uint64 // of the last voter record write
+	health         Health
+	down           ring.Member // the holder that has stepped down
 
 	lateBy [simPartitions]time.Duration // longest transit time of its copies
 	hadAt  [simPartitions]time.Duration // the last save that included the partition
