@@ -102,6 +102,45 @@ func TestUnacknowledgedHandoffIsOutdated(t *testing.T) {
 	}
 }
 
+// A network partition cuts off a sender and its heir in mid-handoff, and the receiver starts cold. It
+// knows of the handoff's term, which nobody has held. The sender is fenced before it drops the receiver.
+func TestFencedSenderRestoresSpendOfLostHandoff(t *testing.T) {
+	s := startFive(t, true)
+	s.spendEverywhere(3)
+	s.wait("1s")
+	isAcross := s.drop
+	s.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind == Handoff }
+	s.do("start", []string{"f", "g"})
+	s.wait("3s")
+	isSending := func(q partition) bool { return q.state == sending }
+	ids := sortedKeys(s.cores)
+	sender := s.cores[ids[slices.IndexFunc(ids, func(id ring.Member) bool { return slices.ContainsFunc(s.cores[id].parts, isSending) })]]
+	p := slices.IndexFunc(sender.parts, isSending)
+	silent, sent := []string{string(sender.Self)}, sender.parts[p].outgoing
+	for _, id := range ids {
+		if c := s.cores[id]; c.parts[p].replica.exists() {
+			silent = append(silent, string(id))
+		} else if c != sender {
+			c.Learn(ring.Partition(p), sent.receiver.id, sent.term) // as from the sender's redirect
+		}
+	}
+	s.drop = func(from, to ring.Member, m *Message) bool {
+		return m.Kind == Handoff || slices.Contains(silent, string(from)) != slices.Contains(silent, string(to))
+	}
+	s.wait("7s") // longer than a suspension
+	s.drop = isAcross
+	s.do("isolate", silent)
+	s.wait("5s")
+	s.do("repair", silent)
+	s.wait("6s")
+	s.expectLeft(7)
+	for id, c := range s.cores {
+		if unknown := c.Store.UnknownPartitions(); len(unknown) > 0 {
+			t.Errorf("%s still marks the partitions %v as unknown", id, unknown)
+		}
+	}
+}
+
 // Every partition moves once and is replicated once, although all heirs change too.
 func TestLeaversDoNotReplicateWhatTheyHandOff(t *testing.T) {
 	tc := newTestCluster(t, "a", "b", "c")

@@ -270,12 +270,14 @@ func (n *Core) dropMember(m *member) {
 		if q.saved.offeredTo == m {
 			q.saved.offerTo(nil)
 		}
-		if q.state == sending && q.outgoing.receiver == m { // m may have received and served it before crashing
+		// m may have received and served the buckets before it failed, even if this node has been fenced
+		// since. They are still here as sent, and the replica has m's later changes.
+		if clearIf(&q.outgoing.sentTo, m) && q.isSentAsReplica() {
+			q.ownTerm = q.outgoing.term
+			q.frozen.onReceiverLost(q.ownTerm)
+		}
+		if q.state == sending && q.outgoing.receiver == m {
 			q.holder = nil
-			if !q.outgoing.isStale { // the sent buckets are still here, and the replica has m's later changes
-				q.ownTerm = q.outgoing.term
-				q.frozen.onReceiverLost(q.ownTerm)
-			}
 			n.makeStale(p)
 		}
 	}
