@@ -141,6 +141,26 @@ func TestFencedSenderRestoresSpendOfLostHandoff(t *testing.T) {
 	}
 }
 
+// After a split brain, a target may get the mark of the side that started cold before the real buckets.
+func TestCompleteHandoffEndsColdStart(t *testing.T) {
+	s := startFive(t, false)
+	s.spendEverywhere(3)
+	s.wait("1s")
+	holder := s.holderOf(0)
+	term := holder.parts[0].term
+	s.drop = onlyHeartbeats
+	s.do("drain", []string{string(holder.Self)})
+	target := s.cores[holder.rings.targetOf(0).id]
+	if err := target.Store.SetUnknown(s.now, 0, bucket.Loss{Term: uint64(term)}); err != nil {
+		t.Fatal(err)
+	}
+	s.drop = nil
+	s.wait("2s")
+	if _, isCold := target.Store.Cold(0); isCold || !target.Holds(0) {
+		t.Errorf("the target holds the partition: %t; it is cold: %t", target.Holds(0), isCold)
+	}
+}
+
 // Every partition moves once and is replicated once, although all heirs change too.
 func TestLeaversDoNotReplicateWhatTheyHandOff(t *testing.T) {
 	tc := newTestCluster(t, "a", "b", "c")

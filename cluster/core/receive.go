@@ -107,6 +107,9 @@ func (n *Core) installHandoff(now bucket.Instant, from *member, pl *Parcel) {
 	if q.replica.exists() {
 		n.replicas.drop(p) // the handoff is newer
 	}
+	if !q.incoming.isCold { // after a split brain, the other side's cold copy may have arrived first
+		n.onReturned(p, returnedCopy{full: version{pl.sentTerm(), unknownSeq}})
+	}
 	n.recordTerm(p, pl.Term-1)
 	term := max(pl.Term, q.term.next())
 	if n.lacksEra(p, pl.Term) {
