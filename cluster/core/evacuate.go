@@ -41,7 +41,7 @@ func (e Evacuation) Progress() (handedOff uint64, held int) {
 }
 
 // Remaining returns the partitions whose copies here may have spend that no staying member has. It
-// also returns how many of those lack a replica at such a member, and come first.
+// also returns how many come first, because no staying heir or live holder has another copy.
 func (e Evacuation) Remaining() (all []ring.Partition, unreplicated int) {
 	var replicated []ring.Partition
 	for p := range e.core.parts {
@@ -49,7 +49,7 @@ func (e Evacuation) Remaining() (all []ring.Partition, unreplicated int) {
 		switch heir := q.replication.heir; {
 		case q.saved.exists(), q.replica.maybeLastCopy, q.state != absent && (heir == nil || heir.draining):
 			all = append(all, ring.Partition(p))
-		case q.state != absent:
+		case q.state != absent, e.core.isReplicaNeeded(p): // after a pause, the other copy may be gone already
 			replicated = append(replicated, ring.Partition(p))
 		}
 	}

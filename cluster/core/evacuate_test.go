@@ -349,3 +349,39 @@ func TestStrictRequestsWaitForSlowReturn(t *testing.T) {
 		})
 	}
 }
+
+func TestStrictRequestsWaitForInterruptedReturn(t *testing.T) {
+	s := newLossCluster(t, false)
+	pair := []string{string(s.first.Self), string(s.first.parts[0].replication.heir.id)}
+	s.do("isolate", pair)
+	s.wait("5s")
+	isAcross := s.drop
+	s.drop = func(from, to ring.Member, m *Message) bool {
+		return m.Kind != Beat && (slices.Contains(pair, string(from)) || slices.Contains(pair, string(to)))
+	}
+	s.do("repair", pair)
+	s.wait("500ms")
+	s.drop = isAcross
+	s.do("isolate", pair)
+	s.wait("10s")
+	r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Durability: bucket.Sync}
+	if d, err := s.holderOf(0).Store.Take(s.now, 0, &r); err == nil {
+		t.Errorf("a strict request is decided from a cold start: %+v", d)
+	}
+}
+
+// The heir does not know that the holder will never hand off.
+func TestHeirEvacuatesUnreleasedReplica(t *testing.T) {
+	s := newLossCluster(t, false)
+	s.takeTokens(0, "k", 3)
+	s.wait("1s")
+	heir := s.first.parts[0].replication.heir.id
+	ids := slices.DeleteFunc(sortedKeys(s.cores), func(id ring.Member) bool { return id == heir || id == s.first.Self })
+	s.evacuate(heir, ids[0])
+	s.do("kill", []string{string(s.first.Self), string(heir)})
+	s.wait("5s")
+	r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}}
+	if d, err := s.holderOf(0).Store.Take(s.now, 0, &r); err != nil || d.Remaining != 7 {
+		t.Errorf("%d tokens are left, error %v; want 7", d.Remaining, err)
+	}
+}

@@ -50,8 +50,12 @@ func (t *Table) Silence(now bucket.Instant, viewsAgree bool) (since bucket.Insta
 	since = Always
 	if t.roster.inState[missing]+t.roster.inState[left] > 0 {
 		for _, m := range t.roster.all {
-			if m.isSilent(now) {
-				since = min(since, m.since)
+			if !m.isSilent(now) {
+				continue
+			}
+			since = min(since, m.since)
+			if s.isActive && (m.status.hasCopies || slices.Contains(s.returning, m)) { // it still has its copies, so its return starts over
+				s.onReturned(now, m)
 			}
 		}
 	}
