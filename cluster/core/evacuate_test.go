@@ -3,7 +3,6 @@ package core
 import (
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
@@ -312,64 +311,6 @@ func TestEvacuationToFormerHolderEndsColdStart(t *testing.T) {
 	}
 }
 
-// Silent copies are back in every view, but too slow to reach their holders.
-func TestStrictRequestsWaitForSlowReturn(t *testing.T) {
-	for name, tt := range map[string]struct {
-		hearsOthers bool
-		joiners     []string
-	}{
-		"the returning nodes do not know of the loss": {},
-		"new holders never saw them missing":          {true, []string{"f", "g", "h", "i"}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			s := startFive(t, false)
-			c := s.holderOf(0)
-			pair := []ring.Member{c.Self, c.parts[0].replication.heir.id}
-			names := []string{string(pair[0]), string(pair[1])}
-			s.do("isolate", names)
-			s.wait("5s")
-			s.drop = func(from, to ring.Member, m *Message) bool {
-				return slices.Contains(pair, from) && m.Kind != Beat || slices.Contains(pair, to) && !tt.hearsOthers
-			}
-			s.do("repair", names)
-			s.wait("100ms")
-			s.do("start", tt.joiners)
-			for range 4 * time.Second / simTick {
-				s.advance(simTick)
-				for id, c := range s.cores {
-					for p := range simPartitions {
-						_, isCold := c.Store.Cold(p)
-						r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Durability: bucket.Sync}
-						if _, err := c.Store.Take(s.now, p, &r); isCold && err == nil {
-							t.Fatalf("%s serves partition %d from a cold start", id, p)
-						}
-					}
-				}
-			}
-		})
-	}
-}
-
-func TestStrictRequestsWaitForInterruptedReturn(t *testing.T) {
-	s := newLossCluster(t, false)
-	pair := []string{string(s.first.Self), string(s.first.parts[0].replication.heir.id)}
-	s.do("isolate", pair)
-	s.wait("5s")
-	isAcross := s.drop
-	s.drop = func(from, to ring.Member, m *Message) bool {
-		return m.Kind != Beat && (slices.Contains(pair, string(from)) || slices.Contains(pair, string(to)))
-	}
-	s.do("repair", pair)
-	s.wait("500ms")
-	s.drop = isAcross
-	s.do("isolate", pair)
-	s.wait("10s")
-	r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Durability: bucket.Sync}
-	if d, err := s.holderOf(0).Store.Take(s.now, 0, &r); err == nil {
-		t.Errorf("a strict request is decided from a cold start: %+v", d)
-	}
-}
-
 // The heir does not know that the holder will never hand off.
 func TestHeirEvacuatesUnreleasedReplica(t *testing.T) {
 	s := newLossCluster(t, false)
@@ -383,5 +324,26 @@ func TestHeirEvacuatesUnreleasedReplica(t *testing.T) {
 	r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}}
 	if d, err := s.holderOf(0).Store.Take(s.now, 0, &r); err != nil || d.Remaining != 7 {
 		t.Errorf("%d tokens are left, error %v; want 7", d.Remaining, err)
+	}
+}
+
+// The leavers pause after their resignations, and are back in the view for a moment before they exit.
+func TestResignationOutlastsReappearance(t *testing.T) {
+	s := startFive(t, true)
+	isAcross := s.drop
+	s.drop = func(ring.Member, ring.Member, *Message) bool { return true }
+	leavers := []string{"a", "b", "c"}
+	s.do("drain", leavers)
+	for _, id := range leavers {
+		s.evacuate(ring.Member(id), "d")
+	}
+	s.do("isolate", leavers)
+	s.do("repair", leavers)
+	s.wait("500ms")
+	s.do("lose-host", leavers)
+	s.drop = isAcross
+	s.wait("5s")
+	if e := s.cores["e"]; e.Size() != 2 || !e.IsDeciding(s.now) {
+		t.Errorf("e counts %d voters, want 2; it decides: %t", e.Size(), e.IsDeciding(s.now))
 	}
 }

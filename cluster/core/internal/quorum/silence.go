@@ -61,8 +61,11 @@ func (t *Table) Silence(now bucket.Instant, viewsAgree bool) (since bucket.Insta
 	}
 	s.advanceReturn(now, t, viewsAgree)
 	t.self.status.silentFor = 0
-	if s.isActive && (s.returnedAt != 0 || slices.ContainsFunc(t.holders, func(m *member) bool { return m.status.hasCopies })) {
+	isReturning := s.isActive && (s.returnedAt != 0 || slices.ContainsFunc(t.holders, func(m *member) bool { return m.status.hasCopies }))
+	if isReturning {
 		since = min(since, s.since)
+	}
+	if isReturning || since != Always && !viewsAgree { // a peer may still have the silent holders in its view
 		t.self.status.silentFor = min(max(now.Sub(since), 1), bucket.RecoveryWait)
 	}
 	// A node that joined or stalled meanwhile has seen nobody missing.

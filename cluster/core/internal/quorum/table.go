@@ -113,7 +113,10 @@ func (t *Table) appear(now bucket.Instant, p Peer) {
 	}
 	if m.state != present || m.Boot != p.Boot || m.Gateway != p.Gateway {
 		inherits := m.counts && (m.Boot < p.Boot || m.inherits)
-		m.contact = contact{statusAt: Never, confirmedAt: Never, heardAt: now, inherits: inherits, hasReturned: m.counts}
+		m.contact = contact{
+			statusAt: Never, confirmedAt: Never, heardAt: now, inherits: inherits, hasReturned: m.counts,
+			hasRenounced: m.hasRenounced && m.Boot == p.Boot, // it sends its resignation only once
+		}
 		m.since, m.presumed, m.announced = now, m.counts || !p.Gateway, false
 		t.roster.setState(m, present)
 	}
