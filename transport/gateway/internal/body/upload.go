@@ -31,6 +31,8 @@ type Upload struct {
 	maxUnit  int64       // bounds the bytes since unitStart if frames is set
 	isStream atomic.Bool // the upstream has HTTP/2 too
 
+	readMu sync.Mutex // held during each read of the ReadCloser
+
 	mu        sync.Mutex
 	deadline  time.Time // guarded by mu; for the next chunk, or zero
 	isUntimed bool      // guarded by mu: no more deadlines are set
@@ -85,7 +87,7 @@ func (u *Upload) Read(p []byte) (int, error) {
 	if isTimed {
 		u.setDeadline(began)
 	}
-	n, err := u.ReadCloser.Read(p)
+	n, err := u.readBody(p)
 	if isTimed {
 		u.waited += time.Since(began)
 	}
@@ -108,6 +110,13 @@ func (u *Upload) Read(p []byte) (int, error) {
 		u.clearDeadline()
 	}
 	return n, err
+}
+
+// readBody serializes reads, because Drain may begin while the transport is still reading.
+func (u *Upload) readBody(p []byte) (int, error) {
+	u.readMu.Lock()
+	defer u.readMu.Unlock()
+	return u.ReadCloser.Read(p)
 }
 
 // checkUnit bounds the size of the current message, or else of the whole body. chunk was just read.
@@ -231,7 +240,7 @@ func (u *Upload) Drain(responseHasLength bool) {
 	}
 	for drained, buf := 0, make([]byte, 32<<10); drained < maxDrain && time.Now().Before(end); {
 		_ = u.control.SetReadDeadline(time.Now().Add(min(pause, time.Until(end))))
-		n, err := u.ReadCloser.Read(buf)
+		n, err := u.readBody(buf)
 		if errors.Is(err, io.EOF) || errors.Is(err, http.ErrBodyReadAfterClose) {
 			_ = u.control.SetReadDeadline(time.Time{})
 			return
