@@ -124,7 +124,7 @@ func (f *budgetCluster) splitBrain(other string, side ...string) {
 }
 
 // divergeByCrashes kills a majority, lets the rest forget it and spend, and kills them too. The
-// majority restarts first, spends, and warns about the rest.
+// majority restarts first, warns about the rest, and spends.
 func (f *budgetCluster) divergeByCrashes(majority []string, rest ...string) {
 	f.t.Helper()
 	f.killAndForget(majority...)
@@ -134,8 +134,7 @@ func (f *budgetCluster) divergeByCrashes(majority []string, rest ...string) {
 	for _, name := range majority {
 		f.Launch(name)
 	}
-	time.Sleep(15*time.Second + time.Minute) // if both copies of a key are silent, sync checks wait for them for a minute
-	f.spendAll(majority[0])
+	time.Sleep(15 * time.Second)
 	at := f.Node(majority[0])
 	for _, name := range rest {
 		if !slices.ContainsFunc(at.Presences(), func(p cluster.Presence) bool {
@@ -149,6 +148,10 @@ func (f *budgetCluster) divergeByCrashes(majority []string, rest ...string) {
 		len(s.Missing) > 0 && !strings.Contains(fmt.Sprint(s.Warnings), fmt.Sprint("missing: ", s.Missing)) {
 		f.t.Errorf("the majority counts %d voters, misses %v and warns %q", s.Holders, s.Missing, s.Warnings)
 	}
+	if len(rest) > 1 { // sync checks wait for a key whose two copies are silent
+		time.Sleep(bucket.RecoveryWait)
+	}
+	f.spendAll(majority[0])
 	f.Add(rest...)
 	if s := at.Status(); len(s.Missing) > 0 || strings.Contains(fmt.Sprint(s.Warnings), "missing") {
 		f.t.Errorf("all are back, and the majority misses %v and warns %q", s.Missing, s.Warnings)
