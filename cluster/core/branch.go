@@ -111,23 +111,26 @@ func (n *Core) stashOlderEra(now bucket.Instant, p int, term Term) {
 		n.stopHolding(p, stale)
 		n.stats.countMove(GivenUp, "")
 	}
-	n.stashFrozen(now, p, term)
+	if n.saved.stashFrozen(now, p, term) {
+		n.dropBuckets(p)
+	}
 	n.saved.stashReplica(now, p, term, &n.replicas)
 }
 
-// stashFrozen is stashOlderEra for frozen buckets, which this node may not serve.
-func (n *Core) stashFrozen(now bucket.Instant, p int, term Term) {
-	q := &n.parts[p]
+// stashFrozen is stashOlderEra for frozen buckets, which this node may not serve. It reports whether
+// it has copied them, and the caller then drops them.
+func (s *savedStore) stashFrozen(now bucket.Instant, p int, term Term) bool {
+	q := &s.parts[p]
 	if q.state != stale || q.ownTerm.era() >= term.era() {
-		return
+		return false
 	}
 	c := replica{last: version{term: q.ownTerm}}
 	if q.frozen.completeTerm >= q.ownTerm {
 		c.fullSeq = q.frozen.fullVersion().seq
 	}
-	n.saved.add(now, p, n.Store, c)
+	s.add(now, p, s.config.Store, c)
 	q.saved.onServed(min(q.frozen.decidedUntil, now))
-	n.dropBuckets(p)
+	return true
 }
 
 // stashReplica is stashOlderEra for the replica. After a stall, this node may not know yet that the

@@ -38,8 +38,9 @@ func (n *Core) concludeRound(now bucket.Instant) {
 		if c.elsewhere[i] || !n.wantsPartition(p) || q.claim.round != round || q.term == 0 && !n.mayBootstrap(now) {
 			continue
 		}
-		if q.saved.isJournaled { // an evacuated copy may have lost exactly the buckets that are frozen here
-			n.stashFrozen(now, p, q.saved.term)
+		// An evacuated copy may have lost exactly the buckets that are frozen here.
+		if q.saved.isJournaled && n.saved.stashFrozen(now, p, q.saved.term) {
+			n.dropBuckets(p)
 		}
 		n.saved.stashReplica(now, p, q.floor.announced.term, &n.replicas) // the lost copy may lack it
 		n.replicas.skipSuperseded(p, &c.replicas[i])
