@@ -57,15 +57,30 @@ func (s *Store) Restore(now Instant, part int, states []State, reserved []Reserv
 	theirs := groupByAccount(states)
 	errs := []error{s.Branch(now, part, theirs.branch)}
 	here := groupByAccount(s.Export(now, part))
-	for _, id := range theirs.ids {
-		if a := theirs.accounts[id]; a.debt.Debt > 0 {
-			errs = append(errs, s.restoreAccount(now, part, id, here, a.debt, a.allShares(theirs.branch)))
-		}
+	if theirs.branch == ours {
+		s.refunds.beginMerge(part) // within a branch the larger debt wins, which limits refunds
 	}
+	sums := map[string]sum{}
+	for _, id := range theirs.ids {
+		a := theirs.accounts[id]
+		if a.debt.Debt <= 0 {
+			continue
+		}
+		errs = append(errs, s.restoreAccount(now, part, id, here, a.debt, a.allShares(theirs.branch)))
+		merged, _ := s.State(now, part, a.debt.Key)
+		sums[a.debt.Key] = sum{incoming: a.debt.Debt, added: merged.Debt - here.account(id).debt.Debt}
+	}
+	errs = []error{firstError(errs), s.Import(now, part, theirs.others)}
+	var canceled []holdState
 	if theirs.branch != ours {
 		reserved = allowReturns(reserved)
+		canceled = s.refunds.recordSum(now, part, sums, reserved)
 	}
-	return errors.Join(firstError(errs), s.Import(now, part, theirs.others), s.ImportReserved(now, part, reserved))
+	errs = append(errs, s.ImportReserved(now, part, reserved))
+	for i := range canceled {
+		_ = s.Cancel(now, part, &Request{Key: canceled[i].key}, canceled[i].attempt) // if frozen, the next holder gets the rollback
+	}
+	return errors.Join(errs...)
 }
 
 func firstError(errs []error) error {
@@ -95,7 +110,7 @@ func (s *Store) restoreAccount(now Instant, part int, id accountID, here *partit
 	if st.Debt = earlier - ours[here.branch] + share; !isShared || st.Debt <= 0 {
 		return nil
 	}
-	return s.Import(now, part, []State{st})
+	return s.importAll(now, part, []State{st}, s.mergeCopy)
 }
 
 // allowReturns returns a copy in which quota reservations stay refundable although their buckets'

@@ -100,6 +100,7 @@ type shardCharges struct {
 	queue      chargeQueue
 	nextExpiry Instant // no charge in the queue ends before this time
 	takes      takeLog
+	canceled   cancellations
 
 	byKey   map[shardKey]*keyCharges
 	merging map[uint32]*pendingMerge // imports in progress, by partition number
@@ -281,7 +282,7 @@ func (rf *refunds) expireCharges(now Instant) {
 		rf.dropExpiredCharges(now, i, false)
 		switch all := rf.byShard[i]; {
 		case all == nil:
-		case all.queue.first() == nil && len(all.merging) == 0:
+		case all.queue.first() == nil && len(all.merging) == 0 && all.canceled.haveExpired(now):
 			rf.byShard[i] = nil
 		case mustScan:
 			for _, k := range all.byKey {

@@ -44,6 +44,10 @@ func (s *Store) Cancel(now Instant, part int, r *Request, by Attempt) error {
 	}
 	defer sh.mu.Unlock()
 	s.refunds.eachChargeOf(part, r, by, func(c *charge) { s.releaseHold(now, c, by) })
+	if r.Durability == Sync && r.Limit.Tokens == 0 && r.ID == "" { // see cancellation
+		all := s.refunds.ensureShard(s.table.shardIndex(part))
+		all.canceled = all.canceled.with(now, by)
+	}
 	return nil
 }
 
