@@ -120,9 +120,10 @@ gate test-all: export TEST_STRICT ?= true
 gate: ## What CI runs: lint, and the parts of the gate.
 	+@$(call run-parts,test-cpus lint test-slow race test-realtime test-process)
 
+# The parts that depend on a new seed or on other projects' software come first, because they are the likeliest to fail.
 .PHONY: test-all
 test-all: ## Everything that the gate leaves out. Run it before a release.
-	+@$(call run-parts,lint-workflows check-generated test-newer-go sim scenarios fresh test-long e2e e2e-race race-all fuzz-briefly bench-once interop modules)
+	+@$(call run-parts,lint-workflows check-generated fresh interop modules e2e test-long race-all e2e-race test-newer-go sim scenarios fuzz-briefly bench-once)
 
 ##@ Parts of the gate
 
