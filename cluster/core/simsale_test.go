@@ -34,8 +34,9 @@ type simBuyer struct {
 	lost      bool // all copies of its charge may be lost
 	done      bool
 
-	by *simNode // the last node that charged it
-	at time.Duration
+	by           *simNode // the last node that charged it
+	at           time.Duration
+	predatesLoss bool // all complete copies were lost since, though a partial one may remember its ID
 }
 
 func (s *sim) sellLoop() {
@@ -112,8 +113,8 @@ func (s *sim) sell(n *simNode, b *simBuyer, respond func(allowed bool)) {
 		respond(false)
 		return
 	case charged:
-		b.by, b.at = n, s.now
-	case !b.confirmed && s.wasLostOrUnreplicated(b.by, b.at):
+		b.by, b.at, b.predatesLoss = n, s.now, false
+	case !b.confirmed && (b.predatesLoss || s.wasLostOrUnreplicated(b.by, b.at)):
 		b.lost = true
 	}
 	s.replicateSync(n, k.part, k.name, b.id, func() { respond(true) })
@@ -178,6 +179,7 @@ func (s *sim) onSaleReply(m, n *simNode, b *simBuyer, allowed bool) {
 func (s *sim) allowLostSales(n *simNode, p int, all bool) {
 	for _, b := range s.sales.buyers {
 		beyond := b.by != n && s.wasLost(b.by, b.at)
+		b.predatesLoss = b.predatesLoss || all && int(b.sale.part) == p && b.by != nil
 		if int(b.sale.part) != p || b.lost || !beyond && !(b.confirmed && (all || s.mayBeUnsaved(p, b.at))) {
 			continue
 		}
