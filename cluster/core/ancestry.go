@@ -43,12 +43,13 @@ func (o *origin) add(q *partition, r replica, isHere bool) {
 
 // supersedes reports whether a local copy includes r, so that merging r would undo resets and
 // settlements. A later sequence number is no proof if r may be the former heir's, which
-// acknowledges changes before the next heir gets them.
+// acknowledges changes before the next heir gets them. The local copy may be the next heir's even
+// if its full replica is older: a member that becomes the heir again gets changes before a new one.
 func (o *origin) supersedes(q *partition, r replica) bool {
 	if r.fullSeq == finalSeq || !r.isWithin(o.included.last) {
 		return false
 	}
-	mayBeKeeper := r.isFull(q.floor.announced) && r.fullSeq < o.included.fullSeq && r.last.compare(q.floor.watermark) >= 0
+	mayBeKeeper := r.isFull(q.floor.announced) && r.fullSeq != o.included.fullSeq && r.last.compare(q.floor.watermark) >= 0
 	return o.included.fullSeq == finalSeq || r.last != o.included.last && !mayBeKeeper
 }
 
