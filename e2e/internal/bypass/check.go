@@ -74,7 +74,7 @@ func (c *checker) check(r Request, o Outcome) error {
 	if seen := o.Header.Get(forgeryHeader); seen != "" || strings.Contains(o.Forwarded, forgery) {
 		return fmt.Errorf("the application got a client's identity header: %q", seen+o.Forwarded)
 	}
-	if r.isPreflight && o.Forwarded != "" {
+	if r.isPreflight && hasRequestLine(o.Forwarded) {
 		c.counts["exempt preflight"]++
 		return errors.Join(c.listed("preflight"), carriesNothing(o))
 	}

@@ -2,7 +2,6 @@ package bypass
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -12,7 +11,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 )
 
@@ -30,7 +28,7 @@ type Outcome struct {
 
 	Handler   string // the guarded handler that ran, or ""
 	Charged   string // Noria's RateLimit header
-	Forwarded string // the bytes that a gateway sent to the application
+	Forwarded string // the bytes that a gateway sent to the application, after any late ones of an earlier request
 }
 
 // Middleware returns the front of an application that has Noria's middleware.
@@ -123,46 +121,4 @@ func send(ctx context.Context, dial Dialer, r Request) (Outcome, error) {
 		Status: res.StatusCode, Header: res.Header, Body: string(body),
 		Handler: res.Header.Get("X-Guarded"), Charged: strings.Join(res.Header.Values("Ratelimit"), ", "),
 	}, nil
-}
-
-// A Tap records the bytes between a gateway and the application. It is safe for concurrent use.
-type Tap struct {
-	mu             sync.Mutex
-	sent, received bytes.Buffer // guarded by mu
-}
-
-// Wrap returns c, a connection to the application, with recording.
-func (t *Tap) Wrap(c net.Conn) net.Conn { return tappedConn{c, t} }
-
-// take returns and forgets the recorded bytes.
-func (t *Tap) take() (sent, received string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	defer t.sent.Reset()
-	defer t.received.Reset()
-	return t.sent.String(), t.received.String()
-}
-
-func (t *Tap) record(to *bytes.Buffer, p []byte) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	to.Write(p)
-}
-
-type tappedConn struct {
-	net.Conn
-	tap *Tap
-}
-
-// Read implements io.Reader.
-func (c tappedConn) Read(p []byte) (int, error) {
-	n, err := c.Conn.Read(p)
-	c.tap.record(&c.tap.received, p[:n])
-	return n, err
-}
-
-// Write implements io.Writer.
-func (c tappedConn) Write(p []byte) (int, error) {
-	c.tap.record(&c.tap.sent, p)
-	return c.Conn.Write(p)
 }
