@@ -86,6 +86,8 @@ func (s *sim) saveState(n *simNode, ends bool) {
 			n.hadAt[p] = s.now
 		}
 		switch old, ok := was[p]; {
+		case ok && n.core.IsUnsaved(p): // a fetched copy must not replace buckets that it does not include yet
+			disk[p] = old
 		case len(parcels) > 0:
 			rec := simSaved{at: s.now, term: parcels[0].Term}
 			for _, msg := range Messages(parcels) {
