@@ -101,3 +101,29 @@ func TestCancellationsAreBounded(t *testing.T) {
 		t.Errorf("the list has %d entries; want the last %d, for %v", len(cs), maxCancellations, HoldFor)
 	}
 }
+
+// A rollback arrives before the copy that has its charge, and the check is retried after the merge.
+func TestRetryAfterEarlyRollbackCountsOnce(t *testing.T) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, text := range []string{"quota 100", "quota 100 per day"} {
+		for _, id := range []string{"", "order 1"} {
+			r, by := &Request{Key: "k", Limit: mustParse(t, text), Cost: 1, Durability: Sync, ID: id}, Attempt{1, 1}
+			holder, other := storeOf(t, StoreConfig{Partitions: 1}), storeOf(t, StoreConfig{Partitions: 1})
+			must(holder.Branch(0, 0, 2))
+			must(other.Branch(0, 0, 3))
+			_, err := other.TakeFor(0, []Item{{Request: r}}, by)
+			must(err)
+			must(holder.Cancel(0, 0, r, by))
+			must(holder.Restore(0, 0, other.Export(0, 0), other.ExportReserved(0, 0)))
+			must(holder.ImportIDs(0, 0, other.ExportIDs(0, 0)))
+			if d, err := holder.Take(0, 0, r); err != nil || d.Remaining != 99 {
+				t.Errorf("%s with the ID %q: %d tokens remain, want 99; error: %v", text, id, d.Remaining, err)
+			}
+		}
+	}
+}
