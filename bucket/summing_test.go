@@ -121,8 +121,10 @@ func TestRetryAfterEarlyRollbackCountsOnce(t *testing.T) {
 			must(holder.Cancel(0, 0, r, by))
 			must(holder.Restore(0, 0, other.Export(0, 0), other.ExportReserved(0, 0)))
 			must(holder.ImportIDs(0, 0, other.ExportIDs(0, 0)))
-			if d, err := holder.Take(0, 0, r); err != nil || d.Remaining != 99 {
-				t.Errorf("%s with the ID %q: %d tokens remain, want 99; error: %v", text, id, d.Remaining, err)
+			_, err = holder.Take(0, 0, r)
+			must(err)
+			if st, _ := holder.State(0, 0, r.Key); st.Debt != 1 {
+				t.Errorf("%s with the ID %q: the debt is %d, want 1", text, id, st.Debt)
 			}
 		}
 	}
