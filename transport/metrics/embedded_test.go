@@ -12,14 +12,20 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/metrics"
+	"github.com/noriahq/noria/transport/middleware"
+	"github.com/noriahq/noria/transport/middleware/rules"
 	"github.com/noriahq/noria/transport/noria"
+	"github.com/noriahq/noria/transport/noria/noriatest"
 )
 
 // A service registers its embedded node's metrics with its own.
@@ -130,5 +136,75 @@ func TestNoHeavyDependencies(t *testing.T) {
 				t.Errorf("package metrics imports %s", pkg)
 			}
 		}
+	}
+}
+
+// Each request that a dry run would have rejected is in exactly one series, and OnDryRun takes no
+// denial of a policy's shadow limit from OnDecision.
+func TestShadowDenialsAreCountedOnce(t *testing.T) {
+	ofPolicy := func(t *testing.T, f *noria.Fleet) func(http.Handler) http.Handler {
+		p, err := policy.Parse("noria.yaml", []byte("limits: {trial: {limit: 2/h, shadow: true}}\nroutes: {api: {limits: trial}}"), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, err := rules.New(p, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		wrap, err := middleware.HTTP(middleware.Config{Checker: f}, r.Limits)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return wrap
+	}
+	ofRule := func(t *testing.T, f *noria.Fleet) func(http.Handler) http.Handler {
+		m, err := f.NewMiddleware(noria.MiddlewareConfig{Rules: []noria.Rule{{Name: "trial", Limit: "2/h", DryRun: true}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return m.HTTP
+	}
+	ofNamedPolicy := func(t *testing.T, f *noria.Fleet) func(http.Handler) http.Handler {
+		f.NamedLimiter("trial", "2/h")
+		return ofPolicy(t, f)
+	}
+	byName := map[string]float64{"noria_named_decisions_total trial shadow": 8, "OnDryRun": 8}
+	for name, c := range map[string]struct {
+		open func(*testing.T, *noria.Fleet) func(http.Handler) http.Handler
+		want map[string]float64
+	}{
+		"policy":                       {ofPolicy, map[string]float64{"noria_decisions_total 2/h denied": 8, "OnDecision": 8, "OnDryRun": 8}},
+		"rule":                         {ofRule, byName},
+		"policy with a limiter's name": {ofNamedPolicy, byName},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			f, registry, got := noriatest.Start(t), prometheus.NewRegistry(), map[string]float64{}
+			registry.MustRegister(metrics.OfFleet(f))
+			f.OnDecision(func(_ string, _ noria.Limit, d noria.Decision, _ time.Duration) {
+				if !d.Allowed {
+					got["OnDecision"]++
+				}
+			})
+			f.OnDryRun(func(string, noria.Limit, noria.Decision, time.Duration) { got["OnDryRun"]++ })
+			h := c.open(t, f)(http.NotFoundHandler())
+			for range 10 {
+				h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/", nil))
+			}
+			families, err := registry.Gather()
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, family := range families {
+				for _, m := range family.GetMetric() {
+					labels, n := m.GetLabel(), m.GetCounter().GetValue()
+					if strings.HasSuffix(family.GetName(), "decisions_total") && n > 0 && labels[1].GetValue() != "allowed" {
+						got[family.GetName()+" "+labels[0].GetValue()+" "+labels[1].GetValue()] += n
+					}
+				}
+			}
+			if !maps.Equal(got, c.want) {
+				t.Errorf("%s: got %v, want %v", name, got, c.want)
+			}
+		})
 	}
 }

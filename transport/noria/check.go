@@ -21,7 +21,7 @@ var (
 	_ capability.Refunder    = (*Fleet)(nil)
 )
 
-// A hook observes either the denials of dry runs, or all other decisions.
+// A hook is a function from OnDecision or OnDryRun.
 type hook struct {
 	call       func(key string, limit bucket.Limit, d bucket.Decision, took time.Duration)
 	isOfDryRun bool
@@ -29,14 +29,17 @@ type hook struct {
 
 // OnDecision registers a hook for every decision that takes or denies tokens through this Fleet,
 // including its Limiters. Hooks run synchronously in registration order, and concurrently across
-// requests. Errors and the denials of dry runs are not reported, and a denied multi-limit request
-// reports only the denying limits. Without hooks there is no overhead.
+// requests. Errors are not reported, and a denied multi-limit request reports only the denying
+// limits. Without hooks there is no overhead.
+//
+// The denials of a dry run that LimitName knows, such as a Rule's, go only to OnDryRun. Those of
+// a policy's shadow limit go to both.
 func (f *Fleet) OnDecision(call func(key string, limit Limit, d Decision, took time.Duration)) {
 	f.addHook(hook{call: call})
 }
 
-// OnDryRun is OnDecision for the requests that a dry run would have rejected. LimitName returns the
-// name of the rule.
+// OnDryRun is OnDecision for the requests that a dry run or a shadow limit would have rejected.
+// LimitName returns the name of the rule.
 func (f *Fleet) OnDryRun(call func(key string, limit Limit, d Decision, took time.Duration)) {
 	f.addHook(hook{call: call, isOfDryRun: true})
 }
@@ -55,10 +58,12 @@ func (f *Fleet) addHook(h hook) {
 	}
 }
 
-func callHooks(ctx context.Context, hooks []hook, r *bucket.Request, d *bucket.Decision, took time.Duration) {
-	isOfDryRun := !d.Allowed && degraded.IsShadow(ctx)
+func (f *Fleet) callHooks(ctx context.Context, hooks []hook, r *bucket.Request, d *bucket.Decision, took time.Duration) {
+	isShadow := !d.Allowed && degraded.IsShadow(ctx)
+	toDryRun := isShadow && !d.Undecided
+	toDecision := !isShadow || f.LimitName(r.Key) == "" // metrics count a named one through OnDryRun
 	for _, h := range hooks {
-		if h.isOfDryRun == isOfDryRun && (!isOfDryRun || !d.Undecided) {
+		if h.isOfDryRun && toDryRun || !h.isOfDryRun && toDecision {
 			h.call(r.Key, r.Limit, *d, took)
 		}
 	}
@@ -79,7 +84,7 @@ func (f *Fleet) Check(ctx context.Context, r bucket.Request) (bucket.Decision, e
 	began := time.Now()
 	d, err := f.check(ctx, r)
 	if err == nil {
-		callHooks(ctx, *hooks, &r, &d, time.Since(began))
+		f.callHooks(ctx, *hooks, &r, &d, time.Since(began))
 	}
 	return d, err
 }
@@ -174,7 +179,7 @@ func (f *Fleet) checkAllWithHooks(ctx context.Context, rs []bucket.Request) (buc
 		if rs[i].Cost == 0 || denied && ds[i].Allowed {
 			continue
 		}
-		callHooks(ctx, *hooks, &rs[i], &ds[i], took)
+		f.callHooks(ctx, *hooks, &rs[i], &ds[i], took)
 	}
 	return ds, err
 }
