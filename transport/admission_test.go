@@ -13,7 +13,6 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
-	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/middleware/rules"
 	"github.com/noriahq/noria/transport/noria"
@@ -61,8 +60,7 @@ func entryPoints() map[string]func(*testing.T, *noria.Fleet) http.Handler {
 	app := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
 	return map[string]func(*testing.T, *noria.Fleet) http.Handler{
 		"gateway": func(t *testing.T, f *noria.Fleet) http.Handler {
-			upstream := func(http.RoundTripper) http.RoundTripper { return noContentUpstream{} }
-			return must(gateway.New(gateway.Config{Policy: admissionPolicy(t, "upstreams: [http://app],"), Limiter: f.Node(), Wrap: upstream}))
+			return gatewayOf(admissionPolicy(t, "upstreams: [http://app],"), f)
 		},
 		"policy middleware": func(t *testing.T, f *noria.Fleet) http.Handler {
 			return must(middleware.HTTP(middleware.Config{Checker: f}, must(rules.New(admissionPolicy(t, ""), nil)).StrictLimits))(app)

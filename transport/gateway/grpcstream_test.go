@@ -119,6 +119,49 @@ func TestOtherBodiesKeepTheirBounds(t *testing.T) {
 	}
 }
 
+// Only a POST is a gRPC call, so max_body bounds any other body as a whole.
+func TestGRPCContentTypeLiftsNoBoundOfOtherMethods(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newFixture(t, "routes: {rpc: {upstreams: h2c://up}}",
+			hosts{"up": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })})
+		req := r.request("PUT", "/file", "", "Content-Type", "application/grpc")
+		req.Body = io.NopCloser(bytes.NewReader(make([]byte, 11<<20))) // empty messages
+		res, err := r.http2().Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if res.Body.Close(); res.StatusCode != http.StatusRequestEntityTooLarge {
+			t.Errorf("got %d, want 413", res.StatusCode)
+		}
+	})
+}
+
+// A cache would store a truncated page that ends cleanly, with a status in its trailers.
+func TestStalledGETWithGRPCContentTypeIsAborted(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		s.net.SetLatency(0) // as in serveGRPC
+		server := &http.Server{Protocols: new(http.Protocols), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_, _ = io.WriteString(w, "half a page")
+			_ = http.NewResponseController(w).Flush()
+			<-r.Context().Done()
+		})}
+		server.Protocols.SetUnencryptedHTTP2(true)
+		l, _ := s.listen("up")
+		go server.Serve(l)
+		defer server.Close()
+		r := newFixture(t, "routes: {site: {upstreams: h2c://up}}", nil, s.connect)
+		res, err := r.client.Do(r.request("GET", "/", "", "Content-Type", "application/grpc"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer res.Body.Close()
+		if page, err := io.ReadAll(res.Body); err == nil {
+			t.Errorf("%q arrives as a complete response, with trailers %v", page, res.Trailer)
+		}
+	})
+}
+
 func TestStalledGRPCMessageTimesOut(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newSite(t)

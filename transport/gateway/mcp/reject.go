@@ -39,14 +39,15 @@ type rpcError struct {
 // An isError result exists only for tools/call, and would look like a tool failure.
 //
 // Clients that do not accept event streams lack streamable HTTP and get f.Status, as do requests
-// without an ID, whose response body goes unread. So do other rejections: clients log in after a
-// 401 and start a new session after a 404.
+// without an ID, whose response body goes unread, and methods other than POST, whose 200 a cache
+// could store. So do other rejections: clients log in after a 401 and start a new session after a 404.
 func WriteRefusal(w http.ResponseWriter, r *http.Request, b Body, f Refusal) {
 	e := rpcError{Code: f.Code, Message: f.Message, Data: f.Data}
 	if e.Code == 0 {
 		e.Code = codeOf(f)
 	}
-	if f.Limited && len(b.IDs) > 0 && strings.Contains(strings.Join(r.Header["Accept"], ","), "text/event-stream") {
+	acceptsStream := strings.Contains(strings.Join(r.Header["Accept"], ","), "text/event-stream")
+	if f.Limited && len(b.IDs) > 0 && r.Method == http.MethodPost && acceptsStream {
 		f.Status = http.StatusOK
 	}
 	var body any = errorResponse{Version: "2.0", Error: e}

@@ -27,7 +27,7 @@ func Write(w http.ResponseWriter, r *http.Request, p *problem.Problem) bool {
 	switch {
 	case IsGRPC(r):
 		writeGRPC(w, r, p)
-	case hasMediaType(r, "application/connect"):
+	case isPostOf(r, "application/connect"):
 		writeConnectStream(w, r, p)
 	case isConnectUnary(r):
 		writeConnectUnary(w, p)
@@ -38,15 +38,18 @@ func Write(w http.ResponseWriter, r *http.Request, p *problem.Problem) bool {
 }
 
 // IsGRPC reports whether r is a gRPC or gRPC-Web call.
-func IsGRPC(r *http.Request) bool { return hasMediaType(r, "application/grpc") }
+func IsGRPC(r *http.Request) bool { return isPostOf(r, "application/grpc") }
 
 // IsNativeGRPC is IsGRPC without gRPC-Web.
-func IsNativeGRPC(r *http.Request) bool { return IsGRPC(r) && !hasMediaType(r, "application/grpc-web") }
+func IsNativeGRPC(r *http.Request) bool { return IsGRPC(r) && !isPostOf(r, "application/grpc-web") }
 
-// hasMediaType reports whether r's Content-Type is base or a variant of it, such as base+proto.
-func hasMediaType(r *http.Request, base string) bool {
+// isPostOf reports whether r is a POST whose Content-Type is base or a variant, such as base+proto.
+//
+// These protocols use no other method, and have their errors in a 200. Any client can set the
+// header on a GET, whose 200 a cache would store and a proxy's forward auth would take for consent.
+func isPostOf(r *http.Request, base string) bool {
 	rest, ok := strings.CutPrefix(r.Header.Get("Content-Type"), base)
-	return ok && (rest == "" || strings.ContainsAny(rest[:1], "+-; "))
+	return ok && r.Method == http.MethodPost && (rest == "" || strings.ContainsAny(rest[:1], "+-; "))
 }
 
 // Status returns p as a gRPC status with the given message. It has a QuotaFailure if a limit denied
