@@ -47,7 +47,7 @@ func (a *builder) topFields() []field {
 			valueSpec{kind: "network"}, &p.TrustedProxies, "", parseNetwork),
 		omitFromHashIf(scalarField("client_header",
 			"header that carries the client address, such as Forwarded, X-Real-IP, CF-Connecting-IP or True-Client-IP",
-			valueSpec{kind: "header"}, &p.ClientHeader, forwardedFor, parseHeaderName), forwardedFor),
+			headerSchema(), &p.ClientHeader, forwardedFor, parseHeaderName), forwardedFor),
 		scalarField("ipv6_bits", "IPv6 prefix length that identifies one client",
 			integerSchema(32, 128), &p.IPv6Bits, "64", strict.Whole(32, 128)),
 		{
@@ -194,6 +194,8 @@ func parseNetwork(s string) (netip.Prefix, error) {
 	return p, nil
 }
 
+func nameSchema() valueSpec { return valueSpec{kind: "name", maxBytes: maxPartBytes} }
+
 // checkName validates a limit or route name.
 func checkName(s string) error {
 	const letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
@@ -214,8 +216,15 @@ func checkLabel(s string) error {
 	return nil
 }
 
+const maxHeaderName = 128 // bytes
+
+func headerSchema() valueSpec { return valueSpec{kind: "header", maxBytes: maxHeaderName} }
+
 func parseHeaderName(s string) (string, error) {
-	if !httpguts.ValidHeaderFieldName(s) || len(s) > 128 {
+	if err := checkLength(s, maxHeaderName); err != nil {
+		return "", err
+	}
+	if !httpguts.ValidHeaderFieldName(s) {
 		return "", errors.New("expected a header name such as X-Api-Key")
 	}
 	name := canonicalHeader(s)

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -12,9 +13,9 @@ import (
 
 // Size limits, in addition to those of package strict.
 const (
-	maxNames  = 1000 // per mapping, except limits and routes
-	maxItems  = 100  // per list
-	maxValue  = 1000 // bytes
+	maxNames  = 1000 // per mapping, except at the top level
+	maxItems  = 100  // per list, unless its valueSpec has a bound
+	maxValue  = 1000 // bytes, likewise
 	maxName   = 64   // bytes
 	maxErrors = 20   // reported per parse
 )
@@ -157,7 +158,7 @@ func (d *decoder) readValue(f field, n *strict.Node, path []string) {
 }
 
 func (d *decoder) setValue(f field, v value, path []string) {
-	err := checkLength(v)
+	err := f.schema.checkLength(v.text)
 	if err == nil {
 		err = f.setScalar(v)
 	}
@@ -207,11 +208,11 @@ func (d *decoder) readItem(f field, n *strict.Node, i int, path []string) value 
 
 func (d *decoder) setList(f field, vs []value, path []string) {
 	if len(vs) > maxItems {
-		d.addErrorf(vs[maxItems].at, "%s has %d values, expected at most %d", pathName(path), len(vs), maxItems)
+		d.addErrorf(vs[maxItems].at, "%s has %d values, expected at most %d", pathName(path), len(vs), cmp.Or(f.schema.maxItems, maxItems))
 		return
 	}
 	for i, v := range vs {
-		if err := checkLength(v); err != nil {
+		if err := f.schema.checkLength(v.text); err != nil {
 			d.reportValue(f, v, path, err)
 			vs[i].text = strict.Clip(v.text)
 		}
@@ -221,9 +222,18 @@ func (d *decoder) setList(f field, vs []value, path []string) {
 	}
 }
 
-func checkLength(v value) error {
-	if len(v.text) > maxValue {
-		return fmt.Errorf("%d bytes, expected at most %d", len(v.text), maxValue)
+// checkLength keeps oversized text from a field's parser. It leaves a bound below maxValue to that
+// parser, which may trim the text first, but names the same bound.
+func (s valueSpec) checkLength(text string) error {
+	if len(text) <= maxValue {
+		return nil
+	}
+	return checkLength(text, cmp.Or(s.maxBytes, maxValue))
+}
+
+func checkLength(text string, most int) error {
+	if len(text) > most {
+		return fmt.Errorf("%d bytes, expected at most %d", len(text), most)
 	}
 	return nil
 }

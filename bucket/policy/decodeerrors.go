@@ -83,10 +83,11 @@ func (d *decoder) reportValue(f field, v value, path []string, err error) {
 			err = errors.New(strict.HideKeys(text))
 		}
 	}
-	if _, next, ok := strings.Cut(v.text, ": "); err != nil && ok && next != "" && f.schema.kind != "condition" {
+	mayBeSlip := err != nil && len(v.text) <= maxValue // a page has colons and braces of its own
+	if _, next, ok := strings.Cut(v.text, ": "); mayBeSlip && ok && next != "" && f.schema.kind != "condition" {
 		err = fmt.Errorf("%w; add a comma before the next field name, or quote the whole value", err)
 	}
-	if err != nil && !isSecret(path) && placeholder.MatchString(v.text) {
+	if mayBeSlip && !isSecret(path) && placeholder.MatchString(v.text) {
 		err = fmt.Errorf("%w; environment variables are not expanded in values, but %s sets the field", err, strict.Cut(variableName(path)))
 	}
 	switch {

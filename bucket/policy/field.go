@@ -61,7 +61,7 @@ func hashedAs(f field, canon, before string) field {
 	return f
 }
 
-// A valueSpec describes a field's values for the JSON schema.
+// A valueSpec describes a field's values, for the decoder and the JSON schema.
 type valueSpec struct {
 	kind    string   // word, duration, limit and so on
 	enum    []string // nil for any text
@@ -70,6 +70,9 @@ type valueSpec struct {
 	minimum int64
 	maximum int64
 	pattern string
+
+	maxBytes int // per value; 0 means maxValue
+	maxItems int // per list; 0 means maxItems. The field's section enforces it, after overrides
 }
 
 // scalarField returns a field that parses one value into *to. It stores the default immediately.

@@ -34,7 +34,8 @@ func (a *builder) identityFields(to *Identities) []field {
 			"whether a token or trusted header with the same ID as an API key shares that key's buckets",
 			valueSpec{kind: "bool", boolean: true},
 			&to.SharedIDs, "false", strict.YesNo), "false"),
-		scalarField("anonymous_tier", "tier for anonymous callers", valueSpec{kind: "tier"}, &to.AnonymousTier, anonymousTier, parseLabel),
+		scalarField("anonymous_tier", "tier for anonymous callers",
+			valueSpec{kind: "tier", maxBytes: maxName}, &to.AnonymousTier, anonymousTier, parseLabel),
 	}
 }
 
@@ -122,7 +123,7 @@ func (a *builder) jwtFields(to *Identities) ([]field, func(position)) {
 	j := &JWT{}
 	table := []field{
 		scalarField("header", "header that carries the token (default: Authorization, as a bearer token)",
-			valueSpec{kind: "header"}, &j.Header, "", parseHeaderName),
+			headerSchema(), &j.Header, "", parseHeaderName),
 		a.pathField("jwks_file", "JSON Web Key Set (JWKS) file for verifying tokens", &j.JWKSFile, &j.Dir),
 		scalarField("jwks_url", "JWKS URL, instead of jwks_file", valueSpec{kind: "url"}, &j.JWKSURL, "", parseBareURL),
 		scalarField("refresh", "key set refresh interval",
@@ -159,7 +160,7 @@ func asymmetricAlgorithms() []string {
 
 func (a *builder) trustedHeaderFields(to *Identities) ([]field, func(position)) {
 	h := &TrustedHeader{}
-	f := valueSpec{kind: "header"}
+	f := headerSchema()
 	table := []field{
 		scalarField("id", "header with the caller's ID (required)", f, &h.ID, "", parseHeaderName),
 		scalarField("tier", "header with the caller's tier", f, &h.Tier, "", parseHeaderName),

@@ -31,7 +31,7 @@ func (a *builder) limitFields(l *Limit) ([]field, func(position)) {
 		enumField("unit", "unit that the limit counts", &l.Unit, Requests, LLMTokens, Concurrency, Bytes, USD),
 		listField("key", "parts that select the bucket: client.ip, identity.id, identity.tier, identity.org, identity.attributes.NAME, "+
 			"header.NAME, query.NAME, cookie.NAME, body.NAME, host, method, path, param.NAME, segment.NUMBER, route, model, mcp.tool, mcp.method, const.TEXT, lower(PART), trim(PART), nfkc(PART) (default: one shared bucket)",
-			valueSpec{kind: "part"}, &l.parts, "", parsePart),
+			valueSpec{kind: "part", maxItems: maxParts}, &l.parts, "", parsePart),
 		scalarField("limit",
 			"amount for all tiers, such as 100/s burst 200, sliding 3 per 1h, quota 10000 per month or deny; a number for concurrency; dollars for usd",
 			amount, &l.single, "", l.parseAmount),
@@ -50,7 +50,7 @@ func (a *builder) limitFields(l *Limit) ([]field, func(position)) {
 			valueSpec{kind: "bool", boolean: true}, &l.Shadow, "false", strict.YesNo),
 		omitFromHashIf(scalarField("message",
 			"text added to this limit's rejections, such as a support contact; one line of up to 300 bytes",
-			valueSpec{kind: "text"}, &l.Message, "", parseMessage), ""),
+			valueSpec{kind: "text", maxBytes: maxMessage}, &l.Message, "", parseMessage), ""),
 		scalarField("when", "CEL condition that selects the requests to limit (default: all requests)",
 			valueSpec{kind: "condition"}, &l.when, "", a.conditionParser("limit", l.Name)),
 		weightsField("model usage weights for this llm_tokens limit, overriding the route's", &l.weights.main, &l.weights.more),
@@ -77,9 +77,10 @@ func (a *builder) limitFields(l *Limit) ([]field, func(position)) {
 	}
 }
 
+const maxMessage = 300 // bytes
+
 // parseMessage parses a limit's message. Clients print it in terminals.
 func parseMessage(s string) (string, error) {
-	const maxMessage = 300
 	switch s = strings.TrimSpace(s); {
 	case len(s) > maxMessage:
 		return "", fmt.Errorf("has %d bytes, expected at most %d; link to a page for details", len(s), maxMessage)

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/base64"
 	"errors"
@@ -141,7 +142,7 @@ func parseSource(s string) (part, error) {
 // checkPairName validates a parameter or cookie name.
 func checkPairName(s string) error {
 	if checkLabel(s) != nil || strings.ContainsAny(s, "?&=;,#%") || strings.TrimSpace(s) != s {
-		return errors.New("expected a single parameter or cookie name, without escapes")
+		return cmp.Or(checkLength(s, maxName), errors.New("expected a single parameter or cookie name, without escapes"))
 	}
 	return nil
 }
@@ -155,7 +156,8 @@ func checkParamName(s string) error {
 
 func checkBodyFieldName(s string) error {
 	if checkPairName(s) != nil || strings.ContainsAny(s, "[]") || slices.Contains(strings.Split(s, "."), "") {
-		return errors.New("expected a field name such as body.username, or body.user.email for a nested field such as user[email]")
+		return cmp.Or(checkLength(s, maxName),
+			errors.New("expected a field name such as body.username, or body.user.email for a nested field such as user[email]"))
 	}
 	return nil
 }

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strconv"
 	"time"
+
+	"github.com/noriahq/noria/bucket/policy/strict"
 )
 
 // A Rejection has a route's own response bodies for requests that a limit denies. Each is a template
@@ -60,11 +62,12 @@ func (d Denial) value(name string) (text string, ok bool) {
 }
 
 func (a *builder) rejectionFields(r *Route) ([]field, func(position)) {
+	body := valueSpec{kind: "text", maxBytes: maxRejection}
 	return []field{
 		scalarField("json", "JSON body, with {{limit}}, {{amount}}, {{message}}, {{status}} and {{retry_after}}",
-			valueSpec{kind: "text"}, &r.Rejection.JSON, "", parseJSONRejection),
+			body, &r.Rejection.JSON, "", parseJSONRejection),
 		scalarField("html", "HTML body with the same placeholders, for clients that accept text/html",
-			valueSpec{kind: "text"}, &r.Rejection.HTML, "", parseRejection),
+			body, &r.Rejection.HTML, "", parseRejection),
 	}, func(at position) {
 		if r.Kind != HTTP {
 			a.addErrorf(at, "routes.%s.rejection requires kind http, because clients of kind %s need their protocol's errors; "+
@@ -74,15 +77,12 @@ func (a *builder) rejectionFields(r *Route) ([]field, func(position)) {
 }
 
 func parseRejection(template string) (string, error) {
-	if template == "" || len(template) > maxRejection {
-		return "", fmt.Errorf("expected 1 to %d bytes", maxRejection)
-	}
 	for _, match := range rejectionPlaceholder.FindAllStringSubmatch(template, -1) {
 		if _, ok := (Denial{}).value(match[1]); !ok {
 			return "", fmt.Errorf("unknown placeholder %s; expected limit, amount, message, status or retry_after", match[0])
 		}
 	}
-	return template, nil
+	return strict.Text(template)
 }
 
 func parseJSONRejection(template string) (string, error) {

@@ -12,7 +12,7 @@ func (p *Policy) CurrentName(stored string) string { return cmp.Or(p.renamed[sto
 
 func (l *Limit) renamedFromField() field {
 	return omitFromHashIf(scalarField("renamed_from", "the limit's original name, under which its spend, overrides and grants stay stored",
-		valueSpec{kind: "name"}, &l.RenamedFrom, "", func(s string) (string, error) { return s, checkName(s) }), "")
+		nameSchema(), &l.RenamedFrom, "", func(s string) (string, error) { return s, checkName(s) }), "")
 }
 
 // claimStoredName records the stored name of l, and adds an error if an earlier limit has the same one.

@@ -19,13 +19,14 @@ func (a *builder) routeFields(r *Route) ([]field, func(position)) {
 	return []field{
 		enumField("kind", "request protocol", &r.Kind, HTTP, OpenAI, Anthropic, MCP),
 		listField("hosts", "hosts without a port, such as api.example.com or *.example.com (default: all)",
-			valueSpec{kind: "host"}, &r.Hosts, "", parseHost),
+			valueSpec{kind: "host", maxBytes: maxHost}, &r.Hosts, "", parseHost),
 		scalarField("path", "path to match, including all paths below it; {NAME} matches any one segment",
 			valueSpec{kind: "path"}, &r.Path, "/", func(s string) (string, error) {
 				r.ExactPath = s
 				return parsePathPrefix(s)
 			}),
-		listField("methods", "HTTP methods to match; GET includes HEAD (default: all)", valueSpec{kind: "method"}, &r.Methods, "", parseMethod),
+		listField("methods", "HTTP methods to match; GET includes HEAD (default: all)",
+			valueSpec{kind: "method", maxBytes: maxMethod}, &r.Methods, "", parseMethod),
 		r.looseField(),
 		a.upstreamsField(r),
 		omitFromHashIf(scalarField("all_addresses",
@@ -109,7 +110,7 @@ func (r *Route) looseField() field {
 func (a *builder) limitsField(r *Route) field {
 	limits := []string{}
 	return field{
-		name: "limits", usage: "limits to apply; a request is charged to all or none, and can meet up to 1,000, including its scheduler's and upstreams'", schema: valueSpec{kind: "name"},
+		name: "limits", usage: "limits to apply; a request is charged to all or none, and can meet up to 1,000, including its scheduler's and upstreams'", schema: nameSchema(),
 		setList: func(vs []value) []error {
 			a.recordLimits(r, vs)
 			r.Limits = []*Limit{}
@@ -308,10 +309,19 @@ func callsField(to *string) field {
 // maxTokens bounds reserved output tokens.
 const maxTokens = 100_000_000
 
+// Bounds in bytes.
+const (
+	maxHost   = 253 // as in DNS
+	maxMethod = 32
+)
+
 func parseHost(s string) (string, error) {
 	s = strings.ToLower(strings.TrimSuffix(s, "."))
 	name := strings.TrimPrefix(s, "*.")
-	if name == "" || len(name) > 253 || strings.ContainsAny(name, "*/@ ") || !httpguts.ValidHostHeader(name) {
+	if err := checkLength(name, maxHost); err != nil {
+		return "", err
+	}
+	if name == "" || strings.ContainsAny(name, "*/@ ") || !httpguts.ValidHostHeader(name) {
 		return "", errors.New("expected a host such as api.example.com, or *.example.com for all subdomains")
 	}
 	if normalizeHost(name) != name {
@@ -373,7 +383,10 @@ func parsePathAndQuery(s string) (string, error) {
 
 func parseMethod(s string) (string, error) {
 	s = strings.ToUpper(s)
-	if !httpguts.ValidHeaderFieldName(s) || len(s) > 32 {
+	if err := checkLength(s, maxMethod); err != nil {
+		return "", err
+	}
+	if !httpguts.ValidHeaderFieldName(s) {
 		return "", errors.New("expected a method such as GET")
 	}
 	return s, nil

@@ -43,12 +43,12 @@ func (a *builder) schedulerFields(s *Scheduler) ([]field, func(position)) {
 	table := []field{
 		{
 			name: "limits", usage: "rate, window and concurrency limits that requests wait for; all must have the same key (default: only the upstreams' limits)",
-			schema:  valueSpec{kind: "name"},
+			schema:  nameSchema(),
 			setList: func(vs []value) []error { limits = vs; return nil },
 			canon:   func() string { return fmt.Sprintf("%q", valueTexts(limits)) },
 		},
 		listField("tenant", "request attributes that identify a tenant, as in a limit's key (default: first come, first served)",
-			valueSpec{kind: "part"}, &s.tenant, "", parsePart),
+			valueSpec{kind: "part", maxItems: maxParts}, &s.tenant, "", parsePart),
 		{
 			name: "tiers", usage: "per-tier weight; default covers all other tiers, which otherwise have weight 1",
 			placeholder: "TIER", checkName: checkLabel, schema: integerSchema(1, maxTierWeight), put: s.setWeight,
@@ -176,7 +176,7 @@ func (s *Scheduler) usesAttribute(what attribute) bool {
 
 func (a *builder) schedulerField(r *Route) field {
 	return omitFromHashIf(scalarField("scheduler", "scheduler that queues the route's requests; its limits also apply",
-		valueSpec{kind: "name"}, new(string), "",
+		nameSchema(), new(string), "",
 		func(name string) (string, error) {
 			if r.Scheduler = a.schedulers[name]; r.Scheduler != nil {
 				return name, nil

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"path/filepath"
@@ -73,7 +74,7 @@ func fieldSchema(f field) *schema {
 		one := valueSchema(f.schema)
 		s = &schema{
 			Type:       []string{"object", "null"},
-			Additional: &schema{AnyOf: []*schema{one, {Type: []string{"array"}, Items: one, MaxItems: maxItems}}},
+			Additional: &schema{AnyOf: []*schema{one, {Type: []string{"array"}, Items: one, MaxItems: cmp.Or(f.schema.maxItems, maxItems)}}},
 		}
 	case f.setList != nil:
 		one := valueSchema(f.schema)
@@ -83,7 +84,7 @@ func fieldSchema(f field) *schema {
 			entry.Type = []string{"object"}
 			one = &schema{AnyOf: []*schema{one, entry}}
 		}
-		s = &schema{AnyOf: []*schema{one, {Type: []string{"array"}, Items: one, MaxItems: maxItems}}}
+		s = &schema{AnyOf: []*schema{one, {Type: []string{"array"}, Items: one, MaxItems: cmp.Or(f.schema.maxItems, maxItems)}}}
 	default:
 		s = valueSchema(f.schema)
 	}
@@ -108,7 +109,7 @@ func valueSchema(f valueSpec) *schema {
 			},
 		}
 	}
-	return &schema{Type: []string{"string"}, MaxLength: maxValue}
+	return &schema{Type: []string{"string"}, MaxLength: max(f.maxBytes, maxValue)} // as in valueSpec.checkLength
 }
 
 // defaultOf returns the default of f as a JSON value.

@@ -59,7 +59,7 @@ func (a *builder) upstreamTLSFields(r *Route) ([]field, func(position)) {
 		a.resolvedPathField("cert", "PEM client certificate file, for mTLS to upstreams", &t.Cert),
 		a.resolvedPathField("key", "PEM private key file for cert", &t.Key),
 		scalarField("name", "expected name in upstream certificates (default: the URL's host)",
-			valueSpec{kind: "host"}, &t.Name, "", parseServerName),
+			valueSpec{kind: "host", maxBytes: maxHost}, &t.Name, "", parseServerName),
 	}
 	return table, func(at position) {
 		if (t.Cert == "") != (t.Key == "") {

@@ -57,7 +57,7 @@ func (a *builder) keySourceFields(k *UpstreamKey, headerDefault string) []field 
 		scalarField("env", "environment variable containing the key", valueSpec{kind: "name"}, &k.Env, "", parseVariable),
 		a.resolvedPathField("file", "file containing the key, instead of env; reloaded when it changes", &k.File),
 		scalarField("header", "header for the key (default: "+headerDefault+")",
-			valueSpec{kind: "header"}, &k.Header, "", parseUpstreamHeader),
+			headerSchema(), &k.Header, "", parseUpstreamHeader),
 	}
 }
 

@@ -80,7 +80,7 @@ func (a *builder) upstreamEntryFields(e *upstreamEntry) []field {
 	return []field{
 		scalarField("url", "address of the upstream (required)", valueSpec{kind: "url"}, &e.URL, "", ParseUpstream),
 		scalarField("name", "name in logs, metrics and the console (default: the URL's host)",
-			valueSpec{kind: "name"}, &e.Name, "", func(s string) (string, error) { return s, checkName(s) }),
+			nameSchema(), &e.Name, "", func(s string) (string, error) { return s, checkName(s) }),
 		{
 			name: "key", usage: "source of this upstream's API key, instead of upstream_key", optional: true,
 			section: func() ([]field, func(position)) {
@@ -93,7 +93,7 @@ func (a *builder) upstreamEntryFields(e *upstreamEntry) []field {
 		scalarField("priority", "order of preference; 1 is used first",
 			integerSchema(1, maxPriority), &e.Priority, "1", strict.Whole(1, maxPriority)),
 		{
-			name: "limits", usage: "limits for the calls that it serves; requires a scheduler", schema: valueSpec{kind: "name"},
+			name: "limits", usage: "limits for the calls that it serves; requires a scheduler", schema: nameSchema(),
 			setList: func(vs []value) []error { e.limits = vs; return nil },
 			canon:   func() string { return fmt.Sprintf("%q", valueTexts(e.limits)) },
 		},

@@ -72,7 +72,7 @@ func checkSize(b []byte) error {
 			depth = max(0, depth-1)
 		}
 		if column > maxLine {
-			return errorAt(line, column, "line is longer than %d bytes", maxLine)
+			return errorAt(line, column, "line is longer than %d bytes; break it into several lines", maxLine)
 		}
 		if depth > maxDepth {
 			return errorAt(line, column, "brackets are nested more than %d deep", maxDepth)

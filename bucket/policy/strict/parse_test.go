@@ -78,7 +78,7 @@ func TestParseErrors(t *testing.T) {
 		"{a, \"a\"}":                      `1:5 duplicate name "a", first defined on line 1`,
 		"{a: b,\n a}":                     `2:2 duplicate name "a", first defined on line 1`,
 		strings.Repeat("[", 101):          "1:101 brackets are nested more than 100 deep",
-		"a: " + strings.Repeat("x", 5000): "1:4097 line is longer than 4096 bytes",
+		"a: " + strings.Repeat("x", 5000): "1:4097 line is longer than 4096 bytes; break it into several lines",
 		strings.Repeat("- ", 70) + "a\n":  "1:131 mappings and lists are nested more than 64 deep",
 		strings.Repeat("#\n", MaxText/2) + "a: b\n": "0:0 16777221 bytes, expected at most 16777216 (16 MiB)",
 	} {
