@@ -19,6 +19,7 @@ func (p *Policy) Advisories() []string {
 	all = append(all, p.adviseHead()...)
 	all = append(all, p.adviseLoose()...)
 	all = append(all, p.advisePathParams()...)
+	all = append(all, p.adviseRejections()...)
 	all = append(all, p.adviseUpstreamSpaces()...)
 	all = append(all, p.adviseModelSpaces()...)
 	all = append(all, p.adviseLimitCounts()...)
