@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"strings"
 	"time"
 
@@ -88,7 +89,11 @@ func ExampleHTTP_chi() {
 	defer stop()
 	perShop := bucket.Limit{Tokens: 2, Per: time.Hour, Burst: 2}
 	limit, err := middleware.HTTP(middleware.Config{Checker: exampleNode(ctx)}, func(r *http.Request) ([]middleware.Met, error) {
-		return []middleware.Met{middleware.One("shop", perShop, chi.URLParam(r, "shop"))}, nil
+		shop := chi.URLParam(r, "shop")
+		if decoded, err := url.PathUnescape(shop); err == nil { // chi may leave it escaped
+			shop = decoded
+		}
+		return []middleware.Met{middleware.One("shop", perShop, shop)}, nil
 	})
 	if err != nil {
 		log.Fatal(err)
@@ -101,7 +106,7 @@ func ExampleHTTP_chi() {
 	service := httptest.NewServer(router)
 	defer service.Close()
 
-	for _, path := range []string{"/shops/7/offers", "/shops/7/offers", "/shops/7/offers", "/shops/8/offers", "/about"} {
+	for _, path := range []string{"/shops/7/offers", "/shops/7/offers", "/shops/%37/offers", "/shops/8/offers", "/about"} {
 		res, err := http.Get(service.URL + path)
 		if err != nil {
 			log.Fatal(err)
@@ -116,7 +121,7 @@ func ExampleHTTP_chi() {
 	// Output:
 	// /shops/7/offers 200 offers of 7
 	// /shops/7/offers 200 offers of 7
-	// /shops/7/offers 429 denied by shop
+	// /shops/%37/offers 429 denied by shop
 	// /shops/8/offers 200 offers of 8
 	// /about 200 free
 }

@@ -7,15 +7,13 @@ import (
 	"github.com/go-chi/chi/v5"
 )
 
-// Chi returns the service in chi, which accepts net/http middleware: With for one route, Use for a
-// router or group. A router's Use runs before routing, so it sees no path values.
-func Chi(all, searches Middleware) http.Handler {
-	router := chi.NewRouter()
+// Chi adds the service to router, which accepts net/http middleware. With, and Use in a Group, run
+// after routing. A router's own Use runs before it, where path values and the pattern are incomplete.
+func Chi(router chi.Router, all, searches Middleware) {
 	router.With(all).Get("/orders/{id}", func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintln(w, "order", r.PathValue("id"))
 	})
 	router.With(searches).Get("/shops/{shop}/search", func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintln(w, "offers of", r.PathValue("shop"))
 	})
-	return router
 }

@@ -5,6 +5,7 @@ package web
 import (
 	"fmt"
 	"net/http"
+	"net/url"
 
 	"github.com/noriahq/noria/transport/noria"
 )
@@ -14,7 +15,6 @@ type Middleware = func(http.Handler) http.Handler
 
 // Limits returns middleware for most routes, and for search routes with an extra limit.
 func Limits(fleet *noria.Fleet) (all, searches Middleware, err error) {
-	shop := func(r *http.Request) (string, error) { return r.PathValue("shop"), nil }
 	perCaller := noria.Rule{Name: "caller", Limit: "100/s burst 200", Key: caller}
 	perShop := noria.Rule{Name: "shop", Limit: "30/m", Key: shop}
 	general, err := fleet.NewMiddleware(noria.MiddlewareConfig{Rules: []noria.Rule{perCaller}})
@@ -26,6 +26,16 @@ func Limits(fleet *noria.Fleet) (all, searches Middleware, err error) {
 		return nil, nil, err
 	}
 	return general.HTTP, search.HTTP, nil
+}
+
+// shop returns the decoded parameter. chi and echo may leave it escaped, which would give "%37" and
+// "7" separate buckets.
+func shop(r *http.Request) (string, error) {
+	name := r.PathValue("shop")
+	if decoded, err := url.PathUnescape(name); err == nil {
+		return decoded, nil
+	}
+	return name, nil
 }
 
 // caller returns the hash of the API key, because bucket keys reach peers, state files and the console.

@@ -2,6 +2,7 @@ package web_test
 
 import (
 	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -16,6 +17,33 @@ import (
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/noria/noriatest"
 )
+
+// Around a route's http.Handler, ByStatus sees failures and successes in each framework.
+func TestByStatusAroundHandler(t *testing.T) {
+	fleet := noriatest.Start(t)
+	quiet := middleware.Config{Checker: fleet, Log: slog.New(slog.DiscardHandler)} // a GET that clears logs a warning
+	for name, router := range routers {
+		failures := middleware.PerKey(name, bucket.MustParseLimit("2/h"), middleware.ByIP())
+		protect, err := middleware.HTTP(quiet, middleware.ByStatus(failures, "401", "2xx"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		login := protect(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("X-Api-Key") != "correct" {
+				w.WriteHeader(http.StatusUnauthorized)
+			}
+			io.WriteString(w, "page")
+		}))
+		service := router(func(next http.Handler) http.Handler { return next }, func(int) {}, login.ServeHTTP)
+		var got []int
+		for _, password := range []string{"typo", "correct", "a", "b", "correct"} {
+			got = append(got, get(service, "/", password).Code)
+		}
+		if want := []int{401, 200, 401, 401, 429}; !slices.Equal(got, want) {
+			t.Errorf("%s: statuses %v, want %v", name, got, want)
+		}
+	}
+}
 
 // Behind ByStatus, each framework can stream a response, and its failures count.
 func TestByStatusAroundRouter(t *testing.T) {

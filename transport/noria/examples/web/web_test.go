@@ -54,10 +54,27 @@ func reference(all, searches web.Middleware) http.Handler {
 	return mux
 }
 
+// services are the service in each framework.
+var services = map[string]func(all, searches web.Middleware) http.Handler{
+	"chi": func(all, searches web.Middleware) http.Handler {
+		router := chi.NewRouter()
+		web.Chi(router, all, searches)
+		return router
+	},
+	"gin": func(all, searches web.Middleware) http.Handler {
+		router := gin.New()
+		web.Gin(router, all, searches)
+		return router
+	},
+	"echo": func(all, searches web.Middleware) http.Handler {
+		router := echo.New()
+		web.Echo(router, all, searches)
+		return router
+	},
+}
+
 func TestResponsesMatchNetHTTP(t *testing.T) {
-	for name, service := range map[string]func(all, searches web.Middleware) http.Handler{
-		"chi": web.Chi, "gin": web.Gin, "echo": web.Echo,
-	} {
+	for name, service := range services {
 		for _, tc := range []struct {
 			path, key string
 			status    int
@@ -188,6 +205,23 @@ func TestChain(t *testing.T) {
 	}
 }
 
+func TestSlotIsHeldWhileHandlerRuns(t *testing.T) {
+	fleet := noriatest.Start(t)
+	for name, router := range routers {
+		slots, err := fleet.NewMiddleware(noria.MiddlewareConfig{Rules: []noria.Rule{{Name: name, Limit: "concurrency 1"}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		during := 0
+		get(router(slots.HTTP, func(int) {}, func(http.ResponseWriter, *http.Request) {
+			during = get(slots.HTTP(http.NotFoundHandler()), "/", "").Code
+		}), "/", "")
+		if during != http.StatusTooManyRequests {
+			t.Errorf("%s: a concurrent request got %d, want 429", name, during)
+		}
+	}
+}
+
 // A service starts its node and gives the Fleet to the limits.
 func Example() {
 	c := noria.Config{Listen: "127.0.0.1:0", Label: "web"} // Join and Secret: see package noria
@@ -201,7 +235,8 @@ func Example() {
 		fmt.Println(err)
 		return
 	}
-	service := web.Gin(all, searches)
+	service := gin.New()
+	web.Gin(service, all, searches)
 	for range 31 {
 		w := get(service, "/shops/3/search", "k1")
 		if w.Code != http.StatusOK {
