@@ -1,40 +1,47 @@
 package main
 
 import (
-	"cmp"
 	"encoding/json"
+	"errors"
 	"net/http"
+	"slices"
 	"strconv"
-
-	"github.com/go-chi/chi/v5"
 
 	"github.com/noriahq/noria/transport/noria"
 )
 
-// newLimits returns one middleware for all routes, so that a rejected request costs nothing.
-func newLimits(fleet *noria.Fleet, router *chi.Mux, db *database) (*noria.Middleware, error) {
-	route := func(pattern string) func(*http.Request) bool {
-		return func(r *http.Request) bool {
-			return router.Find(chi.NewRouteContext(), r.Method, cmp.Or(r.URL.RawPath, r.URL.Path)) == pattern
-		}
+// routeLimits has one middleware per kind of route. Each lists the shared rules and its own, so
+// that a rejected request costs nothing. Rules with the same name share their buckets.
+type routeLimits struct {
+	general, search, export *noria.Middleware
+	all                     *noria.Middleware // wraps no route; support finds each rule in it
+}
+
+func newLimits(fleet *noria.Fleet, db *database) (routeLimits, error) {
+	shared := []noria.Rule{
+		{Name: "address", Limit: "1000/s", Key: noria.ByIP(), OnOutage: noria.PerProcess},
+		{Name: "plan", Limit: "20/m", Key: customerOf, LimitOf: db.planOf, OnOutage: noria.PerProcess},
 	}
-	return fleet.NewMiddleware(noria.MiddlewareConfig{
-		Rules: []noria.Rule{
-			{Name: "address", Limit: "1000/s", Key: noria.ByIP(), OnOutage: noria.PerProcess},
-			{Name: "plan", Limit: "20/m", Key: customerOf, LimitOf: db.planOf, OnOutage: noria.PerProcess},
-			{Name: "search", Limit: "2/m", Key: customerOf, When: route("/search/{query}"), OnOutage: noria.PerProcess},
-			{Name: "stricter-search", Limit: "1/m", Key: customerOf, When: route("/search/{query}"), DryRun: true},
-			{Name: "exports", Limit: "concurrency 1", Key: customerOf, When: route("/export"), OnOutage: noria.PerProcess},
-			{
-				Name: "rows", Limit: "quota 1000 per month", Key: customerOf, When: route("/export"), Cost: rowsOf,
-				Sync: true, OnOutage: noria.FailClosed,
-			},
-		},
-		Skip: []string{"/healthz"},
-		OnReject: func(w http.ResponseWriter, _ *http.Request, why noria.Rejection) {
-			writeJSON(w, why.Status, map[string]string{"error": why.Detail, "rule": why.DeniedBy})
-		},
-	})
+	search := []noria.Rule{
+		{Name: "search", Limit: "2/m", Key: customerOf, OnOutage: noria.PerProcess},
+		{Name: "stricter-search", Limit: "1/m", Key: customerOf, DryRun: true},
+	}
+	export := []noria.Rule{
+		{Name: "exports", Limit: "concurrency 1", Key: customerOf, OnOutage: noria.PerProcess},
+		{Name: "rows", Limit: "quota 1000 per month", Key: customerOf, Cost: rowsOf, Sync: true, OnOutage: noria.FailClosed},
+	}
+	var errs []error
+	with := func(own []noria.Rule) *noria.Middleware {
+		m, err := fleet.NewMiddleware(noria.MiddlewareConfig{Rules: slices.Concat(shared, own), OnReject: reject})
+		errs = append(errs, err)
+		return m
+	}
+	limits := routeLimits{general: with(nil), search: with(search), export: with(export), all: with(slices.Concat(search, export))}
+	return limits, errors.Join(errs...)
+}
+
+func reject(w http.ResponseWriter, _ *http.Request, why noria.Rejection) {
+	writeJSON(w, why.Status, map[string]string{"error": why.Detail, "rule": why.DeniedBy})
 }
 
 // customerOf stands in for authentication. It trusts a header, as if a proxy had verified it.

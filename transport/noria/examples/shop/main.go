@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/go-chi/chi/v5"
+
 	"github.com/noriahq/noria/transport/noria"
 )
 
@@ -39,7 +41,7 @@ func run(stopping context.Context, address string, c noria.Config) error {
 	} else if err != nil {
 		log.Print(err) // the node keeps joining
 	}
-	handler, err := newShop(fleet, newDatabase(), os.Getenv("SUPPORT_TOKEN"))
+	handler, err := newShop(chi.NewRouter(), fleet, newDatabase(), os.Getenv("SUPPORT_TOKEN"))
 	if err != nil {
 		return err
 	}

@@ -32,28 +32,34 @@ func (db *database) planOf(_ context.Context, customer string) (string, error) {
 	return plan, nil
 }
 
-// newShop returns the service. It has support routes if supportToken is set.
-func newShop(fleet *noria.Fleet, db *database, supportToken string) (http.Handler, error) {
-	router := chi.NewRouter()
-	router.Get("/healthz", func(http.ResponseWriter, *http.Request) {})
-	router.Get("/orders", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "no orders") })
-	router.Get("/search/{query}", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "no offers") })
-	router.Get("/export", func(_ http.ResponseWriter, r *http.Request) { db.export(r.Context()) })
-	mountRPC(router)
-	limits, err := newLimits(fleet, router, db)
+// newShop adds its routes to router, and returns the service. It has support routes if supportToken is set.
+func newShop(router chi.Router, fleet *noria.Fleet, db *database, supportToken string) (http.Handler, error) {
+	limits, err := newLimits(fleet, db)
 	if err != nil {
 		return nil, err
 	}
+	// With runs after routing, so the limits apply to every spelling that reaches a handler.
+	general, search, export := router.With(limits.general.HTTP), router.With(limits.search.HTTP), router.With(limits.export.HTTP)
+	router.Get("/healthz", func(http.ResponseWriter, *http.Request) {})
+	general.Get("/orders", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "no orders") })
+	search.Get("/search/{query}", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "no offers") })
+	export.Get("/export", func(w http.ResponseWriter, r *http.Request) {
+		db.export(r.Context())
+		fmt.Fprintln(w, "no rows")
+	})
+	mountRPC(general)
+	general.NotFound(http.NotFound)
+
 	mux := http.NewServeMux()
-	mux.Handle("/", limits.HTTP(router))
+	mux.Handle("/", router)
 	if supportToken != "" {
-		mux.Handle("/support/{rule}/{customer}", support(limits, supportToken))
+		mux.Handle("/support/{rule}/{customer}", support(limits.all, supportToken))
 	}
 	return mux, nil
 }
 
 // mountRPC adds a service of grpc-go, and two methods of Connect, which also serves gRPC and gRPC-Web.
-func mountRPC(router *chi.Mux) {
+func mountRPC(router chi.Router) {
 	server := grpc.NewServer()
 	healthpb.RegisterHealthServer(server, health.NewServer())
 	router.Handle("/grpc.health.v1.Health/*", server)

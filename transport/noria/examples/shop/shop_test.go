@@ -7,8 +7,10 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"connectrpc.com/connect"
+	"github.com/go-chi/chi/v5"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -18,6 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/noria"
 	"github.com/noriahq/noria/transport/noria/noriatest"
 )
@@ -33,7 +36,7 @@ type shops struct {
 func startShops(t *testing.T) *shops {
 	s := &shops{T: t, db: newDatabase()}
 	for _, fleet := range noriatest.StartN(t, 2) {
-		handler, err := newShop(fleet, s.db, "secret")
+		handler, err := newShop(chi.NewRouter(), fleet, s.db, "secret")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -67,7 +70,33 @@ func TestRouteLimitCostsThePlanNothing(t *testing.T) {
 	}
 	s.expect("", "GET /support/plan/ann", 200, `"remaining":18`)
 	s.expect("", "GET /orders", 401, `"error"`)
+	s.expect("", "GET /unknown", 401, `"error"`)
 	s.expect("", "GET /healthz", 200, "")
+}
+
+// The routes' middlewares act as one: a shared rule has one bucket, is charged once per request, and is no conflict.
+func TestRoutesShareRules(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		fleet := noriatest.Start(t)
+		s := &shops{T: t, db: newDatabase()}
+		handler, err := newShop(chi.NewRouter(), fleet, s.db, "secret")
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.instances = []http.Handler{handler, handler}
+		s.db.plans.Store("ann", "quota 15")
+		for range 5 {
+			s.expect("ann", "GET /orders", 200, "")
+			s.expect("ann", "GET /search/tea", 200, "")
+			s.expect("ann", "GET /export", 200, "")
+			time.Sleep(time.Minute) // refills the rule search, and is long enough to report a conflict
+		}
+		s.expect("ann", "GET /orders", 429, `"rule":"plan"`)
+		s.expect("", "GET /support/rows/ann", 200, `"remaining":995`)
+		if problems := fleet.Health().Problems; len(problems) > 0 {
+			t.Errorf("health: %q", problems)
+		}
+	})
 }
 
 func TestExports(t *testing.T) {
