@@ -19,7 +19,7 @@ import (
 // is not valid.
 //
 // Only the request that checks the password may clear, or an attacker resets the count by loading
-// any page. Around a whole router, limits must therefore return no limits for other requests. HTTP
+// any page. Wrap that handler, not the router, which may accept other spellings of its path. HTTP
 // logs a warning if a GET without an Authorization header clears.
 //
 // HTTP reserves the cost before the handler runs, and settles it before the status is sent.
@@ -27,9 +27,10 @@ import (
 // 500. Unless 200 is counted, a disconnect cancels the handler's context only once the status is
 // written, or after 30 s.
 //
-// The handler must write its status to the ResponseWriter that it gets, so wrap the whole router of
-// gin or echo. If it writes nothing, the status is 200 only if the writer comes directly from
-// net/http. Otherwise the request counts, and a warning is logged.
+// The handler must write its status to the ResponseWriter that it gets, so with gin or echo, wrap
+// an http.Handler and pass the result to gin.WrapH or echo.WrapHandler. If it writes nothing, the
+// status is 200 only if the writer comes directly from net/http. Otherwise the request counts, and
+// a warning is logged.
 func ByStatus(limits HTTPLimits, counted, cleared string) HTTPLimits {
 	count, reset := parseStatuses(counted), parseStatuses(cleared)
 	if limits == nil || count.IsZero() || !count.Intersect(reset).IsZero() {

@@ -70,18 +70,13 @@ func ExampleRule_authentication() {
 func ExampleRule_perRoute() {
 	fleet := startAlone()
 	defer fleet.Close()
-	mux := http.NewServeMux()
-	mux.Handle("GET /search", respondOK)
-	mux.Handle("GET /orders", respondOK)
-	isSearch := func(r *http.Request) bool {
-		_, pattern := mux.Handler(r)
-		return pattern == "GET /search"
-	}
-	rules := []noria.Rule{
-		{Name: "customer", Limit: "3/m", Key: customerOf},
-		{Name: "search", Limit: "1/m", Key: customerOf, When: isSearch},
-	}
-	fmt.Println(get(newLimits(fleet, rules...).HTTP(mux), "ann", "/search", "/search", "/s%65arch", "/orders", "/orders", "/orders"))
+	mux, orders, offers := http.NewServeMux(), respondOK, respondOK
+	customer := noria.Rule{Name: "customer", Limit: "3/m", Key: customerOf}
+	search := noria.Rule{Name: "search", Limit: "1/m", Key: customerOf}
+	general, searches := newLimits(fleet, customer), newLimits(fleet, customer, search) // calls fleet.NewMiddleware
+	mux.Handle("GET /orders", general.HTTP(orders))
+	mux.Handle("GET /search", searches.HTTP(offers))
+	fmt.Println(get(mux, "ann", "/search", "/search", "/s%65arch", "/orders", "/orders", "/orders"))
 	// Output: [200 429 429 200 200 429]
 }
 

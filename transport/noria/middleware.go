@@ -26,7 +26,7 @@ type MiddlewareConfig struct {
 	Rules []Rule
 
 	// Skip has the exact paths, such as "/healthz", and full gRPC method names that are not
-	// limited. For patterns, use Rule.When.
+	// limited. To exempt a route with a pattern, wrap the other routes instead of the router.
 	Skip []string
 
 	// HideHeaders omits the RateLimit and X-RateLimit headers. Rejections keep Retry-After.

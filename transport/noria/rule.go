@@ -30,11 +30,18 @@ type Rule struct {
 	// Key selects the bucket: ByIP, ByHashedHeader, or your own function, which may read the user
 	// from r.Context(). Default: all requests share one bucket.
 	//
+	// Do not use r.URL.Path, which gives each spelling of a path its own bucket. Use r.Pattern
+	// and r.PathValue in a route's own middleware; they are incomplete before routing. With chi and
+	// echo, decode the values, which may still be escaped.
+	//
 	// If its error wraps ErrUnauthenticated, the response is 401 or UNAUTHENTICATED. Such requests
 	// count toward the Limit of each rule whose Key is ByIP, in separate buckets.
 	Key KeyFunc
 
 	// When reports whether the rule applies to r, which may not be authenticated. Default: always.
+	//
+	// Do not select an HTTP route by path or method, because other spellings may reach its handler.
+	// Wrap that handler in its own Middleware instead.
 	When func(r *http.Request) bool
 
 	// Cost returns how much of the limit r takes. A negative result fails the request with 500.
