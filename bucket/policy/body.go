@@ -21,7 +21,10 @@ import (
 const bodyVariable = "body"
 
 // A Body holds the fields of a form or JSON request body. See Route.ReadBody.
-type Body struct{ fields *bodyfield.Body }
+type Body struct {
+	fields   *bodyfield.Body
+	isAbsent bool // the request has no body
+}
 
 // A BodyError means that a limit cannot read a body field. The request must be rejected, or clients
 // could evade the limit. It contains no request data.
@@ -57,11 +60,20 @@ func (r *Route) ReadsBody() bool {
 // ReadBody reads a request body from content, which may be nil. It consumes at most 64 KiB plus one
 // byte, and returns them for forwarding. b is valid even after a read error.
 func (r *Route) ReadBody(a *Attributes, content io.Reader) (b *Body, consumed []byte, err error) {
-	if content == nil && r.Loose && !r.hasMethod(a.Method) {
-		return &Body{bodyfield.OfQuery(a.Query)}, nil, nil
+	if content == nil {
+		return r.absentBody(a), nil, nil
 	}
 	fields, consumed, err := bodyfield.Read(a.Header, a.Query, content)
-	return &Body{fields}, consumed, err
+	return &Body{fields: fields}, consumed, err
+}
+
+// absentBody returns the fields of a request without a body. The query supplies them to a loose route for other methods.
+func (r *Route) absentBody(a *Attributes) *Body {
+	if r.Loose && !r.hasMethod(a.Method) {
+		return &Body{bodyfield.OfQuery(a.Query), true}
+	}
+	fields, _, _ := bodyfield.Read(a.Header, a.Query, nil) // only reading content can fail
+	return &Body{fields, true}
 }
 
 // lookup returns a field's value. b may be nil.

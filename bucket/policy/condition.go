@@ -43,6 +43,16 @@ func (p *Policy) conditions() (all []*condition) {
 // usesAttribute reports whether c reads the named body-derived attribute.
 func (c *condition) usesAttribute(name string) bool { return c != nil && slices.Contains(c.uses, name) }
 
+// reads reports whether c uses the named variable.
+func (c *condition) reads(variable string) bool {
+	for _, ref := range c.tree.ReferenceMap() {
+		if ref.Name == variable || ref.Name == fullAddress && variable == "client.ip" {
+			return true
+		}
+	}
+	return false
+}
+
 // String returns the text of c.
 func (c *condition) String() string {
 	if c == nil {

@@ -7,7 +7,7 @@
 // noria.schema.json in this directory.
 //
 // [Parse] returns a [Policy] or all errors in the file. [Policy.Doubts] returns warnings.
-// [Policy.Route] finds a request's route, and [Route.Meet] collects the applicable limits with
+// [Policy.Routing] finds a request's routes, and [Route.Meet] collects the applicable limits with
 // their keys and amounts, such as 100/s. [Fields] lists the file's fields.
 //
 // [the policy]: https://github.com/noriahq/noria/blob/main/docs/reference/policy.md

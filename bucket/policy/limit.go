@@ -95,14 +95,7 @@ type Limit struct {
 // Uses reports whether l's key or condition reads variable, such as client.ip or query. A path
 // parameter also counts as segment.
 func (l *Limit) Uses(variable string) bool {
-	if l.when != nil {
-		for _, ref := range l.when.tree.ReferenceMap() {
-			if ref.Name == variable || ref.Name == fullAddress && variable == "client.ip" {
-				return true
-			}
-		}
-	}
-	return slices.ContainsFunc(l.parts, func(p part) bool {
+	return l.when != nil && l.when.reads(variable) || slices.ContainsFunc(l.parts, func(p part) bool {
 		return strings.HasPrefix(p.source()+".", variable+".") || p.attr == partParam && variable == "segment"
 	})
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// adviseLogins warns about login limits that can be evaded or that outlast their ban.
+// adviseLogins warns about login limits that any page clears, or that outlast their ban.
 func (p *Policy) adviseLogins() (all []string) {
 	for _, l := range p.Limits {
 		if i := slices.IndexFunc(l.amounts(), outlastsBan); i >= 0 {
@@ -18,16 +18,12 @@ func (p *Policy) adviseLogins() (all []string) {
 				"shorten the window or lengthen the ban", l.Name, l.amounts()[i]))
 		}
 	}
-	index := newBypassIndex(p.Routes)
 	for _, r := range p.Routes {
 		for _, l := range r.Limits {
 			if !l.Clear.IsZero() && r.hasMethod("GET") && !l.Excludes(map[string]any{"method": "GET"}) {
 				all = append(all, fmt.Sprintf("limit %s has clear, so loading any page of route %s resets the count; "+
 					"restrict the route to the request that checks the password, with path, methods: [POST] and loose: true",
 					l.Name, r.Name))
-			}
-			if l.guardsLogin() {
-				all = append(all, index.adviseBypass(r, l)...)
 			}
 		}
 	}

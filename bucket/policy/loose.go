@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"net/url"
 	"regexp"
 	"slices"
@@ -13,68 +14,78 @@ import (
 // Applications often treat /login, /LOGIN and /login.json alike. A loose route matches all such
 // variants, so that clients cannot evade its limits by respelling a request.
 
-// Match is Route with the extra inputs that Loose routes need: path escapes, the query and the
-// presence of a body.
-func (p *Policy) Match(host, method string, u *url.URL, hasBody bool) *Route {
-	method = strings.ToUpper(method)
-	best := p.table.find(host, method, u.Path)
-	if len(p.table.loose) == 0 {
-		return best
+// A candidate is a loose route whose path matches that of a request.
+type candidate struct {
+	*Route
+	respelled string      // the route's path, with the request's parameter values
+	matched   lenientPath // the request's path
+}
+
+// appendCandidates appends the loose routes that match u's path, for any host and method.
+func (t *routeTable) appendCandidates(dst []candidate, u *url.URL) []candidate {
+	if len(t.loose) == 0 {
+		return dst
 	}
-	lenient := lenientPaths(u)
-	for i, path := range foldPaths(lenient) {
-		for _, r := range p.table.loose {
-			respelled, ok := r.matchLoosely(lenient[i], path)
-			if !ok || best != nil && best.precedes(r, method, path) {
-				continue
-			}
-			own := method
-			if !r.hasMethod(method) {
-				if !hasBody && !r.hasFieldIn(u.RawQuery) {
-					continue
-				}
-				own = r.Methods[0]
-			}
-			if p.table.find(host, own, respelled) == r { // the host matches, and has no route that is more specific
-				best = r
+	paths := lenientPaths(u)
+	for _, path := range slices.Compact(paths[:]) {
+		for _, r := range t.loose {
+			if respelled, _, ok := r.matchLoosely(path); ok {
+				dst = append(dst, candidate{r, respelled, path})
 			}
 		}
 	}
-	return best
+	return dst
 }
 
-// matchLoosely returns r's path with the request's parameter values, if r matches. path is one of
-// lenientPaths, and folded is its foldCase.
-func (r *Route) matchLoosely(path, folded string) (respelled string, ok bool) {
+// A looseRequest has what decides whether a candidate matches.
+type looseRequest struct {
+	host, method, query string
+	hasBody             bool
+	exact               *Route // the route that matches exactly, or nil
+}
+
+// matches reports whether c matches q loosely. Only q's exact route can keep q from c, so making a
+// route loose never takes a request from the guards of another.
+func (t *routeTable) matches(c candidate, q looseRequest) bool {
+	if e := q.exact; e != nil && e != c.Route && e.precedes(c, q) {
+		return false
+	}
+	method := q.method
+	if !c.hasMethod(method) {
+		if !q.hasBody && !c.hasFieldIn(q.query) {
+			return false
+		}
+		method = c.Methods[0]
+	}
+	return t.find(q.host, method, c.respelled) == c.Route // the host matches, and has no route that is more specific
+}
+
+// matchLoosely returns r's path with the request's parameter values, and the subpath, which is ""
+// after a format suffix. The subpath is in lower case, unless r has PathParams.
+func (r *Route) matchLoosely(path lenientPath) (respelled, subpath string, ok bool) {
 	if r.PathParams != nil {
-		respelled, _, ok = r.fillPath(path)
-		return respelled, ok
+		return r.fillPath(path)
 	}
-	_, ok = r.cutLoosely(folded)
-	return r.Path, ok
-}
-
-// precedes reports whether r keeps a request that also matches loose. path is one of the request's foldPaths.
-func (r *Route) precedes(loose *Route, method, path string) bool {
-	if r.shape() == loose.shape() {
-		return r == loose || len(r.Methods) > 0 && r.hasMethod(method)
-	}
-	if r.PathParams != nil || loose.PathParams != nil {
-		_, _, ok := r.fillPath(path)
-		return ok && r.outranks(loose)
-	}
-	rest, ok := strings.CutPrefix(path, foldCase(r.Path))
-	return ok && (rest == "" || rest[0] == '/') && len(r.Path) >= len(loose.Path)
-}
-
-// cutLoosely reports whether path, one of foldPaths, matches r, which has no PathParams. It returns
-// the subpath, which is "" after a format suffix.
-func (r *Route) cutLoosely(path string) (subpath string, ok bool) {
-	rest, ok := strings.CutPrefix(path, strings.TrimSuffix(foldCase(r.Path), "/"))
+	rest, ok := strings.CutPrefix(path.folded, strings.TrimSuffix(foldCase(r.Path), "/"))
 	if strings.HasPrefix(rest, ".") {
-		return "", ok
+		rest = ""
 	}
-	return rest, ok && (rest == "" || rest[0] == '/')
+	return r.Path, rest, ok && (rest == "" || rest[0] == '/')
+}
+
+// precedes reports whether r, which matches q, keeps q from c: it has a more specific host or path,
+// or the same path and lists the method.
+func (r *Route) precedes(c candidate, q looseRequest) bool {
+	if r.shape() == c.shape() {
+		return len(r.Methods) > 0 && r.hasMethod(q.method)
+	}
+	if _, _, ok := r.matchLoosely(c.matched); !ok {
+		return false
+	}
+	if byHost := cmp.Compare(r.hostRank(q.host), c.hostRank(q.host)); byHost > 0 || byHost < 0 && c.hasMethod(q.method) {
+		return byHost > 0
+	}
+	return r.outranks(c.Route)
 }
 
 // hasMethod includes HEAD in GET, because applications run the same handler for both.
@@ -84,7 +95,7 @@ func (r *Route) hasMethod(method string) bool {
 
 // hasFieldIn reports whether a raw query has a field that a key of r reads from the body.
 func (r *Route) hasFieldIn(query string) bool {
-	b := Body{bodyfield.OfQuery(query)}
+	b := Body{fields: bodyfield.OfQuery(query)}
 	return slices.ContainsFunc(r.Limits, func(l *Limit) bool {
 		return slices.ContainsFunc(l.parts, func(p part) bool { return p.attr == partBody && !b.lacks(p.name) })
 	})
@@ -92,33 +103,36 @@ func (r *Route) hasFieldIn(query string) bool {
 
 var pathParameters = regexp.MustCompile(`;[^/]*`)
 
-// lenientPaths returns u's path as lenient servers read it: with slashes for backslashes,
-// and without parameters or whitespace around segments. There are two because servers strip
-// parameters before or after decoding escapes.
-func lenientPaths(u *url.URL) [2]string {
-	if !strings.ContainsFunc(u.Path, func(r rune) bool { return r == ';' || r == '\\' || isBlank(r) }) {
-		path := cleanPath(u.Path)
-		return [2]string{path, path}
-	}
-	early, _ := url.PathUnescape(pathParameters.ReplaceAllString(u.EscapedPath(), "")) // whole escapes were removed
-	paths := [2]string{early, u.Path}
-	for i, path := range paths {
-		segments := strings.Split(pathParameters.ReplaceAllString(strings.ReplaceAll(path, `\`, "/"), ""), "/")
-		for j, segment := range segments {
-			segments[j] = strings.TrimFunc(segment, isBlank)
-		}
-		paths[i] = cleanPath(strings.Join(segments, "/"))
-	}
-	return paths
+// A lenientPath is a request's path as lenient servers read it: with slashes for backslashes, and
+// without parameters or whitespace around segments.
+type lenientPath struct {
+	text   string
+	folded string // the foldCase of text
 }
 
-// foldPaths lowercases the result of lenientPaths.
-func foldPaths(paths [2]string) [2]string {
-	first := foldCase(paths[0])
-	if paths[1] == paths[0] {
-		return [2]string{first, first}
+// lenientPaths returns two paths, because servers strip parameters before or after decoding escapes.
+func lenientPaths(u *url.URL) [2]lenientPath {
+	if !strings.ContainsFunc(u.Path, func(r rune) bool { return r == ';' || r == '\\' || isBlank(r) }) {
+		path := newLenientPath(u.Path)
+		return [2]lenientPath{path, path}
 	}
-	return [2]string{first, foldCase(paths[1])}
+	early, _ := url.PathUnescape(pathParameters.ReplaceAllString(u.EscapedPath(), "")) // whole escapes were removed
+	return [2]lenientPath{newLenientPath(trimSegments(early)), newLenientPath(trimSegments(u.Path))}
+}
+
+func newLenientPath(path string) lenientPath {
+	path = cleanPath(path)
+	return lenientPath{path, foldCase(path)}
+}
+
+// trimSegments splits path at backslashes too, and removes parameters and surrounding whitespace.
+func trimSegments(path string) string {
+	segments := strings.Split(strings.ReplaceAll(path, `\`, "/"), "/")
+	for i, segment := range segments {
+		name, _, _ := strings.Cut(segment, ";")
+		segments[i] = strings.TrimFunc(name, isBlank)
+	}
+	return strings.Join(segments, "/")
 }
 
 // foldCase lowercases s, including letters such as ſ whose uppercase form is ASCII.
@@ -145,8 +159,8 @@ func (r *Route) Respell(u *url.URL) (path string, isExact bool) {
 	if rest, ok := strings.CutPrefix(cleanPath(u.Path), r.Path+"/"); ok {
 		return r.Path + "/" + strings.ReplaceAll(rest, `\`, "/"), false
 	}
-	for _, loose := range foldPaths(lenientPaths(u)) {
-		if subpath, ok := r.cutLoosely(loose); ok {
+	for _, lenient := range lenientPaths(u) {
+		if _, subpath, ok := r.matchLoosely(lenient); ok {
 			return cleanPath(r.Path + subpath), false
 		}
 	}
@@ -163,15 +177,13 @@ func (r *Route) respellParams(u *url.URL) (path string, isExact bool) {
 	return u.Path, false
 }
 
-// MayClear reports whether the response may clear limits. A Loose route requires the exact path and
-// a listed method, because other requests might reach a page that checks no password.
+// MayClear reports whether the response may clear limits. That requires a request with only one
+// reading, and on a Loose route the exact path and a listed method, because other requests might
+// reach a page that checks no password.
 func (r *Route) MayClear(a *Attributes) bool {
-	if !r.Loose {
-		return true
+	if len(a.Others) > 0 {
+		return false
 	}
-	const methodField = "_method"
-	overrides := func(name string) bool { return len(a.Header[name]) > 0 }
 	isListed := len(r.Methods) == 0 || slices.Contains(r.Methods, a.Method)
-	return a.IsExactPath && isListed && a.Body.lacks(methodField) && (&Body{bodyfield.OfQuery(a.Query)}).lacks(methodField) &&
-		!slices.ContainsFunc([]string{"X-Http-Method-Override", "X-Http-Method", "X-Method-Override"}, overrides)
+	return !r.Loose || a.IsExactPath && isListed && a.Body.lacks(methodField) && len(methodOverrides(a.Header, a.Query)) == 0
 }

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"bytes"
 	"errors"
 	"net/url"
 	"strings"
@@ -19,8 +20,9 @@ func (p *Policy) Route(host, method, path string) *Route {
 	return p.Match(host, method, &url.URL{Path: path}, false)
 }
 
-// Meet matches a request against r's limits, and appends the applicable ones and their bucket keys
-// to m. If m is reused, only conditions and key values that need decoding or cleaning allocate.
+// Meet matches a request against the limits of r and of a.Others, and appends the applicable ones
+// and their bucket keys to m, each bucket once. If m is reused, only other readings, conditions, and
+// key values that need decoding or cleaning allocate.
 //
 // A condition that fails to evaluate counts as true: m is complete, and the error contains no
 // request data. See LogLevel. Limits that cannot read a body field are omitted; see Met.BodyError.
@@ -30,13 +32,23 @@ func (r *Route) Meet(a *Attributes, m *Met) error { return r.collectLimits(a, m,
 // an MCP tool or method.
 func (r *Route) MeetEarly(a *Attributes, m *Met) error { return r.collectLimits(a, m, true) }
 
-func (r *Route) collectLimits(a *Attributes, m *Met, early bool) error {
-	var evalErr error
-	q := request{Attributes: a, route: r}
-	for _, l := range r.Limits {
-		q.tier = tierOf(a.Caller, l.anonymous)
+func (r *Route) collectLimits(a *Attributes, m *Met, early bool) (evalErr error) {
+	first := m.Len()
+	for q := range r.requests(a) {
+		if err := r.collectReading(q, m, first, early); err != nil {
+			evalErr = errors.Join(evalErr, err)
+		}
+	}
+	return evalErr
+}
+
+// collectReading appends the limits of one reading. Those of earlier readings begin at index first.
+func (r *Route) collectReading(q request, m *Met, first int, early bool) (evalErr error) {
+	mayRepeat := m.Len() > first
+	for _, l := range q.route.Limits {
+		q.tier = tierOf(q.Caller, l.anonymous)
 		amount, granted := l.amountFor(q.tier)
-		if early && l.readsBody() {
+		if early && l.readsBody() || l.Shadow && !r.canCharge(l, q.route) {
 			continue
 		}
 		q.effectiveTier, q.invalid = granted, nil
@@ -47,7 +59,7 @@ func (r *Route) collectLimits(a *Attributes, m *Met, early bool) error {
 			amount = m.Overrides.Amount(l, string(m.keys[begin:]), q.tier, configured)
 			m.keys = m.keys[:begin]
 		}
-		if amount == (bucket.Limit{}) || !l.appliesTo(a.Message, amount) {
+		if amount == (bucket.Limit{}) || !l.appliesTo(q.Message, amount) {
 			continue
 		}
 		if l.when != nil {
@@ -61,9 +73,9 @@ func (r *Route) collectLimits(a *Attributes, m *Met, early bool) error {
 			}
 		}
 		keys := l.appendKey(m.keys, &q)
-		if q.invalid == nil {
+		if q.invalid == nil && (!mayRepeat || !m.repeats(first, l, &q, keys)) {
 			m.keys = keys
-			m.matched = append(m.matched, matchedLimit{limit: l, bucket: amount, end: len(keys), isOverridden: amount != configured})
+			m.matched = append(m.matched, matchedLimit{limit: l, route: q.route, bucket: amount, end: len(keys), isOverridden: amount != configured})
 		} else if !l.Shadow && m.invalid == nil {
 			m.invalid = q.invalid
 		}
@@ -79,6 +91,7 @@ func (l *Limit) readsBody() bool {
 type request struct {
 	*Attributes
 	route         *Route
+	isAsSent      bool // it is one of Attributes.Others, and not respelled
 	tier          string
 	effectiveTier string // the entry of Limit.tiers that applies to tier
 
@@ -138,10 +151,25 @@ type Overrides interface {
 
 type matchedLimit struct {
 	limit  *Limit
+	route  *Route
 	bucket bucket.Limit
 	end    int // end of its key in keys
 
 	isOverridden bool
+}
+
+// repeats reports whether a limit from index first on has the bucket of l, whose key was appended to
+// m.keys to give keys. On one route, the bucket of a respelled path also counts for the path as sent.
+func (m *Met) repeats(first int, l *Limit, q *request, keys []byte) bool {
+	begin := 0
+	for i, one := range m.matched {
+		if i >= first && one.limit == l &&
+			(q.isAsSent && one.route == q.route || bytes.Equal(m.keys[begin:one.end], keys[len(m.keys):])) {
+			return true
+		}
+		begin = one.end
+	}
+	return false
 }
 
 // Reset empties m but keeps its memory.

@@ -67,22 +67,30 @@ func (l *Limit) usesAttribute(what attribute) bool {
 	return l.when.usesAttribute(attributeNames()[what])
 }
 
-// ContentLimit returns an enforced limit of r that may apply to a request with attributes a,
+// ContentLimit returns an enforced limit of r or a.Others that may apply to a request with attributes a,
 // depending on its model, MCP message or body fields. It returns nil if there is none, so that
 // unread content evades no key or condition. o may be nil.
 func (r *Route) ContentLimit(a *Attributes, o Overrides) *Limit {
-	q := request{Attributes: a, route: r}
-	for _, l := range r.Limits {
+	for q := range r.requests(a) {
+		if l := q.contentLimit(o); l != nil {
+			return l
+		}
+	}
+	return nil
+}
+
+func (q *request) contentLimit(o Overrides) *Limit {
+	for _, l := range q.route.Limits {
 		if l.Shadow || !l.readsBody() {
 			continue
 		}
 		var amount bucket.Limit
-		q.tier = tierOf(a.Caller, l.anonymous)
+		q.tier = tierOf(q.Caller, l.anonymous)
 		amount, q.effectiveTier = l.amountFor(q.tier)
 		if o != nil && o.Has(l) {
-			amount = o.Amount(l, string(l.appendKey(nil, &q)), q.tier, amount)
+			amount = o.Amount(l, string(l.appendKey(nil, q)), q.tier, amount)
 		}
-		if amount != (bucket.Limit{}) && (l.when == nil || l.when.mayHold(unreadRequest{&q})) {
+		if amount != (bucket.Limit{}) && (l.when == nil || l.when.mayHold(unreadRequest{q})) {
 			return l
 		}
 	}

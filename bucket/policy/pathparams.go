@@ -58,26 +58,26 @@ func (r *Route) outranks(other *Route) bool {
 	}
 }
 
-// fillPath matches one of lenientPaths loosely. It returns r's path with the request's parameter
-// values, and the subpath, which is "" after a format suffix.
-func (r *Route) fillPath(path string) (filled, subpath string, ok bool) {
+// fillPath is matchLoosely for a route with PathParams.
+func (r *Route) fillPath(path lenientPath) (filled, subpath string, ok bool) {
 	dst := make([]byte, 0, 128) // on the stack
 	for want, rest := cutSegment(r.shape()); want != ""; want, rest = cutSegment(rest) {
-		var got string
-		got, path = cutSegment(path)
-		suffix, hasName := strings.CutPrefix(foldCase(got), foldCase(want))
+		var got, folded string
+		got, path.text = cutSegment(path.text)
+		folded, path.folded = cutSegment(path.folded)
+		suffix, hasName := strings.CutPrefix(folded, foldCase(want))
 		switch {
 		case want == anySegment && got != "":
 			want = got
 		case hasName && suffix == "":
 		case hasName && suffix[0] == '.' && rest == "":
-			path = ""
+			path.text = ""
 		default:
 			return "", "", false
 		}
 		dst = append(append(dst, '/'), want...)
 	}
-	return string(dst), path, true
+	return string(dst), path.text, true
 }
 
 // checkPathParams returns an error if a key of r names a parameter that r cannot supply.

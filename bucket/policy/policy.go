@@ -93,6 +93,9 @@ type Attributes struct {
 	// IsExactPath is the second result of Route.Respell. Route.MayClear needs it.
 	IsExactPath bool
 
+	// Others are Routing.Others. The limits of their routes apply too.
+	Others []Reading
+
 	// Body is the result of Route.ReadBody. nil has no fields.
 	Body *Body
 

@@ -47,8 +47,8 @@ type Route struct {
 	Methods []string // uppercase; empty for all; GET includes HEAD
 
 	// Loose also matches variants that applications may treat alike: Path in any case, with path
-	// parameters or a format suffix, and other methods with a body or a key's body field in the
-	// query. See Match and MayClear.
+	// parameters or a format suffix, a method override, and other methods with a body or a key's
+	// body field in the query. See Policy.Routing and MayClear.
 	Loose bool
 
 	ExactPath string // Path as written, with any trailing slash

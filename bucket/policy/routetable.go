@@ -3,6 +3,7 @@ package policy
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"net"
 	"net/netip"
 	"path"
@@ -15,7 +16,7 @@ type routeTable struct {
 	hosts     map[string]*byPath // by the exact host
 	wildcards map[string]*byPath // by the domain after *.
 	others    byPath             // routes for all hosts
-	loose     []*Route           // those with Loose, which Policy.Match also tries
+	loose     []*Route           // those with Loose, which Policy.Routing also tries
 }
 
 // A byPath is a tree with one level per path segment.
@@ -51,23 +52,25 @@ func (t *routeTable) add(r *Route) error {
 	return t.others.add(r, "")
 }
 
-// child returns the subtree for a segment of a route's shape, and creates it if necessary.
-func (p *byPath) child(segment string) *byPath {
-	if segment == anySegment {
-		p.param = cmp.Or(p.param, &byPath{})
-		return p.param
+// subtree returns the node for a route's shape, and creates it if necessary.
+func (p *byPath) subtree(shape string) *byPath {
+	for segment, rest := cutSegment(shape); segment != ""; segment, rest = cutSegment(rest) {
+		if segment == anySegment {
+			p.param = cmp.Or(p.param, &byPath{})
+			p = p.param
+			continue
+		}
+		if p.literal[segment] == nil {
+			setEntry(&p.literal, segment, &byPath{})
+		}
+		p = p.literal[segment]
 	}
-	if p.literal[segment] == nil {
-		setEntry(&p.literal, segment, &byPath{})
-	}
-	return p.literal[segment]
+	return p
 }
 
 // add fails on a conflict. Routes that list methods sort first.
 func (p *byPath) add(r *Route, where string) error {
-	for segment, rest := cutSegment(r.shape()); segment != ""; segment, rest = cutSegment(rest) {
-		p = p.child(segment)
-	}
+	p = p.subtree(r.shape())
 	for _, o := range p.routes {
 		both := func(m string) bool { return slices.Contains(o.Methods, m) }
 		switch {
@@ -128,6 +131,19 @@ func (p *byPath) find(method, path string) *Route {
 		return p.routes[i] // for HEAD, a route for GET sorts before one for all methods
 	}
 	return nil
+}
+
+// hostRank returns how specifically r's Hosts match host, in the order that find tries them.
+func (r *Route) hostRank(host string) (rank int) {
+	host = normalizeHost(host)
+	for _, h := range r.Hosts {
+		if domain, isWildcard := strings.CutPrefix(h, "*"); h == host {
+			return math.MaxInt
+		} else if isWildcard && strings.HasSuffix(host, domain) {
+			rank = max(rank, len(domain))
+		}
+	}
+	return rank
 }
 
 // normalizeHost lowercases host and strips its port and trailing dot. Only uppercase input allocates.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"net/http"
+	"slices"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/internal/problem"
@@ -15,7 +16,8 @@ import (
 // replaces r.Body by a reader with the same content. The error is that of reading; Resolve then
 // rejects the request if it needs a field.
 func (q *Request) ReadBody(r *http.Request) (err error) {
-	if !q.route.readsBody || q.unknown != nil {
+	readsBody := func(other policy.Reading) bool { return q.route.Kind == policy.HTTP && other.Route.ReadsBody() }
+	if !q.route.readsBody && !slices.ContainsFunc(q.Attributes.Others, readsBody) || q.unknown != nil {
 		return nil //nolint:nilerr // Resolve reports an unknown caller
 	}
 	var content io.Reader

@@ -15,7 +15,7 @@ const metadataPath = "/.well-known/oauth-protected-resource/"
 // it. Clients need that document to get their credentials, so it requires none.
 func readsLoginMetadata(on *policy.Route, a *policy.Attributes) bool {
 	if !strings.HasPrefix(on.Path+"/", metadataPath) || a.Method != http.MethodGet && a.Method != http.MethodHead ||
-		len(a.Header["Upgrade"]) > 0 {
+		len(a.Header["Upgrade"]) > 0 || len(a.Others) > 0 {
 		return false
 	}
 	// No path may lead to another resource of the upstream.

@@ -19,11 +19,12 @@ const maxModels = 16
 // errModels rejects more than maxModels models, or more buckets than one check takes.
 var errModels = errors.New("the request names too many models to check against its limits; use fewer fallback models, or fewer tools that name a model")
 
-// LimitNamed returns the route's limit with that name, or nil. It finds each limit of q.Verdict.
+// LimitNamed returns the limit with that name on the request's routes, or nil. It finds each limit of q.Verdict.
 func (q *Request) LimitNamed(name string) *policy.Limit {
-	for _, l := range q.route.Limits {
-		if l.Name == name {
-			return l
+	routing := policy.Routing{Reading: policy.Reading{Route: q.route.Route}, Others: q.Attributes.Others}
+	for reading := range routing.All() {
+		if i := slices.IndexFunc(reading.Route.Limits, func(l *policy.Limit) bool { return l.Name == name }); i >= 0 {
+			return reading.Route.Limits[i]
 		}
 	}
 	return nil

@@ -3,6 +3,7 @@ package admit
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/transport/internal/clientip"
 	"github.com/noriahq/noria/transport/internal/exempt"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/target"
@@ -22,7 +24,7 @@ const preflightKey = "9?preflight"
 
 // ResolvePreflight replaces Resolve for a CORS preflight that announces method. It ignores
 // credentials, which browsers do not send. The verdict has the limits that deny the client's
-// address, including bans that it finds through c, or else one generous bucket for that address.
+// address, including bans that it finds through c, or else generous limits for that address.
 // needsIdentity reports whether the announced request may require credentials.
 func (q *Request) ResolvePreflight(ctx context.Context, c verdict.Checker, method string) (needsIdentity bool) {
 	q.Attributes.Caller, q.Attributes.Method = nil, strings.ToUpper(method)
@@ -44,12 +46,33 @@ func (q *Request) ResolvePreflight(ctx context.Context, c verdict.Checker, metho
 	q.addLimits()
 	q.Verdict.Limits = denials(ctx, capability.Of(c, nil), q.Verdict.Limits)
 	if len(q.Verdict.Limits) == 0 {
-		address := q.Attributes.ClientIP.Unmap().WithZone("").String()
-		q.Verdict.Limits = append(q.Verdict.Limits, verdict.Limit{Name: "preflight", Request: bucket.Request{
-			Key: preflightKey + strconv.Itoa(len(address)) + ":" + address, Limit: bucket.MustParseLimit(exempt.PreflightLimit), Cost: 1,
-		}})
+		q.addPreflightLimits()
 	}
 	return q.version.Policy.Identities.DenyAnonymous || q.route.MayRequireIdentity(&q.Attributes)
+}
+
+// addPreflightLimits bounds the preflights of q's address. That may be a load balancer which the policy
+// does not declare, so each address that it names gets the usual bound, and all together a higher one.
+func (q *Request) addPreflightLimits() {
+	add := func(name, amount, key string) {
+		q.Verdict.Limits = append(q.Verdict.Limits, verdict.Limit{Name: name, Request: bucket.Request{
+			Key: key, Limit: bucket.MustParseLimit(amount), Cost: 1,
+		}})
+	}
+	p, client := q.version.Policy, q.Attributes.ClientIP
+	claimed := clientip.New(p.TrustedProxies, p.ClientHeader, p.IPv6Bits).Claimed(q.Attributes.Header)
+	key := preflightKey + addressPart(client)
+	if !claimed.IsValid() || claimed == client {
+		add("preflight", exempt.PreflightLimit, key)
+		return
+	}
+	add("preflight", exempt.PreflightLimit, key+addressPart(claimed))
+	add("preflight-proxy", exempt.ProxyPreflightLimit, key+"5?proxy")
+}
+
+func addressPart(a netip.Addr) string {
+	text := a.Unmap().WithZone("").String()
+	return strconv.Itoa(len(text)) + ":" + text
 }
 
 // denials returns the limits whose amount is deny, or else those whose key is banned, at no cost.

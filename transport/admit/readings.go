@@ -18,8 +18,15 @@ func readingsAgree[T any](q *Request, outcome func(policy.Attributes) T, equal f
 	}
 	checked := outcome(q.Attributes)
 	return !q.readings.IsIncomplete && !slices.ContainsFunc(q.readings.Paths, func(path string) bool {
-		a := q.Attributes
-		a.Path, _ = q.route.Respell(target.Literal(path))
+		a, u := q.Attributes, target.Literal(path)
+		a.Path, _ = q.route.Respell(u)
+		a.Others = slices.Clone(a.Others)
+		for i, other := range a.Others {
+			a.Others[i].Path = u.Path
+			if other.IsRespelled {
+				a.Others[i].Path, _ = other.Route.Respell(u)
+			}
+		}
 		return !equal(outcome(a), checked)
 	})
 }

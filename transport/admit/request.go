@@ -63,7 +63,8 @@ func (r *route) MaxWait() time.Duration { return r.Queue.Wait }
 // Leave implements verdict.Queue.
 func (r *route) Leave() { r.waiting.Add(-1) }
 
-// AttributesOf returns the attributes of r, except its caller. on is r's route in v.Policy.
+// AttributesOf returns the attributes of r, except its caller and the other readings of its
+// policy.Routing. on is r's route in v.Policy.
 func (v *Version) AttributesOf(on *policy.Route, r *http.Request) policy.Attributes {
 	a := policy.Attributes{Header: r.Header, Host: r.Host, Method: strings.ToUpper(r.Method), Query: r.URL.RawQuery}
 	a.Path, a.IsExactPath = on.Respell(r.URL)

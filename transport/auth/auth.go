@@ -189,15 +189,13 @@ func (h *Handler) decide(header http.Header, r *http.Request, custom *policy.Rej
 	}
 
 	var q admit.Request
-	route, rejection := rules.routeOf(orig.Request, named.route)
-	if alias := callerheaders.FindAlias(r.Header, rules.Policy); alias != "" { // the proxy would replace only the exact name
-		rejection = problem.BadRequest(fmt.Sprintf("The header %q is reserved for the caller's identity", alias))
-	}
+	routing, rejection := rules.routingOf(orig.Request, named.route)
 	if rejection != nil {
 		q.Recorder(rules.Version, orig.withCredentials(r)).AddRejection(rejection)
 		return forProxy(rejection, denied)
 	}
-	_ = q.Identify(rules.Version, route, orig.attributes(route), orig.withCredentials(r)) // the verdict has both errors
+	route := routing.Route
+	_ = q.Identify(rules.Version, route, orig.attributes(routing), orig.withCredentials(r)) // the verdict has both errors
 	_ = q.Resolve(r.Context())
 	rejection, err = q.Verdict.Decide(r.Context(), h.limiter, h.config.MaxHold)
 	if err != nil {

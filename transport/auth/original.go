@@ -36,12 +36,12 @@ type original struct {
 	client, fullClient netip.Addr // masked and unmasked
 }
 
-// attributes returns the attributes of the original request on a route.
-func (a original) attributes(on *policy.Route) policy.Attributes {
-	path, _ := on.Respell(a.URL)
+// attributes returns the attributes of the original request on its routes.
+func (a original) attributes(on policy.Routing) policy.Attributes {
+	path, _ := on.Route.Respell(a.URL)
 	return policy.Attributes{
 		ClientIP: a.client, FullIP: a.fullClient, Header: a.Header, Host: a.Host, Method: strings.ToUpper(a.Method), Path: path,
-		Query: a.URL.RawQuery,
+		Query: a.URL.RawQuery, Others: on.Others,
 	}
 }
 
@@ -128,9 +128,11 @@ func parseTarget(uri string) (*url.URL, error) {
 	return u, nil
 }
 
-// hasAmbiguousBackslash reports whether Node.js would read a backslash in uri's path as a slash. It
-// does so unless the URI is a plain path. The gateway escapes backslashes, but some proxies do not.
+// hasAmbiguousBackslash reports whether Node.js would read a backslash in uri's path as a slash,
+// which may then begin or end a host. Its url.parse does so unless the URI is a plain path. The
+// gateway escapes backslashes, but some proxies do not.
 func hasAmbiguousBackslash(uri string) bool {
 	path, _, _ := strings.Cut(uri, "?")
-	return strings.Contains(path, `\`) && (uri[0] != '/' || strings.ContainsFunc(uri, func(r rune) bool { return r == '#' || r <= ' ' || r > '~' }))
+	return strings.Contains(path, `\`) && (uri[0] != '/' || uri[1] == '/' || uri[1] == '\\' ||
+		strings.ContainsFunc(uri, func(r rune) bool { return r == '#' || r <= ' ' || r > '~' }))
 }

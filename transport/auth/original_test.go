@@ -111,7 +111,7 @@ func FuzzReadOriginal(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if _, rejection := rules.routeOf(a.Request, &policy.Route{}); rejection != nil {
+		if _, rejection := rules.routingOf(a.Request, &policy.Route{}); rejection != nil {
 			return
 		}
 		if !strings.HasPrefix(a.URL.Path, "/") || !a.client.IsValid() {

@@ -1,14 +1,17 @@
 package auth
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/transport/internal/callerheaders"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/target"
 )
@@ -45,20 +48,64 @@ func (h *Handler) prepareRules(v *admit.Version) (use func(), err error) {
 	return func() { h.rules.Store(r) }, nil
 }
 
-// routeOf validates the original request r, and returns its route or its rejection. That is the
-// route that the proxy has named, unless a narrower loose one matches: no proxy's routing knows all
-// the spellings that it takes.
-func (rs *rules) routeOf(r *http.Request, named *policy.Route) (*policy.Route, *problem.Problem) {
-	matched, rejection := target.Validator{Match: matchOriginal}.Validate(rs.Policy, r)
-	if matched != nil && matched.Loose && rs.authRoutes[matched.Name] != nil && isNarrower(matched, named) {
-		return matched, nil
+// routingOf validates the original request r, for which the proxy has named a route, and returns its
+// routes or its rejection. A subrequest cannot edit r, so it rejects what the gateway would edit.
+func (rs *rules) routingOf(r *http.Request, named *policy.Route) (policy.Routing, *problem.Problem) {
+	match := func(p *policy.Policy, r *http.Request, u *url.URL) policy.Routing {
+		g := matchOriginal(p, r, u)
+		if g.Exact == named || u != r.URL && g.Exact != matchOriginal(p, r, r.URL).Exact {
+			return g // the proxy routes this path as the policy does, or has not seen it
+		}
+		return onNamedRoute(g, named, u)
 	}
-	return named, rejection
+	to, rejection := target.Validator{Match: match, RejectsUnrouted: true}.Validate(rs.Policy, r)
+	switch name := cmp.Or(target.PathHeader(r.Header), callerheaders.FindAlias(r.Header, rs.Policy)); {
+	case name != "": // the proxy would pass it on, and replaces only the exact name of an identity header
+		return to.Routing, problem.BadRequest(fmt.Sprintf("The header %q is reserved for the proxy. Send the request without it", name))
+	case rejection != nil:
+		return to.Routing, rejection
+	case to.URL != r.URL:
+		return to.Routing, problem.BadRequest("The path begins with //, so servers may take its first segment for a host. Send one slash")
+	}
+	return rs.withoutGatewayRoutes(to.Routing, named)
 }
 
 // matchOriginal assumes a body wherever one is usual, because sub-requests do not tell.
-func matchOriginal(p *policy.Policy, r *http.Request, u *url.URL) *policy.Route {
-	return p.Match(r.Host, r.Method, u, r.Method != http.MethodGet && r.Method != http.MethodHead && r.Method != http.MethodOptions)
+func matchOriginal(p *policy.Policy, r *http.Request, u *url.URL) policy.Routing {
+	return p.Routing(r.Host, r.Method, u, r.Header, r.Method != http.MethodGet && r.Method != http.MethodHead && r.Method != http.MethodOptions)
+}
+
+// onNamedRoute returns g with named in place of the exact route. Narrower loose routes still apply,
+// because no proxy's routing knows all the spellings that they match.
+func onNamedRoute(g policy.Routing, named *policy.Route, u *url.URL) policy.Routing {
+	applies := func(r policy.Reading) bool { return r.Route == named || r.Route.Loose && isNarrower(r.Route, named) }
+	own := policy.Reading{Route: named, Path: u.Path}
+	g.IsUnrouted = false
+	g.Others = slices.DeleteFunc(g.Others, func(r policy.Reading) bool { return !applies(r) })
+	if g.Route == nil || !applies(g.Reading) {
+		g.Reading = policy.Reading{Route: named}
+		g.Path, _ = named.Respell(u)
+	}
+	if g.Reading != own {
+		g.Others = append(g.Others, own)
+	}
+	return g
+}
+
+// withoutGatewayRoutes rejects a request that matches a route whose limits only a gateway can
+// enforce. If those are all shadow limits, it leaves the route out instead.
+func (rs *rules) withoutGatewayRoutes(g policy.Routing, named *policy.Route) (policy.Routing, *problem.Problem) {
+	needsGateway := func(r policy.Reading) bool { return rs.authRoutes[r.Route.Name] == nil }
+	for r := range g.All() {
+		if needsGateway(r) && slices.ContainsFunc(r.Route.Limits, func(l *policy.Limit) bool { return !l.Shadow }) {
+			return g, target.Unenforceable(r.Route)
+		}
+	}
+	g.Others = slices.DeleteFunc(g.Others, needsGateway)
+	if needsGateway(g.Reading) {
+		g.Route = named
+	}
+	return g, nil
 }
 
 // isNarrower reports whether other's path includes r's and more, or they match the same paths and

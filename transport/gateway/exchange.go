@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/gateway/internal/body"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
 )
@@ -14,6 +15,7 @@ type exchange struct {
 	gateway *Gateway
 	rules   *rules
 	backend *backend
+	routing policy.Routing
 	shared  plugin.Request
 	call    plugin.Call
 	attempt attempt // reservations under limits that count by response status
@@ -31,13 +33,14 @@ type exchange struct {
 	responseStart time.Time           // for the access log; may be zero
 }
 
-func (g *Gateway) newExchange(r *rules, s *backend) *exchange {
+func (g *Gateway) newExchange(r *rules, routing policy.Routing) *exchange {
 	x, ok := g.exchangePool.Get().(*exchange)
 	if !ok {
 		x = &exchange{gateway: g}
 		x.shared.Reset(x, &g.services)
 	}
-	x.rules, x.backend = r, s
+	s := r.backends[routing.Route]
+	x.rules, x.backend, x.routing = r, s, routing
 	x.shared.Route, x.shared.Pool, x.shared.IsLogged = s.route, s.upstreams.Pool(), g.access != nil
 	return x
 }
@@ -65,9 +68,8 @@ func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 		x.Reject(w, r, f)
 		return nil
 	}
-	v, route := x.rules.Version, x.backend.route
-	x.keyWatch = newKeyWatch(x.gateway, v.Callers, route.Name, r) // before Identify, to miss no revocation
-	isKnown := x.shared.Admission.Identify(v, route, v.AttributesOf(route, r), r) == nil
+	x.keyWatch = newKeyWatch(x.gateway, x.rules.Callers, x.backend.route.Name, r) // before identify, to miss no revocation
+	isKnown := x.identify(r, r) == nil
 	if err := x.shared.Admission.ReadBody(r); err != nil {
 		x.rejectBody(w, r, err)
 		return nil
@@ -94,6 +96,13 @@ func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 		return nil
 	}
 	return x.call.OnAdmitted(w, r)
+}
+
+// identify begins the admission of r, with the credentials of another request or of r itself.
+func (x *exchange) identify(r, credentials *http.Request) error {
+	a := x.rules.AttributesOf(x.routing.Route, r)
+	a.Others = x.routing.Others
+	return x.shared.Admission.Identify(x.rules.Version, x.routing.Route, a, credentials)
 }
 
 // finish settles all reservations. Afterward, nothing may write to the client or use x.

@@ -94,6 +94,11 @@ func isForwardingHeader(name string) bool {
 		"Fly-Client-Ip", "Incap-Client-Ip", "Proxy-Client-Ip", "Wl-Proxy-Client-Ip", "X-Appengine-User-Ip", "X-Azure-Clientip",
 		"X-Azure-Socketip", "X-Envoy-External-Address", "X-Nf-Client-Connection-Ip", "X-Vercel-Forwarded-For":
 		return true
+	case "X-Original-Url", "X-Rewrite-Url", // IIS, and older Symfony and Zend applications on any server
+		"X-Script-Name", "X-Forwarded-Script-Name", // WSGI middleware
+		"X-Matched-Path", "X-Invoke-Path", // Next.js
+		"X-Original-Uri", "X-Forwarded-Uri", "X-Forwarded-Path", "X-Envoy-Original-Path", "X-Original-Method", "X-Forwarded-Method":
+		return true // applications may route by these instead of the request line
 	}
 	return false
 }

@@ -287,7 +287,7 @@ func (g *Gateway) serve(w http.ResponseWriter, r *http.Request, recorder *status
 		w = wrap(w, r)
 	}
 	isUsage := r.URL.Path == usagePath && g.config.Callers != nil
-	route, f := routeOf(w.Header(), rules.Policy, r, isUsage)
+	to, f := targetOf(w.Header(), rules.Policy, r, isUsage)
 	if f != nil {
 		new(admit.Request).Recorder(rules.Version, r).AddRejection(f)
 		f.Write(w, r)
@@ -301,9 +301,13 @@ func (g *Gateway) serve(w http.ResponseWriter, r *http.Request, recorder *status
 	if len(r.Header["Origin"]) > 0 {
 		removeCORSHeaders(w.Header())
 	}
-	x := g.newExchange(rules, rules.backends[route])
+	if to.Host != r.Host || to.URL != r.URL {
+		r = new(*r)
+		r.Host, r.URL = to.Host, to.URL
+	}
+	x := g.newExchange(rules, to.Routing)
 	x.upload, x.shared.Body, x.readmission.queued = last.upload, last.buffer, last.queued
-	x.call = rules.mounts.Routes[route](&x.shared, r)
+	x.call = rules.mounts.Routes[to.Route](&x.shared, r)
 	if x.shared.Forwarding.DelaysShutdown {
 		g.awaited.Add(1)
 		defer g.awaited.Add(-1)
@@ -339,21 +343,17 @@ func (g *Gateway) serve(w http.ResponseWriter, r *http.Request, recorder *status
 	return x.readmission
 }
 
-// routeOf returns the route of r, or else its rejection, for which it may add response headers to h.
-func routeOf(h http.Header, p *policy.Policy, r *http.Request, isUsage bool) (*policy.Route, *problem.Problem) {
+// targetOf returns the target of r, or else its rejection, for which it may add response headers to h.
+func targetOf(h http.Header, p *policy.Policy, r *http.Request, isUsage bool) (target.Target, *problem.Problem) {
 	switch {
 	case r.Method == http.MethodTrace, r.Method == http.MethodConnect:
 		h.Set("Allow", "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS")
-		return nil, problem.New("bad-method", http.StatusMethodNotAllowed, "Method not allowed",
+		return target.Target{}, problem.New("bad-method", http.StatusMethodNotAllowed, "Method not allowed",
 			r.Method+" is not forwarded, because it could expose what the gateway adds to upstream requests, or bypass the gateway")
 	case isUsage:
-		return usageRoute(p), nil
+		return target.Target{Routing: policy.Routing{Reading: policy.Reading{Route: usageRoute(p)}}, Host: r.Host, URL: r.URL}, nil
 	}
-	route, f := target.Validator{Match: matchRoute, SameMetering: billing.SameMetering}.Validate(p, r)
-	if route == nil && f == nil {
-		f = target.Unrouted()
-	}
-	return route, f
+	return target.Validator{Match: matchRoute, RejectsUnrouted: true, IsGateway: true, SameMetering: billing.SameMetering}.Validate(p, r)
 }
 
 // nextID returns a reservation ID that is unique across gateways.

@@ -19,16 +19,24 @@ func isPreflight(r *http.Request) bool {
 }
 
 // matchRoute is the gateway's target.Validator.Match. A preflight gets the announced request's
-// route, unless it matches one that lists OPTIONS.
-func matchRoute(p *policy.Policy, r *http.Request, u *url.URL) *policy.Route {
-	route := target.Match(p, r, u)
-	if !isPreflight(r) || route != nil && slices.Contains(route.Methods, http.MethodOptions) {
-		return route
+// routes, unless it matches one that lists OPTIONS. If it does so only loosely, it gets both.
+func matchRoute(p *policy.Policy, r *http.Request, u *url.URL) policy.Routing {
+	own := target.Match(p, r, u)
+	if !isPreflight(r) || listsOptions(own.Exact) {
+		return own
 	}
-	if announced := p.Match(r.Host, r.Header.Get(requestMethod), u, false); announced != nil {
+	announced := p.Routing(r.Host, r.Header.Get(requestMethod), u, nil, false)
+	switch {
+	case listsOptions(own.Route):
+		own.Others = slices.AppendSeq(own.Others, announced.All())
+	case !announced.IsUnrouted:
 		return announced
 	}
-	return route
+	return own
+}
+
+func listsOptions(r *policy.Route) bool {
+	return r != nil && slices.Contains(r.Methods, http.MethodOptions)
 }
 
 // A preflight serves a CORS preflight. Browsers send those without credentials, so it skips the
@@ -42,14 +50,14 @@ func (p preflight) serve(w http.ResponseWriter, r *http.Request) {
 		writePreflight(w, r)
 		return
 	}
-	if !route.ForwardPreflights {
+	if !target.Strictest(x.routing).ForwardPreflights {
 		x.Reject(w, r, problem.New("forbidden", http.StatusForbidden, "Origin not allowed",
 			"This origin may not send cross-origin requests. Ask the gateway operator to add it to the route's cors"))
 		return
 	}
 	q, out := &x.shared.Admission, p.rebuild(r)
 	x.rules.Callers.WarnUntrusted(r)
-	_ = q.Identify(x.rules.Version, route, x.rules.AttributesOf(route, r), out) // ResolvePreflight needs no caller
+	_ = x.identify(r, out) // ResolvePreflight needs no caller
 	if q.ResolvePreflight(r.Context(), x.gateway.services.Limiter, r.Header.Get(requestMethod)) {
 		out.URL.RawQuery, out.URL.ForceQuery = "", false
 	}

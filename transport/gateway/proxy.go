@@ -22,6 +22,7 @@ import (
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/ratelog"
 	"github.com/noriahq/noria/transport/internal/rpcerror"
+	"github.com/noriahq/noria/transport/internal/target"
 )
 
 func newProxy(c Config, s *backend) *httputil.ReverseProxy {
@@ -35,6 +36,7 @@ func newProxy(c Config, s *backend) *httputil.ReverseProxy {
 			x := exchangeOf(r.In)
 			r.Out.URL.RawQuery = r.In.URL.RawQuery // httputil removes parts that it cannot parse
 			setForwardedHeaders(r.Out.Header, r.In, x.rules.Callers.Trusts(r.In))
+			target.RemovePathHeaders(r.Out.Header)
 			if !plugin.AsksForTunnel(r.Out) { // an upgrade to another HTTP version would bypass the limits
 				delete(r.Out.Header, "Upgrade")
 				delete(r.Out.Header, "Connection") // httputil adds it for the upgrade only

@@ -12,18 +12,19 @@ import (
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/transport/internal/target"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
-// checkSize enforces the route's header and body size limits. It returns false if it rejected r.
+// checkSize enforces the header and body size limits of r's routes. It returns false if it rejected r.
 func (x *exchange) checkSize(w http.ResponseWriter, r *http.Request) bool {
-	route := x.backend.route
+	route := target.Strictest(x.routing)
 	if n := headerSize(r); n > route.MaxHeader {
 		x.Reject(w, r, headerTooLarge(route.MaxHeader))
 		return false
 	}
 	if r.ContentLength > route.MaxBody {
-		_ = x.shared.Admission.Identify(x.rules.Version, route, x.rules.AttributesOf(route, r), r) // only to record who was rejected
+		_ = x.identify(r, r) // only to record who was rejected
 		x.Reject(w, r, plugin.BodyTooLarge(route.MaxBody))
 		return false
 	}

@@ -74,7 +74,7 @@ func (x *exchange) writeUsage(w http.ResponseWriter, r *http.Request) *problem.P
 // identifyUsageCaller applies limits only to requests without valid credentials.
 func (x *exchange) identifyUsageCaller(w http.ResponseWriter, r *http.Request) (*policy.Caller, *problem.Problem) {
 	q, v := &x.shared.Admission, x.shared.Verdict()
-	err := q.Identify(x.rules.Version, x.backend.route, x.rules.AttributesOf(x.backend.route, r), r)
+	err := x.identify(r, r)
 	if c := x.shared.Caller(); err == nil && !c.Anonymous {
 		return c, nil
 	}

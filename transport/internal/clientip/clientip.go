@@ -29,6 +29,8 @@ type Proxies struct {
 	networks []netip.Prefix
 	Header   string // canonical
 	ipv6Bits int    // length of the prefix that counts as one client, for IPv6
+
+	trustsInternal bool // see Claimed
 }
 
 // New returns the trusted proxies in networks.
@@ -50,7 +52,20 @@ func (p Proxies) Trusts(a netip.Addr) bool {
 			return true
 		}
 	}
-	return false
+	return p.trustsInternal && isInternal(a)
+}
+
+// Claimed returns the network of the client that h names, if its sender and all internal hops were
+// trusted proxies, or the zero Addr. A client that connects directly can claim any address.
+func (p Proxies) Claimed(h http.Header) netip.Addr {
+	sender := netip.IPv6Loopback()
+	p.trustsInternal = true
+	for _, p.Header = range []string{p.Header, ForwardedFor, forwarded, realIP} {
+		if a, _ := p.resolve(sender, h); a != sender {
+			return p.Network(a)
+		}
+	}
+	return netip.Addr{}
 }
 
 // Addr returns the client's address for a request from peer.

@@ -4,8 +4,11 @@
 // The security reference shows this table, and the generated requests of e2e/internal/bypass accept only its entries.
 package exempt
 
-// PreflightLimit bounds the CORS preflights that gateways forward for one address.
-const PreflightLimit = "50/s burst 300"
+// These bound the CORS preflights that gateways forward.
+const (
+	PreflightLimit      = "50/s burst 300"    // per client address
+	ProxyPreflightLimit = "1000/s burst 6000" // per untrusted sender that names client addresses
+)
 
 // An Exemption is a kind of request that skips a check. Its texts are Markdown, for the security reference.
 type Exemption struct {
@@ -20,7 +23,8 @@ func All() []Exemption {
 	return []Exemption{
 		{
 			Name: "preflight", Requests: "[CORS preflights](gateway.md#cors-preflights) at the gateway", Skips: "identity and limits",
-			Bound: "forwarded ones carry nothing, and meet address denials and `" + PreflightLimit + "`; `forward_preflights: false` forwards none",
+			Bound: "forwarded ones carry nothing, and meet address denials and `" + PreflightLimit + "` per client, or `" +
+				ProxyPreflightLimit + "` per undeclared load balancer; `forward_preflights: false` forwards none",
 		},
 		{
 			Name: "unrouted", Requests: "requests that match no route, in policy middleware", Skips: "identity and limits",
@@ -31,8 +35,17 @@ func All() []Exemption {
 			Bound: "only the exact spelling",
 		},
 		{
-			Name: "spelling", Requests: "[other spellings](policy.md#loose-matching) of a path in a route or condition, such as `/Login`", Skips: "that route or condition",
-			Bound: "the broader route applies; `loose: true` includes them",
+			Name: "spelling", Requests: "[other spellings](policy.md#loose-matching) of a path in a route or condition, such as `/Login`, and method overrides",
+			Skips: "that route or condition", Bound: "the route that matches exactly; `loose: true` includes them",
+		},
+		{
+			Name: "form-method", Requests: "a `_method` field in the body of a POST",
+			Skips: "conditions on `method`, and the route of that method if the POST has a route that lists it",
+			Bound: "the limits for POST; add those of the other methods, or disable the field in the application",
+		},
+		{
+			Name: "other-host", Requests: "requests for a route's path with a Host that it does not list", Skips: "that route",
+			Bound: "the route for that host; [an advisory](policy.md#loose-matching) names it if both have the same upstream",
 		},
 		{
 			Name: "oauth-metadata", Requests: "GET and HEAD for [OAuth resource metadata](mcp.md#oauth-discovery)", Skips: "identity",

@@ -14,10 +14,19 @@ import (
 // These bound the work for one path. A plain /a/../b has two readings, and each further kind of
 // spelling in a path multiplies them.
 const (
-	maxSpellings     = 128
-	maxSpellingBytes = 32 << 10
-	maxReadings      = 16
+	maxReadings        = 16
+	maxWork     budget = 32 << 10
+	minWork     budget = maxWork / 128 // what the shortest spelling costs
 )
+
+// A budget is the number of bytes that further spellings of a path may have. All kinds of readings share it.
+type budget int
+
+// spend reports whether b suffices for one more spelling.
+func (b *budget) spend(spelling string) bool {
+	*b -= max(budget(len(spelling)), minWork)
+	return *b >= 0
+}
 
 // Readings are the ways in which servers may read a path that has dot segments.
 type Readings struct {
@@ -34,20 +43,18 @@ type Readings struct {
 
 // ReadingsOf returns the readings of u's path, or nil if it has no dot segment in any spelling.
 func ReadingsOf(u *url.URL) *Readings {
+	work := maxWork
+	return readDotSegments(u, &work)
+}
+
+func readDotSegments(u *url.URL, work *budget) *Readings {
 	if !hasDotSegment(u.Path) {
 		return nil
 	}
-	if len(u.Path) > maxSpellingBytes {
-		return &Readings{IsIncomplete: true}
-	}
 	sent := spelling(u)
-	all := &Readings{Paths: []string{u.Path}, Depth: len(sent)}
-	spellings, size := []string{sent}, len(sent)
-	for i := 0; i < len(spellings); i++ {
-		if len(spellings) > maxSpellings || size > maxSpellingBytes || len(all.Paths) > maxReadings {
-			all.IsIncomplete = true
-			break
-		}
+	all := &Readings{Paths: []string{u.Path}, Depth: len(sent), IsIncomplete: !work.spend(sent)}
+	spellings := []string{sent}
+	for i := 0; i < len(spellings) && !all.IsIncomplete; i++ {
 		s := spellings[i]
 		resolved, depth := resolve(s)
 		if resolved != s {
@@ -57,7 +64,8 @@ func ReadingsOf(u *url.URL) *Readings {
 		}
 		for _, next := range append(respellings(s), resolved) {
 			if !slices.Contains(spellings, next) {
-				spellings, size = append(spellings, next), size+len(next)
+				spellings = append(spellings, next)
+				all.IsIncomplete = !work.spend(next) || len(all.Paths) > maxReadings
 			}
 		}
 	}
@@ -126,12 +134,17 @@ func decodeSpelling(s string) string {
 	return s
 }
 
+// escapedPath returns u's path as sent. Unlike u.EscapedPath, it has the client's escapes even next to invalid characters.
+func escapedPath(u *url.URL) string {
+	if decoded, err := url.PathUnescape(u.RawPath); err == nil && decoded == u.Path {
+		return u.RawPath
+	}
+	return u.EscapedPath()
+}
+
 // spelling returns u's path as sent, with only the escapes that can affect dot segments, in lower case.
 func spelling(u *url.URL) string {
-	sent := u.RawPath // unlike EscapedPath, it has the client's escapes even next to invalid characters
-	if decoded, err := url.PathUnescape(sent); err != nil || decoded != u.Path {
-		sent = u.EscapedPath()
-	}
+	sent := escapedPath(u)
 	var b strings.Builder
 	for _, decoded := range []byte(u.Path) {
 		char := sent[:1]

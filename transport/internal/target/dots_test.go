@@ -87,7 +87,7 @@ func TestReadingsCoverServers(t *testing.T) {
 func TestWorkIsBounded(t *testing.T) {
 	for _, target := range []string{
 		`/a/../b/%2e%2e/c%2F..%2Fd\..\e%5C..%5Cf/..;/g/%252e%252e/h//../i/..%20/j`,
-		"/a/%2e%2e" + strings.Repeat("/b", maxSpellingBytes/4),
+		"/a/%2e%2e" + strings.Repeat("/b", int(maxWork)/4),
 	} {
 		if r := ReadingsOf(parse(t, target)); !r.IsIncomplete || len(r.Paths) > maxReadings+2 {
 			t.Errorf("%.80s has %d readings, incomplete: %t", target, len(r.Paths), r.IsIncomplete)

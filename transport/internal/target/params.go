@@ -1,7 +1,6 @@
 package target
 
 import (
-	"net/http"
 	"net/url"
 	"strings"
 
@@ -15,14 +14,19 @@ import (
 // opaque replaces text that a server keeps inside a segment. No route's literal contains it.
 const opaque = "?"
 
-// validateParams rejects r if its route or a path parameter depends on how a server splits its path.
-func (v Validator) validateParams(p *policy.Policy, r *http.Request, route *policy.Route, hasDots bool) *problem.Problem {
-	for _, u := range unsplitReadings(r.URL) {
-		if hasDots { // their readings multiply with these
-			return Ambiguous()
-		}
-		other := v.Match(p, r, u)
-		if (hasParams(route) || hasParams(other)) && (other != route || isOpaqueWithin(u.Path, len(route.PathParams))) {
+// checkParams rejects u if its routes or a path parameter depend on how a server splits its path.
+func (c *validation) checkParams(u *url.URL, routing policy.Routing, hasDots bool) *problem.Problem {
+	readings, isComplete := unsplitReadings(u, &c.work)
+	switch {
+	case hasDots && len(readings) > 0: // their readings multiply with these
+		return Ambiguous()
+	case !isComplete:
+		return problem.BadRequest("The path is too long for its mix of encoded slashes, backslashes and blank segments, " +
+			"which servers split differently. Send it without them")
+	}
+	for _, unsplit := range readings {
+		other := c.match(unsplit)
+		if n := max(paramDepth(routing), paramDepth(other)); n > 0 && (!sameRoutes(other, routing) || isOpaqueWithin(unsplit.Path, n)) {
 			return problem.BadRequest("The path has an encoded slash, a backslash or a blank segment, " +
 				"so servers read its parameters differently. Send it without them")
 		}
@@ -30,12 +34,21 @@ func (v Validator) validateParams(p *policy.Policy, r *http.Request, route *poli
 	return nil
 }
 
-func hasParams(r *policy.Route) bool { return r != nil && r.PathParams != nil }
+// paramDepth returns the most segments that a route of g with parameters has, or 0.
+func paramDepth(g policy.Routing) (n int) {
+	if g.Exact != nil {
+		n = len(g.Exact.PathParams)
+	}
+	for r := range g.All() {
+		n = max(n, len(r.Route.PathParams))
+	}
+	return n
+}
 
-// unsplitReadings returns u for each combination of separators that a server may take for text.
-func unsplitReadings(u *url.URL) (all []*url.URL) {
+// unsplitReadings returns u for each combination of separators that a server may take for text, as far as work suffices.
+func unsplitReadings(u *url.URL, work *budget) (all []*url.URL, isComplete bool) {
 	if u.RawPath == "" && !strings.ContainsFunc(u.Path, func(r rune) bool { return r == '\\' || r == ';' || isBlank(r) }) {
-		return nil
+		return nil, true
 	}
 	spellings := []string{strings.ReplaceAll(spelling(u), opaque, "%3F")}
 	for _, keep := range []func(string) string{
@@ -45,12 +58,17 @@ func unsplitReadings(u *url.URL) (all []*url.URL) {
 		func(s string) string { return mapSegments(s, keepBlank) },
 	} {
 		for _, s := range spellings {
-			if kept := keep(s); kept != s {
-				spellings, all = append(spellings, kept), append(all, &url.URL{Path: decodeSpelling(kept)})
+			kept := keep(s)
+			if kept == s {
+				continue
 			}
+			if !work.spend(kept) {
+				return all, false
+			}
+			spellings, all = append(spellings, kept), append(all, &url.URL{Path: decodeSpelling(kept)})
 		}
 	}
-	return all
+	return all, true
 }
 
 // keepBlank replaces a segment such as ";x" or " ", which lenient servers drop.

@@ -21,7 +21,8 @@ func TestAmbiguousPathParams(t *testing.T) {
 		"/users/;x/EXPORT": "", "/users/%20/export": "", "/users/../export": "", "/users/a%2Fb/x/../export": "",
 	} {
 		u, _ := url.ParseRequestURI(sent)
-		route, rejection := Validator{Match: Match}.Validate(p, &http.Request{Method: http.MethodGet, URL: u})
+		to, rejection := Validator{Match: Match}.Validate(p, &http.Request{Method: http.MethodGet, URL: u})
+		route := to.Route
 		if (rejection != nil) != (want == "") || route != nil && route.Name != want {
 			t.Errorf("%s: route %+v and rejection %v, want the route %q", sent, route, rejection, want)
 		}

@@ -1,8 +1,14 @@
-// Package target validates the method and target of a request, so that an upstream or handler gets
-// only the request that was checked. The gateway, /v1/auth and policy middleware all route through it.
+// Package target finds the routes of a request, and validates its method and target, so that an
+// upstream or handler gets only the request that was checked. The gateway, /v1/auth and policy
+// middleware all route through it.
+//
+// An application may read a request in other ways than the policy does. Such a reading never removes
+// a guard. It adds those of its route (policy.Routing), is ruled out by editing the request (Target),
+// or gets the request rejected.
 package target
 
 import (
+	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
@@ -14,48 +20,111 @@ import (
 
 // A Validator has what differs between the entry points.
 type Validator struct {
-	// Match returns the route that r would have with the URL u, or nil.
-	Match func(p *policy.Policy, r *http.Request, u *url.URL) *policy.Route
+	// Match returns the routing that r would have with the URL u.
+	Match func(p *policy.Policy, r *http.Request, u *url.URL) policy.Routing
 
-	// SameMetering reports whether two of Readings.Paths cost the same. nil means that all do.
+	// RejectsUnrouted is set if a request needs a route.
+	RejectsUnrouted bool
+
+	// IsGateway is set if the entry point forwards requests to the routes' upstreams, and enforces
+	// their size bounds. It requires RejectsUnrouted and SameMetering.
+	IsGateway bool
+
+	// SameMetering reports whether two decoded paths cost the same on route.
 	SameMetering func(route *policy.Route, method, a, b string) bool
 }
 
-// Match is the usual Validator.Match.
-func Match(p *policy.Policy, r *http.Request, u *url.URL) *policy.Route {
-	return p.Match(r.Host, r.Method, u, r.ContentLength != 0)
+// A Target is a valid request's routing, and how the application must receive it.
+type Target struct {
+	policy.Routing
+	Host string   // in the spelling that was matched
+	URL  *url.URL // the request's own, unless its leading slashes have to be merged
 }
 
-// Validate returns the route of r, which has been through Normalize, or nil if none matches. It
-// rejects a target without a path, a path whose dot segments affect its route or metering, or lead
-// out of the upstream's prefix, and one with ambiguous path parameters.
+// Match is the usual Validator.Match.
+func Match(p *policy.Policy, r *http.Request, u *url.URL) policy.Routing {
+	return p.Routing(r.Host, r.Method, u, r.Header, r.ContentLength != 0)
+}
+
+// Validate returns the target of r, which has been through Normalize. It rejects a target without
+// a path, a path whose dot segments affect its routes or metering, or lead out of the upstream's
+// prefix, ambiguous path parameters, and a request whose routes have guards that cannot be combined.
 //
 // Conditions and keys also depend on the caller and the body, so admit.Request compares those
-// among the same readings once it knows them.
-func (v Validator) Validate(p *policy.Policy, r *http.Request) (*policy.Route, *problem.Problem) {
+// among the readings of dot segments once it knows them.
+func (v Validator) Validate(p *policy.Policy, r *http.Request) (Target, *problem.Problem) {
 	// A path that is merely relative comes from http.StripPrefix, not from a client.
 	if u := r.URL; u.Opaque != "" || u.Path == "*" || u.Path == "" {
-		return nil, problem.BadRequest("The request target has no path. Send a path that starts with /")
+		return Target{}, problem.BadRequest("The request target has no path. Send a path that starts with /")
 	}
-	route, readings := v.Match(p, r, r.URL), ReadingsOf(r.URL)
-	if p.HasPathParams {
-		if rejection := v.validateParams(p, r, route, readings != nil); rejection != nil {
-			return nil, rejection
+	c := validation{Validator: v, policy: p, request: r, work: maxWork}
+	routing, rejection := c.route(r.URL)
+	if rejection != nil {
+		return Target{}, rejection
+	}
+	return Target{Routing: routing, Host: matchedHost(r.Host, routing.Route), URL: c.mergeIfGuarded(routing)}, nil
+}
+
+// A validation is the state of one call of Validate.
+type validation struct {
+	Validator
+	policy  *policy.Policy
+	request *http.Request
+	work    budget
+}
+
+// match returns the routing that the request would have with the path of u.
+func (c *validation) match(u *url.URL) policy.Routing {
+	if query := c.request.URL.RawQuery; u.RawQuery != query {
+		u = &url.URL{Path: u.Path, RawPath: u.RawPath, RawQuery: query}
+	}
+	return c.Match(c.policy, c.request, u)
+}
+
+// route returns the routing that the request would have with the URL u, or its rejection.
+func (c *validation) route(u *url.URL) (policy.Routing, *problem.Problem) {
+	routing, readings := c.match(u), readDotSegments(u, &c.work)
+	if c.policy.HasPathParams {
+		if rejection := c.checkParams(u, routing, readings != nil); rejection != nil {
+			return routing, rejection
 		}
 	}
-	if readings == nil {
-		return route, nil
+	switch {
+	case readings != nil && !c.agree(u, routing, readings):
+		return routing, Ambiguous()
+	case routing.IsUnrouted && c.RejectsUnrouted:
+		return routing, problem.NoRoute("No route matches this host, method and path")
+	case routing.HasConflictingOverrides:
+		return routing, problem.BadRequest("The request overrides its method with several others. Send at most one override")
 	}
-	if readings.IsIncomplete || route != nil && leavesPrefix(route, readings.Depth) {
-		return nil, Ambiguous()
-	}
-	for _, path := range readings.Paths {
-		if v.Match(p, r, Literal(path)) != route ||
-			route != nil && v.SameMetering != nil && !v.SameMetering(route, r.Method, r.URL.Path, path) {
-			return nil, Ambiguous()
+	for _, other := range routing.Others {
+		if routing.Route == nil { // only a method override has given it a route
+			routing.Reading = other
+		}
+		if !routing.Route.Enforces(other.Route) {
+			return routing, Unenforceable(other.Route)
 		}
 	}
-	return route, nil
+	return routing, nil
+}
+
+// agree reports whether all readings of u's dot segments have the routes, metering and upstream prefix of routing.
+func (c *validation) agree(u *url.URL, routing policy.Routing, readings *Readings) bool {
+	if readings.IsIncomplete || routing.Route != nil && leavesPrefix(routing.Route, readings.Depth) {
+		return false
+	}
+	return !slices.ContainsFunc(readings.Paths, func(path string) bool {
+		return !sameRoutes(c.match(Literal(path)), routing) ||
+			routing.Route != nil && c.IsGateway && !c.SameMetering(routing.Route, c.request.Method, u.Path, path)
+	})
+}
+
+func sameRoutes(a, b policy.Routing) bool {
+	return a.Route == b.Route && a.Exact == b.Exact && a.HasConflictingOverrides == b.HasConflictingOverrides &&
+		slices.EqualFunc(a.Others, b.Others, func(x, y policy.Reading) bool {
+			x.Path = y.Path
+			return x == y
+		})
 }
 
 // Ambiguous returns the rejection of a path whose readings differ.
@@ -63,40 +132,36 @@ func Ambiguous() *problem.Problem {
 	return problem.BadRequest("The path has . or .. segments, which servers resolve differently. Send it without them")
 }
 
-// Unrouted returns the rejection of a request without a route.
-func Unrouted() *problem.Problem {
-	return problem.NoRoute("No route matches this host, method and path")
+// Unenforceable returns the rejection of a request that may be meant for route, whose guards cannot be applied to it.
+func Unenforceable(route *policy.Route) *problem.Problem {
+	return problem.BadRequest(fmt.Sprintf("The request could be meant for route %s, whose limits cannot be enforced for it. "+
+		"Send it with the exact path and a method of the intended route, and without a method override", route.Name))
 }
 
 // leavesPrefix reports whether a path that climbs to depth leaves what the route puts in front of it.
 func leavesPrefix(route *policy.Route, depth int) bool {
 	if route.UpstreamPath != "" {
-		return depth < strings.Count(strings.TrimSuffix(route.Path, "/"), "/")
+		return depth < depthOf(route)
 	}
-	return depth < 0 && slices.ContainsFunc(route.Upstreams, func(u *url.URL) bool { return len(u.Path) > len("/") })
+	return depth < 0 && slices.ContainsFunc(route.Upstreams, hasPath)
 }
 
-// Normalize returns r, or a shallow copy with a standard method in upper case, and with the path /
-// that a target such as http://example.com implies.
-func Normalize(r *http.Request) *http.Request {
-	method := standardMethod(r.Method)
-	impliesRoot := r.URL.Path == "" && r.URL.Opaque == "" && method != http.MethodConnect
-	if method == r.Method && !impliesRoot {
-		return r
-	}
-	normal, u := *r, *r.URL
-	if impliesRoot {
-		u.Path = "/"
-	}
-	normal.Method, normal.URL = method, &u
-	return &normal
-}
+// depthOf returns the number of segments in route's path.
+func depthOf(route *policy.Route) int { return strings.Count(strings.TrimSuffix(route.Path, "/"), "/") }
 
-func standardMethod(method string) string {
-	switch upper := strings.ToUpper(method); upper {
-	case http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete,
-		http.MethodOptions, http.MethodTrace, http.MethodConnect:
-		return upper
+func hasPath(u *url.URL) bool { return len(u.Path) > len("/") }
+
+// Strictest returns g.Route, which must not be nil, or a copy with the strictest size bounds and
+// preflight setting of all g's routes.
+func Strictest(g policy.Routing) *policy.Route {
+	if len(g.Others) == 0 {
+		return g.Route
 	}
-	return method
+	s := *g.Route
+	for _, other := range g.Others {
+		s.MaxHeader, s.MaxBody = min(s.MaxHeader, other.Route.MaxHeader), min(s.MaxBody, other.Route.MaxBody)
+		s.MaxBodyPerMessage = s.MaxBodyPerMessage && other.Route.MaxBodyPerMessage
+		s.ForwardPreflights = s.ForwardPreflights && other.Route.ForwardPreflights
+	}
+	return &s
 }

@@ -102,8 +102,9 @@ func (r *Rules) Run(ctx context.Context) error { return r.active.Run(ctx) }
 // Invalid credentials yield middleware.ErrCaller and are charged by address; those that cannot be
 // verified yet yield the status Unavailable. With the default route queue, only
 // middleware.Config.MaxHold bounds waits. If a limit uses a body field, StrictLimits replaces
-// in.Body with an equivalent reader, and may return a *policy.BodyError. It sets the route's
-// identity_headers in in.Header.
+// in.Body with an equivalent reader, and may return a *policy.BodyError. It edits in as the
+// gateway would: it sets the route's identity_headers, removes SCRIPT_NAME and PATH_INFO, lowercases
+// the host, and may merge leading slashes.
 func (r *Rules) StrictLimits(in *http.Request) ([]middleware.Met, error) { return r.limits(in, true) }
 
 // Limits is StrictLimits, except that a request that matches no route passes without credentials
@@ -112,14 +113,20 @@ func (r *Rules) Limits(in *http.Request) ([]middleware.Met, error) { return r.li
 
 func (r *Rules) limits(in *http.Request, rejectsUnrouted bool) ([]middleware.Met, error) {
 	v := r.active.Current()
-	route, rejection := target.Validator{Match: target.Match}.Validate(v.Policy, target.Normalize(in))
-	switch {
-	case rejection != nil:
+	normal := target.Normalize(in)
+	to, rejection := target.Validator{Match: target.Match, RejectsUnrouted: rejectsUnrouted}.Validate(v.Policy, normal)
+	if rejection != nil {
 		return nil, reject(v, in, rejection)
-	case route != nil:
-		return limitsOn(v, route, in)
-	case rejectsUnrouted:
-		return nil, reject(v, in, target.Unrouted())
+	}
+	target.RemovePathHeaders(in.Header)
+	if in.Host != to.Host {
+		in.Host = to.Host
+	}
+	if to.URL != normal.URL {
+		in.URL, in.RequestURI = to.URL, to.URL.RequestURI()
+	}
+	if to.Route != nil {
+		return limitsOn(v, to.Routing, in)
 	}
 	callerheaders.Remove(in.Header, v.Policy)
 	if v.Policy.Identities.DenyAnonymous && r.log != nil && !r.warnedUnrouted.Swap(true) {
@@ -134,10 +141,13 @@ func reject(v *admit.Version, in *http.Request, p *problem.Problem) error {
 	return &verdict.UnknownCaller{Err: errors.New(p.Detail), Verdict: verdict.Verdict{Unknown: p, Recorder: new(admit.Request).Recorder(v, in)}}
 }
 
-func limitsOn(v *admit.Version, route *policy.Route, in *http.Request) ([]middleware.Met, error) {
+func limitsOn(v *admit.Version, on policy.Routing, in *http.Request) ([]middleware.Met, error) {
 	var q admit.Request
-	_ = q.Identify(v, route, v.AttributesOf(route, in), in) // Resolve returns the same error
-	_ = q.ReadBody(in)                                      // likewise, if a limit needs the body
+	route := on.Route
+	a := v.AttributesOf(route, in)
+	a.Others = on.Others
+	_ = q.Identify(v, route, a, in) // Resolve returns the same error
+	_ = q.ReadBody(in)              // likewise, if a limit needs the body
 	switch err := q.Resolve(in.Context()); {
 	case errors.Is(err, identity.ErrUnavailable), errors.Is(err, cluster.ErrNotReady):
 		return nil, &verdict.UnknownCaller{Err: status.Error(codes.Unavailable, err.Error()), Verdict: q.Verdict}

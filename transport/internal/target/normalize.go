@@ -1,0 +1,83 @@
+package target
+
+import (
+	"net/http"
+	"net/netip"
+	"strings"
+
+	"github.com/noriahq/noria/bucket/policy"
+)
+
+// Normalize returns r, or a shallow copy with a standard method in upper case, and with the path /
+// that a target such as http://example.com implies.
+func Normalize(r *http.Request) *http.Request {
+	method := standardMethod(r.Method)
+	impliesRoot := r.URL.Path == "" && r.URL.Opaque == "" && method != http.MethodConnect
+	if method == r.Method && !impliesRoot {
+		return r
+	}
+	normal, u := *r, *r.URL
+	if impliesRoot {
+		u.Path = "/"
+	}
+	normal.Method, normal.URL = method, &u
+	return &normal
+}
+
+func standardMethod(method string) string {
+	switch upper := strings.ToUpper(method); upper {
+	case http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete,
+		http.MethodOptions, http.MethodTrace, http.MethodConnect:
+		return upper
+	}
+	return method
+}
+
+// matchedHost returns host in lower case, with its port. If it has selected route, which may be nil,
+// it also loses what routes ignore but applications may not: a trailing dot, and a second port.
+func matchedHost(host string, route *policy.Route) string {
+	host = strings.ToLower(host)
+	if route == nil || len(route.Hosts) == 0 || strings.HasPrefix(host, "[") {
+		return host
+	}
+	name, ports, _ := strings.Cut(host, ":")
+	port, _, hasTwoPorts := strings.Cut(ports, ":")
+	if !strings.HasSuffix(name, ".") && !hasTwoPorts {
+		return host
+	}
+	if _, err := netip.ParseAddr(host); err == nil { // IPv6 without brackets
+		return host
+	}
+	return strings.TrimSuffix(strings.TrimSuffix(name, ".")+":"+port, ":")
+}
+
+// PathHeader returns the name of a header in h with which a client could move the application's
+// root, or "". WSGI servers such as gunicorn accept those from the proxy in front of them, and most
+// load balancers pass on what they do not know.
+func PathHeader(h http.Header) string {
+	for name := range h {
+		if isPathHeader(name) {
+			return name
+		}
+	}
+	return ""
+}
+
+// RemovePathHeaders removes all headers that PathHeader finds.
+func RemovePathHeaders(h http.Header) {
+	for name := range h {
+		if isPathHeader(name) {
+			delete(h, name)
+		}
+	}
+}
+
+// isPathHeader treats - like _, as CGI servers do.
+func isPathHeader(name string) bool {
+	for _, variable := range [...]string{"SCRIPT_NAME", "PATH_INFO"} {
+		if len(name) == len(variable) && strings.EqualFold(strings.ReplaceAll(name, "-", "_"), variable) {
+			return true
+		}
+	}
+	return false
+}
