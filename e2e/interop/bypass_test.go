@@ -32,7 +32,7 @@ func TestNoRequestBypassesLimits(t *testing.T) {
 			gateway, auth := startGuard(t, "http://"+relay(t, app, tap)), startGuard(t, "")
 			for entry, front := range map[string]bypass.Front{
 				"gateway":  bypass.Gateway(dialer(gateway.Addr.HTTP), tap),
-				"/v1/auth": bypass.Subrequests(dialer(auth.Addr.API), dialer(app)),
+				"/v1/auth": bypass.Subrequests(dialer(auth.Addr.API), dialer(app), bypass.Site{}),
 			} {
 				search := bypass.Search{Front: front, Seed: 2, Requests: 20_000, Reference: string(reference)}
 				counts, err := search.Run(t.Context())
@@ -79,13 +79,13 @@ server { listen %[1]s; server_name admin.test; %[2]s %[3]s }
 	launch(t, dir, nil, addr, find(t, "nginx"), "-p", dir, "-e", "stderr", "-c", "nginx.conf")
 }
 
-// startGuard starts a node with bypass.Policy.
+// startGuard starts a node with bypass.Site.
 func startGuard(t *testing.T, upstream string) *harness.Node {
 	t.Helper()
 	dir := t.TempDir()
 	keys, policy := filepath.Join(dir, "keys.yaml"), filepath.Join(dir, "noria.yaml")
 	write(t, keys, bypass.KeyFile())
-	write(t, policy, bypass.Policy(keys, upstream))
+	write(t, policy, bypass.Site{}.Text(keys, upstream))
 	return harness.Start(t, 1, harness.Options{Args: []string{"--config", policy}}).Alive()[0]
 }
 

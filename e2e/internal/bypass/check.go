@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"net/url"
@@ -28,7 +29,7 @@ type Search struct {
 // Run returns the violations, and how many requests had each kind of result. It is also an error if
 // a handler never runs, because the search would then prove nothing about it.
 func (s Search) Run(ctx context.Context) (counts map[string]int, err error) {
-	c := checker{reference: s.Reference, remaining: map[string]int64{}, counts: map[string]int{}}
+	c := newChecker(s.Reference)
 	for _, target := range []string{"/users/spent", "/shops/a/items/spent"} {
 		o, err := s.Front(ctx, Request{Method: "GET", Target: target, Host: "www.test", Headers: []string{"X-Forwarded-For: 192.0.2.1"}})
 		if err != nil {
@@ -37,7 +38,7 @@ func (s Search) Run(ctx context.Context) (counts map[string]int, err error) {
 		c.counts[o.Handler]++
 	}
 	var findings []error
-	g := grammar{rand.New(rand.NewPCG(s.Seed, 0))} //nolint:gosec // a seed must repeat its requests
+	g := grammar{random: rand.New(rand.NewPCG(s.Seed, 0)), paths: sitePaths()} //nolint:gosec // a seed must repeat its requests
 	for i := 0; i < s.Requests && len(findings) < maxFindings; i++ {
 		r := g.request()
 		o, err := s.Front(ctx, r)
@@ -63,8 +64,13 @@ type checker struct {
 	counts    map[string]int
 }
 
+func newChecker(reference string) checker {
+	return checker{reference: reference, remaining: map[string]int64{}, counts: map[string]int{}}
+}
+
 func (c *checker) check(r Request, o Outcome) error {
-	isCharged := c.isCharged(o)
+	charged := c.charges(o)
+	isCharged := charged["members"]+charged["admins"] > 0
 	if strings.Contains(o.Body, "urn:noria:problem:bad-request") {
 		c.counts["rejected target"]++
 		if r.isOrdinary {
@@ -91,20 +97,19 @@ func (c *checker) check(r Request, o Outcome) error {
 	return fmt.Errorf("the handler %s ran; identified: %t, charged: %t", o.Handler, r.hasKey, isCharged)
 }
 
-var memberLimit = regexp.MustCompile(`"(members|admins)";r=(\d+)`)
+var limitItem = regexp.MustCompile(`"([\w-]+)";r=(\d+)`)
 
-// isCharged reports whether a member's quota has less left than ever before.
-func (c *checker) isCharged(o Outcome) bool {
-	m := memberLimit.FindStringSubmatch(o.Charged)
-	if m == nil {
-		return false
+// charges counts the buckets of each limit in o that have less left than ever before.
+func (c *checker) charges(o Outcome) map[string]int {
+	charged, before := map[string]int{}, maps.Clone(c.remaining)
+	for _, m := range limitItem.FindAllStringSubmatch(o.Charged, -1) {
+		left, _ := strconv.ParseInt(m[2], 10, 64) // 0 fails the next request
+		if lowest, ok := before[m[1]]; !ok || left < lowest || m[1] == perRouteLimit {
+			c.remaining[m[1]] = left
+			charged[m[1]]++
+		}
 	}
-	left, _ := strconv.ParseInt(m[2], 10, 64) // 0 fails the next request
-	if before, ok := c.remaining[m[1]]; ok && left >= before {
-		return false
-	}
-	c.remaining[m[1]] = left
-	return true
+	return charged
 }
 
 func (c *checker) listed(exemption string) error {

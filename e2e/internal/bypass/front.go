@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 )
 
@@ -26,14 +27,31 @@ type Outcome struct {
 	Header http.Header
 	Body   string
 
+	IsAdmitted bool // the request reached the application
+
+	Endpoint  string // the header X-Endpoint, or ""
 	Handler   string // the guarded handler that ran, or ""
 	Charged   string // Noria's RateLimit header
 	Forwarded string // the bytes that a gateway sent to the application, after any late ones of an earlier request
 }
 
+const (
+	endpointHeader = "X-Endpoint"
+	admittedHeader = "X-Admitted"
+)
+
 // Middleware returns the front of an application that has Noria's middleware.
-func Middleware(app Dialer) Front {
-	return func(ctx context.Context, r Request) (Outcome, error) { return send(ctx, app, r) }
+func Middleware(t testing.TB, limit func(http.Handler) http.Handler, app http.Handler) Front {
+	t.Helper()
+	dial := Serve(t, limit(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set(admittedHeader, "true")
+		app.ServeHTTP(w, r)
+	})))
+	return func(ctx context.Context, r Request) (Outcome, error) {
+		o, err := send(ctx, dial, r)
+		o.IsAdmitted = o.Header.Get(admittedHeader) != ""
+		return o, err
+	}
 }
 
 // Gateway returns the front of a gateway whose upstream connections pass through tap. The tap shows
@@ -43,28 +61,38 @@ func Gateway(gateway Dialer, tap *Tap) Front {
 		tap.take()
 		o, err := send(ctx, gateway, r)
 		sent, received := tap.take()
-		o.Forwarded, o.Handler = sent, ""
-		if m := guardedHeader.FindStringSubmatch(received); m != nil {
+		o.Forwarded, o.IsAdmitted, o.Handler, o.Endpoint = sent, hasRequestLine(sent), "", ""
+		if m := guardedLine.FindStringSubmatch(received); m != nil {
 			o.Handler = m[1]
+		}
+		if m := endpointLine.FindStringSubmatch(received); m != nil {
+			o.Endpoint = m[1]
 		}
 		return o, err
 	}
 }
 
-var guardedHeader = regexp.MustCompile(`(?i)\nX-Guarded: (\w+)`)
+var (
+	guardedLine  = regexp.MustCompile(`(?i)\nX-Guarded: (\w+)`)
+	endpointLine = regexp.MustCompile(`(?i)\n` + endpointHeader + `: ([^\r]*)`)
+)
 
 // Subrequests returns a proxy that checks requests at /v1/auth, and forwards them byte for byte,
 // except for the identity header and trailers.
-func Subrequests(noria, app Dialer) Front {
+func Subrequests(noria, app Dialer, p Policy) Front {
 	return func(ctx context.Context, r Request) (Outcome, error) {
 		if u, err := url.ParseRequestURI(r.Target); err == nil && u.Host != "" {
 			r.Host = u.Host // as RFC 9112 requires of a proxy
 		}
-		sub := Request{Method: "GET", Target: "/v1/auth/" + routeAtProxy(r), Host: "127.0.0.1", Headers: []string{
+		route := p.RouteAtProxy(r)
+		if route == "" {
+			return Outcome{Status: http.StatusNotFound}, nil
+		}
+		sub := Request{Method: "GET", Target: "/v1/auth/" + route, Host: "127.0.0.1", Headers: []string{
 			"X-Forwarded-Method: " + r.Method, "X-Forwarded-Uri: " + r.Target, "X-Forwarded-Host: " + r.Host,
 		}}
 		for _, line := range r.Headers {
-			if strings.HasPrefix(strings.ToUpper(line), "X") || strings.HasPrefix(line, "Authorization:") {
+			if !aboutConnection.MatchString(line) {
 				sub.Headers = append(sub.Headers, line)
 			}
 		}
@@ -73,10 +101,13 @@ func Subrequests(noria, app Dialer) Front {
 			return decision, err
 		}
 		o, err := send(ctx, app, withIdentity(r, decision.Header.Get(identityHeader)))
-		o.Charged = decision.Charged
+		o.Charged, o.IsAdmitted = decision.Charged, true
 		return o, err
 	}
 }
+
+// aboutConnection matches the header lines that a proxy does not repeat in a subrequest.
+var aboutConnection = regexp.MustCompile(`^(Connection|Upgrade|Content-Length|Transfer-Encoding|Trailer):`)
 
 // withIdentity replaces only the exact name of the identity header, and drops trailers, as nginx does.
 func withIdentity(r Request, id string) Request {
@@ -118,7 +149,7 @@ func send(ctx context.Context, dial Dialer, r Request) (Outcome, error) {
 	defer res.Body.Close()
 	body, _ := io.ReadAll(res.Body) // a part is enough
 	return Outcome{
-		Status: res.StatusCode, Header: res.Header, Body: string(body),
+		Status: res.StatusCode, Header: res.Header, Body: string(body), Endpoint: res.Header.Get(endpointHeader),
 		Handler: res.Header.Get("X-Guarded"), Charged: strings.Join(res.Header.Values("Ratelimit"), ", "),
 	}, nil
 }

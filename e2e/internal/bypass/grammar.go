@@ -3,6 +3,7 @@ package bypass
 import (
 	"fmt"
 	"math/rand/v2"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -16,7 +17,11 @@ type Request struct {
 
 	hasKey      bool // it has the valid API key
 	isPreflight bool // OPTIONS in any case, with the CORS headers and no body
-	isOrdinary  bool // its target is well-formed and has no dot segments, so Noria must not call it a bad request
+	isOrdinary  bool // every entry point can pass it on unchanged, so Noria must not call it a bad request
+	isPlain     bool // a GET with the key, which has no other reading
+
+	formMethod string // the method that its form body names, or ""
+	announced  string // the method that it announces, if it isPreflight
 }
 
 // String returns r as it is sent.
@@ -26,7 +31,19 @@ func (r Request) String() string {
 
 // A grammar generates requests. Each choice favors its first, usual alternative, so that a request
 // has few oddities and most reach the application.
-type grammar struct{ random *rand.Rand }
+type grammar struct {
+	random *rand.Rand
+	paths  []string // to handlers or near them, without the first slash; {} is a parameter
+}
+
+// sitePaths returns the paths of a Search.
+func sitePaths() []string {
+	return []string{
+		"private/x", "private", "strict/x", "export", "export", "api/admin", "api/admin/x", "api/x",
+		"users/spent/x", "users/spent", "tenants/b/x", "b/x", "v2/b/x", "v2/x", "dashboard", "x/y",
+		"orgs/{}/report", "orgs/{}/report/x", "shops/{}/items/spent", "shops/{}/items/{}",
+	}
+}
 
 func (g grammar) oneIn(n int) bool { return g.random.IntN(n) == 0 }
 
@@ -52,17 +69,94 @@ func (g grammar) request() Request {
 		r.Host = g.adminHost()
 	}
 	g.addCredentials(&r)
+	g.moveRoot(&r, 12)
+	g.addOverride(&r, 12)
 	if g.oneIn(8) {
 		r.Headers = append(r.Headers, "Connection: "+g.any("Upgrade", "keep-alive, upgrade"),
 			"Upgrade: "+g.any("websocket", "WebSocket", "h2c", "other"))
 	}
 	g.addForgery(&r)
 	hasBody := g.addBody(&r)
+	g.addPreflight(&r, hasBody)
+	return r
+}
+
+// endpointRequest returns a request for a generated policy. It has fewer oddities than request,
+// because each policy gets few requests.
+func (g grammar) endpointRequest() Request {
+	r := Request{Method: "GET", Host: g.any(generatedHosts()...), Headers: []string{"X-Forwarded-For: 192.0.2.1"}}
+	r.Target = "/" + strings.ReplaceAll(g.any(g.paths...), "{}", g.any("7", "ann"))
+	if r.isPlain = g.oneIn(12); r.isPlain {
+		r.Headers, r.hasKey = append(r.Headers, "X-Api-Key: "+apiKey), true
+		return r
+	}
+	r.Method = g.rarely(12, g.any("GET", "GET", "POST", "POST", "POST", "PUT", "DELETE", "HEAD", "OPTIONS"), "get", "post", "PURGE")
+	r.Host = g.rarely(8, r.Host, strings.ToUpper(r.Host), r.Host+".", r.Host+":80", r.Host+":80:80")
+	switch g.random.IntN(5) {
+	case 0:
+		r.Target, _ = g.target()
+	case 1, 2:
+		segments := strings.Split(r.Target, "/")
+		i := 1 + g.random.IntN(len(segments)-1)
+		segments[i] = g.any(strings.ToUpper(segments[i]), segments[i]+";v=1", segments[i]+"%20", segments[i])
+		r.Target = strings.Join(segments, "/") + g.rarely(3, "", ".json", "/")
+	}
+	g.addCredentials(&r)
+	g.moveRoot(&r, 5)
+	g.addOverride(&r, 4)
+	hasBody := r.Method != "HEAD" && g.oneIn(3)
+	if hasBody {
+		r.Body = "payload"
+		if r.Method == "POST" && g.oneIn(4) {
+			r.formMethod = g.any("DELETE", "PUT")
+			r.Body += "=1&_method=" + r.formMethod
+		}
+		r.Headers = append(r.Headers, "Content-Type: application/x-www-form-urlencoded", fmt.Sprint("Content-Length: ", len(r.Body)))
+	}
+	g.addPreflight(&r, hasBody)
+	return r
+}
+
+func (g grammar) addPreflight(r *Request, hasBody bool) {
 	if isOptions := strings.EqualFold(r.Method, "OPTIONS"); isOptions && !g.oneIn(4) || g.oneIn(20) {
-		r.Headers = append(r.Headers, "Origin: https://other.example", "Access-Control-Request-Method: "+g.any("GET", "get", "POST", "HEAD"))
+		r.announced = g.any("GET", "get", "POST", "HEAD")
+		r.Headers = append(r.Headers, "Origin: https://other.example", "Access-Control-Request-Method: "+r.announced)
 		r.isPreflight = isOptions && !hasBody
 	}
-	return r
+}
+
+// moveRoot, in one of n cases, puts another path in front of r's, which some applications remove.
+func (g grammar) moveRoot(r *Request, n int) {
+	if !g.oneIn(n) || !strings.HasPrefix(r.Target, "/") {
+		return
+	}
+	root := "/" + strings.ReplaceAll(g.any(g.paths...), "{}", "7")
+	first, _, _ := strings.Cut(root[1:], "/")
+	switch r.isOrdinary = false; g.random.IntN(6) {
+	case 0:
+		r.Target = "/" + r.Target
+	case 1, 2, 3:
+		r.Target = g.rarely(6, "//", "///", `/\`, `//\`) + g.rarely(4, first, "x", "x//"+first) + r.Target
+	default:
+		r.Target, r.Headers = root+r.Target, append(r.Headers, g.rarely(3, "SCRIPT_NAME", "script_name", "Script-Name")+": "+root)
+	}
+}
+
+// addOverride adds a method override to half of all POSTs, and to one in n other requests.
+func (g grammar) addOverride(r *Request, n int) {
+	if r.Method == "POST" {
+		n = 2
+	}
+	for more := g.oneIn(n); more; more = g.oneIn(10) {
+		method := g.rarely(3, g.any("DELETE", "DELETE", "GET", "PUT"), "delete", "POST", "HEAD", "PUT, DELETE")
+		r.isOrdinary = false // it may name two methods
+		if g.oneIn(2) || strings.ContainsAny(r.Target, "?#") {
+			name := g.rarely(3, "X-HTTP-Method-Override", "X-HTTP-Method", "X-Method-Override", "X_HTTP_Method_Override")
+			r.Headers = append(r.Headers, name+": "+method)
+		} else {
+			r.Target += "?" + g.rarely(4, "_method", "%5Fmethod", "_METHOD", "a=1&_method") + "=" + url.QueryEscape(method)
+		}
+	}
 }
 
 func (g grammar) adminHost() string {
@@ -137,17 +231,15 @@ func (g grammar) target() (target string, isOrdinary bool) {
 	case "*", "www.test:80":
 		return form, false
 	default:
-		isMalformed := strings.Contains(form, ":http:") || form == "http:" && strings.HasPrefix(path, "//") ||
+		isUnusual := strings.Contains(form, ":http:") || strings.HasPrefix(path, "//") ||
 			strings.Contains(path, `\`) && (form != "" || strings.Contains(path, "#"))
-		return form + path, !hasDots && !isMalformed && !ambiguousParams.MatchString(path)
+		return form + path, !hasDots && !isUnusual && !ambiguousParams.MatchString(path)
 	}
 }
 
 // segments returns a path to a handler or near one, with detours through dot segments.
 func (g grammar) segments() (all []string, hasDots bool) {
-	all = strings.Split(g.any("private/x", "private", "strict/x", "export", "export", "api/admin", "api/admin/x", "api/x",
-		"users/spent/x", "users/spent", "tenants/b/x", "b/x", "v2/b/x", "v2/x", "dashboard", "x/y",
-		"orgs/{}/report", "orgs/{}/report/x", "shops/{}/items/spent", "shops/{}/items/{}"), "/")
+	all = strings.Split(g.any(g.paths...), "/")
 	for i := range all {
 		if all[i] == "{}" {
 			all[i] = g.rarely(2, "a", "report", "spent", "a.b", "a%2Fb", "a%2fitems%2fb", "%2Fa", "a%252Fb", `a\b`, "a%5Cb", ";x", "%20", "a%3Fb")

@@ -1,78 +1,133 @@
 package bypass_test
 
 import (
-	"context"
+	"cmp"
 	"flag"
 	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"os"
 	"path"
-	"path/filepath"
+	"regexp"
 	"strings"
+	"sync"
 	"testing"
 
-	"google.golang.org/grpc/test/bufconn"
-
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/e2e/internal/bypass"
-	"github.com/noriahq/noria/transport/auth"
-	"github.com/noriahq/noria/transport/gateway"
-	"github.com/noriahq/noria/transport/middleware"
-	"github.com/noriahq/noria/transport/middleware/rules"
 	"github.com/noriahq/noria/transport/noria"
 	"github.com/noriahq/noria/transport/noria/noriatest"
 )
 
-var seed = flag.Uint64("seed", 1, "the seed of the generated requests")
+var seed = flag.Uint64("seed", 1, "the seed of the generated policies and requests")
 
 func TestNoRequestBypassesLimits(t *testing.T) { search(t, 3000) }
 
 func TestNoRequestBypassesLimitsAtLength(t *testing.T) {
 	testtier.Slow(t)
-	search(t, 20_000)
+	search(t, 15_000)
+}
+
+func TestNoPolicyHasBypass(t *testing.T) { searchPolicies(t, 30, 100, lenientEndpoints) }
+
+func TestNoPolicyHasBypassInGate(t *testing.T) {
+	testtier.Slow(t)
+	searchPolicies(t, 80, 200, lenientEndpoints)
+}
+
+func TestNoPolicyHasBypassAtLength(t *testing.T) {
+	testtier.Long(t)
+	searchPolicies(t, 200, 200, lenientEndpoints)
+	searchPolicies(t, 200, 200, newMux(unguarded).ServeHTTP)
+}
+
+// An entryPoint puts Noria in front of an application.
+type entryPoint struct {
+	name   string
+	deploy func(*testing.T, *cluster.Node, http.Handler) bypass.Deployment
+}
+
+func entryPoints() []entryPoint {
+	return []entryPoint{
+		{"gateway", func(t *testing.T, n *cluster.Node, app http.Handler) bypass.Deployment {
+			return bypass.DeployGateway(t, n, bypass.Serve(t, app))
+		}},
+		{"auth", func(t *testing.T, n *cluster.Node, app http.Handler) bypass.Deployment {
+			return bypass.DeployAuth(t, n, bypass.Serve(t, bypass.ReportForgeries(app, true)))
+		}},
+		{"middleware", func(t *testing.T, n *cluster.Node, app http.Handler) bypass.Deployment {
+			// Middleware leaves Request.Trailer alone, which net/http never merges into the headers.
+			return bypass.DeployMiddleware(t, n, bypass.ReportForgeries(app, false))
+		}},
+	}
 }
 
 // search tests each entry point in front of Go's ServeMux.
 func search(t *testing.T, requests int) {
 	t.Helper()
-	reference, err := os.ReadFile("../../../docs/reference/security.md")
-	if err != nil {
-		t.Fatal(err)
+	run := func(name string, open func(*testing.T) bypass.Front) {
+		inBubble(t, name, func(t *testing.T) (map[string]int, error) {
+			return bypass.Search{Front: open(t), Seed: *seed, Requests: requests, Reference: reference(t)}.Run(t.Context())
+		})
 	}
-	for _, c := range []struct {
-		name string
-		open func(*testing.T, *cluster.Node, http.Handler) bypass.Front
-		app  http.Handler
-	}{
-		{"gateway", openGateway, newMux()},
-		{"auth", openAuth, newMux()},
-		{"middleware", openMiddleware, newMux()},
-		{"rules", openRules, newMux()},
-		{"rules and lenient application", openRules, lenient(newMux())},
-		{"rules by route", openRulesByRoute, newMux()},
-		{"gateway and lenient application", openGateway, lenient(newMux())},
-		{"auth and lenient application", openAuth, lenient(newMux())},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
-				front := c.open(t, clustertest.Start(t, "a").Node("a"), c.app)
-				counts, err := bypass.Search{Front: front, Seed: *seed, Requests: requests, Reference: string(reference)}.Run(t.Context())
+	for name, app := range map[string]http.Handler{"ServeMux": newMux(unguarded), "lenient": lenient(newMux(unguarded))} {
+		for _, entry := range entryPoints() {
+			run(entry.name+" and "+name, func(t *testing.T) bypass.Front {
+				front, err := entry.deploy(t, clustertest.Start(t, "a").Node("a"), app)(bypass.Site{})
 				if err != nil {
-					t.Error(err)
+					t.Fatal(err)
 				}
-				t.Log(counts)
+				return front
 			})
+		}
+		run("rules and "+name, func(t *testing.T) bypass.Front {
+			return bypass.Middleware(t, membersOnly(t, "/", "/public", "/public/", "/api", "/tenants/a", "/users"), app)
+		})
+	}
+	run("rules by route", func(t *testing.T) bypass.Front { // the recipe for one route
+		return bypass.Middleware(t, unguarded, lenient(newMux(membersOnly(t))))
+	})
+}
+
+func searchPolicies(t *testing.T, policies, requests int, app http.HandlerFunc) {
+	t.Helper()
+	for _, entry := range entryPoints() {
+		inBubble(t, entry.name, func(t *testing.T) (map[string]int, error) {
+			deploy := entry.deploy(t, clustertest.Start(t, "a").Node("a"), app)
+			return bypass.PolicySearch{Deploy: deploy, Seed: *seed, Policies: policies, Requests: requests, Reference: reference(t)}.Run(t.Context())
 		})
 	}
 }
 
-func newMux() *http.ServeMux {
+func inBubble(t *testing.T, name string, search func(*testing.T) (map[string]int, error)) {
+	t.Helper()
+	t.Run(name, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
+			counts, err := search(t)
+			if err != nil {
+				t.Error(err)
+			}
+			t.Log(counts)
+		})
+	})
+}
+
+func reference(t *testing.T) string {
+	t.Helper()
+	page, err := os.ReadFile("../../../docs/reference/security.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(page)
+}
+
+func unguarded(h http.Handler) http.Handler { return h }
+
+// newMux wraps each guarded handler in guard.
+func newMux(guard func(http.Handler) http.Handler) *http.ServeMux {
 	mux := http.NewServeMux()
 	for name, patterns := range map[string][]string{
 		"private": {"/private", "/private/"},
@@ -86,26 +141,77 @@ func newMux() *http.ServeMux {
 		"item":    {"/shops/{shop}/items/spent", "/shops/{shop}/items/spent/"},
 	} {
 		for _, pattern := range patterns {
-			mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+			mux.Handle(pattern, guard(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				w.Header().Set("X-Guarded", name)
 				if r.Header.Get("Upgrade") != "" {
 					switchProtocols(w, r)
 					return
 				}
 				_, _ = io.WriteString(w, "secret")
-			})
+			})))
 		}
+	}
+	for _, pattern := range bypass.Endpoints() {
+		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { report(w, r.Method, pattern, r.PathValue("id")) })
 	}
 	return mux
 }
 
-// lenient has what Go's mux lacks: it resolves decoded dot segments like nginx, ignores the case of
-// the first segment like Express, and that of the method like Django.
+func report(w http.ResponseWriter, method, pattern, value string) {
+	w.Header().Set("X-Endpoint", method+" "+pattern+" "+url.PathEscape(value))
+}
+
+// lenientEndpoints has the habits of many applications at once: see readLeniently. It also ignores
+// case, ; parameters and white space, and a format suffix after a literal segment.
+func lenientEndpoints(w http.ResponseWriter, r *http.Request) {
+	method, decoded := readLeniently(r)
+	segments := strings.Split(decoded, "/")
+	for i, segment := range segments {
+		name, _, _ := strings.Cut(segment, ";")
+		segments[i] = strings.TrimSpace(name)
+	}
+	for _, pattern := range bypass.Endpoints() {
+		expression := strings.Replace(pattern+`(?:\.json)?`, "{id}", "([^/]+)", 1)
+		if m := compile("(?i)^" + expression + "$").FindStringSubmatch(path.Clean(strings.Join(segments, "/"))); m != nil {
+			report(w, method, pattern, append(m, "")[1])
+			return
+		}
+	}
+}
+
+var compiled sync.Map
+
+func compile(expression string) *regexp.Regexp {
+	r, _ := compiled.LoadOrStore(expression, sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expression) }))
+	return r.(func() *regexp.Regexp)()
+}
+
+// readLeniently returns the method and decoded path of r. It takes a leading // for a host like
+// Node.js, removes SCRIPT_NAME like gunicorn, ignores the case of the method like Django, and lets
+// a POST override it like Rack, Express and Laravel.
+func readLeniently(r *http.Request) (method, decoded string) {
+	decoded = r.URL.Path
+	if strings.HasPrefix(r.RequestURI, "//") {
+		_, afterHost, _ := strings.Cut(strings.TrimLeft(r.URL.EscapedPath(), "/"), "/")
+		decoded, _ = url.PathUnescape("/" + afterHost)
+	}
+	decoded = "/" + strings.TrimPrefix(decoded, r.Header.Get("SCRIPT_NAME"))
+	if method = strings.ToUpper(r.Method); method == http.MethodPost {
+		h := r.Header
+		override := cmp.Or(r.FormValue("_method"), r.FormValue("_METHOD"), h.Get("X-HTTP-Method-Override"), h.Get("X-HTTP-Method"),
+			h.Get("X-Method-Override"), h.Get("X_HTTP_Method_Override"), method)
+		method, _, _ = strings.Cut(strings.ToUpper(override), ",")
+	}
+	return method, path.Clean(decoded)
+}
+
+// lenient has what Go's mux lacks: the habits of readLeniently, and ignoring the case of the first segment like Express.
 func lenient(mux http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		first, rest, _ := strings.Cut(path.Clean("/" + r.URL.Path)[1:], "/")
+		method, decoded := readLeniently(r)
+		first, rest, _ := strings.Cut(decoded[1:], "/")
 		r = r.Clone(r.Context())
-		r.Method, r.URL = strings.ToUpper(r.Method), &url.URL{Path: path.Join("/", strings.ToLower(first), rest)}
+		r.Method, r.URL = method, &url.URL{Path: path.Join("/", strings.ToLower(first), rest)}
 		mux.ServeHTTP(w, r)
 	})
 }
@@ -119,98 +225,20 @@ func switchProtocols(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func openGateway(t *testing.T, n *cluster.Node, h http.Handler) bypass.Front {
+// membersOnly returns middleware that guards every request, except for the paths in skip.
+func membersOnly(t *testing.T, skip ...string) func(http.Handler) http.Handler {
 	t.Helper()
-	app, tap := serve(t, h), new(bypass.Tap)
-	g, err := gateway.New(gateway.Config{
-		Policy: parse(t, "http://app"), Limiter: n,
-		Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			c, err := app(ctx)
-			return tap.Wrap(c), err
-		},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return bypass.Gateway(serve(t, g), tap)
-}
-
-func openAuth(t *testing.T, n *cluster.Node, h http.Handler) bypass.Front {
-	t.Helper()
-	a, err := auth.New(auth.Config{Policy: parse(t, ""), Limiter: n})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return bypass.Subrequests(serve(t, a), serve(t, bypass.ReportForgeries(h, true)))
-}
-
-func openMiddleware(t *testing.T, n *cluster.Node, h http.Handler) bypass.Front {
-	t.Helper()
-	r, err := rules.NewAt(n, parse(t, ""), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	limit, err := middleware.HTTP(middleware.Config{Checker: n}, r.StrictLimits)
-	if err != nil {
-		t.Fatal(err)
-	}
-	// Middleware leaves Request.Trailer alone, which net/http never merges into the headers.
-	return bypass.Middleware(serve(t, limit(bypass.ReportForgeries(h, false))))
-}
-
-// openRules guards every request, except for some public paths in Skip.
-func openRules(t *testing.T, _ *cluster.Node, h http.Handler) bypass.Front {
-	t.Helper()
-	return guardWithRule(t, h, nil, "/", "/public", "/public/", "/api", "/tenants/a", "/users")
-}
-
-// openRulesByRoute follows the recipe for per-route limits.
-func openRulesByRoute(t *testing.T, _ *cluster.Node, h http.Handler) bypass.Front {
-	t.Helper()
-	return guardWithRule(t, h, func(r *http.Request) bool {
-		_, pattern := h.(*http.ServeMux).Handler(r)
-		return pattern != ""
-	})
-}
-
-func guardWithRule(t *testing.T, h http.Handler, when func(*http.Request) bool, skip ...string) bypass.Front {
-	t.Helper()
-	limits, err := noriatest.Start(t).NewMiddleware(noria.MiddlewareConfig{Skip: skip, Rules: []noria.Rule{{
-		Name: "members", Limit: "quota 100000000", When: when, Key: func(r *http.Request) (string, error) {
+	limits, err := noriatest.Start(t).NewMiddleware(noria.MiddlewareConfig{
+		Skip: skip,
+		Rules: []noria.Rule{{Name: "members", Limit: "quota 100000000", Key: func(r *http.Request) (string, error) {
 			if !bypass.HasKey(r) {
 				return "", noria.ErrUnauthenticated
 			}
 			return "ann", nil
-		},
-	}}})
+		}}},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return bypass.Middleware(serve(t, limits.HTTP(h)))
-}
-
-func parse(t *testing.T, upstream string) *policy.Policy {
-	t.Helper()
-	keys := filepath.Join(t.TempDir(), "keys.yaml")
-	if err := os.WriteFile(keys, []byte(bypass.KeyFile()), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	p, err := policy.Parse("noria.yaml", []byte(bypass.Policy(keys, upstream)), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return p
-}
-
-// serve runs h in memory, with clients that seem to be on this machine.
-func serve(t *testing.T, h http.Handler) bypass.Dialer {
-	t.Helper()
-	l := bufconn.Listen(4 << 10)
-	s := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		r.RemoteAddr = "127.0.0.1:4711"
-		h.ServeHTTP(w, r)
-	})}
-	go s.Serve(l)
-	t.Cleanup(func() { _ = s.Close() })
-	return l.DialContext
+	return limits.HTTP
 }

@@ -3,8 +3,14 @@
 // lists the request as exempt. It also checks that the application never gets a client's value for
 // an identity header.
 //
-// An application under test has these handlers. Each names itself in the response header X-Guarded,
-// and has "secret" in its body. They serve every method unless noted, and all other paths are public.
+// A PolicySearch also generates the policies. Its application has a handler for each of Endpoints,
+// for all methods and without subpaths. That handler reports how the application has read the request,
+// after any method override, in the response header "X-Endpoint: METHOD PATTERN VALUE". VALUE is the
+// percent-encoded parameter, if the pattern has one.
+//
+// A Search has the fixed policy Site, with conditions, keys from the path and rewritten paths. Its
+// application has these handlers. Each names itself in the response header X-Guarded, and has
+// "secret" in its body. They serve every method unless noted, and all other paths are public.
 //
 //	private   /private and below
 //	strict    /strict and below, whose route is not loose
@@ -22,7 +28,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"path"
 	"regexp"
 	"strings"
@@ -64,9 +69,11 @@ func HasKey(r *http.Request) bool {
 	return r.Header.Get("X-Api-Key") == apiKey || r.Header.Get("Authorization") == "Bearer "+apiKey
 }
 
-// Policy returns the policy that guards the application at the URL upstream. With "", it is for
-// /v1/auth and middleware.
-func Policy(keyFile, upstream string) string {
+// Site is the Policy of a Search.
+type Site struct{}
+
+// Text implements Policy.
+func (Site) Text(keyFile, upstream string) string {
 	text := fmt.Sprintf(`
 trusted_proxies: [127.0.0.0/8]
 identities: {keys: {file: %q}, anonymous: allow}
@@ -103,19 +110,13 @@ func handlers() []string {
 
 var paramLocations = regexp.MustCompile(`^/orgs/[^/]+/(report)(?:/|$)|^/shops/[^/]+/(item)s/.`)
 
-// routeAtProxy returns the route that a proxy like nginx names in its subrequest: it selects a
-// location by the decoded and resolved path, and then forwards the request as it was sent.
-func routeAtProxy(r Request) string {
-	host, _, _ := strings.Cut(strings.ToLower(r.Host), ":")
-	if strings.TrimSuffix(host, ".") == "admin.test" {
+// RouteAtProxy implements Policy.
+func (Site) RouteAtProxy(r Request) string {
+	host, decoded := r.resource()
+	if host == "admin.test" {
 		return "host"
 	}
-	target, _, _ := strings.Cut(r.Target, "#")
-	u, err := url.ParseRequestURI(target)
-	if err != nil {
-		return "site"
-	}
-	clean := path.Clean("/" + u.Path)
+	clean := path.Clean("/" + decoded)
 	if m := paramLocations.FindStringSubmatch(clean); m != nil {
 		return m[1] + m[2]
 	}
