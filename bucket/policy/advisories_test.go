@@ -63,6 +63,40 @@ func TestAdviseBypass(t *testing.T) {
 	}
 }
 
+// An advisory names each route whose requests another host, spelling or method override takes to a route without its limit.
+func TestAdviseOtherRoutes(t *testing.T) {
+	const host, override = "requests for route b with another Host", "route b, sent as a POST with a method override"
+	for routes, want := range map[string]string{
+		`a: {UP}, b: {UP, path: /x, hosts: h, loose: true, limits: [l]}`:                               host,
+		`a: {UP, hosts: "*.g"}, b: {UP, limits: [l]}`:                                                  host,
+		`a: {UP, hosts: g, path: /x/y}, b: {UP, hosts: h, path: "/{x}", limits: [l]}`:                  host,
+		`a: {UP, hosts: g, path: /y}, b: {UP, hosts: h, path: /x, limits: [l]}`:                        "",
+		`a: {UP, hosts: g, methods: GET}, b: {UP, methods: PUT, limits: [l]}`:                          "",
+		`a: {UP, hosts: g, methods: HEAD}, b: {UP, methods: GET, limits: [l]}`:                         host,
+		`a: {UP, hosts: g, upstream_host: g}, b: {UP, hosts: h, upstream_host: h, limits: [l]}`:        "",
+		`a: {UP, hosts: g, upstream_host: keep}, b: {UP, hosts: h, upstream_host: h, limits: [l]}`:     host,
+		`a: {UP, path: /users, methods: POST}, b: {UP, limits: [l]}`:                                   override,
+		`a: {UP, path: /users, methods: POST}, b: {UP, loose: true, limits: [l]}`:                      "",
+		`a: {UP, path: /users, methods: GET}, b: {UP, limits: [l]}`:                                    "",
+		`a: {UP, path: /users}, b: {UP, limits: [l]}`:                                                  "",
+		`b: {UP, limits: [reads]}`:                                                                     override,
+		`b: {UP, limits: [reads], loose: true}`:                                                        "",
+		`b: {UP, limits: [reads], methods: GET}`:                                                       "",
+		`a: {UP, hosts: g, limits: [reads], loose: true}, b: {UP, limits: [reads], loose: true}`:       "",
+		`a: {UP, path: "/users/{id}"}, b: {UP, path: /users/me, limits: [l]}`:                          "such as /users/ME,",
+		`a: {UP, path: "/{kind}/list"}, b: {UP, path: /users, limits: [l]}`:                            "such as /USERS/list,",
+		`a: {}, b: {path: "/1/{id}", limits: [l]}`:                                                     "such as /1;x/1,",
+		`a: {UP}, b: {UP, path: "/{id}", limits: [l]}`:                                                 "",
+		`a: {UP}, c: {UP, path: /x}, b: {UP, path: /x/y, limits: [l]}, d: {UP, path: /z, limits: [s]}`: "route a lets other spellings of route b",
+	} {
+		p := mustParse(t, `limits: {l: {limit: 1/s}, s: {limit: 1/s, shadow: true}, reads: {limit: 1/s, when: 'method in ["GET", "HEAD"]'}}
+routes: {`+strings.ReplaceAll(routes, "UP", "upstreams: 'http://up'")+"}", nil)
+		if got := p.Advisories(); len(got) != min(len(want), 1) || !strings.Contains(strings.Join(got, ""), want) {
+			t.Errorf("%s: advisories %q, want only %q", routes, got, want)
+		}
+	}
+}
+
 // M means minutes, but authors may intend months.
 func TestAdviseMonths(t *testing.T) {
 	for amount, want := range map[string]bool{

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -137,6 +138,53 @@ func TestPreflightsAreLimitedPerAddress(t *testing.T) {
 		time.Sleep(time.Second)
 		if later := passed("10.0.0.1", 60); first != 300 || other != 10 || later != 50 {
 			t.Errorf("%d of 310 pass, %d of 10 from another address, and %d of 60 a second later; want 300, 10 and 50", first, other, later)
+		}
+	})
+}
+
+// Behind a load balancer that the policy does not declare, one client's flood costs the others nothing.
+// A client gains nothing by inventing earlier hops.
+func TestPreflightsBehindLoadBalancer(t *testing.T) {
+	for _, c := range []struct {
+		name, proxies, header, flood, others string
+		want                                 string
+	}{
+		{"undeclared", "", "X-Forwarded-For", "203.0.113.%d, 198.51.100.1", "203.0.113.%d", "300 10"},
+		{"two undeclared hops", "", "X-Forwarded-For", "198.51.100.1, 10.0.0.%d", "203.0.113.%d, 10.0.0.1", "300 10"},
+		{"IPv6", "", "Forwarded", `for="[2001:db8::%d]"`, `for="[2001:db8:%d::1]"`, "300 10"},
+		{"X-Real-IP", "", "X-Real-IP", "::ffff:198.51.100.1", "203.0.113.%d", "300 10"},
+		{"unreadable", "", "X-Forwarded-For", "client-%d", "client-%d", "300 0"},
+		{"declared", "192.0.2.7", "X-Forwarded-For", "203.0.113.%d, 198.51.100.1", "198.51.100.%d, 198.51.100.1", "300 0"},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			r := newFixture(t, "trusted_proxies: ["+c.proxies+"]\nroutes: {all: {upstreams: 'http://up'}}", hosts{"up": http.HandlerFunc(hello)})
+			passed := func(format string, n int) (passed int) {
+				for i := range n {
+					address := strings.ReplaceAll(format, "%d", fmt.Sprint(i%250+2))
+					if res, _ := r.do("OPTIONS", "/", "", c.header, address, "Origin", "a", "Access-Control-Request-Method", "GET"); res.StatusCode == http.StatusOK {
+						passed++
+					}
+				}
+				return passed
+			}
+			if got := fmt.Sprint(passed(c.flood, 305), passed(c.others, 10)); got != c.want {
+				t.Errorf("%s: of 305 and 10 preflights, %s pass; want %s", c.name, got, c.want)
+			}
+		})
+	}
+}
+
+func TestInventedAddressesShareOnePreflightLimit(t *testing.T) {
+	testtier.Slow(t)
+	bubble.Test(t, func(t *testing.T) {
+		r := newFixture(t, "routes: {all: {upstreams: 'http://up'}}", hosts{"up": http.HandlerFunc(hello)})
+		rejections := map[string]int{}
+		for i := range 6010 {
+			res, _ := r.preflight("/", "GET", fmt.Sprintf("203.0.%d.%d", i/250, i%250))
+			rejections[res.Header.Get("X-RateLimit-Type")]++
+		}
+		if want := map[string]int{"": 6000, "preflight-proxy": 10}; !maps.Equal(rejections, want) {
+			t.Errorf("the rejections by limit are %v, want %v", rejections, want)
 		}
 	})
 }

@@ -157,3 +157,25 @@ func TestRequestCarriesLimitSettings(t *testing.T) {
 		t.Errorf("New of no policy = %v, want ErrConfig", err)
 	}
 }
+
+// The handler gets the host and path that were checked, also for a request without a route.
+func TestHandlerGetsCheckedRequest(t *testing.T) {
+	r, err := rules.New(parse(t, `
+limits: {l: {limit: 1/s}}
+routes: {orders: {path: /orders, methods: [DELETE], loose: true, limits: [l]}}`), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for request, want := range map[string]string{
+		"DELETE //a/orders?q": "0 www.test /a/orders /a/orders?q", "DELETE //a/b": "0 www.test //a/b //a/b",
+		"POST /orders?_method=DELETE": "1 www.test /orders /orders?_method=DELETE",
+	} {
+		method, target, _ := strings.Cut(request, " ")
+		in := httptest.NewRequest(method, target, http.NoBody)
+		in.Host, in.Header = "WWW.test", http.Header{"Script_name": {"/a"}}
+		limits, err := r.Limits(in)
+		if got := fmt.Sprint(len(limits), " ", in.Host, " ", in.URL.Path, " ", in.RequestURI); got != want || len(in.Header) > 0 || err != nil {
+			t.Errorf("%s: %s with %v, and %v; want %s", request, got, in.Header, err, want)
+		}
+	}
+}
