@@ -61,7 +61,7 @@ func (o *statusObserver) serve(w http.ResponseWriter, r *http.Request, next http
 	default:
 		o.warnings.unknown.Log("request counted because its response status is unknown",
 			"the handler wrote nothing to the middleware's ResponseWriter",
-			"help", "call WriteHeader in the handler, or put the middleware around the whole router")
+			"help", "call WriteHeader in the handler, or apply the middleware to an http.Handler and adapt that to the router")
 		o.attempt.Abandon(ctx)
 	}
 }

@@ -78,7 +78,7 @@ func (f *Fleet) NewMiddleware(c MiddlewareConfig) (*Middleware, error) {
 	}
 	for _, path := range c.Skip {
 		if !strings.HasPrefix(path, "/") || strings.ContainsAny(path, "*{ ") || strings.Contains(path, "/:") {
-			f.log.Warn("Skip matches only exact paths, so this pattern skips nothing", "path", path, "help", "use Rule.When")
+			f.log.Warn("Skip matches only exact paths, so this pattern skips nothing", "path", path, "help", "wrap only the routes that need limits")
 		}
 	}
 	var errs [3]error

@@ -27,7 +27,7 @@ const (
 	// maxRuleNames bounds ruleNames, because a service may name its rules at run time. Further ones are not compared.
 	maxRuleNames = 10_000
 
-	conflictAdvice = "rename one, or put both into one Middleware with Rule.When"
+	conflictAdvice = "rename one, or give both the same limit"
 )
 
 // ruleNames tracks the rules of all of a Fleet's Middlewares. It is safe for concurrent use.
