@@ -53,8 +53,8 @@ func (h *Handler) prepareRules(v *admit.Version) (use func(), err error) {
 func (rs *rules) routingOf(r *http.Request, named *policy.Route) (policy.Routing, *problem.Problem) {
 	match := func(p *policy.Policy, r *http.Request, u *url.URL) policy.Routing {
 		g := matchOriginal(p, r, u)
-		if g.Exact == named || u != r.URL && g.Exact != matchOriginal(p, r, r.URL).Exact {
-			return g // the proxy routes this path as the policy does, or has not seen it
+		if g.Exact != nil && appliesUnder(named, g.Exact) || u != r.URL && g.Exact != matchOriginal(p, r, r.URL).Exact {
+			return g // the policy's exact route applies, or the proxy has not routed this path
 		}
 		return onNamedRoute(g, named, u)
 	}
@@ -75,10 +75,13 @@ func matchOriginal(p *policy.Policy, r *http.Request, u *url.URL) policy.Routing
 	return p.Routing(r.Host, r.Method, u, r.Header, r.Method != http.MethodGet && r.Method != http.MethodHead && r.Method != http.MethodOptions)
 }
 
-// onNamedRoute returns g with named in place of the exact route. Narrower loose routes still apply,
-// because no proxy's routing knows all the spellings that they match.
+// appliesUnder reports whether r can apply to a request for which the proxy has named a route. A
+// narrower loose route does, because no proxy's routing knows all the spellings that it matches.
+func appliesUnder(named, r *policy.Route) bool { return r == named || r.Loose && isNarrower(r, named) }
+
+// onNamedRoute returns g with named in place of the exact route.
 func onNamedRoute(g policy.Routing, named *policy.Route, u *url.URL) policy.Routing {
-	applies := func(r policy.Reading) bool { return r.Route == named || r.Route.Loose && isNarrower(r.Route, named) }
+	applies := func(r policy.Reading) bool { return appliesUnder(named, r.Route) }
 	own := policy.Reading{Route: named, Path: u.Path}
 	g.IsUnrouted = false
 	g.Others = slices.DeleteFunc(g.Others, func(r policy.Reading) bool { return !applies(r) })

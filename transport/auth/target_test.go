@@ -46,7 +46,7 @@ routes:
 			"site POST /login": 429, "site POST /login#x": 429,
 			`site GET /a\b`: 200, `site GET /a\b?c#`: 400, `site GET http://a/b\c`: 400,
 			"other POST /Login": 200, "other GET /admin": 200,
-			"signup POST /api/users": 200, "api PUT /api/users/7": 429, "api POST /API/users": 429,
+			"signup POST /api/users": 200, "api POST /api/users": 200, "site POST /API/users": 200, "site POST /api/Users": 200, "api PUT /api/users/7": 429, "api POST /API/users": 429,
 			"site GET /login?_method=POST": 429, "site GET /login X-HTTP-Method:POST": 429, "site GET /login?_method=PUT&_method=POST": 400,
 			"files GET /FILES/open/a": 429, "files GET /files/open/a": 200, "site GET /files/open/a?_method=DELETE": 429,
 			"site GET /Jobs": 400, "site GET /Tasks": 200, "site GET /tasks?_method=PUT": 200,

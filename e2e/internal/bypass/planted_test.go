@@ -16,26 +16,40 @@ import (
 // Adjacent entries with the same name are one bug.
 type plantedBug struct{ name, file, old, text, finding string }
 
-// The quick search finds the reversal of each fix.
+// The quick searches find the reversal of each fix.
 func TestPlantedBugs(t *testing.T) {
 	testtier.Long(t)
-	const targetFile, ran = "transport/internal/target/target.go", "ran"
-	const headersFile, forged = "transport/internal/callerheaders/callerheaders.go", "client's identity header"
+	const (
+		targetFile, normalizeFile = "transport/internal/target/target.go", "transport/internal/target/normalize.go"
+		routingFile, adviceFile   = "bucket/policy/routing.go", "bucket/policy/bypassadvice.go"
+		headersFile               = "transport/internal/callerheaders/callerheaders.go"
+
+		ran, forged, unguarded = "ran", "client's identity header", "ran without its limit"
+	)
 	bugs := []plantedBug{
 		{"pathless-target", targetFile, `u.Opaque != "" || u.Path == "*" || u.Path == ""`, `!BUG && (OLD)`, ran},
-		{"dots-change-route", targetFile, "v.Match(p, r, Literal(path)) != route", "!BUG && OLD", ran},
-		{"dots-leave-prefix", targetFile, "leavesPrefix(route, readings.Depth)", "!BUG && OLD", ran},
+		{"dots-change-route", targetFile, "!sameRoutes(c.match(Literal(path)), routing)", "!BUG && OLD", ran},
+		{"dots-leave-prefix", targetFile, "leavesPrefix(routing.Route, readings.Depth)", "!BUG && OLD", ran},
 		{"dots-change-limits", "transport/admit/request.go", "!q.hasOnePlacement(messages)", "!BUG && OLD", ran},
 		{"head-skips-get", "bucket/policy/loose.go", `method == "HEAD"`, "!BUG && OLD", ran},
-		{"method-case-matters", "bucket/policy/loose.go", "method = strings.ToUpper(method)", "if !BUG { OLD }", "sent"},
-		{"method-case-matters", targetFile, "return upper", "if !BUG { OLD }", "sent"},
-		{"loose-ignored-by-auth", "transport/auth/rules.go", "matched.Loose", "!BUG && OLD", ran},
+		{"method-case-matters", routingFile, "q.exact = p.table.find(host, q.method, u.Path)", "if BUG { q.method = method }\nOLD", "sent"},
+		{"method-case-matters", normalizeFile, "return upper", "if !BUG { OLD }", "sent"},
+		{"loose-ignored-by-auth", "transport/auth/rules.go", "r.Loose", "!BUG && OLD", unguarded},
 		{"preflight-forwarded-whole", "transport/gateway/exchange.go", "preflight{x}.serve(w, r)", "if BUG { return r }\nOLD", "preflight"},
 		{"preflight-keeps-query", "transport/gateway/preflight.go", `out.URL.RawQuery, out.URL.ForceQuery = "", false`, "if !BUG { OLD }", "query"},
-		{"encoded-slash-in-parameter", targetFile, "p.HasPathParams", "!BUG && OLD", "report ran"},
-		{"parameter-not-loose", "bucket/policy/loose.go", "return respelled, ok", "OLD && !BUG", ran},
+		{"encoded-slash-in-parameter", targetFile, "c.policy.HasPathParams", "!BUG && OLD", ran},
+		{"parameter-not-loose", "bucket/policy/loose.go", "return r.fillPath(path)", `if BUG { return "", "", false }` + "\nOLD", ran},
 		{"identity-header-alias", headersFile, "fold(name[i]) != fold(other[i])", "OLD || BUG && name[i] != other[i]", forged},
 		{"identity-header-kept", headersFile, "delete(h, name)", "if !BUG { OLD }", forged},
+
+		{"loose-replaces-route", routingFile, "g.add(r)", "if !BUG { OLD }", unguarded},
+		{"loose-routes-other-methods", routingFile, "!c.hasMethod(q.method)", "!BUG && OLD", unguarded},
+		{"loose-raises-max-body", targetFile, "len(g.Others) == 0", "BUG || OLD", "adding loose has admitted"},
+		{"override-ignored", routingFile, "g.add(c.readingOf(u, q.method))", "if !BUG { OLD }", unguarded},
+		{"slashes-kept", "transport/internal/target/slashes.go", "return withPath(u, merged)", "if !BUG { OLD }", unguarded},
+		{"script-name-kept", normalizeFile, "len(name) == len(variable)", "!BUG && OLD", unguarded},
+		{"shared-limit-charged-twice", "bucket/policy/match.go", "i >= first", "!BUG && OLD", "charged 2 times"},
+		{"advisory-ignores-hosts", adviceFile, "isOwn(host) && r.Loose", "BUG && !isOwn(host) || OLD", unguarded},
 	}
 	binary := filepath.Join(t.TempDir(), "bypass.test")
 	build := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-c", "-overlay", overlay(t, bugs), "-o", binary)
@@ -44,7 +58,11 @@ func TestPlantedBugs(t *testing.T) {
 	}
 	sameName := func(a, b plantedBug) bool { return a.name == b.name }
 	for _, bug := range append(slices.CompactFunc(bugs, sameName), plantedBug{name: "none"}) {
-		run := exec.CommandContext(t.Context(), binary, "-test.run", "^TestNoRequestBypassesLimits$", "-test.failfast")
+		test := "^(TestNoRequestBypassesLimits|TestNoPolicyHasBypass)$"
+		if bug.finding == unguarded { // the generated policies must find it on their own
+			test = "^TestNoPolicyHasBypass$"
+		}
+		run := exec.CommandContext(t.Context(), binary, "-test.run", test, "-test.failfast")
 		run.Env = append(os.Environ(), "PLANTED_BUG="+bug.name)
 		out, err := run.CombinedOutput()
 		if isFound := err != nil && strings.Contains(string(out), bug.finding); isFound != (bug.finding != "") {

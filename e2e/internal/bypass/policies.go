@@ -31,6 +31,8 @@ type Route struct {
 	Limits         []string
 	Loose          bool
 	HasSmallBody   bool // its max_body rejects every generated body
+
+	lacksLocation bool // it is loose, so the proxy can name the route for all requests instead
 }
 
 // A limitKind is a limit that routes may list.
@@ -87,6 +89,8 @@ func generatePolicy(random *rand.Rand) GeneratedPolicy {
 		if hasHosts {
 			r.Hosts = strings.Fields(g.rarely(2, "", "api.test", "www.test", "*.test"))
 		}
+		hasRoot := len(p.Routes) > 0 && p.Routes[0].Path == "/" && len(p.Routes[0].Hosts)+len(p.Routes[0].Methods) == 0
+		r.lacksLocation = hasRoot && r.Loose && r.Path != "/" && n%2 == 0
 		for !g.oneIn(2) {
 			if name := g.rarely(2, "members", limitKinds()[random.IntN(len(limitKinds()))].name); !slices.Contains(r.Limits, name) {
 				r.Limits = append(r.Limits, name)
@@ -155,10 +159,14 @@ func (p GeneratedPolicy) String() string {
 
 // RouteAtProxy implements Policy.
 func (p GeneratedPolicy) RouteAtProxy(r Request) string {
-	if route := p.ExactRoute(r); route != nil {
+	switch route := p.ExactRoute(r); {
+	case route == nil:
+		return ""
+	case route.lacksLocation:
+		return p.Routes[0].Name
+	default:
 		return route.Name
 	}
-	return ""
 }
 
 // ExactRoute returns the route that r has if its path is decoded and resolved, and no route is loose. It may be nil.
