@@ -21,11 +21,27 @@ func parse(t testing.TB, target string) *url.URL {
 func TestPathsWithoutDotSegmentsHaveNoReadings(t *testing.T) {
 	for _, target := range []string{
 		"/", "//a//b/", "/a.b/.c/d./.../..e", "/.well-known/x", "/a;../b", "/a?x=/../", "/100%25", "/https%253A%252F%252Fa.example%252Fb",
-		`/a\b%5C;x%2F%20`,
+		`/a\b%5C;x%2F%20`, "/..%C3%A9",
 	} {
 		if r := ReadingsOf(parse(t, target)); r != nil {
 			t.Errorf("%s has the readings %q", target, r.Paths)
 		}
+	}
+}
+
+// Servers also find a dot segment between backslashes, and inside what some trim function removes.
+func TestDisguisedDotSegmentsHaveReadings(t *testing.T) {
+	for _, target := range []string{`/a\..\b`, "/a/..%20/b", "/a/%C2%A0../b", "/a/..%7F/b", "/a/..%EF%BB%BF/b"} {
+		if r := ReadingsOf(parse(t, target)); r == nil || !slices.Contains(r.Paths, "/b") {
+			t.Errorf("%s has %+v, want /b among its readings", target, r)
+		}
+	}
+}
+
+// http.StripPrefix may leave a relative path, which has the route of / in every reading.
+func TestRelativePathHasNoReadings(t *testing.T) {
+	if r := ReadingsOf(&url.URL{Path: "a/../b"}); r != nil {
+		t.Errorf("the readings are %q", r.Paths)
 	}
 }
 

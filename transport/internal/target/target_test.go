@@ -77,7 +77,7 @@ func TestTargetNeedsPathAndRoute(t *testing.T) {
   files: {UP, path: /v1/files, loose: true}`)
 	expect(t, gateway(), p, map[string]string{
 		"GET *": "no path", "GET http:http://h/x": "no path", "CONNECT h:443": "no path", "GET http://h": "root /",
-		"GET /x": unrouted, "POST /Login": "login /Login", "PUT /login Content-Length:1": unrouted, "POST /items?_method=DELETE": unrouted,
+		"GET /x": unrouted, "POST /Login": "login /Login", "POST /Login/../login": dots, "PUT /login Content-Length:1": unrouted, "POST /items?_method=DELETE": unrouted,
 		"POST /login?_method=PUT&_method=GET": "at most one override",
 		"GET /v1/files":                       "files /v1/files", "GET /v1/Files": "meant for route models",
 	})
@@ -91,6 +91,7 @@ func TestDotSegmentsMustNotMatter(t *testing.T) {
   site: {UP}
   docs: {UP, path: /docs, loose: true}
   keys: {UP, path: /docs/keys, methods: [DELETE], loose: true}
+  carts: {UP, path: /carts, methods: [DELETE], loose: true}
   models: {UP, kind: openai, path: /v1}
   based: {upstreams: 'http://up/base', hosts: based}
   slash: {upstreams: 'http://up/', hosts: slash}
@@ -100,6 +101,7 @@ func TestDotSegmentsMustNotMatter(t *testing.T) {
 		"GET /Docs/a/../b": "docs /Docs/a/../b", "GET /docs/../Docs": dots, "GET /Docs/../Docs/x": "docs /Docs/../Docs/x",
 		"GET /docs/keys/../a": "docs /docs/keys/../a", "GET /docs/keys/../a?_method=DELETE": dots,
 		"GET /Docs/keys/../a?_method=DELETE": dots, "GET /docs/keys/a/../b?_method=DELETE": "docs /docs/keys/a/../b",
+		"GET /carts/../a?_method=PUT&_method=DELETE": dots, "GET /a/../b?_method=PUT&_method=DELETE": "site /a/../b",
 		"GET /v1/a/../b": "models /v1/a/../b", "GET /v1/paid/.": dots,
 		"GET http://based/a/../b": "based /a/../b", "GET http://based/../b": dots, "GET http://slash/../b": "slash /../b",
 		"GET /old/api/a/../b": "replaced /old/api/a/../b", "GET /old/api/../api/b": dots,
