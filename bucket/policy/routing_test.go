@@ -98,6 +98,9 @@ func TestReadingsOfRequests(t *testing.T) {
 			"GET http://www.test/shop/items": "own", "GET http://a.test/shop/Carts": "domain wide", "GET http://WWW.test:80/shop/Carts": "own",
 			"GET http://a.eu.test/shop/Carts": "near", "GET http://a.test/shop/Items": "items wide", "GET http://a.example/shop/Items": "near",
 		},
+		`rest: {path: /items}, add: {path: /items, methods: [POST], loose: true}, remove: {path: /items, methods: [DELETE], loose: true}`: {
+			"GET /items": "rest", "PUT /items body=x": "remove add rest", "POST /Items body=x": "add remove", "DELETE /Items body=x": "remove add",
+		},
 		`user: {path: "/users/{id}", loose: true}, me: {path: /users/me}, export: {path: "/{kind}/{id}/export", loose: true}`: {
 			"GET /users/me": "me", "GET /Users/me": "(unrouted)", "GET /users/7;x": "user user", "GET /users/7/export": "user",
 			"GET /Users/7/export": "user export", "GET /teams/7/export.csv": "export", "GET /teams.json/7": "(unrouted)",
