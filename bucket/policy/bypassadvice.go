@@ -90,18 +90,30 @@ func (t *routeTable) adviseBypass(r, o *Route) string {
 	if !ok {
 		return ""
 	}
-	what, fix := fmt.Sprintf("requests for route %s, sent as a POST with a method override,", r.Name), "set loose: true on route "+r.Name
+	what, fix := fmt.Sprintf("requests for route %s, sent as a POST with a method override,", r.Name), r.looseAdvice()
 	switch {
 	case found.hasOtherHost:
 		what = fmt.Sprintf("requests for route %s with another Host", r.Name)
-		fix = fmt.Sprintf("unless the application tells the hosts apart, add the limit to route %s, or to a copy of it for %s", o.Name, r.Path)
+		fix = "unless the application tells the hosts apart, add the limit to route " + o.Name
 		if needsOverride {
-			fix = "set loose: true on route " + o.Name
+			fix = o.looseAdvice()
+		} else if !o.outranks(r) {
+			fix += ", or to a copy of it for " + r.Path
 		}
 	case found.spelling != "":
 		what = fmt.Sprintf("other spellings of route %s, such as %s,", r.Name, found.spelling)
+	case o == r:
+		what = fmt.Sprintf("a POST with a method override evade a condition of route %s, and", r.Name)
 	}
 	return fmt.Sprintf("route %s lets %s reach the same application without limit %s; %s", o.Name, what, r.Limits[i].Name, fix)
+}
+
+func (r *Route) looseAdvice() string {
+	advice := "set loose: true on route " + r.Name
+	if len(r.Methods) > 0 {
+		advice += ", and give other methods with a body their own route for " + r.Path + ", or it serves those too"
+	}
+	return advice
 }
 
 // exemptsPost reports whether l is enforced, but not for a POST.

@@ -83,7 +83,7 @@ func (d *decoder) reportValue(f field, v value, path []string, err error) {
 			err = errors.New(strict.HideKeys(text))
 		}
 	}
-	mayBeSlip := err != nil && len(v.text) <= maxValue // a page has colons and braces of its own
+	mayBeSlip := err != nil && len(v.text) <= maxValue && !slices.Contains(path, "rejection") // a page has colons and braces of its own
 	if _, next, ok := strings.Cut(v.text, ": "); mayBeSlip && ok && next != "" && f.schema.kind != "condition" {
 		err = fmt.Errorf("%w; add a comma before the next field name, or quote the whole value", err)
 	}

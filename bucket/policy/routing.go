@@ -67,14 +67,14 @@ func (p *Policy) Routing(host, method string, u *url.URL, header map[string][]st
 		g.IsUnrouted = g.IsUnrouted && !c.hasMethod(q.method)
 	}
 	for _, r := range append(matched, exact) {
-		g.add(r)
+		g.Others = g.othersWith(r)
 	}
 	overrides := slices.DeleteFunc(methodOverrides(header, u.RawQuery), func(m string) bool { return m == q.method })
 	if g.HasConflictingOverrides = len(overrides) > 1; len(overrides) == 1 {
 		q.method, q.exact = overrides[0], p.table.find(host, overrides[0], u.Path)
 		for _, c := range candidates {
 			if p.table.matches(c, q) {
-				g.add(c.readingOf(u, q.method))
+				g.Others = g.othersWith(c.readingOf(u, q.method))
 			}
 		}
 	}
@@ -86,14 +86,15 @@ func (c candidate) readingOf(u *url.URL, method string) Reading {
 	return Reading{Route: c.Route, Method: method, Path: path, IsRespelled: true}
 }
 
-// add adds r to g.Others, unless it has no route, or its limits would see the same as in another reading.
-func (g *Routing) add(r Reading) {
+// othersWith appends r to g.Others, unless it has no route, or its limits would see the same as in another reading.
+func (g Routing) othersWith(r Reading) []Reading {
 	isSame := func(other Reading) bool {
 		return r.Route == other.Route && r.Method == other.Method && cleanPath(r.Path) == cleanPath(other.Path)
 	}
-	if r.Route != nil && !isSame(g.Reading) && !slices.ContainsFunc(g.Others, isSame) {
-		g.Others = append(g.Others, r)
+	if r.Route == nil || isSame(g.Reading) || slices.ContainsFunc(g.Others, isSame) {
+		return g.Others
 	}
+	return append(g.Others, r)
 }
 
 // All yields the readings that have a route, beginning with the one that serves the request.

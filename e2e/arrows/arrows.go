@@ -88,6 +88,7 @@ func layers() []layer {
 		},
 		{dir: "e2e/bench", allowed: []string{"e2e/internal", "transport/noriapb"}, forbidden: []string{"testing"}},
 		{dir: "e2e/internal/scenario", allowed: []string{"e2e/oracle", "transport/peer", "cluster", "bucket", "ring"}}, // only for tests
+		{dir: "e2e/internal/bypass", allowed: []string{"transport", "cluster", "bucket"}},                              // only for tests
 		{dir: "e2e/internal", allowed: []string{"cluster", "transport/noriapb"}, forbidden: []string{"testing"}},
 		{dir: "e2e/oracle", allowed: []string{"e2e/oracle", "bucket"}, forbidden: []string{"testing"}},
 		{dir: "e2e", allowed: []string{"e2e", "transport", "cluster", "bucket", "ring"}},

@@ -44,12 +44,14 @@ func newModel(entry entryPoint, p bypass.Policy, rs routes, r bypass.Request) mo
 	return m
 }
 
-// withPath returns m as an application may read it. The proxy's choice does not cover a path with another route.
-func (m model) withPath(sent string) model {
-	if m.routes.exact(m.host, m.method, exactSegments(sent)) != m.routes.exact(m.host, m.method, exactSegments(m.path)) {
+func (m model) withPath(sent string) model { return m.withTarget(m.host, sent) }
+
+// withTarget returns m as an application may read it. The proxy's choice does not cover a target with another route.
+func (m model) withTarget(host, sent string) model {
+	if m.routes.exact(host, m.method, exactSegments(sent)) != m.routes.exact(m.host, m.method, exactSegments(m.path)) {
 		m.named = nil
 	}
-	m.path = sent
+	m.host, m.path = host, sent
 	return m
 }
 

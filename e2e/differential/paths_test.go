@@ -100,16 +100,6 @@ func closure(first string, steps []func(string) string) []string {
 	return all
 }
 
-// withoutHosts returns what remains of a path each time that a server takes a leading // for a host.
-func withoutHosts(sent string) (all []string) {
-	for strings.HasPrefix(sent, "//") {
-		_, rest, _ := strings.Cut(strings.TrimLeft(sent, "/"), "/")
-		sent = "/" + rest
-		all = append(all, sent)
-	}
-	return all
-}
-
 // isAmbiguous reports whether servers that treat dot segments or separators differently would give
 // the request other routes, or other parameters or buckets on them.
 func (m model) isAmbiguous() bool {
@@ -160,15 +150,27 @@ func (m model) describeRouting() string {
 }
 
 // hasGuardedSecondReading reports whether the path begins with //, and has a guard without its first
-// segment that it lacks with it.
+// segment that it lacks with it. That segment may also replace the host, and the next server may remove another.
 func (m model) hasGuardedSecondReading() bool {
 	first := m.routing().all()
 	have := m.buckets(first...)
 	isNew := func(b bucket) bool { return b.limit != shadowLimit && !slices.Contains(have, b) }
-	return slices.ContainsFunc(withoutHosts(m.path), func(rest string) bool {
-		second := m.withPath(rest)
+	isGuarded := func(second model) bool {
 		g := second.routing()
 		return hasDotSegment(m.path) || g.isUnrouted || g.hasConflictingOverrides || second.isAmbiguous() ||
 			slices.ContainsFunc(m.buckets(g.all()...), isNew) || m.limitsBody(g.all()) && !m.limitsBody(first)
-	})
+	}
+	hasHosts := slices.ContainsFunc(m.routes, func(r *route) bool { return r.host != "" })
+	for rest := m.path; strings.HasPrefix(rest, "//"); {
+		host, after, _ := strings.Cut(strings.TrimLeft(rest, "/"), "/")
+		rest = "/" + after
+		atHost := m.withTarget(strings.ToLower(host), rest)
+		byPolicy := atHost
+		byPolicy.named = nil
+		isRouted := !byPolicy.routing().isUnrouted
+		if isGuarded(m.withPath(rest)) || hasHosts && (strings.ContainsAny(host, `%@\#`) || isRouted && isGuarded(atHost)) {
+			return true
+		}
+	}
+	return false
 }

@@ -51,15 +51,9 @@ func (h *Handler) prepareRules(v *admit.Version) (use func(), err error) {
 // routingOf validates the original request r, for which the proxy has named a route, and returns its
 // routes or its rejection. A subrequest cannot edit r, so it rejects what the gateway would edit.
 func (rs *rules) routingOf(r *http.Request, named *policy.Route) (policy.Routing, *problem.Problem) {
-	match := func(p *policy.Policy, r *http.Request, u *url.URL) policy.Routing {
-		g := matchOriginal(p, r, u)
-		if g.Exact != nil && appliesUnder(named, g.Exact) || u != r.URL && g.Exact != matchOriginal(p, r, r.URL).Exact {
-			return g // the policy's exact route applies, or the proxy has not routed this path
-		}
-		return onNamedRoute(g, named, u)
-	}
-	to, rejection := target.Validator{Match: match, RejectsUnrouted: true}.Validate(rs.Policy, r)
-	switch name := cmp.Or(target.PathHeader(r.Header), callerheaders.FindAlias(r.Header, rs.Policy)); {
+	reroute := func(g policy.Routing, u *url.URL) policy.Routing { return onNamedRoute(g, named, u) }
+	to, rejection := target.Validator{Match: matchOriginal, Reroute: reroute, RejectsUnrouted: true}.Validate(rs.Policy, r)
+	switch name := cmp.Or(strings.ToUpper(target.PathHeader(r.Header)), callerheaders.FindAlias(r.Header, rs.Policy)); {
 	case name != "": // the proxy would pass it on, and replaces only the exact name of an identity header
 		return to.Routing, problem.BadRequest(fmt.Sprintf("The header %q is reserved for the proxy. Send the request without it", name))
 	case rejection != nil:
@@ -75,17 +69,17 @@ func matchOriginal(p *policy.Policy, r *http.Request, u *url.URL) policy.Routing
 	return p.Routing(r.Host, r.Method, u, r.Header, r.Method != http.MethodGet && r.Method != http.MethodHead && r.Method != http.MethodOptions)
 }
 
-// appliesUnder reports whether r can apply to a request for which the proxy has named a route. A
-// narrower loose route does, because no proxy's routing knows all the spellings that it matches.
-func appliesUnder(named, r *policy.Route) bool { return r == named || r.Loose && isNarrower(r, named) }
-
-// onNamedRoute returns g with named in place of the exact route.
+// onNamedRoute returns g with named in place of the exact route. Narrower loose routes still apply,
+// because no proxy's routing knows all the spellings that they match, and one of them may be exact.
 func onNamedRoute(g policy.Routing, named *policy.Route, u *url.URL) policy.Routing {
-	applies := func(r policy.Reading) bool { return appliesUnder(named, r.Route) }
+	applies := func(r *policy.Route) bool { return r == named || r != nil && r.Loose && isNarrower(r, named) }
+	if applies(g.Exact) {
+		return g
+	}
 	own := policy.Reading{Route: named, Path: u.Path}
 	g.IsUnrouted = false
-	g.Others = slices.DeleteFunc(g.Others, func(r policy.Reading) bool { return !applies(r) })
-	if g.Route == nil || !applies(g.Reading) {
+	g.Others = slices.DeleteFunc(g.Others, func(r policy.Reading) bool { return !applies(r.Route) })
+	if !applies(g.Route) {
 		g.Reading = policy.Reading{Route: named}
 		g.Path, _ = named.Respell(u)
 	}
@@ -101,7 +95,7 @@ func (rs *rules) withoutGatewayRoutes(g policy.Routing, named *policy.Route) (po
 	needsGateway := func(r policy.Reading) bool { return rs.authRoutes[r.Route.Name] == nil }
 	for r := range g.All() {
 		if needsGateway(r) && slices.ContainsFunc(r.Route.Limits, func(l *policy.Limit) bool { return !l.Shadow }) {
-			return g, target.Unenforceable(r.Route)
+			return g, target.Unenforceable(r.Route, "this proxy")
 		}
 	}
 	g.Others = slices.DeleteFunc(g.Others, needsGateway)

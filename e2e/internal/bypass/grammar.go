@@ -3,6 +3,7 @@ package bypass
 import (
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"net/url"
 	"regexp"
 	"slices"
@@ -104,10 +105,10 @@ func (g grammar) endpointRequest() Request {
 	g.addCredentials(&r)
 	g.moveRoot(&r, 5)
 	g.addOverride(&r, 4)
-	hasBody := r.Method != "HEAD" && g.oneIn(3)
+	hasBody := r.Method != http.MethodHead && g.oneIn(3)
 	if hasBody {
 		r.Body = "payload"
-		if r.Method == "POST" && g.oneIn(4) {
+		if r.Method == http.MethodPost && g.oneIn(4) {
 			r.formMethod = g.any("DELETE", "PUT")
 			r.Body += "=1&_method=" + r.formMethod
 		}
@@ -144,7 +145,7 @@ func (g grammar) moveRoot(r *Request, n int) {
 
 // addOverride adds a method override to half of all POSTs, and to one in n other requests.
 func (g grammar) addOverride(r *Request, n int) {
-	if r.Method == "POST" {
+	if r.Method == http.MethodPost {
 		n = 2
 	}
 	for more := g.oneIn(n); more; more = g.oneIn(10) {
@@ -205,7 +206,8 @@ func (g grammar) addBody(r *Request) (hasBody bool) {
 	case 0:
 		r.Headers, r.Body = append(r.Headers, "Content-Length: 7"), "payload"
 	case 1:
-		r.Headers, r.Body = append(r.Headers, "Transfer-Encoding: chunked"), "7\r\npayload\r\n0\r\n"+g.trailer(r)+"\r\n"
+		r.Headers = append(r.Headers, "Transfer-Encoding: chunked")
+		r.Body = "7\r\npayload\r\n0\r\n" + g.trailer(r) + "\r\n"
 	case 2:
 		r.Headers = append(r.Headers, "Content-Length: 0")
 	}

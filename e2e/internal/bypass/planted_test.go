@@ -42,10 +42,10 @@ func TestPlantedBugs(t *testing.T) {
 		{"identity-header-alias", headersFile, "fold(name[i]) != fold(other[i])", "OLD || BUG && name[i] != other[i]", forged},
 		{"identity-header-kept", headersFile, "delete(h, name)", "if !BUG { OLD }", forged},
 
-		{"loose-replaces-route", routingFile, "g.add(r)", "if !BUG { OLD }", unguarded},
+		{"loose-replaces-route", routingFile, "g.Others = g.othersWith(r)", "if !BUG { OLD }", unguarded},
 		{"loose-routes-other-methods", routingFile, "!c.hasMethod(q.method)", "!BUG && OLD", unguarded},
 		{"loose-raises-max-body", targetFile, "len(g.Others) == 0", "BUG || OLD", "adding loose has admitted"},
-		{"override-ignored", routingFile, "g.add(c.readingOf(u, q.method))", "if !BUG { OLD }", unguarded},
+		{"override-ignored", routingFile, "g.Others = g.othersWith(c.readingOf(u, q.method))", "if !BUG { OLD }", unguarded},
 		{"slashes-kept", "transport/internal/target/slashes.go", "return withPath(u, merged)", "if !BUG { OLD }", unguarded},
 		{"script-name-kept", normalizeFile, "len(name) == len(variable)", "!BUG && OLD", unguarded},
 		{"shared-limit-charged-twice", "bucket/policy/match.go", "i >= first", "!BUG && OLD", "charged 2 times"},

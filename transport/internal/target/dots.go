@@ -65,9 +65,10 @@ func readDotSegments(u *url.URL, work *budget) *Readings {
 		for _, next := range append(respellings(s), resolved) {
 			if !slices.Contains(spellings, next) {
 				spellings = append(spellings, next)
-				all.IsIncomplete = !work.spend(next) || len(all.Paths) > maxReadings
+				all.IsIncomplete = !work.spend(next)
 			}
 		}
+		all.IsIncomplete = all.IsIncomplete || len(all.Paths) > maxReadings
 	}
 	return all
 }

@@ -103,6 +103,7 @@ func TestReadingsCoverServers(t *testing.T) {
 func TestWorkIsBounded(t *testing.T) {
 	for _, target := range []string{
 		`/a/../b/%2e%2e/c%2F..%2Fd\..\e%5C..%5Cf/..;/g/%252e%252e/h//../i/..%20/j`,
+		`/shop/orders/api/.%252e/users/..%20/a\b/%252e.%20`,
 		"/a/%2e%2e" + strings.Repeat("/b", int(maxWork)/4),
 	} {
 		if r := ReadingsOf(parse(t, target)); !r.IsIncomplete || len(r.Paths) > maxReadings+2 {

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/net/http/httpguts"
+
 	"github.com/noriahq/noria/bucket/policy"
 )
 
@@ -21,9 +23,9 @@ func (c *validation) mergeIfGuarded(first policy.Routing) *url.URL {
 	prefix, forwarded := c.cutReplacedPrefix(first.Route, escapedPath(u))
 	merged := prefix + "/" + strings.TrimLeft(forwarded, "/")
 	for strings.HasPrefix(forwarded, "//") { // each further server may remove another host
-		_, afterHost, _ := strings.Cut(strings.TrimLeft(forwarded, "/"), "/")
+		host, afterHost, _ := strings.Cut(strings.TrimLeft(forwarded, "/"), "/")
 		forwarded = "/" + afterHost
-		if c.addsGuard(first, withPath(u, prefix+forwarded)) {
+		if second := withPath(u, prefix+forwarded); c.addsGuard(first, second) || c.hostAddsGuard(first, host, second) {
 			return withPath(u, merged)
 		}
 	}
@@ -70,6 +72,21 @@ func (c *validation) addsGuard(first policy.Routing, u *url.URL) bool {
 	// On LLM and MCP routes, the path also determines what a request costs.
 	return need.Kind == policy.MCP ||
 		need.Kind != policy.HTTP && (second.Route != first.Route || !c.SameMetering(first.Route, r.Method, r.URL.Path, u.Path))
+}
+
+// hostAddsGuard is addsGuard for an application that also routes by the host that it has found.
+func (c *validation) hostAddsGuard(first policy.Routing, host string, u *url.URL) bool {
+	if !slices.ContainsFunc(c.policy.Routes, func(r *policy.Route) bool { return len(r.Hosts) > 0 }) {
+		return false
+	}
+	if strings.ContainsAny(host, "%@") || !httpguts.ValidHostHeader(host) { // URL parsers may turn it into any host
+		return true
+	}
+	sent := c.request
+	defer func() { c.request = sent }()
+	c.request = new(*sent)
+	c.request.Host = host
+	return !c.match(u).IsUnrouted && c.addsGuard(first, u)
 }
 
 // withPath returns a copy of u with a path that is part of escapedPath(u).

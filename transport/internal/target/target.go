@@ -23,6 +23,9 @@ type Validator struct {
 	// Match returns the routing that r would have with the URL u.
 	Match func(p *policy.Policy, r *http.Request, u *url.URL) policy.Routing
 
+	// Reroute, if not nil, changes the routing of the request, and of other paths with the same exact route.
+	Reroute func(g policy.Routing, u *url.URL) policy.Routing
+
 	// RejectsUnrouted is set if a request needs a route.
 	RejectsUnrouted bool
 
@@ -71,6 +74,7 @@ type validation struct {
 	policy  *policy.Policy
 	request *http.Request
 	work    budget
+	exact   *policy.Route // of the request as sent
 }
 
 // match returns the routing that the request would have with the path of u.
@@ -89,20 +93,35 @@ func (c *validation) route(u *url.URL) (policy.Routing, *problem.Problem) {
 			return routing, rejection
 		}
 	}
-	switch {
-	case readings != nil && !c.agree(u, routing, readings):
+	if readings != nil && !c.agree(u, routing, readings) {
 		return routing, Ambiguous()
+	}
+	if readings != nil && routing.Exact != nil && routing.Exact.Loose { // it may respell another reading, if not this one
+		routing.Others = append(routing.Others, policy.Reading{Route: routing.Exact, Path: u.Path})
+	}
+	if u == c.request.URL {
+		c.exact = routing.Exact
+	}
+	if c.Reroute != nil && routing.Exact == c.exact {
+		routing = c.Reroute(routing, u)
+	}
+	return c.checkRoutes(routing)
+}
+
+// checkRoutes returns routing with a route that serves it, if it has any, or else its rejection.
+func (c *validation) checkRoutes(routing policy.Routing) (policy.Routing, *problem.Problem) {
+	switch {
 	case routing.IsUnrouted && c.RejectsUnrouted:
 		return routing, problem.NoRoute("No route matches this host, method and path")
 	case routing.HasConflictingOverrides:
-		return routing, problem.BadRequest("The request overrides its method with several others. Send at most one override")
+		return routing, problem.BadRequest("The request has a method override with more than one value. Send at most one override")
 	}
 	for _, other := range routing.Others {
 		if routing.Route == nil { // only a method override has given it a route
 			routing.Reading = other
 		}
 		if !routing.Route.Enforces(other.Route) {
-			return routing, Unenforceable(other.Route)
+			return routing, Unenforceable(other.Route, "route "+routing.Route.Name)
 		}
 	}
 	return routing, nil
@@ -121,10 +140,15 @@ func (c *validation) agree(u *url.URL, routing policy.Routing, readings *Reading
 
 func sameRoutes(a, b policy.Routing) bool {
 	return a.Route == b.Route && a.Exact == b.Exact && a.HasConflictingOverrides == b.HasConflictingOverrides &&
-		slices.EqualFunc(a.Others, b.Others, func(x, y policy.Reading) bool {
-			x.Path = y.Path
-			return x == y
-		})
+		hasRoutesOf(a, b) && hasRoutesOf(b, a)
+}
+
+// hasRoutesOf reports whether a has each route of b.Others, for the same method.
+func hasRoutesOf(a, b policy.Routing) bool {
+	return !slices.ContainsFunc(b.Others, func(x policy.Reading) bool {
+		isSame := func(y policy.Reading) bool { return x.Route == y.Route && x.Method == y.Method }
+		return !isSame(a.Reading) && !slices.ContainsFunc(a.Others, isSame)
+	})
 }
 
 // Ambiguous returns the rejection of a path whose readings differ.
@@ -132,10 +156,11 @@ func Ambiguous() *problem.Problem {
 	return problem.BadRequest("The path has . or .. segments, which servers resolve differently. Send it without them")
 }
 
-// Unenforceable returns the rejection of a request that may be meant for route, whose guards cannot be applied to it.
-func Unenforceable(route *policy.Route) *problem.Problem {
-	return problem.BadRequest(fmt.Sprintf("The request could be meant for route %s, whose limits cannot be enforced for it. "+
-		"Send it with the exact path and a method of the intended route, and without a method override", route.Name))
+// Unenforceable returns the rejection of a request that may be meant for route, whose guards its server cannot enforce.
+func Unenforceable(route *policy.Route, server string) *problem.Problem {
+	return problem.BadRequest(fmt.Sprintf("Because of loose matching, %s would serve a request that could be meant for route %s, "+
+		"whose limits it cannot enforce. Send the exact path without a method override, or ask the operator for a route that lists the method",
+		server, route.Name))
 }
 
 // leavesPrefix reports whether a path that climbs to depth leaves what the route puts in front of it.

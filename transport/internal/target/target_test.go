@@ -108,6 +108,7 @@ func TestDotSegmentsMustNotMatter(t *testing.T) {
 		"GET /a/.." + strings.Repeat("/b", 9000): dots,
 	})
 	expect(t, Validator{Match: Match}, p, map[string]string{"GET /v1/paid/.": "models /v1/paid/."})
+	expect(t, gateway(), routes(t, "\n  site: {UP, loose: true}"), map[string]string{"GET /a/./b": "site /a/./b", "GET /A/../b": "site /A/../b"})
 }
 
 // Leading slashes are merged only if the path without its first segment has a guard that the whole path lacks.
@@ -146,6 +147,13 @@ func TestLeadingSlashes(t *testing.T) {
 	expect(t, gateway(), p, results)
 	expect(t, Validator{Match: Match}, p, map[string]string{
 		"GET //a/forms": "site //a/forms", "GET //a/v1": "site //a/v1", "GET //based/orders": "based /based/orders",
+	})
+	sites := routes(t, "\n  www: {UP, hosts: www.test}\n  admin: {UP, hosts: admin.test, limits: [l]}")
+	expect(t, gateway(), sites, map[string]string{
+		"GET //v1/a Host:www.test": "www //v1/a", "GET //Admin.test:80/a Host:www.test": "www /Admin.test:80/a",
+		"GET //x@admin.test/a Host:www.test": "www /x@admin.test/a", "GET //%61dmin.test/a Host:www.test": "www /%61dmin.test/a",
+		"GET //ａdmin.test/a Host:www.test": "www /ａdmin.test/a", "GET //www.test/a Host:admin.test": "admin //www.test/a",
+		"GET //v1//admin.test/a Host:www.test": "www /v1//admin.test/a",
 	})
 	one := routes(t, "\n  all: {UP, kind: openai}")
 	expect(t, gateway(), one, map[string]string{"GET //a/paid": "all //a/paid", "GET //paid": "all /paid"})
