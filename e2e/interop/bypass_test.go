@@ -2,81 +2,75 @@ package interop
 
 import (
 	"context"
-	"fmt"
+	"flag"
 	"io"
 	"net"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/e2e/internal/bypass"
+	"github.com/noriahq/noria/transport/peer"
+)
+
+var (
+	bypassSeed     = flag.Uint64("bypass-seed", 2, "the seed of the generated policies and requests")
+	bypassPolicies = flag.Int("bypass-policies", 200, "the number of generated policies for each application and entry point")
 )
 
 // No generated request reaches a guarded handler of a real application unidentified or uncharged.
 func TestNoRequestBypassesLimits(t *testing.T) {
 	testtier.Long(t)
-	reference, err := os.ReadFile("../../docs/reference/security.md")
+	forEachGuardedApp(t, func(t *testing.T, _ guardedApp, addr string) {
+		tap := new(bypass.Tap)
+		gateway, auth := startGuard(t, "http://"+relay(t, addr, tap)), startGuard(t, "")
+		for entry, front := range map[string]bypass.Front{
+			"gateway": bypass.Gateway(dialer(gateway.Addr.HTTP), tap),
+			"auth":    bypass.Subrequests(dialer(auth.Addr.API), dialer(addr), bypass.Site{}),
+		} {
+			t.Run(entry, func(t *testing.T) {
+				runSearch(t, bypass.Search{Front: front, Seed: *bypassSeed, Requests: 20_000, Reference: securityReference(t)}.Run)
+			})
+		}
+	})
+}
+
+// Under no generated policy does an endpoint of a real application run without the limits of its route.
+func TestNoPolicyHasBypass(t *testing.T) {
+	testtier.Long(t)
+	forEachGuardedApp(t, func(t *testing.T, _ guardedApp, addr string) {
+		for entry, deploy := range map[string]func(testing.TB, *cluster.Node, bypass.Dialer) bypass.Deployment{
+			"gateway": bypass.DeployGateway, "auth": bypass.DeployAuth,
+		} {
+			t.Run(entry, func(t *testing.T) {
+				runSearch(t, bypass.PolicySearch{
+					Deploy: deploy(t, startLocalNode(t), dialer(addr)),
+					Seed:   *bypassSeed, Policies: *bypassPolicies, Requests: 200, Reference: securityReference(t),
+				}.Run)
+			})
+		}
+	})
+}
+
+func runSearch(t *testing.T, search func(context.Context) (map[string]int, error)) {
+	t.Helper()
+	counts, err := search(t.Context())
+	if err != nil {
+		t.Error(err)
+	}
+	t.Log(counts)
+}
+
+func securityReference(t *testing.T) string {
+	t.Helper()
+	page, err := os.ReadFile("../../docs/reference/security.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, start := range map[string]func(t *testing.T, addr string){
-		"Express": startGuardedExpress, "Django": startGuardedDjango, "nginx": startGuardedNginx,
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			app, tap := harness.FreeAddr(t), new(bypass.Tap)
-			start(t, app)
-			gateway, auth := startGuard(t, "http://"+relay(t, app, tap)), startGuard(t, "")
-			for entry, front := range map[string]bypass.Front{
-				"gateway":  bypass.Gateway(dialer(gateway.Addr.HTTP), tap),
-				"/v1/auth": bypass.Subrequests(dialer(auth.Addr.API), dialer(app), bypass.Site{}),
-			} {
-				search := bypass.Search{Front: front, Seed: 2, Requests: 20_000, Reference: string(reference)}
-				counts, err := search.Run(t.Context())
-				if err != nil {
-					t.Errorf("%s: %v", entry, err)
-				}
-				t.Log(entry, counts)
-			}
-		})
-	}
-}
-
-func startGuardedExpress(t *testing.T, addr string) {
-	t.Helper()
-	n := findNode(t)
-	_, port, _ := strings.Cut(addr, ":")
-	launch(t, ".", nil, addr, n.program, "guarded.cjs", n.dir, port)
-}
-
-func startGuardedDjango(t *testing.T, addr string) {
-	t.Helper()
-	python, packages := findDjango(t)
-	launch(t, ".", []string{"PYTHONPATH=" + packages}, addr, python, "guarded.py", addr)
-}
-
-func startGuardedNginx(t *testing.T, addr string) {
-	t.Helper()
-	location := func(match, name string) string {
-		return fmt.Sprintf("location %s { add_header X-Guarded %s always; return 200 secret; }\n", match, name)
-	}
-	site := location(`~ ^/private(/|$)`, "private") + location(`~ ^/strict(/|$)`, "strict") +
-		location(`~ ^/api/admin(/|$)`, "admin") + location(`~ ^/users/spent(/|$)`, "spent") + location(`~ ^/tenants/b(/|$)`, "tenant") +
-		location(`~ ^/orgs/[^/]+/report(/|$)`, "report") + location(`~ ^/shops/[^/]+/items/spent(/|$)`, "item") +
-		"location = /export { add_header X-Guarded export; alias secret.txt; }\n" + // files are served for GET and HEAD
-		"location / { return 200 public; }\n"
-	dir := t.TempDir()
-	write(t, filepath.Join(dir, "secret.txt"), "secret")
-	write(t, filepath.Join(dir, "nginx.conf"), fmt.Sprintf(`daemon off; master_process off; pid nginx.pid; error_log stderr crit; events {}
-http {
-access_log off; client_body_temp_path body; proxy_temp_path proxy; fastcgi_temp_path fastcgi; uwsgi_temp_path uwsgi; scgi_temp_path scgi;
-server { listen %[1]s default_server; %[2]s }
-server { listen %[1]s; server_name admin.test; %[2]s %[3]s }
-}`, addr, site, location("= /dashboard", "host")))
-	launch(t, dir, nil, addr, find(t, "nginx"), "-p", dir, "-e", "stderr", "-c", "nginx.conf")
+	return string(page)
 }
 
 // startGuard starts a node with bypass.Site.
@@ -87,6 +81,29 @@ func startGuard(t *testing.T, upstream string) *harness.Node {
 	write(t, keys, bypass.KeyFile())
 	write(t, policy, bypass.Site{}.Text(keys, upstream))
 	return harness.Start(t, 1, harness.Options{Args: []string{"--config", policy}}).Alive()[0]
+}
+
+// startLocalNode runs a node in this process, where a search can replace policies quickly. Package
+// clustertest needs a fake clock: it sleeps for a minute when a test ends.
+func startLocalNode(t *testing.T) *cluster.Node {
+	t.Helper()
+	transport, err := peer.New(peer.Config{Listen: "127.0.0.1:0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	n, err := cluster.New(cluster.Config{Name: "a", Transport: transport, Gossip: "127.0.0.1:0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- n.Run(t.Context()) }()
+	select {
+	case <-n.Ready():
+		t.Cleanup(func() { <-ended })
+	case err := <-ended:
+		t.Fatalf("the node stopped before it was ready: %v", err)
+	}
+	return n
 }
 
 // dialer resets its connections on Close, so that thousands of them leave no ports waiting.
