@@ -171,7 +171,7 @@ routes:
   site: {limits: [shared, each]}
   login: {path: /login, methods: [POST], loose: true, limits: [account, each, shared]}
   accounts: {path: /login/accounts, methods: [PUT], loose: true, limits: [account]}
-  files: {path: /files, loose: true, limits: [paths, removals, private]}
+  files: {path: /files, methods: [GET, POST, DELETE], loose: true, limits: [paths, removals, private]}
   models: {kind: openai, path: /v1, limits: [tokens, paths]}
   list: {kind: openai, path: /v1/list, loose: true, limits: []}
 `, nil)
