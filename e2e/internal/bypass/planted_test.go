@@ -16,7 +16,7 @@ import (
 // Adjacent entries with the same name are one bug.
 type plantedBug struct{ name, file, old, text, finding string }
 
-// The quick searches find the reversal of each fix.
+// The searches of the gate find the reversal of each fix.
 func TestPlantedBugs(t *testing.T) {
 	testtier.Long(t)
 	const (
@@ -25,6 +25,7 @@ func TestPlantedBugs(t *testing.T) {
 		headersFile               = "transport/internal/callerheaders/callerheaders.go"
 
 		ran, forged, unguarded = "ran", "client's identity header", "ran without its limit"
+		admitted               = "adding loose has admitted"
 	)
 	bugs := []plantedBug{
 		{"pathless-target", targetFile, `u.Opaque != "" || u.Path == "*" || u.Path == ""`, `!BUG && (OLD)`, ran},
@@ -44,7 +45,7 @@ func TestPlantedBugs(t *testing.T) {
 
 		{"loose-replaces-route", routingFile, "g.Others = g.othersWith(r)", "if !BUG { OLD }", unguarded},
 		{"loose-routes-other-methods", routingFile, "!c.hasMethod(q.method)", "!BUG && OLD", unguarded},
-		{"loose-raises-max-body", targetFile, "len(g.Others) == 0", "BUG || OLD", "adding loose has admitted"},
+		{"loose-raises-max-body", targetFile, "len(g.Others) == 0", "BUG || OLD", admitted},
 		{"override-ignored", routingFile, "g.Others = g.othersWith(c.readingOf(u, q.method))", "if !BUG { OLD }", unguarded},
 		{"slashes-kept", "transport/internal/target/slashes.go", "return withPath(u, merged)", "if !BUG { OLD }", unguarded},
 		{"script-name-kept", normalizeFile, "len(name) == len(variable)", "!BUG && OLD", unguarded},
@@ -61,9 +62,11 @@ func TestPlantedBugs(t *testing.T) {
 		test := "^(TestNoRequestBypassesLimits|TestNoPolicyHasBypass)$"
 		if bug.finding == unguarded { // the generated policies must find it on their own
 			test = "^TestNoPolicyHasBypass$"
+		} else if bug.finding == admitted { // few requests depend on it
+			test = "^TestNoPolicyHasBypassInGate$"
 		}
 		run := exec.CommandContext(t.Context(), binary, "-test.run", test, "-test.failfast")
-		run.Env = append(os.Environ(), "PLANTED_BUG="+bug.name)
+		run.Env = append(os.Environ(), "PLANTED_BUG="+bug.name, "TEST_TIER=slow")
 		out, err := run.CombinedOutput()
 		if isFound := err != nil && strings.Contains(string(out), bug.finding); isFound != (bug.finding != "") {
 			t.Errorf("bug %s, want the finding %q:\n%s", bug.name, bug.finding, out)

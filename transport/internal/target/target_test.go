@@ -92,6 +92,7 @@ func TestDotSegmentsMustNotMatter(t *testing.T) {
   docs: {UP, path: /docs, loose: true}
   keys: {UP, path: /docs/keys, methods: [DELETE], loose: true}
   carts: {UP, path: /carts, methods: [DELETE], loose: true}
+  old: {UP, path: /docs/old, methods: [DELETE]}
   models: {UP, kind: openai, path: /v1}
   based: {upstreams: 'http://up/base', hosts: based}
   slash: {upstreams: 'http://up/', hosts: slash}
@@ -102,6 +103,7 @@ func TestDotSegmentsMustNotMatter(t *testing.T) {
 		"GET /docs/keys/../a": "docs /docs/keys/../a", "GET /docs/keys/../a?_method=DELETE": dots,
 		"GET /Docs/keys/../a?_method=DELETE": dots, "GET /docs/keys/a/../b?_method=DELETE": "docs /docs/keys/a/../b",
 		"GET /carts/../a?_method=PUT&_method=DELETE": dots, "GET /a/../b?_method=PUT&_method=DELETE": "site /a/../b",
+		"GET /docs/a/../keys?_method=DELETE": dots, "GET /docs/old/../a?_method=DELETE": dots,
 		"GET /v1/a/../b": "models /v1/a/../b", "GET /v1/paid/.": dots,
 		"GET http://based/a/../b": "based /a/../b", "GET http://based/../b": dots, "GET http://slash/../b": "slash /../b",
 		"GET /old/api/a/../b": "replaced /old/api/a/../b", "GET /old/api/../api/b": dots,
@@ -153,13 +155,31 @@ func TestLeadingSlashes(t *testing.T) {
 		"GET //v1/a Host:www.test": "www //v1/a", "GET //Admin.test:80/a Host:www.test": "www /Admin.test:80/a",
 		"GET //x@admin.test/a Host:www.test": "www /x@admin.test/a", "GET //%61dmin.test/a Host:www.test": "www /%61dmin.test/a",
 		"GET //ａdmin.test/a Host:www.test": "www /ａdmin.test/a", "GET //www.test/a Host:admin.test": "admin //www.test/a",
-		"GET //v1//admin.test/a Host:www.test": "www /v1//admin.test/a",
+		"GET //v1//admin.test/a Host:www.test": "www /v1//admin.test/a", "GET //v1//v2/a Host:www.test": "www //v1//v2/a",
 	})
 	one := routes(t, "\n  all: {UP, kind: openai}")
 	expect(t, gateway(), one, map[string]string{"GET //a/paid": "all //a/paid", "GET //paid": "all /paid"})
 	one = routes(t, "\n  api: {UP, path: /api}")
 	expect(t, gateway(), one, map[string]string{"GET //api/orders": "api /api/orders"})
 	expect(t, Validator{Match: Match}, one, map[string]string{"GET //api/orders": "api //api/orders"})
+}
+
+// Another reading of dot segments may need respelling even if the path as sent does not, so limits must see both.
+func TestDotSegmentsKeepPathAsSent(t *testing.T) {
+	to, _ := gateway().Validate(routes(t, "\n  docs: {UP, path: /docs, loose: true}"), request(t, "GET /docs/a%255Cb/."))
+	if len(to.Others) != 1 || to.Others[0].IsRespelled || !to.IsRespelled {
+		t.Errorf("the readings are %+v, want a respelled one and the path as sent", to.Routing)
+	}
+}
+
+// Reroute applies to the second reading of leading slashes only if that has the same exact route.
+func TestRerouteCoversOneExactRoute(t *testing.T) {
+	p := routes(t, "\n  site: {UP, limits: [users]}\n  orders: {UP, path: /orders, limits: [l]}\n  named: {UP, path: /named}")
+	v := Validator{Match: Match, Reroute: func(g policy.Routing, _ *url.URL) policy.Routing {
+		g.Route = p.Routes[2]
+		return g
+	}}
+	expect(t, v, p, map[string]string{"GET /a": "named /a", "GET //a/b": "named //a/b", "GET //a/orders": "named /a/orders"})
 }
 
 // However a path is spelled, its further readings together have at most maxWork bytes.
