@@ -52,8 +52,8 @@ func hidesCorrection(m model, o outcome) bool {
 	case http.StatusOK, http.StatusForbidden, http.StatusTooManyRequests:
 		return m.mayGainBuckets()
 	case http.StatusBadRequest:
-		// This reason comes before that of the release, and counts in noria_check_errors_total
-		return m.entry == auth && backslashAfterTwoSeparators.MatchString(m.path)
+		// These reasons come before that of the release, and count in noria_check_errors_total
+		return m.hasFragment || m.entry == auth && backslashAfterTwoSeparators.MatchString(m.path)
 	}
 	return false
 }
@@ -116,9 +116,10 @@ func (m model) enforce(o outcome, readings []reading) outcome {
 	return o
 }
 
-// rejectAmbiguousPath allows a 400 if dot segments or encoded separators change any of the routes.
+// rejectAmbiguousPath allows a 400 if dot segments or encoded separators change any of the routes,
+// and at /v1/auth for a fragment.
 func rejectAmbiguousPath(m model, o, current outcome) outcome {
-	if current.Status == http.StatusBadRequest && m.isAmbiguous() {
+	if current.Status == http.StatusBadRequest && (m.hasFragment || m.isAmbiguous()) {
 		return outcome{Status: http.StatusBadRequest}
 	}
 	return o

@@ -21,6 +21,7 @@ type model struct {
 	header       http.Header
 	query        url.Values
 	hasBody      bool
+	hasFragment  bool // a proxy has passed one on after the path
 }
 
 func newModel(entry entryPoint, p bypass.Policy, rs routes, r bypass.Request) model {
@@ -34,7 +35,8 @@ func newModel(entry entryPoint, p bypass.Policy, rs routes, r bypass.Request) mo
 	if entry == auth {
 		m.named = rs.named(p.RouteAtProxy(r))
 		m.hasBody = !slices.Contains([]string{"GET", "HEAD", "OPTIONS"}, m.method) // a subrequest does not tell
-		target, _, _ = strings.Cut(target, "#")
+		target, _, m.hasFragment = strings.Cut(target, "#")
+		m.hasFragment = m.hasFragment && !strings.Contains(target, "?")
 	}
 	if u, err := url.ParseRequestURI(target); err == nil {
 		m.host, m.path, m.query = cmp.Or(u.Host, r.Host), cmp.Or(u.RawPath, u.EscapedPath()), u.Query()

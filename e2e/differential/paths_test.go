@@ -49,6 +49,7 @@ func hasDotSegment(sent string) bool { return dotSegment.MatchString(decode(deco
 var (
 	keepingSteps = []func(string) string{
 		replace(`(?i)%2f`, "_"), replace(`(?i)%5c`, "_"), replace(`\\`, "_"), replace(`(?i)/(%20|%09|%00|;[^/]*|%3b[^/]*)+(/|$)`, "/_$2"),
+		replace(`(?i)(/|\\|%2f|%5c)(%20|%09|%00|(;|%3b)[\w=]*)+(/|\\|%2f|%5c|$)`, "${1}_$4"),
 	}
 	resolvingSteps = []func(string) string{
 		resolve, replace(`(?i)%2e`, "."), replace(`(?i)%2f`, "/"), replace(`(?i)%5c`, `\`), replace(`\\`, "/"), replace(`(?i)%3b`, ";"),

@@ -119,7 +119,7 @@ func parseTarget(uri string) (*url.URL, error) {
 		return nil, errTarget
 	}
 	if end := strings.IndexAny(uri, "?#"); end >= 0 && uri[end] == '#' {
-		uri = uri[:end] // proxies pass a fragment on, and most servers read /login#1 as /login
+		return nil, errTarget // proxies pass a fragment on, and some servers take it for part of the path
 	}
 	u, err := url.ParseRequestURI(uri)
 	if err != nil {

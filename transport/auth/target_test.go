@@ -43,7 +43,7 @@ routes:
 		for request, want := range map[string]int{
 			"login POST /login": 429, "site POST /Login": 429, "site post /login.json": 429, "site PUT /login": 429,
 			"site GET /login":  200,
-			"site POST /login": 429, "site POST /login#x": 429,
+			"site POST /login": 429, "site POST /login#x": 400,
 			`site GET /a\b`: 200, `site GET /a\b?c#`: 400, `site GET http://a/b\c`: 400,
 			"other POST /Login": 200, "other GET /admin": 200,
 			"signup POST /api/users": 200, "api POST /api/users": 200, "site POST /API/users": 200, "site POST /api/Users": 200, "api PUT /api/users/7": 429, "api POST /API/users": 429,

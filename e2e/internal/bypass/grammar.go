@@ -234,7 +234,7 @@ func (g grammar) target() (target string, isOrdinary bool) {
 		return form, false
 	default:
 		isUnusual := strings.Contains(form, ":http:") || strings.HasPrefix(path, "//") ||
-			strings.Contains(path, `\`) && (form != "" || strings.Contains(path, "#"))
+			strings.Contains(path, `\`) && form != "" || strings.Contains(path, "#")
 		return form + path, !hasDots && !isUnusual && !ambiguousParams.MatchString(path)
 	}
 }

@@ -120,6 +120,7 @@ func (c *policyChecker) checkOutcome(r Request, o Outcome) error {
 	}
 	if r.isPreflight && hasRequestLine(o.Forwarded) {
 		c.counts["exempt preflight"]++
+		o.Handler = "" // the handlers of Site say nothing about this policy's routes
 		return errors.Join(c.listed("preflight"), carriesNothing(o))
 	}
 	if r.isPlain {

@@ -56,6 +56,7 @@ func unsplitReadings(u *url.URL, work *budget) (all []*url.URL, isComplete bool)
 		func(s string) string { return strings.ReplaceAll(s, "%5c", opaque) },
 		func(s string) string { return strings.ReplaceAll(s, `\`, opaque) },
 		func(s string) string { return mapSegments(s, keepBlank) },
+		func(s string) string { return keepBlankParts(s, "/", "%2f", "%5c", `\`) },
 	} {
 		for _, s := range spellings {
 			kept := keep(s)
@@ -77,6 +78,18 @@ func keepBlank(segment string) string {
 		return opaque
 	}
 	return segment
+}
+
+// keepBlankParts applies keepBlank between all separators, for servers that split at each of them.
+func keepBlankParts(s string, separators ...string) string {
+	if len(separators) == 0 {
+		return keepBlank(s)
+	}
+	parts := strings.Split(s, separators[0])
+	for i := range parts {
+		parts[i] = keepBlankParts(parts[i], separators[1:]...)
+	}
+	return strings.Join(parts, separators[0])
 }
 
 // isOpaqueWithin reports whether one of the first n segments of path has replaced text.

@@ -18,7 +18,7 @@ func TestAmbiguousPathParams(t *testing.T) {
 		"/users/7/export": "export", "/users/a%20b;x/export": "export", "/users/a%3Fb/export": "export",
 		"/users/7/export/a%2Fb": "export", "/files/a%2Fb": "rest", "/users/a%2Fb/orders": "rest",
 		"/users/a%2Fb/export": "", "/users/a%2fexport/export": "", `/users/a\b/EXPORT`: "", `/users\a%2Fb/export`: "",
-		"/users/;x/EXPORT": "", "/users/%20/export": "", "/users/../export": "", "/users/a%2Fb/x/../export": "",
+		"/users/;x/EXPORT": "", `/users\%20/export`: "", "/users/;x%5Cexport": "", "/users/%20/export": "", "/users/../export": "", "/users/a%2Fb/x/../export": "",
 	} {
 		u, _ := url.ParseRequestURI(sent)
 		to, rejection := Validator{Match: Match}.Validate(p, &http.Request{Method: http.MethodGet, URL: u})
