@@ -68,7 +68,7 @@ func readDotSegments(u *url.URL, work *budget) *Readings {
 				all.IsIncomplete = !work.spend(next)
 			}
 		}
-		all.IsIncomplete = all.IsIncomplete || len(all.Paths) > maxReadings
+		all.IsIncomplete = all.IsIncomplete || len(all.Paths) > maxReadings && i+1 < len(spellings)
 	}
 	return all
 }

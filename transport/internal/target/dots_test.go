@@ -100,6 +100,13 @@ func TestReadingsCoverServers(t *testing.T) {
 	}
 }
 
+// The bound on readings only stops further work, so a path whose last spelling exceeds it is complete.
+func TestLastSpellingMayExceedBound(t *testing.T) {
+	if r := ReadingsOf(parse(t, "/b/x/%252e.//%2e./.%2e;x/v2/x")); r.IsIncomplete || len(r.Paths) <= maxReadings {
+		t.Errorf("%d readings, incomplete: %t", len(r.Paths), r.IsIncomplete)
+	}
+}
+
 func TestWorkIsBounded(t *testing.T) {
 	for _, target := range []string{
 		`/a/../b/%2e%2e/c%2F..%2Fd\..\e%5C..%5Cf/..;/g/%252e%252e/h//../i/..%20/j`,
