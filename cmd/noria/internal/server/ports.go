@@ -23,7 +23,7 @@ func (s *Server) plaintextPorts() settings.Ports {
 // nothing to serve. cluster.Node opens the other ports.
 func (s *Server) Protocols() [settings.PortCount]func() (listener.Protocol, error) {
 	return [settings.PortCount]func() (listener.Protocol, error){
-		settings.PortHTTP: s.gatewayPort, settings.PortAPI: s.apiPort, settings.PortGRPC: s.grpcPort,
+		settings.PortHTTP: s.queuedGatewayPort, settings.PortAPI: s.apiPort, settings.PortGRPC: s.grpcPort,
 		settings.PortAdmin: s.adminPort, settings.PortRedis: s.redisPort,
 	}
 }

@@ -49,6 +49,7 @@ type Server struct {
 	budgets    spendguard.Registry
 	auth       *auth.Handler    // serves auth sub-requests
 	gateway    *gateway.Gateway // nil for none
+	startup    *startupQueue    // nil without a gateway
 	callers    *callers.Service
 	console    *console.Console
 	reload     *reloader // nil without a configuration file
@@ -264,6 +265,7 @@ func (s *Server) startBackground(ctx context.Context, g *errgroup.Group) {
 	}
 	if s.gateway != nil {
 		g.Go(func() error { return s.gateway.Run(ctx) })
+		g.Go(func() error { s.startup.run(s.Node.Ready(), s.stopping); return nil })
 	}
 	if s.reload != nil {
 		g.Go(func() error { return s.reload.run(ctx, s) })
