@@ -67,15 +67,19 @@ func (f *Finder) mayHaveKey(name string) bool {
 	return slices.ContainsFunc(f.sources, func(s source) bool { return s.keys && s.header == name })
 }
 
-// isGatewayKey reports whether a header value, with or without Bearer, is a gateway API key, even
-// an expired or revoked one.
+// isGatewayKey reports whether a header value, its bearer token or its Basic password is a gateway
+// API key, even an expired or revoked one.
 func (f *Finder) isGatewayKey(line string) bool {
+	if password, ok := basicPassword(line); ok && f.hasKey(password) {
+		return true
+	}
 	secret, ok := cutBearer(line)
 	if !ok {
 		secret = line
 	}
-	if secret == "" || len(secret) > maxSecret {
-		return false
-	}
-	return f.keys.all().Has(digestOf(secret))
+	return f.hasKey(secret)
+}
+
+func (f *Finder) hasKey(secret string) bool {
+	return secret != "" && len(secret) <= maxSecret && f.keys.all().Has(digestOf(secret))
 }

@@ -3,6 +3,7 @@ package identity
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 
 	"github.com/noriahq/noria/bucket/policy"
@@ -21,8 +22,27 @@ var (
 	errProxyIdentity = fmt.Errorf("%w: the proxy sent an invalid identity", ErrCredentials)
 )
 
-// Challenge returns the WWW-Authenticate value for an error from Caller.
+// Challenge returns the WWW-Authenticate value for an error from Caller or Admit. It offers Basic
+// only to git, which sends no password otherwise. A browser would prompt for one.
 func Challenge(err error) string {
+	if errors.As(err, new(gitError)) {
+		return `Basic realm="noria", ` + bearerChallenge(err) // one line, because nginx's auth_request copies only one
+	}
+	return bearerChallenge(err)
+}
+
+// A gitError marks the error of a request from git.
+type gitError struct{ error }
+
+// Unwrap returns the marked error.
+func (e gitError) Unwrap() error { return e.error }
+
+func isGit(r *http.Request) bool {
+	agent := r.Header["User-Agent"]
+	return len(agent) > 0 && strings.HasPrefix(agent[0], "git/")
+}
+
+func bearerChallenge(err error) string {
 	const realm = `Bearer realm="noria"`
 	reason := strings.TrimPrefix(err.Error(), ErrCredentials.Error()+": ")
 	unfit := func(r rune) bool { return r == '"' || r == '\\' || r < ' ' || r > '~' }

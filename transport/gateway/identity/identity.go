@@ -13,6 +13,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/netip"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -110,6 +111,10 @@ type Finder struct {
 	tokens    *tokenVerifier // nil for none
 	logger    *slog.Logger
 
+	// anonymousGit is a copy of the anonymous caller, by which Admit recognizes a request from git.
+	// It is nil unless Authorization can carry an API key.
+	anonymousGit *policy.Caller
+
 	identities   policy.Identities
 	unknownTiers unknownTiers
 
@@ -147,6 +152,9 @@ func (f *Finder) configure(c Config) (err error) {
 		}
 	}
 	f.missing = newMissingError(f.sources, f.header)
+	if slices.ContainsFunc(f.sources, func(s source) bool { return s.keys && s.header == authorization }) {
+		f.anonymousGit = new(*f.anonymous)
+	}
 	if c.Identities.DenyAnonymous {
 		f.anonymous = nil
 	}
@@ -203,9 +211,21 @@ func (f *Finder) logReload(what, path string, then func()) func(error) {
 // if all credentials are invalid, or if required ones are absent. An unknown key in a URL parameter
 // is ignored, because the upstream may use the same parameter.
 //
-// Credential headers must have a single line, and Authorization must use Bearer. If Authorization
-// accepts both kinds, a value that is not a known API key but looks like a JWT is verified as one.
+// Credential headers must have a single line. Authorization must use Bearer, or Basic with an API
+// key as the password and any user name. If it accepts both kinds, a bearer token that is not a
+// known API key but looks like a JWT is verified as one.
 func (f *Finder) Caller(r *http.Request) (*policy.Caller, error) {
+	c, err := f.authenticate(r)
+	if err == nil && !c.Anonymous || f.anonymousGit == nil || !isGit(r) {
+		return c, err
+	}
+	if err != nil {
+		return nil, gitError{err}
+	}
+	return f.anonymousGit, nil
+}
+
+func (f *Finder) authenticate(r *http.Request) (*policy.Caller, error) {
 	var (
 		bad        error // the first credential error
 		unverified error // set if r may have an API key that an untrusted ledger lacks
@@ -219,11 +239,11 @@ func (f *Finder) Caller(r *http.Request) (*policy.Caller, error) {
 			bad = cmp.Or(bad, err)
 			continue
 		}
-		sum := digestOf(secret)
+		sum, mayBeToken := digestOf(secret), s.mayHaveToken(r) && (!s.keys || looksLikeJWT(secret))
 		if s.keys {
 			distrust := f.keys.ledger.Distrust()
 			c, err := f.keys.owner(&sum)
-			if distrust != nil && (c != nil || !s.tokens || !looksLikeJWT(secret)) {
+			if distrust != nil && (c != nil || !mayBeToken) {
 				unverified = (untrustedError{distrust})
 				if c != nil {
 					return nil, unverified
@@ -238,7 +258,7 @@ func (f *Finder) Caller(r *http.Request) (*policy.Caller, error) {
 			}
 		}
 		switch {
-		case s.tokens && (!s.keys || looksLikeJWT(secret)):
+		case mayBeToken:
 			token, digest = secret, sum // slow, so checked last
 		case s.parameter == "":
 			bad = cmp.Or(bad, errUnknownKey)
@@ -290,10 +310,13 @@ func (f *Finder) markNamesake(c *policy.Caller) *policy.Caller {
 // anonymous requests. Other denials are left to the limits. met lists the request's matching
 // limits.
 func (f *Finder) Admit(c *policy.Caller, met *policy.Met) error {
-	if c.Anonymous && (len(f.sources) > 0 || f.header != nil) && met.NeedsIdentity() {
-		return f.missing
+	switch {
+	case !c.Anonymous, len(f.sources) == 0 && f.header == nil, !met.NeedsIdentity():
+		return nil
+	case c == f.anonymousGit:
+		return gitError{f.missing}
 	}
-	return nil
+	return f.missing
 }
 
 // ClientIP returns the client address without a zone, or the zero Addr for non-IP connections. IPv6

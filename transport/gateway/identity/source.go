@@ -2,6 +2,7 @@ package identity
 
 import (
 	"cmp"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"net/http"
@@ -24,7 +25,7 @@ const (
 type source struct {
 	header    string // canonical; "" for a parameter
 	parameter string // "" for a header
-	bearer    bool   // requires the Bearer scheme
+	bearer    bool   // requires a scheme: Bearer, or Basic for a key
 	keys      bool
 	tokens    bool
 }
@@ -97,7 +98,10 @@ func (s *source) secret(r *http.Request) (string, error) {
 	secret := lines[0]
 	if s.bearer {
 		var ok bool
-		if secret, ok = cutBearer(secret); !ok {
+		if secret, ok = cutBearer(lines[0]); !ok && s.keys {
+			secret, ok = basicPassword(lines[0])
+		}
+		if !ok {
 			return "", errScheme
 		}
 	}
@@ -108,6 +112,16 @@ func (s *source) secret(r *http.Request) (string, error) {
 		return "", errTooLong
 	}
 	return secret, nil
+}
+
+// mayHaveToken reports whether the secret that r has in s may be a token. A Basic password is only
+// ever an API key.
+func (s *source) mayHaveToken(r *http.Request) bool {
+	if !s.tokens || !s.bearer {
+		return s.tokens
+	}
+	_, ok := cutBearer(r.Header[s.header][0])
+	return ok
 }
 
 // parameterOf returns the first value, or "" if it is absent or too long.
@@ -134,8 +148,20 @@ func unescape(s string) string {
 	return s
 }
 
-func cutBearer(line string) (string, bool) {
-	const scheme = "Bearer"
+func cutBearer(line string) (string, bool) { return cutScheme(line, "Bearer") }
+
+// basicPassword returns the password of Basic credentials (RFC 7617).
+func basicPassword(line string) (string, bool) {
+	encoded, ok := cutScheme(line, "Basic")
+	if !ok {
+		return "", false
+	}
+	login, err := base64.StdEncoding.DecodeString(encoded)
+	_, password, ok := strings.Cut(string(login), ":")
+	return password, ok && err == nil
+}
+
+func cutScheme(line, scheme string) (string, bool) {
 	if len(line) < len(scheme) || !strings.EqualFold(line[:len(scheme)], scheme) {
 		return "", false
 	}

@@ -283,7 +283,7 @@ func FuzzAuthorization(f *testing.F) {
 	goodOne := s.token(validClaims(), nil)
 	parts := strings.Split(goodOne, ".")
 	for _, line := range []string{
-		"", "Bearer", "Bearer ", "bearer secret", "Basic c2VjcmV0", "Bearer " + goodOne,
+		"", "Bearer", "Bearer ", "bearer secret", "Basic c2VjcmV0", basic("ann:secret"), "Bearer " + goodOne,
 		"Bearer " + hs.token(validClaims(), object{"kid": nil}),
 		"Bearer ..", "Bearer " + parts[0] + "..", "Bearer " + b64([]byte(`{"alg":"none"}`)) + "." + parts[1] + ".",
 		"Bearer " + b64([]byte(`{"alg":"EdDSA","crit":[1],"kid":{}}`)) + "." + parts[1] + "." + parts[2],
@@ -302,6 +302,9 @@ func FuzzAuthorization(f *testing.F) {
 			return
 		}
 		secret := strings.Trim(line[len("Bearer"):], " \t")
+		if _, password, ok := request("Authorization", line[:len("Basic")]+" "+strings.Trim(line[len("Basic"):], " \t")).BasicAuth(); ok {
+			secret = password
+		}
 		if got.Anonymous || got.ID != "alice" || secret != "secret" && !isSigned(secret, s, hs) {
 			t.Errorf("Caller of %q is %+v", line, got)
 		}
