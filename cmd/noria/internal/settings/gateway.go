@@ -38,7 +38,7 @@ const ProxyFromEnvironment = "env"
 func (f Gateway) ProxyFunc(getenv func(string) string) func(*http.Request) (*url.URL, error) {
 	c := httpproxy.Config{HTTPSProxy: f.Proxy, NoProxy: cmp.Or(getenv("NO_PROXY"), getenv("no_proxy"))}
 	if f.Proxy == ProxyFromEnvironment {
-		c.HTTPSProxy = cmp.Or(getenv("HTTPS_PROXY"), getenv("https_proxy"))
+		c.HTTPSProxy = proxyVariable(getenv)
 	}
 	if c.HTTPSProxy == "" {
 		return nil
@@ -47,8 +47,16 @@ func (f Gateway) ProxyFunc(getenv func(string) string) func(*http.Request) (*url
 	return func(r *http.Request) (*url.URL, error) { return proxyOf(r.URL) }
 }
 
-// ProxyAdvisories returns a line if HTTPS_PROXY would apply to one of p's upstreams, but is not used.
+func proxyVariable(getenv func(string) string) string {
+	return cmp.Or(getenv("HTTPS_PROXY"), getenv("https_proxy"))
+}
+
+// ProxyAdvisories returns a line if HTTPS_PROXY should be used but is unusable, or if it would apply
+// to one of p's upstreams but is not used.
 func (f Gateway) ProxyAdvisories(p *policy.Policy, getenv func(string) string) []string {
+	if f.Proxy == ProxyFromEnvironment {
+		return unusableProxyAdvisories(proxyVariable(getenv))
+	}
 	proxyOf := Gateway{Proxy: ProxyFromEnvironment}.ProxyFunc(getenv)
 	if f.Proxy != "" || getenv("NORIA_GATEWAY_UPSTREAM_PROXY") != "" || proxyOf == nil {
 		return nil
@@ -62,6 +70,26 @@ func (f Gateway) ProxyAdvisories(p *policy.Policy, getenv func(string) string) [
 		}
 	}
 	return nil
+}
+
+// unusableProxyAdvisories checks the value of HTTPS_PROXY, which it never quotes: even the host of
+// a malformed URL can be part of a password.
+func unusableProxyAdvisories(value string) []string {
+	const prefix = "gateway.upstream_proxy or serve's --upstream-proxy is env, but "
+	if value == "" {
+		return []string{prefix + "HTTPS_PROXY is not set, so upstream connections are direct; set it in the node's environment"}
+	}
+	if !strings.Contains(value, "://") {
+		value = "http://" + value // as package httpproxy does
+	}
+	u, err := url.Parse(value)
+	// An unescaped /, ? or # in the credentials ends the host early, and leaves the @ behind it.
+	if err == nil && u.Hostname() != "" && slices.Contains([]string{"http", "https", "socks5", "socks5h"}, u.Scheme) &&
+		!strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") {
+		return nil
+	}
+	return []string{prefix + "HTTPS_PROXY is not a valid proxy URL, so upstream connections are direct or fail; " +
+		"use a URL such as http://proxy.internal:3128, and percent-encode special characters in its credentials, such as % as %25"}
 }
 
 func parseProxy(s string) (string, error) {

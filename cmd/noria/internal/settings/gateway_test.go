@@ -3,6 +3,7 @@ package settings
 import (
 	"fmt"
 	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/noriahq/noria/bucket/policy"
@@ -38,6 +39,46 @@ func TestUpstreamProxy(t *testing.T) {
 	for _, invalid := range []string{"proxy.test:3128", "ftp://proxy.test", "http://ann:secret@proxy.test"} {
 		if _, err := parseProxy(invalid); err == nil {
 			t.Errorf("%s is accepted", invalid)
+		}
+	}
+}
+
+// With env, an advisory appears exactly if requests would not reach the proxy, and hides the credentials.
+func TestUnusableProxyVariable(t *testing.T) {
+	p, err := policy.Parse("f", []byte("routes: {api: {upstreams: https://api.test}}"), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	const unset, invalid = "HTTPS_PROXY is not set", "not a valid proxy URL"
+	for value, want := range map[string]string{
+		"":                                        unset,
+		"http://maria:hunter%@proxy.test:3128":    invalid,
+		"maria:hunter%@proxy.test:3128":           invalid,
+		"http://maria:hunter/2@proxy.test:3128":   invalid,
+		"http://maria:12/hunter@proxy.test:3128":  invalid,
+		"http://maria:12?hunter@proxy.test:3128":  invalid,
+		"http://maria:12#hunter@proxy.test:3128":  invalid,
+		"http://maria:hunter@:3128":               invalid,
+		"ftp://maria:hunter@proxy.test:3128":      invalid,
+		"http://maria:hunter%25@proxy.test:3128/": "",
+		"https://maria:hunter@2@proxy.test:3128":  "",
+		"socks5h://maria:hunter@proxy.test:3128":  "",
+		"maria:hunter@proxy.test:3128":            "",
+		"proxy.test:3128":                         "",
+	} {
+		for _, variable := range []string{"HTTPS_PROXY", "https_proxy"} {
+			getenv := func(name string) string { return map[string]string{variable: value}[name] }
+			g := Gateway{Proxy: ProxyFromEnvironment}
+			got := strings.Join(g.ProxyAdvisories(p, getenv), "\n")
+			if (got == "") != (want == "") || !strings.Contains(got, want) || strings.Contains(got, "maria") || strings.Contains(got, "hunter") {
+				t.Errorf("%s=%s: the advisory is %q, want %q without credentials", variable, value, got, want)
+			}
+			if want != "" {
+				continue
+			}
+			if u, err := g.ProxyFunc(getenv)(&http.Request{URL: p.Routes[0].Upstreams[0]}); err != nil || u == nil || u.Host != "proxy.test:3128" {
+				t.Errorf("%s=%s has no advisory, but the proxy is %v, %v", variable, value, u, err)
+			}
 		}
 	}
 }
