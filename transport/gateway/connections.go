@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/url"
@@ -15,12 +16,21 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/policy/textfile"
 	"github.com/noriahq/noria/transport/certs"
+	"github.com/noriahq/noria/transport/gateway/internal/resolver"
 	"github.com/noriahq/noria/transport/gateway/internal/upstream"
+	"github.com/noriahq/noria/transport/internal/ratelog"
+	"github.com/noriahq/noria/transport/socket"
 )
 
 // defaultUpstreamIdle is the idle timeout of upstream connections. Some servers close them after 5
 // seconds, losing any request sent at that moment.
 const defaultUpstreamIdle = 4 * time.Second
+
+const (
+	maxIdleConns     = 512 // per host; the default of 2 would make nearly every request dial
+	dialTimeout      = 5 * time.Second
+	handshakeTimeout = 10 * time.Second
+)
 
 // connections has the settings of one route's upstream connections.
 type connections struct {
@@ -40,28 +50,29 @@ func newConnections(c Config, route *policy.Route) (_ *connections, err error) {
 
 // connect implements upstream.Config.Connect.
 func (c *connections) connect(u *policy.Upstream, address string) upstream.Transport {
-	return &hostConnections{newTransport: func() *http.Transport { return c.newTransport(u.URL, address) }}
+	return &hostConnections{
+		maxAge: c.config.intervals.connectionAge, timeout: c.route.Timeout,
+		newTransport: func(isHTTP1Only bool) *http.Transport { return c.newTransport(u.URL, address, isHTTP1Only) },
+	}
 }
 
-// newTransport returns a transport that times out response headers but not bodies.
-func (c *connections) newTransport(u *url.URL, address string) *http.Transport {
+// newTransport returns a transport without a timeout for responses, which a roundTrip has.
+func (c *connections) newTransport(u *url.URL, address string, isHTTP1Only bool) *http.Transport {
 	t := &http.Transport{
-		DialContext:           c.config.Dial,
-		ForceAttemptHTTP2:     true,
-		MaxIdleConnsPerHost:   512, // the default of 2 would make nearly every request dial
-		IdleConnTimeout:       cmp.Or(c.route.UpstreamIdle, defaultUpstreamIdle),
-		TLSClientConfig:       c.tls.Clone(),
-		TLSHandshakeTimeout:   10 * time.Second,
-		ResponseHeaderTimeout: c.route.Timeout,
-		DisableCompression:    true, // preserve the encoding that the client requested
+		DialContext:         c.config.Dial,
+		Protocols:           new(http.Protocols),
+		MaxIdleConnsPerHost: maxIdleConns,
+		IdleConnTimeout:     cmp.Or(c.route.UpstreamIdle, defaultUpstreamIdle),
+		TLSClientConfig:     c.tls.Clone(),
+		TLSHandshakeTimeout: handshakeTimeout,
+		DisableCompression:  true, // preserve the encoding that the client requested
+
+		// Canceling a request does not end an HTTP/2 write that is blocked on the socket.
+		HTTP2: &http.HTTP2Config{WriteByteTimeout: max(c.route.Timeout, handshakeTimeout)},
 	}
-	switch u.Scheme {
-	case "h2c":
-		t.Protocols = new(http.Protocols)
-		t.Protocols.SetUnencryptedHTTP2(true)
-	case "https": // without a tunnel, the proxy would route by the Host header, which a client may choose
-		t.Proxy, t.OnProxyConnectResponse = c.config.Proxy, checkTunnel
-	}
+	t.Protocols.SetHTTP1(u.Scheme != "h2c" || isHTTP1Only)
+	t.Protocols.SetUnencryptedHTTP2(u.Scheme == "h2c" && !isHTTP1Only)
+	t.Protocols.SetHTTP2(u.Scheme == "https" && !isHTTP1Only)
 	if address != "" {
 		t.DialContext = func(ctx context.Context, network, to string) (net.Conn, error) {
 			if host, port, _ := net.SplitHostPort(to); strings.EqualFold(host, u.Hostname()) { // and not the proxy
@@ -70,7 +81,18 @@ func (c *connections) newTransport(u *url.URL, address string) *http.Transport {
 			return c.config.Dial(ctx, network, to)
 		}
 	}
+	if u.Scheme == "https" && c.config.Proxy != nil { // without a tunnel, the proxy would route by the Host header, which a client may choose
+		useEgressProxy(t, c.config.Proxy)
+	}
 	return t
+}
+
+// newDialer returns the default Config.Dial.
+func newDialer(names *resolver.Resolver, logger *slog.Logger) socket.Dial {
+	warn, dialer := ratelog.New(logger), &net.Dialer{KeepAlive: 30 * time.Second, Control: limitUnsent}
+	return socket.Dialer(names.Dialer(dialer.DialContext, dialTimeout, func(host string, err error) {
+		warn.Log("upstream lookup failed; keeping its addresses", err.Error(), "upstream", host)
+	}))
 }
 
 // tlsConfig returns nil for the default configuration. It also sets c.clientCert.
@@ -107,12 +129,4 @@ func (g *Gateway) Certificates() map[string]certs.Lifetime {
 		}
 	}
 	return all
-}
-
-// checkTunnel names an egress proxy's rejection, for which net/http reports only the status text.
-func checkTunnel(_ context.Context, proxy *url.URL, _ *http.Request, res *http.Response) error {
-	if res.StatusCode != http.StatusOK {
-		return fmt.Errorf("the egress proxy %s responded to CONNECT with status %d", proxy.Host, res.StatusCode)
-	}
-	return nil
 }

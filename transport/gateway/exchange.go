@@ -24,6 +24,7 @@ type exchange struct {
 
 	writer        http.ResponseWriter // to the client
 	upload        *body.Upload        // nil if there is no body
+	replay        *body.Replay        // nil unless the body is streamed to an upstream
 	isPreflight   bool                // a CORS preflight
 	isUnread      bool                // rejected before the body was read
 	progress      *progress           // nil before the response begins
@@ -113,6 +114,7 @@ func (x *exchange) finish(ctx context.Context) {
 		x.gateway.stalls.remove(x.progress)
 	}
 	x.shared.Body.Free()
+	x.replay.Close()
 	if len(x.shared.Reservations.All) > 0 {
 		x.backend.recordDuration(time.Since(x.shared.Reservations.All[0].Reservation.Made()))
 	}

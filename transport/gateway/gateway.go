@@ -9,6 +9,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -31,13 +32,13 @@ import (
 	"github.com/noriahq/noria/transport/gateway/internal/billing"
 	"github.com/noriahq/noria/transport/gateway/internal/body"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
+	"github.com/noriahq/noria/transport/gateway/internal/resolver"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/ratelog"
 	"github.com/noriahq/noria/transport/internal/settle"
 	"github.com/noriahq/noria/transport/internal/target"
 	"github.com/noriahq/noria/transport/metrics/figures"
-	"github.com/noriahq/noria/transport/socket"
 )
 
 // ErrConfig is wrapped by configuration errors.
@@ -78,13 +79,16 @@ type Config struct {
 	// Default: Limiter, if it is a *cluster.Node or *noria.Fleet.
 	Node *cluster.Node
 
-	// Dial connects to upstreams and the webhook. Default: TCP with a 5-second timeout.
+	// Dial connects to upstreams and the webhook, and resolves their hosts itself. Default: TCP to
+	// the addresses from Resolve, with a 5-second timeout.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 
 	// Proxy, if not nil, selects an egress proxy for requests to https upstreams, as in http.Transport.
 	Proxy func(*http.Request) (*url.URL, error)
 
-	// Resolve returns the IP addresses of a host, for routes with all_addresses. Default: net.DefaultResolver.
+	// Resolve returns the IP addresses of a host, for the default Dial and for routes with all_addresses.
+	// A *net.DNSError with IsNotFound removes the host's last addresses, and any other error keeps
+	// them. Default: net.DefaultResolver.
 	Resolve func(ctx context.Context, host string) ([]netip.Addr, error)
 
 	// Wrap, if not nil, is called once per route to wrap its upstream transport, for example for tracing.
@@ -92,7 +96,8 @@ type Config struct {
 
 	// BodyMemory is the approximate limit in bytes for buffered request bodies: those of LLM and
 	// MCP calls, and small ones kept for retries. The first 16 KiB of each are exempt, and one body
-	// at a time may exceed the limit during parsing. Default: 128 MiB.
+	// at a time may exceed the limit during parsing. HTTP/2 uploads that wait for a queue or a slow
+	// upstream hold up to 1 MiB each, and together at most four times BodyMemory. Default: 128 MiB.
 	BodyMemory int64
 
 	// BodyFiles is the limit in bytes for temporary files, used once BodyMemory is half full. When
@@ -114,17 +119,22 @@ type Config struct {
 
 	// Logger logs upstream failures and internal errors. Default: no log.
 	Logger *slog.Logger
+
+	intervals intervals // tests shorten them
+}
+
+// intervals determine how quickly a gateway follows DNS.
+type intervals struct {
+	// After connectionAge and up to a quarter more, new requests get new connections. They thus follow
+	// DNS, and leave a connection that has died silently. Pings would notice that too, but gRPC servers
+	// disconnect clients that ping often.
+	connectionAge time.Duration
+
+	resolve time.Duration // between the lookups for all_addresses
 }
 
 func (c Config) withDefaults() Config {
-	if c.Dial == nil {
-		c.Dial = socket.Dialer((&net.Dialer{Timeout: 5 * time.Second, KeepAlive: 30 * time.Second}).DialContext)
-	}
-	if c.Resolve == nil {
-		c.Resolve = func(ctx context.Context, host string) ([]netip.Addr, error) {
-			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
-		}
-	}
+	c.intervals = cmp.Or(c.intervals, intervals{connectionAge: 20 * time.Second, resolve: 5 * time.Second})
 	if c.BodyMemory <= 0 {
 		c.BodyMemory = 128 << 20
 	}
@@ -133,6 +143,14 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
+	}
+	if c.Resolve == nil {
+		c.Resolve = resolver.System(net.DefaultResolver)
+	}
+	names := resolver.New(c.Resolve)
+	c.Resolve = names.Resolve
+	if c.Dial == nil {
+		c.Dial = newDialer(names, c.Logger)
 	}
 	return c
 }
@@ -274,6 +292,11 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w = recorder
 	}
 	r = target.Normalize(r)
+	if body.MayFillWindow(r) {
+		var stop func()
+		r, stop = g.bodies.ReadAhead(r, g.rules.Load().Callers.ClientIP(r))
+		defer stop()
+	}
 	for next := g.serve(w, r, recorder, readmission{}); next.isDue; {
 		next = g.serve(w, next.restoreBody(r), recorder, next)
 	}
@@ -290,6 +313,7 @@ func (g *Gateway) serve(w http.ResponseWriter, r *http.Request, recorder *status
 	to, f := targetOf(w.Header(), rules.Policy, r, isUsage)
 	if f != nil {
 		new(admit.Request).Recorder(rules.Version, r).AddRejection(f)
+		defer drain(w, rejectUpload(w, r, last.upload))
 		f.Write(w, r)
 		last.buffer.Free()
 		if recorder != nil {
@@ -324,17 +348,13 @@ func (g *Gateway) serve(w http.ResponseWriter, r *http.Request, recorder *status
 		}
 		upload := x.upload
 		x.finish(ctx)
-		if upload != nil {
-			upload.Drain(len(w.Header()["Content-Length"]) > 0)
-		}
+		drain(w, upload)
 	}()
 	if isUsage {
 		x.serveUsage(w, r)
 	} else if admitted := x.admit(w, r); admitted != nil {
 		rules.Callers.ConcealQuery(admitted)
-		if x.upload != nil {
-			admitted.Body = body.Lend(admitted.Body)
-		}
+		x.streamBody(admitted)
 		x.attempt.forward(x.backend.proxyFor(admitted), recordHijack(w, admitted), admitted, x.shared.Forwarding.Client != nil)
 	}
 	if x.readmission.isDue {

@@ -21,7 +21,10 @@ import (
 // An http.Transport may read the body after RoundTrip returns. Even if the upstream has received
 // every byte, one more read checks for EOF. Such a read competes with the tunnel, and can clear the
 // deadline with which Hijack interrupts the server's background read, so that Hijack hangs.
-type handshakeTransport struct{ next *http.Transport }
+type handshakeTransport struct {
+	next    *http.Transport
+	timeout time.Duration
+}
 
 // RoundTrip implements http.RoundTripper.
 func (t handshakeTransport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -41,7 +44,7 @@ func (t handshakeTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil || res.StatusCode != http.StatusSwitchingProtocols {
 		return res, err
 	}
-	if err := body.wait(r.Context(), t.next.ResponseHeaderTimeout); err != nil {
+	if err := body.wait(r.Context(), t.timeout); err != nil {
 		_ = res.Body.Close() // also ends a blocked write
 		return nil, fmt.Errorf("send the request body before switching protocols: %w", err)
 	}

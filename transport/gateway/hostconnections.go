@@ -1,41 +1,53 @@
 package gateway
 
 import (
-	"crypto/tls"
-	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"net/http/httptrace"
-	"strings"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/noriahq/noria/transport/internal/outcome"
 )
 
-const (
-	// After maxConnectionAge and up to a quarter more, new requests get new connections. They thus follow
-	// DNS, and leave a connection that has died silently. Pings would notice that too, but gRPC servers
-	// disconnect clients that ping often.
-	maxConnectionAge = 20 * time.Second
-
-	// minConnectionAge bounds how often timeouts can force new connections.
-	minConnectionAge = 2 * time.Second
-)
+// minConnectionAge bounds how often timeouts can force new connections.
+const minConnectionAge = 2 * time.Second
 
 // hostConnections has the connections to one upstream host. It implements upstream.Transport.
 type hostConnections struct {
-	newTransport func() *http.Transport
+	newTransport func(isHTTP1Only bool) *http.Transport
+	maxAge       time.Duration              // see intervals.connectionAge
+	timeout      time.Duration              // the route's
+	isHTTP1      atomic.Bool                // the host is known not to speak HTTP/2
 	current      atomic.Pointer[generation] // nil before the first request
 }
 
 // A generation has the connections that are retired together. Retiring cuts no request: a connection
 // closes once it is idle.
 type generation struct {
-	*http.Transport
+	host     *hostConnections
 	began    time.Time
 	lifetime time.Duration
+	shared   atomic.Pointer[lane] // changed under mu
+
+	mu       sync.Mutex
+	spare    []*lane // guarded by mu; those without large bodies, except shared
+	upgrades *lane   // guarded by mu; nil before the first
 }
+
+// A lane is a set of connections. Many HTTP/2 servers stop reading a whole connection while one large
+// body is unread, so a lane that carries one gets no further requests.
+type lane struct {
+	*http.Transport
+	largeBodies int // guarded by generation.mu
+}
+
+// largeBody is the size in bytes of HTTP/2's default connection window.
+const largeBody = 1<<16 - 1
+
+// maxSpareLanes bounds the idle HTTP/2 connections of a generation, as maxIdleConns does for HTTP/1.
+const maxSpareLanes = maxIdleConns
 
 func (h *hostConnections) generation() *generation {
 	for {
@@ -49,68 +61,83 @@ func (h *hostConnections) generation() *generation {
 
 // retire replaces old, unless that has happened already.
 func (h *hostConnections) retire(old *generation) {
-	next := &generation{h.newTransport(), time.Now(), maxConnectionAge + rand.N(maxConnectionAge/4)}
+	next := &generation{host: h, began: time.Now(), lifetime: h.maxAge + rand.N(h.maxAge/4)}
+	next.shared.Store(&lane{Transport: h.newTransport(false)})
 	if h.current.CompareAndSwap(old, next) && old != nil {
-		old.CloseIdleConnections()
+		old.closeIdleConnections()
 	}
 }
 
 // CloseIdleConnections implements upstream.Transport.
 func (h *hostConnections) CloseIdleConnections() {
 	if g := h.current.Load(); g != nil {
-		g.CloseIdleConnections()
+		g.closeIdleConnections()
 	}
+}
+
+func (g *generation) closeIdleConnections() {
+	g.mu.Lock()
+	lanes := append(slices.Clone(g.spare), g.shared.Load(), g.upgrades)
+	g.mu.Unlock()
+	for _, l := range lanes {
+		if l != nil {
+			l.CloseIdleConnections()
+		}
+	}
+}
+
+// upgradeLane returns the lane for upgrades, which HTTP/2 does not have.
+func (g *generation) upgradeLane() *lane {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.upgrades == nil {
+		g.upgrades = &lane{Transport: g.host.newTransport(true)}
+	}
+	return g.upgrades
+}
+
+// reserve keeps new requests away from l until release is called. If l is nil, it returns another lane than the shared one.
+func (g *generation) reserve(l *lane) *lane {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if l == nil {
+		l = g.takeSpare()
+	} else if l == g.shared.Load() {
+		g.shared.Store(g.takeSpare())
+	} else {
+		g.spare = slices.DeleteFunc(g.spare, func(other *lane) bool { return other == l })
+	}
+	l.largeBodies++
+	return l
+}
+
+func (g *generation) release(l *lane) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	l.largeBodies--
+	if l.largeBodies == 0 && len(g.spare) < maxSpareLanes {
+		g.spare = append(g.spare, l)
+	}
+}
+
+// takeSpare requires g.mu.
+func (g *generation) takeSpare() *lane {
+	if len(g.spare) == 0 {
+		return &lane{Transport: g.host.newTransport(false)}
+	}
+	l := g.spare[len(g.spare)-1]
+	g.spare = g.spare[:len(g.spare)-1]
+	return l
 }
 
 // RoundTrip implements http.RoundTripper. It also supports the scheme h2c. Its error is an
-// *outcome.UnsentError if nothing was written.
+// *outcome.UnsentError if the request provably did not run.
 func (h *hostConnections) RoundTrip(r *http.Request) (*http.Response, error) {
-	g, trace := h.generation(), newConnTrace(r)
-	res, err := trace.roundTrip(g.Transport, r)
-	switch {
-	case err == nil:
-		return res, nil
-	case !trace.hasConn.Load(), err.Error() == "http: server closed idle connection": // net/http does not export it
-		return nil, &outcome.UnsentError{Err: err}
-	case strings.Contains(err.Error(), `malformed HTTP response "\x00\x00`): // an HTTP/2 frame
-		return nil, fmt.Errorf("%w: the upstream supports only HTTP/2; use h2c:// instead of http://", err)
-	case trace.isHTTP2.Load() && outcome.OfError(err) == outcome.TimedOut && time.Since(g.began) >= minConnectionAge:
+	g := h.generation()
+	t := newRoundTrip(g, r)
+	res, err := t.run()
+	if err != nil && t.isHTTP2.Load() && outcome.OfError(err) == outcome.TimedOut && time.Since(g.began) >= minConnectionAge {
 		h.retire(g) // an HTTP/1 connection closes with its request
-	}
-	return nil, err
-}
-
-// A connTrace records the connection of one round trip.
-type connTrace struct {
-	hooks            httptrace.ClientTrace
-	hasConn, isHTTP2 atomic.Bool
-}
-
-func newConnTrace(r *http.Request) *connTrace {
-	t := new(connTrace)
-	t.hooks.GetConn = func(string) { t.hasConn.Store(false) } // net/http starts over only if that is safe
-	t.hooks.GotConn = func(info httptrace.GotConnInfo) {
-		secure, isTLS := info.Conn.(*tls.Conn)
-		isHTTP2 := r.URL.Scheme == "h2c" || isTLS && secure.ConnectionState().NegotiatedProtocol == "h2"
-		t.hasConn.Store(true)
-		t.isHTTP2.Store(isHTTP2)
-		if x := exchangeOf(r); x != nil && x.upload != nil { // a health check has no exchange
-			x.upload.SetUpstreamHTTP2(isHTTP2)
-		}
-	}
-	return t
-}
-
-func (t *connTrace) roundTrip(transport *http.Transport, r *http.Request) (*http.Response, error) {
-	ctx := httptrace.WithClientTrace(r.Context(), &t.hooks)
-	if r.URL.Scheme != "h2c" {
-		return roundTripAbortable(ctx, handshakeTransport{transport}, r)
-	}
-	out, to := r.WithContext(ctx), *r.URL
-	to.Scheme, out.URL = "http", &to
-	res, err := transport.RoundTrip(out)
-	if res != nil {
-		res.Request = r
 	}
 	return res, err
 }

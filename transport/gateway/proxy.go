@@ -4,15 +4,16 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"log"
-	"math"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httputil"
 	"os"
 	"sync"
 	"time"
+
+	"golang.org/x/net/http/httpguts"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster/schedule"
@@ -50,6 +51,7 @@ func newProxy(c Config, s *backend) *httputil.ReverseProxy {
 			}
 			callerheaders.Replace(r.Out.Header, x.rules.Policy, s.route, x.shared.Admission.Attributes.Caller)
 			callerheaders.Remove(r.Out.Trailer, x.rules.Policy)
+			maps.DeleteFunc(r.Out.Trailer, func(name string, _ []string) bool { return !httpguts.ValidHeaderFieldName(name) })
 			s.setRouteHeaders(r.Out.Header)
 			if x.shared.Forwarding.Uncompressed {
 				r.Out.Header.Set("Accept-Encoding", "identity")
@@ -81,7 +83,10 @@ func (t callTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 func (s *backend) RoundTrip(r *http.Request) (*http.Response, error) {
 	x := exchangeOf(r)
 	o := x.shared.Forwarding.Retry
-	o.Buffer, o.Client = x.bufferBody, cmp.Or(x.shared.Forwarding.Client, r.Context())
+	o.Client = cmp.Or(x.shared.Forwarding.Client, r.Context())
+	if x.replay != nil {
+		o.Stream = x.replay
+	}
 	if o.HasLeft == nil {
 		o.HasLeft = func() bool { return false } // r's context reports a disconnect
 	}
@@ -96,22 +101,9 @@ func (s *backend) RoundTrip(r *http.Request) (*http.Response, error) {
 	return x.shared.Pool.Send(r, &x.shared.Upstream, &o) //nolint:contextcheck // a metered call outlives its client's context
 }
 
-// bufferBody implements upstream.Options.Buffer.
-func (x *exchange) bufferBody(r *http.Request) (func() (io.ReadCloser, error), error) {
-	x.shared.Body.Free() // in case Config.Wrap's transport retries
-	buf := x.gateway.bodies.NewBuffer(&x.shared.Admission.Attributes)
-	if !buf.Resize(r.ContentLength + 1) { // one more byte to detect EOF
-		buf.Free()
-		x.shared.Body = nil
-		return nil, nil
-	}
-	x.shared.Body = buf
-	_, err := buf.Fill(r.Body, r.ContentLength, math.MaxInt64)
-	return func() (io.ReadCloser, error) { return buf.Open(false) }, err
-}
-
 func (x *exchange) onResponse(res *http.Response) error {
 	x.shared.Body.Release()
+	x.replay.Release()
 	x.attempt.Respond(res.Request.Context(), res.StatusCode)
 	if origin := res.Request.Header.Get("Origin"); origin != "" {
 		x.gateway.grants.learn(x.backend.route.Name, origin, res.Header)
@@ -152,8 +144,8 @@ func (x *exchange) onFailure(warn *ratelog.Warner, w http.ResponseWriter, r *htt
 		x.readmission.isDue = true
 		return
 	}
-	broken := (*body.ReadError)(nil)
-	if x.upload != nil && x.upload.MissedDeadline(time.Now()) { // the server has canceled r
+	broken, _ := errors.AsType[*body.ReadError](context.Cause(r.Context())) // see body.Store.ReadAhead
+	if x.upload != nil && x.upload.MissedDeadline(time.Now()) {             // the server has canceled r
 		broken = &body.ReadError{Err: os.ErrDeadlineExceeded}
 	}
 	var timeout net.Error
@@ -161,6 +153,7 @@ func (x *exchange) onFailure(warn *ratelog.Warner, w http.ResponseWriter, r *htt
 	if errors.Is(err, context.DeadlineExceeded) || errors.As(err, &timeout) && timeout.Timeout() {
 		f = slowUpstream(err, x.backend.route.Timeout)
 	}
+	broken = cmp.Or(broken, x.upload.Err())
 	isBroken := broken != nil || errors.As(err, &broken)
 	clientGone := errors.Is(cmp.Or(x.shared.Forwarding.Client, r.Context()).Err(), context.Canceled)
 	x.attempt.endWithoutResponse(r.Context(), f.Status, isBroken || clientGone)

@@ -25,7 +25,10 @@ type readmission struct {
 // takeFrom moves the body out of the interrupted exchange x, which then neither frees it nor charges its bytes.
 func (a *readmission) takeFrom(x *exchange) {
 	a.queued, a.upload, a.buffer = x.shared.Verdict().Queued, x.upload, x.shared.Body
-	x.upload, x.shared.Body = nil, nil
+	if x.replay != nil { // an attempt may have read a part
+		a.unread = x.replay.Detach()
+	}
+	x.upload, x.shared.Body, x.replay = nil, nil, nil
 }
 
 // restoreBody returns a copy of r with the body as the client sent it, but decompressed.

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -128,6 +129,10 @@ func (x *exchange) retryAfterReserved(r *http.Request) time.Duration {
 
 // Reject implements plugin.Proxy.
 func (x *exchange) Reject(w http.ResponseWriter, r *http.Request, f *problem.Problem) {
+	if errors.Is(context.Cause(r.Context()), body.ErrNoRoom) {
+		x.RejectLate(w, r, plugin.NoRoom())
+		return
+	}
 	if r.Context().Err() != nil || f.Status == problem.ClientGone {
 		w.WriteHeader(problem.ClientGone)
 		return
@@ -141,6 +146,7 @@ func (x *exchange) RejectLate(w http.ResponseWriter, r *http.Request, f *problem
 	if !f.IsRecorded && f.Status != http.StatusBadGateway && f.Status != http.StatusGatewayTimeout { // upstream failures are not rejections
 		x.shared.Admission.Recorder(x.rules.Version, r).AddRejection(f)
 	}
+	x.upload = rejectUpload(w, r, x.upload)
 	w = x.withCORSHeaders(w, r)
 	h := w.Header()
 	x.call.WriteHeaders(h, nil)

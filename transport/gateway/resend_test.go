@@ -74,8 +74,8 @@ routes: {r: {retries: 3, timeout: 2s, `+routes[name]+`}}`, hosts{"one": seen.at(
 	}
 }
 
-// On an http route, a request that is not idempotent arrives once after any 5xx. Others still fail
-// over after an overload, and all do after a 429.
+// On an http route, a request that is not idempotent arrives once after any 5xx, and after a 429 unless
+// a scheduler queues it again. Others still fail over after an overload.
 func TestOnlyIdempotentRequestsAreResentAfter5xx(t *testing.T) {
 	respond := func(w http.ResponseWriter, r *http.Request) {
 		status, _ := strconv.Atoi(r.Header.Get("X-Status"))
@@ -86,9 +86,9 @@ func TestOnlyIdempotentRequestsAreResentAfter5xx(t *testing.T) {
 			method, key string
 			resentAfter []int
 		}{
-			{"POST", "", []int{429}},
-			{"PATCH", "", []int{429}},
-			{"LOCK", "", []int{429}},
+			{"POST", "", nil},
+			{"PATCH", "", nil},
+			{"LOCK", "", nil},
 			{"PUT", "", []int{429, 503, 529}},
 			{"DELETE", "", []int{429, 503, 529}},
 			{"GET", "", []int{429, 500, 502, 503, 529}},
@@ -98,7 +98,8 @@ func TestOnlyIdempotentRequestsAreResentAfter5xx(t *testing.T) {
 				id := fmt.Sprintf("%s with the key %q after %d", c.method, c.key, status)
 				res, _ := r.do(c.method, "/", "order", "X-Id", id, "X-Status", strconv.Itoa(status), "Idempotency-Key", c.key)
 				n, _ := seen.of(id)
-				if isSafe := slices.Contains(c.resentAfter, status); res.StatusCode != status || !isSafe && n != 1 ||
+				isRequeued := status == http.StatusTooManyRequests && r.gateway.Policy().Routes[0].Scheduler != nil
+				if isSafe := isRequeued || slices.Contains(c.resentAfter, status); res.StatusCode != status || !isSafe && n != 1 ||
 					isSafe && servers > 1 && n < 2 {
 					t.Errorf("%s: got %d after %d attempts", id, res.StatusCode, n)
 				}

@@ -113,7 +113,7 @@ func newBackend(c Config, route *policy.Route, previous *upstream.Tracker) (_ *b
 		return nil, err
 	}
 	s.upstreams = upstream.NewTracker(upstream.Config{
-		Route: route, Connect: s.transport.connect, NewCheck: s.newHealthCheck, Resolve: c.Resolve, Logger: c.Logger,
+		Route: route, Connect: s.transport.connect, NewCheck: s.newHealthCheck, Resolve: c.Resolve, ResolveEvery: c.intervals.resolve, Logger: c.Logger,
 		Target: func(r *http.Request, to *upstream.Server) *http.Request {
 			out := s.requestFor(r, to.URL)
 			s.setOwnHeaders(out, to)

@@ -3,6 +3,7 @@ package gateway
 import (
 	"cmp"
 	"context"
+	"math"
 	"net/http"
 	"slices"
 
@@ -53,11 +54,16 @@ func (x *exchange) readBeforeWait(w http.ResponseWriter, r *http.Request) bool {
 	if !slices.ContainsFunc(v.Limits, mayWait) || r.Header.Get("Expect") != "" {
 		return true
 	}
-	open, err := x.bufferBody(r)
-	if err != nil {
-		x.rejectBody(w, r, err)
-	} else if open != nil {
-		x.shared.Body.SetBody(r, true)
+	buffer := x.gateway.bodies.NewBuffer(&x.shared.Admission.Attributes)
+	if !buffer.Resize(r.ContentLength + 1) { // one more byte to detect EOF
+		buffer.Free()
+		return true
 	}
-	return err == nil
+	x.shared.Body = buffer
+	if _, err := buffer.Fill(r.Body, r.ContentLength, math.MaxInt64); err != nil {
+		x.rejectBody(w, r, err)
+		return false
+	}
+	buffer.SetBody(r, true)
+	return true
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/gateway/internal/body"
 )
 
 // defaultHeaderBound is the server's header bound in bytes, unless a route asks for more. The server
@@ -52,6 +53,9 @@ func NewServer(h http.Handler, logger *slog.Logger) *http.Server {
 		IdleTimeout:       2 * time.Minute,
 		MaxHeaderBytes:    maxHeader,
 		ErrorLog:          api.ErrorLog(logger),
+
+		// One unread upload must not fill its connection's window. The gateway bounds all of them together.
+		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: body.StreamWindow, MaxReceiveBufferPerConnection: 1 << 30},
 	}
 }
 

@@ -6,12 +6,13 @@ import (
 	"math"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/gateway/internal/body"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
 	"github.com/noriahq/noria/transport/internal/capability"
-	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/target"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
@@ -70,7 +71,7 @@ func (x *exchange) ReadBody(w http.ResponseWriter, r *http.Request, early plugin
 		err = r.Body.Close()
 	}
 	if errors.Is(err, body.ErrNoRoom) {
-		x.rejectUnread(w, r, plugin.NoRoom())
+		x.Reject(w, r, plugin.NoRoom())
 		return false
 	}
 	if err != nil {
@@ -80,17 +81,35 @@ func (x *exchange) ReadBody(w http.ResponseWriter, r *http.Request, early plugin
 	return true
 }
 
-// rejectUnread rejects r mid-upload and lets Drain consume the rest. Some clients read only after
-// sending everything, and would resend if the connection closed.
-func (x *exchange) rejectUnread(w http.ResponseWriter, r *http.Request, f *problem.Problem) {
-	awaitsContinue := r.Header.Get("Expect") != "" && x.upload.BytesRead() == 0
-	if r.ProtoMajor >= 2 || awaitsContinue {
-		x.Reject(w, r, f)
+// rejectUpload prepares for the rejection of r, and returns the upload to drain afterward. u is r's upload
+// so far. Both may be nil.
+func rejectUpload(w http.ResponseWriter, r *http.Request, u *body.Upload) *body.Upload {
+	if u == nil && body.MayNeedDrain(r) {
+		u = body.NewUpload(w, r, &policy.Route{ReadTimeout: time.Minute})
+	}
+	if u != nil {
+		u.PrepareRejection(r)
+	}
+	return u
+}
+
+// drain discards the rest of u, which may be nil, once the response is complete.
+func drain(w http.ResponseWriter, u *body.Upload) {
+	if u != nil {
+		u.Drain(len(w.Header()["Content-Length"]) > 0)
+	}
+}
+
+// streamBody lets several attempts read the body of r, unless it is buffered or empty.
+func (x *exchange) streamBody(r *http.Request) {
+	if x.upload == nil || r.ContentLength == 0 || r.GetBody != nil {
 		return
 	}
-	x.upload.AllowDuplex()
-	x.Reject(w, r, f)
-	_ = http.NewResponseController(w).Flush() // the client may be gone
+	var quota *body.Buffer
+	if x.backend.route.Retries > 0 {
+		quota = x.gateway.bodies.NewBuffer(&x.shared.Admission.Attributes)
+	}
+	x.replay = body.NewReplay(r, quota)
 }
 
 // earlyCheckThreshold is the body size in bytes up to which the early check is skipped.
@@ -104,14 +123,14 @@ func (x *exchange) rejectEarly(w http.ResponseWriter, r *http.Request, early plu
 	}
 	v := x.shared.Verdict()
 	if x.shared.Admission.ResolveEarly() != nil {
-		x.rejectUnread(w, r, x.decide(r))
+		x.Reject(w, r, x.decide(r))
 		return true
 	}
 	v.Limits = slices.DeleteFunc(v.Limits, func(l verdict.Limit) bool { return !x.canRejectEarly(r, &l, early) })
 	x.shared.Reservations.Plan() // checks of unknown cost become reservations
 	if x.deniedEarly(r.Context(), early) {
 		x.isUnread = true
-		x.rejectUnread(w, r, x.newDenial(r))
+		x.Reject(w, r, x.newDenial(r))
 		return true
 	}
 	v.Reset()

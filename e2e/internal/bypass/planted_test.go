@@ -1,20 +1,12 @@
 package bypass_test
 
 import (
-	"encoding/json"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/e2e/internal/planted"
 )
-
-// A plantedBug replaces old with text in a product file, where BUG says whether it is active.
-// Adjacent entries with the same name are one bug.
-type plantedBug struct{ name, file, old, text, finding string }
 
 // The searches of the gate find the reversal of each fix.
 func TestPlantedBugs(t *testing.T) {
@@ -27,7 +19,8 @@ func TestPlantedBugs(t *testing.T) {
 		ran, forged, unguarded = "ran", "client's identity header", "ran without its limit"
 		admitted               = "adding loose has admitted"
 	)
-	bugs := []plantedBug{
+	var bugs []planted.Bug
+	for _, b := range [][5]string{
 		{"pathless-target", targetFile, `u.Opaque != "" || u.Path == "*" || u.Path == ""`, `!BUG && (OLD)`, ran},
 		{"dots-change-route", targetFile, "!sameRoutes(c.match(Literal(path)), routing)", "!BUG && OLD", ran},
 		{"dots-leave-prefix", targetFile, "leavesPrefix(routing.Route, readings.Depth)", "!BUG && OLD", ran},
@@ -51,62 +44,23 @@ func TestPlantedBugs(t *testing.T) {
 		{"script-name-kept", normalizeFile, "len(name) == len(variable)", "!BUG && OLD", unguarded},
 		{"shared-limit-charged-twice", "bucket/policy/match.go", "i >= first", "!BUG && OLD", "charged 2 times"},
 		{"advisory-ignores-hosts", adviceFile, "isOwn(host) && r.Loose", "BUG && !isOwn(host) || OLD", unguarded},
+	} {
+		bugs = append(bugs, planted.Bug{Name: b[0], File: b[1], Old: b[2], Text: b[3], Finding: b[4]})
 	}
-	binary := filepath.Join(t.TempDir(), "bypass.test")
-	build := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-c", "-overlay", overlay(t, bugs), "-o", binary)
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build: %v\n%s", err, out)
-	}
-	sameName := func(a, b plantedBug) bool { return a.name == b.name }
-	for _, bug := range append(slices.CompactFunc(bugs, sameName), plantedBug{name: "none"}) {
-		test := "^(TestNoRequestBypassesLimits|TestNoPolicyHasBypass)$"
-		if bug.finding == unguarded { // the generated policies must find it on their own
-			test = "^TestNoPolicyHasBypass$"
-		} else if bug.finding == admitted { // few requests depend on it
-			test = "^TestNoPolicyHasBypassInGate$"
-		}
-		run := exec.CommandContext(t.Context(), binary, "-test.run", test, "-test.failfast")
-		run.Env = append(os.Environ(), "PLANTED_BUG="+bug.name, "TEST_TIER=slow")
-		out, err := run.CombinedOutput()
-		if isFound := err != nil && strings.Contains(string(out), bug.finding); isFound != (bug.finding != "") {
-			t.Errorf("bug %s, want the finding %q:\n%s", bug.name, bug.finding, out)
-		}
-	}
-}
-
-// overlay returns the file for go build -overlay. PLANTED_BUG selects the active bug at run time.
-func overlay(t *testing.T, bugs []plantedBug) string {
-	t.Helper()
-	dir, replace := t.TempDir(), map[string]string{}
-	for _, bug := range bugs {
-		original, err := filepath.Abs(filepath.Join("../../..", bug.file))
-		if err != nil {
-			t.Fatal(err)
-		}
-		edited := filepath.Join(dir, strings.ReplaceAll(bug.file, "/", "-"))
-		source, err := os.ReadFile(edited)
-		if err != nil {
-			source, err = os.ReadFile(original)
-			source = []byte(strings.Replace(string(source), "import (", "import (\nplantedos \"os\"", 1))
-		}
-		if err != nil || strings.Count(string(source), bug.old) != 1 {
-			t.Fatalf("bug %s: %s must have %q once (%v)", bug.name, bug.file, bug.old, err)
-		}
-		text := strings.NewReplacer("OLD", bug.old, "BUG", `(plantedos.Getenv("PLANTED_BUG") == "`+bug.name+`")`).Replace(bug.text)
-		write(t, edited, []byte(strings.Replace(string(source), bug.old, text, 1)))
-		replace[original] = edited
-	}
-	content, err := json.Marshal(map[string]any{"Replace": replace})
+	binary, err := planted.Build(t.Context(), "../../..", "e2e/internal/bypass", t.TempDir(), bugs)
 	if err != nil {
 		t.Fatal(err)
 	}
-	write(t, filepath.Join(dir, "overlay.json"), content)
-	return filepath.Join(dir, "overlay.json")
-}
-
-func write(t *testing.T, path string, content []byte) {
-	t.Helper()
-	if err := os.WriteFile(path, content, 0o600); err != nil {
-		t.Fatal(err)
+	for _, bug := range append(slices.CompactFunc(bugs, planted.IsSame), planted.Bug{Name: "none"}) {
+		test := "^(TestNoRequestBypassesLimits|TestNoPolicyHasBypass)$"
+		switch bug.Finding {
+		case unguarded: // the generated policies must find it on their own
+			test = "^TestNoPolicyHasBypass$"
+		case admitted: // few requests depend on it
+			test = "^TestNoPolicyHasBypassInGate$"
+		}
+		if err := bug.Run(t.Context(), binary, "slow", "-test.run", test, "-test.failfast"); err != nil {
+			t.Error(err)
+		}
 	}
 }

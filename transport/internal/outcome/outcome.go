@@ -19,8 +19,9 @@ const (
 	TimedOut                    // no response in time; the request may still be running
 	GatewayTimeout              // a 504; the request may still be running, at a server that other upstreams share
 	Overloaded                  // a 503
-	Unsent                      // nothing of the request was written
-	Throttled                   // a 429; the request did not run
+	Unprocessed                 // the request provably did not run, but no connection attempt has failed
+	Unsent                      // a connection attempt has failed
+	Throttled                   // a 429; a provider's limit has not run the request, but an application may have
 	Declined                    // by an account, for a reason that may not hold at another; the request did not run
 	Invalid                     // any other 4xx, which concerns only this request
 	Canceled                    // the client has left
@@ -77,8 +78,11 @@ func ofGRPCStatus(values []string) Class {
 	return Failed
 }
 
-// An UnsentError is a failure before any of the request was written.
-type UnsentError struct{ Err error }
+// An UnsentError is the failure of a request that provably did not run.
+type UnsentError struct {
+	Err           error
+	IsUnreachable bool // a connection attempt has failed
+}
 
 // Error implements error.
 func (e *UnsentError) Error() string { return e.Err.Error() }
@@ -88,8 +92,10 @@ func (e *UnsentError) Unwrap() error { return e.Err }
 
 // OfError classifies the error of a round trip.
 func OfError(err error) Class {
-	if _, ok := errors.AsType[*UnsentError](err); ok {
+	if unsent, ok := errors.AsType[*UnsentError](err); ok && unsent.IsUnreachable {
 		return Unsent
+	} else if ok {
+		return Unprocessed
 	}
 	if wait, ok := errors.AsType[net.Error](err); ok && wait.Timeout() {
 		return TimedOut
@@ -102,18 +108,21 @@ func (c Class) IsUnhealthy() bool { return c <= Unsent }
 
 // A Repeatability says when a request can run twice without harm.
 type Repeatability struct {
-	Idempotent    bool // always
-	AfterOverload bool // after a 503, which an ordinary server may send while its handler still runs
-	IsBilled      bool // never after a timeout, because both calls might be billed
+	Idempotent     bool // always
+	AfterRejection bool // after a 429 or a 503, which a server may send although its handler has run
+	AfterThrottle  bool // after a 429, because a scheduler takes that for the upstream's limit
+	IsBilled       bool // never after a timeout, because both calls might be billed
 }
 
 // MayRetry reports whether the request may be sent again, provided that its body can.
 func (c Class) MayRetry(r Repeatability) bool {
 	switch c {
-	case Unsent, Throttled, Declined:
+	case Unprocessed, Unsent, Declined:
 		return true
+	case Throttled:
+		return r.Idempotent || r.AfterRejection || r.AfterThrottle
 	case Overloaded:
-		return r.Idempotent || r.AfterOverload
+		return r.Idempotent || r.AfterRejection
 	case TimedOut:
 		return r.Idempotent && !r.IsBilled
 	case Failed:

@@ -15,7 +15,7 @@ func TestEveryStatus(t *testing.T) {
 		if want := status < 100 || status >= 500 || status == http.StatusRequestTimeout; c.IsUnhealthy() != want {
 			t.Errorf("status %d is unhealthy: %t", status, c.IsUnhealthy())
 		}
-		if got := c.MayRetry(Repeatability{}); got != (status == http.StatusTooManyRequests) {
+		if got := c.MayRetry(Repeatability{AfterThrottle: true}); c.MayRetry(Repeatability{}) || got != (status == http.StatusTooManyRequests) {
 			t.Errorf("a request that is not idempotent may be retried after %d: %t", status, got)
 		}
 		if got := c.MayRetry(Repeatability{Idempotent: true}); got != (c.IsUnhealthy() && status != 504 && status != 524 || c == Throttled) {

@@ -74,7 +74,7 @@ func (s *Server) gatewayPort() (listener.Protocol, error) {
 			web := gateway.NewServer(g.Readable(h), s.log)
 			web.MaxHeaderBytes = g.MaxHeaderBytes()
 			web.IdleTimeout = s.Settings.Gateway.Idle
-			web.HTTP2 = &http.HTTP2Config{MaxConcurrentStreams: s.Settings.Bounds.Streams}
+			web.HTTP2.MaxConcurrentStreams = s.Settings.Bounds.Streams
 			return web
 		},
 	}, nil

@@ -1,8 +1,8 @@
 // Package body reads request bodies within size, time, memory and disk limits. An Upload streams a
-// body from the client, a Buffer holds one, and a Store bounds all buffers.
+// body from the client, a Replay repeats its beginning, a Buffer holds one, and a Store bounds all buffers.
 //
 // It touches only temporary files, the request's body and headers, and the read deadline. The lock
-// order is reader, Buffer, Store.
+// order is reader or Replay, Buffer, Store.
 package body
 
 import (
@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -33,6 +34,7 @@ const exemptBytes = 16 << 10
 // CPU-bound and cannot deadlock.
 type Store struct {
 	memory, files        quota
+	windows              quota     // see ReadAhead
 	smallJobs, largeJobs workQueue // separate, so small jobs never wait for large ones
 	rejected             atomic.Uint64
 	dir                  string
@@ -52,6 +54,7 @@ type owner struct {
 type ownerAccount struct {
 	owner         owner
 	memory, files atomic.Int64
+	windows       atomic.Int64
 	buffers       int // guarded by Store.mu
 }
 
@@ -98,8 +101,8 @@ func newWorkQueue(capacity int64) workQueue {
 func NewStore(memory, files int64, dir string, logger *slog.Logger) *Store {
 	return &Store{
 		memory: quota{capacity: memory / 2}, files: quota{capacity: files}, smallJobs: newWorkQueue(memory / 8),
-		largeJobs: newWorkQueue(memory * 3 / 8),
-		dir:       dir, warn: ratelog.New(logger), accounts: map[owner]*ownerAccount{},
+		largeJobs: newWorkQueue(memory * 3 / 8), windows: quota{capacity: min(memory, math.MaxInt64/windowsPerMemory) * windowsPerMemory},
+		dir: dir, warn: ratelog.New(logger), accounts: map[owner]*ownerAccount{},
 	}
 }
 

@@ -16,6 +16,8 @@ import (
 // duration is unlimited. In a gRPC stream, these bounds apply to each message.
 type Upload struct {
 	io.ReadCloser
+	raw         io.Reader // without the size limit
+	maxDrain    int64     // in bytes
 	control     *http.ResponseController
 	readTimeout time.Duration // per chunk
 	stream      bool          // HTTP/2, where deadlines fire even without a read
@@ -46,7 +48,7 @@ const minUploadRate = 100
 func NewUpload(w http.ResponseWriter, r *http.Request, route *policy.Route) *Upload {
 	u := &Upload{
 		ReadCloser: http.MaxBytesReader(w, r.Body, route.MaxBody), control: http.NewResponseController(w),
-		readTimeout: route.ReadTimeout, stream: r.ProtoMajor >= 2,
+		raw: r.Body, maxDrain: max(route.MaxBody, minMaxDrain), readTimeout: route.ReadTimeout, stream: r.ProtoMajor >= 2,
 	}
 	if u.stream && r.ContentLength < 0 && route.Kind == policy.HTTP && rpcerror.IsNativeGRPC(r) {
 		u.frames, u.maxUnit = new(grpcFrames), route.MaxBody
@@ -87,7 +89,7 @@ func (u *Upload) Read(p []byte) (int, error) {
 	if isTimed {
 		u.setDeadline(began)
 	}
-	n, err := u.readBody(p)
+	n, err := u.readFrom(u.ReadCloser, p)
 	if isTimed {
 		u.waited += time.Since(began)
 	}
@@ -112,11 +114,11 @@ func (u *Upload) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// readBody serializes reads, because Drain may begin while the transport is still reading.
-func (u *Upload) readBody(p []byte) (int, error) {
+// readFrom serializes reads, because Drain may begin while the transport is still reading.
+func (u *Upload) readFrom(r io.Reader, p []byte) (int, error) {
 	u.readMu.Lock()
 	defer u.readMu.Unlock()
-	return u.ReadCloser.Read(p)
+	return r.Read(p)
 }
 
 // checkUnit bounds the size of the current message, or else of the whole body. chunk was just read.
@@ -148,30 +150,6 @@ func (e *ReadError) Unwrap() error { return e.Err }
 func (u *Upload) Close() error {
 	u.clearDeadline()
 	return u.ReadCloser.Close()
-}
-
-// Lend returns a reader of r, a client's body, for a proxy. Its Close ends only its own reads. Since Go
-// 1.27, httputil.ReverseProxy would otherwise close the client's body, which clears the deadline of a pending
-// read, looks like a broken upload, and leaves nothing for Drain or a readmitted request.
-func Lend(r io.Reader) io.ReadCloser { return &lentBody{from: r} }
-
-type lentBody struct {
-	from     io.Reader
-	isClosed atomic.Bool
-}
-
-// Read implements io.Reader.
-func (b *lentBody) Read(p []byte) (int, error) {
-	if b.isClosed.Load() {
-		return 0, http.ErrBodyReadAfterClose
-	}
-	return b.from.Read(p)
-}
-
-// Close implements io.Closer.
-func (b *lentBody) Close() error {
-	b.isClosed.Store(true)
-	return nil
 }
 
 // setDeadline adds 25% slack to avoid an update per chunk.
@@ -212,9 +190,26 @@ func (u *Upload) AllowDuplex() {
 	u.clearDeadline()
 }
 
+// PrepareRejection lets Drain consume the rest of r's body after a rejection, if the server would close
+// the connection instead. Some clients read only after they have sent everything, and would see only a reset.
+// The goroutine that writes the response header must call it first.
+func (u *Upload) PrepareRejection(r *http.Request) {
+	awaitsContinue := r.Header.Get("Expect") != "" && u.BytesRead() == 0
+	isIntact := u.Err() == nil || errors.As(u.Err(), new(*http.MaxBytesError))
+	if !u.stream && !awaitsContinue && isIntact && MayNeedDrain(r) && r.ContentLength <= u.maxDrain {
+		u.AllowDuplex()
+	}
+}
+
+// MayNeedDrain reports whether r's body can be more than an HTTP/1 server discards by itself.
+func MayNeedDrain(r *http.Request) bool { return r.ContentLength < 0 || r.ContentLength > maxDiscard }
+
 const (
-	// maxDrain is in bytes.
-	maxDrain = 4 << 20
+	// maxDiscard is in bytes. net/http discards up to twice that.
+	maxDiscard = 128 << 10
+
+	// Drain reads up to the route's max_body, but at least minMaxDrain bytes.
+	minMaxDrain = 64 << 20
 
 	// drainPause is the read timeout of Drain while the response's end is waiting for it.
 	drainPause = 250 * time.Millisecond
@@ -222,7 +217,7 @@ const (
 
 // Drain sends the response, and then discards the rest of the body. With EnableFullDuplex, net/http would
 // panic on two concurrent reads of the next request if it reached EOF after the handler returned.
-// Beyond maxDrain or the read timeout, Drain makes the server close the connection.
+// Beyond u.maxDrain or the read timeout, Drain makes the server close the connection.
 //
 // A response without a length ends only when the handler returns, and its client may have stopped
 // sending to wait for that. Drain then gives up at the first pause.
@@ -238,16 +233,16 @@ func (u *Upload) Drain(responseHasLength bool) {
 	if responseHasLength {
 		pause = u.readTimeout
 	}
-	for drained, buf := 0, make([]byte, 32<<10); drained < maxDrain && time.Now().Before(end); {
+	for drained, buf := int64(0), make([]byte, 32<<10); drained < u.maxDrain && time.Now().Before(end); {
 		_ = u.control.SetReadDeadline(time.Now().Add(min(pause, time.Until(end))))
-		n, err := u.readBody(buf)
+		n, err := u.readFrom(u.raw, buf)
 		if errors.Is(err, io.EOF) || errors.Is(err, http.ErrBodyReadAfterClose) {
 			_ = u.control.SetReadDeadline(time.Time{})
 			return
 		} else if err != nil {
 			break
 		}
-		drained += n
+		drained += int64(n)
 	}
 	_ = u.control.SetReadDeadline(time.Unix(1, 0))
 }

@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -77,6 +78,8 @@ func (rc *rpcCall) Prepare(w http.ResponseWriter, r *http.Request, isKnown bool)
 	if r.Method == http.MethodGet || len(messages) == 1 && messages[0].Method == "subscriptions/listen" {
 		rc.Request.Forwarding.IdleTimeout = listenIdleTimeout
 	}
+	rc.Request.Forwarding.Retry.IsUpkeep = len(messages) > 0 &&
+		!slices.ContainsFunc(messages, func(m policy.Message) bool { return m.Role == policy.Call || m.Role == policy.Resume })
 	_ = rc.Request.Admission.Resolve(r.Context(), messages...) // the verdict has the error
 	kept := v.Limits[:0]
 	for _, l := range v.Limits {

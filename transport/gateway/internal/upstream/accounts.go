@@ -74,7 +74,7 @@ func (s *sender) searchAccounts(res *http.Response, streamError string) (isEvide
 		return false
 	}
 	isLast := s.remaining().Minus(u.account).IsEmpty()
-	if !u.HasCredential || s.rules.once || !s.isWanted() || isLast && len(s.search.declines) == 0 {
+	if !u.HasCredential || !s.hasWholeBody() || !s.isWanted() || isLast && len(s.search.declines) == 0 {
 		return false
 	}
 	d := decline{u, res.StatusCode, feedback.ReadDecline(res, s.options.HasState)}
@@ -96,7 +96,7 @@ func (s *sender) searchAccounts(res *http.Response, streamError string) (isEvide
 // project, if res may be a rejection of that choice. Otherwise it returns nil.
 func (s *sender) withoutSelectors(res *http.Response) (bare *http.Request) {
 	if res.StatusCode != http.StatusUnauthorized && res.StatusCode != http.StatusForbidden ||
-		!s.chosen.server.HasCredential || s.rules.once || s.pool.Route.Kind == policy.HTTP {
+		!s.chosen.server.HasCredential || !s.hasWholeBody() || s.pool.Route.Kind == policy.HTTP || s.pool.Route.Kind == policy.MCP {
 		return nil
 	}
 	for _, name := range [...]string{"Openai-Organization", "Openai-Project"} {

@@ -4,7 +4,6 @@ import (
 	"io"
 	"net/http"
 	"strconv"
-	"sync/atomic"
 	"time"
 
 	"github.com/noriahq/noria/transport/internal/outcome"
@@ -64,12 +63,10 @@ func (s *Selection) sendTo(to *Server) {
 // Send sends r to an upstream, and fails over to others if that is safe. The caller must call
 // chosen.End after the response.
 func (p *Pool) Send(r *http.Request, chosen *Selection, o *Options) (*http.Response, error) {
-	rules, err := p.retryRulesFor(r, o)
-	if err != nil {
-		return nil, err
+	s := sender{pool: p, request: r, chosen: chosen, options: o, rules: repeatabilityOf(r, o)}
+	if r.GetBody == nil && r.Body != nil && r.Body != http.NoBody {
+		s.stream = o.Stream
 	}
-	s := sender{pool: p, request: r, chosen: chosen, options: o, rules: rules, body: &retryBody{ReadCloser: r.Body}}
-	defer s.body.endAttempts()
 	if o.Turn != nil && !chosen.isLookup {
 		return (&scheduledSender{sender: s}).run()
 	}
@@ -130,8 +127,8 @@ type sender struct {
 	request *http.Request
 	chosen  *Selection
 	options *Options
-	rules   retryRules
-	body    *retryBody
+	rules   outcome.Repeatability
+	stream  Stream // nil if the request has GetBody, or no body
 
 	class    outcome.Class   // of the last attempt
 	ruledOut upstreamset.Set // the upstreams that must not get a retry, because of a timeout or a decline
@@ -164,7 +161,7 @@ func (s *sender) sendTo(upstream int) (*http.Response, error) {
 			break
 		}
 		_ = res.Body.Close()
-		s.request, s.rules.body = amended, amended.GetBody
+		s.request = amended
 		res, err = s.attempt()
 	}
 	if err == nil {
@@ -174,22 +171,21 @@ func (s *sender) sendTo(upstream int) (*http.Response, error) {
 	return res, err
 }
 
+// maxResends bounds how often one attempt is repeated because its connection has not processed it.
+// Several in a row are normal if a busy server ends each connection after a few requests.
+const maxResends = 10
+
+// attempt sends the request to the chosen server, on further connections if necessary.
 func (s *sender) attempt() (*http.Response, error) {
-	r, to := s.request, s.chosen.server
-	out := s.pool.Target(r, to)
-	if s.rules.body != nil {
-		whole, err := s.rules.body()
-		if err != nil {
-			s.class = outcome.Canceled // the fault is not the upstream's, and would recur
-			return nil, err
-		}
-		out.Body, out.GetBody = whole, s.rules.body
-	} else if r.Body != nil && r.Body != http.NoBody {
-		out.Body = s.body
+	to := s.chosen.server
+	res, err := s.roundTrip(to)
+	// A model call is resent even without retries, as net/http does for a request without a body.
+	mayResend := s.pool.Route.Retries > 0 || s.options.IsModelCall
+	for left := maxResends; s.class == outcome.Unprocessed && mayResend && left > 0 && s.mayRetry(); left-- {
+		res, err = s.roundTrip(to)
 	}
-	res, err := to.transport.RoundTrip(out)
-	to.Counters.add(r, res)
-	switch s.class = outcome.Of(r, res, err); {
+	to.Counters.add(s.request, res)
+	switch {
 	case s.class == outcome.Unsent:
 		to.unreachableUntil.Store(time.Now().Add(unreachableFor).UnixNano())
 	case s.class == outcome.TimedOut:
@@ -200,12 +196,42 @@ func (s *sender) attempt() (*http.Response, error) {
 	return res, err
 }
 
+// roundTrip sends the request once, and sets s.class.
+func (s *sender) roundTrip(to *Server) (res *http.Response, err error) {
+	r := s.request
+	out := s.pool.Target(r, to)
+	if s.stream != nil {
+		out.Body, err = s.stream.Next(r.Body)
+		if stream := s.stream; s.pool.Route.Retries > 0 {
+			out.GetBody = func() (io.ReadCloser, error) { return stream.Next(nil) }
+		}
+	} else if r.Body != nil && r.GetBody != nil {
+		out.Body, err = r.GetBody()
+	}
+	if err == nil {
+		res, err = to.transport.RoundTrip(out)
+		if err == nil || s.stream == nil || !s.stream.IsBroken() {
+			s.class = outcome.Of(r, res, err)
+			return res, err
+		}
+	}
+	s.class = outcome.Canceled // the fault is not the upstream's, and would recur
+	return nil, err
+}
+
 func (s *sender) isWanted() bool { return s.request.Context().Err() == nil && !s.options.HasLeft() }
+
+// hasWholeBody reports whether another attempt could send the body.
+func (s *sender) hasWholeBody() bool {
+	if s.stream != nil {
+		return s.stream.CanReplay()
+	}
+	return s.request.GetBody != nil || s.request.Body == nil || s.request.Body == http.NoBody
+}
 
 // mayRetry reports whether the last attempt has failed, and another is safe.
 func (s *sender) mayRetry() bool {
-	hasBody := !s.rules.once || s.class == outcome.Unsent && !s.body.wasRead.Load()
-	return s.class.MayRetry(s.rules.Repeatability) && hasBody && !s.remaining().IsEmpty() && s.isWanted()
+	return s.class.MayRetry(s.rules) && s.hasWholeBody() && !s.remaining().IsEmpty() && s.isWanted()
 }
 
 // result returns the latest response, or else err, the error of the last attempt.
@@ -234,33 +260,4 @@ func (s *sender) discardLast() {
 
 func isInvalidBody(res *http.Response) bool {
 	return res.StatusCode == http.StatusBadRequest || res.StatusCode == http.StatusUnprocessableEntity
-}
-
-// A retryBody delays Close until the last attempt. It is resent only if none of it was read.
-type retryBody struct {
-	io.ReadCloser
-	wasRead, closed, over atomic.Bool
-}
-
-// Read implements io.Reader.
-func (k *retryBody) Read(p []byte) (int, error) {
-	k.wasRead.Store(true)
-	return k.ReadCloser.Read(p)
-}
-
-// Close implements io.Closer.
-func (k *retryBody) Close() error {
-	k.closed.Store(true)
-	if k.over.Load() {
-		return k.ReadCloser.Close()
-	}
-	return nil
-}
-
-// endAttempts closes the body if Close was called. The caller makes no further attempt.
-func (k *retryBody) endAttempts() {
-	k.over.Store(true)
-	if k.closed.Load() && k.ReadCloser != nil {
-		_ = k.ReadCloser.Close() // the body comes from the client or from memory, so an error does not matter
-	}
 }

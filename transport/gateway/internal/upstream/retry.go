@@ -9,15 +9,15 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/internal/outcome"
 )
 
 // Options describe a request to Pool.Send, which calls the functions on the caller's goroutine.
-// Buffer, HasLeft and Client are required.
+// HasLeft and Client are required.
 type Options struct {
 	IsModelCall bool        // the request is an LLM call
 	Creates     bool        // a retry of that call would create a second batch, video, thread or the like
+	IsUpkeep    bool        // it only opens or maintains an MCP session
 	HasLeft     func() bool // reports whether the client has disconnected
 	Caller      Caller
 
@@ -36,42 +36,28 @@ type Options struct {
 	// HasSeparateLimit is set if the provider limits the request's service tier separately.
 	HasSeparateLimit bool
 
-	// Buffer reads the small body of r, and returns a function like r.GetBody. If there is no room,
-	// it reads nothing and returns nil.
-	Buffer func(r *http.Request) (func() (io.ReadCloser, error), error)
+	// Stream supplies a body that has no GetBody.
+	Stream Stream
 }
 
-// retryRules decide whether a request may be sent again.
-type retryRules struct {
-	outcome.Repeatability
-	body func() (io.ReadCloser, error) // returns the whole body each time; nil if there is no body, or if it can be read only once
-	once bool                          // there is a body, and it can be read only once
+// A Stream is a body that arrives while it is sent. It is implemented by *body.Replay.
+type Stream interface {
+	Next(current io.Reader) (io.ReadCloser, error) // returns the body for an attempt; current is the request's
+	CanReplay() bool
+	IsBroken() bool // the client has failed to send it
 }
 
-// maxBuffered bounds the bytes of a body that is buffered for failover.
-const maxBuffered = 64 << 10
-
-// retryRulesFor may read the body.
-func (p *Pool) retryRulesFor(r *http.Request, o *Options) (again retryRules, err error) {
-	again.IsBilled = o.IsModelCall
+// repeatabilityOf follows the table of retries in the policy reference.
+func repeatabilityOf(r *http.Request, o *Options) outcome.Repeatability {
+	rules := outcome.Repeatability{IsBilled: o.IsModelCall, AfterThrottle: o.Turn != nil}
 	switch r.Method {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
-		again.Idempotent = r.Header.Get("Upgrade") == ""
+		rules.Idempotent = r.Header.Get("Upgrade") == ""
 	default:
-		again.Idempotent = o.IsModelCall && !o.Creates || r.Header.Get("Idempotency-Key") != "" || r.Header.Get("X-Idempotency-Key") != ""
+		rules.Idempotent = o.IsModelCall && !o.Creates || r.Header.Get("Idempotency-Key") != "" || r.Header.Get("X-Idempotency-Key") != ""
 	}
-	again.AfterOverload = isIdempotentMethod(r.Method) || p.Route.Kind != policy.HTTP // RFC 9110, 9.2.2
-	switch {
-	case r.Body == nil || r.Body == http.NoBody:
-	case r.GetBody != nil:
-		again.body = r.GetBody
-	case r.ContentLength > 0 && r.ContentLength <= maxBuffered && p.Route.Retries > 0 && len(p.all) > 1:
-		again.body, err = o.Buffer(r)
-		again.once = again.body == nil
-	default:
-		again.once = true
-	}
-	return again, err
+	rules.AfterRejection = isIdempotentMethod(r.Method) || o.IsModelCall || o.IsUpkeep // RFC 9110, 9.2.2
+	return rules
 }
 
 func isIdempotentMethod(method string) bool {

@@ -92,7 +92,7 @@ func (s *scheduledSender) useTurn() (f schedule.Feedback, mayRetry bool, err err
 		s.isFailedProbe = isProbe && (err != nil || s.class.IsUnhealthy() || f.Failed)
 		// An error in a 403 or in a stream may allow a retry too. After a 5xx, only the status decides.
 		isRetryable := f.Rejected || f.Failed && s.rules.Idempotent
-		mayRetry = s.mayRetry() || err == nil && !s.class.IsUnhealthy() && isRetryable && !s.rules.once && s.isWanted()
+		mayRetry = s.mayRetry() || err == nil && !s.class.IsUnhealthy() && isRetryable && s.hasWholeBody() && s.isWanted()
 		if mayRetry {
 			delay := retryDelay(&f, s.class)
 			if s.isFailedProbe {
@@ -171,7 +171,7 @@ func (s *scheduledSender) evidenceOf(res *http.Response, f *schedule.Feedback) e
 
 // blamesClient reports whether the client may have caused the last attempt's error.
 func (s *scheduledSender) blamesClient() bool {
-	return !s.isWanted() || s.class == outcome.Canceled || s.rules.once && s.class != outcome.Unsent
+	return !s.isWanted() || s.class == outcome.Canceled || s.stream != nil && s.class != outcome.Unsent
 }
 
 // shouldRequeue reports whether a failed request waits for another turn. That uses none of its
@@ -202,7 +202,7 @@ func (s *scheduledSender) shouldRequeue(f *schedule.Feedback) bool {
 func (s *scheduledSender) readFeedback(res *http.Response, err error) schedule.Feedback {
 	scope := feedbackScope{s.chosen.server.HasCredential, s.options.IsModelCall, s.options.HasSeparateLimit}
 	switch {
-	case err != nil && s.blamesClient():
+	case err != nil && s.blamesClient(), s.class == outcome.Unprocessed:
 		return schedule.Feedback{Failed: true, Isolated: true}
 	case s.class == outcome.Unsent:
 		return schedule.Feedback{Failed: true, Certain: true, Cause: causeOf(err)}

@@ -37,16 +37,16 @@ type Config struct {
 	// NewCheck returns the request that checks the health of a server. Its errors are logged.
 	NewCheck func(context.Context, *Server) (*http.Request, error)
 
-	// Resolve returns the addresses of a host, for Route.AllAddresses.
+	// Resolve returns the addresses of a host, for Route.AllAddresses. After a temporary failure, it
+	// returns the last ones with the error.
 	Resolve func(ctx context.Context, host string) ([]netip.Addr, error)
+
+	ResolveEvery time.Duration // the interval of those lookups
 
 	Logger *slog.Logger
 
 	warn *ratelog.Warner
 }
-
-// resolveEvery is the interval and the timeout of DNS lookups.
-const resolveEvery = 5 * time.Second
 
 // A Tracker has the current pool of a route, which changes with the addresses of its upstreams.
 // A Tracker is safe for concurrent use.
@@ -159,7 +159,7 @@ func (t *Tracker) awaitAddresses(ctx context.Context, current map[string][]strin
 		<-ctx.Done()
 		return nil, false
 	}
-	tick := time.NewTicker(resolveEvery)
+	tick := time.NewTicker(t.config.ResolveEvery)
 	defer tick.Stop()
 	for wait := len(current) > 0; ; wait = true {
 		if wait {
@@ -169,23 +169,21 @@ func (t *Tracker) awaitAddresses(ctx context.Context, current map[string][]strin
 				return nil, false
 			}
 		}
-		if next := t.resolveAll(ctx, current); !maps.EqualFunc(next, current, slices.Equal) && ctx.Err() == nil {
+		if next := t.resolveAll(ctx); !maps.EqualFunc(next, current, slices.Equal) && ctx.Err() == nil {
 			return next, true
 		}
 	}
 }
 
-// resolveAll keeps the current addresses of a host whose lookup fails, because they may still work.
-func (t *Tracker) resolveAll(ctx context.Context, current map[string][]string) map[string][]string {
-	ctx, cancel := context.WithTimeout(ctx, resolveEvery)
-	defer cancel()
+// resolveAll returns the addresses of the hosts that have any.
+func (t *Tracker) resolveAll(ctx context.Context) map[string][]string {
 	found := make([][]string, len(t.upstreams))
 	var lookups sync.WaitGroup
 	for i := range t.upstreams {
 		lookups.Go(func() { found[i] = t.resolve(ctx, &t.upstreams[i]) })
 	}
 	lookups.Wait()
-	next := maps.Clone(current)
+	next := map[string][]string{}
 	for i, addresses := range found {
 		if len(addresses) > 0 {
 			next[t.upstreams[i].URL.Hostname()] = addresses
@@ -194,11 +192,15 @@ func (t *Tracker) resolveAll(ctx context.Context, current map[string][]string) m
 	return next
 }
 
-// resolve returns u's sorted addresses, or none if the lookup fails.
+// resolve returns u's sorted addresses.
 func (t *Tracker) resolve(ctx context.Context, u *policy.Upstream) (addresses []string) {
 	found, err := t.config.Resolve(ctx, u.URL.Hostname())
-	if err != nil && context.Cause(ctx) != context.Canceled { //nolint:errorlint // Cause does not wrap
-		t.config.warn.Log("upstream lookup failed; keeping its addresses", err.Error(), "route", t.config.Route.Name, "upstream", u.Name)
+	if err != nil && ctx.Err() == nil {
+		message := "upstream lookup failed"
+		if len(found) > 0 {
+			message += "; keeping its addresses"
+		}
+		t.config.warn.Log(message, err.Error(), "route", t.config.Route.Name, "upstream", u.Name)
 	}
 	for _, a := range found {
 		addresses = append(addresses, a.Unmap().String())

@@ -1,0 +1,157 @@
+package body
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/netip"
+	"sync"
+)
+
+// An HTTP/2 server buffers up to a stream's window of a body that nobody reads. If the connection's
+// window were as small, one such upload would block all others. With a large one, the gateway itself
+// has to bound those buffers, which net/http does not show. So it reads one chunk ahead: as long as
+// that leaves nothing behind, the stream holds no more. Otherwise it is charged a whole window.
+
+const (
+	// StreamWindow is the HTTP/2 flow control window in bytes of one upload. It allows 20 MB/s at 50 ms of latency.
+	StreamWindow = 1 << 20
+
+	// windowsPerMemory is the bound on all windows, in multiples of the Store's memory.
+	windowsPerMemory = 4
+)
+
+var errNoWindow = errors.New("too many HTTP/2 uploads wait for a queue or a slow upstream, or one client has half of them: " +
+	"raise BodyMemory (--max-body-memory)")
+
+// MayFillWindow reports whether r's body can make the server buffer more than ReadAhead would.
+func MayFillWindow(r *http.Request) bool {
+	return r.ProtoMajor >= 2 && (r.ContentLength < 0 || r.ContentLength > maxChunk)
+}
+
+// ReadAhead returns a copy of r whose unread body counts toward the bound on windows. Beyond that, its
+// context ends with a cause that wraps ErrNoRoom. The caller must call stop after the response.
+func (b *Store) ReadAhead(r *http.Request, client netip.Addr) (_ *http.Request, stop func()) {
+	ctx, cancel := context.WithCancelCause(r.Context())
+	a := &readAhead{source: r.Body, window: StreamWindow, store: b, account: b.openAccount(owner{client: client}), cancel: cancel}
+	a.changed.L = &a.mu
+	if r.ContentLength > 0 {
+		a.window = min(r.ContentLength, StreamWindow)
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if r.Header.Get("Expect") == "" {
+		a.start()
+	} else {
+		a.holdWindow() // reading would send 100 Continue, for which the client need not wait
+	}
+	r = r.WithContext(ctx)
+	r.Body = a
+	return r, func() {
+		_ = a.Close()
+		b.closeAccount(a.account)
+		cancel(nil)
+	}
+}
+
+type readAhead struct {
+	source  io.ReadCloser
+	window  int64 // the most bytes that the server buffers
+	store   *Store
+	account *ownerAccount
+	cancel  context.CancelCauseFunc
+
+	mu        sync.Mutex
+	changed   sync.Cond    // signals a change of unread or err
+	unread    bytes.Buffer // guarded by mu
+	err       error        // guarded by mu; follows unread
+	isStarted bool         // guarded by mu
+	hasWindow bool         // guarded by mu
+}
+
+func (a *readAhead) start() {
+	if !a.isStarted {
+		a.isStarted = true
+		go a.run()
+	}
+}
+
+func (a *readAhead) run() {
+	for chunk := make([]byte, minChunk); ; {
+		n, err := a.source.Read(chunk)
+		if !a.add(chunk[:n], err, n == len(chunk)) {
+			return
+		}
+		if n == len(chunk) && n < maxChunk {
+			chunk = make([]byte, min(4*n, maxChunk))
+		}
+	}
+}
+
+// add passes the result of a read on, waits until there is room for another, and reports whether one is due.
+func (a *readAhead) add(chunk []byte, err error, mayHaveMore bool) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.err != nil {
+		return false
+	}
+	a.unread.Write(chunk)
+	a.err = err
+	a.changed.Broadcast()
+	if err != nil || !mayHaveMore {
+		a.releaseWindow()
+	}
+	for a.err == nil && a.unread.Len() >= maxChunk && a.holdWindow() {
+		a.changed.Wait()
+	}
+	return a.err == nil
+}
+
+// holdWindow charges the window, or else ends the request. The caller holds a.mu.
+func (a *readAhead) holdWindow() bool {
+	if a.hasWindow = a.hasWindow || a.store.windows.take(a.window, &a.account.windows); !a.hasWindow {
+		a.end(a.store.rejectBody(errNoWindow))
+		a.cancel(a.err)
+	}
+	return a.hasWindow
+}
+
+func (a *readAhead) releaseWindow() {
+	if a.hasWindow {
+		a.hasWindow = false
+		a.store.windows.release(a.window, &a.account.windows)
+	}
+}
+
+// end makes the server discard the body. The caller holds a.mu.
+func (a *readAhead) end(err error) {
+	a.err, a.unread = err, bytes.Buffer{}
+	a.releaseWindow()
+	a.changed.Broadcast()
+	_ = a.source.Close() // it also interrupts a read, and never fails
+}
+
+// Read implements io.Reader.
+func (a *readAhead) Read(p []byte) (int, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for a.start(); a.unread.Len() == 0 && a.err == nil; {
+		a.changed.Wait()
+	}
+	n, _ := a.unread.Read(p) // a.err has the error
+	a.changed.Broadcast()
+	if a.unread.Len() > 0 {
+		return n, nil
+	}
+	return n, a.err
+}
+
+// Close implements io.Closer.
+func (a *readAhead) Close() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.end(http.ErrBodyReadAfterClose)
+	return nil
+}

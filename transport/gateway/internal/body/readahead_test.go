@@ -1,0 +1,93 @@
+package body
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/netip"
+	"slices"
+	"testing"
+	"testing/synctest"
+)
+
+// An upload is an HTTP/2 request whose client has sent some bytes, and is then quiet.
+type upload struct {
+	*http.Request
+	stop func()
+}
+
+type quietAfter struct {
+	io.Reader
+	io.Closer
+}
+
+func beginUpload(t *testing.T, store *Store, client byte, sent int, length int64, header http.Header) upload {
+	t.Helper()
+	quiet, _ := io.Pipe()
+	body := quietAfter{io.MultiReader(bytes.NewReader(make([]byte, sent)), quiet), quiet}
+	r, stop := store.ReadAhead(&http.Request{ProtoMajor: 2, Body: body, ContentLength: length, Header: header}, netip.AddrFrom4([4]byte{client}))
+	synctest.Wait()
+	return upload{r, stop}
+}
+
+func (u upload) isRejected() bool { return errors.Is(context.Cause(u.Context()), ErrNoRoom) }
+
+// Only an upload with a backlog holds a window, and one client gets at most half of them.
+func TestWindowsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := newTestStore(2 * StreamWindow) // eight windows
+		var all []upload
+		begin := func(client byte, sent int, length int64, header http.Header) upload {
+			all = append(all, beginUpload(t, store, client, sent, length, header))
+			return all[len(all)-1]
+		}
+		for range 100 {
+			if begin(1, 20_000, -1, nil).isRejected() || begin(1, 0, 1<<30, nil).isRejected() {
+				t.Fatal("an upload without a backlog is rejected")
+			}
+		}
+		var rejected []bool
+		for _, client := range []byte{1, 1, 1, 1, 1, 2, 2, 2} {
+			rejected = append(rejected, begin(client, 200_000, -1, nil).isRejected())
+		}
+		if want := []bool{4: true, 7: true}; !slices.Equal(rejected, want) {
+			t.Errorf("rejected: %v, want %v", rejected, want)
+		}
+		if _, err := all[204].Body.Read(make([]byte, 1)); !errors.Is(err, ErrNoRoom) {
+			t.Errorf("reading a rejected upload returns %v", err)
+		}
+		if !begin(1, 0, -1, http.Header{"Expect": {"100-continue"}}).isRejected() || begin(3, 200_000, 200_001, nil).isRejected() {
+			t.Error("an upload that cannot be read ahead needs no window, or a short one needs a whole")
+		}
+		if _, err := io.CopyN(io.Discard, all[200].Body, 200_000); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		if used := store.windows.used.Load(); used != 5*StreamWindow+200_001 {
+			t.Errorf("%d bytes of windows are in use after one backlog has been read", used)
+		}
+		for _, u := range all {
+			u.stop()
+		}
+		if used := store.windows.used.Load(); used != 0 || len(store.accounts) != 0 {
+			t.Errorf("%d bytes of windows and %d accounts are left", used, len(store.accounts))
+		}
+	})
+}
+
+// An upload with Expect is not read, and so not asked for, until the gateway wants it.
+func TestReadAheadWaitsForContinue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		source := bytes.NewReader(make([]byte, 100_000))
+		r := &http.Request{ProtoMajor: 2, Body: io.NopCloser(source), ContentLength: -1, Header: http.Header{"Expect": {"100-continue"}}}
+		r, stop := newTestStore(StreamWindow).ReadAhead(r, netip.Addr{})
+		defer stop()
+		synctest.Wait()
+		unread := source.Len()
+		if n, err := io.Copy(io.Discard, r.Body); unread != 100_000 || n != 100_000 || err != nil {
+			t.Errorf("%d bytes were unread, and then %d were read, with %v", unread, n, err)
+		}
+	})
+}
