@@ -25,7 +25,7 @@ REAL_CLOCK = $(GOTEST) -count=1 -timeout 60m -p 1 -parallel 3
 # The packages whose quick tests the gate repeats under the race detector. It covers the bucket store through ./cluster, and the
 # gateway through the realtime tier. Their own tests are in `make race-all`.
 RACE_PACKAGES := ./cluster ./cluster/lease ./cluster/gossip ./cluster/internal/... ./cluster/limiter ./cluster/schedule \
-	./transport/admit ./transport/client ./transport/noria ./transport/peer/... ./transport/shed
+	./transport/admit ./transport/client ./transport/gateway/internal/resolver ./transport/noria ./transport/peer/... ./transport/shed
 
 # Matches the packages that never need the race detector: they have no concurrency, or only run other programs.
 NO_RACE_PACKAGES := /(bucket/limit|bucket/policy|cluster/core|cluster/internal/deployment|e2e|e2e/(compat|install|interop|manual))$$
@@ -179,6 +179,7 @@ fresh: tool-apidiff ## Simulations and property tests with a new SEED.
 	@echo 'to repeat this run: make fresh SEED=$(SEED)'
 	@$(MAKE) sim FROM=$(SEED) SEEDS=200
 	TEST_TIER=slow RAPID_SEED=$(SEED) $(WITH_TOOLS) $(SIMULATED) -count=1 ./...
+	TEST_TIER=realtime $(REAL_CLOCK) ./transport/gateway -run '^TestMatrix$$' -matrix-seed $(SEED)
 
 .PHONY: modules
 modules: deploy-check tool-gofumpt ## The other modules (comparison, examples, manifests), the purego build tag, and other platforms.

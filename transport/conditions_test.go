@@ -86,7 +86,8 @@ routes:
 	steps := []struct{ target, header, deniedBy string }{
 		{"/query?user=ann", "", ""},
 		{"/query?user=bob", "", ""},
-		{"//query/x/../?%75ser=%61nn&user=ann", "", "user"},
+		{"//query/?%75ser=%61nn&user=ann", "", "user"},
+		{"/query//x/../?user=ann", "", "user"},
 		{"/query?user=" + long, "", ""},
 		{"/query?user=" + long, "", "user"},
 		{"/query", "", ""},

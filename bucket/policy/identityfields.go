@@ -63,7 +63,7 @@ func (a *builder) keyFields(to *Identities) ([]field, func(position)) {
 	table := []field{
 		a.pathField("file", "key file with the SHA-256 hash of each API key (default: none)", &k.File, &k.Dir),
 		withLegacyHeaderHash(listField("header",
-			"headers that can carry the key (in Authorization, as a bearer token); ?key means a query parameter",
+			"headers that can carry the key (in Authorization, as a bearer token or Basic password); ?key means a query parameter",
 			valueSpec{kind: "header"}, &k.Headers, strings.Join(KeyHeaders(), ", "), parseHeaderOrParameter), k),
 	}
 	return table, func(at position) {

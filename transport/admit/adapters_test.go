@@ -3,6 +3,7 @@ package admit_test
 import (
 	"bufio"
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -92,13 +93,15 @@ func parse(t *testing.T, text string) *policy.Policy {
 }
 
 // send sends a request through a proxy on this machine. The words of line are a method, a path,
-// key=KEY, token=JWT and from=ADDRESS, all optional.
+// key=KEY, password=KEY, token=JWT and from=ADDRESS, all optional.
 func send(ctx context.Context, h http.Handler, line string) *httptest.ResponseRecorder {
 	method, target, header := http.MethodGet, "/", http.Header{"X-Forwarded-For": {"192.0.2.1"}}
 	for word := range strings.FieldsSeq(line) {
 		switch name, value, _ := strings.Cut(word, "="); {
 		case name == "key":
 			header.Set("X-Api-Key", value)
+		case name == "password":
+			header.Set("Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte("user:"+value)))
 		case name == "token":
 			header.Set("Authorization", "Bearer "+value)
 		case name == "from":

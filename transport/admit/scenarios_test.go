@@ -183,6 +183,16 @@ func scenarios() []scenario {
 			from=192.0.2.2 -> 200 ip=1/2 user=9/10 all=8/10`,
 		},
 		{
+			name:       "a Basic password is a key, and a wrong one shares the bucket of wrong keys",
+			identities: "keys: KEYS, anonymous: allow", route: "limits: [ip, user]",
+			limits: "ip: {key: client.ip, limit: quota 2}, user: {key: identity.id, limit: quota 10}", script: `
+			key=guess -> 401 unauthorized ip=1/2
+			password=guess -> 401 unauthorized ip=0/2
+			password=guess -> 429 denied by ip (quota 2) ip=0/2
+			password=ann -> 200 ip=1/2 user=9/10
+			password=guess key=ann -> 200 ip=0/2 user=8/10`,
+		},
+		{
 			name: "missing credentials are charged as wrong ones", identities: "keys: KEYS, anonymous: deny", route: "limits: [ip]",
 			limits: "ip: {key: [client.ip, method], tiers: {anonymous: quota 2, pro: unlimited, default: 1/s}}", script: `
 			-> 401 unauthorized ip=1/2

@@ -80,7 +80,7 @@ func generatePolicy(random *rand.Rand) GeneratedPolicy {
 	}
 	hasHosts := g.oneIn(3)
 	for n := 2 + random.IntN(5); len(p.Routes) < n; {
-		r := Route{Name: fmt.Sprint("r", len(p.Routes)), Path: g.any(paths...), Loose: g.oneIn(2), HasSmallBody: g.oneIn(12)}
+		r := Route{Name: fmt.Sprint("r", len(p.Routes)), Path: g.any(paths...), Loose: g.oneIn(2), HasSmallBody: g.oneIn(4)}
 		if len(p.Routes) == 0 && !g.oneIn(4) {
 			r.Path = "/"
 		} else {

@@ -40,10 +40,10 @@ func addBounds(in cli.Section, b *bounds) {
 		"maximum concurrent `CALLS` per HTTP/2 connection to --http or --grpc; excess calls queue at the client",
 		cli.Of(&b.Streams, "number", "250", cli.IntRange(1, math.MaxInt32)))
 	in.Add("max-calls", "calls",
-		"maximum concurrent `CALLS` across --http, --api and --grpc; excess calls get 503 or RESOURCE_EXHAUSTED; each call uses 10 to 20 KB plus its body (up to 1 MiB); gateway calls use up to 100 KB each, and their bodies total at most twice --max-body-memory",
+		"maximum concurrent `CALLS` across --http, --api and --grpc; excess calls get 503 or RESOURCE_EXHAUSTED; each call uses 10 to 20 KB plus its body (up to 1 MiB); gateway calls use up to 100 KB each, plus their share of --max-body-memory",
 		cli.Of(&b.Calls, "number", "16384", cli.IntRange(1, math.MaxInt32)))
 	in.Add("max-body-memory", "body_memory",
-		"total `BYTES` of memory for the LLM and MCP request bodies that the gateway buffers; excess bodies spill to temporary files",
+		"total `BYTES` of memory for the LLM and MCP request bodies that the gateway buffers; excess bodies spill to temporary files; waiting HTTP/2 uploads can hold four times as much",
 		cli.Of(&b.BodyMemory, "number", "134217728", strict.Whole[int64](1<<20, math.MaxInt64)))
 	in.Add("max-body-files", "body_files",
 		"maximum `BYTES` of request bodies spilled to $TMPDIR (otherwise /var/tmp or /tmp); at the maximum, requests with large bodies get 503; 0 disables spilling; the default is a quarter of the free space at startup, up to 10 GiB, but 0 on tmpfs, and 0 in /tmp unless $TMPDIR points there",

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // An upload is an HTTP/2 request whose client has sent some bytes, and is then quiet.
@@ -36,7 +38,7 @@ func (u upload) isRejected() bool { return errors.Is(context.Cause(u.Context()),
 
 // Only an upload with a backlog holds a window, and one client gets at most half of them.
 func TestWindowsAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		store := newTestStore(2 * StreamWindow) // eight windows
 		var all []upload
 		begin := func(client byte, sent int, length int64, header http.Header) upload {
@@ -79,7 +81,7 @@ func TestWindowsAreBounded(t *testing.T) {
 
 // An upload with Expect is not read, and so not asked for, until the gateway wants it.
 func TestReadAheadWaitsForContinue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		source := bytes.NewReader(make([]byte, 100_000))
 		r := &http.Request{ProtoMajor: 2, Body: io.NopCloser(source), ContentLength: -1, Header: http.Header{"Expect": {"100-continue"}}}
 		r, stop := newTestStore(StreamWindow).ReadAhead(r, netip.Addr{})
