@@ -121,5 +121,8 @@ routes:
 				t.Errorf("%s: got %s %s", c, res.Status, body)
 			}
 		}
+		if res, _ := r.do("GET", path, "", "Connection", "Upgrade", "Upgrade", "websocket"); res.StatusCode != http.StatusUnauthorized {
+			t.Errorf("an upgrade got %s, want 401", res.Status)
+		}
 	})
 }
