@@ -52,7 +52,7 @@ func newConnections(c Config, route *policy.Route) (_ *connections, err error) {
 func (c *connections) connect(u *policy.Upstream, address string) upstream.Transport {
 	return &hostConnections{
 		maxAge: c.config.intervals.connectionAge, timeout: c.route.Timeout,
-		newTransport: func(isHTTP1Only bool) *http.Transport { return c.newTransport(u.URL, address, isHTTP1Only) },
+		newLane: func(isHTTP1Only bool) *lane { return newLane(c.newTransport(u.URL, address, isHTTP1Only)) },
 	}
 }
 
@@ -89,7 +89,7 @@ func (c *connections) newTransport(u *url.URL, address string, isHTTP1Only bool)
 
 // newDialer returns the default Config.Dial.
 func newDialer(names *resolver.Resolver, logger *slog.Logger) socket.Dial {
-	warn, dialer := ratelog.New(logger), &net.Dialer{KeepAlive: 30 * time.Second, Control: limitUnsent}
+	warn, dialer := ratelog.New(logger), &net.Dialer{KeepAlive: 30 * time.Second}
 	return socket.Dialer(names.Dialer(dialer.DialContext, dialTimeout, func(host string, err error) {
 		warn.Log("upstream lookup failed; keeping its addresses", err.Error(), "upstream", host)
 	}))

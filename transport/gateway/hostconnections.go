@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/net/http2"
+
 	"github.com/noriahq/noria/transport/internal/outcome"
 )
 
@@ -16,11 +18,11 @@ const minConnectionAge = 2 * time.Second
 
 // hostConnections has the connections to one upstream host. It implements upstream.Transport.
 type hostConnections struct {
-	newTransport func(isHTTP1Only bool) *http.Transport
-	maxAge       time.Duration              // see intervals.connectionAge
-	timeout      time.Duration              // the route's
-	isHTTP1      atomic.Bool                // the host is known not to speak HTTP/2
-	current      atomic.Pointer[generation] // nil before the first request
+	newLane func(isHTTP1Only bool) *lane
+	maxAge  time.Duration              // see intervals.connectionAge
+	timeout time.Duration              // the route's
+	isHTTP1 atomic.Bool                // the host is known not to speak HTTP/2
+	current atomic.Pointer[generation] // nil before the first request
 }
 
 // A generation has the connections that are retired together. Retiring cuts no request: a connection
@@ -40,7 +42,24 @@ type generation struct {
 // body is unread, so a lane that carries one gets no further requests.
 type lane struct {
 	*http.Transport
-	largeBodies int // guarded by generation.mu
+	largeBodies    int          // guarded by generation.mu
+	protocolErrors atomic.Int64 // HTTP/2 streams that the server has reset with PROTOCOL_ERROR
+}
+
+func newLane(t *http.Transport) *lane {
+	l := &lane{Transport: t}
+	if t.Protocols.HTTP1() && !t.Protocols.HTTP2() {
+		return l
+	}
+	// It fails only for a transport that has been used.
+	if h2, err := http2.ConfigureTransports(t); err == nil { //nolint:staticcheck // Go 1.26 ignores HTTP2Config.CountError in clients
+		h2.CountError = func(kind string) { //nolint:staticcheck // as above
+			if kind == "recv_rststream_PROTOCOL_ERROR" {
+				l.protocolErrors.Add(1)
+			}
+		}
+	}
+	return l
 }
 
 // largeBody is the size in bytes of HTTP/2's default connection window.
@@ -62,7 +81,7 @@ func (h *hostConnections) generation() *generation {
 // retire replaces old, unless that has happened already.
 func (h *hostConnections) retire(old *generation) {
 	next := &generation{host: h, began: time.Now(), lifetime: h.maxAge + rand.N(h.maxAge/4)}
-	next.shared.Store(&lane{Transport: h.newTransport(false)})
+	next.shared.Store(h.newLane(false))
 	if h.current.CompareAndSwap(old, next) && old != nil {
 		old.closeIdleConnections()
 	}
@@ -91,7 +110,7 @@ func (g *generation) upgradeLane() *lane {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.upgrades == nil {
-		g.upgrades = &lane{Transport: g.host.newTransport(true)}
+		g.upgrades = g.host.newLane(true)
 	}
 	return g.upgrades
 }
@@ -123,7 +142,7 @@ func (g *generation) release(l *lane) {
 // takeSpare requires g.mu.
 func (g *generation) takeSpare() *lane {
 	if len(g.spare) == 0 {
-		return &lane{Transport: g.host.newTransport(false)}
+		return g.host.newLane(false)
 	}
 	l := g.spare[len(g.spare)-1]
 	g.spare = g.spare[:len(g.spare)-1]

@@ -35,7 +35,7 @@ func (r *matrixRun) newRequest(name, kind, route string) *matrixRequest {
 	q := &matrixRequest{leave: leave, endBody: func() {}, done: make(chan struct{})}
 	path := map[string]string{httpRoute: "/orders", llmRoute: "/v1/chat/completions", mcpRoute: "/mcp"}[r.combination[2]]
 	method, content := http.MethodPost, r.content(name, kind)
-	if content == nil {
+	if content == nil && kind != emptyPost {
 		method, path = http.MethodGet, strings.Replace(path, "chat/completions", "files", 1)
 	}
 	q.Request, _ = http.NewRequestWithContext(ctx, method, "http://"+r.front+path, nil)
@@ -45,6 +45,10 @@ func (r *matrixRun) newRequest(name, kind, route string) *matrixRequest {
 	switch q.ContentLength = int64(len(content)); kind {
 	case keyedPost:
 		q.Header.Set("Idempotency-Key", "1")
+	case postRequest, emptyPost:
+		if r.variant%2 == 0 {
+			q.Header.Set("Idempotency-Key", "")
+		}
 	case chunkedPost:
 		q.ContentLength = -1
 	case largeUpload:
@@ -81,7 +85,7 @@ func (r *matrixRun) newRequest(name, kind, route string) *matrixRequest {
 func (r *matrixRun) content(name, kind string) []byte {
 	size := []int{10, 3000, 60 << 10}[r.variant%3]
 	switch {
-	case kind == getRequest, kind == upgradeRequest:
+	case kind == getRequest, kind == upgradeRequest, kind == emptyPost:
 		return nil
 	case kind == grpcCall && r.has(hangsUnread):
 		return append(grpcMessage(5), bytes.Repeat(grpcMessage(32<<10), 150)...)

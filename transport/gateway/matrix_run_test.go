@@ -64,8 +64,12 @@ const patientRoute, impatientRoute, spentRoute = "patient", "impatient", "spent"
 
 func runCombination(t *testing.T, shared matrixShared, c combination, number int, random *rand.Rand) {
 	t.Helper()
+	statuses := []int{500, 502, 504}
+	if c.has(overloaded) {
+		statuses = []int{503, 529}
+	}
 	r := &matrixRun{matrixShared: shared, t: t, number: number, log: new(syncBuffer), faultyUpstream: &faultyUpstream{
-		combination: c, variant: random.IntN(6), status: []int{500, 502, 503, 503, 503, 504, 529}[random.IntN(7)],
+		combination: c, variant: random.IntN(6), status: statuses[random.IntN(len(statuses))],
 		reached: make(chan struct{}, 1), recovered: make(chan struct{}), ended: t.Context().Done(), runs: map[string]int{},
 	}}
 	t.Cleanup(func() {
@@ -215,6 +219,8 @@ func (r *matrixRun) subjectRoute() string {
 
 func (r *matrixRun) beginFault() {
 	switch {
+	case r.has(reset) && r.variant < 4: // net/http resends only on a connection that it has reused
+		r.checkBystanders("before")
 	case r.has(goAway):
 		r.rejectedConns.Store(int64(1 + r.variant/4))
 	case r.has(protocolError):
@@ -331,7 +337,7 @@ func (r *matrixRun) checkRuns(q *matrixRequest) {
 		most = 0
 	case r.has(goAway) && r.has(withoutRetries) && r.has(httpRoute, mcpRoute) && r.has(postRequest, chunkedPost, grpcCall):
 		most = 0
-	case r.has(reset, protocolError) && r.isIdempotent(): // net/http may resend it too
+	case r.has(reset) && r.has(http1Upstream) && r.isIdempotent(): // its connection may have gone stale
 		most = 2
 	case r.has(withRetries) && (r.isIdempotent() || r.has(throttles) && r.has(scheduled)):
 		most = 2
@@ -351,12 +357,12 @@ func (r *matrixRun) checkResponse(q *matrixRequest) {
 	case refusal:
 		mustServe = r.has(secondServer) && r.has(withRetries)
 	case goAway:
-		mustServe = canResend
+		mustServe = canResend || r.has(getRequest, emptyPost)
 	case reset, protocolError:
 		mustServe = canResend && r.isIdempotent() && !r.has(upgradeRequest)
 	case throttles:
 		mustServe = canResend && (r.has(scheduled) && !r.has(largeUpload) || r.has(secondServer) && r.isIdempotent())
-	case fails:
+	case fails, overloaded:
 		mustServe = canResend && r.has(secondServer) && r.isIdempotent() && !r.has(upgradeRequest) && r.status != http.StatusGatewayTimeout
 	}
 	switch {

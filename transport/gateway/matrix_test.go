@@ -45,13 +45,14 @@ const (
 	http1Client, http2Client            = "from-http1", "from-http2"
 	clientStays, clientLeaves           = "stays", "leaves"
 	getRequest, postRequest, keyedPost  = "get", "post", "idempotent-post"
-	chunkedPost, largeUpload            = "chunked-post", "upload"
+	emptyPost, chunkedPost, largeUpload = "empty-post", "chunked-post", "upload"
 	upgradeRequest, grpcCall, malformed = "upgrade", "grpc", "malformed"
 
 	noFault, refusal, reset, goAway = "no-fault", "refusal", "reset", "goaway"
 	protocolError                   = "protocol-error" // a reset that net/http takes for a refused stream
 	hangsUnread, hangsAfterReading  = "hang-before-reading", "hang-after-reading"
 	throttles, fails, limited       = "429", "5xx", "limit-exceeded"
+	overloaded                      = "503" // or 529
 	servFail, nxDomain, reload      = "servfail", "nxdomain", "reload"
 )
 
@@ -59,9 +60,9 @@ func factors() [][]string {
 	return [][]string{
 		{
 			noFault, refusal, reset, protocolError, goAway, hangsUnread, hangsAfterReading, throttles, fails, limited,
-			servFail, nxDomain, reload,
+			overloaded, servFail, nxDomain, reload,
 		},
-		{getRequest, postRequest, keyedPost, chunkedPost, largeUpload, upgradeRequest, grpcCall, malformed},
+		{getRequest, postRequest, keyedPost, emptyPost, chunkedPost, largeUpload, upgradeRequest, grpcCall, malformed},
 		{httpRoute, llmRoute, mcpRoute},
 		{unscheduled, scheduled},
 		{withRetries, withoutRetries},
@@ -85,6 +86,7 @@ func (c combination) has(values ...string) bool {
 func (c combination) isPossible() bool {
 	return !(c.has(upgradeRequest) && c.has(http2Client, goAway, protocolError) ||
 		c.has(grpcCall) && c.has(http1Client, http1Upstream, llmRoute, mcpRoute) ||
+		c.has(emptyPost) && c.has(llmRoute, mcpRoute) ||
 		c.has(goAway, protocolError) && c.has(http1Upstream) ||
 		c.has(servFail, nxDomain) && c.has(byAddress) || c.has(mcpRoute) && c.has(byAllAddresses))
 }

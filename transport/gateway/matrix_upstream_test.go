@@ -23,7 +23,7 @@ import (
 // the first run of each request whose X-Request header begins with "subject".
 type faultyUpstream struct {
 	combination
-	status    int           // for the fault 5xx
+	status    int           // for the faults 5xx and 503
 	variant   int           // selects among the forms of a fault
 	addresses []string      // of the servers, which have the same port
 	reached   chan struct{} // gets an element when the fault begins
@@ -196,7 +196,7 @@ func (u *faultyUpstream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		panic(http.ErrAbortHandler)
 	case isFaulty && u.has(throttles):
 		w.WriteHeader(http.StatusTooManyRequests)
-	case isFaulty && u.has(fails):
+	case isFaulty && u.has(fails, overloaded):
 		w.WriteHeader(u.status)
 	case r.Header.Get("Upgrade") != "":
 		switchAndEcho(w, r)

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -15,10 +16,18 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/transport/internal/outcome"
+	"github.com/noriahq/noria/transport/socket"
 )
 
 // errResponseTimeout is a net.Error whose Timeout is true.
 var errResponseTimeout = fmt.Errorf("timeout awaiting response headers, or room for the request body: %w", context.DeadlineExceeded)
+
+// These end a round trip that net/http would start over. Over HTTP/2 it does that without a bound, and
+// even after a reset that does not show that the request has not run.
+var (
+	errUnprocessed = errors.New("the HTTP/2 connection has not processed the request")
+	errReset       = errors.New("the server has reset an HTTP/2 stream with PROTOCOL_ERROR")
+)
 
 // A roundTrip sends one request to a host. It times out the upstream, but not the client: the route's
 // timeout runs from the connection, or from the last part of the body that the client has supplied.
@@ -28,18 +37,24 @@ type roundTrip struct {
 	cancel     context.CancelCauseFunc
 	hooks      httptrace.ClientTrace
 
+	// net/http calls the hooks that use these fields on the goroutine of run.
+	protocolErrors int64 // the lane's count when the request got its connection
+	restart        error // errUnprocessed, errReset or nil
+
 	isDialing, isHTTP2, hasWrittenHeaders atomic.Bool
 
 	mu           sync.Mutex
-	lane         *lane       // guarded by mu once the request is sent
-	isReserved   bool        // guarded by mu; see generation.reserve
-	timer        *time.Timer // guarded by mu; nil before the first connection
-	progressAt   time.Time   // guarded by mu
-	awaitsClient bool        // guarded by mu
-	sent         int64       // guarded by mu; bytes of the body
-	isTimedOut   bool        // guarded by mu
-	hasReturned  bool        // guarded by mu
-	isOver       bool        // guarded by mu
+	lane         *lane         // guarded by mu once the request is sent
+	isReserved   bool          // guarded by mu; see generation.reserve
+	timer        *time.Timer   // guarded by mu; nil before the first connection
+	conn         net.Conn      // guarded by mu; nil before the first connection
+	stall        *socket.Stall // guarded by mu; nil before conn is sampled
+	progressAt   time.Time     // guarded by mu
+	awaitsClient bool          // guarded by mu
+	sent         int64         // guarded by mu; bytes of the body
+	isTimedOut   bool          // guarded by mu
+	hasReturned  bool          // guarded by mu
+	isOver       bool          // guarded by mu
 }
 
 func newRoundTrip(g *generation, r *http.Request) *roundTrip {
@@ -67,6 +82,7 @@ func (t *roundTrip) run() (*http.Response, error) {
 		err = errResponseTimeout
 	}
 	if err != nil {
+		err = cmp.Or(t.restart, err)
 		t.end(err)
 		return nil, t.classify(err)
 	}
@@ -86,11 +102,18 @@ func (t *roundTrip) outgoing(ctx context.Context) *http.Request {
 		out.URL = new(*out.URL)
 		out.URL.Scheme = "http"
 	}
+	for _, name := range [...]string{"Idempotency-Key", "X-Idempotency-Key"} {
+		if values := out.Header[name]; len(values) > 0 && values[0] == "" { // net/http would take it for a key
+			out.Header = out.Header.Clone()
+			delete(out.Header, name)
+			out.Header[strings.ToLower(name)] = values
+		}
+	}
 	if out.Body == nil || out.Body == http.NoBody {
 		return out
 	}
 	out.Body, out.GetBody = watchedBody{out.Body, t}, nil
-	// Over HTTP/2, net/http would also resend a request that the server has reset after running it.
+	// Without GetBody, the error of an HTTP/2 stream says more than a restart would.
 	if getBody := t.request.GetBody; getBody != nil && t.generation.host.isHTTP1.Load() {
 		out.GetBody = func() (io.ReadCloser, error) {
 			again, err := getBody()
@@ -108,19 +131,35 @@ func (t *roundTrip) classify(err error) error {
 	case strings.Contains(text, `malformed HTTP response "\x00\x00`): // an HTTP/2 frame
 		return fmt.Errorf("%w: the upstream supports only HTTP/2; use h2c:// instead of http://, and no upgrade", err)
 	case errors.Is(err, errResponseTimeout): // the headers may still be on their way
-	case !t.hasWrittenHeaders.Load(), text == "http: server closed idle connection",
+	case errors.Is(err, errUnprocessed), !t.hasWrittenHeaders.Load(), text == "http: server closed idle connection",
 		strings.Contains(text, "received Server's graceful shutdown GOAWAY"), strings.Contains(text, "; REFUSED_STREAM; received from peer"):
 		return &outcome.UnsentError{Err: err}
 	}
 	return err
 }
 
-// onGetConn may be called again, because net/http starts over if that is safe.
-func (t *roundTrip) onGetConn(string) { t.isDialing.Store(true) }
+// preventRestart reports whether net/http is looking for another connection after one with HTTP/2, and then cancels that.
+func (t *roundTrip) preventRestart() bool {
+	if t.isHTTP2.Load() && t.restart == nil {
+		t.restart = errUnprocessed
+		if t.hasWrittenHeaders.Load() && t.lane.protocolErrors.Load() != t.protocolErrors {
+			t.restart = errReset
+		}
+		t.cancel(t.restart)
+	}
+	return t.restart != nil
+}
+
+// onGetConn may be called again, because net/http starts over if an HTTP/1 connection has gone stale.
+func (t *roundTrip) onGetConn(string) { t.isDialing.Store(!t.preventRestart()) }
 
 func (t *roundTrip) onWroteHeaders() { t.hasWrittenHeaders.Store(true) }
 
 func (t *roundTrip) onGotConn(info httptrace.GotConnInfo) {
+	if t.preventRestart() {
+		return
+	}
+	t.protocolErrors = t.lane.protocolErrors.Load()
 	r := t.request
 	secure, isTLS := info.Conn.(*tls.Conn)
 	isUpgrade := r.Header.Get("Upgrade") != ""
@@ -135,23 +174,42 @@ func (t *roundTrip) onGotConn(info httptrace.GotConnInfo) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.progressAt = time.Now()
+	t.conn, t.stall, t.progressAt = info.Conn, nil, time.Now()
 	if t.timer == nil {
-		t.timer = time.AfterFunc(t.generation.host.timeout, t.onTimer)
+		t.timer = time.AfterFunc(t.generation.host.timeout/samplesPerTimeout, t.onTimer)
 	}
+}
+
+// samplesPerTimeout is how often the timer looks for progress that a socket's buffer hides.
+const samplesPerTimeout = 8
+
+// hasSocketProgress reports whether the upstream has taken part of a large HTTP/1 body since the last call.
+// The system buffers megabytes, so the body's reads do not show that. The caller holds t.mu.
+func (t *roundTrip) hasSocketProgress(now time.Time) bool {
+	if t.sent <= largeBody || t.isHTTP2.Load() || t.hasReturned {
+		return false
+	}
+	if t.stall == nil {
+		t.stall = new(socket.Stall)
+		t.stall.Look(t.conn, 0, now) // begins the write
+		t.stall.Look(t.conn, 0, now) // takes the first sample
+		return false
+	}
+	return t.stall.Look(t.conn, 0, now) == 0
 }
 
 func (t *roundTrip) onTimer() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	left := t.generation.host.timeout
-	if !t.awaitsClient {
-		left -= time.Since(t.progressAt)
+	now, timeout := time.Now(), t.generation.host.timeout
+	if t.hasSocketProgress(now) || t.awaitsClient {
+		t.progressAt = now
 	}
+	left := timeout - now.Sub(t.progressAt)
 	switch {
 	case t.hasReturned:
 	case left > 0:
-		t.timer.Reset(left)
+		t.timer.Reset(min(left, timeout/samplesPerTimeout))
 	default:
 		t.isTimedOut = true
 		t.cancel(errResponseTimeout)

@@ -38,7 +38,7 @@ func TestCloseAbortsOnlyIncompleteResponses(t *testing.T) {
 			dials <- struct{}{}
 			return network.Dial(ctx, "10.0.0.2", addr)
 		}
-		c := &hostConnections{maxAge: time.Minute, timeout: time.Minute, newTransport: func(bool) *http.Transport { return &http.Transport{DialContext: dial} }}
+		c := &hostConnections{maxAge: time.Minute, timeout: time.Minute, newLane: func(bool) *lane { return &lane{Transport: &http.Transport{DialContext: dial}} }}
 		for _, path := range []string{"/", "/", "/stalls"} {
 			r, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://10.0.0.1"+path, nil)
 			res, err := c.RoundTrip(r)

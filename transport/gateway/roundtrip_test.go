@@ -92,10 +92,14 @@ func TestLargeBodiesReuseConnections(t *testing.T) {
 	}
 }
 
-// A server that refuses every stream gets a bounded number of them, and a model call even without retries.
+// A server that refuses every stream gets a bounded number of them, and a model call or an empty request even without retries.
 func TestResendsAreBounded(t *testing.T) {
-	for route, want := range map[string]int64{"retries: 0": 1, "retries: 1": 22, "retries: 0, kind: openai": 11} {
+	for route, want := range map[string]int64{"retries: 0": 1, "retries: 1": 22, "retries: 0, kind: openai": 11, "retries: 0, path: /": 11} {
 		bubble.Test(t, func(t *testing.T) {
+			content := `{"model": "m", "messages": []}`
+			if strings.Contains(route, "path") {
+				content = ""
+			}
 			var streams atomic.Int64
 			r := newFixture(t, "routes: {all: {upstreams: 'h2c://up', "+route+"}}", nil, func(c *gateway.Config) {
 				c.Dial = func(context.Context, string, string) (net.Conn, error) {
@@ -104,7 +108,7 @@ func TestResendsAreBounded(t *testing.T) {
 					return client, nil
 				}
 			})
-			res, _ := r.do("POST", "/v1/chat/completions", `{"model": "m", "messages": []}`)
+			res, _ := r.do("POST", "/v1/chat/completions", content)
 			if res.StatusCode != http.StatusBadGateway || streams.Load() != want {
 				t.Errorf("%s: %d after %d streams, want 502 after %d", route, res.StatusCode, streams.Load(), want)
 			}
@@ -123,7 +127,8 @@ func refuseStreams(c net.Conn, count *atomic.Int64) {
 		}
 	}()
 	_, err := io.ReadFull(c, make([]byte, len(http2.ClientPreface)))
-	for f := http2.Frame(nil); err == nil; {
+	for err == nil {
+		var f http2.Frame
 		if f, err = frames.ReadFrame(); err == nil && f.Header().Type == http2.FrameHeaders {
 			count.Add(1)
 			refused <- f.Header().StreamID
@@ -157,7 +162,7 @@ routes:
 					}
 					defer res.Body.Close()
 					body, _ := io.ReadAll(res.Body)
-					results <- fmt.Sprint(res.StatusCode, time.Since(began) < time.Second, strings.Contains(string(body), "no-room"))
+					results <- fmt.Sprint(res.StatusCode, time.Since(began) < 3*time.Second, strings.Contains(string(body), "no-room"))
 				}()
 				time.Sleep(time.Millisecond)
 			}

@@ -8,12 +8,14 @@ import (
 	"net/http"
 	"net/netip"
 	"sync"
+	"time"
 )
 
 // An HTTP/2 server buffers up to a stream's window of a body that nobody reads. If the connection's
 // window were as small, one such upload would block all others. With a large one, the gateway itself
 // has to bound those buffers, which net/http does not show. So it reads one chunk ahead: as long as
-// that leaves nothing behind, the stream holds no more. Otherwise it is charged a whole window.
+// that leaves nothing behind, the stream holds no more. Otherwise, unless the upstream is taking the
+// body, it is charged a whole window.
 
 const (
 	// StreamWindow is the HTTP/2 flow control window in bytes of one upload. It allows 20 MB/s at 50 ms of latency.
@@ -21,6 +23,9 @@ const (
 
 	// windowsPerMemory is the bound on all windows, in multiples of the Store's memory.
 	windowsPerMemory = 4
+
+	// maxPause is how long a backlog may go unread before its upload counts as waiting.
+	maxPause = 2 * time.Second
 )
 
 var errNoWindow = errors.New("too many HTTP/2 uploads wait for a queue or a slow upstream, or one client has half of them: " +
@@ -45,7 +50,7 @@ func (b *Store) ReadAhead(r *http.Request, client netip.Addr) (_ *http.Request, 
 	if r.Header.Get("Expect") == "" {
 		a.start()
 	} else {
-		a.holdWindow() // reading would send 100 Continue, for which the client need not wait
+		a.beginPause() // reading would send 100 Continue, for which the client need not wait
 	}
 	r = r.WithContext(ctx)
 	r.Body = a
@@ -67,6 +72,7 @@ type readAhead struct {
 	changed   sync.Cond    // signals a change of unread or err
 	unread    bytes.Buffer // guarded by mu
 	err       error        // guarded by mu; follows unread
+	pause     *time.Timer  // guarded by mu; runs while a backlog is unread, and is nil before the first
 	isStarted bool         // guarded by mu
 	hasWindow bool         // guarded by mu
 }
@@ -103,19 +109,35 @@ func (a *readAhead) add(chunk []byte, err error, mayHaveMore bool) bool {
 	if err != nil || !mayHaveMore {
 		a.releaseWindow()
 	}
-	for a.err == nil && a.unread.Len() >= maxChunk && a.holdWindow() {
-		a.changed.Wait()
+	if a.err == nil && a.unread.Len() >= maxChunk {
+		a.beginPause()
+		for a.err == nil && a.unread.Len() >= maxChunk {
+			a.changed.Wait()
+		}
+		a.pause.Stop()
 	}
 	return a.err == nil
 }
 
-// holdWindow charges the window, or else ends the request. The caller holds a.mu.
-func (a *readAhead) holdWindow() bool {
-	if a.hasWindow = a.hasWindow || a.store.windows.take(a.window, &a.account.windows); !a.hasWindow {
+// beginPause requires a.mu.
+func (a *readAhead) beginPause() {
+	if a.pause == nil {
+		a.pause = time.AfterFunc(maxPause, a.holdWindow)
+	}
+	a.pause.Reset(maxPause)
+}
+
+// holdWindow charges the window, or else ends the request.
+func (a *readAhead) holdWindow() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.err != nil || a.hasWindow || a.isStarted && a.unread.Len() < maxChunk {
+		return
+	}
+	if a.hasWindow = a.store.windows.take(a.window, &a.account.windows); !a.hasWindow {
 		a.end(a.store.rejectBody(errNoWindow))
 		a.cancel(a.err)
 	}
-	return a.hasWindow
 }
 
 func (a *readAhead) releaseWindow() {

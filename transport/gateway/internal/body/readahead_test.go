@@ -10,6 +10,7 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -30,6 +31,7 @@ func beginUpload(t *testing.T, store *Store, client byte, sent int, length int64
 	quiet, _ := io.Pipe()
 	body := quietAfter{io.MultiReader(bytes.NewReader(make([]byte, sent)), quiet), quiet}
 	r, stop := store.ReadAhead(&http.Request{ProtoMajor: 2, Body: body, ContentLength: length, Header: header}, netip.AddrFrom4([4]byte{client}))
+	time.Sleep(maxPause)
 	synctest.Wait()
 	return upload{r, stop}
 }
@@ -75,6 +77,21 @@ func TestWindowsAreBounded(t *testing.T) {
 		}
 		if used := store.windows.used.Load(); used != 0 || len(store.accounts) != 0 {
 			t.Errorf("%d bytes of windows and %d accounts are left", used, len(store.accounts))
+		}
+	})
+}
+
+// An upload that the upstream keeps reading needs no window, whatever its backlog.
+func TestFlowingUploadNeedsNoWindow(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := &http.Request{ProtoMajor: 2, Body: io.NopCloser(bytes.NewReader(make([]byte, StreamWindow))), ContentLength: -1}
+		r, stop := newTestStore(minChunk).ReadAhead(r, netip.Addr{})
+		defer stop()
+		for range StreamWindow / maxChunk {
+			time.Sleep(maxPause - time.Millisecond)
+			if _, err := io.ReadFull(r.Body, make([]byte, maxChunk)); err != nil {
+				t.Fatal(err)
+			}
 		}
 	})
 }

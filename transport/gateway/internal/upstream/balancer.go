@@ -179,8 +179,8 @@ const maxResends = 10
 func (s *sender) attempt() (*http.Response, error) {
 	to := s.chosen.server
 	res, err := s.roundTrip(to)
-	// A model call is resent even without retries, as net/http does for a request without a body.
-	mayResend := s.pool.Route.Retries > 0 || s.options.IsModelCall
+	// Resending a model call, or a request without a body, costs no memory.
+	mayResend := s.pool.Route.Retries > 0 || s.options.IsModelCall || s.request.Body == nil || s.request.Body == http.NoBody
 	for left := maxResends; s.class == outcome.Unprocessed && mayResend && left > 0 && s.mayRetry(); left-- {
 		res, err = s.roundTrip(to)
 	}
