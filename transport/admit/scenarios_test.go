@@ -79,7 +79,7 @@ func scenarios() []scenario {
 			/u/./a -> 400 bad-request
 			key=ann /u/a/admin/. -> 200 user=6/9
 			key=bob /u/a/admin/. -> 400 bad-request
-			//u//a/ -> 200 user=5/9`,
+			/u//a/ -> 200 user=5/9`,
 		},
 		{
 			name: "a loose route normalizes the path for conditions", route: "loose: true, limits: [login]",

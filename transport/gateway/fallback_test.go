@@ -37,9 +37,9 @@ func TestUpstreamFallback(t *testing.T) {
 	}{
 		{"GET", "/", "", nil, "404 504"},
 		{"GET", "/never", "", nil, "429 500 502 503 529 404 501 504"},
-		{"POST", "/", "pay", nil, "500 502 503 529 404 501 504"},
+		{"POST", "/", "pay", nil, "429 500 502 503 529 404 501 504"},
 		{"POST", "/", "pay", []string{"Idempotency-Key", "1"}, "404 504"},
-		{"POST", "/", "", nil, "500 502 503 529 404 501 504"},
+		{"POST", "/", "", nil, "429 500 502 503 529 404 501 504"},
 		{"DELETE", "/", "", nil, "500 502 404 501 504"},
 		{"POST", "/", big, nil, "429 500 502 503 529 404 501 504"},                       // it is streamed, and not kept
 		{"POST", "/v1/chat/completions", `{"model":"m","max_tokens":1}`, nil, "404 504"}, // no conversation, so upstreams alternate

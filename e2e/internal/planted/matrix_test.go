@@ -24,7 +24,7 @@ func TestMatrixFindsPlantedBugs(t *testing.T) {
 		{"bad-trailer-pauses", "malformed,scheduled", dir + "proxy.go", "!httpguts.ValidHeaderFieldName(name)", "!BUG && OLD", "gave up waiting"},
 		{"bad-trailer-pauses", "malformed,scheduled", roundTrip, "t.isDialing.Load():", "BUG && t.timer == nil || OLD", hang},
 		{"goaway-fails", "goaway", dir + "upload.go", "x.backend.route.Retries > 0", "!BUG && OLD", unserved},
-		{"tool-runs-twice", "503,mcp", dir + "internal/upstream/retry.go", "o.IsUpkeep //", `BUG && r.URL.Path == "/mcp" || OLD`, twice},
+		{"tool-runs-twice", "503,mcp", dir + "internal/upstream/retry.go", "|| o.IsUpkeep", `|| BUG && r.URL.Path == "/mcp" OLD`, twice},
 		{"429-runs-twice", "429,http", "transport/internal/outcome/outcome.go", "|| r.AfterThrottle", "|| BUG OLD", twice},
 		{"upload-never-times-out", "hang-before-reading,upload", roundTrip, "|| t.awaitsClient", "OLD || BUG && t.sent > largeBody", hang},
 		{"reset-runs-twice", "protocol-error", roundTrip, "t.restart = errReset", "if !BUG { OLD }", twice},

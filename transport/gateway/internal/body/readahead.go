@@ -26,6 +26,10 @@ const (
 
 	// maxPause is how long a backlog may go unread before its upload counts as waiting.
 	maxPause = 2 * time.Second
+
+	// startDelay is how long a body that the gateway has not asked for stays unread. Reading sends 100
+	// Continue, and net/http hides whether an HTTP/2 client waits for that, to be spared a rejected upload.
+	startDelay = time.Second
 )
 
 var errNoWindow = errors.New("too many HTTP/2 uploads wait for a queue or a slow upstream, or one client has half of them: " +
@@ -45,13 +49,7 @@ func (b *Store) ReadAhead(r *http.Request, client netip.Addr) (_ *http.Request, 
 	if r.ContentLength > 0 {
 		a.window = min(r.ContentLength, StreamWindow)
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if r.Header.Get("Expect") == "" {
-		a.start()
-	} else {
-		a.beginPause() // reading would send 100 Continue, for which the client need not wait
-	}
+	a.starter = time.AfterFunc(startDelay, a.run)
 	r = r.WithContext(ctx)
 	r.Body = a
 	return r, func() {
@@ -67,21 +65,14 @@ type readAhead struct {
 	store   *Store
 	account *ownerAccount
 	cancel  context.CancelCauseFunc
+	starter *time.Timer // calls run, unless Read or Close stops it first
 
 	mu        sync.Mutex
 	changed   sync.Cond    // signals a change of unread or err
 	unread    bytes.Buffer // guarded by mu
 	err       error        // guarded by mu; follows unread
 	pause     *time.Timer  // guarded by mu; runs while a backlog is unread, and is nil before the first
-	isStarted bool         // guarded by mu
 	hasWindow bool         // guarded by mu
-}
-
-func (a *readAhead) start() {
-	if !a.isStarted {
-		a.isStarted = true
-		go a.run()
-	}
 }
 
 func (a *readAhead) run() {
@@ -110,7 +101,10 @@ func (a *readAhead) add(chunk []byte, err error, mayHaveMore bool) bool {
 		a.releaseWindow()
 	}
 	if a.err == nil && a.unread.Len() >= maxChunk {
-		a.beginPause()
+		if a.pause == nil {
+			a.pause = time.AfterFunc(maxPause, a.holdWindow)
+		}
+		a.pause.Reset(maxPause)
 		for a.err == nil && a.unread.Len() >= maxChunk {
 			a.changed.Wait()
 		}
@@ -119,19 +113,11 @@ func (a *readAhead) add(chunk []byte, err error, mayHaveMore bool) bool {
 	return a.err == nil
 }
 
-// beginPause requires a.mu.
-func (a *readAhead) beginPause() {
-	if a.pause == nil {
-		a.pause = time.AfterFunc(maxPause, a.holdWindow)
-	}
-	a.pause.Reset(maxPause)
-}
-
 // holdWindow charges the window, or else ends the request.
 func (a *readAhead) holdWindow() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.err != nil || a.hasWindow || a.isStarted && a.unread.Len() < maxChunk {
+	if a.err != nil || a.hasWindow || a.unread.Len() < maxChunk {
 		return
 	}
 	if a.hasWindow = a.store.windows.take(a.window, &a.account.windows); !a.hasWindow {
@@ -157,9 +143,12 @@ func (a *readAhead) end(err error) {
 
 // Read implements io.Reader.
 func (a *readAhead) Read(p []byte) (int, error) {
+	if a.starter.Stop() {
+		go a.run()
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for a.start(); a.unread.Len() == 0 && a.err == nil; {
+	for a.unread.Len() == 0 && a.err == nil {
 		a.changed.Wait()
 	}
 	n, _ := a.unread.Read(p) // a.err has the error
@@ -172,6 +161,7 @@ func (a *readAhead) Read(p []byte) (int, error) {
 
 // Close implements io.Closer.
 func (a *readAhead) Close() error {
+	a.starter.Stop()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.end(http.ErrBodyReadAfterClose)

@@ -26,12 +26,12 @@ type quietAfter struct {
 	io.Closer
 }
 
-func beginUpload(t *testing.T, store *Store, client byte, sent int, length int64, header http.Header) upload {
+func beginUpload(t *testing.T, store *Store, client byte, sent int, length int64) upload {
 	t.Helper()
 	quiet, _ := io.Pipe()
 	body := quietAfter{io.MultiReader(bytes.NewReader(make([]byte, sent)), quiet), quiet}
-	r, stop := store.ReadAhead(&http.Request{ProtoMajor: 2, Body: body, ContentLength: length, Header: header}, netip.AddrFrom4([4]byte{client}))
-	time.Sleep(maxPause)
+	r, stop := store.ReadAhead(&http.Request{ProtoMajor: 2, Body: body, ContentLength: length}, netip.AddrFrom4([4]byte{client}))
+	time.Sleep(startDelay + maxPause)
 	synctest.Wait()
 	return upload{r, stop}
 }
@@ -43,18 +43,18 @@ func TestWindowsAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newTestStore(2 * StreamWindow) // eight windows
 		var all []upload
-		begin := func(client byte, sent int, length int64, header http.Header) upload {
-			all = append(all, beginUpload(t, store, client, sent, length, header))
+		begin := func(client byte, sent int, length int64) upload {
+			all = append(all, beginUpload(t, store, client, sent, length))
 			return all[len(all)-1]
 		}
 		for range 100 {
-			if begin(1, 20_000, -1, nil).isRejected() || begin(1, 0, 1<<30, nil).isRejected() {
+			if begin(1, 20_000, -1).isRejected() || begin(1, 0, 1<<30).isRejected() {
 				t.Fatal("an upload without a backlog is rejected")
 			}
 		}
 		var rejected []bool
 		for _, client := range []byte{1, 1, 1, 1, 1, 2, 2, 2} {
-			rejected = append(rejected, begin(client, 200_000, -1, nil).isRejected())
+			rejected = append(rejected, begin(client, 200_000, -1).isRejected())
 		}
 		if want := []bool{4: true, 7: true}; !slices.Equal(rejected, want) {
 			t.Errorf("rejected: %v, want %v", rejected, want)
@@ -62,8 +62,8 @@ func TestWindowsAreBounded(t *testing.T) {
 		if _, err := all[204].Body.Read(make([]byte, 1)); !errors.Is(err, ErrNoRoom) {
 			t.Errorf("reading a rejected upload returns %v", err)
 		}
-		if !begin(1, 0, -1, http.Header{"Expect": {"100-continue"}}).isRejected() || begin(3, 200_000, 200_001, nil).isRejected() {
-			t.Error("an upload that cannot be read ahead needs no window, or a short one needs a whole")
+		if begin(3, 200_000, 200_001).isRejected() {
+			t.Error("a short upload needs a whole window")
 		}
 		if _, err := io.CopyN(io.Discard, all[200].Body, 200_000); err != nil {
 			t.Fatal(err)
@@ -96,13 +96,14 @@ func TestFlowingUploadNeedsNoWindow(t *testing.T) {
 	})
 }
 
-// An upload with Expect is not read, and so not asked for, until the gateway wants it.
+// Reading sends 100 Continue, so the gateway has time to reject an upload first.
 func TestReadAheadWaitsForContinue(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		source := bytes.NewReader(make([]byte, 100_000))
-		r := &http.Request{ProtoMajor: 2, Body: io.NopCloser(source), ContentLength: -1, Header: http.Header{"Expect": {"100-continue"}}}
+		r := &http.Request{ProtoMajor: 2, Body: io.NopCloser(source), ContentLength: -1}
 		r, stop := newTestStore(StreamWindow).ReadAhead(r, netip.Addr{})
 		defer stop()
+		time.Sleep(startDelay - time.Millisecond)
 		synctest.Wait()
 		unread := source.Len()
 		if n, err := io.Copy(io.Discard, r.Body); unread != 100_000 || n != 100_000 || err != nil {

@@ -63,7 +63,7 @@ func (s *Selection) sendTo(to *Server) {
 // Send sends r to an upstream, and fails over to others if that is safe. The caller must call
 // chosen.End after the response.
 func (p *Pool) Send(r *http.Request, chosen *Selection, o *Options) (*http.Response, error) {
-	s := sender{pool: p, request: r, chosen: chosen, options: o, rules: repeatabilityOf(r, o)}
+	s := sender{pool: p, request: r, chosen: chosen, options: o, rules: repeatabilityOf(r, p.Route.Kind, o)}
 	if r.GetBody == nil && r.Body != nil && r.Body != http.NoBody {
 		s.stream = o.Stream
 	}

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/internal/outcome"
 )
 
@@ -48,7 +49,7 @@ type Stream interface {
 }
 
 // repeatabilityOf follows the table of retries in the policy reference.
-func repeatabilityOf(r *http.Request, o *Options) outcome.Repeatability {
+func repeatabilityOf(r *http.Request, kind policy.Kind, o *Options) outcome.Repeatability {
 	rules := outcome.Repeatability{IsBilled: o.IsModelCall, AfterThrottle: o.Turn != nil}
 	switch r.Method {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
@@ -56,10 +57,12 @@ func repeatabilityOf(r *http.Request, o *Options) outcome.Repeatability {
 	default:
 		rules.Idempotent = o.IsModelCall && !o.Creates || r.Header.Get("Idempotency-Key") != "" || r.Header.Get("X-Idempotency-Key") != ""
 	}
-	rules.AfterRejection = isIdempotentMethod(r.Method) || o.IsModelCall || o.IsUpkeep // RFC 9110, 9.2.2
+	isProvider := kind != policy.HTTP && kind != policy.MCP // providers reject requests before they run them
+	rules.AfterRejection = isIdempotentMethod(r.Method) || isProvider || o.IsUpkeep
 	return rules
 }
 
+// isIdempotentMethod follows RFC 9110, 9.2.2.
 func isIdempotentMethod(method string) bool {
 	switch method {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodPut, http.MethodDelete:

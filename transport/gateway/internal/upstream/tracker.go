@@ -195,12 +195,12 @@ func (t *Tracker) resolveAll(ctx context.Context) map[string][]string {
 // resolve returns u's sorted addresses.
 func (t *Tracker) resolve(ctx context.Context, u *policy.Upstream) (addresses []string) {
 	found, err := t.config.Resolve(ctx, u.URL.Hostname())
-	if err != nil && ctx.Err() == nil {
-		message := "upstream lookup failed"
-		if len(found) > 0 {
-			message += "; keeping its addresses"
-		}
-		t.config.warn.Log(message, err.Error(), "route", t.config.Route.Name, "upstream", u.Name)
+	switch {
+	case err == nil, ctx.Err() != nil:
+	case len(found) > 0:
+		t.config.warn.Log("upstream lookup failed; keeping its addresses", err.Error(), "route", t.config.Route.Name, "upstream", u.Name)
+	default:
+		t.config.warn.Log("upstream lookup failed", err.Error(), "route", t.config.Route.Name, "upstream", u.Name)
 	}
 	for _, a := range found {
 		addresses = append(addresses, a.Unmap().String())
