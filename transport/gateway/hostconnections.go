@@ -42,24 +42,16 @@ type generation struct {
 // body is unread, so a lane that carries one gets no further requests.
 type lane struct {
 	*http.Transport
-	largeBodies    int          // guarded by generation.mu
-	protocolErrors atomic.Int64 // HTTP/2 streams that the server has reset with PROTOCOL_ERROR
+	largeBodies int // guarded by generation.mu
 }
 
+// newLane selects the HTTP/2 client of x/net. The one in Go 1.26 resends a request after a reset with
+// PROTOCOL_ERROR, which does not show that it has not run.
 func newLane(t *http.Transport) *lane {
-	l := &lane{Transport: t}
-	if t.Protocols.HTTP1() && !t.Protocols.HTTP2() {
-		return l
+	if !t.Protocols.HTTP1() || t.Protocols.HTTP2() {
+		_, _ = http2.ConfigureTransports(t) //nolint:staticcheck // see above; it fails only for a transport that has been used
 	}
-	// It fails only for a transport that has been used.
-	if h2, err := http2.ConfigureTransports(t); err == nil { //nolint:staticcheck // Go 1.26 ignores HTTP2Config.CountError in clients
-		h2.CountError = func(kind string) { //nolint:staticcheck // as above
-			if kind == "recv_rststream_PROTOCOL_ERROR" {
-				l.protocolErrors.Add(1)
-			}
-		}
-	}
-	return l
+	return &lane{Transport: t}
 }
 
 // largeBody is the size in bytes of HTTP/2's default connection window.

@@ -46,7 +46,7 @@ func (r *matrixRun) newRequest(name, kind, route string) *matrixRequest {
 	case keyedPost:
 		q.Header.Set("Idempotency-Key", "1")
 	case postRequest, emptyPost:
-		if r.variant%2 == 0 {
+		if r.variant%2 == 0 || r.has(reset) {
 			q.Header.Set("Idempotency-Key", "")
 		}
 	case chunkedPost:

@@ -219,7 +219,7 @@ func (r *matrixRun) subjectRoute() string {
 
 func (r *matrixRun) beginFault() {
 	switch {
-	case r.has(reset) && r.variant < 4: // net/http resends only on a connection that it has reused
+	case r.has(reset) && (r.variant < 4 || r.has(emptyPost)): // net/http resends only on a connection that it has reused
 		r.checkBystanders("before")
 	case r.has(goAway):
 		r.rejectedConns.Store(int64(1 + r.variant/4))

@@ -139,6 +139,11 @@ func gateCombinations(random *rand.Rand) []combination {
 			wanted = append(wanted, combination{fault, request, httpRoute, withRetries, clientStays, scheduled})
 		}
 	}
+	for _, upstream := range all[5] { // net/http resends and multiplexes differently in each protocol
+		for _, c := range []combination{{reset, emptyPost}, {protocolError, emptyPost}, {hangsUnread, largeUpload}} {
+			wanted = append(wanted, append(c, upstream, httpRoute, withRetries, clientStays, unscheduled, singleServer))
+		}
+	}
 	for i, first := range all {
 		for _, a := range first {
 			for _, b := range slices.Concat(all[i+1:]...) {

@@ -22,12 +22,8 @@ import (
 // errResponseTimeout is a net.Error whose Timeout is true.
 var errResponseTimeout = fmt.Errorf("timeout awaiting response headers, or room for the request body: %w", context.DeadlineExceeded)
 
-// These end a round trip that net/http would start over. Over HTTP/2 it does that without a bound, and
-// even after a reset that does not show that the request has not run.
-var (
-	errUnprocessed = errors.New("the HTTP/2 connection has not processed the request")
-	errReset       = errors.New("the server has reset an HTTP/2 stream with PROTOCOL_ERROR")
-)
+// errUnprocessed ends a round trip that net/http would start over. Over HTTP/2 it does that without a bound.
+var errUnprocessed = errors.New("the HTTP/2 connection has not processed the request")
 
 // A roundTrip sends one request to a host. It times out the upstream, but not the client: the route's
 // timeout runs from the connection, or from the last part of the body that the client has supplied.
@@ -37,9 +33,7 @@ type roundTrip struct {
 	cancel     context.CancelCauseFunc
 	hooks      httptrace.ClientTrace
 
-	// net/http calls the hooks that use these fields on the goroutine of run.
-	protocolErrors int64 // the lane's count when the request got its connection
-	restart        error // errUnprocessed, errReset or nil
+	restart error // errUnprocessed or nil; net/http calls the hooks that set it on the goroutine of run
 
 	isDialing, isHTTP2, hasWrittenHeaders atomic.Bool
 
@@ -142,9 +136,6 @@ func (t *roundTrip) classify(err error) error {
 func (t *roundTrip) preventRestart() bool {
 	if t.isHTTP2.Load() && t.restart == nil {
 		t.restart = errUnprocessed
-		if t.hasWrittenHeaders.Load() && t.lane.protocolErrors.Load() != t.protocolErrors {
-			t.restart = errReset
-		}
 		t.cancel(t.restart)
 	}
 	return t.restart != nil
@@ -159,7 +150,6 @@ func (t *roundTrip) onGotConn(info httptrace.GotConnInfo) {
 	if t.preventRestart() {
 		return
 	}
-	t.protocolErrors = t.lane.protocolErrors.Load()
 	r := t.request
 	secure, isTLS := info.Conn.(*tls.Conn)
 	isUpgrade := r.Header.Get("Upgrade") != ""
