@@ -2,7 +2,9 @@ package core
 
 import (
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
@@ -81,6 +83,28 @@ func TestSurvivorsGetBucketsAndVotesWithoutHandoff(t *testing.T) {
 			t.Fatalf("with disks %t: e counts %d voters, want 2", hasDisks, got)
 		}
 		s.expectLeft(3)
+	}
+}
+
+// The mark tells the next holder that keys without a bucket may have had spend.
+func TestEvacuatedCopyStaysCold(t *testing.T) {
+	s := startFive(t, false)
+	s.wait("1s")
+	s.drop = onlyHeartbeats
+	a, p := s.cores["a"], strings.Index(s.holders(), "a")
+	lostAt := s.now - bucket.Instant(time.Second)
+	a.Store.SetCold(p, lostAt, true) // no replica has this
+	s.do("drain", []string{"a"})
+	if !s.evacuate("a", "d") {
+		t.Fatal("d did not take the copies")
+	}
+	s.do("kill", []string{"a"})
+	s.drop = nil
+	s.wait("5s")
+	for q := range simPartitions {
+		if since, isCold := s.holderOf(q).Store.Cold(q); isCold != (q == p) || isCold && since.Sub(lostAt).Abs() > simTick {
+			t.Errorf("partition %d is cold: %t, since %v; want only %d, since %v", q, isCold, since, p, lostAt)
+		}
 	}
 }
 

@@ -91,6 +91,24 @@ func TestHandoffImportsReservationsIncrementally(t *testing.T) {
 	}
 }
 
+// In any order of arrival, no reservation is imported before the buckets, as Store.ImportReserved requires.
+func TestEndedReservationsFollowTheirBuckets(t *testing.T) {
+	b := newBusyBudget(t, "a")
+	a := b.cores["a"]
+	a.DefersExport = false
+	parcels := a.exportParcels(b.now, b.part, a.Store, Parcel{Partition: ring.Partition(b.part)})
+	for seed := range uint64(10) {
+		h, to := &incomingHandoff{chunks: newChunks(&parcels[0])}, simStore()
+		for _, i := range rand.New(rand.NewPCG(seed, 1)).Perm(len(parcels)) {
+			h.add(b.now, &parcels[i], to)
+			h.importEnded(b.now, b.part, to)
+			if _, hasBucket := to.State(b.now, b.part, "k"); !hasBucket && len(to.ExportReserved(b.now, b.part)) > 0 {
+				t.Fatalf("seed %d: reservations are imported before their bucket", seed)
+			}
+		}
+	}
+}
+
 // The holder crashes mid-handoff, and an unreplicated settlement is retried.
 func TestAbandonedHandoffKeepsRefund(t *testing.T) {
 	b := newBusyBudget(t, "a", "b", "c")

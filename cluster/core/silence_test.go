@@ -67,6 +67,25 @@ func TestStrictRequestsWaitForInterruptedReturn(t *testing.T) {
 	}
 }
 
+// A restarted node waits for the next incarnation of each voter, and reports those as missing since then.
+func TestStrictRequestsWaitAcrossRestartOfThirdNode(t *testing.T) {
+	s := startFive(t, true)
+	c := s.holderOf(0)
+	pair := []string{string(c.Self), string(c.parts[0].replication.heir.id)}
+	s.do("isolate", pair)
+	s.wait("5s")
+	holder := s.holderOf(0)
+	third := sortedKeys(holder.members)[0]
+	s.do("kill", []string{string(third)})
+	s.wait("3s")
+	s.do("start", []string{string(third)})
+	s.wait("5s")
+	r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Durability: bucket.Sync}
+	if d, err := s.holderOf(0).Store.Take(s.now, 0, &r); err == nil {
+		t.Errorf("a strict request is decided from a cold start: %+v", d)
+	}
+}
+
 // Gossip tells the joiners of the silent pair late, so they see nobody missing.
 func TestJoinersLearnOfSilenceFromPeers(t *testing.T) {
 	s := startFive(t, false)

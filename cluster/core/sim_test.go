@@ -6,12 +6,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
-
-// Besides plain checks, the simulated clients use budgets (journaled quotas with sync durability)
-// and sales (one token per buyer, retried under one request ID).
 
 // A sim is a deterministic, single-goroutine cluster simulation. Its network delays, drops,
 // duplicates and reorders messages, its membership lags and errs, and its clocks drift.
@@ -46,16 +42,18 @@ type sim struct {
 	nodes   map[ring.Member]*simNode // latest incarnations
 	alive   []*simNode               // sorted by name
 	keys    []*simKey
-	owner   [simPartitions]*simNode // the latest holder
-	allLost [simPartitions]bool     // all copies were lost or silent at some time
+	started []*simNode // all incarnations
+	parts   [simPartitions]simPartition
+	stamps  stamp
 
-	discarded [simPartitions]bool // a leaver reported that nobody took its last copy
+	excuses         excuseCounts
+	lastFaultChange time.Duration
+	losslessFrom    time.Duration // when random loss ends
 
 	reservations simReservations
 	refunds      simRefunds
-	sales        simSales
 
-	rejections simRejections
+	suspicions int // ongoing false failure detections
 
 	saves simSaves
 	multi simMultiChecks
@@ -70,6 +68,7 @@ type sim struct {
 
 	waiting     int  // joiners that waited for the network to heal
 	promoted    int  // gateways that became holders
+	isLoadOver  bool // clients only finish what they have begun
 	faultsOver  bool // no further faults begin
 	openFaults  int
 	growFirst   bool // the first fault is growAndKillOld
@@ -148,28 +147,12 @@ func (s *sim) after(d time.Duration, do func()) {
 	s.events.push(event{s.now + d, s.order, do})
 }
 
-func (s *sim) run(until time.Duration) {
-	for len(s.events) > 0 && s.failure == nil && !s.isFinished() {
+func (s *sim) runUntil(isDone func() bool) {
+	for s.failure == nil && !isDone() {
 		e := s.events.pop()
-		if e.at > until {
-			break
-		}
 		s.now = e.at
 		e.do()
 	}
-}
-
-// isFinished reports whether faults are over and recovery has been verified.
-func (s *sim) isFinished() bool {
-	return s.faultsOver && s.openFaults == 0 && s.isConverged && s.now > s.healedAt()+time.Second
-}
-
-// healedAt returns when every partition must have a holder, given that views have converged.
-func (s *sim) healedAt() time.Duration {
-	if s.kind == slowNodes { // failover may wait out an extended fence
-		return s.convergedAt + healWait + timing.MaxFence
-	}
-	return s.convergedAt + healWait
 }
 
 func (s *sim) fail(format string, args ...any) {

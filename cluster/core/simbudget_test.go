@@ -9,21 +9,29 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A simBudget is a sync quota. With journals, these invariants hold under all faults:
+// A simBudget is a sync quota. These invariants hold under all faults:
 //
-//   - No holder counts more than was charged.
-//   - With the cold start Empty, a holder that admits a request counts all confirmed spend.
-//   - Finally, the holder counts all confirmed spend, or reports it unknown while a disk is missing.
-//
-// Pauses, slow nodes and network partitions excuse nothing, even without journals. Unless a process
-// was killed, a holder counts all confirmed spend whenever it admits a request, whatever the cold start.
+//   - No holder counts more than was charged, and none charges a confirmed request ID again.
+//   - A holder that admits a request counts all confirmed spend. It may lack what precedes a cold
+//     start only while it has the mark, if the lost copies' process has ended, and with the cold start Full.
+//   - Finally, no spend is unknown unless a disk is missing.
 type simBudget struct {
 	name      string
 	part      ring.Partition
 	start     bucket.ColdStart
 	charged   int64 // by any holder
 	confirmed int64 // to clients
+	atRisk    int64 // the part of confirmed that precedes a cold start
 	resets    int   // that have begun
+}
+
+// A simSpend is a request for a budget.
+type simSpend struct {
+	budget      *simBudget
+	id          string // or ""
+	cost        int64
+	isConfirmed bool
+	losses      int // of the partition, at the last charge
 }
 
 // budgetSize is never exhausted, so every request tests the count.
@@ -31,13 +39,8 @@ const budgetSize = 1 << 30
 
 func (s *sim) hasOnlyBudgets() bool { return s.overlap.budgetsOnly || s.kind == slowNodes }
 
-// isOnlySilent reports whether the scenario neither kills a process nor fakes its exit.
-func (s *sim) isOnlySilent() bool {
-	return slices.Contains([]scenario{pauses, networkSplits, oneWaySplits, flaps, slowNodes}, s.kind) && !s.slowness.hasCrashes
-}
-
 func (s *sim) startSpending() {
-	if !s.hasJournals && !s.isOnlySilent() {
+	if s.kind == blackouts { // snapshots keep no sync guarantee
 		return
 	}
 	for p := range ring.Partition(simPartitions) {
@@ -50,64 +53,135 @@ func (s *sim) startSpending() {
 	s.spendLoop()
 }
 
-// spendLoop charges a budget at every self-declared holder.
+// spendLoop charges a budget at every self-declared holder. Some requests are retried with their ID.
 func (s *sim) spendLoop() {
-	b := pick(s, s.budgets)
+	x := simSpend{budget: pick(s, s.budgets), cost: 1 + s.rng.Int64N(100)}
 	for _, n := range s.alive {
-		s.spend(n, b, 1+s.rng.Int64N(100))
+		s.spend(n, new(x))
 	}
 	if s.overlap.hasResets && s.rng.IntN(4) == 0 {
 		s.resetBudget(pick(s, s.budgets))
 	}
-	if !s.reservations.stopped {
-		s.after(s.randomTime(40*time.Millisecond), s.spendLoop)
+	if !s.overlap.hasResets && s.rng.IntN(2) == 0 {
+		s.ids++
+		x.id = fmt.Sprint("spend ", s.ids)
+		s.retrySpend(&x, 1+s.rng.IntN(3))
+	}
+	if !s.isLoadOver {
+		s.after(s.randomTime(50*time.Millisecond), s.spendLoop)
 	}
 }
 
-// charge returns n's count before the charge.
-func (s *sim) charge(n *simNode, b *simBudget, cost int64) (spent int64, isAllowed bool) {
-	r := bucket.Request{Key: b.name, Limit: bucket.Limit{Burst: budgetSize}, Cost: cost, Durability: bucket.Sync, ColdStart: b.start}
-	d, err := n.store.Take(s.clock(n), int(b.part), &r)
-	if err != nil || d.Undecided {
-		return 0, false
+// retrySpend repeats only a confirmed request. A real node first rolls an unconfirmed one back, which
+// the scenarios of whole nodes cover.
+func (s *sim) retrySpend(x *simSpend, tries int) {
+	if ids := s.holdersOf(x.budget.part); len(ids) > 0 {
+		s.spend(s.nodes[pick(s, ids)], x)
 	}
-	if spent = budgetSize - d.Remaining - cost; spent > b.charged && !s.discarded[b.part] {
+	if tries > 1 {
+		s.after(s.randomTime(4*time.Second), func() {
+			if x.isConfirmed {
+				s.retrySpend(x, tries-1)
+			}
+		})
+	}
+}
+
+func (b *simBudget) request(cost int64, id string) *bucket.Request {
+	return &bucket.Request{Key: b.name, Limit: bucket.Limit{Burst: budgetSize}, Cost: cost, ID: id, Durability: bucket.Sync, ColdStart: b.start}
+}
+
+func (s *sim) countAt(n *simNode, b *simBudget) (spent int64) {
+	d, _ := n.store.Take(s.clock(n), int(b.part), b.request(0, "")) // after an error, n admits nothing
+	return budgetSize - d.Remaining
+}
+
+func (s *sim) verifyCount(n *simNode, b *simBudget, spent int64) {
+	least := b.confirmed
+	if _, isCold := n.store.Cold(int(b.part)); isCold && s.parts[b.part].hasLostCopies && b.start == bucket.Full {
+		least -= b.atRisk
+	}
+	switch {
+	case spent > b.charged:
 		s.fail("spend is doubled: %s counts %d of %s, partition %d, and %d were charged%s",
 			n.id, spent, b.name, b.part, b.charged, s.describe(b.part))
+	case spent < least && !s.isSplit(b.part) && (!s.overlap.budgetsOnly || s.isLoadOver):
+		s.fail("spend is forgotten: %s counts %d of %s, partition %d, and %d were confirmed%s",
+			n.id, spent, b.name, b.part, least, s.describe(b.part))
 	}
-	b.charged += cost
-	return spent, true
 }
 
-func (s *sim) spend(n *simNode, b *simBudget, cost int64) {
+// admits charges x, and verifies a rejection. Only a cold mark justifies one.
+func (s *sim) admits(n *simNode, x *simSpend) bool {
+	b := x.budget
+	d, err := n.store.Take(s.clock(n), int(b.part), b.request(x.cost, x.id))
+	_, isCold := n.store.Cold(int(b.part))
+	if !d.Allowed && (!isCold || err == nil && b.start == bucket.Full) {
+		s.fail("wrong refusal: %s rejects %s, partition %d: %+v, %v%s", n.id, b.name, b.part, d, err, s.describe(b.part))
+	}
+	return d.Allowed
+}
+
+func (s *sim) spend(n *simNode, x *simSpend) {
+	b, part := x.budget, &s.parts[x.budget.part]
 	if s.now < n.paused || !n.holds[b.part] || !n.core.Decides(s.clock(n)) {
 		return
 	}
-	spent, isAllowed := s.charge(n, b, cost)
-	if !isAllowed {
+	before := s.countAt(n, b)
+	if !s.admits(n, x) {
 		return
 	}
-	if spent < b.confirmed && (b.start == bucket.Empty || s.isOnlySilent()) && !s.allowsSplitBrain() && !s.discarded[b.part] {
-		s.fail("sold twice: %s counts %d of %s, partition %d, and %d were confirmed%s",
-			n.id, spent, b.name, b.part, b.confirmed, s.describe(b.part))
+	after := s.countAt(n, b)
+	s.traceKey(b.part, b.name, "%s counts %d, and %d after %q", n.id, before, after, x.id)
+	isSplit := s.isSplit(b.part)
+	if after > before || x.id == "" {
+		s.verifyCount(n, b, before)
+		if x.isConfirmed && x.losses == part.losses && !isSplit && !s.overlap.budgetsOnly {
+			s.fail("%s charges %s of %s, partition %d, again%s", n.id, x.id, b.name, b.part, s.describe(b.part))
+		}
+		b.charged += x.cost
+		x.losses = part.losses
+	}
+	if isSplit && !s.hasJournals { // the merge keeps the higher spend
+		return
 	}
 	resets := b.resets
-	s.replicateSync(n, b.part, b.name, "", func() {
-		if b.resets == resets {
-			b.confirmed += cost
+	s.replicateSync(n, b.part, b.name, x.id, func() {
+		if x.isConfirmed || b.resets != resets {
+			return
+		}
+		s.traceKey(b.part, b.name, "%s confirms %q for %d", n.id, x.id, x.cost)
+		x.isConfirmed = true
+		b.confirmed += x.cost
+		if x.losses != part.losses {
+			b.atRisk += x.cost
 		}
 	})
+}
+
+// startCold records a justified cold start of p.
+func (s *sim) startCold(p ring.Partition) {
+	for _, b := range s.budgets {
+		if b.part == p {
+			b.atRisk = b.confirmed
+		}
+	}
+	for _, k := range s.keys {
+		if k.part == p && k.startsEmpty() {
+			k.checker.startEmpty(s.now)
+		}
+	}
 }
 
 // resetBudget resets b. Once confirmed, the old spend must not return.
 func (s *sim) resetBudget(b *simBudget) {
 	for _, id := range s.holdersOf(b.part) {
 		n := s.nodes[id]
-		spent, _ := s.charge(n, b, 0)
+		spent := s.countAt(n, b)
 		if _, isUnknown := n.store.Unknown(int(b.part)); isUnknown || n.store.Reset(int(b.part), b.name) != nil {
 			continue
 		}
-		b.confirmed = 0
+		b.confirmed, b.atRisk = 0, 0
 		b.resets++
 		resets := b.resets
 		s.enqueueSync(n, &simWaiter{SyncChange{Partition: b.part, Key: b.name, Lowers: true}, func() {
@@ -121,20 +195,16 @@ func (s *sim) resetBudget(b *simBudget) {
 
 // checkBudgets checks the spend after all faults.
 func (s *sim) checkBudgets() {
-	lacksDisk := slices.ContainsFunc(s.crashed, func(n *simNode) bool { return n.disk != nil && !s.isMounted(n.disk) })
+	lacksDisk := slices.ContainsFunc(s.started, func(n *simNode) bool {
+		return n.disk != nil && !s.isMounted(n.disk) && (slices.Contains(s.crashed, n) || n.draining && slices.Contains(n.hasDelivered[:], false))
+	})
 	for _, b := range s.budgets {
-		for _, id := range s.holdersOf(b.part) {
-			n := s.nodes[id]
-			_, isUnknown := n.store.Unknown(int(b.part))
-			isUnknown = isUnknown && s.hasJournals // otherwise nobody is told
-			switch spent, _ := s.charge(n, b, 0); {
-			case s.discarded[b.part]:
-			case isUnknown && !lacksDisk:
-				s.fail("spend is unknown: %s marks partition %d, although all disks are back%s", id, b.part, s.describe(b.part))
-			case !isUnknown && spent < b.confirmed:
-				s.fail("spend is forgotten: %s counts %d of %s, partition %d, and %d were confirmed%s",
-					id, spent, b.name, b.part, b.confirmed, s.describe(b.part))
-			}
+		n, d := s.read(b.part, b.request(0, ""))
+		if s.admits(n, &simSpend{budget: b, cost: 1}) {
+			s.verifyCount(n, b, budgetSize-d.Remaining)
+		}
+		if _, isUnknown := n.store.Unknown(int(b.part)); isUnknown && s.hasJournals && !lacksDisk {
+			s.fail("spend is unknown: %s marks partition %d, although all disks are back%s", n.id, b.part, s.describe(b.part))
 		}
 	}
 }

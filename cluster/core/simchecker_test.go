@@ -14,16 +14,7 @@ type checker struct {
 	fastTokens float64
 	slowTokens float64
 	at         time.Duration
-	admitted   []admission
-	hasRefunds bool
-}
-
-// An admission is one allowed request.
-type admission struct {
-	at        time.Duration
-	cost      float64
-	node      *simNode
-	mayBeLost bool
+	unrefunded float64 // slowTokens, if all refunds are undone
 }
 
 // rounding exceeds a bucket's accumulated rounding error.
@@ -33,29 +24,26 @@ func (j *checker) refill(now time.Duration) {
 	dt := (now - j.at).Seconds()
 	j.fastTokens = math.Min(j.burst, j.fastTokens+j.fast*dt)
 	j.slowTokens = math.Min(j.burst, j.slowTokens+j.slow*dt)
+	j.unrefunded = math.Min(j.burst, j.unrefunded+j.slow*dt)
 	j.at = now
 }
 
-// admit records an admission. A positive result is the excess over the limit.
-func (j *checker) admit(now time.Duration, cost int64, by *simNode) (over float64) {
+func (j *checker) admit(now time.Duration, cost int64) {
 	j.refill(now)
 	j.fastTokens -= float64(cost)
-	j.slowTokens -= float64(cost)
-	j.admitted = append(j.admitted, admission{at: now, cost: float64(cost), node: by})
-	return -j.fastTokens - rounding
+	j.take(float64(cost))
 }
 
-// deny records a denial. A positive result is the surplus that makes it wrong.
-func (j *checker) deny(now time.Duration, cost int64) (under float64) {
-	j.refill(now)
-	return j.slowTokens - float64(cost) - rounding
+// take lowers the slow buckets.
+func (j *checker) take(tokens float64) {
+	j.slowTokens -= tokens
+	j.unrefunded -= tokens
 }
 
 // refund records a refund. With rounded, part of a token may have refilled already, so the slow
 // bucket gets one less.
 func (j *checker) refund(now time.Duration, tokens int64, rounded bool) {
 	j.refill(now)
-	j.hasRefunds = true
 	j.fastTokens = math.Min(j.burst, j.fastTokens+float64(tokens))
 	if rounded {
 		tokens = max(tokens-1, 0)
@@ -64,19 +52,16 @@ func (j *checker) refund(now time.Duration, tokens int64, rounded bool) {
 }
 
 // loseRefill accounts for d in transit.
-func (j *checker) loseRefill(d time.Duration) { j.slowTokens -= j.slow * d.Seconds() }
+func (j *checker) loseRefill(d time.Duration) { j.take(j.slow * d.Seconds()) }
 
-// allowLoss returns to the fast bucket the selected admissions, which the next holder may lack.
-func (j *checker) allowLoss(now time.Duration, may func(a *admission) bool) {
+// loseAdmission accounts for an admission that the next holder may lack.
+func (j *checker) loseAdmission(now time.Duration, cost int64) {
 	j.refill(now)
-	for i := len(j.admitted) - 1; i >= 0 && j.admitted[i].at >= now-maxFaultReach(); i-- {
-		if a := &j.admitted[i]; !a.mayBeLost && may(a) {
-			a.mayBeLost = true
-			j.fastTokens += a.cost
-		}
-	}
-	j.fastTokens = math.Min(j.fastTokens, j.burst)
+	j.fastTokens = math.Min(j.fastTokens+float64(cost), j.burst)
 }
 
-// maxFaultReach is the age of the oldest admission that a fault can lose.
-func maxFaultReach() time.Duration { return *faultsFor + 9*time.Second }
+// startEmpty accounts for a cold start of a key that then has no tokens.
+func (j *checker) startEmpty(now time.Duration) {
+	j.refill(now)
+	j.slowTokens, j.unrefunded = min(j.slowTokens, 0), min(j.unrefunded, 0)
+}

@@ -44,7 +44,7 @@ func (s *sim) crashTwice() {
 	s.crashAndReturn(holders[0], false, gap+s.randomTime(5*time.Second), func(*simNode) {})
 	s.awaitRebuild(holders[1], s.now+gap, func() {
 		for _, b := range s.budgets {
-			s.spend(holders[1], b, 1)
+			s.spend(holders[1], &simSpend{budget: b, cost: 1})
 		}
 		s.faultAfter(s.randomTime(2*simTick), func() {
 			s.crashAndReturn(holders[1], false, s.randomTime(5*time.Second), func(*simNode) {})

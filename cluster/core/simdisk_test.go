@@ -18,6 +18,10 @@ type simDisk struct {
 	since    uint64 // the first incarnation that had it
 	state    diskState
 	failedAt time.Duration
+
+	last         *simNode // that mounted it
+	writtenUntil stamp    // its last tick before the last write
+	isIntact     bool     // it was never restored from a backup
 }
 
 type simRecord struct {
@@ -38,6 +42,7 @@ func (d *simDisk) works() bool { return d == nil || d.state == diskWorks }
 func (d *simDisk) commit() bool {
 	if d != nil && d.works() {
 		d.written, d.buffered = append(d.written, d.buffered...), d.buffered[:0]
+		d.writtenUntil = d.last.tickStamp
 	}
 	return d.works()
 }
@@ -47,10 +52,11 @@ func (s *sim) mountDisk(n *simNode, c *Config) {
 		return
 	}
 	if s.disks[n.id] == nil {
-		s.disks[n.id] = &simDisk{since: n.boot}
+		s.disks[n.id] = &simDisk{since: n.boot, isIntact: true}
 	}
 	d := s.disks[n.id]
-	n.disk, d.buffered = d, nil
+	n.disk, d.last, d.buffered = d, n, nil
+	n.tickStamp = s.stamps
 	c.Saved = simStore()
 	c.Voters, c.SaveVoters = d.voters, func(record []byte, seq uint64) { s.saveVoters(n, record, seq) }
 	c.Journal = func(msg *Message) {

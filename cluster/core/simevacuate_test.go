@@ -13,6 +13,7 @@ type simDrain struct {
 	node       *simNode
 	evacuation Evacuation
 	deadline   time.Duration
+	discarded  []ring.Partition
 }
 
 func (s *sim) drainWithin(n *simNode, timeout time.Duration) {
@@ -83,13 +84,12 @@ func (d *simDrain) deliver(pack func() (all []*Message, copies int), then func(i
 
 // ask calls then if the receiver accepts msg.
 func (d *simDrain) ask(to *simNode, msg *Message, then func(*Reply)) {
-	from, wire := d.node, msg.Append(nil)
+	from, wire, contents := d.node, msg.Append(nil), d.contentsOf(d.node, msg)
 	if delay, ok := d.travel(from.id, to.id); ok {
 		d.after(delay, func() {
 			d.runAt(to, func() {
 				msg := d.decode(wire)
-				r := d.reencodeReply(to.core.Tell(d.clock(to), from.id, msg))
-				d.traceParcels(from, to, msg)
+				r := d.reencodeReply(d.tell(from, to, msg, contents))
 				from.hasRenounced = from.hasRenounced || msg.resigns && r.Known
 				to.disk.commit()
 				d.sendOutbox(to)
@@ -120,35 +120,12 @@ func (d *simDrain) sendCopies() {
 		return all, copies
 	}, func(isTaken bool) {
 		if all, unreplicated := d.evacuation.Remaining(); !isTaken { // Leave reports these as lost
-			n.missedDeadline = true
-			d.discard(append(all[:unreplicated], d.lostWithOtherCopy()...))
+			d.discarded = all[:unreplicated]
+			d.trace("%s discards partitions %v", n.id, d.discarded)
 		}
 		n.core.Resign(d.clock(n))
 		d.sendResignation()
 	})
-}
-
-// lostWithOtherCopy returns the partitions whose holder and heir have both missed their deadlines.
-// After a pause, neither may know that the other is leaving.
-func (d *simDrain) lostWithOtherCopy() (lost []ring.Partition) {
-	for p := range d.node.core.parts {
-		q := &d.node.core.parts[p]
-		other := q.replica.from
-		if q.state != absent {
-			other = q.replication.heir
-		}
-		if other != nil && d.nodes[other.id].missedDeadline {
-			lost = append(lost, ring.Partition(p))
-		}
-	}
-	return lost
-}
-
-func (d *simDrain) discard(parts []ring.Partition) {
-	d.trace("%s discards partitions %v", d.node.id, parts)
-	for _, p := range parts {
-		d.discarded[p] = true
-	}
 }
 
 func (d *simDrain) resignation() (msg *Message, isDone bool) {
@@ -182,22 +159,12 @@ func (d *simDrain) exit() {
 	d.trace("%s has left", n.id)
 	d.openFaults--
 	n.disk.commit()
-	d.beginFault(n)
+	d.setFault(&n.faultyUntil, true)
+	for p := range n.hasDelivered {
+		n.hasDelivered[p] = !slices.Contains(d.discarded, ring.Partition(p))
+	}
 	d.stopNode(n, true)
 	for _, o := range d.alive {
 		d.forgetLater(o, n, d.gossipDelay(), true)
-	}
-	d.faultAfter(maxLag+time.Second, d.restartNeededVoters)
-}
-
-// restartNeededVoters is an operator's response if leavers with journals took the quorum with them.
-func (s *sim) restartNeededVoters() {
-	if !s.hasJournals || s.isQuorum(func(*simNode) bool { return true }) {
-		return
-	}
-	for _, v := range s.sets.latest.Voters {
-		if n := s.nodes[v.ID]; !n.alive && !n.hasRenounced {
-			s.comeBack(n)
-		}
 	}
 }

@@ -197,8 +197,9 @@ func (s *sim) awaitDrained(n *simNode, then func()) {
 			}
 			n.disk.commit()
 			s.stopNode(n, true)
-			s.saves.left = s.now
-			s.restartIfNeeded(n)
+			for p := range n.hasDelivered {
+				n.hasDelivered[p] = !n.core.isReplicaNeeded(p) || s.now < n.drainingSince+10*time.Second
+			}
 			for _, o := range s.alive {
 				s.forgetLater(o, n, s.gossipDelay(), true)
 			}
@@ -221,7 +222,7 @@ func (s *sim) killNode(n *simNode) {
 	}
 	s.trace("%s is killed", n.id)
 	s.crashed = append(s.crashed, n)
-	s.beginFault(n)
+	s.setFault(&n.faultyUntil, true)
 	s.stopNode(n, true)
 	for _, o := range s.alive {
 		s.forgetLater(o, n, 5*time.Millisecond+s.randomTime(120*time.Millisecond), true)
@@ -254,7 +255,7 @@ func (s *sim) killHost() {
 func (s *sim) loseHost(n *simNode) {
 	s.trace("%s dies with its host", n.id)
 	s.crashed = append(s.crashed, n)
-	s.beginFault(n)
+	s.setFault(&n.faultyUntil, true)
 	s.stopNode(n, false)
 	for _, o := range s.alive {
 		s.forgetLater(o, n, s.detectionDelay(), false)

@@ -1,115 +1,24 @@
 package core
 
 import (
-	"cmp"
 	"fmt"
-	"math"
-	"slices"
 	"strings"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
 )
 
-// This file checks the simulator's invariants, and tracks which admitted requests a fault may lose.
-
-// A span is a node's fault period. Admissions during and just before it may be lost.
-type span struct{ from, to time.Duration }
-
-const forever = time.Duration(math.MaxInt64)
-
-func (s *sim) beginFault(n *simNode) {
-	if i := len(n.faults); i == 0 || n.faults[i-1].to != forever {
-		n.faults = append(n.faults, span{min(n.unheardSince, s.now), forever})
-		clear(n.keptBy[:])
-	}
-	for p := range n.keptBy { // include partitions acquired after the fault began
-		q := &n.core.parts[p]
-		if n.keptBy[p] == "" {
-			n.keptBy[p] = cmp.Or(q.replication.heir.name(), q.replication.formerHeir.name())
-		}
-	}
-}
-
-func (s *sim) endFault(n *simNode) {
-	if i := len(n.faults); i > 0 && n.faults[i-1].to == forever {
-		n.faults[i-1].to = s.now
-	}
-}
-
-// maxReplicationLag is a tick plus a message, allowing for loss and delay.
-func (s *sim) maxReplicationLag() time.Duration {
-	w := 20*time.Millisecond + 2*s.net.delay
-	if s.net.spike > 0 {
-		w += 60 * 2 * s.net.delay
-	}
-	if s.net.loss > 0 {
-		w += 3 * (messageTimeout + 20*time.Millisecond)
-	}
-	return w
-}
-
-// mayLose reports whether n's admissions at that time may be lost.
-func (s *sim) mayLose(n *simNode, at time.Duration) bool {
-	for _, f := range n.faults {
-		if at >= f.from-s.maxReplicationLag() && at <= f.to && (f.to == forever || s.now <= f.to+healWait) {
-			return true
-		}
-	}
-	return false
-}
-
-// wasLostLately reports whether n is or recently was unreachable.
-func (s *sim) wasLostLately(n *simNode) bool {
-	if n == nil || len(n.faults) == 0 {
-		return false
-	}
-	return s.now-healWait <= n.faults[len(n.faults)-1].to
-}
-
-// wereBothLost reports whether all copies of p may be lost: holder and full replica failed
-// together, or the holder was isolated without a full replica. If it died without one, the
-// remaining copies suffice unless their nodes failed too, or it had just recovered from another
-// fault. A silent node counts as failed only for limits that do not wait for it: see simBudget.
-func (s *sim) wereBothLost(p int) bool {
-	h := s.owner[p]
-	if !s.wasLostLately(h) {
-		return false
-	}
-	keeper := s.nodes[h.keptBy[p]]
-	if last := len(h.faults) - 1; keeper == nil && !h.alive && last > 0 && h.faults[last].from-h.faults[last-1].to < healWait {
-		return true
-	}
-	if keeper == nil && !h.alive {
-		for _, o := range s.nodes {
-			if q := &o.core.parts[p]; o != h && s.wasLostLately(o) && (q.replica.exists() || q.state != absent) {
-				return true
-			}
-		}
-	}
-	hasRestarted := keeper != nil && keeper.born > h.faults[len(h.faults)-1].from && keeper.boot > 1
-	return s.wasLostLately(keeper) || hasRestarted || h.alive && (keeper == nil || !keeper.alive)
-}
+// This file checks the simulator's invariants about holders.
 
 // updateFaults also records whether views have converged.
 func (s *sim) updateFaults() {
 	holders := s.voters()
 	agree := len(s.blocked) == 0 && len(holders) > 0 && s.isQuorum(func(*simNode) bool { return true })
 	for _, n := range holders {
-		hears := func(o *simNode) bool { return o == n || s.hears(n, o) }
-		switch {
-		case !slices.ContainsFunc(holders, func(o *simNode) bool { return !hears(o) }):
-			n.unheardSince = forever
-		case n.unheardSince == forever:
-			n.unheardSince = s.now
-		}
-		if s.now < n.paused || !s.isQuorum(hears) {
-			s.beginFault(n)
-		} else {
-			s.endFault(n)
-		}
+		hasQuorum := s.isQuorum(func(o *simNode) bool { return o == n || n.core.members[o.id] != nil && s.hears(n, o) })
+		s.setFault(&n.faultyUntil, s.now < n.paused || n.slowUntil > 0 && s.now < n.slowUntil+maxLag || !hasQuorum)
 	}
+	s.updateLinkFaults()
 	for _, n := range s.alive {
 		agree = agree && s.seesAll(n, len(holders)) && s.now >= n.paused && n.core.epoch == s.alive[0].core.epoch &&
 			!n.dirty && n.disk.works() && n.down == "" && (n.slowUntil == 0 || s.now >= n.slowUntil+maxLag)
@@ -193,6 +102,11 @@ func (s *sim) checkHolds(n *simNode) {
 			n.holds[p] = true
 		case !holds && n.holds[p]:
 			n.holds[p] = false
+		case holds && s.parts[p].holder.alive && !s.parts[p].holder.holds[p]: // a split brain has ended
+			s.parts[p].holder = n
+		}
+		if state := n.core.parts[p].state; state == holding || state == sending {
+			s.recordInvolved(n, ring.Partition(p))
 		}
 		id, _ := n.core.Holder(ring.Partition(p))
 		if n.core.rings.table != nil {
@@ -203,7 +117,7 @@ func (s *sim) checkHolds(n *simNode) {
 	}
 }
 
-// checkNewHolder verifies that n is p's only holder. Without a handoff, failed nodes' admissions may be lost.
+// checkNewHolder verifies that n is p's only holder.
 func (s *sim) checkNewHolder(n *simNode, p int) {
 	s.hashIn(uint64(s.now), uint64(n.id[0]), uint64(p))
 	s.trace("%s holds partition %d at term %x", n.id, p, n.core.parts[p].term)
@@ -219,35 +133,12 @@ func (s *sim) checkNewHolder(n *simNode, p int) {
 		s.requestLeasedKeys(p)
 	}
 	s.loseTokens(n, p, wasHandoff)
-	all := s.wereBothLost(p) || s.allowsSplitBrain()
-	_, cold := n.store.Cold(p)
-	if s.allLost[p] = s.allLost[p] || all; cold && !s.allLost[p] && s.kind != blackouts && s.kind != slowNodes {
-		s.fail("%s takes partition %d for lost, although only one node was%s", n.id, p, s.describe(ring.Partition(p)))
-	}
-	for _, k := range s.keys {
-		if int(k.part) != p {
-			continue
-		}
-		if !wasHandoff {
-			known := k.start == bucket.Empty // must never overadmit, even if all copies are lost
-			k.checker.allowLoss(s.now, func(a *admission) bool {
-				return all && !known || a.node != n && s.mayLose(a.node, a.at) || s.mayBeUnsaved(p, a.at)
-			})
-		}
-		if cold && k.start == bucket.Empty {
-			k.checker.startCold(s.now)
-		}
-	}
-	if !wasHandoff {
-		s.allowLostReservations(n, p, all)
-		s.allowLostSales(n, p, all)
-	}
-	s.owner[p], s.saves.begun[p] = n, true
+	s.checkCopies(n, ring.Partition(p), wasHandoff)
 }
 
 // checkLoop verifies safety always, and liveness after views converge.
 func (s *sim) checkLoop() {
-	if s.isConverged && s.now >= s.healedAt() && !s.allowsSplitBrain() {
+	if s.isHealedSince(s.now) && !s.allowsSplitBrain() {
 		if err := s.findStuck(); err != nil {
 			s.fail("all views are the same since %v, and %v", s.convergedAt, err)
 		}
@@ -285,6 +176,9 @@ func (s *sim) findStuck() error {
 		if w := n.core.Wants(); w > 0 {
 			return fmt.Errorf("%s still wants %d partitions", n.id, w)
 		}
+		if left := n.core.Unsaved(); left > 0 && s.isLoadOver {
+			return fmt.Errorf("%s has not merged its saved state of %d partitions", n.id, left)
+		}
 	}
 	return nil
 }
@@ -293,7 +187,7 @@ func (s *sim) findStuck() error {
 // both until membership changes.
 func (s *sim) checkSpareReplicas() {
 	for p := range ring.Partition(simPartitions) {
-		heir := s.nodes[s.holdersOf(p)[0]].core.parts[p].replication.heir
+		heir := s.parts[p].holder.core.parts[p].replication.heir
 		for _, n := range s.alive {
 			if q := &n.core.parts[p]; q.state == absent && q.replica.exists() && n.id != heir.name() {
 				s.fail("%s keeps a replica of partition %d, whose heir is %q:%s", n.id, p, heir.name(), s.describe(p))
@@ -311,6 +205,10 @@ func (s *sim) describe(p ring.Partition) string {
 			continue
 		}
 		q := n.core.parts[p]
+		loss, _ := n.store.Unknown(int(p))
+		if since, isCold := n.store.Cold(int(p)); isCold {
+			fmt.Fprintf(&b, "\n  %s has been cold for %v, and lacks %x", n.id, s.clock(n).Sub(since), loss)
+		}
 		fmt.Fprintf(&b, "\n  %s/%d: state %d term %x mine %x holder %q expect %q to %q copy %x heir %q, target %q, members %v voters %v decides %v",
 			n.id, n.boot, q.state, q.term, q.ownTerm, q.holder.name(), q.claim.promisedBy.name(), q.outgoing.receiver.name(),
 			q.replica.term, q.replication.heir.name(), n.core.rings.table.Target(p), sortedKeys(n.core.members),

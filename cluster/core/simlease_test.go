@@ -9,8 +9,14 @@ import (
 // A simLease is a node's lease of one key.
 type simLease struct {
 	Lease
-	lender *simNode // the last lender
-	busy   bool     // a renewal or return is in flight
+	loan *simLoan // the last
+	busy bool     // a renewal or return is in flight
+}
+
+// A simLoan is a change that a failover may lose, together with the tokens that were spent from it.
+type simLoan struct {
+	*simChange
+	spent int64
 }
 
 func (n *simNode) lease(k *simKey) *simLease {
@@ -45,12 +51,11 @@ func (s *sim) spendLease(r *request) bool {
 	}
 	s.leaseHits++
 	s.hashIn(uint64(s.now), uint64(n.id[0]), uint64(left))
-	if s.kind.onlyMoves() || l.lender.alive && s.owner[k.part] == l.lender && !s.wasLostLately(l.lender) {
-		if over := s.admit(k, r.cost, l.lender); over > 0 {
-			s.fail("%s: %.3f tokens too many of %s, partition %d, limit %v, from a lease of %s%s", n.id, over, k.name, k.part, k.limit,
-				l.lender.id, s.describe(k.part))
-		}
-	} // otherwise the lender was lost, and its successor may not know the lease
+	if k.checker.admit(s.now, r.cost); l.loan.isLost {
+		k.checker.loseAdmission(s.now, r.cost)
+	}
+	l.loan.spent += r.cost
+	s.verifyRemaining(n, k, 0)
 	s.respond(r, bucket.Decision{Allowed: true, Source: bucket.FromLease, Remaining: left})
 	return true
 }
@@ -104,17 +109,17 @@ func (s *sim) borrow(n *simNode, k *simKey, l *simLease, want int64) {
 		}
 	}
 	done := false
-	finish := func(held int64, lasts time.Duration) {
+	finish := func(loan *simLoan, held int64, lasts time.Duration) {
 		if done {
 			return
 		}
 		done, l.busy = true, false
 		if held >= 0 && want > 0 {
-			l.lender = m
+			l.loan = loan
 			l.Answered(sent, ln.Rest, held, lasts)
 		}
 	}
-	s.after(messageTimeout, func() { finish(-1, 0) })
+	s.after(messageTimeout, func() { finish(nil, -1, 0) })
 	arrive := func() {
 		s.runAt(m, func() {
 			if now := s.clock(m); m.core.Decides(now) {
@@ -122,7 +127,9 @@ func (s *sim) borrow(n *simNode, k *simKey, l *simLease, want int64) {
 				_, err := m.store.Lend(now, int(k.part), &bucket.Request{Key: k.name, Limit: k.limit, Cost: want}, &ln)
 				s.after(s.randomTime(30*time.Millisecond), func() { m.store.Lent(int(k.part), k.name, &ln) })
 				if back, ok := s.travel(m.id, n.id); ok && err == nil {
-					s.after(back, func() { s.runAt(n, func() { finish(ln.Held, ln.For) }) })
+					loan := new(simLoan)
+					loan.simChange = s.recordChange(m, k, func() { k.checker.loseAdmission(s.now, loan.spent) })
+					s.after(back, func() { s.runAt(n, func() { finish(loan, ln.Held, ln.For) }) })
 				}
 			}
 		})
@@ -145,7 +152,9 @@ func (s *sim) borrowLoop() {
 			s.borrow(n, k, n.lease(k), 50+s.rng.Int64N(70))
 		}
 	}
-	s.after(50*time.Millisecond+s.randomTime(100*time.Millisecond), s.borrowLoop)
+	if !s.isLoadOver {
+		s.after(50*time.Millisecond+s.randomTime(100*time.Millisecond), s.borrowLoop)
+	}
 }
 
 // requestLeasedKeys loads a partition that just moved, to expose forgotten leases.

@@ -65,7 +65,7 @@ func (s *sim) watchLinks() {
 			}
 			s.updateFaults()
 			if was.isProbed != is.isProbed {
-				s.rejections.lastEnd = s.now
+				s.lastFaultChange = s.now
 				s.learnLater(a, b, s.gossipDelay())
 				s.forgetLater(a, b, s.detectionDelay(), false)
 			}
@@ -91,7 +91,7 @@ func (s *sim) shuffledHolders() []*simNode {
 
 // expectService checks that sync requests succeed stepDownWait after a single fault.
 func (s *sim) expectService(lasts time.Duration) {
-	if s.kind != halfBroken && s.kind != overlaps || lasts <= stepDownWait || len(s.voters()) < 3 {
+	if s.kind != halfBroken && s.kind != overlaps || lasts <= stepDownWait || !s.isLosslessSince(s.now) || len(s.voters()) < 3 {
 		return
 	}
 	s.after(stepDownWait, func() {
@@ -127,7 +127,7 @@ func (s *sim) reject() {
 func (s *sim) rejectBetween(side map[ring.Member]bool) time.Duration {
 	s.trace("a firewall rejects connections from and to %v", sortedKeys(side))
 	lasts := s.blockLinks(func(a, b ring.Member) bool { return side[a] != side[b] })
-	s.evidence.gatewaysUntil = max(s.evidence.gatewaysUntil, s.now+lasts+splitWait)
+	s.evidence.firewallUntil = max(s.evidence.firewallUntil, s.now+lasts+splitWait)
 	if s.trustsEvidence() {
 		s.evidence.until = max(s.evidence.until, s.now+lasts+splitWait)
 		s.faultAfter(lasts+splitWait, func() {})
@@ -146,14 +146,14 @@ func (s *sim) rejectBetween(side map[ring.Member]bool) time.Duration {
 // without journals, or that never had three voters.
 type falseEvidence struct {
 	until         time.Duration // splitWait after the last firewall
-	gatewaysUntil time.Duration // applies in any cluster, since gateways have no journal
+	firewallUntil time.Duration // likewise, in any cluster
 	hasSplit      bool          // a split brain occurred
 }
 
 func (s *sim) allowsSplitBrain() bool { return s.now < s.evidence.until }
 
 func (s *sim) mayAppearExited(n *simNode) bool {
-	return s.allowsSplitBrain() || n.gateway && s.now < s.evidence.gatewaysUntil
+	return s.allowsSplitBrain() || n.gateway && s.now < s.evidence.firewallUntil
 }
 
 // onTwoHolders fails, or counts a split that is allowed.

@@ -36,12 +36,17 @@ func (s *sim) addKey() {
 		rate = float64(l.Tokens) / l.Per.Seconds()
 	}
 	k.checker = checker{
-		burst: float64(l.Burst), fastTokens: float64(l.Burst), slowTokens: float64(l.Burst), at: s.now,
+		burst: float64(l.Burst), fastTokens: float64(l.Burst), slowTokens: float64(l.Burst), unrefunded: float64(l.Burst), at: s.now,
 		fast: rate * (1 + 3*maxDrift), slow: rate * (1 - 3*maxDrift),
 	}
 	k.hasRefunds = len(s.keys)/len(limits)%2 == 0 && k.start == bucket.Full // otherwise a lost request ID would double a refund
+	if k.startsEmpty() && s.parts[k.part].isMarked {
+		k.checker.startEmpty(s.now)
+	}
 	s.keys = append(s.keys, k)
 }
+
+func (k *simKey) startsEmpty() bool { return k.start == bucket.Empty }
 
 // hotKeys is how many of the newest keys get most requests. Older keys have no tokens left to lose.
 const hotKeys = 12
@@ -121,10 +126,12 @@ func (s *sim) sendCheck(k *simKey, n *simNode) {
 func (s *sim) sendRequest(r *request) {
 	n := r.at
 	n.ready = n.ready || n.core.rings.table != nil && n.core.Wants() == 0 && n.core.Unsaved() == 0 && (!n.gateway || s.isGatewayReady(n))
-	if !n.ready || n.draining || s.now < n.paused {
+	if !n.ready || n.draining || s.now < n.paused || s.isLoadOver && !r.settles {
 		return
 	}
 	s.requests++
+	s.excuses.count(touchedKey, false)
+	s.excuses.count(randomLoss, false)
 	r.sentAt = s.now
 	s.after(requestTimeout, func() { s.respondDegraded(r) })
 	s.route(r, "")
@@ -157,10 +164,13 @@ func (s *sim) respondDegraded(r *request) {
 	switch {
 	case s.kind == moves:
 		s.fail("%s has no answer for %s although nodes only joined and left%s", r.at.id, r.key.name, s.describe(r.key.part))
-	case s.isConverged && r.sentAt > s.convergedAt+healWait && s.net.loss == 0 && s.net.spike == 0:
-		s.fail("%s has no answer for %s although all views are the same since %v%s",
-			r.at.id, r.key.name, s.convergedAt, s.describe(r.key.part))
-	case r.reservation == nil && !r.isRefund:
+	case !s.isLosslessSince(r.sentAt):
+		s.excuses[randomLoss].excused++
+	case s.isHealedSince(r.sentAt) || !s.wasTouched(r.at, r.key.part, r.sentAt, false):
+		s.fail("%s has no answer for %s, partition %d, although no fault has touched their nodes%s",
+			r.at.id, r.key.name, r.key.part, s.describe(r.key.part))
+	default:
+		s.excuses[touchedKey].excused++
 		s.awaitHolder(r)
 	}
 }

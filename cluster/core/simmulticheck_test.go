@@ -241,24 +241,10 @@ func (s *sim) abortAttempt(t *multiAttempt, k *simMultiKey, until time.Duration,
 // verifyMultiChecks waits for all attempts, and compares charges with allowed checks.
 func (s *sim) verifyMultiChecks() {
 	s.multi.stopped = true
-	until := s.now + 25*time.Second
-	for len(s.events) > 0 && s.failure == nil && s.events[0].at <= until {
-		e := s.events.pop()
-		s.now = e.at
-		e.do()
-	}
+	s.runFor(25 * time.Second)
 	for _, k := range s.multi.keys {
-		ids := s.holdersOf(k.part)
-		if len(ids) != 1 {
-			continue // in transit
-		}
-		n := s.nodes[ids[0]]
-		d, err := n.store.Take(s.clock(n), int(k.part), &bucket.Request{Key: k.name, Limit: k.limit})
-		if err != nil {
-			s.fail("%s: %s: %v", n.id, k.name, err)
-			return
-		}
-		if charged := int(k.limit.Burst - d.Remaining); charged < k.sold || charged > k.sold+k.uncertain && s.isExact() {
+		n, d := s.read(k.part, &bucket.Request{Key: k.name, Limit: k.limit})
+		if charged := int(k.limit.Burst - d.Remaining); charged < k.sold || charged > k.sold+k.uncertain && s.isExact(k.part) {
 			s.fail("%s: %d are charged for %s, partition %d, limit %v, but %d checks were allowed and %d are unknown",
 				n.id, charged, k.name, k.part, k.limit, k.sold, k.uncertain)
 		}

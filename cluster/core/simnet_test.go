@@ -30,6 +30,7 @@ func (s *sim) travel(from, to ring.Member) (time.Duration, bool) {
 
 // sendOutbox must follow every call into the core.
 func (s *sim) sendOutbox(n *simNode) {
+	s.checkHolds(n)
 	for _, o := range n.core.Outbox() {
 		s.deliver(n, o)
 	}
@@ -41,7 +42,6 @@ func (s *sim) sendOutbox(n *simNode) {
 		s.slowness.extended++
 	}
 	s.checkVoters(n)
-	s.checkHolds(n)
 	if err := checkPartitions(n.core); err != nil {
 		s.fail("%v", err)
 	}
@@ -85,6 +85,7 @@ func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 	s.after(timeout, func() { finish(nil) })
 	sent, wire := s.now, o.Msg.Append(nil) // the core may reuse o.Msg before a late copy arrives
 	s.hashIn(xxhash.Sum64(wire))
+	contents := s.contentsOf(n, o.Msg)
 	arrive := func() {
 		s.runAt(to, func() {
 			msg := s.decode(wire)
@@ -96,9 +97,8 @@ func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 			}
 			s.recordTransit(n, to, msg, s.now-sent)
 			s.recordLateHandoff(to, msg, s.now-sent)
-			r := to.core.Tell(s.clock(to), n.id, msg)
+			r := s.tell(n, to, msg, contents)
 			s.countHandoff(msg, r)
-			s.traceParcels(n, to, msg)
 			isRefused := (msg.IsAwaited() || msg.HasCopies()) && !to.disk.commit() && msg.IsAwaited()
 			s.sendOutbox(to)
 			if back, ok := s.travel(o.To, n.id); ok && !isRefused {
@@ -116,6 +116,13 @@ func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 		if ok {
 			s.after(d+s.randomTime(3*time.Second), arrive)
 		}
+	}
+}
+
+// traceKey traces an event of -key, in -partition.
+func (s *sim) traceKey(p ring.Partition, key, format string, args ...any) {
+	if s.keepTrace && int(p) == *tracedPartition && key == *tracedKey {
+		s.traceLines = append(s.traceLines, fmt.Sprintf("%8v %s", s.now.Round(time.Millisecond), fmt.Sprintf(format, args...)))
 	}
 }
 

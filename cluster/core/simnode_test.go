@@ -40,9 +40,11 @@ type simNode struct {
 	leases        map[*simKey]*simLease
 	tickAt        time.Duration
 	holds         [simPartitions]bool
-	unheardSince  time.Duration // since when some node cannot hear it, or forever
-	faults        []span
-	keptBy        [simPartitions]ring.Member // who had the full replica when the last fault began
+	copies        [simPartitions]simCopy
+	chunks        map[transfer]map[int]bool  // that have arrived
+	tickStamp     stamp                      // at the last tick that journaled the changes
+	faultyUntil   time.Duration              // see setFault; a node is faulty if it is paused, slow or killed, or lacks a quorum
+	partedUntil   map[*simNode]time.Duration // likewise
 	met           map[ring.Member]uint64     // latest incarnations seen
 
 	slowUntil, maxLag time.Duration
@@ -50,13 +52,13 @@ type simNode struct {
 	hasExtended       bool
 	noFences          quorum.Fences // restored after every step on protocol 8, which knows no extensions
 
-	hasRenounced   bool // a staying member knows
-	missedDeadline bool // it left without delivering its copies
-	hasExited      bool // others get evidence of the exit
-	set            *quorum.Set
-	savedSeq       uint64 // of the last voter record write
-	health         Health
-	down           ring.Member // the holder that has stepped down
+	hasRenounced bool                // a staying member knows
+	hasDelivered [simPartitions]bool // it left, and reported no loss
+	hasExited    bool                // others get evidence of the exit
+	set          *quorum.Set
+	savedSeq     uint64 // of the last voter record write
+	health       Health
+	down         ring.Member // the holder that has stepped down
 
 	lateBy [simPartitions]time.Duration // longest transit time of its copies
 	hadAt  [simPartitions]time.Duration // the last save that included the partition
@@ -67,15 +69,16 @@ func (s *sim) start(id ring.Member) *simNode { return s.startAs(id, false) }
 func (s *sim) startAs(id ring.Member, gateway bool) *simNode {
 	first := len(s.nodes) == 0
 	n := &simNode{
-		id: id, boot: 1, gateway: gateway, met: map[ring.Member]uint64{}, alive: true, joined: first, born: s.now, unheardSince: forever,
+		id: id, boot: 1, gateway: gateway, met: map[ring.Member]uint64{}, alive: true, joined: first, born: s.now,
 		drift: (2*s.rng.Float64() - 1) * maxDrift, view: map[ring.Member]Member{},
-		leases: map[*simKey]*simLease{},
+		leases: map[*simKey]*simLease{}, chunks: map[transfer]map[int]bool{}, partedUntil: map[*simNode]time.Duration{},
 	}
 	n.protocol = s.pickProtocol()
 	if was := s.nodes[id]; was != nil {
 		n.boot, n.seat = was.boot+1, was.seat
-		if s.disks[id] != nil { // transit delay persists on disk
-			n.lateBy = was.lateBy
+		if d := s.disks[id]; d != nil && d.last != nil {
+			n.lateBy = d.last.lateBy // transit delay persists on disk
+			n.inheritCopies(d)
 		}
 	}
 	n.store, n.replicas = simStore(), simStore()
@@ -98,11 +101,12 @@ func (s *sim) startAs(id ring.Member, gateway bool) *simNode {
 	s.loadSaved(n)
 	s.loadDisk(n)
 	s.nodes[id] = n
-	s.alive = append(s.alive, n)
+	s.alive, s.started = append(s.alive, n), append(s.started, n)
 	slices.SortFunc(s.alive, func(a, b *simNode) int { return strings.Compare(string(a.id), string(b.id)) })
 	n.view[id] = n.member()
 	s.tick(n)
 	s.announce(n)
+	s.updateFaults()
 	return n
 }
 
@@ -116,6 +120,9 @@ func (s *sim) tick(n *simNode) {
 	if s.now >= n.paused {
 		s.reportHealth(n)
 		n.core.Tick(s.clock(n))
+		if !n.core.suspension.isActive {
+			n.tickStamp = s.stamps
+		}
 		rest = n.core.Rest(s.clock(n))
 		s.sendOutbox(n)
 	}
@@ -142,7 +149,7 @@ func (n *simNode) member() Member {
 }
 
 func (s *sim) stopNode(n *simNode, refuses bool) {
-	n.alive, n.refuses, n.hasExited, s.rejections.lastEnd = false, refuses, refuses, s.now
+	n.alive, n.refuses, n.hasExited, s.lastFaultChange = false, refuses, refuses, s.now
 	s.alive = slices.DeleteFunc(s.alive, func(o *simNode) bool { return o == n })
 	s.updateFaults()
 }

@@ -146,7 +146,7 @@ func (s *sim) rejectAndStartCold() {
 // stopInTurn stops all holders. A restarted quorum must serve without the others. After a slow stop
 // it must include the last node or, if the earlier ones left as in a scale-down, most of the rest.
 func (s *sim) stopInTurn() {
-	s.net.loss, s.net.spike = 0, 0
+	s.endRandomLoss()
 	holders, isSlow := s.shuffledHolders(), s.rng.IntN(2) == 0
 	running, at, needed, among := len(holders), time.Duration(0), 0, 0
 	for i, n := range holders {
@@ -191,7 +191,7 @@ func (s *sim) stopGracefully(n *simNode, then func()) {
 				s.trace("%s has left", n.id)
 				n.core.Seal(s.clock(n))
 				s.writeSnapshot(n)
-				s.beginFault(n)
+				s.setFault(&n.faultyUntil, true)
 				s.stopNode(n, true)
 				for _, o := range s.alive {
 					s.forgetLater(o, n, s.gossipDelay(), true)
@@ -271,7 +271,7 @@ func (s *sim) restoreOneDisk() {
 	holders := s.shuffledHolders()
 	disk := holders[0].disk
 	backup := *disk
-	backup.written, backup.buffered = slices.Clone(disk.written), nil
+	backup.written, backup.buffered, backup.isIntact = slices.Clone(disk.written), nil, false
 	s.faultAfter(s.randomTime(3*time.Second), func() {
 		for _, n := range holders {
 			s.killNode(n)

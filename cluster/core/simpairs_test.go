@@ -198,12 +198,6 @@ func (s *sim) restoreClusterSize() {
 	}
 }
 
-// startCold records that the buckets were lost.
-func (j *checker) startCold(now time.Duration) {
-	j.refill(now)
-	j.slowTokens = min(j.slowTokens, 0)
-}
-
 var pairSeeds = flag.Uint64("pair-seeds", defaultScenarioSeeds, "how many seeds TestSimPairs tries")
 
 // If one copy survives, nothing is forgotten.

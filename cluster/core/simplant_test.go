@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -47,17 +48,24 @@ var (
 )
 
 // findBug requires the pinned seed to fail with the bug and pass without it. If the seed is stale,
-// it searches up to plantedSeeds others.
-func findBug(t *testing.T, bug string, simulate func(seed uint64, bug string) error) {
+// it searches up to plantedSeeds others. It returns the seed.
+func findBug(t *testing.T, bug string, simulate func(seed uint64, bug string) error) uint64 {
 	t.Helper()
 	var pinned map[string]uint64
 	text, err := os.ReadFile(pinnedSeeds)
 	if err := errors.Join(err, json.Unmarshal(text, &pinned)); err != nil {
 		t.Fatal(err)
 	}
-	shows := func(seed uint64) bool { return simulate(seed, bug) != nil && simulate(seed, noBug) == nil }
+	shows := func(seed uint64) bool {
+		finding := simulate(seed, bug)
+		if finding == nil || simulate(seed, noBug) != nil {
+			return false
+		}
+		t.Logf("%s, seed %d: %.120v", bug, seed, finding)
+		return true
+	}
 	if seed, ok := pinned[bug]; ok && shows(seed) {
-		return
+		return seed
 	}
 	var found atomic.Uint64
 	eachSeed(pinned[bug]+1, *plantedSeeds, func(i uint64) bool {
@@ -78,6 +86,7 @@ func findBug(t *testing.T, bug string, simulate func(seed uint64, bug string) er
 			t.Fatal(err)
 		}
 	}
+	return pinned[bug]
 }
 
 // TestPlanted covers the bugs that need no special scenario.
@@ -91,7 +100,10 @@ func TestPlanted(t *testing.T) {
 		if repros()[bug] != nil || slices.Contains(slices.Concat(pairBugs, savedBugs, joinBugs, overlapBugs, slowBugs), bug) || bug == leaveBug {
 			continue
 		}
-		findBug(t, bug, func(seed uint64, bug string) error { return newSim(seed, bug, tables).simulate() })
+		seed := findBug(t, bug, func(seed uint64, bug string) error { return newSim(seed, bug, tables).simulate() })
+		if strings.HasSuffix(bug, "-bystanders") && seed > defaultSeeds {
+			t.Errorf("%s takes seed %d, which the gate does not run", bug, seed)
+		}
 	}
 }
 

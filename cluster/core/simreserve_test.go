@@ -10,11 +10,10 @@ import (
 )
 
 type simReservations struct {
-	rng     *rand.Rand // separate, to keep other events stable
-	keys    []*simReservedKey
-	stopped bool
+	rng  *rand.Rand // separate, to keep other events stable
+	keys []*simReservedKey
 
-	made, settled, renewed, crashed, unknown int
+	made int
 }
 
 type simReservedKey struct {
@@ -31,13 +30,11 @@ type simReservation struct {
 	ttl        time.Duration
 	admitted   bool
 	at         time.Duration // when it was admitted or renewed
-	by         *simNode      // the node that admitted or renewed it
 	mayBeLost  bool
 	lostAt     time.Duration
 	settled    bool
 	settlement bucket.Settled // the reply to its settlement
 	settledAt  time.Duration
-	settledBy  *simNode
 	waived     bool // a charge beyond the reserved cost may be lost
 	ends       bool // the client settles it, or has crashed
 }
@@ -82,12 +79,11 @@ func (s *sim) usageOf(k *simReservedKey, b *simReservation) (tokens int64) {
 	return tokens
 }
 
-// isExact reports whether refunds are never undone. With message loss, a retried handoff may
-// restore the higher usage.
-func (s *sim) isExact() bool { return s.kind == moves }
+// isExact reports whether no failover can have undone a refund in p.
+func (s *sim) isExact(p ring.Partition) bool { return !s.parts[p].hasFailedOver }
 
 func (s *sim) makeReservations() {
-	if s.reservations.stopped {
+	if s.isLoadOver {
 		return
 	}
 	rng := s.reservations.rng
@@ -182,7 +178,7 @@ func (s *sim) checkReservation(n *simNode, b *simReservation, d bucket.Decision)
 	k := b.k
 	switch {
 	case !d.Allowed:
-		if _, owed := s.usage(k); s.isExact() && !k.hasSlots() && !b.admitted && owed+b.cost < k.limit.Burst {
+		if _, owed := s.usage(k); s.isExact(k.part) && !k.hasSlots() && !b.admitted && owed+b.cost < k.limit.Burst {
 			s.fail("%s denies %d of %s, partition %d, limit %v, of which %d are used or reserved%s",
 				n.id, b.cost, k.name, k.part, k.limit, owed,
 				s.describe(k.part))
@@ -191,16 +187,25 @@ func (s *sim) checkReservation(n *simNode, b *simReservation, d bucket.Decision)
 	case b.admitted && !k.hasSlots():
 		return // it was charged before
 	case b.hasSlots(s.now):
-		s.reservations.renewed++
-		b.at, b.by, b.mayBeLost = s.now, n, s.allowsSplitBrain()
+		s.recordReservation(n, b)
 		return
 	}
-	b.admitted, b.settled, b.mayBeLost, b.at, b.by = true, false, false, s.now, n
-	if s.allowsSplitBrain() {
-		b.mayBeLost, b.lostAt = true, s.now
-	} else if owed, _ := s.usage(k); owed > k.limit.Burst {
+	b.admitted, b.settled = true, false
+	s.recordReservation(n, b)
+	if owed, _ := s.usage(k); owed > k.limit.Burst && !s.isSplit(k.part) {
 		s.fail("%s: %d of %s, partition %d, limit %v, are used or reserved%s", n.id, owed, k.name, k.part, k.limit, s.describe(k.part))
 	}
+}
+
+// recordReservation records that n has admitted or renewed b.
+func (s *sim) recordReservation(n *simNode, b *simReservation) {
+	at := s.now
+	b.at, b.mayBeLost = at, false
+	s.expectReplication(s.recordChange(n, &b.k.simKey, func() {
+		if b.at == at {
+			b.mayBeLost, b.lostAt = true, s.now
+		}
+	}))
 }
 
 func (s *sim) checkSettlement(n *simNode, b *simReservation, said bucket.Settled) {
@@ -208,16 +213,14 @@ func (s *sim) checkSettlement(n *simNode, b *simReservation, said bucket.Settled
 	case !b.admitted:
 		s.fail("%s settles %s of %s, which was never admitted: %+v", n.id, b.id, b.k.name, said)
 	case !said.Known:
-		s.reservations.unknown++
 		if s.kind.onlyMoves() && (b.settled || b.hasSlots(s.now)) {
 			s.fail("%s does not know %s of %s, partition %d, although no node died%s", n.id, b.id, b.k.name, b.k.part, s.describe(b.k.part))
 		}
 	case b.settled && s.kind.onlyMoves() && said != b.settlement:
 		s.fail("%s settles %s of %s again as %+v, want %+v as before", n.id, b.id, b.k.name, said, b.settlement)
 	case !b.settled:
-		s.reservations.settled++
-		b.settled, b.settlement, b.settledAt, b.settledBy = true, said, s.now, n
-		b.waived = s.allowsSplitBrain() && said.Charged > b.cost
+		b.settled, b.settlement, b.settledAt = true, said, s.now
+		s.recordChange(n, &b.k.simKey, func() { b.waived = said.Charged > b.cost })
 	}
 }
 
@@ -234,7 +237,7 @@ func (s *sim) onReservationReply(r *request, d bucket.Decision) {
 	if !d.Allowed || b.ends {
 		return
 	}
-	if b.k.hasSlots() && rng.IntN(3) > 0 && !s.reservations.stopped {
+	if b.k.hasSlots() && rng.IntN(3) > 0 && !s.isLoadOver {
 		s.after(b.ttl/3, func() {
 			if len(s.alive) > 0 && !b.ends {
 				s.sendReservation(b)
@@ -244,41 +247,13 @@ func (s *sim) onReservationReply(r *request, d bucket.Decision) {
 	}
 	b.ends = true
 	if rng.IntN(6) == 0 {
-		s.reservations.crashed++
 		return
 	}
 	s.after(time.Duration(rng.Int64N(int64(b.ttl))), func() { s.sendSettlement(b, 0) })
 }
 
-// allowLostReservations marks those that n, the new holder of p, may lack.
-func (s *sim) allowLostReservations(n *simNode, p int, all bool) {
-	for _, k := range s.reservations.keys {
-		if int(k.part) != p {
-			continue
-		}
-		for _, b := range k.all {
-			if b.admitted && s.now-b.at < maxFaultReach() && (all || b.by != n && s.mayLose(b.by, b.at) || s.mayBeUnsaved(p, b.at)) {
-				if !b.mayBeLost {
-					b.mayBeLost, b.lostAt = true, s.now
-				}
-			}
-			if b.settled && b.settlement.Charged > b.cost &&
-				(all || b.settledBy != n && s.mayLose(b.settledBy, b.settledAt) || s.mayBeUnsaved(p, b.settledAt)) {
-				b.waived = true
-			}
-		}
-	}
-}
-
 // checkSettled verifies that all reservations eventually settle or expire.
 func (s *sim) checkSettled() {
-	s.reservations.stopped = true
-	until := s.now + 10*time.Second
-	for len(s.events) > 0 && s.failure == nil && s.events[0].at <= until {
-		e := s.events.pop()
-		s.now = e.at
-		e.do()
-	}
 	for _, n := range s.alive {
 		n.store.Expire(s.clock(n))
 		if left := n.store.Stats().Reservations; left > 0 {
@@ -292,20 +267,13 @@ func (s *sim) checkSettled() {
 
 // checkLeft verifies k's remaining tokens or slots.
 func (s *sim) checkLeft(k *simReservedKey) {
-	ids := s.holdersOf(k.part)
-	if len(ids) != 1 {
-		return // in transit
-	}
-	n := s.nodes[ids[0]]
-	d, err := n.store.Take(s.clock(n), int(k.part), &bucket.Request{Key: k.name, Limit: k.limit})
+	n, d := s.read(k.part, &bucket.Request{Key: k.name, Limit: k.limit})
 	least, most := s.usage(k)
 	atMost, atLeast := max(k.limit.Burst-least, 0), max(k.limit.Burst-most, 0)
 	switch {
-	case err != nil:
-		s.fail("%s: %s: %v", n.id, k.name, err)
 	case k.hasSlots() && d.Remaining != k.limit.Burst:
 		s.fail("%s: %d slots are free of %s, limit %v, after all were given back", n.id, d.Remaining, k.name, k.limit)
-	case d.Remaining > atMost+1, s.isExact() && d.Remaining < atLeast-1:
+	case d.Remaining > atMost+1, s.isExact(k.part) && d.Remaining < atLeast-1:
 		s.fail("%s: %d tokens are left of %s, partition %d, limit %v, want %d to %d",
 			n.id, d.Remaining, k.name, k.part, k.limit, atLeast, atMost)
 	}

@@ -142,7 +142,15 @@ func (s *sim) verifyDecision(n *simNode, r *request, d bucket.Decision) {
 	if r.id != "" {
 		s.charged[r.id] = d.Remaining
 	}
-	if over := s.admit(k, r.cost, n); over > 0 {
+	k.checker.admit(s.now, r.cost)
+	s.expectReplication(s.recordChange(n, k, func() { k.checker.loseAdmission(s.now, r.cost) }))
+	s.verifyRemaining(n, k, d.Remaining)
+}
+
+// verifyRemaining fails if k cannot have that many tokens.
+func (s *sim) verifyRemaining(n *simNode, k *simKey, tokens int64) {
+	k.checker.refill(s.now)
+	if over := float64(tokens) - k.checker.fastTokens; over > rounding && !s.isSplit(k.part) {
 		s.fail("%s: %.3f tokens too many of %s, partition %d, limit %v%s", n.id, over, k.name, k.part, k.limit, s.describe(k.part))
 	}
 }
@@ -159,14 +167,4 @@ func (s *sim) respond(r *request, d bucket.Decision) {
 	if r.reservation != nil {
 		s.onReservationReply(r, d)
 	}
-}
-
-// admit is checker.admit, except that a permitted split brain may lose the admission.
-func (s *sim) admit(k *simKey, cost int64, by *simNode) (over float64) {
-	over = k.checker.admit(s.now, cost, by)
-	if !s.allowsSplitBrain() {
-		return over
-	}
-	k.checker.allowLoss(s.now, func(a *admission) bool { return a.at == s.now })
-	return 0
 }

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"runtime"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -51,13 +52,15 @@ func newSim(seed uint64, bug string, tables *simTables) *sim {
 	s.sets = simVoters{agreed: map[[2]uint64]*quorum.Set{}, latest: &quorum.Set{}}
 	s.reservations.rng = rand.New(rand.NewPCG(seed, 8))
 	s.refunds.rng, s.refunds.accepted = rand.New(rand.NewPCG(seed, 9)), map[string]bool{}
-	s.sales.rng = rand.New(rand.NewPCG(seed, 10))
+	for p := range s.parts {
+		s.parts[p] = simPartition{involvedAt: map[*simNode]time.Duration{}, heirAt: map[*simNode]time.Duration{}}
+	}
 	s.pace = []int{0, 32 << 10, 128 << 10}[seed/uint64(scenarios)%3] // a partition has about 100 bytes, and more in longer tests
 	s.pace *= max(int(*faultsFor/(11*time.Second)), 1)
 	s.pickProtocol = randomProtocols(rand.New(rand.NewPCG(seed, 12)))
 	s.hasGateways = seed/uint64(scenarios)%6 == 1
 	s.net.delay = time.Duration(100+s.rng.IntN(2000)) * time.Microsecond
-	if s.kind != moves && s.rng.IntN(4) > 0 {
+	if s.kind != moves && s.rng.IntN(2) == 0 {
 		s.net.duplicate = 0.05 * s.rng.Float64()
 		s.net.loss = 0.05 * s.rng.Float64()
 		s.net.spike = 0.02 * s.rng.Float64()
@@ -100,6 +103,9 @@ func randomSizes(rng *rand.Rand, isLossy bool) transferSizes {
 	return sizes
 }
 
+// settleTime suffices for all reservations to end.
+const settleTime = 10 * time.Second
+
 // simulate runs the scenario and returns the first violated guarantee.
 func (s *sim) simulate() error {
 	const faultsFrom = 3 * time.Second
@@ -128,12 +134,15 @@ func (s *sim) simulate() error {
 		s.borrowLoop()
 		s.makeReservations()
 		s.refundLoop()
-		s.sellLoop()
 		s.startSpending()
 	})
 	s.after(faultsFrom, func() { s.nextFault(faultsTo) })
+	if s.net.loss > 0 {
+		s.losslessFrom = forever
+	}
+	s.after(faultsTo, s.healLoop)
 	s.after(0, s.checkLoop)
-	s.run(faultsTo + time.Minute)
+	s.runUntil(func() bool { return s.isFinished() || s.now > faultsTo+2*time.Minute })
 	switch {
 	case s.failure != nil:
 	case !s.isFinished():
@@ -141,6 +150,10 @@ func (s *sim) simulate() error {
 	case s.requests < 100 && !s.hasOnlyBudgets():
 		s.fail("only %d requests", s.requests)
 	default:
+		s.isLoadOver = true
+		s.forgetDead()
+		s.runFor(settleTime)
+		s.readKeys()
 		s.checkSettled()
 		s.checkSpareReplicas()
 		s.checkBudgets()
@@ -152,58 +165,17 @@ func (s *sim) simulate() error {
 // response. A partition has at most one holder, and exactly one soon after views converge.
 func TestSim(t *testing.T) {
 	testtier.Slow(t)
-	tables := newTables()
-	if *seed != 0 {
-		s := newSim(*seed, noBug, tables)
-		s.keepTrace = true
-		err := s.simulate()
-		t.Logf("%v: %d asked, %d allowed, %d degraded\n%s", s.kind, s.requests, s.allowed, s.degraded, strings.Join(s.traceLines, "\n"))
-		if err != nil {
-			t.Errorf("seed %d: %v", *seed, err)
-		}
-		return
-	}
-	var failed atomic.Int64
-	wanted := regexp.MustCompile(*only)
-	var all, spent, made, settled, renewed, crashed, unknown, verified, outside, waited, splits, handoffs, splitHandoffs atomic.Int64
-	eachSeed(*from, *seeds, func(i uint64) bool {
-		s := newSim(i, noBug, tables)
-		if !wanted.MatchString(s.kind.String()) {
-			return true
-		}
-		if err := s.simulate(); err != nil {
-			t.Errorf("seed %d (%v, journals: %v): %v", i, s.kind, s.hasJournals, err)
-			failed.Add(1)
-		}
+	var splits, handoffs, splitHandoffs int
+	trySeeds(t, *seeds, newSim, func(s *sim) {
+		handoffs, splitHandoffs = handoffs+s.handoffs, splitHandoffs+s.splitHandoffs
 		if s.evidence.hasSplit {
-			splits.Add(1)
+			splits++
 		}
-		s.printDigest(t, i)
-		handoffs.Add(int64(s.handoffs))
-		splitHandoffs.Add(int64(s.splitHandoffs))
-		all.Add(int64(s.requests))
-		spent.Add(int64(s.leaseHits))
-		made.Add(int64(s.reservations.made))
-		settled.Add(int64(s.reservations.settled))
-		renewed.Add(int64(s.reservations.renewed))
-		crashed.Add(int64(s.reservations.crashed))
-		unknown.Add(int64(s.reservations.unknown))
-		verified.Add(int64(s.rejections.verified))
-		outside.Add(int64(s.rejections.exempt))
-		waited.Add(int64(s.rejections.waited))
-		return failed.Load() < *maxFailures
 	})
-	t.Logf("%d rejections were verified, and %d were outside the guarantee; %d requests waited for a holder",
-		verified.Load(), outside.Load(), waited.Load())
-	t.Logf("%d of %d handoff messages left a partition half received", splitHandoffs.Load(), handoffs.Load())
-	if handoffs.Load() > 500 && splitHandoffs.Load() == 0 {
+	t.Logf("%d of %d handoff messages left a partition half received; %d clusters had a split brain", splitHandoffs, handoffs, splits)
+	if handoffs > 500 && splitHandoffs == 0 {
 		t.Error("no handoff was split")
 	}
-	t.Logf("in %d clusters both sides decided after false evidence of an exit", splits.Load())
-	t.Logf("%d seeds, %d requests, %d of them answered from leases", *seeds, all.Load(), spent.Load())
-	t.Logf("%d reservations: %d were settled, %d times renewed, %d of clients that crashed, %d settlements unknown",
-		made.Load(), settled.Load(),
-		renewed.Load(), crashed.Load(), unknown.Load())
 }
 
 // printDigest prints the hash of all events, messages, replies and journal records.
@@ -213,29 +185,40 @@ func (s *sim) printDigest(t *testing.T, seed uint64) {
 	}
 }
 
-// trySeeds runs count seeds, or traces -seed. It calls ended concurrently for each.
+// trySeeds runs count seeds, or traces -seed. It calls ended for each, and logs the excuses.
 func trySeeds(t *testing.T, count uint64, newCluster func(seed uint64, bug string, tables *simTables) *sim, ended func(*sim)) {
 	t.Helper()
-	tables, first := newTables(), *from
+	tables, first, wanted := newTables(), *from, regexp.MustCompile(*only)
 	if *seed != 0 {
 		first, count = *seed, 1
 	}
-	var failed atomic.Int64
+	var (
+		mu      sync.Mutex
+		failed  int64
+		excused excuseCounts
+	)
 	eachSeed(first, count, func(i uint64) bool {
 		s := newCluster(i, noBug, tables)
+		if !wanted.MatchString(s.kind.String()) {
+			return true
+		}
 		s.keepTrace = *seed != 0
 		err := s.simulate()
+		mu.Lock()
+		defer mu.Unlock()
 		if s.keepTrace {
 			t.Log(strings.Join(s.traceLines, "\n"))
 		}
 		if err != nil {
-			t.Errorf("seed %d %s: %v", i, s.overlap.name, err)
-			failed.Add(1)
+			t.Errorf("seed %d (%s, journals: %v): %v", i, cmp.Or(s.overlap.name, s.kind.String()), s.hasJournals, err)
+			failed++
 		}
 		s.printDigest(t, i)
+		excused.add(&s.excuses)
 		ended(s)
-		return failed.Load() < *maxFailures
+		return failed < *maxFailures
 	})
+	t.Logf("excused in %d seeds:%v", count, &excused)
 }
 
 // eachSeed runs seeds in parallel until do returns false.

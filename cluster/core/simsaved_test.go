@@ -2,8 +2,6 @@ package core
 
 import (
 	"flag"
-	"fmt"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,25 +14,15 @@ import (
 type simSaves struct {
 	graceful bool // nodes always save before stopping, and no message is lost
 	disks    map[ring.Member]map[ring.Partition]simSaved
-	left     time.Duration                // when the last node left for good
-	stops    int                          // blackouts
-	since    [simPartitions]time.Duration // later admissions may be lost
-	until    time.Duration                // the time of the last blackout
-	late     [simPartitions]*simDelay
-	begun    [simPartitions]bool // held since the last blackout
+	stops    int           // blackouts
+	until    time.Duration // the time of the last one
 }
 
 // simSaved is the saved state of a partition.
 type simSaved struct {
 	at   time.Duration // the true time of the save
-	term Term
+	upTo stamp
 	msgs [][]byte
-}
-
-// simDelay identifies the node with a partition's newest snapshot, which may return late.
-type simDelay struct {
-	id   ring.Member
-	boot uint64
 }
 
 const saveEvery = time.Second
@@ -49,6 +37,7 @@ func (s *sim) loadSaved(n *simNode) {
 	}
 	for _, p := range sortedKeys(s.saves.disks[n.id]) {
 		rec := s.saves.disks[n.id][p]
+		n.copies[p].add(receipt{at: s.nextStamp(), upTo: rec.upTo})
 		for _, b := range rec.msgs {
 			msg, err := ReadMessage(b)
 			if err == nil {
@@ -89,7 +78,7 @@ func (s *sim) saveState(n *simNode, ends bool) {
 		case ok && n.core.IsUnsaved(p): // a fetched copy must not replace buckets that it does not include yet
 			disk[p] = old
 		case len(parcels) > 0:
-			rec := simSaved{at: s.now, term: parcels[0].Term}
+			rec := simSaved{at: s.now, upTo: n.copies[p].heldUntil}
 			for _, msg := range Messages(parcels) {
 				rec.msgs = append(rec.msgs, msg.Append(nil))
 			}
@@ -116,11 +105,8 @@ func (s *sim) blackout() {
 			s.saveState(n, true)
 		}
 	}
-	leaves := s.saves.left > 0 && s.now-s.saves.left < 4*saveEvery
 	for _, n := range all {
-		leaves = leaves || n.draining
-	}
-	for _, n := range all {
+		s.setFault(&n.faultyUntil, true)
 		s.stopNode(n, true)
 	}
 	s.saves.until = s.now
@@ -132,7 +118,6 @@ func (s *sim) blackout() {
 			back[n] += 3*time.Second + s.randomTime(3*time.Second)
 		}
 	}
-	s.recordBlackout(all, stop, leaves)
 	soon := 0
 	for _, n := range all {
 		s.openFaults++
@@ -149,42 +134,6 @@ func (s *sim) blackout() {
 	s.after(first-s.now, func() { s.openFaults-- })
 }
 
-// recordBlackout records which admissions may be lost: none after a graceful stop, and otherwise
-// the unsaved ones. All are missing until the newest snapshot returns.
-func (s *sim) recordBlackout(all []*simNode, stop, leaves bool) {
-	for p := range ring.Partition(simPartitions) {
-		last, was := simSaved{at: -1}, s.saves.since[p]
-		s.saves.late[p] = nil
-		for _, n := range all {
-			if rec, ok := s.saves.disks[n.id][p]; ok && rec.at >= last.at {
-				last = rec
-				s.saves.late[p] = &simDelay{n.id, n.boot}
-			}
-		}
-		s.saves.since[p] = last.at
-		if !leaves {
-			s.saves.since[p] = max(last.at, s.now-2*saveEvery)
-		}
-		if stop && !leaves {
-			s.saves.since[p] = s.now
-		}
-		if s.saves.stops > 1 && !s.saves.begun[p] { // the previous blackout's losses may still show
-			s.saves.since[p] = min(s.saves.since[p], was)
-		}
-		s.saves.begun[p] = false
-	}
-}
-
-func (s *sim) mayBeUnsaved(p int, at time.Duration) bool {
-	if s.saves.stops == 0 || at > s.saves.until {
-		return false
-	}
-	if d := s.saves.late[p]; d != nil && s.nodes[d.id].boot == d.boot {
-		return true // the newest snapshot has not returned
-	}
-	return at >= s.saves.since[p]
-}
-
 func newSavedSim(seed uint64, bug string, tables *simTables) *sim {
 	s := newSim(seed, bug, tables)
 	s.kind, s.hasGateways, s.hasJournals = blackouts, false, false
@@ -194,51 +143,16 @@ func newSavedSim(seed uint64, bug string, tables *simTables) *sim {
 	return s
 }
 
-// simulateSaved also checks that all saved state gets merged.
-func simulateSaved(s *sim) error {
-	if err := s.simulate(); err != nil {
-		return err
-	}
-	for _, n := range s.alive {
-		if left := n.core.Unsaved(); left > 0 {
-			return fmt.Errorf("%s has not merged its saved state of %d partitions", n.id, left)
-		}
-	}
-	return nil
-}
-
 var savedSeeds = flag.Uint64("saved-seeds", defaultSavedSeeds, "how many seeds TestSimSaved tries")
 
 // A graceful full-cluster restart loses nothing, and a crash only unsaved admissions.
 func TestSimSaved(t *testing.T) {
 	testtier.Slow(t)
-	tables := newTables()
-	if *seed != 0 {
-		s := newSavedSim(*seed, noBug, tables)
-		s.keepTrace = true
-		err := simulateSaved(s)
-		for _, n := range s.traceLines {
-			t.Log(n)
-		}
-		if err != nil {
-			t.Errorf("seed %d: %v", *seed, err)
-		}
-		return
+	stops := 0
+	trySeeds(t, *savedSeeds, newSavedSim, func(s *sim) { stops += s.saves.stops })
+	if *seed == 0 && stops < int(*savedSeeds)/2 {
+		t.Errorf("only %d stops in %d seeds", stops, *savedSeeds)
 	}
-	var failed, stops atomic.Int64
-	eachSeed(*from, *savedSeeds, func(i uint64) bool {
-		s := newSavedSim(i, noBug, tables)
-		if err := simulateSaved(s); err != nil {
-			t.Errorf("seed %d: %v", i, err)
-			failed.Add(1)
-		}
-		stops.Add(int64(s.saves.stops))
-		return failed.Load() < *maxFailures
-	})
-	if stops.Load() < int64(*savedSeeds)/2 {
-		t.Errorf("only %d stops in %d seeds", stops.Load(), *savedSeeds)
-	}
-	t.Logf("%d seeds, %d stops of all nodes", *savedSeeds, stops.Load())
 }
 
 func TestSimSavedPlanted(t *testing.T) {
@@ -248,6 +162,6 @@ func TestSimSavedPlanted(t *testing.T) {
 	}
 	tables := newTables()
 	for _, bug := range savedBugs {
-		findBug(t, bug, func(seed uint64, bug string) error { return simulateSaved(newSavedSim(seed, bug, tables)) })
+		findBug(t, bug, func(seed uint64, bug string) error { return newSavedSim(seed, bug, tables).simulate() })
 	}
 }

@@ -3,7 +3,6 @@ package core
 import (
 	"flag"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -182,18 +181,12 @@ var slowSeeds = flag.Uint64("slow-seeds", 20, "how many seeds TestSimSlow tries"
 // staying member responds before a drain deadline.
 func TestSimSlow(t *testing.T) {
 	testtier.Slow(t)
-	var extended, evacuated, renounced, excused atomic.Int64
+	var extended, evacuated, renounced int
 	trySeeds(t, *slowSeeds, newSlowSim, func(s *sim) {
-		extended.Add(int64(s.slowness.extended))
-		evacuated.Add(int64(s.slowness.evacuated))
-		renounced.Add(int64(s.slowness.renounced))
-		if slices.Contains(s.discarded[:], true) {
-			excused.Add(1)
-		}
+		extended, evacuated, renounced = extended+s.slowness.extended, evacuated+s.slowness.evacuated, renounced+s.slowness.renounced
 	})
-	t.Logf("%d nodes extended their fence, %d evacuated and %d renounced their vote; %d clusters missed a drain deadline",
-		extended.Load(), evacuated.Load(), renounced.Load(), excused.Load())
-	if *seed == 0 && *slowSeeds >= 20 && (extended.Load() == 0 || evacuated.Load() == 0) {
+	t.Logf("%d nodes extended their fence, %d evacuated and %d renounced their vote", extended, evacuated, renounced)
+	if *seed == 0 && *slowSeeds >= 20 && (extended == 0 || evacuated == 0) {
 		t.Error("no fence was extended, or no node evacuated")
 	}
 }

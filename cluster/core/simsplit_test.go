@@ -64,7 +64,6 @@ func (s *sim) blockLinksFor(d time.Duration, match func(a, b ring.Member) bool) 
 	s.after(d, func() {
 		s.trace("heal")
 		s.openFaults--
-		s.rejections.lastEnd = s.now // isolating only gateways records no node fault
 		for _, way := range cut {
 			delete(s.blocked, way)
 		}

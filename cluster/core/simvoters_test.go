@@ -131,16 +131,3 @@ func (s *sim) resign(n *simNode, until time.Duration, exit func()) {
 	}
 	s.after(simTick, func() { s.resign(n, until, exit) })
 }
-
-// restartIfNeeded restarts n if a network partition blocked its resignation and the quorum is lost.
-// With journals, only ForgetMember would otherwise restore it.
-func (s *sim) restartIfNeeded(n *simNode) {
-	if len(s.blocked) == 0 || s.trustsEvidence() || s.isQuorum(func(*simNode) bool { return true }) {
-		return
-	}
-	s.faultAfter(time.Second, func() {
-		if s.nodes[n.id] == n {
-			s.comeBack(n)
-		}
-	})
-}

@@ -29,7 +29,9 @@ func setup() []edit {
 func (n *Core) plant(bug string) { n.bug, n.roster.Bug = bug, bug }
 
 OLD	sent bucket.Instant // see handoff-by-sender-clock
+	heldSince map[int]bucket.Instant // see onBystanders
 `},
+		{"partition.go", "n.Store.Hold(p)", "if n.heldSince == nil { n.heldSince = map[int]bucket.Instant{} }\nn.heldSince[p] = now\nOLD"},
 		{"config.go", "type Config struct {\n", "OLD bug string\n"},
 		{"core.go", "n.reporter = reporter{", "n.plant(plantedBug)\nOLD"},
 		{quorumTable, "type Table struct {\n", "OLD Bug string\n"},
@@ -107,6 +109,10 @@ func bugs() map[string][]edit {
 			"if BUG { _ = s.config.Store.Import(now, p, s.config.Replicas.Export(max(0, now-3e9), p)) }\nOLD",
 		}},
 		"orphan-from-any-replica": {{"failover.go", "if best.at == nil", "if BUG || best.at == nil"}},
+
+		// Partitions that a fault does not concern.
+		"fault-forgets-bystanders": onBystanders("if isFaulty { n.Store.Drop(p); n.Store.Hold(p) }"),
+		"fault-rejects-bystanders": onBystanders("if isFaulty { n.Store.Freeze(p) } else { n.Store.Hold(p) }"),
 
 		// Quorum.
 		"no-fence":             {{"fence.go", "if until <= int64(now)", "if BUG { until = 1<<63 - 1 }\nOLD"}},
@@ -191,6 +197,16 @@ func onImportReserved(code string) []edit {
 		{"receive.go", importParcel, "if all := pl.Reserved; BUG {" + code + "}\nOLD"},
 		{replicaStore, "return !errors.Is(s.config.Replicas.FollowReserved(", "if BUG {" + code + "}\nOLD"},
 	}
+}
+
+// onBystanders runs code in each tick, for every partition p that has had no other holder for two
+// seconds and has a live heir. isFaulty is whether a voter is missing, although a quorum is left.
+func onBystanders(code string) []edit {
+	return []edit{{"tick.go", "n.replicateChanges(now)", `for p := range n.parts {
+		q, isFaulty := &n.parts[p], n.voters.Seen() < n.Size()
+		if BUG && q.state == holding && q.replication.heir != nil && !q.replication.heir.gone && now-n.heldSince[p] > 2e9 {` + code + `}
+	}
+	OLD`}}
 }
 
 // Names returns the names of all bugs, in order.

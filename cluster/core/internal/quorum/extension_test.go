@@ -32,6 +32,10 @@ func (s *chaosCluster) setView(nodes ...*node) {
 
 // exchange lets 100 ms pass, in which the nodes send each other heartbeats.
 func (s *chaosCluster) exchange(nodes ...*node) {
+	s.exchangeWith(Local{ViewsAgree: true, MayExtend: true}, nodes...)
+}
+
+func (s *chaosCluster) exchangeWith(local Local, nodes ...*node) {
 	s.now += bucket.Instant(100 * time.Millisecond)
 	for _, from := range nodes {
 		for _, to := range nodes {
@@ -42,7 +46,7 @@ func (s *chaosCluster) exchange(nodes ...*node) {
 				from.agreement.Confirm(to.ID, s.now, status)
 			}
 		}
-		from.agreement.Advance(s.now, Local{ViewsAgree: true, MayExtend: true})
+		from.agreement.Advance(s.now, local)
 	}
 }
 
@@ -124,6 +128,32 @@ func TestExtensionIsWaitedOutAfterRestarts(t *testing.T) {
 		for _, n := range others {
 			if r, _ := readRecord(n.unsaved); n.table.OthersMayDecide(s.now) || r.longestFence != 0 {
 				t.Errorf("restart of %s: %s still waits, or saves a fence of %v", name, n.ID, r.longestFence)
+			}
+		}
+	}
+}
+
+// A member that one node has dropped can still renew its fence with the others.
+func TestExtensionIsWaitedOutOnceQuorumHasDroppedIt(t *testing.T) {
+	for name, tt := range map[string]struct {
+		seen       int // by the first node that drops it, including itself
+		viewsAgree bool
+	}{"the views differ": {4, false}, "only a minority agrees": {2, true}} {
+		s := slowCluster()
+		s.grant(t)
+		first, others := s.nodes[1], s.nodes[1:]
+		var view []Peer
+		for _, n := range others[:tt.seen] {
+			view = append(view, n.Peer)
+		}
+		first.table.View(s.now, view)
+		for range 50 {
+			s.exchangeWith(Local{ViewsAgree: tt.viewsAgree, MayExtend: true}, others[:tt.seen]...)
+		}
+		s.setView(others...)
+		for servesUntil := s.now + bucket.Instant(extended); s.now < servesUntil; s.exchange(others...) {
+			if !first.table.OthersMayDecide(s.now) {
+				t.Fatalf("%s: %s stops waiting %v early", name, first.ID, servesUntil.Sub(s.now))
 			}
 		}
 	}

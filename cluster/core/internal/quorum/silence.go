@@ -62,7 +62,7 @@ func (t *Table) Silence(now bucket.Instant, viewsAgree bool) (since bucket.Insta
 	s.advanceReturn(now, t, viewsAgree)
 	t.self.status.silentFor = 0
 	isReturning := s.isActive && (s.returnedAt != 0 || slices.ContainsFunc(t.holders, func(m *member) bool { return m.status.hasCopies }))
-	if isReturning {
+	if isReturning || s.isActive && since != Always { // a restarted peer may report the silent holders anew
 		since = min(since, s.since)
 	}
 	if isReturning || since != Always && !viewsAgree { // a peer may still have the silent holders in its view

@@ -1,0 +1,303 @@
+package core
+
+import (
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/ring"
+)
+
+// This file tracks what each node has received of each partition, from the messages that it has
+// accepted. A new holder may lack only the changes that no available node had received, and may
+// start cold only if the copies that it needs are unavailable.
+
+// A stamp orders the changes and copies of a run.
+type stamp uint64
+
+func (s *sim) nextStamp() stamp {
+	s.stamps++
+	return s.stamps
+}
+
+// A receipt says that a node has had a key's changes up to a stamp.
+type receipt struct {
+	at   stamp  // when the node got them
+	key  string // "" for all keys of the partition
+	upTo stamp
+}
+
+// A simCopy is what one node has received of one partition, in order.
+type simCopy struct {
+	receipts   []receipt
+	newestFull stamp // of any full copy, including those that the node has released
+	heldUntil  stamp // the last one that it made as the holder
+}
+
+func (c *simCopy) add(r receipt) {
+	c.receipts = append(c.receipts, r)
+	if r.key == "" {
+		c.newestFull = max(c.newestFull, r.upTo)
+	}
+}
+
+func (c *simCopy) has(change *simChange) bool {
+	for _, r := range slices.Backward(c.receipts) {
+		if r.at < change.stamp {
+			break
+		}
+		if r.upTo >= change.stamp && (r.key == "" || r.key == change.key.name) {
+			return true
+		}
+	}
+	return false
+}
+
+// contents returns the fewest receipts that describe c.
+func (c *simCopy) contents() []receipt {
+	all := []receipt{{}}
+	for _, r := range slices.Backward(c.receipts) {
+		switch {
+		case r.at < all[0].upTo:
+			return all
+		case r.key == "":
+			all[0].upTo = max(all[0].upTo, r.upTo)
+		default:
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
+// A simPartition is the checkers' knowledge of a partition.
+type simPartition struct {
+	holder  *simNode // the latest
+	changes []*simChange
+
+	isMarked      bool // it has had a cold mark
+	losses        int  // cold starts and split brains
+	hasLostCopies bool // a cold start followed the end, or the apparent end, of a process
+	hasFailedOver bool // copies of different holders may have been merged
+	hasSplit      bool // two nodes may have decided since they last had one copy
+
+	involvedAt map[*simNode]time.Duration // when each node was last its holder or next holder
+	heirAt     map[*simNode]time.Duration
+}
+
+// A simChange is an async change that a failover may lose.
+type simChange struct {
+	key    *simKey
+	by     *simNode
+	stamp  stamp
+	isLost bool
+	onLost func()
+}
+
+// stampHeld records that n, the holder, has everything so far.
+func (s *sim) stampHeld(n *simNode, p ring.Partition) stamp {
+	c := &n.copies[p]
+	c.heldUntil = s.nextStamp()
+	c.add(receipt{at: c.heldUntil, upTo: c.heldUntil})
+	return c.heldUntil
+}
+
+// recordChange tracks a change that n has just made. It calls onLost if a later holder may lack it.
+func (s *sim) recordChange(n *simNode, k *simKey, onLost func()) *simChange {
+	c := &simChange{key: k, by: n, stamp: s.stampHeld(n, k.part), onLost: onLost}
+	s.parts[k.part].changes = append(s.parts[k.part].changes, c)
+	s.traceKey(k.part, k.name, "%s makes change %d", n.id, c.stamp)
+	s.excuses.count(unreplicated, false)
+	if s.excuses.count(splitBrain, s.isSplit(k.part)) {
+		c.lose()
+	}
+	return c
+}
+
+func (c *simChange) lose() {
+	c.isLost = true
+	c.onLost()
+}
+
+// A transfer identifies the parcels of one full copy.
+type transfer struct {
+	from  *simNode
+	kind  Kind
+	part  ring.Partition
+	round uint64
+}
+
+// contentsOf returns what each parcel of msg tells its receiver. A full copy counts once it is complete.
+func (s *sim) contentsOf(n *simNode, msg *Message) (all [][]receipt) {
+	for i := range msg.Parts {
+		pl := &msg.Parts[i]
+		var contents []receipt
+		if pl.Chunks > 0 && n.holds[pl.Partition] {
+			s.stampHeld(n, pl.Partition)
+		}
+		if pl.Chunks > 0 {
+			contents = n.copies[pl.Partition].contents()
+		}
+		for _, c := range pl.Changes {
+			contents = append(contents, receipt{key: c.Key, upTo: n.copies[pl.Partition].heldUntil})
+		}
+		all = append(all, contents)
+	}
+	return all
+}
+
+// tell passes a message to a node, and records what that has accepted.
+func (s *sim) tell(from, to *simNode, msg *Message, contents [][]receipt) *Reply {
+	r := to.core.Tell(s.clock(to), from.id, msg)
+	s.traceParcels(from, to, msg)
+	for i := range msg.Parts {
+		pl := &msg.Parts[i]
+		p, c := pl.Partition, &to.copies[pl.Partition]
+		if msg.Kind == Release && r.Known && !to.hasCopy(p) {
+			c.receipts = nil
+		}
+		isTaken := slices.Contains(r.Taken, p) || msg.Kind == Replicate && r.Confirms(p)
+		isRefused := !isTaken && !slices.Contains(r.Partly, p) && !(msg.isEvacuation && r.Known)
+		if isRefused || pl.Chunks > 0 && !to.addChunk(transfer{from, msg.Kind, p, pl.Round}, pl) || !isTaken {
+			continue
+		}
+		for _, got := range contents[i] {
+			got.at = s.nextStamp()
+			c.add(got)
+		}
+	}
+	return r
+}
+
+// addChunk reports whether all chunks of t have arrived.
+func (n *simNode) addChunk(t transfer, pl *Parcel) bool {
+	if n.chunks[t] == nil {
+		n.chunks[t] = map[int]bool{}
+	}
+	n.chunks[t][pl.Chunk] = true
+	return len(n.chunks[t]) >= pl.Chunks
+}
+
+func (n *simNode) hasCopy(p ring.Partition) bool {
+	q := &n.core.parts[p]
+	return q.state != absent || q.replica.exists() || q.saved.exists()
+}
+
+// inheritCopies gives n what d has of its last node's copies. A tick journals all changes.
+func (n *simNode) inheritCopies(d *simDisk) {
+	was, until := d.last, d.last.tickStamp
+	if len(d.buffered) > 0 || !d.isIntact {
+		until = min(until, d.writtenUntil)
+	}
+	for p := range n.copies {
+		for _, r := range was.copies[p].receipts {
+			if r.at <= until {
+				n.copies[p].add(r)
+			}
+		}
+	}
+}
+
+// isAvailable reports whether a failover at n could ask o.
+func (s *sim) isAvailable(o, n *simNode) bool {
+	m, ok := n.view[o.id]
+	return o.alive && ok && m.Boot == o.boot && !m.Gateway && (o == n || n.core.members[o.id] != nil)
+}
+
+// checkCopies judges the copies from which n has begun to hold p.
+func (s *sim) checkCopies(n *simNode, p ring.Partition, wasHandoff bool) {
+	part := &s.parts[p]
+	_, isCold := n.store.Cold(int(p))
+	missing := s.missingCopies(n, p)
+	if isCold && !part.isMarked && len(missing) == 0 {
+		s.fail("%s takes partition %d for lost, although a complete copy was available%s", n.id, p, s.describe(p))
+	}
+	part.isMarked = part.isMarked || isCold
+	isLoss := isCold && len(missing) > 0
+	if !wasHandoff && part.holder != nil {
+		s.excuses.count(lostCopies, isLoss)
+		part.hasFailedOver = true
+	}
+	if isLoss {
+		s.trace("partition %d starts cold", p)
+		part.losses++
+		part.hasLostCopies = part.hasLostCopies || slices.ContainsFunc(missing, func(o *simNode) bool { return !o.alive || s.now < s.evidence.firewallUntil })
+		s.startCold(p)
+	}
+	for _, c := range part.changes {
+		// A key that starts empty needs no copy, so it may lack only what no heir had received.
+		startsEmpty := isLoss && c.key.startsEmpty()
+		has := func(o *simNode) bool {
+			return (s.isAvailable(o, n) || startsEmpty && o != c.by) && o.copies[p].has(c)
+		}
+		switch {
+		case c.isLost:
+		case isLoss && !startsEmpty:
+			c.lose()
+		case !slices.ContainsFunc(s.started, has):
+			s.excuses[unreplicated].excused++
+			c.lose()
+		}
+	}
+	part.holder = n
+	s.stampHeld(n, p)
+}
+
+// missingCopies returns the nodes whose absence justifies a cold start at n, if any. They are the last
+// holder, and all that had the newest full copy besides. A node that has left without reporting a loss
+// justifies nothing.
+func (s *sim) missingCopies(n *simNode, p ring.Partition) (missing []*simNode) {
+	holder, newest := s.parts[p].holder, stamp(0)
+	isMissing := func(o *simNode) bool {
+		next := s.nodes[o.id]
+		hasDisk := o.disk != nil && next.disk == o.disk && o.disk.isIntact && s.isAvailable(next, n)
+		return !s.isAvailable(o, n) && !hasDisk && !o.hasDelivered[p]
+	}
+	for _, o := range s.started {
+		if !isMissing(o) {
+			newest = max(newest, o.copies[p].newestFull)
+		}
+	}
+	for _, o := range s.started {
+		if o != holder && isMissing(o) && o.copies[p].newestFull >= max(newest, 1) {
+			missing = append(missing, o)
+		}
+	}
+	if holder == nil || !isMissing(holder) || len(missing) == 0 && newest > 0 {
+		return nil
+	}
+	return append(missing, holder)
+}
+
+// isSplit reports whether p has a split brain that is permitted, or whose copies have yet to merge.
+func (s *sim) isSplit(p ring.Partition) bool {
+	part, copies := &s.parts[p], 0
+	if !s.allowsSplitBrain() {
+		part.hasSplit = false
+		return false
+	}
+	for _, n := range s.alive {
+		if q := &n.core.parts[p]; q.state != absent || q.saved.exists() {
+			copies++
+		}
+	}
+	if !part.hasSplit && len(s.holdersOf(p)) > 1 {
+		part.hasSplit = true
+		part.losses++
+	}
+	part.hasSplit = part.hasSplit && copies > 1
+	return part.hasSplit
+}
+
+// expectReplication verifies the bound on what a crash loses with async durability.
+func (s *sim) expectReplication(c *simChange) {
+	p, at := c.key.part, s.now
+	hasHeir := func() bool { return c.by.core.rings.heirOf(int(p)) != nil }
+	if !s.isLosslessSince(at) || !hasHeir() || c.key.limit.Lendable() { // the last may refill first
+		return
+	}
+	s.after(2*simTick+2*s.net.delay+s.net.replicaDelay, func() {
+		isReplicated := slices.ContainsFunc(s.started, func(o *simNode) bool { return o != c.by && o.copies[p].has(c) })
+		if !isReplicated && hasHeir() && !s.wasTouched(c.by, p, at, true) {
+			s.fail("no other node has the change that %s made to %s, partition %d, at %v%s", c.by.id, c.key.name, p, at, s.describe(p))
+		}
+	})
+}
