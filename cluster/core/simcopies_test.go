@@ -79,8 +79,7 @@ type simPartition struct {
 	hasFailedOver bool // copies of different holders may have been merged
 	hasSplit      bool // two nodes may have decided since they last had one copy
 
-	involvedAt map[*simNode]time.Duration // when each node was last its holder or next holder
-	heirAt     map[*simNode]time.Duration
+	involvedAt map[*simNode]time.Duration // when each node was last its holder, heir or next holder
 }
 
 // A simChange is an async change that a failover may lose.
@@ -296,7 +295,7 @@ func (s *sim) expectReplication(c *simChange) {
 	}
 	s.after(2*simTick+2*s.net.delay+s.net.replicaDelay, func() {
 		isReplicated := slices.ContainsFunc(s.started, func(o *simNode) bool { return o != c.by && o.copies[p].has(c) })
-		if !isReplicated && hasHeir() && !s.wasTouched(c.by, p, at, true) {
+		if !isReplicated && hasHeir() && !s.wasTouched(c.by, p, at) {
 			s.fail("no other node has the change that %s made to %s, partition %d, at %v%s", c.by.id, c.key.name, p, at, s.describe(p))
 		}
 	})

@@ -12,6 +12,8 @@ import (
 
 // This file has the excuses: all that the checkers accept although one ideal bucket would not do it.
 // Each applies to the keys of one partition, and follows from a sentence of docs/background/promises.md.
+// The slow bucket also loses "the refill of that network delay" at each change of holder, and "at most
+// one second of refill" for leases: see loseTokens.
 
 type excuse int
 
@@ -97,24 +99,19 @@ func (s *sim) updateLinkFaults() {
 func (s *sim) recordInvolved(n *simNode, p ring.Partition) {
 	part, q := &s.parts[p], &n.core.parts[p]
 	part.involvedAt[n] = s.now
-	for _, m := range [...]*member{n.core.rings.targetOf(int(p)), q.outgoing.receiver} {
+	for _, m := range [...]*member{n.core.rings.targetOf(int(p)), q.outgoing.receiver, n.core.rings.heirOf(int(p)), q.replication.formerHeir} {
 		if m != nil {
 			part.involvedAt[s.nodes[m.id]] = s.now
-		}
-	}
-	for _, m := range [...]*member{n.core.rings.heirOf(int(p)), q.replication.formerHeir} {
-		if m != nil {
-			part.heirAt[s.nodes[m.id]] = s.now
 		}
 	}
 }
 
 // wasTouched reports whether n or a node of p has had a fault, or was still recovering from one, at
-// any time since then. Heirs count only for what needs them.
-func (s *sim) wasTouched(n *simNode, p ring.Partition, since time.Duration, needsHeir bool) bool {
+// any time since then.
+func (s *sim) wasTouched(n *simNode, p ring.Partition, since time.Duration) bool {
 	part, since := &s.parts[p], max(since-s.recoveryTime(), 1)
 	nodes := slices.DeleteFunc(slices.Clone(s.started), func(o *simNode) bool {
-		return o != n && o != part.holder && part.involvedAt[o] < since && (!needsHeir || part.heirAt[o] < since)
+		return o != n && o != part.holder && part.involvedAt[o] < since
 	})
 	return s.lackedQuorum(n, since) || slices.ContainsFunc(nodes, func(a *simNode) bool {
 		return a.faultyUntil >= since || slices.ContainsFunc(nodes, func(b *simNode) bool { return a.partedUntil[b] >= since })

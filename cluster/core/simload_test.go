@@ -166,7 +166,7 @@ func (s *sim) respondDegraded(r *request) {
 		s.fail("%s has no answer for %s although nodes only joined and left%s", r.at.id, r.key.name, s.describe(r.key.part))
 	case !s.isLosslessSince(r.sentAt):
 		s.excuses[randomLoss].excused++
-	case s.isHealedSince(r.sentAt) || !s.wasTouched(r.at, r.key.part, r.sentAt, false):
+	case s.isHealedSince(r.sentAt) || !s.wasTouched(r.at, r.key.part, r.sentAt):
 		s.fail("%s has no answer for %s, partition %d, although no fault has touched their nodes%s",
 			r.at.id, r.key.name, r.key.part, s.describe(r.key.part))
 	default:

@@ -53,7 +53,7 @@ func newSim(seed uint64, bug string, tables *simTables) *sim {
 	s.reservations.rng = rand.New(rand.NewPCG(seed, 8))
 	s.refunds.rng, s.refunds.accepted = rand.New(rand.NewPCG(seed, 9)), map[string]bool{}
 	for p := range s.parts {
-		s.parts[p] = simPartition{involvedAt: map[*simNode]time.Duration{}, heirAt: map[*simNode]time.Duration{}}
+		s.parts[p].involvedAt = map[*simNode]time.Duration{}
 	}
 	s.pace = []int{0, 32 << 10, 128 << 10}[seed/uint64(scenarios)%3] // a partition has about 100 bytes, and more in longer tests
 	s.pace *= max(int(*faultsFor/(11*time.Second)), 1)

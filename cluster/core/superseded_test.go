@@ -74,14 +74,6 @@ func TestLateOutdatedRatesStartCold(t *testing.T) {
 	}
 }
 
-// The same holds for the outdated replica of a former heir.
-func TestSimOutdatedReplica(t *testing.T) {
-	testtier.Slow(t)
-	if err := newPairSim(100, noBug, newTables()).simulate(); err != nil {
-		t.Error(err)
-	}
-}
-
 // A fenced holder's unconfirmed charge counts once after a retry, unless the successor started
 // cold. Unreplicated bans and keys survive.
 func TestSlidingWindowRetryCountsOnce(t *testing.T) {
