@@ -38,6 +38,20 @@ func TestDisguisedDotSegmentsHaveReadings(t *testing.T) {
 	}
 }
 
+// A server may decode any character of a dot segment, once or twice, before it strips parameters.
+func TestEncodedDotSegmentsHaveReadings(t *testing.T) {
+	for _, separator := range []string{"/", "%2F", `\`, "%5C"} {
+		for _, dots := range []string{"..", "%2e%2E", ".%252e"} {
+			for _, parameter := range []string{"", ";x", "%3Bx", "%253bx"} {
+				target := "/a" + separator + dots + parameter + "/b"
+				if r := ReadingsOf(parse(t, target)); r == nil || !r.IsIncomplete && !slices.Contains(r.Paths, "/b") {
+					t.Errorf("%s has %+v, want /b among its readings", target, r)
+				}
+			}
+		}
+	}
+}
+
 // http.StripPrefix may leave a relative path, which has the route of / in every reading.
 func TestRelativePathHasNoReadings(t *testing.T) {
 	if r := ReadingsOf(&url.URL{Path: "a/../b"}); r != nil {

@@ -1,8 +1,10 @@
 package target
 
 import (
+	"fmt"
 	"net/http"
 	"net/url"
+	"strings"
 	"testing"
 
 	"github.com/noriahq/noria/bucket/policy"
@@ -25,6 +27,23 @@ func TestAmbiguousPathParams(t *testing.T) {
 		route := to.Route
 		if (rejection != nil) != (want == "") || route != nil && route.Name != want {
 			t.Errorf("%s: route %+v and rejection %v, want the route %q", sent, route, rejection, want)
+		}
+	}
+}
+
+// An encoded slash is rejected in each segment of a route with parameters, and accepted after the last.
+func TestEncodedSlashWithinParams(t *testing.T) {
+	for params := 1; params <= 3; params++ {
+		p, err := policy.Parse("f", fmt.Appendf(nil, `routes: {r: {path: %q}}`, "/{a}/{b}/{c}"[:params*len("/{a}")]), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for before := range 5 {
+			sent := strings.Repeat("/x", before) + "/y%2Fz/x/x/x"
+			_, rejection := Validator{Match: Match}.Validate(p, &http.Request{Method: http.MethodGet, URL: parse(t, sent)})
+			if want := before < params; (rejection != nil) != want {
+				t.Errorf("%s on a route with %d parameters: the rejection is %v, want one: %t", sent, params, rejection, want)
+			}
 		}
 	}
 }
