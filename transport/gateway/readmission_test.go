@@ -120,6 +120,45 @@ func TestWaitingRequestsGetCurrentUpstreams(t *testing.T) {
 	}
 }
 
+// A readmitted request has the body edits of the current policy, and none of the previous one.
+func TestWaitingRequestsGetCurrentEdits(t *testing.T) {
+	const call = `{"model":"m","stream":true}`
+	policyWith := func(options, host string) string {
+		return fmt.Sprintf(`
+limits:
+  slots: {unit: concurrency, limit: 1}
+  tokens: {unit: llm_tokens, limit: quota 1000000}
+schedulers: {s: {limits: [slots]}}
+routes: {r: {kind: openai, llm: {%s}, scheduler: s, limits: [tokens], headers: {X-For: %s}, upstreams: ["http://%[2]s"]}}
+`, options, host)
+	}
+	bodies := map[string]string{
+		"include_usage: false":                    call,
+		"include_usage: true":                     `{"stream_options":{"include_usage":true},"model":"m","stream":true}`,
+		"reserve: strict, default_max_tokens: 77": `{"max_tokens":77,"stream_options":{"include_usage":true},"model":"m","stream":true}`,
+	}
+	for before := range bodies {
+		for after, want := range bodies {
+			bubble.Test(t, func(t *testing.T) {
+				old, current := &recordingServer{t: t, name: "old"}, &recordingServer{t: t, name: "new"}
+				r := newFixture(t, policyWith(before, "old"), hosts{"old": old, "new": current})
+				var all sync.WaitGroup
+				for range 2 { // the second one waits
+					all.Go(func() { r.do("POST", "/v1/chat/completions", call) })
+					time.Sleep(20 * time.Millisecond)
+				}
+				if err := r.gateway.Use(parse(t, policyWith(after, "new"))); err != nil {
+					t.Fatal(err)
+				}
+				all.Wait()
+				if !slices.Equal(current.bodies, []string{want}) {
+					t.Errorf("after a reload from {%s} to {%s}, the upstream got %q, want %s", before, after, current.bodies, want)
+				}
+			})
+		}
+	}
+}
+
 func TestReloadsDoNotExtendWait(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newFixture(t, queuedPolicy("http", "gone"), nil)
