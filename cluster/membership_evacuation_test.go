@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,6 +13,8 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/ring"
 )
 
 const evacuationTimeout = 6 * time.Second
@@ -89,6 +92,61 @@ func TestLeaveReportsDiscardedBuckets(t *testing.T) {
 		c.Freeze("c")
 		if err := c.leaveAll(t, "a", "b"); !errors.Is(err, cluster.ErrBucketsLost) {
 			t.Errorf("Leave = %v, want ErrBucketsLost", err)
+		}
+	})
+}
+
+// An evacuationOnly transport loses all buckets but those of evacuations, so that neither a handoff
+// nor a replica preserves them. It also loses half the parcels of the first evacuation message.
+type evacuationOnly struct {
+	cluster.Transport
+	isOn, hasCut atomic.Bool
+}
+
+func (tr *evacuationOnly) Peer(id ring.Member, addr string) cluster.Peer {
+	return evacuationOnlyPeer{tr.Transport.Peer(id, addr), tr}
+}
+
+type evacuationOnlyPeer struct {
+	cluster.Peer
+	transport *evacuationOnly
+}
+
+func (p evacuationOnlyPeer) Ask(a *cluster.Ask) {
+	switch msg, err := core.ReadMessage(a.Body); {
+	case !p.transport.isOn.Load(), a.Op != cluster.OpTell, err != nil, len(msg.Parts) == 0:
+	case msg.Kind != core.Merge:
+		time.AfterFunc(a.Wait, func() { a.Done(cluster.ErrPeerSilent) })
+		return
+	case !p.transport.hasCut.Swap(true):
+		msg.Parts = msg.Parts[:len(msg.Parts)/2]
+		a.Body = msg.Append(nil)
+	}
+	p.Peer.Ask(a)
+}
+
+// An evacuation is repeated until the receiver has confirmed every copy.
+func TestPartialEvacuationIsRepeated(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		lossy := new(evacuationOnly)
+		c := evacuationCluster{clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
+			c.Ring.Partitions, c.Ring.VirtualNodes = 64, 16
+			if c.Name == "a" {
+				lossy.Transport, c.Transport = c.Transport, lossy
+			}
+		}}, "a", "b", "c")}
+		time.Sleep(time.Second)
+		lossy.isOn.Store(true)
+		quota := bucket.Limit{Burst: 1}
+		spendEach(t, c.Cluster, quota, 200, 1)
+		if err := c.leaveAll(t, "a"); errors.Is(err, cluster.ErrBucketsLost) || !lossy.hasCut.Load() {
+			t.Fatalf("Leave = %v, and began an evacuation: %t", err, lossy.hasCut.Load())
+		}
+		c.Settle()
+		for key, allowed := range spendEach(t, c.Cluster, quota, 200, 1) {
+			if allowed > 0 {
+				t.Errorf("the exhausted quota of %s admits again", key)
+			}
 		}
 	})
 }
