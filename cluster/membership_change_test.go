@@ -83,10 +83,18 @@ func TestHolderDies(t *testing.T) {
 	})
 }
 
-// A check waits for the next holder, and a sync check for the next heir.
+// A check waits for the next holder, and a sync check for the next heir. The failover needs all
+// holders to notice the crash, so the bound relies on their broken connections, not on heartbeats.
 func TestChecksWaitForFailover(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := clustertest.Start(t, names(5)...)
+		var wires *clustertest.Wires
+		c := clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) cluster.Transport {
+			if wires == nil {
+				wires = clustertest.NewWires(n)
+				wires.ReportsDisconnects = true
+			}
+			return wires.Transport(host)
+		}}, names(5)...)
 		time.Sleep(2 * time.Second)
 		quota := limit(t, "quota 10")
 		n := c.Node("n01")

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"time"
 	"unsafe"
@@ -23,6 +25,11 @@ type Wires struct {
 	// Unordered handles each request concurrently, so a Handler can reorder them as reconnects do.
 	// Set it before the first request.
 	Unordered bool
+
+	// ReportsDisconnects tells a node immediately when a directly reachable peer closes its
+	// transport, as package transport/peer does. Otherwise only its next request finds out, which
+	// may be a heartbeat. Set it before the first request.
+	ReportsDisconnects bool
 
 	net *Net
 
@@ -49,6 +56,21 @@ func (ws *Wires) forget(addr string, w *memTransport) {
 	defer ws.mu.Unlock()
 	if ws.at[addr] == w {
 		delete(ws.at, addr)
+	}
+}
+
+// reportDisconnect calls the OnDisconnect functions of the peers that addr's reset reaches.
+func (ws *Wires) reportDisconnect(addr string) {
+	ws.mu.Lock()
+	all := slices.Collect(maps.Values(ws.at))
+	ws.mu.Unlock()
+	for _, w := range all {
+		if !ws.net.getsReset(w.host, addr) {
+			continue
+		}
+		for _, onDisconnect := range w.disconnectFuncs(addr) {
+			onDisconnect()
+		}
 	}
 }
 
@@ -145,8 +167,22 @@ func (w *memTransport) Close() error {
 			l.Close()
 			w.wires.forget(l.Addr().String(), w)
 		}
+		if l != nil && w.wires.ReportsDisconnects {
+			w.wires.reportDisconnect(l.Addr().String())
+		}
 	})
 	return nil
+}
+
+func (w *memTransport) disconnectFuncs(addr string) (all []func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for e := range w.peers {
+		if e.addr == addr && e.onDisconnect != nil {
+			all = append(all, e.onDisconnect)
+		}
+	}
+	return all
 }
 
 // A wirePeer is one node's connection to another node. It has one queue per lane (traffic class),
@@ -158,7 +194,16 @@ type wirePeer struct {
 	once sync.Once
 	done chan struct{} // closed by Close
 
+	onDisconnect func() // may be nil; guarded by wire.mu
+
 	lanes [protocol.LaneMoves + 1]wireLane
+}
+
+// OnDisconnect registers f: see Wires.ReportsDisconnects.
+func (e *wirePeer) OnDisconnect(f func()) {
+	e.wire.mu.Lock()
+	defer e.wire.mu.Unlock()
+	e.onDisconnect = f
 }
 
 // Ask implements cluster.Peer.
@@ -281,6 +326,12 @@ func (n *Net) accepts(host, addr string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.sockets[addr] != nil && n.verdict(host, addr) != Reject
+}
+
+func (n *Net) getsReset(host, addr string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.verdict(host, addr) == 0 && !n.isBlocked(hostOf(addr), host)
 }
 
 // responds reports whether addr is open and reachable in both directions.
