@@ -74,6 +74,11 @@ func TestSumRefundsChecksInFlight(t *testing.T) {
 		if rapid.Bool().Draw(t, "rollbacks during the split") {
 			repeated = q.rollBack(rapid.SampledFrom([]*branchCopy{a, b}).Draw(t, "at"), common)
 		}
+		if rapid.Bool().Draw(t, "handoff") { // the receiver learns nothing of the charges that have rolled back
+			receiver := newBranchCopy(t)
+			receiver.restoreWithHolds(holder)
+			holder = receiver
+		}
 		q.rollBack(holder, theirs)
 		holder.restoreWithHolds(other)
 		for _, by := range repeated {
