@@ -24,14 +24,15 @@ import (
 
 var seed = flag.Uint64("seed", 1, "the seed of the generated policies and requests")
 
-func TestNoRequestBypassesLimits(t *testing.T) { search(t, 3000) }
+// The quick searches are prefixes of the slow ones.
+func TestNoRequestBypassesLimits(t *testing.T) { search(t, 1000) }
 
 func TestNoRequestBypassesLimitsAtLength(t *testing.T) {
 	testtier.Slow(t)
 	search(t, 15_000)
 }
 
-func TestNoPolicyHasBypass(t *testing.T) { searchPolicies(t, 30, 100, lenientEndpoints) }
+func TestNoPolicyHasBypass(t *testing.T) { searchPolicies(t, 8, 100, lenientEndpoints) }
 
 func TestNoPolicyHasBypassInGate(t *testing.T) {
 	testtier.Slow(t)

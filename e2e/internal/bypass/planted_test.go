@@ -52,11 +52,8 @@ func TestPlantedBugs(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, bug := range append(slices.CompactFunc(bugs, planted.IsSame), planted.Bug{Name: "none"}) {
-		test := "^(TestNoRequestBypassesLimits|TestNoPolicyHasBypass)$"
-		switch bug.Finding {
-		case unguarded: // the generated policies must find it on their own
-			test = "^TestNoPolicyHasBypass$"
-		case admitted: // few requests depend on it
+		test := "^(TestNoRequestBypassesLimitsAtLength|TestNoPolicyHasBypassInGate)$"
+		if bug.Finding == unguarded || bug.Finding == admitted { // the generated policies must find it on their own
 			test = "^TestNoPolicyHasBypassInGate$"
 		}
 		if err := bug.Run(t.Context(), binary, "slow", "-test.run", test, "-test.failfast"); err != nil {
