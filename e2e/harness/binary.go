@@ -74,7 +74,7 @@ func build(dir string) (string, error) {
 	}
 	binary := filepath.Join(dir, "noria")
 	race := fmt.Sprintf("-race=%t", os.Getenv(RaceEnv) != "")
-	return binary, launch.Build(context.Background(), root, binary, "./cmd/noria", race)
+	return binary, launch.Build(context.Background(), root, binary, "./cmd/noria", race, "-ldflags=-w") // DWARF slows the linker
 }
 
 // Root returns the nearest ancestor of the working directory with go.mod and cmd/noria.

@@ -60,13 +60,19 @@ func findBrokenLinks(t *testing.T, repo fs.FS) (faults []string) {
 	t.Helper()
 	const index = "docs/README.md"
 	texts, links := readTexts(t, repo), map[string][]string{}
+	anchorsByFile := map[string][]string{}
+	for name, text := range texts {
+		if path.Ext(name) == ".md" {
+			anchorsByFile[name] = anchors(text)
+		}
+	}
 	for name, text := range texts {
 		links[name] = linksOf(name, text)
 		for _, target := range links[name] {
 			file, anchor, _ := strings.Cut(target, "#")
 			if _, err := fs.Stat(repo, file); err != nil {
 				faults = append(faults, name+": "+file+" does not exist")
-			} else if anchor != "" && path.Ext(file) == ".md" && !slices.Contains(anchors(texts[file]), anchor) {
+			} else if anchor != "" && path.Ext(file) == ".md" && !slices.Contains(anchorsByFile[file], anchor) {
 				faults = append(faults, name+": "+file+" has no heading #"+anchor)
 			}
 		}
@@ -115,9 +121,14 @@ func readTexts(t *testing.T, repo fs.FS) map[string]string {
 // linksOf returns the paths of pages that a file names, and the relative links of a page. All start
 // at the top of the repository.
 func linksOf(name, text string) (all []string) {
-	for _, m := range pagePath.FindAllStringSubmatch(text, -1) {
-		if path.Ext(name) != ".md" || strings.HasPrefix(m[0], "/blob/") {
-			all = append(all, m[1])
+	for line := range strings.Lines(text) {
+		if !strings.Contains(line, "docs/") { // much faster than the expression
+			continue
+		}
+		for _, m := range pagePath.FindAllStringSubmatch(line, -1) {
+			if path.Ext(name) != ".md" || strings.HasPrefix(m[0], "/blob/") {
+				all = append(all, m[1])
+			}
 		}
 	}
 	if path.Ext(name) != ".md" {
