@@ -38,26 +38,27 @@ func names(n int) []string {
 }
 
 func TestConcurrentChecksAdmitExactQuota(t *testing.T) {
-	for _, size := range clusterSizes() {
-		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
-				c := clustertest.Start(t, names(size)...)
-				quota := limit(t, "quota 100")
-				for _, key := range []string{"a", "b", "user:42", "10.0.0.1"} {
-					if got := spendConcurrently(t, c, key, quota, 1000); got != 100 {
-						t.Errorf("%d of 1000 checks of %q allowed, want 100", got, key)
-					}
-				}
-			})
-		})
+	for _, size := range []int{3, 10} {
+		t.Run(fmt.Sprint(size), func(t *testing.T) { testExactQuota(t, size) })
 	}
 }
 
-func clusterSizes() []int {
-	if raceEnabled {
-		return []int{3, 10}
-	}
-	return []int{3, 10, 30}
+func TestLargeClusterAdmitsExactQuota(t *testing.T) {
+	testtier.Slow(t)
+	testtier.SkipUnderRace(t)
+	testExactQuota(t, 30)
+}
+
+func testExactQuota(t *testing.T, size int) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, names(size)...)
+		quota := limit(t, "quota 100")
+		for _, key := range []string{"a", "b", "user:42", "10.0.0.1"} {
+			if got := spendConcurrently(t, c, key, quota, 1000); got != 100 {
+				t.Errorf("%d of 1000 checks of %q allowed, want 100", got, key)
+			}
+		}
+	})
 }
 
 // spendConcurrently spreads one-token checks over all nodes, and returns how many were allowed.

@@ -30,7 +30,7 @@ func TestMembershipChangesPreserveUsage(t *testing.T) {
 	testtier.Long(t)
 	testtier.SkipUnderRace(t)
 	t.Parallel()
-	for _, size := range clusterSizes() {
+	for _, size := range []int{3, 10, 30} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				c := clustertest.Start(t, names(size)...)

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -113,6 +114,7 @@ func TestNoBootstrapNextToPausedFormerPeer(t *testing.T) {
 
 // An address without a node delays a first start only while it keeps a connection open, and not forever.
 func TestBootstrapNextToOtherPrograms(t *testing.T) {
+	testtier.Slow(t)
 	const never = time.Hour
 	for name, start := range firstStarts() {
 		timeToServe := func(prepare func(t *testing.T, n *clustertest.Net, host string)) (took time.Duration) {

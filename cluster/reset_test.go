@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -45,6 +46,7 @@ func takeQuota(t *testing.T, n *cluster.Node, key string, durability bucket.Dura
 }
 
 func TestAcknowledgedResetSurvivesCrash(t *testing.T) {
+	testtier.Slow(t)
 	for _, tt := range []struct {
 		name   string
 		limits []string // the key spends under each in turn

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/known"
@@ -21,6 +22,7 @@ import (
 // reservations are only in the journal. bucket.Empty keeps a lost bucket from passing unnoticed.
 // To add a release, see snapshot/testdata/fleets/write_test.go.
 func TestStateOfEarlierBuilds(t *testing.T) {
+	testtier.Slow(t)
 	for commit, build := range map[string]struct {
 		partitions int
 		ledger     string
@@ -33,41 +35,47 @@ func TestStateOfEarlierBuilds(t *testing.T) {
 		"9bddbda6": {32, "!key -o p=1"},
 
 		"eb1c8a70-history": {32, "!key -o p=1"},
-		"9bddbda6-history": {32, "!key -o p=1"},
 	} {
-		for _, name := range []string{commit + "-stopped", commit + "-killed"} {
-			t.Run(name, func(t *testing.T) {
-				inBubble(t, func(t *testing.T) {
-					dirs := t.TempDir()
-					must(t, os.CopyFS(dirs, os.DirFS(filepath.Join("snapshot", "testdata", "fleets", name))))
-					time.Sleep(30 * time.Second)
-					setup := clustertest.Setup{Config: func(c *cluster.Config) {
-						saving(t, dirs).Config(c)
-						c.Ring.Partitions = build.partitions
-					}}
-					c := clustertest.StartWith(t, reopen(t, setup), "a", "b", "c")
-					for run := range int64(2) {
-						time.Sleep(time.Second) // for replication
-						wantLedger(t, c, build.ledger)
-						wantEarlierState(t, c.Node("b"), run)
-						if strings.HasSuffix(commit, "-history") {
-							wantEarlierHistory(t, c.Node("b"), run)
-						}
-						for _, node := range c.Names() {
-							if s := c.Node(node).Status(); s.UnknownPartitions > 0 || s.State.Skipped > 0 || len(s.Warnings) > 0 {
-								t.Errorf("in run %d, %s reports %q and %+v", run, node, s.Warnings, s.State)
-							}
-						}
-						for _, node := range c.Names() {
-							c.Kill(node)
-						}
-						if run == 0 {
-							c.Add("a", "b", "c")
+		testStateOfBuild(t, commit, build.partitions, build.ledger)
+	}
+}
+
+// The newest state is in the quick tier, and so runs under the race detector.
+func TestStateOfLastBuild(t *testing.T) { testStateOfBuild(t, "9bddbda6-history", 32, "!key -o p=1") }
+
+func testStateOfBuild(t *testing.T, commit string, partitions int, ledger string) {
+	for _, name := range []string{commit + "-stopped", commit + "-killed"} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				dirs := t.TempDir()
+				must(t, os.CopyFS(dirs, os.DirFS(filepath.Join("snapshot", "testdata", "fleets", name))))
+				time.Sleep(30 * time.Second)
+				setup := clustertest.Setup{Config: func(c *cluster.Config) {
+					saving(t, dirs).Config(c)
+					c.Ring.Partitions = partitions
+				}}
+				c := clustertest.StartWith(t, reopen(t, setup), "a", "b", "c")
+				for run := range int64(2) {
+					time.Sleep(time.Second) // for replication
+					wantLedger(t, c, ledger)
+					wantEarlierState(t, c.Node("b"), run)
+					if strings.HasSuffix(commit, "-history") {
+						wantEarlierHistory(t, c.Node("b"), run)
+					}
+					for _, node := range c.Names() {
+						if s := c.Node(node).Status(); s.UnknownPartitions > 0 || s.State.Skipped > 0 || len(s.Warnings) > 0 {
+							t.Errorf("in run %d, %s reports %q and %+v", run, node, s.Warnings, s.State)
 						}
 					}
-				})
+					for _, node := range c.Names() {
+						c.Kill(node)
+					}
+					if run == 0 {
+						c.Add("a", "b", "c")
+					}
+				}
 			})
-		}
+		})
 	}
 }
 

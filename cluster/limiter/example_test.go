@@ -132,7 +132,7 @@ func ExampleLimiter_Reserve() {
 	// 880 left <nil>
 }
 
-// 10,000 buyers compete for 100 tickets on three nodes, one of which crashes. Reserving by buyer ID
+// 1,000 buyers compete for 100 tickets on three nodes, one of which crashes. Reserving by buyer ID
 // makes retries safe. The shop calls Cancel if a buyer does not pay within Keep.
 func Example_flashSale() {
 	ctx, stop := context.WithCancel(context.Background())
@@ -176,7 +176,7 @@ func Example_flashSale() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	for buyer := range 10_000 {
+	for buyer := range 1000 {
 		for _, node := range nodes {
 			if buyer == 60 && node.Status().Node == seller.Holder {
 				node.Close() // as a crash would

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 // "nobody notices" is the guarantee that joins and leaves cause no failed or degraded responses.
@@ -13,6 +15,7 @@ import (
 // threads per CPU.
 
 func TestCPUStealExcusesDegradedResponses(t *testing.T) {
+	testtier.Slow(t)
 	h, v := runFake(t, busyPlan(Step{At: 30 * second, Do: Join}), bugs{degradeMoves: true})
 	if !slices.Contains(violations(v), "nobody notices") {
 		t.Fatalf("violations: %q, want that nobody notices among them", violations(v))

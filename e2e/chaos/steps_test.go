@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -86,6 +87,7 @@ func TestLoadOutlastsLastStep(t *testing.T) {
 
 // Each way in which a step can fail makes the run fail, in time and with its cause.
 func TestUndoneStepFailsRun(t *testing.T) {
+	testtier.Slow(t)
 	kill := Step{At: 9 * second, Do: Kill, Node: "a"}
 	for want, c := range map[string]struct {
 		cluster slowCluster

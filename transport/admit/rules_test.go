@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/admit"
@@ -81,6 +82,7 @@ func TestFollow(t *testing.T) {
 }
 
 func TestPlainMiddlewareLinksNoCEL(t *testing.T) {
+	testtier.Slow(t)
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "../middleware").Output()
 	if err != nil {
 		t.Fatal(err)

@@ -79,6 +79,7 @@ func (c testService) wantUsage(name, want string) {
 
 // The window outlasts the ban here.
 func TestUsageShowsReadmission(t *testing.T) {
+	testtier.Slow(t)
 	withBans(t, func(c testService, send func(string)) {
 		c.usePolicy(strings.Replace(bannedLimits, "per 1m ban 15m to 1d", "per 2h ban 1m", 1))
 		send("User=ann cost=2")

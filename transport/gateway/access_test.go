@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
@@ -17,7 +16,7 @@ import (
 // A route rejects what its settings exclude and its budgets cannot meter, and nothing else.
 func TestAllowedCalls(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		node, prices := clustertest.Start(t, "a").Node("a"), pricesSection(t, testPrices)
+		node, prices := startCluster(t, "a").Node("a"), pricesSection(t, testPrices)
 		const session, tuning = "POST /v1/realtime/client_secrets", "POST /v1/fine_tuning/jobs"
 		for _, c := range []struct {
 			limit, llm string

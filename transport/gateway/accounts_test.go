@@ -142,7 +142,7 @@ limits:
   budget: {unit: usd, limit: quota 100}` + strings.ReplaceAll(policy, "DIR", dir)
 	t.Run(name, func(t *testing.T) {
 		bubble.Test(t, func(t *testing.T) {
-			c := &accountCluster{t: t, policy: policy, cluster: clustertest.Start(t, "a", "b", "c")}
+			c := &accountCluster{t: t, policy: policy, cluster: startCluster(t, "a", "b", "c")}
 			c.first, c.second = &account{keys: map[string]bool{}}, &account{keys: map[string]bool{}}
 			for _, name := range c.cluster.Names() {
 				c.addGateway(name, policy)
@@ -208,6 +208,7 @@ func (c *accountCluster) expectBudgetEqualsBills() {
 const promptly = 200 * time.Millisecond
 
 func TestSpillover(t *testing.T) {
+	testtier.Slow(t)
 	withAccounts(t, "150% of the first account", spilloverPolicy, func(t *testing.T, c *accountCluster) {
 		c.first.spacing = time.Second / 10
 		c.load(15, 10, promptly)
@@ -272,6 +273,7 @@ func TestAccountEligibility(t *testing.T) {
 }
 
 func TestRejectionPausesOnlyWhatItConcerns(t *testing.T) {
+	testtier.Slow(t)
 	for _, tt := range []struct {
 		name, fields  string
 		status, later int // the upstream's, and that of the same user's next call

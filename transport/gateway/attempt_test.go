@@ -65,7 +65,7 @@ func withLoginFixtures(t *testing.T, text string, test func(*testing.T, *loginFi
 	for _, adapter := range []string{"gateway", "middleware"} {
 		t.Run(adapter, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				r := &loginFixture{t: t, cluster: clustertest.Start(t, "a", "b", "c")}
+				r := &loginFixture{t: t, cluster: startCluster(t, "a", "b", "c")}
 				for _, name := range r.cluster.Names() {
 					n := r.cluster.Node(name)
 					if adapter == "gateway" {

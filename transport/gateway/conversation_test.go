@@ -110,6 +110,7 @@ func TestIssuerIsRemembered(t *testing.T) {
 }
 
 func TestConversationsPreferTheirServer(t *testing.T) {
+	testtier.Slow(t)
 	unscheduled := "\n" + `routes: {r: {kind: openai, upstreams: ["http://first", "http://second"]}}`
 	for name, policy := range map[string]string{"scheduled": serversPolicy, "unscheduled": unscheduled} {
 		withAccounts(t, name, policy, func(t *testing.T, c *accountCluster) {

@@ -98,6 +98,7 @@ func TestOneCallerCannotPauseAccountForOthers(t *testing.T) {
 }
 
 func TestSilentAccountGetsOnlyProbes(t *testing.T) {
+	testtier.Slow(t)
 	for name, s := range map[string]struct {
 		fields          string
 		takes, patience time.Duration

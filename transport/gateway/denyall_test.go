@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -48,7 +47,7 @@ routes:
 
 func TestDenyAllOnNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := clustertest.Start(t, "a", "b")
+		c := startCluster(t, "a", "b")
 		for _, key := range []string{"1", "2", "3", "4", "5", "6", "7", "8"} {
 			no := bucket.Request{Key: key, Limit: bucket.Limit{Window: bucket.DenyAll}, Cost: 1}
 			for _, name := range []string{"a", "b"} {

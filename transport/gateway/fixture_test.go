@@ -38,8 +38,15 @@ type hosts map[string]http.Handler
 
 func newFixture(t *testing.T, text string, up hosts, more ...func(*gateway.Config)) *fixture {
 	t.Helper()
-	c := clustertest.Start(t, "a")
+	c := startCluster(t, "a")
 	return newFixtureAt(t, c.Node("a"), text, up, more...)
+}
+
+// startCluster is clustertest.Start with a small ring, which is faster to build and to claim.
+func startCluster(t testing.TB, names ...string) *clustertest.Cluster {
+	t.Helper()
+	smallRing := func(c *cluster.Config) { c.Ring.Partitions, c.Ring.VirtualNodes = 64, 16 }
+	return clustertest.StartWith(t, clustertest.Setup{Config: smallRing}, names...)
 }
 
 func newFixtureAt(t *testing.T, n *cluster.Node, text string, up hosts, more ...func(*gateway.Config)) *fixture {

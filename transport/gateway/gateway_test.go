@@ -16,7 +16,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/gateway/identity"
@@ -300,7 +299,7 @@ func TestHolderLost(t *testing.T) {
 		status int
 	}{{"deny", http.StatusServiceUnavailable}, {"share", http.StatusTooManyRequests}} {
 		bubble.Test(t, func(t *testing.T) {
-			cl := clustertest.Start(t, "a", "b", "c")
+			cl := startCluster(t, "a", "b", "c")
 			r := newFixtureAt(t, cl.Node("a"), fmt.Sprintf(`
 limits:
   user: {key: [header.X-Part], limit: 2/h, on_lost: %s}

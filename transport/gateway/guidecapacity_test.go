@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -82,6 +83,7 @@ func (p *countingProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // Under overload, each guide's policy causes no 429 at its provider, and uses at least 75% of the
 // capacity. That is measured after the first minute, which includes the burst.
 func TestGuidePoliciesFitProviderLimits(t *testing.T) {
+	testtier.Slow(t)
 	const (
 		guide, minute                     = "provider-limit.md", time.Minute
 		prompt, cached, output, maxOutput = 4000, 2000, 500, 2000

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/middleware/rules"
@@ -62,7 +62,7 @@ func TestBodyKeyOnLooseRoute(t *testing.T) {
 	}
 	for _, adapter := range []string{"gateway", "middleware"} {
 		bubble.Test(t, func(t *testing.T) {
-			n := clustertest.Start(t, "a").Node("a")
+			n := startCluster(t, "a").Node("a")
 			client := newFixtureAt(t, n, bodyPolicy, hosts{"up": http.HandlerFunc(echoLogin)}).client
 			if adapter == "middleware" {
 				limits, err := rules.NewAt(n, parse(t, bodyPolicy), nil)
@@ -94,6 +94,7 @@ func TestBodyKeyOnLooseRoute(t *testing.T) {
 // Under the policies of the login guide, any number of users behind one address log in, while that
 // address can fail only for a limited number of accounts. The guide's condition lets refresh requests pass.
 func TestLoginGuideAddressLimit(t *testing.T) {
+	testtier.Slow(t)
 	page, err := os.ReadFile("../../docs/tasks/login.md")
 	if err != nil {
 		t.Fatal(err)
@@ -117,7 +118,7 @@ func TestLoginGuideAddressLimit(t *testing.T) {
 				}
 			})
 			policy := strings.ReplaceAll(c.policy, "127.0.0.1:9009", "up")
-			f := newFixtureAt(t, clustertest.Start(t, "a").Node("a"), policy, hosts{"up": app})
+			f := newFixtureAt(t, startCluster(t, "a").Node("a"), policy, hosts{"up": app})
 			count := func(form string, status int) (n int) {
 				for i := range 110 {
 					res, _ := f.do("POST", "/login", fmt.Sprintf(form, i), "Content-Type", "application/x-www-form-urlencoded")

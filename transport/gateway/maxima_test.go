@@ -11,7 +11,6 @@ import (
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
@@ -134,7 +133,7 @@ func (m maximum) serve(t *testing.T) {
 			}
 		})
 	}
-	c := clustertest.Start(t, "a", "b")
+	c := startCluster(t, "a", "b")
 	for _, node := range []string{"a", "b"} {
 		r := newFixtureAt(t, c.Node(node), m.policy, up)
 		served.Clear()

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -28,7 +27,7 @@ identities: {header: {id: X-User}}
 trusted_proxies: [192.0.2.0/24]
 limits: {tool: {key: [identity.id, mcp.tool], ` + limit + `}}
 routes: {mcp: {path: /mcp, kind: mcp, upstreams: ["http://one", "http://two"], limits: [tool]}}`
-	c, up := clustertest.Start(t, "a", "b"), hosts{"one": server("one"), "two": server("two")}
+	c, up := startCluster(t, "a", "b"), hosts{"one": server("one"), "two": server("two")}
 	return newFixtureAt(t, c.Node("a"), text, up), newFixtureAt(t, c.Node("b"), text, up)
 }
 

@@ -54,7 +54,7 @@ func (undecidedLimiter) CheckAll(_ context.Context, rs []bucket.Request) (bucket
 
 func TestUndecidedBudgetIsNotSpent(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		b, n := newThresholdFixture(t), clustertest.Start(t, "a").Node("a")
+		b, n := newThresholdFixture(t), startCluster(t, "a").Node("a")
 		b.call(b.gatewayAt(n), 3000, 3000, 200)
 		b.wantWebhooks("60 %")
 		b.wantUndecided(newFixtureAt(t, n, "{}", hosts{"billing.internal": b}, func(c *gateway.Config) {
@@ -79,7 +79,7 @@ func (u lateLimiter) CheckAll(ctx context.Context, rs []bucket.Request) (bucket.
 
 func TestUndecidedReservationIsCanceled(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		b, n := newThresholdFixture(t), clustertest.Start(t, "a").Node("a")
+		b, n := newThresholdFixture(t), startCluster(t, "a").Node("a")
 		b.wantUndecided(newFixtureAt(t, n, "{}", hosts{"billing.internal": b}, func(c *gateway.Config) {
 			c.Policy, c.Limiter, c.Node = b.policy, lateLimiter{n}, n
 		}))
@@ -118,7 +118,7 @@ func TestBudgetWithoutJournalIsNotSpent(t *testing.T) {
 
 func TestDisconnectDuringCheckIsRefunded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		b, c := newThresholdFixture(t), clustertest.Start(t, "a", "b", "c")
+		b, c := newThresholdFixture(t), startCluster(t, "a", "b", "c")
 		r, holder := b.gatewayAt(c.Node(nonHolder(c))), c.Holder(acmeBudget)
 		b.call(r, 1, 0, 200)
 		c.Freeze(holder)

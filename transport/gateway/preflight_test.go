@@ -145,6 +145,7 @@ func TestPreflightsAreLimitedPerAddress(t *testing.T) {
 // Behind a load balancer that the policy does not declare, one client's flood costs the others nothing.
 // A client gains nothing by inventing earlier hops.
 func TestPreflightsBehindLoadBalancer(t *testing.T) {
+	testtier.Slow(t)
 	for _, c := range []struct {
 		name, proxies, header, flood, others string
 		want                                 string

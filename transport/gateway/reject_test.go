@@ -19,7 +19,6 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -71,7 +70,7 @@ func TestReservedIsNotSpent(t *testing.T) {
 			"/day/chat/completions", "/once/chat/completions", "/rate/v1/messages", "/slots/chat/completions", "/bytes",
 		} {
 			bubble.Test(t, func(t *testing.T) {
-				c := clustertest.Start(t, nodes...)
+				c := startCluster(t, nodes...)
 				up := hosts{"up": delayed(usageUpstream(20, 30))}
 				first := newFixtureAt(t, c.Node("a"), twoCallPolicy, up)
 				other := first

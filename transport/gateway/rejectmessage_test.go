@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/telemetry"
 )
@@ -32,7 +31,7 @@ func TestRejectionMessage(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				node := clustertest.Start(t, "a").Node("a")
+				node := startCluster(t, "a").Node("a")
 				r := newFixtureAt(t, node, "limits: {client: {key: [client.ip], limit: 1/h}}\n"+
 					"routes: {all: {path: /, "+c.kind+" upstreams: ['http://up'], limits: [client]}}", hosts{"up": http.HandlerFunc(hello)})
 				r.do("POST", c.path, c.body, "Content-Type", c.contentType)

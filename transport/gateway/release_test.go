@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/metrics"
@@ -131,7 +130,7 @@ func endCases() map[string]endCase {
 func TestReleasedBeforeTheEnd(t *testing.T) {
 	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
-		c := clustertest.Start(t, "a", "b")
+		c := startCluster(t, "a", "b")
 		c.Net.SetLatency(5 * time.Millisecond)
 		for name, e := range endCases() {
 			gateways := []*fixture{
@@ -208,7 +207,7 @@ func TestUsageAfterTheLastEvent(t *testing.T) {
 // retried settlement is not counted as an error.
 func TestStalledHolderDelayIsBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := clustertest.Start(t, "a", "b", "c")
+		c := startCluster(t, "a", "b", "c")
 		counts, log := metrics.NewDecisions("a"), &syncBuffer{}
 		counts.LogErrorsTo(slog.New(slog.NewTextHandler(log, nil)))
 		r := newFixtureAt(t, c.Node("a"), serialPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -282,7 +281,7 @@ func TestReleasedBeforeTheCloseFrame(t *testing.T) {
 // next request.
 func TestReleasedAtSuccessorBeforeNextRequest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := clustertest.Start(t, "a", "b", "c")
+		c := startCluster(t, "a", "b", "c")
 		r := newFixtureAt(t, c.Node("a"), serialPolicy,
 			hosts{"up": http.HandlerFunc(func(http.ResponseWriter, *http.Request) { time.Sleep(time.Second) })})
 		time.AfterFunc(500*time.Millisecond, func() { c.Freeze("c") })

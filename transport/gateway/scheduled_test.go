@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/internal/capability"
@@ -40,7 +40,7 @@ const ownCredential = "headers: {Authorization: Bearer shared}"
 func newScheduledCluster(t *testing.T, counts, route string, more ...func(*gateway.Config)) *scheduledCluster {
 	t.Helper()
 	f := &scheduledCluster{
-		sliceCluster: &sliceCluster{t: t, cluster: clustertest.Start(t, "a", "b", "c"), gateways: map[string]*fixture{}},
+		sliceCluster: &sliceCluster{t: t, cluster: startCluster(t, "a", "b", "c"), gateways: map[string]*fixture{}},
 		pause:        "3", reason: "slow down",
 	}
 	if !strings.Contains(route, "llm:") {
@@ -126,6 +126,7 @@ func (f *scheduledCluster) wantSettled() {
 // Streams take turns across gateways, also beyond the route's timeout. A backlog reserves no
 // budget, and other users pass it.
 func TestScheduledStreams(t *testing.T) {
+	testtier.Slow(t)
 	for _, mode := range []string{"strict", "estimate", "slices, slice: 64"} {
 		bubble.Test(t, func(t *testing.T) {
 			f := newScheduledCluster(t, "used", "llm: {reserve: "+mode+"}")

@@ -327,7 +327,7 @@ routes:
   web: {upstreams: http://web, all_addresses: true, limits: client}
   rpc: {path: /shop.Orders, upstreams: h2c://rpc, all_addresses: true, limits: client}
 `
-		s, c := newSite(t), clustertest.Start(t, "a", "b", "c")
+		s, c := newSite(t), startCluster(t, "a", "b", "c")
 		var runs, servers sync.Map
 		run := func(id, host string) {
 			servers.Store(host, true)

@@ -4,7 +4,6 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -28,7 +27,7 @@ func sessionServer(own string) http.Handler {
 func TestSessionsAreStickyAcrossNodes(t *testing.T) {
 	const policy = `routes: {mcp: {path: /, kind: mcp, upstreams: ["http://one", "http://two", "http://three"]}}`
 	bubble.Test(t, func(t *testing.T) {
-		c := clustertest.Start(t, "a", "b")
+		c := startCluster(t, "a", "b")
 		up := hosts{"one": sessionServer("1"), "two": sessionServer("2.x"), "three": sessionServer("3")}
 		first, second := newFixtureAt(t, c.Node("a"), policy, up), newFixtureAt(t, c.Node("b"), policy, up)
 		ids := map[string]bool{}

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/callers"
 )
@@ -33,7 +33,7 @@ func TestShadowQuotaCountsAllSpend(t *testing.T) {
 		for i, amount := range []string{"quota 1000000 per month", "quota 1 per month"} {
 			bubble.Test(t, func(t *testing.T) {
 				b := newShadowFixture(t, unit, amount)
-				r := b.gatewayAt(clustertest.Start(t, "a").Node("a"))
+				r := b.gatewayAt(startCluster(t, "a").Node("a"))
 				for range 15 {
 					b.call(r, 50, 20, 200)
 					b.call(r, 50, 0.5, 200)
@@ -48,11 +48,12 @@ func TestShadowQuotaCountsAllSpend(t *testing.T) {
 }
 
 func TestShadowSpendSurvivesStallAndFailover(t *testing.T) {
+	testtier.Slow(t)
 	for unit, cost := range map[string]int64{"requests": 1, "usd": 2e9} {
 		for _, nodes := range [][2]string{{"a", "b"}, {"b", "c"}, {"c", "a"}} { // one of them is the holder
 			t.Run(fmt.Sprint(unit, nodes), func(t *testing.T) {
 				bubble.Test(t, func(t *testing.T) {
-					b, c := newShadowFixture(t, unit, "quota 2 per month"), clustertest.Start(t, "a", "b", "c")
+					b, c := newShadowFixture(t, unit, "quota 2 per month"), startCluster(t, "a", "b", "c")
 					r := b.gatewayAt(c.Node(nodes[0]))
 					c.Freeze(nodes[1])
 					b.call(r, 2, 2, 200)
@@ -78,7 +79,7 @@ func TestShadowThresholdsFollowSpend(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		time.Sleep(24*time.Hour - 2*time.Minute) // the bubble starts at midnight
 		b := newShadowFixture(t, "usd", "quota 10 per day")
-		r := b.gatewayAt(clustertest.Start(t, "a").Node("a"))
+		r := b.gatewayAt(startCluster(t, "a").Node("a"))
 		b.call(r, 6, 6, 200)
 		b.call(r, 9, 1, 200)
 		b.wantWebhooks("a call that would have been rejected")

@@ -55,7 +55,7 @@ type sliceCluster struct {
 func newSliceCluster(t *testing.T, budget, tokens string) *sliceCluster {
 	t.Helper()
 	f := &sliceCluster{
-		t: t, cluster: clustertest.Start(t, "a", "b", "c"), gateways: map[string]*fixture{},
+		t: t, cluster: startCluster(t, "a", "b", "c"), gateways: map[string]*fixture{},
 		limits: map[string]string{"budget": budget, "tokens": tokens},
 	}
 	text := fmt.Sprintf(`%s

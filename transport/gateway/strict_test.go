@@ -13,7 +13,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
@@ -66,7 +65,7 @@ func newStrictCluster(t *testing.T, p http.Handler, limit, more string) *scripte
 // newReservingCluster is like newStrictCluster, with any prices and route fields.
 func newReservingCluster(t *testing.T, p http.Handler, prices, limit, more string) *scriptedCluster {
 	t.Helper()
-	s, c := &scriptedCluster{t: t}, clustertest.Start(t, "a", "b", "c")
+	s, c := &scriptedCluster{t: t}, startCluster(t, "a", "b", "c")
 	text := fmt.Sprintf(`%s
 identities: {header: {id: X-User}}
 trusted_proxies: [192.0.2.0/24]

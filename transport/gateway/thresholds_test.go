@@ -134,7 +134,7 @@ func (b *thresholdFixture) wantWebhooksNow(after string, want ...string) {
 func TestThresholdsPage(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newThresholdFixture(t)
-		r := b.gatewayAt(clustertest.Start(t, "a").Node("a"))
+		r := b.gatewayAt(startCluster(t, "a").Node("a"))
 		b.call(r, 4000, 3999.5, 200)
 		b.wantWebhooks("less than 80 %")
 		b.call(r, 1, 1, 200)
@@ -163,7 +163,7 @@ func TestThresholdsPage(t *testing.T) {
 func TestThresholdsIgnoreReservations(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newThresholdFixture(t)
-		r := b.gatewayAt(clustertest.Start(t, "a").Node("a"))
+		r := b.gatewayAt(startCluster(t, "a").Node("a"))
 		b.call(r, 3000, 3000, 200)
 		var long sync.WaitGroup
 		long.Go(func() { b.call(r, 2000, 1, 200, "X-Takes", "30s") })
@@ -178,7 +178,7 @@ func TestThresholdsIgnoreReservations(t *testing.T) {
 func TestRejectionFires100Percent(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newThresholdFixture(t)
-		r := b.gatewayAt(clustertest.Start(t, "a").Node("a"))
+		r := b.gatewayAt(startCluster(t, "a").Node("a"))
 		b.call(r, 1000, 1000, 200)
 		b.call(r, 4500, 1, 429)
 		b.wantWebhooks("a call that needs most of the budget")
@@ -197,7 +197,7 @@ func TestRejectionFires100Percent(t *testing.T) {
 func TestOldRejectionFiresNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newThresholdFixture(t)
-		r := b.gatewayAt(clustertest.Start(t, "a").Node("a"))
+		r := b.gatewayAt(startCluster(t, "a").Node("a"))
 		var long sync.WaitGroup
 		defer long.Wait()
 		long.Go(func() { b.call(r, 1, 1, 200, "X-Takes", "40s") })
@@ -224,7 +224,7 @@ func TestAbortedStreamFires100Percent(t *testing.T) {
 func TestThresholdsFollowGrantsAndPeriods(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newThresholdFixture(t, "quota 5000 per month", "window 5000 per 2m", "unit: usd", "unit: llm_tokens")
-		r := b.gatewayAt(clustertest.Start(t, "a").Node("a"))
+		r := b.gatewayAt(startCluster(t, "a").Node("a"))
 		b.call(r, 2000, 2000, 200) // 4,000 tokens, and 5 for the prompt
 		b.wantWebhooks("the first call", "80%: 4005 of 5000")
 		var long sync.WaitGroup
@@ -295,7 +295,7 @@ func TestThresholdFiresOncePerCluster(t *testing.T) {
 // A partitioned gateway reports the threshold after healing, without another request.
 func TestThresholdWaitsForTheHolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		b, c := newThresholdFixture(t, "unit: usd", "unit: llm_tokens"), clustertest.Start(t, "a", "b", "c")
+		b, c := newThresholdFixture(t, "unit: usd", "unit: llm_tokens"), startCluster(t, "a", "b", "c")
 		name := c.Names()[slices.IndexFunc(c.Names(), func(n string) bool { return n != c.Holder("4:team4:acme") })]
 		b.call(b.gatewayAt(c.Node(name)), 2200, 2100, 200)
 		c.Cut(name)
@@ -309,7 +309,7 @@ func TestThresholdWaitsForTheHolder(t *testing.T) {
 func TestDrainReportsThresholds(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newThresholdFixture(t, "quota 5000 per month", "quota 1", "unit: usd, ", "")
-		r := b.gatewayAt(clustertest.Start(t, "a").Node("a"))
+		r := b.gatewayAt(startCluster(t, "a").Node("a"))
 		b.call(r, 1, 1, 200)
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()

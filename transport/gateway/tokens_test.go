@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
@@ -283,7 +282,7 @@ func TestTokensOfPlaceholders(t *testing.T) {
 // suggest an alternative.
 func TestWebSocketsAndTokens(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		node := clustertest.Start(t, "a").Node("a")
+		node := startCluster(t, "a").Node("a")
 		tries := strings.Replace(tokenPolicy, "limit: 1000/h", "limit: 1000/h, shadow: true", 1)
 		plain := strings.NewReplacer("unit: llm_tokens, ", "").Replace(tokenPolicy)
 		for _, c := range []struct {
@@ -312,7 +311,7 @@ func TestWebSocketsAndTokens(t *testing.T) {
 
 func TestCachedDenialSkipsOtherLimits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := clustertest.Start(t, "a", "b")
+		c := startCluster(t, "a", "b")
 		r := newFixtureAt(t, c.Node("a"), threeLimitPolicy, hosts{"up": http.HandlerFunc(hello)})
 		for i := range 12 { // some of these keys are on the other node
 			user := fmt.Sprintf("user-%d", i)
@@ -401,7 +400,7 @@ func TestConcurrency(t *testing.T) {
 
 func TestSlotsExpireAfterGatewayCrash(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := clustertest.Start(t, "a", "b")
+		c := startCluster(t, "a", "b")
 		blocks := hosts{"up": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })}
 		dying, other := newFixtureAt(t, c.Node("a"), twoSlotPolicy, blocks), newFixtureAt(t, c.Node("b"),
 			twoSlotPolicy, hosts{"up": http.HandlerFunc(hello)})

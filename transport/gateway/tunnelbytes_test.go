@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
@@ -225,6 +225,7 @@ func TestShadowByteLimitOnlyCountsTunnel(t *testing.T) {
 // While the holder is unreachable, a tunnel follows on_lost. It stays open, and is charged in full,
 // except that allow admits bytes in addition to the limit.
 func TestTunnelSurvivesLostHolder(t *testing.T) {
+	testtier.Slow(t)
 	for _, want := range []struct {
 		limit   string
 		flows   bool
@@ -236,7 +237,7 @@ func TestTunnelSurvivesLostHolder(t *testing.T) {
 		{"30000/s, on_lost: share", true, 0},              // refilled
 	} {
 		bubble.Test(t, func(t *testing.T) {
-			c := clustertest.Start(t, "a", "b", "c")
+			c := startCluster(t, "a", "b", "c")
 			var spy spyingLimiter
 			r := newFixtureAt(t, c.Node("a"), bytePolicy("http", want.limit+", durability: sync"), echoTunnel(t), spy.install)
 			conn := r.openTunnel("websocket")
@@ -263,7 +264,7 @@ func TestTunnelSurvivesLostHolder(t *testing.T) {
 
 func TestTunnelSurvivesFailover(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := clustertest.Start(t, "a", "b", "c")
+		c := startCluster(t, "a", "b", "c")
 		text := bytePolicy("http", "quota 10000000, durability: sync, on_lost: deny")
 		var first, spy spyingLimiter
 		newFixtureAt(t, c.Node("a"), text, echoTunnel(t), first.install).do("GET", "/", "")

@@ -14,7 +14,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -30,7 +29,7 @@ routes:
 // The log distinguishes a timed-out check (undecided) from a lost quorum (degraded).
 func TestRejectionReasonIsLogged(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c, log := clustertest.Start(t, "a", "b", "c"), &syncBuffer{}
+		c, log := startCluster(t, "a", "b", "c"), &syncBuffer{}
 		r := newFixtureAt(t, c.Node("a"), dailyLimits, hosts{"up": http.HandlerFunc(hello)}, withAccessLog(log))
 		sendAll := func() {
 			ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
@@ -61,7 +60,7 @@ func TestRejectionReasonIsLogged(t *testing.T) {
 // A shadow limit with a stalled holder neither delays a request for long nor marks it.
 func TestShadowLimitDoesNotWaitForSuccessor(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := clustertest.Start(t, "a", "b", "c")
+		c := startCluster(t, "a", "b", "c")
 		r := newFixtureAt(t, c.Node("a"), dailyLimits, hosts{"up": http.HandlerFunc(hello)})
 		c.Freeze("c")
 		began := time.Now()

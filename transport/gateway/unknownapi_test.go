@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
@@ -64,7 +63,7 @@ func (s *scriptedCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // newScriptedCluster adds the limit "tokens", a daily quota of a million per user.
 func newScriptedCluster(t *testing.T, top, limits, route string) *scriptedCluster {
 	t.Helper()
-	s, c := &scriptedCluster{t: t}, clustertest.Start(t, "a", "b", "c")
+	s, c := &scriptedCluster{t: t}, startCluster(t, "a", "b", "c")
 	text := fmt.Sprintf(`%s
 identities: {header: {id: X-User}}
 trusted_proxies: [192.0.2.0/24]

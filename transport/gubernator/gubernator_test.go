@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/api"
@@ -26,7 +27,8 @@ import (
 func inBubble(t *testing.T, names string, test func(t *testing.T, client pb.V1Client)) {
 	t.Helper()
 	bubble.Test(t, func(t *testing.T) {
-		c := clustertest.Start(t, strings.Fields(names)...)
+		smallRing := func(c *cluster.Config) { c.Ring.Partitions, c.Ring.VirtualNodes = 64, 16 }
+		c := clustertest.StartWith(t, clustertest.Setup{Config: smallRing}, strings.Fields(names)...)
 		s := api.NewGRPC(c.Node("a"), api.Config{})
 		pb.RegisterV1Server(s, gubernator.New(c.Node("a"), slog.New(slog.DiscardHandler)))
 		test(t, pb.NewV1Client(grpctest.Dial(t, s)))

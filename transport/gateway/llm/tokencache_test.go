@@ -4,9 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/testtier"
 )
 
 func TestTokenCacheChangesNoEstimate(t *testing.T) {
+	testtier.Slow(t)
 	var cache TokenCache
 	messages := `{"role":"user","content":"Hi"}`
 	for turn := range 12 { // the last turns exceed maxTokenized

@@ -38,6 +38,7 @@ func TestShare(t *testing.T) {
 
 // Refill follows the synctest clock, even at nodes that hold no keys.
 func TestRefill(t *testing.T) {
+	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		fleets := noriatest.StartN(t, 9)
 		d := fleets[0].NamedLimiter("orders", "6/m").Take(t.Context(), "ann", 6)

@@ -20,6 +20,7 @@ import (
 
 // A type assertion in a port could silently turn a feature off for some limiters.
 func TestOnlyCapabilityDetectsOperations(t *testing.T) {
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	t.Parallel()
 	const module = "github.com/noriahq/noria"

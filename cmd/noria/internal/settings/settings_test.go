@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
@@ -115,6 +116,7 @@ func samples() map[string][3]string {
 }
 
 func TestFlagOverridesEnvOverridesFile(t *testing.T) {
+	testtier.Slow(t)
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	Add(flags, new(Settings))
 	values := samples()
