@@ -98,7 +98,7 @@ func (s *sim) countAt(n *simNode, b *simBudget) (spent int64) {
 
 func (s *sim) verifyCount(n *simNode, b *simBudget, spent int64) {
 	least := b.confirmed
-	if _, isCold := n.store.Cold(int(b.part)); isCold && s.parts[b.part].hasLostCopies && b.start == bucket.Full {
+	if _, isCold := n.store.Cold(int(b.part)); isCold && s.parts[b.part].hasLostCopies() && b.start == bucket.Full {
 		least -= b.atRisk
 	}
 	switch {

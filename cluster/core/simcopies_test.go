@@ -30,11 +30,12 @@ type receipt struct {
 type simCopy struct {
 	receipts   []receipt
 	newestFull stamp // of any full copy, including those that the node has released
+	newest     stamp // of any change or copy
 	heldUntil  stamp // the last one that it made as the holder
 }
 
 func (c *simCopy) add(r receipt) {
-	c.receipts = append(c.receipts, r)
+	c.receipts, c.newest = append(c.receipts, r), max(c.newest, r.upTo)
 	if r.key == "" {
 		c.newestFull = max(c.newestFull, r.upTo)
 	}
@@ -73,13 +74,19 @@ type simPartition struct {
 	holder  *simNode // the latest
 	changes []*simChange
 
-	isMarked      bool // it has had a cold mark
-	losses        int  // cold starts and split brains
-	hasLostCopies bool // a cold start followed the end, or the apparent end, of a process
-	hasFailedOver bool // copies of different holders may have been merged
-	hasSplit      bool // two nodes may have decided since they last had one copy
+	isMarked      bool       // it has had a cold mark
+	losses        int        // cold starts and split brains
+	missing       []*simNode // whose copies the cold starts lacked
+	appearsLost   bool       // they seemed to have exited
+	hasFailedOver bool       // copies of different holders may have been merged
+	hasSplit      bool       // two nodes may have decided since they last had one copy
 
 	involvedAt map[*simNode]time.Duration // when each node was last its holder, heir or next holder
+}
+
+// hasLostCopies reports whether a process with a missing copy has ended, or seemed to. Others only need time.
+func (p *simPartition) hasLostCopies() bool {
+	return p.appearsLost || slices.ContainsFunc(p.missing, func(n *simNode) bool { return !n.alive })
 }
 
 // A simChange is an async change that a failover may lose.
@@ -218,7 +225,7 @@ func (s *sim) checkCopies(n *simNode, p ring.Partition, wasHandoff bool) {
 	if isLoss {
 		s.trace("partition %d starts cold", p)
 		part.losses++
-		part.hasLostCopies = part.hasLostCopies || slices.ContainsFunc(missing, func(o *simNode) bool { return !o.alive || s.now < s.evidence.firewallUntil })
+		part.missing, part.appearsLost = append(part.missing, missing...), part.appearsLost || s.now < s.evidence.firewallUntil
 		s.startCold(p)
 	}
 	for _, c := range part.changes {
@@ -241,7 +248,7 @@ func (s *sim) checkCopies(n *simNode, p ring.Partition, wasHandoff bool) {
 }
 
 // missingCopies returns the nodes whose absence justifies a cold start at n, if any. They are the last
-// holder, and all that had the newest full copy besides. A node that has left without reporting a loss
+// holder, and all with a full copy that is as new as any available one. A node that has left without reporting a loss
 // justifies nothing.
 func (s *sim) missingCopies(n *simNode, p ring.Partition) (missing []*simNode) {
 	holder, newest := s.parts[p].holder, stamp(0)
@@ -256,7 +263,7 @@ func (s *sim) missingCopies(n *simNode, p ring.Partition) (missing []*simNode) {
 		}
 	}
 	for _, o := range s.started {
-		if o != holder && isMissing(o) && o.copies[p].newestFull >= max(newest, 1) {
+		if c := &o.copies[p]; o != holder && isMissing(o) && c.newestFull > 0 && c.newest >= newest {
 			missing = append(missing, o)
 		}
 	}

@@ -197,8 +197,9 @@ func (s *sim) awaitDrained(n *simNode, then func()) {
 			}
 			n.disk.commit()
 			s.stopNode(n, true)
+			mayReport := n.faultyUntil > n.drainingSince || s.now >= n.drainingSince+10*time.Second // see simDrain
 			for p := range n.hasDelivered {
-				n.hasDelivered[p] = !n.core.isReplicaNeeded(p) || s.now < n.drainingSince+10*time.Second
+				n.hasDelivered[p] = !mayReport || !n.hasCopy(ring.Partition(p))
 			}
 			for _, o := range s.alive {
 				s.forgetLater(o, n, s.gossipDelay(), true)

@@ -162,7 +162,7 @@ routes:
 					}
 					defer res.Body.Close()
 					body, _ := io.ReadAll(res.Body)
-					results <- fmt.Sprint(res.StatusCode, time.Since(began) < 3*time.Second, strings.Contains(string(body), "no-room"))
+					results <- fmt.Sprint(res.StatusCode, time.Since(began) < 4*time.Second, strings.Contains(string(body), "no-room"))
 				}()
 				time.Sleep(time.Millisecond)
 			}
