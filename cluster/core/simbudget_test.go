@@ -196,7 +196,7 @@ func (s *sim) resetBudget(b *simBudget) {
 // checkBudgets checks the spend after all faults.
 func (s *sim) checkBudgets() {
 	lacksDisk := slices.ContainsFunc(s.started, func(n *simNode) bool {
-		return n.disk != nil && !s.isMounted(n.disk) && (slices.Contains(s.crashed, n) || n.draining && slices.Contains(n.hasDelivered[:], false))
+		return n.disk != nil && !s.isMounted(n.disk) && (slices.Contains(s.crashed, n) || n.missedDeadline)
 	})
 	for _, b := range s.budgets {
 		n, d := s.read(b.part, b.request(0, ""))

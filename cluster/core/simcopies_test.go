@@ -78,6 +78,7 @@ type simPartition struct {
 	losses        int        // cold starts and split brains
 	missing       []*simNode // whose copies the cold starts lacked
 	appearsLost   bool       // they seemed to have exited
+	isDiscarded   bool       // a leaver has reported its loss
 	hasFailedOver bool       // copies of different holders may have been merged
 	hasSplit      bool       // two nodes may have decided since they last had one copy
 
@@ -248,29 +249,36 @@ func (s *sim) checkCopies(n *simNode, p ring.Partition, wasHandoff bool) {
 }
 
 // missingCopies returns the nodes whose absence justifies a cold start at n, if any. They are the last
-// holder, and all with a full copy that is as new as any available one. A node that has left without reporting a loss
-// justifies nothing.
+// holder, and all with a full copy that is as new as any available one.
 func (s *sim) missingCopies(n *simNode, p ring.Partition) (missing []*simNode) {
 	holder, newest := s.parts[p].holder, stamp(0)
-	isMissing := func(o *simNode) bool {
-		next := s.nodes[o.id]
-		hasDisk := o.disk != nil && next.disk == o.disk && o.disk.isIntact && s.isAvailable(next, n)
-		return !s.isAvailable(o, n) && !hasDisk && !o.hasDelivered[p]
-	}
 	for _, o := range s.started {
-		if !isMissing(o) {
+		if !s.isMissing(o, n, p) {
 			newest = max(newest, o.copies[p].newestFull)
 		}
 	}
 	for _, o := range s.started {
-		if c := &o.copies[p]; o != holder && isMissing(o) && c.newestFull > 0 && c.newest >= newest {
+		if c := &o.copies[p]; o != holder && s.isMissing(o, n, p) && c.newestFull > 0 && c.newest >= newest {
 			missing = append(missing, o)
 		}
 	}
-	if holder == nil || !isMissing(holder) || len(missing) == 0 && newest > 0 {
+	if holder == nil || !s.isMissing(holder, n, p) || len(missing) == 0 && newest > 0 {
 		return nil
 	}
 	return append(missing, holder)
+}
+
+// isMissing reports whether n cannot get o's copy of p. A node that has left must have passed it on, unless
+// the loss of p was reported, or it saw no other place for a replica.
+func (s *sim) isMissing(o, n *simNode, p ring.Partition) bool {
+	next := s.nodes[o.id]
+	switch {
+	case s.isAvailable(o, n), o.disk != nil && next.disk == o.disk && o.disk.isIntact && s.isAvailable(next, n):
+		return false
+	case !o.hasLeft, o.missedDeadline && s.parts[p].isDiscarded, o != s.parts[p].holder && o.core.rings.countStaying() < 2:
+		return true
+	}
+	return o.evacuatedTo != nil && s.isMissing(o.evacuatedTo, n, p)
 }
 
 // isSplit reports whether p has a split brain that is permitted, or whose copies have yet to merge.

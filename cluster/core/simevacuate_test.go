@@ -3,8 +3,6 @@ package core
 import (
 	"slices"
 	"time"
-
-	"github.com/noriahq/noria/ring"
 )
 
 // A simDrain models cluster.Node.Leave with a deadline, and package evacuation.
@@ -13,7 +11,6 @@ type simDrain struct {
 	node       *simNode
 	evacuation Evacuation
 	deadline   time.Duration
-	discarded  []ring.Partition
 }
 
 func (s *sim) drainWithin(n *simNode, timeout time.Duration) {
@@ -90,6 +87,9 @@ func (d *simDrain) ask(to *simNode, msg *Message, then func(*Reply)) {
 			d.runAt(to, func() {
 				msg := d.decode(wire)
 				r := d.reencodeReply(d.tell(from, to, msg, contents))
+				if len(r.Taken) > 0 {
+					from.evacuatedTo = to
+				}
 				from.hasRenounced = from.hasRenounced || msg.resigns && r.Known
 				to.disk.commit()
 				d.sendOutbox(to)
@@ -120,8 +120,11 @@ func (d *simDrain) sendCopies() {
 		return all, copies
 	}, func(isTaken bool) {
 		if all, unreplicated := d.evacuation.Remaining(); !isTaken { // Leave reports these as lost
-			d.discarded = all[:unreplicated]
-			d.trace("%s discards partitions %v", n.id, d.discarded)
+			d.trace("%s discards partitions %v", n.id, all[:unreplicated])
+			n.missedDeadline = true
+			for _, p := range all[:unreplicated] {
+				d.parts[p].isDiscarded = true
+			}
 		}
 		n.core.Resign(d.clock(n))
 		d.sendResignation()
@@ -160,9 +163,7 @@ func (d *simDrain) exit() {
 	d.openFaults--
 	n.disk.commit()
 	d.setFault(&n.faultyUntil, true)
-	for p := range n.hasDelivered {
-		n.hasDelivered[p] = !slices.Contains(d.discarded, ring.Partition(p))
-	}
+	n.hasLeft = true
 	d.stopNode(n, true)
 	for _, o := range d.alive {
 		d.forgetLater(o, n, d.gossipDelay(), true)

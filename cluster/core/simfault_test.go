@@ -197,9 +197,9 @@ func (s *sim) awaitDrained(n *simNode, then func()) {
 			}
 			n.disk.commit()
 			s.stopNode(n, true)
-			mayReport := n.faultyUntil > n.drainingSince || s.now >= n.drainingSince+10*time.Second // see simDrain
-			for p := range n.hasDelivered {
-				n.hasDelivered[p] = !mayReport || !n.hasCopy(ring.Partition(p))
+			n.hasLeft, n.missedDeadline = true, n.faultyUntil > n.drainingSince || s.now >= n.drainingSince+10*time.Second
+			for p := range ring.Partition(simPartitions) { // simDrain models what it would then do
+				s.parts[p].isDiscarded = s.parts[p].isDiscarded || n.missedDeadline && n.hasCopy(p)
 			}
 			for _, o := range s.alive {
 				s.forgetLater(o, n, s.gossipDelay(), true)

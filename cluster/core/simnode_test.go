@@ -52,13 +52,15 @@ type simNode struct {
 	hasExtended       bool
 	noFences          quorum.Fences // restored after every step on protocol 8, which knows no extensions
 
-	hasRenounced bool                // a staying member knows
-	hasDelivered [simPartitions]bool // it left, and reported no loss
-	hasExited    bool                // others get evidence of the exit
-	set          *quorum.Set
-	savedSeq     uint64 // of the last voter record write
-	health       Health
-	down         ring.Member // the holder that has stepped down
+	hasRenounced   bool // a staying member knows
+	hasLeft        bool
+	missedDeadline bool // it left without delivering its copies
+	evacuatedTo    *simNode
+	hasExited      bool // others get evidence of the exit
+	set            *quorum.Set
+	savedSeq       uint64 // of the last voter record write
+	health         Health
+	down           ring.Member // the holder that has stepped down
 
 	lateBy [simPartitions]time.Duration // longest transit time of its copies
 	hadAt  [simPartitions]time.Duration // the last save that included the partition

@@ -144,6 +144,7 @@ func gateCombinations(random *rand.Rand) []combination {
 			wanted = append(wanted, append(c, upstream, httpRoute, withRetries, clientStays, unscheduled, singleServer))
 		}
 	}
+	wanted = append(wanted, combination{goAway, postRequest, mcpRoute, withoutRetries, clientStays}) // its body could be resent
 	for i, first := range all {
 		for _, a := range first {
 			for _, b := range slices.Concat(all[i+1:]...) {

@@ -14,6 +14,16 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
+func TestSpareLanesAreBounded(t *testing.T) {
+	var g generation
+	for range 2 * maxSpareLanes {
+		g.release(&lane{largeBodies: 1})
+	}
+	if len(g.spare) != maxSpareLanes {
+		t.Errorf("%d lanes are kept after a burst of uploads, want %d", len(g.spare), maxSpareLanes)
+	}
+}
+
 // Close keeps the connection of a complete response. It ends an incomplete one without delay.
 func TestCloseAbortsOnlyIncompleteResponses(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

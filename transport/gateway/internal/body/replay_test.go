@@ -57,7 +57,8 @@ func TestReplayRepeatsBody(t *testing.T) {
 				got[i] = append(got[i], part...)
 			}
 		}
-		if used, _, _ := store.Stats(); used > MaxReplay || used == 0 && len(got[0]) > exemptBytes && len(want) <= MaxReplay {
+		if used, _, _ := store.Stats(); used > MaxReplay || used > 0 && !replay.CanReplay() ||
+			used == 0 && len(got[0]) > exemptBytes && len(want) <= MaxReplay {
 			t.Fatalf("%d bytes of memory are in use after %d were read", used, len(got[0]))
 		}
 		replay.Release()
