@@ -275,7 +275,7 @@ func (s *sim) isMissing(o, n *simNode, p ring.Partition) bool {
 	switch {
 	case s.isAvailable(o, n), o.disk != nil && next.disk == o.disk && o.disk.isIntact && s.isAvailable(next, n):
 		return false
-	case !o.hasLeft, o.missedDeadline && s.parts[p].isDiscarded, o != s.parts[p].holder && o.core.rings.countStaying() < 2:
+	case !o.hasLeft, o.missedDeadline && s.parts[p].isDiscarded, o != s.parts[p].holder && o.dropsReplicas:
 		return true
 	}
 	return o.evacuatedTo != nil && s.isMissing(o.evacuatedTo, n, p)

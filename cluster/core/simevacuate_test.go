@@ -103,6 +103,7 @@ func (d *simDrain) ask(to *simNode, msg *Message, then func(*Reply)) {
 
 func (d *simDrain) sendCopies() {
 	n := d.node
+	n.dropsReplicas = n.core.rings.countStaying() < 2
 	if all, _ := d.evacuation.Remaining(); len(all) == 0 {
 		d.poll((d.now+d.deadline)/2, func() bool { return n.core.Resign(d.clock(n)) }, d.sendResignation)
 		return

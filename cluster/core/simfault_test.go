@@ -187,11 +187,11 @@ func (s *sim) awaitDrained(n *simNode, then func()) {
 		return
 	}
 	// n waits for replacement replicas only if two other holders exist at this point.
-	enough := n.core.rings.countStaying() > 1
+	n.dropsReplicas = n.core.rings.countStaying() < 2
 	exit := func() {
 		if n.alive {
 			s.trace("%s has left", n.id)
-			if kept := n.core.Kept(); kept > 0 && enough && s.kind == moves {
+			if kept := n.core.Kept(); kept > 0 && !n.dropsReplicas && s.kind == moves {
 				s.fail("%s has left, and keeps %d replicas that their holders may have nowhere else, after %v",
 					n.id, kept, s.now-n.drainingSince)
 			}

@@ -55,6 +55,7 @@ type simNode struct {
 	hasRenounced   bool // a staying member knows
 	hasLeft        bool
 	missedDeadline bool // it left without delivering its copies
+	dropsReplicas  bool // when it decided to leave, it saw no other place for them
 	evacuatedTo    *simNode
 	hasExited      bool // others get evidence of the exit
 	set            *quorum.Set
