@@ -60,6 +60,16 @@ func TestExpectedLoadExtendsFenceInAdvance(t *testing.T) {
 	}
 }
 
+// A gateway has no fence, so expected load does not make it wait longer for responses.
+func TestGatewayAnticipatesNoLoad(t *testing.T) {
+	tc := newTestCluster(t, "a", "b", "G")
+	tc.expectsLoad = true
+	tc.setMembers("a", "b", "G")
+	if tc.advance(time.Second); tc.cores["G"].roster.Fences().Timeout() != timing.Fence {
+		t.Errorf("the gateway's timeout is %v, want %v", tc.cores["G"].roster.Fences().Timeout(), timing.Fence)
+	}
+}
+
 func TestHeartbeatsSlowDownWithRoundTrips(t *testing.T) {
 	tc := newTestCluster(t, "a", "b", "c", "G")
 	tc.delay = 2 * time.Second
@@ -130,6 +140,23 @@ func TestFailoverWaitsOutExtendedFence(t *testing.T) {
 	}
 	if holders := tc.holders(); strings.ContainsAny(holders, "a-") {
 		t.Errorf("the holders are %s, want a failover to b and c", holders)
+	}
+}
+
+// A process that has exited or is forgotten decides nothing, however long its fence was.
+func TestFailoverSkipsExtensionOfEndedMember(t *testing.T) {
+	for _, commands := range [][]string{{"kill"}, {"lose-host", "forget"}} {
+		s := startFive(t, false)
+		s.delay = 1500 * time.Millisecond
+		s.wait("15s")
+		s.delay = 0
+		s.wait("100ms")
+		for _, command := range commands {
+			s.do(command, []string{"a"})
+		}
+		if s.wait("3s"); strings.ContainsAny(s.holders(), "a-") {
+			t.Errorf("3 s after %v, the holders are %s", commands, s.holders())
+		}
 	}
 }
 

@@ -28,6 +28,10 @@ func TestSimKnownFailures(t *testing.T) {
 			"two sides of a split brain start cold, and their merge sums the spend that cold_start empty assumed, so a quota stays exhausted",
 			"wrong refusal", newSim(1798951653, noBug, tables),
 		},
+		{
+			"a network partition hides a handoff's acknowledgment, and the sender's copy later undoes the new holder's refunds",
+			"tokens are left", newLeaveSim(1798960206, noBug, tables),
+		},
 	} {
 		if err := known.sim.simulate(); err == nil || !strings.Contains(err.Error(), known.finding) {
 			t.Errorf("%s: got %v, want the finding %q", known.cause, err, known.finding)

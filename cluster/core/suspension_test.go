@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -56,5 +57,25 @@ func TestSuspendedNodeDoesNotResumeAfterFailover(t *testing.T) {
 	tc.settle()
 	if tc.takeTokens(p, "k", 1) {
 		t.Error("a spent token is given out again")
+	}
+}
+
+// The fence of a stalled holder has expired before the departures that its next view shows. It may not
+// resume with the smaller quorum, which need not overlap one that has replaced it.
+func TestDepartureAfterStallEndsSuspension(t *testing.T) {
+	s := startFive(t, false)
+	s.drop = onlyHeartbeats
+	leavers := []string{"a", "b", "c"}
+	s.do("drain", leavers)
+	s.wait("1s")
+	for _, id := range leavers {
+		s.evacuate(ring.Member(id), "d")
+	}
+	d := s.cores["d"]
+	departures, held := d.roster.Departures(), d.Held()
+	s.now += bucket.Instant(2 * time.Second)
+	s.do("lose-host", leavers)
+	if d.roster.Departures() == departures || held == 0 || d.Held() > 0 {
+		t.Errorf("after %d departures, d holds %d of %d partitions; want none", d.roster.Departures()-departures, d.Held(), held)
 	}
 }

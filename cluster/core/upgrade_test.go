@@ -1,6 +1,7 @@
 package core
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/noriahq/noria/bucket"
@@ -31,5 +32,17 @@ func TestCarriedRecordsAreFiltered(t *testing.T) {
 		if states != tt.states || msg.Round != 0 {
 			t.Errorf("%s: %d states are left in record %d, expected %d in an unnumbered one", name, states, msg.Round, tt.states)
 		}
+	}
+}
+
+// Files of earlier releases have no voter set. New nodes still start nothing from a minority's copies.
+func TestNewNodesAwaitQuorumOfOlderFiles(t *testing.T) {
+	s := startFive(t, true)
+	s.do("lose-host", []string{"a", "b", "c", "d", "e"})
+	s.hosts["a"].voters = nil
+	s.do("start", []string{"a"})
+	s.do("start", []string{"f", "g", "h", "i", "j", "k"})
+	if s.wait("10s"); strings.Trim(s.holders(), "-") != "" {
+		t.Errorf("the holders are %s, want none", s.holders())
 	}
 }
