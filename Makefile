@@ -204,12 +204,12 @@ sim: ## Simulate SEEDS clusters, starting at seed FROM, with crashes, network pa
 
 # A script uses one CPU, so each CPU gets a range of the seeds.
 .PHONY: scenarios
-scenarios: ## Run whole nodes through SCRIPTS generated scripts, starting at seed FROM. STALLS=false leaves out pauses and slow nodes.
+scenarios: ## Run whole nodes through SCRIPTS generated scripts, starting at seed FROM.
 	@cpus=$$(getconf _NPROCESSORS_ONLN); \
 	for ((i = 0; i < cpus; i++)); do \
 		echo -from $$(($(FROM) + $(SCRIPTS) * i / cpus)) -seeds $$(($(SCRIPTS) * (i + 1) / cpus - $(SCRIPTS) * i / cpus)); \
 	done | TEST_TIER=slow xargs -t -L 1 -P $$cpus env $(SIMULATED) -count=1 -timeout 0 ./e2e/internal/scenario \
-		-run '^TestGeneratedScripts$$' -stalls=$(or $(STALLS),true)
+		-run '^TestGeneratedScripts$$'
 
 .PHONY: fuzz-briefly
 fuzz-briefly: ## Every fuzz target with FUZZ_INPUTS inputs.

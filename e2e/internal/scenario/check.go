@@ -4,11 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/e2e/oracle"
+	"github.com/noriahq/noria/cluster"
 )
 
 // A Rule is a group of guarantees that Check verifies.
@@ -16,16 +17,14 @@ type Rule string
 
 // The rules.
 const (
-	OverAdmission  Rule = "over-admission"
-	FalseRejection Rule = "false-rejection"
-	ForgottenSpend Rule = "forgotten-spend"
-	Convergence    Rule = "convergence"
-	TimeBound      Rule = "time-bound"
+	OverAdmission   Rule = "over-admission"
+	FalseRejection  Rule = "false-rejection"
+	ForgottenSpend  Rule = "forgotten-spend"
+	Overcharge      Rule = "overcharge"
+	UnjustifiedMark Rule = "unjustified-mark"
+	Convergence     Rule = "convergence"
+	TimeBound       Rule = "time-bound"
 )
-
-func rules() []Rule {
-	return []Rule{OverAdmission, FalseRejection, ForgottenSpend, Convergence, TimeBound}
-}
 
 // A Violation is a breach of a Rule that the manual does not excuse.
 type Violation struct {
@@ -37,13 +36,25 @@ type Violation struct {
 // String describes the violation.
 func (v Violation) String() string { return fmt.Sprintf("%v %s: %s", v.At, v.Rule, v.Detail) }
 
-// Check returns the violations in a history, earliest first.
-func Check(h *History) []Violation {
-	c := checker{model: newModel(h), levels: map[string]*oracle.Levels{}}
-	for _, k := range c.splitByKey() {
+// Check returns the violations in a history, earliest first, except those that the tolerated bugs explain.
+func Check(h *History, tolerated ...Bug) []Violation {
+	c := checker{model: newModel(h)}
+	c.tolerated = tolerated
+	for _, key := range slices.Sorted(maps.Keys(c.keys)) {
+		k := c.keys[key]
+		for i, call := range k.checks {
+			if call.isCharged() {
+				k.checks[i].losses = c.lossesOf(k, call)
+			}
+		}
+		c.checkMarks(k)
 		c.checkAdmissions(k)
 		c.checkSpend(k)
+		c.checkIDs(k)
 		c.checkDenials(k)
+		if last := k.checks[len(k.checks)-1]; c.next(0, is(restored)) < forever && (last.cost > 0 || !last.isDecided()) {
+			c.reportKey(Convergence, k, last.to, "was not read at the end: %v", last.Call)
+		}
 	}
 	for i := range h.Calls {
 		c.checkResponse(&h.Calls[i])
@@ -60,15 +71,34 @@ func Check(h *History) []Violation {
 
 type checker struct {
 	*model
-	levels     map[string]*oracle.Levels // of each key's ideal bucket
 	violations []Violation
 }
 
 func (c *checker) report(r Rule, at time.Duration, format string, args ...any) {
-	c.violations = append(c.violations, Violation{r, at, fmt.Sprintf(format, args...)})
+	c.violations = append(c.violations, Violation{Rule: r, At: at, Detail: fmt.Sprintf(format, args...)})
 }
 
-// checkResponse verifies that a call got a timely decision.
+func (c *checker) reportKey(r Rule, k *keyHistory, at time.Duration, format string, args ...any) {
+	c.report(r, at, "%s %s", k.Key, fmt.Sprintf(format, args...))
+}
+
+// checkMarks verifies that a partition counts as lost only if every node that had a copy has failed.
+// In a stable cluster, that takes two failures.
+func (c *checker) checkMarks(k *keyHistory) {
+	for _, mark := range k.marks {
+		isSingle := c.changesSinceStable(mark.before.At-fenceTime, mark.seenAt) <= 1 &&
+			!slices.ContainsFunc(c.faults, func(f *fault) bool { return f.isLast })
+		switch survivor := c.explain(mark).survivor; {
+		case slices.ContainsFunc(c.splitBrains, mark.overlaps):
+		case survivor != "":
+			c.reportKey(UnjustifiedMark, k, mark.seenAt, "started cold, although %s had a copy at %v", survivor, mark.before.At)
+		case isSingle:
+			c.reportKey(UnjustifiedMark, k, mark.seenAt, "started cold after a single failure")
+		}
+	}
+}
+
+// checkResponse verifies that a call got a timely response from its holders.
 func (c *checker) checkResponse(call *Call) {
 	if errors.Is(call.Err, errKilled) {
 		return
@@ -76,27 +106,54 @@ func (c *checker) checkResponse(call *Call) {
 	if bound := cmp.Or(call.Timeout, holderWait+peerWait+c.transit()); call.to-call.from > bound {
 		c.report(TimeBound, call.to, "no response within %v: %v", bound, call)
 	}
-	if call.Err != nil {
+	isUnsettled := call.IsSettlement && errors.Is(call.Err, cluster.ErrPeerLost)
+	isDegraded := slices.ContainsFunc(call.Decisions, func(d bucket.Decision) bool { return d.Degraded })
+	switch {
+	case call.Err != nil && !isUnsettled:
 		c.report(FalseRejection, call.to, "%v", call)
-	}
-	isDegraded := slices.ContainsFunc(call.Decisions, func(d bucket.Decision) bool { return !d.Allowed && d.Degraded })
-	if isDegraded && c.fits(call) && !c.mayBeUndecided(call) {
+	case (isUnsettled || isDegraded) && c.isBehindBlockedCall(call):
+	case (isUnsettled || isDegraded) && c.inheritsFence(call.to) && c.isTouched(call, call.span):
+	case (isUnsettled || call.isRejectedDegraded() && c.fits(call)) && !c.mayBeRejected(call):
 		c.report(FalseRejection, call.to, "rejected without a holder, although a quorum is running: %v", call)
+	case isDegraded && !c.mayAwaitRefund(nil, call) && c.fits(call):
+		c.report(FalseRejection, call.to, "degraded, although no fault touched its nodes: %v", call)
 	}
 }
 
 // fits reports whether the ideal buckets certainly had the tokens for a call. Otherwise it may be
-// rejected, or wait for tokens that another check has set aside.
+// rejected: a request that lacks only tokens that another check has set aside "waits for the outcome".
 func (c *checker) fits(call *Call) bool {
-	return !slices.ContainsFunc(call.Requests, func(r bucket.Request) bool {
-		return c.levels[r.Key].Spare(call.from, call.to) < r.Cost || c.mayBeCold(r, call.span)
+	return call.IsSettlement || !slices.ContainsFunc(call.Requests, func(r bucket.Request) bool {
+		k, needed := c.keys[r.Key], r.Cost
+		for _, other := range k.checks {
+			if other.Call != call && len(other.Requests) > 1 && !other.isAdmitted() && other.overlaps(call.span) {
+				needed += other.cost
+			}
+		}
+		return k.levels.Spare(call.from, call.to) < needed
 	})
+}
+
+// failoverBound returns the manual's bound for a single failure.
+func (m *model) failoverBound(f *fault) (bound time.Duration, ok bool) {
+	switch {
+	case f.verb == Slow || f.verb == Stop || f.isLast || m.mayAwaitExtendedFence(f):
+		return 0, false
+	case f.verb != Kill:
+		return hostFailover, true
+	case m.State:
+		return stateCrashFailover, true
+	}
+	return crashFailover, true
 }
 
 // checkFailover verifies that no check still waits for a failed node after the bound. The bounds
 // apply to a single failure in a stable cluster.
 func (c *checker) checkFailover(f *fault) {
 	bound, ok := c.failoverBound(f)
+	if f.verb == Kill && c.inheritsFence(f.from) {
+		bound += fenceTime
+	}
 	deadline := f.from + bound + c.transit()
 	if !ok || c.changesSinceStable(f.from, deadline+peerWait) > 1 {
 		return
@@ -104,7 +161,8 @@ func (c *checker) checkFailover(f *fault) {
 	for i := range c.Calls {
 		call := &c.Calls[i]
 		isLate := call.from <= deadline && call.to > deadline+peerWait+c.transit()
-		if isLate && call.Node != f.node && c.fits(call) && !c.lacksQuorum(call.Node, call.span) && !c.isSlow(call.span) && !c.awaitsSilentCopy(call) {
+		if isLate && call.Node != f.node && c.fits(call) &&
+			!c.lacksQuorum(call.span, only(call.Node)) && !c.isSlow(call.span) && !c.awaitsUnknownSpend(call) {
 			c.report(TimeBound, deadline, "no failover within %v of %s %s: %v", bound, f.verb, f.node, call)
 			return
 		}
@@ -132,11 +190,11 @@ func (c *checker) checkEvent(e Event) {
 	case failed:
 		c.report(Convergence, e.At, "%s failed: %s", e.Node, e.Detail)
 	case stuck:
-		if now := (span{e.At, e.At}); !c.lacksQuorum("", now) && !c.isSlow(now) {
+		if now := (span{e.At, e.At}); c.next(0, is(restored)) < e.At || !c.lacksQuorum(now, anyNode) && !c.isSlow(now) {
 			c.report(Convergence, e.At, "%s", e.Detail)
 		}
 	case overdue: // without a quorum, "draining nodes cannot hand off either, and exit after --drain-timeout"
-		if drain := (span{e.At - embeddedDrainTimeout/2, e.At}); !c.lacksQuorum(e.Node, drain) && !c.isSlow(drain) {
+		if drain := (span{e.At - embeddedDrainTimeout/2, e.At}); !c.lacksQuorum(drain, only(e.Node)) && !c.isSlow(drain) {
 			c.report(TimeBound, e.At, "%s did not finish draining by its deadline", e.Node)
 		}
 	case Heal:
@@ -154,7 +212,7 @@ func (c *checker) checkHeal(at time.Duration) {
 	deadline := at + bound + tick + c.transit()
 	end := span{deadline, deadline}
 	isChanged := c.next(at, is(Start, Stop, Kill, Pause, Partition)) <= deadline
-	if c.next(at+1, is(agreed)) > deadline && !isChanged && !c.lacksQuorum("", end) && !c.isSlow(end) {
+	if c.next(at+1, is(agreed)) > deadline && !isChanged && !c.lacksQuorum(end, anyNode) && !c.isSlow(end) {
 		c.report(TimeBound, deadline, "some keys lack a single holder %v after the partition healed", bound)
 	}
 }

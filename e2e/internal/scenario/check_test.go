@@ -19,11 +19,21 @@ func TestCheck(t *testing.T) {
 	read := quota
 	read.Cost = 0
 
-	allowed := func(remaining int64) bucket.Decision { return bucket.Decision{Allowed: true, Remaining: remaining} }
+	sale, slot := syncQuota, syncQuota
+	sale.ID = "1"
+	slot.Limit, slot.ID, slot.Reserve = bucket.Limit{Window: bucket.Concurrency, Burst: 1}, "1", time.Hour
+	otherSlot := slot
+	otherSlot.ID = "2"
+
+	allowed := func(left int64) bucket.Decision { return bucket.Decision{Allowed: true, Remaining: left, Node: "b"} }
 	denied, degraded, shared := bucket.Decision{}, bucket.Decision{Degraded: true}, bucket.Decision{Allowed: true, Degraded: true}
 	call := func(fromMS, toMS int, r bucket.Request, d bucket.Decision) Call {
 		s := span{time.Duration(fromMS) * time.Millisecond, time.Duration(toMS) * time.Millisecond}
-		return Call{span: s, Node: "a", Requests: []bucket.Request{r}, Decisions: bucket.Decisions{d}}
+		return Call{span: s, Began: s.from, Node: "a", Requests: []bucket.Request{r}, Decisions: bucket.Decisions{d}}
+	}
+	with := func(c Call, change func(*Call)) Call {
+		change(&c)
+		return c
 	}
 	// forgets spends at the given time, and finds the token again at 30 s.
 	forgets := func(ms int, r bucket.Request) []Call {
@@ -33,6 +43,16 @@ func TestCheck(t *testing.T) {
 	waits := func(ms int) []Call { return []Call{call(10_000, 10_000+ms, quota, allowed(9))} }
 	twice := func(first, second bucket.Decision) []Call {
 		return []Call{call(11_000, 11_000, rate, first), call(11_900, 11_900, rate, second)}
+	}
+	hurried := []Call{with(call(10_000, 10_600, quota, degraded), func(c *Call) { c.Timeout = shortTimeout })}
+	overcharged := []Call{call(10_000, 10_000, quota, allowed(9)), call(30_000, 30_000, read, allowed(8))}
+	repeated := func(d bucket.Decision, left int64) []Call {
+		repeat := with(call(6000, 6000, sale, d), func(c *Call) { c.IsRepeat = true })
+		return []Call{call(5000, 5000, sale, allowed(9)), repeat, call(7000, 7000, read, allowed(left))}
+	}
+	released := func(isKnown bool, d bucket.Decision) []Call {
+		release := with(call(6000, 6000, slot, d), func(c *Call) { c.Decisions, c.IsSettlement, c.IsKnown = nil, true, isKnown })
+		return []Call{call(5000, 5000, slot, allowed(0)), release, call(7000, 7000, otherSlot, d)}
 	}
 	const fullStop = "; 13s exited a b c; 14s start a b"
 
@@ -47,8 +67,22 @@ func TestCheck(t *testing.T) {
 		"share in a partition":      {"", "5s partition a", twice(allowed(0), shared), ""},
 		"shares exceed the limit":   {"", "5s partition a", twice(shared, shared), OverAdmission},
 		"denied with tokens":        {"", "", []Call{call(5000, 5000, quota, denied)}, FalseRejection},
-		"tokens lost":               {"", "", []Call{call(5000, 5000, read, allowed(9))}, FalseRejection},
-		"error":                     {"", "", []Call{{Err: errors.New("broken")}}, FalseRejection},
+		"tokens lost":               {"", "", []Call{call(5000, 5000, read, allowed(9))}, Overcharge},
+		"error":                     {"", "", []Call{with(rejects[0], func(c *Call) { c.Err = errors.New("broken") })}, FalseRejection},
+		"ID charged once":           {"", "", repeated(allowed(9), 9), ""},
+		"ID charged twice":          {"", "", repeated(allowed(8), 8), Overcharge},
+		"ID denied later":           {"", "", repeated(denied, 9), FalseRejection},
+		"slot reused":               {"", "", released(true, allowed(0)), ""},
+		"slot not released":         {"", "", released(true, denied), FalseRejection},
+		"reservation lost":          {"", "", released(false, allowed(0)), ForgottenSpend},
+		"slot taken twice":          {"", "", slices.Delete(released(true, allowed(0)), 1, 2), OverAdmission},
+		"hurried, holder fails":     {"", "10s kill b; 10s vanish b", hurried, ""},
+		"hurried, other node fails": {"", "2s start d; 10s kill d; 10s vanish d", hurried, FalseRejection},
+		"share, other node is slow": {"", "10s slow d", []Call{call(11_000, 11_000, quota, shared)}, FalseRejection},
+		"overcharge, heir fails":    {"", "10s kill c", overcharged, ""},
+		"overcharge, other fails":   {"", "10s kill d", overcharged, Overcharge},
+		"no final read":             {"", "40s restored", waits(0), Convergence},
+		"stuck after the repairs":   {"state", "10s kill b c; 40s restored; 70s stuck", nil, Convergence},
 		"degraded in the majority":  {"", "10s partition b", rejects, FalseRejection},
 		"degraded in the minority":  {"", "10s partition a", rejects, ""},
 		"degraded after healing":    {"", "10s partition a; 24s heal a; 25s agreed", rejects, FalseRejection},
@@ -60,16 +94,19 @@ func TestCheck(t *testing.T) {
 		"quorum after a slow stop":  {"state", "10s stop a b; 12s stop c" + fullStop, rejects, ""},
 		"forgotten in a leave":      {"", "10s stop b; 10s exited b", forgets(9990, quota), ForgottenSpend},
 		"async before a crash":      {"", "10s kill b", forgets(9990, quota), ""},
+		"async that the heir has":   {"", "10s slow b", forgets(8000, quota), ForgottenSpend},
+		"async, other node crashes": {"", "10s kill d", forgets(9990, quota), ForgottenSpend},
 		"async long before a crash": {"", "10s kill b", forgets(9970, quota), ForgottenSpend},
 		"sync before a crash":       {"", "10s kill b", forgets(9990, syncQuota), ForgottenSpend},
-		"both copies crash":         {"", "10s kill b c", forgets(5000, syncQuota), ""},
-		"crashes in turn":           {"", "10s kill b; 11s replicated; 12s kill c", forgets(5000, syncQuota), ForgottenSpend},
-		"one disk returns":          {"state", "10s kill b c; 11s start b", forgets(5000, syncQuota), ForgottenSpend},
-		"an empty disk returns":     {"state", "10s kill b c; 10s wipe b; 11s start b", forgets(5000, syncQuota), ""},
-		"both copies pause":         {"", "10s pause b c", forgets(5000, syncQuota), ForgottenSpend},
-		"async while both pause":    {"", "10s pause b c", forgets(5000, quota), ""},
-		"async after both pause":    {"", "10s pause b c; 20s resume b c", forgets(5000, quota), ForgottenSpend},
-		"spend during a partition":  {"", "10s partition b; 10s partition c; 20s heal b c; 21s agreed", forgets(15_000, quota), ForgottenSpend},
+		"both copies crash":         {"", "10s kill b c; 11s cold", forgets(5000, syncQuota), ""},
+		"loss without a mark":       {"", "10s kill b c", forgets(5000, syncQuota), ForgottenSpend},
+		"mark although c survives":  {"", "10s kill b d; 11s cold", waits(0), UnjustifiedMark},
+		"one disk returns":          {"state", "10s kill b c; 11s cold; 12s start b", forgets(5000, syncQuota), ForgottenSpend},
+		"an empty disk returns":     {"state", "10s kill b c; 10s wipe b; 11s cold; 12s start b", forgets(5000, syncQuota), ""},
+		"both copies pause":         {"", "10s pause b c; 11s cold", forgets(5000, syncQuota), ForgottenSpend},
+		"async while both pause":    {"", "10s pause b c; 11s cold", forgets(5000, quota), ""},
+		"async after both pause":    {"", "10s pause b c; 11s cold; 20s resume b c", forgets(5000, quota), ForgottenSpend},
+		"spend after a cold start":  {"", "10s kill b c; 11s cold; 11s replicated", forgets(15_000, syncQuota), ForgottenSpend},
 		"stuck":                     {"", "40s stuck", nil, Convergence},
 		"stuck without a quorum":    {"state", "10s kill b c; 40s stuck", nil, ""},
 		"node fails":                {"", "10s failed b", nil, Convergence},
@@ -84,14 +121,27 @@ func TestCheck(t *testing.T) {
 		"late drain":                {"", "10s stop b; 35s overdue b", nil, TimeBound},
 		"drain without a quorum":    {"", "10s partition b; 10s stop b; 35s overdue b", nil, ""},
 	} {
-		got := Check(&History{
-			Setup: mustParse(t, "cluster "+tc.options).Setup, Calls: tc.calls,
+		h := &History{
+			Setup: mustParse(t, "cluster "+tc.options).Setup, Calls: tc.calls, Nodes: []string{"a", "b", "c", "d"},
 			Events: parseEvents(t, "0s start a b c; 1s admitted a b c; 1s replicated;"+tc.events),
-		})
+		}
+		placeAtBAndC(h)
+		got := Check(h)
 		if len(got) == 0 && tc.expected != "" || slices.ContainsFunc(got, func(v Violation) bool { return v.Rule != tc.expected }) {
 			t.Errorf("%s: got %v, expected %q", name, got, tc.expected)
 		}
 	}
+}
+
+// placeAtBAndC adds a sample for each second, with the holder b and the heir c. Those after the
+// event "cold" have a mark.
+func placeAtBAndC(h *History) {
+	var all []Placement
+	for at := time.Duration(0); at < time.Minute; at += time.Second {
+		isCold := slices.ContainsFunc(h.Events, func(e Event) bool { return e.Verb == "cold" && e.At <= at })
+		all = append(all, Placement{At: at, Holders: h.setOf("b"), Copies: h.setOf("b") | h.setOf("c"), IsReplicated: at != 10*time.Second, IsCold: isCold})
+	}
+	h.Placements = map[string][]Placement{"quota": all, "rate": all}
 }
 
 // parseEvents reads entries of the form "TIME VERB NODES", separated by semicolons.

@@ -7,153 +7,109 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// This file has the exceptions to the guarantees. Each quotes the manual or the design notes.
+// This file has the exceptions to the guarantees. Each quotes docs/background/promises.md, or
+// failures.md where the guarantees link to it.
 
-// A loss is spend that the cluster may forget.
-type loss struct {
-	spent   span // when it was admitted
-	missing span // when responses may lack it
-	isTotal bool // no copy is available, so cold_start applies
+// touches reports whether f hit the node that received c, or a holder, heir or next holder of one of
+// its keys, between the start of f and the end of s. The manual says "other keys are unaffected".
+func (m *model) touches(f *fault, c *Call, s span) bool {
+	return f.node == c.Node || m.involves(c, f.node, span{f.from, s.to})
+}
+
+func (m *model) involves(c *Call, node string, s span) bool {
+	return slices.ContainsFunc(c.Requests, func(r bucket.Request) bool { return m.keys[r.Key].involves(m.setOf(node), s) })
+}
+
+// isTouched reports whether a fault touched c during s: until the node was replaced, for as long as
+// a key was assigned to it, and while it rejoined.
+func (m *model) isTouched(c *Call, s span) bool {
+	return slices.ContainsFunc(m.faults, func(f *fault) bool {
+		if (span{f.from, f.repaired}).overlaps(s) && m.touches(f, c, s) {
+			return true
+		}
+		active := f.span
+		if !f.isFatal() {
+			active = m.untilHealed(f.span)
+		}
+		return active.overlaps(s) && (f.node == c.Node || m.involves(c, f.node, s))
+	})
+}
+
+// untilHealed extends s by the time "until each key has one holder", or until the cluster has been
+// stable for a fence.
+func (m *model) untilHealed(s span) span {
+	if s.to < forever {
+		s.to = min(s.to+healTime, m.next(s.to+1, is(replicated))+fenceTime)
+	}
+	return s
+}
+
+// lacksQuorum reports whether a node that matches may have lacked a quorum during s.
+func (m *model) lacksQuorum(s span, matches func(node string) bool) bool {
+	return slices.ContainsFunc(m.outages, func(o *outage) bool { return m.untilHealed(o.span).overlaps(s) && matches(o.node) })
+}
+
+func anyNode(string) bool { return true }
+
+func only(node string) func(string) bool { return func(o string) bool { return o == node } }
+
+// isDisturbed reports whether a fault touched c during s, or one of its nodes lacked a quorum. No
+// other check is ever excused, except while both sides of a split brain decide.
+func (m *model) isDisturbed(c *Call, s span) bool {
+	return m.isTouched(c, s) || slices.ContainsFunc(m.splitBrains, s.overlaps) ||
+		m.lacksQuorum(s, func(node string) bool { return node == c.Node || m.involves(c, node, s) })
+}
+
+// An excuse permits a check to be rejected without its holder.
+type excuse struct {
+	name    string
+	applies func(*Call) bool
+}
+
+func (m *model) rejectionExcuses() []excuse {
+	whileDisturbed := func(applies func(*Call) bool) func(*Call) bool {
+		return func(c *Call) bool { return applies(c) && m.isDisturbed(c, c.span) }
+	}
+	return []excuse{
+		// "The minority uses on_lost." Guarantee 13 holds while "a quorum can replace" the holder.
+		{"no quorum", func(c *Call) bool { return m.lacksQuorum(c.span, only(c.Node)) }},
+		// "Both sides of a network partition can also decide", for 10 s after they reconnect.
+		{"split brain", func(c *Call) bool { return slices.ContainsFunc(m.splitBrains, c.overlaps) }},
+		{"unknown spend", m.awaitsUnknownSpend},
+		// Guarantee 13 excludes "deadlines that expire while the holder is unresponsive". The default
+		// wait outlasts the time bounds, which hold for one failure "unless a fence is extended".
+		{"short deadline", whileDisturbed(func(c *Call) bool { return c.Timeout > 0 })},
+		{"gateway failed too", whileDisturbed(func(c *Call) bool { return m.awaitsGateway(c.span) })},
+		{"extended fence", whileDisturbed(func(c *Call) bool { return m.awaitsExtendedFence(c.span) })},
+		// A slow node can cost "latency, and undecided checks once that exceeds their deadline".
+		{"slow node", whileDisturbed(func(c *Call) bool { return m.isSlow(c.span) })},
+	}
+}
+
+func (m *model) mayBeRejected(c *Call) bool {
+	return slices.ContainsFunc(m.rejectionExcuses(), func(e excuse) bool { return e.applies(c) })
+}
+
+// awaitsUnknownSpend follows "Limits with sync or on_lost: deny follow on_lost instead, for at most
+// a minute", and "With empty, requests are undecided" while their spend is unknown.
+func (m *model) awaitsUnknownSpend(c *Call) bool {
+	return slices.ContainsFunc(c.Requests, func(r bucket.Request) bool {
+		k := m.keys[r.Key]
+		return isStrict(&r) && slices.ContainsFunc(k.marks, func(mark *mark) bool {
+			s := m.explain(mark).missing
+			if r.ColdStart != bucket.Empty {
+				s.to = min(s.to, mark.seenAt+recoveryWait)
+			}
+			return s.overlaps(c.span)
+		}) && slices.ContainsFunc(k.during(c.span), func(p Placement) bool { return p.IsUnknown })
+	})
 }
 
 // isStrict reports whether r waits for silent copies, instead of starting cold.
 func isStrict(r *bucket.Request) bool { return r.Durability == bucket.Sync || r.OnLost == bucket.Deny }
 
-// losses returns what the faults may cost a key.
-func (m *model) losses(r *bucket.Request) (all []loss) {
-	for _, s := range m.splitBrains {
-		all = append(all, loss{spent: span{0, s.to}, missing: s, isTotal: true})
-	}
-	for _, f := range m.faults {
-		if f.isHolder && r.Durability != bucket.Sync {
-			all = append(all, loss{spent: m.unreplicated(f), missing: span{f.from, forever}})
-		}
-	}
-	for first, second := range m.doubleFaults {
-		if l, ok := m.lossOfBoth(first, second, isStrict(r)); ok {
-			all = append(all, l)
-		}
-	}
-	return all
-}
-
-// doubleFaults yields the pairs of faults that may have hit both copies of a partition: "A second
-// failure within that window can lose buckets." The last holder's fault pairs with itself.
-func (m *model) doubleFaults(yield func(first, second *fault) bool) {
-	faults := filter(m.faults, func(f *fault) bool { return f.isHolder })
-	for i, f := range faults {
-		open := filter(faults[:i], func(o *fault) bool { return f.from < o.repaired })
-		if f.isLast && len(open) == 0 && !yield(f, f) {
-			return
-		}
-		for _, first := range open {
-			if first.node != f.node && !yield(first, f) {
-				return
-			}
-		}
-	}
-}
-
-// restoredAt returns when all temporary losses must have ended.
-func (m *model) restoredAt() (at time.Duration) {
-	for _, l := range m.losses(&bucket.Request{}) {
-		if l.missing.to < forever {
-			at = max(at, l.missing.to)
-		}
-	}
-	return at
-}
-
-// unreplicated returns when a holder may have admitted requests that its heir lacks. "Usage that a
-// crash loses with durability: async, plus the network delay: 20ms." A holder that is cut off
-// "stops deciding after 1.25 s".
-func (m *model) unreplicated(f *fault) span {
-	s := span{f.from - asyncLag - m.transit(), f.from}
-	if m.State {
-		s.from -= journalLag - asyncLag
-	}
-	switch {
-	case f.verb == Slow: // its changes are late for as long as that lasts
-		s.to = f.to
-	case !f.isFatal() && m.mayAwaitExtendedFence(f):
-		s.to += maxFenceTime
-	case !f.isFatal():
-		s.to += fenceTime
-	}
-	return s
-}
-
-// lossOfBoth follows "A key's holder and heir fail": its spend is missing until either returns, and
-// lost if neither can. A strict key waits for one that is only silent, so it misses nothing for a minute.
-func (m *model) lossOfBoth(first, second *fault, isStrict bool) (l loss, ok bool) {
-	returned := forever
-	for _, f := range []*fault{first, second} {
-		if !f.isFatal() || m.State && !f.isWiped {
-			returned = min(returned, max(f.to, second.from))
-		}
-	}
-	l = loss{spent: span{0, m.unreplicated(second).to}, missing: span{second.from, returned + healTime}, isTotal: true}
-	if isStrict && (!first.isFatal() || !second.isFatal()) {
-		l.missing.from += recoveryWait
-	}
-	return l, l.missing.from < l.missing.to
-}
-
-// awaitsSilentCopy reports whether c may wait for a copy: "While both copies are silent, limits with
-// sync or on_lost: deny follow on_lost, for at most a minute".
-func (m *model) awaitsSilentCopy(c *Call) bool {
-	if !slices.ContainsFunc(c.Requests, func(r bucket.Request) bool { return isStrict(&r) }) {
-		return false
-	}
-	isSilentDuring := func(s span) bool {
-		return slices.ContainsFunc(m.faults, func(f *fault) bool {
-			// A node that restarts from its files cannot know which of the absent holders have exited.
-			return f.isHolder && (f.verb != Kill || m.State) && f.overlaps(s)
-		})
-	}
-	for first, second := range m.doubleFaults {
-		l, _ := m.lossOfBoth(first, second, false)
-		s := span{l.missing.from, min(l.missing.to, second.repaired+recoveryWait)}
-		if s.overlaps(c.span) && isSilentDuring(s) {
-			return true
-		}
-	}
-	return false
-}
-
-// mayBeCold reports whether cold_start: empty may have applied to r during s.
-func (m *model) mayBeCold(r bucket.Request, s span) bool {
-	return r.ColdStart == bucket.Empty && slices.ContainsFunc(m.losses(&r), func(l loss) bool {
-		return l.isTotal && l.missing.overlaps(s)
-	})
-}
-
-// lacksQuorum reports whether a node may have lacked a quorum during s: "without one, each limit's
-// on_lost rule decides". An empty name matches any node.
-func (m *model) lacksQuorum(node string, s span) bool {
-	return slices.ContainsFunc(m.outages, func(o *outage) bool {
-		return (node == "" || o.node == node) && o.extended(healTime).overlaps(s)
-	})
-}
-
-// isDisturbed reports whether a node may have been unresponsive during s, and not yet replaced.
-func (m *model) isDisturbed(s span) bool {
-	return slices.ContainsFunc(m.faults, func(f *fault) bool {
-		hasReturned := !f.isFatal() && span{f.to, f.to + healTime}.overlaps(s)
-		return hasReturned || span{f.from, f.repaired}.overlaps(s)
-	}) || m.isSlow(s) || m.mayHaveDeadHeir(s)
-}
-
-// mayHaveDeadHeir reports whether a node was joining during s, while gossip may have listed a dead
-// member. "A sync check also waits for a late heir".
-func (m *model) mayHaveDeadHeir(s span) bool {
-	return slices.ContainsFunc(m.Events, func(e Event) bool {
-		return e.Verb == Start && span{e.At, m.recovered(e.At)}.overlaps(s) && m.next(e.At-detectionTime, is(Vanish)) <= e.At
-	})
-}
-
-// awaitsGateway reports whether a gateway failed together with all holders. A new holder then
-// "serves once every other gateway has reported to it or been declared dead".
+// awaitsGateway reports whether a gateway failed together with all holders. A new holder serves
+// once every other gateway has reported to it or been declared dead.
 func (m *model) awaitsGateway(s span) bool {
 	open := filter(m.faults, func(f *fault) bool { return span{f.from, min(f.repaired, f.from+detectionTime)}.overlaps(s) })
 	return slices.ContainsFunc(open, func(f *fault) bool { return f.isLast }) &&
@@ -161,26 +117,7 @@ func (m *model) awaitsGateway(s span) bool {
 }
 
 func (m *model) isSlow(s span) bool {
-	return slices.ContainsFunc(m.faults, func(f *fault) bool { return f.verb == Slow && f.extended(healTime).overlaps(s) })
-}
-
-// mayBeUndecided reports whether c may be rejected without its holder. Guarantee 13 needs a quorum,
-// and excludes "deadlines that expire while the holder is unresponsive". The default wait outlasts
-// a failover.
-func (m *model) mayBeUndecided(c *Call) bool {
-	return m.lacksQuorum(c.Node, c.span) || m.awaitsGateway(c.span) || m.awaitsSilentCopy(c) ||
-		slices.ContainsFunc(m.splitBrains, c.overlaps) ||
-		c.Timeout > 0 && m.isDisturbed(c.span) || m.isSlow(c.span) || m.awaitsExtendedFence(c.span)
-}
-
-// mayExceed reports whether a share's admission may come on top of the limit: "during a network
-// partition", if a holder is disconnected and "keeps deciding", or if the admitting node fails, since
-// "the next holder skips nodes that do not respond".
-func (m *model) mayExceed(c *Call) bool {
-	return slices.ContainsFunc(m.faults, func(f *fault) bool {
-		return !f.isFatal() && f.extended(healTime).overlaps(c.span) ||
-			f.node == c.Node && f.from >= c.from && f.from <= m.next(c.to, is(replicated))
-	})
+	return slices.ContainsFunc(m.faults, func(f *fault) bool { return f.verb == Slow && m.untilHealed(f.span).overlaps(s) })
 }
 
 // mayAwaitExtendedFence reports whether f's failover may wait for a longer fence: "It shrinks again
@@ -196,34 +133,160 @@ func (m *model) awaitsExtendedFence(s span) bool {
 	return slices.ContainsFunc(m.faults, func(f *fault) bool { return span{f.from, f.repaired}.overlaps(s) && m.mayAwaitExtendedFence(f) })
 }
 
-// failoverBound returns the manual's bound for a single failure.
-func (m *model) failoverBound(f *fault) (bound time.Duration, ok bool) {
+// mayExceed reports whether a share's admission may come on top of the limit: "during a network
+// partition", if a holder is disconnected and "keeps deciding", or if the admitting node fails, since
+// "the next holder skips nodes that do not respond".
+func (m *model) mayExceed(c *Call) bool {
+	return slices.ContainsFunc(m.faults, func(f *fault) bool {
+		return !f.isFatal() && f.extended(healTime).overlaps(c.span) ||
+			f.node == c.Node && f.from >= c.from && f.from <= m.next(c.to, is(replicated))
+	})
+}
+
+// mayCostExtra reports whether a check may take tokens besides those of its admission. mayCost
+// decides that for one that was never admitted.
+func (m *model) mayCostExtra(k *keyHistory, c keyCall, mayCost func(*keyHistory, *Call) bool) bool {
 	switch {
-	case f.verb == Slow || f.verb == Stop || f.isLast || m.mayAwaitExtendedFence(f):
-		return 0, false
-	case f.verb != Kill:
-		return hostFailover, true
-	case m.State:
-		return stateCrashFailover, true
+	case k.isAdmitted[c.id()]: // "A retry consumes tokens from each share that it reaches."
+		return m.mayForgetID(k, c.Call) || c.decision.Allowed && c.decision.Degraded
+	case c.isAdmitted(): // "A request without an ID can be charged twice if the connection breaks, or the holder is replaced."
+		return m.mayAwaitRefund(k, c.Call)
 	}
-	return crashFailover, true
+	return mayCost(k, c.Call)
 }
 
-func is(verbs ...Verb) func(Event) bool {
-	return func(e Event) bool { return slices.Contains(verbs, e.Verb) }
+// mayForgetID follows "IDs survive handoffs, and with sync also crashes, but are not deduplicated
+// across a network partition". They are lost with their buckets.
+func (m *model) mayForgetID(k *keyHistory, c *Call) bool {
+	// "Reservations from before the loss cannot be settled meanwhile."
+	isLost := func(mark *mark) bool { return c.Began <= mark.seenAt && m.explain(mark).missing.overlaps(c.span) }
+	if c.IsSettlement && slices.ContainsFunc(k.marks, isLost) {
+		return true
+	}
+	return m.hasMergedAttempt(k, c) || k.Durability != bucket.Sync && m.isDisturbed(c, c.attempts().extended(journalLag+m.transit())) ||
+		slices.ContainsFunc(m.totalLosses(k), func(l loss) bool { return l.spent.overlaps(c.attempts()) && l.missing.overlaps(c.attempts()) })
 }
 
-// hasReset reports whether the last holder ended without leaving files, so that "everything resets".
-func (m *model) hasReset() bool {
-	return slices.ContainsFunc(m.faults, func(f *fault) bool { return f.isLast && f.isFatal() && !m.State })
+// mayAwaitRefund reports whether a fault may have delayed the outcome of c, which "sets its tokens
+// aside until all its limits have decided".
+func (m *model) mayAwaitRefund(_ *keyHistory, c *Call) bool {
+	return m.isDisturbed(c, c.extended(journalLag+m.transit())) || m.awaitsUnknownSpend(c)
 }
 
-// recovered returns when the cluster was next stable, with all nodes in contact.
-func (m *model) recovered(at time.Duration) time.Duration {
-	for _, f := range m.faults {
-		if !f.isFatal() && f.from <= at {
-			at = max(at, f.to)
+// mayStayCharged reports whether a check that was not admitted may keep its tokens for good.
+func (m *model) mayStayCharged(k *keyHistory, c *Call) bool {
+	// "If it has a single limit and no reservation, the holder may still charge it." "Without sync,
+	// that can also happen if a holder crashes or is replaced during the check."
+	isRefunded := (len(c.Requests) > 1 || reserves(k.Request)) && k.Durability == bucket.Sync
+	// "A denied check may stay charged if the receiving node crashes or stalls for 10 s."
+	losesRefund := func(f *fault) bool {
+		return f.node == c.Node && f.overlaps(c.extended(refundTime)) && (f.isFatal() || f.to-f.from >= refundTime)
+	}
+	return m.mayAwaitRefund(k, c) && (!isRefunded || slices.ContainsFunc(m.faults, losesRefund))
+}
+
+// mayUndoSettlement reports whether a copy in which a reservation was open may be merged later. If
+// its holder "returns, each key keeps the higher usage", so "the full reservation stays charged".
+func (m *model) mayUndoSettlement(k *keyHistory, c keyCall, settlement *Call) bool {
+	open := settlement.attempts()
+	return slices.ContainsFunc(c.losses, func(l loss) bool { return l.missing.from <= open.to }) ||
+		k.Limit.Window != bucket.Concurrency && len(m.returningHolders(k, open)) > 0
+}
+
+// returningHolders returns the faults during s of a key's holders whose copies may return.
+func (m *model) returningHolders(k *keyHistory, s span) []*fault {
+	return filter(m.faults, func(f *fault) bool {
+		wasHolder := func(p Placement) bool { return p.Holders&m.setOf(f.node) != 0 }
+		return f.overlaps(s) && (!f.isFatal() || m.State) && slices.ContainsFunc(k.during(s), wasHolder)
+	})
+}
+
+// A loss is spend that the cluster may forget.
+type loss struct {
+	spent    span // when it was admitted
+	missing  span // when responses may lack it
+	isMarked bool // so cold_start applies
+}
+
+// totalLosses returns the periods in which a key may lack any earlier spend: those that the product
+// has marked, and those that no node can know of.
+func (m *model) totalLosses(k *keyHistory) (all []loss) {
+	for _, s := range m.splitBrains {
+		all = append(all, loss{spent: span{0, s.to}, missing: s})
+	}
+	for _, at := range m.resets { // "All nodes stop: everything resets."
+		all = append(all, loss{spent: span{0, at}, missing: span{at, forever}})
+	}
+	for _, mark := range k.marks {
+		e := m.explain(mark)
+		if isStrict(&k.Request) { // it waits for a copy that is only silent
+			e.missing.from = max(mark.from, min(mark.from+recoveryWait, e.silentUntil))
+		}
+		if e.missing.from <= e.missing.to {
+			all = append(all, loss{spent: span{0, mark.seenAt}, missing: e.missing, isMarked: true})
 		}
 	}
-	return min(m.next(at+1, is(replicated)), at+maxWait)
+	return all
+}
+
+// An explanation is what became of the copies that a partition had before a mark.
+type explanation struct {
+	survivor    string        // a node that had a copy and did not fail, if any
+	silentUntil time.Duration // when the last process with a copy ended, or forever
+	missing     span          // when the mark excuses missing spend
+}
+
+// explain follows "A cold start, if a key's holder and heir are both silent" or crash: its spend is
+// missing until "either node returns", and lost if neither can.
+func (m *model) explain(mark *mark) (e explanation) {
+	e.missing = mark.span
+	for _, node := range filter(m.Nodes, func(node string) bool { return mark.before.Copies&m.setOf(node) != 0 }) {
+		absence, ended, hasFailed := span{mark.before.At, mark.seenAt}, forever, false
+		for _, f := range m.faults {
+			if f.node != node || !f.extended(healTime).overlaps(absence) {
+				continue
+			}
+			hasFailed, absence.to = true, max(absence.to, f.to+healTime)
+			if f.isFatal() {
+				ended = min(ended, f.from)
+			}
+			if f.isFatal() && (!m.State || f.isWiped) {
+				absence.to = forever
+			}
+		}
+		if !hasFailed {
+			e.survivor = node
+		}
+		e.silentUntil, e.missing.to = max(e.silentUntil, ended), min(e.missing.to, max(absence.to, mark.seenAt+healTime))
+	}
+	return e
+}
+
+// lossesOf returns the losses that may include a charge. With async, a failed holder also loses
+// "what the heir had not received". After a crash, that is at most 20 ms "plus the network delay".
+func (m *model) lossesOf(k *keyHistory, c keyCall) []loss {
+	all := filter(m.totalLosses(k), func(l loss) bool { return l.spent.overlaps(c.attempts()) })
+	if k.Durability == bucket.Sync {
+		return all
+	}
+	exposed, lag := span{c.Began, forever}, asyncLag+m.transit()
+	later := k.during(span{c.to, forever})
+	if i := slices.IndexFunc(later, func(p Placement) bool { return p.At > c.to && p.IsReplicated }); i >= 0 {
+		exposed.to = later[i].At - 1
+	}
+	if m.State { // both may crash, and changes "are journaled within about 40 ms"
+		lag = journalLag + m.transit()
+		exposed.to = max(exposed.to, c.to+lag)
+	}
+	for _, f := range m.faults {
+		isTooLate := f.from > c.to+lag && !m.isDisturbed(c.Call, span{c.Began, f.from - 1})
+		if f.isFatal() && (f.from < c.Began || isTooLate) || !f.extended(m.transit()).overlaps(exposed) {
+			continue
+		}
+		// A share or an earlier attempt may have been charged at any holder.
+		if f.node == c.decision.Node || (c.decision.Degraded || c.IsRetry) && m.touches(f, c.Call, span{c.Began, max(f.from, c.to)}) {
+			all = append(all, loss{spent: c.span, missing: span{max(f.from, c.Began), forever}})
+		}
+	}
+	return all
 }

@@ -7,11 +7,6 @@ import (
 	"time"
 )
 
-// Options select what Generate may emit.
-type Options struct {
-	Stalls bool // pauses and slow nodes, which make a script cost more CPU time
-}
-
 const (
 	episodesPerScript  = 3
 	minNodes, maxNodes = 3, 7 // before an episode
@@ -19,7 +14,7 @@ const (
 
 // Generate returns the script for a seed: a random cluster, and a few random episodes, such as a
 // rollout or a network partition. After each, the cluster has what it needs to regain a quorum.
-func Generate(seed uint64, o Options) Script {
+func Generate(seed uint64) Script {
 	g := &generator{rng: rand.New(rand.NewPCG(seed, 0))}
 	g.DNS = g.chance(2)
 	g.Latency = time.Duration(oneOf(g.rng, 250, 250, 1000, 5000)) * time.Microsecond
@@ -50,7 +45,7 @@ func Generate(seed uint64, o Options) Script {
 			g.emit(Settle)
 		}
 		g.waitUpTo(time.Second)
-		if o.Stalls && g.chance(3) {
+		if g.chance(3) {
 			g.stall()
 		} else {
 			oneOf(g.rng, episodes...)()
@@ -102,7 +97,6 @@ func (g *generator) restart() {
 }
 
 func (g *generator) crash() {
-	g.outlastFences()
 	victim := g.take(1)
 	g.emit(Kill, victim...)
 	g.waitUpTo(3 * time.Second)
@@ -133,9 +127,6 @@ func (g *generator) deletePods() {
 		count = min(g.Auto, len(g.live)-1)
 	}
 	victims := g.takeOldest(count)
-	if len(victims) == 1 {
-		g.outlastFences()
-	}
 	g.emit(Kill, victims...)
 	g.pass(oneOf(g.rng, Wait, Idle), 250*time.Millisecond+g.duration(250*time.Millisecond))
 	g.emit(Vanish, victims...)
@@ -154,7 +145,6 @@ func (g *generator) partition() {
 
 // churn overlaps a failure with a join and a leave, in any order.
 func (g *generator) churn() {
-	g.outlastFences()
 	victim := g.take(1)
 	changes := []func(){g.scaleUp, func() { g.emit(oneOf(g.rng, Kill, Kill, Vanish), victim...) }}
 	if len(g.live) >= minNodes {
@@ -174,7 +164,6 @@ func (g *generator) failTwice() {
 		g.start(g.newNames(missing)...)
 		g.emit(Settle)
 	}
-	g.outlastFences()
 	victims := g.take(2)
 	for _, victim := range victims {
 		g.emit(oneOf(g.rng, Kill, Vanish), victim)
@@ -240,15 +229,6 @@ func (g *generator) stall() {
 		g.waitUpTo(8 * time.Second)
 	}
 	g.emit(Resume, names...)
-}
-
-// outlastFences precedes a single crash. Its failover would miss the time bound while a node waits
-// out the fence of an earlier member: see testdata/crash-after-replacement.txt.
-func (g *generator) outlastFences() {
-	hasDeparture := slices.ContainsFunc(g.Steps, func(s Step) bool { return slices.Contains([]Verb{Stop, Kill, Vanish, Partition}, s.Verb) })
-	if hasDeparture && !g.State {
-		g.pass(oneOf(g.rng, Wait, Idle), 2*fenceTime)
-	}
 }
 
 // startInStages starts a random majority of the nodes, often long enough before the rest that it

@@ -1,25 +1,36 @@
 package scenario
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
+	"strconv"
 	"sync"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 )
 
-// shortTimeout is the deadline of impatient callers. It is shorter than most failovers.
-const shortTimeout = 700 * time.Millisecond
+const (
+	// shortTimeout is the deadline of impatient callers. It is shorter than most failovers.
+	shortTimeout = 700 * time.Millisecond
+
+	// retryTime is how long a client repeats a check. A holder remembers IDs for twice as long.
+	retryTime = time.Minute
+
+	// settledCost is the final cost of each reservation.
+	settledCost = 1
+)
 
 var errKilled = errors.New("the node was killed")
 
 // keyClasses returns the requests of the load, by class. Each class gets the same traffic.
 //
 // Budgets never run out, so each response shows how much spend the cluster remembers. The other
-// limits are soon exhausted. No cost exceeds one node's share of a burst.
+// limits are soon exhausted. No cost exceeds one node's share of a burst, and no reservation expires.
 func keyClasses() [][]bucket.Request {
 	class := func(name string, keys int, r bucket.Request) (all []bucket.Request) {
 		for i := range keys {
@@ -31,79 +42,145 @@ func keyClasses() [][]bucket.Request {
 	budget, quota := bucket.Limit{Burst: 1_000_000}, bucket.Limit{Burst: 5}
 	perMinute := bucket.Limit{Tokens: 100, Per: time.Minute, Burst: 100}
 	perSecond := bucket.Limit{Tokens: 20, Per: time.Second, Burst: 60}
+	slot := bucket.Limit{Window: bucket.Concurrency, Burst: 1}
 	return [][]bucket.Request{
 		class("budget", 16, bucket.Request{Limit: budget, Cost: 1}),
 		class("sync-budget", 16, bucket.Request{Limit: budget, Cost: 1, Durability: bucket.Sync, OnLost: bucket.Deny}),
 		class("hard-quota", 8, bucket.Request{Limit: quota, Cost: 1, Durability: bucket.Sync, OnLost: bucket.Deny, ColdStart: bucket.Empty}),
 		class("rate", 2, bucket.Request{Limit: perMinute, Cost: 5}),
 		class("sync-rate", 1, bucket.Request{Limit: perSecond, Cost: 4, Durability: bucket.Sync, ColdStart: bucket.Empty}),
+		slices.Concat(
+			class("reserved", 4, bucket.Request{Limit: budget, Cost: 3, Durability: bucket.Sync, OnLost: bucket.Deny, Reserve: time.Hour}),
+			class("slot", 2, bucket.Request{Limit: slot, Cost: 1, Durability: bucket.Sync, OnLost: bucket.Deny, Reserve: time.Hour}),
+		),
 	}
 }
 
-// A load sends checks, and records them. Only the runner's goroutine calls its methods.
+// A load sends checks and settlements, and records them. Only the runner's goroutine sends.
+//
+// A client whose check has an ID retries it at any node until it is decided, and then settles its
+// reservations. Sometimes it repeats a successful call, as if the response had been lost.
 type load struct {
-	began   time.Time
-	rng     *rand.Rand
-	classes [][]bucket.Request
-	pending sync.WaitGroup
+	began       time.Time
+	rng         *rand.Rand
+	followUpRNG *rand.Rand // separate, so that the first attempts do not depend on responses
+	classes     [][]bucket.Request
+	lastID      int
+	pending     sync.WaitGroup
+	waited      chan struct{} // signaled by a response that was late
 
-	mu    sync.Mutex
-	calls []Call // guarded by mu
+	mu        sync.Mutex
+	calls     []Call // guarded by mu
+	followUps []Call // guarded by mu
 }
 
-// sendRandom starts a check of one or two limits at one of the processes.
-func (l *load) sendRandom(serving []*process) {
-	var c Call
-	for _, class := range l.rng.Perm(len(l.classes))[:1+l.rng.IntN(2)] {
-		c.Requests = append(c.Requests, oneOf(l.rng, l.classes[class]...))
+func newLoad() *load {
+	return &load{
+		began: time.Now(), classes: keyClasses(), waited: make(chan struct{}, 1),
+		rng: rand.New(rand.NewPCG(1, 1)), followUpRNG: rand.New(rand.NewPCG(1, 2)),
 	}
+}
+
+// sendRandom starts a check of one or two limits at one of the processes, and the oldest follow-up.
+func (l *load) sendRandom(serving []*process) {
+	var requests []bucket.Request
+	for _, class := range l.rng.Perm(len(l.classes))[:1+l.rng.IntN(2)] {
+		requests = append(requests, oneOf(l.rng, l.classes[class]...))
+	}
+	c := l.newCheck(requests, l.rng.IntN(4) == 0)
 	if l.rng.IntN(4) == 0 {
 		c.Timeout = shortTimeout
 	}
-	l.send(oneOf(l.rng, serving...), c)
+	l.send(l.rng, serving, c)
+	l.followUp(serving, 1)
 }
 
-// sweep checks every key at the given cost, and waits for the responses.
-func (l *load) sweep(serving []*process, cost int64) {
-	for _, class := range l.classes {
-		for _, r := range class {
-			r.Cost = cost
-			l.send(oneOf(l.rng, serving...), Call{Requests: []bucket.Request{r}})
+func (l *load) newCheck(requests []bucket.Request, hasID bool) Call {
+	if hasID || slices.ContainsFunc(requests, reserves) {
+		l.lastID++
+		for i := range requests {
+			requests[i].ID = strconv.Itoa(l.lastID)
 		}
+	}
+	return Call{Requests: requests, Began: time.Since(l.began)}
+}
+
+func reserves(r bucket.Request) bool { return r.Reserve > 0 }
+
+// followUp starts up to limit retries and settlements.
+func (l *load) followUp(serving []*process, limit int) {
+	l.mu.Lock()
+	due := l.followUps[:min(limit, len(l.followUps))]
+	l.followUps = l.followUps[len(due):]
+	l.mu.Unlock()
+	for _, c := range due {
+		if c.IsSettlement || time.Since(l.began)-c.Began < retryTime {
+			l.send(l.followUpRNG, serving, c)
+		}
+	}
+}
+
+// sweep charges every key or only reads it, and waits for the responses.
+func (l *load) sweep(serving []*process, isRead bool) {
+	for _, r := range slices.Concat(l.classes...) {
+		if isRead {
+			r.Cost, r.Reserve = 0, 0
+		}
+		l.send(l.rng, serving, l.newCheck([]bucket.Request{r}, false))
 	}
 	l.pending.Wait()
 }
 
-func (l *load) send(p *process, c Call) {
+func (l *load) send(rng *rand.Rand, serving []*process, c Call) {
+	p, repeats := oneOf(rng, serving...), rng.IntN(4) == 0
 	c.Node, c.from = p.name, time.Since(l.began)
 	p.calls.Add(1)
 	l.pending.Go(func() {
 		defer p.calls.Done()
-		c.Decisions, c.Err = check(p, c.Requests, c.Timeout)
+		next := c
+		c.Err = call(p, &c)
 		if isClosed(p.killed) {
 			c.Err = errKilled
 		}
 		if c.Err != nil {
 			c.Decisions = nil
 		}
-		c.to = time.Since(l.began)
+		if c.to = time.Since(l.began); c.to-c.from > peerWait {
+			select {
+			case l.waited <- struct{}{}:
+			default:
+			}
+		}
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.calls = append(l.calls, c)
+		next.IsRetry, next.IsRepeat = true, c.IsRepeat || c.isAdmitted() || c.IsSettlement && c.Err == nil
+		switch mustRetry := c.Err != nil || c.isRejectedDegraded(); {
+		case c.Requests[0].ID == "":
+		case !c.IsRepeat && (mustRetry || repeats && next.IsRepeat):
+			l.followUps = append(l.followUps, next)
+		case !c.IsSettlement && next.IsRepeat && slices.ContainsFunc(c.Requests, reserves):
+			l.followUps = append(l.followUps, Call{Requests: filter(c.Requests, reserves), Began: c.Began, IsSettlement: true})
+		}
 	})
 }
 
-func check(p *process, requests []bucket.Request, timeout time.Duration) (bucket.Decisions, error) {
-	if timeout == 0 {
-		timeout = time.Minute // so that a hung check is reported
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+// call sets the results of c.
+func call(p *process, c *Call) (err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(c.Timeout, time.Minute)) // so that a hung check is reported
 	defer cancel()
-	if len(requests) > 1 {
-		return p.node.CheckAll(ctx, requests)
+	switch r := c.Requests[0]; {
+	case c.IsSettlement:
+		var settled []bucket.Settled
+		settled, err = p.node.Settle(ctx, bucket.Settlement{Key: r.Key, ID: r.ID, Cost: settledCost})
+		c.IsKnown = err == nil && settled[0].Known
+	case len(c.Requests) > 1:
+		c.Decisions, err = p.node.CheckAll(ctx, c.Requests)
+	default:
+		c.Decisions = make(bucket.Decisions, 1)
+		c.Decisions[0], err = p.node.Check(ctx, r)
 	}
-	d, err := p.node.Check(ctx, requests[0])
-	return bucket.Decisions{d}, err
+	return err
 }
 
 func oneOf[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }

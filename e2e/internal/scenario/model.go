@@ -14,11 +14,13 @@ const (
 	healTime           = 5 * time.Second
 	mergeTime          = 10 * time.Second
 	recoveryWait       = time.Minute
-	fenceShrinkTime    = 11 * time.Second // with the last slow response and a heartbeat
+	fenceShrinkTime    = 11 * time.Second       // with the last slow response and a heartbeat
+	slowHeartbeat      = 300 * time.Millisecond // a longer round trip needs an extended fence
 	maxFenceTime       = 10 * time.Second
 	fenceTime          = 1250 * time.Millisecond
 	asyncLag           = 20 * time.Millisecond
 	journalLag         = 40 * time.Millisecond
+	refundTime         = 10 * time.Second
 	peerWait           = 50 * time.Millisecond
 	holderWait         = 5 * time.Second
 	exitProbeTime      = 100 * time.Millisecond // until a member whose port is closed counts as crashed
@@ -54,10 +56,11 @@ type outage struct {
 
 // A member is the model's state of one node.
 type member struct {
-	isAlive, isListed, isPaused, isCutOff bool
+	isAlive, isListed, isStalled, isCutOff bool
 
 	isVoter               bool
 	isGateway             bool // with auto roles, and not promoted since it started
+	hasJoined             bool // it has shared a ring with holders
 	hasFiles              bool // of a voter
 	isLeaving             bool // alive, and told to stop
 	isStranded            bool // leaving, without a quorum or a successor
@@ -67,21 +70,24 @@ type member struct {
 	outage                *outage       // the current one
 }
 
-// A model derives from a history's events who must have had a quorum, and which copies must have
-// survived. It follows the manual's rules, and takes from the nodes only when voters were admitted
+// A model derives from a history's events which faults there were, and who must have had a
+// quorum. It follows the manual's rules, and takes from the nodes only when voters were admitted
 // or replaced, and when replicas were complete. So a node cannot excuse itself by reporting an outage.
 type model struct {
 	*History
-	members  map[string]*member
-	needsAll bool // a slow full stop made the restart depend on one of the voters
+	tolerated []Bug
+	members   map[string]*member
+	needsAll  bool // a slow full stop made the restart depend on one of the voters
 
 	faults      []*fault
 	outages     []*outage
 	splitBrains []span
+	resets      []time.Duration // when the last node that could know of any spend ended
+	keys        map[string]*keyHistory
 }
 
 func newModel(h *History) *model {
-	m := &model{History: h, members: map[string]*member{}}
+	m := &model{History: h, members: map[string]*member{}, keys: splitByKey(h)}
 	for _, e := range h.Events {
 		m.expireVotes(e.At)
 		if e.Node == "" {
@@ -107,8 +113,20 @@ func (m *model) expireVotes(now time.Duration) {
 }
 
 func (m *model) onClusterEvent(e Event) {
+	if e.Verb == restored {
+		m.needsAll = false
+		for _, n := range m.members {
+			n.isVoter = n.isVoter && n.isHolder()
+		}
+		m.endSplitBrains(e.At)
+	}
 	if slices.ContainsFunc(m.splitBrains, func(s span) bool { return s.to == forever }) {
 		return // the observation may be of the second cluster
+	}
+	if e.Verb == agreed {
+		for _, n := range m.members {
+			n.hasJoined = n.hasJoined || !n.isStalled && !n.isCutOff
+		}
 	}
 	if e.Verb == replicated {
 		m.needsAll = false
@@ -144,11 +162,11 @@ func (m *model) onNodeEvent(e Event) {
 			f.isWiped = f.isWiped || f.node == e.Node && f.to == forever
 		}
 	case Pause, Slow:
-		n.isPaused = n.isPaused || e.Verb == Pause
+		n.isStalled = n.isStalled || e.Verb == Pause || e.Delay >= slowHeartbeat/2
 		m.onIsolated(e, n)
 		m.beginFault(e, e.Verb)
 	case Resume:
-		n.isPaused = false
+		n.isStalled = false
 		m.endFaults(e, Pause, Slow)
 	case Partition:
 		n.isCutOff = true
@@ -156,7 +174,9 @@ func (m *model) onNodeEvent(e Event) {
 		m.beginFault(e, Partition)
 	case Heal:
 		n.isCutOff = false
-		m.endFaults(e, Partition)
+		for name := range m.members {
+			m.endFaults(Event{At: e.At, Node: name}, Partition)
+		}
 	case List, Unlist:
 		if n.isListed {
 			n.unlistedAt = e.At
@@ -180,9 +200,13 @@ func (m *model) onStart(e Event, n *member) {
 	m.endFaults(e, Kill, Vanish, Stop, Partition)
 	// "With --state, the spend of quotas and windows is summed" once the parts reconnect.
 	if m.State && m.count(func(o *member) bool { return o.isVoter && !o.isAlive }) == 0 {
-		for i := range m.splitBrains {
-			m.splitBrains[i].to = min(m.splitBrains[i].to, e.At+mergeTime)
-		}
+		m.endSplitBrains(e.At)
+	}
+}
+
+func (m *model) endSplitBrains(reconnected time.Duration) {
+	for i := range m.splitBrains {
+		m.splitBrains[i].to = min(m.splitBrains[i].to, reconnected+mergeTime)
 	}
 }
 
@@ -213,10 +237,20 @@ func (m *model) onExit(e Event, n *member) {
 	if n.isStranded {
 		m.beginFault(e, Stop)
 	}
+	// A stall makes a leaver evacuate, after half of its drain timeout. "Its keys are unavailable until
+	// they fail over", and "its exit could cost the others their quorum".
+	drain := span{n.stoppedAt, e.At}
+	isStall := func(f *fault) bool { return !f.isFatal() && f.overlaps(drain) }
+	if drain.to-drain.from >= embeddedDrainTimeout/2 && slices.ContainsFunc(m.faults, isStall) {
+		for name := range m.members {
+			m.outages = append(m.outages, &outage{span{e.At, e.At}, name})
+		}
+	}
 	// "If the remaining healthy voters would be no quorum, it exits but stays a voter."
 	healthy := m.count(func(o *member) bool { return o.isHolder() && !o.isCutOff })
 	isNeeded := 2*healthy < m.count(func(o *member) bool { return o.isVoter })
 	n.isVoter = n.isVoter && (n.isCutOff || m.State && (n.isStranded || isNeeded))
+	m.expireUnlisted(e.At) // it may have been the only witness
 }
 
 // onKill follows "Crash detection": without state, a member whose port refuses connections stops
@@ -263,6 +297,9 @@ func (m *model) beginFault(e Event, v Verb) {
 		span: span{e.At, forever}, verb: v, node: e.Node, repaired: forever, isHolder: !n.isGateway,
 		isLast: m.count(func(o *member) bool { return o != n && o.isHolder() }) == 0,
 	})
+	if !m.State && m.count(func(o *member) bool { return o.isAlive && (o.isVoter || o.hasJoined) }) == 0 {
+		m.resets = append(m.resets, e.At)
+	}
 }
 
 func (m *model) endFaults(e Event, verbs ...Verb) {
@@ -275,8 +312,8 @@ func (m *model) endFaults(e Event, verbs ...Verb) {
 
 func (m *model) updateOutages(now time.Duration) {
 	for name, n := range m.members {
-		// A pause excuses rejections, but not a leaver that discards its copies.
-		isOut := n.isAlive && (n.isPaused || !m.hasQuorum(n, func(o *member) bool { return !o.isPaused }))
+		// A stall excuses rejections, but not a leaver that discards its copies.
+		isOut := n.isAlive && (n.isStalled || !m.hasQuorum(n, func(o *member) bool { return !o.isStalled }))
 		if n.isLeaving && (m.count((*member).isStaying) == 0 || !m.hasQuorum(n, func(*member) bool { return true })) {
 			n.isStranded = true
 		}
@@ -284,6 +321,9 @@ func (m *model) updateOutages(now time.Duration) {
 		case isOut && n.outage == nil:
 			n.outage = &outage{span{now, forever}, name}
 			m.outages = append(m.outages, n.outage)
+			if !n.isCutOff && !n.isStalled && m.count(func(o *member) bool { return o.isAlive && o.isCutOff }) > 0 {
+				m.beginFault(Event{At: now, Node: name}, Partition) // the other side has the quorum
+			}
 		case !isOut && n.outage != nil:
 			n.outage.to = now
 			n.outage = nil
@@ -321,6 +361,27 @@ func (m *model) next(from time.Duration, matches func(Event) bool) time.Duration
 		}
 	}
 	return forever
+}
+
+// recovered returns when the cluster was next stable, with all nodes in contact.
+func (m *model) recovered(at time.Duration) time.Duration {
+	for _, f := range m.faults {
+		if !f.isFatal() && f.from <= at {
+			at = max(at, f.to)
+		}
+	}
+	return min(m.next(at+1, is(replicated)), at+maxWait)
+}
+
+// quietAt returns when all faults and split brains that have ended must be without effect.
+func (m *model) quietAt() (at time.Duration) {
+	for _, f := range filter(m.faults, func(f *fault) bool { return f.to < forever }) {
+		at = max(at, f.to+healTime+tick)
+	}
+	for _, s := range m.splitBrains {
+		at = max(at, s.to+tick)
+	}
+	return at
 }
 
 // transit is the network's part in a time bound: the round trips of a connection and a failover.

@@ -17,8 +17,24 @@ import (
 // An edit replaces text that occurs once in a file.
 type edit struct{ file, old, text string }
 
-// plantedBugs revert fixes for bugs that lie outside the core's simulator.
+// plantedBugs harm keys that a fault does not touch, or revert fixes for bugs that lie outside the
+// core's simulator.
 var plantedBugs = map[string][]edit{
+	"fault-forgets-other-partition": {{"cluster/core/view.go", "n.changeHolders(now, v)", `n.changeHolders(now, v)
+		for p := range n.parts {
+			q := &n.parts[p]
+			isUnaffected := q.state == holding && n.rings.isTarget(p) && q.replication.heir != nil
+			if isUnaffected && p%8 == 0 && len(n.voters.Absent(now)) > 0 {
+				n.Store.Drop(p)
+			}
+		}`}},
+	"fault-rejects-other-partition": {{"cluster/route.go", "if n.driver.Holds(p) && !needsHold(&req) {", `
+		deadline, _ := ctx.Deadline()
+		isHurried := n.self.base.Add(n.self.now().Sub(0)+1e9).After(deadline)
+		if isHurried && n.driver.Holds(p) && len(n.driver.Absent()) > 0 {
+			return bucket.Decision{Degraded: true, Undecided: true}, nil
+		}
+		if n.driver.Holds(p) && !needsHold(&req) {`}},
 	"stop-after-scale-down": { // 0008ce66
 		{"cluster/core/internal/quorum/shutdown.go", "len(t.voters) < minVoters && ", ""},
 	},
@@ -41,8 +57,12 @@ func TestGeneratedScriptsFindPlantedBugs(t *testing.T) {
 	testtier.Long(t)
 	for name, edits := range plantedBugs {
 		t.Run(name, func(t *testing.T) {
+			count := 1000
+			if strings.HasPrefix(name, "fault-") {
+				count = gateSeeds
+			}
 			search := exec.Command("go", "test", "-vet=off", "-count=1", "-timeout=30m", "-failfast", "-overlay", writeOverlay(t, edits),
-				"-run=^TestGeneratedScripts$", ".", "-seeds=1000", "-reduce=0")
+				"-run=^TestGeneratedScripts$", ".", fmt.Sprint("-seeds=", count), "-reduce=0")
 			search.Env = append(os.Environ(), "TEST_TIER=slow")
 			out, _ := search.CombinedOutput()
 			found := regexp.MustCompile(`FAIL: TestGeneratedScripts/(\d+).*\n.* violations in .*\n\s*(.*)`).FindSubmatch(out)
@@ -51,7 +71,7 @@ func TestGeneratedScriptsFindPlantedBugs(t *testing.T) {
 			}
 			t.Logf("seed %s: %s", found[1], found[2])
 			seed, _ := strconv.ParseUint(string(found[1]), 10, 64)
-			if violations := Check(Run(t, Generate(seed, Options{}), logger(t))); len(violations) > 0 {
+			if violations := Check(Run(t, Generate(seed), logger(t)), KnownBugs()...); len(violations) > 0 {
 				t.Errorf("seed %d fails without the bug too: %v", seed, violations[0])
 			}
 		})

@@ -26,6 +26,7 @@ const gossipPort, peerPort = ":7946", ":7947"
 type process struct {
 	name, host string
 	node       *cluster.Node
+	driver     driver
 	calls      sync.WaitGroup // in flight
 	cancel     context.CancelFunc
 
@@ -36,6 +37,9 @@ type process struct {
 	leaveErr error
 
 	isVoter, isPaused, isCutOff, hasVanished bool
+
+	view     uint64    // the hash of its membership view
+	assigned []nodeSet // each key's target and heir in that view
 }
 
 // launch runs a node on a host. It closes c.State when the node ends.
@@ -57,7 +61,10 @@ func launch(network *clustertest.Net, host string, c cluster.Config) (*process, 
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	p := &process{name: c.Name, host: host, node: node, cancel: cancel, killed: make(chan struct{}), ended: make(chan struct{})}
+	p := &process{
+		name: c.Name, host: host, node: node, driver: driverOf(node), cancel: cancel,
+		killed: make(chan struct{}), ended: make(chan struct{}),
+	}
 	go func() {
 		defer close(p.ended)
 		p.runErr = node.Run(ctx)

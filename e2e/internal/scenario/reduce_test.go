@@ -17,7 +17,7 @@ func TestReduceKeepsOnlyTheCause(t *testing.T) {
 		return s.DNS && i >= 0 && slices.ContainsFunc(s.Steps[i:], func(s Step) bool { return s.Duration >= 300*time.Millisecond })
 	}
 	for seed, left := uint64(0), 10; left > 0; seed++ {
-		s := Generate(seed, Options{Stalls: true})
+		s := Generate(seed)
 		if !waitsAfterKill(s) {
 			continue
 		}
@@ -27,7 +27,7 @@ func TestReduceKeepsOnlyTheCause(t *testing.T) {
 			len(got.Steps) != 3 || len(got.Steps[0].Nodes) != 1 || got.Steps[2].Duration >= 600*time.Millisecond {
 			t.Errorf("seed %d: expected one start, one kill and a short wait, got:\n%v", seed, got)
 		}
-		if s.String() != Generate(seed, Options{Stalls: true}).String() {
+		if s.String() != Generate(seed).String() {
 			t.Errorf("seed %d: Reduce changed its argument", seed)
 		}
 	}
@@ -38,7 +38,7 @@ func TestFailingScriptIsReducedAndSaved(t *testing.T) {
 	known := readScript(t, "testdata/crash-after-replacement.txt")
 	padded := mustParse(t, known.String()+"start x\nready\nstop x\ndrained\nunlist c\nwait 1s\n")
 	path := filepath.Join(t.TempDir(), "reduced.txt")
-	saveReduced(t, path, padded, known.Expect, 60)
+	saveReduced(t, path, padded, TimeBound, 60)
 	if got := readScript(t, path); len(got.Steps) > len(known.Steps) || len(got.Steps) < 3 {
 		t.Errorf("expected 3 to %d steps, got:\n%v", len(known.Steps), got)
 	}

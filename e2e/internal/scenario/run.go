@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"math/rand/v2"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -32,19 +32,22 @@ const (
 	maxWait = 30 * time.Second
 )
 
-// Run plays a script on simulated time. Then it ends all pauses and partitions, lets the cluster
+// Run plays a script on simulated time. Then it ends all faults, restores a quorum, lets the cluster
 // settle, and reads every key. Nodes and events are logged to log.
 //
 // It fails t only if it cannot start a node. Goroutine order and gossip's random choices differ
 // between runs, and so do their histories.
 func Run(t *testing.T, s Script, log *slog.Logger) *History {
-	h := &History{Setup: s.Setup}
+	h := &History{Setup: s.Setup, Placements: map[string][]Placement{}}
 	bubble.Test(t, func(t *testing.T) {
 		time.Sleep(24 * time.Hour) // a bubble begins at the instant from which the core counts its eras
 		r := &runner{
 			history: h, log: log, dir: t.TempDir(), net: clustertest.NewNet(1), latest: map[string]*process{},
 			addresses: addressList{byName: map[string]string{}},
-			load:      load{began: time.Now(), rng: rand.New(rand.NewPCG(1, 1)), classes: keyClasses()},
+			load:      newLoad(),
+		}
+		for _, k := range slices.Concat(r.load.classes...) {
+			r.samples = append(r.samples, keySample{key: k.Key, partition: partitionOf(k.Key)})
 		}
 		defer r.close()
 		r.net.SetLatency(s.Latency)
@@ -53,7 +56,9 @@ func Run(t *testing.T, s Script, log *slog.Logger) *History {
 				t.Fatalf("%v: %v", step, err)
 			}
 		}
-		r.finish()
+		if err := r.finish(); err != nil {
+			t.Fatal(err)
+		}
 	})
 	return h
 }
@@ -67,9 +72,10 @@ type runner struct {
 	addresses addressList
 	latest    map[string]*process // by name, alive or not
 	alive     []*process
-	load      load
-	isLoaded  bool   // the cluster has formed, so checks are sent
-	reached   []Verb // the observations about the whole cluster that hold now
+	load      *load
+	samples   []keySample // by key
+	isLoaded  bool        // the cluster has formed, so checks are sent
+	reached   []Verb      // the observations about the whole cluster that hold now
 }
 
 func (r *runner) play(s Step) error {
@@ -91,6 +97,7 @@ func (r *runner) play(s Step) error {
 	case Heal:
 		r.heal()
 	default:
+		r.sample()
 		for _, name := range s.Nodes {
 			if err := r.apply(s, name); err != nil {
 				return err
@@ -136,6 +143,7 @@ func (r *runner) apply(s Step, name string) (err error) {
 	}
 	r.reached = nil
 	r.record(s.Verb, name, "")
+	r.history.Events[len(r.history.Events)-1].Delay = s.Duration
 	return err
 }
 
@@ -151,6 +159,9 @@ func (r *runner) start(name string) error {
 			host = old.host
 		}
 		r.addresses.remove(old)
+	}
+	if old == nil {
+		r.history.Nodes = append(r.history.Nodes, name)
 	}
 	time.Sleep(time.Millisecond) // start times order the nodes
 	config, err := r.configure(name)
@@ -217,24 +228,59 @@ func (r *runner) settle() bool {
 	isSettled := len(r.reachable()) > 0 && r.await(Settle, func() bool { return slices.Contains(r.reached, replicated) })
 	if isSettled && !r.isLoaded {
 		r.isLoaded = true
-		r.load.sweep(r.reachable(), 1)
+		r.load.sweep(r.reachable(), false)
 		r.wait(2 * tick) // for asynchronous replication
 	}
 	return isSettled
 }
 
-func (r *runner) finish() {
+// finish ends all faults. The cluster first gets the chance to recover by itself, which it must if
+// it has a quorum. After the operator's repairs, it must in any case.
+func (r *runner) finish() error {
 	r.heal()
 	for _, p := range r.alive {
 		r.resume(p)
 		r.record(Resume, p.name, "")
 	}
 	r.reached = nil
-	if r.settle() {
-		r.load.pending.Wait()
-		time.Sleep(max(time.Second, newModel(r.history).restoredAt()-r.now()+tick)) // cached denials last a second
-		r.load.sweep(r.alive, 0)
+	r.settle()
+	if err := r.restoreQuorum(); err != nil {
+		return err
 	}
+	r.record(restored, "", "")
+	if r.reached = nil; !r.settle() {
+		return nil
+	}
+	// Refunds and returning copies are due by then, and cached denials last a second.
+	m := newModel(r.history)
+	for end := max(r.now()+time.Second, m.quietAt()); r.now() < end; {
+		r.load.followUp(r.alive, math.MaxInt)
+		r.advance(5 * tick)
+	}
+	// Strict keys wait for the copies of dead members, which are only silent.
+	isUnknown := func(s keySample) bool { return s.IsUnknown && r.now()-s.ColdSince <= recoveryWait }
+	for slices.ContainsFunc(r.samples, isUnknown) {
+		r.advance(time.Second)
+	}
+	r.load.pending.Wait()
+	r.load.sweep(r.alive, true)
+	r.sample()
+	return nil
+}
+
+// restoreQuorum forgets the dead members, or restarts them all if no node is left.
+func (r *runner) restoreQuorum() error {
+	if len(r.alive) == 0 {
+		return r.play(Step{Verb: Start, Nodes: r.history.Nodes})
+	}
+	for _, p := range r.alive {
+		if missing := p.node.Status().Missing; len(missing) > 0 {
+			if err := p.node.Forget(context.Background(), missing, true); err != nil {
+				r.log.Info("scenario could not forget members", "node", p.name, "err", err) // harmless if the cluster settles
+			}
+		}
+	}
+	return nil
 }
 
 func (r *runner) close() {
@@ -264,7 +310,14 @@ func (r *runner) wait(d time.Duration) {
 }
 
 func (r *runner) advance(d time.Duration) {
-	time.Sleep(d)
+	// A mark may be cleared before the next tick, but only after it has released waiting checks.
+	for timer := time.After(d); timer != nil; r.sample() {
+		select {
+		case <-r.load.waited:
+		case <-timer:
+			timer = nil
+		}
+	}
 	r.reap()
 	r.observe()
 }

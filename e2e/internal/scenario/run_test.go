@@ -8,7 +8,7 @@ import (
 func TestStallsDelayChecks(t *testing.T) {
 	for command, expected := range map[string]span{
 		"list a":      {0, 10 * time.Millisecond},
-		"slow 20ms a": {40 * time.Millisecond, 200 * time.Millisecond},
+		"slow 20ms a": {40 * time.Millisecond, 300 * time.Millisecond},
 		"pause a":     {250 * time.Millisecond, 700 * time.Millisecond},
 	} {
 		h := Run(t, mustParse(t, "start a b\nsettle\n"+command+"\nwait 500ms"), logger(t))

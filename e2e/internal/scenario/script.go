@@ -17,7 +17,7 @@ import (
 // A Script is a cluster's configuration, and what happens to the cluster.
 type Script struct {
 	Setup
-	Expect Rule // the rule that the script is known to violate, if any
+	Expect Bug // the known bug that the script shows, if any
 	Steps  []Step
 }
 
@@ -127,9 +127,9 @@ func (p *parser) parseLine(words []string) error {
 	case words[0] == "cluster":
 		return p.parseSetup(words[1:])
 	case words[0] == "expect":
-		p.script.Expect = Rule(strings.Join(words[1:], " "))
-		if !slices.Contains(rules(), p.script.Expect) {
-			return fmt.Errorf("unknown rule, expected one of %v", rules())
+		p.script.Expect = Bug(strings.Join(words[1:], " "))
+		if !slices.Contains(KnownBugs(), p.script.Expect) {
+			return fmt.Errorf("unknown bug, expected one of %v", KnownBugs())
 		}
 		return nil
 	}
@@ -209,6 +209,9 @@ func (p *parser) advance(name string, s syntax) error {
 	}
 	if s.to != 0 {
 		p.phases[name] = s.to
+	}
+	if len(p.phases) > maxNames {
+		return fmt.Errorf("a script may name at most %d nodes", maxNames)
 	}
 	return nil
 }

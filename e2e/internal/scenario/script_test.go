@@ -15,7 +15,7 @@ func TestParseRejectsInvalidScripts(t *testing.T) {
 		"cluster latency=-1s":                 "invalid value",
 		"cluster state auto=3":                "state excludes auto",
 		"start a\ncluster dns":                "must precede",
-		"expect luck":                         "unknown rule",
+		"expect luck":                         "unknown bug",
 		"wait":                                "positive duration",
 		"start a\nslow a":                     "positive duration",
 		"settle a":                            "too many arguments",
@@ -36,7 +36,7 @@ func TestParseRejectsInvalidScripts(t *testing.T) {
 // A seed determines its script, whose text parses back to it.
 func TestGeneratedScriptsRoundTrip(t *testing.T) {
 	for seed := range uint64(200) {
-		if diff := cmp.Diff(Generate(seed, Options{Stalls: true}), mustParse(t, Generate(seed, Options{Stalls: true}).String())); diff != "" {
+		if diff := cmp.Diff(Generate(seed), mustParse(t, Generate(seed).String())); diff != "" {
 			t.Fatalf("seed %d: %s", seed, diff)
 		}
 	}
@@ -51,7 +51,7 @@ func TestGeneratorUsesEveryCommand(t *testing.T) {
 	}
 	got := map[Verb]bool{}
 	for seed := range uint64(100) {
-		for _, step := range Generate(seed, Options{Stalls: true}).Steps {
+		for _, step := range Generate(seed).Steps {
 			got[step.Verb] = true
 		}
 	}

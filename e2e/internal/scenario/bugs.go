@@ -1,0 +1,58 @@
+package scenario
+
+import (
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+// A Bug is a known defect of the product. It is no excuse: Check reports its violations unless told
+// otherwise, and a script in testdata expects each one. Delete it here when it is fixed.
+type Bug string
+
+// The known bugs. The methods below describe them.
+const (
+	InheritedFence Bug = "inherited-fence"
+	MergedAttempt  Bug = "merged-attempt"
+	BlockedLane    Bug = "blocked-lane"
+)
+
+// KnownBugs returns all of them.
+func KnownBugs() []Bug { return []Bug{InheritedFence, MergedAttempt, BlockedLane} }
+
+func (m *model) tolerates(b Bug) bool { return slices.Contains(m.tolerated, b) }
+
+// inheritsFence: a node that joined shortly before the given time waits out the fence of a member
+// that was already gone, and that delays a failover.
+func (m *model) inheritsFence(at time.Duration) bool {
+	return m.tolerates(InheritedFence) && !m.State && slices.ContainsFunc(m.Events, func(e Event) bool {
+		return e.Verb == admitted && span{e.At, e.At + 2*fenceTime}.overlaps(span{at, at}) && m.next(0, is(Stop, Kill, Partition)) < e.At
+	})
+}
+
+// hasMergedAttempt: a holder charged an ID but could not confirm it, and was replaced. Merging its
+// copy keeps the larger debt but the IDs and rollbacks of both. So the client's retry is free, or
+// its reservation is canceled and stays charged.
+func (m *model) hasMergedAttempt(k *keyHistory, c *Call) bool {
+	return m.tolerates(MergedAttempt) && c.id() != "" && slices.ContainsFunc(k.checks, func(first keyCall) bool {
+		isUnconfirmed := func(f *fault) bool { return !first.isAdmitted() || first.decision.Node != f.node }
+		return first.id() == c.id() && slices.ContainsFunc(m.returningHolders(k, first.span), isUnconfirmed)
+	})
+}
+
+// isBehindBlockedCall: a holder serves each peer's sync requests in order, so one that waits for a
+// failed heir also delays those for keys with healthy heirs.
+func (m *model) isBehindBlockedCall(c *Call) bool {
+	syncHolders := func(o *Call) (all nodeSet) {
+		for _, r := range filter(o.Requests, func(r bucket.Request) bool { return r.Durability == bucket.Sync }) {
+			for _, p := range m.keys[r.Key].during(c.span) {
+				all |= p.Holders
+			}
+		}
+		return all &^ m.setOf(c.Node)
+	}
+	return m.tolerates(BlockedLane) && slices.ContainsFunc(m.Calls, func(o Call) bool {
+		return o.Node == c.Node && o.overlaps(c.span) && syncHolders(&o)&syncHolders(c) != 0 && m.isTouched(&o, o.span)
+	})
+}

@@ -1,0 +1,131 @@
+package scenario
+
+import (
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/ring"
+)
+
+// A Placement is a sample of where a key's bucket is.
+type Placement struct {
+	At       time.Duration
+	Holders  nodeSet // those that hold the partition and may decide; several only in a split brain
+	Copies   nodeSet // the holders, and those with a copy from the current term
+	Assigned nodeSet // its target and heir, in the view of any node that has a quorum
+
+	IsReplicated bool          // a second copy counts all of the holder's spend
+	IsCold       bool          // the holder has marked the partition as having lost buckets
+	IsUnknown    bool          // and has not written them off
+	ColdSince    time.Duration // later by the time that the mark has spent in transit
+	Loss         bucket.Loss   // identifies the mark
+}
+
+// A driver is a node's access to its core.
+type driver interface {
+	Inspect(do func(*core.Core))
+	Divergent() (view uint64, holders []ring.Member)
+}
+
+// driverOf reads a private field. A node's API would wake an idle core, and shows neither marks nor
+// the contents of replicas.
+func driverOf(n *cluster.Node) driver {
+	field := reflect.ValueOf(n).Elem().FieldByName("driver")
+	return reflect.NewAt(field.Type().Elem(), field.UnsafePointer()).Interface().(driver)
+}
+
+func (p *process) inspect(do func(c *core.Core, now bucket.Instant)) {
+	p.driver.Inspect(func(c *core.Core) { do(c, bucket.Instant(time.Since(c.Epoch))) })
+}
+
+// A keySample collects one key's Placement from all nodes.
+type keySample struct {
+	Placement
+	key       string
+	partition ring.Partition
+	term      core.Term // the holder's
+	debt      int64
+}
+
+func partitionOf(key string) ring.Partition {
+	builder, _ := ring.NewBuilder(ring.Params{Partitions: partitions}) // the parameters are valid
+	table, _ := builder.Table(nil)
+	return table.Partition(ring.Hash(key))
+}
+
+// sample records the placement of every key.
+func (r *runner) sample() {
+	if !r.isLoaded {
+		return
+	}
+	for i := range r.samples {
+		s := &r.samples[i]
+		*s = keySample{Placement: Placement{At: r.now()}, key: s.key, partition: s.partition}
+	}
+	for _, p := range r.alive {
+		r.sampleHolder(p)
+	}
+	for _, p := range r.alive {
+		node := r.history.setOf(p.name)
+		p.inspect(func(c *core.Core, now bucket.Instant) {
+			for i := range r.samples {
+				r.samples[i].addCopy(node, c, now)
+			}
+		})
+	}
+	for _, s := range r.samples {
+		r.history.Placements[s.key] = append(r.history.Placements[s.key], s.Placement)
+	}
+}
+
+func (r *runner) sampleHolder(p *process) {
+	node, isDeciding := r.history.setOf(p.name), false
+	p.inspect(func(c *core.Core, now bucket.Instant) {
+		if isDeciding = c.IsDeciding(now); !isDeciding {
+			return
+		}
+		unknown := c.Store.UnknownPartitions()
+		for i := range r.samples {
+			s := &r.samples[i]
+			part := int(s.partition)
+			if !c.Store.Held(part) {
+				continue
+			}
+			state, _ := c.Store.State(now, part, s.key)
+			_, s.term = c.Holder(s.partition)
+			s.Holders, s.Copies, s.debt = s.Holders|node, s.Copies|node, state.Debt
+			if since, isCold := c.Store.Cold(part); isCold {
+				s.IsCold, s.IsUnknown = true, slices.Contains(unknown, part)
+				s.ColdSince = s.At - now.Sub(since)
+				s.Loss, _ = c.Store.Unknown(part)
+			}
+		}
+	})
+	if !isDeciding {
+		return
+	}
+	if view, _ := p.driver.Divergent(); view != p.view || p.assigned == nil { // Where is slow
+		p.view, p.assigned = view, nil
+		for _, s := range r.samples {
+			place, _ := p.node.Where(s.key) // zero before the node has joined
+			p.assigned = append(p.assigned, r.history.setOf(string(place.Target))|r.history.setOf(string(place.Heir)))
+		}
+	}
+	for i, nodes := range p.assigned {
+		r.samples[i].Assigned |= nodes
+	}
+}
+
+func (s *keySample) addCopy(node nodeSet, c *core.Core, now bucket.Instant) {
+	store := c.LastCopy(s.partition)
+	if _, term := c.Holder(s.partition); store == nil || term < s.term {
+		return
+	}
+	state, _ := store.State(now, int(s.partition), s.key)
+	s.Copies |= node
+	s.IsReplicated = s.IsReplicated || s.Holders != 0 && state.Debt >= s.debt
+}
