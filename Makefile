@@ -178,6 +178,7 @@ race-all: ## The quick and slow tiers under the race detector.
 fresh: tool-apidiff ## Simulations and property tests with a new SEED.
 	@echo 'to repeat this run: make fresh SEED=$(SEED)'
 	@$(MAKE) sim FROM=$(SEED) SEEDS=200
+	@$(MAKE) scenarios FROM=$(SEED) SCRIPTS=100
 	TEST_TIER=slow RAPID_SEED=$(SEED) $(WITH_TOOLS) $(SIMULATED) -count=1 ./...
 	TEST_TIER=realtime $(REAL_CLOCK) ./transport/gateway -run '^TestMatrix$$' -matrix-seed $(SEED)
 
