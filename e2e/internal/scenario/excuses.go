@@ -56,7 +56,7 @@ func only(node string) func(string) bool { return func(o string) bool { return o
 // isDisturbed reports whether a fault touched c during s, or one of its nodes lacked a quorum. No
 // other check is ever excused, except while both sides of a split brain decide.
 func (m *model) isDisturbed(c *Call, s span) bool {
-	return m.isTouched(c, s) || slices.ContainsFunc(m.splitBrains, s.overlaps) ||
+	return m.isTouched(c, s) || m.awaitsEvacuee(c, s) || slices.ContainsFunc(m.splitBrains, s.overlaps) ||
 		m.lacksQuorum(s, func(node string) bool { return node == c.Node || m.involves(c, node, s) })
 }
 
@@ -75,6 +75,7 @@ func (m *model) rejectionExcuses() []excuse {
 		{"no quorum", func(c *Call) bool { return m.lacksQuorum(c.span, only(c.Node)) }},
 		// "Both sides of a network partition can also decide", for 10 s after they reconnect.
 		{"split brain", func(c *Call) bool { return slices.ContainsFunc(m.splitBrains, c.overlaps) }},
+		{"evacuation", func(c *Call) bool { return m.awaitsEvacuee(c, c.span) }},
 		{"unknown spend", m.awaitsUnknownSpend},
 		// Guarantee 13 excludes "deadlines that expire while the holder is unresponsive". The default
 		// wait outlasts the time bounds, which hold for one failure "unless a fence is extended".
@@ -88,6 +89,12 @@ func (m *model) rejectionExcuses() []excuse {
 
 func (m *model) mayBeRejected(c *Call) bool {
 	return slices.ContainsFunc(m.rejectionExcuses(), func(e excuse) bool { return e.applies(c) })
+}
+
+// awaitsEvacuee reports whether a key of c was on a leaver that a stall kept from handing off. "Slow
+// nodes can delay checks" during a leave, and "its keys are unavailable until they fail over".
+func (m *model) awaitsEvacuee(c *Call, s span) bool {
+	return slices.ContainsFunc(m.evacuations, func(o outage) bool { return m.untilHealed(o.span).overlaps(s) && m.involves(c, o.node, s) })
 }
 
 // awaitsUnknownSpend follows "Limits with sync or on_lost: deny follow on_lost instead, for at most

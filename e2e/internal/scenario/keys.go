@@ -103,17 +103,23 @@ func (k *keyHistory) lastHeld(i int) Placement {
 	return Placement{}
 }
 
-// during returns the samples in s, and the nearest one on each side.
-func (k *keyHistory) during(s span) []Placement {
-	search := func(at time.Duration) int {
-		i, _ := slices.BinarySearchFunc(k.placements, at, func(p Placement, at time.Duration) int { return cmp.Compare(p.At, at) })
-		return i
-	}
-	return k.placements[max(search(s.from+1)-1, 0):min(search(s.to+1)+1, len(k.placements))]
+// search returns the index of the first sample at or after the given time.
+func (k *keyHistory) search(at time.Duration) int {
+	i, _ := slices.BinarySearchFunc(k.placements, at, func(p Placement, at time.Duration) int { return cmp.Compare(p.At, at) })
+	return i
 }
 
-// involves reports whether a node was a holder, heir or next holder of the key during s.
+// during returns the samples in s, and the nearest one on each side.
+func (k *keyHistory) during(s span) []Placement {
+	return k.placements[max(k.search(s.from+1)-1, 0):min(k.search(s.to+1)+1, len(k.placements))]
+}
+
+// involves reports whether a node was a holder, heir or next holder of the key during s. While
+// the key has no holder, the last one counts.
 func (k *keyHistory) involves(node nodeSet, s span) bool {
+	if first := k.during(s); len(first) > 0 && first[0].Holders == 0 {
+		s.from = k.lastHeld(k.search(first[0].At)).At
+	}
 	return slices.ContainsFunc(k.during(s), func(p Placement) bool { return (p.Copies|p.Assigned)&node != 0 })
 }
 

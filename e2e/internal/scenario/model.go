@@ -81,6 +81,7 @@ type model struct {
 
 	faults      []*fault
 	outages     []*outage
+	evacuations []outage // of leavers
 	splitBrains []span
 	resets      []time.Duration // when the last node that could know of any spend ended
 	keys        map[string]*keyHistory
@@ -237,11 +238,12 @@ func (m *model) onExit(e Event, n *member) {
 	if n.isStranded {
 		m.beginFault(e, Stop)
 	}
-	// A stall makes a leaver evacuate, after half of its drain timeout. "Its keys are unavailable until
-	// they fail over", and "its exit could cost the others their quorum".
+	// A stall makes a leaver evacuate, after half of its drain timeout. Then "its exit could cost the
+	// others their quorum".
 	drain := span{n.stoppedAt, e.At}
 	isStall := func(f *fault) bool { return !f.isFatal() && f.overlaps(drain) }
 	if drain.to-drain.from >= embeddedDrainTimeout/2 && slices.ContainsFunc(m.faults, isStall) {
+		m.evacuations = append(m.evacuations, outage{span{drain.from + embeddedDrainTimeout/2, e.At}, e.Node})
 		for name := range m.members {
 			m.outages = append(m.outages, &outage{span{e.At, e.At}, name})
 		}
