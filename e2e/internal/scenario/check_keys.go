@@ -46,11 +46,15 @@ func (c *checker) checkSpend(k *keyHistory) {
 	if k.Limit.Tokens > 0 {
 		return
 	}
-	charged := filter(k.checks, func(call keyCall) bool {
-		return call.isCharged() && call.isDecided() && !c.hasMergedAttempt(k, call.Call)
-	})
+	charged := filter(k.checks, func(call keyCall) bool { return call.isCharged() && call.isDecided() })
+	merged := filter(charged, func(call keyCall) bool { return c.hasMergedAttempt(k, call.Call) })
 	for _, call := range filter(k.checks, func(call keyCall) bool { return call.isDecided() && !call.IsRepeat }) {
 		var spent int64
+		for _, earlier := range merged {
+			if earlier.Began <= call.to {
+				spent -= earlier.cost // but a settlement still refunds it
+			}
+		}
 		for _, earlier := range charged {
 			if earlier.Call == call.Call || earlier.to < call.Began && !earlier.mayBeMissing(call.attempts()) {
 				spent += k.leastCost(earlier, call.to)
