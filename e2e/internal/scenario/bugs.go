@@ -2,7 +2,6 @@ package scenario
 
 import (
 	"slices"
-	"time"
 
 	"github.com/noriahq/noria/bucket"
 )
@@ -24,12 +23,11 @@ func KnownBugs() []Bug { return []Bug{InheritedFence, MergedAttempt, ExpiredRefu
 
 func (m *model) tolerates(b Bug) bool { return slices.Contains(m.tolerated, b) }
 
-// inheritsFence: a node that joined shortly before the given time waits out the fence of a member
-// that was already gone, and that delays a failover.
-func (m *model) inheritsFence(at time.Duration) bool {
-	return m.tolerates(InheritedFence) && !m.State && slices.ContainsFunc(m.Events, func(e Event) bool {
-		return e.Verb == admitted && span{e.At, e.At + 2*fenceTime}.overlaps(span{at, at}) && m.next(0, is(Stop, Kill, Partition)) < e.At
-	})
+// inheritsFence: a node that joined shortly before the end of s waits out the fence of a member that
+// departed before s, and that delays a failover.
+func (m *model) inheritsFence(s span) bool {
+	joinedAt := m.next(max(s.to-2*fenceTime, m.next(0, is(replicated))+1), is(admitted))
+	return m.tolerates(InheritedFence) && !m.State && joinedAt <= s.to && m.next(0, is(Stop, Kill, Partition)) < s.from
 }
 
 // hasMergedAttempt: a holder charged an ID but could not confirm it, and was replaced. Merging its

@@ -112,7 +112,7 @@ func (c *checker) checkResponse(call *Call) {
 	case call.Err != nil && !isUnsettled:
 		c.report(FalseRejection, call.to, "%v", call)
 	case (isUnsettled || isDegraded) && c.isBehindBlockedCall(call):
-	case (isUnsettled || isDegraded) && c.inheritsFence(call.to) && c.isTouched(call, call.span):
+	case (isUnsettled || isDegraded) && c.inheritsFence(call.span) && c.isTouched(call, call.span):
 	case (isUnsettled || call.isRejectedDegraded() && c.fits(call)) && !c.mayBeRejected(call):
 		c.report(FalseRejection, call.to, "rejected without a holder, although a quorum is running: %v", call)
 	case isDegraded && !c.mayAwaitRefund(nil, call) && c.fits(call):
@@ -151,7 +151,7 @@ func (m *model) failoverBound(f *fault) (bound time.Duration, ok bool) {
 // apply to a single failure in a stable cluster.
 func (c *checker) checkFailover(f *fault) {
 	bound, ok := c.failoverBound(f)
-	if f.verb == Kill && c.inheritsFence(f.from) {
+	if f.verb == Kill && c.inheritsFence(span{f.from, f.from}) {
 		bound += fenceTime
 	}
 	deadline := f.from + bound + c.transit()
@@ -160,7 +160,7 @@ func (c *checker) checkFailover(f *fault) {
 	}
 	for i := range c.Calls {
 		call := &c.Calls[i]
-		isLate := call.from <= deadline && call.to > deadline+peerWait+c.transit()
+		isLate := !call.IsSettlement && call.from <= deadline && call.to > deadline+peerWait+c.transit()
 		if isLate && call.Node != f.node && c.fits(call) &&
 			!c.lacksQuorum(call.span, only(call.Node)) && !c.isSlow(call.span) && !c.awaitsUnknownSpend(call) {
 			c.report(TimeBound, deadline, "no failover within %v of %s %s: %v", bound, f.verb, f.node, call)
