@@ -178,6 +178,7 @@ race-all: ## The quick and slow tiers under the race detector.
 fresh: tool-apidiff ## Simulations and property tests with a new SEED.
 	@echo 'to repeat this run: make fresh SEED=$(SEED)'
 	@$(MAKE) sim FROM=$(SEED) SEEDS=200
+	@$(MAKE) scenarios FROM=$(SEED) SCRIPTS=100
 	TEST_TIER=slow RAPID_SEED=$(SEED) $(WITH_TOOLS) $(SIMULATED) -count=1 ./...
 	TEST_TIER=realtime $(REAL_CLOCK) ./transport/gateway -run '^TestMatrix$$' -matrix-seed $(SEED)
 
@@ -204,12 +205,12 @@ sim: ## Simulate SEEDS clusters, starting at seed FROM, with crashes, network pa
 
 # A script uses one CPU, so each CPU gets a range of the seeds.
 .PHONY: scenarios
-scenarios: ## Run whole nodes through SCRIPTS generated scripts, starting at seed FROM. STALLS=false leaves out pauses and slow nodes.
+scenarios: ## Run whole nodes through SCRIPTS generated scripts, starting at seed FROM.
 	@cpus=$$(getconf _NPROCESSORS_ONLN); \
 	for ((i = 0; i < cpus; i++)); do \
 		echo -from $$(($(FROM) + $(SCRIPTS) * i / cpus)) -seeds $$(($(SCRIPTS) * (i + 1) / cpus - $(SCRIPTS) * i / cpus)); \
 	done | TEST_TIER=slow xargs -t -L 1 -P $$cpus env $(SIMULATED) -count=1 -timeout 0 ./e2e/internal/scenario \
-		-run '^TestGeneratedScripts$$' -stalls=$(or $(STALLS),true)
+		-run '^TestGeneratedScripts$$'
 
 .PHONY: fuzz-briefly
 fuzz-briefly: ## Every fuzz target with FUZZ_INPUTS inputs.
