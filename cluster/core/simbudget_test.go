@@ -72,8 +72,8 @@ func (s *sim) spendLoop() {
 	}
 }
 
-// retrySpend repeats only a confirmed request. A real node first rolls an unconfirmed one back, which
-// the scenarios of whole nodes cover.
+// retrySpend repeats only a confirmed request. A real node first rolls an unconfirmed one back, so only
+// whole nodes show what its retry does: see retry-after-partition.txt in package scenario.
 func (s *sim) retrySpend(x *simSpend, tries int) {
 	if ids := s.holdersOf(x.budget.part); len(ids) > 0 {
 		s.spend(s.nodes[pick(s, ids)], x)
