@@ -31,19 +31,25 @@ func TestStrictRequestsWaitForSlowReturn(t *testing.T) {
 			s.do("repair", names)
 			s.wait("100ms")
 			s.do("start", tt.joiners)
-			for range 4 * time.Second / simTick {
-				s.advance(simTick)
-				for id, c := range s.cores {
-					for p := range simPartitions {
-						_, isCold := c.Store.Cold(p)
-						r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Durability: bucket.Sync}
-						if _, err := c.Store.Take(s.now, p, &r); isCold && err == nil {
-							t.Fatalf("%s serves partition %d from a cold start", id, p)
-						}
-					}
+			s.expectStrictRequestsToWait(4 * time.Second)
+		})
+	}
+}
+
+// expectStrictRequestsToWait checks all cold partitions throughout d.
+func (s *scenarioCluster) expectStrictRequestsToWait(d time.Duration) {
+	s.t.Helper()
+	for range d / simTick {
+		s.advance(simTick)
+		for id, c := range s.cores {
+			for p := range simPartitions {
+				_, isCold := c.Store.Cold(p)
+				r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Durability: bucket.Sync}
+				if _, err := c.Store.Take(s.now, p, &r); isCold && err == nil {
+					s.t.Fatalf("%s serves partition %d from a cold start", id, p)
 				}
 			}
-		})
+		}
 	}
 }
 
@@ -80,10 +86,10 @@ func TestStrictRequestsWaitAcrossRestartOfThirdNode(t *testing.T) {
 	s.wait("3s")
 	s.do("start", []string{string(third)})
 	s.wait("5s")
-	r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Durability: bucket.Sync}
-	if d, err := s.holderOf(0).Store.Take(s.now, 0, &r); err == nil {
-		t.Errorf("a strict request is decided from a cold start: %+v", d)
-	}
+	s.expectStrictRequestsToWait(time.Second)
+	s.drop = func(from, _ ring.Member, _ *Message) bool { return slices.Contains(pair, string(from)) }
+	s.do("repair", pair) // gossip has them back, but their copies are late
+	s.expectStrictRequestsToWait(time.Second)
 }
 
 // Gossip tells the joiners of the silent pair late, so they see nobody missing.

@@ -262,7 +262,8 @@ func (s *sim) missingCopies(n *simNode, p ring.Partition) (missing []*simNode) {
 			missing = append(missing, o)
 		}
 	}
-	if holder == nil || !s.isMissing(holder, n, p) || len(missing) == 0 && newest > 0 {
+	hasOtherSide := s.parts[p].losses > 0 && s.allowsSplitBrain() // neither side's copy is complete
+	if holder == nil || !s.isMissing(holder, n, p) || len(missing) == 0 && newest > 0 && !hasOtherSide {
 		return nil
 	}
 	return append(missing, holder)

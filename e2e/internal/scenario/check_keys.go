@@ -131,7 +131,7 @@ func (c *checker) lowestLevels(k *keyHistory, mayCost func(*keyHistory, *Call) b
 			charge(mark.from, c.recovered(mark.seenAt), k.Limit.Burst)
 		}
 	}
-	// The guarantees omit this, but bucket.State says that debt "does not refill in transit".
+	// "A bucket does not refill while a message carries it to another node."
 	for i, p := range k.placements {
 		if last := k.placements[max(i-1, 0)]; p.Holders&^last.Holders != 0 {
 			all = append(all, oracle.Charge{From: k.lastHeld(i).At, To: p.At, Refill: c.transit()})

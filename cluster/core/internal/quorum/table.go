@@ -104,7 +104,7 @@ func (t *Table) appear(now bucket.Instant, p Peer) {
 	m := t.roster.all[p.ID]
 	if m == nil {
 		m = t.roster.add(p, now)
-	} else if m.Boot == p.Boot && m.isSilent(now) {
+	} else if m.Boot >= p.Boot && m.isSilent(now) { // a restarted node has expected its next incarnation
 		t.silence.onReturned(now, m)
 	}
 	if m == t.self {
