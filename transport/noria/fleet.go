@@ -74,7 +74,9 @@ func (r *nodeRun) endTime() time.Time {
 }
 
 func (r *nodeRun) serve(ctx context.Context, log *slog.Logger) {
-	r.err = r.node.Run(ctx)
+	if err := r.node.Run(ctx); !errors.Is(err, cluster.ErrClosed) { // Close may precede the opening of the ports
+		r.err = err
+	}
 	if err := r.closeState(); r.err == nil {
 		r.err = err
 	}
