@@ -32,7 +32,7 @@ func (m *model) inheritsFence(s span) bool {
 
 // hasMergedAttempt: a holder charged an ID but could not confirm it, and was replaced. Merging its
 // copy keeps the larger debt but the IDs and rollbacks of both. So the client's retry is free, or
-// its reservation is canceled and stays charged.
+// its reservation is canceled and stays charged, or a denied check's slot stays occupied.
 func (m *model) hasMergedAttempt(k *keyHistory, c *Call) bool {
 	return m.tolerates(MergedAttempt) && c.id() != "" && slices.ContainsFunc(k.checks, func(first keyCall) bool {
 		isUnconfirmed := func(f *fault) bool { return !first.isAdmitted() || first.decision.Node != f.node }

@@ -189,7 +189,8 @@ func (m *model) mayStayCharged(k *keyHistory, c *Call) bool {
 	losesRefund := func(f *fault) bool {
 		return f.node == c.Node && f.overlaps(c.extended(refundTime)) && (f.isFatal() || f.to-f.from >= refundTime)
 	}
-	return m.mayAwaitRefund(k, c) && (!isRefunded || slices.ContainsFunc(m.faults, losesRefund) || m.outlastsRefund(c))
+	return m.mayAwaitRefund(k, c) && (!isRefunded || slices.ContainsFunc(m.faults, losesRefund) ||
+		m.outlastsRefund(c) || k.Limit.Window == bucket.Concurrency && m.hasMergedAttempt(k, c))
 }
 
 // mayUndoSettlement reports whether a copy in which a reservation was open may be merged later. If

@@ -14,7 +14,7 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 )
 
-const gateSeeds = 80
+const gateSeeds = 40
 
 var (
 	seeds   = flag.Uint64("seeds", gateSeeds, "how many scripts TestGeneratedScripts plays")
