@@ -23,6 +23,7 @@ func (s *sim) nextStamp() stamp {
 type receipt struct {
 	at   stamp  // when the node got them
 	key  string // "" for all keys of the partition
+	id   string // of a reservation, which travels apart from the others of its key
 	upTo stamp
 }
 
@@ -46,7 +47,7 @@ func (c *simCopy) has(change *simChange) bool {
 		if r.at < change.stamp {
 			break
 		}
-		if r.upTo >= change.stamp && (r.key == "" || r.key == change.key.name) {
+		if r.upTo >= change.stamp && (r.key == "" || r.key == change.key.name && r.id == change.id) {
 			return true
 		}
 	}
@@ -93,6 +94,7 @@ func (p *simPartition) hasLostCopies() bool {
 // A simChange is an async change that a failover may lose.
 type simChange struct {
 	key    *simKey
+	id     string // as in receipt
 	by     *simNode
 	stamp  stamp
 	isLost bool
@@ -108,8 +110,8 @@ func (s *sim) stampHeld(n *simNode, p ring.Partition) stamp {
 }
 
 // recordChange tracks a change that n has just made. It calls onLost if a later holder may lack it.
-func (s *sim) recordChange(n *simNode, k *simKey, onLost func()) *simChange {
-	c := &simChange{key: k, by: n, stamp: s.stampHeld(n, k.part), onLost: onLost}
+func (s *sim) recordChange(n *simNode, k *simKey, id string, onLost func()) *simChange {
+	c := &simChange{key: k, id: id, by: n, stamp: s.stampHeld(n, k.part), onLost: onLost}
 	s.parts[k.part].changes = append(s.parts[k.part].changes, c)
 	s.traceKey(k.part, k.name, "%s makes change %d", n.id, c.stamp)
 	s.excuses.count(unreplicated, false)
@@ -144,7 +146,11 @@ func (s *sim) contentsOf(n *simNode, msg *Message) (all [][]receipt) {
 			contents = n.copies[pl.Partition].contents()
 		}
 		for _, c := range pl.Changes {
-			contents = append(contents, receipt{key: c.Key, upTo: n.copies[pl.Partition].heldUntil})
+			upTo := n.copies[pl.Partition].heldUntil
+			contents = append(contents, receipt{key: c.Key, upTo: upTo})
+			for _, r := range c.Reserved {
+				contents = append(contents, receipt{key: c.Key, id: r.ID, upTo: upTo})
+			}
 		}
 		all = append(all, contents)
 	}

@@ -32,6 +32,10 @@ func TestSimKnownFailures(t *testing.T) {
 			"a network partition hides a handoff's acknowledgment, and the sender's copy later undoes the new holder's refunds",
 			"tokens are left", newLeaveSim(1798960206, noBug, tables),
 		},
+		{
+			"a paused holder returns just after its failover, and its copy undoes a reset that the successor has confirmed",
+			"spend is doubled", newOverlapSim(1798970643, noBug, tables),
+		},
 	} {
 		if err := known.sim.simulate(); err == nil || !strings.Contains(err.Error(), known.finding) {
 			t.Errorf("%s: got %v, want the finding %q", known.cause, err, known.finding)

@@ -128,7 +128,7 @@ func (s *sim) borrow(n *simNode, k *simKey, l *simLease, want int64) {
 				s.after(s.randomTime(30*time.Millisecond), func() { m.store.Lent(int(k.part), k.name, &ln) })
 				if back, ok := s.travel(m.id, n.id); ok && err == nil {
 					loan := new(simLoan)
-					loan.simChange = s.recordChange(m, k, func() { k.checker.loseAdmission(s.now, loan.spent) })
+					loan.simChange = s.recordChange(m, k, "", func() { k.checker.loseAdmission(s.now, loan.spent) })
 					s.after(back, func() { s.runAt(n, func() { finish(loan, ln.Held, ln.For) }) })
 				}
 			}

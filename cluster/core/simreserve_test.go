@@ -201,7 +201,7 @@ func (s *sim) checkReservation(n *simNode, b *simReservation, d bucket.Decision)
 func (s *sim) recordReservation(n *simNode, b *simReservation) {
 	at := s.now
 	b.at, b.mayBeLost = at, false
-	s.expectReplication(s.recordChange(n, &b.k.simKey, func() {
+	s.expectReplication(s.recordChange(n, &b.k.simKey, b.id, func() {
 		if b.at == at {
 			b.mayBeLost, b.lostAt = true, s.now
 		}
@@ -220,7 +220,7 @@ func (s *sim) checkSettlement(n *simNode, b *simReservation, said bucket.Settled
 		s.fail("%s settles %s of %s again as %+v, want %+v as before", n.id, b.id, b.k.name, said, b.settlement)
 	case !b.settled:
 		b.settled, b.settlement, b.settledAt = true, said, s.now
-		s.recordChange(n, &b.k.simKey, func() { b.waived = said.Charged > b.cost })
+		s.recordChange(n, &b.k.simKey, b.id, func() { b.waived = said.Charged > b.cost })
 	}
 }
 

@@ -143,7 +143,7 @@ func (s *sim) verifyDecision(n *simNode, r *request, d bucket.Decision) {
 		s.charged[r.id] = d.Remaining
 	}
 	k.checker.admit(s.now, r.cost)
-	s.expectReplication(s.recordChange(n, k, func() { k.checker.loseAdmission(s.now, r.cost) }))
+	s.expectReplication(s.recordChange(n, k, "", func() { k.checker.loseAdmission(s.now, r.cost) }))
 	s.verifyRemaining(n, k, d.Remaining)
 }
 
