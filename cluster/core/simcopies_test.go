@@ -88,7 +88,7 @@ type simPartition struct {
 
 // hasLostCopies reports whether a process with a missing copy has ended, or seemed to. Others only need time.
 func (p *simPartition) hasLostCopies() bool {
-	return p.appearsLost || slices.ContainsFunc(p.missing, func(n *simNode) bool { return !n.alive })
+	return p.appearsLost || slices.ContainsFunc(p.missing, func(n *simNode) bool { return !n.alive && (!n.hasLeft || p.isDiscarded) })
 }
 
 // A simChange is an async change that a failover may lose.
@@ -276,13 +276,13 @@ func (s *sim) missingCopies(n *simNode, p ring.Partition) (missing []*simNode) {
 }
 
 // isMissing reports whether n cannot get o's copy of p. A node that has left must have passed it on, unless
-// the loss of p was reported, or it saw no other place for a replica.
+// the loss of p was reported, a silent node has a copy, or it saw no other place for a replica.
 func (s *sim) isMissing(o, n *simNode, p ring.Partition) bool {
-	next := s.nodes[o.id]
+	next, isKept := s.nodes[o.id], slices.ContainsFunc(s.alive, func(k *simNode) bool { return k.hasCopy(p) && !s.isAvailable(k, n) })
 	switch {
 	case s.isAvailable(o, n), o.disk != nil && next.disk == o.disk && o.disk.isIntact && s.isAvailable(next, n):
 		return false
-	case !o.hasLeft, o.missedDeadline && s.parts[p].isDiscarded, o != s.parts[p].holder && o.dropsReplicas:
+	case !o.hasLeft, o.missedDeadline && (s.parts[p].isDiscarded || isKept), o != s.parts[p].holder && o.dropsReplicas:
 		return true
 	}
 	return o.evacuatedTo != nil && s.isMissing(o.evacuatedTo, n, p)
