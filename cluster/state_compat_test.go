@@ -17,8 +17,8 @@ import (
 )
 
 // Each directory is named after the commit whose three nodes wrote it, in the first 18 simulated
-// seconds, before they stopped in turn or were killed after a save. fa8e2f1a has format 3; eb1c8a70
-// and 9bddbda6 have 4, or 5 with history. In their killed clusters, some spend and half the
+// seconds, before they stopped in turn or were killed after a save. fa8e2f1a has format 3; later
+// releases have 4, or 5 with history. In their killed clusters, some spend and half the
 // reservations are only in the journal. bucket.Empty keeps a lost bucket from passing unnoticed.
 // To add a release, see snapshot/testdata/fleets/write_test.go.
 func TestStateOfEarlierBuilds(t *testing.T) {
@@ -33,15 +33,17 @@ func TestStateOfEarlierBuilds(t *testing.T) {
 		"fa8e2f1a": {32, "!key -o p=1"},
 		"eb1c8a70": {32, "!key -o p=1"},
 		"9bddbda6": {32, "!key -o p=1"},
+		"39e4be8f": {32, "!key -o p=1"},
 
 		"eb1c8a70-history": {32, "!key -o p=1"},
+		"9bddbda6-history": {32, "!key -o p=1"},
 	} {
 		testStateOfBuild(t, commit, build.partitions, build.ledger)
 	}
 }
 
 // The newest state is in the quick tier, and so runs under the race detector.
-func TestStateOfLastBuild(t *testing.T) { testStateOfBuild(t, "9bddbda6-history", 32, "!key -o p=1") }
+func TestStateOfLastBuild(t *testing.T) { testStateOfBuild(t, "39e4be8f-history", 32, "!key -o p=1") }
 
 func testStateOfBuild(t *testing.T, commit string, partitions int, ledger string) {
 	for _, name := range []string{commit + "-stopped", commit + "-killed"} {
@@ -82,6 +84,7 @@ func testStateOfBuild(t *testing.T, commit string, partitions int, ledger string
 func TestMemberFilesOfEarlierBuilds(t *testing.T) {
 	for _, name := range []string{
 		"fa8e2f1a-stopped", "fa8e2f1a-killed", "eb1c8a70-stopped", "eb1c8a70-killed", "9bddbda6-stopped", "9bddbda6-killed",
+		"39e4be8f-stopped", "39e4be8f-killed",
 	} {
 		for node, want := range map[string][]string{"a": {"b", "c"}, "b": {"a", "c"}, "c": {"a", "b"}} {
 			data, err := os.ReadFile(filepath.Join("snapshot", "testdata", "fleets", name, node, "members"))
