@@ -23,18 +23,36 @@ import (
 // A fieldFilter passes a request to serve, and decides which fields get there and back.
 type fieldFilter func(a *cluster.Ask, serve func([]cluster.Ask))
 
-// releasedFields carries the fields that release 9bddbda6 has. Never extend these lists.
-func releasedFields(a *cluster.Ask, serve func([]cluster.Ask)) {
+// releasedFields names the fields that a release transmits. Never extend a release's lists.
+type releasedFields struct{ ask, check, answer, result string }
+
+var (
+	fieldsOf9bddbda6 = releasedFields{
+		ask:    "Op Epoch Holder Hop Wait Hold Ticket Rest Back Lease Body",
+		check:  "Partition Term Request BlockFor Outcome",
+		answer: "Status Holder Term Epoch Held Next Ticket Denying Lease Reason Flaw Body",
+		result: "Decision Settled",
+	}
+	fieldsOf39e4be8f = releasedFields{
+		ask:    "Op Epoch Holder Hop Wait Hold Ticket Rest Back Serial Borrower Lease Body",
+		check:  "Partition AllPartitions Term Request BlockFor Renew Outcome",
+		answer: "Status Failure MayRefund Holder Term Epoch Held Next PendingCharges Ticket Denying Lease Reason Flaw Body",
+		result: "Decision Settled",
+	}
+)
+
+// filter is the fieldFilter that carries only f.
+func (f releasedFields) filter(a *cluster.Ask, serve func([]cluster.Ask)) {
 	asks := []cluster.Ask{{Checks: make([]cluster.Check, len(a.Checks))}}
 	b := &asks[0]
-	copyFields(b, a, "Op Epoch Holder Hop Wait Hold Ticket Rest Back Lease Body")
+	copyFields(b, a, f.ask)
 	for i := range a.Checks {
-		copyFields(&b.Checks[i], &a.Checks[i], "Partition Term Request BlockFor Outcome")
+		copyFields(&b.Checks[i], &a.Checks[i], f.check)
 	}
 	serve(asks)
-	copyFields(&a.Answer, &b.Answer, "Status Holder Term Epoch Held Next Ticket Denying Lease Reason Flaw Body")
+	copyFields(&a.Answer, &b.Answer, f.answer)
 	for i := range a.Checks {
-		copyFields(&a.Checks[i], &b.Checks[i], "Decision Settled")
+		copyFields(&a.Checks[i], &b.Checks[i], f.result)
 	}
 }
 
@@ -90,9 +108,10 @@ func forEachMix(t *testing.T, test func(t *testing.T, configure func(*cluster.Co
 		newest map[string]uint32
 		filter fieldFilter
 	}{
-		"third-party transport": {nil, releasedFields},
-		"a speaks 8":            {map[string]uint32{"a": 8}, releasedFields},
-		"only a speaks 9":       {map[string]uint32{"b": 8, "c": 8}, releasedFields},
+		"third-party transport": {nil, fieldsOf9bddbda6.filter},
+		"a speaks 8":            {map[string]uint32{"a": 8}, fieldsOf9bddbda6.filter},
+		"only a speaks 9":       {map[string]uint32{"b": 8, "c": 8}, fieldsOf9bddbda6.filter},
+		"fields of 39e4be8f":    {map[string]uint32{"a": 9}, fieldsOf39e4be8f.filter},
 		"only named fields":     {nil, namedFields},
 	} {
 		t.Run(name, func(t *testing.T) {

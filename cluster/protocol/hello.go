@@ -12,7 +12,7 @@ import (
 //
 //   - 4 to 7: unsupported releases.
 //   - 8: eb1c8a70 and 9bddbda6.
-//   - 9: tagged fields that are ignorable or required.
+//   - 9: 39e4be8f, which also speaks 8. It adds tagged fields that are ignorable or required.
 const (
 	oldestVersion = 8
 	newestVersion = 9
