@@ -133,7 +133,7 @@ test-cpus: ## The quick tier with GOMAXPROCS=8, regardless of the CPU count.
 	$(GO) test -exec 'env GOMAXPROCS=8' ./...
 
 .PHONY: test-slow
-test-slow: tool-apidiff ## The slow tier: simulations, planted bugs, and the API comparison with the releases.
+test-slow: tool-apidiff ## The slow tier: simulations, planted bugs, and the API comparison with the last release.
 	@$(call run-tier,slow,./*/,$(SIMULATED))
 
 .PHONY: race
@@ -159,7 +159,7 @@ test-long: ## The long tier outside e2e: searches for planted bugs, and large si
 	@$(call run-tier,long,./bucket ./ring ./cluster ./transport ./cmd,$(REAL_CLOCK))
 
 .PHONY: e2e
-e2e: tool-grpcurl ## The long tier in e2e: the other process scenarios, chaos runs, and the manual's commands.
+e2e: tool-grpcurl tool-apidiff ## The long tier in e2e: the other process scenarios, chaos runs, older releases, and the manual's commands.
 	@$(call run-tier,long,--exclude-dir=interop ./e2e,$(REAL_CLOCK))
 
 .PHONY: interop

@@ -20,27 +20,41 @@ import (
 
 const module = "github.com/noriahq/noria"
 
+// The API has no incompatible change since the last release. There is no -update flag: undo a new change instead of
+// recording it.
+func TestAPIOfLastRelease(t *testing.T) {
+	testtier.Slow(t)
+	compareAPI(t, release{commit: "39e4be8f"})
+}
+
 // The API has no incompatible change since fa8e2f1a or a later release. Since an older one, it has exactly the changes in
-// testdata, which a later release already shipped. There is no -update flag: undo a new change instead of recording it.
+// testdata, which a later release already shipped.
 //
 // Release af89e55 is not compared. Many of its types have moved to other packages and left aliases, and apidiff wrongly
 // reports every use of such a type.
-func TestAPIOfReleases(t *testing.T) {
-	testtier.Slow(t)
+func TestAPIOfOlderReleases(t *testing.T) {
+	testtier.Long(t)
+	compareAPI(t,
+		release{commit: "9bddbda6"},
+		release{commit: "eb1c8a70"},
+		release{commit: "fa8e2f1a"},
+		release{commit: "2ec3bfc9", want: recordedChanges(t, "2ec3bfc9.txt")},
+	)
+}
+
+type release struct {
+	commit string
+	want   []string // the incompatible changes since commit
+}
+
+func compareAPI(t *testing.T, releases ...release) {
+	t.Helper()
 	tool := findAPIDiff(t)
 	root, err := harness.Root()
 	must(t, err)
 	trackSources(t, root)
 	current := tool.export(t, root)
-	for _, release := range []struct {
-		commit string
-		want   []string
-	}{
-		{"9bddbda6", nil},
-		{"eb1c8a70", nil},
-		{"fa8e2f1a", nil},
-		{"2ec3bfc9", recordedChanges(t, "2ec3bfc9.txt")},
-	} {
+	for _, release := range releases {
 		t.Run(release.commit, func(t *testing.T) {
 			hash := harness.Commit(release.commit)
 			if hash == "" {
