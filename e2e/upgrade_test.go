@@ -17,10 +17,12 @@ import (
 )
 
 // The releases from which a cluster upgrades node by node, and to which it rolls back.
-const (
-	lastRelease          = "9bddbda680e6c11e9a017141b3e49896f8a73302"
-	oldestRollingRelease = "eb1c8a70beabac9295a765f63d5dc1f1ce0a1d36"
-)
+const lastRelease = "39e4be8fe67c48f2b73a54667ec8080e5c922cb6"
+
+var olderRollingReleases = []string{
+	"9bddbda680e6c11e9a017141b3e49896f8a73302",
+	"eb1c8a70beabac9295a765f63d5dc1f1ce0a1d36",
+}
 
 func binaryOf(t *testing.T, commit string) string {
 	t.Helper()
@@ -37,9 +39,11 @@ func TestRollingUpgrade(t *testing.T) {
 	upgradeAndRollBack(t, lastRelease)
 }
 
-func TestRollingUpgradeFromOldestRelease(t *testing.T) {
+func TestRollingUpgradeFromOlderReleases(t *testing.T) {
 	testtier.Long(t)
-	upgradeAndRollBack(t, oldestRollingRelease)
+	for _, release := range olderRollingReleases {
+		t.Run(release[:8], func(t *testing.T) { upgradeAndRollBack(t, release) })
+	}
 }
 
 func upgradeAndRollBack(t *testing.T, release string) {
