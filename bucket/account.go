@@ -45,10 +45,11 @@ func (a *account) sumEarlierShares() (sum int64) {
 	return sum
 }
 
+// allShares includes the present branch. Assumed debt is nobody's spend, so it is in no share.
 func (a *account) allShares(present uint64) map[uint64]int64 {
 	all := map[uint64]int64{}
 	maps.Copy(all, a.shares)
-	all[present] += a.debt.Debt - a.sumEarlierShares()
+	all[present] += a.debt.Debt - max(a.debt.Assumed, 0) - a.sumEarlierShares()
 	return all
 }
 

@@ -106,10 +106,17 @@ func (s *Store) restoreAccount(now Instant, part int, id accountID, here *partit
 			return err
 		}
 	}
-	share, isShared := theirs[here.branch]
-	if st.Debt = earlier - ours[here.branch] + share; !isShared || st.Debt <= 0 {
+	var spent int64
+	if share, isShared := theirs[here.branch]; isShared {
+		spent = max(earlier-ours[here.branch]+share, 0)
+	}
+	if st.Assumed <= 0 || st.Debt < spent { // assumed debt is not summed, and merges by maximum
+		st.Debt = spent
+	}
+	if st.Debt == 0 {
 		return nil
 	}
+	st.Assumed = st.Debt - spent
 	return s.importAll(now, part, []State{st}, s.mergeCopy)
 }
 

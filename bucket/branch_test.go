@@ -168,3 +168,46 @@ func TestBranchesLeaveOtherRecordsAlone(t *testing.T) {
 		t.Errorf("%d keys count, and %d share a bucket; want 71 and 0", got.Keys, got.Shared)
 	}
 }
+
+// Debt that cold starts assumed keeps a quota closed through any merges, and is never taken for spend.
+func TestAssumedDebtIsNotSummed(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		all, isAssumed := make([]*branchCopy, 4), make([]bool, 4)
+		branch := uint64(Trunk)
+		startBranch := func(c *branchCopy) {
+			branch++
+			c.must(c.Branch(0, 0, branch))
+		}
+		for i := range all {
+			c := newBranchCopy(t)
+			all[i], isAssumed[i] = c, rapid.Bool().Draw(t, "cold")
+			startBranch(c)
+			if !isAssumed[i] {
+				c.spend(i, 1<<i)
+				continue
+			}
+			c.SetCold(0, 0, true)
+			_, err := c.Take(0, 0, &Request{Key: "team", Limit: Limit{Burst: 1 << 40}, Cost: 1, ColdStart: Empty})
+			c.must(err)
+		}
+		index := rapid.IntRange(0, len(all)-1)
+		for range rapid.IntRange(1, 4).Draw(t, "merges") {
+			to, from := index.Draw(t, "to"), index.Draw(t, "from")
+			if rapid.Bool().Draw(t, "branches") {
+				startBranch(all[to])
+			}
+			all[to].restore(all[from])
+			isAssumed[to] = isAssumed[to] || isAssumed[from]
+		}
+		for i, c := range all {
+			if got, _ := c.debts(); (got >= 1<<40) != isAssumed[i] {
+				t.Fatalf("copy %d owes %d; it has assumed debt: %t", i, got, isAssumed[i])
+			}
+			c.SetCold(0, 0, false)
+			c.DropAssumed(0, 0)
+			if got, want := c.debts(); got != want {
+				t.Fatalf("copy %d owes %d after the cold start, want %d", i, got, want)
+			}
+		}
+	})
+}
