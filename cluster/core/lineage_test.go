@@ -264,3 +264,54 @@ func (tc *diskCluster) expectKnown(total int64) {
 		tc.t.Errorf("the budgets have spent %v, unknown: %v; expected %d", got, isUnknown, total)
 	}
 }
+
+// The next heir's full replica and later changes arrive after the holder and the former heir have
+// crashed. It must have every change that was confirmed, or not count as complete.
+func TestNextHeirHidesNoConfirmedChange(t *testing.T) {
+	for _, isFillAbandoned := range []bool{false, true} {
+		tc := newDiskCluster(t, noBug)
+		c := tc.holder()
+		former := c.parts[0].replication.heir.id
+		take := func(key string) { tc.takeAt(c, 0, bucket.Request{Key: key, Limit: bucket.Limit{Burst: 10}, Cost: 1}) }
+		var late []Out
+		step := func() { // delivers all but the replication to the next heir
+			tc.now += bucket.Instant(simTick)
+			c.Tick(tc.now)
+			for _, o := range c.Outbox() {
+				if o.Msg.Kind == Replicate && o.To != former {
+					late = append(late, o)
+				} else {
+					tc.deliver(c.Self, o)
+				}
+			}
+		}
+		others := slices.DeleteFunc(sortedKeys(tc.cores), func(id ring.Member) bool { return id == c.Self || id == former })
+		c.View(tc.now, View{Members: tc.views[c.Self], Table: c.rings.table, Heirs: tc.tables.table(others[:1])})
+		step()
+		if isFillAbandoned {
+			c.parts[0].replication.restart()
+		}
+		confirmed := 0
+		for i := range 4 {
+			take(fmt.Sprint("async ", i))
+			step()
+			take("sync")
+			o, _ := c.Copy(tc.now, 0, "sync", "", false)
+			r := tc.cores[o.To].Tell(tc.now, c.Self, o.Msg)
+			if c.Done(tc.now, o, r); r.Confirms(0) {
+				confirmed = i + 1
+			}
+		}
+		if isFillAbandoned && confirmed == 0 {
+			t.Fatal("the former heir confirms nothing, although no full replica is in flight")
+		}
+		for _, o := range late {
+			tc.cores[o.To].Tell(tc.now, c.Self, o.Msg)
+		}
+		tc.crash(c.Self, former)
+		st, _ := tc.holder().Store.State(tc.now, 0, "sync")
+		if _, isUnknown := tc.holder().Store.Unknown(0); !isUnknown && st.Debt < int64(confirmed) {
+			t.Errorf("abandoned fill %t: %d of %d confirmed tokens are counted, without a mark", isFillAbandoned, st.Debt, confirmed)
+		}
+	}
+}

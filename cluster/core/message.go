@@ -83,7 +83,7 @@ type Parcel struct {
 
 	Cold       bool // the partition has lost buckets
 	Stale      bool // Handoff: transfers no ownership; offer: the buckets are a replica
-	Supersedes bool // first parcel of a full replica: drop the older one
+	Supersedes bool // Replicate: drop a replica that is older than Round
 	Watermark  bool // Release: only a watermark
 
 	// Incomplete marks a stale handoff or merge that lacks buckets. Cold then has no meaning.

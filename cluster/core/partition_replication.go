@@ -36,6 +36,17 @@ func (r *replication) restart() {
 
 func (r *replication) onFillSent(seq uint64, parcels int) { r.fillSeq, r.fillLeft = seq, parcels }
 
+// isFilling reports whether a full replica is in flight.
+func (r *replication) isFilling() bool { return r.fillSeq != 0 && r.heir == nil }
+
+// markSuperseding makes the next heir drop any replica from before its fill, if another member has
+// a full one. That replica has missed changes, which later ones would hide.
+func (r *replication) markSuperseding(pl *Parcel, to *member) {
+	if r.formerHeir != nil && r.formerHeir != to {
+		pl.Round, pl.Supersedes = r.fillSeq, true
+	}
+}
+
 // onFillAcked counts one parcel of the full replica, and reports whether it was the last.
 func (r *replication) onFillAcked() bool {
 	r.fillLeft--

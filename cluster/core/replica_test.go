@@ -39,11 +39,15 @@ func TestReplicasOfLostHolder(t *testing.T) {
 			}
 			return ids
 		}
-		tc.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind == Replicate && m.Parts[0].Chunks > 0 }
+		tc.drop = func(_, _ ring.Member, m *Message) bool { // full replicas stay in flight
+			m.Parts = slices.DeleteFunc(m.Parts, func(pl Parcel) bool { return m.Kind == Replicate && pl.Chunks > 0 && int(pl.Partition) == p })
+			return false
+		}
 		tc.takeTokens(p, "old", 5)
 		tc.advance(100 * time.Millisecond)
 		tc.setMembers(ids(true)...)
-		tc.takeTokens(p, "new", 3) // the next heir gets only this change, before it counts as failing
+		tc.advance(100 * time.Millisecond)
+		tc.takeTokens(p, "new", 3) // the next heir gets only this change
 		tc.advance(200 * time.Millisecond)
 		next := a.rings.heirOf(p).name()
 		if next == leaver || tc.cores[next].parts[p].replica.term == 0 || tc.cores[leaver].parts[p].replica.term == 0 {

@@ -29,8 +29,9 @@ func (n *Core) queueReplica(p int) {
 }
 
 // replicaKeeper returns the member that must acknowledge changes to p, or nil. That is the heir
-// once it has a full replica. Until then it is the former heir or holder, and both get the changes.
-// An heir that is backlogged or does not know this node yet gets another full replica instead.
+// once it has a full replica. Until then it is the former heir or holder, and the heir gets the
+// changes only while its full replica is in flight. An heir that is backlogged or does not know this
+// node yet gets another full replica instead.
 func (n *Core) replicaKeeper(p int) *member {
 	q, m := &n.parts[p], n.rings.heirOf(p)
 	if m == nil || q.replication.formerHeir == nil {
@@ -60,7 +61,7 @@ func (n *Core) replicateChanges(now bucket.Instant) {
 			m.changes = append(m.changes, changes)
 			switch { // the heir may still be receiving its full replica
 			case heir == m:
-			case heir.epoch != 0 && !heir.isBusy() && !heir.isFailing():
+			case n.parts[changes[0].Partition].replication.isFilling():
 				heir.changes = append(heir.changes, changes)
 			default:
 				n.parts[changes[0].Partition].replication.onHeirSkipped()
@@ -100,7 +101,9 @@ func (n *Core) sendChanges(now bucket.Instant, m *member) {
 	for _, all := range m.changes {
 		p := all[0].Partition
 		for changes, lineage := range n.parts[p].chunkChanges(now, n.Store, all) {
-			k.add(Parcel{Partition: ring.Partition(p), Term: n.parts[p].term, States: lineage, Changes: changes})
+			pl := Parcel{Partition: ring.Partition(p), Term: n.parts[p].term, States: lineage, Changes: changes}
+			n.parts[p].replication.markSuperseding(&pl, m)
+			k.add(pl)
 		}
 	}
 	k.flush()
@@ -149,10 +152,10 @@ func (n *Core) sendReplicas(now bucket.Instant, m *member) {
 		parcels[0].LostTerm = q.coldStartIn(n.Store, p, q.term).lost
 		q.announcement.onFill(m, cmp.Or(q.replication.formerHeir, m), n.seq)
 		q.replication.onFillSent(n.seq, len(parcels))
-		// An old replica at m has missed resets and refunds. m may drop it if another member has a
-		// full one, or the new one arrives atomically.
-		if q.replication.formerHeir != m && (q.replication.formerHeir != nil || k.keepTogether(parcels)) {
-			parcels[0].Supersedes = true
+		// Without a full replica elsewhere, m may drop an old one only if the new one arrives atomically.
+		parcels[0].Supersedes = q.replication.formerHeir == nil && k.keepTogether(parcels)
+		for i := range parcels {
+			q.replication.markSuperseding(&parcels[i], m)
 		}
 		k.add(parcels...)
 	})

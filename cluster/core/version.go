@@ -88,7 +88,7 @@ func (q *partition) report() (r replicaReport) {
 	switch {
 	case !q.replica.exists() && q.saved.exists() && q.saved.isJournaled:
 		own = q.saved.describe()
-	case q.replica.maybeLastCopy:
+	case q.replica.maybeLastCopy, q.replica.exists() && (q.replica.from == nil || q.replica.from.gone):
 		own = q.replica.describe()
 	default:
 		return r

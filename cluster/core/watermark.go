@@ -82,7 +82,9 @@ func (n *Core) awaitWatermark(o Out, pl *Parcel, r *Reply) {
 	if m == cmp.Or(q.replication.formerHeir, n.rings.heirOf(int(pl.Partition))) {
 		a.setKeeper(m)
 	}
-	isKeeper := m != nil && a.keeper == m && pl.Term == q.ownTerm
+	// The next heir's full replica lacks this change, and may arrive after the keeper has failed.
+	isReplaced := q.state == holding && q.replication.isFilling() && m != n.rings.heirOf(int(pl.Partition))
+	isKeeper := m != nil && a.keeper == m && pl.Term == q.ownTerm && !isReplaced
 	if isKeeper && a.checkQuorum(n, o.To) {
 		return
 	}
