@@ -26,9 +26,10 @@ const orphanSteps = 20
 type backlog struct {
 	parts []partition
 
-	touched   int          // buckets copied or removed in this step
-	hasMerges bool         // the last Tick deferred merging saved buckets
-	awaited   partitionSet // requested since the last view change
+	touched     int          // buckets copied or removed in this step
+	hasMerges   bool         // the last Tick deferred merging saved buckets
+	hasBranches bool         // it deferred branching held partitions
+	awaited     partitionSet // requested since the last view change
 }
 
 // Await records that a request is waiting for p, which gives p priority among unserved partitions.
@@ -87,6 +88,10 @@ func (b *backlog) importBuckets(now bucket.Instant, p int, from, to *bucket.Stor
 
 func (n *Core) processBacklog(now bucket.Instant) {
 	b := &n.backlog
+	n.branchHeld(now)
+	if b.hasBranches {
+		return
+	}
 	if len(n.claim.orphans) > 0 {
 		n.startOrphans(now)
 		return

@@ -1,7 +1,6 @@
 package core
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -24,6 +23,7 @@ type minority struct {
 	isActive bool
 	dropped  map[ring.Member]bool // missing holders recently excluded from the quorum
 	since    bucket.Instant       // the last exclusion, or when this node last lacked partitions
+	term     Term                 // at which held partitions continue on a new branch, or 0
 }
 
 // minorityFences times Config.Fence is how long a minority lasts once this node has all its
@@ -31,25 +31,43 @@ type minority struct {
 // restart.
 const minorityFences = 4
 
-// onExcluded handles a voter's exclusion without consensus. If this node lacks a quorum of the
-// recent holders, it restarts its partitions on new branches.
+// onExcluded handles a voter's exclusion without consensus. Without a quorum of the recent voters,
+// this node branches the partitions that it starts. If the excluded ones are a quorum, they start
+// this node's partitions without a branch, so it branches those too.
 func (n *Core) onExcluded(now bucket.Instant, id ring.Member) {
-	if n.Journal == nil {
-		return
-	}
 	m := &n.minority
-	maps.DeleteFunc(m.dropped, func(id ring.Member, _ bool) bool { return n.members[id] != nil })
+	for was := range m.dropped {
+		if n.members[was] != nil && n.voters.Votes(was) { // it has returned, so this is another split
+			delete(m.dropped, was)
+			m.term = 0
+		}
+	}
 	m.since = now
 	if len(m.dropped) < quorum.MaxMissing {
 		m.dropped[id] = true
 	}
 	// Seen counts the voters that are present, and Size all voters.
-	if n.restart.isActive || 2*n.voters.Seen() <= n.Size()+len(m.dropped) {
-		if !m.isActive && n.held > 0 {
-			n.stopDeciding(now)
+	others := n.Size() + len(m.dropped) - n.voters.Seen()
+	m.isActive = m.isActive || n.restart.isActive || n.voters.Seen() <= others
+	if m.term == 0 && n.voters.Seen() < others {
+		for p := range n.parts {
+			m.term = max(m.term, n.parts[p].term)
 		}
-		m.isActive = true
+		m.term = n.newEra(now, m.term)
+		n.branchHeld(now)
 	}
+}
+
+// branchHeld moves one step's worth of held partitions to the minority's era.
+func (n *Core) branchHeld(now bucket.Instant) {
+	n.backlog.touched = 0
+	for p := 0; n.minority.term != 0 && p < len(n.parts) && n.backlog.touched < maxStepCopies; p++ {
+		if q := &n.parts[p]; q.state == holding && q.term < n.minority.term && q.closure != afterFailover {
+			n.beginBranch(now, p, n.minority.term)
+			n.becomeHolder(now, p, n.minority.term)
+		}
+	}
+	n.backlog.hasBranches = n.backlog.touched >= maxStepCopies
 }
 
 // isMinority reports whether partitions started at now must branch. That includes a restart that
@@ -68,7 +86,7 @@ func (n *Core) expireMinority(now bucket.Instant) {
 	case !n.IsDeciding(now) || n.Lacks(): // not serving, or still missing partitions
 		m.since = now
 	case now.Sub(m.since) > minorityFences*n.Fence:
-		m.isActive = false
+		m.isActive, m.term = false, 0
 		clear(m.dropped)
 	}
 }

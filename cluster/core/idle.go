@@ -16,7 +16,7 @@ import (
 func (n *Core) Rest(now bucket.Instant) time.Duration {
 	rest := n.idleFor(now)
 	n.expectTick(now, rest)
-	if len(n.claim.orphans) > 0 || n.backlog.hasMerges {
+	if len(n.claim.orphans) > 0 || n.backlog.hasMerges || n.backlog.hasBranches {
 		return rest / orphanSteps // several short Ticks per interval
 	}
 	return rest

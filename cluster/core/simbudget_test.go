@@ -142,7 +142,8 @@ func (s *sim) spend(n *simNode, x *simSpend) {
 		b.charged += x.cost
 		x.losses = part.losses
 	}
-	if isSplit && !s.hasJournals { // the merge keeps the higher spend
+	// A holder that has not noticed the split yet spends on the same branch as its successor.
+	if isSplit && !s.hasJournals && !n.core.minority.isActive {
 		return
 	}
 	resets := b.resets

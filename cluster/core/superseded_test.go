@@ -196,3 +196,37 @@ func TestKeptReplicaHasRefunds(t *testing.T) {
 		}
 	}
 }
+
+// Each side takes the other for dead. The larger one is a quorum, and does not know that it diverges.
+func TestQuotasSumAfterSplitBrain(t *testing.T) {
+	for _, isolated := range [][]string{{"a"}, {"a", "b"}} {
+		s := startFive(t, false)
+		s.spendEverywhere(2)
+		s.wait("1s")
+		s.do("reject", isolated)
+		s.wait("3s")
+		for _, c := range s.cores {
+			for p := range simPartitions {
+				if c.parts[p].state == holding {
+					s.takeAt(c, p, bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 3})
+				}
+			}
+		}
+		s.wait("1s")
+		s.do("repair", isolated)
+		s.wait("10s")
+		s.expectLeft(2)
+	}
+}
+
+// Survivors serve their own partitions throughout, however many nodes crash.
+func TestMinorityKeepsServing(t *testing.T) {
+	s := startFive(t, false)
+	a, held := s.cores["a"], s.cores["a"].Held()
+	s.do("kill", []string{"b", "c", "d"})
+	for range 50 {
+		if s.wait("20ms"); a.Held() < held || !a.IsDeciding(s.now) {
+			t.Fatalf("a holds %d of its %d partitions; it decides: %t", a.Held(), held, a.IsDeciding(s.now))
+		}
+	}
+}

@@ -149,8 +149,10 @@ func (t *Table) disappear(now bucket.Instant, m *member, hearsHolder bool) {
 
 // setVoters replaces the set. A new voter counts despite any report of its exit.
 func (t *Table) setVoters(now bucket.Instant, s *Set) {
+	isRemoved := func(m *member) bool { return m.counts && s.voter(m.ID).ID == "" }
 	for _, m := range t.voters {
-		if m.counts && m.state != present && s.Forced != t.set.Forced && s.voter(m.ID).ID == "" {
+		// This node's side may force a change before its own view shows the reason.
+		if isRemoved(m) && s.Forced != t.set.Forced && (m.state != present || !isRemoved(t.self)) {
 			t.excluded = append(t.excluded, m.ID)
 		}
 	}
