@@ -71,21 +71,6 @@ func (b *backlog) learnAwaited(awaited []ring.Partition) {
 	}
 }
 
-// importCopy merges p from one store into another, skipping buckets that do not fit.
-func (b *backlog) importCopy(now bucket.Instant, p int, from, to *bucket.Store) {
-	if since, cold := from.Cold(p); cold { // a failover lost some of its buckets
-		to.SetCold(p, since, true)
-	}
-	b.importBuckets(now, p, from, to)
-}
-
-// importBuckets is importCopy without the mark that a failover lost buckets.
-func (b *backlog) importBuckets(now bucket.Instant, p int, from, to *bucket.Store) {
-	b.touched += from.Len(p)
-	_ = to.Restore(now, p, from.Export(now, p), from.ExportReserved(now, p))
-	_ = to.ImportIDs(now, p, from.ExportIDs(now, p))
-}
-
 func (n *Core) processBacklog(now bucket.Instant) {
 	b := &n.backlog
 	n.branchHeld(now)

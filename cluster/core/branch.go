@@ -6,6 +6,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
 )
@@ -95,7 +96,7 @@ func (n *Core) expireMinority(now bucket.Instant) {
 // in that era would make its real buckets look outdated.
 func (n *Core) lacksEra(p int, term Term) bool {
 	q := &n.parts[p]
-	return q.term.era() > max(term, q.saved.term).era()
+	return q.term.era() > max(term, q.saved.Term()).era()
 }
 
 // uniqueEra returns the first era at or after era that no other holder, even a missing one, would
@@ -114,7 +115,7 @@ func (n *Core) uniqueEra(era Term) Term {
 func (n *Core) beginBranch(now bucket.Instant, p int, term Term) {
 	n.backlog.touched += n.Store.Len(p)
 	// On failure, merges take the maximum.
-	_ = n.Store.Branch(now, p, uint64(term)+xxhash.Sum64String(string(n.Self))%(1<<eraBits))
+	_ = n.Store.Branch(now, p, uint64(term)+xxhash.Sum64String(string(n.Self))%(1<<copies.EraBits))
 }
 
 // stashOlderEra moves local buckets of p from eras before term's to the saved store, as well as a
@@ -122,44 +123,29 @@ func (n *Core) beginBranch(now bucket.Instant, p int, term Term) {
 // spend, which can be summed only if kept separate.
 func (n *Core) stashOlderEra(now bucket.Instant, p int, term Term) {
 	q := &n.parts[p]
-	if term >= q.term && term.era() < q.floor.watermark.term.era() { // the watermark is from another cluster's files
+	if term >= q.term && term.era() < q.floor.watermark.Term.era() { // the watermark is from another cluster's files
 		q.floor.clearWatermark()
 	}
 	if q.state == holding && q.ownTerm.era() < term.era() { // split brain; the new holder may never claim p again
 		n.stopHolding(p, stale)
 		n.stats.countMove(GivenUp, "")
 	}
-	if n.saved.stashFrozen(now, p, term) {
+	if q.state == stale && q.frozen.Term().era() < term.era() {
+		c := n.exportLocal(now, p, inStore)
 		n.dropBuckets(p)
+		n.mergeCopy(now, p, inSaved, c)
 	}
-	n.saved.stashReplica(now, p, term, &n.replicas)
+	n.stashOlderReplica(now, p, term)
 }
 
-// stashFrozen is stashOlderEra for frozen buckets, which this node may not serve. It reports whether
-// it has copied them, and the caller then drops them.
-func (s *savedStore) stashFrozen(now bucket.Instant, p int, term Term) bool {
-	q := &s.parts[p]
-	if q.state != stale || q.ownTerm.era() >= term.era() {
-		return false
+// stashOlderReplica is stashOlderEra for the replica. After a stall, this node may not know yet that
+// the replica's holder is gone.
+func (n *Core) stashOlderReplica(now bucket.Instant, p int, term Term) {
+	switch r := &n.parts[p].replica; {
+	case !r.Exists() || r.Term().era() >= term.era():
+	case r.maybeLastCopy || r.from != nil && now.Sub(r.from.ackedAt) > n.Fence:
+		n.stashReplica(now, p)
+	default:
+		n.replicas.drop(p)
 	}
-	c := replica{last: version{term: q.ownTerm}}
-	if q.frozen.completeTerm >= q.ownTerm {
-		c.fullSeq = q.frozen.fullVersion().seq
-	}
-	s.add(now, p, s.config.Store, c)
-	q.saved.onServed(min(q.frozen.decidedUntil, now))
-	return true
-}
-
-// stashReplica is stashOlderEra for the replica. After a stall, this node may not know yet that the
-// replica's holder is gone.
-func (s *savedStore) stashReplica(now bucket.Instant, p int, term Term, replicas *replicaStore) {
-	r := &s.parts[p].replica
-	if !r.exists() || r.term.era() >= term.era() {
-		return
-	}
-	if r.maybeLastCopy || r.from != nil && now.Sub(r.from.ackedAt) > s.config.Fence {
-		s.add(now, p, s.config.Replicas, r.describe())
-	}
-	replicas.drop(p)
 }

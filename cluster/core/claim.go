@@ -1,7 +1,6 @@
 package core
 
 import (
-	"math"
 	"slices"
 	"time"
 
@@ -12,11 +11,11 @@ import (
 // A claim requests this node's target partitions from all members, one round at a time. A member
 // that has one hands it off (handoff.go). A partition that nobody has is an orphan (failover.go).
 type claim struct {
-	round        uint64    // 0 between rounds
-	wanted       []int     // ascending
-	elsewhere    []bool    // parallel to wanted: another member may have it
-	replicas     []replica // parallel to wanted: the newest unmerged remote replica
-	waiting      []*member // yet to respond
+	round        uint64           // 0 between rounds
+	wanted       []int            // ascending
+	elsewhere    []bool           // parallel to wanted: another member may have it
+	reported     [][]reportedCopy // parallel to wanted: the other members' replicas
+	waiting      []*member        // yet to respond
 	retried      []*member
 	unanswered   bool // a member did not respond
 	inconclusive bool // unanswered, or views differ
@@ -166,7 +165,7 @@ func (n *Core) sendClaims(now bucket.Instant, include func(m *member) bool) {
 	c := &n.claim
 	n.stats.counts.Claims++
 	n.claimBackoff.sentAt = now
-	c.round, c.elsewhere, c.replicas = n.seq, make([]bool, len(c.wanted)), make([]replica, len(c.wanted))
+	c.round, c.elsewhere, c.reported = n.seq, make([]bool, len(c.wanted)), make([][]reportedCopy, len(c.wanted))
 	wanted := make([]ring.Partition, len(c.wanted))
 	for i, p := range c.wanted {
 		wanted[i] = ring.Partition(p)
@@ -187,9 +186,9 @@ func (n *Core) onClaim(m *member, msg *Message) []Place {
 	for i, part := range msg.Wanted {
 		p := int(part)
 		q := &n.parts[p]
-		places[i] = Place{Partition: part, Term: max(q.term, q.outgoing.term), Copy: q.replica.term, Status: n.statusFor(m, p)}
-		if !q.replica.exists() && q.state == absent { // failover can use saved buckets instead
-			places[i].Copy = q.saved.term
+		places[i] = Place{Partition: part, Term: max(q.term, q.outgoing.term), Copy: q.replica.Term(), Status: n.statusFor(m, p)}
+		if !q.replica.Exists() && q.state == absent { // failover can use saved buckets instead
+			places[i].Copy = q.saved.Term()
 		}
 		if q.state == absent && q.term > 0 && q.holder != m { // otherwise q.holder is only a guess
 			places[i].Holder = q.holder.name()
@@ -257,32 +256,25 @@ func (n *Core) onClaimReply(now bucket.Instant, m *member, msg *Message, r *Repl
 	}
 	if answered { // even a member that does not know this node reports holders
 		c.inconclusive = c.inconclusive || r.Epoch != n.epoch || r.defersFailover
-		own := n.learnReplicas(m, r.reports)
+		reports := n.learnReports(r.reports)
 		for i := range r.Places {
-			n.recordPlace(now, m, i, &r.Places[i], own)
+			n.recordPlace(now, m, i, &r.Places[i], reports)
 		}
 	}
 	n.concludeRound(now)
 	n.claimEarly(now)
 }
 
-// recordPlace records m's status for wanted[i]. own has the versions of m's replicas.
-func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, own map[ring.Partition]replica) {
+// recordPlace records m's status for wanted[i].
+func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, reports map[ring.Partition]replicaReport) {
 	c := &n.claim
 	p := c.wanted[i]
 	q := &n.parts[p]
 	n.recordTerm(p, at.Term)
 	if at.Copy > 0 {
-		r, ok := own[at.Partition]
-		if !ok { // the reply had room only for the term
-			r = replica{at: m, last: version{seq: math.MaxUint64}, fullSeq: unknownSeq}
+		if !c.elsewhere[i] {
+			c.reported[i] = append(c.reported[i], reportedCopy{m, reports[at.Partition].describe(at.Copy)})
 		}
-		r.last.term = at.Copy
-		if at.Copy > q.claim.mergedTerms[m.id] && r.last.compare(c.replicas[i].last) > 0 {
-			c.replicas[i] = r
-		}
-		q.claim.origin.onReported(r.last)
-		q.claim.origin.add(q, r, at.Copy == q.claim.mergedTerms[m.id] && at.Copy == q.frozen.completeTerm)
 		n.queueRelease(m, p) // lets m drop its replica if it is no longer needed
 	}
 	c.hasDuplicates = c.hasDuplicates || at.Status != Nothing && c.elsewhere[i] ||

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -111,10 +112,10 @@ func TestClaimRoundsAreBounded(t *testing.T) {
 	m := &member{id: "b", boot: 1}
 	msg := &Message{Kind: Claim, Round: 1}
 	for p := range maxClaim {
-		n.parts[p].state, n.parts[p].term, n.parts[p].replica.term = absent, maxTerm, maxTerm
+		n.parts[p].state, n.parts[p].term = absent, maxTerm
 		n.parts[p].holder = &member{id: ring.Member(strings.Repeat(string(rune('a'+p%20)), ring.MaxMember))}
-		n.parts[p].floor.announced, n.parts[p].replica.maybeLastCopy = version{maxTerm, finalSeq}, true
-		n.parts[p].replica.seq, n.parts[p].replica.fullSeq = finalSeq, finalSeq
+		n.parts[p].floor.announced, n.parts[p].replica.maybeLastCopy = versionAt(maxTerm, copies.Final), true
+		n.parts[p].replica.Last, n.parts[p].replica.Full = n.parts[p].floor.announced, n.parts[p].floor.announced
 		msg.Wanted = append(msg.Wanted, ring.Partition(p))
 	}
 	n.rings.self = noIndex

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -21,13 +22,12 @@ func TestRecoveredBucketsClearOneLoss(t *testing.T) {
 				continue
 			}
 			term := q.term
-			a.markLost(tc.now, p)
-			a.markUnknown(tc.now, p)
-			a.becomeHolder(tc.now, p, (term.era()+1)<<eraBits)
+			a.startCold(tc.now, p)
+			a.becomeHolder(tc.now, p, (term.era()+1)<<copies.EraBits)
 			if twice {
 				a.stopHolding(p, stale)
 				a.keepColdReplica(tc, p)
-				a.startOrphan(tc.now, p)
+				a.startOrphan(tc.now, p, nil)
 			}
 			q.claim.round = 999
 			a.receiveParcel(tc.now, b, &Parcel{Partition: ring.Partition(p), Term: term, Round: 999, Chunks: 1, Stale: true})
@@ -38,12 +38,13 @@ func TestRecoveredBucketsClearOneLoss(t *testing.T) {
 	}
 }
 
-// keepColdReplica gives n the full replica of a later holder that also lost buckets.
+// keepColdReplica gives n the full replica of a later holder, which lost the buckets of n's successor.
 func (n *Core) keepColdReplica(tc *testCluster, p int) {
 	q := &n.parts[p]
-	q.replica.term, q.replica.seq, q.replica.fullSeq, q.losses.last = (q.term.era()+1)<<eraBits, 2, handoffSeq, q.term
-	n.Replicas.SetUnknown(tc.now-bucket.Instant(time.Second), p, bucket.Loss{Term: uint64(q.term)})
-	n.recordTerm(p, q.replica.term)
+	term := (q.term.era() + 1) << copies.EraBits
+	q.replica.Last, q.replica.Full = versionAt(term, 2), versionAt(term, copies.First)
+	n.Replicas.SetUnknown(tc.now-bucket.Instant(time.Second), p, bucket.Loss{Term: uint64(q.term.next())})
+	n.recordTerm(p, term)
 }
 
 func TestSavedCopyStaysCold(t *testing.T) {
@@ -85,14 +86,14 @@ func TestFormerHolderDoesNotMarkNewerReplicaCold(t *testing.T) {
 	a, b := tc.cores["a"], tc.cores["a"].members["b"]
 	p := slices.IndexFunc(a.parts, func(q partition) bool { return q.state == holding })
 	next := a.parts[p].term.next()
-	a.markLost(tc.now, p)
+	a.startCold(tc.now, p)
 	a.stopHolding(p, sending)
 	a.onReplicate(tc.now, b,
 		&Message{Kind: Replicate, Round: 1000, Parts: []Parcel{{Partition: ring.Partition(p), Term: next, Round: 999, Chunks: 1}}},
 		&Reply{})
 	a.keepAsReplica(tc.now, p, b, next)
-	if _, cold := a.Replicas.Cold(p); cold || a.parts[p].replica.term != next {
-		t.Errorf("the replica has the term %d, want %d; it is cold: %v", a.parts[p].replica.term, next, cold)
+	if _, cold := a.Replicas.Cold(p); cold || a.parts[p].replica.Term() != next {
+		t.Errorf("the replica has the term %d, want %d; it is cold: %v", a.parts[p].replica.Term(), next, cold)
 	}
 }
 

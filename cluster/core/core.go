@@ -42,8 +42,8 @@ type Core struct {
 	upgradeHolders int    // the holder count in a pre-journal snapshot, or 0
 	upgradeEpoch   uint64 // of the view in which Upgrade last marked a partition
 
-	returning returningCopies        // other nodes' saved buckets, still arriving
-	returned  map[int][]returnedCopy // by partition, while spend is unknown
+	returning returningCopies         // other nodes' saved buckets, still arriving
+	returned  map[int][]partitionCopy // by cold partition: the copies merged so far
 
 	recorder  recorder // writes the journal
 	restart   restart
@@ -98,8 +98,9 @@ func New(c Config) (*Core, error) {
 	}
 	n := &Core{
 		Config: c.withDefaults(), members: map[ring.Member]*member{}, me: &member{id: c.Self, route: routeSelf, gone: true},
-		parts: make([]partition, c.Partitions), returning: returningCopies{}, minority: minority{dropped: map[ring.Member]bool{}},
-		sizes: transferSizes{parcelEntries: maxParcelEntries, messageParcels: maxMessageParcels},
+		parts: make([]partition, c.Partitions), returning: returningCopies{}, returned: map[int][]partitionCopy{},
+		minority: minority{dropped: map[ring.Member]bool{}},
+		sizes:    transferSizes{parcelEntries: maxParcelEntries, messageParcels: maxMessageParcels},
 	}
 	n.routes.init(n.parts, &n.rings, n.me)
 	n.fence.config, n.backlog.parts = &n.Config, n.parts
@@ -107,13 +108,12 @@ func New(c Config) (*Core, error) {
 	n.recorder = recorder{config: &n.Config, parts: n.parts}
 	n.feed = changeFeed{config: &n.Config, parts: n.parts}
 	n.replicas = replicaStore{config: &n.Config, parts: n.parts, backlog: &n.backlog, isDiscarded: make([]bool, c.Partitions)}
-	n.saved = savedStore{config: &n.Config, parts: n.parts, backlog: &n.backlog, outlastsRuns: c.Saved != nil}
+	n.saved = savedStore{config: &n.Config, parts: n.parts, outlastsRuns: c.Saved != nil}
 	n.roster = quorum.NewTable(quorum.Config{
 		Self: quorum.Peer{ID: c.Self, Boot: c.Boot, Gateway: c.Gateway}, Durable: c.Journal != nil, Save: c.SaveVoters,
 		Fence: n.Fence, MaxFence: c.maxFence(), GatewayHeartbeat: n.Call, Forget: c.Forget,
 	})
 	n.voters, n.agreement = n.roster.Electorate(), quorum.NewAgreement(n.roster)
-	n.replicas.isMerging = n.agreement.IsMerging
 	n.reporter = reporter{self: c.Self, roster: n.roster, agreement: n.agreement}
 	n.fence.tickBy.Store(math.MaxInt64)
 	n.fence.set(math.MaxInt64)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -116,7 +117,7 @@ func (r *reader) term() Term {
 func (r *reader) stage() Stage { return Stage(r.uintUpTo(uint64(stages - 1))) }
 
 // maxTerm lasts over a century and fits in a route.
-const maxTerm = 1 << 47
+const maxTerm = copies.Final
 
 func (t Term) next() Term { return min(t+1, maxTerm) }
 

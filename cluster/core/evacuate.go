@@ -47,7 +47,7 @@ func (e Evacuation) Remaining() (all []ring.Partition, unreplicated int) {
 	for p := range e.core.parts {
 		q := &e.core.parts[p]
 		switch heir := q.replication.heir; {
-		case q.saved.exists(), q.replica.maybeLastCopy, q.state != absent && (heir == nil || heir.draining):
+		case q.saved.Exists(), q.replica.maybeLastCopy, q.state != absent && (heir == nil || heir.draining):
 			all = append(all, ring.Partition(p))
 		case q.state != absent, e.core.isReplicaNeeded(p): // after a pause, the other copy may be gone already
 			replicated = append(replicated, ring.Partition(p))
@@ -67,14 +67,9 @@ func (e Evacuation) Pack(now bucket.Instant, queue []ring.Partition) (all []*Mes
 	n.Seal(now)
 	k := packer{maxParcels: n.sizes.messageParcels, send: func(parts []Parcel) { all = append(all, e.newMessage(parts)) }}
 	for ; len(queue) > 0 && len(all) < maxEvacuationMessages; queue = queue[1:] {
-		p := int(queue[0])
-		q := &n.parts[p]
-		if q.saved.exists() {
-			k.add(e.export(now, p, n.Saved, q.saved.stored(), q.saved.isMixed)...)
-			copies++
-		}
-		if store, r := q.newestCopy(&n.Config); store != nil {
-			k.add(e.export(now, p, store, r, false)...)
+		for _, from := range n.parts[queue[0]].placesToEvacuate(now) {
+			n.seq++
+			k.add(n.exportTransfer(now, from, Merge, Parcel{Partition: queue[0], Round: n.seq})...)
 			copies++
 		}
 	}
@@ -82,13 +77,14 @@ func (e Evacuation) Pack(now bucket.Instant, queue []ring.Partition) (all []*Mes
 	return all, copies, queue
 }
 
-func (e Evacuation) export(now bucket.Instant, p int, store *bucket.Store, r replica, isMixed bool) []Parcel {
-	e.core.seq++
-	header := versionedParcel(ring.Partition(p), version{r.last.term, e.core.seq})
-	header.Whole, header.lastSeq, header.isMixed = r.fullSeq, r.last.seq, isMixed
-	parcels := e.core.exportParcels(now, p, store, header)
-	parcels[0].markCold(now, store)
-	return parcels
+func (q *partition) placesToEvacuate(now bucket.Instant) (all []place) {
+	if q.saved.Exists() {
+		all = append(all, inSaved)
+	}
+	if newest, ok := q.newestPlace(now); ok {
+		all = append(all, newest)
+	}
+	return all
 }
 
 func (e Evacuation) newMessage(parts []Parcel) *Message {
@@ -127,44 +123,30 @@ func (e Evacuation) onEvacuation(now bucket.Instant, from ring.Member, msg *Mess
 	if msg.resigns {
 		n.agreement.OnRenounced(now, from, msg.Boot, msg.Quorum)
 	}
-	sender := &member{id: from, boot: msg.Boot}
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		if pl.Chunks == 0 || pl.Term == 0 {
 			continue
 		}
-		c := n.returning.add(now, sender, pl)
-		if c == nil {
-			continue
-		}
-		c.ids = append(c.ids, pl.IDs...)
-		if c.left == 0 {
-			e.keep(now, from, pl, c)
+		if c := n.returning.add(now, Run{ID: from, Boot: msg.Boot}, pl); c != nil {
+			e.keep(now, from, int(pl.Partition), c)
 			r.Taken = append(r.Taken, pl.Partition)
 		}
 	}
 }
 
-// keep adds a whole copy, whose last parcel is pl, to the saved buckets.
-func (e Evacuation) keep(now bucket.Instant, from ring.Member, pl *Parcel, c *returningCopy) {
-	n, p := e.core, int(pl.Partition)
-	q := &n.parts[p]
+// keep adds c to the saved buckets of p.
+func (e Evacuation) keep(now bucket.Instant, from ring.Member, p int, c *wholeCopy) {
+	n := e.core
+	q, term := &n.parts[p], c.Term()
 	// Claims and fetches prefer a replica, which must not hide the newer copy.
-	if r := &q.replica; r.exists() && r.term <= pl.Term && (r.term < pl.Term || r.maybeLastCopy || r.from.name() == from) {
-		n.saved.add(now, p, n.Replicas, r.describe())
-		n.replicas.drop(p)
+	if r := &q.replica; r.Exists() && r.Term() <= term && (r.Term() < term || r.maybeLastCopy || r.from.name() == from) {
+		n.stashReplica(now, p)
 	}
-	sent := replica{last: version{pl.Term, pl.lastSeq}, fullSeq: pl.Whole}
-	n.saved.merge(p, sent, pl.isMixed, returnedCopy{version{pl.Term, pl.Whole}, c.cold, bucket.LossIn(c.states)}, func(to *bucket.Store) {
-		if c.cold {
-			to.SetCold(p, c.coldSince, true)
-		}
-		c.mergeInto(now, p, to)
-	})
+	n.mergeCopy(now, p, inSaved, c)
 	if q.state == absent {
-		n.recordTerm(p, pl.Term)
+		n.recordTerm(p, term)
 		n.routes.publish(p)
 	}
 	n.claim.orphans = slices.DeleteFunc(n.claim.orphans, func(i int) bool { return n.claim.wanted[i] == p }) // claim it again
-	n.recordCopy(now, p)
 }

@@ -121,7 +121,7 @@ func TestLeaverKeepsReplicasOfOtherLeavers(t *testing.T) {
 		c := s.cores[ring.Member(id)]
 		kept += c.Kept()
 		for p := range c.parts {
-			if r := &c.parts[p].replica; r.exists() && r.from.id != "e" {
+			if r := &c.parts[p].replica; r.Exists() && r.from.id != "e" {
 				want++
 			}
 		}

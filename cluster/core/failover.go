@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -38,22 +39,18 @@ func (n *Core) concludeRound(now bucket.Instant) {
 		if c.elsewhere[i] || !n.wantsPartition(p) || q.claim.round != round || q.term == 0 && !n.mayBootstrap(now) {
 			continue
 		}
-		// An evacuated copy may have lost exactly the buckets that are frozen here.
-		if q.saved.isJournaled && n.saved.stashFrozen(now, p, q.saved.term) {
-			n.dropBuckets(p)
-		}
-		n.saved.stashReplica(now, p, q.floor.announced.term, &n.replicas) // the lost copy may lack it
-		n.replicas.skipSuperseded(p, &c.replicas[i])
-		m := n.nextReplica(p, c.replicas[i])
-		if m == nil {
+		n.stashOlderReplica(now, p, q.floor.announced.Term) // the lost copy may lack it
+		next := n.nextFetch(now, p, c.reported[i])
+		if next == nil {
 			c.orphans = append(c.orphans, i)
 			continue
 		}
 		if fetch == nil {
 			fetch = map[*member][]int{}
 		}
-		fetch[m] = append(fetch[m], p)
-		q.claim.expect(now, m, n.Retry)
+		fetch[next.at] = append(fetch[next.at], p)
+		q.claim.expect(now, next.at, n.Retry)
+		q.claim.onFetch(next.description)
 	}
 	for _, m := range n.order {
 		if ps := fetch[m]; len(ps) > 0 {
@@ -61,25 +58,6 @@ func (n *Core) concludeRound(now bucket.Instant) {
 		}
 	}
 	n.startOrphans(now)
-}
-
-// skipSuperseded excludes copies that a newer local one includes. best is the newest unmerged remote replica.
-func (s *replicaStore) skipSuperseded(p int, best *replica) {
-	q := &s.parts[p]
-	saved := q.saved.describe()
-	if q.saved.exists() && q.saved.isJournaled {
-		q.claim.origin.add(q, saved, true)
-	}
-	if q.replica.exists() {
-		q.claim.origin.add(q, q.replica.describe(), true)
-	}
-	if q.claim.origin.supersedes(q, *best) {
-		*best = replica{}
-	}
-	if q.replica.exists() && q.claim.origin.supersedes(q, q.replica.describe()) {
-		s.drop(p)
-	}
-	q.saved.setSuperseded(q.claim.origin.supersedes(q, saved))
 }
 
 // mayStartOrphans reports whether this node has a quorum and all missing members are fenced.
@@ -103,35 +81,45 @@ func (n *Core) startOrphans(now bucket.Instant) {
 			if b.touched >= maxStepCopies || onlyAwaited && !b.awaited.has(p) {
 				return false
 			}
-			if n.wantsPartition(p) && n.nextReplica(p, c.replicas[i]) == nil {
-				n.startOrphan(now, p)
+			if n.wantsPartition(p) && n.nextFetch(now, p, c.reported[i]) == nil {
+				n.startOrphan(now, p, c.reported[i])
 			}
 			return true
 		})
 	}
 }
 
-// nextReplica returns the member to fetch p from, or nil. best is the newest remote replica.
-// Outdated replicas are skipped, and dropped if local.
-func (n *Core) nextReplica(p int, best replica) *member {
-	q := &n.parts[p]
-	if own := q.replica.describe(); q.replica.exists() && own.isOld(q.floor.announced) {
+// nextFetch returns the newest reported copy of p that a failover still needs, or nil. It drops an
+// outdated local replica.
+func (n *Core) nextFetch(now bucket.Instant, p int, reported []reportedCopy) (next *reportedCopy) {
+	q, floor := &n.parts[p], n.floorOf(now, p)
+	if q.replica.Exists() && floor.IsOld(&q.replica.description) {
 		n.replicas.drop(p)
 	}
-	if best.at == nil || best.isOld(q.floor.announced) || best.last.term < q.newestTerm() || q.hasAllOf(best.last.term) {
-		return nil
+	local := q.describeAll(now)
+	compare := func(a, b description) copies.Relation {
+		return floor.Compare(&partitionCopy{Description: a}, &partitionCopy{Description: b})
 	}
-	if q.saved.includes(best) {
-		return nil
+	for i := range reported {
+		r := &reported[i]
+		switch {
+		case r.Term() <= q.claim.mergedTerms[r.at.id], floor.IsOld(&r.description):
+		case slices.ContainsFunc(local[:], func(o description) bool { return o.Term() > r.Term() || compare(o, r.description) == copies.Includes }):
+		case slices.ContainsFunc(reported, func(o reportedCopy) bool { return compare(r.description, o.description) == copies.Included }):
+		case next == nil || r.Newest().Compare(next.Newest()) > 0:
+			next = r
+		}
 	}
-	q.claim.onFetch(best, q.floor.announced)
-	return best.at
+	return next
 }
 
-// hasAllOf reports whether this node has a holder's final state at term or later. Merging a replica
-// of that term could only undo resets and refunds.
-func (q *partition) hasAllOf(term Term) bool {
-	return q.state != absent && q.frozen.heldTerm >= term
+// describeAll describes the local copies that a failover can start from, by place.
+func (q *partition) describeAll(now bucket.Instant) (all [3]description) {
+	all[inStore], all[inReplicas] = q.describeOwn(now), q.replica.description
+	if q.saved.isJournaled {
+		all[inSaved] = q.saved.description
+	}
+	return all
 }
 
 // mayBootstrap reports whether this node may start never-held partitions.
@@ -146,7 +134,7 @@ func (n *Core) AllHeld() bool {
 		return n.allHeld
 	}
 	for p := range n.parts {
-		if q := &n.parts[p]; q.term == 0 && q.floor.announced.term == 0 {
+		if q := &n.parts[p]; q.term == 0 && q.floor.announced.Term == 0 {
 			return false
 		}
 	}
@@ -161,76 +149,50 @@ func (n *Core) HearAllHeld() {
 	n.cancelRestart()
 }
 
-// newestTerm returns the highest term of the local buckets and replica, or 0.
-func (q *partition) newestTerm() Term {
-	if q.state != absent {
-		return max(q.replica.term, q.ownTerm)
-	}
-	return q.replica.term
-}
+// newestTerm returns the highest term of the frozen buckets and the replica, or 0.
+func (q *partition) newestTerm() Term { return max(q.frozen.Term(), q.replica.Term()) }
 
 // startOrphan makes this node the holder of p, using its local copies. If they may lack spend, it
 // starts an era and a branch.
-func (n *Core) startOrphan(now bucket.Instant, p int) {
-	q := &n.parts[p]
-	isCurrent := q.reachesWatermark()
-	n.recordTerm(p, q.floor.watermark.term)
-	if isCurrent && q.hasAbortedImport() { // leftovers of an unfinished handoff
-		n.Store.Drop(p)
-	}
-	replica := n.replicas.merge(now, p)
-	if replica {
-		n.replicas.drop(p)
-	}
-	localTerm := Term(0) // the term of the local buckets, or 0
-	if replica || q.state != absent {
-		localTerm = q.ownTerm
-	}
-	localTerm = n.adoptSaved(now, p, localTerm)
-	isCurrent = isCurrent && !q.lacksHandoff()
-	complete := isCurrent && q.frozen.completeTerm > 0 && !q.frozen.isOlderThan(q.floor.announced)
-	if complete && q.saved.term == localTerm && q.saved.isJournaled && !q.saved.isMixed { // a released replica
-		n.saved.drop(p)
-	}
-	q.losses.clearOwn()
-	how, since, cold := Promoted, now, false
-	isPartial := false
+func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
+	q, floor := &n.parts[p], n.floorOf(now, p)
+	n.recordTerm(p, q.floor.watermark.Term)
+	local := q.describeAll(now)
+	n.mergeCurrent(now, p)
+	own := q.describeOwn(now)
+	isComplete := floor.IsComplete(&own)
+	how, isPartial := Promoted, false
 	switch wasHeld := q.term > 0 || n.allHeld; {
 	case UpgradeOf(n).isPartial(q, wasHeld): // from pre-journal snapshots, of which one is missing
 		how, isPartial = Founded, true
-	case q.saved.exists() && (complete || !wasHeld):
-		if !replica && !q.saved.isJournaled {
-			since, cold = n.Saved.Cold(p)
-		}
-	case !wasHeld:
-		how, cold = Founded, n.saved.isLost
-	case !complete:
+	case !wasHeld && !q.saved.Exists():
+		how = Founded
+	case wasHeld && !isComplete:
 		how = Cold
-		n.markLost(now, p)
 	}
-	isExact := replica || complete && !q.claim.isInexact && !q.mayBeBehind(n.voters.Seen() < n.Size())
+	if how == Cold && q.state != absent && own.Full.Compare(floor.Announced) < 0 && !floor.IsMerging {
+		n.copyIn(now, p, inStore).Outdate(now)
+	}
+	isExact := isComplete && own.Last.Seq > 0 && !(own.IsFromDisk && n.mayBeBehind(floor, own.Full.Term, local[inReplicas:], reported))
 	_, isUnknown := n.Store.Unknown(p)
 	mayBeOnDisk := isUnknown && n.Journal != nil // the lost copy may be only on the last holder's disk
-	isBranch := mayBeOnDisk || n.isMinority(now) || how != Promoted || complete && !isExact
-	term := n.orphanTerm(now, q, how, isExact && !isBranch && !n.lacksEra(p, localTerm))
+	isBranch := mayBeOnDisk || n.isMinority(now) || how != Promoted || isComplete && !isExact
+	term := n.orphanTerm(now, q, how, isExact && !isBranch && !n.lacksEra(p, own.Term()))
 	if isBranch {
 		n.beginBranch(now, p, term)
 	}
-	if complete && term.era() != q.frozen.completeTerm.era() {
-		addAncestor(now, n.Store, p, q.base()) // so that included copies are not merged again
+	if isComplete && term.era() != own.Full.Term.era() {
+		n.copyIn(now, p, inStore).AddAncestor(now, own.Base())
 	}
-	if isBranch && how == Founded {
+	if how == Founded {
 		n.clusterID = cmp.Or(n.clusterID, term)
 	}
-	if isBranch && (how == Cold || how == Founded && cold) {
-		n.markUnknown(now, p)
+	if how == Cold || how == Founded && !isPartial && n.saved.isLost {
+		n.startCold(now, p)
 	}
+	n.mergeSaved(now, p)
 	if isPartial {
 		UpgradeOf(n).markUnknown(now, p)
-	}
-	n.mergeSaved(now, p, localTerm)
-	if cold {
-		n.Store.SetCold(p, since, true)
 	}
 	n.stats.countMove(how, "")
 	if n.AwaitCharges && how != Founded {
@@ -239,9 +201,38 @@ func (n *Core) startOrphan(now bucket.Instant, p int) {
 	n.becomeHolder(now, p, term)
 }
 
+// mergeCurrent merges the replica of p into Config.Store, and the saved buckets unless they are older.
+func (n *Core) mergeCurrent(now bucket.Instant, p int) {
+	q, floor := &n.parts[p], n.floorOf(now, p)
+	if q.replica.Exists() {
+		// An unfinished handoff has left ended reservations. With the replica's higher usage, the retry
+		// of a settlement would be ignored.
+		if q.state == absent && q.incoming != nil && q.incoming.hasImported && floor.IsComplete(&q.replica.description) {
+			n.Store.Drop(p)
+		}
+		n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inReplicas))
+		n.replicas.drop(p)
+	}
+	if c := &q.saved; c.isJournaled && !floor.IsOld(&c.description) && c.Term() >= q.frozen.Term() {
+		n.recordTerm(p, c.Term())
+		n.mergeSaved(now, p)
+	}
+}
+
+// mayBeBehind reports whether a missing voter may have a newer copy than the one from disk that a
+// failover starts from. A disk may lose its last writes or be restored from a backup, so it takes
+// two full copies of the term to rule that out.
+func (n *Core) mayBeBehind(floor copyFloor, term Term, local []description, reported []reportedCopy) bool {
+	for _, r := range reported {
+		local = append(local, r.description)
+	}
+	full := slices.DeleteFunc(local, func(d description) bool { return !floor.IsFull(&d) || d.Full.Term < term })
+	return n.voters.Seen() < n.Size() && len(full) < 2
+}
+
 // orphanTerm returns q's starting term. isExact means it starts from a replica or a current journaled copy.
 func (n *Core) orphanTerm(now bucket.Instant, q *partition, how How, isExact bool) Term {
-	switch term := max(q.term, q.saved.term); {
+	switch term := max(q.term, q.saved.Term()); {
 	case how == Founded && term == 0 && !n.saved.outlastsRuns: // no copy from an earlier cluster can turn up
 		return 1
 	case how == Cold, !isExact:

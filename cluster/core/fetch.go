@@ -47,7 +47,7 @@ func (n *Core) sendFetch(now bucket.Instant, m *member, round uint64, orphans []
 func (n *Core) onFetch(m *member, msg *Message) {
 	for _, part := range msg.Wanted {
 		p := int(part)
-		if (n.parts[p].replica.exists() || n.parts[p].saved.exists()) && n.rings.targetOf(p) == m {
+		if (n.parts[p].replica.Exists() || n.parts[p].saved.Exists()) && n.rings.targetOf(p) == m {
 			m.fetches.add(p, msg.Round)
 		}
 	}
@@ -73,22 +73,14 @@ func (n *Core) sendFetched(now bucket.Instant, m *member) {
 
 // exportFetched exports the local replica of p for m, or else its saved buckets, if any.
 func (n *Core) exportFetched(now bucket.Instant, m *member, p int, round uint64) []Parcel {
-	q, store := &n.parts[p], n.Replicas
-	first := handoffParcel(ring.Partition(p), round, true)
+	q, from := &n.parts[p], inReplicas
 	switch {
-	case q.state != absent:
+	case q.state != absent, !q.replica.Exists() && !q.saved.Exists():
 		return nil
-	case q.replica.exists():
-		first.Term, first.LostTerm = q.replica.term, q.coldStartIn(store, p, q.replica.term).lost
-	case q.saved.exists():
-		store, first.Term, first.FromDisk = n.Saved, q.saved.term, true
-	default:
-		return nil
+	case !q.replica.Exists():
+		from = inSaved
 	}
-	parcels := n.exportParcels(now, p, store, first)
-	parcels[0].markCold(now, store)
-	parcels[0].LastOfHolder = q.replica.fullSeq == finalSeq
-	return packTransfer(m, Handoff, parcels, first, 0)
+	return packTransfer(m, Handoff, n.exportTransfer(now, from, Handoff, handoffParcel(ring.Partition(p), round, true)), 0)
 }
 
 // recordArrival schedules a claim round after stale buckets of p arrive.

@@ -49,34 +49,25 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 	wasHolding := q.state == holding
 	n.stopHolding(p, sending)
 	if wasHolding {
+		q.frozen.onSent(q.outgoing.term)
 		n.recordCopy(now, p) // journaled as the receiver's first replica
 	}
-	// Include the local replica, unless it is a partial one that would make the copy incomplete.
-	if q.outgoing.isStale && !q.hasPartOfLaterEra() {
-		n.replicas.merge(now, p) // the receiver will not fetch it, and may use this node as its heir
-	}
-	first := handoffParcel(ring.Partition(p), q.outgoing.round, q.outgoing.isStale)
-	first.attempt = q.outgoing.attempt + 1
-	first.FromDisk = q.outgoing.isStale && q.frozen.isFromDisk
-	first.isAsHandedOff = q.frozen.isAsHandedOff
-	first.Term = q.ownTerm
-	if !q.outgoing.isStale {
-		first.Term = q.outgoing.term
-	}
-	// The receiver must not count a fenced holder's sliding windows twice.
-	first.Fenced = q.outgoing.isStale && q.frozen.wasFenced && slices.ContainsFunc(n.Store.Export(now, p), hasSteps)
-	first.LostTerm = q.coldStartIn(n.Store, p, q.ownTerm).lost
-	if q.outgoing.isStale {
-		first.StoppedFor = now.Sub(min(q.frozen.decidedUntil, now))
+	if q.outgoing.isStale && q.replica.Exists() && !q.hasPartOfLaterEra() {
+		// The receiver will not fetch the replica, and may use this node as its heir.
+		n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inReplicas))
 	}
 	n.routes.publish(p)
-	parcels := n.exportParcels(now, p, n.Store, first)
-	parcels[0].markCold(now, n.Store)
-	parcels[0].Incomplete = q.outgoing.isStale && q.frozen.completeTerm < q.ownTerm
-	parcels[0].LastOfHolder = q.outgoing.isStale && q.hasAllOf(q.ownTerm)
-	parcels = packTransfer(m, Handoff, parcels, first, int(q.outgoing.parcels))
+	header := handoffParcel(ring.Partition(p), q.outgoing.round, q.outgoing.isStale)
+	header.attempt = q.outgoing.attempt + 1
+	parcels := packTransfer(m, Handoff, n.exportTransfer(now, inStore, Handoff, header), int(q.outgoing.parcels))
 	q.outgoing.onSent(&parcels[0])
 	k.add(parcels...)
+}
+
+// hasPartOfLaterEra reports whether q has full frozen buckets and a partial replica from after a cold
+// start. To an older release, their union would be incomplete, and could not end the cold start.
+func (q *partition) hasPartOfLaterEra() bool {
+	return q.frozen.FullSeq() > 0 && q.replica.FullSeq() == 0 && q.replica.Term().era() > q.frozen.Term().era()
 }
 
 func (n *Core) queueBulk(now bucket.Instant, m *member, msg *Message) {
@@ -106,7 +97,7 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 		pl := &msg.Parts[i]
 		p := int(pl.Partition)
 		q := &n.parts[p]
-		if r != nil && pl.Stale && q.state == absent && pl.Term == q.replica.term && slices.Contains(r.Taken, pl.Partition) {
+		if r != nil && pl.Stale && q.state == absent && pl.Term == q.replica.Term() && slices.Contains(r.Taken, pl.Partition) {
 			q.replica.onFetched()
 		}
 		if q.state != sending || q.outgoing.receiver != m || q.outgoing.round != pl.claimRound() {

@@ -118,7 +118,7 @@ func TestFencedSenderRestoresSpendOfLostHandoff(t *testing.T) {
 	p := slices.IndexFunc(sender.parts, isSending)
 	silent, sent := []string{string(sender.Self)}, sender.parts[p].outgoing
 	for _, id := range ids {
-		if c := s.cores[id]; c.parts[p].replica.exists() {
+		if c := s.cores[id]; c.parts[p].replica.Exists() {
 			silent = append(silent, string(id))
 		} else if c != sender {
 			c.Learn(ring.Partition(p), sent.receiver.id, sent.term) // as from the sender's redirect

@@ -2,6 +2,7 @@ package core
 
 import (
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -26,7 +27,7 @@ type handoffReceipt struct {
 func (r *handoffReceipt) reset() { *r = handoffReceipt{} }
 
 func (r *handoffReceipt) issue(o *outgoingHandoff) {
-	r.notice = &handoffNotice{announcement{keeper: o.receiver, watermark: handoffSeq}, o.term}
+	r.notice = &handoffNotice{announcement{keeper: o.receiver, watermark: copies.First}, o.term}
 }
 
 func (r *handoffReceipt) awaitsQuorum() bool { return r.notice != nil && !r.notice.hasQuorum }
@@ -44,12 +45,6 @@ func (r *handoffReceipt) abandon() {
 	if r.awaitsQuorum() {
 		r.reset()
 	}
-}
-
-// lacksHandoff reports whether q has a handoff's watermark but no full copy from after it. A
-// partial copy may reach the watermark without the handoff's changes.
-func (q *partition) lacksHandoff() bool {
-	return q.floor.watermark.seq == handoffSeq && q.frozen.completeTerm < q.floor.watermark.term
 }
 
 // An awaitedNotice is a linked list of the notices that a Batch waits for.

@@ -14,11 +14,11 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 		pl := &msg.Parts[i]
 		p := int(pl.Partition)
 		q := &n.parts[p]
-		if last := max(q.term, q.floor.released.term); last > pl.Term {
+		if last := max(q.term, q.floor.released.Term); last > pl.Term {
 			r.deposedBy = append(r.deposedBy, Place{Partition: pl.Partition, Term: last, Holder: q.holder.name()})
 			continue
 		}
-		if !q.replica.exists() && pl.Term == q.floor.released.term && msg.Round < q.floor.released.seq {
+		if !q.replica.Exists() && pl.Term == q.floor.released.Term && msg.Round < q.floor.released.Seq {
 			continue // sent before the replica was released
 		}
 		// Changes (no Chunks) from the receiver of a pending handoff prove that it took ownership.
@@ -26,7 +26,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 			n.completeHandoff(now, p, pl.Term) // the new holder's changes outran its reply
 		}
 		n.onOtherHolder(now, from, pl)
-		if pl.Supersedes && q.replica.exists() && pl.version().compare(q.replica.version()) > 0 {
+		if pl.Supersedes && q.replica.Exists() && pl.version().Compare(q.replica.Newest()) > 0 {
 			n.replicas.drop(p) // merging the older replica would undo resets and refunds
 		}
 		n.recordTerm(p, pl.Term)
@@ -34,13 +34,13 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 			q.holder = from
 			n.routes.publish(p)
 		}
-		isFirst := !q.replica.exists() // the disk may have a dropped replica with a divergent history
-		ordered := q.replica.advance(from, version{pl.Term, msg.Round})
+		isFirst := !q.replica.Exists() // the disk may have a dropped replica with a divergent history
+		ordered := q.replica.advance(from, versionAt(pl.Term, msg.Round))
 		if !ordered {
 			// A delayed message must not undo later refunds and resets.
 			pl = n.replicas.replaced.withoutReplaced(pl, msg.Round)
 		}
-		whole := q.replica.fullSeq
+		whole := q.replica.FullSeq()
 		q.replica.recordFullChunk(pl)
 		if !n.replicas.apply(now, p, pl, msg.Round, ordered) {
 			r.unconfirmed = append(r.unconfirmed, pl.Partition)
@@ -48,8 +48,8 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 			n.replicas.replaced.record(pl, msg.Round)
 		}
 		switch {
-		case n.Journal == nil || q.saved.mayExceed(q.replica.term): // or the disk must keep an unmerged copy
-		case q.replica.fullSeq != whole, isFirst:
+		case n.Journal == nil || q.saved.mayExceed(q.replica.Term()): // or the disk must keep an unmerged copy
+		case q.replica.FullSeq() != whole, isFirst:
 			n.recordCopy(now, p)
 		case len(msg.Parts[i].Changes) > 0, msg.Awaited: // a watermark may refer to an empty message
 			records = append(records, q.replicaRecord(pl, ordered))

@@ -5,13 +5,15 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
 
 // The journal lets a node recover from a full-cluster crash. Its records are messages, which Load replays:
 //
-//	Merge, with Chunks     a full copy of a partition, replacing the last; Round is replica.fullSeq
+//	Merge, with Chunks     a full copy of a partition, replacing the last; Round is that of its full replica
 //	Merge, without Chunks  changes to it; Round is the holder's last message with changes
+//	the same, after a copy its end, with its description
 //	the same, but Stale    drops the copy at that term, which its holder has merged
 //	Release                announced versions and watermarks
 //	Beat                   the other holders (Missed), Fleet and SavesVoters
@@ -65,7 +67,7 @@ func (r *recorder) numbered(parcels []Parcel) []*Message {
 // SaveMessages is Save for a journaling node. It returns the newest local copy of p, possibly a
 // replica or unmerged saved buckets, or nil. The caller owns the messages.
 func (n *Core) SaveMessages(now bucket.Instant, p ring.Partition) []*Message {
-	parcels, isJournaled := n.exportCopy(now, int(p))
+	parcels, isJournaled := n.exportRecord(now, int(p))
 	if !isJournaled {
 		return Messages(parcels)
 	}
@@ -73,63 +75,32 @@ func (n *Core) SaveMessages(now bucket.Instant, p ring.Partition) []*Message {
 	return n.recorder.numbered(parcels)
 }
 
-// exportCopy exports the copy of p to persist. isJournaled is false if it is from a pre-journal snapshot.
-func (n *Core) exportCopy(now bucket.Instant, p int) (parcels []Parcel, isJournaled bool) {
+// exportRecord exports the copy of p to persist. isJournaled is false if it is from a pre-journal snapshot.
+func (n *Core) exportRecord(now bucket.Instant, p int) (parcels []Parcel, isJournaled bool) {
 	q := &n.parts[p]
-	store, r := q.newestCopy(&n.Config)
-	isJournaled = true
+	from, ok := q.newestPlace(now)
 	if q.state != holding && q.saved.mayExceed(q.newestTerm()) {
-		store, r, isJournaled = n.Saved, q.saved.stored(), q.saved.isJournaled
-	}
-	if store == nil {
+		from = inSaved
+	} else if !ok {
 		return nil, false
 	}
-	first := versionedParcel(ring.Partition(p), version{r.last.term, r.fullSeq})
-	parcels = n.exportParcels(now, p, store, first)
-	parcels[0].markCold(now, store) // records whether a failover lost buckets
-	first.setVersion(r.last)
-	return append(parcels, first), isJournaled
-}
-
-// newestCopy returns the store with the newer of q's buckets and its replica, and that copy's
-// version. The store is nil if there is neither.
-func (q *partition) newestCopy(c *Config) (*bucket.Store, replica) {
-	r := replica{last: version{term: q.ownTerm}}
-	switch {
-	case q.state == holding:
-		r.last.seq, r.fullSeq = q.replication.changeSeq, finalSeq
-	case q.isSentAsReplica() && (q.replica.term < q.outgoing.term || q.replica.term == q.outgoing.term && q.replica.fullSeq == 0):
-		r = replica{last: version{q.outgoing.term, handoffSeq}, fullSeq: handoffSeq}
-	case q.state != absent && q.ownTerm >= q.replica.term && !q.hasReplicaAfterHandoff():
-		if q.frozen.heirHadAll && q.frozen.heldTerm == q.ownTerm { // every change was sent to the heir
-			r.last.seq = q.replication.changeSeq
-		} else if q.frozen.heldTerm >= q.ownTerm {
-			r.last.seq = finalSeq
-		}
-		if q.frozen.completeTerm >= q.ownTerm {
-			r.fullSeq = q.frozen.fullVersion().seq
-		}
-		if r.fullSeq == handoffSeq {
-			r.last.seq = handoffSeq
-		}
-	case q.replica.exists():
-		return c.Replicas, q.replica.describe()
-	default:
-		return nil, replica{}
+	s := n.copyIn(now, p, from)
+	if q.state == holding { // later records continue from there
+		s.Last.Seq = q.replication.changeSeq
 	}
-	return c.Store, r
+	end := versionedParcel(ring.Partition(p), versionAt(s.Term(), lastSeqOf(&s.Description)))
+	end.describe(now, s.Description)
+	return append(n.exportCopy(now, s, Parcel{Partition: end.Partition, Round: s.FullSeq()}), end), from != inSaved || q.saved.isJournaled
 }
 
-// isSentAsReplica reports whether q was sent to the next holder, which announces this copy as its
-// first replica. It must be durable at the new term before that.
-func (q *partition) isSentAsReplica() bool {
-	return (q.state == sending || q.state == stale) && !q.outgoing.isStale &&
-		q.frozen.heldTerm == q.ownTerm && q.outgoing.term > q.ownTerm
-}
-
-// hasReplicaAfterHandoff reports whether a lost receiver had sent back a full replica.
-func (q *partition) hasReplicaAfterHandoff() bool {
-	return q.frozen.isAsHandedOff && q.replica.term == q.ownTerm && q.replica.fullSeq > 0
+// newestPlace returns where the newer of q's buckets and its replica is. ok is false if there is neither.
+func (q *partition) newestPlace(now bucket.Instant) (_ place, ok bool) {
+	own, r := q.describeOwn(now), &q.replica
+	isOvertaken := own.Term() < r.Term() || own.Term() == r.Term() && own.FullSeq() == copies.First && r.FullSeq() > 0
+	if q.state == holding || own.Exists() && !isOvertaken {
+		return inStore, true
+	}
+	return inReplicas, r.Exists()
 }
 
 // recordCopy journals a new or merged copy of p.
@@ -143,7 +114,7 @@ func (n *Core) recordCopy(now bucket.Instant, p int) {
 	if n.Journal == nil {
 		return
 	}
-	if parcels, isJournaled := n.exportCopy(now, p); isJournaled {
+	if parcels, isJournaled := n.exportRecord(now, p); isJournaled {
 		n.recorder.record(parcels...)
 	}
 }
@@ -162,7 +133,7 @@ func (r *recorder) recordChanges(all []bucket.Change, first, last uint64) {
 			q.replication.advanceTo(last)
 		}
 		for changes := range chunkBySize(some, maxParcelEntries, changeSize) {
-			pl := versionedParcel(ring.Partition(p), version{q.ownTerm, q.replication.changeSeq})
+			pl := versionedParcel(ring.Partition(p), versionAt(q.ownTerm, q.replication.changeSeq))
 			pl.Changes = changes
 			parcels = append(parcels, pl)
 		}
@@ -173,7 +144,7 @@ func (r *recorder) recordChanges(all []bucket.Change, first, last uint64) {
 // replicaRecord returns the record for changes passed to replicaStore.apply.
 func (q *partition) replicaRecord(pl *Parcel, ordered bool) Parcel {
 	r := *pl
-	r.setVersion(q.replica.version())
+	r.setVersion(q.replica.Newest())
 	if !ordered {
 		r.Changes = slices.Clone(r.Changes)
 		for i := range r.Changes {
@@ -194,10 +165,10 @@ func (n *Core) RecordFleet() {
 	n.Journal(&Message{Kind: Beat, SavesVoters: true, Fleet: n.recorder.clusterID, Missed: n.recorder.holders})
 	var announced []Parcel
 	for p := range n.parts {
-		if v := cmp.Or(n.parts[p].floor.announced, n.restart.announced[p]); v.term > 0 {
+		if v := cmp.Or(n.parts[p].floor.announced, n.restart.announced[p]); v.Term > 0 {
 			announced = append(announced, versionedParcel(ring.Partition(p), v))
 		}
-		if q := &n.parts[p]; q.floor.watermark.compare(cmp.Or(q.floor.announced, n.restart.announced[p])) > 0 {
+		if q := &n.parts[p]; q.floor.watermark.Compare(cmp.Or(q.floor.announced, n.restart.announced[p])) > 0 {
 			announced = append(announced, watermarkParcel(ring.Partition(p), q.floor.watermark))
 		}
 	}

@@ -89,8 +89,8 @@ func (s *replicaStore) lacksLineage(msg *Message) bool {
 	return msg.Kind == Replicate && slices.ContainsFunc(msg.Parts, func(pl Parcel) bool {
 		q := &s.parts[pl.Partition]
 		// onReplicate handles these
-		isLate := pl.Term < q.term || (version{pl.Term, msg.Round}).compare(q.floor.released) < 0
+		isLate := pl.Term < q.term || versionAt(pl.Term, msg.Round).Compare(q.floor.released) < 0
 		// Changes have no Chunks, and carry their lineage in States.
-		return pl.Chunks == 0 && len(pl.States) == 0 && q.state == absent && q.replica.fullSeq == 0 && !isLate
+		return pl.Chunks == 0 && len(pl.States) == 0 && q.state == absent && q.replica.FullSeq() == 0 && !isLate
 	})
 }

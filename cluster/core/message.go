@@ -81,26 +81,19 @@ type Parcel struct {
 	Whole     uint64        // Merge: sequence number of the full replica that the buckets include
 	ColdFor   time.Duration // with Cold: time since the loss
 
-	Cold       bool // the partition has lost buckets
+	Cold       bool // first parcel: the partition has lost buckets
 	Stale      bool // Handoff: transfers no ownership; offer: the buckets are a replica
 	Supersedes bool // Replicate: drop a replica that is older than Round
 	Watermark  bool // Release: only a watermark
 
-	// Incomplete marks a stale handoff or merge that lacks buckets. Cold then has no meaning.
-	Incomplete bool
+	// Whole and the following fields repeat parts of the copy's description, for older releases.
 
-	// LastOfHolder marks a stale handoff of a holder's final state: see hasAllOf.
-	LastOfHolder bool
-
-	// Fenced marks a stale handoff with sliding windows whose holder stopped before a successor began.
-	Fenced bool
-
-	// FromDisk marks a stale handoff of an earlier run's buckets.
-	FromDisk bool
-
-	// These fields show whether a copy predates another's cold start. They are 0 if unknown, and never saved.
-	LostTerm   Term          // cold handoff or full replica: the lost buckets' term
-	StoppedFor time.Duration // stale handoff or merge: time since last served
+	Incomplete   bool          // stale handoff or merge: it lacks buckets; in version 8, Cold then has no meaning
+	LastOfHolder bool          // stale handoff: a holder's final state
+	Fenced       bool          // stale handoff: its holder stopped before a successor began
+	FromDisk     bool          // stale handoff: an earlier run's buckets
+	LostTerm     Term          // with Cold: the lost buckets' term, or 0 if unknown
+	StoppedFor   time.Duration // stale handoff or merge: time since last served, or 0 if unknown
 
 	States   []bucket.State
 	Changes  []bucket.Change
@@ -111,9 +104,14 @@ type Parcel struct {
 	// refilled buckets shifts the others.
 	attempt uint32
 
-	isAsHandedOff bool   // stale handoff: as in frozenCopy
-	isMixed       bool   // Merge: as in savedCopy
-	lastSeq       uint64 // evacuation: the last message that the copy includes
+	isAsHandedOff bool   // stale handoff, for older releases: only as it was handed to the holder of Term
+	isMixed       bool   // Merge, likewise: as in description
+	lastSeq       uint64 // Merge, likewise: the last message that the copy includes
+
+	// description is in the first parcel of a stale handoff or merge, in an offer, and in the last parcel
+	// of a journaled copy. Its time is relative to the export.
+	description *description
+	ancestors   []version // with the description of a transfer
 
 	captured []bucket.Captured // reservations to export during encoding: see Config.DefersExport
 }
@@ -127,11 +125,11 @@ func handoffParcel(p ring.Partition, claimRound uint64, isStale bool) Parcel {
 func (p *Parcel) claimRound() uint64 { return p.Round }
 
 func versionedParcel(p ring.Partition, v version) Parcel {
-	return Parcel{Partition: p, Term: v.term, Round: v.seq}
+	return Parcel{Partition: p, Term: v.Term, Round: v.Seq}
 }
 
 func watermarkParcel(p ring.Partition, v version) Parcel {
-	return Parcel{Partition: p, Term: v.term, Round: v.seq, Watermark: true}
+	return Parcel{Partition: p, Term: v.Term, Round: v.Seq, Watermark: true}
 }
 
 // seq returns the sequence number of a parcel outside a Handoff. It identifies the full copy being
@@ -139,9 +137,9 @@ func watermarkParcel(p ring.Partition, v version) Parcel {
 // journal.go lists its use in records.
 func (p *Parcel) seq() uint64 { return p.Round }
 
-func (p *Parcel) version() version { return version{p.Term, p.seq()} }
+func (p *Parcel) version() version { return versionAt(p.Term, p.seq()) }
 
-func (p *Parcel) setVersion(v version) { p.Term, p.Round = v.term, v.seq }
+func (p *Parcel) setVersion(v version) { p.Term, p.Round = v.Term, v.Seq }
 
 // A Reply is the response to a Message.
 type Reply struct {

@@ -1,7 +1,6 @@
 package core
 
 import (
-	"cmp"
 	"maps"
 	"time"
 
@@ -10,7 +9,7 @@ import (
 )
 
 // After a restart, a node may have saved buckets of partitions that others hold. It sends each
-// holder an offer: a Merge message with only their version. If the holder lacks that version, the
+// holder an offer: a Merge message with only their description. Unless the holder includes them, the
 // buckets follow.
 
 // maxOffers limits the partitions offered per message.
@@ -29,9 +28,11 @@ func (n *Core) offerSaved(now bucket.Instant) {
 	for p := range n.parts {
 		q := &n.parts[p]
 		switch {
-		case !q.saved.exists() || q.saved.offeredTo != nil: // nothing saved, or already offered
+		case !q.saved.Exists() || q.saved.offeredTo != nil: // nothing saved, or already offered
+		case q.state == holding && n.backlog.touched >= maxStepCopies:
+			n.backlog.hasMerges = true
 		case q.state == holding:
-			n.mergeHeld(now, p)
+			n.mergeSaved(now, p)
 		case q.state == absent && !n.rings.isTarget(p):
 			m, _ := n.routes.holderOf(p)
 			if m != nil && !m.gone && now >= m.offerAt {
@@ -52,11 +53,8 @@ func (n *Core) sendOffers(now bucket.Instant, m *member) {
 		m.offers = m.offers[len(next):]
 		msg := &Message{Kind: Merge}
 		for _, p := range next {
-			if q := &n.parts[p]; q.saved.exists() && q.saved.offeredTo == m {
-				offer := versionedParcel(ring.Partition(p), version{q.saved.term, q.saved.seq})
-				offer.Stale = q.saved.isJournaled && q.saved.fullSeq != finalSeq // a replica
-				offer.isMixed = q.saved.isMixed
-				msg.Parts = append(msg.Parts, offer)
+			if q := &n.parts[p]; q.saved.Exists() && q.saved.offeredTo == m {
+				msg.Parts = append(msg.Parts, newOffer(now, m, ring.Partition(p), &q.saved))
 			}
 		}
 		if len(msg.Parts) > 0 {
@@ -73,23 +71,11 @@ func (n *Core) sendSaved(now bucket.Instant, m *member) {
 	k.pacer = &n.pacers.normal
 	drainQueue(m, &m.saved, k, func(p int) {
 		q := &n.parts[p]
-		if !q.saved.exists() || q.saved.offeredTo != m {
+		if !q.saved.Exists() || q.saved.offeredTo != m {
 			return
 		}
 		n.seq++
-		header := versionedParcel(ring.Partition(p), version{q.saved.term, n.seq})
-		header.isMixed = q.saved.isMixed
-		parcels := n.exportParcels(now, p, n.Saved, header)
-		parcels[0].markCold(now, n.Saved)
-		if until := q.saved.decidedUntil; until != 0 {
-			parcels[0].StoppedFor = max(now.Sub(until), 1)
-		}
-		// The holder decides by Whole whether the copy restores lost buckets.
-		if _, isUnknown := n.Saved.Unknown(p); isUnknown || !parcels[0].Cold {
-			parcels[0].Whole = q.saved.fullVersion().seq
-		}
-		parcels[0].Incomplete = !parcels[0].Cold && parcels[0].Whole == 0
-		parcels = packTransfer(m, Merge, parcels, header, 0)
+		parcels := packTransfer(m, Merge, n.exportTransfer(now, inSaved, Merge, Parcel{Partition: ring.Partition(p), Round: n.seq}), 0)
 		q.saved.onSent(n.seq, len(parcels))
 		k.add(parcels...)
 	})
@@ -109,26 +95,16 @@ func (n *Core) onMerge(now bucket.Instant, from *member, msg *Message, r *Reply)
 			}
 			r.redirects = append(r.redirects, at)
 			continue
-		case pl.isWithin(n.Store, q.term):
-		case pl.Chunks == 0:
+		case pl.Chunks > 0:
+			if c := n.returning.add(now, Run{ID: from.id, Boot: from.boot}, pl); c != nil {
+				n.mergeCopy(now, p, inStore, c)
+			}
+		case !n.includes(now, p, new(pl.describedCopy(now, Merge))):
 			r.wantedOffers = append(r.wantedOffers, pl.Partition)
 			continue
-		default:
-			n.receiveSavedParcel(now, from, p, pl)
 		}
 		r.Taken = append(r.Taken, pl.Partition)
 	}
-}
-
-// isWithin reports whether the holder's buckets, at term, include the copy that p offers or carries.
-func (p *Parcel) isWithin(store *bucket.Store, term Term) bool {
-	switch {
-	case p.isMixed:
-		return false
-	case isOutdated(p.Term, term), p.Stale && p.Term == term: // the latter is a replica of those buckets
-		return true
-	}
-	return p.Chunks == 0 && descendsFrom(store, int(p.Partition), term, version{p.Term, cmp.Or(p.seq(), finalSeq)})
 }
 
 // reassemblyTimeout far exceeds the sender's timeout.
@@ -139,76 +115,25 @@ type returningKey struct {
 	partition int
 }
 
-// A returningCopy is another node's saved copy while its parcels arrive.
-type returningCopy struct {
-	chunks
-	contents
-	reservations reservationBuffer
+// returningCopies has other nodes' saved or evacuated copies while their parcels arrive.
+type returningCopies map[returningKey]*assembly
 
-	began   bucket.Instant // arrival of the first parcel
-	cold    bool
-	fullSeq uint64 // of the last full replica that it includes
-
-	coldSince    bucket.Instant
-	decidedUntil bucket.Instant // as in savedCopy
-}
-
-type returningCopies map[returningKey]*returningCopy
-
-// add returns pl's copy, or nil if pl is late or a duplicate. It removes complete copies from r.
-func (r returningCopies) add(now bucket.Instant, from *member, pl *Parcel) *returningCopy {
-	key := returningKey{Run{ID: from.id, Boot: from.boot}, int(pl.Partition)}
-	c := r[key]
-	if c == nil || c.round < pl.seq() {
-		c = &returningCopy{chunks: newChunks(pl), began: now}
-		r[key] = c
+// add returns the copy that pl completes, or nil.
+func (r returningCopies) add(now bucket.Instant, sender Run, pl *Parcel) *wholeCopy {
+	key := returningKey{sender, int(pl.Partition)}
+	if a := r[key]; a == nil || a.chunks.round < pl.seq() {
+		r[key] = newAssembly(now, version{}, pl)
 	}
-	if c.round != pl.seq() || c.count != pl.Chunks || !c.add(pl.Chunk) {
+	a := r[key]
+	if !a.expects(version{}, pl) || !a.add(pl) {
 		return nil
 	}
-	if pl.Whole != 0 || pl.Chunk == 0 && !pl.Cold && !pl.Incomplete {
-		c.fullSeq = cmp.Or(pl.Whole, unknownSeq)
-	}
-	if pl.StoppedFor > 0 {
-		c.decidedUntil = pl.decidedUntil(now)
-	}
-	if pl.Cold {
-		c.cold, c.coldSince = true, now-bucket.Instant(max(pl.ColdFor, 0))
-	}
-	c.states = append(c.states, pl.States...)
-	c.reservations.add(pl)
-	if c.left == 0 {
-		c.reserved = c.reservations.inOrder()
-		delete(r, key)
-	}
-	return c
+	delete(r, key)
+	return a.whole(Merge)
 }
 
 func (r returningCopies) expire(now bucket.Instant) {
-	maps.DeleteFunc(r, func(_ returningKey, c *returningCopy) bool { return now.Sub(c.began) > reassemblyTimeout })
-}
-
-// receiveSavedParcel buffers pl, and merges the copy once complete. A first parcel that is not Cold
-// has Whole or Incomplete, unless an older release saved it.
-func (n *Core) receiveSavedParcel(now bucket.Instant, from *member, p int, pl *Parcel) {
-	c := n.returning.add(now, from, pl)
-	if c == nil {
-		return
-	}
-	_ = n.Store.ImportIDs(now, p, pl.IDs)
-	if c.left > 0 {
-		return
-	}
-	if predatesLoss(n, now, p, version{pl.Term, c.fullSeq}) && !wasServedSinceLoss(n.Store, p, c.decidedUntil) {
-		c.outdate()
-	}
-	_ = n.Store.Restore(now, p, c.states, c.reserved)
-	n.onReturned(p, returnedCopy{version{pl.Term, c.fullSeq}, c.cold, bucket.LossIn(c.states)})
-	if c.fullSeq > 0 && c.fullSeq != unknownSeq {
-		addAncestor(now, n.Store, p, version{term: pl.Term}) // so that this copy is not merged again
-	}
-	n.recordCopy(now, p) // the sender drops its copy after the reply
-	n.queueReplica(p)    // only a full replica carries imported request IDs
+	maps.DeleteFunc(r, func(_ returningKey, a *assembly) bool { return now.Sub(a.began) > reassemblyTimeout })
 }
 
 func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Reply) {
@@ -229,7 +154,7 @@ func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Repl
 			seq = 0
 		}
 		switch {
-		case !q.saved.exists() || q.saved.offeredTo != m || q.saved.transferSeq != seq:
+		case !q.saved.Exists() || q.saved.offeredTo != m || q.saved.transferSeq != seq:
 		case taken[pl.Partition] && pl.Chunks == 0:
 			n.endOffer(now, p)
 		case taken[pl.Partition]:
@@ -253,7 +178,7 @@ func (n *Core) endOffer(now bucket.Instant, p int) {
 	q := &n.parts[p]
 	wasKept := q.saved.mayExceed(q.newestTerm())
 	if wasKept && n.Journal != nil { // after a restart, terms alone would not show this
-		n.recorder.record(Parcel{Partition: ring.Partition(p), Term: q.saved.term, Stale: true})
+		n.recorder.record(Parcel{Partition: ring.Partition(p), Term: q.saved.Term(), Stale: true})
 	}
 	n.saved.drop(p)
 	if wasKept {

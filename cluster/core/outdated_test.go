@@ -167,7 +167,7 @@ func TestOutdatedCopyMeetsColdReplica(t *testing.T) {
 		if isKept {
 			s.first.keepAsReplica(s.now, 0, from, s.first.parts[0].ownTerm)
 		}
-		s.first.startOrphan(s.now, 0)
+		s.first.startOrphan(s.now, 0, nil)
 		s.expectAll(s.first, "k", bucket.Empty, 1, false)
 	}
 }

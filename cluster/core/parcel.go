@@ -68,13 +68,6 @@ func (p *Parcel) exportCaptured() {
 	p.captured = nil
 }
 
-// markCold flags the first parcel of a partition that has lost buckets.
-func (p *Parcel) markCold(now bucket.Instant, of *bucket.Store) {
-	if since, cold := of.Cold(int(p.Partition)); cold {
-		p.Cold, p.ColdFor = true, max(now.Sub(since), 0)
-	}
-}
-
 // chunkBySize splits a slice into pieces of bounded length and size.
 func chunkBySize[T any](all []T, maxEntries int, size func(*T) int) iter.Seq[[]T] {
 	return func(yield func([]T) bool) {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -25,14 +26,13 @@ type partition struct {
 	replication replication
 
 	claim        claimProgress
-	incoming     *incomingHandoff // or nil
-	accepted     handoffID        // the last one from a holder, to recognize duplicates
+	incoming     *assembly // a handoff, or nil
+	accepted     handoffID // the last one from a holder, to recognize duplicates
 	announcement announcement
 	outgoing     outgoingHandoff
 	frozen       frozenCopy
 	receipt      handoffReceipt
 	saved        savedCopy
-	losses       losses
 	queued       queueMarks
 }
 
@@ -62,7 +62,7 @@ type prefetcher struct {
 }
 
 func (f *prefetcher) load(q *partition) {
-	f.sum += uint64(q.state) + uint64(q.floor.released.term) + q.replication.changeSeq
+	f.sum += uint64(q.state) + uint64(q.floor.released.Term) + q.replication.changeSeq
 }
 
 // Held returns how many partitions this node holds.
@@ -127,7 +127,7 @@ func (n *Core) Keeps() bool {
 // the next holder has fetched it. A holder that is leaving too may yet fail before it hands off.
 func (n *Core) isReplicaNeeded(p int) bool {
 	q := &n.parts[p]
-	if q.state != absent || !q.replica.exists() {
+	if q.state != absent || !q.replica.Exists() {
 		return false
 	}
 	if q.replica.maybeLastCopy {
@@ -216,7 +216,6 @@ func (n *Core) dropBuckets(p int) {
 	q.outgoing.reset()
 	q.frozen.reset()
 	q.replication.reset()
-	q.losses.clearOwn()
 	delete(n.returned, p)
 	if q.othersMayHave {
 		q.othersMayHave, n.nothingToClaim = false, false
@@ -227,10 +226,14 @@ func (n *Core) dropBuckets(p int) {
 // keepAsReplica turns p's buckets into a replica for the new holder, which releases it once its heir has one.
 func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Term) {
 	q := &n.parts[p]
-	isRecorded := q.isSentAsReplica() && q.outgoing.term == term && !q.replica.exists() && !q.saved.exists()
-	if q.floor.released.term < term {
-		n.replicas.addOwn(now, p, holder)
-		q.replica.retain(holder, term, &q.frozen)
+	isRecorded := !q.outgoing.isStale && q.outgoing.term == term && !q.replica.Exists() && !q.saved.Exists()
+	if q.floor.released.Term < term {
+		c := n.exportLocal(now, p, inStore)
+		if first := versionAt(term, copies.First); !q.outgoing.isStale || term > c.Term() { // the holder began with these buckets
+			c.Description = description{Last: first, Full: first}
+		}
+		n.mergeCopy(now, p, inReplicas, c)
+		q.replica.retain(holder, q.outgoing.isStale)
 	} else if q.isReleased() {
 		n.replicas.drop(p)
 	}
@@ -253,9 +256,9 @@ func (n *Core) recordTerm(p int, term Term) {
 // its heir. It returns nil if there is none or this node serves p.
 func (n *Core) LastCopy(p ring.Partition) *bucket.Store {
 	switch q := &n.parts[p]; {
-	case q.state == stale && q.ownTerm >= q.term:
+	case q.state == stale && q.frozen.Term() >= q.term:
 		return n.Store
-	case q.state == absent && q.replica.exists() && q.replica.term >= q.term:
+	case q.state == absent && q.replica.Exists() && q.replica.Term() >= q.term:
 		return n.Replicas
 	}
 	return nil

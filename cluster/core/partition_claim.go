@@ -13,23 +13,17 @@ type claimProgress struct {
 	promisedBy    *member        // expected sender of a handoff or a fetched copy
 	promisedUntil bucket.Instant // when to claim again
 
-	origin      origin               // the copies that the last round found
+	fetched     *description         // what promisedBy has reported of the copy that is being fetched, or nil
 	mergedTerms map[ring.Member]Term // of merged copies, by sender
-
-	// These describe fetched buckets, which outlast the view.
-	partialFrom *member // the source of an incomplete replica
-	isInexact   bool    // a replica looked full but may lack changes
 }
 
 // restart voids the claims of an earlier view.
-func (c *claimProgress) restart() {
-	*c = claimProgress{partialFrom: c.partialFrom, isInexact: c.isInexact}
-}
+func (c *claimProgress) restart() { *c = claimProgress{} }
 
 // fulfill ends the search for a holder. Other copies for the same round are still accepted, and merged.
-func (c *claimProgress) fulfill() { *c = claimProgress{round: c.round, partialFrom: c.partialFrom} }
+func (c *claimProgress) fulfill() { *c = claimProgress{round: c.round} }
 
-func (c *claimProgress) begin(round uint64) { c.round, c.origin = round, origin{} }
+func (c *claimProgress) begin(round uint64) { c.round, c.fetched = round, nil }
 
 // void makes this node reject handoffs until it claims again.
 func (c *claimProgress) void() { c.round = 0 }
@@ -48,17 +42,10 @@ func (c *claimProgress) isPromised(now bucket.Instant, retry time.Duration) bool
 	return m != nil && now < max(c.promisedUntil, m.handedAt+bucket.Instant(promiseRetries*retry))+m.backoff.extraWait()
 }
 
-// onFetch records what the replica r, which is about to be fetched, may lack.
-func (c *claimProgress) onFetch(r replica, announced version) {
-	c.isInexact = c.isInexact || r.fullSeq == unknownSeq
-	c.partialFrom = nil
-	if !r.isFull(announced) {
-		c.partialFrom = r.at
-	}
-}
+func (c *claimProgress) onFetch(reported description) { c.fetched = &reported }
 
 // onArrived lets this node claim again, after a copy that transferred no ownership.
-func (c *claimProgress) onArrived() { c.promisedBy, c.partialFrom = nil, nil }
+func (c *claimProgress) onArrived() { c.promisedBy, c.fetched = nil, nil }
 
 func (c *claimProgress) onMerged(from ring.Member, term Term) {
 	if c.mergedTerms == nil {

@@ -7,9 +7,8 @@ type outgoingHandoff struct {
 	round    uint64 // of the receiver's claim
 
 	// Set when the buckets are first sent. Retries keep them, because an earlier attempt may have arrived.
-	term    Term    // at which the receiver serves; if isStale, the highest known
-	isStale bool    // no ownership is transferred
-	sentTo  *member // the receiver of those attempts, even after cancel
+	term    Term // at which the receiver serves; if isStale, the highest known
+	isStale bool // no ownership is transferred
 
 	attempt uint32 // the last one for round
 	parcels int32  // in that attempt, or 0
@@ -20,7 +19,7 @@ func (o *outgoingHandoff) reset() { *o = outgoingHandoff{} }
 
 // promise directs the handoff at m's claim. m will reject whatever was sent for an older one.
 func (o *outgoingHandoff) promise(m *member, round uint64) {
-	*o = outgoingHandoff{receiver: m, round: round, term: o.term, isStale: o.isStale, sentTo: o.sentTo}
+	*o = outgoingHandoff{receiver: m, round: round, term: o.term, isStale: o.isStale}
 }
 
 // cancel withdraws the promise. It remembers the term of buckets that were sent, since they may have arrived.
@@ -38,7 +37,7 @@ func (o *outgoingHandoff) makesHolder(m *member, term Term) bool {
 
 // begin fixes the receiver's term, given the highest known one.
 func (o *outgoingHandoff) begin(term Term, isStale bool) {
-	o.term, o.isStale, o.sentTo = term, isStale, o.receiver
+	o.term, o.isStale = term, isStale
 	if !isStale {
 		o.term = term.next()
 	}

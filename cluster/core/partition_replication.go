@@ -1,6 +1,9 @@
 package core
 
-import "github.com/noriahq/noria/bucket"
+import (
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
+)
 
 // A replication is a holder's progress in copying a partition to its heir: first a full replica,
 // identified by its sequence number, and then changes. It lasts while the term's buckets are here,
@@ -24,7 +27,7 @@ type replication struct {
 func (r *replication) reset() { *r = replication{} }
 
 // inherit makes a handoff's sender the former heir. It keeps a replica until the heir has one.
-func (r *replication) inherit(sender *member) { r.formerHeir, r.heirSeq = sender, handoffSeq }
+func (r *replication) inherit(sender *member) { r.formerHeir, r.heirSeq = sender, copies.First }
 
 // restart calls for a new full replica. One that is in flight may be dropped or incomplete.
 func (r *replication) restart() {

@@ -1,25 +1,16 @@
 package core
 
 import (
-	"cmp"
-
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 )
 
 // A savedCopy describes a partition's saved buckets, which are in Config.Saved: an earlier run
 // wrote them to disk, or they diverged from the holder's. It lasts until the holder has merged them
-// or does not need them. A term of 0 means none.
+// or does not need them.
 type savedCopy struct {
-	term         Term
-	seq, fullSeq uint64 // as in localReplica; fullSeq is finalSeq for a holder's own buckets
-	isJournaled  bool   // false for a pre-journal snapshot
-	isDamaged    bool   // the journal has a gap
-	isMixed      bool   // it also has a copy of an earlier era, so its version does not show what it includes
-	isSuperseded bool   // a merged copy includes it
-
-	// decidedUntil is when a former holder's buckets were last served, or 0 if unknown. In a split
-	// brain, that is after the other side's loss, so they are not outdated.
-	decidedUntil bucket.Instant
+	description
+	isJournaled bool // false for a pre-journal snapshot
 
 	unacked     int32   // parcels of the transfer
 	offeredTo   *member // the holder that was asked whether it needs them
@@ -28,84 +19,45 @@ type savedCopy struct {
 
 func (c *savedCopy) reset() { *c = savedCopy{} }
 
-func (c *savedCopy) exists() bool { return c.term > 0 }
-
-func (c *savedCopy) describe() replica {
-	r := replica{last: version{c.term, c.seq}, fullSeq: c.fullSeq}
-	if r.fullSeq == finalSeq { // a holder's buckets include every version that it announced
-		r.last.seq, r.savedSeq = finalSeq, c.seq
-	}
-	return r
-}
-
-// stored is describe as records and evacuations have it.
-func (c *savedCopy) stored() replica {
-	return replica{last: version{c.term, c.seq}, fullSeq: c.fullSeq}
-}
-
-// version assumes that a pre-journal snapshot may have any change of its term.
-func (c *savedCopy) version() version { return version{c.term, cmp.Or(c.seq, finalSeq)} }
-
-// isWithin reports whether the store's copy of p, at term, includes c.
-func (c *savedCopy) isWithin(store *bucket.Store, p int, term Term) bool {
-	return !c.isMixed && descendsFrom(store, p, term, c.version())
-}
-
-// fullVersion returns the last full replica that c includes. A pre-journal snapshot counts as its
-// holder's final state.
-func (c *savedCopy) fullVersion() version {
-	if !c.isJournaled {
-		return version{c.term, finalSeq}
-	}
-	return version{c.term, c.fullSeq}
-}
-
 // mayExceed reports whether there are saved buckets that a copy at term may lack. They stay on disk
 // until merged.
 func (c *savedCopy) mayExceed(term Term) bool {
-	return c.exists() && (c.term > term || c.term.era() != term.era() || c.isMixed)
+	return c.Exists() && (c.Term() > term || c.Term().era() != term.era() || c.IsMixed)
 }
 
-// includes reports whether c has all of r. Merging an heir's copy into its holder's would undo the
-// last settlements.
-func (c *savedCopy) includes(r replica) bool {
-	switch {
-	case !c.exists() || !c.isJournaled:
-		return false
-	case c.term != r.last.term:
-		return c.term > r.last.term
+// loadSnapshot records a parcel of a pre-journal snapshot. It has a holder's own buckets, which may
+// have changed later.
+func (c *savedCopy) loadSnapshot(term Term) {
+	term = max(term, c.Term(), 1)
+	*c = savedCopy{description: description{Last: versionAt(term, 0), Full: versionAt(term, copies.Final), IsFromDisk: true}}
+}
+
+// loadCopy records a copy from the journal, which replaces the earlier ones. full is zero for a partial one.
+func (c *savedCopy) loadCopy(term Term, full version) {
+	*c = savedCopy{description: description{Last: versionAt(max(term, 1), 0), Full: full, IsFromDisk: true}, isJournaled: true}
+}
+
+// loadChanges records changes that were journaled at then.
+func (c *savedCopy) loadChanges(then bucket.Instant, last version) {
+	if last.Term > c.Term() || !c.Exists() { // they belong to a partial replica
+		c.loadCopy(last.Term, version{})
 	}
-	return c.fullSeq == finalSeq && c.seq >= r.last.seq
-}
-
-// load records a parcel from disk. completesCopy means that it is the last of a full copy without gaps.
-func (c *savedCopy) load(pl *Parcel, isJournaled, completesCopy bool) {
-	c.term, c.isJournaled = max(c.term, pl.Term, 1), isJournaled
-	if pl.Chunks == 0 {
-		c.seq = max(c.seq, pl.seq())
-	} else if completesCopy {
-		c.fullSeq = pl.seq()
+	c.Last, c.isJournaled = c.Last.Later(last), true
+	if c.Full.Seq == copies.Final {
+		c.ServedUntil = then
 	}
 }
 
-// add records that the buckets of r were merged in, which calls for a new offer.
-func (c *savedCopy) add(r replica, isMixed bool) {
-	isMixed = isMixed || c.isMixed || c.exists() && c.term.era() != r.last.term.era()
-	switch {
-	case r.last.term > c.term:
-		*c = savedCopy{term: r.last.term, seq: r.last.seq, fullSeq: r.fullSeq, isJournaled: true}
-	case r.last.term == c.term:
-		*c = savedCopy{term: c.term, seq: max(c.seq, r.last.seq), fullSeq: max(c.fullSeq, r.fullSeq), isJournaled: true}
-	}
-	c.isMixed = isMixed
-	c.offerTo(nil)
+// loadDescription replaces what the records of a copy imply.
+func (c *savedCopy) loadDescription(d description) {
+	c.description = d
+	c.IsFromDisk = true
 }
 
-func (c *savedCopy) onServed(until bucket.Instant) { c.decidedUntil = max(c.decidedUntil, until) }
+// onMerged calls for a new offer.
+func (c *savedCopy) onMerged(d description) { *c = savedCopy{description: d, isJournaled: true} }
 
-func (c *savedCopy) markDamaged() { c.fullSeq, c.isDamaged = 0, true }
-
-func (c *savedCopy) setSuperseded(is bool) { c.isSuperseded = c.exists() && !c.isMixed && is }
+func (c *savedCopy) markDamaged() { c.Full = version{} }
 
 // offerTo begins an offer to m, or withdraws it if m is nil.
 func (c *savedCopy) offerTo(m *member) { c.offeredTo, c.transferSeq, c.unacked = m, 0, 0 }

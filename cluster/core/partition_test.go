@@ -31,14 +31,13 @@ func (q *partition) checkGroups() error {
 		{"receiver", q.outgoing.receiver != nil, states{holding: may, stale: may, sending: always}},
 		{"receiver's term", q.outgoing.term != 0, states{stale: may, sending: always}},
 		{"handoff in flight", q.outgoing.parcels != 0, states{sending: may}},
-		{"frozen copy", q.frozen != frozenCopy{}, states{stale: may, sending: may}},
+		{"frozen copy", q.frozen != frozenCopy{}, states{stale: always, sending: always}},
 		{"replication", q.replication != replication{}, states{holding: may, stale: may, sending: may}},
 		{"handoff receipt", q.receipt != handoffReceipt{}, states{absent: may, stale: may, sending: may}},
-		{"own loss", q.losses.own != 0, states{holding: may, stale: may, sending: may}},
 		{"closure", q.closure != notClosed, states{holding: may}},
 		{"merged copies", q.claim.mergedTerms != nil, states{absent: may, stale: may, sending: may}},
-		{"remains of a replica", !q.replica.exists() && q.replica != localReplica{}, states{}},
-		{"offer of no saved copy", !q.saved.exists() && q.saved.offeredTo != nil, states{}},
+		{"remains of a replica", !q.replica.Exists() && q.replica != localReplica{}, states{}},
+		{"offer of no saved copy", !q.saved.Exists() && q.saved.offeredTo != nil, states{}},
 		{"complete incoming handoff", q.incoming != nil && q.incoming.chunks.left == 0, states{}},
 	} {
 		if want := g.in[q.state]; want != may && g.isSet != (want == always) {
@@ -59,7 +58,7 @@ func checkPartitions(n *Core) error {
 		if q.state == holding {
 			held++
 		}
-		if q.saved.exists() {
+		if q.saved.Exists() {
 			saved++
 		}
 	}

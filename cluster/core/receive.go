@@ -1,6 +1,9 @@
 package core
 
-import "github.com/noriahq/noria/bucket"
+import (
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
+)
 
 // This file is the receiving side of a handoff.
 
@@ -12,12 +15,11 @@ func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Repl
 	n.backlog.touched = 0  // counts the buckets that this call copies or removes
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
-		n.dropSuperseded(now, msg.Parts[i:]) // a local stale copy that the handoff includes
 		switch accepted, whole := n.receiveParcel(now, from, pl); {
 		case whole:
 			r.Taken = append(r.Taken, pl.Partition)
 			q := &n.parts[pl.Partition]
-			if q.state == holding && q.term > pl.Term && q.replication.formerHeir == from && q.replication.heirSeq == handoffSeq {
+			if q.state == holding && q.term > pl.Term && q.replication.formerHeir == from && q.replication.heirSeq == copies.First {
 				r.raisedTerms = append(r.raisedTerms, Place{Partition: pl.Partition, Term: q.term})
 			}
 		case accepted:
@@ -33,28 +35,49 @@ func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Repl
 // receiveParcel imports pl and, after the last parcel, makes this node the holder. Stale buckets,
 // and duplicates of a term that this node already had, are merged without transferring ownership.
 func (n *Core) receiveParcel(now bucket.Instant, from *member, pl *Parcel) (accepted, whole bool) {
-	p, id := int(pl.Partition), handoffID{pl.claimRound(), from.route}
+	p, id := int(pl.Partition), handoffID{pl.claimRound(), from.route, pl.Term}
 	q := &n.parts[p]
-	if id == q.accepted && id.round != 0 {
+	if id.round == q.accepted.round && id.sender == q.accepted.sender && id.round != 0 {
 		return true, true // duplicate
 	}
 	if !n.acceptParcel(now, pl) {
 		return false, false
 	}
 	n.stashOlderEra(now, p, pl.Term)
-	if !n.assembleHandoff(now, from, pl) {
+	c := n.assembleHandoff(now, from, pl)
+	if c == nil {
 		return true, false
 	}
-	if !pl.Stale { // the holder's buckets may follow stale ones for the same claim
+	if pl.Stale {
+		q.recognize(from, c)
+	} else { // the holder's buckets may follow stale ones for the same claim
 		q.accepted = id
 	}
+	n.mergeCopy(now, p, inStore, c)
 	if pl.Stale || pl.Term <= q.ownTerm {
-		n.installStale(now, from, pl)
-		n.recordArrival(now, p)
+		n.installStale(now, from, p, c)
 	} else {
-		n.installHandoff(now, from, pl)
+		n.installHandoff(now, from, p, pl.Term)
 	}
 	return true, true
+}
+
+// A handoffID identifies a handoff at its receiver. After a split brain, two holders respond to one claim.
+type handoffID struct {
+	round  uint64 // of the claim
+	sender uint64 // its member.route
+	term   Term
+}
+
+// recognize completes the description of c, a stale copy, with what only its receiver knows.
+func (q *partition) recognize(from *member, c *wholeCopy) {
+	first := versionAt(q.accepted.term, copies.First)
+	switch reported := q.claim.fetched; {
+	case c.Last.Seq == 0 && reported != nil && q.claim.promisedBy == from && reported.Last.Seq != 0 && reported.Term() == c.Term():
+		c.Last, c.Full, c.IsMixed = reported.Last, reported.Full, false // an older release only reports them
+	case q.accepted.sender == from.route && c.Term() == first.Term && c.Last.Compare(first) < 0:
+		c.Last, c.IsMixed = first, c.IsMixed && c.Last.Seq != 0 // its sender has missed the reply to that handoff
+	}
 }
 
 // acceptParcel rejects parcels for any but the latest claim, since the partition may have moved on.
@@ -70,111 +93,63 @@ func (n *Core) acceptParcel(now bucket.Instant, pl *Parcel) bool {
 	return n.rings.isTarget(int(pl.Partition))
 }
 
-// assembleHandoff adds pl to its handoff, and reports whether all buckets are now in the store.
-func (n *Core) assembleHandoff(now bucket.Instant, from *member, pl *Parcel) bool {
-	p := int(pl.Partition)
-	q := &n.parts[p]
-	if !q.incoming.expects(from, pl) {
+// assembleHandoff adds pl to its handoff, and returns the copy once it is complete.
+func (n *Core) assembleHandoff(now bucket.Instant, from *member, pl *Parcel) *wholeCopy {
+	q, sender := &n.parts[pl.Partition], version{Seq: from.route}
+	if !q.incoming.expects(sender, pl) {
 		if q.incoming != nil && q.state == absent { // the earlier sender resumed, and may have refunded tokens
-			n.Store.Drop(p)
+			n.Store.Drop(int(pl.Partition))
 		}
-		q.incoming = newIncomingHandoff(n, now, from, pl)
-		q.losses.learn(pl.LostTerm)
+		q.incoming = newAssembly(now, sender, pl)
 	}
-	h := q.incoming
-	if isCold := h.add(now, pl, n.Store); isCold {
-		// The sender's loss applies here too, unless this node has the lost buckets or the sent
-		// copy predates a local cold start.
-		hasAll := h.isMerged && (q.state == holding || q.frozen.completeTerm >= pl.Term)
-		if !hasAll && h.filter != outdatesSent {
-			n.Store.SetCold(p, h.coldSince, true)
-		}
+	a := q.incoming
+	isComplete := a.add(pl)
+	if q.state == absent && !q.saved.Exists() && pl.Chunks > 1 {
+		a.importEarly(now, n.Store)
 	}
-	if h.chunks.left > 0 {
-		if q.state == absent && !q.saved.exists() {
-			h.importEnded(now, p, n.Store)
-		}
-		return false
+	if !isComplete {
+		return nil
 	}
-	h.finish(now, q, pl, n.Store, q.hasFullFrom(from))
-	return true
+	q.incoming = nil
+	return a.whole(Handoff)
 }
 
-// installHandoff makes this node the holder. pl is the handoff's last parcel.
-func (n *Core) installHandoff(now bucket.Instant, from *member, pl *Parcel) {
-	p := int(pl.Partition)
+// installHandoff makes this node the holder of the buckets that were sent for a term.
+func (n *Core) installHandoff(now bucket.Instant, from *member, p int, sentFor Term) {
 	q := &n.parts[p]
-	if q.replica.exists() {
+	if q.replica.Exists() {
 		n.replicas.drop(p) // the handoff is newer
 	}
-	if !q.incoming.isCold { // after a split brain, the other side's cold copy may have arrived first
-		n.onReturned(p, returnedCopy{full: version{pl.sentTerm(), unknownSeq}})
-	}
-	n.recordTerm(p, pl.Term-1)
-	term := max(pl.Term, q.term.next())
-	if n.lacksEra(p, pl.Term) {
+	n.recordTerm(p, sentFor-1)
+	term := max(sentFor, q.term.next())
+	if n.lacksEra(p, sentFor) {
 		term = n.newEra(now, q.term)
 	}
 	// Without a journal, saved buckets can wait for a Tick once this step has used its budget: the
 	// last holder also served without them.
 	if n.backlog.touched < maxStepCopies || n.Journal != nil {
-		n.mergeSaved(now, p, pl.Term)
+		n.mergeSaved(now, p)
 	}
-	q.losses.clearOwn()
 	n.becomeHolder(now, p, term)
 	q.replication.inherit(from)
-	q.announcement.onFullReplica(from, handoffSeq)
+	q.announcement.onFullReplica(from, copies.First)
 	n.queueReleases(p)
 	n.stats.countMove(TakenIn, from.id)
 	q.othersMayHave = false
 }
 
-// installStale completes a handoff that transfers buckets but not ownership. pl is its last parcel.
-func (n *Core) installStale(now bucket.Instant, from *member, pl *Parcel) {
-	p, term := int(pl.Partition), pl.Term
-	q := &n.parts[p]
-	// A complete copy may restore buckets that a failover lost, which onReturned checks.
-	whole, held := q.hasFullFrom(from), q.incoming.heldTerm(pl)
-	full := version{term, unknownSeq}
-	if pl.isAsHandedOff {
-		full.seq = handoffSeq
-	}
-	switch {
-	case q.incoming.isCold:
-		q.losses.clearOwn() // an earlier holder also lost buckets
-		if whole && q.state == holding {
-			n.onReturned(p, returnedCopy{full, true, bucket.LossIn(q.incoming.buffer.states)})
-		}
-	case whole:
-		n.onReturned(p, returnedCopy{full: full})
-	}
-	q.incoming = nil
+// installStale completes a handoff of c that transfers buckets but not ownership.
+func (n *Core) installStale(now bucket.Instant, from *member, p int, c *wholeCopy) {
+	q, term := &n.parts[p], c.Term()
 	q.claim.onArrived()
+	n.recordArrival(now, p)
 	if q.state == holding {
 		// A partition that has just failed over is not served yet, so it keeps its term. Otherwise
 		// advance it if both sides of a split brain used it, or the other side's copies would look newer.
-		if pl.Stale && held >= q.term && q.closure != afterFailover {
-			n.becomeHolder(now, p, held.next())
-		} else {
-			n.recordCopy(now, p)
-		}
-		if n.Store.HasBranch(p) {
-			n.queueReplica(p) // the branch history may have changed
+		if c.IsFinal() && term >= q.term && q.closure != afterFailover {
+			n.becomeHolder(now, p, term.next())
 		}
 		return
-	}
-	complete := term
-	if !whole {
-		complete, held = 0, 0
-	}
-	sent := frozenCopy{
-		completeTerm: complete, heldTerm: held, decidedUntil: pl.decidedUntil(now),
-		isAsHandedOff: pl.isAsHandedOff, isFromDisk: pl.FromDisk, wasFenced: pl.Fenced,
-	}
-	if q.state == absent {
-		q.frozen.adopt(sent)
-	} else {
-		q.frozen.merge(sent, term >= q.ownTerm)
 	}
 	if q.state == sending { // the target again, with its own handoff's outcome unknown
 		n.makeStale(p)
@@ -184,17 +159,4 @@ func (n *Core) installStale(now bucket.Instant, from *member, pl *Parcel) {
 	n.recordTerm(p, term)
 	n.nothingToClaim = false
 	n.routes.publish(p)
-}
-
-// hasFullFrom reports whether m's handoff has all buckets of q.
-func (q *partition) hasFullFrom(m *member) bool {
-	return q.claim.partialFrom != m && !q.incoming.isPartial
-}
-
-// hasAbortedImport reports whether q has both a full replica and ended reservations from an
-// unfinished handoff. Merging them would keep the replica's higher usage, and ignore the retry of a
-// settlement that it lacks.
-func (q *partition) hasAbortedImport() bool {
-	own := q.replica.describe()
-	return q.state == absent && q.incoming != nil && q.incoming.reservations.hasImported && own.isFull(q.floor.announced)
 }

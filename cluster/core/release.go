@@ -77,7 +77,7 @@ func (n *Core) sendReleases(now bucket.Instant, m *member) {
 		if n.rings.heirOf(int(p)) == nil { // replication has stopped, so all replicas are outdated
 			seq = n.seq + 1
 		}
-		msg.Parts = append(msg.Parts, versionedParcel(p, version{n.parts[p].term, seq}))
+		msg.Parts = append(msg.Parts, versionedParcel(p, versionAt(n.parts[p].term, seq)))
 	}
 	if len(msg.Parts) > 0 {
 		m.isReleasing = true
@@ -117,7 +117,7 @@ func (n *Core) onRelease(now bucket.Instant, from *member, msg *Message) {
 			q.floor.raiseWatermark(pl.version())
 			continue
 		}
-		q.floor.release(version{pl.Term, msg.Round})
+		q.floor.release(versionAt(pl.Term, msg.Round))
 		n.onOtherHolder(now, from, pl)
 		q.floor.announce(pl.version(), from)
 		if q.state == absent && pl.Term >= q.term {
@@ -126,7 +126,7 @@ func (n *Core) onRelease(now bucket.Instant, from *member, msg *Message) {
 			n.routes.publish(p)
 		}
 		// After a split brain two holders may share a term, with unrelated sequence numbers.
-		isOfOther := q.replica.term == pl.Term && q.replica.from != nil && q.replica.from.id != from.id && n.rings.targetOf(p) == from
+		isOfOther := q.replica.Term() == pl.Term && q.replica.from != nil && q.replica.from.id != from.id && n.rings.targetOf(p) == from
 		if q.state == absent && (q.isReleased() || isOfOther) {
 			n.replicas.drop(p)
 		}
@@ -135,5 +135,5 @@ func (n *Core) onRelease(now bucket.Instant, from *member, msg *Message) {
 
 // isReleased reports whether the local replica was released after its last change.
 func (q *partition) isReleased() bool {
-	return q.replica.exists() && q.replica.version().compare(q.floor.released) < 0
+	return q.replica.Exists() && q.replica.Newest().Compare(q.floor.released) < 0
 }

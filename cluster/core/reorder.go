@@ -34,7 +34,7 @@ func (r *replacements) record(pl *Parcel, seq uint64) {
 			r.young[pl.Partition] = keys
 		}
 		before := len(keys)
-		keys[strings.Clone(pl.Changes[i].Key)] = version{pl.Term, seq}
+		keys[strings.Clone(pl.Changes[i].Key)] = versionAt(pl.Term, seq)
 		r.added += len(keys) - before
 	}
 }
@@ -56,7 +56,7 @@ func (r *replacements) last(p ring.Partition, key string) version {
 func (r *replacements) withoutReplaced(pl *Parcel, seq uint64) *Parcel {
 	isOvertaken := func(st bucket.State) bool {
 		last := r.last(pl.Partition, st.Key)
-		return last.term == pl.Term && last.seq > seq
+		return last.Term == pl.Term && last.Seq > seq
 	}
 	rest := *pl
 	rest.States = slices.DeleteFunc(slices.Clone(pl.States), isOvertaken)

@@ -50,9 +50,9 @@ func TestReplicasOfLostHolder(t *testing.T) {
 		tc.takeTokens(p, "new", 3) // the next heir gets only this change
 		tc.advance(200 * time.Millisecond)
 		next := a.rings.heirOf(p).name()
-		if next == leaver || tc.cores[next].parts[p].replica.term == 0 || tc.cores[leaver].parts[p].replica.term == 0 {
+		if next == leaver || tc.cores[next].parts[p].replica.Term() == 0 || tc.cores[leaver].parts[p].replica.Term() == 0 {
 			t.Fatalf("partition %d: the heirs %s and %s have replicas of terms %d and %d",
-				p, leaver, next, tc.cores[leaver].parts[p].replica.term, tc.cores[next].parts[p].replica.term)
+				p, leaver, next, tc.cores[leaver].parts[p].replica.Term(), tc.cores[next].parts[p].replica.Term())
 		}
 		delete(tc.cores, "a")
 		for _, c := range tc.cores {

@@ -13,8 +13,6 @@ type replicaStore struct {
 	parts   []partition
 	backlog *backlog
 
-	isMerging func(bucket.Instant) bool // whether two clusters, with unrelated terms, are joining
-
 	tombstones  tombstones      // request IDs that refunds removed
 	replaced    replacements    // the last message that overwrote each bucket
 	isDiscarded []bool          // by partition: dropped, and awaiting purge
@@ -36,12 +34,12 @@ func (s *replicaStore) apply(now bucket.Instant, p int, pl *Parcel, seq uint64, 
 	hadRoom = true
 	check := func(err error) { hadRoom = hadRoom && !errors.Is(err, bucket.ErrFull) }
 	if pl.Chunks > 0 && pl.Chunk == 0 {
-		s.config.Replicas.SetCold(p, now-bucket.Instant(max(pl.ColdFor, 0)), pl.Cold)
-		s.parts[p].losses.learn(pl.LostTerm)
+		since, isCold := pl.coldSince(now)
+		s.config.Replicas.SetCold(p, since, isCold)
 	}
 	// Follow keeps the higher usage, whereas Replace overwrites it.
 	check(s.config.Replicas.Follow(now, p, pl.States))
-	from := version{pl.Term, seq}
+	from := versionAt(pl.Term, seq)
 	s.importIDs(now, p, from, pl.IDs)
 	one := s.oneState[:]
 	for i := range pl.Changes {
@@ -74,7 +72,7 @@ func (s *replicaStore) importIDs(now bucket.Instant, p int, from version, ids []
 		id := tombstoneKey{p, r.Key, r.ID}
 		was, known := g.at[id]
 		switch {
-		case known && from.compare(was.last) < 0:
+		case known && from.Compare(was.last) < 0:
 			continue // delayed message
 		case r.Gone:
 			g.add(now, id, from)
@@ -89,59 +87,6 @@ func (s *replicaStore) importIDs(now bucket.Instant, p int, from version, ids []
 // importReserved must follow the import of the reservations' buckets.
 func (s *replicaStore) importReserved(now bucket.Instant, p int, all []bucket.Reserved) (hadRoom bool) {
 	return !errors.Is(s.config.Replicas.FollowReserved(now, p, all), bucket.ErrFull)
-}
-
-// merge copies the replica of p into the main store, and reports whether there was one.
-func (s *replicaStore) merge(now bucket.Instant, p int) bool {
-	q := &s.parts[p]
-	if !q.replica.exists() {
-		return false
-	}
-	if q.hasAllOf(q.replica.term) { // the holder's final state is already here
-		return true
-	}
-	s.dropOutdatedOwn(now, p)
-	complete := Term(0)
-	if own := q.replica.describe(); own.isFull(q.floor.announced) {
-		complete = q.replica.term
-	}
-	s.backlog.importCopy(now, p, s.config.Replicas, s.config.Store)
-	q.frozen.completeAt(complete)
-	q.frozen.mergeReplica(now)
-	q.ownTerm = max(q.ownTerm, q.replica.term)
-	return true
-}
-
-// dropOutdatedOwn prepares the local buckets for merging with a successor's replica.
-func (s *replicaStore) dropOutdatedOwn(now bucket.Instant, p int) {
-	switch q := &s.parts[p]; {
-	case q.isOutdatedBy(q.coldStartIn(s.config.Replicas, p, q.replica.term)) && !s.isMerging(now):
-		// Buckets from before the successor's cold start would exempt their keys from it.
-		outdateStored(now, p, s.config.Store)
-	case q.isSupersededBy(q.replica.term) && q.replica.fullSeq > 0:
-		// Sliding window admissions (steps) that the successor also has could count twice.
-		dropStoredSteps(now, p, s.config.Store, s.config.Replicas.Export(now, p))
-	}
-}
-
-// addOwn adds the local buckets to the replica after a handoff. If one copy descends from the
-// other, the older must not undo refunds and resets.
-func (s *replicaStore) addOwn(now bucket.Instant, p int, holder *member) {
-	q := &s.parts[p]
-	if q.replica.exists() && q.replica.from != holder &&
-		(q.replica.term == q.frozen.heldTerm || isOutdated(q.replica.term, q.frozen.heldTerm)) {
-		s.drop(p) // the holder's final state, at heldTerm, includes it
-	}
-	s.purge(p)
-	s.dropOutdatedOwn(now, p)
-	isLater := q.replica.term > q.ownTerm
-	hasColdMark := isLater && (q.replica.fullSeq > 0 || q.replica.arriving != nil) // the new holder has reported its cold-start state
-	if since, isCold := s.config.Store.Cold(p); isCold && !hasColdMark {
-		s.config.Replicas.SetCold(p, since, true)
-	}
-	if !isLater || q.outgoing.isStale || q.replica.from != holder || q.replica.term != q.outgoing.term || q.replica.fullSeq == 0 {
-		s.backlog.importBuckets(now, p, s.config.Store, s.config.Replicas)
-	}
 }
 
 // drop hides the replica of p. Deletion is left to purge, because one step may drop thousands.

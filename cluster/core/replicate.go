@@ -146,10 +146,7 @@ func (n *Core) sendReplicas(now bucket.Instant, m *member) {
 			return
 		}
 		n.seq++
-		parcels := n.exportParcels(now, p, n.Store, versionedParcel(ring.Partition(p), version{q.term, n.seq}))
-		// Pass on whether a failover lost buckets, and of which term.
-		parcels[0].markCold(now, n.Store)
-		parcels[0].LostTerm = q.coldStartIn(n.Store, p, q.term).lost
+		parcels := n.exportTransfer(now, inStore, Replicate, versionedParcel(ring.Partition(p), versionAt(q.term, n.seq)))
 		q.announcement.onFill(m, cmp.Or(q.replication.formerHeir, m), n.seq)
 		q.replication.onFillSent(n.seq, len(parcels))
 		// Without a full replica elsewhere, m may drop an old one only if the new one arrives atomically.

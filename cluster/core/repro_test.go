@@ -40,6 +40,10 @@ func repros() map[string]func(t *testing.T, bug string) (shows bool) {
 		"evidence-excuses-all": reproScenario("rejecting-firewall"), "lost-disk-votes": reproScenario("lost-disk"),
 		"losses-add-up":       reproScenario("losses-do-not-add-up"),
 		"stash-drops-replica": reproSilentHeir, "resignation-unsaved": reproRestartedLeavers, "extension-unsaved": reproRestartedVoters,
+		"torn-copy-loaded": reproTornCopy, "merge-undoes-refunds": reproMerge, "merge-keeps-own-rates": reproMerge,
+		"merge-keeps-other-rates": reproMerge, "merge-drops-cold-mark": reproMerge, "merge-keeps-later-loss": reproMerge,
+		"merge-repeats-steps": reproMerge, "merge-omits-ancestor": reproMerge, "merge-unrecorded": reproMerge,
+		"saved-merge-unrecorded": reproMerge,
 	}
 }
 

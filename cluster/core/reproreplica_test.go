@@ -123,7 +123,7 @@ func reproSpareReplicas(t *testing.T, bug string) (shows bool) {
 func (tc *testCluster) countReplicas() (replicas int) {
 	for _, c := range tc.cores {
 		for p := range c.parts {
-			if c.parts[p].replica.exists() {
+			if c.parts[p].replica.Exists() {
 				replicas++
 			}
 		}

@@ -75,7 +75,7 @@ func TestHandoffImportsReservationsIncrementally(t *testing.T) {
 	b, most := newBusyBudget(t, "a", "b"), 0
 	b.dropReply = func(_, _ ring.Member, _ *Message) bool {
 		if c := b.cores["b"].parts[b.part].incoming; c != nil {
-			most = max(most, len(c.reservations.inOrder()))
+			most = max(most, len(c.parcel().Reserved))
 		}
 		return false
 	}
@@ -98,10 +98,10 @@ func TestEndedReservationsFollowTheirBuckets(t *testing.T) {
 	a.DefersExport = false
 	parcels := a.exportParcels(b.now, b.part, a.Store, Parcel{Partition: ring.Partition(b.part)})
 	for seed := range uint64(10) {
-		h, to := &incomingHandoff{chunks: newChunks(&parcels[0])}, simStore()
+		h, to := newAssembly(b.now, version{}, &parcels[0]), simStore()
 		for _, i := range rand.New(rand.NewPCG(seed, 1)).Perm(len(parcels)) {
-			h.add(b.now, &parcels[i], to)
-			h.importEnded(b.now, b.part, to)
+			h.add(&parcels[i])
+			h.importEarly(b.now, to)
 			if _, hasBucket := to.State(b.now, b.part, "k"); !hasBucket && len(to.ExportReserved(b.now, b.part)) > 0 {
 				t.Fatalf("seed %d: reservations are imported before their bucket", seed)
 			}
@@ -120,7 +120,7 @@ func TestAbandonedHandoffKeepsRefund(t *testing.T) {
 	}
 	b.settleCall("a", 0)
 	b.setMembers("-a", "b", "c")
-	for q, end := &b.cores[heir].parts[b.part], b.now+bucket.Instant(5*time.Second); q.incoming == nil || !q.incoming.reservations.hasImported; {
+	for q, end := &b.cores[heir].parts[b.part], b.now+bucket.Instant(5*time.Second); q.incoming == nil || !q.incoming.hasImported; {
 		b.advance(time.Millisecond)
 		if b.now > end {
 			t.Fatal("no ended reservations were imported, expected some")

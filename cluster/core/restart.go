@@ -40,7 +40,7 @@ func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		if msg.Kind == Merge {
-			n.saved.loadParcel(now, then, version{Term(msg.Boot), msg.Round}, pl)
+			n.saved.loadParcel(now, then, versionAt(Term(msg.Boot), msg.Round), pl)
 			continue
 		}
 		q := &n.parts[pl.Partition] // even in a running cluster, nobody else may know this version
@@ -51,7 +51,7 @@ func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
 		if n.restart.announced == nil {
 			n.restart.announced = map[int]version{}
 		}
-		if p, v := int(pl.Partition), pl.version(); v.compare(n.restart.announced[p]) > 0 {
+		if p, v := int(pl.Partition), pl.version(); v.Compare(n.restart.announced[p]) > 0 {
 			n.restart.announced[p] = v
 		}
 	}
@@ -61,18 +61,16 @@ func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
 // LoadDamage records a journal gap after the messages loaded so far. With a torn tail (isEnd),
 // copies still count as complete. Otherwise only another member's copy can complete them.
 func (n *Core) LoadDamage(isEnd bool) {
-	if isEnd { // any disk may lack its last writes: see origin
+	if isEnd { // any disk may lack its last writes: see mayBeBehind
 		return
 	}
-	for p := range n.parts {
-		n.parts[p].saved.markDamaged()
-	}
+	n.saved.markDamaged()
 }
 
 // beginRestart applies the journaled metadata before the first view, unless the cluster is running.
 func (n *Core) beginRestart(now bucket.Instant) {
 	announced := n.restart.announced
-	n.saved.loading = nil
+	n.saved.lastRecords, n.saved.arriving = nil, nil
 	n.agreement.Start(now, n.Voters, n.restart.hasOlderFiles || n.SaveVoters == nil && n.recorder.clusterID > 0)
 	if n.allHeld { // every partition has had a holder, so the cluster is running
 		n.roster.Join(now)
@@ -94,9 +92,9 @@ func (n *Core) beginRestart(now bucket.Instant) {
 	}
 	for p := range n.parts {
 		n.parts[p].floor.announce(announced[p], nil)
-		n.recordTerm(p, announced[p].term)
+		n.recordTerm(p, announced[p].Term)
 		if n.parts[p].saved.isJournaled {
-			n.recordTerm(p, n.parts[p].saved.term)
+			n.recordTerm(p, n.parts[p].saved.Term())
 		}
 	}
 	n.restart.isActive, n.clusterID = n.bootstrapped || n.voters.Seen() < n.Size(), n.recorder.clusterID
@@ -145,36 +143,6 @@ func (n *Core) lacksRestartQuorum() bool {
 func (n *Core) awaitsStragglers(now bucket.Instant) bool {
 	// With a quorum, wait only until the view has been stable for Config.Found.
 	return n.lacksRestartQuorum() || n.Journal != nil && !n.allHeld && n.voters.Seen() < n.Size() && now.Sub(n.viewAt) < n.Found
-}
-
-// adoptSaved merges saved buckets like a replica if they are as new as the local copies, whose term
-// is had or 0. It returns the resulting term.
-func (n *Core) adoptSaved(now bucket.Instant, p int, had Term) Term {
-	q := &n.parts[p]
-	own := q.saved.describe()
-	if !q.saved.exists() || !q.saved.isJournaled || own.isOld(q.floor.announced) || had > 0 && had != q.saved.term {
-		return had
-	}
-	// The heir's copy is fetched only if it is ahead.
-	isBehindHeir := own.fullSeq == finalSeq && q.frozen.completeTerm >= q.saved.term
-	// A damaged copy could undo a settlement that it lacks.
-	isSuperseded := q.saved.isSuperseded ||
-		q.saved.isDamaged && q.frozen.completeTerm >= q.saved.term && q.claim.origin.newest.compare(own.last) >= 0
-	if q.saved.isMixed || !isBehindHeir && !isSuperseded && !q.hasAllOf(q.saved.term) {
-		n.backlog.importCopy(now, p, n.Saved, n.Store)
-	}
-	if q.saved.isMixed { // it may have the buckets that another copy of its term lost
-		n.onReturned(p, returnedFrom(n.Saved, p, q.saved.fullVersion()))
-	}
-	if own.isFull(q.floor.announced) {
-		q.frozen.completeAt(q.saved.term)
-	}
-	q.frozen.mergeSaved()
-	q.ownTerm = max(q.ownTerm, q.saved.term)
-	had = q.saved.term
-	n.recordTerm(p, had)
-	n.saved.drop(p)
-	return had
 }
 
 // A cluster's ID is its first term, which encodes its bootstrap time. When clusters merge, the

@@ -73,7 +73,7 @@ func TestFailoverAfterHeirChange(t *testing.T) {
 	copies := 0
 	for _, id := range sortedKeys(tc.cores) {
 		for p := range simPartitions {
-			if tc.cores[id].parts[p].replica.exists() {
+			if tc.cores[id].parts[p].replica.Exists() {
 				copies++
 			}
 		}

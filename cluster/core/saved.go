@@ -5,25 +5,18 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
 
 // Saved buckets may be old, so they confer no ownership. Failover uses them if no replica is newer.
 // Otherwise they merge into the holder's buckets, unless those descend from them.
 
-// eraBits is the number of low bits, which count holders within an era.
-const eraBits = 15
-
 // eraZero is 2000-01-01 in Unix seconds.
 const eraZero = 946684800
 
-// era returns t's upper bits. Terms increment while each holder inherits all buckets; starting without
-// a complete replica begins a new era. So a holder has everything saved at lower terms of its era, but
-// not necessarily of earlier eras.
-func (t Term) era() Term { return t >> eraBits }
-
-// isOutdated reports whether a holder at term has inherited the saved state.
-func isOutdated(saved, term Term) bool { return saved < term && saved.era() == term.era() }
+// era returns t's upper bits: see package copies.
+func (t Term) era() Term { return copies.Era(t) }
 
 // newEra returns the first term of an era after term's. Eras are ordered by time if wall clocks agree.
 func (n *Core) newEra(now bucket.Instant, term Term) Term {
@@ -34,7 +27,7 @@ func (n *Core) newEra(now bucket.Instant, term Term) Term {
 	if n.minority.isActive { // the other side of a network partition may also start an era
 		era = n.uniqueEra(era)
 	}
-	return max(min(era<<eraBits, maxTerm), term.next())
+	return max(min(era<<copies.EraBits, maxTerm), term.next())
 }
 
 // Save exports p for the next run's Load, and reports whether this node has p. The caller owns the result.
@@ -43,15 +36,11 @@ func (n *Core) Save(now bucket.Instant, p ring.Partition) (parcels []Parcel, has
 	if q.state == absent {
 		return nil, false
 	}
-	parcels = n.exportParcels(now, int(p), n.Store, Parcel{Partition: p, Term: q.ownTerm})
+	parcels = n.exportCopy(now, n.copyIn(now, int(p), inStore), Parcel{Partition: p})
 	for i := range parcels {
 		parcels[i].exportCaptured()
 	}
-	first := &parcels[0]
-	if since, cold := n.Store.Cold(int(p)); cold {
-		first.Cold, first.ColdFor = true, now.Sub(since)
-	}
-	if !first.Cold && len(first.States)+len(first.IDs)+len(first.Reserved) == 0 {
+	if first := &parcels[0]; !first.Cold && len(first.States)+len(first.IDs)+len(first.Reserved) == 0 {
 		return nil, true
 	}
 	return parcels, true
@@ -79,42 +68,7 @@ func (n *Core) Seal(now bucket.Instant) {
 func (n *Core) Unsaved() int { return n.saved.unmerged }
 
 // IsUnsaved reports whether p has unmerged saved buckets.
-func (n *Core) IsUnsaved(p ring.Partition) bool { return n.parts[p].saved.exists() }
-
-// mergeSaved merges p's saved buckets unless the holder at term inherited them.
-func (n *Core) mergeSaved(now bucket.Instant, p int, term Term) {
-	q := &n.parts[p]
-	if !q.saved.exists() {
-		return
-	}
-	if !q.saved.isWithin(n.Store, p, term) {
-		if predatesLoss(n, now, p, q.saved.fullVersion()) && !wasServedSinceLoss(n.Store, p, q.saved.decidedUntil) {
-			outdateStored(now, p, n.Saved)
-		}
-		n.backlog.importBuckets(now, p, n.Saved, n.Store)
-		// If this copy has the lost buckets, the spend is known again.
-		n.onReturned(p, returnedFrom(n.Saved, p, q.saved.fullVersion()))
-		if q.saved.isJournaled && q.saved.fullSeq > 0 {
-			addAncestor(now, n.Store, p, version{q.saved.term, q.saved.seq}) // so that it is not merged again
-		}
-	}
-	n.saved.drop(p)
-}
-
-// mergeHeld is mergeSaved for a held partition. It defers the work once this Tick has copied
-// maxStepCopies buckets.
-func (n *Core) mergeHeld(now bucket.Instant, p int) {
-	q := &n.parts[p]
-	if n.backlog.touched >= maxStepCopies {
-		n.backlog.hasMerges = true
-		return
-	}
-	if !q.saved.isWithin(n.Store, p, q.term) {
-		n.queueReplica(p) // only a full replica carries imported request IDs
-	}
-	n.mergeSaved(now, p, q.term)
-	n.recordCopy(now, p)
-}
+func (n *Core) IsUnsaved(p ring.Partition) bool { return n.parts[p].saved.Exists() }
 
 // An Upgrade handles pre-journal snapshots, which have a holder count but no names, replicas or
 // empty partitions. A missing holder could have newer spend for any partition, so all start as
@@ -130,7 +84,7 @@ func (u Upgrade) Begin(now bucket.Instant, holders int) {
 	n := u.core
 	n.upgradeHolders = holders
 	for p := range n.parts {
-		if q := &n.parts[p]; q.saved.exists() && !q.saved.isJournaled {
+		if q := &n.parts[p]; q.saved.Exists() && !q.saved.isJournaled {
 			_ = n.Saved.Branch(now, p, bucket.Trunk) // so that later spend is summed; on failure, merges take the maximum
 		}
 	}
@@ -147,8 +101,8 @@ func (Upgrade) FilterCarried(msg *Message) {
 		return
 	}
 	msg.Boot, msg.Round = 0, 0
-	// Keep only full copies of a holder's own buckets, which finalSeq marks.
-	msg.Parts = slices.DeleteFunc(msg.Parts, func(pl Parcel) bool { return pl.Chunks == 0 || pl.seq() != finalSeq })
+	// Keep only full copies of a holder's own buckets, which copies.Final marks.
+	msg.Parts = slices.DeleteFunc(msg.Parts, func(pl Parcel) bool { return pl.Chunks == 0 || pl.seq() != copies.Final })
 	for i := range msg.Parts {
 		msg.Parts[i].States = bucket.WithoutLineage(msg.Parts[i].States)
 	}
@@ -171,7 +125,7 @@ func (u Upgrade) count() (present, expected int) {
 // a snapshot, unless the cluster is running or restarts from journals.
 func (u Upgrade) isPartial(q *partition, hasTerm bool) bool {
 	n := u.core
-	isRunning := q.frozen.heldTerm > 0 || q.floor.announced.term > 0 ||
+	isRunning := q.frozen.Exists() && !q.frozen.IsFromDisk || q.floor.announced.Term > 0 ||
 		n.allHeld && n.upgradeEpoch != n.epoch // fetched terms may set allHeld early
 	if n.Journal == nil ||
 		hasTerm && (isRunning || n.restart.hasFiles || slices.ContainsFunc(n.order, func(m *member) bool { return m.hasFiles })) {
@@ -204,8 +158,7 @@ func (u Upgrade) Finish(now bucket.Instant, merged []int) {
 	for _, p := range n.Store.UnknownPartitions() {
 		if loss, _ := n.Store.Unknown(p); loss.Term == maxTerm && loss.Round <= uint64(len(merged)) {
 			n.fence.endIdle()
-			n.setKnown(p)
-			n.recordCopy(now, p)
+			n.setKnown(now, p)
 		}
 	}
 }

@@ -80,7 +80,7 @@ func (s *sim) checkGateways() {
 			s.fail("%s counts %d nodes that may answer while a holder is missing, and knows %d", n.id, got, live)
 		}
 		for p := range n.core.parts {
-			if q := &n.core.parts[p]; n.gateway && (q.state != absent || q.replica.exists()) {
+			if q := &n.core.parts[p]; n.gateway && (q.state != absent || q.replica.Exists()) {
 				s.fail("%s, a gateway, has partition %d:%s", n.id, p, s.describe(ring.Partition(p)))
 			}
 		}
@@ -189,7 +189,7 @@ func (s *sim) checkSpareReplicas() {
 	for p := range ring.Partition(simPartitions) {
 		heir := s.parts[p].holder.core.parts[p].replication.heir
 		for _, n := range s.alive {
-			if q := &n.core.parts[p]; q.state == absent && q.replica.exists() && n.id != heir.name() {
+			if q := &n.core.parts[p]; q.state == absent && q.replica.Exists() && n.id != heir.name() {
 				s.fail("%s keeps a replica of partition %d, whose heir is %q:%s", n.id, p, heir.name(), s.describe(p))
 				return
 			}
@@ -211,7 +211,7 @@ func (s *sim) describe(p ring.Partition) string {
 		}
 		fmt.Fprintf(&b, "\n  %s/%d: state %d term %x mine %x holder %q expect %q to %q copy %x heir %q, target %q, members %v voters %v decides %v",
 			n.id, n.boot, q.state, q.term, q.ownTerm, q.holder.name(), q.claim.promisedBy.name(), q.outgoing.receiver.name(),
-			q.replica.term, q.replication.heir.name(), n.core.rings.table.Target(p), sortedKeys(n.core.members),
+			q.replica.Term(), q.replication.heir.name(), n.core.rings.table.Target(p), sortedKeys(n.core.members),
 			*n.core.roster.Set(), n.core.IsDeciding(s.clock(n)))
 	}
 	return b.String()

@@ -112,8 +112,8 @@ func (s *sim) findPartial() (holder, heir *simNode) {
 			switch q := &n.core.parts[p]; {
 			case q.state == holding:
 				holder = n
-			case q.state != absent || !q.replica.exists():
-			case q.replica.fullSeq > 0:
+			case q.state != absent || !q.replica.Exists():
+			case q.replica.FullSeq() > 0:
 				heir = n
 			default:
 				part = true

@@ -48,7 +48,7 @@ func (n *Core) Standing(now bucket.Instant) Standing {
 			s.Stale++
 		case absent:
 		}
-		if q.replica.exists() {
+		if q.replica.Exists() {
 			s.Copies++
 		}
 		if n.wantsPartition(p) {

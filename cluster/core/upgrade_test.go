@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 )
 
 // A pre-journal release may copy newer records unchanged. They must not be summed with their descendants.
@@ -20,10 +21,10 @@ func TestCarriedRecordsAreFiltered(t *testing.T) {
 	}{
 		"the older release's own": {0, 0, 3},
 		"a replica":               {5, 9, 0},
-		"a holder's buckets":      {5, finalSeq, 1},
+		"a holder's buckets":      {5, copies.Final, 1},
 	} {
 		copied := Parcel{Term: 3, Round: tt.whole, Chunks: 1, States: store.Export(0, 0)}
-		msg := &Message{Kind: Merge, Round: tt.record, Parts: []Parcel{copied, {Term: 3, Round: finalSeq}}}
+		msg := &Message{Kind: Merge, Round: tt.record, Parts: []Parcel{copied, {Term: 3, Round: copies.Final}}}
 		Upgrade{}.FilterCarried(msg)
 		states := 0
 		for _, pl := range msg.Parts {

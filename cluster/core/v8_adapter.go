@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -90,6 +91,7 @@ func (m *Message) unpack() {
 	}
 	for i := range m.Parts {
 		p := &m.Parts[i]
+		p.unpackDescription()
 		switch {
 		case p.ColdFor == incompleteColdFor:
 			p.Incomplete, p.ColdFor = true, 0
@@ -104,15 +106,20 @@ func (m *Message) unpack() {
 	}
 }
 
-// packTransfer adapts the parcels of one full copy to m's version. header is their template, and
-// last the parcel count of the previous attempt, or 0.
+// packTransfer adapts the parcels of one full copy to m's version. last is the parcel count of the
+// previous attempt, or 0.
 //
 // ColdFor has room for one fact per parcel, so further ones get an empty parcel of their own.
-func packTransfer(m *member, kind Kind, parcels []Parcel, header Parcel, last int) []Parcel {
+func packTransfer(m *member, kind Kind, parcels []Parcel, last int) []Parcel {
 	if m.isTagged() {
 		return parcels
 	}
-	first, extra := &parcels[0], header
+	first := &parcels[0]
+	header := Parcel{
+		Partition: first.Partition, Term: first.Term, Round: first.Round, Stale: first.Stale,
+		Fenced: first.Fenced, FromDisk: first.FromDisk, LostTerm: first.LostTerm, StoppedFor: first.StoppedFor,
+	}
+	extra := header
 	if first.Incomplete && kind == Handoff {
 		first.Cold, first.ColdFor = true, 0
 	}
@@ -203,13 +210,13 @@ func packReports(reports []replicaReport) (places []Place) {
 			places = append(places, Place{Partition: r.partition, Status: status, Term: first, Copy: Term(second)})
 		}
 		if r.watermark != (version{}) {
-			add(Sends, r.watermark.term, r.watermark.seq)
+			add(Sends, r.watermark.Term, r.watermark.Seq)
 		}
 		if r.announced != (version{}) {
-			add(Nothing, r.announced.term, r.announced.seq)
+			add(Nothing, r.announced.Term, r.announced.Seq)
 		}
 		if r.savedSeq != 0 {
-			add(Keeps, Term(r.savedSeq), finalSeq)
+			add(Keeps, Term(r.savedSeq), copies.Final)
 		}
 		if r.hasCopy {
 			add(Keeps, Term(r.seq), r.fullSeq)
@@ -224,9 +231,9 @@ func unpackReports(places []Place) (reports []replicaReport) {
 		for _, at := range same {
 			switch at.Status {
 			case Sends:
-				r.watermark = version{at.Term, uint64(at.Copy)}
+				r.watermark = versionAt(at.Term, uint64(at.Copy))
 			case Nothing:
-				r.announced = version{at.Term, uint64(at.Copy)}
+				r.announced = versionAt(at.Term, uint64(at.Copy))
 			case Keeps:
 				r.hasCopy, r.savedSeq, r.seq, r.fullSeq = true, r.seq, uint64(at.Term), uint64(at.Copy)
 			}

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 )
 
 // Version 8 and state files carry each field too, in the kinds of message that use it.
@@ -16,6 +17,7 @@ func TestEveryFieldSurvivesVersion8(t *testing.T) {
 	survives := map[string]bool{ // the fields that version 9 added
 		"Message.isTagged": true, "Message.Parts.attempt": true, "Message.Parts.isAsHandedOff": true,
 		"Message.isEvacuation": true, "Message.resigns": true, "Message.Parts.isMixed": true, "Message.Parts.lastSeq": true,
+		"Message.Parts.ancestors": true, "Message.Parts.description": true, // the latter survives only without buckets
 	}
 	for kind := range kinds {
 		for variant := range 4 { // four fields share ColdFor
@@ -67,7 +69,7 @@ func TestPackReply(t *testing.T) {
 	for kind, c := range map[Kind]struct{ named, packed Reply }{
 		Claim: {
 			Reply{Epoch: 5, defersFailover: true, reports: full.reports},
-			Reply{Over: []Place{{1, Sends, 4, 5, ""}, {1, Nothing, 2, 3, ""}, {1, Keeps, 8, finalSeq, ""}, {1, Keeps, 6, 7, ""}}},
+			Reply{Over: []Place{{1, Sends, 4, 5, ""}, {1, Nothing, 2, 3, ""}, {1, Keeps, 8, copies.Final, ""}, {1, Keeps, 6, 7, ""}}},
 		},
 		Handoff: {
 			Reply{awaited: full.awaited, raisedTerms: full.raisedTerms},
@@ -112,7 +114,7 @@ func TestPackTransfer(t *testing.T) {
 				c.packed[k].Chunk, c.packed[k].Chunks = k, len(c.packed)
 			}
 			for m, want := range map[*member][]Parcel{{protocol: 8}: c.packed, {protocol: 9}: c.sent} {
-				msg := Message{Kind: c.kind, isTagged: m.isTagged(), Parts: packTransfer(m, c.kind, slices.Clone(c.sent), Parcel{}, c.last)}
+				msg := Message{Kind: c.kind, isTagged: m.isTagged(), Parts: packTransfer(m, c.kind, slices.Clone(c.sent), c.last)}
 				expectDecoded(t, ReadMessage, msg.Append(nil), &Message{Kind: c.kind, isTagged: m.isTagged(), Parts: want})
 			}
 		})

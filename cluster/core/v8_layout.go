@@ -115,9 +115,10 @@ func (p *Parcel) appendV8(b []byte, limits *limitTable, isAwaited bool) []byte {
 	} else {
 		b = p.appendFlags(b, stale)
 	}
-	b = binary.AppendUvarint(b, uint64(len(p.States)))
-	for i := range p.States {
-		b = limits.appendState(b, &p.States[i])
+	states := p.packedStates()
+	b = binary.AppendUvarint(b, uint64(len(states)))
+	for i := range states {
+		b = limits.appendState(b, &states[i])
 	}
 	b = binary.AppendUvarint(b, uint64(len(p.Changes)))
 	for i := range p.Changes {

@@ -270,12 +270,6 @@ func (n *Core) dropMember(m *member) {
 		if q.saved.offeredTo == m {
 			q.saved.offerTo(nil)
 		}
-		// m may have received and served the buckets before it failed, even if this node has been fenced
-		// since. They are still here as sent, and the replica has m's later changes.
-		if clearIf(&q.outgoing.sentTo, m) && q.isSentAsReplica() {
-			q.ownTerm = q.outgoing.term
-			q.frozen.onReceiverLost(q.ownTerm)
-		}
 		if q.state == sending && q.outgoing.receiver == m {
 			q.holder = nil
 			n.makeStale(p)

@@ -111,7 +111,7 @@ func (a *announcement) checkQuorum(n *Core, committed ring.Member) bool {
 func (a *announcement) queueWatermarks(members []*member, p ring.Partition, term Term) {
 	for _, m := range members {
 		if !a.isInformed(m) {
-			m.watermarks.add(watermarkParcel(p, version{term, a.watermark}))
+			m.watermarks.add(watermarkParcel(p, versionAt(term, a.watermark)))
 		}
 	}
 }
@@ -135,20 +135,4 @@ func (n *Core) sendWatermarks(now bucket.Instant, m *member) {
 		n.queueNumbered(now, m, &Message{Kind: Release, Parts: w.parcels})
 		*w = watermarkQueue{isBusy: true}
 	}
-}
-
-func (v version) later(o version) version {
-	if v.compare(o) < 0 {
-		return o
-	}
-	return v
-}
-
-// reachesWatermark considers both local and remote copies.
-func (q *partition) reachesWatermark() bool {
-	newest := q.claim.origin.newest.later(q.replica.version()).later(q.saved.describe().last)
-	if q.state != absent {
-		newest = newest.later(version{q.frozen.heldTerm, finalSeq}).later(version{q.ownTerm, handoffSeq})
-	}
-	return newest.compare(q.floor.watermark) >= 0
 }

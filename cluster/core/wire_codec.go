@@ -194,6 +194,19 @@ func listField[T any](c *codec, f field, list *[]T, from *arena[T]) []T {
 	return *list
 }
 
+// optionalField begins a record that may be nil, and reports whether it follows. Decoding allocates it.
+func optionalField[T any](c *codec, f field, v **T) bool {
+	if !c.tag(f, wireRecords, *v != nil) {
+		return false
+	}
+	if !c.isDecoding {
+		c.b = append(c.b, 1)
+		return true
+	}
+	*v = new(T)
+	return c.r.uintUpTo(1) == 1
+}
+
 // packedField is a list whose entries have no tags, because thousands must fit in a message. Such
 // entries cannot gain a field; add a list next to theirs.
 func packedField[T any](c *codec, f field, list *[]T, encode func([]byte, []T) []byte, decode func(*reader) []T) {

@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -68,10 +69,10 @@ func (c *codec) reply(r *Reply) {
 
 func (c *codec) replicaReport(r *replicaReport) {
 	uintField(c, 1, &r.partition, math.MaxUint16)
-	uintField(c, 2, &r.announced.term, maxTerm)
-	uintField(c, 3, &r.announced.seq, math.MaxUint64)
-	uintField(c, 4, &r.watermark.term, maxTerm)
-	uintField(c, 5, &r.watermark.seq, math.MaxUint64)
+	uintField(c, 2, &r.announced.Term, maxTerm)
+	uintField(c, 3, &r.announced.Seq, math.MaxUint64)
+	uintField(c, 4, &r.watermark.Term, maxTerm)
+	uintField(c, 5, &r.watermark.Seq, math.MaxUint64)
 	flagField(c, 6, &r.hasCopy)
 	uintField(c, 7, &r.seq, math.MaxUint64)
 	uintField(c, 8, &r.fullSeq, math.MaxUint64)
@@ -112,6 +113,26 @@ func (c *codec) parcel(p *Parcel) {
 	flagField(c, 23, &p.isAsHandedOff)
 	flagField(c, 24, &p.isMixed)
 	uintField(c, 25, &p.lastSeq, math.MaxUint64)
+	if optionalField(c, 26, &p.description) {
+		c.description(p.description)
+	}
+	for i := range listField(c, 27, &p.ancestors, nil) {
+		uintField(c, 1, &p.ancestors[i].Term, maxTerm)
+		uintField(c, 2, &p.ancestors[i].Seq, copies.Final)
+		c.end()
+	}
+	c.end()
+}
+
+func (c *codec) description(d *description) {
+	uintField(c, 1, &d.Last.Term, maxTerm)
+	uintField(c, 2, &d.Last.Seq, copies.Final)
+	uintField(c, 3, &d.Full.Term, maxTerm)
+	uintField(c, 4, &d.Full.Seq, copies.Final)
+	intField(c, 5, &d.ServedUntil)
+	flagField(c, 6, &d.IsMixed)
+	flagField(c, 7, &d.IsFromDisk)
+	flagField(c, 8, &d.WasFenced)
 	c.end()
 }
 

@@ -45,6 +45,12 @@ func eachField(v reflect.Value, path string, visit func(path string, v reflect.V
 				eachField(value, path+"."+f.Name, visit)
 			}
 		}
+	case reflect.Pointer:
+		if v.IsNil() {
+			visit(path, v)
+			return
+		}
+		eachField(v.Elem(), path, visit)
 	case reflect.Slice:
 		if v.Len() == 0 && v.CanSet() {
 			v.Set(reflect.MakeSlice(v.Type(), 1, 1))
@@ -86,13 +92,14 @@ func fill[T any](t testing.TB, of *T) *T {
 
 func fullMessage(t testing.TB) *Message {
 	pl := Parcel{Partition: 7, Changes: []bucket.Change{{Partition: 7}}, attempt: 3, isAsHandedOff: true, isMixed: true, lastSeq: 5}
+	pl.description, pl.ancestors = fill(t, new(description)), []version{versionAt(8, 9)}
 	return fill(t, &Message{isTagged: true, isEvacuation: true, resigns: true, Parts: []Parcel{pl}})
 }
 
 func fullReply(t testing.TB) *Reply {
 	places := func(p ring.Partition) []Place { return []Place{*fill(t, &Place{Partition: p})} }
 	return fill(t, &Reply{
-		isTagged: true, defersFailover: true, reports: []replicaReport{{1, version{2, 3}, version{4, 5}, true, 6, 7, 8}},
+		isTagged: true, defersFailover: true, reports: []replicaReport{{1, versionAt(2, 3), versionAt(4, 5), true, 6, 7, 8}},
 		awaited: []ring.Partition{9}, unconfirmed: []ring.Partition{10}, wantedOffers: []ring.Partition{11},
 		raisedTerms: places(12), deposedBy: places(13), redirects: places(14),
 	})

@@ -16,7 +16,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-var sameMessage = cmp.Options{cmpopts.EquateEmpty(), cmp.AllowUnexported(Message{}, Reply{}, Parcel{}, replicaReport{}, version{})}
+var sameMessage = cmp.Options{cmpopts.EquateEmpty(), cmp.AllowUnexported(Message{}, Reply{}, Parcel{}, replicaReport{})}
 
 func drawText(most int) *rapid.Generator[string] { return rapid.StringN(0, most/4, most) }
 

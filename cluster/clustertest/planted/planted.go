@@ -35,6 +35,8 @@ OLD	sent bucket.Instant // see handoff-by-sender-clock
 		{"config.go", "type Config struct {\n", "OLD bug string\n"},
 		{"core.go", "n.reporter = reporter{", "n.plant(plantedBug)\nOLD"},
 		{quorumTable, "type Table struct {\n", "OLD Bug string\n"},
+		{copiesDir + "compare.go", "type Floor[T Term] struct {\n", "OLD Bug string\n"},
+		{"merge.go", "return copyFloor{", "OLD Bug: n.bug, "},
 	}
 }
 
@@ -49,13 +51,13 @@ func bugs() map[string][]edit {
 		},
 		"accept-handoff-again":  {{"receive.go", "pl.Term <= q.ownTerm", "OLD && !BUG"}},
 		"stale-handoff-counts":  {{"handoff.go", "q.term, q.state == stale", "OLD && !BUG"}},
-		"handoff-replaces":      {{"receive.go", importParcel, "if BUG { n.Store.Drop(p) }\nOLD"}},
+		"handoff-replaces":      {{"receive.go", importParcel, "if BUG { n.Store.Drop(int(pl.Partition)) }\nOLD"}},
 		"handoff-loses-buckets": {{"receive.go", importParcel, "if BUG { pl.States = nil }\nOLD"}},
 		"handoff-halves-debt":   {{"receive.go", importParcel, "if BUG { for i := range pl.States { pl.States[i].Debt /= 2 } }\nOLD"}},
 		"handoff-loses-loans":   {{"receive.go", importParcel, "if BUG { for i := range pl.States { pl.States[i].Lent = 0 } }\nOLD"}},
 		"handoff-adds-debts": {{"receive.go", importParcel, `if BUG {
 		for i := range pl.States {
-			if own, ok := n.Store.State(now, p, pl.States[i].Key); ok {
+			if own, ok := n.Store.State(now, int(pl.Partition), pl.States[i].Key); ok {
 				pl.States[i].Debt += own.Debt
 			}
 		}
@@ -64,7 +66,7 @@ func bugs() map[string][]edit {
 		"handoff-by-sender-clock": {
 			{"handoff.go", "m.bulk++", "if BUG && msg.Kind == Handoff { msg.Fleet = Term(now) }\nOLD"},
 			{"receive.go", "from.handedAt = now", "OLD\nn.sent = bucket.Instant(msg.Fleet)"},
-			{"receive.go", importParcel, "if BUG { _ = n.Store.Import(n.sent, p, pl.States); pl.States = nil }\nOLD"},
+			{"receive.go", importParcel, "if BUG { _ = n.Store.Import(n.sent, int(pl.Partition), pl.States); pl.States = nil }\nOLD"},
 		},
 		"handoff-loses-request-ids":  {{"receive.go", importParcel, "if BUG { pl.IDs = nil }\nOLD"}},
 		"handoff-loses-reservations": {{"receive.go", importParcel, "if BUG { pl.Reserved = nil }\nOLD"}},
@@ -105,10 +107,10 @@ func bugs() map[string][]edit {
 		},
 		"orphan-without-all": {{"failover.go", "if c.inconclusive", "OLD && !BUG"}},
 		"replica-misses-refill": {{
-			replicaStore, "s.backlog.importCopy(now, p, s.config.Replicas, s.config.Store)",
-			"if BUG { _ = s.config.Store.Import(now, p, s.config.Replicas.Export(max(0, now-3e9), p)) }\nOLD",
+			"failover.go", mergeReplica,
+			"if BUG { _ = n.Store.Import(now, p, n.Replicas.Export(max(0, now-3e9), p)) }\nOLD",
 		}},
-		"orphan-from-any-replica": {{"failover.go", "if best.at == nil", "if BUG || best.at == nil"}},
+		"orphan-from-any-replica": {{"failover.go", "case r.Term() <= q.claim.mergedTerms[r.at.id]", "OLD, BUG"}},
 
 		// Partitions that a fault does not concern.
 		"fault-forgets-bystanders": onBystanders("if isFaulty { n.Store.Drop(p); n.Store.Hold(p) }"),
@@ -139,26 +141,41 @@ func bugs() map[string][]edit {
 
 		// Overlapping faults.
 		"assumed-spend-stays": {{"journal.go", "n.Store.DropAssumed(now, p)", "if !BUG { OLD }"}},
-		"cold-start-stays":    {{"unknown.go", "if isRecovered(n.returned[p], loss)", "OLD && !BUG"}},
+		"cold-start-stays":    {{copiesMerge, "s.Store.SetKnown(s.Partition)", "if !BUG { OLD }"}},
 		"handoff-unrecorded": {
-			{"handoff.go", "if wasHolding", "OLD && !BUG"},
+			{"handoff.go", "n.recordCopy(now, p)", "if !BUG { OLD }"},
 			{"partition.go", "if !isRecorded", "OLD || BUG"},
 		},
 		"one-disk-trusted":   {{"failover.go", "n.voters.Seen() < n.Size()", "OLD && !BUG"}},
 		"stop-is-scale-down": {{quorumDir + "shutdown.go", "t.set.IsOpen()", "OLD || BUG"}},
 
+		// The steps of a merge.
+		"merge-undoes-refunds": {
+			{copiesMerge, "case Includes:\n", "OLD if BUG { break }\n"},
+			{copiesMerge, "case Included:\n", "OLD if BUG { break }\n"},
+		},
+		"merge-keeps-own-rates":   {{copiesMerge, "s.Outdate(now)", "if !BUG { OLD }"}},
+		"merge-keeps-other-rates": {{copiesMerge, "\tc.outdate()", "if !BUG { OLD }"}},
+		"merge-drops-cold-mark":   {{copiesMerge, "if loss.IsCold {", "if BUG && !s.Loss.IsCold { loss = Loss[T]{} }\nOLD"}},
+		"merge-keeps-later-loss":  {{copiesMerge, "case loss.Version.Term > 0", "OLD && !BUG"}},
+		"merge-repeats-steps":     {{copiesMerge, "if !f.IsMerging", "OLD && !BUG"}},
+		"merge-omits-ancestor":    {{copiesMerge, "s.AddAncestor(now, other.Base())", "if !BUG { OLD }"}},
+		"merge-unrecorded":        {{"merge.go", "case q.state == holding:\n", "OLD if BUG { break }\n"}},
+		"saved-merge-unrecorded":  {{"merge.go", "q.saved.onMerged(own.Description)", "OLD\nif BUG { break }"}},
+
 		// Slow nodes.
 		"extension-not-awaited": {{quorumDir + "absent.go", "t.fences.othersMayDecide()", "OLD && !BUG"}},
 		"extension-unsaved":     {{quorumDir + "agreement.go", "t.fences.assume(r.longestFence, anyMember)", "if !BUG { OLD }"}},
-		"stash-drops-replica":   {{"branch.go", "s.add(now, p, s.config.Replicas, r.describe())", "if !BUG { OLD }"}},
+		"stash-drops-replica":   {{"branch.go", "case r.maybeLastCopy", "case BUG: n.replicas.drop(p)\nOLD"}},
 		"silence-is-loss":       {{"unknown.go", "MayReturn: isSilent", "OLD && !BUG"}},
 		"resignation-unsaved":   {{quorumDir + "renounce.go", "a.acceptor.save()", "if !BUG { OLD }"}},
 
 		// Saved state.
 		"saved-replaces": {
-			{"saved.go", "n.backlog.importBuckets(now, p, n.Saved, n.Store)", "if BUG { n.Store.Drop(p) }\nOLD"},
-			{"offer.go", "_ = n.Store.Restore(now, p, c.states, c.reserved)", "if BUG { _ = n.Store.Replace(now, p, c.states) }\nOLD"},
+			{"merge.go", "n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inSaved))", "if BUG { n.Store.Drop(p) }\nOLD"},
+			{"offer.go", "n.mergeCopy(now, p, inStore, c)", "if BUG { _ = n.Store.Replace(now, p, c.contents.States) }\nOLD"},
 		},
+		"torn-copy-loaded":  {{"savedstore.go", "s.arriving.add(pl)", "OLD\nif BUG && pl.Chunk == 0 && s.parts[p].saved.Exists() { s.config.Saved.Drop(p) }"}},
 		"saved-not-offered": {{"offer.go", "if n.saved.unmerged == 0", "OLD || BUG"}},
 		"saved-ages-twice": {{
 			"restart.go", "Load(now, then bucket.Instant, msg *Message) error {\n",
@@ -168,11 +185,7 @@ func bugs() map[string][]edit {
 		// Simultaneous faults.
 		"leaves-with-last-replica": {{"partition.go", "if q.replica.maybeLastCopy", "OLD && !BUG"}},
 		"lost-is-never-held":       {{"release.go", "q.state == absent && pl.Term >= q.term", "OLD && !BUG"}},
-		"old-replica-trusted": {
-			{"failover.go", "own.isOld(q.floor.announced)", "OLD && !BUG"},
-			{"failover.go", "best.isOld(q.floor.announced)", "OLD && !BUG"},
-			{"failover.go", "q.claim.onFetch(best, q.floor.announced)", "OLD\nif BUG { q.claim.partialFrom = nil }"},
-		},
+		"old-replica-trusted":      {{"merge.go", "f := &n.parts[p].floor\n", "OLD if BUG { f = &versionFloor{watermark: f.watermark} }\n"}},
 		"last-replica-forgotten": {
 			{"core.go", "q.replica.onHolderLost()\n", "if !BUG { OLD }\n"},
 			{"view.go", "q.holder == m || q.replica.from == m", "OLD && !BUG"},
@@ -188,7 +201,11 @@ const (
 	isForgotten = "case m.state == forgotten"
 
 	replicaStore = "replicastore.go"
-	importParcel = "if isCold := h.add(now, pl, n.Store)"
+	importParcel = "isComplete := a.add(pl)"
+	mergeReplica = "n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inReplicas))"
+
+	copiesDir   = "internal/copies/"
+	copiesMerge = copiesDir + "merge.go"
 )
 
 // onImportReserved runs code before reservations, named all, are imported.
@@ -263,6 +280,8 @@ func (e edit) apply(core string, sources map[string]string, bug string) error {
 	active := "n.bug"
 	if strings.HasPrefix(e.file, quorumDir) {
 		active = "t.Bug"
+	} else if strings.HasPrefix(e.file, copiesDir) {
+		active = "f.Bug"
 	} else if e.file == replicaStore || strings.HasPrefix(e.old, "s.") { // a method of a part of the Core
 		active = "s.config.bug"
 	}

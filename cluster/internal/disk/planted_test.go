@@ -39,7 +39,6 @@ var bugs = map[string][]bug{
 		{"metadata-not-recorded", "saver.go", "c.RecordFleet()", "if !BUG { OLD }"},
 		{"saves-after-panic", "saver.go", "s.config.PanicErr(); err != nil", "OLD && !BUG"},
 		{"saves-partial-load", "load.go", "s.isFinal = true", "OLD && !BUG"},
-		{"torn-copy-loaded", "copies.go", "if !a.isContinuedBy(msg)", "OLD && !BUG"},
 		{"failed-vote-counts", "voters.go", "retry = time.After(timing.RepairEvery)", "OLD; if BUG { onSaved(r.seq) }"},
 	},
 	"../commit": {

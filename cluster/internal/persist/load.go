@@ -73,29 +73,22 @@ func (s *Saver) Load(ctx context.Context) {
 func (s *Saver) loadFiles(ctx context.Context) (damaged int, err error) {
 	now, decoder, invalid := s.journal.WallTime(), new(core.Decoder), error(nil)
 	began := s.config.Now() // the same moment, so that the time for loading counts as downtime
-	isOlder, isJournal := s.hasOlderSnapshot(), false
-	copies := copyAssembler{load: func(saved time.Time, msg *core.Message) {
-		invalid = cmp.Or(s.loadMessage(began-bucket.Instant(min(max(now.Sub(saved), 0), maxElapsed)), msg, isOlder), invalid)
-	}}
+	isOlder := s.hasOlderSnapshot()
 	load := func(saved time.Time, message []byte) error {
-		switch msg, err := decoder.ReadMessage(message); {
-		case err != nil:
-			invalid = err
-		case isJournal:
-			copies.add(saved, msg, message)
-		default:
-			copies.load(saved, msg)
+		msg, err := decoder.ReadMessage(message)
+		if err == nil {
+			err = s.loadMessage(began-bucket.Instant(min(max(now.Sub(saved), 0), maxElapsed)), msg, isOlder)
 		}
+		invalid = cmp.Or(err, invalid)
 		return ctx.Err()
 	}
 	err = s.config.Dir.Read(func(p snapshot.Part) error { return load(p.Saved, p.Message) })
-	isOlder, isJournal = false, true
+	isOlder = false
 	journalErr := s.config.Dir.ReadJournal(load, func(d snapshot.Damage) {
 		if d.IsEnd {
 			s.config.Log.Warn("journal ends in an incomplete write, as after a power loss; loaded the rest", "err", d.Err)
 		} else {
 			damaged++
-			copies.flush() // the copy may have been whole and acknowledged
 			s.config.Log.Error("journal is corrupted; its spend is unknown unless another holder has a copy", "err", d.Err)
 		}
 		s.config.Core.Inspect(func(c *core.Core) { c.LoadDamage(d.IsEnd) })

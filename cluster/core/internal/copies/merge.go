@@ -1,0 +1,164 @@
+package copies
+
+import (
+	"slices"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+// Contents are the buckets of a copy outside a store.
+type Contents struct {
+	States   []bucket.State
+	IDs      []bucket.Remembered
+	Reserved []bucket.Reserved
+}
+
+// A Stored is a copy in a store. Without a Description, the store has at most the beginning of the
+// copy that is merged next.
+type Stored[T Term] struct {
+	Copy[T]
+	Store     *bucket.Store
+	Partition int
+}
+
+// In returns partition p of store, which d describes.
+func In[T Term](store *bucket.Store, p int, d Description[T]) *Stored[T] {
+	s := &Stored[T]{Copy: Copy[T]{Description: d}, Store: store, Partition: p}
+	s.Loss.Since, s.Loss.IsCold = store.Cold(p)
+	lost, _ := store.Unknown(p)
+	s.Loss.Version = Version[T]{T(lost.Term), lost.Round}
+	return s
+}
+
+// Export returns the contents of s.
+func (s *Stored[T]) Export(now bucket.Instant) Contents {
+	return Contents{s.Store.Export(now, s.Partition), s.Store.ExportIDs(now, s.Partition), s.Store.ExportReserved(now, s.Partition)}
+}
+
+// ReadAncestors sets s.Ancestors. It visits every key.
+func (s *Stored[T]) ReadAncestors() {
+	s.Ancestors = nil
+	for _, a := range bucket.AncestryOf(s.Store, s.Partition).All() {
+		s.Ancestors = append(s.Ancestors, Version[T]{T(a.Term), a.Round})
+	}
+}
+
+// Compare relates s to other.
+func (s *Stored[T]) Compare(other *Copy[T], f Floor[T]) Relation {
+	if s.IsMixed || s.Exists() && Era(s.Full.Term) != Era(other.Last.Term) { // otherwise the versions suffice
+		s.ReadAncestors()
+	}
+	return f.Compare(&s.Copy, other)
+}
+
+// AddAncestor records that s includes the copy of another era whose Base is v.
+func (s *Stored[T]) AddAncestor(now bucket.Instant, v Version[T]) {
+	if v.Term > 0 && s.Store.HasBranch(s.Partition) { // on failure, included copies are merged again
+		_ = bucket.AncestryOf(s.Store, s.Partition).Add(now, bucket.Ancestor{Term: uint64(v.Term), Round: min(v.Seq, Final)})
+	}
+}
+
+// Merge adds other, whose buckets are c, to s, and updates its description. It reports false if s
+// includes other. earlier has the copies that were merged since s started cold, which may end a loss
+// together with other. Buckets that are invalid or do not fit are skipped.
+func (s *Stored[T]) Merge(now bucket.Instant, other *Copy[T], c Contents, f Floor[T], earlier []Copy[T]) bool {
+	switch s.Compare(other, f) {
+	case Includes:
+		return false
+	case Included:
+		s.Store.Drop(s.Partition)
+		s.Copy = Copy[T]{}
+	case PredatesLoss:
+		s.Outdate(now)
+	case FollowsLoss:
+		c.outdate()
+	case Diverged:
+		if !f.IsMerging {
+			s.dropRetriedSteps(now, other, &c)
+		}
+	}
+	loss := remainingLoss(append([]Copy[T]{s.Copy, *other}, earlier...))
+	if loss.IsCold { // first, or full buckets would be omitted and start empty again
+		s.Store.SetCold(s.Partition, loss.Since, true)
+	}
+	s.restore(now, &c)
+	switch {
+	case loss.Version.Term > 0: // the records of the two losses have merged by maximum
+		_ = s.Store.SetUnknown(loss.Since, s.Partition, bucket.Loss{Term: uint64(loss.Version.Term), Round: loss.Version.Seq})
+	case !loss.IsCold && (s.Loss.IsCold || other.Loss.IsCold):
+		s.Store.SetKnown(s.Partition)
+	}
+	if s.Exists() && Era(s.Term()) != Era(other.Term()) {
+		s.AddAncestor(now, other.Base())
+		if !s.hasUnreplicated() { // a holder's buckets continue to change
+			s.AddAncestor(now, s.Base())
+		}
+	}
+	s.Description, s.Loss = s.with(&other.Description), loss
+	return true
+}
+
+func (s *Stored[T]) restore(now bucket.Instant, c *Contents) {
+	_ = s.Store.Restore(now, s.Partition, c.States, c.Reserved)
+	_ = s.Store.ImportIDs(now, s.Partition, c.IDs)
+}
+
+// Outdate applies law 6 to s, which must be frozen.
+func (s *Stored[T]) Outdate(now bucket.Instant) {
+	s.Store.DropRates(s.Partition)
+	states := s.Store.Export(now, s.Partition)
+	_ = s.Store.Import(now, s.Partition, bucket.MarkOutdated(states)[len(states):]) // the mark always fits
+}
+
+func (c *Contents) outdate() {
+	c.dropKeys(func(st *bucket.State) bool {
+		isRate := st.Limit.Tokens > 0 || st.Limit.Window == bucket.Sliding
+		return isRate && st.Penalty == (bucket.Penalty{}) && !bucket.IsBookkeeping(st.Key)
+	})
+	c.States = bucket.MarkOutdated(c.States)
+}
+
+// dropRetriedSteps applies law 7. Steps are a sliding window's admissions over time.
+func (s *Stored[T]) dropRetriedSteps(now bucket.Instant, other *Copy[T], c *Contents) {
+	switch {
+	case other.isSucceededBy(&s.Copy):
+		c.dropSteps(s.Store.Export(now, s.Partition))
+	case s.isSucceededBy(other):
+		if own := s.Export(now); own.dropSteps(c.States) {
+			s.Store.Drop(s.Partition)
+			s.Store.SetCold(s.Partition, s.Loss.Since, s.Loss.IsCold)
+			s.restore(now, &own)
+		}
+	}
+}
+
+// isSucceededBy reports whether c is a fenced holder's copy, and o has all its confirmed changes.
+func (c *Copy[T]) isSucceededBy(o *Copy[T]) bool {
+	isLater := func(v Version[T]) bool { return c.Last.Term < v.Term && Era(c.Last.Term) == Era(v.Term) }
+	return c.WasFenced && (isLater(o.Full) || slices.ContainsFunc(o.Ancestors, isLater))
+}
+
+// dropSteps drops the sliding windows that successor also has, and reports whether there were any.
+func (c *Contents) dropSteps(successor []bucket.State) bool {
+	hasSteps := map[string]bool{}
+	for i := range successor {
+		hasSteps[successor[i].Key] = successor[i].Steps != ""
+	}
+	return c.dropKeys(func(st *bucket.State) bool { return st.Steps != "" && hasSteps[st.Key] })
+}
+
+// dropKeys removes all but the penalties of the selected keys, and reports whether any matched. It
+// replaces the slices, which may belong to a message.
+func (c *Contents) dropKeys(selects func(*bucket.State) bool) bool {
+	isDropped, states := map[string]bool{}, slices.Clone(c.States)
+	for i := range states {
+		if st := &states[i]; selects(st) {
+			isDropped[st.Key] = true
+			*st = bucket.State{Key: st.Key, Limit: st.Limit, Penalty: st.Penalty}
+		}
+	}
+	c.States = slices.DeleteFunc(states, func(st bucket.State) bool { return isDropped[st.Key] && !st.HasHistory() })
+	c.IDs = slices.DeleteFunc(slices.Clone(c.IDs), func(r bucket.Remembered) bool { return isDropped[r.Key] })
+	c.Reserved = slices.DeleteFunc(slices.Clone(c.Reserved), func(r bucket.Reserved) bool { return isDropped[r.Key] })
+	return len(isDropped) > 0
+}

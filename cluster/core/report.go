@@ -1,0 +1,118 @@
+package core
+
+import (
+	"slices"
+
+	"github.com/noriahq/noria/cluster/core/internal/copies"
+	"github.com/noriahq/noria/ring"
+)
+
+// In reply to a claim, members report what they know of a partition's replicas, so that a failover
+// finds the recent ones.
+//
+// The holder announces each full replica's version to all members in a Release. Failover uses only
+// replicas at least that new. If there is none, the partition is lost, and its keys follow their
+// cold start rule.
+
+// A replicaReport tells a claimer what a member knows of one partition's replicas.
+type replicaReport struct {
+	partition ring.Partition
+	announced version // zero while its holder is a member, and announces it itself
+	watermark version // zero unless it exceeds the announced version
+
+	// The sequence numbers of the member's own copy, if its holder is gone. Place.Copy has the term.
+	hasCopy      bool
+	seq, fullSeq uint64 // the newest, and that of its full replica
+	savedSeq     uint64 // of the last change in a holder's own buckets, or 0 if unknown
+}
+
+// describe returns the description of the reported copy. Without a report, only its term is known.
+func (r replicaReport) describe(term Term) description {
+	d := description{Last: versionAt(term, r.seq)}
+	if r.fullSeq > 0 {
+		d.Full = versionAt(term, r.fullSeq)
+	}
+	if r.fullSeq == copies.Final {
+		d.Last.Seq, d.IsFromDisk = r.savedSeq, true
+	}
+	return d
+}
+
+// A reportedCopy is another member's replica or saved copy of a claimed partition.
+type reportedCopy struct {
+	at *member
+	description
+}
+
+// report describes the replicas of the wanted partitions, omitting those with nothing to report.
+func (s *replicaStore) report(wanted []ring.Partition) (reports []replicaReport) {
+	for _, p := range wanted {
+		if r := s.parts[p].report(); r != (replicaReport{}) {
+			r.partition = p
+			reports = append(reports, r)
+		}
+	}
+	return reports
+}
+
+func (q *partition) report() (r replicaReport) {
+	if q.floor.watermark.Compare(q.floor.announced) > 0 {
+		r.watermark = q.floor.watermark
+	}
+	if q.state != absent {
+		return r
+	}
+	if by := q.floor.announcedBy; by == nil || by.gone {
+		r.announced = q.floor.announced
+	}
+	own := &q.replica.description
+	switch from := q.replica.from; {
+	case !own.Exists() && q.saved.isJournaled:
+		own = &q.saved.description
+	case !own.Exists(), !q.replica.maybeLastCopy && from != nil && !from.gone:
+		return r
+	}
+	r.hasCopy, r.seq, r.fullSeq = true, own.Newest().Seq, own.FullSeq()
+	if r.fullSeq == copies.Final {
+		r.savedSeq = own.Last.Seq
+	}
+	return r
+}
+
+// maxClaimReplyBytes leaves room for other fields within the transport's 256 KiB.
+const maxClaimReplyBytes = 224 << 10
+
+// fitReports truncates a claim reply's reports to fit a message. Affected partitions get the status
+// Keeps, so the claimer retries instead of failing over.
+func (r *Reply) fitReports() {
+	for len(r.reports) > 0 {
+		r.pack(Claim)
+		if len(r.Append(nil)) <= maxClaimReplyBytes {
+			return
+		}
+		from := r.reports[len(r.reports)*3/4].partition
+		r.reports = slices.DeleteFunc(r.reports, func(o replicaReport) bool { return o.partition >= from })
+		for i := range r.Places {
+			if at := &r.Places[i]; at.Partition >= from && at.Status == Nothing {
+				at.Status = Keeps
+			}
+		}
+	}
+}
+
+// learnReports records the floors in the result of report, and indexes it by partition.
+func (n *Core) learnReports(reports []replicaReport) map[ring.Partition]replicaReport {
+	byPartition := make(map[ring.Partition]replicaReport)
+	for _, r := range reports {
+		if int(r.partition) >= len(n.parts) {
+			continue
+		}
+		q := &n.parts[r.partition]
+		q.floor.announce(r.announced, nil)
+		q.floor.raiseWatermark(r.watermark)
+		if r.hasCopy {
+			byPartition[r.partition] = r
+		}
+	}
+	return byPartition
+}
