@@ -75,7 +75,9 @@ func (s *Store) tryGive(now Instant, part int, number planNumber, r *Request, d 
 		units = rec.bucket.Give(now, plan, units)
 	}
 	if units > 0 {
-		s.refunds.recordLowered(i, rec, units)
+		if !plan.Refills() { // otherwise refresh records the lower debt
+			s.refunds.recordLowered(i, rec, units)
+		}
 		s.extras.refresh(now, i, rec)
 	}
 	*d = s.extras.level(now, i, rec)

@@ -75,8 +75,8 @@ func (rf *refunds) eachChargeOf(part int, r *Request, by Attempt, do func(*charg
 // releaseHold reports whether the attempt held c. Releasing the last hold sets c.refunded, and the
 // caller then refunds.
 func (rf *refunds) releaseHold(c *charge, by Attempt) bool {
-	at, all := slices.Index(c.attempts, by), rf.byShard[rf.table.shardIndex(c.part)]
-	if at < 0 || c.final || all == nil || all.queue.indexOf(c) < 0 { // dropOldestCharge drops a charge without setting final
+	at := slices.Index(c.attempts, by)
+	if at < 0 || c.final {
 		return false
 	}
 	c.recordRelease(by)

@@ -30,8 +30,9 @@ func (x *extras) debtExcludingLeases(now Instant, p *limit.Plan, r *record) int6
 // An extraTable stores all extras and keeps buckets consistent with them, so debts are read through
 // it. It modifies records, but never adds or removes them.
 type extraTable struct {
-	table *table
-	plans *plans
+	table   *table
+	plans   *plans
+	refunds *refunds
 
 	byShard []map[shardKey]*extras // guarded by the shard's mu
 	keys    atomic.Int64           // keys with extras
@@ -101,8 +102,9 @@ func (xs *extraTable) drop(i int, r *record) {
 
 // refresh advances r to now, and must precede any take. It expires leases, bans and sliding window
 // steps, raises the debt to the leased tokens, pays the waiver from refill, and records the debt
-// for reservations.
+// for charges and reservations.
 func (xs *extraTable) refresh(now Instant, i int, r *record) {
+	xs.refunds.recordDebt(now, i, r, r.bucket)
 	plan := xs.plans.at(r.plan())
 	if plan.Slides() && xs.steps.expire(now, i, r) {
 		xs.expireReturnable(i, r)

@@ -44,7 +44,6 @@ const maxHoldChanges = 1 << 12
 // nameCharge makes c identifiable to other stores.
 func (rf *refunds) nameCharge(c *charge) {
 	if c.name == 0 {
-		rf.linkCharge(c)
 		c.name = max(rand.Uint64(), 1)
 		c.perKey.indexByName(c)
 	}
@@ -118,11 +117,7 @@ func (rf *refunds) clearHoldChanges(part int) {
 }
 
 func (rf *refunds) pendingHolds(now Instant, i int, r *record) (holds []Reserved) {
-	all := rf.byShard[i]
-	if all == nil {
-		return nil
-	}
-	k := all.byKey[rf.table.shardKey(r)]
+	k := rf.chargesOf(i, r)
 	if k == nil {
 		return nil
 	}
@@ -135,7 +130,7 @@ func (rf *refunds) pendingHolds(now Instant, i int, r *record) (holds []Reserved
 // holdsToCopy returns up to most holds: those for ids, then the newest unacknowledged ones. isAll
 // is false if some may be missing.
 func (rf *refunds) holdsToCopy(now Instant, i int, r *record, ids []string, most int) (holds []Reserved, isAll bool) {
-	k := rf.findCharges(rf.table.partitionOf(i, r), r.key())
+	k := rf.chargesOf(i, r)
 	if k == nil {
 		return nil, true
 	}
@@ -179,7 +174,7 @@ func (rf *refunds) stateOfHold(now Instant, c *charge, by Attempt) holdState {
 	default:
 		if rec := rf.table.find(c.part, h.key); rec != nil && compatiblePlans(rf.plans.at(rec.plan()), c.plan) {
 			h.debt = rf.extras.owed(now, rf.table.shardIndex(c.part), rec)
-			h.refundable = rec.bucket.Slack(now, c.plan, c.receipt, rf.loweredSince(now, rec, c, maxPastRefundsBulk))
+			h.refundable = rf.maxRefund(now, rec, c)
 		}
 	}
 	return h
@@ -262,27 +257,29 @@ func (c *charge) importRelease(by Attempt, units int64) {
 		tokens := min(c.plan.TokensUp(units), there.forgotten)
 		there.forgotten -= tokens
 		there.refunded += tokens
+		if l := c.perKey.list(); l.has(c) { // later takes may have hidden the refund from recordReplaced
+			l.noteRefund(l.maxRefund(c), units-c.plan.Units(int64(tokens)))
+		}
 	}
 }
 
 // importUnknownRelease leaves a tombstone for a charge whose message may still arrive.
 func (rf *refunds) importUnknownRelease(now Instant, part int, number planNumber, h *holdState) {
 	c := &charge{
-		key: rf.ensureCharges(part, h.key).key, part: part, name: h.name, plan: rf.plans.at(number),
+		part: part, name: h.name, plan: rf.plans.at(number),
 		until: now + Instant(min(h.left, localHoldFor)), imported: true, final: true, refunded: true,
 	}
 	c.recordRelease(h.attempt)
-	rf.addCharge(now, c)
+	rf.addCharge(now, h.key, c)
 }
 
 func (rf *refunds) importNewCharge(now Instant, part int, number planNumber, h *holdState) {
-	k := rf.ensureCharges(part, h.key)
 	c := &charge{
-		key: k.key, part: part, name: h.name, plan: rf.plans.at(number), until: now + Instant(min(h.left, localHoldFor)),
+		part: part, name: h.name, plan: rf.plans.at(number), until: now + Instant(min(h.left, localHoldFor)),
 		round: h.round, take: rf.refundableTake(part, h), isReplicated: true, imported: true, attemptBuf: [1]Attempt{h.attempt},
 	}
 	c.attempts = c.attemptBuf[:]
-	rf.addCharge(now, c)
+	rf.addCharge(now, h.key, c)
 	c.indexImportedHold(h.attempt)
 	rf.importReceipt(now, c, h)
 }
@@ -306,7 +303,7 @@ func (rf *refunds) importedTokens(now Instant, part int, key string) (tokens map
 	return tokens
 }
 
-// indexImportedHold lets Cancel find c, which must have keyCharges.
+// indexImportedHold lets Cancel find c.
 func (c *charge) indexImportedHold(by Attempt) {
 	k := c.perKey
 	if k.imported == nil {
@@ -317,9 +314,6 @@ func (c *charge) indexImportedHold(by Attempt) {
 
 func (c *charge) unindexImportedHold(by Attempt) {
 	k := c.perKey
-	if k == nil {
-		return
-	}
 	switch all := k.imported[by]; {
 	case !slices.Contains(all, c):
 	case len(all) == 1:
@@ -346,5 +340,5 @@ func (rf *refunds) importReceipt(now Instant, c *charge, h *holdState) {
 			c.inOneCopy, least = true, min(least, owes-owed)
 		}
 	}
-	c.receipt = rec.bucket.ReceiptOf(now, c.plan, c.plan.Units(h.cost), least)
+	rf.boundRefund(now, rec, c, least)
 }

@@ -64,8 +64,7 @@ func (rf *refunds) recordMerge(now Instant, part int, r *record, owed, incoming 
 		if c.key != key || c.final || !compatiblePlans(rf.plans.at(r.plan()), c.plan) {
 			continue
 		}
-		rf.linkCharge(c)
-		c.copySlack = r.bucket.Slack(now, c.plan, c.receipt, rf.loweredSince(now, r, c, maxPastRefundsBulk))
+		c.copySlack = rf.maxRefund(now, r, c)
 		rf.boundRefund(now, r, c, min(c.copySlack, owes-incoming))
 		c.inOneCopy = true
 	}
@@ -100,9 +99,7 @@ func (rf *refunds) refundableTake(part int, h *holdState) steps.TakeID {
 }
 
 func (rf *refunds) boundRefund(now Instant, r *record, c *charge, slack int64) {
-	c.receipt = r.bucket.ReceiptOf(now, c.plan, c.receipt.Units(), slack)
-	c.credits = *c.perKey.creditsOf(c)
-	c.position = rf.byShard[rf.table.shardIndex(c.part)].takes.end()
+	c.setRefundable(r.bucket.ReceiptOf(now, c.plan, c.receipt.Units(), slack), slack)
 }
 
 // confirmInBothCopies records that the last merged copy also has c, refundable there up to least units.

@@ -316,7 +316,7 @@ func (s *Store) replaceState(now Instant, part int, number planNumber, st *State
 	s.extras.refresh(now, i, r)
 	b, waived := s.extras.bucketUnder(now, i, r, number)
 	before := b.Owed(now, plan)
-	s.refunds.recordReplaced(i, r, plan.TokensUp(max(before-incoming.Owed(now, plan), 0)))
+	s.refunds.recordReplaced(i, r, plan, max(before-incoming.Owed(now, plan), 0))
 	s.writeBucket(now, part, r, number, incoming, waived, true)
 	s.extras.setWaiver(i, r, plan.NewWaiver(now, st.Waived))
 	s.extras.replaceHistory(now, i, r, st)

@@ -25,7 +25,7 @@ func TestPanicUnlocksShard(t *testing.T) {
 			t.Fatal(err)
 		}
 		all := s.reservations.byShard[0]
-		all.due[0].perKey.returnable.tree, all.due[0].perKey, all.changed[0] = debtTree{}, nil, nil // the planted bug
+		all.due[0].perKey.returnable.tree, all.due[0].perKey, all.changed[0] = debtTree[*reservation]{}, nil, nil // the planted bug
 		func() {
 			defer func() {
 				if recover() == nil {

@@ -57,6 +57,7 @@ func (s *Store) addRecord(now Instant, part int, tag uint32, key string, plan pl
 		s.tracker.relistChanged(s.table.shardIndex(part))
 	}
 	r := sh.add(tag, key, plan)
+	s.refunds.recordDebt(now, s.table.shardIndex(part), r, b) // the key's former record may have been swept
 	r.bucket = b
 	if p := s.plans.at(plan); p.Slides() {
 		s.extras.steps.syncLog(now, s.table.shardIndex(part), r, p)
@@ -103,6 +104,8 @@ func (s *Store) writeBucket(now Instant, part int, r *record, plan planNumber, b
 			x.leases.loseAll()
 		}
 		marks = lowered // a replica that converts the bucket at another time may owe more
+	} else if from.Limit().Queue > 0 { // refresh does not know the turns of the new takes
+		s.refunds.recordDebt(now, i, r, b)
 	}
 	r.bucket = b
 	if from.Slides() || s.plans.at(plan).Slides() {

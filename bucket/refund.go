@@ -109,11 +109,12 @@ func (s *Store) refundCharge(now Instant, c *charge) {
 		return
 	}
 	s.extras.refresh(now, i, r)
-	slack := s.refunds.refundTokens(now, i, r, c)
-	if c.refundedUnits <= 0 {
+	slack := s.refunds.maxRefund(now, r, c)
+	if c.refundedUnits = r.bucket.Give(now, c.plan, min(c.receipt.Units(), slack)); c.refundedUnits <= 0 {
 		return
 	}
-	if l := s.extras.returnableOf(i, r); l != nil && c.round == 0 {
+	s.refunds.recordRefund(i, r, slack, c.refundedUnits, c.inOneCopy)
+	if l := s.extras.returnableOf(i, r); l != nil && (c.round == 0 || c.plan.Refills()) { // see cancelReservation
 		l.noteRefund(slack, c.refundedUnits)
 	}
 	s.extras.refresh(now, i, r)
@@ -123,8 +124,8 @@ func (s *Store) refundCharge(now Instant, c *charge) {
 }
 
 // holdCharge adds the attempt's hold to item's new charge or, for a duplicate, the original. round
-// is that of a new reservation, and isLogged the result of logTake.
-func (tx *txn) holdCharge(item *Item, round uint64, isLogged bool) {
+// is that of a new reservation.
+func (tx *txn) holdCharge(item *Item, round uint64) {
 	r, part := item.Request, item.Partition
 	if item.receipt.Units() == 0 {
 		if c := tx.s.refunds.joinCharge(tx.now, part, r, tx.by); c != nil {
@@ -142,9 +143,9 @@ func (tx *txn) holdCharge(item *Item, round uint64, isLogged bool) {
 	}
 	c := &tx.charges[len(tx.holds)]
 	*c = charge{
-		key: shardKey{tx.s.table.numberOf(part), strings.Clone(r.Key)}, part: part, id: strings.Clone(r.ID), name: chargeName(r.ID),
-		plan: tx.s.plans.at(item.plan), receipt: item.receipt, until: tx.now + Instant(HoldFor), round: round,
-		ephemeral: r.Durability == Ephemeral, attemptBuf: [1]Attempt{tx.by}, position: logPosition{isLogged: isLogged},
+		part: part, id: strings.Clone(r.ID), name: chargeName(r.ID),
+		plan: tx.s.plans.at(item.plan), until: tx.now + Instant(HoldFor), round: round,
+		ephemeral: r.Durability == Ephemeral, attemptBuf: [1]Attempt{tx.by},
 	}
 	if c.plan.Slides() {
 		c.take = tx.s.extras.steps.latest(tx.s.table.shardIndex(part), tx.s.table.find(part, r.Key))
@@ -153,7 +154,8 @@ func (tx *txn) holdCharge(item *Item, round uint64, isLogged bool) {
 		c.until = tx.now + Instant(localHoldFor)
 	}
 	c.attempts = c.attemptBuf[:]
-	tx.s.refunds.addCharge(tx.now, c)
+	tx.s.refunds.addCharge(tx.now, r.Key, c)
+	c.setRefundable(item.receipt, tx.work[item.work].bucket.Slack(tx.now, c.plan, item.receipt, 0))
 	if r.Durability == Sync {
 		tx.s.refunds.nameCharge(c)
 		tx.s.refunds.queueHold(c, tx.by)

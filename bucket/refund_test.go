@@ -104,18 +104,17 @@ func TestDuplicateIDInOneCheckIsChargedOnce(t *testing.T) {
 }
 
 func TestCreditOverflowNeverEnlargesRefund(t *testing.T) {
-	p := planOf(t, Limit{Tokens: 1, Per: time.Second, Burst: 10})
 	for _, r := range []credits{
-		{refunded: 1 << 63, forgotten: 1 << 63},
-		{refunded: math.MaxUint64, forgotten: math.MaxUint64},
-		{refunded: limit.MaxDebt, forgotten: limit.MaxDebt},
+		{refundedInOneCopy: 1 << 63, forgotten: 1 << 63},
+		{refundedInOneCopy: math.MaxUint64, forgotten: math.MaxUint64},
+		{refundedInOneCopy: limit.MaxDebt, forgotten: limit.MaxDebt},
 	} {
-		if got := r.since(credits{}, p); got != limit.MaxDebt {
+		if got := r.since(credits{}, true); got != limit.MaxDebt {
 			t.Errorf("%+v since nothing = %d, want %d", r, got, int64(limit.MaxDebt))
 		}
 	}
-	if got, want := (credits{refunded: 2, forgotten: 1}).since(credits{refunded: math.MaxUint64}, p), 4*p.Units(1); got != want {
-		t.Errorf("4 tokens since a count wrapped = %d units, want %d", got, want)
+	if got := (credits{refundedInOneCopy: 2, forgotten: 1}).since(credits{refundedInOneCopy: math.MaxUint64}, true); got != 4 {
+		t.Errorf("4 tokens since a count wrapped = %d", got)
 	}
 }
 

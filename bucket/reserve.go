@@ -101,8 +101,8 @@ func (s *Store) cancelReservation(now Instant, c *charge) bool {
 	if res == nil || res.state != active || res.round != c.round {
 		return false
 	}
-	if l := &res.perKey.returnable; l.has(res) && !c.plan.Slides() && compatiblePlans(s.plans.at(res.plan), c.plan) {
-		if r := s.table.find(c.part, c.key.key); r != nil && c.imported && !c.inOneCopy && hasPeriod(c.plan) {
+	if l := &res.perKey.returnable; l.has(res) && hasPeriod(c.plan) && compatiblePlans(s.plans.at(res.plan), c.plan) {
+		if r := s.table.find(c.part, c.key.key); r != nil && c.imported && !c.inOneCopy {
 			s.refunds.boundRefund(now, r, c, l.maxRefund(res)) // in a replica, each settlement of the key has counted against c
 		}
 		l.lowerFrom(res, c.receipt.Units())

@@ -2,40 +2,15 @@ package bucket
 
 import "github.com/noriahq/noria/bucket/limit"
 
-// Settling for less should leave the bucket as if the final cost had been reserved from the start.
-// Its debt would have been lower since then, but never below 0. So the refund is the smaller of the
-// unused tokens and the lowest debt since the reservation. Each refund in turn lowers the debts
-// recorded since its reservation.
-//
-// A key therefore lists its unsettled reservations, oldest first, each with the lowest debt since
-// it was made, excluding leased tokens. This is exact, and free for keys without reservations.
+// A returnList is the debtList of a key's unsettled reservations, which it makes returnable. So
+// settling for less leaves the bucket as if the final cost had been reserved from the start.
+type returnList struct{ debtList[*reservation] }
 
-// A returnList is that list. Its reservations are returnable, and the lowest debt of each is called
-// least. Single operations take amortized logarithmic time. It owns the tree and reservation.leaf,
-// and is guarded by the shard's mu.
-type returnList struct {
-	tree debtTree // nil if the list is empty
-	next int      // index of the first unused leaf
-}
-
-func (l *returnList) isEmpty() bool { return l.tree == nil }
-
-func (l *returnList) has(res *reservation) bool { return res.leaf != 0 }
+func (res *reservation) leafIndex() *int { return &res.leaf }
 
 func (l *returnList) hasActive() bool { return l.tree.root().tokens > 0 }
 
 func (l *returnList) oldestExpired() *reservation { return l.tree.oldestExpired() }
-
-// all yields each reservation and its maxRefund, oldest first.
-func (l *returnList) all(yield func(*reservation, int64) bool) {
-	least := int64(0)
-	for _, leaf := range l.tree[len(l.tree)/2 : l.next] {
-		least += leaf.delta
-		if leaf.res != nil && !yield(leaf.res, least) {
-			return
-		}
-	}
-}
 
 func (l *returnList) backward(yield func(*reservation, int64) bool) {
 	if !l.isEmpty() {
@@ -45,43 +20,11 @@ func (l *returnList) backward(yield func(*reservation, int64) bool) {
 
 // add appends res with a maximum refund of units.
 func (l *returnList) add(res *reservation, p *limit.Plan, units int64) {
-	l.noteOwed(units)
-	if l.next == len(l.tree) {
-		l.compact()
-	}
-	leaf := debtNode{res: res, count: 1, expired: 1}
+	leaf := debtNode[*reservation]{item: res, count: 1, expired: 1}
 	if res.state == active {
-		leaf = debtNode{res: res, count: 1, tokens: res.cost, fullFrom: p.Units(res.cost-1) + 1}
+		leaf.expired, leaf.tokens, leaf.fullFrom = 0, res.cost, p.Units(res.cost-1)+1
 	}
-	leaf.setDelta(units - l.tree.root().delta)
-	l.tree.set(l.next, leaf)
-	res.leaf = l.next
-	l.next++
-}
-
-func (l *returnList) compact() {
-	leaves, last := make([]debtNode, 0, l.tree.root().count), int64(0)
-	for res, least := range l.all {
-		leaf := l.tree[res.leaf]
-		leaf.setDelta(least - last)
-		leaves, last = append(leaves, leaf), least
-	}
-	l.tree = newDebtTree(leaves)
-	l.next = len(l.tree)/2 + len(leaves)
-}
-
-func (l *returnList) remove(res *reservation) bool {
-	if !l.has(res) {
-		return false
-	}
-	l.tree.set(res.leaf, debtNode{delta: l.tree[res.leaf].delta})
-	res.leaf = 0
-	if count := int(l.tree.root().count); count == 0 {
-		*l = returnList{}
-	} else if count < len(l.tree)/32 { // release the memory of a peak
-		l.compact()
-	}
-	return true
+	l.push(leaf, units)
 }
 
 // truncate removes and returns all reservations but the n oldest.
@@ -100,32 +43,13 @@ func (l *returnList) truncate(n int) (removed []*reservation) {
 
 func (l *returnList) noteExpired(res *reservation) {
 	if l.has(res) {
-		l.tree.set(res.leaf, debtNode{res: res, delta: l.tree[res.leaf].delta, count: 1, expired: 1})
+		l.tree.set(res.leaf, debtNode[*reservation]{item: res, delta: l.tree[res.leaf].delta, count: 1, expired: 1})
 	}
 }
-
-// maxRefund is in units. res must be listed.
-func (l *returnList) maxRefund(res *reservation) int64 { return l.tree.debt(res.leaf) }
 
 // lowerFrom applies a refund to the recorded debts from first on. first must be listed.
 func (l *returnList) lowerFrom(first *reservation, units int64) {
 	l.noteRefund(l.maxRefund(first), units)
-}
-
-// noteOwed records a debt of the bucket.
-func (l *returnList) noteOwed(units int64) {
-	if !l.isEmpty() {
-		l.tree.cut(1, units, limit.MaxDebt)
-	}
-}
-
-// noteRefund records a charge's refund. slack is its Bucket.Slack, a lower bound on the debt since
-// the charge. Recorded debts below slack - units predate the charge and stay, so stores need not
-// know the order of charges and reservations.
-func (l *returnList) noteRefund(slack, units int64) {
-	if !l.isEmpty() {
-		l.tree.cut(1, slack-units, max(slack, units))
-	}
 }
 
 // noteReplaced records that the debt was replaced, from before to owed units. A rate may have

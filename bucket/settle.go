@@ -122,8 +122,10 @@ func (s *Store) refundUnused(now Instant, part int, res *reservation, st *Settle
 		return
 	}
 	returnable.lowerFrom(res, units)
-	isExact := waived == 0 && res.waived == 0 // otherwise most includes units that the bucket does not owe
-	s.refunds.recordSettled(now, i, r, units, most-units, isExact)
+	if waived > 0 || res.waived > 0 { // most includes units that the bucket does not owe
+		most = 0
+	}
+	s.refunds.recordRefund(i, r, most, units, false)
 	s.extras.refresh(now, i, r)
 	if !res.ephemeral {
 		s.tracker.markChanged(part, r, lowered)

@@ -159,7 +159,7 @@ func NewStore(c StoreConfig) (*Store, error) {
 	s.tracker = changeTracker{
 		table: &s.table, changed: make([]logOffsets, n), changedShards: make(shardSet, (n+63)/64), deferred: make([]map[shardKey]bool, n),
 	}
-	s.extras = extraTable{table: &s.table, plans: &s.plans, byShard: make([]map[shardKey]*extras, n)}
+	s.extras = extraTable{table: &s.table, plans: &s.plans, refunds: &s.refunds, byShard: make([]map[shardKey]*extras, n)}
 	s.extras.steps = stepTable{table: &s.table, plans: &s.plans, byShard: make([]map[logID]packedLog, n)}
 	s.extras.assumed = assumedTable{table: &s.table, plans: &s.plans, byShard: make([]map[shardKey]limit.Bucket, n)}
 	s.extras.bans = banCounts{capacity: &s.capacity, byLimit: map[limitID]int64{}}

@@ -89,8 +89,7 @@ func (rf *refunds) boundBySum(now Instant, c *charge, s sum) {
 	if r == nil || !compatiblePlans(rf.plans.at(r.plan()), c.plan) {
 		return
 	}
-	rf.linkCharge(c)
-	slack := r.bucket.Slack(now, c.plan, c.receipt, rf.loweredSince(now, r, c, maxPastRefundsBulk))
+	slack := rf.maxRefund(now, r, c)
 	refundedSince := c.plan.Units(int64(min(c.perKey.creditsOf(c).refunded-c.credits.refunded, limit.MaxDebt)))
 	switch {
 	case slack-refundedSince-c.receipt.Units() < s.common():

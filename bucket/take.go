@@ -41,16 +41,13 @@ func (s *Store) takeIntoZero(now Instant, part int, r *Request, d *Decision) err
 	}()
 	if rec := sh.find(tag, r.Key); rec != nil && !sh.isFrozen(number) && !hasMarker(r.Key) {
 		if plan := s.plans.at(rec.plan()); plan.Covers(r) && !s.mayBeUnknown(r) && !needsClosing(plan, r.Key) {
-			if rec.bits&hasExtras == 0 {
+			if rec.bits&hasExtras == 0 && !s.refunds.hasCharges(s.table.shardIndex(part)) {
 				rec.bucket.TakeRequest(now, plan, r, d)
 			} else {
 				s.takeWithExtras(now, s.table.shardIndex(part), rec, r, d)
 			}
 			if d.Allowed && r.Cost > 0 {
 				s.markModified()
-				if s.refunds.hasCharges(s.table.shardIndex(part)) {
-					s.refunds.logTake(part, r.Key, plan, rec.bucket.Receipt(plan, r.Cost))
-				}
 				if s.tracker.isOn() && rec.bits&changed == 0 && r.Durability != Ephemeral {
 					s.tracker.listChanged(s.table.shardIndex(part), rec)
 				}
@@ -77,7 +74,12 @@ func (s *Store) takeWithExtras(now Instant, i int, rec *record, r *Request, d *D
 		*d = s.extras.probe(now, i, rec, s.plans.at(rec.plan()), rec.bucket, r.Cost)
 		return
 	}
-	rec.bucket.TakeRequest(now, s.plans.at(rec.plan()), r, d)
+	next := rec.bucket
+	next.TakeRequest(now, s.plans.at(rec.plan()), r, d)
+	if d.Delay > 0 {
+		s.refunds.recordDebt(now, i, rec, next)
+	}
+	rec.bucket = next
 	if !d.Allowed && rec.bits&hasExtras != 0 {
 		s.extras.find(i, rec).leases.lowerRetryAfter(now, r.Cost, d)
 	}

@@ -385,9 +385,7 @@ func (tx *txn) finishItem(item *Item) {
 	if weight := tx.s.table.shardOf(item.Partition).sample(); weight != 0 && !IsBookkeeping(r.Key) {
 		tx.s.top.Add(r.Key, weight)
 	}
-	isLogged := item.receipt.Units() > 0 && !tx.work[item.work].shared &&
-		tx.s.refunds.logTake(item.Partition, r.Key, tx.s.plans.at(item.plan), item.receipt)
 	if r.ID != "" || tx.by != (Attempt{}) { // it may be retried or refunded
-		tx.holdCharge(item, round, isLogged)
+		tx.holdCharge(item, round)
 	}
 }

@@ -114,7 +114,8 @@ package limit
 // full. Nor would it have fallen below n*e if a caller has since been assigned the turn e. So a Refund may return the
 // smaller of two amounts: the units taken, and the lowest value of X - n*t since the Take. Refund uses a lower bound of
 // that value: X after the Take, minus all later refunds, minus n times the last t or e. So X stays at or above its
-// value without the Take, the other admissions would have had room anyway, and the claim holds for them.
+// value without the Take, the other admissions would have had room anyway, and the claim holds for them. A store
+// records the value itself, as it does for reservations.
 //
 // # Costs that are known afterward
 //
