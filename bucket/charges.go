@@ -20,7 +20,7 @@ import (
 //   - A charge is refunded when its last hold is released.
 //   - A duplicate request outside any attempt finalizes the charge.
 //   - An attempt that keeps its holds for HoldFor has succeeded. So success needs no message, and a
-//     crash in mid-check refunds nothing.
+//     crash in mid-check refunds nothing. The store's owner can extend that time: see Store.Expire.
 //   - Charges move with their partition, and holds on Sync charges are replicated: see holds.go.
 
 // HoldFor is the minimum time for which an attempt can refund its charges.
@@ -109,8 +109,9 @@ type refunds struct {
 	tracker *changeTracker
 	extras  *extraTable
 
-	byShard []*shardCharges // entries may be nil; guarded by the shard's mu
-	count   atomic.Int64
+	byShard   []*shardCharges // entries may be nil; guarded by the shard's mu
+	count     atomic.Int64
+	expiredAt atomic.Int64 // the Instant of the last Store.Expire; initially the maximum
 }
 
 func chargeName(id string) uint64 {
@@ -121,6 +122,9 @@ func chargeName(id string) uint64 {
 	h.Write([]byte(id))
 	return max(h.Sum64(), 1)
 }
+
+// holdTime returns the time by which holds expire. It does not pass the last Store.Expire.
+func (rf *refunds) holdTime(now Instant) Instant { return min(now, Instant(rf.expiredAt.Load())) }
 
 // The refunds methods below, except expireCharges, require the shard lock.
 
@@ -158,7 +162,7 @@ func (rf *refunds) ensureShard(i int) *shardCharges {
 func (rf *refunds) addCharge(now Instant, key string, c *charge) {
 	i := rf.table.shardIndex(c.part)
 	all := rf.ensureShard(i)
-	rf.dropExpiredCharges(now, i, rf.count.Add(1) > maxCharges)
+	rf.dropExpiredCharges(rf.holdTime(now), i, rf.count.Add(1) > maxCharges)
 	if c.perKey = rf.findCharges(c.part, key); c.perKey == nil {
 		c.perKey = &keyCharges{key: shardKey{rf.table.numberOf(c.part), strings.Clone(key)}}
 		all.byKey[c.perKey.key] = c.perKey
@@ -230,6 +234,7 @@ func (rf *refunds) dropPartition(part int) {
 }
 
 func (rf *refunds) expireCharges(now Instant) {
+	rf.expiredAt.Store(int64(now))
 	if rf.count.Load() == 0 {
 		return
 	}

@@ -161,7 +161,8 @@ func (rf *refunds) exportHold(now Instant, c *charge, by Attempt) Reserved {
 
 func (rf *refunds) stateOfHold(now Instant, c *charge, by Attempt) holdState {
 	h := holdState{
-		key: c.key.key, name: c.name, attempt: by, cost: c.plan.Tokens(c.receipt.Units()), round: c.round, left: max(c.until.Sub(now), 1),
+		key: c.key.key, name: c.name, attempt: by, cost: c.plan.Tokens(c.receipt.Units()), round: c.round,
+		left: max(c.until.Sub(rf.holdTime(now)), 1),
 	}
 	h.take = c.take
 	switch {
@@ -180,8 +181,8 @@ func (rf *refunds) stateOfHold(now Instant, c *charge, by Attempt) holdState {
 	return h
 }
 
-// exportHolds returns all releasable holds, even old ones, whose node may have stalled or failed to
-// reach the holder.
+// exportHolds returns all releasable holds, even overdue ones, whose node may have stalled or
+// waited for a quorum.
 //
 // After a merge, a quota's charges that only one copy had share one refundable amount (see
 // merging.go). An importer would refund it for each, so it is divided among them here.
@@ -192,7 +193,7 @@ func (rf *refunds) exportHolds(now Instant, part int) (holds []Reserved) {
 	}
 	allotted := map[shardKey]int64{}
 	for c := range all.queue.all() {
-		if c.part != part || c.final || c.until < now {
+		if c.part != part || c.final {
 			continue
 		}
 		rf.nameCharge(c)
@@ -291,7 +292,7 @@ func (rf *refunds) importedTokens(now Instant, part int, key string) (tokens map
 	}
 	for by, charges := range k.imported {
 		for _, c := range charges {
-			if c.final || c.until < now {
+			if c.final || c.until < rf.holdTime(now) {
 				continue
 			}
 			if tokens == nil {

@@ -213,6 +213,29 @@ func TestOldHoldSurvivesHandoff(t *testing.T) {
 	}
 }
 
+// While the time of Expire stands still, a hold survives later charges and a handoff to a store
+// whose time does not.
+func TestHoldExpiresByTimeOfExpire(t *testing.T) {
+	for expiredAt, want := range map[Instant]int64{0: 99, Instant(HoldFor) + 1: 98} {
+		from, to := storeOf(t, StoreConfig{}), storeOf(t, StoreConfig{})
+		to.Freeze(0)
+		r, late := &Request{Key: "k", Limit: Limit{Burst: 100}, Cost: 1}, Instant(time.Minute)
+		for i, now := range []Instant{0, late} {
+			if _, err := from.TakeFor(now, []Item{{Request: r}}, Attempt{1, uint64(i + 1)}); err != nil {
+				t.Fatal(err)
+			}
+			from.Expire(expiredAt)
+		}
+		movePartition(t, late, 0, from, to)
+		late += Instant(time.Second)
+		to.Expire(late)
+		if err := to.Cancel(late, 0, r, Attempt{1, 1}); err != nil {
+			t.Fatal(err)
+		}
+		refundFixture{t, to}.remains(time.Duration(late), r.Limit, want)
+	}
+}
+
 func TestBusyShardDropsOldKeys(t *testing.T) {
 	const every = 250 * time.Millisecond
 	s := storeOf(t, StoreConfig{})

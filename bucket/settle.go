@@ -147,6 +147,8 @@ func (s *Store) settleCopies(now Instant, part int, st *Settlement) {
 
 // Expire ends expired reservations and returns their number. Other methods notice an expiry anyway. Call it every
 // second or so, to keep memory small and Stats exact.
+//
+// After the first call, Holds expire only by the time of the last one. So an earlier now extends them.
 func (s *Store) Expire(now Instant) (over int) {
 	s.refunds.expireCharges(now)
 	return s.reservations.endAllOverdue(now)

@@ -164,6 +164,7 @@ func NewStore(c StoreConfig) (*Store, error) {
 	s.extras.assumed = assumedTable{table: &s.table, plans: &s.plans, byShard: make([]map[shardKey]limit.Bucket, n)}
 	s.extras.bans = banCounts{capacity: &s.capacity, byLimit: map[limitID]int64{}}
 	s.refunds = refunds{table: &s.table, plans: &s.plans, tracker: &s.tracker, extras: &s.extras, byShard: make([]*shardCharges, n)}
+	s.refunds.expiredAt.Store(math.MaxInt64)
 	s.reservations = reservations{
 		table: &s.table, plans: &s.plans, tracker: &s.tracker, extras: &s.extras,
 		byShard: make([]*shardReservations, n), counts: reservationCounts{maxActive: int64(c.MaxReservations)},

@@ -2,6 +2,7 @@ package bucket
 
 import (
 	"slices"
+	"time"
 
 	"github.com/noriahq/noria/bucket/limit"
 )
@@ -25,6 +26,9 @@ func (s sum) common() int64 { return s.incoming - s.added }
 // maxCancellations bounds a shard's list. Beyond it the oldest are dropped, and their charges stay.
 const maxCancellations = 1 << 8
 
+// cancellationFor exceeds the time for which a holder without a quorum keeps its holds.
+const cancellationFor = 6 * time.Minute
+
 // A cancellation is a rollback that may have arrived before the copy that has its charge. Requests with
 // an ID have none, because the ID arrives after the hold, and would make a retry free.
 type cancellation struct {
@@ -39,7 +43,7 @@ func (cs cancellations) with(now Instant, by Attempt) cancellations {
 	for len(cs) >= maxCancellations || len(cs) > 0 && cs[0].until < now {
 		cs = cs[1:]
 	}
-	return append(cs, cancellation{by, now + Instant(HoldFor)})
+	return append(cs, cancellation{by, now + Instant(cancellationFor)})
 }
 
 func (cs cancellations) has(now Instant, by Attempt) bool {

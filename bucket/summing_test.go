@@ -101,9 +101,9 @@ func TestCancellationsAreBounded(t *testing.T) {
 	for i := range uint64(2 * maxCancellations) {
 		cs = cs.with(0, Attempt{1, i})
 	}
-	last, late := Attempt{1, 2*maxCancellations - 1}, Instant(HoldFor)+1
+	last, late := Attempt{1, 2*maxCancellations - 1}, Instant(cancellationFor)+1
 	if len(cs) != maxCancellations || !cs.has(0, last) || cs.haveExpired(0) || cs.has(late, last) || !cs.haveExpired(late) {
-		t.Errorf("the list has %d entries; want the last %d, for %v", len(cs), maxCancellations, HoldFor)
+		t.Errorf("the list has %d entries; want the last %d, for %v", len(cs), maxCancellations, cancellationFor)
 	}
 }
 

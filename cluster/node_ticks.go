@@ -8,6 +8,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
@@ -78,6 +79,7 @@ func (n *Node) runSweeps(ctx context.Context) error {
 	tick := time.NewTimer(sweepTick)
 	defer tick.Stop()
 	var fired <-chan struct{} // nil while the timer runs
+	var holdClock holds.Clock
 	for epoch := n.self.base; ; {
 		select {
 		case <-ctx.Done():
@@ -85,7 +87,7 @@ func (n *Node) runSweeps(ctx context.Context) error {
 		case <-tick.C:
 		case <-fired:
 		}
-		n.sweep(n.self.now())
+		n.sweep(n.self.now(), &holdClock)
 		epoch = n.followWallClock(epoch)
 		fired = nil
 		if n.store.Stats().Keys+n.replicas.Stats().Keys > 0 {
@@ -97,16 +99,18 @@ func (n *Node) runSweeps(ctx context.Context) error {
 }
 
 // sweep incrementally frees full buckets and expired state.
-func (n *Node) sweep(now bucket.Instant) {
+func (n *Node) sweep(now bucket.Instant, holdClock *holds.Clock) {
+	_, isOut := n.driver.Outage().Start()
+	holdTime := holdClock.Advance(now, !isOut, n.peers.SlowRoundTrip() > 0)
 	each := n.driver.Partitions()/int(sweepTime/sweepTick) + 1
 	n.store.Sweep(now, each)
-	if n.store.Expire(now) > 0 {
+	if n.store.Expire(holdTime) > 0 {
 		n.driver.Wake()
 	}
-	n.replicas.Expire(now)
+	n.replicas.Expire(holdTime)
 	n.replicas.Sweep(now, each)
 	n.fallback.shares.Sweep(now, func(p ring.Partition) bucket.Instant { return n.driver.LostSince(now, p) })
-	n.holder.grants.Sweep(now)
+	n.holder.grants.Sweep(holdTime)
 	n.refunds.Review(now, n.peers.LastSilence())
 	n.hot.Update(now, n.store)
 	n.traffic.Update(now)

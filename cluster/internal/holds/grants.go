@@ -86,7 +86,7 @@ func (g *Grants) rotate(now bucket.Instant) {
 	g.old, g.young, g.rotatedAt = g.young, make(map[uint64]*heldKey), now
 }
 
-// Sweep drops entries too old to be refunded.
+// Sweep drops entries too old to be refunded. now comes from a Clock.
 func (g *Grants) Sweep(now bucket.Instant) {
 	g.receipts.sweep(now)
 	g.mu.Lock()

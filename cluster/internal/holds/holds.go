@@ -17,6 +17,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/retry"
 	"github.com/noriahq/noria/ring"
@@ -35,6 +36,28 @@ func (id ID) Attempt() (a bucket.Attempt) {
 		a = bucket.Attempt{Asker: max(ring.Hash(string(id.From)), 1), Number: id.Number}
 	}
 	return a
+}
+
+// A Clock tells the time by which holds expire. It stops while no refund can arrive, and for
+// timing.RefundFor afterward, but lags by at most timing.MaxHoldPause. It is not safe for concurrent use.
+type Clock struct {
+	at, lastCall, resumeAt bucket.Instant
+}
+
+// Advance returns the clock's time. A long gap between two calls is a stall, which also stops it.
+// isSlow is whether the fence is extended, which hides the loss of a quorum for that long.
+func (c *Clock) Advance(now bucket.Instant, hasQuorum, isSlow bool) bucket.Instant {
+	if !hasQuorum || now.Sub(c.lastCall) > timing.MaxAttempt/2 {
+		c.resumeAt = now + bucket.Instant(timing.RefundFor)
+	}
+	var lag time.Duration
+	if now < c.resumeAt {
+		lag = timing.MaxHoldPause
+	} else if isSlow {
+		lag = timing.MaxFence
+	}
+	c.at, c.lastCall = max(c.at, now-bucket.Instant(lag)), now
+	return c.at
 }
 
 // Config is all that this package may touch. Now, Routes, Store and Peers.View are called with a lock held.

@@ -208,6 +208,14 @@ func TestRefundIsRetriedUntilItsDeadline(t *testing.T) {
 		end(true)
 		time.Sleep(timing.RefundFor - time.Second)
 		expect("unconfirmed", true)
+		if q.Failures() != 0 {
+			t.Error("the refund counts as failed before it is late")
+		}
+		time.Sleep(timing.MaxHoldPause)
+		expect("late", true)
+		if q.Failures() != 1 {
+			t.Errorf("%d failures, want the late refund", q.Failures())
+		}
 		time.Sleep(2 * time.Second)
 		expect("expired", false)
 		if !q.AreDone() || q.Failures() != 1 {
@@ -280,4 +288,33 @@ func TestImportedHold(t *testing.T) {
 			t.Errorf("ticket %d while the check is open, and %d afterward", whileOpen, afterward)
 		}
 	})
+}
+
+// A hold from just before an outage or a stall outlasts it by a refund's time, within the bound.
+func TestClockStopsWithoutQuorum(t *testing.T) {
+	const start = time.Minute
+	for name, c := range map[string]struct {
+		outage, stall, slow time.Duration // each begins at start
+		want                time.Duration // when the clock passes start, after start
+	}{
+		"healthy":     {want: time.Second},
+		"outage":      {outage: time.Minute, want: time.Minute + timing.RefundFor},
+		"long outage": {outage: time.Hour, want: timing.MaxHoldPause + time.Second},
+		"stall":       {stall: time.Minute, want: time.Minute + timing.RefundFor},
+		"slow":        {slow: time.Hour, want: timing.MaxFence + time.Second},
+	} {
+		var clock Clock
+		for now := time.Duration(0); ; now += time.Second {
+			since := now - start
+			if since > 0 && since < c.stall {
+				continue
+			}
+			if clock.Advance(bucket.Instant(now), since <= 0 || since > c.outage, since > 0 && since <= c.slow) > bucket.Instant(start) {
+				if since != c.want {
+					t.Errorf("%s: the clock resumes after %v, want %v", name, since, c.want)
+				}
+				break
+			}
+		}
+	}
 }

@@ -42,7 +42,7 @@ func (t *receipts) add(now bucket.Instant, id ID, holds []bucket.Hold) bool {
 	if _, ok := t.entries[id]; ok {
 		return false
 	}
-	t.insert(now, id, receipt{holds: holds, at: now})
+	t.insert(id, receipt{holds: holds, at: now})
 	return true
 }
 
@@ -53,7 +53,7 @@ func (t *receipts) refund(now bucket.Instant, id ID) []bucket.Hold {
 	defer t.mu.Unlock()
 	entry, ok := t.entries[id]
 	if !ok {
-		t.insert(now, id, receipt{at: now, isRefunded: true})
+		t.insert(id, receipt{at: now, isRefunded: true})
 		return nil
 	}
 	entry.isRefunded = true
@@ -62,9 +62,9 @@ func (t *receipts) refund(now bucket.Instant, id ID) []bucket.Hold {
 }
 
 // The caller holds mu.
-func (t *receipts) insert(now bucket.Instant, id ID, e receipt) {
+func (t *receipts) insert(id ID, e receipt) {
 	t.holds += len(e.holds)
-	t.dropOld(now)
+	t.dropOld(0) // only for room, because a Clock decides on the age
 	t.entries[id] = e
 	t.queue = append(t.queue, id)
 }

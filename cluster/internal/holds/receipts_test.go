@@ -39,3 +39,12 @@ func TestReceiptsAreBounded(t *testing.T) {
 		t.Errorf("%d of %d entries are left after their time", all.holds, len(all.entries))
 	}
 }
+
+func TestLaterTakeDropsNoReceipt(t *testing.T) {
+	all, late := receipts{entries: make(map[ID]receipt)}, bucket.Instant(2*receiptAge)
+	all.add(0, ID{"a", 1}, make([]bucket.Hold, 1))
+	all.add(late, ID{"a", 2}, make([]bucket.Hold, 1))
+	if len(all.refund(late, ID{"a", 1})) != 1 {
+		t.Error("the receipt was dropped before a sweep")
+	}
+}

@@ -20,7 +20,8 @@ type Refund struct {
 	Check protocol.Check
 	Local []bucket.Hold // tokens that this node itself took
 
-	until    bucket.Instant // retry deadline
+	until    bucket.Instant // when its hold expires, unless the holder lacks a quorum
+	isLate   bool           // counted as a failure
 	isRepeat bool           // already confirmed once, so not reviewed again
 }
 
@@ -41,7 +42,7 @@ const (
 type Refunds struct {
 	config   Config
 	queue    *retry.Queue[Refund]
-	failures atomic.Uint64 // refunds that were given up
+	failures atomic.Uint64 // refunds that were late or dropped
 
 	openMu sync.Mutex          // separate from mu, so that a scan of the refunds delays no check
 	open   map[uint64]openHold // guarded by openMu
@@ -104,12 +105,15 @@ func (q *Refunds) push(now bucket.Instant, r *Refund) {
 	}
 }
 
+// expire counts r as a failure once it is late. It is still retried, because this node cannot tell
+// whether the holder's Clock has stopped.
 func (q *Refunds) expire(r *Refund) bool {
-	isOld := q.config.Now() > r.until
-	if isOld {
+	late := q.config.Now().Sub(r.until)
+	if late > 0 && !r.isLate {
+		r.isLate = true
 		q.failures.Add(1)
 	}
-	return isOld
+	return late > timing.MaxHoldPause
 }
 
 // Confirm records that the current holder has applied r.
@@ -178,7 +182,7 @@ func (q *Refunds) IsPending(key string, upTo uint64) bool {
 // AreDone reports whether no refund is left.
 func (q *Refunds) AreDone() bool { return !q.queue.Contains(func(*Refund) bool { return true }) }
 
-// Failures returns how many refunds were given up.
+// Failures returns how many refunds may not have been applied, because they were late or dropped.
 func (q *Refunds) Failures() uint64 { return q.failures.Load() }
 
 // Run sends refunds until ctx ends.

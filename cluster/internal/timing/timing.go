@@ -111,8 +111,11 @@ const (
 	// bucket.HoldFor is how long a charge stays refundable.
 	MaxAttempt = bucket.HoldFor / 2
 
-	// RefundFor is how long a refund is retried. Stores ignore later ones.
+	// RefundFor is how long a refund may take while there is a quorum. Stores ignore later ones.
 	RefundFor = bucket.HoldFor
+
+	// MaxHoldPause bounds the time without a quorum that counts against neither a hold nor its refund.
+	MaxHoldPause = 5 * time.Minute
 
 	// RetakeFor is how long a take with an unknown outcome may be retried. Its refund needs the
 	// rest of RefundFor.

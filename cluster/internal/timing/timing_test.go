@@ -46,7 +46,7 @@ func TestInequalities(t *testing.T) {
 		{max(Lease, MaxDenialTTL), time.Second, "a response has not been true within the last second"},
 		// A node caches a denial for up to MaxDenialTTL; holders assume up to MaxDenial.
 		{MaxDenialTTL, MaxDenial, "a cached denial survives a reset"},
-		// An unfinished check keeps its tokens for MaxAttempt. A refund is retried for RefundFor.
+		// An unfinished check keeps its tokens for MaxAttempt. A refund may take RefundFor.
 		{MaxAttempt + MaxDetection + Fence, RefundFor, "a refund does not survive a failover"},
 		// A charge with an unknown outcome is retried for RetakeFor, then fails as undecided.
 		{HolderWait, RetakeFor, "a check is undecided before its deadline"},

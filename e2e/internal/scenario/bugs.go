@@ -14,12 +14,11 @@ type Bug string
 const (
 	InheritedFence Bug = "inherited-fence"
 	MergedAttempt  Bug = "merged-attempt"
-	ExpiredRefund  Bug = "expired-refund"
 	BlockedLane    Bug = "blocked-lane"
 )
 
 // KnownBugs returns all of them.
-func KnownBugs() []Bug { return []Bug{InheritedFence, MergedAttempt, ExpiredRefund, BlockedLane} }
+func KnownBugs() []Bug { return []Bug{InheritedFence, MergedAttempt, BlockedLane} }
 
 func (m *model) tolerates(b Bug) bool { return slices.Contains(m.tolerated, b) }
 
@@ -37,14 +36,6 @@ func (m *model) hasMergedAttempt(k *keyHistory, c *Call) bool {
 	return m.tolerates(MergedAttempt) && c.id() != "" && slices.ContainsFunc(k.checks, func(first keyCall) bool {
 		isUnconfirmed := func(f *fault) bool { return !first.isAdmitted() || first.decision.Node != f.node }
 		return first.id() == c.id() && slices.ContainsFunc(m.returningHolders(k, first.span), isUnconfirmed)
-	})
-}
-
-// outlastsRefund: the time without a quorum counts against a refund, so it expires in a long outage.
-func (m *model) outlastsRefund(c *Call) bool {
-	return m.tolerates(ExpiredRefund) && slices.ContainsFunc(m.outages, func(o *outage) bool {
-		s := m.untilHealed(o.span)
-		return s.overlaps(c.span) && s.to >= c.from+refundTime && (o.node == c.Node || m.involves(c, o.node, c.span))
 	})
 }
 

@@ -185,12 +185,13 @@ func (m *model) mayStayCharged(k *keyHistory, c *Call) bool {
 	// "If it has a single limit and no reservation, the holder may still charge it." "Without sync,
 	// that can also happen if a holder crashes or is replaced during the check."
 	isRefunded := (len(c.Requests) > 1 || reserves(k.Request)) && k.Durability == bucket.Sync
-	// "A denied check may stay charged if the receiving node crashes or stalls for 10 s."
+	// "A denied check may stay charged if the receiving node crashes, or is stalled or cut off from the
+	// holder's quorum for 10 s."
 	losesRefund := func(f *fault) bool {
 		return f.node == c.Node && f.overlaps(c.extended(refundTime)) && (f.isFatal() || f.to-f.from >= refundTime)
 	}
 	return m.mayAwaitRefund(k, c) && (!isRefunded || slices.ContainsFunc(m.faults, losesRefund) ||
-		m.outlastsRefund(c) || k.Limit.Window == bucket.Concurrency && m.hasMergedAttempt(k, c))
+		k.Limit.Window == bucket.Concurrency && m.hasMergedAttempt(k, c))
 }
 
 // mayUndoSettlement reports whether a copy in which a reservation was open may be merged later. If
