@@ -161,13 +161,18 @@ func TestRefundIsExactAfterManyTakes(t *testing.T) {
 	h.remains(now, l, 1000)
 }
 
-// A key that always has charges needs memory only for those that have not expired.
+// A key that always has charges needs memory only for those that are still refundable.
 func TestHotKeyDropsExpiredCharges(t *testing.T) {
 	const every = 10 * time.Millisecond
 	s, r := storeOf(t, StoreConfig{Partitions: 1}), &Request{Key: "k", Limit: Limit{Tokens: 1, Per: time.Second, Burst: 1e6}, Cost: 1}
 	for i := range 20_000 {
-		if _, err := s.TakeFor(Instant(i)*Instant(every), []Item{{Request: r}}, Attempt{1, uint64(i + 1)}); err != nil {
+		now := Instant(i) * Instant(every)
+		holds, err := s.TakeFor(now, []Item{{Request: r}}, Attempt{1, uint64(i + 1)})
+		if err != nil {
 			t.Fatal(err)
+		}
+		if i%2 == 0 {
+			s.Refund(now, holds)
 		}
 	}
 	if k, most := s.refunds.findCharges(0, "k"), 8*int(HoldFor/every); len(k.rates.tree)+len(k.unlisted) > most {
@@ -239,4 +244,40 @@ func TestReplicaCountsHiddenRefund(t *testing.T) {
 	replicate()
 	must(replica.s.Cancel(now, 0, r, Attempt{1, 2}))
 	replica.remains(5*time.Second, l, 90)
+}
+
+// The bucket was full and swept, and its key has had a quota since.
+func TestNoRefundAfterSweepAndLimitChange(t *testing.T) {
+	h, l := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}, Limit{Tokens: 1, Per: time.Second, Burst: 10}
+	holds, now := h.take(0, l, 5), 6*time.Second
+	h.s.Sweep(Instant(now), 1)
+	h.take(now, Limit{Burst: 10}, 1)
+	h.take(now, l, 8)
+	before := h.s.timeToFull(Instant(now), "k", l)
+	h.s.Refund(Instant(now), holds)
+	if after := h.s.timeToFull(Instant(now), "k", l); after != before {
+		t.Errorf("the bucket is full after %v, want %v", after, before)
+	}
+}
+
+// Charges that both copies of a rate have are refunded in full after a merge, and leave nothing behind.
+func TestRateRefundsAfterMerge(t *testing.T) {
+	h, other := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}, storeOf(t, StoreConfig{Partitions: 1})
+	l := Limit{Tokens: 1, Per: time.Second, Burst: 100}
+	first, second := h.take(0, l, 10), h.take(0, l, 20)
+	for _, stores := range [][2]*Store{{h.s, other}, {other, h.s}} {
+		from, to := stores[0], stores[1]
+		if err := to.Restore(0, 0, from.Export(0, 0), from.ExportReserved(0, 0)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	h.take(0, l, 5)
+	h.s.Refund(0, second)
+	h.s.Refund(0, first)
+	h.remains(0, l, 95)
+	k := h.s.refunds.findCharges(0, "k")
+	h.s.Expire(Instant(time.Hour))
+	if !k.rates.isEmpty() {
+		t.Errorf("%d expired charges are still listed", k.rates.tree.root().count)
+	}
 }
