@@ -129,8 +129,8 @@ func (rf *refunds) pendingHolds(now Instant, i int, r *record) (holds []Reserved
 
 // holdsToCopy returns up to most holds: those for ids, then the newest unacknowledged ones. isAll
 // is false if some may be missing.
-func (rf *refunds) holdsToCopy(now Instant, i int, r *record, ids []string, most int) (holds []Reserved, isAll bool) {
-	k := rf.chargesOf(i, r)
+func (rf *refunds) holdsToCopy(now Instant, part int, key string, ids []string, most int) (holds []Reserved, isAll bool) {
+	k := rf.findCharges(part, key)
 	if k == nil {
 		return nil, true
 	}

@@ -100,12 +100,12 @@ type copyOptions struct {
 func (s *Store) copyChange(now Instant, part int, key string, o copyOptions) (c Change, ok bool) {
 	c.Partition = part
 	i, r := s.table.shardIndex(part), s.table.find(part, key)
-	hasAllHolds := false
 	if r != nil {
 		c.State = s.extras.exportState(now, i, r, s.extras.owed(now, i, r))
 		c.IDs = s.ids.takeChanges(now, part, key, o.ids, true)
-		c.Reserved, hasAllHolds = s.refunds.holdsToCopy(now, i, r, o.ids, o.maxReserved/2)
 	}
+	holds, hasAllHolds := s.refunds.holdsToCopy(now, part, key, o.ids, o.maxReserved/2) // slots have holds, but no record
+	c.Reserved = holds
 	s.reservations.copyInto(now, key, o.ids, o.maxReserved, &c)
 	if r != nil {
 		hasEnded := func(r Reserved) bool { return r.Settled || r.Undone || mayHaveRefunded(r) } // its end may have returned tokens
@@ -114,5 +114,5 @@ func (s *Store) copyChange(now Instant, part int, key string, o copyOptions) (c 
 			s.tracker.unlistRecord(i, r)
 		}
 	}
-	return c, c.Debt > 0 || c.HasHistory() || c.Replaces || len(c.IDs)+len(c.Reserved) > 0
+	return c, c.Key != "" && (c.Debt > 0 || c.HasHistory() || c.Replaces || len(c.IDs)+len(c.Reserved) > 0)
 }
