@@ -16,6 +16,8 @@ type idCache struct {
 	plain   idRing
 	costs   idRing // for the IDs of NewCostID
 	changes idChanges
+
+	syncKeys map[int]map[string]bool // by frozen partition: see Store.FreezeChanged
 }
 
 // An idRing is a ring buffer of entries, addressed by sequence number.
@@ -39,10 +41,11 @@ type idEntry struct {
 	at       Instant
 	prev     uint64 // the partition's previous entry; none if below head, or not below this entry
 	removed  bool
+	isSync   bool // a local request with needsConfirmation charged it
 }
 
 func (m *idCache) init(most int, age time.Duration) {
-	m.age, m.seqs = age, make(map[idKey]uint64)
+	m.age, m.seqs, m.syncKeys = age, make(map[idKey]uint64), make(map[int]map[string]bool)
 	m.plain = idRing{maxLen: most, last: make(map[int]uint64)}
 	m.costs = idRing{maxLen: max(most/CostIDShare, 1), last: make(map[int]uint64)}
 	m.changes.init()
@@ -87,19 +90,19 @@ func (m *idCache) remember(now Instant, part int, r *Request, d *Decision) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.rememberAt(now, now, idKey{part, r.ID, r.Key}, d)
+	m.rememberAt(now, now, idKey{part, r.ID, r.Key}, d, needsConfirmation(r))
 }
 
 // rememberAt caches d, made at the given time, unless k is cached. It and the methods below, except
 // forget, require m.mu.
-func (m *idCache) rememberAt(now, at Instant, k idKey, d *Decision) {
+func (m *idCache) rememberAt(now, at Instant, k idKey, d *Decision, isSync bool) {
 	if m.findEntry(now, k) != nil {
 		return
 	}
 	m.remove(k)
 	m.dropOld(now, m.ringFor(k.id))
 	k.id, k.key = strings.Clone(k.id), strings.Clone(k.key)
-	m.seqs[k] = m.ringFor(k.id).push(idEntry{k: k, decision: *d, at: at})
+	m.seqs[k] = m.ringFor(k.id).push(idEntry{k: k, decision: *d, at: at, isSync: isSync})
 }
 
 func (m *idCache) count(now Instant, part int) (n int) {

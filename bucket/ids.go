@@ -2,6 +2,7 @@ package bucket
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -24,7 +25,7 @@ type Remembered struct {
 const CostIDShare = 4
 
 // ExportIDs returns a partition's cached request IDs, oldest first, with cost IDs before the
-// others. The partition may be frozen.
+// others. The partition may be frozen. For Gone entries, see FreezeChanged.
 func (s *Store) ExportIDs(now Instant, part int) []Remembered {
 	m := &s.ids
 	m.mu.Lock()
@@ -38,7 +39,43 @@ func (s *Store) ExportIDs(now Instant, part int) []Remembered {
 		})
 	}
 	slices.Reverse(ids)
+	for _, key := range slices.Sorted(maps.Keys(m.syncKeys[part])) {
+		ids = append(ids, Remembered{Key: key, ID: syncKeyID, Gone: true})
+	}
 	return ids
+}
+
+// needsConfirmation reports whether r is admitted only once a replica has its charge.
+func needsConfirmation(r *Request) bool { return r.Durability == Sync && r.OnLost != Allow }
+
+// findSyncKeys returns the sync keys of a frozen partition: see FreezeChanged.
+func (s *Store) findSyncKeys(part int) map[string]bool {
+	keys, sh := map[string]bool{}, s.table.shardOf(part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	if all := s.reservations.byShard[s.table.shardIndex(part)]; all != nil {
+		for at, k := range all.byKey {
+			if k.isSync && at.number == s.table.numberOf(part) {
+				keys[at.key] = true
+			}
+		}
+	}
+	s.ids.mu.Lock()
+	defer s.ids.mu.Unlock()
+	for _, r := range []*idRing{&s.ids.plain, &s.ids.costs} {
+		r.each(part, func(c *idEntry) {
+			if c.isSync {
+				keys[c.k.key] = true
+			}
+		})
+	}
+	return keys
+}
+
+func (m *idCache) setSyncKeys(part int, keys map[string]bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.syncKeys[part] = keys
 }
 
 // ImportIDs caches request IDs and their decisions, keeping the last MaxIDs. It skips known IDs and
@@ -52,6 +89,9 @@ func (s *Store) ImportIDs(now Instant, part int, ids []Remembered) error {
 	}
 	var first error
 	for i := range ids {
+		if ids[i].Gone && ids[i].ID == syncKeyID && s.Held(part) {
+			continue
+		}
 		if err := s.ids.importID(now, part, &ids[i]); err != nil && first == nil {
 			first = err
 		}
@@ -66,6 +106,12 @@ func (m *idCache) importID(now Instant, part int, r *Remembered) error {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if r.Gone && r.ID == syncKeyID {
+		if m.syncKeys[part] == nil {
+			m.syncKeys[part] = map[string]bool{}
+		}
+		m.syncKeys[part][strings.Clone(r.Key)] = true
+	}
 	if r.Gone {
 		m.remove(idKey{part, r.ID, r.Key})
 		return nil
@@ -76,7 +122,7 @@ func (m *idCache) importID(now Instant, part int, r *Remembered) error {
 	}
 	d := r.Decision
 	d.Node = strings.Clone(d.Node)
-	m.rememberAt(now, now-Instant(age), idKey{part, r.ID, r.Key}, &d)
+	m.rememberAt(now, now-Instant(age), idKey{part, r.ID, r.Key}, &d, false)
 	return nil
 }
 
@@ -97,6 +143,7 @@ func (m *idCache) dropPartition(part int) {
 		r.each(part, func(c *idEntry) { m.remove(c.k) })
 		delete(r.last, part)
 	}
+	delete(m.syncKeys, part)
 	m.clearPartitionLocked(part)
 }
 

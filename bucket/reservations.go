@@ -65,6 +65,7 @@ type keyReservations struct {
 	slotsDue   slotHeap   // their reservations
 	last       Instant    // when the last slot expires
 	returnable returnList // refundable reservations, active or expired
+	isSync     bool       // its last local reservation had needsConfirmation
 
 	unconfirmed unconfirmedList
 }
@@ -236,6 +237,7 @@ func (rs *reservations) add(now Instant, part int, number planNumber, r *Request
 		ephemeral: r.Durability == Ephemeral, notSync: r.Durability != Sync,
 	}
 	rs.put(i, reservationKey{shardKey{rs.table.numberOf(part), r.Key}, r.ID}, res)
+	res.perKey.isSync = needsConfirmation(r)
 	if !rs.plans.at(number).HasSlots() {
 		rec := rs.table.find(part, r.Key)
 		res.take = rs.extras.steps.latest(i, rec)
