@@ -183,11 +183,12 @@ func (n *Core) stopHolding(p int, to state) {
 	if q.state == holding {
 		n.held--
 		n.nothingToClaim = false
-		hasUnsentChanges := n.Store.FreezeChanged(p)
 		q.frozen.freeze(q.ownTerm, bucket.Instant(n.fence.until.Load()))
 		if to == stale {
-			q.frozen.onStopped(&q.replication, hasUnsentChanges)
+			q.frozen.onStopped(&q.replication, n.Store.FreezeChanged(p))
 			n.claim.distrustReplies()
+		} else {
+			n.Store.Freeze(p)
 		}
 	}
 	q.state, q.closure = to, notClosed

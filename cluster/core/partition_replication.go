@@ -63,8 +63,10 @@ func (r *replication) setHeir(m *member) {
 
 func (r *replication) onHeirSkipped() { r.heirMissedSome = true }
 
+func (r *replication) hasFullReplica() bool { return r.heir != nil || r.formerHeir != nil }
+
 // setFenced records that a suspension begins or ends.
-func (r *replication) setFenced(isFenced bool) { r.hadHeirAtFence = isFenced && r.heir != nil }
+func (r *replication) setFenced(isFenced bool) { r.hadHeirAtFence = isFenced && r.hasFullReplica() }
 
 // advanceTo records that the buckets have changed by sequence number seq.
 func (r *replication) advanceTo(seq uint64) { r.changeSeq = max(r.changeSeq, seq) }

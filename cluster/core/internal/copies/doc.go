@@ -23,8 +23,9 @@
 //     copy that has the lost version is merged. If that copy is cold too, its earlier loss remains.
 //  6. A copy that predates a loss drops its rates and sliding windows. They lack later admissions, and
 //     would exempt their keys from the cold start. Its quotas, fixed windows and penalties stay.
-//  7. A fenced holder's copy drops the sliding windows that its successor has. They merge as a union,
-//     so an unconfirmed charge and its retry would count twice.
+//  7. A fenced holder's copy drops its sync keys, and the sliding windows that its successor has. The
+//     successor has all that was confirmed, and may have retried the rest. Request IDs and window
+//     admissions merge as a union, so a retry would be free or count twice.
 //  8. The result depends neither on the order of two copies nor on duplicates, nor on where they were.
 //
 // The types take the term as a parameter because core.Term is a released name, which cannot move here.

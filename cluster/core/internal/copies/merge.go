@@ -74,7 +74,7 @@ func (s *Stored[T]) Merge(now bucket.Instant, other *Copy[T], c Contents, f Floo
 		c.outdate()
 	case Diverged:
 		if !f.IsMerging {
-			s.dropRetriedSteps(now, other, &c)
+			s.dropRetried(now, other, &c)
 		}
 	}
 	loss := remainingLoss(append([]Copy[T]{s.Copy, *other}, earlier...))
@@ -111,20 +111,20 @@ func (s *Stored[T]) Outdate(now bucket.Instant) {
 }
 
 func (c *Contents) outdate() {
-	c.dropKeys(func(st *bucket.State) bool {
+	c.dropKeys(map[string]bool{}, func(st *bucket.State) bool {
 		isRate := st.Limit.Tokens > 0 || st.Limit.Window == bucket.Sliding
 		return isRate && st.Penalty == (bucket.Penalty{}) && !bucket.IsBookkeeping(st.Key)
 	})
 	c.States = bucket.MarkOutdated(c.States)
 }
 
-// dropRetriedSteps applies law 7. Steps are a sliding window's admissions over time.
-func (s *Stored[T]) dropRetriedSteps(now bucket.Instant, other *Copy[T], c *Contents) {
+// dropRetried applies law 7.
+func (s *Stored[T]) dropRetried(now bucket.Instant, other *Copy[T], c *Contents) {
 	switch {
 	case other.isSucceededBy(&s.Copy):
-		c.dropSteps(s.Store.Export(now, s.Partition))
+		c.dropSucceeded(s.Store.Export(now, s.Partition))
 	case s.isSucceededBy(other):
-		if own := s.Export(now); own.dropSteps(c.States) {
+		if own := s.Export(now); own.dropSucceeded(c.States) {
 			s.Store.Drop(s.Partition)
 			s.Store.SetCold(s.Partition, s.Loss.Since, s.Loss.IsCold)
 			s.restore(now, &own)
@@ -138,21 +138,32 @@ func (c *Copy[T]) isSucceededBy(o *Copy[T]) bool {
 	return c.WasFenced && (isLater(o.Full) || slices.ContainsFunc(o.Ancestors, isLater))
 }
 
-// dropSteps drops the sliding windows that successor also has, and reports whether there were any.
-func (c *Contents) dropSteps(successor []bucket.State) bool {
-	hasSteps := map[string]bool{}
-	for i := range successor {
-		hasSteps[successor[i].Key] = successor[i].Steps != ""
+// dropSucceeded drops the sync keys (see bucket.Store.FreezeChanged), and the sliding windows that
+// successor also has. It reports whether there were any. It drops nothing if c has lineage that successor
+// lacks, because c then includes a third copy's spend.
+func (c *Contents) dropSucceeded(successor []bucket.State) bool {
+	isSync, theirs := map[string]bool{}, map[string]bucket.State{}
+	for _, st := range successor {
+		theirs[st.Key] = st
 	}
-	return c.dropKeys(func(st *bucket.State) bool { return st.Steps != "" && hasSteps[st.Key] })
+	ahead := slices.DeleteFunc(slices.Clone(c.States), func(st bucket.State) bool { return st.Debt <= theirs[st.Key].Debt })
+	if len(bucket.WithoutLineage(ahead)) < len(ahead) {
+		return false
+	}
+	for _, r := range c.IDs {
+		if r.Gone {
+			isSync[r.Key] = true
+		}
+	}
+	return c.dropKeys(isSync, func(st *bucket.State) bool { return st.Steps != "" && theirs[st.Key].Steps != "" })
 }
 
-// dropKeys removes all but the penalties of the selected keys, and reports whether any matched. It
-// replaces the slices, which may belong to a message.
-func (c *Contents) dropKeys(selects func(*bucket.State) bool) bool {
-	isDropped, states := map[string]bool{}, slices.Clone(c.States)
+// dropKeys removes all but the penalties of the given and the selected keys, and reports whether there
+// were any. It replaces the slices, which may belong to a message.
+func (c *Contents) dropKeys(isDropped map[string]bool, selects func(*bucket.State) bool) bool {
+	states := slices.Clone(c.States)
 	for i := range states {
-		if st := &states[i]; selects(st) {
+		if st := &states[i]; isDropped[st.Key] || selects(st) {
 			isDropped[st.Key] = true
 			*st = bucket.State{Key: st.Key, Limit: st.Limit, Penalty: st.Penalty}
 		}

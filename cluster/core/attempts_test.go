@@ -1,0 +1,68 @@
+package core
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// A deposed holder's unconfirmed sync attempts leave no trace, wherever its copy meets its
+// successor's. Its async spend still counts.
+func TestUnconfirmedAttemptsEndWithTheirHolder(t *testing.T) {
+	quota, slot := bucket.Limit{Burst: 100}, bucket.Limit{Window: bucket.Concurrency, Burst: 1}
+	request := func(key, id string, l bucket.Limit, cost int64, reserve time.Duration) bucket.Request {
+		return bucket.Request{Key: key, ID: id, Limit: l, Cost: cost, Reserve: reserve, Durability: bucket.Sync}
+	}
+	reserving := request("reserved", "1", quota, 3, time.Hour)
+	for _, name := range []string{"the holder returns", "it leaves", "its successor dies", "it was changing its heir"} {
+		t.Run(name, func(t *testing.T) {
+			s := startFive(t, false)
+			a, p, drop := s.cores["a"], strings.Index(s.holders(), "a"), s.drop
+			s.split([]ring.Member{"b", "c", "d", "e"}, []ring.Member{"a"})
+			if name == "it was changing its heir" {
+				a.queueReplica(p)
+			}
+			s.takeAt(a, p, request("retried", "1", quota, 2, 0))
+			s.takeAt(a, p, request("slot", "1", slot, 1, time.Hour))
+			s.takeAt(a, p, bucket.Request{Key: "async", ID: "1", Limit: quota, Cost: 4})
+			holds, err := a.Store.TakeAll(s.now, []bucket.Item{{Partition: p, Request: &reserving}}, true)
+			if err != nil {
+				t.Fatal(err)
+			}
+			a.Store.Refund(s.now, holds)
+			s.wait("1500ms") // until gossip notices
+			s.drop = drop
+			s.do("isolate", []string{"a"})
+			s.wait("6s")
+			s.takeAt(s.holderOf(p), p, request("retried", "2", quota, 2, 0))
+			s.takeAt(s.holderOf(p), p, reserving)
+			s.wait("1s")
+			switch name {
+			case "it leaves":
+				s.do("repair", []string{"a"})
+				s.do("drain", []string{"a"})
+			case "its successor dies":
+				s.do("kill", []string{string(s.holderOf(p).Self)})
+			}
+			s.do("repair", []string{"a"})
+			s.wait("6s")
+
+			holder := s.holderOf(p)
+			s.takeAt(holder, p, request("retried", "1", quota, 2, 0))
+			if _, err := holder.Store.Settle(s.now, p, &bucket.Settlement{Key: "reserved", ID: "1", Cost: 1}); err != nil {
+				t.Fatal(err)
+			}
+			for key, want := range map[string]int64{"retried": 96, "reserved": 99, "async": 96} {
+				if d := s.takeAt(holder, p, bucket.Request{Key: key, Limit: quota}); d.Remaining != want {
+					t.Errorf("%s has %d tokens, expected %d", key, d.Remaining, want)
+				}
+			}
+			if !s.takeAt(holder, p, request("slot", "2", slot, 1, time.Hour)).Allowed {
+				t.Error("the slot is occupied")
+			}
+		})
+	}
+}
