@@ -13,12 +13,11 @@ type Bug string
 // The known bugs. The methods below describe them.
 const (
 	InheritedFence Bug = "inherited-fence"
-	MergedAttempt  Bug = "merged-attempt"
 	BlockedLane    Bug = "blocked-lane"
 )
 
 // KnownBugs returns all of them.
-func KnownBugs() []Bug { return []Bug{InheritedFence, MergedAttempt, BlockedLane} }
+func KnownBugs() []Bug { return []Bug{InheritedFence, BlockedLane} }
 
 func (m *model) tolerates(b Bug) bool { return slices.Contains(m.tolerated, b) }
 
@@ -27,16 +26,6 @@ func (m *model) tolerates(b Bug) bool { return slices.Contains(m.tolerated, b) }
 func (m *model) inheritsFence(s span) bool {
 	joinedAt := m.next(max(s.to-2*fenceTime, m.next(0, is(replicated))+1), is(admitted))
 	return m.tolerates(InheritedFence) && !m.State && joinedAt <= s.to && m.next(0, is(Stop, Kill, Partition)) < s.from
-}
-
-// hasMergedAttempt: a holder charged an ID but could not confirm it, and was replaced. Merging its
-// copy keeps the larger debt but the IDs and rollbacks of both. So the client's retry is free, or
-// its reservation is canceled and stays charged, or a denied check's slot stays occupied.
-func (m *model) hasMergedAttempt(k *keyHistory, c *Call) bool {
-	return m.tolerates(MergedAttempt) && c.id() != "" && slices.ContainsFunc(k.checks, func(first keyCall) bool {
-		isUnconfirmed := func(f *fault) bool { return !first.isAdmitted() || first.decision.Node != f.node }
-		return first.id() == c.id() && slices.ContainsFunc(m.returningHolders(k, first.span), isUnconfirmed)
-	})
 }
 
 // isBehindBlockedCall: a holder serves each peer's sync requests in order, so one that waits for a

@@ -23,9 +23,6 @@ func (c *checker) checkAdmissions(k *keyHistory) {
 		} else {
 			counted = append(counted, a)
 		}
-		if c.hasMergedAttempt(k, call.Call) {
-			slacks = append(slacks, oracle.Slack{From: call.Began, To: call.to, Tokens: call.cost})
-		}
 		for _, l := range call.losses {
 			if k.ColdStart == bucket.Full || !l.isMarked {
 				slacks = append(slacks, oracle.Slack{From: l.missing.from, To: max(l.missing.from, call.to), Tokens: call.cost})
@@ -47,14 +44,8 @@ func (c *checker) checkSpend(k *keyHistory) {
 		return
 	}
 	charged := filter(k.checks, func(call keyCall) bool { return call.isCharged() && call.isDecided() })
-	merged := filter(charged, func(call keyCall) bool { return c.hasMergedAttempt(k, call.Call) })
 	for _, call := range filter(k.checks, func(call keyCall) bool { return call.isDecided() && !call.IsRepeat }) {
 		var spent int64
-		for _, earlier := range merged {
-			if earlier.Began <= call.to {
-				spent -= earlier.cost // but a settlement still refunds it
-			}
-		}
 		for _, earlier := range charged {
 			if earlier.Call == call.Call || earlier.to < call.Began && !earlier.mayBeMissing(call.attempts()) {
 				spent += k.leastCost(earlier, call.to)
@@ -148,7 +139,7 @@ func (c *checker) lowestLevels(k *keyHistory, mayCost func(*keyHistory, *Call) b
 func (c *checker) releasedAt(k *keyHistory, call keyCall) time.Duration {
 	all := k.settlements[call.id()]
 	i := slices.IndexFunc(all, func(s *Call) bool { return s.IsKnown })
-	if i < 0 || !call.isCharged() || c.hasMergedAttempt(k, call.Call) || c.mayUndoSettlement(k, call, all[i]) {
+	if i < 0 || !call.isCharged() || c.mayUndoSettlement(k, call, all[i]) {
 		return forever
 	}
 	return all[i].to

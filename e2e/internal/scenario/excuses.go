@@ -162,15 +162,15 @@ func (m *model) mayCostExtra(k *keyHistory, c keyCall, mayCost func(*keyHistory,
 	return mayCost(k, c.Call)
 }
 
-// mayForgetID follows "IDs survive handoffs, and with sync also crashes, but are not deduplicated
-// across a network partition". They are lost with their buckets.
+// mayForgetID follows "IDs survive handoffs, and with sync also crashes and network partitions".
+// They are lost with their buckets.
 func (m *model) mayForgetID(k *keyHistory, c *Call) bool {
 	// "Reservations from before the loss cannot be settled meanwhile."
 	isLost := func(mark *mark) bool { return c.Began <= mark.seenAt && m.explain(mark).missing.overlaps(c.span) }
 	if c.IsSettlement && slices.ContainsFunc(k.marks, isLost) {
 		return true
 	}
-	return m.hasMergedAttempt(k, c) || k.Durability != bucket.Sync && m.isDisturbed(c, c.attempts().extended(journalLag+m.transit())) ||
+	return k.Durability != bucket.Sync && m.isDisturbed(c, c.attempts().extended(journalLag+m.transit())) ||
 		slices.ContainsFunc(m.totalLosses(k), func(l loss) bool { return l.spent.overlaps(c.attempts()) && l.missing.overlaps(c.attempts()) })
 }
 
@@ -190,8 +190,7 @@ func (m *model) mayStayCharged(k *keyHistory, c *Call) bool {
 	losesRefund := func(f *fault) bool {
 		return f.node == c.Node && f.overlaps(c.extended(refundTime)) && (f.isFatal() || f.to-f.from >= refundTime)
 	}
-	return m.mayAwaitRefund(k, c) && (!isRefunded || slices.ContainsFunc(m.faults, losesRefund) ||
-		k.Limit.Window == bucket.Concurrency && m.hasMergedAttempt(k, c))
+	return m.mayAwaitRefund(k, c) && (!isRefunded || slices.ContainsFunc(m.faults, losesRefund))
 }
 
 // mayUndoSettlement reports whether a copy in which a reservation was open may be merged later. If
