@@ -213,16 +213,19 @@ func TestSyncKeys(t *testing.T) {
 	}
 }
 
-// A slot's hold outlives a slot that has expired, but cannot be replicated without it.
-func TestExpiredSlotHasNoChange(t *testing.T) {
+// A refilled bucket has nothing to replicate. Neither has an expired slot, although its hold remains.
+func TestIdleKeysHaveNoChange(t *testing.T) {
 	s := storeOf(t, StoreConfig{Partitions: 1})
-	r := Request{Key: "k", ID: "1", Limit: Limit{Window: Concurrency, Burst: 1}, Cost: 1, Reserve: time.Second, Durability: Sync}
-	if _, err := s.TakeAll(0, []Item{{Request: &r}}, true); err != nil {
+	slot := Request{Key: "slot", ID: "1", Limit: Limit{Window: Concurrency, Burst: 1}, Cost: 1, Reserve: time.Second, Durability: Sync}
+	rate := Request{Key: "rate", Limit: Limit{Tokens: 1, Per: time.Second, Burst: 1}, Cost: 1}
+	if _, err := s.TakeAll(0, []Item{{Request: &slot}, {Request: &rate}}, true); err != nil {
 		t.Fatal(err)
 	}
 	const later = Instant(2 * time.Second)
 	s.Expire(later)
-	if c, ok := s.Change(later, 0, r.Key, r.ID, false); ok {
-		t.Errorf("got a change for key %q", c.Key)
+	for _, r := range []Request{slot, rate} {
+		if c, ok := s.Change(later, 0, r.Key, r.ID, false); ok {
+			t.Errorf("%s has the change %+v", r.Key, c)
+		}
 	}
 }

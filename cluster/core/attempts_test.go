@@ -66,3 +66,22 @@ func TestUnconfirmedAttemptsEndWithTheirHolder(t *testing.T) {
 		})
 	}
 }
+
+// A holder that was deposed while serving may have confirmed changes that no other copy has.
+func TestSyncKeySurvivesSplitBrain(t *testing.T) {
+	r := bucket.Request{Key: "k", ID: "1", Limit: bucket.Limit{Burst: 100}, Cost: 1, Durability: bucket.Sync}
+	s := startFive(t, false)
+	a, p := s.cores["a"], strings.Index(s.holders(), "a")
+	s.do("isolate", []string{"a"})
+	s.wait("6s")
+	a.Store.Hold(p)
+	s.takeAt(a, p, r)
+	a.Store.FreezeChanged(p)
+	a.parts[p].frozen.onDeposed(true)
+	s.do("repair", []string{"a"})
+	s.do("drain", []string{"a"})
+	s.wait("6s")
+	if d := s.takeAt(s.holderOf(p), p, bucket.Request{Key: r.Key, Limit: r.Limit}); d.Remaining != 99 {
+		t.Errorf("the key has %d tokens, expected 99", d.Remaining)
+	}
+}
