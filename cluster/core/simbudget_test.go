@@ -72,18 +72,13 @@ func (s *sim) spendLoop() {
 	}
 }
 
-// retrySpend repeats only a confirmed request. A real node first rolls an unconfirmed one back, so only
-// whole nodes show what its retry does: see retry-after-partition.txt in package scenario.
+// retrySpend repeats a request, whether or not it was confirmed.
 func (s *sim) retrySpend(x *simSpend, tries int) {
 	if ids := s.holdersOf(x.budget.part); len(ids) > 0 {
 		s.spend(s.nodes[pick(s, ids)], x)
 	}
 	if tries > 1 {
-		s.after(s.randomTime(4*time.Second), func() {
-			if x.isConfirmed {
-				s.retrySpend(x, tries-1)
-			}
-		})
+		s.after(s.randomTime(4*time.Second), func() { s.retrySpend(x, tries-1) })
 	}
 }
 
