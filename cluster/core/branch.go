@@ -99,15 +99,18 @@ func (n *Core) lacksEra(p int, term Term) bool {
 	return q.term.era() > max(term, q.saved.Term()).era()
 }
 
-// uniqueEra returns the first era at or after era that no other holder, even a missing one, would
-// choose. Both sides of a network partition time out simultaneously, and a shared era would make
-// one side look outdated.
+// eraChoices is among how many of its own eras a node picks, in case the others know different holders.
+const eraChoices = 64
+
+// uniqueEra returns an era at or after era that no other holder, even a missing one, would choose.
+// Both sides of a network partition time out simultaneously, and a shared era would make one side
+// look outdated.
 func (n *Core) uniqueEra(era Term) Term {
 	holders := slices.Concat(sortedKeys(n.members), idsOf(n.voters.Runs()), sortedKeys(n.minority.dropped), []ring.Member{n.Self})
 	slices.Sort(holders)
 	holders = slices.Compact(holders)
 	count, rank := Term(len(holders)), Term(slices.Index(holders, n.Self))
-	return era + (rank+count-era%count)%count
+	return era + (rank+count-era%count)%count + count*Term(xxhash.Sum64String(string(n.Self))%eraChoices)
 }
 
 // beginBranch branches p at the first term of an era. The branch ID hashes the node name, because

@@ -35,7 +35,7 @@
 //     member responds with [Nothing] and its replica's version, so the partition is an orphan
 //     (concludeRound in failover.go).
 //  3. Unless it has the newest replica, the target sends a [Fetch] for it and claims again (fetch.go).
-//  4. It starts serving at a higher term (startOrphan). Without a current replica (version.go),
+//  4. It starts serving at a higher term (startOrphan). Without a current replica (report.go),
 //     that is a cold start: usage is lost, and buckets restart full or empty, as configured.
 //
 // # Rules
@@ -59,10 +59,9 @@
 //     merges them but gains no ownership. Holders need not vote; package internal/quorum decides
 //     who does.
 //  10. Nobody starts an orphan until missing members are fenced, or excluded by evidence of their exit.
-//  11. Copies of a bucket merge by taking the larger debt, so messages may be delayed, duplicated
-//     and reordered. Concurrent spend on two nodes is summed only by rule 16. No timeout drops a
-//     copy: one that its holder may lack is set aside and offered to it (branch.go). Debt assumed by
-//     a cold start is dropped when the lost buckets return.
+//  11. All copies merge by the laws of package internal/copies (merge.go), so messages may be delayed,
+//     duplicated and reordered. No timeout drops a copy: one that its holder may lack is set aside
+//     and offered to it (branch.go).
 //  12. A gateway has no partitions, replicas or vote. It learns the missing members from the
 //     holders, because degraded responses divide a limit among all nodes.
 //  13. A gateway becomes a holder when its view says so; its earlier exchanges are not votes. A
@@ -75,11 +74,11 @@
 //     replicas. A handoff is journaled, as the receiver's replica, before it is sent.
 //  16. A lost partition's spend is unknown until the lost copy returns. Without a journal, it is
 //     written off once no holder is silent. Lost and new partitions start a new branch of history.
-//     With a journal, so do those restored from a single disk, and all on a side whose quorum
-//     depends on excluded holders. Quota spend is summed across branches.
+//     So do those restored from a single disk, and those on a side whose quorum depends on excluded
+//     holders. Quota spend is summed across branches.
 //  17. A node confirms a sync change, even one carried by a handoff, only once a quorum knows that
 //     former heirs lack it: by rule 6, or by announcing a minimum replica version for failover
-//     (watermark.go).
+//     (watermark.go). A former heir confirms none while the next one's full replica is in flight.
 //  18. Ownership needs a quorum, but data does not. A draining node that cannot hand off stops
 //     serving, and sends its copies and its resignation to any staying member (evacuate.go).
 //

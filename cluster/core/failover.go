@@ -268,7 +268,7 @@ func (n *Core) Takeovers() []Takeover {
 func (n *Core) Open(all []Takeover) {
 	for _, t := range all {
 		switch q := &n.parts[t.Partition]; {
-		case q.term != t.Term:
+		case q.ownTerm != t.Term:
 		case q.closure == afterFailover:
 			q.closure = notClosed
 			n.routes.publish(int(t.Partition))

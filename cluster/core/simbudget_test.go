@@ -31,7 +31,8 @@ type simSpend struct {
 	id          string // or ""
 	cost        int64
 	isConfirmed bool
-	losses      int // of the partition, at the last charge
+	isUnsummed  bool // a merge keeps only the higher spend of its branch
+	losses      int  // of the partition, at the last charge
 }
 
 // budgetSize is never exhausted, so every request tests the count.
@@ -138,7 +139,8 @@ func (s *sim) spend(n *simNode, x *simSpend) {
 		x.losses = part.losses
 	}
 	// A holder that has not noticed the split yet spends on the same branch as its successor.
-	if isSplit && !s.hasJournals && !n.core.minority.isActive {
+	x.isUnsummed = x.isUnsummed || isSplit && !s.hasJournals && !n.core.minority.isActive
+	if x.isUnsummed {
 		return
 	}
 	resets := b.resets

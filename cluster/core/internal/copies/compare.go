@@ -88,7 +88,7 @@ func (f Floor[T]) includesWithinTerm(a, b *Description[T]) bool {
 	case a.IsMixed, a.Last.Term != b.Last.Term, last > a.Last.Seq:
 		return false
 	case !isReplica: // an heir can be ahead of its holder's disk, but a split brain can have two holders at one term
-		return f.IsFull(a) && last < a.Last.Seq && a.Last.Seq != Final
+		return b.IsFromDisk && f.IsFull(a) && last < a.Last.Seq && a.Last.Seq != Final
 	}
 	// A later message is no proof between replicas that began differently. Either may be a next heir,
 	// which lacks what the former one has confirmed.
