@@ -65,10 +65,17 @@ func (n *Core) branchHeld(now bucket.Instant) {
 	for p := 0; n.minority.term != 0 && p < len(n.parts) && n.backlog.touched < maxStepCopies; p++ {
 		if q := &n.parts[p]; q.state == holding && q.term < n.minority.term && q.closure != afterFailover {
 			n.beginBranch(now, p, n.minority.term)
-			n.becomeHolder(now, p, n.minority.term)
+			n.continueInEra(now, p, n.minority.term)
 		}
 	}
 	n.backlog.hasBranches = n.backlog.touched >= maxStepCopies
+}
+
+// continueInEra moves the held partition p to the first term of an era. It includes its own replicas.
+func (n *Core) continueInEra(now bucket.Instant, p int, term Term) {
+	q := &n.parts[p]
+	n.copyIn(now, p, inStore).AddAncestor(now, versionAt(q.ownTerm, q.replication.changeSeq))
+	n.becomeHolder(now, p, term)
 }
 
 // isMinority reports whether partitions started at now must branch. That includes a restart that

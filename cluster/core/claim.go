@@ -271,7 +271,7 @@ func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, repo
 	p := c.wanted[i]
 	q := &n.parts[p]
 	if q.state == holding && q.closure != afterFailover && at.Term.era() > q.term.era() {
-		n.becomeHolder(now, p, n.newEra(now, at.Term)) // its buckets are not of that era
+		n.continueInEra(now, p, n.newEra(now, at.Term)) // its buckets are not of that era
 	}
 	n.recordTerm(p, at.Term)
 	if at.Copy > 0 {

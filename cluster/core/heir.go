@@ -26,7 +26,8 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 			n.completeHandoff(now, p, pl.Term) // the new holder's changes outran its reply
 		}
 		n.onOtherHolder(now, from, pl)
-		if pl.Supersedes && q.replica.Exists() && pl.version().Compare(q.replica.Newest()) > 0 {
+		fill := versionAt(pl.Term, max(pl.seq(), pl.fillSeq))
+		if (pl.Supersedes || pl.fillSeq > 0) && q.replica.Exists() && fill.Compare(q.replica.Newest()) > 0 {
 			n.replicas.drop(p) // merging the older replica would undo resets and refunds
 		}
 		n.recordTerm(p, pl.Term)

@@ -83,7 +83,7 @@ type Parcel struct {
 
 	Cold       bool // first parcel: the partition has lost buckets
 	Stale      bool // Handoff: transfers no ownership; offer: the buckets are a replica
-	Supersedes bool // Replicate: drop a replica that is older than Round
+	Supersedes bool // full replica: drop an older one
 	Watermark  bool // Release: only a watermark
 
 	// Whole and the following fields repeat parts of the copy's description, for older releases.
@@ -103,6 +103,8 @@ type Parcel struct {
 	// attempt numbers the retries of a handoff. Their parcels must not be mixed, because omitting
 	// refilled buckets shifts the others.
 	attempt uint32
+
+	fillSeq uint64 // changes for a next heir: the full replica in flight, which Supersedes
 
 	isAsHandedOff bool   // stale handoff, for older releases: only as it was handed to the holder of Term
 	isMixed       bool   // Merge, likewise: as in description

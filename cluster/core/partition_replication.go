@@ -42,13 +42,9 @@ func (r *replication) onFillSent(seq uint64, parcels int) { r.fillSeq, r.fillLef
 // isFilling reports whether a full replica is in flight.
 func (r *replication) isFilling() bool { return r.fillSeq != 0 && r.heir == nil }
 
-// markSuperseding makes the next heir drop any replica from before its fill, if another member has
-// a full one. That replica has missed changes, which later ones would hide.
-func (r *replication) markSuperseding(pl *Parcel, to *member) {
-	if r.formerHeir != nil && r.formerHeir != to {
-		pl.Round, pl.Supersedes = r.fillSeq, true
-	}
-}
+// isNextHeir reports whether m is getting a full replica while another member still has one. m must
+// drop any replica from before, which has missed changes that later ones would hide.
+func (r *replication) isNextHeir(m *member) bool { return r.formerHeir != nil && r.formerHeir != m }
 
 // onFillAcked counts one parcel of the full replica, and reports whether it was the last.
 func (r *replication) onFillAcked() bool {

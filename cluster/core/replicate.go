@@ -102,7 +102,9 @@ func (n *Core) sendChanges(now bucket.Instant, m *member) {
 		p := all[0].Partition
 		for changes, lineage := range n.parts[p].chunkChanges(now, n.Store, all) {
 			pl := Parcel{Partition: ring.Partition(p), Term: n.parts[p].term, States: lineage, Changes: changes}
-			n.parts[p].replication.markSuperseding(&pl, m)
+			if r := &n.parts[p].replication; r.isNextHeir(m) {
+				pl.fillSeq = r.fillSeq
+			}
 			k.add(pl)
 		}
 	}
@@ -149,10 +151,11 @@ func (n *Core) sendReplicas(now bucket.Instant, m *member) {
 		parcels := n.exportTransfer(now, inStore, Replicate, versionedParcel(ring.Partition(p), versionAt(q.term, n.seq)))
 		q.announcement.onFill(m, cmp.Or(q.replication.formerHeir, m), n.seq)
 		q.replication.onFillSent(n.seq, len(parcels))
-		// Without a full replica elsewhere, m may drop an old one only if the new one arrives atomically.
-		parcels[0].Supersedes = q.replication.formerHeir == nil && k.keepTogether(parcels)
 		for i := range parcels {
-			q.replication.markSuperseding(&parcels[i], m)
+			parcels[i].Supersedes = q.replication.isNextHeir(m)
+		}
+		if q.replication.formerHeir == nil { // m may drop an old replica only if the new one arrives atomically
+			parcels[0].Supersedes = k.keepTogether(parcels)
 		}
 		k.add(parcels...)
 	})

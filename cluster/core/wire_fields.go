@@ -121,6 +121,7 @@ func (c *codec) parcel(p *Parcel) {
 		uintField(c, 2, &p.ancestors[i].Seq, copies.Final)
 		c.end()
 	}
+	uintField(c, 28, &p.fillSeq, math.MaxUint64)
 	c.end()
 }
 
