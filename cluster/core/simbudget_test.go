@@ -31,7 +31,7 @@ type simSpend struct {
 	id          string // or ""
 	cost        int64
 	isConfirmed bool
-	isUnsummed  bool // a merge keeps only the higher spend of its branch
+	isUnsummed  bool // its holder may share a branch with the other side: "before it notices that it is in the minority"
 	losses      int  // of the partition, at the last charge
 }
 
@@ -137,10 +137,9 @@ func (s *sim) spend(n *simNode, x *simSpend) {
 		}
 		b.charged += x.cost
 		x.losses = part.losses
+		x.isUnsummed = s.allowsSplitBrain() && !s.hasJournals && !n.core.minority.isActive
 	}
-	// A holder that has not noticed the split yet spends on the same branch as its successor.
-	x.isUnsummed = x.isUnsummed || isSplit && !s.hasJournals && !n.core.minority.isActive
-	if x.isUnsummed {
+	if x.isUnsummed && (isSplit || after == before) {
 		return
 	}
 	resets := b.resets
