@@ -102,7 +102,7 @@ func (n *Core) isValid(msg *Message) bool {
 			pl.Chunk < 0 || pl.Chunks > 0 && pl.Chunk >= pl.Chunks {
 			return false
 		}
-		if msg.Kind == Handoff && pl.Chunks == 0 {
+		if msg.Kind == Handoff && pl.Chunks == 0 || !pl.hasValidDescription() {
 			return false
 		}
 	}

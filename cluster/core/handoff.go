@@ -52,7 +52,7 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 		q.frozen.onSent(q.outgoing.term)
 		n.recordCopy(now, p) // journaled as the receiver's first replica
 	}
-	if q.outgoing.isStale && q.replica.Exists() && q.replica.from != m && !q.hasPartOfLaterEra() {
+	if q.outgoing.isStale && q.replica.Exists() && !q.replica.isFrom(m) && !q.hasPartOfLaterEra() {
 		// The receiver will not fetch another holder's replica, and may use this node as its heir.
 		n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inReplicas))
 	}

@@ -12,8 +12,8 @@ import (
 // holder an offer: a Merge message with only their description. Unless the holder includes them, the
 // buckets follow.
 
-// maxOffers limits the partitions offered per message.
-const maxOffers = 4096
+// maxOffers limits the partitions offered per message. Each takes up to 80 bytes.
+const maxOffers = 2048
 
 // offerRetries times Config.Retry is the wait after a rejected offer.
 const offerRetries = 2

@@ -57,6 +57,9 @@ func (r *localReplica) retain(holder *member, wasStale bool) {
 	r.from, r.maybeLastCopy = holder, holder == nil || holder.gone
 }
 
+// isFrom reports whether m's present run is the holder, even if it has left the view in between.
+func (r *localReplica) isFrom(m *member) bool { return r.from.name() == m.id && r.from.boot == m.boot }
+
 func (r *localReplica) onHolderLost() { r.maybeLastCopy = r.Exists() }
 
 // onFetched records that the next holder has the replica's contents.

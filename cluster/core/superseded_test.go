@@ -8,6 +8,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -228,5 +229,70 @@ func TestMinorityKeepsServing(t *testing.T) {
 		if s.wait("20ms"); a.Held() < held || !a.IsDeciding(s.now) {
 			t.Fatalf("a holds %d of its %d partitions; it decides: %t", a.Held(), held, a.IsDeciding(s.now))
 		}
+	}
+}
+
+// The sender of a handoff misses its reply, and returns after the receiver has refunded tokens.
+func TestUnacknowledgedHandoffUndoesNoRefund(t *testing.T) {
+	for _, speaksV8 := range []bool{false, true} {
+		s := startFive(t, false)
+		s.speaksV8 = speaksV8
+		s.spendEverywhere(6)
+		s.dropReply = func(_, _ ring.Member, m *Message) bool { return m.Kind == Handoff }
+		const p = 0
+		sender := s.holderOf(p)
+		s.do("start", []string{"f", "g", "h"})
+		s.wait("2s")
+		s.dropReply = nil
+		s.do("isolate", []string{string(sender.Self)})
+		s.wait("3s")
+		r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 4}
+		if _, _, err := s.holderOf(p).Store.Give(s.now, p, &r); err != nil || sender.parts[p].state != stale {
+			t.Fatalf("the sender's state is %d; error: %v", sender.parts[p].state, err)
+		}
+		s.do("repair", []string{string(sender.Self)})
+		s.wait("6s")
+		r.Cost = 0
+		if left := s.takeAt(s.holderOf(p), p, r).Remaining; left != 8 || sender.parts[p].state != absent {
+			t.Errorf("version 8 %t: %d tokens are left, want 8; the sender's state is %d", speaksV8, left, sender.parts[p].state)
+		}
+	}
+}
+
+// However many terms have passed, a paused holder whose heir had everything undoes no reset.
+func TestReplicatedCopyUndoesNoReset(t *testing.T) {
+	s := newLossCluster(t, false)
+	s.takeTokens(0, "k", 6)
+	s.wait("1s")
+	delete(s.cores, s.first.Self) // it pauses
+	s.gossip()
+	s.wait("3s")
+	if err := s.holderOf(0).Store.Reset(0, "k"); err != nil {
+		t.Fatal(err)
+	}
+	next := s.holderOf(0)
+	next.becomeHolder(s.now, 0, next.parts[0].term.next()) // as after a rejected handoff
+	s.wait("3s")
+	s.cores[s.first.Self] = s.first
+	s.first.Tick(s.now)
+	s.gossip()
+	s.wait("6s")
+	if !s.takeTokens(0, "k", 10) {
+		t.Error("the reset is undone")
+	}
+}
+
+// A holder that hears of another side's era moves to one of its own, which includes its old replica.
+func TestHolderAdoptsNoOtherEra(t *testing.T) {
+	s := startFive(t, false)
+	s.spendEverywhere(3)
+	s.wait("1s")
+	c := s.holderOf(0)
+	heir, foreign := c.parts[0].replication.heir, (c.parts[0].term.era()+5)<<copies.EraBits
+	replica := s.cores[heir.id].copyIn(s.now, 0, inReplicas).Copy
+	c.claim.wanted, c.claim.elsewhere = []int{0}, []bool{false}
+	c.recordPlace(s.now, heir, 0, &Place{Term: foreign}, nil)
+	if q := &c.parts[0]; q.term != q.ownTerm || q.term.era() <= foreign.era() || !c.includes(s.now, 0, &replica) {
+		t.Errorf("after hearing of %x, the holder is at %x, with the buckets of %x", foreign, q.term, q.ownTerm)
 	}
 }

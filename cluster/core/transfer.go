@@ -48,6 +48,10 @@ func (p *Parcel) describe(now bucket.Instant, d description) {
 // isDescribed is false for a parcel of an older release.
 func (p *Parcel) isDescribed() bool { return p.description != nil }
 
+func (p *Parcel) hasValidDescription() bool {
+	return !p.isDescribed() || p.description.Exists() && p.description.Term() == p.Term
+}
+
 // describedCopy returns what p, which was exported at sent, says about its copy.
 func (p *Parcel) describedCopy(sent bucket.Instant, kind Kind) (c partitionCopy) {
 	switch {
