@@ -107,7 +107,7 @@ func (c *Copy[T]) endsLossOf(o *Copy[T]) bool {
 	if !o.Loss.hasVersion() { // only a later holder can know that it has ended
 		lost = Version[T]{Term: o.Term() + 1}
 	}
-	if !o.Loss.IsCold || c.Full.Seq == 0 || c.Full.Compare(lost) < 0 {
+	if !o.Loss.IsCold || c.Full.Compare(lost) < 0 {
 		return false
 	}
 	return !c.Loss.IsCold || Era(c.Full.Term) == Era(lost.Term) && c.Loss.Version.Term < o.Loss.Version.Term

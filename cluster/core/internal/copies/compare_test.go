@@ -97,6 +97,7 @@ func TestCompare(t *testing.T) {
 
 		"another era":               {a: replica(era2, 5, 9), b: replica(era1, 50, 90)},
 		"ancestor":                  {a: descended(replica(era2, 5, 9), version{era1, 90}), b: replica(era1, 50, 90), want: Includes},
+		"before the ancestor":       {a: descended(replica(era2, 5, 9), version{era1, 91}), b: replica(era1, 50, 90), want: Includes},
 		"after the ancestor":        {a: descended(replica(era2, 5, 9), version{era1, 89}), b: replica(era1, 50, 90)},
 		"ancestor of another era":   {a: descended(replica(era3, 5, 9), version{era2, 90}), b: replica(era1, 50, 90)},
 		"unknown at ancestor":       {a: descended(replica(era2, 5, 9), version{era1, 90}), b: replica(era1, 50, 0)},

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
 )
 
 // Package core merges generated histories. These tests cover the buckets that those lack.
@@ -178,10 +179,48 @@ func TestFencedCopyDropsWhatItsSuccessorMayHaveRetried(t *testing.T) {
 // A key that was reset after a cold start has a full bucket, which must not start empty again.
 func TestColdCopyKeepsFullBuckets(t *testing.T) {
 	r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 5}, Cost: 1, ColdStart: bucket.Empty}
-	to, other := newStore(t, 1).as(testCopy{}), cold(own(era2, Final), version{})
-	to.Merge(now, &other, Contents{States: []bucket.State{{Key: r.Key, Limit: r.Limit}}}, floor{}, nil)
-	if d, err := to.Store.Take(now, 0, &r); err != nil || !d.Allowed || to.Description != other.Description {
-		t.Errorf("got %+v, %v, and %+v", d, err, to.Description)
+	fenced := cold(own(era2, Final), version{})
+	fenced.WasFenced = true
+	for _, other := range []testCopy{{}, cold(replica(era2+1, 5, 9), version{})} {
+		s := newStore(t, 1).as(testCopy{})
+		syncKey := bucket.Remembered{Key: "sync", ID: "\x02", Gone: true} // so that the successor's merge rewrites the store
+		s.Merge(now, &fenced, Contents{States: []bucket.State{{Key: r.Key, Limit: r.Limit}}}, floor{}, nil)
+		s.Store.Freeze(0)
+		if err := s.Store.ImportIDs(now, 0, []bucket.Remembered{syncKey}); err != nil {
+			t.Fatal(err)
+		}
+		if other.Exists() {
+			s.Merge(now, &other, Contents{States: []bucket.State{s.Store.Lineage(0).Branch()}}, floor{}, nil)
+		}
+		s.Store.Hold(0)
+		_, isCold := s.Store.Cold(0)
+		if d, err := s.Store.Take(now, 0, &r); err != nil || !d.Allowed || !isCold {
+			t.Errorf("with %+v: got %+v, %v; cold: %t", other, d, err, isCold)
+		}
+	}
+}
+
+func TestDroppedKeyKeepsItsBan(t *testing.T) {
+	ban := bucket.State{Key: "k", Limit: bucket.Limit{Burst: 5}, Penalty: bucket.Penalty{BannedFor: time.Hour}}
+	c := Contents{States: []bucket.State{ban}, IDs: []bucket.Remembered{{Key: "k", Gone: true}}}
+	c.States[0].Debt = 3
+	if !c.dropSucceeded(nil) || !slices.Equal(c.States, []bucket.State{ban}) {
+		t.Errorf("got %+v, want only the ban", c.States)
+	}
+}
+
+// A gateway's records may have a rate, but their debts encode other facts.
+func TestOutdatedCopyKeepsBookkeeping(t *testing.T) {
+	c := Contents{States: []bucket.State{{Key: keyparts.ObjectPrefix + "1", Limit: bucket.MustParseLimit("1/h"), Debt: 3}}}
+	if c.outdate(); len(c.States) != 1 {
+		t.Error("the record is dropped")
+	}
+}
+
+func TestStoredCopyIncludesItsAncestors(t *testing.T) {
+	s, older := newStore(t, 1).as(own(era2, Final)), replica(era1, 5, 7)
+	if s.AddAncestor(now, older.Base()); s.Compare(&older, floor{}) != Includes {
+		t.Error("the ancestor is not included")
 	}
 }
 
