@@ -76,6 +76,9 @@ func TestSavedCopyStaysCold(t *testing.T) {
 			if since, cold := c.Store.Cold(p); !cold || tc.now.Sub(since) < time.Minute {
 				t.Errorf("%s holds partition %d: cold %v since %v", id, p, cold, since)
 			}
+			if founded := c.stats.counts.Moved[Founded]; founded > 0 {
+				t.Errorf("%s counts %d partitions as new, although all were saved", id, founded)
+			}
 		}
 	}
 }

@@ -205,9 +205,9 @@ func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 func (n *Core) mergeCurrent(now bucket.Instant, p int) {
 	q, floor := &n.parts[p], n.floorOf(now, p)
 	if q.replica.Exists() {
-		// An unfinished handoff has left ended reservations. With the replica's higher usage, the retry
-		// of a settlement would be ignored.
-		if q.state == absent && q.incoming != nil && q.incoming.hasImported && floor.IsComplete(&q.replica.description) {
+		// An unfinished handoff may have left ended reservations. With the replica's higher usage, the
+		// retry of a settlement would be ignored.
+		if q.state == absent && q.incoming != nil && floor.IsComplete(&q.replica.description) {
 			n.Store.Drop(p)
 		}
 		n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inReplicas))

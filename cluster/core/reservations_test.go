@@ -120,7 +120,7 @@ func TestAbandonedHandoffKeepsRefund(t *testing.T) {
 	}
 	b.settleCall("a", 0)
 	b.setMembers("-a", "b", "c")
-	for q, end := &b.cores[heir].parts[b.part], b.now+bucket.Instant(5*time.Second); q.incoming == nil || !q.incoming.hasImported; {
+	for end := b.now + bucket.Instant(5*time.Second); len(b.cores[heir].Store.ExportReserved(b.now, b.part)) == 0; {
 		b.advance(time.Millisecond)
 		if b.now > end {
 			t.Fatal("no ended reservations were imported, expected some")

@@ -220,15 +220,20 @@ func TestQuotasSumAfterSplitBrain(t *testing.T) {
 	}
 }
 
-// Survivors serve their own partitions throughout, however many nodes crash.
+// Survivors serve their own partitions throughout, also once the crashed nodes are a quorum.
 func TestMinorityKeepsServing(t *testing.T) {
 	s := startFive(t, false)
 	a, held := s.cores["a"], s.cores["a"].Held()
-	s.do("kill", []string{"b", "c", "d"})
-	for range 50 {
-		if s.wait("20ms"); a.Held() < held || !a.IsDeciding(s.now) {
-			t.Fatalf("a holds %d of its %d partitions; it decides: %t", a.Held(), held, a.IsDeciding(s.now))
+	for _, id := range []string{"b", "c", "d"} {
+		s.do("kill", []string{id})
+		for range 10 {
+			if s.wait("20ms"); a.Held() < held || !a.IsDeciding(s.now) {
+				t.Fatalf("a holds %d of its %d partitions; it decides: %t", a.Held(), held, a.IsDeciding(s.now))
+			}
 		}
+	}
+	if a.minority.term == 0 {
+		t.Error("a does not count as a minority")
 	}
 }
 

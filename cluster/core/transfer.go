@@ -124,7 +124,6 @@ type assembly struct {
 	firstReserved int                       // the lowest of those chunks; all buckets precede it
 	recent        []int                     // those added since the last early import
 	recentCount   int                       // their reservations
-	hasImported   bool                      // some ended reservations are already in the store
 }
 
 func newAssembly(now bucket.Instant, source version, pl *Parcel) *assembly {
@@ -213,6 +212,6 @@ func (a *assembly) importEarly(now bucket.Instant, to *bucket.Store) {
 		}
 		a.reserved[chunk] = open
 	}
-	a.recent, a.recentCount, a.hasImported = nil, 0, true
+	a.recent, a.recentCount = nil, 0
 	_ = to.ImportReserved(now, p, ended)
 }
