@@ -17,7 +17,7 @@ func TestUnconfirmedAttemptsEndWithTheirHolder(t *testing.T) {
 		return bucket.Request{Key: key, ID: id, Limit: l, Cost: cost, Reserve: reserve, Durability: bucket.Sync}
 	}
 	reserving := request("reserved", "1", quota, 3, time.Hour)
-	for _, name := range []string{"the holder returns", "it leaves", "its successor dies", "it was changing its heir"} {
+	for _, name := range []string{"the holder returns", "it leaves", "its successor dies", "it was changing its heir", "it dropped its heir first"} {
 		t.Run(name, func(t *testing.T) {
 			s := startFive(t, false)
 			a, p, drop := s.cores["a"], strings.Index(s.holders(), "a"), s.drop
@@ -33,7 +33,9 @@ func TestUnconfirmedAttemptsEndWithTheirHolder(t *testing.T) {
 				t.Fatal(err)
 			}
 			a.Store.Refund(s.now, holds)
-			s.wait("1500ms") // until gossip notices
+			if name != "it dropped its heir first" {
+				s.wait("1500ms") // until gossip notices
+			}
 			s.drop = drop
 			s.do("isolate", []string{"a"})
 			s.wait("6s")

@@ -13,7 +13,6 @@ type replication struct {
 	formerHeir *member // while heir is nil: the last heir or holder, if it has a full replica
 
 	heirMissedSome bool   // the next heir missed changes that the former one got
-	hadHeirAtFence bool   // when the current suspension began; the heir may leave the view during it
 	unconfirmed    int32  // parcels of changes in flight
 	changeSeq      uint64 // of the last replication message, or later if there are unsent changes
 
@@ -58,11 +57,6 @@ func (r *replication) setHeir(m *member) {
 }
 
 func (r *replication) onHeirSkipped() { r.heirMissedSome = true }
-
-func (r *replication) hasFullReplica() bool { return r.heir != nil || r.formerHeir != nil }
-
-// setFenced records that a suspension begins or ends.
-func (r *replication) setFenced(isFenced bool) { r.hadHeirAtFence = isFenced && r.hasFullReplica() }
 
 // advanceTo records that the buckets have changed by sequence number seq.
 func (r *replication) advanceTo(seq uint64) { r.changeSeq = max(r.changeSeq, seq) }

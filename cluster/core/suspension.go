@@ -25,7 +25,6 @@ func (n *Core) onFenceExpired(now bucket.Instant) {
 	if !n.stopped && n.held > 0 {
 		*l = suspension{isActive: true, since: min(now, bucket.Instant(n.fence.until.Load())), departures: n.roster.Departures()}
 		n.stopped = true
-		markFenced(n.parts, true)
 		n.stats.counts.Fenced++
 		n.fence.set(int64(l.since))
 		for _, m := range n.order {
@@ -66,7 +65,6 @@ func (n *Core) tryResume(now bucket.Instant) bool {
 		return false
 	}
 	n.suspension.isActive = false
-	markFenced(n.parts, false)
 	if n.Pause > 0 { // others may have admitted degraded requests
 		n.stall.begin(now, n.suspension.since-fence, n.held)
 	}
@@ -79,12 +77,4 @@ func (n *Core) learnSession(now bucket.Instant, m *member, r *Reply) {
 		n.stopDeciding(now)
 	}
 	m.remoteSession = r.Meeting
-}
-
-func markFenced(parts []partition, isFenced bool) {
-	for p := range parts {
-		if q := &parts[p]; q.state == holding {
-			q.replication.setFenced(isFenced)
-		}
-	}
 }

@@ -85,7 +85,8 @@ func (n *Core) awaitWatermark(o Out, pl *Parcel, r *Reply) {
 	// The next heir's full replica lacks this change, and may arrive after the keeper has failed.
 	isReplaced := q.state == holding && q.replication.isFilling() && m != n.rings.heirOf(int(pl.Partition))
 	isKeeper := m != nil && a.keeper == m && pl.Term == q.ownTerm && !isReplaced
-	if isKeeper && a.checkQuorum(n, o.To) {
+	// Even if the keeper makes a quorum, tell the others, which may survive with an abandoned full replica.
+	if isKeeper && (a.after == 0 || a.watermark != 0) && a.checkQuorum(n, o.To) {
 		return
 	}
 	r.unconfirmed = append(r.unconfirmed, pl.Partition)

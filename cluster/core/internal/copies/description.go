@@ -57,7 +57,7 @@ type Description[T Term] struct {
 
 	IsMixed    bool // diverged copies were merged into it, so it has more than Last shows, and gaps below
 	IsFromDisk bool // an earlier process wrote it, and may have lost its last writes
-	WasFenced  bool // its holder was replicating, and stopped before a successor began
+	WasFenced  bool // its holder stopped before a successor began
 }
 
 // Exists reports whether there is a copy.
