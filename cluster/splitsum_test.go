@@ -51,3 +51,36 @@ func TestSplitBrainMergeChargesOnlyAdmitted(t *testing.T) {
 		}
 	})
 }
+
+// While the sides of a split brain merge, a holder charges a check, is deposed, and passes it on. The
+// merge adds that charge, so the next holder must not charge the ID again.
+func TestHealingSplitBrainChargesIDOnce(t *testing.T) {
+	testtier.Slow(t)
+	withBanCluster(t, func(t *testing.T, f *banCluster) {
+		f.Leave("c") // so that each check is first charged by the node that receives it
+		f.Settle()
+		f.Net.SetLatency(5 * time.Millisecond)
+		f.BreakLink("a", "b", clustertest.Reject)
+		time.Sleep(4 * time.Second)
+		f.Heal()
+		var clients sync.WaitGroup
+		quota, names, isAllowed := limit(t, "quota 10"), f.Names(), make([]bool, 4000)
+		for k := range isAllowed {
+			r := bucket.Request{Key: fmt.Sprint("k", k), ID: "id", Limit: quota, Cost: 1, Durability: bucket.Sync, OnLost: bucket.Deny}
+			clients.Go(func() {
+				d, err := f.Node(names[k%len(names)]).Check(t.Context(), r)
+				isAllowed[k] = err == nil && d.Allowed
+			})
+			time.Sleep(400 * time.Microsecond)
+		}
+		clients.Wait()
+		time.Sleep(5 * time.Second)
+
+		for k := range isAllowed {
+			d, err := f.Node("a").Peek(t.Context(), fmt.Sprint("k", k), quota)
+			if charged := quota.Burst - d.Remaining; err != nil || charged != 1 || !isAllowed[k] {
+				t.Errorf("k%d is charged %d, want 1; allowed: %t; error: %v", k, charged, isAllowed[k], err)
+			}
+		}
+	})
+}

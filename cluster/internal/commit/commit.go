@@ -74,6 +74,12 @@ func (w *waiter) retry(at bucket.Instant) {
 	wait.Signal(w.woken)
 }
 
+// awaitsMerge reports whether w, which has lost its partition, is in a copy that was set aside after a
+// split brain. The merge will add its charge, so a retry is free only once the holder has its ID.
+func (w *waiter) awaitsMerge(n *core.Core) bool {
+	return w.ID != "" && !w.FailsFast && n.IsUnsaved(w.Partition)
+}
+
 func (w *waiter) nextRetry(now bucket.Instant) bucket.Instant {
 	return now + bucket.Instant(min(max(now.Sub(w.since)/4, timing.MinReplicaPause), timing.MaxReplicaPause))
 }
@@ -165,6 +171,8 @@ func (c *Committer) enqueue(now bucket.Instant, all []waiter) {
 			heir, ok := w.Keeper(n)
 			if ok && heir == "" && !c.config.Journal.IsEnabled() {
 				w.outcome = Durable
+			} else if !ok && w.awaitsMerge(n) {
+				w.retryAt = w.nextRetry(now)
 			} else if w.isQueued = ok && c.open(heir) && c.queues[heir].add(w); !w.isQueued {
 				w.outcome = Unconfirmed
 			}

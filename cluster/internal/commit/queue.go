@@ -73,7 +73,7 @@ func (q *queue) closeIfEmpty() bool {
 func (q *queue) prune(n *core.Core) {
 	isGone := func(w *waiter) bool {
 		switch heir, ok := w.Keeper(n); {
-		case ok && heir != q.heir:
+		case ok && heir != q.heir, !ok && w.awaitsMerge(n):
 			w.retry(w.since)
 			return true
 		case !ok, w.FailsFast && q.isLate:
