@@ -28,7 +28,7 @@ type backlog struct {
 
 	touched     int          // buckets copied or removed in this step
 	hasMerges   bool         // the last Tick deferred merging saved buckets
-	hasBranches bool         // it deferred branching held partitions
+	hasBranches bool         // held partitions wait for branchHeld
 	awaited     partitionSet // requested since the last view change
 }
 
@@ -73,12 +73,12 @@ func (b *backlog) learnAwaited(awaited []ring.Partition) {
 
 func (n *Core) processBacklog(now bucket.Instant) {
 	b := &n.backlog
-	n.branchHeld(now)
-	if b.hasBranches {
-		return
-	}
 	if len(n.claim.orphans) > 0 {
 		n.startOrphans(now)
+		return
+	}
+	n.branchHeld(now)
+	if b.hasBranches {
 		return
 	}
 	b.touched = 0

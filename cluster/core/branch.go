@@ -25,6 +25,9 @@ type minority struct {
 	dropped  map[ring.Member]bool // missing holders recently excluded from the quorum
 	since    bucket.Instant       // the last exclusion, or when this node last lacked partitions
 	term     Term                 // at which held partitions continue on a new branch, or 0
+
+	holders   []ring.Member // cache of uniqueEra
+	holdersAt bucket.Instant
 }
 
 // minorityFences times Config.Fence is how long a minority lasts once this node has all its
@@ -59,16 +62,28 @@ func (n *Core) onExcluded(now bucket.Instant, id ring.Member) {
 	}
 }
 
-// branchHeld moves one step's worth of held partitions to the minority's era.
+// branchHeld branches one step's worth of the held partitions that a minority has yet to.
 func (n *Core) branchHeld(now bucket.Instant) {
-	n.backlog.touched = 0
-	for p := 0; n.minority.term != 0 && p < len(n.parts) && n.backlog.touched < maxStepCopies; p++ {
-		if q := &n.parts[p]; q.state == holding && q.term < n.minority.term && q.closure != afterFailover {
+	b := &n.backlog
+	if !b.hasBranches && n.minority.term == 0 {
+		return
+	}
+	b.touched = 0
+	for p := 0; p < len(n.parts) && b.touched < maxStepCopies; p++ {
+		switch q := &n.parts[p]; {
+		case q.state != holding:
+		case q.branchBase.Term > 0:
+			n.beginBranch(now, p, q.ownTerm)
+			n.copyIn(now, p, inStore).AddAncestor(now, q.branchBase)
+			q.branchBase = version{}
+			n.recordCopy(now, p)
+			n.queueReplica(p)
+		case q.term < n.minority.term && q.closure != afterFailover:
 			n.beginBranch(now, p, n.minority.term)
 			n.continueInEra(now, p, n.minority.term)
 		}
 	}
-	n.backlog.hasBranches = n.backlog.touched >= maxStepCopies
+	b.hasBranches = b.touched >= maxStepCopies
 }
 
 // continueInEra moves the held partition p to the first term of an era. It includes its own replicas.
@@ -112,11 +127,14 @@ const eraChoices = 64
 // uniqueEra returns an era at or after era that no other holder, even a missing one, would choose.
 // Both sides of a network partition time out simultaneously, and a shared era would make one side
 // look outdated.
-func (n *Core) uniqueEra(era Term) Term {
-	holders := slices.Concat(sortedKeys(n.members), idsOf(n.voters.Runs()), sortedKeys(n.minority.dropped), []ring.Member{n.Self})
-	slices.Sort(holders)
-	holders = slices.Compact(holders)
-	count, rank := Term(len(holders)), Term(slices.Index(holders, n.Self))
+func (n *Core) uniqueEra(now bucket.Instant, era Term) Term {
+	m := &n.minority
+	if m.holders == nil || m.holdersAt != now { // one step starts thousands of partitions
+		m.holders = slices.Concat(sortedKeys(n.members), idsOf(n.voters.Runs()), sortedKeys(m.dropped), []ring.Member{n.Self})
+		slices.Sort(m.holders)
+		m.holders, m.holdersAt = slices.Compact(m.holders), now
+	}
+	count, rank := Term(len(m.holders)), Term(slices.Index(m.holders, n.Self))
 	return era + (rank+count-era%count)%count + count*Term(xxhash.Sum64String(string(n.Self))%eraChoices)
 }
 

@@ -87,6 +87,9 @@ func (n *Core) startOrphans(now bucket.Instant) {
 			return true
 		})
 	}
+	if len(c.orphans) == 0 {
+		n.branchHeld(now)
+	}
 }
 
 // nextFetch returns the newest reported copy of p that a failover still needs, or nil. It drops an
@@ -176,12 +179,14 @@ func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 	isExact := isComplete && own.Last.Seq > 0 && !(own.IsFromDisk && n.mayBeBehind(floor, own.Full.Term, local[inReplicas:], reported))
 	_, isUnknown := n.Store.Unknown(p)
 	mayBeOnDisk := isUnknown && n.Journal != nil // the lost copy may be only on the last holder's disk
-	isBranch := mayBeOnDisk || n.isMinority(now) || how != Promoted || isComplete && !isExact
-	term := n.orphanTerm(now, q, how, isExact && !isBranch && !n.lacksEra(p, own.Term()))
-	if isBranch {
+	isBranch, isMinority := mayBeOnDisk || how != Promoted || isComplete && !isExact, n.isMinority(now)
+	term := n.orphanTerm(now, q, how, isExact && !isBranch && !isMinority && !n.lacksEra(p, own.Term()))
+	if isBranch || isMinority && n.Journal != nil {
 		n.beginBranch(now, p, term)
+	} else if isMinority { // usually just a crash, whose failover a branch would make several times as slow
+		q.branchBase, n.backlog.hasBranches = own.Base(), true
 	}
-	if isComplete && term.era() != own.Full.Term.era() {
+	if isComplete && term.era() != own.Full.Term.era() && q.branchBase.Term == 0 {
 		n.copyIn(now, p, inStore).AddAncestor(now, own.Base())
 	}
 	if how == Founded {

@@ -65,7 +65,9 @@ func (n *Core) floorOf(now bucket.Instant, p int) copyFloor {
 func (n *Core) exportLocal(now bucket.Instant, p int, from place) *wholeCopy {
 	s := n.copyIn(now, p, from)
 	n.backlog.touched += s.Store.Len(p)
-	s.ReadAncestors()
+	if q := &n.parts[p]; q.state != absent || q.saved.Exists() || from != inReplicas { // otherwise it meets no other copy
+		s.ReadAncestors()
+	}
 	return &wholeCopy{s.Copy, s.Export(now)}
 }
 

@@ -113,7 +113,7 @@ type Parcel struct {
 	// description is in the first parcel of a stale handoff or merge, in an offer, and in the last parcel
 	// of a journaled copy. Its time is relative to the export.
 	description *description
-	ancestors   []version // with the description of a transfer
+	ancestors   []version // with the description of a merge
 
 	captured []bucket.Captured // reservations to export during encoding: see Config.DefersExport
 }

@@ -34,6 +34,8 @@ type partition struct {
 	receipt      handoffReceipt
 	saved        savedCopy
 	queued       queueMarks
+
+	branchBase version // after a failover in a minority, until branchHeld: the version that it started from
 }
 
 // A state says what a node may do with a partition's buckets in Config.Store.
@@ -191,7 +193,7 @@ func (n *Core) stopHolding(p int, to state) {
 			n.Store.Freeze(p)
 		}
 	}
-	q.state, q.closure = to, notClosed
+	q.state, q.closure, q.branchBase = to, notClosed, version{}
 	if to == stale && q.holder == n.me {
 		q.holder = nil
 	}

@@ -34,6 +34,7 @@ func (q *partition) checkGroups() error {
 		{"frozen copy", q.frozen != frozenCopy{}, states{stale: always, sending: always}},
 		{"replication", q.replication != replication{}, states{holding: may, stale: may, sending: may}},
 		{"handoff receipt", q.receipt != handoffReceipt{}, states{absent: may, stale: may, sending: may}},
+		{"pending branch", q.branchBase != version{}, states{holding: may}},
 		{"closure", q.closure != notClosed, states{holding: may}},
 		{"merged copies", q.claim.mergedTerms != nil, states{absent: may, stale: may, sending: may}},
 		{"remains of a replica", !q.replica.Exists() && q.replica != localReplica{}, states{}},

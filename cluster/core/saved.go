@@ -25,7 +25,7 @@ func (n *Core) newEra(now bucket.Instant, term Term) Term {
 		era = max(era, Term(max(n.Epoch.Add(time.Duration(now)).Unix()-eraZero, 0)))
 	}
 	if n.minority.isActive || len(n.minority.dropped) > 0 { // the other side of a network partition may also start an era
-		era = n.uniqueEra(era)
+		era = n.uniqueEra(now, era)
 	}
 	return max(min(era<<copies.EraBits, maxTerm), term.next())
 }

@@ -31,7 +31,7 @@ type simSpend struct {
 	id          string // or ""
 	cost        int64
 	isConfirmed bool
-	isUnsummed  bool // its holder may share a branch with the other side: "before it notices that it is in the minority"
+	isUnsummed  bool // its holder may share a branch with the other side: "before it counts separately"
 	losses      int  // of the partition, at the last charge
 }
 

@@ -28,10 +28,12 @@ func (n *Core) exportTransfer(now bucket.Instant, from place, kind Kind, header 
 	s := n.copyIn(now, int(header.Partition), from)
 	parcels := n.exportCopy(now, s, header)
 	if kind == Merge || header.Stale {
-		s.ReadAncestors()
 		parcels[0].describe(now, s.Description)
-		parcels[0].ancestors = s.Ancestors
 		describeForOlder(now, parcels, kind, &s.Description, n.parts[s.Partition].floor.announced)
+	}
+	if kind == Merge { // a handoff's receiver sets older eras aside, and compares them later
+		s.ReadAncestors()
+		parcels[0].ancestors = s.Ancestors
 	}
 	markLossForOlder(parcels, s.Loss.Version.Term)
 	return parcels

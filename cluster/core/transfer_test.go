@@ -131,7 +131,7 @@ func TestMinorityBranchesInSteps(t *testing.T) {
 	a := s.cores["a"]
 	unbranched := func() (count int) {
 		for p := range a.parts {
-			if a.parts[p].state == holding && a.parts[p].term < a.minority.term {
+			if q := &a.parts[p]; q.state == holding && (q.term < a.minority.term || q.branchBase.Term > 0) {
 				count++
 			}
 		}
@@ -152,5 +152,29 @@ func TestMinorityBranchesInSteps(t *testing.T) {
 	}
 	if s.advance(time.Second); unbranched() > 0 {
 		t.Errorf("%d partitions are still on their old branch", unbranched())
+	}
+}
+
+// The survivor of two nodes serves every partition before it branches any. Its later spend is summed.
+func TestTwoNodeFailoverBranchesLast(t *testing.T) {
+	s := &scenarioCluster{testCluster: newTestCluster(t), hosts: map[ring.Member]*scenarioHost{}}
+	s.do("start", []string{"a", "b"})
+	s.wait("6s")
+	for p := range simPartitions {
+		for i := range maxStepCopies / 2 {
+			s.takeAt(s.holderOf(p), p, bucket.Request{Key: fmt.Sprint(i), Limit: bucket.Limit{Burst: 10}, Cost: 1})
+		}
+	}
+	s.wait("1s")
+	a, p := s.cores["a"], strings.Index(s.holders(), "b")
+	branch := a.Replicas.Lineage(p).Branch()
+	s.do("kill", []string{"b"})
+	for range 200 {
+		if s.advance(simTick); a.Held() < simPartitions && a.Holds(ring.Partition(p)) && a.Store.Lineage(p).Branch() != branch {
+			t.Fatal("a partition branches while others are not served")
+		}
+	}
+	if a.Held() < simPartitions || a.Store.Lineage(p).Branch() == branch || a.backlog.hasBranches {
+		t.Errorf("a holds %d partitions, and has not finished branching", a.Held())
 	}
 }
