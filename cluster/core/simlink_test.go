@@ -159,6 +159,7 @@ func (s *sim) mayAppearExited(n *simNode) bool {
 // onTwoHolders fails, or counts a split that is allowed.
 func (s *sim) onTwoHolders(p ring.Partition, ids ...ring.Member) {
 	s.evidence.hasSplit = true
+	s.isSplit(p) // records it, even if no request meets both holders
 	if !s.allowsSplitBrain() {
 		s.fail("partition %d is held by %v:%s", p, ids, s.describe(p))
 	}
