@@ -137,7 +137,7 @@ func (b *batchBuilder) addKey(indexes []int) bool {
 		for k, i := range indexes {
 			ids[k], lowers = b.changes[i].ID, lowers || b.changes[i].Lowers
 		}
-		pl := Parcel{Partition: first.Partition, Term: q.ownTerm}
+		pl := Parcel{Partition: first.Partition, Term: q.ownTerm, baseSeq: q.replication.baseSeqFor(b.keeper)}
 		pl.Changes, count = n.Store.TakeChanges(b.now, p, first.Key, ids, lowers)
 		if !b.addParcel(&pl) {
 			n.feed.retry(pl.Changes)

@@ -121,7 +121,9 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 		case slices.Contains(r.Never, pl.Partition) && !q.outgoing.isStale && q.term == q.ownTerm:
 			// No attempt arrived, since m never had their shared term. None can arrive later, since
 			// m has voided their claims.
+			before := q.replication
 			n.becomeHolder(now, p, q.outgoing.term) // others may know this term and reject an older one
+			q.replication.resume(before)
 		default: // p may have arrived, and even moved on
 			q.holder = m
 			n.makeStale(p)

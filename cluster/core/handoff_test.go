@@ -195,3 +195,38 @@ func TestLeaverReplicatesIfNobodyClaims(t *testing.T) {
 		t.Error("the only staying member has no replica of a's partitions")
 	}
 }
+
+// The holder resumes at the next term, and crashes before its heir has a full replica of that term.
+func TestReplicaStaysFullAfterRejectedHandoff(t *testing.T) {
+	for _, isSync := range []bool{false, true} {
+		s := startFive(t, false)
+		s.spendEverywhere(3)
+		s.wait("1s")
+		p, holder := -1, (*Core)(nil)
+		s.drop = func(from, to ring.Member, m *Message) bool {
+			if m.Kind == Handoff && p < 0 {
+				p, holder = int(m.Parts[0].Partition), s.cores[from]
+				s.cores[to].parts[p].claim.void()
+			}
+			return m.Kind == Claim && p >= 0 || m.Kind == Replicate && m.HasCopies()
+		}
+		s.do("start", []string{"f"})
+		s.wait("1s")
+		if holder == nil || s.holderOf(p) != holder {
+			t.Fatal("no holder has resumed")
+		}
+		s.takeTokens(p, "k", 4)
+		if isSync {
+			o, _ := holder.Copy(s.now, ring.Partition(p), "k", "", false)
+			s.deliver(holder.Self, o)
+		} else {
+			s.wait("100ms")
+		}
+		s.do("kill", []string{string(holder.Self)})
+		s.drop = nil
+		s.wait("5s")
+		if _, isCold := s.holderOf(p).Store.Cold(p); isCold || s.takeTokens(p, "k", 4) {
+			t.Errorf("sync %t: the partition is cold (%t), or lacks spend", isSync, isCold)
+		}
+	}
+}

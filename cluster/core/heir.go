@@ -36,6 +36,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 			n.routes.publish(p)
 		}
 		isFirst := !q.replica.Exists() // the disk may have a dropped replica with a divergent history
+		isCarriedOver := q.replica.carryOver(from, pl)
 		ordered := q.replica.advance(from, versionAt(pl.Term, msg.Round))
 		if !ordered {
 			// A delayed message must not undo later refunds and resets.
@@ -50,7 +51,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 		}
 		switch {
 		case n.Journal == nil || q.saved.mayExceed(q.replica.Term()): // or the disk must keep an unmerged copy
-		case q.replica.FullSeq() != whole, isFirst:
+		case q.replica.FullSeq() != whole, isFirst, isCarriedOver:
 			n.recordCopy(now, p)
 		case len(msg.Parts[i].Changes) > 0, msg.Awaited: // a watermark may refer to an empty message
 			records = append(records, q.replicaRecord(pl, ordered))

@@ -106,6 +106,10 @@ type Parcel struct {
 
 	fillSeq uint64 // changes for a next heir: the full replica in flight, which Supersedes
 
+	// baseSeq is set for the member that has had every confirmed change since this full replica, which
+	// the sender made at an earlier term. That replica stays full.
+	baseSeq uint64
+
 	isAsHandedOff bool   // stale handoff, for older releases: only as it was handed to the holder of Term
 	isMixed       bool   // Merge, likewise: as in description
 	lastSeq       uint64 // Merge, likewise: the last message that the copy includes

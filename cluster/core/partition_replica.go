@@ -24,6 +24,15 @@ func (r *localReplica) advance(from *member, v version) bool {
 	return true
 }
 
+// carryOver moves the replica to pl's term if pl continues it, and reports whether it has.
+func (r *localReplica) carryOver(from *member, pl *Parcel) bool {
+	if pl.baseSeq == 0 || pl.Term <= r.Term() || r.FullSeq() < pl.baseSeq || !r.isFrom(from) {
+		return false
+	}
+	r.Last, r.Full, r.arriving = versionAt(pl.Term, r.Newest().Seq), versionAt(pl.Term, r.Full.Seq), nil
+	return true
+}
+
 // recordFullChunk tracks the arrival of a full replica.
 func (r *localReplica) recordFullChunk(pl *Parcel) {
 	switch {

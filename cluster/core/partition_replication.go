@@ -1,6 +1,8 @@
 package core
 
 import (
+	"cmp"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core/internal/copies"
 )
@@ -12,6 +14,7 @@ type replication struct {
 	heir       *member // set once it has a full replica
 	formerHeir *member // while heir is nil: the last heir or holder, if it has a full replica
 
+	isResumed      bool   // formerHeir got its full replica at an earlier term
 	heirMissedSome bool   // the next heir missed changes that the former one got
 	unconfirmed    int32  // parcels of changes in flight
 	changeSeq      uint64 // of the last replication message, or later if there are unsent changes
@@ -27,6 +30,21 @@ func (r *replication) reset() { *r = replication{} }
 
 // inherit makes a handoff's sender the former heir. It keeps a replica until the heir has one.
 func (r *replication) inherit(sender *member) { r.formerHeir, r.heirSeq = sender, copies.First }
+
+// resume continues the replication from before a rejected handoff. The buckets are the same, so the
+// member with their full replica keeps acknowledging changes.
+func (r *replication) resume(before replication) {
+	r.formerHeir, r.heirSeq, r.heirMissedSome = cmp.Or(before.heir, before.formerHeir), before.heirSeq, before.heirMissedSome
+	r.isResumed = r.formerHeir != nil
+}
+
+// baseSeqFor returns Parcel.baseSeq for m.
+func (r *replication) baseSeqFor(m *member) uint64 {
+	if r.isResumed && r.formerHeir == m {
+		return r.heirSeq
+	}
+	return 0
+}
 
 // restart calls for a new full replica. One that is in flight may be dropped or incomplete.
 func (r *replication) restart() {
@@ -53,7 +71,7 @@ func (r *replication) onFillAcked() bool {
 
 // setHeir records that m has the full replica that was in flight.
 func (r *replication) setHeir(m *member) {
-	r.heir, r.formerHeir, r.heirSeq, r.heirMissedSome = m, nil, r.fillSeq, false
+	r.heir, r.formerHeir, r.heirSeq, r.heirMissedSome, r.isResumed = m, nil, r.fillSeq, false, false
 }
 
 func (r *replication) onHeirSkipped() { r.heirMissedSome = true }

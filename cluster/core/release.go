@@ -46,7 +46,7 @@ func (n *Core) canRelease(m *member, p int) bool {
 		return false
 	}
 	has := cmp.Or(q.replication.heir, q.replication.formerHeir)
-	return has != nil && has != m || m.draining && heir == nil
+	return has != nil && has != m && !q.replication.isResumed || m.draining && heir == nil
 }
 
 // queueReleasesTo sends a new member all replica versions, which it needs for failover.

@@ -102,7 +102,9 @@ func (n *Core) sendChanges(now bucket.Instant, m *member) {
 		p := all[0].Partition
 		for changes, lineage := range n.parts[p].chunkChanges(now, n.Store, all) {
 			pl := Parcel{Partition: ring.Partition(p), Term: n.parts[p].term, States: lineage, Changes: changes}
-			if r := &n.parts[p].replication; r.isNextHeir(m) {
+			r := &n.parts[p].replication
+			pl.baseSeq = r.baseSeqFor(m)
+			if r.isNextHeir(m) {
 				pl.fillSeq = r.fillSeq
 			}
 			k.add(pl)
@@ -152,9 +154,9 @@ func (n *Core) sendReplicas(now bucket.Instant, m *member) {
 		q.announcement.onFill(m, cmp.Or(q.replication.formerHeir, m), n.seq)
 		q.replication.onFillSent(n.seq, len(parcels))
 		for i := range parcels {
-			parcels[i].Supersedes = q.replication.isNextHeir(m)
+			parcels[i].Supersedes, parcels[i].baseSeq = q.replication.isNextHeir(m), q.replication.baseSeqFor(m)
 		}
-		if q.replication.formerHeir == nil { // m may drop an old replica only if the new one arrives atomically
+		if q.replication.formerHeir == nil || parcels[0].baseSeq > 0 { // m may drop an old replica only if the new one arrives atomically
 			parcels[0].Supersedes = k.keepTogether(parcels)
 		}
 		k.add(parcels...)

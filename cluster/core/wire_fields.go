@@ -122,6 +122,7 @@ func (c *codec) parcel(p *Parcel) {
 		c.end()
 	}
 	uintField(c, 28, &p.fillSeq, math.MaxUint64)
+	uintField(c, 29, &p.baseSeq, math.MaxUint64)
 	c.end()
 }
 
