@@ -96,6 +96,57 @@ func TestLeaveReportsDiscardedBuckets(t *testing.T) {
 	})
 }
 
+// Neither knows that the other is leaving, so each could take its copies for replicated.
+func TestPausedHolderAndHeirReportLoss(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startEvacuationCluster(t, cluster.RoleHolder, "a", "b", "c", "d", "e")
+		time.Sleep(time.Second)
+		expired, cancel := context.WithCancel(t.Context())
+		cancel()
+		for _, name := range []string{"a", "b"} {
+			c.Freeze(name)
+		}
+		for _, name := range []string{"a", "b"} {
+			if err := c.Node(name).Leave(expired); !errors.Is(err, cluster.ErrBucketsLost) {
+				t.Errorf("Leave of %s = %v, want ErrBucketsLost", name, err)
+			}
+		}
+		time.Sleep(15 * time.Second)
+		var lost uint64
+		for _, name := range []string{"c", "d", "e"} {
+			lost += c.Node(name).Stats().Partitions.Moved[core.Cold]
+		}
+		if lost == 0 {
+			t.Error("the survivors count no cold start")
+		}
+	})
+}
+
+func TestStatusReportsUnknownSpendWithoutState(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startEvacuationCluster(t, cluster.RoleHolder, "a", "b", "c", "d", "e")
+		time.Sleep(time.Second)
+		c.Freeze("a")
+		c.Freeze("b")
+		time.Sleep(15 * time.Second)
+		if s := c.Node("c").Status(); s.UnknownPartitions == 0 {
+			t.Errorf("a survivor reports no unknown spend, only %q", s.Warnings)
+		}
+	})
+}
+
+// The others have stayed, and wait for the copies that they lack.
+func TestLeaveReportsLossAfterLongNetworkPartition(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startEvacuationCluster(t, cluster.RoleHolder, "a", "b", "c")
+		c.Freeze("a")
+		time.Sleep(90 * time.Second)
+		if err := c.leaveAll(t, "a"); !errors.Is(err, cluster.ErrBucketsLost) {
+			t.Errorf("Leave = %v, want ErrBucketsLost", err)
+		}
+	})
+}
+
 // An evacuationOnly transport loses all buckets but those of evacuations, so that neither a handoff
 // nor a replica preserves them. It also loses half the parcels of the first evacuation message.
 type evacuationOnly struct {

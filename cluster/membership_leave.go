@@ -31,7 +31,7 @@ import (
 //
 // Status immediately reports not ready, but the node serves until Run's context ends. Leave returns
 // ErrNotReady before Run has opened the ports, ErrNotSaved if the last save failed, and
-// ErrBucketsLost if a member stays but the last copy of some buckets is discarded.
+// ErrBucketsLost if a member may stay but none is known to have some of the buckets.
 func (n *Node) Leave(ctx context.Context) (err error) {
 	defer n.guard.Catch(&err)
 	if err := n.HandOver(ctx); err != nil {

@@ -39,6 +39,7 @@ func (n *Node) BeginAnew(ctx context.Context) (partitions int, err error) {
 type unknownSpend struct {
 	self        *localNode
 	driver      *driver.Driver
+	store       *bucket.Store
 	stateStatus func() *StateStatus
 	reports     func(context.Context, func(ring.Member) Question) ([]Report, error)
 
@@ -67,11 +68,14 @@ func (u *unknownSpend) watchUnknown(ctx context.Context) error {
 		last, total, awaited int
 		logged               time.Time
 	)
-	for u.self.config.State != nil {
+	for u.self.config.Role != RoleGateway {
 		if err := wait.Sleep(ctx, unknownPollInterval); err != nil {
 			return err
 		}
 		status := u.stateStatus()
+		if status == nil {
+			status = &StateStatus{Unknown: len(u.store.UnknownPartitions())}
+		}
 		if status.Unknown > 0 {
 			total = u.announceUnknown(ctx, max(total, status.Unknown))
 		}

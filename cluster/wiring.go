@@ -163,7 +163,7 @@ func (n *Node) connectMembership() {
 		Core: n.driver, Self: n.self.name, Dir: c.State, Ring: c.Ring.String(), Boot: n.self.boot, Every: c.StateEvery, Log: n.self.log,
 		Now: n.self.now, View: n.peers.View, Modified: n.store.Modified, PanicErr: n.guard.Err,
 	}, n.journal)
-	n.unknown = unknownSpend{self: &n.self, driver: n.driver, stateStatus: n.stateStatus, reports: n.Reports}
+	n.unknown = unknownSpend{self: &n.self, driver: n.driver, store: n.store, stateStatus: n.stateStatus, reports: n.Reports}
 	n.scans = scan.NewQueue[ListedKey, *Findings]()
 }
 

@@ -59,7 +59,8 @@ type Core struct {
 	backlog      backlog // work deferred to later Ticks
 	stall        stallTracker
 	suspension   suspension // grace period after losing the quorum
-	lastSession  uint64     // the last member.localSession
+	blindSpot    blindSpot
+	lastSession  uint64 // the last member.localSession
 	stats        stats
 	pacers       pacers // throttle handoffs and full replicas
 	sizes        transferSizes

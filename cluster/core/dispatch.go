@@ -45,6 +45,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 			n.sendHeartbeats(now, n.heartbeatInterval(now)/2)
 		}
 	case Claim:
+		n.distrustOutlivedCopies()
 		r.Places = n.onClaim(m, msg) // one status per requested partition
 		r.reports = n.replicas.report(msg.Wanted)
 		r.fitReports()
@@ -189,6 +190,7 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 // learnReply records m's response and the membership that it reports.
 func (n *Core) learnReply(now bucket.Instant, m *member, o Out, r *Reply) {
 	n.reporter.onReply(now, m, r)
+	n.blindSpot.onInformed(o.Sent, Run{ID: m.id, Boot: m.boot})
 	switch {
 	case o.Msg.Kind != Beat:
 		m.ackedAt = max(m.ackedAt, o.Sent)

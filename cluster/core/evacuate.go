@@ -56,6 +56,27 @@ func (e Evacuation) Remaining() (all []ring.Partition, unreplicated int) {
 	return append(all, replicated...), len(all)
 }
 
+// Abandon stops serving permanently, and returns the partitions of Remaining that may lose spend when
+// this node exits. It relies on another member's copy only while that member responds, because a pause
+// leaves the view outdated.
+func (e Evacuation) Abandon(now bucket.Instant) []ring.Partition {
+	n := e.core
+	n.Seal(now)
+	// A member that shares the view knows that this node is leaving, and reports its own exit if need be.
+	isReliable := func(m *member) bool {
+		return n.leaving && m.lastEpoch == n.epoch && now.Sub(m.ackedAt) < n.roster.Fences().TimeoutOf(m.id)
+	}
+	all, unreplicated := e.Remaining()
+	replicated := slices.DeleteFunc(all[unreplicated:], func(p ring.Partition) bool {
+		q := &n.parts[p]
+		if q.state == absent {
+			return isReliable(q.holder)
+		}
+		return isReliable(q.replication.heir) && q.frozen.heirHadAll && q.replication.unconfirmed == 0
+	})
+	return all[:unreplicated+len(replicated)]
+}
+
 // maxEvacuationMessages is when Pack stops, so that it delays no heartbeat.
 const maxEvacuationMessages = 16
 
@@ -120,7 +141,8 @@ func (e Evacuation) onEvacuation(now bucket.Instant, from ring.Member, msg *Mess
 	r.Known = true
 	defer n.fence.endIdle()
 	defer n.updateFence(now) // reports the copies together with the resignation
-	if msg.resigns {
+	if msg.resigns {         // behind its copies
+		n.blindSpot.onInformed(now, Run{ID: from, Boot: msg.Boot})
 		n.agreement.OnRenounced(now, from, msg.Boot, msg.Quorum)
 	}
 	for i := range msg.Parts {

@@ -371,3 +371,37 @@ func TestResignationOutlastsReappearance(t *testing.T) {
 		t.Errorf("e counts %d voters, want 2; it decides: %t", e.Size(), e.IsDeciding(s.now))
 	}
 }
+
+// A leaver relies on another member's copy only if that is complete, and the member shows that it is there.
+func TestAbandonReportsUnconfirmedCopies(t *testing.T) {
+	for name, tt := range map[string]struct {
+		then               func(s *scenarioCluster)
+		losesOwn, losesAll bool
+	}{
+		"the others respond":   {then: func(*scenarioCluster) {}},
+		"changes are not sent": {then: func(s *scenarioCluster) { s.spendEverywhere(1) }, losesOwn: true},
+		"after a pause":        {then: func(s *scenarioCluster) { s.now += bucket.Instant(time.Minute) }, losesAll: true},
+		"views differ": {then: func(s *scenarioCluster) {
+			s.views["a"] = append(s.views["a"], Member{ID: "f", Boot: 1, Draining: true})
+			s.updateView("a")
+		}, losesAll: true},
+	} {
+		s := startFive(t, false)
+		s.drop = onlyHeartbeats
+		s.do("drain", []string{"a"})
+		s.wait("1s")
+		a := s.cores["a"]
+		held := a.Held()
+		tt.then(s)
+		all, unreplicated := EvacuationOf(a).Remaining()
+		want := 0
+		if tt.losesAll {
+			want = len(all)
+		} else if tt.losesOwn {
+			want = held
+		}
+		if lost := EvacuationOf(a).Abandon(s.now); len(lost) != want || unreplicated > 0 || held == len(all) || a.IsDeciding(s.now) {
+			t.Errorf("%s: abandons %v of %v, want %d; %d were held and %d unreplicated", name, lost, all, want, held, unreplicated)
+		}
+	}
+}

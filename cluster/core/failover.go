@@ -33,6 +33,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 		return
 	}
 	n.claimBackoff = claimBackoff{}
+	n.distrustOutlivedCopies()
 	var fetch map[*member][]int
 	for i, p := range c.wanted {
 		q := &n.parts[p]
@@ -173,7 +174,9 @@ func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 	case wasHeld && !isComplete:
 		how = Cold
 	}
-	if how == Cold && q.state != absent && own.Full.Compare(floor.Announced) < 0 && !floor.IsMerging {
+	// A full copy that is not complete has missed the watermark.
+	isOutdated := floor.IsFull(&own) || q.state != absent && own.Full.Compare(floor.Announced) < 0
+	if how == Cold && isOutdated && !floor.IsMerging {
 		n.copyIn(now, p, inStore).Outdate(now)
 	}
 	isExact := isComplete && own.Last.Seq > 0 && !(own.IsFromDisk && n.mayBeBehind(floor, own.Full.Term, local[inReplicas:], reported))

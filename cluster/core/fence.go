@@ -145,6 +145,7 @@ func (n *Core) updateFence(now bucket.Instant) {
 
 // checkFence enforces the deadline. It must precede handling any message or view change.
 func (n *Core) checkFence(now bucket.Instant) {
+	n.noticeBlindSpot(now)
 	if !n.IsDeciding(now) {
 		n.onFenceExpired(now)
 	}

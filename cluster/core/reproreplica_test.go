@@ -161,6 +161,7 @@ func reproOldReplica(t *testing.T, bug string) (shows bool) {
 	tc.killWithHeirs("a")
 	staying := sortedKeys(tc.cores)
 	tc.cores[old] = paused
+	paused.blindSpot.activeAt = tc.now // as if it had been cut off, so that only the others know
 	tc.setMembers(append(staying, "-"+old)...)
 	tc.settle()
 	return tc.forgetsSilently("late")

@@ -120,10 +120,11 @@ func (d *simDrain) sendCopies() {
 		}
 		return all, copies
 	}, func(isTaken bool) {
-		if all, unreplicated := d.evacuation.Remaining(); !isTaken { // Leave reports these as lost
-			d.trace("%s discards partitions %v", n.id, all[:unreplicated])
+		if !isTaken {
+			lost := d.evacuation.Abandon(d.clock(n)) // Leave reports these
+			d.trace("%s discards partitions %v", n.id, lost)
 			n.missedDeadline = true
-			for _, p := range all[:unreplicated] {
+			for _, p := range lost {
 				d.parts[p].isDiscarded = true
 			}
 		}

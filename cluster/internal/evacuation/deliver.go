@@ -39,6 +39,7 @@ const (
 
 var (
 	errNoneStays = errors.New("no member stays")
+	errCutOff    = errors.New("the members that may stay have been unreachable for over a minute")
 	errTooOld    = errors.New("the staying members run a release that accepts only handoffs")
 	errNotTaking = errors.New("it is leaving, or has restarted")
 )
@@ -72,6 +73,17 @@ func (e *Evacuator) staying() (all []gossip.Member) {
 		return cmp.Or(falseFirst(v.Member(a.ID) == nil, v.Member(b.ID) == nil), falseFirst(a.Gateway, b.Gateway), cmp.Compare(b.Boot, a.Boot))
 	})
 	return all
+}
+
+// mayAnyBeCutOff reports whether a holder may be staying that has been missing too long for staying.
+func (e *Evacuator) mayAnyBeCutOff() (may bool) {
+	missing := e.config.Gossiped().Missing
+	e.step(func(ev core.Evacuation, _ bucket.Instant) {
+		for _, m := range missing {
+			may = may || time.Since(m.Since) >= defaultWait && !m.Draining && !m.Retiring && !m.Gateway && ev.IsMissing(m.ID)
+		}
+	})
+	return may
 }
 
 func falseFirst(a, b bool) int {
@@ -173,9 +185,9 @@ func (e *Evacuator) withReceiver(ctx context.Context, m gossip.Member, progresse
 	return transfer(ctx, receiver{conn, m.Boot, progressed})
 }
 
-func (e *Evacuator) remaining() (all []ring.Partition, unreplicated int) {
-	e.step(func(ev core.Evacuation, _ bucket.Instant) { all, unreplicated = ev.Remaining() })
-	return all, unreplicated
+func (e *Evacuator) remaining() (all []ring.Partition) {
+	e.step(func(ev core.Evacuation, _ bucket.Instant) { all, _ = ev.Remaining() })
+	return all
 }
 
 // sendCopiesTo sends the resignation right behind the last copies, because a slow cluster may have no
@@ -189,7 +201,7 @@ func (e *Evacuator) sendCopiesTo(ctx context.Context, to receiver) error {
 		inFlight, taken = inFlight[due:], taken+arrived
 		return err
 	}
-	for queue, _ := e.remaining(); len(queue) > 0; {
+	for queue := e.remaining(); len(queue) > 0; {
 		if err := awaitAllBut(maxInFlight); err != nil {
 			return err
 		}

@@ -127,18 +127,29 @@ func (e *Evacuator) Err() error {
 
 // SendCopies stops deciding, and sends the remaining copies to a staying member. It returns once one
 // has them all, no member stays, or ctx ends. It does nothing if there is no copy or no such member.
+// Err reports the copies that it could not deliver.
 func (e *Evacuator) SendCopies(ctx context.Context) {
-	all, _ := e.remaining()
-	if len(all) == 0 || len(e.staying()) == 0 {
+	all := e.remaining()
+	if len(all) == 0 || len(e.staying()) == 0 && !e.mayAnyBeCutOff() {
 		return
 	}
 	e.hasBegun.Store(true)
 	began := time.Now()
 	receiver, err := e.deliver(ctx, e.sendCopiesTo)
-	switch _, lost := e.remaining(); {
-	case err == nil:
+	if err == nil {
 		e.config.Log.Info("sent the remaining buckets to a staying member", "peer", receiver, "partition_count", len(all), "took", time.Since(began))
-	case lost == 0 || errors.Is(err, errNoneStays):
+		return
+	}
+	if errors.Is(err, errNoneStays) {
+		if !e.mayAnyBeCutOff() {
+			return
+		}
+		err = errCutOff
+	}
+	lost := 0
+	e.step(func(ev core.Evacuation, now bucket.Instant) { lost = len(ev.Abandon(now)) })
+	switch {
+	case lost == 0:
 	case e.config.HasState:
 		e.config.Log.Warn("no member took the remaining buckets; restart this node with its state to restore them",
 			"partition_count", lost, "err", err)
