@@ -206,6 +206,7 @@ func (n *simNode) inheritCopies(d *simDisk) {
 				n.copies[p].add(r)
 			}
 		}
+		n.inherited[p] = n.copies[p].newest
 	}
 }
 
@@ -220,7 +221,9 @@ func (s *sim) checkCopies(n *simNode, p ring.Partition, wasHandoff bool) {
 	part := &s.parts[p]
 	_, isCold := n.store.Cold(int(p))
 	missing := s.missingCopies(n, p)
-	if isCold && !part.isMarked && len(missing) == 0 {
+	if isCold && len(missing) == 0 && s.hasOutlivedCopy(p) { // the mark is justified, but all spend must count
+		s.startCold(p)
+	} else if isCold && !part.isMarked && len(missing) == 0 {
 		s.fail("%s takes partition %d for lost, although a complete copy was available%s", n.id, p, s.describe(p))
 	}
 	part.isMarked = part.isMarked || isCold
@@ -245,13 +248,50 @@ func (s *sim) checkCopies(n *simNode, p ring.Partition, wasHandoff bool) {
 		case c.isLost:
 		case isLoss && !startsEmpty:
 			c.lose()
-		case !slices.ContainsFunc(s.started, has):
+		case !slices.ContainsFunc(s.started, has), s.isBehindHeir(c, has):
 			s.excuses[unreplicated].excused++
 			c.lose()
 		}
 	}
 	part.holder = n
 	s.stampHeld(n, p)
+}
+
+// isBehindHeir reports whether c is available only from its crashed holder's disk, and a replica has
+// reached that disk's last change. The replica then wins, or it would lose confirmed refunds and resets.
+// That loses "what the heir had not received", as if the holder had returned after the failover.
+func (s *sim) isBehindHeir(c *simChange, has func(*simNode) bool) bool {
+	p, restarted := c.key.part, s.nodes[c.by.id]
+	return restarted != c.by && !slices.ContainsFunc(s.started, func(o *simNode) bool { return o != restarted && has(o) }) &&
+		slices.ContainsFunc(s.alive, func(o *simNode) bool {
+			return o != restarted && o.copies[p].newestFull > 0 && o.copies[p].newest >= restarted.inherited[p]
+		})
+}
+
+// hasOutlivedCopy reports whether a node with a copy of p has stalled, and a quorum of the voters has
+// exited before responding again. It receives the same messages whether or not they replaced its copy.
+func (s *sim) hasOutlivedCopy(p ring.Partition) bool {
+	return slices.ContainsFunc(s.alive, func(o *simNode) bool {
+		running := func(v *simNode) bool { return v.alive && !s.mayAppearExited(v) }
+		return o.copies[p].newest > 0 && len(slices.DeleteFunc(slices.Clone(o.unheard), running)) > o.votersAtStall/2
+	})
+}
+
+// recordStall records the voters that n knows as it begins to stall.
+func (s *sim) recordStall(n *simNode) {
+	n.votersAtStall = n.core.Size()
+	for _, r := range n.core.voters.Runs() {
+		if v := s.nodes[r.ID]; v != n && !slices.Contains(n.unheard, v) {
+			n.unheard = append(n.unheard, v)
+		}
+	}
+}
+
+func (n *simNode) onHeard(voter *simNode) {
+	n.unheard = slices.DeleteFunc(n.unheard, func(v *simNode) bool { return v == voter })
+	if len(n.unheard) <= n.votersAtStall/2 {
+		n.unheard = nil
+	}
 }
 
 // missingCopies returns the nodes whose absence justifies a cold start at n, if any. They are the last

@@ -106,6 +106,17 @@ func (s *sim) recordInvolved(n *simNode, p ring.Partition) {
 	}
 }
 
+// extendInvolvement ends the time in which p had no holder. Its heir has remained its heir until now.
+func (s *sim) extendInvolvement(p ring.Partition) {
+	part := &s.parts[p]
+	until := part.involvedAt[part.holder]
+	for n, at := range part.involvedAt {
+		if at >= until && n != part.holder {
+			part.involvedAt[n] = s.now
+		}
+	}
+}
+
 // wasTouched reports whether n or a node of p has had a fault, or was still recovering from one, at
 // any time since then.
 func (s *sim) wasTouched(n *simNode, p ring.Partition, since time.Duration) bool {

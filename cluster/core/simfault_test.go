@@ -282,6 +282,9 @@ func (s *sim) pauseFor(n *simNode, d time.Duration) {
 	s.trace("%s stands still for %v", n.id, d)
 	s.openFaults++
 	n.paused = s.now + d
+	if d+n.core.steadyHeartbeat() >= n.core.Fence { // an idle node has last run a heartbeat ago
+		s.recordStall(n)
+	}
 	s.updateFaults()
 	for _, o := range s.alive {
 		if o != n {

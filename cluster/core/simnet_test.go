@@ -53,7 +53,7 @@ func (s *sim) deliver(n *simNode, o Out) { s.deliverThen(n, o, func(*Reply) {}) 
 func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 	s.hashIn(uint64(s.now), uint64(o.To[0]), uint64(o.Msg.Kind), uint64(len(o.Msg.Wanted)), uint64(len(o.Msg.Parts)))
 	to := s.nodes[o.To]
-	done := false
+	done, sentAt := false, s.now
 	finish := func(r *Reply) {
 		if done {
 			return
@@ -61,6 +61,9 @@ func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 		s.runAt(n, func() {
 			if !done {
 				done = true
+				if r != nil && r.Known && sentAt >= n.paused && n.core.members[o.To] != nil {
+					n.onHeard(to)
+				}
 				n.core.Done(s.clock(n), o, r)
 				s.sendOutbox(n)
 				then(r)

@@ -41,6 +41,7 @@ type simNode struct {
 	tickAt        time.Duration
 	holds         [simPartitions]bool
 	copies        [simPartitions]simCopy
+	inherited     [simPartitions]stamp       // the newest on its disk
 	chunks        map[transfer]map[int]bool  // that have arrived
 	tickStamp     stamp                      // at the last tick that journaled the changes
 	faultyUntil   time.Duration              // see setFault; a node is faulty if it is paused, slow or killed, or lacks a quorum
@@ -51,6 +52,9 @@ type simNode struct {
 	suspectsNobody    bool // its gossip is too slow
 	hasExtended       bool
 	noFences          quorum.Fences // restored after every step on protocol 8, which knows no extensions
+
+	unheard       []*simNode // voters that have not responded since a stall
+	votersAtStall int
 
 	hasRenounced   bool // a staying member knows
 	hasLeft        bool
