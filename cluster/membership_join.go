@@ -35,6 +35,11 @@ func newJoiner(n *Node) *members.Joiner {
 		Self: n.self.name, Label: c.Label, Seeds: c.Seeds, Alone: c.Alone, SkipRefusing: c.SkipRefusing,
 		Known: c.Known, Transport: c.Transport, MayBootstrap: c.mayBootstrap(),
 		Log: n.self.log, AloneAfter: c.AloneAfter, CanFind: c.FindSeeds != nil, HasFixedAddress: c.hasFixedAddress(),
+		SetLive: func(live []gossip.Member) {
+			if g := n.self.openGossip(); g != nil {
+				g.SetLive(live)
+			}
+		},
 		MayRejoin: func(id ring.Member) bool {
 			isLeavingGateway := n.self.leaving.Load() && n.self.isGateway() // a holder needs the others for its handoff
 			return n.peers.View() != nil && !isLeavingGateway && !n.detector.IsIsolated(id)

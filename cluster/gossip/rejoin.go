@@ -9,16 +9,29 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/wait"
 )
 
 // seeds holds up to 1,000 addresses each from Join and from the last Config.Find.
 type seeds struct {
-	mu    sync.Mutex
-	list  []string // passed to Join and not returned by Find; guarded by mu
-	found []string // guarded by mu
+	added   chan struct{} // signaled when list grows
+	changed chan struct{} // signaled when found, resolved or live is updated
+
+	mu       sync.Mutex
+	list     []string            // the fixed seeds: passed to Join and not returned by Find; guarded by mu
+	found    []string            // guarded by mu
+	resolved map[string][]string // the last known IP:ports of each fixed seed; guarded by mu
+	live     []Member            // from SetLive, or nil; guarded by mu
 
 	foreignNodes map[string]string // names of other clusters' nodes, by address; guarded by mu
 	lastFindErr  string            // guarded by mu
+}
+
+// watch starts the signals, which are dropped until then.
+func (s *seeds) watch() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.added, s.changed, s.resolved = make(chan struct{}, 1), make(chan struct{}, 1), map[string][]string{}
 }
 
 func (s *seeds) add(addrs []string) {
@@ -27,8 +40,38 @@ func (s *seeds) add(addrs []string) {
 	for _, addr := range addrs {
 		if len(s.list) < maxMissing && !slices.Contains(s.list, addr) && !slices.Contains(s.found, addr) {
 			s.list = append(s.list, addr)
+			wait.Signal(s.added)
 		}
 	}
+}
+
+func (s *seeds) fixed() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.list)
+}
+
+func (s *seeds) discovered() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.found)
+}
+
+func (s *seeds) recordResolved(seed string, addrs []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.resolved[seed] = addrs
+	wait.Signal(s.changed)
+}
+
+// snapshot returns the IP:ports of the seeds, and the members from SetLive. The caller must not modify them.
+func (s *seeds) snapshot() (fixed, found []string, live []Member) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, addrs := range s.resolved {
+		fixed = append(fixed, addrs...)
+	}
+	return fixed, s.found, s.live
 }
 
 func (s *seeds) all() []string {
@@ -62,6 +105,7 @@ func (s *seeds) recordFound(found []string, err error) (changed bool) {
 	s.lastFindErr = text
 	if err == nil || len(found) > 0 { // keep the last addresses during a DNS outage
 		s.found = slices.Clone(found[:min(len(found), maxMissing)])
+		wait.Signal(s.changed)
 	}
 	return changed
 }
@@ -93,24 +137,34 @@ func (g *Gossip) refreshFound(ctx context.Context) {
 	}
 }
 
-// rejoin tries one missing address per Config.RejoinInterval, round-robin. A random initial delay
-// and offset spread out nodes that start together.
+// rejoin looks for absent seeds and missing members until ctx ends.
 func (g *Gossip) rejoin(ctx context.Context) {
-	interval := g.config.RejoinInterval
-	if interval == Never {
+	if g.config.RejoinInterval == Never {
 		return
 	}
+	g.seeds.watch()
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	crash.Go(ctx, &tasks, func() { g.resolveSeeds(ctx) })
+	crash.Go(ctx, &tasks, func() { g.retrySeeds(ctx) })
+	g.retryMissing(ctx)
+}
+
+// retryMissing tries one discovered address or missing member per Config.RejoinInterval, round-robin.
+// A random initial delay and offset spread out nodes that start together.
+func (g *Gossip) retryMissing(ctx context.Context) {
+	interval := g.config.RejoinInterval
 	rng := rand.New(rand.NewPCG(g.config.Boot, uint64(len(g.config.ID))))
-	wait, turn := time.Duration(rng.Int64N(int64(interval))), rng.IntN(maxMissing)
+	pause, turn := time.Duration(rng.Int64N(int64(interval))), rng.IntN(maxMissing)
 	for ; ; turn++ {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(wait):
+		case <-time.After(pause):
 		}
-		wait = interval
+		pause = interval
 		g.refreshFound(ctx)
-		addrs := g.missingAddrs()
+		addrs := g.missingAddrs(g.seeds.discovered())
 		for range addrs {
 			if addr := addrs[turn%len(addrs)]; !g.isForeign(addr, g.retryAddr(ctx, addr)) {
 				break
@@ -131,15 +185,15 @@ func (g *Gossip) Rejoin(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, g.config.StreamTimeout)
 	defer cancel()
 	var tasks sync.WaitGroup
-	for _, addr := range g.missingAddrs() {
+	for _, addr := range g.missingAddrs(g.seeds.all()) {
 		crash.Go(ctx, &tasks, func() { _ = g.retryAddr(ctx, addr) }) // it logs the error
 	}
 	tasks.Wait()
 }
 
-// missingAddrs returns the addresses of absent seeds and missing members.
-func (g *Gossip) missingAddrs() []string {
-	all := g.seeds.all()
+// missingAddrs returns the absent ones among seeds, and the addresses of missing members.
+func (g *Gossip) missingAddrs(seeds []string) []string {
+	all := slices.Clone(seeds)
 	for _, m := range g.View().Missing {
 		all = append(all, m.Gossip)
 	}

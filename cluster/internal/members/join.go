@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/known"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -48,6 +49,7 @@ type JoinerConfig struct {
 	MayBootstrap    bool                      // the node may become a holder, and has no voter set from an earlier run
 	HasFixedAddress bool                      // others may know the node's gossip address from an earlier run
 	MayRejoin       func(id ring.Member) bool // reports whether to look for a member that is not in the view, at the moment
+	SetLive         func([]gossip.Member)     // gets each view's members; see gossip.Gossip.SetLive
 }
 
 func (c *JoinerConfig) hasSeeds() bool { return len(c.Seeds) > 0 || c.CanFind }
@@ -86,11 +88,10 @@ const (
 	// maxFound bounds the discovered addresses per attempt.
 	maxFound = 16
 
-	// firstWait is how long a seedless node waits for former peers, which probe it every rejoinInterval.
-	firstWait = 300 * time.Millisecond
+	// firstTick is how often a node checks whether it has been found, during timing.BootstrapWait.
 	firstTick = 10 * time.Millisecond
 
-	// settleWait is how long a node that such a member has found waits for the other members.
+	// settleWait is how long a node that a member has found waits for the other members.
 	settleWait = 5 * time.Second
 )
 
@@ -202,7 +203,7 @@ func (j *Joiner) rejoinOrBootstrap(ctx context.Context, g Gossip) error {
 		return err
 	}
 	if !hasMet && j.config.HasFixedAddress {
-		soon, cancel := context.WithDeadline(ctx, began.Add(firstWait))
+		soon, cancel := context.WithDeadline(ctx, began.Add(timing.BootstrapWait))
 		for hasMet = len(g.Members()) > 1; !hasMet && sleep(soon, firstTick); {
 			hasMet = len(g.Members()) > 1
 		}

@@ -75,6 +75,7 @@ func TestSlowMemberIsRejoined(t *testing.T) {
 		var b slowMember
 		j := NewJoiner(JoinerConfig{
 			Self: "a", Transport: &b, Log: slog.New(slog.DiscardHandler), MayRejoin: func(ring.Member) bool { return true },
+			SetLive: func([]gossip.Member) {},
 		})
 		go j.Rejoin(t.Context(), &b)
 		both := []gossip.Member{{ID: "a", Boot: 1}, {ID: "b", Boot: 1}}
@@ -94,6 +95,7 @@ func TestRejoin(t *testing.T) {
 		var may atomic.Bool
 		j := NewJoiner(JoinerConfig{
 			Self: "a", Transport: &n, Log: slog.New(slog.DiscardHandler), MayRejoin: func(ring.Member) bool { return may.Load() },
+			SetLive: func([]gossip.Member) {},
 		})
 		go j.Rejoin(t.Context(), &n)
 		both := []gossip.Member{{ID: "a", Boot: 1}, {ID: "b", Boot: 1}}

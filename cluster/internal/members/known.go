@@ -22,9 +22,6 @@ type knownMembers struct {
 	gone []*Known               // those of byID that are gone; guarded by mu
 
 	changed chan struct{} // signaled when there is something to save
-
-	seeds   []string  // addresses of the seeds, from Joiner.seedAddrs; guarded by mu
-	seedsAt time.Time // when seeds were looked up; guarded by mu
 }
 
 // A Known is another node as this one saw it last.
@@ -59,8 +56,6 @@ const (
 	// Beyond probesPerInterval departed members, each is probed less often. A refused connection
 	// costs about 100 µs.
 	probesPerInterval = 4
-
-	seedCacheTTL = 10 * time.Second
 )
 
 func (k *knownMembers) init() {

@@ -19,6 +19,7 @@ import (
 // OnView records the change from one view to the next. Both lists are sorted by ID.
 func (j *Joiner) OnView(old, next []gossip.Member) {
 	j.known.update(j.config.Self, old, next, time.Now())
+	j.config.SetLive(next)
 	wait.Signal(j.hasNewView)
 }
 
@@ -147,7 +148,6 @@ func (j *Joiner) joinRestarted(ctx context.Context, g Gossip, m *Known) {
 	defer cancel()
 	boot, ok := j.identify(greeting, m)
 	if !ok && greeting.Err() == nil {
-		j.joinSuccessor(greeting, g, m)
 		return
 	}
 	if !ok {
@@ -177,37 +177,6 @@ func identifySlow(ctx context.Context, g Gossip, m *Known) (boot uint64, ok bool
 	defer unaccepted.Stop()
 	id, boot, err := g.Identify(ctx, m.Gossip, func() { unaccepted.Stop() })
 	return boot, err == nil && id == m.ID
-}
-
-// joinSuccessor joins a new node at m's address, if that is a seed. With a single shared seed, it
-// could not find the others itself.
-func (j *Joiner) joinSuccessor(ctx context.Context, g Gossip, m *Known) {
-	if !slices.Contains(j.seedAddrs(ctx, g), m.Gossip) {
-		return
-	}
-	if g.Meet(ctx, m.Gossip) == nil {
-		j.log.Info("joined the node at a missing member's address", "peer", m.ID, "gossip", m.Gossip)
-	}
-}
-
-// seedAddrs returns the resolved seeds and discovered addresses, cached for seedCacheTTL.
-func (j *Joiner) seedAddrs(ctx context.Context, g Gossip) []string {
-	k := &j.known
-	k.mu.Lock()
-	addrs, at := k.seeds, k.seedsAt
-	k.mu.Unlock()
-	if !at.IsZero() && time.Since(at) < seedCacheTTL {
-		return addrs
-	}
-	found, err := g.Find(ctx)
-	if err != nil {
-		j.log.Debug("cannot resolve some seeds", "err", err)
-	}
-	addrs = resolveSeeds(ctx, slices.Concat(found, j.config.Seeds))
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.seeds, k.seedsAt = addrs, time.Now()
-	return addrs
 }
 
 // resolveSeeds looks up all names concurrently, so that a slow one does not use up ctx.
