@@ -184,6 +184,7 @@ func (n *Node) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	n.beginJournal()
 	_, peer := n.Addrs()
 	n.self.log.Info("listening", "gossip", g.Addr(), "peer", peer)
 	if hasLoopbackPeer(g.Addr(), peer) {
@@ -216,6 +217,11 @@ func (n *Node) load(ctx context.Context) {
 	defer n.guard.Catch(nil)
 	n.saver.Load(ctx)
 	n.membership.joiner.LoadKnown()
+}
+
+func (n *Node) beginJournal() {
+	defer n.guard.Catch(nil)
+	n.saver.BeginJournal()
 }
 
 // open starts the transport and gossip, and keeps stop for Close.

@@ -46,6 +46,7 @@ func stateNode(t *testing.T, dir string, wall time.Time) (n *Node, end func()) {
 	}
 	n.journal.WallTime = func() time.Time { return wall }
 	n.saver.Load(t.Context())
+	n.saver.BeginJournal()
 	v, err := n.peers.NewView(&peers.View{}, []gossip.Member{{ID: "a"}}, "")
 	if err != nil {
 		t.Fatal(err)
@@ -227,6 +228,7 @@ func BenchmarkState(b *testing.B) {
 				b.Fatal(err)
 			}
 			m.saver.Load(context.Background())
+			m.saver.BeginJournal()
 			if got := m.stateStatus().Loaded; got != 16384 {
 				b.Fatalf("%d partitions loaded", got)
 			}

@@ -257,6 +257,7 @@ func loadHolder(t *testing.T, dir *snapshot.Dir, syncAlways bool) *holder {
 		View: func() *peers.View { return new(peers.View) }, PanicErr: func() error { return nil },
 	}, n.journal)
 	n.saver.Load(t.Context())
+	n.saver.BeginJournal()
 	return n
 }
 

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"syscall"
 
@@ -74,6 +75,27 @@ func openFS(fsys disk.FS, path, node, label string) (*Dir, error) {
 		return nil, errors.Join(err, lock.Close())
 	}
 	return d, nil
+}
+
+// Owner returns the name of the node whose state is in the directory at path, or "" if no file there
+// names one. It takes no lock, and leaves it to Open to report files that cannot be read.
+func Owner(path string) string {
+	d := &Dir{path: path}
+	d.guard.SetFS(disk.OS())
+	var files []string
+	for _, name := range []string{nameCurrent, nameOld, nameVoters, nameLedger} {
+		files = append(files, filepath.Join(path, name))
+	}
+	numbers, _ := d.journalNumbers() // none after an error
+	for _, n := range slices.Backward(numbers) {
+		files = append(files, d.journalPath(n))
+	}
+	for _, file := range files {
+		if h, err := d.readHead(file); err == nil {
+			return h.Node
+		}
+	}
+	return ""
 }
 
 // makeDir creates the directory, and syncs its ancestors so that a power loss cannot remove it. The

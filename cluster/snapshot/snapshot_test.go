@@ -209,6 +209,28 @@ func TestOpenRejectsLockedOrForeignDir(t *testing.T) {
 	mustOpen(t, path) // failed opens released the lock
 }
 
+// Any one file names the owner, because a crash may leave only that.
+func TestOwner(t *testing.T) {
+	for name, save := range map[string]func(*Dir) error{
+		"snapshot": func(d *Dir) error { write(t, d, Head{}, part{1, 10, "x"}); return nil },
+		"journal":  func(d *Dir) error { return d.Journal().Begin(Head{}) },
+		"voters":   func(d *Dir) error { return d.WriteVoters([]byte("x")) },
+		"ledger":   func(d *Dir) error { return d.WriteLedger(func(func([]byte) bool) {}) },
+	} {
+		path := t.TempDir()
+		d := mustOpen(t, path)
+		if got := Owner(path); got != "" {
+			t.Errorf("Owner of a new directory = %q", got)
+		}
+		if err := save(d); err != nil {
+			t.Fatal(err)
+		}
+		if got := Owner(path); got != "a" {
+			t.Errorf("Owner with only the %s = %q, want a", name, got)
+		}
+	}
+}
+
 func TestOpenRejectsNewerFormat(t *testing.T) {
 	path := t.TempDir()
 	if err := os.WriteFile(filepath.Join(path, nameCurrent), []byte(magic+"\x06 whatever that has"), 0o600); err != nil {

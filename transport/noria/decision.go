@@ -15,7 +15,7 @@ import (
 // Errors that callers branch on.
 var (
 	ErrConfig          = cluster.ErrConfig    // the argument of Start or NewMiddleware is not valid
-	ErrNoSeed          = cluster.ErrNoSeed    // Start reached no address in Config.Join, and the node keeps trying
+	ErrNoSeed          = cluster.ErrNoSeed    // Start reached no address in Config.Join; the node keeps trying, unless ErrStopped
 	ErrUnauthenticated = middleware.ErrCaller // for a KeyFunc to wrap: the request has no valid credentials
 )
 

@@ -1,10 +1,23 @@
 package noria
 
-import "github.com/noriahq/noria/cluster"
+import (
+	"cmp"
+	"errors"
+	"fmt"
 
-// Done is closed when the node stops, by Close or a failure such as a panic, or if Node is nil.
-// Each limit then follows its Outage mode. A service that needs cluster-wide limits can exit or
-// start another Fleet.
+	"github.com/noriahq/noria/cluster"
+)
+
+// ErrStopped is wrapped, together with the cause, by each error of Start and Fleet.Err after which the
+// node has stopped trying. That Fleet will never share its limits, so a service should exit. After any
+// other error, the node keeps joining.
+var ErrStopped = errors.New("node has stopped")
+
+func stopped(cause error) error { return fmt.Errorf("%w: %w", ErrStopped, cause) }
+
+// Done is closed when the node stops, by Close or a failure such as a panic or a late rejection by
+// the cluster, or if Node is nil. Err then says why. Each limit follows its Outage mode from then on,
+// so a service should exit, or start another Fleet.
 func (f *Fleet) Done() <-chan struct{} {
 	if r := f.run; r != nil {
 		return r.ended
@@ -14,17 +27,21 @@ func (f *Fleet) Done() <-chan struct{} {
 	return ended
 }
 
-// Err returns the node's failure, wrapping cluster.ErrPanicked after a panic. It is
-// cluster.ErrNotReady until the node is ready, and nil while it runs or after a clean stop.
+// Err is cluster.ErrNotReady while the node is joining, and nil while it runs or after it has run and
+// stopped cleanly. Otherwise it wraps ErrStopped and the cause, such as cluster.ErrNameTaken or
+// cluster.ErrPanicked, and also cluster.ErrNotReady if Node is nil.
 func (f *Fleet) Err() error {
 	r := f.run
 	if r == nil {
-		return cluster.ErrNotReady
+		return fmt.Errorf("%w: %w", cluster.ErrNotReady, cmp.Or(f.startErr, ErrStopped))
 	}
 	select {
 	case <-r.ended:
 		if r.err != nil {
-			return r.err
+			return stopped(r.err)
+		}
+		if !f.wasReady.Load() {
+			return stopped(cluster.ErrNotReady)
 		}
 	default:
 	}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
@@ -41,6 +42,9 @@ func TestServiceSurvivesNodePanic(t *testing.T) {
 	if err, closed := b.Err(), b.Close(); !errors.Is(err, cluster.ErrPanicked) || !errors.Is(closed, cluster.ErrPanicked) {
 		t.Errorf("Err = %v and Close = %v, want ErrPanicked", err, closed)
 	}
+	if err := b.Err(); !errors.Is(err, noria.ErrStopped) {
+		t.Errorf("Err = %v, want ErrStopped", err)
+	}
 	if got := log.String(); !strings.Contains(got, "planted") || !strings.Contains(got, "ended_test.go") {
 		t.Errorf("the log lacks the panic or its stack:\n%s", got)
 	}
@@ -55,7 +59,34 @@ func TestDoneWithoutNode(t *testing.T) {
 	testtier.Realtime(t)
 	f, _ := noria.Start(t.Context(), noria.Config{Listen: "no port"})
 	<-f.Done()
-	if !errors.Is(f.Err(), cluster.ErrNotReady) {
-		t.Errorf("Err = %v, want ErrNotReady", f.Err())
+	for _, want := range []error{cluster.ErrNotReady, noria.ErrStopped, noria.ErrConfig} {
+		if !errors.Is(f.Err(), want) {
+			t.Errorf("Err = %v, want %v", f.Err(), want)
+		}
+	}
+}
+
+// freeAddr returns a gossip address that was free a moment ago.
+func freeAddr(t *testing.T) string {
+	t.Helper()
+	f := start(t, noria.Config{})
+	defer f.Close()
+	return f.Addr()
+}
+
+func TestRejectionAfterStartStopsNode(t *testing.T) {
+	testtier.Realtime(t)
+	seed := freeAddr(t)
+	f, err := noria.Start(t.Context(), noria.Config{
+		Listen: "127.0.0.1:0", Join: []string{seed}, StartWait: 200 * time.Millisecond, Logger: slog.New(slog.DiscardHandler),
+	})
+	defer f.Close()
+	if !errors.Is(err, noria.ErrNoSeed) || errors.Is(err, noria.ErrStopped) {
+		t.Fatalf("Start = %v, want ErrNoSeed without ErrStopped", err)
+	}
+	start(t, noria.Config{Name: "b", Listen: seed, Label: "other"})
+	<-f.Done()
+	if err := f.Err(); !errors.Is(err, noria.ErrStopped) || !errors.Is(err, cluster.ErrMismatch) {
+		t.Errorf("Err = %v, want ErrStopped and ErrMismatch", err)
 	}
 }

@@ -22,12 +22,12 @@ func runShop(seeds []string, serve func(http.Handler, *grpc.Server) error) error
 		Join:   seeds, // such as dns://shop-gossip:7946
 		Secret: os.Getenv("NORIA_SECRET"),
 	})
-	if errors.Is(err, noria.ErrConfig) {
+	defer fleet.Close()
+	if errors.Is(err, noria.ErrStopped) {
 		return err
 	} else if err != nil {
 		log.Print(err) // these rules apply per process until the node has joined
 	}
-	defer fleet.Close()
 	limits, err := fleet.NewMiddleware(noria.MiddlewareConfig{
 		Rules: []noria.Rule{
 			{Name: "address", Limit: "300/m", Key: noria.ByIP(), OnOutage: noria.PerProcess},
@@ -38,7 +38,14 @@ func runShop(seeds []string, serve func(http.Handler, *grpc.Server) error) error
 	if err != nil {
 		return err
 	}
-	return serve(limits.HTTP(routes(fleet)), grpc.NewServer(limits.GRPC()...))
+	served := make(chan error, 1)
+	go func() { served <- serve(limits.HTTP(routes(fleet)), grpc.NewServer(limits.GRPC()...)) }()
+	select {
+	case err := <-served:
+		return err
+	case <-fleet.Done(): // the node can also stop later
+		return fleet.Err()
+	}
 }
 
 func routes(fleet *noria.Fleet) http.Handler {

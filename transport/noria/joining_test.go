@@ -15,14 +15,9 @@ import (
 // A second Start takes the port of a node that is still joining, but not of one that has become ready.
 func TestSecondStartTakesPort(t *testing.T) {
 	testtier.Realtime(t)
-	freeAddr := func() string {
-		f := start(t, noria.Config{})
-		defer f.Close()
-		return f.Addr()
-	}
-	seed := freeAddr()
+	seed := freeAddr(t)
 	c := noria.Config{
-		Name: "a", Listen: freeAddr(), Join: []string{seed}, StartWait: 300 * time.Millisecond, Logger: slog.New(slog.DiscardHandler),
+		Name: "a", Listen: freeAddr(t), Join: []string{seed}, StartWait: 300 * time.Millisecond, Logger: slog.New(slog.DiscardHandler),
 	}
 	try := func(want error) *noria.Fleet {
 		t.Helper()
@@ -38,6 +33,9 @@ func TestSecondStartTakesPort(t *testing.T) {
 	case <-first.Done():
 	default:
 		t.Error("the first node keeps running")
+	}
+	if err := first.Err(); !errors.Is(err, noria.ErrStopped) || !errors.Is(err, cluster.ErrNotReady) {
+		t.Errorf("the first Fleet's Err = %v, want ErrStopped and ErrNotReady", err)
 	}
 	if limiter := first.Limiter("quota 1"); !limiter.Allow(t.Context(), "k") || limiter.Allow(t.Context(), "k") {
 		t.Error("the first Fleet does not limit per process")

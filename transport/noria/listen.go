@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"os"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/discover"
+	"github.com/noriahq/noria/cluster/snapshot"
 )
 
 const defaultGossipPort = "7946"
@@ -22,6 +24,7 @@ const defaultGossipPort = "7946"
 // A listenOption is a candidate gossip address with its discovery sources.
 type listenOption struct {
 	host, port string // an empty host means all addresses
+	isFallback bool   // the preferred port is taken
 	seeds      []string
 	find       func(ctx context.Context) ([]string, error)
 }
@@ -58,7 +61,7 @@ func (c Config) listenOptions() ([]listenOption, error) {
 	}
 	if c.Listen == "" {
 		free := p
-		free.port = "0"
+		free.port, free.isFallback = "0", true
 		return []listenOption{p, free}, nil
 	}
 	var err error
@@ -95,7 +98,7 @@ func (c Config) withShorthands() (Config, error) {
 // configAt completes c for a node at p.
 func (c Config) configAt(p listenOption, log *warningLog) Config {
 	if c.Name == "" {
-		c.Name = defaultName(p.port == "0" && c.StateDir == "")
+		c.Name = c.newName(p)
 	}
 	logger := log.logger()
 	n := &c.Node
@@ -116,12 +119,27 @@ func isWildcard(host string) bool {
 	return host == "" || err == nil && ip.IsUnspecified()
 }
 
-func defaultName(withProcessID bool) string {
+// savedName returns the name in the state directory, or "".
+func (c Config) savedName() string {
+	switch {
+	case c.StateDir != "":
+		return snapshot.Owner(c.StateDir)
+	case c.Node.State != nil:
+		return c.Node.State.Info().Node
+	}
+	return ""
+}
+
+// newName returns the name of a node at p that has none yet.
+func (c Config) newName(p listenOption) string {
 	host, err := os.Hostname()
 	if err != nil || host == "" {
 		host = "node"
 	}
-	if withProcessID {
+	switch {
+	case c.StateDir != "" && p.isFallback: // the name outlives the process, whose ID another may get
+		return fmt.Sprintf("%s-%08x", host, rand.Uint32())
+	case c.StateDir == "" && p.port == "0":
 		return fmt.Sprintf("%s-%d", host, os.Getpid())
 	}
 	return host

@@ -49,7 +49,8 @@ import (
 // Config configures Start. The zero value starts a single node that local processes can join.
 type Config struct {
 	// Name is the node's unique ID, 1 to 128 bytes, preferably stable across restarts. Default: the
-	// host name, plus the process ID if the port is not fixed.
+	// name saved in StateDir, or else the host name. That gets a suffix if the gossip port is taken or,
+	// without StateDir, is 0.
 	Name string
 
 	// Join lists seeds, which may include this node: HOST:PORT, dns://NAME:PORT, srv://NAME or
@@ -70,7 +71,7 @@ type Config struct {
 	Label string
 
 	// StateDir optionally persists buckets across a full-cluster restart. Each instance needs its
-	// own directory and a stable Name.
+	// own directory, which also keeps its Name.
 	StateDir string
 
 	// Secret encrypts gossip and enables mutual TLS between nodes. Give all nodes the same random
@@ -118,10 +119,12 @@ var errStartTimeout = errors.New("Config.StartWait has elapsed")
 // error is logged only for a use over a minute later.
 //
 // Start fails if the node does, or if ctx or StartWait ends first. Errors wrap those of package
-// cluster, such as cluster.ErrNameTaken, and context.Cause(ctx). The Fleet is never nil, and applies
-// each limit's Outage mode, so a service may log the error and continue. If no seed responded in time,
-// the error wraps cluster.ErrNoSeed and the node keeps joining in the background, so always call
-// Close. Until that node is ready, another Start on the same port replaces it.
+// cluster, such as cluster.ErrNameTaken, and context.Cause(ctx). If the node has stopped trying, they
+// also wrap ErrStopped, and the service should exit. After other errors, such as ErrNoSeed at the end of
+// StartWait, the node keeps joining in the background, and the service may continue while it watches
+// Fleet.Done. Until that node is ready, another Start on the same port replaces it.
+//
+// The Fleet is never nil, and applies each limit's Outage mode after an error. Always call Close.
 //
 // Real sockets would stop a testing/synctest clock, so there Start fails with cluster.ErrConfig
 // unless Node.GossipTransport is set. Use package noriatest instead.
@@ -129,7 +132,12 @@ func Start(ctx context.Context, c Config) (_ *Fleet, err error) {
 	c.StartWait = cmp.Or(c.StartWait, defaultStartWait)
 	log := newLog(c.Logger)
 	f := newFleet(log.logger())
-	defer func() { f.startErr = err }()
+	defer func() {
+		if f.run == nil {
+			err = stopped(cmp.Or(err, cluster.ErrClosed))
+		}
+		f.startErr = err
+	}()
 	options, err := c.listenOptions()
 	if err != nil {
 		return f, err
@@ -139,6 +147,11 @@ func Start(ctx context.Context, c Config) (_ *Fleet, err error) {
 	}
 	if c, err = c.withSecret(); err != nil {
 		return f, err
+	}
+	isNameSaved := false
+	if c.Name == "" {
+		c.Name = c.savedName()
+		isNameSaved = c.Name != ""
 	}
 	c.configAt(options[0], newLog(c.Logger)).warnIfOpen() // not in log, whose last warning explains a failed start
 	if c.Node.GossipTransport == nil && simulated.Clock() {
@@ -151,6 +164,9 @@ func Start(ctx context.Context, c Config) (_ *Fleet, err error) {
 		if !errors.Is(err, syscall.EADDRINUSE) || i == len(options)-1 {
 			break
 		}
+	}
+	if isNameSaved && errors.Is(err, cluster.ErrNameTaken) {
+		err = fmt.Errorf("%w; this name is saved in the state directory: stop that node, or use a new directory instead of a copy", err)
 	}
 	if f.run == nil {
 		if ctx.Err() != nil {

@@ -163,6 +163,7 @@ func TestStartErrorExplainsFailure(t *testing.T) {
 		"ctx":    {ended, noria.Config{Name: "b", Listen: "127.0.0.1:0", Join: []string{nobody}}, cause, `"b" is not ready`},
 		"join":   {t.Context(), noria.Config{Join: []string{"orders-gossip"}}, cluster.ErrConfig, "orders-gossip"},
 		"listen": {t.Context(), noria.Config{Listen: "7946"}, cluster.ErrConfig, "HOST:PORT"},
+		"state":  {t.Context(), noria.Config{Listen: "127.0.0.1:0", StateDir: "noria_test.go"}, syscall.ENOTDIR, "StateDir"},
 		"label": {
 			t.Context(),
 			noria.Config{Name: "b", Join: []string{first.Addr()}, Node: cluster.Config{Label: "other"}},
@@ -176,6 +177,10 @@ func TestStartErrorExplainsFailure(t *testing.T) {
 				t.Errorf("Start = %v; want %v that mentions %s", err, test.want, test.says)
 			}
 			t.Log(err)
+			keepsTrying := name == "nobody there" || name == "silence"
+			if errors.Is(err, noria.ErrStopped) == keepsTrying || errors.Is(f.Err(), noria.ErrStopped) == keepsTrying {
+				t.Errorf("Start = %v and Err = %v; want ErrStopped unless the node keeps trying (%t)", err, f.Err(), keepsTrying)
+			}
 			if got := countAllowed(t, f.Limiter("quota 2"), "k", 3); got != 2 {
 				t.Errorf("after that this process allows %d requests, want 2", got)
 			}

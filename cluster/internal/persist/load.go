@@ -15,7 +15,7 @@ import (
 // maxElapsed caps the age of saved buckets, in case of a broken clock.
 const maxElapsed = 50 * 366 * 24 * time.Hour
 
-// Load reads the snapshot and the journal, and begins this run's journal. It skips what cannot be read.
+// Load reads the snapshot and the journal. It skips what cannot be read. BeginJournal must follow.
 func (s *Saver) Load(ctx context.Context) {
 	if s.config.Dir == nil {
 		return
@@ -39,7 +39,6 @@ func (s *Saver) Load(ctx context.Context) {
 	if upgradeErr != nil {
 		s.config.Log.Error("cannot keep the member count of state from an earlier release", "err", upgradeErr)
 	}
-	beginErr := s.journal.files.Begin(s.head(false))
 	loaded, predatesVoters := 0, false
 	s.config.Core.Inspect(func(c *core.Core) {
 		if upgraded > 0 {
@@ -56,15 +55,25 @@ func (s *Saver) Load(ctx context.Context) {
 		}
 		loaded, predatesVoters = c.Unsaved(), core.UpgradeOf(c).PredatesVoters()
 	})
-	if beginErr != nil {
-		wait.Signal(s.saveNow) // which logs the error, and tries again
-	}
 	s.statusMu.Lock()
 	s.status.Loaded, s.status.PredatesVoters = loaded, predatesVoters
 	s.status.Skipped += skipped
 	s.statusMu.Unlock()
 	if info.Node != "" {
 		s.config.Log.Info("saved buckets loaded", "partition_count", loaded, "partition", loaded, "took", time.Since(began))
+	}
+}
+
+// BeginJournal begins this run's journal, which makes a new directory this node's. The node calls it once
+// its ports are open, so that a start on another port can still choose another name.
+func (s *Saver) BeginJournal() {
+	if s.config.Dir == nil {
+		return
+	}
+	s.writing <- struct{}{}
+	defer func() { <-s.writing }()
+	if !s.isFinal && s.journal.files.Begin(s.head(false)) != nil {
+		wait.Signal(s.saveNow) // which logs the error, and tries again
 	}
 }
 

@@ -41,6 +41,7 @@ func loadSlowly(t *testing.T, path string, wall time.Time) (*Saver, *slowCore) {
 	t.Helper()
 	s, c := newSaver(path, wall)
 	s.Load(t.Context())
+	s.BeginJournal()
 	return s, c
 }
 

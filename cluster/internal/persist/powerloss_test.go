@@ -40,6 +40,7 @@ func loadInMemory(ctx context.Context, t *testing.T) *memorySaver {
 		return nil
 	}
 	s.Load(ctx)
+	s.BeginJournal()
 	return s
 }
 

@@ -62,12 +62,12 @@ func config() noria.Config {
 	}
 }
 
-// run serves requests on the given listener until ctx ends. The node then leaves, but still decides on the last
-// requests until Close.
+// run serves requests on the given listener until the node fails or ctx ends. In the second case the node
+// leaves, but still decides on the last requests until Close.
 func run(ctx context.Context, listener net.Listener, c noria.Config) error {
 	fleet, err := noria.Start(ctx, c)
 	defer fleet.Close() //nolint:contextcheck // ctx has ended by then
-	if errors.Is(err, noria.ErrConfig) {
+	if errors.Is(err, noria.ErrStopped) {
 		return err // stalls the rollout, while the old pods keep serving
 	}
 	if err != nil {
@@ -86,16 +86,19 @@ func run(ctx context.Context, listener net.Listener, c noria.Config) error {
 	})}
 	failed := make(chan error, 1)
 	go func() { failed <- server.Serve(listener) }()
+	var stopErr error
 	select {
 	case err := <-failed:
 		return err
+	case <-fleet.Done():
+		stopErr = fleet.Err()
 	case <-ctx.Done():
 	}
 	leaving.Store(true)
 	time.Sleep(leaveWait)
 	draining, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainWait)
 	defer cancel()
-	return server.Shutdown(draining)
+	return errors.Join(stopErr, server.Shutdown(draining))
 }
 
 // handler returns the service. Callers without a key are limited by address, and /healthz has no limit.

@@ -73,7 +73,7 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// A pod serves although it cannot join. Only invalid settings stop it.
+// A pod serves although it cannot join. Only a node that stops trying ends it.
 func TestRunWithoutPeers(t *testing.T) {
 	foreign := httptest.NewServer(http.NotFoundHandler())
 	defer foreign.Close()
@@ -101,6 +101,26 @@ func TestRunWithoutPeers(t *testing.T) {
 	terminate()
 	if err := <-ended; err != nil || response.StatusCode != http.StatusOK {
 		t.Errorf("status %d and run = %v, expected 200 and nil", response.StatusCode, err)
+	}
+}
+
+// A pod exits if the cluster rejects it, at the start or later.
+func TestRunEndsWithNode(t *testing.T) {
+	other, err := noria.Start(t.Context(), noria.Config{Name: "orders-1", Listen: "127.0.0.1:0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
+	for _, wait := range []time.Duration{time.Minute, time.Nanosecond} {
+		listener, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := noria.Config{Name: "orders-1", Listen: "127.0.0.1:0", Join: []string{other.Addr()}, StartWait: wait}
+		if err := run(t.Context(), listener, c); !errors.Is(err, noria.ErrStopped) || !errors.Is(err, cluster.ErrNameTaken) {
+			t.Errorf("run with a taken name and StartWait %v = %v, expected ErrStopped and ErrNameTaken", wait, err)
+		}
+		listener.Close()
 	}
 }
 

@@ -36,7 +36,7 @@ func main() {
 func run(stopping context.Context, address string, c noria.Config) error {
 	fleet, err := noria.Start(context.WithoutCancel(stopping), c)
 	defer fleet.Close() //nolint:contextcheck // stopping has ended by then
-	if errors.Is(err, noria.ErrConfig) {
+	if errors.Is(err, noria.ErrStopped) {
 		return err
 	} else if err != nil {
 		log.Print(err) // the node keeps joining
@@ -52,14 +52,17 @@ func run(stopping context.Context, address string, c noria.Config) error {
 	server := newServer(handler)
 	failed := make(chan error, 1)
 	go func() { failed <- server.Serve(listener) }()
+	var stopErr error
 	select {
 	case err := <-failed:
 		return err
+	case <-fleet.Done():
+		stopErr = fleet.Err()
 	case <-stopping.Done():
 	}
 	draining, cancel := context.WithTimeout(context.WithoutCancel(stopping), 10*time.Second)
 	defer cancel()
-	return server.Shutdown(draining)
+	return errors.Join(stopErr, server.Shutdown(draining))
 }
 
 // newServer also serves HTTP/2 without TLS, for gRPC.
