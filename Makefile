@@ -71,7 +71,7 @@ REGISTRY := ghcr.io/noriahq
 SEMVER = $(VERSION:v%=%)
 
 # The scenarios that `make kube` runs: see e2e/kube/README.md.
-SCENARIOS ?= adopt chart state budgets pages rollouts rough-kill-native
+SCENARIOS ?= adopt chart state budgets pages rollouts crashloop hostloss rough-kill-native
 
 # The first port that `make run` listens on. Set it if the default ports are in use.
 BASE_PORT ?=

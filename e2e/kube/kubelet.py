@@ -136,7 +136,7 @@ class Pod:
 def on_pod(kind: str, obj: Object) -> None:
     meta = obj["metadata"]
     pod = pods.get(meta["uid"])
-    if not pod and "nodeName" in obj["spec"]:
+    if not pod and "nodeName" in obj["spec"] and obj["spec"]["nodeName"] not in lost_nodes:
         pod = pods[meta["uid"]] = Pod(obj)
         api.spawn(pod.run)
     if pod and not pod.deleted.is_set() and (kind == "DELETED" or "deletionTimestamp" in meta):
@@ -145,8 +145,10 @@ def on_pod(kind: str, obj: Object) -> None:
 
 
 def on_node(_: str, node: Object) -> None:
+    if api.annotation(node, "lost"):
+        lost_nodes.add(node["metadata"]["name"])
     for pod in list(pods.values()):
-        if api.annotation(node, "lost") and pod.spec["nodeName"] == node["metadata"]["name"]:
+        if pod.spec["nodeName"] in lost_nodes:
             pod.lost = True
             pod.deleted.set()
 
@@ -174,6 +176,7 @@ def heartbeat(node: str) -> None:
 
 if __name__ == "__main__":
     pods: dict[str, Pod] = {}  # by UID
+    lost_nodes: set[str] = set()  # they start no pods
     nodes = api.watch("/api/v1/nodes", on_node)
     api.watch("/api/v1/persistentvolumeclaims", on_claim)
     api.watch("/api/v1/pods", on_pod)

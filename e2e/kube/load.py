@@ -32,6 +32,7 @@ class Load:
         self.wrong: list[str] = []
         self.forgotten: set[str] = set()
         self.longest = 0.0
+        self.rejections: list[float] = []  # when the requests that --rejects-for tolerates began and ended
 
     def ready(self) -> list[api.Address]:
         return [(ip, ports["http"]) for ip, ports in api.endpoints(self.slices, self.args.namespace, self.args.service).items()]
@@ -61,6 +62,9 @@ class Load:
             self.outcomes.append("rejected without a quorum" if status else "unreachable")
         elif not strict and not status and self.args.abrupt:
             self.outcomes.append("unreachable")
+        elif not strict and status in (429, 503) and self.args.rejects_for:
+            self.outcomes.append("rejected")
+            self.rejections += [elapsed, time.time() - self.began]
         else:
             self.wrong.append(f"{sent} (+{elapsed:.1f} s) {caller}: {status} {description}")
 
@@ -99,6 +103,7 @@ def main() -> bool:
         parser.add_argument(name)
     parser.add_argument("--quorum", type=int, default=0, help="requests may fail while fewer pods are ready")
     parser.add_argument("--outage", type=int, default=0, help="the step destroys the quorum: requests may fail for this many seconds")
+    parser.add_argument("--rejects-for", type=int, default=0, help="a host fails: all rejections must fall within this many seconds")
     parser.add_argument("--abrupt", action="store_true", help="a pod stops while it is still an endpoint: connections may fail")
     parser.add_argument("--forgets", action="store_true", help="the step destroys both copies of some buckets")
     parser.add_argument("--unlimited", action="store_true", help="the service has no limits before the step")
@@ -111,11 +116,13 @@ def main() -> bool:
     status = load.run(spent)
     for caller in (spent or load.spend()) + [f"d{i}" for i in range(QUOTAS)]:
         load.judge(caller, strict=True)
-    passed = not status and not load.wrong and (args.forgets or not load.forgotten)
+    rejected_for = max(load.rejections, default=0) - min(load.rejections, default=0)
+    passed = not status and not load.wrong and rejected_for <= args.rejects_for and (args.forgets or not load.forgotten)
     counts = ", ".join(f"{count} {outcome}" for outcome, count in Counter(load.outcomes).items())
     print(
         f"{'ok  ' if passed else 'FAIL'} {args.namespace}: {args.title}: exit status {status} after {time.time() - load.began:.0f} s;",
         f"{counts}, {len(load.wrong)} wrong; forgot {len(load.forgotten)} of {len(spent)} quotas;",
+        *([f"rejected for {rejected_for:.1f} s;"] if args.rejects_for else []),
         f"slowest {load.longest:.1f} s; load average {os.getloadavg()[0]:.1f}",
     )
     for line in load.wrong[:3] + load.wrong[3:][-2:]:

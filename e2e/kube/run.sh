@@ -7,8 +7,9 @@ build() {
 	cd "$here/../.."
 	mkdir "$RIG/images" "$RIG/src"
 	sed -e 's/, config())/, verbose(config()))/' -e 's/Key: caller}/Key: caller, Tiers: tiers, Tier: tierOf}/' \
+		-e 's/:= handler(fleet)/:= handler(crashing(fleet))/' \
 		transport/noria/examples/kubernetes/main.go >"$RIG/src/main.go"
-	grep -q 'verbose(' "$RIG/src/main.go" && grep -q tierOf "$RIG/src/main.go" ||
+	grep -q 'verbose(' "$RIG/src/main.go" && grep -q tierOf "$RIG/src/main.go" && grep -q 'crashing(' "$RIG/src/main.go" ||
 		{ echo 'the example has changed: update the sed command in run.sh' >&2; exit 1; }
 	cp "$here/testdata/switches.go" "$RIG/src"
 	"${GO:-go}" build -o "$RIG/images/orders" "$RIG"/src/*.go

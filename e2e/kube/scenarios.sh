@@ -32,7 +32,18 @@ await_pods() {
 roll() { k rollout restart "$workload"; settle; }
 scale() { k scale "$workload" --replicas "$1" >/dev/null; settle; }
 strategy() { k patch "$workload" -p "spec: {minReadySeconds: 0, strategy: $1}"; }
-roll_by_quarters() { strategy '{rollingUpdate: {maxSurge: 25%, maxUnavailable: 25%}}'; roll; }
+default_strategy() { strategy '{rollingUpdate: {maxSurge: 25%, maxUnavailable: 25%}}'; }
+roll_by_quarters() { default_strategy; roll; }
+# await COMMAND... waits until the command succeeds.
+await() {
+	for _ in {1..300}; do
+		if "$@"; then return; fi
+		sleep 0.5
+	done
+	echo "timed out: $*" >&2
+	return 1
+}
+crashes() { grep " $ns .*CrashLoopBackOff" "$RIG/kubelet.log"; }
 # expect PATTERN COMMAND... fails unless the command's output matches.
 expect() {
 	local output
@@ -203,6 +214,31 @@ run_rollouts() {
 	step "Recreate" 'strategy "{type: Recreate, rollingUpdate: null}"; roll' --quorum 2 --forgets
 }
 
+has_crashed() { (($(crashes | wc -l) >= $1)); }
+# Three new pods crash three times each, while four old ones stay.
+run_crashloop() {
+	install_example 5
+	default_strategy >/dev/null
+	expects_crashes=1
+	step "a release that crashes, and its rollback" 'k set env $workload CRASHES=1; await has_crashed 9; k rollout undo $workload; settle'
+}
+
+# is_midway succeeds once the second wave of new pods starts.
+is_midway() { (($(k get pods -l "$selector" -o yaml | grep -c restartedAt:) > 6)); }
+# lose_host loses a Node, and removes it with its pods 40 s later, as a cloud provider does.
+lose_host() {
+	kubectl annotate node "$1" rig/lost=true
+	sleep 40
+	kubectl delete node "$1"
+	k delete pods --field-selector "spec.nodeName=$1" --force 2>&1
+}
+run_hostloss() {
+	install_example 12
+	default_strategy >/dev/null
+	step "lose a host during a rollout of 12" \
+		'k rollout restart $workload; await is_midway; lose_host $ns-2; settle' --abrupt --rejects-for 13
+}
+
 # run_rough kill|term [native|classic] stops pods with that signal, behind that kind of sidecar.
 run_rough() {
 	annotations="rig/stop: $1, rig/sidecar: '${2:-}'" install_example 3
@@ -228,5 +264,5 @@ trap 'delete_cluster &>/dev/null' EXIT
 create_cluster >/dev/null
 failed=0
 "run_${words[0]}" "${words[@]:1}"
-if grep " $ns .*CrashLoopBackOff" "$RIG/kubelet.log"; then failed=1; fi
+if [[ -z ${expects_crashes:-} ]] && crashes; then failed=1; fi
 exit $failed

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"os"
+	"time"
 
 	"github.com/noriahq/noria/transport/gateway/demo"
 	"github.com/noriahq/noria/transport/noria"
@@ -25,6 +26,16 @@ func init() {
 func verbose(c noria.Config) noria.Config {
 	c.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil))
 	return c
+}
+
+// crashing exits without Close if CRASHES is set, like a release with a wrong database password. By
+// then the node has taken over its partitions, but the pod is not ready.
+func crashing(fleet *noria.Fleet) *noria.Fleet {
+	if os.Getenv("CRASHES") != "" {
+		time.Sleep(2 * time.Second)
+		log.Fatal("cannot connect to the database")
+	}
+	return fleet
 }
 
 // tiers has the limits that load.py expects, by the first letter of the API key.
