@@ -1,14 +1,17 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/commit"
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/version8"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/telemetry"
@@ -16,7 +19,23 @@ import (
 )
 
 // Answer implements Handler. It serves a batch of peer requests with one clock reading.
-func (n *Node) Answer(from ring.Member, asks []Ask) {
+func (n *Node) Answer(from ring.Member, asks []Ask) { n.answer(from, asks, false) }
+
+// A peerHandler is a Node as its Transport sees it.
+type peerHandler struct{ *Node }
+
+var _ protocol.DeferringHandler = peerHandler{}
+
+// AnswerOrDefer implements protocol.DeferringHandler.
+func (h peerHandler) AnswerOrDefer(from ring.Member, asks []Ask) ([]protocol.DeferredAsk, func(context.Context) []protocol.DeferredAsk) {
+	if g := h.answer(from, asks, true); g != nil {
+		return g.detach(), g.next
+	}
+	return nil, nil
+}
+
+// answer returns the responses that it has deferred, or nil.
+func (n *Node) answer(from ring.Member, asks []Ask, mayDefer bool) *responseGroup {
 	defer n.recoverAsks(asks)
 	now := n.self.now()
 	v := n.peers.View()
@@ -53,13 +72,25 @@ func (n *Node) Answer(from ring.Member, asks []Ask) {
 	if mustCommit {
 		n.commitCoreMessages(asks, awaited)
 	}
+	var g *responseGroup
 	if v != nil {
 		n.checker.counts.peers.AddCount(countTakes(asks))
-		n.holder.replicateResponses(asks)
+		g = n.holder.replicateResponses(asks)
+	}
+	if g != nil {
+		end := commit.Never
+		if mayDefer {
+			end = n.self.now() + bucket.Instant(timing.DeferAfter)
+		}
+		g.await(context.Background(), end, func(protocol.DeferredAsk) {})
 	}
 	for i := range asks {
 		version8.EncodeResponse(&asks[i])
 	}
+	if g == nil || len(g.open) == 0 {
+		return nil
+	}
+	return g
 }
 
 // serveAsk executes a forwarded operation, or redirects it if this node is not the active holder.

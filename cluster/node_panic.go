@@ -41,3 +41,20 @@ func (n *Node) recoverChecks(b *checkBatch, checks []*SingleCheck) {
 		}
 	}
 }
+
+// recoverDeferred is recoverAsks for the deferred responses in done, and those that are still open.
+func (g *responseGroup) recoverDeferred(done *[]protocol.DeferredAsk) {
+	if value := recover(); value != nil {
+		g.holder.guard.OnRecover(value, nil)
+	}
+	if g.holder.guard.Err() == nil {
+		return
+	}
+	for _, r := range g.open {
+		*done = append(*done, r.DeferredAsk)
+	}
+	g.open = nil
+	for _, r := range *done {
+		r.Ask.Answer = Answer{Status: NotHolder}
+	}
+}

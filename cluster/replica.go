@@ -19,8 +19,7 @@ type replica struct {
 	d    *bucket.Decision
 	end  bucket.Instant // deadline of the response
 
-	response *Answer // gets the Failure of a forwarded operation; may be nil
-	clears   bool    // a bucket.Cleared settlement
+	clears bool // a bucket.Cleared settlement
 }
 
 // change converts c for the Committer. Only settlements, blocks, resets and takes that would
@@ -71,26 +70,31 @@ func (h *holder) addRefunded(all []replica, checks []Check) []replica {
 // replicateAll waits for the heirs and the journal, and calls onNoReplica for each failure. It
 // returns the worst one that made an operation fail.
 func (h *holder) replicateAll(ctx context.Context, all []replica) (worst protocol.ReplicaFailure) {
-	soon := h.self.now() + bucket.Instant(h.forwarder.slowPeerWait())
+	soon := h.soon()
 	changes := make([]commit.Change, len(all))
 	for i := range all {
 		changes[i] = all[i].change(soon)
 	}
 	for i, outcome := range h.committer.Wait(ctx, changes) {
-		c := &all[i]
-		if outcome == commit.Durable || !h.onNoReplica(ctx, c) {
-			continue
-		}
-		failure := protocol.HeirLate
-		if outcome == commit.JournalFailed {
-			failure = protocol.JournalFailed
-		}
-		worst = max(worst, failure)
-		if c.response != nil {
-			c.response.Failure = max(c.response.Failure, failure)
-		}
+		worst = max(worst, h.onOutcome(ctx, &all[i], outcome))
 	}
 	return worst
+}
+
+// soon returns the deadline of changes that do not wait for a late heir.
+func (h *holder) soon() bucket.Instant {
+	return h.self.now() + bucket.Instant(h.forwarder.slowPeerWait())
+}
+
+// onOutcome applies the final outcome of c, and returns why its operation has failed, if it has.
+func (h *holder) onOutcome(ctx context.Context, c *replica, outcome commit.Outcome) protocol.ReplicaFailure {
+	switch {
+	case outcome == commit.Durable || !h.onNoReplica(ctx, c):
+		return protocol.NoFailure
+	case outcome == commit.JournalFailed:
+		return protocol.JournalFailed
+	}
+	return protocol.HeirLate
 }
 
 // onNoReplica marks c's decision as degraded. The bucket keeps the change. A take is denied unless
@@ -112,58 +116,4 @@ func (h *holder) onNoReplica(ctx context.Context, c *replica) (hasFailed bool) {
 
 func needsReplica(op Op, r *bucket.Request, d *bucket.Decision) bool {
 	return r.Durability == bucket.Sync && (d.Allowed || d.BanBegan || op == OpDrain) && r.Cost > 0
-}
-
-// replicateResponses is replicateAll for forwarded operations. It gives up early enough for the
-// responses to arrive in time.
-func (h *holder) replicateResponses(asks []Ask) {
-	var all []replica
-	for i := range asks {
-		if a := &asks[i]; a.Answer.Status == Decided {
-			all = h.addForwarded(all, a)
-		}
-	}
-	if len(all) == 0 {
-		return
-	}
-	h.replicateAll(context.Background(), all)
-	for _, c := range all {
-		if c.op != OpTake && c.op != OpReset && c.response != nil && c.response.Failure != protocol.NoFailure {
-			c.response.Status = NotHolder // the sender retries, here or at the next holder
-		}
-	}
-}
-
-// addForwarded appends the replicas that the response to a waits for.
-func (h *holder) addForwarded(all []replica, a *Ask) []replica {
-	if a.Op == OpRefund {
-		return h.addRefunded(all, a.Checks)
-	}
-	first := len(all)
-	isTaken := a.Op != OpTake || isAllAllowed(a.Checks)
-	for k := range a.Checks {
-		c := &a.Checks[k]
-		switch a.Op {
-		case OpTake, OpGive, OpDrain:
-			if (isTaken || c.Decision.BanBegan) && needsReplica(a.Op, &c.Request, &c.Decision) {
-				all = append(all, replica{part: c.Partition, op: a.Op, req: &c.Request, d: &c.Decision, end: h.replicaDeadline(a)})
-			}
-		case OpCharge, OpBlock, OpReset: // version 8 sends resets as async, in the lane of checks, which must not wait
-			if isSyncCost(&c.Request) || a.Op != OpCharge && c.Request.Durability == bucket.Sync {
-				all = append(all, replica{part: c.Partition, op: a.Op, req: &c.Request, d: new(bucket.Decision), end: h.replicaDeadline(a)})
-			}
-		case OpSettle:
-			s := settlementOf(c)
-			all, _ = h.addSettled(all, c.Partition, &s, h.replicaDeadline(a))
-		default:
-		}
-	}
-	for i := first; i < len(all); i++ {
-		all[i].response = &a.Answer
-	}
-	return all
-}
-
-func (h *holder) replicaDeadline(a *Ask) bucket.Instant {
-	return h.self.now() + bucket.Instant(min(timing.MaxAttempt, a.Wait-min(a.Wait/8, timing.MoveWait/2)))
 }

@@ -174,7 +174,9 @@ func (n *Node) tasks(g *gossip.Gossip) []func(ctx context.Context) error {
 	outages := outageLog{self: &n.self, peers: n.peers, driver: n.driver}
 	return []func(context.Context) error{
 		g.Run,
-		func(ctx context.Context) error { return n.self.config.Transport.Serve(ctx, n.self.hello(), n) },
+		func(ctx context.Context) error {
+			return n.self.config.Transport.Serve(ctx, n.self.hello(), peerHandler{n})
+		},
 		func(ctx context.Context) error { return n.membership.watchMembers(ctx, g) },
 		func(ctx context.Context) error { return n.membership.joiner.Join(ctx, g) },
 		func(ctx context.Context) error { return n.membership.joiner.Rejoin(ctx, g) },

@@ -1,10 +1,13 @@
 package clustertest
 
 import (
+	"context"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -42,10 +45,34 @@ func (l *wireLane) read(h cluster.Handler, from ring.Member) {
 			asks[i] = *a.request
 			asks[i].Wait = max(a.request.Wait-time.Since(a.at), 1)
 		}
-		h.Answer(from, asks)
+		var deferred []protocol.DeferredAsk
+		var next func(context.Context) []protocol.DeferredAsk
+		if d, ok := h.(protocol.DeferringHandler); ok {
+			deferred, next = d.AnswerOrDefer(from, asks)
+		} else {
+			h.Answer(from, asks)
+		}
 		for i, a := range batch {
-			*a.request, asks[i] = asks[i], cluster.Ask{}
-			close(a.done)
+			if !slices.ContainsFunc(deferred, func(d protocol.DeferredAsk) bool { return d.Index == i }) {
+				a.respond(&asks[i])
+			}
+			asks[i] = cluster.Ask{}
+		}
+		if len(deferred) > 0 {
+			go respondLater(batch, next)
+		}
+	}
+}
+
+func (a arrival) respond(response *cluster.Ask) {
+	*a.request = *response
+	close(a.done)
+}
+
+func respondLater(batch []arrival, next func(context.Context) []protocol.DeferredAsk) {
+	for done := next(context.Background()); len(done) > 0; done = next(context.Background()) {
+		for _, d := range done {
+			batch[d.Index].respond(d.Ask)
 		}
 	}
 }

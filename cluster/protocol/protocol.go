@@ -107,6 +107,26 @@ type Handler interface {
 	Answer(from ring.Member, asks []Ask)
 }
 
+// A DeferringHandler can set aside the requests that wait long for an heir or disk, so that they do
+// not delay the others in their Lane. A node's Handler implements it, and a Transport may use it.
+type DeferringHandler interface {
+	Handler
+
+	// AnswerOrDefer is Answer, but waits only briefly for heirs. It executes all requests in order,
+	// and returns those that have no response yet.
+	//
+	// If there are any, the caller then calls next until that returns none, from one goroutine at a
+	// time. Each call blocks until more of them have their responses, and returns those. Once ctx
+	// ends, the others fail as if their heirs were late. deferred is sorted by Index.
+	AnswerOrDefer(from ring.Member, asks []Ask) (deferred []DeferredAsk, next func(ctx context.Context) []DeferredAsk)
+}
+
+// A DeferredAsk is a request whose response comes after those to the rest of its batch.
+type DeferredAsk struct {
+	Index int  // in the batch
+	Ask   *Ask // a copy for the response; the request's strings are invalid
+}
+
 // A Refusal describes a rejected connection to or from a member.
 type Refusal struct {
 	ID  ring.Member

@@ -203,3 +203,41 @@ func TestClusterFailoverAndRejoin(t *testing.T) {
 		}
 	})
 }
+
+// While some of a holder's sync checks wait for a failed heir, those for its other keys pass them.
+// The waiting ones are admitted after the failover, and all are charged once.
+func TestSyncChecksPassThoseOfFailedHeir(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
+		time.Sleep(2 * time.Second) // for the replicas
+		n, byHeir := c.Node("a"), map[string]bucket.Request{}
+		for i := 0; len(byHeir) < 2; i++ {
+			key := c.KeyAt("b", fmt.Sprint("budget", i))
+			place, _ := n.Where(key)
+			byHeir[string(place.Heir)] = bucket.Request{Key: key, Limit: bucket.Limit{Burst: 100}, Cost: 1, Durability: bucket.Sync}
+		}
+		c.Freeze("c")
+		const rounds = 50
+		var callers sync.WaitGroup
+		for range rounds {
+			for heir, r := range byHeir {
+				callers.Go(func() {
+					began := time.Now()
+					d, err := n.Check(t.Context(), r)
+					took := time.Since(began)
+					if err != nil || !d.Allowed || d.Degraded || (took < 50*time.Millisecond) != (heir == "a") {
+						t.Errorf("a key with the heir %s: %+v, %v after %v", heir, d, err, took)
+					}
+				})
+			}
+			time.Sleep(7 * time.Millisecond)
+		}
+		callers.Wait()
+		for heir, r := range byHeir {
+			if d, err := n.Check(t.Context(), r); err != nil || d.Remaining != r.Limit.Burst-rounds-1 {
+				t.Errorf("a key with the heir %s has %d tokens left (%v), expected %d", heir, d.Remaining, err, r.Limit.Burst-rounds-1)
+			}
+		}
+		c.Thaw("c")
+	})
+}

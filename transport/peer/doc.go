@@ -20,8 +20,11 @@
 // it sends something again.
 //
 // In lanes that wait for heirs and disks, late responses are normal, so requests stay queued for
-// their Patience unless all lanes are silent. A stream that hangs while others work is replaced. A
-// broken link can be relayed through a third node; see Transport.Route.
+// their Patience unless all lanes are silent. A request that waits long for an heir does not block
+// its lane: see protocol.DeferringHandler.
+//
+// A stream that hangs while others work is replaced. A broken link can be relayed through a third
+// node; see Transport.Route.
 //
 // Local process stalls do not count toward timeouts, because responses may have arrived meanwhile.
 // This adds at most 250ms per request.

@@ -3,6 +3,7 @@ package peer
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/noriahq/noria/cluster/protocol"
@@ -22,8 +23,19 @@ const lowLatencyRTT = 300 * time.Microsecond
 
 // inFlightBatches tracks a stream's dequeued, unfinished requests.
 type inFlightBatches struct {
-	next    uint64 // next sequence number
-	batches [maxInFlight]batch
+	next     uint64 // next sequence number
+	batches  [maxInFlight]batch
+	deferred []batch // by the peer, which serves later ones meanwhile
+}
+
+func (f *inFlightBatches) all(yield func(*batch) bool) {
+	for _, list := range [...][]batch{f.batches[:], f.deferred} {
+		for i := range list {
+			if !yield(&list[i]) {
+				return
+			}
+		}
+	}
 }
 
 // batch holds the requests of one message.
@@ -83,7 +95,30 @@ func (f *inFlightBatches) markSent(b *batch, m moment) {
 	f.next += uint64(len(b.entries))
 }
 
-// oldest returns the earliest pending send time, or never.
+// markDeferred reports whether it has moved the batch that starts at seq out of its slot.
+func (f *inFlightBatches) markDeferred(seq uint64) bool {
+	i := slices.IndexFunc(f.batches[:], func(b batch) bool { return b.first == seq && b.pending > 0 })
+	if i < 0 || len(f.deferred) == maxDeferredBatches {
+		return false
+	}
+	f.deferred, f.batches[i] = append(f.deferred, f.batches[i]), batch{}
+	return true
+}
+
+// dropDeferred reports whether b, which is complete, was deferred. b is invalid afterward.
+func (f *inFlightBatches) dropDeferred(b *batch) bool {
+	for i := range f.deferred {
+		if b == &f.deferred[i] {
+			f.deferred = slices.Delete(f.deferred, i, i+1)
+			return true
+		}
+	}
+	return false
+}
+
+func (f *inFlightBatches) isEmpty() bool { return f.oldest() == never && len(f.deferred) == 0 }
+
+// oldest returns the earliest send time of a batch that holds a slot, or never.
 func (f *inFlightBatches) oldest() instant {
 	first := never
 	for i := range f.batches {
@@ -96,8 +131,7 @@ func (f *inFlightBatches) oldest() instant {
 
 // claim removes and appends the n requests from seq on, with nil for finished ones, and returns their batch.
 func (f *inFlightBatches) claim(seq uint64, n int, requests []*protocol.Ask) (_ []*protocol.Ask, of *batch, err error) {
-	for i := range f.batches {
-		b := &f.batches[i]
+	for b := range f.all {
 		from := seq - b.first
 		if b.pending == 0 || seq < b.first || from >= uint64(len(b.entries)) || uint64(n) > uint64(len(b.entries))-from {
 			continue
@@ -120,9 +154,9 @@ func (f *inFlightBatches) claim(seq uint64, n int, requests []*protocol.Ask) (_ 
 // batches still await responses. Late ones keep waiting.
 func (f *inFlightBatches) expire(m moment, heard lastContact) (dead, late []*protocol.Ask, next instant) {
 	next = never
-	for i := range f.batches {
-		for j := range f.batches[i].entries {
-			e := &f.batches[i].entries[j]
+	for b := range f.all {
+		for j := range b.entries {
+			e := &b.entries[j]
 			switch {
 			case e.request == nil:
 				continue
@@ -147,7 +181,7 @@ func (f *inFlightBatches) clear() []*protocol.Ask {
 		clear(f.batches[i].entries)
 		f.batches[i] = batch{entries: f.batches[i].entries[:0]}
 	}
-	f.next = 1
+	f.next, f.deferred = 1, nil
 	return dead
 }
 

@@ -229,7 +229,7 @@ func (l *link) expire(m moment, stalled bool) instant {
 func (l *link) reportIfIdle() {
 	l.flightMu.Lock()
 	l.mu.Lock()
-	becameIdle := l.isBusy && l.queue.n == 0 && l.inFlight.oldest() == never
+	becameIdle := l.isBusy && l.queue.n == 0 && l.inFlight.isEmpty()
 	if becameIdle {
 		l.isBusy = false
 		l.due.Store(int64(never))

@@ -91,5 +91,5 @@ func (l *link) isSilent() bool {
 func (l *link) hasInFlight() bool {
 	l.flightMu.Lock()
 	defer l.flightMu.Unlock()
-	return l.inFlight.oldest() != never
+	return !l.inFlight.isEmpty()
 }

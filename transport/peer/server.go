@@ -171,13 +171,15 @@ func badFrame(err error) error {
 func (s *service) serveFrames(conn frameStream, from protocol.Hello) error {
 	var out []byte
 	r := responder{me: s.me, from: from, next: 1}
+	w := newResponseWriter(s, conn)
+	defer w.close()
 	for {
 		in, err := conn.Receive()
 		if err != nil {
 			return err
 		}
 		if len(in) == 0 { // echo a loss probe; see session.sendLossProbe
-			if err := conn.Send(nil); err != nil {
+			if err := w.send(nil); err != nil {
 				return err
 			}
 			continue
@@ -188,11 +190,16 @@ func (s *service) serveFrames(conn frameStream, from protocol.Hello) error {
 		s.t.count.countServed(&r)
 		for r.more() {
 			out = s.t.alarm.starvation.pad(r.encode(out[:0]))
-			if err := conn.Send(out); err != nil {
+			if err := w.send(out); err != nil {
 				return err
 			}
 		}
 		out = reuse(out)
+		if len(r.deferred.asks) > 0 {
+			if err := w.sendLater(r.deferred); err != nil {
+				return err
+			}
+		}
 	}
 }
 
@@ -205,7 +212,8 @@ type responder struct {
 	requests []protocol.Ask
 	checks   []protocol.Check
 	bad      []malformedRequest
-	sent     int // responses encoded for frame
+	deferred deferredBatch
+	sent     int // responses encoded or deferred for frame
 	good     int // those of them to well-formed requests
 }
 
@@ -217,7 +225,7 @@ type malformedRequest struct {
 // handle executes a frame's requests. b must not change until all responses are encoded.
 func (r *responder) handle(b []byte) error {
 	f := &r.frame
-	r.sent, r.good = 0, 0
+	r.sent, r.good, r.deferred = 0, 0, deferredBatch{first: r.next}
 	if err := f.split(b); err != nil {
 		return err
 	}
@@ -227,7 +235,11 @@ func (r *responder) handle(b []byte) error {
 	if err := r.decode(f.requests); err != nil {
 		return err
 	}
-	if len(r.requests) > 0 {
+	switch h, mayDefer := r.me.handler.(protocol.DeferringHandler); {
+	case len(r.requests) == 0:
+	case mayDefer:
+		r.deferred.asks, r.deferred.next = h.AnswerOrDefer(r.from.ID, r.requests)
+	default:
 		r.me.handler.Answer(r.from.ID, r.requests)
 	}
 	r.next += uint64(len(f.requests))
@@ -263,16 +275,34 @@ func (r *responder) decode(requests [][]byte) (err error) {
 	return nil
 }
 
-// more reports whether responses remain to be encoded.
-func (r *responder) more() bool { return r.sent < len(r.frame.requests) }
+// more skips deferred requests, and reports whether responses remain to be encoded.
+func (r *responder) more() bool {
+	for ; r.isDeferred(); r.sent, r.good = r.sent+1, r.good+1 {
+		r.deferred.seqs = append(r.deferred.seqs, r.seq())
+	}
+	return r.sent < len(r.frame.requests)
+}
 
-// encode appends a frame with as many responses as fit, in request order.
+// seq returns the sequence number of the next response.
+func (r *responder) seq() uint64 { return r.next - uint64(len(r.frame.requests)-r.sent) }
+
+// isMalformed and isDeferred describe the request of the next response.
+func (r *responder) isMalformed() bool {
+	bad := r.sent - r.good // how many earlier requests were bad
+	return bad < len(r.bad) && r.bad[bad].index == r.sent
+}
+
+func (r *responder) isDeferred() bool {
+	d := &r.deferred
+	return len(d.seqs) < len(d.asks) && d.asks[len(d.seqs)].Index == r.good && !r.isMalformed()
+}
+
+// encode appends a frame with as many consecutive responses as fit.
 func (r *responder) encode(out []byte) []byte {
-	out = appendSeq(out, r.next-uint64(len(r.frame.requests)-r.sent))
-	for first := r.sent; r.more() && len(out) <= batchBytes; r.sent++ {
-		bad := r.sent - r.good // how many earlier requests were bad
-		if bad < len(r.bad) && r.bad[bad].index == r.sent {
-			out = appendInvalid(out, r.bad[bad].reason)
+	out = appendSeq(out, r.seq())
+	for first := r.sent; r.sent < len(r.frame.requests) && !r.isDeferred() && len(out) <= batchBytes; r.sent++ {
+		if r.isMalformed() {
+			out = appendInvalid(out, r.bad[r.sent-r.good].reason)
 			continue
 		}
 		a := &r.requests[r.good]

@@ -195,6 +195,9 @@ func (s *session) read() error {
 		if err != nil {
 			return fmt.Errorf("%w: its response: %w", errProtocol, err)
 		}
+		if f.deferred != 0 {
+			s.onDeferred(f.deferred)
+		}
 	}
 }
 
@@ -212,10 +215,11 @@ func (s *session) onResponses(f *frame, requests []*protocol.Ask) ([]*protocol.A
 	var sent moment
 	l.flightMu.Lock()
 	requests, of, err := l.inFlight.claim(f.seq, len(f.responses), requests)
-	free := err == nil && of.pending == 0
+	isComplete := err == nil && of.pending == 0
 	if err == nil {
 		sent = of.sent
 	}
+	free := isComplete && !l.inFlight.dropDeferred(of) // its slot
 	if free {
 		l.expectNextBatch(len(of.entries))
 	}
@@ -228,7 +232,7 @@ func (s *session) onResponses(f *frame, requests []*protocol.Ask) ([]*protocol.A
 	l.isStuck.Store(false)
 	l.recordContact(m.now)
 	l.recordRTT(m.now - sent.now)
-	if free {
+	if isComplete {
 		l.rtts.add(int64(max(m.now-sent.now, 0)))
 	}
 	switch {

@@ -34,6 +34,8 @@ type Transport struct {
 	done         chan struct{}           // closed by Close
 	links        atomic.Pointer[[]*link] // replaced under mu
 
+	deferredChecks atomic.Int64 // see maxDeferredChecks
+
 	hasRealSockets bool // cfg.Dialer is the default
 
 	mu       sync.Mutex

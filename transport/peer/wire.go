@@ -195,6 +195,7 @@ type frame struct {
 	responses [][]byte
 	relayTo   []byte
 	tunnel    []byte
+	deferred  uint64
 }
 
 // Errors of frames that end the stream.
@@ -221,6 +222,8 @@ func (f *frame) split(b []byte) error {
 			f.relayTo = c.bytes()
 		case 6<<3 | asBytes:
 			f.tunnel = c.bytes()
+		case 7<<3 | asVarint:
+			f.deferred = c.varint()
 		default:
 			c.skip(tag)
 		}
@@ -247,3 +250,6 @@ func (f *frame) opening() (protocol.Hello, error) {
 
 // appendSeq starts a frame with its first sequence number.
 func appendSeq(b []byte, seq uint64) []byte { return appendUint(b, 2, seq) }
+
+// appendDeferred encodes the notice that the batch whose first sequence number is seq was deferred.
+func appendDeferred(b []byte, seq uint64) []byte { return appendUint(b, 7, seq) }

@@ -653,7 +653,10 @@ type Frame struct {
 	RelayTo []byte `protobuf:"bytes,5,opt,name=relay_to,json=relayTo,proto3" json:"relay_to,omitempty"`
 	// tunnel has the next bytes of a tunnel. The peer sends a frame without bytes when it has connected, and another one when the
 	// member has closed the connection.
-	Tunnel        []byte `protobuf:"bytes,6,opt,name=tunnel,proto3" json:"tunnel,omitempty"`
+	Tunnel []byte `protobuf:"bytes,6,opt,name=tunnel,proto3" json:"tunnel,omitempty"`
+	// deferred is the seq of a frame of asks whose missing answers wait for heirs or disks. The peer serves later frames meanwhile,
+	// so the asker need not count that frame as in flight. An asker may ignore this.
+	Deferred      uint64 `protobuf:"varint,7,opt,name=deferred,proto3" json:"deferred,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -728,6 +731,13 @@ func (x *Frame) GetTunnel() []byte {
 		return x.Tunnel
 	}
 	return nil
+}
+
+func (x *Frame) GetDeferred() uint64 {
+	if x != nil {
+		return x.Deferred
+	}
+	return 0
 }
 
 // Hello introduces a node.
@@ -1875,14 +1885,15 @@ var File_peerpb_peer_proto protoreflect.FileDescriptor
 
 const file_peerpb_peer_proto_rawDesc = "" +
 	"\n" +
-	"\x11peerpb/peer.proto\x12\rnoria.peer.v1\"\xd1\x01\n" +
+	"\x11peerpb/peer.proto\x12\rnoria.peer.v1\"\xed\x01\n" +
 	"\x05Frame\x12*\n" +
 	"\x05hello\x18\x01 \x01(\v2\x14.noria.peer.v1.HelloR\x05hello\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12&\n" +
 	"\x04asks\x18\x03 \x03(\v2\x12.noria.peer.v1.AskR\x04asks\x12/\n" +
 	"\aanswers\x18\x04 \x03(\v2\x15.noria.peer.v1.AnswerR\aanswers\x12\x19\n" +
 	"\brelay_to\x18\x05 \x01(\fR\arelayTo\x12\x16\n" +
-	"\x06tunnel\x18\x06 \x01(\fR\x06tunnel\"\x89\x01\n" +
+	"\x06tunnel\x18\x06 \x01(\fR\x06tunnel\x12\x1a\n" +
+	"\bdeferred\x18\a \x01(\x04R\bdeferred\"\x89\x01\n" +
 	"\x05Hello\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x14\n" +
 	"\x05label\x18\x02 \x01(\tR\x05label\x12\x12\n" +

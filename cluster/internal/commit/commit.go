@@ -37,7 +37,7 @@ type Outcome uint8
 
 // The outcomes.
 const (
-	pending       Outcome = iota
+	Pending       Outcome = iota
 	Durable               // in the journal and at the heir, where those exist
 	Unconfirmed           // timeout, full queue or lost partition
 	JournalFailed         // here or at the heir
@@ -51,18 +51,18 @@ type Change struct {
 	FailsFast bool // it does not wait for an heir that is late
 }
 
-// A waiter is a Change during Wait. Its SyncChange is guarded by the core's lock, and the rest by Committer.mu.
+// A waiter is a Change in a Group. Its SyncChange is guarded by the core's lock, and the rest by Committer.mu.
 type waiter struct {
 	Change
 	outcome  Outcome
 	isQueued bool           // it is in a queue or in a batch
-	since    bucket.Instant // when Wait began
+	since    bucket.Instant // when its Group began
 	retryAt  bucket.Instant // when to queue it, unless it is queued
-	woken    chan struct{}  // shared within one Wait
+	woken    chan struct{}  // shared within its Group
 }
 
 func (w *waiter) finish(o Outcome) {
-	if w.outcome == pending {
+	if w.outcome == Pending {
 		w.outcome = o
 		wait.Signal(w.woken)
 	}
@@ -95,59 +95,94 @@ type Committer struct {
 // New returns an idle Committer.
 func New(c Config) *Committer { return &Committer{config: c, queues: make(map[ring.Member]*queue)} }
 
-// Wait blocks until each change is durable, fails or times out, or ctx ends. It follows heir
-// changes and resends lost messages. Outcomes are in the order of changes, which it does not
-// retain.
+// Wait blocks until each change is durable, fails or times out, or ctx ends. Outcomes are in the
+// order of changes, which it does not retain.
 func (c *Committer) Wait(ctx context.Context, changes []Change) []Outcome {
-	now, woken := c.config.Now(), make(chan struct{}, 1)
-	all := make([]waiter, len(changes))
+	g := c.Begin(changes)
+	g.Wait(ctx, Never)
+	return g.Outcomes()
+}
+
+// A Group is the changes that one goroutine waits for. While it waits, they follow heir changes,
+// and lost messages are resent. When the context of a wait ends, pending changes become Unconfirmed.
+type Group struct {
+	committer *Committer
+	all       []waiter
+	woken     chan struct{}
+	pending   int // as of the last wait
+}
+
+// Begin queues changes, which it does not retain.
+func (c *Committer) Begin(changes []Change) *Group {
+	g := &Group{committer: c, all: make([]waiter, len(changes)), woken: make(chan struct{}, 1), pending: len(changes)}
+	now := c.config.Now()
 	for i, change := range changes {
 		change.Key, change.ID = strings.Clone(change.Key), strings.Clone(change.ID)
-		all[i] = waiter{Change: change, since: now, retryAt: now, woken: woken}
+		g.all[i] = waiter{Change: change, since: now, retryAt: now, woken: g.woken}
 	}
-	c.enqueue(now, all)
+	c.enqueue(now, g.all)
+	return g
+}
+
+// Wait blocks until no change is pending, or until end.
+func (g *Group) Wait(ctx context.Context, end bucket.Instant) { g.waitUntil(ctx, end, 0) }
+
+// WaitAny blocks until fewer changes are pending than after the last wait, or none.
+func (g *Group) WaitAny(ctx context.Context) { g.waitUntil(ctx, Never, max(g.pending-1, 0)) }
+
+func (g *Group) waitUntil(ctx context.Context, end bucket.Instant, maxPending int) {
 	for ctx.Err() == nil {
-		now = c.config.Now()
-		next := c.expire(now, all)
-		if next == never {
-			break
+		now := g.committer.config.Now()
+		next := g.expire(now)
+		if g.pending <= maxPending || now >= end {
+			return
 		}
 		if next <= now {
-			c.enqueue(now, all)
+			g.committer.enqueue(now, g.all)
 			continue
 		}
-		timer := time.NewTimer(next.Sub(now))
+		timer := time.NewTimer(min(next, end).Sub(now))
 		select {
-		case <-woken:
+		case <-g.woken:
 		case <-timer.C:
 		case <-ctx.Done():
 		}
 		timer.Stop()
 	}
-	c.expire(never, all)
-	outcomes := make([]Outcome, len(all))
-	for i := range all {
-		outcomes[i] = all[i].outcome // it is final, so it needs no lock
+	g.expire(Never)
+}
+
+// Outcomes returns the current outcomes, in the order of the changes. Only Pending can still change.
+func (g *Group) Outcomes() []Outcome {
+	outcomes := make([]Outcome, len(g.all))
+	if g.pending > 0 { // final outcomes need no lock
+		g.committer.mu.Lock()
+		defer g.committer.mu.Unlock()
+	}
+	for i := range g.all {
+		outcomes[i] = g.all[i].outcome
 	}
 	return outcomes
 }
 
-const never bucket.Instant = math.MaxInt64
+// Never is an instant that no clock reaches.
+const Never bucket.Instant = math.MaxInt64
 
-// expire ends the waits whose deadlines have passed. It returns the next deadline or retry of the others.
-func (c *Committer) expire(now bucket.Instant, all []waiter) (next bucket.Instant) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	next = never
-	for i := range all {
-		switch w := &all[i]; {
-		case w.outcome != pending:
+// expire ends the waits whose deadlines have passed. It counts the others, and returns their next
+// deadline or retry.
+func (g *Group) expire(now bucket.Instant) (next bucket.Instant) {
+	g.committer.mu.Lock()
+	defer g.committer.mu.Unlock()
+	next, g.pending = Never, 0
+	for i := range g.all {
+		switch w := &g.all[i]; {
+		case w.outcome != Pending:
 		case now >= w.Deadline:
 			w.outcome = Unconfirmed
 		case w.isQueued:
-			next = min(next, w.Deadline)
+			next, g.pending = min(next, w.Deadline), g.pending+1
 		default:
-			next = min(next, w.Deadline, w.retryAt)
+			next, g.pending = min(next, w.Deadline, w.retryAt), g.pending+1
 		}
 	}
 	return next
@@ -165,7 +200,7 @@ func (c *Committer) enqueue(now bucket.Instant, all []waiter) {
 	c.withCore(func(n *core.Core) {
 		for i := range all {
 			w := &all[i]
-			if w.outcome != pending || w.isQueued || now < w.retryAt {
+			if w.outcome != Pending || w.isQueued || now < w.retryAt {
 				continue
 			}
 			heir, ok := w.Keeper(n)

@@ -79,7 +79,7 @@ func (q *queue) prune(n *core.Core) {
 		case !ok, w.FailsFast && q.isLate:
 			w.finish(Unconfirmed)
 		}
-		return w.outcome != pending
+		return w.outcome != Pending
 	}
 	q.urgent, q.normal, q.sent = slices.DeleteFunc(q.urgent, isGone), slices.DeleteFunc(q.normal, isGone), slices.DeleteFunc(q.sent, isGone)
 }
@@ -125,7 +125,7 @@ func (q *queue) commit(b *core.Batch) {
 		q.release(func(w *waiter) { w.finish(Durable) })
 		return
 	}
-	r := result{lateAt: never}
+	r := result{lateAt: Never}
 	if a != nil {
 		r = q.await(b, m, a)
 	}
@@ -200,7 +200,7 @@ func (q *queue) await(b *core.Batch, m *peers.Member, a *protocol.Ask) (r result
 	version8.DecodeResponse(a)
 	r.hasJournalFailed = a.Err == nil && a.Answer.Failure == protocol.JournalFailed
 	if r.reply = q.config.Driver.ReadReply(m, a); r.reply != nil {
-		r.lateAt = never
+		r.lateAt = Never
 	} else if isClosed {
 		r.lateAt = m.LostSince(q.config.Now()) + bucket.Instant(timing.HeirWait)
 	}

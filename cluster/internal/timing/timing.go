@@ -81,6 +81,10 @@ const (
 	MinReplicaPause = 5 * time.Millisecond
 	MaxReplicaPause = 40 * time.Millisecond
 
+	// DeferAfter is how long a batch of forwarded requests waits for its heirs as a whole. The holder
+	// then responds to those that it can, and serves the next batch.
+	DeferAfter = 15 * time.Millisecond
+
 	// ChargeTick is how often nodes report what bucket.Share admitted. After a stall, a holder
 	// expects such charges for DoubtFor.
 	// A share is the fraction of a limit that a node may admit without the holder.

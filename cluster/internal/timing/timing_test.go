@@ -12,6 +12,7 @@ func TestInequalities(t *testing.T) {
 		shorter, longer time.Duration
 		otherwise       string
 	}{
+		{3 * DeferAfter, PeerWait, "checks are late behind batches that wait for a failed heir"},
 		{Tick, Heartbeat, "heartbeats are late"},
 		{MinFence, Fence, "three lost heartbeats end the fence"},
 		{steadyHeartbeat + MessageWait, Fence, "the fence ends before a member counts as silent"},

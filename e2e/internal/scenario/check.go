@@ -111,7 +111,6 @@ func (c *checker) checkResponse(call *Call) {
 	switch {
 	case call.Err != nil && !isUnsettled:
 		c.report(FalseRejection, call.to, "%v", call)
-	case (isUnsettled || isDegraded) && c.isBehindBlockedCall(call):
 	case (isUnsettled || isDegraded) && c.inheritsFence(call.span) && c.isTouched(call, call.span):
 	case (isUnsettled || call.isRejectedDegraded() && c.fits(call)) && !c.mayBeRejected(call):
 		c.report(FalseRejection, call.to, "rejected without a holder, although a quorum is running: %v", call)

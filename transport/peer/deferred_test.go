@@ -1,0 +1,176 @@
+package peer
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
+	"github.com/noriahq/noria/transport/peerpb"
+)
+
+// A deferrer defers each request whose key is "wait N" for N seconds. A response's Remaining is the
+// request's cost.
+type deferrer struct{ allowAll }
+
+func (d deferrer) AnswerOrDefer(from ring.Member, asks []cluster.Ask) ([]protocol.DeferredAsk, func(context.Context) []protocol.DeferredAsk) {
+	d.Answer(from, asks)
+	var all []protocol.DeferredAsk
+	bySecond := map[int][]protocol.DeferredAsk{}
+	for i, a := range asks {
+		a.Checks[0].Decision.Remaining = a.Checks[0].Request.Cost
+		if text, ok := strings.CutPrefix(a.Checks[0].Request.Key, "wait "); ok {
+			a.Checks = slices.Clone(a.Checks)
+			second, _ := strconv.Atoi(text)
+			all = append(all, protocol.DeferredAsk{Index: i, Ask: &a})
+			bySecond[second] = append(bySecond[second], all[len(all)-1])
+		}
+	}
+	second := 0
+	return all, func(ctx context.Context) (done []protocol.DeferredAsk) {
+		for len(bySecond) > 0 && done == nil {
+			select {
+			case <-time.After(time.Second):
+			case <-ctx.Done():
+			}
+			second++
+			done = bySecond[second]
+			delete(bySecond, second)
+		}
+		return done
+	}
+}
+
+// sendKey sends a sync request with some checks of key, in its own batch if possible.
+func (f *testPair) sendKey(key string, checks int) *cluster.Ask {
+	a := extendableRequest()
+	a.Patience, a.Checks[0].Request.Durability, a.Checks[0].Request.Key = syncTimeout, bucket.Sync, key
+	a.Checks = slices.Repeat(a.Checks, checks)
+	f.peer.Ask(a)
+	synctest.Wait()
+	return a
+}
+
+// Deferred requests hold up no others, up to the bounds of both sides. All of them get their
+// responses, and the lane then has its full capacity again.
+func TestDeferredRequestsDoNotBlockTheirLane(t *testing.T) {
+	for name, test := range map[string]struct{ batches, checks int }{
+		"batches": {maxDeferredBatches, 1},
+		"checks":  {maxDeferredChecks / 512, 512},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				f := newTestPair(t, Config{}, deferrer{})
+				<-f.sendKey("k", 1).Finished()
+				for range 2 {
+					var all []*cluster.Ask
+					for range test.batches {
+						all = append(all, f.sendKey("wait 1", test.checks))
+					}
+					if a := f.sendKey("k", 1); len(a.Finished()) != 1 || a.Err != nil {
+						t.Errorf("a request behind %d deferred batches has no immediate response (%v)", test.batches, a.Err)
+					}
+					all = append(all, f.sendKey("wait 1", 1), f.sendKey("k", 1))
+					if len(all[len(all)-1].Finished()) != 0 {
+						t.Error("a request was deferred beyond the bound")
+					}
+					for i, a := range all {
+						if <-a.Finished(); a.Err != nil {
+							t.Fatalf("request %d: %v", i, a.Err)
+						}
+					}
+					synctest.Wait()
+				}
+			})
+		})
+	}
+}
+
+// A deferred request times out like any other, and its late response does not break the stream.
+func TestDeferredRequestExpires(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newTestPair(t, Config{}, deferrer{})
+		began, a := time.Now(), f.sendKey("wait 7", 1)
+		<-f.sendKey("k", 1).Finished()
+		if <-a.Finished(); !errors.Is(a.Err, cluster.ErrPeerSilent) || time.Since(began) > syncTimeout+tick {
+			t.Errorf("%v after %v, expected a timeout after %v", a.Err, time.Since(began), syncTimeout)
+		}
+		time.Sleep(3 * time.Second)
+		if s := f.a.Stats(); s.Late != 1 || s.Opened != 1 {
+			t.Errorf("%d late responses on %d streams, expected 1 on 1", s.Late, s.Opened)
+		}
+	})
+}
+
+// Neither side waits for the deferred responses of a broken stream.
+func TestDeferredRequestEndsWithItsStream(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newTestPair(t, Config{}, deferrer{})
+		began, a := time.Now(), f.sendKey("wait 3", 1)
+		f.kill()
+		if <-a.Finished(); !errors.Is(a.Err, cluster.ErrPeerLost) || a.Unsent || time.Since(began) >= time.Second {
+			t.Errorf("%v after %v, unsent: %t, expected the immediate loss of a sent request", a.Err, time.Since(began), a.Unsent)
+		}
+		if synctest.Wait(); f.b.deferredChecks.Load() != 0 {
+			t.Error("the server still waits for the response")
+		}
+	})
+}
+
+// Each response has the number of its request, also next to malformed ones, and consecutive
+// responses share a frame.
+func TestDeferredResponseFrames(t *testing.T) {
+	withRawStream(t, deferrer{}, func(t *testing.T, _ *testPair, s rawStream) {
+		batch := &peerpb.Frame{Seq: 1}
+		for i, key := range []string{"wait 2", "k", "", "wait 1", "wait 1", "", "wait 1", "k", "wait 2"} {
+			a := rawRequest(key)
+			if a.Checks[0].Cost = int64(i + 1); key == "" {
+				a.Checks = nil
+			}
+			batch.Asks = append(batch.Asks, a)
+		}
+		if err := errors.Join(s.Send(rawHello("x")), s.Send(batch)); err != nil {
+			t.Fatal(err)
+		}
+		type frame struct {
+			Seq, Deferred uint64
+			Costs         []int64 // 0 for a malformed request
+		}
+		expected := []frame{
+			{}, // the hello
+			{Seq: 2, Costs: []int64{2, 0}},
+			{Seq: 6, Costs: []int64{0}},
+			{Seq: 8, Costs: []int64{8}},
+			{Deferred: 1},
+			{Seq: 4, Costs: []int64{4, 5}},
+			{Seq: 7, Costs: []int64{7}},
+			{Seq: 1, Costs: []int64{1}},
+			{Seq: 9, Costs: []int64{9}},
+		}
+		got := make([]frame, len(expected))
+		for i := range got {
+			f, err := s.Recv()
+			if err != nil {
+				t.Fatal(err)
+			}
+			got[i].Seq, got[i].Deferred = f.Seq, f.Deferred
+			for _, a := range f.Answers {
+				got[i].Costs = append(got[i].Costs, append(a.Decisions, nil)[0].GetRemaining())
+			}
+		}
+		if diff := cmp.Diff(expected, got); diff != "" {
+			t.Errorf("frames (-expected +got):\n%s", diff)
+		}
+	})
+}
