@@ -214,3 +214,15 @@ func TestLastNodesLeaveAtOnceAfterCrash(t *testing.T) {
 		}
 	})
 }
+
+// The failed host cannot be serving, because the last nodes have a quorum without it.
+func TestLastNodesReportNoLossAfterHostFailure(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startEvacuationCluster(t, cluster.RoleHolder, "a", "b", "c")
+		c.Freeze("c")
+		time.Sleep(90 * time.Second)
+		if err := c.leaveAll(t, "a", "b"); err != nil {
+			t.Errorf("Leave = %v", err)
+		}
+	})
+}

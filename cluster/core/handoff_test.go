@@ -198,8 +198,8 @@ func TestLeaverReplicatesIfNobodyClaims(t *testing.T) {
 
 // The holder resumes at the next term, and crashes before its heir has a full replica of that term.
 func TestReplicaStaysFullAfterRejectedHandoff(t *testing.T) {
-	for _, isSync := range []bool{false, true} {
-		s := startFive(t, false)
+	for _, tt := range []struct{ isSync, hasDisks bool }{{}, {isSync: true}, {isSync: true, hasDisks: true}} {
+		s := startFive(t, tt.hasDisks)
 		s.spendEverywhere(3)
 		s.wait("1s")
 		p, holder := -1, (*Core)(nil)
@@ -215,18 +215,25 @@ func TestReplicaStaysFullAfterRejectedHandoff(t *testing.T) {
 		if holder == nil || s.holderOf(p) != holder {
 			t.Fatal("no holder has resumed")
 		}
+		s.do("start", []string{"g"}) // a new member gets releases
+		s.wait("1s")
 		s.takeTokens(p, "k", 4)
-		if isSync {
+		if tt.isSync {
 			o, _ := holder.Copy(s.now, ring.Partition(p), "k", "", false)
 			s.deliver(holder.Self, o)
 		} else {
 			s.wait("100ms")
 		}
+		heir := []string{string(holder.parts[p].replication.formerHeir.name())}
 		s.do("kill", []string{string(holder.Self)})
+		if tt.hasDisks {
+			s.do("kill", heir)
+			s.do("start", heir)
+		}
 		s.drop = nil
-		s.wait("5s")
+		s.wait("8s")
 		if _, isCold := s.holderOf(p).Store.Cold(p); isCold || s.takeTokens(p, "k", 4) {
-			t.Errorf("sync %t: the partition is cold (%t), or lacks spend", isSync, isCold)
+			t.Errorf("%+v: the partition is cold (%t), or lacks spend", tt, isCold)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/noriahq/noria/ring"
@@ -138,4 +139,17 @@ func (s *sim) lackedQuorum(n *simNode, since time.Duration) bool {
 	return n.paused >= since || !slices.ContainsFunc(s.voters(), func(o *simNode) bool {
 		return s.reaches(n.id, o.id) && !s.lackedQuorum(o, since)
 	})
+}
+
+// A failover may take longer than the recovery time, and requests still depend on the heir meanwhile.
+func TestHeirIsInvolvedUntilFailover(t *testing.T) {
+	holder, heir, formerHeir := new(simNode), new(simNode), new(simNode)
+	s := &sim{now: time.Minute}
+	s.parts[0] = simPartition{
+		holder: holder, involvedAt: map[*simNode]time.Duration{holder: 3 * time.Second, heir: 3 * time.Second, formerHeir: time.Second},
+	}
+	s.extendInvolvement(0)
+	if at := s.parts[0].involvedAt; at[heir] != s.now || at[formerHeir] != time.Second {
+		t.Errorf("the heir is involved until %v, and a former one until %v", at[heir], at[formerHeir])
+	}
 }

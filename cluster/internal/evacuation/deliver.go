@@ -75,15 +75,17 @@ func (e *Evacuator) staying() (all []gossip.Member) {
 	return all
 }
 
-// mayAnyBeCutOff reports whether a holder may be staying that has been missing too long for staying.
-func (e *Evacuator) mayAnyBeCutOff() (may bool) {
+// isCutOff reports whether this node lacks a quorum, and a holder that may stay has been missing for
+// too long to be a receiver.
+func (e *Evacuator) isCutOff() (is bool) {
 	missing := e.config.Gossiped().Missing
-	e.step(func(ev core.Evacuation, _ bucket.Instant) {
+	e.config.Driver.Step(func(c *core.Core, now bucket.Instant) {
 		for _, m := range missing {
-			may = may || time.Since(m.Since) >= defaultWait && !m.Draining && !m.Retiring && !m.Gateway && ev.IsMissing(m.ID)
+			mayStay := !m.Draining && !m.Retiring && !m.Gateway && core.EvacuationOf(c).IsMissing(m.ID)
+			is = is || mayStay && time.Since(m.Since) >= defaultWait && !c.IsDeciding(now)
 		}
 	})
-	return may
+	return is
 }
 
 func falseFirst(a, b bool) int {

@@ -129,8 +129,8 @@ func (e *Evacuator) Err() error {
 // has them all, no member stays, or ctx ends. It does nothing if there is no copy or no such member.
 // Err reports the copies that it could not deliver.
 func (e *Evacuator) SendCopies(ctx context.Context) {
-	all := e.remaining()
-	if len(all) == 0 || len(e.staying()) == 0 && !e.mayAnyBeCutOff() {
+	all, isCutOff := e.remaining(), e.isCutOff()
+	if len(all) == 0 || len(e.staying()) == 0 && !isCutOff {
 		return
 	}
 	e.hasBegun.Store(true)
@@ -141,7 +141,7 @@ func (e *Evacuator) SendCopies(ctx context.Context) {
 		return
 	}
 	if errors.Is(err, errNoneStays) {
-		if !e.mayAnyBeCutOff() {
+		if !isCutOff {
 			return
 		}
 		err = errCutOff
