@@ -133,12 +133,22 @@ func (p *planner) removeDeparted(now bucket.Instant) *Set {
 		isAbsent := m.state != present && !t.self.status.isStopping
 		isSilent := isAbsent && now.Sub(m.since) >= replaceFences*t.config.Fence
 		if m.status.resigns || m.isRetired || isAbsent && m.Draining || isSilent && hasReplacement {
-			if s := t.set.without(m.ID); p.isViableSince(now, s, m.resignedAt) && p.isInformed(now, s) {
+			if s := t.set.without(m.ID); p.isViableSince(now, s, p.neededSince(now, m)) && p.isInformed(now, s) {
 				return s
 			}
 		}
 	}
 	return nil
+}
+
+// neededSince returns since when the others must have responded before m is removed. While m still
+// votes, a voter that is too slow for this node's fence cannot take its place: the fence would lapse
+// before it is extended.
+func (p *planner) neededSince(now bucket.Instant, m *member) bucket.Instant {
+	if !p.responds(now, m) {
+		return m.resignedAt
+	}
+	return max(m.resignedAt, now-bucket.Instant(p.table.fences.Timeout()))
 }
 
 // isInformed reports whether s has a quorum without voters that just returned. After a network
