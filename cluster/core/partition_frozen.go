@@ -21,8 +21,9 @@ func (f *frozenCopy) freeze(term Term, servedUntil bucket.Instant) {
 }
 
 // onStopped records how much a successor will find at the heir, if this node stopped without a handoff.
-func (f *frozenCopy) onStopped(r *replication, hasUnsentChanges bool) {
-	f.heirHadAll, f.WasFenced = r.heir != nil && !hasUnsentChanges, true
+// Until a quorum knows of the heir, a successor may start from the former heir's replica instead.
+func (f *frozenCopy) onStopped(isHeirKnown, hasUnsentChanges bool) {
+	f.heirHadAll, f.WasFenced = isHeirKnown && !hasUnsentChanges, true
 }
 
 // onSent records that the receiver of a handoff may serve the buckets at term, even if it never replies.

@@ -19,6 +19,7 @@ func (n *Core) setHeir(m *member, p int) {
 	}
 	q.replication.setHeir(m)
 	q.announcement.onFullReplica(m, q.replication.heirSeq)
+	q.announcement.updateKnown(n)
 	n.queueReleases(p)
 }
 
@@ -96,6 +97,7 @@ func (n *Core) onReleaseReply(now bucket.Instant, m *member, msg *Message, hasAr
 			q.receipt.notice.onReleased(m, pl)
 		case hasArrived && pl.Term == q.ownTerm:
 			q.announcement.onReleased(m, pl)
+			q.announcement.updateKnown(n)
 		case !hasArrived && !pl.Watermark:
 			m.releases = append(m.releases, pl.Partition)
 		}

@@ -26,7 +26,8 @@ type announcement struct {
 	watermark uint64 // 0 until a sync change needs one
 	after     uint64 // the next heir's full replica, which the watermark must exceed
 	informed  []*member
-	hasQuorum bool
+	hasQuorum bool // for sync changes
+	isKnown   bool // to a quorum, so no failover trusts an earlier keeper's replica
 }
 
 func (a *announcement) reset() { *a = announcement{} }
@@ -107,6 +108,18 @@ func (a *announcement) checkQuorum(n *Core, committed ring.Member) bool {
 		a.hasQuorum, a.informed = true, nil
 	}
 	return a.hasQuorum
+}
+
+// updateKnown sets a.isKnown while the informed members are still in the view.
+func (a *announcement) updateKnown(n *Core) {
+	if !a.isKnown && 2*(len(a.informed)+2) > n.Size() { // with this node and the keeper; the count saves time
+		a.isKnown = n.voters.ConfirmedAt(func(id ring.Member) bool { return a.isInformed(n.members[id]) }) != quorum.Never
+	}
+}
+
+// leadsTo reports whether a failover either uses m's replica, or knows that it lacks changes.
+func (a *announcement) leadsTo(m *member) bool {
+	return m != nil && m == a.keeper && (a.isKnown || a.hasQuorum)
 }
 
 func (a *announcement) queueWatermarks(members []*member, p ring.Partition, term Term) {
