@@ -2,6 +2,7 @@ package gossip_test
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
 // A seedWatcher is a node whose seed is absent, with counts of what that costs.
@@ -96,6 +98,22 @@ func TestFormerSeedIsJoinedAfterNetworkPartition(t *testing.T) {
 		f.net.Heal()
 		if took := f.awaitMembers([]*node{w.node}, seed, w.node); took > time.Second {
 			t.Errorf("the clusters merged after %v, want 1s at most", took)
+		}
+	})
+}
+
+// A seed is probed from the moment that Join names it.
+func TestNodeAtAbsentSeedIsJoinedWithinBootstrapWait(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := newTestCluster(t)
+		a, host := f.start("a", ""), f.net.Host()
+		time.Sleep(time.Second)
+		if _, err := a.Join(t.Context(), []string{host + ":7946"}); !errors.Is(err, gossip.ErrNoSeed) {
+			t.Fatalf("Join = %v, want ErrNoSeed", err)
+		}
+		seed := f.start("seed", host)
+		if took := f.wait("the seed is found", func() bool { return len(seed.Members()) == 2 }); took >= timing.BootstrapWait {
+			t.Errorf("the seed was found after %v, want less than %v", took, timing.BootstrapWait)
 		}
 	})
 }
