@@ -80,7 +80,7 @@ func TestRejectionAfterStartStopsNode(t *testing.T) {
 	f, err := noria.Start(t.Context(), noria.Config{
 		Listen: "127.0.0.1:0", Join: []string{seed}, StartWait: 200 * time.Millisecond, Logger: slog.New(slog.DiscardHandler),
 	})
-	defer f.Close()
+	t.Cleanup(func() { _ = f.Close() })
 	if !errors.Is(err, noria.ErrNoSeed) || errors.Is(err, noria.ErrStopped) {
 		t.Fatalf("Start = %v, want ErrNoSeed without ErrStopped", err)
 	}

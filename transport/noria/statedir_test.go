@@ -52,7 +52,7 @@ func TestSavedNameOfLiveMemberStopsNode(t *testing.T) {
 	}
 	live := start(t, noria.Config{Name: "a"})
 	f, err := noria.Start(t.Context(), noria.Config{StateDir: dir, Join: []string{live.Addr()}, Logger: slog.New(slog.DiscardHandler)})
-	defer f.Close()
+	t.Cleanup(func() { _ = f.Close() })
 	if !errors.Is(err, noria.ErrStopped) || !errors.Is(err, cluster.ErrNameTaken) || !strings.Contains(err.Error(), "state directory") {
 		t.Errorf("Start = %v, want ErrStopped and ErrNameTaken, with the source of the name", err)
 	}
