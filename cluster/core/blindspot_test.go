@@ -3,6 +3,7 @@ package core
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
@@ -79,6 +80,17 @@ func TestCurrentCopiesOutliveQuorum(t *testing.T) {
 			s.wait("4s")
 			s.stall("c")()
 		},
+		"one responds after a stall": func(s *scenarioCluster) {
+			resume := s.stall("c")
+			s.do("kill", []string{"a"})
+			resume()
+			s.refuseConnections([]string{"a"})
+			s.wait("4s")
+		},
+		"all resume after a short stall": func(s *scenarioCluster) {
+			s.now += bucket.Instant(2 * time.Second)
+			s.wait("1s")
+		},
 		"the others respond after a stall": func(s *scenarioCluster) {
 			s.stall("c")()
 			s.wait("4s")
@@ -95,6 +107,34 @@ func TestCurrentCopiesOutliveQuorum(t *testing.T) {
 					t.Errorf("partition %d is cold: %t, and c had a copy: %t", p, isCold, had[p])
 				}
 			}
+		})
+	}
+}
+
+// The others keep what they know, in memory or on disk.
+func TestStallAloneCausesNoColdStart(t *testing.T) {
+	for name, stall := range map[string]func(*scenarioCluster){
+		"all stall": func(s *scenarioCluster) { s.now += bucket.Instant(time.Minute) },
+		"the others restart from disk": func(s *scenarioCluster) {
+			e, others := s.cores["e"], strings.Fields("a b c d")
+			s.do("lose-host", append(others, "e"))
+			s.wait("4s")
+			s.cores["e"] = e
+			s.do("start", others)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := startFive(t, name != "all stall")
+			s.spendEverywhere(3)
+			s.wait("1s")
+			stall(s)
+			s.wait("8s")
+			for p := range simPartitions {
+				if _, isCold := s.holderOf(p).Store.Cold(p); isCold {
+					t.Errorf("partition %d is cold", p)
+				}
+			}
+			s.expectLeft(7)
 		})
 	}
 }
