@@ -4,6 +4,10 @@
 // has up to two, and a ring divides its partitions between them. A partition's heir is then also
 // its next target, so failover fetches nothing.
 //
+// The processes of a bad release crash together, so the newer half of the holders have their heirs in
+// the older half. That covers any wave that leaves the older holders a quorum, without knowing where
+// it begins. Only the order of start times counts, so heirs change only when the holders do.
+//
 // Nodes need not agree on the choice for safety: a target queries all holders for replicas.
 package heirs
 
@@ -20,17 +24,22 @@ type Holder struct {
 	Seat   ring.Member // its name on the ring, which a successor inherits
 	Domain string      // its failure domain; "" is a domain of its own
 	Zone   string      // "" if unknown
+	Boot   uint64      // its start time
+
+	// Position orders holders before Seat does. If it is unrelated to Boot, each holder finds an heir
+	// nearby, so that a join or a leave changes few others.
+	Position uint64
 }
 
 // smallCluster is the largest holder count with several heirs.
 const smallCluster = 3
 
-// Of returns self's heirs, sorted by seat, regardless of onRing's order. There are none only if
-// self is alone.
+// Of returns self's heirs, regardless of onRing's order. There are none only if self is alone.
 //
-// Heirs are in another domain if possible; several zones replace domains. Each holder backs up one
-// other, unless one domain has more than half of the holders, whose replicas the rest then split
-// evenly.
+// Heirs are in another domain if possible; several zones replace domains. Among those, a holder of
+// the newer half gets one of the older half, if there is any. Each holder backs up one other, unless
+// one domain has more than half of the holders, whose replicas the rest then split as evenly as these
+// rules allow.
 //
 // If self is off the ring, as when leaving, it gets the heirs it would have in its successor's
 // place, so it copies nothing before the handoff.
@@ -42,11 +51,10 @@ func Of(self Holder, onRing []Holder) []Holder {
 		all = rest
 	}
 	all = append(all, self)
-	slices.SortFunc(all, func(a, b Holder) int { return cmp.Or(cmp.Compare(a.Seat, b.Seat), cmp.Compare(a.ID, b.ID)) })
-	c := circle{
-		holders: all, domains: domains,
-		hasDomains: slices.ContainsFunc(all, func(h Holder) bool { return domains[h.ID] != domains[self.ID] }),
-	}
+	slices.SortFunc(all, func(a, b Holder) int {
+		return cmp.Or(cmp.Compare(a.Position, b.Position), cmp.Compare(a.Seat, b.Seat), cmp.Compare(a.ID, b.ID))
+	})
+	c := newCircle(all, domains)
 	at := slices.Index(all, self)
 	if len(all) > smallCluster {
 		return []Holder{all[c.match()[at]]}
@@ -95,21 +103,47 @@ func (d domainMap) hasChoice(self Holder, some, all []Holder) bool {
 
 func (d domainMap) shared(a, b Holder) bool { return d[a.ID] != domain{} && d[a.ID] == d[b.ID] }
 
-// A circle has holders in the order of their seats. Its methods name them by their indexes.
-type circle struct {
-	holders    []Holder
-	domains    domainMap
-	hasDomains bool // not all holders are in one domain
+// A circle has holders in the order of their positions. Its methods name them by their indexes.
+type circle []place
+
+// A place has what decides whether one holder may back up another.
+type place struct {
+	domain     domain // zero if all holders share it
+	isNewer    bool   // it started after half of the holders
+	needsOlder bool   // it is newer, and an older holder is outside its domain
 }
 
+func newCircle(holders []Holder, domains domainMap) circle {
+	boots := make([]uint64, len(holders))
+	for i, h := range holders {
+		boots[i] = h.Boot
+	}
+	slices.Sort(boots)
+	median := boots[(len(boots)-1)/2]
+	hasDomains := slices.ContainsFunc(holders, func(h Holder) bool { return !domains.shared(h, holders[0]) })
+	c := make(circle, len(holders))
+	for i, h := range holders {
+		c[i].isNewer = h.Boot > median
+		if hasDomains {
+			c[i].domain = domains[h.ID]
+		}
+	}
+	for i, p := range c {
+		c[i].needsOlder = p.isNewer && slices.ContainsFunc(c, func(o place) bool { return !o.isNewer && o.isApart(p) })
+	}
+	return c
+}
+
+func (p place) isApart(o place) bool { return p.domain == domain{} || p.domain != o.domain }
+
 func (c circle) mayBeHeir(heir, of int) bool {
-	return heir != of && (!c.hasDomains || !c.domains.shared(c.holders[heir], c.holders[of]))
+	return heir != of && c[heir].isApart(c[of]) && !(c[of].needsOlder && c[heir].isNewer)
 }
 
 // match returns the heir of each holder. It matches near neighbors first, so that a join or a leave
-// changes little elsewhere. Without domains, the heir of each holder is the next one.
+// changes little elsewhere. If nothing forbids it, the heir of each holder is the next one.
 func (c circle) match() []int {
-	n := len(c.holders)
+	n := len(c)
 	heirOf, load, waiting := make([]int, n), make([]int, n), make([]int, n)
 	for i := range n {
 		heirOf[i], waiting[i] = -1, i
@@ -122,22 +156,33 @@ func (c circle) match() []int {
 			return heirOf[i] >= 0
 		})
 	}
-	for _, i := range waiting { // these share a domain with all holders that keep no replicas yet
-		if !c.trade(i, heirOf, load) {
-			heirOf[i] = c.leastLoaded(i, load)
-			load[heirOf[i]]++
-		}
+	// No holder that keeps no replicas yet may back up these.
+	waiting = slices.DeleteFunc(waiting, func(i int) bool { return c.trade(i, heirOf, load) })
+	for _, i := range waiting {
+		heirOf[i] = c.leastLoaded(i, load)
+		load[heirOf[i]]++
 	}
 	return heirOf
 }
 
-// trade tries to give i another holder's heir, and that holder an unused one.
+// trade tries to give i another holder's heir, that holder a third one's, and so on, until one takes
+// an unused heir. It finds the shortest such chain (an augmenting path).
 func (c circle) trade(i int, heirOf, load []int) bool {
-	free := slices.Index(load, 0)
-	for distance := 1; distance < len(load); distance++ {
-		if o := (i + distance) % len(load); heirOf[o] >= 0 && c.mayBeHeir(heirOf[o], i) && c.mayBeHeir(free, o) {
-			heirOf[i], heirOf[o], load[free] = heirOf[o], free, 1
+	givesTo := map[int]int{i: -1}
+	for queue := []int{i}; len(queue) > 0; queue = queue[1:] {
+		taker := queue[0]
+		if free := c.leastLoaded(taker, load); load[free] == 0 {
+			load[free] = 1
+			for ; taker >= 0; taker = givesTo[taker] {
+				heirOf[taker], free = free, heirOf[taker]
+			}
 			return true
+		}
+		for distance := 1; distance < len(c); distance++ {
+			o := (taker + distance) % len(c)
+			if _, isQueued := givesTo[o]; !isQueued && heirOf[o] >= 0 && c.mayBeHeir(heirOf[o], taker) {
+				givesTo[o], queue = taker, append(queue, o)
+			}
 		}
 	}
 	return false

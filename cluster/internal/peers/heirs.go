@@ -48,7 +48,9 @@ func (v *View) heirSeats(m *Member) map[ring.Member]ring.Member {
 }
 
 func (v *View) asHolder(m *Member) heirs.Holder {
-	return heirs.Holder{ID: m.ID, Seat: cmp.Or(v.seats[m.ID], m.Seat, m.ID), Domain: m.Domain, Zone: m.Zone}
+	seat := cmp.Or(v.seats[m.ID], m.Seat, m.ID)
+	position := ring.Hash(string(seat)) // names often sort by age
+	return heirs.Holder{ID: m.ID, Seat: seat, Domain: m.Domain, Zone: m.Zone, Boot: m.Boot, Position: position}
 }
 
 // heirTables caches the heir rings of one view. It has its own builders, so that a lookup never delays the next view.
