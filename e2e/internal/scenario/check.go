@@ -48,6 +48,7 @@ func Check(h *History, tolerated ...Bug) []Violation {
 			}
 		}
 		c.checkMarks(k)
+		c.checkFailedReleases(k)
 		c.checkAdmissions(k)
 		c.checkSpend(k)
 		c.checkIDs(k)

@@ -14,10 +14,15 @@ const (
 
 // Generate returns the script for a seed: a random cluster, and a few random episodes, such as a
 // rollout or a network partition. After each, the cluster has what it needs to regain a quorum.
+// Every fifth seed has releases that go wrong instead.
 func Generate(seed uint64) Script {
 	g := &generator{rng: rand.New(rand.NewPCG(seed, 0))}
 	g.DNS = g.chance(2)
 	g.Latency = time.Duration(oneOf(g.rng, 250, 250, 1000, 5000)) * time.Microsecond
+	if seed%deploymentShare == 0 {
+		g.deployments()
+		return g.Script
+	}
 	size := minNodes + oneOf(g.rng, 0, 0, 1, 2)
 	episodes := []func(){g.scaleUp, g.scaleDown, g.rollOut, g.restart, g.crash, g.loseHost, g.partition, g.churn}
 	switch seed % 3 {
@@ -289,8 +294,12 @@ func (g *generator) newNames(count int) (names []string) {
 // take removes random nodes from the live ones.
 func (g *generator) take(count int) []string {
 	names := g.sample(count)
-	g.live = filter(g.live, func(name string) bool { return !slices.Contains(names, name) })
+	g.remove(names)
 	return names
+}
+
+func (g *generator) remove(names []string) {
+	g.live = filter(g.live, func(name string) bool { return !slices.Contains(names, name) })
 }
 
 func (g *generator) takeOldest(count int) (names []string) {

@@ -201,8 +201,8 @@ func (p *parser) parseStep(verb Verb, args []string) (err error) {
 
 // advance moves a node to its next phase, if the command applies to it.
 func (p *parser) advance(name string, s syntax) error {
-	if strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789") != "" {
-		return fmt.Errorf("node name %q must consist of lowercase letters and digits", name)
+	if strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-") != "" {
+		return fmt.Errorf("node name %q must consist of lowercase letters, digits and hyphens", name)
 	}
 	if is := max(p.phases[name], unborn); is&s.from == 0 {
 		return fmt.Errorf("%s is %s", name, map[phase]string{unborn: "not started", running: "running", stopped: "stopped", dead: "dead"}[is])
