@@ -98,17 +98,17 @@ func TestChecksWaitForFailover(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		quota := limit(t, "quota 10")
 		n := c.Node("n01")
-		held := bucket.Request{Key: c.KeyAt("n03", "held"), Limit: quota, Cost: 1}
-		kept := bucket.Request{Limit: quota, Cost: 1, Durability: bucket.Sync}
-		for i := 0; ; i++ {
-			kept.Key = c.KeyAt("n02", strconv.Itoa(i))
-			if at, err := n.Where(kept.Key); err != nil {
-				t.Fatal(err)
-			} else if at.Heir == "n03" {
-				break
-			}
+		kept := bucket.Request{Key: c.KeyAt("n02", "kept"), Limit: quota, Cost: 1, Durability: bucket.Sync}
+		at, err := n.Where(kept.Key)
+		if err != nil {
+			t.Fatal(err)
 		}
-		c.Kill("n03")
+		heir := string(at.Heir)
+		if heir == "n01" {
+			n = c.Node("n00")
+		}
+		held := bucket.Request{Key: c.KeyAt(heir, "held"), Limit: quota, Cost: 1}
+		c.Kill(heir)
 		var asked sync.WaitGroup
 		for _, r := range []bucket.Request{held, kept} {
 			asked.Go(func() {

@@ -50,6 +50,20 @@ func (c evacuationCluster) checkAll(t *testing.T, at string) (allowed, degraded 
 	return allowed, degraded
 }
 
+// splitAtHeir returns the holder a with its heir, and the other nodes.
+func (c evacuationCluster) splitAtHeir(t *testing.T) (pair, others []string) {
+	at, err := c.Node("a").Where(c.KeyAt("a", "key"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"b", "c", "d", "e"} {
+		if name != string(at.Heir) {
+			others = append(others, name)
+		}
+	}
+	return []string{"a", string(at.Heir)}, others
+}
+
 // leaveAll stops the nodes concurrently, and returns their errors.
 func (c evacuationCluster) leaveAll(t *testing.T, names ...string) error {
 	ctx, cancel := context.WithTimeout(t.Context(), evacuationTimeout)
@@ -103,17 +117,18 @@ func TestPausedHolderAndHeirReportLoss(t *testing.T) {
 		time.Sleep(time.Second)
 		expired, cancel := context.WithCancel(t.Context())
 		cancel()
-		for _, name := range []string{"a", "b"} {
+		pair, survivors := c.splitAtHeir(t)
+		for _, name := range pair {
 			c.Freeze(name)
 		}
-		for _, name := range []string{"a", "b"} {
+		for _, name := range pair {
 			if err := c.Node(name).Leave(expired); !errors.Is(err, cluster.ErrBucketsLost) {
 				t.Errorf("Leave of %s = %v, want ErrBucketsLost", name, err)
 			}
 		}
 		time.Sleep(15 * time.Second)
 		var lost uint64
-		for _, name := range []string{"c", "d", "e"} {
+		for _, name := range survivors {
 			lost += c.Node(name).Stats().Partitions.Moved[core.Cold]
 		}
 		if lost == 0 {
@@ -126,10 +141,11 @@ func TestStatusReportsUnknownSpendWithoutState(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startEvacuationCluster(t, cluster.RoleHolder, "a", "b", "c", "d", "e")
 		time.Sleep(time.Second)
-		c.Freeze("a")
-		c.Freeze("b")
+		pair, survivors := c.splitAtHeir(t)
+		c.Freeze(pair[0])
+		c.Freeze(pair[1])
 		time.Sleep(15 * time.Second)
-		if s := c.Node("c").Status(); s.UnknownPartitions == 0 {
+		if s := c.Node(survivors[0]).Status(); s.UnknownPartitions == 0 {
 			t.Errorf("a survivor reports no unknown spend, only %q", s.Warnings)
 		}
 	})
