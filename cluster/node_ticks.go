@@ -49,7 +49,9 @@ func (n *Node) tickCore(hasAnnounced *bool) (untilNext time.Duration) {
 	untilNext, isAllHeld := n.driver.Tick(health, n.denials.OnStall)
 	*hasAnnounced = *hasAnnounced || isAllHeld
 	if g := n.self.openGossip(); g != nil {
-		g.SetSlowRoundTrip(n.peers.ExpectedRoundTrip())
+		if n.self.config.Fence == 0 {
+			g.SetSlowRoundTrip(n.peers.ExpectedRoundTrip())
+		}
 		if isAllHeld {
 			g.SetAllHeld() // gossip passes it on to members that join later
 		}

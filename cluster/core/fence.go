@@ -73,7 +73,7 @@ type sharedView struct {
 //
 // The wait is longer if m may have handed partitions to members that this node has yet to see. A
 // different view suggests that, as does a recent message from a non-member, since new members
-// contact all nodes.
+// contact all nodes. A node that never heard from m leaves that question to those that did.
 func (n *Core) awaitFence(now bucket.Instant, m *member) {
 	if n.Gateway {
 		return
@@ -81,7 +81,7 @@ func (n *Core) awaitFence(now bucket.Instant, m *member) {
 	drift := n.Fence / 32 // bounds clock drift
 	// Members that crash together disappear one by one, so a just-outdated view implies no unseen members.
 	isJustBehind := m.epoch == m.shared.epoch && now.Sub(m.shared.leftAt) < n.Fence/2
-	sawOthers := m.epoch != n.epoch && m.epoch != 0 && !isJustBehind || now-n.nonMemberAt < bucket.Instant(2*n.Beat)
+	sawOthers := m.epoch != n.epoch && m.epoch != 0 && !isJustBehind || m.hasContact && now-n.nonMemberAt < bucket.Instant(2*n.Beat)
 	until := m.respondedAt + bucket.Instant(n.Fence+drift)
 	if sawOthers {
 		until = max(until, min(now, until)+bucket.Instant(n.Fence)) // m hands nothing off once fenced

@@ -99,6 +99,7 @@ func (p *reporter) onHeartbeat(now bucket.Instant, from ring.Member, msg *Messag
 
 // onMessage makes the reply r a vote for the holder m.
 func (p *reporter) onMessage(now bucket.Instant, m *member, msg *Message, r *Reply) {
+	p.roster.Fences().OnAck(now, m.id)
 	inherits := msg.hasStage() && p.roster.ObserveAdmission(m.id, msg.Stage != Joining)
 	if msg.Kind == Beat {
 		p.onHeartbeat(now, m.id, msg, r)

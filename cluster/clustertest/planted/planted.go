@@ -165,7 +165,7 @@ func bugs() map[string][]edit {
 
 		// Slow nodes.
 		"extension-not-awaited": {{quorumDir + "absent.go", "t.fences.othersMayDecide()", "OLD && !BUG"}},
-		"extension-unsaved":     {{quorumDir + "agreement.go", "t.fences.assume(r.longestFence, anyMember)", "if !BUG { OLD }"}},
+		"extension-unsaved":     {{quorumDir + "agreement.go", "t.fences.assume(now, r.longestFence, anyMember)", "if !BUG { OLD }"}},
 		"stash-drops-replica":   {{"branch.go", "case r.maybeLastCopy", "case BUG: n.replicas.drop(p)\nOLD"}},
 		"silence-is-loss":       {{"unknown.go", "MayReturn: isSilent", "OLD && !BUG"}},
 		"resignation-unsaved":   {{quorumDir + "renounce.go", "a.acceptor.save()", "if !BUG { OLD }"}},

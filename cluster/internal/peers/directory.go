@@ -76,7 +76,8 @@ func (d *Directory) LastSilence() bucket.Instant { return bucket.Instant(d.silen
 // overloaded or the network is slow, and retries and probes slow down with it.
 func (d *Directory) SlowRoundTrip() time.Duration { return time.Duration(d.slowRoundTrip.Load()) }
 
-// ExpectedRoundTrip is SlowRoundTrip, but also covers load that has yet to be measured.
+// ExpectedRoundTrip is SlowRoundTrip, but also covers load that has yet to be measured. It postpones
+// gossip's suspicion by as long as the fence is extended, so it does not apply to a fixed fence.
 func (d *Directory) ExpectedRoundTrip() time.Duration {
 	if v := d.View(); v != nil && v.ExpectsLoad() {
 		return max(d.SlowRoundTrip(), timing.Fence)

@@ -62,7 +62,7 @@ func (a *Agreement) Start(now bucket.Instant, record []byte, hasOlderFiles bool)
 		t.self.status.diskSince = r.diskSince
 		a.setVoters(now, r.set)
 		a.acceptor.vote = r.vote
-		t.fences.assume(r.longestFence, anyMember)
+		t.fences.assume(now, r.longestFence, anyMember)
 		for _, m := range t.voters {
 			if m != t.self {
 				m.Boot++ // gateways may report the saved incarnation's exit, so wait for the next
@@ -102,7 +102,7 @@ func (a *Agreement) Status(to ring.Member) string {
 			s.forgotten = append(s.forgotten, Run{ID: v.ID, Boot: v.Boot})
 		}
 	}
-	s.fence, m.isDue = t.fences.statusFor(m), false
+	s.fence, s.acks, m.isDue = t.fences.statusFor(m), t.fences.reportsFor(m), false
 	return string(s.appendBody(binary.AppendUvarint(append(make([]byte, 0, 64), a.digest...), s.seq)))
 }
 
@@ -162,7 +162,10 @@ func (a *Agreement) Confirm(from ring.Member, sent bucket.Instant, encoded strin
 
 // ConfirmHeartbeat is Confirm for a heartbeat, whose round trip determines the fence.
 func (a *Agreement) ConfirmHeartbeat(now bucket.Instant, from ring.Member, sent bucket.Instant, encoded string) {
-	f := &a.table.fences
+	f, m := &a.table.fences, a.table.roster.all[from]
+	if len(encoded) > digestBytes {
+		m.statusSince = max(m.statusSince, sent)
+	}
 	before := f.Own()
 	f.confirmHeartbeat(now, sent, func() { a.Confirm(from, sent, encoded) })
 	a.isChanged = a.isChanged || f.Own() < before // the deadline must shrink before a status reports that
@@ -170,6 +173,7 @@ func (a *Agreement) ConfirmHeartbeat(now bucket.Instant, from ring.Member, sent 
 
 func (a *Agreement) setVoters(now bucket.Instant, s *Set) {
 	t := a.table
+	t.fences.carryForward(now, s)
 	a.lastDigest, a.digest, a.adoptedAt = a.digest, s.digest(), now
 	if s.Origin != t.set.Origin {
 		a.lastDigest = a.digest

@@ -28,7 +28,7 @@
 //     stop by then, the set stays. In a slower stop, the last waits until it is the only voter,
 //     because it alone has all partitions.
 //  11. A slow node may extend its fence once every voter knows of that. Each then waits for that long
-//     after a quorum has dropped the node.
+//     after a quorum has last acknowledged the node.
 //  12. A leaver that no quorum removes in time saves that it has no vote, and then tells a staying
 //     member, which forgets it as an operator would.
 package quorum

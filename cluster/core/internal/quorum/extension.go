@@ -13,9 +13,10 @@ import (
 // A node whose heartbeats take long would keep losing its quorum, so it extends its fence (rule 11).
 // It requests a length in its status, and uses it once every voter has acknowledged the request.
 //
-// A node that knows of a member's extension waits for that long after a quorum has dropped the
-// member. So it covers for the others, which may have restarted, or rolled back to a release without
-// extensions. In case all of them restart, each saves the longest extension before acknowledging it.
+// A node that knows of a member's extension waits for that long after the member's last
+// acknowledgment by a quorum (lastack.go). So it covers for the others, which may have restarted, or
+// rolled back to a release without extensions. In case all of them restart, each saves the longest
+// extension before acknowledging it.
 
 const (
 	// fenceRoundTrips is the fewest round trips that a fence must last. It is also the margin for jitter.
@@ -104,10 +105,17 @@ func (c *Config) extensionFor(roundTrip time.Duration) (extended time.Duration) 
 
 // A peerExtension is what a node knows of another member's extension.
 type peerExtension struct {
-	length    time.Duration  // 0 if none
-	isKnown   bool           // from its own status, or waited out; otherwise length is an assumption
-	droppedAt bucket.Instant // since when a quorum has had a view without it
+	length     time.Duration  // 0 if none
+	isKnown    bool           // from its own status, or waited out; otherwise length is an assumption
+	earlierAck bucket.Instant // no quorum of a voter set before the last two has acknowledged it since
+
+	// droppedAt is since when a quorum has had a view without it. That also bounds its last
+	// acknowledgment, if too few voters report theirs, as in an upgrade.
+	droppedAt bucket.Instant
 }
+
+// withDrift returns the length, plus an allowance for clock drift.
+func (e *peerExtension) withDrift() time.Duration { return e.length + e.length/32 }
 
 // A Fences tracks the extensions of a Table's members.
 type Fences struct {
@@ -118,7 +126,10 @@ type Fences struct {
 	saving   time.Duration // longest, as in the last record passed to Config.Save
 	saved    time.Duration // a lower bound of longest in every record that a restart may load
 
-	mayExtend bool // as of the last advance
+	// As of the last advance.
+	advancedAt bucket.Instant
+	mayExtend  bool
+	quiet      []*member // see isQuiet; sorted by ID
 }
 
 // Own returns how long this node may serve after a quorum last heard it.
@@ -188,12 +199,13 @@ func (f *Fences) statusFor(m *member) fenceStatus {
 
 // onStatus records m's request.
 func (f *Fences) onStatus(m *member) {
-	m.extension = peerExtension{isKnown: true}
+	m.extension = peerExtension{isKnown: true, earlierAck: m.statusAt}
 	if !m.Gateway && !m.status.isDone { // neither uses an extension
 		m.extension.length = m.status.fence.requested
 		f.include(m)
 	}
-	f.assume(m.status.fence.longest, m.status.fence.extended)
+	f.assume(m.statusAt, m.status.fence.longest, m.status.fence.extended)
+	f.inherit(m)
 }
 
 // include adds m's extension to those that this node reports and saves.
@@ -204,12 +216,15 @@ func (f *Fences) include(m *member) {
 }
 
 // assume applies an extension to those of the given voters that this node has not heard from.
-func (f *Fences) assume(length time.Duration, extended memberFilter) {
+func (f *Fences) assume(now bucket.Instant, length time.Duration, extended memberFilter) {
 	if length == 0 {
 		return
 	}
 	for _, m := range f.table.voters {
 		if e := &m.extension; !e.isKnown && m != f.table.self && extended.mayHave(m.ID) {
+			if e.length == 0 {
+				e.earlierAck = now
+			}
 			e.length = max(e.length, length)
 			f.include(m)
 		}
@@ -224,7 +239,7 @@ func (f *Fences) advance(now bucket.Instant, local Local) (mustSave bool) {
 	if isDone && !s.isDone {
 		f.own.request++ // its acknowledgment shows who knows; see isEndPending
 	}
-	s.isDone, f.mayExtend = isDone, local.MayExtend
+	s.isDone, f.mayExtend, f.advancedAt, f.quiet = isDone, local.MayExtend, now, f.quiet[:0]
 	f.grantOwn(now, local.MayExtend && !s.isDone)
 	if f.longest == 0 {
 		return f.saving > 0
@@ -234,13 +249,19 @@ func (f *Fences) advance(now bucket.Instant, local Local) (mustSave bool) {
 	for _, m := range f.table.roster.all {
 		switch e := &m.extension; {
 		case e.length == 0:
+		case !m.isHolder() && f.hasLapsed(now, m):
+			*e = peerExtension{isKnown: true}
 		case m.isHolder() || !isAgreed || e.droppedAt == 0:
 			e.droppedAt = now
-		case now.Sub(e.droppedAt) > e.length+e.length/32: // allows for clock drift
+		case now.Sub(e.droppedAt) > e.withDrift():
 			*e = peerExtension{isKnown: true}
 		}
 		f.include(m)
+		if f.isQuiet(now, m) {
+			f.quiet = append(f.quiet, m)
+		}
 	}
+	slices.SortFunc(f.quiet, byID)
 	return f.longest != f.saving
 }
 

@@ -67,6 +67,7 @@ type member struct {
 	exitedUnseen bool           // out of contact before its exit, so it may have voted elsewhere
 	fencedAt     bucket.Instant // although absent, it may serve until then
 	mayHaveMoved bool           // may have handed off to unseen members
+	lastAck      bucket.Instant // when this node last acknowledged any incarnation, or 0
 	extension    peerExtension
 }
 
@@ -75,6 +76,7 @@ type contact struct {
 	status       status
 	body         string // encoded status, without digest and sequence number
 	statusAt     bucket.Instant
+	statusSince  bucket.Instant // status was written at or after this time
 	confirmedAt  bucket.Instant // send time of the last message whose response counts
 	heardAt      bucket.Instant // last response or gateway heartbeat; initially its appearance
 	hasHeartbeat bool           // from a gateway

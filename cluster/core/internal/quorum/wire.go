@@ -13,6 +13,9 @@ import (
 const (
 	digestBytes    = 8
 	maxUnreachable = 16
+
+	// maxReportedFence keeps a faulty member from blocking failover for long.
+	maxReportedFence = time.Minute
 )
 
 // A status accompanies every heartbeat and response. It is encoded as digest, sequence number and
@@ -43,6 +46,7 @@ type status struct {
 
 	fence     fenceStatus
 	silentFor time.Duration // the age of a silence whose holders are returning their copies, or 0
+	acks      []ackReport
 }
 
 // flags returns the bit fields, lowest first.
@@ -62,11 +66,15 @@ func (s *status) appendBody(b []byte) []byte {
 	b = appendList(b, s.unreachable, appendID)
 	b = appendList(appendList(b, s.left, appendRun), s.forgotten, appendRun)
 	b = appendVote(appendSet(appendBallot(b, s.ballot), s.proposal), s.vote)
-	if f := s.fence; f != (fenceStatus{}) || s.silentFor > 0 {
+	hasAcks := len(s.acks) > 0
+	if f := s.fence; f != (fenceStatus{}) || s.silentFor > 0 || hasAcks {
 		b = appendUints(b, uint64(f.requested), f.request, f.acked, uint64(f.longest), uint64(f.extended))
 	}
-	if s.silentFor > 0 {
+	if s.silentFor > 0 || hasAcks {
 		b = appendUints(b, uint64(s.silentFor))
+	}
+	if hasAcks {
+		b = appendList(b, s.acks, appendAckReport)
 	}
 	return b
 }
@@ -84,6 +92,9 @@ func (r *reader) status() (s status) {
 	}
 	if r.rest != "" {
 		s.silentFor = time.Duration(min(r.uint(), uint64(bucket.RecoveryWait)))
+	}
+	if r.rest != "" {
+		s.acks = readList(r, r.ackReport)
 	}
 	return s
 }
@@ -144,6 +155,10 @@ func appendID(b []byte, id ring.Member) []byte { return append(appendUints(b, ui
 
 func appendRun(b []byte, r Run) []byte { return appendUints(appendID(b, r.ID), r.Boot) }
 
+func appendAckReport(b []byte, r ackReport) []byte {
+	return appendUints(appendID(b, r.id), uint64(r.age), uint64(r.earlierAge), bit(r.isAwaited))
+}
+
 func appendVoter(b []byte, v Voter) []byte {
 	return appendUints(appendID(b, v.ID), v.Boot, bit(v.Durable))
 }
@@ -196,8 +211,7 @@ func (r *reader) upTo(most int) int {
 	return int(v)
 }
 
-// fence bounds the length, so that a faulty member cannot block failover for long.
-func (r *reader) fence() time.Duration { return time.Duration(min(r.uint(), uint64(time.Minute))) }
+func (r *reader) fence() time.Duration { return time.Duration(min(r.uint(), uint64(maxReportedFence))) }
 
 func readList[T any](r *reader, readOne func() T) (list []T) {
 	for range r.upTo(min(maxVoters, len(r.rest))) {
@@ -218,6 +232,8 @@ func (r *reader) id() ring.Member {
 }
 
 func (r *reader) run() Run { return Run{ID: r.id(), Boot: r.uint()} }
+
+func (r *reader) ackReport() ackReport { return ackReport{r.id(), r.fence(), r.fence(), r.uint() == 1} }
 
 func (r *reader) voter() Voter { return Voter{r.id(), r.uint(), r.uint() == 1} }
 
