@@ -112,7 +112,6 @@ func (c *checker) checkResponse(call *Call) {
 	switch {
 	case call.Err != nil && !isUnsettled:
 		c.report(FalseRejection, call.to, "%v", call)
-	case (isUnsettled || isDegraded) && c.inheritsFence(call.span) && c.isTouched(call, call.span):
 	case (isUnsettled || call.isRejectedDegraded() && c.fits(call)) && !c.mayBeRejected(call):
 		c.report(FalseRejection, call.to, "rejected without a holder, although a quorum is running: %v", call)
 	case isDegraded && !c.mayAwaitRefund(nil, call) && c.fits(call):
@@ -151,9 +150,6 @@ func (m *model) failoverBound(f *fault) (bound time.Duration, ok bool) {
 // apply to a single failure in a stable cluster.
 func (c *checker) checkFailover(f *fault) {
 	bound, ok := c.failoverBound(f)
-	if f.verb == Kill && c.inheritsFence(span{f.from, f.from}) {
-		bound += fenceTime
-	}
 	deadline := f.from + bound + c.transit()
 	if !ok || c.changesSinceStable(f.from, deadline+peerWait) > 1 {
 		return
