@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -42,6 +43,7 @@ func (c *SyncChange) Keeper(n *Core) (keeper ring.Member, ok bool) {
 	if m := n.rings.heirOf(int(c.Partition)); m != nil {
 		return cmp.Or(q.replication.formerHeir, m).id, true
 	}
+	q.onConfirmed(copies.Final) // no replica has it
 	return "", true
 }
 

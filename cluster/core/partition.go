@@ -187,7 +187,7 @@ func (n *Core) stopHolding(p int, to state) {
 		n.nothingToClaim = false
 		q.frozen.freeze(q.ownTerm, bucket.Instant(n.fence.until.Load()))
 		if to == stale {
-			q.frozen.onStopped(q.announcement.leadsTo(q.replication.heir), n.Store.FreezeChanged(p))
+			q.frozen.onStopped(q.announcement.leadsTo(q.replication.heir), n.Store.FreezeChanged(p), q.replication.confirmedSeq)
 			n.claim.distrustReplies()
 		} else {
 			n.Store.Freeze(p)

@@ -22,8 +22,20 @@ func (f *frozenCopy) freeze(term Term, servedUntil bucket.Instant) {
 
 // onStopped records how much a successor will find at the heir, if this node stopped without a handoff.
 // Until a quorum knows of the heir, a successor may start from the former heir's replica instead.
-func (f *frozenCopy) onStopped(isHeirKnown, hasUnsentChanges bool) {
-	f.heirHadAll, f.WasFenced = isHeirKnown && !hasUnsentChanges, true
+func (f *frozenCopy) onStopped(isHeirKnown, hasUnsentChanges bool, confirmedSeq uint64) {
+	f.heirHadAll, f.WasFenced, f.Confirmed = isHeirKnown && !hasUnsentChanges, true, max(confirmedSeq, copies.First)
+}
+
+// onConfirmed records that message seq has confirmed a sync change. Its reply may arrive after freezing.
+func (q *partition) onConfirmed(seq uint64) {
+	q.replication.onConfirmed(seq)
+	q.frozen.onConfirmed(seq)
+}
+
+func (f *frozenCopy) onConfirmed(seq uint64) {
+	if f.Confirmed != 0 {
+		f.Confirmed = max(f.Confirmed, seq)
+	}
 }
 
 // onSent records that the receiver of a handoff may serve the buckets at term, even if it never replies.

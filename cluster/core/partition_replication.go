@@ -18,6 +18,7 @@ type replication struct {
 	heirMissedSome bool   // the next heir missed changes that the former one got
 	unconfirmed    int32  // parcels of changes in flight
 	changeSeq      uint64 // of the last replication message, or later if there are unsent changes
+	confirmedSeq   uint64 // of the last one that has confirmed a sync change; copies.Final if one needed none
 
 	heirSeq  uint64 // the full replica that the heir has
 	fillSeq  uint64 // the one in flight, or 0
@@ -78,6 +79,8 @@ func (r *replication) onHeirSkipped() { r.heirMissedSome = true }
 
 // advanceTo records that the buckets have changed by sequence number seq.
 func (r *replication) advanceTo(seq uint64) { r.changeSeq = max(r.changeSeq, seq) }
+
+func (r *replication) onConfirmed(seq uint64) { r.confirmedSeq = max(r.confirmedSeq, seq) }
 
 func (r *replication) onChangesSent() { r.unconfirmed++ }
 

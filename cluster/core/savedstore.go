@@ -28,6 +28,7 @@ func (s *savedStore) open(p int) {
 	if !s.parts[p].saved.Exists() {
 		s.unmerged++
 		s.config.Saved.Drop(p) // left over from drop
+		s.config.Saved.Freeze(p)
 	}
 }
 

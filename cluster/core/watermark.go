@@ -88,6 +88,7 @@ func (n *Core) awaitWatermark(o Out, pl *Parcel, r *Reply) {
 	isKeeper := m != nil && a.keeper == m && pl.Term == q.ownTerm && !isReplaced
 	// Even if the keeper makes a quorum, tell the others, which may survive with an abandoned full replica.
 	if isKeeper && (a.after == 0 || a.watermark != 0) && a.checkQuorum(n, o.To) {
+		q.onConfirmed(o.Msg.Round)
 		return
 	}
 	r.unconfirmed = append(r.unconfirmed, pl.Partition)

@@ -135,6 +135,7 @@ func (c *codec) description(d *description) {
 	flagField(c, 6, &d.IsMixed)
 	flagField(c, 7, &d.IsFromDisk)
 	flagField(c, 8, &d.WasFenced)
+	uintField(c, 9, &d.Confirmed, copies.Final)
 	c.end()
 }
 

@@ -55,6 +55,10 @@ type Description[T Term] struct {
 
 	ServedUntil bucket.Instant // it has no change from after this; 0 if unknown
 
+	// Confirmed, in a fenced holder's copy, is the last message of its term that has confirmed a sync
+	// change. It is 0 if unknown.
+	Confirmed uint64
+
 	IsMixed    bool // diverged copies were merged into it, so it has more than Last shows, and gaps below
 	IsFromDisk bool // an earlier process wrote it, and may have lost its last writes
 	WasFenced  bool // its holder stopped before a successor began

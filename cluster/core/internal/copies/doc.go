@@ -25,7 +25,8 @@
 //     would exempt their keys from the cold start. Its quotas, fixed windows and penalties stay.
 //  7. A fenced holder's copy drops its sync keys, and the sliding windows that its successor has. The
 //     successor has all that was confirmed, and may have retried the rest. Request IDs and window
-//     admissions merge as a union, so a retry would be free or count twice.
+//     admissions merge as a union, so a retry would be free or count twice. Against a branch, it drops
+//     only its sync keys, and only if the branch began with all that was confirmed.
 //  8. The result depends neither on the order of two copies nor on duplicates, nor on where they were.
 //
 // The types take the term as a parameter because core.Term is a released name, which cannot move here.

@@ -121,10 +121,10 @@ func (c *Contents) outdate() {
 // dropRetried applies law 7.
 func (s *Stored[T]) dropRetried(now bucket.Instant, other *Copy[T], c *Contents) {
 	switch {
-	case other.isSucceededBy(&s.Copy):
-		c.dropSucceeded(s.Store.Export(now, s.Partition))
-	case s.isSucceededBy(other):
-		if own := s.Export(now); own.dropSucceeded(c.States) {
+	case other.isSucceededBy(&s.Copy), other.isConfirmedIn(&s.Copy):
+		c.dropSucceeded(s.Store.Export(now, s.Partition), other.isSucceededBy(&s.Copy))
+	case s.isSucceededBy(other), s.isConfirmedIn(other):
+		if own := s.Export(now); own.dropSucceeded(c.States, s.isSucceededBy(other)) {
 			s.Store.Drop(s.Partition)
 			s.Store.SetCold(s.Partition, s.Loss.Since, s.Loss.IsCold)
 			s.restore(now, &own)
@@ -138,10 +138,17 @@ func (c *Copy[T]) isSucceededBy(o *Copy[T]) bool {
 	return c.WasFenced && (isLater(o.Full) || slices.ContainsFunc(o.Ancestors, isLater))
 }
 
-// dropSucceeded drops the sync keys (see bucket.Store.FreezeChanged), and the sliding windows that
-// successor also has. It reports whether there were any. It drops nothing if c has lineage that successor
-// lacks, because c then includes a third copy's spend.
-func (c *Contents) dropSucceeded(successor []bucket.State) bool {
+// isConfirmedIn reports whether c is a fenced holder's copy, and o a branch of a replica that had all
+// its confirmed changes. Both may have served concurrently, but c's holder then admitted nothing sync.
+func (c *Copy[T]) isConfirmedIn(o *Copy[T]) bool {
+	return c.WasFenced && c.Confirmed != 0 &&
+		slices.ContainsFunc(o.Ancestors, func(v Version[T]) bool { return v.Term == c.Last.Term && v.Seq >= c.Confirmed })
+}
+
+// dropSucceeded drops the sync keys (see bucket.Store.FreezeChanged), and optionally the sliding windows
+// that successor also has. It reports whether there were any. It drops nothing if c has lineage that
+// successor lacks, because c then includes a third copy's spend.
+func (c *Contents) dropSucceeded(successor []bucket.State, dropsWindows bool) bool {
 	isSync, theirs := map[string]bool{}, map[string]bucket.State{}
 	for _, st := range successor {
 		theirs[st.Key] = st
@@ -155,7 +162,7 @@ func (c *Contents) dropSucceeded(successor []bucket.State) bool {
 			isSync[r.Key] = true
 		}
 	}
-	return c.dropKeys(isSync, func(st *bucket.State) bool { return st.Steps != "" && theirs[st.Key].Steps != "" })
+	return c.dropKeys(isSync, func(st *bucket.State) bool { return dropsWindows && st.Steps != "" && theirs[st.Key].Steps != "" })
 }
 
 // dropKeys removes all but the penalties of the given and the selected keys, and reports whether there

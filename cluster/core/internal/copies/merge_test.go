@@ -134,13 +134,23 @@ func TestFencedCopyDropsWhatItsSuccessorMayHaveRetried(t *testing.T) {
 	const sliding, all = "sliding 5 per 1h", "ID held, ID id, aquota 5, bquota 5, cquota 5, only sliding 5 per 1h, reservation held, sliding 5 per 1h"
 	fenced := own(era1, Final)
 	fenced.WasFenced = true
+	confirmed, deposed := fenced, own(era1, Final)
+	confirmed.Confirmed, deposed.Confirmed = 9, 9
 	for name, c := range map[string]struct {
 		copy, other testCopy
 		floor       floor
 		ancestor    version
 		hasThird    bool
 		isDropped   bool
+		keepsWindow bool
 	}{
+		"a branch with all that was confirmed": {
+			copy: confirmed, other: replica(era2, 5, 9), ancestor: version{era1, 9}, isDropped: true, keepsWindow: true,
+		},
+		"a branch without it":           {copy: confirmed, other: replica(era2, 5, 9), ancestor: version{era1, 8}},
+		"a branch of an earlier term":   {copy: confirmed, other: replica(era2, 5, 9), ancestor: version{era1 - 1, 9}},
+		"a branch beside a live holder": {copy: deposed, other: replica(era2, 5, 9), ancestor: version{era1, 9}},
+
 		"its successor":         {copy: fenced, other: replica(era1+1, 5, 9), isDropped: true},
 		"a cold successor":      {copy: cold(fenced, version{1, 1}), other: cold(replica(era1+1, 5, 9), version{1, 1}), isDropped: true},
 		"a later branch":        {copy: fenced, other: replica(era2, 5, 9), ancestor: version{era1 + 1, 9}, isDropped: true},
@@ -166,6 +176,9 @@ func TestFencedCopyDropsWhatItsSuccessorMayHaveRetried(t *testing.T) {
 				want, steps := all, int64(2)
 				if c.isDropped {
 					want, steps = "aquota 5, only sliding 5 per 1h, sliding 5 per 1h", 1
+				}
+				if c.keepsWindow {
+					steps = 2
 				}
 				expectKeys(t, want)(s)
 				if st, _ := s.Store.State(now, 0, sliding); st.Debt != steps || s.Loss != c.copy.Loss {
@@ -204,7 +217,7 @@ func TestDroppedKeyKeepsItsBan(t *testing.T) {
 	ban := bucket.State{Key: "k", Limit: bucket.Limit{Burst: 5}, Penalty: bucket.Penalty{BannedFor: time.Hour}}
 	c := Contents{States: []bucket.State{ban}, IDs: []bucket.Remembered{{Key: "k", Gone: true}}}
 	c.States[0].Debt = 3
-	if !c.dropSucceeded(nil) || !slices.Equal(c.States, []bucket.State{ban}) {
+	if !c.dropSucceeded(nil, true) || !slices.Equal(c.States, []bucket.State{ban}) {
 		t.Errorf("got %+v, want only the ban", c.States)
 	}
 }
