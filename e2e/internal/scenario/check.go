@@ -36,10 +36,9 @@ type Violation struct {
 // String describes the violation.
 func (v Violation) String() string { return fmt.Sprintf("%v %s: %s", v.At, v.Rule, v.Detail) }
 
-// Check returns the violations in a history, earliest first, except those that the tolerated bugs explain.
-func Check(h *History, tolerated ...Bug) []Violation {
+// Check returns the violations in a history, earliest first.
+func Check(h *History) []Violation {
 	c := checker{model: newModel(h)}
-	c.tolerated = tolerated
 	for _, key := range slices.Sorted(maps.Keys(c.keys)) {
 		k := c.keys[key]
 		for i, call := range k.checks {

@@ -75,9 +75,8 @@ type member struct {
 // or replaced, and when replicas were complete. So a node cannot excuse itself by reporting an outage.
 type model struct {
 	*History
-	tolerated []Bug
-	members   map[string]*member
-	needsAll  bool // a slow full stop made the restart depend on one of the voters
+	members  map[string]*member
+	needsAll bool // a slow full stop made the restart depend on one of the voters
 
 	faults      []*fault
 	outages     []*outage

@@ -71,7 +71,7 @@ func TestGeneratedScriptsFindPlantedBugs(t *testing.T) {
 			}
 			t.Logf("seed %s: %s", found[1], found[2])
 			seed, _ := strconv.ParseUint(string(found[1]), 10, 64)
-			if violations := Check(Run(t, Generate(seed), logger(t)), KnownBugs()...); len(violations) > 0 {
+			if violations := Check(Run(t, Generate(seed), logger(t))); len(violations) > 0 {
 				t.Errorf("seed %d fails without the bug too: %v", seed, violations[0])
 			}
 		})

@@ -37,17 +37,14 @@ func TestGeneratedScripts(t *testing.T) {
 			if *excuses {
 				coverage.Add(h)
 			}
-			violations := Check(h, KnownBugs()...)
+			violations := Check(h)
 			if len(violations) == 0 {
-				if testing.Verbose() && len(Check(h)) > 0 {
-					t.Log("known bugs:", shownBugs(h))
-				}
 				return
 			}
 			t.Log(explain(s, h, violations))
 			if isFirst && *reduces > 0 {
 				path := filepath.Join("testdata", fmt.Sprintf("seed-%d.txt", seed))
-				saveReduced(t, path, s, violations[0].Rule, *reduces, KnownBugs()...)
+				saveReduced(t, path, s, violations[0].Rule, *reduces)
 			}
 			t.Fail()
 		})
@@ -72,34 +69,23 @@ func replay(t *testing.T, pattern string) {
 	for _, path := range paths {
 		t.Run(strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {
 			s := readScript(t, path)
-			for runs := 1; ; runs++ { // a bug may depend on the goroutine order
-				h := Run(t, s, logger(t))
-				switch violations := Check(h, KnownBugs()...); {
-				case len(h.Calls) == 0:
-					t.Fatal("no check was sent, because the cluster never settled")
-				case len(violations) > 0:
-					t.Fatal(explain(s, h, violations))
-				case s.Expect == "" || slices.Contains(shownBugs(h), s.Expect):
-					return
-				case runs == 20:
-					t.Fatalf("%d runs did not show %s; if it is fixed, remove the expect line, and the bug from bugs.go", runs, s.Expect)
-				}
+			h := Run(t, s, logger(t))
+			if len(h.Calls) == 0 {
+				t.Fatal("no check was sent, because the cluster never settled")
+			}
+			if violations := Check(h); len(violations) > 0 {
+				t.Fatal(explain(s, h, violations))
 			}
 		})
 	}
 }
 
-// shownBugs returns the known bugs without which h has violations.
-func shownBugs(h *History) []Bug {
-	return filter(KnownBugs(), func(b Bug) bool { return len(Check(h, filter(KnownBugs(), func(o Bug) bool { return o != b })...)) > 0 })
-}
-
 // saveReduced writes a shorter script that violates the same rule. A candidate must fail twice in a
 // row, so that the result does not depend on a rare goroutine order.
-func saveReduced(t *testing.T, path string, s Script, rule Rule, runs int, tolerated ...Bug) {
+func saveReduced(t *testing.T, path string, s Script, rule Rule, runs int) {
 	fails := func(c Script) bool {
 		runs--
-		return runs >= 0 && violates(Check(Run(t, c, slog.New(slog.DiscardHandler)), tolerated...), rule)
+		return runs >= 0 && violates(Check(Run(t, c, slog.New(slog.DiscardHandler))), rule)
 	}
 	s = Reduce(s, func(c Script) bool { return fails(c) && fails(c) }) //nolint:staticcheck // runs differ
 	if err := os.WriteFile(path, fmt.Appendf(nil, "# Violation: %s.\n%v", rule, s), 0o600); err != nil {

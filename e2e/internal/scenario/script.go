@@ -8,7 +8,6 @@ package scenario
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,8 +16,7 @@ import (
 // A Script is a cluster's configuration, and what happens to the cluster.
 type Script struct {
 	Setup
-	Expect Bug // the known bug that the script shows, if any
-	Steps  []Step
+	Steps []Step
 }
 
 // A Setup is the configuration that all nodes of a script share.
@@ -126,12 +124,6 @@ func (p *parser) parseLine(words []string) error {
 		return nil
 	case words[0] == "cluster":
 		return p.parseSetup(words[1:])
-	case words[0] == "expect":
-		p.script.Expect = Bug(strings.Join(words[1:], " "))
-		if !slices.Contains(KnownBugs(), p.script.Expect) {
-			return fmt.Errorf("unknown bug, expected one of %v", KnownBugs())
-		}
-		return nil
 	}
 	return p.parseStep(Verb(words[0]), words[1:])
 }
@@ -231,9 +223,6 @@ func (s Script) String() string {
 	}
 	if s.Latency > 0 {
 		fmt.Fprintf(&b, " latency=%v", s.Latency)
-	}
-	if s.Expect != "" {
-		fmt.Fprintf(&b, "\nexpect %s", s.Expect)
 	}
 	for _, step := range s.Steps {
 		fmt.Fprintf(&b, "\n%v", step)

@@ -15,7 +15,6 @@ func TestParseRejectsInvalidScripts(t *testing.T) {
 		"cluster latency=-1s":                 "invalid value",
 		"cluster state auto=3":                "state excludes auto",
 		"start a\ncluster dns":                "must precede",
-		"expect luck":                         "unknown bug",
 		"wait":                                "positive duration",
 		"start a\nslow a":                     "positive duration",
 		"settle a":                            "too many arguments",
