@@ -38,13 +38,16 @@ func (r *localReplica) recordFullChunk(pl *Parcel) {
 	switch {
 	case pl.Term != r.Term() || pl.Chunks == 0 || pl.seq() <= r.FullSeq():
 		return
+	case r.arriving != nil && r.arriving.round > pl.seq():
+		if pl.Chunks == 1 {
+			r.Full = pl.version()
+		}
+		return
 	case pl.Chunks == 1:
 		r.Full, r.arriving = pl.version(), nil
 		return
 	case r.arriving == nil || r.arriving.round < pl.seq() || r.arriving.count != pl.Chunks:
 		r.arriving = new(newChunks(pl))
-	case r.arriving.round > pl.seq():
-		return
 	}
 	r.arriving.add(pl.Chunk)
 	if r.arriving.left == 0 {

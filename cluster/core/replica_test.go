@@ -151,3 +151,21 @@ func testRefundReachesNextHeir(t *testing.T, busy bool) {
 		}
 	}
 }
+
+// A delayed parcel of an earlier full replica does not keep a later one from completing.
+func TestDelayedChunkSparesLaterReplica(t *testing.T) {
+	for _, chunks := range []int{1, 2, 3} {
+		r := localReplica{description: description{Last: versionAt(4, 27)}}
+		for _, pl := range []Parcel{
+			{Term: 4, Round: 24, Chunk: 2, Chunks: 3},
+			{Term: 4, Round: 24, Chunk: 0, Chunks: 3},
+			{Term: 4, Round: 10, Chunks: chunks},
+			{Term: 4, Round: 24, Chunk: 1, Chunks: 3},
+		} {
+			r.recordFullChunk(&pl)
+		}
+		if r.FullSeq() != 24 {
+			t.Errorf("after a delayed one of %d parcels, the full replica is %d, want 24", chunks, r.FullSeq())
+		}
+	}
+}
