@@ -43,6 +43,7 @@ func (d deferrer) AnswerOrDefer(from ring.Member, asks []cluster.Ask) ([]protoco
 			select {
 			case <-time.After(time.Second):
 			case <-ctx.Done():
+				time.Sleep(time.Millisecond) // so that a caller that does not wait returns first
 			}
 			second++
 			done = bySecond[second]
@@ -122,8 +123,19 @@ func TestDeferredRequestEndsWithItsStream(t *testing.T) {
 		if <-a.Finished(); !errors.Is(a.Err, cluster.ErrPeerLost) || a.Unsent || time.Since(began) >= time.Second {
 			t.Errorf("%v after %v, unsent: %t, expected the immediate loss of a sent request", a.Err, time.Since(began), a.Unsent)
 		}
-		if synctest.Wait(); f.b.deferredChecks.Load() != 0 {
+		synctest.Wait()
+		if f.b.count.streams.Load() == 0 && f.b.deferredChecks.Load() != 0 {
+			t.Error("the handler is still called after its stream has ended")
+		}
+		time.Sleep(10 * time.Millisecond)
+		if f.b.deferredChecks.Load() != 0 {
 			t.Error("the server still waits for the response")
+		}
+		f.start(deferrer{})
+		time.Sleep(2 * maxReconnectDelay)
+		a = f.sendKey("wait 1", 1)
+		if <-a.Finished(); a.Err != nil || f.peer.(*laneSet).links[protocol.LaneSync].hasInFlight() {
+			t.Errorf("on the next stream: %v, expected a response and no batch left in flight", a.Err)
 		}
 	})
 }
