@@ -113,3 +113,20 @@ func TestConfirmationAfterFencingCounts(t *testing.T) {
 		t.Errorf("the copy was last confirmed by message %d, want %d", frozen.Confirmed, o.Msg.Round)
 	}
 }
+
+// Once a quorum knows the heir, from releases or from a watermark, a successor includes the fenced
+// copy. Merging it would undo the successor's refunds and resets.
+func TestKnownHeirHadAll(t *testing.T) {
+	for name, forget := range map[string]func(a *announcement){
+		"releases":    func(a *announcement) { a.hasQuorum = false },
+		"a watermark": func(a *announcement) { a.hasQuorum, a.isKnown = true, false },
+	} {
+		a := newTestCluster(t, "a", "b", "c", "d", "e").cores["a"]
+		p := heldBy(a)
+		forget(&a.parts[p].announcement)
+		a.stopHolding(p, stale)
+		if !a.parts[p].frozen.heirHadAll {
+			t.Errorf("after %s, the copy counts as ahead of its heir's", name)
+		}
+	}
+}
