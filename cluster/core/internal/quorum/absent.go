@@ -185,8 +185,13 @@ func (t *Table) HasChurn(after bucket.Instant) bool {
 
 // AwaitFence records that a disappearing holder may serve until the given time. Evidence of its
 // exit ends the wait, unless it is protected (rule 4) or may have handed off to unseen members.
+//
+// A leaver without partitions or a vote delays nobody, so that a rollout does not postpone failovers.
 func (t *Table) AwaitFence(id ring.Member, until bucket.Instant, mayHaveMoved bool) {
 	m := t.roster.all[id]
+	if m.status.isEmpty && !m.counts && !mayHaveMoved {
+		return
+	}
 	m.fencedAt, m.mayHaveMoved = max(until, m.statusAt+bucket.Instant(t.config.Fence)), mayHaveMoved
 }
 

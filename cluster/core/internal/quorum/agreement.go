@@ -198,6 +198,7 @@ func (a *Agreement) NeedsAdvance() bool { return a.isChanged || a.revision != a.
 func (a *Agreement) Advance(now bucket.Instant, local Local) {
 	t := a.table
 	t.self.status.hasCopies = local.HasCopies
+	t.self.status.isEmpty = t.self.status.isStopping && local.IsDrained
 	if t.fences.advance(now, local) {
 		a.acceptor.save()
 	}

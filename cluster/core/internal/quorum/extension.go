@@ -112,6 +112,15 @@ type peerExtension struct {
 	// droppedAt is since when a quorum has had a view without it. That also bounds its last
 	// acknowledgment, if too few voters report theirs, as in an upgrade.
 	droppedAt bucket.Instant
+
+	// reportUntil is until when this node keeps reporting after its own wait. A peer that still waits
+	// would otherwise lose earlierAck with the next set that this node chooses.
+	reportUntil bucket.Instant
+}
+
+// end ends the wait.
+func (e *peerExtension) end(now bucket.Instant) {
+	*e = peerExtension{isKnown: true, earlierAck: e.earlierAck, reportUntil: now + bucket.Instant(reportFor)}
 }
 
 // withDrift returns the length, plus an allowance for clock drift.
@@ -239,22 +248,22 @@ func (f *Fences) advance(now bucket.Instant, local Local) (mustSave bool) {
 	if isDone && !s.isDone {
 		f.own.request++ // its acknowledgment shows who knows; see isEndPending
 	}
-	s.isDone, f.mayExtend, f.advancedAt, f.quiet = isDone, local.MayExtend, now, f.quiet[:0]
+	s.isDone, f.mayExtend, f.advancedAt = isDone, local.MayExtend, now
 	f.grantOwn(now, local.MayExtend && !s.isDone)
-	if f.longest == 0 {
+	if f.isIdle() {
 		return f.saving > 0
 	}
 	isAgreed := local.ViewsAgree && f.table.electorate.IsInView()
-	f.longest, f.extended = 0, 0
+	f.longest, f.extended, f.quiet = 0, 0, f.quiet[:0]
 	for _, m := range f.table.roster.all {
 		switch e := &m.extension; {
 		case e.length == 0:
 		case !m.isHolder() && f.hasLapsed(now, m):
-			*e = peerExtension{isKnown: true}
+			e.end(now)
 		case m.isHolder() || !isAgreed || e.droppedAt == 0:
 			e.droppedAt = now
 		case now.Sub(e.droppedAt) > e.withDrift():
-			*e = peerExtension{isKnown: true}
+			e.end(now)
 		}
 		f.include(m)
 		if f.isQuiet(now, m) {
@@ -264,6 +273,9 @@ func (f *Fences) advance(now bucket.Instant, local Local) (mustSave bool) {
 	slices.SortFunc(f.quiet, byID)
 	return f.longest != f.saving
 }
+
+// isIdle reports whether there is no other member's extension to wait for or report on.
+func (f *Fences) isIdle() bool { return f.longest == 0 && len(f.quiet) == 0 }
 
 func (f *Fences) grantOwn(now bucket.Instant, mayExtend bool) {
 	t, e := f.table, &f.own

@@ -159,6 +159,31 @@ func TestExtensionIsWaitedOutOnceQuorumHasDroppedIt(t *testing.T) {
 	}
 }
 
+// A leaver delays failovers only if it may have a partition or a vote, or may have handed off unseen.
+func TestEmptyLeaverDelaysNoFailover(t *testing.T) {
+	for name, tt := range map[string]struct{ isDrained, isStopping, isRemoved, mayHaveMoved, waits bool }{
+		"it is done":                {isDrained: true, isStopping: true, isRemoved: true},
+		"it has partitions":         {isStopping: true, isRemoved: true, waits: true},
+		"it is not stopping":        {isDrained: true, isRemoved: true, waits: true},
+		"it still votes":            {isDrained: true, isStopping: true, waits: true},
+		"it saw unknown successors": {isDrained: true, isStopping: true, isRemoved: true, mayHaveMoved: true, waits: true},
+	} {
+		s := newChaosCluster(0)
+		s.setView(s.nodes...)
+		leaver, other := s.nodes[0], s.nodes[1]
+		leaver.table.self.status.isStopping = tt.isStopping
+		leaver.agreement.Advance(s.now, Local{IsDrained: tt.isDrained})
+		other.agreement.Observe(s.now, leaver.ID, leaver.agreement.Status(other.ID))
+		if tt.isRemoved {
+			other.agreement.adopt(s.now, other.table.set.without(leaver.ID))
+		}
+		other.table.AwaitFence(leaver.ID, s.now+bucket.Instant(time.Second), tt.mayHaveMoved)
+		if s.setView(s.nodes[1:]...); other.table.OthersMayDecide(s.now) != tt.waits {
+			t.Errorf("%s: waiting is %t", name, !tt.waits)
+		}
+	}
+}
+
 func TestLapsedExtensionNeedsNewAcknowledgments(t *testing.T) {
 	s := slowCluster()
 	s.grant(t)

@@ -16,13 +16,16 @@ import (
 // Those voters overlap every quorum of their set and its predecessor. For earlier sets, the bound is
 // carried forward at each change, and new voters take it from their peers.
 
+// reportFor exceeds the time by which one node may drop a member before the others.
+const reportFor = 15 * time.Second
+
 // An ackReport says when its sender last acknowledged a member, that is, responded to it as a holder.
 // It has ages, because clocks differ. A delayed report thus overstates the times, which is safe.
 type ackReport struct {
 	id         ring.Member
 	age        time.Duration
 	earlierAge time.Duration // of peerExtension.earlierAck; 0 unless isAwaited
-	isAwaited  bool          // the sender knows of an extension, and wants the receiver's report
+	isAwaited  bool          // the sender wants the receiver's report
 }
 
 // OnAck records that this node acknowledges a message from a present holder.
@@ -35,7 +38,7 @@ func (f *Fences) ownLastAck(m *member) bucket.Instant {
 	if t.self.voter.Boot != t.self.Boot {
 		at = t.startedAt
 	}
-	if m != nil && m.lastAck != 0 {
+	if m != nil {
 		at = max(at, m.lastAck)
 	}
 	return at
@@ -55,10 +58,10 @@ func (f *Fences) reportsFor(to *member) (reports []ackReport) {
 	return reports
 }
 
-// isQuiet reports whether m has an extension, and may have stopped sending heartbeats.
+// isQuiet reports whether m has or just had an extension, and may have stopped sending heartbeats.
 func (f *Fences) isQuiet(now bucket.Instant, m *member) bool {
-	t := f.table
-	return m.extension.length > 0 && (!m.isHolder() || !t.self.Gateway && now.Sub(m.lastAck) >= t.config.Fence)
+	t, e := f.table, &m.extension
+	return (e.length > 0 || now < e.reportUntil) && (!m.isHolder() || !t.self.Gateway && now.Sub(m.lastAck) >= t.config.Fence)
 }
 
 // quorumLastAck returns a time after which most voters have not acknowledged m, or Always. It uses
@@ -99,7 +102,7 @@ func (f *Fences) hasLapsed(now bucket.Instant, m *member) bool {
 
 // carryForward updates every peerExtension.earlierAck just before next replaces the current set.
 func (f *Fences) carryForward(now bucket.Instant, next *Set) {
-	if f.longest == 0 {
+	if f.isIdle() {
 		return
 	}
 	t := f.table
@@ -116,7 +119,7 @@ func (f *Fences) carryForward(now bucket.Instant, next *Set) {
 	}
 	for _, m := range t.roster.all {
 		lastAck := now
-		if isSuccessor && m.extension.length > 0 {
+		if isSuccessor && slices.Contains(f.quiet, m) {
 			lastAck = min(now, f.quorumLastAck(m, appearedAt))
 		}
 		m.extension.earlierAck = max(m.extension.earlierAck, lastAck)

@@ -117,14 +117,17 @@ func (m *fenceModel) tick(onLapse func(*node)) {
 			}
 		}
 	}
-	for i := 0; i < len(m.inTransit); i++ { // responses are appended
-		if t := &m.inTransit[i]; t.arrival <= m.now {
-			deliver := t.deliver
-			t.deliver = nil
-			deliver()
+	var later []transit
+	for len(m.inTransit) > 0 { // responses are appended
+		t := m.inTransit[0]
+		m.inTransit = m.inTransit[1:]
+		if t.arrival > m.now {
+			later = append(later, t)
+			continue
 		}
+		t.deliver()
 	}
-	m.inTransit = slices.DeleteFunc(m.inTransit, func(t transit) bool { return t.deliver == nil })
+	m.inTransit = later
 	if t := m.subject.table; t.fences.own.granted > 0 {
 		m.servesUntil = max(m.servesUntil, t.electorate.ConfirmedAt(nil)+bucket.Instant(modelExtension))
 	}
@@ -227,7 +230,7 @@ func TestRolloutDoesNotPostponeExtensionDeadline(t *testing.T) {
 		// Voters report a member once it has been silent for a normal fence, so the set may change
 		// unreported before that.
 		deadline := m.now + bucket.Instant(m.subject.table.config.Fence+modelExtension+modelExtension/32+4*modelTick)
-		dropAt := m.now + bucket.Instant(m.rng.Int64N(int64(modelExtension)))
+		deadline += bucket.Instant(time.Duration(seed%2) * modelExtension)
 		for m.now < deadline {
 			others := m.others()
 			switch dice := m.rng.IntN(12); {
@@ -235,12 +238,13 @@ func TestRolloutDoesNotPostponeExtensionDeadline(t *testing.T) {
 				m.join()
 			case dice == 1:
 				m.drain(others[0])
-			case m.now >= dropAt:
-				for _, n := range others {
-					m.dropped[n] = true
-				}
-				m.updateViews()
+			case dice < 4: // some drop it long before the others
+				m.dropped[others[0]] = true
 			}
+			for _, n := range others {
+				m.dropped[n] = m.dropped[n] || deadline.Sub(m.now) <= 4*modelTick
+			}
+			m.updateViews()
 			m.tick(func(n *node) {
 				if m.now < m.servesUntil {
 					t.Fatalf("seed %d: %s stops waiting %v early", seed, n.ID, m.servesUntil.Sub(m.now))
@@ -252,6 +256,23 @@ func TestRolloutDoesNotPostponeExtensionDeadline(t *testing.T) {
 				t.Errorf("seed %d: %s still waits, after %d joins and %d sets", seed, n.ID, m.joined, n.table.set.Number)
 			}
 		}
+	}
+}
+
+// Each node's clock starts at zero, so an inherited bound may be negative.
+func TestNewHolderInheritsBoundFromBeforeItsStart(t *testing.T) {
+	m, peer, _ := silentSubject()
+	n := m.join()
+	m.now = 1
+	for _, v := range peer.voters[1:] {
+		from := m.nodes[slices.IndexFunc(m.nodes, func(o *node) bool { return o.ID == v.ID })]
+		status := from.agreement.Status(n.ID)
+		n.agreement.Observe(m.now, from.ID, status)
+		n.agreement.ConfirmHeartbeat(m.now, from.ID, bucket.Instant(modelExtension), status)
+	}
+	subject := n.table.roster.all[m.subject.ID]
+	if f := &n.table.fences; f.hasLapsed(bucket.Instant(time.Second), subject) || !f.hasLapsed(bucket.Instant(3*time.Second), subject) {
+		t.Errorf("the wait does not end about 2 s after the node's start: %+v", subject.extension)
 	}
 }
 
@@ -339,7 +360,7 @@ func TestVotersReportOnRequest(t *testing.T) {
 	if m.run(modelExtension-time.Second, nil); table.fences.othersMayDecide() {
 		t.Error("the last node waits for ever")
 	}
-	if m.run(time.Second, nil); len(table.roster.all["c"].status.acks) > 0 {
+	if m.run(reportFor+time.Second, nil); len(table.roster.all["c"].status.acks) > 0 {
 		t.Errorf("the reports continue: %+v", table.roster.all["c"].status.acks)
 	}
 }

@@ -67,7 +67,7 @@ type member struct {
 	exitedUnseen bool           // out of contact before its exit, so it may have voted elsewhere
 	fencedAt     bucket.Instant // although absent, it may serve until then
 	mayHaveMoved bool           // may have handed off to unseen members
-	lastAck      bucket.Instant // when this node last acknowledged any incarnation, or 0
+	lastAck      bucket.Instant // when this node last acknowledged any incarnation, or Never
 	extension    peerExtension
 }
 
@@ -130,7 +130,7 @@ func (r *roster) add(p Peer, since bucket.Instant) *member {
 	if len(r.all)-r.inState[present]-r.inState[missing] >= maxEnded {
 		r.evictEnded()
 	}
-	m := &member{Peer: p, state: missing, since: since}
+	m := &member{Peer: p, state: missing, since: since, lastAck: Never}
 	r.all[p.ID] = m
 	r.inState[missing]++
 	return m

@@ -34,6 +34,7 @@ type status struct {
 	diskFailed bool
 	isDone     bool // uses no extended fence any more, because it is about to exit
 	hasCopies  bool // has buckets that their holders may lack
+	isEmpty    bool // stopping, and has handed off all partitions
 	isLeaving  bool // shutting down, perhaps not yet draining
 
 	set             *Set // nil if the receiver probably has it
@@ -50,10 +51,10 @@ type status struct {
 }
 
 // flags returns the bit fields, lowest first.
-func (s *status) flags() [10]*bool {
+func (s *status) flags() [11]*bool {
 	return [...]*bool{
 		&s.durable, &s.isSaved, &s.hasQuorum, &s.applies, &s.resigns, &s.isStopping, &s.diskFailed, &s.isLeaving,
-		&s.hasCopies, &s.isDone,
+		&s.hasCopies, &s.isDone, &s.isEmpty,
 	}
 }
 
