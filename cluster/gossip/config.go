@@ -121,8 +121,8 @@ type Config struct {
 	// StreamTimeout bounds connecting and each step of a state exchange. Default: 3s.
 	StreamTimeout time.Duration
 
-	// RejoinInterval is how often the node retries one absent seed or missing member. Nothing else
-	// heals a network partition longer than a minute. Default: 10s.
+	// RejoinInterval is how often the node retries one discovered address or missing member.
+	// Nothing else heals a network partition longer than a minute. Default: 10s.
 	RejoinInterval time.Duration
 
 	// Find optionally discovers gossip addresses (IP:port), for Gossip.Find and every
