@@ -135,8 +135,10 @@ func (c *checker) fits(call *Call) bool {
 // failoverBound returns the manual's bound for a single failure.
 func (m *model) failoverBound(f *fault) (bound time.Duration, ok bool) {
 	switch {
-	case f.verb == Slow || f.verb == Stop || f.isLast || m.mayAwaitExtendedFence(f):
+	case f.verb == Slow || f.verb == Stop || f.isLast || m.isExtendedBySlowNode(f):
 		return 0, false
+	case m.isExtendedByWave(f): // it "waits up to 10 s longer"
+		return hostFailover + maxFenceTime, true
 	case f.verb != Kill:
 		return hostFailover, true
 	case m.State:
@@ -146,22 +148,40 @@ func (m *model) failoverBound(f *fault) (bound time.Duration, ok bool) {
 }
 
 // checkFailover verifies that no check still waits for a failed node after the bound. The bounds
-// apply to a single failure in a stable cluster.
+// apply to a single failure in a stable cluster, or in a rollout that has extended the fence.
 func (c *checker) checkFailover(f *fault) {
 	bound, ok := c.failoverBound(f)
 	deadline := f.from + bound + c.transit()
-	if !ok || c.changesSinceStable(f.from, deadline+peerWait) > 1 {
+	isStable := c.changesSinceStable(f.from, deadline+peerWait) <= 1
+	if !ok || !isStable && !c.isOnlyFaultOfWave(f, deadline) {
 		return
 	}
 	for i := range c.Calls {
 		call := &c.Calls[i]
 		isLate := !call.IsSettlement && call.from <= deadline && call.to > deadline+peerWait+c.transit()
-		if isLate && call.Node != f.node && c.fits(call) &&
+		if isLate && call.Node != f.node && c.fits(call) && (isStable || c.lacksNextHolder(call, f, deadline)) &&
 			!c.lacksQuorum(call.span, only(call.Node)) && !c.isSlow(call.span) && !c.awaitsUnknownSpend(call) {
 			c.report(TimeBound, deadline, "no failover within %v of %s %s: %v", bound, f.verb, f.node, call)
 			return
 		}
 	}
+}
+
+// isOnlyFaultOfWave reports whether f hit a wave of a rollout, and no other fault was in effect
+// before the deadline.
+func (c *checker) isOnlyFaultOfWave(f *fault, deadline time.Duration) bool {
+	return c.isExtendedByWave(f) && !slices.ContainsFunc(c.faults, func(o *fault) bool {
+		return o != f && span{o.from, c.recovered(o.from)}.overlaps(span{f.from, deadline})
+	})
+}
+
+// lacksNextHolder reports whether only the failed node has held a key of the call between f and the
+// deadline. Other keys may wait for the handoffs of a rollout.
+func (c *checker) lacksNextHolder(call *Call, f *fault, deadline time.Duration) bool {
+	hasOtherHolder := func(p Placement) bool { return p.At > f.from && p.Holders&^c.setOf(f.node) != 0 }
+	return slices.ContainsFunc(call.Requests, func(r bucket.Request) bool {
+		return !slices.ContainsFunc(c.keys[r.Key].during(span{f.from, deadline}), hasOtherHolder)
+	})
 }
 
 // quietTime is how long a change stays in progress after the cluster has converged. Until heartbeats

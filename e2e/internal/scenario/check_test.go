@@ -55,6 +55,12 @@ func TestCheck(t *testing.T) {
 		return []Call{call(5000, 5000, slot, allowed(0)), release, call(7000, 7000, otherSlot, d)}
 	}
 	const fullStop = "; 13s exited a b c; 14s start a b"
+	const (
+		sixHolders = "2s start d e f; 2s admitted d e f; 2s replicated;"
+		waveEnds   = sixHolders + "8s stop d e f; 9s exited d e f;"
+		hostFails  = "10s kill b; 10s vanish b; 15s start g"
+	)
+	rejectsUntil := func(ms int) []Call { return []Call{call(ms-5000, ms, quota, degraded)} }
 
 	for name, tc := range map[string]struct {
 		options, events string
@@ -117,12 +123,19 @@ func TestCheck(t *testing.T) {
 		"late failover with state":  {"state", "10s kill b", waits(2100), TimeBound},
 		"host failover":             {"", "10s kill b; 10s vanish b", waits(3000), ""},
 		"late host failover":        {"", "10s kill b; 10s vanish b", waits(3100), TimeBound},
+		"rejected in a wave":        {"auto=6", waveEnds + hostFails, rejectsUntil(23_000), ""},
+		"rejected past its bound":   {"auto=6", waveEnds + hostFails, rejectsUntil(23_020), FalseRejection},
+		"late failover in a wave":   {"auto=6", waveEnds + hostFails, []Call{call(22_000, 23_100, quota, allowed(9))}, TimeBound},
+		"wave of two":               {"auto=6", sixHolders + "8s stop d e; 9s exited d e;" + hostFails, rejectsUntil(16_000), FalseRejection},
+		"wave long ago":             {"auto=6", sixHolders + "5s stop d e f; 6s exited d e f;" + hostFails, rejectsUntil(16_000), FalseRejection},
+		"wave of fixed holders":     {"", waveEnds + hostFails, rejectsUntil(16_000), FalseRejection},
+		"crash in a wave":           {"auto=6", waveEnds + "10s kill b", rejectsUntil(16_000), FalseRejection},
 		"late heal":                 {"", "10s partition b; 15s heal b; 21s agreed", nil, TimeBound},
 		"late drain":                {"", "10s stop b; 35s overdue b", nil, TimeBound},
 		"drain without a quorum":    {"", "10s partition b; 10s stop b; 35s overdue b", nil, ""},
 	} {
 		h := &History{
-			Setup: mustParse(t, "cluster "+tc.options).Setup, Calls: tc.calls, Nodes: []string{"a", "b", "c", "d"},
+			Setup: mustParse(t, "cluster "+tc.options).Setup, Calls: tc.calls, Nodes: []string{"a", "b", "c", "d", "e", "f", "g"},
 			Events: parseEvents(t, "0s start a b c; 1s admitted a b c; 1s replicated;"+tc.events),
 		}
 		placeAtBAndC(h)

@@ -127,17 +127,33 @@ func (m *model) isSlow(s span) bool {
 	return slices.ContainsFunc(m.faults, func(f *fault) bool { return f.verb == Slow && m.untilHealed(f.span).overlaps(s) })
 }
 
-// mayAwaitExtendedFence reports whether f's failover may wait for a longer fence: "It shrinks again
-// within 10 s", and only evidence of an exit, without state, ends the wait early.
-func (m *model) mayAwaitExtendedFence(f *fault) bool {
-	return f.verb != Slow && (f.verb != Kill || m.State) && slices.ContainsFunc(m.faults, func(slow *fault) bool {
+// awaitsFence reports whether f's failover waits out a fence. Only evidence of an exit, without
+// state, ends the wait early.
+func (m *model) awaitsFence(f *fault) bool { return f.verb != Slow && (f.verb != Kill || m.State) }
+
+// isExtendedBySlowNode reports whether f's failover may wait for a fence that slow heartbeats have
+// extended: "It shrinks again within 10 s".
+func (m *model) isExtendedBySlowNode(f *fault) bool {
+	return m.awaitsFence(f) && slices.ContainsFunc(m.faults, func(slow *fault) bool {
 		return slow.verb == Slow && slow.extended(fenceShrinkTime).overlaps(span{f.from, f.from})
 	})
 }
 
-// awaitsExtendedFence reports whether such a failover is pending during s.
+// isExtendedByWave reports whether f's failover may wait for a fence that is extended "while three or
+// more holders of the role auto hand off concurrently". Gossip reports the end of a wave as late as
+// the failure of a leaver's host.
+func (m *model) isExtendedByWave(f *fault) bool {
+	return m.awaitsFence(f) && f.isHolder &&
+		slices.ContainsFunc(m.waves, func(w span) bool { return w.extended(hostFailover).overlaps(span{f.from, f.from}) })
+}
+
+// awaitsExtendedFence reports whether such a failover is pending during s. After a wave, a wait that
+// outlasts the failover's bound has no excuse.
 func (m *model) awaitsExtendedFence(s span) bool {
-	return slices.ContainsFunc(m.faults, func(f *fault) bool { return span{f.from, f.repaired}.overlaps(s) && m.mayAwaitExtendedFence(f) })
+	return slices.ContainsFunc(m.faults, func(f *fault) bool {
+		isInTime := s.to <= f.from+hostFailover+maxFenceTime+m.transit()
+		return span{f.from, f.repaired}.overlaps(s) && (m.isExtendedBySlowNode(f) || m.isExtendedByWave(f) && isInTime)
+	})
 }
 
 // mayExceed reports whether a share's admission may come on top of the limit: "during a network

@@ -28,6 +28,7 @@ const (
 	jointStopTime      = time.Second      // holders that stop within it keep their votes
 	scaleDownTime      = 10 * time.Second // a holder that left earlier is no part of a full stop
 	truncatedRecords   = 8                // a DNS result of this size may be incomplete
+	minWave            = 3                // this many auto holders that leave concurrently extend all fences
 )
 
 // detectionTime is how long gossip and DNS together may take to notice that hosts are gone. The
@@ -81,6 +82,7 @@ type model struct {
 	faults      []*fault
 	outages     []*outage
 	evacuations []outage // of leavers
+	waves       []span   // in which at least minWave auto holders were leaving
 	splitBrains []span
 	resets      []time.Duration // when the last node that could know of any spend ended
 	keys        map[string]*keyHistory
@@ -96,8 +98,20 @@ func newModel(h *History) *model {
 			m.onNodeEvent(e)
 		}
 		m.updateOutages(e.At)
+		m.updateWaves(e.At)
 	}
 	return m
+}
+
+func (m *model) updateWaves(now time.Duration) {
+	isWave := m.Auto > 0 && m.count(func(n *member) bool { return n.isLeaving && !n.isGateway }) >= minWave
+	last := len(m.waves) - 1
+	switch wasWave := last >= 0 && m.waves[last].to == forever; {
+	case isWave && !wasWave:
+		m.waves = append(m.waves, span{now, forever})
+	case wasWave && !isWave:
+		m.waves[last].to = now
+	}
 }
 
 func (m *model) expireVotes(now time.Duration) {
