@@ -32,6 +32,7 @@ type Core struct {
 	roster      *quorum.Table // present and missing members
 	voters      *quorum.Electorate
 	agreement   *quorum.Agreement
+	shutdown    *quorum.Shutdown
 	reporter    reporter       // adds membership information to messages
 	isPromoted  bool           // was a gateway in this run
 	nonMemberAt bucket.Instant // last message from outside the view
@@ -115,6 +116,7 @@ func New(c Config) (*Core, error) {
 		Fence: n.Fence, MaxFence: c.maxFence(), GatewayHeartbeat: n.Call, Forget: c.Forget,
 	})
 	n.voters, n.agreement = n.roster.Electorate(), quorum.NewAgreement(n.roster)
+	n.shutdown = quorum.NewShutdown(n.agreement)
 	n.reporter = reporter{self: c.Self, roster: n.roster, agreement: n.agreement}
 	n.fence.tickBy.Store(math.MaxInt64)
 	n.fence.set(math.MaxInt64)

@@ -101,6 +101,7 @@ func (n *Core) updateFence(now bucket.Instant) {
 		IsSealed: n.sealed, HasCopies: n.saved.unmerged > 0, ViewsAgree: sharesView(n.order, n.epoch),
 		MayExtend: !n.Gateway && !slices.ContainsFunc(n.order, func(m *member) bool { return !m.isTagged() }),
 	})
+	n.shutdown.Watch(now)
 	for _, id := range n.roster.TakeExcluded() { // voters dropped without consensus
 		n.onExcluded(now, id)
 	}

@@ -69,20 +69,17 @@ func (n *Core) Resign(now bucket.Instant) bool {
 }
 
 // A Shutdown distinguishes a full-cluster stop from a scale-down. It requires exclusive access to the Core.
-type Shutdown struct {
-	core *Core
-	wait *quorum.Shutdown
-}
+type Shutdown struct{ core *Core }
 
 // NewShutdown begins n's shutdown.
-func NewShutdown(n *Core) Shutdown { return Shutdown{n, quorum.NewShutdown(n.agreement)} }
+func NewShutdown(n *Core) Shutdown { return Shutdown{n} }
 
 // MayDrain reports whether the node may announce that it is draining. Poll it; that takes up to 10
 // s with a journal, and no time otherwise. isTogether means that all holders are stopping, so the
 // announcement must not be delayed.
 func (s Shutdown) MayDrain(now bucket.Instant) (ok, isTogether bool) {
 	defer s.core.updateFence(now)
-	return s.wait.MayDrain(now)
+	return s.core.shutdown.MayDrain(now)
 }
 
 // Health has a node's reasons to step down: to give up its partitions, but keep its vote.
