@@ -61,9 +61,14 @@ func (rf *refunds) recordSum(now Instant, part int, sums map[string]sum, incomin
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	all := rf.ensureShard(rf.table.shardIndex(part))
-	for c := range all.queue.all() {
-		if s, isSummed := sums[c.key.key]; isSummed && c.part == part && !c.final {
-			rf.boundBySum(now, c, s)
+	refundedAbove := map[string]int64{} // by key, in units
+	for _, c := range slices.Backward(slices.Collect(all.queue.all())) {
+		switch s, isSummed := sums[c.key.key]; {
+		case !isSummed || c.part != part:
+		case !c.final:
+			rf.boundBySum(now, c, s, refundedAbove[c.key.key])
+		case !c.imported:
+			refundedAbove[c.key.key] += max(c.refundedUnits, 0)
 		}
 	}
 	for i := range incoming {
@@ -87,8 +92,9 @@ func (rf *refunds) recordSum(now Instant, part int, sums map[string]sum, incomin
 	return canceled
 }
 
-// boundBySum limits the refund of c, a local charge, unless confirmInBothCopies follows. The caller holds the shard lock.
-func (rf *refunds) boundBySum(now Instant, c *charge, s sum) {
+// boundBySum limits the refund of c, a local charge, unless confirmInBothCopies follows. refundedAbove
+// is the refunds of later charges, which do not lower c in the stack. The caller holds the shard lock.
+func (rf *refunds) boundBySum(now Instant, c *charge, s sum, refundedAbove int64) {
 	r := rf.table.find(c.part, c.key.key)
 	if r == nil || !compatiblePlans(rf.plans.at(r.plan()), c.plan) {
 		return
@@ -96,7 +102,7 @@ func (rf *refunds) boundBySum(now Instant, c *charge, s sum) {
 	slack := rf.maxRefund(now, r, c)
 	refundedSince := c.plan.Units(int64(min(c.perKey.creditsOf(c).refunded-c.credits.refunded, limit.MaxDebt)))
 	switch {
-	case slack-refundedSince-c.receipt.Units() < s.common():
+	case slack-max(refundedSince-refundedAbove, 0)-c.receipt.Units() < s.common():
 		c.copySlack = slack
 		rf.boundRefund(now, r, c, 0)
 	case s.added <= 0: // refunds may hide the other copy's spend, so the debt must not fall below that copy's

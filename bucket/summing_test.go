@@ -70,6 +70,7 @@ func TestSumRefundsChecksInFlight(t *testing.T) {
 			holder, other = b, a
 		}
 		own, theirs := q.take(holder), q.take(other)
+		q.rollBack(holder, own)
 		var repeated []Attempt
 		if rapid.Bool().Draw(t, "rollbacks during the split") {
 			repeated = q.rollBack(rapid.SampledFrom([]*branchCopy{a, b}).Draw(t, "at"), common)
