@@ -131,3 +131,22 @@ func TestDrainingNodeConfirmsHandoff(t *testing.T) {
 		}
 	}
 }
+
+// A confirmation that arrives after the handoff leaves no replication state in the absent partition.
+func TestConfirmationAfterHandoff(t *testing.T) {
+	tc := newTestCluster(t, "a", "b", "c")
+	sender := tc.cores["a"]
+	p := slices.IndexFunc(sender.parts, func(q partition) bool { return q.state == holding })
+	tc.takeTokens(p, "k", 1)
+	o, _ := sender.Copy(tc.now, ring.Partition(p), "k", "", false)
+	r := tc.cores[o.To].Tell(tc.now, "a", o.Msg)
+	tc.setMembers("-a", "b", "c")
+	tc.advance(500 * time.Millisecond)
+	sender.Done(tc.now, o, r)
+	if state := sender.parts[p].state; state != absent || !r.Confirms(ring.Partition(p)) {
+		t.Fatalf("state %d, confirmed %t; want a confirmed change of an absent partition", state, r.Confirms(ring.Partition(p)))
+	}
+	if err := checkPartitions(sender); err != nil {
+		t.Error(err)
+	}
+}

@@ -26,8 +26,12 @@ func (f *frozenCopy) onStopped(isHeirKnown, hasUnsentChanges bool, confirmedSeq 
 	f.heirHadAll, f.WasFenced, f.Confirmed = isHeirKnown && !hasUnsentChanges, true, max(confirmedSeq, copies.First)
 }
 
-// onConfirmed records that message seq has confirmed a sync change. Its reply may arrive after freezing.
+// onConfirmed records that message seq has confirmed a sync change. Its reply may arrive after freezing,
+// or after the buckets have left.
 func (q *partition) onConfirmed(seq uint64) {
+	if q.state == absent {
+		return
+	}
 	q.replication.onConfirmed(seq)
 	q.frozen.onConfirmed(seq)
 }
