@@ -8,6 +8,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/cluster/core/internal/quorum"
+	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -25,6 +26,10 @@ type minority struct {
 	dropped  map[ring.Member]bool // missing holders recently excluded from the quorum
 	since    bucket.Instant       // the last exclusion, or when this node last lacked partitions
 	term     Term                 // at which held partitions continue on a new branch, or 0
+
+	// separated has those dropped by the last minorities. They may still be serving, and split again.
+	separated      []ring.Member
+	separatedUntil bucket.Instant
 
 	holders   []ring.Member // cache of uniqueEra
 	holdersAt bucket.Instant
@@ -109,9 +114,25 @@ func (n *Core) expireMinority(now bucket.Instant) {
 	case !n.IsDeciding(now) || n.Lacks(): // not serving, or still missing partitions
 		m.since = now
 	case now.Sub(m.since) > minorityFences*n.Fence:
+		if m.isActive {
+			m.separate(now)
+		}
 		m.isActive, m.term = false, 0
 		clear(m.dropped)
 	}
+}
+
+// separate adds the dropped holders to the separated ones.
+func (m *minority) separate(now bucket.Instant) {
+	all := slices.Concat(sortedKeys(m.dropped), m.separatedAt(now))
+	m.separated, m.separatedUntil = all[:min(len(all), quorum.MaxMissing)], now+bucket.Instant(timing.ForgetAfter)
+}
+
+func (m *minority) separatedAt(now bucket.Instant) []ring.Member {
+	if now >= m.separatedUntil {
+		return nil
+	}
+	return m.separated
 }
 
 // lacksEra reports whether p has a known era later than both term and its saved buckets. Continuing
@@ -130,7 +151,7 @@ const eraChoices = 64
 func (n *Core) uniqueEra(now bucket.Instant, era Term) Term {
 	m := &n.minority
 	if m.holders == nil || m.holdersAt != now { // one step starts thousands of partitions
-		m.holders = slices.Concat(sortedKeys(n.members), idsOf(n.voters.Runs()), sortedKeys(m.dropped), []ring.Member{n.Self})
+		m.holders = slices.Concat(sortedKeys(n.members), idsOf(n.voters.Runs()), sortedKeys(m.dropped), m.separatedAt(now), []ring.Member{n.Self})
 		slices.Sort(m.holders)
 		m.holders, m.holdersAt = slices.Compact(m.holders), now
 	}
