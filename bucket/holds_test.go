@@ -213,7 +213,7 @@ func TestOldHoldSurvivesHandoff(t *testing.T) {
 	}
 }
 
-// While the time of Expire stands still, a hold survives later charges and a handoff to a store
+// While the time passed to Expire is paused, a hold survives later charges and a handoff to a store
 // whose time does not.
 func TestHoldExpiresByTimeOfExpire(t *testing.T) {
 	for expiredAt, want := range map[Instant]int64{0: 99, Instant(HoldFor) + 1: 98} {

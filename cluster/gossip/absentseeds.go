@@ -155,9 +155,12 @@ func (g *Gossip) resolveSeeds(ctx context.Context) {
 		var lookups sync.WaitGroup
 		for _, seed := range g.seeds.fixed() {
 			crash.Go(ctx, &lookups, func() {
-				if addrs, err := resolveSeed(ctx, seed); err == nil { // a stopped container may return at its last address
-					g.seeds.recordResolved(seed, addrs)
+				addrs, err := resolveSeed(ctx, seed)
+				if err != nil { // a stopped container may return at its last address
+					g.config.Logger.Debug("cannot resolve some seeds", "err", err)
+					return
 				}
+				g.seeds.recordResolved(seed, addrs)
 			})
 		}
 		lookups.Wait()
