@@ -150,7 +150,8 @@ func TestSimSaved(t *testing.T) {
 	testtier.Slow(t)
 	stops := 0
 	trySeeds(t, *savedSeeds, newSavedSim, func(s *sim) { stops += s.saves.stops })
-	if *seed == 0 && stops < int(*savedSeeds)/2 {
+	isRepresentative := *from == 1 || *savedSeeds >= 50 // a few new seeds may have few stops by chance
+	if *seed == 0 && isRepresentative && stops < int(*savedSeeds)/2 {
 		t.Errorf("only %d stops in %d seeds", stops, *savedSeeds)
 	}
 }
