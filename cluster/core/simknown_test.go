@@ -20,6 +20,10 @@ func TestSimKnownFailures(t *testing.T) {
 			"a holder is cut off while its next heir is paused, and an evacuated replica that has all confirmed spend is marked as lost",
 			"for lost, although a complete copy", newSlowSim(1799602018, noBug, tables),
 		},
+		{
+			"a leaver that stalled while most voters exited evacuates its complete copy, which is marked as lost",
+			"for lost, although a complete copy", newSlowSim(1799605068, noBug, tables),
+		},
 	} {
 		if err := known.sim.simulate(); err == nil || !strings.Contains(err.Error(), known.finding) {
 			t.Errorf("%s: got %v, want the finding %q", known.cause, err, known.finding)
