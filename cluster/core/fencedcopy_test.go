@@ -130,3 +130,12 @@ func TestKnownHeirHadAll(t *testing.T) {
 		}
 	}
 }
+
+// A quorum that knows one keeper learns nothing about another member's replica.
+func TestAnnouncementLeadsOnlyToItsKeeper(t *testing.T) {
+	keeper, other := &member{id: "a"}, &member{id: "b"}
+	a := announcement{keeper: keeper, isKnown: true}
+	if !a.leadsTo(keeper) || a.leadsTo(other) {
+		t.Errorf("it leads to the keeper: %t, and to another member: %t", a.leadsTo(keeper), a.leadsTo(other))
+	}
+}

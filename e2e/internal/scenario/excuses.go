@@ -78,7 +78,7 @@ func (m *model) rejectionExcuses() []excuse {
 		{"evacuation", func(c *Call) bool { return m.awaitsEvacuee(c, c.span) }},
 		{"unknown spend", m.awaitsUnknownSpend},
 		// Guarantee 13 excludes "deadlines that expire while the holder is unresponsive". The default
-		// wait outlasts the time bounds, which hold for one failure "unless a fence is extended".
+		// wait outlasts the time bounds, which hold for one failure with normal fences.
 		{"short deadline", whileDisturbed(func(c *Call) bool { return c.Timeout > 0 })},
 		{"gateway failed too", whileDisturbed(func(c *Call) bool { return m.awaitsGateway(c.span) })},
 		{"extended fence", whileDisturbed(func(c *Call) bool { return m.awaitsExtendedFence(c.span) })},
