@@ -238,6 +238,24 @@ func TestReplicaStaysFullAfterRejectedHandoff(t *testing.T) {
 	}
 }
 
+// The receiver of stale buckets may fail before it serves them, so their sender keeps a replica.
+func TestSenderKeepsStaleBucketsUntilLaterRelease(t *testing.T) {
+	for termsAhead, wantKept := range []bool{true, false} {
+		s := startFive(t, false)
+		s.spendEverywhere(3)
+		a, p := s.cores["a"], strings.Index(s.holders(), "a")
+		q, receiver := &a.parts[p], a.members["b"]
+		q.floor.release(versionAt(q.term+Term(termsAhead), 7))
+		a.stopHolding(p, stale)
+		q.outgoing.promise(receiver, 1)
+		q.outgoing.begin(q.term, true)
+		a.completeHandoff(s.now, p, q.term)
+		if isKept := a.Replicas.Len(p) > 0; isKept != wantKept || q.replica.Exists() != wantKept {
+			t.Errorf("with a release %d terms ahead, the bucket is kept: %t, want %t", termsAhead, isKept, wantKept)
+		}
+	}
+}
+
 // Sequence numbers of different processes are unrelated.
 func TestOnlyItsHolderContinuesReplica(t *testing.T) {
 	holder, full := &member{id: "a", boot: 1}, versionAt(1, 9)

@@ -230,7 +230,9 @@ func (n *Core) dropBuckets(p int) {
 func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Term) {
 	q := &n.parts[p]
 	isRecorded := !q.outgoing.isStale && q.outgoing.term == term && !q.replica.Exists() && !q.saved.Exists()
-	if q.floor.released.Term < term {
+	own := q.describeOwn(now)
+	// Stale buckets keep their term, in which an earlier release says nothing about them.
+	if q.floor.released.Term < term || q.outgoing.isStale && own.Newest().Compare(q.floor.released) > 0 {
 		c := n.exportLocal(now, p, inStore)
 		if first := versionAt(term, copies.First); !q.outgoing.isStale || term > c.Term() { // the holder began with these buckets
 			c.Description = description{Last: first, Full: first}
