@@ -268,13 +268,18 @@ func (s *sim) isBehindHeir(c *simChange, has func(*simNode) bool) bool {
 		})
 }
 
-// hasOutlivedCopy reports whether a node with a copy of p has stalled, and a quorum of the voters has
-// exited before responding again. It receives the same messages whether or not they replaced its copy.
+// hasOutlivedCopy reports whether an outlived node has a copy of p, or has evacuated one.
 func (s *sim) hasOutlivedCopy(p ring.Partition) bool {
-	return slices.ContainsFunc(s.alive, func(o *simNode) bool {
-		running := func(v *simNode) bool { return v.alive && !s.mayAppearExited(v) }
-		return o.copies[p].newest > 0 && len(slices.DeleteFunc(slices.Clone(o.unheard), running)) > o.votersAtStall/2
+	return slices.ContainsFunc(s.started, func(o *simNode) bool {
+		return o.copies[p].newest > 0 && (o.leftOutlived || o.alive && s.isOutlived(o))
 	})
+}
+
+// isOutlived reports whether n has stalled, and a quorum of the voters has exited before responding
+// again. It receives the same messages whether or not they replaced its copies.
+func (s *sim) isOutlived(n *simNode) bool {
+	running := func(v *simNode) bool { return v.alive && !s.mayAppearExited(v) }
+	return len(slices.DeleteFunc(slices.Clone(n.unheard), running)) > n.votersAtStall/2
 }
 
 // recordStall records the voters that n knows as it begins to stall.
