@@ -37,8 +37,9 @@ type Core struct {
 	isPromoted  bool           // was a gateway in this run
 	nonMemberAt bucket.Instant // last message from outside the view
 
-	saved  savedStore // buckets from disk, until merged
-	sealed bool       // stopped serving permanently
+	saved        savedStore // buckets from disk, until merged
+	sealed       bool       // stopped serving permanently
+	hasEvacuated bool       // sent its copies away, so later changes would exit with it
 
 	upgradeHolders int    // the holder count in a pre-journal snapshot, or 0
 	upgradeEpoch   uint64 // of the view in which Upgrade last marked a partition

@@ -86,6 +86,7 @@ const maxEvacuationMessages = 16
 func (e Evacuation) Pack(now bucket.Instant, queue []ring.Partition) (all []*Message, copies int, rest []ring.Partition) {
 	n := e.core
 	n.Seal(now)
+	n.hasEvacuated = true
 	k := packer{maxParcels: n.sizes.messageParcels, send: func(parts []Parcel) { all = append(all, e.newMessage(parts)) }}
 	for ; len(queue) > 0 && len(all) < maxEvacuationMessages; queue = queue[1:] {
 		for _, from := range n.parts[queue[0]].placesToEvacuate(now) {

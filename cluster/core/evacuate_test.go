@@ -86,6 +86,29 @@ func TestSurvivorsGetBucketsAndVotesWithoutHandoff(t *testing.T) {
 	}
 }
 
+// A change that reaches an heir after its evacuation exits with it, so the holder must not rely on it.
+func TestEvacuatedHeirConfirmsNoChange(t *testing.T) {
+	s := startFive(t, false)
+	s.wait("1s")
+	a, p := s.cores["a"], ring.Partition(strings.Index(s.holders(), "a"))
+	heir := a.parts[p].replication.heir.id
+	isConfirmed := func() bool {
+		s.takeTokens(int(p), "k", 1)
+		o, _ := a.Copy(s.now, p, "k", "", false)
+		if o.To != heir {
+			t.Fatalf("the change goes to %q, want the heir %s", o.To, heir)
+		}
+		return s.cores[heir].Tell(s.now, "a", o.Msg).Confirms(p)
+	}
+	if !isConfirmed() {
+		t.Fatal("a running heir did not confirm a change")
+	}
+	EvacuationOf(s.cores[heir]).Pack(s.now, []ring.Partition{p})
+	if isConfirmed() {
+		t.Error("the heir confirmed a change that its evacuated copy lacks")
+	}
+}
+
 // The mark tells the next holder that keys without a bucket may have had spend.
 func TestEvacuatedCopyStaysCold(t *testing.T) {
 	s := startFive(t, false)

@@ -5,8 +5,8 @@ import "github.com/noriahq/noria/bucket"
 // This file is the receiving side of replication. Each Parcel has either a chunk of a full replica
 // or incremental changes.
 
-// onReplicate applies replicas and changes. It rejects a partition in r if it knows a higher term
-// or has no room.
+// onReplicate applies replicas and changes. It rejects a partition in r if it knows a higher term,
+// has no room, or has evacuated.
 func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Reply) {
 	n.replicas.prefetch(msg.Parts)
 	var records []Parcel
@@ -44,10 +44,12 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 		}
 		whole := q.replica.FullSeq()
 		q.replica.recordFullChunk(pl)
-		if !n.replicas.apply(now, p, pl, msg.Round, ordered) {
-			r.unconfirmed = append(r.unconfirmed, pl.Partition)
-		} else if ordered {
+		isApplied := n.replicas.apply(now, p, pl, msg.Round, ordered)
+		if isApplied && ordered {
 			n.replicas.replaced.record(pl, msg.Round)
+		}
+		if !isApplied || n.hasEvacuated {
+			r.unconfirmed = append(r.unconfirmed, pl.Partition)
 		}
 		switch {
 		case n.Journal == nil || q.saved.mayExceed(q.replica.Term()): // or the disk must keep an unmerged copy
