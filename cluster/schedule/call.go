@@ -45,9 +45,14 @@ type Call struct {
 	// rejection pauses all calls with the same Key.
 	Upstreams []Upstream
 
-	// Affinity, unless it is 0, breaks ties in priority and load: calls with the same one prefer the
-	// same upstream. Without it, and at older holders, equal upstreams alternate.
+	// Affinity, unless it is 0, makes calls with the same one prefer the same upstream of a priority.
+	// Load comes first if any of those shares its Account or has a concurrency limit. Without an
+	// affinity, equal upstreams alternate.
 	Affinity uint64
+
+	// Model, unless it is "", confines outages: the call's failure or success concerns only calls with
+	// the same one. A Certain failure concerns all.
+	Model string
 
 	// Interrupt, if not nil, ends any wait with ErrInterrupted when it is closed. It never cancels a check.
 	Interrupt <-chan struct{}
@@ -67,6 +72,10 @@ type Upstream struct {
 	Account  string // upstreams with the same one share rate limit pauses
 	Priority int    // lower is better
 	Demands  []int  // the indexes of the call's demands that apply there
+
+	// IsStandby keeps the call away unless each upstream without it is down, or is avoided for
+	// bucket.Never. Older holders ignore it, so give a standby a worse Priority too.
+	IsStandby bool
 
 	// IsDown, if not nil, reports whether this node's health check fails. It must not block.
 	IsDown func() bool
@@ -105,6 +114,9 @@ type Feedback struct {
 	// second one is affected. Certain pauses all immediately. Isolated takes precedence: the response
 	// concerns only this call.
 	Certain, Isolated bool
+
+	// Pending means that the response has begun without showing the outcome. Only Levels count.
+	Pending bool
 }
 
 // A Level is the state of one of an upstream's limits.

@@ -16,6 +16,10 @@ func logChanges(log *slog.Logger, scheduler, key string, changes []order.Change)
 	}
 	for _, c := range changes {
 		upstream, tenant := cmp.Or(c.Name, "(all)"), cmp.Or(showParts(c.Tenant), "(all)")
+		log := log
+		if c.Model != "" {
+			log = log.With("model", c.Model)
+		}
 		switch c.Kind {
 		case order.PauseBegan:
 			log.Warn("upstream paused", "upstream", upstream, "tenant", tenant, "cause", c.Cause, "retry_after", c.Duration)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -17,8 +18,14 @@ import (
 const (
 	wireVersion = 1
 	maxText     = bucket.MaxKey
+)
 
-	fieldAffinity = 1 // a tagged field of a join, with 8 bytes
+// The tagged fields of a join.
+const (
+	fieldAffinity  = 1 // 8 bytes
+	fieldModel     = 2 // text
+	fieldStandbys  = 3 // a byte with the index of each
+	fieldSkipsDown = 4 // empty
 )
 
 var errMalformed = errors.New("malformed scheduler message")
@@ -69,11 +76,31 @@ func appendMessage(batch []byte, m *message) []byte {
 	start := len(batch)
 	c := codec{data: append(batch, 0, 0, 0, 0)}
 	c.message(m)
-	if m.call.Affinity != 0 {
-		c.data = tagged.Append(c.data, fieldAffinity, binary.BigEndian.AppendUint64(nil, m.call.Affinity))
-	}
+	c.data = appendFields(c.data, &m.call)
 	binary.BigEndian.PutUint32(c.data[start:], uint32(len(c.data)-start-4))
 	return c.data
+}
+
+func appendFields(b []byte, call *order.Call) []byte {
+	if call.Affinity != 0 {
+		b = tagged.Append(b, fieldAffinity, binary.BigEndian.AppendUint64(nil, call.Affinity))
+	}
+	if call.Model != "" {
+		b = tagged.Append(b, fieldModel, []byte(call.Model))
+	}
+	var standbys []byte
+	for i := range call.Upstreams {
+		if call.Upstreams[i].IsStandby {
+			standbys = append(standbys, byte(i))
+		}
+	}
+	if standbys != nil {
+		b = tagged.Append(b, fieldStandbys, standbys)
+	}
+	if call.SkipsDown {
+		b = tagged.Append(b, fieldSkipsDown, nil)
+	}
+	return b
 }
 
 func decodeBatch(batch []byte) (messages []*message, followsLoss bool, _ error) {
@@ -99,10 +126,23 @@ func decodeBatch(batch []byte) (messages []*message, followsLoss bool, _ error) 
 }
 
 func (m *message) readField(number uint64, value []byte) (isKnown bool) {
-	if isKnown = m.kind == kindJoin && number == fieldAffinity && len(value) == 8; isKnown {
+	switch {
+	case m.kind != kindJoin:
+		return false
+	case number == fieldAffinity && len(value) == 8:
 		m.call.Affinity = binary.BigEndian.Uint64(value)
+	case number == fieldModel && len(value) <= maxText:
+		m.call.Model = string(value)
+	case number == fieldStandbys:
+		for i := range m.call.Upstreams {
+			m.call.Upstreams[i].IsStandby = slices.Contains(value, byte(i))
+		}
+	case number == fieldSkipsDown:
+		m.call.SkipsDown = true
+	default:
+		return false
 	}
-	return isKnown
+	return true
 }
 
 // A codec writes or reads the fields that it is shown, so that one function defines both directions.

@@ -35,8 +35,8 @@ type callSize struct {
 }
 
 func (c *Call) size() callSize {
-	const perCall, perDemand, perUpstream, perIndex = 3*maxText + 128, 160, 32, 2
-	n := perCall
+	const perCall, perDemand, perUpstream, perIndex = 3*maxText + 144, 160, 33, 2
+	n := perCall + len(c.Model)
 	for i := range c.Demands {
 		d := &c.Demands[i]
 		n += perDemand + len(d.Name) + len(d.Key) + len(d.Limit.Zone)

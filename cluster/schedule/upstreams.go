@@ -15,9 +15,12 @@ import (
 // not shared, so that one node's broken link does not stop the others.
 const recheckHealth = 500 * time.Millisecond
 
-// An avoidance has the times before which one call must not return to its upstreams, by index.
-// It is immutable, because waiters read it without the lock.
-type avoidance [maxUpstreams]bucket.Instant
+// An avoidance has the upstreams that one call must not return to. It is immutable, because waiters
+// read it without the lock.
+type avoidance struct {
+	until     [maxUpstreams]bucket.Instant // by index
+	skipsDown bool
+}
 
 func (u *Upstream) isDown() bool { return u.IsDown != nil && u.IsDown() }
 
@@ -44,8 +47,11 @@ func (c *Call) checkUpstreams() error {
 // delay returns how long w must avoid its upstream i.
 func (w *waiter) delay(now bucket.Instant, i int) time.Duration {
 	var d time.Duration
+	if w.skipsDown() && w.call.Upstreams[i].isDown() {
+		return bucket.Never
+	}
 	if w.avoid != nil {
-		d = max(w.avoid[i].Sub(now), 0)
+		d = max(w.avoid.until[i].Sub(now), 0)
 	}
 	if w.call.Upstreams[i].isClosed() {
 		d = max(d, recheckHealth)
@@ -53,13 +59,26 @@ func (w *waiter) delay(now bucket.Instant, i int) time.Duration {
 	return d
 }
 
+func (w *waiter) skipsDown() bool { return w.avoid != nil && w.avoid.skipsDown }
+
 func (w *waiter) upstreams(now bucket.Instant) (all []order.Upstream) {
 	for i, u := range w.call.Upstreams {
 		all = append(all, order.Upstream{
 			Name: boundText(u.Name), Account: boundText(u.Account), Priority: u.Priority, Demands: u.Demands, Delay: w.delay(now, i),
+			IsStandby: u.IsStandby && w.hasPrimary(now),
 		})
 	}
 	return all
+}
+
+// hasPrimary reports whether this node would use an upstream that is not a standby. Only the holder knows of outages.
+func (w *waiter) hasPrimary(now bucket.Instant) bool {
+	for i := range w.call.Upstreams {
+		if u := &w.call.Upstreams[i]; !u.IsStandby && !u.isDown() && w.delay(now, i) <= longestWait {
+			return true
+		}
+	}
+	return false
 }
 
 // acceptUpstream reports whether w can use its turn, since health may have changed while it waited.
@@ -90,7 +109,17 @@ func (t *Turn) Move(upstream int) {
 func (t *Turn) Avoid(upstream int, d time.Duration) {
 	t.service.update(func() {
 		avoid := *cmp.Or(t.avoid, &avoidance{})
-		avoid[upstream] = t.service.now() + bucket.Instant(min(d, 2*longestWait))
+		avoid.until[upstream] = t.service.now() + bucket.Instant(min(d, 2*longestWait))
+		t.avoid = &avoid
+	})
+}
+
+// AvoidDown keeps the call's later turns away from upstreams that are down. It then neither waits for
+// their recovery nor probes them. Older holders ignore it for the outages that only they know of.
+func (t *Turn) AvoidDown() {
+	t.service.update(func() {
+		avoid := *cmp.Or(t.avoid, &avoidance{})
+		avoid.skipsDown = true
 		t.avoid = &avoid
 	})
 }
@@ -98,6 +127,8 @@ func (t *Turn) Avoid(upstream int, d time.Duration) {
 // scope returns whom f pauses.
 func (c *Call) scope(f *Feedback) order.Scope {
 	switch {
+	case f.Pending:
+		return order.OnlyLevels
 	case f.Isolated, len(c.Upstreams) == 0 && f.Failed && !f.Rejected:
 		return order.OwnCall
 	case f.Certain || len(c.Upstreams) == 0:

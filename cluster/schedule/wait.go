@@ -74,7 +74,7 @@ func (c *Call) normalize(checkLimit func(*bucket.Limit) error) error {
 		}
 		d.Name = boundText(d.Name)
 	}
-	c.Name, c.Key, c.Tenant = boundText(c.Name), boundText(c.Key), boundText(c.Tenant)
+	c.Name, c.Key, c.Tenant, c.Model = boundText(c.Name), boundText(c.Key), boundText(c.Tenant), boundText(c.Model)
 	c.MaxWait, c.MaxWaiters = min(max(c.MaxWait, 0), longestWait), cmp.Or(c.MaxWaiters, defaultMaxWaiters)
 	return c.checkUpstreams()
 }

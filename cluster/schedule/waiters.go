@@ -108,7 +108,7 @@ func (ws *waiters) join(w *waiter) {
 			Request: d.Request, Name: d.Name, Estimate: d.Estimate, Learn: d.Learn, Learned: q.learned[d.Key], Initial: d.Initial,
 		}
 	}
-	m.call.Upstreams, m.call.Affinity = w.upstreams(now), c.Affinity
+	m.call.Upstreams, m.call.Affinity, m.call.Model, m.call.SkipsDown = w.upstreams(now), c.Affinity, c.Model, w.skipsDown()
 	if q.carriesPause {
 		m.pause, q.carriesPause = max(q.pausedUntil.Sub(now), 0), false
 	}

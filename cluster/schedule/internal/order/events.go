@@ -60,6 +60,8 @@ type Call struct {
 	// Upstreams are the call's possible destinations. Without any, it has one that uses all Demands.
 	Upstreams []Upstream
 	Affinity  uint64        // unless 0, selects one of several equal upstreams
+	Model     string        // outages are tracked separately for each, unless their Scope is AllTenants
+	SkipsDown bool          // the call neither waits for an upstream that has an outage, nor probes it
 	Age       time.Duration // how long the call has waited already
 	MaxWait   time.Duration // the longest wait, including Age; may be bucket.Never. The node ends the wait, with Leave.
 	MaxQueued int64         // if positive, bounds the cost of Demands[0] that waits beyond the bucket's level
@@ -84,6 +86,7 @@ const (
 	AllTenants Scope = iota
 	OwnTenant        // all tenants only if another is affected too
 	OwnCall          // nobody else
+	OnlyLevels       // the outcome is not known yet
 )
 
 // An Upstream is one possible destination of a Call.
@@ -93,6 +96,8 @@ type Upstream struct {
 	Priority int           // lower is better
 	Demands  []int         // the indexes of the demands that apply there
 	Delay    time.Duration // how long this call must avoid it; may be bucket.Never
+
+	IsStandby bool // it is used only while all upstreams without this have an outage
 }
 
 // A Change is a pause, a new learned limit, or the end of either, for the log.
@@ -100,6 +105,7 @@ type Change struct {
 	Kind     ChangeKind
 	Name     string // of the upstream, account or limit
 	Tenant   string // "" for all
+	Model    string // likewise
 	Cause    string
 	Duration time.Duration // of a pause
 	Limit    bucket.Limit

@@ -33,6 +33,10 @@ func (s *Scheduler) Observe(now bucket.Instant, id ID, f Feedback) {
 		}
 		c = &call{chosen: &option{}}
 	}
+	if f.Scope == OnlyLevels {
+		s.followLevels(now, c, f.Levels)
+		return
+	}
 	c.rejected = f.Rejected || f.Failed
 	defer s.pauses.endProbe(c)
 	switch {

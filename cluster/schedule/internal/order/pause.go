@@ -29,7 +29,7 @@ const (
 )
 
 // pauses has the reasons not to send calls: rate limit rejections by account, and outages by
-// upstream. One caller can provoke either, so each pauses only its own tenant until a second tenant
+// upstream and model. One caller can provoke either, so each pauses only its own tenant until a second tenant
 // is affected with no success in between.
 type pauses struct {
 	byKey     map[pauseKey]*pause
@@ -42,6 +42,11 @@ type pauseKey struct {
 	isOutage bool
 	name     string // of the upstream in an outage, and otherwise of the account
 	tenant   string // "" for all
+	model    string // likewise
+}
+
+func (k pauseKey) change(kind ChangeKind, cause string, length time.Duration) Change {
+	return Change{Kind: kind, Name: k.name, Tenant: k.tenant, Model: k.model, Cause: cause, Duration: length}
 }
 
 // A pause lasts from a rejection until a later call succeeds. Turns are numbered in order.
@@ -70,7 +75,11 @@ func (ps *pauses) of(c *call, o *option) iter.Seq2[pauseKey, *pause] {
 			return
 		}
 		for _, key := range [...]pauseKey{
-			{false, o.Account, ""}, {true, o.Name, ""}, {false, o.Account, c.Tenant}, {true, o.Name, c.Tenant},
+			{false, o.Account, "", ""},
+			{true, o.Name, "", ""},
+			{true, o.Name, "", c.Model},
+			{false, o.Account, c.Tenant, ""},
+			{true, o.Name, c.Tenant, c.Model},
 		} {
 			if p := ps.byKey[key]; p != nil && !yield(key, p) {
 				return
@@ -99,17 +108,30 @@ func (ps *pauses) availability(c *call, o *option) availability {
 			a.next = max(a.next, after(p.probe.given, wait))
 		}
 	}
+	if c.SkipsDown && a.isDown || o.IsStandby && ps.hasPrimary(c) {
+		a.next, a.earliest = math.MaxInt64, math.MaxInt64
+	}
 	return a
+}
+
+func (ps *pauses) isDown(c *call, o *option) bool {
+	for key, p := range ps.of(c, o) {
+		if key.isOutage && p.backoff > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// hasPrimary reports whether c has an upstream that is neither a standby nor known to be down.
+func (ps *pauses) hasPrimary(c *call) bool {
+	return slices.ContainsFunc(c.options, func(o option) bool { return !o.IsStandby && !ps.isDown(c, &o) })
 }
 
 // hasAlternative reports whether c has an upstream besides o that is not known to be down.
 func (ps *pauses) hasAlternative(c *call, o *option) bool {
-	isDown := func(name, tenant string) bool {
-		p := ps.byKey[pauseKey{true, name, tenant}]
-		return p != nil && p.backoff > 0
-	}
 	return slices.ContainsFunc(c.options, func(other option) bool {
-		return other.index != o.index && other.Delay <= 0 && !isDown(other.Name, "") && !isDown(other.Name, c.Tenant)
+		return other.index != o.index && other.Delay <= 0 && !ps.isDown(c, &other)
 	})
 }
 
@@ -127,11 +149,22 @@ func (ps *pauses) ofAllTenants(upstream, account string) availability {
 	return ps.availability(&call{}, &option{Upstream: Upstream{Name: upstream, Account: account}})
 }
 
+// ofAnyModel is ofAllTenants, but includes the outages of single models. It scans all pauses.
+func (ps *pauses) ofAnyModel(upstream, account string) availability {
+	a := ps.ofAllTenants(upstream, account)
+	for key, p := range ps.byKey {
+		if key.isOutage && key.name == upstream && key.tenant == "" && p.backoff > 0 {
+			a.earliest, a.isDown = max(a.earliest, p.until), true
+		}
+	}
+	return a
+}
+
 func (ps *pauses) entry(key pauseKey) *pause {
 	p := ps.byKey[key]
 	if p == nil {
 		p = &pause{}
-		if key.tenant == "" || len(ps.byKey) < maxTenants { // beyond that, each call still waits for its own retry time
+		if key.tenant == "" && key.model == "" || len(ps.byKey) < maxTenants { // beyond that, each call still waits for its own retry time
 			ps.byKey[key] = p
 		}
 	}
@@ -143,9 +176,12 @@ func (ps *pauses) onRejection(now bucket.Instant, c *call, f Feedback, lastTurn 
 	key := pauseKey{name: c.chosen.Account}
 	if f.Failed && c.chosen.Name != "" {
 		key = pauseKey{isOutage: true, name: c.chosen.Name}
+		if f.Scope != AllTenants {
+			key.model = c.Model
+		}
 	}
 	if all := ps.entry(key); f.Scope == OwnTenant && c.Tenant != "" {
-		own := ps.extend(now, pauseKey{key.isOutage, key.name, c.Tenant}, c, f, lastTurn)
+		own := ps.extend(now, pauseKey{key.isOutage, key.name, c.Tenant, key.model}, c, f, lastTurn)
 		other := all.witness
 		all.witness = witness{c.Tenant, f.RetryAfter, after(own.until, evidenceLasts)}
 		if all.backoff == 0 {
@@ -183,7 +219,7 @@ func (ps *pauses) extend(now bucket.Instant, key pauseKey, c *call, f Feedback, 
 	}
 	p.until, ps.changed = max(p.until, after(now, length)), true
 	if isNew {
-		ps.changes = append(ps.changes, Change{Kind: PauseBegan, Name: key.name, Tenant: key.tenant, Cause: f.Cause, Duration: length})
+		ps.changes = append(ps.changes, key.change(PauseBegan, f.Cause, length))
 	}
 	return p
 }
@@ -200,7 +236,7 @@ func (ps *pauses) onSuccess(now bucket.Instant, c *call) {
 func (ps *pauses) remove(key pauseKey, cause string) {
 	if ps.byKey[key].backoff > 0 {
 		ps.changed = true
-		ps.changes = append(ps.changes, Change{Kind: PauseEnded, Name: key.name, Tenant: key.tenant, Cause: cause})
+		ps.changes = append(ps.changes, key.change(PauseEnded, cause, 0))
 	}
 	delete(ps.byKey, key)
 }

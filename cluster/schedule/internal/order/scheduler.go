@@ -151,7 +151,7 @@ func (s *Scheduler) Stats(now bucket.Instant) Stats {
 	stats := Stats{Waiters: s.waiters(), Paused: s.Paused(now), Tenants: s.queue.stats(now)}
 	for _, name := range slices.Sorted(maps.Keys(s.upstreams)) {
 		if u := s.upstreams[name]; name != "" {
-			a := s.pauses.ofAllTenants(name, u.account)
+			a := s.pauses.ofAnyModel(name, u.account)
 			paused := max(a.earliest.Sub(now), 0)
 			stats.Paused = max(stats.Paused, paused)
 			stats.Upstreams = append(stats.Upstreams, UpstreamStats{

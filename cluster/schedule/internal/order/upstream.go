@@ -12,7 +12,9 @@ import (
 )
 
 // A turn (permission to check a call's limits) also chooses the call's upstream: among those that
-// are not paused and whose limits have room, the least busy one of the best priority.
+// are not paused and whose limits have room, the least busy one of the best priority. Among provider
+// accounts, the call's affinity comes before load: they get no slower when busy, and a move forfeits
+// the prompt cache.
 
 // An upstreamState is what a Scheduler knows about one upstream, across all nodes.
 type upstreamState struct {
@@ -33,6 +35,15 @@ type option struct {
 	state     *upstreamState
 	notBefore bucket.Instant
 	score     uint64 // a rendezvous hash of the call's affinity and Name, or 0
+
+	ignoresLoad bool // the same for all options of one priority
+}
+
+func (o *option) load() int {
+	if o.ignoresLoad {
+		return 0
+	}
+	return o.state.running
 }
 
 func (s *Scheduler) addOptions(now bucket.Instant, c *call) {
@@ -59,6 +70,25 @@ func (s *Scheduler) addOptions(now bucket.Instant, c *call) {
 			c.options[i].score = h.Sum64()
 		}
 	}
+	if c.Affinity != 0 {
+		byLoad := c.serverPriorities()
+		for i := range c.options {
+			c.options[i].ignoresLoad = !slices.Contains(byLoad, c.options[i].Priority)
+		}
+	}
+}
+
+// serverPriorities returns the priorities at which c has servers: upstreams that have a concurrency
+// limit or share an account.
+func (c *call) serverPriorities() (all []int) {
+	hasSlots := func(demand int) bool { return c.Demands[demand].Limit.Window == bucket.Concurrency }
+	for i, u := range c.Upstreams {
+		isPeer := func(other Upstream) bool { return other.Account == u.Account }
+		if !slices.Contains(all, u.Priority) && (slices.ContainsFunc(u.Demands, hasSlots) || slices.ContainsFunc(c.Upstreams[:i], isPeer)) {
+			all = append(all, u.Priority)
+		}
+	}
+	return all
 }
 
 // Move reports that a running call continues at another upstream with the same demands.
@@ -98,7 +128,7 @@ func (c *call) isBetter(a, b *option) bool {
 	}
 	return cmp.Or(
 		cmp.Compare(a.Priority, b.Priority),
-		cmp.Compare(a.state.running, b.state.running),
+		cmp.Compare(a.load(), b.load()),
 		cmp.Compare(b.score, a.score),
 		cmp.Compare(a.state.lastTurn, b.state.lastTurn)) < 0
 }
