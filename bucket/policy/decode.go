@@ -168,7 +168,9 @@ func (d *decoder) setValue(f field, v value, path []string) {
 // readList reads a list from the file, then from the environment.
 func (d *decoder) readList(f field, n *strict.Node, path []string) {
 	before := len(d.lines)
-	if n != nil {
+	if n != nil && n.Kind == strict.Mapping && f.pair != nil {
+		d.readPairs(f, n, path)
+	} else if n != nil {
 		items := []*strict.Node{n}
 		if n.Kind == strict.List {
 			items = n.Items
@@ -195,6 +197,26 @@ func (d *decoder) readList(f field, n *strict.Node, path []string) {
 		d.setList(f, splitList(v), path)
 	}
 	d.addCanonicalLine(f, path)
+}
+
+// readPairs reads a list that is written as a mapping.
+func (d *decoder) readPairs(f field, n *strict.Node, path []string) {
+	if len(n.Fields) == 0 {
+		d.addErrorf(nodePos(n), "%s is empty; list at least one value, or remove the field", pathName(path))
+	}
+	var names []value
+	for _, e := range n.Fields {
+		names = append(names, value{e.Name, namePos(e)})
+	}
+	d.setList(f, names, path)
+	for _, e := range n.Fields {
+		at := append(slices.Clip(path), strict.Clip(e.Name))
+		if e.Value.Kind != strict.Scalar {
+			d.addErrorf(namePos(e), "%s is %s, expected a single value", pathName(at), e.Value.Is())
+			continue
+		}
+		d.setValue(field{setScalar: func(v value) error { return f.pair(e.Name, v) }}, value{e.Value.Text, nodePos(e.Value)}, at)
+	}
 }
 
 // readItem reads the mapping at index i of a list, and returns its placeholder.

@@ -29,6 +29,9 @@ type field struct {
 	// item, if set, reads a list's mapping at index i. setList then gets an empty value there.
 	item func(i int) (fields []field, done func(position))
 
+	// pair, if set, lets a list be written as a mapping. It gets each entry after setList has got their names.
+	pair func(name string, v value) error
+
 	needsItems bool // an empty list is an error
 
 	section     func() (fields []field, use func(at position))         // a nested mapping; use runs after it is read, if present

@@ -46,6 +46,7 @@ func (p *Policy) Doubts() []string {
 			all = append(all, fmt.Sprintf("route %s: path %s contains *, which is matched literally; remove it, because a path already matches everything below it",
 				r.Name, r.Path))
 		}
+		all = append(all, p.lintOwnNames(r)...)
 		if r.repeatsVersion() {
 			all = append(all, fmt.Sprintf("route %s sends requests to /v1/v1, because the upstream path is prepended to the request path; remove /v1 from the upstream",
 				r.Name))

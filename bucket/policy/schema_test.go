@@ -85,6 +85,9 @@ func fieldSchema(f field) *schema {
 			one = &schema{AnyOf: []*schema{one, entry}}
 		}
 		s = &schema{AnyOf: []*schema{one, {Type: []string{"array"}, Items: one, MaxItems: cmp.Or(f.schema.maxItems, maxItems)}}}
+		if f.pair != nil {
+			s.AnyOf = append(s.AnyOf, &schema{Type: []string{"object"}, Additional: one})
+		}
 	default:
 		s = valueSchema(f.schema)
 	}

@@ -5,7 +5,6 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
-	"strings"
 )
 
 // An Upstream is an entry of a route's upstreams: a server, or an account at a provider.
@@ -33,16 +32,9 @@ type Upstream struct {
 	Priority int      // 1 (the default and best) to 100
 	Limits   []*Limit // apply only to calls that it serves; also in Route.Limits
 	Models   []string // names, or prefixes ending in *; empty for all
-}
 
-// Serves reports whether u accepts calls for model. Every upstream accepts "".
-func (u *Upstream) Serves(model string) bool {
-	for _, name := range u.Models {
-		if prefix, isPrefix := strings.CutSuffix(name, "*"); name == model || isPrefix && strings.HasPrefix(model, prefix) {
-			return true
-		}
-	}
-	return len(u.Models) == 0 || model == ""
+	// OwnNames has the upstream's names for entries of Models. It is nil if they are a list.
+	OwnNames map[string]string
 }
 
 // UpstreamAt describes r.Upstreams[i]. A URL that was set after Parse is a plain URL, so it never

@@ -74,9 +74,6 @@ func (a *builder) upstreamsField(r *Route) field {
 }
 
 func (a *builder) upstreamEntryFields(e *upstreamEntry) []field {
-	models := listField("models", "models that it serves: names, or prefixes ending in * (default: all)",
-		valueSpec{kind: "pattern"}, &e.Models, "", parseServedModel)
-	models.needsItems = true
 	return []field{
 		scalarField("url", "address of the upstream (required)", valueSpec{kind: "url"}, &e.URL, "", ParseUpstream),
 		scalarField("name", "name in logs, metrics and the console (default: the URL's host)",
@@ -97,16 +94,8 @@ func (a *builder) upstreamEntryFields(e *upstreamEntry) []field {
 			setList: func(vs []value) []error { e.limits = vs; return nil },
 			canon:   func() string { return fmt.Sprintf("%q", valueTexts(e.limits)) },
 		},
-		models,
+		servedModelsField(&e.Upstream),
 	}
-}
-
-func parseServedModel(s string) (string, error) {
-	isInvalid := func(r rune) bool { return r < ' ' || r == ',' || r == '*' }
-	if s == "" || strings.ContainsFunc(strings.TrimSuffix(s, "*"), isInvalid) {
-		return "", errors.New("expected a name, a prefix with * only at the end such as gpt-5*, or a list such as [a, b]")
-	}
-	return s, nil
 }
 
 // finishUpstreams validates r's mappings against its other fields, and sets their key headers.

@@ -76,6 +76,21 @@ routes: {r: {kind: openai, upstreams: [http://127.0.0.1:1], limits: [a], llm: {r
 	}
 }
 
+func TestCheckReportsUnpricedOwnNames(t *testing.T) {
+	const upstreams = `upstreams: [{url: "http://a", models: {a: m, b: alias, c: unpriced, "d*": "d*"}}]`
+	path := writeConfig(t, `prices: {file: `+tempFile(t, "m: {input: 1, output: 2}")+`}
+models: {m: alias}
+limits: {a: {unit: usd, limit: quota 20 per day}}
+routes:
+  budgeted: {kind: openai, limits: [a], llm: {reserve: strict}, `+upstreams+`}
+  free: {kind: openai, path: /free, `+upstreams+`}
+`)
+	_, out, errs := runCLI(t, nil, "config", "check", path)
+	if strings.Count(out, "has no price") != 1 || !strings.Contains(out, `route budgeted has a budget, but the model "unpriced"`) {
+		t.Errorf("config check prints %q, %q, want one warning about a price", out, errs)
+	}
+}
+
 func TestGatewayPagePolicyIsValid(t *testing.T) {
 	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(page(t, "docs/reference/gateway.md"), -1)
 	if len(blocks) == 0 {

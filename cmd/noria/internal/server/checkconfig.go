@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"slices"
+	"strings"
 
 	"github.com/spf13/pflag"
 
@@ -177,11 +179,35 @@ func checkPrices(p *policy.Policy) (warnings []string, err error) {
 	}
 	err = watch.New(money.MaxFile, func(contents [][]byte) error {
 		prices, err := money.ParsePrices(p.Prices.Path(), contents[0])
-		warnings = prices.Doubts()
+		warnings = append(prices.Doubts(), unpricedNames(p, prices)...)
 		return err
 	}, p.Prices.Path()).Read()
 	if err != nil {
 		return nil, fmt.Errorf("prices: %w", err)
 	}
 	return warnings, nil
+}
+
+// unpricedNames warns about the upstreams' own model names that a budget cannot price.
+func unpricedNames(p *policy.Policy, prices *money.Prices) (warnings []string) {
+	hasPrice := func(model string) bool {
+		price, _ := prices.Of(policy.BareModelName(model))
+		ofGroup, _ := prices.Of(p.ModelName(model))
+		return price != nil || ofGroup != nil
+	}
+	for _, r := range p.Routes {
+		if !slices.ContainsFunc(r.Limits, func(l *policy.Limit) bool { return l.Unit == policy.USD }) {
+			continue
+		}
+		for i := range r.Upstreams {
+			u := r.UpstreamAt(i)
+			for _, own := range slices.Compact(slices.Sorted(maps.Values(u.OwnNames))) {
+				if !strings.HasSuffix(own, "*") && !hasPrice(own) {
+					warnings = append(warnings, fmt.Sprintf(
+						"route %s has a budget, but the model %q of upstream %s has no price; add it to the price file", r.Name, own, u.Name))
+				}
+			}
+		}
+	}
+	return warnings
 }
