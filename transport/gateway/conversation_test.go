@@ -158,7 +158,7 @@ func TestLookupsFindAllAccounts(t *testing.T) {
 		mux.HandleFunc("/v1/models", func(w http.ResponseWriter, _ *http.Request) {
 			fmt.Fprintf(w, `{"object":"list","data":[{"id":"%s"},{"id":"unserved"}]}`, model)
 		})
-		for _, path := range []string{"/v1/models/" + model, "/v1/responses/resp_" + model} {
+		for _, path := range []string{"/v1/models/" + model, "/v1/responses/resp_" + model, "/v1/files/file_" + model} {
 			mux.HandleFunc(path, func(http.ResponseWriter, *http.Request) {})
 		}
 		return mux
@@ -180,8 +180,10 @@ routes:
 			t.Errorf("the list is %s (%v)", body, err)
 		}
 		for path, want := range map[string]int{
-			"/v1/models/b1": 200, "/v1/responses/resp_a": 200, "/v1/responses/resp_b1": 200, "/v1/responses/resp_c": 200,
-			"/v1/responses/resp_spare": 404, // the gateway never creates an object there
+			"/v1/models/b1": 200, "/v1/files/file_a": 200, "/v1/files/file_b1": 200, "/v1/files/file_c": 200,
+			"/v1/files/file_spare":     404, // the gateway never creates a file there
+			"/v1/responses/resp_spare": 200,
+			"/v1/responses/resp_none":  502, // the account that is down may have it
 		} {
 			if res, body := r.do("GET", path, ""); res.StatusCode != want {
 				t.Errorf("%s: got %d %s, want %d", path, res.StatusCode, body, want)

@@ -69,6 +69,7 @@ func TestDeadAccountIsPaused(t *testing.T) {
 func TestCallersBadRequestsPauseNoAccount(t *testing.T) {
 	for status, wantRepeats := range map[int]int{400: 0, 422: 0, 404: 6} {
 		withAccounts(t, fmt.Sprint(status), spilloverPolicy, func(t *testing.T, c *accountCluster) {
+			c.load(3, 1, promptly)
 			c.first.respondWith(status, "seed", "no")
 			c.second.respondWith(status, "seed", "no")
 			for i := range 6 {

@@ -1,12 +1,15 @@
 package gateway_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"os"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -46,7 +49,10 @@ func startPagePolicy(t *testing.T, name, heading string, mock http.HandlerFunc) 
 		t.Errorf("the policy has warnings: %q", warnings)
 	}
 	// The fixture's network has no TLS, and a fixed client address.
-	text := strings.NewReplacer("https://", "http://", "127.0.0.1:9009", "model", "127.0.0.1", "192.0.2.7").Replace(block[1])
+	text := strings.NewReplacer("https://", "http://", "127.0.0.1:9009", "model", "10.1.0.1:8000", "gpu", "127.0.0.1", "192.0.2.7").Replace(block[1])
+	if prices := regexp.MustCompile("(?s)`prices.yaml`.*?```yaml\n(.*?)```").FindSubmatch(page); prices != nil {
+		text = strings.Replace(text, "prices: {file: prices.yaml}", pricesSection(t, string(prices[1])), 1)
+	}
 	p, up := load(text), hosts{}
 	for _, u := range p.Routes[0].Upstreams {
 		up[u.Host] = mock
@@ -91,7 +97,7 @@ func TestProviderGuidePolicies(t *testing.T) {
 		t.Run(tt.heading, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				f := startGuidePolicy(t, tt.heading, echoURLAndKeys)
-				expectGuideCall(f, tt.path, tt.body, tt.header, tt.host+tt.path+" "+tt.header+": "+tt.key)
+				expectGuideCall(f, tt.path, tt.body, tt.header, tt.host+strings.Replace(tt.path, "/gpt-4o/", "/ptu-gpt-4o/", 1)+" "+tt.header+": "+tt.key)
 			})
 		})
 	}
@@ -104,6 +110,33 @@ func TestProviderGuideSpillsOver(t *testing.T) {
 		large := strings.Replace(guideChat, "Hi", strings.Repeat("word ", 13000), 1) // two fit the reserved burst
 		for _, name := range []string{"reserved", "reserved", "paygo"} {
 			expectGuideCall(f, path, large, "Authorization", "my-"+name+".openai.azure.com"+path+" Api-Key: "+name)
+		}
+	})
+}
+
+func TestSelfHostedGuideSpillsOverUntilBudgetIsSpent(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := startPagePolicy(t, "self-hosted-model.md", "Spill over to a paid provider", func(w http.ResponseWriter, r *http.Request) {
+			var call struct{ Model string }
+			_ = json.NewDecoder(r.Body).Decode(&call)
+			time.Sleep(2 * time.Second)
+			w.Header().Set("Content-Type", "application/json")
+			fmt.Fprintf(w, `{"model":%q,"usage":{"prompt_tokens":0,"completion_tokens":1000000}}`, call.Model)
+		})
+		for _, wantPaid := range []int64{3, 0} { // $2 each
+			var paid atomic.Int64
+			paced(5, 1, func(int) {
+				res, body := f.do("POST", "/v1/chat/completions", modelChat("assistant", ""), "X-User", "ann")
+				if strings.Contains(body, "gpt-5-mini") {
+					paid.Add(1)
+				} else if !strings.Contains(body, "qwen3-32b") {
+					t.Errorf("got %d %s", res.StatusCode, body)
+				}
+			})
+			if paid.Load() != wantPaid {
+				t.Errorf("the provider served %d of 5 concurrent calls, want %d", paid.Load(), wantPaid)
+			}
+			time.Sleep(time.Second)
 		}
 	})
 }

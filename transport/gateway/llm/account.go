@@ -11,6 +11,9 @@ import (
 // geminiFileHost is the host in the URIs of files that were uploaded to Gemini.
 const geminiFileHost = "generativelanguage.googleapis.com"
 
+// storedPrompt is the key of an object that stands in place of a list of messages, such as a prompt template.
+const storedPrompt = "prompt"
+
 // HasSeparateLimit reports whether q requests a speed or service tier with its own capacity, so that
 // its rejection says nothing about ordinary calls. Unknown tiers count as separate.
 func (q *Request) HasSeparateLimit() bool {
@@ -30,13 +33,19 @@ func isSeparateTier(tier string) bool {
 // Options.Strict. For requests that manage such objects, see PurposeOf.
 func (q *Request) UsesStoredObjects() bool { return q.usesObjects }
 
+// usesOnlyResponses returns Conversation.IsStored for a parsed call to path p.
+func (r *requestParser) usesOnlyResponses(p string) bool {
+	return r.endpoint.kind == Responses && !r.prompt.usesObjects &&
+		(r.prompt.usesItems || r.call.Background || !r.noStore && hasSuffixFold(path.Clean(p), "/responses"))
+}
+
 // usesObjects returns Request.UsesStoredObjects for a parsed call to path p.
 func (r *requestParser) usesObjects(p string) bool {
 	switch e := r.endpoint; {
-	case r.prompt.usesObjects, r.call.Background && !e.makesImages:
+	case r.prompt.usesObjects, r.prompt.usesItems, r.call.Background && !e.makesImages:
 		return true
 	case e.cost < unknown:
-		return e.kind == Responses && !r.noStore && hasSuffixFold(path.Clean(p), "/responses")
+		return r.usesOnlyResponses(p)
 	}
 	// The input of other APIs is not parsed.
 	return !r.declinesStore && hasSuffixFold(path.Clean(p), "/interactions") ||
@@ -49,11 +58,15 @@ func (r *requestParser) noteObjects(name string, value cursor) {
 	uses := false
 	switch name {
 	case "store", "background":
-		uses = (&requestParser{cursor: value}).readBoolean(false)
+		uses = r.endpoint.kind != Responses && (&requestParser{cursor: value}).readBoolean(false)
 		if name == "store" && r.endpoint.cost >= unknown {
 			r.declinesStore = !uses && value.peekByte() != 'n'
 		}
-	case "previousresponseid", "previousinteractionid", "conversation", "conversationid", "thread", "cachedcontent",
+	case "previousresponseid":
+		if value.peekByte() == '"' {
+			r.prompt.addItemReference(value.readString())
+		}
+	case "previousinteractionid", "conversation", "conversationid", "thread", "cachedcontent",
 		"container", "containerid", "fileid", "fileids", "vectorstoreids", "filesearchstorenames", "ragcorpus":
 		raw := value.readRaw()
 		uses = len(raw) > len(`""`) && string(raw) != "null"
@@ -70,6 +83,12 @@ func (r *requestParser) noteObjects(name string, value cursor) {
 		}
 	}
 	r.prompt.usesObjects = r.prompt.usesObjects || uses
+}
+
+// addItemReference records the ID of a stored response or item, unless it is empty.
+func (p *prompt) addItemReference(id []byte) {
+	p.usesItems = p.usesItems || len(id) > 0
+	p.conversation.addState(id)
 }
 
 // isAccountFile reports whether a message's file reference is private to an account.

@@ -36,6 +36,26 @@ plain /m:generateContent {"contents":[{"fileUri":"https://example.com/f"}]}`) {
 	}
 }
 
+func TestStoredConversations(t *testing.T) {
+	for line := range strings.Lines(`begins /responses {}
+begins /responses {"store":true,"previous_response_id":""}
+begins /responses {"store":false,"background":true}
+continues /responses {"store":false,"previous_response_id":"r"}
+continues /responses/compact {"previous_response_id":"r"}
+continues /responses {"input":[{"id":"r","type":"reasoning"}]}
+other /responses {"store":false}
+other /responses {"prompt":{"id":"p"}}
+other /responses {"conversation":"c"}
+other /responses {"input":[{"content":[{"file_id":"f"}]}]}
+other /chat/completions {"store":true}`) {
+		c := strings.Fields(line)
+		q, err := Inspect(OpenAI, &url.URL{Path: "/v1" + c[1]}, nil, []byte(c[2]), Options{})
+		if got := q.Conversation(); err != nil || got.IsStored != (c[0] != "other") || (got.State != 0) != (c[0] == "continues") {
+			t.Errorf("%s: got %+v, error %v", c, got, err)
+		}
+	}
+}
+
 func TestIsMetadata(t *testing.T) {
 	for want, requests := range map[bool]string{
 		true: `GET/v1/models GET/v1/models/org/m:8b GET/api/tags POST/v1/messages/count_tokens POST/tokenize

@@ -4,9 +4,13 @@ import "github.com/cespare/xxhash/v2"
 
 // A Conversation has hashes that stay the same from turn to turn. Each is 0 if the call lacks it.
 type Conversation struct {
-	State    uint64 // of the first encrypted item, which only the issuing account can read
+	State    uint64 // of the first item that only the issuing account can read: encrypted, or the ID of a stored one
 	CacheKey uint64 // of prompt_cache_key
 	Opening  uint64 // of the text of the first user message
+
+	// IsStored is set for a call to the Responses API that creates or refers to stored responses, and
+	// to no other stored object. Such a conversation can begin in any account.
+	IsStored bool
 }
 
 // Conversation returns what identifies the conversation that q begins or continues.

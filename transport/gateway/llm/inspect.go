@@ -167,7 +167,7 @@ func inspectCall(s Style, path string, body []byte, o Options) (Request, error) 
 		Edit: r.bodyEdit(), Models: r.models, ServiceTier: r.serviceTier, cost: e.cost, input: r.input,
 		multiChoice: max(r.choices, r.prompts) > 1, usesObjects: r.usesObjects(path), conversation: r.prompt.conversation.Conversation,
 	}
-	q.Call, q.Edit.Skip = r.call, skip
+	q.Call, q.Edit.Skip, q.conversation.IsStored = r.call, skip, r.usesOnlyResponses(path)
 	if e != &unknownFreeEndpoint {
 		q.path = path
 	}

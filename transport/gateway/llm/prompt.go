@@ -63,7 +63,8 @@ type prompt struct {
 	dense  int64 // extra weight of its digits and non-ASCII characters; see weigh
 
 	hidden       Hidden
-	usesObjects  bool // see Request.UsesStoredObjects
+	usesObjects  bool // see Request.UsesStoredObjects; excludes stored responses
+	usesItems    bool // refers to a stored response, or to an item of one
 	conversation conversationFinder
 }
 
@@ -149,7 +150,12 @@ func (p *prompt) addEncrypted(raw []byte) {
 // addMessages adds text, a message, or a list of texts, messages or tokens. It returns the list
 // length, for APIs that treat elements as separate prompts. Token lists and non-lists count as 1.
 func (p *prompt) addMessages(c *cursor) (prompts int64) {
-	if c.peekByte() != '[' {
+	switch c.peekByte() {
+	case '[':
+	case '{':
+		p.addObject(c, storedPrompt)
+		return 1
+	default:
 		p.addValue(c, "")
 		return 1
 	}
@@ -199,13 +205,14 @@ func (p *prompt) addElement(c *cursor, key string) {
 
 func (p *prompt) addObject(c *cursor, key string) {
 	var kind, data []byte // the "type" and "data" values
+	var id cursor         // before the "id" value
 	before, isImage := p.hidden.Name, key == "image_url" || key == "image"
 	var hasID, hasContent bool
 	c.readObject(func(name string) {
 		first := c.peekByte()
 		switch name {
 		case "id":
-			hasID = first == '"'
+			id, hasID = *c, first == '"'
 		case "role", "content", "encrypted_content":
 			hasContent = hasContent || first != 'n'
 		case "container_id":
@@ -227,7 +234,11 @@ func (p *prompt) addObject(c *cursor, key string) {
 			p.addValue(c, name)
 		}
 	})
-	if hasID && !hasContent && (key == "" || key == "audio") && isItemReference(kind) { // or a stored prompt
+	switch {
+	case !hasID || hasContent || !isItemReference(kind):
+	case key == "":
+		p.addItemReference(id.readString())
+	case key == "audio", key == storedPrompt:
 		p.usesObjects = true
 	}
 	if isImage { // providers scale it down, so the estimate is about right

@@ -18,41 +18,52 @@ type Decline uint8
 // The reasons.
 const (
 	NotDeclined  Decline = iota
-	NoAccess             // the credential or credit is rejected
+	NoAccess             // the credential is rejected
+	Unpaid               // the credit or quota is spent
 	NotAvailable         // the account lacks the model or a permission, unless the call is at fault
-	ForeignState         // the account cannot decrypt state in the call
+	Unexplained          // a 400, for which either the account or the call is at fault
+	ForeignState         // the account says that it cannot read the call's state
+	MaybeForeign         // Unexplained or a 404, for a call with state that another account may have issued
 )
 
-// Some providers use status 400 for these too. The text only selects calls for another attempt,
-// whose result decides who is at fault.
+// A 400 fails over whatever its text says. These only save time: unpaid skips the wait for other
+// evidence, and foreignState lets a call wait for an issuer that is down.
 var (
-	noAccess     = regexp.MustCompile(`(?i)credit balance|billing|usage limits|API_KEY_INVALID`)
-	foreignState = regexp.MustCompile(`(?i)encrypt|decrypt|redacted_thinking`)
+	unpaid       = regexp.MustCompile(`(?i)credit balance|billing|usage limits|API_KEY_INVALID`)
+	foreignState = regexp.MustCompile(`(?i)encrypt|decrypt|redacted_thinking|(?:response|item)[ _][^"]*not.found`)
 )
 
-// ReadDecline classifies the response to a model call, which may carry encrypted state. Like
+// ReadDecline classifies the response to a model call, which may carry state of another account. Like
 // ReadResponse, it may peek at the body.
 func ReadDecline(res *http.Response, hasState bool) Decline {
-	switch res.StatusCode {
-	case http.StatusUnauthorized, http.StatusPaymentRequired:
+	switch status := res.StatusCode; {
+	case status == http.StatusUnauthorized:
 		return NoAccess
-	case http.StatusForbidden, http.StatusNotFound:
-		if !Read(res.StatusCode, res.Header, time.Now(), nil).Rejected { // a 403 may be a rate limit
-			return NotAvailable
-		}
-	case http.StatusTooManyRequests:
-		if isSpent(peekBody(res)) {
-			return NoAccess
-		}
-	case http.StatusBadRequest:
-		if body := peekBody(res); hasState && foreignState.MatchString(body) {
-			return ForeignState
-		} else if noAccess.MatchString(body) {
-			return NoAccess
-		}
+	case status == http.StatusPaymentRequired, status == http.StatusTooManyRequests && isSpent(peekBody(res)):
+		return Unpaid
+	case status == http.StatusBadRequest, status == http.StatusNotFound && hasState:
+		return readInvalid(peekBody(res), hasState)
+	case status == http.StatusNotFound,
+		status == http.StatusForbidden && !Read(status, res.Header, time.Now(), nil).Rejected: // a 403 may be a rate limit
+		return NotAvailable
 	}
 	return NotDeclined
 }
+
+func readInvalid(body string, hasState bool) Decline {
+	switch {
+	case hasState && foreignState.MatchString(body):
+		return ForeignState
+	case unpaid.MatchString(body):
+		return Unpaid
+	case hasState:
+		return MaybeForeign
+	}
+	return Unexplained
+}
+
+// IsForeign reports whether d may mean that another account has issued the call's state.
+func (d Decline) IsForeign() bool { return d == ForeignState || d == MaybeForeign }
 
 // isSpent reports whether the body of a 429 says that the account's quota is spent.
 func isSpent(body string) bool {

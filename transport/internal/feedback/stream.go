@@ -42,8 +42,10 @@ func HoldStream(
 		return s.rejection.feedback(res.Header, learn), true
 	}
 	if onLate != nil {
+		res.Body = &watchedBody{
+			ReadCloser: held, scanner: s, scanned: len(held.start), header: res.Header.Clone(), onLate: onLate, beganOutput: s.hasOutput(),
+		}
 		s.isOpening = false
-		res.Body = &watchedBody{ReadCloser: held, scanner: s, scanned: len(held.start), header: res.Header.Clone(), onLate: onLate}
 	}
 	return f, false
 }
@@ -64,6 +66,8 @@ type watchedBody struct {
 	scanned int           // upcoming bytes that the scanner saw during the hold
 	header  http.Header   // a copy, because a proxy adds its own rate limit headers
 	onLate  func(schedule.Feedback)
+
+	beganOutput bool // during the hold
 }
 
 func (b *watchedBody) Read(p []byte) (int, error) {
@@ -96,6 +100,8 @@ type eventScanner struct {
 	event  []byte // the start of the current event
 	inLine bool   // the current line is not empty
 }
+
+func (s *eventScanner) hasOutput() bool { return !s.isOpening && (s.rejection.status == 0 || s.isLate) }
 
 func (s *eventScanner) scan(chunk []byte) {
 	for line := range bytes.Lines(chunk) {

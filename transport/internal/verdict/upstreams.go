@@ -147,6 +147,9 @@ func (t *Ticket) Avoid(upstreams upstreamset.Set, d time.Duration) {
 	}
 }
 
+// AvoidDown keeps later turns away from upstreams that are down.
+func (t *Ticket) AvoidDown() { t.turn.AvoidDown() }
+
 // Visible returns v.Applied without the limits of upstreams that were not chosen.
 func (v *Verdict) Visible() []describe.Applied {
 	if v.Ticket == nil || len(v.Ticket.upstreams.all) < 2 {

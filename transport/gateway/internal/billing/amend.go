@@ -38,6 +38,34 @@ type amender struct {
 	isRenamed  bool             // both spellings of max_tokens were tried
 	blamed     []string         // fields that upstream errors named
 	rejection  *problem.Problem // denial of the retry without max_tokens, or nil
+	before     *edits           // as they were before the first amendment at the current account, or nil
+}
+
+// edits is what an amender changes in its call.
+type edits struct {
+	edit, secondEdit                 llm.Edit
+	strict                           strictBound
+	hasOptions, includeUsage, stated bool
+}
+
+func (a *amender) save() {
+	if mc := a.mc; a.before == nil {
+		a.before = &edits{
+			mc.shared.Body.Edit, mc.shared.Body.SecondEdit, mc.strict, a.hasOptions, mc.request.IncludeUsage, mc.request.Stated,
+		}
+	}
+}
+
+// undo implements upstream.Options.UndoAmend. A call that was serialized stays so.
+func (a *amender) undo() {
+	mc, e := a.mc, a.before
+	if e == nil {
+		return
+	}
+	e.strict.isSerialized = mc.strict.isSerialized
+	mc.shared.Body.Edit, mc.shared.Body.SecondEdit, mc.strict = e.edit, e.secondEdit, e.strict
+	mc.request.IncludeUsage, mc.request.Stated = e.includeUsage, e.stated
+	*a = amender{mc: mc, hasOptions: e.hasOptions}
 }
 
 // begin applies the request's edit, unless the model is known to reject it.
@@ -59,6 +87,7 @@ func (a *amender) amend(r *http.Request, res *http.Response) *http.Request {
 	if mc == nil || !a.hasOptions && mc.strict.maximum == 0 || mc.link.clientGone() {
 		return nil
 	}
+	a.save()
 	r = r.Clone(r.Context())
 	canRename := mc.strict.maximum > 0 && !a.isRenamed && mc.request.MaximumEdit(true) != mc.request.MaximumEdit(false)
 	switch text := peekError(res); {

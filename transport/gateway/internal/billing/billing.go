@@ -2,7 +2,7 @@
 // money, meters the response, and settles the actual usage. It owns prices, usage counters and the
 // records of objects that outlive their calls.
 //
-// Its only lock guards the counters, and nothing is called under it.
+// Its locks guard counters and caches, and nothing is called under them.
 package billing
 
 import (
@@ -32,6 +32,7 @@ type Plugin struct {
 	objects     *objects.Store
 	history     *history.History
 	issuers     issuers
+	responders  responders
 	tokenCounts llm.TokenCache
 	abandoned   atomic.Int64 // calls that finish without their clients
 	shutdown    *shutdown
@@ -60,6 +61,9 @@ type route struct {
 	style     llm.Style
 	hasOwnKey bool // the policy sets an upstream credential
 	options   llm.Options
+
+	hasOwnNames bool // an upstream has its own names for models
+	hasAccounts bool // there are several
 
 	countsTokens bool // limits tokens or money
 	countsMoney  bool
@@ -97,6 +101,11 @@ func newRoute(from *policy.Route, style llm.Style) *route {
 		slices.ContainsFunc(policy.KeyHeaders(), func(name string) bool { return from.Headers[name] != "" })
 	r.countsMoney = slices.ContainsFunc(from.Limits, func(l *policy.Limit) bool { return l.Unit == policy.USD })
 	r.countsTokens = r.countsMoney || slices.ContainsFunc(from.Limits, func(l *policy.Limit) bool { return l.Unit == policy.LLMTokens })
+	for i := range from.Upstreams {
+		u := from.UpstreamAt(i)
+		r.hasOwnNames = r.hasOwnNames || u.OwnNames != nil
+		r.hasAccounts = r.hasAccounts || u.Account != "" && len(from.Upstreams) > 1
+	}
 	r.options = llmOptions(from, r.countsTokens)
 	r.needsBodies = r.countsTokens || r.options.UnknownPaths == llm.DenyUnknown ||
 		slices.ContainsFunc(from.Limits, func(l *policy.Limit) bool { return l.Uses("model") })

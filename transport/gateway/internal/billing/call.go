@@ -25,6 +25,8 @@ type modelCall struct {
 
 	request       llm.Request
 	isInspected   bool            // request comes from the body, and is treated like a POST under any method
+	isPinned      bool            // stored objects keep the call in one of several accounts
+	renamer       renamer         // gives each upstream its own name for the model
 	amender       amender         // undoes body edits that the upstream rejects
 	unreserved    []verdict.Limit // usage limits under which the call is presumed free
 	link          *clientLink     // nil unless metered
@@ -64,7 +66,10 @@ func (p *Plugin) begin(rs *rules, on *route, q *plugin.Request, r *http.Request)
 
 func (p *Plugin) newCall() *modelCall {
 	mc := &modelCall{plugin: p}
-	mc.retry = upstream.Options{HasLeft: func() bool { return mc.link.clientGone() }, Amend: mc.amender.amend}
+	mc.retry = upstream.Options{
+		HasLeft: func() bool { return mc.link.clientGone() || mc.amender.rejection != nil },
+		Amend:   mc.amender.amend, UndoAmend: mc.amender.undo,
+	}
 	return mc
 }
 
@@ -75,11 +80,18 @@ func (mc *modelCall) Prepare(w http.ResponseWriter, r *http.Request, isKnown boo
 	}
 	mc.resolveModels()
 	_ = mc.shared.Admission.Resolve(r.Context()) // the verdict has the error
-	if mc.accessCheck().reject(w, r) || mc.rejectUnpriced(w, r) {
+	if mc.accessCheck().reject(w, r) {
 		return false
 	}
-	if p := (routing{mc}).apply(r); p != nil {
-		mc.shared.Proxy.Reject(w, r, p)
+	unserved := routing{mc}.apply(r)
+	if unserved == nil {
+		offers{mc}.collect()
+	}
+	if mc.rejectUnpriced(w, r) {
+		return false
+	}
+	if unserved != nil {
+		mc.shared.Proxy.Reject(w, r, unserved)
 		return false
 	}
 	mc.planSlices(r)
@@ -111,7 +123,13 @@ func (mc *modelCall) readCall(w http.ResponseWriter, r *http.Request) bool {
 	mc.isInspected = true
 	var err error
 	if mc.shared.Body, err = mc.shared.Body.Decompress(r, mc.shared.Route.MaxBody); err == nil {
-		err = mc.shared.Body.Inspect(r.Context(), mc.memoryToRead(r), func(body []byte) error { return mc.inspect(r, body) })
+		err = mc.shared.Body.Inspect(r.Context(), mc.memoryToRead(r), func(body []byte) error {
+			err := mc.inspect(r, body)
+			if err == nil && mc.route.hasOwnNames && mc.request.Model != "" {
+				mc.renamer.sites = mc.request.FindModel(r.Header, body)
+			}
+			return err
+		})
 	}
 	if err != nil {
 		mc.shared.Proxy.Reject(w, r, mc.badRequest(w, err))
@@ -190,7 +208,8 @@ func (mc *modelCall) setCosts() {
 func (mc *modelCall) OnAdmitted(_ http.ResponseWriter, r *http.Request) *http.Request {
 	f := &mc.shared.Forwarding
 	f.Retry.IsModelCall, f.Retry.Creates = mc.request.Endpoint != llm.Other, mc.request.Endpoint == llm.Unknown || mc.request.Background
-	f.Retry.HasSeparateLimit = mc.request.HasSeparateLimit()
+	f.Retry.HasSeparateLimit, f.Retry.Model = mc.request.HasSeparateLimit(), mc.model()
+	mc.renamer.begin(mc, r)
 	f.Retry.IsStream, f.Retry.HasState = mc.request.Stream, mc.request.Conversation().State != 0
 	if !mc.request.IsMetered() || !mc.isInspected {
 		return r

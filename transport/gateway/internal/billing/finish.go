@@ -59,6 +59,7 @@ func (mc *modelCall) Conclude(ctx context.Context) {
 			perToken, output := max(mc.route.options.CharsPerToken, 1), &r.Parts[0].Counts[usage.Output]
 			*output = min(*output, (mc.shared.Received+perToken-1)/perToken)
 		}
+		offers{mc}.learn(r.Model)
 		mc.estimator.conclude(ctx, r)
 		mc.recordObjects(ctx, r)
 	}
@@ -99,7 +100,7 @@ func (mc *modelCall) actualCost(l *verdict.Limit, r *llm.Result) int64 {
 }
 
 func (mc *modelCall) logUsage(line *plugin.LogLine) {
-	line.Model = plugin.Clip(mc.model())
+	line.Model, line.OwnModel = plugin.Clip(mc.model()), mc.renamer.nameAt(mc.shared.Upstream.Server())
 	result := &mc.result
 	c := result.Counts()
 	c.Add(&mc.objectCharges.charged)
@@ -194,7 +195,7 @@ func (mc *modelCall) spending() (amount int64, isKnown bool) {
 		return 0, false
 	}
 	isMoney := func(l verdict.Limit) bool { return l.Unit == verdict.Money }
-	_, isUnpriced := mc.pricer.lookup().unpriced(&mc.request, mc.model())
+	_, isUnpriced := mc.pricer.unpriced(mc.model())
 	if isUnpriced && !slices.ContainsFunc(mc.shared.Verdict().Limits, isMoney) && !slices.ContainsFunc(mc.unreserved, isMoney) {
 		return mc.objectCharges.money, mc.objectCharges.money != 0
 	}

@@ -93,13 +93,3 @@ func (l priceLookup) firstRequested(q *llm.Request, group string) string {
 	}
 	return group
 }
-
-// unpriced finds a requested model in group without a price.
-func (l priceLookup) unpriced(q *llm.Request, group string) (_ string, found bool) {
-	for model := range l.requested(q, group) {
-		if l.find(model, "") == nil {
-			return model, true
-		}
-	}
-	return "", false
-}

@@ -2,6 +2,8 @@ package billing
 
 import (
 	"cmp"
+	"iter"
+	"slices"
 	"sort"
 	"strings"
 
@@ -27,6 +29,7 @@ type pricer struct {
 	isStrict  bool // reserve at the most expensive token kinds that may apply
 	admission *admit.Request
 	request   *llm.Request
+	offers    []offer // replace request.Model, unless nil
 }
 
 // batchTier overrides the service tier in a batch's response.
@@ -111,10 +114,65 @@ func (pr *pricer) tokenCost(l *verdict.Limit, r *llm.Result) int64 {
 
 func (pr *pricer) lookup() priceLookup { return priceLookup{pr.prices, pr.policy} }
 
+// requested yields the names that price the call's models in group.
+func (pr *pricer) requested(group string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for model := range pr.lookup().requested(pr.request, group) {
+			if model != pr.request.Model || pr.offers == nil {
+				if !yield(model) {
+					return
+				}
+				continue
+			}
+			for _, o := range pr.offers {
+				if !yield(o.name) || o.responded != "" && !yield(o.responded) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// unpriced finds a requested model in group that has no price, under its own name or all its accounts' names.
+func (pr *pricer) unpriced(group string) (_ string, found bool) {
+	l := pr.lookup()
+	isUnpriced := func(o offer) bool { return l.find(o.name, "") == nil }
+	for model := range l.requested(pr.request, group) {
+		hasOffers := model == pr.request.Model && pr.offers != nil && !slices.ContainsFunc(pr.offers, isUnpriced)
+		if !hasOffers && l.find(model, "") == nil {
+			return model, true
+		}
+	}
+	return "", false
+}
+
+// nameToPrice returns an account's own name for the main model. If that has no entry, it returns the
+// requested one, unless that would make the account free.
+func (pr *pricer) nameToPrice(own string) string {
+	l, requested := pr.lookup(), pr.request.Model
+	if own == requested || l.directOrGroup(own) != nil {
+		return own
+	}
+	if price := l.find(requested, ""); price != nil && price.Weights(0, "") != (usage.Weights{}) {
+		return requested
+	}
+	return own
+}
+
+// findMain is priceLookup.find for the main model. An entry for an account's own name comes before
+// the response's, which names only the underlying model.
+func (pr *pricer) findMain(name, responded string) *money.Price {
+	l := pr.lookup()
+	if name != pr.request.Model && !strings.HasPrefix(responded, name) {
+		return cmp.Or(l.direct(name), l.find(name, responded))
+	}
+	return l.find(name, responded)
+}
+
 // highestPrices returns the reservation prices for the call's models in group.
 func (pr *pricer) highestPrices(group string) (most usage.Weights) {
 	q := pr.request
-	for model := range pr.lookup().requested(q, group) {
+	for model := range pr.requested(group) {
 		var w usage.Weights
 		switch price := pr.lookup().charged(model, ""); {
 		case price == nil:
@@ -172,6 +230,9 @@ func (pr *pricer) priceOfPart(r *llm.Result, p *llm.Part, index int) (*money.Pri
 		return l.find(requested, p.Model), mode
 	case pr.policy.ModelName(p.Model) != pr.admission.Models[0] && l.directOrGroup(p.Model) != nil:
 		return l.directOrGroup(p.Model), mode
+	}
+	if requested == q.Model && len(pr.offers) > 0 {
+		return pr.findMain(pr.offers[0].name, cmp.Or(r.Model, pr.offers[0].responded)), mode
 	}
 	return l.find(requested, r.Model), mode
 }
@@ -239,7 +300,7 @@ func (pr *pricer) dueCost(l *verdict.Limit, d *objects.Due, servedModel, service
 // modelMaxOutput returns the largest output limit of the call's models, or 0 if any is unknown.
 func (pr *pricer) modelMaxOutput() (most int64) {
 	for _, group := range pr.admission.Models {
-		for model := range pr.lookup().requested(pr.request, group) {
+		for model := range pr.requested(group) {
 			price := pr.lookup().find(model, "")
 			if price == nil || price.MaxOutput == 0 {
 				return 0

@@ -170,7 +170,7 @@ func (mc *modelCall) rejectUnpriced(w http.ResponseWriter, r *http.Request) bool
 		return false
 	}
 	for i, group := range mc.shared.Admission.Models {
-		model, isUnpriced := mc.pricer.lookup().unpriced(&mc.request, group)
+		model, isUnpriced := mc.pricer.unpriced(group)
 		if !isUnpriced || model == "" && mc.request.Endpoint == llm.Unknown {
 			continue
 		}

@@ -32,13 +32,17 @@ func (mc *modelCall) RoundTrip(next http.RoundTripper, r *http.Request) (*http.R
 		return lookup{mc, next}.send(r)
 	}
 	res, err := mc.amender.conclude(next.RoundTrip(r))
+	offers{mc}.onSent()
 	if err == nil {
-		routing{mc}.learn(res)
+		err = routing{mc}.learn(res)
 	}
-	if most := mc.strict.maximum; err == nil && most > 0 {
+	if err != nil {
+		return nil, err
+	}
+	if most := mc.strict.maximum; most > 0 {
 		res.Header.Set("X-Noria-Added-Max-Tokens", strconv.FormatInt(most, 10))
 	}
-	return res, err
+	return res, nil
 }
 
 // Observe meters the body of res.
@@ -103,6 +107,10 @@ func (mc *modelCall) OnFailure(w http.ResponseWriter, r *http.Request, err error
 	if errors.Is(err, upstream.ErrNoAccount) {
 		mc.shared.Proxy.Reject(w, r, problem.New("upstream-unavailable", http.StatusServiceUnavailable, "Upstream unavailable",
 			"No upstream account that can serve this call became available within the maximum wait").RetryIn(time.Second))
+		return true
+	}
+	if errors.Is(err, errConversationElsewhere) {
+		mc.shared.Proxy.Reject(w, r, conversationElsewhere())
 		return true
 	}
 	if errors.Is(err, errRestRejected) {

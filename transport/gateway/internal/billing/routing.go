@@ -2,6 +2,7 @@ package billing
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
 	"github.com/noriahq/noria/transport/gateway/internal/upstream"
 	"github.com/noriahq/noria/transport/gateway/llm"
+	"github.com/noriahq/noria/transport/internal/feedback"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
@@ -19,7 +21,7 @@ import (
 // routing decides which upstreams may serve a call, and whether it waits for their capacity.
 type routing struct{ mc *modelCall }
 
-// apply returns a rejection if no upstream serves r's model.
+// apply returns a rejection if no upstream can serve r.
 func (rt routing) apply(r *http.Request) *problem.Problem {
 	mc, q := rt.mc, rt.mc.shared
 	v, access := q.Verdict(), mc.accessCheck()
@@ -35,8 +37,9 @@ func (rt routing) apply(r *http.Request) *problem.Problem {
 		})
 	}
 	if isModelCall && len(q.Pool.Servers()) > 1 {
-		if q.Forwarding.Retry.Affinity = rt.affinity(r.Header); v.Ticket != nil {
-			v.Ticket.Call.Affinity = q.Forwarding.Retry.Affinity
+		q.Forwarding.Retry.Affinity = rt.affinity(r.Header)
+		if v.Ticket != nil {
+			v.Ticket.Call.Affinity, v.Ticket.Call.Model = q.Forwarding.Retry.Affinity, mc.model()
 		}
 	}
 	if !q.Pool.HasAccounts() {
@@ -48,11 +51,37 @@ func (rt routing) apply(r *http.Request) *problem.Problem {
 			"No upstream of this route serves model %q. Use another model, or ask the gateway operator to add it to an upstream's models",
 			mc.request.Model))
 	}
-	if mc.request.UsesStoredObjects() || plugin.AsksForWebSocket(r) || access.purposeOf(r) != llm.Inference {
+	return rt.followState(r)
+}
+
+// followState keeps r with the accounts that may have its stored objects and its conversation.
+func (rt routing) followState(r *http.Request) *problem.Problem {
+	mc, q := rt.mc, rt.mc.shared
+	conversation, isInference := mc.request.Conversation(), mc.accessCheck().purposeOf(r) == llm.Inference
+	switch {
+	case isInference && !mc.request.UsesStoredObjects() && !plugin.AsksForWebSocket(r):
+	case isInference && conversation.IsStored, mc.concernsResponse(r):
+		q.Upstream.PreferFirstAccount(q.Pool)
+	default:
+		mc.isPinned = q.Upstream.HasChoice(q.Pool)
 		q.Upstream.RestrictToFirstAccount(q.Pool)
 	}
-	mc.plugin.issuers.restrict(&q.Upstream, q.Pool, mc.request.Conversation().State)
+	reader, isIssuer := mc.plugin.issuers.find(conversation.State, q.Pool)
+	q.Forwarding.Retry.Reader = reader
+	if isIssuer && !q.Upstream.Restrict(q.Pool, func(u *upstream.Server) bool { return u.Account == reader.Account }) &&
+		mc.isPinned && rt.serves(reader) {
+		return conversationElsewhere()
+	}
 	return nil
+}
+
+// errConversationElsewhere makes the client get conversationElsewhere.
+var errConversationElsewhere = errors.New("the account with the call's stored objects lacks its conversation")
+
+func conversationElsewhere() *problem.Problem {
+	return problem.New("conversation-elsewhere", http.StatusBadRequest, "Conversation in another account",
+		"This call uses files or other stored objects, which exist only in the gateway's first provider account. "+
+			"Its conversation began in another account, or has expired. Send the file contents inline, or start a new conversation")
 }
 
 func (rt routing) serves(u *upstream.Server) bool {
@@ -73,13 +102,21 @@ func (rt routing) affinity(h http.Header) uint64 {
 	return cmp.Or(c.CacheKey, c.Opening)
 }
 
-// learn records which account can read the call's state.
-func (rt routing) learn(res *http.Response) {
-	switch state, chosen := rt.mc.request.Conversation().State, &rt.mc.shared.Upstream; {
-	case state == 0:
-	case chosen.FoundIssuer():
-		rt.mc.plugin.issuers.remember(state, chosen.Server())
-	case res.StatusCode == http.StatusBadRequest: // the account's key may have changed
-		rt.mc.plugin.issuers.forget(state)
+// learn records which account can read the call's state. It closes res and returns
+// errConversationElsewhere if the only account that the call may use cannot.
+func (rt routing) learn(res *http.Response) error {
+	mc, chosen := rt.mc, &rt.mc.shared.Upstream
+	switch state := mc.request.Conversation().State; {
+	case state == 0 || len(mc.shared.Pool.Servers()) == 1:
+	case mayHaveOutput(res):
+		mc.plugin.issuers.remember(state, chosen.Server(), chosen.FoundIssuer())
+	case res.StatusCode != http.StatusBadRequest && res.StatusCode != http.StatusNotFound,
+		feedback.ReadDecline(res, true) != feedback.ForeignState:
+	case mc.isPinned:
+		_ = res.Body.Close() // the response is not used
+		return errConversationElsewhere
+	default: // the account's key may have changed
+		mc.plugin.issuers.forget(state)
 	}
+	return nil
 }

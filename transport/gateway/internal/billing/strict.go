@@ -174,12 +174,16 @@ func (mc *modelCall) MayWait() bool {
 	return isDenied
 }
 
-// Reconsider briefly retries the check while MayWait holds. It needs a place in the route's queue,
-// which the caller frees; otherwise the denial stands. Results are as for verdict.Verdict.Check.
+// Reconsider resizes the call, or limits it to free accounts, and then briefly retries the check while
+// MayWait holds. That needs a place in the route's queue, which the caller frees; otherwise the denial
+// stands. Results are as for verdict.Verdict.Check.
 func (mc *modelCall) Reconsider(r *http.Request) (allowed bool, err error) {
 	ctx, v, began := r.Context(), mc.shared.Verdict(), time.Now()
 	longest := min(maxRefundWait, mc.shared.Route.Queue.Wait)
-	if allowed, err = mc.checkResized(ctx); allowed || err != nil || !mc.MayWait() || !v.EnterQueue(longest) {
+	if allowed, err = mc.checkResized(ctx); !allowed && err == nil {
+		allowed, err = offers{mc}.checkWhereFree(ctx)
+	}
+	if allowed || err != nil || !mc.MayWait() || !v.EnterQueue(longest) {
 		return allowed, err
 	}
 	for pause := minRefundPoll; err == nil && mc.MayWait() && mc.shared.Waited < longest; pause = min(2*pause, maxRefundPoll) {

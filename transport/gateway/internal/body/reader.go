@@ -16,8 +16,9 @@ import (
 
 var errReleased = errors.New("the body was released")
 
-// Open returns a reader of the edited or original body. The caller must close it.
-func (p *Buffer) Open(unedited bool) (io.ReadCloser, error) {
+// Open returns a reader of the edited or original body. The caller must close it. more has further
+// edits like SecondEdit.
+func (p *Buffer) Open(unedited bool, more ...llm.Edit) (io.ReadCloser, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -28,13 +29,11 @@ func (p *Buffer) Open(unedited bool) (io.ReadCloser, error) {
 	if p.file == nil {
 		all = bytes.NewReader(p.text)
 	}
-	if unedited || p.Edit == (llm.Edit{}) && p.SecondEdit == (llm.Edit{}) {
+	if unedited || p.Edit == (llm.Edit{}) && p.SecondEdit == (llm.Edit{}) && len(more) == 0 {
 		return &bufferReader{from: io.NewSectionReader(all, 0, p.size), buffer: p}, nil
 	}
-	edits := [...]llm.Edit{p.SecondEdit, p.Edit}
-	if p.Edit.At < p.SecondEdit.At {
-		slices.Reverse(edits[:])
-	}
+	edits := append([]llm.Edit{p.SecondEdit, p.Edit}, more...)
+	slices.SortStableFunc(edits, func(a, b llm.Edit) int { return a.At - b.At })
 	parts, at := make([]io.Reader, 0, 5), int64(p.Edit.Skip)
 	for _, e := range edits {
 		begin := int64(p.Edit.Skip + e.At)
@@ -48,13 +47,16 @@ func (p *Buffer) Open(unedited bool) (io.ReadCloser, error) {
 // UndoEdits clears Edit and SecondEdit.
 func (p *Buffer) UndoEdits() { p.Edit, p.SecondEdit = llm.Edit{}, llm.Edit{} }
 
-// SetBody makes the edited or original p the body of r.
-func (p *Buffer) SetBody(r *http.Request, unedited bool) {
+// SetBody makes the edited or original p the body of r. more is as for Open.
+func (p *Buffer) SetBody(r *http.Request, unedited bool, more ...llm.Edit) {
 	size := p.size
 	if !unedited {
 		size += int64(len(p.Edit.Text) - p.Edit.Skip - p.Edit.Over + len(p.SecondEdit.Text) - p.SecondEdit.Over)
+		for _, e := range more {
+			size += int64(len(e.Text) - e.Over)
+		}
 	}
-	r.GetBody = func() (io.ReadCloser, error) { return p.Open(unedited) }
+	r.GetBody = func() (io.ReadCloser, error) { return p.Open(unedited, more...) }
 	r.Body = &lazyBody{open: r.GetBody}
 	r.ContentLength = size
 	r.TransferEncoding = nil

@@ -26,7 +26,8 @@ type LogLine struct {
 	Tier       string           `json:"tier,omitempty"`
 	Org        string           `json:"org,omitempty"`
 	Model      string           `json:"model,omitempty"`
-	Tool       string           `json:"tool,omitempty"` // the first, for a batch
+	OwnModel   string           `json:"upstream_model,omitempty"` // the upstream's name for it, if that differs from the requested one
+	Tool       string           `json:"tool,omitempty"`           // the first, for a batch
 	Tokens     *LogTokens       `json:"tokens,omitempty"`
 	Usage      map[string]int64 `json:"usage,omitempty"`    // by kind
 	Replaces   map[string]int64 `json:"replaces,omitempty"` // an earlier estimate that Usage replaces

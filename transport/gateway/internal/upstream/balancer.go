@@ -2,8 +2,8 @@ package upstream
 
 import (
 	"io"
+	"iter"
 	"net/http"
-	"strconv"
 	"time"
 
 	"github.com/noriahq/noria/transport/internal/outcome"
@@ -15,12 +15,13 @@ type Selection struct {
 	server   *Server
 	excluded upstreamset.Set // must never get the request
 	avoid    upstreamset.Set // do not know the request's session
+	standby  upstreamset.Set // see PreferFirstAccount
 
 	isLookup    bool // see LookIn
 	foundIssuer bool
 }
 
-// FoundIssuer reports whether Server has accepted encrypted state that another account could not read.
+// FoundIssuer reports whether Server has accepted state that another account could not read.
 func (s *Selection) FoundIssuer() bool { return s.foundIssuer }
 
 // LookIn makes the next Send use only the given account, without a turn. The request must run no model.
@@ -43,10 +44,36 @@ func (s *Selection) Restrict(p *Pool, matches func(*Server) bool) bool {
 	return !allowed.IsEmpty()
 }
 
+// Accounts yields the first remaining upstream of each account.
+func (s *Selection) Accounts(p *Pool) iter.Seq[*Server] {
+	return func(yield func(*Server) bool) {
+		for left := p.everyone().Minus(s.excluded); !left.IsEmpty(); {
+			u := p.all[left.First()]
+			if !yield(u) {
+				return
+			}
+			left = left.Minus(u.account)
+		}
+	}
+}
+
+// HasChoice reports whether several accounts remain.
+func (s *Selection) HasChoice(p *Pool) bool {
+	left := p.everyone().Minus(s.excluded)
+	return !left.Minus(p.all[left.First()].account).IsEmpty()
+}
+
 // RestrictToFirstAccount excludes all accounts but that of the first remaining upstream.
 func (s *Selection) RestrictToFirstAccount(p *Pool) {
 	first := p.all[p.everyone().Minus(s.excluded).First()]
 	s.Restrict(p, func(u *Server) bool { return u.Account == first.Account })
+}
+
+// PreferFirstAccount makes the other accounts standbys of that of the first remaining upstream. They get
+// the request if it is down or declines the request, but not if it is full.
+func (s *Selection) PreferFirstAccount(p *Pool) {
+	allowed := p.everyone().Minus(s.excluded)
+	s.standby = allowed.Minus(p.all[allowed.First()].account)
 }
 
 // End stops counting the request at its upstream.
@@ -63,7 +90,7 @@ func (s *Selection) sendTo(to *Server) {
 // Send sends r to an upstream, and fails over to others if that is safe. The caller must call
 // chosen.End after the response.
 func (p *Pool) Send(r *http.Request, chosen *Selection, o *Options) (*http.Response, error) {
-	s := sender{pool: p, request: r, chosen: chosen, options: o, rules: repeatabilityOf(r, p.Route.Kind, o)}
+	s := sender{pool: p, original: r, request: r, chosen: chosen, options: o, rules: repeatabilityOf(r, p.Route.Kind, o)}
 	if r.GetBody == nil && r.Body != nil && r.Body != http.NoBody {
 		s.stream = o.Stream
 	}
@@ -74,16 +101,14 @@ func (p *Pool) Send(r *http.Request, chosen *Selection, o *Options) (*http.Respo
 }
 
 func (s *sender) run() (*http.Response, error) {
-	p, tried := s.pool, s.chosen.avoid
+	p, o, tried := s.pool, s.options, s.chosen.avoid
 	for left := p.Route.Retries; ; left-- {
-		at := p.pickUpstream(&pick{among: s.remaining(), tried: tried, preferred: -1, caller: s.options.Caller, affinity: s.options.Affinity})
+		at := p.pickUpstream(&pick{
+			among: s.remaining(), tried: tried, standby: s.chosen.standby, preferred: -1,
+			caller: o.Caller, affinity: o.Affinity, isModelCall: s.tracksModels(), model: o.Model,
+		})
 		tried = tried.Union(upstreamset.Of(at))
-		res, err := s.sendTo(at)
-		if s.searchAccounts(res, "") {
-			s.recordHealth(outcome.Failed, res, err)
-		} else {
-			s.recordHealth(s.class, res, err)
-		}
+		err := s.try(at)
 		if !s.mayRetry() {
 			return s.result(err)
 		}
@@ -95,48 +120,62 @@ func (s *sender) run() (*http.Response, error) {
 		if s.class == outcome.Unsent && hasOthers && p.Route.Retries > 0 && !isSlowFailure(err) {
 			left++ // several servers may have stopped together
 		}
-		if left == 0 || s.last != nil && !hasOthers {
+		if left == 0 || (s.last.response != nil || s.search.invalid.response != nil) && !hasOthers {
 			return s.result(err)
 		}
 	}
 }
 
-// recordHealth lets later requests avoid a failing server.
-func (s *sender) recordHealth(class outcome.Class, res *http.Response, err error) {
-	p, u := s.pool, s.chosen.server
-	if len(p.all) == 1 {
-		return
+// try sends the request to one upstream, and records what that shows about it and the others.
+func (s *sender) try(at int) error {
+	health := s.healthOf(s.pool.all[at])
+	watch := s.watchSilence(health.server, func() { health.record(outcome.Failed, silenceCause) })
+	res, err := s.sendTo(at) //nolint:bodyclose // it is s.last
+	class := s.class
+	if s.searchAccounts(res, "") {
+		class = outcome.Failed
 	}
-	switch begins, ends := u.failures.record(class, s.options.Caller); {
-	case begins && err != nil:
-		p.warn.Log("upstream keeps failing; preferring others", causeOf(err), "route", p.Route.Name, "upstream", u.id())
-	case begins:
-		cause := "status " + strconv.Itoa(res.StatusCode)
-		if code := res.Header.Get("Grpc-Status"); code != "" {
-			cause = "gRPC status " + strconv.Quote(code[:min(len(code), 4)])
-		}
-		p.warn.Log("upstream keeps failing; preferring others", cause, "route", p.Route.Name, "upstream", u.id())
-	case ends:
-		p.Logger.Info("upstream has recovered", "route", p.Route.Name, "upstream", u.id())
+	if class == outcome.Served {
+		watch.awaitOutput(res, func() { health.record(class, "") })
+		return nil
 	}
+	watch.cancel()
+	if class.IsUnhealthy() {
+		health.record(class, failureOf(res, err))
+	}
+	if s.class == outcome.Throttled && !s.chosen.standby.Has(at) { // it is merely full
+		s.ruledOut = s.ruledOut.Union(s.chosen.standby)
+	}
+	if s.search.invalid.response != nil {
+		s.ruledOut = s.ruledOut.Union(s.pool.matching(s.isDown))
+	}
+	return err
+}
+
+// isDown reports whether u fails its health check, or keeps failing the model's calls.
+func (s *sender) isDown(u *Server) bool {
+	h := u.models.find(s.options.Model)
+	return u.isDown() || h != nil && h.failures.avoids(time.Now(), s.options.Caller, true)
 }
 
 // A sender makes the attempts of one request.
 type sender struct {
-	pool    *Pool
-	request *http.Request
-	chosen  *Selection
-	options *Options
-	rules   outcome.Repeatability
-	stream  Stream // nil if the request has GetBody, or no body
+	pool     *Pool
+	original *http.Request
+	request  *http.Request // original, as amended for the last account
+	chosen   *Selection
+	options  *Options
+	rules    outcome.Repeatability
+	stream   Stream // nil if the request has GetBody, or no body
 
 	class    outcome.Class   // of the last attempt
 	ruledOut upstreamset.Set // the upstreams that must not get a retry, because of a timeout or a decline
 	search   accountSearch
-
-	last     *http.Response // the latest response, which is better than a later error
-	lastFrom *Server
+	last     reply // the latest response, which is better than a later error
 }
+
+// tracksModels reports whether the request is a model call with a choice of upstreams.
+func (s *sender) tracksModels() bool { return s.options.IsModelCall && len(s.pool.all) > 1 }
 
 // remaining returns the upstreams that may get the next attempt.
 func (s *sender) remaining() upstreamset.Set {
@@ -146,7 +185,14 @@ func (s *sender) remaining() upstreamset.Set {
 // sendTo sends the request to one upstream, again without the client's account selectors if it rejects
 // them, and again if Options.Amend has a better body.
 func (s *sender) sendTo(upstream int) (*http.Response, error) {
-	s.chosen.sendTo(s.pool.all[upstream])
+	to := s.pool.all[upstream]
+	if s.request != s.original && s.chosen.server.Account != to.Account { // this one may accept what the last did not
+		s.request = s.original
+		if s.options.Amend != nil {
+			s.options.UndoAmend()
+		}
+	}
+	s.chosen.sendTo(to)
 	res, err := s.attempt()
 	if err == nil {
 		if bare := s.withoutSelectors(res); bare != nil {
@@ -165,8 +211,7 @@ func (s *sender) sendTo(upstream int) (*http.Response, error) {
 		res, err = s.attempt()
 	}
 	if err == nil {
-		s.discardLast()
-		s.last, s.lastFrom = res, s.chosen.server
+		s.last.replace(reply{res, to})
 	}
 	return res, err
 }
@@ -200,13 +245,16 @@ func (s *sender) attempt() (*http.Response, error) {
 func (s *sender) roundTrip(to *Server) (res *http.Response, err error) {
 	r := s.request
 	out := s.pool.Target(r, to)
+	if s.options.Adapt != nil {
+		s.options.Adapt(out, to)
+	}
 	if s.stream != nil {
 		out.Body, err = s.stream.Next(r.Body)
 		if stream := s.stream; s.pool.Route.Retries > 0 {
 			out.GetBody = func() (io.ReadCloser, error) { return stream.Next(nil) }
 		}
 	} else if r.Body != nil && r.GetBody != nil {
-		out.Body, err = r.GetBody()
+		out.Body, err = out.GetBody()
 	}
 	if err == nil {
 		res, err = to.transport.RoundTrip(out)
@@ -234,28 +282,24 @@ func (s *sender) mayRetry() bool {
 	return s.class.MayRetry(s.rules) && s.hasWholeBody() && !s.remaining().IsEmpty() && s.isWanted()
 }
 
-// result returns the latest response, or else err, the error of the last attempt.
+// result returns the most telling response, or else err, the error of the last attempt.
 func (s *sender) result(err error) (*http.Response, error) {
+	untried := s.pool.everyone().Minus(s.chosen.excluded).Minus(s.search.accounts())
+	if best := s.search.conclude(s.class, untried.IsEmpty()); best.response != nil {
+		s.last.replace(best)
+	}
 	switch {
-	case err == nil && s.last == nil:
+	case err == nil && s.last.response == nil:
 		s.chosen.End() // no upstream is working on it
 		return nil, ErrNoAccount
-	case err == nil:
-	case s.last == nil || s.request.Context().Err() != nil:
-		s.discardLast()
+	case err != nil && (s.last.response == nil || s.request.Context().Err() != nil):
+		s.last.replace(reply{})
 		return nil, err
-	default:
-		s.lastFrom.running.Add(1)
-		s.chosen.sendTo(s.lastFrom)
+	case s.last.from != s.chosen.server:
+		s.last.from.running.Add(1)
+		s.chosen.sendTo(s.last.from)
 	}
-	return s.last, nil
-}
-
-func (s *sender) discardLast() {
-	if s.last != nil {
-		_ = s.last.Body.Close() // the response is not used
-		s.last = nil
-	}
+	return s.last.response, nil
 }
 
 func isInvalidBody(res *http.Response) bool {

@@ -1,7 +1,9 @@
 package upstream
 
 import (
+	"net/http"
 	"net/netip"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,7 +33,7 @@ type Caller struct {
 //
 // One caller can provoke failures, so only that caller avoids the server until a second one is
 // affected. Routes with a scheduler leave this to it. The zero value has no failures, and is safe for
-// concurrent use.
+// concurrent use. Only record requires a streak that is not nil.
 type failureStreak struct {
 	length atomic.Int64 // since the last success; changed under mu
 
@@ -64,7 +66,7 @@ func (f *failureStreak) record(class outcome.Class, caller Caller) (begins, ends
 // avoids reports whether a request should prefer other servers. If mayProbe is set, it counts the request
 // toward the next probe.
 func (f *failureStreak) avoids(now time.Time, caller Caller, mayProbe bool) bool {
-	if f.length.Load() < avoidAfter {
+	if f == nil || f.length.Load() < avoidAfter {
 		return false
 	}
 	f.mu.Lock()
@@ -82,7 +84,7 @@ func (f *failureStreak) avoids(now time.Time, caller Caller, mayProbe bool) bool
 
 // onPicked makes a probe postpone the next one.
 func (f *failureStreak) onPicked(now time.Time, caller Caller) {
-	if f.length.Load() < avoidAfter {
+	if f == nil || f.length.Load() < avoidAfter {
 		return
 	}
 	f.mu.Lock()
@@ -90,4 +92,46 @@ func (f *failureStreak) onPicked(now time.Time, caller Caller) {
 	if f.isShared || caller == f.caller {
 		f.triedAt, f.avoided = now, 0
 	}
+}
+
+// A healthRecord is where one attempt's outcome goes, so that later requests can avoid a failing
+// server. It may be used after the request has ended.
+type healthRecord struct {
+	pool     *Pool
+	server   *Server
+	failures *failureStreak // nil if there is no other server
+	caller   Caller
+}
+
+func (s *sender) healthOf(u *Server) healthRecord {
+	h := healthRecord{pool: s.pool, server: u, caller: s.options.Caller}
+	if s.tracksModels() {
+		h.failures = &u.models.use(s.options.Model, time.Now()).failures
+	} else if len(s.pool.all) > 1 {
+		h.failures = &u.failures
+	}
+	return h
+}
+
+func (h healthRecord) record(class outcome.Class, cause string) {
+	if h.failures == nil {
+		return
+	}
+	switch begins, ends := h.failures.record(class, h.caller); {
+	case begins:
+		h.pool.warn.Log("upstream keeps failing; preferring others", cause, "route", h.pool.Route.Name, "upstream", h.server.id())
+	case ends:
+		h.pool.Logger.Info("upstream has recovered", "route", h.pool.Route.Name, "upstream", h.server.id())
+	}
+}
+
+// failureOf describes a failed attempt for the log.
+func failureOf(res *http.Response, err error) string {
+	if err != nil {
+		return causeOf(err)
+	}
+	if code := res.Header.Get("Grpc-Status"); code != "" {
+		return "gRPC status " + strconv.Quote(code[:min(len(code), 4)])
+	}
+	return "status " + strconv.Itoa(res.StatusCode)
 }

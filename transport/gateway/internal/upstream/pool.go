@@ -42,17 +42,21 @@ type Server struct {
 	transport Transport
 	account   upstreamset.Set // the upstreams with the same Account
 	sameHost  upstreamset.Set // those with the same host, port and address
+
+	// isProvider is set if each upstream of its priority is an account with a credential and one
+	// address. They get no slower when busy, so affinity comes before load.
+	isProvider bool
 }
 
 // A state is what requests and health checks have shown about a server. It outlives reloads.
 type state struct {
 	running          atomic.Int64
-	unreachableUntil atomic.Int64 // in Unix nanoseconds
-	pausedUntil      atomic.Int64 // from Retry-After, in Unix nanoseconds
-	unhealthy        atomic.Bool  // the last health check failed
-	declinesWith     atomic.Int64 // the status of a call that then succeeded in another account; 0 after a success
-	failures         failureStreak
-	responses        responseTimes // to model calls with a turn
+	unreachableUntil atomic.Int64  // in Unix nanoseconds
+	pausedUntil      atomic.Int64  // from Retry-After, in Unix nanoseconds
+	unhealthy        atomic.Bool   // the last health check failed
+	failures         failureStreak // of requests other than model calls
+	models           modelTable
+	badRequests      badRequests
 }
 
 // id distinguishes u from the other servers of its route, in logs and schedulers.
@@ -84,6 +88,11 @@ func newPool(c *Config, servers []*Server) *Pool {
 		u.sameHost = p.matching(u.hasSameHost)
 		p.choices = append(p.choices, schedule.Upstream{Name: u.id(), Account: u.Account, Priority: u.Priority, IsDown: u.isDown})
 	}
+	for _, u := range p.all {
+		u.isProvider = !slices.ContainsFunc(p.all, func(o *Server) bool {
+			return o.Priority == u.Priority && (!o.HasCredential || o.account.Len() > 1)
+		})
+	}
 	if c.Route.Health.Path != "" {
 		p.prober = &prober{pool: p, states: make([]probeState, len(p.all))}
 	}
@@ -114,8 +123,19 @@ func (p *Pool) Choices(s *Selection) (_ []schedule.Upstream, eligible upstreamse
 	if p.prober != nil {
 		probes = p.prober
 	}
-	return p.choices, p.everyone().Minus(s.excluded), probes
+	choices := p.choices
+	if !s.standby.IsEmpty() {
+		choices = slices.Clone(choices)
+		for i := range s.standby.All() {
+			choices[i].IsStandby = true
+			choices[i].Priority += standbyPriority
+		}
+	}
+	return choices, p.everyone().Minus(s.excluded), probes
 }
+
+// standbyPriority exceeds every priority in a policy.
+const standbyPriority = 1000
 
 // unreachableFor is how long a failure to connect marks an upstream as down at this node.
 const unreachableFor = time.Second
@@ -134,9 +154,24 @@ func (p *Pool) Servers() []*Server { return p.all }
 type pick struct {
 	among     upstreamset.Set // not empty
 	tried     upstreamset.Set
-	preferred int // counts as the least busy; negative for none
+	standby   upstreamset.Set // see Selection.PreferFirstAccount
+	preferred int             // counts as the least busy; negative for none
 	caller    Caller
 	affinity  uint64 // see Options
+
+	isModelCall bool
+	model       string
+}
+
+// failuresAt returns the failures that concern the request, or nil.
+func (c *pick) failuresAt(u *Server) *failureStreak {
+	if !c.isModelCall {
+		return &u.failures
+	}
+	if h := u.models.find(c.model); h != nil {
+		return &h.failures
+	}
+	return nil
 }
 
 // pickUpstream chooses the best-ranked upstream, and counts the request there.
@@ -145,8 +180,8 @@ func (p *Pool) pickUpstream(c *pick) (at int) {
 		p.all[0].running.Add(1)
 		return 0
 	}
-	turn, isFirst := p.turn.Load(), c.tried.IsEmpty()
-	if isFirst { // if retries advanced the rotation too, one of two upstreams might get all first attempts
+	turn := p.turn.Load()
+	if c.tried.IsEmpty() { // if retries advanced the rotation too, one of two upstreams might get all first attempts
 		turn = p.turn.Add(1)
 	}
 	var (
@@ -158,7 +193,7 @@ func (p *Pool) pickUpstream(c *pick) (at int) {
 		if !c.among.Has(i) {
 			continue
 		}
-		switch rank := u.rank(c.tried.Has(i), i == c.preferred, u.failures.avoids(now, c.caller, isFirst), now); {
+		switch rank := c.rank(u, i, now); {
 		case ties.IsEmpty() || rank < least:
 			ties, least = upstreamset.Of(i), rank
 		case rank == least:
@@ -174,25 +209,22 @@ func (p *Pool) pickUpstream(c *pick) (at int) {
 		}
 	}
 	p.all[best].running.Add(1)
-	p.all[best].failures.onPicked(now, c.caller)
+	c.failuresAt(p.all[best]).onPicked(now, c.caller)
 	return best
 }
 
-// rank sorts untried upstreams first, then healthy ones, then those that are neither paused nor
-// failing, then by priority and load. It excludes none, so the last server is never ejected.
-func (u *Server) rank(tried, isPreferred, isFailing bool, now time.Time) int64 {
+// rank sorts untried upstreams first, then healthy ones, then those that are not failing, no standby
+// and not paused, and then by priority and load. It excludes none, so the last server is never ejected.
+func (c *pick) rank(u *Server, index int, now time.Time) int64 {
 	r := int64(u.Priority) << 32
-	if !isPreferred {
+	if index != c.preferred && (c.affinity == 0 || !u.isProvider) {
 		r += 1 + min(u.running.Load(), 1<<31)
 	}
-	if isFailing || u.pausedUntil.Load() > now.UnixNano() {
-		r += 1 << 40
-	}
-	if u.isDown() {
-		r += 1 << 41
-	}
-	if tried {
-		r += 1 << 42
+	isFailing := c.failuresAt(u).avoids(now, c.caller, c.tried.IsEmpty())
+	for bit, isWorse := range [...]bool{u.pausedUntil.Load() > now.UnixNano(), c.standby.Has(index), isFailing, u.isDown(), c.tried.Has(index)} {
+		if isWorse {
+			r += 1 << (40 + bit)
+		}
 	}
 	return r
 }

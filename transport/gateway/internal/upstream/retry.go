@@ -19,17 +19,25 @@ type Options struct {
 	IsModelCall bool        // the request is an LLM call
 	Creates     bool        // a retry of that call would create a second batch, video, thread or the like
 	IsUpkeep    bool        // it only opens or maintains an MCP session
-	HasLeft     func() bool // reports whether the client has disconnected
+	HasLeft     func() bool // reports whether the client has disconnected, or is rejected anyway
 	Caller      Caller
 
 	Client   context.Context //nolint:containedctx // ends when the client disconnects
 	IsStream bool            // the call's response begins before its output is complete
-	HasState bool            // the call has encrypted state, which only one account may be able to read
+	Model    string          // as in the policy
+	HasState bool            // the call has encrypted or stored state, which only one account may be able to read
+	Reader   *Server         // a server whose account has accepted that state before, or nil
 	Affinity uint64          // unless 0, calls with the same one prefer the same of several equal upstreams
 
 	// Amend returns a variant of r for the upstream that has found its body invalid, or nil. It is
 	// called again if the variant is invalid too, and must return nil after a few calls.
 	Amend func(r *http.Request, res *http.Response) *http.Request
+
+	// UndoAmend makes the original request valid again, before another account gets it. Amend requires it.
+	UndoAmend func()
+
+	// Adapt, unless it is nil, changes an attempt's own copy of the request for its server.
+	Adapt func(out *http.Request, to *Server)
 
 	// Turn is nil unless a scheduler has admitted the request.
 	Turn Turn

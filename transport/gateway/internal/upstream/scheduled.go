@@ -21,6 +21,7 @@ type Turn interface {
 	Learns() []string                     // the argument of feedback.Read
 	Observer() func(schedule.Feedback)    // reports a response, from any goroutine
 	Avoid(upstreamset.Set, time.Duration) // keeps later turns away from a set of upstreams
+	AvoidDown()                           // and from those that are down
 	IsProbe() bool                        // the turn is for an upstream whose health check fails
 	EndProbe()                            // lets another request probe
 	Requeue(context.Context) bool         // waits for another turn, and reports whether it came
@@ -28,7 +29,8 @@ type Turn interface {
 }
 
 const (
-	streamHold = time.Second // how long a stream's opening events wait for an error event
+	streamHold = time.Second     // how long a stream's opening events wait for an error event
+	unsureWait = time.Second / 2 // for a turn at another account, if the call is probably invalid
 
 	// These are the delays before a request returns to an upstream that named no retry time.
 	minRetryDelay      = 100 * time.Millisecond
@@ -54,9 +56,9 @@ func (s *scheduledSender) run() (*http.Response, error) {
 		if !mayRetry || !s.shouldRequeue(&f) {
 			return s.result(err)
 		}
-		if !s.options.Turn.Requeue(s.request.Context()) {
+		if !s.requeue() {
 			if s.options.Turn.IsInterrupted() {
-				s.discardLast()
+				s.last.replace(s.search.conclude(outcome.Canceled, false))
 				s.chosen.End()
 				return nil, schedule.ErrInterrupted
 			}
@@ -66,6 +68,20 @@ func (s *scheduledSender) run() (*http.Response, error) {
 			return s.result(err)
 		}
 	}
+}
+
+// requeue waits for another turn, and reports whether it came.
+func (s *scheduledSender) requeue() bool {
+	ctx := s.request.Context()
+	if s.search.invalid.response != nil {
+		s.options.Turn.AvoidDown()
+	}
+	if s.search.isUnsure {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, unsureWait)
+		defer cancel()
+	}
+	return s.options.Turn.Requeue(ctx)
 }
 
 // useTurn tries the chosen upstream, and others of its account. It returns the last outcome.
@@ -80,10 +96,14 @@ func (s *scheduledSender) useTurn() (f schedule.Feedback, mayRetry bool, err err
 		tried = tried.Union(upstreamset.Of(at))
 		turn.Move(at)
 		isUnhealthy, isProbe := p.all[at].unhealthy.Load(), turn.IsProbe()
-		stopWatch := s.watchSilence(p.all[at])
+		observe := turn.Observer()
+		watch := s.watchSilence(p.all[at], func() { observe(schedule.Feedback{Failed: true, Cause: silenceCause}) })
 		res, err := s.sendTo(at) //nolint:bodyclose // it is s.last
-		stopWatch(err == nil)
 		f = s.weigh(res, s.readFeedback(res, err))
+		isSuccess := s.class == outcome.Served && f.Cause == ""
+		if !isSuccess {
+			watch.cancel()
+		}
 		var probePause time.Duration
 		if isUnhealthy || isProbe {
 			probePause = p.prober.onAttempt(time.Now(), at, s.evidenceOf(res, &f), isProbe)
@@ -103,8 +123,12 @@ func (s *scheduledSender) useTurn() (f schedule.Feedback, mayRetry bool, err err
 		}
 		if s.isFailedProbe {
 			// Only this node may be cut off from the upstream, so the others must not be paused.
-			turn.Observer()(schedule.Feedback{Failed: true, Isolated: true})
+			observe(schedule.Feedback{Failed: true, Isolated: true})
 			return f, mayRetry, err
+		}
+		if isSuccess {
+			reportSuccess(watch, res, f, observe)
+			return f, false, nil
 		}
 		// A dropped connection may just be stale, and a session's upstream may be gone for good.
 		among := inside.Intersect(s.remaining())
@@ -114,12 +138,21 @@ func (s *scheduledSender) useTurn() (f schedule.Feedback, mayRetry bool, err err
 		if continues && (!f.Failed || !hasOthers) {
 			f.Isolated = true // the next attempt shows whether it matters
 		}
-		turn.Observer()(f)
+		observe(f)
 		s.isFinal = s.isFinal || err == nil && !f.Rejected && s.class != outcome.Declined
 		if !continues {
 			return f, mayRetry, err
 		}
 	}
+}
+
+// reportSuccess passes f on when res shows output. The levels of a stream that is slow to begin cannot wait for that.
+func reportSuccess(watch *silenceWatch, res *http.Response, f schedule.Feedback, observe func(schedule.Feedback)) {
+	if watch != nil && feedback.IsOpening(res) {
+		observe(schedule.Feedback{Pending: true, Levels: f.Levels})
+		f.Levels = nil
+	}
+	watch.awaitOutput(res, func() { observe(f) })
 }
 
 // weigh corrects f by what the other accounts have shown. Where they can serve, only a good response ends an outage.

@@ -2,60 +2,110 @@ package upstream
 
 import (
 	"context"
-	"sync/atomic"
+	"net/http"
+	"sync"
 	"time"
 
-	"github.com/noriahq/noria/cluster/schedule"
-	"github.com/noriahq/noria/transport/internal/outcome"
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/internal/feedback"
 )
 
-// A reasoning model can take minutes to respond, so silence alone is no evidence. It is if the upstream
-// has answered nobody meanwhile, and either the client gives up, or the response is overdue: a stream
-// lacks even its headers, or another call takes far longer than any recent one.
+// A reasoning model can take minutes to respond, so silence alone is no evidence. It is if the model
+// has had no output for anybody meanwhile, and the call is given up or overdue: a stream lacks even its
+// headers, or a call takes far longer than any recent one.
 const (
 	minSilence    = 3 * time.Second // clients also cancel calls for reasons of their own
 	minOverdue    = 20 * time.Second
 	overdueFactor = 3 // times the longest recent wait
+
+	silenceCause = "unanswered calls"
 )
 
-// responseTimes is what an upstream's responses have shown. It is safe for concurrent use, but may lose samples.
-type responseTimes struct {
-	count   atomic.Uint64
-	longest atomic.Int64 // a slowly decaying maximum of the waits for good responses, in nanoseconds; 0 if unknown
+// A silenceWatch follows one attempt until its first output. A nil watch reports nothing.
+type silenceWatch struct {
+	health  *modelHealth
+	longest *longestWait
+	began   time.Time
+	client  context.Context //nolint:containedctx // see Options.Client
+	overdue *time.Timer
+	unwatch func() bool // the client
+
+	once      sync.Once // makes the end of the watch wait for a report, which must precede the end of the turn
+	onSilence func()
 }
 
-func (t *responseTimes) record(wait time.Duration, class outcome.Class) {
-	t.count.Add(1)
-	if was := t.longest.Load(); class == outcome.Served {
-		t.longest.Store(max(int64(wait), was-was/256, 1))
+// watchSilence begins an attempt at u. It may call onSilence once, from any goroutine. The caller must
+// end the watch with awaitOutput or cancel.
+func (s *sender) watchSilence(u *Server, onSilence func()) *silenceWatch {
+	if !s.tracksModels() || s.options.HasSeparateLimit {
+		return nil
 	}
-}
-
-// watchSilence reports an attempt at u that stays unanswered. The caller must call stop after the attempt.
-func (s *scheduledSender) watchSilence(u *Server) (stop func(hasResponse bool)) {
-	if !s.options.IsModelCall || s.options.HasSeparateLimit || len(s.pool.all) == 1 {
-		return func(bool) {}
-	}
-	patience, cancel := s.options.Client, func() {}
+	w := &silenceWatch{began: time.Now(), client: s.options.Client, onSilence: onSilence}
+	w.health = u.models.use(s.options.Model, w.began)
+	w.longest = &w.health.wholeWait
+	patience := w.patience()
 	if s.options.IsStream {
-		patience, cancel = context.WithTimeout(patience, minOverdue)
-	} else if longest := time.Duration(u.responses.longest.Load()); longest > 0 {
-		patience, cancel = context.WithTimeout(patience, max(minOverdue, overdueFactor*longest))
+		w.longest, patience = &w.health.streamWait, minOverdue
 	}
-	began, responses, observe, reported := time.Now(), u.responses.count.Load(), s.options.Turn.Observer(), make(chan struct{})
-	unwatch := context.AfterFunc(patience, func() {
-		defer close(reported)
-		if time.Since(began) >= minSilence && u.responses.count.Load() == responses {
-			observe(schedule.Feedback{Failed: true, Cause: "unanswered calls"})
+	w.overdue, w.unwatch = time.AfterFunc(patience, w.report), context.AfterFunc(w.client, w.report)
+	return w
+}
+
+// patience returns how much longer the output may take.
+func (w *silenceWatch) patience() time.Duration {
+	if longest := w.longest.get(); longest > 0 {
+		return max(minOverdue, overdueFactor*longest) - time.Since(w.began)
+	}
+	return bucket.Never
+}
+
+func (w *silenceWatch) report() {
+	w.once.Do(func() {
+		if time.Since(w.began) >= minSilence && !w.health.hasOutputSince(w.began) {
+			w.onSilence()
 		}
 	})
-	return func(hasResponse bool) {
-		defer cancel()
-		if hasResponse {
-			u.responses.record(time.Since(began), s.class)
-		}
-		if !unwatch() {
-			<-reported // before the turn ends
-		}
+}
+
+// cancel ends the watch of an attempt that has failed in another way, unless the client has given up.
+func (w *silenceWatch) cancel() {
+	if w == nil {
+		return
 	}
+	if w.client.Err() != nil {
+		w.report()
+	}
+	w.stop()
+}
+
+func (w *silenceWatch) stop() {
+	w.overdue.Stop()
+	w.unwatch()
+	w.once.Do(func() {})
+}
+
+// awaitOutput calls onOutput when the successful response res shows output, which may be immediately.
+func (w *silenceWatch) awaitOutput(res *http.Response, onOutput func()) {
+	if w == nil {
+		onOutput()
+		return
+	}
+	end := func(hasOutput bool) {
+		if !hasOutput {
+			w.report()
+			w.stop()
+			return
+		}
+		w.stop()
+		now := time.Now()
+		w.health.outputAt.Store(now.UnixNano())
+		w.longest.record(now.Sub(w.began))
+		onOutput()
+	}
+	if feedback.HasOutput(res) {
+		end(true)
+		return
+	}
+	w.overdue.Reset(w.patience())
+	feedback.WatchOutput(res, end)
 }
