@@ -184,6 +184,10 @@ func (d *decoder) readList(f field, n *strict.Node, path []string) {
 				vs = append(vs, d.readItem(f, item, len(vs), path))
 				continue
 			}
+			if item.Kind == strict.Mapping && f.pair != nil {
+				d.addErrorf(nodePos(item), "%s is a list of mappings, expected one mapping such as {a: b, c: d}", pathName(path))
+				continue
+			}
 			if item.Kind != strict.Scalar {
 				d.addErrorf(nodePos(item), "%s is %s, expected a single value", pathName(path), item.Is())
 				continue

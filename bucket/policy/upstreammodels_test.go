@@ -41,6 +41,7 @@ func TestInvalidOwnNames(t *testing.T) {
 	for text, want := range map[string]string{
 		withModels("{}"):           "is empty",
 		withModels("{a: [b, c]}"):  "models.a is a list, expected a single value",
+		withModels("[a: b]"):       "expected one mapping",
 		withModels("{a: }"):        "expected a single value",
 		withModels("{a: ''}"):      "expected the upstream's name",
 		withModels("{a: ..}"):      "expected the upstream's name",

@@ -141,6 +141,20 @@ func TestOnlyOutputShowsHealth(t *testing.T) {
 	}
 }
 
+// Each probe of a hung account costs a client its whole timeout.
+func TestHungAccountGetsFewProbes(t *testing.T) {
+	withProviders(t, "one call at a time", accountRoutes()["one queue"], func(t *testing.T, c *providerCluster) {
+		c.first.fault = openAndStall("text/event-stream", openingEvent)
+		for i := range 25 {
+			c.send(fmt.Sprint("user", i%3), "POST", "/v1/chat/completions", modelChat("m", `,"stream":true`), 4*time.Second)
+			time.Sleep(time.Second)
+		}
+		if hung, _ := c.first.counts(); hung != 3 {
+			t.Errorf("%d calls hung, want one of each of two tenants, and a probe", hung)
+		}
+	})
+}
+
 // Some clients give up on a model that is slow, but still has output for others.
 func TestSlowReasoningIsNoOutage(t *testing.T) {
 	for name, patience := range map[string]func(i int) time.Duration{

@@ -43,8 +43,16 @@ func TestEachAccountGetsItsOwnName(t *testing.T) {
 				time.Sleep(time.Minute)
 				paced(3, 1, func(int) { c.chat("ann", "m", "") }) // ends the evidence against it
 			}
-			if got := c.chat("ann", "dear", ""); got.status != http.StatusNotFound {
-				t.Errorf("an account's own name got %+v", got)
+			for _, unserved := range []string{"dear", "unpriced"} {
+				if got := c.chat("ann", unserved, ""); got.status != http.StatusNotFound {
+					t.Errorf("the model %s got %+v", unserved, got)
+				}
+			}
+			c.first.failWith(http.StatusBadRequest, "", "disabled")
+			for range 3 {
+				if got := c.send("ann", "GET", "/v1/models/m", "", time.Minute); got.status != http.StatusOK {
+					t.Errorf("the model's description got %+v", got)
+				}
 			}
 			if log := c.log.String(); !strings.Contains(log, `"model":"m","upstream_model":"dear"`) {
 				t.Errorf("the access log lacks the names: %s", log)
@@ -96,6 +104,27 @@ func TestDeploymentIsPricedByOwnNameAndThenByResponse(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The job's response names the model behind the deployment, and the requested name has no price.
+func TestBackgroundWorkPaysTheServingAccountsPrice(t *testing.T) {
+	withProviders(t, "job", withNames(accountRoutes()["unscheduled"], "{alias: cheap}", "{alias: dear}"), func(t *testing.T, c *providerCluster) {
+		c.first.fault = func(w http.ResponseWriter, call *providerCall) bool {
+			state := `"status":"queued","usage":null`
+			if call.request.Method == http.MethodGet {
+				state = `"status":"completed","usage":{"input_tokens":10,"output_tokens":10}`
+			}
+			w.Header().Set("Content-Type", "application/json")
+			fmt.Fprintf(w, `{"id":"first1","object":"response","background":true,"model":"m",%s}`, state)
+			return true
+		}
+		c.send("ann", "POST", "/v1/responses", `{"model":"alias","background":true,"max_output_tokens":100}`, time.Minute)
+		c.first.set(func() { c.first.bill = 5 * callCost("cheap") }) // the estimate
+		c.expectBudgetEqualsBills()
+		c.send("ann", "GET", "/v1/responses/first1", "", time.Minute)
+		c.first.set(func() { c.first.bill = callCost("cheap") })
+		c.expectBudgetEqualsBills()
+	})
 }
 
 // A call to the dear model reserves $0.00075 and costs $0.001, so the budget pays for three.

@@ -23,6 +23,7 @@ const (
 	// While another upstream can serve, only a success ends an outage. A probe may hang, so the next
 	// one follows after this time.
 	probeSpacing = 30 * time.Second
+	hungProbe    = 3 * time.Second // a probe that fails after this long has hung too
 
 	evidenceLasts = 10 * time.Second // after a tenant's pause, another's rejection still confirms it
 	sweepEvery    = 10 * time.Second
@@ -55,8 +56,9 @@ type pause struct {
 	backoff time.Duration  // doubles while the upstream keeps rejecting; 0 if only witness is set
 	covered uint64         // the last turn that was under way when backoff grew
 
-	probe     *call         // the only call under way after an outage, or nil
-	probeTime time.Duration // 0 unless this is an outage
+	probe     *call          // the only call under way after an outage, or nil
+	probeTime time.Duration  // 0 unless this is an outage
+	nextProbe bucket.Instant // after one that has hung, for calls that have an alternative
 
 	witness witness // only in the entry for all tenants
 }
@@ -100,6 +102,9 @@ func (ps *pauses) availability(c *call, o *option) availability {
 	for key, p := range ps.of(c, o) {
 		a.next, a.earliest = max(a.next, p.until), max(a.earliest, p.until)
 		a.isDown = a.isDown || key.isOutage && p.backoff > 0
+		if p.nextProbe > a.next && ps.hasAlternative(c, o) {
+			a.next = p.nextProbe
+		}
 		if p.probe != nil {
 			wait := p.probeTime
 			if ps.hasAlternative(c, o) {
@@ -173,6 +178,11 @@ func (ps *pauses) entry(key pauseKey) *pause {
 
 // onRejection pauses c's tenant or all tenants, and reports whether it paused all.
 func (ps *pauses) onRejection(now bucket.Instant, c *call, f Feedback, lastTurn uint64) bool {
+	for _, p := range ps.of(c, c.chosen) {
+		if p.probe == c && f.Failed && now.Sub(c.given) >= hungProbe {
+			p.nextProbe = after(c.given, probeSpacing)
+		}
+	}
 	key := pauseKey{name: c.chosen.Account}
 	if f.Failed && c.chosen.Name != "" {
 		key = pauseKey{isOutage: true, name: c.chosen.Name}

@@ -83,15 +83,12 @@ func (mc *modelCall) Prepare(w http.ResponseWriter, r *http.Request, isKnown boo
 	if mc.accessCheck().reject(w, r) {
 		return false
 	}
-	unserved := routing{mc}.apply(r)
-	if unserved == nil {
-		offers{mc}.collect()
-	}
-	if mc.rejectUnpriced(w, r) {
+	if p := (routing{mc}).apply(r); p != nil {
+		mc.shared.Proxy.Reject(w, r, p)
 		return false
 	}
-	if unserved != nil {
-		mc.shared.Proxy.Reject(w, r, unserved)
+	offers{mc}.collect()
+	if mc.rejectUnpriced(w, r) {
 		return false
 	}
 	mc.planSlices(r)

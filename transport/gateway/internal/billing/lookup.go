@@ -28,21 +28,30 @@ func (mc *modelCall) concernsResponse(r *http.Request) bool {
 		(mc.isInspected || r.ContentLength == 0) && r.Header.Get("Upgrade") == ""
 }
 
-// send merges model lists. Other requests try the next account after a 404.
 func (l lookup) send(r *http.Request) (*http.Response, error) {
-	if l.mc.concernsResponse(r) {
-		return l.findResponse(r)
-	}
 	path, query := l.mc.shared.Admission.Attributes.Path, r.URL.Query()
-	isCatalog := llm.IsMetadata(r.Method, path)
-	accounts := l.accounts(isCatalog)
+	switch {
+	case l.mc.concernsResponse(r):
+		return l.findAnywhere(r)
+	case !llm.IsMetadata(r.Method, path):
+		return l.findObject(r)
+	}
 	isLaterPage := query.Has("after_id") || query.Has("before_id") || query.Has("pageToken")
-	if isCatalog && (len(accounts) > 1 || l.mc.route.hasOwnNames) && strings.HasSuffix(path, "/models") && !isLaterPage {
+	if accounts := l.accounts(true); (len(accounts) > 1 || l.mc.route.hasOwnNames) && strings.HasSuffix(path, "/models") && !isLaterPage {
 		return l.listModels(r, accounts)
 	}
+	res, err := l.findAnywhere(r)
+	if err == nil && res.StatusCode == http.StatusOK && l.mc.renamer.nameAt(l.mc.shared.Upstream.Server()) != "" {
+		return withModelName(res, l.mc.renamer.requested)
+	}
+	return res, err
+}
+
+// findObject tries the next account after a 404.
+func (l lookup) findObject(r *http.Request) (*http.Response, error) {
 	res, err := l.next.RoundTrip(r)
 	first := l.mc.shared.Upstream.Server()
-	for _, u := range accounts {
+	for _, u := range l.accounts(false) {
 		if err != nil || first == nil || res.StatusCode != http.StatusNotFound {
 			break
 		}
@@ -51,15 +60,12 @@ func (l lookup) send(r *http.Request) (*http.Response, error) {
 			res, err = l.sendTo(u, r)
 		}
 	}
-	if isCatalog && err == nil && res.StatusCode == http.StatusOK && l.mc.renamer.nameAt(l.mc.shared.Upstream.Server()) != "" {
-		return withModelName(res, l.mc.renamer.requested)
-	}
 	return res, err
 }
 
-// findResponse tries the accounts until one succeeds. Otherwise it returns the first result other
-// than 404, because that account may have the response.
-func (l lookup) findResponse(r *http.Request) (*http.Response, error) {
+// findAnywhere tries the accounts until one succeeds. Otherwise it returns the first result other
+// than 404, because that account may have what r refers to.
+func (l lookup) findAnywhere(r *http.Request) (*http.Response, error) {
 	res, err := l.next.RoundTrip(r)
 	first := l.mc.shared.Upstream.Server()
 	for _, u := range l.accounts(true) {

@@ -53,7 +53,7 @@ func (mc *modelCall) recordObjects(ctx context.Context, r *llm.Result) {
 			b.isDone, b.overrideParts = true, []llm.Part{}
 		case r.Work != nil:
 			b.isDone = true
-			due, err := mc.plugin.objects.Start(ctx, mc.owner(ctx), mc.pricer.recordedModel(r), keysOf(mc.payingLimits()), r)
+			due, err := mc.plugin.objects.Start(ctx, mc.owner(ctx), mc.pricer.recordedModel(r), mc.pricer.ownModel(), keysOf(mc.payingLimits()), r)
 			mc.reportObjectError(err)
 			if due.Charge != r.Counts() {
 				b.overrideParts = []llm.Part{{Counts: due.Charge}}

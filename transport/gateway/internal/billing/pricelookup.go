@@ -51,6 +51,15 @@ func (l priceLookup) find(requested, responded string) *money.Price {
 	return price
 }
 
+// findOwn is find for an account's own name. Its entry comes before the response's, which names only
+// the underlying model.
+func (l priceLookup) findOwn(own, responded string) *money.Price {
+	if price := l.direct(own); price != nil && !strings.HasPrefix(responded, own) {
+		return price
+	}
+	return l.find(own, responded)
+}
+
 // charged falls back to the highest price, so usage that could not be rejected in advance is never free.
 func (l priceLookup) charged(requested, responded string) *money.Price {
 	return cmp.Or(l.find(requested, responded), l.prices.Highest())

@@ -159,14 +159,20 @@ func (pr *pricer) nameToPrice(own string) string {
 	return own
 }
 
-// findMain is priceLookup.find for the main model. An entry for an account's own name comes before
-// the response's, which names only the underlying model.
+// findMain is priceLookup.find for the name of an offer.
 func (pr *pricer) findMain(name, responded string) *money.Price {
-	l := pr.lookup()
-	if name != pr.request.Model && !strings.HasPrefix(responded, name) {
-		return cmp.Or(l.direct(name), l.find(name, responded))
+	if name == pr.request.Model {
+		return pr.lookup().find(name, responded)
 	}
-	return l.find(name, responded)
+	return pr.lookup().findOwn(name, responded)
+}
+
+// ownModel returns the serving account's own name that prices the main model, or "".
+func (pr *pricer) ownModel() string {
+	if len(pr.offers) == 0 || pr.offers[0].name == pr.request.Model {
+		return ""
+	}
+	return pr.offers[0].name
 }
 
 // highestPrices returns the reservation prices for the call's models in group.
@@ -220,7 +226,7 @@ func (pr *pricer) recordedModel(r *llm.Result) string {
 func (pr *pricer) priceOfPart(r *llm.Result, p *llm.Part, index int) (*money.Price, money.Mode) {
 	l, q := pr.lookup(), pr.request
 	if r.Basis == llm.Pending || r.Work != nil && r.Basis != llm.Reported && q.Model != "" { // must match dueMoney
-		return l.find(pr.recordedModel(r), ""), money.Mode{}
+		return l.find(cmp.Or(pr.ownModel(), pr.recordedModel(r)), ""), money.Mode{}
 	}
 	mode := money.Mode{Tier: cmp.Or(r.ServiceTier, q.ServiceTier), Speed: cmp.Or(r.Speed, q.Speed), Region: cmp.Or(r.Region, q.Region)}
 	requested := l.firstRequested(q, pr.admission.Models[index])
@@ -282,8 +288,13 @@ func (pr *pricer) missingPriceWarning(r *llm.Result, p *llm.Part) string {
 
 // dueMoney prices d's usage and the estimate it replaces.
 func (pr *pricer) dueMoney(d *objects.Due, serviceTier string) (cost, paid int64) {
-	now, charge := pr.billed(pr.lookup().charged(d.Model, d.ServedModel), d.Charge, money.Mode{Tier: serviceTier, Region: d.Region})
-	then, estimate := pr.billed(pr.lookup().charged(d.Model, ""), d.Estimate, money.Mode{})
+	l := pr.lookup()
+	price := l.charged(d.Model, d.ServedModel)
+	if d.OwnModel != "" {
+		price = cmp.Or(l.findOwn(d.OwnModel, d.ServedModel), l.prices.Highest())
+	}
+	now, charge := pr.billed(price, d.Charge, money.Mode{Tier: serviceTier, Region: d.Region})
+	then, estimate := pr.billed(l.charged(cmp.Or(d.OwnModel, d.Model), ""), d.Estimate, money.Mode{})
 	return now.Cost(&charge), then.Cost(&estimate)
 }
 

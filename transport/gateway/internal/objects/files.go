@@ -23,7 +23,7 @@ func (b *Store) AddFile(ctx context.Context, o Owner, id string, f *File, isPart
 	keys := []string{fleetstate.Key("file", id)}
 	return b.update(ctx, o.quotaKey(), keys, nil, func(c *fleetstate.Txn) error {
 		r := record{c, keys[0]}
-		r.start(f.Model)
+		r.start(f.Model, "")
 		if isPart {
 			r.add(estimatedCell, &f.Estimate)
 		} else {
@@ -48,7 +48,7 @@ func (b *Store) Files(ctx context.Context, ids []string) ([]File, error) {
 	var files []File
 	for _, key := range keys {
 		if r := (record{c, key}); r.isKnown() {
-			files = append(files, File{Model: r.model(), Estimate: r.counts(estimatedCell)})
+			files = append(files, File{Model: r.name(knownCell, nameCell), Estimate: r.counts(estimatedCell)})
 		}
 	}
 	return files, nil

@@ -63,6 +63,7 @@ func (o Owner) quotaKey() string { return fleetstate.Key("caller", o.Caller) }
 // A Due is an object's uncharged usage.
 type Due struct {
 	Model       string // from the object's first request
+	OwnModel    string // its account's name for that, or empty
 	ServedModel string // from the response, or empty
 	Region      string // from the response, or empty
 	Charge      usage.Counts
@@ -134,11 +135,11 @@ func (b *Store) update(ctx context.Context, payer string, keys, further []string
 }
 
 // Start records the work that r started, charged to buckets. It returns the call's cost, which
-// equals r's parts unless they are a known object's running total.
-func (b *Store) Start(ctx context.Context, o Owner, model string, buckets []string, r *llm.Result) (Due, error) {
+// equals r's parts unless they are a known object's running total. ownModel may be empty.
+func (b *Store) Start(ctx context.Context, o Owner, model, ownModel string, buckets []string, r *llm.Result) (Due, error) {
 	ctx, end := b.begin(ctx)
 	defer end()
-	w, due := r.Work, Due{Model: model, Charge: r.Counts()}
+	w, due := r.Work, Due{Model: model, OwnModel: ownModel, Charge: r.Counts()}
 	var keys, further []string
 	if w.ID != "" {
 		keys = append(keys, o.keyOf(w.ID))
@@ -164,7 +165,7 @@ func (b *Store) Start(ctx context.Context, o Owner, model string, buckets []stri
 		if w.ID != "" && w.IsNew && own.isKnown() {
 			return nil // IDs are reused or client-chosen, so calls cannot be deduplicated
 		}
-		own.start(model)
+		own.start(model, ownModel)
 		switch {
 		case r.Basis != llm.Reported:
 			own.addEstimate(&changed.Charge)
@@ -181,7 +182,7 @@ func (b *Store) Start(ctx context.Context, o Owner, model string, buckets []stri
 		}
 		parent := record{c, keys[len(keys)-1]}
 		if parent != own {
-			parent.start(model)
+			parent.start(model, ownModel)
 		}
 		if r.Basis == llm.Reported {
 			parent.add(childrenCells, &changed.Charge)

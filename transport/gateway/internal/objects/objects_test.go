@@ -52,7 +52,7 @@ func (f *testCluster) start(o Owner, id, model string, estimate int64) error {
 	r := llm.Result{
 		Basis: llm.Pending, Work: &llm.Work{ID: id, IsNew: true}, Parts: []llm.Part{{Counts: usage.Counts{usage.Output: estimate}}},
 	}
-	_, err := f.stores[0].Start(f.t.Context(), o, model, nil, &r)
+	_, err := f.stores[0].Start(f.t.Context(), o, model, "", nil, &r)
 	return err
 }
 

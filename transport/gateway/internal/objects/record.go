@@ -24,6 +24,10 @@ const (
 	estimatedCell = "estimated" // by kind: estimates charged
 	replacedCell  = "replaced"  // by kind: estimates replaced by reported usage
 	sinceCell     = "since"     // Unix time of the oldest open estimate
+
+	// These are like knownCell and nameCell, for Due.OwnModel. Earlier releases lack them, so sizeCell omits them.
+	ownKnownCell = "ownknown"
+	ownNameCell  = "ownmodel"
 )
 
 const (
@@ -49,23 +53,28 @@ func appendCounts(keys []string, key string) []string {
 
 // appendKeys appends an object's cell keys, except knownCell, whose value is known, and sizeCell.
 func appendKeys(keys []string, key string, known int64) []string {
-	keys = append(keys, key+turnsCell, key+sinceCell)
-	for i := 0; int64(i)*nameBytes < min(known-1, maxName); i++ {
-		keys = append(keys, key+nameCell+strconv.Itoa(i))
-	}
+	keys = appendName(append(keys, key+turnsCell, key+sinceCell), key+nameCell, known)
 	return appendCounts(appendCounts(appendCounts(keys, key+chargedCell), key+estimatedCell), key+replacedCell)
+}
+
+// appendName appends the keys of a name's cells. known is its length plus 1.
+func appendName(keys []string, key string, known int64) []string {
+	for i := 0; int64(i)*nameBytes < min(known-1, maxName); i++ {
+		keys = append(keys, key+strconv.Itoa(i))
+	}
+	return keys
 }
 
 func loadRecords(ctx context.Context, c *fleetstate.Txn, keys, further []string) error {
 	var first []string
 	for _, key := range keys {
-		first = append(first, key+knownCell, key+sizeCell)
+		first = append(first, key+knownCell, key+ownKnownCell, key+sizeCell)
 	}
 	if err := c.Load(ctx, first); err != nil {
 		return err
 	}
 	for _, key := range keys {
-		further = appendKeys(further, key, c.Get(key+knownCell))
+		further = appendName(appendKeys(further, key, c.Get(key+knownCell)), key+ownNameCell, c.Get(key+ownKnownCell))
 	}
 	if err := c.Load(ctx, further); err != nil {
 		return err
@@ -110,25 +119,32 @@ func (r record) add(name string, more *usage.Counts) usage.Counts {
 // isKnown reports whether work on the object was started.
 func (r record) isKnown() bool { return r.txn.Get(r.key+knownCell) > 0 }
 
-// start counts a start of work, keeping the first model.
-func (r record) start(model string) {
-	model = model[:min(len(model), maxName)]
+// start counts a start of work, keeping the first model's names.
+func (r record) start(model, own string) {
 	if !r.isKnown() {
-		r.txn.Raise(r.key+knownCell, int64(len(model))+1)
-		for i := 0; i*nameBytes < len(model); i++ {
-			var digits [8]byte
-			copy(digits[:nameBytes], model[i*nameBytes:])
-			r.txn.Raise(r.key+nameCell+strconv.Itoa(i), int64(binary.LittleEndian.Uint64(digits[:])))
+		r.setName(knownCell, nameCell, model)
+		if own != "" {
+			r.setName(ownKnownCell, ownNameCell, own)
 		}
 	}
 	r.txn.Raise(r.key+turnsCell, r.txn.Get(r.key+turnsCell)+1)
 }
 
-func (r record) model() string {
+func (r record) setName(lengthCell, cell, name string) {
+	name = name[:min(len(name), maxName)]
+	r.txn.Raise(r.key+lengthCell, int64(len(name))+1)
+	for i := 0; i*nameBytes < len(name); i++ {
+		var digits [8]byte
+		copy(digits[:nameBytes], name[i*nameBytes:])
+		r.txn.Raise(r.key+cell+strconv.Itoa(i), int64(binary.LittleEndian.Uint64(digits[:])))
+	}
+}
+
+func (r record) name(lengthCell, cell string) string {
 	var name []byte
-	length := int(min(max(r.txn.Get(r.key+knownCell)-1, 0), maxName))
+	length := int(min(max(r.txn.Get(r.key+lengthCell)-1, 0), maxName))
 	for i := 0; len(name) < length; i++ {
-		name = binary.LittleEndian.AppendUint64(name, uint64(r.txn.Get(r.key+nameCell+strconv.Itoa(i))))
+		name = binary.LittleEndian.AppendUint64(name, uint64(r.txn.Get(r.key+cell+strconv.Itoa(i))))
 		name = name[:len(name)-1]
 	}
 	return string(name[:length])
@@ -154,9 +170,12 @@ func (r record) addEstimate(c *usage.Counts) {
 // while it covers the new usage.
 func (r record) advanceTo(total *usage.Counts, isFinal bool) Due {
 	charged := r.counts(chargedCell)
-	due := Due{key: r.key, Model: r.model(), Charge: Growth(&charged, total), Estimate: r.openEstimate()}
+	due := Due{
+		key: r.key, Model: r.name(knownCell, nameCell), OwnModel: r.name(ownKnownCell, ownNameCell),
+		Charge: Growth(&charged, total), Estimate: r.openEstimate(),
+	}
 	if covered := due.Estimate.Tokens(); covered > 0 && !isFinal && due.Charge.Tokens() <= covered {
-		return Due{Model: due.Model}
+		return Due{Model: due.Model, OwnModel: due.OwnModel}
 	}
 	due.Since = time.Unix(r.txn.Get(r.key+sinceCell), 0)
 	r.add(chargedCell, &due.Charge)
