@@ -90,7 +90,7 @@ func (d *simDrain) ask(to *simNode, msg *Message, then func(*Reply)) {
 				if len(r.Taken) > 0 {
 					from.evacuatedTo = to
 				}
-				from.hasRenounced = from.hasRenounced || msg.resigns && r.Known
+				from.hasRenounced = from.hasRenounced || msg.resigns && r.Known && !to.draining
 				to.disk.commit()
 				d.sendOutbox(to)
 				if back, ok := d.travel(to.id, from.id); ok && r.Known {
