@@ -75,6 +75,10 @@ func (s *Store) findSyncKeys(part int) map[string]bool {
 func (m *idCache) setSyncKeys(part int, keys map[string]bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if len(keys) == 0 {
+		delete(m.syncKeys, part)
+		return
+	}
 	m.syncKeys[part] = keys
 }
 

@@ -30,9 +30,7 @@ func (rf *refunds) beginMerge(part int) {
 	if all.merging == nil {
 		all.merging = make(map[uint32]*pendingMerge)
 	}
-	all.merging[number] = &pendingMerge{
-		wasEmpty: sh.count(number, rf.table.width) == 0, owed: map[shardKey]int64{}, steps: map[shardKey]*steps.Log{},
-	}
+	all.merging[number] = &pendingMerge{wasEmpty: sh.count(number, rf.table.width) == 0}
 }
 
 func (rf *refunds) endMerge(part int) {
@@ -46,6 +44,9 @@ func (rf *refunds) endMerge(part int) {
 			c.copySlack = 0
 		}
 	}
+	if all.queue.first() == nil && len(all.merging) == 0 && len(all.canceled) == 0 { // most imports have no charges
+		rf.byShard[rf.table.shardIndex(part)] = nil
+	}
 }
 
 // recordMerge takes the local and incoming debts before the merge, in units. Until the copy's holds
@@ -58,6 +59,9 @@ func (rf *refunds) recordMerge(now Instant, part int, r *record, owed, incoming 
 		return
 	}
 	key.key = strings.Clone(key.key)
+	if m.owed == nil {
+		m.owed = map[shardKey]int64{}
+	}
 	m.owed[key] = owed
 	owes := rf.extras.owed(now, i, r)
 	for c := range all.queue.all() {
@@ -78,6 +82,9 @@ func (rf *refunds) recordMerge(now Instant, part int, r *record, owed, incoming 
 func (rf *refunds) recordStepMerge(part int, r *record, here, incoming *steps.Log) {
 	all, key := rf.ensureShard(rf.table.shardIndex(part)), rf.table.shardKey(r)
 	if m := all.merging[key.number]; m != nil {
+		if m.steps == nil {
+			m.steps = map[shardKey]*steps.Log{}
+		}
 		m.steps[shardKey{key.number, strings.Clone(key.key)}] = incoming
 	}
 	for c := range all.queue.all() {

@@ -17,7 +17,7 @@ type Builder struct {
 	hash         hasher
 	virtualNodes func(members int) int
 
-	circle *circle // nil before the first table with several members
+	circle *circle // of the last table, or nil: see minKeptCircle
 	last   *Table
 	seated *Table // the last result of SeatedTable
 
@@ -95,6 +95,9 @@ func (b *Builder) build(set []Member) (*Table, error) {
 			b.circle.update(set)
 		}
 		b.circle.assign(slots)
+		if len(set) < minKeptCircle {
+			b.circle = nil
+		}
 	}
 	return newTable(b.params, set, slots), nil
 }

@@ -16,6 +16,10 @@ type circle struct {
 	virtualNodes int      // per member; the library cannot change it later
 }
 
+// minKeptCircle is the fewest members whose circle is kept for the next update. A circle takes about
+// 55 bytes per partition, and a smaller one is rebuilt about as fast as it is updated.
+const minKeptCircle = 8
+
 // hasher implements consistent.Hasher.
 type hasher func([]byte) uint64
 

@@ -53,7 +53,7 @@ func (n *Core) changesToTake() int {
 	}
 	for p := range n.parts {
 		// The former heir acknowledges changes until the new one has a full replica.
-		if m := n.parts[p].replication.formerHeir; m != nil && mayConfirm(m) {
+		if m := n.parts[p].replication.get().formerHeir; m != nil && mayConfirm(m) {
 			return maxChanges
 		}
 	}

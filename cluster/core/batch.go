@@ -37,11 +37,11 @@ func (c *SyncChange) Keeper(n *Core) (keeper ring.Member, ok bool) {
 	case q.state == absent && c.term == q.ownTerm: // handed off since the change
 		return q.receipt.keeper()
 	// Stale buckets may have another holder by now, and a suspended node has lost its quorum.
-	case q.state == stale, q.state == sending && q.outgoing.isStale, n.suspension.isActive, c.term != q.ownTerm:
+	case q.state == stale, q.state == sending && q.outgoing.get().isStale, n.suspension.isActive, c.term != q.ownTerm:
 		return "", false
 	}
 	if m := n.rings.heirOf(int(c.Partition)); m != nil {
-		return cmp.Or(q.replication.formerHeir, m).id, true
+		return cmp.Or(q.replication.get().formerHeir, m).id, true
 	}
 	q.onConfirmed(copies.Final) // no replica has it
 	return "", true
@@ -139,7 +139,7 @@ func (b *batchBuilder) addKey(indexes []int) bool {
 		for k, i := range indexes {
 			ids[k], lowers = b.changes[i].ID, lowers || b.changes[i].Lowers
 		}
-		pl := Parcel{Partition: first.Partition, Term: q.ownTerm, baseSeq: q.replication.baseSeqFor(b.keeper)}
+		pl := Parcel{Partition: first.Partition, Term: q.ownTerm, baseSeq: q.replication.get().baseSeqFor(b.keeper)}
 		pl.Changes, count = n.Store.TakeChanges(b.now, p, first.Key, ids, lowers)
 		if !b.addParcel(&pl) {
 			n.feed.retry(pl.Changes)

@@ -87,10 +87,10 @@ func (n *Core) distrustOutlivedCopies() {
 	}
 	for p := range n.parts {
 		q := &n.parts[p]
-		if q.frozen.Exists() || n.suspension.isActive && q.state == holding {
+		if q.frozen.get().Exists() || n.suspension.isActive && q.state == holding {
 			q.floor.raiseWatermark(versionAt(q.ownTerm.next(), copies.First))
 		}
-		if last := q.replica.Newest(); q.replica.Exists() && q.replica.maybeLastCopy {
+		if last := q.replica.get().Newest(); q.replica.get().Exists() && q.replica.get().maybeLastCopy {
 			q.floor.raiseWatermark(versionAt(last.Term, last.Seq+1))
 		}
 	}

@@ -34,7 +34,7 @@ func startThree(t *testing.T) *scenarioCluster {
 func (s *scenarioCluster) copiesAt(id ring.Member) (has [simPartitions]bool) {
 	for p := range has {
 		q := &s.cores[id].parts[p]
-		has[p] = q.state != absent || q.replica.Exists()
+		has[p] = q.state != absent || q.replica.get().Exists()
 	}
 	return has
 }

@@ -76,9 +76,9 @@ func (f *changeFeed) confirm(changes []bucket.Change) {
 func (f *changeFeed) countUnconfirmed(msg *Message) {
 	for i := range msg.Parts {
 		q := &f.parts[msg.Parts[i].Partition]
-		q.replication.advanceTo(msg.Round)
+		q.replication.edit().advanceTo(msg.Round)
 		if len(msg.Parts[i].Changes) > 0 {
-			q.replication.onChangesSent()
+			q.replication.edit().onChangesSent()
 		}
 	}
 }
@@ -89,9 +89,9 @@ func (f *changeFeed) onDone(msg *Message, r *Reply) {
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		if q := &f.parts[pl.Partition]; len(pl.Changes) > 0 && pl.Term == q.ownTerm {
-			q.replication.onChangesDone()
+			q.replication.update((*replication).onChangesDone)
 			if !isKept { // a former holder does not resend lost changes
-				q.frozen.divergeFromHeir()
+				q.frozen.update((*frozenCopy).divergeFromHeir)
 			}
 		}
 	}

@@ -39,7 +39,7 @@ func (n *Core) claimAll(now bucket.Instant) {
 	unasked := slices.ContainsFunc(n.order, func(m *member) bool { return !m.rechecked })
 	for p := range n.parts {
 		q := &n.parts[p]
-		q.claim.restart()
+		q.claim.clear()
 		q.othersMayHave = q.state != absent && (q.othersMayHave || unasked)
 	}
 	n.claim.claimAt, n.claim.recheckAt, n.claim.recheckFrom = now, now, 0
@@ -83,17 +83,20 @@ func (n *Core) beginRound(now bucket.Instant) {
 		}
 		n.nothingToClaim = false
 		switch {
-		case q.claim.isPromised(now, n.Retry):
+		case q.claim.get().isPromised(now, n.Retry):
 		case q.state == holding:
 			toRecheck = append(toRecheck, p)
 		case isDue && len(c.wanted) < maxClaim:
 			c.wanted = append(c.wanted, p)
 		case isDue: // leave p for a later round
-			q.claim.void()
+			q.claim.update((*claimProgress).void)
 			more = true
 		}
 	}
 	c.toRecheck = toRecheck
+	if n.nothingToClaim { // an idle node keeps no buffers
+		c.wanted, c.toRecheck = nil, nil
+	}
 	if allChecked {
 		for _, m := range n.order {
 			if !m.rechecked {
@@ -169,7 +172,7 @@ func (n *Core) sendClaims(now bucket.Instant, include func(m *member) bool) {
 	wanted := make([]ring.Partition, len(c.wanted))
 	for i, p := range c.wanted {
 		wanted[i] = ring.Partition(p)
-		n.parts[p].claim.begin(c.round)
+		n.parts[p].claim.edit().begin(c.round)
 	}
 	for _, m := range n.order {
 		if include(m) {
@@ -186,9 +189,9 @@ func (n *Core) onClaim(m *member, msg *Message) []Place {
 	for i, part := range msg.Wanted {
 		p := int(part)
 		q := &n.parts[p]
-		places[i] = Place{Partition: part, Term: max(q.term, q.outgoing.term), Copy: q.replica.Term(), Status: n.statusFor(m, p)}
-		if !q.replica.Exists() && q.state == absent { // failover can use saved buckets instead
-			places[i].Copy = q.saved.Term()
+		places[i] = Place{Partition: part, Term: max(q.term, q.outgoing.get().term), Copy: q.replica.get().Term(), Status: n.statusFor(m, p)}
+		if !q.replica.get().Exists() && q.state == absent { // failover can use saved buckets instead
+			places[i].Copy = q.saved.get().Term()
 		}
 		if q.state == absent && q.term > 0 && q.holder != m { // otherwise q.holder is only a guess
 			places[i].Holder = q.holder.name()
@@ -207,7 +210,7 @@ func (n *Core) statusFor(m *member, p int) Status {
 	q := &n.parts[p]
 	isTarget := n.rings.targetOf(p) == m
 	switch {
-	case q.state == sending && q.outgoing.receiver != m:
+	case q.state == sending && q.outgoing.get().receiver != m:
 		return Keeps // the other receiver may have it
 	case q.state != absent && isTarget:
 		return Sends
@@ -220,10 +223,10 @@ func (n *Core) statusFor(m *member, p int) Status {
 // promiseHandoff queues p in response to m's claim round.
 func (n *Core) promiseHandoff(m *member, p int, round uint64) {
 	q := &n.parts[p]
-	if q.state == sending && q.outgoing.round >= round {
+	if q.state == sending && q.outgoing.get().round >= round {
 		return // already in flight for this claim
 	}
-	q.outgoing.promise(m, round)
+	q.outgoing.edit().promise(m, round)
 	n.queueHandoff(m, p)
 }
 
@@ -288,8 +291,8 @@ func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, repo
 			q.holder = n.nextHop(m, at.Holder)
 		}
 	case Sends:
-		if q.claim.round == c.round {
-			q.claim.expect(now, m, n.Retry)
+		if q.claim.get().round == c.round {
+			q.claim.edit().expect(now, m, n.Retry)
 		}
 		if q.state != holding {
 			q.holder = m

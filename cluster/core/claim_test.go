@@ -114,8 +114,8 @@ func TestClaimRoundsAreBounded(t *testing.T) {
 	for p := range maxClaim {
 		n.parts[p].state, n.parts[p].term = absent, maxTerm
 		n.parts[p].holder = &member{id: ring.Member(strings.Repeat(string(rune('a'+p%20)), ring.MaxMember))}
-		n.parts[p].floor.announced, n.parts[p].replica.maybeLastCopy = versionAt(maxTerm, copies.Final), true
-		n.parts[p].replica.Last, n.parts[p].replica.Full = n.parts[p].floor.announced, n.parts[p].floor.announced
+		n.parts[p].floor.announced, n.parts[p].replica.edit().maybeLastCopy = versionAt(maxTerm, copies.Final), true
+		n.parts[p].replica.edit().Last, n.parts[p].replica.edit().Full = n.parts[p].floor.announced, n.parts[p].floor.announced
 		msg.Wanted = append(msg.Wanted, ring.Partition(p))
 	}
 	n.rings.self = noIndex
@@ -190,8 +190,8 @@ func TestRejectedHandoffResumesAtNewTerm(t *testing.T) {
 			t.Errorf("%s gave up %d partitions that no other node has", id, got)
 		}
 		for p := range c.parts {
-			if q := &c.parts[p]; q.state == holding && q.outgoing.term > q.ownTerm {
-				t.Errorf("%s holds partition %d at term %d, and reports term %d to claimers", id, p, q.ownTerm, q.outgoing.term)
+			if q := &c.parts[p]; q.state == holding && q.outgoing.get().term > q.ownTerm {
+				t.Errorf("%s holds partition %d at term %d, and reports term %d to claimers", id, p, q.ownTerm, q.outgoing.get().term)
 			}
 		}
 	}

@@ -29,7 +29,7 @@ func TestRecoveredBucketsClearOneLoss(t *testing.T) {
 				a.keepColdReplica(tc, p)
 				a.startOrphan(tc.now, p, nil)
 			}
-			q.claim.round = 999
+			q.claim.edit().round = 999
 			a.receiveParcel(tc.now, b, &Parcel{Partition: ring.Partition(p), Term: term, Round: 999, Chunks: 1, Stale: true})
 			if _, cold := a.Store.Cold(p); cold != twice {
 				t.Errorf("partition %d is cold: %[3]v; lost twice: %[2]v", p, twice, cold)
@@ -42,7 +42,7 @@ func TestRecoveredBucketsClearOneLoss(t *testing.T) {
 func (n *Core) keepColdReplica(tc *testCluster, p int) {
 	q := &n.parts[p]
 	term := (q.term.era() + 1) << copies.EraBits
-	q.replica.Last, q.replica.Full = versionAt(term, 2), versionAt(term, copies.First)
+	q.replica.edit().Last, q.replica.edit().Full = versionAt(term, 2), versionAt(term, copies.First)
 	n.Replicas.SetUnknown(tc.now-bucket.Instant(time.Second), p, bucket.Loss{Term: uint64(q.term.next())})
 	n.recordTerm(p, term)
 }
@@ -95,8 +95,8 @@ func TestFormerHolderDoesNotMarkNewerReplicaCold(t *testing.T) {
 		&Message{Kind: Replicate, Round: 1000, Parts: []Parcel{{Partition: ring.Partition(p), Term: next, Round: 999, Chunks: 1}}},
 		&Reply{})
 	a.keepAsReplica(tc.now, p, b, next)
-	if _, cold := a.Replicas.Cold(p); cold || a.parts[p].replica.Term() != next {
-		t.Errorf("the replica has the term %d, want %d; it is cold: %v", a.parts[p].replica.Term(), next, cold)
+	if _, cold := a.Replicas.Cold(p); cold || a.parts[p].replica.get().Term() != next {
+		t.Errorf("the replica has the term %d, want %d; it is cold: %v", a.parts[p].replica.get().Term(), next, cold)
 	}
 }
 
@@ -123,7 +123,7 @@ func TestOutdatedRatesStartCold(t *testing.T) {
 			next := ring.Member(s.holders()[p : p+1])
 			takeRate(next)
 			s.wait("200ms")
-			s.do("kill", []string{string(next), string(s.cores[next].parts[p].replication.heir.id)})
+			s.do("kill", []string{string(next), string(s.cores[next].parts[p].replication.get().heir.id)})
 			s.do(repair, []string{"a"})
 			s.wait("6s")
 			if takeRate("a") {

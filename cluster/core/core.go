@@ -206,7 +206,7 @@ func (n *Core) Learn(p ring.Partition, holder ring.Member, term Term) {
 func (n *Core) Unlearn(p ring.Partition) {
 	if q := &n.parts[p]; q.state == absent {
 		q.holder = nil
-		q.replica.onHolderLost() // it may be gone
+		q.replica.update((*localReplica).onHolderLost) // it may be gone
 		n.routes.publish(int(p))
 	}
 }
@@ -215,7 +215,7 @@ func (n *Core) Unlearn(p ring.Partition) {
 func (n *Core) Lost(p ring.Partition, holder ring.Member) {
 	if q := &n.parts[p]; q.holder.name() == holder {
 		q.holder = nil
-		q.replica.onHolderLost()
+		q.replica.update((*localReplica).onHolderLost)
 		n.routes.publish(int(p))
 	}
 }

@@ -131,7 +131,7 @@ func TestFetchedReplicaMustReachWatermark(t *testing.T) {
 			tc := newDiskCluster(t, noBug)
 			tc.speaksV8 = isOlder
 			tc.updateViews()
-			paused := tc.cores[tc.holder().parts[0].replication.heir.id]
+			paused := tc.cores[tc.holder().parts[0].replication.get().heir.id]
 			if isBehind {
 				holder, _, next := tc.loseHeir()
 				delete(tc.cores, holder)

@@ -46,8 +46,8 @@ func (e Evacuation) Remaining() (all []ring.Partition, unreplicated int) {
 	var replicated []ring.Partition
 	for p := range e.core.parts {
 		q := &e.core.parts[p]
-		switch heir := q.replication.heir; {
-		case q.saved.Exists(), q.replica.maybeLastCopy, q.state != absent && (heir == nil || heir.draining):
+		switch heir := q.replication.get().heir; {
+		case q.saved.get().Exists(), q.replica.get().maybeLastCopy, q.state != absent && (heir == nil || heir.draining):
 			all = append(all, ring.Partition(p))
 		case q.state != absent, e.core.isReplicaNeeded(p): // after a pause, the other copy may be gone already
 			replicated = append(replicated, ring.Partition(p))
@@ -72,7 +72,7 @@ func (e Evacuation) Abandon(now bucket.Instant) []ring.Partition {
 		if q.state == absent {
 			return isReliable(q.holder)
 		}
-		return isReliable(q.replication.heir) && q.frozen.heirHadAll && q.replication.unconfirmed == 0
+		return isReliable(q.replication.get().heir) && q.frozen.get().heirHadAll && q.replication.get().unconfirmed == 0
 	})
 	return all[:unreplicated+len(replicated)]
 }
@@ -100,7 +100,7 @@ func (e Evacuation) Pack(now bucket.Instant, queue []ring.Partition) (all []*Mes
 }
 
 func (q *partition) placesToEvacuate(now bucket.Instant) (all []place) {
-	if q.saved.Exists() {
+	if q.saved.get().Exists() {
 		all = append(all, inSaved)
 	}
 	if newest, ok := q.newestPlace(now); ok {
@@ -163,7 +163,7 @@ func (e Evacuation) keep(now bucket.Instant, from ring.Member, p int, c *wholeCo
 	n := e.core
 	q, term := &n.parts[p], c.Term()
 	// Claims and fetches prefer a replica, which must not hide the newer copy.
-	if r := &q.replica; r.Exists() && r.Term() <= term && (r.Term() < term || r.maybeLastCopy || r.from.name() == from) {
+	if r := q.replica.get(); r.Exists() && r.Term() <= term && (r.Term() < term || r.maybeLastCopy || r.from.name() == from) {
 		n.stashReplica(now, p)
 	}
 	n.mergeCopy(now, p, inSaved, c)

@@ -91,7 +91,7 @@ func TestEvacuatedHeirConfirmsNoChange(t *testing.T) {
 	s := startFive(t, false)
 	s.wait("1s")
 	a, p := s.cores["a"], ring.Partition(strings.Index(s.holders(), "a"))
-	heir := a.parts[p].replication.heir.id
+	heir := a.parts[p].replication.get().heir.id
 	isConfirmed := func() bool {
 		s.takeTokens(int(p), "k", 1)
 		o, _ := a.Copy(s.now, p, "k", "", false)
@@ -144,7 +144,7 @@ func TestLeaverKeepsReplicasOfOtherLeavers(t *testing.T) {
 		c := s.cores[ring.Member(id)]
 		kept += c.Kept()
 		for p := range c.parts {
-			if r := &c.parts[p].replica; r.Exists() && r.from.id != "e" {
+			if r := c.parts[p].replica.edit(); r.Exists() && r.from.id != "e" {
 				want++
 			}
 		}
@@ -214,7 +214,7 @@ func reproSilentHeir(t *testing.T, bug string) (shows bool) {
 	s.plantBug(bug)
 	s.takeTokens(0, "k", 10)
 	s.wait("1s")
-	heir := s.cores[s.first.parts[0].replication.heir.id]
+	heir := s.cores[s.first.parts[0].replication.get().heir.id]
 	s.doTo("isolate", heir)
 	s.doTo("kill", s.first)
 	s.wait("5s")
@@ -233,7 +233,7 @@ func TestSilentCopiesRestoreSpend(t *testing.T) {
 			s.takeTokens(0, "k", 2)
 			s.wait("1s")
 			c := s.holderOf(0)
-			pair := []string{string(c.Self), string(c.parts[0].replication.heir.id)}
+			pair := []string{string(c.Self), string(c.parts[0].replication.get().heir.id)}
 			silent = append(silent, pair...)
 			s.do("isolate", pair)
 			s.wait("5s")
@@ -313,12 +313,12 @@ func TestEvacuatedCopiesEndColdStart(t *testing.T) {
 		s := newLossCluster(t, tt.hasDisks)
 		s.takeTokens(0, "k", 2)
 		s.wait("1s")
-		silent := []string{string(s.first.Self), string(s.first.parts[0].replication.heir.id)}
+		silent := []string{string(s.first.Self), string(s.first.parts[0].replication.get().heir.id)}
 		s.do("isolate", silent)
 		s.wait("5s")
 		s.takeTokens(0, "k", 3)
 		second := s.holderOf(0)
-		heir := second.parts[0].replication.heir.id
+		heir := second.parts[0].replication.get().heir.id
 		for _, from := range []ring.Member{second.Self, s.first.Self} {
 			s.evacuate(from, heir)
 		}
@@ -339,12 +339,12 @@ func TestEvacuationToFormerHolderEndsColdStart(t *testing.T) {
 		s := newLossCluster(t, hasDisks)
 		s.takeTokens(0, "k", 2)
 		s.wait("1s")
-		silent := []string{string(s.first.Self), string(s.first.parts[0].replication.heir.id)}
+		silent := []string{string(s.first.Self), string(s.first.parts[0].replication.get().heir.id)}
 		s.do("isolate", silent)
 		s.wait("5s")
 		s.takeTokens(0, "k", 3)
 		second := s.holderOf(0)
-		successors := []string{string(second.Self), string(second.parts[0].replication.heir.id)}
+		successors := []string{string(second.Self), string(second.parts[0].replication.get().heir.id)}
 		s.evacuate(second.Self, s.first.Self)
 		s.do("kill", successors)
 		s.doTo("kill", s.cores[ring.Member(silent[1])])
@@ -363,7 +363,7 @@ func TestHeirEvacuatesUnreleasedReplica(t *testing.T) {
 	s := newLossCluster(t, false)
 	s.takeTokens(0, "k", 3)
 	s.wait("1s")
-	heir := s.first.parts[0].replication.heir.id
+	heir := s.first.parts[0].replication.get().heir.id
 	ids := slices.DeleteFunc(sortedKeys(s.cores), func(id ring.Member) bool { return id == heir || id == s.first.Self })
 	s.evacuate(heir, ids[0])
 	s.do("kill", []string{string(s.first.Self), string(heir)})

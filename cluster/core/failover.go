@@ -23,7 +23,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 	round := c.round
 	c.round = 0
 	for i, p := range c.wanted {
-		if q := &n.parts[p]; !c.unanswered && !c.elsewhere[i] && q.claim.round == round {
+		if q := &n.parts[p]; !c.unanswered && !c.elsewhere[i] && q.claim.get().round == round {
 			q.othersMayHave = false
 		}
 	}
@@ -37,7 +37,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 	var fetch map[*member][]int
 	for i, p := range c.wanted {
 		q := &n.parts[p]
-		if c.elsewhere[i] || !n.wantsPartition(p) || q.claim.round != round || q.term == 0 && !n.mayBootstrap(now) {
+		if c.elsewhere[i] || !n.wantsPartition(p) || q.claim.get().round != round || q.term == 0 && !n.mayBootstrap(now) {
 			continue
 		}
 		n.stashOlderReplica(now, p, q.floor.announced.Term) // the lost copy may lack it
@@ -50,8 +50,8 @@ func (n *Core) concludeRound(now bucket.Instant) {
 			fetch = map[*member][]int{}
 		}
 		fetch[next.at] = append(fetch[next.at], p)
-		q.claim.expect(now, next.at, n.Retry)
-		q.claim.onFetch(next.description)
+		q.claim.edit().expect(now, next.at, n.Retry)
+		q.claim.edit().onFetch(next.description)
 	}
 	for _, m := range n.order {
 		if ps := fetch[m]; len(ps) > 0 {
@@ -97,7 +97,7 @@ func (n *Core) startOrphans(now bucket.Instant) {
 // outdated local replica.
 func (n *Core) nextFetch(now bucket.Instant, p int, reported []reportedCopy) (next *reportedCopy) {
 	q, floor := &n.parts[p], n.floorOf(now, p)
-	if q.replica.Exists() && floor.IsOld(&q.replica.description) {
+	if r := q.replica.get(); r.Exists() && floor.IsOld(&r.description) {
 		n.replicas.drop(p)
 	}
 	local := q.describeAll(now)
@@ -107,7 +107,7 @@ func (n *Core) nextFetch(now bucket.Instant, p int, reported []reportedCopy) (ne
 	for i := range reported {
 		r := &reported[i]
 		switch {
-		case r.Term() <= q.claim.mergedTerms[r.at.id], floor.IsOld(&r.description):
+		case r.Term() <= q.claim.get().mergedTerms[r.at.id], floor.IsOld(&r.description):
 		case slices.ContainsFunc(local[:], func(o description) bool { return o.Term() > r.Term() || compare(o, r.description) == copies.Includes }):
 		case slices.ContainsFunc(reported, func(o reportedCopy) bool { return compare(r.description, o.description) == copies.Included }):
 		case next == nil || r.Newest().Compare(next.Newest()) > 0:
@@ -119,9 +119,9 @@ func (n *Core) nextFetch(now bucket.Instant, p int, reported []reportedCopy) (ne
 
 // describeAll describes the local copies that a failover can start from, by place.
 func (q *partition) describeAll(now bucket.Instant) (all [3]description) {
-	all[inStore], all[inReplicas] = q.describeOwn(now), q.replica.description
-	if q.saved.isJournaled {
-		all[inSaved] = q.saved.description
+	all[inStore], all[inReplicas] = q.describeOwn(now), q.replica.get().description
+	if q.saved.get().isJournaled {
+		all[inSaved] = q.saved.get().description
 	}
 	return all
 }
@@ -154,7 +154,7 @@ func (n *Core) HearAllHeld() {
 }
 
 // newestTerm returns the highest term of the frozen buckets and the replica, or 0.
-func (q *partition) newestTerm() Term { return max(q.frozen.Term(), q.replica.Term()) }
+func (q *partition) newestTerm() Term { return max(q.frozen.get().Term(), q.replica.get().Term()) }
 
 // startOrphan makes this node the holder of p, using its local copies. If they may lack spend, it
 // starts an era and a branch.
@@ -169,7 +169,7 @@ func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 	switch wasHeld := q.term > 0 || n.allHeld; {
 	case UpgradeOf(n).isPartial(q, wasHeld): // from pre-journal snapshots, of which one is missing
 		how, isPartial = Founded, true
-	case !wasHeld && !q.saved.Exists():
+	case !wasHeld && !q.saved.get().Exists():
 		how = Founded
 	case wasHeld && !isComplete:
 		how = Cold
@@ -187,9 +187,10 @@ func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 	if isBranch || isMinority && n.Journal != nil {
 		n.beginBranch(now, p, term)
 	} else if isMinority { // usually just a crash, whose failover a branch would make several times as slow
-		q.branchBase, n.backlog.hasBranches = own.Base(), true
+		q.branchBase.set(own.Base())
+		n.backlog.hasBranches = true
 	}
-	if isComplete && term.era() != own.Full.Term.era() && q.branchBase.Term == 0 {
+	if isComplete && term.era() != own.Full.Term.era() && q.branchBase.get().Term == 0 {
 		n.copyIn(now, p, inStore).AddAncestor(now, own.Base())
 	}
 	if how == Founded {
@@ -212,16 +213,16 @@ func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 // mergeCurrent merges the replica of p into Config.Store, and the saved buckets unless they are older.
 func (n *Core) mergeCurrent(now bucket.Instant, p int) {
 	q, floor := &n.parts[p], n.floorOf(now, p)
-	if q.replica.Exists() {
+	if r := q.replica.get(); r.Exists() {
 		// An unfinished handoff may have left ended reservations. With the replica's higher usage, the
 		// retry of a settlement would be ignored.
-		if q.state == absent && q.incoming != nil && floor.IsComplete(&q.replica.description) {
+		if q.state == absent && q.incoming != nil && floor.IsComplete(&r.description) {
 			n.Store.Drop(p)
 		}
 		n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inReplicas))
 		n.replicas.drop(p)
 	}
-	if c := &q.saved; c.isJournaled && !floor.IsOld(&c.description) && c.Term() >= q.frozen.Term() {
+	if c := q.saved.get(); c.isJournaled && !floor.IsOld(&c.description) && c.Term() >= q.frozen.get().Term() {
 		n.recordTerm(p, c.Term())
 		n.mergeSaved(now, p)
 	}
@@ -240,7 +241,7 @@ func (n *Core) mayBeBehind(floor copyFloor, term Term, local []description, repo
 
 // orphanTerm returns q's starting term. isExact means it starts from a replica or a current journaled copy.
 func (n *Core) orphanTerm(now bucket.Instant, q *partition, how How, isExact bool) Term {
-	switch term := max(q.term, q.saved.Term()); {
+	switch term := max(q.term, q.saved.get().Term()); {
 	case how == Founded && term == 0 && !n.saved.outlastsRuns: // no copy from an earlier cluster can turn up
 		return 1
 	case how == Cold, !isExact:

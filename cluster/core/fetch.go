@@ -47,7 +47,7 @@ func (n *Core) sendFetch(now bucket.Instant, m *member, round uint64, orphans []
 func (n *Core) onFetch(m *member, msg *Message) {
 	for _, part := range msg.Wanted {
 		p := int(part)
-		if (n.parts[p].replica.Exists() || n.parts[p].saved.Exists()) && n.rings.targetOf(p) == m {
+		if (n.parts[p].replica.get().Exists() || n.parts[p].saved.get().Exists()) && n.rings.targetOf(p) == m {
 			m.fetches.add(p, msg.Round)
 		}
 	}
@@ -75,9 +75,9 @@ func (n *Core) sendFetched(now bucket.Instant, m *member) {
 func (n *Core) exportFetched(now bucket.Instant, m *member, p int, round uint64) []Parcel {
 	q, from := &n.parts[p], inReplicas
 	switch {
-	case q.state != absent, !q.replica.Exists() && !q.saved.Exists():
+	case q.state != absent, !q.replica.get().Exists() && !q.saved.get().Exists():
 		return nil
-	case !q.replica.Exists():
+	case !q.replica.get().Exists():
 		from = inSaved
 	}
 	return packTransfer(m, Handoff, n.exportTransfer(now, from, Handoff, handoffParcel(ring.Partition(p), round, true)), 0)

@@ -36,38 +36,38 @@ func (n *Core) bulkPacker(now bucket.Instant, m *member, kind Kind) *packer {
 func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 	q := &n.parts[p]
 	q.queued.removeHandoff(m)
-	if !q.outgoing.isDue(m) || q.state == absent {
+	if !q.outgoing.get().isDue(m) || q.state == absent {
 		return
 	}
 	if q.state == holding && n.rings.targetOf(p) != m { // the view has changed since the claim
-		q.outgoing.cancel()
+		q.outgoing.edit().cancel()
 		return
 	}
 	if q.state != sending {
-		q.outgoing.begin(q.term, q.state == stale)
+		q.outgoing.edit().begin(q.term, q.state == stale)
 	}
 	wasHolding := q.state == holding
 	n.stopHolding(p, sending)
 	if wasHolding {
-		q.frozen.onSent(q.outgoing.term)
+		q.frozen.edit().onSent(q.outgoing.get().term)
 		n.recordCopy(now, p) // journaled as the receiver's first replica
 	}
-	if q.outgoing.isStale && q.replica.Exists() && !q.replica.isFrom(m) && !q.hasPartOfLaterEra() {
+	if q.outgoing.get().isStale && q.replica.get().Exists() && !q.replica.get().isFrom(m) && !q.hasPartOfLaterEra() {
 		// The receiver will not fetch another holder's replica, and may use this node as its heir.
 		n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inReplicas))
 	}
 	n.routes.publish(p)
-	header := handoffParcel(ring.Partition(p), q.outgoing.round, q.outgoing.isStale)
-	header.attempt = q.outgoing.attempt + 1
-	parcels := packTransfer(m, Handoff, n.exportTransfer(now, inStore, Handoff, header), int(q.outgoing.parcels))
-	q.outgoing.onSent(&parcels[0])
+	header := handoffParcel(ring.Partition(p), q.outgoing.get().round, q.outgoing.get().isStale)
+	header.attempt = q.outgoing.get().attempt + 1
+	parcels := packTransfer(m, Handoff, n.exportTransfer(now, inStore, Handoff, header), int(q.outgoing.get().parcels))
+	q.outgoing.edit().onSent(&parcels[0])
 	k.add(parcels...)
 }
 
 // hasPartOfLaterEra reports whether q has full frozen buckets and a partial replica from after a cold
 // start. To an older release, their union would be incomplete, and could not end the cold start.
 func (q *partition) hasPartOfLaterEra() bool {
-	return q.frozen.FullSeq() > 0 && q.replica.FullSeq() == 0 && q.replica.Term().era() > q.frozen.Term().era()
+	return q.frozen.get().FullSeq() > 0 && q.replica.get().FullSeq() == 0 && q.replica.get().Term().era() > q.frozen.get().Term().era()
 }
 
 func (n *Core) queueBulk(now bucket.Instant, m *member, msg *Message) {
@@ -81,11 +81,11 @@ func (n *Core) queueBulk(now bucket.Instant, m *member, msg *Message) {
 // completeHandoff records that the receiver has p at term.
 func (n *Core) completeHandoff(now bucket.Instant, p int, term Term) {
 	q := &n.parts[p]
-	if !q.outgoing.isStale {
-		q.receipt.issue(&q.outgoing)
-		n.stats.countMove(HandedOver, q.outgoing.receiver.id)
+	if !q.outgoing.get().isStale {
+		q.receipt.issue(q.outgoing.edit())
+		n.stats.countMove(HandedOver, q.outgoing.get().receiver.id)
 	}
-	n.keepAsReplica(now, p, q.outgoing.receiver, term)
+	n.keepAsReplica(now, p, q.outgoing.get().receiver, term)
 }
 
 // onHandoffReply completes, retries or aborts a handoff. r is nil if there was no reply.
@@ -97,16 +97,16 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 		pl := &msg.Parts[i]
 		p := int(pl.Partition)
 		q := &n.parts[p]
-		if r != nil && pl.Stale && q.state == absent && pl.Term == q.replica.Term() && slices.Contains(r.Taken, pl.Partition) {
-			q.replica.onFetched()
+		if r != nil && pl.Stale && q.state == absent && pl.Term == q.replica.get().Term() && slices.Contains(r.Taken, pl.Partition) {
+			q.replica.edit().onFetched()
 		}
-		if q.state != sending || q.outgoing.receiver != m || q.outgoing.round != pl.claimRound() {
+		if q.state != sending || q.outgoing.get().receiver != m || q.outgoing.get().round != pl.claimRound() {
 			continue
 		}
 		switch {
-		case !q.outgoing.isLastAttempt(pl) && (r == nil || slices.Contains(r.Partly, pl.Partition)): // a later attempt is in flight
+		case !q.outgoing.get().isLastAttempt(pl) && (r == nil || slices.Contains(r.Partly, pl.Partition)): // a later attempt is in flight
 		case r == nil: // outcome unknown: resend
-			q.outgoing.onLost()
+			q.outgoing.edit().onLost()
 			n.queueHandoff(m, p)
 		case slices.Contains(r.Taken, pl.Partition):
 			term := pl.Term
@@ -115,15 +115,15 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 			}
 			n.completeHandoff(now, p, term)
 		case slices.Contains(r.Partly, pl.Partition):
-			if q.outgoing.onAcked() { // a delayed parcel made m discard part of this attempt
+			if q.outgoing.edit().onAcked() { // a delayed parcel made m discard part of this attempt
 				n.queueHandoff(m, p)
 			}
-		case slices.Contains(r.Never, pl.Partition) && !q.outgoing.isStale && q.term == q.ownTerm:
+		case slices.Contains(r.Never, pl.Partition) && !q.outgoing.get().isStale && q.term == q.ownTerm:
 			// No attempt arrived, since m never had their shared term. None can arrive later, since
 			// m has voided their claims.
-			before := q.replication
-			n.becomeHolder(now, p, q.outgoing.term) // others may know this term and reject an older one
-			q.replication.resume(before)
+			before := q.replication.get()
+			n.becomeHolder(now, p, q.outgoing.get().term) // others may know this term and reject an older one
+			q.replication.edit().resume(before)
 		default: // p may have arrived, and even moved on
 			q.holder = m
 			n.makeStale(p)

@@ -116,9 +116,9 @@ func TestFencedSenderRestoresSpendOfLostHandoff(t *testing.T) {
 	ids := sortedKeys(s.cores)
 	sender := s.cores[ids[slices.IndexFunc(ids, func(id ring.Member) bool { return slices.ContainsFunc(s.cores[id].parts, isSending) })]]
 	p := slices.IndexFunc(sender.parts, isSending)
-	silent, sent := []string{string(sender.Self)}, sender.parts[p].outgoing
+	silent, sent := []string{string(sender.Self)}, sender.parts[p].outgoing.get()
 	for _, id := range ids {
-		if c := s.cores[id]; c.parts[p].replica.Exists() {
+		if c := s.cores[id]; c.parts[p].replica.get().Exists() {
 			silent = append(silent, string(id))
 		} else if c != sender {
 			c.Learn(ring.Partition(p), sent.receiver.id, sent.term) // as from the sender's redirect
@@ -206,7 +206,7 @@ func TestReplicaStaysFullAfterRejectedHandoff(t *testing.T) {
 		s.drop = func(from, to ring.Member, m *Message) bool {
 			if m.Kind == Handoff && p < 0 {
 				p, holder = int(m.Parts[0].Partition), s.cores[from]
-				s.cores[to].parts[p].claim.void()
+				s.cores[to].parts[p].claim.edit().void()
 			}
 			return m.Kind == Claim && p >= 0 || m.Kind == Replicate && m.HasCopies()
 		}
@@ -224,7 +224,7 @@ func TestReplicaStaysFullAfterRejectedHandoff(t *testing.T) {
 		} else {
 			s.wait("100ms")
 		}
-		heir := []string{string(holder.parts[p].replication.formerHeir.name())}
+		heir := []string{string(holder.parts[p].replication.get().formerHeir.name())}
 		s.do("kill", []string{string(holder.Self)})
 		if tt.hasDisks {
 			s.do("kill", heir)
@@ -247,10 +247,10 @@ func TestSenderKeepsStaleBucketsUntilLaterRelease(t *testing.T) {
 		q, receiver := &a.parts[p], a.members["b"]
 		q.floor.release(versionAt(q.term+Term(termsAhead), 7))
 		a.stopHolding(p, stale)
-		q.outgoing.promise(receiver, 1)
-		q.outgoing.begin(q.term, true)
+		q.outgoing.edit().promise(receiver, 1)
+		q.outgoing.edit().begin(q.term, true)
 		a.completeHandoff(s.now, p, q.term)
-		if isKept := a.Replicas.Len(p) > 0; isKept != wantKept || q.replica.Exists() != wantKept {
+		if isKept := a.Replicas.Len(p) > 0; isKept != wantKept || q.replica.get().Exists() != wantKept {
 			t.Errorf("with a release %d terms ahead, the bucket is kept: %t, want %t", termsAhead, isKept, wantKept)
 		}
 	}

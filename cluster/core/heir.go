@@ -18,16 +18,16 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 			r.deposedBy = append(r.deposedBy, Place{Partition: pl.Partition, Term: last, Holder: q.holder.name()})
 			continue
 		}
-		if !q.replica.Exists() && pl.Term == q.floor.released.Term && msg.Round < q.floor.released.Seq {
+		if !q.replica.get().Exists() && pl.Term == q.floor.released.Term && msg.Round < q.floor.released.Seq {
 			continue // sent before the replica was released
 		}
 		// Changes (no Chunks) from the receiver of a pending handoff prove that it took ownership.
-		if pl.Chunks == 0 && q.state == sending && q.outgoing.makesHolder(from, pl.Term) && n.IsDeciding(now) {
+		if pl.Chunks == 0 && q.state == sending && q.outgoing.get().makesHolder(from, pl.Term) && n.IsDeciding(now) {
 			n.completeHandoff(now, p, pl.Term) // the new holder's changes outran its reply
 		}
 		n.onOtherHolder(now, from, pl)
 		fill := versionAt(pl.Term, max(pl.seq(), pl.fillSeq))
-		if (pl.Supersedes || pl.fillSeq > 0) && q.replica.Exists() && fill.Compare(q.replica.Newest()) > 0 {
+		if (pl.Supersedes || pl.fillSeq > 0) && q.replica.get().Exists() && fill.Compare(q.replica.get().Newest()) > 0 {
 			n.replicas.drop(p) // merging the older replica would undo resets and refunds
 		}
 		n.recordTerm(p, pl.Term)
@@ -35,15 +35,15 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 			q.holder = from
 			n.routes.publish(p)
 		}
-		isFirst := !q.replica.Exists() // the disk may have a dropped replica with a divergent history
-		isCarriedOver := q.replica.carryOver(from, pl)
-		ordered := q.replica.advance(from, versionAt(pl.Term, msg.Round))
+		isFirst := !q.replica.get().Exists() // the disk may have a dropped replica with a divergent history
+		isCarriedOver := q.replica.edit().carryOver(from, pl)
+		ordered := q.replica.edit().advance(from, versionAt(pl.Term, msg.Round))
 		if !ordered {
 			// A delayed message must not undo later refunds and resets.
 			pl = n.replicas.replaced.withoutReplaced(pl, msg.Round)
 		}
-		whole := q.replica.FullSeq()
-		q.replica.recordFullChunk(pl)
+		whole := q.replica.get().FullSeq()
+		q.replica.edit().recordFullChunk(pl)
 		isApplied := n.replicas.apply(now, p, pl, msg.Round, ordered)
 		if isApplied && ordered {
 			n.replicas.replaced.record(pl, msg.Round)
@@ -52,8 +52,8 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 			r.unconfirmed = append(r.unconfirmed, pl.Partition)
 		}
 		switch {
-		case n.Journal == nil || q.saved.mayExceed(q.replica.Term()): // or the disk must keep an unmerged copy
-		case q.replica.FullSeq() != whole, isFirst, isCarriedOver:
+		case n.Journal == nil || q.saved.get().mayExceed(q.replica.get().Term()): // or the disk must keep an unmerged copy
+		case q.replica.get().FullSeq() != whole, isFirst, isCarriedOver:
 			n.recordCopy(now, p)
 		case len(msg.Parts[i].Changes) > 0, msg.Awaited: // a watermark may refer to an empty message
 			records = append(records, q.replicaRecord(pl, ordered))
@@ -69,9 +69,9 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 func (n *Core) onOtherHolder(now bucket.Instant, m *member, pl *Parcel) {
 	p := int(pl.Partition)
 	q := &n.parts[p]
-	if q.state == holding && (pl.Term > q.term || pl.Term == q.term && n.rings.targetOf(p) == m && q.outgoing.receiver != m) {
+	if q.state == holding && (pl.Term > q.term || pl.Term == q.term && n.rings.targetOf(p) == m && q.outgoing.get().receiver != m) {
 		n.stopHolding(p, stale) // keeps the buckets, frozen
-		q.frozen.onDeposed(n.IsDeciding(now))
+		q.frozen.edit().onDeposed(n.IsDeciding(now))
 		n.stats.countMove(GivenUp, m.id)
 		q.holder = m
 		n.routes.publish(p)

@@ -79,23 +79,23 @@ func (n *Core) SaveMessages(now bucket.Instant, p ring.Partition) []*Message {
 func (n *Core) exportRecord(now bucket.Instant, p int) (parcels []Parcel, isJournaled bool) {
 	q := &n.parts[p]
 	from, ok := q.newestPlace(now)
-	if q.state != holding && q.saved.mayExceed(q.newestTerm()) {
+	if q.state != holding && q.saved.get().mayExceed(q.newestTerm()) {
 		from = inSaved
 	} else if !ok {
 		return nil, false
 	}
 	s := n.copyIn(now, p, from)
 	if q.state == holding { // later records continue from there
-		s.Last.Seq = q.replication.changeSeq
+		s.Last.Seq = q.replication.get().changeSeq
 	}
 	end := versionedParcel(ring.Partition(p), versionAt(s.Term(), lastSeqOf(&s.Description)))
 	end.describe(now, s.Description)
-	return append(n.exportCopy(now, s, Parcel{Partition: end.Partition, Round: s.FullSeq()}), end), from != inSaved || q.saved.isJournaled
+	return append(n.exportCopy(now, s, Parcel{Partition: end.Partition, Round: s.FullSeq()}), end), from != inSaved || q.saved.get().isJournaled
 }
 
 // newestPlace returns where the newer of q's buckets and its replica is. ok is false if there is neither.
 func (q *partition) newestPlace(now bucket.Instant) (_ place, ok bool) {
-	own, r := q.describeOwn(now), &q.replica
+	own, r := q.describeOwn(now), q.replica.get()
 	isOvertaken := own.Term() < r.Term() || own.Term() == r.Term() && own.FullSeq() == copies.First && r.FullSeq() > 0
 	if q.state == holding || own.Exists() && !isOvertaken {
 		return inStore, true
@@ -106,10 +106,10 @@ func (q *partition) newestPlace(now bucket.Instant) (_ place, ok bool) {
 // recordCopy journals a new or merged copy of p.
 func (n *Core) recordCopy(now bucket.Instant, p int) {
 	q := &n.parts[p]
-	q.replication.invalidateLineage()
+	q.replication.update((*replication).invalidateLineage)
 	if q.state == holding {
 		n.Store.DropAssumed(now, p) // usage presumed for lost buckets that have since returned
-		q.replication.advanceTo(n.seq)
+		q.replication.edit().advanceTo(n.seq)
 	}
 	if n.Journal == nil {
 		return
@@ -129,11 +129,11 @@ func (r *recorder) recordChanges(all []bucket.Change, first, last uint64) {
 	for some := range chunkBy(all, func(a, b bucket.Change) bool { return a.Partition == b.Partition }) {
 		p := some[0].Partition
 		q := &r.parts[p]
-		if q.replication.changeSeq < first { // no message had the changes
-			q.replication.advanceTo(last)
+		if q.replication.get().changeSeq < first { // no message had the changes
+			q.replication.edit().advanceTo(last)
 		}
 		for changes := range chunkBySize(some, maxParcelEntries, changeSize) {
-			pl := versionedParcel(ring.Partition(p), versionAt(q.ownTerm, q.replication.changeSeq))
+			pl := versionedParcel(ring.Partition(p), versionAt(q.ownTerm, q.replication.get().changeSeq))
 			pl.Changes = changes
 			parcels = append(parcels, pl)
 		}
@@ -144,7 +144,7 @@ func (r *recorder) recordChanges(all []bucket.Change, first, last uint64) {
 // replicaRecord returns the record for changes passed to replicaStore.apply.
 func (q *partition) replicaRecord(pl *Parcel, ordered bool) Parcel {
 	r := *pl
-	r.setVersion(q.replica.Newest())
+	r.setVersion(q.replica.get().Newest())
 	if !ordered {
 		r.Changes = slices.Clone(r.Changes)
 		for i := range r.Changes {

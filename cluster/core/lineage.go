@@ -67,12 +67,12 @@ func chunkStates(now bucket.Instant, p int, of *bucket.Store, sizes transferSize
 
 // chunkChanges yields the Changes and States of parcels for the heir.
 func (q *partition) chunkChanges(now bucket.Instant, of *bucket.Store, all []bucket.Change) iter.Seq2[[]bucket.Change, []bucket.State] {
-	return chunkWithLineage(now, q.replication.unreplicatedLineage(of, all[0].Partition), all, maxParcelEntries, changeSize,
+	return chunkWithLineage(now, q.replication.edit().unreplicatedLineage(of, all[0].Partition), all, maxParcelEntries, changeSize,
 		func(c *bucket.Change) *bucket.State { return &c.State })
 }
 
 func (q *partition) attachLineage(now bucket.Instant, of *bucket.Store, pl *Parcel) {
-	l := q.replication.unreplicatedLineage(of, int(pl.Partition))
+	l := q.replication.edit().unreplicatedLineage(of, int(pl.Partition))
 	if l == nil {
 		return
 	}
@@ -91,6 +91,6 @@ func (s *replicaStore) lacksLineage(msg *Message) bool {
 		// onReplicate handles these
 		isLate := pl.Term < q.term || versionAt(pl.Term, msg.Round).Compare(q.floor.released) < 0
 		// Changes have no Chunks, and carry their lineage in States.
-		return pl.Chunks == 0 && len(pl.States) == 0 && q.state == absent && q.replica.FullSeq() == 0 && !isLate
+		return pl.Chunks == 0 && len(pl.States) == 0 && q.state == absent && q.replica.get().FullSeq() == 0 && !isLate
 	})
 }

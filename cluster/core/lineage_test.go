@@ -134,7 +134,7 @@ func (r partialReplica) play(t *testing.T, bug string) error {
 	tc := newDiskCluster(t, bug)
 	for round := range int64(2) {
 		tc.spend(400, false)
-		holder, heir := tc.holder().Self, tc.holder().parts[0].replication.heir.id
+		holder, heir := tc.holder().Self, tc.holder().parts[0].replication.get().heir.id
 		tc.drop = r.filter
 		tc.crash(heir)
 		tc.spend(r.cost, r.isSync)
@@ -180,7 +180,7 @@ func reproHiddenHeir(t *testing.T, bug string) (shows bool) {
 	tc := newDiskCluster(t, bug)
 	tc.spend(400, false)
 	c := tc.holder()
-	others := slices.DeleteFunc(sortedKeys(tc.cores), func(id ring.Member) bool { return id == c.Self || id == c.parts[0].replication.heir.id })
+	others := slices.DeleteFunc(sortedKeys(tc.cores), func(id ring.Member) bool { return id == c.Self || id == c.parts[0].replication.get().heir.id })
 	tc.views[c.Self] = []Member{{ID: c.Self, Boot: 1}, {ID: others[0], Boot: 1}, {ID: others[1], Boot: 1}}
 	tc.updateView(c.Self)
 	tc.split(nil, []ring.Member{c.Self, c.rings.heirOf(0).id})
@@ -198,7 +198,7 @@ func reproHiddenHeir(t *testing.T, bug string) (shows bool) {
 func (tc *diskCluster) loseHeir() (holder, heir, next ring.Member) {
 	tc.t.Helper()
 	tc.spend(400, false)
-	holder, heir = tc.holder().Self, tc.holder().parts[0].replication.heir.id
+	holder, heir = tc.holder().Self, tc.holder().parts[0].replication.get().heir.id
 	tc.drop = partialReplica{parcel: -1}.filter
 	tc.crash(heir)
 	tc.spend(1, true)
@@ -225,7 +225,7 @@ func TestRecoveredSpendSurvivesCrash(t *testing.T) {
 	testtier.Slow(t)
 	tc := newDiskCluster(t, noBug)
 	tc.spend(400, false)
-	holder, heir := tc.holder().Self, tc.holder().parts[0].replication.heir.id
+	holder, heir := tc.holder().Self, tc.holder().parts[0].replication.get().heir.id
 	tc.crash(holder, heir)
 	tc.spend(20, false)
 	tc.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind == Replicate }
@@ -271,7 +271,7 @@ func TestNextHeirHidesNoConfirmedChange(t *testing.T) {
 	for _, isFillAbandoned := range []bool{false, true} {
 		tc := newDiskCluster(t, noBug)
 		c := tc.holder()
-		former := c.parts[0].replication.heir.id
+		former := c.parts[0].replication.get().heir.id
 		take := func(key string) { tc.takeAt(c, 0, bucket.Request{Key: key, Limit: bucket.Limit{Burst: 10}, Cost: 1}) }
 		var late []Out
 		step := func() { // delivers all but the replication to the next heir
@@ -289,7 +289,7 @@ func TestNextHeirHidesNoConfirmedChange(t *testing.T) {
 		c.View(tc.now, View{Members: tc.views[c.Self], Table: c.rings.table, Heirs: tc.tables.table(others[:1])})
 		step()
 		if isFillAbandoned {
-			c.parts[0].replication.restart()
+			c.parts[0].replication.edit().restart()
 		}
 		confirmed := 0
 		for i := range 4 {

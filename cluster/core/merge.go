@@ -37,9 +37,9 @@ const (
 func (n *Core) copyIn(now bucket.Instant, p int, at place) *storedCopy {
 	switch q := &n.parts[p]; at {
 	case inReplicas:
-		return copies.In(n.Replicas, p, q.replica.description)
+		return copies.In(n.Replicas, p, q.replica.get().description)
 	case inSaved:
-		return copies.In(n.Saved, p, q.saved.description)
+		return copies.In(n.Saved, p, q.saved.get().description)
 	default:
 		return copies.In(n.Store, p, q.describeOwn(now))
 	}
@@ -47,11 +47,11 @@ func (n *Core) copyIn(now bucket.Instant, p int, at place) *storedCopy {
 
 // describeOwn describes the buckets in Config.Store.
 func (q *partition) describeOwn(now bucket.Instant) description {
-	d := q.frozen.description
+	d := q.frozen.get().description
 	if final := versionAt(q.ownTerm, copies.Final); q.state == holding {
 		d = description{Last: final, Full: final, ServedUntil: now}
-	} else if q.frozen.heirHadAll && q.replication.unconfirmed == 0 {
-		d.Last.Seq = q.replication.changeSeq
+	} else if q.frozen.get().heirHadAll && q.replication.get().unconfirmed == 0 {
+		d.Last.Seq = q.replication.get().changeSeq
 	}
 	return d
 }
@@ -65,7 +65,7 @@ func (n *Core) floorOf(now bucket.Instant, p int) copyFloor {
 func (n *Core) exportLocal(now bucket.Instant, p int, from place) *wholeCopy {
 	s := n.copyIn(now, p, from)
 	n.backlog.touched += s.Store.Len(p)
-	if q := &n.parts[p]; q.state != absent || q.saved.Exists() || from != inReplicas { // otherwise it meets no other copy
+	if q := &n.parts[p]; q.state != absent || q.saved.get().Exists() || from != inReplicas { // otherwise it meets no other copy
 		s.ReadAncestors()
 	}
 	return &wholeCopy{s.Copy, s.Export(now)}
@@ -100,21 +100,21 @@ func (n *Core) mergeCopy(now bucket.Instant, p int, to place, c *wholeCopy) {
 	}
 	switch {
 	case to == inReplicas:
-		q.replica.onMerged(own.Description)
+		q.replica.edit().onMerged(own.Description)
 	case to == inSaved:
-		q.saved.onMerged(own.Description)
+		q.saved.edit().onMerged(own.Description)
 		n.recordCopy(now, p)
 	case q.state == holding:
 		n.recordCopy(now, p)
 		n.queueReplica(p) // only a full replica carries marks, branches and imported request IDs
 	default:
-		q.frozen.onMerged(own.Description)
+		q.frozen.edit().onMerged(own.Description)
 	}
 }
 
 // mergeSaved merges p's saved buckets, if any, into Config.Store, and drops them.
 func (n *Core) mergeSaved(now bucket.Instant, p int) {
-	if q := &n.parts[p]; q.saved.Exists() {
+	if q := &n.parts[p]; q.saved.get().Exists() {
 		if !n.includes(now, p, &n.copyIn(now, p, inSaved).Copy) { // most are outdated, and not worth exporting
 			n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inSaved))
 		}

@@ -68,7 +68,7 @@ func keeperOf(t *testing.T, c *knownCopy, parcelEntries int) *Core {
 		t.Fatal(err)
 	}
 	n.parts[0].state, n.sizes.parcelEntries = stale, parcelEntries
-	n.parts[0].frozen.onMerged(c.description)
+	n.parts[0].frozen.edit().onMerged(c.description)
 	return n
 }
 
@@ -102,12 +102,12 @@ func (n *mergeNode) receive(keeper *Core, by way) {
 	switch by {
 	case byHandoff:
 		msg := n.send(keeper, Handoff)
-		q.claim.begin(n.rounds)
+		q.claim.edit().begin(n.rounds)
 		n.onHandoff(historyNow, peer, msg, &Reply{})
 	case asReplica:
 		n.mergeCopy(historyNow, 0, inReplicas, keeper.exportLocal(historyNow, 0, inStore))
-		q.replica.retain(nil, true)
-		n.recordTerm(0, q.replica.Term())
+		q.replica.edit().retain(nil, true)
+		n.recordTerm(0, q.replica.get().Term())
 	case byEvacuation:
 		for i, parcels := 0, n.send(keeper, Merge).Parts; i < len(parcels); i++ {
 			if c := n.returning.add(historyNow, Run{}, &parcels[i]); c != nil {
@@ -118,7 +118,7 @@ func (n *mergeNode) receive(keeper *Core, by way) {
 		n.saveSnapshot(keeper)
 		n.restart()
 	case byOffer:
-		offer, r := newOffer(historyNow, peer, 0, &savedCopy{description: keeper.parts[0].frozen.description}), new(Reply)
+		offer, r := newOffer(historyNow, peer, 0, &savedCopy{description: keeper.parts[0].frozen.get().description}), new(Reply)
 		n.onMerge(historyNow, peer, &Message{Parts: []Parcel{offer}}, r)
 		if len(r.wantedOffers) > 0 {
 			n.onMerge(historyNow, peer, n.send(keeper, Merge), r)
@@ -265,7 +265,7 @@ func TestSavedCopyKeepsDescription(t *testing.T) {
 	}
 	n := newMergeNode(t, newTables(), noBug)
 	n.receive(keeperOf(t, &knownCopy{store: simStore(), description: want}, 1), fromDisk)
-	if got := n.parts[0].saved.description; got != want {
+	if got := n.parts[0].saved.get().description; got != want {
 		t.Errorf("loaded %+v, want %+v", got, want)
 	}
 	older, pl := simStore(), Parcel{description: &want}

@@ -28,7 +28,7 @@ func (n *Core) offerSaved(now bucket.Instant) {
 	for p := range n.parts {
 		q := &n.parts[p]
 		switch {
-		case !q.saved.Exists() || q.saved.offeredTo != nil: // nothing saved, or already offered
+		case !q.saved.get().Exists() || q.saved.get().offeredTo != nil: // nothing saved, or already offered
 		case q.state == holding && n.backlog.touched >= maxStepCopies:
 			n.backlog.hasMerges = true
 		case q.state == holding:
@@ -36,7 +36,7 @@ func (n *Core) offerSaved(now bucket.Instant) {
 		case q.state == absent && !n.rings.isTarget(p):
 			m, _ := n.routes.holderOf(p)
 			if m != nil && !m.gone && now >= m.offerAt {
-				q.saved.offerTo(m)
+				q.saved.edit().offerTo(m)
 				m.offers = append(m.offers, p)
 			}
 		}
@@ -53,8 +53,8 @@ func (n *Core) sendOffers(now bucket.Instant, m *member) {
 		m.offers = m.offers[len(next):]
 		msg := &Message{Kind: Merge}
 		for _, p := range next {
-			if q := &n.parts[p]; q.saved.Exists() && q.saved.offeredTo == m {
-				msg.Parts = append(msg.Parts, newOffer(now, m, ring.Partition(p), &q.saved))
+			if q := &n.parts[p]; q.saved.get().Exists() && q.saved.get().offeredTo == m {
+				msg.Parts = append(msg.Parts, newOffer(now, m, ring.Partition(p), q.saved.edit()))
 			}
 		}
 		if len(msg.Parts) > 0 {
@@ -71,12 +71,12 @@ func (n *Core) sendSaved(now bucket.Instant, m *member) {
 	k.pacer = &n.pacers.normal
 	drainQueue(m, &m.saved, k, func(p int) {
 		q := &n.parts[p]
-		if !q.saved.Exists() || q.saved.offeredTo != m {
+		if !q.saved.get().Exists() || q.saved.get().offeredTo != m {
 			return
 		}
 		n.seq++
 		parcels := packTransfer(m, Merge, n.exportTransfer(now, inSaved, Merge, Parcel{Partition: ring.Partition(p), Round: n.seq}), 0)
-		q.saved.onSent(n.seq, len(parcels))
+		q.saved.edit().onSent(n.seq, len(parcels))
 		k.add(parcels...)
 	})
 }
@@ -154,17 +154,17 @@ func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Repl
 			seq = 0
 		}
 		switch {
-		case !q.saved.Exists() || q.saved.offeredTo != m || q.saved.transferSeq != seq:
+		case !q.saved.get().Exists() || q.saved.get().offeredTo != m || q.saved.get().transferSeq != seq:
 		case taken[pl.Partition] && pl.Chunks == 0:
 			n.endOffer(now, p)
 		case taken[pl.Partition]:
-			if q.saved.onAcked() {
+			if q.saved.edit().onAcked() {
 				n.endOffer(now, p)
 			}
 		case wanted[pl.Partition]:
 			m.saved = append(m.saved, p)
 		default: // m is not the holder, at least yet
-			q.saved.offerTo(nil)
+			q.saved.edit().offerTo(nil)
 			m.offerAt = max(m.offerAt, now+bucket.Instant(offerRetries*n.Retry))
 			if at := redirects[pl.Partition]; at.Holder != "" {
 				n.Learn(pl.Partition, at.Holder, at.Term)
@@ -176,9 +176,9 @@ func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Repl
 // endOffer drops saved buckets that the holder has. Any local replica replaces them on disk.
 func (n *Core) endOffer(now bucket.Instant, p int) {
 	q := &n.parts[p]
-	wasKept := q.saved.mayExceed(q.newestTerm())
+	wasKept := q.saved.get().mayExceed(q.newestTerm())
 	if wasKept && n.Journal != nil { // after a restart, terms alone would not show this
-		n.recorder.record(Parcel{Partition: ring.Partition(p), Term: q.saved.Term(), Stale: true})
+		n.recorder.record(Parcel{Partition: ring.Partition(p), Term: q.saved.get().Term(), Stale: true})
 	}
 	n.saved.drop(p)
 	if wasKept {

@@ -28,7 +28,7 @@ func newLossCluster(t *testing.T, hasDisks bool) lossCluster {
 func (s lossCluster) doTo(command string, c *Core) { s.do(command, []string{string(c.Self)}) }
 
 func (s lossCluster) withHeir(command string, c *Core) {
-	s.do(command, []string{string(c.Self), string(c.parts[0].replication.heir.id)})
+	s.do(command, []string{string(c.Self), string(c.parts[0].replication.get().heir.id)})
 }
 
 // expectAll checks c's decision under each kind of limit, all of 2 tokens.
@@ -104,7 +104,7 @@ func TestCurrentCopyKeepsTokens(t *testing.T) {
 		s.expectAll(s.first, "k", bucket.Empty, 1, true)
 		for range 2 {
 			s.wait("1s")
-			pair := []string{string(s.first.Self), string(s.first.parts[0].replication.heir.id)}
+			pair := []string{string(s.first.Self), string(s.first.parts[0].replication.get().heir.id)}
 			s.do("isolate", pair)
 			s.wait("6s")
 			s.do("repair", pair)
@@ -160,7 +160,7 @@ func TestOutdatedCopyMeetsColdReplica(t *testing.T) {
 		s.withHeir("kill", s.holderOf(0))
 		s.wait("6s")
 		holder := s.holderOf(0)
-		parcels := s.cores[holder.parts[0].replication.heir.id].exportFetched(s.now, &member{}, 0, 999)
+		parcels := s.cores[holder.parts[0].replication.get().heir.id].exportFetched(s.now, &member{}, 0, 999)
 		s.doTo("repair", s.first)
 		from := s.first.members[holder.Self]
 		s.first.onReplicate(s.now, from, &Message{Kind: Replicate, Round: 1000, Parts: parcels}, &Reply{})

@@ -10,7 +10,8 @@ import (
 )
 
 // A partition is a node's state for one partition. Fields with the same lifetime form a group: a
-// type that only its own methods write, and that a transition resets as a whole.
+// type that only its own methods write, and that a transition resets as a whole. Most groups
+// are sparse, because they concern only the partition's holder or heir, or a running transfer.
 //
 // Those that replication reads on every Tick come first, to share cache lines.
 type partition struct {
@@ -21,21 +22,21 @@ type partition struct {
 	ownTerm       Term    // of the buckets that are or were last in Config.Store
 	holder        *member // presumed, or nil
 
-	replica     localReplica
+	replica     sparse[localReplica]
 	floor       versionFloor
-	replication replication
+	replication sparse[replication]
 
-	claim        claimProgress
+	claim        sparse[claimProgress]
 	incoming     *assembly // a handoff, or nil
-	accepted     handoffID // the last one from a holder, to recognize duplicates
-	announcement announcement
-	outgoing     outgoingHandoff
-	frozen       frozenCopy
+	accepted     sparse[handoffID] // the last one from a holder, to recognize duplicates
+	announcement sparse[announcement]
+	outgoing     sparse[outgoingHandoff]
+	frozen       sparse[frozenCopy]
 	receipt      handoffReceipt
-	saved        savedCopy
+	saved        sparse[savedCopy]
 	queued       queueMarks
 
-	branchBase version // after a failover in a minority, until branchHeld: the version that it started from
+	branchBase sparse[version] // after a failover in a minority, until branchHeld: the version that it started from
 }
 
 // A state says what a node may do with a partition's buckets in Config.Store.
@@ -64,7 +65,7 @@ type prefetcher struct {
 }
 
 func (f *prefetcher) load(q *partition) {
-	f.sum += uint64(q.state) + uint64(q.floor.released.Term) + q.replication.changeSeq
+	f.sum += uint64(q.state) + uint64(q.floor.released.Term) + q.replication.get().changeSeq + q.replica.get().Last.Seq
 }
 
 // Held returns how many partitions this node holds.
@@ -129,10 +130,10 @@ func (n *Core) Keeps() bool {
 // the next holder has fetched it. A holder that is leaving too may yet fail before it hands off.
 func (n *Core) isReplicaNeeded(p int) bool {
 	q := &n.parts[p]
-	if q.state != absent || !q.replica.Exists() {
+	if q.state != absent || !q.replica.get().Exists() {
 		return false
 	}
-	if q.replica.maybeLastCopy {
+	if q.replica.get().maybeLastCopy {
 		return true
 	}
 	return q.holder != nil && !q.holder.gone && (q.holder.draining || n.rings.countStaying() >= 2)
@@ -165,12 +166,12 @@ func (n *Core) becomeHolder(now bucket.Instant, p int, term Term) {
 	n.bootstrapped, n.restart.isActive = true, false
 	n.clusterID = cmp.Or(n.clusterID, n.recorder.clusterID, unknownClusterID)
 	q.state, q.term, q.ownTerm, q.holder, q.incoming = holding, term, term, n.me, nil
-	q.outgoing.reset()
-	q.frozen.reset()
-	q.replication.reset()
-	q.announcement.reset()
+	q.outgoing.clear()
+	q.frozen.clear()
+	q.replication.clear()
+	q.announcement.clear()
 	q.receipt.reset()
-	q.claim.fulfill()
+	q.claim.edit().fulfill()
 	q.floor.clearWatermark()
 	_ = n.Store.Branch(now, p, bucket.Trunk) // copies from older releases may have no branch
 	n.recordCopy(now, p)                     // before any request can change the buckets
@@ -185,15 +186,17 @@ func (n *Core) stopHolding(p int, to state) {
 	if q.state == holding {
 		n.held--
 		n.nothingToClaim = false
-		q.frozen.freeze(q.ownTerm, bucket.Instant(n.fence.until.Load()))
+		q.frozen.edit().freeze(q.ownTerm, bucket.Instant(n.fence.until.Load()))
 		if to == stale {
-			q.frozen.onStopped(q.announcement.leadsTo(q.replication.heir), n.Store.FreezeChanged(p), q.replication.confirmedSeq)
+			r := q.replication.get()
+			q.frozen.edit().onStopped(q.announcement.get().leadsTo(r.heir), n.Store.FreezeChanged(p), r.confirmedSeq)
 			n.claim.distrustReplies()
 		} else {
 			n.Store.Freeze(p)
 		}
 	}
-	q.state, q.closure, q.branchBase = to, notClosed, version{}
+	q.state, q.closure = to, notClosed
+	q.branchBase.clear()
 	if to == stale && q.holder == n.me {
 		q.holder = nil
 	}
@@ -204,9 +207,9 @@ func (n *Core) stopHolding(p int, to state) {
 func (n *Core) makeStale(p int) {
 	q := &n.parts[p]
 	q.state = stale
-	q.outgoing.cancel()
-	if !q.outgoing.isStale {
-		n.recordTerm(p, q.outgoing.term)
+	q.outgoing.edit().cancel()
+	if !q.outgoing.get().isStale {
+		n.recordTerm(p, q.outgoing.get().term)
 	}
 	n.routes.publish(p)
 }
@@ -216,9 +219,9 @@ func (n *Core) dropBuckets(p int) {
 	q := &n.parts[p]
 	n.Store.Drop(p)
 	q.state, q.incoming = absent, nil
-	q.outgoing.reset()
-	q.frozen.reset()
-	q.replication.reset()
+	q.outgoing.clear()
+	q.frozen.clear()
+	q.replication.clear()
 	delete(n.returned, p)
 	if q.othersMayHave {
 		q.othersMayHave, n.nothingToClaim = false, false
@@ -229,16 +232,16 @@ func (n *Core) dropBuckets(p int) {
 // keepAsReplica turns p's buckets into a replica for the new holder, which releases it once its heir has one.
 func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Term) {
 	q := &n.parts[p]
-	isRecorded := !q.outgoing.isStale && q.outgoing.term == term && !q.replica.Exists() && !q.saved.Exists()
+	isRecorded := !q.outgoing.get().isStale && q.outgoing.get().term == term && !q.replica.get().Exists() && !q.saved.get().Exists()
 	own := q.describeOwn(now)
 	// Stale buckets keep their term, in which an earlier release says nothing about them.
-	if q.floor.released.Term < term || q.outgoing.isStale && own.Newest().Compare(q.floor.released) > 0 {
+	if q.floor.released.Term < term || q.outgoing.get().isStale && own.Newest().Compare(q.floor.released) > 0 {
 		c := n.exportLocal(now, p, inStore)
-		if first := versionAt(term, copies.First); !q.outgoing.isStale || term > c.Term() { // the holder began with these buckets
+		if first := versionAt(term, copies.First); !q.outgoing.get().isStale || term > c.Term() { // the holder began with these buckets
 			c.Description = description{Last: first, Full: first}
 		}
 		n.mergeCopy(now, p, inReplicas, c)
-		q.replica.retain(holder, q.outgoing.isStale)
+		q.replica.edit().retain(holder, q.outgoing.get().isStale)
 	} else if q.isReleased() {
 		n.replicas.drop(p)
 	}
@@ -261,9 +264,9 @@ func (n *Core) recordTerm(p int, term Term) {
 // its heir. It returns nil if there is none or this node serves p.
 func (n *Core) LastCopy(p ring.Partition) *bucket.Store {
 	switch q := &n.parts[p]; {
-	case q.state == stale && q.frozen.Term() >= q.term:
+	case q.state == stale && q.frozen.get().Term() >= q.term:
 		return n.Store
-	case q.state == absent && q.replica.Exists() && q.replica.Term() >= q.term:
+	case q.state == absent && q.replica.get().Exists() && q.replica.get().Term() >= q.term:
 		return n.Replicas
 	}
 	return nil

@@ -17,9 +17,6 @@ type claimProgress struct {
 	mergedTerms map[ring.Member]Term // of merged copies, by sender
 }
 
-// restart voids the claims of an earlier view.
-func (c *claimProgress) restart() { *c = claimProgress{} }
-
 // fulfill ends the search for a holder. Other copies for the same round are still accepted, and merged.
 func (c *claimProgress) fulfill() { *c = claimProgress{round: c.round} }
 
@@ -37,7 +34,7 @@ func (c *claimProgress) expect(now bucket.Instant, m *member, retry time.Duratio
 }
 
 // isPromised reports whether a copy is still expected.
-func (c *claimProgress) isPromised(now bucket.Instant, retry time.Duration) bool {
+func (c claimProgress) isPromised(now bucket.Instant, retry time.Duration) bool {
 	m := c.promisedBy
 	return m != nil && now < max(c.promisedUntil, m.handedAt+bucket.Instant(promiseRetries*retry))+m.backoff.extraWait()
 }

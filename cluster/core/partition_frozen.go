@@ -12,8 +12,6 @@ type frozenCopy struct {
 	heirHadAll bool // at freezing, all changes had been sent to a full replica: see describeOwn
 }
 
-func (f *frozenCopy) reset() { *f = frozenCopy{} }
-
 // freeze describes the final state of this node's own term.
 func (f *frozenCopy) freeze(term Term, servedUntil bucket.Instant) {
 	final := versionAt(term, copies.Final)
@@ -32,8 +30,8 @@ func (q *partition) onConfirmed(seq uint64) {
 	if q.state == absent {
 		return
 	}
-	q.replication.onConfirmed(seq)
-	q.frozen.onConfirmed(seq)
+	q.replication.edit().onConfirmed(seq)
+	q.frozen.update(func(f *frozenCopy) { f.onConfirmed(seq) })
 }
 
 func (f *frozenCopy) onConfirmed(seq uint64) {

@@ -15,8 +15,6 @@ type outgoingHandoff struct {
 	unacked int32  // of those
 }
 
-func (o *outgoingHandoff) reset() { *o = outgoingHandoff{} }
-
 // promise directs the handoff at m's claim. m will reject whatever was sent for an older one.
 func (o *outgoingHandoff) promise(m *member, round uint64) {
 	*o = outgoingHandoff{receiver: m, round: round, term: o.term, isStale: o.isStale}
@@ -26,12 +24,12 @@ func (o *outgoingHandoff) promise(m *member, round uint64) {
 func (o *outgoingHandoff) cancel() { o.promise(nil, 0) }
 
 // isDue reports whether m waits for an attempt, and none is in flight.
-func (o *outgoingHandoff) isDue(m *member) bool {
+func (o outgoingHandoff) isDue(m *member) bool {
 	return o.receiver == m && o.round != 0 && o.unacked <= 0
 }
 
 // makesHolder reports whether the handoff lets m serve at term.
-func (o *outgoingHandoff) makesHolder(m *member, term Term) bool {
+func (o outgoingHandoff) makesHolder(m *member, term Term) bool {
 	return !o.isStale && o.receiver == m && o.term == term
 }
 
@@ -48,7 +46,7 @@ func (o *outgoingHandoff) onSent(pl *Parcel) {
 	o.attempt, o.parcels, o.unacked = pl.attempt, int32(pl.Chunks), int32(pl.Chunks)
 }
 
-func (o *outgoingHandoff) isLastAttempt(pl *Parcel) bool {
+func (o outgoingHandoff) isLastAttempt(pl *Parcel) bool {
 	return pl.attempt == o.attempt && pl.Chunks == int(o.parcels)
 }
 

@@ -9,8 +9,6 @@ type localReplica struct {
 	arriving      *chunks // a full replica that is being received
 }
 
-func (r *localReplica) reset() { *r = localReplica{} }
-
 // advance records a holder's message, and reports whether it is the newest so far.
 func (r *localReplica) advance(from *member, v version) bool {
 	if v.Compare(r.Newest()) <= 0 {
@@ -70,7 +68,7 @@ func (r *localReplica) retain(holder *member, wasStale bool) {
 }
 
 // isFrom reports whether m's present run is the holder, even if it has left the view in between.
-func (r *localReplica) isFrom(m *member) bool { return r.from.name() == m.id && r.from.boot == m.boot }
+func (r localReplica) isFrom(m *member) bool { return r.from.name() == m.id && r.from.boot == m.boot }
 
 func (r *localReplica) onHolderLost() { r.maybeLastCopy = r.Exists() }
 

@@ -27,8 +27,6 @@ type replication struct {
 	lineage *bucket.Lineage // cache of unreplicatedLineage
 }
 
-func (r *replication) reset() { *r = replication{} }
-
 // inherit makes a handoff's sender the former heir. It keeps a replica until the heir has one.
 func (r *replication) inherit(sender *member) { r.formerHeir, r.heirSeq = sender, copies.First }
 
@@ -40,7 +38,7 @@ func (r *replication) resume(before replication) {
 }
 
 // baseSeqFor returns Parcel.baseSeq for m.
-func (r *replication) baseSeqFor(m *member) uint64 {
+func (r replication) baseSeqFor(m *member) uint64 {
 	if r.isResumed && r.formerHeir == m {
 		return r.heirSeq
 	}
@@ -58,11 +56,11 @@ func (r *replication) restart() {
 func (r *replication) onFillSent(seq uint64, parcels int) { r.fillSeq, r.fillLeft = seq, parcels }
 
 // isFilling reports whether a full replica is in flight.
-func (r *replication) isFilling() bool { return r.fillSeq != 0 && r.heir == nil }
+func (r replication) isFilling() bool { return r.fillSeq != 0 && r.heir == nil }
 
 // isNextHeir reports whether m is getting a full replica while another member still has one. m must
 // drop any replica from before, which has missed changes that later ones would hide.
-func (r *replication) isNextHeir(m *member) bool { return r.formerHeir != nil && r.formerHeir != m }
+func (r replication) isNextHeir(m *member) bool { return r.formerHeir != nil && r.formerHeir != m }
 
 // onFillAcked counts one parcel of the full replica, and reports whether it was the last.
 func (r *replication) onFillAcked() bool {

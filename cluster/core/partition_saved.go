@@ -17,11 +17,9 @@ type savedCopy struct {
 	transferSeq uint64  // 0 while only offered
 }
 
-func (c *savedCopy) reset() { *c = savedCopy{} }
-
 // mayExceed reports whether there are saved buckets that a copy at term may lack. They stay on disk
 // until merged.
-func (c *savedCopy) mayExceed(term Term) bool {
+func (c savedCopy) mayExceed(term Term) bool {
 	return c.Exists() && (c.Term() > term || c.Term().era() != term.era() || c.IsMixed)
 }
 

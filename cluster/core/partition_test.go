@@ -27,18 +27,18 @@ func (q *partition) checkGroups() error {
 		isSet bool
 		in    states
 	}{
-		{"outgoing handoff", q.outgoing != outgoingHandoff{}, states{holding: may, stale: may, sending: always}},
-		{"receiver", q.outgoing.receiver != nil, states{holding: may, stale: may, sending: always}},
-		{"receiver's term", q.outgoing.term != 0, states{stale: may, sending: always}},
-		{"handoff in flight", q.outgoing.parcels != 0, states{sending: may}},
-		{"frozen copy", q.frozen != frozenCopy{}, states{stale: always, sending: always}},
-		{"replication", q.replication != replication{}, states{holding: may, stale: may, sending: may}},
+		{"outgoing handoff", q.outgoing.get() != outgoingHandoff{}, states{holding: may, stale: may, sending: always}},
+		{"receiver", q.outgoing.get().receiver != nil, states{holding: may, stale: may, sending: always}},
+		{"receiver's term", q.outgoing.get().term != 0, states{stale: may, sending: always}},
+		{"handoff in flight", q.outgoing.get().parcels != 0, states{sending: may}},
+		{"frozen copy", q.frozen.get() != frozenCopy{}, states{stale: always, sending: always}},
+		{"replication", q.replication.get() != replication{}, states{holding: may, stale: may, sending: may}},
 		{"handoff receipt", q.receipt != handoffReceipt{}, states{absent: may, stale: may, sending: may}},
-		{"pending branch", q.branchBase != version{}, states{holding: may}},
+		{"pending branch", q.branchBase.get() != version{}, states{holding: may}},
 		{"closure", q.closure != notClosed, states{holding: may}},
-		{"merged copies", q.claim.mergedTerms != nil, states{absent: may, stale: may, sending: may}},
-		{"remains of a replica", !q.replica.Exists() && q.replica != localReplica{}, states{}},
-		{"offer of no saved copy", !q.saved.Exists() && q.saved.offeredTo != nil, states{}},
+		{"merged copies", q.claim.get().mergedTerms != nil, states{absent: may, stale: may, sending: may}},
+		{"remains of a replica", !q.replica.get().Exists() && q.replica.get() != localReplica{}, states{}},
+		{"offer of no saved copy", !q.saved.get().Exists() && q.saved.get().offeredTo != nil, states{}},
 		{"complete incoming handoff", q.incoming != nil && q.incoming.chunks.left == 0, states{}},
 	} {
 		if want := g.in[q.state]; want != may && g.isSet != (want == always) {
@@ -59,7 +59,7 @@ func checkPartitions(n *Core) error {
 		if q.state == holding {
 			held++
 		}
-		if q.saved.Exists() {
+		if q.saved.get().Exists() {
 			saved++
 		}
 	}

@@ -19,7 +19,7 @@ func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Repl
 		case whole:
 			r.Taken = append(r.Taken, pl.Partition)
 			q := &n.parts[pl.Partition]
-			if q.state == holding && q.term > pl.Term && q.replication.formerHeir == from && q.replication.heirSeq == copies.First {
+			if q.state == holding && q.term > pl.Term && q.replication.get().formerHeir == from && q.replication.get().heirSeq == copies.First {
 				r.raisedTerms = append(r.raisedTerms, Place{Partition: pl.Partition, Term: q.term})
 			}
 		case accepted:
@@ -37,7 +37,7 @@ func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Repl
 func (n *Core) receiveParcel(now bucket.Instant, from *member, pl *Parcel) (accepted, whole bool) {
 	p, id := int(pl.Partition), handoffID{pl.claimRound(), from.route, pl.Term}
 	q := &n.parts[p]
-	if id.round == q.accepted.round && id.sender == q.accepted.sender && id.round != 0 {
+	if last := q.accepted.get(); id.round == last.round && id.sender == last.sender && id.round != 0 {
 		return true, true // duplicate
 	}
 	if !n.acceptParcel(now, pl) {
@@ -51,7 +51,7 @@ func (n *Core) receiveParcel(now bucket.Instant, from *member, pl *Parcel) (acce
 	if pl.Stale {
 		q.recognize(from, c)
 	} else { // the holder's buckets may follow stale ones for the same claim
-		q.accepted = id
+		q.accepted.set(id)
 	}
 	n.mergeCopy(now, p, inStore, c)
 	if pl.Stale || pl.Term <= q.ownTerm {
@@ -71,11 +71,11 @@ type handoffID struct {
 
 // recognize completes the description of c, a stale copy, with what only its receiver knows.
 func (q *partition) recognize(from *member, c *wholeCopy) {
-	first := versionAt(q.accepted.term, copies.First)
-	switch reported := q.claim.fetched; {
-	case c.Last.Seq == 0 && reported != nil && q.claim.promisedBy == from && reported.Last.Seq != 0 && reported.Term() == c.Term():
+	first := versionAt(q.accepted.get().term, copies.First)
+	switch reported := q.claim.get().fetched; {
+	case c.Last.Seq == 0 && reported != nil && q.claim.get().promisedBy == from && reported.Last.Seq != 0 && reported.Term() == c.Term():
 		c.Last, c.Full, c.IsMixed = reported.Last, reported.Full, false // an older release only reports them
-	case q.accepted.sender == from.route && c.Term() == first.Term && c.Last.Compare(first) < 0:
+	case q.accepted.get().sender == from.route && c.Term() == first.Term && c.Last.Compare(first) < 0:
 		c.Last, c.IsMixed = first, c.IsMixed && c.Last.Seq != 0 // its sender has missed the reply to that handoff
 	}
 }
@@ -83,11 +83,11 @@ func (q *partition) recognize(from *member, c *wholeCopy) {
 // acceptParcel rejects parcels for any but the latest claim, since the partition may have moved on.
 func (n *Core) acceptParcel(now bucket.Instant, pl *Parcel) bool {
 	q := &n.parts[pl.Partition]
-	if pl.claimRound() != q.claim.round || pl.claimRound() == 0 {
+	if pl.claimRound() != q.claim.get().round || pl.claimRound() == 0 {
 		return false
 	}
 	if !pl.Stale && q.ownTerm < pl.Term && !n.IsDeciding(now) {
-		q.claim.void() // this node is fenced, so let the holder resume
+		q.claim.edit().void() // this node is fenced, so let the holder resume
 		return false
 	}
 	return n.rings.isTarget(int(pl.Partition))
@@ -104,7 +104,7 @@ func (n *Core) assembleHandoff(now bucket.Instant, from *member, pl *Parcel) *wh
 	}
 	a := q.incoming
 	isComplete := a.add(pl)
-	if q.state == absent && !q.saved.Exists() && pl.Chunks > 1 {
+	if q.state == absent && !q.saved.get().Exists() && pl.Chunks > 1 {
 		a.importEarly(now, n.Store)
 	}
 	if !isComplete {
@@ -117,7 +117,7 @@ func (n *Core) assembleHandoff(now bucket.Instant, from *member, pl *Parcel) *wh
 // installHandoff makes this node the holder of the buckets that were sent for a term.
 func (n *Core) installHandoff(now bucket.Instant, from *member, p int, sentFor Term) {
 	q := &n.parts[p]
-	if q.replica.Exists() {
+	if q.replica.get().Exists() {
 		n.replicas.drop(p) // the handoff is newer
 	}
 	n.recordTerm(p, sentFor-1)
@@ -131,8 +131,8 @@ func (n *Core) installHandoff(now bucket.Instant, from *member, p int, sentFor T
 		n.mergeSaved(now, p)
 	}
 	n.becomeHolder(now, p, term)
-	q.replication.inherit(from)
-	q.announcement.onFullReplica(from, copies.First)
+	q.replication.edit().inherit(from)
+	q.announcement.edit().onFullReplica(from, copies.First)
 	n.queueReleases(p)
 	n.stats.countMove(TakenIn, from.id)
 	q.othersMayHave = false
@@ -141,7 +141,7 @@ func (n *Core) installHandoff(now bucket.Instant, from *member, p int, sentFor T
 // installStale completes a handoff of c that transfers buckets but not ownership.
 func (n *Core) installStale(now bucket.Instant, from *member, p int, c *wholeCopy) {
 	q, term := &n.parts[p], c.Term()
-	q.claim.onArrived()
+	q.claim.edit().onArrived()
 	n.recordArrival(now, p)
 	if q.state == holding {
 		// A partition that has just failed over is not served yet, so it keeps its term. Otherwise
@@ -154,7 +154,7 @@ func (n *Core) installStale(now bucket.Instant, from *member, p int, c *wholeCop
 	if q.state == sending { // the target again, with its own handoff's outcome unknown
 		n.makeStale(p)
 	}
-	q.claim.onMerged(from.id, term)
+	q.claim.edit().onMerged(from.id, term)
 	q.state, q.ownTerm = stale, max(q.ownTerm, term)
 	n.recordTerm(p, term)
 	n.nothingToClaim = false

@@ -15,12 +15,12 @@ import (
 // setHeir records that m has a full replica of p, and releases the other replicas.
 func (n *Core) setHeir(m *member, p int) {
 	q := &n.parts[p]
-	if q.replication.heirMissedSome {
+	if q.replication.get().heirMissedSome {
 		n.Store.RetellHolds(p) // resends unacknowledged changes to refundable charges
 	}
-	q.replication.setHeir(m)
-	q.announcement.onFullReplica(m, q.replication.heirSeq)
-	q.announcement.updateKnown(n)
+	q.replication.edit().setHeir(m)
+	q.announcement.edit().onFullReplica(m, q.replication.get().heirSeq)
+	q.announcement.edit().updateKnown(n)
 	n.queueReleases(p)
 }
 
@@ -47,8 +47,8 @@ func (n *Core) canRelease(m *member, p int) bool {
 	if q.state != holding || heir == m {
 		return false
 	}
-	has := cmp.Or(q.replication.heir, q.replication.formerHeir)
-	return has != nil && has != m && !q.replication.isResumed || m.draining && heir == nil
+	has := cmp.Or(q.replication.get().heir, q.replication.get().formerHeir)
+	return has != nil && has != m && !q.replication.get().isResumed || m.draining && heir == nil
 }
 
 // queueReleasesTo sends a new member all replica versions, which it needs for failover.
@@ -75,7 +75,7 @@ func (n *Core) sendReleases(now bucket.Instant, m *member) {
 		if !n.canRelease(m, int(p)) {
 			continue
 		}
-		seq := n.parts[p].replication.heirSeq
+		seq := n.parts[p].replication.get().heirSeq
 		if n.rings.heirOf(int(p)) == nil { // replication has stopped, so all replicas are outdated
 			seq = n.seq + 1
 		}
@@ -97,8 +97,8 @@ func (n *Core) onReleaseReply(now bucket.Instant, m *member, msg *Message, hasAr
 		case hasArrived && q.receipt.notice != nil && pl.Term == q.receipt.notice.term:
 			q.receipt.notice.onReleased(m, pl)
 		case hasArrived && pl.Term == q.ownTerm:
-			q.announcement.onReleased(m, pl)
-			q.announcement.updateKnown(n)
+			q.announcement.edit().onReleased(m, pl)
+			q.announcement.edit().updateKnown(n)
 		case !hasArrived && !pl.Watermark:
 			m.releases = append(m.releases, pl.Partition)
 		}
@@ -136,7 +136,7 @@ func (n *Core) onRelease(now bucket.Instant, from *member, msg *Message) {
 			n.routes.publish(p)
 		}
 		// After a split brain two holders may share a term, with unrelated sequence numbers.
-		isOfOther := q.replica.Term() == pl.Term && q.replica.from != nil && q.replica.from.id != from.id && n.rings.targetOf(p) == from
+		isOfOther := q.replica.get().Term() == pl.Term && q.replica.get().from != nil && q.replica.get().from.id != from.id && n.rings.targetOf(p) == from
 		if q.state == absent && (q.isReleased() || isOfOther) {
 			n.replicas.drop(p)
 		}
@@ -150,5 +150,5 @@ func (n *Core) outlastsRelease(pl *Parcel) bool { return pl.seq() == copies.Firs
 
 // isReleased reports whether the local replica was released after its last change.
 func (q *partition) isReleased() bool {
-	return q.replica.Exists() && q.replica.Newest().Compare(q.floor.released) < 0
+	return q.replica.get().Exists() && q.replica.get().Newest().Compare(q.floor.released) < 0
 }

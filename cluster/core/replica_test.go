@@ -17,7 +17,7 @@ func TestReplicasOfLostHolder(t *testing.T) {
 		a := tc.cores["a"]
 		p, leaver := -1, ring.Member("")
 		for i := range a.parts {
-			if q := &a.parts[i]; q.state != holding || q.replication.heir == nil {
+			if q := &a.parts[i]; q.state != holding || q.replication.get().heir == nil {
 				continue
 			}
 			left := slices.DeleteFunc([]ring.Member{"b", "c", "d", "e"}, func(id ring.Member) bool {
@@ -50,9 +50,9 @@ func TestReplicasOfLostHolder(t *testing.T) {
 		tc.takeTokens(p, "new", 3) // the next heir gets only this change
 		tc.advance(200 * time.Millisecond)
 		next := a.rings.heirOf(p).name()
-		if next == leaver || tc.cores[next].parts[p].replica.Term() == 0 || tc.cores[leaver].parts[p].replica.Term() == 0 {
+		if next == leaver || tc.cores[next].parts[p].replica.get().Term() == 0 || tc.cores[leaver].parts[p].replica.get().Term() == 0 {
 			t.Fatalf("partition %d: the heirs %s and %s have replicas of terms %d and %d",
-				p, leaver, next, tc.cores[leaver].parts[p].replica.Term(), tc.cores[next].parts[p].replica.Term())
+				p, leaver, next, tc.cores[leaver].parts[p].replica.get().Term(), tc.cores[next].parts[p].replica.get().Term())
 		}
 		delete(tc.cores, "a")
 		for _, c := range tc.cores {
@@ -103,7 +103,7 @@ func testRefundReachesNextHeir(t *testing.T, busy bool) {
 	a := tc.cores["a"]
 	var tried []int
 	for p := range simPartitions {
-		if q := &a.parts[p]; q.state != holding || a.rings.heirOf(p).name() != "c" || q.replication.formerHeir.name() != "b" {
+		if q := &a.parts[p]; q.state != holding || a.rings.heirOf(p).name() != "c" || q.replication.get().formerHeir.name() != "b" {
 			continue
 		}
 		tried = append(tried, p)

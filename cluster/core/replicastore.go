@@ -96,7 +96,7 @@ func (s *replicaStore) drop(p int) {
 		s.discarded++
 	}
 	s.replaced.forget(ring.Partition(p))
-	s.parts[p].replica.reset()
+	s.parts[p].replica.clear()
 }
 
 // purge deletes a dropped replica. It must precede every import into p.

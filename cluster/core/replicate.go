@@ -19,7 +19,7 @@ const maxChanges = 20_000
 // queueReplica queues a full replica of p for its heir.
 func (n *Core) queueReplica(p int) {
 	q := &n.parts[p]
-	q.replication.restart()
+	q.replication.edit().restart()
 	switch m := n.rings.heirOf(p); {
 	case m == nil:
 		n.queueReleases(p)
@@ -34,13 +34,13 @@ func (n *Core) queueReplica(p int) {
 // node yet gets another full replica instead.
 func (n *Core) replicaKeeper(p int) *member {
 	q, m := &n.parts[p], n.rings.heirOf(p)
-	if m == nil || q.replication.formerHeir == nil {
+	if m == nil || q.replication.get().formerHeir == nil {
 		return m
 	}
 	if m.epoch == 0 || m.isBusy() || m.isFailing() { // epoch 0: m's view is still unknown
 		n.queueReplica(p)
 	}
-	return q.replication.formerHeir
+	return q.replication.get().formerHeir
 }
 
 func (n *Core) replicateChanges(now bucket.Instant) {
@@ -61,10 +61,10 @@ func (n *Core) replicateChanges(now bucket.Instant) {
 			m.changes = append(m.changes, changes)
 			switch { // the heir may still be receiving its full replica
 			case heir == m:
-			case n.parts[changes[0].Partition].replication.isFilling():
+			case n.parts[changes[0].Partition].replication.get().isFilling():
 				heir.changes = append(heir.changes, changes)
 			default:
-				n.parts[changes[0].Partition].replication.onHeirSkipped()
+				n.parts[changes[0].Partition].replication.edit().onHeirSkipped()
 			}
 		}
 	}
@@ -102,7 +102,7 @@ func (n *Core) sendChanges(now bucket.Instant, m *member) {
 		p := all[0].Partition
 		for changes, lineage := range n.parts[p].chunkChanges(now, n.Store, all) {
 			pl := Parcel{Partition: ring.Partition(p), Term: n.parts[p].term, States: lineage, Changes: changes}
-			r := &n.parts[p].replication
+			r := n.parts[p].replication.get()
 			pl.baseSeq = r.baseSeqFor(m)
 			if r.isNextHeir(m) {
 				pl.fillSeq = r.fillSeq
@@ -151,12 +151,12 @@ func (n *Core) sendReplicas(now bucket.Instant, m *member) {
 		}
 		n.seq++
 		parcels := n.exportTransfer(now, inStore, Replicate, versionedParcel(ring.Partition(p), versionAt(q.term, n.seq)))
-		q.announcement.onFill(m, cmp.Or(q.replication.formerHeir, m), n.seq)
-		q.replication.onFillSent(n.seq, len(parcels))
+		q.announcement.edit().onFill(m, cmp.Or(q.replication.get().formerHeir, m), n.seq)
+		q.replication.edit().onFillSent(n.seq, len(parcels))
 		for i := range parcels {
-			parcels[i].Supersedes, parcels[i].baseSeq = q.replication.isNextHeir(m), q.replication.baseSeqFor(m)
+			parcels[i].Supersedes, parcels[i].baseSeq = q.replication.get().isNextHeir(m), q.replication.get().baseSeqFor(m)
 		}
-		if q.replication.formerHeir == nil || parcels[0].baseSeq > 0 { // m may drop an old replica only if the new one arrives atomically
+		if q.replication.get().formerHeir == nil || parcels[0].baseSeq > 0 { // m may drop an old replica only if the new one arrives atomically
 			parcels[0].Supersedes = k.keepTogether(parcels)
 		}
 		k.add(parcels...)
@@ -192,19 +192,19 @@ func (n *Core) onReplicateReply(now bucket.Instant, m *member, msg *Message, r *
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		q := &n.parts[pl.Partition]
-		isKept := r.Confirms(pl.Partition) && (q.replication.formerHeir == nil || q.replication.formerHeir == m) // see replicaKeeper
+		isKept := r.Confirms(pl.Partition) && (q.replication.get().formerHeir == nil || q.replication.get().formerHeir == m) // see replicaKeeper
 		// The store resends reservations until the heir itself has them.
-		if isKept && !formerOnly && !q.replication.heirMissedSome && m == n.rings.heirOf(int(pl.Partition)) {
+		if isKept && !formerOnly && !q.replication.get().heirMissedSome && m == n.rings.heirOf(int(pl.Partition)) {
 			n.feed.confirm(pl.Changes)
 		}
-		if q.state != holding || pl.Chunks == 0 || pl.seq() != q.replication.fillSeq {
+		if q.state != holding || pl.Chunks == 0 || pl.seq() != q.replication.get().fillSeq {
 			continue
 		}
 		if q.term != pl.Term { // the heir may have rejected the older term
 			n.queueReplica(int(pl.Partition))
 			continue
 		}
-		if q.replication.onFillAcked() {
+		if q.replication.edit().onFillAcked() {
 			n.setHeir(m, int(pl.Partition))
 		}
 	}
@@ -212,7 +212,7 @@ func (n *Core) onReplicateReply(now bucket.Instant, m *member, msg *Message, r *
 		p := int(rejection.Partition)
 		if q := &n.parts[p]; q.state == holding && rejection.Term > q.term {
 			n.stopHolding(p, stale)
-			q.frozen.onDeposed(n.IsDeciding(now))
+			q.frozen.edit().onDeposed(n.IsDeciding(now))
 			n.stats.countMove(GivenUp, rejection.Holder)
 			n.stashOlderEra(now, p, rejection.Term) // sets aside spend that the new holder may lack
 			n.recordTerm(p, rejection.Term)

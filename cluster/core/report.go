@@ -65,11 +65,12 @@ func (q *partition) report() (r replicaReport) {
 	if by := q.floor.announcedBy; by == nil || by.gone {
 		r.announced = q.floor.announced
 	}
-	own := &q.replica.description
-	switch from := q.replica.from; {
-	case !own.Exists() && q.saved.isJournaled:
-		own = &q.saved.description
-	case !own.Exists(), !q.replica.maybeLastCopy && from != nil && !from.gone:
+	replica := q.replica.get()
+	own := replica.description
+	switch from := replica.from; {
+	case !own.Exists() && q.saved.get().isJournaled:
+		own = q.saved.get().description
+	case !own.Exists(), !replica.maybeLastCopy && from != nil && !from.gone:
 		return r
 	}
 	r.hasCopy, r.seq, r.fullSeq = true, own.Newest().Seq, own.FullSeq()

@@ -42,7 +42,7 @@ func (tc *testCluster) killWithHeirs(holder ring.Member) {
 	lost := []ring.Member{holder}
 	for p := range simPartitions {
 		if q := &tc.cores[holder].parts[p]; q.state == holding {
-			lost = append(lost, q.replication.heir.id)
+			lost = append(lost, q.replication.get().heir.id)
 		}
 	}
 	tc.kill(lost...)
@@ -50,7 +50,7 @@ func (tc *testCluster) killWithHeirs(holder ring.Member) {
 
 func (tc *testCluster) someHeir(holder ring.Member) ring.Member {
 	parts := tc.cores[holder].parts
-	return parts[slices.IndexFunc(parts, func(q partition) bool { return q.state == holding })].replication.heir.id
+	return parts[slices.IndexFunc(parts, func(q partition) bool { return q.state == holding })].replication.get().heir.id
 }
 
 // forgetsSilently reports whether key regained a token although its partition is not marked as
@@ -123,7 +123,7 @@ func reproSpareReplicas(t *testing.T, bug string) (shows bool) {
 func (tc *testCluster) countReplicas() (replicas int) {
 	for _, c := range tc.cores {
 		for p := range c.parts {
-			if c.parts[p].replica.Exists() {
+			if c.parts[p].replica.get().Exists() {
 				replicas++
 			}
 		}

@@ -73,7 +73,7 @@ func TestFailoverAfterHeirChange(t *testing.T) {
 	copies := 0
 	for _, id := range sortedKeys(tc.cores) {
 		for p := range simPartitions {
-			if tc.cores[id].parts[p].replica.Exists() {
+			if tc.cores[id].parts[p].replica.get().Exists() {
 				copies++
 			}
 		}
@@ -111,7 +111,7 @@ func TestReplicaIsResentAfterTermChange(t *testing.T) {
 	}
 	for id, c := range tc.cores {
 		for p := range c.parts {
-			if q := &c.parts[p]; q.state == holding && q.replication.heir == nil {
+			if q := &c.parts[p]; q.state == holding && q.replication.get().heir == nil {
 				t.Errorf("%s holds partition %d, which has no heir", id, p)
 			}
 		}

@@ -21,7 +21,7 @@ func TestStrictRequestsWaitForSlowReturn(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := startFive(t, false)
 			c := s.holderOf(0)
-			pair := []ring.Member{c.Self, c.parts[0].replication.heir.id}
+			pair := []ring.Member{c.Self, c.parts[0].replication.get().heir.id}
 			names := []string{string(pair[0]), string(pair[1])}
 			s.do("isolate", names)
 			s.wait("5s")
@@ -55,7 +55,7 @@ func (s *scenarioCluster) expectStrictRequestsToWait(d time.Duration) {
 
 func TestStrictRequestsWaitForInterruptedReturn(t *testing.T) {
 	s := newLossCluster(t, false)
-	pair := []string{string(s.first.Self), string(s.first.parts[0].replication.heir.id)}
+	pair := []string{string(s.first.Self), string(s.first.parts[0].replication.get().heir.id)}
 	s.do("isolate", pair)
 	s.wait("5s")
 	isAcross := s.drop
@@ -77,7 +77,7 @@ func TestStrictRequestsWaitForInterruptedReturn(t *testing.T) {
 func TestStrictRequestsWaitAcrossRestartOfThirdNode(t *testing.T) {
 	s := startFive(t, true)
 	c := s.holderOf(0)
-	pair := []string{string(c.Self), string(c.parts[0].replication.heir.id)}
+	pair := []string{string(c.Self), string(c.parts[0].replication.get().heir.id)}
 	s.do("isolate", pair)
 	s.wait("5s")
 	holder := s.holderOf(0)
@@ -96,7 +96,7 @@ func TestStrictRequestsWaitAcrossRestartOfThirdNode(t *testing.T) {
 func TestJoinersLearnOfSilenceFromPeers(t *testing.T) {
 	s := startFive(t, false)
 	c := s.holderOf(0)
-	pair := []string{string(c.Self), string(c.parts[0].replication.heir.id)}
+	pair := []string{string(c.Self), string(c.parts[0].replication.get().heir.id)}
 	s.do("isolate", pair)
 	s.wait("5s")
 	s.do("start", []string{"f", "g"})

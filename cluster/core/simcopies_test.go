@@ -191,7 +191,7 @@ func (n *simNode) addChunk(t transfer, pl *Parcel) bool {
 
 func (n *simNode) hasCopy(p ring.Partition) bool {
 	q := &n.core.parts[p]
-	return q.state != absent || q.replica.Exists() || q.saved.Exists()
+	return q.state != absent || q.replica.get().Exists() || q.saved.get().Exists()
 }
 
 // inheritCopies gives n what d has of its last node's copies. A tick journals all changes.
@@ -341,7 +341,7 @@ func (s *sim) isSplit(p ring.Partition) bool {
 		return false
 	}
 	for _, n := range s.alive {
-		if q := &n.core.parts[p]; q.state != absent || q.saved.Exists() {
+		if q := &n.core.parts[p]; q.state != absent || q.saved.get().Exists() {
 			copies++
 		}
 	}

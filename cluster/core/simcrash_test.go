@@ -54,7 +54,7 @@ func (s *sim) crashTwice() {
 
 // awaitRebuild waits until n lacks a full replica, or until the deadline.
 func (s *sim) awaitRebuild(n *simNode, until time.Duration, then func()) {
-	if s.now >= until || slices.ContainsFunc(n.core.parts, func(q partition) bool { return q.state == holding && q.replication.heir == nil }) {
+	if s.now >= until || slices.ContainsFunc(n.core.parts, func(q partition) bool { return q.state == holding && q.replication.get().heir == nil }) {
 		then()
 		return
 	}

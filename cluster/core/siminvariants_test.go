@@ -80,7 +80,7 @@ func (s *sim) checkGateways() {
 			s.fail("%s counts %d nodes that may answer while a holder is missing, and knows %d", n.id, got, live)
 		}
 		for p := range n.core.parts {
-			if q := &n.core.parts[p]; n.gateway && (q.state != absent || q.replica.Exists()) {
+			if q := &n.core.parts[p]; n.gateway && (q.state != absent || q.replica.get().Exists()) {
 				s.fail("%s, a gateway, has partition %d:%s", n.id, p, s.describe(ring.Partition(p)))
 			}
 		}
@@ -127,7 +127,7 @@ func (s *sim) checkNewHolder(n *simNode, p int) {
 		if o != n && n.core.IsDeciding(s.clock(n)) && q.state == holding && s.now >= o.paused && o.core.IsDeciding(s.clock(o)) {
 			s.onTwoHolders(ring.Partition(p), o.id, n.id)
 		}
-		wasHandoff = wasHandoff || q.state == sending && q.outgoing.receiver.name() == n.id && q.outgoing.term == n.core.parts[p].ownTerm
+		wasHandoff = wasHandoff || q.state == sending && q.outgoing.get().receiver.name() == n.id && q.outgoing.get().term == n.core.parts[p].ownTerm
 	}
 	if s.kind != slowNodes {
 		s.requestLeasedKeys(p)
@@ -188,9 +188,9 @@ func (s *sim) findStuck() error {
 // both until membership changes.
 func (s *sim) checkSpareReplicas() {
 	for p := range ring.Partition(simPartitions) {
-		heir := s.parts[p].holder.core.parts[p].replication.heir
+		heir := s.parts[p].holder.core.parts[p].replication.get().heir
 		for _, n := range s.alive {
-			if q := &n.core.parts[p]; q.state == absent && q.replica.Exists() && n.id != heir.name() {
+			if q := &n.core.parts[p]; q.state == absent && q.replica.get().Exists() && n.id != heir.name() {
 				s.fail("%s keeps a replica of partition %d, whose heir is %q:%s", n.id, p, heir.name(), s.describe(p))
 				return
 			}
@@ -211,8 +211,8 @@ func (s *sim) describe(p ring.Partition) string {
 			fmt.Fprintf(&b, "\n  %s has been cold for %v, and lacks %x", n.id, s.clock(n).Sub(since), loss)
 		}
 		fmt.Fprintf(&b, "\n  %s/%d: state %d term %x mine %x holder %q expect %q to %q copy %x heir %q, target %q, members %v voters %v decides %v",
-			n.id, n.boot, q.state, q.term, q.ownTerm, q.holder.name(), q.claim.promisedBy.name(), q.outgoing.receiver.name(),
-			q.replica.Term(), q.replication.heir.name(), n.core.rings.table.Target(p), sortedKeys(n.core.members),
+			n.id, n.boot, q.state, q.term, q.ownTerm, q.holder.name(), q.claim.get().promisedBy.name(), q.outgoing.get().receiver.name(),
+			q.replica.get().Term(), q.replication.get().heir.name(), n.core.rings.table.Target(p), sortedKeys(n.core.members),
 			*n.core.roster.Set(), n.core.IsDeciding(s.clock(n)))
 	}
 	return b.String()

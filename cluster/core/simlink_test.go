@@ -111,7 +111,7 @@ func (s *sim) findUnserved(p ring.Partition) error {
 		}
 	}
 	holder := s.nodes[s.holdersOf(p)[0]]
-	heir := s.nodes[cmp.Or(holder.core.parts[p].replication.formerHeir, holder.core.rings.heirOf(int(p))).name()]
+	heir := s.nodes[cmp.Or(holder.core.parts[p].replication.get().formerHeir, holder.core.rings.heirOf(int(p))).name()]
 	if heir == nil || !holder.disk.works() || !heir.disk.works() || !s.reaches(holder.id, heir.id) {
 		return fmt.Errorf("cannot be recorded by %s and its heir", holder.id)
 	}

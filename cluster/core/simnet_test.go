@@ -173,7 +173,7 @@ func (s *sim) recordLateHandoff(to *simNode, msg *Message, d time.Duration) {
 	}
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
-		if q := &to.core.parts[pl.Partition]; q.state != holding || pl.Round != q.claim.round || pl.Round == q.accepted.round {
+		if q := &to.core.parts[pl.Partition]; q.state != holding || pl.Round != q.claim.get().round || pl.Round == q.accepted.get().round {
 			continue
 		}
 		for _, k := range s.keys {

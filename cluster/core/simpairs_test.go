@@ -39,8 +39,8 @@ func (s *sim) pickPair() (holder, heir *simNode, ok bool) {
 	holder = pick(s, s.voters())
 	p := s.rng.IntN(simPartitions)
 	for range simPartitions {
-		if q := &holder.core.parts[p]; q.state == holding && q.replication.heir != nil {
-			if heir = s.nodes[q.replication.heir.id]; heir.alive && heir.boot == q.replication.heir.boot {
+		if q := &holder.core.parts[p]; q.state == holding && q.replication.get().heir != nil {
+			if heir = s.nodes[q.replication.get().heir.id]; heir.alive && heir.boot == q.replication.get().heir.boot {
 				return holder, heir, true
 			}
 		}
@@ -112,8 +112,8 @@ func (s *sim) findPartial() (holder, heir *simNode) {
 			switch q := &n.core.parts[p]; {
 			case q.state == holding:
 				holder = n
-			case q.state != absent || !q.replica.Exists():
-			case q.replica.FullSeq() > 0:
+			case q.state != absent || !q.replica.get().Exists():
+			case q.replica.get().FullSeq() > 0:
 				heir = n
 			default:
 				part = true

@@ -39,7 +39,7 @@ func (n *Core) Standing(now bucket.Instant) Standing {
 		switch q.state {
 		case holding:
 			s.Term = max(s.Term, q.term)
-			if q.replication.heir == nil && n.rings.heirOf(p) != nil {
+			if q.replication.get().heir == nil && n.rings.heirOf(p) != nil {
 				s.Exposed++
 			}
 		case sending:
@@ -48,12 +48,12 @@ func (n *Core) Standing(now bucket.Instant) Standing {
 			s.Stale++
 		case absent:
 		}
-		if q.replica.Exists() {
+		if q.replica.get().Exists() {
 			s.Copies++
 		}
 		if n.wantsPartition(p) {
 			s.Wanted++
-			if q.claim.promisedBy != nil { // a member has agreed to send it
+			if q.claim.get().promisedBy != nil { // a member has agreed to send it
 				s.In++
 			}
 		}

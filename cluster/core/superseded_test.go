@@ -58,7 +58,7 @@ func TestLateOutdatedRatesStartCold(t *testing.T) {
 			s.wait("3s")
 			next := s.holderOf(p)
 			s.takeAt(next, p, rate)
-			s.do("kill", []string{string(next.Self), string(next.parts[p].replication.heir.id)})
+			s.do("kill", []string{string(next.Self), string(next.parts[p].replication.get().heir.id)})
 			s.wait("6s")
 			s.do("repair", []string{string(first.Self)})
 			if !hasDisks {
@@ -95,7 +95,7 @@ func TestSlidingWindowRetryCountsOnce(t *testing.T) {
 			s.takeAt(a, p, slidingRequest("retried", 1))
 			s.takeAt(a, p, slidingRequest("banned", 1))
 			s.wait("1s")
-			heir, drop := a.parts[p].replication.heir.id, s.drop
+			heir, drop := a.parts[p].replication.get().heir.id, s.drop
 			s.split([]ring.Member{"b", "c", "d", "e"}, []ring.Member{"a"})
 			s.takeAt(a, p, slidingRequest("retried", 2))
 			s.takeAt(a, p, slidingRequest("unreplicated", 4))
@@ -183,9 +183,9 @@ func TestKeptReplicaHasRefunds(t *testing.T) {
 		tc.takeTokens(p, "k", 6)
 		a.stopHolding(p, sending)
 		from := a.members["b"]
-		a.parts[p].outgoing.receiver, a.parts[p].outgoing.term = from, a.parts[p].term.next()
+		a.parts[p].outgoing.edit().receiver, a.parts[p].outgoing.edit().term = from, a.parts[p].term.next()
 		if tt.terms == 0 { // as if a were relaying c's final state
-			from, a.parts[p].outgoing.isStale = a.members["c"], true
+			from, a.parts[p].outgoing.edit().isStale = a.members["c"], true
 		}
 		tt.parcel.Partition, tt.parcel.Term = ring.Partition(p), a.parts[p].term+tt.terms
 		a.onReplicate(tc.now, from, &Message{Kind: Replicate, Round: 1000, Parts: []Parcel{tt.parcel}}, &Reply{})
@@ -293,7 +293,7 @@ func TestHolderAdoptsNoOtherEra(t *testing.T) {
 	s.spendEverywhere(3)
 	s.wait("1s")
 	c := s.holderOf(0)
-	heir, foreign := c.parts[0].replication.heir, (c.parts[0].term.era()+5)<<copies.EraBits
+	heir, foreign := c.parts[0].replication.get().heir, (c.parts[0].term.era()+5)<<copies.EraBits
 	replica := s.cores[heir.id].copyIn(s.now, 0, inReplicas).Copy
 	c.claim.wanted, c.claim.elsewhere = []int{0}, []bool{false}
 	c.recordPlace(s.now, heir, 0, &Place{Term: foreign}, nil)

@@ -34,7 +34,8 @@ func TestRecognizeNeedsSameCopy(t *testing.T) {
 	sender, other := &member{route: 1}, &member{route: 2}
 	unknown := func(term Term) description { return description{Last: versionAt(term, 0), IsMixed: true} }
 	reported := description{Last: versionAt(9, 60), Full: versionAt(9, 50)}
-	q := partition{accepted: handoffID{1, sender.route, 5}, claim: claimProgress{promisedBy: sender, fetched: &reported}}
+	q := partition{accepted: sparse[handoffID]{&handoffID{1, sender.route, 5}}}
+	q.claim.set(claimProgress{promisedBy: sender, fetched: &reported})
 	for _, c := range []struct {
 		from       *member
 		sent, want description
@@ -84,7 +85,7 @@ func TestHolderLeavesSharedTerm(t *testing.T) {
 func TestReleaseOfRivalKeepsReplica(t *testing.T) {
 	tc := newTestCluster(t, "a", "b", "c")
 	holder := tc.holderOf(0)
-	heir := tc.cores[holder.parts[0].replication.heir.id]
+	heir := tc.cores[holder.parts[0].replication.get().heir.id]
 	rival := heir.order[slices.IndexFunc(heir.order, func(m *member) bool { return m.id != holder.Self })]
 	release := &Message{Kind: Release, Round: 1, Parts: []Parcel{{Term: holder.parts[0].term, Round: 1}}}
 	if heir.onRelease(tc.now, rival, release); heir.LastCopy(0) != heir.Replicas {
@@ -119,7 +120,7 @@ func TestEvacuationBeginsWithUnreplicated(t *testing.T) {
 	if all, unreplicated := EvacuationOf(a).Remaining(); unreplicated > 0 || !slices.Contains(all, ring.Partition(p)) {
 		t.Errorf("%d of %v are unreplicated, want none", unreplicated, all)
 	}
-	a.parts[p].replication.heir.draining = true
+	a.parts[p].replication.get().heir.draining = true
 	if all, unreplicated := EvacuationOf(a).Remaining(); !slices.Contains(all[:unreplicated], ring.Partition(p)) {
 		t.Errorf("%d of %v are unreplicated, want partition %d among them", unreplicated, all, p)
 	}
@@ -131,7 +132,7 @@ func TestMinorityBranchesInSteps(t *testing.T) {
 	a := s.cores["a"]
 	unbranched := func() (count int) {
 		for p := range a.parts {
-			if q := &a.parts[p]; q.state == holding && (q.term < a.minority.term || q.branchBase.Term > 0) {
+			if q := &a.parts[p]; q.state == holding && (q.term < a.minority.term || q.branchBase.get().Term > 0) {
 				count++
 			}
 		}

@@ -13,7 +13,7 @@ func TestSecondLossIsRecovered(t *testing.T) {
 	var lost [2][]ring.Member
 	for i := range lost {
 		tc.spend(200, false)
-		lost[i] = []ring.Member{tc.holder().Self, tc.holder().parts[0].replication.heir.id}
+		lost[i] = []ring.Member{tc.holder().Self, tc.holder().parts[0].replication.get().heir.id}
 		tc.crash(lost[i]...)
 	}
 	tc.spend(20, false)

@@ -246,7 +246,7 @@ func (n *Core) changeHolders(now bucket.Instant, v View) {
 	n.routes.publishAll()
 	n.claimAll(now)
 	for p := range n.parts {
-		if q := &n.parts[p]; q.state == holding && q.replication.heir != n.rings.heirOf(p) {
+		if q := &n.parts[p]; q.state == holding && q.replication.get().heir != n.rings.heirOf(p) {
 			n.queueReplica(p)
 		}
 	}
@@ -259,18 +259,18 @@ func (n *Core) changeHolders(now bucket.Instant, v View) {
 func (n *Core) dropMember(m *member) {
 	for p := range n.parts {
 		q := &n.parts[p]
-		if q.holder == m || q.replica.from == m { // Lost may have cleared q.holder already
-			q.replica.onHolderLost()
+		if q.holder == m || q.replica.get().from == m { // Lost may have cleared q.holder already
+			q.replica.update((*localReplica).onHolderLost)
 		}
 		clearIf(&q.holder, m)
-		q.claim.dropMember(m)
-		q.replication.dropMember(m)
+		q.claim.update(func(c *claimProgress) { c.dropMember(m) })
+		q.replication.update(func(r *replication) { r.dropMember(m) })
 		q.queued.removeHandoff(m)
 		q.queued.removeReplica(m)
-		if q.saved.offeredTo == m {
-			q.saved.offerTo(nil)
+		if q.saved.get().offeredTo == m {
+			q.saved.edit().offerTo(nil)
 		}
-		if q.state == sending && q.outgoing.receiver == m {
+		if q.state == sending && q.outgoing.get().receiver == m {
 			q.holder = nil
 			n.makeStale(p)
 		}

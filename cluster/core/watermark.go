@@ -30,8 +30,6 @@ type announcement struct {
 	isKnown   bool // to a quorum, so no failover trusts an earlier keeper's replica
 }
 
-func (a *announcement) reset() { *a = announcement{} }
-
 // setKeeper starts over if m is a new keeper.
 func (a *announcement) setKeeper(m *member) {
 	if a.keeper != m {
@@ -67,7 +65,7 @@ func (a *announcement) onReleased(m *member, pl *Parcel) {
 	}
 }
 
-func (a *announcement) isInformed(m *member) bool {
+func (a announcement) isInformed(m *member) bool {
 	return m == a.keeper || slices.Contains(a.informed, m)
 }
 
@@ -79,12 +77,12 @@ func (n *Core) awaitWatermark(o Out, pl *Parcel, r *Reply) {
 	}
 	m := n.members[o.To]
 	q := &n.parts[pl.Partition]
-	a := &q.announcement
-	if m == cmp.Or(q.replication.formerHeir, n.rings.heirOf(int(pl.Partition))) {
+	a := q.announcement.edit()
+	if m == cmp.Or(q.replication.get().formerHeir, n.rings.heirOf(int(pl.Partition))) {
 		a.setKeeper(m)
 	}
 	// The next heir's full replica lacks this change, and may arrive after the keeper has failed.
-	isReplaced := q.state == holding && q.replication.isFilling() && m != n.rings.heirOf(int(pl.Partition))
+	isReplaced := q.state == holding && q.replication.get().isFilling() && m != n.rings.heirOf(int(pl.Partition))
 	isKeeper := m != nil && a.keeper == m && pl.Term == q.ownTerm && !isReplaced
 	// Even if the keeper makes a quorum, tell the others, which may survive with an abandoned full replica.
 	if isKeeper && (a.after == 0 || a.watermark != 0) && a.checkQuorum(n, o.To) {
@@ -119,11 +117,11 @@ func (a *announcement) updateKnown(n *Core) {
 }
 
 // leadsTo reports whether a failover either uses m's replica, or knows that it lacks changes.
-func (a *announcement) leadsTo(m *member) bool {
+func (a announcement) leadsTo(m *member) bool {
 	return m != nil && m == a.keeper && (a.isKnown || a.hasQuorum)
 }
 
-func (a *announcement) queueWatermarks(members []*member, p ring.Partition, term Term) {
+func (a announcement) queueWatermarks(members []*member, p ring.Partition, term Term) {
 	for _, m := range members {
 		if !a.isInformed(m) {
 			m.watermarks.add(watermarkParcel(p, versionAt(term, a.watermark)))

@@ -84,8 +84,8 @@ func bugs() map[string][]edit {
 		"no-replicas":           {{"replicate.go", "n.seq++\n\tmsg.Round = n.seq\n", "if BUG { return }\nOLD"}},
 		"replicas-not-repeated": {{"replicate.go", "n.Store.Retell(&pl.Changes[i])", "if !BUG { OLD }"}},
 		"late-change-replaces":  {{replicaStore, "c.Replaces && ordered", "OLD || BUG"}},
-		"release-early":         {{"replicate.go", "q.replication.onFillSent(n.seq, len(parcels))\n", "OLD if BUG { n.setHeir(m, p) }\n"}},
-		"former-heir-forgotten": {{"replicate.go", "m == nil || q.replication.formerHeir == nil", "OLD || BUG"}},
+		"release-early":         {{"replicate.go", "q.replication.edit().onFillSent(n.seq, len(parcels))\n", "OLD if BUG { n.setHeir(m, p) }\n"}},
+		"former-heir-forgotten": {{"replicate.go", "m == nil || q.replication.get().formerHeir == nil", "OLD || BUG"}},
 		"changes-lose-request-ids": {
 			{"replicate.go", "n.feed.take(now, n.changesToTake())\n", "OLD if BUG { for i := range all { all[i].IDs = nil } }\n"},
 			{"batch.go", "if !b.addParcel(&pl)", "if BUG { for i := range pl.Changes { pl.Changes[i].IDs = nil } }\nOLD"},
@@ -110,7 +110,7 @@ func bugs() map[string][]edit {
 			"failover.go", mergeReplica,
 			"if BUG { _ = n.Store.Import(now, p, n.Replicas.Export(max(0, now-3e9), p)) }\nOLD",
 		}},
-		"orphan-from-any-replica": {{"failover.go", "case r.Term() <= q.claim.mergedTerms[r.at.id]", "OLD, BUG"}},
+		"orphan-from-any-replica": {{"failover.go", "case r.Term() <= q.claim.get().mergedTerms[r.at.id]", "OLD, BUG"}},
 
 		// Partitions that a fault does not concern.
 		"fault-forgets-bystanders": onBystanders("if isFaulty { n.Store.Drop(p); n.Store.Hold(p) }"),
@@ -161,7 +161,7 @@ func bugs() map[string][]edit {
 		"merge-repeats-steps":     {{copiesMerge, "if !f.IsMerging", "OLD && !BUG"}},
 		"merge-omits-ancestor":    {{copiesMerge, "s.AddAncestor(now, other.Base())", "if !BUG { OLD }"}},
 		"merge-unrecorded":        {{"merge.go", "case q.state == holding:\n", "OLD if BUG { break }\n"}},
-		"saved-merge-unrecorded":  {{"merge.go", "q.saved.onMerged(own.Description)", "OLD\nif BUG { break }"}},
+		"saved-merge-unrecorded":  {{"merge.go", "q.saved.edit().onMerged(own.Description)", "OLD\nif BUG { break }"}},
 
 		// Slow nodes.
 		"extension-not-awaited": {{quorumDir + "absent.go", "t.fences.othersMayDecide()", "OLD && !BUG"}},
@@ -175,7 +175,7 @@ func bugs() map[string][]edit {
 			{"merge.go", "n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inSaved))", "if BUG { n.Store.Drop(p) }\nOLD"},
 			{"offer.go", "n.mergeCopy(now, p, inStore, c)", "if BUG { _ = n.Store.Replace(now, p, c.contents.States) }\nOLD"},
 		},
-		"torn-copy-loaded":  {{"savedstore.go", "s.arriving.add(pl)", "OLD\nif BUG && pl.Chunk == 0 && s.parts[p].saved.Exists() { s.config.Saved.Drop(p) }"}},
+		"torn-copy-loaded":  {{"savedstore.go", "s.arriving.add(pl)", "OLD\nif BUG && pl.Chunk == 0 && s.parts[p].saved.get().Exists() { s.config.Saved.Drop(p) }"}},
 		"saved-not-offered": {{"offer.go", "if n.saved.unmerged == 0", "OLD || BUG"}},
 		"saved-ages-twice": {{
 			"restart.go", "Load(now, then bucket.Instant, msg *Message) error {\n",
@@ -183,12 +183,12 @@ func bugs() map[string][]edit {
 		}},
 
 		// Simultaneous faults.
-		"leaves-with-last-replica": {{"partition.go", "if q.replica.maybeLastCopy", "OLD && !BUG"}},
+		"leaves-with-last-replica": {{"partition.go", "if q.replica.get().maybeLastCopy", "OLD && !BUG"}},
 		"lost-is-never-held":       {{"release.go", "q.state == absent && pl.Term >= q.term", "OLD && !BUG"}},
 		"old-replica-trusted":      {{"merge.go", "f := &n.parts[p].floor\n", "OLD if BUG { f = &versionFloor{watermark: f.watermark} }\n"}},
 		"last-replica-forgotten": {
-			{"core.go", "q.replica.onHolderLost()\n", "if !BUG { OLD }\n"},
-			{"view.go", "q.holder == m || q.replica.from == m", "OLD && !BUG"},
+			{"core.go", "q.replica.update((*localReplica).onHolderLost)\n", "if !BUG { OLD }\n"},
+			{"view.go", "q.holder == m || q.replica.get().from == m", "OLD && !BUG"},
 		},
 		"newcomers-found-anew": {{"failover.go", "n.cancelRestart()", "n.allHeld = !BUG\nOLD"}},
 	}
@@ -221,7 +221,7 @@ func onImportReserved(code string) []edit {
 func onBystanders(code string) []edit {
 	return []edit{{"tick.go", "n.replicateChanges(now)", `for p := range n.parts {
 		q, isFaulty := &n.parts[p], n.voters.Seen() < n.Size()
-		if BUG && q.state == holding && q.replication.heir != nil && !q.replication.heir.gone && now-n.heldSince[p] > 2e9 {` + code + `}
+		if BUG && q.state == holding && q.replication.get().heir != nil && !q.replication.get().heir.gone && now-n.heldSince[p] > 2e9 {` + code + `}
 	}
 	OLD`}}
 }

@@ -32,7 +32,7 @@ type Cache struct {
 	Hot      *telemetry.HotKeys
 	PeerWait time.Duration // bounds the wait for another caller's refresh
 
-	sets      atomic.Pointer[[denialSets]denialSet] // allocated lazily
+	pages     [denialSets / pageSets]atomic.Pointer[[pageSets]denialSet] // allocated lazily
 	hits      atomic.Uint64
 	resumedAt atomic.Int64 // the Instant at which the last stall ended
 }
@@ -47,6 +47,7 @@ type denialSet struct {
 const (
 	denialSets = 1 << 13
 	denialWays = 4
+	pageSets   = 1 << 6
 )
 
 // A Denial is a cache entry. All fields but the last group are immutable.
@@ -72,12 +73,17 @@ type Denial struct {
 	next        *Denial       // the new denial, if any; valid once renewed is closed
 }
 
-// setOf uses h's high bits, because the low bits select the partition.
+// pageOf uses h's high bits, because the low bits select the partition.
+func (d *Cache) pageOf(h uint64) *atomic.Pointer[[pageSets]denialSet] {
+	return &d.pages[h>>40%denialSets/pageSets]
+}
+
 func (d *Cache) setOf(h uint64) *denialSet {
-	if d.sets.Load() == nil {
-		d.sets.CompareAndSwap(nil, new([denialSets]denialSet))
+	page := d.pageOf(h)
+	if page.Load() == nil {
+		page.CompareAndSwap(nil, new([pageSets]denialSet))
 	}
-	return &d.sets.Load()[h>>40%denialSets]
+	return &page.Load()[h>>40%pageSets]
 }
 
 // Find returns the denial that applies to r, or nil.
@@ -110,7 +116,7 @@ func LongestDelay(r *bucket.Request) time.Duration {
 }
 
 func (d *Cache) findKey(h uint64, key string) *Denial {
-	if d.sets.Load() == nil {
+	if d.pageOf(h).Load() == nil {
 		return nil
 	}
 	s := d.setOf(h)

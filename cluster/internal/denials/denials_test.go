@@ -15,10 +15,10 @@ func TestCacheIsBounded(t *testing.T) {
 		key := fmt.Sprint(i)
 		d.put(ring.Hash(key), key, &Denial{key: key}, nil, 0)
 	}
-	kept, sets := 0, d.sets.Load()
-	for i := range sets {
-		for k := range sets[i].ways {
-			if sets[i].ways[k].Load() != nil {
+	kept := 0
+	for i := range uint64(denialSets) {
+		for k := range denialWays {
+			if d.setOf(i << 40).ways[k].Load() != nil {
 				kept++
 			}
 		}

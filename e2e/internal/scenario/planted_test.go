@@ -23,7 +23,7 @@ var plantedBugs = map[string][]edit{
 	"fault-forgets-other-partition": {{"cluster/core/view.go", "n.changeHolders(now, v)", `n.changeHolders(now, v)
 		for p := range n.parts {
 			q := &n.parts[p]
-			isUnaffected := q.state == holding && n.rings.isTarget(p) && q.replication.heir != nil
+			isUnaffected := q.state == holding && n.rings.isTarget(p) && q.replication.get().heir != nil
 			if isUnaffected && p%8 == 0 && len(n.voters.Absent(now)) > 0 {
 				n.Store.Drop(p)
 			}

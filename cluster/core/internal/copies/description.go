@@ -65,16 +65,16 @@ type Description[T Term] struct {
 }
 
 // Exists reports whether there is a copy.
-func (d *Description[T]) Exists() bool { return d.Last.Term > 0 }
+func (d Description[T]) Exists() bool { return d.Last.Term > 0 }
 
 // Newest returns the version that the copy has reached.
-func (d *Description[T]) Newest() Version[T] { return d.Last.Later(d.Full) }
+func (d Description[T]) Newest() Version[T] { return d.Last.Later(d.Full) }
 
 // Term returns the term of Newest.
-func (d *Description[T]) Term() T { return d.Newest().Term }
+func (d Description[T]) Term() T { return d.Newest().Term }
 
 // FullSeq returns the sequence number of Full, or 0 if the copy is partial at its Term.
-func (d *Description[T]) FullSeq() uint64 {
+func (d Description[T]) FullSeq() uint64 {
 	if d.Full.Term < d.Last.Term {
 		return 0
 	}
@@ -82,7 +82,7 @@ func (d *Description[T]) FullSeq() uint64 {
 }
 
 // IsFinal reports whether the copy has every change of its Term.
-func (d *Description[T]) IsFinal() bool {
+func (d Description[T]) IsFinal() bool {
 	return d.FullSeq() == Final && (!d.IsFromDisk || d.Last.Seq == Final)
 }
 
@@ -90,7 +90,7 @@ func (d *Description[T]) IsFinal() bool {
 func (d *Description[T]) hasUnreplicated() bool { return d.Last.Seq == Final && !d.IsFromDisk }
 
 // Base returns the version up to which the copy has every change, or zero.
-func (d *Description[T]) Base() Version[T] {
+func (d Description[T]) Base() Version[T] {
 	if d.IsMixed || d.Last.Term != d.Full.Term {
 		return Version[T]{Term: d.Full.Term}
 	}
