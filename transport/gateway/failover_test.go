@@ -103,6 +103,22 @@ func openAndStall(contentType, start string) func(http.ResponseWriter, *provider
 
 const openingEvent = `data: {"choices":[{"delta":{"role":"assistant","content":""}}]}` + "\n\n"
 
+// The rate limit headers of a stream count before its output begins.
+func TestSlowStreamReportsItsLevels(t *testing.T) {
+	route := accountRoutes()["one queue"]
+	route.limits = "a: {limit: 10/h, learn: requests}, b: {limit: 100/s}"
+	withProviders(t, "none remain", route, func(t *testing.T, c *providerCluster) {
+		c.first.fault = func(w http.ResponseWriter, call *providerCall) bool {
+			w.Header().Set("X-Ratelimit-Remaining-Requests", "0")
+			return openAndStall("text/event-stream", openingEvent)(w, call)
+		}
+		c.send("ann", "POST", "/v1/chat/completions", modelChat("m", `,"stream":true`), 20*time.Second)
+		if got := c.chat("bob", "other", ""); !got.isFrom(c.second) {
+			t.Errorf("with no requests remaining at the first account, got %+v", got)
+		}
+	})
+}
+
 func TestOnlyOutputShowsHealth(t *testing.T) {
 	for name, hang := range map[string]struct {
 		contentType, start, fields string

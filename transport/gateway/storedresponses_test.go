@@ -73,6 +73,16 @@ func TestStoredConversationBeginsElsewhereAndIsFound(t *testing.T) {
 	}
 }
 
+// The gateway repeats a request with a body only if it knows that the body runs no model.
+func TestUninspectedBodyIsNotLookedUpElsewhere(t *testing.T) {
+	onAllRoutes(t, "DELETE", func(t *testing.T, c *providerCluster) {
+		got := c.send("ann", "DELETE", "/v1/responses/second1", " ", time.Minute)
+		if received, _ := c.second.counts(); got.status != http.StatusNotFound || received != 0 {
+			t.Errorf("got %+v, and the second account %d requests", got, received)
+		}
+	})
+}
+
 func TestStoredConversationAvoidsHungAccount(t *testing.T) {
 	onAllRoutes(t, "hung", func(t *testing.T, c *providerCluster) {
 		c.first.set(func() { c.first.fault = openAndStall("", "") })

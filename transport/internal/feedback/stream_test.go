@@ -63,6 +63,14 @@ func TestHoldStream(t *testing.T) {
 	}
 }
 
+// Output counts even if an error follows it in the same read.
+func TestOutputBeforeLateError(t *testing.T) {
+	res := streamOf(io.NopCloser(strings.NewReader(events(`{"choices":[{"delta":{"content":"a"}}]}`, "{"+limitError+"}"))))
+	if _, found := HoldStream(res, time.Minute, nil, func(schedule.Feedback) {}); found || !HasOutput(res) {
+		t.Errorf("rejected: %t, has output: %t, want only output", found, HasOutput(res))
+	}
+}
+
 // After the wait, held bytes are available immediately, and the pending read is neither lost nor leaked.
 func TestHoldStreamTimesOut(t *testing.T) {
 	for _, rest := range []string{"", limitError + "}\n\n"} {
