@@ -2,6 +2,8 @@ package limit
 
 import (
 	"math"
+	"math/big"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -15,6 +17,7 @@ const maxText = 200
 //	100/s                               100 tokens per second, with a burst of 100
 //	100/s burst 200                     the same, with a burst of 200
 //	1000/10s                            1000 tokens every 10 seconds, evenly
+//	1.5/s                               exactly 3/2s; the burst is the amount rounded up, 2
 //	5/s burst 5 queue 50                as 5/s; requests for up to 50 tokens may wait
 //	quota 100                           100 tokens, never refilled
 //	quota 10000 per month in Asia/Tokyo resets each hour, day, week, month or year; UTC by default
@@ -25,9 +28,9 @@ const maxText = 200
 //	concurrency 20                      20 concurrent requests
 //	deny                                allows nothing
 //
-// A period is an optional count and a unit: ms, s, m, h, d, us or ns. The unit may be spelled out,
-// and per may replace the slash: 100/min, 20 per minute. Numbers are integers. White space and case
-// do not matter.
+// A period is a duration for time.ParseDuration, such as 1m0s, or an optional count and a unit: ms,
+// s, m, h, d, us or ns. The unit may be spelled out, and per may replace the slash: 100/min, 20 per
+// minute. Only the amount of a rate may have decimals. White space and case do not matter.
 //
 // The result is valid. An error wraps ErrLimit, and gives the 1-based byte column, about 100 bytes
 // of s at most, and a suggestion. Time zone lookups are not cached, and may read a file.
@@ -115,10 +118,41 @@ func (p *parser) count(at field) int64 {
 		return 0
 	}
 	n := p.integer()
+	p.rejectSuffix(at)
+	return n
+}
+
+// rejectSuffix fails if letters directly follow the number of a field, as in 10k.
+func (p *parser) rejectSuffix(at field) {
 	if p.follows(symbolLetters) && !p.is("burst") && !p.is("queue") && !p.is("per") {
 		p.fail(p.column[at]-1, "found %s, expected digits only, such as 10000", p.quoteFrom(p.column[at]-1))
 	}
-	return n
+}
+
+var decimalPrefix = regexp.MustCompile(`^[0-9]+\.[0-9]+`)
+
+// amount parses the amount of a rate, which is tokens/periods in lowest terms.
+func (p *parser) amount() (tokens, periods int64) {
+	start := p.start
+	decimal := decimalPrefix.FindString(p.text[start:])
+	if decimal == "" {
+		return p.count(fieldTokens), 1
+	}
+	p.column[fieldTokens] = start + 1
+	p.stop = start + len(decimal)
+	p.next()
+	p.rejectSuffix(fieldTokens)
+	amount, _ := new(big.Rat).SetString(decimal) // the pattern allows only valid numbers
+	if !amount.Num().IsInt64() || !amount.Denom().IsInt64() {
+		p.failDecimals()
+		return 0, 1
+	}
+	return amount.Num().Int64(), amount.Denom().Int64()
+}
+
+func (p *parser) failDecimals() {
+	start := p.column[fieldTokens] - 1
+	p.fail(start, `found %s, which has too many digits to be exact; round it, or use a longer period, as in "1/3s"`, p.quoteFrom(start))
 }
 
 func (p *parser) rejectSign() {
@@ -133,7 +167,7 @@ func (p *parser) integer() int64 {
 	if p.follows(symbolOther) {
 		switch p.text[p.start] {
 		case '.':
-			p.fail(start, `found %s, expected integers only: "3/2s" instead of "1.5/s", "1500ms" instead of "1.5s"`, p.quoteFrom(start))
+			p.fail(start, `found %s, expected a whole number; decimals are valid in rates such as "0.5/s" and periods such as "1.5h"`, p.quoteFrom(start))
 		case ',', '_', '\'':
 			p.fail(start, "found %s, expected digits only, such as 10000", p.quoteFrom(start))
 		}
@@ -149,6 +183,10 @@ func (p *parser) integer() int64 {
 func (p *parser) period() time.Duration {
 	at := p.start
 	p.column[fieldPer] = at + 1
+	if d, err := time.ParseDuration(strings.ToLower(p.text[at:p.nextSpace(at)])); err == nil && d > 0 {
+		p.rest()
+		return d
+	}
 	n := int64(1)
 	if p.symbol == symbolNumber {
 		n = p.integer()
@@ -164,7 +202,7 @@ func (p *parser) period() time.Duration {
 	most := math.MaxInt64 / int64(unit)
 	switch {
 	case p.follows(symbolNumber):
-		p.fail(at, `found %s, expected a period with a single unit, such as "90s"`, p.quoteFrom(at))
+		p.fail(at, `found %s, expected a positive period such as "1h30m", or whole days such as "2d"`, p.quoteFrom(at))
 	case n < 1:
 		p.fail(at, "period of 0%s, expected at least 1", strings.ToLower(word))
 	case n > most:

@@ -2,6 +2,10 @@ package limit
 
 import (
 	"errors"
+	"fmt"
+	"math/big"
+	"math/rand/v2"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -80,12 +84,54 @@ func TestParseLimit(t *testing.T) {
 	}
 }
 
+func TestParseLimitAsProgramsWriteIt(t *testing.T) {
+	for text, want := range map[string]string{
+		"10/1m0s":                  "10/m",
+		"10 PER 1H30M burst 3":     "10/90m burst 3",
+		"1/1.5µs":                  "1/1500ns",
+		"window 5 per 24h0m0s":     "window 5 per 1d",
+		"sliding 5 per 1.5s":       "sliding 5 per 1500ms",
+		"5/m ban 15m0s to 24h0m0s": "5/m ban 15m to 1d",
+		"0.25/s":                   "1/4s",
+		"1.5/s":                    "3/2s burst 2",
+		"2.000000/s":               "2/s",
+		"0.1 per 1m0s burst 7":     "1/10m burst 7",
+	} {
+		if got, err := ParseLimit(text); err != nil || got.String() != want {
+			t.Errorf("ParseLimit(%q) = %v, %v, want %s", text, got, err, want)
+		}
+	}
+}
+
+// Any decimal amount per any duration has exactly that rate. Its text has only whole numbers and a
+// single unit, which is what earlier releases read.
+func TestDecimalRatesAreExact(t *testing.T) {
+	readByEarlierReleases := regexp.MustCompile(`^[0-9]+/[0-9]*[a-z]+( burst [0-9]+)?$`)
+	random := rand.New(rand.NewPCG(1, 2))
+	for range 2000 {
+		thousandths, period := 1+random.Int64N(50_000), time.Duration(1+random.Int64N(10_000_000))*time.Millisecond
+		text := fmt.Sprintf("%v/%s", float64(thousandths)/1000, period)
+		l, err := ParseLimit(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, want := big.NewRat(l.Tokens, int64(l.Per)), big.NewRat(thousandths, 1000*int64(period))
+		if got.Cmp(want) != 0 || l.Burst != (thousandths+999)/1000 {
+			t.Fatalf("ParseLimit(%q) = %v, want %v tokens per nanosecond and the amount rounded up as the burst", text, l, want)
+		}
+		if again, _ := ParseLimit(l.String()); again != l || !readByEarlierReleases.MatchString(l.String()) {
+			t.Fatalf("ParseLimit(%q) is shown as %q, which parses as %#v", text, l, again)
+		}
+	}
+}
+
 func TestParseLimitErrors(t *testing.T) {
 	const (
-		start  = `expected a limit such as "100/s", "quota 100" or "window 100 per 1m"`
-		floats = `expected integers only: "3/2s" instead of "1.5/s", "1500ms" instead of "1.5s"`
-		digits = `expected digits only, such as 10000`
-		city   = `expected a name such as "Europe/Berlin"`
+		start   = `expected a limit such as "100/s", "quota 100" or "window 100 per 1m"`
+		floats  = `expected a whole number; decimals are valid in rates such as "0.5/s" and periods such as "1.5h"`
+		inexact = `which has too many digits to be exact; round it, or use a longer period, as in "1/3s"`
+		digits  = `expected digits only, such as 10000`
+		city    = `expected a name such as "Europe/Berlin"`
 	)
 	for _, tt := range []struct{ text, want string }{
 		{``, `1: found end of input, ` + start},
@@ -101,8 +147,14 @@ func TestParseLimitErrors(t *testing.T) {
 		{`-5/s`, `1: found "-5/s", expected an unsigned number`},
 		{`100/s burst +5`, `13: found "+5", expected an unsigned number`},
 		{`window 5 per -1s`, `14: found "-1s", expected an unsigned number`},
-		{`1.5/s`, `1: found "1.5/s", ` + floats},
-		{`100/1.5s`, `5: found "1.5s", ` + floats},
+		{`0.0/s`, `1: rate of 0 tokens, expected at least 1; use "deny" to reject all requests`},
+		{`1./s`, `1: found "1./s", ` + floats},
+		{`100/1.5d`, `5: found "1.5d", ` + floats},
+		{`quota 1.5`, `7: found "1.5", ` + floats},
+		{`1.5k/s`, `1: found "1.5k/s", ` + digits},
+		{`0.3333333333333333/s`, `1: found "0.3333333333333333/s", ` + inexact},
+		{`0.00000000000000000001/ns`, `1: found "0.00000000000000000001/ns", ` + inexact},
+		{` 9999999999999999999.5/s`, `2: found "9999999999999999999.5/s", ` + inexact},
 		{`100/s burst 1.5`, `13: found "1.5", ` + floats},
 		{`1,000/s`, `1: found "1,000/s", ` + digits},
 		{`1_000/s`, `1: found "1_000/s", ` + digits},
@@ -130,7 +182,8 @@ func TestParseLimitErrors(t *testing.T) {
 		{`100/week`, `5: unknown unit "week", did you mean "7d"?`},
 		{`100/3 years`, `7: found "years", which varies in length: use days, such as "365d", or "quota AMOUNT per year"`},
 		{`100/0S`, `5: period of 0s, expected at least 1`},
-		{`100/1m30s`, `5: found "1m30s", expected a period with a single unit, such as "90s"`},
+		{`100/1d12h`, `5: found "1d12h", expected a positive period such as "1h30m", or whole days such as "2d"`},
+		{`100/0m0s`, `5: found "0m0s", expected a positive period such as "1h30m", or whole days such as "2d"`},
 		{`1/300000d`, `3: period of 300000d, expected at most 106751d`},
 
 		{`100/s brust 200`, `7: unknown word "brust", did you mean "burst"?`},

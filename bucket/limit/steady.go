@@ -2,6 +2,7 @@ package limit
 
 import (
 	"fmt"
+	"math"
 	"math/bits"
 	"time"
 )
@@ -13,12 +14,18 @@ import (
 type steady struct{}
 
 func (steady) parse(p *parser) Limit {
-	l := Limit{Tokens: p.count(fieldTokens)}
+	tokens, periods := p.amount()
 	if !p.skip("/") && !p.skip("per") {
 		p.unexpected(`"/" and a period, such as "100/s"`)
 	}
-	l.Per = p.period()
-	l.Burst = l.Tokens
+	period := p.period()
+	if int64(period) > math.MaxInt64/periods {
+		p.failDecimals()
+	}
+	l := Limit{Tokens: tokens, Per: period * time.Duration(periods), Burst: tokens / periods}
+	if tokens%periods != 0 {
+		l.Burst++
+	}
 	for p.symbol != symbolEnd && !p.is("ban") {
 		switch {
 		case p.is("burst"):

@@ -10,7 +10,7 @@ func TestAmountErrorsSuggestFix(t *testing.T) {
 	for fields, want := range map[string]string{
 		`limit: quota 20.00 per day`:                    `unit requests requires whole numbers; for dollars, use unit: usd and "quota 20.00 per day"`,
 		`limit: quota $20`:                              `use unit: usd and "quota 20"`,
-		`limit: 20.00 per day`:                          `use unit: usd and "quota 20.00 per day"`,
+		`limit: 20.00 per month`:                        `use unit: usd and "quota 20.00 per month"`,
 		`limit: $20/h`:                                  `use unit: usd and "20/h"`,
 		`unit: llm_tokens, tiers: {a: 20 USD per week}`: `use unit: usd and "quota 20 per week"`,
 		`limit: 20 per month`:                           `did you mean "quota 20 per month"?`,
@@ -25,7 +25,7 @@ func TestAmountErrorsSuggestFix(t *testing.T) {
 
 		// These have no likely fix.
 		`unit: usd, limit: "quota 2,50"`: "such as 20.00 or 5000",
-		`limit: 1.5/s`:                   `instead of "1.5s"`,
+		`limit: 1/1.5d`:                  `such as "1.5h"`,
 		`limit: 20`:                      `such as "100/s"`,
 	} {
 		_, err := Parse("a.yaml", []byte("prices: {file: p.yaml}\nlimits: {l: {"+fields+"}}"), nil)

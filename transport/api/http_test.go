@@ -124,7 +124,7 @@ func TestHTTPBadInput(t *testing.T) {
 		`{"key":"k","limit":""}`, `{"key":"k","limit":100}`, `{"key":"k","limit":null}`, `{"key":"k","limit":"1/fortnight"}`,
 		`{"key":"k","limit":"1/s brust 5"}`, `{"key":"k","limit":"99999999999999999999/s"}`,
 		`{"key":"k","limit":"1/s burst 200000000000000000"}`,
-		`{"key":"k","limit":"0/s"}`, `{"key":"k","limit":"-1/s"}`, `{"key":"k","limit":"1.5/s"}`,
+		`{"key":"k","limit":"0/s"}`, `{"key":"k","limit":"-1/s"}`, `{"key":"k","limit":"quota 1.5"}`,
 		`{"key":"k","limit":"quota 5 per month in Atlantis/City"}`,
 		`{"key":"k","limit":"` + strings.Repeat("1", 100000) + `/s"}`,
 		// cost

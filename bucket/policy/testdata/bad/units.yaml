@@ -8,7 +8,7 @@ limits:
   g: {tiers: {free: unlimited}}
   h: {tiers: {default: unlimited, pro: 1/s}}
   i: {limit: unlimited}
-  j: {limit: 1.5/s}
+  j: {limit: 1/1.5d}
   k: {limit: 1/s, key: [client.ip, client.ip, client.ip, client.ip, client.ip, client.ip, client.ip, client.ip, client.ip]}
   degraded-l: {limit: 1/s}
   "m n": {limit: 1/s}
