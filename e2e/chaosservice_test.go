@@ -80,6 +80,8 @@ func TestChaosService(t *testing.T) {
 		{"127.0.0.1:7946", "{seeds}", "Guarantee violated: contact between replicas", 1}, // they have one name, and fail open
 		{"--limit 10/m", "--limit 20/m", "Limit violated: false rejections", 1},
 		{"/orders", "/typo", "HTTP 404 Not Found", 1},
+		{"/orders'", "/typo' --admitted-status 404", "All guarantees held", 0},
+		{"/orders'", "/typo' --admitted-status 401", "HTTP 404 Not Found", 1},
 		{"./shop", "./typo", "exited before it was ready", 3},
 	} {
 		path, status := term.enter(strings.Replace(service, c.old, c.planted, 1) + " --plan short.yaml")

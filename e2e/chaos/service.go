@@ -40,6 +40,10 @@ type ServiceConfig struct {
 	// but 503, or with OneBucket once its port is open.
 	ReadyURL string
 
+	// AdmittedStatus is a status from 400 to 499, other than 429, with which the service responds to
+	// admitted requests, such as 401 for a failed login. Default: every such status is an error.
+	AdmittedStatus int
+
 	// OneBucket is true if all callers share one bucket.
 	OneBucket bool
 }
@@ -48,9 +52,9 @@ type ServiceConfig struct {
 // applies its own limits, so a plan for it has one Limit, which names the limit to expect, with a
 // cost of 1.
 //
-// A response counts as allowed if its status is below 400, and as denied if it is 429 or 503. It
-// counts as degraded if it is 503, or if its RateLimit header omits a limit that RateLimit-Policy
-// lists.
+// A response counts as allowed if its status is below 400 or AdmittedStatus, and as denied if it is
+// 429 or 503. It counts as degraded if it is 503, or if its RateLimit header omits a limit that
+// RateLimit-Policy lists.
 //
 // A leave fails if the other replicas log Noria's warning about a lost peer, which means that the
 // replica exited without closing its node. That requires their warnings on standard output or error.

@@ -44,6 +44,9 @@ func newServiceClient(c ServiceConfig) (*serviceClient, error) {
 			return nil, err
 		}
 	}
+	if s := c.AdmittedStatus; s != 0 && (s/100 != 4 || s == http.StatusTooManyRequests) {
+		return nil, fmt.Errorf("admitted status is %d, expected 400 to 499 except 429, such as 401", s)
+	}
 	for i, header := range c.Headers {
 		name, value, ok := strings.Cut(header, ":")
 		if !ok || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
@@ -118,7 +121,7 @@ func (c *serviceClient) send(ctx context.Context, port, key string) (Answer, err
 		return Answer{}, err
 	case status == http.StatusServiceUnavailable:
 		return Answer{Degraded: true}, nil
-	case status >= http.StatusBadRequest && status != http.StatusTooManyRequests:
+	case status >= http.StatusBadRequest && status != http.StatusTooManyRequests && status != c.config.AdmittedStatus:
 		return Answer{}, fmt.Errorf("HTTP %d %s", status, http.StatusText(status))
 	}
 	isDegraded := strings.Count(header.Get("RateLimit-Policy"), ";q=") > strings.Count(header.Get("RateLimit"), ";r=")

@@ -30,6 +30,9 @@ func (f *serviceFlags) addTo(s cli.Section) {
 		cli.Of(&f.limit, "limit", "", checkLimit))
 	s.Add("header", "header", "with --exec, a request `HEADER` such as 'X-User: {key}'; repeatable", (*headers)(&f.Headers))
 	s.Add("data", "data", "with --exec, the `BODY` to POST instead of a GET", cli.Of(&f.Body, "text", "", cli.Text))
+	s.Add("admitted-status", "admitted_status",
+		"with --exec, a 4xx `STATUS` that counts as an admission, such as 401 for a limit on failed logins",
+		cli.Of(&f.AdmittedStatus, "number", "", cli.IntRange(400, 499)))
 	s.Add("ready-url", "ready_url",
 		"with --exec, a `URL` that responds with 200 once a replica is ready (default: --url does not respond with 503)",
 		cli.Of(&f.ReadyURL, "url", "", cli.Text))
@@ -58,6 +61,8 @@ func (f *serviceFlags) check() error {
 	switch {
 	case !f.isSet() && f.URL+f.limit+f.Body+f.ReadyURL+strings.Join(f.Headers, "") != "":
 		return cli.Usagef("--url, --limit, --header, --data and --ready-url require --exec, the command that starts your service")
+	case !f.isSet() && f.AdmittedStatus != 0:
+		return cli.Usagef("--admitted-status requires --exec, the command that starts your service")
 	case f.isSet() && (f.URL == "" || f.limit == ""):
 		return cli.Usagef("--exec requires --url and --limit, as in --url 'http://127.0.0.1:{port}/orders' --limit 10/m")
 	}

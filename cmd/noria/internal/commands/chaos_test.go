@@ -17,6 +17,8 @@ func TestChaosBadUsage(t *testing.T) {
 	for _, c := range []struct{ line, want string }{
 		{"", "no faults specified: pass --plan churn, --plan FILE or --random"},
 		{"--limit|10/m", "require --exec"},
+		{"--admitted-status|401", "requires --exec"},
+		{"--exec|shop {port}|--url|http://127.0.0.1:{port}|--limit|10/m|--admitted-status|429", "expected 400 to 499 except 429"},
 		{"--exec|shop {port}", "--exec requires --url and --limit"},
 		{"--exec|shop|--url|http://127.0.0.1:{port}|--limit|10/m", "the command has no {port}"},
 		{"--exec|shop {port}|--url|http://example.com:{port}|--limit|10/m", "expected one that begins with http://127.0.0.1:{port}"},
