@@ -48,6 +48,7 @@ import (
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/bearer"
 	"github.com/noriahq/noria/transport/internal/alternation"
+	"github.com/noriahq/noria/transport/internal/clienterror"
 	"github.com/noriahq/noria/transport/internal/flowcontrol"
 	pb "github.com/noriahq/noria/transport/noriapb"
 	"github.com/noriahq/noria/transport/socket"
@@ -56,8 +57,8 @@ import (
 // Errors of a Client. Errors of nodes have a gRPC status.
 var (
 	ErrConfig = errors.New("client configuration")
-	ErrClosed = errors.New("client is closed")
-	ErrLost   = errors.New("connection lost") // no response, so tokens may have been taken
+	ErrClosed = clienterror.ErrClosed
+	ErrLost   = clienterror.ErrLost // no response, so tokens may have been taken
 )
 
 // Config configures a Client. Targets is required.

@@ -15,8 +15,8 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/client"
 	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/transport/internal/clienterror"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/ratelog"
 	"github.com/noriahq/noria/transport/internal/settle"
@@ -156,7 +156,7 @@ func undecided(err error) *problem.Problem {
 
 // isTemporary reports whether the cluster is unreachable or busy.
 func isTemporary(err error) bool {
-	if transport.IsOverloaded(err) || errors.Is(err, client.ErrLost) || errors.Is(err, client.ErrClosed) ||
+	if transport.IsOverloaded(err) || errors.Is(err, clienterror.ErrLost) || errors.Is(err, clienterror.ErrClosed) ||
 		errors.Is(err, context.DeadlineExceeded) {
 		return true
 	}

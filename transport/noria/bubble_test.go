@@ -35,6 +35,30 @@ func TestLinksNoTesting(t *testing.T) {
 	}
 }
 
+// A service's go.sum also gets the modules that the tests of its dependencies import.
+func TestEmbeddingAddsNoServerModules(t *testing.T) {
+	testtier.Slow(t)
+	t.Parallel()
+	list := func(args ...string) []string {
+		out, err := exec.CommandContext(t.Context(), "go", append([]string{"list", "-deps"}, args...)...).Output()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.Fields(string(out))
+	}
+	linked := slices.DeleteFunc(list("."), func(pkg string) bool { return !strings.Contains(pkg, "noriahq/noria") })
+	if slices.Contains(linked, "github.com/noriahq/noria/transport/client") {
+		t.Error("package noria links the remote client")
+	}
+	for _, pkg := range list(append([]string{"-test"}, linked...)...) {
+		for _, heavy := range []string{"envoyproxy", "cel-go", "tiktoken-go", "opentelemetry"} {
+			if strings.Contains(pkg, heavy) {
+				t.Fatalf("the linked packages or their tests import %s; move such tests to transport/internal/conformance", pkg)
+			}
+		}
+	}
+}
+
 // Only a service that imports noriaadmin links the console, and that one does not link CEL or
 // register profiles on the default mux.
 func TestLinksConsoleOnRequest(t *testing.T) {

@@ -1,0 +1,11 @@
+// Package clienterror defines the errors of package client that other packages test for, so that
+// they do not link the client.
+package clienterror
+
+import "errors"
+
+// See package client.
+var (
+	ErrClosed = errors.New("client is closed")
+	ErrLost   = errors.New("connection lost")
+)
