@@ -74,6 +74,10 @@ func (s *Store) Track(on bool) {
 	s.ids.clearAllChanges()
 }
 
+// OnChange makes the store call wake when Changes may have something to report, once until the next
+// Changes. Call it before the store is in use. wake must neither block nor call the store.
+func (s *Store) OnChange(wake func()) { s.tracker.wake = wake }
+
 // Changes appends the current state of up to most changed buckets, once each, and clears their
 // marks. It resumes where the last call stopped, oldest first, so no bucket starves. If it appends
 // fewer, it has covered all earlier changes.

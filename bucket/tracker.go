@@ -14,6 +14,7 @@ type changeTracker struct {
 	mayHaveChanges atomic.Bool  // lets an idle node skip locking the shards
 	changedShards  shardSet     // may have changes; each bit is written under its shard's lock
 	changed        []logOffsets // per shard; guarded by the shard's mu
+	wake           func()       // see Store.OnChange; may be nil
 
 	deferred []map[shardKey]bool // see Store.DeferChanges; guarded by the shard's mu
 }
@@ -48,15 +49,20 @@ func (ct *changeTracker) switchTo(on bool) (wasOn bool) { return ct.enabled.Swap
 // shards, or calls interruptPass.
 func (ct *changeTracker) beginPass() bool { return ct.isOn() && ct.mayHaveChanges.Swap(false) }
 
-func (ct *changeTracker) interruptPass() { ct.mayHaveChanges.Store(true) }
+func (ct *changeTracker) interruptPass() { ct.requestPass() }
+
+func (ct *changeTracker) requestPass() {
+	// The load avoids cache line contention.
+	if !ct.mayHaveChanges.Load() && !ct.mayHaveChanges.Swap(true) && ct.wake != nil {
+		ct.wake()
+	}
+}
 
 // announce makes the next Changes visit shard i. The caller holds the shard lock, so a running
 // Changes that passed the shard has already cleared the flag.
 func (ct *changeTracker) announce(i int) {
 	ct.changedShards.add(i)
-	if !ct.mayHaveChanges.Load() { // avoids cache line contention
-		ct.mayHaveChanges.Store(true)
-	}
+	ct.requestPass()
 }
 
 // The methods below require the shard lock.

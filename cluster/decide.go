@@ -149,9 +149,10 @@ func (h *holder) validateAsk(a *Ask) string {
 }
 
 func (h *holder) firstNotHeld(now bucket.Instant, a *Ask) (ring.Partition, bool) {
-	decides := h.driver.Decides(now)
 	for i := range a.Checks {
-		if c := &a.Checks[i]; (!decides || !h.driver.Holds(c.Partition)) && !h.mayServeEarly(now, a.Op, c) {
+		c := &a.Checks[i]
+		decides := a.Op == OpTake && h.driver.DecidesOn(now, &c.Request.Limit) || h.driver.Decides(now)
+		if (!decides || !h.driver.Holds(c.Partition)) && !h.mayServeEarly(now, a.Op, c) {
 			h.driver.Await(c.Partition)
 			return c.Partition, true
 		}

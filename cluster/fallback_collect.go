@@ -26,7 +26,7 @@ const maxCollectTime = core.DoubtFor
 // The stalls of a busy node add up, so it starts collecting the shares' charges early enough to
 // finish before then.
 func (f *fallback) mayTake(now bucket.Instant, p ring.Partition, l *bucket.Limit) bool {
-	if f.driver.Decides(now) && f.driver.Holds(p) {
+	if f.driver.DecidesOn(now, l) && f.driver.Holds(p) {
 		return true
 	}
 	since, hasStalled := f.driver.StalledSince(now, p)

@@ -79,8 +79,10 @@ func (h *holder) takeAllLocal(reqs []bucket.Request) (bucket.Decisions, error) {
 		}
 	}
 	now := h.self.now()
-	if !h.driver.Decides(now) {
-		return nil, nil
+	for i := range reqs {
+		if !h.driver.DecidesOn(now, &reqs[i].Limit) {
+			return nil, nil
+		}
 	}
 	b := h.newBatch()
 	items := b.items[:len(reqs)]

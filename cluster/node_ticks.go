@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/timing"
@@ -17,29 +18,14 @@ import (
 // On exit it waits for Guard.Go's goroutines.
 func (n *Node) runCore(ctx context.Context) error {
 	defer n.guard.Close()
-	tick := time.NewTimer(timing.Tick)
-	defer tick.Stop()
 	hasAnnounced := false
-	for next := time.Now().Add(timing.Tick); ; {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-n.driver.Woken():
-			if soon := time.Now().Add(timing.Tick); soon.Before(next) {
-				next = soon
-				tick.Reset(timing.Tick)
-			}
-		case <-tick.C:
-			began := time.Now()
-			n.self.runQueue.onTick(began.Sub(next))
-			untilNext := n.tickCore(&hasAnnounced)
-			n.self.ticker.onTick(began, untilNext)
-			ended := time.Now()
-			wait := max(untilNext-ended.Sub(began), 0) // a long tick does not make the next one late
-			next = ended.Add(wait)
-			tick.Reset(wait)
-		}
-	}
+	n.driver.RunTicks(ctx, clock.NewTimer(n.self.config.GossipTransport == nil), func(began time.Time, lateBy time.Duration) time.Duration {
+		n.self.runQueue.onTick(lateBy)
+		untilNext := n.tickCore(&hasAnnounced)
+		n.self.ticker.onTick(began, untilNext)
+		return untilNext
+	})
+	return ctx.Err()
 }
 
 // tickCore returns the time until the next tick. hasAnnounced records whether AllHeld (each

@@ -88,7 +88,7 @@ func (c *checker) takeLocal(p ring.Partition, r *bucket.Request, d *bucket.Decis
 		return errUncertain
 	}
 	now := c.self.now()
-	if !c.driver.Decides(now) {
+	if !c.driver.DecidesOn(now, &r.Limit) {
 		return bucket.ErrMoved
 	}
 	if err := c.store.TakeInto(now, int(p), r, d); err != nil {

@@ -145,14 +145,13 @@ func TestCircleIsReused(t *testing.T) {
 		members int
 		isNew   bool
 	}{
-		{3, true},
-		{4, false},
-		{1, false},
-		{smallThreshold - 1, true},
+		{minKeptCircle - 1, false}, // none is kept
+		{minKeptCircle, true},
 		{smallThreshold, false},
 		{smallThreshold + 1, true},
 		{smallThreshold + 3, false},
 		{2, true},
+		{3, false},
 	} {
 		before := b.circle
 		if err := checkHistory(b, xxhash.Sum64, [][]Member{makeMembers(step.members)}); err != nil {

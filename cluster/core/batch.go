@@ -197,3 +197,8 @@ func (b *batchBuilder) finish() Out {
 	n.feed.countUnconfirmed(msg)
 	return Out{To: b.keeper.id, Boot: b.keeper.boot, Msg: msg, Sent: b.now, uncounted: true, formerOnly: formerOnly, notices: b.notices}
 }
+
+// confirmsAll reports whether the recipient has kept all changes of a Replicate message. r may be nil.
+func (r *Reply) confirmsAll() bool {
+	return r != nil && r.Known && len(r.unconfirmed)+len(r.deposedBy) == 0
+}

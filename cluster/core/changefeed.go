@@ -85,7 +85,7 @@ func (f *changeFeed) countUnconfirmed(msg *Message) {
 
 // onDone undoes countUnconfirmed. r may be nil.
 func (f *changeFeed) onDone(msg *Message, r *Reply) {
-	isKept := r != nil && r.Known && len(r.unconfirmed)+len(r.deposedBy) == 0
+	isKept := r.confirmsAll()
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		if q := &f.parts[pl.Partition]; len(pl.Changes) > 0 && pl.Term == q.ownTerm {

@@ -119,6 +119,7 @@ func New(c Config) (*Core, error) {
 	n.voters, n.agreement = n.roster.Electorate(), quorum.NewAgreement(n.roster)
 	n.shutdown = quorum.NewShutdown(n.agreement)
 	n.reporter = reporter{self: c.Self, roster: n.roster, agreement: n.agreement}
+	n.Store.OnChange(n.fence.onChange)
 	n.fence.tickBy.Store(math.MaxInt64)
 	n.fence.set(math.MaxInt64)
 	if c.Gateway {
@@ -167,10 +168,16 @@ func (n *Core) Outbox() []Out {
 	return out
 }
 
-// Decides reports whether this node may serve its partitions at now. Call it before every bucket
-// change, because it also wakes an idle Core, like Stir. It is safe for concurrent use.
+// Decides reports whether this node may serve its partitions at now. Like Stir, it wakes an idle Core,
+// whose Ticks then notice even a short stall. It is safe for concurrent use.
 func (n *Core) Decides(now bucket.Instant) bool {
 	return int64(now) < n.fence.fastUntil.Load() || n.fence.decidesSlow(now)
+}
+
+// DecidesQuietly is Decides for a request to which a stall between two heartbeats does not matter. It
+// leaves an idle Core to be woken by a bucket's change.
+func (n *Core) DecidesQuietly(now bucket.Instant) bool {
+	return n.fence.isDeciding(now) && !n.fence.isLate(now)
 }
 
 // IsLate reports whether this node has probably stalled: see Config.Pause. It is safe for concurrent use.

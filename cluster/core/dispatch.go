@@ -36,7 +36,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	m.hasFiles = m.hasFiles || msg.Inherits // m is restarting the cluster from disk
 	n.learnClusterID(msg.Fleet)
 	if msg.Kind != Beat {
-		defer n.fence.endIdle()
+		defer n.afterMessage(now, msg.hasChanges())
 	}
 	n.reporter.onMessage(now, m, msg, r)
 	switch msg.Kind {
@@ -141,7 +141,7 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 		return
 	}
 	if o.Msg.Kind != Beat {
-		defer n.fence.endIdle()
+		defer n.afterMessage(now, o.Msg.hasChanges() && r.confirmsAll())
 	}
 	if !o.uncounted {
 		m.inflight--

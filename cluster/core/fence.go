@@ -54,6 +54,13 @@ func (f *fence) wakeOnce() {
 	}
 }
 
+// onChange has a bucket's change replicated within Config.Tick. It is safe for concurrent use.
+func (f *fence) onChange() {
+	if f.config.Wake != nil {
+		f.config.Wake()
+	}
+}
+
 func (f *fence) endIdle() {
 	if f.idle {
 		f.idle, f.quiet = false, false

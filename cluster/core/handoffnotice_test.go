@@ -24,7 +24,9 @@ func newHandoffCluster(t *testing.T) *handoffCluster {
 	tc := &handoffCluster{diskCluster: newDiskCluster(t, noBug), change: SyncChange{Key: "k"}}
 	tc.sender = tc.holder()
 	ids := sortedKeys(tc.cores)
-	to := ids[slices.IndexFunc(ids, func(id ring.Member) bool { return id != tc.sender.Self && id != tc.sender.parts[0].replication.get().heir.id })]
+	to := ids[slices.IndexFunc(ids, func(id ring.Member) bool {
+		return id != tc.sender.Self && id != tc.sender.parts[0].replication.get().heir.id
+	})]
 	tc.pair = []ring.Member{tc.sender.Self, to}
 	tc.others = slices.DeleteFunc(ids, func(id ring.Member) bool { return slices.Contains(tc.pair, id) })
 	tc.split(tc.others, tc.pair)

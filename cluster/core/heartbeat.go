@@ -42,7 +42,11 @@ func (n *Core) heartbeatDue(m *member, interval time.Duration) bucket.Instant {
 func (n *Core) nextHeartbeat(now, latest bucket.Instant) bucket.Instant {
 	interval := n.heartbeatInterval(now)
 	for _, m := range n.order {
-		latest = min(latest, n.heartbeatDue(m, interval))
+		due := n.heartbeatDue(m, interval)
+		if n.canSkipHeartbeat(now, m) {
+			due = max(due, min(m.ackedAt+bucket.Instant(n.Fence/timing.HeartbeatsPerFence), m.heartbeatAt+bucket.Instant(n.Call)))
+		}
+		latest = min(latest, due)
 	}
 	return latest
 }

@@ -12,7 +12,7 @@ import (
 // Rest returns how long to wait for the next Tick; call it right after Tick. The result is
 // Config.Tick while there is work, and a fraction of that during a failover or merge backlog. When
 // idle it is the time to the next heartbeat, at most Config.Call. If work arrives sooner, the Core
-// calls Config.Wake once, and Tick must follow within Config.Tick.
+// calls Config.Wake, and Tick must follow within Config.Tick.
 func (n *Core) Rest(now bucket.Instant) time.Duration {
 	rest := n.idleFor(now)
 	n.expectTick(now, rest)
@@ -33,7 +33,7 @@ func (n *Core) idleFor(now bucket.Instant) time.Duration {
 	n.fence.idle = true
 	if (len(n.order) > 0 || n.Journal != nil) && !n.fence.wakeArmed.Swap(true) {
 		n.fence.fastUntil.Store(0) // sends requests to the slow path, which checks wakeArmed
-		// A concurrent Decides may have missed wakeArmed. One more regular Tick picks up its change.
+		// Steady calls of Decides thus keep the Ticks regular, and so reveal a stall between two calls.
 		return n.Config.Tick
 	}
 	n.fence.quiet = n.viewsAgree()
@@ -62,14 +62,22 @@ func (n *Core) viewsAgree() bool {
 	return !slices.ContainsFunc(n.order, func(m *member) bool { return m.epoch != n.epoch })
 }
 
-// hasWork ignores heartbeats.
+// afterMessage wakes an idle Core, unless isChanges: the message had only changes, which were all
+// confirmed. It then needs a Tick only if they have left other work.
+func (n *Core) afterMessage(now bucket.Instant, isChanges bool) {
+	if n.fence.idle && (!isChanges || n.hasWork(now)) {
+		n.fence.endIdle()
+	}
+}
+
+// hasWork ignores heartbeats, and changes that wake the Core themselves.
 func (n *Core) hasWork(now bucket.Instant) bool {
 	if n.Gateway {
 		return n.rings.table == nil
 	}
 	c := &n.claim // this node's request for the partitions that it should hold
-	if n.rings.table == nil || c.round != 0 || !n.nothingToClaim || len(n.feed.changes) > 0 || n.saved.unmerged > 0 ||
-		n.replicas.discarded > 0 || n.stall.until != 0 {
+	if n.rings.table == nil || c.round != 0 || !n.nothingToClaim || n.saved.unmerged > 0 ||
+		n.replicas.discarded > 0 || n.stall.until != 0 || len(n.feed.changes) > 0 && n.hasChurn(now) {
 		return true
 	}
 	if n.rings.self == noIndex || !n.IsDeciding(now) { // out of the ring, or without a quorum
@@ -83,10 +91,10 @@ func (n *Core) hasWork(now bucket.Instant) bool {
 	return false
 }
 
-// hasPendingMessages covers queued and in-flight messages other than heartbeats.
+// hasPendingMessages covers queued and in-flight messages other than heartbeats and sent changes.
 func (m *member) hasPendingMessages() bool {
-	return m.bulk+len(m.handoffs)+len(m.replicas)+len(m.fetches.order)+len(m.offers)+len(m.saved)+len(m.releases)+len(m.changes) > 0
+	return m.bulk-m.changing+len(m.handoffs)+len(m.replicas)+len(m.fetches.order)+len(m.offers)+len(m.saved)+len(m.releases)+len(m.changes) > 0
 }
 
-// Stir wakes an idle Core before a bucket change or other tick work. It is cheap and safe for concurrent use.
+// Stir wakes an idle Core before work that needs a Tick. It is cheap and safe for concurrent use.
 func (n *Core) Stir() { n.fence.wakeIfArmed() }

@@ -79,6 +79,30 @@ func TestIdleHolderReplicatesWithinTick(t *testing.T) {
 	}
 }
 
+// Holder and heir tick once for a change, and no more after its reply.
+func TestQuietChangeCostsOneTick(t *testing.T) {
+	tc := newIdleCluster(t, "a", "b")
+	tc.advance(5 * time.Second)
+	a, p := tc.cores["a"], strings.Index(tc.holders(), "a")
+	tc.advance(time.Second)
+	clear(tc.ticks)
+	const changes = 100
+	for range changes {
+		tc.sent = nil
+		if _, err := a.Store.Take(tc.now, p, &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: changes}, Cost: 1}); err != nil {
+			t.Fatal(err)
+		}
+		tc.advance(simTick + time.Millisecond)
+		if len(tc.sent) != 1 {
+			t.Fatalf("messages within a tick of a change are %q, want one to replicate it", tc.sent)
+		}
+		tc.advance(79 * time.Millisecond)
+	}
+	if tc.ticks["a"] > changes+20 || tc.ticks["b"] > 45 {
+		t.Errorf("for %d changes in 10 s, the holder ticked %d times, and the heir %d", changes, tc.ticks["a"], tc.ticks["b"])
+	}
+}
+
 // After a stall, a node first collects the charges that others admitted meanwhile.
 func TestStallClosesPartitions(t *testing.T) {
 	tc := newIdleCluster(t, "a", "b", "c")

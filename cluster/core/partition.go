@@ -27,7 +27,7 @@ type partition struct {
 	replication sparse[replication]
 
 	claim        sparse[claimProgress]
-	incoming     *assembly // a handoff, or nil
+	incoming     *assembly         // a handoff, or nil
 	accepted     sparse[handoffID] // the last one from a holder, to recognize duplicates
 	announcement sparse[announcement]
 	outgoing     sparse[outgoingHandoff]

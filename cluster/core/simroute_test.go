@@ -108,7 +108,11 @@ func (s *sim) onForward(r *request, m *simNode) {
 // decide serves r if n is the holder.
 func (s *sim) decide(n *simNode, r *request) (bucket.Decision, bool) {
 	now := s.clock(n)
-	if !n.core.Decides(now) {
+	decides := n.core.Decides
+	if r.key.limit.KeepsHistory() { // only the change wakes the core
+		decides = n.core.DecidesQuietly
+	}
+	if !decides(now) {
 		return bucket.Decision{}, false
 	}
 	if r.reservation != nil {

@@ -4,6 +4,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/noriahq/noria/cluster/clock"
 )
 
 // tick is the deadline granularity. A smaller one costs more wakeups while peers are silent.
@@ -32,9 +34,9 @@ type alarm struct {
 	busy atomic.Int64 // links with pending requests
 
 	timerMu sync.Mutex
-	timer   timer   // guarded by timerMu; nil before open and after close
-	wake    instant // guarded by timerMu; when the timer fires
-	stalled instant // guarded by timerMu; total stall time at the last check
+	timer   clock.Timer // guarded by timerMu; nil before open and after close
+	wake    instant     // guarded by timerMu; when the timer fires
+	stalled instant     // guarded by timerMu; total stall time at the last check
 
 	mu   sync.Mutex
 	span atomic.Pointer[clockSpan] // written under mu; nil while it is being replaced
@@ -156,11 +158,11 @@ func (a *alarm) setTimer(wake instant) {
 	if wake != never {
 		delay = wake - now
 	}
-	a.timer.set(delay)
+	a.timer.Set(delay)
 }
 
 // open installs the timer. Until then, scheduleBy does nothing.
-func (a *alarm) open(t timer) {
+func (a *alarm) open(t clock.Timer) {
 	a.timerMu.Lock()
 	defer a.timerMu.Unlock()
 	a.timer = t
@@ -172,7 +174,7 @@ func (a *alarm) close() {
 	defer a.timerMu.Unlock()
 	if a.timer != nil {
 		a.setTimer(never)
-		a.timer.close()
+		a.timer.Close()
 		a.timer = nil
 	}
 }

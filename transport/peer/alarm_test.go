@@ -10,6 +10,8 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+
+	"github.com/noriahq/noria/cluster/clock"
 )
 
 // The alarm is the one timer that expires all peer requests (Asks). Its clock skips stalls of this
@@ -178,7 +180,7 @@ func TestClockIsMonotonicAndSkipsStalls(t *testing.T) {
 func TestStallBeforeFirstAlarmIsSkipped(t *testing.T) {
 	wall := instant(0)
 	a := newAlarm(func() instant { return wall })
-	a.open(newTimer(false))
+	a.open(clock.NewTimer(false))
 	defer a.close()
 	a.scheduleBy(after(a.clock(), slowWait))
 	wall = longStall

@@ -2,7 +2,6 @@ package peer
 
 import (
 	"errors"
-	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,33 +11,6 @@ import (
 )
 
 // The alarm expires pending peer requests (Asks), using one timer for all of them.
-
-// Both kinds of timer fire once for the last delay that was set, and not after they were stopped.
-func TestTimer(t *testing.T) {
-	for name, hasRealSockets := range map[string]bool{"runtime": false, "kernel": true} {
-		t.Run(name, func(t *testing.T) {
-			timer := newTimer(hasRealSockets)
-			if _, isRuntime := timer.(*runtimeTimer); isRuntime == (hasRealSockets && runtime.GOOS == "linux") {
-				t.Fatalf("newTimer(%t) returned a %T", hasRealSockets, timer)
-			}
-			for _, delay := range []time.Duration{-time.Second, 0, 2 * time.Millisecond} {
-				timer.set(time.Hour)
-				began := time.Now()
-				timer.set(delay)
-				if fired := timer.wait(); !fired || time.Since(began) < delay {
-					t.Errorf("wait = %t after %v, want true after %v", fired, time.Since(began), delay)
-				}
-			}
-			timer.set(0)
-			time.Sleep(time.Millisecond)
-			timer.set(never)
-			time.AfterFunc(5*time.Millisecond, timer.close)
-			if timer.wait() {
-				t.Error("a stopped timer fired")
-			}
-		})
-	}
-}
 
 func TestAlarmStopsWhenIdle(t *testing.T) {
 	for name, c := range map[string]struct {

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 
+	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/peerpb"
@@ -217,10 +218,10 @@ func (t *Transport) start(f func()) bool {
 	}
 	if !t.started {
 		t.started = true
-		timer := newTimer(t.hasRealSockets)
+		timer := clock.NewTimer(t.hasRealSockets)
 		t.alarm.open(timer)
 		t.running.Go(func() {
-			for timer.wait() {
+			for timer.Wait() {
 				t.alarm.check(func() []*link { return *t.links.Load() })
 			}
 		})

@@ -14,7 +14,6 @@ import (
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/timing"
-	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
@@ -44,7 +43,7 @@ type Driver struct {
 	stepDown stepDown
 	failover Failover
 	decoders sync.Pool // of *core.Decoder
-	woken    chan struct{}
+	alarm    alarm
 	ended    atomic.Bool // the node's Run has returned
 
 	importsUntil atomic.Int64 // an Instant: see MayHaveImportedHolds
@@ -55,16 +54,13 @@ type Driver struct {
 
 // New makes the core, and returns its Driver.
 func New(c Config) (d *Driver, err error) {
-	d = &Driver{config: c, woken: make(chan struct{}, 1), stepDown: stepDown{changed: make(chan struct{}, 1)}}
-	c.Core.Tick, c.Core.Wake = timing.Tick, func() { wait.Signal(d.woken) }
+	d = &Driver{config: c, stepDown: stepDown{changed: make(chan struct{}, 1)}}
+	c.Core.Tick, c.Core.Wake = timing.Tick, func() { d.alarm.ringWithin(timing.Tick) }
 	d.core, err = core.New(c.Core)
 	return d, err
 }
 
 func (d *Driver) now() bucket.Instant { return bucket.Instant(d.config.Clock.Now()) }
-
-// Woken is signaled when an idle core must tick soon.
-func (d *Driver) Woken() <-chan struct{} { return d.woken }
 
 // Stop makes d ignore further replies.
 func (d *Driver) Stop() { d.ended.Store(true) }

@@ -1,9 +1,12 @@
 package driver
 
 import (
+	"time"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/share"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -16,6 +19,18 @@ func (d *Driver) Holds(p ring.Partition) bool { return d.core.Holds(p) }
 // Decides reports whether this node may serve its partitions, and wakes an idle core. It takes no
 // lock.
 func (d *Driver) Decides(now bucket.Instant) bool { return d.core.Decides(now) }
+
+// maxUnnoticedStall is how long a holder can stall between two heartbeats without noticing.
+const maxUnnoticedStall = 300 * time.Millisecond
+
+// DecidesOn is Decides for a take under l. It keeps the core ticking only if another node's share of l
+// could gain a token during an unnoticed stall.
+func (d *Driver) DecidesOn(now bucket.Instant, l *bucket.Limit) bool {
+	if share.IsRate(l) && l.Tokens <= int64(l.Per/maxUnnoticedStall) || l.KeepsHistory() {
+		return d.core.DecidesQuietly(now)
+	}
+	return d.core.Decides(now)
+}
 
 // IsDeciding is Decides without the wakeup, for read-only callers.
 func (d *Driver) IsDeciding(now bucket.Instant) bool { return d.core.IsDeciding(now) }

@@ -1,4 +1,4 @@
-package peer
+package clock
 
 import (
 	"os"
@@ -12,10 +12,10 @@ import (
 type kernelTimer struct {
 	fd    int
 	file  *os.File // owns fd, and registers it with the network poller
-	count [8]byte  // buffer of wait
+	count [8]byte  // buffer of Wait
 }
 
-func newKernelTimer() (timer, error) {
+func newKernelTimer() (Timer, error) {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
 	if err != nil {
 		return nil, err
@@ -29,17 +29,17 @@ func newKernelTimer() (timer, error) {
 	return &kernelTimer{fd: fd, file: file}, nil
 }
 
-func (t *kernelTimer) set(delay time.Duration) {
+func (t *kernelTimer) Set(delay time.Duration) {
 	var spec unix.ItimerSpec // zero stops the timer
-	if delay != never {
+	if delay != Never {
 		spec.Value = unix.NsecToTimespec(int64(max(delay, 1)))
 	}
 	_ = unix.TimerfdSettime(t.fd, 0, &spec, nil) // fails only for invalid arguments
 }
 
-func (t *kernelTimer) wait() bool {
+func (t *kernelTimer) Wait() bool {
 	_, err := t.file.Read(t.count[:])
 	return err == nil
 }
 
-func (t *kernelTimer) close() { _ = t.file.Close() }
+func (t *kernelTimer) Close() { _ = t.file.Close() }
