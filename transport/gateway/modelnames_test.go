@@ -61,6 +61,28 @@ func TestEachAccountGetsItsOwnName(t *testing.T) {
 	}
 }
 
+// A retry in the same account does not repeat the body that it has rejected.
+func TestSameAccountKeepsAmendedRequest(t *testing.T) {
+	route := accountRoutes()["unscheduled"]
+	route.route, route.second = "retries: 2,", "models: [other]"
+	withProviders(t, "dropped connection", route, func(t *testing.T, c *providerCluster) {
+		rejected, hasDropped := 0, false
+		c.first.fault = func(w http.ResponseWriter, call *providerCall) bool {
+			if call.Options != nil {
+				rejected++
+				http.Error(w, "unknown field stream_options", http.StatusBadRequest)
+			} else if !hasDropped {
+				hasDropped = true
+				panic(http.ErrAbortHandler)
+			}
+			return call.Options != nil
+		}
+		if got := c.chat("ann", "m", `,"stream":true`); !got.isFrom(c.first) || rejected != 1 {
+			t.Errorf("got %+v, after %d rejections", got, rejected)
+		}
+	})
+}
+
 // The gateway tries a rejected body without its own additions, which the next account needs.
 func TestNextAccountGetsUnamendedRequest(t *testing.T) {
 	withProviders(t, "400", withNames(accountRoutes()["unscheduled"], "{m: cheap}", "{m: dear}"), func(t *testing.T, c *providerCluster) {

@@ -73,14 +73,18 @@ func TestStoredConversationBeginsElsewhereAndIsFound(t *testing.T) {
 	}
 }
 
-// The gateway repeats a request with a body only if it knows that the body runs no model.
-func TestUninspectedBodyIsNotLookedUpElsewhere(t *testing.T) {
-	onAllRoutes(t, "DELETE", func(t *testing.T, c *providerCluster) {
-		got := c.send("ann", "DELETE", "/v1/responses/second1", " ", time.Minute)
-		if received, _ := c.second.counts(); got.status != http.StatusNotFound || received != 0 {
-			t.Errorf("got %+v, and the second account %d requests", got, received)
-		}
-	})
+// The gateway repeats a request only if it knows that it runs no model.
+func TestUninspectedRequestIsNotLookedUpElsewhere(t *testing.T) {
+	for body, headers := range map[string][]string{" ": nil, "": {"Connection", "Upgrade", "Upgrade", "websocket"}} {
+		route := accountRoutes()["unscheduled"]
+		route.reserve = "strict, unmetered: allow"
+		withProviders(t, fmt.Sprint(headers), route, func(t *testing.T, c *providerCluster) {
+			got := c.send("ann", "GET", "/v1/responses/second1", body, time.Minute, headers...)
+			if received, _ := c.second.counts(); got.status != http.StatusNotFound || received != 0 {
+				t.Errorf("got %+v, and the second account %d requests", got, received)
+			}
+		})
+	}
 }
 
 func TestStoredConversationAvoidsHungAccount(t *testing.T) {
