@@ -35,7 +35,7 @@ import (
 // A charge whose response is lost is refunded only if it has a hold ID. The first forward of a
 // single check that is neither sync nor a reservation has none, unless the holder was already
 // unresponsive. It is resent anyway, so without a request ID it can be charged twice: see "Holder
-// timeouts" in docs/background/promises.md.
+// timeouts" in docs/background/failures.md.
 type multiCheck struct {
 	checker   *checker
 	v         *peers.View

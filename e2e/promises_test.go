@@ -8,9 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/e2e/transcript"
 )
 
 func readGuaranteesPage(t *testing.T) (page, root string) {
@@ -68,20 +66,4 @@ func hasTest(t *testing.T, dir, name string) bool {
 		}
 	}
 	return false
-}
-
-func TestPromisesCommands(t *testing.T) {
-	testtier.Long(t)
-	page, root := readGuaranteesPage(t)
-	commands, err := transcript.Parse(page)
-	if err != nil || len(commands) == 0 {
-		t.Fatalf("the page has %d commands: %v", len(commands), err)
-	}
-	dir := checkout(t, root)
-	f := &demoFleet{} // the commands start their own cluster
-	for _, c := range commands {
-		if out, status := f.shell(t, dir, c.Text); !c.Match(out) || status != c.Status {
-			t.Errorf("%v: exit status %d, prints\n%s\nwant exit status %d and\n%s", c, status, out, c.Status, strings.Join(c.Output, "\n"))
-		}
-	}
 }

@@ -94,9 +94,6 @@ func TestPages(t *testing.T) {
 	played := 0
 	for _, path := range all {
 		name := filepath.Base(path)
-		if name == "promises.md" {
-			continue // see TestPromisesCommands
-		}
 		if _, ok := taskPages()[name]; ok || name == "backup.md" || name == "kubernetes.md" ||
 			name == "provider-limit.md" || name == "self-hosted-model.md" {
 			continue // see TestTasks, TestBackupTask, TestSchedulerTasks, and TestKubernetesPage in cmd/noria/deploy/check

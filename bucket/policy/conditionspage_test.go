@@ -174,11 +174,3 @@ func TestManualConditions(t *testing.T) {
 		}
 	}
 }
-
-func TestManualWarnings(t *testing.T) {
-	for _, row := range manualTable(t, "Warnings") {
-		if got := withLimit(t, "when", row[0][0]).lintConditions(); len(got) != 1 || !strings.Contains(got[0], row[1][0]) {
-			t.Errorf("%s: %q, want one warning with %q", row[0][0], got, row[1][0])
-		}
-	}
-}

@@ -147,6 +147,26 @@ routes:
 	}
 }
 
+func TestCommonMistakesGetOneWarning(t *testing.T) {
+	for when, want := range map[string]string{
+		`method == "post"`:                    `use "POST"`,
+		`client.ip in ["192.0.2.0/24"]`:       `use cidr("192.0.2.0/24").containsIP(client.ip)`,
+		`client.ip == "2001:db8::1"`:          `only the first 64 bits`,
+		`host == "API.example.com:443"`:       `use "api.example.com"`,
+		`path.startsWith("v1/")`:              `path starts with a slash`,
+		`path == "/search?q=a"`:               `path excludes the query string`,
+		`model == "gpt-*"`:                    `* is matched literally`,
+		`path == "/users/:id"`:                `path has no placeholders`,
+		`path.matches("/users/*/export")`:     `repeats the slash`,
+		`identity.tier == "Pro"`:              `did you mean pro?`,
+		`method == "GET" && method == "HEAD"`: `is never true`,
+	} {
+		if got := withLimit(t, "when", when).lintConditions(); len(got) != 1 || !strings.Contains(got[0], want) {
+			t.Errorf("%s: %q, want one warning with %q", when, got, want)
+		}
+	}
+}
+
 func TestWarningsRedactSecrets(t *testing.T) {
 	for _, when := range []string{
 		`cookie.s == "hunter2%3D"`, `path == "/a?key=hunter2"`, `"s=hunter2" in cookie`, `"Authorization: hunter2" in header`,

@@ -63,7 +63,9 @@ func (p *pageTables) add(fields []field, section, prefix string) {
 			name, f.usage = name+".INDEX", "an upstream with its own key, headers, priority, limits or models"
 		}
 		path := strings.TrimPrefix(section+"."+name, ".")
-		if anchor, own := p.anchors[path]; own && inner != nil {
+		if path == "routes.NAME.llm.weights.MODEL" { // it has the fields of a limit's weights
+			p.rows[section] += fmt.Sprintf("| `%s` | [section](#weights) | | the route's usage weights per model |\n", name)
+		} else if anchor, own := p.anchors[path]; own && inner != nil {
 			p.rows[section] += fmt.Sprintf("| `%s` | [section](#%s) | | %s |\n", name, anchor, f.usage)
 			p.add(inner, path, "")
 		} else if inner != nil {

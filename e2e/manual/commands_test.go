@@ -90,7 +90,7 @@ func (p *commandsPage) generate(commands []command) {
 	p.WriteString("\n| command | description |\n|---|---|\n")
 	users := map[option]int{}
 	for _, c := range commands[1:] {
-		if !strings.HasPrefix(c.name, "noria completion ") {
+		if strings.Count(c.name, " ") == 1 {
 			fmt.Fprintf(p, "| [`%s`](#%s) | %s |\n", c.name, strings.ReplaceAll(c.name, " ", "-"), c.short)
 		}
 		for _, o := range c.options {
@@ -101,7 +101,8 @@ func (p *commandsPage) generate(commands []command) {
 			}
 		}
 	}
-	p.WriteString("\n## Shared flags\n\nEach command lists the shared flags it accepts.\n")
+	p.WriteString("\n## Shared flags\n\nEach command lists the shared flags it accepts. The *connection flags* are `" +
+		strings.Join(connectionFlags, "`, `") + "`.\n")
 	p.writeTable(p.shared, nil)
 	for _, c := range commands[1:] {
 		p.writeCommand(c)
@@ -113,14 +114,11 @@ func (p *commandsPage) writeCommand(c command) {
 		fmt.Fprintf(p, "\n- `%s`\n", c.name)
 		return
 	}
-	fmt.Fprintf(p, "\n#%s %s\n\n`%s`\n", strings.Repeat("#", strings.Count(c.name, " ")), c.name, c.usage)
-	for paragraph := range strings.SplitSeq(c.long, "\n\n") {
-		if strings.Contains(paragraph, "  ") {
-			fmt.Fprintf(p, "\n```text\n%s\n```\n", paragraph)
-		} else {
-			fmt.Fprintf(p, "\n%s\n", escape(paragraph))
-		}
+	fmt.Fprintf(p, "\n#%s %s\n", strings.Repeat("#", strings.Count(c.name, " ")), c.name)
+	if usage := strings.TrimSuffix(c.usage, " [flags]"); usage != c.name {
+		fmt.Fprintf(p, "\n`%s`\n", usage)
 	}
+	p.writeDescription(c)
 	if len(c.groups) > 0 {
 		for _, g := range c.groups {
 			fmt.Fprintf(p, "\n### %s\n", g.heading)
@@ -139,8 +137,62 @@ func (p *commandsPage) writeCommand(c command) {
 	}
 	p.writeTable(own, nil)
 	if len(shared) > 0 {
-		fmt.Fprintf(p, "\n[Shared flags](#shared-flags): %s.\n", strings.Join(shared, ", "))
+		fmt.Fprintf(p, "\n[Shared flags](#shared-flags): %s.\n", strings.Join(groupConnectionFlags(shared), ", "))
 	}
+}
+
+// guides has the page that explains a command and those below it. Of their descriptions, the
+// reference repeats only the tables.
+var guides = map[string]string{
+	"noria api-keys":        "[API keys](api-keys.md)",
+	"noria chaos":           "[Chaos testing](../tasks/chaos.md)",
+	"noria config fields":   "[Environment variables](policy.md#environment-variables)",
+	"noria config hash-key": "[The key file](policy.md#the-key-file)",
+	"noria config init":     "[Set up certificates and tokens](security.md#set-up-certificates-and-tokens)",
+	"noria health":          "[Health checks](../tasks/operating.md#health-checks)",
+	"noria keys":            "[Gossip keys](security.md#gossip-keys)",
+	"noria limits":          "[Caller usage and overrides](callers.md)",
+	"noria members":         "[Replacing hosts](../tasks/operating.md#replacing-hosts)",
+	"noria prices":          "[Import from LiteLLM](prices.md#import-from-litellm)",
+	"noria ratelimit":       "[Envoy Gateway](../tasks/envoy-gateway.md)",
+	"noria serve":           "[Operating a cluster](../tasks/operating.md) and [Security](security.md)",
+	"noria state":           "[Unknown spend](../background/failures.md#unknown-spend)",
+	"noria usage":           "[Usage](callers.md#usage)",
+}
+
+func (p *commandsPage) writeDescription(c command) {
+	parent := c.name[:strings.LastIndex(c.name, " ")]
+	if c.name == "noria help" || c.name == "noria completion" { // the library's texts only repeat the summary
+		return
+	}
+	if guide := guides[c.name]; guide != "" {
+		fmt.Fprintf(p, "\nSee %s.\n", guide)
+	} else if guides[parent] != "" {
+		fmt.Fprintf(p, "\n%s.\n", escape(c.short))
+	}
+	for paragraph := range strings.SplitSeq(c.long, "\n\n") {
+		if strings.Contains(paragraph, "  ") {
+			fmt.Fprintf(p, "\n```text\n%s\n```\n", paragraph)
+		} else if guides[c.name]+guides[parent] == "" {
+			fmt.Fprintf(p, "\n%s\n", escape(paragraph))
+		}
+	}
+}
+
+// connectionFlags are listed under one name by the commands that have all of them.
+var connectionFlags = strings.Fields(
+	"--admin --node --output --secure --timeout --tls --tls-ca --tls-cert --tls-key --tls-name --token-file")
+
+const connectionGroup = "the connection flags"
+
+func groupConnectionFlags(quoted []string) []string {
+	others := slices.DeleteFunc(slices.Clone(quoted), func(name string) bool {
+		return slices.Contains(connectionFlags, strings.Trim(name, "`"))
+	})
+	if len(quoted)-len(others) < len(connectionFlags) {
+		return quoted
+	}
+	return append(others, connectionGroup)
 }
 
 // longMeaning is the length above which only the first clause of a flag's meaning stands in its cell.
@@ -196,7 +248,7 @@ func TestCommandsPageHasRecord(t *testing.T) {
 	page, sections := read(t, reference+"commands.md"), map[string]string{}
 	for _, section := range regexp.MustCompile(`\n#+ noria `).Split(page, -1)[1:] {
 		name, text, _ := strings.Cut(section, "\n")
-		sections["noria "+name] = text
+		sections["noria "+name] = strings.Replace(text, connectionGroup, "`"+strings.Join(connectionFlags, "` `")+"`", 1)
 	}
 	sections["noria"], _, _ = strings.Cut(page, generatedMark)
 	sections["noria serve"] += sections["noria"] // the introduction has the hidden flags
