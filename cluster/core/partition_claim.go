@@ -8,7 +8,7 @@ import (
 )
 
 // A claimProgress is what this node's claims have found out about one partition, in the current view.
-type claimProgress struct {
+type claimProgress struct { //nolint:recvcheck // readers get a copy from sparse.get
 	round         uint64         // of the last claim; handoffs for any other are rejected
 	promisedBy    *member        // expected sender of a handoff or a fetched copy
 	promisedUntil bucket.Instant // when to claim again

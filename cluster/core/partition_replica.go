@@ -2,7 +2,7 @@ package core
 
 // A localReplica describes the copy in Config.Replicas. It lasts from a holder's first message, or
 // a handoff to that holder, until the copy is released or promoted. The zero value means none.
-type localReplica struct {
+type localReplica struct { //nolint:recvcheck // readers get a copy from sparse.get
 	description
 	from          *member // its holder, or nil
 	maybeLastCopy bool    // that holder is gone

@@ -8,7 +8,7 @@ import (
 // A savedCopy describes a partition's saved buckets, which are in Config.Saved: an earlier run
 // wrote them to disk, or they diverged from the holder's. It lasts until the holder has merged them
 // or does not need them.
-type savedCopy struct {
+type savedCopy struct { //nolint:recvcheck // readers get a copy from sparse.get
 	description
 	isJournaled bool // false for a pre-journal snapshot
 

@@ -20,7 +20,7 @@ import (
 // An announcement tracks which members know of the keeper, the member whose replica acknowledges a
 // holder's changes. It lasts until this node's next term, because the reply to a sync change may
 // arrive after a handoff, and still confirms it.
-type announcement struct {
+type announcement struct { //nolint:recvcheck // readers get a copy from sparse.get
 	keeper    *member
 	fullSeq   uint64 // of the keeper's full replica, as in releases, or 0
 	watermark uint64 // 0 until a sync change needs one

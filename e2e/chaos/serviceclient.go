@@ -121,6 +121,8 @@ func (c *serviceClient) send(ctx context.Context, port, key string) (Answer, err
 		return Answer{}, err
 	case status == http.StatusServiceUnavailable:
 		return Answer{Degraded: true}, nil
+	case status == http.StatusUnauthorized && status != c.config.AdmittedStatus:
+		return Answer{}, errors.New("HTTP 401 Unauthorized; to test a limit on failed logins, pass --admitted-status 401")
 	case status >= http.StatusBadRequest && status != http.StatusTooManyRequests && status != c.config.AdmittedStatus:
 		return Answer{}, fmt.Errorf("HTTP %d %s", status, http.StatusText(status))
 	}

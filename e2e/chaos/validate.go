@@ -185,7 +185,7 @@ func (l Limit) validate(run time.Duration) map[string]error {
 	}
 	switch per := max(1, float64(parsed.Per)); {
 	case parsed.HasBan():
-		wrong["limit"] = fmt.Errorf("%q has a ban, which the checker does not model: use the limit without its ban", l.Limit)
+		wrong["limit"] = fmt.Errorf("%q has a ban, which the checker does not model: use the limit without its ban, also in a service under test", l.Limit)
 	case parsed.Window == bucket.Sliding: // needs neither a node's clock nor a product of tokens and time
 	case parsed.Window != bucket.None && !isLongWindow(parsed):
 		wrong["limit"] = fmt.Errorf("%q is a window, which depends on a node clock that the checker cannot see: use a steady rate, a sliding window, or a quota that never refills or lasts at least a day",

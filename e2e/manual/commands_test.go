@@ -160,13 +160,19 @@ var guides = map[string]string{
 	"noria usage":           "[Usage](callers.md#usage)",
 }
 
+// tableIntroductions follow the link to a guide.
+var tableIntroductions = map[string]string{
+	"noria chaos":     ". These are the report's two verdicts, and the built-in plans",
+	"noria ratelimit": ". It reads these variables of Envoy's service",
+}
+
 func (p *commandsPage) writeDescription(c command) {
 	parent := c.name[:strings.LastIndex(c.name, " ")]
 	if c.name == "noria help" || c.name == "noria completion" { // the library's texts only repeat the summary
 		return
 	}
 	if guide := guides[c.name]; guide != "" {
-		fmt.Fprintf(p, "\nSee %s.\n", guide)
+		fmt.Fprintf(p, "\nSee %s.\n", guide+tableIntroductions[c.name])
 	} else if guides[parent] != "" {
 		fmt.Fprintf(p, "\n%s.\n", escape(c.short))
 	}
