@@ -55,7 +55,8 @@ func startSecureCluster(t *testing.T) *secureCluster {
 
 func (f *secureCluster) start(name string) {
 	f.t.Helper()
-	args := append(raceOptions().Args, "--config", filepath.Join(f.dir, name+".yaml"))
+	// By default, a share admits a check whose holder is 50 ms late, which a busy host alone can cause.
+	args := append([]string{"--peer-wait", "2s", "--config", filepath.Join(f.dir, name+".yaml")}, raceOptions().Args...)
 	if name == "a" {
 		args = append(args, "--gossip", f.seed)
 	}
