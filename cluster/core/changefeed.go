@@ -87,6 +87,9 @@ func (f *changeFeed) countUnconfirmed(msg *Message) {
 func (f *changeFeed) onDone(msg *Message, r *Reply) {
 	isKept := r.confirmsAll()
 	for i := range msg.Parts {
+		f.prefetcher.load(&f.parts[msg.Parts[i].Partition])
+	}
+	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		if q := &f.parts[pl.Partition]; len(pl.Changes) > 0 && pl.Term == q.ownTerm {
 			q.replication.update((*replication).onChangesDone)

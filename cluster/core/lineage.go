@@ -2,7 +2,6 @@ package core
 
 import (
 	"cmp"
-	"iter"
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
@@ -11,31 +10,22 @@ import (
 // A crash may leave any subset of a partition's parcels, and failover may start from those. So each
 // carries its buckets' bucket.Lineage, unless the receiver has a full replica.
 
-// chunkWithLineage is chunkBySize that also yields each chunk's records in l, which may be nil.
-func chunkWithLineage[T any](
+// cutWithLineage returns the first chunk of all, as chunkBySize does, and its records in l, which may be nil.
+// It is no iterator, because that would allocate for each changed partition.
+func cutWithLineage[T any](
 	now bucket.Instant, l *bucket.Lineage, all []T, maxEntries int, size func(*T) int, state func(*T) *bucket.State,
-) iter.Seq2[[]T, []bucket.State] {
-	return func(yield func([]T, []bucket.State) bool) {
-		var records []bucket.State
-		sizeWithShares := func(entry *T) int {
-			bytes := size(entry)
-			if l != nil {
-				for _, share := range l.Shares(now, state(entry)) {
-					records, bytes = append(records, share), bytes+stateSize(&share)
-				}
-			}
-			return bytes
-		}
-		for piece := range chunkBySize(all, maxEntries, sizeWithShares) {
-			if l != nil {
-				records = append(records, l.Branch())
-			}
-			if !yield(piece, records) {
-				return
-			}
-			records = nil
-		}
+) (chunk []T, records []bucket.State) {
+	if l == nil {
+		return firstChunk(all, maxEntries, size), nil
 	}
+	chunk = firstChunk(all, maxEntries, func(entry *T) int {
+		bytes := size(entry)
+		for _, share := range l.Shares(now, state(entry)) {
+			records, bytes = append(records, share), bytes+stateSize(&share)
+		}
+		return bytes
+	})
+	return chunk, append(records, l.Branch())
 }
 
 func chunkStates(now bucket.Instant, p int, of *bucket.Store, sizes transferSizes) [][]bucket.State {
@@ -59,15 +49,16 @@ func chunkStates(now bucket.Instant, p int, of *bucket.Store, sizes transferSize
 	}
 	all, pieces = slices.DeleteFunc(all, func(st bucket.State) bool { return isAttached[st.Key] }), nil
 	itself := func(st *bucket.State) *bucket.State { return st }
-	for states, records := range chunkWithLineage(now, l, all, sizes.parcelEntries, stateSize, itself) {
-		pieces = append(pieces, append(records, states...))
+	for len(all) > 0 {
+		states, records := cutWithLineage(now, l, all, sizes.parcelEntries, stateSize, itself)
+		pieces, all = append(pieces, append(records, states...)), all[len(states):]
 	}
 	return pieces
 }
 
-// chunkChanges yields the Changes and States of parcels for the heir.
-func (q *partition) chunkChanges(now bucket.Instant, of *bucket.Store, all []bucket.Change) iter.Seq2[[]bucket.Change, []bucket.State] {
-	return chunkWithLineage(now, q.replication.edit().unreplicatedLineage(of, all[0].Partition), all, maxParcelEntries, changeSize,
+// cutChanges returns the Changes and States of the first parcel for the heir.
+func (q *partition) cutChanges(now bucket.Instant, of *bucket.Store, all []bucket.Change) ([]bucket.Change, []bucket.State) {
+	return cutWithLineage(now, q.replication.edit().unreplicatedLineage(of, all[0].Partition), all, maxParcelEntries, changeSize,
 		func(c *bucket.Change) *bucket.State { return &c.State })
 }
 

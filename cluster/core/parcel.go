@@ -71,18 +71,22 @@ func (p *Parcel) exportCaptured() {
 // chunkBySize splits a slice into pieces of bounded length and size.
 func chunkBySize[T any](all []T, maxEntries int, size func(*T) int) iter.Seq[[]T] {
 	return func(yield func([]T) bool) {
-		from, bytes := 0, 0
-		for i := range all {
-			bytes += size(&all[i])
-			if i+1 < len(all) && i+1-from < maxEntries && bytes < maxParcelBytes {
-				continue
-			}
-			if !yield(all[from : i+1 : i+1]) {
+		for rest := all; len(rest) > 0; {
+			chunk := firstChunk(rest, maxEntries, size)
+			if !yield(chunk) {
 				return
 			}
-			from, bytes = i+1, 0
+			rest = rest[len(chunk):]
 		}
 	}
+}
+
+func firstChunk[T any](all []T, maxEntries int, size func(*T) int) []T {
+	n := 0
+	for bytes := 0; n < min(len(all), maxEntries) && bytes < maxParcelBytes; n++ {
+		bytes += size(&all[n])
+	}
+	return all[:n:n]
 }
 
 // entryBytes bounds an encoded entry, excluding strings.

@@ -100,7 +100,9 @@ func (n *Core) sendChanges(now bucket.Instant, m *member) {
 	k.spare = n.feed.scratch.parcels.take(len(m.changes))
 	for _, all := range m.changes {
 		p := all[0].Partition
-		for changes, lineage := range n.parts[p].chunkChanges(now, n.Store, all) {
+		for len(all) > 0 {
+			changes, lineage := n.parts[p].cutChanges(now, n.Store, all)
+			all = all[len(changes):]
 			pl := Parcel{Partition: ring.Partition(p), Term: n.parts[p].term, States: lineage, Changes: changes}
 			r := n.parts[p].replication.get()
 			pl.baseSeq = r.baseSeqFor(m)
@@ -185,9 +187,6 @@ func (n *Core) onReplicateReply(now bucket.Instant, m *member, msg *Message, r *
 	if r == nil {
 		n.resendReplicas(msg)
 		return
-	}
-	for i := range msg.Parts {
-		n.feed.prefetcher.load(&n.parts[msg.Parts[i].Partition])
 	}
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]

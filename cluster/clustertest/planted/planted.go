@@ -94,7 +94,7 @@ func bugs() map[string][]edit {
 		"replicas-stay":      {{"release.go", "queueRelease(m *member, p int) {\n\tif n.canRelease(m, p)", "OLD && !BUG"}},
 
 		// Partial replicas.
-		"changes-lack-lineage": {{"replicate.go", "chunkChanges(now, n.Store, all) {", "OLD\nif BUG { lineage = nil }"}},
+		"changes-lack-lineage": {{"replicate.go", "cutChanges(now, n.Store, all)", "OLD\nif BUG { lineage = nil }"}},
 		"parcels-lack-lineage": {{"parcel.go", "range chunkStates(now, p, store, n.sizes)", `range func() [][]bucket.State {
 		if BUG { return slices.Collect(chunkBySize(store.Export(now, p), n.sizes.parcelEntries, stateSize)) }
 		return chunkStates(now, p, store, n.sizes)
