@@ -129,10 +129,7 @@ func (s *Store) appendChange(now Instant, i int, r *record, to []Change) []Chang
 	r.clearMarks()
 	part := s.table.partitionOf(i, r)
 	ids := s.ids.takeChanges(now, part, r.key(), nil, false)
-	var holds []Reserved
-	if s.refunds.hasCharges(i) { // usually false, which saves a call per bucket
-		holds = s.refunds.pendingHolds(now, i, r)
-	}
+	holds := s.refunds.pendingHolds(now, i, r)
 	debt := s.extras.owed(now, i, r)
 	if debt == 0 && !replaces && len(ids)+len(holds) == 0 && !s.extras.hasHistory(i, r) {
 		return to

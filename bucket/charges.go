@@ -2,6 +2,7 @@ package bucket
 
 import (
 	"hash/fnv"
+	"hash/maphash"
 	"iter"
 	"slices"
 	"strings"
@@ -80,10 +81,11 @@ func (c *charge) recordRelease(by Attempt) {
 
 // keyCharges tracks one key's charges, as long as it has any.
 type keyCharges struct {
-	key             shardKey          // cloned
+	indexEntry
 	count           int               // charges in the queue
 	rates           debtList[*charge] // see list
 	unlisted        []*charge         // to be added to rates
+	unlistedBuf     [2]*charge        // backing array for unlisted
 	replacedAt      uint64            // chargeQueue.added when a holder's state last replaced the bucket
 	localCredits    credits
 	importedCredits credits
@@ -97,8 +99,9 @@ type shardCharges struct {
 	queue    chargeQueue
 	canceled cancellations
 
-	byKey   map[shardKey]*keyCharges
-	merging map[uint32]*pendingMerge // imports in progress, by partition number
+	byKey          chargeIndex
+	hadHoldChanges bool                     // otherwise replication need not look up its keys
+	merging        map[uint32]*pendingMerge // imports in progress, by partition number
 }
 
 // refunds tracks a Store's refundable charges and their holds, and returns tokens to buckets.
@@ -126,18 +129,20 @@ func chargeName(id string) uint64 {
 // holdTime returns the time by which holds expire. It does not pass the last Store.Expire.
 func (rf *refunds) holdTime(now Instant) Instant { return min(now, Instant(rf.expiredAt.Load())) }
 
+func (rf *refunds) hash(key string) uint64 { return maphash.String(rf.table.seed, key) }
+
 // The refunds methods below, except expireCharges, require the shard lock.
 
 func (rf *refunds) findCharges(part int, key string) *keyCharges {
 	if all := rf.byShard[rf.table.shardIndex(part)]; all != nil {
-		return all.byKey[shardKey{rf.table.numberOf(part), key}]
+		return all.byKey.find(rf.hash(key), shardKey{rf.table.numberOf(part), key})
 	}
 	return nil
 }
 
 func (rf *refunds) chargesOf(i int, r *record) *keyCharges {
 	if all := rf.byShard[i]; all != nil {
-		return all.byKey[rf.table.shardKey(r)]
+		return all.byKey.find(rf.hash(r.key()), rf.table.shardKey(r))
 	}
 	return nil
 }
@@ -153,7 +158,7 @@ func (rf *refunds) hasCharges(i int) bool { return rf.byShard[i] != nil }
 
 func (rf *refunds) ensureShard(i int) *shardCharges {
 	if rf.byShard[i] == nil {
-		rf.byShard[i] = &shardCharges{byKey: make(map[shardKey]*keyCharges)}
+		rf.byShard[i] = new(shardCharges)
 	}
 	return rf.byShard[i]
 }
@@ -162,10 +167,14 @@ func (rf *refunds) ensureShard(i int) *shardCharges {
 func (rf *refunds) addCharge(now Instant, key string, c *charge) {
 	i := rf.table.shardIndex(c.part)
 	all := rf.ensureShard(i)
-	rf.dropExpiredCharges(rf.holdTime(now), i, rf.count.Add(1) > maxCharges)
+	// Once the owner calls Store.Expire, nothing expires between its calls.
+	if isFull := rf.count.Add(1) > maxCharges; isFull || rf.holdTime(now) == now {
+		rf.dropExpiredCharges(rf.holdTime(now), i, isFull)
+	}
 	if c.perKey = rf.findCharges(c.part, key); c.perKey == nil {
-		c.perKey = &keyCharges{key: shardKey{rf.table.numberOf(c.part), strings.Clone(key)}}
-		all.byKey[c.perKey.key] = c.perKey
+		c.perKey = &keyCharges{indexEntry: indexEntry{hash: rf.hash(key), key: shardKey{rf.table.numberOf(c.part), strings.Clone(key)}}}
+		c.perKey.unlisted = c.perKey.unlistedBuf[:0]
+		all.byKey.add(c.perKey)
 	}
 	c.key = c.perKey.key
 	c.perKey.count++
@@ -215,7 +224,7 @@ func (rf *refunds) dropCharge(i int, c *charge) {
 	k.changes = slices.DeleteFunc(k.changes, func(h holdChange) bool { return h.charge == c })
 	k.count--
 	if k.count == 0 {
-		delete(rf.byShard[i].byKey, k.key)
+		rf.byShard[i].byKey.remove(k)
 	}
 }
 

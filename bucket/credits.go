@@ -56,7 +56,8 @@ func (k *keyCharges) list() *debtList[*charge] {
 			k.rates.push(debtNode[*charge]{item: c, count: 1}, c.least)
 		}
 	}
-	k.unlisted = nil
+	clear(k.unlistedBuf[:])
+	k.unlisted = k.unlistedBuf[:0]
 	return &k.rates
 }
 
@@ -73,8 +74,24 @@ func (rf *refunds) lowestDebt(now Instant, i int, r *record, next limit.Bucket) 
 // recordDebt must precede each rise of r's debt. next is r's bucket, or the one that replaces it.
 func (rf *refunds) recordDebt(now Instant, i int, r *record, next limit.Bucket) {
 	if k := rf.chargesOf(i, r); k != nil && rf.plans.at(r.plan()).Refills() {
-		k.list().noteOwed(rf.lowestDebt(now, i, r, next))
+		k.noteOwed(rf.lowestDebt(now, i, r, next))
 	}
+}
+
+// maxUnlisted is the number of charges that are cheaper to visit than to keep in a debtList.
+const maxUnlisted = 8
+
+// noteOwed bounds the refunds of all charges by a debt. Most keys need no debtList for that,
+// because refill soon leaves their charges nothing to refund.
+func (k *keyCharges) noteOwed(units int64) {
+	if !k.rates.isEmpty() || len(k.unlisted) > maxUnlisted {
+		k.list().noteOwed(units)
+		return
+	}
+	k.unlisted = slices.DeleteFunc(k.unlisted, func(c *charge) bool {
+		c.least = min(c.least, units)
+		return c.least <= 0 || c.final
+	})
 }
 
 // maxRefund returns the most that c can refund to r, in units, however few it took. Their plans
@@ -122,7 +139,7 @@ func (rf *refunds) recordLowered(i int, r *record, units int64) {
 // older charges' refunds.
 func (rf *refunds) recordForgotten(i int, r *record) {
 	if k := rf.chargesOf(i, r); k != nil {
-		k.list().noteOwed(0)
+		k.noteOwed(0)
 	}
 	rf.recordLowered(i, r, r.bucket.Debt())
 }

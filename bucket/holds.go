@@ -69,6 +69,7 @@ func (rf *refunds) queueHold(c *charge, by Attempt) {
 		k.changes = slices.Delete(k.changes, 0, maxHoldChanges/2)
 	}
 	k.changes = append(k.changes, holdChange{c, by, ended})
+	rf.byShard[rf.table.shardIndex(c.part)].hadHoldChanges = true
 }
 
 func (k *keyCharges) findHoldChange(name uint64, by Attempt) int {
@@ -90,7 +91,7 @@ func (rf *refunds) markUnconfirmed(part int) {
 	if all == nil || rf.table.isFrozen(part) {
 		return
 	}
-	for _, k := range all.byKey {
+	for k := range all.byKey.all {
 		if k.key.number != rf.table.numberOf(part) || len(k.changes) == 0 {
 			continue
 		}
@@ -108,7 +109,7 @@ func (rf *refunds) requeueHold(part int, h *holdState) {
 
 func (rf *refunds) clearHoldChanges(part int) {
 	if all := rf.byShard[rf.table.shardIndex(part)]; all != nil {
-		for _, k := range all.byKey {
+		for k := range all.byKey.all {
 			if k.key.number == rf.table.numberOf(part) {
 				k.changes = nil
 			}
@@ -117,6 +118,9 @@ func (rf *refunds) clearHoldChanges(part int) {
 }
 
 func (rf *refunds) pendingHolds(now Instant, i int, r *record) (holds []Reserved) {
+	if all := rf.byShard[i]; all == nil || !all.hadHoldChanges {
+		return nil
+	}
 	k := rf.chargesOf(i, r)
 	if k == nil {
 		return nil

@@ -253,7 +253,7 @@ func TestBusyShardDropsOldKeys(t *testing.T) {
 		}
 		s.Expire(now)
 	}
-	if got, most := len(s.refunds.byShard[0].byKey), int(HoldFor/every)+2; got == 0 || got > most {
+	if got, most := s.refunds.byShard[0].byKey.count, int(HoldFor/every)+2; got == 0 || got > most {
 		t.Errorf("the shard has the bookkeeping of %d keys, want 1 to %d", got, most)
 	}
 }
