@@ -239,3 +239,29 @@ func TestLateClaimReplyStartsNoOrphan(t *testing.T) {
 		t.Errorf("the holders are %s", tc.holders())
 	}
 }
+
+// A member may be unable to send its duplicate yet, as while its handoff to a third one is in doubt.
+func TestDuplicateIsClaimedUntilItIsGone(t *testing.T) {
+	tc := newTestCluster(t, "a", "b")
+	a, p := tc.cores["a"], ring.Partition(strings.Index(tc.holders(), "a"))
+	isClaimed := func(status Status) (isClaimed bool) {
+		for range 100 {
+			tc.now += bucket.Instant(20 * time.Millisecond)
+			a.Tick(tc.now)
+			for _, o := range a.Outbox() {
+				r := tc.cores["b"].Tell(tc.now, "a", o.Msg)
+				if i := slices.Index(o.Msg.Wanted, p); i >= 0 {
+					r.Places[i].Status, isClaimed = status, true
+				}
+				a.Done(tc.now, o, r)
+			}
+		}
+		return isClaimed
+	}
+	a.claim.recheckWith(tc.now, a.members["b"], a.parts)
+	a.nothingToClaim = false
+	got := []bool{isClaimed(Keeps), isClaimed(Keeps), isClaimed(Nothing), isClaimed(Nothing)}
+	if want := []bool{true, true, true, false}; !slices.Equal(got, want) {
+		t.Errorf("claims in four periods, of which the first two have a duplicate: %v, want %v", got, want)
+	}
+}

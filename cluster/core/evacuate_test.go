@@ -428,3 +428,35 @@ func TestAbandonReportsUnconfirmedCopies(t *testing.T) {
 		}
 	}
 }
+
+// Failover reads a replica before saved buckets, so an evacuated copy absorbs it, unless another holder still updates it.
+func TestEvacuatedCopyAbsorbsReplicaThatWouldHideIt(t *testing.T) {
+	for name, tt := range map[string]struct {
+		term                       Term // of the evacuated copy; the replica has 2
+		isFromHolder, isHolderLost bool
+		isAbsorbed                 bool
+	}{
+		"from the replica's holder":        {term: 2, isFromHolder: true, isAbsorbed: true},
+		"from a later holder":              {term: 3, isAbsorbed: true},
+		"from a second heir":               {term: 2},
+		"from a lost holder's second heir": {term: 2, isHolderLost: true, isAbsorbed: true},
+		"of an earlier term":               {term: 1, isFromHolder: true},
+	} {
+		tc := newTestCluster(t, "a", "b", "c")
+		p := strings.Index(tc.holders(), "b")
+		heir, from := tc.cores[tc.cores["b"].parts[p].replication.get().heir.id], ring.Member("x")
+		heir.parts[p].replica.edit().advance(heir.members["b"], versionAt(2, 1))
+		if tt.isFromHolder {
+			from = "b"
+		}
+		if tt.isHolderLost {
+			heir.Lost(ring.Partition(p), "b")
+		}
+		c := tc.cores["b"].exportLocal(tc.now, p, inStore)
+		c.Last.Term, c.Full.Term = tt.term, tt.term
+		EvacuationOf(heir).keep(tc.now, from, p, c)
+		if q := &heir.parts[p]; q.replica.get().Exists() == tt.isAbsorbed || !q.saved.get().Exists() {
+			t.Errorf("%s: replica %+v, saved %+v; want the replica absorbed: %t", name, q.replica.get(), q.saved.get(), tt.isAbsorbed)
+		}
+	}
+}

@@ -268,3 +268,19 @@ func TestOnlyItsHolderContinuesReplica(t *testing.T) {
 		}
 	}
 }
+
+// The heir's replica stays valid until the receiver has the buckets, so a slow handoff need not fail sync checks.
+func TestHeirKeepsChangesDuringHandoff(t *testing.T) {
+	tc := newTestCluster(t, "a", "b", "c")
+	a, p := tc.cores["a"], strings.Index(tc.holders(), "a")
+	tc.takeTokens(p, "k", 1)
+	tc.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind == Handoff }
+	tc.setMembers("-a", "b", "c")
+	tc.advance(200 * time.Millisecond)
+	if a.parts[p].state != sending {
+		t.Fatalf("the partition is in state %d, want a handoff in flight", a.parts[p].state)
+	}
+	if keeper, ok := (&SyncChange{Partition: ring.Partition(p), Key: "k"}).Keeper(a); keeper == "" || !ok {
+		t.Errorf("Keeper = %q, %t; want a member that can confirm the change", keeper, ok)
+	}
+}

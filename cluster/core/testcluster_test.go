@@ -117,6 +117,11 @@ func (tc *testCluster) advance(d time.Duration) {
 		}
 		tc.exchange()
 	}
+	for _, c := range tc.cores {
+		if err := checkPartitions(c); err != nil {
+			tc.t.Fatal(err)
+		}
+	}
 }
 
 func (tc *testCluster) settle() { tc.advance(3 * time.Second) }
