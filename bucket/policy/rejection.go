@@ -64,16 +64,16 @@ func (d Denial) value(name string) (text string, ok bool) {
 func (a *builder) rejectionFields(r *Route) ([]field, func(position)) {
 	body := valueSpec{kind: "text", maxBytes: maxRejection}
 	return []field{
-			scalarField("json", "JSON body, with {{limit}}, {{amount}}, {{message}}, {{status}} and {{retry_after}}",
-				body, &r.Rejection.JSON, "", parseJSONRejection),
-			scalarField("html", "HTML body with the same placeholders, for clients that accept text/html",
-				body, &r.Rejection.HTML, "", parseRejection),
-		}, func(at position) {
-			if r.Kind != HTTP {
-				a.addErrorf(at, "routes.%s.rejection requires kind http, because clients of kind %s need their protocol's errors; "+
-					"set the limit's message instead", r.Name, r.Kind)
-			}
+		scalarField("json", "JSON body, with {{limit}}, {{amount}}, {{message}}, {{status}} and {{retry_after}}",
+			body, &r.Rejection.JSON, "", parseJSONRejection),
+		scalarField("html", "HTML body with the same placeholders, for clients that accept text/html",
+			body, &r.Rejection.HTML, "", parseRejection),
+	}, func(at position) {
+		if r.Kind != HTTP {
+			a.addErrorf(at, "routes.%s.rejection requires kind http, because clients of kind %s need their protocol's errors; "+
+				"set the limit's message instead", r.Name, r.Kind)
 		}
+	}
 }
 
 func parseRejection(template string) (string, error) {
