@@ -123,8 +123,8 @@ func (e *peerExtension) end(now bucket.Instant) {
 	*e = peerExtension{isKnown: true, earlierAck: e.earlierAck, reportUntil: now + bucket.Instant(reportFor)}
 }
 
-// withDrift returns the length, plus an allowance for clock drift.
-func (e *peerExtension) withDrift() time.Duration { return e.length + e.length/32 }
+// withDrift adds an allowance for clock drift to the length of a fence.
+func withDrift(length time.Duration) time.Duration { return length + length/32 }
 
 // A Fences tracks the extensions of a Table's members.
 type Fences struct {
@@ -250,6 +250,7 @@ func (f *Fences) advance(now bucket.Instant, local Local) (mustSave bool) {
 	}
 	s.isDone, f.mayExtend, f.advancedAt = isDone, local.MayExtend, now
 	f.grantOwn(now, local.MayExtend && !s.isDone)
+	f.inheritFences()
 	if f.isIdle() {
 		return f.saving > 0
 	}
@@ -262,7 +263,7 @@ func (f *Fences) advance(now bucket.Instant, local Local) (mustSave bool) {
 			e.end(now)
 		case m.isHolder() || !isAgreed || e.droppedAt == 0:
 			e.droppedAt = now
-		case now.Sub(e.droppedAt) > e.withDrift():
+		case now.Sub(e.droppedAt) > withDrift(e.length):
 			e.end(now)
 		}
 		f.include(m)

@@ -15,9 +15,15 @@ import (
 //
 // Those voters overlap every quorum of their set and its predecessor. For earlier sets, the bound is
 // carried forward at each change, and new voters take it from their peers.
+//
+// The reports also tell a new holder what remains of a normal fence that began before its start.
 
 // reportFor exceeds the time by which one node may drop a member before the others.
 const reportFor = 15 * time.Second
+
+// maxUnasked keeps heartbeats small while a large cluster restarts. A new holder that lacks a report
+// waits a whole fence.
+const maxUnasked = 8
 
 // An ackReport says when its sender last acknowledged a member, that is, responded to it as a holder.
 // It has ages, because clocks differ. A delayed report thus overstates the times, which is safe.
@@ -41,10 +47,28 @@ func (f *Fences) ownLastAck(m *member) bucket.Instant {
 	if m != nil {
 		at = max(at, m.lastAck)
 	}
+	if m != nil && m.isUnseen && f.advancedAt < m.fencedAt {
+		at = max(at, m.fencedAt-bucket.Instant(t.config.Fence))
+	}
 	return at
 }
 
-// reportsFor returns the reports on the quiet members, and on those that to is waiting for.
+// inheritFences shortens the wait for each voter that was already absent when this node started, to
+// the time that remains of its fence.
+func (f *Fences) inheritFences() {
+	t := f.table
+	for _, m := range t.unfenced {
+		if !m.isUnseen || m.fencedAt <= f.advancedAt {
+			continue
+		}
+		if lastAck := f.quorumLastAck(m, t.startedAt); lastAck != Always {
+			m.fencedAt = min(m.fencedAt, lastAck+bucket.Instant(withDrift(t.config.Fence)))
+		}
+	}
+}
+
+// reportsFor returns the reports on the quiet members, and on those that to is waiting for. A new
+// holder waits for all absent voters. It gets their reports unasked, before its admission changes the set.
 func (f *Fences) reportsFor(to *member) (reports []ackReport) {
 	ageOf := func(at bucket.Instant) time.Duration { return min(max(f.advancedAt.Sub(at), 0), maxReportedFence) }
 	for _, m := range f.quiet {
@@ -53,6 +77,15 @@ func (f *Fences) reportsFor(to *member) (reports []ackReport) {
 	for _, r := range to.status.acks {
 		if m := f.table.roster.all[r.id]; r.isAwaited && !slices.Contains(f.quiet, m) {
 			reports = append(reports, ackReport{id: r.id, age: ageOf(f.ownLastAck(m))})
+		}
+	}
+	if to.Gateway || f.advancedAt.Sub(to.since) >= f.table.config.Fence {
+		return reports
+	}
+	for _, m := range f.table.voters {
+		isReported := func(r ackReport) bool { return r.id == m.ID }
+		if m.state != present && len(reports) < maxUnasked && !slices.ContainsFunc(reports, isReported) {
+			reports = append(reports, ackReport{id: m.ID, age: ageOf(f.ownLastAck(m))})
 		}
 	}
 	return reports
@@ -87,7 +120,7 @@ func (f *Fences) quorumLastAck(m *member, writtenSince bucket.Instant) bucket.In
 // hasLapsed reports whether the reports show that no quorum has acknowledged m for its whole extension.
 func (f *Fences) hasLapsed(now bucket.Instant, m *member) bool {
 	for lastAck := max(m.extension.earlierAck, m.lastAck); lastAck != Always; {
-		deadline := lastAck + bucket.Instant(m.extension.withDrift())
+		deadline := lastAck + bucket.Instant(withDrift(m.extension.length))
 		if now <= deadline {
 			break
 		}

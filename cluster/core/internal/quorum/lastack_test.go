@@ -364,3 +364,111 @@ func TestVotersReportOnRequest(t *testing.T) {
 		t.Errorf("the reports continue: %+v", table.roster.all["c"].status.acks)
 	}
 }
+
+// A new holder waits for a voter that it has never seen until that one's fence ends, and no longer.
+func TestNewHolderInheritsRemainingFence(t *testing.T) {
+	for _, joinAfter := range []time.Duration{modelTick, 500 * time.Millisecond, 3 * time.Second} {
+		for _, joiners := range []int{1, 3} {
+			m := newFenceModel(0)
+			f := &m.subject.table.fences
+			f.Anticipate(false)
+			m.run(time.Second, nil)
+			for _, n := range m.others() {
+				m.deaf[n], m.dropped[n] = true, true
+			}
+			m.updateViews()
+			fencedAt := m.subject.table.electorate.ConfirmedAt(nil) + bucket.Instant(f.Own())
+			m.run(joinAfter, nil)
+			var n *node
+			for range joiners {
+				n = m.join()
+			}
+			latest := max(fencedAt, m.now) + bucket.Instant(3*modelTick)
+			for m.tick(nil); n.table.OthersMayDecide(m.now); {
+				m.tick(nil)
+			}
+			if m.now < fencedAt || m.now > latest {
+				t.Errorf("the last of %d holders that join after %v waits until %v after the fence", joiners, joinAfter, m.now.Sub(fencedAt))
+			}
+		}
+	}
+}
+
+// Voters that restart have forgotten their acknowledgments, so their reports must not end each other's wait.
+func TestRestartedVotersOutwaitFenceThatTheyGranted(t *testing.T) {
+	m := newFenceModel(0)
+	f, granters := &m.subject.table.fences, m.nodes[1:3]
+	f.Anticipate(false)
+	m.run(time.Second, nil)
+	for _, n := range m.nodes[3:] {
+		m.deaf[n], m.dropped[n] = true, true
+	}
+	m.updateViews()
+	m.run(3*time.Second, nil)
+	fencedAt := m.subject.table.electorate.ConfirmedAt(nil) + bucket.Instant(f.Own())
+	for _, n := range granters {
+		n.saved = record{set: n.table.set, vote: n.agreement.acceptor.vote}.encode()
+		n.start(m.now)
+		m.deaf[n], m.dropped[n] = true, true
+	}
+	m.updateViews()
+	for m.tick(nil); m.now < fencedAt; m.tick(nil) {
+		for _, n := range granters {
+			if !n.table.OthersMayDecide(m.now) {
+				t.Fatalf("%s stops waiting %v early", n.ID, fencedAt.Sub(m.now))
+			}
+		}
+	}
+	if granters[0].table.self.voter.Boot != granters[0].Boot {
+		t.Error("the restarted voter was not readmitted in time, so its reports were never trusted")
+	}
+}
+
+// Unasked reports go only to new holders, only about absent voters, and only once about each.
+func TestUnaskedReportsAreFew(t *testing.T) {
+	m, table, _ := silentSubject() // its extension has the subject reported anyway
+	joiner := m.join()
+	to := table.roster.all[joiner.ID]
+	for _, absent := range []int{0, 1, 3 * maxUnasked} {
+		set := table.set
+		for i := range absent {
+			set = set.with(Voter{ID: ring.Member(fmt.Sprint("absent", i)), Boot: 1})
+		}
+		table.setVoters(m.now, set)
+		if got, want := len(table.fences.reportsFor(to)), min(1+absent, maxUnasked); got != want {
+			t.Errorf("with %d more absent voters, a new holder gets %d reports, want %d", absent, got, want)
+		}
+	}
+	for name, other := range map[string]*member{"an old holder": table.roster.all["c"], "a new gateway": {Peer: Peer{Gateway: true}, since: m.now}} {
+		if got := table.fences.reportsFor(other); len(got) != 1 {
+			t.Errorf("%s gets %+v, want only the report on the extension", name, got)
+		}
+	}
+}
+
+// Reports are about a voter's own fence. Its renounced vote may still extend the fences of others.
+func TestReportsDoNotShortenWaitAfterRenouncement(t *testing.T) {
+	m, _, _ := silentSubject()
+	n := m.join()
+	m.tick(nil)
+	subject, end := n.table.roster.all[m.subject.ID], m.now+bucket.Instant(n.table.config.Fence)
+	n.table.forgetRenounced(m.now, subject)
+	if n.table.fences.inheritFences(); subject.fencedAt < end {
+		t.Errorf("the wait ends %v early", end.Sub(subject.fencedAt))
+	}
+}
+
+// An assumed fence counts as an acknowledgment only while it lasts, or it would postpone the end of an extension.
+func TestOnlyPendingAssumedFenceIsReported(t *testing.T) {
+	m, table, subject := silentSubject()
+	for _, tt := range []struct {
+		isUnseen bool
+		left     bucket.Instant
+		isAck    bool
+	}{{true, 1, true}, {true, 0, false}, {false, 1, false}} {
+		subject.isUnseen, subject.fencedAt = tt.isUnseen, m.now+tt.left
+		if isAck := table.fences.ownLastAck(subject) > subject.lastAck; isAck != tt.isAck {
+			t.Errorf("%+v: reported as an acknowledgment: %t", tt, isAck)
+		}
+	}
+}

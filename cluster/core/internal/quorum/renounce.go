@@ -90,7 +90,7 @@ func (a *Agreement) OnRenounced(now bucket.Instant, id ring.Member, boot uint64,
 func (t *Table) forgetRenounced(now bucket.Instant, m *member) {
 	t.roster.setState(m, forgotten)
 	m.since, m.announced, m.extension = now, true, peerExtension{isKnown: true}
-	m.fencedAt = max(m.fencedAt, now+bucket.Instant(t.config.Fence))
+	m.fencedAt, m.isUnseen = max(m.fencedAt, now+bucket.Instant(t.config.Fence)), false
 }
 
 // HasSilentStayer reports whether a holder that was not leaving has recently become silent.

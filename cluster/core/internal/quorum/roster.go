@@ -66,6 +66,7 @@ type member struct {
 
 	exitedUnseen bool           // out of contact before its exit, so it may have voted elsewhere
 	fencedAt     bucket.Instant // although absent, it may serve until then
+	isUnseen     bool           // fencedAt is assumed, because this incarnation knows it only from a set
 	mayHaveMoved bool           // may have handed off to unseen members
 	lastAck      bucket.Instant // when this node last acknowledged any incarnation, or Never
 	extension    peerExtension

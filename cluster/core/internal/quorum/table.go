@@ -120,7 +120,7 @@ func (t *Table) appear(now bucket.Instant, p Peer) {
 		m.since, m.presumed, m.announced = now, m.counts || !p.Gateway, false
 		t.roster.setState(m, present)
 	}
-	m.Peer = p
+	m.Peer, m.isUnseen = p, false
 	if !p.Gateway {
 		m.fencedAt = 0
 	}
@@ -161,6 +161,7 @@ func (t *Table) setVoters(now bucket.Instant, s *Set) {
 		if m == nil {
 			m = t.roster.add(Peer{ID: v.ID, Boot: v.Boot}, now)
 			m.fencedAt = cmp.Or(t.startedAt, now) + bucket.Instant(t.config.Fence) // this node may have responded to it before restarting
+			m.isUnseen = true
 		}
 		if m.state != present && (m.Boot < v.Boot || m.voter != v && !t.set.IsOpen()) {
 			m.Peer, m.since, m.announced = Peer{ID: v.ID, Boot: max(m.Boot, v.Boot)}, now, false
