@@ -42,7 +42,7 @@ func (r *runner) loseDisk(ctx context.Context, node string) error {
 		err = r.startNode(ctx, node)
 	}
 	r.finishFault(fault, err)
-	r.restarted = time.Now()
+	r.restarted, r.hadEmptyDisk = time.Now(), true
 	return err
 }
 
@@ -73,7 +73,8 @@ func (r *runner) killAll(ctx context.Context, s Step) error {
 	if err != nil {
 		return err
 	}
-	if lost != "" && !r.awaitReplicas(ctx) {
+	// After a disk loss, an in-order start would leave the only copy of some partitions down despite a quorum.
+	if (lost != "" || r.hadEmptyDisk && s.How == InOrder) && !r.awaitReplicas(ctx) {
 		return ctx.Err()
 	}
 	fault := r.beginFault(KillAll, "")
@@ -88,7 +89,7 @@ func (r *runner) killAll(ctx context.Context, s Step) error {
 		err = r.restartAll(ctx, fault, s, nodes, lost)
 	}
 	r.finishFault(fault, err)
-	r.restarted = time.Now()
+	r.restarted, r.hadEmptyDisk = time.Now(), lost != ""
 	return err
 }
 

@@ -79,7 +79,8 @@ func Run(ctx context.Context, c Config) (h *History, err error) {
 }
 
 type runner struct {
-	restarted time.Time // end of the last disk fault; guarded by stepMu
+	restarted    time.Time // end of the last disk fault; guarded by stepMu
+	hadEmptyDisk bool      // a node lost its disk in that fault; guarded by stepMu
 
 	plan     Plan
 	fleet    Fleet
