@@ -52,7 +52,8 @@ func TestChaosService(t *testing.T) {
 	}
 	dir := t.TempDir()
 	addPrograms(t, dir)
-	buildShop(t, dir, section)
+	buildShop(t, dir, section, "errors.Is(err, noria.ErrStopped)", `errors.Is(err, noria.ErrStopped) && os.Getenv("IGNORE_STOP") == ""`,
+		"return fleet.Err()", `if os.Getenv("IGNORE_STOP") != "" { return <-served }; return fleet.Err()`)
 	term := openTerminal(t, dir, freeTaskPorts(t), "XDG_STATE_HOME="+dir)
 	defer term.close()
 	expect(t, term, commands[0], false)
@@ -77,7 +78,8 @@ func TestChaosService(t *testing.T) {
 		status             int
 	}{
 		{"127.0.0.1:7946", "{gossip}", "Limit violated: limit without faults", 1},
-		{"127.0.0.1:7946", "{seeds}", "Guarantee violated: contact between replicas", 1}, // they have one name, and fail open
+		{"127.0.0.1:7946", "{seeds}", "name is taken by a live node", 3},                                  // they have one name
+		{"127.0.0.1:7946", "{seeds} IGNORE_STOP=true", "Guarantee violated: contact between replicas", 1}, // and fail open
 		{"--limit 10/m", "--limit 20/m", "Limit violated: false rejections", 1},
 		{"/orders", "/typo", "HTTP 404 Not Found", 1},
 		{"/orders'", "/typo' --admitted-status 404", "All guarantees held", 0},

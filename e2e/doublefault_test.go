@@ -2,7 +2,9 @@ package e2e
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"net/url"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -10,6 +12,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/transport/clusteradmin"
 )
 
 // A sync quota stays spent if one node crashes while another leaves.
@@ -46,21 +49,32 @@ func TestHolderAndHeirDie(t *testing.T) {
 	fleet := harness.Start(t, 5, harness.Options{})
 	waitReplicas(t, fleet)
 	s := spend(t, fleet, 300, harness.Check{Limit: "quota 3", Durability: "sync", OnLost: "deny", ColdStart: "empty"})
-	alive := fleet.Alive()
-	for _, n := range alive[:2] {
-		n.Kill()
-	}
+	holder := fleet.Holder(s.keys[0], s.template.Limit)
+	heir := fleet.Node(heirOf(t, holder, s.keys[0]))
+	holder.Kill()
+	heir.Kill()
 	fleet.WaitAgreed()
-	if again := s.admitted(t, alive[4]); again > 0 {
+	alive := fleet.Alive()
+	if again := s.admitted(t, alive[0]); again > 0 {
 		t.Errorf("%d of %d spent quotas admit again", again, len(s.keys))
 	}
 	lost := 0.0
-	for _, n := range alive[2:] {
+	for _, n := range alive {
 		lost += metric(t, n, `noria_promotions_total{from="nothing"}`)
 	}
 	if lost == 0 {
 		t.Error("no partition counts as lost")
 	}
+}
+
+func heirOf(t *testing.T, holder *harness.Node, key string) string {
+	t.Helper()
+	_, body, err := harness.Get(t.Context(), holder.Addr.Admin, "/ring?key="+url.QueryEscape(key))
+	var answer clusteradmin.RingAnswer
+	if err != nil || json.Unmarshal([]byte(body), &answer) != nil || len(answer.Keys) != 1 {
+		t.Fatalf("look up the heir of %s: %s, %v", key, body, err)
+	}
+	return string(answer.Keys[0].Heir)
 }
 
 func waitReplicas(t *testing.T, fleet *harness.Fleet) {
