@@ -38,8 +38,14 @@ func TestFailingScriptIsReducedAndSaved(t *testing.T) {
 	known := readScript(t, "testdata/crash-after-replacement.txt")
 	padded := mustParse(t, known.String()+"start x\nready\nstop x\ndrained\nunlist c\nwait 1s\n")
 	path := filepath.Join(t.TempDir(), "reduced.txt")
-	saveReduced(t, path, padded, TimeBound, 60)
-	if got := readScript(t, path); len(got.Steps) > len(known.Steps) || len(got.Steps) < 3 {
-		t.Errorf("expected 3 to %d steps, got:\n%v", len(known.Steps), got)
+	forbidKills := func(h *History) []Violation { // no script violates a real rule
+		if slices.ContainsFunc(h.Events, is(Kill)) {
+			return []Violation{{Rule: TimeBound}}
+		}
+		return nil
+	}
+	saveReduced(t, path, padded, TimeBound, forbidKills, 60)
+	if got := readScript(t, path); len(got.Steps) != 2 || got.Steps[1].Verb != Kill {
+		t.Errorf("expected a start and a kill, got:\n%v", got)
 	}
 }

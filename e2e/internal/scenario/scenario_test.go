@@ -44,7 +44,7 @@ func TestGeneratedScripts(t *testing.T) {
 			t.Log(explain(s, h, violations))
 			if isFirst && *reduces > 0 {
 				path := filepath.Join("testdata", fmt.Sprintf("seed-%d.txt", seed))
-				saveReduced(t, path, s, violations[0].Rule, *reduces)
+				saveReduced(t, path, s, violations[0].Rule, Check, *reduces)
 			}
 			t.Fail()
 		})
@@ -82,10 +82,10 @@ func replay(t *testing.T, pattern string) {
 
 // saveReduced writes a shorter script that violates the same rule. A candidate must fail twice in a
 // row, so that the result does not depend on a rare goroutine order.
-func saveReduced(t *testing.T, path string, s Script, rule Rule, runs int) {
+func saveReduced(t *testing.T, path string, s Script, rule Rule, check func(*History) []Violation, runs int) {
 	fails := func(c Script) bool {
 		runs--
-		return runs >= 0 && violates(Check(Run(t, c, slog.New(slog.DiscardHandler))), rule)
+		return runs >= 0 && violates(check(Run(t, c, slog.New(slog.DiscardHandler))), rule)
 	}
 	s = Reduce(s, func(c Script) bool { return fails(c) && fails(c) }) //nolint:staticcheck // runs differ
 	if err := os.WriteFile(path, fmt.Appendf(nil, "# Violation: %s.\n%v", rule, s), 0o600); err != nil {
