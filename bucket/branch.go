@@ -19,20 +19,20 @@ import (
 // Trunk is the first branch of buckets that had none.
 const Trunk = 1
 
-// branchOf returns the current branch, or 0.
-func (s *Store) branchOf(part int) uint64 {
+// BranchOf returns the number of the current branch of partition part, or 0.
+func (s *Store) BranchOf(part int) uint64 {
 	st, _ := s.State(0, part, branchKey) // the record has no window, so the time does not matter
 	return decodeMetadata(st).branch
 }
 
 // HasBranch reports whether partition part has a branch. Other copies must then be merged by Restore.
-func (s *Store) HasBranch(part int) bool { return s.branchOf(part) != 0 }
+func (s *Store) HasBranch(part int) bool { return s.BranchOf(part) != 0 }
 
 // Branch starts a new branch because another copy may have or gain spend that this one lacks.
 // Restore then adds the two. number must be below MaxQuota and unique among copies; unless it
 // exceeds the current branch, Branch does nothing. It may return ErrFull.
 func (s *Store) Branch(now Instant, part int, number uint64) error {
-	present := s.branchOf(part)
+	present := s.BranchOf(part)
 	if number <= present {
 		return nil
 	}
@@ -50,7 +50,7 @@ func (s *Store) Branch(now Instant, part int, number uint64) error {
 // of missing branches. The rest, or everything if either copy has no branch, merges as in Import
 // and ImportReserved. The partition continues on the later branch.
 func (s *Store) Restore(now Instant, part int, states []State, reserved []Reserved) error {
-	ours := s.branchOf(part)
+	ours := s.BranchOf(part)
 	if ours == 0 || !decodeMetadata(states...).hasBranch {
 		return errors.Join(s.Import(now, part, states), s.ImportReserved(now, part, reserved))
 	}

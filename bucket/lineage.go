@@ -18,7 +18,7 @@ type Lineage struct {
 
 // Lineage returns the Lineage of partition part, or nil if it has no branch. It visits all keys of the partition.
 func (s *Store) Lineage(part int) *Lineage {
-	branch := s.branchOf(part)
+	branch := s.BranchOf(part)
 	if branch == 0 {
 		return nil
 	}

@@ -226,7 +226,7 @@ func TestSecondLossIsAdded(t *testing.T) {
 }
 
 func TestSpendIsExactAfterRandomDivergence(t *testing.T) {
-	testtier.Long(t)
+	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	for seed := range *budgetSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

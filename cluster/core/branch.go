@@ -163,8 +163,12 @@ func (n *Core) uniqueEra(now bucket.Instant, era Term) Term {
 // two bootstrapping nodes may share an era.
 func (n *Core) beginBranch(now bucket.Instant, p int, term Term) {
 	n.backlog.touched += n.Store.Len(p)
-	// On failure, merges take the maximum.
-	_ = n.Store.Branch(now, p, uint64(term)+xxhash.Sum64String(string(n.Self))%(1<<copies.EraBits))
+	id := uint64(term) + xxhash.Sum64String(string(n.Self))%(1<<copies.EraBits)
+	// A merged copy may have come from an era that is ahead of this node's. The store ignores a lower ID.
+	if present := n.Store.BranchOf(p); present > id {
+		id = present + 1 + id%(1<<copies.EraBits-1) // depends on both the node and the era
+	}
+	_ = n.Store.Branch(now, p, id) // on failure, merges take the maximum
 }
 
 // stashOlderEra moves local buckets of p from eras before term's to the saved store, as well as a
