@@ -70,11 +70,11 @@ func TestHolderAndHeirDie(t *testing.T) {
 func heirOf(t *testing.T, holder *harness.Node, key string) string {
 	t.Helper()
 	_, body, err := harness.Get(t.Context(), holder.Addr.Admin, "/ring?key="+url.QueryEscape(key))
-	var answer clusteradmin.RingAnswer
-	if err != nil || json.Unmarshal([]byte(body), &answer) != nil || len(answer.Keys) != 1 {
+	var response clusteradmin.RingAnswer
+	if err != nil || json.Unmarshal([]byte(body), &response) != nil || len(response.Keys) != 1 {
 		t.Fatalf("look up the heir of %s: %s, %v", key, body, err)
 	}
-	return string(answer.Keys[0].Heir)
+	return string(response.Keys[0].Heir)
 }
 
 func waitReplicas(t *testing.T, fleet *harness.Fleet) {
