@@ -1,8 +1,10 @@
 package bucket
 
 import (
+	"bytes"
 	"maps"
 	"slices"
+	"strings"
 )
 
 // This file splits a key's quota spend by the copy of the partition that admitted it, so that a
@@ -68,10 +70,11 @@ func coalesceShares(shares map[uint64]int64, upTo uint64) map[uint64]int64 {
 	return lumped
 }
 
-// A partitionCopy is an exported partition, grouped for a merge.
+// A partitionCopy is an exported partition, grouped for a merge. An export's order is random, so
+// accounts and their records are updated in sorted order, which keeps simulations reproducible.
 type partitionCopy struct {
 	branch   uint64
-	ids      []accountID // in the order of the states
+	ids      []accountID // sorted
 	accounts map[accountID]*account
 	others   []State // rates and bookkeeping records, whose debts may encode names and times
 }
@@ -97,6 +100,7 @@ func groupByAccount(states []State) *partitionCopy {
 			}
 		}
 	}
+	slices.SortFunc(c.ids, func(a, b accountID) int { return bytes.Compare(a[:], b[:]) })
 	return c
 }
 
@@ -109,7 +113,7 @@ func (c *partitionCopy) account(id accountID) *account {
 
 // endBranch returns the record updates that end the current branch. A key without debt loses its shares.
 func (a *account) endBranch(id accountID, present, next uint64) []State {
-	changes := slices.Clone(a.records)
+	changes := slices.SortedFunc(slices.Values(a.records), func(x, y State) int { return strings.Compare(x.Key, y.Key) })
 	for i := range changes {
 		changes[i].Debt = 0
 	}
