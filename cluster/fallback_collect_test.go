@@ -14,6 +14,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/ring"
 )
 
 // Under bucket.Share, a node that cannot reach a key's holder admits its share, an equal fraction
@@ -56,10 +57,33 @@ func viaCheckAll(n *cluster.Node, r bucket.Request) (d bucket.Decision, err erro
 	return d, err
 }
 
+// chargeDelay is longer than the tick for which a new holder's first sync decision may wait, and
+// shorter than the default Config.PeerWait.
+const chargeDelay = 40 * time.Millisecond
+
+// A slowChargeTransport delays charges, so that they reach a new holder later than checks do.
+type slowChargeTransport struct{ cluster.Transport }
+
+func (t slowChargeTransport) Peer(id ring.Member, addr string) cluster.Peer {
+	return slowChargePeer{t.Transport.Peer(id, addr)}
+}
+
+type slowChargePeer struct{ cluster.Peer }
+
+func (p slowChargePeer) Ask(a *cluster.Ask) {
+	if a.Op == cluster.OpCharge {
+		time.AfterFunc(chargeDelay, func() { p.Peer.Ask(a) })
+		return
+	}
+	p.Peer.Ask(a)
+}
+
 // loseHolder isolates a holder under excess load, and returns the largest overshoot of any key, in tokens.
 func loseHolder(t *testing.T, l bucket.Limit, check checkFunc, prepare func(*cluster.Node)) float64 {
 	const enough = time.Second / 2 // to fail over and drain all buckets
-	c := clustertest.Start(t, "a", "b", "c", "d", "e")
+	c := clustertest.StartWith(t, clustertest.Setup{
+		Config: func(c *cluster.Config) { c.Transport = slowChargeTransport{c.Transport} },
+	}, "a", "b", "c", "d", "e")
 	for _, name := range c.Names() {
 		prepare(c.Node(name))
 	}
@@ -84,7 +108,7 @@ func loseHolder(t *testing.T, l bucket.Limit, check checkFunc, prepare func(*clu
 			if cutAt.Load() != 0 && d.Allowed && !d.Degraded && d.Node != "a" {
 				replacedAt.CompareAndSwap(0, int64(time.Since(begin)))
 			}
-			if !d.Allowed { // short, to drain the new bucket before periodic charges arrive
+			if !d.Allowed { // short, to drain the new bucket before the charges arrive
 				time.Sleep(time.Millisecond)
 			}
 		}
@@ -135,15 +159,11 @@ func TestNextHolderKnowsShares(t *testing.T) {
 func TestNextHolderTooEarly(t *testing.T) {
 	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
-	worst := 0.0
-	for run := 0; run < 10 && worst <= 1; run++ { // the bug shows only if callers are faster than the charges
-		bubble.Test(t, func(t *testing.T) {
-			worst = loseHolder(t, limit(t, "60/s burst 300"), viaCheck, (*cluster.Node).PlantEarlyDecisions)
-		})
-	}
-	if worst <= 1 {
-		t.Errorf("%.1f tokens were admitted beyond the limit, want many", worst)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		if worst := loseHolder(t, limit(t, "60/s burst 300"), viaCheck, (*cluster.Node).PlantEarlyDecisions); worst < 10 {
+			t.Errorf("%.1f tokens were admitted beyond the limit, want at least 10", worst)
+		}
+	})
 }
 
 func TestHolderLossNeverExceedsQuota(t *testing.T) {
