@@ -28,14 +28,15 @@ const (
 	scarceTokens            = 100
 	scarceBudget            = 4 * scarceTokens // of each user whose name starts with "capped"
 
-	// scarceTransit is the longest time from a check to the upstream.
+	// scarceTransit is the longest time from a check to the upstream, unless the check waits for a new heir.
 	scarceTransit = 250 * time.Millisecond
 )
 
 // A scarceCall is a stream as the upstream saw it.
 type scarceCall struct {
 	route, node string
-	at          time.Time
+	sent, at    time.Time
+	earliest    time.Time // at which its limits can have been charged
 }
 
 // A scarceUpstream streams in OpenAI's format, and records what reaches it.
@@ -59,8 +60,14 @@ func (u *scarceUpstream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if route == "slots" {
 		slots = 1
 	}
+	sent, err := time.Parse(time.RFC3339Nano, r.Header.Get("X-Sent"))
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
 	u.mu.Lock()
-	u.calls = append(u.calls, scarceCall{route, r.Header.Get("X-Node"), time.Now()})
+	now := time.Now()
+	u.calls = append(u.calls, scarceCall{route: route, node: r.Header.Get("X-Node"), sent: sent, at: now, earliest: now.Add(-scarceTransit)})
 	u.billed[call.User] += scarcePrompt + call.MaxTokens
 	u.running += slots
 	u.peak = max(u.peak, u.running)
@@ -205,6 +212,7 @@ func (l *scarceLoad) call(n *harness.Node, route, user string) string {
 		scarceTokens-scarcePrompt)
 	r := httptest.NewRequest(http.MethodPost, "http://"+n.Addr.HTTP+"/"+route+"/v1/chat/completions", strings.NewReader(text))
 	r.RequestURI, r.Header = "", http.Header{"Content-Type": {"application/json"}, "X-User": {user}, "X-Node": {n.Name}, "X-Route": {route}}
+	r.Header.Set("X-Sent", time.Now().Format(time.RFC3339Nano))
 	res, err := l.client.Do(r)
 	if err != nil {
 		l.t.Errorf("%s: %v", n.Name, err)
@@ -251,11 +259,16 @@ func (l *scarceLoad) expectService(phase string, fraction float64, nodes ...*har
 func (l *scarceLoad) expectRate(calls []scarceCall, fraction, burst float64) {
 	l.t.Helper()
 	for i, first := range calls {
-		for j, last := range calls[i:] {
-			span := last.at.Sub(first.at)
-			if most := burst + fraction*scarceRate*(span+scarceTransit).Seconds(); float64(j+1) > most {
+		count := 0
+		for _, last := range calls {
+			if last.earliest.Before(first.earliest) {
+				continue
+			}
+			count++
+			span := last.at.Sub(first.earliest)
+			if most := burst + fraction*scarceRate*span.Seconds(); float64(count) > most {
 				l.t.Errorf("%s: %d calls in the %v until %s, expected at most %.1f",
-					first.route, j+1, span, last.at.Format(time.StampMilli), most)
+					first.route, count, span, last.at.Format(time.StampMilli), most)
 				var timeline []string
 				for _, c := range calls[max(i-10, 0):min(i+30, len(calls))] {
 					timeline = append(timeline, c.node+c.at.Format("@05.000"))

@@ -70,8 +70,14 @@ func partitionEach(t *testing.T, prefix, onLost string) {
 		return onLost == "share" && c.at.After(began[c.node]) && c.at.Before(ended[c.node])
 	}
 	for _, route := range []string{"calls", "tokens"} {
-		l.expectRate(slices.DeleteFunc(l.upstream.callsOf(route), isShare), 1, burst)
-		l.expectRate(l.upstream.callsOf(route), 4.0/3, burst+scarceBurst/3.0)
+		calls := l.upstream.callsOf(route)
+		if onLost == "deny" {
+			for _, at := range began {
+				allowForHeirWait(calls, at)
+			}
+		}
+		l.expectRate(calls, 4.0/3, burst+scarceBurst/3.0)
+		l.expectRate(slices.DeleteFunc(calls, isShare), 1, burst)
 		for node, at := range began {
 			alone := slices.DeleteFunc(l.upstream.callsOf(route), func(c scarceCall) bool {
 				return c.node != node || c.at.Sub(at) < 5*time.Second || c.at.Sub(at) > 15*time.Second
@@ -81,6 +87,17 @@ func partitionEach(t *testing.T, prefix, onLost string) {
 			if onLost == "deny" && len(alone) > 0 || onLost == "share" && len(alone) < 10*scarceRate/3/2 {
 				t.Errorf("%s: %s did not follow on_lost: %s", route, node, onLost)
 			}
+		}
+	}
+}
+
+// allowForHeirWait backdates the calls that a failover may have held back. A sync check whose heir was
+// lost at cut is charged at once, but is admitted only when a new heir has confirmed it.
+func allowForHeirWait(calls []scarceCall, cut time.Time) {
+	const failover = 4 * time.Second
+	for i := range calls {
+		if c := &calls[i]; c.at.After(cut) && c.at.Sub(cut) < failover {
+			c.earliest = slices.MaxFunc([]time.Time{c.sent, cut.Add(-scarceTransit)}, time.Time.Compare)
 		}
 	}
 }
