@@ -41,6 +41,8 @@ type reservation struct {
 	changed   bool    // in shardReservations.changed
 	removed   bool    // from shardReservations
 
+	followsSettled bool // it replaced a settled reservation with its ID
+
 	// waived is the peak debt set aside by a lowered burst since the reservation. A settlement
 	// refunds these units first, as if they had never been consumed.
 	waived int64
@@ -252,6 +254,7 @@ func (rs *reservations) put(i int, key reservationKey, res *reservation) {
 	all := rs.ensureShard(i)
 	if old := all.byID[key]; old != nil {
 		res.round = max(res.round, old.round+1)
+		res.followsSettled = old.state == settled || old.followsSettled
 		rs.remove(i, old)
 	}
 	k := all.byKey[key.shardKey]

@@ -107,7 +107,11 @@ func (s *Store) cancelReservation(now Instant, c *charge) bool {
 		}
 		l.lowerFrom(res, c.receipt.Units())
 	}
-	s.reservations.end(now+Instant(endedRetention), s.table.shardIndex(c.part), res, undone, 0)
+	state := undone
+	if res.followsSettled && c.plan.HasSlots() {
+		state = settled // a slot's ID is reusable, so a late attempt takes it again. A repeated settlement must still be known
+	}
+	s.reservations.end(now+Instant(endedRetention), s.table.shardIndex(c.part), res, state, 0)
 	s.settleCopies(now, c.part, &Settlement{Key: c.key.key, ID: c.id})
 	return true
 }

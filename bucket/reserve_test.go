@@ -319,3 +319,28 @@ func TestReservationsOfDivergedCopies(t *testing.T) {
 		}
 	}
 }
+
+// A slot's ID is reusable, so an attempt that arrives after the settlement takes the slot again.
+func TestCanceledLateAttemptKeepsSlotSettlementKnown(t *testing.T) {
+	s, l := storeOf(t, StoreConfig{Partitions: 1}), mustParse(t, "concurrency 1")
+	takeAndCancel := func(id string) {
+		t.Helper()
+		holds, err := s.TakeAll(0, []Item{{Request: &Request{Key: "k", Limit: l, Cost: 1, ID: id, Reserve: time.Minute}}}, true)
+		if err != nil || len(holds) != 1 {
+			t.Fatal(holds, err)
+		}
+		s.Refund(0, holds)
+	}
+	reserve(t, s, 0, l, 1, "settled", time.Minute)
+	want := settle(t, s, 0, "settled", 0)
+	for attempt := range 2 {
+		takeAndCancel("settled")
+		if got := settle(t, s, 0, "settled", 0); got != want || !got.Known {
+			t.Errorf("after late attempt %d, the repeated settlement returns %+v, want %+v", attempt, got, want)
+		}
+		takeAndCancel("never admitted")
+		if got := settle(t, s, 0, "never admitted", 0); got.Known {
+			t.Errorf("a slot that was only canceled is known: %+v", got)
+		}
+	}
+}
