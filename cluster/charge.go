@@ -99,6 +99,11 @@ func (c *charger) run(ctx context.Context) error {
 	})
 }
 
+// hasDeliverable reports whether charges are pending, and a quorum may provide their holders.
+func (c *charger) hasDeliverable() bool {
+	return c.shares.Pending() > 0 && !c.driver.Outage().IsCertain()
+}
+
 // deliverSome sends up to maxCharges charges to responsive holders.
 func (c *charger) deliverSome(ctx context.Context) (hasMore bool) {
 	var all errgroup.Group

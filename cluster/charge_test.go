@@ -3,10 +3,12 @@ package cluster_test
 import (
 	"context"
 	"errors"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
@@ -84,6 +86,37 @@ func TestChargeWithIDIsIdempotent(t *testing.T) {
 		}
 		if err := c.Node("a").Charge(context.Background(), bucket.Request{Key: key, Limit: l, Cost: -1}); !errors.Is(err, bucket.ErrCost) {
 			t.Errorf("a negative cost: %v, want ErrCost", err)
+		}
+	})
+}
+
+// The charges of an outage need longer to arrive than the node needs to hand off its partitions.
+func TestLeaveDeliversPendingCharges(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.StartWith(t, clustertest.Setup{
+			Config: func(c *cluster.Config) { c.Transport = slowChargeTransport{c.Transport} },
+		}, "a", "b", "c")
+		const charges = 1500
+		l, key := limit(t, "quota 10000"), c.KeyAt("b", "k")
+		c.Cut("a")
+		time.Sleep(5 * time.Second)
+		var callers sync.WaitGroup
+		node := c.Node("a")
+		for range charges {
+			callers.Go(func() {
+				if err := node.Charge(context.Background(), bucket.Request{Key: key, Limit: l, Cost: 1}); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		callers.Wait()
+		c.Heal()
+		for !node.Status().Deciding {
+			time.Sleep(10 * time.Millisecond)
+		}
+		c.Leave("a")
+		if d, err := c.Node("b").Peek(context.Background(), key, l); err != nil || d.Remaining != l.Burst-charges {
+			t.Errorf("after the leave: %+v, %v, want %d left", d, err, l.Burst-charges)
 		}
 	})
 }

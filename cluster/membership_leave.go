@@ -21,10 +21,10 @@ import (
 // and API keys). Then it resigns from the voters, the holders that count toward the quorum.
 
 // Leave removes the node gracefully. It blocks until its partitions are handed off, its replicas
-// and ledger exist on remaining members (at most 10 s each), and gossip has announced the
-// departure. If the handoff cannot finish in time, the node stops deciding and sends its
-// buckets to any staying member that responds. If ctx ends first, the others fail over as after a
-// crash.
+// and ledger exist on remaining members, its refunds and charges have arrived (at most 10 s each), and
+// gossip has announced the departure. If the handoff cannot finish in time, the node stops deciding
+// and sends its buckets to any staying member that responds. If ctx ends first, the others fail over
+// as after a crash.
 //
 // With Config.State the node first waits 1.25 s, in case the whole cluster is stopping, and saves.
 // Finally it stops deciding, so that the files miss nothing, and saves the remaining buckets.
@@ -42,7 +42,7 @@ func (n *Node) Leave(ctx context.Context) (err error) {
 	}()
 	refunding, cancel := withHalfOfTime(ctx, timing.RefundFor)
 	defer cancel()
-	_ = wait.Poll(refunding, n.refunds.AreDone)
+	_ = wait.Poll(refunding, func() bool { return n.refunds.AreDone() && !n.charger.hasDeliverable() })
 	resigning, cancel := withHalfOfTime(ctx, maxResignTime)
 	defer cancel()
 	_ = wait.Poll(resigning, func() (mayExit bool) {
