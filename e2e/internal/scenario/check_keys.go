@@ -88,7 +88,7 @@ func (c *checker) checkDenials(k *keyHistory) {
 			if spare = c.lowestLevels(k, c.mayStayCharged).Spare(call.from, call.to); spare > call.decision.Remaining {
 				c.reportKey(Overcharge, k, call.to, "must have %d tokens left: %v", spare, call.Call)
 			}
-		} else if !call.decision.Allowed && spare >= call.cost {
+		} else if !call.decision.Allowed && spare >= call.cost && !c.maySkipWait(k, call) {
 			c.reportKey(FalseRejection, k, call.to, "must have %d tokens left: %v", spare, call.Call)
 			return
 		}

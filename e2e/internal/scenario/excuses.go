@@ -196,6 +196,15 @@ func (m *model) mayAwaitRefund(_ *keyHistory, c *Call) bool {
 	return m.isDisturbed(c, c.extended(journalLag+m.transit())) || m.awaitsUnknownSpend(c)
 }
 
+// maySkipWait reports whether k may have denied c for tokens that another check had set aside. Only "a request
+// that lacks only those tokens waits for the outcome", so another of its limits must have denied it too.
+func (m *model) maySkipWait(k *keyHistory, c keyCall) bool {
+	denials := filter(c.Decisions, func(d bucket.Decision) bool { return !d.Allowed })
+	return len(denials) > 1 && slices.ContainsFunc(k.checks, func(other keyCall) bool {
+		return other.Call != c.Call && len(other.Requests) > 1 && other.overlaps(c.span)
+	})
+}
+
 // mayStayCharged reports whether a check that was not admitted may keep its tokens for good.
 func (m *model) mayStayCharged(k *keyHistory, c *Call) bool {
 	// "If it has a single limit and no reservation, the holder may still charge it." "Without sync,
