@@ -344,3 +344,37 @@ func TestCanceledLateAttemptKeepsSlotSettlementKnown(t *testing.T) {
 		}
 	}
 }
+
+// The replica misses the first rollback, and gets the second one after a failover. It has no request
+// IDs, so a quota's ID is taken again too. That one must count as never made, or a retry would be free.
+func TestCanceledLateAttemptAfterFailover(t *testing.T) {
+	for text, isKnown := range map[string]bool{"concurrency 1": true, "quota 10": false} {
+		l, config := mustParse(t, text), StoreConfig{Partitions: 1}
+		first, holder, replica := storeOf(t, config), storeOf(t, config), storeOf(t, config)
+		follow := func(from, to *Store) {
+			t.Helper()
+			if err := to.Restore(0, 0, from.Export(0, 0), from.ExportReserved(0, 0)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		reserve(t, first, 0, l, 1, "x", time.Minute)
+		settle(t, first, 0, "x", 1)
+		follow(first, holder)
+		follow(first, replica)
+		r := Request{Key: "k", Limit: l, Cost: 1, ID: "x", Reserve: time.Minute, Durability: Sync}
+		for _, by := range []Attempt{{Asker: 1, Number: 1}, {Asker: 1, Number: 2}} {
+			holds, err := holder.TakeFor(0, []Item{{Request: &r}}, by)
+			if err != nil || len(holds) != 1 {
+				t.Fatal(text, holds, err)
+			}
+			follow(holder, replica)
+			holder.Refund(0, holds)
+		}
+		if err := replica.Cancel(0, 0, &r, Attempt{Asker: 1, Number: 2}); err != nil {
+			t.Fatal(err)
+		}
+		if got := settle(t, replica, 0, "x", 1); got.Known != isKnown {
+			t.Errorf("%s: the repeated settlement returns %+v, want Known to be %t", text, got, isKnown)
+		}
+	}
+}
