@@ -29,9 +29,11 @@ type membership struct {
 	forwarder *forwarder
 	detector  *members.Detector
 
-	joiner    *members.Joiner
-	election  *election.Election
-	isAllHeld bool // the core knows that each partition has had a holder; used only by watchMembers
+	joiner   *members.Joiner
+	election *election.Election
+	// Used only by watchMembers.
+	isAllHeld   bool // the core knows that each partition has had a holder
+	sawStranded bool // a candidate has announced that it lost all holders
 }
 
 const greetWait = members.GreetWait
@@ -212,12 +214,16 @@ func (m *membership) installView(members []gossip.Member, excluded members.Runs)
 }
 
 // noteAllHeld notifies the core once a member reports that each partition has had a holder. It
-// ignores gateways, which may outlive a restart of all holders. It clears AllHeld in members, so
-// that the flag alone causes no new view.
+// ignores gateways, which may outlive a restart of all holders. Without saved state there is no such
+// restart, so the holders that follow a stranded candidate know that they lack spend, even if it is
+// gone by then. It clears AllHeld in members, so that the flag alone causes no new view.
 func (m *membership) noteAllHeld(members []gossip.Member) {
+	if m.self.config.State == nil && slices.ContainsFunc(members, func(o gossip.Member) bool { return o.Stranded }) {
+		m.sawStranded = true
+	}
 	isHeld := false
 	for i := range members {
-		isHeld = isHeld || members[i].AllHeld && !members[i].Gateway
+		isHeld = isHeld || (members[i].AllHeld || m.sawStranded) && !members[i].Gateway
 		members[i].AllHeld = false
 	}
 	if isHeld && !m.isAllHeld {
