@@ -69,8 +69,8 @@ func New(log *slog.Logger) *Gate {
 	return &Gate{log: log, yield: runtime.Gosched, limit: minInFlight, average: minInFlight}
 }
 
-// Enter waits for a Slot, which the caller passes to Leave. It returns false if the check is shed,
-// immediately or after maxWait, or if ctx ends.
+// Enter waits at most maxWait for a Slot, which the caller passes to Leave. It returns false if the
+// check is shed, or if ctx ends.
 func (g *Gate) Enter(ctx context.Context, maxWait time.Duration) (Slot, bool) {
 	slot, place, ok := g.arrive(time.Now())
 	if place != nil {
@@ -124,11 +124,16 @@ func (g *Gate) await(ctx context.Context, place *list.Element, maxWait time.Dura
 	case <-ctx.Done():
 	case <-time.After(maxWait):
 	}
+	mayRun := ctx.Err() == nil && !g.isStarved()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.queue.Remove(place)
-	if len(admitted) > 0 {
+	switch now := time.Now(); {
+	case len(admitted) > 0:
 		return <-admitted, true
+	case mayRun && g.queue.Len() < g.limit && !now.Before(g.shedUntil):
+		// A short queue is no overload. The slots may be waiting for one slow node, which this check may not need.
+		return g.take(now), true
 	}
 	return Slot{}, false
 }
@@ -137,12 +142,11 @@ func (g *Gate) await(ctx context.Context, place *list.Element, maxWait time.Dura
 // suggests a failover, which may not affect them. A stall after congestion suggests an overloaded
 // holder instead, so checks stay queued, unshed, for timing.Fence.
 func (g *Gate) widenIfStalled() {
-	began := time.Now()
-	g.yield()
+	isStarved := g.isStarved()
 	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	isOverloaded := now.Sub(began) >= busyYield || now.Before(g.shedUntil) || now.Sub(g.congestedAt) < timing.Fence
+	isOverloaded := isStarved || now.Before(g.shedUntil) || now.Sub(g.congestedAt) < timing.Fence
 	isStalled := now.Sub(g.progressAt) >= timing.SyncLatency
 	if isStalled && now.Sub(g.queuedSince) <= 2*timing.MaxBurst { // a queue that outlasts a burst and a failover is an overload
 		g.stalledAt = now
@@ -156,6 +160,13 @@ func (g *Gate) widenIfStalled() {
 	} else {
 		g.watchdog.Reset(timing.SyncLatency / 4)
 	}
+}
+
+// isStarved reports whether this process is short of CPU. It waits for one, so the caller must not hold mu.
+func (g *Gate) isStarved() bool {
+	began := time.Now()
+	g.yield()
+	return time.Since(began) >= busyYield
 }
 
 // Leave frees a Slot. isCommitted is true if the check has waited for its replicas, so that its latency shows the load.

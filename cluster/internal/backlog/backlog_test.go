@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
@@ -165,6 +166,39 @@ func TestFailoverDuringCongestionShedsNothing(t *testing.T) {
 			t.Errorf("served %d of 6000", l.served)
 		}
 	})
+}
+
+// Checks that wait for a slow node can fill all slots at a low rate. The next one may not need that node.
+func TestOnlyOverloadShedsAtEndOfWait(t *testing.T) {
+	for name, tt := range map[string]struct {
+		othersQueued       int
+		isShedding, admits bool
+	}{
+		"a short queue":    {othersQueued: minInFlight - 1, admits: true},
+		"a long queue":     {othersQueued: minInFlight},
+		"a known overload": {isShedding: true},
+	} {
+		simulate(t, func(t *testing.T, l *load) {
+			const maxWait = 100 * time.Millisecond
+			if tt.isShedding {
+				l.gate.shedUntil = time.Now().Add(2 * maxWait)
+			}
+			var others sync.WaitGroup
+			defer others.Wait()
+			others.Go(func() {
+				l.send(t.Context(), minInFlight+tt.othersQueued, 0, func(int) time.Duration { return time.Second })
+			})
+			synctest.Wait()
+			began := time.Now()
+			slot, ok := l.gate.Enter(t.Context(), maxWait)
+			if ok != tt.admits || time.Since(began) != maxWait {
+				t.Errorf("%s: Enter = %t after %v, want %t after %v", name, ok, time.Since(began), tt.admits, maxWait)
+			}
+			if ok {
+				l.gate.Leave(slot, false)
+			}
+		})
+	}
 }
 
 func TestCanceledChecksLeaveTheQueue(t *testing.T) {
