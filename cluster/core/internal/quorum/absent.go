@@ -185,6 +185,7 @@ func (t *Table) HasChurn(after bucket.Instant) bool {
 
 // AwaitFence records that a disappearing holder may serve until the given time. Evidence of its
 // exit ends the wait, unless it is protected (rule 4) or may have handed off to unseen members.
+// See hasOnlyKnownSuccessors for the latter.
 //
 // A leaver without partitions or a vote delays nobody, so that a rollout does not postpone failovers.
 func (t *Table) AwaitFence(id ring.Member, until bucket.Instant, mayHaveMoved bool) {
@@ -198,4 +199,11 @@ func (t *Table) AwaitFence(id ring.Member, until bucket.Instant, mayHaveMoved bo
 // OthersMayDecide reports whether a member outside the view may still be serving.
 func (t *Table) OthersMayDecide(now bucket.Instant) bool {
 	return slices.ContainsFunc(t.unfenced, func(m *member) bool { return now < m.fencedAt }) || t.fences.othersMayDecide()
+}
+
+// hasOnlyKnownSuccessors reports whether m has exited, and a quorum has chosen a set without it.
+// Whoever received its partitions was admitted to an earlier set, so every quorum has a voter that
+// sees that holder or waits for its fence.
+func (t *Table) hasOnlyKnownSuccessors(m *member) bool {
+	return m.state == exited && m.isVotedOut && !t.isProtected(m)
 }

@@ -184,6 +184,43 @@ func TestEmptyLeaverDelaysNoFailover(t *testing.T) {
 	}
 }
 
+// A member may have handed off to a holder that this node has yet to see, but only to an admitted one.
+func TestExitEndsWaitForUnseenSuccessorsAfterConsensus(t *testing.T) {
+	for name, tt := range map[string]struct{ hasExited, isRemoved, isForced, isForeign, hasDisk, waits bool }{
+		"it was removed and has exited": {hasExited: true, isRemoved: true},
+		"it may be alive":               {isRemoved: true, waits: true},
+		"it is still in the set":        {hasExited: true, waits: true},
+		"a minority removed it":         {hasExited: true, isRemoved: true, isForced: true, waits: true},
+		"the set is another cluster's":  {hasExited: true, isRemoved: true, isForeign: true, waits: true},
+		"it is protected":               {hasExited: true, isRemoved: true, hasDisk: true, waits: true},
+	} {
+		s := newChaosCluster(0)
+		s.setView(s.nodes...)
+		gone, table := s.nodes[0], s.nodes[1].table
+		table.config.Durable = tt.hasDisk
+		next := table.set.successor()
+		if tt.isRemoved {
+			next = table.set.without(gone.ID)
+		}
+		if tt.isForced {
+			next.Forced++
+		}
+		if tt.isForeign {
+			next.Origin++
+		}
+		table.setVoters(s.now, next)
+		table.setVoters(s.now, next.successor())
+		table.AwaitFence(gone.ID, s.now+bucket.Instant(time.Second), true)
+		s.setView(s.nodes[1:]...)
+		if tt.hasExited {
+			table.Exit(s.now, Run{ID: gone.ID, Boot: gone.Boot})
+		}
+		if table.OthersMayDecide(s.now) != tt.waits {
+			t.Errorf("%s: waiting is %t", name, !tt.waits)
+		}
+	}
+}
+
 func TestLapsedExtensionNeedsNewAcknowledgments(t *testing.T) {
 	s := slowCluster()
 	s.grant(t)

@@ -68,6 +68,7 @@ type member struct {
 	fencedAt     bucket.Instant // although absent, it may serve until then
 	isUnseen     bool           // fencedAt is assumed, because this incarnation knows it only from a set
 	mayHaveMoved bool           // may have handed off to unseen members
+	isVotedOut   bool           // a quorum has removed it from the set
 	lastAck      bucket.Instant // when this node last acknowledged any incarnation, or Never
 	extension    peerExtension
 }

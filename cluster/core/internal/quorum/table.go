@@ -168,8 +168,11 @@ func (t *Table) setVoters(now bucket.Instant, s *Set) {
 			t.roster.setState(m, missing)
 		}
 	}
+	isByConsensus := s.Origin == t.set.Origin && s.Forced == t.set.Forced
 	for id, m := range t.roster.all {
+		wasInSet := m.isVotedOut || m.voter.ID != ""
 		m.voter = s.voter(id)
+		m.isVotedOut = isByConsensus && wasInSet && m.voter.ID == ""
 		if !t.set.IsOpen() {
 			m.presumed = m.counts || m.isHolder() && m != t.self
 		}
@@ -216,6 +219,9 @@ func (t *Table) reindex() {
 		}
 		if m.announced {
 			t.announced = append(t.announced, m)
+		}
+		if t.hasOnlyKnownSuccessors(m) {
+			m.fencedAt = 0
 		}
 		if m.fencedAt != 0 {
 			t.unfenced = append(t.unfenced, m)
