@@ -32,7 +32,8 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 		return r
 	}
 	r.Known = true // the sender is in this node's view
-	m.respondedAt, m.epoch, m.lastEpoch, m.hasContact = now, msg.Epoch, msg.Epoch, true
+	m.respondedAt, m.heardAt = now, now
+	m.epoch, m.lastEpoch, m.hasContact = msg.Epoch, msg.Epoch, true
 	m.hasFiles = m.hasFiles || msg.Inherits // m is restarting the cluster from disk
 	n.learnClusterID(msg.Fleet)
 	if msg.Kind != Beat {
@@ -203,6 +204,7 @@ func (n *Core) learnReply(now bucket.Instant, m *member, o Out, r *Reply) {
 		m.ackedAt = max(m.ackedAt, o.Sent)
 		n.agreement.ConfirmHeartbeat(now, m.id, o.Sent, r.Quorum)
 	}
+	m.heardAt = max(m.heardAt, o.Sent)
 	m.epoch, m.lastEpoch, m.hasContact = r.Epoch, r.Epoch, true
 	if r.defersFailover { // its view does not count as agreed, or claimEarly would try in vain
 		m.epoch = 0

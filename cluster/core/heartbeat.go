@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
@@ -110,11 +111,22 @@ func (n *Core) Hears(now bucket.Instant, id ring.Member) bool {
 	case m != nil && n.agreement.IsStopping(id):
 		return false
 	case m != nil && m.hasContact && n.Gateway:
-		at = m.ackedAt
+		at = m.heardAt
 	case m != nil && m.hasContact:
-		at, interval = max(m.ackedAt, m.respondedAt), n.steadyHeartbeat()
+		at, interval = m.heardAt, n.steadyHeartbeat()
 	default:
 		_, at, _ = n.roster.Gateway(id)
 	}
 	return now.Sub(at) < interval+n.roster.Fences().TimeoutOf(id)
+}
+
+// expireContacts keeps the members that are already silent from counting as heard again, should a new
+// view extend the timeouts. That would restart the wait for a lost host.
+func (n *Core) expireContacts(now bucket.Instant) {
+	n.noticeBlindSpot(now) // it needs to know who was heard before a stall
+	for _, m := range n.order {
+		if !n.Hears(now, m.id) {
+			m.heardAt = quorum.Never
+		}
+	}
 }

@@ -72,3 +72,19 @@ func TestHears(t *testing.T) {
 		}
 	}
 }
+
+// Neither a promotion nor longer timeouts restart the wait for a member that is already silent.
+func TestViewChangeDoesNotReviveSilentMember(t *testing.T) {
+	tc := newTestCluster(t)
+	tc.setViews("?a ?b ?c ?d", 100*time.Millisecond)
+	tc.setViews("a b c ?d", 4*time.Second)
+	tc.loseHosts("c")
+	tc.advance(2500 * time.Millisecond)
+	tc.expectsLoad = true
+	tc.setView("a b d", "a b c d")
+	for _, id := range []ring.Member{"a", "d"} {
+		if c := tc.cores[id]; c.Hears(tc.now, "c") || !c.Hears(tc.now+bucket.Instant(3*time.Second), "b") {
+			t.Errorf("%s must extend its timeout for b, but not for the silent c", id)
+		}
+	}
+}

@@ -87,6 +87,7 @@ type member struct {
 
 	ackedAt     bucket.Instant // send time of the last message that it acknowledged
 	respondedAt bucket.Instant // when this node last responded to it
+	heardAt     bucket.Instant // of its last message or response; see Hears
 	epoch       uint64         // of its last known view; 0 while it defers failover
 	lastEpoch   uint64         // of its last known view, even then
 	shared      sharedView     // the last past view that both had
@@ -137,6 +138,7 @@ func (v View) peers() []quorum.Peer {
 // View replaces the membership view. A voter missing from v counts until the others remove it.
 func (n *Core) View(now bucket.Instant, v View) {
 	n.fence.endIdle()
+	n.expireContacts(now)
 	if n.rings.table == nil {
 		n.beginRestart(now)
 	}

@@ -36,22 +36,26 @@ func newLoadAwareTransport(t memberlist.NodeAwareTransport, isStarved *atomic.Bo
 	return loadAwareTransport{t, isStarved, slowRoundTrip, runtime.Gosched}
 }
 
-// DialAddressTimeout measures the run queue by waiting in it once.
+// DialAddressTimeout measures the run queue by waiting in it once. The peer's kernel accepts a
+// connection however busy its process is, so the dial gets only one slow round trip. That keeps the
+// detection of a lost host fast.
 func (t loadAwareTransport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	began := time.Now()
 	t.yield()
-	waited := max(time.Since(began), t.slowRoundTrip()/2) // a round trip has one wait at each end
-	t.isStarved.Store(waited >= minRunQueueWait)
-	if waited < minRunQueueWait {
+	ownWait, roundTrip := time.Since(began), t.slowRoundTrip()
+	wait := max(ownWait, roundTrip/2) // a round trip has one wait at each end
+	t.isStarved.Store(wait >= minRunQueueWait)
+	if wait < minRunQueueWait {
 		return t.NodeAwareTransport.DialAddressTimeout(a, timeout)
 	}
-	allowance := min(runQueueWaits*waited, maxAllowance)
-	conn, err := t.NodeAwareTransport.DialAddressTimeout(a, timeout+allowance)
+	conn, err := t.NodeAwareTransport.DialAddressTimeout(a, timeout+max(allowanceFor(ownWait), roundTrip))
 	if err != nil {
 		return nil, err
 	}
-	return extendedConn{conn, allowance}, nil
+	return extendedConn{conn, allowanceFor(wait)}, nil
 }
+
+func allowanceFor(wait time.Duration) time.Duration { return min(runQueueWaits*wait, maxAllowance) }
 
 // An extendedConn adds an allowance to each deadline.
 type extendedConn struct {
