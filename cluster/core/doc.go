@@ -41,7 +41,7 @@
 // # Rules
 //
 //  1. A target serves only after it becomes the holder.
-//  2. Terms count a partition's holders. A holder that learns of a higher term stops serving.
+//  2. Terms order a partition's holders. A holder that learns of a higher term stops serving.
 //  3. A target claims from all members. A holder hands off only if its own view names the same
 //     target, and stops serving first.
 //  4. A sender retries a handoff until the receiver responds. It resumes serving only if the

@@ -247,9 +247,14 @@ func (n *Core) orphanTerm(now bucket.Instant, q *partition, how How, isExact boo
 	case how == Cold, !isExact:
 		return n.newEra(now, term)
 	default:
-		return term.next()
+		return min(term+failoverStride, maxTerm)
 	}
 }
+
+// failoverStride skips the terms of handoffs that the quorum has missed. Nodes that are cut off can
+// hand off among themselves until their fences end. With an equal or higher term, such a node's copy
+// would later seem to include all that the quorum has spent.
+const failoverStride = 8
 
 // closePartition keeps p unserved until Open: see Takeovers.
 func (n *Core) closePartition(p int, term Term) {

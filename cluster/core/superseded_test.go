@@ -301,3 +301,25 @@ func TestHolderAdoptsNoOtherEra(t *testing.T) {
 		t.Errorf("after hearing of %x, the holder is at %x, with the buckets of %x", foreign, q.term, q.ownTerm)
 	}
 }
+
+// Two nodes that are cut off can still hand off until their fences end, and the quorum never hears of it.
+func TestFailoverOutranksUnseenHandoff(t *testing.T) {
+	tc := newTestCluster(t, "a", "b", "c", "d", "e")
+	tc.split([]ring.Member{"a", "b"}, []ring.Member{"c", "d", "e"})
+	before := tc.cores["b"].Held()
+	for _, id := range []ring.Member{"a", "b"} {
+		tc.views[id] = slices.Clone(tc.views[id])
+		tc.views[id][0].Draining = true
+		tc.updateView(id)
+	}
+	if tc.advance(500 * time.Millisecond); tc.cores["b"].Held() == before {
+		t.Fatal("a has handed nothing to b")
+	}
+	tc.setMembers("c", "d", "e")
+	tc.settle()
+	for p := range simPartitions {
+		if got, unseen := tc.holderOf(p).parts[p].term, tc.cores["b"].parts[p].ownTerm; got <= unseen {
+			t.Errorf("partition %d has the term %d, and b's outdated copy %d", p, got, unseen)
+		}
+	}
+}
