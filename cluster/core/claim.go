@@ -273,7 +273,11 @@ func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, repo
 	c := &n.claim
 	p := c.wanted[i]
 	q := &n.parts[p]
-	if q.state == holding && q.closure != afterFailover && at.Term.era() > q.term.era() {
+	switch {
+	case q.state != holding || q.closure == afterFailover || at.Term.era() <= q.term.era():
+	case n.suspension.isActive: // this node has been replaced, and must not outrank its successor
+		n.stopDeciding(now)
+	default:
 		n.continueInEra(now, p, n.newEra(now, at.Term)) // its buckets are not of that era
 	}
 	n.recordTerm(p, at.Term)

@@ -79,3 +79,19 @@ func TestDepartureAfterStallEndsSuspension(t *testing.T) {
 		t.Errorf("after %d departures, d holds %d of %d partitions; want none", d.roster.Departures()-departures, d.Held(), held)
 	}
 }
+
+// A reply to a recheck may be the first news of a successor, which has begun an era.
+func TestSuspendedNodeYieldsToLaterEra(t *testing.T) {
+	tc := newTestCluster(t, "a", "b", "c")
+	a, p := tc.cores["a"], 0
+	for !a.Holds(ring.Partition(p)) {
+		p++
+	}
+	tc.isolateUntilFenced()
+	successor := a.newEra(tc.now, a.parts[p].term)
+	a.claim.wanted, a.claim.elsewhere = []int{p}, []bool{false}
+	a.recordPlace(tc.now, a.members["b"], 0, &Place{Partition: ring.Partition(p), Term: successor, Status: Keeps}, nil)
+	if q := &a.parts[p]; q.state != stale || q.ownTerm >= successor {
+		t.Errorf("a's copy has the state %v and the term %d; want it stale and below %d", q.state, q.ownTerm, successor)
+	}
+}
