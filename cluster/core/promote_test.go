@@ -189,3 +189,31 @@ func reproRestartInSplit(t *testing.T, bug string) (shows bool) {
 	tc.setViews("c d' e'", 3*time.Second)
 	return tc.hasTwoHolders()
 }
+
+// Nobody tells a gateway of handoffs, so its routes to former holders must expire by themselves.
+func TestGatewayRoutesExpire(t *testing.T) {
+	tc := newTestCluster(t)
+	tc.setViews("?a ?b ?c ?g", 100*time.Millisecond)
+	tc.setViews("a b ?c ?g", 4*time.Second)
+	gateway := tc.cores["g"]
+	routesTo := func(id ring.Member) (count int) {
+		for p := range ring.Partition(simPartitions) {
+			if holder, _ := gateway.Route(p); holder == id {
+				count++
+			}
+		}
+		return count
+	}
+	if tc.setViews("a b c ?g", 2*time.Second); routesTo("c") > 0 {
+		t.Error("the gateway asks the new target while handoffs may be running")
+	}
+	if tc.advance(time.Second); routesTo("c") != tc.cores["c"].Held() || routesTo("c") == 0 {
+		t.Errorf("the gateway routes %d partitions to c, which holds %d", routesTo("c"), tc.cores["c"].Held())
+	}
+	gateway.Learn(0, "a", maxTerm)
+	gateway.Learn(1, "b", maxTerm)
+	learned := routesTo("a")
+	if tc.advance(3 * time.Second); routesTo("a") != learned {
+		t.Error("routes expire more than once per view")
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -25,6 +26,8 @@ type routeTable struct {
 	words   []atomic.Uint64 // by partition
 	names   atomic.Pointer[[]ring.Member]
 	numbers map[ring.Member]int // inverse of names
+
+	expiredFor bucket.Instant // the Core.viewAt of the last expireRoutes
 }
 
 func (t *routeTable) init(parts []partition, rings *rings, me *member) {
@@ -128,6 +131,20 @@ func (t *routeTable) assumeTargets() {
 			if m := t.rings.targetOf(p); m != nil && !m.gone {
 				q.holder = m
 			}
+		}
+	}
+}
+
+// expireRoutes routes all partitions to their targets, once the handoffs of a view have had two fences
+// to finish. A gateway would otherwise ask a former holder for a rarely used key, and depend on its health.
+func (n *Core) expireRoutes(now bucket.Instant) {
+	if n.routes.expiredFor == n.viewAt || now.Sub(n.viewAt) < 2*n.Fence {
+		return
+	}
+	n.routes.expiredFor = n.viewAt
+	for p := range n.parts {
+		if n.rings.targetOf(p) != nil {
+			n.Unlearn(ring.Partition(p))
 		}
 	}
 }

@@ -15,6 +15,7 @@ func (n *Core) Tick(now bucket.Instant) {
 	updateRecovery(n, now)
 	n.detectStall(now)
 	if n.Gateway { // holds no partitions
+		n.expireRoutes(now)
 		n.sendHeartbeats(now, n.heartbeatInterval(now))
 		return
 	}
