@@ -135,15 +135,16 @@ func (t *routeTable) assumeTargets() {
 	}
 }
 
-// expireRoutes routes all partitions to their targets, once the handoffs of a view have had two fences
-// to finish. A gateway would otherwise ask a former holder for a rarely used key, and depend on its health.
+// expireRoutes routes partitions to their targets, once the handoffs of a view have had two fences to
+// finish. This node would otherwise ask a former holder for a rarely used key, and depend on its health.
+// A target and an heir hear from the holder itself.
 func (n *Core) expireRoutes(now bucket.Instant) {
 	if n.routes.expiredFor == n.viewAt || now.Sub(n.viewAt) < 2*n.Fence {
 		return
 	}
 	n.routes.expiredFor = n.viewAt
 	for p := range n.parts {
-		if n.rings.targetOf(p) != nil {
+		if target := n.rings.targetOf(p); target != nil && target != n.me && !n.parts[p].replica.get().Exists() {
 			n.Unlearn(ring.Partition(p))
 		}
 	}

@@ -14,8 +14,8 @@ func (n *Core) Tick(now bucket.Instant) {
 	n.updateFence(now)
 	updateRecovery(n, now)
 	n.detectStall(now)
+	n.expireRoutes(now)
 	if n.Gateway { // holds no partitions
-		n.expireRoutes(now)
 		n.sendHeartbeats(now, n.heartbeatInterval(now))
 		return
 	}
