@@ -222,7 +222,9 @@ func (n *Core) mergeCurrent(now bucket.Instant, p int) {
 		n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inReplicas))
 		n.replicas.drop(p)
 	}
-	if c := q.saved.get(); c.isJournaled && !floor.IsOld(&c.description) && c.Term() >= q.frozen.get().Term() {
+	c, own := q.saved.get(), q.frozen.get()
+	isBase := own.Full.Seq == 0 && own.Term() == c.Term()+failoverStride // of a successor that has replicated only changes
+	if c.isJournaled && !floor.IsOld(&c.description) && (c.Term() >= own.Term() || isBase) {
 		n.recordTerm(p, c.Term())
 		n.mergeSaved(now, p)
 	}
