@@ -123,9 +123,11 @@ func testRefundReachesNextHeir(t *testing.T, busy bool) {
 			t.Fatal(err)
 		}
 		if busy {
-			a.members["c"].bulk += maxBulk * maxBulk
+			a.members["c"].bulk += maxChanging
+			a.members["c"].changing += maxChanging
 			tc.advance(40 * time.Millisecond)
-			a.members["c"].bulk -= maxBulk * maxBulk
+			a.members["c"].bulk -= maxChanging
+			a.members["c"].changing -= maxChanging
 		} else {
 			replicate()
 		}

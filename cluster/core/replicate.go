@@ -75,7 +75,11 @@ func (n *Core) replicateChanges(now bucket.Instant) {
 	n.recorder.recordChanges(all, first, n.seq)
 }
 
-func (m *member) isBusy() bool { return m.bulk >= maxBulk*maxBulk }
+// maxChanging limits the in-flight messages with changes per member.
+const maxChanging = 16
+
+// isBusy ignores full replicas. A large one would otherwise be restarted by each change, and never complete.
+func (m *member) isBusy() bool { return m.changing >= maxChanging }
 
 // chunkBy splits a slice between neighbors for which same is false.
 func chunkBy[T any](all []T, same func(a, b T) bool) iter.Seq[[]T] {
