@@ -1,6 +1,7 @@
 package core
 
 import (
+	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
@@ -45,6 +46,19 @@ func (s *sim) forgetDead() {
 			n.core.ForgetMember(s.clock(n), r.ID)
 		}
 		s.sendOutbox(n)
+	}
+}
+
+// awaitSilentLeavers lets sync limits "wait up to a minute for copies on silent nodes". An operator cannot
+// forget a leaver that has stalled past its deadline, because it no longer counts as a member.
+func (s *sim) awaitSilentLeavers() {
+	isWaiting := func(b *simBudget) bool {
+		n := s.parts[b.part].holder
+		_, err := n.store.Take(s.clock(n), int(b.part), b.request(0, ""))
+		return err != nil && slices.ContainsFunc(s.parts[b.part].missing, func(o *simNode) bool { return o.missedDeadline })
+	}
+	if slices.ContainsFunc(s.budgets, isWaiting) {
+		s.runFor(bucket.RecoveryWait)
 	}
 }
 

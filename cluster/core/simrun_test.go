@@ -153,6 +153,7 @@ func (s *sim) simulate() error {
 		s.isLoadOver = true
 		s.forgetDead()
 		s.runFor(settleTime)
+		s.awaitSilentLeavers()
 		s.readKeys()
 		s.checkSettled()
 		s.checkSpareReplicas()
@@ -175,6 +176,24 @@ func TestSim(t *testing.T) {
 	t.Logf("%d of %d handoff messages left a partition half received; %d clusters had a split brain", splitHandoffs, handoffs, splits)
 	if handoffs > 500 && splitHandoffs == 0 {
 		t.Error("no handoff was split")
+	}
+}
+
+// These seeds need rare coincidences, which no default seed has.
+func TestSimRareSeeds(t *testing.T) {
+	testtier.Slow(t)
+	tables := newTables()
+	for name, s := range map[string]*sim{
+		"a large replica meets changes":               newSim(1800000031, noBug, tables),
+		"a successor has replicated only changes":     newSim(1800000157, noBug, tables),
+		"a holder's route leads to a former holder":   newSim(1800000257, noBug, tables),
+		"a minority hands off at the failover's term": newJoinSim(1798983545, noBug, tables),
+		"a suspended holder hears of a later era":     newSlowSim(1798983695, noBug, tables),
+		"holder and heir stall past their deadlines":  newSlowSim(1800000206, noBug, tables),
+	} {
+		if err := s.simulate(); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
 }
 
