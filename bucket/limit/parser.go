@@ -204,7 +204,7 @@ func (p *parser) period() time.Duration {
 	case p.follows(symbolNumber):
 		p.fail(at, `found %s, expected a positive period such as "1h30m", or whole days such as "2d"`, p.quoteFrom(at))
 	case n < 1:
-		p.fail(at, "period of 0%s, expected at least 1", strings.ToLower(word))
+		p.fail(at, "period of 0%s, expected at least 1%[1]s", strings.ToLower(word))
 	case n > most:
 		p.fail(at, "period of %d%s, expected at most %d%[2]s", n, strings.ToLower(word), most)
 	}

@@ -181,7 +181,7 @@ func TestParseLimitErrors(t *testing.T) {
 		{`100/10x`, `7: found "x", expected a unit: ms, s, m, h or d`},
 		{`100/week`, `5: unknown unit "week", did you mean "7d"?`},
 		{`100/3 years`, `7: found "years", which varies in length: use days, such as "365d", or "quota AMOUNT per year"`},
-		{`100/0S`, `5: period of 0s, expected at least 1`},
+		{`100/0S`, `5: period of 0s, expected at least 1s`},
 		{`100/1d12h`, `5: found "1d12h", expected a positive period such as "1h30m", or whole days such as "2d"`},
 		{`100/0m0s`, `5: found "0m0s", expected a positive period such as "1h30m", or whole days such as "2d"`},
 		{`1/300000d`, `3: period of 300000d, expected at most 106751d`},
