@@ -14,7 +14,8 @@ import (
 //   - No holder counts more than was charged, and none charges a confirmed request ID again.
 //   - A holder that admits a request counts all confirmed spend. It may lack what precedes a cold
 //     start only while it has the mark, if the lost copies' process has ended, and with the cold start Full.
-//   - Finally, no spend is unknown unless a disk is missing, or "keys stay unknown because they were lost twice".
+//   - Finally, no spend is unknown unless a disk is missing, "keys stay unknown because they were lost twice",
+//     or "a node stalls, and a quorum of the others exits before it hears from them again".
 type simBudget struct {
 	name      string
 	part      ring.Partition
@@ -200,7 +201,8 @@ func (s *sim) checkBudgets() {
 		if s.admits(n, &simSpend{budget: b, cost: 1}) {
 			s.verifyCount(n, b, budgetSize-d.Remaining)
 		}
-		if _, isUnknown := n.store.Unknown(int(b.part)); isUnknown && s.hasJournals && !lacksDisk && s.parts[b.part].losses < 2 {
+		mayStayUnknown := lacksDisk || s.parts[b.part].wasOutlived || s.parts[b.part].losses >= 2
+		if _, isUnknown := n.store.Unknown(int(b.part)); isUnknown && s.hasJournals && !mayStayUnknown {
 			s.fail("spend is unknown: %s marks partition %d, although all disks are back%s", n.id, b.part, s.describe(b.part))
 		}
 	}

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -33,6 +34,8 @@ type simCopy struct {
 	newestFull stamp // of any full copy, including those that the node has released
 	newest     stamp // of any change or copy
 	heldUntil  stamp // the last one that it made as the holder
+
+	passedTo *simNode // the target that took its frozen buckets, without becoming the holder
 }
 
 func (c *simCopy) add(r receipt) {
@@ -80,6 +83,7 @@ type simPartition struct {
 	missing       []*simNode // whose copies the cold starts lacked
 	appearsLost   bool       // they seemed to have exited
 	isDiscarded   bool       // a leaver has reported its loss
+	wasOutlived   bool       // it started cold from a copy that an exited quorum may have replaced
 	hasFailedOver bool       // copies of different holders may have been merged
 	hasSplit      bool       // two nodes may have decided since they last had one copy
 
@@ -104,7 +108,7 @@ type simChange struct {
 // stampHeld records that n, the holder, has everything so far.
 func (s *sim) stampHeld(n *simNode, p ring.Partition) stamp {
 	c := &n.copies[p]
-	c.heldUntil = s.nextStamp()
+	c.heldUntil, c.passedTo = s.nextStamp(), nil
 	c.add(receipt{at: c.heldUntil, upTo: c.heldUntil})
 	return c.heldUntil
 }
@@ -172,6 +176,9 @@ func (s *sim) tell(from, to *simNode, msg *Message, contents [][]receipt) *Reply
 		if isRefused || pl.Chunks > 0 && !to.addChunk(transfer{from, msg.Kind, p, pl.Round}, pl) || !isTaken {
 			continue
 		}
+		if msg.Kind == Handoff && pl.Stale && from == s.parts[p].holder {
+			from.copies[p].passedTo = to
+		}
 		for _, got := range contents[i] {
 			got.at = s.nextStamp()
 			c.add(got)
@@ -222,6 +229,7 @@ func (s *sim) checkCopies(n *simNode, p ring.Partition, wasHandoff bool) {
 	_, isCold := n.store.Cold(int(p))
 	missing := s.missingCopies(n, p)
 	if isCold && len(missing) == 0 && s.hasOutlivedCopy(p) { // the mark is justified, but all spend must count
+		part.wasOutlived = true
 		s.startCold(p)
 	} else if isCold && !part.isMarked && len(missing) == 0 {
 		s.fail("%s takes partition %d for lost, although a complete copy was available%s", n.id, p, s.describe(p))
@@ -330,7 +338,8 @@ func (s *sim) isMissing(o, n *simNode, p ring.Partition) bool {
 	case !o.hasLeft, o.missedDeadline && (s.parts[p].isDiscarded || isKept), o != s.parts[p].holder && o.dropsReplicas:
 		return true
 	}
-	return o.evacuatedTo != nil && s.isMissing(o.evacuatedTo, n, p)
+	taker := cmp.Or(o.copies[p].passedTo, o.evacuatedTo)
+	return taker != nil && s.isMissing(taker, n, p)
 }
 
 // isSplit reports whether p has a split brain that is permitted, or whose copies have yet to merge.

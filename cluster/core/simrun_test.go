@@ -184,12 +184,14 @@ func TestSimRareSeeds(t *testing.T) {
 	testtier.Slow(t)
 	tables := newTables()
 	for name, s := range map[string]*sim{
-		"a large replica meets changes":               newSim(1800000031, noBug, tables),
-		"a successor has replicated only changes":     newSim(1800000157, noBug, tables),
-		"a holder's route leads to a former holder":   newSim(1800000257, noBug, tables),
-		"a minority hands off at the failover's term": newJoinSim(1798983545, noBug, tables),
-		"a suspended holder hears of a later era":     newSlowSim(1798983695, noBug, tables),
-		"holder and heir stall past their deadlines":  newSlowSim(1800000206, noBug, tables),
+		"a large replica meets changes":                   newSim(1800000031, noBug, tables),
+		"a successor has replicated only changes":         newSim(1800000157, noBug, tables),
+		"a holder's route leads to a former holder":       newSim(1800000257, noBug, tables),
+		"a minority hands off at the failover's term":     newJoinSim(1798983545, noBug, tables),
+		"a suspended holder hears of a later era":         newSlowSim(1798983695, noBug, tables),
+		"a leaver's frozen buckets are at a stalled node": newSlowSim(1810000221, noBug, tables),
+		"an outlived leaver evacuates":                    newSlowSim(1810000282, noBug, tables),
+		"holder and heir stall past their deadlines":      newSlowSim(1800000206, noBug, tables),
 	} {
 		if err := s.simulate(); err != nil {
 			t.Errorf("%s: %v", name, err)
