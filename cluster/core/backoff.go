@@ -48,6 +48,9 @@ const probeChanges = 64
 
 func (n *Core) changesToTake() int {
 	mayConfirm := func(m *member) bool { return m == nil || !m.isBusy() && !m.isFailing() }
+	if n.Journal != nil { // it needs every change, whatever the heirs do
+		return maxChanges
+	}
 	if len(n.rings.heirMembers) == 0 || slices.ContainsFunc(n.rings.heirMembers, mayConfirm) {
 		return maxChanges
 	}

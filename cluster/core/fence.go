@@ -167,6 +167,7 @@ func (n *Core) stopDeciding(now bucket.Instant) {
 	}
 	n.suspension.isActive = false
 	if !n.stopped {
+		n.journalPending(now)
 		n.stats.counts.Fenced++
 	}
 	n.stopped = true

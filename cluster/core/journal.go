@@ -119,6 +119,17 @@ func (n *Core) recordCopy(now bucket.Instant, p int) {
 	}
 }
 
+// journalPending journals the changes since the last Tick. A node that stops serving takes none
+// afterward, but may run for long before it crashes.
+func (n *Core) journalPending(now bucket.Instant) {
+	if n.Journal == nil {
+		return
+	}
+	all := n.feed.take(now, maxChanges)
+	n.feed.retry(all) // the heirs still lack them
+	n.recorder.recordChanges(all, n.seq+1, n.seq)
+}
+
 // recordChanges journals a holder's changes, sorted by partition, after they were queued in
 // messages first through last.
 func (r *recorder) recordChanges(all []bucket.Change, first, last uint64) {

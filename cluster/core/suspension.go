@@ -27,6 +27,7 @@ func (n *Core) onFenceExpired(now bucket.Instant) {
 		n.stopped = true
 		n.stats.counts.Fenced++
 		n.fence.set(int64(l.since))
+		n.journalPending(now)
 		for _, m := range n.order {
 			m.isWitness = m.remoteSession != 0
 		}

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"strconv"
 	"testing"
 	"time"
 
@@ -93,5 +94,37 @@ func TestSuspendedNodeYieldsToLaterEra(t *testing.T) {
 	a.recordPlace(tc.now, a.members["b"], 0, &Place{Partition: ring.Partition(p), Term: successor, Status: Keeps}, nil)
 	if q := &a.parts[p]; q.state != stale || q.ownTerm >= successor {
 		t.Errorf("a's copy has the state %v and the term %d; want it stale and below %d", q.state, q.ownTerm, successor)
+	}
+}
+
+// A crash may follow at any time, so no admission may wait for the heirs or for the quorum's return.
+func TestJournalHasChangesDespiteLostPeers(t *testing.T) {
+	for name, afterTakes := range map[string]func(a *Core, now bucket.Instant){
+		"all heirs are failing": (*Core).Tick,
+		"the node is suspended": (*Core).onFenceExpired,
+		"the node is fenced":    (*Core).stopDeciding,
+	} {
+		tc := newTestCluster(t, "a", "b", "c")
+		a, p, journaled := tc.cores["a"], 0, 0
+		for !a.Holds(ring.Partition(p)) {
+			p++
+		}
+		a.Journal = func(msg *Message) {
+			for _, pl := range msg.Parts {
+				journaled += len(pl.Changes)
+			}
+		}
+		for _, m := range a.order {
+			m.backoff.failures = 2
+		}
+		for i := range 2 * probeChanges {
+			tc.takeTokens(p, strconv.Itoa(i), 1)
+		}
+		if afterTakes(a, tc.now); journaled != 2*probeChanges {
+			t.Errorf("%s: %d of %d changes are journaled", name, journaled, 2*probeChanges)
+		}
+		if pending := a.Store.Changes(tc.now, maxChanges, nil); a.suspension.isActive && len(pending) != journaled {
+			t.Errorf("%s: %d of %d changes remain for the heirs", name, len(pending), journaled)
+		}
 	}
 }
