@@ -222,3 +222,16 @@ func TestStarvedNodeDoesNotWiden(t *testing.T) {
 		}
 	})
 }
+
+// Neither is a stall of a node that has just had to shed checks.
+func TestSheddingNodeDoesNotWiden(t *testing.T) {
+	simulate(t, func(t *testing.T, l *load) {
+		l.gate.shedUntil = time.Now().Add(time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), 900*time.Millisecond)
+		defer cancel()
+		l.send(ctx, 100, 0, func(int) time.Duration { return 5 * time.Second })
+		if l.served != minInFlight {
+			t.Errorf("%d checks were started, expected %d", l.served, minInFlight)
+		}
+	})
+}

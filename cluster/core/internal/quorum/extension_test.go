@@ -202,6 +202,9 @@ func TestExitEndsWaitForUnseenSuccessorsAfterConsensus(t *testing.T) {
 		if tt.isRemoved {
 			next = table.set.without(gone.ID)
 		}
+		for i := range next.Voters {
+			next.Voters[i].Durable = tt.hasDisk
+		}
 		if tt.isForced {
 			next.Forced++
 		}
