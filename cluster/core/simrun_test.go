@@ -185,6 +185,7 @@ func TestSimRareSeeds(t *testing.T) {
 	tables := newTables()
 	for name, s := range map[string]*sim{
 		"a holder crashes soon after all its heirs":       newSim(1798986837, noBug, tables),
+		"all other voters restart as gateways":            newPromotionSim(1798990356, noBug, tables),
 		"a large replica meets changes":                   newSim(1800000031, noBug, tables),
 		"a successor has replicated only changes":         newSim(1800000157, noBug, tables),
 		"a holder's route leads to a former holder":       newSim(1800000257, noBug, tables),

@@ -81,12 +81,16 @@ func (t *Table) Join(now bucket.Instant) {
 	t.reindex()
 }
 
-// View replaces the present members, this node among them. It reports whether a voter has disappeared.
+// View replaces the present members, this node among them. It reports whether a voter has disappeared,
+// or one with a disk has become a gateway.
 func (t *Table) View(now bucket.Instant, peers []Peer) (lostVoter bool) {
 	t.startedAt = cmp.Or(t.startedAt, now)
 	inView := make(map[ring.Member]bool, len(peers))
 	for _, p := range peers {
 		inView[p.ID] = true
+		if m := t.roster.all[p.ID]; m != nil && p.Gateway && m.isHolder() && m.counts && t.isProtected(m) {
+			lostVoter = true // it has restarted, and may form a quorum elsewhere once it is promoted
+		}
 		t.appear(now, p)
 	}
 	hearsHolder := slices.ContainsFunc(t.holders, func(m *member) bool { return t.fences.isRecent(now, m.confirmedAt, m) })
