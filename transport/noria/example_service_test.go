@@ -22,12 +22,12 @@ func runShop(seeds []string, serve func(http.Handler, *grpc.Server) error) error
 		Join:   seeds, // such as dns://shop-gossip:7946
 		Secret: os.Getenv("NORIA_SECRET"),
 	})
-	defer fleet.Close()
 	if errors.Is(err, noria.ErrStopped) {
 		return err
 	} else if err != nil {
 		log.Print(err) // these rules apply per process until the node has joined
 	}
+	defer fleet.Close()
 	limits, err := fleet.NewMiddleware(noria.MiddlewareConfig{
 		Rules: []noria.Rule{
 			{Name: "address", Limit: "300/m", Key: noria.ByIP(), OnOutage: noria.PerProcess},
