@@ -30,6 +30,9 @@ const (
 	// startDelay is how long a body that the gateway has not asked for stays unread. Reading sends 100
 	// Continue, and net/http hides whether an HTTP/2 client waits for that, to be spared a rejected upload.
 	startDelay = time.Second
+
+	// maxStopWait bounds the wait for the last read, in case closing a body does not interrupt it.
+	maxStopWait = time.Second
 )
 
 var errNoWindow = errors.New("too many HTTP/2 uploads wait for a queue or a slow upstream, or one client has half of them: " +
@@ -45,7 +48,7 @@ func MayFillWindow(r *http.Request) bool {
 func (b *Store) ReadAhead(r *http.Request, client netip.Addr) (_ *http.Request, stop func()) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	a := &readAhead{source: r.Body, window: StreamWindow, store: b, account: b.openAccount(owner{client: client}), cancel: cancel}
-	a.changed.L = &a.mu
+	a.changed.L, a.stopped = &a.mu, make(chan struct{})
 	if r.ContentLength > 0 {
 		a.window = min(r.ContentLength, StreamWindow)
 	}
@@ -54,6 +57,7 @@ func (b *Store) ReadAhead(r *http.Request, client netip.Addr) (_ *http.Request, 
 	r.Body = a
 	return r, func() {
 		_ = a.Close()
+		a.awaitStop()
 		b.closeAccount(a.account)
 		cancel(nil)
 	}
@@ -65,7 +69,8 @@ type readAhead struct {
 	store   *Store
 	account *ownerAccount
 	cancel  context.CancelCauseFunc
-	starter *time.Timer // calls run, unless Read or Close stops it first
+	starter *time.Timer   // calls run, unless Read or Close stops it first
+	stopped chan struct{} // closed once run has returned, or will never be called
 
 	mu        sync.Mutex
 	changed   sync.Cond    // signals a change of unread or err
@@ -76,6 +81,7 @@ type readAhead struct {
 }
 
 func (a *readAhead) run() {
+	defer close(a.stopped)
 	for chunk := make([]byte, minChunk); ; {
 		n, err := a.source.Read(chunk)
 		if !a.add(chunk[:n], err, n == len(chunk)) {
@@ -84,6 +90,15 @@ func (a *readAhead) run() {
 		if n == len(chunk) && n < maxChunk {
 			chunk = make([]byte, min(4*n, maxChunk))
 		}
+	}
+}
+
+// awaitStop must precede the end of the handler. A read that returns later queues a window update behind
+// the stream's last frame, on which net/http drops the whole connection: see go.dev/issue/56940.
+func (a *readAhead) awaitStop() {
+	select {
+	case <-a.stopped:
+	case <-time.After(maxStopWait):
 	}
 }
 
@@ -161,7 +176,9 @@ func (a *readAhead) Read(p []byte) (int, error) {
 
 // Close implements io.Closer.
 func (a *readAhead) Close() error {
-	a.starter.Stop()
+	if a.starter.Stop() {
+		close(a.stopped)
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.end(http.ErrBodyReadAfterClose)

@@ -111,3 +111,31 @@ func TestReadAheadWaitsForContinue(t *testing.T) {
 		}
 	})
 }
+
+// A slowSource takes that long for each read, even if it is closed meanwhile.
+type slowSource time.Duration
+
+func (s slowSource) Read([]byte) (int, error) {
+	time.Sleep(time.Duration(s))
+	return 0, io.EOF
+}
+
+func TestStopWaitsForLastRead(t *testing.T) {
+	for name, c := range map[string]struct{ stopAfter, read, want time.Duration }{
+		"no read has begun": {0, time.Minute, 0},
+		"a read is running": {startDelay + time.Millisecond, 3 * time.Millisecond, 2 * time.Millisecond},
+		"a read has ended":  {startDelay + time.Second, time.Millisecond, 0},
+		"a read is stuck":   {startDelay + time.Millisecond, time.Minute, maxStopWait},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			r := &http.Request{ProtoMajor: 2, Body: io.NopCloser(slowSource(c.read)), ContentLength: -1}
+			_, stop := newTestStore(StreamWindow).ReadAhead(r, netip.Addr{})
+			time.Sleep(c.stopAfter)
+			began := time.Now()
+			if stop(); time.Since(began) != c.want {
+				t.Errorf("%s: stop took %v, want %v", name, time.Since(began), c.want)
+			}
+			time.Sleep(c.read)
+		})
+	}
+}
