@@ -41,7 +41,7 @@ type idEntry struct {
 	at       Instant
 	prev     uint64 // the partition's previous entry; none if below head, or not below this entry
 	removed  bool
-	isSync   bool // a local request with needsConfirmation charged it
+	isSync   bool // its request had needsConfirmation, here or at a former holder
 }
 
 func (m *idCache) init(most int, age time.Duration) {

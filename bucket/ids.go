@@ -72,6 +72,40 @@ func (s *Store) findSyncKeys(part int) map[string]bool {
 	return keys
 }
 
+// inheritSyncKeys ends the list of a partition's sync keys, and marks their request IDs and reservations
+// instead. Those may be unconfirmed, and must be listed again if s stops before they end.
+func (s *Store) inheritSyncKeys(part int) {
+	keys := s.ids.takeSyncKeys(part)
+	if len(keys) == 0 {
+		return
+	}
+	sh := s.table.shardOf(part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	if all := s.reservations.byShard[s.table.shardIndex(part)]; all != nil {
+		for key := range keys {
+			if k := all.byKey[shardKey{s.table.numberOf(part), key}]; k != nil {
+				k.isSync = true
+			}
+		}
+	}
+}
+
+// takeSyncKeys removes the list of a partition's sync keys, and marks their request IDs.
+func (m *idCache) takeSyncKeys(part int) map[string]bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	keys := m.syncKeys[part]
+	if len(keys) == 0 {
+		return nil
+	}
+	delete(m.syncKeys, part)
+	for _, r := range []*idRing{&m.plain, &m.costs} {
+		r.each(part, func(c *idEntry) { c.isSync = c.isSync || keys[c.k.key] })
+	}
+	return keys
+}
+
 func (m *idCache) setSyncKeys(part int, keys map[string]bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

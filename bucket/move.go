@@ -47,21 +47,22 @@ type State struct {
 // Hold makes s serve a partition, which is then held. Call it after Import. It marks nothing as
 // changed, so a new replica needs Export or TouchAll.
 func (s *Store) Hold(part int) {
+	s.inheritSyncKeys(part)
 	s.setFrozen(part, false)
-	s.ids.setSyncKeys(part, nil)
 }
 
 // Freeze stops serving a partition, and discards its unsent changes. Requests for a frozen
 // partition get ErrMoved. The buckets stay exportable until Drop.
 func (s *Store) Freeze(part int) { s.setFrozen(part, true) }
 
-// FreezeChanged is Freeze for a holder that stops without a handoff, and reports whether it has
+// FreezeChanged is Freeze for a holder that a failover may replace, and reports whether it has
 // discarded unsent changes.
 //
 // Until Hold, ExportIDs then has one Gone entry for each sync key: a key with a request ID or a
 // reservation that s admitted only once a replica had it. Leave these keys out of a merge with a
 // copy that continues the replica. That copy has all their confirmed changes, and may have retried
 // or rolled back the others. The merge would keep one debt, but the IDs and rollbacks of both.
+// In a store that imports the entries and then holds the partition, the keys remain sync keys.
 func (s *Store) FreezeChanged(part int) bool {
 	hadChanges := s.setFrozen(part, true)
 	if s.table.hasPartition(part) {

@@ -67,7 +67,7 @@ type keyReservations struct {
 	slotsDue   slotHeap   // their reservations
 	last       Instant    // when the last slot expires
 	returnable returnList // refundable reservations, active or expired
-	isSync     bool       // its last local reservation had needsConfirmation
+	isSync     bool       // its last reservation had needsConfirmation, here or at a former holder
 
 	unconfirmed unconfirmedList
 }

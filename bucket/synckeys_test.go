@@ -173,7 +173,7 @@ func TestRetriesCountOnceAfterFailover(t *testing.T) {
 	}
 }
 
-// Only a copy that stopped without a handoff lists sync keys, and only those whose requests need confirmation.
+// FreezeChanged lists the keys whose requests need confirmation, also if a former holder has admitted them.
 func TestSyncKeys(t *testing.T) {
 	const parts = 1 << 12 // so that some share a shard
 	s, quota, slots := storeOf(t, StoreConfig{Partitions: parts}), Limit{Burst: 9}, Limit{Window: Concurrency, Burst: 9}
@@ -195,16 +195,24 @@ func TestSyncKeys(t *testing.T) {
 	take(0, Request{Key: "fails open", ID: "1", Limit: quota, Reserve: time.Hour, Durability: Sync, OnLost: Allow})
 	take(1, Request{Key: "elsewhere", ID: "1", Limit: slots, Reserve: time.Hour, Durability: Sync})
 	s.Freeze(0)
-	expect("in a handoff")
+	expect("after Freeze")
 	s.FreezeChanged(0)
-	expect("without a handoff", "cost", "id", "slot")
-	ids := s.ExportIDs(0, 0)
+	expect("after FreezeChanged", "cost", "id", "slot")
+	states, ids, reserved := s.Export(0, 0), s.ExportIDs(0, 0), s.ExportReserved(0, 0)
 	s.Hold(0)
 	_ = s.ImportIDs(0, 0, ids)
 	expect("in a held partition")
 	s.FreezeChanged(0)
 	s.Drop(0)
 	expect("after Drop")
+	if err := errors.Join(s.Restore(0, 0, states, reserved), s.ImportIDs(0, 0, ids)); err != nil {
+		t.Fatal(err)
+	}
+	s.Hold(0)
+	expect("at the next holder")
+	s.FreezeChanged(0)
+	expect("once that has stopped", "cost", "id", "slot")
+	s.Drop(0)
 	_ = s.ImportIDs(0, 0, slices.DeleteFunc(ids, func(r Remembered) bool { return r.Gone }))
 	s.FreezeChanged(0)
 	expect("with imported IDs")

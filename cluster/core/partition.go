@@ -187,12 +187,10 @@ func (n *Core) stopHolding(p int, to state) {
 		n.held--
 		n.nothingToClaim = false
 		q.frozen.edit().freeze(q.ownTerm, bucket.Instant(n.fence.until.Load()))
+		r := q.replication.get()
+		q.frozen.edit().onStopped(to == stale && q.announcement.get().leadsTo(r.heir), n.Store.FreezeChanged(p), r.confirmedSeq)
 		if to == stale {
-			r := q.replication.get()
-			q.frozen.edit().onStopped(q.announcement.get().leadsTo(r.heir), n.Store.FreezeChanged(p), r.confirmedSeq)
 			n.claim.distrustReplies()
-		} else {
-			n.Store.Freeze(p)
 		}
 	}
 	q.state, q.closure = to, notClosed

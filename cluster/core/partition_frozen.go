@@ -18,10 +18,10 @@ func (f *frozenCopy) freeze(term Term, servedUntil bucket.Instant) {
 	f.description = description{Last: final, Full: final, ServedUntil: servedUntil}
 }
 
-// onStopped records how much a successor will find at the heir, if this node stopped without a handoff.
-// Until a quorum knows of the heir, a successor may start from the former heir's replica instead.
-func (f *frozenCopy) onStopped(isHeirKnown, hasUnsentChanges bool, confirmedSeq uint64) {
-	f.heirHadAll, f.WasFenced, f.Confirmed = isHeirKnown && !hasUnsentChanges, true, max(confirmedSeq, copies.First)
+// onStopped records how much a failover will find at the heir. One may also follow a handoff that no
+// quorum has seen. Until a quorum knows of the heir, it may start from the former heir's replica instead.
+func (f *frozenCopy) onStopped(isHeirNext, hasUnsentChanges bool, confirmedSeq uint64) {
+	f.heirHadAll, f.WasFenced, f.Confirmed = isHeirNext && !hasUnsentChanges, true, max(confirmedSeq, copies.First)
 }
 
 // onConfirmed records that message seq has confirmed a sync change. Its reply may arrive after freezing,

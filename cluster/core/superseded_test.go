@@ -323,3 +323,60 @@ func TestFailoverOutranksUnseenHandoff(t *testing.T) {
 		}
 	}
 }
+
+// A cut-off holder charges a sync request that it cannot confirm, and then begins a handoff. The
+// quorum's copy lacks that charge, so a retry must pay after the merge.
+func TestUnconfirmedChargeInHandoffIsNotFree(t *testing.T) {
+	isHandoff := func(_, _ ring.Member, m *Message) bool { return m.Kind == Handoff }
+	for name, fault := range map[string]func(*testCluster){
+		"the handoff completes": func(*testCluster) {},
+		"its reply is lost":     func(tc *testCluster) { tc.dropReply = isHandoff },
+		"it is lost": func(tc *testCluster) {
+			isCut := tc.drop
+			tc.drop = func(from, to ring.Member, m *Message) bool { return isHandoff(from, to, m) || isCut(from, to, m) }
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			minority, majority := []ring.Member{"a", "d"}, []ring.Member{"b", "c", "e"}
+			all := slices.Sorted(slices.Values(slices.Concat(minority, majority)))
+			tc := newTestCluster(t, all...)
+			spend := func(c *Core, p int, id string, cost int64) int64 {
+				return tc.takeAt(c, p, bucket.Request{Key: "k", ID: id, Limit: bucket.Limit{Burst: 10}, Cost: cost, Durability: bucket.Sync}).Remaining
+			}
+			a := tc.cores["a"]
+			tc.split(minority, majority)
+			fault(tc)
+			var moved []int
+			for p := range simPartitions {
+				if q := &a.parts[p]; q.state == holding && q.replication.get().heir.id != "d" {
+					spend(a, p, "unconfirmed", 1)
+					moved = append(moved, p)
+				}
+			}
+			for _, id := range minority {
+				tc.views[id] = slices.Clone(tc.views[id])
+				for i := range tc.views[id] {
+					tc.views[id][i].Draining = tc.views[id][i].ID != "d"
+				}
+				tc.updateView(id)
+			}
+			tc.advance(500 * time.Millisecond)
+			if moved = slices.DeleteFunc(moved, func(p int) bool { return a.parts[p].state == holding }); len(moved) == 0 {
+				t.Fatal("a has begun no handoff")
+			}
+			tc.setMembers(majority...)
+			tc.settle()
+			for _, p := range moved {
+				spend(tc.holderOf(p), p, "later", 3)
+			}
+			tc.drop, tc.dropReply = nil, nil
+			tc.setMembers(all...)
+			tc.settle()
+			for _, p := range moved {
+				if spend(tc.holderOf(p), p, "unconfirmed", 1); spend(tc.holderOf(p), p, "", 0) != 6 {
+					t.Errorf("partition %d has %d tokens, want 6", p, spend(tc.holderOf(p), p, "", 0))
+				}
+			}
+		})
+	}
+}
