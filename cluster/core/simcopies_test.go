@@ -36,12 +36,25 @@ type simCopy struct {
 	heldUntil  stamp // the last one that it made as the holder
 
 	passedTo *simNode // the target that took its frozen buckets, without becoming the holder
+
+	replicatedBy *simNode // the sender of its latest replication message, and the term of that
+	term         Term
+	isSetBack    bool // see onReplicate
+}
+
+// onReplicate models an heir of protocol 8 whose holder resumes at the next term, after a rejected
+// handoff. It counts its replica as partial until a full one arrives, whatever the holder sends.
+func (c *simCopy) onReplicate(from, to *simNode, term Term) {
+	if term > c.term {
+		c.isSetBack = c.replicatedBy == from && term == c.term.next() && min(from.protocol, to.protocol) < taggedProtocol
+		c.replicatedBy, c.term = from, term
+	}
 }
 
 func (c *simCopy) add(r receipt) {
 	c.receipts, c.newest = append(c.receipts, r), max(c.newest, r.upTo)
 	if r.key == "" {
-		c.newestFull = max(c.newestFull, r.upTo)
+		c.newestFull, c.isSetBack = max(c.newestFull, r.upTo), false
 	}
 }
 
@@ -172,6 +185,9 @@ func (s *sim) tell(from, to *simNode, msg *Message, contents [][]receipt) *Reply
 			c.receipts = nil
 		}
 		isTaken := slices.Contains(r.Taken, p) || msg.Kind == Replicate && r.Confirms(p)
+		if isTaken && msg.Kind == Replicate {
+			c.onReplicate(from, to, pl.Term)
+		}
 		isRefused := !isTaken && !slices.Contains(r.Partly, p) && !(msg.isEvacuation && r.Known)
 		if isRefused || pl.Chunks > 0 && !to.addChunk(transfer{from, msg.Kind, p, pl.Round}, pl) || !isTaken {
 			continue
@@ -276,10 +292,11 @@ func (s *sim) isBehindHeir(c *simChange, has func(*simNode) bool) bool {
 		})
 }
 
-// hasOutlivedCopy reports whether an outlived node has a copy of p, or has evacuated one.
+// hasOutlivedCopy reports whether an outlived node has a copy of p, or has left after passing one on.
 func (s *sim) hasOutlivedCopy(p ring.Partition) bool {
 	return slices.ContainsFunc(s.started, func(o *simNode) bool {
-		return o.copies[p].newest > 0 && (o.leftOutlived || o.alive && s.isOutlived(o))
+		hasPassedOn := o.evacuatedTo != nil || o.copies[p].passedTo != nil
+		return o.copies[p].newest > 0 && (o.leftOutlived && hasPassedOn || o.alive && s.isOutlived(o))
 	})
 }
 
@@ -333,6 +350,8 @@ func (s *sim) missingCopies(n *simNode, p ring.Partition) (missing []*simNode) {
 func (s *sim) isMissing(o, n *simNode, p ring.Partition) bool {
 	next, isKept := s.nodes[o.id], slices.ContainsFunc(s.alive, func(k *simNode) bool { return k.hasCopy(p) && !s.isAvailable(k, n) })
 	switch {
+	case o.copies[p].isSetBack:
+		return true
 	case s.isAvailable(o, n), o.disk != nil && next.disk == o.disk && o.disk.isIntact && s.isAvailable(next, n):
 		return false
 	case !o.hasLeft, o.missedDeadline && (s.parts[p].isDiscarded || isKept), o != s.parts[p].holder && o.dropsReplicas:

@@ -165,7 +165,7 @@ func (d *simDrain) exit() {
 	d.openFaults--
 	n.disk.commit()
 	d.setFault(&n.faultyUntil, true)
-	n.hasLeft, n.leftOutlived = true, n.evacuatedTo != nil && d.isOutlived(n)
+	n.hasLeft, n.leftOutlived = true, d.isOutlived(n)
 	d.stopNode(n, true)
 	for _, o := range d.alive {
 		d.forgetLater(o, n, d.gossipDelay(), true)
