@@ -114,7 +114,7 @@ func (s Status) DiagnoseOutage() (problem, fix string) {
 		return fmt.Sprintf(prefix+"no quorum for %s, although gossip lists all holders", outage),
 			fmt.Sprintf("check that no firewall blocks a peer port (%s), which differs from the gossip port", s.peerAddresses())
 	case s.Joining:
-		return fmt.Sprintf(prefix+"the node has waited %s for a quorum of the holders (%d) to admit it", outage, s.Holders), fix
+		return fmt.Sprintf(prefix+"the node has waited %s for a quorum of the holders to admit it", outage), fix
 	}
 	return fmt.Sprintf(prefix+"no quorum for %s; this node reaches fewer than %d of %d holders", outage, s.Holders/2+1, s.Holders), fix
 }

@@ -460,3 +460,44 @@ func TestEvacuatedCopyAbsorbsReplicaThatWouldHideIt(t *testing.T) {
 		}
 	}
 }
+
+// A fenced holder receives its successor's evacuation, and then hands off its own, older buckets.
+func TestFrozenBucketsHideNoEvacuatedCopy(t *testing.T) {
+	for _, isSending := range []bool{false, true} {
+		s := startFive(t, false)
+		s.do("start", []string{"f", "g"})
+		s.wait("6s")
+		const p = 0
+		first := s.holderOf(p)
+		s.do("isolate", []string{string(first.Self)})
+		s.wait("3s")
+		next := s.holderOf(p)
+		s.takeTokens(p, "k", 4)
+		s.wait("1s")
+		era, heir, drop := next.parts[p].term.era(), next.parts[p].replication.get().heir.id, s.drop
+		queue, _ := EvacuationOf(next).Remaining()
+		messages, _, _ := EvacuationOf(next).Pack(s.now, queue)
+		deliver := func() {
+			for _, msg := range messages {
+				first.Tell(s.now, next.Self, msg)
+			}
+			messages = nil
+		}
+		if !isSending {
+			deliver()
+		}
+		s.drop = func(from, to ring.Member, m *Message) bool {
+			if from == first.Self && m.Kind == Handoff && first.parts[p].state == sending {
+				deliver()
+			}
+			return drop != nil && drop(from, to, m)
+		}
+		s.do("kill", []string{string(next.Self), string(heir)})
+		s.do("repair", []string{string(first.Self)})
+		s.do("drain", []string{string(first.Self)})
+		s.wait("6s")
+		if got := s.holderOf(p).parts[p].term.era(); got != era || s.takeTokens(p, "k", 7) || messages != nil {
+			t.Errorf("during the handoff %t: the partition has started cold (%t), or lacks spend", isSending, got != era)
+		}
+	}
+}

@@ -240,6 +240,9 @@ func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Ter
 		}
 		n.mergeCopy(now, p, inReplicas, c)
 		q.replica.edit().retain(holder, q.outgoing.get().isStale)
+		if saved := q.saved.get(); q.outgoing.get().isStale && saved.isJournaled && saved.Term() > q.replica.get().Term() {
+			n.stashReplica(now, p) // claims and fetches prefer a replica, which must not hide the newer copy
+		}
 	} else if q.isReleased() {
 		n.replicas.drop(p)
 	}
