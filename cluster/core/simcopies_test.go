@@ -373,12 +373,26 @@ func (s *sim) isSplit(p ring.Partition) bool {
 			copies++
 		}
 	}
-	if !part.hasSplit && len(s.holdersOf(p)) > 1 {
+	if !part.hasSplit && s.countSides(p) > 1 {
 		part.hasSplit = true
 		part.losses++
 	}
 	part.hasSplit = part.hasSplit && copies > 1
 	return part.hasSplit
+}
+
+// countSides counts the holders of p. It includes a deciding node that no holder sees, and that is about
+// to serve its frozen buckets again.
+func (s *sim) countSides(p ring.Partition) int {
+	holders := s.holdersOf(p)
+	sides := len(holders)
+	for _, n := range s.alive {
+		sees := func(id ring.Member) bool { return s.isAvailable(n, s.nodes[id]) }
+		if n.core.parts[p].state == stale && n.core.rings.isTarget(int(p)) && n.core.Decides(s.clock(n)) && !slices.ContainsFunc(holders, sees) {
+			sides++
+		}
+	}
+	return sides
 }
 
 // expectReplication verifies the bound on what a crash loses with async durability.

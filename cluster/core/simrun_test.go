@@ -194,6 +194,7 @@ func TestSimRareSeeds(t *testing.T) {
 		"a leaver's frozen buckets are at a stalled node": newSlowSim(1810000221, noBug, tables),
 		"an outlived leaver evacuates":                    newSlowSim(1810000282, noBug, tables),
 		"an outlived leaver hands off its frozen buckets": newSlowSim(1798990644, noBug, tables),
+		"a second split brain interrupts a merge":         newSim(1830001427, noBug, tables),
 		"holder and heir stall past their deadlines":      newSlowSim(1800000206, noBug, tables),
 	} {
 		if err := s.simulate(); err != nil {
