@@ -18,6 +18,7 @@ type blindSpot struct {
 	unheard  []Run // the voters that ran before the stall and have not responded since; nil unless a quorum
 	quorum   int
 	forced   uint64 // of the voter set before the stall
+	ownTerms []Term // of each partition's buckets during the stall. Their sender vouches for later ones
 }
 
 // noticeBlindSpot must precede every change of the voters.
@@ -29,6 +30,12 @@ func (n *Core) noticeBlindSpot(now bucket.Instant) {
 		return
 	}
 	b.endedAt = now
+	b.ownTerms = make([]Term, len(n.parts))
+	for p := range n.parts {
+		if q := &n.parts[p]; q.state != absent {
+			b.ownTerms[p] = q.ownTerm
+		}
+	}
 	if b.unheard != nil {
 		return
 	}
@@ -51,9 +58,11 @@ func (b *blindSpot) onInformed(at bucket.Instant, r Run) {
 
 func (b *blindSpot) endWithoutQuorum() {
 	if len(b.unheard) < b.quorum {
-		b.unheard = nil
+		b.end()
 	}
 }
+
+func (b *blindSpot) end() { b.unheard, b.ownTerms = nil, nil }
 
 // isOutlived reports, once, that a quorum of the unheard voters is gone, and not by consensus. Voters
 // that leave by consensus pass their partitions on.
@@ -74,7 +83,7 @@ func (b *blindSpot) isOutlived(n *Core) bool {
 	isByConsensus := set.Forced == b.forced && n.Size() == len(set.Voters) && restarted == 0
 	isOutlived := !isByConsensus && removed+restarted >= b.quorum
 	if isOutlived || isByConsensus && n.voters.ConfirmedAt(nil) >= b.endedAt {
-		b.unheard = nil
+		b.end()
 	}
 	return isOutlived
 }
@@ -82,13 +91,14 @@ func (b *blindSpot) isOutlived(n *Core) bool {
 // distrustOutlivedCopies raises the watermarks above the copies that may be outdated. A failover then
 // needs a newer copy, or starts cold. It must precede every report and use of those copies.
 func (n *Core) distrustOutlivedCopies() {
+	ownTerms := n.blindSpot.ownTerms
 	if !n.blindSpot.isOutlived(n) {
 		return
 	}
-	for p := range n.parts {
+	for p, term := range ownTerms {
 		q := &n.parts[p]
-		if q.frozen.get().Exists() || n.suspension.isActive && q.state == holding {
-			q.floor.raiseWatermark(versionAt(q.ownTerm.next(), copies.First))
+		if term > 0 && (q.frozen.get().Exists() || n.suspension.isActive && q.state == holding) {
+			q.floor.raiseWatermark(versionAt(term.next(), copies.First))
 		}
 		if last := q.replica.get().Newest(); q.replica.get().Exists() && q.replica.get().maybeLastCopy {
 			q.floor.raiseWatermark(versionAt(last.Term, last.Seq+1))
