@@ -33,7 +33,7 @@ func (n *Core) offerSaved(now bucket.Instant) {
 			n.backlog.hasMerges = true
 		case q.state == holding:
 			n.mergeSaved(now, p)
-		case q.state == absent && !n.rings.isTarget(p):
+		case q.state != sending && !n.rings.isTarget(p): // nobody may claim stale buckets before the next view
 			m, _ := n.routes.holderOf(p)
 			if m != nil && !m.gone && now >= m.offerAt {
 				q.saved.edit().offerTo(m)
