@@ -119,8 +119,8 @@ func (n *Core) recordCopy(now bucket.Instant, p int) {
 	}
 }
 
-// journalPending journals the changes since the last Tick. A node that stops serving takes none
-// afterward, but may run for long before it crashes.
+// journalPending journals the changes since the last Tick, and leaves them queued for the heirs. A node
+// that stops serving takes none afterward, but may run for long before it crashes.
 func (n *Core) journalPending(now bucket.Instant) {
 	if n.Journal == nil {
 		return

@@ -147,6 +147,7 @@ func (n *Core) sendReplicas(now bucket.Instant, m *member) {
 	}
 	k := n.replicaPacker(now, m)
 	k.pacer, k.maxParcels = &n.pacers.normal, n.sizes.messageParcels
+	isJournaled := false
 	drainQueue(m, &m.replicas, k, func(p int) {
 		q := &n.parts[p]
 		if !q.queued.removeReplica(m) {
@@ -154,6 +155,10 @@ func (n *Core) sendReplicas(now bucket.Instant, m *member) {
 		}
 		if q.state != holding || n.rings.heirOf(p) != m {
 			return
+		}
+		if !isJournaled { // a journal that reaches a later sequence number must include the replica
+			n.journalPending(now)
+			isJournaled = true
 		}
 		n.seq++
 		parcels := n.exportTransfer(now, inStore, Replicate, versionedParcel(ring.Partition(p), versionAt(q.term, n.seq)))
