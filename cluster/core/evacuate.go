@@ -72,7 +72,7 @@ func (e Evacuation) Abandon(now bucket.Instant) []ring.Partition {
 		if q.state == absent {
 			return isReliable(q.holder)
 		}
-		return isReliable(q.replication.get().heir) && q.frozen.get().heirHadAll && q.replication.get().unconfirmed == 0
+		return isReliable(q.replication.get().heir) && q.equalsHeirReplica()
 	})
 	return all[:unreplicated+len(replicated)]
 }

@@ -161,7 +161,7 @@ func (q *partition) newestTerm() Term { return max(q.frozen.get().Term(), q.repl
 func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 	q, floor := &n.parts[p], n.floorOf(now, p)
 	n.recordTerm(p, q.floor.watermark.Term)
-	local := q.describeAll(now)
+	local, hasLeftovers := q.describeAll(now), q.replica.get().hasLeftovers()
 	n.mergeCurrent(now, p)
 	own := q.describeOwn(now)
 	isComplete := floor.IsComplete(&own)
@@ -175,7 +175,7 @@ func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 		how = Cold
 	}
 	// A full copy that is not complete has missed the watermark.
-	isOutdated := floor.IsFull(&own) || q.state != absent && own.Full.Compare(floor.Announced) < 0
+	isOutdated := floor.IsFull(&own) || hasLeftovers || q.state != absent && own.Full.Compare(floor.Announced) < 0
 	if how == Cold && isOutdated && !floor.IsMerging {
 		n.copyIn(now, p, inStore).Outdate(now)
 	}
@@ -207,7 +207,11 @@ func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 	if n.AwaitCharges && how != Founded {
 		n.closePartition(p, term)
 	}
+	before, isUnchanged := q.replication.get(), q.equalsHeirReplica() && q.term == q.ownTerm && term.era() == q.term.era()
 	n.becomeHolder(now, p, term)
+	if isUnchanged { // after a fence that ended without a failover
+		q.replication.edit().resume(before)
+	}
 }
 
 // mergeCurrent merges the replica of p into Config.Store, and the saved buckets unless they are older.
@@ -222,9 +226,7 @@ func (n *Core) mergeCurrent(now bucket.Instant, p int) {
 		n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inReplicas))
 		n.replicas.drop(p)
 	}
-	c, own := q.saved.get(), q.frozen.get()
-	isBase := own.Full.Seq == 0 && own.Term() == c.Term()+failoverStride // of a successor that has replicated only changes
-	if c.isJournaled && !floor.IsOld(&c.description) && (c.Term() >= own.Term() || isBase) {
+	if c := q.saved.get(); c.mayComplete(q.frozen.get().description, floor) {
 		n.recordTerm(p, c.Term())
 		n.mergeSaved(now, p)
 	}

@@ -74,6 +74,9 @@ func (n *Core) sendFetched(now bucket.Instant, m *member) {
 // exportFetched exports the local replica of p for m, or else its saved buckets, if any.
 func (n *Core) exportFetched(now bucket.Instant, m *member, p int, round uint64) []Parcel {
 	q, from := &n.parts[p], inReplicas
+	if r := q.replica.get(); r.isOrphaned() && r.FullSeq() == 0 && q.saved.get().mayComplete(r.description, n.floorOf(now, p)) {
+		n.stashReplica(now, p) // a restarted heir has the full replica on disk, and only the later changes here
+	}
 	switch {
 	case q.state != absent, !q.replica.get().Exists() && !q.saved.get().Exists():
 		return nil

@@ -50,7 +50,7 @@ func (q *partition) describeOwn(now bucket.Instant) description {
 	d := q.frozen.get().description
 	if final := versionAt(q.ownTerm, copies.Final); q.state == holding {
 		d = description{Last: final, Full: final, ServedUntil: now}
-	} else if q.frozen.get().heirHadAll && q.replication.get().unconfirmed == 0 {
+	} else if q.equalsHeirReplica() {
 		d.Last.Seq = q.replication.get().changeSeq
 	}
 	return d

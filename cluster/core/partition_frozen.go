@@ -24,6 +24,11 @@ func (f *frozenCopy) onStopped(isHeirNext, hasUnsentChanges bool, confirmedSeq u
 	f.heirHadAll, f.WasFenced, f.Confirmed = isHeirNext && !hasUnsentChanges, true, max(confirmedSeq, copies.First)
 }
 
+// equalsHeirReplica reports whether the heir has acknowledged all that is in the frozen buckets.
+func (q *partition) equalsHeirReplica() bool {
+	return q.frozen.get().heirHadAll && q.replication.get().unconfirmed == 0
+}
+
 // onConfirmed records that message seq has confirmed a sync change. Its reply may arrive after freezing,
 // or after the buckets have left.
 func (q *partition) onConfirmed(seq uint64) {

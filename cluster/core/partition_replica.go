@@ -6,6 +6,7 @@ type localReplica struct { //nolint:recvcheck // readers get a copy from sparse.
 	description
 	from          *member // its holder, or nil
 	maybeLastCopy bool    // that holder is gone
+	isContinued   bool    // it began at an earlier term
 	arriving      *chunks // a full replica that is being received
 }
 
@@ -15,7 +16,7 @@ func (r *localReplica) advance(from *member, v version) bool {
 		return false
 	}
 	if v.Term > r.Term() {
-		*r = localReplica{}
+		*r = localReplica{isContinued: r.Exists()}
 	}
 	r.description = description{Last: v, Full: r.Full}
 	r.from, r.maybeLastCopy = from, false
@@ -69,6 +70,14 @@ func (r *localReplica) retain(holder *member, wasStale bool) {
 
 // isFrom reports whether m's present run is the holder, even if it has left the view in between.
 func (r localReplica) isFrom(m *member) bool { return r.from.name() == m.id && r.from.boot == m.boot }
+
+// isOrphaned reports whether there is a replica, and its holder is gone.
+func (r localReplica) isOrphaned() bool {
+	return r.Exists() && (r.maybeLastCopy || r.from == nil || r.from.gone)
+}
+
+// hasLeftovers reports whether it has buckets of an earlier term that no full replica has updated.
+func (r localReplica) hasLeftovers() bool { return r.isContinued && r.FullSeq() == 0 }
 
 func (r *localReplica) onHolderLost() { r.maybeLastCopy = r.Exists() }
 

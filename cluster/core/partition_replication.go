@@ -30,7 +30,7 @@ type replication struct { //nolint:recvcheck // readers get a copy from sparse.g
 // inherit makes a handoff's sender the former heir. It keeps a replica until the heir has one.
 func (r *replication) inherit(sender *member) { r.formerHeir, r.heirSeq = sender, copies.First }
 
-// resume continues the replication from before a rejected handoff. The buckets are the same, so the
+// resume continues the replication from before a rejected handoff or a fence. The buckets are the same, so the
 // member with their full replica keeps acknowledging changes.
 func (r *replication) resume(before replication) {
 	r.formerHeir, r.heirSeq, r.heirMissedSome = cmp.Or(before.heir, before.formerHeir), before.heirSeq, before.heirMissedSome

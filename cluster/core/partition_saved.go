@@ -23,6 +23,12 @@ func (c savedCopy) mayExceed(term Term) bool {
 	return c.Exists() && (c.Term() > term || c.Term().era() != term.era() || c.IsMixed)
 }
 
+// mayComplete reports whether a failover from d also needs the saved buckets.
+func (c savedCopy) mayComplete(d description, floor copyFloor) bool {
+	isBase := d.Full.Seq == 0 && d.Term() == c.Term()+failoverStride // of a successor that has replicated only changes
+	return c.isJournaled && !floor.IsOld(&c.description) && (c.Term() >= d.Term() || isBase)
+}
+
 // loadSnapshot records a parcel of a pre-journal snapshot. It has a holder's own buckets, which may
 // have changed later.
 func (c *savedCopy) loadSnapshot(term Term) {

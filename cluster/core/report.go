@@ -67,10 +67,10 @@ func (q *partition) report() (r replicaReport) {
 	}
 	replica := q.replica.get()
 	own := replica.description
-	switch from := replica.from; {
+	switch {
 	case !own.Exists() && q.saved.get().isJournaled:
 		own = q.saved.get().description
-	case !own.Exists(), !replica.maybeLastCopy && from != nil && !from.gone:
+	case !replica.isOrphaned():
 		return r
 	}
 	r.hasCopy, r.seq, r.fullSeq = true, own.Newest().Seq, own.FullSeq()
