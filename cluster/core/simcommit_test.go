@@ -58,6 +58,11 @@ func (s *sim) sendBatch(n *simNode, keeper ring.Member, q *simQueue) {
 	}
 	b := NewBatch(n.core, s.clock(n), changes)
 	isRecorded := n.disk.commit()
+	for _, c := range changes {
+		if n.holds[c.Partition] && n.core.rings.heirOf(int(c.Partition)) == nil {
+			s.parts[c.Partition].confirmedAlone = s.stamps
+		}
+	}
 	finish := func(r *Reply) {
 		for i, w := range waiters {
 			if !b.Has[i] {

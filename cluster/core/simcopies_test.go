@@ -39,16 +39,32 @@ type simCopy struct {
 
 	replicatedBy *simNode // the sender of its latest replication message, and the term of that
 	term         Term
-	isSetBack    bool // see onReplicate
+	isSetBack    bool // protocol 8 cannot show that it is complete: see onReplicate and passesMixedCopy
 }
+
+func speaksV8(a, b *simNode) bool { return min(a.protocol, b.protocol) < taggedProtocol }
 
 // onReplicate models an heir of protocol 8 whose holder resumes at the next term, after a rejected
 // handoff. It counts its replica as partial until a full one arrives, whatever the holder sends.
 func (c *simCopy) onReplicate(from, to *simNode, term Term) {
 	if term > c.term {
-		c.isSetBack = c.replicatedBy == from && term == c.term.next() && min(from.protocol, to.protocol) < taggedProtocol
+		c.isSetBack = c.replicatedBy == from && term == c.term.next() && speaksV8(from, to)
 		c.replicatedBy, c.term = from, term
 	}
+}
+
+// passesMixedCopy reports whether pl has from's frozen buckets and its replica of their next holder.
+// Protocol 8 has no field for their version, so nobody can tell that they are as new as the announced replica.
+func passesMixedCopy(from, to *simNode, kind Kind, pl *Parcel) bool {
+	c := &from.copies[pl.Partition]
+	return kind == Handoff && pl.Stale && speaksV8(from, to) && c.term == pl.Term && from.core.parts[pl.Partition].state == sending
+}
+
+// hasDroppedReplica reports whether pl made to, the next heir, drop a replica that may have missed changes.
+func hasDroppedReplica(from, to *simNode, pl *Parcel) bool {
+	q, former := &to.core.parts[pl.Partition], from.core.parts[pl.Partition].replication.get().formerHeir
+	return (pl.Supersedes || pl.fillSeq > 0) && former != nil && former.id != to.id &&
+		q.state == absent && !q.saved.get().Exists() && q.replica.get().FullSeq() == 0
 }
 
 func (c *simCopy) add(r receipt) {
@@ -90,6 +106,8 @@ func (c *simCopy) contents() []receipt {
 type simPartition struct {
 	holder  *simNode // the latest
 	changes []*simChange
+
+	confirmedAlone stamp // the last sync change of a holder that saw no member to keep a replica
 
 	isMarked      bool       // it has had a cold mark
 	losses        int        // cold starts and split brains
@@ -187,6 +205,9 @@ func (s *sim) tell(from, to *simNode, msg *Message, contents [][]receipt) *Reply
 		isTaken := slices.Contains(r.Taken, p) || msg.Kind == Replicate && r.Confirms(p)
 		if isTaken && msg.Kind == Replicate {
 			c.onReplicate(from, to, pl.Term)
+			if c.newestFull > 0 && hasDroppedReplica(from, to, pl) {
+				c.receipts, c.newestFull = nil, 0
+			}
 		}
 		isRefused := !isTaken && !slices.Contains(r.Partly, p) && !(msg.isEvacuation && r.Known)
 		if isRefused || pl.Chunks > 0 && !to.addChunk(transfer{from, msg.Kind, p, pl.Round}, pl) || !isTaken {
@@ -198,6 +219,9 @@ func (s *sim) tell(from, to *simNode, msg *Message, contents [][]receipt) *Reply
 		for _, got := range contents[i] {
 			got.at = s.nextStamp()
 			c.add(got)
+		}
+		if passesMixedCopy(from, to, msg.Kind, pl) {
+			c.isSetBack, from.copies[p].isSetBack = true, true
 		}
 	}
 	return r
@@ -301,10 +325,10 @@ func (s *sim) hasOutlivedCopy(p ring.Partition) bool {
 }
 
 // isOutlived reports whether n has stalled, and a quorum of the voters has exited before responding
-// again. It receives the same messages whether or not they replaced its copies.
+// again, or has been removed while silent. It receives the same messages whether or not they replaced its copies.
 func (s *sim) isOutlived(n *simNode) bool {
-	running := func(v *simNode) bool { return v.alive && !s.mayAppearExited(v) }
-	return len(slices.DeleteFunc(slices.Clone(n.unheard), running)) > n.votersAtStall/2
+	running := func(v *simNode) bool { return v.alive && !s.mayAppearExited(v) && n.core.voters.Votes(v.id) }
+	return n.wasOutlived || len(slices.DeleteFunc(slices.Clone(n.unheard), running)) > n.votersAtStall/2
 }
 
 // recordStall records the voters that n knows as it begins to stall.
@@ -317,7 +341,8 @@ func (s *sim) recordStall(n *simNode) {
 	}
 }
 
-func (n *simNode) onHeard(voter *simNode) {
+func (s *sim) onHeard(n, voter *simNode) {
+	n.wasOutlived = s.isOutlived(n) // a late response does not undo n's conclusion
 	n.unheard = slices.DeleteFunc(n.unheard, func(v *simNode) bool { return v == voter })
 	if len(n.unheard) <= n.votersAtStall/2 {
 		n.unheard = nil
@@ -339,7 +364,7 @@ func (s *sim) missingCopies(n *simNode, p ring.Partition) (missing []*simNode) {
 		}
 	}
 	hasOtherSide := s.parts[p].losses > 0 && s.allowsSplitBrain() // neither side's copy is complete
-	if holder == nil || !s.isMissing(holder, n, p) || len(missing) == 0 && newest > 0 && !hasOtherSide {
+	if holder == nil || !s.isMissing(holder, n, p) || len(missing) == 0 && newest > s.parts[p].confirmedAlone && !hasOtherSide {
 		return nil
 	}
 	return append(missing, holder)

@@ -107,7 +107,7 @@ func (s *sim) recordInvolved(n *simNode, p ring.Partition) {
 	}
 }
 
-// extendInvolvement ends the time in which p had no holder. Its heir has remained its heir until now.
+// extendInvolvement covers a time in which p has had no holder. Its heir has remained its heir until now.
 func (s *sim) extendInvolvement(p ring.Partition) {
 	part := &s.parts[p]
 	until := part.involvedAt[part.holder]

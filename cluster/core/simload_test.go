@@ -161,6 +161,9 @@ func (s *sim) respondDegraded(r *request) {
 	s.degraded++
 	s.responses++
 	s.trace("degraded: %s, partition %d, at %s, asked at %v", r.key.name, r.key.part, r.at.id, r.sentAt)
+	if s.parts[r.key.part].holder != nil && len(s.holdersOf(r.key.part)) == 0 {
+		s.extendInvolvement(r.key.part)
+	}
 	switch {
 	case s.kind == moves:
 		s.fail("%s has no answer for %s although nodes only joined and left%s", r.at.id, r.key.name, s.describe(r.key.part))

@@ -62,7 +62,7 @@ func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 			if !done {
 				done = true
 				if r != nil && r.Known && sentAt >= n.paused && n.core.members[o.To] != nil {
-					n.onHeard(to)
+					s.onHeard(n, to)
 				}
 				n.core.Done(s.clock(n), o, r)
 				s.sendOutbox(n)

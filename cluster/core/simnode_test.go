@@ -55,6 +55,7 @@ type simNode struct {
 
 	unheard       []*simNode // voters that have not responded since a stall
 	votersAtStall int
+	wasOutlived   bool
 	leftOutlived  bool // it was outlived when it left
 
 	hasRenounced   bool // a staying member knows

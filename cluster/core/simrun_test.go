@@ -195,6 +195,16 @@ func TestSimRareSeeds(t *testing.T) {
 		"an outlived leaver evacuates":                    newSlowSim(1810000282, noBug, tables),
 		"an outlived leaver hands off its frozen buckets": newSlowSim(1798990644, noBug, tables),
 		"a second split brain interrupts a merge":         newSim(1830001427, noBug, tables),
+		"a full replica overtakes the journal":            newSim(1830010025, noBug, tables),
+		"a partition has no holder for two cuts":          newJoinSim(1830002008, noBug, tables),
+		"protocol 8 passes on a mixed copy":               newJoinSim(1830002231, noBug, tables),
+		"a next heir drops its first replica":             newPairSim(1830002208, noBug, tables),
+		"a restarted heir has only later changes":         newPromotionSim(1830004831, noBug, tables),
+		"a fenced holder resumes, and is cut off again":   newLeaveSim(1830004202, noBug, tables),
+		"stale buckets are next to saved ones":            newSlowSim(1830002013, noBug, tables),
+		"an outlived node fetches a current copy":         newSlowSim(1830003693, noBug, tables),
+		"a replica has leftovers of an earlier term":      newSlowSim(1830004368, noBug, tables),
+		"a removed voter responds too late":               newSlowSim(1830005303, noBug, tables),
 		"holder and heir stall past their deadlines":      newSlowSim(1800000206, noBug, tables),
 	} {
 		if err := s.simulate(); err != nil {
