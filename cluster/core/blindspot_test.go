@@ -138,3 +138,23 @@ func TestStallAloneCausesNoColdStart(t *testing.T) {
 		})
 	}
 }
+
+// The sender of a copy vouches for it, so the receiver's earlier stall is irrelevant.
+func TestOutlivedNodeTrustsLaterCopies(t *testing.T) {
+	s := startThree(t)
+	c, p := s.cores["c"], strings.Index(s.holders(), "c")
+	resume := s.stall("c")
+	newest := s.holderOf(p).exportLocal(s.now, p, inStore)
+	s.do("kill", []string{"a", "b"})
+	resume()
+	c.stopDeciding(s.now)
+	c.mergeCopy(s.now, p, inStore, newest)
+	c.installStale(s.now, c.me, p, newest)
+	s.refuseConnections([]string{"c"})
+	s.wait("8s")
+	for o := range simPartitions {
+		if _, isCold := s.holderOf(o).Store.Cold(o); isCold == (o == p) {
+			t.Errorf("partition %d is cold: %t, and c has received a copy of %d", o, isCold, p)
+		}
+	}
+}
