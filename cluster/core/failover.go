@@ -207,11 +207,23 @@ func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 	if n.AwaitCharges && how != Founded {
 		n.closePartition(p, term)
 	}
-	before, isUnchanged := q.replication.get(), q.equalsHeirReplica() && q.term == q.ownTerm && term.era() == q.term.era()
+	before := n.resumableReplication(q, term)
 	n.becomeHolder(now, p, term)
-	if isUnchanged { // after a fence that ended without a failover
-		q.replication.edit().resume(before)
+	q.replication.edit().resume(before)
+}
+
+// resumableReplication returns the replication from before a fence, if no other node has held q since, and
+// its buckets continue unchanged at term. The heir may have left the view in between.
+func (n *Core) resumableReplication(q *partition, term Term) replication {
+	r := q.replication.get()
+	was := cmp.Or(r.heir, r.formerHeir, r.missingHeir)
+	if was == nil || !q.frozen.get().isOwn || q.term != q.ownTerm || term.era() != q.term.era() {
+		return replication{}
 	}
+	if r.heir = n.members[was.id]; r.heir == nil || r.heir.boot != was.boot {
+		return replication{}
+	}
+	return r
 }
 
 // mergeCurrent merges the replica of p into Config.Store, and the saved buckets unless they are older.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -282,5 +283,41 @@ func TestHeirKeepsChangesDuringHandoff(t *testing.T) {
 	}
 	if keeper, ok := (&SyncChange{Partition: ring.Partition(p), Key: "k"}).Keeper(a); keeper == "" || !ok {
 		t.Errorf("Keeper = %q, %t; want a member that can confirm the change", keeper, ok)
+	}
+}
+
+// After a fence, the heir's replica continues only if it has all that the holder has replicated or confirmed.
+func TestReplicationResumesAfterFence(t *testing.T) {
+	for name, tt := range map[string]struct {
+		meanwhile func(q *partition, heir *member)
+		resumes   bool
+	}{
+		"nothing happens":          {func(*partition, *member) {}, true},
+		"the heir leaves the view": {func(q *partition, m *member) { q.replication.edit().dropMember(m) }, true},
+		"another node holds it":    {func(q *partition, _ *member) { q.term++ }, false},
+		"another copy is merged":   {func(q *partition, _ *member) { q.frozen.edit().onMerged(q.frozen.get().description) }, false},
+		"the heir restarts":        {func(q *partition, m *member) { q.replication.edit().heir = &member{id: m.id, boot: m.boot + 1} }, false},
+		"the heir does not return": {func(q *partition, _ *member) { q.replication.edit().heir = &member{id: "x"} }, false},
+		"another member gets a change": {func(q *partition, m *member) {
+			q.replication.edit().dropMember(m)
+			q.replication.edit().onChangesSent()
+		}, false},
+		"a change is confirmed alone": {func(q *partition, m *member) {
+			q.replication.edit().dropMember(m)
+			q.onConfirmed(copies.Final)
+		}, false},
+	} {
+		tc := newTestCluster(t, "a", "b", "c")
+		a, p := tc.cores["a"], strings.Index(tc.holders(), "a")
+		q := &a.parts[p]
+		heir := q.replication.get().heir
+		a.stopDeciding(tc.now)
+		tt.meanwhile(q, heir)
+		if got := a.resumableReplication(q, q.term+failoverStride).heir == heir; got != tt.resumes {
+			t.Errorf("%s: resumes is %t, want %t", name, got, tt.resumes)
+		}
+		if a.resumableReplication(q, a.newEra(tc.now, q.term)).heir != nil {
+			t.Errorf("%s: it resumes in another era", name)
+		}
 	}
 }

@@ -10,12 +10,14 @@ import (
 type frozenCopy struct {
 	description
 	heirHadAll bool // at freezing, all changes had been sent to a full replica: see describeOwn
+	isOwn      bool // nothing has been merged since
 }
 
 // freeze describes the final state of this node's own term.
 func (f *frozenCopy) freeze(term Term, servedUntil bucket.Instant) {
 	final := versionAt(term, copies.Final)
 	f.description = description{Last: final, Full: final, ServedUntil: servedUntil}
+	f.isOwn = true
 }
 
 // onStopped records how much a failover will find at the heir. One may also follow a handoff that no

@@ -11,8 +11,9 @@ import (
 // identified by its sequence number, and then changes. It lasts while the term's buckets are here,
 // because replies arrive after they are frozen.
 type replication struct { //nolint:recvcheck // readers get a copy from sparse.get
-	heir       *member // set once it has a full replica
-	formerHeir *member // while heir is nil: the last heir or holder, if it has a full replica
+	heir        *member // set once it has a full replica
+	formerHeir  *member // while heir is nil: the last heir or holder, if it has a full replica
+	missingHeir *member // either of them, if it has left the view and has missed no replicated change
 
 	isResumed      bool   // formerHeir got its full replica at an earlier term
 	heirMissedSome bool   // the next heir missed changes that the former one got
@@ -78,14 +79,19 @@ func (r *replication) onHeirSkipped() { r.heirMissedSome = true }
 // advanceTo records that the buckets have changed by sequence number seq.
 func (r *replication) advanceTo(seq uint64) { r.changeSeq = max(r.changeSeq, seq) }
 
-func (r *replication) onConfirmed(seq uint64) { r.confirmedSeq = max(r.confirmedSeq, seq) }
+func (r *replication) onConfirmed(seq uint64) {
+	r.confirmedSeq, r.missingHeir = max(r.confirmedSeq, seq), nil
+}
 
-func (r *replication) onChangesSent() { r.unconfirmed++ }
+func (r *replication) onChangesSent() { r.unconfirmed, r.missingHeir = r.unconfirmed+1, nil }
 
 // onChangesDone ignores a reply that arrives after a reset.
 func (r *replication) onChangesDone() { r.unconfirmed = max(r.unconfirmed-1, 0) }
 
 func (r *replication) dropMember(m *member) {
+	if m == r.heir || m == r.formerHeir {
+		r.missingHeir = m
+	}
 	clearIf(&r.heir, m)
 	clearIf(&r.formerHeir, m)
 }

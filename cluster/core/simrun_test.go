@@ -205,6 +205,7 @@ func TestSimRareSeeds(t *testing.T) {
 		"an outlived node fetches a current copy":         newSlowSim(1830003693, noBug, tables),
 		"a replica has leftovers of an earlier term":      newSlowSim(1830004368, noBug, tables),
 		"a removed voter responds too late":               newSlowSim(1830005303, noBug, tables),
+		"a holder resumes after its heir was out of view": newJoinSim(1830020618, noBug, tables),
 		"holder and heir stall past their deadlines":      newSlowSim(1800000206, noBug, tables),
 	} {
 		if err := s.simulate(); err != nil {
