@@ -53,10 +53,11 @@ func (s *sim) reachesHolder(n *simNode, p ring.Partition) bool {
 	return slices.ContainsFunc(s.holdersOf(p), func(id ring.Member) bool { return id == n.id || s.hears(s.nodes[id], n) })
 }
 
-// recordTransit accumulates the time that buckets spent in transit without refilling.
+// recordTransit accumulates the time that buckets spent in transit without refilling. Those of a
+// transfer are in transit until its last parcel arrives, which may have only request IDs or reservations.
 func (s *sim) recordTransit(from, to *simNode, msg *Message, d time.Duration) {
 	for i := range msg.Parts {
-		if pl := &msg.Parts[i]; len(pl.States)+len(pl.Changes) > 0 {
+		if pl := &msg.Parts[i]; len(pl.States)+len(pl.Changes) > 0 || pl.Chunks > 1 {
 			to.lateBy[pl.Partition] = max(to.lateBy[pl.Partition], d+from.lateBy[pl.Partition])
 		}
 	}
