@@ -80,7 +80,7 @@
 //     former heirs lack it: by rule 6, or by announcing a minimum replica version for failover
 //     (watermark.go). A former heir confirms none while the next one's full replica is in flight.
 //  18. Ownership needs a quorum, but data does not. A draining node that cannot hand off stops
-//     serving, and sends its copies and its resignation to any staying member (evacuate.go).
+//     serving, and sends its copies, watermarks and resignation to any staying member (evacuate.go).
 //  19. A node that has stalled cannot vouch for its copies if a quorum of the voters exits before it
 //     hears from them again. Unless a newer copy survives, those partitions are lost (blindspot.go).
 //

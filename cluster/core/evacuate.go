@@ -113,6 +113,21 @@ func (e Evacuation) newMessage(parts []Parcel) *Message {
 	return &Message{Kind: Merge, Boot: e.core.Boot, Parts: parts, isEvacuation: true, isTagged: true}
 }
 
+// Watermarks returns the messages that must precede a resignation. Without this node's vote, a quorum
+// may have no member that knows which replicas are outdated (rule 17).
+func (e Evacuation) Watermarks() (all []*Message) {
+	var parcels []Parcel
+	for p := range e.core.parts {
+		if f := &e.core.parts[p].floor; f.highest().Term > 0 {
+			parcels = append(parcels, watermarkParcel(ring.Partition(p), f.highest()))
+		}
+	}
+	for some := range slices.Chunk(parcels, maxReleases) {
+		all = append(all, e.newMessage(some))
+	}
+	return all
+}
+
 // Resignation gives up this node's vote without a quorum, if the staying voters need that. It returns
 // the message that tells them, or nil. Poll it until isDone: the decision is saved first, and it
 // waits for silent voters that may return, or after Pack for any.
@@ -146,8 +161,14 @@ func (e Evacuation) onEvacuation(now bucket.Instant, from ring.Member, msg *Mess
 		n.blindSpot.onInformed(now, Run{ID: from, Boot: msg.Boot})
 		n.agreement.OnRenounced(now, from, msg.Boot, msg.Quorum)
 	}
+	if len(msg.Parts) > 0 && msg.Parts[0].Watermark {
+		n.recorder.recordReleases(msg)
+	}
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
+		if pl.Watermark {
+			n.parts[pl.Partition].floor.raiseWatermark(pl.version())
+		}
 		if pl.Chunks == 0 || pl.Term == 0 {
 			continue
 		}

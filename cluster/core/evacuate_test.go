@@ -29,7 +29,9 @@ func (s *scenarioCluster) evacuate(from, to ring.Member) bool {
 	}
 	for range 10 {
 		if msg, _ := e.Resignation(s.now); msg != nil {
-			send(msg)
+			for _, msg := range append(e.Watermarks(), msg) {
+				send(msg)
+			}
 			break
 		}
 		s.wait("20ms")
@@ -498,6 +500,40 @@ func TestFrozenBucketsHideNoEvacuatedCopy(t *testing.T) {
 		s.wait("6s")
 		if got := s.holderOf(p).parts[p].term.era(); got != era || s.takeTokens(p, "k", 7) || messages != nil {
 			t.Errorf("during the handoff %t: the partition has started cold (%t), or lacks spend", isSending, got != era)
+		}
+	}
+}
+
+// The holder, its new heir and a leaver are the only voters that know that the former heir is outdated.
+func TestResignationPassesOnWatermarks(t *testing.T) {
+	for _, restarts := range []bool{false, true} {
+		s := startFive(t, restarts)
+		holder := s.holderOf(0)
+		formerHeir := holder.parts[0].replication.get().heir.id
+		others := slices.DeleteFunc(sortedKeys(s.cores), func(id ring.Member) bool { return id == holder.Self || id == formerHeir })
+		receiver := others[0]
+		s.do("isolate", []string{string(formerHeir), string(receiver)})
+		s.wait("4s")
+		s.takeTokens(0, "k", 3)
+		s.wait("1s")
+		leaver := others[slices.IndexFunc(others[1:], func(id ring.Member) bool { return id != holder.parts[0].replication.get().heir.id })+1]
+		for _, msg := range EvacuationOf(s.cores[leaver]).Watermarks() {
+			decoded, err := ReadMessage(msg.Append(nil))
+			if err != nil {
+				t.Fatal(err)
+			}
+			s.cores[receiver].Tell(s.now, leaver, decoded)
+		}
+		if restarts {
+			s.do("kill", []string{string(receiver)})
+			s.do("start", []string{string(receiver)})
+		}
+		outdated := s.cores[formerHeir].parts[0].replica.get().description
+		if !s.cores[formerHeir].floorOf(s.now, 0).IsComplete(&outdated) {
+			t.Fatal("the former heir knows that its replica is outdated")
+		}
+		if s.cores[receiver].floorOf(s.now, 0).IsComplete(&outdated) {
+			t.Errorf("with a restart %t: the receiver would trust the former heir's replica", restarts)
 		}
 	}
 }

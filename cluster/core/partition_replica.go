@@ -107,4 +107,7 @@ func (f *versionFloor) announce(v version, by *member) {
 
 func (f *versionFloor) raiseWatermark(v version) { f.watermark = f.watermark.Later(v) }
 
+// highest returns the latest version that a complete copy must have reached.
+func (f *versionFloor) highest() version { return f.announced.Later(f.watermark) }
+
 func (f *versionFloor) clearWatermark() { f.watermark = version{} }

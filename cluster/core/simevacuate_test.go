@@ -116,7 +116,7 @@ func (d *simDrain) sendCopies() {
 			all, copies, queue = append(all, messages...), copies+count, rest
 		}
 		if msg, _ := d.resignation(); msg != nil {
-			all = append(all, msg)
+			all = append(append(all, d.evacuation.Watermarks()...), msg)
 		}
 		return all, copies
 	}, func(isTaken bool) {
@@ -155,7 +155,7 @@ func (d *simDrain) sendResignation() {
 		}
 		d.trace("%s renounces its vote", d.node.id)
 		d.slowness.renounced++
-		d.deliver(func() ([]*Message, int) { return []*Message{msg}, 0 }, func(bool) { d.exit() })
+		d.deliver(func() ([]*Message, int) { return append(d.evacuation.Watermarks(), msg), 0 }, func(bool) { d.exit() })
 	})
 }
 

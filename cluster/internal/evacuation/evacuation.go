@@ -191,7 +191,9 @@ func (e *Evacuator) awaitResignation(ctx context.Context) (msg *core.Message) {
 }
 
 func (e *Evacuator) resignTo(ctx context.Context, to receiver, msg *core.Message) error {
-	_, err := to.await(ctx, to.send(ctx, msg))
+	var watermarks []*core.Message
+	e.step(func(ev core.Evacuation, _ bucket.Instant) { watermarks = ev.Watermarks() })
+	_, err := to.await(ctx, to.send(ctx, append(watermarks, msg)...))
 	if err == nil {
 		e.hasResigned.Store(true)
 	}
