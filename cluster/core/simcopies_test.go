@@ -119,6 +119,7 @@ type simPartition struct {
 	hasSplit      bool       // two nodes may have decided since they last had one copy
 
 	involvedAt map[*simNode]time.Duration // when each node was last its holder, heir or next holder
+	vacancy    vacancy
 }
 
 // hasLostCopies reports whether a process with a missing copy has ended, or seemed to. Others only need time.

@@ -107,15 +107,22 @@ func (s *sim) recordInvolved(n *simNode, p ring.Partition) {
 	}
 }
 
-// extendInvolvement covers a time in which p has had no holder. Its heir has remained its heir until now.
-func (s *sim) extendInvolvement(p ring.Partition) {
-	part := &s.parts[p]
-	until := part.involvedAt[part.holder]
-	for n, at := range part.involvedAt {
-		if at >= until && n != part.holder {
-			part.involvedAt[n] = s.now
-		}
+// A vacancy is the last time in which a partition had no holder.
+type vacancy struct{ from, until time.Duration }
+
+// waitingSince returns when the vacancy began, if a request that was sent at sentAt had to wait for its end.
+// A failover needs all views to agree, so a fault of any node can prolong a vacancy: see awaitHolder.
+func (v vacancy) waitingSince(sentAt time.Duration) time.Duration {
+	if sentAt > v.until {
+		return sentAt
 	}
+	return min(sentAt, v.from)
+}
+
+// updateVacancy records that p has had no holder until now.
+func (s *sim) updateVacancy(p ring.Partition) {
+	part := &s.parts[p]
+	part.vacancy = vacancy{part.involvedAt[part.holder], s.now}
 }
 
 // wasTouched reports whether n or a node of p has had a fault, or was still recovering from one, at
@@ -141,15 +148,11 @@ func (s *sim) lackedQuorum(n *simNode, since time.Duration) bool {
 	})
 }
 
-// A failover may take longer than the recovery time, and requests still depend on the heir meanwhile.
-func TestHeirIsInvolvedUntilFailover(t *testing.T) {
-	holder, heir, formerHeir := new(simNode), new(simNode), new(simNode)
-	s := &sim{now: time.Minute}
-	s.parts[0] = simPartition{
-		holder: holder, involvedAt: map[*simNode]time.Duration{holder: 3 * time.Second, heir: 3 * time.Second, formerHeir: time.Second},
-	}
-	s.extendInvolvement(0)
-	if at := s.parts[0].involvedAt; at[heir] != s.now || at[formerHeir] != time.Second {
-		t.Errorf("the heir is involved until %v, and a former one until %v", at[heir], at[formerHeir])
+func TestVacancyExcusesOnlyRequestsThatItDelays(t *testing.T) {
+	v := vacancy{from: 3 * time.Second, until: 9 * time.Second}
+	for sentAt, want := range map[int]int{2: 2, 8: 3, 10: 10} {
+		if got := v.waitingSince(time.Duration(sentAt) * time.Second); got != time.Duration(want)*time.Second {
+			t.Errorf("a request sent at %d s waits since %v, want %d s", sentAt, got, want)
+		}
 	}
 }

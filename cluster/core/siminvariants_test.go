@@ -132,7 +132,7 @@ func (s *sim) checkNewHolder(n *simNode, p int) {
 	if s.kind != slowNodes {
 		s.requestLeasedKeys(p)
 	}
-	s.extendInvolvement(ring.Partition(p))
+	s.updateVacancy(ring.Partition(p))
 	s.loseTokens(n, p, wasHandoff)
 	s.checkCopies(n, ring.Partition(p), wasHandoff)
 }

@@ -162,14 +162,14 @@ func (s *sim) respondDegraded(r *request) {
 	s.responses++
 	s.trace("degraded: %s, partition %d, at %s, asked at %v", r.key.name, r.key.part, r.at.id, r.sentAt)
 	if s.parts[r.key.part].holder != nil && len(s.holdersOf(r.key.part)) == 0 {
-		s.extendInvolvement(r.key.part)
+		s.updateVacancy(r.key.part)
 	}
 	switch {
 	case s.kind == moves:
 		s.fail("%s has no answer for %s although nodes only joined and left%s", r.at.id, r.key.name, s.describe(r.key.part))
 	case !s.isLosslessSince(r.sentAt):
 		s.excuses[randomLoss].excused++
-	case s.isHealedSince(r.sentAt) || !s.wasTouched(r.at, r.key.part, r.sentAt):
+	case s.isHealedSince(r.sentAt) || !s.wasTouched(r.at, r.key.part, s.parts[r.key.part].vacancy.waitingSince(r.sentAt)):
 		s.fail("%s has no answer for %s, partition %d, although no fault has touched their nodes%s",
 			r.at.id, r.key.name, r.key.part, s.describe(r.key.part))
 	default:
