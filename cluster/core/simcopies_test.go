@@ -195,6 +195,10 @@ func (s *sim) contentsOf(n *simNode, msg *Message) (all [][]receipt) {
 
 // tell passes a message to a node, and records what that has accepted.
 func (s *sim) tell(from, to *simNode, msg *Message, contents [][]receipt) *Reply {
+	var wasFull [simPartitions]bool
+	for i := range msg.Parts {
+		wasFull[msg.Parts[i].Partition] = to.core.parts[msg.Parts[i].Partition].replica.get().FullSeq() > 0
+	}
 	r := to.core.Tell(s.clock(to), from.id, msg)
 	s.traceParcels(from, to, msg)
 	for i := range msg.Parts {
@@ -206,7 +210,7 @@ func (s *sim) tell(from, to *simNode, msg *Message, contents [][]receipt) *Reply
 		isTaken := slices.Contains(r.Taken, p) || msg.Kind == Replicate && r.Confirms(p)
 		if isTaken && msg.Kind == Replicate {
 			c.onReplicate(from, to, pl.Term)
-			if c.newestFull > 0 && hasDroppedReplica(from, to, pl) {
+			if wasFull[p] && c.newestFull > 0 && hasDroppedReplica(from, to, pl) {
 				c.receipts, c.newestFull = nil, 0
 			}
 		}
