@@ -158,3 +158,22 @@ func TestOutlivedNodeTrustsLaterCopies(t *testing.T) {
 		}
 	}
 }
+
+// A holder that serves again has a quorum's confirmation, so its heir's replica stays complete.
+func TestOutlivedNodeTrustsBucketsThatItServes(t *testing.T) {
+	for _, isServing := range []bool{true, false} {
+		s := startThree(t)
+		c, p := s.cores["c"], strings.Index(s.holders(), "c")
+		replica := s.cores[c.parts[p].replication.get().heir.id].parts[p].replica.get().description
+		c.noticeBlindSpot(s.now + bucket.Instant(time.Minute))
+		c.blindSpot.unheard = []Run{{ID: "x"}, {ID: "y"}}
+		c.blindSpot.forced++
+		if !isServing {
+			c.stopDeciding(s.now)
+		}
+		c.distrustOutlivedCopies()
+		if got := c.floorOf(s.now, p).IsComplete(&replica); got != isServing {
+			t.Errorf("serving is %t, and the replica counts as complete: %t", isServing, got)
+		}
+	}
+}

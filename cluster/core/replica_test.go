@@ -1,6 +1,7 @@
 package core
 
 import (
+	"bytes"
 	"slices"
 	"testing"
 	"time"
@@ -168,6 +169,69 @@ func TestDelayedChunkSparesLaterReplica(t *testing.T) {
 		}
 		if r.FullSeq() != 24 {
 			t.Errorf("after a delayed one of %d parcels, the full replica is %d, want 24", chunks, r.FullSeq())
+		}
+	}
+}
+
+func TestLeftoversEndWithFullReplica(t *testing.T) {
+	var r localReplica
+	for _, step := range []struct {
+		term         Term
+		isFull, want bool
+	}{{1, false, false}, {1, true, false}, {2, false, true}, {2, true, false}} {
+		v := versionAt(step.term, r.Newest().Seq+1)
+		r.advance(nil, v)
+		if step.isFull {
+			pl := versionedParcel(0, v)
+			pl.Chunks = 1
+			r.recordFullChunk(&pl)
+		}
+		if got := r.hasLeftovers(); got != step.want {
+			t.Errorf("after %+v: hasLeftovers is %t", step, got)
+		}
+	}
+}
+
+// A rollout claims most partitions, and reports of all their replicas would not fit a reply.
+func TestOnlyOrphanedReplicasAreReported(t *testing.T) {
+	s := startFive(t, false)
+	holder := s.holderOf(0)
+	heir := s.cores[holder.parts[0].replication.get().heir.id]
+	if heir.parts[0].report().hasCopy {
+		t.Error("the heir reports the replica of a holder in its view")
+	}
+	s.do("kill", []string{string(holder.Self)})
+	if !heir.parts[0].report().hasCopy {
+		t.Error("the heir does not report the replica of a crashed holder")
+	}
+}
+
+// After a restart, a journal that reaches a later sequence number is preferred to the replica.
+func TestJournalHasAllOfFullReplica(t *testing.T) {
+	s := startFive(t, true)
+	holder := s.holderOf(0)
+	s.takeAt(holder, 0, bucket.Request{Key: "unsent", Limit: bucket.Limit{Burst: 10}, Cost: 3})
+	holder.queueReplica(0)
+	holder.sendReplicas(s.now, holder.rings.heirOf(0))
+	if !slices.ContainsFunc(s.hosts[holder.Self].journal, func(record []byte) bool { return bytes.Contains(record, []byte("unsent")) }) {
+		t.Error("the full replica has a change that the journal lacks")
+	}
+}
+
+func TestSavedBucketsCompleteOnlyTheirSuccessors(t *testing.T) {
+	const term = 5
+	saved := savedCopy{isJournaled: true, description: description{Last: versionAt(term, 9), Full: versionAt(term, 1)}}
+	for name, tt := range map[string]struct {
+		replica description
+		want    bool
+	}{
+		"later changes of that term":          {description{Last: versionAt(term, 12)}, true},
+		"only changes of the next failover":   {description{Last: versionAt(term+failoverStride, 3)}, true},
+		"a full replica of the next failover": {description{Last: versionAt(term+failoverStride, 3), Full: versionAt(term+failoverStride, 2)}, false},
+		"only changes of a later failover":    {description{Last: versionAt(term+2*failoverStride, 3)}, false},
+	} {
+		if got := saved.mayComplete(tt.replica, copyFloor{}); got != tt.want {
+			t.Errorf("%s: mayComplete is %t", name, got)
 		}
 	}
 }
