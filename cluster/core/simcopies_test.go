@@ -273,8 +273,9 @@ func (s *sim) checkCopies(n *simNode, p ring.Partition, wasHandoff bool) {
 	part := &s.parts[p]
 	_, isCold := n.store.Cold(int(p))
 	missing := s.missingCopies(n, p)
-	if isCold && len(missing) == 0 && s.hasOutlivedCopy(p) { // the mark is justified, but all spend must count
-		part.wasOutlived = true
+	isOutlived := isCold && s.hasOutlivedCopy(p)
+	part.wasOutlived = part.wasOutlived || isOutlived
+	if isOutlived && len(missing) == 0 { // the mark is justified, but all spend must count
 		s.startCold(p)
 	} else if isCold && !part.isMarked && len(missing) == 0 {
 		s.fail("%s takes partition %d for lost, although a complete copy was available%s", n.id, p, s.describe(p))
