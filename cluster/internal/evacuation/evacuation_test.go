@@ -1,0 +1,75 @@
+package evacuation
+
+import (
+	"context"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/clock"
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/ring"
+)
+
+// A recordingPeer accepts all messages.
+type recordingPeer struct {
+	protocol.Peer
+	bodies [][]byte
+}
+
+func (p *recordingPeer) Ask(a *protocol.Ask) {
+	p.bodies = append(p.bodies, a.Body)
+	a.Answer.Body = (&core.Reply{Known: true}).Append(nil)
+	a.Done(nil)
+}
+
+func TestResignationFollowsWatermarksOfAllPartitions(t *testing.T) {
+	const partitions, large = 16384, 1 << 46
+	newStore := func() *bucket.Store {
+		s, err := bucket.NewStore(bucket.StoreConfig{Partitions: partitions})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+	log := slog.New(slog.DiscardHandler)
+	d, err := driver.New(driver.Config{
+		Core:  core.Config{Self: "a", Boot: 1, Partitions: partitions, Store: newStore(), Replicas: newStore(), Saved: newStore()},
+		Guard: crash.NewGuard(log, func() { t.Error("the core panicked") }), Clock: clock.New(time.Now()), Log: log,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	known := &core.Message{Kind: core.Release}
+	for p := range ring.Partition(partitions) {
+		known.Parts = append(known.Parts, core.Parcel{Partition: p, Term: large, Round: large, Watermark: true})
+	}
+	if err := driver.Read(d, func(c *core.Core) error { return c.Load(0, 0, known) }); err != nil {
+		t.Fatal(err)
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var peer recordingPeer
+	if err := New(Config{Driver: d}).resignTo(ctx, receiver{conn: &peer}, &core.Message{Kind: core.Merge}); err != nil {
+		t.Fatal(err)
+	}
+	watermarks := 0
+	for i, body := range peer.bodies {
+		msg, err := core.ReadMessage(body)
+		if err != nil || len(body) > protocol.MaxBody {
+			t.Fatalf("message %d has %d bytes, error %v", i, len(body), err)
+		}
+		if isLast := i == len(peer.bodies)-1; isLast != (len(msg.Parts) == 0) {
+			t.Errorf("message %d of %d has %d watermarks, want none only in the resignation", i, len(peer.bodies), len(msg.Parts))
+		}
+		watermarks += len(msg.Parts)
+	}
+	if watermarks != partitions {
+		t.Errorf("%d watermarks were sent, want %d", watermarks, partitions)
+	}
+}
