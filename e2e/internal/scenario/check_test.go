@@ -58,6 +58,7 @@ func TestCheck(t *testing.T) {
 	const (
 		sixHolders = "2s start d e f; 2s admitted d e f; 2s replicated;"
 		waveEnds   = sixHolders + "8s stop d e f; 9s exited d e f;"
+		recovers   = sixHolders + "10s kill b; 10s vanish b; 12s start b; 12.5s replicated;"
 		hostFails  = "10s kill b; 10s vanish b; 15s start g"
 	)
 	rejectsUntil := func(ms int) []Call { return []Call{call(ms-5000, ms, quota, degraded)} }
@@ -126,6 +127,10 @@ func TestCheck(t *testing.T) {
 		"rejected in a wave":        {"auto=6", waveEnds + hostFails, rejectsUntil(23_000), ""},
 		"rejected past its bound":   {"auto=6", waveEnds + hostFails, rejectsUntil(23_020), FalseRejection},
 		"late failover in a wave":   {"auto=6", waveEnds + hostFails, []Call{call(22_000, 23_100, quota, allowed(9))}, TimeBound},
+		"fails before a retry":      {"", recovers + "13.2s kill c; 13.2s vanish c", rejectsUntil(15_100), ""},
+		"fails after a retry":       {"", recovers + "13.4s kill c; 13.4s vanish c", rejectsUntil(15_100), FalseRejection},
+		"another node fails next":   {"", recovers + "13.2s kill d; 13.2s vanish d", rejectsUntil(15_100), FalseRejection},
+		"fails after the rejection": {"", recovers + "15.2s kill c; 15.2s vanish c", rejectsUntil(15_100), FalseRejection},
 		"wave of two":               {"auto=6", sixHolders + "8s stop d e; 9s exited d e;" + hostFails, rejectsUntil(16_000), FalseRejection},
 		"wave long ago":             {"auto=6", sixHolders + "5s stop d e f; 6s exited d e f;" + hostFails, rejectsUntil(16_000), FalseRejection},
 		"wave of fixed holders":     {"", waveEnds + hostFails, rejectsUntil(16_000), FalseRejection},

@@ -82,6 +82,7 @@ func (m *model) rejectionExcuses() []excuse {
 		{"short deadline", whileDisturbed(func(c *Call) bool { return c.Timeout > 0 })},
 		{"gateway failed too", whileDisturbed(func(c *Call) bool { return m.awaitsGateway(c.span) })},
 		{"extended fence", whileDisturbed(func(c *Call) bool { return m.awaitsExtendedFence(c.span) })},
+		{"second failure", m.missesRecovery},
 		// A slow node can cost "latency, and undecided checks once that exceeds their deadline".
 		{"slow node", whileDisturbed(func(c *Call) bool { return m.isSlow(c.span) })},
 	}
@@ -89,6 +90,15 @@ func (m *model) rejectionExcuses() []excuse {
 
 func (m *model) mayBeRejected(c *Call) bool {
 	return slices.ContainsFunc(m.rejectionExcuses(), func(e excuse) bool { return e.applies(c) })
+}
+
+// missesRecovery reports whether c waited through one failure, and another one touched it before its next
+// retry was due. Retries are "up to 0.8 s apart", and both failovers together can outlast the default wait.
+func (m *model) missesRecovery(c *Call) bool {
+	recovered := m.next(c.from, is(replicated))
+	return recovered < c.to && m.isDisturbed(c, span{c.from, c.from}) && slices.ContainsFunc(m.faults, func(f *fault) bool {
+		return f.from >= recovered && f.from < min(recovered+maxBackoff, c.to) && f.repaired >= c.to && m.touches(f, c, c.span)
+	})
 }
 
 // awaitsEvacuee reports whether a key of c was on a leaver that a stall kept from handing off. "Slow

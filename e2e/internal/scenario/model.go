@@ -23,6 +23,7 @@ const (
 	refundTime         = 10 * time.Second
 	peerWait           = 50 * time.Millisecond
 	holderWait         = 5 * time.Second
+	maxBackoff         = 800 * time.Millisecond
 	exitProbeTime      = 100 * time.Millisecond // until a member whose port is closed counts as crashed
 	resolveInterval    = 10 * time.Second
 	jointStopTime      = time.Second      // holders that stop within it keep their votes
