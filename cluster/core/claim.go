@@ -298,12 +298,9 @@ func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, repo
 		if q.claim.get().round == c.round {
 			q.claim.edit().expect(now, m, n.Retry)
 		}
-		if q.state != holding {
-			q.holder = m
-		}
-		c.elsewhere[i] = true
+		fallthrough
 	case Keeps:
-		if q.state != holding {
+		if q.state != holding && (!c.elsewhere[i] || at.Term >= q.term) { // stale buckets do not displace the holder
 			q.holder = m
 		}
 		c.elsewhere[i] = true

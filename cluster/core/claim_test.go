@@ -265,3 +265,22 @@ func TestDuplicateIsClaimedUntilItIsGone(t *testing.T) {
 		t.Errorf("claims in four periods, of which the first two have a duplicate: %v, want %v", got, want)
 	}
 }
+
+// A node that returns from a network partition may still have or expect buckets of an earlier term.
+func TestClaimRoutesToNewestTerm(t *testing.T) {
+	for _, status := range []Status{Sends, Keeps} {
+		for _, order := range []string{"bc", "cb"} {
+			tc := newTestCluster(t, "a", "b", "c")
+			a, p := tc.cores["a"], strings.IndexByte(tc.holders(), 'b')
+			terms := map[ring.Member]Term{"b": 90, "c": 80}
+			a.claim = claim{wanted: []int{p}, elsewhere: make([]bool, 1)}
+			for _, name := range order {
+				id := ring.Member(name)
+				a.recordPlace(tc.now, a.members[id], 0, &Place{Partition: ring.Partition(p), Status: status, Term: terms[id]}, nil)
+			}
+			if got, _ := a.Route(ring.Partition(p)); got != "b" {
+				t.Errorf("status %v in the order %s: the route leads to %q, want b", status, order, got)
+			}
+		}
+	}
+}
