@@ -65,7 +65,7 @@ func (c *checker) checkSpend(k *keyHistory) {
 // checkIDs verifies that a repeated check is admitted again, and that a settlement finds its reservation.
 func (c *checker) checkIDs(k *keyHistory) {
 	for _, call := range k.checks {
-		if call.IsRepeat && call.isDecided() && !call.decision.Allowed && !c.mayForgetID(k, call.Call) {
+		if call.IsRepeat && call.isDecided() && !call.decision.Allowed && !c.mayForgetID(k, call.Call) && !c.awaitsSharedID(k, call) {
 			c.reportKey(FalseRejection, k, call.to, "has admitted this ID before: %v", call.Call)
 		}
 	}

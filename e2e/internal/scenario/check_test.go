@@ -50,6 +50,12 @@ func TestCheck(t *testing.T) {
 		repeat := with(call(6000, 6000, sale, d), func(c *Call) { c.IsRepeat = true })
 		return []Call{call(5000, 5000, sale, allowed(9)), repeat, call(7000, 7000, read, allowed(left))}
 	}
+	afterShare := func(first bucket.Decision) []Call {
+		r := rate
+		r.ID, r.Durability = "1", bucket.Sync
+		repeat := with(call(20_000, 20_000, r, denied), func(c *Call) { c.IsRepeat, c.Began = true, 11*time.Second })
+		return []Call{call(11_000, 11_000, r, first), call(19_900, 19_900, rate, allowed(0)), repeat}
+	}
 	released := func(isKnown bool, d bucket.Decision) []Call {
 		release := with(call(6000, 6000, slot, d), func(c *Call) { c.Decisions, c.IsSettlement, c.IsKnown = nil, true, isKnown })
 		return []Call{call(5000, 5000, slot, allowed(0)), release, call(7000, 7000, otherSlot, d)}
@@ -78,6 +84,9 @@ func TestCheck(t *testing.T) {
 		"error":                     {"", "", []Call{with(rejects[0], func(c *Call) { c.Err = errors.New("broken") })}, FalseRejection},
 		"ID charged once":           {"", "", repeated(allowed(9), 9), ""},
 		"ID charged twice":          {"", "", repeated(allowed(8), 8), Overcharge},
+		"ID of a cut-off share":     {"", "5s partition a", afterShare(shared), ""},
+		"ID of a reconnected share": {"", "5s partition a; 11.1s heal a; 11.2s agreed; 11.2s replicated", afterShare(shared), FalseRejection},
+		"ID of a holder":            {"", "5s partition a", afterShare(allowed(0)), FalseRejection},
 		"ID denied later":           {"", "", repeated(denied, 9), FalseRejection},
 		"slot reused":               {"", "", released(true, allowed(0)), ""},
 		"slot not released":         {"", "", released(true, denied), FalseRejection},

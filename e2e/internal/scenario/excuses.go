@@ -200,6 +200,13 @@ func (m *model) mayForgetID(k *keyHistory, c *Call) bool {
 		slices.ContainsFunc(m.totalLosses(k), func(l loss) bool { return l.spent.overlaps(c.attempts()) && l.missing.overlaps(c.attempts()) })
 }
 
+// awaitsSharedID reports whether only shares have admitted the ID of c, on nodes that may not have
+// delivered the charge yet. The holder "learns the ID only with the charge".
+func (m *model) awaitsSharedID(k *keyHistory, c keyCall) bool {
+	admitted := filter(k.checks, func(o keyCall) bool { return o.id() == c.id() && o.isAdmitted() })
+	return !slices.ContainsFunc(admitted, func(o keyCall) bool { return o.isDecided() || !m.isDisturbed(o.Call, c.span) })
+}
+
 // mayAwaitRefund reports whether a fault may have delayed the outcome of c, which "sets its tokens
 // aside until all its limits have decided".
 func (m *model) mayAwaitRefund(_ *keyHistory, c *Call) bool {
