@@ -114,7 +114,7 @@ func (c *checker) lowestLevels(k *keyHistory, mayCost func(*keyHistory, *Call) b
 			charge(call.Began, call.to, call.cost)
 		}
 		if c.mayCostExtra(k, call, mayCost) {
-			charge(call.from, c.recovered(call.to+journalLag+c.transit()), call.cost)
+			charge(call.from, c.recovered(call.to+journalLag+c.transit()), call.cost*c.extraCharges(call))
 		}
 	}
 	for _, mark := range k.marks {

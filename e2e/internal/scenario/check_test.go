@@ -46,6 +46,10 @@ func TestCheck(t *testing.T) {
 	}
 	hurried := []Call{with(call(10_000, 10_600, quota, degraded), func(c *Call) { c.Timeout = shortTimeout })}
 	overcharged := []Call{call(10_000, 10_000, quota, allowed(9)), call(30_000, 30_000, read, allowed(8))}
+	chargedTwice := []Call{
+		with(call(10_000, 10_200, syncQuota, denied), func(c *Call) { c.Err, c.Decisions = errKilled, nil }),
+		with(call(30_000, 30_000, read, allowed(8)), func(c *Call) { c.Node = "c" }),
+	}
 	repeated := func(d bucket.Decision, left int64) []Call {
 		repeat := with(call(6000, 6000, sale, d), func(c *Call) { c.IsRepeat = true })
 		return []Call{call(5000, 5000, sale, allowed(9)), repeat, call(7000, 7000, read, allowed(left))}
@@ -96,6 +100,8 @@ func TestCheck(t *testing.T) {
 		"hurried, other node fails": {"", "2s start d; 10s kill d; 10s vanish d", hurried, FalseRejection},
 		"share, other node is slow": {"", "10s slow d", []Call{call(11_000, 11_000, quota, shared)}, FalseRejection},
 		"overcharge, heir fails":    {"", "10s kill c", overcharged, ""},
+		"node and holder crash":     {"", sixHolders + "10.1s kill b; 10.2s kill a", chargedTwice, ""},
+		"node and another crash":    {"", sixHolders + "10.1s kill d; 10.2s kill a", chargedTwice, Overcharge},
 		"overcharge, other fails":   {"", "10s kill d", overcharged, Overcharge},
 		"no final read":             {"", "40s restored", waits(0), Convergence},
 		"stuck after the repairs":   {"state", "10s kill b c; 40s restored; 70s stuck", nil, Convergence},

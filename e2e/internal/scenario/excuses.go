@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -186,6 +187,16 @@ func (m *model) mayCostExtra(k *keyHistory, c keyCall, mayCost func(*keyHistory,
 		return m.mayAwaitRefund(k, c.Call)
 	}
 	return mayCost(k, c.Call)
+}
+
+// extraCharges is the number of charges that mayCostExtra permits. A check whose node crashes may stay
+// charged, and without an ID it may have been "charged twice" by then, if its holder has failed too.
+func (m *model) extraCharges(c keyCall) int64 {
+	hasFailed := func(f *fault) bool { return f.node != c.Node && f.overlaps(c.span) && m.touches(f, c.Call, c.span) }
+	if errors.Is(c.Err, errKilled) && c.id() == "" && slices.ContainsFunc(m.faults, hasFailed) {
+		return 2
+	}
+	return 1
 }
 
 // mayForgetID follows "IDs survive handoffs, and with sync also crashes and network partitions".
