@@ -35,7 +35,7 @@ func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Repl
 // receiveParcel imports pl and, after the last parcel, makes this node the holder. Stale buckets,
 // and duplicates of a term that this node already had, are merged without transferring ownership.
 func (n *Core) receiveParcel(now bucket.Instant, from *member, pl *Parcel) (accepted, whole bool) {
-	p, id := int(pl.Partition), handoffID{pl.claimRound(), from.route, pl.Term}
+	p, id := int(pl.Partition), handoffID{pl.claimRound(), from.route, from.boot, pl.Term}
 	q := &n.parts[p]
 	if last := q.accepted.get(); id.round == last.round && id.sender == last.sender && id.round != 0 {
 		return true, true // duplicate
@@ -48,12 +48,15 @@ func (n *Core) receiveParcel(now bucket.Instant, from *member, pl *Parcel) (acce
 	if c == nil {
 		return true, false
 	}
+	isRepeat := !pl.Stale && q.state == holding && q.ownTerm == pl.Term && id.repeats(q.accepted.get())
 	if pl.Stale {
 		q.recognize(from, c)
 	} else { // the holder's buckets may follow stale ones for the same claim
 		q.accepted.set(id)
 	}
-	n.mergeCopy(now, p, inStore, c)
+	if !isRepeat { // it would undo the refunds and resets since its first arrival
+		n.mergeCopy(now, p, inStore, c)
+	}
 	if pl.Stale || pl.Term <= q.ownTerm {
 		n.installStale(now, from, p, c)
 	} else {
@@ -66,7 +69,14 @@ func (n *Core) receiveParcel(now bucket.Instant, from *member, pl *Parcel) (acce
 type handoffID struct {
 	round  uint64 // of the claim
 	sender uint64 // its member.route
+	boot   uint64 // of the sender
 	term   Term
+}
+
+// repeats reports whether id is the handoff o, sent for a later claim because its reply was lost.
+func (id handoffID) repeats(o handoffID) bool {
+	id.round = o.round
+	return id == o
 }
 
 // recognize completes the description of c, a stale copy, with what only its receiver knows.

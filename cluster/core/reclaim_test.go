@@ -1,6 +1,7 @@
 package core
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -124,4 +125,36 @@ func TestFencedTargetRejectsHandoff(t *testing.T) {
 		t.Errorf("the holders are %q; want a for partition %d", tc.holders(), p)
 	}
 	tc.wantHandedOver("c", p)
+}
+
+// A sender that has missed the reply repeats its handoff for the next claim. After a restart, it may
+// have other buckets at that term.
+func TestRepeatedHandoffUndoesNoReset(t *testing.T) {
+	for _, hasRestarted := range []bool{false, true} {
+		tc := newTestCluster(t, "a", "b", "d")
+		tc.spendAll("k")
+		c := tc.start("c", false)
+		tc.setMembers("a", "b", "c", "d")
+		msg := tc.delayHandoff("a", "c").Msg
+		c.Tell(tc.now, "a", msg)
+		p := int(msg.Parts[0].Partition)
+		if err := c.Store.Reset(p, "k"); err != nil {
+			t.Fatal(err)
+		}
+
+		const round = 1000
+		c.parts[p].claim.edit().round = round
+		for i := range msg.Parts {
+			msg.Parts[i].Round = round
+		}
+		if hasRestarted {
+			c.members["a"].boot++
+			msg.Boot++
+		}
+		r := c.Tell(tc.now, "a", msg)
+		d := tc.takeAt(c, p, bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 1})
+		if isBack := !d.Allowed; isBack != hasRestarted || !slices.Contains(r.Taken, ring.Partition(p)) {
+			t.Errorf("with a restart %t: the spend is back: %t, and the reply lists %v", hasRestarted, isBack, r.Taken)
+		}
+	}
 }

@@ -34,7 +34,7 @@ func TestRecognizeNeedsSameCopy(t *testing.T) {
 	sender, other := &member{route: 1}, &member{route: 2}
 	unknown := func(term Term) description { return description{Last: versionAt(term, 0), IsMixed: true} }
 	reported := description{Last: versionAt(9, 60), Full: versionAt(9, 50)}
-	q := partition{accepted: sparse[handoffID]{&handoffID{1, sender.route, 5}}}
+	q := partition{accepted: sparse[handoffID]{&handoffID{round: 1, sender: sender.route, term: 5}}}
 	q.claim.set(claimProgress{promisedBy: sender, fetched: &reported})
 	for _, c := range []struct {
 		from       *member
