@@ -48,6 +48,7 @@ func bugs() map[string][]edit {
 		"accept-any-handoff": {
 			{"receive.go", "id.sender == last.sender && id.round != 0", "OLD && !BUG"},
 			{"receive.go", "if !n.acceptParcel(now, pl)", "OLD && !BUG"},
+			{"receive.go", "id.repeats(q.accepted.get())", "OLD && !BUG"},
 		},
 		"accept-handoff-again":  {{"receive.go", "pl.Term <= q.ownTerm", "OLD && !BUG"}},
 		"stale-handoff-counts":  {{"handoff.go", "q.term, q.state == stale", "OLD && !BUG"}},
