@@ -113,9 +113,26 @@ func (e Evacuation) newMessage(parts []Parcel) *Message {
 	return &Message{Kind: Merge, Boot: e.core.Boot, Parts: parts, isEvacuation: true, isTagged: true}
 }
 
-// Watermarks returns the messages that must precede a resignation. Without this node's vote, a quorum
+// Resignations returns the messages that carry own, which may be nil, and the resignations that this
+// node has accepted from members that are still in the voter set. There are none without either.
+func (e Evacuation) Resignations(own *Message) (all []*Message) {
+	if accepted := e.core.roster.Renounced(); len(accepted) > 0 {
+		relay := e.newMessage(nil)
+		relay.Gone, relay.Quorum = convertRuns[Run](accepted), e.core.agreement.Status("")
+		all = append(all, relay)
+	}
+	if own != nil {
+		all = append(all, own)
+	}
+	if len(all) == 0 {
+		return nil
+	}
+	return append(e.watermarks(), all...)
+}
+
+// watermarks returns the messages that must precede a resignation. Without the leaver's vote, a quorum
 // may have no member that knows which replicas are outdated (rule 17).
-func (e Evacuation) Watermarks() (all []*Message) {
+func (e Evacuation) watermarks() (all []*Message) {
 	var parcels []Parcel
 	for p := range e.core.parts {
 		if f := &e.core.parts[p].floor; f.highest().Term > 0 {
@@ -160,6 +177,9 @@ func (e Evacuation) onEvacuation(now bucket.Instant, from ring.Member, msg *Mess
 	if msg.resigns {         // behind its copies
 		n.blindSpot.onInformed(now, Run{ID: from, Boot: msg.Boot})
 		n.agreement.OnRenounced(now, from, msg.Boot, msg.Quorum)
+	}
+	for _, r := range msg.Gone {
+		n.agreement.OnRenounced(now, r.ID, r.Boot, msg.Quorum)
 	}
 	if len(msg.Parts) > 0 && msg.Parts[0].Watermark {
 		n.recorder.recordReleases(msg)

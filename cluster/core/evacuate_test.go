@@ -29,7 +29,7 @@ func (s *scenarioCluster) evacuate(from, to ring.Member) bool {
 	}
 	for range 10 {
 		if msg, _ := e.Resignation(s.now); msg != nil {
-			for _, msg := range append(e.Watermarks(), msg) {
+			for _, msg := range e.Resignations(msg) {
 				send(msg)
 			}
 			break
@@ -517,7 +517,7 @@ func TestResignationPassesOnWatermarks(t *testing.T) {
 		s.takeTokens(0, "k", 3)
 		s.wait("1s")
 		leaver := others[slices.IndexFunc(others[1:], func(id ring.Member) bool { return id != holder.parts[0].replication.get().heir.id })+1]
-		for _, msg := range EvacuationOf(s.cores[leaver]).Watermarks() {
+		for _, msg := range EvacuationOf(s.cores[leaver]).watermarks() {
 			decoded, err := ReadMessage(msg.Append(nil))
 			if err != nil {
 				t.Fatal(err)
@@ -535,5 +535,24 @@ func TestResignationPassesOnWatermarks(t *testing.T) {
 		if s.cores[receiver].floorOf(s.now, 0).IsComplete(&outdated) {
 			t.Errorf("with a restart %t: the receiver would trust the former heir's replica", restarts)
 		}
+	}
+}
+
+// Without the first resignation, the two voters that stay would be only half of the set.
+func TestLeaverPassesOnAcceptedResignations(t *testing.T) {
+	s := startFive(t, true)
+	if len(EvacuationOf(s.cores["b"]).Resignations(nil)) > 0 {
+		t.Error("a node that has accepted no resignation has messages to send")
+	}
+	s.blockHandoffsOf("a", "b", "c")
+	s.do("drain", []string{"a", "b", "c"})
+	s.wait("100ms")
+	s.evacuate("a", "b")
+	s.evacuate("c", "b")
+	s.evacuate("b", "d")
+	s.do("kill", []string{"a", "b", "c"})
+	s.wait("10s")
+	if !s.cores["d"].IsDeciding(s.now) || !s.cores["e"].IsDeciding(s.now) {
+		t.Errorf("the holders are %s, want d and e", s.holders())
 	}
 }

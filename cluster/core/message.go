@@ -33,7 +33,7 @@ type Message struct {
 
 	Wanted []ring.Partition // Claim, Fetch: the partitions; Fetch lists the most urgent first
 	Missed []Run            // Beat: missing voters
-	Gone   []Run            // Beat: members that left or exited
+	Gone   []Run            // Beat: members that left or exited; evacuation: members that resigned to the sender
 	Gates  []Run            // Beat: missing gateways and other non-voters
 	Parts  []Parcel         // without buckets in a Release or an offer
 

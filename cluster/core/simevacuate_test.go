@@ -90,7 +90,9 @@ func (d *simDrain) ask(to *simNode, msg *Message, then func(*Reply)) {
 				if len(r.Taken) > 0 {
 					from.evacuatedTo = to
 				}
-				from.hasRenounced = from.hasRenounced || msg.resigns && r.Known && !to.draining
+				if r.Known && !to.draining {
+					d.onResignations(msg, to)
+				}
 				to.disk.commit()
 				d.sendOutbox(to)
 				if back, ok := d.travel(to.id, from.id); ok && r.Known {
@@ -100,6 +102,18 @@ func (d *simDrain) ask(to *simNode, msg *Message, then func(*Reply)) {
 		})
 	}
 }
+
+func (d *simDrain) onResignations(msg *Message, to *simNode) {
+	if msg.resigns {
+		d.node.resignedTo = to
+	}
+	for _, r := range msg.Gone {
+		d.nodes[r.ID].resignedTo = to
+	}
+}
+
+// hasRenounced reports whether a member that has not left knows of n's resignation.
+func (n *simNode) hasRenounced() bool { return n.resignedTo != nil && !n.resignedTo.hasLeft }
 
 func (d *simDrain) sendCopies() {
 	n := d.node
@@ -115,10 +129,8 @@ func (d *simDrain) sendCopies() {
 			messages, count, rest := d.evacuation.Pack(d.clock(n), queue)
 			all, copies, queue = append(all, messages...), copies+count, rest
 		}
-		if msg, _ := d.resignation(); msg != nil {
-			all = append(append(all, d.evacuation.Watermarks()...), msg)
-		}
-		return all, copies
+		msg, _ := d.resignation()
+		return append(all, d.evacuation.Resignations(msg)...), copies
 	}, func(isTaken bool) {
 		if !isTaken {
 			lost := d.evacuation.Abandon(d.clock(n)) // Leave reports these
@@ -145,17 +157,19 @@ func (d *simDrain) resignation() (msg *Message, isDone bool) {
 
 func (d *simDrain) sendResignation() {
 	var msg *Message
-	d.poll(d.deadline, func() (isDone bool) {
+	d.poll(d.deadline-(d.deadline-d.now)/10, func() (isDone bool) {
 		msg, isDone = d.resignation()
 		return isDone
 	}, func() {
-		if msg == nil {
+		if len(d.evacuation.Resignations(msg)) == 0 {
 			d.exit()
 			return
 		}
-		d.trace("%s renounces its vote", d.node.id)
-		d.slowness.renounced++
-		d.deliver(func() ([]*Message, int) { return append(d.evacuation.Watermarks(), msg), 0 }, func(bool) { d.exit() })
+		if msg != nil {
+			d.trace("%s renounces its vote", d.node.id)
+			d.slowness.renounced++
+		}
+		d.deliver(func() ([]*Message, int) { return d.evacuation.Resignations(msg), 0 }, func(bool) { d.exit() })
 	})
 }
 

@@ -33,7 +33,7 @@ const maxRestartTime = 15 * time.Second
 // restartVoters restarts the voters that left without resigning.
 func (s *sim) restartVoters() {
 	for _, v := range s.sets.latest.Voters {
-		if n := s.nodes[v.ID]; !n.alive && !n.hasRenounced {
+		if n := s.nodes[v.ID]; !n.alive && !n.hasRenounced() {
 			s.comeBack(n)
 		}
 	}

@@ -58,7 +58,7 @@ type simNode struct {
 	wasOutlived   bool
 	leftOutlived  bool // it was outlived when it left
 
-	hasRenounced   bool // a staying member knows
+	resignedTo     *simNode
 	hasLeft        bool
 	missedDeadline bool // it left without delivering its copies
 	dropsReplicas  bool // when it decided to leave, it saw no other place for them

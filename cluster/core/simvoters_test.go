@@ -67,7 +67,7 @@ func (s *sim) leadAmong(voters []quorum.Voter, match func(*simNode) bool) (lead 
 	}
 	for _, v := range voters {
 		switch n := s.nodes[v.ID]; {
-		case n.hasExited && s.trustsEvidence() && len(s.blocked) == 0, n.hasRenounced && !n.alive:
+		case n.hasExited && s.trustsEvidence() && len(s.blocked) == 0, n.hasRenounced() && !n.alive:
 		case n.alive && !n.gateway && (n.disk == nil || n.disk.since <= v.Boot || s.trustsEvidence()) && match(n):
 			lead++
 		default:

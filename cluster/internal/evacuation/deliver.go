@@ -218,9 +218,7 @@ func (e *Evacuator) sendCopiesTo(ctx context.Context, to receiver) error {
 	inTransit, onArrived := context.WithCancel(ctx)
 	defer onArrived()
 	crash.Go(ctx, &resigning, func() {
-		if msg := e.awaitResignation(inTransit); msg != nil {
-			_ = e.resignTo(ctx, to, msg) // SendResignation repeats it
-		}
+		_ = e.resignTo(ctx, to, e.awaitResignation(inTransit)) // SendResignation repeats it
 	})
 	if err := awaitAllBut(0); err != nil {
 		return err

@@ -159,7 +159,8 @@ func (e *Evacuator) SendCopies(ctx context.Context) {
 	}
 }
 
-// SendResignation gives up this node's vote if a quorum has not removed it, and tells a staying member.
+// SendResignation gives up this node's vote if a quorum has not removed it. It tells a staying member of
+// that, and of the resignations that this node has accepted.
 func (e *Evacuator) SendResignation(ctx context.Context) {
 	if ctx.Err() != nil || e.hasResigned.Load() || len(e.receivers()) == 0 {
 		return
@@ -170,11 +171,11 @@ func (e *Evacuator) SendResignation(ctx context.Context) {
 	waiting, stop := context.WithTimeout(ctx, time.Until(end)*9/10) // the rest is for announcing the departure
 	defer stop()
 	msg := e.awaitResignation(waiting)
-	if msg == nil {
+	if len(e.resignations(msg)) == 0 {
 		return
 	}
 	_, err := e.deliver(ctx, func(ctx context.Context, to receiver) error { return e.resignTo(ctx, to, msg) })
-	if err != nil && !errors.Is(err, errNoneStays) {
+	if msg != nil && err != nil && !errors.Is(err, errNoneStays) {
 		e.config.Log.Warn("no member confirmed this node's resignation, so it may still count toward the quorum", "err", err)
 	}
 }
@@ -190,11 +191,14 @@ func (e *Evacuator) awaitResignation(ctx context.Context) (msg *core.Message) {
 	return msg
 }
 
-func (e *Evacuator) resignTo(ctx context.Context, to receiver, msg *core.Message) error {
-	var watermarks []*core.Message
-	e.step(func(ev core.Evacuation, _ bucket.Instant) { watermarks = ev.Watermarks() })
-	_, err := to.await(ctx, to.send(ctx, append(watermarks, msg)...))
-	if err == nil {
+func (e *Evacuator) resignations(own *core.Message) (all []*core.Message) {
+	e.step(func(ev core.Evacuation, _ bucket.Instant) { all = ev.Resignations(own) })
+	return all
+}
+
+func (e *Evacuator) resignTo(ctx context.Context, to receiver, own *core.Message) error {
+	_, err := to.await(ctx, to.send(ctx, e.resignations(own)...))
+	if err == nil && own != nil {
 		e.hasResigned.Store(true)
 	}
 	return err

@@ -30,5 +30,5 @@
 //  11. A slow node may extend its fence once every voter knows of that. Each then waits for that long
 //     after a quorum has last acknowledged the node.
 //  12. A leaver that no quorum removes in time saves that it has no vote, and then tells a staying
-//     member, which forgets it as an operator would.
+//     member, which forgets it as an operator would, and passes that on if it leaves in turn.
 package quorum

@@ -63,7 +63,7 @@ func (a *Agreement) IsSaved() bool { return a.table.self.status.isSaved }
 
 // OnRenounced records that an incarnation has renounced its vote. It is forgotten once it is absent.
 //
-// encoded is its Status for a non-member. Its set must be adopted first: without the leavers, a
+// encoded is the sender's Status for a non-member. Its set must be adopted first: without the leavers, a
 // minority of that set may be a quorum of an earlier one.
 func (a *Agreement) OnRenounced(now bucket.Instant, id ring.Member, boot uint64, encoded string) {
 	t, r := a.table, reader{rest: encoded[min(len(encoded), digestBytes):]}
@@ -84,6 +84,16 @@ func (a *Agreement) OnRenounced(now bucket.Instant, id ring.Member, boot uint64,
 		t.forgetRenounced(now, m)
 		t.reindex()
 	}
+}
+
+// Renounced returns the voters whose resignation this node has accepted. The durations are zero.
+func (t *Table) Renounced() (runs []Run) {
+	for _, m := range t.voters {
+		if m.hasRenounced {
+			runs = append(runs, Run{ID: m.ID, Boot: m.Boot})
+		}
+	}
+	return runs
 }
 
 // forgetRenounced delays failover, because m's last responses may still extend another node's fence.
