@@ -99,7 +99,7 @@ func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 				return
 			}
 			s.recordTransit(n, to, msg, s.now-sent)
-			s.recordLateHandoff(to, msg, s.now-sent)
+			s.recordMerge(to, msg, s.now-sent)
 			r := s.tell(n, to, msg, contents)
 			s.countHandoff(msg, r)
 			isRefused := (msg.IsAwaited() || msg.HasCopies()) && !to.disk.commit() && msg.IsAwaited()
@@ -165,15 +165,14 @@ func (s *sim) countHandoff(msg *Message, r *Reply) {
 	}
 }
 
-// recordLateHandoff accounts for refill lost in transit, if the receiver already holds the
+// recordMerge accounts for refill lost in transit, if the receiver already holds the
 // partition and will still merge msg.
-func (s *sim) recordLateHandoff(to *simNode, msg *Message, d time.Duration) {
-	if msg.Kind != Handoff {
-		return
-	}
+func (s *sim) recordMerge(to *simNode, msg *Message, d time.Duration) {
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
-		if q := &to.core.parts[pl.Partition]; q.state != holding || pl.Round != q.claim.get().round || pl.Round == q.accepted.get().round {
+		q := &to.core.parts[pl.Partition]
+		isLateHandoff := msg.Kind == Handoff && pl.Round == q.claim.get().round && pl.Round != q.accepted.get().round
+		if isMerged := isLateHandoff || msg.Kind == Merge && pl.Chunks > 0; !isMerged || q.state != holding {
 			continue
 		}
 		for _, k := range s.keys {
