@@ -131,9 +131,14 @@ func (n *Core) installHandoff(now bucket.Instant, from *member, p int, sentFor T
 		n.replicas.drop(p) // the handoff is newer
 	}
 	n.recordTerm(p, sentFor-1)
-	term := max(sentFor, q.term.next())
-	if n.lacksEra(p, sentFor) {
+	// Redirects and claims may have reported sentFor already. Skipping it is safe only once the sender
+	// has the reply, because until then no failover recognizes its copy.
+	term := sentFor
+	switch {
+	case n.lacksEra(p, sentFor):
 		term = n.newEra(now, q.term)
+	case q.term > sentFor:
+		term = q.term.next()
 	}
 	// Without a journal, saved buckets can wait for a Tick once this step has used its budget: the
 	// last holder also served without them.
