@@ -321,3 +321,22 @@ func TestReplicationResumesAfterFence(t *testing.T) {
 		}
 	}
 }
+
+// The sender's copy must be the receiver's first full replica, whatever term the receiver has heard of.
+func TestHandoffSkipsOnlyLaterTerms(t *testing.T) {
+	for heardAhead, wantAhead := range map[Term]Term{0: 0, 1: 2} {
+		tc := newTestCluster(t, "a", "b", "d")
+		tc.spendAll("k")
+		c := tc.start("c", false)
+		tc.setMembers("a", "b", "c", "d")
+		out := tc.delayHandoff("a", "c")
+		p, sentFor := out.Msg.Parts[0].Partition, out.Msg.Parts[0].Term
+		c.Learn(p, "a", sentFor+heardAhead)
+		tc.cores["a"].Done(tc.now, out, c.Tell(tc.now, "a", out.Msg))
+
+		want := versionAt(sentFor+wantAhead, copies.First)
+		if held, kept := c.parts[p].ownTerm, tc.cores["a"].parts[p].replica.get().Full; held != want.Term || kept != want {
+			t.Errorf("%d terms ahead: the receiver holds term %d, and the sender keeps %v; want %v", heardAhead, held, kept, want)
+		}
+	}
+}
