@@ -74,8 +74,8 @@ func (n *Core) sendFetched(now bucket.Instant, m *member) {
 // exportFetched exports the local replica of p for m, or else its saved buckets, if any.
 func (n *Core) exportFetched(now bucket.Instant, m *member, p int, round uint64) []Parcel {
 	q, from := &n.parts[p], inReplicas
-	if r := q.replica.get(); r.isOrphaned() && r.FullSeq() == 0 && q.saved.get().mayComplete(r.description, n.floorOf(now, p)) {
-		n.stashReplica(now, p) // a restarted heir has the full replica on disk, and only the later changes here
+	if q.isReplicaSplit() {
+		n.stashReplica(now, p)
 	}
 	switch {
 	case q.state != absent, !q.replica.get().Exists() && !q.saved.get().Exists():
@@ -84,6 +84,13 @@ func (n *Core) exportFetched(now bucket.Instant, m *member, p int, round uint64)
 		from = inSaved
 	}
 	return packTransfer(m, Handoff, n.exportTransfer(now, from, Handoff, handoffParcel(ring.Partition(p), round, true)), 0)
+}
+
+// isReplicaSplit reports whether a failover needs the saved buckets together with the replica. A
+// restarted heir has the full replica on disk, and only the later changes in memory.
+func (q *partition) isReplicaSplit() bool {
+	r := q.replica.get()
+	return r.isOrphaned() && r.FullSeq() == 0 && q.saved.get().mayComplete(r.description, copyFloor{Announced: q.floor.announced})
 }
 
 // recordArrival schedules a claim round after stale buckets of p arrive.

@@ -102,6 +102,8 @@ func (n *Core) onMerge(now bucket.Instant, from *member, msg *Message, r *Reply)
 		case !n.includes(now, p, new(pl.describedCopy(now, Merge))):
 			r.wantedOffers = append(r.wantedOffers, pl.Partition)
 			continue
+		case !q.replication.get().hasFullReplica() && n.rings.heirOf(p) != nil && !from.draining:
+			continue // it may be the only other full copy, so let the sender keep it and offer it again
 		}
 		r.Taken = append(r.Taken, pl.Partition)
 	}

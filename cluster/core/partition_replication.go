@@ -56,6 +56,8 @@ func (r *replication) restart() {
 
 func (r *replication) onFillSent(seq uint64, parcels int) { r.fillSeq, r.fillLeft = seq, parcels }
 
+func (r replication) hasFullReplica() bool { return r.heir != nil || r.formerHeir != nil }
+
 // isFilling reports whether a full replica is in flight.
 func (r replication) isFilling() bool { return r.fillSeq != 0 && r.heir == nil }
 

@@ -235,3 +235,24 @@ func TestSavedBucketsCompleteOnlyTheirSuccessors(t *testing.T) {
 		}
 	}
 }
+
+// A restarted heir's disk has the only other full copy until the holder has sent a new one.
+func TestSavedCopyStaysUntilFullReplica(t *testing.T) {
+	s := startFive(t, true)
+	s.spendEverywhere(3)
+	s.wait("1s")
+	heir := s.holderOf(0).parts[0].replication.get().heir.id
+	drop := s.drop
+	s.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind == Replicate && m.HasCopies() }
+	s.do("kill", []string{string(heir)})
+	s.do("start", []string{string(heir)})
+	s.wait("2s")
+	if !s.cores[heir].IsUnsaved(0) {
+		t.Error("the heir has dropped its saved copy before a full replica arrived")
+	}
+	s.drop = drop
+	s.wait("5s")
+	if s.cores[heir].IsUnsaved(0) {
+		t.Error("the heir keeps its saved copy after a full replica has arrived")
+	}
+}

@@ -72,6 +72,8 @@ func (q *partition) report() (r replicaReport) {
 		own = q.saved.get().description
 	case !replica.isOrphaned():
 		return r
+	case q.isReplicaSplit() && q.saved.get().Term() == own.Term(): // as it will be fetched
+		own.Full = q.saved.get().Full
 	}
 	r.hasCopy, r.seq, r.fullSeq = true, own.Newest().Seq, own.FullSeq()
 	if r.fullSeq == copies.Final {
