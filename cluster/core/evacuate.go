@@ -113,25 +113,26 @@ func (e Evacuation) newMessage(parts []Parcel) *Message {
 	return &Message{Kind: Merge, Boot: e.core.Boot, Parts: parts, isEvacuation: true, isTagged: true}
 }
 
-// Resignations returns the messages that carry own, which may be nil, and the resignations that this
-// node has accepted from members that are still in the voter set. There are none without either.
-func (e Evacuation) Resignations(own *Message) (all []*Message) {
+// LastMessages returns what the staying voters must not lose with this node: its watermarks, the
+// resignations that it has accepted, and its own, which may be nil. There are none if nobody has
+// resigned or been silent, because the holders then inform the staying voters themselves.
+func (e Evacuation) LastMessages(resignation *Message) (all []*Message) {
 	if accepted := e.core.roster.Renounced(); len(accepted) > 0 {
 		relay := e.newMessage(nil)
 		relay.Gone, relay.Quorum = convertRuns[Run](accepted), e.core.agreement.Status("")
 		all = append(all, relay)
 	}
-	if own != nil {
-		all = append(all, own)
+	if resignation != nil {
+		all = append(all, resignation)
 	}
-	if len(all) == 0 {
+	if len(all) == 0 && !e.core.roster.HasSilence() {
 		return nil
 	}
 	return append(e.watermarks(), all...)
 }
 
-// watermarks returns the messages that must precede a resignation. Without the leaver's vote, a quorum
-// may have no member that knows which replicas are outdated (rule 17).
+// watermarks returns the messages that say which replicas are outdated. Without the leavers, a quorum
+// may have no other member that knows (rule 17).
 func (e Evacuation) watermarks() (all []*Message) {
 	var parcels []Parcel
 	for p := range e.core.parts {

@@ -29,7 +29,7 @@ func (s *scenarioCluster) evacuate(from, to ring.Member) bool {
 	}
 	for range 10 {
 		if msg, _ := e.Resignation(s.now); msg != nil {
-			for _, msg := range e.Resignations(msg) {
+			for _, msg := range e.LastMessages(msg) {
 				send(msg)
 			}
 			break
@@ -505,7 +505,7 @@ func TestFrozenBucketsHideNoEvacuatedCopy(t *testing.T) {
 }
 
 // The holder, its new heir and a leaver are the only voters that know that the former heir is outdated.
-func TestResignationPassesOnWatermarks(t *testing.T) {
+func TestLeaverPassesOnWatermarks(t *testing.T) {
 	for _, restarts := range []bool{false, true} {
 		s := startFive(t, restarts)
 		holder := s.holderOf(0)
@@ -517,7 +517,7 @@ func TestResignationPassesOnWatermarks(t *testing.T) {
 		s.takeTokens(0, "k", 3)
 		s.wait("1s")
 		leaver := others[slices.IndexFunc(others[1:], func(id ring.Member) bool { return id != holder.parts[0].replication.get().heir.id })+1]
-		for _, msg := range EvacuationOf(s.cores[leaver]).watermarks() {
+		for _, msg := range EvacuationOf(s.cores[leaver]).LastMessages(nil) {
 			decoded, err := ReadMessage(msg.Append(nil))
 			if err != nil {
 				t.Fatal(err)
@@ -541,7 +541,7 @@ func TestResignationPassesOnWatermarks(t *testing.T) {
 // Without the first resignation, the two voters that stay would be only half of the set.
 func TestLeaverPassesOnAcceptedResignations(t *testing.T) {
 	s := startFive(t, true)
-	if len(EvacuationOf(s.cores["b"]).Resignations(nil)) > 0 {
+	if len(EvacuationOf(s.cores["b"]).LastMessages(nil)) > 0 {
 		t.Error("a node that has accepted no resignation has messages to send")
 	}
 	s.blockHandoffsOf("a", "b", "c")

@@ -256,3 +256,23 @@ func TestSavedCopyStaysUntilFullReplica(t *testing.T) {
 		t.Error("the heir keeps its saved copy after a full replica has arrived")
 	}
 }
+
+// The missing voters have replicas that only the leavers can declare outdated.
+func TestLeaversLearnThatReplicationHasStopped(t *testing.T) {
+	s := startFive(t, true)
+	holder := s.holderOf(0)
+	heir := holder.parts[0].replication.get().heir.id
+	others := slices.DeleteFunc(sortedKeys(s.cores), func(id ring.Member) bool { return id == holder.Self || id == heir })
+	drop, before := s.drop, s.cores[others[0]].parts[0].floor.highest()
+	s.drop = func(from, to ring.Member, m *Message) bool { return drop(from, to, m) || m.HasCopies() }
+	s.do("drain", []string{string(heir), string(others[0])})
+	s.wait("500ms") // the next heir's full replica is still due
+	s.do("isolate", []string{string(others[1]), string(others[2])})
+	s.wait("5s")
+	if holder.parts[0].state != holding || holder.rings.heirOf(0) != nil {
+		t.Fatalf("the holders are %s, want %s without an heir", s.holders(), holder.Self)
+	}
+	if got := s.cores[others[0]].parts[0].floor.highest(); got.Compare(before) <= 0 {
+		t.Errorf("the leaver still trusts the replica %v", got)
+	}
+}

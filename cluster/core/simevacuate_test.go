@@ -130,7 +130,7 @@ func (d *simDrain) sendCopies() {
 			all, copies, queue = append(all, messages...), copies+count, rest
 		}
 		msg, _ := d.resignation()
-		return append(all, d.evacuation.Resignations(msg)...), copies
+		return append(all, d.evacuation.LastMessages(msg)...), copies
 	}, func(isTaken bool) {
 		if !isTaken {
 			lost := d.evacuation.Abandon(d.clock(n)) // Leave reports these
@@ -161,7 +161,7 @@ func (d *simDrain) sendResignation() {
 		msg, isDone = d.resignation()
 		return isDone
 	}, func() {
-		if len(d.evacuation.Resignations(msg)) == 0 {
+		if len(d.evacuation.LastMessages(msg)) == 0 {
 			d.exit()
 			return
 		}
@@ -169,7 +169,7 @@ func (d *simDrain) sendResignation() {
 			d.trace("%s renounces its vote", d.node.id)
 			d.slowness.renounced++
 		}
-		d.deliver(func() ([]*Message, int) { return d.evacuation.Resignations(msg), 0 }, func(bool) { d.exit() })
+		d.deliver(func() ([]*Message, int) { return d.evacuation.LastMessages(msg), 0 }, func(bool) { d.exit() })
 	})
 }
 

@@ -216,6 +216,7 @@ func TestSimRareSeeds(t *testing.T) {
 		"a merge loses refill in transit":                 newOverlapSim(1850000414, noBug, tables),
 		"a repeated handoff's receiver crashes":           newPairSim(1850000426, noBug, tables),
 		"a restarted heir awaits its full replica":        newPromotionSim(1799048639, noBug, tables),
+		"only leavers know that there is no replica":      newSlowSim(1799059194, noBug, tables),
 		"holder and heir stall past their deadlines":      newSlowSim(1800000206, noBug, tables),
 		"the last parcel of a handoff has no buckets":     newPromotionSim(1798999281, noBug, tables),
 	} {

@@ -248,7 +248,7 @@ func (n *Core) changeHolders(now bucket.Instant, v View) {
 	n.routes.publishAll()
 	n.claimAll(now)
 	for p := range n.parts {
-		if q := &n.parts[p]; q.state == holding && q.replication.get().heir != n.rings.heirOf(p) {
+		if heir := n.parts[p].replication.get().heir; n.parts[p].state == holding && (heir == nil || heir != n.rings.heirOf(p)) {
 			n.queueReplica(p)
 		}
 	}

@@ -159,8 +159,8 @@ func (e *Evacuator) SendCopies(ctx context.Context) {
 	}
 }
 
-// SendResignation gives up this node's vote if a quorum has not removed it. It tells a staying member of
-// that, and of the resignations that this node has accepted.
+// SendResignation gives up this node's vote if a quorum has not removed it. It sends that and
+// the other core.Evacuation.LastMessages to a staying member.
 func (e *Evacuator) SendResignation(ctx context.Context) {
 	if ctx.Err() != nil || e.hasResigned.Load() || len(e.receivers()) == 0 {
 		return
@@ -171,8 +171,12 @@ func (e *Evacuator) SendResignation(ctx context.Context) {
 	waiting, stop := context.WithTimeout(ctx, time.Until(end)*9/10) // the rest is for announcing the departure
 	defer stop()
 	msg := e.awaitResignation(waiting)
-	if len(e.resignations(msg)) == 0 {
+	if len(e.lastMessages(msg)) == 0 {
 		return
+	}
+	if msg == nil { // less important than announcing the departure
+		ctx, cancel = context.WithTimeout(ctx, min(time.Until(end)/2, maxReceivers*hedgeAfter))
+		defer cancel()
 	}
 	_, err := e.deliver(ctx, func(ctx context.Context, to receiver) error { return e.resignTo(ctx, to, msg) })
 	if msg != nil && err != nil && !errors.Is(err, errNoneStays) {
@@ -191,13 +195,13 @@ func (e *Evacuator) awaitResignation(ctx context.Context) (msg *core.Message) {
 	return msg
 }
 
-func (e *Evacuator) resignations(own *core.Message) (all []*core.Message) {
-	e.step(func(ev core.Evacuation, _ bucket.Instant) { all = ev.Resignations(own) })
+func (e *Evacuator) lastMessages(own *core.Message) (all []*core.Message) {
+	e.step(func(ev core.Evacuation, _ bucket.Instant) { all = ev.LastMessages(own) })
 	return all
 }
 
 func (e *Evacuator) resignTo(ctx context.Context, to receiver, own *core.Message) error {
-	_, err := to.await(ctx, to.send(ctx, e.resignations(own)...))
+	_, err := to.await(ctx, to.send(ctx, e.lastMessages(own)...))
 	if err == nil && own != nil {
 		e.hasResigned.Store(true)
 	}

@@ -81,6 +81,9 @@ func (t *Table) Silence(now bucket.Instant, viewsAgree bool) (since bucket.Insta
 	return s.since - bucket.Instant(s.slack), s.isActive
 }
 
+// HasSilence reports whether the last call of Silence found one.
+func (t *Table) HasSilence() bool { return t.silence.isActive }
+
 // advanceReturn ends a return once every holder has reported its copies. However slow it is, that
 // holds for a response to a late enough message.
 func (s *silence) advanceReturn(now bucket.Instant, t *Table, viewsAgree bool) {
