@@ -3,6 +3,7 @@ package cluster_test
 import (
 	"context"
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
@@ -87,7 +88,11 @@ func TestHolderIDRepeatedAtShares(t *testing.T) {
 				r.Cost, r.ID = 25, "again"
 				take("b")
 				c.Freeze("a")
-				time.Sleep(max(take("b").RetryAfter, take("c").RetryAfter))
+				var waiting sync.WaitGroup // one wait after the other could outlast the failover
+				for _, node := range []string{"b", "c"} {
+					waiting.Go(func() { _, _ = viaCheck(c.Node(node), r) })
+				}
+				waiting.Wait()
 				for _, node := range []string{"b", "c"} {
 					if d := take(node); !d.Allowed || !d.Degraded {
 						t.Fatalf("%+v, want the share of %s to admit it", d, node)

@@ -22,6 +22,7 @@ const externalBorrower = "a borrower without a node"
 func TestLendToExternalBorrower(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
+		time.Sleep(100 * time.Millisecond) // tokens stay set aside until a quorum knows the heir
 		r := borrow.Renewal{Request: bucket.Request{Key: c.KeyAt("b", "hot"), Limit: limit(t, "1000/s burst 100000"), Cost: 100}}
 		if _, err := c.Node("b").Check(t.Context(), bucket.Request{Key: r.Request.Key, Limit: r.Request.Limit, Cost: 99_000}); err != nil {
 			t.Fatal(err)

@@ -119,13 +119,11 @@ func (c *Cluster) Names() []string {
 }
 
 // Settle waits up to a minute until the live nodes agree on a ring of exactly themselves, and hold
-// their partitions. It then waits another 100 ms, in which heirs get their replicas and a quorum
-// learns of them. Until then, a lease may need one more renewal.
+// their partitions.
 func (c *Cluster) Settle() {
 	c.t.Helper()
 	for range 6000 {
 		if c.settled() {
-			time.Sleep(100 * time.Millisecond)
 			return
 		}
 		time.Sleep(10 * time.Millisecond)
