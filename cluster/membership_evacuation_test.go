@@ -242,3 +242,51 @@ func TestLastNodesReportNoLossAfterHostFailure(t *testing.T) {
 		}
 	})
 }
+
+// A watermarkSink transport counts the watermarks of evacuations, and leaves them unanswered.
+type watermarkSink struct {
+	cluster.Transport
+	count atomic.Int64
+}
+
+func (tr *watermarkSink) Peer(id ring.Member, addr string) cluster.Peer {
+	return watermarkSinkPeer{tr.Transport.Peer(id, addr), tr}
+}
+
+type watermarkSinkPeer struct {
+	cluster.Peer
+	transport *watermarkSink
+}
+
+func (p watermarkSinkPeer) Ask(a *cluster.Ask) {
+	msg, err := core.ReadMessage(a.Body)
+	if a.Op != cluster.OpTell || err != nil || msg.Kind != core.Merge || len(msg.Parts) == 0 || !msg.Parts[0].Watermark {
+		p.Peer.Ask(a)
+		return
+	}
+	p.transport.count.Add(int64(len(msg.Parts)))
+	time.AfterFunc(a.Wait, func() { a.Done(cluster.ErrPeerSilent) })
+}
+
+// A silent holder may have missed releases. Telling the others must leave time to announce the departure.
+func TestLeaverSendsWatermarksOnlyDuringSilence(t *testing.T) {
+	for _, isSilent := range []bool{false, true} {
+		bubble.Test(t, func(t *testing.T) {
+			sink := new(watermarkSink)
+			c := evacuationCluster{clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
+				c.Ring.Partitions, c.Ring.VirtualNodes = 64, 16
+				if c.Name == "a" {
+					sink.Transport, c.Transport = c.Transport, sink
+				}
+			}}, "a", "b", "c", "d", "e")}
+			time.Sleep(time.Second)
+			if isSilent {
+				c.Freeze("e")
+			}
+			time.Sleep(10 * time.Second)
+			if err := c.leaveAll(t, "a"); err != nil || (sink.count.Load() > 0) != isSilent {
+				t.Errorf("with a silent holder %t: Leave = %v, after %d watermarks", isSilent, err, sink.count.Load())
+			}
+		})
+	}
+}

@@ -236,17 +236,23 @@ func TestSavedBucketsCompleteOnlyTheirSuccessors(t *testing.T) {
 	}
 }
 
-// A restarted heir's disk has the only other full copy until the holder has sent a new one.
-func TestSavedCopyStaysUntilFullReplica(t *testing.T) {
-	s := startFive(t, true)
+// restartUnfilledHeir restarts and returns the heir of partition 0. From then on, full replicas are lost.
+func (s *scenarioCluster) restartUnfilledHeir() ring.Member {
 	s.spendEverywhere(3)
 	s.wait("1s")
 	heir := s.holderOf(0).parts[0].replication.get().heir.id
-	drop := s.drop
 	s.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind == Replicate && m.HasCopies() }
 	s.do("kill", []string{string(heir)})
 	s.do("start", []string{string(heir)})
 	s.wait("2s")
+	return heir
+}
+
+// A restarted heir's disk has the only other full copy until the holder has sent a new one.
+func TestSavedCopyStaysUntilFullReplica(t *testing.T) {
+	s := startFive(t, true)
+	drop := s.drop
+	heir := s.restartUnfilledHeir()
 	if !s.cores[heir].IsUnsaved(0) {
 		t.Error("the heir has dropped its saved copy before a full replica arrived")
 	}
@@ -274,5 +280,80 @@ func TestLeaversLearnThatReplicationHasStopped(t *testing.T) {
 	}
 	if got := s.cores[others[0]].parts[0].floor.highest(); got.Compare(before) <= 0 {
 		t.Errorf("the leaver still trusts the replica %v", got)
+	}
+}
+
+// A leaver cannot keep its copy anyway, and would only evacuate it.
+func TestLeaverDropsSavedCopyWithoutFullReplica(t *testing.T) {
+	s := startFive(t, true)
+	heir := s.restartUnfilledHeir()
+	s.do("drain", []string{string(heir)})
+	s.wait("1s")
+	if s.cores[heir].IsUnsaved(0) {
+		t.Error("the leaver keeps a saved copy that the holder includes")
+	}
+}
+
+func TestOfferIsDeferredOnlyForMissingReplica(t *testing.T) {
+	for name, tt := range map[string]struct {
+		change  func(holder *Core, heir *member)
+		isTaken bool
+	}{
+		"no member has a full replica": {func(*Core, *member) {}, false},
+		"a former heir has one":        {func(n *Core, m *member) { n.parts[0].replication.edit().inherit(m) }, true},
+		"no member may be the heir":    {func(n *Core, _ *member) { n.rings.heirs = nil }, true},
+	} {
+		s := startFive(t, true)
+		heir, holder := s.restartUnfilledHeir(), s.holderOf(0)
+		from := holder.members[heir]
+		tt.change(holder, from)
+		offer, r := newOffer(s.now, from, 0, s.cores[heir].parts[0].saved.edit()), new(Reply)
+		holder.onMerge(s.now, from, &Message{Parts: []Parcel{offer}}, r)
+		if isTaken := len(r.Taken) > 0; isTaken != tt.isTaken || len(r.wantedOffers) > 0 {
+			t.Errorf("%s: the holder has taken %v, and wants %v", name, r.Taken, r.wantedOffers)
+		}
+	}
+}
+
+// The saved copy completes the later changes, unless a newer full replica was announced in between.
+func TestRestartedHeirReportsAndSendsFullCopy(t *testing.T) {
+	for _, isOutdated := range []bool{false, true} {
+		s := startFive(t, true)
+		heir := s.cores[s.restartUnfilledHeir()]
+		holder, q := s.holderOf(0), &heir.parts[0]
+		s.takeTokens(0, "later", 1)
+		out, _ := holder.Copy(s.now, 0, "later", "", false)
+		heir.Tell(s.now, holder.Self, out.Msg)
+		q.replica.edit().onHolderLost()
+		if isOutdated {
+			q.floor.announce(q.replica.get().Last, nil)
+		}
+
+		reported := q.report().fullSeq
+		sent := heir.exportFetched(s.now, heir.members[holder.Self], 0, 1)[0].description
+		if reported != sent.FullSeq() || (reported == 0) != isOutdated || sent.Last.Seq != out.Msg.Round {
+			t.Errorf("outdated %t: the heir reports the full replica %d, and sends %+v", isOutdated, reported, sent)
+		}
+	}
+}
+
+// A failover trusts a reported full replica, so the disk may only lend one of the same term.
+func TestReportNamesNewestFullReplicaOfItsTerm(t *testing.T) {
+	const term = 5
+	for name, tt := range map[string]struct {
+		replica description
+		want    uint64
+	}{
+		"only later changes":                {description{Last: versionAt(term, 12)}, 1},
+		"a newer full replica":              {description{Last: versionAt(term, 12), Full: versionAt(term, 11)}, 11},
+		"only changes of the next failover": {description{Last: versionAt(term+failoverStride, 3)}, 0},
+	} {
+		var q partition
+		*q.saved.edit() = savedCopy{isJournaled: true, description: description{Last: versionAt(term, 9), Full: versionAt(term, 1)}}
+		q.replica.edit().description = tt.replica
+		q.replica.edit().onHolderLost()
+		if got := q.report(); !got.hasCopy || got.fullSeq != tt.want {
+			t.Errorf("%s: the report is %+v, want the full replica %d", name, got, tt.want)
+		}
 	}
 }

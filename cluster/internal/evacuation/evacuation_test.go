@@ -55,8 +55,11 @@ func TestResignationFollowsWatermarksOfAllPartitions(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var peer recordingPeer
-	if err := New(Config{Driver: d}).resignTo(ctx, receiver{conn: &peer}, &core.Message{Kind: core.Merge}); err != nil {
-		t.Fatal(err)
+	e := New(Config{Driver: d})
+	for _, own := range []*core.Message{nil, {Kind: core.Merge}} { // a node may resign after an evacuation without one
+		if err := e.resignTo(ctx, receiver{conn: &peer}, own); err != nil || e.hasResigned.Load() != (own != nil) {
+			t.Fatalf("after sending %v: resigned %t, error %v", own, e.hasResigned.Load(), err)
+		}
 	}
 	watermarks := 0
 	for i, body := range peer.bodies {
