@@ -221,13 +221,16 @@ const (
 //
 // A response without a length ends only when the handler returns, and its client may have stopped
 // sending to wait for that. Drain then gives up at the first pause.
+//
+// The handler must call Drain before it returns. The transport may read or close u even later, when
+// a change of deadline would affect the connection's next request, or panic in HTTP/2.
 func (u *Upload) Drain(responseHasLength bool) {
+	u.mu.Lock()
+	u.deadline, u.isUntimed = time.Time{}, true
+	u.mu.Unlock()
 	if !u.duplex.Load() || u.hasEnded.Load() {
 		return
 	}
-	u.mu.Lock()
-	u.isUntimed = true // the transport may still be reading
-	u.mu.Unlock()
 	_ = u.control.Flush() // the client may be gone
 	end, pause := time.Now().Add(u.readTimeout), drainPause
 	if responseHasLength {
