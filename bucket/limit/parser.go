@@ -30,7 +30,8 @@ const maxText = 200
 //
 // A period is a duration for time.ParseDuration, such as 1m0s, or an optional count and a unit: ms,
 // s, m, h, d, us or ns. The unit may be spelled out, and per may replace the slash: 100/min, 20 per
-// minute. Only the amount of a rate may have decimals. White space and case do not matter.
+// minute. Only the amount of a rate may have decimals or an exponent. White space and case do not
+// matter.
 //
 // The result is valid. An error wraps ErrLimit, and gives the 1-based byte column, about 100 bytes
 // of s at most, and a suggestion. Time zone lookups are not cached, and may read a file.
@@ -129,7 +130,8 @@ func (p *parser) rejectSuffix(at field) {
 	}
 }
 
-var decimalPrefix = regexp.MustCompile(`^[0-9]+\.[0-9]+`)
+// decimalPrefix matches a number with a fraction or an exponent, as package fmt prints floats.
+var decimalPrefix = regexp.MustCompile(`^[0-9]+((\.[0-9]+)?[eE][+-]?[0-9]{1,3}|\.[0-9]+)`)
 
 // amount parses the amount of a rate, which is tokens/periods in lowest terms.
 func (p *parser) amount() (tokens, periods int64) {
@@ -143,16 +145,24 @@ func (p *parser) amount() (tokens, periods int64) {
 	p.next()
 	p.rejectSuffix(fieldTokens)
 	amount, _ := new(big.Rat).SetString(decimal) // the pattern allows only valid numbers
-	if !amount.Num().IsInt64() || !amount.Denom().IsInt64() {
+	switch {
+	case amount.Num().IsInt64() && amount.Denom().IsInt64():
+		return amount.Num().Int64(), amount.Denom().Int64()
+	case amount.IsInt():
+		p.failTooLarge(start, decimal)
+	default:
 		p.failDecimals()
-		return 0, 1
 	}
-	return amount.Num().Int64(), amount.Denom().Int64()
+	return 0, 1
+}
+
+func (p *parser) failTooLarge(at int, number string) {
+	p.fail(at, "number %s is too large: rates are at most %d/s, bursts and quotas %d", clip(number, maxFound), maxRate, int64(MaxQuota))
 }
 
 func (p *parser) failDecimals() {
 	start := p.column[fieldTokens] - 1
-	p.fail(start, `found %s, which has too many digits to be exact; round it, or use a longer period, as in "1/3s"`, p.quoteFrom(start))
+	p.fail(start, `found %s, which has too many decimal places to be exact; round it, or use a longer period, as in "1/3s"`, p.quoteFrom(start))
 }
 
 func (p *parser) rejectSign() {
@@ -174,8 +184,7 @@ func (p *parser) integer() int64 {
 	}
 	n, err := strconv.ParseInt(digits, 10, 64)
 	if err != nil {
-		p.fail(start, "number %s is too large: rates are at most %d/s, bursts and quotas %d",
-			clip(digits, maxFound), maxRate, int64(MaxQuota))
+		p.failTooLarge(start, digits)
 	}
 	return n
 }
@@ -204,7 +213,7 @@ func (p *parser) period() time.Duration {
 	case p.follows(symbolNumber):
 		p.fail(at, `found %s, expected a positive period such as "1h30m", or whole days such as "2d"`, p.quoteFrom(at))
 	case n < 1:
-		p.fail(at, "period of 0%s, expected at least 1%[1]s", strings.ToLower(word))
+		p.fail(at, "period of 0%s, expected more than 0", strings.ToLower(word))
 	case n > most:
 		p.fail(at, "period of %d%s, expected at most %d%[2]s", n, strings.ToLower(word), most)
 	}

@@ -94,6 +94,8 @@ func TestParseLimitAsProgramsWriteIt(t *testing.T) {
 		"5/m ban 15m0s to 24h0m0s": "5/m ban 15m to 1d",
 		"0.25/s":                   "1/4s",
 		"1.5/s":                    "3/2s burst 2",
+		"1e+06/s":                  "1000000/s",
+		"2.5E-05/s":                "1/40000s",
 		"2.000000/s":               "2/s",
 		"0.1 per 1m0s burst 7":     "1/10m burst 7",
 	} {
@@ -110,7 +112,8 @@ func TestDecimalRatesAreExact(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 2000 {
 		thousandths, period := 1+random.Int64N(50_000), time.Duration(1+random.Int64N(10_000_000))*time.Millisecond
-		text := fmt.Sprintf("%v/%s", float64(thousandths)/1000, period)
+		verb := []string{"%v", "%f", "%e", "%E", "%g"}[random.IntN(5)]
+		text := fmt.Sprintf(verb+"/%s", float64(thousandths)/1000, period)
 		l, err := ParseLimit(text)
 		if err != nil {
 			t.Fatal(err)
@@ -129,7 +132,7 @@ func TestParseLimitErrors(t *testing.T) {
 	const (
 		start   = `expected a limit such as "100/s", "quota 100" or "window 100 per 1m"`
 		floats  = `expected a whole number; decimals are valid in rates such as "0.5/s" and periods such as "1.5h"`
-		inexact = `which has too many digits to be exact; round it, or use a longer period, as in "1/3s"`
+		inexact = `which has too many decimal places to be exact; round it, or use a longer period, as in "1/3s"`
 		digits  = `expected digits only, such as 10000`
 		city    = `expected a name such as "Europe/Berlin"`
 	)
@@ -143,11 +146,11 @@ func TestParseLimitErrors(t *testing.T) {
 
 		{`none`, `1: "none" is ambiguous: use "deny" to reject all requests, or omit the limit to allow them`},
 		{`deny 5`, `6: found "5", expected end of input`},
-		{`0/s`, `1: rate of 0 tokens, expected at least 1; use "deny" to reject all requests`},
+		{`0/s`, `1: rate of 0 tokens, expected more than 0; use "deny" to reject all requests`},
 		{`-5/s`, `1: found "-5/s", expected an unsigned number`},
 		{`100/s burst +5`, `13: found "+5", expected an unsigned number`},
 		{`window 5 per -1s`, `14: found "-1s", expected an unsigned number`},
-		{`0.0/s`, `1: rate of 0 tokens, expected at least 1; use "deny" to reject all requests`},
+		{`0.0/s`, `1: rate of 0 tokens, expected more than 0; use "deny" to reject all requests`},
 		{`1./s`, `1: found "1./s", ` + floats},
 		{`100/1.5d`, `5: found "1.5d", ` + floats},
 		{`quota 1.5`, `7: found "1.5", ` + floats},
@@ -158,7 +161,10 @@ func TestParseLimitErrors(t *testing.T) {
 		{`100/s burst 1.5`, `13: found "1.5", ` + floats},
 		{`1,000/s`, `1: found "1,000/s", ` + digits},
 		{`1_000/s`, `1: found "1_000/s", ` + digits},
-		{`1e6/s`, `1: found "1e6/s", ` + digits},
+		{`1e/s`, `1: found "1e/s", ` + digits},
+		{`quota 1e6`, `7: found "1e6", ` + digits},
+		{`1e-300/s`, `1: found "1e-300/s", ` + inexact},
+		{`1e+30/s`, `1: number 1e+30 is too large: rates are at most 1000000000/s, bursts and quotas ` + fmt.Sprint(int64(MaxQuota))},
 		{`quota 10k`, `7: found "10k", ` + digits},
 		{`100/s burst 2oo`, `13: found "2oo", ` + digits},
 		{`100/s burst ٣`, `13: found "٣", expected a whole number of tokens`},
@@ -181,7 +187,7 @@ func TestParseLimitErrors(t *testing.T) {
 		{`100/10x`, `7: found "x", expected a unit: ms, s, m, h or d`},
 		{`100/week`, `5: unknown unit "week", did you mean "7d"?`},
 		{`100/3 years`, `7: found "years", which varies in length: use days, such as "365d", or "quota AMOUNT per year"`},
-		{`100/0S`, `5: period of 0s, expected at least 1s`},
+		{`100/0S`, `5: period of 0s, expected more than 0`},
 		{`100/1d12h`, `5: found "1d12h", expected a positive period such as "1h30m", or whole days such as "2d"`},
 		{`100/0m0s`, `5: found "0m0s", expected a positive period such as "1h30m", or whole days such as "2d"`},
 		{`1/300000d`, `3: period of 300000d, expected at most 106751d`},

@@ -63,7 +63,7 @@ const (
 func (steady) validate(l Limit) (at field, problem string) {
 	switch {
 	case l.Tokens < 1:
-		return fieldTokens, fmt.Sprintf("rate of %d tokens, expected at least 1", l.Tokens)
+		return fieldTokens, fmt.Sprintf("rate of %d tokens, expected more than 0", l.Tokens)
 	case l.Per < 1:
 		return fieldPer, fmt.Sprintf("period of %dns, expected at least 1ns", l.Per)
 	case l.Tokens > int64(l.Per):

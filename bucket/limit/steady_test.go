@@ -32,8 +32,8 @@ func TestLimitValidate(t *testing.T) {
 		{Limit{}, "quota of 0 tokens, expected 1 to 100000000000000000"},
 		{Limit{Tokens: 1, Burst: 1}, "period of 0ns, expected at least 1ns"},
 		{Limit{Tokens: 1, Per: -s, Burst: 1}, "period of -1000000000ns, expected at least 1ns"},
-		{Limit{Per: s, Burst: 1}, "rate of 0 tokens, expected at least 1"},
-		{Limit{Tokens: -1, Per: s, Burst: 1}, "rate of -1 tokens, expected at least 1"},
+		{Limit{Per: s, Burst: 1}, "rate of 0 tokens, expected more than 0"},
+		{Limit{Tokens: -1, Per: s, Burst: 1}, "rate of -1 tokens, expected more than 0"},
 		{Limit{Tokens: 2, Per: 1, Burst: 1}, "rate of 2 tokens per 1ns, expected at most 1, which is 1000000000/s"},
 		{
 			Limit{Tokens: 1, Per: math.MaxInt64, Burst: 1},

@@ -38,6 +38,7 @@ func TestLimitErrors(t *testing.T) {
 		"20USD/d":                    "without a currency",
 		"quota 20,00 per day":        "a decimal point",
 		"quota 1e3":                  "a decimal number without an exponent",
+		"1e3/d":                      "a decimal number without an exponent",
 		"quota -5":                   "without a sign",
 		"quota .5":                   "such as 20 or 0.25",
 		"quota 0.00":                 "more than 0 dollars",
