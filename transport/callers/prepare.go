@@ -240,7 +240,7 @@ func (p *planner) planSet(ctx context.Context, c *Change, r rule, s *step) (err 
 		} else if !strings.ContainsAny(c.Amount, "0123456789") {
 			err = errors.New(`expected deny, unlimited, or a limit such as "100/m" or "quota 1000 per day"`)
 		} else if lacksPeriod.MatchString(c.Amount) && r.unit() != policy.Concurrency { // the parser's hint for $200 has no period
-			err = errors.New(`expected a plain number above 0, such as 2500, which keeps the period, or a limit such as "quota 2500 per month"`)
+			err = errors.New(`expected a whole number above 0, such as 2500, which keeps the period, or a limit such as "quota 2500 per month"`)
 		}
 		return badRequestf("%q is not a valid amount for %s, which counts %s: %w", strict.Clip(c.Amount), r.name(), r.unit(), err)
 	}

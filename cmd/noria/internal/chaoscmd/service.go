@@ -125,6 +125,7 @@ func (f *serviceFlags) explain(v *chaos.Verdict) error {
 		default:
 			v.Notes = append(v.Notes,
 				"check that no stricter limit applies, and that the service can tell callers apart by {key} or by address; "+
+					"a form in --data needs its Content-Type in --header; "+
 					"for a limit that all callers share, pass --keys 1; if replicas get requests too early, pass --ready-url")
 		}
 	}
