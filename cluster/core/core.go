@@ -205,6 +205,9 @@ func (n *Core) Learn(p ring.Partition, holder ring.Member, term Term) {
 		n.routes.assumeMoved(q.holder, to)
 	}
 	q.holder = n.members[holder] // if nil, Holder returns the target
+	if q.holder != n.rings.targetOf(int(p)) {
+		n.routes.isRedirected = true
+	}
 	n.recordTerm(int(p), term)
 	n.routes.publish(int(p))
 }

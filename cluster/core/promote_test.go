@@ -210,10 +210,24 @@ func TestGatewayRoutesExpire(t *testing.T) {
 	if tc.advance(time.Second); routesTo("c") != tc.cores["c"].Held() || routesTo("c") == 0 {
 		t.Errorf("the gateway routes %d partitions to c, which holds %d", routesTo("c"), tc.cores["c"].Held())
 	}
-	gateway.Learn(0, "a", maxTerm)
-	gateway.Learn(1, "b", maxTerm)
-	learned := routesTo("a")
-	if tc.advance(3 * time.Second); routesTo("a") != learned {
-		t.Error("routes expire more than once per view")
+
+	// Slow handoffs outlast that, and their targets redirect the gateway to the former holders.
+	tc.advance(3 * time.Second)
+	held := tc.cores["c"].Held()
+	redirectAll := func() {
+		for p := range ring.Partition(simPartitions) {
+			gateway.Learn(p, "a", maxTerm)
+		}
+	}
+	redirectAll()
+	if tc.advance(time.Second); routesTo("c") != held {
+		t.Errorf("the gateway routes %d of %d partitions to c, long after the view has changed", routesTo("c"), held)
+	}
+	redirectAll()
+	if tc.advance(time.Second); routesTo("c") == held {
+		t.Error("routes expire more often than every two fences")
+	}
+	if tc.advance(time.Second); routesTo("c") != held {
+		t.Errorf("the gateway routes %d of %d partitions to c, two fences after the last expiry", routesTo("c"), held)
 	}
 }

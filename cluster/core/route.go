@@ -27,7 +27,8 @@ type routeTable struct {
 	names   atomic.Pointer[[]ring.Member]
 	numbers map[ring.Member]int // inverse of names
 
-	expiredFor bucket.Instant // the Core.viewAt of the last expireRoutes
+	expiredAt    bucket.Instant // by expireRoutes
+	isRedirected bool           // since then, a redirect has named a holder other than the target
 }
 
 func (t *routeTable) init(parts []partition, rings *rings, me *member) {
@@ -136,13 +137,16 @@ func (t *routeTable) assumeTargets() {
 }
 
 // expireRoutes routes partitions to their targets, once the handoffs of a view have had two fences to
-// finish. This node would otherwise ask a former holder for a rarely used key, and depend on its health.
-// A target and an heir hear from the holder itself.
+// finish, and again every two fences while redirects show that they have not. This node would otherwise
+// ask a former holder for a rarely used key, and depend on its health. A target and an heir hear from
+// the holder itself.
 func (n *Core) expireRoutes(now bucket.Instant) {
-	if n.routes.expiredFor == n.viewAt || now.Sub(n.viewAt) < 2*n.Fence {
+	t := &n.routes
+	mayBeStale := t.expiredAt <= n.viewAt || t.isRedirected
+	if !mayBeStale || now.Sub(max(n.viewAt, t.expiredAt)) < 2*n.Fence {
 		return
 	}
-	n.routes.expiredFor = n.viewAt
+	t.expiredAt, t.isRedirected = now, false
 	for p := range n.parts {
 		if target := n.rings.targetOf(p); target != nil && target != n.me && !n.parts[p].replica.get().Exists() {
 			n.Unlearn(ring.Partition(p))
