@@ -143,12 +143,13 @@ func (p *planner) removeDeparted(now bucket.Instant) *Set {
 
 // neededSince returns since when the others must have responded before m is removed. While m still
 // votes, a voter that is too slow for this node's fence cannot take its place: the fence would lapse
-// before it is extended.
+// before it is extended. A response that has just arrived must leave time for the next one, so only
+// half of the fence counts.
 func (p *planner) neededSince(now bucket.Instant, m *member) bucket.Instant {
 	if !p.responds(now, m) {
 		return m.resignedAt
 	}
-	return max(m.resignedAt, now-bucket.Instant(p.table.fences.Timeout()))
+	return max(m.resignedAt, now-bucket.Instant(p.table.fences.Timeout()/2))
 }
 
 // isInformed reports whether s has a quorum without voters that just returned. After a network
