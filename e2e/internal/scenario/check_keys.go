@@ -125,7 +125,7 @@ func (c *checker) lowestLevels(k *keyHistory, mayCost func(*keyHistory, *Call) b
 	// "A bucket does not refill while a message carries it to another node."
 	for i, p := range k.placements {
 		if last := k.placements[max(i-1, 0)]; p.Holders&^last.Holders != 0 {
-			all = append(all, oracle.Charge{From: k.lastHeld(i).At, To: p.At, Refill: c.transit()})
+			all = append(all, oracle.Charge{From: k.lastHeld(i).At, To: p.At, Refill: c.transitBetween(k.lastHeld(i), p)})
 		}
 	}
 	levels, err := oracle.NewLevels(k.Limit, all, 0, 0)

@@ -402,3 +402,14 @@ func (m *model) quietAt() (at time.Duration) {
 
 // transit is the network's part in a time bound: the round trips of a connection and a failover.
 func (m *model) transit() time.Duration { return 20 * m.Latency }
+
+// transitBetween returns how long a message may have carried a bucket from one holder to the next.
+// If either is slow, that can be all the time without a holder.
+func (m *model) transitBetween(last, next Placement) time.Duration {
+	if slices.ContainsFunc(m.faults, func(f *fault) bool {
+		return f.verb == Slow && m.setOf(f.node)&(last.Holders|next.Holders) != 0 && f.overlaps(span{last.At, next.At})
+	}) {
+		return max(m.transit(), next.At-last.At)
+	}
+	return m.transit()
+}
