@@ -198,6 +198,7 @@ func TestSimRareSeeds(t *testing.T) {
 		"a full replica overtakes the journal":            newSim(1830010025, noBug, tables),
 		"a partition has no holder for two cuts":          newJoinSim(1830002008, noBug, tables),
 		"protocol 8 passes on a mixed copy":               newJoinSim(1830002231, noBug, tables),
+		"protocol 8 has a holder that resumes twice":      newPairSim(1799055699, noBug, tables),
 		"a next heir drops its first replica":             newPairSim(1830002208, noBug, tables),
 		"a restarted heir has only later changes":         newPromotionSim(1830004831, noBug, tables),
 		"a fenced holder resumes, and is cut off again":   newLeaveSim(1830004202, noBug, tables),
