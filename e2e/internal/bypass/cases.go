@@ -58,8 +58,9 @@ func Generate(seed uint64, n, requests int) (Case, error) {
 			g.paths = append(g.paths, strings.ReplaceAll(pattern[1:], "{id}", "{}"))
 		}
 	}
+	client := fmt.Sprintf("192.0.2.%d", n%256) // one for all cases would exceed the preflight limit on a fast machine
 	for range requests {
-		c.Requests = append(c.Requests, g.endpointRequest())
+		c.Requests = append(c.Requests, g.endpointRequest(client))
 	}
 	return c, nil
 }

@@ -84,8 +84,8 @@ func (g grammar) request() Request {
 
 // endpointRequest returns a request for a generated policy. It has fewer oddities than request,
 // because each policy gets few requests.
-func (g grammar) endpointRequest() Request {
-	r := Request{Method: "GET", Host: g.any(generatedHosts()...), Headers: []string{"X-Forwarded-For: 192.0.2.1"}}
+func (g grammar) endpointRequest(client string) Request {
+	r := Request{Method: "GET", Host: g.any(generatedHosts()...), Headers: []string{"X-Forwarded-For: " + client}}
 	r.Target = "/" + strings.ReplaceAll(g.any(g.paths...), "{}", g.any("7", "ann"))
 	if r.isPlain = g.oneIn(12); r.isPlain {
 		r.Headers, r.hasKey = append(r.Headers, "X-Api-Key: "+apiKey), true
