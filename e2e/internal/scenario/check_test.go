@@ -143,6 +143,8 @@ func TestCheck(t *testing.T) {
 		"rejected past its bound":   {"auto=6", waveEnds + hostFails, rejectsUntil(23_020), FalseRejection},
 		"late failover in a wave":   {"auto=6", waveEnds + hostFails, []Call{call(22_000, 23_100, quota, allowed(9))}, TimeBound},
 		"fails before a retry":      {"", recovers + "13.2s kill c; 13.2s vanish c", rejectsUntil(15_100), ""},
+		"second repair is too late": {"", recovers + "13.2s kill c; 13.2s vanish c; 15.05s replicated", rejectsUntil(15_100), ""},
+		"second repair is in time":  {"", recovers + "13.2s kill c; 13.2s vanish c; 14.95s replicated", rejectsUntil(15_100), FalseRejection},
 		"fails after a retry":       {"", recovers + "13.4s kill c; 13.4s vanish c", rejectsUntil(15_100), FalseRejection},
 		"another node fails next":   {"", recovers + "13.2s kill d; 13.2s vanish d", rejectsUntil(15_100), FalseRejection},
 		"fails after the rejection": {"", recovers + "15.2s kill c; 15.2s vanish c", rejectsUntil(15_100), FalseRejection},

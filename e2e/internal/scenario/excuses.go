@@ -95,10 +95,11 @@ func (m *model) mayBeRejected(c *Call) bool {
 
 // missesRecovery reports whether c waited through one failure, and another one touched it before its next
 // retry was due. Retries are "up to 0.8 s apart", and both failovers together can outlast the default wait.
+// The last retry leaves time for its response, so the second failover must end before that one.
 func (m *model) missesRecovery(c *Call) bool {
-	recovered := m.next(c.from, is(replicated))
+	recovered, lastRetry := m.next(c.from, is(replicated)), c.to-2*peerWait
 	return recovered < c.to && m.isDisturbed(c, span{c.from, c.from}) && slices.ContainsFunc(m.faults, func(f *fault) bool {
-		return f.from >= recovered && f.from < min(recovered+maxBackoff, c.to) && f.repaired >= c.to && m.touches(f, c, c.span)
+		return f.from >= recovered && f.from < min(recovered+maxBackoff, c.to) && f.repaired >= lastRetry && m.touches(f, c, c.span)
 	})
 }
 
