@@ -86,25 +86,40 @@ func (h *History) verifyRejections() Refusals {
 
 // measureRejections returns all rejections, sorted by time.
 func (h *History) measureRejections() []rejection {
+	all := slices.Concat(h.measureSpareTokens(false), h.measureSpareTokens(true))
+	slices.SortStableFunc(all, func(a, b rejection) int { return cmp.Compare(a.From, b.From) })
+	return all
+}
+
+// measureSpareTokens returns either the degraded rejections or the others.
+//
+// A rejection's own possible charge counts only after its end, or rejections would excuse themselves
+// and each other. But a holder cannot tell that its response was lost, so for its decisions, the
+// charge of a degraded rejection counts from the start.
+func (h *History) measureSpareTokens(degraded bool) []rejection {
 	charges := make([]*oracle.Charges, h.Plan.Keys+len(h.Shared))
 	held := make([][]oracle.Charge, len(charges)) // by key: tokens that settlements return
 	rejected := make([][]int32, len(charges))     // by key: indices in all
 	var all []rejection
 	for q := range h.requests() {
+		isMeasured := q.outcome == Denied && q.degraded == degraded
 		for _, key := range q.keys {
 			if charges[key] == nil {
 				charges[key] = oracle.NewCharges(h.anyLimit(key).parsed)
 			}
 			c := h.callOf(&q, key)
+			if q.outcome == Denied && (degraded || !q.degraded) {
+				c.Began.Unix = q.To + 1
+			}
 			charges[key].Add(&c)
 			if q.outcome == Allowed && q.refund > 0 {
 				held[key] = append(held[key], oracle.Charge{From: q.From, To: cmp.Or(q.settled, oracle.Forever), Cost: q.refund})
 			}
-			if q.outcome == Denied {
+			if isMeasured {
 				rejected[key] = append(rejected[key], int32(len(all)))
 			}
 		}
-		if q.outcome == Denied {
+		if isMeasured {
 			all = append(all, rejection{request: q, spare: math.MaxInt64})
 		}
 	}
@@ -119,7 +134,6 @@ func (h *History) measureRejections() []rejection {
 			}
 		}
 	}
-	slices.SortStableFunc(all, func(a, b rejection) int { return cmp.Compare(a.From, b.From) })
 	return all
 }
 

@@ -15,8 +15,8 @@ func NewCharges(limit bucket.Limit) *Charges {
 }
 
 // Add records what c may have taken. An admission was charged before its response, and holds a slot
-// until Freed. A call that is exempt or got no response may be charged at any later time, but an
-// exempt rejection only after its end. Other rejections take nothing.
+// until Freed. A call that is exempt or got no response may be charged at any time after it began.
+// Other rejections take nothing.
 //
 // Calls with the same ID are charged once, before their first admission returns.
 func (s *Charges) Add(c *Call) {
@@ -25,8 +25,6 @@ func (s *Charges) Add(c *Call) {
 	}
 	charge := Charge{From: c.Began.Unix, To: Forever, Cost: c.Cost}
 	switch {
-	case c.Outcome == Denied:
-		charge.From = c.Ended.Unix + 1
 	case c.Outcome == Unanswered || c.Exempt:
 	case !s.slots:
 		charge.To = c.Ended.Unix

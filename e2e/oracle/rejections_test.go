@@ -38,6 +38,8 @@ func TestFalseRejections(t *testing.T) {
 			call("quota 2", 1, 2, `,"id":"a","admitted":null`) + call("quota 2", 3, 4, `,"id":"a"`) + call("quota 2", 5, 6, deniedField), 1,
 		},
 		{"an exempt admission", call("quota 1", 1, 2, `,"exempt":true`) + call("quota 1", 3, 4, deniedField), 0},
+		{"during an exempt refusal", call("quota 1", 1, 4, deniedField+`,"exempt":true`) + call("quota 1", 2, 3, deniedField), 0},
+		{"before an exempt refusal", call("quota 1", 1, 2, deniedField) + call("quota 1", 3, 4, deniedField+`,"exempt":true`), 1},
 		{"an exempt refusal", call("quota 1", 1, 2, deniedField+`,"exempt":true`) + call("quota 1", 3, 4, deniedField), 0},
 		{"refusals take nothing", call("quota 1", 1, 2, deniedField) + call("quota 1", 3, 4, deniedField), 2},
 		{"another limit denied", call("quota 1", 1, 2, "") + call("quota 1", 3, 4, deniedField) + call("quota 5", 3, 4, deniedField), 0},
