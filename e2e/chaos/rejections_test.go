@@ -231,23 +231,31 @@ func TestRejectionsWhileResponseIsLost(t *testing.T) {
 	rejected := func(node uint16, from, to time.Duration, source Source) Record {
 		return Record{Called: from * second, Returned: to * second, Cost: 1, Asked: node, Outcome: Denied, Source: source}
 	}
-	cutOff := rejected(b, 10, 13, SourceDegraded)
+	cutOff, ofGroup := rejected(b, 10, 13, SourceDegraded), rejected(a, 11, 12, SourceHolder)
+	ofGroup.Key = 1
 	for name, c := range map[string]struct {
 		records       []Record
 		wrong, exempt int
 	}{
-		"by the holder, before":    {[]Record{rejected(a, 8, 9, SourceHolder), cutOff}, 1, 1},
-		"by the holder, meanwhile": {[]Record{cutOff, rejected(a, 11, 12, SourceHolder)}, 0, 1},
-		"by the holder, afterward": {[]Record{cutOff, rejected(a, 14, 15, SourceHolder)}, 0, 1},
-		"degraded, meanwhile":      {[]Record{cutOff, rejected(a, 11, 12, SourceDegraded)}, 1, 0},
-		"degraded, together":       {[]Record{rejected(a, 11, 12, SourceDegraded), rejected(a, 11, 12, SourceDegraded)}, 2, 0},
-		"no lost response":         {[]Record{rejected(b, 10, 13, SourceHolder), rejected(a, 11, 12, SourceHolder)}, 2, 0},
+		"by the holder, before":     {[]Record{rejected(a, 8, 9, SourceHolder), cutOff}, 1, 1},
+		"by the holder, meanwhile":  {[]Record{cutOff, rejected(a, 11, 12, SourceHolder)}, 0, 1},
+		"by the holder, afterward":  {[]Record{cutOff, rejected(a, 14, 15, SourceHolder)}, 0, 1},
+		"degraded, meanwhile":       {[]Record{cutOff, rejected(a, 11, 12, SourceDegraded)}, 1, 0},
+		"degraded, together":        {[]Record{rejected(a, 11, 12, SourceDegraded), rejected(a, 11, 12, SourceDegraded)}, 2, 0},
+		"degraded, then the holder": {[]Record{rejected(a, 8, 8, SourceDegraded), rejected(a, 9, 9, SourceHolder)}, 2, 0},
+		"several limits":            {[]Record{ofGroup, ofGroup}, 2, 0},
+		"no lost response":          {[]Record{rejected(b, 10, 13, SourceHolder), rejected(a, 11, 12, SourceHolder)}, 2, 0},
 	} {
 		h := &History{
 			Plan: p.withDefaults(), Limits: make([]uint8, p.Keys), Nodes: []string{"a", "b", "c"}, Records: c.records,
-			Faults: []Fault{{Kind: Cut, Began: 10 * second, Over: 20 * second, Holders: 3, Apart: [2][]string{{"b"}, {"a", "c"}}}},
+			Together: [][]int32{{0}, {1, 2}},
+			Faults:   []Fault{{Kind: Cut, Began: 10 * second, Over: 20 * second, Holders: 3, Apart: [2][]string{{"b"}, {"a", "c"}}}},
 		}
-		if r := h.verifyRejections(); r.All != 2 || r.Wrong != c.wrong || r.Outside[noQuorum] != c.exempt {
+		r := h.verifyRejections()
+		if !slices.IsSortedFunc(r.wrong, func(x, y oracle.Span) int { return int((x.From - y.From) / second) }) {
+			t.Errorf("%s: false rejections are at %v, want the earliest first", name, r.wrong)
+		}
+		if r.All != 2 || r.Wrong != c.wrong || r.Outside[noQuorum] != c.exempt {
 			t.Errorf("%s: %+v, want %d false and %d exempt rejections", name, r, c.wrong, c.exempt)
 		}
 	}
