@@ -235,3 +235,23 @@ func BenchmarkChanges(b *testing.B) {
 		})
 	}
 }
+
+// Replication sleeps until it is woken, so a missed call would delay a change beyond its 20 ms.
+func TestOnChangeWakesOncePerPass(t *testing.T) {
+	s := storeOf(t, StoreConfig{Partitions: 1})
+	wakes := 0
+	s.OnChange(func() { wakes++ })
+	s.Track(true)
+	for pass := range 3 {
+		changedKeys(s, 10)
+		wakes = 0
+		for _, key := range []string{"a", "b"} {
+			if _, err := s.Take(0, 0, &Request{Key: key, Limit: Limit{Burst: 10}, Cost: 1, Durability: Async}); err != nil {
+				t.Fatal(err)
+			}
+			if wakes != 1 {
+				t.Errorf("pass %d: %d calls after a change of %q, want 1", pass, wakes, key)
+			}
+		}
+	}
+}
