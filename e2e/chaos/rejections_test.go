@@ -228,8 +228,10 @@ func TestRejectionsWhileResponseIsLost(t *testing.T) {
 	p := underLimitPlan()
 	p.Limits = []Limit{{Limit: "quota 1"}}
 	const a, b = 0, 1
-	rejected := func(node uint16, from, to time.Duration, source Source) Record {
-		return Record{Called: from * second, Returned: to * second, Cost: 1, Asked: node, Outcome: Denied, Source: source}
+	rejected := func(node uint16, from, to int, source Source) Record {
+		return Record{
+			Called: time.Duration(from) * second, Returned: time.Duration(to) * second, Cost: 1, Asked: node, Outcome: Denied, Source: source,
+		}
 	}
 	cutOff, ofGroup := rejected(b, 10, 13, SourceDegraded), rejected(a, 11, 12, SourceHolder)
 	ofGroup.Key = 1
