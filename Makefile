@@ -201,7 +201,7 @@ sim: ## Simulate SEEDS clusters, starting at seed FROM, with crashes, network pa
 	TEST_TIER=all $(SIMULATED) -count=1 -timeout 0 ./cluster/core -run TestSim -skip Planted \
 		-seeds $(SEEDS) -pair-seeds $$(($(SEEDS) / 5)) -saved-seeds $$(($(SEEDS) / 30)) -leave-seeds $$(($(SEEDS) / 15)) \
 		-join-seeds $$(($(SEEDS) / 5)) -promotion-seeds $$(($(SEEDS) / 5)) -overlap-seeds $$(($(SEEDS) / 5)) \
-		-slow-seeds $(SEEDS) -from $(FROM)
+		-slow-seeds $(SEEDS) -wave-seeds $(SEEDS) -from $(FROM)
 
 # A script uses one CPU, so each CPU gets a range of the seeds.
 .PHONY: scenarios

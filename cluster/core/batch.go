@@ -114,14 +114,15 @@ func groupByKey(changes []*SyncChange) (groups [][]int) {
 }
 
 type batchBuilder struct {
-	core    *Core
-	now     bucket.Instant
-	changes []*SyncChange
-	has     []bool
-	keeper  *member
-	parcels []Parcel // one per partition; the heir would treat a second as out of order
-	size    int
-	notices *awaitedNotice // handoffs that a quorum must know of before the batch is confirmed
+	core     *Core
+	now      bucket.Instant
+	changes  []*SyncChange
+	has      []bool
+	keeper   *member
+	parcels  []Parcel // one per partition; the heir would treat a second as out of order
+	size     int
+	notices  *awaitedNotice   // handoffs that a quorum must know of before the batch is confirmed
+	withheld []ring.Partition // see Out
 }
 
 // addKey adds one key's changes, and reports whether the key fit.
@@ -134,7 +135,12 @@ func (b *batchBuilder) addKey(indexes []int) bool {
 		b.keeper, b.notices = h.keeper, &awaitedNotice{first.Partition, h, b.notices}
 	}
 	count := len(indexes)
-	if q.state != absent && (b.keeper != nil || n.Journal != nil) {
+	switch {
+	case q.state == absent:
+	case n.isConfinedToWave(p):
+		n.expediteReplica(p)
+		b.withheld = append(b.withheld, first.Partition)
+	case b.keeper != nil || n.Journal != nil:
 		ids, lowers := make([]string, len(indexes)), false
 		for k, i := range indexes {
 			ids[k], lowers = b.changes[i].ID, lowers || b.changes[i].Lowers
@@ -173,7 +179,7 @@ func (b *batchBuilder) addParcel(pl *Parcel) bool {
 
 // finish journals the batch and returns its message.
 func (b *batchBuilder) finish() Out {
-	if len(b.parcels) == 0 && b.notices == nil {
+	if len(b.parcels) == 0 && b.notices == nil && b.withheld == nil {
 		return Out{}
 	}
 	n, formerOnly := b.core, false
@@ -195,7 +201,10 @@ func (b *batchBuilder) finish() Out {
 	msg := &Message{Kind: Replicate, Boot: n.Boot, Epoch: n.epoch, Round: n.seq, Awaited: true, Parts: b.parcels}
 	msg.isTagged = b.keeper.isTagged()
 	n.feed.countUnconfirmed(msg)
-	return Out{To: b.keeper.id, Boot: b.keeper.boot, Msg: msg, Sent: b.now, uncounted: true, formerOnly: formerOnly, notices: b.notices}
+	return Out{
+		To: b.keeper.id, Boot: b.keeper.boot, Msg: msg, Sent: b.now,
+		uncounted: true, formerOnly: formerOnly, notices: b.notices, withheld: b.withheld,
+	}
 }
 
 // confirmsAll reports whether the recipient has kept all changes of a Replicate message. r may be nil.

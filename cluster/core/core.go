@@ -87,9 +87,10 @@ type Out struct {
 
 	Sent bucket.Instant // for Done
 
-	uncounted  bool           // excluded from member.inflight
-	formerOnly bool           // the next heir still needs these changes
-	notices    *awaitedNotice // handoffs that a quorum must know of to confirm a Batch
+	uncounted  bool             // excluded from member.inflight
+	formerOnly bool             // the next heir still needs these changes
+	notices    *awaitedNotice   // handoffs that a quorum must know of to confirm a Batch
+	withheld   []ring.Partition // whose changes the Batch omits, so that they are retried
 
 	queryRound uint64 // of a query-only claim: see queueMessage
 }
@@ -100,7 +101,7 @@ func New(c Config) (*Core, error) {
 		return nil, err
 	}
 	n := &Core{
-		Config: c.withDefaults(), members: map[ring.Member]*member{}, me: &member{id: c.Self, route: routeSelf, gone: true},
+		Config: c.withDefaults(), members: map[ring.Member]*member{}, me: &member{id: c.Self, boot: c.Boot, route: routeSelf, gone: true},
 		parts: make([]partition, c.Partitions), returning: returningCopies{}, returned: map[int][]partitionCopy{},
 		minority: minority{dropped: map[ring.Member]bool{}},
 		sizes:    transferSizes{parcelEntries: maxParcelEntries, messageParcels: maxMessageParcels},

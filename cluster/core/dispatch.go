@@ -131,6 +131,9 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 				n.awaitWatermark(o, &o.Msg.Parts[i], r)
 			}
 			o.notices.await(n, now, r) // handed-off changes wait until a quorum knows of the handoff
+			if r != nil {
+				r.unconfirmed = append(r.unconfirmed, o.withheld...)
+			}
 			r.pack(Replicate)
 			for _, m := range n.order {
 				n.sendWatermarks(now, m)

@@ -83,6 +83,8 @@
 //     serving, and sends its copies, watermarks and resignation to any staying member (evacuate.go).
 //  19. A node that has stalled cannot vouch for its copies if a quorum of the voters exits before it
 //     hears from them again. Unless a newer copy survives, those partitions are lost (blindspot.go).
+//  20. A holder in the newer half, by start time, confirms no sync change and releases no replica
+//     while only that half has a full copy of its term (wave.go).
 //
 // # Simulator
 //

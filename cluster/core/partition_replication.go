@@ -17,6 +17,7 @@ type replication struct { //nolint:recvcheck // readers get a copy from sparse.g
 
 	isResumed      bool   // formerHeir got its full replica at an earlier term
 	heirMissedSome bool   // the next heir missed changes that the former one got
+	isExpedited    bool   // the queued full replica is also in member.urgent
 	unconfirmed    int32  // parcels of changes in flight
 	changeSeq      uint64 // of the last replication message, or later if there are unsent changes
 	confirmedSeq   uint64 // of the last one that has confirmed a sync change; copies.Final if one needed none
@@ -51,7 +52,14 @@ func (r *replication) restart() {
 	if r.heir != nil {
 		r.heir, r.formerHeir = nil, r.heir
 	}
-	r.fillSeq = 0
+	r.fillSeq, r.isExpedited = 0, false
+}
+
+// expedite reports whether the full replica still has to be marked as urgent.
+func (r *replication) expedite() bool {
+	isDue := !r.isExpedited && r.fillSeq == 0
+	r.isExpedited = true
+	return isDue
 }
 
 func (r *replication) onFillSent(seq uint64, parcels int) { r.fillSeq, r.fillLeft = seq, parcels }

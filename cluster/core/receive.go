@@ -147,6 +147,7 @@ func (n *Core) installHandoff(now bucket.Instant, from *member, p int, sentFor T
 	}
 	n.becomeHolder(now, p, term)
 	q.replication.edit().inherit(from)
+	n.expediteHandedOff(p)
 	q.announcement.edit().onFullReplica(from, copies.First)
 	n.queueReleases(p)
 	n.stats.countMove(TakenIn, from.id)

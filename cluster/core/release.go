@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -48,7 +47,7 @@ func (n *Core) canRelease(m *member, p int) bool {
 		return false
 	}
 	has := cmp.Or(q.replication.get().heir, q.replication.get().formerHeir)
-	return has != nil && has != m && !q.replication.get().isResumed || m.draining && heir == nil
+	return has != nil && has != m && !q.replication.get().isResumed && !n.isConfinedToWave(p) || m.draining && heir == nil
 }
 
 // queueReleasesTo sends a new member all replica versions, which it needs for failover.
@@ -111,25 +110,18 @@ func (n *Core) onReleaseReply(now bucket.Instant, m *member, msg *Message, hasAr
 // onRelease drops the replicas that their holder has released, unless a later change has arrived. A
 // handoff to the sender that is still in progress leaves no replica.
 func (n *Core) onRelease(now bucket.Instant, from *member, msg *Message) {
-	recorded := slices.Clone(msg.Parts)
-	for i := range recorded {
-		recorded[i].Watermark = recorded[i].Watermark || n.outlastsRelease(&recorded[i])
-	}
-	n.recorder.recordReleases(&Message{Parts: recorded})
+	n.recorder.recordReleases(msg)
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		p := int(pl.Partition)
 		q := &n.parts[p]
-		if recorded[i].Watermark {
-			q.floor.raiseWatermark(pl.version())
-		} else {
-			q.floor.release(versionAt(pl.Term, msg.Round))
-			q.floor.announce(pl.version(), from)
-		}
 		if pl.Watermark {
+			q.floor.raiseWatermark(pl.version())
 			continue
 		}
+		q.floor.release(versionAt(pl.Term, msg.Round))
 		n.onOtherHolder(now, from, pl)
+		q.floor.announce(pl.version(), from)
 		if q.state == absent && pl.Term >= q.term {
 			q.holder = from
 			n.recordTerm(p, pl.Term)
@@ -142,11 +134,6 @@ func (n *Core) onRelease(now bucket.Instant, from *member, msg *Message) {
 		}
 	}
 }
-
-// outlastsRelease reports whether pl only raises the watermark, because the one replica that it
-// announces is that of a handoff's sender. Sender and receiver may be of one release, and crash
-// together. The previous heir's replica then still has the spend from before the handoff.
-func (n *Core) outlastsRelease(pl *Parcel) bool { return pl.seq() == copies.First && !n.leaving }
 
 // isReleased reports whether the local replica was released after its last change.
 func (q *partition) isReleased() bool {

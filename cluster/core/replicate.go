@@ -26,18 +26,19 @@ func (n *Core) queueReplica(p int) {
 	case q.queued.addReplica(m):
 		m.replicas = append(m.replicas, p)
 	}
+	n.expediteHandedOff(p)
 }
 
 // replicaKeeper returns the member that must acknowledge changes to p, or nil. That is the heir
 // once it has a full replica. Until then it is the former heir or holder, and the heir gets the
 // changes only while its full replica is in flight. An heir that is backlogged or does not know this
-// node yet gets another full replica instead.
+// node yet gets another full replica instead, unless sync changes wait for the one in flight.
 func (n *Core) replicaKeeper(p int) *member {
 	q, m := &n.parts[p], n.rings.heirOf(p)
 	if m == nil || q.replication.get().formerHeir == nil {
 		return m
 	}
-	if m.epoch == 0 || m.isBusy() || m.isFailing() { // epoch 0: m's view is still unknown
+	if !n.isConfinedToWave(p) && (m.epoch == 0 || m.isBusy() || m.isFailing()) { // epoch 0: m's view is still unknown
 		n.queueReplica(p)
 	}
 	return q.replication.get().formerHeir
@@ -56,6 +57,11 @@ func (n *Core) replicateChanges(now bucket.Instant) {
 			n.feed.confirm(changes)
 		case n.parts[changes[0].Partition].state != holding:
 		case m.isBusy(), m.isFailing() && len(m.changes) > 0: // one partition suffices as a probe
+			n.feed.retry(changes)
+		case heir.isBusy() && n.parts[changes[0].Partition].replication.get().isFilling():
+			n.feed.retry(changes)
+		case n.wouldPrecedeFill(changes[0].Partition):
+			n.expediteReplica(changes[0].Partition)
 			n.feed.retry(changes)
 		default:
 			m.changes = append(m.changes, changes)
@@ -142,13 +148,21 @@ func yieldsToHandoffs(n *Core, now bucket.Instant) bool {
 }
 
 func (n *Core) sendReplicas(now bucket.Instant, m *member) {
-	if len(m.replicas) == 0 || now < m.resumeAt || yieldsToHandoffs(n, now) {
+	if len(m.replicas) == 0 || now < m.resumeAt {
 		return
 	}
+	n.packReplicas(now, m, &m.urgent, nil)
+	if !yieldsToHandoffs(n, now) {
+		n.packReplicas(now, m, &m.replicas, &n.pacers.normal)
+	}
+}
+
+// packReplicas sends m the full replicas in queue. limit may be nil.
+func (n *Core) packReplicas(now bucket.Instant, m *member, queue *[]int, limit *pacer) {
 	k := n.replicaPacker(now, m)
-	k.pacer, k.maxParcels = &n.pacers.normal, n.sizes.messageParcels
+	k.pacer, k.maxParcels = limit, n.sizes.messageParcels
 	isJournaled := false
-	drainQueue(m, &m.replicas, k, func(p int) {
+	drainQueue(m, queue, k, func(p int) {
 		q := &n.parts[p]
 		if !q.queued.removeReplica(m) {
 			return // queued twice and already sent

@@ -9,6 +9,7 @@ type rings struct {
 	self         int       // index in table; noIndex while draining
 	tableMembers []*member // parallel to table's members; nil if not in the view
 	heirMembers  []*member // the same for heirs
+	olderUntil   uint64    // see medianBoot
 }
 
 // noIndex must differ from -1, which TargetIndex returns for no target.
@@ -17,6 +18,7 @@ const noIndex = -2
 func newRings(v View, me *member, others map[ring.Member]*member) rings {
 	r := rings{table: v.Table, heirs: v.Heirs, self: noIndex}
 	r.tableMembers, r.heirMembers = membersOf(v.Table, me, others), membersOf(v.Heirs, me, others)
+	r.olderUntil = r.medianBoot()
 	if i, ok := v.Table.Index(me.id); ok {
 		r.self = i
 	}

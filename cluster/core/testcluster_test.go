@@ -20,6 +20,7 @@ type testCluster struct {
 	tables      *simTables
 	cores       map[ring.Member]*Core
 	views       map[ring.Member][]Member
+	boots       map[ring.Member]uint64                      // start times for start; 1 if unset
 	drop        func(from, to ring.Member, m *Message) bool // optional
 	dropReply   func(from, to ring.Member, m *Message) bool // optional
 	shuffle     *rand.Rand                                  // optional; reorders each outbox
@@ -60,7 +61,8 @@ func newTestClusterOf(t *testing.T, protocol uint32, ids ...ring.Member) *testCl
 func (tc *testCluster) start(id ring.Member, founder bool) *Core {
 	tc.t.Helper()
 	c, err := New(Config{
-		Founder: founder, Gateway: isGateway(id), Self: id, Boot: 1, Store: simStore(), Replicas: simStore(), Partitions: simPartitions,
+		Founder: founder, Gateway: isGateway(id), Self: id, Boot: max(tc.boots[id], 1),
+		Store: simStore(), Replicas: simStore(), Partitions: simPartitions,
 	})
 	if err != nil {
 		tc.t.Fatal(err)
@@ -150,14 +152,15 @@ func (tc *testCluster) exchange() {
 	}
 }
 
-func (tc *testCluster) deliver(from ring.Member, o Out) {
+// deliver returns the reply, or nil if it or the message is lost.
+func (tc *testCluster) deliver(from ring.Member, o Out) *Reply {
 	to := tc.cores[o.To]
 	if o.Msg.Kind != Beat {
 		tc.sent = append(tc.sent, fmt.Sprintf("%s to %s: %s", from, o.To, o.Msg.Kind.name()))
 	}
 	if to == nil || tc.drop != nil && tc.drop(from, o.To, o.Msg) {
 		tc.cores[from].Done(tc.now, o, nil)
-		return
+		return nil
 	}
 	b := o.Msg.Append(nil)
 	msg, err := ReadMessage(b)
@@ -168,13 +171,14 @@ func (tc *testCluster) deliver(from ring.Member, o Out) {
 	tc.maxBytes = max(tc.maxBytes, len(b), len(r))
 	if tc.dropReply != nil && tc.dropReply(from, o.To, o.Msg) {
 		tc.cores[from].Done(tc.now, o, nil)
-		return
+		return nil
 	}
 	reply, err := ReadReply(r)
 	if err != nil {
 		tc.t.Fatal(err)
 	}
 	tc.cores[from].Done(tc.now, o, reply)
+	return reply
 }
 
 func (k Kind) name() string {

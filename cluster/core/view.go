@@ -102,6 +102,7 @@ type member struct {
 
 	handoffs []int // unserved partitions first, then in claim order
 	replicas []int // full replicas to send
+	urgent   []int // those of them that bypass the pacer: see wave.go
 	fetches  fetchQueue
 	offers   []int            // saved partitions to offer
 	saved    []int            // accepted offers to send
@@ -207,7 +208,7 @@ func (n *Core) hasSameHolders(v View) bool {
 
 func (n *Core) changeHolders(now bucket.Instant, v View) {
 	for id, m := range n.members {
-		m.movedTo = nil
+		m.movedTo, m.urgent = nil, nil
 		i := slices.IndexFunc(v.Members, func(o Member) bool { return o.ID == id })
 		if i >= 0 && v.Members[i].Boot == m.boot && !v.Members[i].Gateway {
 			m.rechecked = m.rechecked && m.draining == v.Members[i].Draining

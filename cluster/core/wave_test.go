@@ -1,69 +1,325 @@
 package core
 
 import (
+	"flag"
+	"fmt"
+	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/heirs"
 	"github.com/noriahq/noria/ring"
 )
 
-// setWave is setMembers for the older holders a to c, which are the only heirs, and some newer ones.
-func (tc *testCluster) setWave(newer ...ring.Member) {
-	older := []ring.Member{"a", "b", "c"}
-	all := slices.Concat(older, newer)
-	for _, self := range all {
-		heirs := slices.DeleteFunc(slices.Clone(older), func(id ring.Member) bool { return id == self })
-		v := View{Table: tc.tables.table(all), Heirs: tc.tables.table(heirs)}
-		for _, id := range all {
-			v.Members = append(v.Members, Member{ID: id, Boot: 1, Protocol: taggedProtocol})
+const waveStep = 20 * time.Millisecond
+
+// A waveCluster has holders with distinct start times, and sync requests that wait as in package commit.
+type waveCluster struct {
+	*testCluster
+	rng       *rand.Rand
+	draining  map[ring.Member]bool
+	waiting   []*waveRequest
+	confirmed [simPartitions]int64
+}
+
+type waveRequest struct {
+	SyncChange
+	holder ring.Member
+	next   bucket.Instant // when it is batched, or its batch arrives
+	batch  *Batch
+}
+
+// newWaveCluster returns a settled cluster of the holders old0, old1 and so on.
+func newWaveCluster(t *testing.T, seed uint64, older int) *waveCluster {
+	w := &waveCluster{
+		testCluster: &testCluster{
+			t: t, now: bucket.Instant(time.Second), tables: newTables(),
+			cores: map[ring.Member]*Core{}, boots: map[ring.Member]uint64{},
+		},
+		rng: rand.New(rand.NewPCG(seed, 0)), draining: map[ring.Member]bool{},
+	}
+	for i := range older {
+		w.join(ring.Member(fmt.Sprint("old", i)))
+	}
+	w.advance(10 * time.Second)
+	return w
+}
+
+func (w *waveCluster) join(id ring.Member) {
+	w.boots[id] = uint64(len(w.boots) + 1)
+	c := w.start(id, len(w.cores) == 0)
+	c.Pace = parcelCost << (2 + w.rng.IntN(6)) // 4 to 128 partitions per second, so that full replicas queue up
+	w.updateViews()
+}
+
+func (w *waveCluster) drain(id ring.Member) {
+	w.draining[id] = true
+	w.updateViews()
+}
+
+// exit ends processes, whose messages and requests are lost.
+func (w *waveCluster) exit(ids ...ring.Member) {
+	for _, id := range ids {
+		delete(w.cores, id)
+	}
+	w.inTransit = slices.DeleteFunc(w.inTransit, func(d delayed) bool { return w.cores[d.from] == nil })
+	w.waiting = slices.DeleteFunc(w.waiting, func(r *waveRequest) bool { return w.cores[r.holder] == nil })
+	w.updateViews()
+	for _, c := range w.cores {
+		for _, id := range ids {
+			c.Gone(w.now, Run{ID: id, Boot: w.boots[id]})
 		}
-		tc.cores[self].View(tc.now, v)
 	}
 }
 
-// One new holder hands partitions to another, and both crash before an older one has the next full
-// replica. The previous heir still has the earlier spend, and reports that it may lack the rest.
-func TestSpendSurvivesCrashOfSenderAndReceiver(t *testing.T) {
-	tc := newTestCluster(t, "a", "b", "c")
-	for p := range simPartitions {
-		tc.takeTokens(p, "k", 10)
+func (w *waveCluster) updateViews() {
+	var members []Member
+	var onRing []heirs.Holder
+	holder := func(id ring.Member) heirs.Holder { return heirs.Holder{ID: id, Seat: id, Boot: w.boots[id]} }
+	tableOf := func(holders []heirs.Holder) *ring.Table {
+		var names []ring.Member
+		for _, h := range holders {
+			names = append(names, h.ID)
+		}
+		return w.tables.table(names)
 	}
-	tc.settle()
-	sender := tc.start("x", false)
-	tc.setWave("x")
-	tc.settle()
-	tc.drop = func(from, _ ring.Member, m *Message) bool { return from == "y2" && m.Kind == Replicate }
-	held := sender.Held()
-	tc.start("y2", false)
-	tc.setWave("x", "y2")
-	tc.settle()
-	moved := held - sender.Held()
+	for _, id := range sortedKeys(w.cores) {
+		members = append(members, Member{ID: id, Boot: w.boots[id], Draining: w.draining[id], Protocol: taggedProtocol})
+		if !w.draining[id] {
+			onRing = append(onRing, holder(id))
+		}
+	}
+	for _, m := range members {
+		v := View{Members: members, Table: tableOf(onRing)}
+		if chosen := heirs.Of(holder(m.ID), onRing); len(chosen) > 0 {
+			v.Heirs = tableOf(chosen)
+		}
+		w.cores[m.ID].View(w.now, v)
+	}
+}
 
-	delete(tc.cores, "x")
-	delete(tc.cores, "y2")
-	tc.setWave()
-	for _, c := range tc.cores {
-		c.Gone(tc.now, Run{ID: "x", Boot: 1})
-		c.Gone(tc.now, Run{ID: "y2", Boot: 1})
+// charge begins a sync request for one token at p's holder, if there is one.
+func (w *waveCluster) charge(p int) {
+	for _, id := range sortedKeys(w.cores) {
+		if c := w.cores[id]; c.parts[p].state == holding && c.Decides(w.now) {
+			r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 1 << 20}, Cost: 1, Durability: bucket.Sync}
+			if _, err := c.Store.Take(w.now, p, &r); err != nil {
+				w.t.Fatal(err)
+			}
+			request := &waveRequest{SyncChange: SyncChange{Partition: ring.Partition(p), Key: "k"}, holder: id}
+			request.Keeper(c)
+			request.next = w.now + bucket.Instant(time.Duration(w.rng.IntN(4))*w.delay) // behind other batches
+			w.waiting = append(w.waiting, request)
+		}
 	}
-	tc.advance(5 * time.Second)
-	var served, marked int
-	for id, c := range tc.cores {
+}
+
+// commit advances r, and reports whether it has ended.
+func (w *waveCluster) commit(r *waveRequest) bool {
+	if w.now < r.next {
+		return false
+	}
+	c := w.cores[r.holder]
+	if r.batch == nil {
+		if _, ok := r.Keeper(c); !ok {
+			return true
+		}
+		r.batch, r.next = new(NewBatch(c, w.now, []*SyncChange{&r.SyncChange})), w.now+bucket.Instant(w.delay)
+		return false
+	}
+	out := r.batch.Out
+	if r.batch = nil; out.Msg != nil && !w.deliver(r.holder, out).Confirms(r.Partition) {
+		return false
+	}
+	w.confirmed[r.Partition]++
+	return true
+}
+
+// step advances the clock with a few new requests. Drained nodes exit.
+func (w *waveCluster) step(requests int) {
+	for range requests {
+		w.charge(w.rng.IntN(simPartitions))
+	}
+	w.waiting = slices.DeleteFunc(w.waiting, w.commit)
+	w.advance(waveStep)
+	for p := range simPartitions {
+		w.checkOlderCopies(p)
+	}
+	for _, id := range sortedKeys(w.cores) {
+		if c := w.cores[id]; w.draining[id] && c.Drained() && !c.Keeps() {
+			w.exit(id)
+		}
+	}
+}
+
+func (w *waveCluster) run(steps int) {
+	for range steps {
+		w.step(4)
+	}
+}
+
+// checkOlderCopies verifies that the old holders alone could restart p now: the newest term of which
+// they know has a full copy among them, and its copies have all confirmed spend.
+func (w *waveCluster) checkOlderCopies(p int) {
+	var newest Term
+	spend, isFull := map[Term]int64{}, map[Term]bool{}
+	for id, c := range w.cores {
+		if !strings.HasPrefix(string(id), "old") {
+			continue
+		}
+		q := &c.parts[p]
+		if q.state != absent {
+			return
+		}
+		r := q.replica.get()
+		newest = max(newest, r.Term(), q.floor.highest().Term)
+		state, _ := c.Replicas.State(w.now, p, "k")
+		spend[r.Term()], isFull[r.Term()] = max(spend[r.Term()], state.Debt), isFull[r.Term()] || r.FullSeq() > 0
+	}
+	if !isFull[newest] || spend[newest] < w.confirmed[p] {
+		w.t.Fatalf("at %v, the old holders have %d of %d confirmed tokens in partition %d at term %d; full copy: %t",
+			time.Duration(w.now), spend[newest], w.confirmed[p], p, newest, isFull[newest])
+	}
+}
+
+// checkSpend verifies that all requests end, and that no partition starts cold or lacks confirmed spend.
+func (w *waveCluster) checkSpend() {
+	for range 8 * time.Second / waveStep {
+		w.step(0)
+	}
+	served := 0
+	for id, c := range w.cores {
 		for p := range simPartitions {
 			if c.parts[p].state != holding {
 				continue
 			}
 			served++
-			if state, _ := c.Store.State(tc.now, p, "k"); state.Debt != 10 {
-				t.Errorf("partition %d at %s has a spend of %d, want 10", p, id, state.Debt)
-			}
-			if _, isCold := c.Store.Cold(p); isCold {
-				marked++
+			state, _ := c.Store.State(w.now, p, "k")
+			if _, isCold := c.Store.Cold(p); isCold || state.Debt < w.confirmed[p] {
+				w.t.Errorf("partition %d at %s: spend %d, confirmed %d, cold %t", p, id, state.Debt, w.confirmed[p], isCold)
 			}
 		}
 	}
-	if served != simPartitions || moved == 0 || marked != moved {
-		t.Errorf("%d partitions are served and %d marked, after %d moved between the new holders", served, marked, moved)
+	if served != simPartitions || len(w.waiting) > 0 {
+		w.t.Errorf("%d partitions are served, and %d requests still wait", served, len(w.waiting))
+	}
+}
+
+var waveSeeds = flag.Uint64("wave-seeds", 60, "how many seeds TestSimWaves tries")
+
+// New holders join one by one, possibly while an old one leaves, and crash at any moment. The older
+// holders that stay outnumber them, so no sync spend is lost.
+func TestSimWaves(t *testing.T) {
+	for i := range *waveSeeds {
+		t.Run(fmt.Sprint(*from+i), func(t *testing.T) {
+			size := 2 + int((*from+i)%2)
+			w := newWaveCluster(t, *from+i, size+2)
+			w.delay = time.Duration(1+w.rng.IntN(3)) * waveStep
+			pause := func() { w.run(w.rng.IntN(10 * int(w.delay/waveStep))) }
+			w.run(20)
+			var wave []ring.Member
+			drainsAt := w.rng.IntN(2 * size)
+			for k := range size {
+				if k == drainsAt {
+					w.drain(ring.Member(fmt.Sprint("old", w.rng.IntN(size+2))))
+				}
+				wave = append(wave, ring.Member(fmt.Sprint(string(rune('a'+w.rng.IntN(26))), "-new", k)))
+				w.join(wave[k])
+				pause()
+			}
+			w.rng.Shuffle(size, func(i, j int) { wave[i], wave[j] = wave[j], wave[i] })
+			first := 1 + w.rng.IntN(size)
+			w.exit(wave[:first]...)
+			pause()
+			w.exit(wave[first:]...)
+			w.checkSpend()
+		})
+	}
+}
+
+// newStalledWave returns a cluster in which x has handed partitions to y, whose pacer lets no full
+// replica pass. It also returns those partitions.
+func newStalledWave(t *testing.T) (w *waveCluster, moved []int) {
+	w = newWaveCluster(t, 0, 3)
+	w.join("x")
+	w.advance(10 * time.Second)
+	w.join("y2")
+	x, y := w.cores["x"], w.cores["y2"]
+	for p := range simPartitions {
+		if x.parts[p].state == holding && y.rings.isTarget(p) {
+			moved = append(moved, p)
+		}
+	}
+	if len(moved) == 0 {
+		t.Fatal("no partition moves between the new holders")
+	}
+	y.pacers.normal.left, y.Pace = -1<<30, 1
+	return w, moved
+}
+
+// The sender's sync changes wait for the receiver's full replica, which therefore needs no request.
+func TestHandoffInWaveIsReplicatedImmediately(t *testing.T) {
+	w, moved := newStalledWave(t)
+	w.settle()
+	for p := range simPartitions {
+		if q := &w.cores["y2"].parts[p]; q.state == holding && (q.replication.get().heir != nil) != slices.Contains(moved, p) {
+			t.Errorf("partition %d has the heir %q; those from the wave are %v", p, q.replication.get().heir.name(), moved)
+		}
+	}
+}
+
+// After a failover, only a change lets a full replica bypass the pacer, whatever its durability.
+func TestChangeExpeditesReplicaAfterFailover(t *testing.T) {
+	for _, isSync := range []bool{true, false} {
+		w, moved := newStalledWave(t)
+		w.settle()
+		w.exit("y2")
+		x, p := w.cores["x"], moved[0]
+		x.pacers.normal.left, x.Pace = -1<<30, 1
+		w.settle()
+		if q := &x.parts[p]; q.state != holding || q.replication.get().hasFullReplica() {
+			t.Fatalf("partition %d has not failed over to x, or is replicated already", p)
+		}
+		if isSync {
+			w.charge(p)
+			x.feed.take(w.now, maxChanges) // so that no Tick sees the change
+		} else {
+			w.takeTokens(p, "k", 1)
+		}
+		for range 5 {
+			w.step(0)
+		}
+		state, _ := w.cores[x.rings.heirOf(p).id].Replicas.State(w.now, p, "k")
+		if !x.parts[p].replication.get().hasFullReplica() || state.Debt != 1 || len(w.waiting) > 0 {
+			t.Errorf("sync %t: the heir has a spend of %d, and %d requests wait", isSync, state.Debt, len(w.waiting))
+		}
+	}
+}
+
+// A busy heir gets no further changes, and keeps the full replica that sync changes wait for.
+func TestBusyHeirOfWaveKeepsItsFill(t *testing.T) {
+	w, moved := newStalledWave(t)
+	w.delay = 10 * waveStep
+	y, p := w.cores["y2"], moved[0]
+	for i := 0; !y.parts[p].replication.get().isFilling(); i++ {
+		if i > 500 {
+			t.Fatal("no full replica was sent")
+		}
+		w.step(0)
+	}
+	heir, fill := y.rings.heirOf(p), y.parts[p].replication.get().fillSeq
+	heir.changing += maxChanging
+	w.takeTokens(p, "k", 1)
+	w.advance(2 * waveStep)
+	if got := y.parts[p].replication.get().fillSeq; got != fill || heir.changing != maxChanging {
+		t.Errorf("the full replica is %d, want %d; %d messages with changes are in flight", got, fill, heir.changing)
+	}
+	heir.changing -= maxChanging
+	w.settle()
+	if state, _ := w.cores[heir.id].Replicas.State(w.now, p, "k"); state.Debt != 1 {
+		t.Errorf("the heir has a spend of %d, want 1", state.Debt)
 	}
 }

@@ -13,6 +13,7 @@ package heirs
 
 import (
 	"cmp"
+	"math"
 	"slices"
 
 	"github.com/noriahq/noria/ring"
@@ -113,13 +114,22 @@ type place struct {
 	needsOlder bool   // it is newer, and an older holder is outside its domain
 }
 
+// MedianBoot returns the latest start time in the older half of boots, which it sorts. If there are
+// none, no start time is later than the result.
+func MedianBoot(boots []uint64) uint64 {
+	if len(boots) == 0 {
+		return math.MaxUint64
+	}
+	slices.Sort(boots)
+	return boots[(len(boots)-1)/2]
+}
+
 func newCircle(holders []Holder, domains domainMap) circle {
 	boots := make([]uint64, len(holders))
 	for i, h := range holders {
 		boots[i] = h.Boot
 	}
-	slices.Sort(boots)
-	median := boots[(len(boots)-1)/2]
+	median := MedianBoot(boots)
 	hasDomains := slices.ContainsFunc(holders, func(h Holder) bool { return !domains.shared(h, holders[0]) })
 	c := make(circle, len(holders))
 	for i, h := range holders {
