@@ -45,10 +45,10 @@ type simCopy struct {
 func speaksV8(a, b *simNode) bool { return min(a.protocol, b.protocol) < taggedProtocol }
 
 // onReplicate models an heir of protocol 8 whose holder resumes at a later term, after rejected
-// handoffs. It counts its replica as partial until a full one arrives, whatever the holder sends.
+// handoffs or a fence. It counts its replica as partial until a full one arrives, whatever the holder sends.
 func (c *simCopy) onReplicate(from, to *simNode, term Term) {
 	if term > c.term {
-		c.isSetBack = c.replicatedBy == from && term < c.term+failoverStride && speaksV8(from, to)
+		c.isSetBack = c.replicatedBy == from && term <= c.term+failoverStride && speaksV8(from, to)
 		c.replicatedBy, c.term = from, term
 	}
 }
