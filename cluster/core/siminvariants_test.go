@@ -102,7 +102,7 @@ func (s *sim) checkHolds(n *simNode) {
 			n.holds[p] = true
 		case !holds && n.holds[p]:
 			n.holds[p] = false
-		case holds && s.parts[p].holder.alive && !s.parts[p].holder.holds[p]: // a split brain has ended
+		case holds && n.core.IsDeciding(s.clock(n)) && s.parts[p].holder.alive && !s.parts[p].holder.holds[p]: // a split brain has ended
 			s.parts[p].holder = n
 		}
 		if state := n.core.parts[p].state; state == holding || state == sending {
