@@ -58,11 +58,14 @@ func (n *Core) replicateChanges(now bucket.Instant) {
 		case n.parts[changes[0].Partition].state != holding:
 		case m.isBusy(), m.isFailing() && len(m.changes) > 0: // one partition suffices as a probe
 			n.feed.retry(changes)
-		case heir.isBusy() && n.parts[changes[0].Partition].replication.get().isFilling():
-			n.feed.retry(changes)
-		case n.wouldPrecedeFill(changes[0].Partition):
+		case n.isConfinedToWave(changes[0].Partition):
+			// At the heir, they could overtake the full replica. A failover would then prefer that
+			// partial replica to the full one of the previous term.
 			n.expediteReplica(changes[0].Partition)
 			n.feed.retry(changes)
+			if m != heir {
+				m.changes = append(m.changes, changes)
+			}
 		default:
 			m.changes = append(m.changes, changes)
 			switch { // the heir may still be receiving its full replica
@@ -183,6 +186,8 @@ func (n *Core) packReplicas(now bucket.Instant, m *member, queue *[]int, limit *
 		}
 		if q.replication.get().formerHeir == nil || parcels[0].baseSeq > 0 { // m may drop an old replica only if the new one arrives atomically
 			parcels[0].Supersedes = k.keepTogether(parcels)
+		} else if n.isConfinedToWave(p) { // a part of it would hide the previous heir's replica
+			k.keepTogether(parcels)
 		}
 		k.add(parcels...)
 	})

@@ -59,10 +59,3 @@ func (n *Core) expediteHandedOff(p int) {
 		n.expediteReplica(p)
 	}
 }
-
-// wouldPrecedeFill reports whether changes to p would reach the heir before its first full replica. A
-// failover would prefer such a partial replica to the full one of the previous term.
-func (n *Core) wouldPrecedeFill(p int) bool {
-	r := n.parts[p].replication.get()
-	return r.formerHeir == nil && !r.isFilling() && n.isConfinedToWave(p)
-}

@@ -23,6 +23,8 @@ type waveCluster struct {
 	draining  map[ring.Member]bool
 	waiting   []*waveRequest
 	confirmed [simPartitions]int64
+	failed    int       // requests that can never be confirmed
+	overtaken []delayed // full replicas that take longer than other messages
 }
 
 type waveRequest struct {
@@ -45,6 +47,9 @@ func newWaveCluster(t *testing.T, seed uint64, older int) *waveCluster {
 		w.join(ring.Member(fmt.Sprint("old", i)))
 	}
 	w.advance(10 * time.Second)
+	for p := range simPartitions {
+		w.takeTokens(p, "other", 1)
+	}
 	return w
 }
 
@@ -52,6 +57,7 @@ func (w *waveCluster) join(id ring.Member) {
 	w.boots[id] = uint64(len(w.boots) + 1)
 	c := w.start(id, len(w.cores) == 0)
 	c.Pace = parcelCost << (2 + w.rng.IntN(6)) // 4 to 128 partitions per second, so that full replicas queue up
+	c.sizes = transferSizes{parcelEntries: 1, messageParcels: 3, sortsKeys: true} // two keys make two parcels
 	w.updateViews()
 }
 
@@ -65,7 +71,8 @@ func (w *waveCluster) exit(ids ...ring.Member) {
 	for _, id := range ids {
 		delete(w.cores, id)
 	}
-	w.inTransit = slices.DeleteFunc(w.inTransit, func(d delayed) bool { return w.cores[d.from] == nil })
+	isLost := func(d delayed) bool { return w.cores[d.from] == nil }
+	w.inTransit, w.overtaken = slices.DeleteFunc(w.inTransit, isLost), slices.DeleteFunc(w.overtaken, isLost)
 	w.waiting = slices.DeleteFunc(w.waiting, func(r *waveRequest) bool { return w.cores[r.holder] == nil })
 	w.updateViews()
 	for _, c := range w.cores {
@@ -125,6 +132,9 @@ func (w *waveCluster) commit(r *waveRequest) bool {
 	c := w.cores[r.holder]
 	if r.batch == nil {
 		if _, ok := r.Keeper(c); !ok {
+			if c.parts[r.Partition].ownTerm == r.term { // otherwise it has moved away and back, and the caller retries
+				w.failed++
+			}
 			return true
 		}
 		r.batch, r.next = new(NewBatch(c, w.now, []*SyncChange{&r.SyncChange})), w.now+bucket.Instant(w.delay)
@@ -145,6 +155,7 @@ func (w *waveCluster) step(requests int) {
 	}
 	w.waiting = slices.DeleteFunc(w.waiting, w.commit)
 	w.advance(waveStep)
+	w.delayFills()
 	for p := range simPartitions {
 		w.checkOlderCopies(p)
 	}
@@ -159,6 +170,24 @@ func (w *waveCluster) run(steps int) {
 	for range steps {
 		w.step(4)
 	}
+}
+
+// delayFills lets later messages overtake full replicas, which arrive in any order.
+func (w *waveCluster) delayFills() {
+	w.overtaken = slices.DeleteFunc(w.overtaken, func(d delayed) bool {
+		isDue := w.now.Sub(d.Sent) >= w.delay && w.rng.IntN(4) == 0
+		if isDue {
+			w.deliver(d.from, d.Out)
+		}
+		return isDue
+	})
+	w.inTransit = slices.DeleteFunc(w.inTransit, func(d delayed) bool {
+		isFill := d.Msg.Kind == Replicate && len(d.Msg.Parts) > 0 && d.Msg.Parts[0].Chunks > 0
+		if isFill {
+			w.overtaken = append(w.overtaken, d)
+		}
+		return isFill
+	})
 }
 
 // checkOlderCopies verifies that the old holders alone could restart p now: the newest term of which
@@ -208,9 +237,9 @@ func (w *waveCluster) checkSpend() {
 	}
 }
 
-var waveSeeds = flag.Uint64("wave-seeds", 60, "how many seeds TestSimWaves tries")
+var waveSeeds = flag.Uint64("wave-seeds", 80, "how many seeds TestSimWaves tries")
 
-// New holders join one by one, possibly while an old one leaves, and crash at any moment. The older
+// New holders join one by one, possibly while an old one leaves, and may crash at any moment. The older
 // holders that stay outnumber them, so no sync spend is lost.
 func TestSimWaves(t *testing.T) {
 	for i := range *waveSeeds {
@@ -229,6 +258,14 @@ func TestSimWaves(t *testing.T) {
 				wave = append(wave, ring.Member(fmt.Sprint(string(rune('a'+w.rng.IntN(26))), "-new", k)))
 				w.join(wave[k])
 				pause()
+			}
+			if w.rng.IntN(4) == 0 { // a healthy release
+				w.run(100)
+				w.checkSpend()
+				if w.failed > 0 {
+					t.Errorf("%d requests failed", w.failed)
+				}
+				return
 			}
 			w.rng.Shuffle(size, func(i, j int) { wave[i], wave[j] = wave[j], wave[i] })
 			first := 1 + w.rng.IntN(size)
@@ -253,16 +290,26 @@ func newStalledWave(t *testing.T) (w *waveCluster, moved []int) {
 			moved = append(moved, p)
 		}
 	}
-	if len(moved) == 0 {
-		t.Fatal("no partition moves between the new holders")
+	if len(moved) < 2 {
+		t.Fatal("fewer than two partitions move between the new holders")
 	}
 	y.pacers.normal.left, y.Pace = -1<<30, 1
 	return w, moved
 }
 
 // The sender's sync changes wait for the receiver's full replica, which therefore needs no request.
+// It travels in one message.
 func TestHandoffInWaveIsReplicatedImmediately(t *testing.T) {
 	w, moved := newStalledWave(t)
+	for _, p := range moved {
+		w.takeTokens(p, "k", 1)
+	}
+	w.drop = func(from, _ ring.Member, m *Message) bool {
+		if from == "y2" && m.Kind == Replicate && len(m.Parts)%2 != 0 {
+			t.Errorf("a message has %d parcels, but each full replica has two", len(m.Parts))
+		}
+		return false
+	}
 	w.settle()
 	for p := range simPartitions {
 		if q := &w.cores["y2"].parts[p]; q.state == holding && (q.replication.get().heir != nil) != slices.Contains(moved, p) {
@@ -318,7 +365,7 @@ func TestBusyHeirOfWaveKeepsItsFill(t *testing.T) {
 		t.Errorf("the full replica is %d, want %d; %d messages with changes are in flight", got, fill, heir.changing)
 	}
 	heir.changing -= maxChanging
-	w.settle()
+	w.checkSpend()
 	if state, _ := w.cores[heir.id].Replicas.State(w.now, p, "k"); state.Debt != 1 {
 		t.Errorf("the heir has a spend of %d, want 1", state.Debt)
 	}
