@@ -207,7 +207,7 @@ func (n *Core) Learn(p ring.Partition, holder ring.Member, term Term) {
 	}
 	q.holder = n.members[holder] // if nil, Holder returns the target
 	if q.holder != n.rings.targetOf(int(p)) {
-		n.routes.isRedirected = true
+		n.routes.isOutdated = true
 	}
 	n.recordTerm(int(p), term)
 	n.routes.publish(int(p))

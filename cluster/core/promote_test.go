@@ -190,6 +190,31 @@ func reproRestartInSplit(t *testing.T, bug string) (shows bool) {
 	return tc.hasTwoHolders()
 }
 
+// A route to a working holder must not give way to a target that is cut off.
+func TestRoutesDoNotExpireToSilentTarget(t *testing.T) {
+	tc := newTestCluster(t)
+	tc.setViews("?a ?b ?c ?g", 100*time.Millisecond)
+	tc.setViews("a b ?c ?g", 4*time.Second)
+	tc.split([]ring.Member{"a", "b", "g"}, []ring.Member{"c"})
+	tc.setViews("a b c ?g", 8*time.Second)
+	countRoutes := func() (count int) {
+		for p := range ring.Partition(simPartitions) {
+			if holder, _ := tc.cores["g"].Route(p); holder == "c" {
+				count++
+			}
+		}
+		return count
+	}
+	if count := countRoutes(); count > 0 {
+		t.Errorf("the gateway routes %d partitions to c, which is silent", count)
+	}
+	tc.drop = nil
+	tc.advance(8 * time.Second)
+	if count, held := countRoutes(), tc.cores["c"].Held(); count != held || held == 0 {
+		t.Errorf("after the heal, the gateway routes %d partitions to c, which holds %d", count, held)
+	}
+}
+
 // Nobody tells a gateway of handoffs, so its routes to former holders must expire by themselves.
 func TestGatewayRoutesExpire(t *testing.T) {
 	tc := newTestCluster(t)

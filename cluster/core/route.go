@@ -27,8 +27,8 @@ type routeTable struct {
 	names   atomic.Pointer[[]ring.Member]
 	numbers map[ring.Member]int // inverse of names
 
-	expiredAt    bucket.Instant // by expireRoutes
-	isRedirected bool           // since then, a redirect has named a holder other than the target
+	expiredAt  bucket.Instant // by expireRoutes
+	isOutdated bool           // since then, a route may name a holder other than the target
 }
 
 func (t *routeTable) init(parts []partition, rings *rings, me *member) {
@@ -142,14 +142,18 @@ func (t *routeTable) assumeTargets() {
 // the holder itself.
 func (n *Core) expireRoutes(now bucket.Instant) {
 	t := &n.routes
-	mayBeStale := t.expiredAt <= n.viewAt || t.isRedirected
+	mayBeStale := t.expiredAt <= n.viewAt || t.isOutdated
 	if !mayBeStale || now.Sub(max(n.viewAt, t.expiredAt)) < 2*n.Fence {
 		return
 	}
-	t.expiredAt, t.isRedirected = now, false
+	t.expiredAt, t.isOutdated = now, false
 	for p := range n.parts {
-		if target := n.rings.targetOf(p); target != nil && target != n.me && !n.parts[p].replica.get().Exists() {
+		switch target := n.rings.targetOf(p); {
+		case target == nil, target == n.me, n.parts[p].replica.get().Exists():
+		case n.Hears(now, target.id):
 			n.Unlearn(ring.Partition(p))
+		default: // a silent target may never have got the partition
+			t.isOutdated = true
 		}
 	}
 }
