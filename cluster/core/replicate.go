@@ -184,10 +184,9 @@ func (n *Core) packReplicas(now bucket.Instant, m *member, queue *[]int, limit *
 		for i := range parcels {
 			parcels[i].Supersedes, parcels[i].baseSeq = q.replication.get().isNextHeir(m), q.replication.get().baseSeqFor(m)
 		}
+		isAtomic := k.keepTogether(parcels)                                  // a part of it would hide a full replica of the previous term
 		if q.replication.get().formerHeir == nil || parcels[0].baseSeq > 0 { // m may drop an old replica only if the new one arrives atomically
-			parcels[0].Supersedes = k.keepTogether(parcels)
-		} else if n.isConfinedToWave(p) { // a part of it would hide the previous heir's replica
-			k.keepTogether(parcels)
+			parcels[0].Supersedes = isAtomic
 		}
 		k.add(parcels...)
 	})

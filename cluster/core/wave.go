@@ -35,7 +35,8 @@ func (n *Core) isConfinedToWave(p int) bool {
 	case heir == nil, r.heir != nil:
 		return false
 	case r.formerHeir != nil:
-		return n.sharesWave(r.formerHeir) && r.formerHeir != heir
+		// After a resumption, the former heir's replica may still have the earlier term.
+		return n.rings.isInWave(n.me) && (n.rings.isInWave(r.formerHeir) || r.isResumed) && r.formerHeir != heir
 	}
 	return n.rings.isInWave(n.me) && r.heirSeq <= copies.First
 }

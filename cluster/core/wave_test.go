@@ -56,7 +56,7 @@ func newWaveCluster(t *testing.T, seed uint64, older int) *waveCluster {
 func (w *waveCluster) join(id ring.Member) {
 	w.boots[id] = uint64(len(w.boots) + 1)
 	c := w.start(id, len(w.cores) == 0)
-	c.Pace = parcelCost << (2 + w.rng.IntN(6)) // 4 to 128 partitions per second, so that full replicas queue up
+	c.Pace = parcelCost << (2 + w.rng.IntN(6))                                    // 4 to 128 partitions per second, so that full replicas queue up
 	c.sizes = transferSizes{parcelEntries: 1, messageParcels: 3, sortsKeys: true} // two keys make two parcels
 	w.updateViews()
 }
@@ -239,13 +239,20 @@ func (w *waveCluster) checkSpend() {
 
 var waveSeeds = flag.Uint64("wave-seeds", 80, "how many seeds TestSimWaves tries")
 
+// resumingWaveSeed has a new holder that resumes after a rejected handoff.
+const resumingWaveSeed = 7467
+
 // New holders join one by one, possibly while an old one leaves, and may crash at any moment. The older
 // holders that stay outnumber them, so no sync spend is lost.
 func TestSimWaves(t *testing.T) {
+	seeds := []uint64{resumingWaveSeed}
 	for i := range *waveSeeds {
-		t.Run(fmt.Sprint(*from+i), func(t *testing.T) {
-			size := 2 + int((*from+i)%2)
-			w := newWaveCluster(t, *from+i, size+2)
+		seeds = append(seeds, *from+i)
+	}
+	for _, seed := range seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			size := 2 + int(seed%2)
+			w := newWaveCluster(t, seed, size+2)
 			w.delay = time.Duration(1+w.rng.IntN(3)) * waveStep
 			pause := func() { w.run(w.rng.IntN(10 * int(w.delay/waveStep))) }
 			w.run(20)
@@ -298,17 +305,22 @@ func newStalledWave(t *testing.T) (w *waveCluster, moved []int) {
 }
 
 // The sender's sync changes wait for the receiver's full replica, which therefore needs no request.
-// It travels in one message.
+// It travels in one message, and is just as urgent after that is lost.
 func TestHandoffInWaveIsReplicatedImmediately(t *testing.T) {
 	w, moved := newStalledWave(t)
 	for _, p := range moved {
 		w.takeTokens(p, "k", 1)
 	}
+	sent := 0
 	w.drop = func(from, _ ring.Member, m *Message) bool {
-		if from == "y2" && m.Kind == Replicate && len(m.Parts)%2 != 0 {
+		if from != "y2" || m.Kind != Replicate {
+			return false
+		}
+		if len(m.Parts)%2 != 0 {
 			t.Errorf("a message has %d parcels, but each full replica has two", len(m.Parts))
 		}
-		return false
+		sent++
+		return sent == 1
 	}
 	w.settle()
 	for p := range simPartitions {
@@ -330,16 +342,21 @@ func TestChangeExpeditesReplicaAfterFailover(t *testing.T) {
 		if q := &x.parts[p]; q.state != holding || q.replication.get().hasFullReplica() {
 			t.Fatalf("partition %d has not failed over to x, or is replicated already", p)
 		}
+		heir := x.rings.heirOf(p)
+		heir.resumeAt = w.now + bucket.Instant(4*waveStep) // a backoff
 		if isSync {
 			w.charge(p)
 			x.feed.take(w.now, maxChanges) // so that no Tick sees the change
 		} else {
 			w.takeTokens(p, "k", 1)
 		}
-		for range 5 {
+		for range 10 {
 			w.step(0)
+			if len(heir.urgent) > 1 {
+				t.Fatalf("sync %t: the urgent partitions are %v", isSync, heir.urgent)
+			}
 		}
-		state, _ := w.cores[x.rings.heirOf(p).id].Replicas.State(w.now, p, "k")
+		state, _ := w.cores[heir.id].Replicas.State(w.now, p, "k")
 		if !x.parts[p].replication.get().hasFullReplica() || state.Debt != 1 || len(w.waiting) > 0 {
 			t.Errorf("sync %t: the heir has a spend of %d, and %d requests wait", isSync, state.Debt, len(w.waiting))
 		}
