@@ -198,7 +198,8 @@ func (t *Table) AwaitFence(id ring.Member, until bucket.Instant, mayHaveMoved bo
 
 // OthersMayDecide reports whether a member outside the view may still be serving.
 func (t *Table) OthersMayDecide(now bucket.Instant) bool {
-	return slices.ContainsFunc(t.unfenced, func(m *member) bool { return now < m.fencedAt }) || t.fences.othersMayDecide()
+	delays := func(m *member) bool { return now < m.fencedAt && (!m.isSealed() || t.hasRunningAbsentee()) }
+	return slices.ContainsFunc(t.unfenced, delays) || t.fences.othersMayDecide()
 }
 
 // hasOnlyKnownSuccessors reports whether m has exited, and a quorum has chosen a set without it.

@@ -184,6 +184,36 @@ func TestEmptyLeaverDelaysNoFailover(t *testing.T) {
 	}
 }
 
+// The last responses of a leaver that has renounced its vote can extend only a running node's fence.
+func TestRenouncedLeaverDelaysFailoverOnlyOfRunningMembers(t *testing.T) {
+	for name, tt := range map[string]struct {
+		state                                             state
+		isEmpty, hasDisk, hasMoved, leaverHasMoved, waits bool
+	}{
+		"it is present":                       {state: present},
+		"it has exited":                       {state: exited},
+		"it has left without partitions":      {state: left, isEmpty: true},
+		"it is silent":                        {state: missing, isEmpty: true, waits: true},
+		"it has left with partitions":         {state: left, waits: true},
+		"it seems to have exited with a disk": {state: exited, hasDisk: true, waits: true},
+		"it saw unknown successors":           {state: exited, hasMoved: true, waits: true},
+		"the leaver saw unknown successors":   {state: exited, leaverHasMoved: true, waits: true},
+	} {
+		s := newChaosCluster(0)
+		s.setView(s.nodes...)
+		table := s.nodes[0].table
+		leaver, other := table.roster.all[s.nodes[1].ID], table.roster.all[s.nodes[2].ID]
+		leaver.hasRenounced, leaver.mayHaveMoved = true, tt.leaverHasMoved
+		table.forgetRenounced(s.now, leaver)
+		table.roster.setState(other, tt.state)
+		other.status.isEmpty, other.voter.Durable, other.mayHaveMoved = tt.isEmpty, tt.hasDisk, tt.hasMoved
+		table.reindex()
+		if table.OthersMayDecide(s.now) != tt.waits {
+			t.Errorf("%s: waiting is %t", name, !tt.waits)
+		}
+	}
+}
+
 // A member may have handed off to a holder that this node has yet to see, but only to an admitted one.
 func TestExitEndsWaitForUnseenSuccessorsAfterConsensus(t *testing.T) {
 	for name, tt := range map[string]struct{ hasExited, isRemoved, isForced, isForeign, hasDisk, waits bool }{

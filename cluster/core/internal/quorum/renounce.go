@@ -103,6 +103,22 @@ func (t *Table) forgetRenounced(now bucket.Instant, m *member) {
 	m.fencedAt, m.isUnseen = max(m.fencedAt, now+bucket.Instant(t.config.Fence)), false
 }
 
+// isSealed reports whether m has renounced its vote, before which it stopped serving for good, and has
+// no unseen successor.
+func (m *member) isSealed() bool { return m.hasRenounced && m.state == forgotten && !m.mayHaveMoved }
+
+// hasRunningAbsentee reports whether any absent member may be serving, whatever its own fence. Only
+// such a member can depend on the last responses of one that has renounced.
+func (t *Table) hasRunningAbsentee() bool {
+	for _, m := range t.roster.all {
+		hasEnded := m.state >= exited && !t.isProtected(m) || m.state == left && m.status.isEmpty
+		if m.state != present && !m.isSealed() && (!hasEnded || m.mayHaveMoved) {
+			return true
+		}
+	}
+	return false
+}
+
 // HasSilentStayer reports whether a holder that was not leaving has recently become silent.
 func (t *Table) HasSilentStayer(now bucket.Instant) bool {
 	isSilentStayer := func(m *member) bool { return m.isSilent(now) && !m.isLeaving() && now.Sub(m.since) < maxDrain }
