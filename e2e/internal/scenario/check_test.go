@@ -50,6 +50,12 @@ func TestCheck(t *testing.T) {
 		with(call(10_000, 10_200, syncQuota, denied), func(c *Call) { c.Err, c.Decisions = errKilled, nil }),
 		with(call(30_000, 30_000, read, allowed(8)), func(c *Call) { c.Node = "c" }),
 	}
+	unrefunded := []Call{
+		with(call(10_000, 10_200, syncQuota, degraded), func(c *Call) {
+			c.Node, c.Requests, c.Decisions = "d", append(c.Requests, rate), append(c.Decisions, degraded)
+		}),
+		call(40_000, 40_000, read, allowed(9)),
+	}
 	repeated := func(d bucket.Decision, left int64) []Call {
 		repeat := with(call(6000, 6000, sale, d), func(c *Call) { c.IsRepeat = true })
 		return []Call{call(5000, 5000, sale, allowed(9)), repeat, call(7000, 7000, read, allowed(left))}
@@ -103,6 +109,9 @@ func TestCheck(t *testing.T) {
 		"node and holder crash":     {"", sixHolders + "10.1s kill b; 10.2s kill a", chargedTwice, ""},
 		"node and another crash":    {"", sixHolders + "10.1s kill d; 10.2s kill a", chargedTwice, Overcharge},
 		"overcharge, other fails":   {"", "10s kill d", overcharged, Overcharge},
+		"refund outlasts a drain":   {"", "2s start d; 10s pause b c; 11s stop d; 22s exited d; 23s resume b c; 24s agreed", unrefunded, ""},
+		"refund within a drain":     {"", "2s start d; 10s pause b c; 15s stop d; 23s resume b c; 24s exited d; 24s agreed", unrefunded, Overcharge},
+		"refund after an outage":    {"", "2s start d; 10s pause b c; 23s resume b c; 24s agreed", unrefunded, Overcharge},
 		"no final read":             {"", "40s restored", waits(0), Convergence},
 		"stuck after the repairs":   {"state", "10s kill b c; 40s restored; 70s stuck", nil, Convergence},
 		"degraded in the majority":  {"", "10s partition b", rejects, FalseRejection},

@@ -244,7 +244,17 @@ func (m *model) mayStayCharged(k *keyHistory, c *Call) bool {
 	losesRefund := func(f *fault) bool {
 		return f.node == c.Node && f.overlaps(c.extended(refundTime)) && (f.isFatal() || f.to-f.from >= refundTime)
 	}
-	return m.mayAwaitRefund(k, c) && (!isRefunded || slices.ContainsFunc(m.faults, losesRefund))
+	return m.mayAwaitRefund(k, c) && (!isRefunded || slices.ContainsFunc(m.faults, losesRefund) || m.leavesWithoutQuorum(c))
+}
+
+// leavesWithoutQuorum reports whether the node that received c had no quorum for 10 s afterward, and
+// was leaving for that long too. A node that stays would deliver the refund once there is a quorum.
+func (m *model) leavesWithoutQuorum(c *Call) bool {
+	stop := m.next(m.last(Start, c.Node, c.from), func(e Event) bool { return e.Verb == Stop && e.Node == c.Node })
+	exit := m.next(stop, func(e Event) bool { return e.Verb == exited && e.Node == c.Node })
+	return slices.ContainsFunc(m.outages, func(o *outage) bool {
+		return o.node == c.Node && o.from <= c.to && min(m.untilHealed(o.span).to, exit)-max(c.to, stop) >= refundTime
+	})
 }
 
 // mayUndoSettlement reports whether a copy in which a reservation was open may be merged later. If
