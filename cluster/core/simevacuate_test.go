@@ -173,6 +173,22 @@ func (d *simDrain) sendResignation() {
 	})
 }
 
+// passOnWatermarks is the part of sendResignation that applies to a leaver without a deadline. It takes no time.
+func (s *sim) passOnWatermarks(n *simNode) {
+	d := &simDrain{sim: s, node: n, evacuation: EvacuationOf(n.core)}
+	receivers := d.receivers()
+	i := slices.IndexFunc(receivers, func(o *simNode) bool { return o.alive && s.now >= o.paused && s.reaches(n.id, o.id) })
+	if i < 0 || s.now < n.paused {
+		return
+	}
+	for _, msg := range d.evacuation.LastMessages(nil) {
+		if s.tell(n, receivers[i], s.decode(msg.Append(nil)), s.contentsOf(n, msg)).Known && !receivers[i].draining {
+			d.onResignations(msg, receivers[i])
+		}
+		receivers[i].disk.commit()
+	}
+}
+
 func (d *simDrain) exit() {
 	n := d.node
 	d.trace("%s has left", n.id)

@@ -190,6 +190,7 @@ func (s *sim) awaitDrained(n *simNode, then func()) {
 	n.dropsReplicas = n.core.rings.countStaying() < 2
 	exit := func() {
 		if n.alive {
+			s.passOnWatermarks(n)
 			s.trace("%s has left", n.id)
 			if kept := n.core.Kept(); kept > 0 && !n.dropsReplicas && s.kind == moves {
 				s.fail("%s has left, and keeps %d replicas that their holders may have nowhere else, after %v",
