@@ -19,6 +19,7 @@ type claim struct {
 	retried      []*member
 	unanswered   bool // a member did not respond
 	inconclusive bool // unanswered, or views differ
+	beganEarly   bool // before a missing member's fence had ended
 	claimAt      bucket.Instant
 	recheckAt    bucket.Instant
 	recheckFrom  int    // first partition of the next recheck
@@ -26,6 +27,7 @@ type claim struct {
 	orphans      []int  // indexes into wanted, waiting to start
 	arrived      []int  // partitions that received stale buckets this round
 	agreedEpoch  uint64 // the last view whose convergence triggered claimEarly
+	fencedEpoch  uint64 // the view of the last conclusive round with orphans, unless a later one was not
 
 	hasDuplicates bool // two members had one partition since the last full recheck
 }
@@ -42,7 +44,7 @@ func (n *Core) claimAll(now bucket.Instant) {
 		q.claim.clear()
 		q.othersMayHave = q.state != absent && (q.othersMayHave || unasked)
 	}
-	n.claim.claimAt, n.claim.recheckAt, n.claim.recheckFrom = now, now, 0
+	n.claim.claimAt, n.claim.recheckAt, n.claim.recheckFrom, n.claim.fencedEpoch = now, now, 0, 0
 	n.claimBackoff = claimBackoff{}
 	// Reset the priority of partitions that requests are waiting for.
 	n.backlog.awaited.clear() // waiting requests call Await again
@@ -68,7 +70,8 @@ func (n *Core) beginRound(now bucket.Instant) {
 	c := &n.claim
 	*c = claim{
 		claimAt: c.claimAt, recheckAt: c.recheckAt, recheckFrom: c.recheckFrom, agreedEpoch: c.agreedEpoch,
-		wanted: c.wanted[:0], toRecheck: c.toRecheck,
+		fencedEpoch: c.fencedEpoch,
+		wanted:      c.wanted[:0], toRecheck: c.toRecheck,
 		hasDuplicates: c.hasDuplicates,
 	}
 	isDue, more := now >= c.claimAt, false
@@ -168,6 +171,7 @@ func (n *Core) sendClaims(now bucket.Instant, include func(m *member) bool) {
 	c := &n.claim
 	n.stats.counts.Claims++
 	n.claimBackoff.sentAt = now
+	c.beganEarly = n.roster.OthersMayDecide(now)
 	c.round, c.elsewhere, c.reported = n.seq, make([]bool, len(c.wanted)), make([][]reportedCopy, len(c.wanted))
 	wanted := make([]ring.Partition, len(c.wanted))
 	for i, p := range c.wanted {

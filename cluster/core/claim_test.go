@@ -284,3 +284,31 @@ func TestClaimRoutesToNewestTerm(t *testing.T) {
 		}
 	}
 }
+
+// A member may reply once a silent holder's fence has ended, and then acknowledge it again, while
+// other replies are still on their way. Only a second round shows that the fence had ended for all.
+func TestFailoverFromSilentHolderTakesTwoRounds(t *testing.T) {
+	for isSilent, want := range map[bool]int{true: 2, false: 1} {
+		tc := newTestCluster(t, "a", "b", "c")
+		a, held := tc.cores["a"], tc.cores["a"].Held()
+		delete(tc.cores, "c")
+		tc.settle() // all fences end before gossip notices
+		rounds := map[uint64]bool{}
+		tc.drop = func(from, _ ring.Member, m *Message) bool {
+			if from == "a" && m.Kind == Claim && len(m.Wanted) > 0 && a.Held() == held {
+				rounds[m.Round] = true
+			}
+			return false
+		}
+		tc.setMembers("a", "b")
+		for _, c := range tc.cores {
+			if !isSilent {
+				c.Gone(tc.now, Run{ID: "c", Boot: 1})
+			}
+		}
+		tc.settle()
+		if len(rounds) != want || a.Held() <= held {
+			t.Errorf("silent %t: a holds %d partitions instead of %d after %d rounds, want %d rounds", isSilent, a.Held(), held, len(rounds), want)
+		}
+	}
+}

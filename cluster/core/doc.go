@@ -59,6 +59,7 @@
 //     merges them but gains no ownership. Holders need not vote; package internal/quorum decides
 //     who does.
 //  10. Nobody starts an orphan until missing members are fenced, or excluded by evidence of their exit.
+//     That must hold before the claim that finds the orphan is sent.
 //  11. All copies merge by the laws of package internal/copies (merge.go), so messages may be delayed,
 //     duplicated and reordered. No timeout drops a copy: one that its holder may lack is set aside
 //     and offered to it (branch.go).

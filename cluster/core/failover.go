@@ -30,6 +30,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 	// Retry later if a member was silent or has another view, or a restart still awaits holders.
 	if c.inconclusive || !n.mayStartOrphans(now) || n.awaitsStragglers(now) {
 		n.claimBackoff.delayClaims(now, &n.claim, &n.Config)
+		c.fencedEpoch = 0
 		return
 	}
 	n.claimBackoff = claimBackoff{}
@@ -58,7 +59,24 @@ func (n *Core) concludeRound(now bucket.Instant) {
 			n.sendFetch(now, m, round, ps)
 		}
 	}
+	mustRepeat := len(c.orphans) > 0 && n.isPremature(now)
+	if len(c.orphans)+len(fetch) > 0 {
+		c.fencedEpoch = n.epoch
+	}
+	if mustRepeat {
+		c.claimAt = now
+		n.beginRound(now)
+		return
+	}
 	n.startOrphans(now)
+}
+
+// isPremature reports whether a missing member may have been serving when the round began. A member
+// that replied early may then have acknowledged it again, before it was ever fenced. The round only
+// proves that it was fenced before the next one.
+func (n *Core) isPremature(now bucket.Instant) bool {
+	updateRecovery(n, now) // notices a silence
+	return n.claim.beganEarly || n.roster.HasSilence() && n.claim.fencedEpoch != n.epoch
 }
 
 // mayStartOrphans reports whether this node has a quorum and all missing members are fenced.
