@@ -203,7 +203,7 @@ func (b *batchBuilder) finish() Out {
 	n.feed.countUnconfirmed(msg)
 	return Out{
 		To: b.keeper.id, Boot: b.keeper.boot, Msg: msg, Sent: b.now,
-		uncounted: true, formerOnly: formerOnly, notices: b.notices, withheld: b.withheld,
+		uncounted: true, formerOnly: formerOnly, notices: b.notices, withheld: new(b.withheld),
 	}
 }
 

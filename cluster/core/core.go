@@ -87,10 +87,10 @@ type Out struct {
 
 	Sent bucket.Instant // for Done
 
-	uncounted  bool             // excluded from member.inflight
-	formerOnly bool             // the next heir still needs these changes
-	notices    *awaitedNotice   // handoffs that a quorum must know of to confirm a Batch
-	withheld   []ring.Partition // whose changes the Batch omits, so that they are retried
+	uncounted  bool              // excluded from member.inflight
+	formerOnly bool              // the next heir still needs these changes
+	notices    *awaitedNotice    // handoffs that a quorum must know of to confirm a Batch
+	withheld   *[]ring.Partition // whose changes a Batch omits, so that they are retried; Out must stay comparable
 
 	queryRound uint64 // of a query-only claim: see queueMessage
 }

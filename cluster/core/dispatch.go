@@ -132,7 +132,7 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 			}
 			o.notices.await(n, now, r) // handed-off changes wait until a quorum knows of the handoff
 			if r != nil {
-				r.unconfirmed = append(r.unconfirmed, o.withheld...)
+				r.unconfirmed = append(r.unconfirmed, *o.withheld...)
 			}
 			r.pack(Replicate)
 			for _, m := range n.order {
