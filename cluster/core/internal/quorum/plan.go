@@ -125,14 +125,16 @@ func (p *planner) admit(now bucket.Instant) *Set {
 	return nil
 }
 
-// removeDeparted removes a leaver, or a silent voter that has a replacement.
+// removeDeparted removes a leaver, or a voter that has a replacement and is silent or has restarted as
+// a gateway.
 func (p *planner) removeDeparted(now bucket.Instant) *Set {
 	t := p.table
 	hasReplacement := len(t.voters) > max(t.set.Target, minVoters)
 	for _, m := range t.voters {
 		isAbsent := m.state != present && !t.self.status.isStopping
 		isSilent := isAbsent && now.Sub(m.since) >= replaceFences*t.config.Fence
-		if m.status.resigns || m.isRetired || isAbsent && m.Draining || isSilent && hasReplacement {
+		isGatewayNow := m.state == present && m.Gateway && m.Boot > m.voter.Boot && !t.isProtected(m)
+		if m.status.resigns || m.isRetired || isAbsent && m.Draining || (isSilent || isGatewayNow) && hasReplacement {
 			if s := t.set.without(m.ID); p.isViableSince(now, s, p.neededSince(now, m)) && p.isInformed(now, s) {
 				return s
 			}
