@@ -131,7 +131,11 @@ func (l *load) sweep(serving []*process, isRead bool) {
 	l.pending.Wait()
 }
 
+// send skips the processes that are leaving, because they are waiting for their last calls.
 func (l *load) send(rng *rand.Rand, serving []*process, c Call) {
+	if serving = filter(serving, func(p *process) bool { return !p.isLeaving() }); len(serving) == 0 {
+		return
+	}
 	p, repeats := oneOf(rng, serving...), rng.IntN(4) == 0
 	c.Node, c.from = p.name, time.Since(l.began)
 	p.calls.Add(1)
