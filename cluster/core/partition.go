@@ -205,6 +205,7 @@ func (n *Core) stopHolding(p int, to state) {
 func (n *Core) makeStale(p int) {
 	q := &n.parts[p]
 	q.state = stale
+	clearIf(&q.holder, n.me) // if the handoff has arrived, nobody claims these buckets or corrects the route
 	q.outgoing.edit().cancel()
 	if !q.outgoing.get().isStale {
 		n.recordTerm(p, q.outgoing.get().term)

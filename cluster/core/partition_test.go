@@ -8,6 +8,8 @@ import (
 	"go/token"
 	"go/types"
 	"testing"
+
+	"github.com/noriahq/noria/ring"
 )
 
 type presence uint8
@@ -55,6 +57,9 @@ func checkPartitions(n *Core) error {
 		q := &n.parts[p]
 		if err := q.checkGroups(); err != nil {
 			return fmt.Errorf("%s, partition %d: %w", n.Self, p, err)
+		}
+		if holder, _ := n.Holder(ring.Partition(p)); holder == n.Self && q.state != holding {
+			return fmt.Errorf("%s routes partition %d to itself, but does not hold it", n.Self, p)
 		}
 		if q.state == holding {
 			held++
