@@ -56,12 +56,21 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 		// The receiver will not fetch another holder's replica, and may use this node as its heir.
 		n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inReplicas))
 	}
+	if q.outgoing.get().isStale && n.needsSaved(now, p) { // nor will it fetch the saved buckets, which stay
+		n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inSaved))
+	}
 	n.routes.publish(p)
 	header := handoffParcel(ring.Partition(p), q.outgoing.get().round, q.outgoing.get().isStale)
 	header.attempt = q.outgoing.get().attempt + 1
 	parcels := packTransfer(m, Handoff, n.exportTransfer(now, inStore, Handoff, header), int(q.outgoing.get().parcels))
 	q.outgoing.edit().onSent(&parcels[0])
 	k.add(parcels...)
+}
+
+// needsSaved reports whether p's saved buckets are a complete copy of the term, and its frozen ones are not.
+func (n *Core) needsSaved(now bucket.Instant, p int) bool {
+	floor, frozen, saved := n.floorOf(now, p), n.parts[p].frozen.get(), n.parts[p].saved.get()
+	return saved.isJournaled && saved.Term() == frozen.Term() && floor.IsComplete(&saved.description) && !floor.IsComplete(&frozen.description)
 }
 
 // hasPartOfLaterEra reports whether q has full frozen buckets and a partial replica from after a cold

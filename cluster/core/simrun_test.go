@@ -186,6 +186,7 @@ func TestSimRareSeeds(t *testing.T) {
 	for name, s := range map[string]*sim{
 		"a reply to a claim outlasts a fence":             newSim(1799077190, noBug, tables),
 		"leavers know of a replica that is outdated":      newLeaveSim(1799077010, noBug, tables),
+		"stale buckets hide a complete saved copy":        newSlowSim(1799281169, noBug, tables),
 		"a holder crashes soon after all its heirs":       newSim(1798986837, noBug, tables),
 		"all other voters restart as gateways":            newPromotionSim(1798990356, noBug, tables),
 		"a large replica meets changes":                   newSim(1800000031, noBug, tables),
