@@ -27,7 +27,8 @@ type claim struct {
 	orphans      []int  // indexes into wanted, waiting to start
 	arrived      []int  // partitions that received stale buckets this round
 	agreedEpoch  uint64 // the last view whose convergence triggered claimEarly
-	fencedEpoch  uint64 // the view of the last conclusive round with orphans, unless a later one was not
+	isProven     bool   // a conclusive round has shown that all missing members are fenced
+	asksAll      bool   // unlike a recheck
 
 	hasDuplicates bool // two members had one partition since the last full recheck
 }
@@ -44,7 +45,7 @@ func (n *Core) claimAll(now bucket.Instant) {
 		q.claim.clear()
 		q.othersMayHave = q.state != absent && (q.othersMayHave || unasked)
 	}
-	n.claim.claimAt, n.claim.recheckAt, n.claim.recheckFrom, n.claim.fencedEpoch = now, now, 0, 0
+	n.claim.claimAt, n.claim.recheckAt, n.claim.recheckFrom = now, now, 0
 	n.claimBackoff = claimBackoff{}
 	// Reset the priority of partitions that requests are waiting for.
 	n.backlog.awaited.clear() // waiting requests call Await again
@@ -70,8 +71,8 @@ func (n *Core) beginRound(now bucket.Instant) {
 	c := &n.claim
 	*c = claim{
 		claimAt: c.claimAt, recheckAt: c.recheckAt, recheckFrom: c.recheckFrom, agreedEpoch: c.agreedEpoch,
-		fencedEpoch: c.fencedEpoch,
-		wanted:      c.wanted[:0], toRecheck: c.toRecheck,
+		isProven: c.isProven,
+		wanted:   c.wanted[:0], toRecheck: c.toRecheck,
 		hasDuplicates: c.hasDuplicates,
 	}
 	isDue, more := now >= c.claimAt, false
@@ -171,7 +172,6 @@ func (n *Core) sendClaims(now bucket.Instant, include func(m *member) bool) {
 	c := &n.claim
 	n.stats.counts.Claims++
 	n.claimBackoff.sentAt = now
-	c.beganEarly = n.roster.OthersMayDecide(now)
 	c.round, c.elsewhere, c.reported = n.seq, make([]bool, len(c.wanted)), make([][]reportedCopy, len(c.wanted))
 	wanted := make([]ring.Partition, len(c.wanted))
 	for i, p := range c.wanted {
@@ -184,6 +184,7 @@ func (n *Core) sendClaims(now bucket.Instant, include func(m *member) bool) {
 			n.queueMessage(now, m, &Message{Kind: Claim, Round: c.round, Wanted: wanted})
 		}
 	}
+	c.beganEarly, c.asksAll = n.roster.OthersMayDecide(now), len(c.waiting) == len(n.order)
 	n.concludeRound(now)
 }
 

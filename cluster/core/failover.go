@@ -30,7 +30,6 @@ func (n *Core) concludeRound(now bucket.Instant) {
 	// Retry later if a member was silent or has another view, or a restart still awaits holders.
 	if c.inconclusive || !n.mayStartOrphans(now) || n.awaitsStragglers(now) {
 		n.claimBackoff.delayClaims(now, &n.claim, &n.Config)
-		c.fencedEpoch = 0
 		return
 	}
 	n.claimBackoff = claimBackoff{}
@@ -60,9 +59,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 		}
 	}
 	mustRepeat := len(c.orphans) > 0 && n.isPremature(now)
-	if len(c.orphans)+len(fetch) > 0 {
-		c.fencedEpoch = n.epoch
-	}
+	c.isProven = c.isProven || c.asksAll
 	if mustRepeat {
 		c.claimAt = now
 		n.beginRound(now)
@@ -76,7 +73,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 // proves that it was fenced before the next one.
 func (n *Core) isPremature(now bucket.Instant) bool {
 	updateRecovery(n, now) // notices a silence
-	return n.claim.beganEarly || n.roster.HasSilence() && n.claim.fencedEpoch != n.epoch
+	return n.claim.beganEarly || n.roster.HasSilence() && !n.claim.isProven
 }
 
 // mayStartOrphans reports whether this node has a quorum and all missing members are fenced.

@@ -219,7 +219,7 @@ func (n *Core) changeHolders(now bucket.Instant, v View) {
 			continue
 		}
 		delete(n.members, id)
-		m.gone = true
+		m.gone, n.claim.isProven = true, false
 		n.awaitFence(now, m) // delays failover until m must have stopped serving
 		n.dropMember(m)
 	}
