@@ -47,7 +47,17 @@ func (m *model) untilHealed(s span) span {
 
 // lacksQuorum reports whether a node that matches may have lacked a quorum during s.
 func (m *model) lacksQuorum(s span, matches func(node string) bool) bool {
-	return slices.ContainsFunc(m.outages, func(o *outage) bool { return m.untilHealed(o.span).overlaps(s) && matches(o.node) })
+	return slices.ContainsFunc(m.outages, func(o *outage) bool { return m.untilRecovered(o).overlaps(s) && matches(o.node) })
+}
+
+// untilRecovered is untilHealed for an outage. A fenced holder needs a reply from every member before
+// it serves again, and a slow one "adds up to 10 s to these bounds".
+func (m *model) untilRecovered(o *outage) span {
+	s := o.span
+	if s.to < forever && m.isSlow(span{s.to, s.to}) {
+		s.to = min(s.to+maxFenceTime, m.next(s.to+1, is(replicated))-1)
+	}
+	return m.untilHealed(s)
 }
 
 func anyNode(string) bool { return true }
