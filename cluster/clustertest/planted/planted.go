@@ -124,7 +124,7 @@ func bugs() map[string][]edit {
 		"gateways-not-counted": {{quorumTable, "return t.roster.inState[present] +", "if BUG { return len(t.holders) + len(t.voters) - t.electorate.Seen() }\nOLD"}},
 		"evidence-excuses-all": {{quorumTable, "return t.isGrown", "OLD && !BUG"}},
 		"lost-disk-votes":      {{quorumDir + "electorate.go", "return m.counts && !hasLostDisk", "if t := e.table; BUG { return m.counts }\nOLD"}},
-		"losses-add-up":        {{quorumDir + "plan.go", "isSilent && hasReplacement", "OLD && !BUG"}},
+		"losses-add-up":        {{quorumDir + "plan.go", "isGatewayNow) && hasReplacement", "OLD && !BUG"}},
 
 		// Concurrent drains.
 		"leavers-excused": {{quorumTable, isForgotten, "OLD || BUG && m.state != present && m.Draining"}},
