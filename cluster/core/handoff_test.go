@@ -340,3 +340,29 @@ func TestHandoffSkipsOnlyLaterTerms(t *testing.T) {
 		}
 	}
 }
+
+// Any other saved copy would only bring back spend that was refunded, and can wait for its offer.
+func TestStaleHandoffIncludesOnlyCompleteSavedCopyOfItsTerm(t *testing.T) {
+	tc := newTestCluster(t, "a")
+	n := tc.cores["a"]
+	q := &n.parts[0]
+	upTo := func(term Term, seq uint64) description {
+		return description{Last: versionAt(term, seq), Full: versionAt(term, 2)}
+	}
+	q.floor.raiseWatermark(versionAt(5, 10))
+	for _, tt := range []struct {
+		frozen, saved description
+		isNeeded      bool
+	}{
+		{upTo(5, 9), upTo(5, 10), true},
+		{upTo(5, 8), upTo(5, 9), false},
+		{upTo(5, 10), upTo(5, 11), false},
+		{upTo(5, 9), upTo(6, 10), false},
+	} {
+		q.frozen.set(frozenCopy{description: tt.frozen})
+		q.saved.edit().onMerged(tt.saved)
+		if got := n.needsSaved(tc.now, 0); got != tt.isNeeded {
+			t.Errorf("frozen up to %v, saved up to %v: needed is %t", tt.frozen.Last, tt.saved.Last, got)
+		}
+	}
+}

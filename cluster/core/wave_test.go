@@ -387,3 +387,28 @@ func TestBusyHeirOfWaveKeepsItsFill(t *testing.T) {
 		t.Errorf("the heir has a spend of %d, want 1", state.Debt)
 	}
 }
+
+// Sync changes wait only if an older holder could keep the replica, and none has it at this term.
+func TestOnlyReplicasInWaveDelaySyncChanges(t *testing.T) {
+	w, moved := newStalledWave(t)
+	w.settle()
+	y, p := w.cores["y2"], moved[0]
+	heir, newer := y.rings.heirOf(p), y.members["x"]
+	older := y.order[slices.IndexFunc(y.order, func(m *member) bool { return m != heir && m != newer })]
+	for name, tt := range map[string]struct {
+		replication
+		waits bool
+	}{
+		"a newer former heir":              {replication{formerHeir: newer}, true},
+		"an older former heir":             {replication{formerHeir: older}, false},
+		"an older one from the last term":  {replication{formerHeir: older, isResumed: true}, true},
+		"the heir from the last term":      {replication{formerHeir: heir, isResumed: true}, false},
+		"no replica since a failover":      {replication{}, true},
+		"no replica since the heir failed": {replication{heirSeq: 7}, false},
+	} {
+		y.parts[p].replication.set(tt.replication)
+		if got := y.isConfinedToWave(p); got != tt.waits {
+			t.Errorf("%s: waiting is %t", name, got)
+		}
+	}
+}
