@@ -201,10 +201,11 @@ func (b *batchBuilder) finish() Out {
 	msg := &Message{Kind: Replicate, Boot: n.Boot, Epoch: n.epoch, Round: n.seq, Awaited: true, Parts: b.parcels}
 	msg.isTagged = b.keeper.isTagged()
 	n.feed.countUnconfirmed(msg)
-	return Out{
-		To: b.keeper.id, Boot: b.keeper.boot, Msg: msg, Sent: b.now,
-		uncounted: true, formerOnly: formerOnly, notices: b.notices, withheld: new(b.withheld),
+	out := Out{To: b.keeper.id, Boot: b.keeper.boot, Msg: msg, Sent: b.now, uncounted: true, formerOnly: formerOnly, notices: b.notices}
+	if b.withheld != nil {
+		out.withheld = new(b.withheld)
 	}
+	return out
 }
 
 // confirmsAll reports whether the recipient has kept all changes of a Replicate message. r may be nil.

@@ -44,8 +44,8 @@ type Core struct {
 	upgradeHolders int    // the holder count in a pre-journal snapshot, or 0
 	upgradeEpoch   uint64 // of the view in which Upgrade last marked a partition
 
-	returning returningCopies         // other nodes' saved buckets, still arriving
-	returned  map[int][]partitionCopy // by cold partition: the copies merged so far
+	assemblies assemblies              // saved or evacuated copies that are still arriving; see also Parcel.needsAssembly
+	returned   map[int][]partitionCopy // by cold partition: the copies merged so far
 
 	recorder  recorder // writes the journal
 	restart   restart
@@ -102,7 +102,7 @@ func New(c Config) (*Core, error) {
 	}
 	n := &Core{
 		Config: c.withDefaults(), members: map[ring.Member]*member{}, me: &member{id: c.Self, boot: c.Boot, route: routeSelf, gone: true},
-		parts: make([]partition, c.Partitions), returning: returningCopies{}, returned: map[int][]partitionCopy{},
+		parts: make([]partition, c.Partitions), assemblies: assemblies{}, returned: map[int][]partitionCopy{},
 		minority: minority{dropped: map[ring.Member]bool{}},
 		sizes:    transferSizes{parcelEntries: maxParcelEntries, messageParcels: maxMessageParcels},
 	}

@@ -131,7 +131,7 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 				n.awaitWatermark(o, &o.Msg.Parts[i], r)
 			}
 			o.notices.await(n, now, r) // handed-off changes wait until a quorum knows of the handoff
-			if r != nil {
+			if r != nil && o.withheld != nil {
 				r.unconfirmed = append(r.unconfirmed, *o.withheld...)
 			}
 			r.pack(Replicate)

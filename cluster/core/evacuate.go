@@ -193,8 +193,8 @@ func (e Evacuation) onEvacuation(now bucket.Instant, from ring.Member, msg *Mess
 		if pl.Chunks == 0 || pl.Term == 0 {
 			continue
 		}
-		if c := n.returning.add(now, Run{ID: from, Boot: msg.Boot}, pl); c != nil {
-			e.keep(now, from, int(pl.Partition), c)
+		if a := n.assemblies.add(now, Run{ID: from, Boot: msg.Boot}, pl); a != nil {
+			e.keep(now, from, int(pl.Partition), a.whole(Merge))
 			r.Taken = append(r.Taken, pl.Partition)
 		}
 	}

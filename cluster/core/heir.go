@@ -21,6 +21,9 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 		if !q.replica.get().Exists() && pl.Term == q.floor.released.Term && msg.Round < q.floor.released.Seq {
 			continue // sent before the replica was released
 		}
+		if pl = n.assembleReplica(now, from, pl); pl == nil {
+			continue
+		}
 		// Changes (no Chunks) from the receiver of a pending handoff prove that it took ownership.
 		if pl.Chunks == 0 && q.state == sending && q.outgoing.get().makesHolder(from, pl.Term) && n.IsDeciding(now) {
 			n.completeHandoff(now, p, pl.Term) // the new holder's changes outran its reply
@@ -62,6 +65,21 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 	if len(records) > 0 {
 		n.recorder.record(records...)
 	}
+}
+
+// assembleReplica returns pl, unless it is part of a full replica that needs assembly. It then returns
+// the whole for the last part to arrive, and nil for the others.
+func (n *Core) assembleReplica(now bucket.Instant, from *member, pl *Parcel) *Parcel {
+	if !pl.needsAssembly || pl.Chunks == 0 {
+		return pl
+	}
+	a := n.assemblies.add(now, Run{ID: from.id, Boot: from.boot}, pl)
+	if a == nil {
+		return nil
+	}
+	whole := a.parcel()
+	whole.Chunks = 1
+	return whole
 }
 
 // onOtherHolder records that m holds pl's partition. In a split brain the higher term wins, and the

@@ -110,8 +110,8 @@ func (n *mergeNode) receive(keeper *Core, by way) {
 		n.recordTerm(0, q.replica.get().Term())
 	case byEvacuation:
 		for i, parcels := 0, n.send(keeper, Merge).Parts; i < len(parcels); i++ {
-			if c := n.returning.add(historyNow, Run{}, &parcels[i]); c != nil {
-				EvacuationOf(n.Core).keep(historyNow, "b", 0, c)
+			if a := n.assemblies.add(historyNow, Run{}, &parcels[i]); a != nil {
+				EvacuationOf(n.Core).keep(historyNow, "b", 0, a.whole(Merge))
 			}
 		}
 	case fromDisk:

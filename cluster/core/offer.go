@@ -1,9 +1,6 @@
 package core
 
 import (
-	"maps"
-	"time"
-
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
 )
@@ -96,8 +93,8 @@ func (n *Core) onMerge(now bucket.Instant, from *member, msg *Message, r *Reply)
 			r.redirects = append(r.redirects, at)
 			continue
 		case pl.Chunks > 0:
-			if c := n.returning.add(now, Run{ID: from.id, Boot: from.boot}, pl); c != nil {
-				n.mergeCopy(now, p, inStore, c)
+			if a := n.assemblies.add(now, Run{ID: from.id, Boot: from.boot}, pl); a != nil {
+				n.mergeCopy(now, p, inStore, a.whole(Merge))
 			}
 		case !n.includes(now, p, new(pl.describedCopy(now, Merge))):
 			r.wantedOffers = append(r.wantedOffers, pl.Partition)
@@ -107,35 +104,6 @@ func (n *Core) onMerge(now bucket.Instant, from *member, msg *Message, r *Reply)
 		}
 		r.Taken = append(r.Taken, pl.Partition)
 	}
-}
-
-// reassemblyTimeout far exceeds the sender's timeout.
-const reassemblyTimeout = time.Minute
-
-type returningKey struct {
-	sender    Run
-	partition int
-}
-
-// returningCopies has other nodes' saved or evacuated copies while their parcels arrive.
-type returningCopies map[returningKey]*assembly
-
-// add returns the copy that pl completes, or nil.
-func (r returningCopies) add(now bucket.Instant, sender Run, pl *Parcel) *wholeCopy {
-	key := returningKey{sender, int(pl.Partition)}
-	if a := r[key]; a == nil || a.chunks.round < pl.seq() {
-		r[key] = newAssembly(now, version{}, pl)
-	}
-	a := r[key]
-	if !a.expects(version{}, pl) || !a.add(pl) {
-		return nil
-	}
-	delete(r, key)
-	return a.whole(Merge)
-}
-
-func (r returningCopies) expire(now bucket.Instant) {
-	maps.DeleteFunc(r, func(_ returningKey, a *assembly) bool { return now.Sub(a.began) > reassemblyTimeout })
 }
 
 func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Reply) {

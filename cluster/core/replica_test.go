@@ -357,3 +357,12 @@ func TestReportNamesNewestFullReplicaOfItsTerm(t *testing.T) {
 		}
 	}
 }
+
+// Only a full replica has parts. Changes that claim otherwise are applied as they are.
+func TestChangesAreNotAssembled(t *testing.T) {
+	n := newTestCluster(t, "a", "b").cores["b"]
+	pl := &Parcel{Term: 1, Chunk: 1000, needsAssembly: true}
+	if got := n.assembleReplica(0, n.members["a"], pl); got != pl || len(n.assemblies) > 0 {
+		t.Errorf("got %+v, and %d assemblies have begun", got, len(n.assemblies))
+	}
+}

@@ -7,10 +7,10 @@ func (n *Core) Tick(now bucket.Instant) {
 	if n.rings.table == nil {
 		return
 	}
-	n.checkFence(now)       // stops serving if no quorum has responded in time
-	n.roster.Expire(now)    // missing members
-	n.expireMinority(now)   // precautions against a split brain
-	n.returning.expire(now) // unfinished transfers of other nodes' saved buckets
+	n.checkFence(now)     // stops serving if no quorum has responded in time
+	n.roster.Expire(now)  // missing members
+	n.expireMinority(now) // precautions against a split brain
+	n.assemblies.expire(now)
 	n.updateFence(now)
 	updateRecovery(n, now)
 	n.detectStall(now)

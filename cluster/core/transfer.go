@@ -2,7 +2,9 @@ package core
 
 import (
 	"cmp"
+	"maps"
 	"slices"
+	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core/internal/copies"
@@ -216,4 +218,33 @@ func (a *assembly) importEarly(now bucket.Instant, to *bucket.Store) {
 	}
 	a.recent, a.recentCount = nil, 0
 	_ = to.ImportReserved(now, p, ended)
+}
+
+// reassemblyTimeout far exceeds the sender's timeout.
+const reassemblyTimeout = time.Minute
+
+type assemblyKey struct {
+	sender    Run
+	partition int
+}
+
+// assemblies has each sender's latest transfer of a partition while its parcels arrive.
+type assemblies map[assemblyKey]*assembly
+
+// add returns the assembly that pl completes, or nil.
+func (all assemblies) add(now bucket.Instant, sender Run, pl *Parcel) *assembly {
+	key := assemblyKey{sender, int(pl.Partition)}
+	if a := all[key]; a == nil || a.chunks.round < pl.seq() {
+		all[key] = newAssembly(now, version{}, pl)
+	}
+	a := all[key]
+	if !a.expects(version{}, pl) || !a.add(pl) {
+		return nil
+	}
+	delete(all, key)
+	return a
+}
+
+func (all assemblies) expire(now bucket.Instant) {
+	maps.DeleteFunc(all, func(_ assemblyKey, a *assembly) bool { return now.Sub(a.began) > reassemblyTimeout })
 }

@@ -14,8 +14,8 @@ import (
 
 // The first transfer loses a parcel, and its others arrive late.
 func TestRetriedTransferReplacesAbandonedOne(t *testing.T) {
-	r := returningCopies{}
-	add := func(round uint64, chunk int) *wholeCopy {
+	r := assemblies{}
+	add := func(round uint64, chunk int) *assembly {
 		return r.add(0, Run{}, &Parcel{Term: 1, Round: round, Chunk: chunk, Chunks: 3, States: []bucket.State{{Key: fmt.Sprint(round)}}})
 	}
 	for _, parcel := range [][2]int{{1, 0}, {2, 1}, {1, 2}, {2, 0}, {2, 0}} {
@@ -24,7 +24,7 @@ func TestRetriedTransferReplacesAbandonedOne(t *testing.T) {
 		}
 	}
 	c := add(2, 2)
-	if c == nil || !slices.Equal(c.contents.States, slices.Repeat([]bucket.State{{Key: "2"}}, 3)) || len(r) > 0 {
+	if c == nil || !slices.Equal(c.parcel().States, slices.Repeat([]bucket.State{{Key: "2"}}, 3)) || len(r) > 0 {
 		t.Errorf("got %+v, and %d transfers remain", c, len(r))
 	}
 }

@@ -25,6 +25,8 @@ type waveCluster struct {
 	confirmed [simPartitions]int64
 	failed    int       // requests that can never be confirmed
 	overtaken []delayed // full replicas that take longer than other messages
+
+	messageParcels int // a partition has two keys, which make two parcels
 }
 
 type waveRequest struct {
@@ -41,7 +43,10 @@ func newWaveCluster(t *testing.T, seed uint64, older int) *waveCluster {
 			t: t, now: bucket.Instant(time.Second), tables: newTables(),
 			cores: map[ring.Member]*Core{}, boots: map[ring.Member]uint64{},
 		},
-		rng: rand.New(rand.NewPCG(seed, 0)), draining: map[ring.Member]bool{},
+		rng: rand.New(rand.NewPCG(seed, 0)), draining: map[ring.Member]bool{}, messageParcels: 3,
+	}
+	if seed%3 == 1 {
+		w.messageParcels = 1
 	}
 	for i := range older {
 		w.join(ring.Member(fmt.Sprint("old", i)))
@@ -56,8 +61,8 @@ func newWaveCluster(t *testing.T, seed uint64, older int) *waveCluster {
 func (w *waveCluster) join(id ring.Member) {
 	w.boots[id] = uint64(len(w.boots) + 1)
 	c := w.start(id, len(w.cores) == 0)
-	c.Pace = parcelCost << (2 + w.rng.IntN(6))                                    // 4 to 128 partitions per second, so that full replicas queue up
-	c.sizes = transferSizes{parcelEntries: 1, messageParcels: 3, sortsKeys: true} // two keys make two parcels
+	c.Pace = parcelCost << (2 + w.rng.IntN(6)) // 4 to 128 partitions per second, so that full replicas queue up
+	c.sizes = transferSizes{parcelEntries: 1, messageParcels: w.messageParcels, sortsKeys: true}
 	w.updateViews()
 }
 
