@@ -137,7 +137,7 @@ func (b *batchBuilder) addKey(indexes []int) bool {
 	count := len(indexes)
 	switch {
 	case q.state == absent:
-	case n.isConfinedToWave(p):
+	case n.isConfinedToNewer(p):
 		n.expediteReplica(p)
 		b.withheld = append(b.withheld, first.Partition)
 	case b.keeper != nil || n.Journal != nil:

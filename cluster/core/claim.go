@@ -11,24 +11,24 @@ import (
 // A claim requests this node's target partitions from all members, one round at a time. A member
 // that has one hands it off (handoff.go). A partition that nobody has is an orphan (failover.go).
 type claim struct {
-	round        uint64           // 0 between rounds
-	wanted       []int            // ascending
-	elsewhere    []bool           // parallel to wanted: another member may have it
-	reported     [][]reportedCopy // parallel to wanted: the other members' replicas
-	waiting      []*member        // yet to respond
-	retried      []*member
-	unanswered   bool // a member did not respond
-	inconclusive bool // unanswered, or views differ
-	beganEarly   bool // before a missing member's fence had ended
-	claimAt      bucket.Instant
-	recheckAt    bucket.Instant
-	recheckFrom  int    // first partition of the next recheck
-	toRecheck    []int  // buffer for beginRound
-	orphans      []int  // indexes into wanted, waiting to start
-	arrived      []int  // partitions that received stale buckets this round
-	agreedEpoch  uint64 // the last view whose convergence triggered claimEarly
-	isProven     bool   // a conclusive round has shown that all missing members are fenced
-	asksAll      bool   // unlike a recheck
+	round          uint64           // 0 between rounds
+	wanted         []int            // ascending
+	elsewhere      []bool           // parallel to wanted: another member may have it
+	reported       [][]reportedCopy // parallel to wanted: the other members' replicas
+	waiting        []*member        // yet to respond
+	retried        []*member
+	unanswered     bool // a member did not respond
+	inconclusive   bool // unanswered, or views differ
+	beganEarly     bool // before a missing member's fence had ended
+	claimAt        bucket.Instant
+	recheckAt      bucket.Instant
+	recheckFrom    int    // first partition of the next recheck
+	toRecheck      []int  // buffer for beginRound
+	orphans        []int  // indexes into wanted, waiting to start
+	arrived        []int  // partitions that received stale buckets this round
+	agreedEpoch    uint64 // the last view whose convergence triggered claimEarly
+	hasShownFences bool   // a conclusive round has shown that all missing members are fenced
+	asksAll        bool   // unlike a recheck
 
 	hasDuplicates bool // two members had one partition since the last full recheck
 }
@@ -71,8 +71,8 @@ func (n *Core) beginRound(now bucket.Instant) {
 	c := &n.claim
 	*c = claim{
 		claimAt: c.claimAt, recheckAt: c.recheckAt, recheckFrom: c.recheckFrom, agreedEpoch: c.agreedEpoch,
-		isProven: c.isProven,
-		wanted:   c.wanted[:0], toRecheck: c.toRecheck,
+		hasShownFences: c.hasShownFences,
+		wanted:         c.wanted[:0], toRecheck: c.toRecheck,
 		hasDuplicates: c.hasDuplicates,
 	}
 	isDue, more := now >= c.claimAt, false

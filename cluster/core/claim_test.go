@@ -310,7 +310,7 @@ func TestFailoverFromSilentHolderTakesTwoRounds(t *testing.T) {
 		if len(rounds) != want || a.Held() <= held {
 			t.Errorf("silent %t: a holds %d partitions instead of %d after %d rounds, want %d rounds", isSilent, a.Held(), held, len(rounds), want)
 		}
-		if tc.setMembers("a", "-b"); !a.claim.isProven {
+		if tc.setMembers("a", "-b"); !a.claim.hasShownFences {
 			t.Errorf("silent %t: a view that drops nobody calls for two rounds again", isSilent)
 		}
 	}

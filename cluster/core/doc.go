@@ -85,7 +85,7 @@
 //  19. A node that has stalled cannot vouch for its copies if a quorum of the voters exits before it
 //     hears from them again. Unless a newer copy survives, those partitions are lost (blindspot.go).
 //  20. A holder in the newer half, by start time, confirms no sync change and releases no replica
-//     while only that half has a full copy of its term (wave.go).
+//     while only that half has a full copy of its term (newer.go).
 //
 // # Simulator
 //

@@ -59,7 +59,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 		}
 	}
 	mustRepeat := len(c.orphans) > 0 && n.isPremature(now)
-	c.isProven = c.isProven || c.asksAll
+	c.hasShownFences = c.hasShownFences || c.asksAll
 	if mustRepeat {
 		c.claimAt = now
 		n.beginRound(now)
@@ -73,7 +73,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 // proves that it was fenced before the next one.
 func (n *Core) isPremature(now bucket.Instant) bool {
 	updateRecovery(n, now) // notices a silence
-	return n.claim.beganEarly || n.roster.HasSilence() && !n.claim.isProven
+	return n.claim.beganEarly || n.roster.HasSilence() && !n.claim.hasShownFences
 }
 
 // mayStartOrphans reports whether this node has a quorum and all missing members are fenced.

@@ -107,7 +107,7 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 		p := int(pl.Partition)
 		q := &n.parts[p]
 		if r != nil && pl.Stale && q.state == absent && pl.Term == q.replica.get().Term() && slices.Contains(r.Taken, pl.Partition) {
-			if !n.rings.isInWave(m) { // otherwise m may crash next, so the replica is needed until its release
+			if !n.rings.isNewer(m) { // otherwise m may crash next, so the replica is needed until its release
 				q.replica.edit().onFetched()
 			}
 		}

@@ -62,7 +62,7 @@ func (w *awaitedNotice) await(n *Core, now bucket.Instant, r *Reply) {
 		if h.hasQuorum || !r.Confirms(w.partition) {
 			continue
 		}
-		if n.parts[w.partition].receipt.notice == h && !h.keeper.gone && n.IsDeciding(now) && !n.keepsForWave(int(w.partition), h.keeper) {
+		if n.parts[w.partition].receipt.notice == h && !h.keeper.gone && n.IsDeciding(now) && !n.keepsForNewer(int(w.partition), h.keeper) {
 			if h.checkQuorum(n, "") {
 				continue
 			}

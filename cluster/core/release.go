@@ -47,7 +47,7 @@ func (n *Core) canRelease(m *member, p int) bool {
 		return false
 	}
 	has := cmp.Or(q.replication.get().heir, q.replication.get().formerHeir)
-	return has != nil && has != m && !q.replication.get().isResumed && !n.isConfinedToWave(p) || m.draining && heir == nil
+	return has != nil && has != m && !q.replication.get().isResumed && !n.isConfinedToNewer(p) || m.draining && heir == nil
 }
 
 // queueReleasesTo sends a new member all replica versions, which it needs for failover.

@@ -38,7 +38,7 @@ func (n *Core) replicaKeeper(p int) *member {
 	if m == nil || q.replication.get().formerHeir == nil {
 		return m
 	}
-	if !n.isConfinedToWave(p) && (m.epoch == 0 || m.isBusy() || m.isFailing()) { // epoch 0: m's view is still unknown
+	if !n.isConfinedToNewer(p) && (m.epoch == 0 || m.isBusy() || m.isFailing()) { // epoch 0: m's view is still unknown
 		n.queueReplica(p)
 	}
 	return q.replication.get().formerHeir
@@ -58,7 +58,7 @@ func (n *Core) replicateChanges(now bucket.Instant) {
 		case n.parts[changes[0].Partition].state != holding:
 		case m.isBusy(), m.isFailing() && len(m.changes) > 0: // one partition suffices as a probe
 			n.feed.retry(changes)
-		case n.isConfinedToWave(changes[0].Partition):
+		case n.isConfinedToNewer(changes[0].Partition):
 			// At the heir, they could overtake the full replica. A failover would then prefer that
 			// partial replica to the full one of the previous term.
 			n.expediteReplica(changes[0].Partition)
@@ -184,7 +184,7 @@ func (n *Core) packReplicas(now bucket.Instant, m *member, queue *[]int, limit *
 		isAtomic := k.keepTogether(parcels) // a part of it would hide a full replica of the previous term
 		for i := range parcels {
 			parcels[i].Supersedes, parcels[i].baseSeq = q.replication.get().isNextHeir(m), q.replication.get().baseSeqFor(m)
-			parcels[i].needsAssembly = !isAtomic && n.isConfinedToWave(p)
+			parcels[i].needsAssembly = !isAtomic && n.isConfinedToNewer(p)
 		}
 		if q.replication.get().formerHeir == nil || parcels[0].baseSeq > 0 { // m may drop an old replica only if the new one arrives atomically
 			parcels[0].Supersedes = isAtomic

@@ -102,7 +102,7 @@ type member struct {
 
 	handoffs []int // unserved partitions first, then in claim order
 	replicas []int // full replicas to send
-	urgent   []int // those of them that bypass the pacer: see wave.go
+	urgent   []int // those of them that bypass the pacer: see newer.go
 	fetches  fetchQueue
 	offers   []int            // saved partitions to offer
 	saved    []int            // accepted offers to send
@@ -219,7 +219,7 @@ func (n *Core) changeHolders(now bucket.Instant, v View) {
 			continue
 		}
 		delete(n.members, id)
-		m.gone, n.claim.isProven = true, false
+		m.gone, n.claim.hasShownFences = true, false
 		n.awaitFence(now, m) // delays failover until m must have stopped serving
 		n.dropMember(m)
 	}

@@ -412,7 +412,7 @@ func TestOnlyReplicasInWaveDelaySyncChanges(t *testing.T) {
 		"no replica since the heir failed": {replication{heirSeq: 7}, false},
 	} {
 		y.parts[p].replication.set(tt.replication)
-		if got := y.isConfinedToWave(p); got != tt.waits {
+		if got := y.isConfinedToNewer(p); got != tt.waits {
 			t.Errorf("%s: waiting is %t", name, got)
 		}
 	}
