@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/cluster/internal/heirs"
 	"github.com/noriahq/noria/ring"
 )
@@ -414,6 +415,67 @@ func TestOnlyReplicasInWaveDelaySyncChanges(t *testing.T) {
 		y.parts[p].replication.set(tt.replication)
 		if got := y.isConfinedToNewer(p); got != tt.waits {
 			t.Errorf("%s: waiting is %t", name, got)
+		}
+	}
+}
+
+// Outside the newer half, no change waits for the next heir. One that cannot take changes gets another
+// full replica instead, which includes them.
+func TestBackloggedNextHeirGetsAnotherFill(t *testing.T) {
+	for name, backlog := range map[string]func(*member){
+		"idle":    nil,
+		"busy":    func(m *member) { m.changing = maxChanging },
+		"failing": func(m *member) { m.backoff.failures = 2 },
+	} {
+		w := newWaveCluster(t, 0, 4)
+		c := w.holderOf(0)
+		heir := c.rings.heirOf(0)
+		former := c.order[slices.IndexFunc(c.order, func(m *member) bool { return m != heir && !c.rings.isNewer(m) })]
+		c.parts[0].replication.set(replication{formerHeir: former, fillSeq: 7})
+		if backlog != nil {
+			backlog(heir)
+		}
+		keeper := c.replicaKeeper(0)
+		if isQueued := slices.Contains(heir.replicas, 0); keeper != former || isQueued != (backlog != nil) {
+			t.Errorf("%s: %s keeps the replica, and another one is queued: %t", name, keeper.id, isQueued)
+		}
+	}
+}
+
+// A release at the resumed term would outdate the former heir's replica, which still has the earlier one.
+func TestResumedHolderReleasesNothingBeforeItsFill(t *testing.T) {
+	w := newWaveCluster(t, 0, 4)
+	c := w.cores["old0"]
+	p := slices.IndexFunc(c.parts, func(q partition) bool { return q.state == holding })
+	heir := c.rings.heirOf(p)
+	other := c.order[slices.IndexFunc(c.order, func(m *member) bool { return m != heir })]
+	before := c.parts[p].replication.get()
+	c.parts[p].replication.set(replication{})
+	c.parts[p].replication.edit().resume(before)
+	if c.canRelease(other, p) {
+		t.Error("a release is possible before the full replica")
+	}
+	c.queueReplica(p)
+	if w.settle(); !c.canRelease(other, p) {
+		t.Error("no release is possible after the full replica")
+	}
+}
+
+// Of three holders, the sender and the receiver of a handoff are a quorum, but only until the sender is fenced.
+func TestFencedSenderConfirmsNoHandedOffChange(t *testing.T) {
+	for _, isFenced := range []bool{false, true} {
+		w := newWaveCluster(t, 0, 3)
+		c := w.cores["old0"]
+		p := slices.IndexFunc(c.parts, func(q partition) bool { return q.state == absent })
+		notice := &handoffNotice{announcement{keeper: c.order[0], watermark: copies.First}, c.parts[p].term}
+		c.parts[p].receipt.notice = notice
+		if isFenced {
+			c.fence.set(int64(w.now))
+		}
+		r := &Reply{Known: true}
+		(&awaitedNotice{partition: ring.Partition(p), notice: notice}).await(c, w.now, r)
+		if r.Confirms(ring.Partition(p)) == isFenced {
+			t.Errorf("fenced %t: confirmed is %t", isFenced, isFenced)
 		}
 	}
 }
