@@ -174,7 +174,7 @@ func bugs() map[string][]edit {
 		// Saved state.
 		"saved-replaces": {
 			{"merge.go", "n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inSaved))", "if BUG { n.Store.Drop(p) }\nOLD"},
-			{"offer.go", "n.mergeCopy(now, p, inStore, c)", "if BUG { _ = n.Store.Replace(now, p, c.contents.States) }\nOLD"},
+			{"offer.go", "n.mergeCopy(now, p, inStore, a.whole(Merge))", "if BUG { _ = n.Store.Replace(now, p, a.parcel().States) }\nOLD"},
 		},
 		"torn-copy-loaded":  {{"savedstore.go", "s.arriving.add(pl)", "OLD\nif BUG && pl.Chunk == 0 && s.parts[p].saved.get().Exists() { s.config.Saved.Drop(p) }"}},
 		"saved-not-offered": {{"offer.go", "if n.saved.unmerged == 0", "OLD || BUG"}},
