@@ -44,7 +44,7 @@ type Core struct {
 	upgradeHolders int    // the holder count in a pre-journal snapshot, or 0
 	upgradeEpoch   uint64 // of the view in which Upgrade last marked a partition
 
-	assemblies assemblies              // saved or evacuated copies that are still arriving; see also Parcel.needsAssembly
+	assemblies assemblies              // full replicas, and saved or evacuated copies, that are still arriving
 	returned   map[int][]partitionCopy // by cold partition: the copies merged so far
 
 	recorder  recorder // writes the journal

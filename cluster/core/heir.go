@@ -46,7 +46,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 			pl = n.replicas.replaced.withoutReplaced(pl, msg.Round)
 		}
 		whole := q.replica.get().FullSeq()
-		q.replica.edit().recordFullChunk(pl)
+		q.replica.edit().recordFull(pl)
 		isApplied := n.replicas.apply(now, p, pl, msg.Round, ordered)
 		if isApplied && ordered {
 			n.replicas.replaced.record(pl, msg.Round)
@@ -67,19 +67,17 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 	}
 }
 
-// assembleReplica returns pl, unless it is part of a full replica that needs assembly. It then returns
-// the whole for the last part to arrive, and nil for the others.
+// assembleReplica returns pl, unless it is part of a full replica. It then returns the whole for the last
+// part to arrive, and nil for the others. A failover from some parts would have charges without their
+// request IDs and holds, and would prefer them to the previous term's full replica.
 func (n *Core) assembleReplica(now bucket.Instant, from *member, pl *Parcel) *Parcel {
-	if !pl.needsAssembly || pl.Chunks == 0 {
+	if pl.Chunks <= 1 {
 		return pl
 	}
-	a := n.assemblies.add(now, Run{ID: from.id, Boot: from.boot}, pl)
-	if a == nil {
-		return nil
+	if a := n.assemblies.add(now, Run{ID: from.id, Boot: from.boot}, pl); a != nil {
+		return a.parcel()
 	}
-	whole := a.parcel()
-	whole.Chunks = 1
-	return whole
+	return nil
 }
 
 // onOtherHolder records that m holds pl's partition. In a split brain the higher term wins, and the

@@ -110,10 +110,6 @@ type Parcel struct {
 	// the sender made at an earlier term. That replica stays full.
 	baseSeq uint64
 
-	// needsAssembly makes the heir apply a full replica only once all its messages have arrived. In a
-	// failover, a part of it would hide the previous term's full replica.
-	needsAssembly bool
-
 	isAsHandedOff bool   // stale handoff, for older releases: only as it was handed to the holder of Term
 	isMixed       bool   // Merge, likewise: as in description
 	lastSeq       uint64 // Merge, likewise: the last message that the copy includes

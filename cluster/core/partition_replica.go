@@ -7,7 +7,6 @@ type localReplica struct { //nolint:recvcheck // readers get a copy from sparse.
 	from          *member // its holder, or nil
 	maybeLastCopy bool    // that holder is gone
 	isContinued   bool    // it began at an earlier term
-	arriving      *chunks // a full replica that is being received
 }
 
 // advance records a holder's message, and reports whether it is the newest so far.
@@ -28,38 +27,18 @@ func (r *localReplica) carryOver(from *member, pl *Parcel) bool {
 	if pl.baseSeq == 0 || pl.Term <= r.Term() || r.FullSeq() < pl.baseSeq || !r.isFrom(from) {
 		return false
 	}
-	r.Last, r.Full, r.arriving = versionAt(pl.Term, r.Newest().Seq), versionAt(pl.Term, r.Full.Seq), nil
+	r.Last, r.Full = versionAt(pl.Term, r.Newest().Seq), versionAt(pl.Term, r.Full.Seq)
 	return true
 }
 
-// recordFullChunk tracks the arrival of a full replica.
-func (r *localReplica) recordFullChunk(pl *Parcel) {
-	switch {
-	case pl.Term != r.Term() || pl.Chunks == 0 || pl.seq() <= r.FullSeq():
-		return
-	case r.arriving != nil && r.arriving.round > pl.seq():
-		if pl.Chunks == 1 {
-			r.Full = pl.version()
-		}
-		return
-	case pl.Chunks == 1:
-		r.Full, r.arriving = pl.version(), nil
-		return
-	case r.arriving == nil || r.arriving.round < pl.seq() || r.arriving.count != pl.Chunks:
-		r.arriving = new(newChunks(pl))
-	}
-	r.arriving.add(pl.Chunk)
-	if r.arriving.left == 0 {
-		r.Full, r.arriving = pl.version(), nil
+// recordFull records pl if it is a newer full replica.
+func (r *localReplica) recordFull(pl *Parcel) {
+	if pl.Chunks > 0 && pl.Term == r.Term() && pl.seq() > r.FullSeq() {
+		r.Full = pl.version()
 	}
 }
 
-func (r *localReplica) onMerged(d description) {
-	if d.Term() > r.Term() {
-		r.arriving = nil
-	}
-	r.description = d
-}
+func (r *localReplica) onMerged(d description) { r.description = d }
 
 // retain records that holder has acknowledged a handoff, whose buckets were added to the replica.
 // Unless they were stale, it serves from them, so the replica has nothing that it lacks.

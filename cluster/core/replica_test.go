@@ -3,6 +3,7 @@ package core
 import (
 	"bytes"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -155,20 +156,26 @@ func testRefundReachesNextHeir(t *testing.T, busy bool) {
 	}
 }
 
-// A delayed parcel of an earlier full replica does not keep a later one from completing.
-func TestDelayedChunkSparesLaterReplica(t *testing.T) {
+// A full replica takes effect with its last parcel, whatever has arrived of an earlier one.
+func TestFullReplicaIsAppliedAtomically(t *testing.T) {
 	for _, chunks := range []int{1, 2, 3} {
-		r := localReplica{description: description{Last: versionAt(4, 27)}}
-		for _, pl := range []Parcel{
-			{Term: 4, Round: 24, Chunk: 2, Chunks: 3},
-			{Term: 4, Round: 24, Chunk: 0, Chunks: 3},
-			{Term: 4, Round: 10, Chunks: chunks},
-			{Term: 4, Round: 24, Chunk: 1, Chunks: 3},
+		tc := newTestCluster(t, "a", "b")
+		a, b, p := tc.cores["a"], tc.cores["b"], strings.Index(tc.holders(), "a")
+		seq, spent := a.seq+100, []bucket.State{{Key: "k", Limit: bucket.Limit{Burst: 10}, Debt: 1}}
+		id := []bucket.Remembered{{Key: "k", ID: "id", Decision: bucket.Decision{Allowed: true}}}
+		for i, pl := range []Parcel{
+			{Round: seq, Chunk: 2, Chunks: 3},
+			{Round: seq, Chunk: 0, Chunks: 3, States: spent},
+			{Round: seq - 10, Chunks: chunks},
+			{Round: seq, Chunk: 1, Chunks: 3, IDs: id},
 		} {
-			r.recordFullChunk(&pl)
-		}
-		if r.FullSeq() != 24 {
-			t.Errorf("after a delayed one of %d parcels, the full replica is %d, want 24", chunks, r.FullSeq())
+			pl.Partition, pl.Term = ring.Partition(p), a.parts[p].term
+			b.Tell(tc.now, "a", &Message{Kind: Replicate, Boot: a.Boot, Epoch: a.epoch, Round: pl.Round + uint64(pl.Chunk) + 1, Parts: []Parcel{pl}})
+			state, _ := b.Replicas.State(tc.now, p, "k")
+			got := [3]bool{state.Debt == 1, len(b.Replicas.ExportIDs(tc.now, p)) == 1, b.parts[p].replica.get().FullSeq() == seq}
+			if isLast := i == 3; got != [3]bool{isLast, isLast, isLast} {
+				t.Errorf("a delayed replica of %d parcels, message %d: the charge, its ID and the version are present: %v", chunks, i, got)
+			}
 		}
 	}
 }
@@ -184,7 +191,7 @@ func TestLeftoversEndWithFullReplica(t *testing.T) {
 		if step.isFull {
 			pl := versionedParcel(0, v)
 			pl.Chunks = 1
-			r.recordFullChunk(&pl)
+			r.recordFull(&pl)
 		}
 		if got := r.hasLeftovers(); got != step.want {
 			t.Errorf("after %+v: hasLeftovers is %t", step, got)
@@ -355,14 +362,5 @@ func TestReportNamesNewestFullReplicaOfItsTerm(t *testing.T) {
 		if got := q.report(); !got.hasCopy || got.fullSeq != tt.want {
 			t.Errorf("%s: the report is %+v, want the full replica %d", name, got, tt.want)
 		}
-	}
-}
-
-// Only a full replica has parts. Changes that claim otherwise are applied as they are.
-func TestChangesAreNotAssembled(t *testing.T) {
-	n := newTestCluster(t, "a", "b").cores["b"]
-	pl := &Parcel{Term: 1, Chunk: 1000, needsAssembly: true}
-	if got := n.assembleReplica(0, n.members["a"], pl); got != pl || len(n.assemblies) > 0 {
-		t.Errorf("got %+v, and %d assemblies have begun", got, len(n.assemblies))
 	}
 }

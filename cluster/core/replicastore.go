@@ -33,7 +33,7 @@ func (s *replicaStore) apply(now bucket.Instant, p int, pl *Parcel, seq uint64, 
 	s.purge(p)
 	hadRoom = true
 	check := func(err error) { hadRoom = hadRoom && !errors.Is(err, bucket.ErrFull) }
-	if pl.Chunks > 0 && pl.Chunk == 0 {
+	if pl.Chunks > 0 {
 		since, isCold := pl.coldSince(now)
 		s.config.Replicas.SetCold(p, since, isCold)
 	}

@@ -181,10 +181,9 @@ func (n *Core) packReplicas(now bucket.Instant, m *member, queue *[]int, limit *
 		parcels := n.exportTransfer(now, inStore, Replicate, versionedParcel(ring.Partition(p), versionAt(q.term, n.seq)))
 		q.announcement.edit().onFill(m, cmp.Or(q.replication.get().formerHeir, m), n.seq)
 		q.replication.edit().onFillSent(n.seq, len(parcels))
-		isAtomic := k.keepTogether(parcels) // a part of it would hide a full replica of the previous term
+		isAtomic := k.keepTogether(parcels) // an earlier release applies each message as it arrives
 		for i := range parcels {
 			parcels[i].Supersedes, parcels[i].baseSeq = q.replication.get().isNextHeir(m), q.replication.get().baseSeqFor(m)
-			parcels[i].needsAssembly = !isAtomic && n.isConfinedToNewer(p)
 		}
 		if q.replication.get().formerHeir == nil || parcels[0].baseSeq > 0 { // m may drop an old replica only if the new one arrives atomically
 			parcels[0].Supersedes = isAtomic

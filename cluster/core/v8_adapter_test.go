@@ -17,7 +17,7 @@ func TestEveryFieldSurvivesVersion8(t *testing.T) {
 	survives := map[string]bool{ // the fields that version 9 added
 		"Message.isTagged": true, "Message.Parts.attempt": true, "Message.Parts.isAsHandedOff": true,
 		"Message.isEvacuation": true, "Message.resigns": true, "Message.Parts.isMixed": true, "Message.Parts.lastSeq": true,
-		"Message.Parts.fillSeq": true, "Message.Parts.baseSeq": true, "Message.Parts.needsAssembly": true,
+		"Message.Parts.fillSeq": true, "Message.Parts.baseSeq": true,
 		"Message.Parts.ancestors": true, "Message.Parts.description": true, // the latter survives only without buckets
 	}
 	for kind := range kinds {

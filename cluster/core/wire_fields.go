@@ -123,7 +123,6 @@ func (c *codec) parcel(p *Parcel) {
 	}
 	uintField(c, 28, &p.fillSeq, math.MaxUint64)
 	uintField(c, 29, &p.baseSeq, math.MaxUint64)
-	flagField(c, 30, &p.needsAssembly)
 	c.end()
 }
 

@@ -92,7 +92,6 @@ func fill[T any](t testing.TB, of *T) *T {
 
 func fullMessage(t testing.TB) *Message {
 	pl := Parcel{Partition: 7, Changes: []bucket.Change{{Partition: 7}}, attempt: 3, fillSeq: 4, baseSeq: 6, isAsHandedOff: true, isMixed: true, lastSeq: 5}
-	pl.needsAssembly = true
 	pl.description, pl.ancestors = fill(t, new(description)), []version{versionAt(8, 9)}
 	return fill(t, &Message{isTagged: true, isEvacuation: true, resigns: true, Parts: []Parcel{pl}})
 }
