@@ -176,8 +176,8 @@ func (n *Core) beginBranch(now bucket.Instant, p int, term Term) {
 // spend, which can be summed only if kept separate.
 func (n *Core) stashOlderEra(now bucket.Instant, p int, term Term) {
 	q := &n.parts[p]
-	if term >= q.term && term.era() < q.floor.watermark.Term.era() { // the watermark is from another cluster's files
-		q.floor.clearWatermark()
+	if term >= q.term {
+		q.floor.dropForeignWatermark(term)
 	}
 	if q.state == holding && q.ownTerm.era() < term.era() { // split brain; the new holder may never claim p again
 		n.stopHolding(p, stale)

@@ -90,3 +90,11 @@ func (f *versionFloor) raiseWatermark(v version) { f.watermark = f.watermark.Lat
 func (f *versionFloor) highest() version { return f.announced.Later(f.watermark) }
 
 func (f *versionFloor) clearWatermark() { f.watermark = version{} }
+
+// dropForeignWatermark takes the term of a running holder. A watermark of a later era is from another
+// cluster's files.
+func (f *versionFloor) dropForeignWatermark(term Term) {
+	if term.era() < f.watermark.Term.era() {
+		f.clearWatermark()
+	}
+}

@@ -113,6 +113,9 @@ func (n *Core) learnReports(reports []replicaReport) map[ring.Partition]replicaR
 		q := &n.parts[r.partition]
 		q.floor.announce(r.announced, nil)
 		q.floor.raiseWatermark(r.watermark)
+		if q.state == holding && !n.suspension.isActive { // the handoff may have overtaken this reply
+			q.floor.dropForeignWatermark(q.ownTerm)
+		}
 		if r.hasCopy {
 			byPartition[r.partition] = r
 		}
