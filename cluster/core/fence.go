@@ -86,8 +86,9 @@ func (n *Core) awaitFence(now bucket.Instant, m *member) {
 		return
 	}
 	drift := n.Fence / 32 // bounds clock drift
-	// Members that crash together disappear one by one, so a just-outdated view implies no unseen members.
-	isJustBehind := m.epoch == m.shared.epoch && now.Sub(m.shared.leftAt) < n.Fence/2
+	// Failed members disappear one by one. If m's view was this node's when m fell silent, or just before, it
+	// implies no unseen members.
+	isJustBehind := m.epoch == m.shared.epoch && max(m.respondedAt, m.ackedAt).Sub(m.shared.leftAt) < n.Fence/2
 	sawOthers := m.epoch != n.epoch && m.epoch != 0 && !isJustBehind || m.hasContact && now-n.nonMemberAt < bucket.Instant(2*n.Beat)
 	until := m.respondedAt + bucket.Instant(n.Fence+drift)
 	if sawOthers {

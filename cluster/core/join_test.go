@@ -108,3 +108,24 @@ func TestJoinersDetectLostPartitions(t *testing.T) {
 		t.Errorf("%d partitions of %d are held", held, simPartitions)
 	}
 }
+
+// Two hosts fail one after the other. The second one's last view is outdated only because it never saw
+// the first one go, so its fence ends on time. One that kept talking with that view may have seen others.
+func TestUnrelatedViewChangeDelaysNoFailover(t *testing.T) {
+	for _, keepsTalking := range []bool{false, true} {
+		tc := newBootstrappedCluster(t, "a", "b", "c", "d", "e")
+		a := tc.cores["a"]
+		tc.loseHosts("e")
+		tc.advance(2 * a.Fence)
+		tc.setView("a b c", "a b c d")
+		if keepsTalking {
+			tc.advance(a.Fence)
+		}
+		tc.loseHosts("d")
+		tc.advance(a.Fence + a.Fence/8)
+		tc.setViews("a b c", 0)
+		if waits := a.roster.OthersMayDecide(tc.now); waits != keepsTalking {
+			t.Errorf("d kept talking: %t, but a waits for it: %t", keepsTalking, waits)
+		}
+	}
+}
