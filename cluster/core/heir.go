@@ -30,8 +30,8 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 		}
 		n.onOtherHolder(now, from, pl)
 		fill := versionAt(pl.Term, max(pl.seq(), pl.fillSeq))
-		if (pl.Supersedes || pl.fillSeq > 0) && q.replica.get().Exists() && fill.Compare(q.replica.get().Newest()) > 0 {
-			n.replicas.drop(p) // merging the older replica would undo resets and refunds
+		if (pl.Chunks > 0 || pl.fillSeq > 0) && q.replica.get().Exists() && fill.Compare(q.replica.get().Newest()) > 0 {
+			n.replicas.drop(p) // merging the older replica would undo resets and refunds, and revive their request IDs
 		}
 		n.recordTerm(p, pl.Term)
 		if q.state == absent {

@@ -83,7 +83,7 @@ type Parcel struct {
 
 	Cold       bool // first parcel: the partition has lost buckets
 	Stale      bool // Handoff: transfers no ownership; offer: the buckets are a replica
-	Supersedes bool // full replica: drop an older one
+	Supersedes bool // full replica: an earlier release drops an older one only if this is set
 	Watermark  bool // Release: only a watermark
 
 	// Whole and the following fields repeat parts of the copy's description, for older releases.

@@ -364,3 +364,28 @@ func TestReportNamesNewestFullReplicaOfItsTerm(t *testing.T) {
 		}
 	}
 }
+
+// The heir has a charge that its holder refunds. Only a new full replica, as after a handoff,
+// arrives before the holder crashes. Its debt lacks the charge, so the request ID must be gone too.
+func TestFullReplicaEndsRefundedCharge(t *testing.T) {
+	tc := newTestCluster(t, "a", "b")
+	p, attempt := strings.Index(tc.holders(), "b"), bucket.Attempt{Asker: 1, Number: 1}
+	r := &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 1, ID: "id", Durability: bucket.Sync}
+	b := tc.cores["b"]
+	if _, err := b.Store.TakeFor(tc.now, []bucket.Item{{Partition: p, Request: r}}, attempt); err != nil {
+		t.Fatal(err)
+	}
+	tc.settle()
+	if err := b.Store.Cancel(tc.now, p, r, attempt); err != nil {
+		t.Fatal(err)
+	}
+	tc.takeTokens(p, "k", 1)
+	tc.drop = func(_, _ ring.Member, m *Message) bool { return m.hasChanges() }
+	b.queueReplica(p)
+	tc.advance(100 * time.Millisecond)
+	tc.kill("b")
+	tc.settle()
+	if d := tc.takeAt(tc.cores["a"], p, *r); d.Remaining != 8 {
+		t.Errorf("%d tokens remain after the retry, want 8", d.Remaining)
+	}
+}
