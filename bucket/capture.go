@@ -32,9 +32,27 @@ func (s *Store) CaptureReserved(now Instant, part int) []Captured {
 	if !s.table.hasPartition(part) {
 		return nil
 	}
-	i, sh, rs := s.table.shardIndex(part), s.table.shardOf(part), &s.reservations
+	sh := s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
+	return s.captureReserved(now, part)
+}
+
+// CapturePartition returns the results of Export, ExportIDs and CaptureReserved for one moment. With
+// separate calls, a concurrent check could leave its request ID or reservation without its charge.
+func CapturePartition(s *Store, now Instant, part int) ([]State, []Remembered, []Captured) {
+	if !s.table.hasPartition(part) {
+		return nil, nil, nil
+	}
+	sh := s.table.shardOf(part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	return s.exportStates(now, part), s.ExportIDs(now, part), s.captureReserved(now, part)
+}
+
+// captureReserved requires the shard lock.
+func (s *Store) captureReserved(now Instant, part int) []Captured {
+	i, rs := s.table.shardIndex(part), &s.reservations
 	s.closer.closeDue(now, part)
 	holds := s.refunds.exportHolds(now, part)
 	if rs.byShard[i] != nil {

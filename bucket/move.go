@@ -154,11 +154,16 @@ func (s *Store) Export(now Instant, part int) []State {
 	if !s.table.hasPartition(part) {
 		return nil
 	}
-	i, sh := s.table.shardIndex(part), s.table.shardOf(part)
+	sh := s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
+	return s.exportStates(now, part)
+}
+
+// exportStates requires the shard lock.
+func (s *Store) exportStates(now Instant, part int) []State {
 	s.closer.closeDue(now, part)
-	records := sh.recordsOf(s.table.numberOf(part), s.table.width)
+	i, records := s.table.shardIndex(part), s.table.shardOf(part).recordsOf(s.table.numberOf(part), s.table.width)
 	states := make([]State, 0, len(records))
 	for _, r := range records {
 		debt := s.extras.owed(now, i, r)

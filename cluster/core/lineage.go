@@ -28,8 +28,7 @@ func cutWithLineage[T any](
 	return chunk, append(records, l.Branch())
 }
 
-func chunkStates(now bucket.Instant, p int, of *bucket.Store, sizes transferSizes) [][]bucket.State {
-	all := of.Export(now, p)
+func chunkStates(now bucket.Instant, p int, of *bucket.Store, all []bucket.State, sizes transferSizes) [][]bucket.State {
 	if sizes.sortsKeys {
 		slices.SortFunc(all, func(a, b bucket.State) int { return cmp.Compare(a.Key, b.Key) })
 	}

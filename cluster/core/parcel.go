@@ -31,18 +31,19 @@ func (n *Core) exportParcels(now bucket.Instant, p int, store *bucket.Store, fir
 		pl.Chunk = len(parcels)
 		parcels = append(parcels, pl)
 	}
-	for _, states := range chunkStates(now, p, store, n.sizes) {
+	allStates, allIDs, allCaptured := bucket.CapturePartition(store, now, p)
+	for _, states := range chunkStates(now, p, store, allStates, n.sizes) {
 		pl := first
 		pl.States = states
 		add(pl)
 	}
-	for ids := range chunkBySize(store.ExportIDs(now, p), n.sizes.parcelEntries, idSize) {
+	for ids := range chunkBySize(allIDs, n.sizes.parcelEntries, idSize) {
 		pl := first
 		pl.IDs = ids
 		add(pl)
 	}
 	// Captured reservations can be exported later, outside the caller's lock.
-	for captured := range chunkBySize(store.CaptureReserved(now, p), n.sizes.parcelEntries, capturedSize) {
+	for captured := range chunkBySize(allCaptured, n.sizes.parcelEntries, capturedSize) {
 		pl := first
 		pl.captured = captured
 		if !n.DefersExport {

@@ -3,6 +3,7 @@ package core
 import (
 	"bytes"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -159,4 +160,42 @@ func TestReorderedHandoffKeepsRefunds(t *testing.T) {
 			t.Errorf("seed %d: %d tokens remain, want %d; error: %v", seed, d.Remaining, burst-calls, err)
 		}
 	}
+}
+
+// Checks continue while a holder exports a partition. A request ID or hold without its charge would make
+// a retry free, or refund another request's token.
+func TestExportIsConsistentDuringChecks(t *testing.T) {
+	tc := newTestCluster(t, "a")
+	a, done := tc.cores["a"], make(chan struct{})
+	go func() {
+		defer close(done)
+		for i := range uint64(500) {
+			r := &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 1e6}, Cost: 1, ID: strconv.FormatUint(i, 10)}
+			if _, err := a.Store.TakeFor(tc.now, []bucket.Item{{Request: r}}, bucket.Attempt{Asker: 1, Number: i + 1}); err != nil {
+				t.Error(err)
+			}
+			runtime.Gosched()
+		}
+	}()
+	for isLast := false; !isLast; runtime.Gosched() {
+		select {
+		case <-done:
+			isLast = true
+		default:
+		}
+		var debt, ids, holds int
+		for _, pl := range a.exportParcels(tc.now, 0, a.Store, Parcel{}) {
+			for _, st := range pl.States {
+				if st.Key == "k" {
+					debt = int(st.Debt)
+				}
+			}
+			ids, holds = ids+len(pl.IDs), holds+len(pl.Reserved)
+		}
+		if ids != debt || holds != debt || isLast && debt != 500 {
+			t.Errorf("the copy has %d charges, %d request IDs and %d holds", debt, ids, holds)
+			isLast = true
+		}
+	}
+	<-done
 }
