@@ -120,10 +120,14 @@ type partialReplica struct {
 	losesDisk bool // only the partial replica keeps the changes
 }
 
-// filter is a testCluster.drop that removes the other parcels.
+// filter is a testCluster.drop that removes the other parcels. The remaining one is applied on arrival,
+// as by an heir of an earlier release.
 func (r partialReplica) filter(_, _ ring.Member, m *Message) bool {
 	if m.Kind == Replicate && m.HasCopies() {
 		m.Parts = slices.DeleteFunc(m.Parts, func(pl Parcel) bool { return pl.Partition == 0 && pl.Chunk != r.parcel })
+		if i := slices.IndexFunc(m.Parts, func(pl Parcel) bool { return pl.Partition == 0 }); i >= 0 {
+			m.Parts[i].Chunk, m.Parts[i].Chunks = 0, 0
+		}
 	}
 	return false
 }

@@ -389,3 +389,20 @@ func TestFullReplicaEndsRefundedCharge(t *testing.T) {
 		t.Errorf("%d tokens remain after the retry, want 8", d.Remaining)
 	}
 }
+
+// A member that joins with another cluster's files reports their watermark. A serving holder knows better,
+// but a suspended one may have been replaced.
+func TestServingHolderIgnoresForeignWatermark(t *testing.T) {
+	for _, isSuspended := range []bool{false, true} {
+		tc := newTestCluster(t, "a", "b", "c")
+		a, held, other := tc.cores["a"], strings.Index(tc.holders(), "a"), strings.Index(tc.holders(), "b")
+		a.suspension.isActive = isSuspended
+		foreign := versionAt(a.newEra(tc.now, a.parts[held].term), 1)
+		a.learnReports([]replicaReport{
+			{partition: ring.Partition(held), watermark: foreign}, {partition: ring.Partition(other), watermark: foreign},
+		})
+		if got := a.parts[held].floor.watermark; (got == foreign) != isSuspended || a.parts[other].floor.watermark != foreign {
+			t.Errorf("suspended %t: the watermarks are %v here, and %v for b's partition", isSuspended, got, a.parts[other].floor.watermark)
+		}
+	}
+}

@@ -63,7 +63,7 @@ func passesMixedCopy(from, to *simNode, kind Kind, pl *Parcel) bool {
 // hasDroppedReplica reports whether pl made to, the next heir, drop a replica that may have missed changes.
 func hasDroppedReplica(from, to *simNode, pl *Parcel) bool {
 	q, former := &to.core.parts[pl.Partition], from.core.parts[pl.Partition].replication.get().formerHeir
-	return (pl.Supersedes || pl.fillSeq > 0) && former != nil && former.id != to.id &&
+	return pl.fillSeq > 0 && former != nil && former.id != to.id &&
 		q.state == absent && !q.saved.get().Exists() && q.replica.get().FullSeq() == 0
 }
 
