@@ -404,5 +404,11 @@ func TestServingHolderIgnoresForeignWatermark(t *testing.T) {
 		if got := a.parts[held].floor.watermark; (got == foreign) != isSuspended || a.parts[other].floor.watermark != foreign {
 			t.Errorf("suspended %t: the watermarks are %v here, and %v for b's partition", isSuspended, got, a.parts[other].floor.watermark)
 		}
+		a.suspension.isActive = false
+		tc.takeTokens(other, "k", 1)
+		tc.cores["b"].queueReplica(other)
+		if tc.settle(); a.parts[other].floor.watermark == foreign {
+			t.Error("the watermark outlasts a message from the partition's holder")
+		}
 	}
 }

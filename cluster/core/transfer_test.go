@@ -29,6 +29,19 @@ func TestRetriedTransferReplacesAbandonedOne(t *testing.T) {
 	}
 }
 
+// The parcels of a sender that has crashed are kept only for a while.
+func TestUnfinishedTransferExpires(t *testing.T) {
+	tc := newTestCluster(t, "a")
+	a := tc.cores["a"]
+	a.assemblies.add(tc.now, Run{}, &Parcel{Term: 1, Round: 1, Chunks: 2})
+	if tc.advance(reassemblyTimeout); len(a.assemblies) != 1 {
+		t.Error("the transfer has expired early")
+	}
+	if tc.settle(); len(a.assemblies) != 0 {
+		t.Error("the transfer has not expired")
+	}
+}
+
 // A receiver fills in a description only from the same member's report, or from its own handoff of that term.
 func TestRecognizeNeedsSameCopy(t *testing.T) {
 	sender, other := &member{route: 1}, &member{route: 2}
