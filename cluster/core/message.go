@@ -104,7 +104,7 @@ type Parcel struct {
 	// refilled buckets shifts the others.
 	attempt uint32
 
-	fillSeq uint64 // changes for a next heir: the full replica in flight, which Supersedes
+	fillSeq uint64 // changes for a next heir: the full replica in flight, which they follow
 
 	// baseSeq is set for the member that has had every confirmed change since this full replica, which
 	// the sender made at an earlier term. That replica stays full.

@@ -1,12 +1,13 @@
 // Package members implements joining and failure detection.
 //
 // A Joiner joins the seeds, and looks for missing members. A Detector corrects gossip's member list
-// with four signals:
+// with five signals:
 //
-//	exits.go  the peer port refuses connections, and probes fail   the member has exited
-//	dns.go    DNS has stopped listing it, and probes fail          the member has exited
-//	grace.go  gossip has dropped it, but heartbeats arrive         it stays in the view
-//	links.go  it is alive, but the direct link is broken           relay requests, and report the link
+//	exits.go     the peer port refuses connections, and probes fail   the member has exited
+//	dns.go       DNS has stopped listing it, and probes fail          the member has exited
+//	grace.go     gossip has dropped it, but heartbeats arrive         it stays in the view
+//	silences.go  gossip lists it, but heartbeats and probes fail      it leaves the view
+//	links.go     it is alive, but the direct link is broken           relay requests, and report the link
 //
 // The first two also apply to members that gossip has dropped, for as long as the core misses them.
 // Package core decides what these mean for the quorum.
@@ -70,6 +71,7 @@ type Detector struct {
 	links    links
 	listings listings
 	grace    gracePeriods
+	silences silences
 	departed departures
 }
 
@@ -83,12 +85,21 @@ func NewDetector(c DetectorConfig) *Detector {
 		examined: Runs{}, exited: Runs{}, dropped: map[core.Run]time.Time{},
 	}
 	d.links = links{
-		probes: &d.probes, tasks: &d.tasks, changed: d.changed, onAlive: d.exits.withdraw, isSlow: c.IsSlow,
-		log: c.Log, byRun: map[core.Run]*link{},
+		probes: &d.probes, tasks: &d.tasks, changed: d.changed, isSlow: c.IsSlow, log: c.Log, byRun: map[core.Run]*link{},
+		onAlive: func(m *gossip.Member) {
+			d.exits.withdraw(m)
+			d.silences.onResponse(m)
+		},
 	}
 	d.listings = listings{probes: &d.probes, byRun: map[core.Run]*listing{}}
 	d.departed = departures{probes: &d.probes, links: &d.links, byRun: map[core.Run]*departure{}}
 	d.grace = gracePeriods{core: c.Core, changed: d.changed}
+	d.silences = silences{
+		probes: &d.probes, tasks: &d.tasks, changed: d.changed, byRun: map[core.Run]*silence{},
+		mayRun: func(m *gossip.Member) bool {
+			return c.Core.Hears(m.ID) || d.links.state(runOf(m)).last == foundRelay || c.IsSlow(m.ID)
+		},
+	}
 	return d
 }
 
@@ -136,6 +147,7 @@ func (d *Detector) Changed() <-chan struct{} { return d.changed }
 
 // OnError records a failed request to m.
 func (d *Detector) OnError(m *gossip.Member, err error) {
+	d.silences.onError(m)
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, protocol.ErrPeerLost):
 		d.exits.suspect(m)
@@ -165,7 +177,10 @@ func (d *Detector) ProbeGateways() {
 }
 
 // OnResponse records m's first response after an error.
-func (d *Detector) OnResponse(m *gossip.Member) { d.links.onResponse(m) }
+func (d *Detector) OnResponse(m *gossip.Member) {
+	d.links.onResponse(m)
+	d.silences.onResponse(m)
+}
 
 // OnConnect gives a new Peer of m the route that is known to work.
 func (d *Detector) OnConnect(m *gossip.Member) {
@@ -177,7 +192,7 @@ func (d *Detector) OnConnect(m *gossip.Member) {
 // An Assessment is the basis of a view.
 type Assessment struct {
 	Members  []gossip.Member // those of gossip, and those that are still heard; sorted by ID
-	Excluded Runs            // to leave out of the view: Exited, and stepped-down members that no route reaches
+	Excluded Runs            // to leave out of the view: Exited, and silent or stepped-down members that no route reaches
 	Exited   Runs            // to pass to core.Core.Gone; one that is not among Members is returned only once
 }
 
@@ -192,6 +207,7 @@ func (d *Detector) Assess(gossiped, inView []gossip.Member, steppedDown ring.Mem
 	}
 	a := Assessment{Members: members, Exited: d.exits.collect(time.Now()), Excluded: d.links.exclude(steppedDown)}
 	maps.Copy(a.Excluded, a.Exited)
+	d.silences.addTo(a.Excluded)
 	d.departed.remove(a.Exited)
 	if slices.ContainsFunc(members, func(m gossip.Member) bool { return a.Exited.Has(&m) && !m.Draining && !m.Gateway }) {
 		for _, m := range d.departed.leavers(time.Now()) { // a holder has crashed, so a failover is waiting

@@ -186,7 +186,7 @@ func TestVerdicts(t *testing.T) {
 		"certificate is refused": {
 			ports{rejectsCertificate, rejectsCertificate, open}, protocol.ErrPeerRefused, verdicts{unreachable: true, excluded: true},
 		},
-		"host is lost": {ports{drops, drops, drops}, protocol.ErrPeerSilent, verdicts{}},
+		"host is lost": {ports{drops, drops, drops}, protocol.ErrPeerSilent, verdicts{excluded: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -202,8 +202,8 @@ func TestVerdicts(t *testing.T) {
 					}
 				}
 				w.failFor(2*time.Second, tc.err)
-				if w.Assess(w.members, nil, "c").Excluded.Has(w.b) != tc.expected.exited {
-					t.Error("without a step-down, expected only an exit to exclude b")
+				if w.Assess(w.members, nil, "c").Excluded.Has(w.b) != (tc.expected.excluded && !tc.expected.unreachable) {
+					t.Error("without a step-down, expected b to be excluded only if nothing reaches it")
 				}
 				time.Sleep(time.Minute)
 				if read() != tc.expected {

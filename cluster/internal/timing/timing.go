@@ -33,9 +33,11 @@ const (
 	// MaxFence is how far a node extends the default fence if its heartbeats are slow.
 	MaxFence = 10 * time.Second
 
-	// MinDetection and MaxDetection bound the measured time in which gossip declares one of up to 10 members dead.
+	// MinDetection is the shortest measured time in which gossip declares a member dead.
 	MinDetection = 1350 * time.Millisecond
-	MaxDetection = 3100 * time.Millisecond
+
+	// MaxSilence is when an unreachable holder with a normal fence leaves the view, even if gossip still lists it.
+	MaxSilence = 2500 * time.Millisecond
 
 	// MessageWait is when an unresponsive core counts as silent. Later responses still count within
 	// MaxFence, so a CPU-starved cluster keeps its quorum and resends nothing.

@@ -18,13 +18,13 @@ func TestInequalities(t *testing.T) {
 		{steadyHeartbeat + MessageWait, Fence, "the fence ends before a member counts as silent"},
 		{Fence + Fence/32, MinDetection, "with clock drift, a member with a shorter fence replaces a holder that still decides"},
 		{MinDetection, (1 + SuspicionMult) * ProbeInterval, "gossip is quicker than the fence assumes"},
-		{(1 + SuspicionMult) * ProbeInterval, MaxDetection, "gossip is slower than checks assume"},
+		{(1 + SuspicionMult) * ProbeInterval, MaxSilence, "gossip is slower than checks assume"},
 		{ProbeTimeout, ProbeInterval / 2, "indirect probes have too little time"},
 		// In a grace period, heartbeats keep a member in the view although gossip has dropped it.
 		{GatewayHeartbeat + Fence, MaxGracePeriod, "a grace period ends before silence could end it"},
 		{MaxGracePeriod, ForgetAfter, "some members forget a member that others still keep"},
 		// Settle debounces membership changes. HolderWait is a check's timeout without a holder.
-		{MaxDetection + Settle + Fence, HolderWait, "checks are rejected during the failover of a host"},
+		{MaxSilence + Settle + Fence, HolderWait, "checks are rejected during the failover of a host"},
 		// SyncLatency is the latency target of checks that wait for replication, and MaxBurst how
 		// long they may queue. MoveWait is the wait for a slow holder before on_lost applies.
 		{SyncLatency, MoveWait, "on_lost admits the checks of a burst"},
@@ -48,7 +48,7 @@ func TestInequalities(t *testing.T) {
 		// A node caches a denial for up to MaxDenialTTL; holders assume up to MaxDenial.
 		{MaxDenialTTL, MaxDenial, "a cached denial survives a reset"},
 		// An unfinished check keeps its tokens for MaxAttempt. A refund may take RefundFor.
-		{MaxAttempt + MaxDetection + Fence, RefundFor, "a refund does not survive a failover"},
+		{MaxAttempt + MaxSilence + Fence, RefundFor, "a refund does not survive a failover"},
 		// A charge with an unknown outcome is retried for RetakeFor, then fails as undecided.
 		{HolderWait, RetakeFor, "a check is undecided before its deadline"},
 		{RetakeFor + Fence, RefundFor, "a check is retried although its first charge cannot be refunded"},

@@ -1,0 +1,158 @@
+package members
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/cluster/protocol"
+)
+
+var lostHost = ports{drops, drops, drops}
+
+func (w *fixture) isExcluded() bool { return w.Assess(w.members, nil, "").Excluded.Has(w.b) }
+
+// isSignaled reports and clears the Detector's change signal.
+func (w *fixture) isSignaled() bool {
+	select {
+	case <-w.Changed():
+		return true
+	default:
+		return false
+	}
+}
+
+// awaitExclusion fails a request to b, and waits until it is excluded.
+func (w *fixture) awaitExclusion(t *testing.T) {
+	t.Helper()
+	w.OnError(w.b, protocol.ErrPeerSilent)
+	time.Sleep(timing.MaxSilence)
+	if !w.isSignaled() || !w.isExcluded() {
+		t.Fatal("b is not excluded, or the change was not signaled")
+	}
+}
+
+// Holders and gateways drop a holder at the same time after their last contact, and do not take it for exited.
+func TestSilentHolderLeavesView(t *testing.T) {
+	for isGateway, heartbeat := range map[bool]time.Duration{false: timing.Fence / timing.HeartbeatsPerFence, true: timing.GatewayHeartbeat} {
+		bubble.Test(t, func(t *testing.T) {
+			w := newFixture(t, lostHost)
+			w.members[0].Gateway = isGateway
+			w.Assess(w.members, nil, "")
+			w.with(func(s *fixtureState) { s.isHeard = true })
+			w.failFor(heartbeat+timing.Fence, protocol.ErrPeerSilent)
+			w.with(func(s *fixtureState) { s.isHeard = false })
+			time.Sleep(timing.MaxSilence - heartbeat - timing.Fence - time.Millisecond)
+			if w.isExcluded() {
+				t.Errorf("gateway %v: b is excluded early", isGateway)
+			}
+			time.Sleep(suspectPause + 2*time.Millisecond)
+			if !w.isExcluded() || w.hasExited() {
+				t.Errorf("gateway %v: expected b to be excluded, without an exit", isGateway)
+			}
+		})
+	}
+}
+
+func TestSilenceThatExcludesNobody(t *testing.T) {
+	for name, prepare := range map[string]func(*fixture){
+		"the core hears it":      func(w *fixture) { w.with(func(s *fixtureState) { s.isHeard = true }) },
+		"it may be busy":         func(w *fixture) { w.with(func(s *fixtureState) { s.isSlow = true }) },
+		"a relay reaches it":     func(w *fixture) { w.set(ports{drops, open, drops}) },
+		"it responds to gossip":  func(w *fixture) { w.set(ports{drops, drops, open}) },
+		"it is a gateway":        func(w *fixture) { w.b.Gateway = true },
+		"no other holder relays": func(w *fixture) { w.members[2].Gateway = true },
+		"this node's timers are late": func(w *fixture) {
+			w.set(ports{drops, drops, func(ctx context.Context) error {
+				defer time.Sleep(time.Second)
+				return drops(ctx)
+			}})
+		},
+		"two of three pings are lost": func(w *fixture) {
+			var pings atomic.Int32
+			w.set(ports{drops, drops, func(ctx context.Context) error {
+				if pings.Add(1)%3 == 0 {
+					return nil
+				}
+				return drops(ctx)
+			}})
+		},
+		"it is heard during the probe": func(w *fixture) {
+			time.AfterFunc(time.Second, func() { w.with(func(s *fixtureState) { s.isHeard = true }) })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				w := newFixture(t, lostHost)
+				t.Cleanup(func() { time.Sleep(time.Second) }) // a late probe must end within the bubble
+				prepare(w)
+				w.Assess(w.members, nil, "")
+				for range 100 {
+					w.failFor(100*time.Millisecond, protocol.ErrPeerSilent)
+					if w.isExcluded() {
+						t.Fatal("b is excluded")
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestResponseDuringProbeEndsSilence(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w := newFixture(t, lostHost)
+		w.OnError(w.b, protocol.ErrPeerSilent)
+		time.Sleep(time.Second)
+		w.OnResponse(w.b)
+		for range 100 {
+			time.Sleep(10 * time.Millisecond)
+			if w.isExcluded() {
+				t.Fatal("b is excluded after its response")
+			}
+		}
+		w.awaitExclusion(t)
+	})
+}
+
+func TestSilentHolderReturns(t *testing.T) {
+	for name, tc := range map[string]struct {
+		ports
+		within time.Duration
+	}{
+		"at its gossip port": {ports{drops, drops, open}, 3 * suspectPause},
+		"through a relay":    {ports{drops, open, drops}, 2 * silentInterval},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				w := newFixture(t, lostHost)
+				w.awaitExclusion(t)
+				w.set(tc.ports)
+				w.isSignaled()
+				time.Sleep(tc.within)
+				if !w.isSignaled() || w.isExcluded() {
+					t.Error("b is still excluded, or the change was not signaled")
+				}
+			})
+		})
+	}
+}
+
+// Once gossip has dropped a holder, its earlier silence does not delay its return, and costs no more probes.
+func TestGossipEndsSilence(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w := newFixture(t, lostHost)
+		w.awaitExclusion(t)
+		w.Assess(w.withoutB(), nil, "")
+		w.failFor(time.Second, protocol.ErrPeerSilent) // its last requests
+		if w.isExcluded() {
+			t.Error("b is excluded although gossip lists it again")
+		}
+		time.Sleep(timing.MaxSilence)
+		if w.isExcluded() || len(w.silences.byRun) > 0 {
+			t.Error("b is still watched")
+		}
+	})
+}
