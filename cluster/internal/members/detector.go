@@ -94,12 +94,7 @@ func NewDetector(c DetectorConfig) *Detector {
 	d.listings = listings{probes: &d.probes, byRun: map[core.Run]*listing{}}
 	d.departed = departures{probes: &d.probes, links: &d.links, byRun: map[core.Run]*departure{}}
 	d.grace = gracePeriods{core: c.Core, changed: d.changed}
-	d.silences = silences{
-		probes: &d.probes, tasks: &d.tasks, changed: d.changed, byRun: map[core.Run]*silence{},
-		mayRun: func(m *gossip.Member) bool {
-			return c.Core.Hears(m.ID) || d.links.state(runOf(m)).last == foundRelay || c.IsSlow(m.ID)
-		},
-	}
+	d.silences = silences{probes: &d.probes, links: &d.links, tasks: &d.tasks, core: c.Core, changed: d.changed, byRun: map[core.Run]*silence{}}
 	return d
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
 )
@@ -21,17 +22,20 @@ const maxProbeLateness = 50 * time.Millisecond
 // Silence is no evidence of an exit, so the core still counts the holder and waits for its fence.
 type silences struct {
 	probes  *probes
+	links   *links
 	tasks   *tasks
+	core    Core
 	changed chan<- struct{}
-	mayRun  func(*gossip.Member) bool // the core hears it, a relay reaches it, or it may only be busy
 
 	mu    sync.Mutex
 	byRun map[core.Run]*silence // each has a goroutine in watch; guarded by mu
 }
 
+// A silence is the state of a holder whose requests have failed recently.
 type silence struct {
-	isOngoing  bool // a request has failed, and the holder has not responded since
-	isExcluded bool // only while isOngoing
+	isOngoing  bool      // it has not responded since the last failure
+	isExcluded bool      // only while isOngoing
+	endedAt    time.Time // when it last responded after a failure, or zero
 }
 
 // onError watches m, if it is a holder that gossip still lists.
@@ -55,63 +59,89 @@ func (s *silences) onResponse(m *gossip.Member) {
 		if e.isExcluded {
 			wait.Signal(s.changed)
 		}
-		*e = silence{}
+		*e = silence{endedAt: time.Now()}
 	}
 }
 
-// watch probes run whenever nothing else shows that it is running, until its silence ends.
+// watch probes run whenever nothing else shows that it is running, until its requests have stopped failing.
+//
+// A frozen process and an overloaded one both accept connections without responding. Only a holder
+// that responded promptly until it fell silent counts as frozen. The others are left to gossip.
 func (s *silences) watch(ctx context.Context, run core.Run) {
-	for sleep(ctx, s.probes.scale(suspectPause)) && !s.removeIfEnded(run) {
-		m := s.probes.byRun(run)
+	wasHeard := s.core.Hears(run.ID)
+	for sleep(ctx, s.probes.scale(suspectPause)) {
+		e, isOver := s.review(run)
+		if isOver {
+			return
+		}
 		// Without a relay, only gossip's indirect probes can tell a lost host from a broken link.
-		if m == nil || s.mayRun(m) || len(s.probes.pickRelays(m)) == 0 {
-			continue
-		}
-		timeout, began := s.probeTimeout(), time.Now()
-		switch {
-		case s.respondsWithin(ctx, m, timeout):
-			s.onResponse(m)
-			sleep(ctx, s.probes.scale(brokenInterval)) // its requests may keep failing
-		case ctx.Err() == nil && time.Since(began) <= timeout+maxProbeLateness && !s.mayRun(m):
-			s.exclude(run)
+		if m := s.probes.byRun(run); e.isOngoing && m != nil && !s.mayRun(m) && len(s.probes.pickRelays(m)) > 0 {
+			s.probe(ctx, m, !wasHeard || !e.endedAt.IsZero())
 		}
 	}
 }
 
-// probeTimeout returns what remains of timing.MaxSilence when the core stops hearing a holder.
-func (s *silences) probeTimeout() time.Duration {
-	if s.probes.isHolder() {
-		return timing.MaxSilence - timing.Fence - timing.Fence/timing.HeartbeatsPerFence
-	}
-	return timing.MaxSilence - timing.Fence - timing.GatewayHeartbeat
-}
-
-// respondsWithin probes m's gossip port. Heartbeats cover its peer port, and the link monitor tries relays.
-func (s *silences) respondsWithin(ctx context.Context, m *gossip.Member, timeout time.Duration) bool {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	for !s.probes.gossip.Probe(ctx, *m) {
-		if !sleep(ctx, suspectPause) {
-			return false
-		}
-	}
-	return true
-}
-
-func (s *silences) removeIfEnded(run core.Run) bool {
+// review returns the state of run, and removes it once no request has failed for timing.MaxSilence.
+func (s *silences) review(run core.Run) (e silence, isOver bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	hasEnded := !s.byRun[run].isOngoing
-	if hasEnded {
+	e = *s.byRun[run]
+	isOver = !e.isOngoing && time.Since(e.endedAt) > timing.MaxSilence
+	if isOver {
 		delete(s.byRun, run)
 	}
-	return hasEnded
+	return e, isOver
 }
 
-func (s *silences) exclude(run core.Run) {
+func (s *silences) mayRun(m *gossip.Member) bool {
+	return s.core.Hears(m.ID) || s.links.state(runOf(m)).last == foundRelay || s.links.isSlow(m.ID)
+}
+
+// probe excludes m unless it shows life in what remains of timing.MaxSilence.
+func (s *silences) probe(ctx context.Context, m *gossip.Member, mayBeBusy bool) {
+	heartbeat := timing.GatewayHeartbeat
+	if s.probes.isHolder() {
+		heartbeat = timing.Fence / timing.HeartbeatsPerFence
+	}
+	deadline := time.Now().Add(timing.MaxSilence - heartbeat - timing.Fence) // see Core.Hears
+	switch {
+	case s.respondsBy(ctx, m, deadline, mayBeBusy):
+		s.onResponse(m)
+		sleep(ctx, s.probes.scale(brokenInterval)) // its requests may keep failing
+	case time.Since(deadline) <= maxProbeLateness && !s.mayRun(m):
+		s.exclude(m)
+	}
+}
+
+// respondsBy probes m's gossip port. Heartbeats cover its peer port, and the link monitor tries
+// relays. If m may be busy, an accepted connection counts as a response.
+func (s *silences) respondsBy(ctx context.Context, m *gossip.Member, deadline time.Time, mayBeBusy bool) bool {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	var connecting sync.WaitGroup
+	hasAccepted, responds := false, false
+	if mayBeBusy {
+		crash.Go(ctx, &connecting, func() {
+			s.probes.keepsConnection(ctx, m, func() {
+				hasAccepted = true
+				cancel()
+			})
+		})
+	}
+	for {
+		if responds = s.probes.gossip.Probe(ctx, *m); responds || !sleep(ctx, suspectPause) {
+			break
+		}
+	}
+	cancel()
+	connecting.Wait()
+	return responds || hasAccepted
+}
+
+func (s *silences) exclude(m *gossip.Member) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if e := s.byRun[run]; e.isOngoing {
+	if e := s.byRun[runOf(m)]; e.isOngoing {
 		e.isExcluded = true
 		wait.Signal(s.changed)
 	}
@@ -124,7 +154,7 @@ func (s *silences) addTo(excluded Runs) {
 	defer s.mu.Unlock()
 	for run, e := range s.byRun {
 		if _, isOut := excluded[run]; isOut || s.probes.byRun(run) == nil {
-			*e = silence{}
+			e.isOngoing, e.isExcluded = false, false
 		} else if e.isExcluded {
 			excluded[run] = struct{}{}
 		}

@@ -101,6 +101,43 @@ func TestSilenceThatExcludesNobody(t *testing.T) {
 	}
 }
 
+// Both accept connections without responding. Only their earlier responses tell them apart.
+func TestFrozenAndBusyHolders(t *testing.T) {
+	for name, tc := range map[string]struct {
+		wasHeard     bool
+		lateResponse time.Duration // how long before the silence; 0 for none
+		isExcluded   bool
+	}{
+		"prompt until it froze": {wasHeard: true, isExcluded: true},
+		"never heard":           {},
+		"late just before":      {wasHeard: true, lateResponse: timing.MaxSilence - suspectPause},
+		"late long before":      {wasHeard: true, lateResponse: timing.MaxSilence + 2*suspectPause, isExcluded: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				w := newFixture(t, lostHost)
+				w.with(func(s *fixtureState) { s.isHeard, s.connection = tc.wasHeard, drops })
+				if tc.lateResponse > 0 {
+					w.OnError(w.b, protocol.ErrPeerSilent)
+					w.OnResponse(w.b)
+					time.Sleep(tc.lateResponse)
+				}
+				w.failFor(time.Second, protocol.ErrPeerSilent)
+				w.with(func(s *fixtureState) { s.isHeard = false })
+				for range 50 {
+					w.failFor(100*time.Millisecond, protocol.ErrPeerSilent)
+					if w.isExcluded() && !tc.isExcluded {
+						t.Fatal("b is excluded")
+					}
+				}
+				if tc.isExcluded && !w.isExcluded() {
+					t.Error("b is not excluded")
+				}
+			})
+		})
+	}
+}
+
 func TestResponseDuringProbeEndsSilence(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		w := newFixture(t, lostHost)
