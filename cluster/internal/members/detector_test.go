@@ -65,6 +65,7 @@ type fixtureState struct {
 	route           protocol.Endpoint
 	probes, queries int
 	isHeard, isSlow bool
+	isRelaySilent   bool
 	absent          []core.Run
 	findable, met   []gossip.Member // unknown to the Detector, before and after Rejoin
 	listed          []string
@@ -115,10 +116,14 @@ func (w *fixture) with(change func(*fixtureState)) fixtureState {
 
 func (w *fixture) snapshot() fixtureState    { return w.with(func(*fixtureState) {}) }
 func (w *fixture) set(p ports)               { w.with(func(s *fixtureState) { s.ports = p }) }
-func (w *fixture) Hears(ring.Member) bool    { return w.snapshot().isHeard }
 func (w *fixture) Absent() []core.Run        { return w.snapshot().absent }
 func (w *fixture) hasExited() bool           { return w.Assess(w.members, nil, "").Exited.Has(w.b) }
 func (w *fixture) withoutB() []gossip.Member { return slices.Delete(slices.Clone(w.members), 1, 2) }
+
+func (w *fixture) Hears(id ring.Member) bool {
+	s := w.snapshot()
+	return s.isHeard || id != "b" && !s.isRelaySilent || id == "a" || id == "g"
+}
 
 func (w *fixture) Route(_ ring.Member, via protocol.Endpoint) {
 	w.with(func(s *fixtureState) { s.route = via })

@@ -2,6 +2,7 @@ package members
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -74,8 +75,7 @@ func (s *silences) watch(ctx context.Context, run core.Run) {
 		if isOver {
 			return
 		}
-		// Without a relay, only gossip's indirect probes can tell a lost host from a broken link.
-		if m := s.probes.byRun(run); e.isOngoing && m != nil && !s.mayRun(m) && len(s.probes.pickRelays(m)) > 0 {
+		if m := s.probes.byRun(run); e.isOngoing && m != nil && !s.mayRun(m) && s.hasRelay() {
 			s.probe(ctx, m, !wasHeard || !e.endedAt.IsZero())
 		}
 	}
@@ -95,6 +95,14 @@ func (s *silences) review(run core.Run) (e silence, isOver bool) {
 
 func (s *silences) mayRun(m *gossip.Member) bool {
 	return s.core.Hears(m.ID) || s.links.state(runOf(m)).last == foundRelay || s.links.isSlow(m.ID)
+}
+
+// hasRelay reports whether another holder responds and can relay. Otherwise the fault may be in this
+// node's own links, which only gossip's indirect probes can show.
+func (s *silences) hasRelay() bool {
+	return s.probes.relayer != nil && slices.ContainsFunc(s.probes.all(), func(m gossip.Member) bool {
+		return !m.Gateway && m.ID != s.probes.self && s.core.Hears(m.ID)
+	})
 }
 
 // probe excludes m unless it shows life in what remains of timing.MaxSilence.

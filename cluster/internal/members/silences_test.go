@@ -59,12 +59,14 @@ func TestSilentHolderLeavesView(t *testing.T) {
 
 func TestSilenceThatExcludesNobody(t *testing.T) {
 	for name, prepare := range map[string]func(*fixture){
-		"the core hears it":      func(w *fixture) { w.with(func(s *fixtureState) { s.isHeard = true }) },
-		"it may be busy":         func(w *fixture) { w.with(func(s *fixtureState) { s.isSlow = true }) },
-		"a relay reaches it":     func(w *fixture) { w.set(ports{drops, open, drops}) },
-		"it responds to gossip":  func(w *fixture) { w.set(ports{drops, drops, open}) },
-		"it is a gateway":        func(w *fixture) { w.b.Gateway = true },
-		"no other holder relays": func(w *fixture) { w.members[2].Gateway = true },
+		"the core hears it":              func(w *fixture) { w.with(func(s *fixtureState) { s.isHeard = true }) },
+		"it may be busy":                 func(w *fixture) { w.with(func(s *fixtureState) { s.isSlow = true }) },
+		"a relay reaches it":             func(w *fixture) { w.set(ports{drops, open, drops}) },
+		"it responds to gossip":          func(w *fixture) { w.set(ports{drops, drops, open}) },
+		"it is a gateway":                func(w *fixture) { w.b.Gateway = true },
+		"the other holder is silent too": func(w *fixture) { w.with(func(s *fixtureState) { s.isRelaySilent = true }) },
+		"the transport cannot relay":     func(w *fixture) { w.probes.relayer = nil },
+		"there is no other holder":       func(w *fixture) { w.members[2].Gateway = true },
 		"this node's timers are late": func(w *fixture) {
 			w.set(ports{drops, drops, func(ctx context.Context) error {
 				defer time.Sleep(time.Second)
