@@ -20,7 +20,8 @@ const maxProbeLateness = 50 * time.Millisecond
 // silences bounds the time for which an unreachable holder stays in the view. Gossip alone has no
 // such bound: it probes in random order, and a node that has just joined may miss the report of a death.
 //
-// Silence is no evidence of an exit, so the core still counts the holder and waits for its fence.
+// Silence is no evidence of an exit, so the core still counts the holder and waits for its fence. A
+// response on any route ends the exclusion.
 type silences struct {
 	probes  *probes
 	links   *links
@@ -72,10 +73,15 @@ func (s *silences) watch(ctx context.Context, run core.Run) {
 	wasHeard := s.core.Hears(run.ID)
 	for sleep(ctx, s.probes.scale(suspectPause)) {
 		e, isOver := s.review(run)
-		if isOver {
+		switch m := s.probes.byRun(run); {
+		case isOver:
 			return
-		}
-		if m := s.probes.byRun(run); e.isOngoing && m != nil && !s.mayRun(m) && s.hasRelay() {
+		case m == nil || !e.isOngoing:
+		case e.isExcluded:
+			if s.probes.respondsDirectly(ctx, m) {
+				s.onResponse(m)
+			}
+		case !s.mayRun(m) && s.hasRelay():
 			s.probe(ctx, m, !wasHeard || !e.endedAt.IsZero())
 		}
 	}

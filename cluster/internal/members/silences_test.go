@@ -2,6 +2,7 @@ package members
 
 import (
 	"context"
+	"fmt"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -156,26 +157,26 @@ func TestResponseDuringProbeEndsSilence(t *testing.T) {
 	})
 }
 
+// A response on any route ends the exclusion, whatever has changed since it began.
 func TestSilentHolderReturns(t *testing.T) {
-	for name, tc := range map[string]struct {
-		ports
-		within time.Duration
-	}{
-		"at its gossip port": {ports{drops, drops, open}, 3 * suspectPause},
-		"through a relay":    {ports{drops, open, drops}, 2 * silentInterval},
-	} {
-		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
-				w := newFixture(t, lostHost)
-				w.awaitExclusion(t)
-				w.set(tc.ports)
-				w.isSignaled()
-				time.Sleep(tc.within)
-				if !w.isSignaled() || w.isExcluded() {
-					t.Error("b is still excluded, or the change was not signaled")
-				}
+	routes := map[string]ports{"peer port": {open, drops, drops}, "relay": {drops, open, drops}, "gossip port": {drops, drops, open}}
+	for name, route := range routes {
+		for changes := range 1 << 3 {
+			t.Run(fmt.Sprintf("%s/%03b", name, changes), func(t *testing.T) {
+				bubble.Test(t, func(t *testing.T) {
+					w := newFixture(t, lostHost)
+					w.awaitExclusion(t)
+					w.with(func(s *fixtureState) {
+						s.ports, s.isRelaySilent, s.isSlow, s.isHeard = route, changes&1 != 0, changes&2 != 0, changes&4 != 0
+					})
+					w.isSignaled()
+					time.Sleep(2 * silentInterval)
+					if !w.isSignaled() || w.isExcluded() {
+						t.Error("b is still excluded, or the change was not signaled")
+					}
+				})
 			})
-		})
+		}
 	}
 }
 
