@@ -50,6 +50,9 @@ func (n *Node) Leave(ctx context.Context) (err error) {
 		return mayExit || n.evacuator.HasBegun()
 	})
 	n.evacuator.SendResignation(n.guard.Context(ctx))
+	if !n.evacuator.HasBegun() { // buckets may have come back meanwhile, if every holder in the view is leaving
+		n.evacuator.SendCopies(n.guard.Context(ctx))
+	}
 	return n.self.openGossip().Leave(ctx)
 }
 
