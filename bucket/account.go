@@ -56,7 +56,18 @@ func (a *account) allShares(present uint64) map[uint64]int64 {
 }
 
 // coalesceCutoff returns the branch whose share absorbs all older ones.
-func coalesceCutoff(branches []uint64) uint64 {
+//
+// Nothing marks a coalesced share, so the next merge must find the same cutoff or a later one. Empty
+// shares therefore do not count: they are not stored.
+func coalesceCutoff(present uint64, copies ...map[uint64]int64) uint64 {
+	branches := []uint64{present}
+	for _, shares := range copies {
+		for branch, share := range shares {
+			if share != 0 {
+				branches = append(branches, branch)
+			}
+		}
+	}
 	slices.Sort(branches)
 	branches = slices.Compact(branches)
 	return branches[max(len(branches)-maxShares, 0)]
@@ -122,7 +133,7 @@ func (a *account) endBranch(id accountID, present, next uint64) []State {
 	}
 	shares := a.allShares(present)
 	maps.DeleteFunc(shares, func(_ uint64, share int64) bool { return share == 0 })
-	shares = coalesceShares(shares, coalesceCutoff(append(slices.Collect(maps.Keys(shares)), next)))
+	shares = coalesceShares(shares, coalesceCutoff(next, shares))
 	for _, branch := range slices.Sorted(maps.Keys(shares)) {
 		amount := shares[branch]
 		key := shareKey(id, shareID{branch: branch, isNegative: amount < 0})

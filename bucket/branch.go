@@ -93,7 +93,7 @@ func firstError(errs []error) error {
 // restoreAccount raises the local shares to theirs. st is the key's state in their copy.
 func (s *Store) restoreAccount(now Instant, part int, id accountID, here *partitionCopy, st State, theirs map[uint64]int64) error {
 	a := here.account(id)
-	upTo := coalesceCutoff(slices.AppendSeq(slices.AppendSeq([]uint64{here.branch}, maps.Keys(a.shares)), maps.Keys(theirs)))
+	upTo := coalesceCutoff(here.branch, a.shares, theirs)
 	theirs = coalesceShares(theirs, upTo)
 	ours, earlier := coalesceShares(a.shares, upTo), a.sumEarlierShares()
 	for _, branch := range slices.Sorted(maps.Keys(theirs)) {

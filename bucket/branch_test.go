@@ -81,6 +81,28 @@ func TestBranchesCountEachChargeOnce(t *testing.T) {
 	})
 }
 
+// Two copies diverge for many branches, some of them without spend, and then merge back and forth.
+func TestCoalescedSharesCountOnce(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		copies, branch := []*branchCopy{newBranchCopy(t), newBranchCopy(t)}, uint64(Trunk)
+		for range rapid.IntRange(maxShares, maxShares+4).Draw(t, "branches") {
+			c := rapid.SampledFrom(copies).Draw(t, "copy")
+			branch++
+			c.must(c.Branch(0, 0, branch))
+			if rapid.IntRange(0, 3).Draw(t, "spends") < 3 {
+				c.spend(int(branch), 1)
+			}
+		}
+		for i := range 3 {
+			c := copies[i%2]
+			c.restore(copies[1-i%2])
+			if got, want := c.debts(); got > want {
+				t.Fatalf("the debt is %d, want at most %d", got, want)
+			}
+		}
+	})
+}
+
 func TestSharesAreBounded(t *testing.T) {
 	testtier.SkipUnderRace(t)
 	rapid.Check(t, func(t *rapid.T) {
