@@ -337,10 +337,19 @@ routes:
 			time.Sleep(30 * time.Millisecond)
 		}
 		start := func() (stop func()) {
-			web, webHost := s.serve("web", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			// Server.Shutdown closes idle connections, which fails a POST that is in transit: the gateway
+			// cannot know that it did not run. So this server closes each connection after a response.
+			var isStopping atomic.Bool
+			webListener, webHost := s.listen("web")
+			web := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				id, _ := io.ReadAll(r.Body)
-				run(string(id), r.Context().Value(http.LocalAddrContextKey).(net.Addr).String())
-			}))
+				run(string(id), webHost)
+				if isStopping.Load() {
+					w.Header().Set("Connection", "close")
+				}
+			})}
+			go web.Serve(webListener)
+			t.Cleanup(func() { _ = web.Close() })
 			l, rpcHost := s.listen("rpc")
 			rpc := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, call grpc.ServerStream) error {
 				var id wrapperspb.StringValue
@@ -355,7 +364,8 @@ routes:
 			return func() {
 				s.unlist("web", webHost)
 				s.unlist("rpc", rpcHost)
-				_ = web.Shutdown(t.Context())
+				isStopping.Store(true)
+				_ = webListener.Close()
 				rpc.GracefulStop()
 			}
 		}
