@@ -133,7 +133,7 @@ func (s *silences) respondsBy(ctx context.Context, m *gossip.Member, deadline ti
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	var connecting sync.WaitGroup
-	hasAccepted, responds := false, false
+	var hasAccepted, responds bool
 	if mayBeBusy {
 		crash.Go(ctx, &connecting, func() {
 			s.probes.keepsConnection(ctx, m, func() {
