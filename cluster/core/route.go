@@ -148,8 +148,10 @@ func (n *Core) expireRoutes(now bucket.Instant) {
 	}
 	t.expiredAt, t.isOutdated = now, false
 	for p := range n.parts {
-		switch target := n.rings.targetOf(p); {
+		switch holder, target := n.parts[p].holder, n.rings.targetOf(p); {
 		case target == nil, target == n.me, n.parts[p].replica.get().Exists():
+		case holder != nil && holder.lastEpoch != n.epoch && n.Hears(now, holder.id): // its ring may lack the target
+			t.isOutdated = true
 		case n.Hears(now, target.id):
 			n.Unlearn(ring.Partition(p))
 		default: // a silent target may never have got the partition
