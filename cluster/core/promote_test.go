@@ -215,6 +215,21 @@ func TestRoutesDoNotExpireToSilentTarget(t *testing.T) {
 	}
 }
 
+// A route to a former holder expires even if that holder fell silent before it saw the new view.
+func TestRoutesToSilentHolderExpire(t *testing.T) {
+	tc := newTestCluster(t)
+	tc.setViews("?a ?b ?c ?g", 100*time.Millisecond)
+	tc.setViews("a b ?c ?g", 4*time.Second)
+	tc.split([]ring.Member{"a"}, []ring.Member{"b", "c", "g"})
+	tc.setViews("a b c ?g", 8*time.Second)
+	gateway := tc.cores["g"]
+	for p := range simPartitions {
+		if holder, _ := gateway.Route(ring.Partition(p)); holder != gateway.rings.targetOf(p).id {
+			t.Fatalf("the gateway routes partition %d to %s, which is not its target", p, holder)
+		}
+	}
+}
+
 // Nobody tells a gateway of handoffs, so its routes to former holders must expire by themselves.
 func TestGatewayRoutesExpire(t *testing.T) {
 	tc := newTestCluster(t)
