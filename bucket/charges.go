@@ -48,7 +48,6 @@ type charge struct {
 	imported     bool // another store made it, and sent its name but not its ID
 	inOneCopy    bool // only one of two merged copies has it: see merging.go
 
-	key           shardKey // that of perKey
 	part          int
 	id            string // request ID; "" if absent or unknown
 	plan          *limit.Plan
@@ -176,7 +175,6 @@ func (rf *refunds) addCharge(now Instant, key string, c *charge) {
 		c.perKey.unlisted = c.perKey.unlistedBuf[:0]
 		all.byKey.add(c.perKey)
 	}
-	c.key = c.perKey.key
 	c.perKey.count++
 	all.queue.add(c)
 	if c.name != 0 {

@@ -55,7 +55,7 @@ func (rf *refunds) queueHold(c *charge, by Attempt) {
 	if !c.isReplicated || c.ephemeral || !rf.tracker.isTracking(c.part) {
 		return
 	}
-	r := rf.table.find(c.part, c.key.key)
+	r := rf.table.find(c.part, c.perKey.key.key)
 	if r == nil {
 		return
 	}
@@ -165,7 +165,7 @@ func (rf *refunds) exportHold(now Instant, c *charge, by Attempt) Reserved {
 
 func (rf *refunds) stateOfHold(now Instant, c *charge, by Attempt) holdState {
 	h := holdState{
-		key: c.key.key, name: c.name, attempt: by, cost: c.plan.Tokens(c.receipt.Units()), round: c.round,
+		key: c.perKey.key.key, name: c.name, attempt: by, cost: c.plan.Tokens(c.receipt.Units()), round: c.round,
 		left: max(c.until.Sub(rf.holdTime(now)), 1),
 	}
 	h.take = c.take
@@ -201,12 +201,12 @@ func (rf *refunds) exportHolds(now Instant, part int) (holds []Reserved) {
 			continue
 		}
 		rf.nameCharge(c)
-		before := allotted[c.key]
+		before := allotted[c.perKey.key]
 		for _, by := range c.attempts {
 			h := rf.stateOfHold(now, c, by)
 			if c.inOneCopy && !c.plan.Refills() && !c.plan.Slides() {
 				h.refundable = max(h.refundable-before, 0)
-				allotted[c.key] = before + min(h.refundable, c.receipt.Units())
+				allotted[c.perKey.key] = before + min(h.refundable, c.receipt.Units())
 			}
 			holds = append(holds, h.encode(c.plan.Limit()))
 		}
@@ -340,8 +340,8 @@ func (rf *refunds) importReceipt(now Instant, c *charge, h *holdState) {
 	if owes > h.debt {
 		return
 	}
-	if m := rf.byShard[i].merging[c.key.number]; m != nil {
-		if owed, ok := m.owed[c.key]; ok {
+	if m := rf.byShard[i].merging[c.perKey.key.number]; m != nil {
+		if owed, ok := m.owed[c.perKey.key]; ok {
 			c.inOneCopy, least = true, min(least, owes-owed)
 		}
 	}

@@ -65,7 +65,7 @@ func (rf *refunds) recordMerge(now Instant, part int, r *record, owed, incoming 
 	m.owed[key] = owed
 	owes := rf.extras.owed(now, i, r)
 	for c := range all.queue.all() {
-		if c.key != key || c.final || !compatiblePlans(rf.plans.at(r.plan()), c.plan) {
+		if c.perKey.key != key || c.final || !compatiblePlans(rf.plans.at(r.plan()), c.plan) {
 			continue
 		}
 		c.copySlack = rf.maxRefund(now, r, c)
@@ -88,7 +88,7 @@ func (rf *refunds) recordStepMerge(part int, r *record, here, incoming *steps.Lo
 		m.steps[shardKey{key.number, strings.Clone(key.key)}] = incoming
 	}
 	for c := range all.queue.all() {
-		if c.key == key && incoming.Returned(c.take) > here.Returned(c.take) {
+		if c.perKey.key == key && incoming.Returned(c.take) > here.Returned(c.take) {
 			c.take = 0
 		}
 	}
@@ -111,7 +111,7 @@ func (rf *refunds) boundRefund(now Instant, r *record, c *charge, slack int64) {
 
 // confirmInBothCopies records that the last merged copy also has c, refundable there up to least units.
 func (rf *refunds) confirmInBothCopies(now Instant, c *charge, least int64) {
-	r := rf.table.find(c.part, c.key.key)
+	r := rf.table.find(c.part, c.perKey.key.key)
 	if c.copySlack == 0 || r == nil || !compatiblePlans(rf.plans.at(r.plan()), c.plan) {
 		return
 	}

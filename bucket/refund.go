@@ -14,7 +14,7 @@ type Hold struct {
 }
 
 // Of returns the partition and the key of the charge.
-func (h *Hold) Of() (part int, key string) { return h.charge.part, h.charge.key.key }
+func (h *Hold) Of() (part int, key string) { return h.charge.part, h.charge.perKey.key.key }
 
 // Refund idempotently releases a failed attempt's holds. A charge without other holds is refunded,
 // less refill (see Bucket.Refund), and its request ID becomes reusable. There is no refund after a
@@ -90,9 +90,9 @@ func (s *Store) refundCharge(now Instant, c *charge) {
 	if c.round != 0 && !s.cancelReservation(now, c) {
 		return // the reservation was settled, or has expired
 	}
-	i, r := s.table.shardIndex(c.part), s.table.find(c.part, c.key.key)
+	i, r := s.table.shardIndex(c.part), s.table.find(c.part, c.perKey.key.key)
 	if c.id != "" && c.perKey.named[c.name] == c { // otherwise the ID was forgotten, and has been charged again
-		s.ids.forget(c.part, c.id, c.key.key)
+		s.ids.forget(c.part, c.id, c.perKey.key.key)
 		if r != nil && !c.ephemeral {
 			s.queueID(c.part, r, c.id)
 			s.tracker.markChanged(c.part, r, lowered)

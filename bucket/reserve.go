@@ -97,12 +97,12 @@ func (tx *txn) reserve(item *Item) (round uint64) {
 // cancelReservation undoes c's reservation, and reports whether it was active. The caller refunds
 // c. Comparing rounds keeps a late cancellation from hitting a newer reservation with that ID.
 func (s *Store) cancelReservation(now Instant, c *charge) bool {
-	res := s.reservations.find(now, c.part, c.key.key, c.id)
+	res := s.reservations.find(now, c.part, c.perKey.key.key, c.id)
 	if res == nil || res.state != active || res.round != c.round {
 		return false
 	}
 	if l := &res.perKey.returnable; l.has(res) && hasPeriod(c.plan) && compatiblePlans(s.plans.at(res.plan), c.plan) {
-		if r := s.table.find(c.part, c.key.key); r != nil && c.imported && !c.inOneCopy {
+		if r := s.table.find(c.part, c.perKey.key.key); r != nil && c.imported && !c.inOneCopy {
 			s.refunds.boundRefund(now, r, c, l.maxRefund(res)) // in a replica, each settlement of the key has counted against c
 		}
 		l.lowerFrom(res, c.receipt.Units())
@@ -112,7 +112,7 @@ func (s *Store) cancelReservation(now Instant, c *charge) bool {
 		state = settled // a slot's ID is reusable, so a late attempt takes it again. A repeated settlement must still be known
 	}
 	s.reservations.end(now+Instant(endedRetention), s.table.shardIndex(c.part), res, state, 0)
-	s.settleCopies(now, c.part, &Settlement{Key: c.key.key, ID: c.id})
+	s.settleCopies(now, c.part, &Settlement{Key: c.perKey.key.key, ID: c.id})
 	return true
 }
 

@@ -63,12 +63,12 @@ func (rf *refunds) recordSum(now Instant, part int, sums map[string]sum, incomin
 	all := rf.ensureShard(rf.table.shardIndex(part))
 	refundedAbove := map[string]int64{} // by key, in units
 	for _, c := range slices.Backward(slices.Collect(all.queue.all())) {
-		switch s, isSummed := sums[c.key.key]; {
+		switch s, isSummed := sums[c.perKey.key.key]; {
 		case !isSummed || c.part != part:
 		case !c.final:
-			rf.boundBySum(now, c, s, refundedAbove[c.key.key])
+			rf.boundBySum(now, c, s, refundedAbove[c.perKey.key.key])
 		case !c.imported:
-			refundedAbove[c.key.key] += max(c.refundedUnits, 0)
+			refundedAbove[c.perKey.key.key] += max(c.refundedUnits, 0)
 		}
 	}
 	for i := range incoming {
@@ -95,7 +95,7 @@ func (rf *refunds) recordSum(now Instant, part int, sums map[string]sum, incomin
 // boundBySum limits the refund of c, a local charge, unless confirmInBothCopies follows. refundedAbove
 // is the refunds of later charges, which do not lower c in the stack. The caller holds the shard lock.
 func (rf *refunds) boundBySum(now Instant, c *charge, s sum, refundedAbove int64) {
-	r := rf.table.find(c.part, c.key.key)
+	r := rf.table.find(c.part, c.perKey.key.key)
 	if r == nil || !compatiblePlans(rf.plans.at(r.plan()), c.plan) {
 		return
 	}

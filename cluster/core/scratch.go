@@ -20,9 +20,13 @@ func (a *arena[T]) take(n int) []T {
 	return a.block[from : from+n : from+n]
 }
 
-// reset invalidates all slices, and frees a mostly unused block.
+// maxKeptBlock is enough for one full message. Such a block outlasts a small use, because full and
+// small messages alternate under load.
+const maxKeptBlock = 1024
+
+// reset invalidates all slices. It frees a block that was not used, or a large one that was mostly unused.
 func (a *arena[T]) reset() {
-	if len(a.block) < cap(a.block)/8 {
+	if used := len(a.block); used == 0 || used < cap(a.block)/8 && cap(a.block) > maxKeptBlock {
 		a.block = nil
 	}
 	clear(a.block)

@@ -88,6 +88,18 @@ func TestArenaReusesAndShrinks(t *testing.T) {
 	if cap(a.block) > 3 {
 		t.Errorf("after small rounds it keeps room for %d values, want 3", cap(a.block))
 	}
+	alternate := func() {
+		round(1)
+		round(maxMessageParcels / 3)
+	}
+	alternate()
+	if allocs := testing.AllocsPerRun(10, alternate); allocs > 0 {
+		t.Errorf("small and full messages allocate %v times, want 0", allocs)
+	}
+	round(0)
+	if round(0); a.block != nil {
+		t.Errorf("an idle arena keeps room for %d values", cap(a.block))
+	}
 }
 
 func TestDecoderResetsBetweenMessages(t *testing.T) {

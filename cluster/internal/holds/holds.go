@@ -95,5 +95,5 @@ func New(c Config) (*Grants, *Refunds) {
 	q.queue = retry.New(retry.Config[Refund]{
 		Capacity: maxRefunds, Batch: refundBatch, DropOldest: true, MinPause: minRefundPause, MaxPause: maxRefundPause, Expired: q.expire,
 	})
-	return &Grants{config: c, mayRefund: q.MayRefund, receipts: receipts{entries: make(map[ID]receipt)}}, q
+	return &Grants{config: c, mayRefund: q.MayRefund}, q
 }

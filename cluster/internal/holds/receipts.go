@@ -1,6 +1,7 @@
 package holds
 
 import (
+	"slices"
 	"sync"
 
 	"github.com/noriahq/noria/bucket"
@@ -9,14 +10,18 @@ import (
 // receipts keeps peers' holds (refundable charges), bounded by count and age. The oldest is evicted
 // first, and stays charged.
 type receipts struct {
-	mu      sync.Mutex
-	entries map[ID]receipt // guarded by mu
-	queue   []ID           // queue[head:] has the IDs, oldest first; guarded by mu
-	head    int            // guarded by mu
-	holds   int            // total over all entries; guarded by mu
+	mu    sync.Mutex
+	queue []receipt // queue[head:] has the entries, oldest first; guarded by mu
+	head  int       // guarded by mu
+	added int       // entries ever added; guarded by mu
+	holds int       // total over all entries; guarded by mu
+
+	// numbers has the count of earlier entries. It has no pointers, so that the garbage collector skips it.
+	numbers map[bucket.Attempt]int // guarded by mu
 }
 
 type receipt struct {
+	attempt    bucket.Attempt
 	holds      []bucket.Hold
 	at         bucket.Instant
 	isRefunded bool // the refund has come, perhaps before the take
@@ -32,17 +37,18 @@ const (
 func (t *receipts) isRefunded(id ID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.entries[id].isRefunded
+	entry := t.find(id)
+	return entry != nil && entry.isRefunded
 }
 
 // add returns false if id was already refunded. The caller must then refund the holds.
 func (t *receipts) add(now bucket.Instant, id ID, holds []bucket.Hold) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if _, ok := t.entries[id]; ok {
+	if t.find(id) != nil {
 		return false
 	}
-	t.insert(id, receipt{holds: holds, at: now})
+	t.insert(receipt{attempt: id.Attempt(), holds: holds, at: now})
 	return true
 }
 
@@ -51,40 +57,50 @@ func (t *receipts) add(now bucket.Instant, id ID, holds []bucket.Hold) bool {
 func (t *receipts) refund(now bucket.Instant, id ID) []bucket.Hold {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	entry, ok := t.entries[id]
-	if !ok {
-		t.insert(id, receipt{at: now, isRefunded: true})
+	entry := t.find(id)
+	if entry == nil {
+		t.insert(receipt{attempt: id.Attempt(), at: now, isRefunded: true})
 		return nil
 	}
 	entry.isRefunded = true
-	t.entries[id] = entry
 	return entry.holds
 }
 
+// find returns nil for an unknown ID. The caller holds mu while it uses the result.
+func (t *receipts) find(id ID) *receipt {
+	number, ok := t.numbers[id.Attempt()]
+	if !ok {
+		return nil
+	}
+	return &t.queue[len(t.queue)-(t.added-number)]
+}
+
 // The caller holds mu.
-func (t *receipts) insert(id ID, e receipt) {
+func (t *receipts) insert(e receipt) {
 	t.holds += len(e.holds)
 	t.dropOld(0) // only for room, because a Clock decides on the age
-	t.entries[id] = e
-	t.queue = append(t.queue, id)
+	if t.numbers == nil {
+		t.numbers = make(map[bucket.Attempt]int)
+	}
+	t.numbers[e.attempt] = t.added
+	t.added++
+	t.queue = append(t.queue, e)
 }
 
 // The caller holds mu.
 func (t *receipts) dropOld(now bucket.Instant) {
 	for len(t.queue) > t.head {
-		oldest := t.queue[t.head]
-		entry := t.entries[oldest]
-		if len(t.entries) < maxReceipts && t.holds <= maxHolds && now.Sub(entry.at) <= receiptAge {
+		oldest := &t.queue[t.head]
+		if len(t.numbers) < maxReceipts && t.holds <= maxHolds && now.Sub(oldest.at) <= receiptAge {
 			break
 		}
-		t.holds -= len(entry.holds)
-		delete(t.entries, oldest)
-		t.queue[t.head] = ID{}
+		t.holds -= len(oldest.holds)
+		delete(t.numbers, oldest.attempt)
+		*oldest = receipt{}
 		t.head++
 	}
 	if t.head > len(t.queue)/2 {
-		t.queue = append(t.queue[:0], t.queue[t.head:]...)
-		t.head = 0
+		t.queue, t.head = slices.Delete(t.queue, 0, t.head), 0
 	}
 }
 
@@ -94,7 +110,6 @@ func (t *receipts) sweep(now bucket.Instant) {
 	defer t.mu.Unlock()
 	t.dropOld(now)
 	if len(t.queue) == 0 && cap(t.queue) > 1<<10 {
-		t.queue = nil
-		t.entries = make(map[ID]receipt)
+		t.queue, t.numbers = nil, nil
 	}
 }

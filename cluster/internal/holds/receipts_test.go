@@ -10,7 +10,7 @@ import (
 // A receipt records the refundable charges (holds) of one peer request.
 
 func TestReceiptsAreBounded(t *testing.T) {
-	all := receipts{entries: make(map[ID]receipt)}
+	all := receipts{}
 	const each = 100
 	for i := range uint64(2 * maxHolds / each) {
 		if !all.add(0, ID{"a", i + 1}, make([]bucket.Hold, each)) {
@@ -35,13 +35,13 @@ func TestReceiptsAreBounded(t *testing.T) {
 		t.Error("refundable charges were dropped")
 	}
 	all.sweep(bucket.Instant(receiptAge + time.Nanosecond))
-	if all.holds != 0 || len(all.entries) != 0 || all.queue != nil {
-		t.Errorf("%d of %d entries are left after their time", all.holds, len(all.entries))
+	if all.holds != 0 || len(all.numbers) != 0 || all.queue != nil {
+		t.Errorf("%d of %d entries are left after their time", all.holds, len(all.numbers))
 	}
 }
 
 func TestLaterTakeDropsNoReceipt(t *testing.T) {
-	all, late := receipts{entries: make(map[ID]receipt)}, bucket.Instant(2*receiptAge)
+	all, late := receipts{}, bucket.Instant(2*receiptAge)
 	all.add(0, ID{"a", 1}, make([]bucket.Hold, 1))
 	all.add(late, ID{"a", 2}, make([]bucket.Hold, 1))
 	if len(all.refund(late, ID{"a", 1})) != 1 {
