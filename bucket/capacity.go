@@ -77,9 +77,10 @@ const (
 )
 
 // limitSketch is a count-min sketch of keys per limit. Two limits collide with a chance of 1 in 67 million.
-type limitSketch [sketchRows][sketchCells]atomic.Int64
+// A cell overflows beyond 2 billion keys, which would take over 100 GB in one store.
+type limitSketch [sketchRows][sketchCells]atomic.Int32
 
-func (ks *limitSketch) add(k limitID, keys int64) {
+func (ks *limitSketch) add(k limitID, keys int32) {
 	for row := range ks {
 		ks[row][k.cell[row]].Add(keys)
 	}
@@ -90,7 +91,7 @@ func (ks *limitSketch) count(k limitID) int64 {
 	for row := 1; row < sketchRows; row++ {
 		least = min(least, ks[row][k.cell[row]].Load())
 	}
-	return least
+	return int64(least)
 }
 
 // keysOf estimates a limit's key count. It is exact if no other limit has the same plan.

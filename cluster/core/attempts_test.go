@@ -79,7 +79,7 @@ func TestSyncKeySurvivesSplitBrain(t *testing.T) {
 	a.Store.Hold(p)
 	s.takeAt(a, p, r)
 	a.Store.FreezeChanged(p)
-	a.parts[p].frozen.edit().onDeposed(true)
+	a.parts[p].frozen().edit().onDeposed(true)
 	s.do("repair", []string{"a"})
 	s.do("drain", []string{"a"})
 	s.wait("6s")

@@ -52,7 +52,7 @@ func (b *backlog) moveAwaitedFirst(queue []int) {
 // listAwaited returns the awaited partitions that m is about to send, at most one message's worth.
 func (b *backlog) listAwaited(m *member) (awaited []ring.Partition) {
 	for p := range b.awaited.below(len(b.parts)) {
-		if q := &b.parts[p]; q.claim.get().promisedBy == m && q.state != holding {
+		if q := &b.parts[p]; q.claim().get().promisedBy == m && q.state != holding {
 			awaited = append(awaited, ring.Partition(p))
 		}
 		if len(awaited) == maxMessageParcels {

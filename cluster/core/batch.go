@@ -35,9 +35,9 @@ func (c *SyncChange) Keeper(n *Core) (keeper ring.Member, ok bool) {
 	q := &n.parts[c.Partition]
 	switch c.term = cmp.Or(c.term, q.ownTerm); {
 	case q.state == absent && c.term == q.ownTerm: // handed off since the change
-		return q.receipt.keeper()
+		return q.receipt.get().keeper()
 	// Stale buckets may have another holder by now, and a suspended node has lost its quorum.
-	case q.state == stale, q.state == sending && q.outgoing.get().isStale, n.suspension.isActive, c.term != q.ownTerm:
+	case q.state == stale, q.state == sending && q.outgoing().get().isStale, n.suspension.isActive, c.term != q.ownTerm:
 		return "", false
 	}
 	if m := n.rings.heirOf(int(c.Partition)); m != nil {
@@ -131,7 +131,8 @@ func (b *batchBuilder) addKey(indexes []int) bool {
 	p, q := int(first.Partition), &n.parts[first.Partition]
 	if q.state != absent {
 		b.keeper = n.replicaKeeper(p)
-	} else if h := q.receipt.notice; q.receipt.awaitsQuorum() { // the receiver already has the change
+	} else if q.receipt.get().awaitsQuorum() { // the receiver already has the change
+		h := q.receipt.edit().needNotice()
 		b.keeper, b.notices = h.keeper, &awaitedNotice{first.Partition, h, b.notices}
 	}
 	count := len(indexes)

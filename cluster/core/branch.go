@@ -77,10 +77,10 @@ func (n *Core) branchHeld(now bucket.Instant) {
 	for p := 0; p < len(n.parts) && b.touched < maxStepCopies; p++ {
 		switch q := &n.parts[p]; {
 		case q.state != holding:
-		case q.branchBase.get().Term > 0:
+		case q.branchBase().get().Term > 0:
 			n.beginBranch(now, p, q.ownTerm)
-			n.copyIn(now, p, inStore).AddAncestor(now, q.branchBase.get())
-			q.branchBase.clear()
+			n.copyIn(now, p, inStore).AddAncestor(now, q.branchBase().get())
+			q.branchBase().clear()
 			n.recordCopy(now, p)
 			n.queueReplica(p)
 		case q.term < n.minority.term && q.closure != afterFailover:
@@ -139,7 +139,7 @@ func (m *minority) separatedAt(now bucket.Instant) []ring.Member {
 // in that era would make its real buckets look outdated.
 func (n *Core) lacksEra(p int, term Term) bool {
 	q := &n.parts[p]
-	return q.term.era() > max(term, q.saved.get().Term()).era()
+	return q.term.era() > max(term, q.saved().get().Term()).era()
 }
 
 // eraChoices is among how many of its own eras a node picks, in case the others know different holders.
@@ -183,7 +183,7 @@ func (n *Core) stashOlderEra(now bucket.Instant, p int, term Term) {
 		n.stopHolding(p, stale)
 		n.stats.countMove(GivenUp, "")
 	}
-	if q.state == stale && q.frozen.get().Term().era() < term.era() {
+	if q.state == stale && q.frozen().get().Term().era() < term.era() {
 		c := n.exportLocal(now, p, inStore)
 		n.dropBuckets(p)
 		n.mergeCopy(now, p, inSaved, c)

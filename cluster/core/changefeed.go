@@ -94,7 +94,7 @@ func (f *changeFeed) onDone(msg *Message, r *Reply) {
 		if q := &f.parts[pl.Partition]; len(pl.Changes) > 0 && pl.Term == q.ownTerm {
 			q.replication.update((*replication).onChangesDone)
 			if !isKept { // a former holder does not resend lost changes
-				q.frozen.update((*frozenCopy).divergeFromHeir)
+				q.frozen().update((*frozenCopy).divergeFromHeir)
 			}
 		}
 	}

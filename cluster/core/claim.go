@@ -42,7 +42,8 @@ func (n *Core) claimAll(now bucket.Instant) {
 	unasked := slices.ContainsFunc(n.order, func(m *member) bool { return !m.rechecked })
 	for p := range n.parts {
 		q := &n.parts[p]
-		q.claim.clear()
+		q.voidClaim()
+		q.claim().clear()
 		q.othersMayHave = q.state != absent && (q.othersMayHave || unasked)
 	}
 	n.claim.claimAt, n.claim.recheckAt, n.claim.recheckFrom = now, now, 0
@@ -87,13 +88,13 @@ func (n *Core) beginRound(now bucket.Instant) {
 		}
 		n.nothingToClaim = false
 		switch {
-		case q.claim.get().isPromised(now, n.Retry):
+		case q.claim().get().isPromised(now, n.Retry):
 		case q.state == holding:
 			toRecheck = append(toRecheck, p)
 		case isDue && len(c.wanted) < maxClaim:
 			c.wanted = append(c.wanted, p)
 		case isDue: // leave p for a later round
-			q.claim.update((*claimProgress).void)
+			q.voidClaim()
 			more = true
 		}
 	}
@@ -176,7 +177,7 @@ func (n *Core) sendClaims(now bucket.Instant, include func(m *member) bool) {
 	wanted := make([]ring.Partition, len(c.wanted))
 	for i, p := range c.wanted {
 		wanted[i] = ring.Partition(p)
-		n.parts[p].claim.edit().begin(c.round)
+		n.parts[p].beginClaim(c.round)
 	}
 	for _, m := range n.order {
 		if include(m) {
@@ -194,9 +195,9 @@ func (n *Core) onClaim(m *member, msg *Message) []Place {
 	for i, part := range msg.Wanted {
 		p := int(part)
 		q := &n.parts[p]
-		places[i] = Place{Partition: part, Term: max(q.term, q.outgoing.get().term), Copy: q.replica.get().Term(), Status: n.statusFor(m, p)}
+		places[i] = Place{Partition: part, Term: max(q.term, q.outgoing().get().term), Copy: q.replica.get().Term(), Status: n.statusFor(m, p)}
 		if !q.replica.get().Exists() && q.state == absent { // failover can use saved buckets instead
-			places[i].Copy = q.saved.get().Term()
+			places[i].Copy = q.saved().get().Term()
 		}
 		if q.state == absent && q.term > 0 && q.holder != m { // otherwise q.holder is only a guess
 			places[i].Holder = q.holder.name()
@@ -215,7 +216,7 @@ func (n *Core) statusFor(m *member, p int) Status {
 	q := &n.parts[p]
 	isTarget := n.rings.targetOf(p) == m
 	switch {
-	case q.state == sending && q.outgoing.get().receiver != m:
+	case q.state == sending && q.outgoing().get().receiver != m:
 		return Keeps // the other receiver may have it
 	case q.state != absent && isTarget:
 		return Sends
@@ -228,15 +229,15 @@ func (n *Core) statusFor(m *member, p int) Status {
 // promiseHandoff queues p in response to m's claim round.
 func (n *Core) promiseHandoff(m *member, p int, round uint64) {
 	q := &n.parts[p]
-	if q.state == sending && q.outgoing.get().round >= round {
+	if q.state == sending && q.outgoing().get().round >= round {
 		return // already in flight for this claim
 	}
-	q.outgoing.edit().promise(m, round)
+	q.outgoing().edit().promise(m, round)
 	n.queueHandoff(m, p)
 }
 
 func (n *Core) queueHandoff(m *member, p int) {
-	if q := &n.parts[p]; q.queued.addHandoff(m) {
+	if q := &n.parts[p]; markQueued(q.handoffMark(), m) {
 		if q.state != holding { // unserved partitions go first
 			m.handoffs = slices.Insert(m.handoffs, 0, p)
 			return
@@ -300,8 +301,8 @@ func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, repo
 			q.holder = n.nextHop(m, at.Holder)
 		}
 	case Sends:
-		if q.claim.get().round == c.round {
-			q.claim.edit().expect(now, m, n.Retry)
+		if q.claimRound == c.round {
+			q.claim().edit().expect(now, m, n.Retry)
 		}
 		fallthrough
 	case Keeps:

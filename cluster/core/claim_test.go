@@ -190,8 +190,8 @@ func TestRejectedHandoffResumesAtNewTerm(t *testing.T) {
 			t.Errorf("%s gave up %d partitions that no other node has", id, got)
 		}
 		for p := range c.parts {
-			if q := &c.parts[p]; q.state == holding && q.outgoing.get().term > q.ownTerm {
-				t.Errorf("%s holds partition %d at term %d, and reports term %d to claimers", id, p, q.ownTerm, q.outgoing.get().term)
+			if q := &c.parts[p]; q.state == holding && q.outgoing().get().term > q.ownTerm {
+				t.Errorf("%s holds partition %d at term %d, and reports term %d to claimers", id, p, q.ownTerm, q.outgoing().get().term)
 			}
 		}
 	}

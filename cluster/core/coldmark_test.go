@@ -29,7 +29,7 @@ func TestRecoveredBucketsClearOneLoss(t *testing.T) {
 				a.keepColdReplica(tc, p)
 				a.startOrphan(tc.now, p, nil)
 			}
-			q.claim.edit().round = 999
+			q.claimRound = 999
 			a.receiveParcel(tc.now, b, &Parcel{Partition: ring.Partition(p), Term: term, Round: 999, Chunks: 1, Stale: true})
 			if _, cold := a.Store.Cold(p); cold != twice {
 				t.Errorf("partition %d is cold: %[3]v; lost twice: %[2]v", p, twice, cold)

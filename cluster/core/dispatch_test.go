@@ -57,7 +57,7 @@ func FuzzTell(f *testing.F) {
 		for i := range 20 {
 			msg.Boot = 1
 			for j := range msg.Parts { // match the last claim
-				msg.Parts[j].Round = tc.cores["a"].parts[int(msg.Parts[j].Partition)%simPartitions].claim.get().round
+				msg.Parts[j].Round = tc.cores["a"].parts[int(msg.Parts[j].Partition)%simPartitions].claimRound
 			}
 			r := tc.cores["a"].Tell(tc.now, "b", msg)
 			if _, err := ReadReply(r.Append(nil)); err != nil {
@@ -83,9 +83,9 @@ func (n *Core) checkBounds() error {
 		}
 	}
 	for p := range n.parts {
-		if len(n.parts[p].claim.get().mergedTerms) > len(n.members) ||
-			n.parts[p].incoming != nil && len(n.parts[p].incoming.chunks.got) > maxChunks/64+1 {
-			return fmt.Errorf("partition %d: merged from %d, parcels %+v", p, len(n.parts[p].claim.get().mergedTerms), n.parts[p].incoming)
+		if len(n.parts[p].claim().get().mergedTerms) > len(n.members) ||
+			n.parts[p].incoming().get() != nil && len(n.parts[p].incoming().get().chunks.got) > maxChunks/64+1 {
+			return fmt.Errorf("partition %d: merged from %d, parcels %+v", p, len(n.parts[p].claim().get().mergedTerms), n.parts[p].incoming().get())
 		}
 	}
 	return nil

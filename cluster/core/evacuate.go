@@ -47,7 +47,7 @@ func (e Evacuation) Remaining() (all []ring.Partition, unreplicated int) {
 	for p := range e.core.parts {
 		q := &e.core.parts[p]
 		switch heir := q.replication.get().heir; {
-		case q.saved.get().Exists(), q.replica.get().maybeLastCopy, q.state != absent && (heir == nil || heir.draining):
+		case q.saved().get().Exists(), q.replica.get().maybeLastCopy, q.state != absent && (heir == nil || heir.draining):
 			all = append(all, ring.Partition(p))
 		case q.state != absent, e.core.isReplicaNeeded(p): // after a pause, the other copy may be gone already
 			replicated = append(replicated, ring.Partition(p))
@@ -100,7 +100,7 @@ func (e Evacuation) Pack(now bucket.Instant, queue []ring.Partition) (all []*Mes
 }
 
 func (q *partition) placesToEvacuate(now bucket.Instant) (all []place) {
-	if q.saved.get().Exists() {
+	if q.saved().get().Exists() {
 		all = append(all, inSaved)
 	}
 	if newest, ok := q.newestPlace(now); ok {

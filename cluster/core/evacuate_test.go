@@ -457,8 +457,8 @@ func TestEvacuatedCopyAbsorbsReplicaThatWouldHideIt(t *testing.T) {
 		c := tc.cores["b"].exportLocal(tc.now, p, inStore)
 		c.Last.Term, c.Full.Term = tt.term, tt.term
 		EvacuationOf(heir).keep(tc.now, from, p, c)
-		if q := &heir.parts[p]; q.replica.get().Exists() == tt.isAbsorbed || !q.saved.get().Exists() {
-			t.Errorf("%s: replica %+v, saved %+v; want the replica absorbed: %t", name, q.replica.get(), q.saved.get(), tt.isAbsorbed)
+		if q := &heir.parts[p]; q.replica.get().Exists() == tt.isAbsorbed || !q.saved().get().Exists() {
+			t.Errorf("%s: replica %+v, saved %+v; want the replica absorbed: %t", name, q.replica.get(), q.saved().get(), tt.isAbsorbed)
 		}
 	}
 }

@@ -23,7 +23,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 	round := c.round
 	c.round = 0
 	for i, p := range c.wanted {
-		if q := &n.parts[p]; !c.unanswered && !c.elsewhere[i] && q.claim.get().round == round {
+		if q := &n.parts[p]; !c.unanswered && !c.elsewhere[i] && q.claimRound == round {
 			q.othersMayHave = false
 		}
 	}
@@ -37,7 +37,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 	var fetch map[*member][]int
 	for i, p := range c.wanted {
 		q := &n.parts[p]
-		if c.elsewhere[i] || !n.wantsPartition(p) || q.claim.get().round != round || q.term == 0 && !n.mayBootstrap(now) {
+		if c.elsewhere[i] || !n.wantsPartition(p) || q.claimRound != round || q.term == 0 && !n.mayBootstrap(now) {
 			continue
 		}
 		n.stashOlderReplica(now, p, q.floor.announced.Term) // the lost copy may lack it
@@ -50,8 +50,8 @@ func (n *Core) concludeRound(now bucket.Instant) {
 			fetch = map[*member][]int{}
 		}
 		fetch[next.at] = append(fetch[next.at], p)
-		q.claim.edit().expect(now, next.at, n.Retry)
-		q.claim.edit().onFetch(next.description)
+		q.claim().edit().expect(now, next.at, n.Retry)
+		q.claim().edit().onFetch(next.description)
 	}
 	for _, m := range n.order {
 		if ps := fetch[m]; len(ps) > 0 {
@@ -122,7 +122,7 @@ func (n *Core) nextFetch(now bucket.Instant, p int, reported []reportedCopy) (ne
 	for i := range reported {
 		r := &reported[i]
 		switch {
-		case r.Term() <= q.claim.get().mergedTerms[r.at.id], floor.IsOld(&r.description):
+		case r.Term() <= q.claim().get().mergedTerms[r.at.id], floor.IsOld(&r.description):
 		case slices.ContainsFunc(local[:], func(o description) bool { return o.Term() > r.Term() || compare(o, r.description) == copies.Includes }):
 		case slices.ContainsFunc(reported, func(o reportedCopy) bool { return compare(r.description, o.description) == copies.Included }):
 		case next == nil || r.Newest().Compare(next.Newest()) > 0:
@@ -135,8 +135,8 @@ func (n *Core) nextFetch(now bucket.Instant, p int, reported []reportedCopy) (ne
 // describeAll describes the local copies that a failover can start from, by place.
 func (q *partition) describeAll(now bucket.Instant) (all [3]description) {
 	all[inStore], all[inReplicas] = q.describeOwn(now), q.replica.get().description
-	if q.saved.get().isJournaled {
-		all[inSaved] = q.saved.get().description
+	if q.saved().get().isJournaled {
+		all[inSaved] = q.saved().get().description
 	}
 	return all
 }
@@ -169,13 +169,13 @@ func (n *Core) HearAllHeld() {
 }
 
 // newestTerm returns the highest term of the frozen buckets and the replica, or 0.
-func (q *partition) newestTerm() Term { return max(q.frozen.get().Term(), q.replica.get().Term()) }
+func (q *partition) newestTerm() Term { return max(q.frozen().get().Term(), q.replica.get().Term()) }
 
 // startOrphan makes this node the holder of p, using its local copies. If they may lack spend, it
 // starts an era and a branch.
 func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 	q, floor := &n.parts[p], n.floorOf(now, p)
-	n.recordTerm(p, q.floor.watermark.Term)
+	n.recordTerm(p, q.floor.watermark.get().Term)
 	local, hasLeftovers := q.describeAll(now), q.replica.get().hasLeftovers()
 	n.mergeCurrent(now, p)
 	own := q.describeOwn(now)
@@ -184,7 +184,7 @@ func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 	switch wasHeld := q.term > 0 || n.allHeld; {
 	case UpgradeOf(n).isPartial(q, wasHeld): // from pre-journal snapshots, of which one is missing
 		how, isPartial = Founded, true
-	case !wasHeld && !q.saved.get().Exists():
+	case !wasHeld && !q.saved().get().Exists():
 		how = Founded
 	case wasHeld && !isComplete:
 		how = Cold
@@ -202,10 +202,10 @@ func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 	if isBranch || isMinority && n.Journal != nil {
 		n.beginBranch(now, p, term)
 	} else if isMinority { // usually just a crash, whose failover a branch would make several times as slow
-		q.branchBase.set(own.Base())
+		q.branchBase().set(own.Base())
 		n.backlog.hasBranches = true
 	}
-	if isComplete && term.era() != own.Full.Term.era() && q.branchBase.get().Term == 0 {
+	if isComplete && term.era() != own.Full.Term.era() && q.branchBase().get().Term == 0 {
 		n.copyIn(now, p, inStore).AddAncestor(now, own.Base())
 	}
 	if how == Founded {
@@ -232,13 +232,14 @@ func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 func (n *Core) resumableReplication(q *partition, term Term) replication {
 	r := q.replication.get()
 	was := cmp.Or(r.heir, r.formerHeir, r.missingHeir)
-	if was == nil || !q.frozen.get().isOwn || q.term != q.ownTerm || term.era() != q.term.era() {
+	if was == nil || !q.frozen().get().isOwn || q.term != q.ownTerm || term.era() != q.term.era() {
 		return replication{}
 	}
-	if r.heir = n.members[was.id]; r.heir == nil || r.heir.boot != was.boot {
+	heir := n.members[was.id]
+	if heir == nil || heir.boot != was.boot {
 		return replication{}
 	}
-	return r
+	return replication{heir: heir, heirSeq: r.heirSeq, heirMissedSome: r.heirMissedSome}
 }
 
 // mergeCurrent merges the replica of p into Config.Store, and the saved buckets unless they are older.
@@ -247,13 +248,13 @@ func (n *Core) mergeCurrent(now bucket.Instant, p int) {
 	if r := q.replica.get(); r.Exists() {
 		// An unfinished handoff may have left ended reservations. With the replica's higher usage, the
 		// retry of a settlement would be ignored.
-		if q.state == absent && q.incoming != nil && floor.IsComplete(&r.description) {
+		if q.state == absent && q.incoming().get() != nil && floor.IsComplete(&r.description) {
 			n.Store.Drop(p)
 		}
 		n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inReplicas))
 		n.replicas.drop(p)
 	}
-	if c := q.saved.get(); c.mayComplete(q.frozen.get().description, floor) {
+	if c := q.saved().get(); c.mayComplete(q.frozen().get().description, floor) {
 		n.recordTerm(p, c.Term())
 		n.mergeSaved(now, p)
 	}
@@ -272,7 +273,7 @@ func (n *Core) mayBeBehind(floor copyFloor, term Term, local []description, repo
 
 // orphanTerm returns q's starting term. isExact means it starts from a replica or a current journaled copy.
 func (n *Core) orphanTerm(now bucket.Instant, q *partition, how How, isExact bool) Term {
-	switch term := max(q.term, q.saved.get().Term()); {
+	switch term := max(q.term, q.saved().get().Term()); {
 	case how == Founded && term == 0 && !n.saved.outlastsRuns: // no copy from an earlier cluster can turn up
 		return 1
 	case how == Cold, !isExact:

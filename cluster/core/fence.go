@@ -180,7 +180,7 @@ func (n *Core) stopDeciding(now bucket.Instant) {
 		case sending: // the handoff must not transfer ownership
 			n.makeStale(p)
 		case absent, stale:
-			q.receipt.abandon()
+			q.receipt.update((*handoffReceipt).abandon)
 		}
 	}
 }

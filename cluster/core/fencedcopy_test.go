@@ -67,7 +67,7 @@ func TestRetryAtBranchReplacesUnconfirmedAttempt(t *testing.T) {
 		s.do("isolate", []string{"a"})
 		s.do("kill", []string{"d"}) // so that b and c are only half of the recent voters
 		s.wait("4s")
-		if got := a.parts[p].frozen.get().Confirmed; got != o.Msg.Round {
+		if got := a.parts[p].frozen().get().Confirmed; got != o.Msg.Round {
 			t.Errorf("the fenced copy was last confirmed by message %d, want %d", got, o.Msg.Round)
 		}
 		reserve(s.holderOf(p), "retried", 3)
@@ -93,7 +93,7 @@ func TestLoneHolderConfirmsBeyondAnyReplica(t *testing.T) {
 		t.Fatalf("the keeper is %q, %t", keeper, ok)
 	}
 	a.stopDeciding(tc.now)
-	if got := a.parts[c.Partition].frozen.get().Confirmed; got != copies.Final {
+	if got := a.parts[c.Partition].frozen().get().Confirmed; got != copies.Final {
 		t.Errorf("the copy was last confirmed by message %d, want %d", got, copies.Final)
 	}
 }
@@ -105,7 +105,7 @@ func TestConfirmationAfterFencingCounts(t *testing.T) {
 	c := reserveSync(tc, a, "k", 0)
 	o, _ := a.Copy(tc.now, c.Partition, c.Key, c.ID, false)
 	a.stopDeciding(tc.now)
-	frozen := a.parts[c.Partition].frozen.edit()
+	frozen := a.parts[c.Partition].frozen().edit()
 	if frozen.Confirmed != copies.First {
 		t.Errorf("before the reply, the copy was last confirmed by message %d", frozen.Confirmed)
 	}
@@ -125,7 +125,7 @@ func TestKnownHeirHadAll(t *testing.T) {
 		p := heldBy(a)
 		forget(a.parts[p].announcement.edit())
 		a.stopHolding(p, stale)
-		if !a.parts[p].frozen.get().heirHadAll {
+		if !a.parts[p].frozen().get().heirHadAll {
 			t.Errorf("after %s, the copy counts as ahead of its heir's", name)
 		}
 	}

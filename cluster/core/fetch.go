@@ -47,7 +47,7 @@ func (n *Core) sendFetch(now bucket.Instant, m *member, round uint64, orphans []
 func (n *Core) onFetch(m *member, msg *Message) {
 	for _, part := range msg.Wanted {
 		p := int(part)
-		if (n.parts[p].replica.get().Exists() || n.parts[p].saved.get().Exists()) && n.rings.targetOf(p) == m {
+		if (n.parts[p].replica.get().Exists() || n.parts[p].saved().get().Exists()) && n.rings.targetOf(p) == m {
 			m.fetches.add(p, msg.Round)
 		}
 	}
@@ -78,7 +78,7 @@ func (n *Core) exportFetched(now bucket.Instant, m *member, p int, round uint64)
 		n.stashReplica(now, p)
 	}
 	switch {
-	case q.state != absent, !q.replica.get().Exists() && !q.saved.get().Exists():
+	case q.state != absent, !q.replica.get().Exists() && !q.saved().get().Exists():
 		return nil
 	case !q.replica.get().Exists():
 		from = inSaved
@@ -90,7 +90,7 @@ func (n *Core) exportFetched(now bucket.Instant, m *member, p int, round uint64)
 // restarted heir has the full replica on disk, and only the later changes in memory.
 func (q *partition) isReplicaSplit() bool {
 	r := q.replica.get()
-	return r.isOrphaned() && r.FullSeq() == 0 && q.saved.get().mayComplete(r.description, copyFloor{Announced: q.floor.announced})
+	return r.isOrphaned() && r.FullSeq() == 0 && q.saved().get().mayComplete(r.description, copyFloor{Announced: q.floor.announced})
 }
 
 // recordArrival schedules a claim round after stale buckets of p arrive.

@@ -35,48 +35,48 @@ func (n *Core) bulkPacker(now bucket.Instant, m *member, kind Kind) *packer {
 // packHandoff freezes p and packs it for m, unless the handoff is obsolete.
 func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 	q := &n.parts[p]
-	q.queued.removeHandoff(m)
-	if !q.outgoing.get().isDue(m) || q.state == absent {
+	unmarkQueued(q.handoffMark(), m)
+	if !q.outgoing().get().isDue(m) || q.state == absent {
 		return
 	}
 	if q.state == holding && n.rings.targetOf(p) != m { // the view has changed since the claim
-		q.outgoing.edit().cancel()
+		q.outgoing().edit().cancel()
 		return
 	}
 	if q.state != sending {
-		q.outgoing.edit().begin(q.term, q.state == stale)
+		q.outgoing().edit().begin(q.term, q.state == stale)
 	}
 	wasHolding := q.state == holding
 	n.stopHolding(p, sending)
 	if wasHolding {
-		q.frozen.edit().onSent(q.outgoing.get().term)
+		q.frozen().edit().onSent(q.outgoing().get().term)
 		n.recordCopy(now, p) // journaled as the receiver's first replica
 	}
-	if q.outgoing.get().isStale && q.replica.get().Exists() && !q.replica.get().isFrom(m) && !q.hasPartOfLaterEra() {
+	if q.outgoing().get().isStale && q.replica.get().Exists() && !q.replica.get().isFrom(m) && !q.hasPartOfLaterEra() {
 		// The receiver will not fetch another holder's replica, and may use this node as its heir.
 		n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inReplicas))
 	}
-	if q.outgoing.get().isStale && n.needsSaved(now, p) { // nor will it fetch the saved buckets, which stay
+	if q.outgoing().get().isStale && n.needsSaved(now, p) { // nor will it fetch the saved buckets, which stay
 		n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inSaved))
 	}
 	n.routes.publish(p)
-	header := handoffParcel(ring.Partition(p), q.outgoing.get().round, q.outgoing.get().isStale)
-	header.attempt = q.outgoing.get().attempt + 1
-	parcels := packTransfer(m, Handoff, n.exportTransfer(now, inStore, Handoff, header), int(q.outgoing.get().parcels))
-	q.outgoing.edit().onSent(&parcels[0])
+	header := handoffParcel(ring.Partition(p), q.outgoing().get().round, q.outgoing().get().isStale)
+	header.attempt = q.outgoing().get().attempt + 1
+	parcels := packTransfer(m, Handoff, n.exportTransfer(now, inStore, Handoff, header), int(q.outgoing().get().parcels))
+	q.outgoing().edit().onSent(&parcels[0])
 	k.add(parcels...)
 }
 
 // needsSaved reports whether p's saved buckets are a complete copy of the term, and its frozen ones are not.
 func (n *Core) needsSaved(now bucket.Instant, p int) bool {
-	floor, frozen, saved := n.floorOf(now, p), n.parts[p].frozen.get(), n.parts[p].saved.get()
+	floor, frozen, saved := n.floorOf(now, p), n.parts[p].frozen().get(), n.parts[p].saved().get()
 	return saved.isJournaled && saved.Term() == frozen.Term() && floor.IsComplete(&saved.description) && !floor.IsComplete(&frozen.description)
 }
 
 // hasPartOfLaterEra reports whether q has full frozen buckets and a partial replica from after a cold
 // start. To an older release, their union would be incomplete, and could not end the cold start.
 func (q *partition) hasPartOfLaterEra() bool {
-	return q.frozen.get().FullSeq() > 0 && q.replica.get().FullSeq() == 0 && q.replica.get().Term().era() > q.frozen.get().Term().era()
+	return q.frozen().get().FullSeq() > 0 && q.replica.get().FullSeq() == 0 && q.replica.get().Term().era() > q.frozen().get().Term().era()
 }
 
 func (n *Core) queueBulk(now bucket.Instant, m *member, msg *Message) {
@@ -90,11 +90,11 @@ func (n *Core) queueBulk(now bucket.Instant, m *member, msg *Message) {
 // completeHandoff records that the receiver has p at term.
 func (n *Core) completeHandoff(now bucket.Instant, p int, term Term) {
 	q := &n.parts[p]
-	if !q.outgoing.get().isStale {
-		q.receipt.issue(q.outgoing.edit())
-		n.stats.countMove(HandedOver, q.outgoing.get().receiver.id)
+	if !q.outgoing().get().isStale {
+		q.receipt.edit().issue(q.outgoing().get())
+		n.stats.countMove(HandedOver, q.outgoing().get().receiver.id)
 	}
-	n.keepAsReplica(now, p, q.outgoing.get().receiver, term)
+	n.keepAsReplica(now, p, q.outgoing().get().receiver, term)
 }
 
 // onHandoffReply completes, retries or aborts a handoff. r is nil if there was no reply.
@@ -111,13 +111,13 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 				q.replica.edit().onFetched()
 			}
 		}
-		if q.state != sending || q.outgoing.get().receiver != m || q.outgoing.get().round != pl.claimRound() {
+		if q.state != sending || q.outgoing().get().receiver != m || q.outgoing().get().round != pl.claimRound() {
 			continue
 		}
 		switch {
-		case !q.outgoing.get().isLastAttempt(pl) && (r == nil || slices.Contains(r.Partly, pl.Partition)): // a later attempt is in flight
+		case !q.outgoing().get().isLastAttempt(pl) && (r == nil || slices.Contains(r.Partly, pl.Partition)): // a later attempt is in flight
 		case r == nil: // outcome unknown: resend
-			q.outgoing.edit().onLost()
+			q.outgoing().edit().onLost()
 			n.queueHandoff(m, p)
 		case slices.Contains(r.Taken, pl.Partition):
 			term := pl.Term
@@ -126,14 +126,14 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 			}
 			n.completeHandoff(now, p, term)
 		case slices.Contains(r.Partly, pl.Partition):
-			if q.outgoing.edit().onAcked() { // a delayed parcel made m discard part of this attempt
+			if q.outgoing().edit().onAcked() { // a delayed parcel made m discard part of this attempt
 				n.queueHandoff(m, p)
 			}
-		case slices.Contains(r.Never, pl.Partition) && !q.outgoing.get().isStale && q.term == q.ownTerm:
+		case slices.Contains(r.Never, pl.Partition) && !q.outgoing().get().isStale && q.term == q.ownTerm:
 			// No attempt arrived, since m never had their shared term. None can arrive later, since
 			// m has voided their claims.
 			before := q.replication.get()
-			n.becomeHolder(now, p, q.outgoing.get().term) // others may know this term and reject an older one
+			n.becomeHolder(now, p, q.outgoing().get().term) // others may know this term and reject an older one
 			q.replication.edit().resume(before)
 		default: // p may have arrived, and even moved on
 			q.holder = m

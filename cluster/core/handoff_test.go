@@ -117,7 +117,7 @@ func TestFencedSenderRestoresSpendOfLostHandoff(t *testing.T) {
 	ids := sortedKeys(s.cores)
 	sender := s.cores[ids[slices.IndexFunc(ids, func(id ring.Member) bool { return slices.ContainsFunc(s.cores[id].parts, isSending) })]]
 	p := slices.IndexFunc(sender.parts, isSending)
-	silent, sent := []string{string(sender.Self)}, sender.parts[p].outgoing.get()
+	silent, sent := []string{string(sender.Self)}, sender.parts[p].outgoing().get()
 	for _, id := range ids {
 		if c := s.cores[id]; c.parts[p].replica.get().Exists() {
 			silent = append(silent, string(id))
@@ -207,7 +207,7 @@ func TestReplicaStaysFullAfterRejectedHandoff(t *testing.T) {
 		s.drop = func(from, to ring.Member, m *Message) bool {
 			if m.Kind == Handoff && p < 0 {
 				p, holder = int(m.Parts[0].Partition), s.cores[from]
-				s.cores[to].parts[p].claim.edit().void()
+				s.cores[to].parts[p].voidClaim()
 			}
 			return m.Kind == Claim && p >= 0 || m.Kind == Replicate && m.HasCopies()
 		}
@@ -248,8 +248,8 @@ func TestSenderKeepsStaleBucketsUntilLaterRelease(t *testing.T) {
 		q, receiver := &a.parts[p], a.members["b"]
 		q.floor.release(versionAt(q.term+Term(termsAhead), 7))
 		a.stopHolding(p, stale)
-		q.outgoing.edit().promise(receiver, 1)
-		q.outgoing.edit().begin(q.term, true)
+		q.outgoing().edit().promise(receiver, 1)
+		q.outgoing().edit().begin(q.term, true)
 		a.completeHandoff(s.now, p, q.term)
 		if isKept := a.Replicas.Len(p) > 0; isKept != wantKept || q.replica.get().Exists() != wantKept {
 			t.Errorf("with a release %d terms ahead, the bucket is kept: %t, want %t", termsAhead, isKept, wantKept)
@@ -295,7 +295,7 @@ func TestReplicationResumesAfterFence(t *testing.T) {
 		"nothing happens":          {func(*partition, *member) {}, true},
 		"the heir leaves the view": {func(q *partition, m *member) { q.replication.edit().dropMember(m) }, true},
 		"another node holds it":    {func(q *partition, _ *member) { q.term++ }, false},
-		"another copy is merged":   {func(q *partition, _ *member) { q.frozen.edit().onMerged(q.frozen.get().description) }, false},
+		"another copy is merged":   {func(q *partition, _ *member) { q.frozen().edit().onMerged(q.frozen().get().description) }, false},
 		"the heir restarts":        {func(q *partition, m *member) { q.replication.edit().heir = &member{id: m.id, boot: m.boot + 1} }, false},
 		"the heir does not return": {func(q *partition, _ *member) { q.replication.edit().heir = &member{id: "x"} }, false},
 		"another member gets a change": {func(q *partition, m *member) {
@@ -359,8 +359,8 @@ func TestStaleHandoffIncludesOnlyCompleteSavedCopyOfItsTerm(t *testing.T) {
 		{upTo(5, 10), upTo(5, 11), false},
 		{upTo(5, 9), upTo(6, 10), false},
 	} {
-		q.frozen.set(frozenCopy{description: tt.frozen})
-		q.saved.edit().onMerged(tt.saved)
+		q.frozen().set(frozenCopy{description: tt.frozen})
+		q.saved().edit().onMerged(tt.saved)
 		if got := n.needsSaved(tc.now, 0); got != tt.isNeeded {
 			t.Errorf("frozen up to %v, saved up to %v: needed is %t", tt.frozen.Last, tt.saved.Last, got)
 		}

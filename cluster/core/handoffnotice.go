@@ -20,30 +20,40 @@ type handoffNotice struct {
 
 // A handoffReceipt lets sync changes be confirmed after their partition has left. It lasts until
 // this node holds the partition again.
-type handoffReceipt struct {
-	notice *handoffNotice // nil unless the partition was served until an acknowledged handoff
+type handoffReceipt struct { //nolint:recvcheck // readers get a copy from sparse.get
+	receiver *member        // nil unless the partition was served until an acknowledged handoff
+	term     Term           // of the receiver
+	notice   *handoffNotice // nil until a change waits for it, which is rare
 }
 
-func (r *handoffReceipt) reset() { *r = handoffReceipt{} }
-
-func (r *handoffReceipt) issue(o *outgoingHandoff) {
-	r.notice = &handoffNotice{announcement{keeper: o.receiver, watermark: copies.First}, o.term}
+func (r *handoffReceipt) issue(o outgoingHandoff) {
+	*r = handoffReceipt{receiver: o.receiver, term: o.term}
 }
 
-func (r *handoffReceipt) awaitsQuorum() bool { return r.notice != nil && !r.notice.hasQuorum }
+func (r handoffReceipt) awaitsQuorum() bool {
+	return r.receiver != nil && (r.notice == nil || !r.notice.hasQuorum)
+}
+
+// needNotice returns the notice that changes wait for.
+func (r *handoffReceipt) needNotice() *handoffNotice {
+	if r.notice == nil {
+		r.notice = &handoffNotice{announcement{keeper: r.receiver, watermark: copies.First}, r.term}
+	}
+	return r.notice
+}
 
 // keeper is SyncChange.Keeper after a handoff.
-func (r *handoffReceipt) keeper() (keeper ring.Member, ok bool) {
+func (r handoffReceipt) keeper() (keeper ring.Member, ok bool) {
 	if r.awaitsQuorum() {
-		return r.notice.keeper.id, !r.notice.keeper.gone
+		return r.receiver.id, !r.receiver.gone
 	}
-	return "", r.notice != nil
+	return "", r.receiver != nil
 }
 
 // abandon fails the changes that wait for a quorum to learn of the handoff.
 func (r *handoffReceipt) abandon() {
 	if r.awaitsQuorum() {
-		r.reset()
+		*r = handoffReceipt{}
 	}
 }
 
@@ -62,7 +72,7 @@ func (w *awaitedNotice) await(n *Core, now bucket.Instant, r *Reply) {
 		if h.hasQuorum || !r.Confirms(w.partition) {
 			continue
 		}
-		if n.parts[w.partition].receipt.notice == h && !h.keeper.gone && n.IsDeciding(now) && !n.keepsForNewer(int(w.partition), h.keeper) {
+		if n.parts[w.partition].receipt.get().notice == h && !h.keeper.gone && n.IsDeciding(now) && !n.keepsForNewer(int(w.partition), h.keeper) {
 			if h.checkQuorum(n, "") {
 				continue
 			}

@@ -35,7 +35,7 @@ func newHandoffCluster(t *testing.T) *handoffCluster {
 		tc.cores[id].View(tc.now, View{Members: tc.views[id], Table: tc.tables.table([]ring.Member{to}), Heirs: tc.cores[id].rings.heirs})
 	}
 	tc.advance(100 * time.Millisecond)
-	if tc.sender.parts[0].receipt.notice == nil {
+	if tc.sender.parts[0].receipt.get().receiver == nil {
 		t.Fatal("the partition was not handed off")
 	}
 	return tc

@@ -25,7 +25,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 			continue
 		}
 		// Changes (no Chunks) from the receiver of a pending handoff prove that it took ownership.
-		if pl.Chunks == 0 && q.state == sending && q.outgoing.get().makesHolder(from, pl.Term) && n.IsDeciding(now) {
+		if pl.Chunks == 0 && q.state == sending && q.outgoing().get().makesHolder(from, pl.Term) && n.IsDeciding(now) {
 			n.completeHandoff(now, p, pl.Term) // the new holder's changes outran its reply
 		}
 		n.onOtherHolder(now, from, pl)
@@ -55,7 +55,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 			r.unconfirmed = append(r.unconfirmed, pl.Partition)
 		}
 		switch {
-		case n.Journal == nil || q.saved.get().mayExceed(q.replica.get().Term()): // or the disk must keep an unmerged copy
+		case n.Journal == nil || q.saved().get().mayExceed(q.replica.get().Term()): // or the disk must keep an unmerged copy
 		case q.replica.get().FullSeq() != whole, isFirst, isCarriedOver:
 			n.recordCopy(now, p)
 		case len(msg.Parts[i].Changes) > 0, msg.Awaited: // a watermark may refer to an empty message
@@ -85,9 +85,9 @@ func (n *Core) assembleReplica(now bucket.Instant, from *member, pl *Parcel) *Pa
 func (n *Core) onOtherHolder(now bucket.Instant, m *member, pl *Parcel) {
 	p := int(pl.Partition)
 	q := &n.parts[p]
-	if q.state == holding && (pl.Term > q.term || pl.Term == q.term && n.rings.targetOf(p) == m && q.outgoing.get().receiver != m) {
+	if q.state == holding && (pl.Term > q.term || pl.Term == q.term && n.rings.targetOf(p) == m && q.outgoing().get().receiver != m) {
 		n.stopHolding(p, stale) // keeps the buckets, frozen
-		q.frozen.edit().onDeposed(n.IsDeciding(now))
+		q.frozen().edit().onDeposed(n.IsDeciding(now))
 		n.stats.countMove(GivenUp, m.id)
 		q.holder = m
 		n.routes.publish(p)

@@ -79,7 +79,7 @@ func (n *Core) SaveMessages(now bucket.Instant, p ring.Partition) []*Message {
 func (n *Core) exportRecord(now bucket.Instant, p int) (parcels []Parcel, isJournaled bool) {
 	q := &n.parts[p]
 	from, ok := q.newestPlace(now)
-	if q.state != holding && q.saved.get().mayExceed(q.newestTerm()) {
+	if q.state != holding && q.saved().get().mayExceed(q.newestTerm()) {
 		from = inSaved
 	} else if !ok {
 		return nil, false
@@ -90,7 +90,7 @@ func (n *Core) exportRecord(now bucket.Instant, p int) (parcels []Parcel, isJour
 	}
 	end := versionedParcel(ring.Partition(p), versionAt(s.Term(), lastSeqOf(&s.Description)))
 	end.describe(now, s.Description)
-	return append(n.exportCopy(now, s, Parcel{Partition: end.Partition, Round: s.FullSeq()}), end), from != inSaved || q.saved.get().isJournaled
+	return append(n.exportCopy(now, s, Parcel{Partition: end.Partition, Round: s.FullSeq()}), end), from != inSaved || q.saved().get().isJournaled
 }
 
 // newestPlace returns where the newer of q's buckets and its replica is. ok is false if there is neither.
@@ -179,8 +179,8 @@ func (n *Core) RecordFleet() {
 		if v := cmp.Or(n.parts[p].floor.announced, n.restart.announced[p]); v.Term > 0 {
 			announced = append(announced, versionedParcel(ring.Partition(p), v))
 		}
-		if q := &n.parts[p]; q.floor.watermark.Compare(cmp.Or(q.floor.announced, n.restart.announced[p])) > 0 {
-			announced = append(announced, watermarkParcel(ring.Partition(p), q.floor.watermark))
+		if q := &n.parts[p]; q.floor.watermark.get().Compare(cmp.Or(q.floor.announced, n.restart.announced[p])) > 0 {
+			announced = append(announced, watermarkParcel(ring.Partition(p), q.floor.watermark.get()))
 		}
 	}
 	for some := range slices.Chunk(announced, maxReleases) {

@@ -39,7 +39,7 @@ func (n *Core) copyIn(now bucket.Instant, p int, at place) *storedCopy {
 	case inReplicas:
 		return copies.In(n.Replicas, p, q.replica.get().description)
 	case inSaved:
-		return copies.In(n.Saved, p, q.saved.get().description)
+		return copies.In(n.Saved, p, q.saved().get().description)
 	default:
 		return copies.In(n.Store, p, q.describeOwn(now))
 	}
@@ -47,7 +47,7 @@ func (n *Core) copyIn(now bucket.Instant, p int, at place) *storedCopy {
 
 // describeOwn describes the buckets in Config.Store.
 func (q *partition) describeOwn(now bucket.Instant) description {
-	d := q.frozen.get().description
+	d := q.frozen().get().description
 	if final := versionAt(q.ownTerm, copies.Final); q.state == holding {
 		d = description{Last: final, Full: final, ServedUntil: now}
 	} else if q.equalsHeirReplica() {
@@ -58,14 +58,14 @@ func (q *partition) describeOwn(now bucket.Instant) description {
 
 func (n *Core) floorOf(now bucket.Instant, p int) copyFloor {
 	f := &n.parts[p].floor
-	return copyFloor{Announced: f.announced, Watermark: f.watermark, IsMerging: n.agreement.IsMerging(now)}
+	return copyFloor{Announced: f.announced, Watermark: f.watermark.get(), IsMerging: n.agreement.IsMerging(now)}
 }
 
 // exportLocal returns the local copy of p in a place, for mergeCopy.
 func (n *Core) exportLocal(now bucket.Instant, p int, from place) *wholeCopy {
 	s := n.copyIn(now, p, from)
 	n.backlog.touched += s.Store.Len(p)
-	if q := &n.parts[p]; q.state != absent || q.saved.get().Exists() || from != inReplicas { // otherwise it meets no other copy
+	if q := &n.parts[p]; q.state != absent || q.saved().get().Exists() || from != inReplicas { // otherwise it meets no other copy
 		s.ReadAncestors()
 	}
 	return &wholeCopy{s.Copy, s.Export(now)}
@@ -102,19 +102,19 @@ func (n *Core) mergeCopy(now bucket.Instant, p int, to place, c *wholeCopy) {
 	case to == inReplicas:
 		q.replica.edit().onMerged(own.Description)
 	case to == inSaved:
-		q.saved.edit().onMerged(own.Description)
+		q.saved().edit().onMerged(own.Description)
 		n.recordCopy(now, p)
 	case q.state == holding:
 		n.recordCopy(now, p)
 		n.queueReplica(p) // only a full replica carries marks, branches and imported request IDs
 	default:
-		q.frozen.edit().onMerged(own.Description)
+		q.frozen().edit().onMerged(own.Description)
 	}
 }
 
 // mergeSaved merges p's saved buckets, if any, into Config.Store, and drops them.
 func (n *Core) mergeSaved(now bucket.Instant, p int) {
-	if q := &n.parts[p]; q.saved.get().Exists() {
+	if q := &n.parts[p]; q.saved().get().Exists() {
 		if !n.includes(now, p, &n.copyIn(now, p, inSaved).Copy) { // most are outdated, and not worth exporting
 			n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inSaved))
 		}

@@ -68,7 +68,7 @@ func keeperOf(t *testing.T, c *knownCopy, parcelEntries int) *Core {
 		t.Fatal(err)
 	}
 	n.parts[0].state, n.sizes.parcelEntries = stale, parcelEntries
-	n.parts[0].frozen.edit().onMerged(c.description)
+	n.parts[0].frozen().edit().onMerged(c.description)
 	return n
 }
 
@@ -102,7 +102,7 @@ func (n *mergeNode) receive(keeper *Core, by way) {
 	switch by {
 	case byHandoff:
 		msg := n.send(keeper, Handoff)
-		q.claim.edit().begin(n.rounds)
+		q.beginClaim(n.rounds)
 		n.onHandoff(historyNow, peer, msg, &Reply{})
 	case asReplica:
 		n.mergeCopy(historyNow, 0, inReplicas, keeper.exportLocal(historyNow, 0, inStore))
@@ -118,7 +118,7 @@ func (n *mergeNode) receive(keeper *Core, by way) {
 		n.saveSnapshot(keeper)
 		n.restart()
 	case byOffer:
-		offer, r := newOffer(historyNow, peer, 0, &savedCopy{description: keeper.parts[0].frozen.get().description}), new(Reply)
+		offer, r := newOffer(historyNow, peer, 0, &savedCopy{description: keeper.parts[0].frozen().get().description}), new(Reply)
 		n.onMerge(historyNow, peer, &Message{Parts: []Parcel{offer}}, r)
 		if len(r.wantedOffers) > 0 {
 			n.onMerge(historyNow, peer, n.send(keeper, Merge), r)
@@ -265,7 +265,7 @@ func TestSavedCopyKeepsDescription(t *testing.T) {
 	}
 	n := newMergeNode(t, newTables(), noBug)
 	n.receive(keeperOf(t, &knownCopy{store: simStore(), description: want}, 1), fromDisk)
-	if got := n.parts[0].saved.get().description; got != want {
+	if got := n.parts[0].saved().get().description; got != want {
 		t.Errorf("loaded %+v, want %+v", got, want)
 	}
 	older, pl := simStore(), Parcel{description: &want}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/cluster/internal/heirs"
 	"github.com/noriahq/noria/ring"
 )
@@ -467,8 +466,8 @@ func TestFencedSenderConfirmsNoHandedOffChange(t *testing.T) {
 		w := newWaveCluster(t, 0, 3)
 		c := w.cores["old0"]
 		p := slices.IndexFunc(c.parts, func(q partition) bool { return q.state == absent })
-		notice := &handoffNotice{announcement{keeper: c.order[0], watermark: copies.First}, c.parts[p].term}
-		c.parts[p].receipt.notice = notice
+		c.parts[p].receipt.edit().issue(outgoingHandoff{receiver: c.order[0], term: c.parts[p].term})
+		notice := c.parts[p].receipt.edit().needNotice()
 		if isFenced {
 			c.fence.set(int64(w.now))
 		}

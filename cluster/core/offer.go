@@ -25,7 +25,7 @@ func (n *Core) offerSaved(now bucket.Instant) {
 	for p := range n.parts {
 		q := &n.parts[p]
 		switch {
-		case !q.saved.get().Exists() || q.saved.get().offeredTo != nil: // nothing saved, or already offered
+		case !q.saved().get().Exists() || q.saved().get().offeredTo != nil: // nothing saved, or already offered
 		case q.state == holding && n.backlog.touched >= maxStepCopies:
 			n.backlog.hasMerges = true
 		case q.state == holding:
@@ -33,7 +33,7 @@ func (n *Core) offerSaved(now bucket.Instant) {
 		case q.state != sending && !n.rings.isTarget(p): // nobody may claim stale buckets before the next view
 			m, _ := n.routes.holderOf(p)
 			if m != nil && !m.gone && now >= m.offerAt {
-				q.saved.edit().offerTo(m)
+				q.saved().edit().offerTo(m)
 				m.offers = append(m.offers, p)
 			}
 		}
@@ -50,8 +50,8 @@ func (n *Core) sendOffers(now bucket.Instant, m *member) {
 		m.offers = m.offers[len(next):]
 		msg := &Message{Kind: Merge}
 		for _, p := range next {
-			if q := &n.parts[p]; q.saved.get().Exists() && q.saved.get().offeredTo == m {
-				msg.Parts = append(msg.Parts, newOffer(now, m, ring.Partition(p), q.saved.edit()))
+			if q := &n.parts[p]; q.saved().get().Exists() && q.saved().get().offeredTo == m {
+				msg.Parts = append(msg.Parts, newOffer(now, m, ring.Partition(p), q.saved().edit()))
 			}
 		}
 		if len(msg.Parts) > 0 {
@@ -68,12 +68,12 @@ func (n *Core) sendSaved(now bucket.Instant, m *member) {
 	k.pacer = &n.pacers.normal
 	drainQueue(m, &m.saved, k, func(p int) {
 		q := &n.parts[p]
-		if !q.saved.get().Exists() || q.saved.get().offeredTo != m {
+		if !q.saved().get().Exists() || q.saved().get().offeredTo != m {
 			return
 		}
 		n.seq++
 		parcels := packTransfer(m, Merge, n.exportTransfer(now, inSaved, Merge, Parcel{Partition: ring.Partition(p), Round: n.seq}), 0)
-		q.saved.edit().onSent(n.seq, len(parcels))
+		q.saved().edit().onSent(n.seq, len(parcels))
 		k.add(parcels...)
 	})
 }
@@ -124,17 +124,17 @@ func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Repl
 			seq = 0
 		}
 		switch {
-		case !q.saved.get().Exists() || q.saved.get().offeredTo != m || q.saved.get().transferSeq != seq:
+		case !q.saved().get().Exists() || q.saved().get().offeredTo != m || q.saved().get().transferSeq != seq:
 		case taken[pl.Partition] && pl.Chunks == 0:
 			n.endOffer(now, p)
 		case taken[pl.Partition]:
-			if q.saved.edit().onAcked() {
+			if q.saved().edit().onAcked() {
 				n.endOffer(now, p)
 			}
 		case wanted[pl.Partition]:
 			m.saved = append(m.saved, p)
 		default: // m is not the holder, at least yet
-			q.saved.edit().offerTo(nil)
+			q.saved().edit().offerTo(nil)
 			m.offerAt = max(m.offerAt, now+bucket.Instant(offerRetries*n.Retry))
 			if at := redirects[pl.Partition]; at.Holder != "" {
 				n.Learn(pl.Partition, at.Holder, at.Term)
@@ -146,9 +146,9 @@ func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Repl
 // endOffer drops saved buckets that the holder has. Any local replica replaces them on disk.
 func (n *Core) endOffer(now bucket.Instant, p int) {
 	q := &n.parts[p]
-	wasKept := q.saved.get().mayExceed(q.newestTerm())
+	wasKept := q.saved().get().mayExceed(q.newestTerm())
 	if wasKept && n.Journal != nil { // after a restart, terms alone would not show this
-		n.recorder.record(Parcel{Partition: ring.Partition(p), Term: q.saved.get().Term(), Stale: true})
+		n.recorder.record(Parcel{Partition: ring.Partition(p), Term: q.saved().get().Term(), Stale: true})
 	}
 	n.saved.drop(p)
 	if wasKept {

@@ -257,4 +257,7 @@ func drainQueue[T any](m *member, queue *[]T, k *packer, pack func(T)) {
 		}
 		k.flush()
 	}
+	if len(*queue) == 0 {
+		*queue = nil // release the memory of a view change
+	}
 }

@@ -26,17 +26,11 @@ type partition struct {
 	floor       versionFloor
 	replication sparse[replication]
 
-	claim        sparse[claimProgress]
-	incoming     *assembly         // a handoff, or nil
+	claimRound   uint64            // of the last claim in this view, or 0; handoffs for any other are rejected
 	accepted     sparse[handoffID] // the last one from a holder, to recognize duplicates
 	announcement sparse[announcement]
-	outgoing     sparse[outgoingHandoff]
-	frozen       sparse[frozenCopy]
-	receipt      handoffReceipt
-	saved        sparse[savedCopy]
-	queued       queueMarks
-
-	branchBase sparse[version] // after a failover in a minority, until branchHeld: the version that it started from
+	receipt      sparse[handoffReceipt]
+	transition   sparse[transition]
 }
 
 // A state says what a node may do with a partition's buckets in Config.Store.
@@ -165,13 +159,14 @@ func (n *Core) becomeHolder(now bucket.Instant, p int, term Term) {
 	}
 	n.bootstrapped, n.restart.isActive = true, false
 	n.clusterID = cmp.Or(n.clusterID, n.recorder.clusterID, unknownClusterID)
-	q.state, q.term, q.ownTerm, q.holder, q.incoming = holding, term, term, n.me, nil
-	q.outgoing.clear()
-	q.frozen.clear()
+	q.state, q.term, q.ownTerm, q.holder = holding, term, term, n.me
+	q.incoming().clear()
+	q.outgoing().clear()
+	q.frozen().clear()
 	q.replication.clear()
 	q.announcement.clear()
-	q.receipt.reset()
-	q.claim.edit().fulfill()
+	q.receipt.clear()
+	q.claim().clear() // other copies for the same round are still accepted, and merged
 	q.floor.clearWatermark()
 	_ = n.Store.Branch(now, p, bucket.Trunk) // copies from older releases may have no branch
 	n.recordCopy(now, p)                     // before any request can change the buckets
@@ -186,15 +181,15 @@ func (n *Core) stopHolding(p int, to state) {
 	if q.state == holding {
 		n.held--
 		n.nothingToClaim = false
-		q.frozen.edit().freeze(q.ownTerm, bucket.Instant(n.fence.until.Load()))
+		q.frozen().edit().freeze(q.ownTerm, bucket.Instant(n.fence.until.Load()))
 		r := q.replication.get()
-		q.frozen.edit().onStopped(to == stale && q.announcement.get().leadsTo(r.heir), n.Store.FreezeChanged(p), r.confirmedSeq)
+		q.frozen().edit().onStopped(to == stale && q.announcement.get().leadsTo(r.heir), n.Store.FreezeChanged(p), r.confirmedSeq)
 		if to == stale {
 			n.claim.distrustReplies()
 		}
 	}
 	q.state, q.closure = to, notClosed
-	q.branchBase.clear()
+	q.branchBase().clear()
 	if to == stale && q.holder == n.me {
 		q.holder = nil
 	}
@@ -206,9 +201,9 @@ func (n *Core) makeStale(p int) {
 	q := &n.parts[p]
 	q.state = stale
 	clearIf(&q.holder, n.me) // if the handoff has arrived, nobody claims these buckets or corrects the route
-	q.outgoing.edit().cancel()
-	if !q.outgoing.get().isStale {
-		n.recordTerm(p, q.outgoing.get().term)
+	q.outgoing().edit().cancel()
+	if !q.outgoing().get().isStale {
+		n.recordTerm(p, q.outgoing().get().term)
 	}
 	n.routes.publish(p)
 }
@@ -217,9 +212,10 @@ func (n *Core) makeStale(p int) {
 func (n *Core) dropBuckets(p int) {
 	q := &n.parts[p]
 	n.Store.Drop(p)
-	q.state, q.incoming = absent, nil
-	q.outgoing.clear()
-	q.frozen.clear()
+	q.state = absent
+	q.incoming().clear()
+	q.outgoing().clear()
+	q.frozen().clear()
 	q.replication.clear()
 	delete(n.returned, p)
 	if q.othersMayHave {
@@ -231,17 +227,17 @@ func (n *Core) dropBuckets(p int) {
 // keepAsReplica turns p's buckets into a replica for the new holder, which releases it once its heir has one.
 func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Term) {
 	q := &n.parts[p]
-	isRecorded := !q.outgoing.get().isStale && q.outgoing.get().term == term && !q.replica.get().Exists() && !q.saved.get().Exists()
+	isRecorded := !q.outgoing().get().isStale && q.outgoing().get().term == term && !q.replica.get().Exists() && !q.saved().get().Exists()
 	own := q.describeOwn(now)
 	// Stale buckets keep their term, in which an earlier release says nothing about them.
-	if q.floor.released.Term < term || q.outgoing.get().isStale && own.Newest().Compare(q.floor.released) > 0 {
+	if q.floor.released.Term < term || q.outgoing().get().isStale && own.Newest().Compare(q.floor.released) > 0 {
 		c := n.exportLocal(now, p, inStore)
-		if first := versionAt(term, copies.First); !q.outgoing.get().isStale || term > c.Term() { // the holder began with these buckets
+		if first := versionAt(term, copies.First); !q.outgoing().get().isStale || term > c.Term() { // the holder began with these buckets
 			c.Description = description{Last: first, Full: first}
 		}
 		n.mergeCopy(now, p, inReplicas, c)
-		q.replica.edit().retain(holder, q.outgoing.get().isStale)
-		if saved := q.saved.get(); q.outgoing.get().isStale && saved.isJournaled && saved.Term() > q.replica.get().Term() {
+		q.replica.edit().retain(holder, q.outgoing().get().isStale)
+		if saved := q.saved().get(); q.outgoing().get().isStale && saved.isJournaled && saved.Term() > q.replica.get().Term() {
 			n.stashReplica(now, p) // claims and fetches prefer a replica, which must not hide the newer copy
 		}
 	} else if q.isReleased() {
@@ -266,7 +262,7 @@ func (n *Core) recordTerm(p int, term Term) {
 // its heir. It returns nil if there is none or this node serves p.
 func (n *Core) LastCopy(p ring.Partition) *bucket.Store {
 	switch q := &n.parts[p]; {
-	case q.state == stale && q.frozen.get().Term() >= q.term:
+	case q.state == stale && q.frozen().get().Term() >= q.term:
 		return n.Store
 	case q.state == absent && q.replica.get().Exists() && q.replica.get().Term() >= q.term:
 		return n.Replicas

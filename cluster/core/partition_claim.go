@@ -8,8 +8,8 @@ import (
 )
 
 // A claimProgress is what this node's claims have found out about one partition, in the current view.
+// It ends when this node becomes the holder.
 type claimProgress struct { //nolint:recvcheck // readers get a copy from sparse.get
-	round         uint64         // of the last claim; handoffs for any other are rejected
 	promisedBy    *member        // expected sender of a handoff or a fetched copy
 	promisedUntil bucket.Instant // when to claim again
 
@@ -17,13 +17,16 @@ type claimProgress struct { //nolint:recvcheck // readers get a copy from sparse
 	mergedTerms map[ring.Member]Term // of merged copies, by sender
 }
 
-// fulfill ends the search for a holder. Other copies for the same round are still accepted, and merged.
-func (c *claimProgress) fulfill() { *c = claimProgress{round: c.round} }
+// beginClaim makes this node accept only the handoffs for round.
+func (q *partition) beginClaim(round uint64) {
+	q.claimRound = round
+	q.claim().update((*claimProgress).forgetFetch)
+}
 
-func (c *claimProgress) begin(round uint64) { c.round, c.fetched = round, nil }
+// voidClaim makes this node reject handoffs until it claims again.
+func (q *partition) voidClaim() { q.claimRound = 0 }
 
-// void makes this node reject handoffs until it claims again.
-func (c *claimProgress) void() { c.round = 0 }
+func (c *claimProgress) forgetFetch() { c.fetched = nil }
 
 // promiseRetries times Config.Retry is the timeout for a promised handoff.
 const promiseRetries = 10

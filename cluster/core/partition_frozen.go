@@ -28,7 +28,7 @@ func (f *frozenCopy) onStopped(isHeirNext, hasUnsentChanges bool, confirmedSeq u
 
 // equalsHeirReplica reports whether the heir has acknowledged all that is in the frozen buckets.
 func (q *partition) equalsHeirReplica() bool {
-	return q.frozen.get().heirHadAll && q.replication.get().unconfirmed == 0
+	return q.frozen().get().heirHadAll && q.replication.get().unconfirmed == 0
 }
 
 // onConfirmed records that message seq has confirmed a sync change. Its reply may arrive after freezing,
@@ -38,7 +38,7 @@ func (q *partition) onConfirmed(seq uint64) {
 		return
 	}
 	q.replication.edit().onConfirmed(seq)
-	q.frozen.update(func(f *frozenCopy) { f.onConfirmed(seq) })
+	q.frozen().update(func(f *frozenCopy) { f.onConfirmed(seq) })
 }
 
 func (f *frozenCopy) onConfirmed(seq uint64) {

@@ -59,26 +59,6 @@ func (o *outgoingHandoff) onAcked() bool {
 	return o.unacked == 0
 }
 
-// queueMarks records whose queues have a partition, so that it is not added twice. A mark lasts as
-// long as the queue's entry, even if that has become obsolete.
-type queueMarks struct{ handoff, replica *member }
-
-// addHandoff reports whether m's handoff queue lacked the partition.
-func (k *queueMarks) addHandoff(m *member) bool { return swap(&k.handoff, m) != m }
-
-// addReplica reports whether m's replica queue lacked the partition.
-func (k *queueMarks) addReplica(m *member) bool { return swap(&k.replica, m) != m }
-
-func (k *queueMarks) removeHandoff(m *member) { clearIf(&k.handoff, m) }
-
-// removeReplica reports whether the partition was last queued for m.
-func (k *queueMarks) removeReplica(m *member) bool { return clearIf(&k.replica, m) }
-
-func swap(field **member, m *member) (old *member) {
-	old, *field = *field, m
-	return old
-}
-
 // clearIf clears a reference to m, and reports whether it was one.
 func clearIf(field **member, m *member) bool {
 	if *field != m {

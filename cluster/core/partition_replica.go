@@ -72,7 +72,7 @@ type versionFloor struct {
 
 	// The watermark is the version that some copy must have reached to include all confirmed sync
 	// changes. Unlike a release, it drops no replica.
-	watermark version
+	watermark sparse[version]
 }
 
 func (f *versionFloor) release(v version) { f.released = f.released.Later(v) }
@@ -84,17 +84,21 @@ func (f *versionFloor) announce(v version, by *member) {
 	}
 }
 
-func (f *versionFloor) raiseWatermark(v version) { f.watermark = f.watermark.Later(v) }
+func (f *versionFloor) raiseWatermark(v version) {
+	if v.Compare(f.watermark.get()) > 0 {
+		f.watermark.set(v)
+	}
+}
 
 // highest returns the latest version that a complete copy must have reached.
-func (f *versionFloor) highest() version { return f.announced.Later(f.watermark) }
+func (f *versionFloor) highest() version { return f.announced.Later(f.watermark.get()) }
 
-func (f *versionFloor) clearWatermark() { f.watermark = version{} }
+func (f *versionFloor) clearWatermark() { f.watermark.clear() }
 
 // dropForeignWatermark takes the term of a running holder. A watermark of a later era is from another
 // cluster's files.
 func (f *versionFloor) dropForeignWatermark(term Term) {
-	if term.era() < f.watermark.Term.era() {
+	if term.era() < f.watermark.get().Term.era() {
 		f.clearWatermark()
 	}
 }

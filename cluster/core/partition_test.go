@@ -29,19 +29,20 @@ func (q *partition) checkGroups() error {
 		isSet bool
 		in    states
 	}{
-		{"outgoing handoff", q.outgoing.get() != outgoingHandoff{}, states{holding: may, stale: may, sending: always}},
-		{"receiver", q.outgoing.get().receiver != nil, states{holding: may, stale: may, sending: always}},
-		{"receiver's term", q.outgoing.get().term != 0, states{stale: may, sending: always}},
-		{"handoff in flight", q.outgoing.get().parcels != 0, states{sending: may}},
-		{"frozen copy", q.frozen.get() != frozenCopy{}, states{stale: always, sending: always}},
+		{"outgoing handoff", q.outgoing().get() != outgoingHandoff{}, states{holding: may, stale: may, sending: always}},
+		{"receiver", q.outgoing().get().receiver != nil, states{holding: may, stale: may, sending: always}},
+		{"receiver's term", q.outgoing().get().term != 0, states{stale: may, sending: always}},
+		{"handoff in flight", q.outgoing().get().parcels != 0, states{sending: may}},
+		{"frozen copy", q.frozen().get() != frozenCopy{}, states{stale: always, sending: always}},
 		{"replication", q.replication.get() != replication{}, states{holding: may, stale: may, sending: may}},
-		{"handoff receipt", q.receipt != handoffReceipt{}, states{absent: may, stale: may, sending: may}},
-		{"pending branch", q.branchBase.get() != version{}, states{holding: may}},
+		{"handoff receipt", q.receipt.get() != handoffReceipt{}, states{absent: may, stale: may, sending: may}},
+		{"pending branch", q.branchBase().get() != version{}, states{holding: may}},
 		{"closure", q.closure != notClosed, states{holding: may}},
-		{"merged copies", q.claim.get().mergedTerms != nil, states{absent: may, stale: may, sending: may}},
+		{"merged copies", q.claim().get().mergedTerms != nil, states{absent: may, stale: may, sending: may}},
 		{"remains of a replica", !q.replica.get().Exists() && q.replica.get() != localReplica{}, states{}},
-		{"offer of no saved copy", !q.saved.get().Exists() && q.saved.get().offeredTo != nil, states{}},
-		{"complete incoming handoff", q.incoming != nil && q.incoming.chunks.left == 0, states{}},
+		{"offer of no saved copy", !q.saved().get().Exists() && q.saved().get().offeredTo != nil, states{}},
+		{"empty transition", q.transition.value != nil && q.transition.get() == transition{}, states{}},
+		{"complete incoming handoff", q.incoming().get() != nil && q.incoming().get().chunks.left == 0, states{}},
 	} {
 		if want := g.in[q.state]; want != may && g.isSet != (want == always) {
 			return fmt.Errorf("%s: %v in state %d, want %v: %+v", g.name, g.isSet, q.state, !g.isSet, *q)
@@ -64,7 +65,7 @@ func checkPartitions(n *Core) error {
 		if q.state == holding {
 			held++
 		}
-		if q.saved.get().Exists() {
+		if q.saved().get().Exists() {
 			saved++
 		}
 	}
@@ -113,14 +114,20 @@ func TestGroupsOwnTheirFields(t *testing.T) {
 // groupFields maps the fields of partition's groups to the names of their types.
 func groupFields(pkg *types.Package) map[types.Object]string {
 	owners := map[types.Object]string{}
-	for group := range pkg.Scope().Lookup("partition").Type().Underlying().(*types.Struct).Fields() {
-		typ := group.Type()
-		if pointer, ok := typ.(*types.Pointer); ok {
-			typ = pointer.Elem()
-		}
-		if s, ok := typ.Underlying().(*types.Struct); ok && group.Name() != "holder" {
-			for field := range s.Fields() {
-				owners[field] = types.TypeString(typ, types.RelativeTo(pkg))
+	for _, parent := range []string{"partition", "transition"} {
+		for group := range pkg.Scope().Lookup(parent).Type().Underlying().(*types.Struct).Fields() {
+			typ := group.Type()
+			if named, ok := typ.(*types.Named); ok && named.Obj().Name() == "sparse" {
+				typ = named.TypeArgs().At(0)
+			}
+			if pointer, ok := typ.(*types.Pointer); ok {
+				typ = pointer.Elem()
+			}
+			name := types.TypeString(typ, types.RelativeTo(pkg))
+			if s, ok := typ.Underlying().(*types.Struct); ok && name != "member" {
+				for field := range s.Fields() {
+					owners[field] = name
+				}
 			}
 		}
 	}

@@ -75,15 +75,14 @@ type handoffID struct {
 
 // repeats reports whether id is the handoff o, sent for a later claim because its reply was lost.
 func (id handoffID) repeats(o handoffID) bool {
-	id.round = o.round
-	return id == o
+	return id == handoffID{id.round, o.sender, o.boot, o.term}
 }
 
 // recognize completes the description of c, a stale copy, with what only its receiver knows.
 func (q *partition) recognize(from *member, c *wholeCopy) {
 	first := versionAt(q.accepted.get().term, copies.First)
-	switch reported := q.claim.get().fetched; {
-	case c.Last.Seq == 0 && reported != nil && q.claim.get().promisedBy == from && reported.Last.Seq != 0 && reported.Term() == c.Term():
+	switch reported := q.claim().get().fetched; {
+	case c.Last.Seq == 0 && reported != nil && q.claim().get().promisedBy == from && reported.Last.Seq != 0 && reported.Term() == c.Term():
 		c.Last, c.Full, c.IsMixed = reported.Last, reported.Full, false // an older release only reports them
 	case q.accepted.get().sender == from.route && c.Term() == first.Term && c.Last.Compare(first) < 0:
 		c.Last, c.IsMixed = first, c.IsMixed && c.Last.Seq != 0 // its sender has missed the reply to that handoff
@@ -93,11 +92,11 @@ func (q *partition) recognize(from *member, c *wholeCopy) {
 // acceptParcel rejects parcels for any but the latest claim, since the partition may have moved on.
 func (n *Core) acceptParcel(now bucket.Instant, pl *Parcel) bool {
 	q := &n.parts[pl.Partition]
-	if pl.claimRound() != q.claim.get().round || pl.claimRound() == 0 {
+	if pl.claimRound() != q.claimRound || pl.claimRound() == 0 {
 		return false
 	}
 	if !pl.Stale && q.ownTerm < pl.Term && !n.IsDeciding(now) {
-		q.claim.edit().void() // this node is fenced, so let the holder resume
+		q.voidClaim() // this node is fenced, so let the holder resume
 		return false
 	}
 	return n.rings.isTarget(int(pl.Partition))
@@ -106,21 +105,21 @@ func (n *Core) acceptParcel(now bucket.Instant, pl *Parcel) bool {
 // assembleHandoff adds pl to its handoff, and returns the copy once it is complete.
 func (n *Core) assembleHandoff(now bucket.Instant, from *member, pl *Parcel) *wholeCopy {
 	q, sender := &n.parts[pl.Partition], version{Seq: from.route}
-	if !q.incoming.expects(sender, pl) {
-		if q.incoming != nil && q.state == absent { // the earlier sender resumed, and may have refunded tokens
+	if !q.incoming().get().expects(sender, pl) {
+		if q.incoming().get() != nil && q.state == absent { // the earlier sender resumed, and may have refunded tokens
 			n.Store.Drop(int(pl.Partition))
 		}
-		q.incoming = newAssembly(now, sender, pl)
+		q.incoming().set(newAssembly(now, sender, pl))
 	}
-	a := q.incoming
+	a := q.incoming().get()
 	isComplete := a.add(pl)
-	if q.state == absent && !q.saved.get().Exists() && pl.Chunks > 1 {
+	if q.state == absent && !q.saved().get().Exists() && pl.Chunks > 1 {
 		a.importEarly(now, n.Store)
 	}
 	if !isComplete {
 		return nil
 	}
-	q.incoming = nil
+	q.incoming().clear()
 	return a.whole(Handoff)
 }
 
@@ -157,7 +156,7 @@ func (n *Core) installHandoff(now bucket.Instant, from *member, p int, sentFor T
 // installStale completes a handoff of c that transfers buckets but not ownership.
 func (n *Core) installStale(now bucket.Instant, from *member, p int, c *wholeCopy) {
 	q, term := &n.parts[p], c.Term()
-	q.claim.edit().onArrived()
+	q.claim().update((*claimProgress).onArrived)
 	n.recordArrival(now, p)
 	if q.state == holding {
 		// A partition that has just failed over is not served yet, so it keeps its term. Otherwise
@@ -170,7 +169,7 @@ func (n *Core) installStale(now bucket.Instant, from *member, p int, c *wholeCop
 	if q.state == sending { // the target again, with its own handoff's outcome unknown
 		n.makeStale(p)
 	}
-	q.claim.edit().onMerged(from.id, term)
+	q.claim().edit().onMerged(from.id, term)
 	q.state, q.ownTerm = stale, max(q.ownTerm, term)
 	n.recordTerm(p, term)
 	n.nothingToClaim = false

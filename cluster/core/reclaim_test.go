@@ -143,7 +143,7 @@ func TestRepeatedHandoffUndoesNoReset(t *testing.T) {
 		}
 
 		const round = 1000
-		c.parts[p].claim.edit().round = round
+		c.parts[p].claimRound = round
 		for i := range msg.Parts {
 			msg.Parts[i].Round = round
 		}

@@ -93,8 +93,8 @@ func (n *Core) onReleaseReply(now bucket.Instant, m *member, msg *Message, hasAr
 		// Count m as informed, either of this node's handoff (notice) or of its keeper
 		// (announcement).
 		switch q := &n.parts[pl.Partition]; {
-		case hasArrived && q.receipt.notice != nil && pl.Term == q.receipt.notice.term:
-			q.receipt.notice.onReleased(m, pl)
+		case hasArrived && q.receipt.get().receiver != nil && pl.Term == q.receipt.get().term:
+			q.receipt.edit().needNotice().onReleased(m, pl)
 		case hasArrived && pl.Term == q.ownTerm:
 			q.announcement.edit().onReleased(m, pl)
 			q.announcement.edit().updateKnown(n)

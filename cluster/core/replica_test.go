@@ -314,7 +314,7 @@ func TestOfferIsDeferredOnlyForMissingReplica(t *testing.T) {
 		heir, holder := s.restartUnfilledHeir(), s.holderOf(0)
 		from := holder.members[heir]
 		tt.change(holder, from)
-		offer, r := newOffer(s.now, from, 0, s.cores[heir].parts[0].saved.edit()), new(Reply)
+		offer, r := newOffer(s.now, from, 0, s.cores[heir].parts[0].saved().edit()), new(Reply)
 		holder.onMerge(s.now, from, &Message{Parts: []Parcel{offer}}, r)
 		if isTaken := len(r.Taken) > 0; isTaken != tt.isTaken || len(r.wantedOffers) > 0 {
 			t.Errorf("%s: the holder has taken %v, and wants %v", name, r.Taken, r.wantedOffers)
@@ -356,7 +356,7 @@ func TestReportNamesNewestFullReplicaOfItsTerm(t *testing.T) {
 		"only changes of the next failover": {description{Last: versionAt(term+failoverStride, 3)}, 0},
 	} {
 		var q partition
-		*q.saved.edit() = savedCopy{isJournaled: true, description: description{Last: versionAt(term, 9), Full: versionAt(term, 1)}}
+		*q.saved().edit() = savedCopy{isJournaled: true, description: description{Last: versionAt(term, 9), Full: versionAt(term, 1)}}
 		q.replica.edit().description = tt.replica
 		q.replica.edit().onHolderLost()
 		if got := q.report(); !got.hasCopy || got.fullSeq != tt.want {
@@ -401,13 +401,13 @@ func TestServingHolderIgnoresForeignWatermark(t *testing.T) {
 		a.learnReports([]replicaReport{
 			{partition: ring.Partition(held), watermark: foreign}, {partition: ring.Partition(other), watermark: foreign},
 		})
-		if got := a.parts[held].floor.watermark; (got == foreign) != isSuspended || a.parts[other].floor.watermark != foreign {
-			t.Errorf("suspended %t: the watermarks are %v here, and %v for b's partition", isSuspended, got, a.parts[other].floor.watermark)
+		if got := a.parts[held].floor.watermark.get(); (got == foreign) != isSuspended || a.parts[other].floor.watermark.get() != foreign {
+			t.Errorf("suspended %t: the watermarks are %v here, and %v for b's partition", isSuspended, got, a.parts[other].floor.watermark.get())
 		}
 		a.suspension.isActive = false
 		tc.takeTokens(other, "k", 1)
 		tc.cores["b"].queueReplica(other)
-		if tc.settle(); a.parts[other].floor.watermark == foreign {
+		if tc.settle(); a.parts[other].floor.watermark.get() == foreign {
 			t.Error("the watermark outlasts a message from the partition's holder")
 		}
 	}

@@ -23,7 +23,7 @@ func (n *Core) queueReplica(p int) {
 	switch m := n.rings.heirOf(p); {
 	case m == nil:
 		n.queueReleases(p)
-	case q.queued.addReplica(m):
+	case markQueued(q.replicaMark(), m):
 		m.replicas = append(m.replicas, p)
 	}
 	n.expediteHandedOff(p)
@@ -167,7 +167,7 @@ func (n *Core) packReplicas(now bucket.Instant, m *member, queue *[]int, limit *
 	isJournaled := false
 	drainQueue(m, queue, k, func(p int) {
 		q := &n.parts[p]
-		if !q.queued.removeReplica(m) {
+		if !unmarkQueued(q.replicaMark(), m) {
 			return // queued twice and already sent
 		}
 		if q.state != holding || n.rings.heirOf(p) != m {
@@ -238,7 +238,7 @@ func (n *Core) onReplicateReply(now bucket.Instant, m *member, msg *Message, r *
 		p := int(rejection.Partition)
 		if q := &n.parts[p]; q.state == holding && rejection.Term > q.term {
 			n.stopHolding(p, stale)
-			q.frozen.edit().onDeposed(n.IsDeciding(now))
+			q.frozen().edit().onDeposed(n.IsDeciding(now))
 			n.stats.countMove(GivenUp, rejection.Holder)
 			n.stashOlderEra(now, p, rejection.Term) // sets aside spend that the new holder may lack
 			n.recordTerm(p, rejection.Term)

@@ -56,8 +56,8 @@ func (s *replicaStore) report(wanted []ring.Partition) (reports []replicaReport)
 }
 
 func (q *partition) report() (r replicaReport) {
-	if q.floor.watermark.Compare(q.floor.announced) > 0 {
-		r.watermark = q.floor.watermark
+	if q.floor.watermark.get().Compare(q.floor.announced) > 0 {
+		r.watermark = q.floor.watermark.get()
 	}
 	if q.state != absent {
 		return r
@@ -68,12 +68,12 @@ func (q *partition) report() (r replicaReport) {
 	replica := q.replica.get()
 	own := replica.description
 	switch {
-	case !own.Exists() && q.saved.get().isJournaled:
-		own = q.saved.get().description
+	case !own.Exists() && q.saved().get().isJournaled:
+		own = q.saved().get().description
 	case !replica.isOrphaned():
 		return r
-	case q.isReplicaSplit() && q.saved.get().Term() == own.Term(): // as it will be fetched
-		own.Full = q.saved.get().Full
+	case q.isReplicaSplit() && q.saved().get().Term() == own.Term(): // as it will be fetched
+		own.Full = q.saved().get().Full
 	}
 	r.hasCopy, r.seq, r.fullSeq = true, own.Newest().Seq, own.FullSeq()
 	if r.fullSeq == copies.Final {

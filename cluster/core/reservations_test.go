@@ -75,7 +75,7 @@ func TestDeferredExportIsSnapshot(t *testing.T) {
 func TestHandoffImportsReservationsIncrementally(t *testing.T) {
 	b, most := newBusyBudget(t, "a", "b"), 0
 	b.dropReply = func(_, _ ring.Member, _ *Message) bool {
-		if c := b.cores["b"].parts[b.part].incoming; c != nil {
+		if c := b.cores["b"].parts[b.part].incoming().get(); c != nil {
 			most = max(most, len(c.parcel().Reserved))
 		}
 		return false

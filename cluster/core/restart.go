@@ -93,8 +93,8 @@ func (n *Core) beginRestart(now bucket.Instant) {
 	for p := range n.parts {
 		n.parts[p].floor.announce(announced[p], nil)
 		n.recordTerm(p, announced[p].Term)
-		if n.parts[p].saved.get().isJournaled {
-			n.recordTerm(p, n.parts[p].saved.get().Term())
+		if n.parts[p].saved().get().isJournaled {
+			n.recordTerm(p, n.parts[p].saved().get().Term())
 		}
 	}
 	n.restart.isActive, n.clusterID = n.bootstrapped || n.voters.Seen() < n.Size(), n.recorder.clusterID

@@ -59,7 +59,7 @@ func (t *routeTable) holderOf(p int) (*member, Term) {
 	case q.state == holding:
 		return t.me, q.term
 	case q.state == sending: // a handoff is in progress
-		return q.outgoing.get().receiver, q.outgoing.get().term
+		return q.outgoing().get().receiver, q.outgoing().get().term
 	case q.holder != nil:
 		return q.holder, q.term
 	}

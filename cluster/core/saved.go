@@ -68,7 +68,7 @@ func (n *Core) Seal(now bucket.Instant) {
 func (n *Core) Unsaved() int { return n.saved.unmerged }
 
 // IsUnsaved reports whether p has unmerged saved buckets.
-func (n *Core) IsUnsaved(p ring.Partition) bool { return n.parts[p].saved.get().Exists() }
+func (n *Core) IsUnsaved(p ring.Partition) bool { return n.parts[p].saved().get().Exists() }
 
 // An Upgrade handles pre-journal snapshots, which have a holder count but no names, replicas or
 // empty partitions. A missing holder could have newer spend for any partition, so all start as
@@ -84,7 +84,7 @@ func (u Upgrade) Begin(now bucket.Instant, holders int) {
 	n := u.core
 	n.upgradeHolders = holders
 	for p := range n.parts {
-		if q := &n.parts[p]; q.saved.get().Exists() && !q.saved.get().isJournaled {
+		if q := &n.parts[p]; q.saved().get().Exists() && !q.saved().get().isJournaled {
 			_ = n.Saved.Branch(now, p, bucket.Trunk) // so that later spend is summed; on failure, merges take the maximum
 		}
 	}
@@ -125,7 +125,7 @@ func (u Upgrade) count() (present, expected int) {
 // a snapshot, unless the cluster is running or restarts from journals.
 func (u Upgrade) isPartial(q *partition, hasTerm bool) bool {
 	n := u.core
-	isRunning := q.frozen.get().Exists() && !q.frozen.get().IsFromDisk || q.floor.announced.Term > 0 ||
+	isRunning := q.frozen().get().Exists() && !q.frozen().get().IsFromDisk || q.floor.announced.Term > 0 ||
 		n.allHeld && n.upgradeEpoch != n.epoch // fetched terms may set allHeld early
 	if n.Journal == nil ||
 		hasTerm && (isRunning || n.restart.hasFiles || slices.ContainsFunc(n.order, func(m *member) bool { return m.hasFiles })) {

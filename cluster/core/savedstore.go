@@ -25,7 +25,7 @@ func (s *savedStore) open(p int) {
 	if s.config.Saved == nil {
 		s.config.Saved = s.config.newSaved()
 	}
-	if !s.parts[p].saved.get().Exists() {
+	if !s.parts[p].saved().get().Exists() {
 		s.unmerged++
 		s.config.Saved.Drop(p) // left over from drop
 		s.config.Saved.Freeze(p)
@@ -34,7 +34,7 @@ func (s *savedStore) open(p int) {
 
 // drop discards p's saved buckets. Memory is freed with the whole store, after the last partition.
 func (s *savedStore) drop(p int) {
-	s.parts[p].saved.clear()
+	s.parts[p].saved().clear()
 	s.unmerged--
 	if s.unmerged == 0 {
 		s.config.Saved = nil
@@ -48,7 +48,7 @@ func (s *savedStore) loadParcel(now, then bucket.Instant, record version, pl *Pa
 		s.lastRecords = make([]version, len(s.parts))
 	}
 	p := int(pl.Partition)
-	c := s.parts[p].saved.edit()
+	c := s.parts[p].saved().edit()
 	if record.Compare(s.lastRecords[p]) < 0 {
 		return
 	}
@@ -58,7 +58,7 @@ func (s *savedStore) loadParcel(now, then bucket.Instant, record version, pl *Pa
 		if c.Exists() && c.Term() == pl.Term {
 			s.config.Saved.Drop(p)
 			s.unmerged--
-			s.parts[p].saved.clear()
+			s.parts[p].saved().clear()
 		}
 	case record.Seq == 0:
 		s.open(p)
@@ -93,7 +93,7 @@ func (s *savedStore) loadArriving() {
 	}
 	s.open(p)
 	s.config.Saved.Drop(p)
-	s.parts[p].saved.edit().loadCopy(pl.Term, full)
+	s.parts[p].saved().edit().loadCopy(pl.Term, full)
 	s.importParcel(s.arrivingAt, s.arriving.began, pl)
 	s.arriving = nil
 }
@@ -104,7 +104,7 @@ func (s *savedStore) markDamaged() {
 		s.loadArriving()
 	}
 	for p := range s.parts {
-		if c := &s.parts[p].saved; c.get().isJournaled {
+		if c := s.parts[p].saved(); c.get().isJournaled {
 			c.edit().markDamaged()
 		}
 	}

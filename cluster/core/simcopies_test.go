@@ -64,7 +64,7 @@ func passesMixedCopy(from, to *simNode, kind Kind, pl *Parcel) bool {
 func hasDroppedReplica(from, to *simNode, pl *Parcel) bool {
 	q, former := &to.core.parts[pl.Partition], from.core.parts[pl.Partition].replication.get().formerHeir
 	return pl.fillSeq > 0 && former != nil && former.id != to.id &&
-		q.state == absent && !q.saved.get().Exists() && q.replica.get().FullSeq() == 0
+		q.state == absent && !q.saved().get().Exists() && q.replica.get().FullSeq() == 0
 }
 
 func (c *simCopy) add(r receipt) {
@@ -243,7 +243,7 @@ func (n *simNode) addChunk(t transfer, pl *Parcel) bool {
 
 func (n *simNode) hasCopy(p ring.Partition) bool {
 	q := &n.core.parts[p]
-	return q.state != absent || q.replica.get().Exists() || q.saved.get().Exists()
+	return q.state != absent || q.replica.get().Exists() || q.saved().get().Exists()
 }
 
 // inheritCopies gives n what d has of its last node's copies. A tick journals all changes.
@@ -400,7 +400,7 @@ func (s *sim) isSplit(p ring.Partition) bool {
 		return false
 	}
 	for _, n := range s.alive {
-		if q := &n.core.parts[p]; q.state != absent || q.saved.get().Exists() {
+		if q := &n.core.parts[p]; q.state != absent || q.saved().get().Exists() {
 			copies++
 		}
 	}

@@ -100,7 +100,7 @@ func (s *sim) updateLinkFaults() {
 func (s *sim) recordInvolved(n *simNode, p ring.Partition) {
 	part, q := &s.parts[p], &n.core.parts[p]
 	part.involvedAt[n] = s.now
-	for _, m := range [...]*member{n.core.rings.targetOf(int(p)), q.outgoing.get().receiver, n.core.rings.heirOf(int(p)), q.replication.get().formerHeir} {
+	for _, m := range [...]*member{n.core.rings.targetOf(int(p)), q.outgoing().get().receiver, n.core.rings.heirOf(int(p)), q.replication.get().formerHeir} {
 		if m != nil {
 			part.involvedAt[s.nodes[m.id]] = s.now
 		}

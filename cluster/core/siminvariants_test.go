@@ -127,7 +127,7 @@ func (s *sim) checkNewHolder(n *simNode, p int) {
 		if o != n && n.core.IsDeciding(s.clock(n)) && q.state == holding && s.now >= o.paused && o.core.IsDeciding(s.clock(o)) {
 			s.onTwoHolders(ring.Partition(p), o.id, n.id)
 		}
-		wasHandoff = wasHandoff || q.state == sending && q.outgoing.get().receiver.name() == n.id && q.outgoing.get().term == n.core.parts[p].ownTerm
+		wasHandoff = wasHandoff || q.state == sending && q.outgoing().get().receiver.name() == n.id && q.outgoing().get().term == n.core.parts[p].ownTerm
 	}
 	if s.kind != slowNodes {
 		s.requestLeasedKeys(p)
@@ -211,7 +211,7 @@ func (s *sim) describe(p ring.Partition) string {
 			fmt.Fprintf(&b, "\n  %s has been cold for %v, and lacks %x", n.id, s.clock(n).Sub(since), loss)
 		}
 		fmt.Fprintf(&b, "\n  %s/%d: state %d term %x mine %x holder %q expect %q to %q copy %x heir %q, target %q, members %v voters %v decides %v",
-			n.id, n.boot, q.state, q.term, q.ownTerm, q.holder.name(), q.claim.get().promisedBy.name(), q.outgoing.get().receiver.name(),
+			n.id, n.boot, q.state, q.term, q.ownTerm, q.holder.name(), q.claim().get().promisedBy.name(), q.outgoing().get().receiver.name(),
 			q.replica.get().Term(), q.replication.get().heir.name(), n.core.rings.table.Target(p), sortedKeys(n.core.members),
 			*n.core.roster.Set(), n.core.IsDeciding(s.clock(n)))
 	}

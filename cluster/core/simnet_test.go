@@ -171,7 +171,7 @@ func (s *sim) recordMerge(to *simNode, msg *Message, d time.Duration) {
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		q := &to.core.parts[pl.Partition]
-		isLateHandoff := msg.Kind == Handoff && pl.Round == q.claim.get().round && pl.Round != q.accepted.get().round
+		isLateHandoff := msg.Kind == Handoff && pl.Round == q.claimRound && pl.Round != q.accepted.get().round
 		if isMerged := isLateHandoff || msg.Kind == Merge && pl.Chunks > 0; !isMerged || q.state != holding {
 			continue
 		}

@@ -53,7 +53,7 @@ func (n *Core) Standing(now bucket.Instant) Standing {
 		}
 		if n.wantsPartition(p) {
 			s.Wanted++
-			if q.claim.get().promisedBy != nil { // a member has agreed to send it
+			if q.claim().get().promisedBy != nil { // a member has agreed to send it
 				s.In++
 			}
 		}

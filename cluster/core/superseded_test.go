@@ -183,9 +183,9 @@ func TestKeptReplicaHasRefunds(t *testing.T) {
 		tc.takeTokens(p, "k", 6)
 		a.stopHolding(p, sending)
 		from := a.members["b"]
-		a.parts[p].outgoing.edit().receiver, a.parts[p].outgoing.edit().term = from, a.parts[p].term.next()
+		a.parts[p].outgoing().edit().receiver, a.parts[p].outgoing().edit().term = from, a.parts[p].term.next()
 		if tt.terms == 0 { // as if a were relaying c's final state
-			from, a.parts[p].outgoing.edit().isStale = a.members["c"], true
+			from, a.parts[p].outgoing().edit().isStale = a.members["c"], true
 		}
 		tt.parcel.Partition, tt.parcel.Term = ring.Partition(p), a.parts[p].term+tt.terms
 		a.onReplicate(tc.now, from, &Message{Kind: Replicate, Round: 1000, Parts: []Parcel{tt.parcel}}, &Reply{})

@@ -48,7 +48,7 @@ func TestRecognizeNeedsSameCopy(t *testing.T) {
 	unknown := func(term Term) description { return description{Last: versionAt(term, 0), IsMixed: true} }
 	reported := description{Last: versionAt(9, 60), Full: versionAt(9, 50)}
 	q := partition{accepted: sparse[handoffID]{&handoffID{round: 1, sender: sender.route, term: 5}}}
-	q.claim.set(claimProgress{promisedBy: sender, fetched: &reported})
+	q.claim().set(claimProgress{promisedBy: sender, fetched: &reported})
 	for _, c := range []struct {
 		from       *member
 		sent, want description
@@ -145,7 +145,7 @@ func TestMinorityBranchesInSteps(t *testing.T) {
 	a := s.cores["a"]
 	unbranched := func() (count int) {
 		for p := range a.parts {
-			if q := &a.parts[p]; q.state == holding && (q.term < a.minority.term || q.branchBase.get().Term > 0) {
+			if q := &a.parts[p]; q.state == holding && (q.term < a.minority.term || q.branchBase().get().Term > 0) {
 				count++
 			}
 		}

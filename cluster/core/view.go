@@ -266,14 +266,14 @@ func (n *Core) dropMember(m *member) {
 			q.replica.update((*localReplica).onHolderLost)
 		}
 		clearIf(&q.holder, m)
-		q.claim.update(func(c *claimProgress) { c.dropMember(m) })
+		q.claim().update(func(c *claimProgress) { c.dropMember(m) })
 		q.replication.update(func(r *replication) { r.dropMember(m) })
-		q.queued.removeHandoff(m)
-		q.queued.removeReplica(m)
-		if q.saved.get().offeredTo == m {
-			q.saved.edit().offerTo(nil)
+		unmarkQueued(q.handoffMark(), m)
+		unmarkQueued(q.replicaMark(), m)
+		if q.saved().get().offeredTo == m {
+			q.saved().edit().offerTo(nil)
 		}
-		if q.state == sending && q.outgoing.get().receiver == m {
+		if q.state == sending && q.outgoing().get().receiver == m {
 			q.holder = nil
 			n.makeStale(p)
 		}

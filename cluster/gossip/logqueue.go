@@ -20,7 +20,7 @@ const (
 // logs under its lock.
 type logQueue struct {
 	logger *slog.Logger
-	lines  chan slog.Record
+	lines  chan *slog.Record
 	eventCounters
 	mismatch  atomic.Pointer[mismatch] // the latest one
 	isStarved atomic.Bool              // late UDP probes are then no sign of a network problem
@@ -30,7 +30,7 @@ type logQueue struct {
 }
 
 func newLogQueue(logger *slog.Logger) *logQueue {
-	return &logQueue{logger: logger, lines: make(chan slog.Record, maxQueuedLines), lastWarned: map[string]time.Time{}}
+	return &logQueue{logger: logger, lines: make(chan *slog.Record, maxQueuedLines), lastWarned: map[string]time.Time{}}
 }
 
 // run writes queued lines until ctx ends, then flushes.
@@ -38,10 +38,10 @@ func (j *logQueue) run(ctx context.Context) {
 	for {
 		select {
 		case r := <-j.lines:
-			_ = j.logger.Handler().Handle(ctx, r) // nowhere to report it
+			_ = j.logger.Handler().Handle(ctx, *r) // nowhere to report it
 		case <-ctx.Done():
 			for len(j.lines) > 0 {
-				_ = j.logger.Handler().Handle(ctx, <-j.lines) // as above
+				_ = j.logger.Handler().Handle(ctx, *<-j.lines) // as above
 			}
 			return
 		}
@@ -76,7 +76,7 @@ func (j *logQueue) enqueue(level slog.Level, message string, attrs ...slog.Attr)
 	r := slog.NewRecord(time.Now(), level, message, 0)
 	r.AddAttrs(attrs...)
 	select {
-	case j.lines <- r:
+	case j.lines <- &r:
 	default:
 	}
 }

@@ -111,7 +111,7 @@ func bugs() map[string][]edit {
 			"failover.go", mergeReplica,
 			"if BUG { _ = n.Store.Import(now, p, n.Replicas.Export(max(0, now-3e9), p)) }\nOLD",
 		}},
-		"orphan-from-any-replica": {{"failover.go", "case r.Term() <= q.claim.get().mergedTerms[r.at.id]", "OLD, BUG"}},
+		"orphan-from-any-replica": {{"failover.go", "case r.Term() <= q.claim().get().mergedTerms[r.at.id]", "OLD, BUG"}},
 
 		// Partitions that a fault does not concern.
 		"fault-forgets-bystanders": onBystanders("if isFaulty { n.Store.Drop(p); n.Store.Hold(p) }"),
@@ -162,7 +162,7 @@ func bugs() map[string][]edit {
 		"merge-repeats-steps":     {{copiesMerge, "if !f.IsMerging", "OLD && !BUG"}},
 		"merge-omits-ancestor":    {{copiesMerge, "s.AddAncestor(now, other.Base())", "if !BUG { OLD }"}},
 		"merge-unrecorded":        {{"merge.go", "case q.state == holding:\n", "OLD if BUG { break }\n"}},
-		"saved-merge-unrecorded":  {{"merge.go", "q.saved.edit().onMerged(own.Description)", "OLD\nif BUG { break }"}},
+		"saved-merge-unrecorded":  {{"merge.go", "q.saved().edit().onMerged(own.Description)", "OLD\nif BUG { break }"}},
 
 		// Slow nodes.
 		"extension-not-awaited": {{quorumDir + "absent.go", "t.fences.othersMayDecide()", "OLD && !BUG"}},
@@ -176,7 +176,7 @@ func bugs() map[string][]edit {
 			{"merge.go", "n.mergeCopy(now, p, inStore, n.exportLocal(now, p, inSaved))", "if BUG { n.Store.Drop(p) }\nOLD"},
 			{"offer.go", "n.mergeCopy(now, p, inStore, a.whole(Merge))", "if BUG { _ = n.Store.Replace(now, p, a.parcel().States) }\nOLD"},
 		},
-		"torn-copy-loaded":  {{"savedstore.go", "s.arriving.add(pl)", "OLD\nif BUG && pl.Chunk == 0 && s.parts[p].saved.get().Exists() { s.config.Saved.Drop(p) }"}},
+		"torn-copy-loaded":  {{"savedstore.go", "s.arriving.add(pl)", "OLD\nif BUG && pl.Chunk == 0 && s.parts[p].saved().get().Exists() { s.config.Saved.Drop(p) }"}},
 		"saved-not-offered": {{"offer.go", "if n.saved.unmerged == 0", "OLD || BUG"}},
 		"saved-ages-twice": {{
 			"restart.go", "Load(now, then bucket.Instant, msg *Message) error {\n",
