@@ -2,10 +2,14 @@ package cluster_test
 
 import (
 	"context"
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -47,6 +51,64 @@ func TestFailoverDoesNotWaitForGossip(t *testing.T) {
 					t.Errorf("after the repair %s holds the key, want c", got)
 				}
 				expectRemaining(0)
+			})
+		})
+	}
+}
+
+// Gateways that still reach a holder that the other holders have lost must follow the quorum, for all
+// keys, however often that happens and whenever they have started.
+func TestGatewaysFollowTheQuorum(t *testing.T) {
+	testtier.Slow(t)
+	holders := []string{"a", "b", "c", "d", "e"}
+	for _, faults := range [][]string{{"c", "a", "c"}, {"ab", "e", "ab"}} { // neither a nor b is the other's heir
+		t.Run(strings.Join(faults, ","), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				gateways := []string{"g1", "g2", "g3"}
+				c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
+					if len(c.Name) > 1 {
+						c.Role = cluster.RoleGateway
+					}
+				}}, slices.Concat(holders, gateways)...)
+				var keys []string
+				for i := range 30 {
+					keys = append(keys, c.KeyAt(holders[i%len(holders)], fmt.Sprint("k", i, "-")))
+				}
+				time.Sleep(time.Second) // for the first full replicas
+				remaining := map[string]int64{}
+				checkAll := func(when string) {
+					t.Helper()
+					for _, name := range gateways {
+						for _, key := range keys {
+							remaining[key]--
+							r := bucket.Request{Key: key, Limit: limit(t, "quota 1000"), Cost: 1, OnLost: bucket.Deny, Durability: bucket.Sync}
+							if d, err := c.Node(name).Check(context.Background(), r); err != nil || d.Degraded || d.Remaining != 1000+remaining[key] {
+								t.Fatalf("%s, %s got %+v and %v for %s, want %d remaining", when, name, d, err, key, 1000+remaining[key])
+							}
+						}
+					}
+				}
+				for i, cutOff := range faults {
+					for _, lost := range strings.Split(cutOff, "") {
+						for _, other := range holders {
+							if !strings.Contains(cutOff, other) {
+								c.BreakLink(lost, other, clustertest.Drop)
+							}
+						}
+					}
+					time.Sleep(3 * time.Second)
+					for range 6 {
+						checkAll("without " + cutOff)
+						time.Sleep(time.Second)
+					}
+					gateways = append(gateways, fmt.Sprint("late", i))
+					c.Launch(gateways[len(gateways)-1])
+					time.Sleep(time.Second)
+					checkAll("after a start without " + cutOff)
+					c.Heal()
+					time.Sleep(5 * time.Second)
+					checkAll("after the return of " + cutOff)
+				}
 			})
 		})
 	}

@@ -157,10 +157,14 @@ func (f *forwarder) onNotHolder(from ring.Member, q *Ask, previous ring.Member) 
 	if slices.ContainsFunc(q.Checks, func(c Check) bool { return c.Partition != p }) {
 		return true // the response does not say which partition, so each is retried separately
 	}
-	f.driver.Step(func(c *core.Core, _ bucket.Instant) {
+	f.driver.Step(func(c *core.Core, now bucket.Instant) {
 		c.Learn(p, q.Answer.Holder, q.Answer.Term)
-		if previous != "" && previous != from && q.Answer.Holder == previous { // the two name each other: see Unlearn
+		isLoop := previous != "" && previous != from && q.Answer.Holder == previous // the two name each other
+		if isLoop {
 			c.Unlearn(p)
+		}
+		if next, _ := c.Route(p); isLoop || next == from || q.Answer.Holder == "" {
+			core.RouteAround(c, now, p, from)
 		}
 	})
 	next, _ := f.driver.Route(p)

@@ -1,11 +1,13 @@
 package core
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -226,6 +228,51 @@ func TestRoutesToSilentHolderExpire(t *testing.T) {
 	for p := range simPartitions {
 		if holder, _ := gateway.Route(ring.Partition(p)); holder != gateway.rings.targetOf(p).id {
 			t.Fatalf("the gateway routes partition %d to %s, which is not its target", p, holder)
+		}
+	}
+}
+
+// Only a gateway with a settled view routes around a holder, and only to one that it hears and whose view differs.
+func TestRouteAround(t *testing.T) {
+	for name, tt := range map[string]struct {
+		asker, from, want ring.Member
+		divergent, silent string
+		isViewNew         bool
+	}{
+		"next divergent holder": {asker: "g", from: "b", divergent: "ad", want: "d"},
+		"first one":             {asker: "g", from: "d", divergent: "abd", want: "a"},
+		"last one":              {asker: "g", from: "b", divergent: "a", want: "a"},
+		"silent holder":         {asker: "g", from: "b", divergent: "acd", silent: "c", want: "d"},
+		"same views":            {asker: "g", from: "b"},
+		"only the sender":       {asker: "g", from: "b", divergent: "b"},
+		"new view":              {asker: "g", from: "b", divergent: "acd", isViewNew: true},
+		"holder":                {asker: "a", from: "b", divergent: "cd"},
+	} {
+		tc := newTestCluster(t)
+		tc.setViews("?a ?b ?c ?d ?g", 100*time.Millisecond)
+		tc.setViews("a b c d ?g", 8*time.Second)
+		n := tc.cores[tt.asker]
+		for _, m := range n.order {
+			if strings.Contains(tt.divergent, string(m.id)) {
+				m.lastEpoch++
+			}
+			if strings.Contains(tt.silent, string(m.id)) {
+				m.heardAt -= bucket.Instant(time.Minute)
+			}
+		}
+		if tt.isViewNew {
+			n.viewAt = tc.now - bucket.Instant(n.Fence)
+		}
+		p := ring.Partition(0)
+		for n.rings.targetOf(int(p)).id != "c" {
+			p++
+		}
+		RouteAround(n, tc.now, p, tt.from)
+		if got, _ := n.Route(p); got != cmp.Or(tt.want, "c") {
+			t.Errorf("%s: the route leads to %s, want %s", name, got, cmp.Or(tt.want, "c"))
+		}
+		if tc.advance(8 * time.Second); n.routes.isOutdated || n.parts[p].holder.name() != "" && n.parts[p].holder.id != "c" {
+			t.Errorf("%s: the route to %s has not expired", name, n.parts[p].holder.name())
 		}
 	}
 }

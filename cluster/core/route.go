@@ -148,14 +148,30 @@ func (n *Core) expireRoutes(now bucket.Instant) {
 	}
 	t.expiredAt, t.isOutdated = now, false
 	for p := range n.parts {
-		switch holder, target := n.parts[p].holder, n.rings.targetOf(p); {
+		switch target := n.rings.targetOf(p); {
 		case target == nil, target == n.me, n.parts[p].replica.get().Exists():
-		case holder != nil && holder.lastEpoch != n.epoch && n.Hears(now, holder.id): // its ring may lack the target
-			t.isOutdated = true
 		case n.Hears(now, target.id):
 			n.Unlearn(ring.Partition(p))
 		default: // a silent target may never have got the partition
 			t.isOutdated = true
+		}
+	}
+}
+
+// RouteAround routes p past from, which has neither served it nor named another holder. A gateway may
+// still reach a holder that the others have replaced, and only they know the successor. Their views then
+// stay different from the gateway's, so it asks each such holder in turn. RouteAround requires exclusive
+// access to n.
+func RouteAround(n *Core, now bucket.Instant, p ring.Partition, from ring.Member) {
+	if !n.Gateway || now.Sub(n.viewAt) < 2*n.Fence { // views differ briefly after any change
+		return
+	}
+	at := slices.Index(n.order, n.members[from])
+	for i := 1; i < len(n.order); i++ {
+		if m := n.order[(at+i)%len(n.order)]; m.lastEpoch != n.epoch && n.Hears(now, m.id) {
+			n.parts[p].holder, n.routes.isOutdated = m, true
+			n.routes.publish(int(p))
+			return
 		}
 	}
 }
