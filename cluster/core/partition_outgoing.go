@@ -59,11 +59,9 @@ func (o *outgoingHandoff) onAcked() bool {
 	return o.unacked == 0
 }
 
-// clearIf clears a reference to m, and reports whether it was one.
-func clearIf(field **member, m *member) bool {
-	if *field != m {
-		return false
+// clearIf clears a reference to m.
+func clearIf(field **member, m *member) {
+	if *field == m {
+		*field = nil
 	}
-	*field = nil
-	return true
 }
