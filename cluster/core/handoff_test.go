@@ -366,3 +366,27 @@ func TestStaleHandoffIncludesOnlyCompleteSavedCopyOfItsTerm(t *testing.T) {
 		}
 	}
 }
+
+// Only a partial replica of a later era stays out of a stale handoff of full buckets.
+func TestStaleHandoffOmitsOnlyPartOfLaterEra(t *testing.T) {
+	tc := newTestCluster(t, "a")
+	later := tc.cores["a"].newEra(tc.now, 5)
+	full := func(term Term) description { return description{Last: versionAt(term, 9), Full: versionAt(term, 2)} }
+	partial := func(term Term) description { return description{Last: versionAt(term, 9)} }
+	for _, tt := range []struct {
+		frozen, replica description
+		isOmitted       bool
+	}{
+		{full(5), partial(later), true},
+		{full(5), full(later), false},
+		{full(5), partial(6), false},
+		{partial(5), partial(later), false},
+	} {
+		var q partition
+		q.frozen().edit().onMerged(tt.frozen)
+		q.replica.edit().onMerged(tt.replica)
+		if got := q.hasPartOfLaterEra(); got != tt.isOmitted {
+			t.Errorf("frozen %+v, replica %+v: omitted is %t", tt.frozen, tt.replica, got)
+		}
+	}
+}

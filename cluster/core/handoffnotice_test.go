@@ -152,3 +152,17 @@ func TestConfirmationAfterHandoff(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// A late reply to the sender's own watermark says nothing about the handoff, although their sequence numbers match.
+func TestOnlyReceiversTermInformsOfHandoff(t *testing.T) {
+	tc := newHandoffCluster(t)
+	q, other := &tc.sender.parts[0], tc.sender.members[tc.others[0]]
+	notice := q.receipt.edit().needNotice()
+	for _, term := range []Term{q.ownTerm, notice.term} {
+		msg := &Message{Kind: Release, Parts: []Parcel{watermarkParcel(0, versionAt(term, notice.watermark))}}
+		tc.sender.onReleaseReply(tc.now, other, msg, true)
+		if got := notice.isInformed(other); got != (term == notice.term) {
+			t.Errorf("after a watermark of term %d, informed of term %d is %t", term, notice.term, got)
+		}
+	}
+}
