@@ -177,6 +177,26 @@ func TestCheck(t *testing.T) {
 	}
 }
 
+// A key that moves from b to c between 10 s and 30 s loses only the refill of its own message's delay.
+func TestTransitBetweenHolders(t *testing.T) {
+	for events, expected := range map[string]time.Duration{
+		"10s pause c; 29s resume c":                           0,
+		"10s slow c; 29s resume c":                            20 * time.Second,
+		"10s pause c; 10s stop b; 22s resume c; 22s exited b": 2 * time.Second,
+		"10s pause a; 10s stop b; 22s resume a; 22s exited b": 0,
+		"10s pause c; 10s stop b; 21s resume c; 25s exited b": time.Second,
+		"10s pause c; 10s stop a; 22s resume c; 22s exited a": 0,
+		"10s pause c; 10s stop b; 19s resume c; 19s exited b": 0,
+		"10s pause c; 17s stop b; 33s resume c; 33s exited b": 3 * time.Second,
+	} {
+		h := &History{Nodes: []string{"a", "b", "c"}, Events: parseEvents(t, "0s start a b c; 1s admitted a b c;"+events)}
+		last, next := Placement{At: 10 * time.Second, Holders: h.setOf("b")}, Placement{At: 30 * time.Second, Holders: h.setOf("c")}
+		if got := newModel(h).transitBetween(last, next); got != expected {
+			t.Errorf("%s: got %v, expected %v", events, got, expected)
+		}
+	}
+}
+
 // placeAtBAndC adds a sample for each second, with the holder b and the heir c. Those after the
 // event "cold" have a mark.
 func placeAtBAndC(h *History) {

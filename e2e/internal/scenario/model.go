@@ -404,12 +404,22 @@ func (m *model) quietAt() (at time.Duration) {
 func (m *model) transit() time.Duration { return 20 * m.Latency }
 
 // transitBetween returns how long a message may have carried a bucket from one holder to the next.
-// If either is slow, that can be all the time without a holder.
+// If either is slow, that can be all the time without a holder. An evacuation to a stalled node is in
+// transit until that node resumes, or at the latest until the leaver exits.
 func (m *model) transitBetween(last, next Placement) time.Duration {
-	if slices.ContainsFunc(m.faults, func(f *fault) bool {
-		return f.verb == Slow && m.setOf(f.node)&(last.Holders|next.Holders) != 0 && f.overlaps(span{last.At, next.At})
-	}) {
-		return max(m.transit(), next.At-last.At)
+	longest := m.transit()
+	for _, f := range m.faults {
+		if f.verb == Slow && m.setOf(f.node)&(last.Holders|next.Holders) != 0 && f.overlaps(span{last.At, next.At}) {
+			return max(m.transit(), next.At-last.At)
+		}
+		if f.verb != Pause || m.setOf(f.node)&next.Holders == 0 {
+			continue
+		}
+		for _, o := range m.evacuations {
+			if m.setOf(o.node)&last.Holders != 0 {
+				longest = max(longest, min(o.to, f.to, next.At)-max(o.from, f.from, last.At))
+			}
+		}
 	}
-	return m.transit()
+	return longest
 }
