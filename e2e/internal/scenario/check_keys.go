@@ -71,7 +71,7 @@ func (c *checker) checkIDs(k *keyHistory) {
 	}
 	for _, all := range k.settlements {
 		for _, call := range all {
-			if call.Err == nil && !call.IsKnown && !c.mayForgetID(k, call) {
+			if call.Err == nil && !call.IsKnown && !k.isLateRetry(call) && !c.mayForgetID(k, call) {
 				c.reportKey(ForgottenSpend, k, call.to, "has lost a reservation: %v", call)
 			}
 		}
@@ -135,10 +135,11 @@ func (c *checker) lowestLevels(k *keyHistory, mayCost func(*keyHistory, *Call) b
 	return levels
 }
 
-// releasedAt returns when the reservation that call made was certainly settled, or forever.
+// releasedAt returns when the reservation that call made was certainly settled, or forever. If a late
+// retry does not find it, an earlier attempt must have settled it.
 func (c *checker) releasedAt(k *keyHistory, call keyCall) time.Duration {
 	all := k.settlements[call.id()]
-	i := slices.IndexFunc(all, func(s *Call) bool { return s.IsKnown })
+	i := slices.IndexFunc(all, func(s *Call) bool { return s.IsKnown || k.isLateRetry(s) && !c.mayForgetID(k, s) })
 	if i < 0 || !call.isCharged() || c.mayUndoSettlement(k, call, all[i]) {
 		return forever
 	}

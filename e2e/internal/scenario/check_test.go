@@ -70,8 +70,15 @@ func TestCheck(t *testing.T) {
 		release := with(call(6000, 6000, slot, d), func(c *Call) { c.Decisions, c.IsSettlement, c.IsKnown = nil, true, isKnown })
 		return []Call{call(5000, 5000, slot, allowed(0)), release, call(7000, 7000, otherSlot, d)}
 	}
+	retriedAt := func(ms int, err error, d bucket.Decision) []Call {
+		calls := released(false, d)
+		calls[1].Err = errKilled
+		retry := with(call(ms, ms, slot, d), func(c *Call) { c.Decisions, c.IsSettlement, c.Err = nil, true, err })
+		return append(calls[:2], retry, call(ms+1000, ms+1000, otherSlot, d))
+	}
 	const fullStop = "; 13s exited a b c; 14s start a b"
 	const (
+		restarts   = "6s kill a; 7s start a; 8s admitted a; 8s replicated"
 		sixHolders = "2s start d e f; 2s admitted d e f; 2s replicated;"
 		waveEnds   = sixHolders + "8s stop d e f; 9s exited d e f;"
 		recovers   = sixHolders + "10s kill b; 10s vanish b; 12s start b; 12.5s replicated;"
@@ -101,6 +108,10 @@ func TestCheck(t *testing.T) {
 		"slot reused":               {"", "", released(true, allowed(0)), ""},
 		"slot not released":         {"", "", released(true, denied), FalseRejection},
 		"reservation lost":          {"", "", released(false, allowed(0)), ForgottenSpend},
+		"retry finds nothing":       {"", restarts, retriedAt(125_000, nil, allowed(0)), ForgottenSpend},
+		"late retry finds nothing":  {"", restarts, retriedAt(126_000, nil, allowed(0)), ""},
+		"late retry, slot in use":   {"", restarts, retriedAt(126_000, nil, denied), FalseRejection},
+		"late retry fails too":      {"", restarts + "; 126s kill a", retriedAt(126_000, errKilled, denied), ""},
 		"slot taken twice":          {"", "", slices.Delete(released(true, allowed(0)), 1, 2), OverAdmission},
 		"hurried, holder fails":     {"", "10s kill b; 10s vanish b", hurried, ""},
 		"hurried, other node fails": {"", "2s start d; 10s kill d; 10s vanish d", hurried, FalseRejection},

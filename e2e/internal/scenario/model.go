@@ -21,6 +21,7 @@ const (
 	asyncLag           = 20 * time.Millisecond
 	journalLag         = 40 * time.Millisecond
 	refundTime         = 10 * time.Second
+	settlementMemory   = 2 * time.Minute
 	peerWait           = 50 * time.Millisecond
 	holderWait         = 5 * time.Second
 	maxBackoff         = 800 * time.Millisecond
