@@ -194,14 +194,20 @@ func hasPrefixFold(s, prefix string) bool {
 
 // deploymentOf extracts MODEL from Azure's /openai/deployments/MODEL/chat/completions.
 func deploymentOf(p string) string {
+	model, _ := findDeployment(p)
+	return model
+}
+
+// findDeployment is deploymentOf, with the model's offset in p.
+func findDeployment(p string) (model string, at int) {
 	const before = "/deployments/"
 	for i := range p {
 		if hasPrefixFold(p[i:], before) {
-			model, _, _ := strings.Cut(p[i+len(before):], "/")
-			return model
+			model, _, _ = strings.Cut(p[i+len(before):], "/")
+			return model, i + len(before)
 		}
 	}
-	return ""
+	return "", 0
 }
 
 // modelBeforeMethod extracts MODEL from Google's /v1/models/MODEL:predict.

@@ -7,6 +7,7 @@ import (
 	"mime/multipart"
 	"net/http"
 	"net/url"
+	"path"
 	"strings"
 )
 
@@ -130,20 +131,39 @@ func modelValues(text, model string) (spans []modelSpan) {
 }
 
 // RenameModel changes the model from, which must not be empty, wherever the path or query of u names
-// it. It preserves all other text, including escapes.
+// it. It preserves all other text, including escapes, unless empty or dot segments hide the name. Then
+// the path is cleaned, as Inspect has read it.
 func RenameModel(u *url.URL, from, to string) {
 	spans := modelValues(u.RawQuery, from)
 	for i := len(spans) - 1; i >= 0; i-- {
 		u.RawQuery = u.RawQuery[:spans[i].begin] + url.QueryEscape(to) + u.RawQuery[spans[i].end:]
 	}
-	if at := modelInPath(u.Path, from); at >= 0 {
+	clean := url.URL{Path: path.Clean(u.Path), RawPath: path.Clean(u.RawPath)}
+	renameInPath(u, from, to)
+	if renameInPath(&clean, from, to); path.Clean(u.Path) != path.Clean(clean.Path) {
+		u.Path, u.RawPath = clean.Path, clean.RawPath
+	}
+}
+
+// renameInPath changes the two places that findEndpoint may read: the last name, and the first deployment.
+func renameInPath(u *url.URL, from, to string) {
+	replace := func(at int) {
 		escaped := u.EscapedPath()
 		u.RawPath = escaped[:escapedLength(escaped, at)] + url.PathEscape(to) + escaped[escapedLength(escaped, at+len(from)):]
 		u.Path = u.Path[:at] + to + u.Path[at+len(from):]
 	}
+	last := modelInPath(u.Path, from)
+	if last < 0 {
+		return
+	}
+	deployment, first := findDeployment(u.Path)
+	replace(last)
+	if deployment == from && first < last {
+		replace(first)
+	}
 }
 
-// modelInPath returns the offset of model in the decoded path p, or -1.
+// modelInPath returns the last offset of model in the decoded path p, or -1.
 func modelInPath(p, model string) int {
 	for at := len(p) - len(model); at > 0; at-- {
 		after, ok := strings.CutPrefix(p[at:], model)

@@ -75,11 +75,47 @@ func TestRenameFindsEscapedNames(t *testing.T) {
 	for _, c := range []struct{ target, contentType, body, wantTarget, wantBody string }{
 		{"/deployments/%6D/embeddings", "", byteOrderMark + `{"mod\u0065l":"\u006d"}`, "/deployments/a%2Fb%20c/embeddings", `{"mod\u0065l":"a/b c"}`},
 		{"/engines/%6D/completions", "", "{}", "/engines/a%2Fb%20c/completions", "{}"},
+		{"/a%2Fb/deployments//m/embeddings", "", "{}", "/a%2Fb/deployments/a%2Fb%20c/embeddings", "{}"},
+		{"/a//deployments/m/embeddings/", "", "{}", "/a//deployments/a%2Fb%20c/embeddings/", "{}"},
+		{"/deployments/%6D/%61/models/m", "", "{}", "/deployments/a%2Fb%20c/%61/models/a%2Fb%20c", "{}"},
+		{"/deployments/other/models/m:generateContent", "", "{}", "/deployments/other/models/a%2Fb%20c:generateContent", "{}"},
 		{"/embeddings?mod%65l=%6d", "application/x-www-form-urlencoded", "mod%65l=%6d", "/embeddings?mod%65l=a%2Fb+c", "mod%65l=a%2Fb+c"},
 	} {
 		if target, body, _ := rename(t, c.target, c.contentType, c.body, "a/b c"); target != c.wantTarget || body != c.wantBody {
 			t.Errorf("got %s %s, want %s %s", target, body, c.wantTarget, c.wantBody)
 		}
+	}
+}
+
+// Every path that names a model before the renaming names the new one afterward.
+func TestRenameFollowsEveryPathThatNamesAModel(t *testing.T) {
+	segments := []string{"", ".", "..", "%2e", "m", "m:predict", "deployments", "models", "embeddings"}
+	modelOf := func(u *url.URL) string {
+		q, _ := Inspect(OpenAI, u, http.Header{}, []byte("{}"), Options{}) // an error leaves no model
+		return q.Model
+	}
+	named := 0
+	var extend func(target string, left int)
+	extend = func(target string, left int) {
+		for _, segment := range segments {
+			u, err := url.ParseRequestURI(target + "/" + segment)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if from := modelOf(u); from != "" {
+				named++
+				RenameModel(u, from, "renamed")
+				if sent, _ := url.ParseRequestURI(u.RequestURI()); modelOf(sent) != "renamed" {
+					t.Fatalf("%s/%s names %q, and became %s", target, segment, from, sent)
+				}
+			}
+			if left > 1 {
+				extend(target+"/"+segment, left-1)
+			}
+		}
+	}
+	if extend("", 5); named < 1000 {
+		t.Errorf("only %d paths name a model", named)
 	}
 }
 
