@@ -45,8 +45,8 @@ func (c keyCall) mayBeMissing(s span) bool {
 	return slices.ContainsFunc(c.losses, func(l loss) bool { return l.missing.overlaps(s) })
 }
 
-// isLateRetry reports whether s got its response after the holder may have forgotten the result of
-// the first attempt. "A repeated settlement gets the first result for at least 2 minutes."
+// isLateRetry follows "A repeated settlement gets the first result for at least 2 minutes". It reports
+// whether s got its response after the holder may have forgotten the result of the first attempt.
 func (k *keyHistory) isLateRetry(s *Call) bool {
 	return s.Err == nil && s.to-k.settlements[s.id()][0].from >= settlementMemory
 }
