@@ -73,7 +73,7 @@ func TestCheck(t *testing.T) {
 	retriedAt := func(ms int, err error, d bucket.Decision) []Call {
 		calls := released(false, d)
 		calls[1].Err = errKilled
-		retry := with(call(ms, ms, slot, d), func(c *Call) { c.Decisions, c.IsSettlement, c.Err = nil, true, err })
+		retry := with(call(ms, ms, slot, d), func(c *Call) { c.Decisions, c.IsSettlement, c.Err, c.Began = nil, true, err, 5*time.Second })
 		return append(calls[:2], retry, call(ms+1000, ms+1000, otherSlot, d))
 	}
 	const fullStop = "; 13s exited a b c; 14s start a b"
@@ -110,6 +110,7 @@ func TestCheck(t *testing.T) {
 		"reservation lost":          {"", "", released(false, allowed(0)), ForgottenSpend},
 		"retry finds nothing":       {"", restarts, retriedAt(125_000, nil, allowed(0)), ForgottenSpend},
 		"late retry finds nothing":  {"", restarts, retriedAt(126_000, nil, allowed(0)), ""},
+		"retry after a cold start":  {"", restarts + "; 10s kill b c; 11s cold", retriedAt(12_000, nil, allowed(0)), ""},
 		"late retry, slot in use":   {"", restarts, retriedAt(126_000, nil, denied), FalseRejection},
 		"late retry fails too":      {"", restarts + "; 126s kill a", retriedAt(126_000, errKilled, denied), ""},
 		"slot taken twice":          {"", "", slices.Delete(released(true, allowed(0)), 1, 2), OverAdmission},
@@ -192,6 +193,8 @@ func TestCheck(t *testing.T) {
 func TestTransitBetweenHolders(t *testing.T) {
 	for events, expected := range map[string]time.Duration{
 		"10s pause c; 29s resume c":                           0,
+		"10s slow a; 29s resume a":                            0,
+		"2s slow c; 5s resume c":                              0,
 		"10s slow c; 29s resume c":                            20 * time.Second,
 		"10s pause c; 10s stop b; 22s resume c; 22s exited b": 2 * time.Second,
 		"10s pause a; 10s stop b; 22s resume a; 22s exited b": 0,
