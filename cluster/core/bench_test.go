@@ -9,105 +9,70 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-func benchPair(b *testing.B, partitions int) (cores [2]*Core) {
-	b.Helper()
-	builder, err := ring.NewBuilder(ring.Params{Partitions: partitions})
-	if err != nil {
-		b.Fatal(err)
-	}
-	ids := []ring.Member{"a", "b"}
-	table, err := builder.Table(ids)
-	if err != nil {
-		b.Fatal(err)
-	}
-	v := View{Table: table}
-	for _, id := range ids {
-		v.Members = append(v.Members, Member{ID: id, Boot: 1, Protocol: taggedProtocol})
-	}
-	for i, id := range ids {
-		var stores [2]*bucket.Store
-		for k := range stores {
-			if stores[k], err = bucket.NewStore(bucket.StoreConfig{Partitions: partitions}); err != nil {
-				b.Fatal(err)
-			}
-		}
-		if cores[i], err = New(Config{
-			Self: id, Boot: 1, Founder: true, Encodes: true, Store: stores[0], Replicas: stores[1], Partitions: partitions,
-		}); err != nil {
-			b.Fatal(err)
+// requestsAt returns requests for count keys that c holds, and their partitions.
+func requestsAt(c *Core, count int, l bucket.Limit) (requests []bucket.Request, parts []int) {
+	for i := 0; len(requests) < count; i++ {
+		r := bucket.Request{Key: fmt.Sprintf("tenant/%017d", i), Limit: l, Cost: 1}
+		if p := ring.Partition(ring.Hash(r.Key) % widePartitions); c.Holds(p) {
+			requests, parts = append(requests, r), append(parts, int(p))
 		}
 	}
-	for i := range cores {
-		w := v
-		if w.Heirs, err = builder.Table(ids[1-i : 2-i]); err != nil {
-			b.Fatal(err)
-		}
-		cores[i].View(1, w)
-	}
-	for i := range 50 { // claims, handoffs and first replicas
-		now := bucket.Instant(i) * bucket.Instant(cores[0].Config.Tick)
-		cores[0].Tick(now)
-		cores[1].Tick(now)
-		exchange(b, new(Decoder), cores, now)
-	}
-	return cores
+	return requests, parts
 }
 
-func exchange(b *testing.B, decoder *Decoder, cores [2]*Core, now bucket.Instant) (messages, bytes int) {
-	for i, c := range cores {
-		for _, o := range c.Outbox() {
-			wire := o.Msg.Append(nil)
-			msg, err := decoder.ReadMessage(wire)
-			if err != nil {
-				b.Fatal(err)
-			}
-			back := cores[1-i].Tell(now, c.Self, msg).Append(nil)
-			r, err := ReadReply(back)
-			if err != nil {
-				b.Fatal(err)
-			}
-			c.Done(now, o, r)
-			messages++
-			bytes += len(wire) + len(back)
+func (wc *wideCluster) take(c *Core, requests []bucket.Request, parts []int) {
+	for i := range requests {
+		if _, err := c.Store.Take(wc.now, parts[i], &requests[i]); err != nil {
+			wc.t.Fatal(err)
 		}
 	}
-	return messages, bytes
 }
 
 // BenchmarkReplicate measures one tick's replication, on both nodes.
 func BenchmarkReplicate(b *testing.B) {
 	for _, keys := range []int{1, 100, 2000} {
 		b.Run(fmt.Sprint("keys=", keys), func(b *testing.B) {
-			cores := benchPair(b, 1<<14)
-			a := cores[0]
-			l := bucket.Limit{Tokens: 100, Per: time.Second, Burst: 1_000_000}
-			var requests []bucket.Request
-			var parts []int
-			for i := 0; len(requests) < keys; i++ {
-				r := bucket.Request{Key: fmt.Sprintf("tenant/%017d", i), Limit: l, Cost: 1}
-				if p := ring.Partition(ring.Hash(r.Key) & (1<<14 - 1)); a.Holds(p) {
-					requests, parts = append(requests, r), append(parts, int(p))
-				}
-			}
-			var decoder Decoder
+			wc := newWideCluster(b, widePartitions, "a", "b")
+			a := wc.cores[0]
+			requests, parts := requestsAt(a, keys, bucket.Limit{Tokens: 100, Per: time.Second, Burst: 1_000_000})
 			b.ReportAllocs()
-			now, sent := bucket.Instant(time.Second), 0
+			sent := 0
 			for b.Loop() {
 				b.StopTimer()
-				now += bucket.Instant(a.Config.Tick)
-				for i := range requests {
-					if _, err := a.Store.Take(now, parts[i], &requests[i]); err != nil {
-						b.Fatal(err)
-					}
-				}
+				wc.take(a, requests, parts)
 				b.StartTimer()
-				a.Tick(now)
-				cores[1].Tick(now)
-				_, bytes := exchange(b, &decoder, cores, now)
-				sent += bytes
+				sent += wc.tick(a.Config.Tick)
 			}
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/float64(keys), "ns/change")
 			b.ReportMetric(float64(sent)/float64(b.N)/float64(keys), "B/change")
+		})
+	}
+}
+
+// BenchmarkFailover measures the work of two survivors, from the view without a crashed holder of
+// some keys until they hold all partitions.
+func BenchmarkFailover(b *testing.B) {
+	for _, keys := range []int{10, 30_000} {
+		b.Run(fmt.Sprint("keys=", keys), func(b *testing.B) {
+			b.ReportAllocs()
+			for range b.N {
+				b.StopTimer()
+				wc := newWideCluster(b, widePartitions, "a", "b", "c")
+				lost := wc.cores[2]
+				requests, parts := requestsAt(lost, keys, bucket.Limit{Tokens: 1, Per: time.Hour, Burst: 10})
+				wc.take(lost, requests, parts)
+				wc.settle()
+				views, run := wc.crashLast()
+				b.StartTimer()
+				wc.onExit(views, run)
+				for began := wc.now; wc.held() < wc.partitions && wc.now.Sub(began) < time.Second; {
+					wc.tick(time.Millisecond)
+				}
+				b.StopTimer()
+				if got := wc.cores[0].Store.Stats().Keys + wc.cores[1].Store.Stats().Keys; got < keys {
+					b.Fatalf("the survivors have %d keys, want %d", got, keys)
+				}
+			}
 		})
 	}
 }
