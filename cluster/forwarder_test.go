@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
@@ -24,6 +25,7 @@ import (
 // A fakeTransport serves peer requests (Asks) from a test function.
 type fakeTransport struct {
 	respond    func(to ring.Member, a *Ask) error
+	onTell     func(a *Ask) // optional
 	mu         sync.Mutex
 	recipients []ring.Member // guarded by mu
 }
@@ -55,6 +57,9 @@ func (s *fakeTransport) requestCount() int {
 
 func (p *fakePeer) Ask(a *Ask) {
 	if a.Op == OpTell {
+		if p.onTell != nil {
+			p.onTell(a)
+		}
 		a.Done(ackCoreMessage(a))
 		return
 	}
@@ -72,12 +77,12 @@ func scriptedNode(t *testing.T, respond func(to ring.Member, a *Ask) error) (*No
 	if err != nil {
 		t.Fatal(err)
 	}
-	var members []gossip.Member
+	var all []gossip.Member
 	for _, id := range []ring.Member{"a", "b", "c", "d", "e"} {
-		members = append(members, gossip.Member{ID: id, Peer: string(id) + ":1", Gossip: string(id) + ":2"})
+		all = append(all, gossip.Member{ID: id, Peer: string(id) + ":1", Gossip: string(id) + ":2"})
 	}
-	for _, set := range [][]gossip.Member{members[:1], members} { // a node that starts alone holds all partitions
-		if err := n.membership.installView(set, nil); err != nil {
+	for _, set := range [][]gossip.Member{all[:1], all} { // a node that starts alone holds all partitions
+		if err := n.membership.installView(members.Assessment{Members: set}); err != nil {
 			t.Fatal(err)
 		}
 	}

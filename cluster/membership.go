@@ -94,7 +94,7 @@ func (m *membership) watchMembers(ctx context.Context, g *gossip.Gossip) error {
 			continue
 		}
 		delay.reset()
-		if err := m.installView(assessed.Members, assessed.Excluded); err != nil {
+		if err := m.installView(assessed); err != nil {
 			return err
 		}
 		m.reportExits(assessed.Exited)
@@ -169,11 +169,11 @@ func (m *membership) isReplacedBy(ctx context.Context, newer gossip.Member) bool
 	return r.Err == "" && r.Boot == newer.Boot && r.Served
 }
 
-// installView switches to a view of members, less the excluded ones.
-func (m *membership) installView(members []gossip.Member, excluded members.Runs) error {
+// installView switches to a view of the assessed members, less the excluded ones.
+func (m *membership) installView(assessed members.Assessment) error {
 	began := time.Now()
-	members = slices.DeleteFunc(slices.Clone(members), func(other gossip.Member) bool {
-		return other.ID != m.self.name && excluded.Has(&other)
+	members := slices.DeleteFunc(slices.Clone(assessed.Members), func(other gossip.Member) bool {
+		return other.ID != m.self.name && assessed.Excluded.Has(&other)
 	})
 	m.noteAllHeld(members)
 	old := cmp.Or(m.peers.View(), &peers.View{})
@@ -193,6 +193,9 @@ func (m *membership) installView(members []gossip.Member, excluded members.Runs)
 	m.self.events.AddMembers(old.Gossiped, v.Gossiped)
 	m.driver.Step(func(c *core.Core, now bucket.Instant) {
 		c.View(now, v.ForCore())
+		for run := range assessed.Exited { // before the view's claims are sent
+			c.Gone(now, run)
+		}
 		m.driver.Failover().OnView(now, old, v)
 		m.self.isPromoted.Store(m.self.config.Role == RoleAuto && !v.Members[v.Self].Gateway)
 	})

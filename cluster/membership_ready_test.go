@@ -8,6 +8,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
@@ -108,9 +109,9 @@ func TestStartupReturnsNotReadyInsteadOfDenial(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := n.membership.installView([]gossip.Member{
+		if err := n.membership.installView(members.Assessment{Members: []gossip.Member{
 			{ID: "a", Peer: "a:1", Gossip: "a:2"}, {ID: "b", Peer: "b:1", Gossip: "b:2"},
-		}, nil); err != nil {
+		}}); err != nil {
 			t.Fatal(err)
 		}
 		for _, key := range []string{"x", "y", "z", "u", "v", "w"} { // some have the target a, some b

@@ -10,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -19,7 +20,7 @@ func benchNode(b *testing.B, n int, members ...ring.Member) (*Node, []string) {
 	return benchNodeWithConfig(b, Config{}, n, members...)
 }
 
-func benchNodeWithConfig(b *testing.B, c Config, n int, members ...ring.Member) (*Node, []string) {
+func benchNodeWithConfig(b *testing.B, c Config, n int, ids ...ring.Member) (*Node, []string) {
 	b.Helper()
 	c.Name, c.Transport, c.MoveRate, c.Fence = "a", &fakeTransport{}, 1<<30, time.Hour // no heartbeats arrive
 	node, err := New(c)
@@ -27,11 +28,11 @@ func benchNodeWithConfig(b *testing.B, c Config, n int, members ...ring.Member) 
 		b.Fatal(err)
 	}
 	var set []gossip.Member
-	for _, id := range members {
+	for _, id := range ids {
 		set = append(set, gossip.Member{ID: id, Peer: string(id) + ":1"})
 	}
 	for _, set := range [][]gossip.Member{set[:1], set} { // a node that starts alone holds all partitions
-		if err := node.membership.installView(set, nil); err != nil {
+		if err := node.membership.installView(members.Assessment{Members: set}); err != nil {
 			b.Fatal(err)
 		}
 	}

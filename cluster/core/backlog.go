@@ -20,6 +20,10 @@ const (
 	maxStepRemovals = 1 << 14
 )
 
+// partitionOverhead is the fixed cost of merging or branching a partition, in buckets. Without it, one
+// step would take thousands of nearly empty partitions.
+const partitionOverhead = 8
+
 // orphanSteps is the number of Ticks per Config.Tick while orphans wait.
 const orphanSteps = 20
 

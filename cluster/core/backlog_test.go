@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -341,4 +342,61 @@ func (tc *loadedCluster) restart(id ring.Member) *Core {
 		}
 	}
 	return c
+}
+
+// However few keys a cluster has, a failover takes short steps, and the first serves a waiting request.
+func TestFailoverOfEmptyPartitionsTakesSteps(t *testing.T) {
+	const perStep = maxStepCopies / partitionOverhead
+	for _, ids := range [][]ring.Member{{"a", "b"}, {"a", "b", "c"}} {
+		wc := newWideCluster(t, widePartitions, ids...)
+		a, lost := wc.cores[0], wc.cores[len(ids)-1]
+		wc.onExit(wc.crashLast())
+		awaited := ring.Partition(wc.partitions - 1)
+		for !lost.Holds(awaited) || !a.rings.isTarget(int(awaited)) {
+			awaited--
+		}
+		a.Await(awaited)
+		countPromoted := func() (count int) {
+			for p := range ring.Partition(wc.partitions) {
+				if lost.Holds(p) && a.Holds(p) {
+					count++
+				}
+			}
+			return count
+		}
+		for range 100 {
+			promoted, unbranched := countPromoted(), countUnbranched(a)
+			wc.tick(time.Millisecond)
+			started, branched := countPromoted()-promoted, unbranched-countUnbranched(a)
+			if started > perStep || branched > perStep {
+				t.Fatalf("%d nodes: a step has promoted %d replicas and branched %d partitions, want at most %d", len(ids), started, branched, perStep)
+			}
+			if started > 0 && !a.Holds(awaited) {
+				t.Fatalf("%d nodes: %d partitions have started before the awaited one", len(ids), started)
+			}
+		}
+		if wc.held() < wc.partitions || countUnbranched(a) > 0 {
+			t.Errorf("%d nodes: %d partitions are held, and %d unbranched", len(ids), wc.held(), countUnbranched(a))
+		}
+	}
+}
+
+// The survivor of most nodes also branches its own partitions in short steps.
+func TestEmptyPartitionsBranchInSteps(t *testing.T) {
+	wc := newWideCluster(t, widePartitions, "a", "b")
+	a := wc.cores[0]
+	a.minority.term = a.newEra(wc.now, slices.MaxFunc(a.parts, func(q, r partition) int { return cmp.Compare(q.term, r.term) }).term)
+	a.branchHeld(wc.now)
+	if branched := a.Held() - countUnbranched(a); branched == 0 || branched > maxStepCopies/partitionOverhead {
+		t.Errorf("a step has branched %d partitions, want 1 to %d", branched, maxStepCopies/partitionOverhead)
+	}
+}
+
+func countUnbranched(n *Core) (count int) {
+	for p := range n.parts {
+		if q := &n.parts[p]; q.state == holding && (q.term < n.minority.term || q.branchBase().get().Term > 0) {
+			count++
+		}
+	}
+	return count
 }

@@ -78,12 +78,14 @@ func (n *Core) branchHeld(now bucket.Instant) {
 		switch q := &n.parts[p]; {
 		case q.state != holding:
 		case q.branchBase().get().Term > 0:
+			b.touched += partitionOverhead
 			n.beginBranch(now, p, q.ownTerm)
 			n.copyIn(now, p, inStore).AddAncestor(now, q.branchBase().get())
 			q.branchBase().clear()
 			n.recordCopy(now, p)
 			n.queueReplica(p)
 		case q.term < n.minority.term && q.closure != afterFailover:
+			b.touched += partitionOverhead
 			n.beginBranch(now, p, n.minority.term)
 			n.continueInEra(now, p, n.minority.term)
 		}

@@ -59,6 +59,11 @@ func (c *claim) distrustReplies() {
 	c.inconclusive, c.orphans = c.inconclusive || c.round != 0, nil
 }
 
+// isUnsent reports whether all claims of the round are still in the outbox.
+func (c *claim) isUnsent(outbox []Out) bool {
+	return len(c.retried) == 0 && slices.ContainsFunc(outbox, func(o Out) bool { return o.Msg.Kind == Claim && o.Msg.Round == c.round })
+}
+
 // maxClaim limits a round so that its statuses fit in one reply. Replica reports may not: see fitReports.
 const maxClaim = 8192
 
@@ -91,7 +96,7 @@ func (n *Core) beginRound(now bucket.Instant) {
 		case q.claim().get().isPromised(now, n.Retry):
 		case q.state == holding:
 			toRecheck = append(toRecheck, p)
-		case isDue && len(c.wanted) < maxClaim:
+		case isDue && (len(c.wanted) < maxClaim || len(n.order) == 0): // a lone node needs no reply
 			c.wanted = append(c.wanted, p)
 		case isDue: // leave p for a later round
 			q.voidClaim()

@@ -6,8 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
@@ -80,35 +78,20 @@ func TestNewNamesInvalidField(t *testing.T) {
 }
 
 func TestClaimRoundsAreBounded(t *testing.T) {
-	const partitions = 1 << 15
-	b, err := ring.NewBuilder(ring.Params{Partitions: partitions})
-	if err != nil {
-		t.Fatal(err)
+	wc := newWideCluster(t, 8*maxClaim, "a", "b", "c")
+	wc.onExit(wc.crashLast())
+	largest := 0
+	for range 200 {
+		wc.tick(time.Millisecond)
+		largest = max(largest, len(wc.cores[0].claim.wanted), len(wc.cores[1].claim.wanted))
 	}
-	table, err := b.Table([]ring.Member{"a"})
-	if err != nil {
-		t.Fatal(err)
+	if largest != maxClaim || wc.held() != wc.partitions {
+		t.Errorf("rounds of up to %d partitions have started %d, want %d and %d", largest, wc.held(), maxClaim, wc.partitions)
 	}
-	stores := make([]*bucket.Store, 2)
-	for i := range stores {
-		if stores[i], err = bucket.NewStore(bucket.StoreConfig{Partitions: partitions}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	n, err := New(Config{Founder: true, Self: "a", Boot: 1, Store: stores[0], Replicas: stores[1], Partitions: partitions})
-	if err != nil {
-		t.Fatal(err)
-	}
-	n.View(0, View{Members: []Member{{ID: "a", Boot: 1}}, Table: table})
-	held := []int{n.Held()}
-	for i := range 4 {
-		n.Tick(bucket.Instant(i+1) * bucket.Instant(20*time.Millisecond))
-		held = append(held, n.Held())
-	}
-	want := []int{maxClaim, 2 * maxClaim, 3 * maxClaim, partitions, partitions}
-	if diff := cmp.Diff(want, held); diff != "" {
-		t.Errorf("partitions held after each tick (-want +got):\n%s", diff)
-	}
+}
+
+func TestClaimReplyFitsMessage(t *testing.T) {
+	n := newWideCluster(t, maxClaim, "a").cores[0]
 	m := &member{id: "b", boot: 1}
 	msg := &Message{Kind: Claim, Round: 1}
 	for p := range maxClaim {
@@ -313,5 +296,39 @@ func TestFailoverFromSilentHolderTakesTwoRounds(t *testing.T) {
 		if tc.setMembers("a", "-b"); !a.claim.hasShownFences {
 			t.Errorf("silent %t: a view that drops nobody calls for two rounds again", isSilent)
 		}
+	}
+}
+
+// Evidence of an exit saves the second round only if no member can have replied before it, and no other
+// member may still be serving.
+func TestExitBeforeClaimsAreSent(t *testing.T) {
+	for _, test := range []struct {
+		name       string
+		survivors  []ring.Member
+		beforeExit func(tc *testCluster, a *Core)
+		beganEarly bool
+	}{
+		{"unsent", []ring.Member{"a", "b", "c", "d"}, func(*testCluster, *Core) {}, false},
+		{"another is silent", []ring.Member{"a", "b", "c"}, func(*testCluster, *Core) {}, true},
+		{"sent", []ring.Member{"a", "b", "c", "d"}, func(_ *testCluster, a *Core) { a.Outbox() }, true},
+		{"only an earlier round is unsent", []ring.Member{"a", "b", "c", "d"}, func(tc *testCluster, a *Core) {
+			earlier := a.Outbox()
+			a.claimAll(tc.now)
+			a.out = earlier
+		}, true},
+		{"only a retry is unsent", []ring.Member{"a", "b", "c", "d"}, func(tc *testCluster, a *Core) {
+			out := a.Outbox()
+			a.Done(tc.now, out[slices.IndexFunc(out, func(o Out) bool { return o.Msg.Kind == Claim })], nil)
+		}, true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			tc := newTestCluster(t, "a", "b", "c", "d", "e")
+			a := tc.cores["a"]
+			tc.setMembers(test.survivors...)
+			test.beforeExit(tc, a)
+			if a.Gone(tc.now, Run{ID: "e", Boot: 1}); a.claim.round == 0 || a.claim.beganEarly != test.beganEarly {
+				t.Errorf("round %d began early: %t, want %t", a.claim.round, a.claim.beganEarly, test.beganEarly)
+			}
+		})
 	}
 }

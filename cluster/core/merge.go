@@ -64,7 +64,7 @@ func (n *Core) floorOf(now bucket.Instant, p int) copyFloor {
 // exportLocal returns the local copy of p in a place, for mergeCopy.
 func (n *Core) exportLocal(now bucket.Instant, p int, from place) *wholeCopy {
 	s := n.copyIn(now, p, from)
-	n.backlog.touched += s.Store.Len(p)
+	n.backlog.touched += s.Store.Len(p) + partitionOverhead
 	if q := &n.parts[p]; q.state != absent || q.saved().get().Exists() || from != inReplicas { // otherwise it meets no other copy
 		s.ReadAncestors()
 	}

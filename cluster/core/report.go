@@ -46,10 +46,10 @@ type reportedCopy struct {
 
 // report describes the replicas of the wanted partitions, omitting those with nothing to report.
 func (s *replicaStore) report(wanted []ring.Partition) (reports []replicaReport) {
-	for _, p := range wanted {
+	for i, p := range wanted {
 		if r := s.parts[p].report(); r != (replicaReport{}) {
 			r.partition = p
-			reports = append(reports, r)
+			reports = append(slices.Grow(reports, len(wanted)-i), r) // after a crash, most have one
 		}
 	}
 	return reports

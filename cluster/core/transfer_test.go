@@ -143,14 +143,6 @@ func TestEvacuationBeginsWithUnreplicated(t *testing.T) {
 func TestMinorityBranchesInSteps(t *testing.T) {
 	s := startFive(t, false)
 	a := s.cores["a"]
-	unbranched := func() (count int) {
-		for p := range a.parts {
-			if q := &a.parts[p]; q.state == holding && (q.term < a.minority.term || q.branchBase().get().Term > 0) {
-				count++
-			}
-		}
-		return count
-	}
 	for p := range simPartitions {
 		for i := 0; a.Holds(ring.Partition(p)) && i < maxStepCopies; i++ {
 			s.takeAt(a, p, bucket.Request{Key: fmt.Sprint(i), Limit: bucket.Limit{Burst: 10}, Cost: 1})
@@ -161,11 +153,11 @@ func TestMinorityBranchesInSteps(t *testing.T) {
 		s.do("kill", []string{id})
 	}
 	a.updateFence(s.now)
-	if left, rest := unbranched(), a.Rest(s.now); left == 0 || rest > simTick/2 {
+	if left, rest := countUnbranched(a), a.Rest(s.now); left == 0 || rest > simTick/2 {
 		t.Errorf("%d partitions wait, and the next step is in %v", left, rest)
 	}
-	if s.advance(time.Second); unbranched() > 0 {
-		t.Errorf("%d partitions are still on their old branch", unbranched())
+	if s.advance(time.Second); countUnbranched(a) > 0 {
+		t.Errorf("%d partitions are still on their old branch", countUnbranched(a))
 	}
 }
 

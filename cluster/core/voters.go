@@ -41,10 +41,13 @@ func (n *Core) AbsentHolders(now bucket.Instant) []Run { return convertRuns[Run]
 
 // Gone records evidence that r has exited, unless the view has that name. That incarnation and
 // older ones stop counting toward the quorum, unless they journal and the cluster has ever had
-// three voters.
+// three voters. Call it between View and Outbox if possible, which saves the failover a claim round.
 func (n *Core) Gone(now bucket.Instant, r Run) {
 	n.roster.Exit(now, quorum.Run(r))
 	n.advanceQuorum(now)
+	if c := &n.claim; c.beganEarly && c.isUnsent(n.out) {
+		c.beganEarly = n.roster.OthersMayDecide(now)
+	}
 }
 
 // ForgetMember lets an operator exclude a member known to have exited. It applies immediately, and

@@ -1,0 +1,31 @@
+package cluster
+
+import (
+	"sync/atomic"
+	"testing"
+
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/members"
+)
+
+// A claim that is sent before the core knows of a crashed member's exit has to be repeated.
+func TestExitIsKnownBeforeViewSendsMessages(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n, transport, _ := scriptedNode(t, nil)
+		var sent atomic.Int64
+		transport.onTell = func(*Ask) {
+			sent.Add(1)
+			if absent := n.driver.Absent(); len(absent) > 0 {
+				t.Errorf("a message is sent while %v may still be running", absent)
+			}
+		}
+		exited := members.Runs{core.Run{ID: "e"}: {}}
+		if err := n.membership.installView(members.Assessment{Members: n.peers.View().Gossiped, Excluded: exited, Exited: exited}); err != nil {
+			t.Fatal(err)
+		}
+		if n.guard.Wait(); sent.Load() == 0 {
+			t.Error("the view has sent no message")
+		}
+	})
+}
