@@ -216,8 +216,9 @@ func TestRenouncedLeaverDelaysFailoverOnlyOfRunningMembers(t *testing.T) {
 
 // A member may have handed off to a holder that this node has yet to see, but only to an admitted one.
 func TestExitEndsWaitForUnseenSuccessorsAfterConsensus(t *testing.T) {
-	for name, tt := range map[string]struct{ hasExited, isRemoved, isForced, isForeign, hasDisk, waits bool }{
+	for name, tt := range map[string]struct{ hasExited, isRemoved, isForced, isForcedLater, isForeign, hasDisk, waits bool }{
 		"it was removed and has exited": {hasExited: true, isRemoved: true},
+		"a later change was forced":     {hasExited: true, isRemoved: true, isForcedLater: true},
 		"it may be alive":               {isRemoved: true, waits: true},
 		"it is still in the set":        {hasExited: true, waits: true},
 		"a minority removed it":         {hasExited: true, isRemoved: true, isForced: true, waits: true},
@@ -242,7 +243,10 @@ func TestExitEndsWaitForUnseenSuccessorsAfterConsensus(t *testing.T) {
 			next.Origin++
 		}
 		table.setVoters(s.now, next)
-		table.setVoters(s.now, next.successor())
+		if next = next.successor(); tt.isForcedLater {
+			next.Forced++
+		}
+		table.setVoters(s.now, next)
 		table.AwaitFence(gone.ID, s.now+bucket.Instant(time.Second), true)
 		s.setView(s.nodes[1:]...)
 		if tt.hasExited {

@@ -172,11 +172,11 @@ func (t *Table) setVoters(now bucket.Instant, s *Set) {
 			t.roster.setState(m, missing)
 		}
 	}
-	isByConsensus := s.Origin == t.set.Origin && s.Forced == t.set.Forced
 	for id, m := range t.roster.all {
-		wasInSet := m.isVotedOut || m.voter.ID != ""
+		// A forced change votes nobody out, but does not undo what a quorum has decided before.
+		isDecided := m.isVotedOut || m.voter.ID != "" && s.Forced == t.set.Forced
 		m.voter = s.voter(id)
-		m.isVotedOut = isByConsensus && wasInSet && m.voter.ID == ""
+		m.isVotedOut = isDecided && s.Origin == t.set.Origin && m.voter.ID == ""
 		if !t.set.IsOpen() {
 			m.presumed = m.counts || m.isHolder() && m != t.self
 		}
