@@ -53,7 +53,7 @@ func stateNode(t *testing.T, dir string, wall time.Time) (n *Node, end func()) {
 	}
 	n.driver.Step(func(c *core.Core, now bucket.Instant) {
 		c.View(now, core.View{Members: []core.Member{{ID: "a", Boot: n.self.boot}}, Table: v.Table})
-		for range 10 { // a core starts only some of the partitions in one step
+		for i := 0; i < 100 && c.Wants() > 0; i++ { // a core starts only some of the partitions in one step
 			c.Tick(now)
 		}
 	})
@@ -202,7 +202,7 @@ func BenchmarkState(b *testing.B) {
 	}
 	n.driver.Step(func(c *core.Core, now bucket.Instant) {
 		c.View(now, core.View{Members: []core.Member{{ID: "a", Boot: n.self.boot}}, Table: v.Table})
-		for range 10 { // a core starts only some of the partitions in one step
+		for i := 0; i < 100 && c.Wants() > 0; i++ { // a core starts only some of the partitions in one step
 			c.Tick(now)
 		}
 	})
