@@ -76,6 +76,12 @@ func TestCheck(t *testing.T) {
 		retry := with(call(ms, ms, slot, d), func(c *Call) { c.Decisions, c.IsSettlement, c.Err, c.Began = nil, true, err, 5*time.Second })
 		return append(calls[:2], retry, call(ms+1000, ms+1000, otherSlot, d))
 	}
+	withoutSync := func(calls []Call) []Call {
+		for i := range calls {
+			calls[i].Requests[0].Durability = bucket.Async
+		}
+		return calls
+	}
 	const fullStop = "; 13s exited a b c; 14s start a b"
 	const (
 		restarts   = "6s kill a; 7s start a; 8s admitted a; 8s replicated"
@@ -112,6 +118,7 @@ func TestCheck(t *testing.T) {
 		"late retry finds nothing":  {"", restarts, retriedAt(126_000, nil, allowed(0)), ""},
 		"retry after a cold start":  {"", restarts + "; 10s kill b c; 11s cold", retriedAt(12_000, nil, allowed(0)), ""},
 		"late retry, slot in use":   {"", restarts, retriedAt(126_000, nil, denied), FalseRejection},
+		"late retry without sync":   {"", restarts, withoutSync(retriedAt(126_000, nil, denied)), ""},
 		"late retry fails too":      {"", restarts + "; 126s kill a", retriedAt(126_000, errKilled, denied), ""},
 		"slot taken twice":          {"", "", slices.Delete(released(true, allowed(0)), 1, 2), OverAdmission},
 		"hurried, holder fails":     {"", "10s kill b; 10s vanish b", hurried, ""},
