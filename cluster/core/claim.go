@@ -65,6 +65,7 @@ func (c *claim) isUnsent(outbox []Out) bool {
 }
 
 // maxClaim limits a round so that its statuses fit in one reply. Replica reports may not: see fitReports.
+// A lone survivor needs no reply, and claims all its orphans, so that any awaited one can start first.
 const maxClaim = 8192
 
 // recheckShare limits a recheck to 1/recheckShare of all partitions, so that it does not delay requests.
@@ -96,7 +97,7 @@ func (n *Core) beginRound(now bucket.Instant) {
 		case q.claim().get().isPromised(now, n.Retry):
 		case q.state == holding:
 			toRecheck = append(toRecheck, p)
-		case isDue && (len(c.wanted) < maxClaim || len(n.order) == 0): // a lone node needs no reply
+		case isDue && (len(c.wanted) < maxClaim || len(n.order) == 0 && q.term > 0):
 			c.wanted = append(c.wanted, p)
 		case isDue: // leave p for a later round
 			q.voidClaim()

@@ -90,6 +90,13 @@ func TestClaimRoundsAreBounded(t *testing.T) {
 	}
 }
 
+// Never-held partitions start without a backlog, so only the round limits a founder's steps.
+func TestFounderClaimsInRounds(t *testing.T) {
+	if got := newWideCluster(t, 4*maxClaim, "a").cores[0].stats.counts.Claims; got != 4 {
+		t.Errorf("a founder takes %d rounds, want 4", got)
+	}
+}
+
 func TestClaimReplyFitsMessage(t *testing.T) {
 	n := newWideCluster(t, maxClaim, "a").cores[0]
 	m := &member{id: "b", boot: 1}
