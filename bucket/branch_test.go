@@ -233,3 +233,32 @@ func TestAssumedDebtIsNotSummed(t *testing.T) {
 		}
 	})
 }
+
+// A replica may learn of any branch from the changes of other keys. If it then takes over, a merge
+// with the old holder's copy still counts each charge once.
+func TestReplicaFollowsBranches(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		holder, replica := newBranchCopy(t), newBranchCopy(t)
+		branch, cost := uint64(Trunk), rapid.Int64Range(1, 1000)
+		holder.must(holder.Branch(0, 0, branch))
+		holder.spend(0, cost.Draw(t, "first cost"))
+		replica.must(replica.Follow(0, 0, holder.Export(0, 0)))
+		for i := range rapid.IntRange(1, 6).Draw(t, "steps") {
+			branch += rapid.Uint64Range(0, 1).Draw(t, "new branches")
+			holder.must(holder.Branch(0, 0, branch))
+			lineage, parcel := holder.Lineage(0), []State{}
+			if rapid.Bool().Draw(t, "changes") {
+				holder.spend(i+1, cost.Draw(t, "cost"))
+				st, _ := holder.State(0, 0, "team")
+				parcel = append(lineage.Shares(0, &st), st)
+			}
+			replica.must(replica.Follow(0, 0, append(parcel, lineage.Branch())))
+		}
+		replica.must(replica.Branch(0, 0, branch+1))
+		replica.spend(-1, cost.Draw(t, "last cost"))
+		holder.restore(replica)
+		if got, want := holder.debts(); got != want {
+			t.Fatalf("the merged debt is %d, want %d", got, want)
+		}
+	})
+}

@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/noriahq/noria/bucket/limit"
@@ -210,8 +211,15 @@ func (s *Store) Import(now Instant, part int, states []State) error {
 // Follow is Import for a replica, where each state is a later version of the same bucket.
 // Reservations stay refundable, unlike when Import adopts another copy's debt, which may not
 // include them.
+//
+// If the states announce a later branch, the replica first ends its own, as the holder has. The
+// holder sends the shares only of keys that change, so the others' spend would count as new.
 func (s *Store) Follow(now Instant, part int, states []State) error {
-	return s.importAll(now, part, states, s.mergeLater)
+	var err error
+	if m := decodeMetadata(states...); m.hasBranch && s.HasBranch(part) {
+		err = s.Branch(now, part, m.branch)
+	}
+	return cmp.Or(err, s.importAll(now, part, states, s.mergeLater))
 }
 
 // Replace is like Follow, but can lower a debt. It is for Changes with Replaces, which must be
