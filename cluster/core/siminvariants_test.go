@@ -102,6 +102,7 @@ func (s *sim) checkHolds(n *simNode) {
 			n.holds[p] = true
 		case !holds && n.holds[p]:
 			n.holds[p] = false
+			s.recordDeposed(n, p)
 		case holds && n.core.IsDeciding(s.clock(n)) && s.parts[p].holder.alive && !s.parts[p].holder.holds[p]: // a split brain has ended
 			s.parts[p].holder = n
 		}
@@ -113,6 +114,17 @@ func (s *sim) checkHolds(n *simNode) {
 			if got, _ := n.core.Route(ring.Partition(p)); got != id {
 				s.fail("%s routes partition %d to %q, and takes %q for the holder", n.id, p, got, id)
 			}
+		}
+	}
+}
+
+// recordDeposed ends a split brain if n, the last to begin holding p, has yielded to the term of the
+// other side's holder. A failover at n then lacks that holder's copy.
+func (s *sim) recordDeposed(n *simNode, p int) {
+	q := &n.core.parts[p]
+	for _, o := range s.alive {
+		if s.parts[p].holder == n && o.holds[p] && q.term > q.ownTerm && o.core.parts[p].ownTerm == q.term {
+			s.parts[p].holder = o
 		}
 	}
 }
