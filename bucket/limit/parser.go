@@ -196,6 +196,9 @@ func (p *parser) period() time.Duration {
 		p.rest()
 		return d
 	}
+	if decimalPrefix.MatchString(p.text[at:]) {
+		p.failPeriod(at)
+	}
 	n := int64(1)
 	if p.symbol == symbolNumber {
 		n = p.integer()
@@ -211,13 +214,18 @@ func (p *parser) period() time.Duration {
 	most := math.MaxInt64 / int64(unit)
 	switch {
 	case p.follows(symbolNumber):
-		p.fail(at, `found %s, expected a positive period such as "1h30m", or whole days such as "2d"`, p.quoteFrom(at))
+		p.failPeriod(at)
 	case n < 1:
 		p.fail(at, "period of 0%s, expected more than 0", strings.ToLower(word))
 	case n > most:
 		p.fail(at, "period of %d%s, expected at most %d%[2]s", n, strings.ToLower(word), most)
 	}
 	return time.Duration(n) * unit
+}
+
+// failPeriod reports a period that is neither a Go duration nor a whole number of one unit.
+func (p *parser) failPeriod(at int) {
+	p.fail(at, `found %s, expected a positive period such as "1h30m", or whole days such as "2d"`, p.quoteFrom(at))
 }
 
 // failUnit reports an invalid unit. counted means that a count preceded it.

@@ -152,7 +152,6 @@ func TestParseLimitErrors(t *testing.T) {
 		{`window 5 per -1s`, `14: found "-1s", expected an unsigned number`},
 		{`0.0/s`, `1: rate of 0 tokens, expected more than 0; use "deny" to reject all requests`},
 		{`1./s`, `1: found "1./s", ` + floats},
-		{`100/1.5d`, `5: found "1.5d", ` + floats},
 		{`quota 1.5`, `7: found "1.5", ` + floats},
 		{`1.5k/s`, `1: found "1.5k/s", ` + digits},
 		{`0.3333333333333333/s`, `1: found "0.3333333333333333/s", ` + inexact},
@@ -189,6 +188,8 @@ func TestParseLimitErrors(t *testing.T) {
 		{`100/3 years`, `7: found "years", which varies in length: use days, such as "365d", or "quota AMOUNT per year"`},
 		{`100/0S`, `5: period of 0s, expected more than 0`},
 		{`100/1d12h`, `5: found "1d12h", expected a positive period such as "1h30m", or whole days such as "2d"`},
+		{`100/1.5d`, `5: found "1.5d", expected a positive period such as "1h30m", or whole days such as "2d"`},
+		{`100/0.0s`, `5: found "0.0s", expected a positive period such as "1h30m", or whole days such as "2d"`},
 		{`100/0m0s`, `5: found "0m0s", expected a positive period such as "1h30m", or whole days such as "2d"`},
 		{`1/300000d`, `3: period of 300000d, expected at most 106751d`},
 

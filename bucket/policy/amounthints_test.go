@@ -25,7 +25,7 @@ func TestAmountErrorsSuggestFix(t *testing.T) {
 
 		// These have no likely fix.
 		`unit: usd, limit: "quota 2,50"`: "such as 20.00 or 5000",
-		`limit: 1/1.5d`:                  `such as "1.5h"`,
+		`limit: 1/1.5d`:                  `whole days such as "2d"`,
 		`limit: 20`:                      `such as "100/s"`,
 	} {
 		_, err := Parse("a.yaml", []byte("prices: {file: p.yaml}\nlimits: {l: {"+fields+"}}"), nil)
