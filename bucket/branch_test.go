@@ -240,7 +240,9 @@ func TestReplicaFollowsBranches(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		holder, replica := newBranchCopy(t), newBranchCopy(t)
 		branch, cost := uint64(Trunk), rapid.Int64Range(1, 1000)
-		holder.must(holder.Branch(0, 0, branch))
+		if rapid.Bool().Draw(t, "has a branch") { // buckets from an earlier release have none
+			holder.must(holder.Branch(0, 0, branch))
+		}
 		holder.spend(0, cost.Draw(t, "first cost"))
 		replica.must(replica.Follow(0, 0, holder.Export(0, 0)))
 		for i := range rapid.IntRange(1, 6).Draw(t, "steps") {

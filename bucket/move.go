@@ -216,7 +216,7 @@ func (s *Store) Import(now Instant, part int, states []State) error {
 // holder sends the shares only of keys that change, so the others' spend would count as new.
 func (s *Store) Follow(now Instant, part int, states []State) error {
 	var err error
-	if m := decodeMetadata(states...); m.hasBranch && s.HasBranch(part) {
+	if m := decodeMetadata(states...); m.hasBranch {
 		err = s.Branch(now, part, m.branch)
 	}
 	return cmp.Or(err, s.importAll(now, part, states, s.mergeLater))
