@@ -47,6 +47,7 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 		}
 	case Claim:
 		n.distrustOutlivedCopies()
+		n.keepFetchedAsReplicas(now, m, msg.Wanted)
 		r.Places = n.onClaim(m, msg) // one status per requested partition
 		r.reports = n.replicas.report(msg.Wanted)
 		r.fitReports()

@@ -7,7 +7,7 @@ import (
 
 // A frozenCopy describes the buckets in Config.Store while they are not served: those that this
 // node last served, merged with the copies that it has received since.
-type frozenCopy struct {
+type frozenCopy struct { //nolint:recvcheck // readers get a copy from sparse.get
 	description
 	heirHadAll bool // at freezing, all changes had been sent to a full replica: see describeOwn
 	isOwn      bool // nothing has been merged since
@@ -29,6 +29,11 @@ func (f *frozenCopy) onStopped(isHeirNext, hasUnsentChanges bool, confirmedSeq u
 // equalsHeirReplica reports whether the heir has acknowledged all that is in the frozen buckets.
 func (q *partition) equalsHeirReplica() bool {
 	return q.frozen().get().heirHadAll && q.replication.get().unconfirmed == 0
+}
+
+// isReplica reports whether the buckets are one heir's replica, which no node has served.
+func (f frozenCopy) isReplica() bool {
+	return f.ServedUntil == 0 && f.FullSeq() != copies.Final && !f.IsMixed && !f.IsFromDisk
 }
 
 // onConfirmed records that message seq has confirmed a sync change. Its reply may arrive after freezing,
