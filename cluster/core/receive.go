@@ -37,7 +37,7 @@ func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Repl
 func (n *Core) receiveParcel(now bucket.Instant, from *member, pl *Parcel) (accepted, whole bool) {
 	p, id := int(pl.Partition), handoffID{pl.claimRound(), from.route, from.boot, pl.Term}
 	q := &n.parts[p]
-	if last := q.accepted.get(); id.round == last.round && id.sender == last.sender && id.round != 0 {
+	if id == q.accepted.get() && id.round != 0 {
 		return true, true // duplicate
 	}
 	if !n.acceptParcel(now, pl) {
@@ -65,7 +65,8 @@ func (n *Core) receiveParcel(now bucket.Instant, from *member, pl *Parcel) (acce
 	return true, true
 }
 
-// A handoffID identifies a handoff at its receiver. After a split brain, two holders respond to one claim.
+// A handoffID identifies a handoff at its receiver. After a split brain, two holders respond to one
+// claim. So may one holder at two terms, if the claim is duplicated and the partition has returned.
 type handoffID struct {
 	round  uint64 // of the claim
 	sender uint64 // its member.route
