@@ -30,7 +30,7 @@ type claim struct {
 	hasShownFences bool   // a conclusive round has shown that all missing members are fenced
 	asksAll        bool   // unlike a recheck
 
-	hasDuplicates bool // two members had one partition since the last full recheck
+	hasDuplicates bool // two members may have had one partition since the last full recheck
 }
 
 // claimAll restarts claims after a view change. Held partitions are rechecked with members not yet
@@ -292,6 +292,9 @@ func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, repo
 	default:
 		n.continueInEra(now, p, n.newEra(now, at.Term)) // its buckets are not of that era
 	}
+	// A higher term shows another holder, which a recheck may not have asked. Once this node has
+	// adopted that term, it wins the tie and is never deposed, so only a recheck finds those buckets.
+	c.hasDuplicates = c.hasDuplicates || q.state == holding && at.Term > q.term
 	n.recordTerm(p, at.Term)
 	if at.Copy > 0 {
 		if !c.elsewhere[i] {
