@@ -162,7 +162,7 @@ func TestRejectedHandoffResumesAtNewTerm(t *testing.T) {
 			tc.views["c"] = []Member{{ID: "a", Boot: 1}, {ID: "b", Boot: 1}, {ID: "c", Boot: 1, Draining: true}}
 			tc.updateView("c")
 			refused = len(m.Parts)
-			for i := range m.Parts { // a redirects b
+			for i := range m.Parts { // as an older release of a redirects b
 				tc.cores["b"].Learn(m.Parts[i].Partition, to, m.Parts[i].Term)
 			}
 		}

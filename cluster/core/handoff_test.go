@@ -122,7 +122,7 @@ func TestFencedSenderRestoresSpendOfLostHandoff(t *testing.T) {
 		if c := s.cores[id]; c.parts[p].replica.get().Exists() {
 			silent = append(silent, string(id))
 		} else if c != sender {
-			c.Learn(ring.Partition(p), sent.receiver.id, sent.term) // as from the sender's redirect
+			c.Learn(ring.Partition(p), sent.receiver.id, sent.term) // as from an older release's redirect
 		}
 	}
 	s.drop = func(from, to ring.Member, m *Message) bool {

@@ -78,6 +78,33 @@ func TestHolderResumesAfterRepeatedRejections(t *testing.T) {
 	tc.wantHandedOver("c", p)
 }
 
+// A node may read a redirect long after it was sent, because it first waits for a slow member.
+func TestLateRedirectKeepsRouteToResumedHolder(t *testing.T) {
+	tc := newTestCluster(t, "a", "b")
+	a, b, c := tc.cores["a"], tc.cores["b"], tc.start("c", false)
+	tc.setMembers("a", "b", "c")
+	handoff := tc.delayHandoff("a", "c")
+	p := handoff.Msg.Parts[0].Partition
+	receiver, term := a.Route(p)
+	if receiver != "c" {
+		t.Fatalf("a redirects to %q during the handoff, want c", receiver)
+	}
+
+	// c rejects the handoff, and b hears from a that it has resumed.
+	c.parts[p].voidClaim()
+	tc.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind == Claim }
+	tc.deliver("a", handoff)
+	tc.advance(time.Second)
+	if holder, _ := b.Route(p); holder != "a" || !a.Holds(p) {
+		t.Fatalf("b routes to %q and the holders are %q, want a for partition %d", holder, tc.holders(), p)
+	}
+
+	b.Learn(p, receiver, term)
+	if holder, _ := b.Route(p); holder != "a" {
+		t.Errorf("after the late redirect, b routes to %q, want a", holder)
+	}
+}
+
 // Draining a holder that was already replaced changes no ring.
 func TestDrainingOffTheRingKeepsClaims(t *testing.T) {
 	tc := newTestCluster(t, "a", "b", "d")

@@ -58,8 +58,10 @@ func (t *routeTable) holderOf(p int) (*member, Term) {
 	switch {
 	case q.state == holding:
 		return t.me, q.term
-	case q.state == sending: // a handoff is in progress
-		return q.outgoing().get().receiver, q.outgoing().get().term
+	case q.state == sending:
+		// If the handoff is rejected, this node resumes at the handoff's term. A redirect has the
+		// term before it, so one that is read late cannot route requests away from the holder.
+		return q.outgoing().get().receiver, q.term
 	case q.holder != nil:
 		return q.holder, q.term
 	}
