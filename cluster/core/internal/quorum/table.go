@@ -155,8 +155,10 @@ func (t *Table) disappear(now bucket.Instant, m *member, hearsHolder bool) {
 func (t *Table) setVoters(now bucket.Instant, s *Set) {
 	isRemoved := func(m *member) bool { return m.counts && s.voter(m.ID).ID == "" }
 	for _, m := range t.voters {
-		// This node's side may force a change before its own view shows the reason.
-		if isRemoved(m) && s.Forced != t.set.Forced && (m.state != present || !isRemoved(t.self)) {
+		// This node's side may exclude a voter before its own view shows the reason. The change need
+		// not be forced, because a minority is a quorum of the set that it has already shrunk.
+		mayBeExcluded := s.Forced != t.set.Forced || m.voter.ID != "" && !m.Draining && !t.isProtected(m)
+		if isRemoved(m) && mayBeExcluded && (m.state != present || !isRemoved(t.self)) {
 			t.excluded = append(t.excluded, m.ID)
 		}
 	}
