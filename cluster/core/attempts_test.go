@@ -87,3 +87,29 @@ func TestSyncKeySurvivesSplitBrain(t *testing.T) {
 		t.Errorf("the key has %d tokens, expected 99", d.Remaining)
 	}
 }
+
+// The same holds if the holder first hears of the other side from a handoff of a later era.
+func TestSyncKeySurvivesHandoffOfLaterEra(t *testing.T) {
+	r := bucket.Request{Key: "k", ID: "1", Limit: bucket.Limit{Burst: 100}, Cost: 1, Durability: bucket.Sync}
+	tc := newTestCluster(t, "a", "b", "c")
+	a, p, others := tc.cores["a"], strings.Index(tc.holders(), "a"), []ring.Member{"b", "c"}
+	tc.takeTokens(p, "other", 1)
+	tc.settle()
+	tc.split([]ring.Member{"a"}, others)
+	tc.exclude(others, "a")
+	tc.advance(200 * time.Millisecond)
+	tc.takeAt(a, p, r)
+
+	next := tc.cores["b"]
+	if next.parts[p].state != holding {
+		next = tc.cores["c"]
+	}
+	next.continueInEra(tc.now, p, next.newEra(tc.now, next.parts[p].term))
+	a.stashOlderEra(tc.now, p, next.parts[p].term) // as receiveParcel does
+	tc.drop = nil
+	tc.setMembers("a", "b", "c")
+	tc.advance(6 * time.Second)
+	if d := tc.takeAt(tc.holderOf(p), p, bucket.Request{Key: r.Key, Limit: r.Limit}); d.Remaining != 99 {
+		t.Errorf("the key has %d tokens, expected 99", d.Remaining)
+	}
+}

@@ -183,6 +183,7 @@ func (n *Core) stashOlderEra(now bucket.Instant, p int, term Term) {
 	}
 	if q.state == holding && q.ownTerm.era() < term.era() { // split brain; the new holder may never claim p again
 		n.stopHolding(p, stale)
+		q.frozen().edit().onDeposed(n.IsDeciding(now))
 		n.stats.countMove(GivenUp, "")
 	}
 	if q.state == stale && q.frozen().get().Term().era() < term.era() {
