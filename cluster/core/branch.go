@@ -46,7 +46,8 @@ const minorityFences = 4
 func (n *Core) onExcluded(now bucket.Instant, id ring.Member) {
 	m := &n.minority
 	for was := range m.dropped {
-		if n.members[was] != nil && n.voters.Votes(was) { // it has returned, so this is another split
+		// A member that has returned, even if only to be excluded again, shows that this is another split.
+		if was == id || n.members[was] != nil && n.voters.Votes(was) {
 			delete(m.dropped, was)
 			m.term = 0
 		}

@@ -220,6 +220,62 @@ func TestQuotasSumAfterSplitBrain(t *testing.T) {
 	}
 }
 
+// exclude removes the gone members from the views of side, with evidence of their exit.
+func (tc *testCluster) exclude(side []ring.Member, gone ...ring.Member) {
+	for _, id := range side {
+		tc.views[id] = slices.DeleteFunc(slices.Clone(tc.views[id]), func(m Member) bool { return slices.Contains(gone, m.ID) })
+		tc.updateView(id)
+		for _, other := range gone {
+			tc.cores[id].Gone(tc.now, Run{ID: other, Boot: 1})
+		}
+	}
+	tc.advance(simTick)
+}
+
+// A minority counts its spend separately again if the members that have just returned to it are the
+// first that it loses in the next split.
+func TestQuotasSumAfterRepeatedSplitBrain(t *testing.T) {
+	tc := newTestCluster(t, "a", "b", "c")
+	tc.split([]ring.Member{"a"}, []ring.Member{"b", "c"})
+	tc.exclude([]ring.Member{"a"}, "b", "c")
+	tc.exclude([]ring.Member{"b", "c"}, "a")
+	tc.advance(time.Second)
+	tc.drop = nil
+	tc.start("d", false)
+	tc.start("e", false)
+	tc.setMembers("a", "b", "c", "d", "e")
+	tc.settle()
+
+	a := tc.cores["a"]
+	fenced := a.stats.counts.Fenced
+	smaller, larger := []ring.Member{"a", "e"}, []ring.Member{"b", "c", "d"}
+	tc.split(smaller, larger)
+	tc.exclude(larger, "a", "e")
+	tc.exclude(smaller, "b", "c")
+	tc.exclude(smaller, "d")
+	tc.settle()
+	if a.stats.counts.Fenced != fenced {
+		t.Fatal("a has stopped serving, so it branches in a failover")
+	}
+	r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 3}
+	for _, c := range tc.cores {
+		for p := range simPartitions {
+			if c.parts[p].state == holding {
+				tc.takeAt(c, p, r)
+			}
+		}
+	}
+	tc.drop = nil
+	tc.setMembers("a", "b", "c", "d", "e")
+	tc.advance(10 * time.Second)
+	r.Cost = 0
+	for p := range simPartitions {
+		if left := tc.takeAt(tc.holderOf(p), p, r).Remaining; left != 4 {
+			t.Errorf("partition %d has %d tokens left, want 4", p, left)
+		}
+	}
+}
+
 // Survivors serve their own partitions throughout, also once the crashed nodes are a quorum.
 func TestMinorityKeepsServing(t *testing.T) {
 	s := startFive(t, false)
