@@ -119,11 +119,13 @@ func (s *sim) checkHolds(n *simNode) {
 }
 
 // recordDeposed ends a split brain if n, the last to begin holding p, has yielded to the term of the
-// other side's holder. A failover at n then lacks that holder's copy.
+// other side's holder. A failover at n then lacks that holder's buckets, even if they are frozen.
 func (s *sim) recordDeposed(n *simNode, p int) {
 	q := &n.core.parts[p]
 	for _, o := range s.alive {
-		if s.parts[p].holder == n && o.holds[p] && q.term > q.ownTerm && o.core.parts[p].ownTerm == q.term {
+		other := &o.core.parts[p]
+		hasBuckets := o.holds[p] || other.frozen().get().isOwn
+		if s.parts[p].holder == n && hasBuckets && q.term > q.ownTerm && other.ownTerm == q.term {
 			s.parts[p].holder = o
 		}
 	}

@@ -223,6 +223,8 @@ func TestSimRareSeeds(t *testing.T) {
 		"only leavers know that there is no replica":      newSlowSim(1799059194, noBug, tables),
 		"holder and heir stall past their deadlines":      newSlowSim(1800000206, noBug, tables),
 		"the last parcel of a handoff has no buckets":     newPromotionSim(1798999281, noBug, tables),
+		"a member is excluded again soon after a merge":   newSim(1799164593, noBug, tables),
+		"a holder yields to a fenced holder's term":       newSim(1799170207, noBug, tables),
 	} {
 		if err := s.simulate(); err != nil {
 			t.Errorf("%s: %v", name, err)

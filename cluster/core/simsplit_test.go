@@ -1,6 +1,8 @@
 package core
 
 import (
+	"strings"
+	"testing"
 	"time"
 
 	"github.com/noriahq/noria/ring"
@@ -124,4 +126,45 @@ func (s *sim) suspect(o, n *simNode) {
 		s.openFaults--
 		s.learnLater(o, n, s.gossipDelay())
 	})
+}
+
+// In a split brain, b yields to a's term and then starts cold. The checker accepts that only if a
+// has buckets of that term, which b cannot get.
+func TestColdStartAfterYielding(t *testing.T) {
+	const p, ownTerm, otherTerm = 0, 2, 10
+	freeze := func(_ *sim, a, _ *simNode) { a.core.stopHolding(p, stale) }
+	for name, tt := range map[string]struct {
+		prepare     func(s *sim, a, b *simNode)
+		heard       Term
+		isJustified bool
+	}{
+		"a still serves":        {func(*sim, *simNode, *simNode) {}, otherTerm, true},
+		"a has frozen buckets":  {freeze, otherTerm, true},
+		"b has not yielded":     {func(s *sim, a, _ *simNode) { a.core.becomeHolder(s.clock(a), p, ownTerm) }, ownTerm, false},
+		"a has another term":    {freeze, otherTerm + 1, false},
+		"a has dropped buckets": {func(s *sim, a, b *simNode) { freeze(s, a, b); a.core.dropBuckets(p) }, otherTerm, false},
+		"b can ask a": {func(s *sim, a, b *simNode) {
+			freeze(s, a, b)
+			b.view[a.id], b.core.members[a.id] = a.member(), &member{id: a.id}
+		}, otherTerm, false},
+	} {
+		s := newSim(1, noBug, newTables())
+		a, b := s.start("a"), s.start("b")
+		s.evidence.until, s.parts[p].losses, s.parts[p].holder = forever, 1, b
+		a.core.becomeHolder(s.clock(a), p, otherTerm)
+		b.core.becomeHolder(s.clock(b), p, ownTerm)
+		s.stampHeld(a, p)
+		s.stampHeld(b, p)
+		tt.prepare(s, a, b)
+		a.holds[p], b.holds[p] = a.core.parts[p].state == holding, true
+
+		b.core.stopHolding(p, stale)
+		b.core.recordTerm(p, tt.heard)
+		s.checkHolds(b)
+		b.core.startCold(s.clock(b), p)
+		s.checkCopies(b, p, false)
+		if isCaught := s.failure != nil && strings.Contains(s.failure.Error(), "for lost"); isCaught == tt.isJustified {
+			t.Errorf("%s: the checker reports %v", name, s.failure)
+		}
+	}
 }
