@@ -41,8 +41,8 @@ type minority struct {
 const minorityFences = 4
 
 // onExcluded handles a voter's exclusion without consensus. Without a quorum of the recent voters,
-// this node branches the partitions that it starts. If the excluded ones are a quorum, they start
-// this node's partitions without a branch, so it branches those too.
+// this node branches the partitions that it starts. The excluded ones may start this node's partitions
+// without a branch, so it branches those too. Even half of the voters can, as a quorum of a smaller set.
 func (n *Core) onExcluded(now bucket.Instant, id ring.Member) {
 	m := &n.minority
 	for was := range m.dropped {
@@ -58,8 +58,9 @@ func (n *Core) onExcluded(now bucket.Instant, id ring.Member) {
 	}
 	// Seen counts the voters that are present, and Size all voters.
 	others := n.Size() + len(m.dropped) - n.voters.Seen()
-	m.isActive = m.isActive || n.restart.isActive || n.voters.Seen() <= others
-	if m.term == 0 && n.voters.Seen() < others {
+	lacksQuorum := n.voters.Seen() <= others
+	m.isActive = m.isActive || n.restart.isActive || lacksQuorum
+	if m.term == 0 && lacksQuorum {
 		for p := range n.parts {
 			m.term = max(m.term, n.parts[p].term)
 		}

@@ -257,6 +257,12 @@ func TestQuotasSumAfterRepeatedSplitBrain(t *testing.T) {
 	if a.stats.counts.Fenced != fenced {
 		t.Fatal("a has stopped serving, so it branches in a failover")
 	}
+	tc.expectSumAfterHealing("a", "b", "c", "d", "e")
+}
+
+// expectSumAfterHealing spends on both sides of a split brain, reconnects all nodes, and checks the sum.
+func (tc *testCluster) expectSumAfterHealing(all ...ring.Member) {
+	tc.t.Helper()
 	r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 3}
 	for _, c := range tc.cores {
 		for p := range simPartitions {
@@ -266,14 +272,27 @@ func TestQuotasSumAfterRepeatedSplitBrain(t *testing.T) {
 		}
 	}
 	tc.drop = nil
-	tc.setMembers("a", "b", "c", "d", "e")
+	tc.setMembers(all...)
 	tc.advance(10 * time.Second)
 	r.Cost = 0
 	for p := range simPartitions {
 		if left := tc.takeAt(tc.holderOf(p), p, r).Remaining; left != 4 {
-			t.Errorf("partition %d has %d tokens left, want 4", p, left)
+			tc.t.Errorf("partition %d has %d tokens left, want 4", p, left)
 		}
 	}
+}
+
+// One half excludes only one voter. It is then a quorum of the other three, and does not branch.
+func TestQuotasSumAfterEvenSplitBrain(t *testing.T) {
+	tc := newTestCluster(t, "a", "b", "c", "d")
+	quorum, others := []ring.Member{"a", "c"}, []ring.Member{"b", "d"}
+	tc.split(quorum, others)
+	tc.exclude(quorum, "b")
+	tc.exclude(others, "a")
+	tc.exclude(others, "c")
+	tc.setMembers(quorum...)
+	tc.advance(5 * time.Second)
+	tc.expectSumAfterHealing("a", "b", "c", "d")
 }
 
 // Survivors serve their own partitions throughout, also once the crashed nodes are a quorum.
