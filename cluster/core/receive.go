@@ -37,7 +37,7 @@ func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Repl
 func (n *Core) receiveParcel(now bucket.Instant, from *member, pl *Parcel) (accepted, whole bool) {
 	p, id := int(pl.Partition), handoffID{pl.claimRound(), from.route, from.boot, pl.Term}
 	q := &n.parts[p]
-	if id == q.accepted.get() && id.round != 0 {
+	if id.isCoveredBy(q.accepted.get()) {
 		return true, true // duplicate
 	}
 	if !n.acceptParcel(now, pl) {
@@ -72,6 +72,11 @@ type handoffID struct {
 	sender uint64 // its member.route
 	boot   uint64 // of the sender
 	term   Term
+}
+
+// isCoveredBy reports whether id is the handoff o, or an earlier copy that its sender sent for the same claim.
+func (id handoffID) isCoveredBy(o handoffID) bool {
+	return id.round != 0 && id.round == o.round && id.sender == o.sender && id.term <= o.term
 }
 
 // repeats reports whether id is the handoff o, sent for a later claim because its reply was lost.

@@ -226,6 +226,9 @@ func TestSimRareSeeds(t *testing.T) {
 		"a member is excluded again soon after a merge":   newSim(1799164593, noBug, tables),
 		"a holder yields to a fenced holder's term":       newSim(1799170207, noBug, tables),
 		"one half of a split brain is a quorum":           newSim(1799152301, noBug, tables),
+		"a holder adopts the other side's term":           newSim(1799152525, noBug, tables),
+		"an old claim is duplicated in a minority":        newSim(1799152623, noBug, tables),
+		"a failover is abandoned after a fetch":           newSim(1799157789, noBug, tables),
 	} {
 		if err := s.simulate(); err != nil {
 			t.Errorf("%s: %v", name, err)

@@ -46,7 +46,7 @@ func bugs() map[string][]edit {
 		"decide-during-handoff": {{"handoff.go", "n.stopHolding(p, sending)", "if BUG { q.state = sending } else { OLD }"}},
 		"resume-without-answer": {{"handoff.go", "case r == nil:", "case r == nil && BUG: n.becomeHolder(now, p, q.term)\nOLD"}},
 		"accept-any-handoff": {
-			{"receive.go", "id.sender == last.sender && id.round != 0", "OLD && !BUG"},
+			{"receive.go", "id.isCoveredBy(q.accepted.get())", "OLD && !BUG"},
 			{"receive.go", "if !n.acceptParcel(now, pl)", "OLD && !BUG"},
 			{"receive.go", "id.repeats(q.accepted.get())", "OLD && !BUG"},
 		},
