@@ -36,6 +36,9 @@ func describeForOlder(now bucket.Instant, parcels []Parcel, kind Kind, d *descri
 
 // newOffer returns the parcel that offers c to m.
 func newOffer(now bucket.Instant, m *member, p ring.Partition, c *savedCopy) Parcel {
+	if c.IsMixed && !m.isTagged() { // version 8 lacks isMixed, but assumes that a copy without a sequence number may have any change
+		return versionedParcel(p, versionAt(c.Term(), 0))
+	}
 	offer := versionedParcel(p, versionAt(c.Term(), lastSeqOf(&c.description)))
 	offer.Stale, offer.isMixed = c.FullSeq() != copies.Final, c.IsMixed
 	if m.isTagged() {

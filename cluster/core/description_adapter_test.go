@@ -78,9 +78,30 @@ func TestDescriptionForOlderRelease(t *testing.T) {
 func TestOfferOfOlderRelease(t *testing.T) {
 	for _, full := range []version{{}, versionAt(7, copies.Final)} {
 		want := description{Last: versionAt(7, 60), Full: full, IsMixed: full.Seq > 0, IsFromDisk: true}
-		offer := newOffer(0, &member{protocol: 8}, 0, &savedCopy{description: want})
-		if got := offer.describedCopy(0, Merge).Description; got != want || offer.isDescribed() {
+		offer := newOffer(0, &member{protocol: 9}, 0, &savedCopy{description: want})
+		offer.description = nil
+		if got := offer.describedCopy(0, Merge).Description; got != want {
 			t.Errorf("got %+v, want %+v", got, want)
+		}
+	}
+}
+
+// A mixed copy has more than its version shows. Version 8 cannot say so, but the holder must still ask for it.
+func TestMixedCopyIsWantedInVersion8(t *testing.T) {
+	const era = 1 << copies.EraBits
+	replica := description{Last: versionAt(era, 60), Full: versionAt(era, 50)}
+	for _, term := range []Term{era, 2 * era} {
+		final := versionAt(term, copies.Final)
+		holder := &partitionCopy{Description: description{Last: final, Full: final}, Ancestors: []version{replica.Last}}
+		for _, isMixed := range []bool{false, true} {
+			saved := &savedCopy{description: replica}
+			saved.IsMixed = isMixed
+			offer := newOffer(0, &member{protocol: 8}, 0, saved)
+			offer.isMixed = false // as after decoding
+			isWanted := copyFloor{}.Compare(holder, new(offer.describedCopy(0, Merge))) != copies.Includes
+			if isWanted != isMixed || offer.isDescribed() {
+				t.Errorf("at term %x, with IsMixed %t, the holder wants the copy: %t", term, isMixed, isWanted)
+			}
 		}
 	}
 }
