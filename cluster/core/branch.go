@@ -42,7 +42,8 @@ const minorityFences = 4
 
 // onExcluded handles a voter's exclusion without consensus. Without a quorum of the recent voters,
 // this node branches the partitions that it starts. The excluded ones may start this node's partitions
-// without a branch, so it branches those too. Even half of the voters can, as a quorum of a smaller set.
+// without a branch, so it branches those too. Even half of the voters can, as a quorum of a smaller
+// set, but a single voter cannot. A needless branch would use up one of a quota's few shares.
 func (n *Core) onExcluded(now bucket.Instant, id ring.Member) {
 	m := &n.minority
 	for was := range m.dropped {
@@ -58,9 +59,9 @@ func (n *Core) onExcluded(now bucket.Instant, id ring.Member) {
 	}
 	// Seen counts the voters that are present, and Size all voters.
 	others := n.Size() + len(m.dropped) - n.voters.Seen()
-	lacksQuorum := n.voters.Seen() <= others
-	m.isActive = m.isActive || n.restart.isActive || lacksQuorum
-	if m.term == 0 && lacksQuorum {
+	m.isActive = m.isActive || n.restart.isActive || n.voters.Seen() <= others
+	othersMayBeQuorum := others > n.voters.Seen() || others == n.voters.Seen() && others > 1
+	if m.term == 0 && othersMayBeQuorum {
 		for p := range n.parts {
 			m.term = max(m.term, n.parts[p].term)
 		}

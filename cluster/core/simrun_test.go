@@ -229,7 +229,7 @@ func TestSimRareSeeds(t *testing.T) {
 		"a holder adopts the other side's term":           newSim(1799152525, noBug, tables),
 		"an old claim is duplicated in a minority":        newSim(1799152623, noBug, tables),
 		"a failover is abandoned after a fetch":           newSim(1799157789, noBug, tables),
-		"a mixed copy is offered in version 8":            newSim(1799201161, noBug, tables),
+		"both halves of a split brain split again":        newSim(1799214881, noBug, tables),
 	} {
 		if err := s.simulate(); err != nil {
 			t.Errorf("%s: %v", name, err)
