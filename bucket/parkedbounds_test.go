@@ -103,3 +103,41 @@ func BenchmarkLeaveAndReturn(b *testing.B) {
 		})
 	}
 }
+
+// An expired reservation can still be settled, also after its key has returned to an earlier period.
+func TestLateSettlementRefundsResumedPeriod(t *testing.T) {
+	p, daily, monthly := newPair(t), MustParseLimit("quota 100 per day"), MustParseLimit("quota 100 per month")
+	p.take(Request{Key: "ann", Limit: daily, Cost: 1})
+	p.take(Request{Key: "ann", Limit: monthly, Cost: 30, ID: "call", Reserve: time.Minute})
+	p.now += Instant(2 * time.Minute)
+	level, err := p.holder.Level(p.now, 0, "ann", daily)
+	if err != nil || level.Spent != 31 || level.Reserved != 0 {
+		t.Errorf("got %+v, %v; want 31 tokens spent and none reserved", level, err)
+	}
+	p.take(Request{Key: "ann", Limit: daily, Cost: 1})
+	p.settle(Settlement{Key: "ann", ID: "call", Cost: 5})
+	for _, l := range []Limit{daily, monthly} {
+		if left := p.take(Request{Key: "ann", Limit: l}).Remaining; left != 93 {
+			t.Errorf("%v has %d tokens left, want 93", l, left)
+		}
+	}
+}
+
+// A parked debt includes an expired reservation even if there is no room for its copy.
+func TestExpiredReservationCountsOnceInEachPeriod(t *testing.T) {
+	p := newPairWithRoom(t, 1)
+	var limits []Limit
+	for days := range 2 * importFactor {
+		limits = append(limits, Limit{Burst: 100, Window: Fixed, Per: time.Duration(days+1) * 24 * time.Hour})
+	}
+	p.take(Request{Key: "ann", Limit: limits[0], Cost: 30, ID: "call", Reserve: time.Minute})
+	p.now += Instant(2 * time.Minute)
+	for _, l := range limits {
+		p.take(Request{Key: "ann", Limit: l, Cost: 1})
+	}
+	for _, l := range limits {
+		if left, want := p.take(Request{Key: "ann", Limit: l}).Remaining, int64(70-len(limits)); left != want {
+			t.Errorf("%v has %d tokens left, want %d", l, left, want)
+		}
+	}
+}

@@ -10,21 +10,24 @@ import "github.com/noriahq/noria/bucket/limit"
 //
 // The methods below require the shard lock.
 
-// copyToParked copies owner's reservations to p. If one does not fit, its tokens stay spent in both buckets.
+// copyToParked copies owner's reservations to p. If one does not fit, its tokens stay spent in both
+// buckets. It then stops being returnable, or reservedSinceParking would count it again.
 func (rs *reservations) copyToParked(now Instant, part int, owner string, p *record) {
 	i, k := rs.table.shardIndex(part), rs.ofKey(now, part, owner)
 	if k == nil {
 		return
 	}
 	seen := 0
+	var excess []*reservation // expired ones, which have a bound of their own
 	for res, least := range k.returnable.all {
 		seen++
 		if !rs.counts.makeExtraRoom(p.key(), res.state) {
 			if res.state == expired {
+				excess = append(excess, res)
 				continue
 			}
-			rs.extras.endReturnableFrom(i, k, seen-1) // or reservedSinceParking would count them again
-			return
+			rs.extras.endReturnableFrom(i, k, seen-1)
+			break
 		}
 		copied := &reservation{
 			plan: p.plan(), round: 1, cost: res.cost, state: res.state, until: res.until, ephemeral: res.ephemeral, notSync: res.notSync,
@@ -33,6 +36,9 @@ func (rs *reservations) copyToParked(now Instant, part int, owner string, p *rec
 		rs.put(i, reservationKey{rs.table.shardKey(p), res.id}, copied)
 		rs.extras.makeReturnable(now, i, p, copied, least)
 		rs.queueChange(i, copied)
+	}
+	for _, res := range excess {
+		rs.remove(i, res)
 	}
 }
 
@@ -67,18 +73,20 @@ func (rs *reservations) reservedSinceParking(now Instant, part int, key string, 
 		return nil
 	}
 	for res := range k.returnable.all {
-		if res.state == active && rs.findUnsettled(now, part, p.key(), res.id) == nil {
+		if rs.findUnsettled(now, part, p.key(), res.id) == nil {
 			later = append(later, res)
 		}
 	}
 	return later
 }
 
-// resumedTokens returns what key's reservations can refund once it resumes p.
+// resumedTokens returns what key's active reservations can refund once it resumes p.
 func (rs *reservations) resumedTokens(now Instant, part int, key string, p *record) int64 {
 	tokens := rs.ofKey(now, part, p.key()).returnableTokens(rs.plans)
 	for _, res := range rs.reservedSinceParking(now, part, key, p) {
-		tokens = min(tokens+res.cost, MaxQuota)
+		if res.state == active {
+			tokens = min(tokens+res.cost, MaxQuota)
+		}
 	}
 	return tokens
 }
