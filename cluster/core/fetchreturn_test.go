@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -63,6 +64,33 @@ func TestAbandonedFailoverKeepsLastCopy(t *testing.T) {
 		tc.settle()
 		if !tc.cores["b"].Holds(ring.Partition(p)) || tc.takeTokens(p, "k", 1) {
 			t.Errorf("protocol %d: b does not hold the key with its spend", protocol)
+		}
+	}
+}
+
+// A holder releases a replica without reading it. So only a copy that can have nothing of its own becomes
+// one again, and only for its target. Until it is released or fetched, it may be the last copy.
+func TestOnlyFetchedReplicaIsKeptAsReplica(t *testing.T) {
+	for name, c := range map[string]struct {
+		change  func(*frozenCopy)
+		claimer ring.Member
+		want    state
+	}{
+		"a fetched replica":        {func(*frozenCopy) {}, "b", absent},
+		"claimed by a non-target":  {func(*frozenCopy) {}, "a", stale},
+		"a copy that was served":   {func(f *frozenCopy) { f.ServedUntil = 1 }, "b", stale},
+		"a holder's final buckets": {func(f *frozenCopy) { f.Full.Seq = copies.Final }, "b", stale},
+		"a mixed copy":             {func(f *frozenCopy) { f.IsMixed = true }, "b", stale},
+		"a copy from disk":         {func(f *frozenCopy) { f.IsFromDisk = true }, "b", stale},
+	} {
+		tc, p := abandonFailover(t, 8)
+		keeper := tc.cores["c"]
+		keeper.View(tc.now, View{Members: []Member{{ID: "a", Boot: 1}, {ID: "b", Boot: 1}, {ID: "c", Boot: 1}}, Table: tc.tables.table([]ring.Member{"b"})})
+		q := &keeper.parts[p]
+		c.change(q.frozen().edit())
+		keeper.keepFetchedAsReplicas(tc.now, keeper.members[c.claimer], []ring.Partition{ring.Partition(p)})
+		if isKept := q.replica.get().maybeLastCopy; q.state != c.want || isKept != (c.want == absent) {
+			t.Errorf("%s: the state is %d, want %d; kept as a possibly last replica: %t", name, q.state, c.want, isKept)
 		}
 	}
 }
