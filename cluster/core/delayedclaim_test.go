@@ -47,3 +47,41 @@ func TestHandoffForDelayedClaimIsRejected(t *testing.T) {
 		})
 	}
 }
+
+// A handoff whose reply was lost is acknowledged again, even if its claim has since become void.
+func TestRetriedHandoffIsAcknowledgedAfterViewChange(t *testing.T) {
+	tc := newTestCluster(t, "a")
+	b := tc.start("b", false)
+	var handoff *Message
+	tc.drop = func(_, _ ring.Member, m *Message) bool {
+		if m.Kind == Handoff && handoff == nil {
+			handoff = &Message{Kind: Handoff, Boot: m.Boot, Epoch: m.Epoch, Parts: slices.Clone(m.Parts)}
+		}
+		return false
+	}
+	tc.setMembers("a", "b")
+	tc.settle()
+	p := handoff.Parts[0].Partition
+	b.parts[p].voidClaim()
+	if r := b.Tell(tc.now, "a", handoff); !slices.Contains(r.Taken, p) {
+		t.Errorf("b responds to the retry for partition %d with %+v, want an acknowledgment", p, r)
+	}
+}
+
+func TestHandoffCoversOnlyEarlierCopiesOfItsSenderAndClaim(t *testing.T) {
+	accepted := handoffID{round: 5, sender: 2, boot: 1, term: 8}
+	for id, want := range map[handoffID]bool{
+		accepted:                                 true,
+		{round: 5, sender: 2, boot: 1, term: 7}:  true,
+		{round: 5, sender: 2, boot: 1, term: 10}: false,
+		{round: 5, sender: 3, boot: 1, term: 8}:  false,
+		{round: 6, sender: 2, boot: 1, term: 8}:  false,
+	} {
+		if got := id.isCoveredBy(accepted); got != want {
+			t.Errorf("%+v is covered: %t, want %t", id, got, want)
+		}
+	}
+	if (handoffID{}).isCoveredBy(handoffID{}) {
+		t.Error("a handoff without a claim counts as accepted")
+	}
+}

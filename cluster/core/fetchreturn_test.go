@@ -1,6 +1,7 @@
 package core
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -88,9 +89,13 @@ func TestOnlyFetchedReplicaIsKeptAsReplica(t *testing.T) {
 		keeper.View(tc.now, View{Members: []Member{{ID: "a", Boot: 1}, {ID: "b", Boot: 1}, {ID: "c", Boot: 1}}, Table: tc.tables.table([]ring.Member{"b"})})
 		q := &keeper.parts[p]
 		c.change(q.frozen().edit())
+		isJournaled := false
+		keeper.Journal = func(m *Message) {
+			isJournaled = isJournaled || slices.ContainsFunc(m.Parts, func(pl Parcel) bool { return int(pl.Partition) == p && len(pl.States) > 0 })
+		}
 		keeper.keepFetchedAsReplicas(tc.now, keeper.members[c.claimer], []ring.Partition{ring.Partition(p)})
-		if isKept := q.replica.get().maybeLastCopy; q.state != c.want || isKept != (c.want == absent) {
-			t.Errorf("%s: the state is %d, want %d; kept as a possibly last replica: %t", name, q.state, c.want, isKept)
+		if isKept := q.replica.get().maybeLastCopy; q.state != c.want || isKept != (c.want == absent) || isJournaled != isKept {
+			t.Errorf("%s: the state is %d, want %d; kept as a possibly last replica: %t; journaled: %t", name, q.state, c.want, isKept, isJournaled)
 		}
 	}
 }
