@@ -260,6 +260,31 @@ func TestQuotasSumAfterRepeatedSplitBrain(t *testing.T) {
 	tc.expectSumAfterHealing("a", "b", "c", "d", "e")
 }
 
+// It also does if those members stay on its side.
+func TestQuotasSumAfterSplitFromOtherMembers(t *testing.T) {
+	tc := newTestCluster(t, "a", "b", "c")
+	tc.split([]ring.Member{"a"}, []ring.Member{"b", "c"})
+	tc.exclude([]ring.Member{"a"}, "b", "c")
+	tc.exclude([]ring.Member{"b", "c"}, "a")
+	tc.advance(time.Second)
+	tc.drop = nil
+	smaller, larger := []ring.Member{"a", "b", "c"}, []ring.Member{"d", "e", "f", "g"}
+	for _, id := range larger {
+		tc.start(id, false)
+	}
+	all := slices.Concat(smaller, larger)
+	tc.setMembers(all...)
+	tc.settle()
+
+	tc.split(smaller, larger)
+	tc.exclude(larger, smaller...)
+	for _, id := range larger { // one at a time, so that the smaller side is never fenced
+		tc.exclude(smaller, id)
+	}
+	tc.settle()
+	tc.expectSumAfterHealing(all...)
+}
+
 // expectSumAfterHealing spends on both sides of a split brain, reconnects all nodes, and checks the sum.
 func (tc *testCluster) expectSumAfterHealing(all ...ring.Member) {
 	tc.t.Helper()
