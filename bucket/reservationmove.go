@@ -50,6 +50,7 @@ func (rs *reservations) importOne(now Instant, part int, plan planNumber, r *Res
 	i := rs.table.shardIndex(part)
 	rs.ensureShard(i)
 	res := &reservation{plan: plan, round: r.Round, cost: r.Cost, take: steps.TakeID(r.Step), until: now + Instant(min(r.Left, MaxReserve))}
+	res.followsSettled = r.Round > 1 // stores do not exchange how earlier rounds ended
 	switch {
 	case r.Settled:
 		res.state, res.charged = settled, r.Charged

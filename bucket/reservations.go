@@ -41,7 +41,7 @@ type reservation struct {
 	changed   bool    // in shardReservations.changed
 	removed   bool    // from shardReservations
 
-	followsSettled bool // it replaced a settled reservation with its ID
+	followsSettled bool // it replaced a settled reservation with its ID, or may have on another node
 
 	// waived is the peak debt set aside by a lowered burst since the reservation. A settlement
 	// refunds these units first, as if they had never been consumed.
@@ -254,7 +254,7 @@ func (rs *reservations) put(i int, key reservationKey, res *reservation) {
 	all := rs.ensureShard(i)
 	if old := all.byID[key]; old != nil {
 		res.round = max(res.round, old.round+1)
-		res.followsSettled = old.state == settled || old.followsSettled
+		res.followsSettled = res.followsSettled || old.state == settled || old.followsSettled
 		rs.remove(i, old)
 	}
 	k := all.byKey[key.shardKey]

@@ -345,6 +345,37 @@ func TestCanceledLateAttemptKeepsSlotSettlementKnown(t *testing.T) {
 	}
 }
 
+// The late attempt is canceled after a handoff, at a holder that may have seen only the first take.
+func TestCanceledLateAttemptAfterHandoff(t *testing.T) {
+	for _, wasReplica := range []bool{false, true} {
+		l, config := mustParse(t, "concurrency 1"), StoreConfig{Partitions: 1}
+		from, to := storeOf(t, config), storeOf(t, config)
+		reserve(t, from, 0, l, 1, "settled", time.Minute)
+		if wasReplica {
+			if err := to.ImportReserved(0, 0, from.ExportReserved(0, 0)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		settle(t, from, 0, "settled", 0)
+		request := func(key, id string) *Request {
+			return &Request{Key: key, Limit: l, Cost: 1, ID: id, Reserve: time.Minute}
+		}
+		late, rejected, by := request("k", "settled"), request("other", "never admitted"), Attempt{1, 1}
+		if _, err := from.TakeFor(0, []Item{{Request: late}, {Request: rejected}}, by); err != nil {
+			t.Fatal(err)
+		}
+		movePartition(t, 0, 0, from, to)
+		for _, r := range []*Request{late, rejected} {
+			if err := to.Cancel(0, 0, r, by); err != nil {
+				t.Fatal(err)
+			}
+			if got, err := to.Settle(0, 0, &Settlement{Key: r.Key, ID: r.ID}); err != nil || got.Known != (r == late) {
+				t.Errorf("at a former replica: %t; settling %q returns %+v, %v", wasReplica, r.ID, got, err)
+			}
+		}
+	}
+}
+
 // The replica misses the first rollback, and gets the second one after a failover. It has no request
 // IDs, so a quota's ID is taken again too. That one must count as never made, or a retry would be free.
 func TestCanceledLateAttemptAfterFailover(t *testing.T) {
