@@ -11,10 +11,15 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
 // Under bucket.Share, a node that cannot reach a key's holder admits its share, an equal fraction
 // of the limit.
+
+// The model times an admission by its response, but the bucket refills from the decision. Right after a
+// failover, a sync response follows its decision by confirmationDelay, when the heir has the replica.
+const confirmationDelay = timing.MinReplicaPause
 
 // If bucket.Share kept tokens set aside during the first loss, up to 20 extra would be admitted.
 func TestSuccessiveFailoversKeepLimit(t *testing.T) {
@@ -23,8 +28,10 @@ func TestSuccessiveFailoversKeepLimit(t *testing.T) {
 		for _, between := range []time.Duration{0, 200 * time.Millisecond, time.Second} {
 			t.Run(fmt.Sprintf("%s, %v between", text, between), func(t *testing.T) {
 				bubble.Test(t, func(t *testing.T) {
-					if worst := loseSuccessiveHolders(t, limit(t, text), between); worst > 0.001 {
-						t.Errorf("%.1f tokens were admitted beyond the limit", worst)
+					l := limit(t, text)
+					refilled := float64(l.Tokens) * float64(confirmationDelay) / float64(l.Per)
+					if worst := loseSuccessiveHolders(t, l, between); worst > 0.001+refilled {
+						t.Errorf("%.3f tokens were admitted beyond the limit", worst)
 					}
 				})
 			})
