@@ -125,7 +125,6 @@ func (a *Agreement) Observe(now bucket.Instant, from ring.Member, encoded string
 			a.onResigned(now, m)
 		}
 		m.status, m.body, a.isChanged = s, body, true
-		m.hasDisk = s.durable
 	}
 	s := &m.status
 	s.digest, s.seq, m.statusAt = digest, seq, now

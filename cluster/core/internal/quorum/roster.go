@@ -59,7 +59,6 @@ type member struct {
 	contact
 
 	voter     Voter // its entry in the set, or zero
-	hasDisk   bool  // from its last status, perhaps before it reappeared
 	presumed  bool  // votes until a set is agreed
 	counts    bool  // a voter that is not excluded
 	announced bool  // heartbeats report its exit

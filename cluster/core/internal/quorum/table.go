@@ -191,7 +191,13 @@ func (t *Table) isVoter(m *member) bool { return m.voter.ID != "" || t.set.IsOpe
 
 // countsAsMissing applies to non-voters. Exit evidence is not trusted for holders with a disk.
 func (t *Table) countsAsMissing(m *member) bool {
-	return m.state == missing || m.state == exited && t.isGrown && (m.status.durable || t.config.Durable) && !m.Gateway && !m.Draining
+	return m.state == missing || m.state == exited && t.isGrown && !m.Gateway && !m.Draining && t.mayHaveDisk(m)
+}
+
+// mayHaveDisk assumes that a holder is configured like this node or a voter, because its status may
+// never have arrived.
+func (t *Table) mayHaveDisk(m *member) bool {
+	return m.status.durable || t.config.Durable || slices.ContainsFunc(t.set.Voters, func(v Voter) bool { return v.Durable })
 }
 
 // isProtected applies rule 4, assuming that members outside the set are configured like this node.
