@@ -254,7 +254,7 @@ func (rs *reservations) put(i int, key reservationKey, res *reservation) {
 	all := rs.ensureShard(i)
 	if old := all.byID[key]; old != nil {
 		res.round = max(res.round, old.round+1)
-		res.followsSettled = res.followsSettled || old.state == settled || old.followsSettled
+		res.followsSettled = res.followsSettled || old.state == settled
 		rs.remove(i, old)
 	}
 	k := all.byKey[key.shardKey]
