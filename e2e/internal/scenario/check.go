@@ -137,7 +137,7 @@ func (m *model) failoverBound(f *fault) (bound time.Duration, ok bool) {
 	switch {
 	case f.verb == Slow || f.verb == Stop || f.isLast || m.isExtendedBySlowNode(f):
 		return 0, false
-	case m.isExtendedByWave(f): // it "waits up to 10 s longer"
+	case m.isExtendedByWave(f): // "adds up to 10 s to these bounds"
 		return hostFailover + maxFenceTime, true
 	case f.verb != Kill:
 		return hostFailover, true
