@@ -74,6 +74,19 @@ const contrast = () => {
   return [...low];
 };
 
+// guardClick cancels the next click unless it lands on the selector. It runs in the page, and returns a function that ends
+// the guard and reports whether the click has landed.
+/** @type {(selector: string) => () => boolean} */
+const guardClick = (selector) => {
+  let hasLanded;
+  const onClick = (e) => {
+    hasLanded ??= Boolean(e.target.closest(selector));
+    if (!hasLanded) { e.preventDefault(); e.stopPropagation(); }
+  };
+  addEventListener("click", onClick, true);
+  return () => { removeEventListener("click", onClick, true); return hasLanded === true; };
+};
+
 async function main() {
   const browser = await puppeteer.launch({
     executablePath: chromium, headless: true, pipe: true, acceptInsecureCerts: true, // the test has a CA of its own
@@ -119,7 +132,14 @@ async function main() {
     async check({ limit }) {
       await page.$eval("#inspector .try", (f, limit) => { f.querySelector("input").value = limit; f.requestSubmit(); }, limit);
     },
-    async click({ on, count }) { await page.locator(on).click({ count }); },
+    async click({ on, count }) { // a live page may move between the locator's measurement and its click
+      for (let aim = 0; aim < 3; aim++) {
+        const guard = await page.evaluateHandle(guardClick, on);
+        await page.locator(on).click({ count });
+        if (await guard.evaluate((end) => end())) return;
+      }
+      throw new Error(`three clicks have missed ${on}`);
+    },
     async type({ into, text }) { await page.locator(into).fill(""); await page.type(into, text); },
     async select({ on, value }) { await page.select(on, value); },
     async bars() { return page.$$eval("#desk .level rect:first-child", (all) => all.map((r) => Math.round(parseFloat(r.getAttribute("width"))))); },
@@ -146,7 +166,7 @@ async function main() {
     },
     async download({ on, dir }) {
       await (await page.createCDPSession()).send("Page.setDownloadBehavior", { behavior: "allow", downloadPath: dir });
-      await page.locator(on).click();
+      await commands.click({ on });
     },
     async shoot({ path, full, clip }) {
       await new Promise((done) => setTimeout(done, 350)); // until the page is redrawn after a change of size
@@ -167,7 +187,10 @@ async function main() {
   };
   for await (const line of readline.createInterface({ input: process.stdin })) {
     const command = JSON.parse(line);
-    try { say({ ok: (await commands[command.do](command)) ?? true }); } catch (e) { say({ error: String(e.stack || e) }); }
+    try { say({ ok: (await commands[command.do](command)) ?? true }); } catch (e) {
+      const shown = await page.evaluate(seen).catch(String);
+      say({ error: `${e.stack || e}\nThe page shows ${JSON.stringify(shown, null, 1)}` });
+    }
     if (command.do === "close") break;
   }
 }
