@@ -66,7 +66,7 @@ func (f *fakeCluster) add(addr string) *node {
 	go func() { served <- n.server.Serve(n.listener) }()
 	f.t.Cleanup(func() {
 		n.server.Stop()
-		if err := <-served; err != nil {
+		if err := <-served; err != nil && !errors.Is(err, grpc.ErrServerStopped) { // a short test may end before Serve begins
 			f.t.Errorf("%s: %v", addr, err)
 		}
 	})
