@@ -31,6 +31,8 @@ func TestLargestBodies(t *testing.T) {
 		calls = 1000
 	}
 	const each, bodyMemory = 100 << 10, 128 << 20 // as stated in tuning.md
+	// All bodies must fit at once, and the default space is only a quarter of the free disk.
+	bodyFiles := strconv.FormatInt(10<<30, 10)
 	for _, c := range []struct {
 		name string
 		size int64
@@ -43,7 +45,7 @@ func TestLargestBodies(t *testing.T) {
 			up := &barrierUpstream{calls: int64(calls), all: make(chan struct{})}
 			server := httptest.NewServer(up)
 			defer server.Close()
-			node := harness.Serve(t, "a", nil, nil, "--shed-after", "0", "--config", policyFile(t, fmt.Sprintf(`
+			node := harness.Serve(t, "a", nil, nil, "--shed-after", "0", "--max-body-files", bodyFiles, "--config", policyFile(t, fmt.Sprintf(`
 identities:
   header: {id: X-User}
 trusted_proxies: [127.0.0.1/32]
