@@ -14,6 +14,7 @@ import (
 //   - No holder counts more than was charged, and none charges a confirmed request ID again.
 //   - A holder that admits a request counts all confirmed spend. It may lack what precedes a cold
 //     start only while it has the mark, if the lost copies' process has ended, and with the cold start Full.
+//   - A split brain loses only what was spent within branchWait of its start.
 //   - Finally, no spend is unknown unless a disk is missing, "keys stay unknown because they were lost twice",
 //     or "a node stalls, and a quorum of the others exits before it hears from them again".
 type simBudget struct {
@@ -24,6 +25,10 @@ type simBudget struct {
 	confirmed int64 // to clients
 	atRisk    int64 // the part of confirmed that precedes a cold start
 	resets    int   // that have begun
+
+	// Holders that see no need to branch may share a branch, of which a merge keeps the higher spend.
+	early int64 // the part of confirmed that they charged within branchWait of a firewall's start
+	late  int64 // what they charged later in a split brain, which confirmed omits
 }
 
 // A simSpend is a request for a budget.
@@ -94,9 +99,9 @@ func (s *sim) countAt(n *simNode, b *simBudget) (spent int64) {
 }
 
 func (s *sim) verifyCount(n *simNode, b *simBudget, spent int64) {
-	least := b.confirmed
+	least := b.confirmed + max(0, b.late-b.early)
 	if _, isCold := n.store.Cold(int(b.part)); isCold && s.parts[b.part].hasLostCopies() && b.start == bucket.Full {
-		least -= b.atRisk
+		least = b.confirmed - b.atRisk
 	}
 	switch {
 	case spent > b.charged:
@@ -140,10 +145,14 @@ func (s *sim) spend(n *simNode, x *simSpend) {
 		x.losses = part.losses
 		x.isUnsummed = s.allowsSplitBrain() && !s.hasJournals && !n.core.minority.isActive
 	}
+	isEarly, resets := s.now < s.evidence.branchedBy, b.resets
 	if x.isUnsummed && (isSplit || after == before) {
+		if after > before && !isEarly {
+			s.confirmLate(n, x)
+		}
 		return
 	}
-	resets := b.resets
+	mayBeLost := x.isUnsummed && isEarly
 	s.replicateSync(n, b.part, b.name, x.id, func() {
 		if x.isConfirmed || b.resets != resets {
 			return
@@ -153,6 +162,20 @@ func (s *sim) spend(n *simNode, x *simSpend) {
 		b.confirmed += x.cost
 		if x.losses != part.losses {
 			b.atRisk += x.cost
+		}
+		if mayBeLost {
+			b.early += x.cost
+		}
+	})
+}
+
+// confirmLate confirms a charge that n made in a split brain, when it has had time to branch.
+func (s *sim) confirmLate(n *simNode, x *simSpend) {
+	b, resets := x.budget, x.budget.resets
+	s.replicateSync(n, b.part, b.name, x.id, func() {
+		if b.resets == resets {
+			s.traceKey(b.part, b.name, "%s confirms %q for %d, without a branch", n.id, x.id, x.cost)
+			b.late += x.cost
 		}
 	})
 }
@@ -179,7 +202,7 @@ func (s *sim) resetBudget(b *simBudget) {
 		if _, isUnknown := n.store.Unknown(int(b.part)); isUnknown || n.store.Reset(int(b.part), b.name) != nil {
 			continue
 		}
-		b.confirmed, b.atRisk = 0, 0
+		b.confirmed, b.atRisk, b.early, b.late = 0, 0, 0, 0
 		b.resets++
 		resets := b.resets
 		s.enqueueSync(n, &simWaiter{SyncChange{Partition: b.part, Key: b.name, Lowers: true}, func() {

@@ -15,6 +15,7 @@ const (
 	relayAfter   = time.Second      // from a link failure to relaying
 	stepDownWait = 10 * time.Second // from a link or disk failure to full service
 	splitWait    = 10 * time.Second // from reconnection to the end of a split brain
+	branchWait   = 2 * time.Second  // from a firewall's start until a part without a quorum counts separately
 )
 
 // isLinked reports whether the direct link works both ways.
@@ -130,6 +131,7 @@ func (s *sim) rejectBetween(side map[ring.Member]bool) time.Duration {
 	s.evidence.firewallUntil = max(s.evidence.firewallUntil, s.now+lasts+splitWait)
 	if s.trustsEvidence() {
 		s.evidence.until = max(s.evidence.until, s.now+lasts+splitWait)
+		s.evidence.branchedBy = s.now + branchWait
 		s.faultAfter(lasts+splitWait, func() {})
 	}
 	for _, a := range s.alive {
@@ -147,6 +149,7 @@ func (s *sim) rejectBetween(side map[ring.Member]bool) time.Duration {
 type falseEvidence struct {
 	until         time.Duration // splitWait after the last firewall
 	firewallUntil time.Duration // likewise, in any cluster
+	branchedBy    time.Duration // branchWait after the last firewall began
 	hasSplit      bool          // a split brain occurred
 }
 
