@@ -72,7 +72,7 @@ linters:
             - { pkg: google.golang.org/grpc, desc: bucket must not import gRPC }
             - { pkg: github.com/hashicorp/memberlist, desc: bucket must not import memberlist }
             - { pkg: github.com/goccy/go-yaml, desc: parse YAML in bucket/policy }
-            - { pkg: github.com/google/cel-go, desc: evaluate CEL conditions in bucket/policy }
+            - { pkg: cel.dev/cel-go, desc: evaluate CEL conditions in bucket/policy }
         policy:
           list-mode: lax
           files: ["**/bucket/policy/**", "!$test"]

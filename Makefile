@@ -76,22 +76,19 @@ SCENARIOS ?= adopt chart state budgets pages rollouts crashloop hostloss rough-k
 # The first port that `make run` listens on. Set it if the default ports are in use.
 BASE_PORT ?=
 
-# The newest Go release. The oldest supported one is in go.mod.
-NEWER_GO ?= go1.27.3
-
 # Tool versions.
 GOFUMPT_VERSION := v0.12.0
-BENCHSTAT_VERSION := v0.0.0-20260908200009-22c9c6c9d4da
+BENCHSTAT_VERSION := v0.0.0-20260929162123-406019bb8b68
 PROTOC_GEN_GO_VERSION := v1.36.12
 PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
 GRPCURL_VERSION := v1.9.4
 GHZ_VERSION := v0.121.0
-GOLANGCI_LINT_VERSION := v2.15.0
-APIDIFF_VERSION := v0.0.0-20261121134650-e1094eeca1b5
-NFPM_VERSION := v2.46.3
+GOLANGCI_LINT_VERSION := v2.16.0
+APIDIFF_VERSION := v0.0.0-20261211212107-2c960c75c82f
+NFPM_VERSION := v2.49.2
 ACTIONLINT_VERSION := v1.7.12
 GOVULNCHECK_VERSION := v1.11.0
-BUF_VERSION := 1.75.0
+BUF_VERSION := 1.76.0
 
 .DEFAULT_GOAL := help
 
@@ -123,7 +120,7 @@ gate: ## What CI runs: lint, and the parts of the gate.
 # The parts that depend on a new seed or on other projects' software come first, because they are the likeliest to fail.
 .PHONY: test-all
 test-all: ## Everything that the gate leaves out. Run it before a release.
-	+@$(call run-parts,lint-workflows check-generated fresh interop modules e2e test-long race-all e2e-race test-newer-go sim scenarios fuzz-briefly bench-once)
+	+@$(call run-parts,lint-workflows check-generated fresh interop modules e2e test-long race-all e2e-race sim scenarios fuzz-briefly bench-once)
 
 ##@ Parts of the gate
 
@@ -149,10 +146,6 @@ test-process: ## The process tier: the README's commands, the rolling upgrade, a
 	@$(call run-tier,process,./*/,$(REAL_CLOCK))
 
 ##@ Parts of test-all
-
-.PHONY: test-newer-go
-test-newer-go: ## The quick tier with the toolchain NEWER_GO, which Go downloads.
-	GOTOOLCHAIN=$(NEWER_GO) $(GO) test ./...
 
 .PHONY: test-long
 test-long: ## The long tier outside e2e: searches for planted bugs, and large simulations.

@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 75
     # .ci/run installs Debian packages, and tests create network namespaces.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
@@ -24,12 +24,12 @@ jobs:
       - run: .ci/run
 
   # Unlike the gate, this job runs without root.
-  newer-go:
+  unprivileged:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
       - uses: actions/setup-go@v6
-        with: {go-version: "1.26", cache: false}
-      - run: make test-newer-go
+        with: {go-version: "1.27", cache: false}
+      - run: make test

@@ -22,7 +22,7 @@ jobs:
       - uses: actions/checkout@v5
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: actions/setup-go@v6
-        with: {go-version: "1.26", check-latest: true, cache: false}
+        with: {go-version: "1.27", check-latest: true, cache: false}
       - uses: docker/setup-buildx-action@v3
       # Helm also uses Docker's credentials.
       - uses: docker/login-action@v3

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/google/cel-go/cel"
-	"github.com/google/cel-go/common/ast"
+	"cel.dev/cel-go/cel"
+	"cel.dev/cel-go/common/ast"
 
 	"github.com/noriahq/noria/bucket/policy/strict"
 )
@@ -34,7 +34,7 @@ func checkCondition(env *cel.Env, s string) (*cel.Ast, error) {
 	all := issues.Errors()
 	for _, issue := range all {
 		if strings.HasPrefix(issue.Message, "undeclared reference") { // other errors may follow from it
-			return nil, issueError(issue, unknownName(env, parsed.NativeRep(), issue.ExprID))
+			return nil, unknownNameError(env, parsed.NativeRep(), *issue)
 		}
 	}
 	if strings.Contains(all[0].Message, "net.CIDR") {
@@ -67,13 +67,22 @@ func redactLiterals(s string) string {
 	})
 }
 
-// unknownName returns the error message for the undeclared name at node id.
-func unknownName(env *cel.Env, tree *ast.AST, id int64) string {
-	found := ast.MatchDescendants(ast.NavigateAST(tree), func(e ast.NavigableExpr) bool { return e.ID() == id })
+// unknownNameError explains an issue about an undeclared name.
+func unknownNameError(env *cel.Env, tree *ast.AST, issue cel.Error) error {
+	found := ast.MatchDescendants(ast.NavigateAST(tree), func(e ast.NavigableExpr) bool { return e.ID() == issue.ExprID })
 	if len(found) == 0 {
-		return ""
+		return issueError(&issue, "")
 	}
-	e := found[0]
+	var first ast.Expr = found[0]
+	for first.Kind() == ast.SelectKind { // CEL points at a dot of a dotted name
+		first = first.AsSelect().Operand()
+	}
+	issue.Location = tree.SourceInfo().GetStartLocation(first.ID())
+	return issueError(&issue, unknownName(env, found[0]))
+}
+
+// unknownName returns the error message for the undeclared name e.
+func unknownName(env *cel.Env, e ast.NavigableExpr) string {
 	if e.Kind() == ast.CallKind {
 		name, known := e.AsCall().FunctionName(), functionNames(env)
 		if slices.Contains(known, name) { // a macro in another form

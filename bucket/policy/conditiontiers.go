@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"slices"
 
-	"github.com/google/cel-go/common/ast"
+	"cel.dev/cel-go/common/ast"
 
 	"github.com/noriahq/noria/bucket/policy/strict"
 )

@@ -3,7 +3,7 @@ package policy
 import (
 	"slices"
 
-	"github.com/google/cel-go/common/types"
+	"cel.dev/cel-go/common/types"
 )
 
 // A route's guards are what can reject a request on it: its limits, and the checks of its kind.

@@ -25,7 +25,7 @@ func (f keyFunctions) normalize(value string) string {
 	}
 	isNormalized := f.nfkc && len(value) <= maxNFKCBytes
 	if isNormalized { // before the others, because it creates spaces and capitals: U+210C is H
-		value = norm.NFKC.String(strings.Map(decomposeRecent, value))
+		value = norm.NFKC.String(value)
 		if f.trim {
 			value = strings.TrimFunc(value, isBlank)
 		}
@@ -37,19 +37,4 @@ func (f keyFunctions) normalize(value string) string {
 		}
 	}
 	return value
-}
-
-// decomposeRecent maps the characters that Unicode 16 and 17 added as variants of ASCII. Package norm
-// has Unicode 15 under Go 1.26, while an application may already read them as letters and digits.
-func decomposeRecent(r rune) rune {
-	const outlinedA, outlinedZero, modifierS = 0x1CCD6, 0x1CCF0, 0xA7F1
-	switch {
-	case outlinedA <= r && r < outlinedA+26:
-		return 'A' + r - outlinedA
-	case outlinedZero <= r && r < outlinedZero+10:
-		return '0' + r - outlinedZero
-	case r == modifierS:
-		return 'S'
-	}
-	return r
 }

@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/google/cel-go/common/ast"
-	"github.com/google/cel-go/common/operators"
+	"cel.dev/cel-go/common/ast"
+	"cel.dev/cel-go/common/operators"
 	"golang.org/x/net/http/httpguts"
 
 	"github.com/noriahq/noria/bucket/policy/strict"

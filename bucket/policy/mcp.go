@@ -1,7 +1,7 @@
 package policy
 
 import (
-	"github.com/google/cel-go/common/types"
+	"cel.dev/cel-go/common/types"
 
 	"github.com/noriahq/noria/bucket"
 )

@@ -45,7 +45,7 @@ func layers() []layer {
 		protobuf   = "google.golang.org/protobuf"
 		memberlist = "github.com/hashicorp/memberlist"
 		yaml       = "github.com/goccy/go-yaml"
-		cel        = "github.com/google/cel-go"
+		cel        = "cel.dev/cel-go"
 		money      = Module + "/bucket/money"  // reads its prices with the parser of policies
 		policy     = Module + "/bucket/policy" // would bring yaml and cel into programs that embed a node
 		envoy      = "github.com/envoyproxy"

@@ -105,7 +105,7 @@ func TestPlantedAPIBreaks(t *testing.T) {
 func writeModule(t *testing.T, packages map[string]string) string {
 	t.Helper()
 	root := t.TempDir()
-	must(t, os.WriteFile(filepath.Join(root, "go.mod"), []byte("module "+module+"\n\ngo 1.26.0\n"), 0o644))
+	must(t, os.WriteFile(filepath.Join(root, "go.mod"), []byte("module "+module+"\n\ngo 1.27.0\n"), 0o644))
 	for path, declarations := range packages {
 		dir := filepath.Join(root, path)
 		must(t, os.MkdirAll(dir, 0o755))

@@ -5,6 +5,7 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
+	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
@@ -49,12 +50,12 @@ func LoadAuthority(cert, key []byte) (*Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	pair, err := parseKeyPair(cert, key)
+	pair, err := tls.X509KeyPair(cert, key)
 	for _, ca := range all[1:] {
 		if err == nil {
 			break
 		}
-		if other, wrong := parseKeyPair(encodeCert(ca.Raw), key); wrong == nil {
+		if other, wrong := tls.X509KeyPair(encodeCert(ca.Raw), key); wrong == nil {
 			pair, err = other, nil
 		}
 	}

@@ -6,7 +6,6 @@ package certs
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -105,7 +104,7 @@ func (p *Pair) Ends() time.Time { return p.current.Load().life.Ends }
 func (p *Pair) Lifetime() Lifetime { return p.current.Load().life }
 
 func (p *Pair) load(file string, cert, key []byte) error {
-	pair, err := parseKeyPair(cert, key)
+	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
 		return err
 	}
@@ -121,15 +120,6 @@ func (p *Pair) load(file string, cert, key []byte) error {
 	}
 	p.current.Store(&loadedCert{pair, chainLifetime(file, chain)})
 	return nil
-}
-
-// parseKeyPair always sets Leaf.
-func parseKeyPair(cert, key []byte) (tls.Certificate, error) {
-	pair, err := tls.X509KeyPair(cert, key)
-	if err == nil && pair.Leaf == nil { // GODEBUG=x509keypairleaf=0 makes X509KeyPair leave it nil
-		pair.Leaf, err = x509.ParseCertificate(pair.Certificate[0])
-	}
-	return pair, err
 }
 
 // ShowServer presents the current certificate as a client, for tls.Config.GetClientCertificate.

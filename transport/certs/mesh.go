@@ -135,7 +135,7 @@ func (m *Mesh) load(ca, cert, key []byte) error {
 		return fmt.Errorf("%s: %w", c.CAFile, err)
 	}
 	roots := poolOf(cas)
-	pair, err := parseKeyPair(cert, key)
+	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
 		return fmt.Errorf("%s, %s: %w", c.CertFile, c.KeyFile, err)
 	}

@@ -52,7 +52,7 @@ func newConnections(c Config, route *policy.Route) (_ *connections, err error) {
 func (c *connections) connect(u *policy.Upstream, address string) upstream.Transport {
 	return &hostConnections{
 		maxAge: c.config.intervals.connectionAge, timeout: c.route.Timeout,
-		newLane: func(isHTTP1Only bool) *lane { return newLane(c.newTransport(u.URL, address, isHTTP1Only)) },
+		newLane: func(isHTTP1Only bool) *lane { return &lane{Transport: c.newTransport(u.URL, address, isHTTP1Only)} },
 	}
 }
 

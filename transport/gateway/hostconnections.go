@@ -8,8 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/net/http2"
-
 	"github.com/noriahq/noria/transport/internal/outcome"
 )
 
@@ -43,15 +41,6 @@ type generation struct {
 type lane struct {
 	*http.Transport
 	largeBodies int // guarded by generation.mu
-}
-
-// newLane selects the HTTP/2 client of x/net. The one in Go 1.26 resends a request after a reset with
-// PROTOCOL_ERROR, which does not show that it has not run.
-func newLane(t *http.Transport) *lane {
-	if !t.Protocols.HTTP1() || t.Protocols.HTTP2() {
-		_, _ = http2.ConfigureTransports(t) //nolint:staticcheck // see above; it fails only for a transport that has been used
-	}
-	return &lane{Transport: t}
 }
 
 // largeBody is the size in bytes of HTTP/2's default connection window.

@@ -130,7 +130,7 @@ func TestNoHeavyDependencies(t *testing.T) {
 	}
 	for pkg := range strings.Lines(string(out)) {
 		for _, heavy := range []string{
-			"noria/transport/gateway", "noria/transport/rls", "noria/transport/api", "google/cel-go", "tiktoken-go", "envoyproxy",
+			"noria/transport/gateway", "noria/transport/rls", "noria/transport/api", "cel-go", "tiktoken-go", "envoyproxy",
 		} {
 			if strings.Contains(pkg, heavy) {
 				t.Errorf("package metrics imports %s", pkg)

@@ -1,10 +1,10 @@
 module github.com/noriahq/noria/e2e/compare/gubernator
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/mailgun/gubernator/v2 v2.4.0
-	github.com/sirupsen/logrus v1.9.2
+	github.com/sirupsen/logrus v1.10.3
 )
 
 require (

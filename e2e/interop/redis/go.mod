@@ -1,6 +1,6 @@
 module github.com/noriahq/noria/e2e/interop/redis
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/go-redis/redis/v8 v8.11.4

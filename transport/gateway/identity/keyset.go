@@ -79,8 +79,8 @@ type webKey struct {
 	Use        string     `json:"use"`
 	Operations []string   `json:"key_ops"`
 	Algorithm  string     `json:"alg"`
-	Type       jwkset.KTY `json:"kty"`
-	Curve      jwkset.CRV `json:"crv"`
+	Type       jwkset.Kty `json:"kty"`
+	Curve      jwkset.Crv `json:"crv"`
 	X          string     `json:"x"`
 	Y          string     `json:"y"`
 	N          string     `json:"n"`
@@ -105,10 +105,10 @@ func parseKey(raw []byte) (id string, v verifier, err error) {
 		return w.ID, verifier{}, errOtherUse
 	}
 	k, err := jwkset.NewJWKFromMarshal(jwkset.JWKMarshal{KTY: w.Type, CRV: w.Curve, X: w.X, Y: w.Y, N: w.N, E: w.E, K: w.K},
-		jwkset.JWKMarshalOptions{Private: w.Type == jwkset.KtyOct}, jwkset.JWKValidateOptions{})
+		jwkset.JWKReadOptions{Private: w.Type == jwkset.KtyOct})
 	kind := clipText(strings.TrimSpace(string(w.Type) + " " + string(w.Curve)))
 	switch {
-	case errors.Is(err, jwkset.ErrUnsupportedKey):
+	case errors.Is(err, jwkset.ErrUnsupportedKey), w.Type == jwkset.KtyAKP: // jwkset reads ML-DSA keys, which Noria does not verify
 		return w.ID, verifier{}, fmt.Errorf("key type %q is not supported", kind)
 	case err != nil:
 		return w.ID, verifier{}, fmt.Errorf("invalid key of type %q: expected n and e, x and y, or k, in base64url", kind)

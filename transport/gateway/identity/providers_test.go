@@ -105,6 +105,7 @@ func TestDroppedKeysAreLogged(t *testing.T) {
 			newEd("fine"), newRSA("enc").withFields(object{"use": "enc"}), newEd("curve").withFields(object{"crv": "Ed448"}),
 			newHMAC("short", []byte("a short secret")), newRSA("alg").withFields(object{"alg": "ES256"}),
 			newRSA("broken").withFields(object{"n": "?"}), newRSA("shape").withFields(object{"e": 65537}),
+			newEd("lattice").withFields(object{"kty": "AKP", "crv": "", "alg": "ML-DSA-44"}),
 		)
 		f := newFinder(t, newIssuer(t, set).config(&l))
 		run(t, f)
@@ -112,14 +113,14 @@ func TestDroppedKeysAreLogged(t *testing.T) {
 		for _, want := range []string{
 			`key 2 with kid "enc": its use`, `key 3 with kid "curve": key type "OKP Ed448" is not supported`,
 			`"short": this key of type "oct" cannot verify`, `"alg": its alg is "ES256"`, `"broken": invalid key`,
-			`"shape": expected an object`,
+			`"shape": expected an object`, `"lattice": key type "AKP" is not supported`,
 		} {
 			if got := l.count(strings.ReplaceAll(want, `"`, `\"`)); got != 1 {
 				t.Errorf("%s is logged %d times, want once", want, got)
 			}
 		}
-		if l.count("level=WARN") != 5 || len(f.Doubts()) != 5 || l.count(b64([]byte("a short secret"))) > 0 {
-			t.Errorf("want 5 warnings without a secret, and the same from Doubts: %q\n%s", f.Doubts(), &l.text)
+		if l.count("level=WARN") != 6 || len(f.Doubts()) != 6 || l.count(b64([]byte("a short secret"))) > 0 {
+			t.Errorf("want 6 warnings without a secret, and the same from Doubts: %q\n%s", f.Doubts(), &l.text)
 		}
 	})
 }

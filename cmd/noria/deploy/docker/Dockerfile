@@ -4,7 +4,7 @@
 #   docker build -f cmd/noria/deploy/docker/Dockerfile -t noria .
 #
 # or "make docker", which stamps version and commit too. Time zones are in the binary.
-FROM --platform=$BUILDPLATFORM golang:1.26-bookworm AS build
+FROM --platform=$BUILDPLATFORM golang:1.27-bookworm AS build
 ARG TARGETOS
 ARG TARGETARCH
 WORKDIR /src

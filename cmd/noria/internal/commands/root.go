@@ -8,6 +8,7 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/cmd/noria/internal/benchcmd"
 	"github.com/noriahq/noria/cmd/noria/internal/chaoscmd"
@@ -45,7 +46,22 @@ Each flag's environment variable is shown in brackets. Flags override environmen
 		benchcmd.New(p), chaoscmd.New(p), newJudge(p), prices.New(p), newConfig(p), newVersion(p),
 	)
 	rejectUnknownHelp(root)
+	omitBuiltinFlagValues(root)
 	return root
+}
+
+// omitBuiltinFlagValues lists cobra's --help and --version like Noria's other switches. Without it,
+// pflag appends "[=true|false]" to them, because their values have the method IsBoolFlag.
+func omitBuiltinFlagValues(root *cobra.Command) {
+	printHelp := root.HelpFunc()
+	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+			if f.Annotations[cobra.FlagSetByCobraAnnotation] != nil {
+				f.Value = struct{ pflag.Value }{f.Value}
+			}
+		})
+		printHelp(cmd, args)
+	})
 }
 
 // rejectUnknownHelp makes "help NAME" fail for unknown commands, where cobra would succeed.

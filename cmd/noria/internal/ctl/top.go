@@ -7,7 +7,7 @@ import (
 	"os"
 	"time"
 
-	tea "github.com/charmbracelet/bubbletea"
+	tea "charm.land/bubbletea/v2"
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
@@ -59,7 +59,7 @@ func (c *Client) top(ctx context.Context, p *cli.Process) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	screen := &screen{admin: c.Admin, color: cli.Colorizer(p.ColorEnabled()), width: 80, height: 24, zone: time.Local}
-	program := tea.NewProgram(screen, tea.WithAltScreen(), tea.WithContext(ctx), tea.WithInput(os.Stdin),
+	program := tea.NewProgram(screen, tea.WithContext(ctx), tea.WithInput(os.Stdin),
 		tea.WithOutput(p.Stdout), tea.WithoutSignalHandler())
 	fatal := make(chan error, 1)
 	go func() {
@@ -102,10 +102,13 @@ func nextTick() tea.Cmd {
 // Init implements tea.Model.
 func (s *screen) Init() tea.Cmd { return nextTick() }
 
+// View implements tea.Model.
+func (s *screen) View() tea.View { return tea.View{Content: s.render(), AltScreen: true} }
+
 // Update implements tea.Model.
 func (s *screen) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	switch msg := msg.(type) {
-	case tea.KeyMsg:
+	case tea.KeyPressMsg:
 		switch msg.String() {
 		case "q", "Q", "esc", "ctrl+c":
 			return s, tea.Quit

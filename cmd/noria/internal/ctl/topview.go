@@ -17,8 +17,8 @@ import (
 // narrow is the screen width below which less important columns are hidden.
 const narrow = 98
 
-// View implements tea.Model.
-func (s *screen) View() string {
+// render returns the text of the screen, cut to its width and height.
+func (s *screen) render() string {
 	lines := []string{s.title()}
 	switch {
 	case s.down != nil:

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	tea "github.com/charmbracelet/bubbletea"
+	tea "charm.land/bubbletea/v2"
 	"github.com/charmbracelet/x/ansi"
 
 	"github.com/noriahq/noria/cluster"
@@ -57,11 +57,18 @@ func topScreen(width, height int) *screen {
 }
 
 func TestTopScreens(t *testing.T) {
-	clitest.Golden(t, "top/80x24.txt", topScreen(80, 24).View()+"\n")
-	clitest.Golden(t, "top/140x40.txt", topScreen(140, 40).View()+"\n")
+	clitest.Golden(t, "top/80x24.txt", topScreen(80, 24).View().Content+"\n")
+	clitest.Golden(t, "top/140x40.txt", topScreen(140, 40).View().Content+"\n")
 	s := topScreen(80, 24)
 	s.Update(outage{errors.New("node at 127.0.0.1:8082: connect: connection refused"), time.Unix(1004, 0)})
-	clitest.Golden(t, "top/lost.txt", s.View()+"\n")
+	clitest.Golden(t, "top/lost.txt", s.View().Content+"\n")
+}
+
+// Quitting restores what the terminal showed before.
+func TestTopUsesAlternateScreen(t *testing.T) {
+	if !topScreen(80, 24).View().AltScreen {
+		t.Error("top draws over the terminal's scrollback")
+	}
 }
 
 // Lost spend or a failing journal is not healthy.
@@ -85,7 +92,7 @@ func TestTopFits(t *testing.T) {
 			s := topScreen(80, 24)
 			s.Update(tea.WindowSizeMsg{Width: width, Height: height})
 			s.color = true
-			lines := strings.Split(s.View(), "\n")
+			lines := strings.Split(s.View().Content, "\n")
 			if len(lines) > height {
 				t.Fatalf("%dx%d: %d lines", width, height, len(lines))
 			}
@@ -103,17 +110,19 @@ func TestTopFits(t *testing.T) {
 
 func TestTopQuitKeysAndReconnect(t *testing.T) {
 	s := topScreen(80, 24)
-	for _, k := range []tea.KeyMsg{{Type: tea.KeyRunes, Runes: []rune("q")}, {Type: tea.KeyEsc}, {Type: tea.KeyCtrlC}} {
+	for _, k := range []tea.KeyPressMsg{
+		{Code: 'q', Text: "q"}, {Code: 'q', Text: "Q", Mod: tea.ModShift}, {Code: tea.KeyEscape}, {Code: 'c', Mod: tea.ModCtrl},
+	} {
 		if _, cmd := s.Update(k); cmd == nil || cmd() != tea.Quit() {
 			t.Errorf("%s does not end it", k)
 		}
 	}
-	if _, cmd := s.Update(tea.KeyMsg{Type: tea.KeyRunes, Runes: []rune("x")}); cmd != nil {
+	if _, cmd := s.Update(tea.KeyPressMsg{Code: 'x', Text: "x"}); cmd != nil {
 		t.Error("x does something")
 	}
 	s.Update(outage{errors.New("gone"), time.Unix(0, 0)})
 	s.Update(streamMessage{event: "beat"})
-	if strings.Contains(s.View(), "no connection") {
+	if strings.Contains(s.View().Content, "no connection") {
 		t.Error("it says that there is no connection though there is one")
 	}
 }

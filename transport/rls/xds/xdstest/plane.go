@@ -45,7 +45,7 @@ func Start(t testing.TB, addr string, options ...grpc.ServerOption) *Plane {
 		requests: make(chan *discoverypb.DiscoveryRequest, 1000), cancel: cancel,
 	}
 	discoverypb.RegisterAggregatedDiscoveryServiceServer(p.server, server.NewServer(ctx, p.cache, server.CallbackFuncs{
-		StreamRequestFunc: func(_ int64, m *discoverypb.DiscoveryRequest) error {
+		StreamRequestFunc: func(_ context.Context, _ int64, m *discoverypb.DiscoveryRequest) error {
 			select {
 			case p.requests <- m:
 			default: // the test does not read the requests
