@@ -285,7 +285,7 @@ check-generated: tool-buf tool-protoc-gen-go tool-protoc-gen-go-grpc ## Check th
 	@fresh=$$(mktemp -d); trap 'rm -rf "$$fresh"' EXIT; \
 	(cd transport && ../$(TOOLS)/node_modules/.bin/buf lint && ../$(TOOLS)/node_modules/.bin/buf generate -o "$$fresh"); \
 	(cd transport && find . -name '*.pb.go' | sort) | diff - <(cd "$$fresh" && find . -name '*.pb.go' | sort) && \
-	(cd "$$fresh" && find . -name '*.pb.go') | while read -r file; do diff -u "transport/$$file" "$$fresh/$$file"; done || \
+	(cd "$$fresh" && find . -name '*.pb.go') | while read -r file; do diff -u "transport/$$file" "$$fresh/$$file" || exit 1; done || \
 	{ echo 'generated code differs from its .proto files: run "make generate"' >&2; exit 1; }
 
 ##@ Release

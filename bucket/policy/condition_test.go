@@ -89,6 +89,7 @@ func TestUnknownNameErrorsListAlternatives(t *testing.T) {
 		`when: 'cookies.a == "b"'`:                                     "did you mean cookie?",
 		`when: 'request.path == "/"'`:                                  "did you mean path?",
 		`when: 'method == POST'`:                                       "unknown variable POST: expected a quoted string, or client.ip, identity.id,",
+		`when: 'true && request.url.path == "/"'`:                      "at 9: unknown variable request.url.path",
 		`when: 'header.x-plan == "a"'`:                                 `header["NAME"]`,
 		`when: 'path.startswith("/")'`:                                 "did you mean startsWith?",
 		`when: 'inNetwork(client.ip, "10.0.0.0/8")'`:                   "unknown function inNetwork: expected all, bool, bytes, cidr,",

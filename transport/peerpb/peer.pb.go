@@ -646,10 +646,9 @@ type Frame struct {
 	Answers []*Answer `protobuf:"bytes,4,rep,name=answers,proto3" json:"answers,omitempty"`
 	// relay_to, in the asker's first frame, is the id of a member of the peer. It makes the Talk a tunnel: after its hello, the peer
 	// connects to that member and copies bytes both ways. If it cannot, it ends the Talk with
-	//
-	//	NOT_FOUND    if it has no direct link to such a member
-	//	ABORTED      if the member's address refuses connections
-	//	UNAVAILABLE  if the connection fails otherwise
+	//   NOT_FOUND    if it has no direct link to such a member
+	//   ABORTED      if the member's address refuses connections
+	//   UNAVAILABLE  if the connection fails otherwise
 	RelayTo []byte `protobuf:"bytes,5,opt,name=relay_to,json=relayTo,proto3" json:"relay_to,omitempty"`
 	// tunnel has the next bytes of a tunnel. The peer sends a frame without bytes when it has connected, and another one when the
 	// member has closed the connection.

@@ -44,20 +44,18 @@ const (
 // Peer is what a node offers to its peers.
 type PeerClient interface {
 	// Talk carries asks to the peer and answers back. The peer ends it with
-	//
-	//	FAILED_PRECONDITION  if it refuses a node with this Hello; the message has the reason
-	//	DEADLINE_EXCEEDED    if no Hello came within 5 s
-	//	INVALID_ARGUMENT     if a frame cannot be decoded, or is out of order
-	//	RESOURCE_EXHAUSTED   if a frame is too large: 1 MiB, 4096 checks or asks
+	//   FAILED_PRECONDITION  if it refuses a node with this Hello; the message has the reason
+	//   DEADLINE_EXCEEDED    if no Hello came within 5 s
+	//   INVALID_ARGUMENT     if a frame cannot be decoded, or is out of order
+	//   RESOURCE_EXHAUSTED   if a frame is too large: 1 MiB, 4096 checks or asks
 	Talk(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[Frame, Frame], error)
 	// Greet returns the peer's Hello. It is for nodes that do not know their peers yet, and the peer answers everybody.
 	Greet(ctx context.Context, in *GreetRequest, opts ...grpc.CallOption) (*GreetResponse, error)
 	// Keys lists or changes the keys that encrypt the peer's gossip. The peer ends it with
-	//
-	//	UNIMPLEMENTED        if its gossip has no keys
-	//	ABORTED              if another run is changing them
-	//	INVALID_ARGUMENT     if the step is not possible, such as the use of a key that is not there
-	//	INTERNAL             if the keys cannot be saved for the next start
+	//   UNIMPLEMENTED        if its gossip has no keys
+	//   ABORTED              if another run is changing them
+	//   INVALID_ARGUMENT     if the step is not possible, such as the use of a key that is not there
+	//   INTERNAL             if the keys cannot be saved for the next start
 	Keys(ctx context.Context, in *KeysRequest, opts ...grpc.CallOption) (*KeysResponse, error)
 }
 
@@ -109,20 +107,18 @@ func (c *peerClient) Keys(ctx context.Context, in *KeysRequest, opts ...grpc.Cal
 // Peer is what a node offers to its peers.
 type PeerServer interface {
 	// Talk carries asks to the peer and answers back. The peer ends it with
-	//
-	//	FAILED_PRECONDITION  if it refuses a node with this Hello; the message has the reason
-	//	DEADLINE_EXCEEDED    if no Hello came within 5 s
-	//	INVALID_ARGUMENT     if a frame cannot be decoded, or is out of order
-	//	RESOURCE_EXHAUSTED   if a frame is too large: 1 MiB, 4096 checks or asks
+	//   FAILED_PRECONDITION  if it refuses a node with this Hello; the message has the reason
+	//   DEADLINE_EXCEEDED    if no Hello came within 5 s
+	//   INVALID_ARGUMENT     if a frame cannot be decoded, or is out of order
+	//   RESOURCE_EXHAUSTED   if a frame is too large: 1 MiB, 4096 checks or asks
 	Talk(grpc.BidiStreamingServer[Frame, Frame]) error
 	// Greet returns the peer's Hello. It is for nodes that do not know their peers yet, and the peer answers everybody.
 	Greet(context.Context, *GreetRequest) (*GreetResponse, error)
 	// Keys lists or changes the keys that encrypt the peer's gossip. The peer ends it with
-	//
-	//	UNIMPLEMENTED        if its gossip has no keys
-	//	ABORTED              if another run is changing them
-	//	INVALID_ARGUMENT     if the step is not possible, such as the use of a key that is not there
-	//	INTERNAL             if the keys cannot be saved for the next start
+	//   UNIMPLEMENTED        if its gossip has no keys
+	//   ABORTED              if another run is changing them
+	//   INVALID_ARGUMENT     if the step is not possible, such as the use of a key that is not there
+	//   INTERNAL             if the keys cannot be saved for the next start
 	Keys(context.Context, *KeysRequest) (*KeysResponse, error)
 	mustEmbedUnimplementedPeerServer()
 }
