@@ -50,13 +50,13 @@ Each flag's environment variable is shown in brackets. Flags override environmen
 	return root
 }
 
-// omitBuiltinFlagValues lists cobra's --help and --version like Noria's other switches. Without it,
+// omitBuiltinFlagValues lists cobra's own switches, such as --help, like Noria's. Without it,
 // pflag appends "[=true|false]" to them, because their values have the method IsBoolFlag.
 func omitBuiltinFlagValues(root *cobra.Command) {
 	printHelp := root.HelpFunc()
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
-			if f.Annotations[cobra.FlagSetByCobraAnnotation] != nil {
+			if f.Value.Type() == "bool" {
 				f.Value = struct{ pflag.Value }{f.Value}
 			}
 		})

@@ -38,6 +38,13 @@ func TestHelp(t *testing.T) {
 	}
 }
 
+// Cobra adds the completion commands when it runs, so TestHelp does not see them.
+func TestCompletionHelpListsPlainSwitches(t *testing.T) {
+	if _, out, _ := runCLI(t, nil, "completion", "bash", "--help"); !strings.Contains(out, "--no-descriptions ") {
+		t.Errorf("--no-descriptions is not listed as a plain switch:\n%s", out)
+	}
+}
+
 func TestFlagsHaveVariables(t *testing.T) {
 	for _, c := range allCommands(newRoot(&cli.Process{})) {
 		seen := map[string]string{}

@@ -4,11 +4,13 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"io"
 	"os"
 	"time"
 
 	tea "charm.land/bubbletea/v2"
 	"github.com/spf13/cobra"
+	"golang.org/x/term"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/console"
@@ -59,7 +61,7 @@ func (c *Client) top(ctx context.Context, p *cli.Process) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	screen := &screen{admin: c.Admin, color: cli.Colorizer(p.ColorEnabled()), width: 80, height: 24, zone: time.Local}
-	program := tea.NewProgram(screen, tea.WithContext(ctx), tea.WithInput(os.Stdin),
+	program := tea.NewProgram(screen, tea.WithContext(ctx), tea.WithInput(keyboard(p.Stdin)),
 		tea.WithOutput(p.Stdout), tea.WithoutSignalHandler())
 	fatal := make(chan error, 1)
 	go func() {
@@ -82,6 +84,15 @@ func (c *Client) top(ctx context.Context, p *cli.Process) error {
 	}
 	if screen.state == nil && screen.down != nil {
 		return screen.down.err
+	}
+	return nil
+}
+
+// keyboard returns stdin if it is a terminal, and otherwise nil. With any input, Bubble Tea queries the
+// terminal and changes how it reports keys. Nothing would read the replies, and Ctrl-C would not raise SIGINT.
+func keyboard(stdin io.Reader) io.Reader {
+	if f, ok := stdin.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+		return f
 	}
 	return nil
 }
