@@ -3,6 +3,7 @@ package identity
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -174,6 +175,8 @@ func (t *tokenVerifier) verify(set *keySet, token string, digest *[sha256.Size]b
 		return keys, err
 	})
 	switch {
+	case err == nil && overflowsTime(claims["nbf"]):
+		return nil, errNotYet
 	case err == nil:
 	case errors.Is(err, errNoMatchingKey), tried && errors.Is(err, jwt.ErrTokenSignatureInvalid):
 		return nil, errNoMatchingKey
@@ -198,6 +201,13 @@ func (t *tokenVerifier) verify(set *keySet, token string, digest *[sha256.Size]b
 		set.tokens.add(digest, c, ends.Add(t.leeway))
 	}
 	return c, nil
+}
+
+// overflowsTime reports whether a claim is so far in the future that the parser may read it as a past time.
+func overflowsTime(claim any) bool {
+	number, _ := claim.(json.Number)
+	seconds, _ := number.Float64() // 0 if it is absent, and infinite if it is out of range
+	return seconds > 1<<62
 }
 
 // claimError reports the first malformed or missing registered claim.

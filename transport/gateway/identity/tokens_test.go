@@ -92,11 +92,13 @@ func TestBadTokens(t *testing.T) {
 		"within leeway": {
 			rs.token(claims(object{"exp": noon.Add(-29 * time.Second).Unix(), "nbf": noon.Add(29 * time.Second).Unix()}), nil), "",
 		},
-		"expired":         {rs.token(claims(object{"exp": noon.Add(-30 * time.Second).Unix()}), nil), "the token has expired (claim exp)"},
-		"expired in 1970": {rs.token(claims(object{"exp": 0}), nil), "the token has expired (claim exp)"},
-		"exp is huge":     {rs.token(claims(object{"exp": 1e300}), nil), "the token has expired (claim exp)"},
-		"exp is text":     {rs.token(claims(object{"exp": "tomorrow"}), nil), claim + "exp" + form},
-		"no exp":          {rs.token(claims(object{"exp": nil}), nil), none + "exp"},
+		"expired":          {rs.token(claims(object{"exp": noon.Add(-30 * time.Second).Unix()}), nil), "the token has expired (claim exp)"},
+		"expired in 1970":  {rs.token(claims(object{"exp": 0}), nil), "the token has expired (claim exp)"},
+		"exp is huge":      {rs.token(claims(object{"exp": 1e300}), nil), "the token has expired (claim exp)"},
+		"nbf is huge":      {rs.token(claims(object{"nbf": 1e19}), nil), "the token is not valid yet (claim nbf)"},
+		"nbf wraps around": {rs.token(claims(object{"nbf": int64(9_223_372_036_854_774_784)}), nil), "the token is not valid yet (claim nbf)"},
+		"exp is text":      {rs.token(claims(object{"exp": "tomorrow"}), nil), claim + "exp" + form},
+		"no exp":           {rs.token(claims(object{"exp": nil}), nil), none + "exp"},
 		"not yet": {
 			rs.token(claims(object{"nbf": noon.Add(31 * time.Second).Unix()}), nil), "the token is not valid yet (claim nbf)",
 		},
