@@ -27,7 +27,7 @@ func TestMatrixFindsPlantedBugs(t *testing.T) {
 		{"tool-runs-twice", "503,mcp", dir + "internal/upstream/retry.go", "|| o.IsUpkeep", `|| BUG && r.URL.Path == "/mcp" OLD`, twice},
 		{"429-runs-twice", "429,http", "transport/internal/outcome/outcome.go", "|| r.AfterThrottle", "|| BUG OLD", twice},
 		{"upload-never-times-out", "hang-before-reading,upload", roundTrip, "|| t.awaitsClient", "OLD || BUG && t.sent > largeBody", hang},
-		{"reset-runs-twice", "protocol-error", dir + "hostconnections.go", "t.Protocols.HTTP2() {", "t.Protocols.HTTP2() { if BUG { return &lane{Transport: t} }", twice},
+		{"reset-runs-twice", "protocol-error", roundTrip, "!t.hasWrittenHeaders.Load(),", `OLD BUG && strings.Contains(text, "PROTOCOL_ERROR"),`, twice},
 		{"empty-key-runs-twice", "reset", roundTrip, `values[0] == ""`, "!BUG && OLD", twice},
 		{"quiet-stream-misses-reset", "grpc", dir + "internal/body/replay.go", "if b.length < 0 {", "if !BUG && b.length < 0 {", hang},
 		{"upload-blocks-client", "hang-before-reading", dir + "server.go", "1 << 30}", "map[bool]int{false: 1 << 30}[BUG]}", "beside0 hangs"},
