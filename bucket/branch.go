@@ -36,8 +36,12 @@ func (s *Store) Branch(now Instant, part int, number uint64) error {
 	if number <= present {
 		return nil
 	}
+	if !s.table.hasPartition(part) {
+		return ErrMoved
+	}
 	var records []State
 	if present = max(present, Trunk); number > present {
+		s.reservations.markEndedOn(part, present)
 		c := groupByAccount(s.Export(now, part))
 		for _, id := range c.ids {
 			records = append(records, c.accounts[id].endBranch(id, present, number)...)
@@ -48,15 +52,22 @@ func (s *Store) Branch(now Instant, part int, number uint64) error {
 
 // Restore idempotently merges a full copy of a partition. For quotas and windows it adds the spend
 // of missing branches. The rest, or everything if either copy has no branch, merges as in Import
-// and ImportReserved. The partition continues on the later branch.
+// and ImportReserved. The partition continues on the later branch. A reservation that has ended in
+// only one copy keeps its refund.
 func (s *Store) Restore(now Instant, part int, states []State, reserved []Reserved) error {
-	ours := s.BranchOf(part)
-	if ours == 0 || !decodeMetadata(states...).hasBranch {
+	if !s.table.hasPartition(part) {
+		return ErrMoved
+	}
+	ours, incoming := s.BranchOf(part), decodeMetadata(states...)
+	exchange := refundExchange{store: s, now: now, part: part}
+	if ours == 0 || !incoming.hasBranch {
+		states, reserved = exchange.run(states, reserved)
 		return errors.Join(s.Import(now, part, states), s.ImportReserved(now, part, reserved))
 	}
-	theirs := groupByAccount(states)
-	errs := []error{s.Branch(now, part, theirs.branch)}
-	here := groupByAccount(s.Export(now, part))
+	errs := []error{s.Branch(now, part, incoming.branch)}
+	exchange.ours, exchange.theirs = max(ours, incoming.branch), incoming.branch
+	states, reserved = exchange.run(states, reserved)
+	here, theirs := groupByAccount(s.Export(now, part)), groupByAccount(states)
 	if theirs.branch == ours {
 		s.refunds.beginMerge(part) // within a branch the larger debt wins, which limits refunds
 	}
@@ -77,6 +88,7 @@ func (s *Store) Restore(now Instant, part int, states []State, reserved []Reserv
 		canceled = s.refunds.recordSum(now, part, sums, reserved)
 	}
 	errs = append(errs, s.ImportReserved(now, part, reserved))
+	exchange.markImported(reserved)
 	for i := range canceled {
 		_ = s.Cancel(now, part, &Request{Key: canceled[i].key}, canceled[i].attempt) // if frozen, the next holder gets the rollback
 	}

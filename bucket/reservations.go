@@ -47,6 +47,9 @@ type reservation struct {
 	// refunds these units first, as if they had never been consumed.
 	waived int64
 
+	// endedOn is the branch on which it ended, or a later one; 0 for the present one. See mergerefunds.go.
+	endedOn uint64
+
 	// endedUnder is an ended reservation's plan. Once it is set, a Captured may call export without a lock.
 	endedUnder *limit.Plan
 

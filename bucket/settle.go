@@ -97,29 +97,29 @@ func (s *Store) chargeExcess(now Instant, part int, res *reservation, st *Settle
 	return true
 }
 
-// refundUnused refunds the unused tokens that refill has not replaced.
-func (s *Store) refundUnused(now Instant, part int, res *reservation, st *Settlement) {
+// refundUnused refunds the unused tokens that refill has not replaced, and returns the units.
+func (s *Store) refundUnused(now Instant, part int, res *reservation, st *Settlement) (units int64) {
 	i, r := s.table.shardIndex(part), s.table.find(part, st.Key)
 	if s.extras.steps.slides(r) {
 		s.extras.refresh(now, i, r)
-		if s.extras.steps.refund(now, i, r, res.take, res.cost-st.Cost) > 0 && !res.ephemeral {
+		if units = s.extras.steps.refund(now, i, r, res.take, res.cost-st.Cost); units > 0 && !res.ephemeral {
 			s.tracker.markChanged(part, r, lowered)
 		}
-		return
+		return units
 	}
 	if r == nil || r.plan() != res.plan {
-		return
+		return 0
 	}
 	s.extras.refresh(now, i, r)
 	returnable := &res.perKey.returnable
 	if !returnable.has(res) {
-		return
+		return 0
 	}
 	plan := s.plans.at(res.plan)
 	most, waived := returnable.maxRefund(res), s.extras.waiverOf(i, r).Units
-	units := s.extras.refundWithWaiver(now, i, r, plan.Units(res.cost-st.Cost), most, res.waived)
+	units = s.extras.refundWithWaiver(now, i, r, plan.Units(res.cost-st.Cost), most, res.waived)
 	if units <= 0 {
-		return
+		return 0
 	}
 	returnable.lowerFrom(res, units)
 	if waived > 0 || res.waived > 0 { // most includes units that the bucket does not owe
@@ -130,6 +130,7 @@ func (s *Store) refundUnused(now Instant, part int, res *reservation, st *Settle
 	if !res.ephemeral {
 		s.tracker.markChanged(part, r, lowered)
 	}
+	return units
 }
 
 // settleCopies applies st to the copies under the key's former limits (see parkedreserve.go). It

@@ -72,10 +72,14 @@ func (xs *extraTable) refundWithWaiver(now Instant, i int, r *record, units, mos
 	if w.Units == 0 {
 		return r.bucket.Give(now, plan, units)
 	}
-	first = min(first, w.Units, units)
-	own := r.bucket.Give(now, plan, min(units-first, max(most-w.Units, 0)))
+	own := r.bucket.Give(now, plan, countedPart(units, most, first, w.Units))
 	paid := min(units-own, w.Units)
 	w.Units -= paid
 	xs.setWaiver(i, r, w)
 	return own + paid
+}
+
+// countedPart returns how many of refundWithWaiver's units go to the debt that is not waived.
+func countedPart(units, most, first, waived int64) int64 {
+	return min(units-min(first, waived, units), max(most-waived, 0))
 }

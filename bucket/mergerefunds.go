@@ -1,0 +1,178 @@
+package bucket
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/noriahq/noria/bucket/limit"
+)
+
+// A merge keeps the larger debt, and a reservation that has ended in either copy stays ended. The
+// larger debt may be that of the copy in which the reservation is still open, and then no retry
+// could refund it. So each copy first makes the refunds that only the other has. Sliding windows
+// need none of this, because their steps record refunds.
+//
+// A quota's refund is in the share of the branch on which it was made (see branch.go). It must lower
+// that share in the other copy too: in another one, the sum would count it twice. Stores do not
+// exchange that branch, so an imported refund counts on the branch of its copy. If it was made on an
+// earlier one, that share may stay too large, but none becomes too small.
+
+// A missingRefund is a refund that an incoming copy lacks.
+type missingRefund struct {
+	tokens int64
+	branch uint64 // whose share has it, or 0 for the copy's present branch
+}
+
+// A refundExchange prepares one merge.
+type refundExchange struct {
+	store *Store
+	now   Instant
+	part  int
+
+	// ours and theirs are the present branches of the partition and of the incoming copy. Both are 0
+	// if the merge ignores shares.
+	ours, theirs uint64
+}
+
+// run applies the incoming copy's refunds to the partition, and returns that copy with the
+// partition's refunds applied. It does not modify its arguments.
+func (x *refundExchange) run(states []State, reserved []Reserved) ([]State, []Reserved) {
+	missing := map[string]map[string]missingRefund{} // by key and reservation ID
+	for i := range reserved {
+		r := &reserved[i]
+		if m := x.compare(r); m.tokens > 0 {
+			if missing[r.Key] == nil {
+				missing[r.Key] = map[string]missingRefund{}
+			}
+			missing[r.Key][r.ID] = m
+		}
+	}
+	if len(missing) == 0 {
+		return states, reserved
+	}
+	states, reserved = slices.Clone(states), slices.Clone(reserved)
+	byKey, open := map[string]*State{}, map[string][]*Reserved{}
+	for i := range states {
+		byKey[states[i].Key] = &states[i]
+	}
+	for i := range reserved {
+		r := &reserved[i]
+		if st := byKey[r.Key]; st != nil && r.Limit == st.Limit && r.Debt == st.Debt { // otherwise st may not include r
+			open[r.Key] = append(open[r.Key], r)
+		}
+	}
+	for key, refunds := range missing {
+		if len(open[key]) > 0 {
+			x.refundIncoming(byKey[key], byKey, open[key], refunds)
+		}
+	}
+	return states, reserved
+}
+
+// compare refunds the local reservation if only r, its copy, has ended. In the opposite case, it
+// returns the refund that r lacks.
+func (x *refundExchange) compare(r *Reserved) (m missingRefund) {
+	s := x.store
+	if r.Limit.Window == Sliding || r.check() != nil {
+		return m
+	}
+	sh := s.table.shardOf(x.part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	s.closer.closeDue(x.now, x.part)
+	now := max(x.now, s.minTime[s.table.shardIndex(x.part)])
+	switch res, hasEnded := s.reservations.find(now, x.part, r.Key, r.ID), r.Settled || r.Undone; {
+	case res == nil || res.round != r.Round || res.hasEnded() == hasEnded:
+	case !hasEnded:
+		m.tokens = res.cost - res.charged
+		if branch := cmp.Or(res.endedOn, x.ours); x.theirs != 0 && branch != x.theirs {
+			m.branch = branch
+		}
+	case r.Charged < res.cost && res.perKey.returnable.has(res) && !s.plans.at(res.plan).Slides():
+		x.refundLocal(now, res, r)
+	}
+	return m
+}
+
+// refundLocal ends res as r has ended. It requires the shard lock.
+func (x *refundExchange) refundLocal(now Instant, res *reservation, r *Reserved) {
+	s, st := x.store, &State{Key: r.Key, Limit: x.store.plans.at(res.plan).Limit()}
+	units := s.refundUnused(now, x.part, res, &Settlement{Key: r.Key, ID: r.ID, Cost: r.Charged})
+	if units > 0 && x.theirs != x.ours && hasAccount(st) {
+		key := shareKey(accountOf(st), shareID{branch: x.theirs, isNegative: true})
+		if s.table.find(x.part, key) != nil || s.capacity.makeRoomFor(key) { // a share always fits
+			s.addDebt(now, x.part, key, res.plan, units)
+		}
+	}
+	s.reservations.end(now+Instant(min(r.Left, MaxReserve)), s.table.shardIndex(x.part), res, r.endState(), r.Charged)
+}
+
+// refundIncoming is Store.refundUnused for st, an exported bucket. open has its refundable
+// reservations and holds, and byKey all states of its copy.
+func (x *refundExchange) refundIncoming(st *State, byKey map[string]*State, open []*Reserved, refunds map[string]missingRefund) {
+	number, err := x.store.plans.acquire(st.Limit)
+	if err != nil {
+		return // the import reports it
+	}
+	defer x.store.plans.release(number)
+	plan := x.store.plans.at(number)
+	slices.SortStableFunc(open, func(a, b *Reserved) int { return cmp.Compare(a.Least, b.Least) }) // oldest first
+	var refunded int64
+	for _, r := range open {
+		m, most := refunds[r.ID], max(r.Least-refunded, 0)
+		delete(refunds, r.ID)
+		units := min(plan.Units(m.tokens), most)
+		if m.branch != 0 && hasAccount(st) {
+			units = lowerShare(byKey[shareKey(accountOf(st), shareID{branch: m.branch})], units)
+		}
+		counted := min(countedPart(units, most, plan.Units(r.Charged), st.Waived), st.Debt)
+		st.Debt -= counted
+		st.Waived -= min(units-counted, st.Waived)
+		r.Least = most - units
+		refunded += units
+	}
+	least := int64(limit.MaxDebt)
+	for _, r := range slices.Backward(open) { // a refund also lowers the lowest debt since earlier takes
+		least = min(least, r.Least)
+		r.Least, r.Debt = least, st.Debt
+	}
+}
+
+// lowerShare subtracts up to units from a share's record, and returns how many. A copy without the
+// record has no spend on that branch, so the merge keeps the other copy's share with its refund.
+func lowerShare(record *State, units int64) int64 {
+	if record == nil {
+		return 0
+	}
+	units = min(units, record.Debt)
+	record.Debt -= units
+	return units
+}
+
+// markImported sets endedOn in the reservations that had ended in the incoming copy, after their import.
+func (x *refundExchange) markImported(reserved []Reserved) {
+	if x.theirs == x.ours {
+		return
+	}
+	sh := x.store.table.shardOf(x.part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	for i := range reserved {
+		r := &reserved[i]
+		if res := x.store.reservations.find(x.now, x.part, r.Key, r.ID); res != nil && res.round == r.Round && (r.Settled || r.Undone) {
+			res.endedOn = cmp.Or(res.endedOn, x.theirs)
+		}
+	}
+}
+
+// markEndedOn sets endedOn in the partition's ended reservations that lack it.
+func (rs *reservations) markEndedOn(part int, branch uint64) {
+	sh := rs.table.shardOf(part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	for _, e := range rs.ofPartition(part).entries {
+		if e.res != nil && e.res.hasEnded() {
+			e.res.endedOn = cmp.Or(e.res.endedOn, branch)
+		}
+	}
+}
