@@ -65,6 +65,25 @@ func TestClosingLastsOnePeriod(t *testing.T) {
 	}
 }
 
+// A merge just after midnight refunds the period in which the reservation was made.
+func TestMergedRefundLowersClosedPeriod(t *testing.T) {
+	for _, settledAt := range []Instant{endOfDayOne - second, endOfDayOne} {
+		for isSettled := range 2 { // which of the two copies imports
+			copies := []*Store{storeOf(t, StoreConfig{Partitions: 1}), storeOf(t, StoreConfig{Partitions: 1})}
+			r := dailyBudget(70)
+			r.ID, r.Reserve = "r", time.Hour
+			for _, s := range copies {
+				spendBudget(t, s, endOfDayOne-second, r)
+			}
+			_, err := copies[isSettled].Settle(settledAt, 0, &Settlement{Key: budgetKey, ID: r.ID, Cost: 30})
+			err = errors.Join(err, copies[0].Restore(endOfDayOne, 0, copies[1].Export(endOfDayOne, 0), copies[1].ExportReserved(endOfDayOne, 0)))
+			if got := previousOf(t, copies[0], endOfDayOne); err != nil || len(got) != 1 || got[0].Spent != 30 {
+				t.Errorf("copy %d settles at %v: the previous period is %+v, %v, want a spend of 30", isSettled, settledAt, got, err)
+			}
+		}
+	}
+}
+
 func TestOnlyCalendarBudgetsAreClosed(t *testing.T) {
 	s := storeOf(t, StoreConfig{Partitions: 1})
 	for key, l := range map[string]string{

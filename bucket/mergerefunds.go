@@ -2,6 +2,7 @@ package bucket
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"github.com/noriahq/noria/bucket/limit"
@@ -61,8 +62,11 @@ func (x *refundExchange) run(states []State, reserved []Reserved) ([]State, []Re
 			open[r.Key] = append(open[r.Key], r)
 		}
 	}
-	for key, refunds := range missing {
-		if len(open[key]) > 0 {
+	for key := range open {
+		refunds := map[string]missingRefund{}
+		maps.Copy(refunds, missing[ownerOf(key)]) // a settlement also refunds its key's former limits and periods
+		maps.Copy(refunds, missing[key])
+		if len(refunds) > 0 {
 			x.refundIncoming(byKey[key], byKey, open[key], refunds)
 		}
 	}
@@ -88,16 +92,21 @@ func (x *refundExchange) compare(r *Reserved) (m missingRefund) {
 		if branch := cmp.Or(res.endedOn, x.ours); x.theirs != 0 && branch != x.theirs {
 			m.branch = branch
 		}
-	case r.Charged < res.cost && res.perKey.returnable.has(res) && !s.plans.at(res.plan).Slides():
-		x.refundLocal(now, res, r)
+	default:
+		for _, each := range append(s.reservations.copiesOf(now, x.part, r.Key, r.ID), res) {
+			x.refundLocal(now, each, r)
+		}
 	}
 	return m
 }
 
-// refundLocal ends res as r has ended. It requires the shard lock.
+// refundLocal ends res as r has ended, if that refunds tokens. It requires the shard lock.
 func (x *refundExchange) refundLocal(now Instant, res *reservation, r *Reserved) {
-	s, st := x.store, &State{Key: r.Key, Limit: x.store.plans.at(res.plan).Limit()}
-	units := s.refundUnused(now, x.part, res, &Settlement{Key: r.Key, ID: r.ID, Cost: r.Charged})
+	if !res.perKey.returnable.has(res) || res.cost <= r.Charged {
+		return
+	}
+	s, st := x.store, &State{Key: res.perKey.key.key, Limit: x.store.plans.at(res.plan).Limit()}
+	units := s.refundUnused(now, x.part, res, &Settlement{Key: st.Key, ID: r.ID, Cost: r.Charged})
 	if units > 0 && x.theirs != x.ours && hasAccount(st) {
 		key := shareKey(accountOf(st), shareID{branch: x.theirs, isNegative: true})
 		if s.table.find(x.part, key) != nil || s.capacity.makeRoomFor(key) { // a share always fits
@@ -159,7 +168,10 @@ func (x *refundExchange) markImported(reserved []Reserved) {
 	defer sh.mu.Unlock()
 	for i := range reserved {
 		r := &reserved[i]
-		if res := x.store.reservations.find(x.now, x.part, r.Key, r.ID); res != nil && res.round == r.Round && (r.Settled || r.Undone) {
+		if !r.Settled && !r.Undone {
+			continue
+		}
+		if res := x.store.reservations.find(x.now, x.part, r.Key, r.ID); res != nil && res.round == r.Round {
 			res.endedOn = cmp.Or(res.endedOn, x.theirs)
 		}
 	}

@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -55,16 +56,33 @@ func (k *reservingKey) must(err error) {
 	}
 }
 
+func (k *reservingKey) take(s *Store, l Limit, cost int64) {
+	_, err := s.Take(k.now, 0, &Request{Key: "k", Limit: l, Cost: cost})
+	k.must(err)
+}
+
+// openCost returns the tokens of a reservation, or -1 unless s has it open.
+func (k *reservingKey) openCost(s *Store, id string) int64 {
+	for _, r := range s.ExportReserved(k.now, 0) {
+		if r.ID == id && !r.Settled && !r.Undone {
+			return r.Cost
+		}
+	}
+	return -1
+}
+
 func (k *reservingKey) branch(s *Store) {
 	k.branches++
 	k.must(s.Branch(k.now, 0, k.branches))
 }
 
-func (k *reservingKey) settle(s *Store, settlements ...Settlement) {
+func (k *reservingKey) settle(s *Store, settlements ...Settlement) (results []Settled) {
 	for _, st := range settlements {
-		_, err := s.Settle(k.now, 0, &st)
+		result, err := s.Settle(k.now, 0, &st)
 		k.must(err)
+		results = append(results, result)
 	}
+	return results
 }
 
 // merge restores the copies, in order, into a new store.
@@ -116,19 +134,24 @@ func TestMergeOfOlderCopiesKeepsRefunds(t *testing.T) {
 		if diff := cmp.Diff(k.debt(holder), k.debt(merged)); diff != "" {
 			rt.Fatalf("after the merge (-holder +merged):\n%s", diff)
 		}
-		k.settle(holder, k.finals...)
-		k.settle(merged, k.finals...)
+		if got, want := len(merged.Export(0, 0)), len(holder.Export(0, 0)); got != want && l.Window != Sliding {
+			rt.Fatalf("the merge has %d records, want %d", got, want)
+		}
+		if diff := cmp.Diff(k.settle(holder, k.finals...), k.settle(merged, k.finals...)); diff != "" {
+			rt.Fatalf("results of the settlements (-holder +merged):\n%s", diff)
+		}
 		if diff := cmp.Diff(k.debt(holder), k.debt(merged)); diff != "" {
 			rt.Fatalf("after all settlements (-holder +merged):\n%s", diff)
 		}
 	})
 }
 
-// A failover starts a branch from some copies of the failed holder, and the others arrive later. The
-// result is the holder's spend plus the successor's.
+// A failover starts a branch from some copies of the failed holder, and the others arrive while the
+// successor serves. It ends up as if the holder had served those requests.
 func TestLateCopiesKeepRefundsAcrossBranches(t *testing.T) {
+	limits := []Limit{{Burst: 1000}, {Burst: 1000, Per: time.Hour, Window: Fixed}, {Tokens: 1, Per: time.Hour, Burst: 1000}}
 	checkMany(t, 10, func(rt *rapid.T) {
-		l := rapid.SampledFrom([]Limit{{Burst: 1000}, {Burst: 1000, Per: time.Hour, Window: Fixed}}).Draw(rt, "limit")
+		l := rapid.SampledFrom(limits).Draw(rt, "limit")
 		k, holder := &reservingKey{t: t, rt: rt}, storeOf(t, StoreConfig{Partitions: 1})
 		k.branch(holder)
 		var copies []*Store
@@ -139,14 +162,25 @@ func TestLateCopiesKeepRefundsAcrossBranches(t *testing.T) {
 		copies = rapid.Permutation(copies).Draw(rt, "order")
 		successor := k.merge(copies[:rapid.IntRange(1, 2).Draw(rt, "in time")]...)
 		k.branch(successor)
-		spent := &Request{Key: "k", Limit: l, Cost: rapid.Int64Range(0, 30).Draw(rt, "spent")}
-		for _, s := range []*Store{successor, holder} { // the holder is the reference
-			_, err := s.Take(0, 0, spent)
-			k.must(err)
+		for _, c := range copies {
+			if l.Tokens == 0 { // the spend of a rate does not add up
+				cost := rapid.Int64Range(0, 30).Draw(rt, "spent")
+				k.take(successor, l, cost)
+				k.take(holder, l, cost)
+			}
+			for _, st := range k.finals {
+				if st.Cost <= k.openCost(successor, st.ID) && st.Cost <= k.openCost(holder, st.ID) && rapid.Bool().Draw(rt, "settles") {
+					k.settle(successor, st)
+					k.settle(holder, st)
+				}
+			}
+			k.mergeInto(successor, c)
 		}
-		k.mergeInto(successor, copies...)
 		if diff := cmp.Diff(k.debt(holder), k.debt(successor)); diff != "" {
-			rt.Fatalf("after the merge (-want +got):\n%s", diff)
+			rt.Fatalf("after the merges (-want +got):\n%s", diff)
+		}
+		if states := successor.Export(0, 0); l.Tokens > 0 && len(states) > 2 {
+			rt.Fatalf("a rate has shares: %+v", states)
 		}
 	})
 }
@@ -157,24 +191,20 @@ func TestSplitCountsEachRefundOnce(t *testing.T) {
 	checkMany(t, 10, func(rt *rapid.T) {
 		l := Limit{Burst: 1000}
 		k, first := &reservingKey{t: t, rt: rt}, storeOf(t, StoreConfig{Partitions: 1})
-		take := func(s *Store, cost int64) {
-			_, err := s.Take(0, 0, &Request{Key: "k", Limit: l, Cost: cost})
-			k.must(err)
-		}
 		k.branch(first)
 		k.run(first, l)
 		other := k.merge(first)
 		sides := []*Store{first, other}
 		if rapid.Bool().Draw(rt, "branches first") {
 			k.branch(first)
-			take(first, 100) // more than it refunds, because a merge ignores negative shares
+			k.take(first, l, 100) // more than it refunds, because a merge ignores negative shares
 		}
 		k.run(first, l)
 		for _, s := range rapid.Permutation(sides).Draw(rt, "order") {
 			k.branch(s)
 		}
 		spent := rapid.Int64Range(0, 30).Draw(rt, "spent")
-		take(other, spent)
+		k.take(other, l, spent)
 		want := k.debt(first).Counted + spent
 		if got := k.debt(k.merge(other, first)).Counted; got < want {
 			rt.Errorf("the other side owes %d, want at least %d", got, want)
@@ -197,14 +227,89 @@ func TestMergeRefundsLikeSettlement(t *testing.T) {
 		}
 		open, settled := k.merge(s), k.merge(s)
 		for _, st := range k.finals {
-			if rapid.Bool().Draw(rt, "is settled") {
+			if st.Cost <= k.openCost(settled, st.ID) && rapid.Bool().Draw(rt, "is settled") {
 				k.settle(settled, st)
+			}
+		}
+		shuffled := rapid.Permutation(open.ExportReserved(k.now, 0)).Draw(rt, "order")
+		_, shuffled = (&refundExchange{store: settled, now: k.now}).run(open.Export(k.now, 0), shuffled)
+		for _, want := range settled.ExportReserved(k.now, 0) { // later settlements must refund the same, too
+			i := slices.IndexFunc(shuffled, func(r Reserved) bool { return r.ID == want.ID })
+			if got := shuffled[i]; want.Least > 0 && want.kind() != kindHold && (got.Least != want.Least || got.Debt != want.Debt) {
+				rt.Fatalf("after the refunds, the incoming reservation is %+v, want %+v", got, want)
 			}
 		}
 		for name, merged := range map[string]*Store{"imported": k.merge(settled, open), "local": k.merge(open, settled)} {
 			if diff := cmp.Diff(k.debt(settled), k.debt(merged)); diff != "" {
 				rt.Fatalf("with the open reservations %s (-settled +merged):\n%s", name, diff)
 			}
+		}
+	})
+}
+
+// A merge refunds a reservation once, and only for a valid record of the same round.
+func TestMergeRefundsOnlyWhatWasSettled(t *testing.T) {
+	quota := Limit{Burst: 100}
+	for _, tt := range []struct {
+		name          string
+		isSettledHere bool
+		edit          func([]Reserved) []Reserved
+		left          int64
+	}{
+		{"incoming settlement", false, slices.Clone[[]Reserved], 74},
+		{"incoming settlement twice", false, func(r []Reserved) []Reserved { return append(r, r...) }, 74},
+		{"incoming reservation twice", true, func(r []Reserved) []Reserved { return append(r, r...) }, 74},
+		{"reservation of a later round", true, func(r []Reserved) []Reserved { r[0].Round++; return r }, 70},
+		{"reservation of another state", true, func(r []Reserved) []Reserved { r[0].Debt--; return r }, 70},
+		{"reservation under another limit", true, func(r []Reserved) []Reserved { r[0].Limit.Burst++; return r }, 70},
+		{"negative final cost", false, func(r []Reserved) []Reserved { r[0].Charged = -5; return r }, 70},
+	} {
+		here, there := storeOf(t, StoreConfig{Partitions: 1}), storeOf(t, StoreConfig{Partitions: 1})
+		for _, s := range []*Store{here, there} {
+			reserve(t, s, 0, quota, 10, "r", time.Hour)
+			if (s == here) == tt.isSettledHere {
+				settle(t, s, 0, "r", 6)
+			} else { // so that the larger debt is this copy's
+				reserve(t, s, 0, quota, 20, "later", time.Hour)
+			}
+		}
+		reserved := slices.DeleteFunc(there.ExportReserved(0, 0), func(r Reserved) bool { return r.ID != "r" })
+		_ = here.Restore(0, 0, there.Export(0, 0), tt.edit(reserved)) // one case is invalid
+		if left := level(t, here, 0, quota); left != tt.left {
+			t.Errorf("%s: %d are left, want %d", tt.name, left, tt.left)
+		}
+	}
+}
+
+func TestRestoreAndBranchNeedExistingPartition(t *testing.T) {
+	s := storeOf(t, StoreConfig{Partitions: 1})
+	reserved := []Reserved{{Key: "k", ID: "r", Limit: Limit{Burst: 10}, Cost: 1, Round: 1, Left: time.Hour}}
+	for _, part := range []int{-1, 1 << 20} {
+		for _, err := range []error{s.Restore(0, part, nil, reserved), s.Branch(0, part, 2)} {
+			if !errors.Is(err, ErrMoved) {
+				t.Errorf("partition %d: got %v, want ErrMoved", part, err)
+			}
+		}
+	}
+}
+
+// An old copy's canceled round says nothing of the branch on which a later round is settled.
+func TestRefundAfterReusedIDCountsOnce(t *testing.T) {
+	rapid.Check(t, func(rt *rapid.T) {
+		k, holder := &reservingKey{t: t, rt: rt}, storeOf(t, StoreConfig{Partitions: 1})
+		r, spent := &Request{Key: "k", Limit: Limit{Burst: 100}, Cost: 10, ID: "r", Reserve: time.Hour}, rapid.Int64Range(1, 20).Draw(rt, "spent")
+		k.branch(holder)
+		k.take(holder, r.Limit, 1)
+		_, err := holder.TakeFor(0, []Item{{Request: r}}, Attempt{1, 1})
+		k.must(errors.Join(err, holder.Cancel(0, 0, r, Attempt{1, 1})))
+		old := k.merge(holder)
+		reserve(t, holder, 0, r.Limit, r.Cost, r.ID, r.Reserve)
+		successor := k.merge(holder)
+		k.take(holder, r.Limit, spent)
+		k.branch(successor)
+		k.settle(k.mergeInto(successor, old), Settlement{Key: "k", ID: r.ID, Cost: 4})
+		if got := k.debt(k.mergeInto(successor, holder)).Counted; got != 1+4+spent {
+			rt.Errorf("the key owes %d, want %d", got, 1+4+spent)
 		}
 	})
 }

@@ -198,3 +198,21 @@ func TestSettledOrExpiredTokensAreNotReportedRefundable(t *testing.T) {
 		t.Errorf("after its expiry: %+v", d)
 	}
 }
+
+// A settlement's refund is replicated unless its reservation is ephemeral.
+func TestRefundIsReplicatedLikeItsReservation(t *testing.T) {
+	for _, l := range []Limit{{Burst: 100}, {Burst: 100, Per: time.Hour, Window: Sliding}} {
+		for durability, want := range map[Durability]int{Sync: 1, Ephemeral: 0} {
+			s := storeOf(t, StoreConfig{Partitions: 1})
+			s.Track(true)
+			if _, err := s.Take(0, 0, &Request{Key: "k", Limit: l, Cost: 10, ID: "r", Reserve: time.Hour, Durability: durability}); err != nil {
+				t.Fatal(err)
+			}
+			s.Changes(0, 10, nil)
+			settle(t, s, 0, "r", 4)
+			if got := s.Changes(0, 10, nil); len(got) != want {
+				t.Errorf("%v, %v: got %+v, want %d changes", l, durability, got, want)
+			}
+		}
+	}
+}
