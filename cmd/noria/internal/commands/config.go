@@ -80,8 +80,7 @@ Lines that start with "advisory:" warn of a risk, and never affect the exit stat
 			}
 			if in.Policy != nil {
 				data.Warnings = append(data.Warnings, in.Policy.Doubts()...)
-				data.Advisories = append(data.Advisories, in.Policy.Advisories()...)
-				data.Advisories = append(data.Advisories, s.Gateway.ProxyAdvisories(in.Policy, func(name string) string { return p.Env[name] })...)
+				data.Advisories = settings.Advisories(s, in.Policy, func(name string) string { return p.Env[name] })
 				data.Limits, data.Routes, data.Hash = len(in.Policy.Limits), len(in.Policy.Routes), fmt.Sprintf("%016x", in.Policy.Hash)
 			}
 			if err := out.Print(p.Stdout, data, data.text); err != nil || !failOnWarnings || len(data.Warnings) == 0 {

@@ -7,6 +7,7 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/listener"
+	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/shed"
@@ -19,8 +20,8 @@ func hashOf(p *policy.Policy) uint64 {
 	return p.Hash
 }
 
-// publishPolicy announces p's hash and logs its warnings. p may be nil.
-func (s *Server) publishPolicy(p *policy.Policy) {
+// publishPolicy announces the hash of p, the effective policy of now, and logs its warnings. p may be nil.
+func (s *Server) publishPolicy(now settings.Settings, p *policy.Policy) {
 	s.configHash.setPolicy(hashOf(p))
 	if p == nil {
 		return
@@ -28,7 +29,7 @@ func (s *Server) publishPolicy(p *policy.Policy) {
 	for _, warning := range p.Doubts() {
 		s.log.Warn("probable mistake in the policy", "node", s.Settings.Name, "what", warning)
 	}
-	for _, advisory := range append(p.Advisories(), s.Settings.Gateway.ProxyAdvisories(p, os.Getenv)...) {
+	for _, advisory := range settings.Advisories(now, p, os.Getenv) {
 		s.log.Warn("risky setting in the policy", "node", s.Settings.Name, "what", advisory)
 	}
 }

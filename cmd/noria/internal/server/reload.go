@@ -171,6 +171,6 @@ func (s *Server) applyPolicy(now settings.Settings) error {
 		return err
 	}
 	use()
-	s.publishPolicy(p)
+	s.publishPolicy(now, p)
 	return nil
 }

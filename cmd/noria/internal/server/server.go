@@ -209,7 +209,7 @@ func (s *Server) openListeners() error {
 	}); err != nil {
 		return err
 	}
-	s.publishPolicy(s.policy)
+	s.publishPolicy(s.Settings, s.policy)
 	var errs []error
 	for id, declare := range s.Protocols() {
 		if addr := s.Settings.Listen[id]; declare != nil && addr != "" {

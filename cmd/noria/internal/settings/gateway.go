@@ -161,7 +161,8 @@ routes:
 `, f.key, f.limit, f.Upstream), nil)
 }
 
-// PolicyOf returns s's effective policy, or nil.
+// PolicyOf returns s's effective policy, or nil. --upstream replaces all of s.Policy, which
+// Advisories reports.
 func PolicyOf(s Settings) (*policy.Policy, error) {
 	if s.Gateway.Upstream == nil {
 		return s.Policy, nil
@@ -174,6 +175,17 @@ func PolicyOf(s Settings) (*policy.Policy, error) {
 		return nil, cli.Usagef("--upstream: %w", err)
 	}
 	return p, nil
+}
+
+// Advisories returns the risks of running s with p, for both the log and config check. p is not nil.
+func Advisories(s Settings, p *policy.Policy, getenv func(string) string) []string {
+	var ignored []string
+	if s.Gateway.Upstream != nil && s.Policy != nil {
+		ignored = []string{"gateway.upstream or serve's --upstream replaces the whole policy, " +
+			"so its identities, limits, trusted_proxies and other sections are ignored, and no credentials are checked; " +
+			"to enforce the policy, remove that setting and add a route with upstreams and limits"}
+	}
+	return slices.Concat(ignored, p.Advisories(), s.Gateway.ProxyAdvisories(p, getenv))
 }
 
 // TLSFiles are the certificate of the gateway.
