@@ -2,6 +2,8 @@
 package rawcodec
 
 import (
+	"slices"
+
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/mem"
@@ -9,6 +11,10 @@ import (
 
 // maxRetained is the largest receive buffer, in bytes, that is reused for a small message.
 const maxRetained = 64 << 10
+
+// maxBuffer is the largest send buffer, in bytes. The next size in gRPC's pool is 1 MiB, all of which
+// the pool clears on each reuse.
+const maxBuffer = 32 << 10
 
 // Codec is a gRPC codec that treats a *[]byte as an encoded message. It hands all other types to
 // the protobuf codec.
@@ -23,7 +29,11 @@ func (Codec) Marshal(v any) (mem.BufferSlice, error) {
 	if !ok {
 		return encoding.GetCodecV2(proto.Name).Marshal(v)
 	}
-	return mem.BufferSlice{mem.Copy(*message, mem.DefaultBufferPool())}, nil
+	buffers := make(mem.BufferSlice, 0, len(*message)/maxBuffer+1)
+	for chunk := range slices.Chunk(*message, maxBuffer) {
+		buffers = append(buffers, mem.Copy(chunk, mem.DefaultBufferPool()))
+	}
+	return buffers, nil
 }
 
 // Unmarshal overwrites the bytes of v, and reuses their memory.
