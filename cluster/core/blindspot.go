@@ -98,10 +98,10 @@ func (n *Core) distrustOutlivedCopies() {
 	for p, term := range ownTerms {
 		q := &n.parts[p]
 		if term > 0 && (q.frozen().get().Exists() || n.suspension.isActive && q.state == holding) {
-			q.floor.raiseWatermark(versionAt(term.next(), copies.First))
+			q.floor.edit().raiseWatermark(versionAt(term.next(), copies.First))
 		}
 		if last := q.replica.get().Newest(); q.replica.get().Exists() && q.replica.get().maybeLastCopy {
-			q.floor.raiseWatermark(versionAt(last.Term, last.Seq+1))
+			q.floor.edit().raiseWatermark(versionAt(last.Term, last.Seq+1))
 		}
 	}
 }

@@ -182,7 +182,7 @@ func (n *Core) beginBranch(now bucket.Instant, p int, term Term) {
 func (n *Core) stashOlderEra(now bucket.Instant, p int, term Term) {
 	q := &n.parts[p]
 	if term >= q.term {
-		q.floor.dropForeignWatermark(term)
+		q.floor.update(func(f *versionFloor) { f.dropForeignWatermark(term) })
 	}
 	if q.state == holding && q.ownTerm.era() < term.era() { // split brain; the new holder may never claim p again
 		n.stopHolding(p, stale)

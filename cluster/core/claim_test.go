@@ -104,8 +104,8 @@ func TestClaimReplyFitsMessage(t *testing.T) {
 	for p := range maxClaim {
 		n.parts[p].state, n.parts[p].term = absent, maxTerm
 		n.parts[p].holder = &member{id: ring.Member(strings.Repeat(string(rune('a'+p%20)), ring.MaxMember))}
-		n.parts[p].floor.announced, n.parts[p].replica.edit().maybeLastCopy = versionAt(maxTerm, copies.Final), true
-		n.parts[p].replica.edit().Last, n.parts[p].replica.edit().Full = n.parts[p].floor.announced, n.parts[p].floor.announced
+		n.parts[p].floor.edit().announced, n.parts[p].replica.edit().maybeLastCopy = versionAt(maxTerm, copies.Final), true
+		n.parts[p].replica.edit().Last, n.parts[p].replica.edit().Full = n.parts[p].floor.get().announced, n.parts[p].floor.get().announced
 		msg.Wanted = append(msg.Wanted, ring.Partition(p))
 	}
 	n.rings.self = noIndex

@@ -57,7 +57,7 @@ func TestDescriptionForOlderRelease(t *testing.T) {
 		},
 	} {
 		keeper := keeperOf(t, &knownCopy{store: simStore(), description: c.copy}, 1)
-		keeper.parts[0].floor.announced = at(50)
+		keeper.parts[0].floor.edit().announced = at(50)
 		pl := keeper.exportTransfer(historyNow, inStore, c.kind, Parcel{Stale: c.kind == Handoff})[0]
 		if got := pl.describedCopy(historyNow, c.kind).Description; got != c.copy {
 			t.Errorf("%s: this release reads %+v", name, got)

@@ -136,7 +136,7 @@ func (e Evacuation) LastMessages(resignation *Message) (all []*Message) {
 func (e Evacuation) watermarks() (all []*Message) {
 	var parcels []Parcel
 	for p := range e.core.parts {
-		if f := &e.core.parts[p].floor; f.highest().Term > 0 {
+		if f := e.core.parts[p].floor.get(); f.highest().Term > 0 {
 			parcels = append(parcels, watermarkParcel(ring.Partition(p), f.highest()))
 		}
 	}
@@ -188,7 +188,7 @@ func (e Evacuation) onEvacuation(now bucket.Instant, from ring.Member, msg *Mess
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
 		if pl.Watermark {
-			n.parts[pl.Partition].floor.raiseWatermark(pl.version())
+			n.parts[pl.Partition].floor.edit().raiseWatermark(pl.version())
 		}
 		if pl.Chunks == 0 || pl.Term == 0 {
 			continue

@@ -40,7 +40,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 		if c.elsewhere[i] || !n.wantsPartition(p) || q.claimRound != round || q.term == 0 && !n.mayBootstrap(now) {
 			continue
 		}
-		n.stashOlderReplica(now, p, q.floor.announced.Term) // the lost copy may lack it
+		n.stashOlderReplica(now, p, q.floor.get().announced.Term) // the lost copy may lack it
 		next := n.nextFetch(now, p, c.reported[i])
 		if next == nil {
 			c.orphans = append(c.orphans, i)
@@ -153,7 +153,7 @@ func (n *Core) AllHeld() bool {
 		return n.allHeld
 	}
 	for p := range n.parts {
-		if q := &n.parts[p]; q.term == 0 && q.floor.announced.Term == 0 {
+		if q := &n.parts[p]; q.term == 0 && q.floor.get().announced.Term == 0 {
 			return false
 		}
 	}
@@ -175,7 +175,7 @@ func (q *partition) newestTerm() Term { return max(q.frozen().get().Term(), q.re
 // starts an era and a branch.
 func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 	q, floor := &n.parts[p], n.floorOf(now, p)
-	n.recordTerm(p, q.floor.watermark.get().Term)
+	n.recordTerm(p, q.floor.get().watermark.get().Term)
 	local, hasLeftovers := q.describeAll(now), q.replica.get().hasLeftovers()
 	n.mergeCurrent(now, p)
 	own := q.describeOwn(now)

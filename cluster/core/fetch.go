@@ -90,7 +90,7 @@ func (n *Core) exportFetched(now bucket.Instant, m *member, p int, round uint64)
 // restarted heir has the full replica on disk, and only the later changes in memory.
 func (q *partition) isReplicaSplit() bool {
 	r := q.replica.get()
-	return r.isOrphaned() && r.FullSeq() == 0 && q.saved().get().mayComplete(r.description, copyFloor{Announced: q.floor.announced})
+	return r.isOrphaned() && r.FullSeq() == 0 && q.saved().get().mayComplete(r.description, copyFloor{Announced: q.floor.get().announced})
 }
 
 // keepFetchedAsReplicas turns the replicas that this node fetched for an abandoned failover back into

@@ -246,7 +246,7 @@ func TestSenderKeepsStaleBucketsUntilLaterRelease(t *testing.T) {
 		s.spendEverywhere(3)
 		a, p := s.cores["a"], strings.Index(s.holders(), "a")
 		q, receiver := &a.parts[p], a.members["b"]
-		q.floor.release(versionAt(q.term+Term(termsAhead), 7))
+		q.floor.edit().release(versionAt(q.term+Term(termsAhead), 7))
 		a.stopHolding(p, stale)
 		q.outgoing().edit().promise(receiver, 1)
 		q.outgoing().edit().begin(q.term, true)
@@ -349,7 +349,7 @@ func TestStaleHandoffIncludesOnlyCompleteSavedCopyOfItsTerm(t *testing.T) {
 	upTo := func(term Term, seq uint64) description {
 		return description{Last: versionAt(term, seq), Full: versionAt(term, 2)}
 	}
-	q.floor.raiseWatermark(versionAt(5, 10))
+	q.floor.edit().raiseWatermark(versionAt(5, 10))
 	for _, tt := range []struct {
 		frozen, saved description
 		isNeeded      bool

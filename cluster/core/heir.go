@@ -14,11 +14,11 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 		pl := &msg.Parts[i]
 		p := int(pl.Partition)
 		q := &n.parts[p]
-		if last := max(q.term, q.floor.released.Term); last > pl.Term {
+		if last := max(q.term, q.floor.get().released.Term); last > pl.Term {
 			r.deposedBy = append(r.deposedBy, Place{Partition: pl.Partition, Term: last, Holder: q.holder.name()})
 			continue
 		}
-		if !q.replica.get().Exists() && pl.Term == q.floor.released.Term && msg.Round < q.floor.released.Seq {
+		if !q.replica.get().Exists() && pl.Term == q.floor.get().released.Term && msg.Round < q.floor.get().released.Seq {
 			continue // sent before the replica was released
 		}
 		if pl = n.assembleReplica(now, from, pl); pl == nil {

@@ -176,11 +176,11 @@ func (n *Core) RecordFleet() {
 	n.Journal(&Message{Kind: Beat, SavesVoters: true, Fleet: n.recorder.clusterID, Missed: n.recorder.holders})
 	var announced []Parcel
 	for p := range n.parts {
-		if v := cmp.Or(n.parts[p].floor.announced, n.restart.announced[p]); v.Term > 0 {
+		if v := cmp.Or(n.parts[p].floor.get().announced, n.restart.announced[p]); v.Term > 0 {
 			announced = append(announced, versionedParcel(ring.Partition(p), v))
 		}
-		if q := &n.parts[p]; q.floor.watermark.get().Compare(cmp.Or(q.floor.announced, n.restart.announced[p])) > 0 {
-			announced = append(announced, watermarkParcel(ring.Partition(p), q.floor.watermark.get()))
+		if f := n.parts[p].floor.get(); f.watermark.get().Compare(cmp.Or(f.announced, n.restart.announced[p])) > 0 {
+			announced = append(announced, watermarkParcel(ring.Partition(p), f.watermark.get()))
 		}
 	}
 	for some := range slices.Chunk(announced, maxReleases) {

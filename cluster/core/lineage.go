@@ -80,7 +80,7 @@ func (s *replicaStore) lacksLineage(msg *Message) bool {
 	return msg.Kind == Replicate && slices.ContainsFunc(msg.Parts, func(pl Parcel) bool {
 		q := &s.parts[pl.Partition]
 		// onReplicate handles these
-		isLate := pl.Term < q.term || versionAt(pl.Term, msg.Round).Compare(q.floor.released) < 0
+		isLate := pl.Term < q.term || versionAt(pl.Term, msg.Round).Compare(q.floor.get().released) < 0
 		// Changes have no Chunks, and carry their lineage in States.
 		return pl.Chunks == 0 && len(pl.States) == 0 && q.state == absent && q.replica.get().FullSeq() == 0 && !isLate
 	})

@@ -57,7 +57,7 @@ func (q *partition) describeOwn(now bucket.Instant) description {
 }
 
 func (n *Core) floorOf(now bucket.Instant, p int) copyFloor {
-	f := &n.parts[p].floor
+	f := n.parts[p].floor.get()
 	return copyFloor{Announced: f.announced, Watermark: f.watermark.get(), IsMerging: n.agreement.IsMerging(now)}
 }
 

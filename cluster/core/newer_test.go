@@ -209,7 +209,7 @@ func (w *waveCluster) checkOlderCopies(p int) {
 			return
 		}
 		r := q.replica.get()
-		newest = max(newest, r.Term(), q.floor.highest().Term)
+		newest = max(newest, r.Term(), q.floor.get().highest().Term)
 		state, _ := c.Replicas.State(w.now, p, "k")
 		spend[r.Term()], isFull[r.Term()] = max(spend[r.Term()], state.Debt), isFull[r.Term()] || r.FullSeq() > 0
 	}

@@ -23,7 +23,7 @@ type partition struct {
 	holder        *member // presumed, or nil
 
 	replica     sparse[localReplica]
-	floor       versionFloor
+	floor       sparse[versionFloor]
 	replication sparse[replication]
 
 	claimRound   uint64            // of the last claim in this view, or 0; handoffs for any other are rejected
@@ -59,7 +59,7 @@ type prefetcher struct {
 }
 
 func (f *prefetcher) load(q *partition) {
-	f.sum += uint64(q.state) + uint64(q.floor.released.Term) + q.replication.get().changeSeq + q.replica.get().Last.Seq
+	f.sum += uint64(q.state) + uint64(q.floor.get().released.Term) + q.replication.get().changeSeq + q.replica.get().Last.Seq
 }
 
 // Held returns how many partitions this node holds.
@@ -167,7 +167,7 @@ func (n *Core) becomeHolder(now bucket.Instant, p int, term Term) {
 	q.announcement.clear()
 	q.receipt.clear()
 	q.claim().clear() // other copies for the same round are still accepted, and merged
-	q.floor.clearWatermark()
+	q.floor.update((*versionFloor).clearWatermark)
 	_ = n.Store.Branch(now, p, bucket.Trunk) // copies from older releases may have no branch
 	n.recordCopy(now, p)                     // before any request can change the buckets
 	n.Store.Hold(p)
@@ -230,7 +230,7 @@ func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Ter
 	isRecorded := !q.outgoing().get().isStale && q.outgoing().get().term == term && !q.replica.get().Exists() && !q.saved().get().Exists()
 	own := q.describeOwn(now)
 	// Stale buckets keep their term, in which an earlier release says nothing about them.
-	if q.floor.released.Term < term || q.outgoing().get().isStale && own.Newest().Compare(q.floor.released) > 0 {
+	if q.floor.get().released.Term < term || q.outgoing().get().isStale && own.Newest().Compare(q.floor.get().released) > 0 {
 		c := n.exportLocal(now, p, inStore)
 		if first := versionAt(term, copies.First); !q.outgoing().get().isStale || term > c.Term() { // the holder began with these buckets
 			c.Description = description{Last: first, Full: first}

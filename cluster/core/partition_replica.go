@@ -64,8 +64,9 @@ func (r *localReplica) onHolderLost() { r.maybeLastCopy = r.Exists() }
 func (r *localReplica) onFetched() { r.maybeLastCopy = false }
 
 // A versionFloor has the versions below which holders have declared replicas outdated. It applies
-// to any member's replica, so it outlasts the local one.
-type versionFloor struct {
+// to any member's replica, so it outlasts the local one. Most come from releases, which a partition's
+// holder and heir do not get.
+type versionFloor struct { //nolint:recvcheck // readers get a copy from sparse.get
 	released    version // of the last Release that let this node drop its replica
 	announced   version // of the newest full replica; an older one does not count as full
 	announcedBy *member // nil if relayed
@@ -91,7 +92,7 @@ func (f *versionFloor) raiseWatermark(v version) {
 }
 
 // highest returns the latest version that a complete copy must have reached.
-func (f *versionFloor) highest() version { return f.announced.Later(f.watermark.get()) }
+func (f versionFloor) highest() version { return f.announced.Later(f.watermark.get()) }
 
 func (f *versionFloor) clearWatermark() { f.watermark.clear() }
 

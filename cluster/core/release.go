@@ -116,12 +116,12 @@ func (n *Core) onRelease(now bucket.Instant, from *member, msg *Message) {
 		p := int(pl.Partition)
 		q := &n.parts[p]
 		if pl.Watermark {
-			q.floor.raiseWatermark(pl.version())
+			q.floor.edit().raiseWatermark(pl.version())
 			continue
 		}
-		q.floor.release(versionAt(pl.Term, msg.Round))
+		q.floor.edit().release(versionAt(pl.Term, msg.Round))
 		n.onOtherHolder(now, from, pl)
-		q.floor.announce(pl.version(), from)
+		q.floor.edit().announce(pl.version(), from)
 		if q.state == absent && pl.Term >= q.term {
 			q.holder = from
 			n.recordTerm(p, pl.Term)
@@ -137,5 +137,5 @@ func (n *Core) onRelease(now bucket.Instant, from *member, msg *Message) {
 
 // isReleased reports whether the local replica was released after its last change.
 func (q *partition) isReleased() bool {
-	return q.replica.get().Exists() && q.replica.get().Newest().Compare(q.floor.released) < 0
+	return q.replica.get().Exists() && q.replica.get().Newest().Compare(q.floor.get().released) < 0
 }

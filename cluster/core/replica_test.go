@@ -276,7 +276,7 @@ func TestLeaversLearnThatReplicationHasStopped(t *testing.T) {
 	holder := s.holderOf(0)
 	heir := holder.parts[0].replication.get().heir.id
 	others := slices.DeleteFunc(sortedKeys(s.cores), func(id ring.Member) bool { return id == holder.Self || id == heir })
-	drop, before := s.drop, s.cores[others[0]].parts[0].floor.highest()
+	drop, before := s.drop, s.cores[others[0]].parts[0].floor.get().highest()
 	s.drop = func(from, to ring.Member, m *Message) bool { return drop(from, to, m) || m.HasCopies() }
 	s.do("drain", []string{string(heir), string(others[0])})
 	s.wait("500ms") // the next heir's full replica is still due
@@ -285,7 +285,7 @@ func TestLeaversLearnThatReplicationHasStopped(t *testing.T) {
 	if holder.parts[0].state != holding || holder.rings.heirOf(0) != nil {
 		t.Fatalf("the holders are %s, want %s without an heir", s.holders(), holder.Self)
 	}
-	if got := s.cores[others[0]].parts[0].floor.highest(); got.Compare(before) <= 0 {
+	if got := s.cores[others[0]].parts[0].floor.get().highest(); got.Compare(before) <= 0 {
 		t.Errorf("the leaver still trusts the replica %v", got)
 	}
 }
@@ -333,7 +333,7 @@ func TestRestartedHeirReportsAndSendsFullCopy(t *testing.T) {
 		heir.Tell(s.now, holder.Self, out.Msg)
 		q.replica.edit().onHolderLost()
 		if isOutdated {
-			q.floor.announce(q.replica.get().Last, nil)
+			q.floor.edit().announce(q.replica.get().Last, nil)
 		}
 
 		reported := q.report().fullSeq
@@ -401,13 +401,13 @@ func TestServingHolderIgnoresForeignWatermark(t *testing.T) {
 		a.learnReports([]replicaReport{
 			{partition: ring.Partition(held), watermark: foreign}, {partition: ring.Partition(other), watermark: foreign},
 		})
-		if got := a.parts[held].floor.watermark.get(); (got == foreign) != isSuspended || a.parts[other].floor.watermark.get() != foreign {
-			t.Errorf("suspended %t: the watermarks are %v here, and %v for b's partition", isSuspended, got, a.parts[other].floor.watermark.get())
+		if got := a.parts[held].floor.get().watermark.get(); (got == foreign) != isSuspended || a.parts[other].floor.get().watermark.get() != foreign {
+			t.Errorf("suspended %t: the watermarks are %v here, and %v for b's partition", isSuspended, got, a.parts[other].floor.get().watermark.get())
 		}
 		a.suspension.isActive = false
 		tc.takeTokens(other, "k", 1)
 		tc.cores["b"].queueReplica(other)
-		if tc.settle(); a.parts[other].floor.watermark.get() == foreign {
+		if tc.settle(); a.parts[other].floor.get().watermark.get() == foreign {
 			t.Error("the watermark outlasts a message from the partition's holder")
 		}
 	}

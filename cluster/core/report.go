@@ -56,14 +56,14 @@ func (s *replicaStore) report(wanted []ring.Partition) (reports []replicaReport)
 }
 
 func (q *partition) report() (r replicaReport) {
-	if q.floor.watermark.get().Compare(q.floor.announced) > 0 {
-		r.watermark = q.floor.watermark.get()
+	if f := q.floor.get(); f.watermark.get().Compare(f.announced) > 0 {
+		r.watermark = f.watermark.get()
 	}
 	if q.state != absent {
 		return r
 	}
-	if by := q.floor.announcedBy; by == nil || by.gone {
-		r.announced = q.floor.announced
+	if by := q.floor.get().announcedBy; by == nil || by.gone {
+		r.announced = q.floor.get().announced
 	}
 	replica := q.replica.get()
 	own := replica.description
@@ -111,10 +111,12 @@ func (n *Core) learnReports(reports []replicaReport) map[ring.Partition]replicaR
 			continue
 		}
 		q := &n.parts[r.partition]
-		q.floor.announce(r.announced, nil)
-		q.floor.raiseWatermark(r.watermark)
+		if r.announced != (version{}) || r.watermark != (version{}) {
+			q.floor.edit().announce(r.announced, nil)
+			q.floor.edit().raiseWatermark(r.watermark)
+		}
 		if q.state == holding && !n.suspension.isActive { // the handoff may have overtaken this reply
-			q.floor.dropForeignWatermark(q.ownTerm)
+			q.floor.update(func(f *versionFloor) { f.dropForeignWatermark(q.ownTerm) })
 		}
 		if r.hasCopy {
 			byPartition[r.partition] = r

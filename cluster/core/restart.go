@@ -44,7 +44,7 @@ func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
 			continue
 		}
 		q := &n.parts[pl.Partition] // even in a running cluster, nobody else may know this version
-		q.floor.raiseWatermark(pl.version())
+		q.floor.edit().raiseWatermark(pl.version())
 		if pl.Watermark {
 			continue
 		}
@@ -91,7 +91,9 @@ func (n *Core) beginRestart(now bucket.Instant) {
 		n.roster.MarkMissing(now, n.restart.holders, true)
 	}
 	for p := range n.parts {
-		n.parts[p].floor.announce(announced[p], nil)
+		if announced[p] != (version{}) {
+			n.parts[p].floor.edit().announce(announced[p], nil)
+		}
 		n.recordTerm(p, announced[p].Term)
 		if n.parts[p].saved().get().isJournaled {
 			n.recordTerm(p, n.parts[p].saved().get().Term())

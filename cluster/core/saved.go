@@ -125,7 +125,7 @@ func (u Upgrade) count() (present, expected int) {
 // a snapshot, unless the cluster is running or restarts from journals.
 func (u Upgrade) isPartial(q *partition, hasTerm bool) bool {
 	n := u.core
-	isRunning := q.frozen().get().Exists() && !q.frozen().get().IsFromDisk || q.floor.announced.Term > 0 ||
+	isRunning := q.frozen().get().Exists() && !q.frozen().get().IsFromDisk || q.floor.get().announced.Term > 0 ||
 		n.allHeld && n.upgradeEpoch != n.epoch // fetched terms may set allHeld early
 	if n.Journal == nil ||
 		hasTerm && (isRunning || n.restart.hasFiles || slices.ContainsFunc(n.order, func(m *member) bool { return m.hasFiles })) {

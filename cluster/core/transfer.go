@@ -31,7 +31,7 @@ func (n *Core) exportTransfer(now bucket.Instant, from place, kind Kind, header 
 	parcels := n.exportCopy(now, s, header)
 	if kind == Merge || header.Stale {
 		parcels[0].describe(now, s.Description)
-		describeForOlder(now, parcels, kind, &s.Description, n.parts[s.Partition].floor.announced)
+		describeForOlder(now, parcels, kind, &s.Description, n.parts[s.Partition].floor.get().announced)
 	}
 	if kind == Merge { // a handoff's receiver sets older eras aside, and compares them later
 		s.ReadAncestors()

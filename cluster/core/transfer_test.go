@@ -119,7 +119,7 @@ func TestPartialReplicaStartsColdWithItsRates(t *testing.T) {
 		full := &knownCopy{store: simStore(), description: description{Last: versionAt(earlier, 9), Full: versionAt(earlier, 5)}}
 		n.receive(keeperOf(t, full, 1), fromDisk)
 		n.receive(keeperOf(t, partial, 1), asReplica)
-		n.parts[0].floor.announce(announced, nil)
+		n.parts[0].floor.edit().announce(announced, nil)
 		if got := n.hold(); got.lost != later || got.spend[ofRate] != 4 {
 			t.Errorf("announced %v: got %+v", announced, got)
 		}

@@ -18,7 +18,7 @@ func updateRecovery(n *Core, now bucket.Instant) {
 func (n *Core) startCold(now bucket.Instant, p int) {
 	q := &n.parts[p]
 	// A Loss is the version of the missing buckets; its Round is a sequence number.
-	lost := q.floor.highest().Later(versionAt(max(q.term, 1), 0))
+	lost := q.floor.get().highest().Later(versionAt(max(q.term, 1), 0))
 	_ = n.Store.SetUnknown(now, p, bucket.Loss{Term: uint64(lost.Term), Round: lost.Seq}) // on failure, it only marks a cold start
 }
 
