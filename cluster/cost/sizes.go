@@ -68,7 +68,7 @@ func (f Fleet) HolderMemory() float64 {
 
 // EmptyNodeBytes returns the live heap of a node without keys, mainly partition state and tables.
 // It is a function because a released constant cannot change.
-func EmptyNodeBytes() float64 { return 5_300_000 }
+func EmptyNodeBytes() float64 { return 4_700_000 }
 
 // GatewayMemory returns the resident bytes of a gateway under load.
 func (f Fleet) GatewayMemory() float64 {
