@@ -38,6 +38,10 @@ const (
 	TableBytes  = 2_000_000 // of an empty node, lazily allocated for leases and cached denials
 
 	streamEndBytes = 72 << 10 // one end of a stream, with its connection and gRPC's goroutines
+
+	// floorBytes is what a node keeps of the replica versions that other holders announce. It is an upper bound
+	// in small clusters, where the node is the holder or heir of most partitions.
+	floorBytes = 48 * Ring
 )
 
 // EndBytes is a lower bound for the memory of one end of a stream, in bytes.
@@ -63,7 +67,7 @@ func (f Fleet) HolderMemory() float64 {
 	if f.Holders > 1 {
 		keys *= 2
 	}
-	return resident(keys*(BucketBytes+float64(f.KeyLen)) + float64(f.HolderStreams())*streamEndBytes + EmptyNodeBytes())
+	return resident(keys*(BucketBytes+float64(f.KeyLen)) + float64(f.HolderStreams())*streamEndBytes + floorBytes + EmptyNodeBytes())
 }
 
 // EmptyNodeBytes returns the live heap of a node without keys, mainly partition state and tables.
@@ -72,5 +76,5 @@ func EmptyNodeBytes() float64 { return 4_700_000 }
 
 // GatewayMemory returns the resident bytes of a gateway under load.
 func (f Fleet) GatewayMemory() float64 {
-	return resident(float64(f.GatewayStreams())*streamEndBytes + EmptyNodeBytes())
+	return resident(float64(f.GatewayStreams())*streamEndBytes + floorBytes + EmptyNodeBytes())
 }
