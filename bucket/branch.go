@@ -41,7 +41,7 @@ func (s *Store) Branch(now Instant, part int, number uint64) error {
 	}
 	var records []State
 	if present = max(present, Trunk); number > present {
-		s.reservations.markEndedOn(part, present)
+		s.reservations.markSettledOn(part, present)
 		c := groupByAccount(s.Export(now, part))
 		for _, id := range c.ids {
 			records = append(records, c.accounts[id].endBranch(id, present, number)...)
@@ -52,8 +52,8 @@ func (s *Store) Branch(now Instant, part int, number uint64) error {
 
 // Restore idempotently merges a full copy of a partition. For quotas and windows it adds the spend
 // of missing branches. The rest, or everything if either copy has no branch, merges as in Import
-// and ImportReserved. The partition continues on the later branch. A reservation that has ended in
-// only one copy keeps its refund.
+// and ImportReserved. The partition continues on the later branch. A settlement that only one copy
+// has keeps its refund.
 func (s *Store) Restore(now Instant, part int, states []State, reserved []Reserved) error {
 	if !s.table.hasPartition(part) {
 		return ErrMoved

@@ -8,10 +8,11 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// A merge keeps the larger debt, and a reservation that has ended in either copy stays ended. The
+// A merge keeps the larger debt, and a reservation that either copy has settled stays settled. The
 // larger debt may be that of the copy in which the reservation is still open, and then no retry
-// could refund it. So each copy first makes the refunds that only the other has. Sliding windows
-// need none of this, because their steps record refunds.
+// could refund it. So each copy first makes the refunds of the settlements that only the other has.
+// Sliding windows need none of this, because their steps record refunds. A cancellation is not
+// passed on: it frees the ID, so the other copy's reservation may be an admitted retry.
 //
 // A quota's refund is in the share of the branch on which it was made (see branch.go). It must lower
 // that share in the other copy too: in another one, the sum would count it twice. Stores do not
@@ -73,7 +74,7 @@ func (x *refundExchange) run(states []State, reserved []Reserved) ([]State, []Re
 	return states, reserved
 }
 
-// compare refunds the local reservation if only r, its copy, has ended. In the opposite case, it
+// compare refunds the local reservation if only r, its copy, is settled. In the opposite case, it
 // returns the refund that r lacks.
 func (x *refundExchange) compare(r *Reserved) (m missingRefund) {
 	s := x.store
@@ -85,11 +86,11 @@ func (x *refundExchange) compare(r *Reserved) (m missingRefund) {
 	defer sh.mu.Unlock()
 	s.closer.closeDue(x.now, x.part)
 	now := max(x.now, s.minTime[s.table.shardIndex(x.part)])
-	switch res, hasEnded := s.reservations.find(now, x.part, r.Key, r.ID), r.Settled || r.Undone; {
-	case res == nil || res.round != r.Round || res.hasEnded() == hasEnded:
-	case !hasEnded:
+	switch res := s.reservations.find(now, x.part, r.Key, r.ID); {
+	case res == nil || res.round != r.Round || (res.state == settled) == r.Settled:
+	case res.state == settled:
 		m.tokens = res.cost - res.charged
-		if branch := cmp.Or(res.endedOn, x.ours); x.theirs != 0 && branch != x.theirs {
+		if branch := cmp.Or(res.settledOn, x.ours); x.theirs != 0 && branch != x.theirs {
 			m.branch = branch
 		}
 	default:
@@ -100,7 +101,7 @@ func (x *refundExchange) compare(r *Reserved) (m missingRefund) {
 	return m
 }
 
-// refundLocal ends res as r has ended, if that refunds tokens. It requires the shard lock.
+// refundLocal settles res like r, if that refunds tokens. It requires the shard lock.
 func (x *refundExchange) refundLocal(now Instant, res *reservation, r *Reserved) {
 	if !res.perKey.returnable.has(res) || res.cost <= r.Charged {
 		return
@@ -113,7 +114,7 @@ func (x *refundExchange) refundLocal(now Instant, res *reservation, r *Reserved)
 			s.addDebt(now, x.part, key, res.plan, units)
 		}
 	}
-	s.reservations.end(now+Instant(min(r.Left, MaxReserve)), s.table.shardIndex(x.part), res, r.endState(), r.Charged)
+	s.reservations.end(now+Instant(min(r.Left, MaxReserve)), s.table.shardIndex(x.part), res, settled, r.Charged)
 }
 
 // refundIncoming is Store.refundUnused for st, an exported bucket. open has its refundable
@@ -158,7 +159,7 @@ func lowerShare(record *State, units int64) int64 {
 	return units
 }
 
-// markImported sets endedOn in the reservations that had ended in the incoming copy, after their import.
+// markImported sets settledOn in the reservations that the incoming copy had settled, after their import.
 func (x *refundExchange) markImported(reserved []Reserved) {
 	if x.theirs == x.ours {
 		return
@@ -168,23 +169,23 @@ func (x *refundExchange) markImported(reserved []Reserved) {
 	defer sh.mu.Unlock()
 	for i := range reserved {
 		r := &reserved[i]
-		if !r.Settled && !r.Undone {
+		if !r.Settled {
 			continue
 		}
 		if res := x.store.reservations.find(x.now, x.part, r.Key, r.ID); res != nil && res.round == r.Round {
-			res.endedOn = cmp.Or(res.endedOn, x.theirs)
+			res.settledOn = cmp.Or(res.settledOn, x.theirs)
 		}
 	}
 }
 
-// markEndedOn sets endedOn in the partition's ended reservations that lack it.
-func (rs *reservations) markEndedOn(part int, branch uint64) {
+// markSettledOn sets settledOn in the partition's settled reservations that lack it.
+func (rs *reservations) markSettledOn(part int, branch uint64) {
 	sh := rs.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	for _, e := range rs.ofPartition(part).entries {
-		if e.res != nil && e.res.hasEnded() {
-			e.res.endedOn = cmp.Or(e.res.endedOn, branch)
+		if e.res != nil && e.res.state == settled {
+			e.res.settledOn = cmp.Or(e.res.settledOn, branch)
 		}
 	}
 }

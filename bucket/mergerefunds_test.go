@@ -22,17 +22,12 @@ type reservingKey struct {
 	branches uint64 // the last number used
 }
 
-// run sends s some takes, reservations, settlements and rollbacks. Their limits are among the given ones.
+// run sends s some takes, reservations and settlements. Their limits are among the given ones.
 func (k *reservingKey) run(s *Store, limits ...Limit) {
 	for range rapid.IntRange(0, 12).Draw(k.rt, "steps") {
-		step := rapid.SampledFrom([]string{"take", "reserve", "reserve", "settle", "settle", "cancel"}).Draw(k.rt, "step")
+		step := rapid.SampledFrom([]string{"take", "reserve", "reserve", "settle", "settle"}).Draw(k.rt, "step")
 		if step == "settle" && len(k.finals) > 0 {
 			k.settle(s, rapid.SampledFrom(k.finals).Draw(k.rt, "settlement"))
-			continue
-		}
-		if step == "cancel" && len(k.finals) > 0 {
-			n := rapid.IntRange(0, len(k.finals)-1).Draw(k.rt, "canceled")
-			k.must(s.Cancel(k.now, 0, &Request{Key: "k", Limit: k.limit, ID: k.finals[n].ID}, Attempt{1, uint64(n + 1)}))
 			continue
 		}
 		k.limit = rapid.SampledFrom(limits).Draw(k.rt, "limit")
@@ -262,6 +257,10 @@ func TestMergeRefundsOnlyWhatWasSettled(t *testing.T) {
 		{"reservation of a later round", true, func(r []Reserved) []Reserved { r[0].Round++; return r }, 70},
 		{"reservation of another state", true, func(r []Reserved) []Reserved { r[0].Debt--; return r }, 70},
 		{"reservation under another limit", true, func(r []Reserved) []Reserved { r[0].Limit.Burst++; return r }, 70},
+		{"cancellation, of which this may be a retry", false, func(r []Reserved) []Reserved {
+			r[0].Settled, r[0].Undone, r[0].Charged = false, true, 0
+			return r
+		}, 70},
 		{"negative final cost", false, func(r []Reserved) []Reserved { r[0].Charged = -5; return r }, 70},
 	} {
 		here, there := storeOf(t, StoreConfig{Partitions: 1}), storeOf(t, StoreConfig{Partitions: 1})
@@ -293,7 +292,7 @@ func TestRestoreAndBranchNeedExistingPartition(t *testing.T) {
 	}
 }
 
-// An old copy's canceled round says nothing of the branch on which a later round is settled.
+// An old copy's settled round says nothing of the branch on which a later round is settled.
 func TestRefundAfterReusedIDCountsOnce(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		k, holder := &reservingKey{t: t, rt: rt}, storeOf(t, StoreConfig{Partitions: 1})
@@ -302,12 +301,14 @@ func TestRefundAfterReusedIDCountsOnce(t *testing.T) {
 		k.take(holder, r.Limit, 1)
 		_, err := holder.TakeFor(0, []Item{{Request: r}}, Attempt{1, 1})
 		k.must(errors.Join(err, holder.Cancel(0, 0, r, Attempt{1, 1})))
-		old := k.merge(holder)
+		states, earlier := holder.Export(0, 0), holder.ExportReserved(0, 0)
+		earlier[0].Settled, earlier[0].Undone = true, false // as after a free call whose ID has expired
 		reserve(t, holder, 0, r.Limit, r.Cost, r.ID, r.Reserve)
 		successor := k.merge(holder)
 		k.take(holder, r.Limit, spent)
 		k.branch(successor)
-		k.settle(k.mergeInto(successor, old), Settlement{Key: "k", ID: r.ID, Cost: 4})
+		k.must(successor.Restore(0, 0, states, earlier))
+		k.settle(successor, Settlement{Key: "k", ID: r.ID, Cost: 4})
 		if got := k.debt(k.mergeInto(successor, holder)).Counted; got != 1+4+spent {
 			rt.Errorf("the key owes %d, want %d", got, 1+4+spent)
 		}

@@ -19,14 +19,6 @@ func (res *reservation) export(now Instant, p *limit.Plan) Reserved {
 	}
 }
 
-// endState requires that r is settled or undone.
-func (r *Reserved) endState() reservationState {
-	if r.Settled {
-		return settled
-	}
-	return undone
-}
-
 // The methods below require the shard lock.
 
 func (rs *reservations) export(now Instant, i int, res *reservation) Reserved {

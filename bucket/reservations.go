@@ -47,8 +47,8 @@ type reservation struct {
 	// refunds these units first, as if they had never been consumed.
 	waived int64
 
-	// endedOn is the branch on which it ended, or a later one; 0 for the present one. See mergerefunds.go.
-	endedOn uint64
+	// settledOn is the branch of its settlement, or a later one; 0 for the present one. See mergerefunds.go.
+	settledOn uint64
 
 	// endedUnder is an ended reservation's plan. Once it is set, a Captured may call export without a lock.
 	endedUnder *limit.Plan
