@@ -186,7 +186,7 @@ func bugs() map[string][]edit {
 		// Simultaneous faults.
 		"leaves-with-last-replica": {{"partition.go", "if q.replica.get().maybeLastCopy", "OLD && !BUG"}},
 		"lost-is-never-held":       {{"release.go", "q.state == absent && pl.Term >= q.term", "OLD && !BUG"}},
-		"old-replica-trusted":      {{"merge.go", "f := &n.parts[p].floor\n", "OLD if BUG { f = &versionFloor{watermark: f.watermark} }\n"}},
+		"old-replica-trusted":      {{"merge.go", "f := n.parts[p].floor.get()\n", "OLD if BUG { f = versionFloor{watermark: f.watermark} }\n"}},
 		"last-replica-forgotten": {
 			{"core.go", "q.replica.update((*localReplica).onHolderLost)\n", "if !BUG { OLD }\n"},
 			{"view.go", "q.holder == m || q.replica.get().from == m", "OLD && !BUG"},
