@@ -102,13 +102,17 @@ func Get(ctx context.Context, client *http.Client, addr, path string) (status in
 }
 
 // CheckConverged returns an error unless the members are exactly nodes plus frozen, all nodes have
-// the same ring, and they hold every partition but the frozen members'.
+// the same ring, and they hold every partition but the frozen members'. Unless members are frozen,
+// each node must also have a quorum: one that has stepped down shares the ring before it has reconnected.
 func CheckConverged(nodes []cluster.Status, frozen []string) error {
 	var epochs []string
 	held, all := 0, 0
 	for _, s := range nodes {
 		if want := len(nodes) + len(frozen); !s.Ready || len(s.Members) != want {
 			return fmt.Errorf("%s is ready: %v, counts %d members of %d", s.Node, s.Ready, len(s.Members), want)
+		}
+		if s.Outage > 0 && len(frozen) == 0 {
+			return fmt.Errorf("%s has had no quorum for %v", s.Node, s.Outage)
 		}
 		epochs, held, all = append(epochs, s.Epoch), held+s.Partitions, 0
 		for _, m := range s.Members {
