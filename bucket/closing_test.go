@@ -84,6 +84,22 @@ func TestMergedRefundLowersClosedPeriod(t *testing.T) {
 	}
 }
 
+// The closing record's own settlement suffices if the other copy has reserved the ID again.
+func TestMergedRefundLowersClosedPeriodAfterIDReuse(t *testing.T) {
+	open, settled := storeOf(t, StoreConfig{Partitions: 1}), storeOf(t, StoreConfig{Partitions: 1})
+	r := dailyBudget(70)
+	r.ID, r.Reserve = "r", time.Hour
+	spendBudget(t, open, endOfDayOne-second, r)
+	spendBudget(t, settled, endOfDayOne-second, r)
+	_, err := settled.Settle(endOfDayOne, 0, &Settlement{Key: budgetKey, ID: r.ID, Cost: 30})
+	reserved := open.ExportReserved(endOfDayOne, 0)
+	reserved[slices.IndexFunc(reserved, func(r Reserved) bool { return r.Key == budgetKey })].Round++
+	err = errors.Join(err, settled.Restore(endOfDayOne, 0, open.Export(endOfDayOne, 0), reserved))
+	if got := previousOf(t, settled, endOfDayOne); err != nil || len(got) != 1 || got[0].Spent != 30 {
+		t.Errorf("the previous period is %+v, %v, want a spend of 30", got, err)
+	}
+}
+
 func TestOnlyCalendarBudgetsAreClosed(t *testing.T) {
 	s := storeOf(t, StoreConfig{Partitions: 1})
 	for key, l := range map[string]string{
