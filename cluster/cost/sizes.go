@@ -38,11 +38,12 @@ const (
 	TableBytes  = 2_000_000 // of an empty node, lazily allocated for leases and cached denials
 
 	streamEndBytes = 72 << 10 // one end of a stream, with its connection and gRPC's goroutines
-
-	// floorBytes is what a node keeps of the replica versions that other holders announce. It is an upper bound
-	// in small clusters, where the node is the holder or heir of most partitions.
-	floorBytes = 48 * Ring
 )
+
+// floorBytes is what a node keeps of the replica versions that other holders announce: one of core's
+// versionFloor per partition. It is computed from that type's size, not measured. It is an upper bound
+// in small clusters, where the node is the holder or heir of most partitions.
+const floorBytes = 48 * Ring
 
 // EndBytes is a lower bound for the memory of one end of a stream, in bytes.
 //
