@@ -109,6 +109,21 @@ func TestJoinersDetectLostPartitions(t *testing.T) {
 	}
 }
 
+// A relayed announcement names no holder, but proves that the partition has had one.
+func TestAnnouncementsProveAllHeld(t *testing.T) {
+	tc := newTestCluster(t, "a", "b")
+	c := tc.start("c", false)
+	for p := range simPartitions {
+		if c.AllHeld() {
+			t.Fatalf("c reports that all partitions were held, before it hears of partition %d", p)
+		}
+		c.learnReports([]replicaReport{{partition: ring.Partition(p), announced: versionAt(tc.holderOf(p).parts[p].term, 1)}})
+	}
+	if !c.AllHeld() {
+		t.Error("c has an announcement of every partition, but does not report that all were held")
+	}
+}
+
 // Two hosts fail one after the other. The second one's last view is outdated only because it never saw
 // the first one go, so its fence ends on time. One that kept talking with that view may have seen others.
 func TestUnrelatedViewChangeDelaysNoFailover(t *testing.T) {

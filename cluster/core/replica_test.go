@@ -412,3 +412,40 @@ func TestServingHolderIgnoresForeignWatermark(t *testing.T) {
 		}
 	}
 }
+
+// A watermark from the other side of a split brain does not outdate the copies that descend from a later handoff.
+func TestNewHolderIgnoresEarlierWatermark(t *testing.T) {
+	tc := newSpentCluster(t, "", "a", "b", "c")
+	p := strings.Index(tc.holders(), "c")
+	q := &tc.cores["c"].parts[p]
+	heir := tc.cores[q.replication.get().heir.id]
+	heir.learnReports([]replicaReport{{partition: ring.Partition(p), watermark: versionAt(q.term+5, 1)}})
+	tc.setMembers("a", "b", "-c")
+	if tc.settle(); tc.holderOf(p) != heir {
+		t.Fatal("c has not handed the partition to its heir")
+	}
+	tc.setMembers("a", "b", "c")
+	tc.settle()
+	tc.kill("c")
+	tc.settle()
+	if _, isCold := tc.holderOf(p).Store.Cold(p); isCold {
+		t.Error("the partition is marked as lost, although its replica is current")
+	}
+}
+
+// The heir learns from a third node that a later era has had a full replica, and all copies of that era
+// are lost. That era may have started cold, so the heir's older replica still counts.
+func TestFailoverKeepsReplicaOfEarlierEra(t *testing.T) {
+	tc := newSpentCluster(t, "", "a", "b", "c")
+	a, p := tc.cores["a"], strings.Index(tc.holders(), "a")
+	later := versionAt(a.newEra(tc.now, a.parts[p].term), 1)
+	tc.cores[a.parts[p].replication.get().heir.id].learnReports([]replicaReport{{partition: ring.Partition(p), announced: later}})
+	tc.kill("a")
+	tc.settle()
+	if _, isCold := tc.holderOf(p).Store.Cold(p); !isCold {
+		t.Error("the partition is not marked as lost")
+	}
+	if tc.takeTokens(p, "k", 1) {
+		t.Error("the exhausted quota has regained a token")
+	}
+}

@@ -3,6 +3,7 @@ package settings
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
@@ -79,6 +80,22 @@ func TestUnusableProxyVariable(t *testing.T) {
 			if u, err := g.ProxyFunc(getenv)(&http.Request{URL: p.Routes[0].Upstreams[0]}); err != nil || u == nil || u.Host != "proxy.test:3128" {
 				t.Errorf("%s=%s has no advisory, but the proxy is %v, %v", variable, value, u, err)
 			}
+		}
+	}
+}
+
+// --upstream alone ignores nothing, although it yields a policy of its own.
+func TestUpstreamAdvisoryNeedsPolicy(t *testing.T) {
+	p, err := policy.Parse("f", []byte("routes: {api: {upstreams: http://api.test}}"), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	isIgnored := func(advisory string) bool { return strings.Contains(advisory, "replaces the whole policy") }
+	for _, written := range []*policy.Policy{nil, {}} {
+		var s Settings
+		s.Gateway.Upstream, s.Policy = p.Routes[0].Upstreams[0], written
+		if got := Advisories(s, p, func(string) string { return "" }); slices.ContainsFunc(got, isIgnored) != (written != nil) {
+			t.Errorf("the file has a policy: %t; advisories: %q", written != nil, got)
 		}
 	}
 }
