@@ -234,7 +234,7 @@ func (e *wirePeer) exchange(a *cluster.Ask) {
 	responses := make(chan *cluster.Ask, 1)
 	lost := make(chan error, 1)
 	var waits chan struct{}
-	if a.Patience > 0 {
+	if a.Patience > 0 || a.Durable { // an evacuation is sent once, and has its whole time in Wait
 		waits = make(chan struct{})
 		defer close(waits)
 	}

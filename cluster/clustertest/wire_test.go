@@ -141,6 +141,22 @@ func TestRefusedOrSilent(t *testing.T) {
 	}
 }
 
+// As over TCP, a frozen host reads an evacuation once it resumes, although its sender set no Patience.
+func TestDurableRequestOutlastsFreeze(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n, _, b, p, _ := startEcho(t)
+		n.Freeze(b)
+		time.AfterFunc(2*time.Second, func() { n.Thaw(b) })
+		a := cluster.NewAsk()
+		a.Op, a.Body, a.Wait, a.Durable = cluster.OpTell, []byte("copies"), 3*time.Second, true
+		p.Ask(a)
+		<-a.Finished()
+		if a.Err != nil || len(a.Answer.Body) == 0 {
+			t.Errorf("the response is %q and the error %v, want an echo", a.Answer.Body, a.Err)
+		}
+	})
+}
+
 // A request waits up to Most for a slow but reachable host, and otherwise Wait.
 func TestSlowHostExtendsTimeout(t *testing.T) {
 	for _, c := range []struct {
