@@ -25,6 +25,9 @@ func (s *Store) BranchOf(part int) uint64 {
 	return decodeMetadata(st).branch
 }
 
+// BranchIn is BranchOf for exported states. Some states of a partition have a branch only with their Lineage.
+func BranchIn(states []State) uint64 { return decodeMetadata(states...).branch }
+
 // HasBranch reports whether partition part has a branch. Other copies must then be merged by Restore.
 func (s *Store) HasBranch(part int) bool { return s.BranchOf(part) != 0 }
 

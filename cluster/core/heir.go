@@ -6,7 +6,7 @@ import "github.com/noriahq/noria/bucket"
 // or incremental changes.
 
 // onReplicate applies replicas and changes. It rejects a partition in r if it knows a higher term,
-// has no room, or has evacuated.
+// needs a full replica again, has no room, or has evacuated.
 func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Reply) {
 	n.replicas.prefetch(msg.Parts)
 	var records []Parcel
@@ -24,11 +24,17 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 		if pl = n.assembleReplica(now, from, pl); pl == nil {
 			continue
 		}
-		// Changes (no Chunks) from the receiver of a pending handoff prove that it took ownership.
-		if pl.Chunks == 0 && q.state == sending && q.outgoing().get().makesHolder(from, pl.Term) && n.IsDeciding(now) {
+		if pl.needsFullReplica() && q.hasRival(from, pl.Term) {
+			r.deposedBy = append(r.deposedBy, Place{Partition: pl.Partition, Term: pl.Term})
+			continue
+		}
+		if q.state == sending && n.provesHandoff(now, from, pl) {
 			n.completeHandoff(now, p, pl.Term) // the new holder's changes outran its reply
 		}
 		n.onOtherHolder(now, from, pl)
+		if q.hasReplicaOfOther(from, pl.Term) {
+			n.displaceRival(now, p, pl.Term, bucket.BranchIn(pl.States), pl.Chunks > 0)
+		}
 		fill := versionAt(pl.Term, max(pl.seq(), pl.fillSeq))
 		if (pl.Chunks > 0 || pl.fillSeq > 0) && q.replica.get().Exists() && fill.Compare(q.replica.get().Newest()) > 0 {
 			n.replicas.drop(p) // merging the older replica would undo resets and refunds, and revive their request IDs
@@ -65,6 +71,18 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 	if len(records) > 0 {
 		n.recorder.record(records...)
 	}
+}
+
+// provesHandoff reports whether pl has changes to the buckets that this node is handing off. The term
+// alone is no proof, because the receiver may have reached it with a rival's buckets.
+func (n *Core) provesHandoff(now bucket.Instant, from *member, pl *Parcel) bool {
+	p := int(pl.Partition)
+	q, branch := &n.parts[p], bucket.BranchIn(pl.States)
+	if branch == 0 && q.replica.get().Exists() {
+		branch = n.Replicas.BranchOf(p)
+	}
+	isSameBranch := branch == 0 || branch == n.Store.BranchOf(p) // an older release sends no lineage
+	return pl.Chunks == 0 && isSameBranch && q.outgoing().get().makesHolder(from, pl.Term) && n.IsDeciding(now)
 }
 
 // assembleReplica returns pl, unless it is part of a full replica. It then returns the whole for the last

@@ -73,6 +73,9 @@ func (q *partition) attachLineage(now bucket.Instant, of *bucket.Store, pl *Parc
 	}
 }
 
+// needsFullReplica reports whether pl has changes without their lineage.
+func (pl *Parcel) needsFullReplica() bool { return pl.Chunks == 0 && len(pl.States) == 0 }
+
 // lacksLineage reports whether msg has changes without lineage for a partial replica. If the
 // sender's view differs, they may be meant for this node's previous incarnation, and must be
 // rejected.
@@ -81,7 +84,6 @@ func (s *replicaStore) lacksLineage(msg *Message) bool {
 		q := &s.parts[pl.Partition]
 		// onReplicate handles these
 		isLate := pl.Term < q.term || versionAt(pl.Term, msg.Round).Compare(q.floor.get().released) < 0
-		// Changes have no Chunks, and carry their lineage in States.
-		return pl.Chunks == 0 && len(pl.States) == 0 && q.state == absent && q.replica.get().FullSeq() == 0 && !isLate
+		return pl.needsFullReplica() && q.state == absent && q.replica.get().FullSeq() == 0 && !isLate
 	})
 }

@@ -185,7 +185,7 @@ type Reply struct {
 	reports        []replicaReport  // Claim
 	awaited        []ring.Partition // Handoff: requests wait for these, so send them first
 	raisedTerms    []Place          // Handoff: taken at a higher term than was sent
-	deposedBy      []Place          // Replicate: rejected, with the higher term and its holder
+	deposedBy      []Place          // Replicate: rejected, with the higher term and its holder, or with a rival's equal term
 	unconfirmed    []ring.Partition // Replicate: retry these changes
 	wantedOffers   []ring.Partition // Merge: send the offered buckets
 	redirects      []Place          // Merge: not held here, with any known holder

@@ -227,6 +227,9 @@ func (n *Core) dropBuckets(p int) {
 // keepAsReplica turns p's buckets into a replica for the new holder, which releases it once its heir has one.
 func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Term) {
 	q := &n.parts[p]
+	if !q.outgoing().get().isStale && q.hasReplicaOfOther(holder, term) {
+		n.displaceRival(now, p, term, n.Store.BranchOf(p), true)
+	}
 	isRecorded := !q.outgoing().get().isStale && q.outgoing().get().term == term && !q.replica.get().Exists() && !q.saved().get().Exists()
 	own := q.describeOwn(now)
 	// Stale buckets keep their term, in which an earlier release says nothing about them.

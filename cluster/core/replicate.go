@@ -236,7 +236,11 @@ func (n *Core) onReplicateReply(now bucket.Instant, m *member, msg *Message, r *
 	}
 	for _, rejection := range r.deposedBy {
 		p := int(rejection.Partition)
-		if q := &n.parts[p]; q.state == holding && rejection.Term > q.term {
+		switch q := &n.parts[p]; {
+		case q.state != holding:
+		case rejection.Term == q.term: // a rival has displaced the replica
+			n.queueReplica(p)
+		case rejection.Term > q.term:
 			n.stopHolding(p, stale)
 			q.frozen().edit().onDeposed(n.IsDeciding(now))
 			n.stats.countMove(GivenUp, rejection.Holder)

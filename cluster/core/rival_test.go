@@ -1,0 +1,120 @@
+package core
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/ring"
+)
+
+// rivals has a partition that has spent 6 tokens, its holder and heir, and a third node.
+type rivals struct {
+	*testCluster
+	p                   int
+	holder, heir, rival *Core
+}
+
+func newRivals(t *testing.T) rivals {
+	s := rivals{testCluster: newTestCluster(t, "a", "b", "c")}
+	s.holder = s.cores["a"]
+	s.p = slices.IndexFunc(s.holder.parts, func(q partition) bool { return q.state == holding })
+	s.heir, s.rival = s.cores["b"], s.cores["c"]
+	if s.holder.rings.heirOf(s.p).id == "c" {
+		s.heir, s.rival = s.rival, s.heir
+	}
+	s.takeTokens(s.p, "k", 6)
+	s.settle()
+	return s
+}
+
+// spentOn returns the states of a partition that has spent tokens on a branch.
+func (s rivals) spentOn(branch uint64, tokens int64) []bucket.State {
+	store := simStore()
+	if err := store.Branch(s.now, s.p, branch); err != nil {
+		s.t.Fatal(err)
+	}
+	return append(store.Export(s.now, s.p), bucket.State{Key: "k", Limit: bucket.Limit{Burst: 10}, Debt: tokens})
+}
+
+// replicate sends the heir a parcel of the rival, with the lowest sequence number, and reports whether it is confirmed.
+func (s rivals) replicate(pl Parcel, terms Term) bool {
+	pl.Partition, pl.Term, pl.Round = ring.Partition(s.p), s.holder.parts[s.p].term+terms, 2
+	r := &Reply{Known: true}
+	s.heir.onReplicate(s.now, s.heir.members[s.rival.Self], &Message{Kind: Replicate, Round: 2, Parts: []Parcel{pl}}, r)
+	return r.Confirms(pl.Partition)
+}
+
+func (s rivals) debtIn(store *bucket.Store) int64 {
+	st, _ := store.State(s.now, s.p, "k")
+	return st.Debt
+}
+
+// A replica has the spend of one holder, on that holder's branch.
+func TestReplicaFollowsOneHolder(t *testing.T) {
+	for name, c := range map[string]struct {
+		chunks       int
+		terms        Term // relative to the holder's term
+		isSameBranch bool
+		want         int64
+	}{
+		"a rival's full replica":            {1, 0, false, 2},
+		"a rival's changes":                 {0, 0, false, 2},
+		"a rival's changes at a later term": {0, 1, false, 2},
+		"a full replica on the same branch": {1, 0, true, 2},
+		"changes on the same branch":        {0, 0, true, 6},
+		"a successor's changes":             {0, 1, true, 6},
+	} {
+		for _, isHolderLost := range []bool{false, true} {
+			s := newRivals(t)
+			branch := s.holder.Store.BranchOf(s.p)
+			if !c.isSameBranch {
+				branch--
+			}
+			if isHolderLost {
+				s.heir.parts[s.p].replica.edit().onHolderLost()
+			}
+			if !s.replicate(Parcel{Chunks: c.chunks, States: s.spentOn(branch, 2)}, c.terms) {
+				t.Errorf("%s: not confirmed", name)
+			}
+			if debt, got := s.debtIn(s.heir.Replicas), s.heir.Replicas.BranchOf(s.p); debt != c.want || got != branch {
+				t.Errorf("%s: the replica has spent %d on branch %d, want %d on %d", name, debt, got, c.want, branch)
+			}
+			if isSaved := s.heir.parts[s.p].saved().get().Exists(); isSaved != (isHolderLost && c.want != 6) {
+				t.Errorf("%s: the holder is lost: %t, and its replica is set aside: %t", name, isHolderLost, isSaved)
+			}
+		}
+	}
+}
+
+func TestRivalChangesNeedLineage(t *testing.T) {
+	for _, isReleased := range []bool{false, true} {
+		s := newRivals(t)
+		want := int64(6)
+		if q := &s.heir.parts[s.p]; isReleased {
+			s.heir.replicas.drop(s.p)
+			s.heir.replicas.purge(s.p)
+			q.floor.edit().announce(versionAt(q.term, 1000), s.heir.members[s.holder.Self])
+			want = 0
+		}
+		change := bucket.Change{State: bucket.State{Key: "k", Limit: bucket.Limit{Burst: 10}, Debt: 9}}
+		if isConfirmed := s.replicate(Parcel{Changes: []bucket.Change{change}}, 0); isConfirmed || s.debtIn(s.heir.Replicas) != want {
+			t.Errorf("released: %t; confirmed: %t, with %d tokens spent, want %d", isReleased, isConfirmed, s.debtIn(s.heir.Replicas), want)
+		}
+	}
+}
+
+// The rival may never hand its buckets over, so the holder cannot wait for a merge to replicate again.
+func TestDisplacedHolderReplicatesAgain(t *testing.T) {
+	s := newRivals(t)
+	s.takeTokens(s.p, "other", 10)
+	s.settle()
+	s.replicate(Parcel{Chunks: 1, States: s.spentOn(s.holder.Store.BranchOf(s.p)+1, 2)}, 0)
+	s.takeTokens(s.p, "k", 1)
+	s.settle()
+	s.kill(s.holder.Self)
+	s.settle()
+	if s.takeTokens(s.p, "other", 1) || !s.takeTokens(s.p, "k", 3) || s.takeTokens(s.p, "k", 1) {
+		t.Error("the failover does not have exactly the holder's spend")
+	}
+}
