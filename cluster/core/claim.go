@@ -255,6 +255,7 @@ func (n *Core) queueHandoff(m *member, p int) {
 // onClaimReply records m's reply. If r is nil and m is alive, it retries once.
 func (n *Core) onClaimReply(now bucket.Instant, m *member, msg *Message, r *Reply) {
 	c := &n.claim
+	c.hasDuplicates = c.hasDuplicates || r == nil // m may have a copy, and another member's handoff ends the claim
 	at := slices.Index(c.waiting, m)
 	if msg.Round != c.round || at < 0 {
 		return
