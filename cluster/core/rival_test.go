@@ -3,6 +3,7 @@ package core
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/ring"
@@ -116,5 +117,68 @@ func TestDisplacedHolderReplicatesAgain(t *testing.T) {
 	s.settle()
 	if s.takeTokens(s.p, "other", 1) || !s.takeTokens(s.p, "k", 3) || s.takeTokens(s.p, "k", 1) {
 		t.Error("the failover does not have exactly the holder's spend")
+	}
+}
+
+// Only evidence of another holder at the same term makes an heir reject changes.
+func TestRivalsShareTerm(t *testing.T) {
+	s := newRivals(t)
+	q, holder, other := &s.heir.parts[s.p], s.heir.members[s.holder.Self], s.heir.members[s.rival.Self]
+	expect := func(state string, want ...bool) {
+		t.Helper()
+		if got := []bool{q.hasRival(holder, q.term), q.hasRival(other, q.term), q.hasRival(other, q.term+1)}; !slices.Equal(got, want) {
+			t.Errorf("%s: the holder, another one and a successor have a rival: %v, want %v", state, got, want)
+		}
+	}
+	expect("with the holder's replica", false, true, false)
+	s.heir.replicas.drop(s.p)
+	q.floor.edit().announce(versionAt(q.term, 1000), nil)
+	expect("after a relayed announcement", false, false, false)
+	q.floor.edit().announce(versionAt(q.term, 1001), holder)
+	expect("after the holder's release", false, true, false)
+}
+
+func TestOnlyOwnBranchProvesHandoff(t *testing.T) {
+	s := newRivals(t)
+	n, branch := s.holder, s.holder.Store.BranchOf(s.p)
+	q, receiver := &n.parts[s.p], n.members[s.heir.Self]
+	n.stopHolding(s.p, sending)
+	q.outgoing().edit().receiver, q.outgoing().edit().term = receiver, q.term.next()
+	expect := func(name string, now bucket.Instant, from *member, states []bucket.State, want bool) {
+		t.Helper()
+		if got := n.provesHandoff(now, from, &Parcel{Partition: ring.Partition(s.p), Term: q.term.next(), States: states}); got != want {
+			t.Errorf("%s: proves the handoff: %t, want %t", name, got, want)
+		}
+	}
+	expect("the same branch", s.now, receiver, s.spentOn(branch, 1), true)
+	expect("another branch", s.now, receiver, s.spentOn(branch+1, 1), false)
+	expect("another sender", s.now, n.members[s.rival.Self], s.spentOn(branch, 1), false)
+	expect("after the fence", s.now+bucket.Instant(time.Minute), receiver, s.spentOn(branch, 1), false)
+
+	n.replicas.apply(s.now, s.p, &Parcel{States: s.spentOn(branch+1, 1)}, 1, true)
+	q.replica.edit().advance(receiver, versionAt(q.term.next(), 1))
+	expect("no lineage, and a replica of another branch", s.now, receiver, nil, false)
+	n.replicas.drop(s.p)
+	expect("no lineage, and a dropped replica", s.now, receiver, nil, true)
+}
+
+// Changes without lineage are unsafe only if they would begin a partial replica.
+func TestLineageIsNeededForPartialReplica(t *testing.T) {
+	s := newRivals(t)
+	term := s.holder.parts[s.p].term
+	for name, c := range map[string]struct {
+		at   *Core
+		term Term
+		want bool
+	}{
+		"without a copy":      {s.rival, term + 1, true},
+		"at a past term":      {s.rival, term - 1, false},
+		"with a full replica": {s.heir, term + 1, false},
+		"with the buckets":    {s.holder, term + 1, false},
+	} {
+		msg := &Message{Kind: Replicate, Parts: []Parcel{{Partition: ring.Partition(s.p), Term: c.term}}}
+		if got := c.at.replicas.lacksLineage(msg); got != c.want {
+			t.Errorf("%s: lacks lineage: %t, want %t", name, got, c.want)
+		}
 	}
 }
