@@ -197,11 +197,13 @@ func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 	isExact := isComplete && own.Last.Seq > 0 && !(own.IsFromDisk && n.mayBeBehind(floor, own.Full.Term, local[inReplicas:], reported))
 	_, isUnknown := n.Store.Unknown(p)
 	mayBeOnDisk := isUnknown && n.Journal != nil // the lost copy may be only on the last holder's disk
-	isBranch, isMinority := mayBeOnDisk || how != Promoted || isComplete && !isExact, n.isMinority(now)
-	term := n.orphanTerm(now, q, how, isExact && !isBranch && !isMinority && !n.lacksEra(p, own.Term()))
-	if isBranch || isMinority && n.Journal != nil {
+	isBranch := mayBeOnDisk || how != Promoted || isComplete && !isExact
+	// Even against a quorum, an excluded holder may have confirmed changes with another excluded voter as its heir.
+	mayDiverge := n.isMinority(now) || len(n.minority.dropped) > 1
+	term := n.orphanTerm(now, q, how, isExact && !isBranch && !mayDiverge && !n.lacksEra(p, own.Term()))
+	if isBranch || mayDiverge && n.Journal != nil {
 		n.beginBranch(now, p, term)
-	} else if isMinority { // usually just a crash, whose failover a branch would make several times as slow
+	} else if mayDiverge { // usually just a crash, whose failover a branch would make several times as slow
 		q.branchBase().set(own.Base())
 		n.backlog.hasBranches = true
 	}
