@@ -307,6 +307,39 @@ func (tc *testCluster) expectSumAfterHealing(all ...ring.Member) {
 	}
 }
 
+// The smaller side loses the others one by one, so it spends before it knows that it is a minority.
+func TestQuotasSumAfterGradualSplitBrain(t *testing.T) {
+	tc := newTestCluster(t, "a", "b", "c", "d", "e")
+	smaller, larger := []ring.Member{"a", "e"}, []ring.Member{"b", "c", "d"}
+	r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 3}
+	var spent [simPartitions]int64
+	spendAt := func(side []ring.Member) {
+		for _, id := range side {
+			for p := range simPartitions {
+				if c := tc.cores[id]; c.parts[p].state == holding && tc.takeAt(c, p, r).Allowed {
+					spent[p] += r.Cost
+				}
+			}
+		}
+	}
+	tc.split(smaller, larger)
+	tc.exclude(smaller, "b", "c")
+	spendAt(smaller)
+	tc.exclude(smaller, "d")
+	tc.exclude(larger, smaller...)
+	tc.advance(5 * time.Second)
+	spendAt(larger)
+	tc.drop = nil
+	tc.setMembers("a", "b", "c", "d", "e")
+	tc.advance(10 * time.Second)
+	r.Cost = 0
+	for p, tokens := range spent {
+		if left := tc.takeAt(tc.holderOf(p), p, r).Remaining; left != 10-tokens {
+			t.Errorf("partition %d has %d tokens left, want %d", p, left, 10-tokens)
+		}
+	}
+}
+
 // One half excludes only one voter. It is then a quorum of the other three, and does not branch.
 func TestQuotasSumAfterEvenSplitBrain(t *testing.T) {
 	tc := newTestCluster(t, "a", "b", "c", "d")
