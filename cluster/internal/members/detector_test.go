@@ -334,6 +334,24 @@ func TestLateGossipDoesNotReviveExitedMember(t *testing.T) {
 	})
 }
 
+// A member that is exiting refuses new connections while a relay still reaches it. One such round
+// must not leave the verdict to that relay, which may be exiting too.
+func TestExitTogetherWithRelay(t *testing.T) {
+	for rounds, expected := range map[int]bool{1: true, minRounds: false} {
+		bubble.Test(t, func(t *testing.T) {
+			w := newFixture(t, ports{rejects, open, drops})
+			for w.links.state(runOf(w.b)).rounds < rounds {
+				w.failFor(10*time.Millisecond, syscall.ECONNREFUSED)
+			}
+			w.set(ports{rejects, breaks, drops})
+			w.failFor(2*time.Second, protocol.ErrPeerLost)
+			if w.hasExited() != expected {
+				t.Errorf("after %d relayed rounds, b counts as exited: %t, expected %t", rounds, w.hasExited(), expected)
+			}
+		})
+	}
+}
+
 // Behind a rejecting link, the loss of the relay is not the member's exit. A refusal that the relay sees is.
 func TestExitBehindRelay(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

@@ -52,6 +52,7 @@ type link struct {
 	hasDisconnected bool // an error other than a timeout; responses on other streams do not clear it
 
 	via        protocol.Endpoint // the relay in use; zero for none
+	needsRelay bool              // minRounds consecutive rounds have reached the member only through one
 	last       probeResult
 	rounds     int       // consecutive rounds with the last result
 	since      time.Time // since when all rounds have found the member alive; zero if the last one has not
@@ -71,9 +72,13 @@ func (k *link) record(f probeResult, via protocol.Endpoint, began, now time.Time
 		return
 	case foundNothing:
 		k.since, k.isBroken = time.Time{}, k.isBroken && k.rounds < minRounds
+		if !k.needsRelay { // the relay may have reached a member that was exiting, and may have exited too
+			k.via = protocol.Endpoint{}
+		}
 		return
 	case foundRelay:
 		k.via, k.isExcluded = via, false
+		k.needsRelay = k.needsRelay || k.rounds >= minRounds
 	case foundIsolated:
 		k.via = protocol.Endpoint{}
 	}
