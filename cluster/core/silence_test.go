@@ -36,6 +36,22 @@ func TestStrictRequestsWaitForSlowReturn(t *testing.T) {
 	}
 }
 
+// A node that starts after the silent holders have lost their votes never finds them missing itself.
+func TestStrictRequestsWaitForFormerVoters(t *testing.T) {
+	s := startFive(t, false)
+	c := s.holderOf(0)
+	heir := c.parts[0].replication.get().heir.id
+	s.do("isolate", []string{string(c.Self), string(heir)})
+	s.wait("5s")
+	s.do("start", []string{"f", "g"})
+	s.wait("10s")
+	if voters := s.cores["f"].voters; voters.Votes(c.Self) || voters.Votes(heir) {
+		t.Fatal("the silent holders still vote")
+	}
+	s.do("start", []string{"h", "i", "j"})
+	s.expectStrictRequestsToWait(4 * time.Second)
+}
+
 // expectStrictRequestsToWait checks all cold partitions throughout d.
 func (s *scenarioCluster) expectStrictRequestsToWait(d time.Duration) {
 	s.t.Helper()

@@ -48,12 +48,13 @@ func (m *member) isSilent(now bucket.Instant) bool {
 func (t *Table) Silence(now bucket.Instant, viewsAgree bool) (since bucket.Instant, isActive bool) {
 	s := &t.silence
 	since = Always
+	hasNonVoter := false
 	if t.roster.inState[missing]+t.roster.inState[left] > 0 {
 		for _, m := range t.roster.all {
 			if !m.isSilent(now) {
 				continue
 			}
-			since = min(since, m.since)
+			since, hasNonVoter = min(since, m.since), hasNonVoter || m.voter.ID == ""
 			if s.isActive && (m.status.hasCopies || slices.Contains(s.returning, m)) { // it still has its copies, so its return starts over
 				s.onReturned(now, m)
 			}
@@ -65,7 +66,8 @@ func (t *Table) Silence(now bucket.Instant, viewsAgree bool) (since bucket.Insta
 	if isReturning || s.isActive && since != Always { // a restarted peer may report the silent holders anew
 		since = min(since, s.since)
 	}
-	if isReturning || since != Always && !viewsAgree { // a peer may still have the silent holders in its view
+	// A peer may still have the silent holders in its view, or may have started after they lost their votes.
+	if isReturning || since != Always && !viewsAgree || hasNonVoter {
 		t.self.status.silentFor = min(max(now.Sub(since), 1), bucket.RecoveryWait)
 	}
 	// A node that joined or stalled meanwhile has seen nobody missing.
