@@ -16,8 +16,8 @@ import (
 // node may be spending from the same buckets.
 //
 // A node branches a partition's history unless it has all spend so far and no other node
-// can continue from it. Each branch starts an era. Other copies then merge atomically, so that
-// their spend is summed: see bucket.Store.Branch.
+// can continue from it. A branch starts an era, unless a quorum has all that was replicated to it: see
+// startOrphan. Other copies then merge atomically, so that their spend is summed: see bucket.Store.Branch.
 
 // A minority records that this node may be serving without a true quorum. The others may then spend
 // independently, across a network partition or after a restart.
@@ -164,7 +164,7 @@ func (n *Core) uniqueEra(now bucket.Instant, era Term) Term {
 	return era + (rank+count-era%count)%count + count*Term(xxhash.Sum64String(string(n.Self))%eraChoices)
 }
 
-// beginBranch branches p at the first term of an era. The branch ID hashes the node name, because
+// beginBranch branches p at a new term. The branch ID hashes the node name, because
 // two bootstrapping nodes may share an era.
 func (n *Core) beginBranch(now bucket.Instant, p int, term Term) {
 	n.backlog.touched += n.Store.Len(p)

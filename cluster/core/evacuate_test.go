@@ -476,7 +476,7 @@ func TestFrozenBucketsHideNoEvacuatedCopy(t *testing.T) {
 		next := s.holderOf(p)
 		s.takeTokens(p, "k", 4)
 		s.wait("1s")
-		heir, drop := next.parts[p].replication.get().heir.id, s.drop
+		era, heir, drop := next.parts[p].term.era(), next.parts[p].replication.get().heir.id, s.drop
 		queue, _ := EvacuationOf(next).Remaining()
 		messages, _, _ := EvacuationOf(next).Pack(s.now, queue)
 		deliver := func() {
@@ -488,10 +488,7 @@ func TestFrozenBucketsHideNoEvacuatedCopy(t *testing.T) {
 		if !isSending {
 			deliver()
 		}
-		wasCold := false // a later merge would remove the mark
 		s.drop = func(from, to ring.Member, m *Message) bool {
-			_, isCold := s.cores[from].Store.Cold(p)
-			wasCold = wasCold || isCold
 			if from == first.Self && m.Kind == Handoff && first.parts[p].state == sending {
 				deliver()
 			}
@@ -501,8 +498,8 @@ func TestFrozenBucketsHideNoEvacuatedCopy(t *testing.T) {
 		s.do("repair", []string{string(first.Self)})
 		s.do("drain", []string{string(first.Self)})
 		s.wait("6s")
-		if wasCold || s.takeTokens(p, "k", 7) || messages != nil {
-			t.Errorf("during the handoff %t: the partition has started cold (%t), or lacks spend", isSending, wasCold)
+		if got := s.holderOf(p).parts[p].term.era(); got != era || s.takeTokens(p, "k", 7) || messages != nil {
+			t.Errorf("during the handoff %t: the partition has started cold (%t), or lacks spend", isSending, got != era)
 		}
 	}
 }

@@ -197,10 +197,11 @@ func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 	isExact := isComplete && own.Last.Seq > 0 && !(own.IsFromDisk && n.mayBeBehind(floor, own.Full.Term, local[inReplicas:], reported))
 	_, isUnknown := n.Store.Unknown(p)
 	mayBeOnDisk := isUnknown && n.Journal != nil // the lost copy may be only on the last holder's disk
-	isBranch := mayBeOnDisk || how != Promoted || isComplete && !isExact
-	// Even against a quorum, an excluded holder may have confirmed changes with another excluded voter as its heir.
-	mayDiverge := n.isMinority(now) || len(n.minority.dropped) > 1
-	term := n.orphanTerm(now, q, how, isExact && !isBranch && !mayDiverge && !n.lacksEra(p, own.Term()))
+	isBranch, isMinority := mayBeOnDisk || how != Promoted || isComplete && !isExact, n.isMinority(now)
+	term := n.orphanTerm(now, q, how, isExact && !isBranch && !isMinority && !n.lacksEra(p, own.Term()))
+	// An excluded holder may have confirmed changes with another excluded voter as its heir. A quorum
+	// branches too then, but stays in its era, which a successor that misses this failover must outrank.
+	mayDiverge := isMinority || len(n.minority.dropped) > 1
 	if isBranch || mayDiverge && n.Journal != nil {
 		n.beginBranch(now, p, term)
 	} else if mayDiverge { // usually just a crash, whose failover a branch would make several times as slow

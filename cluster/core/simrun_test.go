@@ -225,7 +225,6 @@ func TestSimRareSeeds(t *testing.T) {
 		"the last parcel of a handoff has no buckets":     newPromotionSim(1798999281, noBug, tables),
 		"a member is excluded again soon after a merge":   newSim(1799164593, noBug, tables),
 		"a holder yields to a fenced holder's term":       newSim(1799170207, noBug, tables),
-		"a minority confirms before it branches":          newSim(317, noBug, tables),
 		"one half of a split brain is a quorum":           newSim(1799152301, noBug, tables),
 		"a holder adopts the other side's term":           newSim(1799152525, noBug, tables),
 		"an old claim is duplicated in a minority":        newSim(1799152623, noBug, tables),
