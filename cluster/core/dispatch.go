@@ -209,6 +209,9 @@ func (n *Core) learnReply(now bucket.Instant, m *member, o Out, r *Reply) {
 		n.agreement.ConfirmHeartbeat(now, m.id, o.Sent, r.Quorum)
 	}
 	m.heardAt = max(m.heardAt, o.Sent)
+	if n.Gateway { // holders send it nothing else, so after a late reply m would seem silent until the next heartbeat
+		m.heardAt = now
+	}
 	m.epoch, m.lastEpoch, m.hasContact = r.Epoch, r.Epoch, true
 	if r.defersFailover { // its view does not count as agreed, or claimEarly would try in vain
 		m.epoch = 0

@@ -2,10 +2,12 @@ package core
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
@@ -189,5 +191,21 @@ func TestDepartedGatewayIsNotMissing(t *testing.T) {
 		if got := c.Absent(tc.now); len(got) > 0 || c.Counted() != 4 {
 			t.Errorf("%s misses %v and counts %d nodes, want none and 4", id, got, c.Counted())
 		}
+	}
+}
+
+// After a stall, gossip may drop a holder before the gateway's next heartbeat. The late reply must keep it in the view.
+func TestGatewayHearsLateReply(t *testing.T) {
+	tc := newTestCluster(t, "a", "b", "G")
+	g := tc.cores["G"]
+	tc.delay = time.Hour
+	tc.advance(3 * time.Second)
+	if g.Hears(tc.now, "a") {
+		t.Fatal("the gateway hears a silent holder")
+	}
+	first := tc.inTransit[slices.IndexFunc(tc.inTransit, func(d delayed) bool { return d.from == "G" && d.To == "a" })]
+	tc.deliver(first.from, first.Out)
+	if !g.Hears(tc.now+bucket.Instant(g.Call), "a") || g.Hears(tc.now+bucket.Instant(time.Minute), "a") {
+		t.Error("the reply does not count from its arrival until the next one is overdue")
 	}
 }
