@@ -39,6 +39,11 @@ func TestCheck(t *testing.T) {
 	forgets := func(ms int, r bucket.Request) []Call {
 		return []Call{call(ms, ms, r, allowed(9)), call(30_000, 30_000, r, allowed(9))}
 	}
+	// forgetsAt spends at b, and finds the token again at the given node and time.
+	forgetsAt := func(spentMS int, r bucket.Request, node string, ms int) []Call {
+		later := with(call(ms, ms, r, allowed(9)), func(c *Call) { c.Decisions[0].Node = node })
+		return []Call{call(spentMS, spentMS, r, allowed(9)), later}
+	}
 	rejects := []Call{call(30_000, 30_000, quota, degraded)}
 	waits := func(ms int) []Call { return []Call{call(10_000, 10_000+ms, quota, allowed(9))} }
 	twice := func(first, second bucket.Decision) []Call {
@@ -88,6 +93,7 @@ func TestCheck(t *testing.T) {
 		sixHolders = "2s start d e f; 2s admitted d e f; 2s replicated;"
 		waveEnds   = sixHolders + "8s stop d e f; 9s exited d e f;"
 		recovers   = sixHolders + "10s kill b; 10s vanish b; 12s start b; 12.5s replicated;"
+		quorumLags = "10s pause a c; 20s resume a c; 20.2s agreed; 20.2s replicated"
 		hostFails  = "10s kill b; 10s vanish b; 15s start g"
 	)
 	rejectsUntil := func(ms int) []Call { return []Call{call(ms-5000, ms, quota, degraded)} }
@@ -147,6 +153,11 @@ func TestCheck(t *testing.T) {
 		"async that the heir has":   {"", "10s slow b", forgets(8000, quota), ForgottenSpend},
 		"async, other node crashes": {"", "10s kill d", forgets(9990, quota), ForgottenSpend},
 		"async long before a crash": {"", "10s kill b", forgets(9970, quota), ForgottenSpend},
+		"async, quorum replaces b":  {"", quorumLags, forgetsAt(10_500, quota, "c", 20_100), ""},
+		"async, quorum keeps b":     {"", quorumLags, forgetsAt(10_500, quota, "b", 20_100), ForgottenSpend},
+		"async, b hands off later":  {"", quorumLags, forgetsAt(10_500, quota, "c", 30_000), ForgottenSpend},
+		"async before a pause":      {"", quorumLags, forgetsAt(5000, quota, "c", 20_100), ForgottenSpend},
+		"sync, quorum replaces b":   {"", quorumLags, forgetsAt(10_500, syncQuota, "c", 20_100), ForgottenSpend},
 		"sync before a crash":       {"", "10s kill b", forgets(9990, syncQuota), ForgottenSpend},
 		"both copies crash":         {"", "10s kill b c; 11s cold", forgets(5000, syncQuota), ""},
 		"loss without a mark":       {"", "10s kill b c", forgets(5000, syncQuota), ForgottenSpend},

@@ -370,5 +370,18 @@ func (m *model) lossesOf(k *keyHistory, c keyCall) []loss {
 			all = append(all, loss{spent: c.span, missing: span{max(f.from, c.Began), forever}})
 		}
 	}
+	for _, o := range m.outages {
+		if o.node == c.decision.Node && o.overlaps(exposed) && m.isReplacedAfter(k, o) {
+			all = append(all, loss{spent: c.span, missing: span{o.to, forever}})
+		}
+	}
 	return all
+}
+
+// isReplacedAfter reports whether another node decided for k when the quorum returned. A holder
+// whose quorum was paused was "cut off" from it, and loses "its unreplicated usage" if it "is replaced".
+func (m *model) isReplacedAfter(k *keyHistory, o *outage) bool {
+	return slices.ContainsFunc(k.checks, func(c keyCall) bool {
+		return c.isDecided() && c.decision.Node != o.node && c.to >= o.to && c.to <= m.untilHealed(o.span).to
+	})
 }
