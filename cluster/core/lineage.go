@@ -73,8 +73,8 @@ func (q *partition) attachLineage(now bucket.Instant, of *bucket.Store, pl *Parc
 	}
 }
 
-// needsFullReplica reports whether pl has changes without their lineage.
-func (pl *Parcel) needsFullReplica() bool { return pl.Chunks == 0 && len(pl.States) == 0 }
+// needsFullReplica reports whether p has changes without their lineage.
+func (p *Parcel) needsFullReplica() bool { return p.Chunks == 0 && len(p.States) == 0 }
 
 // lacksLineage reports whether msg has changes without lineage for a partial replica. If the
 // sender's view differs, they may be meant for this node's previous incarnation, and must be
