@@ -90,8 +90,11 @@ func (k *keyHistory) findMarks() {
 			}
 			continue
 		}
-		// A node that knows of no earlier term repeats its Loss.
-		if before := k.lastHeld(i); byLoss[p.Loss] == nil || p.ColdSince > before.At && before.Copies&p.Holders == 0 {
+		// A node that knows of no earlier term repeats its Loss. A handoff, which leads to the next term,
+		// only makes the same mark seem later.
+		before := k.lastHeld(i)
+		isRepeated := p.ColdSince > before.At && before.Copies&p.Holders == 0 && p.Term != before.Term+1
+		if byLoss[p.Loss] == nil || isRepeated {
 			byLoss[p.Loss] = &mark{span: span{from: k.placements[max(i-1, 0)].At}, seenAt: p.At, before: before}
 			k.marks = append(k.marks, byLoss[p.Loss])
 		}

@@ -14,9 +14,10 @@ import (
 // A Placement is a sample of where a key's bucket is.
 type Placement struct {
 	At       time.Duration
-	Holders  nodeSet // those that hold the partition and may decide; several only in a split brain
-	Copies   nodeSet // the holders, and those with a copy from the current term
-	Assigned nodeSet // its target and heir, in the view of any node that has a quorum
+	Holders  nodeSet   // those that hold the partition and may decide; several only in a split brain
+	Copies   nodeSet   // the holders, and those with a copy from the current term
+	Assigned nodeSet   // its target and heir, in the view of any node that has a quorum
+	Term     core.Term // the holder's
 
 	IsReplicated bool          // a second copy counts all of the holder's spend
 	IsCold       bool          // the holder has marked the partition as having lost buckets
@@ -47,7 +48,6 @@ type keySample struct {
 	Placement
 	key       string
 	partition ring.Partition
-	term      core.Term // the holder's
 	debt      int64
 }
 
@@ -96,7 +96,7 @@ func (r *runner) sampleHolder(p *process) {
 				continue
 			}
 			state, _ := c.Store.State(now, part, s.key)
-			_, s.term = c.Holder(s.partition)
+			_, s.Term = c.Holder(s.partition)
 			s.Holders, s.Copies, s.debt = s.Holders|node, s.Copies|node, state.Debt
 			if since, isCold := c.Store.Cold(part); isCold {
 				s.IsCold, s.IsUnknown = true, slices.Contains(unknown, part)
@@ -122,7 +122,7 @@ func (r *runner) sampleHolder(p *process) {
 
 func (s *keySample) addCopy(node nodeSet, c *core.Core, now bucket.Instant) {
 	store := c.LastCopy(s.partition)
-	if _, term := c.Holder(s.partition); store == nil || term < s.term {
+	if _, term := c.Holder(s.partition); store == nil || term < s.Term {
 		return
 	}
 	state, _ := store.State(now, int(s.partition), s.key)
