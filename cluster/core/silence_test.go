@@ -110,21 +110,25 @@ func TestStrictRequestsWaitAcrossRestartOfThirdNode(t *testing.T) {
 
 // Gossip tells the joiners of the silent pair late, so they see nobody missing.
 func TestJoinersLearnOfSilenceFromPeers(t *testing.T) {
-	s := startFive(t, false)
-	c := s.holderOf(0)
-	pair := []string{string(c.Self), string(c.parts[0].replication.get().heir.id)}
-	s.do("isolate", pair)
-	s.wait("5s")
-	s.do("start", []string{"f", "g"})
-	s.wait("7s") // they replace the pair as voters
-	s.do("start", []string{"h"})
-	joiner, view := s.cores["h"], View{Table: s.tables.table([]ring.Member{"h"})}
-	for _, id := range sortedKeys(s.hosts) {
-		view.Members = append(view.Members, s.hosts[id].Member)
-	}
-	joiner.View(s.now, view)
-	s.advance(25 * simTick)
-	if _, isSilent := joiner.roster.Silence(s.now, false); !isSilent {
-		t.Error("the joiner knows of no silence")
+	for _, isReplaced := range []bool{false, true} {
+		s := startFive(t, false)
+		c := s.holderOf(0)
+		pair := []string{string(c.Self), string(c.parts[0].replication.get().heir.id)}
+		s.do("isolate", pair)
+		s.wait("5s")
+		if isReplaced {
+			s.do("start", []string{"f", "g"})
+			s.wait("7s") // they replace the pair as voters
+		}
+		s.do("start", []string{"h"})
+		joiner, view := s.cores["h"], View{Table: s.tables.table([]ring.Member{"h"})}
+		for _, id := range sortedKeys(s.hosts) {
+			view.Members = append(view.Members, s.hosts[id].Member)
+		}
+		joiner.View(s.now, view)
+		s.advance(25 * simTick)
+		if _, isSilent := joiner.roster.Silence(s.now, false); !isSilent {
+			t.Errorf("the pair is replaced: %t, and the joiner knows of no silence", isReplaced)
+		}
 	}
 }
