@@ -16,6 +16,7 @@ import (
 
 	"google.golang.org/grpc/credentials"
 
+	"github.com/noriahq/noria/transport/internal/keyexchange"
 	"github.com/noriahq/noria/transport/watch"
 )
 
@@ -247,6 +248,7 @@ func (m *Mesh) Credentials(c credentials.TransportCredentials) credentials.Trans
 func (m *Mesh) Client() *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
+		CurvePreferences:   keyexchange.ForPeers(),
 		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection verifies the certificate, without a host name
 		VerifyConnection: func(s tls.ConnectionState) error {
 			if _, err := verifyChain(s.PeerCertificates, m.current.Load().roots, x509.ExtKeyUsageServerAuth, m.config.Now()); err != nil {

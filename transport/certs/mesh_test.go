@@ -173,6 +173,28 @@ func TestMeshAuthenticatesBothEnds(t *testing.T) {
 	}
 }
 
+// A client generates no costly P-384 key unless the server asks for it, which takes a second round trip.
+func TestMeshKeyExchange(t *testing.T) {
+	m := newMesh(t, newAuthority(t), "a")
+	for curve, needsRetry := range map[tls.CurveID]bool{
+		tls.X25519MLKEM768: false, tls.X25519: false,
+		tls.SecP256r1MLKEM768: true, tls.SecP384r1MLKEM1024: true, tls.CurveP256: true, tls.CurveP384: true, tls.CurveP521: true,
+	} {
+		server, err := m.Server().GetConfigForClient(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		server.CurvePreferences = []tls.CurveID{curve}
+		c, _, err, serverErr := handshake(m.Client(), server)
+		if err != nil || serverErr != nil {
+			t.Fatalf("%v: %v, %v", curve, err, serverErr)
+		}
+		if got := c.ConnectionState().HelloRetryRequest; got != needsRetry {
+			t.Errorf("%v: the client sent a second hello: %t, expected %t", curve, got, needsRetry)
+		}
+	}
+}
+
 func TestNamePatterns(t *testing.T) {
 	ca := newAuthority(t)
 	for _, c := range []struct {

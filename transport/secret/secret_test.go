@@ -7,12 +7,14 @@ import (
 	"errors"
 	"net"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
@@ -199,4 +201,33 @@ func TestCertificatesIgnoreClock(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A client generates no costly P-384 key unless the server asks for it, which takes a second round trip.
+func TestKeyExchange(t *testing.T) {
+	client, listener := mustDerive(t, first, "").peers, bufconn.Listen(1<<16)
+	for curve, needsRetry := range map[tls.CurveID]bool{tls.X25519MLKEM768: false, tls.X25519: false, tls.CurveP384: true} {
+		var dialing sync.WaitGroup
+		dialing.Go(func() {
+			if conn, err := listener.Dial(); err == nil {
+				_, _, _ = client.ClientHandshake(t.Context(), "peer", conn) // the server ends it
+			}
+		})
+		conn, err := listener.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		server := tls.Server(conn, &tls.Config{
+			CurvePreferences: []tls.CurveID{curve},
+			GetCertificate:   func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, errors.ErrUnsupported },
+		})
+		if err := server.Handshake(); !errors.Is(err, errors.ErrUnsupported) {
+			t.Errorf("%v: the handshake failed before it needed a certificate: %v", curve, err)
+		}
+		if got := server.ConnectionState().HelloRetryRequest; got != needsRetry {
+			t.Errorf("%v: the client sent a second hello: %t, expected %t", curve, got, needsRetry)
+		}
+		conn.Close()
+		dialing.Wait()
+	}
 }

@@ -15,6 +15,8 @@ import (
 
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/noriahq/noria/transport/internal/keyexchange"
 )
 
 // handshakeRecord is the first byte from a TLS client. A plaintext peer begins with the "P" of the HTTP/2 preface.
@@ -63,6 +65,7 @@ func newTLS(values []string, ownContext, otherContext string) (credentials.Trans
 	}
 	return credentials.NewTLS(&tls.Config{
 		MinVersion:             tls.VersionTLS13,
+		CurvePreferences:       keyexchange.ForPeers(),
 		Certificates:           []tls.Certificate{{Certificate: [][]byte{certificate}, PrivateKey: key}},
 		ClientAuth:             tls.RequireAnyClientCert,
 		SessionTicketsDisabled: true,
