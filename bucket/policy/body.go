@@ -67,9 +67,9 @@ func (r *Route) ReadBody(a *Attributes, content io.Reader) (b *Body, consumed []
 	return &Body{fields: fields}, consumed, err
 }
 
-// absentBody returns the fields of a request without a body. The query supplies them to a loose route for other methods.
+// absentBody returns the fields of a request without a body. The query supplies them to a route for other methods.
 func (r *Route) absentBody(a *Attributes) *Body {
-	if r.Loose && !r.hasMethod(a.Method) {
+	if !r.Strict && !r.hasMethod(a.Method) {
 		return &Body{bodyfield.OfQuery(a.Query), true}
 	}
 	fields, _, _ := bodyfield.Read(a.Header, a.Query, nil) // only reading content can fail

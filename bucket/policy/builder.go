@@ -18,6 +18,7 @@ type builder struct {
 	*decoder
 	policy    *Policy
 	limits    map[string]*Limit
+	anonymous string   // identities.anonymous: "allow", "deny", or "" if it is not set
 	headerPos position // of identities.header
 	limitRefs []limitRef
 	routes    []*Route // routes without errors
@@ -43,8 +44,9 @@ type limitRef struct {
 func (a *builder) topFields() []field {
 	p := a.policy
 	return []field{
-		listField("trusted_proxies", "proxies trusted to report the client address and caller identity",
-			valueSpec{kind: "network"}, &p.TrustedProxies, "", parseNetwork),
+		whenSet(listField("trusted_proxies",
+			"proxies trusted to report the client address and caller identity, or [] for none (default: required beyond loopback if limits use client.ip)",
+			valueSpec{kind: "network"}, &p.TrustedProxies, "", parseNetwork), &p.StatesProxies),
 		omitFromHashIf(scalarField("client_header",
 			"header that carries the client address, such as Forwarded, X-Real-IP, CF-Connecting-IP or True-Client-IP",
 			headerSchema(), &p.ClientHeader, forwardedFor, parseHeaderName), forwardedFor),
@@ -75,7 +77,7 @@ func (a *builder) topFields() []field {
 		{
 			name: "routes", usage: "routes by name", placeholder: "NAME", checkName: checkName,
 			entry: func(name value) ([]field, func(position)) {
-				r := &Route{Name: name.text}
+				r := &Route{Name: name.text, index: len(p.Routes)}
 				p.Routes = append(p.Routes, r)
 				if a.routePos == nil {
 					a.routePos = map[*Route]position{}
@@ -104,10 +106,6 @@ func (a *builder) checkSections() {
 		a.addErrorf(position{},
 			"client_header is %s, which is only accepted from trusted_proxies; add at least one network there", p.ClientHeader)
 	}
-	if ids := p.Identities; ids.DenyAnonymous && ids.Keys == nil && ids.JWT == nil && ids.Header == nil {
-		a.addErrorf(position{},
-			"identities.anonymous is deny, but callers have no way to authenticate: add keys, jwt or header to identities")
-	}
 	p.Identities.Tiers, p.Identities.OtherTiers, p.Identities.TierWords = tiersOf(p.Limits), fallbackTiers(p.Limits), tierLiterals(p.Limits)
 	p.Identities.tierRefs = tierRefsOf(p)
 	if p.Identities.AnonymousTier == "" {
@@ -125,6 +123,10 @@ func (a *builder) checkSections() {
 		if err := p.table.add(r); err != nil {
 			a.addError(a.routePos[r], err)
 		}
+	}
+	if len(a.errs) == 0 { // an incomplete policy would cause false errors
+		a.resolveAnonymous()
+		a.checkGuards()
 	}
 }
 

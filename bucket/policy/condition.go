@@ -28,6 +28,8 @@ type condition struct {
 	program cel.Program
 	uses    []string               // the body-derived attributes that it reads
 	logged  [numCauses]atomic.Bool // by cause: LogLevel has seen such a failure
+
+	spellings
 }
 
 func (p *Policy) conditions() (all []*condition) {
@@ -130,6 +132,7 @@ func (a *builder) compileCondition(owner, s string) (*condition, error) {
 			c.uses = append(c.uses, ref.Name)
 		}
 	}
+	c.spellings = spellingsOf(c)
 	return c, nil
 }
 

@@ -90,7 +90,7 @@ func (i *Identities) DoubtTestedTiers(ofKeys []string) (all []string) {
 	}
 	known := slices.Concat(i.Tiers, ofKeys, []string{i.AnonymousTier, ""})
 	for _, t := range i.tierRefs {
-		// lintLiterals reports the last case
+		// whyUnlikely reports the last case
 		if t.negated || t.pattern != nil || slices.Contains(known, t.text) || i.whyNoTier(equals, t.text) != "" {
 			continue
 		}

@@ -6,36 +6,27 @@ import (
 	"net/url"
 	"regexp"
 	"slices"
-	"strings"
 
-	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy/strict"
 )
 
-// lintAnonymous warns if anonymous callers can use a route's credential without an explicit opt-in.
-func (p *Policy) lintAnonymous() []string {
-	ids := p.Identities
-	if ids.DenyAnonymous || ids.AllowAnonymous {
-		return nil
+// OpenCredentials describes the routes whose credential anyone can use without an explicit
+// "anonymous: allow", with the fix, or returns "". It is an error for a gateway beyond loopback.
+func (p *Policy) OpenCredentials() string {
+	if p.Identities.hasSource() || p.Identities.AllowAnonymous {
+		return ""
 	}
 	var open []string
 	for _, r := range p.Routes {
-		denies := func(l *Limit) bool { return l.deniesAnonymous() && r.appliesToAllUpstreams(l) }
-		if what := r.credential(); what != "" && !slices.ContainsFunc(r.Limits, denies) {
+		if what := r.credential(); what != "" && r.anonymous == "" {
 			open = append(open, fmt.Sprintf("%s (%s)", r.Name, what))
 		}
 	}
 	if len(open) == 0 {
-		return nil
+		return ""
 	}
-	who, want := "callers without a key or token are admitted and", "identities.anonymous: deny"
-	if ids.Keys == nil && ids.JWT == nil && ids.Header == nil {
-		who, want = "anyone who can reach the gateway", "identities with keys, jwt or header, and anonymous: deny"
-	}
-	return []string{
-		fmt.Sprintf("%s can use the credential of route %s; set %s, or identities.anonymous: allow if this is intended",
-			who, abbreviateList(open), want),
-	}
+	return fmt.Sprintf("anyone who can reach the gateway can use the credential of route %s; "+
+		"set identities with keys, jwt or header, or identities.anonymous: allow if this is intended", abbreviateList(open))
 }
 
 // lintUnlimited warns about routes with a credential but no limits field.
@@ -53,13 +44,6 @@ func (p *Policy) lintUnlimited() []string {
 		fmt.Sprintf("route %s has no limits, so callers have unlimited use of its upstreams; add limits, or set limits: [] if this is intended",
 			abbreviateList(open)),
 	}
-}
-
-// deniesAnonymous reports whether l provably rejects every anonymous request.
-func (l *Limit) deniesAnonymous() bool {
-	amount, _ := l.amountFor(l.anonymous)
-	always := l.when == nil || strings.TrimSpace(l.when.String()) == "identity.anonymous"
-	return amount.Window == bucket.DenyAll && always && !l.Shadow && !l.Unit.countsUsage() && !l.readsBody()
 }
 
 var (

@@ -74,6 +74,14 @@ func (d *decoder) readFields(table []field, n *strict.Node, path []string) {
 
 // readField decodes one field. given.Value is nil if the file omits it.
 func (d *decoder) readField(f field, given strict.Field, path []string) {
+	if f.onSet != nil {
+		used := len(d.known)
+		defer func(onSet func()) {
+			if given.Value != nil || len(d.known) > used {
+				onSet()
+			}
+		}(f.onSet)
+	}
 	switch {
 	case f.setScalar != nil:
 		d.readValue(f, given.Value, path)

@@ -24,6 +24,34 @@ func (d *decoder) addErrorf(at position, format string, args ...any) {
 	d.addError(at, fmt.Errorf(format, args...))
 }
 
+// positionOf returns the position of the field at path, or of its deepest parent that the file has.
+func (d *decoder) positionOf(path ...string) (at position) {
+	n := d.root
+	for _, name := range path {
+		i := -1
+		if n != nil {
+			i = slices.IndexFunc(n.Fields, func(f strict.Field) bool { return f.Name == name })
+		}
+		if i < 0 {
+			return at
+		}
+		at, n = namePos(n.Fields[i]), n.Fields[i].Value
+	}
+	return at
+}
+
+// addErrorIn records an error about the field at a dotted path of names that have no dots themselves.
+func (d *decoder) addErrorIn(path, format string, args ...any) {
+	var at position
+	if len(d.errs) < maxReported {
+		at = d.positionOf(strings.Split(path, ".")...)
+	}
+	d.addErrorf(at, format, args...)
+}
+
+// maxReported bounds the errors whose position is looked up, which takes a scan of the file.
+const maxReported = 10 * maxErrors
+
 // hiddenField is the message for a field name that may be part of a secret.
 const hiddenField = "%s has an invalid field (not shown): use NAME: VALUE, and quote values that contain a comma"
 

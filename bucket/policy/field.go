@@ -32,7 +32,8 @@ type field struct {
 	// pair, if set, lets a list be written as a mapping. It gets each entry after setList has got their names.
 	pair func(name string, v value) error
 
-	needsItems bool // an empty list is an error
+	needsItems bool   // an empty list is an error
+	onSet      func() // if not nil, it is called if the file or a variable has the field
 
 	section     func() (fields []field, use func(at position))         // a nested mapping; use runs after it is read, if present
 	optional    bool                                                   // an absent section differs from one with all defaults
@@ -61,6 +62,12 @@ func hashedAs(f field, canon, before string) field {
 		}
 		return set, true
 	}
+	return f
+}
+
+// whenSet returns f, which also sets *isSet if the file or a variable has it.
+func whenSet(f field, isSet *bool) field {
+	f.onSet = func() { *isSet = true }
 	return f
 }
 

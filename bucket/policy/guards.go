@@ -6,7 +6,7 @@ import (
 	"cel.dev/cel-go/common/types"
 )
 
-// A route's guards are what can reject a request on it: its limits, and the checks of its kind.
+// A route's guards are what can reject a request on it: its need for credentials, its limits, and the checks of its kind.
 
 // Enforces reports whether a request that r serves can also be held to the guards of other. That is
 // impossible if those need a scheduler, or content, that r does not have or read.
@@ -34,17 +34,29 @@ func (r *Route) canCharge(l *Limit, owner *Route) bool {
 	return true
 }
 
-// Covers reports whether every request that satisfies the limits of g also satisfies those of
+// Covers reports whether every request that satisfies the guards of g also satisfies those of
 // other, in the same buckets, whatever its caller, headers and body. The two are routings of one
 // request with different paths, and a has its Host, Method and Query.
 func (g Routing) Covers(other Routing, a Attributes) bool {
 	have := g.pathGuards(a)
+	if other.deniesAnonymous() && !g.deniesAnonymous() {
+		return false
+	}
 	for need := range other.pathGuards(a) {
 		if always := (pathGuard{limit: need.limit, key: need.key}); !have[need] && !have[always] {
 			return false
 		}
 	}
 	return true
+}
+
+func (g Routing) deniesAnonymous() bool {
+	for reading := range g.All() {
+		if reading.Route.DenyAnonymous {
+			return true
+		}
+	}
+	return false
 }
 
 // A pathGuard is an enforced limit that may apply, with what a reading contributes to it.

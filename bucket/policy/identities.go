@@ -12,11 +12,10 @@ type Identities struct {
 	// AnonymousTier is the tier of anonymous callers. Default: "anonymous".
 	AnonymousTier string
 
-	// DenyAnonymous rejects anonymous callers.
+	// DenyAnonymous is the default of Route.DenyAnonymous. Default: true if there is any source.
 	DenyAnonymous bool
 
-	// AllowAnonymous records an explicit "anonymous: allow". That is the default, but stating it
-	// silences the warning about exposed credentials. Policy.Hash ignores it.
+	// AllowAnonymous records an explicit "anonymous: allow". Policy.Hash ignores it.
 	AllowAnonymous bool
 
 	// SharedIDs makes tokens and Header share the buckets of an API key with the same ID. See
@@ -37,6 +36,9 @@ type Identities struct {
 
 	tierRefs []tierRef
 }
+
+// hasSource reports whether callers have a way to authenticate.
+func (i *Identities) hasSource() bool { return i.Keys != nil || i.JWT != nil || i.Header != nil }
 
 // Keys configures API keys, which are created at run time or listed in a file.
 type Keys struct {

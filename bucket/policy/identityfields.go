@@ -29,7 +29,7 @@ func (a *builder) identityFields(to *Identities) []field {
 			name: "header", usage: "identity headers set by a trusted proxy", optional: true,
 			section: func() ([]field, func(position)) { return a.trustedHeaderFields(to) },
 		},
-		anonymousField(to),
+		a.anonymousField(to),
 		omitFromHashIf(scalarField("shared_ids",
 			"whether a token or trusted header with the same ID as an API key shares that key's buckets",
 			valueSpec{kind: "bool", boolean: true},
@@ -37,25 +37,6 @@ func (a *builder) identityFields(to *Identities) []field {
 		scalarField("anonymous_tier", "tier for anonymous callers",
 			valueSpec{kind: "tier", maxBytes: maxName}, &to.AnonymousTier, anonymousTier, parseLabel),
 	}
-}
-
-// anonymousField also records whether "allow" was explicit.
-func anonymousField(to *Identities) field {
-	f := scalarField("anonymous", "whether anonymous callers are admitted and can use the route's credentials",
-		valueSpec{kind: "word", enum: []string{"allow", "deny"}},
-		&to.DenyAnonymous, "allow", allowOrDeny)
-	set := f.setScalar
-	f.setScalar = func(v value) error {
-		err := set(v)
-		to.AllowAnonymous = !to.DenyAnonymous
-		return err
-	}
-	return omitFromHashIf(f, "false")
-}
-
-func allowOrDeny(s string) (deny bool, err error) {
-	word, err := strict.Choice("allow", "deny")(s)
-	return word == "deny", err
 }
 
 func (a *builder) keyFields(to *Identities) ([]field, func(position)) {
@@ -120,7 +101,7 @@ func parseHeaderOrParameter(s string) (string, error) {
 }
 
 func (a *builder) jwtFields(to *Identities) ([]field, func(position)) {
-	j := &JWT{}
+	j, statesAudience := &JWT{}, false
 	table := []field{
 		scalarField("header", "header that carries the token (default: Authorization, as a bearer token)",
 			headerSchema(), &j.Header, "", parseHeaderName),
@@ -129,8 +110,8 @@ func (a *builder) jwtFields(to *Identities) ([]field, func(position)) {
 		scalarField("refresh", "key set refresh interval",
 			valueSpec{kind: "duration"}, &j.Refresh, "5m", parseDuration(10*time.Second, 24*time.Hour)),
 		scalarField("issuer", "required token issuer (default: any)", valueSpec{kind: "text"}, &j.Issuer, "", strict.Text),
-		listField("audience", "accepted audiences; a token must match one (default: any)",
-			valueSpec{kind: "text"}, &j.Audience, "", strict.Text),
+		whenSet(listField("audience", "accepted audiences, of which a token must match one, or [] for any (required)",
+			valueSpec{kind: "text"}, &j.Audience, "", strict.Text), &statesAudience),
 		hashedAs(listField("algorithms", "accepted signature algorithms", valueSpec{kind: "algorithm", enum: Algorithms()},
 			&j.Algorithms, strings.Join(asymmetricAlgorithms(), ", "), strict.Choice(Algorithms()...)),
 			fmt.Sprintf("%q", slices.Sorted(slices.Values(asymmetricAlgorithms()))), `["ES256" "EdDSA" "RS256"]`),
@@ -150,6 +131,9 @@ func (a *builder) jwtFields(to *Identities) ([]field, func(position)) {
 			a.addErrorf(at, "identities.jwt requires either jwks_file or jwks_url")
 		case len(j.Algorithms) == 0:
 			a.addErrorf(at, "identities.jwt.algorithms is empty, so every token is rejected; list at least one algorithm")
+		case !statesAudience:
+			a.addErrorf(at, "identities.jwt requires audience, or it would accept tokens that were signed for other services; "+
+				"set it to the aud claim of this API's tokens, or to [] to accept any")
 		}
 	}
 }

@@ -85,8 +85,6 @@ type Limit struct {
 	when     *condition              // nil if the limit always applies
 	weights  weightTable             // empty if those of the route apply
 
-	monthLike string // an amount whose period may be meant as months, or ""
-
 	scheduler     *Scheduler // nil if no scheduler lists the limit
 	isPerUpstream bool       // upstreams list the limit, instead of the scheduler itself
 	anonymous     string     // tier of anonymous callers

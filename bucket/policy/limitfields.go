@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -90,11 +91,15 @@ func parseMessage(s string) (string, error) {
 	return s, nil
 }
 
+// upperCaseM matches the unit M in an amount. It means minutes here, but months in many other tools.
+var upperCaseM = regexp.MustCompile(`[/\s]\d*M\b`)
+
 func (l *Limit) parseAmount(s string) (bucket.Limit, error) {
-	if upperCaseM.MatchString(s) {
-		l.monthLike = s
+	amount, err := l.Unit.parseAmount(s)
+	if err == nil && upperCaseM.MatchString(s) {
+		err = errors.New(`M could mean minutes or months; write m for minutes, or "30d" or "quota AMOUNT per month" for a month`)
 	}
-	return l.Unit.parseAmount(s)
+	return amount, err
 }
 
 // ParseAmount parses a tier's amount in unit u. "unlimited" yields the zero Limit.

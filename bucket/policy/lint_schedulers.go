@@ -11,9 +11,7 @@ import (
 // requests must leave unused. A limit with "learn" follows the provider's rate limit headers.
 
 func (p *Policy) lintSchedulers() (all []string) {
-	isUsed := map[*Scheduler]bool{}
 	for _, r := range p.Routes {
-		isUsed[r.Scheduler] = true
 		for _, l := range r.Limits {
 			if warning := r.lintScheduled(l); warning != "" {
 				all = append(all, warning)
@@ -21,20 +19,12 @@ func (p *Policy) lintSchedulers() (all []string) {
 		}
 	}
 	for _, s := range p.Schedulers {
-		if !isUsed[s] && len(p.Routes) > 0 {
-			all = append(all, fmt.Sprintf("no route uses scheduler %s, so it has no effect; set scheduler: %[1]s on a route", s.Name))
-		}
 		if len(s.tenant) > 0 &&
 			!slices.ContainsFunc(s.tenant, func(t part) bool { return t.attr != partConstant && !slices.Contains(s.parts, t) }) {
 			all = append(all, fmt.Sprintf("scheduler %s has one queue per key, and each has only one tenant; to share a limit between tenants, remove %s from its key",
 				s.Name, s.tenant))
 		}
 		all = slices.Concat(all, s.lintHeaders(&p.Identities), s.lintSpare())
-		if s.low != nil {
-			for _, warning := range p.lintLiterals(s.low) {
-				all = append(all, fmt.Sprintf("the condition of scheduler %s %s", s.Name, warning))
-			}
-		}
 	}
 	return all
 }
@@ -70,9 +60,6 @@ func (r *Route) lintScheduled(l *Limit) string {
 	isUnweighted := l.weights.main == nil && len(r.LLM.Weights) == 0
 	switch {
 	case l.scheduler == nil:
-	case !r.Schedules(l):
-		return fmt.Sprintf("route %s uses limit %s without its scheduler, so its requests bypass the queue; set scheduler: %s on the route",
-			r.Name, l.Name, l.scheduler.Name)
 	case l.Learn == "input-tokens" && isUnweighted:
 		return fmt.Sprintf("limit %s learns input-tokens, but also counts output on route %s; set weights: {default: {output: 0}} on the limit",
 			l.Name, r.Name)

@@ -11,26 +11,51 @@ import (
 	"github.com/noriahq/noria/bucket/internal/bodyfield"
 )
 
-// Applications often treat /login, /LOGIN and /login.json alike. A loose route matches all such
-// variants, so that clients cannot evade its limits by respelling a request.
+// Applications often treat /login, /LOGIN and /login.json alike. A route's guards apply to all such
+// variants, so that clients cannot evade them by respelling a request.
 
-// A candidate is a loose route whose path matches that of a request.
-type candidate struct {
-	*Route
-	respelled string      // the route's path, with the request's parameter values
-	matched   lenientPath // the request's path
+// index derives what loose matching needs from r, whose limits and upstreams are complete.
+func (t *routeTable) index(r *Route) {
+	r.foldedPath, r.destinations = strings.TrimSuffix(foldCase(r.Path), "/"), r.findDestinations()
+	r.dependsOnMethod = r.Loose || len(r.Methods) > 0
+	for _, method := range r.Methods {
+		setEntry(&t.methods, method, true)
+	}
+	for _, l := range r.Limits {
+		r.dependsOnMethod = r.dependsOnMethod || !l.Clear.IsZero() || l.Uses("method")
+		for _, p := range l.parts {
+			if p.attr == partBody {
+				r.keyFields = append(r.keyFields, p.name)
+			}
+		}
+		if l.when != nil {
+			for _, method := range l.when.methods {
+				setEntry(&t.methods, method, true)
+			}
+		}
+	}
 }
 
-// appendCandidates appends the loose routes that match u's path, for any host and method.
-func (t *routeTable) appendCandidates(dst []candidate, u *url.URL) []candidate {
-	if len(t.loose) == 0 {
-		return dst
-	}
+// A candidate is a route whose host and path loosely match those of a request.
+type candidate struct {
+	*Route
+	respelled  string      // the route's path, with the request's parameter values
+	hasSubpath bool        // the request's path continues below that
+	matched    lenientPath // the request's path
+}
+
+// appendCandidates appends the candidates for any method, in file order for each lenient path.
+func (t *routeTable) appendCandidates(dst []candidate, host string, u *url.URL) []candidate {
 	paths := lenientPaths(u)
 	for _, path := range slices.Compact(paths[:]) {
-		for _, r := range t.loose {
-			if respelled, _, ok := r.matchLoosely(path); ok {
-				dst = append(dst, candidate{r, respelled, path})
+		routes := make([]*Route, 0, 8) // on the stack
+		for tree := range t.folded.trees(host) {
+			routes = tree.appendFolded(routes, path.folded)
+		}
+		slices.SortFunc(routes, func(a, b *Route) int { return a.index - b.index })
+		for _, r := range slices.Compact(routes) {
+			if respelled, subpath, ok := r.matchLoosely(path); ok {
+				dst = append(dst, candidate{r, respelled, len(subpath) > len("/"), path})
 			}
 		}
 	}
@@ -41,23 +66,38 @@ func (t *routeTable) appendCandidates(dst []candidate, u *url.URL) []candidate {
 type looseRequest struct {
 	host, method, query string
 	hasBody             bool
-	exact               *Route // the route that matches exactly, or nil
+	exact               *Route // the route that matches exactly with method, or nil
+	sentTo              *Route // the exact route without any method override, or nil
 }
 
-// matches reports whether c matches q loosely. Only q's exact route can keep q from c, so making a
+// matches reports whether c's guards apply to q. Only q's exact route can keep q from c, so making a
 // route loose never takes a request from the guards of another.
 func (t *routeTable) matches(c candidate, q looseRequest) bool {
-	if e := q.exact; e != nil && e != c.Route && e.precedes(c, q) {
+	method := q.method
+	switch {
+	case c.Strict, q.exact != nil && q.exact != c.Route && q.exact.precedes(c, q):
+		return false
+	case !c.Loose && q.sentTo != nil && !c.sharesApplication(q.sentTo):
+		return false
+	case c.hasMethod(method):
+	case c.takesOtherMethod(q):
+		method = c.Methods[0]
+	default:
 		return false
 	}
-	method := q.method
-	if !c.hasMethod(method) {
-		if !q.hasBody && !c.hasFieldIn(q.query) {
-			return false
-		}
-		method = c.Methods[0]
-	}
-	return t.find(q.host, method, c.respelled) == c.Route // the host matches, and has no route that is more specific
+	return t.find(q.host, method, c.respelled) == c.Route // no other route is more specific
+}
+
+// takesOtherMethod reports whether q may reach the handler of c, although c does not list its method.
+// By default, that holds only for the handler of a form, such as a login, at the route's own path.
+func (c candidate) takesOtherMethod(q looseRequest) bool {
+	isForm := len(c.keyFields) > 0 && !c.hasSubpath && (c.hasMethod("POST") || c.hasMethod("PUT") || c.hasMethod("PATCH"))
+	return (c.Loose || isForm) && (q.hasBody || c.hasKeyField(&Body{fields: bodyfield.OfQuery(q.query)}))
+}
+
+// hasKeyField reports whether b may have a field that a key of r reads.
+func (r *Route) hasKeyField(b *Body) bool {
+	return slices.ContainsFunc(r.keyFields, func(name string) bool { return !b.lacks(name) })
 }
 
 // matchLoosely returns r's path with the request's parameter values, and the subpath, which is ""
@@ -66,11 +106,17 @@ func (r *Route) matchLoosely(path lenientPath) (respelled, subpath string, ok bo
 	if r.PathParams != nil {
 		return r.fillPath(path)
 	}
-	rest, ok := strings.CutPrefix(path.folded, strings.TrimSuffix(foldCase(r.Path), "/"))
-	if strings.HasPrefix(rest, ".") {
+	rest, ok := strings.CutPrefix(path.folded, r.foldedPath)
+	if r.isFormatSuffix(rest) {
 		rest = ""
 	}
 	return r.Path, rest, ok && (rest == "" || rest[0] == '/')
+}
+
+// isFormatSuffix reports whether the rest of a path after r's is a suffix such as .json. By default
+// it must end the path, because /v1.1/users does not lead to the handlers of /v1.
+func (r *Route) isFormatSuffix(rest string) bool {
+	return strings.HasPrefix(rest, ".") && (r.Loose || !strings.Contains(rest, "/"))
 }
 
 // precedes reports whether r, which matches q, keeps q from c: it has a more specific host or path,
@@ -93,14 +139,6 @@ func (r *Route) hasMethod(method string) bool {
 	return len(r.Methods) == 0 || slices.Contains(r.Methods, method) || method == "HEAD" && slices.Contains(r.Methods, "GET")
 }
 
-// hasFieldIn reports whether a raw query has a field that a key of r reads from the body.
-func (r *Route) hasFieldIn(query string) bool {
-	b := Body{fields: bodyfield.OfQuery(query)}
-	return slices.ContainsFunc(r.Limits, func(l *Limit) bool {
-		return slices.ContainsFunc(l.parts, func(p part) bool { return p.attr == partBody && !b.lacks(p.name) })
-	})
-}
-
 var pathParameters = regexp.MustCompile(`;[^/]*`)
 
 // A lenientPath is a request's path as lenient servers read it: with slashes for backslashes, and
@@ -112,7 +150,7 @@ type lenientPath struct {
 
 // lenientPaths returns two paths, because servers strip parameters before or after decoding escapes.
 func lenientPaths(u *url.URL) [2]lenientPath {
-	if !strings.ContainsFunc(u.Path, func(r rune) bool { return r == ';' || r == '\\' || isBlank(r) }) {
+	if !needsTrimming(u.Path) {
 		path := newLenientPath(u.Path)
 		return [2]lenientPath{path, path}
 	}
@@ -123,6 +161,11 @@ func lenientPaths(u *url.URL) [2]lenientPath {
 func newLenientPath(path string) lenientPath {
 	path = cleanPath(path)
 	return lenientPath{path, foldCase(path)}
+}
+
+// needsTrimming reports whether trimSegments may change path.
+func needsTrimming(path string) bool {
+	return strings.ContainsFunc(path, func(r rune) bool { return r == ';' || r == '\\' || isBlank(r) })
 }
 
 // trimSegments splits path at backslashes too, and removes parameters and surrounding whitespace.
@@ -145,16 +188,18 @@ func isBlank(r rune) bool {
 	return r <= ' ' || r >= unicode.MaxASCII && (unicode.IsSpace(r) || unicode.In(r, unicode.Cc, unicode.Cf))
 }
 
-// Respell returns the normalized path that limits see, and whether u has exactly the configured
-// path. On a Loose route, all variants become r.Path, so none gets its own bucket or evades a
-// condition. Parameters keep their values. Other routes use u.Path, and take braces literally for isExact.
+// Respell returns the path that r's limits see, and whether u has exactly the configured path. Other
+// spellings become r.Path, so none gets its own bucket or evades a condition. Parameters keep their
+// values. Only a Loose route changes a path that it matches exactly; others take braces literally for isExact.
 func (r *Route) Respell(u *url.URL) (path string, isExact bool) {
-	if r.Loose && r.PathParams != nil {
-		return r.respellParams(u)
-	}
 	isExact = u.RawPath == "" && u.Path == r.ExactPath
-	if !r.Loose || isExact {
+	switch {
+	case r.Strict, !r.Loose && r.hasPath(u.Path):
 		return u.Path, isExact
+	case !r.Loose, r.PathParams != nil:
+		return r.respellSegments(u)
+	case isExact:
+		return u.Path, true
 	}
 	if rest, ok := strings.CutPrefix(cleanPath(u.Path), r.Path+"/"); ok {
 		return r.Path + "/" + strings.ReplaceAll(rest, `\`, "/"), false
@@ -167,7 +212,8 @@ func (r *Route) Respell(u *url.URL) (path string, isExact bool) {
 	return u.Path, false
 }
 
-func (r *Route) respellParams(u *url.URL) (path string, isExact bool) {
+// respellSegments is Respell without a change of case below r's path.
+func (r *Route) respellSegments(u *url.URL) (path string, isExact bool) {
 	for _, lenient := range lenientPaths(u) {
 		if filled, subpath, ok := r.fillPath(lenient); ok {
 			trailingSlash := strings.TrimPrefix(r.ExactPath, r.Path)
@@ -181,9 +227,8 @@ func (r *Route) respellParams(u *url.URL) (path string, isExact bool) {
 // reading, and on a Loose route the exact path and a listed method, because other requests might
 // reach a page that checks no password.
 func (r *Route) MayClear(a *Attributes) bool {
-	if len(a.Others) > 0 {
+	if len(a.Others) > 0 || !r.Strict && (a.IsOverridden || !a.Body.lacks(methodField)) {
 		return false
 	}
-	isListed := len(r.Methods) == 0 || slices.Contains(r.Methods, a.Method)
-	return !r.Loose || a.IsExactPath && isListed && a.Body.lacks(methodField) && len(methodOverrides(a.Header, a.Query)) == 0
+	return !r.Loose || a.IsExactPath && (len(r.Methods) == 0 || slices.Contains(r.Methods, a.Method))
 }

@@ -53,34 +53,50 @@ func (r *Route) collectReading(q request, m *Met, first int, early bool) (evalEr
 		}
 		q.effectiveTier, q.invalid = granted, nil
 		configured := amount
-		if m.Overrides != nil && m.Overrides.Has(l) {
-			begin := len(m.keys)
-			m.keys = l.appendKey(m.keys, &q)
-			amount = m.Overrides.Amount(l, string(m.keys[begin:]), q.tier, configured)
-			m.keys = m.keys[:begin]
-		}
+		amount = m.amountOf(l, &q, configured)
 		if amount == (bucket.Limit{}) || !l.appliesTo(q.Message, amount) {
 			continue
 		}
+		seen := q
 		if l.when != nil {
-			is, err := l.when.eval(q)
+			is, err := l.when.evalSpellings(&seen)
 			if invalid, ok := errors.AsType[*BodyError](err); ok {
-				q.invalid = invalid
+				seen.invalid = invalid
 			} else if err != nil {
 				evalErr = errors.Join(evalErr, err)
 			} else if !is {
 				continue
 			}
 		}
-		keys := l.appendKey(m.keys, &q)
-		if q.invalid == nil && (!mayRepeat || !m.repeats(first, l, &q, keys)) {
+		isRespelled := seen.Attributes != q.Attributes
+		if isRespelled { // the key may have changed
+			if amount = m.amountOf(l, &seen, configured); amount == (bucket.Limit{}) {
+				continue
+			}
+		}
+		keys := l.appendKey(m.keys, &seen)
+		if seen.invalid == nil && (!mayRepeat || !m.repeats(first, l, &seen, keys)) {
 			m.keys = keys
-			m.matched = append(m.matched, matchedLimit{limit: l, route: q.route, bucket: amount, end: len(keys), isOverridden: amount != configured})
+			m.matched = append(m.matched, matchedLimit{
+				limit: l, route: q.route, bucket: amount, end: len(keys),
+				isOverridden: amount != configured, isRespelled: isRespelled,
+			})
 		} else if !l.Shadow && m.invalid == nil {
-			m.invalid = q.invalid
+			m.invalid = seen.invalid
 		}
 	}
 	return evalErr
+}
+
+// amountOf returns l's amount for q, after any override.
+func (m *Met) amountOf(l *Limit, q *request, configured bucket.Limit) bucket.Limit {
+	if m.Overrides == nil || !m.Overrides.Has(l) {
+		return configured
+	}
+	begin := len(m.keys)
+	keys := l.appendKey(m.keys, q)
+	m.keys = keys[:begin]
+	return m.Overrides.Amount(l, string(keys[begin:]), q.tier, configured)
 }
 
 func (l *Limit) readsBody() bool {
@@ -156,6 +172,7 @@ type matchedLimit struct {
 	end    int // end of its key in keys
 
 	isOverridden bool
+	isRespelled  bool
 }
 
 // repeats reports whether a limit from index first on has the bucket of l, whose key was appended to
@@ -189,6 +206,10 @@ func (m *Met) Bucket(i int) bucket.Limit { return m.matched[i].bucket }
 
 // IsOverridden reports whether the i-th amount differs from the policy's.
 func (m *Met) IsOverridden(i int) bool { return m.matched[i].isOverridden }
+
+// IsRespelled reports whether the i-th limit's condition holds only for another spelling of the
+// request. The response must then not clear it: see Route.MayClear.
+func (m *Met) IsRespelled(i int) bool { return m.matched[i].isRespelled }
 
 // NeedsIdentity reports whether a deny-all limit matched by tier or identity, so that
 // authenticating may help.

@@ -90,7 +90,8 @@ func (q *request) contentLimit(o Overrides) *Limit {
 		if o != nil && o.Has(l) {
 			amount = o.Amount(l, string(l.appendKey(nil, q)), q.tier, amount)
 		}
-		if amount != (bucket.Limit{}) && (l.when == nil || l.when.mayHold(unreadRequest{q})) {
+		if amount != (bucket.Limit{}) && (l.when == nil || l.when.mayHold(unreadRequest{q}) ||
+			l.when.mayHold(unreadRequest{new(l.when.respell(*q))})) {
 			return l
 		}
 	}

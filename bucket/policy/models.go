@@ -181,14 +181,40 @@ func (p *Policy) eachWeight(visit func(owner, model string)) {
 	}
 }
 
-// lintWeights warns about weights set on a model's alias.
-func (p *Policy) lintWeights() (all []string) {
-	p.eachWeight(func(owner, model string) {
-		if why := p.whyNoModel(equals, model); why != "" && model != defaultTier && !strings.HasSuffix(model, "*") {
-			all = append(all, fmt.Sprintf("%s has weights for %q, which never apply: %s", owner, model, why))
+// checkWeights rejects weights for a model's alias.
+func (a *builder) checkWeights() {
+	a.policy.eachWeight(func(owner, model string) {
+		if why := a.policy.whyNoModel(equals, model); why != "" && model != defaultTier && !strings.HasSuffix(model, "*") {
+			a.addErrorIn(sectionOf(owner), "%s has weights for %q, which never apply: %s", owner, model, why)
 		}
 	})
-	return all
+}
+
+// checkModelSpaces rejects what is probably two model names.
+func (a *builder) checkModelSpaces() {
+	p := a.policy
+	check := func(owner, model string) {
+		if strings.ContainsFunc(model, isBlank) {
+			a.addErrorIn(sectionOf(owner), "%s: the model name %q contains white space; write each model separately, "+
+				"or match a name that has a space with *", owner, model)
+		}
+	}
+	for _, alias := range slices.Sorted(maps.Keys(p.models.exact)) {
+		check("models", alias)
+	}
+	for _, pattern := range p.models.patterns {
+		check("models", pattern.text)
+	}
+	for _, r := range p.Routes {
+		for _, u := range r.Upstreams {
+			if m := r.mappings[u]; m != nil {
+				for _, model := range m.Models {
+					check("route "+r.Name, model)
+				}
+			}
+		}
+	}
+	p.eachWeight(check)
 }
 
 // whyNoModel explains why no model can equal text, or returns "".

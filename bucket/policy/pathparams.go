@@ -58,7 +58,19 @@ func (r *Route) outranks(other *Route) bool {
 	}
 }
 
-// fillPath is matchLoosely for a route with PathParams.
+// hasPath reports whether r matches a decoded path exactly.
+func (r *Route) hasPath(path string) bool {
+	path = cleanPath(path)
+	for want, rest := cutSegment(r.shape()); want != ""; want, rest = cutSegment(rest) {
+		var got string
+		if got, path = cutSegment(path); got == "" || want != got && want != anySegment {
+			return false
+		}
+	}
+	return true
+}
+
+// fillPath is matchLoosely, with a subpath that keeps its case.
 func (r *Route) fillPath(path lenientPath) (filled, subpath string, ok bool) {
 	dst := make([]byte, 0, 128) // on the stack
 	for want, rest := cutSegment(r.shape()); want != ""; want, rest = cutSegment(rest) {
@@ -70,7 +82,7 @@ func (r *Route) fillPath(path lenientPath) (filled, subpath string, ok bool) {
 		case want == anySegment && got != "":
 			want = got
 		case hasName && suffix == "":
-		case hasName && suffix[0] == '.' && rest == "":
+		case hasName && rest == "" && r.isFormatSuffix(suffix+path.folded):
 			path.text = ""
 		default:
 			return "", "", false

@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"fmt"
 	"maps"
 	"regexp"
 	"slices"
@@ -23,14 +22,19 @@ var placeholder = regexp.MustCompile(strings.Join([]string{
 	`os\.environ/`,                    // os.environ/KEY
 }, "|"))
 
-// lintPlaceholders warns about variable references in free-text fields, which are not expanded. It
-// omits the values, which may be secrets.
-func (p *Policy) lintPlaceholders() (all []string) {
+// checkPlaceholders rejects variable references in free-text fields, which are not expanded. It
+// omits the values, which may be secrets. A value that comes from a variable is taken as it is.
+func (a *builder) checkPlaceholders() {
+	p, last := a.policy, ""
 	check := func(section []string, field string, values ...string) {
-		if len(all) == maxErrors || !slices.ContainsFunc(values, placeholder.MatchString) {
+		if len(a.errs) >= maxReported || !slices.ContainsFunc(values, placeholder.MatchString) {
 			return
 		}
 		path := append(slices.Clone(section), field)
+		if a.env[variableName(path)] != "" || pathName(path) == last {
+			return
+		}
+		last = pathName(path)
 		want := "the whole value in " + strict.Cut(variableName(path))
 		if isSecret(path) {
 			key := "upstream_key"
@@ -39,8 +43,10 @@ func (p *Policy) lintPlaceholders() (all []string) {
 			}
 			want = key + ": {env: NAME} for a key, or " + want
 		}
-		all = append(all, fmt.Sprintf("%s appears to reference an environment variable, but is used literally; set %s",
-			pathName(path), want))
+		if field == "when" {
+			want += `, or write a literal $ or { as \x24 or \x7b`
+		}
+		a.addErrorf(a.positionOf(path...), "%s appears to reference an environment variable, but would be used literally; set %s", pathName(path), want)
 	}
 	checkHeaders := func(section []string, headers map[string]string) {
 		for _, name := range slices.Sorted(maps.Keys(headers)) {
@@ -77,5 +83,4 @@ func (p *Policy) lintPlaceholders() (all []string) {
 		check(append(at, "health"), "path", r.Health.Path)
 		checkHeaders(at, r.Headers)
 	}
-	return slices.Compact(all)
 }

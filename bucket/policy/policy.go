@@ -13,6 +13,9 @@ type Policy struct {
 	// TrustedProxies may set the client address and, with Identities.Header, the identity. Default: none.
 	TrustedProxies []netip.Prefix
 
+	// StatesProxies is set if the policy has trusted_proxies, even an empty list. Hash ignores it.
+	StatesProxies bool
+
 	// ClientHeader is the canonical header in which TrustedProxies send the client address:
 	// X-Forwarded-For (the default), Forwarded, or a single-address header such as
 	// Cf-Connecting-Ip.
@@ -95,6 +98,9 @@ type Attributes struct {
 
 	// Others are Routing.Others. The limits of their routes apply too.
 	Others []Reading
+
+	// IsOverridden is set if the request has Routing.Overrides. Route.MayClear needs it.
+	IsOverridden bool
 
 	// Body is the result of Route.ReadBody. nil has no fields.
 	Body *Body

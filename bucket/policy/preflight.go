@@ -81,6 +81,11 @@ func (l *Limit) evalKnown(q *request, known []string) ref.Val {
 		return types.True
 	}
 	got, _, _ := l.when.program.Eval(knownVariables{q, known}) // an error is neither true nor false
+	if other := l.when.respell(*q); got != types.True && other.Attributes != q.Attributes {
+		if second, _, _ := l.when.program.Eval(knownVariables{&other, known}); second != types.False {
+			return second
+		}
+	}
 	return got
 }
 

@@ -46,10 +46,18 @@ type Route struct {
 	Path    string   // also matches subpaths; "/" for all
 	Methods []string // uppercase; empty for all; GET includes HEAD
 
-	// Loose also matches variants that applications may treat alike: Path in any case, with path
-	// parameters or a format suffix, a method override, and other methods with a body or a key's
-	// body field in the query. See Policy.Routing and MayClear.
-	Loose bool
+	// By default, a route's guards also apply to requests that its application may treat alike: Path
+	// in any case, with path parameters or a format suffix, and method overrides. See Policy.Routing.
+	//
+	// Loose (loose: true) extends that to the requests of other applications, and to other methods
+	// with a body, and makes the route serve other spellings. Strict (loose: false) turns it off.
+	Loose, Strict bool
+
+	// DenyAnonymous rejects anonymous callers. Parse sets it from the route's setting, or else the policy's.
+	DenyAnonymous bool
+
+	// UsesIdentity is set if a limit, the scheduler or a header depends on the caller. Parse sets it.
+	UsesIdentity bool
 
 	ExactPath string // Path as written, with any trailing slash
 
@@ -118,8 +126,15 @@ type Route struct {
 	LLM   LLM         // for the kinds OpenAI and Anthropic
 	MCP   MCPSettings // for the kind MCP
 
+	index      int    // in Policy.Routes
+	anonymous  string // "allow", "deny", or "" if the route leaves it to the policy
 	paramShape string // see shape; "" without PathParams
-	shadowedBy string // an earlier route whose path differs only in parameter names
+	foldedPath string // the foldCase of Path, without a trailing slash
+
+	gatewayFields   []string // those that the policy sets
+	destinations    []destination
+	dependsOnMethod bool     // the method selects the route, its limits or their effect
+	keyFields       []string // the body fields in the keys of its limits
 
 	mappings map[*url.URL]*Upstream // the Upstreams written as mappings, without derived fields
 }
@@ -191,8 +206,7 @@ type LLM struct {
 	UnknownPaths string
 
 	// Calls selects the requests that the route forwards: "all", or "inference" for only model
-	// calls, model lists and token counting. The default, "", acts like "all", but
-	// Policy.Advisories warns if callers share an upstream key.
+	// calls, model lists and token counting. Default: "inference" if the route has a credential.
 	Calls string
 
 	// AllowPaths are also forwarded if Calls is "inference". Each is a clean path, optionally after a

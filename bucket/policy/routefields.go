@@ -16,7 +16,7 @@ import (
 )
 
 func (a *builder) routeFields(r *Route) ([]field, func(position)) {
-	return []field{
+	return recordGatewayFields([]field{
 		enumField("kind", "request protocol", &r.Kind, HTTP, OpenAI, Anthropic, MCP),
 		listField("hosts", "hosts without a port, such as api.example.com or *.example.com (default: all)",
 			valueSpec{kind: "host", maxBytes: maxHost}, &r.Hosts, "", parseHost),
@@ -28,6 +28,7 @@ func (a *builder) routeFields(r *Route) ([]field, func(position)) {
 		listField("methods", "HTTP methods to match; GET includes HEAD (default: all)",
 			valueSpec{kind: "method", maxBytes: maxMethod}, &r.Methods, "", parseMethod),
 		r.looseField(),
+		r.anonymousField(),
 		a.upstreamsField(r),
 		omitFromHashIf(scalarField("all_addresses",
 			"balance across all IP addresses of each upstream's host, as for a headless Service",
@@ -84,7 +85,7 @@ func (a *builder) routeFields(r *Route) ([]field, func(position)) {
 			name: "mcp", usage: "settings for kind mcp",
 			section: func() ([]field, func(position)) { return a.mcpFields(r) },
 		}, ""),
-	}, func(at position) { a.finishRoute(r, at) }
+	}, &r.gatewayFields), func(at position) { a.finishRoute(r, at) }
 }
 
 func (r *Route) maxBodyField() field {
@@ -99,12 +100,25 @@ func (r *Route) maxBodyField() field {
 	return f
 }
 
-// looseField hashes the exact path, because loose makes a trailing slash significant.
+// looseField hashes the exact path for true, which makes a trailing slash significant.
 func (r *Route) looseField() field {
-	f := scalarField("loose", "also match other spellings of the request, which count but never clear",
-		valueSpec{kind: "bool", boolean: true}, &r.Loose, "false", strict.YesNo)
-	f.hashed = func(string) (string, bool) { return r.ExactPath, r.Loose }
-	return f
+	return field{
+		name: "loose", schema: valueSpec{kind: "bool", boolean: true},
+		usage: "true also serves other spellings, and matches other methods with a body; false matches only exact requests " +
+			"(default: other spellings meet the route's guards)",
+		setScalar: func(v value) (err error) {
+			r.Loose, err = strict.YesNo(v.text)
+			r.Strict = !r.Loose
+			return err
+		},
+		canon: func() string { return "false" },
+		hashed: func(canon string) (string, bool) {
+			if r.Loose {
+				canon = r.ExactPath
+			}
+			return canon, r.Loose || r.Strict
+		},
+	}
 }
 
 func (a *builder) limitsField(r *Route) field {
@@ -129,6 +143,7 @@ func (a *builder) finishRoute(r *Route, at position) {
 	r.findPathParams()
 	a.finishUpstreams(r, at)
 	a.finishIdentityHeaders(r, at)
+	a.finishCalls(r, at)
 	if r.AllAddresses && (r.Kind == MCP || len(a.upstreams[r]) > 0) {
 		a.addErrorf(at, "routes.%s has all_addresses, which requires plain URLs and a kind other than mcp; list the servers instead", r.Name)
 	}
@@ -271,9 +286,6 @@ func (a *builder) llmFields(r *Route) ([]field, func(position)) {
 		if !r.Kind.isLLM() {
 			a.addErrorf(at, "routes.%s has llm, which requires kind openai or anthropic", r.Name)
 		}
-		if len(l.AllowPaths) > 0 && l.Calls != "inference" {
-			a.addErrorf(at, "routes.%s.llm has allow_paths, which requires calls: inference; set it, or remove allow_paths", r.Name)
-		}
 		if l.ReserveAtMost > 0 && l.Reserve != reserveEstimate {
 			a.addErrorf(at, "routes.%s.llm has both reserve_at_most, which lets a response exceed its reservation, and reserve: %s, which does not; remove one",
 				r.Name, l.Reserve)
@@ -296,14 +308,29 @@ func (a *builder) mcpFields(r *Route) ([]field, func(position)) {
 // reserveEstimate is the default of LLM.Reserve.
 const reserveEstimate = "estimate"
 
-// callsField leaves *to empty unless llm.calls is set.
+// callsField leaves *to empty unless llm.calls is set. See finishCalls.
 func callsField(to *string) field {
 	f := enumField("calls",
-		"requests to forward: all, or only model calls, model lists and token counting, which blocks access to stored files",
+		"requests to forward: all, or only model calls, model lists and token counting, which blocks access to stored files "+
+			"(default: inference if the route has a credential, otherwise all)",
 		to, "all", "inference")
-	*to = ""
+	*to, f.defaultText = "", ""
 	f.hashed = func(canon string) (string, bool) { return canon, canon == "inference" }
 	return f
+}
+
+// finishCalls sets the default of llm.calls. Callers who share an account also share what it stores.
+func (a *builder) finishCalls(r *Route, at position) {
+	l := &r.LLM
+	if l.Calls == "" {
+		l.Calls = "all"
+		if r.Kind.isLLM() && r.HasCredential() {
+			l.Calls = "inference"
+		}
+	}
+	if len(l.AllowPaths) > 0 && l.Calls != "inference" {
+		a.addErrorf(at, "routes.%s.llm has allow_paths, which requires calls: inference; set it, or remove allow_paths", r.Name)
+	}
 }
 
 // maxTokens bounds reserved output tokens.

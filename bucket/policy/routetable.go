@@ -3,6 +3,7 @@ package policy
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"math"
 	"net"
 	"net/netip"
@@ -13,10 +14,17 @@ import (
 
 // A routeTable looks up routes by host, then path, then method.
 type routeTable struct {
+	exact  byHost
+	folded byHost // by the foldCase of the path, for other spellings
+
+	methods map[string]bool // those that routes and conditions name
+}
+
+// A byHost has a tree for each host that routes list.
+type byHost struct {
 	hosts     map[string]*byPath // by the exact host
 	wildcards map[string]*byPath // by the domain after *.
 	others    byPath             // routes for all hosts
-	loose     []*Route           // those with Loose, which Policy.Routing also tries
 }
 
 // A byPath is a tree with one level per path segment.
@@ -28,28 +36,49 @@ type byPath struct {
 
 // add fails if another route matches the same requests.
 func (t *routeTable) add(r *Route) error {
-	if t.hosts == nil {
-		t.hosts, t.wildcards = map[string]*byPath{}, map[string]*byPath{}
+	t.index(r)
+	hosts := r.Hosts
+	if len(hosts) == 0 {
+		hosts = []string{""}
 	}
-	if r.Loose {
-		t.loose = append(t.loose, r)
-	}
-	for _, h := range r.Hosts {
-		in, name := t.hosts, h
-		if rest, ok := strings.CutPrefix(h, "*."); ok {
-			in, name = t.wildcards, rest
-		}
-		if in[name] == nil {
-			in[name] = &byPath{}
-		}
-		if err := in[name].add(r, " on "+h); err != nil {
+	for _, host := range hosts {
+		if err := t.exact.tree(host).add(r, host); err != nil {
 			return err
 		}
+		node := t.folded.tree(host).subtree(foldCase(r.shape()))
+		node.routes = append(node.routes, r)
 	}
-	if len(r.Hosts) > 0 {
-		return nil
+	return nil
+}
+
+// tree returns the tree for an entry of Route.Hosts, or with "" for all hosts. It creates it if necessary.
+func (h *byHost) tree(host string) *byPath {
+	if host == "" {
+		return &h.others
 	}
-	return t.others.add(r, "")
+	in := &h.hosts
+	if domain, ok := strings.CutPrefix(host, "*."); ok {
+		in, host = &h.wildcards, domain
+	}
+	if (*in)[host] == nil {
+		setEntry(in, host, &byPath{})
+	}
+	return (*in)[host]
+}
+
+// trees yields the trees whose routes match a normalized host, the most specific first. Any may be nil.
+func (h *byHost) trees(host string) iter.Seq[*byPath] {
+	return func(yield func(*byPath) bool) {
+		if !yield(h.hosts[host]) {
+			return
+		}
+		for hasDomain := len(h.wildcards) > 0; hasDomain; {
+			if _, host, hasDomain = strings.Cut(host, "."); hasDomain && !yield(h.wildcards[host]) {
+				return
+			}
+		}
+		yield(&h.others)
+	}
 }
 
 // subtree returns the node for a route's shape, and creates it if necessary.
@@ -69,19 +98,19 @@ func (p *byPath) subtree(shape string) *byPath {
 }
 
 // add fails on a conflict. Routes that list methods sort first.
-func (p *byPath) add(r *Route, where string) error {
+func (p *byPath) add(r *Route, host string) error {
 	p = p.subtree(r.shape())
 	for _, o := range p.routes {
 		both := func(m string) bool { return slices.Contains(o.Methods, m) }
 		switch {
 		case (len(o.Methods) == 0) != (len(r.Methods) == 0):
 		case o == r:
-			return fmt.Errorf("routes.%s.hosts lists %s twice; remove one", r.Name, strings.TrimPrefix(where, " on "))
+			return fmt.Errorf("routes.%s.hosts lists %s twice; remove one", r.Name, host)
 		case len(r.Methods) > 0 && !slices.ContainsFunc(r.Methods, both):
-		case r.PathParams != nil && o.Path != r.Path: // releases without parameters accept both
-			r.shadowedBy = o.Name
+		case host == "":
+			return fmt.Errorf("routes.%s and routes.%s match the same requests: %s", o.Name, r.Name, r.Path)
 		default:
-			return fmt.Errorf("routes.%s and routes.%s match the same requests: %s%s", o.Name, r.Name, r.Path, where)
+			return fmt.Errorf("routes.%s and routes.%s match the same requests: %s on %s", o.Name, r.Name, r.Path, host)
 		}
 	}
 	at := len(p.routes)
@@ -92,22 +121,15 @@ func (p *byPath) add(r *Route, where string) error {
 	return nil
 }
 
+// find returns the exact route of a request, or nil. host must be normalized.
 func (t *routeTable) find(host, method, path string) *Route {
-	host, path = normalizeHost(host), cleanPath(path)
-	if r := t.hosts[host].find(method, path); r != nil {
-		return r
-	}
-	for rest := host; len(t.wildcards) > 0; {
-		_, after, ok := strings.Cut(rest, ".")
-		if !ok {
-			break
-		}
-		rest = after
-		if r := t.wildcards[rest].find(method, path); r != nil {
+	path = cleanPath(path)
+	for tree := range t.exact.trees(host) {
+		if r := tree.find(method, path); r != nil {
 			return r
 		}
 	}
-	return t.others.find(method, path)
+	return nil
 }
 
 // find returns the most specific route, or nil: at each segment, a literal beats a parameter, which
@@ -133,9 +155,27 @@ func (p *byPath) find(method, path string) *Route {
 	return nil
 }
 
-// hostRank returns how specifically r's Hosts match host, in the order that find tries them.
+// appendFolded appends the routes that have a prefix of a clean, folded path, or that with a format
+// suffix. p may be nil.
+func (p *byPath) appendFolded(dst []*Route, path string) []*Route {
+	if p == nil {
+		return dst
+	}
+	dst = append(dst, p.routes...)
+	segment, rest := cutSegment(path)
+	if segment == "" {
+		return dst
+	}
+	for end := range min(len(segment), maxValue) { // no route's path is longer
+		if segment[end] == '.' {
+			dst = p.literal[segment[:end]].appendFolded(dst, "")
+		}
+	}
+	return p.param.appendFolded(p.literal[segment].appendFolded(dst, rest), rest)
+}
+
+// hostRank returns how specifically r's Hosts match a normalized host, in the order that find tries them.
 func (r *Route) hostRank(host string) (rank int) {
-	host = normalizeHost(host)
 	for _, h := range r.Hosts {
 		if domain, isWildcard := strings.CutPrefix(h, "*"); h == host {
 			return math.MaxInt

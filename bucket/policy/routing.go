@@ -20,22 +20,29 @@ type Reading struct {
 // A Routing has all readings of a request. The request must satisfy the guards of each: those of its
 // exact route, and those of every route that it matches loosely.
 type Routing struct {
-	// Reading is that of the route that serves the request: the most specific loose match, or else
-	// Exact. Its Route is nil if there is neither. A method override never selects that route.
+	// Reading is that of the route that serves the request: the most specific Loose route that lists
+	// its method, or else Exact. Its Route may be nil. A method override never selects that route.
 	Reading
 
 	// Others are the remaining readings, for Attributes.Others. Most requests have none.
 	Others []Reading
 
-	// Exact is the route that the request would have if no route were Loose, or nil.
+	// Exact is the route that the request would have if all routes were Strict, or nil.
 	Exact *Route
 
-	// IsUnrouted is set if the request has neither Exact nor a loose match that accepts its method.
+	// IsUnrouted is set if the request has neither Exact nor a Loose route that accepts its method.
 	// A server must not forward it.
 	IsUnrouted bool
 
-	// HasConflictingOverrides is set if a loose route matches the path, and the request overrides its
-	// method in several ways. The readings are then incomplete, and a server must reject the request.
+	// DependsOnMethod is set if a method override could change the guards. A server that can read the
+	// body must then look for one: see FormMethods.
+	DependsOnMethod bool
+
+	// Overrides are the other methods that the request names, if DependsOnMethod is set.
+	Overrides []string
+
+	// HasConflictingOverrides is set if a Loose route matches the path, and the headers and query name
+	// several other methods. A server must reject the request.
 	HasConflictingOverrides bool
 }
 
@@ -46,39 +53,58 @@ func (p *Policy) Match(host, method string, u *url.URL, hasBody bool) *Route {
 	return p.Routing(host, method, u, nil, hasBody).Route
 }
 
-// Routing returns the readings of a request. header is as in Attributes, and may be nil.
-func (p *Policy) Routing(host, method string, u *url.URL, header map[string][]string, hasBody bool) Routing {
-	q := looseRequest{host: host, method: strings.ToUpper(method), query: u.RawQuery, hasBody: hasBody}
-	q.exact = p.table.find(host, q.method, u.Path)
-	g := Routing{Reading: Reading{Route: q.exact, Path: u.Path}, Exact: q.exact, IsUnrouted: q.exact == nil}
-	candidates := p.table.appendCandidates(make([]candidate, 0, 4), u) // on the stack
-	if len(candidates) == 0 {
-		return g
-	}
-	exact, matched := g.Reading, make([]Reading, 0, 4) // on the stack
+// Routing returns the readings of a request. header is as in Attributes, and may be nil. formMethods
+// are from FormMethods.
+func (p *Policy) Routing(host, method string, u *url.URL, header map[string][]string, hasBody bool, formMethods ...string) Routing {
+	q := looseRequest{host: normalizeHost(host), method: strings.ToUpper(method), query: u.RawQuery, hasBody: hasBody}
+	q.exact = p.table.find(q.host, q.method, u.Path)
+	q.sentTo = q.exact
+	exact := Reading{Route: q.exact, Path: u.Path}
+	g := Routing{Reading: exact, Exact: q.exact, IsUnrouted: q.exact == nil, DependsOnMethod: q.exact != nil && q.exact.dependsOnMethod}
+	candidates := p.table.appendCandidates(make([]candidate, 0, 4), q.host, u) // on the stack
+	matched := make([]Reading, 0, 4)                                           // likewise
 	for _, c := range candidates {
-		if !p.table.matches(c, q) {
+		g.DependsOnMethod = g.DependsOnMethod || c.dependsOnMethod
+		if c.Route == q.exact && !c.Loose || !p.table.matches(c, q) {
 			continue
 		}
 		matched = append(matched, c.readingOf(u, ""))
-		if g.Route == nil || g.Route == c.Route || !g.Route.precedes(c, q) {
+		if c.mayServe(q) && (g.Route == nil || g.Route == c.Route || !g.Route.precedes(c, q)) {
 			g.Reading = matched[len(matched)-1]
 		}
-		g.IsUnrouted = g.IsUnrouted && !c.hasMethod(q.method)
+		g.IsUnrouted = g.IsUnrouted && (!c.Loose || !c.hasMethod(q.method))
 	}
-	for _, r := range append(matched, exact) {
-		g.Others = g.othersWith(r)
+	if len(matched) > 0 {
+		for _, r := range append(matched, exact) {
+			g.Others = g.othersWith(r)
+		}
 	}
-	overrides := slices.DeleteFunc(methodOverrides(header, u.RawQuery), func(m string) bool { return m == q.method })
-	if g.HasConflictingOverrides = len(overrides) > 1; len(overrides) == 1 {
-		q.method, q.exact = overrides[0], p.table.find(host, overrides[0], u.Path)
+	if g.DependsOnMethod {
+		p.table.addOverrides(&g, q, u, candidates, methodOverrides(header, u.RawQuery), formMethods)
+	}
+	return g
+}
+
+// mayServe reports whether c may take q from its exact route. A request with a method that c does not
+// list is an ordinary one for that route, which keeps it if it can enforce c's guards.
+func (c candidate) mayServe(q looseRequest) bool {
+	return c.Loose && (c.hasMethod(q.method) || q.exact == nil || !q.exact.Enforces(c.Route))
+}
+
+// addOverrides adds the readings for the methods that q's head (its headers and query) and form name.
+func (t *routeTable) addOverrides(g *Routing, q looseRequest, u *url.URL, candidates []candidate, head, form []string) {
+	isOwn := func(method string) bool { return method == q.method }
+	head = slices.DeleteFunc(head, isOwn)
+	g.HasConflictingOverrides = len(head) > 1 && slices.ContainsFunc(candidates, func(c candidate) bool { return c.Loose })
+	g.Overrides = t.distinctMethods(slices.DeleteFunc(append(head, form...), isOwn))
+	for _, method := range g.Overrides {
+		q.method, q.exact = method, t.find(q.host, method, u.Path)
 		for _, c := range candidates {
-			if p.table.matches(c, q) {
-				g.Others = g.othersWith(c.readingOf(u, q.method))
+			if t.matches(c, q) {
+				g.Others = g.othersWith(c.readingOf(u, method))
 			}
 		}
 	}
-	return g
 }
 
 func (c candidate) readingOf(u *url.URL, method string) Reading {
@@ -118,7 +144,7 @@ func (r *Route) requests(a *Attributes) iter.Seq[request] {
 			return
 		}
 		for _, other := range a.Others {
-			if !yield(other.apply(*a)) {
+			if q := other.apply(*a); !q.missesHandler() && !yield(q) {
 				return
 			}
 		}
@@ -138,4 +164,9 @@ func (r Reading) apply(a Attributes) request {
 		a.Body = r.Route.absentBody(&a)
 	}
 	return request{Attributes: &a, route: r.Route, isAsSent: !r.IsRespelled}
+}
+
+// missesHandler reports whether q has matched its route only for a body field, which it turns out to lack.
+func (q request) missesHandler() bool {
+	return !q.route.Loose && !q.isAsSent && !q.route.hasMethod(q.Method) && !q.route.hasKeyField(q.Body)
 }

@@ -48,6 +48,8 @@ func (l *Limit) checkStatuses() error {
 		return errors.New("has clear without count; list the statuses that count, such as count: [401, 403]")
 	case !both.IsZero():
 		return fmt.Errorf("count and clear both include %s, but a response can only do one; list each status in only one of them", both)
+	case l.Clear.Has(401) || l.Clear.Has(403):
+		return errors.New("has 401 or 403 in clear, so a failed login would reset the count; list failures in count, and successes in clear")
 	}
 	return nil
 }
@@ -86,16 +88,30 @@ func (p *Policy) lintLogins() (all []string) {
 			all = append(all, fmt.Sprintf("limit %s has a ban but no key, so one caller can get everyone banned; add a key, such as client.ip",
 				l.Name))
 		}
-		if l.Clear.Has(401) || l.Clear.Has(403) {
-			all = append(all, fmt.Sprintf("limit %s has 401 or 403 in clear, so a failed login resets the count; list failures in count, and successes in clear",
-				l.Name))
+		if i := slices.IndexFunc(l.amounts(), outlastsBan); i >= 0 {
+			all = append(all, fmt.Sprintf("limit %s: the window of %q outlasts its ban, so a banned key can stay rejected after the ban ends; "+
+				"shorten the window or lengthen the ban", l.Name, l.amounts()[i]))
 		}
 		if l.OnLost == bucket.Allow && !l.Shadow && slices.ContainsFunc(l.amounts(), hasBan) {
 			all = append(all, fmt.Sprintf("limit %s has a ban and on_lost: allow, so banned callers get unlimited attempts while their key's holder is unreachable; "+
 				"set on_lost: deny", l.Name))
 		}
 	}
+	for _, r := range p.Routes {
+		for _, l := range r.Limits {
+			if !l.Clear.IsZero() && len(r.Methods) == 0 && !l.Excludes(map[string]any{"method": "GET"}) {
+				all = append(all, fmt.Sprintf("limit %s has clear, so loading any page of route %s resets the count; "+
+					"restrict the route to the requests that check the password, with path and methods, such as methods: [POST]", l.Name, r.Name))
+			}
+		}
+	}
 	return all
+}
+
+// outlastsBan reports whether a window or quota can stay spent for longer than its first ban.
+func outlastsBan(b bucket.Limit) bool {
+	_, _, longest := b.Supply() // 0 for a quota that is never refilled
+	return b.HasBan() && b.Refill(1) == 0 && (longest == 0 || longest > b.Ban.Length(0))
 }
 
 // mayNameAccount reports whether p can distinguish the accounts that one client tries.

@@ -92,8 +92,9 @@ func checkOwnName(entry, own string) error {
 	return checkLength(own, maxModelName)
 }
 
-// lintOwnNames warns about entries of a mapping that a model in a configured path overrides.
-func (p *Policy) lintOwnNames(r *Route) (all []string) {
+// checkOwnNames rejects entries of a mapping that a model in a configured path overrides.
+func (a *builder) checkOwnNames(r *Route) {
+	p := a.policy
 	for i := range r.Upstreams {
 		m := r.mappings[r.Upstreams[i]]
 		if m == nil {
@@ -110,11 +111,10 @@ func (p *Policy) lintOwnNames(r *Route) (all []string) {
 			default:
 				continue
 			}
-			all = append(all, fmt.Sprintf("route %s: the name of upstream %s for %q never applies, because %s",
-				r.Name, r.UpstreamAt(i).Name, entry, why))
+			a.addErrorf(a.routePos[r], "route %s: the name of upstream %s for %q never applies, because %s",
+				r.Name, r.UpstreamAt(i).Name, entry, why)
 		}
 	}
-	return all
 }
 
 // deploymentIn returns the Azure deployment that a path names, or "".

@@ -48,7 +48,7 @@ func (q *Request) ResolvePreflight(ctx context.Context, c verdict.Checker, metho
 	if len(q.Verdict.Limits) == 0 {
 		q.addPreflightLimits()
 	}
-	return q.version.Policy.Identities.DenyAnonymous || q.route.MayRequireIdentity(&q.Attributes)
+	return q.anyRoute(deniesAnonymous) || q.route.MayRequireIdentity(&q.Attributes)
 }
 
 // addPreflightLimits bounds the preflights of q's address. That may be a load balancer which the policy

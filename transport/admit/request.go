@@ -63,13 +63,15 @@ func (r *route) MaxWait() time.Duration { return r.Queue.Wait }
 // Leave implements verdict.Queue.
 func (r *route) Leave() { r.waiting.Add(-1) }
 
-// AttributesOf returns the attributes of r, except its caller and the other readings of its
-// policy.Routing. on is r's route in v.Policy.
-func (v *Version) AttributesOf(on *policy.Route, r *http.Request) policy.Attributes {
-	a := policy.Attributes{Header: r.Header, Host: r.Host, Method: strings.ToUpper(r.Method), Query: r.URL.RawQuery}
-	a.Path, a.IsExactPath = on.Respell(r.URL)
+// AttributesOf returns the attributes of r, except its caller. on is r's routing in v.Policy, and has a route.
+func (v *Version) AttributesOf(on policy.Routing, r *http.Request) policy.Attributes {
+	a := policy.Attributes{
+		Header: r.Header, Host: r.Host, Method: strings.ToUpper(r.Method), Query: r.URL.RawQuery,
+		Others: on.Others, IsOverridden: len(on.Overrides) > 0,
+	}
+	a.Path, a.IsExactPath = on.Route.Respell(r.URL)
 	a.ClientIP, a.FullIP = v.Callers.ClientIPs(r)
-	if v.routes[on].usesAddress {
+	if v.routes[on.Route].usesAddress {
 		v.Callers.WarnUntrusted(r)
 	}
 	return a
@@ -101,21 +103,17 @@ type Request struct {
 }
 
 // Identify begins a request on a route of v.Policy, and authenticates r. It returns the error of
-// identity.Finder.Caller, or cluster.ErrNotReady while relevant keys or overrides are loading. The
+// identity.Finder.Caller or Require, or cluster.ErrNotReady while relevant keys or overrides are loading. The
 // request must then still be resolved and decided, but without its body.
 func (q *Request) Identify(v *Version, on *policy.Route, a policy.Attributes, r *http.Request) error {
 	q.version, q.route, q.Attributes, q.keyOwner = v, v.routes[on], a, ""
 	q.readings = target.ReadingsOf(r.URL)
-	if v.ledger.IsLoading() && (len(on.Limits) > 0 || v.Policy.Identities.Keys != nil) {
+	if v.ledger.IsLoading() && (len(on.Limits) > 0 || len(a.Others) > 0 || v.Policy.Identities.Keys != nil) {
 		q.Attributes.Caller, q.unknown = nil, cluster.ErrNotReady
 		return q.unknown
 	}
-	q.Attributes.Caller, q.unknown = v.Callers.Caller(r)
-	if errors.Is(q.unknown, identity.ErrCredentials) && readsLoginMetadata(on, &q.Attributes) {
-		q.Attributes.Caller, q.unknown = &policy.Caller{Tier: v.Policy.Identities.AnonymousTier, Anonymous: true}, nil
-	}
+	q.Attributes.Caller, q.unknown = q.authenticate(r)
 	if q.unknown != nil {
-		_, q.keyOwner = v.Callers.KeyOf(r)
 		return q.unknown
 	}
 	if ids := &v.Policy.Identities; v.traffic != nil && (ids.JWT != nil || ids.Header != nil) { // API keys can be looked up by ID
@@ -124,6 +122,33 @@ func (q *Request) Identify(v *Version, on *policy.Route, a policy.Attributes, r 
 		}
 	}
 	return nil
+}
+
+// authenticate returns r's caller if q's routes admit it.
+func (q *Request) authenticate(r *http.Request) (*policy.Caller, error) {
+	callers := q.version.Callers
+	c, err := callers.Caller(r)
+	if err == nil && c.Anonymous && q.anyRoute(deniesAnonymous) {
+		err = callers.Require(c)
+	}
+	if err == nil {
+		return c, nil
+	}
+	_, owner := callers.KeyOf(r)
+	// Where no identity matters, credentials that are not Noria's belong to the application's own login.
+	isForeign := owner == "" && !q.anyRoute(func(r *policy.Route) bool { return r.DenyAnonymous || r.UsesIdentity })
+	if isForeign || errors.Is(err, identity.ErrCredentials) && readsLoginMetadata(q.route.Route, &q.Attributes) {
+		return &policy.Caller{Tier: q.version.Policy.Identities.AnonymousTier, Anonymous: true}, nil
+	}
+	q.keyOwner = owner
+	return nil, err
+}
+
+func deniesAnonymous(r *policy.Route) bool { return r.DenyAnonymous }
+
+// anyRoute reports whether is holds for q's route, or for that of another reading.
+func (q *Request) anyRoute(is func(*policy.Route) bool) bool {
+	return is(q.route.Route) || slices.ContainsFunc(q.Attributes.Others, func(other policy.Reading) bool { return is(other.Route) })
 }
 
 // sender returns the caller of q, or its address if the caller has no ID. Namesake marks a token or
@@ -235,8 +260,8 @@ func (q *Request) resetVerdict() {
 func (q *Request) buildVerdict() error {
 	q.resetVerdict()
 	err := q.unknown
-	if err == nil {
-		err = q.version.Callers.Admit(q.Attributes.Caller, &q.matched)
+	if err == nil && q.Attributes.Caller.Anonymous && q.matched.NeedsIdentity() { // other denials are left to the limits
+		err = q.version.Callers.Require(q.Attributes.Caller)
 	}
 	switch {
 	case err == nil && q.matched.BodyError() != nil:
@@ -274,7 +299,7 @@ func (q *Request) addLimits() {
 		added := q.verdictLimit(i, key)
 		if l := q.matched.Limit(i); !l.Count.IsZero() {
 			added.Count = &l.Count
-			if q.route.MayClear(&q.Attributes) {
+			if q.route.MayClear(&q.Attributes) && !q.matched.IsRespelled(i) {
 				added.Clear = &l.Clear
 			}
 		}

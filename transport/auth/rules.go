@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"path"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -53,7 +54,7 @@ func (h *Handler) prepareRules(v *admit.Version) (use func(), err error) {
 func (rs *rules) routingOf(r *http.Request, named *policy.Route) (policy.Routing, *problem.Problem) {
 	reroute := func(g policy.Routing, u *url.URL) policy.Routing { return onNamedRoute(g, named, u) }
 	to, rejection := target.Validator{Match: matchOriginal, Reroute: reroute, RejectsUnrouted: true}.Validate(rs.Policy, r)
-	switch name := cmp.Or(strings.ToUpper(target.PathHeader(r.Header)), callerheaders.FindAlias(r.Header, rs.Policy)); {
+	switch name := cmp.Or(strings.ToUpper(target.PathHeader(r)), callerheaders.FindAlias(r.Header, rs.Policy)); {
 	case name != "": // the proxy would pass it on, and replaces only the exact name of an identity header
 		return to.Routing, problem.BadRequest(fmt.Sprintf("The header %q is reserved for the proxy. Send the request without it", name))
 	case rejection != nil:
@@ -65,28 +66,43 @@ func (rs *rules) routingOf(r *http.Request, named *policy.Route) (policy.Routing
 }
 
 // matchOriginal assumes a body wherever one is usual, because sub-requests do not tell.
-func matchOriginal(p *policy.Policy, r *http.Request, u *url.URL) policy.Routing {
+func matchOriginal(p *policy.Policy, r *http.Request, u *url.URL, _ []string) policy.Routing {
 	return p.Routing(r.Host, r.Method, u, r.Header, r.Method != http.MethodGet && r.Method != http.MethodHead && r.Method != http.MethodOptions)
 }
 
-// onNamedRoute returns g with named in place of the exact route. Narrower loose routes still apply,
-// because no proxy's routing knows all the spellings that they match, and one of them may be exact.
+// onNamedRoute returns g with named in place of the exact route. Narrower routes still apply, because
+// no proxy's routing knows all the spellings that they match. By default, one that the proxy has
+// passed over for a plainly spelled request does not: that is the operator's choice.
 func onNamedRoute(g policy.Routing, named *policy.Route, u *url.URL) policy.Routing {
-	applies := func(r *policy.Route) bool { return r == named || r != nil && r.Loose && isNarrower(r, named) }
-	if applies(g.Exact) {
+	applies := func(r *policy.Route) bool { return r == named || r != nil && !r.Strict && isNarrower(r, named) }
+	isPassedOver := g.Exact != nil && g.Exact != named && !g.Exact.Loose && isPlain(u)
+	if applies(g.Exact) && (g.Exact == named || g.Exact.Loose) {
 		return g
 	}
-	own := policy.Reading{Route: named, Path: u.Path}
+	own, first := policy.Reading{Route: named, Path: u.Path}, g.Reading
 	g.IsUnrouted = false
-	g.Others = slices.DeleteFunc(g.Others, func(r policy.Reading) bool { return !applies(r.Route) })
-	if !applies(g.Route) {
+	if !applies(g.Route) || g.Route != named && !g.Route.Loose {
 		g.Reading = policy.Reading{Route: named}
 		g.Path, _ = named.Respell(u)
+		g.Others = append(g.Others, first)
 	}
+	g.Others = slices.DeleteFunc(g.Others, func(r policy.Reading) bool {
+		return !applies(r.Route) || isPassedOver && r.Route == g.Exact
+	})
 	if g.Reading != own {
 		g.Others = append(g.Others, own)
 	}
+	if !named.Strict {
+		for _, method := range g.Overrides {
+			g.Others = append(g.Others, policy.Reading{Route: named, Method: method, Path: u.Path})
+		}
+	}
 	return g
+}
+
+// isPlain reports whether u's path has no needless escapes, dot segments or repeated slashes.
+func isPlain(u *url.URL) bool {
+	return u.RawPath == "" && (u.Path == "/" || path.Clean(u.Path) == strings.TrimSuffix(u.Path, "/"))
 }
 
 // withoutGatewayRoutes rejects a request that matches a route whose limits only a gateway can

@@ -97,7 +97,7 @@ func (g *corsGrants) writeHeaders(h http.Header, route, origin string) bool {
 func (g *Gateway) Readable(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if origin := r.Header.Get("Origin"); origin != "" {
-			route := matchRoute(g.rules.Load().Policy, r, r.URL).Route
+			route := matchRoute(g.rules.Load().Policy, r, r.URL, nil).Route
 			if route != nil && g.addCORSHeaders(w.Header(), route, origin) {
 				w.Header().Set(exposeHeaders, "Retry-After")
 			}

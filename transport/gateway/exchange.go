@@ -101,9 +101,7 @@ func (x *exchange) admit(w http.ResponseWriter, r *http.Request) *http.Request {
 
 // identify begins the admission of r, with the credentials of another request or of r itself.
 func (x *exchange) identify(r, credentials *http.Request) error {
-	a := x.rules.AttributesOf(x.routing.Route, r)
-	a.Others = x.routing.Others
-	return x.shared.Admission.Identify(x.rules.Version, x.routing.Route, a, credentials)
+	return x.shared.Admission.Identify(x.rules.Version, x.routing.Route, x.rules.AttributesOf(x.routing, r), credentials)
 }
 
 // finish settles all reservations. Afterward, nothing may write to the client or use x.

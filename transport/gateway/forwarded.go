@@ -8,16 +8,15 @@ import (
 )
 
 // setForwardedHeaders extends the forwarding headers of a trusted proxy, and replaces or removes
-// those of any other client.
+// those of any other client. No client can replace the request line.
 func setForwardedHeaders(out http.Header, in *http.Request, trusted bool) {
 	var trustedHeaders http.Header
 	if trusted {
 		trustedHeaders = in.Header
-	} else {
-		for name := range out {
-			if isForwardingHeader(name) {
-				delete(out, name)
-			}
+	}
+	for name := range out {
+		if canonical := withoutUnderscores(name); isRequestLineHeader(canonical) || !trusted && isForwardingHeader(canonical) {
+			delete(out, name)
 		}
 	}
 	if peer, _, err := net.SplitHostPort(in.RemoteAddr); err == nil { // a Unix socket has no address
@@ -79,11 +78,16 @@ func viaOf(r *http.Request) string {
 	return "1.1 noria"
 }
 
-// isForwardingHeader treats _ like -, because CGI and WSGI servers would also read X_Real_IP.
-func isForwardingHeader(name string) bool {
+// withoutUnderscores returns the header for which CGI and WSGI servers take a name such as X_Real_IP.
+func withoutUnderscores(name string) string {
 	if strings.Contains(name, "_") {
-		return isForwardingHeader(http.CanonicalHeaderKey(strings.ReplaceAll(name, "_", "-")))
+		return http.CanonicalHeaderKey(strings.ReplaceAll(name, "_", "-"))
 	}
+	return name
+}
+
+// isForwardingHeader reports whether a header describes the client or the address that it used.
+func isForwardingHeader(name string) bool {
 	switch name {
 	case "Forwarded", "Forwarded-For", "X-Forwarded", "X-Forwarded-By", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Port",
 		"X-Forwarded-Prefix", "X-Forwarded-Proto", "X-Forwarded-Protocol", "X-Forwarded-Scheme", "X-Forwarded-Server", "X-Forwarded-Ssl",
@@ -94,11 +98,16 @@ func isForwardingHeader(name string) bool {
 		"Fly-Client-Ip", "Incap-Client-Ip", "Proxy-Client-Ip", "Wl-Proxy-Client-Ip", "X-Appengine-User-Ip", "X-Azure-Clientip",
 		"X-Azure-Socketip", "X-Envoy-External-Address", "X-Nf-Client-Connection-Ip", "X-Vercel-Forwarded-For":
 		return true
-	case "X-Original-Url", "X-Rewrite-Url", // IIS, and older Symfony and Zend applications on any server
-		"X-Script-Name", "X-Forwarded-Script-Name", // WSGI middleware
-		"X-Matched-Path", "X-Invoke-Path", // Next.js
-		"X-Original-Uri", "X-Forwarded-Uri", "X-Forwarded-Path", "X-Envoy-Original-Path", "X-Original-Method", "X-Forwarded-Method":
-		return true // applications may route by these instead of the request line
+	}
+	return false
+}
+
+// isRequestLineHeader reports whether a header names another path or method, as in a subrequest. An
+// upstream may act on those instead of what was checked. See also target.RemovePathHeaders.
+func isRequestLineHeader(name string) bool {
+	switch name {
+	case "X-Original-Uri", "X-Forwarded-Uri", "X-Forwarded-Path", "X-Envoy-Original-Path", "X-Original-Method", "X-Forwarded-Method":
+		return true
 	}
 	return false
 }

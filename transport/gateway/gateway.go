@@ -311,6 +311,10 @@ func (g *Gateway) serve(w http.ResponseWriter, r *http.Request, recorder *status
 	}
 	isUsage := r.URL.Path == usagePath && g.config.Callers != nil
 	to, f := targetOf(w.Header(), rules.Policy, r, isUsage)
+	if to.NeedsForm {
+		r = new(*r)
+		to, f = addFormGuards(w, rules.Policy, r, to, &last.upload)
+	}
 	if f != nil {
 		new(admit.Request).Recorder(rules.Version, r).AddRejection(f)
 		defer drain(w, rejectUpload(w, r, last.upload))
@@ -373,7 +377,13 @@ func targetOf(h http.Header, p *policy.Policy, r *http.Request, isUsage bool) (t
 	case isUsage:
 		return target.Target{Routing: policy.Routing{Reading: policy.Reading{Route: usageRoute(p)}}, Host: r.Host, URL: r.URL}, nil
 	}
-	return target.Validator{Match: matchRoute, RejectsUnrouted: true, IsGateway: true, SameMetering: billing.SameMetering}.Validate(p, r)
+	return validate(p, r, nil)
+}
+
+func validate(p *policy.Policy, r *http.Request, formMethods []string) (target.Target, *problem.Problem) {
+	return target.Validator{
+		Match: matchRoute, FormMethods: formMethods, RejectsUnrouted: true, IsGateway: true, SameMetering: billing.SameMetering,
+	}.Validate(p, r)
 }
 
 // nextID returns a reservation ID that is unique across gateways.

@@ -20,8 +20,8 @@ func isPreflight(r *http.Request) bool {
 
 // matchRoute is the gateway's target.Validator.Match. A preflight gets the announced request's
 // routes, unless it matches one that lists OPTIONS. If it does so only loosely, it gets both.
-func matchRoute(p *policy.Policy, r *http.Request, u *url.URL) policy.Routing {
-	own := target.Match(p, r, u)
+func matchRoute(p *policy.Policy, r *http.Request, u *url.URL, formMethods []string) policy.Routing {
+	own := target.Match(p, r, u, formMethods)
 	if !isPreflight(r) || listsOptions(own.Exact) {
 		return own
 	}
@@ -30,6 +30,7 @@ func matchRoute(p *policy.Policy, r *http.Request, u *url.URL) policy.Routing {
 	case listsOptions(own.Route):
 		own.Others = slices.AppendSeq(own.Others, announced.All())
 	case !announced.IsUnrouted:
+		announced.Others = append(announced.Others, slices.DeleteFunc(own.Others, func(r policy.Reading) bool { return !listsOptions(r.Route) })...)
 		return announced
 	}
 	return own

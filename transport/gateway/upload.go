@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/transport/gateway/internal/body"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
 	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/target"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
@@ -35,6 +36,33 @@ func (x *exchange) checkSize(w http.ResponseWriter, r *http.Request) bool {
 	u := body.NewUpload(w, r, route)
 	x.upload, r.Body = u, u
 	return true
+}
+
+// addFormGuards returns r's target once the method override in its form, if any, has added its guards
+// to those of first. It replaces r.Body, and begins *upload unless r was readmitted.
+func addFormGuards(
+	w http.ResponseWriter, p *policy.Policy, r *http.Request, first target.Target, upload **body.Upload,
+) (target.Target, *problem.Problem) {
+	bounds := target.Strictest(first.Routing)
+	if r.ContentLength > bounds.MaxBody {
+		return first, nil // checkSize rejects it unread
+	}
+	if *upload == nil {
+		*upload = body.NewUpload(w, r, bounds)
+		r.Body = *upload
+	}
+	methods := target.ReadForm(r)
+	if len(methods) == 0 {
+		return first, nil
+	}
+	to, rejection := validate(p, r, methods)
+	if rejection != nil {
+		return to, rejection
+	}
+	if most := target.Strictest(to.Routing).MaxBody; most < bounds.MaxBody {
+		r.Body = (*upload).Restrict(w, r.Body, most)
+	}
+	return to, nil
 }
 
 // headerSize approximates the wire size in bytes.

@@ -78,6 +78,9 @@ func (x *exchange) identifyUsageCaller(w http.ResponseWriter, r *http.Request) (
 	if c := x.shared.Caller(); err == nil && !c.Anonymous {
 		return c, nil
 	}
+	if err == nil { // an open route ignores invalid credentials
+		_, err = x.rules.Callers.Caller(r)
+	}
 	q.ResolveUnknown(cmp.Or(err, errNoCaller))
 	_, _ = v.Check(r.Context(), x.gateway.services.Limiter) // always denies unknown callers, without an error
 	rejection, by := v.Refusal()

@@ -80,17 +80,6 @@ func Read(header map[string][]string, query string, content io.Reader) (b *Body,
 // OfQuery returns a Body with the fields of a raw query, where a form with the method GET has them.
 func OfQuery(query string) *Body { return &Body{form: splitForm(query)} }
 
-// QueryValues returns every value in a raw query that an application might read under name.
-func QueryValues(query, name string) (values []string) {
-	folded := foldName(name)
-	for _, f := range splitForm(query) {
-		if mayMean(f.name, folded) {
-			values = append(values, f.value)
-		}
-	}
-	return values
-}
-
 // The media types.
 const (
 	typeForm      = "application/x-www-form-urlencoded"

@@ -22,7 +22,7 @@ var (
 	errProxyIdentity = fmt.Errorf("%w: the proxy sent an invalid identity", ErrCredentials)
 )
 
-// Challenge returns the WWW-Authenticate value for an error from Caller or Admit. It offers Basic
+// Challenge returns the WWW-Authenticate value for an error from Caller or Require. It offers Basic
 // only to git, which sends no password otherwise. A browser would prompt for one.
 func Challenge(err error) string {
 	if errors.As(err, new(gitError)) {

@@ -103,15 +103,15 @@ func (c Config) withDefaults() Config {
 type Finder struct {
 	sources   []source
 	header    *policy.TrustedHeader // nil for none
-	anonymous *policy.Caller        // nil if anonymous callers are denied
-	missing   error                 // for absent credentials
+	anonymous *policy.Caller
+	missing   error // for absent credentials
 	proxies   clientip.Proxies
 	keys      *keyStore      // nil for none
 	sharedIDs bool           // see policy.Identities
 	tokens    *tokenVerifier // nil for none
 	logger    *slog.Logger
 
-	// anonymousGit is a copy of the anonymous caller, by which Admit recognizes a request from git.
+	// anonymousGit is a copy of the anonymous caller, by which Require recognizes a request from git.
 	// It is nil unless Authorization can carry an API key.
 	anonymousGit *policy.Caller
 
@@ -154,9 +154,6 @@ func (f *Finder) configure(c Config) (err error) {
 	f.missing = newMissingError(f.sources, f.header)
 	if slices.ContainsFunc(f.sources, func(s source) bool { return s.keys && s.header == authorization }) {
 		f.anonymousGit = new(*f.anonymous)
-	}
-	if c.Identities.DenyAnonymous {
-		f.anonymous = nil
 	}
 	f.sharedIDs = c.Identities.SharedIDs
 	if c.Identities.Keys != nil {
@@ -208,7 +205,7 @@ func (f *Finder) logReload(what, path string, then func()) func(error) {
 //
 // It tries API keys, then tokens, then the trusted header. The first valid identity wins, because
 // other credentials may be placeholders or meant for the upstream. The error wraps ErrCredentials
-// if all credentials are invalid, or if required ones are absent. An unknown key in a URL parameter
+// if all credentials are invalid. Without any, the caller is anonymous: see Require. An unknown key in a URL parameter
 // is ignored, because the upstream may use the same parameter.
 //
 // Credential headers must have a single line. Authorization must use Bearer, or Basic with an API
@@ -289,8 +286,6 @@ func (f *Finder) authenticate(r *http.Request) (*policy.Caller, error) {
 		return nil, unverified
 	case bad != nil:
 		return nil, bad
-	case f.anonymous == nil:
-		return nil, f.missing
 	}
 	return f.anonymous, nil
 }
@@ -306,12 +301,11 @@ func (f *Finder) markNamesake(c *policy.Caller) *policy.Caller {
 	return &marked
 }
 
-// Admit returns an error wrapping ErrCredentials if c is anonymous and a matching limit denies all
-// anonymous requests. Other denials are left to the limits. met lists the request's matching
-// limits.
-func (f *Finder) Admit(c *policy.Caller, met *policy.Met) error {
+// Require returns an error wrapping ErrCredentials if c, a result of Caller, is anonymous but could
+// have authenticated.
+func (f *Finder) Require(c *policy.Caller) error {
 	switch {
-	case !c.Anonymous, len(f.sources) == 0 && f.header == nil, !met.NeedsIdentity():
+	case !c.Anonymous, len(f.sources) == 0 && f.header == nil:
 		return nil
 	case c == f.anonymousGit:
 		return gitError{f.missing}

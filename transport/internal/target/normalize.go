@@ -3,6 +3,8 @@ package target
 import (
 	"net/http"
 	"net/netip"
+	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/noriahq/noria/bucket/policy"
@@ -51,19 +53,23 @@ func matchedHost(host string, route *policy.Route) string {
 	return strings.TrimSuffix(strings.TrimSuffix(name, ".")+":"+port, ":")
 }
 
-// PathHeader returns the name of a header in h with which a client could move the application's
-// root, or "". WSGI servers such as gunicorn accept those from the proxy in front of them, and most
-// load balancers pass on what they do not know.
-func PathHeader(h http.Header) string {
-	for name := range h {
-		if isPathHeader(name) {
+// PathHeader returns the name of a header in r with which a client could choose another path than
+// r.URL, or "". Applications accept those from the proxy in front of them, and most load balancers
+// pass on what they do not know. Some proxies repeat the request's URL in one, which is harmless.
+func PathHeader(r *http.Request) string {
+	isOther := func(value string) bool {
+		u, err := url.ParseRequestURI(value)
+		return err != nil || u.RequestURI() != r.URL.RequestURI() || u.Host != "" && !strings.EqualFold(u.Host, r.Host)
+	}
+	for name, values := range r.Header {
+		if isPathHeader(name) && (name != originalURL || slices.ContainsFunc(values, isOther)) {
 			return name
 		}
 	}
 	return ""
 }
 
-// RemovePathHeaders removes all headers that PathHeader finds.
+// RemovePathHeaders removes the headers by which applications may route instead of the request line.
 func RemovePathHeaders(h http.Header) {
 	for name := range h {
 		if isPathHeader(name) {
@@ -72,12 +78,19 @@ func RemovePathHeaders(h http.Header) {
 	}
 }
 
-// isPathHeader treats - like _, as CGI servers do.
+const originalURL = "X-Original-Url"
+
+// isPathHeader treats _ like -, as CGI servers do.
 func isPathHeader(name string) bool {
-	for _, variable := range [...]string{"SCRIPT_NAME", "PATH_INFO"} {
-		if len(name) == len(variable) && strings.EqualFold(strings.ReplaceAll(name, "-", "_"), variable) {
-			return true
-		}
+	if strings.Contains(name, "_") {
+		name = strings.ReplaceAll(name, "_", "-")
+	}
+	switch http.CanonicalHeaderKey(name) {
+	case "Script-Name", "Path-Info", // gunicorn
+		originalURL, "X-Rewrite-Url", // IIS, and older Symfony and Zend applications on any server
+		"X-Script-Name", "X-Forwarded-Script-Name", // WSGI middleware
+		"X-Matched-Path", "X-Invoke-Path": // Next.js
+		return true
 	}
 	return false
 }

@@ -20,8 +20,11 @@ import (
 
 // A Validator has what differs between the entry points.
 type Validator struct {
-	// Match returns the routing that r would have with the URL u.
-	Match func(p *policy.Policy, r *http.Request, u *url.URL) policy.Routing
+	// Match returns the routing that r would have with the URL u, and a form that names formMethods.
+	Match func(p *policy.Policy, r *http.Request, u *url.URL, formMethods []string) policy.Routing
+
+	// FormMethods are from ReadForm. Default: none.
+	FormMethods []string
 
 	// Reroute, if not nil, changes the routing of the request, and of other paths with the same exact route.
 	Reroute func(g policy.Routing, u *url.URL) policy.Routing
@@ -42,11 +45,15 @@ type Target struct {
 	policy.Routing
 	Host string   // in the spelling that was matched
 	URL  *url.URL // the request's own, unless its leading slashes have to be merged
+
+	// NeedsForm is set if the request's form could add guards. An entry point that has the body must
+	// then call ReadForm, and validate the request again if that finds a method.
+	NeedsForm bool
 }
 
 // Match is the usual Validator.Match.
-func Match(p *policy.Policy, r *http.Request, u *url.URL) policy.Routing {
-	return p.Routing(r.Host, r.Method, u, r.Header, r.ContentLength != 0)
+func Match(p *policy.Policy, r *http.Request, u *url.URL, formMethods []string) policy.Routing {
+	return p.Routing(r.Host, r.Method, u, r.Header, r.ContentLength != 0, formMethods...)
 }
 
 // Validate returns the target of r, which has been through Normalize. It rejects a target without
@@ -65,7 +72,9 @@ func (v Validator) Validate(p *policy.Policy, r *http.Request) (Target, *problem
 	if rejection != nil {
 		return Target{}, rejection
 	}
-	return Target{Routing: routing, Host: matchedHost(r.Host, routing.Route), URL: c.mergeIfGuarded(routing)}, nil
+	to := Target{Routing: routing, Host: matchedHost(r.Host, routing.Route), URL: c.mergeIfGuarded(routing)}
+	to.NeedsForm = c.dependsOnMethod && r.ContentLength != 0 && r.Body != nil && policy.MayHaveForm(r.Method, r.Header)
+	return to, nil
 }
 
 // A validation is the state of one call of Validate.
@@ -75,6 +84,8 @@ type validation struct {
 	request *http.Request
 	work    budget
 	exact   *policy.Route // of the request as sent
+
+	dependsOnMethod bool // in any reading so far
 }
 
 // match returns the routing that the request would have with the path of u.
@@ -82,7 +93,9 @@ func (c *validation) match(u *url.URL) policy.Routing {
 	if query := c.request.URL.RawQuery; u.RawQuery != query {
 		u = &url.URL{Path: u.Path, RawPath: u.RawPath, RawQuery: query}
 	}
-	return c.Match(c.policy, c.request, u)
+	g := c.Match(c.policy, c.request, u, c.FormMethods)
+	c.dependsOnMethod = c.dependsOnMethod || g.DependsOnMethod
+	return g
 }
 
 // route returns the routing that the request would have with the URL u, or its rejection.
@@ -117,7 +130,7 @@ func (c *validation) checkRoutes(routing policy.Routing) (policy.Routing, *probl
 		return routing, problem.BadRequest("The request has a method override with more than one value. Send at most one override")
 	}
 	for _, other := range routing.Others {
-		if routing.Route == nil { // only a method override has given it a route
+		if routing.Route == nil { // only another spelling or a method override has given it a route
 			routing.Reading = other
 		}
 		if !routing.Route.Enforces(other.Route) {

@@ -60,8 +60,8 @@ func (r *Rules) warn(p *policy.Policy) {
 	if r.log == nil {
 		return
 	}
-	for _, warning := range append(p.Doubts(), p.Advisories()...) {
-		r.log.Warn("risky setting in the policy", "err", warning)
+	for _, warning := range p.Doubts() {
+		r.log.Warn("probable mistake in the policy", "err", warning)
 	}
 }
 
@@ -101,10 +101,10 @@ func (r *Rules) Run(ctx context.Context) error { return r.active.Run(ctx) }
 //
 // Invalid credentials yield middleware.ErrCaller and are charged by address; those that cannot be
 // verified yet yield the status Unavailable. With the default route queue, only
-// middleware.Config.MaxHold bounds waits. If a limit uses a body field, StrictLimits replaces
-// in.Body with an equivalent reader, and may return a *policy.BodyError. It edits in as the
-// gateway would: it sets the route's identity_headers, removes SCRIPT_NAME and PATH_INFO, lowercases
-// the host, and may merge leading slashes.
+// middleware.Config.MaxHold bounds waits. If a guard depends on a body field or on a form's method,
+// StrictLimits replaces in.Body with an equivalent reader, and may return a *policy.BodyError. It
+// edits in as the gateway would: it sets the route's identity_headers, removes path headers such as
+// SCRIPT_NAME, lowercases the host, and may merge leading slashes.
 func (r *Rules) StrictLimits(in *http.Request) ([]middleware.Met, error) { return r.limits(in, true) }
 
 // Limits is StrictLimits, except that a request that matches no route passes without credentials
@@ -114,7 +114,14 @@ func (r *Rules) Limits(in *http.Request) ([]middleware.Met, error) { return r.li
 func (r *Rules) limits(in *http.Request, rejectsUnrouted bool) ([]middleware.Met, error) {
 	v := r.active.Current()
 	normal := target.Normalize(in)
-	to, rejection := target.Validator{Match: target.Match, RejectsUnrouted: rejectsUnrouted}.Validate(v.Policy, normal)
+	validator := target.Validator{Match: target.Match, RejectsUnrouted: rejectsUnrouted}
+	to, rejection := validator.Validate(v.Policy, normal)
+	if to.NeedsForm {
+		if methods := target.ReadForm(in); len(methods) > 0 {
+			validator.FormMethods = methods
+			to, rejection = validator.Validate(v.Policy, normal)
+		}
+	}
 	if rejection != nil {
 		return nil, reject(v, in, rejection)
 	}
@@ -144,10 +151,8 @@ func reject(v *admit.Version, in *http.Request, p *problem.Problem) error {
 func limitsOn(v *admit.Version, on policy.Routing, in *http.Request) ([]middleware.Met, error) {
 	var q admit.Request
 	route := on.Route
-	a := v.AttributesOf(route, in)
-	a.Others = on.Others
-	_ = q.Identify(v, route, a, in) // Resolve returns the same error
-	_ = q.ReadBody(in)              // likewise, if a limit needs the body
+	_ = q.Identify(v, route, v.AttributesOf(on, in), in) // Resolve returns the same error
+	_ = q.ReadBody(in)                                   // likewise, if a limit needs the body
 	switch err := q.Resolve(in.Context()); {
 	case errors.Is(err, identity.ErrUnavailable), errors.Is(err, cluster.ErrNotReady):
 		return nil, &verdict.UnknownCaller{Err: status.Error(codes.Unavailable, err.Error()), Verdict: q.Verdict}

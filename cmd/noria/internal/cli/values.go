@@ -18,6 +18,7 @@ type Value[T any] struct {
 	parse func(string) (T, error)
 	text  string // as the user wrote it
 	kind  string // name of the type in the help
+	isSet bool
 }
 
 // String implements pflag.Value.
@@ -32,9 +33,12 @@ func (v *Value[T]) Set(s string) error {
 	if err != nil {
 		return err
 	}
-	*v.to, v.text = parsed, s
+	*v.to, v.text, v.isSet = parsed, s, true
 	return nil
 }
+
+// IsSet reports whether a flag, a variable or a file has set v.
+func (v *Value[T]) IsSet() bool { return v.isSet }
 
 func (v *Value[T]) validate(text string) error {
 	_, err := v.parse(text)
@@ -65,6 +69,9 @@ func (l *List) String() string { return strings.Join(*l.To, ",") }
 
 // Type implements pflag.Value.
 func (l *List) Type() string { return l.Kind }
+
+// IsSet reports whether a flag, a variable or a file has set l, even to an empty list.
+func (l *List) IsSet() bool { return l.set }
 
 // Clear empties the list.
 func (l *List) Clear() { *l.To, l.set = nil, true }

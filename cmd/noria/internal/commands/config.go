@@ -57,8 +57,9 @@ lists each file's contents and the ignored files.
 If private keys, tokens or passwords are world-readable, it prints a command that restricts access. The node's user must
 then own those files or belong to their group.
 
-Exit status: 0 valid, 1 warnings with --strict, 2 errors. Errors prevent serve from starting; warnings (probable mistakes) do not.
-Lines that start with "advisory:" warn of a risk, and never affect the exit status.`,
+Exit status: 0 valid, 1 warnings with --strict, 2 errors. Errors, such as a guard that can never apply, prevent serve from
+starting. Warnings do not: they report probable mistakes, which a correct policy can avoid.
+Some errors depend on the listen addresses, so pass those that are not in the file with --serve-flags.`,
 		Example: "  noria config check noria.yaml\n  noria config check --skip-files noria.yaml\n  noria config check ratelimit/config",
 		Args:    cli.ExactArgs("FILE"),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -80,7 +81,6 @@ Lines that start with "advisory:" warn of a risk, and never affect the exit stat
 			}
 			if in.Policy != nil {
 				data.Warnings = append(data.Warnings, in.Policy.Doubts()...)
-				data.Advisories = settings.Advisories(s, in.Policy, func(name string) string { return p.Env[name] })
 				data.Limits, data.Routes, data.Hash = len(in.Policy.Limits), len(in.Policy.Routes), fmt.Sprintf("%016x", in.Policy.Hash)
 			}
 			if err := out.Print(p.Stdout, data, data.text); err != nil || !failOnWarnings || len(data.Warnings) == 0 {
@@ -129,8 +129,7 @@ type configSummary struct {
 	Routes int    `json:"routes"`
 	Hash   string `json:"policy_hash,omitempty"` // "" without a policy
 
-	Warnings   []string `json:"doubts,omitempty"`
-	Advisories []string `json:"advisories,omitempty"` // warnings that do not fail --strict
+	Warnings []string `json:"doubts,omitempty"`
 
 	Chmod string `json:"close_secrets,omitempty"` // a command that restricts access to secret files
 }
@@ -153,9 +152,6 @@ func (c configSummary) text(w io.Writer) {
 	fmt.Fprintf(w, "%s %s: %s\n", c.File, result, has)
 	for _, warning := range c.Warnings {
 		fmt.Fprintf(w, "  %s\n", warning)
-	}
-	for _, advisory := range c.Advisories {
-		fmt.Fprintf(w, "  advisory: %s\n", advisory)
 	}
 }
 

@@ -56,6 +56,7 @@ func lacksSecrets(err error, p *policy.Policy) bool {
 		return slices.ContainsFunc(r.UpstreamKeys(), func(k *policy.UpstreamKey) bool { return k.Env != "" && k.Value() == "" })
 	}
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) || errors.Is(err, cli.ErrSecretAsPath) ||
+		errors.Is(err, settings.ErrProxyVariable) ||
 		err != nil && p != nil &&
 			(slices.ContainsFunc(p.Routes, unset) || p.Webhook != nil && p.Webhook.SecretEnv != "" && p.Webhook.SecretValue() == "")
 }
@@ -95,6 +96,9 @@ func checkReferencedFiles(s *settings.Settings, env map[string]string) error {
 	if s.RLS.Dir != "" {
 		_, err := s.RLS.Read()
 		errs = append(errs, s.RLS.ReadHeaders(env), err)
+	}
+	if s.Gateway.Upstream != nil || Proxies(s.Policy) {
+		errs = append(errs, s.Gateway.CheckProxy(func(name string) string { return env[name] }))
 	}
 	return errors.Join(append(errs, checkGateway(s, quiet))...)
 }
@@ -147,15 +151,12 @@ func checkSettings(
 	if _, _, err := newNode(s, nil, slog.New(slog.DiscardHandler)); err != nil { // does not open any port or file
 		return s, settings.Contents{}, settings.InFileError(whole, err)
 	}
+	if _, err := settings.PolicyOf(s); err != nil {
+		return s, settings.Contents{}, settings.InFileError(whole, err)
+	}
 	if in.Policy != nil {
 		if err := auth.Check(in.Policy); err != nil {
 			return s, settings.Contents{}, settings.InFileError(whole, err)
-		}
-		if i := slices.IndexFunc(in.Policy.Routes, func(r *policy.Route) bool { return len(r.Upstreams) == 0 }); i >= 0 &&
-			Proxies(in.Policy) {
-			return s, settings.Contents{},
-				cli.Usagef("%s: route %s has no upstreams, but other routes do: add upstreams to every route",
-					c.Path, in.Policy.Routes[i].Name)
 		}
 	}
 	if in.Policy != nil && !skipFiles {

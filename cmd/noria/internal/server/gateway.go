@@ -29,8 +29,8 @@ func (s *Server) publishPolicy(now settings.Settings, p *policy.Policy) {
 	for _, warning := range p.Doubts() {
 		s.log.Warn("probable mistake in the policy", "node", s.Settings.Name, "what", warning)
 	}
-	for _, advisory := range settings.Advisories(now, p, os.Getenv) {
-		s.log.Warn("risky setting in the policy", "node", s.Settings.Name, "what", advisory)
+	if unused := now.Gateway.UnusedProxy(p, os.Getenv); unused != "" {
+		s.log.Warn("egress proxy not used", "node", s.Settings.Name, "what", unused)
 	}
 }
 
@@ -43,6 +43,9 @@ func Proxies(p *policy.Policy) bool {
 func (s *Server) gatewayPort() (listener.Protocol, error) {
 	if !Proxies(s.policy) {
 		return nil, nil //nolint:nilnil // the port stays closed
+	}
+	if err := s.Settings.Gateway.CheckProxy(os.Getenv); err != nil {
+		return nil, err
 	}
 	config := gateway.Config{
 		Rules: s.admit, Limiter: s.instrumented("gateway"), Wrap: s.traces.Upstream, Logger: s.log,

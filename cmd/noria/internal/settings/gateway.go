@@ -24,6 +24,10 @@ type Gateway struct {
 	Upstream *url.URL // nil for none
 	limit    bucket.Limit
 	key      string
+	proxies  []string // trusted networks, or noProxies
+
+	// flags are those that only --upstream uses.
+	flags map[string]interface{ IsSet() bool }
 
 	Balancers []string      // networks that use the PROXY protocol
 	Idle      time.Duration // client idle timeout
@@ -51,35 +55,37 @@ func proxyVariable(getenv func(string) string) string {
 	return cmp.Or(getenv("HTTPS_PROXY"), getenv("https_proxy"))
 }
 
-// ProxyAdvisories returns a line if HTTPS_PROXY should be used but is unusable, or if it would apply
-// to one of p's upstreams but is not used.
-func (f Gateway) ProxyAdvisories(p *policy.Policy, getenv func(string) string) []string {
-	if f.Proxy == ProxyFromEnvironment {
-		return unusableProxyAdvisories(proxyVariable(getenv))
-	}
+// UnusedProxy describes an upstream of p to which HTTPS_PROXY would apply, if no egress proxy is
+// chosen. It returns "" otherwise.
+func (f Gateway) UnusedProxy(p *policy.Policy, getenv func(string) string) string {
 	proxyOf := Gateway{Proxy: ProxyFromEnvironment}.ProxyFunc(getenv)
-	if f.Proxy != "" || getenv("NORIA_GATEWAY_UPSTREAM_PROXY") != "" || proxyOf == nil {
-		return nil
+	if f.Proxy != "" || proxyOf == nil {
+		return ""
 	}
 	for _, r := range p.Routes {
 		for _, u := range r.Upstreams {
 			if proxy, _ := proxyOf(&http.Request{URL: u}); proxy != nil {
-				return []string{fmt.Sprintf("HTTPS_PROXY is set, but route %s connects to %s directly; "+
-					"set gateway.upstream_proxy or serve's --upstream-proxy to env to use the proxy, or add the host to NO_PROXY", r.Name, u.Host)}
+				return fmt.Sprintf("HTTPS_PROXY is set, but route %s connects to %s directly; "+
+					"set gateway.upstream_proxy or serve's --upstream-proxy to env to use the proxy, or add the host to NO_PROXY", r.Name, u.Host)
 			}
 		}
 	}
-	return nil
+	return ""
 }
 
-// unusableProxyAdvisories checks the value of HTTPS_PROXY, which it never quotes: even the host of
-// a malformed URL can be part of a password.
-func unusableProxyAdvisories(value string) []string {
-	const prefix = "gateway.upstream_proxy or serve's --upstream-proxy is env, but "
-	if value == "" {
-		return []string{prefix + "HTTPS_PROXY is not set, so upstream connections are direct; set it in the node's environment"}
-	}
-	if !strings.Contains(value, "://") {
+// ErrProxyVariable is wrapped by the error of CheckProxy.
+var ErrProxyVariable = errors.New("gateway.upstream_proxy or serve's --upstream-proxy is env")
+
+// CheckProxy returns an error if HTTPS_PROXY should be used, but is unusable. It never quotes the
+// value: even the host of a malformed URL can be part of a password.
+func (f Gateway) CheckProxy(getenv func(string) string) error {
+	value := proxyVariable(getenv)
+	switch {
+	case f.Proxy != ProxyFromEnvironment:
+		return nil
+	case value == "":
+		return cli.Usagef("%w, but HTTPS_PROXY is not set; set it in the node's environment, or remove that setting to connect directly", ErrProxyVariable)
+	case !strings.Contains(value, "://"):
 		value = "http://" + value // as package httpproxy does
 	}
 	u, err := url.Parse(value)
@@ -88,8 +94,8 @@ func unusableProxyAdvisories(value string) []string {
 		!strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") {
 		return nil
 	}
-	return []string{prefix + "HTTPS_PROXY is not a valid proxy URL, so upstream connections are direct or fail; " +
-		"use a URL such as http://proxy.internal:3128, and percent-encode special characters in its credentials, such as % as %25"}
+	return cli.Usagef("%w, but HTTPS_PROXY is not a valid proxy URL; "+
+		"use a URL such as http://proxy.internal:3128, and percent-encode special characters in its credentials, such as %% as %%25", ErrProxyVariable)
 }
 
 func parseProxy(s string) (string, error) {
@@ -107,13 +113,23 @@ func parseProxy(s string) (string, error) {
 // FlagBalancers is the flag for Gateway.Balancers.
 const FlagBalancers = "proxy-protocol-from"
 
+const (
+	flagProxies = "trusted-proxies"
+	noProxies   = "none" // an empty variable would be ignored
+)
+
 // AddGateway defines the flags of f.
 func AddGateway(in cli.Section, f *Gateway) {
-	in.Add("upstream", "upstream", "upstream `URL` for admitted requests, when no policy defines routes",
+	limit, key := cli.Of(&f.limit, "limit", "100/s burst 200", bucket.ParseLimit), cli.Of(&f.key, "key", "client.ip", parseClientKey)
+	proxies := &cli.List{To: &f.proxies, Parse: parseTrustedProxy, Kind: "networks"}
+	f.flags = map[string]interface{ IsSet() bool }{"limit": limit, "key": key, flagProxies: proxies}
+	in.Add("upstream", "upstream", "upstream `URL` for admitted requests, instead of a policy",
 		cli.Of(&f.Upstream, "url", "", policy.ParseUpstream))
-	in.Add("limit", "limit", "per-client `LIMIT` for --upstream", cli.Of(&f.limit, "limit", "100/s burst 200", bucket.ParseLimit))
-	in.Add("key", "key", "`KEY` that identifies --upstream clients: client.ip or header.NAME",
-		cli.Of(&f.key, "key", "client.ip", parseClientKey))
+	in.Add("limit", "limit", "per-client `LIMIT` for --upstream", limit)
+	in.Add("key", "key", "`KEY` that identifies --upstream clients: client.ip or header.NAME", key)
+	in.Add(flagProxies, "trusted_proxies",
+		"`NETWORK` of the load balancers whose X-Forwarded-For names --upstream clients, or none; "+
+			"required for client.ip beyond loopback; comma-separated or repeated", proxies)
 	in.Add(FlagBalancers,
 		"proxy_protocol_from",
 		"load balancer `NETWORK`, such as 10.0.0.0/8, whose --http connections use the PROXY protocol (v1 or v2) to set client.ip; PROXY headers from elsewhere are rejected; comma-separated or repeated",
@@ -138,6 +154,13 @@ func parseNetwork(s string) (string, error) {
 	return s, nil
 }
 
+func parseTrustedProxy(s string) (string, error) {
+	if s == noProxies {
+		return s, nil
+	}
+	return parseNetwork(s)
+}
+
 func parseClientKey(s string) (string, error) {
 	name, ok := strings.CutPrefix(s, "header.")
 	switch {
@@ -150,42 +173,6 @@ func parseClientKey(s string) (string, error) {
 		return "", errors.New("expected a header that identifies the client: Host identifies the server")
 	}
 	return s, nil
-}
-
-func (f Gateway) policy() (*policy.Policy, error) {
-	return policy.Parse("--upstream", fmt.Appendf(nil, `
-limits:
-  client: {key: [%q], limit: %q}
-routes:
-  all: {path: /, upstreams: [%q], limits: [client]}
-`, f.key, f.limit, f.Upstream), nil)
-}
-
-// PolicyOf returns s's effective policy, or nil. --upstream replaces all of s.Policy, which
-// Advisories reports.
-func PolicyOf(s Settings) (*policy.Policy, error) {
-	if s.Gateway.Upstream == nil {
-		return s.Policy, nil
-	}
-	if s.Policy != nil && len(s.Policy.Routes) > 0 {
-		return nil, cli.Usagef("--upstream is %s and the policy has routes: use only one of them", s.Gateway.Upstream.Host)
-	}
-	p, err := s.Gateway.policy()
-	if err != nil {
-		return nil, cli.Usagef("--upstream: %w", err)
-	}
-	return p, nil
-}
-
-// Advisories returns the risks of running s with p, for both the log and config check. p is not nil.
-func Advisories(s Settings, p *policy.Policy, getenv func(string) string) []string {
-	var ignored []string
-	if s.Gateway.Upstream != nil && s.Policy != nil {
-		ignored = []string{"gateway.upstream or serve's --upstream replaces the whole policy, " +
-			"so its identities, limits, trusted_proxies and other sections are ignored, and no credentials are checked; " +
-			"to enforce the policy, remove that setting and add a route with upstreams and limits"}
-	}
-	return slices.Concat(ignored, p.Advisories(), s.Gateway.ProxyAdvisories(p, getenv))
 }
 
 // TLSFiles are the certificate of the gateway.

@@ -62,6 +62,27 @@ func NewUpload(w http.ResponseWriter, r *http.Request, route *policy.Route) *Upl
 	return u
 }
 
+// Restrict returns content, which reads the whole of u, with a lower bound in bytes.
+func (u *Upload) Restrict(w http.ResponseWriter, content io.ReadCloser, most int64) io.ReadCloser {
+	return restricted{http.MaxBytesReader(w, content, most), u}
+}
+
+type restricted struct {
+	io.ReadCloser
+	upload *Upload
+}
+
+// Read implements io.Reader.
+func (r restricted) Read(p []byte) (int, error) {
+	n, err := r.ReadCloser.Read(p)
+	if tooLarge, ok := err.(*http.MaxBytesError); ok { //nolint:errorlint // the Upload has recorded a wrapped one
+		broken := &ReadError{tooLarge}
+		r.upload.err.Store(broken)
+		return n, broken
+	}
+	return n, err
+}
+
 // SetUpstreamHTTP2 reports the protocol of the connection to which the body will be sent.
 func (u *Upload) SetUpstreamHTTP2(isHTTP2 bool) { u.isStream.Store(isHTTP2) }
 

@@ -12,45 +12,44 @@ import (
 // These checks reduce conditions, routes and tiers to formulas (ORs of ANDs of string comparisons,
 // see formula.go), and look for contradictions.
 
-// lintConditions warns about conditions that never match and so disable their limit.
-func (p *Policy) lintConditions() (all []string) {
-	routes, names := map[*Limit][]*Route{}, map[string]bool{}
-	for _, r := range p.Routes {
-		names[r.Name] = true
-		for _, l := range r.Limits {
-			routes[l] = append(routes[l], r)
-		}
-	}
+// checkConditions rejects conditions that cannot match as written. routes are those of each limit.
+func (a *builder) checkConditions(routes map[*Limit][]*Route) {
+	p := a.policy
 	for _, l := range p.Limits {
 		if l.when == nil {
 			continue
 		}
-		warnings := p.lintLiterals(l.when)
-		if f := l.when.formulaOf(l.when.tree.Expr(), false); len(warnings) == 0 && !f.namesUnknownRoute(names) {
-			warnings = p.lintFormula(f, l, routes[l])
+		problems := p.deadParts(l.when)
+		if len(problems) == 0 {
+			problems = p.whyNeverTrue(l.when.formulaOf(l.when.tree.Expr(), false), l, routes[l])
 		}
-		for _, warning := range warnings {
-			all = append(all, fmt.Sprintf("the condition of limit %s %s", l.Name, warning))
+		for _, problem := range problems {
+			a.addErrorIn("limits."+l.Name+".when", "the condition of limit %s %s", l.Name, problem)
 		}
 	}
-	return all
+	for _, s := range p.Schedulers {
+		if s.low == nil {
+			continue
+		}
+		for _, problem := range p.deadParts(s.low) {
+			a.addErrorIn("schedulers."+s.Name+".low", "the condition of scheduler %s %s", s.Name, problem)
+		}
+	}
 }
 
-// namesUnknownRoute detects a mistake for which lintNames has a better warning.
-func (f formula) namesUnknownRoute(names map[string]bool) bool {
-	return slices.ContainsFunc(slices.Concat(f...), func(c comparison) bool {
-		return c.variable == "route" && c.test == equals && slices.ContainsFunc(c.texts, func(name string) bool { return !names[name] })
-	})
-}
-
-// lintFormula warns if f, l's condition, is false for every request on routes.
-func (p *Policy) lintFormula(f formula, l *Limit, routes []*Route) []string {
-	const off = ", so the limit never applies"
+// whyNeverTrue describes the problem if f, l's condition, is false for every request on routes.
+func (p *Policy) whyNeverTrue(f formula, l *Limit, routes []*Route) []string {
+	const off = ", so the limit never applies; change the condition, or remove the limit"
 	if f.isNeverTrue() {
 		return []string{"is never true" + off}
 	}
-	if f = f.and(p.Identities.callerFormula()); f.isNeverTrue() {
-		return []string{"is false for every caller that the identities section allows" + off}
+	// Address limits also count requests with invalid credentials, as anonymous ones.
+	meetsAnonymous := l.usesAttribute(clientIP) || slices.ContainsFunc(routes, func(r *Route) bool { return !r.DenyAnonymous })
+	if len(routes) > 0 { // otherwise another node's policy may have routes and identities for the limit
+		f = f.and(p.Identities.callerFormula(meetsAnonymous))
+	}
+	if f.isNeverTrue() {
+		return []string{"is false for every caller that its routes admit" + off}
 	}
 	if f = f.and(l.tierFormula()); f.isNeverTrue() {
 		return []string{"is true only for unlimited tiers" + off}
@@ -72,9 +71,9 @@ func (p *Policy) lintFormula(f formula, l *Limit, routes []*Route) []string {
 }
 
 // callerFormula returns a formula that is true for every caller.
-func (i *Identities) callerFormula() (f formula) {
+func (i *Identities) callerFormula(hasAnonymous bool) (f formula) {
 	noID, noOrg := compare("identity.id", equals, ""), compare("identity.org", equals, "")
-	if !i.DenyAnonymous {
+	if hasAnonymous {
 		f = allOf(isAnonymous(), noID, noOrg, compare("identity.tier", equals, i.AnonymousTier))
 	}
 	known := []comparison{isAnonymous().not(), noID.not()}
@@ -110,7 +109,7 @@ func (p *Policy) routeFormula(r *Route) formula {
 	if len(r.Upstreams) == 0 {
 		return f // a sub-request names its route, and may be for any host, path and method
 	}
-	if len(r.Methods) > 0 {
+	if len(r.Methods) > 0 && !r.Loose && len(r.keyFields) == 0 { // see takesOtherMethod
 		methods := r.Methods
 		if r.hasMethod("HEAD") {
 			methods = append(slices.Clip(methods), "HEAD")

@@ -21,32 +21,49 @@ import (
 // These checks examine comparisons in CEL conditions. A comparison's subject is the request
 // variable or map entry that it tests against string literals.
 
-// lintLiterals warns about literals in c that no request can match.
-func (p *Policy) lintLiterals(c *condition) (all []string) {
-	add := func(warning string) {
-		if warning != "" && !slices.Contains(all, warning) {
-			all = append(all, warning)
-		}
-	}
+// deadParts describes the values and comparisons in c that no request can match.
+func (p *Policy) deadParts(c *condition) (all []string) {
 	scope{}.walk(c.tree.Expr(), func(e ast.Expr, s scope) {
 		if read, ok := s.subject(e); ok {
-			add(p.lintSubject(read))
+			all = appendNew(all, p.whyEmpty(read))
 		} else if call := e.AsCall(); call.FunctionName() == operators.In {
-			add(p.lintSubject(s.entry(call.Args()[1], call.Args()[0])))
+			all = appendNew(all, p.whyEmpty(s.entry(call.Args()[1], call.Args()[0])))
 		}
+		if one, ok := s.asComparison(e); ok && one.variable == "path" && one.test == matches {
+			if i := slices.IndexFunc(one.texts, starSegment.MatchString); i >= 0 {
+				all = appendNew(all, one.describe(one.texts[i], "in a regular expression, /* repeats the slash; use /[^/]+ to match any segment"))
+			}
+		}
+	})
+	return append(all, c.checkComparisons(p.whyNoMatch)...)
+}
+
+func appendNew(all []string, text string) []string {
+	if text == "" || slices.Contains(all, text) {
+		return all
+	}
+	return append(all, text)
+}
+
+// A literalCheck explains what is wrong with comparing c's subject with text, or returns "". c.test is never matches.
+type literalCheck func(c comparison, text string) string
+
+// checkComparisons describes the comparisons in c that have a literal which fails check.
+func (c *condition) checkComparisons(check literalCheck) (all []string) {
+	scope{}.walk(c.tree.Expr(), func(e ast.Expr, s scope) {
 		if one, ok := s.asComparison(e); ok {
-			add(p.lintComparison(one))
+			all = appendNew(all, one.checkLiterals(check))
 		} else if call := e.AsCall(); call.FunctionName() == contains && s.variable(call.Args()[0]) == "client.ip" {
 			if texts, _ := s.literals(call.Target()); strings.Contains(strings.Join(texts, ""), "/") { // "10.0.0.0/8".contains(client.ip)
-				add(p.lintComparison(compare("client.ip", equals, texts...)))
+				all = appendNew(all, compare("client.ip", equals, texts...).checkLiterals(check))
 			}
 		}
 	})
 	return all
 }
 
-// lintSubject returns a warning if s is always empty, or "".
-func (p *Policy) lintSubject(s subject) string {
+// whyEmpty describes the problem if s is always empty, or returns "".
+func (p *Policy) whyEmpty(s subject) string {
 	why := ""
 	switch n, _ := strconv.Atoi(s.entry); {
 	case s.variable == "identity.attributes" && p.Identities.Keys == nil:
@@ -73,31 +90,32 @@ func (p *Policy) lintSubject(s subject) string {
 	return fmt.Sprintf("reads %s[%q], which is always empty: %s", s.variable, strict.Clip(name), why)
 }
 
-// lintComparison returns a warning about c's first unmatchable literal, or "".
-func (p *Policy) lintComparison(c comparison) string {
+// checkLiterals describes c's first literal that fails check, or returns "".
+func (c comparison) checkLiterals(check literalCheck) string {
 	for _, text := range c.texts {
 		why := ""
 		if c.test != matches {
-			why = p.whyNoMatch(c, text)
-		} else if c.variable == "path" && starSegment.MatchString(text) {
-			why = "in a regular expression, /* repeats the slash; use /[^/]+ to match any segment"
+			why = check(c, text)
 		} else if pattern, err := syntax.Parse(text, syntax.Perl); err == nil {
 			eachLiteral(pattern, false, false, func(test, literal string) {
 				part := c
 				part.test = test
-				reason, _, _ := strings.Cut(p.whyNoMatch(part, literal), "; use ") // the suggestion does not apply to patterns
+				reason, _, _ := strings.Cut(check(part, literal), "; use ") // the suggestion does not apply to patterns
 				why = cmp.Or(why, reason)
 			})
 		}
-		switch {
-		case why == "":
-		case c.variable == "header", c.variable == "query", c.variable == "cookie": // the text may be a secret
-			return fmt.Sprintf("compares %s[%q] with a string that can never match: %s", c.variable, strict.Clip(c.entry), why)
-		default:
-			return fmt.Sprintf("compares %s with %q: %s", c.variable, strict.Shown(text), why)
+		if why != "" {
+			return c.describe(text, why)
 		}
 	}
 	return ""
+}
+
+func (c comparison) describe(text, why string) string {
+	if c.variable == "header" || c.variable == "query" || c.variable == "cookie" { // the text may be a secret
+		return fmt.Sprintf("compares %s[%q] with a string that can never match: %s", c.variable, strict.Clip(c.entry), why)
+	}
+	return fmt.Sprintf("compares %s with %q: %s", c.variable, strict.Shown(text), why)
 }
 
 // eachLiteral visits pattern's required, case-sensitive literals with their equivalent operators.
@@ -131,7 +149,21 @@ func eachLiteral(pattern *syntax.Regexp, first, last bool, visit func(test, lite
 	}
 }
 
-// whyNoMatch explains why c's subject can never match text, or returns "". c.test must not be matches.
+// whyUnlikely is the literalCheck for what is probably a mistake, but can match: a tier that only
+// callers have, an extension of MCP, or a search for escapes that were sent twice.
+func (p *Policy) whyUnlikely(c comparison, text string) string {
+	switch c.variable {
+	case "identity.tier":
+		return p.Identities.whyNoTier(c.test, text)
+	case mcpMethodName:
+		return whyNoMCPMethod(c, text)
+	case "path", "segment", "query", "cookie":
+		return whyNoEscape(equals, text)
+	}
+	return ""
+}
+
+// whyNoMatch is the literalCheck for what can never match.
 func (p *Policy) whyNoMatch(c comparison, text string) string {
 	switch c.variable {
 	case "client.ip":
@@ -141,12 +173,12 @@ func (p *Policy) whyNoMatch(c comparison, text string) string {
 	case "host":
 		return cmp.Or(whyNoStar(c.test, text), whyNoHost(c.test, text))
 	case "path":
-		return cmp.Or(whyNoStar(c.test, text), whyNoPath(c.test, text), whyNoEscape(text))
+		return cmp.Or(whyNoStar(c.test, text), whyNoPath(c.test, text), whyNoEscape(c.test, text))
 	case "segment":
 		if strings.ContainsAny(text, "/;") {
 			return "a segment never contains a slash or semicolon"
 		}
-		return cmp.Or(whyNoStar(c.test, text), whyNoEscape(text))
+		return cmp.Or(whyNoStar(c.test, text), whyNoEscape(c.test, text))
 	case headerName:
 		if lower := strings.ToLower(text); lower != text {
 			return withSuggestion("macros receive names in lowercase", lower)
@@ -156,14 +188,16 @@ func (p *Policy) whyNoMatch(c comparison, text string) string {
 			return "a value never starts or ends with whitespace"
 		}
 	case "query", "cookie":
-		return whyNoEscape(text)
-	case "identity.tier":
-		return cmp.Or(whyNoStar(c.test, text), p.Identities.whyNoTier(c.test, text))
+		return whyNoEscape(c.test, text)
+	case "route":
+		return p.whyNoRoute(c.test, text)
 	case mcpMethodName:
-		return whyNoMCPMethod(c, text)
+		if why := whyNoMCPMethod(c, text); why != unknownMCPMethod {
+			return why
+		}
 	case "model":
 		return cmp.Or(whyNoStar(c.test, text), p.whyNoModel(c.test, text))
-	case "identity.id", "identity.org", mcpToolName:
+	case "identity.id", "identity.tier", "identity.org", mcpToolName:
 		return whyNoStar(c.test, text)
 	}
 	return ""
@@ -173,6 +207,17 @@ func withSuggestion(reason, text string) string {
 	return fmt.Sprintf("%s; use %q", reason, strict.Shown(text))
 }
 
+func (p *Policy) whyNoRoute(test, text string) string {
+	names := make([]string, len(p.Routes))
+	for i, r := range p.Routes {
+		names[i] = r.Name
+	}
+	if test != equals || len(names) == 0 || slices.Contains(names, text) {
+		return ""
+	}
+	return "that route does not exist" + strict.DidYouMean(text, names, "%s")
+}
+
 func whyNoStar(test, text string) string {
 	if test == contains || !strings.Contains(text, "*") {
 		return ""
@@ -180,8 +225,8 @@ func whyNoStar(test, text string) string {
 	return "* is matched literally; use startsWith, endsWith or matches instead of a wildcard"
 }
 
-func whyNoEscape(text string) string {
-	if plain, err := url.PathUnescape(text); err != nil || plain == text {
+func whyNoEscape(test, text string) string {
+	if plain, err := url.PathUnescape(text); test == contains || err != nil || plain == text {
 		return ""
 	}
 	return "escapes such as %20 are decoded before the comparison"
@@ -214,7 +259,7 @@ func whyNoAddress(test, text string, bits int) string {
 }
 
 func whyNoMethod(test, text string) string {
-	known := []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "CONNECT", "TRACE", "QUERY"}
+	known := standardMethods()
 	upper := strings.ToUpper(text)
 	switch {
 	case strings.Trim(upper, "ABCDEFGHIJKLMNOPQRSTUVWXYZ-_") != "":
@@ -284,6 +329,9 @@ func (i *Identities) whyNoTier(test, text string) string {
 	return ""
 }
 
+// unknownMCPMethod is the whole reason if the method resembles no known one.
+const unknownMCPMethod = "unknown MCP method"
+
 func whyNoMCPMethod(c comparison, text string) string {
 	known := []string{ // client requests
 		"tools/call", "tools/list", "prompts/get", "prompts/list", "completion/complete", "resources/read", "resources/list",
@@ -294,7 +342,7 @@ func whyNoMCPMethod(c comparison, text string) string {
 	case text == "" || slices.ContainsFunc(known, compare("", c.test, text).eval):
 		return ""
 	case !strings.HasPrefix(text, "notifications"):
-		return "unknown MCP method" + strict.DidYouMean(text, known, "%s")
+		return unknownMCPMethod + strict.DidYouMean(text, known, "%s")
 	case !c.negated:
 		return "limits do not apply to notifications"
 	}
