@@ -5,8 +5,7 @@ identities:
   header: # set by a local proxy that has authenticated the caller
     id: X-User
     tier: X-Tier
-  anonymous_tier: free
-  # anonymous: deny # rejects unidentified callers; enable this if any route has an upstream_key
+  # anonymous: allow # also serves callers without X-User, who can then use any upstream_key
 
 trusted_proxies: [127.0.0.0/8, ::1]
 
@@ -17,7 +16,7 @@ limits:
 
   user: # requests per user
     key: identity.id
-    tiers:
+    tiers: # a caller without a listed tier gets the strictest
       free: 20/m
       pro: 600/m burst 100
       enterprise: 100/s burst 500
