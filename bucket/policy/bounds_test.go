@@ -259,7 +259,7 @@ func TestOtherBounds(t *testing.T) {
 		{"limits: {l: {limit: 1/s, key: body.%s}}", letters, 64},
 		{"limits: {l: {limit: 1/s, key: const.%s}}", letters, 64},
 	} {
-		mustParse(t, fmt.Sprintf(c.format, c.fill(c.most)), nil)
+		parseFragment(t, fmt.Sprintf(c.format, c.fill(c.most)), nil)
 		_, err := Parse("f", fmt.Appendf(nil, c.format, c.fill(c.most+1)), nil)
 		if err == nil || !regexp.MustCompile(fmt.Sprintf(`(at most|to) %d\b`, c.most)).MatchString(err.Error()) {
 			t.Errorf("%q: got %v, want an error that names %d", c.format, err, c.most)
@@ -279,7 +279,7 @@ func TestLargestRejectionsAreKeptAsWritten(t *testing.T) {
 	}
 	indent := strings.NewReplacer("\n", "\n    ").Replace
 	file := "routes:\n r:\n  rejection:\n   json: |" + indent("\n"+want.JSON) + "\n   html: |" + indent("\n"+want.HTML)
-	if got := mustParse(t, file, nil).Routes[0].Rejection; got != want {
+	if got := parseFragment(t, file, nil).Routes[0].Rejection; got != want {
 		t.Errorf("the bodies have changed, and have %d and %d bytes", len(got.JSON), len(got.HTML))
 	}
 	_, err := Parse("f", []byte("routes: {r: {}}"), map[string]string{"NORIA_ROUTES_R_REJECTION_HTML": want.HTML + " "})

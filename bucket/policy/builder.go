@@ -124,10 +124,6 @@ func (a *builder) checkSections() {
 			a.addError(a.routePos[r], err)
 		}
 	}
-	if len(a.errs) == 0 { // an incomplete policy would cause false errors
-		a.resolveAnonymous()
-		a.checkGuards()
-	}
 }
 
 func (a *builder) addLimit(r *Route, name string) error {

@@ -88,10 +88,14 @@ func requestOf(t testing.TB, lines ...string) Attributes {
 	return a
 }
 
-// withLimit returns a one-route policy whose limit l has the given field. It also defines the tiers
-// free and pro.
+// withLimit returns a policy whose first route has only the limit l, with the given field. It also
+// defines the tiers free and pro.
 func withLimit(t testing.TB, field, value string) *Policy {
 	t.Helper()
+	return parseFragment(t, textWithLimit(field, value), nil)
+}
+
+func textWithLimit(field, value string) string {
 	kind := "openai"
 	if strings.Contains(value, "mcp.") {
 		kind = "mcp"
@@ -100,10 +104,11 @@ func withLimit(t testing.TB, field, value string) *Policy {
 	} else if strings.Contains(value, "param.") {
 		kind = `http, path: "/users/{id}"`
 	}
-	return mustParse(t, fmt.Sprintf(`
-identities: {keys: {file: keys.yaml}}
+	return fmt.Sprintf(`
+identities: {keys: {file: keys.yaml}, anonymous: allow}
 limits: {l: {limit: 1/s, %s: %q}, other: {tiers: {free: 1/s, pro: 2/s}}}
-routes: {web: {kind: %s, limits: [l]}}`, field, value, kind), nil)
+routes: {web: {kind: %s, upstreams: 'http://web', limits: [l]}, other: {hosts: other.test, upstreams: 'http://other', limits: [other]}}`,
+		field, value, kind)
 }
 
 // applies reports whether any limit of the first route matches a.
@@ -163,7 +168,7 @@ func TestManualConditions(t *testing.T) {
 			if !yes || no || err != nil || (failed != nil) != strings.HasPrefix(heading, "Ambiguous") {
 				t.Errorf("%s is %v for %q and %v for %q: %v", row[1][0], yes, row[2], no, row[3], cmp.Or(err, failed))
 			}
-			if warnings := p.lintConditions(); len(warnings) > 0 {
+			if warnings := findings(textWithLimit("when", row[1][0])); len(warnings) > 0 {
 				t.Errorf("%s: %q", row[1][0], warnings)
 			}
 		}

@@ -11,7 +11,7 @@ import (
 func warningsContaining(t *testing.T, part, text string, env map[string]string) string {
 	t.Helper()
 	found := ""
-	for _, warning := range mustParse(t, text, env).Doubts() {
+	for _, warning := range parseFragment(t, text, env).Doubts() {
 		if strings.Contains(warning, part) {
 			found += warning + "\n"
 		}
@@ -45,10 +45,7 @@ func TestWarnAnonymousCredentialUse(t *testing.T) {
 			route += ", upstreams: 'http://up'"
 		}
 		for identities, want := range map[string]string{
-			"":                                  "set identities with keys, jwt or header, and anonymous: deny",
-			"keys: {file: k}":                   "set identities.anonymous: deny",
-			"jwt: {jwks_file: k}":               "set identities.anonymous: deny",
-			"header: {id: X-User}":              "set identities.anonymous: deny",
+			"":                                  "set identities with keys, jwt or header, or identities.anonymous: allow",
 			"keys: {file: k}, anonymous: deny":  "",
 			"keys: {file: k}, anonymous: allow": "",
 			"anonymous: allow":                  "",
@@ -62,24 +59,6 @@ func TestWarnAnonymousCredentialUse(t *testing.T) {
 			if strings.Contains(got, "s3cret") || strings.Contains(got, hex) {
 				t.Errorf("%q shows the credential", got)
 			}
-		}
-	}
-}
-
-func TestDenyAllLimitSilencesAnonymousWarning(t *testing.T) {
-	for limit, closed := range map[string]bool{
-		"tiers: {anonymous: deny, default: 1/s}":                          true,
-		"tiers: {pro: 1/s, default: deny}":                                true,
-		"limit: deny, when: identity.anonymous":                           true,
-		"tiers: {anonymous: 1/h, default: deny}":                          false,
-		"tiers: {anonymous: deny, default: 1/s}, shadow: true":            false,
-		"tiers: {anonymous: deny, default: 1/s}, unit: llm_tokens":        false,
-		`tiers: {anonymous: deny, default: 1/s}, when: 'method == "GET"'`: false,
-	} {
-		text := "identities: {keys: {file: k}}\nlimits: {l: {" + limit +
-			"}}\nroutes: {r: {kind: openai, upstreams: 'http://up', upstream_key: {env: K}, limits: l}}\n"
-		if got := warningsContaining(t, "credential", text, nil); (got == "") != closed {
-			t.Errorf("%s: the warning is %q, want none: %t", limit, got, closed)
 		}
 	}
 }
@@ -115,22 +94,24 @@ func TestUpstreamKeyErrors(t *testing.T) {
 
 func TestUnexpandedVariablesAreReported(t *testing.T) {
 	const variable = "NORIA_ROUTES_R_HEADERS_AUTHORIZATION"
-	header := func(v string) string { return "routes: {r: {headers: {Authorization: '" + v + "'}}}" }
+	header := func(v string) string {
+		return "routes: {r: {upstreams: 'http://up', headers: {Authorization: '" + v + "'}}}"
+	}
 	all := map[string]string{
-		"routes: {r: {upstreams: 'http://up/${KEY}'}}":                  "NORIA_ROUTES_R_UPSTREAMS",
-		"routes: {r: {upstreams: 'http://$HOST:8000'}}":                 "NORIA_ROUTES_R_UPSTREAMS",
-		"routes: {r: {upstreams: 'http://${HOST}'}}":                    "NORIA_ROUTES_R_UPSTREAMS",
-		"routes: {r: {hosts: $HOST}}":                                   "NORIA_ROUTES_R_HOSTS",
-		"routes: {r: {path: /$PREFIX/v1}}":                              "NORIA_ROUTES_R_PATH",
-		"routes: {r: {health: {path: '/?key=$KEY'}}}":                   "NORIA_ROUTES_R_HEALTH_PATH",
-		"identities: {jwt: {jwks_url: 'http://up/${TENANT}/keys'}}":     "NORIA_IDENTITIES_JWT_JWKS_URL",
-		"identities: {jwt: {jwks_file: k, audience: [a, '${CLIENT}']}}": "NORIA_IDENTITIES_JWT_AUDIENCE",
-		"limits: {l: {limit: '${RATE}/s'}}":                             "NORIA_LIMITS_L_LIMIT",
-		`limits: {l: {limit: 1/s, when: 'identity.id != "${ADMIN}"'}}`:  "NORIA_LIMITS_L_WHEN",
-		`limits: {l: {limit: 1/s, when: 'path.matches("^/a{2}$")'}}`:    "",
-		"routes: {r: {path: /odata/$metadata}}":                         "",
-		header("Bearer a$BC%41%42"):                                     "",
-		header(`{"a":{"b":1}}`):                                         "",
+		"routes: {r: {upstreams: 'http://up/${KEY}'}}":                           "NORIA_ROUTES_R_UPSTREAMS",
+		"routes: {r: {upstreams: 'http://$HOST:8000'}}":                          "NORIA_ROUTES_R_UPSTREAMS",
+		"routes: {r: {upstreams: 'http://${HOST}'}}":                             "NORIA_ROUTES_R_UPSTREAMS",
+		"routes: {r: {hosts: $HOST}}":                                            "NORIA_ROUTES_R_HOSTS",
+		"routes: {r: {path: /$PREFIX/v1}}":                                       "NORIA_ROUTES_R_PATH",
+		"routes: {r: {health: {path: '/?key=$KEY'}}}":                            "NORIA_ROUTES_R_HEALTH_PATH",
+		"identities: {jwt: {jwks_url: 'http://up/${TENANT}/keys', audience: a}}": "NORIA_IDENTITIES_JWT_JWKS_URL",
+		"identities: {jwt: {jwks_file: k, audience: [a, '${CLIENT}']}}":          "NORIA_IDENTITIES_JWT_AUDIENCE",
+		"limits: {l: {limit: '${RATE}/s'}}":                                      "NORIA_LIMITS_L_LIMIT",
+		`limits: {l: {limit: 1/s, when: 'identity.id != "${ADMIN}"'}}`:           "NORIA_LIMITS_L_WHEN",
+		`limits: {l: {limit: 1/s, when: 'path.matches("^/a{2}$")'}}`:             "",
+		"routes: {r: {path: /odata/$metadata}}":                                  "",
+		header("Bearer a$BC%41%42"):                                              "",
+		header(`{"a":{"b":1}}`):                                                  "",
 	}
 	for _, v := range []string{
 		"${KEY}", "${key:-x}", "$KEY", "$(KEY)", "{{ .Values.key }}", "{env.KEY}", "{$KEY}", "%KEY%", "$env:KEY", "os.environ/KEY",
@@ -143,7 +124,7 @@ func TestUnexpandedVariablesAreReported(t *testing.T) {
 		if err == nil {
 			got = strings.Join(p.Doubts(), "\n")
 		}
-		isReported := strings.Contains(got, "is used literally") || strings.Contains(got, "not expanded")
+		isReported := strings.Contains(got, "would be used literally") || strings.Contains(got, "not expanded")
 		if isReported != (want != "") || !strings.Contains(got, want) {
 			t.Errorf("%s: %q, want %q", text, got, want)
 		}
@@ -152,9 +133,8 @@ func TestUnexpandedVariablesAreReported(t *testing.T) {
 		!strings.Contains(err.Error(), "not expanded") {
 		t.Errorf("a variable without quotes in brackets gives %v", err)
 	}
-	if got := warningsContaining(t, "is used literally", header("${KEY}"), map[string]string{variable: "Bearer s3cret"}); got != "" {
-		t.Errorf("a placeholder that the field's variable overrides gets %q", got)
-	}
+	mustParse(t, header("${KEY}"), map[string]string{variable: "Bearer pa$(sword"}) // a variable's value is taken as it is
+	wantFinding(t, `limits: {l: {limit: 1/s, when: 'header.a.contains("\x24{jndi")'}}`, "")
 }
 
 // A variable adds a header, a tier or a model as the file would, unless the spelling is uncertain.
@@ -169,7 +149,7 @@ func TestVariablesAddEntries(t *testing.T) {
 		"NORIA_ROUTES_R_HEADERS_RETRIES=3":              {"", "", ", retries: 3"}, // a field of the other route
 	} {
 		name, v, _ := strings.Cut(variable, "=")
-		got, want := mustParse(t, fmt.Sprintf(text, "", "", ""), map[string]string{name: v}), mustParse(t,
+		got, want := parseFragment(t, fmt.Sprintf(text, "", "", ""), map[string]string{name: v}), parseFragment(t,
 			fmt.Sprintf(text, like[:]...), nil)
 		if got.Hash != want.Hash {
 			t.Errorf("%s differs from the file with %q", variable, like)
@@ -192,15 +172,6 @@ func TestWarnCredentialWithoutLimits(t *testing.T) {
 	} {
 		got := warningsContaining(t, "has no limits", "limits: {l: {limit: 1/s}}\nroutes: {r: {upstreams: 'http://up', "+fields+"}}", nil)
 		if (got != "") != want {
-			t.Errorf("%s: %q, want a warning: %v", fields, got, want)
-		}
-	}
-}
-
-func TestWarnJWTWithoutIssuerOrAudience(t *testing.T) {
-	for fields, want := range map[string]bool{"": true, ", issuer: a": false, ", audience: a": false} {
-		if got := warningsContaining(t, "neither issuer nor audience",
-			"identities: {jwt: {jwks_file: k"+fields+"}}", nil); (got != "") != want {
 			t.Errorf("%s: %q, want a warning: %v", fields, got, want)
 		}
 	}

@@ -45,7 +45,7 @@ func (p *Policy) whyNeverTrue(f formula, l *Limit, routes []*Route) []string {
 	}
 	// Address limits also count requests with invalid credentials, as anonymous ones.
 	meetsAnonymous := l.usesAttribute(clientIP) || slices.ContainsFunc(routes, func(r *Route) bool { return !r.DenyAnonymous })
-	if len(routes) > 0 { // otherwise another node's policy may have routes and identities for the limit
+	if len(routes) > 0 && p.Identities.hasSource() { // see resolveAnonymous for a policy without any
 		f = f.and(p.Identities.callerFormula(meetsAnonymous))
 	}
 	if f.isNeverTrue() {
@@ -70,7 +70,7 @@ func (p *Policy) whyNeverTrue(f formula, l *Limit, routes []*Route) []string {
 	return []string{fmt.Sprintf("is false for all requests on the routes that use the limit (%s)%s", abbreviateList(names), off)}
 }
 
-// callerFormula returns a formula that is true for every caller.
+// callerFormula returns a formula that is true for every caller. i must have a source.
 func (i *Identities) callerFormula(hasAnonymous bool) (f formula) {
 	noID, noOrg := compare("identity.id", equals, ""), compare("identity.org", equals, "")
 	if hasAnonymous {
@@ -79,9 +79,6 @@ func (i *Identities) callerFormula(hasAnonymous bool) (f formula) {
 	known := []comparison{isAnonymous().not(), noID.not()}
 	if i.Keys != nil || i.JWT != nil {
 		return append(f, known)
-	}
-	if i.Header == nil {
-		return f
 	}
 	if i.Header.Org == "" {
 		known = append(known, noOrg)

@@ -21,6 +21,14 @@ func (a *builder) checkEvasion() {
 			node.routes = append(node.routes, r)
 		}
 	}
+	rewrites, isListed := map[string][]destination{}, map[destination]bool{}
+	for _, r := range p.Routes {
+		for _, d := range r.destinations {
+			if !isListed[d] {
+				rewrites[d.server], isListed[d] = append(rewrites[d.server], d), true
+			}
+		}
+	}
 	var others []*Route
 	for _, r := range p.Routes {
 		if r.Strict {
@@ -28,7 +36,7 @@ func (a *builder) checkEvasion() {
 		}
 		others = tree.appendOverlapping(others[:0], r.shape())
 		if !slices.ContainsFunc(others, func(o *Route) bool { return a.reportOtherHost(r, o) }) {
-			a.checkRewrittenLogin(r)
+			a.checkRewrittenLogin(r, rewrites)
 		}
 	}
 }
@@ -97,24 +105,29 @@ func (r *Route) missingGuard(g Routing, sent, method string) string {
 	return ""
 }
 
-// checkRewrittenLogin rejects a limit on passwords if r rewrites their path, and another route
-// forwards the rewritten path without that limit.
-func (a *builder) checkRewrittenLogin(r *Route) {
+// checkRewrittenLogin rejects a limit on passwords if another route leads to the same path at r's
+// upstream without it, because one of the two rewrites paths. rewrites has the distinct destinations by server.
+func (a *builder) checkRewrittenLogin(r *Route, rewrites map[string][]destination) {
 	i := slices.IndexFunc(r.Limits, func(l *Limit) bool {
 		return !l.Shadow && (!l.Count.IsZero() || slices.ContainsFunc(l.amounts(), hasBan))
 	})
 	if i < 0 {
 		return
 	}
-	for _, d := range r.destinations {
-		path := cleanPath(d.added + strings.TrimPrefix(r.Path, d.removed))
-		for _, host := range sampleHosts(r) {
-			o := a.policy.table.find(host, sampleMethods(r)[0], path)
-			if o != nil && !slices.Contains(o.Limits, r.Limits[i]) && !r.sharesApplication(o) && r.sharesVirtualHost(o) &&
-				slices.Contains(o.destinations, destination{server: d.server}) {
-				a.addErrorf(a.routePos[r], "clients can bypass limit %s on route %s through route %s, which sends the rewritten path to the same upstream; "+
-					"add a route with that limit for the rewritten path, or set loose: false on route %[2]s", r.Limits[i].Name, r.Name, o.Name)
-				return
+	for _, own := range r.destinations {
+		handler := own.added + strings.TrimSuffix(strings.TrimPrefix(r.Path, own.removed), "/")
+		for _, other := range rewrites[own.server] {
+			rest, ok := strings.CutPrefix(handler+"/", other.added+"/")
+			if !ok || other == own {
+				continue
+			}
+			for _, host := range sampleHosts(r) {
+				o := a.policy.table.find(host, sampleMethods(r)[0], other.removed+"/"+rest)
+				if o != nil && slices.Contains(o.destinations, other) && r.sharesVirtualHost(o) && !slices.Contains(o.Limits, r.Limits[i]) {
+					a.addErrorf(a.routePos[r], "clients can bypass limit %s on route %s through route %s, which sends another path to the same place; "+
+						"add a route with that limit for that path, or set loose: false on route %[2]s", r.Limits[i].Name, r.Name, o.Name)
+					return
+				}
 			}
 		}
 	}

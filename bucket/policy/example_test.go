@@ -11,6 +11,7 @@ import (
 // Three layers of protection are three limits on a route.
 func Example() {
 	p, err := policy.Parse("noria.yaml", []byte(`
+identities: {keys: {}}
 limits:
   ip: {key: client.ip, limit: 50/s burst 100}
   user: {key: identity.id, tiers: {free: 20/m, pro: 600/m}}

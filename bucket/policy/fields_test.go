@@ -30,7 +30,7 @@ func alternateValues() map[string][2]string {
 		"limits.NAME.tiers.TIER": {"900/m", "user"}, "limits.NAME.on_lost": {"deny", "user"}, "limits.NAME.durability": {"none", "user"},
 		"limits.NAME.cold_start": {"empty", "user"}, "limits.NAME.shadow": {"true", "user"}, "limits.NAME.when": {"true", "user"},
 		"routes.NAME.kind": {"anthropic"}, "routes.NAME.hosts": {"x.com"}, "routes.NAME.path": {"/v2"},
-		"routes.NAME.methods": {"PUT"}, "routes.NAME.loose": {"true"},
+		"routes.NAME.methods": {"PUT"}, "routes.NAME.loose": {"true"}, "routes.NAME.anonymous": {"allow"},
 		"routes.NAME.upstreams": {"http://a, http://b"}, "routes.NAME.limits": {"ip"},
 		"routes.NAME.headers.HEADER": {"Bearer other"}, "routes.NAME.retries": {"2"},
 		"routes.NAME.upstream_host": {"x.com"}, "routes.NAME.upstream_path": {"/x"}, "routes.NAME.upstream_idle": {"2s"},
@@ -74,7 +74,7 @@ func alternateValues() map[string][2]string {
 func TestEveryFieldHasAVariable(t *testing.T) {
 	testtier.Slow(t)
 	full := string(testdata(t, "full.yaml"))
-	plainHash := mustParse(t, full, nil).Hash
+	plainHash := parseFragment(t, full, nil).Hash
 	values := alternateValues()
 	hashes := map[uint64]string{plainHash: "the file as it is"}
 	for _, f := range Fields() {
@@ -110,38 +110,38 @@ func TestEveryFieldHasAVariable(t *testing.T) {
 		text := full
 		if path[0] == "models" {
 			text += "models: {default: y}\n"
-			hashes[mustParse(t, text, nil).Hash] = "the file with models"
+			hashes[parseFragment(t, text, nil).Hash] = "the file with models"
 		}
 		if f.Path == "routes.NAME.llm.reserve" {
 			text = strings.Replace(text, "reserve_at_most:", "#", 1)
-			hashes[mustParse(t, text, nil).Hash] = "the file without reserve_at_most"
+			hashes[parseFragment(t, text, nil).Hash] = "the file without reserve_at_most"
 		}
 		if path[0] == "webhook" || f.Path == "limits.NAME.thresholds" {
 			text = string(testdata(t, "thresholds.yaml"))
 			if f.Path == "webhook.secret.env" {
 				text = strings.Replace(text, "file: secret", "env: SECRET", 1)
 			}
-			hashes[mustParse(t, text, nil).Hash] = "the file with thresholds"
+			hashes[parseFragment(t, text, nil).Hash] = "the file with thresholds"
 		}
 		if strings.Contains(f.Path, "scheduler") || f.Path == "limits.NAME.counts" || f.Path == "limits.NAME.learn" {
 			text = string(testdata(t, "schedulers.yaml"))
-			hashes[mustParse(t, text, nil).Hash] = "the file with schedulers"
+			hashes[parseFragment(t, text, nil).Hash] = "the file with schedulers"
 		}
 		if strings.Contains(f.Path, "INDEX") || f.Path == "routes.NAME.llm.allow_paths" {
 			text = string(testdata(t, "upstreams.yaml"))
-			hashes[mustParse(t, text, nil).Hash] = "the file with upstreams"
+			hashes[parseFragment(t, text, nil).Hash] = "the file with upstreams"
 		}
 		if strings.Contains(f.Path, ".rejection.") {
 			text = "routes: {chat: {}}"
-			hashes[mustParse(t, text, nil).Hash] = "the file with an HTTP route"
+			hashes[parseFragment(t, text, nil).Hash] = "the file with an HTTP route"
 		}
 		if f.Path == "routes.NAME.mcp.unmetered" {
 			text = "routes: {chat: {kind: mcp}}"
-			hashes[mustParse(t, text, nil).Hash] = "the file with an MCP route"
+			hashes[parseFragment(t, text, nil).Hash] = "the file with an MCP route"
 		}
 		if f.Kind == "status" {
 			text = string(testdata(t, "statuses.yaml"))
-			hashes[mustParse(t, text, nil).Hash] = "the file with statuses"
+			hashes[parseFragment(t, text, nil).Hash] = "the file with statuses"
 		}
 		if f.Path == "identities.jwt.jwks_file" {
 			text = strings.Replace(text, "jwks_url:", "#", 1)
@@ -149,7 +149,7 @@ func TestEveryFieldHasAVariable(t *testing.T) {
 		if field, ok := strings.CutPrefix(f.Path, "routes.NAME.upstream_key."); ok {
 			source := map[string]string{"env": "env: KEY", "file": "file: key", "header": "env: KEY"}[field]
 			text = strings.Replace(text, "headers: {Authorization", "upstream_key: {"+source+"}\n    headers: {X-Other", 1)
-			hashes[mustParse(t, text, nil).Hash] = "the file with upstream_key"
+			hashes[parseFragment(t, text, nil).Hash] = "the file with upstream_key"
 		}
 		p, err := Parse("noria.yaml", []byte(text), map[string]string{name: v[0]})
 		if err != nil {
@@ -183,12 +183,12 @@ func TestEnvOverrideEqualsFileValue(t *testing.T) {
 		"NORIA_IDENTITIES_JWT_ALGORITHMS=EdDSA,ES256,RS256,ES256": {"", ""},
 	} {
 		name, v, _ := strings.Cut(env, "=")
-		got, want := mustParse(t, full, map[string]string{name: v}), mustParse(t, strings.Replace(full, edit[0], edit[1], 1), nil)
+		got, want := parseFragment(t, full, map[string]string{name: v}), parseFragment(t, strings.Replace(full, edit[0], edit[1], 1), nil)
 		if got.Hash != want.Hash {
 			t.Errorf("%s differs from the file with %s", env, edit[1])
 		}
 	}
-	p := mustParse(t, "", map[string]string{"NORIA_IDENTITIES_KEYS_FILE": "/x"})
+	p := parseFragment(t, "", map[string]string{"NORIA_IDENTITIES_KEYS_FILE": "/x"})
 	if p.Identities.Keys == nil || p.Identities.Keys.File != "/x" {
 		t.Errorf("a section that only the environment has is %+v", p.Identities.Keys)
 	}
@@ -209,24 +209,24 @@ func TestForeignVariablesAreIgnored(t *testing.T) {
 
 // The hash depends only on the meaning of a policy, and is the same on every machine.
 func TestHash(t *testing.T) {
-	a := mustParse(t, "limits:\n  a: {limit: 60/60s, key: client.ip}\n  b: {limit: 1/s}\nroutes:\n  r: {limits: [a, b]}\n", nil)
+	a := parseFragment(t, "limits:\n  a: {limit: 60/60s, key: client.ip}\n  b: {limit: 1/s}\nroutes:\n  r: {limits: [a, b]}\n", nil)
 	for _, text := range []string{
 		"# another order\nroutes:\n  r:\n    limits:\n      - a\n      - b\nlimits:\n  b: {limit: '1/s'}\n  a: {key: [client.ip], limit: 60/m burst 60}\n",
 		"limits:\n  a: {limit: 60/m, key: client.ip, unit: requests, on_lost: share, shadow: no}\n  b: {limit: 1/s}\nroutes:\n  r: {path: /, timeout: 60s, max_body: 10485760, limits: [a, b]}\n",
 		"ipv6_bits: 64\nidentities: {anonymous_tier: anonymous}\nlimits:\n  a: {limit: 60/m, key: client.ip}\n  b: {limit: 1/s}\nroutes:\n  r: {limits: [a, b], queue: {wait: 30s}, health: {}}\n",
 	} {
 		text = strings.ReplaceAll(text, "shadow: no", "shadow: false")
-		if b := mustParse(t, text, nil); a.Hash != b.Hash {
+		if b := parseFragment(t, text, nil); a.Hash != b.Hash {
 			t.Errorf("hash of\n%s\nis %x, want %x", text, b.Hash, a.Hash)
 		}
 	}
-	if b := mustParse(t,
+	if b := parseFragment(t,
 		"limits:\n  a: {limit: 60/m, key: client.ip}\n  b: {limit: 1/s}\nroutes:\n  r: {limits: [b, a]}\n", nil); a.Hash == b.Hash {
 		t.Error("the order of a route's limits is not in the hash, though it determines which limit responses name")
 	}
 	// as earlier releases hashed it
-	released := strings.Replace(string(testdata(t, "full.yaml")), "anonymous: deny ", "anonymous: allow", 1)
-	golden(t, "testdata/hash.txt", hexOf(mustParse(t, released, nil).Hash)+"\n")
+	released := strings.NewReplacer("anonymous: deny ", "anonymous: allow", "    anonymous: deny\n", "").Replace(string(testdata(t, "full.yaml")))
+	golden(t, "testdata/hash.txt", hexOf(parseFragment(t, released, nil).Hash)+"\n")
 }
 
 func hexOf(h uint64) string {

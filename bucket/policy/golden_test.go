@@ -4,7 +4,11 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
+	"regexp"
+	"strings"
 	"testing"
+
+	"github.com/noriahq/noria/bucket/policy/strict"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -44,4 +48,42 @@ func mustParse(t testing.TB, text string, env map[string]string) *Policy {
 		t.Fatal(err)
 	}
 	return p
+}
+
+// parseFragment is mustParse for text that tests one part of a policy. Its guards need not apply to any request.
+func parseFragment(t testing.TB, text string, env map[string]string) *Policy {
+	t.Helper()
+	root, err := strict.Parse([]byte(text))
+	if err != nil {
+		t.Fatal(err)
+	}
+	all := build(strict.Files{{Name: "noria.yaml"}}, root, env, nil)
+	if err := all.joinErrors(); err != nil {
+		t.Fatal(err)
+	}
+	all.resolveAnonymous()
+	return all.finish()
+}
+
+// findings returns the errors of a policy, or else its warnings, which begin with "warning: ".
+func findings(text string) (all []string) {
+	p, err := Parse("f", []byte(text), nil)
+	if err != nil {
+		return strings.Split(err.Error(), "\n")
+	}
+	for _, warning := range p.Doubts() {
+		all = append(all, "warning: "+warning)
+	}
+	return all
+}
+
+// wantFinding checks that text has one finding, which matches the regular expression want, or none if
+// want is "". It is an error unless want begins with "warning: ".
+func wantFinding(t *testing.T, text, want string) {
+	t.Helper()
+	got, pattern := findings(text), strings.Replace(want, "warning: ", "", 1)
+	if len(got) != min(len(want), 1) ||
+		want != "" && (!regexp.MustCompile(pattern).MatchString(got[0]) || strings.HasPrefix(got[0], "warning: ") != (pattern != want)) {
+		t.Errorf("%s\ngot %q, want %q", text, got, want)
+	}
 }

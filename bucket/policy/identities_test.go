@@ -24,7 +24,7 @@ func TestKeyHeaders(t *testing.T) {
 		"{file: k, header: [api-key, ?key]}":          {Headers: []string{"Api-Key", "?key"}},
 	} {
 		want.File, want.Dir = "k", "."
-		got := mustParse(t, "identities: {keys: "+text+"}\n", nil).Identities.Keys
+		got := parseFragment(t, "identities: {keys: "+text+"}\n", nil).Identities.Keys
 		if diff := cmp.Diff(&want, got); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", text, diff)
 		}
@@ -37,7 +37,7 @@ func TestKeyHeaders(t *testing.T) {
 
 // Paths in the file are relative to its directory; paths in variables, to the working directory.
 func TestIdentityFileDirectory(t *testing.T) {
-	const text = "identities:\n  keys: {file: keys.yaml}\n  jwt: {jwks_file: jwks.json}\n"
+	const text = "identities:\n  keys: {file: keys.yaml}\n  jwt: {jwks_file: jwks.json, audience: api}\n"
 	p, err := Parse("/etc/noria/noria.yaml", []byte(text), map[string]string{"NORIA_IDENTITIES_JWT_JWKS_FILE": "other.json"})
 	if err != nil {
 		t.Fatal(err)
@@ -54,8 +54,8 @@ func TestIdentityFileDirectory(t *testing.T) {
 
 // anonymous: deny requires a source of identities.
 func TestDenyAnonymous(t *testing.T) {
-	if !mustParse(t, "identities: {anonymous: deny, keys: {file: k}}\n", nil).Identities.DenyAnonymous ||
-		mustParse(t, "", nil).Identities.DenyAnonymous {
+	if !parseFragment(t, "identities: {anonymous: deny, keys: {file: k}}\n", nil).Identities.DenyAnonymous ||
+		parseFragment(t, "", nil).Identities.DenyAnonymous {
 		t.Error("identities.anonymous does not set DenyAnonymous")
 	}
 	if _, err := Parse("f", []byte("identities: {anonymous: deny}\n"), nil); err == nil ||
@@ -87,7 +87,7 @@ func TestTierOrder(t *testing.T) {
 		{"a: {tiers: {free: 1, pro: 5}, unit: concurrency}", []string{"pro", "free"}},
 		{"a: {limit: 1/s}", nil},
 	} {
-		if got := mustParse(t, "limits:\n  "+c.limits+"\n", nil).Identities.Tiers; !slices.Equal(got, c.want) {
+		if got := parseFragment(t, "limits:\n  "+c.limits+"\n", nil).Identities.Tiers; !slices.Equal(got, c.want) {
 			t.Errorf("%s: tiers are %q, want %q", c.limits, got, c.want)
 		}
 	}
@@ -106,7 +106,7 @@ func TestNeedsIdentity(t *testing.T) {
 		"{limit: 1/s}": false,
 	} {
 		var m Met
-		p := mustParse(t, "limits: {a: "+limit+"}\nroutes: {r: {limits: a}}\n", nil)
+		p := parseFragment(t, "limits: {a: "+limit+"}\nroutes: {r: {limits: a}}\n", nil)
 		if err := p.Routes[0].Meet(&Attributes{Path: "/admin"}, &m); err != nil || m.Len() != 1 {
 			t.Fatalf("%s: %d limits, %v", limit, m.Len(), err)
 		}
@@ -119,7 +119,7 @@ func TestNeedsIdentity(t *testing.T) {
 // An API key's buckets are stable across versions. A caller with a colliding ID gets separate ones,
 // for identity.id only.
 func TestCollidingIDGetsOwnBucket(t *testing.T) {
-	p := mustParse(t, "limits: {user: {key: [identity.id, identity.org], limit: 1/s}, org: {key: identity.org, limit: 1/s}}\nroutes: {r: {limits: [user, org]}}", nil)
+	p := parseFragment(t, "limits: {user: {key: [identity.id, identity.org], limit: 1/s}, org: {key: identity.org, limit: 1/s}}\nroutes: {r: {limits: [user, org]}}", nil)
 	for _, c := range []struct {
 		caller Caller
 		want   []string

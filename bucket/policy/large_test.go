@@ -16,7 +16,7 @@ func manyRoutes(n int) []byte {
 		fmt.Fprintf(&routes,
 			"  route-%d:\n    path: /api/route-%d\n    upstreams: [\"http://10.0.0.1:8000\"]\n    limits: [limit-%d]\n", i, i, i)
 	}
-	return []byte("limits:\n" + limits.String() + "routes:\n" + routes.String())
+	return []byte("identities: {keys: {}}\nlimits:\n" + limits.String() + "routes:\n" + routes.String())
 }
 
 func TestLargePolicy(t *testing.T) {

@@ -9,11 +9,10 @@ import (
 
 // A loose route also matches variants of its path that an application may accept, and Respell
 // normalizes them. To clear is to reset a key's failure count. Route.Meet collects the limits that
-// apply to a request, and their keys, in a Met. Doubts returns warnings, and Advisories milder
-// notes.
+// apply to a request, and their keys, in a Met. Doubts returns warnings.
 
 func TestLooseRouteMatchesOtherSpellings(t *testing.T) {
-	p := mustParse(t, `
+	p := parseFragment(t, `
 limits: {l: {key: body.user, limit: 1/s}}
 routes:
   login: {path: /login, methods: [POST], loose: true, limits: [l]}
@@ -42,8 +41,8 @@ routes:
 		"POST /login%20":                  "login /login",
 		"POST /Login.json":                "login /login",
 		"POST /Login/Otp":                 "login /login/otp",
-		"PUT /Login body":                 "login /login",
-		"GET /login?user=ann":             "login /login",
+		"PUT /Login body":                 "site",
+		"GET /login?user=ann":             "site",
 		"GET /login?next=/a":              "site",
 		"GET /login.css":                  "site",
 		"POST /login-help":                "site",
@@ -56,8 +55,9 @@ routes:
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := p.Match(u.Host, words[0], u, len(words) > 2)
-		got, a := r.Name, Attributes{Method: words[0], Query: u.RawQuery}
+		g := p.Routing(u.Host, words[0], u, nil, len(words) > 2)
+		r := g.Route
+		got, a := r.Name, Attributes{Method: words[0], IsOverridden: len(g.Overrides) > 0}
 		a.Path, a.IsExactPath = r.Respell(u)
 		if r.Loose {
 			got += " " + a.Path
@@ -141,23 +141,26 @@ func TestNestedBodyFieldsInConditions(t *testing.T) {
 	}
 }
 
-func TestLoginAdvisories(t *testing.T) {
-	const login = "login: {path: /login, methods: [POST], upstreams: [http://app], limits: [l]"
+func TestWeakLoginLimitsAreReported(t *testing.T) {
+	const (
+		login     = "login: {path: /login, methods: [POST], upstreams: [http://app], limits: [l]"
+		site      = ", site: {upstreams: [http://app]}"
+		rewritten = login + ", upstream_path: /auth/login"
+	)
 	for _, c := range []struct{ limit, routes, want string }{
-		{"sliding 5 per 15m ban 15m", login + ", loose: true}, site: {upstreams: [http://app]}", ""},
-		{"5/h ban 1m", login + "}, site: {upstreams: [http://cdn]}, pages: {methods: [GET], upstreams: [http://app]}", ""},
-		{"sliding 3 per 2d ban 1h", login + "}", "outlasts its ban"},
-		{"quota 9 per day ban 1h", login + "}", "outlasts its ban"},
-		{"5/h", "login: {path: /login, upstreams: [http://app], limits: [l]}", "loading any page"},
-		{"5/h", login + "}, site: {upstreams: [http://app]}", "set loose: true on route login"},
-		{"5/h", login + ", loose: true}, api: {path: /api, upstream_path: /, upstreams: [http://app]}", "add the limit to route api"},
-		{"5/h", login + ", loose: true}, www: {hosts: [www.example], upstreams: [http://app]}", "add the limit to route www"},
+		{"sliding 5 per 15m ban 15m", login + "}" + site, ""},
+		{"sliding 3 per 2d ban 1h", login + "}", "warning: outlasts its ban"},
+		{"quota 9 per day ban 1h", login + "}", "warning: outlasts its ban"},
+		{"5/h", "login: {path: /login, upstreams: [http://app], limits: [l]}", "warning: loading any page"},
+		{"5/h", "api: {methods: [GET, POST], upstreams: [http://app], limits: [l]}", ""},
+		{"5/h", login + "}, www: {hosts: [www.example], upstreams: [http://app]}", "route www lets requests for route login with another Host"},
+		{"5/h", rewritten + "}" + site, "clients can bypass limit l on route login through route site"},
+		{"5/h", login + "}, api: {path: /api, upstream_path: /, upstreams: [http://app]}", "clients can bypass limit l on route login through route api"},
+		{"5/h", rewritten + "}, site: {upstreams: [http://cdn]}", ""},
+		{"5/h", rewritten + ", loose: false}" + site, ""},
+		{"5/h", rewritten + "}, inner: {path: /auth/login, upstreams: [http://app], methods: [POST], limits: [l]}" + site, ""},
 	} {
-		p := mustParse(t, "limits: {l: {key: header.X-User, count: [401], clear: [2xx], limit: "+c.limit+"}}\nroutes: {"+c.routes+"}", nil)
-		got := p.Advisories()
-		if len(p.Doubts()) > 0 || len(got) != min(len(c.want), 1) || !strings.Contains(strings.Join(got, ""), c.want) {
-			t.Errorf("%s, %s: advisories %q and warnings %q; want only %q", c.limit, c.routes, got, p.Doubts(), c.want)
-		}
+		wantFinding(t, "limits: {l: {key: header.X-User, count: [401], clear: [2xx], limit: "+c.limit+"}}\nroutes: {"+c.routes+"}", c.want)
 	}
 }
 
@@ -171,7 +174,7 @@ func TestLoginGuidePolicies(t *testing.T) {
 	for _, block := range blocks {
 		text, _, _ := strings.Cut(block, "```")
 		p := mustParse(t, text, nil)
-		if notes := append(p.Doubts(), p.Advisories()...); len(notes) > 0 {
+		if notes := p.Doubts(); len(notes) > 0 {
 			t.Errorf("%s\nhas the warnings %q", text, notes)
 		}
 		for _, l := range p.Limits {

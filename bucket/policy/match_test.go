@@ -45,7 +45,7 @@ routes:
 `
 
 func TestMatchedLimitsAndKeys(t *testing.T) {
-	p := mustParse(t, layeredPolicy, nil)
+	p := parseFragment(t, layeredPolicy, nil)
 	ip := netip.MustParseAddr("10.1.2.3")
 	for name, c := range map[string]struct {
 		a    Attributes
@@ -103,7 +103,7 @@ func TestKeyPartValuesAndFallbacks(t *testing.T) {
 		"const.a:b":                {"3:a:b", "3:a:b"},
 		"const." + long:            {"43#", "43#"},
 	} {
-		p := mustParse(t, fmt.Sprintf("limits: {l: {key: [%q], limit: 1/s}}\nroutes: {r: {limits: l}}", part), nil)
+		p := parseFragment(t, fmt.Sprintf("limits: {l: {key: [%q], limit: 1/s}}\nroutes: {r: {limits: l}}", part), nil)
 		for i, a := range []Attributes{full, {}} {
 			a.ClientIP = netip.MustParseAddr("2001:db8:1::")
 			got := strings.TrimPrefix(matchedLimits(t, p, a)[0], "l 1/s 1:l")
@@ -116,7 +116,7 @@ func TestKeyPartValuesAndFallbacks(t *testing.T) {
 
 // A tiered limit whose key lacks the caller needs a bucket per tier, because a bucket has only one limit.
 func TestTierIsInTheKey(t *testing.T) {
-	p := mustParse(t, "limits: {l: {key: client.ip, tiers: {free: 1/s, pro: 2/s}}}\nroutes: {r: {limits: l}}", nil)
+	p := parseFragment(t, "limits: {l: {key: client.ip, tiers: {free: 1/s, pro: 2/s}}}\nroutes: {r: {limits: l}}", nil)
 	for tier, want := range map[string]string{"pro": "l 2/s 1:l0-3:pro", "free": "l 1/s 1:l0-4:free", "made-up": "l 1/s 1:l0-4:free"} {
 		if got := matchedLimits(t, p, Attributes{Caller: &Caller{ID: "a", Tier: tier}}); !slices.Equal(got, []string{want}) {
 			t.Errorf("tier %s matches %q, want %q", tier, got, want)
@@ -125,7 +125,7 @@ func TestTierIsInTheKey(t *testing.T) {
 }
 
 func TestAnonymousTier(t *testing.T) {
-	p := mustParse(t, "identities: {anonymous_tier: pro}\nlimits: {l: {key: identity.tier, tiers: {free: 1/s, pro: 2/s}, when: identity.tier == 'pro'}}\nroutes: {r: {limits: l}}", nil)
+	p := parseFragment(t, "identities: {anonymous_tier: pro}\nlimits: {l: {key: identity.tier, tiers: {free: 1/s, pro: 2/s}, when: identity.tier == 'pro'}}\nroutes: {r: {limits: l}}", nil)
 	for _, c := range []*Caller{nil, {Anonymous: true}, {Anonymous: true, Tier: "pro"}, {ID: "a", Tier: "pro"}} {
 		if got := matchedLimits(t, p, Attributes{Caller: c}); !slices.Equal(got, []string{"l 2/s 1:l3:pro"}) {
 			t.Errorf("caller %+v matches %q", c, got)
@@ -149,7 +149,7 @@ func TestUnknownTierGetsDefaultOrStrictest(t *testing.T) {
 		"{a: window 60 per 1m, b: 1/s queue 5, c: 1/s burst 60 queue 1}":       "1/s queue 5",
 		"{a: 1/s, default: 100/s}":                                             "100/s",
 	} {
-		p := mustParse(t, "limits: {l: {key: identity.id, tiers: "+tiers+"}}\nroutes: {r: {limits: l}}", nil)
+		p := parseFragment(t, "limits: {l: {key: identity.id, tiers: "+tiers+"}}\nroutes: {r: {limits: l}}", nil)
 		if got := matchedLimits(t, p, Attributes{Caller: &Caller{ID: "x", Tier: "?"}}); !slices.Equal(got,
 			[]string{"l " + want + " 1:l1:x"}) {
 			t.Errorf("an unknown tier of %s matches %q, want %s", tiers, got, want)
@@ -173,12 +173,12 @@ func TestWhen(t *testing.T) {
 		`host == "a"`: true, `method == "POST"`: true, `path == "/v1/x"`: true, `route == "r"`: true, `model.startsWith("gpt-")`: true,
 		`model.matches("^gpt-[0-9]+o$")`: true, `size(path) > 100`: false, `true`: true, `false`: false,
 	} {
-		p := mustParse(t, fmt.Sprintf("limits: {l: {limit: 1/s, when: '%s'}}\nroutes: {r: {limits: l}}", when), nil)
+		p := parseFragment(t, fmt.Sprintf("limits: {l: {limit: 1/s, when: '%s'}}\nroutes: {r: {limits: l}}", when), nil)
 		if got := matchedLimits(t, p, a); (len(got) == 1) != want {
 			t.Errorf("when %s: matches %q, want %v", when, got, want)
 		}
 	}
-	nobody := mustParse(t, "limits: {l: {limit: 1/s, when: identity.anonymous && client.ip == ''}}\nroutes: {r: {limits: l}}", nil)
+	nobody := parseFragment(t, "limits: {l: {limit: 1/s, when: identity.anonymous && client.ip == ''}}\nroutes: {r: {limits: l}}", nil)
 	if got := matchedLimits(t, nobody, Attributes{}); len(got) != 1 {
 		t.Errorf("a caller without identity matches %q", got)
 	}
@@ -186,7 +186,7 @@ func TestWhen(t *testing.T) {
 		`1 / (size(path) - 5) == 1`,
 		`"aaaaaaaaaaaaaaaa".matches(model + model + model) && [1,2,3,4,5,6,7,8,9,10].all(a, [1,2,3,4,5,6,7,8,9,10].all(b, [1,2,3,4,5,6,7,8,9,10].all(c, [1,2,3,4,5,6,7,8,9,10].all(d, a+b+c+d > 0))))`,
 	} {
-		p := mustParse(t, fmt.Sprintf("limits: {l: {limit: 1/s, when: '%s'}, m: {limit: 2/s}}\nroutes: {r: {limits: [l, m]}}", when), nil)
+		p := parseFragment(t, fmt.Sprintf("limits: {l: {limit: 1/s, when: '%s'}, m: {limit: 2/s}}\nroutes: {r: {limits: [l, m]}}", when), nil)
 		var m Met
 		b := a
 		b.Model = "a*"
@@ -244,7 +244,7 @@ func TestKeysAreValidAndNeverCollide(t *testing.T) {
 			by(org), fmt.Sprintf("%q", a.Model),
 		}
 	}
-	p := mustParse(t, "limits: {l: {key: [method, model, header.X-A, identity.id, identity.tier, client.ip, identity.org], limit: 1/s}}\nroutes: {r: {limits: l}}", nil)
+	p := parseFragment(t, "limits: {l: {key: [method, model, header.X-A, identity.id, identity.tier, client.ip, identity.org], limit: 1/s}}\nroutes: {r: {limits: l}}", nil)
 	rapid.Check(t, func(t *rapid.T) {
 		a, b := values.Draw(t, "a"), values.Draw(t, "b")
 		makeNearCollision(t, &a, &b)
@@ -308,7 +308,7 @@ func indices(s string, c byte) []int {
 
 func TestLongestKeyIsValid(t *testing.T) {
 	long := strings.Repeat("x", maxPartBytes)
-	p := mustParse(t, fmt.Sprintf("limits: {%s: {key: [%s], tiers: {%s: 1/s}}}\nroutes: {r: {limits: %[1]s}}",
+	p := parseFragment(t, fmt.Sprintf("limits: {%s: {key: [%s], tiers: {%s: 1/s}}}\nroutes: {r: {limits: %[1]s}}",
 		long, strings.TrimSuffix(strings.Repeat("const."+long+", ", maxParts), ", "), long), nil)
 	var m Met
 	if err := p.Routes[0].Meet(&Attributes{}, &m); err != nil {
@@ -342,7 +342,7 @@ func TestMeetDoesNotAllocate(t *testing.T) {
 
 // sampleRequest returns a policy and a request that matches its four limits.
 func sampleRequest(t testing.TB) (*Policy, Attributes) {
-	p := mustParse(t, `
+	p := parseFragment(t, `
 limits:
   ip: {key: client.ip, limit: 50/s}
   user: {key: [identity.id, header.X-Team], tiers: {free: 1/s, pro: 10/s}}
@@ -375,7 +375,7 @@ func BenchmarkMeet(b *testing.B) {
 }
 
 func BenchmarkWhen(b *testing.B) {
-	p := mustParse(b, `limits: {l: {limit: 1/s, when: 'identity.tier == "pro" && path.startsWith("/v1")'}}`+
+	p := parseFragment(b, `limits: {l: {limit: 1/s, when: 'identity.tier == "pro" && path.startsWith("/v1")'}}`+
 		"\nroutes: {r: {limits: l}}", nil)
 	_, a := sampleRequest(b)
 	var m Met

@@ -13,7 +13,7 @@ import (
 
 // The limits of a message depend on its role in the session, unless a condition selects it.
 func TestMCPMessageLimits(t *testing.T) {
-	p := mustParse(t, `
+	p := parseFragment(t, `
 limits:
   plain: {limit: 1/s}
   method-key: {key: mcp.method, limit: 1/s}
@@ -56,7 +56,7 @@ func TestMCPManualExample(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := mustParse(t, examplesIn(string(page))[0], nil)
+	p := parseFragment(t, examplesIn(string(page))[0], nil)
 	for tool, want := range map[string]int{"read": 1, "search": 2, "delete_all": 2} {
 		var met Met
 		if err := p.Routes[0].Meet(&Attributes{

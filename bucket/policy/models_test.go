@@ -11,7 +11,7 @@ import (
 
 // ModelName picks the most specific pattern, is idempotent and does not allocate.
 func TestModelName(t *testing.T) {
-	p := mustParse(t, string(testdata(t, "models.yaml")), nil)
+	p := parseFragment(t, string(testdata(t, "models.yaml")), nil)
 	for named, want := range map[string]string{
 		"": "", "GPT-4o": "gpt-4o", "gpt-4o-2024-08-06": "gpt-4o", "gpt-4o-mini": "GPT", "gpt": "GPT", "Other": "Other",
 		"us.anthropic.Claude-4-sonnet-v1": "sonnet", "a": "a", "aa": "sonnet", "gpt-tie": "tie",
@@ -27,7 +27,7 @@ func TestModelName(t *testing.T) {
 			t.Errorf("%q takes %v allocations", named, n)
 		}
 	}
-	part, err := p.PartOf(mustParse(t, "limits: {l: {key: model, limit: 1/s}}", nil).Limits[0], "model", "GPT-4o")
+	part, err := p.PartOf(parseFragment(t, "limits: {l: {key: model, limit: 1/s}}", nil).Limits[0], "model", "GPT-4o")
 	if part.Value != "gpt-4o" || err != nil {
 		t.Errorf("the part for GPT-4o is %v, %v", part, err)
 	}
@@ -40,7 +40,7 @@ func TestModelPrefixStays(t *testing.T) {
 		`routes: {r: {kind: openai, llm: {weights: {models/x: {input: 2}}}}}`: "models/x",
 		`limits: {l: {limit: deny, when: 'path == "/v1/models/x"'}}`:          "x",
 	} {
-		if got := mustParse(t, text, nil).ModelName("models/x"); got != want {
+		if got := parseFragment(t, text, nil).ModelName("models/x"); got != want {
 			t.Errorf("%s: %q, want %q", text, got, want)
 		}
 	}
@@ -73,7 +73,7 @@ func TestModelMistakes(t *testing.T) {
 
 // A limit has its own weights or those of the route, and omitted kinds have their defaults.
 func TestWeightsOf(t *testing.T) {
-	r := mustParse(t, string(testdata(t, "models.yaml")), nil).Routes[0]
+	r := parseFragment(t, string(testdata(t, "models.yaml")), nil).Routes[0]
 	for _, c := range []struct {
 		limit   int
 		model   string
@@ -103,8 +103,8 @@ func TestWeightsOf(t *testing.T) {
 // The hash ignores explicit defaults and the order and case of patterns.
 func TestHashOfModels(t *testing.T) {
 	const route = "\nroutes: {r: {kind: openai, llm: {weights: {a: {output: 4"
-	a := mustParse(t, "models: {a: [b*, c]}"+route+"}}}}}", nil)
-	if b := mustParse(t, "models: {a: [C, a, B*]}"+route+", reasoning: 4, images: 0}}}}}", nil); a.Hash != b.Hash {
+	a := parseFragment(t, "models: {a: [b*, c]}"+route+"}}}}}", nil)
+	if b := parseFragment(t, "models: {a: [C, a, B*]}"+route+", reasoning: 4, images: 0}}}}}", nil); a.Hash != b.Hash {
 		t.Errorf("the hashes are %x and %x", a.Hash, b.Hash)
 	}
 }

@@ -28,16 +28,31 @@ func Read(name string, root *strict.Node, env map[string]string, others ...strin
 
 // ReadFiles is Read for several files that strict.Join has merged.
 func ReadFiles(files strict.Files, root *strict.Node, env map[string]string, others ...string) (*Policy, error) {
+	all := build(files, root, env, others)
+	if len(all.errs) == 0 { // an incomplete policy would cause false errors
+		all.resolveAnonymous()
+		all.checkGuards()
+	}
+	if err := all.joinErrors(); err != nil {
+		return nil, err
+	}
+	return all.finish(), nil
+}
+
+// build reads the fields of a policy, and resolves the names in them.
+func build(files strict.Files, root *strict.Node, env map[string]string, others []string) *builder {
 	d := &decoder{files: files, root: root, environ: env, env: policyVariables(env), known: map[string]string{}}
 	all := &builder{decoder: d, policy: &Policy{}}
 	d.readFields(all.topFields(), root, nil)
 	d.reportUnknown(others)
 	all.checkSections()
-	if err := d.joinErrors(); err != nil {
-		return nil, err
-	}
-	all.policy.Hash = d.canon.hash(renderLines(d.lines))
-	return all.policy, nil
+	return all
+}
+
+// finish returns the policy, which has no errors.
+func (a *builder) finish() *Policy {
+	a.policy.Hash = a.canon.hash(append(renderLines(a.lines), a.policy.defaultMatching()...))
+	return a.policy
 }
 
 func renderLines(lines []func() string) []string {

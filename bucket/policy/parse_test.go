@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/noriahq/noria/bucket"
 )
@@ -52,6 +53,7 @@ func TestParse(t *testing.T) {
 	r.Limits = nil
 	want := Route{
 		Name: "chat", Kind: OpenAI, Hosts: []string{"api.example.com", "*.ai.example.com"}, Path: "/v1",
+		Strict: true, DenyAnonymous: true, UsesIdentity: true,
 		ExactPath: "/v1", Methods: []string{"POST", "GET"}, Headers: map[string]string{"Authorization": "Bearer sk-upstream"},
 		CORS: []string{"https://app.example.com"}, ForwardPreflights: true, MCP: MCPSettings{Unmetered: "deny"},
 		Upstreams: []*url.URL{{Scheme: "http", Host: "10.1.0.1:8000"}, {Scheme: "http", Host: "10.1.0.2:8000"}},
@@ -68,13 +70,13 @@ func TestParse(t *testing.T) {
 			},
 		},
 	}
-	if diff := cmp.Diff(want, r, cmp.AllowUnexported(Route{}, LLM{})); diff != "" {
+	if diff := cmp.Diff(want, r, cmpopts.IgnoreUnexported(Route{}), cmp.AllowUnexported(LLM{})); diff != "" {
 		t.Errorf("route (-want +got):\n%s", diff)
 	}
 }
 
 func TestDefaults(t *testing.T) {
-	p := mustParse(t, "limits: {a: {limit: 1/s}}\nroutes: {r: {}, l: {kind: openai, path: /v1}}\n", nil)
+	p := parseFragment(t, "limits: {a: {limit: 1/s}}\nroutes: {r: {}, l: {kind: openai, path: /v1}}\n", nil)
 	r, l := p.Routes[0], p.Routes[1]
 	want := Route{
 		Name: "r", Path: "/", ExactPath: "/", UpstreamIdle: 4 * time.Second, Retries: 1, Timeout: time.Minute,
@@ -84,10 +86,10 @@ func TestDefaults(t *testing.T) {
 		Queue:  Queue{Wait: 30 * time.Second, Requests: 1000},
 		LLM: LLM{
 			DefaultMaxTokens: 1024, Reserve: "estimate", OnDisconnect: "auto", Slice: 1024, CharsPerToken: 4,
-			Tokenizer: "chars", Rejections: "standard", UnknownPaths: "count", Unmetered: "deny", IncludeUsage: true,
+			Tokenizer: "chars", Rejections: "standard", UnknownPaths: "count", Calls: "all", Unmetered: "deny", IncludeUsage: true,
 		},
 	}
-	if diff := cmp.Diff(want, *r, cmp.AllowUnexported(Route{}, LLM{})); diff != "" {
+	if diff := cmp.Diff(want, *r, cmpopts.IgnoreUnexported(Route{}), cmp.AllowUnexported(LLM{})); diff != "" {
 		t.Errorf("route (-want +got):\n%s", diff)
 	}
 	if l.Timeout != 10*time.Minute {
@@ -194,7 +196,8 @@ routes:
 trusted_proxies: [10.0.0.0/8]
 identities:
   keys: {file: /k.yaml}
-  jwt: {jwks_url: "https://a/b", issuer: x}
+  jwt: {jwks_url: "https://a/b", issuer: x, audience: []}
+  anonymous: allow
   header: {id: X-User}
 limits:
   ip: {key: client.ip, tiers: {free: 1/s, default: 5/s}}
@@ -202,11 +205,11 @@ routes:
   web: {upstreams: "http://a", limits: [ip]}
 `: 0x6eb93cfedf5786b3,
 		`
-identities: {keys: {file: /k.yaml, header: X-Key}}
+identities: {keys: {file: /k.yaml, header: X-Key}, anonymous: allow}
 limits: {ip: {key: client.ip, limit: 5/s}}
 `: 0xb96bf65b96057e7e,
 	} {
-		if p := mustParse(t, text, nil); p.Hash != want {
+		if p := parseFragment(t, text, nil); p.Hash != want {
 			t.Errorf("%s\nhas the hash %#x, and %#x in versions before: wrap the new field in omitFromHashIf", text, p.Hash, want)
 		}
 	}

@@ -93,27 +93,6 @@ func TestPathParamErrors(t *testing.T) {
 	}
 }
 
-func TestAdviseLiteralText(t *testing.T) {
-	const llm = "routes: {r: {kind: openai, limits: [], "
-	for text, want := range map[string]string{
-		`routes: {r: {path: "/a/{id}/b:c"}}`:                  "",
-		`routes: {a: {path: "/{x}"}, b: {path: "/{y}"}}`:      "route b: route a takes its requests",
-		`routes: {r: {path: "/a/:id"}}`:                       "write {id}",
-		`routes: {r: {path: "/a/{id}.json"}}`:                 "a whole segment",
-		`routes: {r: {path: "/a/{id}", upstream_path: /b}}`:   "remove upstream_path",
-		llm + `upstreams: "http://a/x, http://b/x"}}`:         "upstream 1 contains white space",
-		llm + `upstreams: "http://a/x%20y"}}`:                 "",
-		llm + `upstreams: [{url: "http://a", models: a b}]}}`: `"a b" contains white space`,
-		llm + `llm: {weights: {a b: {input: 2}}}}}`:           `"a b" contains white space`,
-		`models: {m: a b}`:                                    `"a b" contains white space`,
-	} {
-		p := mustParse(t, text, nil)
-		if got := strings.Join(p.Advisories(), "\n"); (got == "") != (want == "") || !strings.Contains(got, want) || len(p.Doubts()) > 0 {
-			t.Errorf("%s: advisories %q and warnings %q, want only %q", text, got, p.Doubts(), want)
-		}
-	}
-}
-
 // The time per route does not depend on the number of routes.
 func BenchmarkValidateBans(b *testing.B) {
 	for _, n := range []int{300, 3000} {
@@ -125,7 +104,6 @@ func BenchmarkValidateBans(b *testing.B) {
 					b.Fatal(err)
 				}
 				p.Doubts()
-				p.Advisories()
 			}
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*n), "ns/route")
 		})

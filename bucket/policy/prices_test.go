@@ -9,7 +9,7 @@ import (
 
 // USD limits count nanodollars and default to sync durability.
 func TestUSDLimits(t *testing.T) {
-	p := mustParse(t, string(testdata(t, "money.yaml")), nil)
+	p := parseFragment(t, string(testdata(t, "money.yaml")), nil)
 	user, team := p.Limits[0], p.Limits[1]
 	if user.Durability != bucket.Sync || team.Durability != bucket.Async {
 		t.Errorf("durabilities are %v and %v, want sync and async", user.Durability, team.Durability)

@@ -6,6 +6,7 @@ import (
 	"math"
 	"net/url"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -100,7 +101,7 @@ func (r *Route) maxBodyField() field {
 	return f
 }
 
-// looseField hashes the exact path for true, which makes a trailing slash significant.
+// looseField hashes the exact path for true, which makes a trailing slash significant. See also defaultMatching.
 func (r *Route) looseField() field {
 	return field{
 		name: "loose", schema: valueSpec{kind: "bool", boolean: true},
@@ -111,14 +112,20 @@ func (r *Route) looseField() field {
 			r.Strict = !r.Loose
 			return err
 		},
-		canon: func() string { return "false" },
-		hashed: func(canon string) (string, bool) {
-			if r.Loose {
-				canon = r.ExactPath
-			}
-			return canon, r.Loose || r.Strict
-		},
+		canon:  func() string { return "" },
+		hashed: func(string) (string, bool) { return r.ExactPath, r.Loose },
 	}
+}
+
+// defaultMatching returns a line to hash for each route that would behave differently with loose: false.
+func (p *Policy) defaultMatching() (lines []string) {
+	for _, r := range p.Routes {
+		readsPath := slices.ContainsFunc(r.Limits, func(l *Limit) bool { return l.when != nil && l.when.readsPath })
+		if !r.Loose && !r.Strict && (len(p.Routes) > 1 || r.dependsOnMethod || readsPath) {
+			lines = append(lines, "spellings\x00"+r.Name)
+		}
+	}
+	return lines
 }
 
 func (a *builder) limitsField(r *Route) field {

@@ -88,7 +88,7 @@ func TestRouteOrderIsIrrelevant(t *testing.T) {
 		"host: {hosts: [a.b]}", "below: {hosts: ['*.b']}",
 	}
 	for i := range lines {
-		p := mustParse(t, "routes:\n  "+strings.Join(slices.Concat(lines[i:], lines[:i]), "\n  "), nil)
+		p := parseFragment(t, "routes:\n  "+strings.Join(slices.Concat(lines[i:], lines[:i]), "\n  "), nil)
 		for request, want := range map[[3]string]string{
 			{"x", "GET", "/"}: "all", {"x", "GET", "/v1/chat/x"}: "long", {"x", "PUT", "/v1/chat"}: "long", {"x", "GET", "/v1/x"}: "short",
 			{"x", "PUT", "/v1"}: "put", {"a.b", "PUT", "/v1"}: "host", {"c.b", "PUT", "/v1"}: "below", {"b", "PUT", "/v1/x"}: "put",
@@ -102,7 +102,7 @@ func TestRouteOrderIsIrrelevant(t *testing.T) {
 
 // A route for GET takes HEAD, unless an equally specific route lists HEAD. The case of a method does not matter.
 func TestRouteForGetTakesHead(t *testing.T) {
-	p := mustParse(t, `
+	p := parseFragment(t, `
 routes:
   rest: {}
   heads: {methods: [HEAD]}
@@ -142,7 +142,7 @@ func TestHostAndPathNormalization(t *testing.T) {
 }
 
 func TestWeightLookupPrecedence(t *testing.T) {
-	p := mustParse(t, `
+	p := parseFragment(t, `
 routes:
   r:
     kind: openai

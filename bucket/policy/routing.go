@@ -100,8 +100,12 @@ func (t *routeTable) addOverrides(g *Routing, q looseRequest, u *url.URL, candid
 	for _, method := range g.Overrides {
 		q.method, q.exact = method, t.find(q.host, method, u.Path)
 		for _, c := range candidates {
-			if t.matches(c, q) {
+			switch {
+			case !t.matches(c, q):
+			case c.dependsOnMethod:
 				g.Others = g.othersWith(c.readingOf(u, method))
+			default: // it may have this reading already
+				g.Others = g.othersWith(c.readingOf(u, ""))
 			}
 		}
 	}

@@ -18,6 +18,7 @@ type sentRequest struct {
 	url    *url.URL
 	header http.Header
 	body   io.Reader
+	form   []string // the methods that the body names
 }
 
 func parseRequest(t rapid.TB, text string) sentRequest {
@@ -31,6 +32,7 @@ func parseRequest(t rapid.TB, text string) sentRequest {
 	for _, word := range words[2:] {
 		if content, ok := strings.CutPrefix(word, "body="); ok {
 			r.body = strings.NewReader(content)
+			r.form, _, _ = FormMethods(nil, strings.NewReader(content))
 		} else {
 			name, value, _ := strings.Cut(word, ":")
 			r.header.Add(name, value)
@@ -40,12 +42,12 @@ func parseRequest(t rapid.TB, text string) sentRequest {
 }
 
 func (r sentRequest) routing(p *Policy) Routing {
-	return p.Routing(r.url.Host, r.method, r.url, r.header, r.body != nil)
+	return p.Routing(r.url.Host, r.method, r.url, r.header, r.body != nil, r.form...)
 }
 
 func (r sentRequest) attributes(p *Policy) (*Route, *Attributes) {
 	g := r.routing(p)
-	a := &Attributes{Host: r.url.Host, Method: r.method, Query: r.url.RawQuery, Header: r.header, Others: g.Others}
+	a := &Attributes{Host: r.url.Host, Method: r.method, Query: r.url.RawQuery, Header: r.header, Others: g.Others, IsOverridden: len(g.Overrides) > 0}
 	a.Path, a.IsExactPath = g.Route.Respell(r.url)
 	a.Body, _, _ = g.Route.ReadBody(a, r.body)
 	return g.Route, a
@@ -69,19 +71,19 @@ func describeRouting(g Routing) string {
 func TestReadingsOfRequests(t *testing.T) {
 	for routes, requests := range map[string]map[string]string{
 		`api: {}, signup: {path: /users, methods: [POST], loose: true}, avatar: {path: /users/avatar}, list: {path: /users, methods: [GET]}`: {
-			"POST /users": "signup", "POST /users/": "signup", "PUT /users/7": "api", "PUT /users/7 body=x": "signup api", "POST /Users": "signup api",
-			"PUT /users/avatar body=x": "avatar", "GET /users body=x": "list", "HEAD /users body=x": "list", "GET /Users body=x": "signup api",
-			"POST /users/avatar;x": "signup", "POST /usersx": "api", "POST /users.json/x": "signup api",
+			"POST /users": "signup", "POST /users/": "signup", "PUT /users/7": "api", "PUT /users/7 body=x": "api signup", "POST /Users": "signup api",
+			"PUT /users/avatar body=x": "avatar", "GET /users body=x": "list", "HEAD /users body=x": "list", "GET /Users body=x": "api signup list",
+			"POST /users/avatar;x": "signup avatar", "POST /usersx": "api", "POST /users.json/x": "signup api",
 		},
 		`create: {path: /items, methods: [POST]}, remove: {path: /items, methods: [DELETE], loose: true}, edit: {path: /items, methods: [PUT]},
 		 drafts: {path: /items/drafts}`: {
-			"POST /items body=x": "create", "POST /items?_method=PUT body=x": "create", "POST /items?method=DELETE": "create",
+			"POST /items body=x": "create", "POST /items?_method=PUT body=x": "create edit:PUT", "POST /items?method=DELETE": "create",
 			"POST /items?_method=delete": "create remove:DELETE", "POST /items?a=1;.METHOD=DELETE": "create remove:DELETE",
 			"POST /items X-HTTP-Method-Override:DELETE":                  "create remove:DELETE",
 			"POST /items x_http_method:DELETE X-Method-Override:,POST":   "create remove:DELETE",
 			"POST /items?_method=DELETE X-Method-Override:DELETE,DELETE": "create remove:DELETE",
 			"POST /items?_method=+DELETE%00":                             "create remove:DELETE",
-			"POST /items?_method=PUT X-Method-Override:DELETE":           "create (conflict)",
+			"POST /items?_method=PUT X-Method-Override:DELETE":           "create remove:DELETE edit:PUT (conflict)",
 			"POST /items/drafts?_method=DELETE":                          "drafts",
 			"GET /items?_method=DELETE":                                  "remove:DELETE (unrouted)",
 			"GET /other?_method=DELETE&_method=PUT":                      "(unrouted)",
@@ -99,14 +101,14 @@ func TestReadingsOfRequests(t *testing.T) {
 			"GET http://a.eu.test/shop/Carts": "near", "GET http://a.test/shop/Items": "items wide", "GET http://a.example/shop/Items": "near",
 		},
 		`rest: {path: /items}, add: {path: /items, methods: [POST], loose: true}, remove: {path: /items, methods: [DELETE], loose: true}`: {
-			"GET /items": "rest", "PUT /items body=x": "remove add rest", "POST /Items body=x": "add remove", "DELETE /Items body=x": "remove add",
+			"GET /items": "rest", "PUT /items body=x": "rest add remove", "POST /Items body=x": "add remove", "DELETE /Items body=x": "remove add",
 		},
 		`user: {path: "/users/{id}", loose: true}, me: {path: /users/me}, export: {path: "/{kind}/{id}/export", loose: true}`: {
-			"GET /users/me": "me", "GET /Users/me": "(unrouted)", "GET /users/7;x": "user user", "GET /users/7/export": "user",
+			"GET /users/me": "me", "GET /Users/me": "me (unrouted)", "GET /users/7;x": "user user", "GET /users/7/export": "user",
 			"GET /Users/7/export": "user export", "GET /teams/7/export.csv": "export", "GET /teams.json/7": "(unrouted)",
 		},
 	} {
-		p := mustParse(t, "routes: {"+strings.ReplaceAll(routes, "\t", "")+"}", nil)
+		p := parseFragment(t, "routes: {"+strings.ReplaceAll(routes, "\t", "")+"}", nil)
 		for request, want := range requests {
 			if got := describeRouting(parseRequest(t, request).routing(p)); got != want {
 				t.Errorf("%s has the readings %q, want %q", request, got, want)
@@ -115,7 +117,7 @@ func TestReadingsOfRequests(t *testing.T) {
 	}
 }
 
-// Making a route loose removes no reading of any request, and gives it those of its other spellings.
+// Making a route loose removes no reading of any request. Unless a route is strict, it has those of its other spellings.
 func TestLooseOnlyAddsReadings(t *testing.T) {
 	pick := func(t *rapid.T, of ...string) string { return rapid.SampledFrom(of).Draw(t, "") }
 	path := func(t *rapid.T, of ...string) string {
@@ -124,8 +126,9 @@ func TestLooseOnlyAddsReadings(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		text := "routes:\n"
 		for i := range rapid.IntRange(1, 6).Draw(t, "routes") {
-			route := fmt.Sprintf("  r%d: {path: '%s', loose: %s%s%s}\n", i, path(t, "a", "b", "{x}"), pick(t, "true", "off"),
+			route := fmt.Sprintf("  r%d: {path: '%s', loose: %s%s%s}\n", i, path(t, "a", "b", "{x}"), pick(t, "true", "off", "unset"),
 				pick(t, "", "", ", methods: GET", ", methods: [POST, PUT]"), pick(t, "", "", "", ", hosts: a.test", ", hosts: '*.test'"))
+			route = strings.Replace(route, ", loose: unset", "", 1)
 			if _, err := Parse("f", []byte(text+route), nil); err == nil {
 				text += route
 			}
@@ -149,7 +152,7 @@ func TestLooseOnlyAddsReadings(t *testing.T) {
 					t.Fatalf("%s has lost the reading %s of route %s", respelled, want.Path, want.Route.Name)
 				}
 			}
-			if canonical != nil && canonical.Loose && !slices.ContainsFunc(got, func(r Reading) bool { return r.Route == canonical }) {
+			if canonical != nil && !canonical.Strict && !slices.ContainsFunc(got, func(r Reading) bool { return r.Route == canonical }) {
 				t.Fatalf("%s lacks the route %s of %s", respelled, canonical.Name, line)
 			}
 		}
@@ -158,7 +161,7 @@ func TestLooseOnlyAddsReadings(t *testing.T) {
 
 // Each route's limits see their own reading, and a bucket that several share is charged once.
 func TestLimitsOfAllReadings(t *testing.T) {
-	p := mustParse(t, `
+	p := parseFragment(t, `
 limits:
   shared: {limit: 1/s}
   each: {key: route, limit: 1/s}
@@ -178,10 +181,10 @@ routes:
 	for request, want := range map[string]string{
 		"POST /login body=user=ann":        "account each5:login shared",
 		"POST /Login body=user=ann":        "account each5:login shared each4:site",
-		"GET /login?user=ann":              "account each5:login shared each4:site",
-		"GET /login?_method=POST&user=ann": "account each5:login shared each4:site 400",
-		"GET /login/accounts?user=ann":     "account each5:login shared each4:site",
-		"POST /login/accounts?user=ann":    "account each5:login shared 400",
+		"GET /login?user=ann":              "shared each4:site account each5:login",
+		"GET /login?_method=POST&user=ann": "shared each4:site account each5:login 400",
+		"GET /login/accounts?user=ann":     "shared each4:site account each5:login",
+		"POST /login/accounts?user=ann":    "each5:login shared account 400",
 		"PUT /login/Accounts body=x=1":     "each5:login shared each4:site 400",
 		"GET /files/public/a":              "paths15:/files/public/a",
 		`GET /files/public\a`:              "paths15:/files/public/a private",
@@ -211,7 +214,7 @@ routes:
 
 // The checks that precede or replace Meet also see every reading.
 func TestOtherChecksSeeAllReadings(t *testing.T) {
-	p := mustParse(t, `
+	p := parseFragment(t, `
 limits:
   members: {tiers: {anonymous: deny, default: 1/s}}
   closed: {limit: deny}
@@ -235,11 +238,12 @@ routes:
 }
 
 func TestOnlyUnambiguousRequestClears(t *testing.T) {
-	p := mustParse(t, `routes: {login: {path: /login, methods: [GET, POST], loose: true}, plain: {path: /plain}, any: {path: /any/, loose: true},
-  remove: {path: /plain, methods: [DELETE], loose: true}}`, nil)
+	p := parseFragment(t, `routes: {login: {path: /login, methods: [GET, POST], loose: true}, plain: {path: /plain}, any: {path: /any/, loose: true},
+  remove: {path: /plain, methods: [DELETE], loose: true}, strict: {path: /strict, methods: [POST], loose: false}, post: {path: /post, methods: [POST]}}`, nil)
 	for request, want := range map[string]bool{
-		"POST /login body=a=1": true, "POST /plain/x?_method=PUT": true, "PUT /any/": true, "POST /any": false, "HEAD /login": false,
-		"POST /login body=_method=PUT": false, "POST /login X_Method_Override:POST": false, "POST /plain?_method=DELETE": false,
+		"POST /login body=a=1": true, "POST /plain/x": true, "POST /strict?_method=GET": true, "PUT /any/": true, "POST /any": false, "HEAD /login": false,
+		"POST /login body=_method=PUT": false, "POST /login X_Method_Override:PUT": false, "POST /plain?_method=DELETE": false,
+		"POST /post?_method=GET": false, "POST /post body=_method=GET": false, `POST /post body={"_method":"GET"}`: false, "POST /post body=a=1": true,
 	} {
 		if route, a := parseRequest(t, request).attributes(p); route.MayClear(a) != want {
 			t.Errorf("%s may clear: %t, want %t", request, !want, want)
@@ -282,7 +286,7 @@ schedulers: {s: {limits: [queued]}}
 		{"", "scheduler: s", false},
 		{"scheduler: s", "scheduler: s", true},
 	} {
-		p := mustParse(t, fmt.Sprintf("%sroutes: {a: {%s}, b: {path: /b, %s}}", limits, c.serving, c.other), nil)
+		p := parseFragment(t, fmt.Sprintf("%sroutes: {a: {%s}, b: {path: /b, %s}}", limits, c.serving, c.other), nil)
 		if got := p.Routes[0].Enforces(p.Routes[1]); got != c.want {
 			t.Errorf("{%s} enforces {%s}: %t, want %t", c.serving, c.other, got, c.want)
 		}
@@ -314,7 +318,7 @@ func TestRoutingCoversAnother(t *testing.T) {
 		{`when: path == "/a/x" || identity.tier == "free"`, "l", true},
 		{`when: path == "/b/x" || identity.tier == "free"`, "l", false},
 	} {
-		p := mustParse(t, fmt.Sprintf(`
+		p := parseFragment(t, fmt.Sprintf(`
 limits: {l: {limit: 1/s, %s}}
 routes: {a: {path: "/{first}", methods: [GET], limits: [%s]}, b: {path: "/{first}/x", methods: [GET], hosts: b, limits: [l]}}`, c.limit, c.onA), nil)
 		first, second := parseRequest(t, "GET /a/x").routing(p), parseRequest(t, "GET http://b/b/x").routing(p)

@@ -55,7 +55,7 @@ func TestLongestPlacementKeyIsValid(t *testing.T) {
 	long := strings.Repeat("n", maxPartBytes)
 	text := fmt.Sprintf("limits: {a: {limit: 1/s, key: [%s identity.id]}}\nschedulers: {%s: {limits: a}}\nroutes: {r: {scheduler: %[2]s}}",
 		strings.Repeat("identity.id, ", maxParts-1), long)
-	got, _ := mustParse(t, text, nil).Routes[0].Place(&Attributes{Caller: &Caller{ID: long, Namesake: true}})
+	got, _ := parseFragment(t, text, nil).Routes[0].Place(&Attributes{Caller: &Caller{ID: long, Namesake: true}})
 	if err := bucket.CheckKey(got.Key); err != nil {
 		t.Error(err)
 	}
@@ -104,13 +104,13 @@ func TestSchedulerErrorsAndWarnings(t *testing.T) {
 		{"scheduler: chat", "scheduler: chats", "error: did you mean chat"},
 		{"scheduler: gpu", "scheduler: chat", "error: requires a route of kind openai"},
 		{"scheduler: gpu", "scheduler: gpu, queue: {requests: 0}", "error: no request can wait"},
-		{"scheduler: gpu", "limits: user", "warning: no route uses scheduler gpu"},
-		{"scheduler: gpu", "limits: slots", "warning: bypass the queue"},
-		{"limits:", "trusted_proxies: [127.0.0.1]\nidentities: {header: {id: A, tier: B}}\nlimits:", "warning: set identities.header.org"},
-		{"limits:", "trusted_proxies: [127.0.0.1]\nidentities: {header: {id: A, org: B}}\nlimits:", "warning: set identities.header.tier"},
+		{"scheduler: gpu", "limits: user", "error: no route uses scheduler gpu"},
+		{"scheduler: gpu", "limits: slots", "error: bypass the queue"},
+		{"identities: {keys: {}", "trusted_proxies: [127.0.0.1]\nidentities: {header: {id: A, tier: B}", "warning: set identities.header.org"},
+		{"identities: {keys: {}", "trusted_proxies: [127.0.0.1]\nidentities: {header: {id: A, org: B}", "warning: set identities.header.tier"},
 		{"limits: slots", "limits: slots, low: has(query.nice), spare: 5%", "warning: keeps none of the 16 slots"},
 		{"identity.org", "model", "warning: only one tenant"},
-		{`identity.tier == "batch"`, `method == "post"`, "warning: the condition of scheduler chat"},
+		{`identity.tier == "batch"`, `method == "post"`, "error: the condition of scheduler chat"},
 		{"500/m", "500/m, learn: requests", "warning: limit calls cannot learn"},
 		{"learn: tokens", "learn: input-tokens", "warning: also counts output"},
 		{"learn: tokens", "learn: output-tokens", "warning: also counts input"},

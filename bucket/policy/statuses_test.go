@@ -57,7 +57,7 @@ func TestStatusMistakes(t *testing.T) {
 		{"limit: 5/m, ban: 15m", "error: ban is part of the limit"},
 		{"limit: 5/m ban 1h", "warning: get everyone banned"},
 		{"limit: 5/m, count: 401, clear: 2xx", "warning: does not include the account"},
-		{"limit: 5/m, key: path, count: 2xx, clear: 401", "warning: a failed login resets"},
+		{"limit: 5/m, key: path, count: 2xx, clear: 401", "error: a failed login would reset"},
 		{"tiers: {a: 5/m, b: sliding 5 per 1m ban 1h}, on_lost: allow", "warning: set on_lost: deny"},
 		{"limit: 5/m ban 1h, key: [lower(query.user), client.ip], count: 401, clear: 2xx", "warning: []"},
 	} {

@@ -81,7 +81,7 @@ func TestUpstreamErrorsAndWarnings(t *testing.T) {
 		{"limits: other", "limits: other, name: reserved", "pause both"},
 		{"key: {file: b.key}, ", "", "limit second cannot learn"},
 		{"{anonymous: allow}", "{}", "chat (an upstream's key)"},
-		{"calls: inference, ", "", "requires calls: inference"},
+		{"calls: inference, ", "calls: all, ", "requires calls: inference"},
 		{"/v1/rerank/", "/v1/*", "subpaths"},
 	} {
 		p, err := Parse("f", []byte(strings.Replace(string(testdata(t, "upstreams.yaml")), c[0], c[1], 1)), nil)

@@ -66,9 +66,6 @@ func TestOwnNameThatNeverAppliesIsReported(t *testing.T) {
 		"upstream_path: /openai/deployments/x/y, upstreams: [{url: 'http://u', models: {a: b}}]": `deployment x;`,
 		"path: /openai/deployments, upstreams: [{url: 'http://u', models: {a: b}}]":              "",
 	} {
-		got := strings.Join(mustParse(t, "routes: {r: {kind: openai, "+route+"}}", nil).Doubts(), "\n")
-		if !strings.Contains(got, want) || strings.Count(got, "never applies") != min(len(want), 1) {
-			t.Errorf("%s: got %q, want %q", route, got, want)
-		}
+		wantFinding(t, "routes: {r: {kind: openai, "+route+"}}", want)
 	}
 }

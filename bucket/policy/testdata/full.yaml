@@ -62,6 +62,7 @@ routes:
     path: /v1
     methods: [POST, GET]
     loose: false
+    anonymous: deny
     upstreams: [http://10.1.0.1:8000, http://10.1.0.2:8000]
     limits: [ip, user, global, tokens, slots]
     cors: [https://app.example.com]

@@ -1,3 +1,4 @@
+identities: {keys: {}, anonymous: deny}
 limits:
   calls: {key: model, limit: 500/m}
   tokens: {key: model, unit: llm_tokens, limit: 30000/m, counts: larger, learn: tokens}
@@ -12,5 +13,5 @@ schedulers:
     spare: 12.5%
   gpu: {limits: slots}
 routes:
-  chat: {kind: openai, limits: [user, calls], scheduler: chat}
-  local: {path: /local, scheduler: gpu}
+  chat: {kind: openai, upstreams: 'http://llm', limits: [user, calls], scheduler: chat}
+  local: {path: /local, upstreams: 'http://gpu', scheduler: gpu}

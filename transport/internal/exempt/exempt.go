@@ -35,17 +35,19 @@ func All() []Exemption {
 			Bound: "only the exact spelling",
 		},
 		{
-			Name: "spelling", Requests: "[other spellings](policy.md#loose-matching) of a path in a route or condition, such as `/Login`, and method overrides",
-			Skips: "that route or condition", Bound: "the route that matches exactly; `loose: true` includes them",
+			Name: "spelling", Requests: "[other spellings](policy.md#loose-matching) of a path, such as `/Login`, and method overrides, " +
+				"if the route has `loose: false` or another upstream than the exact route",
+			Skips: "that route or its conditions", Bound: "the route that matches exactly",
 		},
 		{
-			Name: "form-method", Requests: "a `_method` field in the body of a POST",
-			Skips: "conditions on `method`, and the route of that method if the POST has a route that lists it",
-			Bound: "the limits for POST; add those of the other methods, or disable the field in the application",
+			Name: "form-method", Requests: "a `_method` field at `/v1/auth`, beyond the first 64 KiB of a form, or in a compressed or JSON body",
+			Skips: "conditions on `method`, and the route of that method",
+			Bound: "the guards for POST; add those of the other methods, or disable the field in the application",
 		},
 		{
-			Name: "other-host", Requests: "requests for a route's path with a Host that it does not list", Skips: "that route",
-			Bound: "the route for that host; [an advisory](policy.md#loose-matching) names it if both have the same upstream",
+			Name: "other-host", Requests: "requests for a route's path with [another Host](policy.md#other-hosts), " +
+				"if the route has `loose: false`, or that host's route has another upstream or no host in common with it",
+			Skips: "that route", Bound: "the route for that host",
 		},
 		{
 			Name: "oauth-metadata", Requests: "GET and HEAD for [OAuth resource metadata](mcp.md#oauth-discovery)", Skips: "identity",

@@ -2,13 +2,14 @@ package policy
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
 	"pgregory.net/rapid"
 )
 
-func TestUnmatchableConditionWarnsOnce(t *testing.T) {
+func TestUnmatchableConditionIsReportedOnce(t *testing.T) {
 	for want, conditions := range map[string][]string{
 		`use "POST"`: {
 			`"post" == method`, `method != "Post"`, `method in ["GET", "post"]`, `method in {"post": 1}`, `["post"].exists(m, method == m)`,
@@ -47,23 +48,26 @@ func TestUnmatchableConditionWarnsOnce(t *testing.T) {
 			`path == "/login/"`, `path.endsWith("/a/")`, `path.startsWith("/a//b")`, `path.contains("../")`, `path.matches("^/a/$")`,
 		},
 		"are decoded": {
-			`path == "/a%20b"`, `query.q == "a%20b"`, `cookie.c.contains("%3D")`, `segment[1] == "a%20b"`,
+			`path == "/a%20b"`, `query.q == "a%20b"`, `segment[1] == "a%20b"`,
 		},
-		"a segment never contains a slash":           {`segment[1] == "/v1"`},
-		"expected a number from 1 to 32":             {`segment[0] == "v1"`, `segment[-1] == "a"`, `33 in segment`},
-		"use the variable host":                      {`header["Host"] == "a"`, `has(header.host)`, `header[":path"] == "/"`},
-		"expected a header name":                     {`header["X Plan"] == "a"`, `"X-Plan: free" in header`},
-		"names in lowercase":                         {`header.exists(k, k.startsWith("X-"))`},
-		"ends with whitespace":                       {`header["X-Plan"] == "free "`},
-		`use cidr("fd00::/8")`:                       {`"fd00::/8".contains(client.ip)`, `["fd00::/8"].exists(n, n.contains(client.ip))`},
-		"the server removes":                         {`header["Transfer-Encoding"] == "chunked"`},
-		"expected a single parameter or cookie name": {`query["?a"] == "b"`, `"a=b" in cookie`},
-		"did you mean pro?":                          {`identity.tier == "Pro"`, `identity.tier != "pr0"`},
-		"repeats the slash":                          {`path.matches("/users/*/export")`},
-		"default is a fallback":                      {`identity.tier == "default"`},
-		"did you mean tools/call?":                   {`mcp.method == "tool/call"`},
-		"do not apply to notifications":              {`mcp.method.startsWith("notifications/")`},
-		"is false for tools/call":                    {`mcp.method == "tools/list" && mcp.tool != "a"`},
+		"warning: are decoded":                         {`cookie.c.contains("%3D")`, `path.matches("%2e")`},
+		"warning: unknown MCP method":                  {`mcp.method == "vendor/export"`},
+		"that route does not exist, did you mean web?": {`route == "wbe"`, `route in ["web", "wbe"]`},
+		"a segment never contains a slash":             {`segment[1] == "/v1"`},
+		"expected a number from 1 to 32":               {`segment[0] == "v1"`, `segment[-1] == "a"`, `33 in segment`},
+		"use the variable host":                        {`header["Host"] == "a"`, `has(header.host)`, `header[":path"] == "/"`},
+		"expected a header name":                       {`header["X Plan"] == "a"`, `"X-Plan: free" in header`},
+		"names in lowercase":                           {`header.exists(k, k.startsWith("X-"))`},
+		"ends with whitespace":                         {`header["X-Plan"] == "free "`},
+		`use cidr("fd00::/8")`:                         {`"fd00::/8".contains(client.ip)`, `["fd00::/8"].exists(n, n.contains(client.ip))`},
+		"the server removes":                           {`header["Transfer-Encoding"] == "chunked"`},
+		"expected a single parameter or cookie name":   {`query["?a"] == "b"`, `"a=b" in cookie`},
+		"warning: did you mean pro?":                   {`identity.tier == "Pro"`, `identity.tier != "pr0"`},
+		"repeats the slash":                            {`path.matches("/users/*/export")`},
+		"warning: default is a fallback":               {`identity.tier == "default"`},
+		"did you mean tools/call?":                     {`mcp.method == "tool/call"`},
+		"do not apply to notifications":                {`mcp.method.startsWith("notifications/")`},
+		"is false for tools/call":                      {`mcp.method == "tools/list" && mcp.tool != "a"`},
 		"false for every caller": {
 			`identity.anonymous && identity.tier == "pro"`, `identity.anonymous == false && identity.id == ""`,
 		},
@@ -77,15 +81,17 @@ func TestUnmatchableConditionWarnsOnce(t *testing.T) {
 		},
 	} {
 		for _, when := range conditions {
-			got := withLimit(t, "when", when).lintConditions()
-			if len(got) != 1 || !strings.HasPrefix(got[0], "the condition of limit l ") || !strings.Contains(got[0], want) {
-				t.Errorf("%s: %q, want one warning with %q", when, got, want)
+			got := findings(textWithLimit("when", when))
+			want, isWarning := strings.CutPrefix(want, "warning: ")
+			if len(got) != 1 || !strings.Contains(got[0], ": the condition of limit l ") || !strings.Contains(got[0], want) ||
+				strings.HasPrefix(got[0], "warning: ") != isWarning {
+				t.Errorf("%s: %q, want one finding with %q; a warning: %t", when, got, want, isWarning)
 			}
 		}
 	}
 }
 
-func TestValidConditionsDoNotWarn(t *testing.T) {
+func TestValidConditionsAreAccepted(t *testing.T) {
 	for _, when := range []string{
 		`true`, `method in ["PROPFIND", "M-SEARCH", "PURGE"]`, `method.matches("(?i)^post$")`, `method.matches("^(POST|PUT|PATCH)$")`,
 		`client.ip == "2001:db8:1:2::"`, `client.ip.startsWith("2001:db8:0:")`, `client.ip.startsWith("10.0.")`,
@@ -102,21 +108,22 @@ func TestValidConditionsDoNotWarn(t *testing.T) {
 		`header.a == "x" && header.b == "y"`, `mcp.method.startsWith("resources/")`, `size(path) > 5 && size(path) < 9`,
 		strings.Repeat(`(query.a == "1" || query.b == "2") && `, 20) + "true",
 	} {
-		if got := withLimit(t, "when", when).lintConditions(); len(got) > 0 {
-			t.Errorf("%s: %q, want no warning", when, got)
+		if got := findings(textWithLimit("when", when)); len(got) > 0 {
+			t.Errorf("%s: %q, want no finding", when, got)
 		}
 	}
 }
 
 // Conditions are checked against the policy's callers, tiers and routes.
-func TestLintConditionsInPolicy(t *testing.T) {
+func TestConditionsAreCheckedInPolicy(t *testing.T) {
 	const (
-		routes = `
+		keys   = "identities: {keys: {file: k}, anonymous: allow}"
+		web    = "\nroutes: {web: {limits: [l]}}"
+		routes = keys + `
 routes:
   api: {hosts: [a.example, "*.b.example"], path: /v1, methods: [GET], upstreams: "http://up", limits: [l]}
   admin: {hosts: [a.example, "*.b.example"], path: /v1/admin, upstreams: "http://up"}`
 		elsewhere = "false for all requests on the routes that use the limit (api)"
-		keys      = "identities: {keys: {file: k}}"
 	)
 	for _, c := range []struct{ rest, when, want string }{
 		{routes, `method == "POST"`, elsewhere},
@@ -128,51 +135,34 @@ routes:
 		{routes, `host == "b.example"`, elsewhere},
 		{routes, `route == "admin"`, elsewhere},
 		{routes, `host == "c.b.example" && path.startsWith("/v") && method != "POST"`, ""},
-		{routes + "\n  rest: {upstreams: 'http://up', limits: [l]}", `path == "/chat"`, ""},
-		{"routes: {auth: {path: /a, limits: [l]}}", `path == "/b"`, ""},
-		{"", `identity.id == "ann"`, "false for every caller"},
+		{routes + "\n  rest: {upstreams: 'http://rest', limits: [l]}", `path == "/chat"`, ""},
+		{strings.Replace(routes, "[GET],", "[GET], loose: true,", 1), `method == "POST"`, ""},
+		{keys + "\nroutes: {auth: {path: /a, limits: [l]}}", `path == "/b"`, ""},
+		{"", `identity.id == "ann"`, ""},
 		{"", `identity.attributes.a == "b"`, "identities.keys is not set"},
-		{"identities: {keys: {file: k}, anonymous: deny}", `identity.anonymous`, "false for every caller"},
-		{"identities: {header: {id: X-User}}\ntrusted_proxies: [10.0.0.0/8]", `identity.org == "acme"`, "false for every caller"},
-		{"identities: {header: {id: X-User, org: X-Org}}\ntrusted_proxies: [10.0.0.0/8]", `identity.org == "acme"`, ""},
+		{"identities: {keys: {file: k}, anonymous: deny}" + web, `identity.anonymous`, "false for every caller"},
+		{"identities: {keys: {file: k}, anonymous: deny}\nroutes: {web: {anonymous: allow, limits: [l]}}", `identity.anonymous`, ""},
+		{"identities: {header: {id: X-User}}\ntrusted_proxies: [10.0.0.0/8]" + web, `identity.org == "acme"`, "false for every caller"},
+		{"identities: {header: {id: X-User, org: X-Org}}\ntrusted_proxies: [10.0.0.0/8]" + web, `identity.org == "acme"`, ""},
 		{keys, `identity.tier == "vip"`, "only for unlimited tiers"},
 		{keys, `identity.tier in ["vip", "free"]`, ""},
 		{"ipv6_bits: 128", `client.ip == "2001:db8::1"`, ""},
 		{"ipv6_bits: 48", `client.ip == "2001:db8:1:2::"`, "first 48 bits"},
 	} {
-		p := mustParse(t, fmt.Sprintf("limits: {l: {tiers: {free: 1/s, vip: unlimited}, when: %q}}\n%s", c.when, c.rest), nil)
-		if got := strings.Join(p.lintConditions(), "\n"); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
-			t.Errorf("%s with %s: %q, want %q", c.when, c.rest, got, c.want)
-		}
+		wantFinding(t, fmt.Sprintf("limits: {l: {tiers: {free: 1/s, vip: unlimited}, when: %q}}\n%s", c.when, c.rest), regexp.QuoteMeta(c.want))
 	}
+	// An address limit also counts invalid credentials.
+	wantFinding(t, "identities: {keys: {}, anonymous: deny}\nlimits: {l: {key: client.ip, limit: 1/s, when: identity.anonymous}}"+web, "")
+	wantFinding(t, `limits: {l: {limit: 1/s}}
+schedulers: {s: {limits: [l], low: method == "post"}}`, `^f:2:31: the condition of scheduler s compares method`)
 }
 
-func TestCommonMistakesGetOneWarning(t *testing.T) {
-	for when, want := range map[string]string{
-		`method == "post"`:                    `use "POST"`,
-		`client.ip in ["192.0.2.0/24"]`:       `use cidr("192.0.2.0/24").containsIP(client.ip)`,
-		`client.ip == "2001:db8::1"`:          `only the first 64 bits`,
-		`host == "API.example.com:443"`:       `use "api.example.com"`,
-		`path.startsWith("v1/")`:              `path starts with a slash`,
-		`path == "/search?q=a"`:               `path excludes the query string`,
-		`model == "gpt-*"`:                    `* is matched literally`,
-		`path == "/users/:id"`:                `path has no placeholders`,
-		`path.matches("/users/*/export")`:     `repeats the slash`,
-		`identity.tier == "Pro"`:              `did you mean pro?`,
-		`method == "GET" && method == "HEAD"`: `is never true`,
-	} {
-		if got := withLimit(t, "when", when).lintConditions(); len(got) != 1 || !strings.Contains(got[0], want) {
-			t.Errorf("%s: %q, want one warning with %q", when, got, want)
-		}
-	}
-}
-
-func TestWarningsRedactSecrets(t *testing.T) {
+func TestConditionErrorsRedactSecrets(t *testing.T) {
 	for _, when := range []string{
 		`cookie.s == "hunter2%3D"`, `path == "/a?key=hunter2"`, `"s=hunter2" in cookie`, `"Authorization: hunter2" in header`,
 	} {
-		if got := withLimit(t, "when", when).lintConditions(); len(got) != 1 || strings.Contains(got[0], "hunter2") {
-			t.Errorf("%s: %q, want one warning without the secret", when, got)
+		if got := findings(textWithLimit("when", when)); len(got) != 1 || strings.Contains(got[0], "hunter2") {
+			t.Errorf("%s: %q, want one error without the secret", when, got)
 		}
 	}
 }
