@@ -26,7 +26,8 @@ func TestKubernetesPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	page := string(text)
-	files, err := render(t, mustMatch(t, page, "(?s)# values.yaml\n(.*?)```")[0][1])
+	values := mustMatch(t, page, "(?s)# values.yaml\n(.*?)```")[0][1]
+	files, err := render(t, values)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,6 +39,7 @@ func TestKubernetesPage(t *testing.T) {
 		t.Error(problem)
 	}
 	checkNames(t, page, set)
+	expectHook(t, values, "")
 
 	dir := t.TempDir()
 	token := mustMatch(t, page, `get secret `+set.secrets[0].Name+` -o 'jsonpath=\{\.data\.(\S+)\}' \| base64 -d > (\S+)`)[0]

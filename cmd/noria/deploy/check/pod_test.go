@@ -122,6 +122,7 @@ extraArgs: [--max-keys, "1000"]
 files: {prices.yaml: "demo: {input: 20, output: 100, max_output: 4096}"}
 secretFiles: {openai.key: sk-example}
 config: |
+  identities: {keys: {}, anonymous: deny}
   prices: {file: prices.yaml}
   limits: {all: {unit: usd, limit: quota 20 per day}}
   routes:
@@ -136,17 +137,49 @@ func TestConfigCheck(t *testing.T) {
 		{"input:", "inptu:", "inptu"},
 		{"{openai.key:", "{other.key:", "openai.key"},
 		{"--max-keys", "--max-kyes", "--max-kyes"},
+		{"identities: {keys: {}, anonymous: deny}", "", "can use the credential"},
 	} {
-		set := release(t, strings.Replace(budgetValues, c.old, c.new, 1), fakeCluster{namespace: "default"})
-		for _, config := range set.configs {
-			if !strings.Contains(config.Annotations["helm.sh/hook"], "pre-upgrade") {
-				clear(config.Data)
-			}
+		expectHook(t, strings.Replace(budgetValues, c.old, c.new, 1), c.problem)
+	}
+}
+
+// The pods listen beyond loopback, so the hook requires trusted proxies for a limit by address.
+func TestConfigCheckRequiresTrustedProxies(t *testing.T) {
+	const (
+		gateway = "gateway: {enabled: true}\n"
+		limit   = "config: |\n  limits: {ip: {key: client.ip, limit: 1/s}}\n"
+		proxied = gateway + limit + "  routes: {web: {upstreams: [http://orders], limits: [ip]}}\n"
+		auth    = limit + "  routes: {web: {limits: [ip]}}\n"
+	)
+	for values, problem := range map[string]string{
+		proxied:                                  "trusted_proxies: []",
+		proxied + "  trusted_proxies: []":        "",
+		auth:                                     "trusted_proxies: []",
+		auth + "  trusted_proxies: [10.0.0.0/8]": "",
+
+		gateway + "extraArgs: [--upstream, http://orders]":                           "--trusted-proxies none",
+		gateway + "extraEnv: [{name: NORIA_GATEWAY_UPSTREAM, value: http://orders}]": "--trusted-proxies none",
+		gateway + "extraArgs: [--upstream=http://orders, --trusted-proxies=none]":    "",
+	} {
+		expectHook(t, values, problem)
+	}
+}
+
+// expectHook runs the configuration check of a release. It must fail with problem, or pass if that is "".
+func expectHook(t *testing.T, values, problem string) {
+	t.Helper()
+	set := release(t, values, fakeCluster{namespace: "default"})
+	if len(set.jobs) != 1 {
+		t.Fatalf("%s\nhas %d Jobs, want the configuration check", values, len(set.jobs))
+	}
+	for _, config := range set.configs {
+		if !strings.Contains(config.Annotations["helm.sh/hook"], "pre-upgrade") {
+			clear(config.Data)
 		}
-		pod := mount(t, set, set.jobs[0].Spec.Template.Spec, "noria-0")
-		if out, err := pod.exec(pod.args...); (err == nil) != (c.problem == "") || !strings.Contains(out, c.problem) {
-			t.Errorf("%+v: %v: %s", c, err, out)
-		}
+	}
+	pod := mount(t, set, set.jobs[0].Spec.Template.Spec, "noria-0")
+	if out, err := pod.exec(pod.args...); (err == nil) != (problem == "") || !strings.Contains(out, problem) {
+		t.Errorf("%s\nthe check gives %v: %s\nwant the problem %q", values, err, out, problem)
 	}
 }
 

@@ -34,18 +34,19 @@ adminTLS: false
 
 # Contents of the "noria serve --config" file: the policy (routes, upstreams, limits) and node settings.
 # "noria config sample" prints an example. Policy changes are hot reloaded.
+# A policy that counts by client address must list your Ingress or load balancer in trusted_proxies, or say [] for none.
 config: ""
 
 # Files next to the config file, by name, such as prices.yaml. They are hot reloaded. Put key files in secretFiles, which becomes a Secret.
 files: {}
 secretFiles: {}
 
-# Validates config and its files in a Job before each install and upgrade. The Job needs what extraEnv and extraVolumes refer to,
-# so disable it if the same release creates those.
+# Validates config and its files, or --upstream, in a Job before each install and upgrade. The Job needs what extraEnv and
+# extraVolumes refer to, so disable it if the same release creates those.
 configCheck:
   enabled: true
 
-# Reverse proxy port and Service. Requires routes in config, or --upstream in extraArgs.
+# Reverse proxy port and Service. Requires routes in config, or --upstream and --trusted-proxies in extraArgs.
 gateway:
   enabled: false
   serviceType: ClusterIP

@@ -1,10 +1,14 @@
-{{- if and (include "noria.hasConfig" .) (dig "enabled" true (get .Values "configCheck" | default dict)) }}
+{{- $hasConfig := include "noria.hasConfig" . }}
+{{- $hasUpstream := regexMatch `"(--upstream|NORIA_GATEWAY_UPSTREAM)[="]` (list .Values.extraArgs .Values.extraEnv | toJson) }}
+{{- if and (or $hasConfig $hasUpstream) (dig "enabled" true (get .Values "configCheck" | default dict)) }}
 {{- $release := include "noria.name" . }}
 {{- $name := print $release "-config-check" }}
 {{- $credentials := include "noria.credentials" . | fromYaml }}
 {{- /* A Secret from secrets.sh may be created after the install, and the Job could not start without it. */}}
 {{- $hook := dict "helm.sh/hook" ($credentials.certificates | ternary "pre-upgrade" "pre-install,pre-upgrade") "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- if $hasConfig }}
 {{- include "noria.config" (list . $name $hook) }}
+{{- end }}
 ---
 # Validates a copy of the new configuration with the new image, before Helm changes anything that the nodes read.
 apiVersion: batch/v1
@@ -39,7 +43,7 @@ spec:
       containers:
         - name: check
           {{- include "noria.containerSettings" . | nindent 10 }}
-          args: [config, check, /etc/noria/config/noria.yaml]
+          args: [config, check, {{ if $hasConfig }}/etc/noria/config/noria.yaml{{ else }}/dev/null{{ end }}]
           env:
             - {name: POD_NAME, value: {{ $release }}-0}
             {{- include "noria.env" . | nindent 12 }}
