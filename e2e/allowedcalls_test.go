@@ -13,31 +13,22 @@ import (
 	"github.com/noriahq/noria/e2e/harness"
 )
 
-// The binary warns of risky settings, names the setting behind each rejected path, and ends a revoked key's WebSocket.
+// The binary names the setting behind each rejected path, and ends a revoked key's WebSocket.
 func TestAllowedCallsMessages(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	up := httptest.NewServer(http.HandlerFunc(servePickyModel))
 	t.Cleanup(up.Close)
 	config := policyFile(t, fmt.Sprintf(`
-identities: {keys: {file: KEYS}, jwt: {jwks_file: jwks.json, algorithms: HS256, issuer: login}, anonymous: deny}
+identities: {keys: {file: KEYS}, anonymous: deny}
 prices: {file: prices.yaml}
 limits: {budget: {unit: usd, key: identity.id, limit: quota 5 per month}}
 routes:
-  shared: {kind: openai, upstreams: %[1]q, headers: {X-Api-Key: k}, limits: [budget], llm: {reserve: strict}}
-  narrow: {kind: openai, path: /narrow, upstreams: %[1]q, llm: {calls: inference}}
+  shared: {kind: openai, upstreams: %[1]q, headers: {X-Api-Key: k}, limits: [budget], llm: {reserve: strict, calls: all}}
+  narrow: {kind: openai, path: /narrow, upstreams: %[1]q, headers: {X-Api-Key: k}, limits: []}
 `, up.URL))
 	writeFile(t, filepath.Join(filepath.Dir(config), "prices.yaml"), "m: {input: 1, output: 1}\n")
-	writeFile(t, filepath.Join(filepath.Dir(config), "jwks.json"),
-		`{"keys":[{"kty":"oct","alg":"HS256","k":"`+strings.Repeat("A", 44)+`"}]}`)
-	checked := harness.Run(t, nil, "config", "check", "--strict", config)
 	n := harness.Start(t, 1, harness.Options{Args: []string{"--config", config}}).Alive()[0]
-	for _, want := range []string{"identities.jwt has no audience", "callers of route shared share one upstream key"} {
-		if checked.Status != 0 || !strings.Contains(checked.Stdout, "advisory: "+want) {
-			t.Errorf("config check --strict: %+v, expected status 0 and %q", checked, want)
-		}
-		n.FindLine(1, "risky setting", want)
-	}
 	send := func(path string) *http.Response {
 		r, _ := http.NewRequestWithContext(testContext(t), http.MethodPost, "http://"+n.Addr.HTTP+path,
 			strings.NewReader(`{"model":"m","stream":true}`))

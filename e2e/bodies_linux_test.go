@@ -48,6 +48,7 @@ func TestLargestBodies(t *testing.T) {
 			node := harness.Serve(t, "a", nil, nil, "--shed-after", "0", "--max-body-files", bodyFiles, "--config", policyFile(t, fmt.Sprintf(`
 identities:
   header: {id: X-User}
+  anonymous: deny
 trusted_proxies: [127.0.0.1/32]
 limits:
   client: {key: client.ip, limit: 100000/s}

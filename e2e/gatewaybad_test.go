@@ -28,9 +28,9 @@ limits:
   tokens: {key: [identity.id], unit: llm_tokens, tiers: {pro: 100000/s, basic: 10/h}}
   ip: {key: client.ip, limit: quota 1}
 routes:
-  office: {path: /office, upstreams: [%[1]q], limits: [ip]}
+  office: {path: /office, upstreams: [%[1]q], limits: [ip], anonymous: deny}
   chat: {path: /v1, kind: openai, upstreams: [%[1]q], limits: [user, tokens], max_body: 1MiB, read_timeout: 1s}
-  web: {path: /web, upstreams: [%[1]q], limits: [user]}
+  web: {path: /web, upstreams: [%[1]q], limits: [user], anonymous: allow}
 `, up.URL))}})
 	addr := fleet.Node("a").Addr.HTTP
 	head := "POST /v1/chat/completions HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer " + secret + "\r\nContent-Type: application/json\r\n"

@@ -37,7 +37,7 @@ func TestIdentitiesLoadedOnce(t *testing.T) {
 	defer provider.Close()
 	serve := func(name, route string) *harness.Node {
 		return harness.Serve(t, name, nil, nil, "--config", policyFile(t, fmt.Sprintf(
-			"identities: {keys: {file: %q}, jwt: {jwks_url: %q, issuer: i, audience: a}}\nroutes: {web: {%s}}\n",
+			"identities: {keys: {file: %q}, jwt: {jwks_url: %q, issuer: i, audience: a}, anonymous: deny}\nroutes: {web: {%s}}\n",
 			file, provider.URL+"/"+name, route)))
 	}
 	both, one := serve("both", fmt.Sprintf("upstreams: [%q]", provider.URL)), serve("one", "")

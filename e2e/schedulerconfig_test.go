@@ -37,6 +37,11 @@ routes:
   y: {path: /y, scheduler: v}       # requires a route of kind mcp
   z: {scheduler: s, queue: {requests: 0}} # no request can wait
 `
+	const ineffective = `
+limits: {d: {limit: 1/s}}
+schedulers: {t: {limits: d}}        # no route uses scheduler t
+routes: {r: {limits: d}}            # bypass the queue
+`
 	const questionable = `
 limits:
   a: {limit: 1/s, unit: llm_tokens, learn: input-tokens}  # also counts output
@@ -45,12 +50,13 @@ limits:
   d: {limit: 1/s, key: host}        # only one tenant
 schedulers:
   s: {limits: [a, b, c]}
-  t: {limits: d, tenant: host}      # no route uses scheduler t
+  t: {limits: d, tenant: host}
 routes:
-  r: {kind: openai, upstreams: "http://127.0.0.1:1", scheduler: s, limits: d} # bypass the queue
+  r: {kind: openai, upstreams: "http://127.0.0.1:1", scheduler: s}
+  q: {path: /q, upstreams: "http://127.0.0.1:1", scheduler: t}
 `
 	const empty = "schedulers: {s: {tenant: host}} # requires limits" // reported last, since other errors can cause it
-	for _, commented := range []string{invalid, empty, questionable} {
+	for _, commented := range []string{invalid, empty, ineffective, questionable} {
 		var lines, messages []string
 		for line := range strings.SplitSeq(commented, "\n") {
 			line, message, _ := strings.Cut(line, "# ")

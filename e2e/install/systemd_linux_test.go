@@ -19,6 +19,7 @@ import (
 // The address is added to the machine's loopback interface after the node has started.
 const unitConfig = `listen: {http: "192.0.2.1:8080"}
 log: {access: /var/log/noria/access.log}
+trusted_proxies: []
 limits: {ip: {key: client.ip, limit: 100/s}}
 routes: {api: {upstreams: ["http://127.0.0.1:8082"], limits: [ip]}}
 `

@@ -191,7 +191,7 @@ func serveAll(t *testing.T) *harness.Node {
 	write(t, rules, "shop.yaml", "domain: shop\ndescriptors: [{key: user, rate_limit: {unit: minute, requests_per_unit: 10}}]\n")
 	node := harness.Serve(t, "a", nil, nil, "--rls-config", rules,
 		"--config", write(t, dir,
-			"noria.yaml", "identities: {keys: {}}\nlimits: {all: {limit: 10/m}, user: {key: identity.id, limit: quota 1000 per day}}\nroutes: {web: {limits: [all, user]}}\n"),
+			"noria.yaml", "identities: {keys: {}, anonymous: allow}\nlimits: {all: {limit: 10/m}, user: {key: identity.id, limit: quota 1000 per day}}\nroutes: {web: {limits: [all, user]}}\n"),
 		"--api-token-file", write(t, dir, "api.tokens", "app token-of-the-app-0123456789\n"),
 		"--admin-token-file", write(t, dir, "admin.tokens", "admin "+adminToken+"\n"))
 	node.WaitReady()
