@@ -47,7 +47,7 @@ func TestCrossOriginCallWithKey(t *testing.T) {
 			}
 			dir := t.TempDir()
 			write(t, filepath.Join(dir, "keys.yaml"), fmt.Sprintf("- {id: ann, sha256: %x}\n", sha256.Sum256([]byte(key))))
-			write(t, filepath.Join(dir, "noria.yaml"), "identities: {keys: {file: keys.yaml}, anonymous: deny}\nlimits:"+policy)
+			write(t, filepath.Join(dir, "noria.yaml"), "identities: {keys: {file: keys.yaml}}\nlimits:"+policy)
 			node := harness.Start(t, 1, harness.Options{Args: []string{"--config", filepath.Join(dir, "noria.yaml")}}).Alive()[0]
 
 			orders := "http://" + node.Addr.HTTP + "/orders?page=2"

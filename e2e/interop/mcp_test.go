@@ -23,7 +23,7 @@ import (
 
 // mcpPolicy is a format whose operands are the URLs of two MCP servers.
 const mcpPolicy = `
-identities: {anonymous: allow, jwt: {jwks_file: keys.json, algorithms: HS256, issuer: "https://login.example.com/"}}
+identities: {anonymous: allow, jwt: {jwks_file: keys.json, algorithms: HS256, issuer: "https://login.example.com/", audience: tools}}
 trusted_proxies: [127.0.0.1/32]
 limits:
   book: {when: mcp.tool == "book", limit: 3/h}

@@ -26,12 +26,14 @@ const proxyPolicy = `
 trusted_proxies: [127.0.0.0/8]
 identities:
   keys: {file: %q}
+  anonymous: allow
 limits:
   user: {key: header.X-User, limit: %s, on_lost: allow, when: path != "/unlimited"}
   reports: {key: path, limit: 1/h, on_lost: allow, when: path == "/reports" && method == "PUT" && host == "shop.example"}
   ordered: {limit: 1/h, on_lost: allow, when: 'header["X-Order"] == "a, b"'}
+  keyed: {key: identity.id, limit: 1000/s, on_lost: allow, when: '!identity.anonymous'} # so that keys are verified
 routes:
-  web: {limits: [user, reports, ordered]}
+  web: {limits: [user, reports, ordered, keyed]}
 `
 
 // A proxyRecipe is a documented proxy configuration.

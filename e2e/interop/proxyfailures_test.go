@@ -26,13 +26,15 @@ const failurePolicy = `
 trusted_proxies: [127.0.0.0/8]
 identities:
   keys: {file: %q}
+  anonymous: allow
 limits:
   ip: {key: client.ip, limit: 1/h}
   user: {key: header.X-User, limit: 1000/s}
   strict: {key: header.X-User, limit: 1000/s, on_lost: deny}
   queued: {key: header.X-User, limit: 1/25s queue 100}
+  keyed: {key: identity.id, limit: 1000/s, on_lost: allow, when: '!identity.anonymous'} # so that keys are verified
 routes:
-  web: {limits: [ip, user]}
+  web: {limits: [ip, user, keyed]}
   strict: {path: /strict, limits: [strict]}
   queued: {path: /queued, limits: [queued]}
 `
