@@ -32,7 +32,7 @@ routes:
     kind: openai
     scheduler: s
     limits: [budget]
-    llm: {reserve: estimate}
+    llm: {reserve: estimate, calls: all} # clients retrieve stored responses
     upstreams:
       - {name: first, url: %q, key: {file: key}, limits: [first], models: {shared: first-model}}
       - {name: second, url: %q, key: {file: key}, limits: [second], models: {shared: second-model}, priority: 2}
