@@ -33,7 +33,7 @@ var (
 		answer: "Status Holder Term Epoch Held Next Ticket Denying Lease Reason Flaw Body",
 		result: "Decision Settled",
 	}
-	fieldsOf39e4be8f = releasedFields{
+	fieldsOf39e4be8f = releasedFields{ // also those of d8c31b6a
 		ask:    "Op Epoch Holder Hop Wait Hold Ticket Rest Back Serial Borrower Lease Body",
 		check:  "Partition AllPartitions Term Request BlockFor Renew Outcome",
 		answer: "Status Failure MayRefund Holder Term Epoch Held Next PendingCharges Ticket Denying Lease Reason Flaw Body",

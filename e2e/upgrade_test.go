@@ -17,9 +17,10 @@ import (
 )
 
 // The releases from which a cluster upgrades node by node, and to which it rolls back.
-const lastRelease = "39e4be8fe67c48f2b73a54667ec8080e5c922cb6"
+const lastRelease = "d8c31b6a8c1498a7fce3e4ddc475d598dd8ae427"
 
 var olderRollingReleases = []string{
+	"39e4be8fe67c48f2b73a54667ec8080e5c922cb6",
 	"9bddbda680e6c11e9a017141b3e49896f8a73302",
 	"eb1c8a70beabac9295a765f63d5dc1f1ce0a1d36",
 }
