@@ -24,7 +24,7 @@ func serveFlagGroups() []flagGroup {
 		{"Cluster", "join dns label serve-alone members-dir holders move-rate"},
 		{"Failover", "peer-wait holder-wait fence forget-after"},
 		{"Persistence", "state state-every state-sync"},
-		{"Gateway", "upstream limit key proxy-protocol-from upstream-proxy client-idle tls-cert tls-key"},
+		{"Gateway", "upstream limit key trusted-proxies proxy-protocol-from upstream-proxy client-idle tls-cert tls-key"},
 		{"Envoy rate limit service", "rls-config rls-ignore rls-headers rls-costs"},
 		{"Cluster security", "secret-file secret-mode peer-ca peer-cert peer-key peer-names gossip-keyring gossip-keyring-open insecure"},
 		{

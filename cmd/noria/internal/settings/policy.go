@@ -85,7 +85,7 @@ func (s Settings) checkProxies(p *policy.Policy) error {
 	}
 	const why = "%s, and %s counts by client address, which all clients behind a proxy would share: "
 	if s.Gateway.Upstream != nil {
-		return cli.Usagef(why+"list your load balancers, as in --trusted-proxies 10.0.0.0/8 (the policy's trusted_proxies), "+
+		return cli.Usagef(why+"list your load balancers, as in --trusted-proxies 10.0.0.0/8 (gateway.trusted_proxies in a file), "+
 			"or pass --trusted-proxies none if clients connect directly", listener, "--limit")
 	}
 	return cli.Usagef(why+"list your proxies and load balancers, as in trusted_proxies: [10.0.0.0/8], "+
