@@ -61,7 +61,7 @@ func (r *Rules) warn(p *policy.Policy) {
 		return
 	}
 	for _, warning := range p.Doubts() {
-		r.log.Warn("probable mistake in the policy", "err", warning)
+		r.log.Warn("risky setting in the policy", "err", warning)
 	}
 }
 

@@ -30,7 +30,7 @@ func (s *Server) publishPolicy(now settings.Settings, p *policy.Policy) {
 		s.log.Warn("probable mistake in the policy", "node", s.Settings.Name, "what", warning)
 	}
 	if unused := now.Gateway.UnusedProxy(p, os.Getenv); unused != "" {
-		s.log.Warn("egress proxy not used", "node", s.Settings.Name, "what", unused)
+		s.log.Warn("risky setting in the policy", "node", s.Settings.Name, "what", unused)
 	}
 }
 
