@@ -72,8 +72,10 @@ func (q *startupQueue) wait(ctx context.Context) {
 // needsCluster reports whether r depends on limits or API keys. Other requests, such as an
 // upstream's health checks, are served before the node has joined.
 func needsCluster(p *policy.Policy, r *http.Request) bool {
-	route := p.Route(r.Host, r.Method, r.URL.Path)
-	return route != nil && (len(route.Limits) > 0 || route.Scheduler != nil || p.Identities.Keys != nil)
+	g := p.Routing(r.Host, r.Method, r.URL, r.Header, r.ContentLength != 0)
+	mayOverride := g.DependsOnMethod && r.ContentLength != 0 && policy.MayHaveForm(r.Method, r.Header)
+	return g.Route != nil &&
+		(len(g.Route.Limits) > 0 || g.Route.Scheduler != nil || p.Identities.Keys != nil || len(g.Others) > 0 || mayOverride)
 }
 
 // queuedGatewayPort is gatewayPort with the startup queue in front of the load shedder, which would

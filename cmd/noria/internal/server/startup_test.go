@@ -90,18 +90,21 @@ func TestStartupQueueIsBounded(t *testing.T) {
 }
 
 func TestOnlyRequestsThatNeedTheClusterWait(t *testing.T) {
+	const site = "  site: {upstreams: [http://api.test]}"
 	for _, c := range []struct {
-		identities, path string
-		want             time.Duration
+		more, path string
+		want       time.Duration
 	}{
 		{"", "/health", 0},
 		{"", "/unrouted", 0},
 		{"", "/jobs", startupWait},
-		{"identities: {keys: {}}", "/health", startupWait},
+		{site, "/page", 0},
+		{site, "/API", startupWait},
+		{"identities: {keys: {}, anonymous: allow}", "/health", startupWait},
 	} {
 		bubble.Test(t, func(t *testing.T) {
-			if got := newStartingNode(t, limitedPolicy+c.identities, 100).wait(t.Context(), c.path); got != c.want {
-				t.Errorf("%s with %q waits %v, want %v", c.path, c.identities, got, c.want)
+			if got := newStartingNode(t, limitedPolicy+c.more, 100).wait(t.Context(), c.path); got != c.want {
+				t.Errorf("%s with %q waits %v, want %v", c.path, c.more, got, c.want)
 			}
 		})
 	}
