@@ -33,9 +33,7 @@ func CheckConfig(
 	s, in, err = checkSettings(c, env, override, skipFiles)
 	if skipFiles {
 		if err == nil {
-			bare := s
-			bare.Policy = withoutFiles(s.Policy)
-			err = checkGateway(&bare, slog.New(slog.DiscardHandler))
+			err = checkGateway(&s, true)
 		}
 		return s, in, err
 	}
@@ -61,11 +59,8 @@ func lacksSecrets(err error, p *policy.Policy) bool {
 			(slices.ContainsFunc(p.Routes, unset) || p.Webhook != nil && p.Webhook.SecretEnv != "" && p.Webhook.SecretValue() == "")
 }
 
-// withoutFiles copies p, which may be nil, without its file and variable references.
+// withoutFiles copies p without its file and variable references.
 func withoutFiles(p *policy.Policy) *policy.Policy {
-	if p == nil {
-		return nil
-	}
 	bare := *p
 	bare.Identities.Keys, bare.Identities.JWT, bare.Routes = nil, nil, nil
 	bare.Prices, bare.Webhook = nil, nil
@@ -100,16 +95,19 @@ func checkReferencedFiles(s *settings.Settings, env map[string]string) error {
 	if s.Gateway.Upstream != nil || Proxies(s.Policy) {
 		errs = append(errs, s.Gateway.CheckProxy(func(name string) string { return env[name] }))
 	}
-	return errors.Join(append(errs, checkGateway(s, quiet))...)
+	return errors.Join(append(errs, checkGateway(s, false))...)
 }
 
-// checkGateway builds a gateway, which reads the policy's files but opens no port.
-func checkGateway(s *settings.Settings, log *slog.Logger) error {
+// checkGateway builds a gateway, which opens no port. It reads the policy's files, unless skipFiles is set.
+func checkGateway(s *settings.Settings, skipFiles bool) error {
 	p, err := settings.PolicyOf(*s)
 	if err != nil || !Proxies(p) {
 		return err
 	}
-	if _, err := gateway.New(gateway.Config{Policy: p, Limiter: new(cluster.Node), Logger: log}); err != nil {
+	if skipFiles {
+		p = withoutFiles(p)
+	}
+	if _, err := gateway.New(gateway.Config{Policy: p, Limiter: new(cluster.Node), Logger: slog.New(slog.DiscardHandler)}); err != nil {
 		return cli.Usagef("%w", err)
 	}
 	return nil
