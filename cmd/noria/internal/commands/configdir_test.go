@@ -45,7 +45,7 @@ func TestConfigDir(t *testing.T) {
 	}{
 		"parts": {map[string]string{
 			"a.yaml":  "limits:\n  a: {limit: 1/s}\nlisten: {api: ':0'}\n",
-			"b/c.yml": "limits:\n  b: {limit: 1/s}\nidentities: {keys: {file: ../d/keys}}\n",
+			"b/c.yml": "limits:\n  b: {limit: 1/s}\nidentities: {keys: {file: ../d/keys}, anonymous: deny}\n",
 			"d/keys":  keys, "e.YAML": "routes:\n  r: {" + upstream + ", limits: [a, b]}\n", "README.md": "# no YAML",
 			".hidden.yaml": "no: [",
 		}, "is valid: 2 limits, 1 route, 1 setting"},
@@ -123,7 +123,7 @@ func TestConfigCheckValidatesReferencedFiles(t *testing.T) {
 		"rls: {config: none}":                                             "none: no such file",
 		"rls: {config: empty}":                                            "contains no rule files",
 		"node: {role: gateway}\nstate: {dir: x}":                          "--role gateway holds no keys",
-		"gateway: {upstream: http://a}\nroutes: {r: {}}":                  "only one of them",
+		"gateway: {upstream: http://a}\nroutes: {r: {}}":                  "the configuration has a policy",
 		"routes: {r: {upstreams: [https://a], upstream_tls: {ca: none}}}": "none: no such file",
 		"":                "is empty: no settings, no policy",
 		"# a: b\n":        "is empty: no settings, no policy",

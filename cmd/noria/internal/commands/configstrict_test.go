@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -8,11 +9,15 @@ import (
 )
 
 func TestStrictConfigCheckFailsOnWarnings(t *testing.T) {
-	for method, want := range map[string]int{`"POST"`: cli.StatusOK, `"post"`: cli.StatusFailed, "post": cli.StatusUsage} {
-		path := writeConfig(t, "limits: {l: {limit: 1/s, when: 'method == "+method+"'}}\nroutes: {r: {limits: [l]}}\n")
-		status, out, errs := runCLI(t, nil, "config", "check", "--strict", path)
-		if status != want || strings.Contains(out, "methods are uppercase") != (want == cli.StatusFailed) {
-			t.Errorf("%s: config check exits with %d, %q, %q, want %d", method, status, out, errs, want)
+	const route = "routes: {r: {upstreams: 'http://127.0.0.1:9', headers: {Authorization: Bearer a}, limits: %s}}\n"
+	for text, want := range map[string]int{
+		fmt.Sprintf(route, "[]") + "identities: {anonymous: allow}":                       cli.StatusOK,
+		fmt.Sprintf(route, "[]"):                                                          cli.StatusFailed,
+		fmt.Sprintf(route, "[l]") + `limits: {l: {limit: 1/s, when: 'method == "post"'}}`: cli.StatusUsage,
+	} {
+		status, out, errs := runCLI(t, nil, "config", "check", "--strict", writeConfig(t, text))
+		if status != want || strings.Contains(out, "can use the credential") != (want == cli.StatusFailed) {
+			t.Errorf("%s: config check exits with %d, %q, %q, want %d", text, status, out, errs, want)
 		}
 	}
 }
@@ -23,7 +28,7 @@ func TestConfigCheckAppliesServeFlags(t *testing.T) {
 		{"--name=a", "false", "unprotected ports"},
 		{"--name=a", "true", ""},
 		{"--api\n127.0.0.1:0\n--config=noria.yaml\n", "false", ""},
-		{"--upstream=http://127.0.0.1:9", "true", "the policy has routes"},
+		{"--upstream=http://127.0.0.1:9", "true", "the configuration has a policy"},
 		{"--no-such-flag=a", "true", "noria serve --help"},
 		{"stray", "true", "stray"},
 	} {

@@ -42,11 +42,12 @@ func TestSamplesDenyAnonymous(t *testing.T) {
 		}
 	}
 	credential, found := regexp.MustCompile(`upstream_key:|upstream_tls:|(?is:headers:.*(authorization|key|token)"?:)|_HEADERS_`), 0
+	allows := regexp.MustCompile(`(?m)^[^#\n]*anonymous: allow`)
 	for name, text := range texts {
 		if strings.Contains(text, "upstreams:") && credential.MatchString(text) {
 			found++
-			if !strings.Contains(text, "anonymous: deny") {
-				t.Errorf("%s has a credential, and does not say anonymous: deny", name)
+			if !strings.Contains(text, "identities:") || allows.MatchString(text) {
+				t.Errorf("%s has a credential, and admits anonymous callers", name)
 			}
 		}
 	}
@@ -112,7 +113,7 @@ func TestSkipFiles(t *testing.T) {
 	for text, fine := range map[string]bool{
 		"identities: {keys: {file: keys.yaml}}":                                           true,
 		"identities: {keys: {file: apikeysoftheproduction}}":                              true,
-		"identities: {jwt: {jwks_file: jwks.json}}":                                       true,
+		"identities: {jwt: {jwks_file: jwks.json, audience: a}}":                          true,
 		"gossip: {keyring: a.gossip}":                                                     true,
 		"gateway: {tls_cert: a.crt, tls_key: a.key}":                                      true,
 		"api: {token_file: api.tokens}":                                                   true,

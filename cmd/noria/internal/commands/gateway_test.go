@@ -135,7 +135,7 @@ func TestConflictingGatewaySettings(t *testing.T) {
 		{"serve|--config|" + unfit, "route web has limit slots with unit concurrency, which a sub-request cannot enforce"},
 		{"serve|--tls-cert|a.pem", "--tls-cert and --tls-key must be set together"},
 		{"serve|--upstream|http://127.0.0.1:1|--tls-cert|a.pem|--tls-key|b.pem", "a.pem"},
-		{"serve|--upstream|http://127.0.0.1:1|--config|" + file, "only one of them"},
+		{"serve|--upstream|http://127.0.0.1:1|--config|" + file, "the configuration has a policy"},
 		{"fleet|--demo|--upstream|http://127.0.0.1:1", "only one of --demo, --config and --upstream"},
 		{"fleet|--config|" + mixed, "noria fleet accepts only a policy"},
 	} {

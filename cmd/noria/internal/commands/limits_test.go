@@ -243,6 +243,7 @@ func TestLimitsCommandsInDollars(t *testing.T) {
 	t.Parallel()
 	_, ready := serveNode(t, "--members-dir", "off", "--http", "127.0.0.1:0", "--config",
 		tempFile(t, "prices: {file: "+tempFile(t, "m: {input: 1, output: 2}")+`}
+identities: {keys: {}}
 limits: {calls: {unit: usd, key: identity.id, limit: quota 5000}}
 routes: {r: {kind: openai, upstreams: ['http://127.0.0.1:1'], limits: [calls], llm: {reserve: strict}}}`))
 	dollars, requests := limitsFixture{t, ready}, newLimitsFixture(t)

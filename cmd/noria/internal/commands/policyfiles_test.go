@@ -134,7 +134,7 @@ func TestKeyFileChangeIsLoggedOnce(t *testing.T) {
 	}
 	dir := writeTree(t, map[string]string{
 		"keys.yaml":  keys("ann"),
-		"noria.yaml": "identities: {keys: {file: keys.yaml}}\nlimits: {a: {limit: 1/s}}\nroutes: {r: {upstreams: 'http://127.0.0.1:1', limits: [a]}}\n",
+		"noria.yaml": "identities: {keys: {file: keys.yaml}, anonymous: deny}\nlimits: {a: {limit: 1/s}}\nroutes: {r: {upstreams: 'http://127.0.0.1:1', limits: [a]}}\n",
 	})
 	r, _ := serveNode(t, "--config", filepath.Join(dir, "noria.yaml"))
 	if err := os.WriteFile(filepath.Join(dir, "keys.yaml"), []byte(keys("bob")), 0o600); err != nil {

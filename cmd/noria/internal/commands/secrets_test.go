@@ -147,7 +147,7 @@ func TestHashKeyOutputStartsKeyFile(t *testing.T) {
 		_, out, _ := hashKey(key, nil, "--id", key[len(canary)+1:])
 		entries += out
 	}
-	path := w.file("identities: {keys: {file: " + w.file(entries) + "}}\nroutes: {r: {upstreams: 'http://127.0.0.1:1'}}\n")
+	path := w.file("identities: {keys: {file: " + w.file(entries) + "}, anonymous: deny}\nroutes: {r: {upstreams: 'http://127.0.0.1:1'}}\n")
 	var out bytes.Buffer
 	p := &cli.Process{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &out, Env: cli.Environ(nil), Program: "noria"}
 	if status := p.Run(newRoot(p), []string{"config", "check", path}); status != cli.StatusOK {

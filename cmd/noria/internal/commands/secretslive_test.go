@@ -59,9 +59,10 @@ func (n *liveNode) policy(set map[string]string) string {
 	}
 	return fmt.Sprintf(`identities:
   keys: %s
-  jwt: {%s, algorithms: HS256}
+  jwt: {%s, algorithms: HS256, audience: []}
+  anonymous: allow
 limits:
-  l: {key: client.ip, limit: 1000/s}
+  l: {key: client.ip, tiers: {default: 1000/s}}
 routes:
   r:
     path: /

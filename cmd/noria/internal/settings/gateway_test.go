@@ -1,9 +1,9 @@
 package settings
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"testing"
 
@@ -14,7 +14,7 @@ func TestUpstreamProxy(t *testing.T) {
 	const proxy = "http://proxy.test:3128"
 	for _, c := range []struct {
 		flag, upstream, noProxy string
-		isUsed, isAdvised       bool
+		isUsed, isReported      bool
 	}{
 		{"", "https://api.test", "", false, true},
 		{"", "https://api.test", "api.test", false, false},
@@ -33,8 +33,8 @@ func TestUpstreamProxy(t *testing.T) {
 			u, _ := proxyOf(&http.Request{URL: p.Routes[0].Upstreams[0]})
 			isUsed = fmt.Sprint(u) == proxy
 		}
-		if advisories := g.ProxyAdvisories(p, getenv); isUsed != c.isUsed || (len(advisories) > 0) != c.isAdvised {
-			t.Errorf("%+v: the proxy is used: %t; advisories: %q", c, isUsed, advisories)
+		if unused := g.UnusedProxy(p, getenv); isUsed != c.isUsed || (unused != "") != c.isReported {
+			t.Errorf("%+v: the proxy is used: %t; reported: %q", c, isUsed, unused)
 		}
 	}
 	for _, invalid := range []string{"proxy.test:3128", "ftp://proxy.test", "http://ann:secret@proxy.test"} {
@@ -44,7 +44,7 @@ func TestUpstreamProxy(t *testing.T) {
 	}
 }
 
-// With env, an advisory appears exactly if requests would not reach the proxy, and hides the credentials.
+// With env, it is an error exactly if requests would not reach the proxy. The error hides the credentials.
 func TestUnusableProxyVariable(t *testing.T) {
 	p, err := policy.Parse("f", []byte("routes: {api: {upstreams: https://api.test}}"), nil)
 	if err != nil {
@@ -70,32 +70,18 @@ func TestUnusableProxyVariable(t *testing.T) {
 		for _, variable := range []string{"HTTPS_PROXY", "https_proxy"} {
 			getenv := func(name string) string { return map[string]string{variable: value}[name] }
 			g := Gateway{Proxy: ProxyFromEnvironment}
-			got := strings.Join(g.ProxyAdvisories(p, getenv), "\n")
-			if (got == "") != (want == "") || !strings.Contains(got, want) || strings.Contains(got, "maria") || strings.Contains(got, "hunter") {
-				t.Errorf("%s=%s: the advisory is %q, want %q without credentials", variable, value, got, want)
+			err := g.CheckProxy(getenv)
+			got := fmt.Sprint(err)
+			if errors.Is(err, ErrProxyVariable) != (want != "") || (err == nil) != (want == "") ||
+				!strings.Contains(got, want) || strings.Contains(got, "maria") || strings.Contains(got, "hunter") {
+				t.Errorf("%s=%s: the error is %q, want %q without credentials", variable, value, got, want)
 			}
 			if want != "" {
 				continue
 			}
 			if u, err := g.ProxyFunc(getenv)(&http.Request{URL: p.Routes[0].Upstreams[0]}); err != nil || u == nil || u.Host != "proxy.test:3128" {
-				t.Errorf("%s=%s has no advisory, but the proxy is %v, %v", variable, value, u, err)
+				t.Errorf("%s=%s is accepted, but the proxy is %v, %v", variable, value, u, err)
 			}
-		}
-	}
-}
-
-// --upstream alone ignores nothing, although it yields a policy of its own.
-func TestUpstreamAdvisoryNeedsPolicy(t *testing.T) {
-	p, err := policy.Parse("f", []byte("routes: {api: {upstreams: http://api.test}}"), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	isIgnored := func(advisory string) bool { return strings.Contains(advisory, "replaces the whole policy") }
-	for _, written := range []*policy.Policy{nil, {}} {
-		var s Settings
-		s.Gateway.Upstream, s.Policy = p.Routes[0].Upstreams[0], written
-		if got := Advisories(s, p, func(string) string { return "" }); slices.ContainsFunc(got, isIgnored) != (written != nil) {
-			t.Errorf("the file has a policy: %t; advisories: %q", written != nil, got)
 		}
 	}
 }

@@ -94,6 +94,7 @@ func samples() map[string][3]string {
 		"proxy-protocol-from":  {"10.0.0.0/8", "192.0.2.1", "2001:db8::/32"},
 		"max-conns":            {"1", "2", "3"},
 		"max-conns-per-client": {"1", "2", "3"},
+		"trusted-proxies":      {"10.0.0.0/8", "none", "192.0.2.1"},
 		"client-idle":          {"1m", "2m", "3m"},
 		"upstream-proxy":       {"env", "http://b:1", "http://c:1"},
 		"max-conn-age":         {"1m", "2m", "0"},
@@ -121,6 +122,7 @@ func TestFlagOverridesEnvOverridesFile(t *testing.T) {
 	Add(flags, new(Settings))
 	values := samples()
 	everything := cmp.Exporter(func(reflect.Type) bool { return true })
+	byIsSet := cmp.Comparer(func(a, b interface{ IsSet() bool }) bool { return a.IsSet() == b.IsSet() })
 	flags.VisitAll(func(f *pflag.Flag) {
 		v, ok := values[f.Name]
 		if !ok {
@@ -152,7 +154,7 @@ func TestFlagOverridesEnvOverridesFile(t *testing.T) {
 			{"the file, as an empty variable is none", []string{env + "="}, nil, want(2)},
 		} {
 			got, err := parseSettings(t, file, c.env, c.args...)
-			if diff := cmp.Diff(c.want, got, everything); err != nil || diff != "" {
+			if diff := cmp.Diff(c.want, got, everything, byIsSet); err != nil || diff != "" {
 				t.Errorf("--%s is not decided by %s: %v (-want +got):\n%s", f.Name, c.by, err, diff)
 			}
 		}
