@@ -25,7 +25,7 @@ import (
 	"github.com/noriahq/noria/transport/middleware/rules"
 )
 
-// An adapter serves a policy whose only route is called web.
+// An adapter serves a policy at one entry point.
 type adapter struct {
 	name string
 	open func(*policy.Policy, *cluster.Node) (http.Handler, error)
@@ -51,12 +51,12 @@ func dialUpstream(context.Context, string, string) (net.Conn, error) {
 	return ours, nil
 }
 
-// openAuth returns a proxy that relays the response to an auth subrequest.
+// openAuth returns a proxy that routes exact paths like p, and relays the response to an auth subrequest.
 func openAuth(p *policy.Policy, n *cluster.Node) (http.Handler, error) {
 	h, err := auth.New(auth.Config{Policy: p, Limiter: n})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		sub := r.Clone(r.Context())
-		sub.Method, sub.URL.Path, sub.URL.RawQuery = http.MethodGet, auth.Path+"web", ""
+		sub.Method, sub.URL.Path, sub.URL.RawQuery = http.MethodGet, auth.Path+p.Route(r.Host, r.Method, r.URL.Path).Name, ""
 		sub.Header.Set("X-Forwarded-Method", r.Method)
 		sub.Header.Set("X-Forwarded-Uri", r.URL.RequestURI())
 		h.ServeHTTP(w, sub)
@@ -93,7 +93,7 @@ func parse(t *testing.T, text string) *policy.Policy {
 }
 
 // send sends a request through a proxy on this machine. The words of line are a method, a path,
-// key=KEY, password=KEY, token=JWT and from=ADDRESS, all optional.
+// key=KEY, password=KEY, token=JWT, from=ADDRESS and X-HEADER=VALUE, all optional.
 func send(ctx context.Context, h http.Handler, line string) *httptest.ResponseRecorder {
 	method, target, header := http.MethodGet, "/", http.Header{"X-Forwarded-For": {"192.0.2.1"}}
 	for word := range strings.FieldsSeq(line) {
@@ -106,6 +106,8 @@ func send(ctx context.Context, h http.Handler, line string) *httptest.ResponseRe
 			header.Set("Authorization", "Bearer "+value)
 		case name == "from":
 			header.Set("X-Forwarded-For", value)
+		case strings.HasPrefix(name, "X-"):
+			header.Set(name, value)
 		case word[0] == '/':
 			target = word
 		default:

@@ -10,7 +10,7 @@ import (
 	"github.com/noriahq/noria/transport/admit"
 )
 
-// identified returns a request on the first route of the policy in text.
+// identified returns a request for / under the policy in text.
 func identified(t *testing.T, text string) *admit.Request {
 	t.Helper()
 	rules, err := admit.New(admit.Config{Policy: parse(t, text)})
@@ -18,7 +18,8 @@ func identified(t *testing.T, text string) *admit.Request {
 		t.Fatal(err)
 	}
 	v, q, r := rules.Current(), new(admit.Request), httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", nil)
-	if err := q.Identify(v, v.Policy.Routes[0], v.AttributesOf(v.Policy.Routes[0], r), r); err != nil {
+	on := v.Policy.Routing(r.Host, r.Method, r.URL, r.Header, false)
+	if err := q.Identify(v, on.Route, v.AttributesOf(on, r), r); err != nil {
 		t.Fatal(err)
 	}
 	return q
@@ -28,7 +29,7 @@ func identified(t *testing.T, text string) *admit.Request {
 func TestSeveralModels(t *testing.T) {
 	q := identified(t, `
 limits: {all: {limit: 9/m}, each: {key: model, limit: 9/m}, large: {when: 'model.startsWith("large")', limit: deny}}
-routes: {r: {kind: openai, limits: [all, each, large]}}`)
+routes: {r: {kind: openai, upstreams: http://up, limits: [all, each, large]}}`)
 	for _, c := range [][2]string{
 		{"small large-1 large-2", "all:111 each:1 each:10 large:110 each:100 "},
 		{"large", "all:1 each:1 large:1 "},
@@ -51,7 +52,7 @@ func TestTooManyModels(t *testing.T) {
 	for i := range 100 {
 		limits, names = limits+fmt.Sprintf("  l%d: {key: model, limit: 9/m}\n", i), names+fmt.Sprintf("l%d,", i)
 	}
-	q := identified(t, "limits:\n"+limits+"routes: {r: {kind: openai, limits: ["+names+"]}}")
+	q := identified(t, "limits:\n"+limits+"routes: {r: {kind: openai, upstreams: http://up, limits: ["+names+"]}}")
 	for models, isRejected := range map[string]bool{
 		"abcdefghij": false, "abcdefghijk": true, strings.Repeat("a", 16): false, strings.Repeat("a", 17): true,
 	} {

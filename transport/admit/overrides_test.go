@@ -37,7 +37,7 @@ func overrideScenarios() []scenario {
 			key=bob -> 200 user=0/1`},
 		{
 			name: "an untrusted ledger verifies no key", identities: "keys: KEYS, anonymous: allow",
-			route: "limits: [ip]", limits: "ip: {key: client.ip, limit: quota 5}", script: `
+			route: "limits: [ip]", limits: "ip: {key: client.ip, tiers: {default: quota 5}}", script: `
 			distrust begins
 			key=bob -> 503 credentials-unknown
 			key=unknown -> 503 credentials-unknown
@@ -154,15 +154,20 @@ func change(t *testing.T, p *policy.Policy, n *cluster.Node, line string) {
 			c.Amount = strings.TrimSpace(c.Amount + " " + word)
 		}
 	}
+	if _, err := callerService(t, p, n).Change(t.Context(), "test", c); err != nil {
+		t.Fatalf("%s: %v", line, err)
+	}
+}
+
+func callerService(t *testing.T, p *policy.Policy, n *cluster.Node) *callers.Service {
+	t.Helper()
 	rules, err := admit.New(admit.Config{Policy: p}.At(n))
 	if err != nil {
 		t.Fatal(err)
 	}
-	support, err := callers.New(callers.Config{Node: n, Rules: rules})
-	if err == nil {
-		_, err = support.Change(t.Context(), "test", c)
-	}
+	service, err := callers.New(callers.Config{Node: n, Rules: rules})
 	if err != nil {
-		t.Fatalf("%s: %v", line, err)
+		t.Fatal(err)
 	}
+	return service
 }

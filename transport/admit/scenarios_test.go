@@ -16,6 +16,7 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/callers"
 )
 
 // A scenario is a policy with a script. Each line is one of:
@@ -25,8 +26,11 @@ import (
 //	leave REQUEST -> RESPONSE  the client disconnects after 100 ms
 //	sleep TIME
 //	change CHANGE              see change
+//	revoke ID                  revokes the caller's keys
 //	cut                        partitions the node from the two others
-type scenario struct{ name, identities, limits, scheduler, route, script string }
+//
+// route has the fields of the route for /. others are further routes, in which UP stands for its upstream.
+type scenario struct{ name, identities, limits, scheduler, route, others, script string }
 
 func scenarios() []scenario {
 	return []scenario{
@@ -68,8 +72,9 @@ func scenarios() []scenario {
 			Put /a -> 429 denied by write (quota 1) write=0/1`,
 		},
 		{
-			name: "dot segments pass only if they change no condition or key", route: "limits: [user, admin]", identities: "keys: KEYS",
-			limits: `user: {key: segment.2, limit: quota 9}, admin: {when: 'identity.tier == "free" && path.endsWith("/admin")', limit: quota 1}`,
+			name: "dot segments pass only if they change no condition or key", route: "limits: [user, admin]",
+			identities: "keys: KEYS, anonymous: allow",
+			limits:     `user: {key: segment.2, limit: quota 9}, admin: {when: 'identity.tier == "free" && path.endsWith("/admin")', limit: quota 1}`,
 			script: `
 			/u/a/x/../y -> 200 user=8/9
 			/u/a/%2e/y -> 200 user=7/9
@@ -209,13 +214,13 @@ func scenarios() []scenario {
 			key=bob -> 200 ip=4/5`,
 		},
 		{
-			name: "a token that cannot be checked yet costs nothing", route: "limits: [ip]", limits: "ip: {key: client.ip, limit: quota 5}",
+			name: "a token that cannot be checked yet costs nothing", route: "limits: [user]", limits: "user: {key: identity.id, limit: quota 5}",
 			identities: "jwt: {jwks_url: 'http://127.0.0.1:1/', issuer: i, audience: a}, anonymous: allow", script: `
 			token=eyJhbGciOiJSUzI1NiJ9.e30.c2ln -> 503 credentials-unknown after 2s
-			-> 200 ip=4/5`,
+			-> 200 user=4/5`,
 		},
 		{
-			name: "a lost holder is not the caller's fault", identities: "keys: KEYS, anonymous: allow", route: "limits: [ip]",
+			name: "a lost holder is not the caller's fault", identities: "keys: KEYS, anonymous: deny", route: "limits: [ip]",
 			limits: "ip: {key: client.ip, limit: quota 5, on_lost: deny}", script: `
 			cut
 			key=ann -> 503 undecided by degraded-ip (quota 5)
@@ -231,7 +236,12 @@ func scenarios() []scenario {
 // All adapters give identical responses under the same policy.
 func TestScenarios(t *testing.T) {
 	testtier.Slow(t)
-	for _, s := range slices.Concat(scenarios(), overrideScenarios(), schedulerScenarios()) {
+	runScenarios(t, slices.Concat(scenarios(), overrideScenarios(), schedulerScenarios()))
+}
+
+func runScenarios(t *testing.T, all []scenario) {
+	t.Helper()
+	for _, s := range all {
 		t.Run(s.name, func(t *testing.T) {
 			var first []string
 			for _, a := range adapters() {
@@ -266,9 +276,9 @@ func (s scenario) run(t *testing.T, a adapter) (responses []string) {
 	if s.scheduler != "" {
 		s.scheduler, s.route = "schedulers: {api: {"+s.scheduler+"}}\n", "scheduler: api, "+s.route
 	}
+	routes := strings.ReplaceAll("web: {path: /, UP, "+s.route+"}, "+s.others, "UP", "upstreams: ['http://127.0.0.1:1']")
 	p := parse(t, s.scheduler+"trusted_proxies: [127.0.0.0/8]\nidentities: {"+s.identities+"}\nlimits: {"+
-		strings.Join(strings.Fields(s.limits), " ")+
-		"}\nroutes: {web: {path: /, upstreams: ['http://127.0.0.1:1'], "+s.route+"}}\n")
+		strings.Join(strings.Fields(s.limits), " ")+"}\nroutes: {"+strings.Join(strings.Fields(routes), " ")+"}\n")
 	lines := strings.Split(strings.TrimSpace(s.script), "\n")
 	responses = make([]string, len(lines))
 	bubble.Test(t, func(t *testing.T) {
@@ -291,6 +301,10 @@ func (s scenario) run(t *testing.T, a adapter) (responses []string) {
 				time.Sleep(70 * time.Second) // Retry-After grows with the loss, which each run notices at another time, up to a minute
 			case "change":
 				change(t, p, c.Node("a"), rest)
+			case "revoke":
+				if _, err := callerService(t, p, c.Node("a")).RevokeKey(t.Context(), "test", callers.Revocation{ID: rest}); err != nil {
+					t.Fatal(err)
+				}
 			case "loading":
 				// The ledger is the cluster's replicated overrides and API keys.
 				c.Node("a").Ledger().SetLoading(rest == "begins")

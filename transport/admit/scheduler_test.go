@@ -39,7 +39,7 @@ func schedulerScenarios() []scenario {
 			key=bob -> 200 pace=0/1 after 1s`,
 		},
 		{
-			name: "a request waits only for the limits that apply to it", identities: keys, scheduler: "limits: [write, pace]",
+			name: "a request waits only for the limits that apply to it", identities: keys, scheduler: "limits: [write, pace], tenant: identity.id",
 			limits: `write: {when: method == "PUT", limit: 6/m burst 1}, pace: {when: path != "/free", limit: 1/s burst 1}`, script: `
 			PUT -> 200 write=0/6 pace=0/1
 			/free -> 200

@@ -164,7 +164,7 @@ func TestCredentials(t *testing.T) {
 			t.Fatal(err)
 		}
 		h := newHandler(t, c.Node("a"), fmt.Sprintf(`
-identities: {keys: {file: %q}}
+identities: {keys: {file: %q}, anonymous: allow}
 trusted_proxies: [127.0.0.0/8]
 limits: {user: {key: identity.id, tiers: {anonymous: quota 1, default: quota 1}}, write: {when: method == "PUT", tiers: {anonymous: deny, default: 1/s}}}
 routes: {web: {limits: [user, write]}}
@@ -230,7 +230,7 @@ func TestPolicyReload(t *testing.T) {
 		}
 		step("", "404   no-route")
 		step("limits: {all: {limit: quota 1}}\nroutes: {web: {limits: [all]}}\n", "200")
-		step("identities: {keys: {file: /does/not/exist}}\nroutes: {web: {}}\n", "429 all 86400 denied all")
+		step("identities: {keys: {file: /does/not/exist}, anonymous: allow}\nroutes: {web: {}}\n", "429 all 86400 denied all")
 		step("routes: {web: {}}\n", "200")
 		step("", "404   no-route")
 	})

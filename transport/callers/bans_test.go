@@ -31,6 +31,7 @@ limits:
 routes:
   login: {path: /, upstreams: ['http://up'], limits: [login]}
   paid: {path: /paid, upstreams: ['http://up'], limits: [paid]}
+  slow: {path: /slow, upstreams: ['http://up'], limits: [slots]}
 `
 
 const annLogin = "|login|identity.id=ann|"

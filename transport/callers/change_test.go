@@ -22,6 +22,7 @@ import (
 // replicated store. Idle says why an entry has no effect, and Most is the page size.
 
 const changedLimits = `
+identities: {keys: {}, anonymous: allow}
 limits:
   tokens: {unit: llm_tokens, key: [identity.id, model], limit: quota 1000 per day}
   rate: {key: identity.id, limit: 100/m}
@@ -269,7 +270,8 @@ func TestOverridesOutliveTheirLimit(t *testing.T) {
 	withTestService(t, func(t *testing.T, c testService) {
 		lines := []string{"|rate|identity.id=ann", "|slots|identity.org=acme", "|tokens|identity.id=ann"}
 		c.mustChange("set"+lines[0]+"|1/s", "set"+lines[1]+"|9", "set"+lines[2]+"|deny")
-		c.usePolicy("limits: {rate: {key: client.ip, limit: 1/m}, slots: {key: identity.org, limit: 1/m}}\nroutes: {r: {path: /, limits: [rate, slots]}}")
+		c.usePolicy("identities: {keys: {}}\nlimits: {rate: {key: client.ip, limit: 1/m}, slots: {key: identity.org, limit: 1/m}}\n" +
+			"routes: {r: {path: /, limits: [rate, slots]}}")
 		for i, o := range c.list(callers.Filter{}) {
 			if o.Idle == "" {
 				t.Errorf("%v is not marked", o)

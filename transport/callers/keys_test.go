@@ -148,7 +148,7 @@ func TestBadKeyRequests(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		n := clustertest.Start(t, "a").Node("a")
-		d, closed := newKeyFixture(t, n, "{keys: {}}"), newKeyFixture(t, n, "{}")
+		d, closed := newKeyFixture(t, n, "{keys: {}}"), newKeyFixture(t, n, "{header: {id: X-User}}\ntrusted_proxies: [127.0.0.1]")
 		ann, gone := d.create(callers.KeyRequest{ID: "ann"}), d.create(callers.KeyRequest{ID: "gone"})
 		d.create(callers.KeyRequest{ID: "two"})
 		d.create(callers.KeyRequest{ID: "two"})

@@ -32,6 +32,7 @@ func (c testService) useBudget(unit, amount string) {
 		c.t.Fatal(err)
 	}
 	c.usePolicy(fmt.Sprintf(`
+identities: {keys: {}, anonymous: allow}
 prices: {file: %q}
 limits: {team: {unit: %s, key: identity.org, limit: %s}}
 routes: {r: {path: /, kind: openai, upstreams: ['http://up'], limits: [team], llm: {reserve: strict}}}`, file, unit, amount))

@@ -72,7 +72,8 @@ func TestRenameKeepsState(t *testing.T) {
 	withTestService(t, func(t *testing.T, c testService) {
 		use := func(limit string) {
 			name, _, _ := strings.Cut(limit, ":")
-			c.usePolicy("limits: {" + limit + ", limit: quota 10}}\nroutes: {r: {upstreams: ['http://up'], limits: [" + name + "]}}")
+			c.usePolicy("identities: {keys: {}, anonymous: allow}\nlimits: {" + limit + ", limit: quota 10}}\n" +
+				"routes: {r: {upstreams: ['http://up'], limits: [" + name + "]}}")
 		}
 		use("team: {key: identity.org")
 		c.mustChange("set|team|identity.org=acme|20", "grant|team|identity.org=acme|5|g|never")

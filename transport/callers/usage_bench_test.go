@@ -16,6 +16,7 @@ import (
 func BenchmarkUsage(b *testing.B) {
 	c := clustertest.Start(b, "a", "b", "c")
 	p, err := policy.Parse("noria.yaml", []byte(`
+identities: {keys: {}}
 limits: {tokens: {unit: llm_tokens, key: [identity.id, model], limit: quota 1000}}
 routes: {chat: {path: /, kind: openai, upstreams: ['http://up'], limits: [tokens]}}`), nil)
 	if err != nil {

@@ -97,8 +97,8 @@ func (f *usageCluster) send(line string) {
 	r.RemoteAddr, r.URL.Path = "127.0.0.1:4711", words["path"]
 	var q admit.Request
 	v := f.gatewayRules.Current()
-	route := v.Policy.Route(r.Host, r.Method, r.URL.Path)
-	err := q.Identify(v, route, v.AttributesOf(route, r), r)
+	on := v.Policy.Routing(r.Host, r.Method, r.URL, r.Header, false)
+	err := q.Identify(v, on.Route, v.AttributesOf(on, r), r)
 	q.Attributes.Model = words["model"]
 	if err = errors.Join(err, q.Resolve(f.t.Context())); err != nil {
 		f.t.Fatal(err)

@@ -46,6 +46,7 @@ func TestAllowedCalls(t *testing.T) {
 			},
 		} {
 			r := newFixtureAt(t, node, fmt.Sprintf(`%s
+identities: {keys: {}, anonymous: allow}
 limits: {budget: {limit: quota 9000 per day, unit: %s}}
 routes: {r: {kind: openai, path: /models, upstream_path: /, upstreams: ["http://up"], limits: [budget], llm: {reserve: strict, %s}}}`,
 				prices, c.limit, c.llm), hosts{"up": fixedProvider(0, "{}")})
@@ -68,7 +69,7 @@ routes: {r: {kind: openai, path: /models, upstream_path: /, upstreams: ["http://
 // A WebSocket survives a reload, but not the expiry or removal of its key, wherever the handshake had that key.
 func TestWebSocketEndsWithItsKey(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		const text = "identities: {keys: {file: %q}}\nroutes: {r: {upstreams: [\"http://up\"]}}"
+		const text = "identities: {keys: {file: %q}, anonymous: allow}\nroutes: {r: {upstreams: [\"http://up\"]}}"
 		path := keyFile(t)
 		keys := fmt.Sprintf("keys: [{sha256: %s, id: ann}, {sha256: %s, id: ann}, {sha256: %s, id: ann, expires: %q}]",
 			identity.HashKey("sk-ann"),

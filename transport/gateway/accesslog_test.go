@@ -44,7 +44,7 @@ func accessLogLines(t *testing.T, log *syncBuffer) []map[string]any {
 func TestAccessLogFields(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		log := &syncBuffer{}
-		r := newFixture(t, tokenPolicy+"  web: {path: /web, methods: [GET], upstreams: [\"http://up\"]}\n",
+		r := newFixture(t, tokenPolicy+"  web: {path: /web, methods: [GET], anonymous: allow, upstreams: [\"http://up\"]}\n",
 			hosts{"up": delayed(usageUpstream(11, 30))}, withAccessLog(log))
 		began := time.Now().UTC()
 		r.do("POST", "/v1/chat/completions?key=secret", chat(500, ""), "X-User", "ann")
@@ -212,6 +212,7 @@ func TestTokensByModel(t *testing.T) {
 		r := newFixture(t, `
 identities:
   header: {id: X-User, tier: X-Tier}
+  anonymous: deny
 trusted_proxies: [192.0.2.0/24]
 routes:
   openai: {path: /v1, kind: openai, upstreams: ["http://up"]}

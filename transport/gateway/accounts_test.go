@@ -135,11 +135,13 @@ func withAccounts(t *testing.T, name, policy string, test func(*testing.T, *acco
 			t.Fatal(err)
 		}
 	}
+	if strings.Contains(policy, "[budget]") {
+		policy = "\n  budget: {unit: usd, limit: quota 100}" + policy
+	}
 	policy = pricesSection(t, "m: {input: 1, output: 10}\nm2: {input: 1, output: 10}\nx: {input: 1, output: 10}") + `
 trusted_proxies: [192.0.2.0/24]
 identities: {header: {id: X-User}, anonymous: deny}
-limits:
-  budget: {unit: usd, limit: quota 100}` + strings.ReplaceAll(policy, "DIR", dir)
+limits:` + strings.ReplaceAll(policy, "DIR", dir)
 	t.Run(name, func(t *testing.T) {
 		bubble.Test(t, func(t *testing.T) {
 			c := &accountCluster{t: t, policy: policy, cluster: startCluster(t, "a", "b", "c")}

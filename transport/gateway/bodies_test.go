@@ -29,6 +29,7 @@ import (
 const largeBodyPolicy = `
 identities:
   header: {id: X-User}
+  anonymous: allow
 trusted_proxies: [192.0.2.0/24]
 limits:
   user: {key: [identity.id], limit: 1/h}

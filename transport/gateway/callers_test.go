@@ -33,6 +33,7 @@ func TestAPIKeyInVendorHeaders(t *testing.T) {
 		r := newFixture(t, fmt.Sprintf(`
 identities:
   keys: {file: %q}
+  anonymous: allow
 limits:
   user: {key: identity.id, tiers: {pro: 600/h, default: 5/h}}
 routes:
@@ -79,11 +80,11 @@ identities: {keys: {file: %q}, anonymous: deny}
 limits: {}
 routes: {all: {path: /, kind: openai, upstreams: ["http://up"]}}
 `, "by a tier": `
-identities: {keys: {file: %q}}
+identities: {keys: {file: %q}, anonymous: allow}
 limits: {user: {key: identity.id, tiers: {anonymous: deny, default: 9/h}}}
 routes: {all: {path: /, kind: openai, upstreams: ["http://up"], limits: [user]}}
 `, "by a condition": `
-identities: {keys: {file: %q}}
+identities: {keys: {file: %q}, anonymous: allow}
 limits: {user: {limit: deny, when: identity.anonymous && model == "expensive"}}
 routes: {all: {path: /, kind: openai, upstreams: ["http://up"], limits: [user]}}
 `,
@@ -116,7 +117,7 @@ func TestEqualIDs(t *testing.T) {
 			r := newFixture(t, fmt.Sprintf(`
 identities:
   keys: {file: %q}
-  jwt: {jwks_file: %q, algorithms: HS256}
+  jwt: {jwks_file: %q, algorithms: HS256, audience: []}
   header: {id: X-User}
   shared_ids: %t
 trusted_proxies: [192.0.2.0/24]

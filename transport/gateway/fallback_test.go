@@ -15,7 +15,7 @@ import (
 
 const twoUpstreamPolicy = `
 trusted_proxies: [192.0.2.0/24]
-identities: {header: {id: X-User}}
+identities: {header: {id: X-User}, anonymous: allow}
 limits:
   tokens: {unit: llm_tokens, key: identity.id, limit: quota 1000}
 routes:

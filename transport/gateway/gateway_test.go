@@ -267,6 +267,7 @@ func TestCallerCredentialsAreStripped(t *testing.T) {
 identities:
   keys: {file: %q}
   header: {id: X-User}
+  anonymous: allow
 trusted_proxies: [10.0.0.0/8]
 routes:
   all: {path: /, upstreams: ["http://up"], headers: {Authorization: Bearer sk-upstream}}

@@ -93,7 +93,7 @@ func (r *matrixRun) policy(generation int) *policy.Policy {
 	hosts := map[string][]string{byAddress: r.addresses, byName: {"first.test:" + port, "second.test:" + port}, byAllAddresses: {"both.test:" + port}}[r.combination[7]]
 	fields := fmt.Sprintf(`upstreams: [%s://%s], all_addresses: %t, headers: {Authorization: key-%d}`,
 		scheme, strings.Join(hosts[:min(len(hosts), len(r.addresses))], ", "+scheme+"://"), r.has(byAllAddresses), generation)
-	limits := "slots#"
+	limits, optional := "slots#", ""
 	for _, option := range [][2]string{
 		{h2TLS, fmt.Sprintf("upstream_tls: {ca: %q, name: example.com}", r.caFile)},
 		{withoutRetries, "retries: 0"},
@@ -106,24 +106,25 @@ func (r *matrixRun) policy(generation int) *policy.Policy {
 		}
 	}
 	if r.has(llmRoute) {
-		limits += ", tokens#"
+		limits, optional = limits+", tokens#", "  tokens#: {unit: llm_tokens, limit: 1000000000/m}\n"
 	}
 	turns := 100
 	if r.has(reload) {
 		turns = 1 // the subject may wait in the queue
 	}
+	if r.has(scheduled) {
+		optional += fmt.Sprintf("  turns#: {unit: concurrency, limit: %d}\nschedulers: {fair#: {limits: [turns#], tenant: header.X-Request}}", turns)
+	}
 	return parse(r.t, strings.ReplaceAll(fmt.Sprintf(`
 limits:
   slots#: {unit: concurrency, limit: 100}
-  tokens#: {unit: llm_tokens, limit: 1000000000/m}
-  turns#: {unit: concurrency, limit: %[3]d}
   once#: {limit: quota 1}
-schedulers: {fair#: {limits: [turns#], tenant: header.X-Request}}
+%[3]s
 routes:
   patient: {hosts: patient, %[1]s, limits: [%[2]s], timeout: 1h, read_timeout: 1h, queue: {wait: 10m}}
   impatient: {hosts: impatient, %[1]s, limits: [%[2]s], timeout: 200ms, queue: {wait: 300ms}}
   spent: {hosts: spent, %[1]s, limits: [once#]}
-`, fields, limits, turns), "#", fmt.Sprint(r.number)))
+`, fields, limits, optional), "#", fmt.Sprint(r.number)))
 }
 
 // startGateway labels the gateway's goroutines, and expects that none outlives the test.

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -75,7 +76,7 @@ func documentedMaxima() []maximum {
 		},
 		{
 			name: "8 key parts, longest names, tier weight and spare",
-			policy: fmt.Sprintf("limits: {%[1]s: {limit: 100/s, key: %[2]s}}\n"+
+			policy: fmt.Sprintf("identities: {keys: {}, anonymous: allow}\nlimits: {%[1]s: {limit: 100/s, key: %[2]s}}\n"+
 				"schedulers: {%[1]s: {limits: %[1]s, tenant: %[2]s, tiers: {default: 1000}, spare: 90%%, low: 'method == \"POST\"'}}\n",
 				name, numberedList(8, "header.X-#")) + routePolicy("scheduler: "+name),
 			headers: strings.Fields(numbered(8, "X-# "+long+" ")),
@@ -158,10 +159,10 @@ func hasKey(m *sync.Map, key int) bool {
 	return ok
 }
 
-func TestRouteWithTooManyLimitsGetsAdvisory(t *testing.T) {
-	got := strings.Join(parse(t, accountsPolicy(11, 91)).Advisories(), "\n")
-	if !strings.Contains(got, "1001 limits") || !strings.Contains(got, fmt.Sprint("more than ", cluster.MaxChecks, " fails")) {
-		t.Errorf("got %q, want an advisory with the count and the bound", got)
+func TestRouteWithTooManyLimitsIsRejected(t *testing.T) {
+	_, err := policy.Parse("noria.yaml", []byte(accountsPolicy(11, 91)), nil)
+	if got := fmt.Sprint(err); !strings.Contains(got, "1001 limits") || !strings.Contains(got, fmt.Sprint("at most ", cluster.MaxChecks, ";")) {
+		t.Errorf("got %v, want an error with the count and the bound", err)
 	}
 }
 

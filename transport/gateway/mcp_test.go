@@ -186,7 +186,7 @@ func TestServerStreamMayIdle(t *testing.T) {
 			time.Sleep(3 * time.Hour)
 			_, _ = io.WriteString(w, "data: news\n\n")
 		})})
-		if _, body := r.do("GET", "/mcp", "", "Accept", "text/event-stream"); body != "data: news\n\n" {
+		if _, body := r.do("GET", "/mcp", "", "Accept", "text/event-stream", "X-User", "ann"); body != "data: news\n\n" {
 			t.Errorf("after three hours: %q", body)
 		}
 	})
@@ -222,7 +222,7 @@ func TestLoggedTools(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		log := &syncBuffer{}
 		text := strings.Replace(mcpPolicy, "limits:\n", "limits:\n  known: {tiers: {anonymous: deny, default: 9/m}}\n", 1) +
-			"  known: {path: /known, kind: mcp, upstreams: [\"http://up\"], limits: [known]}\n"
+			"  known: {path: /known, kind: mcp, anonymous: allow, upstreams: [\"http://up\"], limits: [known]}\n"
 		r := newFixture(t, text, hosts{"up": http.HandlerFunc(echoAsEvent)}, withAccessLog(log))
 		r.post("ann", toolCall("1", `"search"`))
 		r.post("ann", toolCall("1", `"drop"`))

@@ -210,7 +210,7 @@ func TestOAuthDiscovery(t *testing.T) {
 	for _, c := range [][3]string{{"deny", "", own}, {"deny", about, own}, {"allow", about, "data: GET \n\n"}} {
 		bubble.Test(t, func(t *testing.T) {
 			r := newFixture(t, fmt.Sprintf(`
-identities: {anonymous: %s, jwt: {jwks_file: %q, algorithms: HS256, issuer: "https://login.example"}}
+identities: {anonymous: %s, jwt: {jwks_file: %q, algorithms: HS256, audience: [], issuer: "https://login.example"}}
 trusted_proxies: [192.0.2.0/24]
 limits: {known: {tiers: {anonymous: deny, default: 9/m}}}
 routes: {mcp: {path: /mcp, kind: mcp, upstreams: ["http://up"], limits: [known]}, %s}`, c[0], keys, c[1]),

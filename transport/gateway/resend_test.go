@@ -63,11 +63,11 @@ func forEachRetryPath(t *testing.T, respond http.HandlerFunc, test func(t *testi
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				seen := &arrivals{byID: map[string]map[string]int{}}
-				r := newFixture(t, `
-identities: {anonymous: allow}
-limits: {slots: {unit: concurrency, limit: 2}}
-schedulers: {s: {limits: [slots]}}
-routes: {r: {retries: 3, timeout: 2s, `+routes[name]+`}}`, hosts{"one": seen.at("one", respond), "two": seen.at("two", respond)})
+				text := "identities: {anonymous: allow}\nroutes: {r: {retries: 3, timeout: 2s, " + routes[name] + "}}\n"
+				if strings.Contains(text, "scheduler:") {
+					text += "limits: {slots: {unit: concurrency, limit: 2}}\nschedulers: {s: {limits: [slots]}}"
+				}
+				r := newFixture(t, text, hosts{"one": seen.at("one", respond), "two": seen.at("two", respond)})
 				test(t, r, seen, 1+strings.Count(routes[name], "//two"))
 			})
 		})

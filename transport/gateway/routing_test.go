@@ -9,7 +9,7 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
-// A loosely matched request goes to the loose route's upstream, but only past the guards of its exact route too.
+// A request whose method a loose route does not list stays with its exact route, and meets the guards of both.
 func TestRequestMeetsGuardsOfAllRoutes(t *testing.T) {
 	const text = `
 trusted_proxies: [192.0.2.7]
@@ -32,7 +32,7 @@ routes:
 		for _, c := range []struct{ request, user, body, want string }{
 			{"POST /users", "", "spam=0123456789abcdef", `200 signup /users "signups";r=99, "shared";r=99`},
 			{"PUT /users/7", "", "a=1", "401"},
-			{"PUT /users/7", "ann", "a=1", `200 signup /users/7 "signups";r=98, "shared";r=98, "members";r=99`},
+			{"PUT /users/7", "ann", "a=1", `200 api /users/7 "members";r=99, "shared";r=98, "signups";r=98`},
 			{"PUT /users/7", "ann", "spam=1", "403"},
 			{"PUT /users/7", "ann", "a=0123456789abcdef", "413"},
 			{"PUT /users/7/x/../closed", "ann", "a=1", "400"},
@@ -92,7 +92,7 @@ routes:
 	})
 }
 
-// No header of a client moves the application's root. A trusted proxy may send those that it would set itself.
+// No header moves the application's root or replaces the request line, even if a trusted proxy passes it on.
 func TestUpstreamGetsCheckedHostAndPath(t *testing.T) {
 	const text = `
 trusted_proxies: [%s]
@@ -102,21 +102,20 @@ routes:
   orders: {path: /orders, upstreams: 'http://up', limits: [l]}
   mounted: {path: /app, upstreams: 'http://up', headers: {SCRIPT_NAME: /app}}
 `
-	app := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_, _ = fmt.Fprint(w, r.Host, " ", r.Header.Get("X-Forwarded-Host"), " ", r.RequestURI)
-		for _, name := range []string{"SCRIPT_NAME", "PATH_INFO", "X-Script-Name", "X_Original_URL"} {
-			_, _ = fmt.Fprint(w, " ", r.Header.Values(name))
-		}
-	})
-	for proxies, kept := range map[string]string{"10.0.0.1": "[] []", "192.0.2.7": "[/x] [/x]"} {
+	names := []string{
+		"SCRIPT_NAME", "path_info", "X-Script-Name", "X_Original_URL", "X-Original-URL", "X-Rewrite-URL",
+		"X-Original-URI", "X_Forwarded_Uri", "X-Forwarded-Method",
+	}
+	app := echoHeaders(append(names, "X-Forwarded-Host")...)
+	for _, proxies := range []string{"10.0.0.1", "192.0.2.7"} {
 		bubble.Test(t, func(t *testing.T) {
 			r := newFixture(t, fmt.Sprintf(text, proxies), hosts{"up": app})
 			for target, want := range map[string]string{
-				"http://WWW.test:81//a/orders": "www.test:81 www.test:81 /a/orders [] [] ", "/app": "up gateway /app [/app] [] ",
+				"http://WWW.test:81//a/orders": "www.test:81 /a/orders www.test:81", "/app": "up /app /app gateway",
 			} {
-				_, got := r.raw("GET " + target + " HTTP/1.1\r\nSCRIPT_NAME: /x\r\npath_info: /x\r\nX-Script-Name: /x\r\nX_Original_URL: /x")
-				if got != want+kept {
-					t.Errorf("%s with the proxy %s arrives as %q, want %q", target, proxies, got, want+kept)
+				_, got := r.raw("GET " + target + " HTTP/1.1\r\n" + strings.Join(names, ": /x\r\n") + ": /x")
+				if got != want {
+					t.Errorf("%s with the proxy %s arrives as %q, want %q", target, proxies, got, want)
 				}
 			}
 		})

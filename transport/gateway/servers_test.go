@@ -111,7 +111,7 @@ func (s *flakyServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 const twoServers = `
 trusted_proxies: [192.0.2.0/24]
-identities: {header: {id: X-User}}
+identities: {header: {id: X-User}, anonymous: allow}
 routes: {api: {upstreams: [http://a, http://b], retries: 0}}
 `
 

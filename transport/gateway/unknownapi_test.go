@@ -211,7 +211,7 @@ func TestUnknownAPIIsMetered(t *testing.T) {
 // An unknown POST reserves by body size and requested output, so concurrent calls cannot exceed a limit.
 func TestUnknownCallsReserve(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		s := newScriptedCluster(t, "", "small: {unit: llm_tokens, limit: quota 100}", "limits: [small]")
+		s := newScriptedCluster(t, "", "small: {unit: llm_tokens, limit: quota 100}", "limits: [tokens, small]")
 		s.send("POST /oracle/v7/ponder", `{"riddle":"why"}`, chatUsage(90, 9))
 		for body, want := range map[string]int{`{}`: 200, `{"riddle":"why"}`: 429, `{"a":{"max_tokens":1}}`: 429} {
 			time.Sleep(time.Second) // costs above the estimate settle after the response

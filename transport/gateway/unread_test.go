@@ -97,7 +97,7 @@ func modelCallOf(model string) string {
 
 func guardedPolicy(kind, limit, more string) string {
 	return fmt.Sprintf(`
-identities: {header: {id: X-User}}
+identities: {header: {id: X-User}, anonymous: allow}
 trusted_proxies: [192.0.2.0/24]
 limits: {guard: {%s}}
 routes: {r: {kind: %s, path: /v1, upstreams: ["http://up"], limits: [guard], %s}}`, limit, kind, more)

@@ -99,12 +99,8 @@ func TestConcealBasicPassword(t *testing.T) {
 	}
 }
 
-// Only git is offered Basic, whether the policy or a limit requires credentials, and only if Basic can work.
+// Only git is offered Basic, and only if Basic can work.
 func TestBasicChallengeIsOnlyForGit(t *testing.T) {
-	p, err := policy.Parse("noria.yaml", []byte("limits: {a: {key: client.ip, tiers: {guest: deny, pro: 1/s}}}\nroutes: {r: {limits: a}}\n"), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
 	file := writeTempFile(t, "keys.yaml", []byte(keysOf("secret", "kim")))
 	jwt := &policy.JWT{JWKSFile: writeTempFile(t, "jwks.json", jwks(newEd("d")))}
 	const bearer, both = `Bearer realm="noria"`, `Basic realm="noria", Bearer realm="noria"`
@@ -117,32 +113,24 @@ func TestBasicChallengeIsOnlyForGit(t *testing.T) {
 		{"Mozilla/5.0 (X11; Linux x86_64) git/2", "", "", bearer},
 		{"", "", "", bearer},
 	} {
-		for _, denies := range []bool{false, true} {
-			f := newFinder(t, identity.Config{Identities: policy.Identities{
-				Keys: &policy.Keys{File: file, Header: c.keyHeader}, JWT: jwt, DenyAnonymous: denies, AnonymousTier: "guest",
-			}})
-			r := request()
-			if c.agent != "" {
-				r.Header.Set("User-Agent", c.agent)
-			}
-			if c.login != "" {
-				r.Header.Set("Authorization", basic(c.login))
-			}
-			caller, err := f.Caller(r)
-			if err == nil {
-				var met policy.Met
-				if err := p.Routes[0].Meet(&policy.Attributes{Caller: caller}, &met); err != nil {
-					t.Fatal(err)
-				}
-				err = f.Admit(caller, &met)
-			}
-			got := ""
-			if errors.Is(err, identity.ErrCredentials) {
-				got = identity.Challenge(err)
-			}
-			if got != c.want || err != nil && strings.Contains(err.Error(), "wrong") {
-				t.Errorf("%+v, anonymous denied: %t: the challenge for %v is %q", c, denies, err, got)
-			}
+		f := newFinder(t, identity.Config{Identities: policy.Identities{Keys: &policy.Keys{File: file, Header: c.keyHeader}, JWT: jwt}})
+		r := request()
+		if c.agent != "" {
+			r.Header.Set("User-Agent", c.agent)
+		}
+		if c.login != "" {
+			r.Header.Set("Authorization", basic(c.login))
+		}
+		caller, err := f.Caller(r)
+		if err == nil {
+			err = f.Require(caller)
+		}
+		got := ""
+		if errors.Is(err, identity.ErrCredentials) {
+			got = identity.Challenge(err)
+		}
+		if got != c.want || err != nil && strings.Contains(err.Error(), "wrong") {
+			t.Errorf("%+v: the challenge for %v is %q", c, err, got)
 		}
 	}
 }

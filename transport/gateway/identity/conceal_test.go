@@ -159,17 +159,20 @@ func TestMissingCredentials(t *testing.T) {
 		},
 		"header": {policy.Identities{Header: header}, "the proxy to identify the caller in X-User"},
 	} {
-		c.ids.DenyAnonymous = true
 		f := newFinder(t, identity.Config{Identities: c.ids, TrustedProxies: trustedNetworks()})
 		got, err := f.Caller(request())
-		if got != nil || !errors.Is(err, identity.ErrCredentials) || err.Error() != "no credentials were sent; expected "+c.want {
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		err = f.Require(got)
+		if !errors.Is(err, identity.ErrCredentials) || err.Error() != "no credentials were sent; expected "+c.want {
 			t.Errorf("%s: caller is %+v, %v, want %s", name, got, err, c.want)
 		}
 		if got := identity.Challenge(err); got != `Bearer realm="noria"` {
 			t.Errorf("%s: the challenge is %q", name, got)
 		}
 	}
-	f := newFinder(t, identity.Config{Identities: policy.Identities{Keys: keys, DenyAnonymous: true}})
+	f := newFinder(t, identity.Config{Identities: policy.Identities{Keys: keys}})
 	if c, err := f.Caller(request("Api-Key", "secret")); err != nil || c.ID != "kim" {
 		t.Errorf("with a key it is %+v, %v", c, err)
 	}
@@ -177,29 +180,18 @@ func TestMissingCredentials(t *testing.T) {
 	checkReason(t, "a bad key", got, err, "unknown API key")
 }
 
-// Admit requires credentials if a limit denies all anonymous callers.
-func TestAdmit(t *testing.T) {
-	p, err := policy.Parse("noria.yaml",
-		[]byte("limits: {a: {key: client.ip, tiers: {anonymous: deny, pro: deny, free: 1/s}}}\nroutes: {r: {limits: a}}\n"), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+func TestRequireRejectsOnlyCallersThatCouldAuthenticate(t *testing.T) {
 	for _, c := range []struct {
 		caller *policy.Caller
 		finder *identity.Finder
 		ok     bool
 	}{
 		{&policy.Caller{Anonymous: true}, withKeys(t), false},
-		{&policy.Caller{ID: "kim", Tier: "pro"}, withKeys(t), true}, // left to the limit
-		{&policy.Caller{ID: "kim", Tier: "free"}, withKeys(t), true},
+		{&policy.Caller{ID: "kim"}, withKeys(t), true},
 		{&policy.Caller{Anonymous: true}, newFinder(t, identity.Config{}), true}, // no credentials are configured
 	} {
-		var met policy.Met
-		if err := p.Routes[0].Meet(&policy.Attributes{Caller: c.caller}, &met); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.finder.Admit(c.caller, &met); (err == nil) != c.ok {
-			t.Errorf("Admit of %+v returns %v", c.caller, err)
+		if err := c.finder.Require(c.caller); (err == nil) != c.ok {
+			t.Errorf("Require of %+v returns %v", c.caller, err)
 		}
 	}
 }

@@ -83,7 +83,7 @@ func TestTiersOfConditions(t *testing.T) {
 		hidden = "conditions see only one"
 	)
 	signer := newEd("k")
-	sources := fmt.Sprintf("jwt: {jwks_file: %q, tier_claim: groups}", writeTempFile(t, "jwks.json", jwks(signer)))
+	sources := fmt.Sprintf("jwt: {jwks_file: %q, audience: [], tier_claim: groups}", writeTempFile(t, "jwks.json", jwks(signer)))
 	for _, c := range []struct{ limits, groups, want, logged string }{
 		{trial, "Everyone admin trial", "trial", ""},
 		{trial, "b a", "a", ""},
@@ -122,7 +122,7 @@ func TestUnreachableTierWarning(t *testing.T) {
 		{keys, `identity.tier.startsWith("pr")`, ""},
 		{keys, `identity.tier == "pro" || identity.tier != "staff"`, ""},
 		{keys, `identity.tier in ["pro", "gold"]`, `refers to tier "gold", which no API key or limit defines`},
-		{keys + ", jwt: {jwks_url: 'http://127.0.0.1/'}", `identity.tier in ["pro", "gold"]`, ""},
+		{keys + ", jwt: {jwks_url: 'http://127.0.0.1/', audience: api}", `identity.tier in ["pro", "gold"]`, ""},
 	} {
 		ids := identitiesOf(c.sources, fmt.Sprintf("a: {limit: 1/s, when: %q}, b: {tiers: {free: 1/s, default: 2/s}}", c.when))
 		if got := newFinder(t, identity.Config{Identities: ids}).Doubts(); len(got) != min(len(c.want), 1) ||

@@ -21,7 +21,7 @@ trusted_proxies: [192.0.2.0/24]
 identities: {header: {id: X-User, org: X-Org}}
 limits: {user: {key: identity.id, limit: 1/h, message: 'Use "batch" & <bulk>'}}
 routes:
-  open: {path: /open, upstreams: http://up}
+  open: {path: /open, anonymous: allow, upstreams: http://up}
   web:
     upstreams: http://up
     limits: user

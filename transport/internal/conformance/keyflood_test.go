@@ -39,6 +39,7 @@ func takeByKey(n *cluster.Node, keyOf func(limit, user string) (string, error)) 
 func takeFuncsByAPI(t *testing.T, n *cluster.Node) map[string]takeFunc {
 	t.Helper()
 	p, err := policy.Parse("n.yaml", []byte(`
+identities: {keys: {}}
 limits:
   visitor: {key: identity.id, limit: 2/h}
   customer: {key: identity.id, limit: 2/h}

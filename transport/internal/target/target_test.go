@@ -26,8 +26,13 @@ func request(t testing.TB, text string) *http.Request {
 
 func routes(t testing.TB, text string) *policy.Policy {
 	t.Helper()
-	const limits = `limits: {l: {limit: 1/s}, users: {key: segment.2, limit: 1/s}, tokens: {unit: llm_tokens, limit: 1/s}}`
-	p, err := policy.Parse("f", []byte(limits+"\nroutes:"+strings.ReplaceAll(text, "UP", "upstreams: 'http://up'")), nil)
+	var used []string
+	for name, limit := range map[string]string{"l": "", "users": "key: segment.2, ", "tokens": "unit: llm_tokens, "} {
+		if strings.Contains(text, "limits: ["+name+"]") {
+			used = append(used, name+": {"+limit+"limit: 1/s}")
+		}
+	}
+	p, err := policy.Parse("f", []byte("limits: {"+strings.Join(used, ", ")+"}\nroutes:"+strings.ReplaceAll(text, "UP", "upstreams: 'http://up'")), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +75,7 @@ const (
 
 func TestTargetNeedsPathAndRoute(t *testing.T) {
 	p := routes(t, `
-  root: {UP, hosts: h}
+  root: {upstreams: 'http://other', hosts: h}
   login: {UP, path: /login, methods: [POST], loose: true}
   remove: {UP, path: /items, methods: [DELETE], loose: true}
   models: {UP, kind: openai, path: /v1, limits: [tokens]}
@@ -192,11 +197,11 @@ func TestReadingsShareOneBound(t *testing.T) {
 			for _, size := range []int{100, 3000, 12_000, 30_000} {
 				r, work := request(t, "GET "+prefix+strings.Repeat(part, size/len(part))), 0
 				v := gateway()
-				v.Match = func(p *policy.Policy, _ *http.Request, u *url.URL) policy.Routing {
+				v.Match = func(p *policy.Policy, _ *http.Request, u *url.URL, formMethods []string) policy.Routing {
 					if u != r.URL {
 						work += max(len(u.Path), int(minWork))
 					}
-					return Match(p, r, u)
+					return Match(p, r, u, formMethods)
 				}
 				_, rejection := v.Validate(p, r)
 				isOrdinary := part == "a" && !strings.Contains(prefix, ".") || part == "a%2f" && prefix == "/files/"
@@ -236,10 +241,11 @@ func TestNormalizeCopiesOnlyToChange(t *testing.T) {
 
 func TestPathHeaders(t *testing.T) {
 	for name, want := range map[string]bool{
-		"SCRIPT_NAME": true, "script-name": true, "Path_Info": true, "X-Script-Name": false, "Script-Kind": false,
+		"SCRIPT_NAME": true, "script-name": true, "Path_Info": true, "X-Script-Name": true, "Script-Kind": false,
+		"X-Original-URL": true, "x_original_url": true, "X-Rewrite-URL": true, "X-Matched-Path": true, "X-Original-Host": false,
 	} {
-		h := request(t, "GET / Accept:a "+name+":/x").Header
-		found := PathHeader(h)
+		r := request(t, "GET / Accept:a "+name+":/x")
+		h, found := r.Header, PathHeader(r)
 		RemovePathHeaders(h)
 		if strings.EqualFold(found, name) != want || len(h) == 1 != want || h.Get("Accept") == "" {
 			t.Errorf("%s: found %q, and left %v", name, found, slices.Collect(maps.Keys(h)))
@@ -263,7 +269,7 @@ func TestStrictestBoundsApply(t *testing.T) {
 		"GET http://plain/Files": {10 << 20, 1 << 10, true, true}, "GET http://plain/Large": {10 << 20, 32 << 10, false, false},
 	} {
 		r := request(t, text)
-		s := Strictest(Match(p, r, r.URL))
+		s := Strictest(Match(p, r, r.URL, nil))
 		if got := (bounds{s.MaxBody, s.MaxHeader, s.MaxBodyPerMessage, s.ForwardPreflights}); got != want {
 			t.Errorf("%s has %+v, want %+v", text, got, want)
 		}

@@ -33,6 +33,7 @@ func parse(t *testing.T, text string) *policy.Policy {
 const text = `
 identities:
   keys: {file: %q, header: X-Api-Key}
+  anonymous: allow
 limits:
   user: {key: identity.id, tiers: {pro: quota 3, anonymous: quota 1}, on_lost: deny}
   counted: {key: identity.id, limit: quota 1, shadow: true}
