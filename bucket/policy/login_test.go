@@ -57,7 +57,7 @@ routes:
 		}
 		g := p.Routing(u.Host, words[0], u, nil, len(words) > 2)
 		r := g.Route
-		got, a := r.Name, Attributes{Method: words[0], IsOverridden: len(g.Overrides) > 0}
+		got, a := r.Name, Attributes{Method: words[0], IsOverridden: g.IsOverridden}
 		a.Path, a.IsExactPath = r.Respell(u)
 		if r.Loose {
 			got += " " + a.Path

@@ -99,7 +99,7 @@ type Attributes struct {
 	// Others are Routing.Others. The limits of their routes apply too.
 	Others []Reading
 
-	// IsOverridden is set if the request has Routing.Overrides. Route.MayClear needs it.
+	// IsOverridden is Routing.IsOverridden. Route.MayClear needs it.
 	IsOverridden bool
 
 	// Body is the result of Route.ReadBody. nil has no fields.

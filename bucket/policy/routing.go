@@ -38,8 +38,8 @@ type Routing struct {
 	// body must then look for one: see FormMethods.
 	DependsOnMethod bool
 
-	// Overrides are the other methods that the request names, if DependsOnMethod is set.
-	Overrides []string
+	// IsOverridden is set if DependsOnMethod is, and the request names another method.
+	IsOverridden bool
 
 	// HasConflictingOverrides is set if a Loose route matches the path, and the headers and query name
 	// several other methods. A server must reject the request.
@@ -60,11 +60,10 @@ func (p *Policy) Routing(host, method string, u *url.URL, header map[string][]st
 	q.exact = p.table.find(q.host, q.method, u.Path)
 	q.sentTo = q.exact
 	exact := Reading{Route: q.exact, Path: u.Path}
-	g := Routing{Reading: exact, Exact: q.exact, IsUnrouted: q.exact == nil, DependsOnMethod: q.exact != nil && q.exact.dependsOnMethod}
+	g := Routing{Reading: exact, Exact: q.exact, IsUnrouted: q.exact == nil}
 	candidates := p.table.appendCandidates(make([]candidate, 0, 4), q.host, u) // on the stack
 	matched := make([]Reading, 0, 4)                                           // likewise
 	for _, c := range candidates {
-		g.DependsOnMethod = g.DependsOnMethod || c.dependsOnMethod
 		if c.Route == q.exact && !c.Loose || !p.table.matches(c, q) {
 			continue
 		}
@@ -79,10 +78,27 @@ func (p *Policy) Routing(host, method string, u *url.URL, header map[string][]st
 			g.Others = g.othersWith(r)
 		}
 	}
+	g.DependsOnMethod = dependsOnMethod(candidates, q)
 	if g.DependsOnMethod {
 		p.table.addOverrides(&g, q, u, candidates, methodOverrides(header, u.RawQuery), formMethods)
 	}
 	return g
+}
+
+// dependsOnMethod reports whether another method could add the guards of a candidate to q.
+func dependsOnMethod(candidates []candidate, q looseRequest) bool {
+	mayMatch, depends := false, q.exact != nil && len(q.exact.Methods) > 0
+	for _, c := range candidates {
+		mayMatch = mayMatch || !c.Strict
+		// A Strict route adds no guards, but may hide another's from the request's own method.
+		depends = depends || c.dependsOnMethod && (!c.Strict || len(c.Methods) > 0 && c.hasMethod(q.method))
+	}
+	return mayMatch && depends
+}
+
+// Overrides returns the other methods that a request's headers and raw query name, whatever its routes.
+func (p *Policy) Overrides(method string, header map[string][]string, query string) []string {
+	return p.table.distinctMethods(slices.DeleteFunc(methodOverrides(header, query), func(other string) bool { return strings.EqualFold(other, method) }))
 }
 
 // mayServe reports whether c may take q from its exact route. A request with a method that c does not
@@ -96,8 +112,8 @@ func (t *routeTable) addOverrides(g *Routing, q looseRequest, u *url.URL, candid
 	isOwn := func(method string) bool { return method == q.method }
 	head = slices.DeleteFunc(head, isOwn)
 	g.HasConflictingOverrides = len(head) > 1 && slices.ContainsFunc(candidates, func(c candidate) bool { return c.Loose })
-	g.Overrides = t.distinctMethods(slices.DeleteFunc(append(head, form...), isOwn))
-	for _, method := range g.Overrides {
+	for _, method := range t.distinctMethods(slices.DeleteFunc(append(head, form...), isOwn)) {
+		g.IsOverridden = true
 		q.method, q.exact = method, t.find(q.host, method, u.Path)
 		for _, c := range candidates {
 			switch {

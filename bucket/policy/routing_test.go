@@ -47,7 +47,7 @@ func (r sentRequest) routing(p *Policy) Routing {
 
 func (r sentRequest) attributes(p *Policy) (*Route, *Attributes) {
 	g := r.routing(p)
-	a := &Attributes{Host: r.url.Host, Method: r.method, Query: r.url.RawQuery, Header: r.header, Others: g.Others, IsOverridden: len(g.Overrides) > 0}
+	a := &Attributes{Host: r.url.Host, Method: r.method, Query: r.url.RawQuery, Header: r.header, Others: g.Others, IsOverridden: g.IsOverridden}
 	a.Path, a.IsExactPath = g.Route.Respell(r.url)
 	a.Body, _, _ = g.Route.ReadBody(a, r.body)
 	return g.Route, a

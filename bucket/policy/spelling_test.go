@@ -50,6 +50,25 @@ func TestDefaultReadings(t *testing.T) {
 	}
 }
 
+// A server reads a form only if a method in it could add a guard.
+func TestDependsOnMethod(t *testing.T) {
+	const limits = `limits: {deletes: {limit: 1/s, when: method == "DELETE"}, login: {key: path, limit: 1/s, count: 401, clear: 2xx}}` + "\n"
+	for routes, want := range map[string]bool{
+		`site: {}, a: {path: /a}, b: {path: /b, methods: DELETE}`:          false,
+		`site: {}, a: {path: /a, methods: DELETE}`:                         true,
+		`site: {}, a: {path: /a, methods: DELETE, loose: false}`:           false,
+		`site: {}, a: {path: /a, methods: POST, loose: false}`:             true,
+		`site: {loose: false}, a: {path: /a, methods: POST, loose: false}`: false,
+		`site: {limits: deletes}`:                                          true,
+		`site: {limits: login}`:                                            true,
+		`site: {}, a: {path: /a, limits: deletes, loose: false}`:           false,
+	} {
+		if got := parseRequest(t, "POST /a").routing(parseFragment(t, limits+"routes: {"+routes+"}", nil)).DependsOnMethod; got != want {
+			t.Errorf("%s: POST /a depends on its method: %t, want %t", routes, got, want)
+		}
+	}
+}
+
 // keysMet returns the keys of a request's limits, with a * if they may not be cleared, and the status of any rejection.
 func keysMet(t *testing.T, p *Policy, request string, overrides Overrides) string {
 	t.Helper()

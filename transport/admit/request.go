@@ -67,7 +67,7 @@ func (r *route) Leave() { r.waiting.Add(-1) }
 func (v *Version) AttributesOf(on policy.Routing, r *http.Request) policy.Attributes {
 	a := policy.Attributes{
 		Header: r.Header, Host: r.Host, Method: strings.ToUpper(r.Method), Query: r.URL.RawQuery,
-		Others: on.Others, IsOverridden: len(on.Overrides) > 0,
+		Others: on.Others, IsOverridden: on.IsOverridden,
 	}
 	a.Path, a.IsExactPath = on.Route.Respell(r.URL)
 	a.ClientIP, a.FullIP = v.Callers.ClientIPs(r)

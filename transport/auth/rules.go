@@ -52,7 +52,7 @@ func (h *Handler) prepareRules(v *admit.Version) (use func(), err error) {
 // routingOf validates the original request r, for which the proxy has named a route, and returns its
 // routes or its rejection. A subrequest cannot edit r, so it rejects what the gateway would edit.
 func (rs *rules) routingOf(r *http.Request, named *policy.Route) (policy.Routing, *problem.Problem) {
-	reroute := func(g policy.Routing, u *url.URL) policy.Routing { return onNamedRoute(g, named, u) }
+	reroute := func(g policy.Routing, u *url.URL) policy.Routing { return rs.onNamedRoute(g, named, r, u) }
 	to, rejection := target.Validator{Match: matchOriginal, Reroute: reroute, RejectsUnrouted: true}.Validate(rs.Policy, r)
 	switch name := cmp.Or(strings.ToUpper(target.PathHeader(r)), callerheaders.FindAlias(r.Header, rs.Policy)); {
 	case name != "": // the proxy would pass it on, and replaces only the exact name of an identity header
@@ -73,9 +73,9 @@ func matchOriginal(p *policy.Policy, r *http.Request, u *url.URL, _ []string) po
 // onNamedRoute returns g with named in place of the exact route. Narrower routes still apply, because
 // no proxy's routing knows all the spellings that they match. By default, one that the proxy has
 // passed over for a plainly spelled request does not: that is the operator's choice.
-func onNamedRoute(g policy.Routing, named *policy.Route, u *url.URL) policy.Routing {
+func (rs *rules) onNamedRoute(g policy.Routing, named *policy.Route, sent *http.Request, u *url.URL) policy.Routing {
 	applies := func(r *policy.Route) bool { return r == named || r != nil && !r.Strict && isNarrower(r, named) }
-	isPassedOver := g.Exact != nil && g.Exact != named && !g.Exact.Loose && isPlain(u)
+	isPassedOver := g.Exact != nil && g.Exact != named && !g.Exact.Loose && isPlain(u, g.Exact)
 	if applies(g.Exact) && (g.Exact == named || g.Exact.Loose) {
 		return g
 	}
@@ -93,16 +93,22 @@ func onNamedRoute(g policy.Routing, named *policy.Route, u *url.URL) policy.Rout
 		g.Others = append(g.Others, own)
 	}
 	if !named.Strict {
-		for _, method := range g.Overrides {
+		for _, method := range rs.Policy.Overrides(sent.Method, sent.Header, u.RawQuery) {
 			g.Others = append(g.Others, policy.Reading{Route: named, Method: method, Path: u.Path})
 		}
 	}
 	return g
 }
 
-// isPlain reports whether u's path has no needless escapes, dot segments or repeated slashes.
-func isPlain(u *url.URL) bool {
-	return u.RawPath == "" && (u.Path == "/" || path.Clean(u.Path) == strings.TrimSuffix(u.Path, "/"))
+// isPlain reports whether a proxy could not have missed that u is for r: its path has no needless
+// escapes, dot segments or repeated slashes, and does not differ from r's by a trailing slash.
+func isPlain(u *url.URL, r *policy.Route) bool {
+	trimmed, hasSlash := strings.CutSuffix(u.Path, "/")
+	if u.RawPath != "" || path.Clean(u.Path) != cmp.Or(trimmed, "/") {
+		return false
+	}
+	isSubpath := strings.Count(trimmed, "/") > strings.Count(strings.TrimSuffix(r.Path, "/"), "/")
+	return isSubpath || trimmed == "" || hasSlash == strings.HasSuffix(r.ExactPath, "/")
 }
 
 // withoutGatewayRoutes rejects a request that matches a route whose limits only a gateway can
