@@ -78,7 +78,7 @@ func (s Settings) checkProxies(p *policy.Policy) error {
 	switch {
 	case hasUpstreams(r) && exposed[PortHTTP] != "" && len(s.Gateway.Balancers) == 0:
 		listener = "the gateway listens on " + exposed[PortHTTP]
-	case exposed[PortAPI] != "" && (!hasUpstreams(r) || exposed[PortHTTP] == "" && s.Gateway.Upstream == nil):
+	case exposed[PortAPI] != "" && s.Gateway.Upstream == nil:
 		listener = "/v1/auth listens on " + exposed[PortAPI]
 	default:
 		return nil
