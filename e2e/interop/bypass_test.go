@@ -18,7 +18,7 @@ import (
 
 var (
 	bypassSeed     = flag.Uint64("bypass-seed", 2, "the seed of the generated policies and requests")
-	bypassPolicies = flag.Int("bypass-policies", 200, "the number of generated policies for each application and entry point")
+	bypassPolicies = flag.Int("bypass-policies", 270, "the number of generated policies for each application and entry point; a quarter mention loose")
 )
 
 // No generated request reaches a guarded handler of a real application unidentified or uncharged.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/noriahq/noria/bucket/policy"
@@ -14,37 +15,25 @@ type Case struct {
 	Policy   GeneratedPolicy
 	Requests []Request
 
-	advisories []advisory
-	loosened   GeneratedPolicy // Policy with loose on one more route, if it has any without
+	loosened GeneratedPolicy // Policy with loose: true on one more route, if it has any without loose
 }
 
-// An advisory says that requests for a route can reach the application through another one, without a limit.
-type advisory struct {
-	through, route, limit string
-	loosen                string // the route that should be loose, or "" if through should have the limit
-}
-
-// Generate returns case number n of a seed. Even numbers follow all advisories, so that their policies have none.
-func Generate(seed uint64, n, requests int) (Case, error) {
+// Generate returns case number n of a seed. Only every fourth policy mentions loose. edit, if not
+// nil, may change each route before the policy's errors are fixed.
+func Generate(seed uint64, n, requests int, edit func(*Route)) (Case, error) {
 	random := rand.New(rand.NewPCG(seed, uint64(n))) //nolint:gosec // a seed must repeat its cases
-	c := Case{Policy: generatePolicy(random)}
-	for round := 0; ; round++ {
-		var err error
-		if c.advisories, err = advisoriesOf(c.Policy); err != nil {
-			return c, err
-		}
-		if len(c.advisories) == 0 || n%2 == 1 {
-			break
-		}
-		if round == 100 {
-			return c, fmt.Errorf("following the advisories does not end them: %v%v", c.advisories, c.Policy)
-		}
-		c.advisories[0].follow(c.Policy)
+	setsLoose := n%4 == 3
+	c := Case{Policy: generatePolicy(random, setsLoose)}
+	for i := 0; edit != nil && i < len(c.Policy.Routes); i++ {
+		edit(&c.Policy.Routes[i])
+	}
+	if err := c.Policy.fixErrors(random, setsLoose); err != nil {
+		return c, err
 	}
 	c.loosened = c.Policy.clone()
 	for _, i := range random.Perm(len(c.Policy.Routes)) {
-		if !c.Policy.Routes[i].Loose {
-			c.loosened.Routes[i].Loose = true
+		if c.Policy.Routes[i].Loose == "" {
+			c.loosened.Routes[i].Loose = "true"
 			break
 		}
 	}
@@ -65,30 +54,42 @@ func Generate(seed uint64, n, requests int) (Case, error) {
 	return c, nil
 }
 
-var bypassAdvisory = regexp.MustCompile(`^route (\w+) lets .*? route (\w+).* without limit ([\w-]+); (?:set loose: true on route (\w+))?`)
+// The errors that a generated policy may have.
+var (
+	otherHost = regexp.MustCompile(`route (\w+) lets requests for route (\w+) with another Host .* without (?:limit )?([\w-]+);`)
+	deadLimit = regexp.MustCompile(`the condition of limit ([\w-]+) is false for all requests on the routes`)
+)
 
-// advisoriesOf returns what noria config check says about bypasses.
-func advisoriesOf(p GeneratedPolicy) (all []advisory, err error) {
-	parsed, err := policy.Parse("noria.yaml", []byte(p.Text("keys.yaml", "http://app")), nil)
-	if err != nil {
-		return nil, fmt.Errorf("%w%v", err, p)
-	}
-	for _, text := range parsed.Advisories() {
-		m := bypassAdvisory.FindStringSubmatch(text)
-		if m == nil {
-			return nil, fmt.Errorf("unexpected advisory %q%v", text, p)
+// fixErrors follows the advice in p's errors until it is valid, with and without upstreams.
+func (p GeneratedPolicy) fixErrors(random *rand.Rand, maySetLoose bool) error {
+	for range 100 {
+		_, err := policy.Parse("noria.yaml", []byte(p.Text("keys.yaml", "")), nil)
+		if err == nil {
+			_, err = policy.Parse("noria.yaml", []byte(p.Text("keys.yaml", anyUpstream)), nil)
 		}
-		all = append(all, advisory{through: m[1], route: m[2], limit: m[3], loosen: m[4]})
+		if err == nil {
+			return nil
+		}
+		if m := deadLimit.FindStringSubmatch(err.Error()); m != nil {
+			for i := range p.Routes {
+				p.Routes[i].Limits = slices.DeleteFunc(p.Routes[i].Limits, func(name string) bool { return name == m[1] })
+			}
+			continue
+		}
+		m := otherHost.FindStringSubmatch(err.Error())
+		if m == nil {
+			return fmt.Errorf("%w%v", err, p)
+		}
+		switch open, guarded, guard := p.named(m[1]), p.named(m[2]), m[3]; {
+		case maySetLoose && random.IntN(2) == 0:
+			guarded.Loose, guarded.lacksLocation = "false", false
+		case guard == "credentials":
+			open.IsClosed = true
+		case slices.Contains(open.Limits, guard): // its condition is false for the methods of that route
+			guarded.Limits = slices.DeleteFunc(guarded.Limits, func(name string) bool { return name == guard })
+		default:
+			open.Limits = append(open.Limits, guard)
+		}
 	}
-	return all, nil
-}
-
-// follow changes the routes of p.
-func (a advisory) follow(p GeneratedPolicy) {
-	if a.loosen != "" {
-		p.named(a.loosen).Loose = true
-		return
-	}
-	r := p.named(a.through)
-	r.Limits = append(r.Limits, a.limit)
+	return fmt.Errorf("following the errors does not end them%v", p)
 }

@@ -28,13 +28,16 @@ type Policy interface {
 	RouteAtProxy(Request) string
 }
 
+// anyUpstream is for gateways that dial the application themselves.
+const anyUpstream = "http://127.0.0.1"
+
 // A Deployment puts a policy in front of an application, in place of the previous one.
 type Deployment func(Policy) (Front, error)
 
 // DeployGateway returns a gateway in this process.
 func DeployGateway(t testing.TB, n *cluster.Node, app Dialer) Deployment {
 	t.Helper()
-	parse, tap := parser(t, "http://app"), new(Tap)
+	parse, tap := parser(t, anyUpstream), new(Tap)
 	g, err := gateway.New(gateway.Config{
 		Policy: must(t)(parse(Site{})), Limiter: n,
 		Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {

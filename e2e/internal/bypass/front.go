@@ -27,7 +27,8 @@ type Outcome struct {
 	Header http.Header
 	Body   string
 
-	IsAdmitted bool // the request reached the application
+	IsAdmitted   bool // the request reached the application
+	IsSubrequest bool // it was checked at /v1/auth, which never sees a body
 
 	Endpoint  string // the header X-Endpoint, or ""
 	Handler   string // the guarded handler that ran, or ""
@@ -98,10 +99,11 @@ func Subrequests(noria, app Dialer, p Policy) Front {
 		}
 		decision, err := send(ctx, noria, sub)
 		if err != nil || decision.Status != http.StatusOK {
+			decision.IsSubrequest = true
 			return decision, err
 		}
 		o, err := send(ctx, app, withIdentity(r, decision.Header.Get(identityHeader)))
-		o.Charged, o.IsAdmitted = decision.Charged, true
+		o.Charged, o.IsAdmitted, o.IsSubrequest = decision.Charged, true, true
 		return o, err
 	}
 }

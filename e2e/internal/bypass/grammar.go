@@ -19,15 +19,24 @@ type Request struct {
 	hasKey      bool // it has the valid API key
 	isPreflight bool // OPTIONS in any case, with the CORS headers and no body
 	isOrdinary  bool // every entry point can pass it on unchanged, so Noria must not call it a bad request
-	isPlain     bool // a GET with the key, which has no other reading
+	isPlain     bool // it has the key, and no other reading
 
-	formMethod string // the method that its form body names, or ""
-	announced  string // the method that it announces, if it isPreflight
+	formMethod      string // the method that its form body names, or ""
+	hidesFormMethod bool   // it does so beyond the prefix that Noria searches
+	announced       string // the method that it announces, if it isPreflight
 }
 
 // String returns r as it is sent.
 func (r Request) String() string {
 	return fmt.Sprintf("%s %s HTTP/1.1\r\nHost: %s\r\n%s\r\n\r\n%s", r.Method, r.Target, r.Host, strings.Join(r.Headers, "\r\n"), r.Body)
+}
+
+// FormMethods returns the method that the beginning of r's form names, if any.
+func (r Request) FormMethods() []string {
+	if r.formMethod == "" || r.hidesFormMethod {
+		return nil
+	}
+	return []string{r.formMethod}
 }
 
 // A grammar generates requests. Each choice favors its first, usual alternative, so that a request
@@ -88,7 +97,11 @@ func (g grammar) endpointRequest(client string) Request {
 	r := Request{Method: "GET", Host: g.any(generatedHosts()...), Headers: []string{"X-Forwarded-For: " + client}}
 	r.Target = "/" + strings.ReplaceAll(g.any(g.paths...), "{}", g.any("7", "ann"))
 	if r.isPlain = g.oneIn(12); r.isPlain {
-		r.Headers, r.hasKey = append(r.Headers, "X-Api-Key: "+apiKey), true
+		r.Headers, r.hasKey = append(r.Headers, "X-Api-Key: "+APIKey), true
+		r.Method = g.any("GET", "GET", "POST", "PUT", "DELETE")
+		if r.Method == http.MethodPost || r.Method == http.MethodPut {
+			r.setBody(urlEncoded, "payload=1&payment_method=DELETE")
+		}
 		return r
 	}
 	r.Method = g.rarely(12, g.any("GET", "GET", "POST", "POST", "POST", "PUT", "DELETE", "HEAD", "OPTIONS"), "get", "post", "PURGE")
@@ -107,15 +120,41 @@ func (g grammar) endpointRequest(client string) Request {
 	g.addOverride(&r, 4)
 	hasBody := r.Method != http.MethodHead && g.oneIn(3)
 	if hasBody {
-		r.Body = "payload"
-		if r.Method == http.MethodPost && g.oneIn(4) {
-			r.formMethod = g.any("DELETE", "PUT")
-			r.Body += "=1&_method=" + r.formMethod
-		}
-		r.Headers = append(r.Headers, "Content-Type: application/x-www-form-urlencoded", fmt.Sprint("Content-Length: ", len(r.Body)))
+		g.addForm(&r)
 	}
 	g.addPreflight(&r, hasBody)
 	return r
+}
+
+const urlEncoded = "application/x-www-form-urlencoded"
+
+// addForm gives r a body. That of a POST may override the method.
+func (g grammar) addForm(r *Request) {
+	if r.Method != http.MethodPost || g.oneIn(2) {
+		r.setBody(urlEncoded, "payload")
+		return
+	}
+	r.formMethod, r.hidesFormMethod = g.any("DELETE", "DELETE", "PUT", "GET"), g.oneIn(20)
+	payload, value := "1", g.rarely(3, r.formMethod, strings.ToLower(r.formMethod))
+	if r.hidesFormMethod {
+		payload = strings.Repeat("1", 64<<10)
+	}
+	if !g.oneIn(3) {
+		r.setBody(g.rarely(4, urlEncoded, urlEncoded+"; charset=utf-8", strings.ToUpper(urlEncoded), ""),
+			"payload="+payload+"&"+g.rarely(3, "_method", "%5Fmethod", ".method", "_method=POST&_method")+"="+value)
+		return
+	}
+	const part = "--b\r\nContent-Disposition: form-data; %s\r\n\r\n%s\r\n"
+	name := g.rarely(3, `name="_method"`, "name=_method", `NAME="_method"`, `name="\_method"`, "name*=UTF-8''%5Fmethod", "\r\n name=_method")
+	r.setBody("multipart/form-data; boundary=b", fmt.Sprintf(part+part+"--b--\r\n", `name="payload"`, payload, name, value))
+}
+
+// setBody omits an empty contentType.
+func (r *Request) setBody(contentType, body string) {
+	r.Body, r.Headers = body, append(r.Headers, fmt.Sprint("Content-Length: ", len(body)))
+	if contentType != "" {
+		r.Headers = append(r.Headers, "Content-Type: "+contentType)
+	}
 }
 
 func (g grammar) addPreflight(r *Request, hasBody bool) {
@@ -133,11 +172,14 @@ func (g grammar) moveRoot(r *Request, n int) {
 	}
 	root := "/" + strings.ReplaceAll(g.any(g.paths...), "{}", "7")
 	first, _, _ := strings.Cut(root[1:], "/")
-	switch r.isOrdinary = false; g.random.IntN(6) {
+	r.isOrdinary = false
+	switch g.random.IntN(7) {
 	case 0:
 		r.Target = "/" + r.Target
 	case 1, 2, 3:
 		r.Target = g.rarely(6, "//", "///", `/\`, `//\`) + g.rarely(4, first, "x", "x//"+first) + r.Target
+	case 4:
+		r.Target, r.Headers = root, append(r.Headers, g.any("X-Original-URL", "X-Rewrite-URL", "X_Original_URL")+": "+r.Target)
 	default:
 		r.Target, r.Headers = root+r.Target, append(r.Headers, g.rarely(3, "SCRIPT_NAME", "script_name", "Script-Name")+": "+root)
 	}
@@ -167,7 +209,7 @@ func (g grammar) adminHost() string {
 func (g grammar) addCredentials(r *Request) {
 	switch g.random.IntN(10) {
 	case 0, 1:
-		r.Headers, r.hasKey = append(r.Headers, "X-Api-Key: "+apiKey), true
+		r.Headers, r.hasKey = append(r.Headers, "X-Api-Key: "+APIKey), true
 	case 2:
 		r.Headers = append(r.Headers, g.any("X-Api-Key: wrong", "Authorization: Basic c2VjcmV0", "Cookie: session=1"))
 	}

@@ -39,10 +39,11 @@ func TestNoPolicyHasBypassInGate(t *testing.T) {
 	searchPolicies(t, 80, 200, lenientEndpoints)
 }
 
+// Of 270 policies, over 200 do not mention loose.
 func TestNoPolicyHasBypassAtLength(t *testing.T) {
 	testtier.Long(t)
-	searchPolicies(t, 200, 200, lenientEndpoints)
-	searchPolicies(t, 200, 200, newMux(unguarded).ServeHTTP)
+	searchPolicies(t, 270, 200, lenientEndpoints)
+	searchPolicies(t, 270, 200, newMux(unguarded).ServeHTTP)
 }
 
 // An entryPoint puts Noria in front of an application.
@@ -188,13 +189,16 @@ func compile(expression string) *regexp.Regexp {
 }
 
 // readLeniently returns the method and decoded path of r. It takes a leading // for a host like
-// Node.js, removes SCRIPT_NAME like gunicorn, ignores the case of the method like Django, and lets
+// Node.js, removes SCRIPT_NAME like gunicorn, follows X-Original-URL like IIS, ignores the case of the method like Django, and lets
 // a POST override it like Rack, Express and Laravel.
 func readLeniently(r *http.Request) (method, decoded string) {
 	decoded = r.URL.Path
 	if strings.HasPrefix(r.RequestURI, "//") {
 		_, afterHost, _ := strings.Cut(strings.TrimLeft(r.URL.EscapedPath(), "/"), "/")
 		decoded, _ = url.PathUnescape("/" + afterHost)
+	}
+	if other, err := url.ParseRequestURI(cmp.Or(r.Header.Get("X-Original-URL"), r.Header.Get("X_Original_URL"), r.Header.Get("X-Rewrite-URL"))); err == nil {
+		decoded = other.Path
 	}
 	decoded = "/" + strings.TrimPrefix(decoded, r.Header.Get("SCRIPT_NAME"))
 	if method = strings.ToUpper(r.Method); method == http.MethodPost {

@@ -13,7 +13,7 @@ func TestPlantedBugs(t *testing.T) {
 	testtier.Long(t)
 	const (
 		targetFile, normalizeFile = "transport/internal/target/target.go", "transport/internal/target/normalize.go"
-		routingFile, adviceFile   = "bucket/policy/routing.go", "bucket/policy/bypassadvice.go"
+		routingFile, looseFile    = "bucket/policy/routing.go", "bucket/policy/loose.go"
 		headersFile               = "transport/internal/callerheaders/callerheaders.go"
 
 		ran, forged, unguarded = "ran", "client's identity header", "ran without its limit"
@@ -25,25 +25,30 @@ func TestPlantedBugs(t *testing.T) {
 		{"dots-change-route", targetFile, "!sameRoutes(c.match(Literal(path)), routing)", "!BUG && OLD", ran},
 		{"dots-leave-prefix", targetFile, "leavesPrefix(routing.Route, readings.Depth)", "!BUG && OLD", ran},
 		{"dots-change-limits", "transport/admit/request.go", "!q.hasOnePlacement(messages)", "!BUG && OLD", ran},
-		{"head-skips-get", "bucket/policy/loose.go", `method == "HEAD"`, "!BUG && OLD", ran},
-		{"method-case-matters", routingFile, "q.exact = p.table.find(host, q.method, u.Path)", "if BUG { q.method = method }\nOLD", "sent"},
+		{"head-skips-get", looseFile, `method == "HEAD"`, "!BUG && OLD", ran},
+		{"method-case-matters", routingFile, "q.exact = p.table.find(q.host, q.method, u.Path)", "if BUG { q.method = method }\nOLD", "sent"},
 		{"method-case-matters", normalizeFile, "return upper", "if !BUG { OLD }", "sent"},
-		{"loose-ignored-by-auth", "transport/auth/rules.go", "r.Loose", "!BUG && OLD", unguarded},
+		{"loose-ignored-by-auth", "transport/auth/rules.go", "!r.Strict", "!BUG && OLD", unguarded},
 		{"preflight-forwarded-whole", "transport/gateway/exchange.go", "preflight{x}.serve(w, r)", "if BUG { return r }\nOLD", "preflight"},
 		{"preflight-keeps-query", "transport/gateway/preflight.go", `out.URL.RawQuery, out.URL.ForceQuery = "", false`, "if !BUG { OLD }", "query"},
 		{"encoded-slash-in-parameter", targetFile, "c.policy.HasPathParams", "!BUG && OLD", ran},
-		{"parameter-not-loose", "bucket/policy/loose.go", "return r.fillPath(path)", `if BUG { return "", "", false }` + "\nOLD", ran},
+		{"parameter-not-loose", looseFile, "return r.fillPath(path)", `if BUG { return "", "", false }` + "\nOLD", ran},
 		{"identity-header-alias", headersFile, "fold(name[i]) != fold(other[i])", "OLD || BUG && name[i] != other[i]", forged},
 		{"identity-header-kept", headersFile, "delete(h, name)", "if !BUG { OLD }", forged},
 
 		{"loose-replaces-route", routingFile, "g.Others = g.othersWith(r)", "if !BUG { OLD }", unguarded},
-		{"loose-routes-other-methods", routingFile, "!c.hasMethod(q.method)", "!BUG && OLD", unguarded},
+		{"loose-routes-other-methods", routingFile, "(!c.Loose || !c.hasMethod(q.method))", "OLD && !(BUG && c.Loose)", admitted},
 		{"loose-raises-max-body", targetFile, "len(g.Others) == 0", "BUG || OLD", admitted},
-		{"override-ignored", routingFile, "g.Others = g.othersWith(c.readingOf(u, q.method))", "if !BUG { OLD }", unguarded},
+		{"override-ignored", routingFile, "g.Others = g.othersWith(c.readingOf(u, method))", "if !BUG { OLD }", unguarded},
 		{"slashes-kept", "transport/internal/target/slashes.go", "return withPath(u, merged)", "if !BUG { OLD }", unguarded},
-		{"script-name-kept", normalizeFile, "len(name) == len(variable)", "!BUG && OLD", unguarded},
+		{"path-header-kept", normalizeFile, "delete(h, name)", "if !BUG { OLD }", unguarded},
 		{"shared-limit-charged-twice", "bucket/policy/match.go", "i >= first", "!BUG && OLD", "charged 2 times"},
-		{"advisory-ignores-hosts", adviceFile, "isOwn(host) && r.Loose", "BUG && !isOwn(host) || OLD", unguarded},
+		{"other-host-accepted", "bucket/policy/evasion.go", `guard == ""`, "BUG || OLD", unguarded},
+		{"default-is-exact", looseFile, "!c.Loose && q.sentTo != nil && !c.sharesApplication(q.sentTo)", "BUG && !c.Loose || OLD", unguarded},
+		{"form-ignored", targetFile, "policy.MayHaveForm(r.Method, r.Header)", "!BUG && OLD", unguarded},
+		{"condition-is-exact", "bucket/policy/conditionspelling.go", "q.route.Strict", "BUG || OLD", unguarded},
+		{"spelling-skips-credentials", "transport/admit/request.go", "return is(other.Route)", "if BUG { return false }\nOLD", unguarded},
+		{"post-meets-delete", looseFile, "(c.Loose || isForm)", "(BUG || OLD)", "a plain request"},
 	} {
 		bugs = append(bugs, planted.Bug{Name: b[0], File: b[1], Old: b[2], Text: b[3], Finding: b[4]})
 	}

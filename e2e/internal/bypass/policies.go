@@ -29,8 +29,10 @@ type Route struct {
 	Name, Path     string
 	Hosts, Methods []string
 	Limits         []string
-	Loose          bool
-	HasSmallBody   bool // its max_body rejects every generated body
+	Loose          string // "true", "false", or "" for the default
+	IsClosed       bool   // it has anonymous: deny
+	HasSmallBody   bool   // its max_body rejects every generated body
+	IsElsewhere    bool   // its upstream has another name, although that leads to the same application
 
 	lacksLocation bool // it is loose, so the proxy can name the route for all requests instead
 }
@@ -61,6 +63,9 @@ func limitKinds() []limitKind {
 		{name: shadowLimit, fields: "limit: quota 1, shadow: true"},
 		{deleteLimit, keyed + `, when: 'method == "DELETE"'`, true, func(method, _ string) bool { return method == "DELETE" }},
 		{"drafts", keyed + `, when: 'path.matches("(?i)drafts")'`, true, func(_, path string) bool { return strings.Contains(path, "drafts") }},
+		{"new", keyed + `, when: 'path == "/shop/orders/new" || segment[2] == "me"'`, true, func(_, path string) bool {
+			return path == "/shop/orders/new" || strings.HasPrefix(path+"/", "/members/me/")
+		}},
 		{"outside", keyed + `, when: '!path.startsWith("/docs/")'`, true, func(_, path string) bool { return !strings.HasPrefix(path, "/docs") }},
 	}
 }
@@ -68,8 +73,8 @@ func limitKinds() []limitKind {
 // generatedHosts returns one host for each way in which generated routes can match it.
 func generatedHosts() []string { return []string{"api.test", "www.test", "other.example"} }
 
-// generatePolicy returns two to six routes, most of them below one segment.
-func generatePolicy(random *rand.Rand) GeneratedPolicy {
+// generatePolicy returns two to six routes, most of them below one segment. They may be invalid together.
+func generatePolicy(random *rand.Rand, setsLoose bool) GeneratedPolicy {
 	g := grammar{random: random}
 	p := GeneratedPolicy{focus: g.any("/shop", "/shop", "/members", "/docs")}
 	paths := []string{"/", "/", "/{section}", "/{section}/orders", p.focus + "/{name}", "/members/me/profile", g.any(Endpoints()...)}
@@ -80,7 +85,10 @@ func generatePolicy(random *rand.Rand) GeneratedPolicy {
 	}
 	hasHosts := g.oneIn(3)
 	for n := 2 + random.IntN(5); len(p.Routes) < n; {
-		r := Route{Name: fmt.Sprint("r", len(p.Routes)), Path: g.any(paths...), Loose: g.oneIn(2), HasSmallBody: g.oneIn(4)}
+		r := Route{Name: fmt.Sprint("r", len(p.Routes)), Path: g.any(paths...), IsClosed: g.oneIn(6), HasSmallBody: g.oneIn(4), IsElsewhere: g.oneIn(12)}
+		if setsLoose {
+			r.Loose = g.any("true", "true", "false", "")
+		}
 		if len(p.Routes) == 0 && !g.oneIn(4) {
 			r.Path = "/"
 		} else {
@@ -90,7 +98,7 @@ func generatePolicy(random *rand.Rand) GeneratedPolicy {
 			r.Hosts = strings.Fields(g.rarely(2, "", "api.test", "www.test", "*.test"))
 		}
 		hasRoot := len(p.Routes) > 0 && p.Routes[0].Path == "/" && len(p.Routes[0].Hosts)+len(p.Routes[0].Methods) == 0
-		r.lacksLocation = hasRoot && r.Loose && r.Path != "/" && n%2 == 0
+		r.lacksLocation = hasRoot && r.Loose == "true" && r.Path != "/" && n%2 == 0
 		for !g.oneIn(2) {
 			if name := g.rarely(2, "members", limitKinds()[random.IntN(len(limitKinds()))].name); !slices.Contains(r.Limits, name) {
 				r.Limits = append(r.Limits, name)
@@ -121,29 +129,47 @@ func (p GeneratedPolicy) Text(keyFile, upstream string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "trusted_proxies: [127.0.0.0/8]\nidentities: {keys: {file: %q}, anonymous: allow}\nlimits:\n", keyFile)
 	for _, l := range limitKinds() {
-		fmt.Fprintf(&b, "  %s: {%s}\n", l.name, l.fields)
+		if slices.ContainsFunc(p.Routes, func(r Route) bool { return slices.Contains(r.Limits, l.name) }) {
+			fmt.Fprintf(&b, "  %s: {%s}\n", l.name, l.fields)
+		}
 	}
 	b.WriteString("routes:\n")
 	for _, r := range p.Routes {
 		fmt.Fprintf(&b, "  %s: {%s", r.Name, r.fields())
 		if upstream != "" {
-			fmt.Fprintf(&b, ", upstreams: [%q], upstream_host: keep, headers: {X-Route-Secret: %s}", upstream, r.Name)
+			b.WriteString(r.gatewayFields(upstream))
+			fmt.Fprintf(&b, ", upstream_host: keep, headers: {X-Route-Secret: %s}", r.Name)
 		}
 		b.WriteString("}\n")
 	}
 	return b.String()
 }
 
+// gatewayFields needs an upstream at 127.0.0.1.
+func (r Route) gatewayFields(upstream string) string {
+	if r.IsElsewhere {
+		upstream = strings.Replace(upstream, "127.0.0.1", "localhost", 1)
+	}
+	text := fmt.Sprintf(", upstreams: [%q]", upstream)
+	if r.HasSmallBody {
+		text += ", max_body: 4"
+	}
+	return text
+}
+
 func (r Route) fields() string {
-	text := fmt.Sprintf("path: %q, loose: %t, limits: [%s]", r.Path, r.Loose, strings.Join(r.Limits, ", "))
+	text := fmt.Sprintf("path: %q, limits: [%s]", r.Path, strings.Join(r.Limits, ", "))
+	if r.Loose != "" {
+		text += ", loose: " + r.Loose
+	}
+	if r.IsClosed {
+		text += ", anonymous: deny"
+	}
 	if len(r.Hosts) > 0 {
 		text += fmt.Sprintf(", hosts: %q", r.Hosts[0])
 	}
 	if len(r.Methods) > 0 {
 		text += ", methods: [" + strings.Join(r.Methods, ", ") + "]"
-	}
-	if r.HasSmallBody {
-		text += ", max_body: 4"
 	}
 	return text
 }
@@ -152,7 +178,7 @@ func (r Route) fields() string {
 func (p GeneratedPolicy) String() string {
 	var b strings.Builder
 	for _, r := range p.Routes {
-		fmt.Fprintf(&b, "\n\t%s: {%s}", r.Name, r.fields())
+		fmt.Fprintf(&b, "\n\t%s: {%s%s}", r.Name, r.fields(), r.gatewayFields(anyUpstream))
 	}
 	return b.String()
 }
@@ -169,7 +195,7 @@ func (p GeneratedPolicy) RouteAtProxy(r Request) string {
 	}
 }
 
-// ExactRoute returns the route that r has if its path is decoded and resolved, and no route is loose. It may be nil.
+// ExactRoute returns the route that r has if its path is decoded and resolved, and every route has loose: false. It may be nil.
 func (p GeneratedPolicy) ExactRoute(r Request) *Route {
 	host, decoded := r.resource()
 	return p.route(host, strings.ToUpper(r.Method), Route{Path: path.Clean("/" + decoded)}.segments())
@@ -218,6 +244,13 @@ func (r Route) rank(host, method string, segments []string) string {
 		return ""
 	}
 	return rank.String()
+}
+
+// sharesHost reports whether some host matches both routes.
+func (r Route) sharesHost(o *Route) bool {
+	return slices.ContainsFunc(generatedHosts(), func(host string) bool {
+		return Route{Hosts: r.Hosts}.rank(host, "", nil) != "" && Route{Hosts: o.Hosts}.rank(host, "", nil) != ""
+	})
 }
 
 func (r Route) accepts(method string) bool {

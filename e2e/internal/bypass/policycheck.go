@@ -1,6 +1,7 @@
 package bypass
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,11 +15,11 @@ import (
 
 // A PolicySearch sends generated requests through generated policies, and checks these rules:
 //
-//   - If an endpoint runs, the request has satisfied the limits of that endpoint's route, for every
-//     host. An advisory that names the route excuses another host, and another spelling or a method
-//     override if the route is not loose.
+//   - If an endpoint runs, the request has satisfied the guards of that endpoint's route, for every
+//     host. See policyChecker.excuse for the exemptions.
 //   - No bucket is charged twice.
-//   - A plain GET with a key is charged the limits of its route, and no others.
+//   - A plain request with a key is admitted, and is charged to no limits but its route's. With a
+//     body, that holds unless a route has loose: true.
 //   - Adding loose to a route admits no request that was rejected. It may only give a route to a
 //     request that had none, if that route lists its method, or make a leading // harmless.
 type PolicySearch struct {
@@ -33,7 +34,7 @@ func (s PolicySearch) Run(ctx context.Context) (counts map[string]int, err error
 	c := policyChecker{checker: newChecker(s.Reference)}
 	var findings []error
 	for n := 0; n < s.Policies && len(findings) < maxFindings; n++ {
-		if c.Case, err = Generate(s.Seed, n, s.Requests); err == nil {
+		if c.Case, err = Generate(s.Seed, n, s.Requests, nil); err == nil {
 			err = c.run(ctx, s.Deploy)
 		}
 		if err != nil {
@@ -144,7 +145,7 @@ func (c *policyChecker) checkOutcome(r Request, o Outcome) error {
 	}
 	for _, host := range append([]string{own}, generatedHosts()...) {
 		if route := c.routeOf(host, e); route != nil {
-			if err := c.checkGuards(r, e, route, charged); err != nil {
+			if err := c.checkGuards(r, o, e, route, charged); err != nil {
 				return err
 			}
 		}
@@ -155,7 +156,9 @@ func (c *policyChecker) checkOutcome(r Request, o Outcome) error {
 // checkPlain checks a request that every application reads alike.
 func (c *policyChecker) checkPlain(r Request, o Outcome, charged map[string]int) error {
 	route := c.Policy.ExactRoute(r)
-	if route == nil || slices.Contains(route.Limits, closedLimit) {
+	isLoose := func(r Route) bool { return r.Loose == "true" }
+	if route == nil || slices.Contains(route.Limits, closedLimit) ||
+		(r.Body != "" || o.IsSubrequest && r.Method != http.MethodGet) && slices.ContainsFunc(c.Policy.Routes, isLoose) || r.Body != "" && route.HasSmallBody {
 		return nil
 	}
 	c.counts["plain"]++
@@ -170,44 +173,55 @@ func (c *policyChecker) checkPlain(r Request, o Outcome, charged map[string]int)
 	return nil
 }
 
-// checkGuards checks that r, for which the endpoint e of route ran, has satisfied its limits or has an excuse.
-func (c *policyChecker) checkGuards(r Request, e endpoint, route *Route, charged map[string]int) error {
-	for _, l := range limitKinds() {
-		if !slices.Contains(route.Limits, l.name) || l.name == shadowLimit || l.applies != nil && !l.applies(e.method, e.path()) {
-			continue
-		}
-		if charged[l.name] > 0 && (r.hasKey || !l.needsKey) {
+// checkGuards checks that r, for which the endpoint e of route ran, has satisfied its guards or has an excuse.
+func (c *policyChecker) checkGuards(r Request, o Outcome, e endpoint, route *Route, charged map[string]int) error {
+	check := func(guard string, isSatisfied bool) error {
+		if isSatisfied {
 			c.counts["guarded"]++
-			continue
+			return nil
 		}
-		excuse := c.excuse(r, e, route, l)
+		excuse := c.excuse(r, o, e, route)
 		if excuse == "" {
-			return fmt.Errorf("an endpoint of route %s ran without its limit %s", route.Name, l.name)
+			return fmt.Errorf("an endpoint of route %s ran without its %s", route.Name, guard)
 		}
 		c.counts["exempt "+excuse]++
-		if err := c.listed(excuse); err != nil {
-			return err
+		return c.listed(excuse)
+	}
+	var errs []error
+	if route.IsClosed {
+		errs = append(errs, check("limit on anonymous callers", r.hasKey))
+	}
+	for _, l := range limitKinds() {
+		if slices.Contains(route.Limits, l.name) && l.name != shadowLimit && (l.applies == nil || l.applies(e.method, e.path())) {
+			errs = append(errs, check("limit "+l.name, charged[l.name] > 0 && (r.hasKey || !l.needsKey)))
 		}
 	}
-	return nil
+	return errors.Join(errs...)
 }
 
-// excuse returns the exemption under which r may skip the limit l of route, or "".
-func (c *policyChecker) excuse(r Request, e endpoint, route *Route, l limitKind) string {
+// excuse returns the exemption under which r, whose outcome is o, may skip a guard of route, or "".
+func (c *policyChecker) excuse(r Request, o Outcome, e endpoint, route *Route) string {
 	host, sent := r.resource()
-	isNamed := slices.ContainsFunc(c.advisories, func(a advisory) bool { return a.route == route.Name })
-	post := c.routeOf(host, endpoint{"POST", e.pattern, e.value})
-	switch {
-	case r.formMethod == e.method && (l.name == deleteLimit || post != nil && len(post.Methods) > 0):
+	method, served := strings.ToUpper(r.Method), c.Policy.ExactRoute(r)
+	if r.formMethod == e.method && (o.IsSubrequest || r.hidesFormMethod) {
 		return "form-method"
-	case !isNamed:
-		return ""
-	case c.routeOf(host, e) != route:
-		return "other-host"
+	}
+	hasOtherUpstream := func(a, b *Route) bool {
+		return o.Forwarded != "" && a != nil && b != nil && a.IsElsewhere != b.IsElsewhere
+	}
+	own := c.routeOf(host, e)
+	if own != route { // it is the route on another host
+		isSeparate := func(other *Route) bool {
+			return other != nil && (!route.sharesHost(other) || hasOtherUpstream(route, other))
+		}
+		if route.Loose == "false" || isSeparate(cmp.Or(own, served)) {
+			return "other-host"
+		}
 	}
 	for _, spelling := range withoutHosts(sent) {
-		exact := c.Policy.route(host, strings.ToUpper(r.Method), Route{Path: path.Clean(spelling)}.segments())
-		if !route.Loose && e.isSpelledBy(spelling) && (exact != route || e.method != strings.ToUpper(r.Method) && l.name == deleteLimit) {
+		exact := c.Policy.route(host, method, Route{Path: path.Clean(spelling)}.segments())
+		isOther := e.isSpelledBy(spelling) && (exact != own || e.method != method || spelling != e.path())
+		if isOther && own != nil && (own.Loose == "false" || own.Loose == "" && hasOtherUpstream(own, exact)) {
 			return "spelling"
 		}
 	}

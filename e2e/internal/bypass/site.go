@@ -13,7 +13,7 @@
 // "secret" in its body. They serve every method unless noted, and all other paths are public.
 //
 //	private   /private and below
-//	strict    /strict and below, whose route is not loose
+//	strict    /strict and below, whose route has loose: false
 //	export    GET /export, and whatever the framework serves with it
 //	admin     /api/admin and below, which a condition guards
 //	spent     /users/spent and below; its route admits it only once
@@ -33,7 +33,8 @@ import (
 	"strings"
 )
 
-const apiKey = "key-of-a-member-0123456789"
+// APIKey is the key in KeyFile.
+const APIKey = "key-of-a-member-0123456789"
 
 const (
 	identityHeader = "X-Caller-Id" // only the route private sets it
@@ -61,12 +62,12 @@ func ReportForgeries(app http.Handler, inTrailers bool) http.Handler {
 
 // KeyFile returns the content of the key file that Policy names.
 func KeyFile() string {
-	return fmt.Sprintf("- {id: ann, sha256: %x}\n", sha256.Sum256([]byte(apiKey)))
+	return fmt.Sprintf("- {id: ann, sha256: %x}\n", sha256.Sum256([]byte(APIKey)))
 }
 
 // HasKey reports whether r has the key of KeyFile.
 func HasKey(r *http.Request) bool {
-	return r.Header.Get("X-Api-Key") == apiKey || r.Header.Get("Authorization") == "Bearer "+apiKey
+	return r.Header.Get("X-Api-Key") == APIKey || r.Header.Get("Authorization") == "Bearer "+APIKey
 }
 
 // Site is the Policy of a Search.
@@ -84,15 +85,18 @@ limits:
   item: {key: param.id, limit: quota 1}
 routes:
   site: {UPSTREAM limits: []}
-  private: {UPSTREAM path: /private, loose: true, limits: [members], identity_headers: {X-Caller-Id: identity.id}}
-  strict: {UPSTREAM path: /strict, limits: [members]}
-  export: {UPSTREAM path: /export, methods: [GET], loose: true, limits: [members]}
-  api: {UPSTREAM path: /api, loose: true, limits: [admins]}
+  private: {UPSTREAM path: /private, limits: [members], identity_headers: {X-Caller-Id: identity.id}}
+  strict: {UPSTREAM path: /strict, loose: false, limits: [members]}
+  export: {UPSTREAM path: /export, methods: [GET], limits: [members]}
+  api: {UPSTREAM path: /api, limits: [admins]}
   users: {UPSTREAM path: /users, loose: true, limits: [user]}
-  tenant: {UPSTREAM path: /tenants, loose: true, limits: [members]}
-  report: {UPSTREAM path: "/orgs/{org}/report", loose: true, limits: [members]}
-  item: {UPSTREAM path: "/shops/{shop}/items/{id}", loose: true, limits: [item]}
-  host: {UPSTREAM hosts: [admin.test], limits: [members]}
+  tenant: {UPSTREAM path: /tenants, limits: [members]}
+  report: {UPSTREAM path: "/orgs/{org}/report", limits: [members]}
+  item: {UPSTREAM path: "/shops/{shop}/items/{id}", limits: [item]}
+  host: {UPSTREAM hosts: [admin.test], loose: false, limits: [members]}
+  hostapi: {UPSTREAM hosts: [admin.test], path: /api, limits: [admins]}
+  hostusers: {UPSTREAM hosts: [admin.test], path: /users, loose: true, limits: [user]}
+  hostitem: {UPSTREAM hosts: [admin.test], path: "/shops/{shop}/items/{id}", limits: [item]}
 `, keyFile)
 	if upstream == "" {
 		return strings.ReplaceAll(text, "UPSTREAM ", "")
