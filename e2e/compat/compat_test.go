@@ -1,4 +1,4 @@
-// Package compat_test compares the exported Go API of the main module with that of each release.
+// Package compat_test compares the exported Go API of the main module with that of the last release.
 //
 // It runs the apidiff command, because the library would add requirements to go.mod, which embedders inherit.
 // E2E_APIDIFF is the absolute path of the command. Without it, the tests search PATH.
@@ -8,7 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -20,59 +20,30 @@ import (
 
 const module = "github.com/noriahq/noria"
 
-// The API has no incompatible change since the last release. There is no -update flag: undo a new change instead of
-// recording it.
+const lastRelease = "d8c31b6a"
+
+// Since the last release, the API has exactly the incompatible changes in testdata, and none is to a name that the
+// manual of that release shows. There is no -update flag, because each change needs that judgment.
 func TestAPIOfLastRelease(t *testing.T) {
 	testtier.Slow(t)
-	compareAPI(t, release{commit: "39e4be8f"})
-}
-
-// The API has no incompatible change since fa8e2f1a or a later release. Since an older one, it has exactly the changes in
-// testdata, which a later release already shipped.
-//
-// Release af89e55 is not compared. Many of its types have moved to other packages and left aliases, and apidiff wrongly
-// reports every use of such a type.
-func TestAPIOfOlderReleases(t *testing.T) {
-	testtier.Long(t)
-	compareAPI(t,
-		release{commit: "9bddbda6"},
-		release{commit: "eb1c8a70"},
-		release{commit: "fa8e2f1a"},
-		release{commit: "2ec3bfc9", want: recordedChanges(t, "2ec3bfc9.txt")},
-	)
-}
-
-type release struct {
-	commit string
-	want   []string // the incompatible changes since commit
-}
-
-func compareAPI(t *testing.T, releases ...release) {
-	t.Helper()
 	tool := findAPIDiff(t)
 	root, err := harness.Root()
 	must(t, err)
 	trackSources(t, root)
-	current := tool.export(t, root)
-	for _, release := range releases {
-		t.Run(release.commit, func(t *testing.T) {
-			hash := harness.Commit(release.commit)
-			if hash == "" {
-				testtier.Missing(t,
-					"this checkout lacks release %s: use a Git clone with full history (git fetch --unshallow)", release.commit)
-			}
-			got := tool.incompatibleChanges(t, tool.exportCommit(t, root, hash), current)
-			for _, change := range got {
-				if !slices.Contains(release.want, change) {
-					t.Errorf("undo this incompatible change: %s", change)
-				}
-			}
-			for _, change := range release.want {
-				if !slices.Contains(got, change) {
-					t.Errorf("apidiff does not report this change, so remove it from testdata and the upgrade guide: %s", change)
-				}
-			}
-		})
+	hash := harness.Commit(lastRelease)
+	if hash == "" {
+		testtier.Missing(t, "this checkout lacks release %s: use a Git clone with full history (git fetch --unshallow)", lastRelease)
+	}
+	got := tool.incompatibleChanges(t, tool.exportCommit(t, root, hash), tool.export(t, root))
+	if diff := cmp.Diff(recordedChanges(t, "undocumented.txt"), got); diff != "" {
+		t.Errorf("incompatible changes (-recorded +found); undo a new one, or record it if the manual does not show the name:\n%s", diff)
+	}
+	manual := run(t, root, "git", "grep", "-h", "", hash, "--", "README.md", "docs")
+	for _, change := range got {
+		name, _, _ := strings.Cut(change, ":")
+		if shown := regexp.MustCompile("[.`]" + regexp.QuoteMeta(name[strings.LastIndex(name, ".")+1:]) + `\b`); shown.MatchString(manual) {
+			t.Errorf("undo this change to a name that the manual shows: %s", change)
+		}
 	}
 }
 

@@ -2,7 +2,6 @@ package differential
 
 import (
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -12,7 +11,7 @@ import (
 
 // A correction is an intended difference from the release.
 type correction struct {
-	name string // the link text that begins its row in the upgrade guide
+	name string // the link text that begins its row in the changelog
 
 	// apply returns the release's outcome o with exactly the change that the correction allows for m.
 	// It uses the current outcome only to choose among such changes.
@@ -21,11 +20,11 @@ type correction struct {
 
 // corrections apply in this order.
 var corrections = []correction{
-	{"Loose routes", addLooseGuards},
-	{"Method overrides", addOverrideGuards},
-	{"Ambiguous paths", rejectAmbiguousPath},
-	{"Leading slashes", mergeLeadingSlashes},
-	{"Hosts", normalizeHost},
+	{"Foreign credentials", passForeignCredentials},
+	{"Loose routes", keepExactRoute},
+	{"Other spellings", addGuards},
+	{"Other spellings", rejectAmbiguousPath},
+	{"Other spellings", mergeLeadingSlashes},
 	{"Path headers", removePathHeaders},
 }
 
@@ -45,58 +44,65 @@ func explain(m model, released, current outcome) (used []string, unlisted string
 	return used, cmp.Diff(want, current, cmpopts.EquateEmpty())
 }
 
+// compareOrdinary returns the difference for an ordinary request, which no correction explains. Only
+// a route with loose: true for another method hands it back to its exact route.
+func compareOrdinary(m model, released, current outcome) string {
+	released.Remaining, current.Remaining = "", ""
+	return cmp.Diff(keepExactRoute(m, released, current), current, cmpopts.EquateEmpty())
+}
+
 // hidesCorrection reports whether a correction may change what a request counts, although it has
 // the outcome o in both binaries.
 func hidesCorrection(m model, o outcome) bool {
 	switch o.Status {
 	case http.StatusOK, http.StatusForbidden, http.StatusTooManyRequests:
 		return m.mayGainBuckets()
-	case http.StatusBadRequest:
-		// These reasons come before that of the release, and count in noria_check_errors_total
-		return m.hasFragment || m.entry == auth && backslashAfterTwoSeparators.MatchString(m.path)
 	}
 	return false
 }
 
 func isSame(a, b outcome) bool { return cmp.Equal(a, b, cmpopts.EquateEmpty()) }
 
-// addLooseGuards lets a request that has met the guards of one loose match meet those of all its
-// routes. Another route may serve it only if that is more specific.
-func addLooseGuards(m model, o, current outcome) outcome {
-	g := m.routing()
-	wasEnforced := func(r reading) bool {
-		return m.explains(o, r) && (o.Forwarded.Route == "" || o.Forwarded.Route == r.Name)
-	}
-	wasAmbiguous := o.Status == http.StatusBadRequest && m.wasAmbiguousForOtherHost()
-	switch {
-	case !wasAmbiguous && (len(g.loose)+len(g.displaced) == 0 || !slices.ContainsFunc(m.formerReadings(g), wasEnforced)):
-		return o
-	case g.isUnrouted:
-		return outcome{Status: http.StatusNotFound}
-	}
-	if o.Status != http.StatusOK && (len(g.displaced) > 0 || wasAmbiguous) {
-		o.Forwarded = current.Forwarded // only a route for a more specific host can admit what was rejected
-	}
-	if serving := m.servingRoutes(g); o.Forwarded.Route != "" && serving.named(o.Forwarded.Route) == nil {
-		o.Forwarded.Route = serving[0].Name
-		if serving.named(current.Forwarded.Route) != nil {
-			o.Forwarded.Route = current.Forwarded.Route
+// passForeignCredentials admits what the release has rejected only for credentials that no route needs.
+func passForeignCredentials(m model, o, current outcome) outcome {
+	if readings := m.routing().all(); o.Status == http.StatusUnauthorized && m.hasForeignCredentials() && !usesIdentity(readings) {
+		o = m.enforce(o, readings)
+		if o.Status == http.StatusOK && current.Forwarded.Header.Get("Authorization") == m.header.Get("Authorization") {
+			o.Forwarded = current.Forwarded // the release has forwarded nothing to compare it with
 		}
 	}
-	return m.enforce(o, g.own())
+	return o
 }
 
-// addOverrideGuards adds the guards of the loose routes that a method override matches, and rejects
-// conflicting overrides on a loose route's path. The serving route stays.
-func addOverrideGuards(m model, o, _ outcome) outcome {
-	switch g := m.routing(); {
-	case g.isUnrouted || !m.explains(o, g.own()...):
+// keepExactRoute lets the exact route serve a method that the release's loose route does not list,
+// unless another loose route lists it.
+func keepExactRoute(m model, o, current outcome) outcome {
+	g, served := m.routing(), m.routes.named(o.Forwarded.Route)
+	if served == nil || len(g.exact) == 0 || !served.isLoose() || served.methodRank(m.method) > 0 {
 		return o
-	case g.hasConflictingOverrides:
-		return outcome{Status: http.StatusBadRequest}
-	default:
-		return m.enforce(o, g.all())
 	}
+	o.Forwarded.Route = g.exact[0].Name
+	if slices.ContainsFunc(g.loose, func(r reading) bool {
+		return r.isLoose() && r.methodRank(m.method) > 0 && r.Name == current.Forwarded.Route
+	}) {
+		o.Forwarded.Route = current.Forwarded.Route
+	}
+	return o
+}
+
+// addGuards adds the guards that other spellings and method overrides meet. The serving route stays.
+func addGuards(m model, o, current outcome) outcome {
+	old := m.asReleased()
+	before, g := old.routing(), m.routing()
+	switch {
+	case g.isUnrouted || g.hasConflictingOverrides:
+		return o
+	case before.hasConflictingOverrides && o.Status == http.StatusBadRequest: // the loose route is on another host
+		o.Forwarded = current.Forwarded
+	case !old.explains(o, before.all()...) && !m.explains(o, g.all()...):
+		return o
+	}
+	return m.enforce(o, g.all())
 }
 
 // explains reports whether o has the status and charges that the guards of the readings give.
@@ -116,55 +122,32 @@ func (m model) enforce(o outcome, readings []reading) outcome {
 	return o
 }
 
-// rejectAmbiguousPath allows a 400 if dot segments or encoded separators change any of the routes,
-// and at /v1/auth for a fragment.
+// rejectAmbiguousPath allows a 400 if dot segments or encoded separators change any of the routes.
 func rejectAmbiguousPath(m model, o, current outcome) outcome {
-	if current.Status == http.StatusBadRequest && (m.hasFragment || m.isAmbiguous()) {
+	if current.Status == http.StatusBadRequest && m.isAmbiguous() {
 		return outcome{Status: http.StatusBadRequest}
 	}
 	return o
 }
-
-var backslashAfterTwoSeparators = regexp.MustCompile(`^/(\\|/.*\\)`)
 
 // mergeLeadingSlashes merges them at the gateway, and allows a 400 at /v1/auth, if the second reading has a guard of its own.
 func mergeLeadingSlashes(m model, o, current outcome) outcome {
 	switch {
 	case m.entry == gateway && strings.HasPrefix(o.Forwarded.Target, "//") && m.hasGuardedSecondReading():
 		o.Forwarded.Target = "/" + strings.TrimLeft(o.Forwarded.Target, "/")
-	case m.named != nil && current.Status == http.StatusBadRequest &&
-		(m.hasGuardedSecondReading() || backslashAfterTwoSeparators.MatchString(m.path)):
+	case m.named != nil && current.Status == http.StatusBadRequest && m.hasGuardedSecondReading():
 		return outcome{Status: http.StatusBadRequest}
 	}
 	return o
 }
 
-// normalizeHost forwards the Host in lower case, and on a route with hosts without a trailing dot
-// or second port. X-Forwarded-Host repeats it.
-func normalizeHost(m model, o, _ outcome) outcome {
-	f, g := &o.Forwarded, m.routing()
-	if f.Method == "" || g.isUnrouted {
-		return o
-	}
-	normalize := func(host string) string {
-		parts := strings.Split(strings.ToLower(host), ":")
-		if m.servingRoutes(g)[0].host != "" {
-			parts[0], parts = strings.TrimSuffix(parts[0], "."), parts[:min(len(parts), 2)]
-		}
-		return strings.Join(parts, ":")
-	}
-	f.Host, f.Header = normalize(f.Host), f.Header.Clone()
-	f.Header.Set("X-Forwarded-Host", normalize(f.Header.Get("X-Forwarded-Host")))
-	return o
-}
-
-// removePathHeaders removes SCRIPT_NAME and PATH_INFO at the gateway, and rejects them at /v1/auth.
+// removePathHeaders removes a trusted proxy's path headers at the gateway, and rejects them at /v1/auth.
 func removePathHeaders(m model, o, _ outcome) outcome {
-	if m.named != nil && m.header.Get("Script-Name")+m.header.Get("Path-Info") != "" {
+	if m.named != nil && m.hasPathHeader() {
 		return outcome{Status: http.StatusBadRequest}
 	}
 	o.Forwarded.Header = o.Forwarded.Header.Clone()
-	for _, name := range []string{"SCRIPT_NAME", "Script-Name", "PATH_INFO", "Path-Info"} {
+	for _, name := range append(pathHeaders, "X_Original_URL") {
 		o.Forwarded.Header.Del(name)
 	}
 	return o

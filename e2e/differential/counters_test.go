@@ -38,7 +38,7 @@ func nameOf(series string) string {
 
 func (s *server) counters() counters {
 	status, text, err := harness.Get(s.t.Context(), s.node.Addr.Admin, "/metrics")
-	c := parseCounters(strings.ReplaceAll(text, `"`+strings.TrimPrefix(s.upstream, "http://")+`"`, `""`)) // its port is random
+	c := parseCounters(strings.ReplaceAll(text, strings.TrimPrefix(s.upstream, "http://127.0.0.1")+`"`, `"`)) // its port is random
 	if err != nil || status != http.StatusOK || len(c) == 0 {
 		s.t.Fatalf("read the metrics: status %d, %d counters, %v", status, len(c), err)
 	}

@@ -2,7 +2,7 @@
 // policies and requests. A different status, charge, forwarded request or counter fails the test,
 // unless the table of corrections allows it.
 //
-// After a release, set lastRelease and guideSection, and empty that table.
+// After a release, set lastRelease, and empty that table.
 package differential
 
 import (
@@ -21,10 +21,7 @@ import (
 	"github.com/noriahq/noria/e2e/internal/bypass"
 )
 
-const (
-	lastRelease  = "39e4be8fe67c48f2b73a54667ec8080e5c922cb6"
-	guideSection = "From preview 6" // the part of the upgrade guide that lists the corrections
-)
+const lastRelease = "d8c31b6a8c1498a7fce3e4ddc475d598dd8ae427"
 
 // maxFindings ends the comparison at an entry point.
 const maxFindings = 10
@@ -55,7 +52,7 @@ func compareWithRelease(t *testing.T, policies, requestsPerPolicy, siteRequests 
 	released, current := harness.BuildCommit(t, lastRelease), harness.Build(t)
 	var workloads []workload
 	for n := range policies {
-		c, err := bypass.Generate(*seed, n, requestsPerPolicy)
+		c, err := bypass.Generate(*seed, n, requestsPerPolicy, func(r *bypass.Route) { r.IsClosed = false }) // the release lacks that field
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -64,6 +61,8 @@ func compareWithRelease(t *testing.T, policies, requestsPerPolicy, siteRequests 
 	workloads = append(workloads, workload{"the site", site{}, bypass.SiteRequests(*seed, siteRequests)},
 		workload{"the examples", examplePolicy, []bypass.Request{ // what is generated rarely or never
 			request("GET /docs/../a?_method=DELETE"), request("GET /", "PATH_INFO: /shop"), request("GET /a/../b"), request("GET //a/b"),
+			withKey(request("GET /MEMBERS")), withBody(withKey(request("PUT /shop/orders"))), request("GET //a/MEMBERS"), request("GET /a/../MEMBERS/../b"),
+			request("GET /a", "X-Original-URL: /shop"), request("GET /a", "Authorization: Basic c2VjcmV0"),
 		}})
 
 	counts := map[entryPoint]map[string]int{gateway: {}, auth: {}}
@@ -79,6 +78,9 @@ func compareWithRelease(t *testing.T, policies, requestsPerPolicy, siteRequests 
 	})
 	if t.Failed() || len(counts[gateway]) == 0 || len(counts[auth]) == 0 {
 		return // not all requests were sent
+	}
+	if counts[gateway]["ordinary"] == 0 || counts[auth]["ordinary"] == 0 {
+		t.Error("no request was ordinary")
 	}
 	for _, c := range corrections {
 		if counts[gateway][c.name]+counts[auth][c.name] == 0 {
@@ -163,6 +165,12 @@ func (c *comparison) compareRequest(m model, r bypass.Request) string {
 	c.counts["all"]++
 	released, current := c.first.send(r)
 	used, unlisted := explain(m, released, current)
+	if m.isOrdinary() {
+		c.counts["ordinary"]++
+		if diff := compareOrdinary(m, released, current); diff != "" {
+			return "an ordinary request differs (-released +current):\n" + diff
+		}
+	}
 	if unlisted != "" {
 		return fmt.Sprintf("released: %+v\ncurrent:  %+v\nafter the corrections %q (-allowed +current):\n%s", released, current, used, unlisted)
 	}
@@ -179,17 +187,15 @@ func (c *comparison) compareRequest(m model, r bypass.Request) string {
 	return ""
 }
 
-// The upgrade guide has a table row for each correction, which begins with a link of its name.
-func TestUpgradeGuideListsCorrections(t *testing.T) {
-	guide, err := os.ReadFile("../../docs/tasks/upgrading.md")
+// The changelog's table has a row for each correction, which begins with a link of its name.
+func TestChangelogListsCorrections(t *testing.T) {
+	changelog, err := os.ReadFile("../../CHANGELOG.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, _ := strings.Cut(string(guide), "# "+guideSection)
-	section, _, _ = strings.Cut(section, "\n#")
 	for _, c := range corrections {
-		if !strings.Contains(section, "\n| ["+c.name+"](") {
-			t.Errorf("the upgrade guide has no row [%s](...) under %q", c.name, guideSection)
+		if !strings.Contains(string(changelog), "\n| ["+c.name+"](") {
+			t.Errorf("the changelog has no row [%s](...)", c.name)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/http"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -19,7 +20,7 @@ const (
 type bucket struct{ limit, key string }
 
 func (b bucket) needsKey() bool {
-	return slices.Contains([]string{"members", "staff", "admins", "deletes", "drafts", "outside"}, b.limit)
+	return slices.Contains([]string{"members", "staff", "admins", "deletes", "drafts", "new", "outside"}, b.limit)
 }
 
 var adminPath = regexp.MustCompile(`(?i)^/api/admin`)
@@ -32,6 +33,8 @@ func (r reading) bucketOf(limit string) (b bucket, applies bool) {
 		return b, r.method == "DELETE"
 	case "drafts":
 		return b, strings.Contains(strings.ToLower(path), "drafts")
+	case "new":
+		return b, path == "/shop/orders/new" || len(r.segments) > 1 && strings.Split(r.segments[1], ";")[0] == "me"
 	case "outside":
 		return b, !strings.HasPrefix(path, "/docs/")
 	case "admins":
@@ -46,6 +49,18 @@ func (r reading) bucketOf(limit string) (b bucket, applies bool) {
 	return b, true
 }
 
+var conditionPaths = regexp.MustCompile(`(?i)^/shop/orders/new(\.\w+)?$|^/[^/]+/me(\.\w+$|/|$)`)
+
+// asConditionsExpect returns r without what lenient servers ignore, and in the spelling of the limit "new".
+func (r reading) asConditionsExpect() reading {
+	all := lenientSegments((&url.URL{Path: "/" + strings.Join(r.segments, "/")}).EscapedPath())
+	path := conditionPaths.ReplaceAllStringFunc("/"+strings.Join(all[len(all)-1], "/"), func(s string) string {
+		return strings.TrimSuffix(strings.ToLower(s), ".json")
+	})
+	r.segments = split(path)
+	return r
+}
+
 // buckets returns each bucket of the readings once. On one route and for one method, only the first
 // reading to which a limit applies has a bucket.
 func (m model) buckets(readings ...reading) (all []bucket) {
@@ -56,7 +71,11 @@ func (m model) buckets(readings ...reading) (all []bucket) {
 		}
 		for _, limit := range r.Limits {
 			id := fmt.Sprint(r.Name, " ", r.method, " ", limit)
-			if b, applies := r.bucketOf(limit); applies && !seen[id] {
+			b, applies := r.bucketOf(limit)
+			if !applies && !m.isReleased && !r.isStrict() {
+				b, applies = r.asConditionsExpect().bucketOf(limit)
+			}
+			if applies && !seen[id] {
 				all, seen[id] = append(all, b), true
 			}
 		}
@@ -78,7 +97,7 @@ func (m model) decide(readings ...reading) (status int, charged []string) {
 	switch {
 	case m.hasBody && m.limitsBody(readings):
 		return http.StatusRequestEntityTooLarge, nil
-	case !m.isPreflight() && (key == "wrong" || m.header.Get("Authorization") != "" || key == "" && slices.ContainsFunc(buckets, bucket.needsKey)):
+	case !m.isPreflight() && (m.hasForeignCredentials() && (m.isReleased || usesIdentity(readings)) || key == "" && slices.ContainsFunc(buckets, bucket.needsKey)):
 		return http.StatusUnauthorized, nil
 	case slices.Contains(charged, closedLimit):
 		return map[entryPoint]int{gateway: http.StatusForbidden, auth: http.StatusTooManyRequests}[m.entry], nil
@@ -88,24 +107,19 @@ func (m model) decide(readings ...reading) (status int, charged []string) {
 	return http.StatusOK, charged
 }
 
-// formerReadings returns the readings of which the release has enforced only one: a loose match if
-// there is any, and at /v1/auth only one that is narrower than the named route.
-func (m model) formerReadings(g routing) (all []reading) {
-	for _, r := range slices.Concat(g.loose, g.displaced) {
-		if m.named != nil && !m.survivesProxy(r.route) {
-			r = reading{m.named, m.method, exactSegments(m.path)}
-		}
-		all = append(all, r)
-	}
-	if len(g.loose) == 0 {
-		all = append(all, g.exact...)
-	}
-	return all
+func (m model) hasForeignCredentials() bool {
+	return m.header.Get("X-Api-Key") == "wrong" || m.header.Get("Authorization") != ""
+}
+
+func usesIdentity(readings []reading) bool {
+	return slices.ContainsFunc(readings, func(r reading) bool {
+		return len(r.IdentityHeaders) > 0 || slices.ContainsFunc(r.Limits, func(name string) bool { return bucket{limit: name}.needsKey() })
+	})
 }
 
 // mayGainBuckets reports whether the request may meet other buckets than in the release. Its
 // response need not show that, because a denial names only one limit, and no response names a key.
 func (m model) mayGainBuckets() bool {
-	g := m.routing()
-	return slices.ContainsFunc(m.formerReadings(g), func(r reading) bool { return !slices.Equal(m.buckets(r), m.buckets(g.all()...)) })
+	old := m.asReleased()
+	return !slices.Equal(old.buckets(old.routing().all()...), m.buckets(m.routing().all()...))
 }

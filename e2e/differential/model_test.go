@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -16,12 +17,14 @@ type model struct {
 	routes routes
 	named  *route // the route that the proxy names at /v1/auth
 
+	isReleased bool // it has the rules of the last release
+
 	host, method string // as routes match them
 	path         string // as it is sent
 	header       http.Header
 	query        url.Values
 	hasBody      bool
-	hasFragment  bool // a proxy has passed one on after the path
+	formMethods  []string // the overrides near the beginning of its form
 }
 
 func newModel(entry entryPoint, p bypass.Policy, rs routes, r bypass.Request) model {
@@ -35,8 +38,9 @@ func newModel(entry entryPoint, p bypass.Policy, rs routes, r bypass.Request) mo
 	if entry == auth {
 		m.named = rs.named(p.RouteAtProxy(r))
 		m.hasBody = !slices.Contains([]string{"GET", "HEAD", "OPTIONS"}, m.method) // a subrequest does not tell
-		target, _, m.hasFragment = strings.Cut(target, "#")
-		m.hasFragment = m.hasFragment && !strings.Contains(target, "?")
+		target, _, _ = strings.Cut(target, "#")
+	} else {
+		m.formMethods = r.FormMethods()
 	}
 	if u, err := url.ParseRequestURI(target); err == nil {
 		m.host, m.path, m.query = cmp.Or(u.Host, r.Host), cmp.Or(u.RawPath, u.EscapedPath()), u.Query()
@@ -45,6 +49,14 @@ func newModel(entry entryPoint, p bypass.Policy, rs routes, r bypass.Request) mo
 	m.host = strings.TrimSuffix(m.host, ".")
 	return m
 }
+
+func (m model) asReleased() model {
+	m.isReleased, m.formMethods = true, nil
+	return m
+}
+
+// guardsSpellings reports whether r's guards also apply to other spellings and method overrides.
+func (m model) guardsSpellings(r *route) bool { return r.isLoose() || !r.isStrict() && !m.isReleased }
 
 func (m model) withPath(sent string) model { return m.withTarget(m.host, sent) }
 
@@ -80,9 +92,6 @@ type routing struct {
 	loose      []reading
 	overridden []reading // the loose matches of a method override
 
-	// displaced are the loose matches that lose the request to a route for a more specific host.
-	displaced []reading
-
 	isUnrouted, hasConflictingOverrides bool
 }
 
@@ -98,9 +107,10 @@ func (m model) routing() routing {
 	}
 	announced := m.routingFor(m.announced(), nil)
 	switch {
-	case slices.ContainsFunc(own.loose, listsOptions):
+	case slices.ContainsFunc(own.loose, func(r reading) bool { return r.isLoose() && listsOptions(r) }):
 		own.exact, own.overridden = append(own.exact, announced.own()...), append(own.overridden, announced.overridden...)
 	case !announced.isUnrouted:
+		announced.overridden = append(announced.overridden, slices.DeleteFunc(own.all(), func(r reading) bool { return !listsOptions(r) })...)
 		return announced
 	}
 	return own
@@ -109,46 +119,44 @@ func (m model) routing() routing {
 func (m model) routingFor(method string, header http.Header) (g routing) {
 	segments := exactSegments(m.path)
 	exact := m.routes.exact(m.host, method, segments)
-	g.loose, g.displaced = m.looseMatches(method)
-	if overrides := m.overrides(method, header); len(overrides) == 1 {
-		g.overridden, _ = m.looseMatches(overrides[0])
-	} else if len(overrides) > 1 {
-		g.hasConflictingOverrides = slices.ContainsFunc(m.routes, m.isOnLoosePath)
+	g.loose = m.looseMatches(method, exact)
+	overrides := m.overrides(method, header)
+	g.hasConflictingOverrides = len(overrides) > 1 && slices.ContainsFunc(m.routes, m.isOnLoosePath)
+	if m.isReleased && len(overrides) > 1 {
+		overrides = nil
 	}
-	if m.named != nil && (exact == nil || !m.survivesProxy(exact)) {
-		isReplaced := func(r reading) bool { return !m.survivesProxy(r.route) }
-		exact, g.loose, g.overridden = m.named, slices.DeleteFunc(g.loose, isReplaced), slices.DeleteFunc(g.overridden, isReplaced)
+	overrides = slices.DeleteFunc(append(overrides, m.formMethods...), func(other string) bool { return other == method })
+	for _, other := range overrides {
+		g.overridden = append(g.overridden, m.looseMatches(other, exact)...)
+	}
+	if m.named != nil && exact != m.named && (exact == nil || !exact.isLoose() || !exact.isNarrower(m.named)) {
+		isPlain := m.path == (&url.URL{Path: decode(m.path)}).EscapedPath() && slices.Equal(strings.Split(strings.TrimSuffix(decode(m.path), "/"), "/")[1:], segments)
+		isReplaced := func(r reading) bool { return !m.survivesProxy(r.route) || isPlain && r.route == exact }
+		if exact != nil {
+			g.loose = append(g.loose, reading{exact, method, segments})
+		}
+		g.loose, g.overridden = slices.DeleteFunc(g.loose, isReplaced), slices.DeleteFunc(g.overridden, isReplaced)
+		exact = m.named
+		for _, other := range overrides {
+			if !m.isReleased && !exact.isStrict() {
+				g.overridden = append(g.overridden, reading{exact, other, segments})
+			}
+		}
 	}
 	if exact != nil {
 		g.exact = []reading{{exact, method, segments}}
 	}
-	g.isUnrouted = exact == nil && !slices.ContainsFunc(g.loose, func(r reading) bool { return r.methodRank(method) > 0 })
+	g.isUnrouted = exact == nil && !slices.ContainsFunc(g.loose, func(r reading) bool { return r.isLoose() && r.methodRank(method) > 0 })
 	return g
 }
 
-// servingRoutes returns the most specific loose matches, or else the exact route. Of two with the same
-// host and path, neither is more specific unless it lists the method.
-func (m model) servingRoutes(g routing) (best routes) {
-	if len(g.loose) == 0 {
-		return routes{g.exact[0].route}
-	}
-	compare := func(a, b reading) int {
-		return cmp.Or(a.compare(b.route, m.host), cmp.Compare(rank(a.listsMethod()), rank(b.listsMethod())))
-	}
-	top := slices.MaxFunc(g.loose, compare)
-	for _, r := range g.loose {
-		if compare(r, top) == 0 {
-			best = append(best, r.route)
-		}
-	}
-	return best
+// survivesProxy reports whether r is the route that the proxy names, or a narrower one that guards other spellings.
+func (m model) survivesProxy(r *route) bool {
+	return r == m.named || m.guardsSpellings(r) && r.isNarrower(m.named)
 }
 
-// survivesProxy reports whether r is the route that the proxy names, or a narrower loose one.
-func (m model) survivesProxy(r *route) bool { return r == m.named || r.Loose && r.isNarrower(m.named) }
-
 func (m model) isOnLoosePath(r *route) bool {
-	return r.Loose && slices.ContainsFunc(lenientSegments(m.path), func(segments []string) bool {
+	return r.isLoose() && (m.isReleased || r.hostRank(m.host) > 0) && slices.ContainsFunc(lenientSegments(m.path), func(segments []string) bool {
 		_, ok := r.respell(segments)
 		return ok
 	})
@@ -166,27 +174,25 @@ func (m model) overrides(method string, header http.Header) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.DeleteFunc(methods, func(s string) bool { return s == method }))))
 }
 
-func (m model) looseMatches(method string) (matches, displaced []reading) {
+// looseMatches returns the routes whose guards the request meets if it is read with method. sentTo is
+// its exact route for its own method, or nil.
+func (m model) looseMatches(method string, sentTo *route) (matches []reading) {
 	exact := m.routes.exact(m.host, method, exactSegments(m.path))
 	for _, segments := range lenientSegments(m.path) {
 		for _, r := range m.routes {
 			respelled, ok := r.respell(segments)
 			listed := method
 			if r.methodRank(method) == 0 {
-				listed, ok = r.Methods[0], ok && m.hasBody
+				listed, ok = r.Methods[0], ok && m.hasBody && r.isLoose()
 			}
-			if !ok || !r.Loose || m.routes.exact(m.host, listed, respelled[:len(r.segments)]) != r {
-				continue
-			}
-			switch match := (reading{r, method, m.seenBy(r, respelled)}); {
-			case exact == nil || exact == r || !m.keeps(exact, r, method, segments):
-				matches = append(matches, match)
-			case exact.hostRank(m.host) > r.hostRank(m.host):
-				displaced = append(displaced, match)
+			if ok && m.guardsSpellings(r) && (r.isLoose() || sentTo == nil || r.sharesUpstream(sentTo)) &&
+				m.routes.exact(m.host, listed, respelled[:len(r.segments)]) == r &&
+				(exact == nil || exact == r || !m.keeps(exact, r, method, segments)) {
+				matches = append(matches, reading{r, method, m.seenBy(r, respelled)})
 			}
 		}
 	}
-	return matches, displaced
+	return matches
 }
 
 // keeps reports whether the exact route keeps a request from a loose one, which matches segments.
@@ -201,14 +207,32 @@ func (m model) keeps(exact, loose *route, method string, segments []string) bool
 	return matches && exact.compare(loose, m.host) >= 0
 }
 
-// seenBy returns the path that the limits of a loose route see. Below a literal path, that is in
-// lower case unless the request spells the route's part exactly.
+// seenBy returns the path that the limits of a route see. With loose: true, that is in lower case below
+// a literal path, unless the request spells the route's part exactly.
 func (m model) seenBy(r *route, respelled []string) []string {
-	if r.hasParams() {
+	if sent := exactSegments(m.path); !r.isLoose() && r.hasPath(sent) {
+		return sent
+	}
+	if r.hasParams() || !r.isLoose() {
 		return respelled
 	}
 	if sent := exactSegments(m.path); len(r.segments) > 0 && r.hasPath(sent) {
 		return exactSegments(url.PathEscape(strings.ReplaceAll(strings.Join(sent, "/"), `\`, "/")))
 	}
 	return split(strings.ToLower(strings.Join(respelled, "/")))
+}
+
+var ordinaryPath = regexp.MustCompile(`^(/[a-z0-9]+)*/?$`)
+
+// isOrdinary reports whether the request has the valid key, an exact path, and nothing that changes its path or method.
+func (m model) isOrdinary() bool {
+	return m.path != "" && ordinaryPath.MatchString(m.path) && m.header.Get("X-Api-Key") == bypass.APIKey &&
+		len(m.overrides(m.method, m.header))+len(m.formMethods) == 0 && !m.hasPathHeader()
+}
+
+// pathHeaders are those that the release has passed on from a trusted proxy.
+var pathHeaders = []string{"X-Original-Url", "X-Rewrite-Url"}
+
+func (m model) hasPathHeader() bool {
+	return slices.ContainsFunc(pathHeaders, func(name string) bool { return m.header.Get(name) != "" })
 }

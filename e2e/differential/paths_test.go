@@ -114,17 +114,6 @@ func (m model) isAmbiguous() bool {
 	return differs(unsplitSpellings(m.path), model.describeParams)
 }
 
-// wasAmbiguousForOtherHost reports whether dot segments or separators matter only to a loose route
-// that loses the request to a route for a more specific host.
-func (m model) wasAmbiguousForOtherHost() bool {
-	spellings := unsplitSpellings(m.path)
-	if hasDotSegment(m.path) {
-		spellings = dotSpellings(m.path)
-	}
-	isDisplaced := func(s string) bool { return len(m.withPath(s).routing().displaced) > 0 }
-	return len(spellings) > 1 && slices.ContainsFunc(spellings, isDisplaced) && !m.isAmbiguous()
-}
-
 // describeParams returns "" unless the request has a route with parameters.
 func (m model) describeParams() (text string) {
 	for _, r := range m.routing().all() {

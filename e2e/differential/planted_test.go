@@ -12,9 +12,12 @@ import (
 var examplePolicy = bypass.GeneratedPolicy{Routes: []bypass.Route{
 	{Name: "site", Path: "/"},
 	{Name: "shop", Path: "/shop", Limits: []string{"visits"}},
-	{Name: "order", Path: "/shop/orders", Methods: []string{"POST"}, Loose: true},
-	{Name: "purge", Path: "/docs", Methods: []string{"DELETE"}, Loose: true, Limits: []string{"members"}},
-	{Name: "api", Path: "/members", Hosts: []string{"api.test"}},
+	{Name: "order", Path: "/shop/orders", Methods: []string{"POST"}, Loose: "true"},
+	{Name: "purge", Path: "/docs", Methods: []string{"DELETE"}, Loose: "true", Limits: []string{"members"}},
+	{Name: "api", Path: "/members", Limits: []string{"staff"}},
+	{Name: "strict", Path: "/strict", Loose: "false", Limits: []string{"staff"}},
+	{Name: "other", Path: "/other", IsElsewhere: true, Limits: []string{"staff"}},
+	{Name: "remove", Path: "/remove", Methods: []string{"DELETE"}, Limits: []string{"staff"}},
 }}
 
 // Each correction allows its own difference, and none of those that are planted next to it.
@@ -28,13 +31,10 @@ func TestPlantedDifferences(t *testing.T) {
 	}
 	with := func(o outcome, name, value string) outcome {
 		o.Forwarded.Header = o.Forwarded.Header.Clone()
-		if name == "Host" {
-			o.Forwarded.Host, name = value, "X-Forwarded-Host"
-		}
 		o.Forwarded.Header.Set(name, value)
 		return o
 	}
-	home, members, loose := served("site", "/"), served("api", "/members"), served("order", "/shop/ORDERS")
+	home, shop, put := served("site", "/"), served("site", "/SHOP"), withBody(request("PUT /shop/orders"))
 	const unlisted = ""
 	for name, c := range map[string]struct {
 		entry             entryPoint
@@ -48,32 +48,37 @@ func TestPlantedDifferences(t *testing.T) {
 		"another path":    {gateway, request("GET /a//b"), served("site", "/a//b"), served("site", "/a/b"), unlisted},
 		"a lost header":   {gateway, request("GET /", "Cookie: a"), with(home, "Cookie", "a"), home, unlisted},
 
-		"the exact route's limit": {gateway, request("POST /shop/ORDERS"), loose, served("order", "/shop/ORDERS", "visits"), "Loose routes"},
-		"that limit twice":        {gateway, request("POST /shop/ORDERS"), loose, served("order", "/shop/ORDERS", "visits", "visits"), unlisted},
-		"another route's guard":   {gateway, request("POST /shop/ORDERS"), loose, rejected(401), unlisted},
-		"the exact route serves":  {gateway, request("POST /shop/ORDERS"), loose, served("shop", "/shop/ORDERS", "visits"), unlisted},
-		"a respelled path":        {gateway, request("POST /shop/ORDERS"), loose, served("order", "/shop/orders", "visits"), unlisted},
+		"a spelling's limit":      {gateway, request("GET /SHOP"), shop, served("site", "/SHOP", "visits"), "Other spellings"},
+		"that limit twice":        {gateway, request("GET /SHOP"), shop, served("site", "/SHOP", "visits", "visits"), unlisted},
+		"another route's guard":   {gateway, request("GET /SHOP"), shop, rejected(401), unlisted},
+		"the other route serves":  {gateway, request("GET /SHOP"), shop, served("shop", "/SHOP", "visits"), unlisted},
+		"a respelled path":        {gateway, request("GET /SHOP"), shop, served("site", "/shop", "visits"), unlisted},
+		"a strict route's guard":  {gateway, request("GET /STRICT"), served("site", "/STRICT"), rejected(401), unlisted},
+		"another upstream's":      {gateway, request("GET /OTHER"), served("site", "/OTHER"), rejected(401), unlisted},
 		"a broader route's limit": {auth, request("POST /shop/orders"), ok, outcome{Status: 200, Charged: []string{"visits"}}, unlisted},
 		"a lost loose guard":      {auth, request("DELETE /DOCS"), rejected(401), ok, unlisted},
 
-		"an override's guard":       {auth, request("GET /docs?_method=DELETE"), ok, rejected(401), "Method overrides"},
-		"another method's guard":    {auth, request("GET /docs?_method=PUT"), ok, rejected(401), unlisted},
-		"a conflict":                {auth, request("GET /docs", "X-HTTP-Method: PUT, DELETE"), ok, rejected(400), "Method overrides"},
-		"a conflict on other paths": {auth, request("GET /", "X-HTTP-Method: PUT, DELETE"), ok, rejected(400), unlisted},
+		"an override's guard":    {auth, request("GET /remove?_method=DELETE"), ok, rejected(401), "Other spellings"},
+		"another method's guard": {auth, request("GET /remove?_method=PUT"), ok, rejected(401), unlisted},
+		"a POST meets DELETE's":  {gateway, withBody(request("POST /remove")), served("site", "/remove"), rejected(401), unlisted},
+		"a new conflict":         {auth, request("GET /", "X-HTTP-Method: PUT, DELETE"), ok, rejected(400), unlisted},
 
-		"merged before a guard": {gateway, request("GET //a/shop"), served("site", "//a/shop"), served("site", "/a/shop"), "Leading slashes"},
+		"the exact route serves": {gateway, put, served("order", "/", "visits"), served("shop", "/", "visits"), "Loose routes"},
+		"a third route serves":   {gateway, put, served("order", "/", "visits"), served("site", "/", "visits"), unlisted},
+		"a listed method moves":  {gateway, request("POST /shop/ORDERS"), served("order", "/", "visits"), served("shop", "/", "visits"), unlisted},
+
+		"a login on an open route": {auth, request("GET /", "Authorization: x"), rejected(401), ok, "Foreign credentials"},
+		"one on a route with keys": {auth, request("GET /members", "Authorization: x"), rejected(401), ok, unlisted},
+
+		"merged before a guard": {gateway, request("GET //a/SHOP"), served("site", "//a/SHOP"), served("site", "/a/SHOP"), "Other spellings"},
 		"merged without one":    {gateway, request("GET //a/b"), served("site", "//a/b"), served("site", "/a/b"), unlisted},
-		"slashes rejected":      {auth, request("GET //a/shop"), ok, rejected(400), "Leading slashes"},
+		"slashes rejected":      {auth, request("GET //a/SHOP"), ok, rejected(400), "Other spellings"},
 		"harmless ones too":     {auth, request("GET //a/b"), ok, rejected(400), unlisted},
 
-		"a dot with hosts":    {gateway, request("GET /members"), with(members, "Host", "API.test."), members, "Hosts"},
-		"a dot without hosts": {gateway, request("GET /"), with(home, "Host", "api.test."), home, unlisted},
-		"a lost port":         {gateway, request("GET /members"), with(members, "Host", "api.test:80"), members, unlisted},
+		"a path header removed":  {gateway, request("GET /", "X-Rewrite-URL: /a"), with(home, "X-Rewrite-URL", "/a"), home, "Path headers"},
+		"a path header rejected": {gateway, request("GET /", "X-Rewrite-URL: /a"), with(home, "X-Rewrite-URL", "/a"), rejected(400), unlisted},
 
-		"SCRIPT_NAME removed":  {gateway, request("GET /", "SCRIPT_NAME: /a"), with(home, "SCRIPT_NAME", "/a"), home, "Path headers"},
-		"SCRIPT_NAME rejected": {gateway, request("GET /", "SCRIPT_NAME: /a"), with(home, "SCRIPT_NAME", "/a"), rejected(400), unlisted},
-
-		"dots that change a route": {auth, request("GET /docs/../a?_method=DELETE"), ok, rejected(400), "Ambiguous paths"},
+		"dots that change a route": {auth, request("GET /SHOP/../a"), ok, rejected(400), "Other spellings"},
 		"dots that change none":    {auth, request("GET /a/../b"), ok, rejected(400), unlisted},
 		"dots admitted":            {auth, request("GET /shop/../a"), rejected(400), ok, unlisted},
 	} {

@@ -18,11 +18,22 @@ type route struct {
 	Hosts   any // one host, alone or in a list
 	Methods []string
 	Limits  []string
-	Loose   bool
-	MaxBody int `yaml:"max_body"`
+	Loose   *bool // nil for the default
+	MaxBody int   `yaml:"max_body"`
+
+	Upstreams       []string
+	UpstreamPath    string            `yaml:"upstream_path"`
+	IdentityHeaders map[string]string `yaml:"identity_headers"`
 
 	host     string
 	segments []string
+}
+
+func (r *route) isLoose() bool  { return r.Loose != nil && *r.Loose }
+func (r *route) isStrict() bool { return r.Loose != nil && !*r.Loose }
+
+func (r *route) sharesUpstream(o *route) bool {
+	return slices.Equal(r.Upstreams, o.Upstreams) && r.UpstreamPath == o.UpstreamPath
 }
 
 type routes []*route
@@ -30,7 +41,7 @@ type routes []*route
 // routesOf reads the routes that p has at an entry point.
 func routesOf(p bypass.Policy, entry entryPoint) (routes, error) {
 	var file struct{ Routes map[string]*route }
-	if err := yaml.Unmarshal([]byte(p.Text("keys.yaml", map[entryPoint]string{gateway: "http://app"}[entry])), &file); err != nil {
+	if err := yaml.Unmarshal([]byte(p.Text("keys.yaml", map[entryPoint]string{gateway: "http://127.0.0.1"}[entry])), &file); err != nil {
 		return nil, err
 	}
 	var all routes
@@ -53,7 +64,7 @@ func (rs routes) named(name string) *route {
 	return nil
 }
 
-// exact returns the route that a request has if no route is loose, or nil.
+// exact returns the route that a request has if every route is strict, or nil.
 func (rs routes) exact(host, method string, segments []string) (best *route) {
 	for _, r := range rs {
 		if r.hostRank(host) == 0 || r.methodRank(method) == 0 || !r.hasPath(segments) {
@@ -121,7 +132,7 @@ func (r *route) respell(segments []string) (respelled []string, ok bool) {
 		case isParam(want):
 		case got == want:
 			respelled[i] = want
-		case i == len(r.segments)-1 && strings.HasPrefix(got, want+"."):
+		case i == len(r.segments)-1 && strings.HasPrefix(got, want+".") && (r.isLoose() || i == len(segments)-1):
 			return append(respelled[:i], want), true
 		default:
 			return nil, false

@@ -85,6 +85,16 @@ func request(line string, headers ...string) bypass.Request {
 	return bypass.Request{Method: method, Target: target, Host: "api.test", Headers: append(headers, "X-Forwarded-For: 192.0.2.1")}
 }
 
+func withKey(r bypass.Request) bypass.Request {
+	r.Headers = append(r.Headers, "X-Api-Key: "+bypass.APIKey)
+	return r
+}
+
+func withBody(r bypass.Request) bypass.Request {
+	r.Body, r.Headers = "payload", append(r.Headers, "Content-Length: 7")
+	return r
+}
+
 func (s *server) write(name, text string) {
 	if err := os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600); err != nil {
 		s.t.Fatal(err)
