@@ -42,6 +42,43 @@ func IsID(name string) bool {
 	return name == "identity.id" || name == "identity.namesake"
 }
 
+// FallsBack reports whether a request may lack the policy key part with the given name. The
+// caller's ID then takes its place, or the client address if the caller is anonymous.
+func FallsBack(name string) bool {
+	switch source, _, _ := strings.Cut(name, "."); source {
+	case "identity":
+		return name != Tier
+	case "header", "query", "cookie", "segment", "param":
+		return true
+	}
+	return false
+}
+
+// Marks of a caller's ID in place of a missing value: 4:team3=ann. Each form has its own mark,
+// because a key of the greatest length has no room for an extra part.
+const (
+	MarkID           = '='
+	MarkIDHash       = '+'
+	MarkNamesake     = '~'
+	MarkNamesakeHash = '^'
+)
+
+// IDName returns the name of a part whose mark says that it has a caller's ID in place of a missing
+// value. It returns "" for other marks.
+func IDName(mark byte) string {
+	switch mark {
+	case MarkID:
+		return "identity.id"
+	case MarkIDHash:
+		return "identity.id.sha256"
+	case MarkNamesake:
+		return "identity.namesake"
+	case MarkNamesakeHash:
+		return "identity.namesake.sha256"
+	}
+	return ""
+}
+
 // MarkMoney is the mark of the limit's name in the keys of a limit that counts money: 4$team4:acme.
 const MarkMoney = '$'
 

@@ -30,7 +30,10 @@ func Show(key string) string {
 	return quoteIfNeeded(name) + ": " + strings.Join(words, between)
 }
 
-const hashPrefixLen = 8
+const (
+	hashPrefixLen  = 8
+	namesakeSuffix = " (namesake)" // a caller whose ID collides with an API key's
+)
 
 // showValues formats the parts of a policy key.
 func showValues(parts string) (words []string, ok bool) {
@@ -39,16 +42,23 @@ func showValues(parts string) (words []string, ok bool) {
 		mark, text, rest, ok := Cut(parts)
 		var word string
 		parts = rest
+		if mark == MarkNamesake || mark == MarkNamesakeHash {
+			suffix = namesakeSuffix
+		}
 		switch {
 		case !ok:
 			return nil, false
 		case mark == '!' && text == "" && rest != "":
-			suffix = " (namesake)" // a caller whose ID collides with an API key's
+			suffix = namesakeSuffix
 			continue
 		case mark == ':':
 			word = quoteIfNeeded(text)
 		case mark == '#' && len(text) > hashPrefixLen:
 			word = quoteIfNeeded("#" + text[:hashPrefixLen])
+		case mark == MarkID, mark == MarkNamesake:
+			word = "(caller " + quoteIfNeeded(text) + ")"
+		case (mark == MarkIDHash || mark == MarkNamesakeHash) && len(text) > hashPrefixLen:
+			word = "(caller " + quoteIfNeeded("#"+text[:hashPrefixLen]) + ")"
 		case mark == '@':
 			word = "(address " + quoteIfNeeded(text) + ")"
 		case mark == '-' && text == "":

@@ -18,6 +18,10 @@ func TestShow(t *testing.T) {
 		"4$team4:acme":          "team: acme",
 		"4:user0!3:ann2:de":     "user: ann (namesake) / de",
 		"4:user11@203.0.113.7":  "user: (address 203.0.113.7)",
+		"4:team3=ann2:de":       "team: (caller ann) / de",
+		"4:team3~ann2:de":       "team: (caller ann) (namesake) / de",
+		"4:team10+0123456789":   "team: (caller #01234567)",
+		"4:team10^0123456789":   "team: (caller #01234567) (namesake)",
 		"4:user0-":              "user: (missing)",
 		"4:user0:":              `user: ""`,
 		"4:user5:a / b":         `user: "a / b"`,
@@ -35,7 +39,7 @@ func TestShow(t *testing.T) {
 
 func TestShowKeepsUnstructuredKeys(t *testing.T) {
 	for _, key := range []string{
-		"", "ann", "user:42", "2:42", "7:ann", "4:user3:anna", "4:user3?ann", "4:user0!", "0:", "rls", "rls#AbAb", "rls4:shop4:user",
+		"", "ann", "user:42", "2:42", "7:ann", "4:user3:anna", "4:user3?ann", "4:user0!", "4:user1+a", "0:", "rls", "rls#AbAb", "rls4:shop4:user",
 	} {
 		if got := keyparts.Show(key); got != key {
 			t.Errorf("Show(%q) = %s, want the key", key, got)

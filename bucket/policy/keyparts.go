@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
@@ -36,8 +37,8 @@ func (l *Limit) appendName(dst []byte) []byte {
 
 // AppendParts appends key's non-constant parts to dst, as substrings. ok is false if key lacks l's parts.
 //
-// Names follow KeyParts, except that a fallback address is client.ip, an ID that collides with an
-// API key's is identity.namesake, and hashed values get the suffix .sha256.
+// Names follow KeyParts, except that a fallback is identity.id or client.ip, an ID that collides
+// with an API key's is identity.namesake, and hashed values get the suffix .sha256. So a name can repeat.
 func (l *Limit) AppendParts(dst []keyparts.Part, key string) (_ []keyparts.Part, ok bool) {
 	if _, _, key, ok = keyparts.Cut(key); !ok {
 		return dst, false
@@ -59,22 +60,37 @@ func (l *Limit) AppendParts(dst []keyparts.Part, key string) (_ []keyparts.Part,
 		case mark == markHash:
 			name += hashedSuffix
 		case mark != markValue:
-			name = attributeNames()[clientIP]
+			name = cmp.Or(keyparts.IDName(mark), attributeNames()[clientIP])
 		}
 		dst = append(dst, keyparts.Part{Name: name, Value: text})
 	}
 	return dst, key == ""
 }
 
-// KeyOf is the inverse of AppendParts, for parts in any order. ok is false if they lack a part of l's key.
+// KeyOf is the inverse of AppendParts, for parts in any order. ok is false if they lack a part of
+// l's key. An ID replaces one missing part each time that it occurs beyond the key's own identity.id.
 func (l *Limit) KeyOf(parts []keyparts.Part) (key string, ok bool) {
+	spareIDs := slices.DeleteFunc(slices.Clone(parts), func(p keyparts.Part) bool { return !keyparts.IsID(p.Name) })
+	if len(spareIDs) > 0 && slices.Contains(l.parts, part{attr: identityID}) {
+		spareIDs = spareIDs[1:]
+	}
 	dst := l.appendName(nil)
 	for _, p := range l.parts {
-		if dst, ok = p.appendFrom(dst, parts); !ok {
+		if dst, ok = p.appendFrom(dst, parts); ok {
+			continue
+		}
+		if len(spareIDs) == 0 || !keyparts.FallsBack(p.source()) {
 			return "", false
 		}
+		dst, spareIDs = appendPart(dst, fallbackMark(spareIDs[0].Name), spareIDs[0].Value), spareIDs[1:]
 	}
 	return string(dst), true
+}
+
+// fallbackMark is the inverse of keyparts.IDName. name must satisfy keyparts.IsID.
+func fallbackMark(name string) byte {
+	marks := []byte{keyparts.MarkID, keyparts.MarkIDHash, keyparts.MarkNamesake, keyparts.MarkNamesakeHash}
+	return marks[slices.IndexFunc(marks, func(mark byte) bool { return keyparts.IDName(mark) == name })]
 }
 
 // appendFrom appends the element of parts that corresponds to p, if any.
@@ -101,9 +117,9 @@ func (p part) appendFrom(dst []byte, parts []keyparts.Part) (_ []byte, ok bool) 
 // accepts AppendParts output. Errors list l's valid parts.
 func (p *Policy) PartOf(l *Limit, name, value string) (keyparts.Part, error) {
 	plain, isHash := strings.CutSuffix(name, hashedSuffix)
-	own, ok := l.partNamed(name)
+	own, ok := p.partNamed(l, name)
 	if !ok && isHash {
-		if own, ok = l.partNamed(plain); ok {
+		if own, ok = p.partNamed(l, plain); ok {
 			if sum, err := base64.RawURLEncoding.DecodeString(value); err != nil || len(sum) != sha256.Size {
 				return keyparts.Part{},
 					fmt.Errorf("%s is %q, expected the hash as shown in listings, or the plain value under %s",
@@ -150,7 +166,7 @@ func (p *Policy) PartOf(l *Limit, name, value string) (keyparts.Part, error) {
 	return keyparts.Part{Name: name, Value: text}, nil
 }
 
-// nameAs returns the AppendParts name for p, the result of partNamed(name).
+// nameAs returns the AppendParts name for p, the result of partNamed.
 func (p part) nameAs(name string) string {
 	if name == collidingIDPart {
 		return name
@@ -158,8 +174,9 @@ func (p part) nameAs(name string) string {
 	return p.source()
 }
 
-// partNamed looks up a key part. client.ip also matches parts that fall back to the address.
-func (l *Limit) partNamed(name string) (_ part, ok bool) {
+// partNamed looks up a part of l's key, or a fallback for one: client.ip, or identity.id if p
+// identifies callers.
+func (p *Policy) partNamed(l *Limit, name string) (_ part, ok bool) {
 	if name == collidingIDPart {
 		name = attributeNames()[identityID]
 	}
@@ -168,18 +185,14 @@ func (l *Limit) partNamed(name string) (_ part, ok bool) {
 		return part{}, false
 	}
 	want.keyFunctions = keyFunctions{}
-	for _, p := range l.parts {
-		if p.source() == want.source() {
-			want.keyFunctions = want.with(p.keyFunctions)
+	for _, own := range l.parts {
+		if own.source() == want.source() {
+			want.keyFunctions, ok = want.with(own.keyFunctions), true
 		}
 	}
-	return want, slices.ContainsFunc(l.parts, func(p part) bool {
-		return p.source() == want.source() || want.attr == clientIP && p.fallsBackToAddress()
-	})
-}
-
-func (p part) fallsBackToAddress() bool {
-	return slices.Contains([]attribute{identityID, identityOrg, identityAttribute, partHeader, partQuery, partCookie, partSegment, partParam}, p.attr)
+	ids := &p.Identities
+	isFallback := want.attr == clientIP || want.attr == identityID && (ids.Keys != nil || ids.JWT != nil || ids.Header != nil)
+	return want, ok || isFallback && slices.ContainsFunc(l.KeyParts(), keyparts.FallsBack)
 }
 
 // clientAddress normalizes an address as in keys.

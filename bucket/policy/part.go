@@ -11,6 +11,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/policy/strict"
 )
 
@@ -203,11 +204,12 @@ func (p part) source() string {
 	}
 }
 
-// A marker after each part's length distinguishes values from their substitutes.
+// A marker after each part's length distinguishes values from their substitutes. Package keyparts
+// has those of a caller's ID.
 const (
 	markValue   = ':' // the value itself
 	markHash    = '#' // its hash
-	markAddress = '@' // the client address, for a missing value
+	markAddress = '@' // the client address, for a value that an anonymous caller lacks
 	markMissing = '-' // both value and address are missing
 
 	markIDCollision = '!' // an empty part before an ID that collides with an API key's
@@ -215,7 +217,7 @@ const (
 
 // appendPart appends value's length, mark and value. Long or non-UTF-8 values are hashed.
 func appendPart(dst []byte, mark byte, value string) []byte {
-	if len(value) > maxPartBytes || !utf8.ValidString(value) {
+	if needsHash(value) {
 		return appendHash(dst, value)
 	}
 	dst = strconv.AppendInt(dst, int64(len(value)), 10)
@@ -223,13 +225,17 @@ func appendPart(dst []byte, mark byte, value string) []byte {
 	return append(dst, value...)
 }
 
-func appendHash(dst []byte, value string) []byte {
+func needsHash(value string) bool { return len(value) > maxPartBytes || !utf8.ValidString(value) }
+
+func appendHash(dst []byte, value string) []byte { return appendMarkedHash(dst, markHash, value) }
+
+func appendMarkedHash(dst []byte, mark byte, value string) []byte {
 	begin := len(dst)
 	dst = append(dst, value...) // dst is scratch space, to avoid an allocation
 	sum := sha256.Sum256(dst[begin:])
 	dst = dst[:begin]
 	dst = strconv.AppendInt(dst, int64(base64.RawURLEncoding.EncodedLen(len(sum))), 10)
-	dst = append(dst, markHash)
+	dst = append(dst, mark)
 	return base64.RawURLEncoding.AppendEncode(dst, sum[:])
 }
 
@@ -273,13 +279,12 @@ func (p part) appendTo(dst []byte, q *request) []byte {
 	}
 }
 
-// appendHeader hashes the value, which may be secret. Missing, empty or repeated headers fall back
-// to the client address.
+// appendHeader hashes the value, which may be secret. Missing, empty or repeated headers fall back.
 func (a *Attributes) appendHeader(dst []byte, p part) []byte {
 	if v := a.Header[p.name]; len(v) == 1 && v[0] != "" {
 		return appendHash(dst, p.normalize(v[0]))
 	}
-	return a.appendAddress(dst, markAddress)
+	return a.appendFallback(dst)
 }
 
 // appendPair is appendHeader for a parameter or cookie. Ambiguous values also fall back.
@@ -293,17 +298,17 @@ func (a *Attributes) appendPair(dst []byte, p part) []byte {
 	if value, _, err := findPair(all, p.name); err == nil && value != "" {
 		return appendHash(dst, p.normalize(value))
 	}
-	return a.appendAddress(dst, markAddress)
+	return a.appendFallback(dst)
 }
 
 func (a *Attributes) appendSegment(dst []byte, p part) []byte {
 	if all := a.appendSegments(make([]string, 0, maxSegments)); 0 < p.number && p.number <= len(all) && all[p.number-1] != "" {
 		return appendPart(dst, markValue, p.normalize(all[p.number-1]))
 	}
-	return a.appendAddress(dst, markAddress)
+	return a.appendFallback(dst)
 }
 
-// appendCaller appends an identity attribute, falling back to the client address.
+// appendCaller appends an identity attribute, or its fallback.
 func (a *Attributes) appendCaller(dst []byte, p part) []byte {
 	if c := a.Caller; c != nil {
 		text := ""
@@ -322,7 +327,24 @@ func (a *Attributes) appendCaller(dst []byte, p part) []byte {
 			return appendPart(dst, markValue, text)
 		}
 	}
-	return a.appendAddress(dst, markAddress)
+	return a.appendFallback(dst)
+}
+
+// appendFallback appends the substitute for a missing value. A caller can change its address, and
+// shares it with others, so the address is only for those without an ID.
+func (a *Attributes) appendFallback(dst []byte) []byte {
+	c := a.Caller
+	if c == nil || c.Anonymous || c.ID == "" {
+		return a.appendAddress(dst, markAddress)
+	}
+	plain, hashed := byte(keyparts.MarkID), byte(keyparts.MarkIDHash)
+	if c.Namesake {
+		plain, hashed = keyparts.MarkNamesake, keyparts.MarkNamesakeHash
+	}
+	if needsHash(c.ID) {
+		return appendMarkedHash(dst, hashed, c.ID)
+	}
+	return appendPart(dst, plain, c.ID)
 }
 
 // appendAddress omits the zone, which is host-specific.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/internal/capability"
 )
@@ -35,14 +36,16 @@ type block struct {
 func (p *planner) planBlock(ctx context.Context, r rule, s *step) (err error) {
 	const useDeny = "set the amount deny instead"
 	b, selector := &block{until: s.entry.Until}, s.entry.Selector
-	switch names := r.partNames(); {
+	names := r.partNames()
+	inexact := badRequestf("a block requires exactly the key parts %v of %s; to block several buckets, %s", names, r.name(), useDeny)
+	switch {
 	case p.isBulk:
 		return badRequestf("a block must be the only change in its request")
 	case b.until.IsZero() || b.until.Sub(p.now) > bucket.MaxBan:
 		return badRequestf("a block requires an expiry (--until) within %d days, such as 1h; to block for longer, %s",
 			int(bucket.MaxBan/day), useDeny)
-	case len(selector) != len(names):
-		return badRequestf("a block requires exactly the key parts %v of %s; to block several buckets, %s", names, r.name(), useDeny)
+	case len(selector) != len(names) && !slices.ContainsFunc(selector, isID): // an ID may replace several parts
+		return inexact
 	}
 	if b.node, err = p.service.blocker(); err != nil {
 		return err
@@ -50,6 +53,9 @@ func (p *planner) planBlock(ctx context.Context, r rule, s *step) (err error) {
 	level, err := p.service.newClusterQuery().findBucket(ctx, selection{r, selector}, &b.request)
 	if err != nil {
 		return err
+	}
+	if slices.ContainsFunc(level.Parts, func(p keyparts.Part) bool { return !slices.Contains(selector, p) }) {
+		return inexact
 	}
 	if level.Size == 0 && level.Amount != unlimited {
 		return badRequestf("%s already denies %s", r.name(), callersText(selector))

@@ -93,8 +93,19 @@ func (s selection) pattern() bucket.Pattern {
 	return p
 }
 
+// has reports whether s includes the bucket of r with the given parts. A part that s repeats must
+// repeat there too: it is a substitute, which tells the bucket from those of other callers.
 func (s selection) has(r rule, parts []keyparts.Part) bool {
-	return r.name() == s.rule.name() && !slices.ContainsFunc(s.parts, func(p keyparts.Part) bool { return !slices.Contains(parts, p) })
+	return r.name() == s.rule.name() && !slices.ContainsFunc(s.parts, func(p keyparts.Part) bool { return count(parts, p) < count(s.parts, p) })
+}
+
+func count(parts []keyparts.Part, p keyparts.Part) (n int) {
+	for _, other := range parts {
+		if other == p {
+			n++
+		}
+	}
+	return n
 }
 
 // patternsOf returns the distinct patterns, and each selection's index into them.

@@ -190,14 +190,10 @@ func (s *Service) newKeyResult(made NewKey, outcome Outcome, err error) (NewKey,
 	return made, nil
 }
 
-// ownerWarnings warns if k's tier or organization does not fit p.
+// ownerWarnings warns if k's tier does not fit p.
 func ownerWarnings(p *policy.Policy, k *Key) (warnings []string) {
 	if warning := p.Identities.DoubtTier(k.Tier); warning != "" {
 		warnings = append(warnings, warning)
-	}
-	if i := slices.IndexFunc(p.Limits, func(l *policy.Limit) bool { return slices.Contains(l.KeyParts(), orgPart) }); i >= 0 &&
-		k.Org == "" {
-		warnings = append(warnings, "the key has no organization, so the limit "+p.Limits[i].Name+" counts its requests by client address")
 	}
 	return warnings
 }

@@ -43,7 +43,7 @@ func (f *Filter) storedName(rules []rule) string {
 func (f *Filter) forms(rules []rule) []string {
 	all := []string{f.Name}
 	for _, r := range rules {
-		for _, name := range append(r.partNames(), addressPart) {
+		for _, name := range append(r.partNames(), idPart, addressPart) {
 			if p, err := r.partOf(name, f.Name); err == nil && !slices.Contains(all, p.Value) {
 				all = append(all, p.Value)
 			}
@@ -72,7 +72,7 @@ func (s *Service) Overrides(f Filter) (Overrides, error) {
 		}
 		prefix = override.Prefix(f.storedName(rules))
 	}
-	page, forms := Overrides{Overrides: []Override{}}, f.forms(rules)
+	page, forms, query := Overrides{Overrides: []Override{}}, f.forms(rules), s.newClusterQuery()
 	for stored := range v.From(max(prefix, string(from))) {
 		if !strings.HasPrefix(stored.Key, prefix) {
 			break
@@ -87,14 +87,14 @@ func (s *Service) Overrides(f Filter) (Overrides, error) {
 			break
 		}
 		o := overrideOf(s.config.Rules.Current().Policy.CurrentName(e.Limit), &e)
-		o.Idle = ineffectiveReason(rules, &e)
+		o.Idle = query.ineffectiveReason(rules, &e)
 		page.Overrides = append(page.Overrides, o)
 	}
 	return page, nil
 }
 
 // ineffectiveReason explains why e has no effect, or returns "".
-func ineffectiveReason(rules []rule, e *override.Entry) string {
+func (v *clusterQuery) ineffectiveReason(rules []rule, e *override.Entry) string {
 	i := slices.IndexFunc(rules, func(r rule) bool { return r.storedName() == e.Limit })
 	if i < 0 {
 		return "this node has no limit of that name"
@@ -113,7 +113,7 @@ func ineffectiveReason(rules []rule, e *override.Entry) string {
 	if err := rules[i].checkAmount(e.Amount); err != nil && !e.IsGrant() {
 		return "the amount is not valid for the limit: " + err.Error()
 	}
-	return ""
+	return v.whyIDIsIdle(selection{rules[i], e.Selector})
 }
 
 // History returns a page of audit records, including API key changes, newest first.

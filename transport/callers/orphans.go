@@ -33,7 +33,7 @@ func (s *Service) Orphans(ctx context.Context, before *policy.Policy) (all []Orp
 		}
 		r, o := policyRule{before, l}, Orphan{Limit: l.Name}
 		for stored := range v.view.Scan(override.Prefix(l.StoredName())) {
-			if e, ok := override.Decode(stored); ok && stored.InForce(v.now.UnixNano()) && ineffectiveReason(rules, &e) != "" {
+			if e, ok := override.Decode(stored); ok && stored.InForce(v.now.UnixNano()) && v.ineffectiveReason(rules, &e) != "" {
 				o.Overrides++
 			}
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/noriahq/noria/transport/callers"
 )
 
-// A caller keyed by a fallback address must not see other callers at that address.
+// A caller that lacks a key part must not see other callers at its address.
 func TestOwnUsageAtSharedAddress(t *testing.T) {
 	t.Parallel()
 	for key, me := range map[string]policy.Caller{

@@ -147,6 +147,7 @@ func (p *planner) plan(ctx context.Context, c *Change, s *step) error {
 	}
 	if c.Action != Reset {
 		p.warnUnknownGroups(ctx, c, r, s)
+		p.warnSubstitutes(ctx, c, r, s)
 	}
 	switch c.Action {
 	case Set:
@@ -184,6 +185,9 @@ func selectorOf(r rule, values map[string]string) ([]keyparts.Part, error) {
 		all = append(all, part)
 	}
 	slices.SortFunc(all, func(a, b keyparts.Part) int { return strings.Compare(a.Name, b.Name) })
+	if err := (selection{r, all}).checkID(); err != nil {
+		return nil, badRequestf("%w", err)
+	}
 	return all, nil
 }
 

@@ -141,6 +141,11 @@ func (r *reporter) run(ctx context.Context, after *reportCursor) (*Export, error
 	if listed == 0 && r.query.Period == PeriodPrevious {
 		r.notef("no closing figures were found; they exist only for calendar quotas, such as per month, that had spend in the last period")
 	}
+	if a.Total.Keys == 0 {
+		if caveat := r.idCaveat(r.ownersWithID(r.query.For[idPart])); caveat != "" {
+			r.notef("%s", caveat)
+		}
+	}
 	if page.hasShifted() {
 		r.gapf("earlier pages have changed, so keys may be skipped or repeated; start again, or list all keys without paging")
 	}

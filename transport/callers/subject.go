@@ -109,16 +109,6 @@ func orgsOf(subjects []*subject) (orgs []string) {
 	return slices.Compact(orgs)
 }
 
-// isForeign reports whether r belongs to another identity. Selections ignore part positions, so a
-// scan can match such buckets when the address substitutes for a missing part.
-func (s *subject) isForeign(r row) bool {
-	return !slices.ContainsFunc(s.selections(r.rule), func(own selection) bool {
-		return slices.ContainsFunc(own.parts, isID) || !slices.ContainsFunc(r.parts, func(p keyparts.Part) bool {
-			return strings.HasPrefix(p.Name, "identity.") && !slices.Contains(own.parts, p)
-		})
-	})
-}
-
 // tierValues returns the possible tier parts in r's keys: the tier itself if the key names it, or
 // its entry in r.tiers if the policy added the part.
 func tierValues(r rule, tier string) []string {
@@ -133,6 +123,7 @@ func tierValues(r rule, tier string) []string {
 func (s *subject) selections(r rule) []selection {
 	var parts []keyparts.Part
 	tierAt, isVague := -1, false
+	substitute, hasSubstitute := s.substitute(r)
 	for _, name := range r.partNames() {
 		value := s.attrs[name]
 		if name == idPart {
@@ -143,8 +134,8 @@ func (s *subject) selections(r rule) []selection {
 			tierAt = len(parts)
 		case value != "" && err == nil:
 			parts = append(parts, p)
-		case strings.HasPrefix(name, "identity.") && s.attrs[addressPart] != "": // the address stands in for it
-			parts = append(parts, keyparts.Part{Name: addressPart, Value: s.attrs[addressPart]})
+		case hasSubstitute && s.lacks(name):
+			parts = append(parts, substitute)
 		case !isImpersonal(name):
 			isVague = true
 		}
@@ -177,7 +168,7 @@ func (v *clusterQuery) addSubject(s *subject, r rule) {
 // partsWithValue returns every key part of r that value, which may be a hash, could be.
 func partsWithValue(r rule, value string) []keyparts.Part {
 	var all []keyparts.Part
-	for _, name := range append(r.partNames(), namesakePart, addressPart) {
+	for _, name := range append(r.partNames(), idPart, namesakePart, addressPart) {
 		if name == "path" && !strings.HasPrefix(value, "/") {
 			continue // partOf would make a path of it
 		}

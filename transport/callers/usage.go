@@ -146,7 +146,7 @@ func selectionOf(r rule, values map[string]string) (selection, error) {
 		}
 		s.parts = append(s.parts, p)
 	}
-	return s, nil
+	return s, s.checkID()
 }
 
 func (s selection) with(p keyparts.Part) selection {
@@ -218,7 +218,7 @@ func (s *Service) OwnUsage(ctx context.Context, c *policy.Caller, from netip.Add
 	if from.IsValid() {
 		me.attrs[addressPart] = from.String()
 	}
-	var scope []selection
+	var scope, ifUsed []selection
 	var own [][]selection
 	for _, r := range rules {
 		if !isPolicyRule(r) || r.isShadow() || r.excludes(me.known) {
@@ -226,15 +226,19 @@ func (s *Service) OwnUsage(ctx context.Context, c *policy.Caller, from netip.Add
 		}
 		v.addSubject(me, r)
 		scope = append(scope, selection{rule: r})
-		if !slices.ContainsFunc(me.selections(r), selection.isShared) {
-			own = append(own, me.selections(r))
+		switch alternatives := me.selections(r); {
+		case len(alternatives) == 0: // the key depends on the request, but has the ID if that lacked a part
+			if id, ok := me.substitute(r); ok && isID(id) {
+				ifUsed = append(ifUsed, selection{r, []keyparts.Part{id}})
+			}
+		case !slices.ContainsFunc(alternatives, selection.isShared):
+			own = append(own, alternatives)
 		}
 	}
-	h, err := v.scan(ctx, slices.Concat(own...), cluster.Lookup{Most: maxBuckets, RefusedTo: []telemetry.Who{me.who}})
+	h, err := v.scan(ctx, append(slices.Concat(own...), ifUsed...), cluster.Lookup{Most: maxBuckets, RefusedTo: []telemetry.Who{me.who}})
 	if err != nil {
 		return Usage{}, err
 	}
-	h.rows = slices.DeleteFunc(h.rows, me.isForeign)
 	for _, alternatives := range own {
 		h.rows = withUnused(h.rows, alternatives...)
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -217,7 +216,7 @@ func TestUsageOfOtherNames(t *testing.T) {
 	withUsageCluster(t, func(t *testing.T, f *usageCluster) {
 		long := strings.Repeat("x", 49)
 		for _, line := range []string{
-			"user=bob", "user=bob tier=pro", "user=ann cost=3", "user=" + long + " tier=pro cost=9",
+			"user=bob", "user=bob tier=pro", "user=ann cost=3", "user=" + long + " tier=pro org=acme cost=9",
 			"path=/web forwarded-for=2001:db8::1 team=blue",
 		} {
 			f.send(line)
@@ -345,22 +344,11 @@ func TestKeyOfSeenCallerWarns(t *testing.T) {
 	})
 }
 
-// Without an organization, a per-organization limit falls back to the address.
-func TestOwnUsageByAddress(t *testing.T) {
-	withUsageCluster(t, func(t *testing.T, f *usageCluster) {
-		f.send("User=kim")
-		u, err := f.OwnUsage(t.Context(), &policy.Caller{ID: "kim"}, netip.MustParseAddr("127.0.0.1"))
-		if err != nil || len(u.Limits) < 2 || usageLine(u.Limits[1]) != "org[client.ip=127.0.0.1] policy: 1+0, 499 of 500 left" {
-			t.Errorf("got %+v, %v", u.Limits, err)
-		}
-	})
-}
-
 func TestUsageOfRevokedCaller(t *testing.T) {
 	withUsageCluster(t, func(t *testing.T, f *usageCluster) {
 		made, err := f.CreateKey(t.Context(), "root", callers.KeyRequest{ID: "kim"})
-		if err != nil || !strings.Contains(fmt.Sprint(made.Warnings), "the limit org counts its requests by client address") {
-			t.Fatalf("got %v, %v; want a warning", made.Warnings, err)
+		if err != nil {
+			t.Fatal(err)
 		}
 		if _, err := f.RevokeKey(t.Context(), "root", callers.Revocation{ID: "kim"}); err != nil {
 			t.Fatal(err)

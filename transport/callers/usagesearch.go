@@ -145,7 +145,7 @@ func (n *usageSearch) completeRows(rows []row, rejections []Refusal, overrides [
 			rows = withUnused(rows, alternatives...)
 		}
 		for _, s := range n.named(in) {
-			if roles[n.roleOf(s)] && (len(n.query.For) > 0 || !isID(s.parts[0])) {
+			if roles[n.roleOf(s)] && (len(n.query.For) > 0 || !isID(s.parts[0])) && s.idCaveat(n.subjects) == "" {
 				rows = withUnused(rows, s)
 			}
 		}
@@ -246,8 +246,12 @@ func (n *usageSearch) noteGaps(rows []row, excluded map[string]bool) {
 	hasTiers := false
 	for _, in := range n.scope {
 		hasTiers = hasTiers || in.rule.tiers() != nil
-		if !excluded[in.rule.name()] && !hasRule(rows, in.rule) {
+		switch caveat := in.idCaveat(n.subjects); {
+		case excluded[in.rule.name()], hasRule(rows, in.rule):
+		case caveat == "":
 			hidden = append(hidden, in.rule.name()+" (by "+strings.Join(slices.DeleteFunc(in.rule.partNames(), isImpersonal), ", ")+")")
+		case len(n.scope) == 1:
+			n.notef("%s", caveat)
 		}
 	}
 	const maxListed = 10

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/noriahq/noria/bucket/keyparts"
@@ -56,7 +57,8 @@ func namesIn(key string) (names []string) {
 		if mark, text, rest, _ = keyparts.Cut(rest); mark == '/' { // Show has read all parts, so Cut succeeds
 			continue
 		}
-		if !isName && (mark == ':' || mark == '@') && text != "" {
+		isPlain := mark == ':' || mark == '@' || mark == keyparts.MarkID || mark == keyparts.MarkNamesake
+		if !isName && !slices.Contains(names, text) && isPlain && text != "" {
 			names = append(names, text)
 		}
 		isName = isEnvoy && !isName

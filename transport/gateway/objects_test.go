@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -31,6 +32,21 @@ func TestBackgroundResponse(t *testing.T) {
 		if want := `"tokens":{"input":100,"cached":0,"output":80},"usage":{"input":100,"output":80},"replaces":{"input":1,"output":5000}`; strings.Count(s.lines.String(),
 			want) != 1 {
 			t.Errorf("the access logs do not have %s once:\n%s", want, s.lines.String())
+		}
+	})
+}
+
+// A caller without a team gets its estimate back, although it fetches the result from another address.
+func TestBackgroundResponseWithoutTeam(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newScriptedCluster(t, "", "team: {key: identity.org, unit: llm_tokens, limit: quota 1000000 per day}", "limits: [team]")
+		s.send("POST /v1/responses", background, `{"id":"r1","status":"queued"}`)
+		s.next([]string{`{"id":"r1","status":"completed","usage":` + usageJSON(100, 80) + `}`}).
+			do("GET", "/v1/responses/r1", "", "X-User", "ann", "X-Forwarded-For", "203.0.113.9")
+		time.Sleep(3 * time.Second) // wait for settlements
+		d, err := s.gateways[0].node.Peek(t.Context(), "4:team3=ann", bucket.MustParseLimit("quota 1000000 per day"))
+		if spent := 1_000_000 - d.Remaining; err != nil || spent != 180 {
+			t.Errorf("ann has spent %d, %v; want 180", spent, err)
 		}
 	})
 }

@@ -160,6 +160,19 @@ func TestThresholdsPage(t *testing.T) {
 	})
 }
 
+// A team's threshold names a caller without a team by its ID.
+func TestThresholdNamesCallerWithoutTeam(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newThresholdFixture(t)
+		r := b.gatewayAt(startCluster(t, "a").Node("a"))
+		r.do("POST", "/v1/chat/completions", chatWith("m", `,"max_tokens":8000`), "X-User", "kim", "X-Uses", "8000")
+		b.wantWebhooks("a call without a team", "80%: 4000.00 of 5000.00")
+		if want := `"key":[{"name":"identity.id","value":"kim"}]`; !strings.Contains(strings.Join(b.bodies, ""), want) {
+			t.Errorf("the webhooks are %s, want one with %s", b.bodies, want)
+		}
+	})
+}
+
 func TestThresholdsIgnoreReservations(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := newThresholdFixture(t)

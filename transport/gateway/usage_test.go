@@ -99,7 +99,8 @@ func TestOwnUsage(t *testing.T) {
 		}
 		want := []string{
 			"user identity.id=cat: 0 of 3", "org identity.org=acme: 45 of 50",
-			"seat identity.org=acme identity.id=cat: 37 of 40", "ip client.ip=192.0.2.7: 1 of 4",
+			"seat identity.org=acme identity.id=cat: 37 of 40", "office identity.org=acme identity.id=cat: 27 of 30",
+			"ip client.ip=192.0.2.7: 1 of 4",
 			`Rate limit "user" (quota 3 per day) exceeded: requested 1, remaining 0`,
 		}
 		if diff := cmp.Diff(want, got); diff != "" {

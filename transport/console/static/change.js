@@ -4,7 +4,7 @@ import { el, exact, visible } from "./format.js";
 import { ask } from "./stream.js";
 import { amountFields, readAmount } from "./amount.js";
 import { field, openForm, whyField } from "./form.js";
-import { isQuota, notes, partName, parts, partsOf, unit } from "./pieces.js";
+import { distinct, isQuota, notes, partName, parts, partsOf, unit } from "./pieces.js";
 
 const tier = "identity.tier";
 
@@ -81,7 +81,7 @@ function typedFields(kind, target, grantID, until) {
 
 /** selectorFields returns a field for each part of the target's key and for the tier, and a function that returns the selector. */
 function selectorFields(target) {
-  const all = target.parts.some((p) => p.name === tier) ? target.parts : [...target.parts, { name: tier, value: "" }];
+  const all = distinct(target.parts.some((p) => p.name === tier) ? target.parts : [...target.parts, { name: tier, value: "" }]);
   const labels = all.map((p) => field(partName(p.name), { name: `for.${p.name}`, value: visible(p.value), placeholder: "any" }));
   const valueOf = (p, i) => { // an input cannot hold every character of a key
     const { value } = labels[i].querySelector("input");

@@ -48,13 +48,16 @@ export function limitName(l) { return [visible(l.limit), l.shadow && el("span", 
 /** partsOf returns the parts in the field "for" of an override. */
 export function partsOf(selector) { return Object.entries(selector || {}).map(([name, value]) => ({ name, value })); }
 
+/** distinct omits repeated parts. A caller's ID or address repeats if it replaces a missing value. */
+export function distinct(list) { return list.filter((p, i) => list.findIndex((q) => q.name === p.name && q.value === p.value) === i); }
+
 /**
  * parts shows the parts of a key. Each value but a tier links to its page.
  * @param {Part[] | null} list
  */
 export function parts(list) {
   if (!list?.length) return el("span", { class: "parts note" }, "all callers");
-  return el("span", { class: "parts" }, list.map((p) => el("span", { class: "part" }, el("small", { title: visible(p.name) }, partName(p.name)), " ",
+  return el("span", { class: "parts" }, distinct(list).map((p) => el("span", { class: "part" }, el("small", { title: visible(p.name) }, partName(p.name)), " ",
     p.name === "identity.tier" || p.value === "" ? el("bdi", null, visible(p.value) || '""') : callerLink(p.value))));
 }
 
@@ -63,7 +66,7 @@ export function callerOf(list) {
   if (!list?.length) return el("span", { class: "note" }, "all callers");
   const caller = list.find((p) => p.name === "identity.id") || list.find(isCaller) || list[0];
   return el("span", { class: "one", title: list.map((p) => visible(`${p.name}=${p.value}`)).join(" ") }, callerLink(caller.value),
-    list.filter((p) => p !== caller).map((p) => [" ", el("bdi", { class: "note" }, visible(p.value))]));
+    distinct(list).filter((p) => p !== caller).map((p) => [" ", el("bdi", { class: "note" }, visible(p.value))]));
 }
 
 /** unit formats what a limit counts. */
