@@ -102,6 +102,9 @@ func (v *clusterQuery) findBucket(ctx context.Context, s selection, q *bucket.Re
 	}
 	key, isKnown := s.rule.keyOf(s.parts)
 	if len(rows) == 0 {
+		if why := v.whyIDIsIdle(s); why != "" { // no request would use a new bucket
+			return LimitUsage{}, badRequestf("%s", why)
+		}
 		rows = []row{{selection: s}}
 	} else {
 		key, isKnown = rows[0].Key, len(rows) == 1

@@ -159,6 +159,8 @@ func TestChangesReachSubstitutes(t *testing.T) {
 			"member[identity.id=sales identity.id=sales] policy: 7+0, 0 of 40 left")
 		for line, want := range map[string]string{
 			"block|member|identity.id=kim|||1h":                   "requires exactly the key parts",
+			"block|team|identity.id=kim|||1h":                     "select identity.org=sales",
+			"adjust|team|identity.id=kim|+1|c":                    "select identity.org=sales",
 			"set|team|identity.id=kim identity.org=sales|deny":    "no bucket has all of",
 			"reset|app|identity.namesake=kim header.X-App=mobile": "no bucket has all of",
 		} {
