@@ -62,6 +62,7 @@ func (r proxyRecipe) test(t *testing.T) {
 		s.run("reload", s.testReload)
 	})
 	t.Run("failures", r.testFailures)
+	t.Run("forgery", r.testForgery)
 }
 
 // A proxyFixture is an app behind a proxy that uses Noria for forward auth.
@@ -76,6 +77,8 @@ type proxyFixture struct {
 	app       string       // the app's address
 	seen      atomic.Int64 // requests that reached the app
 	addresses *strings.Replacer
+
+	lastHeader atomic.Pointer[http.Header] // of the app's latest request
 }
 
 // newProxyFixture starts only the app.
@@ -84,6 +87,7 @@ func newProxyFixture(t *testing.T, r proxyRecipe) *proxyFixture {
 	s := &proxyFixture{t: t, recipe: r}
 	app := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
+		s.lastHeader.Store(&r.Header)
 		w.Header().Set("X-App-Host", r.Host)
 		fmt.Fprintf(w, "%s %s %s", r.Method, r.URL, body)
 	}))

@@ -76,10 +76,9 @@ func TestTraefik(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	path := findTraefik(t)
-	static := readRecipe(t, "traefik/traefik.yaml") + "global: {checkNewVersion: false}\n"         // keeps the test on loopback
-	dynamic := editRecipe(t, readRecipe(t, "traefik/dynamic.yaml"), "X-User]", "X-User, X-Order]") // the policy uses it
+	static := readRecipe(t, "traefik/traefik.yaml") + "global: {checkNewVersion: false}\n" // keeps the test on loopback
 	proxyRecipe{noHeaders: true, start: func(s *proxyFixture) {
-		s.save("dynamic.yaml", dynamic)
+		s.save("dynamic.yaml", readRecipe(s.t, "traefik/dynamic.yaml"))
 		launch(s.t, s.dir, nil, s.addr, path, "--configFile="+s.save("traefik.yaml", static))
 		s.awaitStatus("/unlimited", func(status int) bool { return status != 404 }) // it listens before it has routers
 	}}.test(t)

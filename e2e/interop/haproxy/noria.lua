@@ -5,6 +5,9 @@ local url = "http://127.0.0.1:8089/v1/auth/" -- the section "listen noria" of ha
 -- Whether requests pass unchecked while Noria returns 503 or no node accepts a connection.
 local fail_open = false
 
+-- The policy's identity_headers. The application gets Noria's values, never the client's.
+local identity_headers = { "x-caller-id", "x-caller-tier", "x-caller-org" }
+
 -- Headers of the client that the subrequest leaves out. HAProxy sets some of them itself, so that a client cannot forge them.
 local kept_back = {
     ["host"] = true, ["connection"] = true, ["content-length"] = true, ["transfer-encoding"] = true, ["expect"] = true,
@@ -51,6 +54,13 @@ core.register_action("noria", { "http-req" }, function(txn, route)
     local answer = ask(txn, route)
     local status = answer and answer.status or 0
     if status == 200 or (status == 503 and fail_open) then
+        for _, name in ipairs(identity_headers) do
+            local value = first(answer.headers, name)
+            txn.http:req_del_header(name)
+            if value and value ~= "" then
+                txn.http:req_add_header(name, value)
+            end
+        end
         txn:set_var("txn.noria_allowed", true)
         for var, name in pairs({ policy = "ratelimit-policy", state = "ratelimit", limit = "x-ratelimit-limit", remaining = "x-ratelimit-remaining" }) do
             local value = first(answer.headers, name)

@@ -4,7 +4,7 @@ http:
     web:
       entryPoints: [web]
       rule: PathPrefix(`/`)
-      middlewares: [limits]
+      middlewares: [forged, limits]
       service: app
     noria:
       entryPoints: [noria]
@@ -13,12 +13,15 @@ http:
       service: noria
 
   middlewares:
+    forged: # prevents clients from forging these headers; Traefik itself replaces X-Forwarded-For and the like
+      headers:
+        customRequestHeaders: {Forwarded: "", X-Original-URI: "", X-Original-Method: ""}
     limits:
       forwardAuth:
         address: http://127.0.0.1:8089/v1/auth/web # the route "web" of the policy
         trustForwardHeader: false
-        # The client's headers that policies use, and no others: a client must not set X-Original-URI.
-        authRequestHeaders: [Authorization, X-Api-Key, X-User]
+        # Do not set authRequestHeaders: Noria must see every header that the application gets.
+        authResponseHeaders: [X-Caller-Id, X-Caller-Tier, X-Caller-Org] # the policy's identity_headers
     again: # tries another node if one is down or not ready
       retry:
         attempts: 3
