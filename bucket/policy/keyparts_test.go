@@ -202,13 +202,22 @@ func TestKeyOfNeedsAnIDForEachMissingPart(t *testing.T) {
 	}
 }
 
-func TestPartOfRejectsIDWithoutIdentities(t *testing.T) {
-	p, err := policy.Parse("noria.yaml", []byte("limits: {a: {key: header.X-Team, limit: 1/s}}\nroutes: {r: {limits: [a]}}"), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := p.PartOf(p.Limits[0], "identity.id", "ann"); err == nil || !strings.Contains(err.Error(), "use header.X-Team") {
-		t.Errorf("got %v, want an error that names the key part", err)
+// An ID selects a fallback only if some source of identities can supply one.
+func TestPartOfAcceptsIDOnlyWithIdentities(t *testing.T) {
+	for _, identities := range []string{
+		"",
+		"identities: {keys: {}, anonymous: allow}",
+		"identities: {jwt: {jwks_url: 'https://login.example.com/keys', issuer: login, audience: api}, anonymous: allow}",
+		"identities: {header: {id: X-User}, anonymous: allow}\ntrusted_proxies: [127.0.0.1]",
+	} {
+		p, err := policy.Parse("noria.yaml", []byte(identities+"\nlimits: {a: {key: header.X-Team, limit: 1/s}}\nroutes: {r: {limits: [a]}}"), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = p.PartOf(p.Limits[0], "identity.id", "ann")
+		if (err != nil) != (identities == "") || err != nil && !strings.Contains(err.Error(), "use header.X-Team") {
+			t.Errorf("with %q: %v; want an error that names the key part only without identities", identities, err)
+		}
 	}
 }
 

@@ -85,6 +85,16 @@ func TestUsageShowsSubstitutes(t *testing.T) {
 	})
 }
 
+// An old bucket of a namesake that no member remembers adds no unused limits to the key's owner.
+func TestUsageOmitsUnusedLimitsOfFormerNamesake(t *testing.T) {
+	withSubstitutes(t, func(t *testing.T, _ *usageCluster, c testService) {
+		c.charge("4:team5~sales")
+		if got := summary(c.Usage(t.Context(), callers.UsageQuery{Name: "sales"})); !strings.HasPrefix(got, "[team team member site] ") {
+			t.Errorf("got %s, want the namesake's bucket and the owner's three limits", got)
+		}
+	})
+}
+
 // A caller reads the buckets that have its ID, but not those of a namesake or of a team with that name.
 func TestOwnUsageShowsSubstitutes(t *testing.T) {
 	withSubstitutes(t, func(t *testing.T, _ *usageCluster, c testService) {
@@ -203,6 +213,10 @@ func TestSubstituteThatMissesCallerWarns(t *testing.T) {
 		}
 
 		c.mustChange("set|team|identity.id=kim|deny")
+		c.usePolicy(strings.Replace(substituteLimits, "key: identity.org", "key: [method, identity.org]", 1))
+		if idle := c.list(callers.Filter{})[0].Idle; !strings.HasSuffix(idle, "select identity.org=sales") {
+			t.Errorf("the override is idle because %q, want the organization: every request has a method", idle)
+		}
 		c.usePolicy(strings.Replace(substituteLimits, "anonymous:", "shared_ids: true, anonymous:", 1))
 		if idle := c.list(callers.Filter{})[0].Idle; idle != "" {
 			t.Errorf("the override is idle because %q, although a token with that ID may lack an organization", idle)
