@@ -190,8 +190,7 @@ func (p *Policy) partNamed(l *Limit, name string) (_ part, ok bool) {
 			want.keyFunctions, ok = want.with(own.keyFunctions), true
 		}
 	}
-	ids := &p.Identities
-	isFallback := want.attr == clientIP || want.attr == identityID && (ids.Keys != nil || ids.JWT != nil || ids.Header != nil)
+	isFallback := want.attr == clientIP || want.attr == identityID && p.Identities.hasSource()
 	return want, ok || isFallback && slices.ContainsFunc(l.KeyParts(), keyparts.FallsBack)
 }
 

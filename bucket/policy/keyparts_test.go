@@ -17,10 +17,14 @@ import (
 
 func policyWithKey(t *testing.T, key string) *policy.Policy {
 	t.Helper()
+	kind := "http"
+	if strings.Contains(key, "model") {
+		kind = "openai"
+	}
 	p, err := policy.Parse("noria.yaml", []byte(`
 identities: {keys: {}, anonymous: allow}
 limits: {a: {key: [`+key+`], limit: 1/s}}
-routes: {r: {path: '/{id}', limits: [a]}}`), nil)
+routes: {r: {path: '/{id}', upstreams: 'http://up', kind: `+kind+`, limits: [a]}}`), nil)
 	if err != nil {
 		t.Fatal(err)
 	}

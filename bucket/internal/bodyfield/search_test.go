@@ -10,7 +10,7 @@ func TestFormValues(t *testing.T) {
 	const multipart, disposition = "Multipart/Form-Data; boundary=b", "--b\r\nContent-Disposition: form-data; "
 	for _, c := range []struct{ contentType, prefix, want string }{
 		{typeForm, "a=1&_method=PUT&b=2", "PUT"},
-		{typeForm, "a=%zz;%5fMethod=%44ELETE&+method[]=PUT&_meth", "DELETE PUT"},
+		{typeForm, "a=%zz;%5fMethod=%44ELETE&.method[]=PUT&_meth", "DELETE PUT"},
 		{typeForm, "payment_method=card&method=PUT&a=_method", ""},
 		{typeForm, disposition + "name=\"_method\"\r\n\r\nPUT", ""},
 		{multipart, "_method=PUT", "PUT"},
