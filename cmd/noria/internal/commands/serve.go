@@ -28,16 +28,16 @@ a hot reload of the policy, tokens, keys and certificates, so closing the termin
 Flags override environment variables, which override the --config file. The "ready" log line lists all listen addresses.
 
 By default, all ports listen on loopback only. Exposing them to other machines requires a cluster secret (--secret-file, or
---peer-ca and --gossip-keyring), TLS or tokens for callers (--api-tls-cert, --api-token-file), and an admin token
-(--admin-token-file). Generate these with "noria config init --tls", or pass --insecure to start without them. The
-gateway (--http) is public and may be exposed without TLS, for example behind a load balancer that terminates TLS.`,
+--peer-ca and --gossip-keyring), tokens or client certificates for callers (--api-token-file, --api-client-ca), and an
+admin token (--admin-token-file). Generate these with "noria config init --tls", or pass --insecure to start without them.
+The gateway (--http) is public and may be exposed without TLS, for example behind a load balancer that terminates TLS.`,
 		Example: `  noria serve
   noria serve --name b --join 127.0.0.1:7946 --gossip :0 --peer :0 --api :0 --grpc :0 --admin :0
   noria serve --upstream http://127.0.0.1:9000 --limit "100/s burst 200" --key header.X-Api-Key
   noria serve --name gw-1 --role gateway --join 127.0.0.1:7946 --gossip :0 --peer :0 --api :0 --grpc :0 --admin :0
   noria serve --config secure/node-1.yaml --peer 10.0.0.1:7947 --gossip 10.0.0.1:7946 --join 10.0.0.2:7946
   noria serve --rls-config ratelimit/config
-  noria serve --join dns://noria-gossip.default.svc:7946 --gossip 0.0.0.0:7946 --advertise-gossip 10.0.0.7
+  noria serve --join dns://noria-gossip.default.svc:7946 --gossip 0.0.0.0:7946 --peer 0.0.0.0:7947 --advertise-gossip 10.0.0.7 --secret-file cluster.secret
   noria serve --config noria.yaml`,
 		Args:        cli.ExactArgs(),
 		Annotations: map[string]string{cli.ReloadsOnHangup: "true"},

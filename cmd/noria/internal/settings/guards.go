@@ -38,7 +38,7 @@ type portFiles struct {
 }
 
 func addGuards(in func(name string) cli.Section, g *guards) {
-	in("node").Toggle("insecure", "insecure", "allow non-loopback listeners without TLS, tokens or gossip encryption", &g.insecure)
+	in("node").Toggle("insecure", "insecure", "allow non-loopback listeners without tokens, client certificates or a cluster secret", &g.insecure)
 
 	cluster := in("cluster")
 	cluster.Path("secret-file", "secret_file",
@@ -140,8 +140,8 @@ const (
 // missingFlags returns the flags that an exposed port still needs, or "".
 func (g guards) missingFlags(kind GuardKind) string {
 	switch {
-	case kind == GuardAPI && g.API.Cert == "" && g.API.Tokens == "":
-		return "set --api-tls-cert and --api-tls-key, or --api-token-file, or both"
+	case kind == GuardAPI && g.API.Tokens == "" && g.API.ClientCA == "":
+		return "set --api-token-file, or set --api-client-ca with --api-tls-cert and --api-tls-key; TLS alone authenticates no caller"
 	case kind == GuardAdmin && g.Admin.Tokens == "":
 		return "set --admin-token-file; add --admin-tls-cert and --admin-tls-key to encrypt the token in transit"
 	case kind == guardPeer && g.Peer.CA == "" && g.SecretFile == "":
