@@ -50,8 +50,9 @@ in Envoy Gateway and Envoy AI Gateway. Invoking the binary as "ratelimit", for e
 
 Ignored variables, such as those for Redis, memcached and statsd, are logged. The "noria serve" variables also apply and take
 precedence. To share limits between nodes, set NORIA_CLUSTER_JOIN to a discovery address, such as dns://NAME:7946 for a headless
-service. Without NORIA_STATE_DIR, an address from DNS that refuses connections does not count as a member. Traffic between nodes
-is unencrypted unless NORIA_CLUSTER_SECRET_FILE, or NORIA_PEER_* and NORIA_GOSSIP_KEYRING, are set.`,
+service. Without NORIA_STATE_DIR, an address from DNS that refuses connections does not count as a member. Traffic between
+machines requires NORIA_CLUSTER_SECRET_FILE, or NORIA_PEER_* and NORIA_GOSSIP_KEYRING, unless NORIA_NODE_INSECURE is true.
+Clients need no token.`,
 		Example: `  noria ratelimit
   CONFIG_TYPE=GRPC_XDS_SOTW CONFIG_GRPC_XDS_SERVER_URL=envoy-gateway:18001 noria ratelimit`,
 		Args:        cobra.ArbitraryArgs,

@@ -18,6 +18,7 @@ import (
 	commonpb "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	"github.com/goccy/go-yaml"
+	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -337,6 +338,69 @@ func TestGatewaysPage(t *testing.T) {
 	if image := page(t, "cmd/noria/deploy/docker/Dockerfile"); !strings.Contains(image, "ln -s /noria /out/bin/ratelimit") ||
 		!strings.Contains(image, "COPY --from=build /out/bin/ /bin/") {
 		t.Error("the image has no /bin/ratelimit")
+	}
+}
+
+// checkPod returns the startup error of noria ratelimit in a pod. It opens no port.
+func checkPod(t *testing.T, env ...string) error {
+	t.Helper()
+	env = append(env, "POD_IP=10.1.2.3", "CONFIG_TYPE=GRPC_XDS_SOTW")
+	var s settings.Settings
+	p, cmd := &cli.Process{Env: cli.Environ(env)}, &cobra.Command{}
+	settings.Add(cmd.Flags(), &s)
+	if err := p.FromEnv(cmd); err != nil {
+		t.Fatal(err)
+	}
+	if err := (&settings.EnvoyVariables{Env: p.Env}).Apply(cmd.Flags(), &s); err != nil {
+		t.Fatal(err)
+	}
+	return s.Check()
+}
+
+// Gossip and peers need credentials once other machines can reach them. Clients never do.
+func TestRatelimitProtectsOnlyNodePorts(t *testing.T) {
+	const join, mTLS = "NORIA_CLUSTER_JOIN=dns://peers:7946 ", "NORIA_PEER_CA=a NORIA_PEER_CERT=a NORIA_PEER_KEY=a "
+	for env, unprotected := range map[string]string{
+		"": "",
+		"NORIA_LISTEN_API=0.0.0.0:8083 NORIA_LISTEN_ADMIN=0.0.0.0:8082": "",
+		join + "NORIA_CLUSTER_SECRET_FILE=a":                            "",
+		join + mTLS + "NORIA_GOSSIP_KEYRING=a":                          "",
+		join + "NORIA_NODE_INSECURE=true":                               "",
+
+		join:                                "gossip port 10.1.2.3:7946 and peer port 10.1.2.3:7947",
+		join + mTLS:                         "gossip port 10.1.2.3:7946",
+		join + "NORIA_GOSSIP_KEYRING=a":     "peer port 10.1.2.3:7947",
+		"NORIA_LISTEN_GOSSIP=10.1.2.3:7946": "gossip port 10.1.2.3:7946",
+	} {
+		err := checkPod(t, strings.Fields(env)...)
+		want := regexp.MustCompile("(?s)unprotected " + unprotected + ": set NORIA_CLUSTER_SECRET_FILE.*NORIA_NODE_INSECURE=true first.*three rollouts")
+		if (err == nil) != (unprotected == "") || err != nil && !want.MatchString(err.Error()) {
+			t.Errorf("%s: %v, want an error about %q", env, err, unprotected)
+		}
+	}
+}
+
+// Both documented pods start, and mount the secret that the page creates.
+func TestGatewaysPagePodsStart(t *testing.T) {
+	text := page(t, "docs/tasks/envoy-gateway.md")
+	created := regexp.MustCompile(`create secret generic (\S+) .*--from-literal (\w+)=`).FindStringSubmatch(text)
+	pods := regexp.MustCompile("image: [^`]*").FindAllString(text, -1)
+	if created == nil || len(pods) != 2 {
+		t.Fatalf("the page has the secret %q and %d pods, want one and two", created, len(pods))
+	}
+	for _, pod := range pods {
+		var env []string
+		for _, m := range regexp.MustCompile(`{name: (NORIA_\w+), value: "?([^"}]+)`).FindAllStringSubmatch(pod, -1) {
+			env = append(env, m[1]+"="+m[2])
+		}
+		if err := checkPod(t, env...); err != nil {
+			t.Errorf("a pod with %q does not start: %v", env, err)
+		}
+		mount := regexp.MustCompile(`volumeMounts: \[{name: (\w+), mountPath: ([^,]+)`).FindStringSubmatch(pod)
+		if mount == nil || !slices.Contains(env, "NORIA_CLUSTER_SECRET_FILE="+mount[2]+"/"+created[2]) ||
+			!strings.Contains(pod, fmt.Sprintf("volumes: [{name: %s, secret: {secretName: %s}}]", mount[1], created[1])) {
+			t.Errorf("the secret file is not the key %s of the secret %s:\n%s", created[2], created[1], pod)
+		}
 	}
 }
 

@@ -271,24 +271,6 @@ func TestNoWarningWithTLS(t *testing.T) {
 	}
 }
 
-func TestWarnClusterWithoutLabelOrKey(t *testing.T) {
-	testtier.Realtime(t)
-	for _, c := range []struct {
-		args []string
-		want bool
-	}{
-		{[]string{"--gossip", "0.0.0.0:0", "--insecure"}, true},
-		{[]string{"--gossip", "0.0.0.0:0", "--insecure", "--label", "shop"}, false},
-		{[]string{}, false},
-	} {
-		r := start(t, nil, append([]string{"serve"}, withFreePorts(c.args...)...)...)
-		r.waitLine(r.err, `"msg":"ready"`)
-		if got := strings.Contains(r.err.String(), "set a unique --label"); got != c.want {
-			t.Errorf("serve %q warns: %v, want %v", c.args, got, c.want)
-		}
-	}
-}
-
 func TestLabelMismatchIsUsageError(t *testing.T) {
 	testtier.Realtime(t)
 	_, first := serveNode(t, "--name", "a")

@@ -8,7 +8,6 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/transport/socket"
 )
 
@@ -60,13 +59,9 @@ func listenError(name, addr string, err error) error {
 	return cli.Usagef("--%s is %s: %w", name, addr, err)
 }
 
-// warnUntrustedNetworks warns if other clusters' nodes could join, or if --proxy-protocol-from is too wide.
+// warnUntrustedNetworks warns if --proxy-protocol-from is too wide. That is no error: a load balancer
+// that preserves source addresses connects from anywhere, and clients cannot replace its header.
 func (s *Server) warnUntrustedNetworks() {
-	if at := s.Settings.Listen.Exposed()[settings.PortGossip]; at != "" && s.Settings.Guards.Keyring == "" &&
-		s.Guards.secret == nil && s.Settings.Label == settings.DefaultLabel {
-		s.log.Warn("nodes of any cluster in this network can join this one: set a unique --label, or --secret-file",
-			"gossip", at, "label", s.Settings.Label)
-	}
 	var balancers []netip.Prefix
 	for _, text := range s.Settings.Gateway.Balancers {
 		if n, err := netip.ParsePrefix(text); err == nil { // values without a prefix are single addresses

@@ -21,20 +21,15 @@ func readSecretFile(path, mode string) (keys *secret.Keys, err error) {
 	return keys, err
 }
 
-// warnIfOpen warns if an unauthenticated process can act as a node, remotely or despite admin tokens.
+// warnIfOpen warns if an unauthenticated process can act as a node, despite a secret or admin tokens.
 func warnIfOpen(s *settings.Settings, log *slog.Logger) {
 	const fix = "set --secret-file, or both --peer-ca and --gossip-keyring"
-	g, exposed := &s.Guards, s.Listen.Exposed()
-	openGossip, openPeer := g.Keyring == "", g.Peer.CA == ""
-	switch {
+	switch g := &s.Guards; {
 	case g.RollsOutSecret():
 		log.Warn("processes without the secret of --secret-file can still join this cluster: continue the rollout until --secret-mode is require",
 			"mode", g.SecretMode)
 	case g.SecretFile != "":
-	case openGossip && exposed[settings.PortGossip] != "", openPeer && exposed[settings.PortPeer] != "":
-		log.Warn("any machine that reaches this node can join its cluster or reset limits: "+fix,
-			"gossip", s.Listen[settings.PortGossip], "peer", s.Listen[settings.PortPeer])
-	case (openGossip || openPeer) && (g.Admin.Tokens != "" || g.NeedsAdmin):
+	case (g.Keyring == "" || g.Peer.CA == "") && (g.Admin.Tokens != "" || g.NeedsAdmin):
 		log.Warn("any local process can act as a node of this cluster, which needs no admin token: " + fix)
 	}
 }

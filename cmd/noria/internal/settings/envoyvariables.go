@@ -98,7 +98,6 @@ func (v *EnvoyVariables) rulesDir() string {
 func (v *EnvoyVariables) flags() []flagValue {
 	all := []flagValue{
 		{"grpc", "GRPC_PORT", v.address("GRPC_HOST", "GRPC_PORT", "8081")},
-		{"insecure", "", "true"},   // Envoy's service requires neither tokens nor TLS
 		{"drain-delay", "", "3s"},  // Kubernetes briefly keeps routing to a stopping pod
 		{"members-dir", "", "off"}, // a new pod is never the same node as an earlier one
 		{"log-level", "LOG_LEVEL", v.level()},

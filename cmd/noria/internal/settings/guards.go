@@ -86,8 +86,8 @@ func addGuards(in func(name string) cli.Section, g *guards) {
 		&g.NeedsAdmin)
 }
 
-// check requires complete credentials for the ports p.
-func (g guards) check(p Ports) error {
+// check rejects incomplete and conflicting credentials.
+func (g guards) check() error {
 	errs := []error{
 		BothOrNeither("--peer-cert", g.Peer.Cert, "--peer-key", g.Peer.Key),
 		BothOrNeither("--peer-ca", g.Peer.CA, "--peer-cert", g.Peer.Cert),
@@ -103,10 +103,7 @@ func (g guards) check(p Ports) error {
 	if g.SecretFile != "" && g.Peer.CA != "" && g.Keyring != "" {
 		errs = append(errs, cli.Usagef("--secret-file has no effect with both --peer-ca and --gossip-keyring: remove one of the three"))
 	}
-	if err := errors.Join(errs...); err != nil || g.insecure {
-		return err
-	}
-	return g.checkExposed(p.Exposed())
+	return errors.Join(errs...)
 }
 
 // RollsOutSecret reports whether the node has a secret, but still accepts plaintext.
@@ -166,4 +163,23 @@ func (g guards) checkExposed(open Ports) error {
 	return cli.Usagef("unprotected ports would be reachable from other machines:\n%s\n"+
 		"Generate a secret with \"openssl rand -hex 32\" and the other files with \"noria config init --tls\", listen on 127.0.0.1, or pass --insecure to start anyway",
 		strings.Join(lines, "\n"))
+}
+
+// checkExposedNodePorts is checkExposed for noria ratelimit, whose client ports are open like those of
+// Envoy's service. It names variables, because that command usually gets no flags.
+func (g guards) checkExposedNodePorts(open Ports) error {
+	var unprotected []string
+	for _, id := range []PortID{PortGossip, PortPeer} {
+		if one := PortTable()[id]; open[id] != "" && g.missingFlags(one.Guard) != "" {
+			unprotected = append(unprotected, one.Name+" port "+open[id])
+		}
+	}
+	if len(unprotected) == 0 {
+		return nil
+	}
+	return cli.Usagef("other machines could join this cluster and reset limits through the unprotected %s: "+
+		"set NORIA_CLUSTER_SECRET_FILE to a file with the output of \"openssl rand -hex 32\"\n"+
+		"If the cluster is already running, that would split it: set NORIA_NODE_INSECURE=true first, "+
+		"then add the secret in three rollouts, with NORIA_CLUSTER_SECRET_MODE set to accept, use and require",
+		strings.Join(unprotected, " and "))
 }

@@ -95,7 +95,7 @@ func Add(flags *pflag.FlagSet, s *Settings) {
 	group.Add("dns", "dns", "DNS server `HOST:PORT` for dns:// and srv:// (default: system resolver)",
 		cli.Of(&s.dns, "address", "", cli.DialAddr))
 	group.Add("label", "label", "cluster `LABEL`; nodes with a different label cannot join",
-		cli.Of(&s.Label, "label", DefaultLabel, cli.Text))
+		cli.Of(&s.Label, "label", "noria", cli.Text))
 	group.Add("holders", "holders",
 		"target `NUMBER` of holders, maintained by nodes with --role auto; 0 means automatic: max(7, sqrt(nodes)), or every node in smaller clusters",
 		cli.Of(&s.Holders, "number", "0", cli.IntRange(0, math.MaxUint16)))
@@ -145,9 +145,6 @@ func hostName() string {
 	return name
 }
 
-// DefaultLabel is the default of --label.
-const DefaultLabel = "noria"
-
 // Check fills in derived settings and rejects conflicting ones.
 func (s *Settings) Check() error {
 	if err := errors.Join(s.TLS.check(), s.Drain.check()); err != nil {
@@ -164,7 +161,13 @@ func (s *Settings) Check() error {
 		return cli.Usagef("--peer is %s, which other nodes cannot connect to: set a reachable address with --advertise-peer HOST",
 			s.Listen[PortPeer])
 	}
-	return s.Guards.check(s.Listen)
+	if err := s.Guards.check(); err != nil || s.Guards.insecure {
+		return err
+	}
+	if s.EnvoyCompat != nil {
+		return s.Guards.checkExposedNodePorts(s.Listen.Exposed())
+	}
+	return s.Guards.checkExposed(s.Listen.Exposed())
 }
 
 func addAccessLog(s cli.Section, to *string) {
