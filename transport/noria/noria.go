@@ -1,7 +1,7 @@
 // Package noria shares rate limits between the instances of a service, without a separate server.
 // It is the only import that a service needs:
 //
-//	fleet, err := noria.Start(ctx, noria.Config{Join: []string{"dns://orders-gossip:7946"}, Label: "orders", PeerPort: 7947})
+//	fleet, err := noria.Start(ctx, noria.Config{Join: []string{"dns://orders-gossip:7946"}, Label: "orders", Secret: secret})
 //	limits, err := fleet.NewMiddleware(noria.MiddlewareConfig{Rules: []noria.Rule{{Name: "ip", Limit: "100/m", Key: noria.ByIP()}}})
 //	err = http.ListenAndServe(":8080", limits.HTTP(mux))
 //
@@ -26,8 +26,7 @@
 //
 // Without Join, a node starts its own cluster, which others can join at Fleet.Addr.
 //
-// Set Config.Secret to encrypt and authenticate traffic between nodes. Without it, any process that
-// reaches a node can join and reset limits.
+// Beyond one machine, nodes need Config.Secret, which encrypts and authenticates their traffic.
 package noria
 
 import (
@@ -77,13 +76,19 @@ type Config struct {
 	// Secret encrypts gossip and enables mutual TLS between nodes. Give all nodes the same random
 	// value of at least 32 characters, as from "openssl rand -hex 32". To rotate, list up to 16,
 	// separated by white space: the first is used, and all are accepted. Node.GossipKeyring and
-	// Peers' credentials override it for their ports. Without it, an exposed node logs a warning.
+	// Peers' credentials override it for their ports. Start fails with ErrConfig if a port that other
+	// machines can reach has no such protection, for which TLS must require a client certificate.
 	Secret string
 
 	// SecretMode adds a Secret to a running cluster in three rollouts: "accept" still sends
 	// plaintext, "use" encrypts but accepts plaintext, and "require" rejects it. It requires
 	// Secret. Default: "require".
 	SecretMode string
+
+	// Insecure lets a node start without a Secret although other machines can reach it. Any of them
+	// can then join and reset limits. Use it in an isolated network, or until SecretMode has added a
+	// Secret to a running cluster. It does not weaken a Secret.
+	Insecure bool
 
 	// StartWait is Start's readiness timeout. Default: 30s.
 	StartWait time.Duration
@@ -153,7 +158,10 @@ func Start(ctx context.Context, c Config) (_ *Fleet, err error) {
 		c.Name = c.savedName()
 		isNameSaved = c.Name != ""
 	}
-	c.configAt(options[0], newLog(c.Logger)).warnIfOpen() // not in log, whose last warning explains a failed start
+	// This does not warn in log, whose last warning explains a failed start.
+	if err := c.configAt(options[0], newLog(c.Logger)).checkExposed(); err != nil {
+		return f, err
+	}
 	if c.Node.GossipTransport == nil && simulated.Clock() {
 		return f, fmt.Errorf("%w: real sockets stop the clock of a synctest bubble: use noriatest.Start", cluster.ErrConfig)
 	}

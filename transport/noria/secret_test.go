@@ -15,7 +15,6 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
-	"github.com/noriahq/noria/transport/peer"
 )
 
 const oldSecret, newSecret = "0123456789abcdef0123456789abcdef", "fedcba9876543210fedcba9876543210"
@@ -149,29 +148,6 @@ func TestSecretConfig(t *testing.T) {
 		if text := fmt.Sprintf("%v %v %+v %#v", err, c, &c, c); !errors.Is(err, cluster.ErrConfig) ||
 			strings.Contains(text, oldSecret[:16]) {
 			t.Errorf("expected ErrConfig and no secret: %s", text)
-		}
-	}
-}
-
-// A node warns exactly if other machines can use one of its ports without credentials.
-func TestOpenPortWarning(t *testing.T) {
-	for _, c := range []struct{ gossip, peer, secret, mode, expected string }{
-		{"127.0.0.1:1", "[::1]:2", "", "", ""},
-		{":1", ":2", oldSecret, "", ""},
-		{":1", "127.0.0.1:2", "", "", "set Config.Secret"},
-		{"127.0.0.1:1", ":2", "", "", "set Config.Secret"},
-		{":1", ":2", oldSecret, "accept", "until Config.SecretMode is require"},
-		{":1", ":2", oldSecret, "use", "until Config.SecretMode is require"},
-	} {
-		var log strings.Builder
-		node := cluster.Config{Gossip: c.gossip, Logger: slog.New(slog.NewTextHandler(&log, nil))}
-		config, err := Config{Secret: c.secret, SecretMode: c.mode, Node: node, Peers: peer.Config{Listen: c.peer}}.withSecret()
-		if err != nil {
-			t.Fatal(err)
-		}
-		config.warnIfOpen()
-		if !strings.Contains(log.String(), c.expected) || (log.Len() == 0) != (c.expected == "") {
-			t.Errorf("%+v: logged %q", c, &log)
 		}
 	}
 }

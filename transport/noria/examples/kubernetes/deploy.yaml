@@ -1,4 +1,4 @@
-# Create the secret before the first rollout. Without it, pods start with a warning, and anyone who can reach them can join.
+# Create the secret before the first rollout:
 #   kubectl create secret generic orders-noria --from-literal secret="$(openssl rand -hex 32)"
 # To add it to pods that already run Noria, also set the key "mode" to accept, use and require, with one rollout each.
 apiVersion: apps/v1
@@ -50,7 +50,7 @@ spec:
             - name: ZONE # empty before Kubernetes 1.35, where buckets are only replicated across hosts
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - name: NORIA_SECRET
-              valueFrom: {secretKeyRef: {name: orders-noria, key: secret, optional: true}}
+              valueFrom: {secretKeyRef: {name: orders-noria, key: secret}}
             - name: NORIA_SECRET_MODE
               valueFrom: {secretKeyRef: {name: orders-noria, key: mode, optional: true}}
             - {name: GOMEMLIMIT, value: 230MiB}

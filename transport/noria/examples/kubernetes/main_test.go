@@ -207,7 +207,7 @@ func TestManifestDiscovery(t *testing.T) {
 	}
 }
 
-// Each setting comes from the right field of the pod or key of the Secret, which is optional.
+// Each setting comes from the right field of the pod or key of the Secret, whose mode is optional.
 func TestManifestEnvironment(t *testing.T) {
 	for _, e := range read(t).deployment.Spec.Template.Spec.Containers[0].Env {
 		switch from := e.ValueFrom; {
@@ -216,13 +216,15 @@ func TestManifestEnvironment(t *testing.T) {
 			t.Setenv(e.Name, from.FieldRef.FieldPath)
 		case from.SecretKeyRef.Optional != nil && *from.SecretKeyRef.Optional:
 			t.Setenv(e.Name, "optional "+from.SecretKeyRef.Key)
+		default:
+			t.Setenv(e.Name, from.SecretKeyRef.Key)
 		}
 	}
 	c := config()
 	got := []string{c.Name, c.Label, c.Node.FailureDomain, c.Node.Zone, c.Secret, c.SecretMode}
 	expected := []string{
 		"metadata.name", "orders.metadata.namespace", "spec.nodeName", "metadata.labels['" + corev1.LabelTopologyZone + "']",
-		"optional secret", "optional mode",
+		"secret", "optional mode",
 	}
 	if !slices.Equal(got, expected) {
 		t.Errorf("settings come from %q, expected %q", got, expected)
