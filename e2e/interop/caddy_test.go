@@ -174,6 +174,37 @@ func TestCaddyNode(t *testing.T) {
 		t.Parallel()
 		testCaddyFailsOpen(t, path)
 	})
+	t.Run("secret rollout", func(t *testing.T) {
+		t.Parallel()
+		testCaddySecretRollout(t, path)
+	})
+	t.Run("insecure", func(t *testing.T) {
+		t.Parallel()
+		if r := startCaddy(t, path, "gossip 127.0.0.1:0\n\t\tpeer 0.0.0.0:0\n\t\tinsecure").decide(t, "a", tenantLimit-1); r.status != 200 {
+			t.Errorf("an exposed node that opts out: %d %s, want 200", r.status, r.body)
+		}
+	})
+}
+
+// testCaddySecretRollout checks that a cluster keeps its counts while it adds a secret.
+func testCaddySecretRollout(t *testing.T, path string) {
+	gossip := harness.FreeAddr(t)
+	old := startCaddy(t, path, "name plain\n\t\tgossip "+gossip)
+	spend(t, []*caddy{old}, "a", func() {})
+	for _, mode := range []string{"accept", "use", "require"} {
+		seed := gossip
+		gossip = harness.FreeAddr(t)
+		c := startCaddy(t, path, fmt.Sprintf("name %s\ngossip %s\njoin %s\nsecret {env.SECRET}\nsecret_mode %[1]s", mode, gossip, seed))
+		spend(t, []*caddy{old, c}, mode, func() {})
+		old.Stop(hangTimeout)
+		if r := c.decide(t, "a", 0); r.status != 429 {
+			t.Fatalf("a tenant without tokens, in mode %s: %d %s, want 429", mode, r.status, r.body)
+		}
+		if warns := strings.Contains(c.Log.String(), "continue the rollout"); warns != (mode != "require") {
+			t.Errorf("in mode %s, Caddy warns: %t", mode, warns)
+		}
+		old = c
+	}
 }
 
 func testCaddyLimit(t *testing.T, all []*caddy) {
@@ -220,6 +251,8 @@ func testCaddyRejectsConfig(t *testing.T, c *caddy) {
 		{"secret {env.SECRET}", "secret short", "the secret is 5 bytes, expected 32 or more"},
 		{"secret {env.SECRET}", "secret {env.NO_SUCH}", "secret: evaluated placeholder {env.NO_SUCH} is empty"},
 		{"secret {env.SECRET}", "name new", "a reload cannot change the node's name, secret"},
+		{"secret {env.SECRET}", "secret {env.SECRET}\nsecret_mode use\ninsecure", "a reload cannot change the node's secret_mode, insecure"},
+		{"secret {env.SECRET}", "join 192.0.2.1:7946", "the node has no secret"},
 	} {
 		if r := c.load(t, strings.Replace(c.config, test.old, test.new, 1)); r.status != 400 || !strings.Contains(r.body, test.want) {
 			t.Errorf("%q in place of %q: %d %s, want 400 with %s", test.new, test.old, r.status, r.body, test.want)

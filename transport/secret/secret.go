@@ -15,6 +15,9 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/transport/peer"
@@ -49,6 +52,21 @@ type Keys struct {
 // separated by white space. None may start with #. A node uses the first value and accepts all. The
 // mode is Accept, Use or Require; "" means Require. Errors quote neither argument.
 func Derive(text, mode string) (*Keys, error) {
+	values, err := splitValues(text)
+	if err != nil {
+		return nil, err
+	}
+	keys, gossipErr := deriveEach(values, gossipContext)
+	server, serverErr := newTLS(values, serverContext, clientContext)
+	client, clientErr := newTLS(values, clientContext, serverContext)
+	if err := errors.Join(gossipErr, serverErr, clientErr); err != nil {
+		return nil, err
+	}
+	return New(keys, server, client, mode)
+}
+
+// New is Derive for a program that derives its own gossip keys and mutual TLS credentials.
+func New(gossipKeys [][]byte, server, client credentials.TransportCredentials, mode string) (*Keys, error) {
 	mode = cmp.Or(mode, Require)
 	plaintext, ok := map[string]gossip.Plaintext{
 		Accept: gossip.SendPlaintext, Use: gossip.AcceptPlaintext, Require: gossip.RejectPlaintext,
@@ -56,22 +74,14 @@ func Derive(text, mode string) (*Keys, error) {
 	if !ok {
 		return nil, errors.New("unknown secret mode: expected accept, use or require")
 	}
-	values, err := splitValues(text)
+	keyring, err := gossip.NewRolloutKeyring(gossipKeys, plaintext)
 	if err != nil {
 		return nil, err
 	}
-	keys, err := deriveEach(values, gossipContext)
-	if err != nil {
-		return nil, err
+	if mode == Accept {
+		client = insecure.NewCredentials()
 	}
-	keyring, err := gossip.NewRolloutKeyring(keys, plaintext)
-	if err != nil {
-		return nil, err
-	}
-	peers, err := newPeerCredentials(values, mode)
-	if err != nil {
-		return nil, err
-	}
+	peers := &peerCredentials{TransportCredentials: server, client: client, acceptsPlaintext: mode != Require}
 	return &Keys{gossip: keyring, peers: peers}, nil
 }
 

@@ -32,20 +32,6 @@ type peerCredentials struct {
 	acceptsPlaintext                 bool
 }
 
-func newPeerCredentials(values []string, mode string) (*peerCredentials, error) {
-	server, err := newTLS(values, serverContext, clientContext)
-	if err != nil {
-		return nil, err
-	}
-	client := insecure.NewCredentials()
-	if mode != Accept {
-		if client, err = newTLS(values, clientContext, serverContext); err != nil {
-			return nil, err
-		}
-	}
-	return &peerCredentials{TransportCredentials: server, client: client, acceptsPlaintext: mode != Require}, nil
-}
-
 // newTLS returns the credentials of one end of a connection. A certificate only carries a public
 // key, which the other end pins, so clocks and host names play no part. The handshake proves
 // possession of the private key.

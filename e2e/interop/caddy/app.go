@@ -22,7 +22,7 @@ import (
 // If no peer is reachable within 10 s of startup, Caddy serves anyway, and each limit's OnLost
 // decides until one responds.
 //
-// All fields expand {env.NAME} and {file.PATH}.
+// All strings expand {env.NAME} and {file.PATH}.
 type App struct {
 	// Name is the node's name. It must be unique in the cluster, and should stay the same after a
 	// restart. Default: the host's name.
@@ -41,9 +41,16 @@ type App struct {
 	Peer string `json:"peer,omitempty"`
 
 	// Secret encrypts and authenticates traffic between nodes. It needs at least 32 random bytes,
-	// as from "openssl rand -base64 32". By default, anyone who reaches the ports can join and read
-	// the traffic.
+	// as from "openssl rand -base64 32". It is required if other machines can reach Gossip or Peer.
 	Secret string `json:"secret,omitempty"`
+
+	// SecretMode adds a Secret to a running cluster in three rollouts: "accept" still sends
+	// plaintext, "use" encrypts but accepts plaintext, and "require" rejects it. Default: "require".
+	SecretMode string `json:"secret_mode,omitempty"`
+
+	// Insecure lets the node start without a Secret although other machines can reach it. Any of
+	// them can then join and reset limits.
+	Insecure bool `json:"insecure,omitempty"`
 
 	rules map[string]rule
 	ready chan struct{} // closed when node is set
@@ -84,7 +91,8 @@ func (a *App) texts() iter.Seq2[string, *string] {
 				return
 			}
 		}
-		_ = yield("name", &a.Name) && yield("gossip", &a.Gossip) && yield("peer", &a.Peer) && yield("secret", &a.Secret)
+		_ = yield("name", &a.Name) && yield("gossip", &a.Gossip) && yield("peer", &a.Peer) &&
+			yield("secret", &a.Secret) && yield("secret_mode", &a.SecretMode)
 	}
 }
 
@@ -95,10 +103,7 @@ func (a *App) Validate() error {
 			return fmt.Errorf("join: %w", err)
 		}
 	}
-	if n := len(a.Secret); n > 0 && n < minSecret {
-		return fmt.Errorf("the secret is %d bytes, expected %d or more: generate one with \"openssl rand -base64 32\"", n, minSecret)
-	}
-	return nil
+	return a.checkSecret()
 }
 
 // claim records the rule of a name. It returns an error if another handler has the name with a different rule.

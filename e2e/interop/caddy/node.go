@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/noriahq/noria/cluster/discover"
 	"github.com/noriahq/noria/transport/noria"
 	"github.com/noriahq/noria/transport/peer"
+	"github.com/noriahq/noria/transport/secret"
 )
 
 // nodes stores this process's node under the key nodeKey, for as long as a configuration needs it.
@@ -50,11 +52,15 @@ type node struct {
 // firstWait, it keeps trying in the background.
 func startNode(a *App) (*node, error) {
 	n := &node{
-		settings: App{Name: a.Name, Gossip: a.Gossip, Peer: a.Peer, Secret: a.Secret},
+		settings: App{Name: a.Name, Gossip: a.Gossip, Peer: a.Peer, Secret: a.Secret, SecretMode: a.SecretMode, Insecure: a.Insecure},
 		log:      slog.New(logHandler{func(h slog.Handler) slog.Handler { return h }}),
 		stopJoin: func() {},
 	}
 	n.join.Store(&a.Join)
+	if a.SecretMode == secret.Accept || a.SecretMode == secret.Use {
+		n.log.Warn("processes without the secret can still join this cluster: continue the rollout until secret_mode is require",
+			"mode", a.SecretMode)
+	}
 	fleet, err := n.start(context.Background(), firstWait)
 	if err != nil && !errors.Is(err, errNotJoined) {
 		return nil, err
@@ -72,10 +78,10 @@ func startNode(a *App) (*node, error) {
 func (n *node) start(ctx context.Context, wait time.Duration) (*noria.Fleet, error) {
 	c := noria.Config{
 		Name: n.settings.Name, Join: *n.join.Load(), Listen: n.settings.Gossip, StartWait: 2 * wait, Logger: n.log,
-		Peers: peer.Config{Listen: n.settings.Peer},
+		Peers: peer.Config{Listen: n.settings.Peer}, Insecure: n.settings.Insecure,
 	}
 	if n.settings.Secret != "" {
-		if err := applySecret(&c, n.settings.Secret); err != nil {
+		if err := applySecret(&c, n.settings.Secret, n.settings.SecretMode); err != nil {
 			return nil, err
 		}
 	}
@@ -126,6 +132,8 @@ func (n *node) adopt(a *App) error {
 		{"gossip", n.settings.Gossip, a.Gossip},
 		{"peer", n.settings.Peer, a.Peer},
 		{"secret", n.settings.Secret, a.Secret},
+		{"secret_mode", n.settings.SecretMode, a.SecretMode},
+		{"insecure", strconv.FormatBool(n.settings.Insecure), strconv.FormatBool(a.Insecure)},
 	} {
 		if s.old != s.wanted {
 			changed = append(changed, s.name)
