@@ -30,7 +30,7 @@ type exchange struct {
 	progress      *progress           // nil before the response begins
 	tunnel        *tunnel             // nil unless the connection was upgraded
 	socket        *closableSocket     // nil unless the tunnel is a WebSocket
-	keyWatch      *keyWatch           // nil except for upgrades with an API key
+	keyWatch      *keyWatch           // nil except for upgrades and gRPC calls with an API key
 	responseStart time.Time           // for the access log; may be zero
 }
 

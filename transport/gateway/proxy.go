@@ -75,7 +75,7 @@ type callTransport struct{ next http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.
 func (t callTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	return exchangeOf(r).call.RoundTrip(t.next, r)
+	return exchangeOf(r).roundTripWatched(t.next, r)
 }
 
 // RoundTrip implements http.RoundTripper. If the route's scheduler has admitted r (HasTurn), it
@@ -142,6 +142,11 @@ func (x *exchange) onFailure(warn *ratelog.Warner, w http.ResponseWriter, r *htt
 		x.attempt.Refund(r.Context())
 		x.shared.Verdict().GiveBack(r.Context(), x.gateway.services.Limiter)
 		x.readmission.isDue = true
+		return
+	}
+	if invalid, ok := errors.AsType[*keyError](err); ok {
+		x.attempt.endWithoutResponse(r.Context(), http.StatusUnauthorized, true)
+		x.Reject(w, r, invalid.problem())
 		return
 	}
 	broken, _ := errors.AsType[*body.ReadError](context.Cause(r.Context())) // see body.Store.ReadAhead

@@ -3,6 +3,7 @@ package body
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 )
 
 // A MessageTooLargeError is a gRPC message above the route's default max_body.
@@ -49,4 +50,13 @@ func (f *grpcFrames) advance(chunk []byte, limit int64) (boundary int, err error
 		}
 	}
 	return boundary, nil
+}
+
+// GRPCMessages finds the boundaries between the messages of a gRPC response.
+type GRPCMessages struct{ frames grpcFrames }
+
+// Advance consumes chunk. It returns the offset of the last boundary in it, or -1 if no message ends there.
+func (m *GRPCMessages) Advance(chunk []byte) int {
+	boundary, _ := m.frames.advance(chunk, math.MaxInt64) // no message exceeds that
+	return boundary
 }
