@@ -18,7 +18,8 @@ import (
 // last address in X-Forwarded-For that is not among them. That header is ignored from anyone else,
 // because clients can forge it.
 //
-// ByIP panics if an argument is not valid. IPConfig.KeyFunc returns an error instead.
+// ByIP panics if an argument is not valid, or trusts every client, as 0.0.0.0/0 does.
+// IPConfig.KeyFunc returns an error instead.
 func ByIP(trustedProxies ...string) KeyFunc {
 	return must(IPConfig{TrustedProxies: trustedProxies}.KeyFunc())
 }
@@ -49,6 +50,11 @@ func (c IPConfig) KeyFunc() (KeyFunc, error) {
 	}
 	log := cmp.Or(c.Log, slog.Default())
 	if proxies.TrustsPublicNetwork() {
+		// A proxy replaces a single address, which is safe if clients cannot go around it. It only appends to a list.
+		if proxies.ReadsList() {
+			return nil, fmt.Errorf("%w: the trusted proxies %q include the clients, which could choose their address in %s; "+
+				"list only your own proxies' networks, such as 10.0.0.0/8", ErrConfig, c.TrustedProxies, proxies.Header)
+		}
 		log.Warn("clients can choose their own address, because the trusted proxies include them: list only your own proxies",
 			"trusted", c.TrustedProxies)
 	}

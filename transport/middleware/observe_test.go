@@ -1,6 +1,7 @@
 package middleware_test
 
 import (
+	"errors"
 	"io"
 	"log/slog"
 	"net/http"
@@ -81,6 +82,21 @@ func TestByHashedHeaderHidesTheValue(t *testing.T) {
 	}
 }
 
+// If every hop is trusted, the key is the entry that the client wrote, even behind a proxy.
+func TestTrustingEveryHopIsAnError(t *testing.T) {
+	for network, isValid := range map[string]bool{
+		"0.0.0.0/0": false, "::/0": false, "128.0.0.0/1": false, "10.0.0.0/0": false, "::ffff:0:0/96": false,
+		"10.0.0.0/8": true, "fc00::/7": true, "104.16.0.0/13": true,
+	} {
+		for _, header := range []string{"", "forwarded"} {
+			_, err := middleware.IPConfig{TrustedProxies: []string{network}, Header: header}.KeyFunc()
+			if (err == nil) != isValid || err != nil && (!errors.Is(err, middleware.ErrConfig) || !strings.Contains(err.Error(), network)) {
+				t.Errorf("%s with header %q: %v, want valid: %t", network, header, err, isValid)
+			}
+		}
+	}
+}
+
 func TestByIPBehindProxies(t *testing.T) {
 	const list, cloudFront = "X-Forwarded-For", "CloudFront-Viewer-Address"
 	for _, c := range []struct{ trusted, header, peer, value, key, warning string }{
@@ -97,7 +113,7 @@ func TestByIPBehindProxies(t *testing.T) {
 		{"10.0.0.0/8", list, "10.0.0.5", "192.0.2.1, 172.17.0.1", "172.17.0.1", "a second proxy at 172.17.0.1"},
 		{"10.0.0.0/8", list, "10.0.0.5", "192.0.2.1, unix:", "10.0.0.5", "without a readable address"},
 		{"10.0.0.0/8", list, "10.0.0.5", "", "10.0.0.5", "sent no X-Forwarded-For"},
-		{"0.0.0.0/0", list, "10.0.0.5", "6.6.6.6", "6.6.6.6", "choose their own address"},
+		{"0.0.0.0/0", "X-Real-IP", "10.0.0.5", "6.6.6.6", "6.6.6.6", "choose their own address"},
 	} {
 		var log strings.Builder
 		keyOf, _ := middleware.IPConfig{

@@ -24,7 +24,8 @@ type KeyFunc = middleware.KeyFunc
 
 // ByIP returns a KeyFunc whose key is the client's IPv4 address or IPv6 /64, and which never fails.
 // Behind proxies, pass their addresses or networks, such as "10.0.0.0/8", to read X-Forwarded-For.
-// It panics if one is not valid. For other headers, see middleware.IPConfig.
+// It panics if one is not valid or includes every client, as 0.0.0.0/0 does. For other headers, see
+// middleware.IPConfig.
 func ByIP(trustedProxies ...string) KeyFunc { return middleware.ByIP(trustedProxies...) }
 
 // ByHashedHeader returns a KeyFunc whose key is the hash of a header's value, or the key of

@@ -50,5 +50,8 @@ func isInternal(a netip.Addr) bool {
 // TrustsPublicNetwork reports whether a trusted network is so wide that it must include clients,
 // who can then choose their address.
 func (p Proxies) TrustsPublicNetwork() bool {
-	return slices.ContainsFunc(p.networks, func(n netip.Prefix) bool { return n.Bits() <= 7 && !n.Addr().IsPrivate() })
+	return slices.ContainsFunc(p.networks, func(n netip.Prefix) bool { return n.Bits() <= 7 && !n.Masked().Addr().IsPrivate() })
 }
+
+// ReadsList reports whether Header has an entry per hop, and so begins with what the client sent.
+func (p Proxies) ReadsList() bool { return p.Header == ForwardedFor || p.Header == forwarded }
