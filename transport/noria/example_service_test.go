@@ -53,24 +53,33 @@ func routes(fleet *noria.Fleet) http.Handler {
 	mux.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("GET /orders", func(http.ResponseWriter, *http.Request) {})
 	logins := fleet.NamedLimiter("login", "sliding 5 per 15m ban 15m to 1d")
+	addresses := fleet.NamedLimiter("login-address", "100/15m")
 	clientIP := noria.ByIP() // behind proxies, pass their networks
 	mux.HandleFunc("POST /login", func(w http.ResponseWriter, r *http.Request) {
 		user := strings.ToLower(strings.TrimSpace(r.PostFormValue("username")))
 		ip, _ := clientIP(r) // ByIP never fails
-		d, err := logins.TryOutcome(r.Context(), noria.Key(user, ip), func() noria.Outcome {
-			switch ok, err := checkPassword(user, r.PostFormValue("password")); {
-			case err != nil:
-				w.WriteHeader(http.StatusServiceUnavailable)
-				return noria.NoOutcome // your database is down, which is not the user's fault
-			case !ok:
-				w.WriteHeader(http.StatusUnauthorized)
-				return noria.Counted
+		try := func(limit *noria.Limiter, key string, attempt func() noria.Outcome) {
+			d, err := limit.TryOutcome(r.Context(), key, attempt)
+			if noria.WriteRejection(w, r, d) && err != nil { // 429 over the limit; 503 if d is Degraded, or after an error
+				log.Print(err)
 			}
-			return noria.Cleared
-		})
-		if noria.WriteRejection(w, r, d) && err != nil { // 429 during a ban; 503 if d is Degraded, or after an error
-			log.Print(err)
 		}
+		try(addresses, ip, func() noria.Outcome {
+			forAddress := noria.NoOutcome // never Cleared, or attackers would log in to their own account
+			try(logins, noria.Key(user, ip), func() noria.Outcome {
+				switch ok, err := checkPassword(user, r.PostFormValue("password")); {
+				case err != nil:
+					w.WriteHeader(http.StatusServiceUnavailable)
+					return noria.NoOutcome // your database is down, which is not the user's fault
+				case !ok:
+					w.WriteHeader(http.StatusUnauthorized)
+					forAddress = noria.Counted
+					return noria.Counted
+				}
+				return noria.Cleared
+			})
+			return forAddress
+		})
 	})
 	return mux
 }
