@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -28,19 +29,30 @@ type caddy struct {
 	client     *http.Client
 }
 
-// startCaddy starts the Caddy at path with caddy/embedded.caddyfile. options replace the options of its node.
+// startCaddy starts the Caddy at path with the tenant limit of caddy/embedded.caddyfile. options replace
+// the options of its node.
 func startCaddy(t *testing.T, path, options string) *caddy {
 	t.Helper()
-	text, err := os.ReadFile("caddy/embedded.caddyfile")
+	text := regexp.MustCompile(`noria {\s*name address[^}]*}`).ReplaceAllString(readText(t, "caddy/embedded.caddyfile"), "")
+	return startCaddyWith(t, path, strings.NewReplacer(
+		"join 127.0.0.1:7946", options, "limit 6/m burst 3", fmt.Sprintf("limit %d/d\n\t\ton_lost deny", tenantLimit),
+	).Replace(text))
+}
+
+func readText(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
+	return string(text)
+}
+
+func startCaddyWith(t *testing.T, path, config string) *caddy {
+	t.Helper()
 	dir, addr, admin := t.TempDir(), harness.FreeAddr(t), harness.FreeAddr(t)
-	c := &caddy{url: "http://" + addr, admin: "http://" + admin}
+	c := &caddy{url: "http://" + addr, admin: "http://" + admin, config: config}
 	c.client = &http.Client{Timeout: hangTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: 10}}
-	c.config = strings.NewReplacer(
-		"join 127.0.0.1:7946", options, "limit 6/m burst 3", fmt.Sprintf("limit %d/d\n\t\ton_lost deny", tenantLimit),
-	).Replace(string(text))
 	write(t, filepath.Join(dir, "Caddyfile"), c.config)
 	env := []string{
 		"HOME=" + dir, "XDG_CONFIG_HOME=" + dir, "XDG_DATA_HOME=" + dir, "ADMIN=" + admin,
@@ -174,6 +186,10 @@ func TestCaddyNode(t *testing.T) {
 		t.Parallel()
 		testCaddyFailsOpen(t, path)
 	})
+	t.Run("guide", func(t *testing.T) {
+		t.Parallel()
+		testCaddyGuide(t, path)
+	})
 	t.Run("secret rollout", func(t *testing.T) {
 		t.Parallel()
 		testCaddySecretRollout(t, path)
@@ -184,6 +200,29 @@ func TestCaddyNode(t *testing.T) {
 			t.Errorf("an exposed node that opts out: %d %s, want 200", r.status, r.body)
 		}
 	})
+}
+
+// testCaddyGuide checks that the guide's limits stop a tenant, and also a client that invents tenants.
+func testCaddyGuide(t *testing.T, path string) {
+	file := readText(t, "caddy/embedded.caddyfile")
+	shown := regexp.MustCompile(`(?s)http://:8000 {\n(.*?respond "hello")`).FindStringSubmatch(readText(t, "../../docs/tasks/caddy-module.md"))
+	if shown == nil || !strings.Contains(file, shown[1]) {
+		t.Fatalf("the guide shows %q, want the limits of embedded.caddyfile", shown)
+	}
+	c := startCaddyWith(t, path, strings.Replace(file, "join 127.0.0.1:7946", "gossip "+harness.FreeAddr(t), 1))
+	for _, test := range []struct {
+		limit  string
+		burst  int
+		tenant func(int) string
+	}{{"tenant", 3, func(int) string { return "a" }}, {"address", 50, strconv.Itoa}} {
+		served, r := 0, c.request(t, test.tenant(0))
+		for ; r.status == 200 && served < 1000; r = c.request(t, test.tenant(served)) {
+			served++
+		}
+		if r.status != 429 || r.header.Get("X-RateLimit-Type") != test.limit || served < test.burst {
+			t.Errorf("after %d requests: %d %v, want 429 by %s after at least %d", served, r.status, r.header, test.limit, test.burst)
+		}
+	}
 }
 
 // testCaddySecretRollout checks that a cluster keeps its counts while it adds a secret.

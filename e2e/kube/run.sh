@@ -6,10 +6,12 @@ here=$(cd "$(dirname "$0")" && pwd)
 build() {
 	cd "$here/../.."
 	mkdir "$RIG/images" "$RIG/src"
+	# All callers of load.py share one address, so the example loses its address limit.
 	sed -e 's/, config())/, verbose(config()))/' -e 's/Key: caller}/Key: caller, Tiers: tiers, Tier: tierOf}/' \
-		-e 's/:= handler(fleet)/:= handler(crashing(fleet))/' \
+		-e 's/:= handler(fleet)/:= handler(crashing(fleet))/' -e '/Name: "address"/d' \
 		transport/noria/examples/kubernetes/main.go >"$RIG/src/main.go"
-	grep -q 'verbose(' "$RIG/src/main.go" && grep -q tierOf "$RIG/src/main.go" && grep -q 'crashing(' "$RIG/src/main.go" ||
+	grep -q 'verbose(' "$RIG/src/main.go" && grep -q tierOf "$RIG/src/main.go" && grep -q 'crashing(' "$RIG/src/main.go" &&
+		! grep -q 'Key: address' "$RIG/src/main.go" ||
 		{ echo 'the example has changed: update the sed command in run.sh' >&2; exit 1; }
 	cp "$here/testdata/switches.go" "$RIG/src"
 	"${GO:-go}" build -o "$RIG/images/orders" "$RIG"/src/*.go

@@ -10,7 +10,7 @@
 //
 // HTTP applies several limits atomically: a request denied by one is not charged to the others.
 // Each Met is one limit that applies to the request. This allows 2 requests per hour per API key,
-// and 1,000 per second overall:
+// and 1,000 per second overall. Authenticate requests first, because clients can invent keys:
 //
 //	perKey, perAll := bucket.MustParseLimit("2/h"), bucket.MustParseLimit("1000/s")
 //	limit, err := middleware.HTTP(middleware.Config{Checker: node}, func(r *http.Request) ([]middleware.Met, error) {

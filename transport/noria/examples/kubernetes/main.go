@@ -103,10 +103,12 @@ func run(ctx context.Context, listener net.Listener, c noria.Config) error {
 
 // handler returns the service. Callers without a key are limited by address, and /healthz has no limit.
 func handler(fleet *noria.Fleet) (http.Handler, error) {
-	caller := noria.ByHashedHeader("X-Api-Key", noria.ByIP())
-	limits, err := fleet.NewMiddleware(noria.MiddlewareConfig{
-		Rules: []noria.Rule{{Name: "caller", Limit: "1000/h burst 100", Key: caller}},
-	})
+	address := noria.ByIP() // behind an Ingress, pass its pod network, or all clients share one address
+	caller := noria.ByHashedHeader("X-Api-Key", address)
+	limits, err := fleet.NewMiddleware(noria.MiddlewareConfig{Rules: []noria.Rule{
+		{Name: "address", Limit: "10000/h burst 1000", Key: address}, // stops a client that invents keys
+		{Name: "caller", Limit: "1000/h burst 100", Key: caller},
+	}})
 	if err != nil {
 		return nil, err
 	}

@@ -25,8 +25,10 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/noria"
+	"github.com/noriahq/noria/transport/noria/noriatest"
 )
 
 // A pod shares its limits and hands off its state before run returns.
@@ -71,6 +73,31 @@ func TestRun(t *testing.T) {
 			t.Errorf("caller %d has a full bucket after a request: %+v, %v", i, d, err)
 		}
 	}
+}
+
+// A client that invents a key for each request is limited, and other addresses are not affected.
+func TestInventedKeysAreLimited(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		service, err := handler(noriatest.Start(t))
+		if err != nil {
+			t.Fatal(err)
+		}
+		served := func(address string, key func(int) string) (count int) {
+			for i := range 1200 {
+				w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/orders/7", http.NoBody)
+				r.RemoteAddr = address + ":1234"
+				r.Header.Set("X-Api-Key", key(i))
+				if service.ServeHTTP(w, r); w.Code == http.StatusOK {
+					count++
+				}
+			}
+			return count
+		}
+		invented, same := served("192.0.2.1", strconv.Itoa), served("192.0.2.2", func(int) string { return "ann" })
+		if invented != 1000 || same != 100 {
+			t.Errorf("%d requests are served with invented keys and %d with one key, want 1000 and 100", invented, same)
+		}
+	})
 }
 
 // A pod serves although it cannot join. Only a node that stops trying ends it.

@@ -46,10 +46,10 @@ var (
 		{paths: []string{"/shop.Orders/Get", "/shop.Orders/Watch"}, body: regexp.MustCompile("^\x00{5}"), rules: []string{"address", "plan"}, isGRPC: true},
 	}
 	webRoutes = []route{
-		{paths: []string{"/orders/7"}, body: regexp.MustCompile("order .*\n"), rules: []string{"caller"}},
+		{paths: []string{"/orders/7"}, body: regexp.MustCompile("order .*\n"), rules: []string{"address", "caller"}},
 		{
 			paths: []string{"/shops/7/search", "/shops/a%2Fb/search", "/shops/caf%C3%A9%20100%25/search"},
-			body:  regexp.MustCompile("offers of (.*)\n"), rules: []string{"caller", "shop"},
+			body:  regexp.MustCompile("offers of (.*)\n"), rules: []string{"address", "caller", "shop"},
 		},
 	}
 )
@@ -280,13 +280,13 @@ func TestCheckerFindsPlantedBugs(t *testing.T) {
 	}), recipeRoutes, "after a rejection")
 	expect("no routes", http.NotFoundHandler(), recipeRoutes, "never ran")
 
-	caller := noria.Rule{Name: "caller", Limit: "100/s burst 200"}
+	address, caller := noria.Rule{Name: "address", Limit: "500/s"}, noria.Rule{Name: "caller", Limit: "100/s burst 200"}
 	for bug, key := range map[string]func(*http.Request) (string, error){
 		"a path as the key":               func(r *http.Request) (string, error) { return r.URL.Path, nil },
 		"an escaped parameter as the key": func(r *http.Request) (string, error) { return r.PathValue("shop"), nil },
 	} {
 		router := newChi("StripSlashes")
-		web.Chi(router, c.limit(caller), c.limit(caller, noria.Rule{Name: "shop", Limit: "30/m", Key: key}))
+		web.Chi(router, c.limit(address, caller), c.limit(address, caller, noria.Rule{Name: "shop", Limit: "30/m", Key: key}))
 		expect(bug, router, webRoutes, "another spelling charged")
 	}
 }

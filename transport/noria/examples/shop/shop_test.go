@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -96,6 +97,17 @@ func TestRoutesShareRules(t *testing.T) {
 		if problems := fleet.Health().Problems; len(problems) > 0 {
 			t.Errorf("health: %q", problems)
 		}
+	})
+}
+
+func TestInventedCustomersAreLimited(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startShops(t)
+		s.instances[1] = s.instances[0] // so that no tokens are leased to the other one
+		for i := range 1000 {
+			s.expect(strconv.Itoa(i), "GET /orders", 200, "")
+		}
+		s.expect("another", "GET /orders", 429, `"rule":"address"`)
 	})
 }
 

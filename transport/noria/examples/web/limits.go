@@ -15,13 +15,15 @@ type Middleware = func(http.Handler) http.Handler
 
 // Limits returns middleware for most routes, and for search routes with an extra limit.
 func Limits(fleet *noria.Fleet) (all, searches Middleware, err error) {
+	// This stops a client that invents API keys. Behind proxies, pass their networks to ByIP.
+	perAddress := noria.Rule{Name: "address", Limit: "500/s", Key: noria.ByIP()}
 	perCaller := noria.Rule{Name: "caller", Limit: "100/s burst 200", Key: caller}
 	perShop := noria.Rule{Name: "shop", Limit: "30/m", Key: shop}
-	general, err := fleet.NewMiddleware(noria.MiddlewareConfig{Rules: []noria.Rule{perCaller}})
+	general, err := fleet.NewMiddleware(noria.MiddlewareConfig{Rules: []noria.Rule{perAddress, perCaller}})
 	if err != nil {
 		return nil, nil, err
 	}
-	search, err := fleet.NewMiddleware(noria.MiddlewareConfig{Rules: []noria.Rule{perCaller, perShop}})
+	search, err := fleet.NewMiddleware(noria.MiddlewareConfig{Rules: []noria.Rule{perAddress, perCaller, perShop}})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -39,7 +41,6 @@ func shop(r *http.Request) (string, error) {
 }
 
 // caller returns the hash of the API key, because bucket keys reach peers, state files and the console.
-// Authenticate the API key first, or clients can evade the limit by inventing keys.
 func caller(r *http.Request) (string, error) {
 	key := r.Header.Get("X-Api-Key")
 	if key == "" {

@@ -110,6 +110,23 @@ func TestResponsesMatchNetHTTP(t *testing.T) {
 	}
 }
 
+// A client is limited although it invents an API key, and a shop, for each request.
+func TestInventedKeysAreLimited(t *testing.T) {
+	for _, path := range []string{"/orders/%d", "/shops/%d/search"} {
+		bubble.Test(t, func(t *testing.T) {
+			service, served := reference(limits(t)), 0
+			for i := range 600 {
+				if get(service, fmt.Sprintf(path, i), fmt.Sprint("invented-", i)).Code == http.StatusOK {
+					served++
+				}
+			}
+			if served != 500 {
+				t.Errorf("%s: %d requests are served, want 500", path, served)
+			}
+		})
+	}
+}
+
 func get(service http.Handler, path, key string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(http.MethodGet, path, http.NoBody)
 	if key != "" {
