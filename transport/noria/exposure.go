@@ -70,7 +70,7 @@ func authenticates(c peer.Config) bool {
 		return false
 	}
 	if protocol := c.ServerCredentials.Info().SecurityProtocol; protocol != "tls" {
-		return protocol != "insecure"
+		return protocol != "insecure" // a trial handshake, as of ALTS, could use the network
 	}
 	return c.Identify != nil || !acceptsAnonymousTLS(c.ServerCredentials)
 }

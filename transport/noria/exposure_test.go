@@ -14,7 +14,6 @@ import (
 
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/credentials/local"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
@@ -62,6 +61,15 @@ func peerTLS(t *testing.T, auth tls.ClientAuthType, curves ...tls.CurveID) peer.
 	return peer.Config{ServerCredentials: creds, ClientCredentials: creds}
 }
 
+// altsCredentials stand in for a protocol whose handshake needs another service, so Start must not try one.
+type altsCredentials struct {
+	credentials.TransportCredentials
+}
+
+func (altsCredentials) Info() credentials.ProtocolInfo {
+	return credentials.ProtocolInfo{SecurityProtocol: "alts"}
+}
+
 // Exactly the ports that other machines can use without credentials are rejected.
 func TestExposedPorts(t *testing.T) {
 	keyring, err := gossip.NewKeyring([][]byte{[]byte(oldSecret)}, nil)
@@ -98,7 +106,7 @@ func TestExposedPorts(t *testing.T) {
 
 		"keyring and mTLS":     {Config: Config{Node: keyed, Peers: mutual}},
 		"keyring and Identify": {Config: Config{Node: keyed, Peers: identified}},
-		"keyring and other":    {Config: Config{Node: keyed, Peers: peer.Config{ServerCredentials: local.NewCredentials()}}},
+		"keyring and other":    {Config: Config{Node: keyed, Peers: peer.Config{ServerCredentials: altsCredentials{insecure.NewCredentials()}}}},
 		"keyring and Mount":    {Config: Config{Node: keyed, Peers: mounted}},
 		"keyring alone":        {Config: Config{Node: keyed}, err: "unprotected peer port :0: set Config.Secret"},
 		"mTLS alone":           {Config: Config{Peers: mutual}, err: openGossip},
