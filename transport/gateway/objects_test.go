@@ -39,7 +39,7 @@ func TestBackgroundResponse(t *testing.T) {
 // A caller without a team gets its estimate back, although it fetches the result from another address.
 func TestBackgroundResponseWithoutTeam(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		s := newScriptedCluster(t, "", "team: {key: identity.org, unit: llm_tokens, limit: quota 1000000 per day}", "limits: [team]")
+		s := newScriptedCluster(t, "", "team: {key: identity.org, unit: llm_tokens, limit: quota 1000000 per day}", "limits: [tokens, team]")
 		s.send("POST /v1/responses", background, `{"id":"r1","status":"queued"}`)
 		s.next([]string{`{"id":"r1","status":"completed","usage":` + usageJSON(100, 80) + `}`}).
 			do("GET", "/v1/responses/r1", "", "X-User", "ann", "X-Forwarded-For", "203.0.113.9")
