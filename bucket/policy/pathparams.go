@@ -60,6 +60,9 @@ func (r *Route) outranks(other *Route) bool {
 
 // hasPath reports whether r matches a decoded path exactly.
 func (r *Route) hasPath(path string) bool {
+	if rest, ok := strings.CutPrefix(path, r.Path); ok && (rest == "" || rest[0] == '/' || r.Path == "/") && !strings.Contains(rest, "..") {
+		return true // the usual case, without cleaning
+	}
 	path = cleanPath(path)
 	for want, rest := cutSegment(r.shape()); want != ""; want, rest = cutSegment(rest) {
 		var got string

@@ -93,14 +93,12 @@ type Attributes struct {
 	// Query is the raw query, without the question mark.
 	Query string
 
-	// IsExactPath is the second result of Route.Respell. Route.MayClear needs it.
-	IsExactPath bool
+	// IsExactPath is the second result of Route.Respell, and IsOverridden is from Routing.
+	// Route.MayClear needs them.
+	IsExactPath, IsOverridden bool
 
 	// Others are Routing.Others. The limits of their routes apply too.
 	Others []Reading
-
-	// IsOverridden is Routing.IsOverridden. Route.MayClear needs it.
-	IsOverridden bool
 
 	// Body is the result of Route.ReadBody. nil has no fields.
 	Body *Body

@@ -18,6 +18,7 @@ type routeTable struct {
 	folded byHost // by the foldCase of the path, for other spellings
 
 	methods map[string]bool // those that routes and conditions name
+	traits  routeTraits
 }
 
 // A byHost has a tree for each host that routes list.
@@ -37,6 +38,7 @@ type byPath struct {
 // add fails if another route matches the same requests.
 func (t *routeTable) add(r *Route) error {
 	t.index(r)
+	t.traits.add(r)
 	hosts := r.Hosts
 	if len(hosts) == 0 {
 		hosts = []string{""}
@@ -123,7 +125,11 @@ func (p *byPath) add(r *Route, host string) error {
 
 // find returns the exact route of a request, or nil. host must be normalized.
 func (t *routeTable) find(host, method, path string) *Route {
-	path = cleanPath(path)
+	return t.findClean(host, method, cleanPath(path))
+}
+
+// findClean is find for a path without dot segments or repeated slashes.
+func (t *routeTable) findClean(host, method, path string) *Route {
 	for tree := range t.exact.trees(host) {
 		if r := tree.find(method, path); r != nil {
 			return r

@@ -34,8 +34,8 @@ type Routing struct {
 	// A server must not forward it.
 	IsUnrouted bool
 
-	// DependsOnMethod is set if a method override could change the guards. A server that can read the
-	// body must then look for one: see FormMethods.
+	// DependsOnMethod is set if a method override in the request could change the guards. A server
+	// that can read a form must then look for one: see MayHaveForm.
 	DependsOnMethod bool
 
 	// IsOverridden is set if DependsOnMethod is, and the request names another method.
@@ -57,6 +57,14 @@ func (p *Policy) Match(host, method string, u *url.URL, hasBody bool) *Route {
 // are from FormMethods.
 func (p *Policy) Routing(host, method string, u *url.URL, header map[string][]string, hasBody bool, formMethods ...string) Routing {
 	q := looseRequest{host: normalizeHost(host), method: strings.ToUpper(method), query: u.RawQuery, hasBody: hasBody}
+	if len(formMethods) == 0 && p.table.hasOneReading(q, u.Path, header) {
+		r := p.table.findClean(q.host, q.method, u.Path)
+		return Routing{Reading: Reading{Route: r, Path: u.Path}, Exact: r, IsUnrouted: r == nil}
+	}
+	return p.allReadings(q, u, header, formMethods)
+}
+
+func (p *Policy) allReadings(q looseRequest, u *url.URL, header map[string][]string, formMethods []string) Routing {
 	q.exact = p.table.find(q.host, q.method, u.Path)
 	q.sentTo = q.exact
 	exact := Reading{Route: q.exact, Path: u.Path}

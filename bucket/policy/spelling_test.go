@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"pgregory.net/rapid"
+
 	"github.com/noriahq/noria/bucket"
 )
 
@@ -63,9 +65,49 @@ func TestDependsOnMethod(t *testing.T) {
 		`site: {limits: login}`:                                            true,
 		`site: {}, a: {path: /a, limits: deletes, loose: false}`:           false,
 	} {
-		if got := parseRequest(t, "POST /a").routing(parseFragment(t, limits+"routes: {"+routes+"}", nil)).DependsOnMethod; got != want {
+		if got := parseRequest(t, "POST /a body=a=1").routing(parseFragment(t, limits+"routes: {"+routes+"}", nil)).DependsOnMethod; got != want {
 			t.Errorf("%s: POST /a depends on its method: %t, want %t", routes, got, want)
 		}
+	}
+}
+
+// The shortcut for requests with one reading changes no result.
+func TestOneReadingAgreesWithAllReadings(t *testing.T) {
+	pick := func(t *rapid.T, of ...string) string { return rapid.SampledFrom(of).Draw(t, "") }
+	path := func(t *rapid.T, most int, of ...string) string {
+		return "/" + strings.Join(rapid.SliceOfN(rapid.SampledFrom(of), 0, most).Draw(t, "path"), "/")
+	}
+	shortcuts := 0
+	rapid.Check(t, func(r *rapid.T) {
+		text := "limits: {l: {key: body.user, limit: 1/s}}\nroutes:\n  r: {path: /r, limits: [" + pick(r, "", "l") + "]}\n"
+		for i := range rapid.IntRange(1, 4).Draw(r, "routes") {
+			route := fmt.Sprintf("  r%d: {path: '%s'%s%s}\n", i, path(r, 2, "a", "a", "b", "b", "{x}", "B"),
+				pick(r, "", "", ", methods: DELETE", ", methods: POST, limits: l"), pick(r, "", "", "", "", ", loose: true", ", loose: false"))
+			if _, err := Parse("f", []byte(text+route), nil); err == nil || strings.Contains(err.Error(), "no route lists") {
+				text += route
+			}
+		}
+		p := parseFragment(t, text, nil)
+		for range 100 {
+			line := pick(r, "GET", "POST", "PUT") + " " + path(r, 4, "a", "a", "a", "b", "b", "b", "A", "Z", "b.json", "..", "", "a;x", `a\b`, "b%20", "b%C2%A0") +
+				pick(r, "", "", "?a=1", "?user=a", "?_method=DELETE", " X-HTTP-Method:DELETE", " body=_method=DELETE", " Content-Type:a/json body={}")
+			sent := parseRequest(r, line)
+			q := looseRequest{method: sent.method, query: sent.url.RawQuery, hasBody: sent.body != nil}
+			if !p.table.hasOneReading(q, sent.url.Path, sent.header) {
+				continue
+			}
+			shortcuts++
+			if sent.method != "POST" {
+				sent.form = nil
+			}
+			got, want := sent.routing(p), p.allReadings(q, sent.url, sent.header, sent.form)
+			if got.Reading != want.Reading || describeRouting(got) != describeRouting(want) || want.IsOverridden {
+				r.Fatalf("%s has the readings %q, want %q", line, describeRouting(got), describeRouting(want))
+			}
+		}
+	})
+	if shortcuts == 0 {
+		t.Error("no request took the shortcut")
 	}
 }
 

@@ -31,16 +31,15 @@ func FormValues(header map[string][]string, prefix, name string) (values []strin
 
 // QueryValues returns every value in a raw query that an application might read under name.
 func QueryValues(query, name string) (values []string) {
-	for query != "" {
-		pair := query
-		if end := strings.IndexAny(query, "&;"); end >= 0 {
-			pair, query = query[:end], query[end+1:]
-		} else {
-			query = ""
+	for pair := range strings.SplitSeq(query, "&") {
+		if len(pair) < len(name) {
+			continue
 		}
-		if found, value, _ := strings.Cut(pair, "="); mayMeanEscaped(found, name) {
-			value, _ = url.QueryUnescape(value) // applications do not agree on an invalid one, which is no method
-			values = append(values, value)
+		for piece := range strings.SplitSeq(pair, ";") {
+			if found, value, _ := strings.Cut(piece, "="); mayMeanEscaped(found, name) {
+				value, _ = url.QueryUnescape(value) // an invalid one is empty
+				values = append(values, value)
+			}
 		}
 	}
 	return values

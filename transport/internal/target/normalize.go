@@ -80,17 +80,19 @@ func RemovePathHeaders(h http.Header) {
 
 const originalURL = "X-Original-Url"
 
+var pathHeaders = [...]string{
+	"Script-Name", "Path-Info", // gunicorn
+	originalURL, "X-Rewrite-Url", // IIS, and older Symfony and Zend applications on any server
+	"X-Script-Name", "X-Forwarded-Script-Name", // WSGI middleware
+	"X-Matched-Path", "X-Invoke-Path", // Next.js
+}
+
 // isPathHeader treats _ like -, as CGI servers do.
 func isPathHeader(name string) bool {
-	if strings.Contains(name, "_") {
-		name = strings.ReplaceAll(name, "_", "-")
-	}
-	switch http.CanonicalHeaderKey(name) {
-	case "Script-Name", "Path-Info", // gunicorn
-		originalURL, "X-Rewrite-Url", // IIS, and older Symfony and Zend applications on any server
-		"X-Script-Name", "X-Forwarded-Script-Name", // WSGI middleware
-		"X-Matched-Path", "X-Invoke-Path": // Next.js
-		return true
+	for _, known := range &pathHeaders {
+		if len(name) == len(known) && name[0]|' ' == known[0]|' ' && strings.EqualFold(strings.ReplaceAll(name, "_", "-"), known) {
+			return true
+		}
 	}
 	return false
 }
