@@ -97,7 +97,7 @@ var upperCaseM = regexp.MustCompile(`[/\s]\d*M\b`)
 func (l *Limit) parseAmount(s string) (bucket.Limit, error) {
 	amount, err := l.Unit.parseAmount(s)
 	if err == nil && upperCaseM.MatchString(s) {
-		err = errors.New(`M could mean minutes or months; write m for minutes, or "30d" or "quota AMOUNT per month" for a month`)
+		err = errors.New(`the unit M could mean minutes or months; write m for minutes, or "30d" or "quota AMOUNT per month" for a month`)
 	}
 	return amount, err
 }

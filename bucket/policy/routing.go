@@ -195,6 +195,6 @@ func (r Reading) apply(a Attributes) request {
 }
 
 // missesHandler reports whether q has matched its route only for a body field, which it turns out to lack.
-func (q request) missesHandler() bool {
+func (q *request) missesHandler() bool {
 	return !q.route.Loose && !q.isAsSent && !q.route.hasMethod(q.Method) && !q.route.hasKeyField(q.Body)
 }

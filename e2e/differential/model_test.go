@@ -84,8 +84,6 @@ type reading struct {
 	segments []string
 }
 
-func (r reading) listsMethod() bool { return len(r.Methods) > 0 && r.methodRank(r.method) > 0 }
-
 // A routing has the readings of a request.
 type routing struct {
 	exact      []reading // at most one
@@ -130,8 +128,7 @@ func (m model) routingFor(method string, header http.Header) (g routing) {
 		g.overridden = append(g.overridden, m.looseMatches(other, exact)...)
 	}
 	if m.named != nil && exact != m.named && (exact == nil || !exact.isLoose() || !exact.isNarrower(m.named)) {
-		isPlain := m.path == (&url.URL{Path: decode(m.path)}).EscapedPath() && slices.Equal(strings.Split(strings.TrimSuffix(decode(m.path), "/"), "/")[1:], segments)
-		isReplaced := func(r reading) bool { return !m.survivesProxy(r.route) || isPlain && r.route == exact }
+		isReplaced := func(r reading) bool { return !m.survivesProxy(r.route) || r.route == exact && m.isPlainFor(exact) }
 		if exact != nil {
 			g.loose = append(g.loose, reading{exact, method, segments})
 		}
@@ -148,6 +145,14 @@ func (m model) routingFor(method string, header http.Header) (g routing) {
 	}
 	g.isUnrouted = exact == nil && !slices.ContainsFunc(g.loose, func(r reading) bool { return r.isLoose() && r.methodRank(method) > 0 })
 	return g
+}
+
+// isPlainFor reports whether the path is spelled so that a proxy's location for r would have matched it.
+func (m model) isPlainFor(r *route) bool {
+	segments := exactSegments(m.path)
+	path, hasSlash := strings.CutSuffix(decode(m.path), "/")
+	return m.path == (&url.URL{Path: decode(m.path)}).EscapedPath() && slices.Equal(strings.Split(path, "/")[1:], segments) &&
+		(len(segments) > len(r.segments) || path == "" || hasSlash == strings.HasSuffix(r.Path, "/"))
 }
 
 // survivesProxy reports whether r is the route that the proxy names, or a narrower one that guards other spellings.

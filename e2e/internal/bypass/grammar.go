@@ -100,7 +100,7 @@ func (g grammar) endpointRequest(client string) Request {
 		r.Headers, r.hasKey = append(r.Headers, "X-Api-Key: "+APIKey), true
 		r.Method = g.any("GET", "GET", "POST", "PUT", "DELETE")
 		if r.Method == http.MethodPost || r.Method == http.MethodPut {
-			r.setBody(urlEncoded, "payload=1&payment_method=DELETE")
+			setBody(&r, urlEncoded, "payload=1&payment_method=DELETE")
 		}
 		return r
 	}
@@ -131,7 +131,7 @@ const urlEncoded = "application/x-www-form-urlencoded"
 // addForm gives r a body. That of a POST may override the method.
 func (g grammar) addForm(r *Request) {
 	if r.Method != http.MethodPost || g.oneIn(2) {
-		r.setBody(urlEncoded, "payload")
+		setBody(r, urlEncoded, "payload")
 		return
 	}
 	r.formMethod, r.hidesFormMethod = g.any("DELETE", "DELETE", "PUT", "GET"), g.oneIn(20)
@@ -140,17 +140,17 @@ func (g grammar) addForm(r *Request) {
 		payload = strings.Repeat("1", 64<<10)
 	}
 	if !g.oneIn(3) {
-		r.setBody(g.rarely(4, urlEncoded, urlEncoded+"; charset=utf-8", strings.ToUpper(urlEncoded), ""),
+		setBody(r, g.rarely(4, urlEncoded, urlEncoded+"; charset=utf-8", strings.ToUpper(urlEncoded), ""),
 			"payload="+payload+"&"+g.rarely(3, "_method", "%5Fmethod", ".method", "_method=POST&_method")+"="+value)
 		return
 	}
 	const part = "--b\r\nContent-Disposition: form-data; %s\r\n\r\n%s\r\n"
 	name := g.rarely(3, `name="_method"`, "name=_method", `NAME="_method"`, `name="\_method"`, "name*=UTF-8''%5Fmethod", "\r\n name=_method")
-	r.setBody("multipart/form-data; boundary=b", fmt.Sprintf(part+part+"--b--\r\n", `name="payload"`, payload, name, value))
+	setBody(r, "multipart/form-data; boundary=b", fmt.Sprintf(part+part+"--b--\r\n", `name="payload"`, payload, name, value))
 }
 
 // setBody omits an empty contentType.
-func (r *Request) setBody(contentType, body string) {
+func setBody(r *Request, contentType, body string) {
 	r.Body, r.Headers = body, append(r.Headers, fmt.Sprint("Content-Length: ", len(body)))
 	if contentType != "" {
 		r.Headers = append(r.Headers, "Content-Type: "+contentType)

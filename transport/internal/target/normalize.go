@@ -80,16 +80,14 @@ func RemovePathHeaders(h http.Header) {
 
 const originalURL = "X-Original-Url"
 
-var pathHeaders = [...]string{
-	"Script-Name", "Path-Info", // gunicorn
-	originalURL, "X-Rewrite-Url", // IIS, and older Symfony and Zend applications on any server
-	"X-Script-Name", "X-Forwarded-Script-Name", // WSGI middleware
-	"X-Matched-Path", "X-Invoke-Path", // Next.js
-}
-
 // isPathHeader treats _ like -, as CGI servers do.
 func isPathHeader(name string) bool {
-	for _, known := range &pathHeaders {
+	for _, known := range []string{
+		"Script-Name", "Path-Info", // gunicorn
+		originalURL, "X-Rewrite-Url", // IIS, and older Symfony and Zend applications on any server
+		"X-Script-Name", "X-Forwarded-Script-Name", // WSGI middleware
+		"X-Matched-Path", "X-Invoke-Path", // Next.js
+	} {
 		if len(name) == len(known) && name[0]|' ' == known[0]|' ' && strings.EqualFold(strings.ReplaceAll(name, "_", "-"), known) {
 			return true
 		}

@@ -68,7 +68,7 @@ func checkUpstreams(p *policy.Policy) error {
 // checkProxies requires trusted_proxies where other machines can send requests that count by address.
 // No default is safe: behind a load balancer all clients would share its address, and trusting a
 // network that has none would let clients choose theirs.
-func (s Settings) checkProxies(p *policy.Policy) error {
+func (s *Settings) checkProxies(p *policy.Policy) error {
 	i := slices.IndexFunc(p.Routes, func(r *policy.Route) bool { return r.AddressUser() != "" })
 	if i < 0 || p.StatesProxies {
 		return nil
@@ -93,7 +93,7 @@ func (s Settings) checkProxies(p *policy.Policy) error {
 }
 
 // checkCredentials keeps other machines from using an upstream's credential by accident.
-func (s Settings) checkCredentials(p *policy.Policy) error {
+func (s *Settings) checkCredentials(p *policy.Policy) error {
 	if at := s.Listen.Exposed()[PortHTTP]; at != "" {
 		if open := p.OpenCredentials(); open != "" {
 			return cli.Usagef("the gateway listens on %s, and %s", at, open)
