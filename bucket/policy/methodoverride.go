@@ -20,7 +20,11 @@ func MayHaveForm(method string, header map[string][]string) bool {
 // bytes that it has consumed. The error is that of content, and leaves the other results valid.
 func FormMethods(header map[string][]string, content io.Reader) (methods []string, consumed []byte, err error) {
 	consumed, err = io.ReadAll(io.LimitReader(content, bodyfield.MaxSize))
-	return splitMethods(bodyfield.FormValues(header, string(consumed), methodField)), consumed, err
+	lists, isEncoded := bodyfield.FormValues(header, string(consumed), methodField)
+	if isEncoded {
+		lists = append(lists, standardMethods()...)
+	}
+	return splitMethods(lists), consumed, err
 }
 
 // methodOverrides returns the methods that a request's headers and raw query name.

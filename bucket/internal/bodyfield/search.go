@@ -2,6 +2,7 @@ package bodyfield
 
 import (
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -20,13 +21,32 @@ func hasType(header map[string][]string, text string) bool {
 	return slices.ContainsFunc(header["Content-Type"], func(line string) bool { return strings.Contains(strings.ToLower(line), text) })
 }
 
-// FormValues returns every value that an application might read under name in the beginning of a form.
-func FormValues(header map[string][]string, prefix, name string) (values []string) {
+// plainMultipart matches a Content-Type whose boundary all parsers find.
+var plainMultipart = regexp.MustCompile(`^multipart/form-data; ?(charset=[\w-]+; ?)?boundary="?[\w'()+./:=?-]+"?(; ?charset=[\w-]+)?$`)
+
+// FormValues returns every value that an application might read under name in the beginning of a
+// form. isEncoded is set if there may be any other, in an encoding such as UTF-16 or base64.
+func FormValues(header map[string][]string, prefix, name string) (values []string, isEncoded bool) {
+	contentType := strings.Join(header["Content-Type"], "\n")
 	if hasType(header, "multipart/") {
-		values = partValues(prefix, name)
+		values, isEncoded = partValues(prefix, name)
 	}
 	// Rack reads a multipart form without a boundary as a URL-encoded one.
-	return append(values, QueryValues(prefix, name)...)
+	if hasType(header, typeForm) || !plainMultipart.MatchString(contentType) {
+		values = append(values, QueryValues(strings.TrimPrefix(prefix, byteOrderMark), name)...)
+	}
+	return values, isEncoded || declaresEncoding(contentType)
+}
+
+var declaration = regexp.MustCompile(`(?i)(?:charset[*\d]*\s*=|content-transfer-encoding\s*:)[\s"']*([^\s;",]*)`)
+
+// declaresEncoding reports whether header lines name an encoding that may change ASCII text.
+func declaresEncoding(lines string) bool {
+	return slices.ContainsFunc(declaration.FindAllStringSubmatch(lines, -1), func(match []string) bool {
+		name := lowerASCII(strings.TrimRight(match[1], "'"))
+		_, keepsASCII := classifyCharset(name)
+		return !keepsASCII && !slices.Contains([]string{"7bit", "8bit", "binary"}, name)
+	})
 }
 
 // QueryValues returns every value in a raw query that an application might read under name.
@@ -56,24 +76,28 @@ func mayMeanEscaped(found, name string) bool {
 	return mayMean(found, foldName(name))
 }
 
-// partValues returns the first word of each part of a multipart form that may have the given name.
+// partValues returns the first line of each part of a multipart form that may have the given name.
 // It ignores delimiters, about which parsers disagree.
-func partValues(text, name string) (values []string) {
-	for {
-		before, after, ok := strings.Cut(text, "=")
+func partValues(text, name string) (values []string, isEncoded bool) {
+	for unread := text; ; {
+		before, after, ok := strings.Cut(unread, "=")
 		if !ok {
-			return values
+			return values, isEncoded
 		}
-		text = after
+		unread = after
 		if !endsWithNameParameter(before) || !mayMeanEscaped(parameterValue(after), name) {
 			continue
 		}
-		text = strings.TrimLeft(afterHeader(text), " \t\r\n")
+		unread = afterHeader(after)
+		headerStart := max(0, strings.LastIndex(text[:len(text)-len(after)], "\r\n\r\n"))
+		isEncoded = isEncoded || declaresEncoding(text[headerStart:len(text)-len(unread)])
+		text = strings.TrimLeft(unread, " \t\r\n"+byteOrderMark)
 		if end := strings.IndexAny(text, "\r\n"); end >= 0 {
 			values = append(values, text[:end])
 		} else {
 			values = append(values, text)
 		}
+		text = unread
 	}
 }
 
