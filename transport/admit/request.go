@@ -88,6 +88,9 @@ type Request struct {
 	// are none.
 	Models []string
 
+	// NeedsCredentials makes Identify reject an anonymous caller whom the request's routes would admit.
+	NeedsCredentials bool
+
 	// Verdict has the limits that Resolve found, each with a cost of 1. An adapter that counts
 	// other units changes the costs.
 	Verdict verdict.Verdict
@@ -128,7 +131,8 @@ func (q *Request) Identify(v *Version, on *policy.Route, a policy.Attributes, r 
 func (q *Request) authenticate(r *http.Request) (*policy.Caller, error) {
 	callers := q.version.Callers
 	c, err := callers.Caller(r)
-	if err == nil && c.Anonymous && q.anyRoute(deniesAnonymous) {
+	isClosed := q.NeedsCredentials || q.anyRoute(deniesAnonymous)
+	if err == nil && c.Anonymous && isClosed {
 		err = callers.Require(c)
 	}
 	if err == nil {
@@ -136,7 +140,7 @@ func (q *Request) authenticate(r *http.Request) (*policy.Caller, error) {
 	}
 	_, owner := callers.KeyOf(r)
 	// Where no identity matters, credentials that are not Noria's belong to the application's own login.
-	isForeign := owner == "" && !q.anyRoute(func(r *policy.Route) bool { return r.DenyAnonymous || r.UsesIdentity })
+	isForeign := owner == "" && !isClosed && !q.anyRoute(func(r *policy.Route) bool { return r.UsesIdentity })
 	if isForeign || errors.Is(err, identity.ErrCredentials) && readsLoginMetadata(q.route.Route, &q.Attributes) {
 		return &policy.Caller{Tier: q.version.Policy.Identities.AnonymousTier, Anonymous: true}, nil
 	}

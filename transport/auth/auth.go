@@ -195,6 +195,7 @@ func (h *Handler) decide(header http.Header, r *http.Request, custom *policy.Rej
 		return forProxy(rejection, denied)
 	}
 	route := routing.Route
+	q.NeedsCredentials = addsGuards(routing.Exact, named.route) && routing.Exact.DenyAnonymous
 	_ = q.Identify(rules.Version, route, orig.attributes(routing), orig.withCredentials(r)) // the verdict has both errors
 	_ = q.Resolve(r.Context())
 	rejection, err = q.Verdict.Decide(r.Context(), h.limiter, h.config.MaxHold)

@@ -72,9 +72,9 @@ func matchOriginal(p *policy.Policy, r *http.Request, u *url.URL, _ []string) po
 
 // onNamedRoute returns g with named in place of the exact route. Narrower routes still apply, because
 // no proxy's routing knows all the spellings that they match. By default, one that the proxy has
-// passed over for a plainly spelled request does not: that is the operator's choice.
+// passed over for a plainly spelled request is left out: only its need for credentials remains.
 func (rs *rules) onNamedRoute(g policy.Routing, named *policy.Route, sent *http.Request, u *url.URL) policy.Routing {
-	applies := func(r *policy.Route) bool { return r == named || r != nil && !r.Strict && isNarrower(r, named) }
+	applies := func(r *policy.Route) bool { return r == named || addsGuards(r, named) }
 	isPassedOver := g.Exact != nil && g.Exact != named && !g.Exact.Loose && isPlain(u, g.Exact)
 	if applies(g.Exact) && (g.Exact == named || g.Exact.Loose) {
 		return g
@@ -99,6 +99,9 @@ func (rs *rules) onNamedRoute(g policy.Routing, named *policy.Route, sent *http.
 	}
 	return g
 }
+
+// addsGuards reports whether r, which may be nil, guards its requests although the proxy names another route.
+func addsGuards(r, named *policy.Route) bool { return r != nil && !r.Strict && isNarrower(r, named) }
 
 // isPlain reports whether a proxy could not have missed that u is for r: its path has no needless
 // escapes, dot segments or repeated slashes, and does not differ from r's by a trailing slash.

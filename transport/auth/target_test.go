@@ -50,7 +50,8 @@ routes:
 	})
 }
 
-// By default, a narrower route guards the spellings that a proxy may miss. For a plain request, the proxy's choice holds.
+// By default, a narrower route guards the spellings that a proxy may miss. A plain request keeps
+// the limits of the proxy's choice, but still needs the narrower route's credentials.
 func TestNamedRouteMeetsGuardsOfOtherSpellings(t *testing.T) {
 	expectStatuses(t, `
 trusted_proxies: [192.0.2.0/24]
@@ -66,10 +67,11 @@ routes:
   export: {path: "/users/{id}/export", limits: [closed]}
   remove: {path: /items, methods: [DELETE], limits: [closed]}
   notes: {path: /notes, limits: [deletes]}
-  exact: {path: /exact, loose: false, limits: [closed]}
+  exact: {path: /exact, loose: false, anonymous: deny, limits: [closed]}
   other: {path: /other}
 `, map[string]int{
-		"admin GET /admin": 401, "admin GET /elsewhere": 401, "site GET /admin": 200, "site GET /admin/users/": 200,
+		"admin GET /admin": 401, "admin GET /elsewhere": 401, "site GET /admin": 401, "site GET /admin/users/": 401,
+		"site GET /admin Authorization:foreign": 401, "other GET /admin": 200, "site GET /exact": 200,
 		"site GET /Admin/users": 401, "site GET /%61dmin": 401, "site GET /admin;x/users": 401, "site GET /admin//users": 401,
 		"site GET /admin/./users": 401, "site GET /administrators": 200, "other GET /Admin": 200,
 		"site POST /login": 200, "site POST /Login": 429, "site POST /login.json": 429, "site GET /Login": 200, "site PUT /Login": 200,
@@ -79,7 +81,7 @@ routes:
 		"site POST /items/7?_method=PUT&_method=DELETE": 429, "site POST /items/7 Content-Type:application/x-www-form-urlencoded": 200,
 		"notes POST /notes": 200, "notes POST /notes?_method=DELETE": 429, "notes POST /Notes?_method=DELETE": 429,
 		"notes DELETE /elsewhere": 429, "notes POST /elsewhere?_method=DELETE": 429,
-		"exact GET /exact": 429, "site GET /Exact": 200, "site GET /exact/": 200,
+		"exact GET /exact": 401, "site GET /Exact": 200, "site GET /exact/": 200,
 	})
 }
 
