@@ -67,7 +67,7 @@ func (a *builder) requireAnonymous(r *Route) {
 	}
 	r.DenyAnonymous = false // or conditions on anonymous callers would get a second error
 	a.addErrorf(a.routePos[r], "route %s %s, so the policy must say whether it needs credentials; "+
-		"set anonymous: deny or anonymous: allow in identities, or on the route", r.Name, why)
+		"give the route anonymous: allow if it is public, or anonymous: deny if not; in identities, the field applies to every route", r.Name, why)
 }
 
 func (l *Limit) namesAnonymous() bool {

@@ -10,7 +10,7 @@ import (
 func TestAnonymousCallers(t *testing.T) {
 	const (
 		closed, open = "closed", "open"
-		unstated     = ".*, so the policy must say whether it needs credentials; set anonymous: deny or anonymous: allow"
+		unstated     = ".*, so the policy must say whether it needs credentials; give the route anonymous: allow .* or anonymous: deny"
 		noSource     = "but callers have no way to authenticate"
 		user, byIP   = "key: identity.id, limit: 1/s", "key: client.ip, limit: 1/s"
 	)

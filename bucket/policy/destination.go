@@ -36,7 +36,11 @@ func serverOf(u *url.URL) string {
 	if u.Scheme == "https" {
 		port = "443"
 	}
-	return strings.ToLower(strings.TrimSuffix(u.Hostname(), ".")) + ":" + cmp.Or(u.Port(), port)
+	host := strings.ToLower(strings.TrimSuffix(u.Hostname(), "."))
+	if host == "127.0.0.1" || host == "::1" {
+		host = "localhost"
+	}
+	return host + ":" + cmp.Or(u.Port(), port)
 }
 
 // sharesApplication reports whether r and other may send a path to the same handler. Routes without

@@ -50,12 +50,9 @@ func (a *builder) reportOtherHost(r, o *Route) bool {
 	if guard == "" {
 		return false
 	}
-	fix := "list only the hosts of route " + r.Name + ", or only others, in hosts of route " + o.Name
-	if len(r.Hosts) == 0 {
-		fix = "list the hosts of route " + r.Name + " in its hosts"
-	}
 	a.addErrorf(a.routePos[r], "route %s lets requests for route %s with another Host reach the same upstream without %s; "+
-		"%s, give route %[1]s that guard too, or set loose: false on route %[2]s if the application tells the hosts apart", o.Name, r.Name, guard, fix)
+		"give both routes the same hosts, or that guard; if the application tells the hosts apart, "+
+		"give them different hosts, or set loose: false on route %[2]s", o.Name, r.Name, guard)
 	return true
 }
 
@@ -172,10 +169,10 @@ func sampleHosts(r *Route) []string {
 	return slices.Clone(r.Hosts) // a wildcard matches its own text
 }
 
-// sampleMethods returns the methods of r. Without any, it includes one that no route lists.
+// sampleMethods returns the methods of r. Without any, it includes those of its conditions, and one that no route lists.
 func sampleMethods(r *Route) []string {
 	if len(r.Methods) == 0 {
-		return []string{"GET", "POST", ""}
+		return append([]string{"GET", "POST", ""}, r.conditionMethods()...)
 	}
 	return append(slices.Clone(r.Methods), "HEAD")
 }

@@ -18,7 +18,7 @@ import (
 func (t *routeTable) index(r *Route) {
 	r.foldedPath, r.destinations = strings.TrimSuffix(foldCase(r.Path), "/"), r.findDestinations()
 	r.dependsOnMethod = r.Loose || len(r.Methods) > 0
-	for _, method := range r.Methods {
+	for _, method := range slices.Concat(r.Methods, r.conditionMethods()) {
 		setEntry(&t.methods, method, true)
 	}
 	for _, l := range r.Limits {
@@ -28,12 +28,17 @@ func (t *routeTable) index(r *Route) {
 				r.keyFields = append(r.keyFields, p.name)
 			}
 		}
+	}
+}
+
+// conditionMethods returns the methods that the conditions of r's limits name.
+func (r *Route) conditionMethods() (methods []string) {
+	for _, l := range r.Limits {
 		if l.when != nil {
-			for _, method := range l.when.methods {
-				setEntry(&t.methods, method, true)
-			}
+			methods = append(methods, l.when.methods...)
 		}
 	}
+	return methods
 }
 
 // A candidate is a route whose host and path loosely match those of a request.

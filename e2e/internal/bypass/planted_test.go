@@ -26,7 +26,7 @@ func TestPlantedBugs(t *testing.T) {
 		{"dots-leave-prefix", targetFile, "leavesPrefix(routing.Route, readings.Depth)", "!BUG && OLD", ran},
 		{"dots-change-limits", "transport/admit/request.go", "!q.hasOnePlacement(messages)", "!BUG && OLD", ran},
 		{"head-skips-get", looseFile, `method == "HEAD"`, "!BUG && OLD", ran},
-		{"method-case-matters", routingFile, "q.exact = p.table.find(q.host, q.method, u.Path)", "if BUG { q.method = method }\nOLD", "sent"},
+		{"method-case-matters", routingFile, "strings.ToUpper(method)", "map[bool]string{true: method, false: OLD}[BUG]", "sent"},
 		{"method-case-matters", normalizeFile, "return upper", "if !BUG { OLD }", "sent"},
 		{"loose-ignored-by-auth", "transport/auth/rules.go", "!r.Strict", "!BUG && OLD", unguarded},
 		{"preflight-forwarded-whole", "transport/gateway/exchange.go", "preflight{x}.serve(w, r)", "if BUG { return r }\nOLD", "preflight"},

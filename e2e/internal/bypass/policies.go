@@ -148,7 +148,7 @@ func (p GeneratedPolicy) Text(keyFile, upstream string) string {
 // gatewayFields needs an upstream at 127.0.0.1.
 func (r Route) gatewayFields(upstream string) string {
 	if r.IsElsewhere {
-		upstream = strings.Replace(upstream, "127.0.0.1", "localhost", 1)
+		upstream = strings.Replace(upstream, "127.0.0.1", "[::ffff:127.0.0.1]", 1)
 	}
 	text := fmt.Sprintf(", upstreams: [%q]", upstream)
 	if r.HasSmallBody {

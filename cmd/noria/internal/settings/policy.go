@@ -32,7 +32,8 @@ func PolicyOf(s Settings) (p *policy.Policy, err error) {
 func (f Gateway) checkUnusedFlags() error {
 	for _, name := range slices.Sorted(maps.Keys(f.flags)) {
 		if f.flags[name].IsSet() {
-			return cli.Usagef("--%s is set, but applies only with --upstream: add --upstream, or remove it and use the policy's limits and trusted_proxies", name)
+			return cli.Usagef("--%s is set, but applies only with --upstream: "+
+				"add --upstream, or remove the flag, its variable or its field, and use the policy's limits and trusted_proxies", name)
 		}
 	}
 	return nil
@@ -83,7 +84,7 @@ func (s *Settings) checkProxies(p *policy.Policy) error {
 	default:
 		return nil
 	}
-	const why = "%s, and %s counts by client address, which all clients behind a proxy would share: "
+	const why = "%s, and %s counts by client address, at least for anonymous callers, so all clients behind a proxy would share it: "
 	if s.Gateway.Upstream != nil {
 		return cli.Usagef(why+"list your load balancers, as in --trusted-proxies 10.0.0.0/8 (gateway.trusted_proxies in a file), "+
 			"or pass --trusted-proxies none if clients connect directly", listener, "--limit")
