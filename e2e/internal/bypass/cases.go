@@ -71,9 +71,7 @@ func (p GeneratedPolicy) fixErrors(random *rand.Rand, maySetLoose bool) error {
 			return nil
 		}
 		if m := deadLimit.FindStringSubmatch(err.Error()); m != nil {
-			for i := range p.Routes {
-				p.Routes[i].Limits = slices.DeleteFunc(p.Routes[i].Limits, func(name string) bool { return name == m[1] })
-			}
+			p.removeLimit(m[1])
 			continue
 		}
 		m := otherHost.FindStringSubmatch(err.Error())
@@ -86,10 +84,16 @@ func (p GeneratedPolicy) fixErrors(random *rand.Rand, maySetLoose bool) error {
 		case guard == "credentials":
 			open.IsClosed = true
 		case slices.Contains(open.Limits, guard): // its condition is false for the methods of that route
-			guarded.Limits = slices.DeleteFunc(guarded.Limits, func(name string) bool { return name == guard })
+			p.removeLimit(guard)
 		default:
 			open.Limits = append(open.Limits, guard)
 		}
 	}
 	return fmt.Errorf("following the errors does not end them%v", p)
+}
+
+func (p GeneratedPolicy) removeLimit(name string) {
+	for i := range p.Routes {
+		p.Routes[i].Limits = slices.DeleteFunc(p.Routes[i].Limits, func(listed string) bool { return listed == name })
+	}
 }
