@@ -25,6 +25,7 @@ var corrections = []correction{
 	{"Other spellings", addGuards},
 	{"Other spellings", rejectAmbiguousPath},
 	{"Other spellings", mergeLeadingSlashes},
+	{"Other spellings", keepLeadingSlashes},
 	{"Path headers", removePathHeaders},
 }
 
@@ -90,6 +91,15 @@ func keepExactRoute(m model, o, current outcome) outcome {
 	return o
 }
 
+// inServingOrder sorts the RateLimit header of o if keepExactRoute may apply, because the serving
+// route's limits come first. At /v1/auth, nothing else shows that route.
+func inServingOrder(m model, o outcome) outcome {
+	if slices.ContainsFunc(m.routing().loose, func(r reading) bool { return r.isLoose() && r.methodRank(m.method) == 0 }) {
+		o.Remaining = strings.Join(slices.Sorted(strings.SplitSeq(o.Remaining, ", ")), ", ")
+	}
+	return o
+}
+
 // addGuards adds the guards that other spellings and method overrides meet. The serving route stays.
 func addGuards(m model, o, current outcome) outcome {
 	old := m.asReleased()
@@ -137,6 +147,18 @@ func mergeLeadingSlashes(m model, o, current outcome) outcome {
 		o.Forwarded.Target = "/" + strings.TrimLeft(o.Forwarded.Target, "/")
 	case m.named != nil && current.Status == http.StatusBadRequest && m.hasGuardedSecondReading():
 		return outcome{Status: http.StatusBadRequest}
+	}
+	return o
+}
+
+// keepLeadingSlashes undoes the release's merge or 400 if the first reading has gained the guards of the second.
+func keepLeadingSlashes(m model, o, _ outcome) outcome {
+	switch {
+	case !m.asReleased().hasGuardedSecondReading() || m.hasGuardedSecondReading():
+	case m.entry == gateway && o.Forwarded.Target != "":
+		o.Forwarded.Target = m.path[:len(m.path)-len(strings.TrimLeft(m.path, "/"))] + strings.TrimLeft(o.Forwarded.Target, "/")
+	case m.named != nil && o.Status == http.StatusBadRequest:
+		return m.enforce(o, m.routing().all())
 	}
 	return o
 }

@@ -181,7 +181,8 @@ func (c *comparison) compareRequest(m model, r bypass.Request) string {
 		return ""
 	}
 	c.counts["replayed"]++
-	if diff := cmp.Diff(c.replay.send(r)); diff != "" {
+	released, current = c.replay.send(r)
+	if diff := cmp.Diff(inServingOrder(m, released), inServingOrder(m, current)); diff != "" {
 		return "in the replay (-released +current):\n" + diff
 	}
 	return ""

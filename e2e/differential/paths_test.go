@@ -111,7 +111,13 @@ func (m model) isAmbiguous() bool {
 	if hasDotSegment(m.path) {
 		return differs(dotSpellings(m.path), model.describeRouting)
 	}
-	return differs(unsplitSpellings(m.path), model.describeParams)
+	return differs(unsplitSpellings(m.path), model.describeParams) || slices.ContainsFunc(m.routing().all(), m.hasBackslashIn)
+}
+
+// hasBackslashIn reports whether r has parameters, and the part of the path that it matches has a backslash.
+func (m model) hasBackslashIn(r reading) bool {
+	sent := split(m.path)
+	return r.hasParams() && strings.Contains(strings.Join(sent[:min(len(sent), len(r.route.segments))], "/"), `\`)
 }
 
 // describeParams returns "" unless the request has a route with parameters.
