@@ -42,6 +42,9 @@ func TestGuardThatCannotApplyIsAnError(t *testing.T) {
 		`models: {m: a b}`:  `^f:1:1: .*"a b" contains white space`,
 		`models: {m: a b*}`: `"a b\*" contains white space`,
 
+		"models: {m: a*}\n" + llm + up + ", llm: {weights: {ab: {input: 2}}}}}": `weights for "ab", which never apply: .*use "m"`,
+		"models: {m: a*}\n" + llm + up + ", llm: {weights: {a*: {input: 2}}}}}": "",
+
 		"limits: {l: {limit: sliding 5 per 1M}}":                   "M could mean minutes or months",
 		"limits: {l: {tiers: {free: 5/3M, default: 5/m}}}":         "M could mean minutes or months",
 		"limits: {l: {limit: 5/MS}}":                               "",

@@ -75,7 +75,7 @@ func matchOriginal(p *policy.Policy, r *http.Request, u *url.URL, _ []string) po
 // passed over for a plainly spelled request is left out: only its need for credentials remains.
 func (rs *rules) onNamedRoute(g policy.Routing, named *policy.Route, sent *http.Request, u *url.URL) policy.Routing {
 	applies := func(r *policy.Route) bool { return r == named || addsGuards(r, named) }
-	isPassedOver := g.Exact != nil && g.Exact != named && !g.Exact.Loose && isPlain(u, g.Exact)
+	isPassedOver := g.Exact != nil && !g.Exact.Loose && isPlain(u, g.Exact)
 	if applies(g.Exact) && (g.Exact == named || g.Exact.Loose) {
 		return g
 	}
