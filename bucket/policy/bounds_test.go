@@ -48,11 +48,11 @@ func eachBoundedField(t *testing.T, test func(*testing.T, boundedField)) {
 
 // surroundings returns a policy that is valid once f is set. Placeholders serve as names.
 func (f boundedField) surroundings() string {
-	const route, scheduled = "routes: {NAME: {kind: openai, ", "routes: {NAME: {scheduler: s, upstreams: [{url: 'http://a'}]}}"
+	const route, scheduled = "routes: {NAME: {kind: openai, upstreams: [{url: 'http://a'}], ", "routes: {NAME: {scheduler: s, upstreams: [{url: 'http://a'}]}}"
 	for _, c := range [][2]string{
 		{`^client_header|^identities.header`, "{trusted_proxies: 10.0.0.1, identities: {header: {id: X-Id}}}"},
-		{`jwks_file`, "{}"},
-		{`^identities.jwt`, "identities: {jwt: {jwks_url: 'http://a'}}"},
+		{`jwks_file`, "identities: {jwt: {audience: a}}"},
+		{`^identities.jwt`, "identities: {jwt: {jwks_url: 'http://a', audience: a}}"},
 		{`^webhook.secret`, "webhook: {url: 'http://a'}"},
 		{`^webhook`, "webhook: {secret: {env: A}}"},
 		{`^limits.NAME.(limit|tiers)`, "limits: {NAME: {unit: concurrency}}"},
@@ -60,10 +60,10 @@ func (f boundedField) surroundings() string {
 		{`^limits`, "limits: {NAME: {limit: quota 1 per day}}"},
 		{`^schedulers`, "schedulers: {NAME: {limits: l0, tenant: host, low: 'true'}}"},
 		{`INDEX.limits`, "schedulers: {s: {}}\n" + scheduled},
-		{`INDEX`, route + "upstreams: [{url: 'http://a'}]}}"},
 		{`upstream_tls`, route + "upstream_tls: {cert: a, key: a}}}"},
 		{`allow_paths`, route + "llm: {calls: inference}}}"},
-		{`\.llm\.`, route + "}}"},
+		{`INDEX|\.llm\.`, route + "}}"},
+		{`^routes`, "routes: {NAME: {upstreams: 'http://a'}}"},
 	} {
 		if regexp.MustCompile(c[0]).MatchString(f.path) {
 			return c[1]
@@ -208,7 +208,7 @@ func (f boundedField) itemsOf(n int) []string {
 			"network": "10.0.0.%d", "part": "const.%d", "url": "http://a%d", "origin": "http://a%d", "path": "/%d",
 		}[f.schema.kind]
 		all[i] = fmt.Sprintf(cmp.Or(format, "l%d"), i)
-		if fixed := map[string]string{"status": "401", "percent": "50%", "algorithm": "RS256"}[f.schema.kind]; fixed != "" {
+		if fixed := map[string]string{"status": "200", "percent": "50%", "algorithm": "RS256"}[f.schema.kind]; fixed != "" {
 			all[i] = fixed
 		}
 	}

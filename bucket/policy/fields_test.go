@@ -30,7 +30,7 @@ func alternateValues() map[string][2]string {
 		"limits.NAME.tiers.TIER": {"900/m", "user"}, "limits.NAME.on_lost": {"deny", "user"}, "limits.NAME.durability": {"none", "user"},
 		"limits.NAME.cold_start": {"empty", "user"}, "limits.NAME.shadow": {"true", "user"}, "limits.NAME.when": {"true", "user"},
 		"routes.NAME.kind": {"anthropic"}, "routes.NAME.hosts": {"x.com"}, "routes.NAME.path": {"/v2"},
-		"routes.NAME.methods": {"PUT"}, "routes.NAME.loose": {"true"}, "routes.NAME.anonymous": {"allow"},
+		"routes.NAME.methods": {"POST"}, "routes.NAME.loose": {"true"}, "routes.NAME.anonymous": {"allow"},
 		"routes.NAME.upstreams": {"http://a, http://b"}, "routes.NAME.limits": {"ip"},
 		"routes.NAME.headers.HEADER": {"Bearer other"}, "routes.NAME.retries": {"2"},
 		"routes.NAME.upstream_host": {"x.com"}, "routes.NAME.upstream_path": {"/x"}, "routes.NAME.upstream_idle": {"2s"},
@@ -131,12 +131,17 @@ func TestEveryFieldHasAVariable(t *testing.T) {
 			text = string(testdata(t, "upstreams.yaml"))
 			hashes[parseFragment(t, text, nil).Hash] = "the file with upstreams"
 		}
+		if f.Path == "routes.NAME.limits" || f.Path == "routes.NAME.scheduler" {
+			text = "limits: {ip: {limit: 1/s}, a: {limit: 1/s}}\nschedulers: {gpu: {limits: a}}\n" +
+				"routes: {chat: {}, other: {path: /other, limits: ip, scheduler: gpu}}"
+			hashes[parseFragment(t, text, nil).Hash] = "the file with a second route"
+		}
 		if strings.Contains(f.Path, ".rejection.") {
 			text = "routes: {chat: {}}"
 			hashes[parseFragment(t, text, nil).Hash] = "the file with an HTTP route"
 		}
 		if f.Path == "routes.NAME.mcp.unmetered" {
-			text = "routes: {chat: {kind: mcp}}"
+			text = "routes: {chat: {kind: mcp, upstreams: 'http://a'}}"
 			hashes[parseFragment(t, text, nil).Hash] = "the file with an MCP route"
 		}
 		if f.Kind == "status" {

@@ -50,6 +50,11 @@ func All() []Exemption {
 			Skips: "that route", Bound: "the route for that host",
 		},
 		{
+			Name:     "proxy-route",
+			Requests: "exact requests for which the proxy names a broader route at `/v1/auth`, unless theirs has `loose: true`",
+			Skips:    "their route's limits", Bound: "its need for credentials, and the named route",
+		},
+		{
 			Name: "oauth-metadata", Requests: "GET and HEAD for [OAuth resource metadata](mcp.md#oauth-discovery)", Skips: "identity",
 			Bound: "the limits of its route",
 		},
