@@ -109,7 +109,7 @@ func (r *llmRun) startAll(ctx context.Context) error {
 		if build.binary == "" {
 			continue
 		}
-		c, err := r.startNoria(ctx, build.name, build.binary, 1, "--config", r.path("noria.yaml"))
+		c, err := r.startNoria(ctx, build.name, build.binary, 1, append(stateOff(ctx, build.binary), "--config", r.path("noria.yaml"))...)
 		if err != nil {
 			return err
 		}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"os/exec"
 	"slices"
 	"strings"
 
@@ -55,6 +57,15 @@ func (c *comparison) startNoria(ctx context.Context, name, binary string, n int,
 		}
 		return v, err
 	})
+}
+
+// stateOff returns the flags that run binary without persistence. Earlier releases need none, and
+// read off as a directory, which they reject for a gateway.
+func stateOff(ctx context.Context, binary string) []string {
+	if exec.CommandContext(ctx, binary, "config", "check", "--serve-flags=--role=gateway\n--state=off", os.DevNull).Run() != nil {
+		return nil
+	}
+	return []string{"--state", "off"}
 }
 
 // withoutOther returns the candidates that belong on a page.

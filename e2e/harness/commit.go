@@ -50,6 +50,12 @@ func git(args ...string) (string, error) {
 	return string(out), err
 }
 
+// commitDir is the cache directory of BuildCommit.
+const commitDir = "noria-e2e"
+
+// isOfCommit reports whether binary is from BuildCommit.
+func isOfCommit(binary string) bool { return filepath.Base(filepath.Dir(binary)) == commitDir }
+
 // BuildCommit returns the binary of a full commit hash, building it once into the user's cache. It
 // never uses the race detector, since only new code is tested for races.
 func BuildCommit(t testing.TB, hash string) string {
@@ -58,7 +64,7 @@ func BuildCommit(t testing.TB, hash string) string {
 	if err != nil {
 		cache = t.TempDir()
 	}
-	binary := filepath.Join(cache, "noria-e2e", "noria-"+hash)
+	binary := filepath.Join(cache, commitDir, "noria-"+hash)
 	if _, err := os.Stat(binary); err == nil {
 		return binary
 	}

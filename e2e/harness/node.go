@@ -30,7 +30,7 @@ func FreeAddr(t testing.TB) string {
 }
 
 // Serve starts noria serve on free ports, with gossip seeds and further flags. It returns
-// immediately; call WaitReady for the addresses.
+// immediately; call WaitReady for the addresses. State is off, unless env or args set it.
 func Serve(t testing.TB, name string, seeds, env []string, args ...string) *Node {
 	t.Helper()
 	return serve(t, Build(t), name, seeds, env, args...)
@@ -39,6 +39,9 @@ func Serve(t testing.TB, name string, seeds, env []string, args ...string) *Node
 // serve is Serve with a given binary.
 func serve(t testing.TB, binary, name string, seeds, env []string, args ...string) *Node {
 	t.Helper()
+	if !isOfCommit(binary) { // earlier releases would create a directory named off
+		env = append([]string{"NORIA_STATE_DIR=off"}, env...)
+	}
 	return &Node{Process: startBinary(t, binary, name, env, launch.ServeArgs(name, "127.0.0.1", seeds, args...)...)}
 }
 

@@ -117,7 +117,7 @@ run_adopt() {
 }
 
 run_chart() {
-	install_chart
+	install_chart --set state.enabled=false
 	step "reject a bad policy" 'expect "pre-upgrade hooks failed" upgrade --set "config=limits: 7"'
 	chart_lifecycle
 	step "delete all pods" 'k delete pods -l $selector; settle' --quorum 2 --forgets

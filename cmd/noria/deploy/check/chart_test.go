@@ -165,6 +165,32 @@ func TestVolumesAreRetained(t *testing.T) {
 	}
 }
 
+// Only state.enabled: false turns state off, and it yields to a directory that other values name.
+func TestStateOff(t *testing.T) {
+	const off = "state: {enabled: false}\n"
+	for values, want := range map[string]string{
+		"":                                      "",
+		"state: {enabled: true}":                "",
+		off:                                     "off",
+		off + "config: 'state: {sync: always}'": "off",
+		off + "config: 'state: {dir: /data}'":   "",
+
+		off + "extraEnv: [{name: NORIA_STATE_DIR, value: /data}]": "/data",
+	} {
+		set := release(t, values, fakeCluster{namespace: "default"})
+		_, container := set.pod()
+		got := ""
+		for _, e := range container.Env {
+			if e.Name == "NORIA_STATE_DIR" {
+				got += e.Value
+			}
+		}
+		if hasVolume := strings.Contains(values, "true"); got != want || (set.flag("state") != "") != hasVolume {
+			t.Errorf("%s: NORIA_STATE_DIR is %q, want %q; --state is %q", values, got, want, set.flag("state"))
+		}
+	}
+}
+
 func TestLint(t *testing.T) {
 	result := lint.All(chartDir, nil, "default", true)
 	for _, m := range result.Messages {

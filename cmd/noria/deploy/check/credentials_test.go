@@ -157,14 +157,17 @@ func TestCertificateNames(t *testing.T) {
 	}
 }
 
-// With --reuse-values, an upgrade has only the defaults of chart 0.1.0. It must render the same objects.
+// With --reuse-values, an upgrade has only the defaults of chart 0.1.0. It must render the same objects,
+// given that state.enabled defaulted to false.
 func TestReuseValues(t *testing.T) {
 	for name, values := range variants() {
-		in := fakeCluster{namespace: "default", offline: true}
+		in := fakeCluster{namespace: "default", offline: true, defaults: loadChart(t).Values}
+		in.defaults["state"].(map[string]any)["enabled"] = false
 		expected, err := renderIn(t, values, in)
 		if err != nil {
 			t.Fatal(err)
 		}
+		in.defaults = nil
 		decodeStrict(t, "testdata/values-0.1.0.yaml", &in.defaults)
 		got, err := renderIn(t, values, in)
 		if diff := cmp.Diff(expected, got); err != nil || diff != "" {

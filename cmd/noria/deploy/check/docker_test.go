@@ -6,6 +6,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -87,6 +88,31 @@ func TestDockerfile(t *testing.T) {
 	}
 	if out, err := exec.Command(noria, "health", "--help").CombinedOutput(); err != nil {
 		t.Errorf("noria health: %v: %s", err, out)
+	}
+}
+
+// The manual's docker run command saves a quota on a volume, under a name that survives the container.
+func TestDockerRunKeepsState(t *testing.T) {
+	page, err := os.ReadFile(filepath.Join(root, "docs/tasks/operating.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	run := mustMatch(t, strings.ReplaceAll(string(page), "\\\n", ""), `docker run .*--volume [\w-]+:(\S+) .* noria:local (.*)`)[0]
+	if !slices.ContainsFunc(dockerfile(t), func(i instruction) bool {
+		return i.name == "COPY" && strings.Contains(i.rest, "--chown=") && strings.HasSuffix(i.rest, " "+run[1])
+	}) {
+		t.Errorf("the image's user does not own the volume at %s", run[1])
+	}
+	if !strings.Contains(run[2], "--name ") {
+		t.Errorf("%s names the node after the container, so the next one cannot open its state", run[2])
+	}
+	config := t.TempDir()
+	writeFile(t, filepath.Join(config, "noria.yaml"), []byte("limits: {l: {limit: quota 1}}\nroutes: {r: {limits: [l]}}"))
+	volume := t.TempDir()
+	args := strings.Fields(strings.NewReplacer(run[1], volume, "/etc/noria", config, "0.0.0.0:8080", ":0").Replace(run[2]))
+	start(t, nil, append(args, "--api=:0", "--grpc=:0", "--admin=:0", "--peer=:0", "--gossip=:0", "--members-dir=off")...)
+	if files, err := os.ReadDir(volume); len(files) == 0 {
+		t.Errorf("the node keeps nothing on the volume: %v", err)
 	}
 }
 

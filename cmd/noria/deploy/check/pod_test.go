@@ -118,6 +118,7 @@ func (p *localPod) exec(args ...string) (string, error) {
 
 const budgetValues = `
 gateway: {enabled: true}
+state: {enabled: false}
 extraArgs: [--max-keys, "1000"]
 files: {prices.yaml: "demo: {input: 20, output: 100, max_output: 4096}"}
 secretFiles: {openai.key: sk-example}
@@ -137,6 +138,9 @@ func TestConfigCheck(t *testing.T) {
 		{"input:", "inptu:", "inptu"},
 		{"{openai.key:", "{other.key:", "openai.key"},
 		{"--max-keys", "--max-kyes", "--max-kyes"},
+		{"state: {enabled: false}", "", "state.enabled"},
+		{"enabled: false", "enabled: null", "state.enabled"},
+		{"enabled: false", "enabled: true", ""},
 		{"identities: {keys: {}, anonymous: deny}", "", "can use the credential"},
 	} {
 		expectHook(t, strings.Replace(budgetValues, c.old, c.new, 1), c.problem)

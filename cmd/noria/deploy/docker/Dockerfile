@@ -4,6 +4,7 @@
 #   docker build -f cmd/noria/deploy/docker/Dockerfile -t noria .
 #
 # or "make docker", which stamps version and commit too. Time zones are in the binary.
+# docs/tasks/operating.md has a "docker run" command that keeps state.
 FROM --platform=$BUILDPLATFORM golang:1.27-bookworm AS build
 ARG TARGETOS
 ARG TARGETARCH

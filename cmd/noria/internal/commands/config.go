@@ -59,7 +59,8 @@ then own those files or belong to their group.
 
 Exit status: 0 valid, 1 warnings with --strict, 2 errors. Errors, such as a guard that can never apply, prevent serve from
 starting. Warnings do not: they report probable mistakes, which a correct policy can avoid.
-Some errors depend on the listen addresses, so pass those that are not in the file with --serve-flags.`,
+Some errors depend on the listen addresses, so pass those that are not in the file with --serve-flags. A missing --state is
+reported only with --serve-flags.`,
 		Example: "  noria config check noria.yaml\n  noria config check --skip-files noria.yaml\n  noria config check ratelimit/config",
 		Args:    cli.ExactArgs("FILE"),
 		RunE: func(_ *cobra.Command, args []string) error {

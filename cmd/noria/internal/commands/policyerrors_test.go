@@ -67,16 +67,23 @@ func TestPolicyMustFitSettings(t *testing.T) {
 		{credential + "identities: {anonymous: allow}", publicHTTP, "", ""},
 		{credential + "identities: {keys: {}, anonymous: deny}", publicHTTP, "", ""},
 	} {
-		path, flags, env := writeConfig(t, c.text), strings.Fields(c.flags), strings.Fields(c.variable)
-		check := []string{"config", "check", "--serve-flags=--name=a\n" + strings.Join(flags, "\n"), path}
-		commands, want := [][]string{check, append(slices.Clone(check), "--skip-files")}, cli.StatusOK
-		if c.want != "" {
-			commands, want = append(commands, append([]string{"serve", "--config", path}, withFreePorts(flags...)...)), cli.StatusUsage
-		}
-		for _, args := range commands {
-			if r := start(t, env, args...); r.wait() != want || !strings.Contains(r.err.String(), c.want) {
-				t.Errorf("%q with %q and %q exits with %d: %s; want %d and %q", args, c.text, env, r.status, r.err, want, c.want)
-			}
+		expectStartupError(t, c.text, strings.Fields(c.flags+" --state=off"), strings.Fields(c.variable), c.want)
+	}
+}
+
+// expectStartupError checks that serve and config check reject the configuration text with problem.
+// If that is "", config check must accept it.
+func expectStartupError(t *testing.T, text string, flags, env []string, problem string) {
+	t.Helper()
+	path := writeConfig(t, text)
+	check := []string{"config", "check", "--serve-flags=--name=a\n" + strings.Join(flags, "\n"), path}
+	commands, want := [][]string{check, append(slices.Clone(check), "--skip-files")}, cli.StatusOK
+	if problem != "" {
+		commands, want = append(commands, append([]string{"serve", "--config", path}, withFreePorts(flags...)...)), cli.StatusUsage
+	}
+	for _, args := range commands {
+		if r := start(t, env, args...); r.wait() != want || !strings.Contains(r.err.String(), problem) {
+			t.Errorf("%q with %q and %q exits with %d: %s; want %d and %q", args, text, env, r.status, r.err, want, problem)
 		}
 	}
 }
@@ -170,11 +177,12 @@ func TestReloadRejectsPolicyThatDoesNotFit(t *testing.T) {
 			strings.Replace(limited, "1/h", "9/s", 1):                                    "counts by client address",
 			strings.Replace(limited, "[ip]", "[]", 1) + "trusted_proxies: []":            "no route lists limit ip",
 			"routes: {r: {upstreams: '" + up.URL + "', headers: {X-Api-Key: a}}}":        "can use the credential",
+			strings.Replace(limited, "1/h", "quota 9", 1) + "trusted_proxies: []":        "--state is not set",
 			"routes: {r: {upstreams: '" + up.URL + "'}, subrequest: {path: /elsewhere}}": "route subrequest has no upstreams",
 		}},
 	} {
 		path := writeConfig(t, c.text)
-		r, ready := serveNode(t, append(strings.Fields(c.flags), "--config", path)...)
+		r, ready := serveWithEnv(t, nil, append(strings.Fields(c.flags), "--config", path)...)
 		_, port, _ := net.SplitHostPort(ready.HTTP)
 		if status, _ := fetch(t, "http://127.0.0.1:"+port); status != http.StatusOK {
 			t.Errorf("the first request gets %d", status)

@@ -195,7 +195,7 @@ type testNode struct {
 // openNode runs a node until the test ends.
 func openNode(t *testing.T, w authMode, args ...string) *testNode {
 	t.Helper()
-	s, err := parseSettings(t, w.config, nil, slices.Concat(withFreePorts("--name", "a", "--members-dir", "off"), w.args, args)...)
+	s, err := parseSettings(t, w.config, nil, slices.Concat(withFreePorts("--name", "a", "--state", "off", "--members-dir", "off"), w.args, args)...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -50,7 +50,7 @@ in Envoy Gateway and Envoy AI Gateway. Invoking the binary as "ratelimit", for e
 
 Ignored variables, such as those for Redis, memcached and statsd, are logged. The "noria serve" variables also apply and take
 precedence. To share limits between nodes, set NORIA_CLUSTER_JOIN to a discovery address, such as dns://NAME:7946 for a headless
-service. Without NORIA_STATE_DIR, an address from DNS that refuses connections does not count as a member. Traffic between
+service. Without a state directory, an address from DNS that refuses connections does not count as a member. Traffic between
 machines requires NORIA_CLUSTER_SECRET_FILE, or NORIA_PEER_* and NORIA_GOSSIP_KEYRING, unless NORIA_NODE_INSECURE is true.
 Clients need no token.`,
 		Example: `  noria ratelimit

@@ -99,7 +99,7 @@ func (w *secretFixture) validFile(name string) string { return filepath.Join(w.a
 func (w *secretFixture) serve(env []string, args ...string) secretRun {
 	return secretRun{
 		env: env, args: slices.Concat([]string{"serve"},
-			withFreePorts("--name", "a", "--members-dir", "off", "--log-level", "debug", "--gossip", w.busyAddr), args),
+			withFreePorts("--name", "a", "--state", "off", "--members-dir", "off", "--log-level", "debug", "--gossip", w.busyAddr), args),
 	}
 }
 

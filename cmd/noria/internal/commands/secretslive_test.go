@@ -113,7 +113,7 @@ func startLive(t *testing.T, w *secretFixture) *liveNode {
 		name, value, _ := strings.Cut(e, "=")
 		t.Setenv(name, value)
 	}
-	args := withFreePorts("--name", "a", "--members-dir", "off", "--log-level", "debug", "--access-log",
+	args := withFreePorts("--name", "a", "--state", "off", "--members-dir", "off", "--log-level", "debug", "--access-log",
 		n.path("access"), "--config", n.path("config"),
 		"--peer-ca", w.validFile(pki.FileCA), "--peer-cert", w.validFile("a.crt"),
 		"--api-tls-cert", w.validFile("a.crt"), "--admin-tls-cert", w.validFile("a.crt"), "--tls-cert", w.validFile("a.crt"))

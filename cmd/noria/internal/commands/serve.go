@@ -38,7 +38,7 @@ The gateway (--http) is public and may be exposed without TLS, for example behin
   noria serve --config secure/node-1.yaml --peer 10.0.0.1:7947 --gossip 10.0.0.1:7946 --join 10.0.0.2:7946
   noria serve --rls-config ratelimit/config
   noria serve --join dns://noria-gossip.default.svc:7946 --gossip 0.0.0.0:7946 --peer 0.0.0.0:7947 --advertise-gossip 10.0.0.7 --secret-file cluster.secret
-  noria serve --config noria.yaml`,
+  noria serve --config noria.yaml --state /var/lib/noria`,
 		Args:        cli.ExactArgs(),
 		Annotations: map[string]string{cli.ReloadsOnHangup: "true"},
 		RunE:        func(cmd *cobra.Command, _ []string) error { return runServe(p, cmd, &s, file) },

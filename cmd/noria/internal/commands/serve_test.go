@@ -26,10 +26,16 @@ type readyLine struct {
 	HTTP, API, GRPC, Admin, Peer, Gossip string
 }
 
-// serveNode runs serve, and returns when the node is ready.
+// serveNode runs serve, and returns when the node is ready. State is off, unless args set it.
 func serveNode(t *testing.T, args ...string) (*runningCommand, readyLine) {
 	t.Helper()
-	r := start(t, nil, append([]string{"serve"}, withFreePorts(args...)...)...)
+	return serveWithEnv(t, []string{"NORIA_STATE_DIR=off"}, args...)
+}
+
+// serveWithEnv is serveNode with only the variables in env.
+func serveWithEnv(t *testing.T, env []string, args ...string) (*runningCommand, readyLine) {
+	t.Helper()
+	r := start(t, env, append([]string{"serve"}, withFreePorts(args...)...)...)
 	var ready readyLine
 	line := r.waitLine(r.err, `"msg":"ready"`)
 	if err := json.Unmarshal([]byte(line), &ready); err != nil {

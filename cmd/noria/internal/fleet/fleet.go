@@ -197,6 +197,7 @@ func (f *Fleet) Settings(i int) settings.Settings {
 		PeerWait: f.peerWait, Drain: settings.Drain{Timeout: 5 * time.Second, StopWait: settings.Unset},
 		Gateway: f.gateway, Policy: f.policy, Telemetry: f.telemetry, Bounds: settings.DefaultBounds(),
 	}
+	s.State.IsOptional = true
 	s.Role = cluster.RoleHolder
 	if i >= f.Nodes {
 		s.Role = cluster.RoleGateway

@@ -142,6 +142,7 @@ func checkSettings(
 		return s, settings.Contents{}, err
 	}
 	s.Policy = in.Policy
+	s.State.IsOptional = override == nil // --state is usually a flag
 	whole := strict.Files{{Name: c.Path}}
 	if err := s.Check(); err != nil {
 		return s, settings.Contents{}, settings.InFileError(whole, err)

@@ -62,6 +62,9 @@ func FromText(flags *pflag.FlagSet, c ConfigText, env map[string]string) (Conten
 			continue
 		}
 		path, warning := resolveConfigPath(file, s.values[0], cli.Annotation(f, workDirFallback) != "")
+		if f.Name == flagState {
+			path = resolveState(s.values[0], path)
+		}
 		if err := f.Value.Set(path); err != nil {
 			return Contents{}, InFileError(parsed.files, err)
 		}

@@ -52,8 +52,8 @@ func (s *Settings) MembersFile() *memory.File {
 	case dir == "off":
 		return nil
 	case dir != "":
-	case s.State.dir != "":
-		dir = s.State.dir
+	case s.State.dir() != "":
+		dir = s.State.dir()
 	case s.MembersDir.Home == "" || strings.HasSuffix(s.Listen[PortGossip], ":0"):
 		return nil
 	default:

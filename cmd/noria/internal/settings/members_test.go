@@ -20,10 +20,11 @@ func TestMembersFile(t *testing.T) {
 		{"any port", "", "", home, "127.0.0.1:0", ""},
 		{"off", "off", "/state", home, "127.0.0.1:7946", ""},
 		{"state directory", "", "/state", home, "127.0.0.1:0", "/state"},
+		{"state off", "", "off", home, "127.0.0.1:0", ""},
 		{"explicit", "/dir", "/state", home, "127.0.0.1:0", "/dir"},
 	} {
 		s := Settings{Name: "a", Label: "noria"}
-		s.MembersDir, s.State.dir, s.Listen[PortGossip] = membersDir{dir: c.dir, Home: c.home}, c.state, c.gossip
+		s.MembersDir, s.State.choice, s.Listen[PortGossip] = membersDir{dir: c.dir, Home: c.home}, c.state, c.gossip
 		got := ""
 		if f := s.MembersFile(); f != nil {
 			got = filepath.Dir(f.Path())

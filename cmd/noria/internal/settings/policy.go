@@ -12,7 +12,7 @@ import (
 )
 
 // PolicyOf returns s's effective policy, or nil. It is an error if a flag and the policy would
-// override each other, or if s's listeners need something that the policy does not state.
+// override each other, or if either needs something that the other does not state.
 func PolicyOf(s Settings) (p *policy.Policy, err error) {
 	if s.Gateway.Upstream == nil {
 		p, err = s.Policy, s.Gateway.checkUnusedFlags()
@@ -25,7 +25,7 @@ func PolicyOf(s Settings) (p *policy.Policy, err error) {
 	if err != nil || p == nil {
 		return nil, err
 	}
-	return p, cmp.Or(checkUpstreams(p), s.checkProxies(p), s.checkCredentials(p))
+	return p, cmp.Or(checkUpstreams(p), s.checkProxies(p), s.checkCredentials(p), s.checkStateChosen(p))
 }
 
 // checkUnusedFlags rejects the flags that only --upstream uses.

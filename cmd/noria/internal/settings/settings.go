@@ -70,7 +70,7 @@ func Add(flags *pflag.FlagSet, s *Settings) {
 		cli.Of(&s.Name, "name", hostName(), cli.Text))
 	name.DefValue = "" // the default depends on the host, and the usage describes it
 	node.Add("role", "role",
-		"node `ROLE`: holder (owns keys), gateway (owns none and forwards checks to holders) or auto (a holder if the cluster needs one or --state is set)",
+		"node `ROLE`: holder (owns keys), gateway (owns none and forwards checks to holders) or auto (a holder if the cluster needs one or --state is a directory)",
 		cli.Of(&s.Role, "role", "auto", cli.Role))
 	node.Add("failure-domain", "failure_domain",
 		"`NAME` of this node's host; holders and replicas are spread across failure domains (default: one domain per node)",
@@ -107,7 +107,7 @@ func Add(flags *pflag.FlagSet, s *Settings) {
 	group.Add("move-rate", "move_rate", "maximum `BYTES` per second sent to joining nodes; a leaving node is not throttled",
 		cli.Of(&s.MoveRate, "number", "4194304", cli.IntRange(1<<20, math.MaxInt)))
 	group.Add("forget-after", "forget_after",
-		"`TIME` a missing member still counts in the quorum size; default: 10m, but unlimited with --state and three or more nodes",
+		"`TIME` a missing member still counts in the quorum size; default: 10m, but unlimited with a --state directory and three or more nodes",
 		cli.Of(&s.Forget, "duration", "", cli.Duration(time.Second, 24*time.Hour)))
 
 	addMembersDir(group, &s.MembersDir)

@@ -243,7 +243,8 @@ func TestSkipsRefusing(t *testing.T) {
 	}{
 		"ratelimit":   {Settings{EnvoyCompat: &EnvoyCompat{}, Join: dns}, true},
 		"serve":       {Settings{Join: dns}, false},
-		"with state":  {Settings{EnvoyCompat: &EnvoyCompat{}, Join: dns, State: persistence{dir: "state"}}, false},
+		"with state":  {Settings{EnvoyCompat: &EnvoyCompat{}, Join: dns, State: persistence{choice: "state"}}, false},
+		"state off":   {Settings{EnvoyCompat: &EnvoyCompat{}, Join: dns, State: persistence{choice: stateOff}}, true},
 		"with a file": {Settings{EnvoyCompat: &EnvoyCompat{}, Join: append(dns, "file://nodes")}, false},
 	} {
 		if got := c.SkipsRefusing(); got != c.want {

@@ -65,10 +65,11 @@ drain:
   delaySeconds: 3
   streamTimeoutSeconds: 600
 
-# Gives each node a persistent volume, so that quotas survive a full-cluster shutdown. Stopping only some nodes does not require it,
-# because they hand off their keys. Volumes are retained on scale-down and uninstall.
+# true gives each node a persistent volume, so that spend and API keys survive a full-cluster shutdown. Stopping only some nodes does
+# not require it, because they hand off their keys. Volumes are retained on scale-down and uninstall. false accepts the loss.
+# A policy with API keys, a budget, or a quota of a day or more needs one or the other.
 state:
-  enabled: false
+  enabled: null
   size: 1Gi
   storageClassName: ""
 

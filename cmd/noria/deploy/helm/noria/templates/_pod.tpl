@@ -16,7 +16,7 @@ securityContext:
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
-  {{- if .Values.state.enabled }}
+  {{- if get .Values.state "enabled" }}
   # Otherwise, each mount makes the saved member list group-writable, and the node ignores it.
   fsGroupChangePolicy: OnRootMismatch
   {{- end }}
@@ -72,7 +72,7 @@ securityContext:
 {{- end }}
 - --drain-timeout={{ .Values.drain.timeoutSeconds }}s
 - --drain-delay={{ .Values.drain.delaySeconds }}s
-{{- if .Values.state.enabled }}
+{{- if get .Values.state "enabled" }}
 - --state=/var/lib/noria
 {{- end }}
 - --log-level={{ .Values.logLevel }}
@@ -138,6 +138,10 @@ securityContext:
 - name: NORIA_NODE_ZONE
   valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
 - {name: NORIA_NODE_STREAM_DRAIN_TIMEOUT, value: {{ include "noria.streamSeconds" . }}s}
+{{- /* A variable, so that a directory in extraArgs or extraEnv takes precedence. It would override one in config. */}}
+{{- if and (eq (get .Values.state "enabled" | toJson) "false") (not (get (fromYaml .Values.config) "state" | toJson | contains `"dir":`)) }}
+- {name: NORIA_STATE_DIR, value: "off"}
+{{- end }}
 # For commands under kubectl exec.
 - {name: NORIA_CLIENT_ADMIN, value: "127.0.0.1:8082"}
 {{- if not .Values.insecure }}

@@ -92,11 +92,11 @@ spec:
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             {{- include "noria.mounts" . | trim | nindent 12 }}
-            {{- if .Values.state.enabled }}
+            {{- if get .Values.state "enabled" }}
             - {name: state, mountPath: /var/lib/noria}
             {{- end }}
       volumes: {{- include "noria.volumes" (list . $name) | trim | nindent 8 }}
-  {{- if .Values.state.enabled }}
+  {{- if get .Values.state "enabled" }}
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain
