@@ -95,8 +95,8 @@ limits: {budget: {key: identity.id, limit: quota 3, durability: sync}}`, "budget
 		{"limits", "set", "budget", "--for", "identity.id=bob", "deny"},
 		{"api-keys", "revoke", "--id", "eve"},
 	} {
-		if r := runAt(t, fleet.Alive()[i%3], command...); strings.Contains(r.Stderr, "--state") {
-			t.Errorf("noria %q warns although the nodes save: %s", command, r.Stderr)
+		if r := runAt(t, fleet.Alive()[i%3], command...); !strings.Contains(r.Stdout+r.Stderr, ", saved") {
+			t.Errorf("noria %q does not report that the nodes saved the change: %+v", command, r)
 		}
 	}
 
@@ -133,15 +133,4 @@ limits: {budget: {key: identity.id, limit: quota 3, durability: sync}}`, "budget
 	check("a kill of the holder")
 	fleet.RestartAll()
 	check("a stop of all nodes")
-}
-
-func TestUnsavedChangeWarns(t *testing.T) {
-	testtier.Long(t)
-	t.Parallel()
-	n := harness.Serve(t, "a", nil, nil, withPolicy(t, "limits: {ip: {key: client.ip, limit: 100/m}}", "ip")...)
-	n.WaitReady()
-	r := runAt(t, n, "limits", "set", "ip", "--for", "client.ip=127.0.0.1", "7/m")
-	if got := limitAt(t, n); got != "7" || !strings.Contains(r.Stderr, "it is lost if the whole cluster stops") {
-		t.Errorf("the limit is %s after %+v, want 7 and a warning", got, r)
-	}
 }

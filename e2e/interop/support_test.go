@@ -255,7 +255,7 @@ func (b *browser) blockAndRemove(nodes []*harness.Node, key string) {
 	b.t.Helper()
 	b.click(`[data-limit=requests] [data-kind=set]`)
 	b.click(`#form [value=block]`)
-	b.send("--state") // the warning that no node saves the change
+	b.send("Done")
 	b.closeForm()
 	b.untilCard("limits", "Blocked")
 	wantCall(b.t, nodes, key, 10, http.StatusForbidden)

@@ -81,29 +81,23 @@ func (s *Service) checkLoaded() error {
 type Outcome struct {
 	ledger.Receipt
 
-	// Warnings are human-readable, such as that the change is not persisted.
+	// Warnings are human-readable, such as that some members have not confirmed the change.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
 // amend commits the changes that plan returns to the ledger as the admin who.
 func (s *Service) amend(ctx context.Context, who string, plan func(time.Time, ledger.View) (ledger.Amendment, error)) (Outcome, error) {
-	isChange := false
 	receipt, err := s.config.Node.Amend(ctx, func(now time.Time, v ledger.View) (ledger.Amendment, error) {
 		a, err := plan(now, v)
 		for i := range a.Records {
 			a.Records[i].Who = cmp.Or(who, "anonymous")
 		}
-		isChange = len(a.Entries) > 0
 		return a, err
 	})
 	if err != nil {
 		return Outcome{}, err
 	}
 	o := Outcome{Receipt: receipt}
-	if isChange && !receipt.Saved {
-		o.Warnings = append(o.Warnings,
-			"no node has persisted this change, so it is lost if the whole cluster stops; run nodes with --state")
-	}
 	if len(receipt.Missing) > 0 {
 		o.Warnings = append(o.Warnings,
 			"these members have not confirmed the change and will receive it once they are reachable: "+strings.Join(receipt.Missing, ", "))

@@ -223,7 +223,6 @@ func TestWarningsOfChanges(t *testing.T) {
 	withTestService(t, func(t *testing.T, c testService) {
 		c.mustChange("set|mixed|identity.id=bob|deny", "grant|team|header.X-Team=blue|5|a")
 		for line, want := range map[string]string{
-			"set|rate|identity.id=ann|1/s":        "it is lost if the whole cluster stops",
 			"set|mixed|tier=default|1/s":          "only callers in the tier named default",
 			"set|rate|identity.id=anne|deny":      `no valid API key has the ID "anne"`,
 			"set|tokens|model=x|100/s":            "spend under quota 1000 per day is kept, but",

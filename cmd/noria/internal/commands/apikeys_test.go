@@ -46,8 +46,7 @@ func TestAPIKeyCommands(t *testing.T) {
 	out, errs := run(cli.StatusOK, "create", "--id", "0123456789abcdef", "--attribute", "team=a,b=c", "--attribute", "x=y")
 	secret := strings.TrimSuffix(out, "\n")
 	name := identity.HashKey(secret)[:16]
-	if !strings.Contains(errs, "created the key "+name) || !strings.Contains(errs, "run nodes with --state") ||
-		strings.Contains(errs, secret) {
+	if !strings.Contains(errs, "created the key "+name) || strings.Contains(errs, secret) {
 		t.Errorf("create prints %q, and %q as an error", out, errs)
 	}
 

@@ -111,10 +111,7 @@ func TestSupportCase(t *testing.T) {
 	d.expectOutput("limits", "calls|requests|identity.id|3|1|0|default: quota 1; pro: quota 2", "Closest", "calls|identity.id=ann")
 
 	const grant = "limits|grant|calls|--for|identity.id=ann|1|--id|ticket-1"
-	if errs := d.expectOutput(grant, "before|quota 2", "after|quota 3", "on 1 of 1 node",
-		"quota 3|tier pro + 1 grant|2|0|1"); !strings.Contains(errs, "--state") {
-		t.Errorf("a change that no node saves warns %q", errs)
-	}
+	d.expectOutput(grant, "before|quota 2", "after|quota 3", "on 1 of 1 node", "quota 3|tier pro + 1 grant|2|0|1")
 	d.expectOutput(grant, "Nothing was changed", "quota 3|")
 	d.expectStatuses(200, 429)
 
