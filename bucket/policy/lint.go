@@ -38,7 +38,7 @@ func (p *Policy) lintReservations() (all []string) {
 			reserves, field = most, "llm.reserve_at_most"
 		}
 		for _, l := range r.Limits {
-			if least := l.smallestAmount(); l.Unit == LLMTokens && !r.Schedules(l) && l.weights.main == nil &&
+			if least := l.smallestAmount(!r.LLM.AdaptsToQuotas()); l.Unit == LLMTokens && !r.Schedules(l) && l.weights.main == nil &&
 				least.Burst > 0 && least.Burst < reserves {
 				all = append(all, fmt.Sprintf("limit %s allows at most %d tokens, but route %s reserves %d for calls without max_tokens, so all such calls are rejected; lower %s",
 					l.Name, least.Burst, r.Name, reserves, field))
@@ -88,8 +88,8 @@ func abbreviateList(names []string) string {
 }
 
 // smallestAmount returns l's smallest amount that admits requests, or the zero Limit.
-func (l *Limit) smallestAmount() bucket.Limit {
-	all := l.amounts()
+func (l *Limit) smallestAmount(withQuotas bool) bucket.Limit {
+	all := slices.DeleteFunc(l.amounts(), func(b bucket.Limit) bool { return !withQuotas && isQuota(b) })
 	if len(all) == 0 {
 		return bucket.Limit{}
 	}

@@ -15,8 +15,13 @@ func TestWarnTokenLimitBelowReservation(t *testing.T) {
 		{"limit: 100000/m"}: "",
 		{"limit: 500/m"}:    "warning: limit l allows at most 500 tokens, but route r reserves 1024",
 		{"key: identity.id, tiers: {free: 700/m, pro: 9000/m, all: unlimited}"}: "warning: limit l allows at most 700 tokens",
-		{"limit: 500/m", "default_max_tokens: 100"}:                             "",
-		{"limit: 500/m", "reserve_at_most: 600"}:                                "warning: reserves 600 .* lower llm.reserve_at_most",
+		{"limit: quota 500 per day"}:                               "",
+		{"limit: window 500 per 1m"}:                               "warning: limit l allows at most 500 tokens",
+		{"limit: quota 500 per day", "default_max_tokens: 1024"}:   "warning: limit l allows at most 500 tokens",
+		{"limit: quota 500 per day", "reserve: strict"}:            "warning: limit l allows at most 500 tokens",
+		{"key: identity.id, tiers: {free: quota 500, pro: 700/m}"}: "warning: limit l allows at most 700 tokens",
+		{"limit: 500/m", "default_max_tokens: 100"}:                "",
+		{"limit: 500/m", "reserve_at_most: 600"}:                   "warning: reserves 600 .* lower llm.reserve_at_most",
 	} {
 		wantFinding(t, fmt.Sprintf(`
 identities: {keys: {}, anonymous: deny}

@@ -2,6 +2,7 @@ package policy
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/noriahq/noria/bucket/policy/strict"
 )
@@ -51,7 +52,7 @@ func build(files strict.Files, root *strict.Node, env map[string]string, others 
 
 // finish returns the policy, which has no errors.
 func (a *builder) finish() *Policy {
-	a.policy.Hash = a.canon.hash(append(renderLines(a.lines), a.policy.defaultMatching()...))
+	a.policy.Hash = a.canon.hash(slices.Concat(renderLines(a.lines), a.policy.defaultMatching(), a.policy.defaultReservations()))
 	return a.policy
 }
 

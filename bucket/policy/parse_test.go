@@ -63,7 +63,7 @@ func TestParse(t *testing.T) {
 		Timeout:     10 * time.Minute, ReadTimeout: time.Minute, IdleTimeout: 5 * time.Minute, MaxHeader: 32 << 10, MaxBody: 10 << 20,
 		Queue: Queue{Wait: 30 * time.Second, Requests: 1000},
 		LLM: LLM{
-			DefaultMaxTokens: 1024, ReserveAtMost: 4096, Reserve: "estimate", OnDisconnect: "auto", Slice: 1024,
+			DefaultMaxTokens: 1024, setsDefaultMaxTokens: true, ReserveAtMost: 4096, Reserve: "estimate", OnDisconnect: "auto", Slice: 1024,
 			CharsPerToken: 4, Tokenizer: "chars", Rejections: "standard", UnknownPaths: "count", Calls: "all",
 			Unmetered: "deny", IncludeUsage: true, Weights: map[string]Weights{
 				"default": {Input: 1000, Output: 4000, Cached: 100}, "gpt-4*": {Input: 10_000, Output: 30_000, Cached: 10_000},
@@ -190,7 +190,7 @@ func TestHashOfOlderVersions(t *testing.T) {
 limits:
   tokens: {unit: llm_tokens, key: identity.id, limit: quota 10}
 routes:
-  chat: {kind: openai, path: /v1, upstreams: "http://a", limits: [tokens]}
+  chat: {kind: openai, path: /v1, upstreams: "http://a", limits: [tokens], llm: {default_max_tokens: 1024}}
 `: 0x959cce12a1a72640,
 		`
 trusted_proxies: [10.0.0.0/8]

@@ -173,8 +173,11 @@ type MCPSettings struct {
 
 // LLM configures a route's token metering.
 type LLM struct {
-	// DefaultMaxTokens is the output reservation for requests without a maximum. Default: 1024.
+	// DefaultMaxTokens is the output reservation for requests without a maximum, except as
+	// AdaptsToQuotas describes. Default: 1024.
 	DefaultMaxTokens int64
+
+	setsDefaultMaxTokens bool
 
 	// ReserveAtMost caps the reserved output tokens. Any excess is charged afterward. Default: 0, no cap.
 	ReserveAtMost int64

@@ -263,8 +263,8 @@ func (a *builder) llmFields(r *Route) ([]field, func(position)) {
 			&l.OnDisconnect, "auto", "drain", "abort"), "auto"),
 		omitFromHashIf(scalarField("slice", "output tokens reserved per slice, with reserve: slices",
 			integerSchema(1, maxTokens), &l.Slice, "1024", strict.Whole[int64](1, maxTokens)), "1024"),
-		scalarField("default_max_tokens", "output tokens reserved when a request sets no maximum",
-			integerSchema(0, maxTokens), &l.DefaultMaxTokens, "1024", strict.Whole[int64](0, maxTokens)),
+		whenSet(scalarField("default_max_tokens", "output tokens reserved when a request sets no maximum; unless it is set, token quotas reserve more",
+			integerSchema(0, maxTokens), &l.DefaultMaxTokens, "1024", strict.Whole[int64](0, maxTokens)), &l.setsDefaultMaxTokens),
 		omitFromHashIf(scalarField("reserve_at_most",
 			"maximum output tokens reserved, even if the request asks for more; the excess is charged afterward (default: unlimited)",
 			integerSchema(1, maxTokens), &l.ReserveAtMost, "", strict.Whole[int64](1, maxTokens)), "0"),
@@ -314,6 +314,24 @@ func (a *builder) mcpFields(r *Route) ([]field, func(position)) {
 
 // reserveEstimate is the default of LLM.Reserve.
 const reserveEstimate = "estimate"
+
+// AdaptsToQuotas reports whether no setting sizes the reservations, so that the gateway sizes those
+// of token quotas by what is left.
+func (l *LLM) AdaptsToQuotas() bool {
+	return l.Reserve == reserveEstimate && !l.setsDefaultMaxTokens && l.ReserveAtMost == 0
+}
+
+// defaultReservations returns a line to hash for each route that would behave differently with
+// default_max_tokens: 1024.
+func (p *Policy) defaultReservations() (lines []string) {
+	isTokenQuota := func(l *Limit) bool { return l.Unit == LLMTokens && slices.ContainsFunc(l.amounts(), isQuota) }
+	for _, r := range p.Routes {
+		if r.LLM.AdaptsToQuotas() && slices.ContainsFunc(r.Limits, isTokenQuota) {
+			lines = append(lines, "quota reservations\x00"+r.Name)
+		}
+	}
+	return lines
+}
 
 // callsField leaves *to empty unless llm.calls is set. See finishCalls.
 func callsField(to *string) field {

@@ -105,14 +105,14 @@ func TestShotOfSupport(t *testing.T) {
 	b.until("how to log in", func(s *pageState) bool { return s.Desk != "" })
 	b.do(map[string]any{"do": "unlock", "token": adminToken}, nil)
 	key := b.createKey("ann", "search")
-	wantCall(t, nodes, key, 950, http.StatusOK)
-	wantCall(t, nodes, key, 10, http.StatusTooManyRequests)
+	wantSmallCall(t, nodes, key, 950, http.StatusOK)
+	wantSmallCall(t, nodes, key, 10, http.StatusTooManyRequests)
 	b.find("ann")
 	b.click(`[data-limit=tokens] [data-kind=grant]`)
 	b.fill("amount", "5000", "id", "ticket-123", "until", "7d", "why", "launch on Friday")
 	b.send("Done")
 	b.closeForm()
-	wantCall(t, nodes, key, 10, http.StatusOK)
+	wantSmallCall(t, nodes, key, 10, http.StatusOK)
 	time.Sleep(6 * time.Second) // until the page refreshes
 	b.click("#limitshead")      // takes the focus from the button
 	b.do(map[string]any{"do": "shoot", "path": path, "full": true}, nil)

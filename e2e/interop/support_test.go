@@ -61,9 +61,20 @@ func startPageGateways(t *testing.T, page string) []*harness.Node {
 // wantCall requests that many output tokens through the second node, and requires the status.
 func wantCall(t *testing.T, nodes []*harness.Node, key string, tokens, status int) {
 	t.Helper()
+	wantCallUpTo(t, nodes, key, 100_000, tokens, status)
+}
+
+// wantSmallCall is wantCall with a max_tokens that fits the quota in docs/tasks/support.md.
+func wantSmallCall(t *testing.T, nodes []*harness.Node, key string, tokens, status int) {
+	t.Helper()
+	wantCallUpTo(t, nodes, key, max(tokens, 100), tokens, status)
+}
+
+func wantCallUpTo(t *testing.T, nodes []*harness.Node, key string, maxTokens, tokens, status int) {
+	t.Helper()
 	harness.AwaitLedger(t, nodes...)
 	n := nodes[1]
-	body := strings.NewReader(`{"model":"demo","max_tokens":100000,"messages":[{"role":"user","content":"Hi"}]}`)
+	body := strings.NewReader(fmt.Sprintf(`{"model":"demo","max_tokens":%d,"messages":[{"role":"user","content":"Hi"}]}`, maxTokens))
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+n.Addr.HTTP+"/v1/chat/completions", body)
 	if err != nil {
 		t.Fatal(err)
@@ -179,10 +190,10 @@ func TestConsoleSupportCase(t *testing.T) {
 	if s := b.untilCard("keys", name, "Active"); strings.Count(s.Cards["keys"], "Active") != 1 || s.Secret != "" {
 		t.Errorf("after a double click the keys are %q, and the page keeps the secret %q", s.Cards["keys"], s.Secret)
 	}
-	wantCall(t, nodes, key, 950, http.StatusOK)
+	wantSmallCall(t, nodes, key, 950, http.StatusOK)
 	b.find(name)
 	b.untilCard("limits", "955 of 1,000 tokens used") // the call is settled after its response
-	wantCall(t, nodes, key, 10, http.StatusTooManyRequests)
+	wantSmallCall(t, nodes, key, 10, http.StatusTooManyRequests)
 
 	b.click(`#nav [href="#callers"]`)
 	b.untilCard("limits", name)
@@ -205,7 +216,7 @@ func TestConsoleSupportCase(t *testing.T) {
 	if s := b.untilCard("history", why, "desk"); strings.Count(s.Cards["history"], why) != 1 {
 		t.Errorf("the history has the grant more than once: %s", s.Cards["history"])
 	}
-	wantCall(t, nodes, key, 10, http.StatusOK)
+	wantSmallCall(t, nodes, key, 10, http.StatusOK)
 	b.review("caller")
 
 	b.blockAndRemove(nodes, key)
@@ -222,12 +233,12 @@ func TestConsoleSupportCase(t *testing.T) {
 	next := b.send("cannot be shown again").Secret
 	b.review("rotated")
 	b.closeForm()
-	wantCall(t, nodes, key, 10, http.StatusUnauthorized)
-	wantCall(t, nodes, next, 10, http.StatusOK)
+	wantSmallCall(t, nodes, key, 10, http.StatusUnauthorized)
+	wantSmallCall(t, nodes, next, 10, http.StatusOK)
 	b.untilCard("keys", "Revoked")
 	b.click(`#keys [data-kind=revoke]`)
 	s := b.send("Done")
-	wantCall(t, nodes, next, 10, http.StatusUnauthorized)
+	wantSmallCall(t, nodes, next, 10, http.StatusUnauthorized)
 	if wrong := slices.DeleteFunc(s.Wrong, func(line string) bool { return strings.Contains(line, "status of 400") }); len(wrong) > 0 {
 		t.Errorf("the browser logged %q", wrong)
 	}
@@ -258,7 +269,7 @@ func (b *browser) blockAndRemove(nodes []*harness.Node, key string) {
 	b.send("Done")
 	b.closeForm()
 	b.untilCard("limits", "Blocked")
-	wantCall(b.t, nodes, key, 10, http.StatusForbidden)
+	wantSmallCall(b.t, nodes, key, 10, http.StatusForbidden)
 	b.click(`#nav [href="#overrides"]`)
 	b.untilCard("overrides", "deny", "+5,000")
 	b.review("overrides")
@@ -269,7 +280,7 @@ func (b *browser) blockAndRemove(nodes []*harness.Node, key string) {
 	b.click(`#overrides [data-kind=remove]`)
 	b.send("Done")
 	b.closeForm()
-	wantCall(b.t, nodes, key, 10, http.StatusOK)
+	wantSmallCall(b.t, nodes, key, 10, http.StatusOK)
 }
 
 // export downloads the overrides, and checks that they are one grant with the given reason.

@@ -102,6 +102,28 @@ func TestEstimateFollowsCallsAtOtherGateways(t *testing.T) {
 	})
 }
 
+// Without max_output, a budget assumes a long response instead of cutting it or serializing the calls.
+func TestEstimateAddsNoMaximum(t *testing.T) {
+	for _, c := range []struct {
+		fields         string
+		first, learned float64 // dollars reserved before and after a response of 50,000 tokens
+	}{{"", 0.1024, 1.6384}, {", default_max_tokens: 20000", 2, 2}} {
+		bubble.Test(t, func(t *testing.T) {
+			p := fixedProvider(time.Second, chatUsage(5, 50_000))
+			b := budgetCluster{newReservingCluster(t, p, "m: {input: 0, output: 100}", "unit: usd, limit: quota 100", "llm: {reserve: estimate"+c.fields+"}"), "quota 100"}
+			for _, expected := range []float64{c.first, c.learned} {
+				got := b.sendConcurrently(3, postChat, chatWith("m", ""))
+				if bodies, concurrent := p.take(); got[200] != 3 || concurrent != 3 || bodies[0] != chatWith("m", "") {
+					t.Errorf("%q: statuses %v, %d concurrent, bodies %q", c.fields, got, concurrent, bodies)
+				}
+				if reserved := b.lastDollars("reserved_usd"); reserved != expected {
+					t.Errorf("%q: reserved $%v, expected $%v", c.fields, reserved, expected)
+				}
+			}
+		})
+	}
+}
+
 // A budget does not make the token limits on its route reserve the model's maximum.
 func TestEstimateKeepsTokenReservations(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

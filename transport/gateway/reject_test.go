@@ -34,8 +34,8 @@ limits:
   slots: {key: [identity.id], unit: concurrency, limit: 2}
   bytes: {key: [identity.id], unit: bytes, limit: quota 200}
 routes:
-  day: {path: /day, kind: openai, upstreams: ["http://up"], limits: [day]}
-  once: {path: /once, kind: openai, upstreams: ["http://up"], limits: [once]}
+  day: {path: /day, kind: openai, upstreams: ["http://up"], limits: [day], queue: {wait: 100ms}}
+  once: {path: /once, kind: openai, upstreams: ["http://up"], limits: [once], queue: {wait: 100ms}}
   rate: {path: /rate, kind: anthropic, upstreams: ["http://up"], limits: [rate]}
   slots: {path: /slots, kind: openai, upstreams: ["http://up"], limits: [slots]}
   bytes: {path: /bytes, upstreams: ["http://up"], limits: [bytes]}

@@ -41,7 +41,7 @@ routes:
     # upstream_key: {env: OPENAI_API_KEY} # or {file: PATH}; clients never see it
     limits: [ip, user, global, tokens]
     llm:
-      reserve_at_most: 256 # output tokens reserved in flight; actual usage is charged afterward
+      reserve_at_most: 256 # admits any max_tokens, but lets concurrent calls overshoot; remove it for a hard quota
       weights:
         default: {input: 1, output: 4, cached: 0.1}
 

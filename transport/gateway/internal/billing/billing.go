@@ -70,6 +70,7 @@ type route struct {
 	needsBodies  bool // an unread body could evade a limit or llm.unknown_paths
 
 	reservesLikely bool // the route has a budget and reserve: estimate
+	adaptsToQuotas bool // see quota.go
 
 	typicalOutput typicalOutput
 	quirks        quirks // gateway-added fields that models have rejected
@@ -110,6 +111,7 @@ func newRoute(from *policy.Route, style llm.Style) *route {
 	r.needsBodies = r.countsTokens || r.options.UnknownPaths == llm.DenyUnknown ||
 		slices.ContainsFunc(from.Limits, func(l *policy.Limit) bool { return l.Uses("model") })
 	r.reservesLikely = r.countsMoney && from.LLM.Reserve == "estimate"
+	r.adaptsToQuotas = from.LLM.AdaptsToQuotas()
 	r.options.Strict = r.options.Strict || r.reservesLikely
 	return r
 }

@@ -310,6 +310,9 @@ func (pr *pricer) dueCost(l *verdict.Limit, d *objects.Due, servedModel, service
 
 // modelMaxOutput returns the largest output limit of the call's models, or 0 if any is unknown.
 func (pr *pricer) modelMaxOutput() (most int64) {
+	if pr.prices == nil {
+		return 0
+	}
 	for _, group := range pr.admission.Models {
 		for model := range pr.requested(group) {
 			price := pr.lookup().find(model, "")

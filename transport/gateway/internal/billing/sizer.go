@@ -38,6 +38,8 @@ type sizer struct {
 	plainOutput    int64    // the call's stated or default maximum
 	reservesWindow bool     // assume a prompt of contextWindow
 	nearlySpent    []string // budget keys
+
+	rests map[string]int64 // by key, the token quotas of which the call reserves all that is left
 }
 
 // isBounded reports whether l reserves by maximum cost. Under reserve: estimate, only budgets do.
@@ -67,6 +69,9 @@ func (s *sizer) cost(l *verdict.Limit) (cost int64, isFree bool) {
 	mc := s.mc
 	if l.Scheduled {
 		return providerCount{mc}.requested(l)
+	}
+	if s.mayTakeRest(l) {
+		return s.quotaCost(l)
 	}
 	c, burst := mc.reservedUsage(), l.Request.Limit.Burst
 	if mc.strict.isOn && !s.isBounded(l) {

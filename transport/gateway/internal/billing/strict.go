@@ -54,11 +54,18 @@ func (mc *modelCall) boundCall(r *http.Request) {
 	mc.sizer.plan(r.Context())
 }
 
-// boundOutput handles a call without max_tokens. Incrementally reserved streams need no bound.
+// boundOutput handles a call without max_tokens. Incrementally reserved streams need no bound, and
+// reserve: estimate only assumes one.
 func (mc *modelCall) boundOutput(r *http.Request) {
 	b := &mc.strict
 	if most := mc.pricer.modelMaxOutput(); most > 0 {
 		mc.request.AssumeMaximum(most)
+		return
+	}
+	if mc.route.reservesLikely {
+		if !mc.request.IsBatch() {
+			mc.request.AssumeMaximum(max(assumedMaxOutput, mc.shared.Route.LLM.DefaultMaxTokens))
+		}
 		return
 	}
 	if mc.slices != nil {
@@ -154,11 +161,11 @@ const (
 	maxRefundPoll = 500 * time.Millisecond
 )
 
-// MayWait reports whether only in-flight reservations deny a strict call. Policy concurrency limits
-// still reject immediately.
+// MayWait reports whether only in-flight reservations deny the call, on a strict route or under
+// token quotas. Policy concurrency limits still reject immediately.
 func (mc *modelCall) MayWait() bool {
 	v, isDenied := mc.shared.Verdict(), false
-	if !mc.route.options.Strict || v.Unknown != nil {
+	if v.Unknown != nil {
 		return false
 	}
 	for i := range v.Applied {
@@ -166,7 +173,8 @@ func (mc *modelCall) MayWait() bool {
 		if d.Allowed {
 			continue
 		}
-		if !d.MayReturn(l.Request.Cost) || !l.Unit.IsUsage() && !isSerialLimit(l) {
+		isAwaited := mc.route.options.Strict && l.Unit.IsUsage() || isSerialLimit(l) || mc.sizer.isQuota(l)
+		if !isAwaited || !d.MayReturn(l.Request.Cost) {
 			return false
 		}
 		isDenied = true
@@ -183,6 +191,7 @@ func (mc *modelCall) Reconsider(r *http.Request) (allowed bool, err error) {
 	if allowed, err = mc.checkResized(ctx); !allowed && err == nil {
 		allowed, err = offers{mc}.checkWhereFree(ctx)
 	}
+	mc.sizer.restateDenials()
 	if allowed || err != nil || !mc.MayWait() || !v.EnterQueue(longest) {
 		return allowed, err
 	}
@@ -192,10 +201,12 @@ func (mc *modelCall) Reconsider(r *http.Request) (allowed bool, err error) {
 		if ctx.Err() != nil {
 			return false, nil //nolint:nilerr // the client is gone, so the denial stands
 		}
+		mc.sizer.dropRests()
 		mc.sizer.replan(ctx)
 		if allowed, err = mc.checkAgain(ctx); !allowed && err == nil {
 			allowed, err = mc.checkResized(ctx)
 		}
+		mc.sizer.restateDenials()
 	}
 	return allowed, err
 }
@@ -203,7 +214,10 @@ func (mc *modelCall) Reconsider(r *http.Request) (allowed bool, err error) {
 // checkResized retries if the denial changes the reservation size.
 func (mc *modelCall) checkResized(ctx context.Context) (allowed bool, err error) {
 	const maxResizes = 3 // concurrent calls may keep changing the levels
-	for i := 0; i < maxResizes && !allowed && err == nil && mc.sizer.replan(ctx); i++ {
+	for i := 0; i < maxResizes && !allowed && err == nil; i++ {
+		if takesRest := mc.sizer.takeRests(); !mc.sizer.replan(ctx) && !takesRest {
+			break
+		}
 		allowed, err = mc.checkAgain(ctx)
 	}
 	return allowed, err
