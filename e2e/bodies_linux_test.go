@@ -32,14 +32,15 @@ func TestLargestBodies(t *testing.T) {
 	}
 	const each, bodyMemory = 100 << 10, 128 << 20 // as stated in tuning.md
 	// All bodies must fit at once, and the default space is only a quarter of the free disk.
-	bodyFiles := strconv.FormatInt(10<<30, 10)
+	bodyFiles := strconv.FormatInt(64<<30, 10)
 	for _, c := range []struct {
 		name string
 		size int64
 		most int64
 	}{
 		{"small bodies", 1 << 10, int64(calls)*each + 128<<20},
-		{"largest bodies", 10 << 20, int64(calls)*each + 128<<20 + 2*bodyMemory},
+		{"large bodies", 10 << 20, int64(calls)*each + 128<<20 + 2*bodyMemory},
+		{"largest bodies", 32 << 20, int64(calls)*each + 128<<20 + 2*bodyMemory + 4*32<<20},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			up := &barrierUpstream{calls: int64(calls), all: make(chan struct{})}

@@ -190,7 +190,7 @@ func TestHashOfOlderVersions(t *testing.T) {
 limits:
   tokens: {unit: llm_tokens, key: identity.id, limit: quota 10}
 routes:
-  chat: {kind: openai, path: /v1, upstreams: "http://a", limits: [tokens], llm: {default_max_tokens: 1024}}
+  chat: {kind: openai, path: /v1, upstreams: "http://a", limits: [tokens], max_body: 10MiB, llm: {default_max_tokens: 1024}}
 `: 0x959cce12a1a72640,
 		`
 trusted_proxies: [10.0.0.0/8]
@@ -255,6 +255,17 @@ func TestTypoErrors(t *testing.T) {
 	} {
 		if _, err := Parse("f", []byte(text), nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s\n%v, want %s", text, err, want)
+		}
+	}
+}
+
+func TestDefaultMaxBodyFollowsKind(t *testing.T) {
+	for fields, want := range map[string]int64{
+		"kind: http": 10 << 20, "kind: mcp": 10 << 20, "kind: openai": 32 << 20, "kind: anthropic": 32 << 20,
+		"max_body: 10MiB, kind: openai": 10 << 20, "kind: openai, max_body: 0": 0,
+	} {
+		if got := parseFragment(t, "routes: {r: {upstreams: 'http://up', "+fields+"}}", nil).Routes[0].MaxBody; got != want {
+			t.Errorf("%s: max_body is %d, want %d", fields, got, want)
 		}
 	}
 }

@@ -117,7 +117,7 @@ type Route struct {
 	IdleTimeout time.Duration // longest response body pause; default 5m
 
 	MaxHeader int64 // request header bytes; default 32KiB
-	MaxBody   int64 // request body bytes; default 10MiB
+	MaxBody   int64 // request body bytes; default 10MiB, or 32MiB on LLM routes
 
 	// MaxBodyPerMessage is set if max_body is not. MaxBody then bounds each message of a gRPC stream.
 	MaxBodyPerMessage bool

@@ -90,8 +90,9 @@ func (a *builder) routeFields(r *Route) ([]field, func(position)) {
 }
 
 func (r *Route) maxBodyField() field {
-	f := scalarField("max_body", "maximum request body size; at most 100MiB if kind is not http; if unset, it applies to each gRPC message",
-		valueSpec{kind: "size", integer: true, minimum: 0, maximum: 1 << 40}, &r.MaxBody, "10MiB", parseSize(0, 1<<40))
+	f := scalarField("max_body",
+		"maximum request body size; at most 100MiB if kind is not http (default: 32MiB on LLM routes, otherwise 10MiB, per message for gRPC)",
+		valueSpec{kind: "size", integer: true, minimum: 0, maximum: 1 << 40}, &r.MaxBody, "", parseSize(0, 1<<40))
 	set := f.setScalar
 	r.MaxBodyPerMessage = true
 	f.setScalar = func(v value) error {
@@ -158,6 +159,12 @@ func (a *builder) finishRoute(r *Route, at position) {
 		r.Timeout = time.Minute
 		if r.Kind != HTTP {
 			r.Timeout = 10 * time.Minute
+		}
+	}
+	if isUnset := r.MaxBodyPerMessage; isUnset {
+		r.MaxBody = 10 << 20
+		if r.Kind.isLLM() { // calls carry images and files
+			r.MaxBody = 32 << 20
 		}
 	}
 	if most := int64(maxLLMBody); r.Kind != HTTP && r.MaxBody > most {

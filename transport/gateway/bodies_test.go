@@ -588,3 +588,31 @@ func TestBodyIsFreedWhileResponseStreams(t *testing.T) {
 		}
 	})
 }
+
+// The default body memory suffices for the default max_body, even without a disk to spill to.
+func TestLLMRoutesAccept32MiB(t *testing.T) {
+	testtier.Slow(t)
+	testtier.SkipUnderRace(t)
+	const most = 32 << 20
+	bubble.Test(t, func(t *testing.T) {
+		discard := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })
+		r := newFixture(t, `routes: {ai: {kind: anthropic, upstreams: ["http://up"]}}`, hosts{"up": discard},
+			func(c *gateway.Config) { c.BodyFiles = -1 })
+		const begin, end = `{"model":"m","messages":[{"role":"user","content":"`, `"}]}`
+		for size, want := range map[int]int{most: http.StatusOK, most + 1: http.StatusRequestEntityTooLarge} {
+			text := begin + strings.Repeat("a", size-len(begin)-len(end)) + end
+			for _, length := range []int64{int64(size), -1} {
+				req := r.request("POST", "/v1/messages", text)
+				req.ContentLength = length
+				res, err := r.client.Do(req)
+				if err != nil {
+					t.Fatal(err)
+				}
+				_ = res.Body.Close()
+				if res.StatusCode != want {
+					t.Errorf("%d bytes, announced as %d: status %d, want %d", size, length, res.StatusCode, want)
+				}
+			}
+		}
+	})
+}

@@ -339,7 +339,7 @@ func TestInvalidCallsGetSDKErrors(t *testing.T) {
 			{"/v1/chat/completions", `[]`, 400, `"invalid_request_error"`},
 			{"/v1/chat/completions", ``, 400, `"invalid_request_error"`},
 			{"/anthropic/v1/messages", `nonsense`, 400, `{"type":"error"`},
-			{"/v1/chat/completions", strings.Repeat(" ", 11<<20), 413, `"error"`},
+			{"/v1/chat/completions", strings.Repeat(" ", 33<<20), 413, `"error"`},
 		} {
 			res, body := r.do("POST", c.path, c.body, "X-User", "ann")
 			if res.StatusCode != c.want || !strings.Contains(body, c.wantText) {

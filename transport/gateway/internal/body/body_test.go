@@ -16,6 +16,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"pgregory.net/rapid"
 
+	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -216,4 +217,15 @@ func TestWorkWaitTimesOut(t *testing.T) {
 			t.Errorf("the log does not name the flag: %s", &log)
 		}
 	})
+}
+
+// A body of unknown length can use a caller's whole share, although its buffer cannot double.
+func TestUnknownLengthFillsShareWithoutFiles(t *testing.T) {
+	const memory, share = 4 << 20, 1 << 20
+	for size, want := range map[int]error{share: nil, share + 2*exemptBytes: ErrNoRoom} {
+		p := NewStore(memory, -1, "", slog.New(slog.DiscardHandler)).NewBuffer(&policy.Attributes{})
+		if _, err := p.Fill(strings.NewReader(strings.Repeat("a", size)), -1, 2*share); !errors.Is(err, want) {
+			t.Errorf("%d bytes: %v, want %v", size, err, want)
+		}
+	}
 }

@@ -94,7 +94,16 @@ func (p *Buffer) grow(length int64) bool {
 	if length >= has && length < max(8*has, exemptBytes) {
 		return p.Resize(length + 1) // one more byte to detect EOF
 	}
-	return p.Resize(max(2*has, exemptBytes))
+	if p.Resize(max(2*has, exemptBytes)) {
+		return true
+	}
+	// Without files, the rest of the caller's share is all that the body can get.
+	for more := has / 2; p.store.files.capacity <= 0 && more >= exemptBytes; more /= 2 {
+		if p.Resize(has + more) {
+			return true
+		}
+	}
+	return false
 }
 
 // Resize grows the buffer to size bytes, and reports whether memory allowed it.
