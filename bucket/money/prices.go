@@ -3,6 +3,8 @@ package money
 import (
 	"slices"
 	"strings"
+
+	"github.com/noriahq/noria/bucket/internal/modeldate"
 )
 
 // maxName bounds a model name, in bytes.
@@ -67,7 +69,7 @@ func (p *Prices) Of(model string) (price *Price, isNamed bool) {
 	if price = p.byName[string(name)]; price != nil {
 		return price, true
 	}
-	matched := len(name) - dateLength(name)
+	matched := len(modeldate.Trim(name))
 	if price = p.byName[string(name[:matched])]; price == nil {
 		matched = -1
 	}
@@ -92,24 +94,4 @@ func appendLower(dst []byte, s string) []byte {
 		dst = append(dst, c)
 	}
 	return dst
-}
-
-// dateLength returns the length of name's date suffix with its separator, or 0.
-func dateLength(name []byte) int {
-	for _, shape := range [...]string{"-20dd-dd-dd", "-20dddddd", "@20dddddd"} {
-		if len(name) > len(shape) && hasShape(name[len(name)-len(shape):], shape) {
-			return len(shape)
-		}
-	}
-	return 0
-}
-
-// hasShape reports whether text equals shape, in which d stands for any digit. Both have the same length.
-func hasShape(text []byte, shape string) bool {
-	for i, c := range text {
-		if want := shape[i]; want == 'd' && (c < '0' || c > '9') || want != 'd' && c != want {
-			return false
-		}
-	}
-	return true
 }

@@ -28,6 +28,7 @@ type condition struct {
 	program cel.Program
 	uses    []string               // the body-derived attributes that it reads
 	logged  [numCauses]atomic.Bool // by cause: LogLevel has seen such a failure
+	models  modelLiterals
 
 	spellings
 }
@@ -132,7 +133,7 @@ func (a *builder) compileCondition(owner, s string) (*condition, error) {
 			c.uses = append(c.uses, ref.Name)
 		}
 	}
-	c.spellings = spellingsOf(c)
+	c.spellings, c.models = spellingsOf(c), modelLiteralsOf(c, a.policy)
 	return c, nil
 }
 

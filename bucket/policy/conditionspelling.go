@@ -145,9 +145,9 @@ func (s *spellings) respell(q request) request {
 	return q
 }
 
-// evalSpellings is eval with a second chance, for which it replaces *q.
+// evalSpellings is evalDates with a second chance, for which it replaces *q.
 func (c *condition) evalSpellings(q *request) (bool, error) {
-	if is, err := c.eval(*q); is || err != nil {
+	if is, err := c.evalDates(*q); is || err != nil {
 		return is, err
 	}
 	other := c.respell(*q)
@@ -155,5 +155,5 @@ func (c *condition) evalSpellings(q *request) (bool, error) {
 		return false, nil
 	}
 	*q = other
-	return c.eval(other)
+	return c.evalDates(other)
 }

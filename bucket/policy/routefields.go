@@ -118,12 +118,18 @@ func (r *Route) looseField() field {
 	}
 }
 
-// defaultMatching returns a line to hash for each route that would behave differently with loose: false.
+// defaultMatching returns a line to hash for each route that would behave differently with loose: false,
+// and for each limit that also covers dated model names.
 func (p *Policy) defaultMatching() (lines []string) {
 	for _, r := range p.Routes {
 		readsPath := slices.ContainsFunc(r.Limits, func(l *Limit) bool { return l.when != nil && l.when.readsPath })
 		if !r.Loose && !r.Strict && (len(p.Routes) > 1 || r.dependsOnMethod || readsPath) {
 			lines = append(lines, "spellings\x00"+r.Name)
+		}
+	}
+	for _, l := range p.Limits {
+		if l.when != nil && l.when.models.coverDates() {
+			lines = append(lines, "dates\x00"+l.Name)
 		}
 	}
 	return lines
