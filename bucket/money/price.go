@@ -138,6 +138,9 @@ func (p *Price) costsMoreThan(other *Price) bool {
 	return cmp.Or(cmp.Compare(a[usage.Output], b[usage.Output]), cmp.Compare(a[usage.Input], b[usage.Input])) > 0
 }
 
+// Has reports whether the model's own entry sets a price for k, which may be 0.
+func (p *Price) Has(k usage.Kind) bool { return p.isExplicit[k] }
+
 // Gaps in a model's prices. Lower values are usage kinds without a price.
 const (
 	gapNoUnits = usage.Kinds + iota

@@ -119,6 +119,7 @@ func (q *Request) addLine(s Style, line []byte, o Options) error {
 		return errSeveralModels
 	}
 	q.Model = call.Model
+	q.Tools.add(call.Tools)
 	q.Prompt, q.MaxOutput = addCapped(q.Prompt, call.Prompt), addCapped(q.MaxOutput, call.MaxOutput)
 	q.Stated = q.Stated && call.Stated
 	return nil

@@ -21,6 +21,9 @@ type Request struct {
 	// than MaxModels.
 	Models []string
 
+	// Tools are the tools that cost more than their tokens.
+	Tools BilledTools
+
 	// Batch is the request's role in a file-based batch, and Files are the related IDs.
 	Batch BatchRole
 	Files []string
@@ -181,7 +184,7 @@ func inspectCall(s Style, path string, body []byte, o Options) (Request, error) 
 	if o.Strict && q.Endpoint != Other {
 		r.readStrictly(&q)
 	}
-	q.Speed, q.Region, q.imageModel = r.speed, r.region, r.imageModel
+	q.Speed, q.Region, q.imageModel, q.Tools = r.speed, r.region, r.imageModel, r.tools
 	if q.Endpoint == Generation || q.Endpoint == Unknown {
 		q.media = mediaOf(path, r.text)
 	}

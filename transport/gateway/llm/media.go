@@ -170,12 +170,6 @@ func (t *timeline) read(text []byte) {
 	}
 }
 
-// OpenAI's image tool and its default model.
-const (
-	imageTool         = "image_generation"
-	defaultImageModel = "gpt-image-1"
-)
-
 func imageModelIn(tools []byte) (found string) {
 	if c := (cursor{text: tools}); c.peekByte() == '[' && bytes.Contains(tools, []byte(imageTool)) {
 		c.readArray(func() {

@@ -34,6 +34,7 @@ type requestParser struct {
 
 	speed, region string
 	imageModel    string
+	tools         BilledTools
 
 	serviceTier   string
 	noStore       bool // store: false
@@ -118,6 +119,9 @@ func (r *requestParser) readAs(name string, as fieldRole) {
 		if strings.HasSuffix(name, "tools") {
 			r.walk(&cursor{text: raw, long: r.long}, "tools", 0)
 			r.imageModel = imageModelIn(raw)
+			if r.imageModel != "" {
+				r.tools.ImageModel = r.imageModel
+			}
 		}
 	case asFiles:
 		r.readFiles(name)
@@ -178,6 +182,7 @@ func (r *requestParser) addRequest(one *requestParser) {
 	for _, name := range one.models {
 		r.addModel(name)
 	}
+	r.tools.add(one.tools)
 	all, unstated, output := one.countChoices()
 	r.batchChoices, r.batchUnstated, r.batchOutput = addCapped(r.batchChoices, all), addCapped(r.batchUnstated,
 		unstated), addCapped(r.batchOutput, output)

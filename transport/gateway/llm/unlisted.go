@@ -31,7 +31,9 @@ func (r *requestParser) readUnlisted(key string) {
 	switch {
 	case r.endpoint.cost < unknown:
 		switch name {
-		case "models", "fallbacks", "fallbackmodels", "plugins", "moderation", "routingconfig":
+		case "models", "fallbacks", "fallbackmodels":
+			r.readFallbacks(name)
+		case "plugins", "moderation", "routingconfig":
 			r.walk(&r.cursor, name, 0)
 		case "speed":
 			r.speed = strings.ToLower(r.readText())
@@ -98,6 +100,9 @@ func (r *requestParser) walk(c *cursor, name string, depth int) (most int64) {
 			inner := normalize(key)
 			if inner != "store" {
 				r.noteObjects(inner, *c)
+			}
+			if name == "tools" && depth <= 1 && r.endpoint.cost < unknown {
+				r.tools.noteField(inner, *c)
 			}
 			if name == "model" && (inner == "id" || inner == "name") {
 				inner = name

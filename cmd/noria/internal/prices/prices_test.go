@@ -141,3 +141,39 @@ func TestDroppedEntriesAreReported(t *testing.T) {
 		}
 	}
 }
+
+// Budgets reject the web search tool without a price, and Codex offers it in every call.
+func TestChatModelsGetUsualSearchPrice(t *testing.T) {
+	var entries []string
+	for name, fields := range map[string]string{
+		"a-rare":    `"gemini", "mode": "chat", "search_context_cost_per_query": {"low": 5}`,
+		"b-usual":   `"gemini", "mode": "chat", "search_context_cost_per_query": {"low": 3}`,
+		"c-usual":   `"gemini", "mode": "chat", "search_context_cost_per_query": {"low": 3}`,
+		"d-free":    `"gemini", "mode": "chat", "search_context_cost_per_query": {"low": 0}`,
+		"e-rare":    `"gemini", "mode": "chat", "search_context_cost_per_query": {"low": 7}`,
+		"m-chat":    `"gemini", "mode": "chat"`,
+		"m-codex":   `"gemini", "mode": "responses"`,
+		"m-embed":   `"gemini", "mode": "embedding"`,
+		"m-foreign": `"other", "mode": "chat"`,
+	} {
+		entries = append(entries, `"`+name+`": {"input_cost_per_token": 1e-6, "output_cost_per_token": 1e-6, "litellm_provider": `+fields+"}")
+	}
+	all, err := parseList("{" + strings.Join(entries, ",") + "}")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	if err := (&importOptions{models: []string{"d-free", "m-*"}}).convert(all, &out, &out); err != nil {
+		t.Fatal(err)
+	}
+	want := "assumed the provider's usual search price for 2 models, such as m-chat\n" + heading + `d-free: {input: 1, output: 1, searches: 0}
+m-chat: {input: 1, output: 1, searches: 3, search_billing: per_prompt}
+m-codex: {input: 1, output: 1, searches: 3, search_billing: per_prompt}
+m-embed: {input: 1, output: 1}
+m-foreign: {input: 1, output: 1}
+imported 5 models, skipped 0
+`
+	if diff := cmp.Diff(want, out.String()); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}

@@ -86,10 +86,13 @@ func (c *importOptions) convert(all map[string]entry, out, report io.Writer) err
 	var last selectedModel
 	var lastText string
 	unread, imported, skipped, hasAuto := map[string][]string{}, 0, 0, false
+	usual := usualSearchPrices(all)
+	var assumed []string
 	for _, m := range found {
 		converted, err := convertEntry(m.entry)
-		text := ""
+		text, isAssumed := "", false
 		if err == nil {
+			isAssumed = converted.assumeSearchPrice(m.entry, usual)
 			text, err = converted.checkedText(m.name, c.autoTier)
 		}
 		if err == nil && strings.EqualFold(m.name, last.name) {
@@ -105,6 +108,9 @@ func (c *importOptions) convert(all map[string]entry, out, report io.Writer) err
 		}
 		file.WriteString(text)
 		last, lastText, imported, hasAuto = m, text, imported+1, hasAuto || converted.tiers[c.autoTier] != nil
+		if isAssumed {
+			assumed = append(assumed, m.name)
+		}
 		for _, field := range converted.unread {
 			unread[field] = append(unread[field], m.name)
 		}
@@ -112,6 +118,10 @@ func (c *importOptions) convert(all map[string]entry, out, report io.Writer) err
 	for _, field := range slices.Sorted(maps.Keys(unread)) {
 		fmt.Fprintf(report, "skipped field %s of %s, such as %s\n",
 			cli.Printable(field), cli.Plural(len(unread[field]), "model"), unread[field][0])
+	}
+	if len(assumed) > 0 {
+		fmt.Fprintf(report, "assumed the provider's usual search price for %s, such as %s\n",
+			cli.Plural(len(assumed), "model"), cli.Printable(assumed[0]))
 	}
 	switch {
 	case imported == 0:

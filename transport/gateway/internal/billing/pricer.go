@@ -146,6 +146,35 @@ func (pr *pricer) unpriced(group string) (_ string, found bool) {
 	return "", false
 }
 
+// unpricedTool finds a model in group whose entry lacks the price of a tool that it may use. kind is
+// usage.Searches or usage.Images.
+func (pr *pricer) unpricedTool(group string) (model string, kind usage.Kind, found bool) {
+	l, q := pr.lookup(), pr.request
+	if !q.Tools.Searches && q.Tools.ImageModel == "" {
+		return "", 0, false
+	}
+	has := func(p *money.Price, k usage.Kind) bool { return p != nil && p.Has(k) }
+	needsImages := q.Tools.ImageModel != "" && !has(l.directOrGroup(q.Tools.ImageModel), usage.Images)
+	for model := range l.requested(q, group) {
+		if model != q.Model && !slices.Contains(q.Tools.Fallbacks, model) {
+			continue // it belongs to a tool, such as an advisor
+		}
+		offers := []offer{{name: model}}
+		if model == q.Model && pr.offers != nil {
+			offers = pr.offers
+		}
+		for _, o := range offers {
+			switch price := l.find(o.name, ""); {
+			case q.Tools.Searches && !has(price, usage.Searches):
+				return model, usage.Searches, true
+			case needsImages && !has(price, usage.Images):
+				return model, usage.Images, true
+			}
+		}
+	}
+	return "", 0, false
+}
+
 // nameToPrice returns an account's own name for the main model. If that has no entry, it returns the
 // requested one, unless that would make the account free.
 func (pr *pricer) nameToPrice(own string) string {

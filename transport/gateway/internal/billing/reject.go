@@ -10,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/money"
+	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/gateway/internal/body"
@@ -163,28 +164,50 @@ func (mc *modelCall) levelAt(ctx context.Context, node string, r *bucket.Request
 	return level, ok
 }
 
-// rejectUnpriced rejects r and returns true if a budget applies to an unpriced model. Unknown paths
-// may omit the model, because most run none.
+// rejectUnpriced rejects r and returns true if a budget applies to an unpriced model or tool.
 func (mc *modelCall) rejectUnpriced(w http.ResponseWriter, r *http.Request) bool {
-	if !mc.route.countsMoney || mc.request.Endpoint == llm.Other {
+	if !mc.route.countsMoney {
 		return false
 	}
+	limits := mc.shared.Verdict().Limits
 	for i, group := range mc.shared.Admission.Models {
-		model, isUnpriced := mc.pricer.unpriced(group)
-		if !isUnpriced || model == "" && mc.request.Endpoint == llm.Unknown {
+		by := slices.IndexFunc(limits, func(l verdict.Limit) bool { return l.Unit == verdict.Money && !l.Shadow && l.Models&(1<<i) != 0 })
+		if by < 0 {
 			continue
 		}
-		limits := mc.shared.Verdict().Limits
-		by := slices.IndexFunc(limits, func(l verdict.Limit) bool { return l.Unit == verdict.Money && !l.Shadow && l.Models&(1<<i) != 0 })
-		if by >= 0 {
-			f := noPrice(model, limits[by].Name)
-			mc.shared.Log.DeniedBy, mc.rejection.Param = limits[by].Name, "model"
+		if f, param := mc.missingPrice(group, limits[by].Name); f != nil {
+			mc.shared.Log.DeniedBy, mc.rejection.Param = limits[by].Name, param
 			mc.shared.Verdict().Record(f, by)
 			mc.shared.Proxy.Reject(w, r, f)
 			return true
 		}
 	}
 	return false
+}
+
+// missingPrice returns why a budget cannot price the call's models in group, and the request's field
+// that causes it, or nil. Unknown paths may omit the model, because most run none. Uploading a batch
+// file runs none either, but only then are its tools visible.
+func (mc *modelCall) missingPrice(group, limit string) (f *problem.Problem, param string) {
+	if at := mc.request.Endpoint; at != llm.Other {
+		if model, found := mc.pricer.unpriced(group); found && (model != "" || at != llm.Unknown) {
+			return noPrice(model, limit), "model"
+		}
+	}
+	model, kind, found := mc.pricer.unpricedTool(group)
+	if !found {
+		return nil, ""
+	}
+	tool, entry := "web search", "the model's entry"
+	if kind == usage.Images {
+		tool = "image generation"
+	}
+	if mc.route.hasOwnNames {
+		entry = "the entry of each account's name for the model"
+	}
+	return problem.New("no-price", http.StatusBadRequest, "Unknown tool price", fmt.Sprintf(
+		"Budget %q requires a price for the %s tool of model %q, and the gateway has none. Remove the tool, "+
+			"or ask the gateway operator to set %q in %s in the price file", limit, tool, model, kind, entry)), "tools"
 }
 
 func noPrice(model, limit string) *problem.Problem {
