@@ -83,3 +83,55 @@ func waitStatus(ctx context.Context, t *testing.T, n *harness.Node, what string,
 		}
 	}
 }
+
+func TestExitStatusReportsLostBuckets(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	start := func(t *testing.T, o harness.Options) *harness.Fleet {
+		t.Helper()
+		t.Parallel()
+		fleet := harness.Start(t, 2, o)
+		const limit = "quota 5 per day"
+		key := fleet.KeyOf(fleet.Node("a"), "k", limit)
+		if _, err := fleet.Node("a").HTTP().Check(testContext(t), harness.Check{Key: key, Limit: limit}); err != nil {
+			t.Fatal(err)
+		}
+		return fleet
+	}
+	stop := func(t *testing.T, want int, nodes ...*harness.Node) {
+		t.Helper()
+		for _, n := range nodes {
+			n.Signal(syscall.SIGTERM)
+		}
+		for _, n := range nodes {
+			if status := n.Wait(); status != want {
+				t.Errorf("%s exited with status %d, want %d", n.Name, status, want)
+			}
+		}
+	}
+	short := []string{"--drain-timeout", "3s"}
+	t.Run("the peer is stalled", func(t *testing.T) {
+		fleet := start(t, harness.Options{Args: short, Gateways: 1})
+		fleet.Node("b").Pause()
+		stop(t, 0, fleet.Node("c"))
+		stop(t, 1, fleet.Node("a"))
+	})
+	t.Run("the buckets are saved", func(t *testing.T) {
+		fleet := start(t, harness.Options{Args: short, State: t.TempDir()})
+		fleet.Node("b").Pause()
+		stop(t, 0, fleet.Node("a"))
+	})
+	t.Run("all stop together", func(t *testing.T) {
+		stop(t, 0, start(t, harness.Options{Gateways: 1}).Alive()...)
+	})
+	t.Run("all stop in turn", func(t *testing.T) {
+		for _, n := range start(t, harness.Options{Gateways: 1}).Alive() {
+			stop(t, 0, n)
+		}
+	})
+	t.Run("the peer has crashed", func(t *testing.T) {
+		fleet := start(t, harness.Options{})
+		fleet.Node("b").Kill()
+		stop(t, 0, fleet.Node("a"))
+	})
+}

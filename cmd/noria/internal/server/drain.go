@@ -13,9 +13,9 @@ import (
 
 // leave stops the node gracefully: it fails readiness, waits for the drain delay, finishes requests
 // while handing off partitions, and saves the rest. It is bounded by ctx and by the drain timeout
-// plus the stream timeout. Only a failed save is an error, because other nodes hold the partitions
-// or their replicas.
-func (s *Server) leave(ctx context.Context) (unsaved error) {
+// plus the stream timeout. It fails only if buckets were lost or not saved. After an incomplete
+// handoff, other nodes usually have them or their replicas.
+func (s *Server) leave(ctx context.Context) (loss error) {
 	began := time.Now()
 	d := newDrain(s, began)
 	s.systemd.Notify("STOPPING=1")
@@ -23,12 +23,13 @@ func (s *Server) leave(ctx context.Context) (unsaved error) {
 	awaitClosed(ctx, nil, began.Add(s.Settings.Drain.Delay))
 	close(s.ending)
 	d.run(ctx)
+	hasFailed := ctx.Err() != nil
 	ctx, cancel := context.WithDeadline(ctx, d.deadline)
 	defer cancel()
-	if ctx.Err() == nil || s.state != nil { // the node must save even if no time is left
+	if !hasFailed || s.state != nil { // even if no time is left, Leave saves and reports a loss
 		switch err := s.Node.Leave(ctx); {
-		case errors.Is(err, cluster.ErrNotSaved):
-			unsaved = &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf("node %s: %w", s.Settings.Name, err)}
+		case errors.Is(err, cluster.ErrNotSaved), errors.Is(err, cluster.ErrBucketsLost):
+			loss = &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf("node %s: %w", s.Settings.Name, err)}
 		case err != nil:
 			s.log.Warn("left before the handoff was complete", "node", s.Settings.Name, "err", err)
 		default:
@@ -38,7 +39,7 @@ func (s *Server) leave(ctx context.Context) (unsaved error) {
 	s.console.Close() // open pages would delay the shutdown
 	s.Admin.Stop(ctx)
 	s.traces.Stop() //nolint:contextcheck // remaining spans are sent even if there is no time left
-	return unsaved
+	return loss
 }
 
 const (
