@@ -159,7 +159,8 @@ func (s *Store) shareImporter(key, share string) stateImporter {
 		s.closer.closeDue(now, part)
 		charged := s.debtKey(now, part, st.Key, number)
 		makeRoom := func(key string) bool { return s.table.find(part, key) != nil || s.capacity.makeRoomFor(key) }
-		if s.checkNewQuota(part, number, st.Key) != nil || !makeRoom(charged) || !makeRoom(share) { // a share always fits
+		isFull := s.capacity.checkImportRoom(number, st.Key) != nil && s.table.find(part, st.Key) == nil
+		if isFull || !makeRoom(charged) || !makeRoom(share) { // a share always fits
 			return false
 		}
 		plan := s.plans.at(number)

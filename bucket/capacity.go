@@ -14,18 +14,28 @@ type capacity struct {
 	plans *plans
 	seed  maphash.Seed
 
-	maxKeys   int64
-	limitKeys int64
-	keys      atomic.Int64
-	quotas    atomic.Int64 // see isQuota
-	internal  atomic.Int64 // records with countNever
-	perLimit  limitSketch  // last, because it is large
+	maxKeys    int64
+	limitKeys  int64
+	keepQuotas bool
+	forcing    atomic.Int64 // imports in progress that must fit: see Store.importKept
+	keys       atomic.Int64
+	quotas     atomic.Int64 // see isQuota
+	internal   atomic.Int64 // records with countNever
+	perLimit   limitSketch  // last, because it is large
 }
 
 // makeRoom counts n more keys if all fit. Internal records get room on top of MaxKeys: they are
-// never evicted, and could otherwise crowd out all rate buckets.
+// never evicted, and could otherwise crowd out all rate buckets. So do kept quotas beyond their share.
 func (cp *capacity) makeRoom(n int64) bool {
-	return addUpTo(&cp.keys, n, cp.maxKeys+min(cp.internal.Load(), math.MaxInt64-cp.maxKeys))
+	extra := cp.internal.Load()
+	switch {
+	case !cp.keepQuotas:
+	case cp.forcing.Load() > 0:
+		extra = math.MaxInt64
+	default:
+		extra += max(cp.quotas.Load()-cp.maxQuotas(), 0)
+	}
+	return addUpTo(&cp.keys, n, cp.maxKeys+min(extra, math.MaxInt64-cp.maxKeys))
 }
 
 // makeRoomFor is makeRoom for one record of any kind. One with countNever always fits.
@@ -62,6 +72,14 @@ func (cp *capacity) checkQuotaRoom(number planNumber, key string) error {
 		return errQuotaRoom
 	}
 	return nil
+}
+
+// checkImportRoom is checkQuotaRoom for an imported key.
+func (cp *capacity) checkImportRoom(number planNumber, key string) error {
+	if cp.keepQuotas {
+		return nil
+	}
+	return cp.checkQuotaRoom(number, key)
 }
 
 // A limitID identifies a limit by its plan and the name that prefixes its keys, because equal

@@ -40,6 +40,10 @@ func (s *Store) openWithRoom(now Instant, number planNumber, r *Request, try fun
 }
 
 func (s *Store) importWithRoom(now Instant, part int, number planNumber, key string, try func() (done bool)) error {
+	if s.capacity.keepQuotas && isQuota(s.plans.at(number).Limit(), key) {
+		s.importKept(now, try)
+		return nil
+	}
 	return s.evictUntil(now, true, func() (bool, error) {
 		if try() {
 			return true, nil
@@ -49,6 +53,18 @@ func (s *Store) importWithRoom(now Instant, part int, number planNumber, key str
 		defer sh.mu.Unlock()
 		return false, s.checkNewQuota(part, number, key)
 	})
+}
+
+// importKept imports a quota under KeepQuotas. It takes the place of a rate bucket if it can, and
+// otherwise exceeds MaxKeys. A concurrent request may then do so too, until the next eviction.
+func (s *Store) importKept(now Instant, try func() (done bool)) {
+	if try() {
+		return
+	}
+	s.evictOne(now, false, true)
+	s.capacity.forcing.Add(1)
+	defer s.capacity.forcing.Add(-1)
+	try()
 }
 
 func (s *Store) evictUntil(now Instant, isImport bool, try func() (done bool, err error)) error {
@@ -100,7 +116,7 @@ func (s *Store) evict(now Instant, c *candidate, isImport bool) (lost *limit.Pla
 		return nil, true // another call has leased from it
 	}
 	if units > 0 && isQuota(plan.Limit(), c.key) {
-		if !s.plans.mayEvictQuota(r.plan(), isImport) {
+		if s.capacity.keepQuotas || !s.plans.mayEvictQuota(r.plan(), isImport) {
 			return nil, false
 		}
 		lost = plan

@@ -364,7 +364,7 @@ func (s *Store) addState(now Instant, part int, number planNumber, st *State, b 
 	if b == (limit.Bucket{}) && waived.Units == 0 && !s.cold.has(part) && !st.HasHistory() {
 		return true
 	}
-	if s.capacity.checkQuotaRoom(number, st.Key) != nil || !s.capacity.makeRoomFor(st.Key) {
+	if s.capacity.checkImportRoom(number, st.Key) != nil || !s.capacity.makeRoomFor(st.Key) {
 		return false
 	}
 	if kindOf(st.Key).rules().scope == scopeOwner {

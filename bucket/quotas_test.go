@@ -21,10 +21,13 @@ type smallStore struct {
 	dropped, rejected int
 }
 
-func newSmallStore(t *testing.T) *smallStore {
+func newSmallStore(t *testing.T) *smallStore { return smallStoreOf(t, false) }
+
+func smallStoreOf(t *testing.T, keepQuotas bool) *smallStore {
 	s := &smallStore{t: t}
 	s.Store = storeOf(t, StoreConfig{
 		Partitions: 4, MaxKeys: smallKeys, OnQuotaDropped: func(Limit) { s.dropped++ }, OnQuotaRefused: func(Limit) { s.rejected++ },
+		KeepQuotas: keepQuotas,
 	})
 	t.Cleanup(func() {
 		if err := s.checkInvariants(); err != nil {
@@ -199,4 +202,51 @@ func TestFloodKeepsUnknownPartitions(t *testing.T) {
 		t.Errorf("%d of %d quotas owe the right amount", kept, smallQuotas)
 	}
 	s.wantReports(0, 0)
+}
+
+// Every kind of import keeps all quotas, and later requests evict none. Rates keep their share.
+func TestKeepQuotas(t *testing.T) {
+	const imported = 3 * smallKeys
+	budget, rate := Request{Key: "team", Limit: MustParseLimit("quota 1000"), Cost: 7}, Request{Key: "ip", Limit: MustParseLimit("1/h"), Cost: 1}
+	for name, load := range map[string]func(*Store, Instant, int, []State) error{
+		"Import": (*Store).Import, "Follow": (*Store).Follow, "Replace": (*Store).Replace,
+	} {
+		for _, isFrozen := range []bool{false, true} { // then no rate can be evicted
+			s := smallStoreOf(t, true)
+			s.fill(rate, smallKeys)
+			for part := range 4 {
+				s.setFrozen(part, isFrozen)
+			}
+			for i, st := range statesOf(budget, imported) {
+				if err := load(s.Store, 0, i%4, []State{st}); err != nil {
+					t.Fatalf("%s: %v", name, err)
+				}
+			}
+			const most = imported + smallKeys - smallQuotas
+			if keys := s.Stats().Keys; !isFrozen && keys > most {
+				t.Errorf("%s leaves %d keys, want at most %d", name, keys, most)
+			}
+			for part := range 4 {
+				s.Hold(part)
+			}
+			if _, err := s.Take(0, 0, numbered(budget, -1)); !errors.Is(err, ErrFull) {
+				t.Errorf("%s: a new async quota: %v, want ErrFull", name, err)
+			}
+			s.fill(Request{Key: "flood", Limit: rate.Limit, Cost: 1}, smallKeys)
+			if kept, keys := s.kept(budget, imported), s.Stats().Keys; kept != imported || keys != most {
+				t.Errorf("%s: %d quotas among %d keys, want %d among %d", name, kept, keys, imported, most)
+			}
+			s.wantReports(0, 1)
+		}
+	}
+}
+
+func TestKeepQuotasBoundsImportedRates(t *testing.T) {
+	s := smallStoreOf(t, true)
+	if err := s.Import(0, 0, statesOf(Request{Key: "ip", Limit: MustParseLimit("1/h"), Cost: 1000}, 2*smallKeys)); err != nil {
+		t.Fatal(err)
+	}
+	if keys := s.Stats().Keys; keys > smallKeys {
+		t.Errorf("%d keys, want at most %d", keys, smallKeys)
+	}
 }

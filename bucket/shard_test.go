@@ -78,7 +78,11 @@ func (s *Store) checkInvariants() error {
 			return fmt.Errorf("%d keys in shards, %d in row %d of the sketch", keys, sum, row)
 		}
 	}
-	if got := int(s.capacity.keys.Load()); got != keys || got > int(s.capacity.maxKeys+s.capacity.internal.Load()) {
+	most := s.capacity.maxKeys + s.capacity.internal.Load()
+	if s.capacity.keepQuotas {
+		most += max(s.capacity.quotas.Load()-s.capacity.maxQuotas(), 0)
+	}
+	if got := int(s.capacity.keys.Load()); got != keys || got > int(most) {
 		return fmt.Errorf("%d keys in shards, %d counted, %d are the most", keys, got, s.capacity.maxKeys)
 	}
 	for id := range s.overflow.buckets {

@@ -33,6 +33,10 @@ type StoreConfig struct {
 	// never evicted or counted, even in Stats.Keys. Banned keys are never evicted: see ErrBansFull.
 	MaxKeys int
 
+	// KeepQuotas protects all quotas with spend from MaxKeys. They are never evicted, so new ones get
+	// ErrFull instead, and imported ones exceed MaxKeys if necessary.
+	KeepQuotas bool
+
 	// OnQuotaDropped is called when a quota with spend is evicted or does not fit on import, and
 	// OnQuotaRefused when a request gets ErrFull because no quota or ban is evictable. Both may be
 	// nil, are called concurrently, and must not block.
@@ -155,7 +159,9 @@ func NewStore(c StoreConfig) (*Store, error) {
 	n := (c.Partitions-1)>>width + 1
 	s := &Store{minTime: make([]Instant, n), onQuotaDropped: orNoop(c.OnQuotaDropped), onQuotaRejected: orNoop(c.OnQuotaRefused)}
 	s.table = table{seed: maphash.MakeSeed(), parts: c.Partitions, width: width, shards: make([]shard, n)}
-	s.capacity = capacity{plans: &s.plans, seed: s.table.seed, maxKeys: int64(c.MaxKeys), limitKeys: int64(c.LimitKeys)}
+	s.capacity = capacity{
+		plans: &s.plans, seed: s.table.seed, maxKeys: int64(c.MaxKeys), limitKeys: int64(c.LimitKeys), keepQuotas: c.KeepQuotas,
+	}
 	s.tracker = changeTracker{
 		table: &s.table, changed: make([]logOffsets, n), changedShards: make(shardSet, (n+63)/64), deferred: make([]map[shardKey]bool, n),
 	}

@@ -119,6 +119,10 @@ type Config struct {
 	// Replicas usually add as many again, and at most twice MaxKeys.
 	MaxKeys int
 
+	// KeepQuotas makes MaxKeys reject new quotas rather than drop any with spend. Restored and
+	// transferred ones may then exceed it. Set it if MaxKeys is only an estimate of what fits.
+	KeepQuotas bool
+
 	// LimitKeys bounds this node's buckets per limit, as bucket.StoreConfig defines it; further
 	// keys share one bucket. That caps what a client gains by inventing keys. It must cover all
 	// legitimate keys. Default: 0, meaning MaxKeys.

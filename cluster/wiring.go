@@ -54,7 +54,7 @@ func (n *Node) openCore(partitions int) error {
 	newStore := func(maxKeys, limitKeys int) (*bucket.Store, error) {
 		store, err := bucket.NewStore(bucket.StoreConfig{
 			Partitions: partitions, MaxKeys: maxKeys, LimitKeys: limitKeys, MaxReservations: c.MaxReservations, Epoch: n.self.base,
-			OnQuotaDropped: n.capacity.dropped.add, OnQuotaRefused: n.capacity.rejected.add,
+			OnQuotaDropped: n.capacity.dropped.add, OnQuotaRefused: n.capacity.rejected.add, KeepQuotas: c.KeepQuotas,
 		})
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrConfig, err)

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"os"
+	"runtime/debug"
 	"syscall"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -153,6 +155,9 @@ func newNode(
 		ForgetAfter:     s.Forget,
 		MoveRate:        s.MoveRate,
 		Logger:          log,
+	}
+	if s.MaxKeys == 0 {
+		boundKeys(&config, usableMemory(debug.SetMemoryLimit(-1), os.DirFS("/")))
 	}
 	if configure != nil {
 		if err := configure(&own, &config); err != nil {

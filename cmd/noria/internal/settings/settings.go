@@ -27,7 +27,7 @@ type Settings struct {
 	Holders    int
 	Domain     string
 	Zone       string
-	MaxKeys    int
+	MaxKeys    int // 0 follows the memory limit
 	PeerWait   time.Duration
 	HolderWait time.Duration
 	Drain      Drain
@@ -79,8 +79,9 @@ func Add(flags *pflag.FlagSet, s *Settings) {
 		"`NAME` of this node's availability zone; holders and replicas are spread across zones first (default: unknown)",
 		cli.Of(&s.Zone, "name", "", func(name string) (string, error) { return name, nil }))
 	node.Add("max-keys", "max_keys",
-		"maximum `KEYS` in memory; at the maximum, a new key evicts the fullest bucket, or is rejected if that bucket is a sync quota",
-		cli.Of(&s.MaxKeys, "number", "10000000", cli.IntRange(1, math.MaxInt)))
+		"maximum `KEYS` in memory; at the maximum, a new key evicts the fullest bucket, or is rejected if that bucket is a sync quota "+
+			"(default: 10000000, or what fits the memory limit)",
+		cli.Of(&s.MaxKeys, "number", "", cli.IntRange(1, math.MaxInt)))
 	node.Add("peer-wait", "peer_wait",
 		"`TIME` a check waits for an unresponsive peer, beyond measured round trips, before the limit's on_lost rule may admit it",
 		cli.Of(&s.PeerWait, "duration", "50ms", cli.Duration(time.Millisecond, time.Minute)))

@@ -80,6 +80,7 @@ extraVolumes: []
 extraVolumeMounts: []
 
 # See docs/tasks/sizing.md for memory by key count. Set goMemLimit to about 90% of the memory limit.
+# It also sets the default of --max-keys, so raise both limits to store more keys.
 resources:
   requests: {cpu: 500m, memory: 256Mi}
   limits: {memory: 1Gi}
