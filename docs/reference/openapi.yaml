@@ -1058,7 +1058,7 @@ components:
         strikes: {type: integer, description: "The number of recent bans. Each doubles the next one."}
         strikes_until: {type: string, format: date-time, description: "When the strikes expire."}
         bans_off: {type: boolean, description: "The policy's limit has a ban, but the override does not."}
-        spending_unknown: {type: boolean, description: "Spend in this period may be lost. The figures include only known spend since the loss."}
+        spending_unknown: {type: boolean, description: "No holder has vouched for the figures. `spent` and `reserved` are lower bounds, `left` is an upper bound, and a ban may be missing."}
     Figure:
       type: [integer, string]
       description: 'A 64-bit integer. For the usd unit, a dollar string with 2 to 9 decimal places, such as "20.00".'
@@ -1095,6 +1095,7 @@ components:
             unit: {type: string}
             spent: {$ref: "#/components/schemas/Figure"}
             reserved: {$ref: "#/components/schemas/Figure"}
+            spending_unknown: {type: boolean, description: "Keys or spend may be missing, so the sums are lower bounds."}
         next: {type: string, description: "The cursor of the next page. Omitted on the last page."}
         at: {type: string, format: date-time}
         complete: {type: boolean, description: "False if keys or spend may be missing. `notes` has the reasons."}

@@ -117,9 +117,6 @@ func (v *clusterQuery) findBucket(ctx context.Context, s selection, q *bucket.Re
 	if err != nil {
 		return LimitUsage{}, err
 	}
-	if len(levels) == 0 {
-		return LimitUsage{}, incompleteError("the bucket's spend is unknown, so nothing was changed: " + strings.Join(v.notes, "; "))
-	}
 	amount, _ := describe(v.view, v.now, s.rule, rows[0].parts, v.tierOf(rows[0], ""))
 	if amount.Burst == 0 { // blocked and unlimited callers keep their spend under the last limit
 		amount = rows[0].Limit

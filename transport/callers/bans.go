@@ -66,6 +66,9 @@ func (p *planner) planBlock(ctx context.Context, r rule, s *step) (err error) {
 	p.amounts(ctx, r, s) // warns of an unknown ID
 	b.request.Durability = bucket.Sync
 	s.block, s.before, s.after = b, "not banned", bannedText(b.until)
+	if level.SpendingUnknown {
+		s.before = "no known ban"
+	}
 	if end := level.BannedUntil; end != nil {
 		s.before = bannedText(*end)
 		if end.After(b.until) {

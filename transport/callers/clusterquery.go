@@ -3,7 +3,6 @@ package callers
 import (
 	"context"
 	"fmt"
-	"math/bits"
 	"slices"
 	"strconv"
 	"strings"
@@ -35,7 +34,8 @@ type clusterQuery struct {
 	failed map[ring.Member]bool // skipped afterward, so each times out only once
 	notes  []string
 
-	hasUnknown bool // the last scan found partitions with lost spend
+	hasUnknown    bool // the last scan found partitions with lost spend
+	hasUnsearched bool // it missed partitions
 
 	tiers map[keyparts.Part]string // of callers, by the part that has their ID
 }
@@ -133,33 +133,69 @@ type scanResult struct {
 	rows       []row          // unique; grouped by selection, emptiest first
 	truncated  map[string]int // total matches of each truncated rule
 	rejections []telemetry.Refusal
-	isComplete bool // every partition was searched
 }
 
 // scan returns up to l.Most buckets per selection, and the rejections that l selects.
 func (v *clusterQuery) scan(ctx context.Context, selections []selection, l cluster.Lookup) (scanResult, error) {
 	var indexes []int
 	l.Patterns, indexes = patternsOf(selections)
-	all, err := v.lookupAll(ctx, l)
-	if err != nil {
-		return scanResult{}, err
-	}
-	h := scanResult{truncated: map[string]int{}, isComplete: len(l.Patterns) == 0 || v.checkCoverage(all)}
-	v.checkUnknown(all)
-	matches, holders := make([]bucket.Matches, len(l.Patterns)), map[string]ring.Member{}
-	for _, f := range all {
-		for i, m := range f.Matches[:min(len(f.Matches), len(matches))] {
-			matches[i].Count, matches[i].Keys = matches[i].Count+m.Count, append(matches[i].Keys, m.Keys...)
-			for _, k := range m.Keys {
-				holders[k.Key] = f.Node
-			}
+	var (
+		searched coverage
+		all      []cluster.Findings
+	)
+	found := scanMatches{byPattern: make([]bucket.Matches, len(l.Patterns)), holders: map[string]ring.Member{}}
+	for attempts, isDue := 1, true; isDue; attempts++ {
+		var err error
+		if all, err = v.lookupAll(ctx, l); err != nil {
+			return scanResult{}, err
 		}
+		found.add(all)
+		for i := range all {
+			searched.add(&all[i])
+		}
+		if len(l.Patterns) == 0 || searched.isComplete() {
+			break
+		}
+		if isDue, err = v.awaitRetry(ctx, attempts); err != nil {
+			return scanResult{}, err
+		}
+	}
+	if len(l.Patterns) > 0 {
+		v.checkCoverage(&searched)
+	}
+	v.checkUnknown(all)
+	h := scanResult{truncated: map[string]int{}}
+	for _, f := range all {
 		h.rejections = append(h.rejections, f.Refusals...)
 	}
 	for i, s := range selections {
-		h.addRows(s, &matches[indexes[i]], l.Most, holders)
+		h.addRows(s, &found.byPattern[indexes[i]], l.Most, found.holders)
 	}
 	return h, nil
+}
+
+// scanMatches merges the matches of all members, and of repeated scans.
+type scanMatches struct {
+	byPattern []bucket.Matches
+	holders   map[string]ring.Member // by key
+}
+
+// add merges the findings of one scan.
+func (s *scanMatches) add(all []cluster.Findings) {
+	for i := range s.byPattern {
+		m, omitted := &s.byPattern[i], 0
+		for _, f := range all {
+			if i < len(f.Matches) {
+				m.Keys, omitted = append(m.Keys, f.Matches[i].Keys...), omitted+f.Matches[i].Count-len(f.Matches[i].Keys)
+				for _, k := range f.Matches[i].Keys {
+					s.holders[k.Key] = f.Node
+				}
+			}
+		}
+		slices.SortStableFunc(m.Keys, func(a, b bucket.Match) int { return strings.Compare(a.Key, b.Key) })
+		m.Keys = slices.CompactFunc(m.Keys, func(a, b bucket.Match) bool { return a.Key == b.Key })
+		m.Count = len(m.Keys) + omitted
+	}
 }
 
 // addRows adds m's top keys that belong to s. Deleting them from holders prevents duplicates.
@@ -176,31 +212,6 @@ func (h *scanResult) addRows(s selection, m *bucket.Matches, most int, holders m
 	}
 }
 
-// checkCoverage reports whether every partition was searched, and adds a note if not.
-func (v *clusterQuery) checkCoverage(all []cluster.Findings) bool {
-	var searched []byte
-	partitions := 0
-	for _, f := range all {
-		partitions = max(partitions, f.Partitions)
-		searched = append(searched, make([]byte, max(len(f.Searched)-len(searched), 0))...)
-		for i, b := range f.Searched {
-			searched[i] |= b
-		}
-	}
-	missing := partitions
-	for _, b := range searched {
-		missing -= bits.OnesCount8(b)
-	}
-	switch {
-	case partitions == 0:
-		v.notef("no member has searched its buckets, so limits may look unused; try again")
-	case missing > 0:
-		v.notef("%d of %d partitions had no responding holder, so buckets may be missing and limits may look unused; try again",
-			missing, partitions)
-	}
-	return partitions > 0 && missing <= 0
-}
-
 // allRows returns all buckets of s. The error wraps cluster.ErrNotReady if a partition
 // could not be searched, and ErrRequest if there are more than maxReset.
 func (v *clusterQuery) allRows(ctx context.Context, s selection) ([]row, error) {
@@ -208,7 +219,7 @@ func (v *clusterQuery) allRows(ctx context.Context, s selection) ([]row, error) 
 	switch {
 	case err != nil:
 		return nil, err
-	case !h.isComplete:
+	case v.hasUnsearched:
 		return nil, incompleteError(strings.Join(v.notes, "; "))
 	case len(h.truncated) > 0:
 		return nil, fmt.Errorf("%w: %d buckets of %s match, too many to list; add key parts to select at most %d",

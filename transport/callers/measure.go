@@ -1,7 +1,9 @@
 package callers
 
 import (
+	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -11,62 +13,70 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport/internal/override"
 )
 
 // A bucket's usage depends on its limit, and so on its caller's tier, which this file looks up
 // first. A row is one bucket. A namesake is a token or header caller with the same ID as an API
 // key's owner, and does not inherit that owner's tier.
 
-// measure returns the usage of rows under their effective limits, omitting rows whose holder does
-// not respond. tier, if set, applies to rows without a caller ID.
+// measure returns the usage of rows under their effective limits. A row is unknown unless a deciding
+// holder has vouched for it, by its level or by a scan. tier, if set, applies to rows without a
+// caller ID.
 func (v *clusterQuery) measure(ctx context.Context, rows []row, tier string) ([]LimitUsage, error) {
 	if err := v.learnTiers(ctx, rows); err != nil {
 		return nil, err
 	}
-	described, lookups := make([]LimitUsage, len(rows)), map[ring.Member]*cluster.Lookup{}
-	unusedQuotas := map[int]bucket.Limit{}
+	usages, keys := make([]LimitUsage, len(rows)), make([]string, len(rows))
+	var asked []row
 	for i, r := range rows {
-		var amount bucket.Limit
-		amount, described[i] = describe(v.view, v.now, r.rule, r.parts, v.tierOf(r, tier))
-		if r.Key == "" {
-			if override.IsQuota(amount) {
-				unusedQuotas[i] = amount
-			}
-			continue
-		}
-		if amount.Burst > 0 { // deny and unlimited count nothing, so the last limit shows what was spent
+		amount, u := describe(v.view, v.now, r.rule, r.parts, v.tierOf(r, tier))
+		isOpen := r.Key != "" || v.mayHaveMissed(amount)
+		usages[i] = withLevel(u, bucket.Level{Left: u.Size, Unknown: isOpen})
+		if isOpen && amount.Burst > 0 { // deny and unlimited count nothing, so the last limit shows what was spent
 			r.Limit = amount
+			if r.Key == "" {
+				r.Key, _ = r.rule.keyOf(r.parts) // "" if the row stands for several buckets
+			}
 		}
-		if lookups[r.holder] == nil {
-			lookups[r.holder] = new(cluster.Lookup)
-		}
-		lookups[r.holder].Levels = append(lookups[r.holder].Levels, r.Match)
-	}
-	if err := v.markUnused(ctx, rows, unusedQuotas, described); err != nil {
-		return nil, err
-	}
-	all, err := v.lookup(ctx, func(m ring.Member) *cluster.Lookup { return lookups[m] })
-	if err != nil {
-		return nil, err
-	}
-	levels := map[ring.Member]map[string]bucket.Level{}
-	for _, f := range all {
-		levels[f.Node] = f.Levels
-	}
-	measured := make([]LimitUsage, 0, len(rows))
-	for i, r := range rows {
-		if level, ok := levels[r.holder][r.Key]; ok {
-			measured = append(measured, withLevel(described[i], level))
-		} else if r.Key == "" {
-			measured = append(measured,
-				withLevel(described[i], bucket.Level{Left: described[i].Size, Unknown: described[i].SpendingUnknown}))
+		if r.Key != "" {
+			keys[i], asked = r.Key, append(asked, r)
 		}
 	}
-	if lost := len(rows) - len(measured); lost > 0 {
-		v.notef("%d buckets are missing because their holder just changed or stopped responding; try again", lost)
+	levels, err := v.readLevels(ctx, asked)
+	for i, key := range keys {
+		if level, ok := levels[key]; ok {
+			usages[i] = withLevel(usages[i], level)
+		}
 	}
-	return measured, nil
+	return usages, err
+}
+
+// readLevels returns the levels of rows by key, without those that no holder reports. It asks all
+// members for a row whose holder is unknown or has changed.
+func (v *clusterQuery) readLevels(ctx context.Context, rows []row) (map[string]bucket.Level, error) {
+	levels := map[string]bucket.Level{}
+	for attempts := 1; ; attempts++ {
+		all, err := v.lookup(ctx, func(m ring.Member) (l *cluster.Lookup) {
+			for _, r := range rows {
+				if r.holder == m || r.holder == "" || attempts > 1 {
+					l = cmp.Or(l, new(cluster.Lookup))
+					l.Levels = append(l.Levels, r.Match)
+				}
+			}
+			return l
+		})
+		for _, f := range all {
+			maps.Copy(levels, f.Levels)
+		}
+		rows = slices.DeleteFunc(rows, func(r row) bool { _, ok := levels[r.Key]; return ok })
+		if err != nil || len(rows) == 0 || v.hasUnsearched { // the scan has waited, and left a note
+			return levels, err
+		}
+		if isDue, err := v.awaitRetry(ctx, attempts); !isDue {
+			v.notef("the spend of %d buckets is unknown, because their holder just changed or stopped responding; try again", len(rows))
+			return levels, err
+		}
+	}
 }
 
 func withLevel(u LimitUsage, l bucket.Level) LimitUsage {

@@ -146,6 +146,7 @@ func (r *reporter) run(ctx context.Context, after *reportCursor) (*Export, error
 			r.notef("%s", caveat)
 		}
 	}
+	a.Total.SpendingUnknown = a.Total.SpendingUnknown || r.hasGaps // shifted pages leave the total intact
 	if page.hasShifted() {
 		r.gapf("earlier pages have changed, so keys may be skipped or repeated; start again, or list all keys without paging")
 	}
@@ -156,6 +157,7 @@ func (r *reporter) run(ctx context.Context, after *reportCursor) (*Export, error
 
 func (t *ReportTotal) add(l bucket.Level) {
 	t.Keys++
+	t.SpendingUnknown = t.SpendingUnknown || l.Unknown
 	t.Spent += min(l.Spent, math.MaxInt64-t.Spent)
 	t.Reserved += min(l.Reserved, math.MaxInt64-t.Reserved)
 }

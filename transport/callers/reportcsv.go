@@ -19,7 +19,7 @@ import (
 // WriteCSV writes a header and r.Rows, with a column per key part. It omits the total, so columns
 // can be summed, and the notes, so check r.Complete. Names are escaped for spreadsheets and
 // terminals. banned_until and strikes (the number of recent bans) are appended if r.CanBan or a row
-// has either.
+// has either, and then spending_unknown if r.Total has that mark.
 func (r *Report) WriteCSV(w io.Writer) error {
 	return r.writeCSV(w, slices.Values(r.Rows), slices.ContainsFunc(r.Rows, LimitUsage.HasPenalty))
 }
@@ -45,6 +45,10 @@ func (r *Report) writeCSV(w io.Writer, rows iter.Seq[LimitUsage], hasPenalty boo
 	if r.CanBan || hasPenalty {
 		header = append(header, "banned_until", "strikes")
 	}
+	width := len(header)
+	if r.Total.SpendingUnknown {
+		header = append(header, "spending_unknown")
+	}
 	_ = out.Write(header) // out.Error reports it
 	var last LimitUsage
 	var unit, amount string // escaped; most rows repeat them
@@ -63,9 +67,12 @@ func (r *Report) writeCSV(w io.Writer, rows iter.Seq[LimitUsage], hasPenalty boo
 		if u.Amount == unlimited {
 			budget, left = "", ""
 		}
-		err := out.Write(append(cells, number(u.Spent), number(u.Reserved), budget, left, unit, amount, timeCell(u.Resets),
-			timeCell(u.BannedUntil), strconv.Itoa(u.Strikes))[:len(header)])
-		if err != nil {
+		line := append(cells, number(u.Spent), number(u.Reserved), budget, left, unit, amount, timeCell(u.Resets),
+			timeCell(u.BannedUntil), strconv.Itoa(u.Strikes))[:width]
+		if r.Total.SpendingUnknown {
+			line = append(line, strconv.FormatBool(u.SpendingUnknown))
+		}
+		if err := out.Write(line); err != nil {
 			return err
 		}
 	}

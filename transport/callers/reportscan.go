@@ -5,17 +5,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 	"unique"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/ring"
-)
-
-// A report rescans partitions that were in a handoff.
-const (
-	maxReportScans = 4
-	rescanPause    = 250 * time.Millisecond
 )
 
 // reportBatch is the approximate batch size in keys, divided among members because their batches
@@ -28,17 +21,12 @@ const (
 // A keyCollector merges listings. It takes each partition from the first member that scanned it, so
 // handoffs cause no duplicates.
 type keyCollector struct {
-	covered    []byte // a bit for each partition
-	partitions int
-	keys       int
+	coverage
+	keys int
 }
 
-func hasBit(bits []byte, p int) bool { return p >= 0 && p/8 < len(bits) && bits[p/8]&(1<<(p%8)) != 0 }
-
-// add returns the keys in those partitions of f that were not yet covered.
-func (c *keyCollector) add(f *cluster.Findings) (fresh []*reportRow) {
-	c.partitions = max(c.partitions, f.Partitions)
-	c.covered = append(c.covered, make([]byte, (c.partitions+7)/8-len(c.covered))...)
+// addKeys returns the keys in those partitions of f that were not yet covered.
+func (c *keyCollector) addKeys(f *cluster.Findings) (fresh []*reportRow) {
 	seen := make(map[string]bool, len(f.Listed)) // a key that has both tokens and slots is listed twice
 	for i := range f.Listed {
 		if k := &f.Listed[i]; hasBit(f.Searched, k.Partition) && !hasBit(c.covered, k.Partition) && !seen[k.Key] {
@@ -46,20 +34,9 @@ func (c *keyCollector) add(f *cluster.Findings) (fresh []*reportRow) {
 			fresh = append(fresh, &reportRow{Key: k.Key, Limit: unique.Make(k.Limit), Level: k.Level, Ends: k.Ends})
 		}
 	}
-	for i := range min(len(c.covered), len(f.Searched)) {
-		c.covered[i] |= f.Searched[i]
-	}
+	c.add(f)
 	c.keys += len(fresh)
 	return fresh
-}
-
-func (c *keyCollector) missing() (count int) {
-	for p := range c.partitions {
-		if !hasBit(c.covered, p) {
-			count++
-		}
-	}
-	return count
 }
 
 // collect visits each candidate key once, in batches, and returns the count. It notes any gaps.
@@ -67,21 +44,16 @@ func (r *reporter) collect(ctx context.Context, visit func([]batchRow) error) (k
 	var c keyCollector
 	for scans := 1; ; scans++ {
 		failures, err := r.scanAll(ctx, &c, visit)
-		if err != nil || c.partitions > 0 && c.missing() == 0 { // members that failed hold no keys
+		if err != nil || c.isComplete() { // members that failed hold no keys
 			return c.keys, err
 		}
-		if scans == maxReportScans || len(r.failed) > 0 {
+		if isDue, err := r.awaitRetry(ctx, scans); !isDue {
 			for _, f := range failures {
 				r.gapf("keys from member %s are missing: %v", f.Node, f.Err)
 			}
 			r.gapf(`%d of %d partitions were not listed, so keys may be missing from the rows and the total; check "noria status" and try again`,
 				c.missing(), c.partitions)
-			return c.keys, nil
-		}
-		select {
-		case <-time.After(rescanPause):
-		case <-ctx.Done():
-			return 0, ctx.Err()
+			return c.keys, err
 		}
 	}
 }
@@ -122,7 +94,7 @@ func (r *reporter) scanAll(ctx context.Context, c *keyCollector, visit func([]ba
 }
 
 func (r *reporter) visitFindings(c *keyCollector, f *cluster.Findings, visit func([]batchRow) error) error {
-	fresh := c.add(f)
+	fresh := c.addKeys(f)
 	if f.TooMany || c.keys > cluster.MaxListed {
 		return fmt.Errorf("%w: limit %s has more than %d keys, too many to list; select some by a key part, with for",
 			ErrRequest, r.rule.name(), cluster.MaxListed)

@@ -59,6 +59,9 @@ type ReportTotal struct { //nolint:recvcheck // MarshalJSON must also work on va
 	Unit     string `json:"unit"`
 	Spent    int64  `json:"spent"`
 	Reserved int64  `json:"reserved"`
+
+	// SpendingUnknown reports that keys or spend may be missing, so the sums are lower bounds.
+	SpendingUnknown bool `json:"spending_unknown,omitempty"`
 }
 
 // jsonForm returns a proxy for encoding and decoding t.

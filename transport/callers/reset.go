@@ -32,23 +32,28 @@ func (p *planner) planReset(ctx context.Context, r rule, s *step) error {
 	if err != nil {
 		return err
 	}
+	usage := "usage"
 	if v.hasUnknown {
+		usage = "known usage"
 		s.warnings = append(s.warnings,
 			"some keys have unknown spend, which a reset does not clear; repeat the reset if that spend is recovered")
 	}
 	if len(rows) == 0 {
-		s.warnings = append(s.warnings, fmt.Sprintf("%s has no usage for %s, so nothing was reset", r.name(), callersText(selector)))
+		s.warnings = append(s.warnings, fmt.Sprintf("%s has no %s for %s, so nothing was reset", r.name(), usage, callersText(selector)))
 		return nil
 	}
 	levels, err := v.measure(ctx, rows, "")
-	var spent int64
+	spent, verb := int64(0), "spent "
 	for _, l := range levels {
 		spent += l.Spent
+		if l.SpendingUnknown {
+			verb = "spent at least "
+		}
 	}
 	for _, row := range rows {
 		s.keys = append(s.keys, row.Key)
 	}
-	s.before, s.after = "spent "+numberText(r.unit(), spent), "spent "+numberText(r.unit(), 0)
+	s.before, s.after = verb+numberText(r.unit(), spent), "spent "+numberText(r.unit(), 0)
 	if len(rows) > 1 {
 		s.before += fmt.Sprintf(" in %d buckets", len(rows))
 	}

@@ -50,14 +50,14 @@ func (s *Service) Usage(ctx context.Context, q UsageQuery) (Usage, error) {
 	}
 	rows, isKnown := n.completeRows(h.rows, u.Refusals, overrides.Overrides)
 	if !isKnown {
-		if u.Limits, err = n.lostLimits(ctx); err != nil {
+		if u.Limits, err = n.unknownLimits(ctx); err != nil {
 			return Usage{}, err
 		}
 	}
 	if ended := s.inactiveKeys(cmp.Or(q.For[idPart], q.Name)); ended != "" {
 		n.notef("this caller has no valid API key, so requests with its keys get 401: %s", ended)
 	} else if len(u.Limits) > 0 {
-		n.notef("no record of %q since the data loss; it may have used these limits earlier, or the name is misspelled",
+		n.notef("no record of %q is available; it may have used these limits, or the name is misspelled",
 			strict.Clip(u.Name))
 	} else if !isKnown {
 		n.notef("%q is unknown: no API key, bucket, override or rejection matches it, and no member has seen this caller; "+

@@ -60,8 +60,9 @@ type LimitUsage struct { //nolint:recvcheck // MarshalJSON must also work on val
 	Left     int64      `json:"left"`
 	Resets   *time.Time `json:"resets,omitempty"` // when the bucket is full again; nil if never or already
 
-	// SpendingUnknown reports that spend in this period may have been lost. The numbers then cover
-	// only usage since the loss.
+	// SpendingUnknown reports that no deciding holder has vouched for the bucket, or that its holder
+	// lacks earlier spend. Spent and Reserved are then lower bounds, Left is an upper bound, and a ban
+	// may be missing.
 	SpendingUnknown bool `json:"spending_unknown,omitempty"`
 
 	// BannedUntil is the end of the bucket's ban or block, or nil. Until then requests are rejected, and Left is 0.
