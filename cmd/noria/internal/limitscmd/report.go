@@ -100,7 +100,7 @@ func writeReport(w io.Writer, r *callers.Report) {
 	rows := []string{cli.Row("FOR", "SPENT", "RESERVED", "LEFT", "AMOUNT", "FROM", heading)}
 	for i := range r.Rows {
 		u := &r.Rows[i]
-		spent, left := levelTexts(u)
+		spent, reserved, left := levelTexts(u)
 		end := resetText(u, r.At)
 		if isPrevious {
 			end = formatTime(u.Resets, "-")
@@ -109,7 +109,7 @@ func writeReport(w io.Writer, r *callers.Report) {
 			left = "-"
 		}
 		cells := []string{
-			cell(cmp.Or(keyparts.Join(u.Parts), "all callers")), spent, formatAmount(u.Unit, u.Reserved), left,
+			cell(cmp.Or(keyparts.Join(u.Parts), "all callers")), spent, reserved, left,
 			cell(u.Amount), sourceText(u), end,
 		}
 		rows = append(rows, strings.Join(cells, "\t")) // cli.Row is slow for 100,000 rows
@@ -120,6 +120,17 @@ func writeReport(w io.Writer, r *callers.Report) {
 	if !r.Complete {
 		label = "Total (incomplete listing)"
 	}
-	fmt.Fprintf(w, "%s\n%s: %s spent and %s reserved by %s\n",
-		&table, label, formatAmount(r.Unit, r.Total.Spent), formatAmount(r.Unit, r.Total.Reserved), cli.Plural(r.Total.Keys, "key"))
+	fmt.Fprintf(w, "%s\n%s: %s\n", &table, label, totalText(r.Total))
+}
+
+func totalText(t callers.ReportTotal) string {
+	text := fmt.Sprintf("%s spent and %s reserved by %s",
+		formatAmount(t.Unit, t.Spent), formatAmount(t.Unit, t.Reserved), cli.Plural(t.Keys, "key"))
+	switch {
+	case !t.SpendingUnknown:
+		return text
+	case t.Keys == 0:
+		return unknown
+	}
+	return unknown + ", at least " + text
 }

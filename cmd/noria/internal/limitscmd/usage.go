@@ -19,6 +19,9 @@ import (
 	"github.com/noriahq/noria/transport/callers"
 )
 
+// unknown replaces a figure that no holder has vouched for.
+const unknown = "unknown"
+
 // NewUsage returns the usage command.
 func NewUsage(p *cli.Process) *cobra.Command {
 	cmd := &cobra.Command{
@@ -113,8 +116,8 @@ func writeBuckets(w io.Writer, all []callers.LimitUsage, now time.Time) {
 	rows := []string{cli.Row("LIMIT", "FOR", "AMOUNT", "FROM", "SPENT", "RESERVED", "LEFT", "RESETS")}
 	for i := range all {
 		u := &all[i]
-		spent, left := levelTexts(u)
-		level := cli.Row(spent, formatAmount(u.Unit, u.Reserved), left, resetText(u, now))
+		spent, reserved, left := levelTexts(u)
+		level := cli.Row(spent, reserved, left, resetText(u, now))
 		if u.Amount == "unlimited" { // nothing is counted
 			level = cli.Row("-", "-", "-", "-")
 		}
@@ -125,12 +128,16 @@ func writeBuckets(w io.Writer, all []callers.LimitUsage, now time.Time) {
 
 // withPenalties adds ban and strike columns if needed. table has a header and a row per element of all.
 func withPenalties(table []string, all []callers.LimitUsage) []string {
-	if !slices.ContainsFunc(all, callers.LimitUsage.HasPenalty) {
+	if !slices.ContainsFunc(all, callers.LimitUsage.HasPenalty) && !slices.ContainsFunc(all, mayBeBanned) {
 		return table
 	}
 	rows := []string{cli.Row(table[0], "BANNED UNTIL", "STRIKES")}
 	for i := range all {
-		rows = append(rows, cli.Row(table[i+1], formatTime(all[i].BannedUntil, "-"), all[i].Strikes))
+		penalty := cli.Row(formatTime(all[i].BannedUntil, "-"), all[i].Strikes)
+		if all[i].SpendingUnknown && all[i].BannedUntil == nil { // any limit may have a block
+			penalty = cli.Row(unknown, unknown)
+		}
+		rows = append(rows, cli.Row(table[i+1], penalty))
 	}
 	if slices.ContainsFunc(all, func(u callers.LimitUsage) bool { return u.RejectedUntil != nil }) {
 		rows[0] = cli.Row(rows[0], "ADMITTED AGAIN")
@@ -139,6 +146,11 @@ func withPenalties(table []string, all []callers.LimitUsage) []string {
 		}
 	}
 	return rows
+}
+
+// mayBeBanned reports whether u's limit bans keys, and a ban may be on a node that has not reported it.
+func mayBeBanned(u callers.LimitUsage) bool {
+	return u.SpendingUnknown && strings.Contains(u.Amount, " ban ")
 }
 
 func sourceText(u *callers.LimitUsage) string {
@@ -152,12 +164,15 @@ func sourceText(u *callers.LimitUsage) string {
 	return text
 }
 
-func levelTexts(u *callers.LimitUsage) (spent, left string) {
-	spent, left = formatAmount(u.Unit, u.Spent), formatAmount(u.Unit, u.Left)
-	if u.SpendingUnknown {
-		return "unknown, at least " + spent, "at most " + left
+func levelTexts(u *callers.LimitUsage) (spent, reserved, left string) {
+	spent, reserved, left = formatAmount(u.Unit, u.Spent), formatAmount(u.Unit, u.Reserved), formatAmount(u.Unit, u.Left)
+	switch {
+	case !u.SpendingUnknown:
+		return spent, reserved, left
+	case u.Spent == 0 && u.Reserved == 0:
+		return unknown, unknown, unknown
 	}
-	return spent, left
+	return unknown + ", at least " + spent, reserved, "at most " + left
 }
 
 // formatAmount returns 1,500, or $1,500.25 for USD.
