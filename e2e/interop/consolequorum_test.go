@@ -1,6 +1,8 @@
 package interop
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -8,6 +10,8 @@ import (
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/transport/gateway/demo"
+	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
 const quorumPolicy = `identities: {keys: {}, anonymous: deny}
@@ -54,4 +58,64 @@ func TestConsoleWithoutQuorum(t *testing.T) {
 		t.Errorf("at 1280 px the names %q wrap; the browser logged %q", s.Wrapped, s.Wrong)
 	}
 	b.review("no-quorum-cluster")
+}
+
+const outagePolicy = `identities: {keys: {file: keys.yaml}, anonymous: deny}
+limits:
+  calls: {key: identity.id, limit: 10/m ban 1h}
+  user: {key: identity.id, unit: usd, limit: quota 500 per month}
+  team: {key: identity.org, unit: usd, limit: quota 900 per month}
+prices: {file: prices.yaml}
+routes:
+  openai: {kind: openai, upstreams: [UPSTREAM], limits: [calls, user, team], llm: {reserve: estimate}}
+`
+
+// Spend that no holder vouches for is unknown in every view, and never zero.
+func TestConsoleUnknownSpend(t *testing.T) {
+	testtier.Long(t)
+	harness.AvoidMidnight()
+	b, dir, upstream := openBrowser(t), t.TempDir(), httptest.NewServer(demo.New(demo.Config{}))
+	t.Cleanup(upstream.Close)
+	for name, text := range map[string]string{
+		"noria.yaml":  strings.Replace(outagePolicy, "UPSTREAM", upstream.URL, 1),
+		"prices.yaml": "demo: {input: 0, output: 1000, max_output: 100000}",
+		"keys.yaml":   "- {sha256: " + identity.HashKey("ann") + ", id: ann, org: acme}",
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var nodes []*harness.Node
+	for _, name := range []string{"gw1", "gw2", "gw3"} {
+		nodes = append(nodes, joinNamed(t, "shop", name, nodes,
+			"--config", filepath.Join(dir, "noria.yaml"), "--http", "127.0.0.1:0", "--state", t.TempDir()))
+	}
+	wantCall(t, nodes, "ann", 8000, http.StatusOK)
+	show := func(view string) {
+		b.do(map[string]any{"do": "open", "url": "http://" + nodes[0].Addr.Admin + "/console#" + view, "width": 1280}, nil)
+	}
+	show("caller?name=ann")
+	b.untilCard("limits", "$8.00 of $500.00 spent", "$8.00 of $900.00 spent")
+	b.until("no unknown spend", func(s *pageState) bool { return !strings.Contains(s.Cards["limits"], "unknown") })
+
+	nodes[1].Kill()
+	nodes[2].Kill()
+	b.until("no quorum", func(s *pageState) bool { return s.Outage != "" })
+	for _, view := range []struct{ name, query, card, want string }{
+		{"caller", "caller?name=ann", "limits", "A ban may be in effect"},
+		{"report", "spend?limit=user", "spend", "Spend unknown"},
+		{"team", "caller?name=acme", "team", "Usage in this period is unknown"},
+		{"search", "search?text=nobody", "matches", "partitions were not listed"},
+	} {
+		show(view.query)
+		b.untilCard(view.card, view.want)
+		b.until("no figures", func(s *pageState) bool {
+			return !strings.Contains(s.Desk, "$0.00") && !strings.Contains(s.Desk, "No usage") && !strings.Contains(s.Desk, "Remaining")
+		})
+		b.review("unknown-" + view.name)
+	}
+	show("fleet")
+	b.do(map[string]any{"do": "look", "key": "ann"}, nil)
+	b.until("an unknown level", func(s *pageState) bool { return strings.Contains(s.Inspector, "Unknown") })
+	b.review("unknown-key")
 }

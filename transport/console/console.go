@@ -29,6 +29,7 @@ type Node interface {
 	Reports(ctx context.Context, q func(ring.Member) cluster.Question) ([]cluster.Report, error)
 	Follow(back int) *cluster.Follower
 	Where(key string) (cluster.Place, error)
+	Levels(ctx context.Context, keys []bucket.Match) (map[string]bucket.Level, error)
 	Check(ctx context.Context, req bucket.Request) (bucket.Decision, error)
 }
 

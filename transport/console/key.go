@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"mime"
 	"net/http"
+	"slices"
 	"time"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/ring"
@@ -42,6 +44,9 @@ type keyResponse struct {
 	Place   cluster.Place                     `json:"place"`
 	Members map[ring.Member]cluster.KeyReport `json:"members"`
 	Silent  []ring.Member                     `json:"silent"` // members without a report
+
+	// SpendingUnknown reports that no member decides on the key, or that its holder lacks earlier spend.
+	SpendingUnknown bool `json:"spending_unknown,omitempty"`
 }
 
 // A checkRequest is a test check.
@@ -119,6 +124,7 @@ func (c *Console) serveKey(w http.ResponseWriter, r *http.Request) {
 	a := keyResponse{
 		Key: q.Key, Shown: keyparts.Show(q.Key), Names: namesIn(q.Key), At: time.Now().UTC(), Place: place,
 		Members: map[ring.Member]cluster.KeyReport{}, Silent: []ring.Member{},
+		SpendingUnknown: c.isUnknown(ctx, q.Key, reports),
 	}
 	for i := range reports {
 		if k := reports[i].Key; k != nil {
@@ -128,6 +134,23 @@ func (c *Console) serveKey(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	c.writeJSON(w, r, http.StatusOK, keyJSON{q.Key, a})
+}
+
+// isUnknown reports whether no holder vouches for the level of key.
+func (c *Console) isUnknown(ctx context.Context, key string, reports []cluster.Report) bool {
+	i := slices.IndexFunc(reports, func(r cluster.Report) bool { return r.Key != nil && r.Key.Holds })
+	if i < 0 || reports[i].Unknown == 0 {
+		return i < 0
+	}
+	limit := bucket.Limit{Burst: 1} // a key without a bucket may have had a quota that never refills
+	if b := reports[i].Key.Bucket; b != nil {
+		if own, err := bucket.ParseLimit(b.Limit); err == nil {
+			limit = own
+		}
+	}
+	levels, _ := c.config.Node.Levels(ctx, []bucket.Match{{Key: key, Limit: limit}}) // empty on error
+	level, ok := levels[key]
+	return !ok || level.Unknown
 }
 
 // serveCheck checks a key as a client would.

@@ -28,9 +28,9 @@ export const caller = {
     const content = (answer, draw, all) => (answer instanceof Error ? failure(answer) : [draw(answer), answer.next && el("p", { class: "more" }, el("a", { href: all }, "Show all"))]);
     return [
       isUser ? heading(this.title(query), usage, asked) : el("header", { class: "title" }, el("div", null, el("h2", null, el("bdi", null, this.title(query))), el("p", null, "Team"))),
-      card("limits", "Limits", null, shown.length
+      card("limits", "Limits", null, gaps(usage.notes), shown.length
         ? el("ul", { class: "usage" }, shown.map((b) => limitRow(b, rights)))
-        : el("p", { class: "empty" }, "No limit applies to this name."), gaps(usage.notes)),
+        : el("p", { class: "empty" }, "No limit was found for this name.")),
       isTeam && await membersCard(name, teamKeys),
       card("refusals", "Recent rejections", null, refusalTable(usage.refusals || [])),
       name && card("overrides", "Overrides and grants", null,
@@ -82,6 +82,10 @@ function sources(b) {
 function figures(b) {
   if (b.amount === "deny") return el("div", null, el("span", { class: "health", "data-tone": "bad" }, "Blocked"));
   if (b.amount === "unlimited") return el("div", null, el("span", { class: "health", "data-tone": "good" }, "Not counted"));
+  const mayBeBanned = b.spending_unknown && !b.banned_until && b.amount.includes(" ban ") && el("p", { class: "note" }, "A ban may be in effect.");
+  if (b.spending_unknown && !Number(b.spent) && !Number(b.reserved) && !b.banned_until) {
+    return el("div", null, el("span", { class: "health", "data-tone": "warn" }, b.unit === "usd" ? "Spend unknown" : "Usage unknown"), mayBeBanned);
+  }
   const figure = (name, value) => el("div", null, el("dt", null, name), el("dd", null, value));
   const amount = (name, n) => figure(name, el("span", { title: exact(n) }, brief(n)));
   return el("div", { class: "figures" },
@@ -89,7 +93,7 @@ function figures(b) {
     b.rejected_until && el("p", { class: "ban" }, el("span", { class: "health", "data-tone": "bad" }, "Rejected"), " until ", moment(b.rejected_until)),
     el("p", { class: "spent", "data-tone": toneOf(b) }, b.spending_unknown && "Spend unknown: at least ", el("strong", { title: exact(used(b)) }, brief(used(b))), ` of ${brief(b.size)} ${b.unit === "usd" ? "spent" : `${unit(b.unit)} used`}`), level(b),
     el("dl", null, amount(b.spending_unknown ? "Remaining at most" : "Remaining", b.left), b.reserved > 0 && amount("Reserved", b.reserved), b.resets && figure("Resets", distance(b.resets)),
-      b.strikes > 0 && figure("Strikes", [num(b.strikes), ", expiring ", distance(b.strikes_until)])));
+      b.strikes > 0 && figure("Strikes", [num(b.strikes), ", expiring ", distance(b.strikes_until)])), mayBeBanned);
 }
 
 function refusalTable(refusals) {

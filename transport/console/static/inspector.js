@@ -83,20 +83,21 @@ export class Inspector {
     const place = a.place, first = !this.out.contains(this.try);
     const top = el("div", null, a.shown !== a.key && el("p", { class: "shown mono" }, visible(a.shown)),
       el("dl", { class: "chain" }, cell("Partition", num(place.partition)), cell("Target", place.target), cell("Holder", holder?.[0] || place.holder), cell("Heir", place.heir)),
-      this.bucket(bucket, holder, place), this.pointer(a, bucket), this.facts(all, a.silent));
+      this.bucket(bucket, holder, a), this.pointer(a, bucket), this.facts(all, a.silent));
     const list = this.list();
     if (first) this.out.replaceChildren(top, this.try, list);
     else { this.out.firstChild.replaceWith(top); this.out.lastChild.replaceWith(list); }
   }
 
-  bucket(b, holder, place) {
-    const share = b ? Math.max(0, Math.min(1, b.level / (Number(b.burst) || 1))) : 0, high = 64 * share;
-    const pot = svg("svg", { viewBox: "0 0 90 90", role: "img", "aria-label": b ? `${brief(b.level)} of ${tokens(b.burst)}` : "no bucket" },
+  bucket(b, holder, { place, spending_unknown: isUnknown }) {
+    const share = b && !isUnknown ? Math.max(0, Math.min(1, b.level / (Number(b.burst) || 1))) : 0, high = 64 * share;
+    const pot = svg("svg", { viewBox: "0 0 90 90", role: "img", "aria-label": isUnknown ? "level unknown" : b ? `${brief(b.level)} of ${tokens(b.burst)}` : "no bucket" },
       svg("defs", null, svg("clipPath", { id: "potclip" }, svg("path", { d: "M12 14L78 14L66 80L24 80Z" }))),
       svg("rect", { class: "lvl", x: 8, width: 74, y: 80 - high, height: high, "clip-path": "url(#potclip)" }), svg("path", { class: "pot", d: "M12 12L78 12L66 80L24 80Z" }));
-    const lines = b
-      ? [el("p", null, el("strong", null, `${brief(b.level)} of ${brief(b.burst)}`), typeof b.level === "string" ? " left" : " tokens"), el("p", null, b.limit + (b.full_ns >= 9e18 ? ", never refills" : b.full_ns ? `, full in ${span(b.full_ns)}` : "")), b.lent > 0 && el("p", null, `${brief(b.lent)} leased to peers for ${span(b.lent_ns)}`)]
-      : [el("p", null, el("strong", null, holder ? "No bucket" : "Unknown")), el("p", null, holder ? "This exact key has had no requests, or its bucket has refilled." : "No member holds it at the moment.")];
+    const lines = isUnknown
+      ? [el("p", null, el("strong", null, "Unknown")), el("p", null, holder ? "Earlier spend or a ban may be on nodes that are unavailable." : "No member holds it at the moment."), b && el("p", null, b.limit)]
+      : b ? [el("p", null, el("strong", null, `${brief(b.level)} of ${brief(b.burst)}`), typeof b.level === "string" ? " left" : " tokens"), el("p", null, b.limit + (b.full_ns >= 9e18 ? ", never refills" : b.full_ns ? `, full in ${span(b.full_ns)}` : "")), b.lent > 0 && el("p", null, `${brief(b.lent)} leased to peers for ${span(b.lent_ns)}`)]
+        : [el("p", null, el("strong", null, "No bucket")), el("p", null, "This exact key has had no requests, or its bucket has refilled.")];
     return el("div", { class: "bucket" }, pot, el("div", null, lines, el("p", null, `term ${num(place.term)}`)));
   }
 
@@ -130,7 +131,7 @@ export class Inspector {
   async check() {
     try {
       const d = await ask("console/check", { key: this.key, limit: this.limitInput.value, cost: this.cost.value.replace(/^0*(?=\d)/, "").replace(/^(?=\.|$)/, "0") });
-      const more = d.allowed ? (d.degraded ? "level unknown" : `${exact(d.remaining)} left`) : d.retry_ns >= 9e18 ? "retrying will not help" : `retry in ${span(d.retry_ns)}`;
+      const more = d.degraded ? "level unknown" : d.allowed ? `${exact(d.remaining)} left` : d.retry_ns >= 9e18 ? "retrying will not help" : `retry in ${span(d.retry_ns)}`;
       this.result.replaceChildren(verdict(d), ` ${more}. Decided by ${d.node} (${sources[d.source] || d.source}) in ${span(d.took_ns)}.`);
       this.wake?.();
     } catch (e) { this.result.replaceChildren(el("span", { class: "err" }, e.message)); }
@@ -138,7 +139,7 @@ export class Inspector {
 
   list() {
     const rows = this.history.map((s) => el("tr", null, el("td", null, clock(s.t)), el("td", null, verdict({ ...s, degraded: s.source === "degraded" })),
-      el("td", { class: "n" }, exact(s.cost)), el("td", { class: "n" }, exact(s.remaining)), el("td", null, sources[s.source] || s.source),
+      el("td", { class: "n" }, exact(s.cost)), el("td", { class: "n" }, s.source === "degraded" ? "unknown" : exact(s.remaining)), el("td", null, sources[s.source] || s.source),
       el("td", null, el("span", { class: "who" }, color(el("span", { class: "dot" }), hue(s.node)), nodeName(s.node, 12)))));
     if (!rows.length) return el("p", { class: "empty" }, "No decisions for ", el("span", { class: "mono" }, visible(this.key)), " since you started watching.");
     return el("div", { class: "seen", tabindex: "0", role: "region", "aria-label": "Decisions since you started watching" }, el("table", null,

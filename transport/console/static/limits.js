@@ -8,7 +8,7 @@ import { spendList, total } from "./spend.js";
 import { button, card, failure, gaps, href, limitName, partName, table, unit } from "./pieces.js";
 
 const listed = 8; // rows of each budget; a link leads to the others
-const unknown = "Usage is unknown without a quorum.";
+const noQuorum = "Usage is unknown without a quorum.";
 
 /** @type {import("./desk.js").View} */
 export const limits = {
@@ -19,10 +19,11 @@ export const limits = {
     for (const l of all.filter((l) => l.unit === "usd").sort((a, b) => rank(a) - rank(b))) { // one scan at a time
       budgets.push(budgetCard(l, lacksQuorum ? null : await get("limits/usage", { limit: l.limit, most: listed }).catch((e) => e), rights));
     }
-    return [budgets.length > 0 && el("div", { class: "budgets" }, budgets),
+    const none = lacksQuorum ? noQuorum : a.notes?.length ? "Some usage is unknown." : "No callers near the limit.";
+    return [...gaps(lacksQuorum ? [] : a.notes), budgets.length > 0 && el("div", { class: "budgets" }, budgets),
       (others.length > 0 || !all.length) && card("limits", "Limits", all.length > 0 && el("p", { class: "note" }, "Cluster-wide requests and rejections in the last minute"),
-        table(["Limit", "Amount", ">Requests", ">Rejected", "Nearest to the limit", ...(rights.changes ? [""] : [])], others.map((l) => row(l, rights, lacksQuorum)),
-          "This node has no policy or rules, so each check specifies its own limit. See the Cluster tab for their keys.")), ...gaps(lacksQuorum ? [] : a.notes)];
+        table(["Limit", "Amount", ">Requests", ">Rejected", "Nearest to the limit", ...(rights.changes ? [""] : [])], others.map((l) => row(l, rights, none)),
+          "This node has no policy or rules, so each check specifies its own limit. See the Cluster tab for their keys."))];
   },
 };
 
@@ -33,20 +34,21 @@ function rank(l) { return !l.key.length ? 0 : !l.nearest.length ? 3 : l.key.incl
 function budgetCard(l, report, rights) {
   const link = (label, period) => el("a", { href: href("spend", { limit: l.limit, period }) }, label);
   const node = card(`budget-${l.limit}`, limitName(l), [scope(l) !== `by ${l.limit}` && el("p", { class: "note" }, scope(l)), el("div", { class: "note" }, amounts(l)), rights.changes && changeButton(l)],
-    !report ? el("p", { class: "note" }, unknown) : report instanceof Error ? [failure(report), l.nearest.length > 0 && spendList({ rows: l.nearest })] : [total(report), gaps(report.notes), spendList(report)],
+    !report ? el("p", { class: "note" }, noQuorum) : report instanceof Error ? [failure(report), l.nearest.length > 0 && spendList({ rows: l.nearest })] : [total(report), gaps(report.notes), spendList(report)],
     el("p", { class: "more" }, link(report?.next ? `Show all ${num(report.total.keys)}` : "Full report"), link("Previous period", "previous"), overridesLink(l),
       el("span", { class: "note" }, `Last minute: ${num(l.refusals)} of ${num(l.requests)} rejected`)));
   node.classList.toggle("whole", !l.key.length);
   return node;
 }
 
-function row(l, rights, lacksQuorum) {
+/** row shows a limit, with the placeholder none if no caller is known to be near it. */
+function row(l, rights, none) {
   const cells = [
     [el("h3", null, limitName(l)), el("small", null, `${unit(l.unit)} ${scope(l)}`)],
     [amounts(l), el("small", null, overridesLink(l))],
     num(l.requests),
     l.refusals > 0 ? [el("span", { class: "no" }, num(l.refusals)), el("small", null, `${Math.min(100, (100 * l.refusals) / Math.max(1, l.requests)).toFixed(1)} %`)] : "0",
-    l.nearest?.length ? [spendList({ rows: l.nearest }), el("small", null, el("a", { href: href("spend", { limit: l.limit }) }, "Show all"))] : el("span", { class: "note" }, lacksQuorum ? unknown : "No callers near the limit."),
+    l.nearest?.length ? [spendList({ rows: l.nearest }), el("small", null, el("a", { href: href("spend", { limit: l.limit }) }, "Show all"))] : el("span", { class: "note" }, none),
   ];
   return rights.changes ? [...cells, changeButton(l)] : cells;
 }

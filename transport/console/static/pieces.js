@@ -17,7 +17,7 @@ import { queryOf } from "./stream.js";
  * @property {Figure} spent
  * @property {Figure} reserved
  * @property {Figure} left
- * @property {boolean} [spending_unknown] the figures count only the spending that is known since a loss
+ * @property {boolean} [spending_unknown] no holder has vouched for the figures, which count only known spend
  * @property {string} [banned_until]
  * @property {string} [rejected_until]
  * @property {number} [strikes]
@@ -81,7 +81,7 @@ export function isQuota(amount) { return /^(quota|sliding) /.test(amount); }
  */
 export function level(b) {
   const share = (n) => (b.size > 0 ? Math.max(0, Math.min(100, (100 * n) / b.size)) : 0), spent = share(b.spent);
-  return el("span", { class: "level", "data-tone": toneOf(b) }, svg("svg", { role: "img", "aria-label": `${brief(used(b))} of ${brief(b.size)} used` },
+  return el("span", { class: "level", "data-tone": toneOf(b) }, svg("svg", { role: "img", "aria-label": `${b.spending_unknown ? "at least " : ""}${brief(used(b))} of ${brief(b.size)} used` },
     svg("rect", { width: `${spent.toFixed(2)}%`, height: "100%" }),
     svg("rect", { class: "reserved", x: `${spent.toFixed(2)}%`, width: `${share(b.reserved).toFixed(2)}%`, height: "100%" })));
 }

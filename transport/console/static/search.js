@@ -13,9 +13,9 @@ export const search = {
   async draw(query) {
     const text = query.get("text") || "", address = location.hash, { found, notes } = await find(text);
     if (found.length === 1 && (!notes.length || found[0].name === text) && location.hash === address) location.replace(href("caller", { name: found[0].name }));
-    return [el("header", { class: "title" }, el("h2", null, this.title(query))), card("matches", "Matches", null,
+    return [el("header", { class: "title" }, el("h2", null, this.title(query))), card("matches", "Matches", null, gaps(notes),
       table(["Name", "Type", "Team"], found.map((f) => [callerLink(f.name), f.type, [...f.teams].map((team, i) => [i > 0 && ", ", callerLink(team)])]),
-        ["No API key or recent usage has such a name. ", el("a", { href: href("caller", { name: text }) }, "Open its page anyway")]), gaps(notes))];
+        ["No API key or recent usage has such a name. ", el("a", { href: href("caller", { name: text }) }, "Open its page anyway")]))];
   },
 };
 
@@ -39,6 +39,7 @@ async function find(text) {
     const { rows } = await page("limits/usage", { ...asked, limit: l.limit });
     for (const p of (rows || []).flatMap((b) => b.parts)) add(p.value, p.name);
   }
-  if (exact.limits?.length) add(text, "Caller", exact.org); // known only by an override, a rejection or an earlier request
+  const isSeen = exact.tier_from || exact.refusals?.length || exact.limits?.some((b) => !b.spending_unknown || b.override || b.grants); // any name may have unknown spend
+  if (exact.limits?.length && isSeen) add(text, "Caller", exact.org); // known only by an override, a rejection or an earlier request
   return { found: [...found.values()].sort((a, b) => (b.name === text) - (a.name === text) || a.name.localeCompare(b.name)), notes: [...notes] };
 }

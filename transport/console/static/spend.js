@@ -28,8 +28,9 @@ function closing(rows) {
 }
 
 /** total shows the sum of all pages of a report. */
-export function total({ total: t, complete }) {
-  return el("span", { class: "total" }, !complete && "at least ", el("strong", { title: exact(t.spent) }, brief(t.spent)),
+export function total({ total: t }) {
+  if (t.spending_unknown && !t.keys) return el("span", { class: "total" }, el("strong", null, t.unit === "usd" ? "Spend unknown" : "Usage unknown"));
+  return el("span", { class: "total" }, t.spending_unknown && "at least ", el("strong", { title: exact(t.spent) }, brief(t.spent)),
     t.unit === "usd" ? " spent" : ` ${unit(t.unit)} used`, t.keys > 1 && ` across ${num(t.keys)} ${t.unit === "usd" ? "budgets" : "keys"}`);
 }
 
@@ -43,9 +44,10 @@ export function csvButton(asked) {
   return button("Download CSV", reporting(download), { "data-kind": "csv" });
 }
 
-/** spendList shows the rows of a report, or the placeholder none. */
-export function spendList({ rows }, none = "No usage in this period.") {
-  return rows?.length ? el("ol", { class: "spend" }, rows.map(spendRow)) : el("p", { class: "empty" }, none);
+/** spendList shows the rows of a report, or the placeholder none if it is known to have no rows. */
+export function spendList({ rows, total }, none = "No usage in this period.") {
+  if (rows?.length) return el("ol", { class: "spend" }, rows.map(spendRow));
+  return el("p", { class: "empty" }, total?.spending_unknown ? "Usage in this period is unknown." : none);
 }
 
 /** @param {import("./pieces.js").Bucket} b */
