@@ -175,7 +175,7 @@ type Level struct {
 	Left     int64         `json:"left"`
 	Full     time.Duration `json:"full_ns"` // time until an idle bucket is full, or Never; 0 for slots
 
-	// Unknown means that part of this period's spend is missing from the figures: see SetUnknown.
+	// Unknown means that part of this period's spend, or a ban, may be missing: see SetUnknown.
 	Unknown bool `json:"unknown,omitempty"`
 
 	// Penalty is the key's ban, and its count of recent bans. During a ban, Left is 0.
@@ -203,9 +203,7 @@ func (s *Store) Level(now Instant, part int, key string, l Limit) (Level, error)
 	i, sh, plan := s.table.shardIndex(part), s.table.shardOf(part), s.plans.at(number)
 	isUnknown := lacksSpend(s, part)
 	since, _ := s.Cold(part)
-	if isUnknown {
-		isUnknown = hasPeriod(plan) && plan.EmptyAt(now, since) != (limit.Bucket{}) // a later period has lost nothing
-	}
+	isUnknown = isUnknown && isStillMissed(now, since, plan)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if sh.isFrozen(s.table.numberOf(part)) {

@@ -88,9 +88,9 @@ const (
 // Durability is how much of a bucket's state may be lost if its holder dies.
 type Durability = limit.Durability
 
-// The durabilities.
+// The durabilities. The zero value selects the default of Request.Durability.
 const (
-	Async     = limit.Async     // requests since the last replication, about 20 ms; the default
+	Async     = limit.Async     // requests since the last replication, about 20 ms
 	Sync      = limit.Sync      // nothing: the response waits for replication
 	Ephemeral = limit.Ephemeral // the whole state
 )
@@ -98,9 +98,10 @@ const (
 // ColdStart is the initial state of a bucket whose former state is lost.
 type ColdStart = limit.ColdStart
 
-// The initial states of a bucket that was lost, as in a failover without a replica.
+// The initial states of a bucket that was lost, as in a failover without a replica. The zero value
+// selects the default of Request.ColdStart.
 const (
-	Full  = limit.Full  // the bucket is full; the default
+	Full  = limit.Full  // the bucket is full
 	Empty = limit.Empty // the bucket is empty
 )
 

@@ -12,7 +12,7 @@ import (
 // This file decides which requests wait for them, and when they are written off.
 
 // RecoveryWait is how long after a loss strict requests wait for buckets that may return. A strict
-// request is Sync, or has OnLost Deny.
+// request is Sync, or has AwaitsCopies or OnLost Deny.
 const RecoveryWait = time.Minute
 
 // errAwaited makes the caller retry, and apply OnLost meanwhile.
@@ -50,7 +50,7 @@ func MarkOutdated(states []State) []State {
 	return append(states, numberState(outdatedKey, 1))
 }
 
-func isStrict(r *Request) bool { return r.Durability == Sync || r.OnLost == Deny }
+func isStrict(r *Request) bool { return r.Durability == Sync || r.AwaitsCopies || r.OnLost == Deny }
 
 // mayAwait is a lock-free filter for awaits.
 func (c *coldMarks) mayAwait(r *Request) bool {

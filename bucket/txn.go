@@ -48,7 +48,11 @@ func (tx *txn) try() (done bool, err error) {
 		tx.reportLevels()
 		tx.keepConverted()
 		for i := range tx.items {
-			tx.s.banDenied(tx.now, tx.items[i].Partition, tx.items[i].Request, &tx.items[i].Decision)
+			item := &tx.items[i]
+			tx.s.banDenied(tx.now, item.Partition, item.Request, &item.Decision)
+			if !item.Decision.Allowed {
+				tx.sample(item)
+			}
 		}
 		return true, nil
 	}
@@ -382,10 +386,15 @@ func (tx *txn) finishItem(item *Item) {
 			}
 		}
 	}
-	if weight := tx.s.table.shardOf(item.Partition).sample(); weight != 0 && !IsBookkeeping(r.Key) {
-		tx.s.top.Add(r.Key, weight)
-	}
+	tx.sample(item)
 	if r.ID != "" || tx.by != (Attempt{}) { // it may be retried or refunded
 		tx.holdCharge(item, round)
+	}
+}
+
+// sample counts item toward the hot keys.
+func (tx *txn) sample(item *Item) {
+	if weight := tx.s.table.shardOf(item.Partition).sample(); weight != 0 && !IsBookkeeping(item.Request.Key) {
+		tx.s.top.Add(item.Request.Key, weight)
 	}
 }

@@ -19,9 +19,9 @@ const unknownRetryAfter = 10 * time.Second
 type Loss struct{ Term, Round uint64 }
 
 // SetUnknown marks a partition as cold (see SetCold) and unknown. Quota and window requests with
-// ColdStart Empty are rejected as Undecided (the key may be within its limit) until that window
-// ends or SetKnown is called. Unlike in a merely cold partition, they leave the bucket unchanged.
-// It may return ErrFull.
+// ColdStart Empty, and requests with AwaitsCopies, are rejected as Undecided (the key may be within
+// its limit) until the lost state would have expired or SetKnown is called: see Recovery. Unlike in
+// a merely cold partition, they leave the bucket unchanged. It may return ErrFull.
 func (s *Store) SetUnknown(now Instant, part int, loss Loss) error {
 	s.SetCold(part, now, true)
 	return s.Replace(now, part, encodeLoss(loss))
@@ -93,18 +93,27 @@ func (s *Store) lossOf(part int) Loss {
 }
 
 func (s *Store) mayBeUnknown(r *Request) bool {
-	return s.cold.hasAny.Load() && (r.ColdStart == Empty || s.cold.mayAwait(r))
+	return s.cold.hasAny.Load() && (r.ColdStart == Empty || r.AwaitsCopies || s.cold.mayAwait(r))
 }
 
 // rejectUnknown sets *d and returns true if r's spend is unknown.
 func (s *Store) rejectUnknown(now Instant, part int, p *limit.Plan, r *Request, d *Decision) bool {
-	if r.ColdStart != Empty || r.Cost == 0 || !hasPeriod(p) {
+	if !r.AwaitsCopies && (r.ColdStart != Empty || !hasPeriod(p)) {
 		return false
 	}
 	since, cold := s.cold.get(part)
-	if !cold || p.EmptyAt(now, since) == (limit.Bucket{}) || !s.cold.lacksSpend(s, part, since) {
+	if !cold || !isStillMissed(now, since, p) || !s.cold.lacksSpend(s, part, since) {
+		return false
+	}
+	if r.AwaitsCopies && s.cold.recovery.Load().WritesOff { // without disks, the wait ends after RecoveryWait
 		return false
 	}
 	*d = Decision{Degraded: true, Undecided: true, Source: FromDegraded, RetryAfter: unknownRetryAfter}
 	return true
+}
+
+// isStillMissed reports whether a quota, window or ban that was lost at since could still deny a request.
+func isStillMissed(now, since Instant, p *limit.Plan) bool {
+	ban := p.Limit().Ban
+	return now.Sub(since) < ban.Max || (hasPeriod(p) || ban.Max > 0) && p.EmptyAt(now, since) != limit.Bucket{}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -32,6 +33,7 @@ func (n *Node) Block(ctx context.Context, req bucket.Request, d time.Duration) (
 	if err := req.CheckBlock(d); err != nil {
 		return err
 	}
+	limit.ApplyDefaults(&req)
 	b := blockCall{holder: &n.holder, Check: Check{Partition: v.Table.Partition(ring.Hash(req.Key)), Request: req, BlockFor: d}}
 	if err := b.deliver(ctx); err != nil {
 		return err

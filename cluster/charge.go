@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
@@ -36,6 +37,7 @@ func (n *Node) Charge(ctx context.Context, req bucket.Request) (err error) {
 	if err := req.CheckGive(); err != nil || req.Cost == 0 {
 		return err
 	}
+	limit.ApplyDefaults(&req)
 	if req.ID == "" {
 		req.ID = bucket.NewCostID()
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
@@ -29,7 +30,21 @@ func (n *Node) CheckAll(ctx context.Context, reqs []bucket.Request) (_ bucket.De
 	if len(reqs) > MaxChecks {
 		return nil, fmt.Errorf("%w: %d requests in one check, expected at most %d", bucket.ErrConflict, len(reqs), MaxChecks)
 	}
-	return n.checker.checkAll(ctx, reqs, nil)
+	return n.checker.checkAll(ctx, withDefaults(reqs), nil)
+}
+
+// withDefaults returns reqs with limit.ApplyDefaults, and leaves the caller's slice unchanged.
+func withDefaults(reqs []bucket.Request) []bucket.Request {
+	for first := range reqs {
+		if limit.IsHard(&reqs[first].Limit) {
+			reqs = slices.Clone(reqs)
+			for i := range reqs {
+				limit.ApplyDefaults(&reqs[i])
+			}
+			break
+		}
+	}
+	return reqs
 }
 
 // checkAll implements CheckAll. A nil budget starts a new one.

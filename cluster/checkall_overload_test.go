@@ -52,7 +52,7 @@ func TestShedChecksAreNotCharged(t *testing.T) {
 			})
 		}
 		time.Sleep(time.Millisecond)
-		stream, plain := r, bucket.Request{Key: c.KeyAt("b", "plain"), Limit: r.Limit, Cost: 1}
+		stream, plain := r, bucket.Request{Key: c.KeyAt("b", "plain"), Limit: r.Limit, Cost: 1, Durability: bucket.Async}
 		stream.Continues = true
 		if p, s := check(plain, 20*time.Millisecond), check(stream, 120*time.Millisecond); !p.Allowed || p.Degraded || !s.Allowed {
 			t.Errorf("a plain check got %+v and a running stream %+v, expected both to be allowed", p, s)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
@@ -24,8 +25,8 @@ type SingleCheck struct {
 	Took time.Duration
 }
 
-// CheckEach decides each check independently, as Check does, and sets all fields but Request. It
-// contacts the holders concurrently, so it suits requests that arrive together.
+// CheckEach decides each check independently, as Check does, and sets its results and the defaults
+// of its Request. It contacts the holders concurrently, so it suits requests that arrive together.
 //
 // After one request has timed out waiting for its holder, later ones wait at most half a second.
 // Requests for one key are decided in order. checks must not contain a SingleCheck twice.
@@ -82,6 +83,7 @@ func (b *checkBatch) decide(ctx context.Context, checks []*SingleCheck) (later [
 			c.Err = ErrNotReady
 			continue
 		}
+		limit.ApplyDefaults(&c.Request)
 		h := ring.Hash(c.Request.Key)
 		if slices.Contains(b.keys, h) {
 			b.later = append(b.later, c)

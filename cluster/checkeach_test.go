@@ -191,8 +191,8 @@ func TestCheckEachDoesNotResendLateRequest(t *testing.T) {
 func TestCheckEachCanceled(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
-		quota := bucket.Limit{Burst: 5}
-		reqs := []bucket.Request{{Key: c.KeyAt("b", "there"), Limit: quota, Cost: 1}, {Key: c.KeyAt("a", "here"), Limit: quota, Cost: 1}}
+		rate := limit(t, "5/h")
+		reqs := []bucket.Request{{Key: c.KeyAt("b", "there"), Limit: rate, Cost: 1}, {Key: c.KeyAt("a", "here"), Limit: rate, Cost: 1}}
 		c.Net.SetLatency(10 * time.Millisecond)
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Millisecond, cancel)

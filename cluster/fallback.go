@@ -161,7 +161,8 @@ func (mc *multiCheck) awaitsReplica(g *group) bool {
 }
 
 // reject denies one request of a check that was rolled back: by its OnLost rule without a quorum,
-// and otherwise as undecided, which means that its holder timed out.
+// and otherwise as undecided, which means that its holder timed out. By default, a hard limit is
+// undecided in both cases, because its spend is unknown.
 func (mc *multiCheck) reject(hasNoQuorum bool) {
 	i := slices.IndexFunc(mc.groups, func(g group) bool { return g.state != stateTaken })
 	k, d := mc.groups[i].reqs[0], bucket.Decision{Undecided: true, RetryAfter: timing.MinLostRetry}
@@ -174,4 +175,7 @@ func (mc *multiCheck) reject(hasNoQuorum bool) {
 	mc.decisions[k] = d
 	mc.checker.fallback.markDegraded(&mc.decisions[k])
 	mc.recordUndecided(k)
+	if r := &mc.reqs[k]; r.AwaitsCopies && r.OnLost == bucket.Share {
+		mc.decisions[k].Undecided = true
+	}
 }

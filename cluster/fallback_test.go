@@ -123,7 +123,8 @@ func TestIsolatingHolderAndHeirGrantsSecondBurst(t *testing.T) {
 		}
 		spend := func(key string) (got int) {
 			for range 20 {
-				d, err := c.Node("n04").Check(context.Background(), bucket.Request{Key: key, Limit: quota, Cost: 1})
+				r := bucket.Request{Key: key, Limit: quota, Cost: 1, Durability: bucket.Async, ColdStart: bucket.Full}
+				d, err := c.Node("n04").Check(context.Background(), r)
 				if err != nil || d.Degraded {
 					t.Fatalf("Check = %+v, %v; want a holder's response", d, err)
 				}

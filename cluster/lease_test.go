@@ -213,7 +213,7 @@ func TestIneligibleLimitsAreNotLeased(t *testing.T) {
 			"10000/s burst 99", "1000/m", "500/h", "10000/s burst 1000 queue 5", "quota 100000",
 			"window 100000 per 1m", "10000/s burst 1000",
 		} {
-			r := bucket.Request{Key: c.KeyAt("b", l), Limit: limit(t, l), Cost: 1}
+			r := bucket.Request{Key: c.KeyAt("b", l), Limit: limit(t, l), Cost: 1, Durability: bucket.Async}
 			if l == "10000/s burst 1000" {
 				r.Durability = bucket.Sync
 			}

@@ -182,7 +182,7 @@ func TestLedgerOnBadDisk(t *testing.T) {
 			t.Errorf("Amend = %+v, and b has %q", r, ledgerOf(b))
 		}
 		began := time.Now()
-		d, err := a.Check(t.Context(), bucket.Request{Key: key, Limit: bucket.Limit{Burst: 1}, Cost: 1})
+		d, err := a.Check(t.Context(), bucket.Request{Key: key, Limit: bucket.Limit{Burst: 1}, Cost: 1, Durability: bucket.Async})
 		if took := time.Since(began); err != nil || !d.Allowed || d.Degraded || took > 100*time.Millisecond {
 			t.Errorf("Check = %+v, %v after %s", d, err, took)
 		}

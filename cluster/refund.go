@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -40,6 +41,7 @@ func (c *checker) creditOrDrain(ctx context.Context, op Op, r *bucket.Request) (
 	if err := r.CheckGive(); err != nil {
 		return d, err
 	}
+	limit.ApplyDefaults(r)
 	p := v.Table.Partition(ring.Hash(r.Key))
 	for budget := c.forwarder.newRetryBudget(ctx, c.self.now()); ; {
 		a := c.peers.NewAsk(op)

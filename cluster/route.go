@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/internal/backlog"
 	"github.com/noriahq/noria/cluster/internal/crash"
@@ -47,6 +48,7 @@ type checker struct {
 // Config.HolderWait or until shortly before ctx's deadline, and then returns an Undecided Decision:
 // a rejection that says nothing about the limit. A node that knows that it has no quorum applies
 // req.OnLost immediately. Under overload, a bucket.Sync request is queued first, and may be Shed.
+// By default, a quota or a limit with a ban is Sync, and Undecided while its spend is unknown.
 //
 // A holder's denial is cached until its RetryAfter, for at most a second, and hot keys are served
 // from leased tokens. Both take about 100 ns and send no message.
@@ -64,6 +66,7 @@ func (n *Node) Check(ctx context.Context, req bucket.Request) (d bucket.Decision
 	if v == nil {
 		return d, ErrNotReady
 	}
+	limit.ApplyDefaults(&req)
 	h := ring.Hash(req.Key)
 	p := v.Table.Partition(h)
 	if n.driver.Holds(p) && !needsHold(&req) { // the fast path; a separate function would cost 4 ns

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -33,6 +34,32 @@ func (n *Node) BeginAnew(ctx context.Context) (partitions int, err error) {
 		}
 	}
 	return partitions, err
+}
+
+// ExplainUnknown says why this node cannot find out what some keys have spent: it names the missing
+// nodes, and what an operator can do. It returns "" if nothing is missing.
+func (n *Node) ExplainUnknown() string {
+	defer n.guard.Catch(nil)
+	if n.peers.View() == nil {
+		return ""
+	}
+	var names []string
+	for _, r := range n.driver.Absent() {
+		if len(names) < peers.MaxNames {
+			names = append(names, string(r.ID))
+		}
+	}
+	missing := ""
+	if len(names) > 0 {
+		missing = " (missing nodes: " + strings.Join(names, ", ") + ")"
+	}
+	switch {
+	case n.driver.Outage().IsCertain():
+		return fmt.Sprintf("its spend is unknown without a quorum%s; %s", missing, n.self.advise(advice.MissingHolders))
+	case missing != "" || n.unknown.unknownInCluster() > 0:
+		return fmt.Sprintf("its spend is unknown%s; %s", missing, n.self.advise(advice.UnknownSpend))
+	}
+	return ""
 }
 
 // unknownSpend tracks the partitions whose spend the cluster has lost.

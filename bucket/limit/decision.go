@@ -27,9 +27,10 @@ type Decision struct {
 	// decided. Remaining and ResetAfter then do not describe the bucket.
 	Degraded bool
 
-	// Undecided reports a rejection only because the request timed out while a holder might still
-	// have responded. The caller may be within its limit. It implies Degraded, and a RetryAfter of
-	// a few seconds at most. Other Degraded denials come from a node that knows it has no quorum.
+	// Undecided reports a rejection only because the bucket's level is not known: the holder did not
+	// respond in time, or the copies of a quota or ban are unreachable. The caller may be within its
+	// limit. It implies Degraded, and a RetryAfter of a minute at most. Other Degraded denials come
+	// from a node that knows it has no quorum.
 	Undecided bool
 
 	// Shed reports that an overloaded node rejected the request without contacting a holder. It

@@ -51,11 +51,16 @@ type Request struct {
 	// OnLost is the rule while the holder of the key cannot be reached.
 	OnLost OnLost
 
-	// Durability is how much of the bucket's state may be lost if the holder dies.
+	// Durability is how much of the bucket's state may be lost if the holder dies. Default: Sync for
+	// a quota or a limit with a ban, and otherwise Async.
 	Durability Durability
 
-	// ColdStart is the bucket's initial state if its former state is lost.
+	// ColdStart is the bucket's initial state if its former state is lost. Default: Full, but a quota
+	// or a limit with a ban is Undecided for as long as a copy of that state can still return.
 	ColdStart ColdStart
+
+	// AwaitsCopies selects that wait. The node that receives the request sets it.
+	AwaitsCopies bool
 
 	// Served means that Cost is the final cost of an admitted request. Store.Overdraw then allows
 	// more debt, and Store.Give refunds a sliding window's oldest tokens instead of the newest.
@@ -101,20 +106,21 @@ const (
 // Durability is how much of a bucket's state may be lost if its holder dies.
 type Durability uint8
 
-// The durabilities.
+// The durabilities. The zero value selects the default of Request.Durability.
 const (
-	Async     Durability = iota // requests since the last replication, about 20 ms; the default
-	Sync                        // nothing: the response waits for replication
-	Ephemeral                   // the whole state: replicas get no changes, only copies of whole partitions; "none" in the API
+	Sync      Durability = iota + 1 // nothing: the response waits for replication
+	Ephemeral                       // the whole state: replicas get no changes, only copies of whole partitions; "none" in the API
+	Async                           // requests since the last replication, about 20 ms
 )
 
 // ColdStart is the initial state of a bucket whose former state is lost.
 type ColdStart uint8
 
-// The initial states of a bucket that was lost, as in a failover without a replica.
+// The initial states of a bucket that was lost, as in a failover without a replica. The zero value
+// selects the default of Request.ColdStart.
 const (
-	Full  ColdStart = iota // the bucket is full, so no request is denied wrongly; the default
-	Empty                  // the bucket is empty, so no token is spent twice
+	Empty ColdStart = iota + 1 // the bucket is empty, so no token is spent twice
+	Full                       // the bucket is full, so no request is denied wrongly
 )
 
 // Check validates r. An error wraps ErrKey, ErrLimit, ErrCost, ErrID or ErrReserve.

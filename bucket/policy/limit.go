@@ -73,7 +73,7 @@ type Limit struct {
 	Counts Counting
 
 	// OnLost (the fallback while the holder is unreachable), Durability and ColdStart (the state of
-	// a lost bucket) are passed to the buckets.
+	// a lost bucket) are passed to the buckets. If unset, the last two have the defaults of bucket.Request.
 	OnLost     bucket.OnLost
 	Durability bucket.Durability
 	ColdStart  bucket.ColdStart

@@ -7,10 +7,12 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/policy/strict"
 )
@@ -20,14 +22,6 @@ const unlimited = "unlimited"
 // limitFields lists the unit first, because amounts depend on it.
 func (a *builder) limitFields(l *Limit) ([]field, func(position)) {
 	amount := valueSpec{kind: "limit", integer: true, minimum: 1, maximum: bucket.MaxBurst}
-	durability := enumField("durability",
-		"how much is lost if the holder crashes (the last 20 ms, nothing, or the whole bucket); defaults to sync for usd",
-		&l.Durability, bucket.Async, bucket.Sync, bucket.Ephemeral)
-	hasDurability, setDurability := false, durability.setScalar
-	durability.setScalar = func(v value) error {
-		hasDurability = true
-		return setDurability(v)
-	}
 	table := []field{
 		enumField("unit", "unit that the limit counts", &l.Unit, Requests, LLMTokens, Concurrency, Bytes, USD),
 		listField("key", "parts that select the bucket: client.ip, identity.id, identity.tier, identity.org, identity.attributes.NAME, "+
@@ -45,8 +39,10 @@ func (a *builder) limitFields(l *Limit) ([]field, func(position)) {
 		statusField("clear", "response statuses that reset the key's count and strikes; requires count", &l.Clear),
 		enumField("on_lost", "behavior while the key's holder is unreachable (deny fails closed, allow fails open)",
 			&l.OnLost, bucket.Share, bucket.Deny, bucket.Allow),
-		durability,
-		enumField("cold_start", "initial state of a bucket whose previous state is lost", &l.ColdStart, bucket.Full, bucket.Empty),
+		hardDefaultField(l, "durability", "how much is lost if the holder crashes: the last 20 ms, nothing, or the whole bucket "+
+			"(default: sync for quotas, bans and usd, and otherwise async)", &l.Durability, bucket.Async, bucket.Sync, bucket.Ephemeral),
+		hardDefaultField(l, "cold_start", "initial state of a bucket whose previous state is lost "+
+			"(default: full, but quotas and bans are undecided while a copy can return)", &l.ColdStart, bucket.Full, bucket.Empty),
 		scalarField("shadow", "dry run: evaluate, count and report, but never reject",
 			valueSpec{kind: "bool", boolean: true}, &l.Shadow, "false", strict.YesNo),
 		omitFromHashIf(scalarField("message",
@@ -64,7 +60,7 @@ func (a *builder) limitFields(l *Limit) ([]field, func(position)) {
 	}
 	return table, func(at position) {
 		a.claimStoredName(at, l)
-		if l.Unit == USD && !hasDurability {
+		if l.Unit == USD && l.Durability == 0 {
 			l.Durability = bucket.Sync
 		}
 		if l.Unit == USD && a.policy.Prices == nil {
@@ -257,6 +253,21 @@ func enumField[T comparable](name, usage string, to *T, known ...T) field {
 		}
 		return known[slices.Index(words, s)], nil
 	})
+}
+
+// hardDefaultField is enumField for a setting whose default depends on whether the amount is a hard
+// limit. It leaves *to unset, so that each check gets the default of its tier or override.
+func hardDefaultField[T ~uint8](l *Limit, name, usage string, to *T, known ...T) field {
+	f := enumField(name, usage, to, known...)
+	*to, f.defaultText = 0, ""
+	f.canon = func() string {
+		isHard := func(amount bucket.Limit) bool { return limit.IsHard(&amount) }
+		if *to == 0 && (isHard(l.single) || slices.ContainsFunc(slices.Collect(maps.Values(l.tiers)), isHard)) {
+			return "hard"
+		}
+		return strconv.Itoa(max(slices.Index(known, *to), 0))
+	}
+	return f
 }
 
 // enumName returns the spelling of v in policy files.

@@ -188,7 +188,7 @@ func TestHashOfOlderVersions(t *testing.T) {
 	for text, want := range map[string]uint64{
 		`
 limits:
-  tokens: {unit: llm_tokens, key: identity.id, limit: quota 10}
+  tokens: {unit: llm_tokens, key: identity.id, limit: quota 10, durability: async, cold_start: full}
 routes:
   chat: {kind: openai, path: /v1, upstreams: "http://a", limits: [tokens], max_body: 10MiB, llm: {default_max_tokens: 1024}}
 `: 0x959cce12a1a72640,
@@ -266,6 +266,20 @@ func TestDefaultMaxBodyFollowsKind(t *testing.T) {
 	} {
 		if got := parseFragment(t, "routes: {r: {upstreams: 'http://up', "+fields+"}}", nil).Routes[0].MaxBody; got != want {
 			t.Errorf("%s: max_body is %d, want %d", fields, got, want)
+		}
+	}
+}
+
+// Nodes that treat a quota differently must not report the same policy.
+func TestHashShowsHardDefaults(t *testing.T) {
+	hash := func(fields string) uint64 { return parseFragment(t, "limits: {a: {"+fields+"}}", nil).Hash }
+	const soft = ", durability: async, cold_start: full"
+	for amount, isHard := range map[string]bool{
+		"limit: 5/s": false, "limit: window 5 per 1d": false, "limit: quota 5": true, "limit: 5/s ban 1m": true,
+		"tiers: {default: quota 5 per day}": true,
+	} {
+		if got := hash(amount) != hash(amount+soft); got != isHard {
+			t.Errorf("%s: the defaults differ from async and full: %t, want %t", amount, got, isHard)
 		}
 	}
 }

@@ -254,11 +254,12 @@ func (c *Cluster) KeyAt(name, prefix string) string {
 }
 
 // Spend sends single-token checks to the live nodes round-robin, and returns how many were allowed.
+// They are bucket.Async and bucket.Full, so that they reveal any spend that the cluster has lost.
 func (c *Cluster) Spend(key string, l bucket.Limit, times int) (allowed int) {
 	c.t.Helper()
 	for i := range times {
 		r := c.nodes[i%len(c.nodes)]
-		d, err := r.Check(context.Background(), bucket.Request{Key: key, Limit: l, Cost: 1})
+		d, err := r.Check(context.Background(), bucket.Request{Key: key, Limit: l, Cost: 1, Durability: bucket.Async, ColdStart: bucket.Full})
 		if err != nil {
 			c.t.Fatalf("%s.Check(%q): %v", r.name, key, err)
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster/internal/tagged"
 	"github.com/noriahq/noria/cluster/schedule/internal/order"
 )
@@ -240,8 +241,12 @@ func (c *codec) demand(d *order.Demand) {
 	codeNumbers(c, &d.Reserve)
 	codeNumbers(c, &d.MaxDelay)
 	codeNumbers(c, &d.OnLost)
-	codeNumbers(c, &d.Durability)
-	codeNumbers(c, &d.ColdStart)
+	durability, coldStart := limit.WireNumbers(d.Durability, d.ColdStart)
+	codeNumbers(c, &durability)
+	codeNumbers(c, &coldStart)
+	if c.isReading {
+		d.Durability, d.ColdStart = durability, coldStart
+	}
 }
 
 func (c *codec) cost(cost *int64, l *bucket.Limit, learned *order.Learned) {

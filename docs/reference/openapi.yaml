@@ -32,11 +32,12 @@ paths:
             schema: {$ref: "#/components/schemas/Checks"}
             examples:
               one: {value: {key: "user:42", limit: 100/s burst 200}}
-              several: {value: {checks: [{key: "user:42:minute", limit: 20/m, name: minute}, {key: "user:42:day", limit: quota 1000 per day, cost: 5, durability: sync}]}}
+              several: {value: {checks: [{key: "user:42:minute", limit: 20/m, name: minute}, {key: "user:42:day", limit: quota 1000 per day, cost: 5}]}}
               denied: {value: {key: "user:43", limit: deny}}
       responses:
         "200": {$ref: "#/components/responses/Allowed"}
         "429": {$ref: "#/components/responses/Denied"}
+        "503": {$ref: "#/components/responses/Undecided"}
         default: {$ref: "#/components/responses/Problem"}
 
   /v1/reserve:
@@ -55,6 +56,7 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/Allowed"}
         "429": {$ref: "#/components/responses/Denied"}
+        "503": {$ref: "#/components/responses/Undecided"}
         default: {$ref: "#/components/responses/Problem"}
 
   /v1/settle:
@@ -106,6 +108,7 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/Allowed"}
         "429": {$ref: "#/components/responses/Denied"}
+        "503": {$ref: "#/components/responses/Undecided"}
         default: {$ref: "#/components/responses/Problem"}
 
   /v1/release:
@@ -766,6 +769,13 @@ components:
         X-RateLimit-Type: {$ref: "#/components/headers/X-RateLimit-Type"}
         Retry-After: {$ref: "#/components/headers/Retry-After"}
       content: {application/json: {schema: {$ref: "#/components/schemas/Decision"}}}
+    Undecided:
+      description: The limit could not be checked, so the caller may be within it. A node that cannot serve at all returns a problem instead of a decision.
+      headers:
+        Retry-After: {$ref: "#/components/headers/Retry-After"}
+      content:
+        application/json: {schema: {$ref: "#/components/schemas/Decision"}}
+        application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}
     Settled:
       description: The reservation's state. A repeated request returns the original response.
       content: {application/json: {schema: {$ref: "#/components/schemas/Settled"}}}
@@ -809,9 +819,9 @@ components:
         cost: {type: integer, format: int64, minimum: 0, default: 1, description: "Tokens to consume. Use 0 to inspect the bucket without charging it."}
         id: {type: string, minLength: 1, maxLength: 64, description: "An idempotency key: requests with the same ID are charged once. Required for reservations."}
         name: {type: string, maxLength: 64, description: "The limit's name in headers and denied_by. Defaults to the key."}
-        durability: {type: string, enum: [async, sync, none], default: async, description: "The data lost if the holder crashes: the most recent requests (async), nothing (sync) or the whole bucket (none)."}
+        durability: {type: string, enum: [async, sync, none], description: "The data lost if the holder crashes: the most recent requests (async), nothing (sync) or the whole bucket (none). Defaults to sync for a quota or a limit with a ban, and otherwise to async."}
         on_lost: {type: string, enum: [share, deny, allow], default: share, description: "The fallback while the key has no holder: use this node's share of the limit (share), fail closed (deny) or fail open (allow)."}
-        cold_start: {type: string, enum: [full, empty], default: full, description: "The initial level of a bucket whose state was lost."}
+        cold_start: {type: string, enum: [full, empty], description: "The initial level of a bucket whose state was lost. Defaults to full, but a quota or a limit with a ban is undecided while a copy can still return."}
         ttl_ms: {type: integer, format: int64, minimum: 1, maximum: 3600000, description: "Turns the check into a reservation that expires after this time."}
     SeveralChecks:
       type: object
@@ -833,7 +843,8 @@ components:
         node: {type: string, description: "The node that decided. Empty if this check was skipped because another was rejected."}
         source: {type: string, enum: [holder, lease, denial, degraded]}
         denied_by: {type: string, description: "The name of the rejected check, or empty."}
-        undecided: {type: boolean, description: "The holder did not respond in time, so the caller may be within its limit."}
+        undecided: {type: boolean, description: "The holder did not respond in time, or the spend of a quota or ban is unknown, so the caller may be within its limit."}
+        reason: {type: string, description: "If the spend of a quota or ban is unknown: the missing nodes, and what an operator can do."}
         banned: {type: boolean, description: "A ban or block denies the request, even at cost 0."}
         reserved: {type: integer, format: int64, description: "For a denied reservation: the missing tokens that other reservations may return before retry_after_ms."}
         delay_ms: {type: integer, format: int64, description: "Time that the caller must wait before proceeding, because the node could not delay the response until its turn."}
@@ -852,7 +863,7 @@ components:
         key: {type: string, minLength: 1, maxLength: 512, description: "The bucket key, at most 512 bytes."}
         limit: {type: string, description: "The limit of the key's checks. It needs no ban, but cannot be concurrency or deny."}
         duration_ms: {type: integer, format: int64, minimum: 1, maximum: 31536000000}
-        durability: {type: string, enum: [async, sync, none], default: async, description: "As in a check."}
+        durability: {type: string, enum: [async, sync, none], description: "As in a check."}
     Reservation:
       type: object
       required: [key, id]

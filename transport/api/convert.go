@@ -13,7 +13,7 @@ import (
 
 // This file converts checks and decisions from and to protobuf. on_lost is the fallback rule while
 // the holder is unreachable, and cold_start is how full a bucket starts if a failover lost it.
-// Undecided marks a rejection caused by a holder timeout, not by the limit.
+// Undecided marks a rejection that says nothing about the limit.
 
 // readCheck converts m, which may be nil, to a check and validates it.
 func (ls *limitCache) readCheck(at checkIndex, m *pb.CheckRequest) (c check, err error) {
@@ -114,7 +114,9 @@ func windowOf(at checkIndex, w pb.Window) (bucket.Window, error) {
 
 func durabilityOf(at checkIndex, d pb.Durability) (bucket.Durability, error) {
 	switch d {
-	case pb.Durability_DURABILITY_UNSPECIFIED, pb.Durability_DURABILITY_ASYNC:
+	case pb.Durability_DURABILITY_UNSPECIFIED:
+		return 0, nil
+	case pb.Durability_DURABILITY_ASYNC:
 		return bucket.Async, nil
 	case pb.Durability_DURABILITY_SYNC:
 		return bucket.Sync, nil
@@ -138,7 +140,9 @@ func onLostOf(at checkIndex, o pb.OnLost) (bucket.OnLost, error) {
 
 func coldStartOf(at checkIndex, c pb.ColdStart) (bucket.ColdStart, error) {
 	switch c {
-	case pb.ColdStart_COLD_START_UNSPECIFIED, pb.ColdStart_COLD_START_FULL:
+	case pb.ColdStart_COLD_START_UNSPECIFIED:
+		return 0, nil
+	case pb.ColdStart_COLD_START_FULL:
 		return bucket.Full, nil
 	case pb.ColdStart_COLD_START_EMPTY:
 		return bucket.Empty, nil
@@ -190,6 +194,7 @@ func checkAllResponse(v *verdict) *pb.CheckAllResponse {
 	for i := range v.decisions {
 		m.Checks[i] = checkResponse(&v.decisions[i])
 	}
+	m.Checks[v.main].Reason = v.reason
 	return m
 }
 

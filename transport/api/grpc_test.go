@@ -92,10 +92,10 @@ func TestGRPCPassesAllFields(t *testing.T) {
 			},
 			{
 				Key: "b", Limit: bucket.Limit{Burst: 10, Window: bucket.Month, Zone: "Europe/Berlin"},
-				Durability: bucket.Sync, OnLost: bucket.Deny,
+				Durability: bucket.Sync, OnLost: bucket.Deny, ColdStart: bucket.Full,
 			},
 			{Key: "c", Limit: bucket.Limit{Burst: 9, Per: time.Minute, Window: bucket.Fixed}, Cost: 1},
-			{Key: "d", Limit: bucket.Limit{Tokens: 1, Per: time.Second, Burst: 2, Queue: 3}, Cost: 1},
+			{Key: "d", Limit: bucket.Limit{Tokens: 1, Per: time.Second, Burst: 2, Queue: 3}, Cost: 1, Durability: bucket.Async},
 		}
 		if diff := cmp.Diff(f.requests(), want); diff != "" {
 			t.Errorf("the limiter received (-got +want):\n%s", diff)

@@ -40,7 +40,7 @@ const (
 // Durations are milliseconds, rounded up; -1 means never. An array of checks yields an array of
 // decisions, and the top level repeats the first denial, or else the decision with the fewest
 // tokens. Responses to queued requests are delayed. If that is not possible (see Config.MaxHold),
-// the caller must wait for delay_ms.
+// the caller must wait for delay_ms. A denial has status 429, or 503 if the limit was not checked.
 func NewHTTP(l Limiter, c Config) http.Handler {
 	c = c.withDefaults()
 	h := &handler{limiter: capability.Of(l, c.Log), limits: newLimitCache(), delayer: newDelayer(c), log: c.Log, routes: routes()}
@@ -256,7 +256,9 @@ func (h *handler) respondToChecks(w http.ResponseWriter, r *http.Request, k *buf
 		return fmt.Errorf("encode the response: %w", err)
 	}
 	status := http.StatusOK
-	if !v.allowed {
+	if r := &d.checks[v.main].req; describe.IsUnknown(&v.decisions[v.main], &r.Limit, r.OnLost, r.Cost) {
+		status = http.StatusServiceUnavailable
+	} else if !v.allowed {
 		status = http.StatusTooManyRequests
 	}
 	writeJSON(w, status, k.out.Bytes())

@@ -196,8 +196,11 @@ func TestHTTPPassesAllFields(t *testing.T) {
 			Key: "é", Limit: bucket.Limit{Tokens: 100, Per: time.Second, Burst: 200}, Cost: 3, ID: "x",
 			Durability: bucket.Ephemeral, OnLost: bucket.Allow, ColdStart: bucket.Empty,
 		},
-		{Key: "b", Limit: bucket.Limit{Burst: 10, Window: bucket.Day}, Cost: 1, Durability: bucket.Sync, OnLost: bucket.Deny},
-		{Key: "c", Limit: bucket.Limit{Tokens: 1, Per: time.Second, Burst: 1}, Cost: 1},
+		{
+			Key: "b", Limit: bucket.Limit{Burst: 10, Window: bucket.Day}, Cost: 1,
+			Durability: bucket.Sync, OnLost: bucket.Deny, ColdStart: bucket.Full,
+		},
+		{Key: "c", Limit: bucket.Limit{Tokens: 1, Per: time.Second, Burst: 1}, Cost: 1, Durability: bucket.Async},
 	}
 	if diff := cmp.Diff(f.requests(), want); diff != "" {
 		t.Errorf("the limiter received (-got +want):\n%s", diff)

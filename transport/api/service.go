@@ -46,7 +46,9 @@ func (s *service) Check(ctx context.Context, m *pb.CheckRequest) (*pb.CheckRespo
 		return nil, transport.GRPC(err)
 	}
 	subtractWait(&d, d.Delay-left)
-	return checkResponse(&d), nil
+	response := checkResponse(&d)
+	response.Reason = s.limiter.Reason(&c.req.Limit, &d)
+	return response, nil
 }
 
 // CheckAll implements pb.NoriaServer.

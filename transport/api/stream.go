@@ -16,6 +16,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/bearer"
@@ -175,7 +177,7 @@ func (st *stream) checkOrPark(ctx context.Context, m *pb.StreamChecksRequest, we
 		v, err = st.checkAll(ctx, m.GetChecks())
 		return v, false, err
 	}
-	if slices.ContainsFunc(m.GetChecks(), isSync) && st.park(weight) {
+	if slices.ContainsFunc(m.GetChecks(), st.isSync) && st.park(weight) {
 		v, err = st.checkAll(ctx, m.GetChecks())
 		return v, true, err
 	}
@@ -185,7 +187,11 @@ func (st *stream) checkOrPark(ctx context.Context, m *pb.StreamChecksRequest, we
 	return v, !timer.Stop() && <-parked, err
 }
 
-func isSync(c *pb.CheckRequest) bool { return c.GetDurability() == pb.Durability_DURABILITY_SYNC }
+func (st *stream) isSync(m *pb.CheckRequest) bool {
+	c, _ := st.service.limits.readCheck(single, m) // checkAll reports the error
+	limit.ApplyDefaults(&c.req)
+	return c.req.Durability == bucket.Sync
+}
 
 // park moves weight from inFlight to parked, and reports whether there was room.
 func (st *stream) park(weight int64) bool {

@@ -18,6 +18,7 @@ type verdict struct {
 	source     bucket.Source // degraded if any decision is, else the main check's source
 	retryAfter time.Duration // the longest among the denied checks
 	delay      time.Duration // longest of all checks
+	reason     string        // see capability.Limiter.Reason
 	decisions  bucket.Decisions
 }
 
@@ -28,7 +29,7 @@ func decideAll(ctx context.Context, l *capability.Limiter, checks []check) (verd
 		if err != nil {
 			return verdict{}, err
 		}
-		return newVerdict(checks, bucket.Decisions{d}), nil
+		return newVerdict(l, checks, bucket.Decisions{d}), nil
 	}
 	rs := make([]bucket.Request, len(checks))
 	for i := range checks {
@@ -41,10 +42,10 @@ func decideAll(ctx context.Context, l *capability.Limiter, checks []check) (verd
 	if len(ds) != len(rs) {
 		return verdict{}, fmt.Errorf("got %d decisions for %d checks", len(ds), len(rs))
 	}
-	return newVerdict(checks, ds), nil
+	return newVerdict(l, checks, ds), nil
 }
 
-func newVerdict(checks []check, ds bucket.Decisions) verdict {
+func newVerdict(l *capability.Limiter, checks []check, ds bucket.Decisions) verdict {
 	v := verdict{allowed: true, decisions: ds}
 	for i := range ds {
 		v.delay = max(v.delay, ds[i].Delay)
@@ -56,6 +57,7 @@ func newVerdict(checks []check, ds bucket.Decisions) verdict {
 	v.source = ds[v.main].Source
 	if !ds[v.main].Allowed {
 		v.allowed, v.deniedBy = false, checks[v.main].label()
+		v.reason = l.Reason(&checks[v.main].req.Limit, &ds[v.main])
 	}
 	for i := range ds {
 		if ds[i].Degraded {
@@ -100,7 +102,7 @@ func subtractWait(d *bucket.Decision, waited time.Duration) {
 }
 
 // A jsonResponse is the JSON body of a response to POST /v1/check, or the decision on one of its
-// checks. Undecided marks a rejection caused by a holder timeout, not by the limit.
+// checks. Undecided marks a rejection that says nothing about the limit.
 type jsonResponse struct {
 	Allowed    bool           `json:"allowed"`
 	Limit      string         `json:"limit"`
@@ -111,6 +113,7 @@ type jsonResponse struct {
 	Source     string         `json:"source"`
 	DeniedBy   string         `json:"denied_by"`
 	Undecided  bool           `json:"undecided,omitempty"`
+	Reason     string         `json:"reason,omitempty"`
 	Banned     bool           `json:"banned,omitempty"`
 	Reserved   int64          `json:"reserved,omitempty"`
 	Delay      int64          `json:"delay_ms,omitempty"`
@@ -138,4 +141,5 @@ func (r *jsonResponse) fill(checks []check, v *verdict, many bool) {
 	}
 	*r = newJSONResponse(&checks[v.main], &v.decisions[v.main])
 	r.RetryAfter, r.Delay, r.Source, r.Checks = Milliseconds(v.retryAfter), Milliseconds(v.delay), v.source.String(), each
+	r.Reason = v.reason
 }

@@ -11,7 +11,7 @@ import (
 
 // This file converts requests and decisions to and from protobuf. OnLost is the fallback rule
 // during an outage, and ColdStart is how full a bucket starts if a failover lost it. Undecided
-// marks a rejection caused by a holder timeout, not by the limit.
+// marks a rejection that says nothing about the limit.
 
 // checkOf converts r, leaving validation to the node.
 func checkOf(r *bucket.Request) *pb.CheckRequest {
@@ -50,6 +50,8 @@ func windowOf(w bucket.Window) pb.Window {
 
 func durabilityOf(d bucket.Durability) pb.Durability {
 	switch d {
+	case 0:
+		return pb.Durability_DURABILITY_UNSPECIFIED
 	case bucket.Async:
 		return pb.Durability_DURABILITY_ASYNC
 	case bucket.Sync:
@@ -74,6 +76,8 @@ func onLostOf(o bucket.OnLost) pb.OnLost {
 
 func coldStartOf(c bucket.ColdStart) pb.ColdStart {
 	switch c {
+	case 0:
+		return pb.ColdStart_COLD_START_UNSPECIFIED
 	case bucket.Full:
 		return pb.ColdStart_COLD_START_FULL
 	case bucket.Empty:

@@ -89,7 +89,7 @@ func (x *exchange) newDenial(r *http.Request) *problem.Problem {
 	}
 	a, l := &v.Applied[by], &v.Limits[by]
 	x.shared.Log.DeniedBy, x.shared.Log.Needed, x.shared.Log.Remains = a.Name, f.Needed, f.Left
-	// Undecided means that the check timed out. Other degraded denials mean a lost quorum.
+	// Degraded denials that are not Undecided mean a lost quorum.
 	if a.Decision.Degraded && !a.Decision.Undecided && f.After != bucket.Never {
 		x.shared.Log.Reason = "degraded"
 	}

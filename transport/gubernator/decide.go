@@ -74,7 +74,7 @@ func (s *Server) decide(ctx context.Context, now time.Time, m *pb.RateLimitReq) 
 	if err != nil {
 		return nil, itemError{err}
 	}
-	r := bucket.Request{Key: keyOf(m), Limit: l, Cost: hits}
+	r := requestOf(keyOf(m), l, hits)
 	if hits <= sizeOf(m) { // a bucket that was capped has room for these hits if it is full
 		r.Cost = min(hits, l.Burst)
 	}
@@ -200,7 +200,7 @@ func resetTime(l bucket.Limit, d *bucket.Decision, now time.Time) time.Time {
 
 // checkLock takes cost tokens from m's lock bucket.
 func (s *Server) checkLock(ctx context.Context, m *pb.RateLimitReq, l bucket.Limit, cost int64) (bucket.Decision, error) {
-	r := bucket.Request{Key: keyAs(kindLock, m), Limit: l, Cost: cost}
+	r := requestOf(keyAs(kindLock, m), l, cost)
 	ctx, cancel := degraded.WithShadowTimeout(ctx)
 	defer cancel()
 	return s.limiter.CheckUncounted(ctx, r)
@@ -223,4 +223,9 @@ func (s *Server) unlock(ctx context.Context, m *pb.RateLimitReq) {
 	ctx, cancel := degraded.WithShadowTimeout(ctx)
 	defer cancel()
 	_ = s.limiter.Reset(ctx, keyAs(kindLock, m)) // after an error, the lock ends with its window
+}
+
+// requestOf returns a request that is no more durable than Gubernator's own, even under a quota.
+func requestOf(key string, l bucket.Limit, cost int64) bucket.Request {
+	return bucket.Request{Key: key, Limit: l, Cost: cost, Durability: bucket.Async, ColdStart: bucket.Full}
 }

@@ -74,7 +74,7 @@ func (f *Fleet) callHooks(ctx context.Context, hooks []hook, r *bucket.Request, 
 // While the node is not running, this process decides by the fallback rule r.OnLost, using local
 // buckets for Share and PerProcess. These start full, and on joining, the higher consumption of each
 // key wins. After a ready node closes or fails, those for Share start empty and refill normally, so
-// spent tokens are not granted twice.
+// spent tokens are not granted twice. A quota has no local bucket under Share, and is Undecided.
 func (f *Fleet) Check(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
 	f.limitConflicts.Observe(&r)
 	hooks := f.hooks.Load()
@@ -115,7 +115,7 @@ func (f *Fleet) CheckLeft(ctx context.Context, r bucket.Request) (bucket.Decisio
 		}
 	}
 	d, err := f.check(ctx, r)
-	if err == nil && d.Node == "" && isLocal(r.OnLost) {
+	if err == nil && d.Node == "" && isLocal(&r) {
 		d.Node = "local" // callers ignore the level of a decision without a node
 	}
 	return d, err

@@ -147,7 +147,7 @@ func ExampleRule_dryRun() {
 
 func ExampleRule_paidQuota() {
 	fleet := startAlone()
-	rule := noria.Rule{Name: "credits", Limit: "quota 500 per month", Key: customerOf, Sync: true, OnOutage: noria.FailClosed}
+	rule := noria.Rule{Name: "credits", Limit: "quota 500 per month", Key: customerOf}
 	h := newLimits(fleet, rule).HTTP(respondOK)
 	fmt.Println(get(h, "ann", "/"), fleet.Close(), get(h, "ann", "/"))
 	// Output: [200] <nil> [503]

@@ -84,10 +84,11 @@ func (l *localLimiter) checkAll(rs []bucket.Request) (bucket.Decisions, error) {
 			r.ColdStart = bucket.Empty                   // effective only after emptyAt
 			r.Tentative = r.Tentative || l.isCold.Load() // a cold start must not trigger a ban
 		}
-		if isLocal(r.OnLost) {
+		switch {
+		case isLocal(&r):
 			items = append(items, bucket.Item{Partition: partitionOf(r.Key), Request: &r})
-		} else if r.OnLost != bucket.Allow && r.Cost > 0 {
-			ds[i] = bucket.Decision{RetryAfter: time.Second}
+		case r.OnLost != bucket.Allow && r.Cost > 0:
+			ds[i] = bucket.Decision{Undecided: limit.IsQuota(&r.Limit), RetryAfter: time.Second}
 		}
 	}
 	if denied := bucket.Denial(rs); denied != nil {
@@ -100,7 +101,7 @@ func (l *localLimiter) checkAll(rs []bucket.Request) (bucket.Decisions, error) {
 		}
 	}
 	for i := range ds {
-		if takes && isLocal(rs[i].OnLost) {
+		if takes && isLocal(&rs[i]) {
 			ds[i], items = items[0].Decision, items[1:]
 		}
 		ds[i].Degraded, ds[i].Source = true, bucket.FromDegraded
@@ -108,7 +109,10 @@ func (l *localLimiter) checkAll(rs []bucket.Request) (bucket.Decisions, error) {
 	return ds, nil
 }
 
-func isLocal(mode Outage) bool { return mode == Share || mode == PerProcess }
+// isLocal reports whether a local bucket decides r. It would grant a spent quota anew, which only PerProcess permits.
+func isLocal(r *bucket.Request) bool {
+	return r.OnLost == PerProcess || r.OnLost == Share && !limit.IsQuota(&r.Limit)
+}
 
 // charge counts a request that was admitted elsewhere, even if the bucket lacks the tokens.
 func (l *localLimiter) charge(r *bucket.Request) {

@@ -17,8 +17,8 @@ import (
 // Without a node, several limits are charged atomically, and tokens can be returned.
 func TestLocalChecks(t *testing.T) {
 	f, _ := Start(t.Context(), Config{Listen: "no port"})
-	user := bucket.Request{Key: "user", Limit: bucket.MustParseLimit("quota 1"), Cost: 1}
-	all := bucket.Request{Key: "all", Limit: bucket.MustParseLimit("quota 3"), Cost: 1}
+	user := bucket.Request{Key: "user", Limit: bucket.MustParseLimit("1/d"), Cost: 1}
+	all := bucket.Request{Key: "all", Limit: bucket.MustParseLimit("3/d"), Cost: 1}
 	open, closed := user, user
 	open.OnLost, closed.OnLost = bucket.Allow, bucket.Deny
 	expectDeniedBy := func(index int, rs ...bucket.Request) {
@@ -53,7 +53,7 @@ func TestLocalBans(t *testing.T) {
 			l.Try(ctx, key, func() bool { return true })
 		}
 		l.Block(ctx, "blocked", time.Hour)
-		paused := []string{"quota 7 per day", "7/h", "sliding 7 per 1h"}
+		paused := []string{"window 7 per 1d", "7/h", "sliding 7 per 1h"}
 		for _, text := range paused {
 			before.Limiter(text).Take(ctx, text, 2)
 			before.Limiter(text).Block(ctx, text, 5*time.Second)
@@ -133,5 +133,32 @@ func TestProgramName(t *testing.T) {
 		if got := programName(test[0], test[1]); got != test[2] {
 			t.Errorf("programName(%q, %q) = %q, expected %q", test[0], test[1], got, test[2])
 		}
+	}
+}
+
+// An instance that has not joined cannot know what a quota has spent.
+func TestQuotaBeforeJoining(t *testing.T) {
+	f, _ := Start(t.Context(), Config{Listen: "no port"})
+	for mode, want := range map[Outage]bool{Share: false, FailClosed: false, PerProcess: true, FailOpen: true} {
+		r := bucket.Request{Key: "user", Limit: bucket.MustParseLimit("quota 5 per month"), Cost: 1, OnLost: mode}
+		if d, err := f.Check(t.Context(), r); err != nil || d.Allowed != want || d.Undecided == want {
+			t.Errorf("outage mode %d: %+v, %v; expected it to be allowed (%t), or else undecided", mode, d, err, want)
+		}
+	}
+}
+
+func TestRuleChoosesDurability(t *testing.T) {
+	for _, c := range []struct {
+		rule Rule
+		want bucket.Durability
+	}{{Rule{}, 0}, {Rule{Sync: true}, bucket.Sync}, {Rule{Async: true}, bucket.Async}} {
+		c.rule.Name, c.rule.Limit = "credits", "quota 5"
+		p, err := c.rule.parse()
+		if got := p.request("ann", p.limit, 1).Durability; err != nil || got != c.want {
+			t.Errorf("%+v has durability %d, %v; expected %d", c.rule, got, err, c.want)
+		}
+	}
+	if _, err := (Rule{Name: "credits", Limit: "quota 5", Sync: true, Async: true}).parse(); err == nil {
+		t.Error("a rule may be both Sync and Async")
 	}
 }

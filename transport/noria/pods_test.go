@@ -120,7 +120,7 @@ func (p *pods) expectProblem(f *noria.Fleet, text string) {
 func (p *pods) spend(f *noria.Fleet, prefix string, n, expected int) {
 	p.Helper()
 	for i := range 100 {
-		if got := countAllowed(p.T, f.Limiter("quota 5"), fmt.Sprint(prefix, i), n); got != expected {
+		if got := countAllowed(p.T, f.Limiter("5/1000h"), fmt.Sprint(prefix, i), n); got != expected {
 			p.Fatalf("%s%d: %d of %d admitted, expected %d\n%s", prefix, i, got, n, expected, &p.warnings)
 		}
 	}

@@ -64,8 +64,9 @@ type Rule struct {
 	OnOutage Outage
 
 	// Sync makes each request wait until its charge is replicated, so that a crash forgets nothing.
-	// By default, a crash forgets about the last 20 ms.
-	Sync bool
+	// That is the default for a quota or a limit with a ban. Async saves that round trip, and a crash
+	// forgets about the last 20 ms. That is the default for other limits. Set at most one.
+	Sync, Async bool
 
 	// DryRun makes the rule count requests without rejecting any; see Fleet.OnDryRun.
 	DryRun bool
@@ -82,8 +83,9 @@ const (
 	PerProcess Outage = degraded.PerProcess
 
 	// Share gives each instance a share of the refill, so the limit holds. A share starts empty, so
-	// even a first-time caller gets 429 until it has refilled. Under sliding windows and bans,
-	// Share acts as FailClosed. Until the node has joined, it acts as PerProcess.
+	// even a first-time caller gets 429 until it has refilled. Under sliding windows, bans and the
+	// current period of a quota, Share acts as FailClosed. Until the node has joined, it acts as
+	// PerProcess, except under a quota.
 	Share = bucket.Share
 
 	FailOpen   = bucket.Allow // admit every request
@@ -105,6 +107,8 @@ func (r Rule) parse() (p parsedRule, err error) {
 		return p, errors.New("only one of Tier and Tiers is set; set both or neither")
 	case r.Tier != nil && r.LimitOf != nil:
 		return p, errors.New("both Tiers and LimitOf are set; use only one")
+	case r.Sync && r.Async:
+		return p, errors.New("both Sync and Async are set; use only one")
 	case r.OnOutage > PerProcess:
 		return p, fmt.Errorf("OnOutage is %d; expected PerProcess, Share, FailOpen or FailClosed", r.OnOutage)
 	}
@@ -148,6 +152,8 @@ func (p *parsedRule) request(key string, limit bucket.Limit, cost int64) bucket.
 	r := bucket.Request{Key: Key(p.Name, key), Limit: limit, Cost: cost, OnLost: p.OnOutage}
 	if p.Sync {
 		r.Durability = bucket.Sync
+	} else if p.Async {
+		r.Durability = bucket.Async
 	}
 	if p.DryRun {
 		r.OnLost = bucket.Allow // it rejects nothing, so it need not wait for a holder

@@ -272,11 +272,19 @@ func TestReplacedMiddlewareKeepsSpend(t *testing.T) {
 
 func TestSyncRuleSurvivesCrash(t *testing.T) {
 	testtier.Slow(t)
+	for _, rule := range []noria.Rule{
+		{Name: "quota", Limit: "quota 1", Key: headerUser},
+		{Name: "rate", Limit: "1/d", Key: headerUser, Sync: true, OnOutage: noria.FailClosed},
+	} {
+		t.Run(rule.Name, func(t *testing.T) { testRuleSurvivesCrash(t, rule) })
+	}
+}
+
+func testRuleSurvivesCrash(t *testing.T, rule noria.Rule) {
 	withPods(t, func(p *pods) {
 		hosts := p.add(3)
 		fleets := p.startAll(hosts, time.Second)
 		p.awaitHealthy(fleets...)
-		rule := noria.Rule{Name: "credits", Limit: "quota 1", Key: headerUser, Sync: true, OnOutage: noria.FailClosed}
 		crashing, staying := p.limits(fleets[2], rule), p.limits(fleets[0], rule)
 		for i := range 60 {
 			p.expectStatuses(crashing, fmt.Sprint(i), 200)

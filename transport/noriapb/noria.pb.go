@@ -99,7 +99,7 @@ func (Window) EnumDescriptor() ([]byte, []int) {
 type Durability int32
 
 const (
-	Durability_DURABILITY_UNSPECIFIED Durability = 0 // ASYNC
+	Durability_DURABILITY_UNSPECIFIED Durability = 0 // SYNC for a quota or a limit with a ban, and otherwise ASYNC
 	Durability_DURABILITY_ASYNC       Durability = 1 // the tokens taken since the last replica, some 20 ms
 	Durability_DURABILITY_SYNC        Durability = 2 // nothing: an answer waits until the change is replicated
 	Durability_DURABILITY_NONE        Durability = 3 // everything: no replica is kept
@@ -205,7 +205,7 @@ func (OnLost) EnumDescriptor() ([]byte, []int) {
 type ColdStart int32
 
 const (
-	ColdStart_COLD_START_UNSPECIFIED ColdStart = 0 // FULL
+	ColdStart_COLD_START_UNSPECIFIED ColdStart = 0 // FULL, but a quota or a limit with a ban is undecided while a copy can still return
 	ColdStart_COLD_START_FULL        ColdStart = 1 // no request is denied wrongly
 	ColdStart_COLD_START_EMPTY       ColdStart = 2 // no token is granted twice
 )
@@ -867,15 +867,18 @@ type CheckResponse struct {
 	Source Source `protobuf:"varint,6,opt,name=source,proto3,enum=noria.v1.Source" json:"source,omitempty"`
 	// The ID of the node that decided.
 	Node string `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
-	// Whether the request is refused only because its time ran out while the holder might still have answered. The caller
-	// may be within its limit. The source is then SOURCE_DEGRADED, and retry_after_ns is a few seconds at most.
+	// Whether the request is rejected only because the bucket's level is not known: the holder did not respond in time, or the
+	// copies of a quota or ban are unreachable. The caller may be within its limit. The source is then SOURCE_DEGRADED, and
+	// retry_after_ns is a minute at most.
 	Undecided bool `protobuf:"varint,8,opt,name=undecided,proto3" json:"undecided,omitempty"`
 	// Whether the request is denied, and its turn would come after its max_delay_ns.
 	TooLate bool `protobuf:"varint,9,opt,name=too_late,json=tooLate,proto3" json:"too_late,omitempty"`
 	// Whether a ban or block denies the request, even at a cost of 0.
 	Banned bool `protobuf:"varint,10,opt,name=banned,proto3" json:"banned,omitempty"`
 	// For a denied reservation: how many of the missing tokens other reservations may return, long before retry_after_ns.
-	Reserved      int64 `protobuf:"varint,11,opt,name=reserved,proto3" json:"reserved,omitempty"`
+	Reserved int64 `protobuf:"varint,11,opt,name=reserved,proto3" json:"reserved,omitempty"`
+	// If the spend of a quota or ban is unknown: the missing nodes, and what an operator can do. Only one of several checks has it.
+	Reason        string `protobuf:"bytes,12,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -985,6 +988,13 @@ func (x *CheckResponse) GetReserved() int64 {
 		return x.Reserved
 	}
 	return 0
+}
+
+func (x *CheckResponse) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
 }
 
 // CheckAllRequest requests tokens from several buckets, all or nothing.
@@ -2383,7 +2393,7 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\x05burst\x18\x03 \x01(\x03R\x05burst\x12\x14\n" +
 	"\x05queue\x18\x04 \x01(\x03R\x05queue\x12(\n" +
 	"\x06window\x18\x05 \x01(\x0e2\x10.noria.v1.WindowR\x06window\x12\x12\n" +
-	"\x04zone\x18\x06 \x01(\tR\x04zone\"\xd9\x02\n" +
+	"\x04zone\x18\x06 \x01(\tR\x04zone\"\xf1\x02\n" +
 	"\rCheckResponse\x12\x18\n" +
 	"\aallowed\x18\x01 \x01(\bR\aallowed\x12\x1c\n" +
 	"\tremaining\x18\x02 \x01(\x03R\tremaining\x12$\n" +
@@ -2396,7 +2406,8 @@ const file_noriapb_noria_proto_rawDesc = "" +
 	"\btoo_late\x18\t \x01(\bR\atooLate\x12\x16\n" +
 	"\x06banned\x18\n" +
 	" \x01(\bR\x06banned\x12\x1a\n" +
-	"\breserved\x18\v \x01(\x03R\breserved\"A\n" +
+	"\breserved\x18\v \x01(\x03R\breserved\x12\x16\n" +
+	"\x06reason\x18\f \x01(\tR\x06reason\"A\n" +
 	"\x0fCheckAllRequest\x12.\n" +
 	"\x06checks\x18\x01 \x03(\v2\x16.noria.v1.CheckRequestR\x06checks\"\xd9\x01\n" +
 	"\x10CheckAllResponse\x12\x18\n" +

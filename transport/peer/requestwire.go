@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -73,8 +74,9 @@ func appendCheck(b []byte, c *protocol.Check) []byte {
 	b = appendUint(b, 5, uint64(c.Request.Cost))
 	b = appendText(b, 6, c.Request.ID)
 	b = appendUint(b, 7, uint64(c.Request.OnLost))
-	b = appendUint(b, 8, uint64(c.Request.Durability))
-	b = appendUint(b, 9, uint64(c.Request.ColdStart))
+	durability, coldStart := limit.WireNumbers(c.Request.Durability, c.Request.ColdStart)
+	b = appendUint(b, 8, uint64(durability))
+	b = appendUint(b, 9, uint64(coldStart))
 	b = appendUint(b, 10, uint64(c.Request.Reserve))
 	b = appendBool(b, 11, c.Request.Served)
 	b = appendBool(b, 12, c.Request.HasMaxDelay)
@@ -83,6 +85,7 @@ func appendCheck(b []byte, c *protocol.Check) []byte {
 	b = appendUint(b, 15, uint64(c.BlockFor))
 	b = appendWide(b, 16, uint64(c.Renew))
 	b = appendWide(b, 17, protowire.EncodeBool(c.AllPartitions))
+	b = appendWide(b, 18, protowire.EncodeBool(c.Request.AwaitsCopies))
 	return end(b, at)
 }
 
@@ -244,6 +247,8 @@ func decodeCheck(b []byte, k *protocol.Check) error {
 			k.Renew = time.Duration(c.varint())
 		case 17<<3 | asVarint:
 			k.AllPartitions = c.varint() != 0
+		case 18<<3 | asVarint:
+			r.AwaitsCopies = c.varint() != 0
 		default:
 			c.skip(tag)
 		}

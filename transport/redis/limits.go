@@ -195,8 +195,7 @@ func (q *call) reserve(id []byte, rest [][]byte, ttl time.Duration) error {
 	return nil
 }
 
-// replyCheck appends the HTTP API's fields, omitting "undecided" (the holder timed out) and
-// "banned" if false.
+// replyCheck appends the HTTP API's fields, omitting "undecided" and "banned" if false.
 func replyCheck(w *writer, q *call) {
 	d := &q.op.Decision
 	fields := 7

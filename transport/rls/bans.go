@@ -60,7 +60,8 @@ func (q *evaluation) findFull(ctx context.Context, l *capability.Limiter, needsC
 
 // probeFull reports whether a check of the item alone gets bucket.ErrFull. It refunds what it takes.
 func (it *item) probeFull(ctx context.Context, l *capability.Limiter) bool {
-	r := bucket.Request{Key: it.key, Limit: it.bucket, Cost: it.cost, OnLost: bucket.Deny}
+	r := it.request(it.cost)
+	r.OnLost = bucket.Deny
 	d, err := l.Check(ctx, r)
 	if err == nil && d.Allowed && r.Cost > 0 {
 		_, _ = l.GiveBack(context.WithoutCancel(ctx), r) // returning its error would admit the request
@@ -78,7 +79,8 @@ func (q *evaluation) confirmDenials(ctx context.Context, l *capability.Limiter) 
 		if !it.inferred || !needsHolder || it.decision.Degraded || q.served {
 			continue
 		}
-		r := bucket.Request{Key: it.key, Limit: it.bucket, Cost: it.need(), OnLost: bucket.Deny}
+		r := it.request(it.need())
+		r.OnLost = bucket.Deny
 		switch d, err := l.Check(ctx, r); {
 		case errors.Is(err, bucket.ErrFull): // the inferred denial stands, without a ban
 		case err != nil:

@@ -103,12 +103,18 @@ func (q *evaluation) take(ctx context.Context, l *capability.Limiter, indexes []
 	return nil
 }
 
+// request returns a request that is no more durable than envoyproxy/ratelimit's own, even under a
+// quota or a ban.
+func (it *item) request(cost int64) bucket.Request {
+	return bucket.Request{Key: it.key, Limit: it.bucket, Cost: cost, Durability: bucket.Async, ColdStart: bucket.Full}
+}
+
 // check makes one atomic limiter call for the items.
 func (q *evaluation) check(ctx context.Context, l *capability.Limiter, indexes []int) (bucket.Decisions, error) {
 	rs := make([]bucket.Request, len(indexes))
 	for i, at := range indexes {
 		it := &q.items[at]
-		rs[i] = bucket.Request{Key: it.key, Limit: it.bucket, Cost: it.cost}
+		rs[i] = it.request(it.cost)
 		if q.late && it.cost > 0 {
 			it.id = bucket.NewCostID()
 			rs[i].ID = it.id
@@ -131,7 +137,7 @@ func (q *evaluation) awaitHolders(ctx context.Context, l *capability.Limiter, in
 			continue
 		}
 		if !last.Undecided { // otherwise the time has run out
-			if last, err = l.CheckLeft(ctx, bucket.Request{Key: it.key, Limit: it.bucket}); err != nil {
+			if last, err = l.CheckLeft(ctx, it.request(0)); err != nil {
 				return err
 			}
 		}
@@ -161,7 +167,7 @@ func (q *evaluation) refund(ctx context.Context, l *capability.Limiter) (err err
 		if it.kind < shadow || !it.isRefund || it.bucket == (bucket.Limit{}) {
 			continue
 		}
-		r := bucket.Request{Key: it.key, Limit: it.bucket}
+		r := it.request(0)
 		if refunds && it.hits > 0 {
 			r.Cost = int64(min(it.hits, uint64(max(it.bucket.Burst, bucket.MaxCost))))
 			r.Served = it.bucket.Window == bucket.Sliding // the hits may be old, and refunding newer ones would free room early

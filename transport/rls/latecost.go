@@ -109,7 +109,8 @@ func (q *evaluation) chargeLate(ctx context.Context, c Charger) error {
 		if it.kind < shadow || it.isRefund || it.charged || it.hits == 0 || it.bucket == (bucket.Limit{}) {
 			continue
 		}
-		r := bucket.Request{Key: it.key, Limit: it.bucket, Cost: int64(min(it.hits, bucket.MaxQuota)), Served: q.served}
+		r := it.request(int64(min(it.hits, bucket.MaxQuota)))
+		r.Served = q.served
 		if it.decision.Degraded || !it.hasLevel { // the holder may have charged it but responded too late
 			r.ID = it.id
 		}

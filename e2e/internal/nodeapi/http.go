@@ -115,7 +115,8 @@ func (h HTTP) post(ctx context.Context, request any) (Answer, error) {
 		return Answer{}, fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}
 	a := Answer{Status: res.StatusCode, Header: res.Header}
-	if res.StatusCode == http.StatusOK || res.StatusCode == http.StatusTooManyRequests {
+	isUndecided := res.StatusCode == http.StatusServiceUnavailable && res.Header.Get("Content-Type") == "application/json"
+	if res.StatusCode == http.StatusOK || res.StatusCode == http.StatusTooManyRequests || isUndecided {
 		if err = json.Unmarshal(body, &a); err == nil {
 			a.Delay = time.Duration(a.DelayMS) * time.Millisecond
 			return a, nil

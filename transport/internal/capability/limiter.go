@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"sync/atomic"
 
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/schedule"
 	"github.com/noriahq/noria/transport/internal/unchecked"
@@ -126,6 +128,15 @@ func find[T any](l *Limiter, op Op, missing T, candidates ...any) T {
 		}
 	}
 	return missing
+}
+
+// Reason returns cluster.Node.ExplainUnknown if d rejects a request for want of a quota's or ban's
+// state, and otherwise "". l may be nil.
+func (l *Limiter) Reason(under *bucket.Limit, d *bucket.Decision) string {
+	if d.Allowed || !d.Degraded || d.Shed || l == nil || l.Node == nil || !limit.IsHard(under) {
+		return ""
+	}
+	return l.Node.ExplainUnknown()
 }
 
 // Has reports whether the limiter has all of ops. Use it only if their absence loses nothing, or

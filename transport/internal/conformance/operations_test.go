@@ -242,6 +242,9 @@ func parsePolicy(text string) *policy.Policy {
 // left returns the remaining tokens of a bucket.
 func left(t *testing.T, limiter any, key, limit string) int64 {
 	rs := []bucket.Request{{Key: key, Limit: bucket.MustParseLimit(limit)}}
+	if _, isFleet := limiter.(*noria.Fleet); isFleet { // without a node, only this mode reads a quota
+		rs[0].OnLost = noria.PerProcess
+	}
 	return must(limiter.(middleware.Checker).CheckAll(t.Context(), rs))[0].Remaining
 }
 

@@ -63,7 +63,7 @@ func frontends() map[string]frontend {
 	return map[string]frontend{
 		"Go client":               {openClient(client.Config{}), "allowed 9", "undecided, soon", "degraded, soon"},
 		"Go client that degrades": {openClient(client.Config{Degrade: true}), "allowed 9", "undecided, soon", "degraded, soon"},
-		"HTTP":                    {openAPI, "200 left=9", "429 undecided soon", "429 soon"},
+		"HTTP":                    {openAPI, "200 left=9", "503 undecided soon", "429 soon"},
 		"gateway":                 {openGateway, "204 left=9", "503 undecided soon", "429 soon"},
 		"middleware":              {openMiddleware, "200 left=9", "503 undecided soon", "429 soon"},
 		"sub-request":             {openAuth, "200 left=9", "503 undecided soon", "429 soon"},

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/transport/internal/degraded"
 	"github.com/noriahq/noria/transport/internal/problem"
 )
@@ -36,7 +37,7 @@ func Deny(limits []Applied, rule func(i int) (onLost bucket.OnLost, cost int64))
 		d.Lost = true
 		d.Detail = fmt.Sprintf("%s %q could not be checked: the node that owns it did not respond in time. The request may be within the limit",
 			kind, name)
-	case a.Decision.Degraded && !hasLocalBucket(onLost, &a.Limit) && !a.Decision.Banned && cost <= a.Limit.Burst:
+	case IsUnknown(&a.Decision, &a.Limit, onLost, cost):
 		d.Lost = true
 		d.Detail = fmt.Sprintf("%s %q could not be checked: the node that owns it is unreachable", kind, name)
 	case a.Limit.Window == bucket.DenyAll:
@@ -70,9 +71,14 @@ func Deny(limits []Applied, rule func(i int) (onLost bucket.OnLost, cost int64))
 	return d
 }
 
-// hasLocalBucket reports whether a node can decide under l without the holder.
-func hasLocalBucket(onLost bucket.OnLost, l *bucket.Limit) bool {
-	return onLost == degraded.PerProcess || onLost != bucket.Deny && !l.KeepsHistory()
+// IsUnknown reports whether d rejects a request that no bucket has decided, so that it may be
+// within l. HTTP reports that as 503.
+func IsUnknown(d *bucket.Decision, l *bucket.Limit, onLost bucket.OnLost, cost int64) bool {
+	if d.Allowed || !d.Degraded {
+		return false
+	}
+	hasLocalBucket := onLost == degraded.PerProcess || onLost != bucket.Deny && !l.KeepsHistory() && !limit.IsQuota(l)
+	return d.Undecided || !hasLocalBucket && !d.Banned && cost <= l.Burst
 }
 
 // Milliseconds returns d in milliseconds, rounded up, or -1 for bucket.Never.

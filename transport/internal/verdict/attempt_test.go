@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/httpstatus"
 )
 
@@ -23,6 +24,7 @@ func TestParallelAttemptsActLikeSequentialOnes(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 0))
 			left := 1 + rng.IntN(3)
 			l := failureLimit(fmt.Sprint("seed", seed), left)
+			l.Request.Durability = bucket.Async // a sync denial takes a moment, so simultaneous requests have no order
 			var requests []*request
 			for range 8 {
 				requests = append(requests, f.request(l).start())

@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/noriahq/noria/bucket"
 )
 
 // A routeQueue is a BoundedQueue with a fixed number of places.
@@ -54,6 +56,7 @@ func checkQueueBounds(f *fixture, mode string, seed uint64) {
 	timeFor := func(waiters int) time.Duration { return time.Duration(waiters)*interval + interval/2 }
 	queued := newLimit(fmt.Sprint("queued", seed), fmt.Sprint("4/s burst 1 queue ", bounds[0]), 1)
 	quota, trial := newLimit(fmt.Sprint("quota", seed), "quota 100", 1), shadow(newLimit(fmt.Sprint("trial", seed), "quota 100", 1))
+	quota.Request.Durability = bucket.Async // a sync denial takes a moment, so simultaneous requests have no order
 	queue := newRouteQueue(bounds[1], timeFor(bounds[2]))
 	f.maxHold = timeFor(bounds[3])
 

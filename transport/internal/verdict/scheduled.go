@@ -187,6 +187,7 @@ func (t *Ticket) uncharged(match func(*Limit) bool) (limits []Limit, at []int) {
 // charge charges all of limits or none, and stores the results at the given indexes of the verdict.
 func (t *Ticket) charge(ctx context.Context, limits []Limit, at []int) (allowed bool, err error) {
 	v := t.verdict
+	v.checker = t.checker
 	ds, err := chargeAll(ctx, t.checker, limits, 0)
 	if err != nil {
 		return false, err

@@ -108,8 +108,9 @@ type Verdict struct {
 	Delay    time.Duration      // time until the request's turn
 	Queued   time.Duration      // time for which it has waited
 
-	maxDelay time.Duration // the longest delay that the last check accepted
-	hasPlace bool          // the request has entered Queue
+	checker  *capability.Limiter // of the last check
+	maxDelay time.Duration       // the longest delay that the last check accepted
+	hasPlace bool                // the request has entered Queue
 }
 
 // Reset empties v but keeps its memory.
@@ -151,7 +152,7 @@ func (v *Verdict) check(ctx context.Context, c *capability.Limiter, maxDelay tim
 
 // checkEnforced is check without the shadow limits.
 func (v *Verdict) checkEnforced(ctx context.Context, c *capability.Limiter, maxDelay time.Duration) (allowed bool, err error) {
-	v.maxDelay = maxDelay
+	v.checker, v.maxDelay = c, maxDelay
 	enforced := v.sortShadows()
 	v.Applied = slices.Grow(v.Applied[:0], len(enforced))
 	ds, err := chargeAll(ctx, c, enforced, maxDelay)
@@ -268,6 +269,9 @@ func (v *Verdict) Refusal() (rejection *problem.Problem, by int) {
 			v.Applied = v.Applied[:0] // a retry with the same credentials does not help
 			return v.Unknown, -1
 		}
+		if reason := v.Reason(d.Main); reason != "" {
+			d.Detail = fmt.Sprintf("Limit %q could not be checked: %s%s", v.Limits[d.Main].Name, reason, problem.RetryHint(d.After))
+		}
 		rejection = problem.Undecided(d.Detail)
 	}
 	a := &v.Applied[d.Main]
@@ -283,6 +287,11 @@ func (v *Verdict) Refusal() (rejection *problem.Problem, by int) {
 	}
 	rejection.After, rejection.RetryAfterMS = d.After, new(describe.Milliseconds(d.After))
 	return rejection, d.Main
+}
+
+// Reason returns what an operator must do before limit i can be checked again, or "".
+func (v *Verdict) Reason(i int) string {
+	return v.checker.Reason(&v.Applied[i].Limit, &v.Applied[i].Decision)
 }
 
 // WriteHeaders sets the rate limit headers.

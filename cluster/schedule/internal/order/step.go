@@ -19,6 +19,10 @@ const (
 	undecidedRetry = 25 * time.Millisecond
 )
 
+// maxFailoverRetry is the longest RetryAfter of an undecided peek that is worth waiting for. A longer
+// one means unknown spend, which lasts until an operator acts.
+const maxFailoverRetry = 2 * time.Second
+
 // A peek is the latest request for the levels of the buckets.
 type peek struct {
 	number  uint64
@@ -38,7 +42,7 @@ func (s *Scheduler) Levels(now bucket.Instant, decisions []bucket.Decision) {
 	s.peek.pending, s.peek.ready = false, true
 	for i := range min(len(decisions), len(s.peek.limits)) {
 		s.peek.limits[i].reading.set(&decisions[i])
-		if decisions[i].Undecided { // a failover is worth waiting for
+		if d := &decisions[i]; d.Undecided && d.RetryAfter <= maxFailoverRetry {
 			s.retryAt, s.peek.due, s.peek.ready = after(now, undecidedRetry), now, false
 		}
 	}

@@ -203,7 +203,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Spend is unknown for {{ $value | humanizePercentage }} of keys"
-          description: "A holder (owner) and its heir (backup) are both missing. Quotas with cold_start full count only new spend, and those with empty reject all requests."
+          description: "A holder (owner) and its heir (backup) are both missing. Quotas and bans on these keys reject all requests as undecided, or with cold_start full count only new spend."
           runbook: "Start either node with its --state directory. If both disks are lost, run: noria state begin-anew"
       - alert: NoriaJournalFailing
         expr: noria_state_journal_failing > 0

@@ -49,12 +49,13 @@ Repeat --all, with or without KEY and LIMIT, to charge several buckets, all or n
 	own.Add("id", "id", "idempotency `ID`: a repeated request is charged once", cli.Of(&c.id, "id", "", cli.Text))
 	own.Add("all", "all", "additional `KEY=LIMIT` to charge, all or nothing; may be repeated", &repeatedFlag{to: &c.all})
 	own.Add("durability", "durability",
-		"replication mode, which determines what is lost if the holder (the key's owner) crashes: none, async or sync",
-		cli.Of(&c.durability, "word", "async", cli.Choice("none", "async", "sync")))
+		"what is lost if the holder (the key's owner) crashes: none, async or sync (default: sync for quotas and bans, else async)",
+		cli.Of(&c.durability, "word", "", cli.Choice("none", "async", "sync")))
 	own.Add("on-lost", "on_lost", "behavior while the holder is unavailable: share, deny (fail closed) or allow (fail open)",
 		cli.Of(&c.onLost, "word", "share", cli.Choice("share", "deny", "allow")))
-	own.Add("cold-start", "cold_start", "initial bucket level after state loss: full or empty",
-		cli.Of(&c.coldStart, "word", "full", cli.Choice("full", "empty")))
+	own.Add("cold-start", "cold_start",
+		"initial bucket level after state loss: full or empty (default: full, but quotas and bans first wait for a copy)",
+		cli.Of(&c.coldStart, "word", "", cli.Choice("full", "empty")))
 	c.client.addNode(c.client.addCommon(cmd))
 	return cmd
 }

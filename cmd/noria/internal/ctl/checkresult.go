@@ -23,6 +23,7 @@ type CheckResult struct {
 	Source       string `json:"source"`
 	DeniedBy     string `json:"denied_by"`
 	Undecided    bool   `json:"undecided,omitempty"`
+	Reason       string `json:"reason,omitempty"`
 	Banned       bool   `json:"banned,omitempty"`
 	DelayMS      int64  `json:"delay_ms,omitempty"`
 
@@ -56,7 +57,7 @@ func singleResult(q *noriapb.CheckRequest, c *noriapb.CheckResponse) CheckResult
 	a := CheckResult{
 		Allowed: c.GetAllowed(), Limit: q.GetLimit(), Remaining: c.GetRemaining(), Node: c.GetNode(), Source: sourceOf(c),
 		Banned: c.GetBanned(), ResetAfterMS: millis(nanos(c.GetResetAfterNs())),
-		DelayMS: millis(nanos(c.GetDelayNs())), Undecided: c.GetUndecided(),
+		DelayMS: millis(nanos(c.GetDelayNs())), Undecided: c.GetUndecided(), Reason: c.GetReason(),
 	}
 	if !a.Allowed {
 		a.DeniedBy, a.RetryAfterMS = q.GetKey(), millis(nanos(c.GetRetryAfterNs()))
@@ -79,7 +80,9 @@ func millis(d time.Duration) int64 {
 func checkText(c cli.Colorizer, checks []*noriapb.CheckRequest, a *noriapb.CheckAllResponse) func(io.Writer) {
 	return func(w io.Writer) {
 		verdict := c.Green("allowed")
-		switch {
+		switch reason := checkJSON(checks, a).Reason; {
+		case reason != "":
+			verdict = c.Red("undecided") + ": " + cli.Printable(reason)
 		case a.GetUndecided():
 			verdict = c.Red("undecided") + ": the holder"
 			if len(checks) > 1 {

@@ -99,7 +99,7 @@ func (mc *modelCall) explainBudget(ctx context.Context, f *problem.Problem, by i
 	d, cost := &a.Decision, money.Format(l.Request.Cost)
 	f.Limit = money.FormatLimit(a.Limit)
 	switch {
-	case a.Limit.Window == bucket.DenyAll, d.Shed:
+	case a.Limit.Window == bucket.DenyAll, d.Shed, mc.shared.Verdict().Reason(by) != "":
 		return
 	case d.Undecided: // the check timed out
 		f.Detail = fmt.Sprintf("Budget %q could not be checked: the node that owns it is unresponsive, is missing state, "+

@@ -37,7 +37,8 @@ func (o *Once) Claim(ctx context.Context, id string, until time.Time) (isOurs, i
 	o.mu.Lock()
 	_, isTaken := o.taken[id]
 	r := bucket.Request{
-		Key: keyparts.ThresholdPrefix + id, Limit: limit, Cost: 1, ID: o.requestID, OnLost: bucket.Deny, Durability: bucket.Sync,
+		Key: keyparts.ThresholdPrefix + id, Limit: limit, Cost: 1, ID: o.requestID,
+		OnLost: bucket.Deny, Durability: bucket.Sync, ColdStart: bucket.Full,
 	}
 	o.mu.Unlock()
 	if isTaken {

@@ -28,7 +28,7 @@ func newLimits(fleet *noria.Fleet, db *database) (routeLimits, error) {
 	}
 	export := []noria.Rule{
 		{Name: "exports", Limit: "concurrency 1", Key: customerOf, OnOutage: noria.PerProcess},
-		{Name: "rows", Limit: "quota 1000 per month", Key: customerOf, Cost: rowsOf, Sync: true, OnOutage: noria.FailClosed},
+		{Name: "rows", Limit: "quota 1000 per month", Key: customerOf, Cost: rowsOf, OnOutage: noria.FailClosed},
 	}
 	var errs []error
 	with := func(own []noria.Rule) *noria.Middleware {
