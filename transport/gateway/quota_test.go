@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	quotaPrices   = "m: {input: 1, output: 1}\nshort: {input: 1, output: 1, max_output: 4000}\nlong: {input: 1, output: 1, max_output: 128000}\n"
+	quotaPrices   = "m: {input: 1, output: 1}\ndear: {input: 10000, output: 1}\nshort: {input: 1, output: 1, max_output: 4000}\nlong: {input: 1, output: 1, max_output: 128000}\n"
 	chatPrompt    = 5 // of chatWith
 	assumedOutput = 16384
 )
@@ -234,6 +234,7 @@ func TestTokenReservations(t *testing.T) {
 		"maximum over quota": {quota, "", "", chatWith("m", `,"max_tokens":100000`), 0},
 		"embeddings":         {quota, "", "/v1/embeddings", `{"model":"m","input":"four"}`, 1},
 		"batch":              {quota, "", "/v1/messages/batches", `{"requests":[{"params":{"model":"m"}}]}`, 1024},
+		"background":         {quota, "", "/v1/responses", `{"model":"m","input":"four","background":true}`, 16385},
 		"weights":            {quota, "llm: {weights: {default: {output: 4}}}", "", chatWith("m", ""), 65541},
 		"small quota":        {"limit: quota 500", "", "", chatWith("m", ""), 500},
 		"prompt over quota":  {"limit: quota 5", "", "", chatWith("m", ""), 0},
@@ -334,6 +335,58 @@ func TestWaitingCallsReserveInFullAfterReset(t *testing.T) {
 		if admitted := strings.Count(fmt.Sprint(statuses), "200"); admitted != 3 {
 			t.Errorf("statuses %v, expected one call for the rest of the hour, and two in the next", statuses)
 		}
+	})
+}
+
+// A call that could take the rest of one quota, but waits for another, reserves in full after the first is reset.
+func TestRestIsNotKeptWhileWaiting(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		reset := time.Now().Truncate(time.Hour).Add(time.Hour)
+		time.Sleep(time.Until(reset) - 30*time.Second)
+		r := newQuotaGateways(t, "", "key: identity.id, limit: quota 40000 per hour", "key: identity.org, limit: quota 60000")[0]
+		r.callAs("ann", plannedCall{Model: "m", Output: 39_900})
+		time.Sleep(time.Until(reset) - 2*time.Second)
+		var bob sync.WaitGroup
+		defer bob.Wait()
+		bob.Go(func() { r.callAs("bob", plannedCall{Model: "m", Output: 1, Takes: 3 * time.Second}) })
+		time.Sleep(time.Second)
+		res, _ := r.do("POST", "/v1/chat/completions", plannedCall{Model: "m", Output: 1}.body(), "X-User", "ann", "X-Team", "search")
+		if got := res.Header.Get("Ratelimit"); res.StatusCode != http.StatusOK || !strings.Contains(got, `"a";r=23611;`) {
+			t.Errorf("status %d, RateLimit %s; expected 40,000 tokens less a full reservation", res.StatusCode, got)
+		}
+	})
+}
+
+// A budget that resizes its own reservation neither undoes the rest, nor checks an admitted call again.
+func TestRestBesideBudget(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := newQuotaGateways(t, withBudget, "limit: quota 10000 per day")[0]
+		r.callAs("ann", plannedCall{Model: "m", Output: 100})
+		began := time.Now()
+		const document = `{"model":"dear","stream":true,"messages":[{"content":[{"type":"file","file":{"file_id":"f"}}]}]}`
+		if res, text := r.do("POST", "/v1/chat/completions", document, "X-User", "ann"); res.StatusCode != http.StatusOK || time.Since(began) > time.Second {
+			t.Errorf("status %d after %v: %s", res.StatusCode, time.Since(began), text)
+		}
+	})
+}
+
+// A node's share does not show whether other calls are running, so no call takes its rest.
+func TestShareAdmitsOnlyFullReservations(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		reset := time.Now().Truncate(time.Hour).Add(time.Hour)
+		time.Sleep(time.Until(reset) - time.Minute)
+		c := startCluster(t, "a", "b", "c")
+		r := newFixtureAt(t, c.Node("a"), `
+limits: {tokens: {unit: llm_tokens, limit: quota 120000 per hour, on_lost: share}}
+routes: {all: {kind: openai, upstreams: ["http://up"], limits: [tokens]}}
+`, hosts{"up": fixedProvider(time.Second, chatUsage(5, 16_000))})
+		c.Cut("a")
+		time.Sleep(time.Until(reset) + time.Second)
+		s := &scriptedCluster{t: t, gateways: []*fixture{r}}
+		if got := s.sendConcurrently(5, postChat, chatWith("m", "")); got[http.StatusOK] != 2 {
+			t.Errorf("statuses %v, expected two calls in a share of 40,000 tokens", got)
+		}
+		c.Heal()
 	})
 }
 
