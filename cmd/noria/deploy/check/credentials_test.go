@@ -175,3 +175,13 @@ func TestReuseValues(t *testing.T) {
 		}
 	}
 }
+
+// An older image reads off as a directory, so null must remove the reused default of state.enabled.
+func TestReusedStateCanBeUnset(t *testing.T) {
+	in := fakeCluster{namespace: "default", offline: true}
+	decodeStrict(t, "testdata/values-0.1.0.yaml", &in.defaults)
+	files, err := renderIn(t, "state: {enabled: null}", in)
+	if text := files["statefulset.yaml"]; err != nil || strings.Contains(text, "NORIA_STATE_DIR") {
+		t.Errorf("the pods still get a state setting: %v\n%s", err, text)
+	}
+}

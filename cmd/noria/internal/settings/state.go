@@ -80,7 +80,7 @@ func lossAtRestart(p *policy.Policy) string {
 	}
 	for _, l := range p.Limits {
 		if l.Unit == policy.USD {
-			return fmt.Sprintf("reset the budget of limit %s", l.Name)
+			return "reset the budget of limit " + l.Name
 		}
 		for _, tier := range append(l.Tiers(), "") {
 			if amount, _ := l.AmountFor(tier); isLongQuota(amount) {
