@@ -127,12 +127,12 @@ func TestSpendIsUnknownWithoutQuorum(t *testing.T) {
 // Only the keys of a silent holder are unknown, and only until its heir takes over.
 func TestSpendIsUnknownWhileHolderIsSilent(t *testing.T) {
 	withOutageCluster(t, func(t *testing.T, f *usageCluster) {
-		for i := range outageUsers {
-			name := fmt.Sprintf("u%d", i)
+		for i := outageUsers / 2; i < outageUsers*3/2; i++ { // half of them have spent nothing
+			name, spent := fmt.Sprintf("u%d", i), int64(1-i/outageUsers)
 			isAtC := f.cluster.Holder(fmt.Sprintf("5:calls%d:%s", len(name), name)) == "c"
 			f.cluster.Freeze("c")
-			u, err := f.Usage(t.Context(), callers.UsageQuery{Name: name, Limit: "calls"})
-			if err != nil || len(u.Limits) != 1 || u.Limits[0].SpendingUnknown != isAtC || !isAtC && u.Limits[0].Spent != 1 {
+			u, err := f.Usage(t.Context(), callers.UsageQuery{Name: name, Tier: "free", Limit: "calls"})
+			if err != nil || len(u.Limits) != 1 || u.Limits[0].SpendingUnknown != isAtC || !isAtC && u.Limits[0].Spent != spent {
 				t.Errorf("%s has %+v, %v; its holder is silent: %v", name, u.Limits, err, isAtC)
 			}
 			f.cluster.Thaw("c")
@@ -173,7 +173,8 @@ func TestSpendIsUnknownIfHolderStopsAfterScan(t *testing.T) {
 	})
 }
 
-// With a quorum, but with both copies of some partitions on stopped nodes, quotas there are unknown.
+// With a quorum, but with both copies of some partitions on stopped nodes, quotas and bans there
+// are unknown. Rates are not.
 func TestSpendIsUnknownWithoutBothCopies(t *testing.T) {
 	withOutageCluster(t, func(t *testing.T, f *usageCluster) {
 		for i := range outageUsers {
@@ -187,9 +188,12 @@ func TestSpendIsUnknownWithoutBothCopies(t *testing.T) {
 		if counts := f.countUnknown("calls", "models"); counts["calls"] == 0 || counts["calls"] == outageUsers {
 			t.Errorf("of %d users these are unknown: %v, want about a third", outageUsers, counts)
 		}
-		u, err := f.Usage(t.Context(), callers.UsageQuery{Name: "nobody", Tier: "free", Limit: "rate"})
-		if err != nil || len(u.Limits) != 1 || u.Limits[0].SpendingUnknown {
-			t.Errorf("a rate has %+v, %v; want it known", u.Limits, err)
+		for amount, isUnknown := range map[string]bool{"10/d": false, "10/d ban 1h": true, "quota 5": true} {
+			f.set(callers.Set, "models", "identity.id=idle", amount)
+			u, err := f.Usage(t.Context(), callers.UsageQuery{Name: "idle", Limit: "models"})
+			if err != nil || len(u.Limits) != 1 || u.Limits[0].SpendingUnknown != isUnknown {
+				t.Errorf("under %s the usage is %+v, %v; want unknown to be %v", amount, u.Limits, err, isUnknown)
+			}
 		}
 	})
 }
@@ -228,10 +232,11 @@ func TestUsageRetriesMissedPartitions(t *testing.T) {
 		n := &editedNode{Node: f.cluster.Node("b"), edit: func(all []cluster.Findings) []cluster.Findings {
 			if len(all[0].Matches) > 0 { // no scan is complete
 				scans++
+				all[0].Node, all[1].Node = all[1].Node, all[0].Node // their keys move after the scan
 				return slices.Delete(all, scans%len(all), scans%len(all)+1)
 			}
 			if slices.ContainsFunc(all, func(f cluster.Findings) bool { return len(f.Levels) > 0 }) {
-				if readings++; readings%2 == 1 {
+				if readings++; readings%3 == 1 {
 					return nil
 				}
 			}
@@ -246,6 +251,30 @@ func TestUsageRetriesMissedPartitions(t *testing.T) {
 		}
 		if u, err := f.OwnUsage(t.Context(), &policy.Caller{ID: "u1"}, netip.Addr{}); err != nil || len(u.Notes) > 0 {
 			t.Errorf("the notes are %q, %v; want none", u.Notes, err)
+		}
+	})
+}
+
+// A row can be unknown in a complete listing: a closed period keeps its mark after a write-off.
+func TestUnknownRowMarksTotal(t *testing.T) {
+	withUsageCluster(t, func(t *testing.T, f *usageCluster) {
+		f.send("User=kim Org=acme")
+		n := &editedNode{Node: f.cluster.Node("b"), edit: func(all []cluster.Findings) []cluster.Findings {
+			for _, found := range all {
+				for i := range found.Listed {
+					found.Listed[i].Level.Unknown = true
+				}
+			}
+			return all
+		}}
+		edited, err := callers.New(callers.Config{Node: n, Rules: f.gatewayRules})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for s, isUnknown := range map[*callers.Service]bool{f.Service: false, edited: true} {
+			if r := reportOf(t, s, callers.ReportQuery{Limit: "org"}); r.Total.Spent != 1 || r.Total.SpendingUnknown != isUnknown {
+				t.Errorf("the total is %+v, want unknown to be %v", r.Total, isUnknown)
+			}
 		}
 	})
 }
