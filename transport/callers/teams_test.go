@@ -48,6 +48,7 @@ func (c testService) useTeams(text string) {
 func (c testService) charge(key string) {
 	c.t.Helper()
 	r := bucket.Request{Key: key, Limit: bucket.MustParseLimit("quota 25 per month"), Cost: 1, Durability: bucket.Sync}
+	r.ColdStart = bucket.Full // admitted while its spend is unknown
 	if d, err := c.node.Check(c.t.Context(), r); err != nil || !d.Allowed {
 		c.t.Fatalf("%s: %+v, %v", key, d, err)
 	}

@@ -185,7 +185,7 @@ func TestSpendIsUnknownWithoutBothCopies(t *testing.T) {
 		time.Sleep(time.Second)
 		f.cluster.Add("b", "c")
 		time.Sleep(time.Minute)
-		if counts := f.countUnknown("calls", "models"); counts["calls"] == 0 || counts["calls"] == outageUsers {
+		if counts := f.countUnknown("calls", "models", "logins"); counts["calls"] == 0 || counts["calls"] == outageUsers {
 			t.Errorf("of %d users these are unknown: %v, want about a third", outageUsers, counts)
 		}
 		for amount, isUnknown := range map[string]bool{"10/d": false, "10/d ban 1h": true, "quota 5": true} {
