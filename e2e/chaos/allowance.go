@@ -155,7 +155,7 @@ func (h *History) keepsCopy(f, o Fault) bool {
 
 // lostBy returns the slack for losing a holder that decided until the given time.
 func (h *History) lostBy(f Fault, until time.Duration, l Limit, admissions []oracle.Admission) int64 {
-	switch l.Durability {
+	switch l.durability() {
 	case "sync":
 		return 0
 	case "none":

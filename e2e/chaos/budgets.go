@@ -39,7 +39,7 @@ const (
 
 // isBudget reports whether l's spend must survive a full-cluster crash and the loss of a disk.
 func (p Plan) isBudget(l Limit) bool {
-	return p.State && l.Durability == "sync" && l.parsed.Tokens == 0 && l.parsed.Window == bucket.None
+	return p.State && l.durability() == "sync" && l.parsed.Tokens == 0 && l.parsed.Window == bucket.None
 }
 
 func (h *History) isBudget(key int32) bool {
@@ -48,7 +48,7 @@ func (h *History) isBudget(key int32) bool {
 
 // mustSurvive reports whether f must leave l's buckets unchanged.
 func (p Plan) mustSurvive(l Limit, f Fault) bool {
-	return isDiskFault(f.Kind) && (p.isBudget(l) || p.State && l.Durability == "sync" && l.isSliding())
+	return isDiskFault(f.Kind) && (p.isBudget(l) || p.State && l.durability() == "sync" && l.isSliding())
 }
 
 // canReserve reports whether l and the other limits of its group are budgets.

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/e2e/oracle"
 )
 
@@ -140,6 +141,10 @@ func WriteHistory(w io.Writer, h *History) error {
 		for _, key := range q.keys {
 			c := h.callOf(&q, key)
 			c.Key, c.Limit = h.anyName(key), h.anyLimit(key).Limit
+			if l := h.anyLimit(key).written; l.HasBan() { // a history cannot say which rejections the ban explains
+				l.Ban = bucket.Ban{}
+				c.Limit, c.Exempt = l.String(), q.outcome == Denied
+			}
 			c.Began, c.Ended = h.momentAt(q.From), h.momentAt(q.To)
 			var err error
 			if line, err = c.AppendLine(line[:0]); err != nil {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/e2e/oracle"
 )
 
@@ -12,13 +13,15 @@ import (
 // lost bucket restarts without tokens. A budget is a sync quota on nodes with disks.
 
 // A rejection, even a degraded or undecided one, is false if the ideal bucket of each key had the
-// tokens plus the tolerance. Degraded rejections are exempt in three cases:
+// tokens plus the tolerance. Degraded rejections are exempt in four cases:
 //
 //   - The node had no quorum: it was frozen beyond fenceWait, or could not reach half of the
 //     holders. After a kill-all, only nodes with their disks count.
 //   - The deadline expired while a fault kept a holder or heir unresponsive: for at most
 //     Plan.Detection if a quorum can replace it, or stepDownWait if it must step down.
 //   - The request is sync, and a disk had been full for less than stepDownWait.
+//   - The limit is a quota or has a ban, has no cold_start, and both copies of its bucket may have
+//     been lost: on disks, or less than a minute ago.
 //
 // Faults may also remove tokens, which the checker charges to the ideal bucket:
 //
@@ -42,6 +45,7 @@ const (
 	noQuorum      = "no majority"
 	shortDeadline = "short deadline"
 	fullDisk      = "full disk"
+	unknownSpend  = "unknown spend"
 )
 
 func (h *History) convergedAt(f Fault) time.Duration {
@@ -75,8 +79,24 @@ func (h *History) exemptionOf(q *request) string {
 		return fullDisk
 	case h.ranOutOfTime(q):
 		return shortDeadline
+	case slices.ContainsFunc(q.keys, func(key int32) bool { return h.awaitsCopies(key, q.Span) }):
+		return unknownSpend
 	}
 	return ""
+}
+
+// awaitsCopies reports whether key's checks may be undecided during s, because a lost copy may return.
+func (h *History) awaitsCopies(key int32, s oracle.Span) bool {
+	if l := h.anyLimit(key); !l.isHard() || l.ColdStart != "" || l.Durability == "none" || l.OnLost == "allow" {
+		return false
+	}
+	for i, f := range h.Faults {
+		isAwaited := h.Plan.State || h.isDuring(f, s) || !isKill(f.Kind) && s.From <= f.Began+h.Plan.Detection+bucket.RecoveryWait
+		if f.isLoss() && !isDiskFault(f.Kind) && s.To >= f.Began && isAwaited && h.mayLoseBothCopies(i, h.plannedKey(key)) {
+			return true
+		}
+	}
+	return false
 }
 
 // lacksQuorum reports whether node may have had no quorum at some point in s.
@@ -143,7 +163,7 @@ func (h *History) ranOutOfTime(q *request) bool {
 // mayDelay reports whether f may have affected q's entry node, holders or synchronous heirs.
 func (h *History) mayDelay(f Fault, q *request) bool {
 	return f.isNetworkFault() || f.Node == h.Nodes[q.node] || slices.ContainsFunc(q.keys, func(key int32) bool {
-		return f.hits(h.plannedKey(key)) || h.anyLimit(key).Durability == "sync"
+		return f.hits(h.plannedKey(key)) || h.anyLimit(key).durability() == "sync"
 	})
 }
 
@@ -171,7 +191,7 @@ func (h *History) chargedBy(called time.Duration) time.Duration {
 
 // toleranceOf returns how much refill time a key may lack because of leases, which sync disables.
 func toleranceOf(l Limit) time.Duration {
-	return either(l.Durability == "sync", 0, oracle.Tolerance(l.parsed))
+	return either(l.durability() == "sync", 0, oracle.Tolerance(l.parsed))
 }
 
 // faultCharges returns the tokens that faults may have taken from a key's bucket.

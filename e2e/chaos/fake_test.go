@@ -3,7 +3,9 @@ package chaos
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -19,6 +21,7 @@ import (
 
 type bugs struct {
 	forgetOnMove     bool // joins and leaves reset the buckets that move
+	liftBans         bool // a kill lifts all bans
 	forgetOnKill     bool // a kill resets all buckets of the node, whatever their durability
 	twoHolders       bool // every other node always decides by itself
 	permanentSplit   bool // a network partition never heals
@@ -129,6 +132,8 @@ func (f *fakeCluster) Kill(_ context.Context, node string) error {
 	switch {
 	case f.bugs.emptyOnKill:
 		f.empty(node)
+	case f.bugs.liftBans:
+		maps.DeleteFunc(f.buckets, func(key string, _ *bucket.Bucket) bool { return strings.HasPrefix(key, banPrefix) })
 	case f.bugs.forgetOnKill:
 		f.forget(node)
 	case f.bugs.leaveKill && time.Since(f.left) < time.Second, f.bugs.doubleCrash && time.Since(f.killed) < time.Second:
@@ -331,6 +336,9 @@ func planOf(c Check) *bucket.Plan {
 	return p
 }
 
+// banPrefix marks the bucket that stands for a key's ban, so that it is lost with the key.
+const banPrefix = "ban/"
+
 // decide decides on a request without an ID. Most bugs affect only requests for one limit.
 func (f *fakeCluster) decide(node string, checks []Check) (Answer, error) {
 	c := checks[0]
@@ -379,7 +387,13 @@ func (f *fakeCluster) decide(node string, checks []Check) (Answer, error) {
 		b.Take(f.now(), plan, b.Take(f.now(), plan, 0).Remaining)
 		delete(f.emptied, key)
 	}
+	if f.buckets[banPrefix+key] != nil {
+		return Answer{Source: "holder", Node: holder(c.Key)}, nil
+	}
 	d := b.Take(bucket.Instant(time.Since(f.base)), plan, c.Cost)
+	if !d.Allowed && l.HasBan() {
+		f.buckets[banPrefix+key] = &bucket.Bucket{}
+	}
 	return Answer{Allowed: d.Allowed, Source: "holder", Node: holder(c.Key)}, nil
 }
 

@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -72,7 +73,7 @@ type Plan struct {
 // A Limit is the limit of some keys.
 type Limit struct {
 	// Limit is a steady rate, a sliding window, or a quota that never refills or lasts at least a
-	// day. It must not have a ban.
+	// day. It may have a ban of at least a day, without any of the fields from Group on.
 	Limit string `yaml:"limit" json:"limit"`
 
 	// Weight is the relative share of keys with this limit, 1 to 1,000.
@@ -94,15 +95,22 @@ type Limit struct {
 	// budgets.
 	Reserve bool `yaml:"reserve,omitempty" json:"reserve,omitempty"`
 
-	// Durability, OnLost and ColdStart default to async, share and full. OnLost says how to respond
+	// Durability, OnLost and ColdStart have the defaults of a policy. OnLost says how to respond
 	// without the holder, and ColdStart how a bucket restarts after a failover loses it.
 	Durability string `yaml:"durability,omitempty" json:"durability,omitempty"`
 	OnLost     string `yaml:"on_lost,omitempty" json:"on_lost,omitempty"`
 	ColdStart  string `yaml:"cold_start,omitempty" json:"cold_start,omitempty"`
 
 	written bucket.Limit // set by withDefaults
-	parsed  bucket.Limit // the same without its calendar window: see windows.go
+	parsed  bucket.Limit // the same without its calendar window and ban: see windows.go and bans.go
 }
+
+// isHard reports whether l is a quota or has a ban. The checker applies their defaults itself.
+func (l Limit) isHard() bool {
+	return l.written.HasBan() || l.written.Tokens == 0 && l.written.Burst > 0 && !l.isSliding()
+}
+
+func (l Limit) durability() string { return cmp.Or(l.Durability, either(l.isHard(), "sync", "async")) }
 
 // A Step is one fault, or the end of one.
 type Step struct {
@@ -214,10 +222,11 @@ func New() Plan {
 		Timeout: 10 * time.Second, PeerWait: 250 * time.Millisecond, Detection: 5 * time.Second,
 		Limits: []Limit{
 			{Limit: "quota 20", Weight: 2},
-			{Limit: "quota 20", Weight: 1, Durability: "sync"},
-			{Limit: "quota 1", Weight: 3, Durability: "sync", OnLost: "deny", ColdStart: "empty"}, // spent before the first fault
-			{Limit: "quota 8", Weight: 2, Durability: "sync", OnLost: "deny", ColdStart: "empty"}, // spent during the first fault
-			{Limit: "30/m burst 10", Weight: 2},
+			{Limit: "quota 20", Weight: 1, Durability: "async", ColdStart: "full"},
+			{Limit: "quota 1", Weight: 3, OnLost: "deny", ColdStart: "empty"}, // spent before the first fault
+			{Limit: "quota 8", Weight: 2, OnLost: "deny", ColdStart: "empty"}, // spent during the first fault
+			{Limit: "30/m burst 10", Weight: 1},
+			{Limit: "12/m burst 2 ban 1d", Weight: 1},
 			{Limit: "30/m burst 10", Weight: 1, OnLost: "deny"},
 			{Limit: "20/s burst 40", Weight: 2, Cost: 3},
 			{Limit: "20/s burst 40", Weight: 1, Durability: "none", OnLost: "allow"},
@@ -239,6 +248,7 @@ func (p Plan) withDefaults() Plan {
 		l.Weight, l.Cost = max(l.Weight, 1), max(l.Cost, 1)
 		if parsed, err := bucket.ParseLimit(l.Limit); err == nil {
 			l.written, l.parsed = parsed, either(isLongWindow(parsed), bucket.Limit{Burst: parsed.Burst}, parsed)
+			l.parsed.Ban = bucket.Ban{}
 		}
 		limits[i] = l
 	}

@@ -79,7 +79,7 @@ func TestParseErrors(t *testing.T) {
 		{plan: "limits:\n  - limit: 10 a day", want: "line 2: limits[0].limit: bad limit \"10 a day\": column 4"},
 		{
 			plan: "limits:\n  - limit: 5/m ban 1h",
-			want: "line 2: limits[0].limit: \"5/m ban 1h\" has a ban, which the checker does not model",
+			want: "line 2: limits[0].limit: \"5/m ban 1h\" has a ban, which the checker models only if",
 		},
 		{
 			plan: "limits:\n  - limit: window 5 per 1m",

@@ -247,3 +247,14 @@ func TestStoppedRunKeepsPartialHistory(t *testing.T) {
 		t.Errorf("stopped %v after %v with %d records, want after 10s with some", h.Stopped, h.Took, len(h.Records))
 	}
 }
+
+// A ban outlasts a kill, and explains the rejections of a key whose bucket has refilled.
+func TestLiftedBanIsFound(t *testing.T) {
+	p := busyPlan(Step{At: 10 * second, Do: Kill, Node: "b"})
+	p.Limits, p.Duration = []Limit{{Limit: "1/5s ban 1d"}}, 20*second
+	for _, lifts := range []bool{true, false} {
+		if _, v := runFake(t, p, bugs{liftBans: lifts}); v.Kept == lifts || v.Refusals.Wrong > 0 {
+			t.Errorf("a kill lifts bans: %v, and %q are broken; %+v", lifts, violations(v), v.Promises)
+		}
+	}
+}

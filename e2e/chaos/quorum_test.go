@@ -61,7 +61,7 @@ func undecided(at int) Record {
 
 // A network partition allows only the additional tokens that the guarantees name.
 func TestPartitionAllowance(t *testing.T) {
-	synced, async, rate := Limit{Limit: "quota 10", Durability: "sync"}, Limit{Limit: "quota 10"}, Limit{Limit: "1/s burst 10"}
+	synced, async, rate := Limit{Limit: "quota 10", Durability: "sync"}, Limit{Limit: "quota 10", Durability: "async"}, Limit{Limit: "1/s burst 10"}
 	one, two, even := partition("a", "bc", Rule{}), partition("ab", "cde", Rule{}), partition("ab", "cd", Rule{})
 	elsewhere := two
 	elsewhere.Hit = []bool{false}
@@ -192,7 +192,7 @@ func TestStepDownDeadline(t *testing.T) {
 			}
 		}
 	}
-	if v := Judge(recorded(true, Limit{Limit: "quota 10"}, []Fault{disk}, undecided(19))); v.Kept {
+	if v := Judge(recorded(true, Limit{Limit: "quota 10", Durability: "async"}, []Fault{disk}, undecided(19))); v.Kept {
 		t.Error("a full disk excuses the rejection of an async request")
 	}
 }
@@ -215,6 +215,32 @@ func TestPartialFailurePlanErrors(t *testing.T) {
 		}
 		if err == nil || !strings.Contains(err.Error(), expected) {
 			t.Errorf("%q: %v, expected %q", text, err, expected)
+		}
+	}
+}
+
+// Only a quota without cold_start may wait for lost copies, and only if both may be lost.
+func TestUnknownSpendExemption(t *testing.T) {
+	kill := func(node string) Fault {
+		return Fault{Kind: Kill, Node: node, Began: 10 * second, Down: 10 * second, Over: 10 * second, Holders: 5}
+	}
+	one, two := []Fault{kill("b")}, []Fault{kill("b"), kill("c")}
+	for _, c := range []struct {
+		name   string
+		state  bool
+		limit  Limit
+		faults []Fault
+		want   string
+	}{
+		{"both on disks", true, Limit{Limit: "quota 10"}, two, unknownSpend},
+		{"one on a disk", true, Limit{Limit: "quota 10"}, one, ""},
+		{"both crashed", false, Limit{Limit: "quota 10"}, two, ""},
+		{"cold_start full", true, Limit{Limit: "quota 10", ColdStart: "full"}, two, ""},
+		{"a rate", true, Limit{Limit: "10/h"}, two, ""},
+	} {
+		h := recorded(c.state, c.limit, c.faults, undecided(25))
+		if got := h.exemptionOf(new(h.requestOf(&h.Records[0]))); got != c.want {
+			t.Errorf("%s: the exemption is %q, expected %q", c.name, got, c.want)
 		}
 	}
 }

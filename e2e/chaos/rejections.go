@@ -123,13 +123,18 @@ func (h *History) measureSpareTokens(degraded bool) []rejection {
 			all = append(all, rejection{request: q, spare: math.MaxInt64})
 		}
 	}
+	banned := h.mayBanFrom(func(key int32) *oracle.Levels { return h.levelsOf(key, charges[key], nil) })
 	for key, indices := range rejected {
 		if len(indices) == 0 {
 			continue
 		}
 		levels := h.levelsOf(int32(key), charges[key], held[key])
 		for _, i := range indices {
-			if spare := levels.Spare(all[i].From, all[i].To); spare < all[i].spare {
+			spare := levels.Spare(all[i].From, all[i].To)
+			if from, ok := banned[int32(key)]; ok && from <= all[i].To {
+				spare = 0
+			}
+			if spare < all[i].spare {
 				all[i].key, all[i].spare = int32(key), spare
 			}
 		}
@@ -200,6 +205,9 @@ func (r *Refusals) summary() string {
 	}
 	if n := r.Outside[fullDisk]; n > 0 {
 		text += fmt.Sprintf(", and %d more before a node with a full disk had to step down", n)
+	}
+	if n := r.Outside[unknownSpend]; n > 0 {
+		text += fmt.Sprintf(", and %d more whose spend was unknown", n)
 	}
 	return text
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -100,13 +101,13 @@ func (f *processCluster) disconnect(n *node) {
 	}
 }
 
-// requestOf converts c. HTTP clients spell out the defaults, to test both forms.
+// requestOf converts c. HTTP clients spell out the defaults of rates, to test both forms.
 func requestOf(c Check) nodeapi.Check {
 	r := nodeapi.Check{
 		Key: c.Key, Limit: c.Limit, Cost: &c.Cost, ID: c.ID, Durability: c.Durability, OnLost: c.OnLost, ColdStart: c.ColdStart,
 	}
 	r.TTLMS = c.Reserve.Milliseconds()
-	if c.Client%2 == 1 {
+	if c.Client%2 == 1 && !strings.HasPrefix(c.Limit, "quota") && !strings.Contains(c.Limit, "ban") {
 		r.Durability, r.OnLost, r.ColdStart = cmp.Or(c.Durability, "async"), cmp.Or(c.OnLost, "share"), cmp.Or(c.ColdStart, "full")
 	}
 	return r

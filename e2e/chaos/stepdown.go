@@ -43,7 +43,7 @@ func (h *History) awaitsDisk(q *request) bool {
 			continue
 		}
 		for _, key := range q.keys {
-			if h.anyLimit(key).Durability == "sync" {
+			if h.anyLimit(key).durability() == "sync" {
 				return true
 			}
 		}

@@ -184,8 +184,9 @@ func (l Limit) validate(run time.Duration) map[string]error {
 		wrong["cost"] = fmt.Errorf("is %d, expected 1 to the burst, %d", l.Cost, parsed.Burst)
 	}
 	switch per := max(1, float64(parsed.Per)); {
-	case parsed.HasBan():
-		wrong["limit"] = fmt.Errorf("%q has a ban, which the checker does not model: use the limit without its ban, also in a service under test", l.Limit)
+	case parsed.HasBan() && (parsed.Ban.First < minBan || l.Group+l.Durability+l.OnLost+l.ColdStart != "" || l.Reserve):
+		wrong["limit"] = fmt.Errorf("%q has a ban, which the checker models only if it lasts at least a day and has the default settings: "+
+			"remove the ban, also in a service under test", l.Limit)
 	case parsed.Window == bucket.Sliding: // needs neither a node's clock nor a product of tokens and time
 	case parsed.Window != bucket.None && !isLongWindow(parsed):
 		wrong["limit"] = fmt.Errorf("%q is a window, which depends on a node clock that the checker cannot see: use a steady rate, a sliding window, or a quota that never refills or lasts at least a day",

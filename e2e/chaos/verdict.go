@@ -87,7 +87,7 @@ func Judge(h *History) Verdict {
 	}
 	v.Faults = faultReports(h, &v.Refusals)
 	v.Promises = append(v.Promises, v.Refusals.guarantee())
-	v.Promises = append(v.Promises, j.verifyLimits()...)
+	v.Promises = slices.Concat(v.Promises, j.verifyLimits(), j.verifyBans())
 	v.Promises = append(v.Promises, j.verifyMultiChecks()...)
 	v.Promises = slices.Concat(v.Promises, h.verifyQuorum(), h.verifyStepDown(v.Refusals.withQuorum))
 	if v.Spending = j.verifySpending(&v.Refusals); v.Spending != nil {

@@ -8,9 +8,9 @@ new_keys: true
 state: true
 duration: 35s
 limits:
-  - {limit: quota 10 per month, durability: sync, weight: 2}
-  - {limit: quota 10 per month, durability: sync, on_lost: deny, cold_start: empty}
-  - {limit: quota 1000 per day}
+  - {limit: quota 10 per month, weight: 2}
+  - {limit: quota 10 per month, on_lost: deny, cold_start: empty}
+  - {limit: quota 1000 per day, durability: async}
   - {limit: 100/m}
 steps:
   - {at: 5s, do: cut, node: a, to: [b]}

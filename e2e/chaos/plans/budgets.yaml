@@ -9,13 +9,13 @@ new_keys: true
 state: true
 duration: 60s
 limits:
-  - {limit: quota 20 per month, cost: 5, durability: sync, weight: 2}
-  - {limit: quota 20 per month, cost: 5, durability: sync, weight: 2, cold_start: empty}
-  - {limit: quota 20 per month, cost: 8, durability: sync, weight: 2, reserve: true}
-  - {limit: quota 20 per month, cost: 8, durability: sync, weight: 2, reserve: true, cold_start: empty}
-  - {limit: quota 20 per month, cost: 5, durability: sync, weight: 2, group: levels, reserve: true}
-  - {limit: quota 100 per month, cost: 5, durability: sync, group: levels, cold_start: empty}
-  - {limit: quota 100000 per month, cost: 5, durability: sync, hot: 0.1}
+  - {limit: quota 20 per month, cost: 5, weight: 2}
+  - {limit: quota 20 per month, cost: 5, weight: 2, cold_start: empty}
+  - {limit: quota 20 per month, cost: 8, weight: 2, reserve: true}
+  - {limit: quota 20 per month, cost: 8, weight: 2, reserve: true, cold_start: empty}
+  - {limit: quota 20 per month, cost: 5, weight: 2, group: levels, reserve: true}
+  - {limit: quota 100 per month, cost: 5, group: levels, cold_start: empty}
+  - {limit: quota 100000 per month, cost: 5, hot: 0.1}
 steps:
   - {at: 4s, do: kill-all}
   - {at: 10s, do: kill-all, how: in-order, every: 1s}

@@ -7,7 +7,7 @@ rate: 400
 keys: 300
 duration: 45s
 limits:
-  - {limit: quota 2, durability: sync, on_lost: deny}
+  - {limit: quota 2, on_lost: deny}
 steps:
   - {at: 12s, do: leave, node: b, kills: [c], after: 20ms}
   - {at: 16s, do: join, node: d}

@@ -10,6 +10,8 @@ limits:
   - {limit: "1000/h", durability: async}
   - {limit: "1000/h", durability: sync}
   - {limit: "100/s burst 200", weight: 2}
+  - {limit: quota 10 per month}
+  - {limit: 12/m burst 2 ban 1d}
 steps:
   - {at: 8s, do: kill, node: b}
   - {at: 16s, do: join, node: b}

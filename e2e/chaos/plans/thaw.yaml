@@ -6,6 +6,6 @@ rate: 400
 keys: 1000
 duration: 35s
 limits:
-  - {limit: quota 2, durability: sync, on_lost: deny, cold_start: empty}
+  - {limit: quota 2, on_lost: deny, cold_start: empty}
 steps:
   - {at: 3s, do: pause, node: b, for: 6s, kills: [c, d], after: 6050ms}

@@ -7,6 +7,6 @@ rate: 400
 keys: 3000
 duration: 30s
 limits:
-  - {limit: quota 1, durability: sync, on_lost: deny, cold_start: empty}
+  - {limit: quota 1, on_lost: deny, cold_start: empty}
 steps:
   - {at: 8s, do: kill, node: a, kills: [b]}

@@ -50,9 +50,12 @@ func Check(h *History) []Violation {
 		c.checkFailedReleases(k)
 		c.checkAdmissions(k)
 		c.checkSpend(k)
+		c.checkBans(k)
 		c.checkIDs(k)
 		c.checkDenials(k)
-		if last := k.checks[len(k.checks)-1]; c.next(0, is(restored)) < forever && (last.cost > 0 || !last.isDecided()) {
+		last := k.checks[len(k.checks)-1]
+		isUnknown := last.decision.Undecided && c.awaitsUnknownSpend(last.Call)
+		if c.next(0, is(restored)) < forever && (last.cost > 0 || !last.isDecided() && !isUnknown) {
 			c.reportKey(Convergence, k, last.to, "was not read at the end: %v", last.Call)
 		}
 	}

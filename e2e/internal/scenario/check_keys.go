@@ -24,7 +24,7 @@ func (c *checker) checkAdmissions(k *keyHistory) {
 			counted = append(counted, a)
 		}
 		for _, l := range call.losses {
-			if k.ColdStart == bucket.Full || !l.isMarked {
+			if k.ColdStart != bucket.Empty || !l.isMarked {
 				slacks = append(slacks, oracle.Slack{From: l.missing.from, To: max(l.missing.from, call.to), Tokens: call.cost})
 			}
 		}
@@ -62,6 +62,32 @@ func (c *checker) checkSpend(k *keyHistory) {
 	}
 }
 
+// checkBans verifies that a key is not admitted after a holder has reported its ban. Only the denial
+// that begins a ban waits for the replica, so one during a fault confirms nothing.
+func (c *checker) checkBans(k *keyHistory) {
+	if !k.Limit.HasBan() {
+		return
+	}
+	losses := c.totalLosses(k)
+	bans := filter(k.checks, func(call keyCall) bool { return call.decision.Banned && !c.mayAwaitRefund(k, call.Call) })
+	for _, call := range filter(k.checks, func(call keyCall) bool { return call.isCharged() && call.cost > 0 }) {
+		for _, ban := range bans {
+			isLost := func(l loss) bool { return l.missing.overlaps(span{ban.to, call.to}) }
+			if ban.to < call.Began && !slices.ContainsFunc(losses, isLost) {
+				c.reportKey(OverAdmission, k, call.to, "is banned since %v: %v", ban.to, call.Call)
+				return
+			}
+		}
+	}
+}
+
+// mayBeBanned reports whether a check may have exceeded k's limit by the end of c.
+func (k *keyHistory) mayBeBanned(c keyCall) bool {
+	return c.decision.Banned && slices.ContainsFunc(k.checks, func(o keyCall) bool {
+		return !o.isAdmitted() && o.from <= c.to && k.levels.Spare(o.from, o.to) < o.cost
+	})
+}
+
 // checkIDs verifies that a repeated check is admitted again, and that a settlement finds its reservation.
 func (c *checker) checkIDs(k *keyHistory) {
 	for _, call := range k.checks {
@@ -82,7 +108,7 @@ func (c *checker) checkIDs(k *keyHistory) {
 // all refunds must have arrived, it must not have more tokens than the real one.
 func (c *checker) checkDenials(k *keyHistory) {
 	k.levels = c.lowestLevels(k, c.mayAwaitRefund)
-	for _, call := range filter(k.checks, keyCall.isDecided) {
+	for _, call := range filter(k.checks, func(call keyCall) bool { return call.isDecided() && !k.mayBeBanned(call) }) {
 		spare := k.levels.Spare(call.from, call.to)
 		if call.cost == 0 {
 			if spare = c.lowestLevels(k, c.mayStayCharged).Spare(call.from, call.to); spare > call.decision.Remaining {

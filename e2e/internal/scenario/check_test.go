@@ -12,7 +12,8 @@ import (
 
 // Each rule reports its violation, and each excuse ends where the manual says.
 func TestCheck(t *testing.T) {
-	quota := bucket.Request{Key: "quota", Limit: bucket.Limit{Burst: 10}, Cost: 1}
+	quota := bucket.Request{Key: "quota", Limit: bucket.Limit{Burst: 10}, Cost: 1, Durability: bucket.Async, ColdStart: bucket.Full}
+	plainQuota := bucket.Request{Key: "quota", Limit: quota.Limit, Cost: 1}
 	syncQuota := quota
 	syncQuota.Durability = bucket.Sync
 	rate := bucket.Request{Key: "rate", Limit: bucket.Limit{Tokens: 1, Per: time.Second, Burst: 1}, Cost: 1}
@@ -87,6 +88,10 @@ func TestCheck(t *testing.T) {
 		}
 		return calls
 	}
+	afterBan := func(firstMS int, last bucket.Decision) []Call {
+		r := bucket.Request{Key: "login", Limit: bucket.MustParseLimit("1/s ban 1d"), Cost: 1}
+		return []Call{call(firstMS, firstMS, r, allowed(0)), call(5000, 5000, r, bucket.Decision{Banned: true}), call(30_000, 30_000, r, last)}
+	}
 	const fullStop = "; 13s exited a b c; 14s start a b"
 	const (
 		restarts   = "6s kill a; 7s start a; 8s admitted a; 8s replicated"
@@ -104,6 +109,12 @@ func TestCheck(t *testing.T) {
 		expected        Rule
 	}{
 		"rate kept":                 {"", "", twice(allowed(0), denied), ""},
+		"ban holds":                 {"", "10s kill b", afterBan(4900, bucket.Decision{Banned: true}), ""},
+		"ban lifts":                 {"", "10s kill b", afterBan(4900, allowed(0)), OverAdmission},
+		"ban without cause":         {"", "", afterBan(3000, bucket.Decision{Banned: true}), FalseRejection},
+		"default quota, a crash":    {"", "10s kill b", forgets(9999, plainQuota), ForgottenSpend},
+		"default quota, both lost":  {"", "10s kill b c; 11s cold", forgets(5000, plainQuota), ""},
+		"default quota, on disks":   {"state", "10s kill b c; 11s cold", forgets(5000, plainQuota), ForgottenSpend},
 		"rate exceeded":             {"", "", twice(allowed(0), allowed(0)), OverAdmission},
 		"share after a crash":       {"", "10s kill b", twice(allowed(0), shared), OverAdmission},
 		"share in a partition":      {"", "5s partition a", twice(allowed(0), shared), ""},

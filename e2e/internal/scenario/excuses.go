@@ -120,13 +120,14 @@ func (m *model) awaitsEvacuee(c *Call, s span) bool {
 }
 
 // awaitsUnknownSpend follows "Limits with sync or on_lost: deny follow on_lost instead, for at most
-// a minute", and "With empty, requests are undecided" while their spend is unknown.
+// a minute". With empty, and by default for copies on disks, requests are undecided while their spend
+// is unknown.
 func (m *model) awaitsUnknownSpend(c *Call) bool {
 	return slices.ContainsFunc(c.Requests, func(r bucket.Request) bool {
 		k := m.keys[r.Key]
-		return isStrict(&r) && slices.ContainsFunc(k.marks, func(mark *mark) bool {
+		return isStrict(&k.Request) && slices.ContainsFunc(k.marks, func(mark *mark) bool {
 			s := m.explain(mark).missing
-			if r.ColdStart != bucket.Empty {
+			if k.ColdStart != bucket.Empty && !m.awaitsDisks(k) {
 				s.to = min(s.to, mark.seenAt+recoveryWait)
 			}
 			return s.overlaps(c.span)
@@ -135,7 +136,12 @@ func (m *model) awaitsUnknownSpend(c *Call) bool {
 }
 
 // isStrict reports whether r waits for silent copies, instead of starting cold.
-func isStrict(r *bucket.Request) bool { return r.Durability == bucket.Sync || r.OnLost == bucket.Deny }
+func isStrict(r *bucket.Request) bool {
+	return r.Durability == bucket.Sync || r.OnLost == bucket.Deny || r.AwaitsCopies
+}
+
+// awaitsDisks reports whether k stays undecided until a copy returns. No script gives one up.
+func (m *model) awaitsDisks(k *keyHistory) bool { return m.State && k.AwaitsCopies }
 
 // awaitsGateway reports whether a gateway failed together with all holders. A new holder serves
 // once every other gateway has reported to it or been declared dead.
@@ -298,6 +304,9 @@ func (m *model) totalLosses(k *keyHistory) (all []loss) {
 	}
 	for _, at := range m.resets { // "All nodes stop: everything resets."
 		all = append(all, loss{spent: span{0, at}, missing: span{at, forever}})
+	}
+	if m.awaitsDisks(k) {
+		return all
 	}
 	for _, mark := range k.marks {
 		e := m.explain(mark)

@@ -51,6 +51,14 @@ func (k *keyHistory) isLateRetry(s *Call) bool {
 	return s.Err == nil && s.to-k.settlements[s.id()][0].from >= settlementMemory
 }
 
+// withDefaults applies the manual's defaults for a quota or a ban, independently of the nodes.
+func withDefaults(r bucket.Request) bucket.Request {
+	if r.Limit.HasBan() || r.Limit.Tokens == 0 && r.Limit.Window == bucket.None {
+		r.Durability, r.AwaitsCopies = cmp.Or(r.Durability, bucket.Sync), r.ColdStart == 0
+	}
+	return r
+}
+
 func splitByKey(h *History) map[string]*keyHistory {
 	keys := map[string]*keyHistory{}
 	for i := range h.Calls {
@@ -58,7 +66,7 @@ func splitByKey(h *History) map[string]*keyHistory {
 		for j, r := range call.Requests {
 			k := keys[r.Key]
 			if k == nil {
-				k = &keyHistory{Request: r, placements: h.Placements[r.Key], settlements: map[string][]*Call{}, isAdmitted: map[string]bool{}}
+				k = &keyHistory{Request: withDefaults(r), placements: h.Placements[r.Key], settlements: map[string][]*Call{}, isAdmitted: map[string]bool{}}
 				k.findMarks()
 				keys[r.Key] = k
 			}

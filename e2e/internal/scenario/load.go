@@ -30,7 +30,7 @@ var errKilled = errors.New("the node was killed")
 // keyClasses returns the requests of the load, by class. Each class gets the same traffic.
 //
 // Budgets never run out, so each response shows how much spend the cluster remembers. The other
-// limits are soon exhausted. No cost exceeds one node's share of a burst, and no reservation expires.
+// limits are soon exhausted. No cost exceeds one node's share of a burst, and no reservation or ban expires.
 func keyClasses() [][]bucket.Request {
 	class := func(name string, keys int, r bucket.Request) (all []bucket.Request) {
 		for i := range keys {
@@ -42,11 +42,18 @@ func keyClasses() [][]bucket.Request {
 	budget, quota := bucket.Limit{Burst: 1_000_000}, bucket.Limit{Burst: 5}
 	perMinute := bucket.Limit{Tokens: 100, Per: time.Minute, Burst: 100}
 	perSecond := bucket.Limit{Tokens: 20, Per: time.Second, Burst: 60}
+	banning := bucket.MustParseLimit("1/2s ban 1d")
 	slot := bucket.Limit{Window: bucket.Concurrency, Burst: 1}
 	return [][]bucket.Request{
-		class("budget", 16, bucket.Request{Limit: budget, Cost: 1}),
-		class("sync-budget", 16, bucket.Request{Limit: budget, Cost: 1, Durability: bucket.Sync, OnLost: bucket.Deny}),
-		class("hard-quota", 8, bucket.Request{Limit: quota, Cost: 1, Durability: bucket.Sync, OnLost: bucket.Deny, ColdStart: bucket.Empty}),
+		class("budget", 16, bucket.Request{Limit: budget, Cost: 1, Durability: bucket.Async, ColdStart: bucket.Full}),
+		slices.Concat(
+			class("sync-budget", 12, bucket.Request{Limit: budget, Cost: 1, Durability: bucket.Sync, OnLost: bucket.Deny, ColdStart: bucket.Full}),
+			class("default-budget", 12, bucket.Request{Limit: budget, Cost: 1}),
+		),
+		slices.Concat(
+			class("hard-quota", 8, bucket.Request{Limit: quota, Cost: 1, Durability: bucket.Sync, OnLost: bucket.Deny, ColdStart: bucket.Empty}),
+			class("default-ban", 4, bucket.Request{Limit: banning, Cost: 1}),
+		),
 		class("rate", 2, bucket.Request{Limit: perMinute, Cost: 5}),
 		class("sync-rate", 1, bucket.Request{Limit: perSecond, Cost: 4, Durability: bucket.Sync, ColdStart: bucket.Empty}),
 		slices.Concat(

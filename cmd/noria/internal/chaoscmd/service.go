@@ -75,9 +75,9 @@ func (f *serviceFlags) adapt(plan *chaos.Plan, keepKeys bool) error {
 	if plan.State || plan.Proxy || plan.Gateways > 0 {
 		return cli.Usagef("--exec supports no plan with state, proxy or gateways; use --plan %s, --random or your own plan", servicePlan)
 	}
-	// A response does not show the service's outage rule. Under allow, degraded admissions are
-	// reported, but not counted.
-	plan.Limits = []chaos.Limit{{Limit: f.limit, OnLost: "allow"}}
+	// A response does not show the service's outage rule or durability. Under allow, degraded
+	// admissions are reported, but not counted.
+	plan.Limits = []chaos.Limit{{Limit: f.limit, OnLost: "allow", Durability: "async"}}
 	if i := slices.IndexFunc(plan.Steps, isHangUp); i >= 0 {
 		return cli.Usagef("steps[%d]: --exec cannot send multi-limit checks; remove the hang-up step", i)
 	}
