@@ -250,3 +250,24 @@ func TestKeepQuotasBoundsImportedRates(t *testing.T) {
 		t.Errorf("%d keys, want at most %d", keys, smallKeys)
 	}
 }
+
+// Restore adds the spend of another branch by its own path.
+func TestKeepQuotasOfAnotherBranch(t *testing.T) {
+	const imported = 2 * smallKeys
+	s, other := smallStoreOf(t, true), storeOf(t, StoreConfig{Partitions: 4})
+	budget := Request{Key: "team", Limit: MustParseLimit("quota 1000"), Cost: 7}
+	for part := range 4 {
+		if err := errors.Join(other.Branch(0, part, Trunk), s.Branch(0, part, Trunk+1)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	(&smallStore{Store: other, t: t}).fill(budget, imported)
+	for part := range 4 {
+		if err := s.Restore(0, part, other.Export(0, part), nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if kept := s.kept(budget, imported); kept != imported {
+		t.Errorf("%d quotas were restored, want %d", kept, imported)
+	}
+}

@@ -15,7 +15,7 @@ func takeFromNewKeys(t *testing.T, n *harness.Node, limit string, count int) err
 	client, checks := n.GRPC(), make([]harness.Check, 16)
 	for first := 0; first < count; first += len(checks) {
 		for i := range checks {
-			checks[i] = harness.Check{Key: fmt.Sprintf("%s %040d", limit[:1], first+i), Limit: limit}
+			checks[i] = harness.Check{Key: fmt.Sprintf("%s %040d", limit[:1], first+i), Limit: limit, Durability: "async"}
 		}
 		if _, err := client.CheckAll(t.Context(), checks...); err != nil {
 			return err
@@ -41,18 +41,19 @@ func TestNewKeysStayWithinMemoryLimit(t *testing.T) {
 	}
 }
 
-// A node that restarts with less memory has more quotas than it would accept.
+// A node that restarts with less memory has more quotas than it would accept. An explicit
+// --max-keys would evict them, because they are async.
 func TestMemoryLimitKeepsRestoredQuotas(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
-	const quotas, limit = 40_000, "quota 1"
+	const quotas, limit = 64_000, "quota 1"
 	fleet := harness.Start(t, 1, harness.Options{State: t.TempDir(), Args: []string{"--shed-after", "0"}})
 	if err := takeFromNewKeys(t, fleet.Node("a"), limit, quotas); err != nil {
 		t.Fatal(err)
 	}
-	fleet.SetEnv("GOMEMLIMIT=37MiB")
+	fleet.SetEnv("GOMEMLIMIT=60MiB") // for 58,720 keys
 	node := fleet.Restart(fleet.Node("a"), false)
-	if _, err := node.HTTP().Check(testContext(t), harness.Check{Key: "new", Limit: limit}); err == nil {
+	if _, err := node.HTTP().Check(testContext(t), harness.Check{Key: "new", Limit: limit, Durability: "async"}); err == nil {
 		t.Error("a new quota was accepted")
 	}
 	if s, err := node.Status(testContext(t)); err != nil || s.Keys != quotas || s.QuotasDropped > 0 {
