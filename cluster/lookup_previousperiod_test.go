@@ -59,7 +59,7 @@ func (f *billedCluster) reserve(name string, k int, grant int64) {
 	f.calls++
 	c := openCall{isEarly: f.isEarly(), Request: bucket.Request{
 		Key: fmt.Sprintf("4$team2:%02d", k), Limit: monthly(), Cost: 1000, ID: fmt.Sprint(f.calls), Reserve: time.Hour,
-		Durability: bucket.Sync, OnLost: bucket.Deny,
+		OnLost: bucket.Deny, ColdStart: bucket.Full,
 	}}
 	c.Limit.Burst += grant
 	if d, err := f.Node(name).Check(f.t.Context(), c.Request); err != nil || !d.Allowed {

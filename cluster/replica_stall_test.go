@@ -70,6 +70,7 @@ func TestPlainChecksPassStalledHeirs(t *testing.T) {
 			time.Sleep(5 * time.Millisecond)
 			r := bucket.Request{
 				Key: c.KeyAt("b", fmt.Sprint("slot", i)), Limit: bucket.Limit{Burst: 1}, Cost: 1, ID: "id", Reserve: time.Minute,
+				Durability: bucket.Async,
 			}
 			began := time.Now()
 			d, err := n.Check(t.Context(), r)

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/auth"
@@ -88,6 +89,9 @@ func parse(t *testing.T, text string) *policy.Policy {
 	p, err := policy.Parse("noria.yaml", []byte(strings.ReplaceAll(text, "KEYS", fmt.Sprintf("{file: %q}", file))), nil)
 	if err != nil {
 		t.Fatal(err)
+	}
+	for _, l := range p.Limits {
+		l.Durability = bucket.Async // a sync denial takes a moment, so simultaneous requests would have no order
 	}
 	return p
 }

@@ -203,7 +203,7 @@ func TestSlicesWithoutQuorum(t *testing.T) {
 				at := f.nonHolder()
 				time.AfterFunc(time.Second, func() { f.cluster.Cut(at) })
 				if body := f.wantOutcome(at, streamSpec{Tokens: 3000}, want); want == outcomeAborted &&
-					!strings.Contains(body, "is unreachable") {
+					!strings.Contains(body, "unknown without a quorum") {
 					t.Errorf("the stream ends with %s", body[len(body)-300:])
 				}
 			})

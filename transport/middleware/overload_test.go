@@ -38,7 +38,7 @@ func (p boundedQueue) Enter(time.Duration) bool {
 // This must hold even if the queue outlasts callers' deadlines and several requests arrive per round trip.
 func TestOverloadedQueueServesItsRate(t *testing.T) {
 	testtier.Slow(t)
-	for _, entry := range []string{"Node.Wait", "Limiter.Wait", "client", "server", "short queue", "two holders"} {
+	for _, entry := range []string{"Node.Wait", "Limiter.Wait", "client", "server", "short queue", "two holders", "sync"} {
 		t.Run(entry, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				c := clustertest.Start(t, "a", "b", "c")
@@ -95,6 +95,9 @@ func queueEntry(t *testing.T, c *clustertest.Cluster, entry string) func(context
 	case "short queue":
 		met[0].Queue = make(boundedQueue, 3)
 	case "two holders":
+		met = append(met, middleware.Met{Request: bucket.Request{Key: c.KeyAt("c", "q"), Limit: parse(t, "window 80 per 1000d"), Cost: 1}})
+	case "sync":
+		c.Net.SetLatency(5 * time.Millisecond) // a quota takes two round trips
 		met = append(met, middleware.Met{Request: bucket.Request{Key: c.KeyAt("c", "q"), Limit: parse(t, "quota 80"), Cost: 1}})
 	}
 	limit, err := middleware.HTTP(config, func(*http.Request) ([]middleware.Met, error) { return met, nil })

@@ -119,8 +119,19 @@ func (p *pods) expectProblem(f *noria.Fleet, text string) {
 // spend makes n requests for each of 100 keys with a quota of 5, and checks how many of each are admitted.
 func (p *pods) spend(f *noria.Fleet, prefix string, n, expected int) {
 	p.Helper()
+	p.spendUnder("quota 5", f, prefix, n, expected)
+}
+
+// spendRate is spend for an instance that may not have joined, and would reject a quota.
+func (p *pods) spendRate(f *noria.Fleet, prefix string, n, expected int) {
+	p.Helper()
+	p.spendUnder("5/1000h", f, prefix, n, expected)
+}
+
+func (p *pods) spendUnder(limit string, f *noria.Fleet, prefix string, n, expected int) {
+	p.Helper()
 	for i := range 100 {
-		if got := countAllowed(p.T, f.Limiter("5/1000h"), fmt.Sprint(prefix, i), n); got != expected {
+		if got := countAllowed(p.T, f.Limiter(limit), fmt.Sprint(prefix, i), n); got != expected {
 			p.Fatalf("%s%d: %d of %d admitted, expected %d\n%s", prefix, i, got, n, expected, &p.warnings)
 		}
 	}

@@ -117,7 +117,7 @@ func TestNoBootstrapWithStateOrWrongSecret(t *testing.T) {
 				if h := f.Health(); !errors.Is(err, cluster.ErrNoSeed) || h.Members != 0 || len(h.Problems) == 0 {
 					p.Errorf("Start = %v with the health %+v, expected ErrNoSeed and no cluster", err, h)
 				}
-				p.spend(f, "user", 6, 5)
+				p.spendRate(f, "user", 6, 5)
 			})
 		})
 	}
@@ -133,15 +133,15 @@ func TestLatePeer(t *testing.T) {
 			p.Errorf("Start = %v and Err = %v, expected ErrNoSeed and ErrNotReady", err, first.Err())
 		}
 		p.expectProblem(first, "cannot join any seed")
-		p.spend(first, "user", 3, 3)
+		p.spendRate(first, "user", 3, 3)
 		p.check(first.NamedSlots("jobs", "concurrency 1").Run(p.Context(), "ann", func(ctx context.Context) error {
 			second := p.start(hosts[1], fixed)
 			p.awaitHealthy(first, second)
-			p.spend(second, "user", 5, 2)
+			p.spendRate(second, "user", 5, 2)
 			time.Sleep(15 * time.Second) // for a renewal
 			return ctx.Err()
 		}))
-		p.spend(first, "user", 1, 0)
+		p.spendRate(first, "user", 1, 0)
 		p.check(first.Err())
 	})
 }
@@ -157,15 +157,15 @@ func TestCanceledContext(t *testing.T) {
 			p.check(err)
 			cancel()
 			time.Sleep(5 * time.Second)
-			p.spend(f, "early", 3, 3)
+			p.spendRate(f, "early", 3, 3)
 			p.expectProblem(f, "context of noria.Start has ended")
 			for _, peer := range peers {
 				p.check(peer.Close())
 			}
-			p.spend(f, "later", 6, 5)
+			p.spendRate(f, "later", 6, 5)
 			<-f.Done()
-			p.spend(f, "last", 6, 5)
-			p.spend(f, "early", 5, 2)
+			p.spendRate(f, "last", 6, 5)
+			p.spendRate(f, "early", 5, 2)
 		})
 	}
 }

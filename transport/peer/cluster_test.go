@@ -95,7 +95,7 @@ func spendConcurrently(t *testing.T, c *clustertest.Cluster, key string, l bucke
 	for i := range times {
 		n := c.Node(all[i%len(all)])
 		wg.Go(func() {
-			d, err := n.Check(context.Background(), bucket.Request{Key: key, Limit: l, Cost: 1})
+			d, err := n.Check(context.Background(), bucket.Request{Key: key, Limit: l, Cost: 1, Durability: bucket.Async})
 			if err != nil || d.Degraded {
 				t.Errorf("Check(%q) = %+v, %v, want a response from the holder", key, d, err)
 			}

@@ -37,8 +37,8 @@ func TestHeldTokensAreNotSpent(t *testing.T) {
 func checkWithHeldTokens(t *testing.T, holder, origin string, isRefunded bool) {
 	c := clustertest.StartWith(t, overGRPC, "a", "b", "c", "d")
 	quota := parseLimit(t, "quota 20")
-	first := bucket.Request{Key: c.KeyAt(holder, "first"), Limit: quota, Cost: 10}
-	second := bucket.Request{Key: c.KeyAt("c", "second"), Limit: quota, Cost: 15}
+	first := bucket.Request{Key: c.KeyAt(holder, "first"), Limit: quota, Cost: 10, Durability: bucket.Async} // sync would hold these too
+	second := bucket.Request{Key: c.KeyAt("c", "second"), Limit: quota, Cost: 15, Durability: bucket.Async}
 	decide(t, c.Node(holder), []bucket.Request{first})
 	if isRefunded {
 		decide(t, c.Node("c"), []bucket.Request{second})
