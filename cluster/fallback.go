@@ -38,12 +38,14 @@ type fallback struct {
 func (f *fallback) applyRule(p ring.Partition, req *bucket.Request) bucket.Decision {
 	now := f.self.now()
 	lost := f.driver.LostSince(now, p)
-	d := bucket.Decision{Allowed: req.Cost == 0}
-	switch req.OnLost {
-	case bucket.Deny: // d is a denial already
-	case bucket.Allow:
+	var d bucket.Decision
+	switch {
+	case req.Cost == 0 && req.AwaitsCopies: // only a holder can report the spend of a hard limit
+	case req.OnLost == bucket.Deny:
+		d.Allowed = req.Cost == 0
+	case req.OnLost == bucket.Allow:
 		d.Allowed = true
-	case bucket.Share:
+	default:
 		d = f.takeShare(now, lost, p, req)
 	}
 	if !d.Allowed && (d.RetryAfter == 0 || d.RetryAfter > share.MaxRetry) { // the holder may be back long before the share has the tokens

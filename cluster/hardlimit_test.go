@@ -3,6 +3,7 @@ package cluster_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -92,6 +93,16 @@ func expectOutcomes(t *testing.T, n *cluster.Node, when string, limits []lostLim
 	}
 }
 
+// expectUndecidedPeeks checks the first of lostLimits, which have no settings, at a cost of 0.
+func expectUndecidedPeeks(t *testing.T, n *cluster.Node, limits []lostLimit) {
+	t.Helper()
+	peeks := slices.Clone(limits[:4])
+	for i := range peeks {
+		peeks[i].Cost = 0
+	}
+	expectOutcomes(t, n, "at a cost of 0", peeks, func(lostLimit) string { return "undecided" })
+}
+
 func unlessReopened(outcome string, reopens func(lostLimit) string) func(lostLimit) string {
 	return func(l lostLimit) string {
 		if reopens(l) == "allowed" {
@@ -118,6 +129,7 @@ func TestHardLimitsAwaitSilentCopies(t *testing.T) {
 				time.Sleep(10 * time.Second)
 				if end != "crash" {
 					expectOutcomes(t, n, "while silent", limits, whileSilent)
+					expectUndecidedPeeks(t, n, limits)
 				}
 				switch end {
 				case "resume":
@@ -156,11 +168,7 @@ func TestHardLimitsAwaitCopiesOnDisks(t *testing.T) {
 				f.kill(pair...)
 				time.Sleep(bucket.RecoveryWait + 10*time.Second)
 				expectOutcomes(t, n, "while on disks", limits, whileOnDisks)
-				for _, l := range limits[:4] {
-					if d, err := n.Peek(t.Context(), l.Key, l.Limit); outcomeOf(d, err) != "undecided" {
-						t.Errorf("Peek under %v = %+v, %v", l.Limit, d, err)
-					}
-				}
+				expectUndecidedPeeks(t, n, limits)
 				reason := n.ExplainUnknown()
 				if !strings.Contains(reason, min(pair[0], pair[1])+", "+max(pair[0], pair[1])) || !strings.Contains(reason, "begin-anew") {
 					t.Errorf("the reason is %q, want %v and the command", reason, pair)
@@ -196,6 +204,7 @@ func TestHardLimitsAreUndecidedWithoutQuorum(t *testing.T) {
 		expectOutcomes(t, f.Node("a"), "without a quorum", limits, func(l lostLimit) string {
 			return map[bucket.OnLost]string{bucket.Share: "undecided", bucket.Deny: "denied"}[l.OnLost]
 		})
+		expectUndecidedPeeks(t, f.Node("a"), limits)
 		if reason := f.Node("a").ExplainUnknown(); !strings.Contains(reason, "b, c") || !strings.Contains(reason, "members forget") {
 			t.Errorf("the reason is %q, want b, c and the command", reason)
 		}

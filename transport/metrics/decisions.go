@@ -330,6 +330,9 @@ func (w *entryPoint) Block(ctx context.Context, r bucket.Request, d time.Duratio
 // Node implements capability.Wrapper.
 func (w *entryPoint) Node() *cluster.Node { return w.ops.Node }
 
+// ExplainUnknown implements capability.Explainer.
+func (w *entryPoint) ExplainUnknown() string { return w.ops.ExplainUnknown() }
+
 // Drain implements Limiter.
 func (w *entryPoint) Drain(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
 	began := time.Now()

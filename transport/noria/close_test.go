@@ -51,7 +51,7 @@ func TestNoTokensAreRegrantedAfterClose(t *testing.T) {
 func TestCloseDoesNotRefillLocalBuckets(t *testing.T) {
 	testtier.Realtime(t)
 	f := localOnlyFleet(t)
-	l := f.Limiter("quota 2")
+	l := f.Limiter("2/d")
 	if got := countAllowed(t, l, "k", 1); got != 1 {
 		t.Error("the first request is denied")
 	}

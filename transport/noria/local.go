@@ -87,7 +87,7 @@ func (l *localLimiter) checkAll(rs []bucket.Request) (bucket.Decisions, error) {
 		switch {
 		case isLocal(&r):
 			items = append(items, bucket.Item{Partition: partitionOf(r.Key), Request: &r})
-		case r.OnLost != bucket.Allow && r.Cost > 0:
+		case r.OnLost != bucket.Allow && (r.Cost > 0 || limit.IsQuota(&r.Limit)):
 			ds[i] = bucket.Decision{Undecided: limit.IsQuota(&r.Limit), RetryAfter: time.Second}
 		}
 	}

@@ -140,9 +140,11 @@ func TestProgramName(t *testing.T) {
 func TestQuotaBeforeJoining(t *testing.T) {
 	f, _ := Start(t.Context(), Config{Listen: "no port"})
 	for mode, want := range map[Outage]bool{Share: false, FailClosed: false, PerProcess: true, FailOpen: true} {
-		r := bucket.Request{Key: "user", Limit: bucket.MustParseLimit("quota 5 per month"), Cost: 1, OnLost: mode}
-		if d, err := f.Check(t.Context(), r); err != nil || d.Allowed != want || d.Undecided == want {
-			t.Errorf("outage mode %d: %+v, %v; expected it to be allowed (%t), or else undecided", mode, d, err, want)
+		for cost := range int64(2) {
+			r := bucket.Request{Key: "user", Limit: bucket.MustParseLimit("quota 5 per month"), Cost: cost, OnLost: mode}
+			if d, err := f.Check(t.Context(), r); err != nil || d.Allowed != want || d.Undecided == want {
+				t.Errorf("%+v: %+v, %v; expected it to be allowed (%t), or else undecided", r, d, err, want)
+			}
 		}
 	}
 }

@@ -181,7 +181,7 @@ func TestStartErrorExplainsFailure(t *testing.T) {
 			if errors.Is(err, noria.ErrStopped) == keepsTrying || errors.Is(f.Err(), noria.ErrStopped) == keepsTrying {
 				t.Errorf("Start = %v and Err = %v; want ErrStopped unless the node keeps trying (%t)", err, f.Err(), keepsTrying)
 			}
-			if got := countAllowed(t, f.Limiter("quota 2"), "k", 3); got != 2 {
+			if got := countAllowed(t, f.Limiter("2/d"), "k", 3); got != 2 {
 				t.Errorf("after that this process allows %d requests, want 2", got)
 			}
 			if err := f.Close(); err != nil {

@@ -34,6 +34,7 @@ type Node interface {
 	Looker
 	Scheduler
 	Drainer
+	Explainer
 	Refunder
 	checker
 	allChecker
@@ -89,6 +90,11 @@ type Charger interface {
 // A Drainer takes as much of a cost as a bucket has.
 type Drainer interface {
 	Drain(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+}
+
+// An Explainer says why the spend of some keys is unknown, or returns "".
+type Explainer interface {
+	ExplainUnknown() string
 }
 
 // A LeftChecker waits for a late holder before it reports that a bucket has no token left.

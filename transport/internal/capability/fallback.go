@@ -89,3 +89,6 @@ func (fallback) Scheduler() *schedule.Service { return nil }
 
 // CountUnchecked does nothing, because the limiter has no metrics. The client gets the error.
 func (fallback) CountUnchecked(string, error) {}
+
+// ExplainUnknown knows no reason.
+func (fallback) ExplainUnknown() string { return "" }

@@ -56,6 +56,7 @@ type Limiter struct {
 	Blocker
 	Charger
 	Drainer
+	Explainer
 	LeftChecker
 	Lender
 	Looker
@@ -77,8 +78,8 @@ type Limiter struct {
 
 // Of resolves the operations of limiter, or returns it if it is a *Limiter. Need warns in log, which may be nil.
 //
-// A Wrapper's node supplies only Charge, Look and Scheduler, which can neither admit a request nor
-// lower its spend. A wrapper that restricts even these must not be a Wrapper.
+// A Wrapper's node supplies only Charge, ExplainUnknown, Look and Scheduler, which can neither admit
+// a request nor lower its spend. A wrapper that restricts even these must not be a Wrapper.
 func Of(limiter any, log *slog.Logger) *Limiter {
 	if l, ok := limiter.(*Limiter); ok {
 		return l
@@ -98,6 +99,7 @@ func Of(limiter any, log *slog.Logger) *Limiter {
 	l.Blocker = find[Blocker](l, Block, f, limiter)
 	l.Charger = find[Charger](l, Charge, f, limiter, node)
 	l.Drainer = find[Drainer](l, Drain, f, limiter)
+	l.Explainer = find[Explainer](l, 0, f, limiter, node)
 	l.LeftChecker = find[LeftChecker](l, CheckLeft, f, limiter)
 	l.Lender = find[Lender](l, 0, f, limiter)
 	l.Looker = find[Looker](l, Look, f, limiter, node)
@@ -130,13 +132,13 @@ func find[T any](l *Limiter, op Op, missing T, candidates ...any) T {
 	return missing
 }
 
-// Reason returns cluster.Node.ExplainUnknown if d rejects a request for want of a quota's or ban's
+// Reason returns ExplainUnknown if d rejects a request for want of a quota's or ban's
 // state, and otherwise "". l may be nil.
 func (l *Limiter) Reason(under *bucket.Limit, d *bucket.Decision) string {
-	if d.Allowed || !d.Degraded || d.Shed || l == nil || l.Node == nil || !limit.IsHard(under) {
+	if d.Allowed || !d.Degraded || d.Shed || l == nil || !limit.IsHard(under) {
 		return ""
 	}
-	return l.Node.ExplainUnknown()
+	return l.ExplainUnknown()
 }
 
 // Has reports whether the limiter has all of ops. Use it only if their absence loses nothing, or

@@ -1,6 +1,7 @@
 package order
 
 import (
+	"cmp"
 	"math"
 	"time"
 
@@ -75,7 +76,8 @@ func (d *Demand) lead() time.Duration {
 // request returns a request that takes nothing from the bucket of demand i.
 func (c *call) request(i int) bucket.Request {
 	d := &c.Demands[i]
-	return bucket.Request{Key: d.Key, Limit: c.limit(i), OnLost: d.OnLost, Durability: d.Durability, ColdStart: d.ColdStart}
+	coldStart := cmp.Or(d.ColdStart, bucket.Full) // one key's unknown spend must not stop the turns; its own check reports it
+	return bucket.Request{Key: d.Key, Limit: c.limit(i), OnLost: d.OnLost, Durability: d.Durability, ColdStart: coldStart}
 }
 
 // isRead reports whether the given peek has read all buckets of c, under the limits of c.

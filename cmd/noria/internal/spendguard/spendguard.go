@@ -27,6 +27,7 @@ type Node interface {
 	CheckEach(ctx context.Context, checks []*cluster.SingleCheck)
 	Lend(ctx context.Context, borrower string, r borrow.Renewal) (borrow.Loan, error)
 	Block(ctx context.Context, r bucket.Request, d time.Duration) error
+	ExplainUnknown() string
 	// Amend writes the change that plan returns to the ledger, the cluster's replicated settings
 	// and their audit history.
 	Amend(ctx context.Context, plan func(time.Time, ledger.View) (ledger.Amendment, error)) (ledger.Receipt, error)
@@ -42,6 +43,9 @@ type Guard struct {
 
 	AllowsResets bool
 }
+
+// ExplainUnknown is cluster.Node.ExplainUnknown.
+func (g *Guard) ExplainUnknown() string { return g.Node.ExplainUnknown() }
 
 // Status implements metrics.Limiter.
 func (g *Guard) Status() cluster.Status { return g.Node.Status() }
