@@ -43,7 +43,7 @@ func benchForwarding(b *testing.B, each int) (*Node, map[ring.Member][]string) {
 func BenchmarkForwarded(b *testing.B) {
 	const each = 3000
 	node, keys := benchForwarding(b, each)
-	ctx, limit := context.Background(), bucket.Limit{Burst: 1_000_000_000}
+	ctx, limit := context.Background(), bucket.MustParseLimit("window 1000000000 per 1d")
 	b.Run("Check", func(b *testing.B) {
 		b.ReportAllocs()
 		for i := 0; b.Loop(); i++ {

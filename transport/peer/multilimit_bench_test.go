@@ -15,7 +15,7 @@ import (
 func BenchmarkSeveralLimits(b *testing.B) {
 	nodes := startNodes(b, "a", "b", "c")
 	ctx := context.Background()
-	large := bucket.Limit{Burst: 1_000_000_000}
+	large := bucket.MustParseLimit("window 1000000000 per 1d")
 	at := make([][]string, len(nodes)) // the keys that each node holds
 	for i := 0; len(at[0]) < 100 || len(at[1]) < 100 || len(at[2]) < 100; i++ {
 		key := fmt.Sprintf("several %d", i)
@@ -32,7 +32,7 @@ func BenchmarkSeveralLimits(b *testing.B) {
 	for _, c := range []struct {
 		name string
 		last bucket.Limit
-	}{{"allowed", large}, {"denied", bucket.Limit{Burst: 1}}} {
+	}{{"allowed", large}, {"denied", bucket.MustParseLimit("window 1 per 1d")}} {
 		b.Run(c.name, func(b *testing.B) {
 			b.ReportAllocs()
 			began := cputime.Used()
