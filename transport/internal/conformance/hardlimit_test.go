@@ -116,8 +116,12 @@ func TestUnknownSpendIsUnavailable(t *testing.T) {
 			limit, onLost, coldStart string
 			status                   int
 		}{
-			{"1/d", "share", "full", 429}, {"1/d", "deny", "full", 503}, {"sliding 1 per 1d", "share", "full", 503},
-			{"quota 1", "share", "empty", 503}, {"quota 1", "deny", "full", 503}, {"1/d ban 1h", "share", "full", 503},
+			{"1/d", "share", "full", 429},
+			{"1/d", "deny", "full", 503},
+			{"sliding 1 per 1d", "share", "full", 503},
+			{"quota 1", "share", "empty", 503},
+			{"quota 1", "deny", "full", 503},
+			{"1/d ban 1h", "share", "full", 503},
 		} {
 			fields := fmt.Sprintf(`"limit":%q,"on_lost":%q,"cold_start":%q`, k.limit, k.onLost, k.coldStart)
 			p := parsePolicy(`{"limits":{"user":{` + fields + `}},"routes":{"web":{"upstreams":"http://up","limits":"user"}}}`)
