@@ -16,18 +16,18 @@ func TestQuotaIsExact(t *testing.T) {
 	clients := fleet.Clients()
 	for round := range 20 {
 		collectErrors(t, fleet, func(errs *errorList) {
-			spendQuota(t, errs, clients, fmt.Sprintf("quota/%d", round))
+			spendQuota(t, errs, clients, fmt.Sprintf("quota/%d", round), "")
 		})
 	}
 }
 
-func spendQuota(t *testing.T, errs *errorList, clients []harness.Client, key string) {
+func spendQuota(t *testing.T, errs *errorList, clients []harness.Client, key, durability string) {
 	t.Helper()
 	const requests, quota = 1000, 100
 	ctx := testContext(t)
 	var admitted, degraded atomic.Int64
 	concurrently(requests, func(i int) {
-		a, err := clients[i%len(clients)].Check(ctx, harness.Check{Key: key, Limit: fmt.Sprintf("quota %d", quota)})
+		a, err := clients[i%len(clients)].Check(ctx, harness.Check{Key: key, Limit: fmt.Sprintf("quota %d", quota), Durability: durability})
 		switch {
 		case err != nil:
 			errs.Errorf("%s: %v", key, err)

@@ -28,7 +28,7 @@ func TestGateways(t *testing.T) {
 	clients := fleet.Clients()
 	for round := range 20 {
 		collectErrors(t, fleet, func(errs *errorList) {
-			spendQuota(t, errs, clients, fmt.Sprintf("quota/%d", round))
+			spendQuota(t, errs, clients, fmt.Sprintf("quota/%d", round), "async") // the model omits the streams of sync checks
 		})
 	}
 	ports := map[string]string{} // node names by port
