@@ -179,6 +179,10 @@ func TestHardLimitsAwaitCopiesOnDisks(t *testing.T) {
 					time.Sleep(15 * time.Second)
 					expectOutcomes(t, n, "after a restart", limits, unlessReopened("denied", whileOnDisks))
 				case "begin anew":
+					forgetMissing(t, n)
+					if reason := n.ExplainUnknown(); !strings.Contains(reason, "begin-anew") || strings.Contains(reason, "missing") {
+						t.Errorf("after Forget, the reason is %q, want only the command", reason)
+					}
 					_, err := n.BeginAnew(t.Context())
 					must(t, err)
 					expectOutcomes(t, n, "after BeginAnew", limits, unlessReopened("allowed", whileOnDisks))

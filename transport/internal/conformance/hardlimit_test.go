@@ -22,6 +22,7 @@ import (
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/gubernator"
 	"github.com/noriahq/noria/transport/gubernatorpb"
+	"github.com/noriahq/noria/transport/internal/describe"
 	"github.com/noriahq/noria/transport/internal/grpctest"
 	"github.com/noriahq/noria/transport/noriapb"
 	"github.com/noriahq/noria/transport/rls"
@@ -137,4 +138,14 @@ func TestUnknownSpendIsUnavailable(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A cost above the burst is certainly denied, even if the spend is unknown.
+func TestImpossibleCostIsNotUnknown(t *testing.T) {
+	quota, denial := bucket.MustParseLimit("quota 5"), bucket.Decision{Degraded: true}
+	for cost, want := range map[int64]bool{5: true, 6: false} {
+		if got := describe.IsUnknown(&denial, &quota, bucket.Share, cost); got != want {
+			t.Errorf("a cost of %d is unknown: %t, want %t", cost, got, want)
+		}
+	}
 }
