@@ -169,6 +169,10 @@ func TestHardLimitsAwaitCopiesOnDisks(t *testing.T) {
 				time.Sleep(bucket.RecoveryWait + 10*time.Second)
 				expectOutcomes(t, n, "while on disks", limits, whileOnDisks)
 				expectUndecidedPeeks(t, n, limits)
+				reopened := limits[7] // its bucket has only the spend since the loss
+				if d, err := n.Peek(t.Context(), reopened.Key, reopened.Limit); outcomeOf(d, err) != "undecided" {
+					t.Errorf("Peek of a key that cold_start full has reopened = %+v, %v", d, err)
+				}
 				reason := n.ExplainUnknown()
 				if !strings.Contains(reason, min(pair[0], pair[1])+", "+max(pair[0], pair[1])) || !strings.Contains(reason, "begin-anew") {
 					t.Errorf("the reason is %q, want %v and the command", reason, pair)
