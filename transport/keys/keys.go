@@ -65,7 +65,7 @@ type Config struct {
 	Ask func(context.Context, Member, *peerpb.KeysRequest) (*peerpb.KeysResponse, error)
 
 	// NeedsProof makes Answer reject changes not signed with a key of Keyring, for clusters without
-	// mutual TLS. Old versions do not sign, so they can only list keys.
+	// mutual TLS.
 	NeedsProof bool
 }
 
@@ -86,7 +86,7 @@ func (s *Service) Answer(ctx context.Context, r *peerpb.KeysRequest) (*peerpb.Ke
 	if s.config.NeedsProof && s.config.Keyring != nil && r.GetAction() != peerpb.KeysAction_KEYS_ACTION_LIST && !s.isProven(ctx, r) {
 		return nil, status.Error(codes.PermissionDenied,
 			"key changes require proof of a current gossip key, and the requesting member provided none; "+
-				"use a member that runs the newest version, or start all nodes with --peer-ca, or this one with --gossip-keyring-open")
+				"give it one of this node's keys, or start all nodes with --peer-ca")
 	}
 	return s.apply(r)
 }

@@ -49,7 +49,7 @@ func tryInstallKey(t *testing.T, peer string) codes.Code {
 	return codes.OK
 }
 
-// Without peer TLS, only noria keys can change gossip keys, unless --gossip-keyring-open is set.
+// Without peer TLS, only noria keys can change gossip keys.
 func TestKeysWithoutTLS(t *testing.T) {
 	testtier.Realtime(t)
 	t.Parallel()
@@ -66,12 +66,5 @@ func TestKeysWithoutTLS(t *testing.T) {
 	}
 	if text, err := os.ReadFile(keyring); err != nil || strings.Count(string(text), "\n") != 1 || strings.HasPrefix(string(text), "MDEy") {
 		t.Errorf("after keys rotate the file of a has %q, %v, want one new key", text, err)
-	}
-
-	flags, _ = keyringFlags(t, "--name", "c", "--gossip-keyring-open")
-	r, c := serveNode(t, flags...)
-	r.waitLine(r.err, "anyone who can reach --peer can change the gossip keys")
-	if got := tryInstallKey(t, c.Peer); got != codes.OK {
-		t.Errorf("with --gossip-keyring-open a non-member that installs a key gets %v, want %v", got, codes.OK)
 	}
 }

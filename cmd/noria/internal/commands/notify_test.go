@@ -115,20 +115,18 @@ func TestDrainDelay(t *testing.T) {
 	}
 }
 
-// The old name of --drain-timeout works. The delay must be shorter than the timeout.
+// The drain delay must be shorter than the timeout.
 func TestDrainFlags(t *testing.T) {
 	for name, c := range map[string]struct {
 		args, env []string
 		file      string
 		want      time.Duration
 	}{
-		"nothing":        {want: 25 * time.Second},
-		"flag":           {args: []string{"--drain-timeout", "7s"}, want: 7 * time.Second},
-		"old flag":       {args: []string{"--stop-wait", "7s"}, want: 7 * time.Second},
-		"old variable":   {env: []string{"NORIA_NODE_STOP_WAIT=7s"}, want: 7 * time.Second},
-		"old field":      {file: "node: {stop_wait: 7s}", want: 7 * time.Second},
-		"old field of 0": {file: "node: {stop_wait: 0s}", want: 0},
-		"both":           {args: []string{"--stop-wait", "7s", "--drain-timeout", "8s"}, want: 8 * time.Second},
+		"nothing":    {want: 25 * time.Second},
+		"flag":       {args: []string{"--drain-timeout", "7s"}, want: 7 * time.Second},
+		"variable":   {env: []string{"NORIA_NODE_DRAIN_TIMEOUT=7s"}, want: 7 * time.Second},
+		"field":      {file: "node: {drain_timeout: 7s}", want: 7 * time.Second},
+		"field of 0": {file: "node: {drain_timeout: 0s}", want: 0},
 	} {
 		s, err := parseSettings(t, c.file, c.env, c.args...)
 		if err != nil || s.Drain.EffectiveTimeout() != c.want {
@@ -150,7 +148,6 @@ func TestStreamDrainFlag(t *testing.T) {
 		{want: 10 * time.Minute},
 		{args: "--drain-delay 3s", env: "NORIA_NODE_ZONE=", want: 10 * time.Minute},
 		{args: "--drain-timeout 25s"},
-		{args: "--stop-wait 7s"},
 		{args: "--stream-drain-timeout 0s"},
 		{env: "NORIA_NODE_DRAIN_TIMEOUT=7s"},
 		{file: "node: {drain_timeout: 7s}"},

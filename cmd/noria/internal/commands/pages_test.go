@@ -41,9 +41,6 @@ func TestTuningPageListsAllSettings(t *testing.T) {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	settings.Add(flags, new(settings.Settings))
 	flags.VisitAll(func(f *pflag.Flag) {
-		if f.Hidden {
-			return
-		}
 		row := regexp.MustCompile("(?m)^\\| [^|]*`--" + f.Name + "`[^|]*\\|(.*)$").FindStringSubmatch(text)
 		if row == nil {
 			t.Errorf("tuning.md does not explain --%s", f.Name)

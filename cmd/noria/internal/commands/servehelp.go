@@ -26,7 +26,7 @@ func serveFlagGroups() []flagGroup {
 		{"Persistence", "state state-every state-sync"},
 		{"Gateway", "upstream limit key trusted-proxies proxy-protocol-from upstream-proxy client-idle tls-cert tls-key"},
 		{"Envoy rate limit service", "rls-config rls-ignore rls-headers rls-costs"},
-		{"Cluster security", "secret-file secret-mode peer-ca peer-cert peer-key peer-names gossip-keyring gossip-keyring-open insecure"},
+		{"Cluster security", "secret-file secret-mode peer-ca peer-cert peer-key peer-names gossip-keyring insecure"},
 		{
 			"API and admin security",
 			"api-tls-cert api-tls-key api-client-ca api-token-file api-budget-resets admin-tls-cert admin-tls-key admin-token-file admin-needs-token",

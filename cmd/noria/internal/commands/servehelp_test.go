@@ -14,11 +14,7 @@ import (
 // Every visible flag of serve is in exactly one group and is printed once. No group names any other flag.
 func TestServeFlagGroups(t *testing.T) {
 	want := map[string]int{"help": 1}
-	newServe(&cli.Process{}).Flags().VisitAll(func(f *pflag.Flag) {
-		if !f.Hidden {
-			want[f.Name] = 1
-		}
-	})
+	newServe(&cli.Process{}).Flags().VisitAll(func(f *pflag.Flag) { want[f.Name] = 1 })
 	grouped := map[string]int{}
 	for _, g := range serveFlagGroups() {
 		for name := range strings.FieldsSeq(g.flags) {

@@ -194,7 +194,7 @@ func startNodes(ctx context.Context, g *errgroup.Group, all []settings.Settings,
 func (f *Fleet) Settings(i int) settings.Settings {
 	s := settings.Settings{
 		Name: "node-" + strconv.Itoa(i+1), Label: "fleet", MaxKeys: 1_000_000,
-		PeerWait: f.peerWait, Drain: settings.Drain{Timeout: 5 * time.Second, StopWait: settings.Unset},
+		PeerWait: f.peerWait, Drain: settings.Drain{Timeout: 5 * time.Second},
 		Gateway: f.gateway, Policy: f.policy, Telemetry: f.telemetry, Bounds: settings.DefaultBounds(),
 	}
 	s.State.IsOptional = true

@@ -20,7 +20,7 @@ func (s *Server) securePeers(p *peer.Config, c *cluster.Config) error {
 	c.GossipKeyring = s.Guards.keyring()
 	s.keys = keys.New(keys.Config{
 		Keyring: c.GossipKeyring, Self: ring.Member(s.Settings.Name), Members: s.keyMembers,
-		NeedsProof: s.Guards.mesh == nil && !s.Settings.Guards.OpenKeys,
+		NeedsProof: s.Guards.mesh == nil,
 		Ask: func(ctx context.Context, m keys.Member, r *peerpb.KeysRequest) (*peerpb.KeysResponse, error) {
 			return s.peers.Keys(ctx, m.ID, m.Peer, r)
 		},
@@ -32,15 +32,13 @@ func (s *Server) securePeers(p *peer.Config, c *cluster.Config) error {
 	return s.Guards.secret.Apply(c, p) // after keys.New, because "noria keys" must not change derived keys
 }
 
-// warnExposedKeys warns if non-members can change gossip keys or read new ones.
+// warnExposedKeys warns if non-members can read new gossip keys.
 func (s *Server) warnExposedKeys() {
-	const fix = "set --peer-ca, --peer-cert and --peer-key"
-	switch g := &s.Settings.Guards; {
-	case g.Keyring == "" || g.Peer.CA != "" || g.SecretFile != "" && !g.RollsOutSecret():
-	case g.OpenKeys:
-		s.log.Warn("anyone who can reach --peer can change the gossip keys and join: "+fix, "peer", s.Settings.Listen[settings.PortPeer])
-	case s.Settings.Listen.Exposed()[settings.PortPeer] != "":
-		s.log.Warn("noria keys sends new gossip keys to --peer unencrypted: "+fix, "peer", s.Settings.Listen[settings.PortPeer])
+	g := &s.Settings.Guards
+	isEncrypted := g.Peer.CA != "" || g.SecretFile != "" && !g.RollsOutSecret()
+	if g.Keyring != "" && !isEncrypted && s.Settings.Listen.Exposed()[settings.PortPeer] != "" {
+		s.log.Warn("noria keys sends new gossip keys to --peer unencrypted: set --peer-ca, --peer-cert and --peer-key",
+			"peer", s.Settings.Listen[settings.PortPeer])
 	}
 }
 

@@ -86,10 +86,9 @@ func DefaultBounds() (b bounds) {
 
 // Drain has the settings for a graceful stop.
 type Drain struct {
-	Timeout  time.Duration
-	Delay    time.Duration
-	Streams  time.Duration
-	StopWait time.Duration // the deprecated --stop-wait, or Unset
+	Timeout time.Duration
+	Delay   time.Duration
+	Streams time.Duration
 }
 
 // Unset marks a Drain timeout whose flag is not set.
@@ -108,18 +107,12 @@ func addDrain(in cli.Section, d *Drain) {
 	in.Add("stream-drain-timeout", "stream_drain_timeout",
 		"`TIME` a stopping gateway waits for LLM responses after its handoff; 0 leaves them to --drain-timeout, as does setting only that flag",
 		cli.Of(&d.Streams, "duration", "10m", cli.Duration(0, 24*time.Hour)))
-	d.Timeout, d.Streams, d.StopWait = Unset, Unset, Unset
-	old := in.Add("stop-wait", "stop_wait", "deprecated alias for --drain-timeout",
-		cli.Of(&d.StopWait, "duration", "", cli.Duration(0, time.Hour)))
-	old.Deprecated, old.Hidden = "use --drain-timeout", true
+	d.Timeout, d.Streams = Unset, Unset
 }
 
 // EffectiveTimeout bounds a graceful stop, excluding StreamTimeout.
 func (d *Drain) EffectiveTimeout() time.Duration {
-	switch {
-	case d.StopWait != Unset && (d.Timeout == Unset || d.Timeout == defaultDrainTimeout):
-		return d.StopWait
-	case d.Timeout == Unset:
+	if d.Timeout == Unset {
 		return defaultDrainTimeout
 	}
 	return d.Timeout
@@ -128,7 +121,7 @@ func (d *Drain) EffectiveTimeout() time.Duration {
 // StreamTimeout returns the extra time for LLM responses. Setting only the drain timeout bounds the
 // whole stop.
 func (d *Drain) StreamTimeout() time.Duration {
-	if d.Streams == Unset && d.Timeout == Unset && d.StopWait == Unset {
+	if d.Streams == Unset && d.Timeout == Unset {
 		return defaultStreamTimeout
 	}
 	return max(d.Streams, 0)

@@ -18,7 +18,6 @@ type guards struct {
 	SecretMode string // "" means secret.Require
 	Peer       meshFiles
 	Keyring    string // gossip keyring file, or ""
-	OpenKeys   bool   // without a peer CA, let anyone on the peer port change the keyring
 	API        portFiles
 	Admin      portFiles
 	NeedsAdmin bool // raw keys and changes need an admin token, even without a token file
@@ -60,9 +59,6 @@ func addGuards(in func(name string) cli.Section, g *guards) {
 	in("gossip").Path("gossip-keyring", "keyring",
 		"`FILE` of gossip encryption keys (16, 24 or 32 bytes, base64, one per line); the first encrypts and all decrypt; \"noria keys\" updates it",
 		&g.Keyring)
-	in("gossip").Toggle("gossip-keyring-open", "keyring_open",
-		"without --peer-ca, let anyone who can reach --peer change the gossip keyring; by default, peers must prove they have a key, which older versions cannot do",
-		&g.OpenKeys)
 
 	api := in("api")
 	api.Path("api-tls-cert", "tls_cert", "PEM certificate `FILE` that enables TLS on --api and --grpc; reloaded on change", &g.API.Cert)

@@ -45,7 +45,6 @@ func samples() map[string][3]string {
 		"zone":                 {"x", "y", "z"},
 		"stream-drain-timeout": {"1s", "2s", "3s"},
 		"drain-delay":          {"1s", "2s", "3s"},
-		"stop-wait":            {"1s", "2s", "3s"},
 		"state":                {"a", "b", "c"},
 		"state-sync":           {"always", "second", "always"},
 		"state-every":          {"1s", "2s", "3s"},
@@ -75,9 +74,8 @@ func samples() map[string][3]string {
 		"secret-mode":          {"accept", "use", "require"},
 		"gossip-keyring":       {"a", "b", "c"},
 
-		"gossip-keyring-open": {"true", "false", "true"},
-		"api-budget-resets":   {"true", "false", "true"},
-		"admin-needs-token":   {"true", "false", "true"},
+		"api-budget-resets": {"true", "false", "true"},
+		"admin-needs-token": {"true", "false", "true"},
 
 		"api-tls-cert":     {"a.pem", "b.pem", "c.pem"},
 		"api-tls-key":      {"a.key", "b.key", "c.key"},
