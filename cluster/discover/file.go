@@ -8,7 +8,8 @@ import (
 	"os"
 	"strings"
 
-	"github.com/noriahq/noria/bucket/textenc"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // maxFileSize fits 1,000 maximum-length names.
@@ -48,9 +49,12 @@ func parseFile(path string) ([]Source, error) {
 	if len(b) > maxFileSize {
 		return nil, fmt.Errorf("more than %d bytes", maxFileSize)
 	}
+	if b, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), b); err != nil {
+		return nil, err
+	}
 	var sources []Source
 	number := 0
-	for line := range strings.Lines(string(textenc.UTF8(b))) {
+	for line := range strings.Lines(string(b)) {
 		number++
 		line = withoutComment(line)
 		if line == "" {

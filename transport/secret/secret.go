@@ -90,8 +90,8 @@ func splitValues(text string) ([]string, error) {
 	switch {
 	case len(values) == 0:
 		return nil, errors.New("the secret is blank: " + generateHint)
-	case !utf8.ValidString(text):
-		return nil, errors.New("the secret is not text: " + generateHint)
+	case strings.ContainsAny(text, "\x00\uFEFF\uFFFD"): // U+FFFD also matches invalid UTF-8
+		return nil, errors.New("the secret is not text: save it as UTF-8, or " + generateHint)
 	case slices.ContainsFunc(values, func(v string) bool { return v[0] == '#' }):
 		return nil, errors.New("comments are not allowed in a secret, and no value may start with #: remove it, or " + generateHint)
 	case len(values) > gossip.MaxKeys:

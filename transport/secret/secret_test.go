@@ -58,6 +58,9 @@ func TestInvalidSecrets(t *testing.T) {
 		{first[:31] + "\n", "", "31 characters, expected at least 32"},
 		{second + " " + first[:16], "", "secret 2 of 2 is too short"},
 		{first + "\xff", "", "not text"},
+		{first + "\uFFFD", "", "not text"},                               // malformed UTF-16
+		{"\uFEFF" + first, "", "not text"},                               // a second byte order mark
+		{strings.Join(strings.Split(first, ""), "\x00"), "", "not text"}, // UTF-16 without a mark
 		{strings.Repeat(first+"\n", 17), "", "at most 16"},
 		{second, first, "expected accept, use or require"},
 	} {

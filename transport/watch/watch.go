@@ -38,8 +38,8 @@ type Files struct {
 }
 
 // New watches paths, up to maxBytes each, without reading them yet. use receives and owns their
-// contents in order, and must return an error if they are invalid. UTF-16 is converted to UTF-8,
-// and byte order marks are removed.
+// contents in order, and must return an error if they are invalid. The contents are decoded with
+// textfile.UTF8.
 func New(maxBytes int64, use func(contents [][]byte) error, paths ...string) *Files {
 	return &Files{maxBytes: maxBytes, use: use, last: snapshot{paths: paths}}
 }

@@ -8,6 +8,7 @@
 package strict
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"regexp"
@@ -34,13 +35,16 @@ const (
 // Parse parses YAML. An empty file yields an Empty node. The error joins up to 20 *Error values,
 // but parsing stops at the first syntax error.
 //
-// Values must be UTF-8 or UTF-16. A byte order mark is allowed.
+// Values must be UTF-8, or UTF-16 with a byte order mark.
 func Parse(b []byte) (*Node, error) { return parse(b, &converter{}) }
 
 func parse(b []byte, t *converter) (*Node, error) {
 	b = textfile.UTF8(b)
 	if err := checkSize(b); err != nil {
 		return nil, err
+	}
+	if before, _, found := bytes.Cut(b, []byte{0}); found { // YAML forbids NUL, but the library does not
+		return nil, errorAt(1+bytes.Count(before, []byte("\n")), 1, "invalid encoding: save the file as UTF-8")
 	}
 	if t.chunkThreshold == 0 {
 		t.chunkThreshold, t.chunkSize = maxUnchunked, defaultChunkSize

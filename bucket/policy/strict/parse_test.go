@@ -187,6 +187,7 @@ func TestParseEncodings(t *testing.T) {
 	}
 	for in, want := range map[string]string{
 		string(wide): "", "# f\xfcr\na: [b, \u00f6]\n": "", "a:\n  - b\n  - \xf6l\n": "invalid encoding: save the file as UTF-8",
+		"\n\na\x00:\x00": "invalid encoding: save the file as UTF-8",
 	} {
 		root, err := Parse([]byte(in))
 		switch {

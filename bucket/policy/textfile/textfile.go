@@ -3,8 +3,15 @@
 // This package is part of Noria's engine. Applications do not need it.
 package textfile
 
-import "github.com/noriahq/noria/bucket/textenc"
+import (
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+)
 
-// UTF8 converts UTF-8 or UTF-16 text to UTF-8 without a byte order mark. Unmarked UTF-16 must start
-// with an ASCII character. Other encodings are returned unchanged.
-func UTF8(b []byte) []byte { return textenc.UTF8(b) }
+// UTF8 removes the byte order mark of b, and converts b to UTF-8 if the mark is that of UTF-16.
+// Malformed UTF-16 becomes U+FFFD. All other bytes are unchanged, so that the caller's parser can
+// reject them.
+func UTF8(b []byte) []byte {
+	text, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), b) // neither decoder fails
+	return text
+}

@@ -27,15 +27,13 @@ func TestEncodings(t *testing.T) {
 	set := string(jwks(s))
 	const mark = "\uFEFF"
 	for name, write := range map[string]func(string) []byte{
-		"UTF-8":               func(s string) []byte { return []byte(s) },
-		"with a mark":         func(s string) []byte { return []byte(mark + s) },
-		"CRLF":                func(s string) []byte { return []byte(strings.ReplaceAll(s, "\n", "\r\n")) },
-		"mark and CRLF":       func(s string) []byte { return []byte(mark + strings.ReplaceAll(s, "\n", "\r\n")) },
-		"UTF-16 of Windows":   func(s string) []byte { return inUTF16(mark+strings.ReplaceAll(s, "\n", "\r\n"), binary.LittleEndian) },
-		"UTF-16, big-endian":  func(s string) []byte { return inUTF16(mark+s, binary.BigEndian) },
-		"UTF-16, no mark":     func(s string) []byte { return inUTF16(s, binary.LittleEndian) },
-		"big-endian, no mark": func(s string) []byte { return inUTF16(s, binary.BigEndian) },
-		"no line at its end":  func(s string) []byte { return []byte(strings.TrimSpace(s)) },
+		"UTF-8":              func(s string) []byte { return []byte(s) },
+		"with a mark":        func(s string) []byte { return []byte(mark + s) },
+		"CRLF":               func(s string) []byte { return []byte(strings.ReplaceAll(s, "\n", "\r\n")) },
+		"mark and CRLF":      func(s string) []byte { return []byte(mark + strings.ReplaceAll(s, "\n", "\r\n")) },
+		"UTF-16 of Windows":  func(s string) []byte { return inUTF16(mark+strings.ReplaceAll(s, "\n", "\r\n"), binary.LittleEndian) },
+		"UTF-16, big-endian": func(s string) []byte { return inUTF16(mark+s, binary.BigEndian) },
+		"no line at its end": func(s string) []byte { return []byte(strings.TrimSpace(s)) },
 	} {
 		f := newFinder(t, identity.Config{Now: func() time.Time { return noon }, Identities: policy.Identities{
 			Keys: &policy.Keys{File: writeTempFile(t, "keys.yaml", write(keys))},

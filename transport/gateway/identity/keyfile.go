@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/bucket/policy/textfile"
 )
 
 const (
@@ -71,8 +70,10 @@ type keyFileParser struct {
 //
 // It parses entry by entry where possible (see keyList), because the YAML library needs about 90
 // times its input in memory.
-func parseKeys(path string, b []byte, before keyRing) (keyRing, error) {
-	text := textfile.UTF8(b)
+func parseKeys(path string, text []byte, before keyRing) (keyRing, error) {
+	if bytes.IndexByte(text, 0) >= 0 { // YAML forbids NUL, but the library does not
+		return nil, fmt.Errorf("%s: invalid encoding: save the file as UTF-8", path)
+	}
 	list, ok := splitList(text)
 	if ok {
 		f := newKeyFileParser(path, text, before)

@@ -5,8 +5,6 @@ import (
 	"encoding/hex"
 	"strings"
 	"testing"
-
-	"github.com/noriahq/noria/bucket/policy/textfile"
 )
 
 // Every parsed key has an ID, and its hash is in the input.
@@ -26,11 +24,17 @@ func FuzzKeyFile(f *testing.F) {
 		}
 		for digest, owner := range ring {
 			c := owner.caller
-			if c.ID == "" || c.Anonymous || !strings.Contains(strings.ToLower(string(textfile.UTF8(text))), hex.EncodeToString(digest[:])) {
+			if c.ID == "" || c.Anonymous || !strings.Contains(strings.ToLower(string(text)), hex.EncodeToString(digest[:])) {
 				t.Errorf("%x is %+v's", digest[:], c)
 			}
 		}
 	})
+}
+
+func TestKeyFileRejectsUnmarkedUTF16(t *testing.T) {
+	if _, err := parseKeys("keys.yaml", []byte("[\x00]\x00"), nil); err == nil || !strings.Contains(err.Error(), "save the file as UTF-8") {
+		t.Errorf("got %v, want an error about the encoding", err)
+	}
 }
 
 // HashKey is plain SHA-256, so that other tools can compute it.
