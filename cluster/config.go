@@ -12,7 +12,6 @@ import (
 
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/timing"
-	"github.com/noriahq/noria/cluster/known"
 	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/ring"
 )
@@ -90,7 +89,7 @@ type Config struct {
 
 	// SkipRefusing ignores FindSeeds addresses that refuse connections, for lists that include
 	// other programs, as during a migration. The node still waits for Seeds, for addresses that
-	// time out, and to find itself. Do not combine it with State: the node could serve before the
+	// time out, and to find itself. Do not combine it with StateDir: the node could serve before the
 	// other saved buckets are loaded. By default a node waits until one address responds.
 	SkipRefusing bool
 
@@ -101,16 +100,16 @@ type Config struct {
 
 	// AloneAfter, if positive, is how long a node waits for FindSeeds addresses. After a last
 	// attempt of up to 3 s, it serves alone and keeps looking. On a merge, each key's higher usage
-	// wins. Nodes with another Label are ignored. It has no effect with State, or once the node has
+	// wins. Nodes with another Label are ignored. It has no effect with StateDir, or once the node has
 	// met a peer or had its gossip key rejected. Default: 0, never. In noria.Start the default is
 	// 7s, and negative means never. An address that accepts connections without responding delays
 	// it by up to a minute.
 	AloneAfter time.Duration
 
-	// Known, if set, persists the member list. If it has no responsive seed, a restarted node joins
-	// these members instead of bootstrapping a new cluster. Without it, the node relies on the
-	// others, which probe its last address for 10 minutes.
-	Known *known.File
+	// MembersFile, if set, is the path at which the member list persists. If it has no responsive
+	// seed, a restarted node joins these members instead of bootstrapping a new cluster. Without it,
+	// the node relies on the others, which probe its last address for 10 minutes.
+	MembersFile string
 
 	// Ring must be the same on all nodes. For defaults, see ring.Params.
 	Ring ring.Params
@@ -151,7 +150,7 @@ type Config struct {
 
 	// ForgetAfter is how long a node that disappeared without leaving still counts toward the
 	// quorum, and toward the nodes that split a lost holder's limits. Default: 10m, but forever for
-	// a voter with State once the cluster has had three voters. Lower values let survivors resume
+	// a voter with StateDir once the cluster has had three voters. Lower values let survivors resume
 	// sooner, but in a longer network partition both sides decide.
 	ForgetAfter time.Duration
 
@@ -164,7 +163,7 @@ type Config struct {
 	// values move partitions more often while several nodes start.
 	Settle time.Duration
 
-	// State, if set, persists buckets and the ledger (overrides and API keys), so that quotas
+	// StateDir, if set, persists buckets and the ledger (overrides and API keys), so that quotas
 	// survive a full-cluster restart. Every change is journaled, and a Sync request waits for the
 	// journals of holder and heir. If the files name other holders, the node needs a quorum of
 	// them. Spend that is lost anyway is unknown until recovered: see BeginAnew.
@@ -172,11 +171,13 @@ type Config struct {
 	// Saved buckets refill by the wall clock: not at all if it was set back, and for the skipped
 	// time too if it was set ahead.
 	//
-	// Open the directory with snapshot.Open, using the node's Name and Label, and close it after
-	// Run. Gateways must not set it.
+	// New creates and locks the directory, and Close releases it. Gateways must not set it.
 	//
 	// Saves copy one partition at a time, and do not block checks. Continuously saving a million
 	// keys raises p99.9 latency from 17 to 34 µs (BenchmarkCheckDuringSave, 2 cores).
+	StateDir string
+
+	// State, if set, replaces StateDir in tests, which open and close it themselves.
 	State *snapshot.Dir
 
 	// StateEvery is the interval between snapshots, which truncate the journal. Default: 10s;
@@ -210,10 +211,11 @@ func (c Config) withDefaults() Config {
 	if c.Label == "noria" {
 		c.Program = cmp.Or(c.Program, "noria")
 	}
-	if c.State != nil || c.FindSeeds == nil {
+	hasState := c.StateDir != "" || c.State != nil
+	if hasState || c.FindSeeds == nil {
 		c.AloneAfter = 0
 	}
-	if c.Role == "" || c.Role == RoleAuto && c.State != nil { // the files must be read
+	if c.Role == "" || c.Role == RoleAuto && hasState { // the files must be read
 		c.Role = RoleHolder
 	}
 	c.Gossip = cmp.Or(c.Gossip, "127.0.0.1:7946")
@@ -257,6 +259,8 @@ func (c Config) check() error {
 		return fmt.Errorf("%w: LimitKeys is %d, expected 1 or more, or 0 for unlimited", ErrConfig, c.LimitKeys)
 	case c.Holders < 0:
 		return fmt.Errorf("%w: Holders is %d, expected 1 or more, or 0 to let the cluster choose", ErrConfig, c.Holders)
+	case c.Role == RoleGateway && (c.StateDir != "" || c.State != nil):
+		return fmt.Errorf("%w: StateDir is set, but a gateway has no state to persist", ErrConfig)
 	case c.MaxKeys < 0:
 		return fmt.Errorf("%w: MaxKeys is %d, expected 1 or more", ErrConfig, c.MaxKeys)
 	}
@@ -282,7 +286,7 @@ func (c Config) warnUnsafeFence(log *slog.Logger) {
 // cache denials. They connect only to holders, and receive only responses and gossip.
 //
 // A RoleAuto node is a gateway until the cluster needs another holder, and a holder from then on;
-// with Config.State, always. Before leaving, it promotes the newest RoleAuto gateway. Reports show
+// with Config.StateDir, always. Before leaving, it promotes the newest RoleAuto gateway. Reports show
 // the current role, never RoleAuto.
 type Role string
 

@@ -26,7 +26,7 @@ func (n *Node) Ledger() *ledger.Map {
 // error. Calls are serialized. An empty Amendment sends nothing, and its Receipt lists no missing
 // member. Each record is logged locally, and the first ten become events.
 //
-// Amend returns once all members have the change (on disk, with Config.State), or after a second.
+// Amend returns once all members have the change (on disk, with Config.StateDir), or after a second.
 // Other errors wrap ErrNotReady (plan was not called), ErrNotSaved or ledger.ErrFull, or come from
 // ctx or ledger.View.Prepare. An error changes nothing, though a write to a hung or failing disk may
 // appear after a restart, in which case the error says so.
@@ -38,7 +38,7 @@ func (n *Node) Amend(ctx context.Context, plan func(now time.Time, v ledger.View
 type LedgerStatus struct {
 	Entries int    `json:"entries"`           // includes removed and expired entries, but not history
 	Digest  string `json:"digest"`            // short hexadecimal content hash
-	Unsaved string `json:"unsaved,omitempty"` // the error writing to Config.State, if any
+	Unsaved string `json:"unsaved,omitempty"` // the error writing to Config.StateDir, if any
 
 	// Untrusted, if set, is why the copy may lack revocations. The node then rejects all API keys.
 	Untrusted string `json:"untrusted,omitempty"`

@@ -10,6 +10,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/advice"
 	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/internal/wait"
+	"github.com/noriahq/noria/cluster/known"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -33,7 +34,7 @@ func newJoiner(n *Node) *members.Joiner {
 	c := n.self.config
 	return members.NewJoiner(members.JoinerConfig{
 		Self: n.self.name, Label: c.Label, Seeds: c.Seeds, Alone: c.Alone, SkipRefusing: c.SkipRefusing,
-		Known: c.Known, Transport: c.Transport, MayBootstrap: c.mayBootstrap(),
+		Known: c.membersFile(), Transport: c.Transport, MayBootstrap: c.mayBootstrap(),
 		Log: n.self.log, AloneAfter: c.AloneAfter, CanFind: c.FindSeeds != nil, HasFixedAddress: c.hasFixedAddress(),
 		SetLive: func(live []gossip.Member) {
 			if g := n.self.openGossip(); g != nil {
@@ -97,4 +98,11 @@ func (n *Node) Join(ctx context.Context, seeds ...string) (err error) {
 		return err
 	}
 	return n.readiness.awaitAgreement(ctx)
+}
+
+func (c *Config) membersFile() *known.File {
+	if c.MembersFile == "" {
+		return nil
+	}
+	return known.New(c.MembersFile, c.Name, c.Label)
 }

@@ -14,12 +14,11 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
-	"github.com/noriahq/noria/cluster/known"
 	"github.com/noriahq/noria/ring"
 )
 
 // Forget removes lost members from the quorum count. A run is one process lifetime of a node.
-// Config.Known is the file of last known members, and Config.Alone lets a node become ready even if
+// Config.MembersFile is the file of last known members, and Config.Alone lets a node become ready even if
 // no seed responds.
 
 // A nodeLauncher starts nodes without seeds, at reusable addresses.
@@ -95,7 +94,7 @@ func TestFirstNodeRestarts(t *testing.T) {
 				seed := net.JoinHostPort(hostA, "7946")
 				first := func(config *cluster.Config) {
 					if c.file {
-						config.Known = known.New(path, "a", "noria")
+						config.MembersFile = path
 					}
 					if c.seed {
 						config.Seeds = []string{seed}

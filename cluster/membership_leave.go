@@ -26,7 +26,7 @@ import (
 // and sends its buckets to any staying member that responds. If ctx ends first, the others fail over
 // as after a crash.
 //
-// With Config.State the node first waits 1.25 s, in case the whole cluster is stopping, and saves.
+// With Config.StateDir the node first waits 1.25 s, in case the whole cluster is stopping, and saves.
 // Finally it stops deciding, so that the files miss nothing, and saves the remaining buckets.
 //
 // Status immediately reports not ready, but the node serves until Run's context ends. Leave returns

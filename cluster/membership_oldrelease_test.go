@@ -149,12 +149,12 @@ func TestOlderClusterStopsStart(t *testing.T) {
 		"remembers them": {configure: func(m *mixedNet, c *cluster.Config, older []string) {
 			dir := m.t.TempDir()
 			saving(m.t, dir).Config(c)
-			c.Known = known.New(filepath.Join(dir, "members"), c.Name, "noria")
+			c.MembersFile = filepath.Join(dir, "members")
 			peer := m.transport(m.Net, strings.TrimSuffix(older[0], ":7946"))
 			addr, err := peer.Listen()
 			must(m.t, err)
 			go peer.Serve(m.t.Context(), cluster.Hello{ID: "old0", Label: "noria"}, struct{ cluster.Handler }{})
-			must(m.t, c.Known.Save([]known.Member{{ID: "old0", Gossip: older[0], Peer: addr, Seen: time.Now()}}))
+			must(m.t, known.New(c.MembersFile, c.Name, "noria").Save([]known.Member{{ID: "old0", Gossip: older[0], Peer: addr, Seen: time.Now()}}))
 		}},
 		"is their seed": {contactAt: 100 * time.Millisecond, configure: func(*mixedNet, *cluster.Config, []string) {}},
 		"waits for a seed": {contactAt: time.Minute, configure: func(m *mixedNet, c *cluster.Config, _ []string) {

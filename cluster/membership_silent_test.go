@@ -14,7 +14,6 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
-	"github.com/noriahq/noria/cluster/known"
 )
 
 // An address is silent if it keeps a connection open without responding, like a paused process.
@@ -90,9 +89,9 @@ func TestNoBootstrapNextToPausedMember(t *testing.T) {
 // A node without seeds waits for the members of its previous run.
 func TestNoBootstrapNextToPausedFormerPeer(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		file, isRestart := known.New(filepath.Join(t.TempDir(), "members"), "x", "noria"), false
+		file, isRestart := filepath.Join(t.TempDir(), "members"), false
 		c := firstStart{configure: func(c *cluster.Config, _ []string) {
-			c.Known = file
+			c.MembersFile = file
 			if isRestart {
 				c.Seeds = nil
 			}

@@ -26,6 +26,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/scan"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/schedule"
+	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -97,10 +98,13 @@ type Node struct {
 	clients  string             // the address from SetClientAddr; guarded by self.mu
 	stop     context.CancelFunc // ends Run; guarded by self.mu
 	isClosed bool               // guarded by self.mu
+	running  int                // calls of Run in progress; guarded by self.mu
+	ownState *snapshot.Dir      // opened for Config.StateDir, and not yet closed; guarded by self.mu
 }
 
-// New returns a node with the configuration c. It opens nothing; Run does. Errors wrap ErrConfig.
-func New(c Config) (*Node, error) {
+// New returns a node with the configuration c. It opens only Config.StateDir; Run opens the ports.
+// Errors wrap ErrConfig or ErrStateDir.
+func New(c Config) (_ *Node, err error) {
 	c = c.withDefaults()
 	if err := c.check(); err != nil {
 		return nil, err
@@ -126,6 +130,11 @@ func New(c Config) (*Node, error) {
 	n.self.base, n.self.clock, n.self.ready = base, clock.New(base), make(chan struct{})
 	n.self.events = telemetry.NewEvents(name)
 	n.guard = crash.NewGuard(n.self.log, func() { n.peers.SetView(nil) }, ErrPanicked, ErrNotReady)
+	defer func() {
+		if err != nil {
+			_ = n.Close() // keep the first error
+		}
+	}()
 	if err := n.openState(); err != nil {
 		return nil, err
 	}
@@ -171,6 +180,24 @@ func (n *Node) gossipConfig(peer string) gossip.Config {
 // A panic in the node, even on a caller's goroutine, is contained: the node stops as if it had
 // crashed, and Run logs the stack and returns an error that wraps ErrPanicked.
 func (n *Node) Run(ctx context.Context) error {
+	n.self.mu.Lock()
+	if n.isClosed {
+		n.self.mu.Unlock()
+		return ErrClosed
+	}
+	n.running++
+	n.self.mu.Unlock()
+	err := n.run(ctx)
+	n.self.mu.Lock()
+	n.running--
+	n.self.mu.Unlock()
+	if closeErr := n.releaseState(); err == nil {
+		return closeErr
+	}
+	return err
+}
+
+func (n *Node) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(n.guard.Context(ctx))
 	defer cancel()
 	n.load(ctx)
@@ -292,13 +319,13 @@ func (n *Node) Opened() <-chan struct{} { return n.opened }
 func (n *Node) Ready() <-chan struct{} { return n.self.ready }
 
 // Close stops Run like a crash, without notifying peers or waiting. To hand off the buckets, call
-// Leave first.
+// Leave first. Config.StateDir is released when Run returns, or immediately if it is not running.
 func (n *Node) Close() error {
 	n.self.mu.Lock()
-	defer n.self.mu.Unlock()
 	n.isClosed = true
 	if n.stop != nil {
 		n.stop()
 	}
-	return nil
+	n.self.mu.Unlock()
+	return n.releaseState()
 }

@@ -1,16 +1,18 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/persist"
 	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/ring"
 )
 
-// StateStatus describes what a node with Config.State has saved.
+// StateStatus describes what a node with Config.StateDir has saved.
 type StateStatus struct {
 	Dir        string        `json:"dir"`
 	Saved      time.Time     `json:"saved,omitzero"` // when the last save ended, or found nothing new; zero before the first
@@ -31,22 +33,50 @@ type StateStatus struct {
 	Unrecorded     uint64        `json:"unrecorded"`              // sync changes rejected because the journal failed
 }
 
-// openState creates the journal. It may raise the boot number, so it must run first.
-func (n *Node) openState() error {
+// Errors of New for a Config.StateDir that cannot be opened. The first is wrapped with any cause.
+var (
+	ErrStateDir     = errors.New("state directory")
+	ErrStateInUse   = snapshot.ErrInUse   // by another node
+	ErrStateVersion = snapshot.ErrVersion // a newer release wrote it
+)
+
+// StateOwner returns the name of the node whose state is in dir, or "" if it has none.
+func StateOwner(dir string) string { return snapshot.Owner(dir) }
+
+// openState opens the directory and creates the journal. It may raise the boot number, so it must
+// run first.
+func (n *Node) openState() (err error) {
 	c := &n.self.config
+	if c.StateDir != "" {
+		if c.State, err = snapshot.Open(c.StateDir, c.Name, c.Label); err != nil {
+			return fmt.Errorf("%w: %w", ErrStateDir, err)
+		}
+		n.ownState = c.State
+	}
 	n.journal = persist.NewJournal(c.State, c.StateSyncAlways)
 	if c.State == nil {
 		return nil
 	}
-	if n.self.isGateway() {
-		return fmt.Errorf("%w: State: a gateway has no state to persist", ErrConfig)
-	}
 	info := c.State.Info()
 	if mine := c.Ring.String(); info.Ring != "" && info.Ring != mine {
-		return fmt.Errorf("%w: State: %s was saved with the ring %q, this node has %q", ErrConfig, c.State.Path(), info.Ring, mine)
+		return fmt.Errorf("%w: StateDir: %s was saved with the ring %q, this node has %q", ErrConfig, c.State.Path(), info.Ring, mine)
 	}
 	n.self.boot = max(n.self.boot, info.Boot+1) // the clock may have been set back since the last run
 	return nil
+}
+
+// releaseState closes Config.StateDir once the node is closed and not running. Leave can still save
+// after Run has failed.
+func (n *Node) releaseState() error {
+	n.self.mu.Lock()
+	dir := n.ownState
+	if dir == nil || !n.isClosed || n.running > 0 {
+		n.self.mu.Unlock()
+		return nil
+	}
+	n.ownState = nil
+	n.self.mu.Unlock()
+	return dir.Close()
 }
 
 func (n *Node) stateStatus() *StateStatus {

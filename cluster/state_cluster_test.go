@@ -23,12 +23,7 @@ import (
 func saving(t *testing.T, dirs string) clustertest.Setup {
 	t.Helper()
 	return clustertest.Setup{Config: func(c *cluster.Config) {
-		d, err := snapshot.Open(filepath.Join(dirs, c.Name), c.Name, "noria")
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = d.Close() })
-		c.State = d
+		c.State = clustertest.OpenState(t, filepath.Join(dirs, c.Name), c.Name)
 	}}
 }
 

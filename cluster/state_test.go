@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"net"
 	"os"
 	"path/filepath"
@@ -234,4 +235,33 @@ func BenchmarkState(b *testing.B) {
 			}
 		}
 	})
+}
+
+// A directory stays locked from New until its node is both closed and stopped, and no longer.
+func TestStateDirIsReleasedByClose(t *testing.T) {
+	c := Config{Name: "a", Transport: nullTransport{}, StateDir: t.TempDir()}
+	bad := c
+	bad.GossipAdvertise = "not an address"
+	if _, err := New(bad); !errors.Is(err, ErrConfig) {
+		t.Fatalf("New with a bad address = %v, want ErrConfig", err)
+	}
+	n, err := New(c)
+	if err != nil {
+		t.Fatalf("after a failed New: %v", err)
+	}
+	if _, err := New(c); !errors.Is(err, ErrStateDir) || !errors.Is(err, ErrStateInUse) {
+		t.Errorf("a second New = %v, want ErrStateDir and ErrStateInUse", err)
+	}
+	if err := errors.Join(n.Close(), n.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if err := n.Run(t.Context()); !errors.Is(err, ErrClosed) {
+		t.Errorf("Run after Close = %v, want ErrClosed", err)
+	}
+	if n, err = New(c); err != nil {
+		t.Fatalf("after Close: %v", err)
+	}
+	if err := n.Close(); err != nil {
+		t.Fatal(err)
+	}
 }

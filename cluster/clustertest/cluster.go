@@ -11,6 +11,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/snapshot"
 )
 
 // A Cluster runs nodes on one Net. Call its methods from one goroutine in a testing/synctest
@@ -171,6 +172,7 @@ func (c *Cluster) stopNode(r *running) {
 	if err := <-r.done; err != nil && !errors.Is(err, net.ErrClosed) {
 		c.t.Errorf("%s.Run: %v", r.name, err)
 	}
+	_ = r.Close() // the test may have broken the disk
 	c.nodes = slices.DeleteFunc(c.nodes, func(o *running) bool { return o == r })
 }
 
@@ -268,4 +270,15 @@ func (c *Cluster) Spend(key string, l bucket.Limit, times int) (allowed int) {
 		}
 	}
 	return allowed
+}
+
+// OpenState opens a node's directory for Config.State, so that a test can break it.
+func OpenState(t testing.TB, path, node string) *snapshot.Dir {
+	t.Helper()
+	dir, err := snapshot.Open(path, node, "noria")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = dir.Close() })
+	return dir
 }

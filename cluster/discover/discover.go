@@ -13,10 +13,12 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/noriahq/noria/cluster/gossip"
 )
 
 // Most is the maximum number of addresses that Find returns.
-const Most = 1000
+const Most = gossip.MaxFound
 
 // sourceTimeout keeps a hung resolver from blocking other sources.
 const sourceTimeout = 5 * time.Second

@@ -18,6 +18,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
+// MaxFound bounds the addresses that Config.Find returns. A result of that length may be incomplete.
+const MaxFound = 1000
+
 // Never is the Config.RejoinInterval that disables rejoining. A one-minute network partition then never heals.
 const Never time.Duration = -1
 

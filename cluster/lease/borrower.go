@@ -24,6 +24,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
+// Duration is how long a lease may be spent, measured from its request.
+const Duration = core.LeaseFor
+
 // A Borrower keeps a node's leases in an 8-way set-associative table with lock-free reads. A key
 // whose set is full gets no lease. It is safe for concurrent use.
 type Borrower struct {

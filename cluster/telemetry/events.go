@@ -97,6 +97,16 @@ func (k EventKind) IsMembership() bool {
 	return false
 }
 
+// CountMoves returns how many of the counted partitions moved with an event of the given kind.
+func CountMoves(c *core.Counts, kind EventKind) (moved uint64) {
+	for how, n := range c.Moved {
+		if kindOfMove(core.How(how)) == kind {
+			moved += n
+		}
+	}
+	return moved
+}
+
 func kindOfMove(h core.How) EventKind {
 	switch h {
 	case core.TakenIn:

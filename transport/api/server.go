@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"net/http"
 	"time"
+
+	"github.com/noriahq/noria/transport/internal/ratelog"
 )
 
 // Limits that protect the HTTP server from slow clients.
@@ -27,7 +29,7 @@ func NewServer(h http.Handler, longest time.Duration, log *slog.Logger) *http.Se
 		WriteTimeout:      readTimeout + max(0, longest) + writeMargin,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeader,
-		ErrorLog:          ErrorLog(log),
+		ErrorLog:          ratelog.ErrorLog(log),
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/internal/ratelog"
 )
 
 // WriteTimeout ends a stalled HTTP/2 stream, but not a slow HTTP/1.1 reader.
@@ -103,7 +104,7 @@ func TestFailedHandshakesAreSummarized(t *testing.T) {
 		}
 		text.Reset()
 		for range 3 {
-			ErrorLog(slog.New(slog.NewTextHandler(&text, nil))).Print("http: panic serving 10.0.0.2:1: odd")
+			ratelog.ErrorLog(slog.New(slog.NewTextHandler(&text, nil))).Print("http: panic serving 10.0.0.2:1: odd")
 		}
 		if n := strings.Count(text.String(), "panic serving"); n != 3 {
 			t.Errorf("%d of 3 panics are in the log", n)

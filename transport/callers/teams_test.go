@@ -16,7 +16,6 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
-	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/callers"
 )
@@ -125,12 +124,7 @@ func TestUsageMarksUnknownSpending(t *testing.T) {
 		dirs, runs := t.TempDir(), 0
 		nodes := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
 			runs++ // each run has a new disk
-			dir, err := snapshot.Open(filepath.Join(dirs, fmt.Sprint(runs)), c.Name, "noria")
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() { _ = dir.Close() })
-			c.State, c.Ring.Partitions = dir, 128
+			c.StateDir, c.Ring.Partitions = filepath.Join(dirs, fmt.Sprint(runs)), 128
 		}}, "a", "b", "c")
 		c := testService{t: t, node: nodes.Node("a")}
 		var err error

@@ -13,7 +13,6 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
-	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/callers"
 )
@@ -45,12 +44,7 @@ func withOutageCluster(t *testing.T, test func(*testing.T, *usageCluster)) {
 		dirs, runs := t.TempDir(), 0
 		f := &usageCluster{t: t, cluster: clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
 			runs++ // each run has a new disk
-			dir, err := snapshot.Open(filepath.Join(dirs, fmt.Sprint(runs)), c.Name, "noria")
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() { _ = dir.Close() })
-			c.State, c.Ring.Partitions = dir, 128
+			c.StateDir, c.Ring.Partitions = filepath.Join(dirs, fmt.Sprint(runs)), 128
 		}}, "a", "b", "c")}
 		rulesAt := func(node string) *admit.Rules {
 			rules, err := admit.New(admit.Config{Policy: p}.At(f.cluster.Node(node)))

@@ -15,7 +15,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clock"
-	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/ring"
 	pb "github.com/noriahq/noria/transport/noriapb"
@@ -40,7 +39,7 @@ type leases struct {
 
 const (
 	// A lease granted after lendTimeout would have expired.
-	lendTimeout = core.LeaseFor
+	lendTimeout = lease.Duration
 
 	// lendBytes bounds a lease request's size, excluding its check.
 	lendBytes = 128

@@ -14,7 +14,6 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
-	"github.com/noriahq/noria/cluster/snapshot"
 )
 
 // The inspector marks exactly the keys whose spend is missing.
@@ -23,12 +22,7 @@ func TestInspectorMarksUnknownSpend(t *testing.T) {
 		dirs, runs := t.TempDir(), 0
 		nodes := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
 			runs++ // each run has a new disk
-			dir, err := snapshot.Open(filepath.Join(dirs, fmt.Sprint(runs)), c.Name, "noria")
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() { _ = dir.Close() })
-			c.State, c.Ring.Partitions = dir, 128
+			c.StateDir, c.Ring.Partitions = filepath.Join(dirs, fmt.Sprint(runs)), 128
 		}}, "a", "b", "c")
 		c, err := New(Config{Node: nodes.Node("a"), Admin: func(*http.Request) bool { return true }})
 		if err != nil {

@@ -15,7 +15,6 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
-	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/transport/gateway"
 )
 
@@ -94,11 +93,7 @@ func TestUndecidedReservationIsCanceled(t *testing.T) {
 func TestBudgetWithoutJournalIsNotSpent(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		path := t.TempDir()
-		dir, err := snapshot.Open(path, "a", "noria")
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = dir.Close() })
+		dir := clustertest.OpenState(t, path, "a")
 		b := newThresholdFixture(t)
 		r := b.gatewayAt(clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) { c.State = dir }}, "a").Node("a"))
 		b.call(r, 1000, 1000, 200)

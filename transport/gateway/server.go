@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/gateway/internal/body"
+	"github.com/noriahq/noria/transport/internal/ratelog"
 )
 
 // defaultHeaderBound is the server's header bound in bytes, unless a route asks for more. The server
@@ -52,7 +52,7 @@ func NewServer(h http.Handler, logger *slog.Logger) *http.Server {
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       2 * time.Minute,
 		MaxHeaderBytes:    maxHeader,
-		ErrorLog:          api.ErrorLog(logger),
+		ErrorLog:          ratelog.ErrorLog(logger),
 
 		// One unread upload must not fill its connection's window. The gateway bounds all of them together.
 		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: body.StreamWindow, MaxReceiveBufferPerConnection: 1 << 30},

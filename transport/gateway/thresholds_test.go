@@ -23,7 +23,6 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
-	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/transport/callers"
 	"github.com/noriahq/noria/transport/console"
@@ -264,21 +263,13 @@ func TestThresholdsFollowGrantsAndPeriods(t *testing.T) {
 func TestThresholdFiresOncePerCluster(t *testing.T) {
 	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
-		b, dir, states := newThresholdFixture(t), t.TempDir(), map[string]*snapshot.Dir{}
+		b, dir := newThresholdFixture(t), t.TempDir()
 		c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
 			if c.Name == "g" {
 				c.Role = cluster.RoleGateway
 				return
 			}
-			if old := states[c.Name]; old != nil {
-				_ = old.Close()
-			}
-			state, err := snapshot.Open(filepath.Join(dir, c.Name), c.Name, "noria")
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() { _ = state.Close() })
-			c.State, states[c.Name] = state, state
+			c.StateDir = filepath.Join(dir, c.Name)
 		}}, "a", "b", "c", "g")
 		var calls sync.WaitGroup
 		for i := range 10 {

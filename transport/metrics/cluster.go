@@ -1,7 +1,7 @@
 package metrics
 
 import (
-	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/transport/peer"
 )
 
@@ -44,19 +44,19 @@ func partitionsTable() []Metric {
 			}),
 		counters("noria_handoffs_total", "Partitions handed off with their buckets, by direction: out or in.",
 			[]string{"direction"}, func(m *Moment, put put) {
-				put(float64(m.Stats.Partitions.Moved[core.HandedOver]), "out")
-				put(float64(m.Stats.Partitions.Moved[core.TakenIn]), "in")
+				put(float64(telemetry.CountMoves(&m.Stats.Partitions.Counts, telemetry.EventHandedOver)), "out")
+				put(float64(telemetry.CountMoves(&m.Stats.Partitions.Counts, telemetry.EventTakenIn)), "in")
 			}),
 		counters("noria_promotions_total",
 			"Unowned partitions that the node took over, by source: replica (failover), nothing if no replica survived, or new if they never had a holder.",
 			[]string{"from"}, func(m *Moment, put put) {
-				put(float64(m.Stats.Partitions.Moved[core.Promoted]), "replica")
-				put(float64(m.Stats.Partitions.Moved[core.Cold]), "nothing")
-				put(float64(m.Stats.Partitions.Moved[core.Founded]), "new")
+				put(float64(telemetry.CountMoves(&m.Stats.Partitions.Counts, telemetry.EventPromoted)), "replica")
+				put(float64(telemetry.CountMoves(&m.Stats.Partitions.Counts, telemetry.EventCold)), "nothing")
+				put(float64(telemetry.CountMoves(&m.Stats.Partitions.Counts, telemetry.EventFounded)), "new")
 			}),
 		intCounter("noria_partitions_yielded_total",
 			"Partitions yielded to a holder with a higher term, for example after a network partition.", func(m *Moment) uint64 {
-				return m.Stats.Partitions.Moved[core.GivenUp]
+				return telemetry.CountMoves(&m.Stats.Partitions.Counts, telemetry.EventGivenUp)
 			}),
 		intCounter("noria_claims_total", "Times the node asked all members for partitions assigned to it.",
 			func(m *Moment) uint64 { return m.Stats.Partitions.Claims }),

@@ -10,7 +10,6 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/schedule"
-	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/transport/internal/alternation"
 	"github.com/noriahq/noria/transport/peer"
 )
@@ -55,7 +54,6 @@ func newFleet(log *slog.Logger) *Fleet {
 type nodeRun struct {
 	node     *cluster.Node
 	peers    *peer.Transport
-	state    *snapshot.Dir // opened for Config.StateDir, or nil
 	leaving  sync.Once
 	leaveErr error // guarded by leaving
 	ended    chan struct{}
@@ -77,7 +75,7 @@ func (r *nodeRun) serve(ctx context.Context, log *slog.Logger) {
 	if err := r.node.Run(ctx); !errors.Is(err, cluster.ErrClosed) { // Close may precede the opening of the ports
 		r.err = err
 	}
-	if err := r.closeState(); r.err == nil {
+	if err := r.node.Close(); r.err == nil {
 		r.err = err
 	}
 	r.endedAt = time.Now()
@@ -89,13 +87,6 @@ func (r *nodeRun) serve(ctx context.Context, log *slog.Logger) {
 		}
 	}
 	close(r.ended)
-}
-
-func (r *nodeRun) closeState() error {
-	if r.state == nil {
-		return nil
-	}
-	return r.state.Close()
 }
 
 // leave hands off the node's partitions, within wait.

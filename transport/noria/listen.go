@@ -16,7 +16,6 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/discover"
-	"github.com/noriahq/noria/cluster/snapshot"
 )
 
 const defaultGossipPort = "7946"
@@ -76,7 +75,7 @@ func isLoopback(host string) bool {
 	return host == "localhost" || err == nil && ip.IsLoopback()
 }
 
-// withShorthands validates the fields that alias c.Node and c.Peers, and copies the label.
+// withShorthands validates the fields that alias c.Node and c.Peers, and copies them.
 func (c Config) withShorthands() (Config, error) {
 	var problem string
 	switch {
@@ -86,10 +85,10 @@ func (c Config) withShorthands() (Config, error) {
 		problem = "PeerPort is set together with Peers.Listen, Peers.Listener or Peers.Mount; remove one"
 	case c.Label != "" && c.Node.Label != "" && c.Label != c.Node.Label:
 		problem = fmt.Sprintf("Label is %q, but Node.Label is %q; remove one", c.Label, c.Node.Label)
-	case c.StateDir != "" && c.Node.State != nil:
-		problem = "StateDir and Node.State are both set; remove one"
+	case c.StateDir != "" && c.Node.StateDir != "":
+		problem = "StateDir and Node.StateDir are both set; remove one"
 	default:
-		c.Node.Label = cmp.Or(c.Label, c.Node.Label)
+		c.Node.Label, c.Node.StateDir = cmp.Or(c.Label, c.Node.Label), cmp.Or(c.StateDir, c.Node.StateDir)
 		return c, nil
 	}
 	return c, fmt.Errorf("%w: %s", ErrConfig, problem)
@@ -121,13 +120,10 @@ func isWildcard(host string) bool {
 
 // savedName returns the name in the state directory, or "".
 func (c Config) savedName() string {
-	switch {
-	case c.StateDir != "":
-		return snapshot.Owner(c.StateDir)
-	case c.Node.State != nil:
-		return c.Node.State.Info().Node
+	if c.Node.StateDir == "" {
+		return ""
 	}
-	return ""
+	return cluster.StateOwner(c.Node.StateDir)
 }
 
 // newName returns the name of a node at p that has none yet.
@@ -137,9 +133,9 @@ func (c Config) newName(p listenOption) string {
 		host = "node"
 	}
 	switch {
-	case c.StateDir != "" && p.isFallback: // the name outlives the process, whose ID another may get
+	case c.Node.StateDir != "" && p.isFallback: // the name outlives the process, whose ID another may get
 		return fmt.Sprintf("%s-%08x", host, rand.Uint32())
-	case c.StateDir == "" && p.port == "0":
+	case c.Node.StateDir == "" && p.port == "0":
 		return fmt.Sprintf("%s-%d", host, os.Getpid())
 	}
 	return host

@@ -40,7 +40,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/transport/noria/internal/simulated"
 	"github.com/noriahq/noria/transport/peer"
 )
@@ -199,15 +198,9 @@ func (f *Fleet) start(ctx context.Context, c Config, log *warningLog) error {
 	c.Node.Transport, c.Node.Role = transport, cmp.Or(c.Node.Role, cluster.RoleAuto)
 	c.Node.AloneAfter, c.Node.Program = cmp.Or(c.Node.AloneAfter, aloneAfter), cmp.Or(c.Node.Program, defaultProgram())
 	r := &nodeRun{peers: transport, ended: make(chan struct{})}
-	if c.StateDir != "" {
-		if r.state, err = snapshot.Open(c.StateDir, c.Name, cmp.Or(c.Node.Label, "noria")); err != nil {
-			return fmt.Errorf("open StateDir: %w", err)
-		}
-		c.Node.State = r.state
-	}
 	node, err := cluster.New(c.Node)
 	if err != nil {
-		return errors.Join(err, r.closeState())
+		return err
 	}
 	r.node = node
 	go r.serve(context.WithoutCancel(ctx), c.Node.Logger)

@@ -12,7 +12,6 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/gossip"
-	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/transport/noria"
 )
 
@@ -101,12 +100,7 @@ func TestNoBootstrapWithStateOrWrongSecret(t *testing.T) {
 			p.check(err)
 			c.Secret, c.Node.GossipKeyring = "", keyring
 		},
-		"state": func(p *pods, c *noria.Config) {
-			dir, err := snapshot.Open(p.TempDir(), c.Name, c.Node.Label)
-			p.check(err)
-			p.Cleanup(func() { dir.Close() })
-			c.Node.State = dir
-		},
+		"state": func(p *pods, c *noria.Config) { c.Node.StateDir = p.TempDir() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withPods(t, func(p *pods) {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/transport/noria"
 )
 
@@ -34,13 +33,8 @@ func TestNameComesFromStateDir(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	state, err := snapshot.Open(dir, "old-container", "noria")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = state.Close() })
-	if name := nameOf(start(t, noria.Config{Node: cluster.Config{State: state}})); name != "old-container" {
-		t.Errorf("with Node.State the name is %s, want old-container", name)
+	if name := nameOf(start(t, noria.Config{Node: cluster.Config{StateDir: dir}})); name != "old-container" {
+		t.Errorf("with Node.StateDir the name is %s, want old-container", name)
 	}
 }
 

@@ -14,7 +14,6 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
-	"github.com/noriahq/noria/cluster/snapshot"
 )
 
 // History is the state of sliding windows and bans. A block is a manual ban. Settling as Counted
@@ -31,21 +30,13 @@ type historyCluster struct {
 var historyHolders = []string{"a", "b", "c"}
 
 func startHistoryCluster(t *testing.T) *historyCluster {
-	f, root, dirs := &historyCluster{t: t, setup: overGRPC}, t.TempDir(), map[string]*snapshot.Dir{}
+	f, root := &historyCluster{t: t, setup: overGRPC}, t.TempDir()
 	f.setup.Config = func(c *cluster.Config) {
 		c.Ring.Partitions, c.Role = 128, cluster.RoleGateway
 		if c.Name == "g" {
 			return
 		}
-		if last := dirs[c.Name]; last != nil {
-			last.Close()
-		}
-		d, err := snapshot.Open(filepath.Join(root, c.Name), c.Name, "noria")
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { d.Close() })
-		c.Role, c.State, dirs[c.Name] = cluster.RoleHolder, d, d
+		c.Role, c.StateDir = cluster.RoleHolder, filepath.Join(root, c.Name)
 	}
 	f.start()
 	return f

@@ -12,7 +12,6 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/internal/disk/disktest"
-	"github.com/noriahq/noria/cluster/snapshot"
 )
 
 // A testDisk is a node's simulated disk, whose fsyncs take a millisecond.
@@ -23,12 +22,7 @@ type testDisk struct {
 }
 
 func configure(t *testing.T, c *cluster.Config, path string) {
-	dir, err := snapshot.Open(path, c.Name, "noria")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = dir.Close() })
-	c.State, c.Ring.Partitions = dir, 16
+	c.State, c.Ring.Partitions = clustertest.OpenState(t, path, c.Name), 16
 }
 
 func start(t *testing.T, syncAlways bool, names ...string) (*clustertest.Cluster, map[string]*testDisk) {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/core"
-	"github.com/noriahq/noria/cluster/discover"
 	"github.com/noriahq/noria/cluster/gossip"
 )
 
@@ -142,7 +141,7 @@ func (l *listings) record(addrs []string, err error, now time.Time) {
 	for _, addr := range addrs {
 		isListed[addr] = true
 	}
-	isEvidence := err == nil && len(addrs) < discover.Most && l.isEvidence(isListed)
+	isEvidence := err == nil && len(addrs) < gossip.MaxFound && l.isEvidence(isListed)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.resultAt = now

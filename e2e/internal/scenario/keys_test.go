@@ -3,14 +3,12 @@ package scenario
 import (
 	"testing"
 	"time"
-
-	"github.com/noriahq/noria/cluster/core"
 )
 
 // A second node shows the same Loss, and dates it after the last sample of the first.
 func TestHandoffKeepsMark(t *testing.T) {
 	const firstTerm = 1 << 20
-	for term, expected := range map[core.Term]int{firstTerm + 1: 1, firstTerm: 2, 2 * firstTerm: 2} {
+	for term, expected := range map[uint64]int{firstTerm + 1: 1, firstTerm: 2, 2 * firstTerm: 2} {
 		k := &keyHistory{placements: []Placement{
 			{At: time.Second, Holders: 1, Copies: 1, Term: firstTerm, IsCold: true, ColdSince: 990 * time.Millisecond},
 			{At: 1100 * time.Millisecond, Holders: 2, Copies: 2, Term: term, IsCold: true, ColdSince: 1020 * time.Millisecond},

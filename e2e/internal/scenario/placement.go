@@ -1,46 +1,27 @@
 package scenario
 
 import (
-	"reflect"
 	"slices"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/ring"
 )
 
 // A Placement is a sample of where a key's bucket is.
 type Placement struct {
 	At       time.Duration
-	Holders  nodeSet   // those that hold the partition and may decide; several only in a split brain
-	Copies   nodeSet   // the holders, and those with a copy from the current term
-	Assigned nodeSet   // its target and heir, in the view of any node that has a quorum
-	Term     core.Term // the holder's
+	Holders  nodeSet // those that hold the partition and may decide; several only in a split brain
+	Copies   nodeSet // the holders, and those with a copy from the current term
+	Assigned nodeSet // its target and heir, in the view of any node that has a quorum
+	Term     uint64  // the holder's
 
 	IsReplicated bool          // a second copy counts all of the holder's spend
 	IsCold       bool          // the holder has marked the partition as having lost buckets
 	IsUnknown    bool          // and has not written them off
 	ColdSince    time.Duration // later by the time that the mark has spent in transit
 	Loss         bucket.Loss   // identifies the mark
-}
-
-// A driver is a node's access to its core.
-type driver interface {
-	Inspect(do func(*core.Core))
-	Divergent() (view uint64, holders []ring.Member)
-}
-
-// driverOf reads a private field. A node's API would wake an idle core, and shows neither marks nor
-// the contents of replicas.
-func driverOf(n *cluster.Node) driver {
-	field := reflect.ValueOf(n).Elem().FieldByName("driver")
-	return reflect.NewAt(field.Type().Elem(), field.UnsafePointer()).Interface().(driver)
-}
-
-func (p *process) inspect(do func(c *core.Core, now bucket.Instant)) {
-	p.driver.Inspect(func(c *core.Core) { do(c, bucket.Instant(time.Since(c.Epoch))) })
 }
 
 // A keySample collects one key's Placement from all nodes.
@@ -71,9 +52,9 @@ func (r *runner) sample() {
 	}
 	for _, p := range r.alive {
 		node := r.history.setOf(p.name)
-		p.inspect(func(c *core.Core, now bucket.Instant) {
+		p.inspector.Read(func(c clustertest.Core) {
 			for i := range r.samples {
-				r.samples[i].addCopy(node, c, now)
+				r.samples[i].addCopy(node, c)
 			}
 		})
 	}
@@ -84,8 +65,8 @@ func (r *runner) sample() {
 
 func (r *runner) sampleHolder(p *process) {
 	node, isDeciding := r.history.setOf(p.name), false
-	p.inspect(func(c *core.Core, now bucket.Instant) {
-		if isDeciding = c.IsDeciding(now); !isDeciding {
+	p.inspector.Read(func(c clustertest.Core) {
+		if isDeciding = c.IsDeciding(c.Now); !isDeciding {
 			return
 		}
 		unknown := c.Store.UnknownPartitions()
@@ -95,12 +76,12 @@ func (r *runner) sampleHolder(p *process) {
 			if !c.Store.Held(part) {
 				continue
 			}
-			state, _ := c.Store.State(now, part, s.key)
-			_, s.Term = c.Holder(s.partition)
+			state, _ := c.Store.State(c.Now, part, s.key)
+			s.Term = c.Term(s.partition)
 			s.Holders, s.Copies, s.debt = s.Holders|node, s.Copies|node, state.Debt
 			if since, isCold := c.Store.Cold(part); isCold {
 				s.IsCold, s.IsUnknown = true, slices.Contains(unknown, part)
-				s.ColdSince = s.At - now.Sub(since)
+				s.ColdSince = s.At - c.Now.Sub(since)
 				s.Loss, _ = c.Store.Unknown(part)
 			}
 		}
@@ -108,7 +89,7 @@ func (r *runner) sampleHolder(p *process) {
 	if !isDeciding {
 		return
 	}
-	if view, _ := p.driver.Divergent(); view != p.view || p.assigned == nil { // Where is slow
+	if view := p.inspector.ViewHash(); view != p.view || p.assigned == nil { // Where is slow
 		p.view, p.assigned = view, nil
 		for _, s := range r.samples {
 			place, _ := p.node.Where(s.key) // zero before the node has joined
@@ -120,12 +101,12 @@ func (r *runner) sampleHolder(p *process) {
 	}
 }
 
-func (s *keySample) addCopy(node nodeSet, c *core.Core, now bucket.Instant) {
+func (s *keySample) addCopy(node nodeSet, c clustertest.Core) {
 	store := c.LastCopy(s.partition)
-	if _, term := c.Holder(s.partition); store == nil || term < s.Term {
+	if store == nil || c.Term(s.partition) < s.Term {
 		return
 	}
-	state, _ := store.State(now, int(s.partition), s.key)
+	state, _ := store.State(c.Now, int(s.partition), s.key)
 	s.Copies |= node
 	s.IsReplicated = s.IsReplicated || s.Holders != 0 && state.Debt >= s.debt
 }

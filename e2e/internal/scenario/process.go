@@ -26,7 +26,7 @@ const gossipPort, peerPort = ":7946", ":7947"
 type process struct {
 	name, host string
 	node       *cluster.Node
-	driver     driver
+	inspector  clustertest.Inspector
 	calls      sync.WaitGroup // in flight
 	cancel     context.CancelFunc
 
@@ -42,7 +42,7 @@ type process struct {
 	assigned []nodeSet // each key's target and heir in that view
 }
 
-// launch runs a node on a host. It closes c.State when the node ends.
+// launch runs a node on a host.
 func launch(network *clustertest.Net, host string, c cluster.Config) (*process, error) {
 	listener, err := network.Listen(host + peerPort)
 	if err != nil {
@@ -62,15 +62,12 @@ func launch(network *clustertest.Net, host string, c cluster.Config) (*process, 
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &process{
-		name: c.Name, host: host, node: node, driver: driverOf(node), cancel: cancel,
+		name: c.Name, host: host, node: node, inspector: clustertest.Inspect(node), cancel: cancel,
 		killed: make(chan struct{}), ended: make(chan struct{}),
 	}
 	go func() {
 		defer close(p.ended)
-		p.runErr = node.Run(ctx)
-		if c.State != nil {
-			p.runErr = errors.Join(p.runErr, c.State.Close())
-		}
+		p.runErr = errors.Join(node.Run(ctx), node.Close())
 	}()
 	select {
 	case <-node.Opened():

@@ -17,7 +17,6 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
-	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -164,11 +163,7 @@ func (r *runner) start(name string) error {
 		r.history.Nodes = append(r.history.Nodes, name)
 	}
 	time.Sleep(time.Millisecond) // start times order the nodes
-	config, err := r.configure(name)
-	if err != nil {
-		return err
-	}
-	p, err := launch(r.net, host, config)
+	p, err := launch(r.net, host, r.configure(name))
 	if err != nil {
 		return err
 	}
@@ -177,8 +172,8 @@ func (r *runner) start(name string) error {
 	return nil
 }
 
-func (r *runner) configure(name string) (c cluster.Config, err error) {
-	c = cluster.Config{Name: name, Logger: r.log, Ring: ring.Params{Partitions: partitions, VirtualNodes: virtualNodes}}
+func (r *runner) configure(name string) cluster.Config {
+	c := cluster.Config{Name: name, Logger: r.log, Ring: ring.Params{Partitions: partitions, VirtualNodes: virtualNodes}}
 	if r.history.DNS {
 		c.FindSeeds = func(context.Context) ([]string, error) { return r.addresses.all(), nil }
 	} else {
@@ -188,9 +183,9 @@ func (r *runner) configure(name string) (c cluster.Config, err error) {
 		c.Role, c.Holders, c.Embedded, c.AloneAfter = cluster.RoleAuto, r.history.Auto, true, embeddedAloneAfter
 	}
 	if r.history.State {
-		c.State, err = snapshot.Open(filepath.Join(r.dir, name), name, "noria")
+		c.StateDir = filepath.Join(r.dir, name)
 	}
-	return c, err
+	return c
 }
 
 func (r *runner) kill(p *process) {

@@ -11,7 +11,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/known"
 )
 
 // TestWriteState writes the files for TestStateOfEarlierBuilds. Copy this file to the cluster directory of a release, and run:
@@ -28,7 +27,7 @@ func writeState(t *testing.T, variant string, hasHistory bool) {
 		c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
 			saving(t, dirs).Config(c)
 			c.Ring.Partitions = 32 // keeps the files small: even an empty partition has records
-			c.Known = known.New(filepath.Join(dirs, c.Name, "members"), c.Name, "noria")
+			c.MembersFile = filepath.Join(dirs, c.Name, "members")
 		}}, "a", "b", "c")
 		take := func(r bucket.Request, limit string) {
 			r.Limit, r.Durability = bucket.MustParseLimit(limit), bucket.Sync

@@ -26,7 +26,7 @@ func (s *Server) leave(ctx context.Context) (loss error) {
 	hasFailed := ctx.Err() != nil
 	ctx, cancel := context.WithDeadline(ctx, d.deadline)
 	defer cancel()
-	if !hasFailed || s.state != nil { // even if no time is left, Leave saves and reports a loss
+	if !hasFailed || s.Settings.State.Dir() != "" { // even if no time is left, Leave saves and reports a loss
 		switch err := s.Node.Leave(ctx); {
 		case errors.Is(err, cluster.ErrNotSaved), errors.Is(err, cluster.ErrBucketsLost):
 			loss = &cli.Exit{Status: cli.StatusFailed, Err: fmt.Errorf("node %s: %w", s.Settings.Name, err)}

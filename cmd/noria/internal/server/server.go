@@ -14,7 +14,6 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/listener"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
@@ -43,7 +42,6 @@ type Server struct {
 	keys       *keys.Service // gossip keys
 	stopping   chan struct{} // closed when readiness starts failing
 	ending     chan struct{} // closed when the node accepts no more requests
-	state      *snapshot.Dir // nil for none
 	systemd    notifier
 	Listeners  []listener.Server // client ports
 	Admin      listener.Server
@@ -85,16 +83,17 @@ func New(s settings.Settings, log *slog.Logger) (*Server, error) {
 		Settings: s, log: log, Guards: guard, Declared: map[string]listener.Protocol{}, stopping: make(chan struct{}),
 		ending: make(chan struct{}),
 	}
-	if srv.state, err = s.State.Open(s.Name, s.Label, s.Role); err != nil {
+	if err = s.State.Check(s.Role); err != nil {
 		return nil, err
 	}
 	if err = srv.openTelemetry(); err != nil {
-		srv.closeState()
 		return nil, err
 	}
 	if srv.Node, srv.peers, err = newNode(s, srv.configureNode, log); err != nil {
 		srv.traces.Stop()
-		srv.closeState()
+		if errors.Is(err, cluster.ErrStateDir) {
+			return nil, settings.StateError(err)
+		}
 		return nil, &cli.Exit{Status: cli.StatusUsage, Err: err}
 	}
 	if guard.mesh != nil {
@@ -105,7 +104,7 @@ func New(s settings.Settings, log *slog.Logger) (*Server, error) {
 	if err != nil {
 		srv.closeListeners()
 		srv.traces.Stop()
-		srv.closeState()
+		_ = srv.Node.Close() // keep the first error
 		return nil, err
 	}
 	return srv, nil
@@ -113,17 +112,11 @@ func New(s settings.Settings, log *slog.Logger) (*Server, error) {
 
 // configureNode adds the state directory and credentials.
 func (s *Server) configureNode(p *peer.Config, c *cluster.Config) error {
-	c.State, c.StateEvery, c.StateSyncAlways = s.state, s.Settings.State.Every, s.Settings.State.SyncsAlways()
-	c.Known = s.Settings.MembersFile()
+	c.StateDir, c.StateEvery, c.StateSyncAlways = s.Settings.State.Dir(), s.Settings.State.Every, s.Settings.State.SyncsAlways()
+	c.MembersFile = s.Settings.MembersFile()
 	c.Trace = s.traces.Hop()
 	c.RejectedReload = func() string { return rejectedReload(s.files.Rejected()) }
 	return s.securePeers(p, c)
-}
-
-func (s *Server) closeState() {
-	if s.state != nil {
-		_ = s.state.Close() // all saves are complete
-	}
 }
 
 // newNode builds a node and its peer transport. configure, if non-nil, adjusts their configurations.
@@ -233,7 +226,7 @@ func (s *Server) openListeners() error {
 // Run serves until ctx ends or an error occurs, and then stops gracefully. It must be called only once.
 func (s *Server) Run(ctx context.Context) error {
 	close(s.running)
-	defer s.closeState()
+	defer s.Node.Close()
 	own, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 	g, failed := errgroup.WithContext(own)

@@ -40,5 +40,5 @@ func (s *Settings) Seeds() (fixed []string, find func(context.Context) ([]string
 // ready. Nodes with saved state always wait, because peers with the other buckets may be starting.
 func (s *Settings) SkipsRefusing() bool {
 	inFile := func(source string) bool { return strings.HasPrefix(source, "file://") }
-	return s.EnvoyCompat != nil && s.State.dir() == "" && !slices.ContainsFunc(s.Join, inFile)
+	return s.EnvoyCompat != nil && s.State.Dir() == "" && !slices.ContainsFunc(s.Join, inFile)
 }

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	memory "github.com/noriahq/noria/cluster/known"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
@@ -43,19 +42,19 @@ func StateHome(env map[string]string) string {
 	return ""
 }
 
-// MembersFile returns the member list file, or nil. Its name depends on the node's name, cluster
+// MembersFile returns the member list's path, or "". Its name depends on the node's name, cluster
 // and address. A node with an ephemeral port has none in the shared directory, because the next
 // node with its name may be unrelated.
-func (s *Settings) MembersFile() *memory.File {
+func (s *Settings) MembersFile() string {
 	dir, shared := s.MembersDir.dir, false
 	switch {
 	case dir == "off":
-		return nil
+		return ""
 	case dir != "":
-	case s.State.dir() != "":
-		dir = s.State.dir()
+	case s.State.Dir() != "":
+		dir = s.State.Dir()
 	case s.MembersDir.Home == "" || strings.HasSuffix(s.Listen[PortGossip], ":0"):
-		return nil
+		return ""
 	default:
 		dir, shared = s.MembersDir.Home, true
 	}
@@ -64,7 +63,7 @@ func (s *Settings) MembersFile() *memory.File {
 	if shared {
 		pruneMembers(dir, path)
 	}
-	return memory.New(path, s.Name, s.Label)
+	return path
 }
 
 const (

@@ -26,8 +26,8 @@ func TestMembersFile(t *testing.T) {
 		s := Settings{Name: "a", Label: "noria"}
 		s.MembersDir, s.State.choice, s.Listen[PortGossip] = membersDir{dir: c.dir, Home: c.home}, c.state, c.gossip
 		got := ""
-		if f := s.MembersFile(); f != nil {
-			got = filepath.Dir(f.Path())
+		if f := s.MembersFile(); f != "" {
+			got = filepath.Dir(f)
 		}
 		if got != c.want {
 			t.Errorf("%s: members are kept in %q, want %q", c.name, got, c.want)
@@ -36,7 +36,7 @@ func TestMembersFile(t *testing.T) {
 	of := func(name, label, gossip string) string {
 		s := Settings{Name: name, Label: label}
 		s.MembersDir.Home, s.Listen[PortGossip] = home, gossip
-		return s.MembersFile().Path()
+		return s.MembersFile()
 	}
 	first := of("a", "noria", "127.0.0.1:7946")
 	for _, other := range []string{

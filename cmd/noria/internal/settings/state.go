@@ -8,7 +8,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 )
 
@@ -37,8 +36,8 @@ func addState(in cli.Section, s *persistence) {
 		cli.Of(&s.sync, "word", "second", cli.Choice("second", "always")))
 }
 
-// dir returns the state directory, or "".
-func (s *persistence) dir() string {
+// Dir returns the state directory, or "".
+func (s *persistence) Dir() string {
 	if s.choice == stateOff {
 		return ""
 	}
@@ -108,30 +107,19 @@ func (s *persistence) SyncsAlways() bool { return s.sync == "always" }
 
 // Check returns an error if a node with the given role cannot save.
 func (s *persistence) Check(role cluster.Role) error {
-	if s.dir() != "" && role == cluster.RoleGateway {
-		return cli.Usagef("--state is %s, but a node with --role gateway holds no keys to persist: remove one of the two flags", s.dir())
+	if s.Dir() != "" && role == cluster.RoleGateway {
+		return cli.Usagef("--state is %s, but a node with --role gateway holds no keys to persist: remove one of the two flags", s.Dir())
 	}
 	return nil
 }
 
-// Open opens the state directory, or returns nil if there is none.
-func (s *persistence) Open(name, label string, role cluster.Role) (*snapshot.Dir, error) {
-	if s.dir() == "" {
-		return nil, nil //nolint:nilnil // a node without one saves nothing
-	}
-	if err := s.Check(role); err != nil {
-		return nil, err
-	}
-	d, err := snapshot.Open(s.dir(), name, label)
+// StateError explains an error of cluster.New that wraps cluster.ErrStateDir.
+func StateError(err error) error {
 	switch {
-	case errors.Is(err, snapshot.ErrInUse):
-		return nil, cli.Usagef("--state: %w: each node needs its own directory", err)
-	case errors.Is(err, snapshot.ErrForeign):
-		return nil, cli.Usagef("--state: %w", err)
-	case errors.Is(err, snapshot.ErrVersion):
-		return nil, cli.Usagef("--state: %w: run that release, or use a different directory", err)
-	case err != nil:
-		return nil, cli.Usagef("--state: %w", err)
+	case errors.Is(err, cluster.ErrStateInUse):
+		return cli.Usagef("--state: %w: each node needs its own directory", err)
+	case errors.Is(err, cluster.ErrStateVersion):
+		return cli.Usagef("--state: %w: run that release, or use a different directory", err)
 	}
-	return d, nil
+	return cli.Usagef("--state: %w", err)
 }

@@ -1,4 +1,4 @@
-package api
+package ratelog
 
 import (
 	"cmp"
