@@ -2,7 +2,9 @@ package callers
 
 import (
 	"context"
+	"log/slog"
 	"slices"
+	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
@@ -46,4 +48,14 @@ func (s *Service) Orphans(ctx context.Context, before *policy.Policy) (all []Orp
 		}
 	}
 	return all
+}
+
+// WarnOrphans logs the limits in before whose spend or overrides the active policy ignores.
+func (s *Service) WarnOrphans(ctx context.Context, log *slog.Logger, before *policy.Policy) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	for _, o := range s.Orphans(ctx, before) {
+		log.Warn("the new policy orphans a limit's spend or overrides; to keep them, restore its key and unit, and set renamed_from if it was renamed",
+			"limit", o.Limit, "bucket_count", o.Buckets, "override_count", o.Overrides, "partial", o.IsPartial)
+	}
 }

@@ -11,16 +11,14 @@
 //	noria status --admin orders:8080/noria --token-file tokens
 //	noria limits reset login --for key.1=ann --for key.2=192.0.2.1 --admin orders:8080/noria --token-file tokens
 //
-// The commands health, members, ring, state, top and events work too. Overrides, grants, usage and
-// API keys are not served.
+// The commands health, members, ring, state, top and events work too. For the usage, overrides and
+// API keys of a policy file, see Rules.Admin of package rules.
 //
 // It is a separate package so that other services do not link the console.
 package noriaadmin
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"crypto/subtle"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -32,9 +30,9 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/bearer"
 	"github.com/noriahq/noria/transport/clusteradmin"
 	"github.com/noriahq/noria/transport/console"
+	"github.com/noriahq/noria/transport/internal/admintoken"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/noria"
 )
@@ -65,10 +63,9 @@ func New(fleet *noria.Fleet, c Config) (http.Handler, error) {
 	if fleet == nil {
 		return nil, fmt.Errorf("%w: the Fleet is nil; expected the result of noria.Start", ErrConfig)
 	}
-	token := strings.TrimSpace(c.Token)
-	if parsed, err := bearer.Parse([]byte("admin " + token)); token != "" && (err != nil || parsed[0].Secret != token) {
-		return nil, fmt.Errorf("%w: Token is not valid; expected %d to %d letters, digits and -._~+/= characters, as from \"openssl rand -hex 32\"",
-			ErrConfig, bearer.MinToken, bearer.MaxToken)
+	token, err := admintoken.Parse(c.Token)
+	if err != nil && token != "" {
+		return nil, fmt.Errorf("%w: Token %w", ErrConfig, err)
 	}
 	private, err := privateRoutes(fleet, cmp.Or(c.Logger, slog.Default()))
 	if err != nil {
@@ -79,9 +76,14 @@ func New(fleet *noria.Fleet, c Config) (http.Handler, error) {
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
 		writeReady(w, fleet.Health(), r.URL.Query().Has("strict"))
 	})
-	// browsers add a Basic password to other sites' requests
-	mux.Handle("/", requireToken(token, http.NewCrossOriginProtection().Handler(private)))
-	return rooted(mux), nil
+	if token == "" {
+		mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+			problem.Of(fmt.Errorf("%w: the admin API is disabled: set noriaadmin.Config.Token", transport.ErrForbidden)).Write(w, r)
+		})
+	} else {
+		mux.Handle("/", admintoken.Require(token, private))
+	}
+	return admintoken.Rooted(mux), nil
 }
 
 // privateRoutes returns the routes that require the token.
@@ -122,41 +124,6 @@ func statusOf(fleet *noria.Fleet) cluster.Status {
 	return s
 }
 
-// rooted restores the leading slash that http.StripPrefix removes if its prefix ends with one.
-func rooted(next http.Handler) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		inner := r.Clone(r.Context())
-		inner.URL.Path, inner.URL.RawPath = "/"+strings.TrimPrefix(r.URL.Path, "/"), ""
-		next.ServeHTTP(w, inner)
-	}
-}
-
-// requireToken passes only requests with the token to next, and none if the token is empty.
-func requireToken(token string, next http.Handler) http.HandlerFunc {
-	expected := sha256.Sum256([]byte(token))
-	return func(w http.ResponseWriter, r *http.Request) {
-		switch sent := sha256.Sum256([]byte(tokenOf(r))); {
-		case token == "":
-			problem.Of(fmt.Errorf("%w: the admin API is disabled: set noriaadmin.Config.Token", transport.ErrForbidden)).Write(w, r)
-		case subtle.ConstantTimeCompare(sent[:], expected[:]) != 1:
-			w.Header().Add("WWW-Authenticate", `Bearer realm="noria"`)
-			w.Header().Add("WWW-Authenticate", `Basic realm="noria", charset="UTF-8"`)
-			problem.Of(fmt.Errorf("%w: the token is missing or wrong", transport.ErrUnauthenticated)).Write(w, r)
-		default:
-			next.ServeHTTP(w, r)
-		}
-	}
-}
-
-// tokenOf returns the token that r presents, or "".
-func tokenOf(r *http.Request) string {
-	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-	if !strings.EqualFold(scheme, "Bearer") {
-		_, token, _ = r.BasicAuth()
-	}
-	return cmp.Or(r.Header.Get(bearer.Header), strings.TrimSpace(token))
-}
-
 // writeReady summarizes h for anyone. It omits the problems, which name hosts.
 func writeReady(w http.ResponseWriter, h noria.Health, strict bool) {
 	const degraded = `degraded: run "noria status" for details`
@@ -181,8 +148,9 @@ func redirectToConsole(w http.ResponseWriter, r *http.Request) {
 
 func notServed(w http.ResponseWriter, r *http.Request) {
 	fix := "If that path includes your prefix, mount the handler with http.StripPrefix"
-	if strings.HasPrefix(r.URL.Path, "/limits/") || r.URL.Path == "/usage" {
-		fix = "To look up or block a customer, call Middleware.Usage or Middleware.Block in your service"
+	if strings.HasPrefix(r.URL.Path, "/limits/") || r.URL.Path == "/usage" || strings.HasPrefix(r.URL.Path, "/api-keys") {
+		fix = "To look up or block a customer, call Middleware.Usage or Middleware.Block in your service. " +
+			"For the limits of a policy file, use the prefix of Rules.Admin"
 	}
 	problem.NoRoute(fmt.Sprintf("An embedded node does not serve %s %.100q. %s", r.Method, r.URL.Path, fix)).Write(w, r)
 }

@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/transport/callers"
 )
 
 // The ledger is the cluster's replicated overrides and API keys, with their audit history.
@@ -99,15 +99,15 @@ func TestCallerManagementPermissions(t *testing.T) {
 				if status, response := s.send(t, n, "/usage?name=ann", ""); (status == http.StatusOK) != reads {
 					t.Errorf("%s asks for usage: %d %s", name, status, response)
 				}
-				if status, response := s.send(t, n, adminapi.PathReport+"?limit=calls", ""); (status == http.StatusOK) != reads {
+				if status, response := s.send(t, n, callers.PathReport+"?limit=calls", ""); (status == http.StatusOK) != reads {
 					t.Errorf("%s lists a limit: %d %s", name, status, response)
 				}
-				status, response := s.send(t, n, adminapi.PathChanges, blockAnn)
+				status, response := s.send(t, n, callers.PathChanges, blockAnn)
 				if (status == http.StatusOK) != changes || !changes && !strings.Contains(response, c.hint) {
 					t.Errorf("%s changes a limit: %d %s", name, status, response)
 				}
-				var rights adminapi.WhoamiResponse
-				_, response = s.send(t, n, adminapi.PathWhoami, "")
+				var rights callers.Sender
+				_, response = s.send(t, n, callers.PathWhoami, "")
 				if err := json.Unmarshal([]byte(response), &rights); err != nil || rights.Reads != reads ||
 					rights.Changes != changes || (rights.WhyNot == "") != changes {
 					t.Errorf("%s asks for its rights: %s", name, response)
@@ -131,7 +131,7 @@ func TestCrossOriginRequestsChangeNothing(t *testing.T) {
 		n := openNode(t, authMode{args: args, config: quotaPolicy(t)})
 		send := func(header, value string) (int, string) {
 			cached := "Basic " + base64.StdEncoding.EncodeToString([]byte("any:"+mariasToken))
-			return adminClient{header: map[string]string{"Authorization": cached, header: value}}.send(t, n, adminapi.PathChanges, blockAnn)
+			return adminClient{header: map[string]string{"Authorization": cached, header: value}}.send(t, n, callers.PathChanges, blockAnn)
 		}
 		for _, c := range [][3]string{
 			{"Sec-Fetch-Site", "cross-site", "foreign-page"},
@@ -149,7 +149,7 @@ func TestCrossOriginRequestsChangeNothing(t *testing.T) {
 				t.Errorf("%s, with %s: %s: %d %s", name, c[0], c[1], status, response)
 			}
 		}
-		if status, _ := (adminClient{token: mariasToken}).send(t, n, adminapi.PathChanges, ""); status != http.StatusMethodNotAllowed {
+		if status, _ := (adminClient{token: mariasToken}).send(t, n, callers.PathChanges, ""); status != http.StatusMethodNotAllowed {
 			t.Errorf("%s: a GET of the changes has the status %d", name, status)
 		}
 		if !n.Node.Ledger().View().IsEmpty() {

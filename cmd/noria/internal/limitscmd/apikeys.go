@@ -12,7 +12,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/callers"
 )
@@ -66,7 +65,7 @@ the same --id share buckets.`,
 			return cli.Usagef("--id is required: pass the name of the key's owner\n%s", cli.SeeHelp(cmd))
 		}
 		var made callers.NewKey
-		if err := c.post(cmd.Context(), adminapi.PathAPIKeys, q, &made); err != nil {
+		if err := c.post(cmd.Context(), callers.PathAPIKeys, q, &made); err != nil {
 			return err
 		}
 		return c.printNewKey(&made)
@@ -86,7 +85,7 @@ func newKeyList(p *cli.Process) *cobra.Command {
 	addKeyText(cmd, "id", "list only keys with this caller `ID`", &id)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		all := callers.Keys{Keys: []callers.Key{}}
-		err := eachPage(cmd.Context(), c, adminapi.PathAPIKeys, url.Values{"id": {id}}, func(page callers.Keys) string {
+		err := eachPage(cmd.Context(), c, callers.PathAPIKeys, url.Values{"id": {id}}, func(page callers.Keys) string {
 			all.Keys = append(all.Keys, page.Keys...)
 			return page.Next
 		})
@@ -116,7 +115,7 @@ command is idempotent.`,
 			return err
 		}
 		var a callers.RevokedKeys
-		if err := c.post(cmd.Context(), adminapi.PathRevokeKey, q, &a); err != nil {
+		if err := c.post(cmd.Context(), callers.PathRevokeKey, q, &a); err != nil {
 			return err
 		}
 		c.warn(a.Warnings...)
@@ -152,7 +151,7 @@ key expires after the grace period, or at its original expiry if that is earlier
 			return err
 		}
 		var made callers.NewKey
-		if err := c.post(cmd.Context(), adminapi.PathRotateKey, q, &made); err != nil {
+		if err := c.post(cmd.Context(), callers.PathRotateKey, q, &made); err != nil {
 			return err
 		}
 		return c.printNewKey(&made)
@@ -187,7 +186,7 @@ the old organization.`,
 			q.Org = &org
 		}
 		var a callers.UpdatedKeys
-		if err := c.post(cmd.Context(), adminapi.PathUpdateKey, q, &a); err != nil {
+		if err := c.post(cmd.Context(), callers.PathUpdateKey, q, &a); err != nil {
 			return err
 		}
 		c.warn(a.Warnings...)

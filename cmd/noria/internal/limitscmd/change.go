@@ -14,7 +14,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/bucket/keyparts"
-	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/callers"
 )
@@ -156,7 +155,7 @@ func (c *changeCommand) run(cmd *cobra.Command, args []string) (err error) {
 		}
 	}
 	var r callers.ChangeResult
-	if err := c.post(cmd.Context(), adminapi.PathChanges, adminapi.ChangesRequest{Changes: []callers.Change{*q}}, &r); err != nil {
+	if err := c.post(cmd.Context(), callers.PathChanges, callers.ChangesRequest{Changes: []callers.Change{*q}}, &r); err != nil {
 		return err
 	}
 	c.warn(r.Warnings...)
@@ -206,7 +205,7 @@ func (c *changeCommand) writeEffect(ctx context.Context, w io.Writer) {
 		return
 	}
 	var u callers.Usage
-	if err := c.get(ctx, adminapi.PathUsage, url.Values{"for": parts.parameters(), "limit": {c.change.Limit}}, &u); err != nil {
+	if err := c.get(ctx, callers.PathUsage, url.Values{"for": parts.parameters(), "limit": {c.change.Limit}}, &u); err != nil {
 		if e, ok := errors.AsType[*cli.Exit](err); !ok || e.Status != cli.StatusFailed { // an embedded node has no such route
 			c.warn("cannot show usage after the change: " + err.Error())
 		}

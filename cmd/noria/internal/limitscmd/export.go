@@ -15,7 +15,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/callers"
 )
@@ -130,7 +129,7 @@ Changes are applied in atomic batches of %s.`, cli.Count(callers.MaxChanges)),
 // be token counts. Other units reject decimals themselves.
 func (c *client) checkDollars(ctx context.Context, changes []callers.Change) error {
 	var o callers.Overview
-	if err := c.get(ctx, adminapi.PathLimits, nil, &o); err != nil {
+	if err := c.get(ctx, callers.PathLimits, nil, &o); err != nil {
 		return err
 	}
 	isMoney := map[string]bool{}
@@ -164,7 +163,7 @@ func (c *client) importChanges(ctx context.Context, changes []callers.Change) (r
 			continue
 		}
 		var made callers.ChangeResult
-		if err := c.post(ctx, adminapi.PathChanges, adminapi.ChangesRequest{Changes: batch}, &made); err != nil {
+		if err := c.post(ctx, callers.PathChanges, callers.ChangesRequest{Changes: batch}, &made); err != nil {
 			if e := (*cli.Exit)(nil); done > 0 && errors.As(err, &e) {
 				e.Err = fmt.Errorf("imported the first %s changes, but the next batch failed: %w", cli.Count(done), e.Err)
 			}

@@ -15,7 +15,6 @@ import (
 
 	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/bucket/policy/textfile"
-	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/transport/callers"
 )
 
@@ -52,7 +51,7 @@ func readChanges(stdin io.Reader, path string) ([]callers.Change, error) {
 }
 
 func decodeChanges(text []byte) ([]callers.Change, error) {
-	var q adminapi.ChangesRequest
+	var q callers.ChangesRequest
 	in := json.NewDecoder(bytes.NewReader(text))
 	in.DisallowUnknownFields()
 	err := in.Decode(&q)

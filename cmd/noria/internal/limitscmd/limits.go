@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/callers"
 )
@@ -60,7 +59,7 @@ buckets with the smallest share remaining.`,
 
 func (c *client) showOverview(cmd *cobra.Command, _ []string) error {
 	var o callers.Overview
-	if err := c.get(cmd.Context(), adminapi.PathLimits, nil, &o); err != nil {
+	if err := c.get(cmd.Context(), callers.PathLimits, nil, &o); err != nil {
 		return err
 	}
 	c.warn(o.Notes...)

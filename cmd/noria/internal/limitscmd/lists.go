@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/cluster/ledger"
-	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/callers"
 )
@@ -45,7 +44,7 @@ func newList(p *cli.Process) *cobra.Command {
 
 func (c *client) overrides(ctx context.Context, query url.Values) ([]callers.Override, error) {
 	all := []callers.Override{}
-	err := eachPage(ctx, c, adminapi.PathOverrides, query, func(page callers.Overrides) string {
+	err := eachPage(ctx, c, callers.PathOverrides, query, func(page callers.Overrides) string {
 		all = append(all, page.Overrides...)
 		return page.Next
 	})
@@ -108,7 +107,7 @@ func newHistory(p *cli.Process) *cobra.Command {
 	c, filter := newClient(p, cmd), addFilter(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		all := []ledger.Record{}
-		err := eachPage(cmd.Context(), c, adminapi.PathHistory, filter(args), func(page callers.History) string {
+		err := eachPage(cmd.Context(), c, callers.PathHistory, filter(args), func(page callers.History) string {
 			all = append(all, page.Changes...)
 			return page.Next
 		})

@@ -14,7 +14,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/bucket/keyparts"
-	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/ctl"
 	"github.com/noriahq/noria/transport/callers"
@@ -61,7 +60,7 @@ func (f *reportFlags) run(cmd *cobra.Command, c *client, limit string, parts sel
 	c.node.MaxResponse = maxReportBytes
 	var r callers.Report
 	var body []byte
-	err := c.get(cmd.Context(), adminapi.PathReport, query, ctl.Decoder(func(text []byte) (err error) {
+	err := c.get(cmd.Context(), callers.PathReport, query, ctl.Decoder(func(text []byte) (err error) {
 		body = text
 		if c.node.Out.Format == "json" { // the rows are printed as they came
 			return json.Unmarshal(text, &struct {

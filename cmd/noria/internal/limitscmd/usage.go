@@ -14,7 +14,6 @@ import (
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/callers"
 )
@@ -62,7 +61,7 @@ flag such as --sort. The exit status is 1 if keys may be missing.`,
 		}
 		var u callers.Usage
 		query := url.Values{"name": {firstOf(args)}, "for": parts.parameters(), "tier": {tier}, "limit": {limit}}
-		if err := c.get(cmd.Context(), adminapi.PathUsage, query, &u); err != nil {
+		if err := c.get(cmd.Context(), callers.PathUsage, query, &u); err != nil {
 			return err
 		}
 		c.warn(u.Notes...)

@@ -8,6 +8,7 @@ import (
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/listener"
 	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/callers"
 	"github.com/noriahq/noria/transport/clusteradmin"
 	"github.com/noriahq/noria/transport/metrics"
 )
@@ -23,7 +24,12 @@ func (s *Server) adminPort() (listener.Protocol, error) {
 		return listener.Route{Method: method, Path: path, Access: access, Priority: listener.Exempt, Handler: h}
 	}
 	node, members, console := api.NewAdmin(s.limiter).ServeHTTP, clusteradmin.New(s.Node).ServeHTTP, s.console.ServeHTTP
-	return listener.HTTP{Server: s.PlainServer(adminTimeout), Routes: []listener.Route{
+	var routes []listener.Route
+	access := [...]listener.Access{callers.MayView: listener.Viewer, callers.MayRead: listener.Reader, callers.MayChange: listener.Writer}
+	for _, r := range s.callers.Routes(s.adminSender, s.log.With("node", s.Settings.Name)) {
+		routes = append(routes, route(r.Method, r.Path, access[r.Needs], r.Handler))
+	}
+	return listener.HTTP{Server: s.PlainServer(adminTimeout), Routes: append(routes,
 		route(get, "/healthz", listener.Anyone, node),
 		route(get, "/readyz", listener.Anyone, node),
 		route(get, "/status", listener.Viewer, node),
@@ -33,20 +39,6 @@ func (s *Server) adminPort() (listener.Protocol, error) {
 		route(post, adminapi.PathForget, listener.Operator, members),
 		route(post, adminapi.PathBeginAnew, listener.Operator, members),
 		route(post, adminapi.PathKeys, listener.Admin, s.serveKeys),
-
-		route(get, adminapi.PathWhoami, listener.Viewer, queryHandler(s, s.whoami)),
-		route(get, adminapi.PathUsage, listener.Reader, queryHandler(s, s.usage, "name", "for", "tier", "limit")),
-		route(get, adminapi.PathLimits, listener.Reader, queryHandler(s, s.overview)),
-		route(get, adminapi.PathReport, listener.Reader, s.serveReport),
-		route(get, adminapi.PathOverrides, listener.Reader, listHandler(s, s.callers.Overrides)),
-		route(get, adminapi.PathHistory, listener.Reader, listHandler(s, s.callers.History)),
-		route(post, adminapi.PathChanges, listener.Writer, changeHandler(s, s.changeLimits)),
-
-		route(get, adminapi.PathAPIKeys, listener.Reader, queryHandler(s, s.listAPIKeys, "id", "org", "search", "after", "most")),
-		route(post, adminapi.PathAPIKeys, listener.Writer, changeHandler(s, s.callers.CreateKey)),
-		route(post, adminapi.PathRevokeKey, listener.Writer, changeHandler(s, s.callers.RevokeKey)),
-		route(post, adminapi.PathRotateKey, listener.Writer, changeHandler(s, s.callers.RotateKey)),
-		route(post, adminapi.PathUpdateKey, listener.Writer, changeHandler(s, s.callers.UpdateKey)),
 
 		route(get, "/{$}", listener.Viewer, http.RedirectHandler("console", http.StatusFound).ServeHTTP),
 		// triggers the browser's login prompt
@@ -65,7 +57,12 @@ func (s *Server) adminPort() (listener.Protocol, error) {
 		route("", "/debug/pprof/trace", listener.Viewer, node),
 		route("", "/debug/pprof/", listener.Viewer, node),
 		route("", "", listener.Viewer, node), // 404, or a redirect to a clean path
-	}}, nil
+	)}, nil
+}
+
+func (s *Server) adminSender(r *http.Request) callers.Sender {
+	k := &s.Guards.Admin
+	return callers.Sender{Name: listener.SenderName(r), Reads: k.SeesKeys(r), Changes: k.MayChange(r), WhyNot: k.WhyNot(r)}
 }
 
 // readRequest decodes a bounded JSON body and rejects unknown fields.

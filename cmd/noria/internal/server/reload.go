@@ -12,7 +12,6 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
 	"github.com/noriahq/noria/transport/watch"
@@ -40,23 +39,13 @@ func (r *reloader) run(ctx context.Context, s *Server) error {
 		if now.Equal(before) {
 			return nil
 		}
-		defer r.warnOrphans(ctx, s, s.admit.Current().Policy)
+		defer s.callers.WarnOrphans(ctx, r.log, s.admit.Current().Policy)
 		return r.apply(s, now)
 	}, func() ([]string, error) { return settings.ConfigFiles(r.path) }).Always()
 	if err := files.Read(); err != nil { // the file may have changed since the start
 		r.recordResult(err)
 	}
 	return files.Run(ctx, r.recordResult)
-}
-
-// warnOrphans logs the limits in before whose spend or overrides the active policy ignores.
-func (r *reloader) warnOrphans(ctx context.Context, s *Server, before *policy.Policy) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	for _, o := range s.callers.Orphans(ctx, before) {
-		r.log.Warn("the new policy orphans a limit's spend or overrides; to keep them, restore its key and unit, and set renamed_from if it was renamed",
-			"limit", o.Limit, "bucket_count", o.Buckets, "override_count", o.Overrides, "partial", o.IsPartial)
-	}
 }
 
 func (r *reloader) recordResult(err error) {

@@ -1,4 +1,4 @@
-package server
+package callers
 
 import (
 	"context"
@@ -17,59 +17,59 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy/strict"
-	"github.com/noriahq/noria/cmd/noria/internal/listener"
 	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/callers"
 )
 
 const (
 	maxChangeRequest = 8 << 20          // bytes
-	callersTimeout   = 30 * time.Second // per query or change
+	requestTimeout   = 30 * time.Second // per query or change
 )
 
 // queryHandler serves a GET with query. It rejects unknown parameters, and repeated ones other than "for".
-func queryHandler[A any](s *Server, query func(*http.Request, url.Values) (A, error), known ...string) http.HandlerFunc {
+func queryHandler[A any](s router, query func(*http.Request, url.Values) (A, error), known ...string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		q, err := readQuery(r, known)
 		if err != nil {
 			s.respond(w, r, nil, err)
 			return
 		}
-		ctx, cancel := context.WithTimeout(r.Context(), callersTimeout)
+		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 		defer cancel()
 		a, err := query(r.WithContext(ctx), q)
 		s.respond(w, r, a, err)
 	}
 }
 
-// changeHandler serves a JSON POST with change. Its route must require Writer access.
-func changeHandler[Q, A any](s *Server, change func(ctx context.Context, who string, q Q) (A, error)) http.HandlerFunc {
+// changeHandler serves a JSON POST with change.
+func changeHandler[Q, A any](s router, change func(ctx context.Context, who string, q Q) (A, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var q Q
 		if err := readChange(w, r, &q); err != nil {
 			s.respond(w, r, nil, err)
 			return
 		}
-		who := listener.SenderName(r)
-		if !s.Guards.Admin.MayChange(r) { // the token was removed while the body arrived
-			s.respond(w, r, nil, fmt.Errorf("%w: %s", transport.ErrForbidden, s.Guards.Admin.WhyNot(r)))
+		sender := s.senderOf(r)
+		if !sender.Changes { // the token was removed while the body arrived
+			s.respond(w, r, nil, fmt.Errorf("%w: %s", transport.ErrForbidden, sender.WhyNot))
 			return
 		}
 		// a disconnect must not leave a partial change
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), callersTimeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), requestTimeout)
 		defer cancel()
-		a, err := change(ctx, who, q)
+		a, err := change(ctx, sender.Name, q)
 		s.respond(w, r, a, err)
 	}
 }
 
-func (s *Server) respond(w http.ResponseWriter, r *http.Request, a any, err error) {
+func (s router) respond(w http.ResponseWriter, r *http.Request, a any, err error) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	switch {
 	case err == nil:
-		writeJSON(w, http.StatusOK, a)
-	case callers.WriteProblem(w, r, err):
-		s.log.Error("admin request failed", "node", s.Settings.Name, "path", r.URL.Path, "err", err)
+		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set("Cache-Control", "no-store")
+		_ = json.NewEncoder(w).Encode(a) // the client disconnected
+	case WriteProblem(w, r, err):
+		s.log.Error("admin request failed", "path", r.URL.Path, "err", err)
 	}
 }
 
@@ -99,9 +99,9 @@ func pageSize(q url.Values) (int, error) {
 		return 0, nil
 	}
 	n, err := strconv.Atoi(text)
-	if err != nil || n < 1 || n > callers.MaxPage {
+	if err != nil || n < 1 || n > MaxPage {
 		return 0, fmt.Errorf("%w: most is %q, expected a whole number from 1 to %d",
-			transport.ErrRequest, strict.Clip(text), callers.MaxPage)
+			transport.ErrRequest, strict.Clip(text), MaxPage)
 	}
 	return n, nil
 }
@@ -132,7 +132,7 @@ func bodyError(err error) error {
 		typeErr *json.UnmarshalTypeError
 	)
 	switch {
-	case errors.Is(err, callers.ErrRequest):
+	case errors.Is(err, ErrRequest):
 		return err
 	case errors.As(err, &large):
 		return fmt.Errorf("%w: expected at most %d bytes", transport.ErrTooLarge, large.Limit)

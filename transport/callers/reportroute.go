@@ -1,4 +1,4 @@
-package server
+package callers
 
 import (
 	"context"
@@ -7,19 +7,18 @@ import (
 	"net/http"
 
 	"github.com/noriahq/noria/bucket/policy/strict"
-	"github.com/noriahq/noria/transport/callers"
 )
 
 // serveReport responds with the keys of a limit, as JSON or CSV.
-func (s *Server) serveReport(w http.ResponseWriter, r *http.Request) {
+func (s router) serveReport(w http.ResponseWriter, r *http.Request) {
 	q, isCSV, err := readReportQuery(r)
 	if err != nil {
 		s.respond(w, r, nil, err)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), callersTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
-	export, err := s.callers.Export(ctx, q)
+	export, err := s.service.Export(ctx, q)
 	if err == nil && isCSV { // CSV cannot carry the notes
 		err = export.Head().Err()
 	}
@@ -40,12 +39,12 @@ func (s *Server) serveReport(w http.ResponseWriter, r *http.Request) {
 	_ = export.WriteCSV(w) // the client disconnected
 }
 
-func readReportQuery(r *http.Request) (q callers.ReportQuery, isCSV bool, _ error) {
+func readReportQuery(r *http.Request) (q ReportQuery, isCSV bool, _ error) {
 	v, err := readQuery(r, []string{"limit", "for", "org", "search", "period", "sort", "after", "most", "format"})
 	if err != nil {
 		return q, false, err
 	}
-	q = callers.ReportQuery{
+	q = ReportQuery{
 		Limit: v.Get("limit"), Org: v.Get("org"), Search: v.Get("search"), Period: v.Get("period"),
 		Sort: v.Get("sort"), After: v.Get("after"),
 	}
@@ -54,9 +53,9 @@ func readReportQuery(r *http.Request) (q callers.ReportQuery, isCSV bool, _ erro
 	}
 	switch format := v.Get("format"); {
 	case format != "" && format != "json" && format != "csv":
-		return q, false, fmt.Errorf("%w: format is %q, expected json or csv", callers.ErrRequest, strict.Clip(format))
+		return q, false, fmt.Errorf("%w: format is %q, expected json or csv", ErrRequest, strict.Clip(format))
 	case format == "csv" && (q.Most > 0 || q.After != ""):
-		return q, false, fmt.Errorf("%w: a CSV file has all keys; remove most and after", callers.ErrRequest)
+		return q, false, fmt.Errorf("%w: a CSV file has all keys; remove most and after", ErrRequest)
 	}
 	q.For, err = selectedParts(v)
 	return q, v.Get("format") == "csv", err
