@@ -21,8 +21,7 @@ func block(ctx context.Context, l capability.Blocker, r bucket.Request, field st
 }
 
 func (h *handler) serveBlock(w http.ResponseWriter, r *http.Request, k *buffers) error {
-	d := &k.decoder
-	*d = decoder{scanner: scanner{data: k.body, in: single}, limits: h.limits, checks: d.checks[:0]}
+	d := h.decoderOf(k)
 	c, ms, err := d.readBlock()
 	if err != nil {
 		return err

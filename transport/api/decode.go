@@ -10,7 +10,7 @@ import (
 
 // A decoder reads the body of POST /v1/check.
 type decoder struct {
-	scanner
+	*scanner
 	limits *limitCache
 	checks []check
 	many   bool // the body has the form {"checks":[...]}
@@ -18,6 +18,13 @@ type decoder struct {
 
 	reserve time.Duration // if not 0, checks without ttl_ms reserve for this long
 	slots   bool          // accept Concurrency limits only
+}
+
+// decoderOf returns k's decoder, at the start of k's body.
+func (h *handler) decoderOf(k *buffers) *decoder {
+	k.scanner.reset(k.body)
+	k.decoder = decoder{scanner: &k.scanner, limits: h.limits, checks: k.decoder.checks[:0]}
+	return &k.decoder
 }
 
 // fields is a set of fields of one object.
@@ -45,11 +52,6 @@ func checkFields() []string {
 
 // decode reads the whole body: either the fields of one check, or a field "checks" with an array of checks.
 func (d *decoder) decode() error {
-	d.in = single
-	d.peek()
-	if d.at == len(d.data) {
-		return d.fail(`the body is empty; expected an object such as {"key":"user:42","limit":"100/s"}`)
-	}
 	one := check{req: bucket.Request{Cost: 1}}
 	if err := d.readObject("the body", func(name []byte) error { return d.bodyField(&one, name) }); err != nil {
 		return err
@@ -116,7 +118,7 @@ func (d *decoder) complete(c *check) error {
 
 func (d *decoder) markSeen(f fields, name string) error {
 	if d.seen&f != 0 {
-		return d.fail("%s appears twice", d.in.fieldName(name))
+		return d.fail("%s appears twice; send it once", d.in.fieldName(name))
 	}
 	d.seen |= f
 	return nil

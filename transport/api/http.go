@@ -90,6 +90,7 @@ type handler struct {
 // buffers are pooled per-request buffers.
 type buffers struct {
 	body     []byte
+	scanner  scanner
 	decoder  decoder
 	applied  []describe.Applied
 	out      bytes.Buffer
@@ -227,8 +228,7 @@ func requireJSON(h http.Header) error {
 }
 
 func (h *handler) serveCheck(w http.ResponseWriter, r *http.Request, k *buffers) error {
-	d := &k.decoder
-	*d = decoder{scanner: scanner{data: k.body}, limits: h.limits, checks: d.checks[:0]}
+	d := h.decoderOf(k)
 	if err := d.decode(); err != nil {
 		return unchecked.Count(h.limiter, err)
 	}
@@ -274,8 +274,7 @@ func (k *buffers) fillApplied(v *verdict) {
 }
 
 func (h *handler) serveReset(w http.ResponseWriter, r *http.Request, k *buffers) error {
-	d := &k.decoder
-	*d = decoder{scanner: scanner{data: k.body, in: single}, limits: h.limits, checks: d.checks[:0]}
+	d := h.decoderOf(k)
 	key, err := d.resetKey()
 	if err != nil {
 		return err

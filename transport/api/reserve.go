@@ -29,8 +29,8 @@ func (h *handler) serveAcquire(w http.ResponseWriter, r *http.Request, k *buffer
 
 // serveReservation uses ttl for checks without ttl_ms.
 func (h *handler) serveReservation(w http.ResponseWriter, r *http.Request, k *buffers, ttl time.Duration) error {
-	d := &k.decoder
-	*d = decoder{scanner: scanner{data: k.body}, limits: h.limits, checks: d.checks[:0], reserve: ttl, slots: ttl == defaultAcquireTTL}
+	d := h.decoderOf(k)
+	d.reserve, d.slots = ttl, ttl == defaultAcquireTTL
 	if err := d.decode(); err != nil {
 		return unchecked.Count(h.limiter, err)
 	}
@@ -60,8 +60,7 @@ func (h *handler) serveCancel(w http.ResponseWriter, r *http.Request, k *buffers
 }
 
 func (h *handler) serveSettlement(w http.ResponseWriter, r *http.Request, k *buffers, withCost bool) error {
-	d := &k.decoder
-	*d = decoder{scanner: scanner{data: k.body, in: single}, limits: h.limits, checks: d.checks[:0]}
+	d := h.decoderOf(k)
 	s, err := d.readSettlement(withCost)
 	if err != nil {
 		return unchecked.Count(h.limiter, err)

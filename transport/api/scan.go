@@ -2,264 +2,146 @@ package api
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
+	"errors"
 	"fmt"
+	"io"
 	"strconv"
-	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport"
 )
 
-// A scanner reads one JSON text (RFC 8259) of a known shape. It is stricter than encoding/json,
-// because guessing could limit the wrong key: invalid UTF-8, unpaired surrogates, null and trailing
-// data are errors. It does not recurse, and allocates only for escaped strings.
+// A scanner reads one JSON text of a known shape. Guessing could limit the wrong key, so invalid
+// UTF-8, unpaired surrogates, null and trailing data are errors. The caller rejects duplicate names.
 type scanner struct {
-	data []byte
-	at   int        // index of the next byte
-	in   checkIndex // the check that is being read, for errors
+	data   []byte
+	source bytes.Buffer // of data; json reads a bytes.Buffer without copying it
+	json   jsontext.Decoder
+	in     checkIndex // the check that is being read, for errors
+}
+
+const exampleCheck = `an object such as {"key":"user:42","limit":"100/s"}`
+
+func (s *scanner) reset(data []byte) {
+	s.data, s.source, s.in = data, *bytes.NewBuffer(data), single
+	s.json.Reset(&s.source, jsontext.AllowDuplicateNames(true))
 }
 
 func (s *scanner) fail(format string, args ...any) error {
-	return fmt.Errorf("%w: %s (at byte %d)", transport.ErrRequest, fmt.Sprintf(format, args...), s.at)
+	return fmt.Errorf("%w: %s", transport.ErrRequest, fmt.Sprintf(format, args...))
 }
 
-// peek skips white space and returns the next byte, 0 at the end.
-func (s *scanner) peek() byte {
-	for ; s.at < len(s.data); s.at++ {
-		switch c := s.data[s.at]; c {
-		case ' ', '\t', '\n', '\r':
-		default:
-			return c
-		}
+// syntaxError explains err, which occurred in the value named what.
+func (s *scanner) syntaxError(what string, err error) error {
+	name := s.in.fieldName(what)
+	syntax, ok := errors.AsType[*jsontext.SyntacticError](err)
+	if !ok {
+		return s.fail("%s is empty; expected %s", name, exampleCheck)
 	}
-	return 0
+	at := min(int(syntax.ByteOffset), len(s.data))
+	switch r, size := utf8.DecodeRune(s.data[at:]); {
+	case r == utf8.RuneError && size == 1:
+		return s.fail("%s is not valid UTF-8 at byte %d; encode binary data, for example as base64", name, at)
+	case r == '\uFEFF':
+		return s.fail("%s has a byte order mark at byte %d; remove it", name, at)
+	case errors.Is(err, io.ErrUnexpectedEOF):
+		return s.fail("%s is incomplete: the JSON ends at byte %d; close every string, array and object", name, len(s.data))
+	}
+	return s.fail("%s is not valid JSON at byte %d: %v; use a JSON encoder", name, at, syntax.Err)
 }
 
-// describeNext names the next token, for errors.
-func (s *scanner) describeNext() string {
-	switch c := s.peek(); {
-	case s.at == len(s.data):
-		return "the end of the body"
-	case c == '"':
-		return "a string"
-	case c == '{':
-		return "an object"
-	case c == '[':
-		return "an array"
-	case c == '-' || '0' <= c && c <= '9':
-		return "a number"
-	case bytes.HasPrefix(s.data[s.at:], []byte("null")):
-		return "null"
-	case bytes.HasPrefix(s.data[s.at:], []byte("true")), bytes.HasPrefix(s.data[s.at:], []byte("false")):
-		return "a boolean"
+// wrongKind returns the error for a next value that is not of the expected kind.
+func (s *scanner) wrongKind(what, expected string) error {
+	token, err := s.json.ReadToken()
+	if err != nil {
+		return s.syntaxError(what, err)
 	}
-	r, _ := utf8.DecodeRune(s.data[s.at:])
-	if r == '\ufeff' {
-		return "a byte order mark"
+	found := map[jsontext.Kind]string{
+		'"': "a string", '0': "a number", '{': "an object", '[': "an array", 't': "a boolean", 'f': "a boolean", 'n': "null",
+	}[token.Kind()]
+	return s.fail("%s is %s; expected %s", s.in.fieldName(what), found, expected)
+}
+
+// readBracket reads a bracket that PeekKind has reported.
+func (s *scanner) readBracket(what string) error {
+	if _, err := s.json.ReadToken(); err != nil {
+		return s.syntaxError(what, err)
 	}
-	return strconv.QuoteRune(r)
+	return nil
 }
 
 // readObject calls field for each member. field must read the value and not retain name.
 func (s *scanner) readObject(what string, field func(name []byte) error) error {
-	if s.peek() != '{' {
-		return s.fail("%s is %s; expected an object such as {\"key\":\"user:42\",\"limit\":\"100/s\"}",
-			s.in.fieldName(what), s.describeNext())
+	if s.json.PeekKind() != '{' {
+		return s.wrongKind(what, exampleCheck)
 	}
-	s.at++
-	if s.peek() == '}' {
-		s.at++
-		return nil
-	}
-	for {
-		if s.peek() != '"' {
-			return s.fail("found %s; expected a field name in double quotes", s.describeNext())
-		}
-		name, err := s.readString("a field name")
-		if err != nil {
-			return err
-		}
-		if s.peek() != ':' {
-			return s.fail("found %s; expected a colon after the field name", s.describeNext())
-		}
-		s.at++
-		if err := field(name); err != nil {
-			return err
-		}
-		if more, err := s.readSeparator('}'); err != nil || !more {
-			return err
+	err := s.readBracket(what)
+	for err == nil && s.json.PeekKind() == '"' {
+		var name []byte
+		if name, err = s.readString(what); err == nil {
+			err = field(name)
 		}
 	}
+	if err != nil {
+		return err
+	}
+	return s.readBracket(what) // fails on anything but }
 }
 
 // readArray calls item for each element. item must read the value.
 func (s *scanner) readArray(what string, item func(i int) error) error {
-	if s.peek() != '[' {
-		return s.fail("%s is %s; expected an array", s.in.fieldName(what), s.describeNext())
+	if s.json.PeekKind() != '[' {
+		return s.wrongKind(what, "an array")
 	}
-	s.at++
-	if s.peek() == ']' {
-		s.at++
-		return nil
+	err := s.readBracket(what)
+	for i := 0; err == nil && s.json.PeekKind() != ']'; i++ {
+		err = item(i)
 	}
-	for i := 0; ; i++ {
-		if err := item(i); err != nil {
-			return err
-		}
-		if more, err := s.readSeparator(']'); err != nil || !more {
-			return err
-		}
+	if err != nil {
+		return err
 	}
-}
-
-// readSeparator reads a comma or the closing bracket.
-func (s *scanner) readSeparator(closing byte) (more bool, err error) {
-	switch s.peek() {
-	case ',':
-		s.at++
-		return true, nil
-	case closing:
-		s.at++
-		return false, nil
-	}
-	return false, s.fail("found %s; expected a comma or %q", s.describeNext(), closing)
+	return s.readBracket(what)
 }
 
 // checkEnd returns an error if anything but white space follows.
 func (s *scanner) checkEnd() error {
-	s.peek()
-	if s.at < len(s.data) {
-		return s.fail("found %s after the end of the request", s.describeNext())
+	if rest := bytes.TrimLeft(s.data[s.json.InputOffset():], " \t\r\n"); len(rest) > 0 {
+		return s.fail("the body continues after the request, at byte %d; send one object", len(s.data)-len(rest))
 	}
 	return nil
 }
 
 func (s *scanner) readInteger(what string) (int64, error) {
-	c := s.peek()
-	start := s.at
-	if c == '-' {
-		s.at++
+	if s.json.PeekKind() != '0' {
+		return 0, s.wrongKind(what, "an integer")
 	}
-	digits := s.at
-	for s.at < len(s.data) && '0' <= s.data[s.at] && s.data[s.at] <= '9' {
-		s.at++
-	}
-	switch {
-	case s.at == digits && c == '-':
-		return 0, s.fail("%s has no digits after the minus sign", s.in.fieldName(what))
-	case s.at == digits:
-		return 0, s.fail("%s is %s; expected an integer", s.in.fieldName(what), s.describeNext())
-	case s.data[digits] == '0' && s.at > digits+1:
-		s.at = start
-		return 0, s.fail("%s has a leading zero, which JSON does not allow", s.in.fieldName(what))
-	case s.at < len(s.data) && bytes.IndexByte([]byte(".eE"), s.data[s.at]) >= 0:
-		s.at = start
-		return 0, s.fail("%s has a fraction or an exponent; expected a plain integer", s.in.fieldName(what))
-	}
-	n, err := strconv.ParseInt(string(s.data[start:s.at]), 10, 64)
+	token, err := s.json.ReadToken()
 	if err != nil {
-		s.at = start
+		return 0, s.syntaxError(what, err)
+	}
+	n, err := token.Int()
+	switch {
+	case err == nil:
+		return n, nil
+	case errors.Is(err, strconv.ErrRange):
 		return 0, s.fail("%s overflows 64 bits; expected an integer of at most %d", s.in.fieldName(what), int64(bucket.MaxQuota))
 	}
-	return n, nil
+	return 0, s.fail("%s has a fraction or an exponent; expected a plain integer", s.in.fieldName(what))
 }
 
 // readString returns a slice of s.data if the string has no escapes. what names the value in errors.
 func (s *scanner) readString(what string) ([]byte, error) {
-	if s.peek() != '"' {
-		return nil, s.fail("%s is %s; expected a string", s.in.fieldName(what), s.describeNext())
+	if s.json.PeekKind() != '"' {
+		return nil, s.wrongKind(what, "a string")
 	}
-	s.at++
-	start := s.at
-	for ; s.at < len(s.data); s.at++ {
-		switch c := s.data[s.at]; {
-		case c == '"':
-			raw := s.data[start:s.at]
-			if !utf8.Valid(raw) {
-				s.at = start
-				return nil, s.fail("%s is not valid UTF-8; encode binary data, for example as base64", s.in.fieldName(what))
-			}
-			s.at++
-			return raw, nil
-		case c == '\\':
-			return s.readEscaped(what, start)
-		case c < 0x20:
-			return nil, s.fail("%s contains an unescaped control character", s.in.fieldName(what))
-		}
+	quoted, err := s.json.ReadValue()
+	if err != nil {
+		return nil, s.syntaxError(what, err)
 	}
-	return nil, s.fail("%s has no closing quote", s.in.fieldName(what))
-}
-
-// readEscaped reads the rest of a string that began at start and whose first escape comes next.
-func (s *scanner) readEscaped(what string, start int) ([]byte, error) {
-	out := append([]byte(nil), s.data[start:s.at]...)
-	for s.at < len(s.data) {
-		c := s.data[s.at]
-		switch {
-		case c == '"':
-			s.at++
-			if !utf8.Valid(out) {
-				return nil, s.fail("%s is not valid UTF-8; encode binary data, for example as base64", s.in.fieldName(what))
-			}
-			return out, nil
-		case c < 0x20:
-			return nil, s.fail("%s contains an unescaped control character", s.in.fieldName(what))
-		case c != '\\':
-			out = append(out, c)
-			s.at++
-		default:
-			r, err := s.readEscape(what)
-			if err != nil {
-				return nil, err
-			}
-			out = utf8.AppendRune(out, r)
-		}
+	if bytes.IndexByte(quoted, '\\') < 0 {
+		return quoted[1 : len(quoted)-1], nil
 	}
-	return nil, s.fail("%s has no closing quote", s.in.fieldName(what))
-}
-
-func (s *scanner) readEscape(what string) (rune, error) {
-	const short, means = `"\/bfnrt`, "\"\\/\b\f\n\r\t"
-	if s.at+1 < len(s.data) {
-		if i := bytes.IndexByte([]byte(short), s.data[s.at+1]); i >= 0 {
-			s.at += 2
-			return rune(means[i]), nil
-		}
-	}
-	r, ok := s.decodeHex(s.at)
-	if !ok {
-		return 0, s.fail("%s contains an invalid JSON escape sequence", s.in.fieldName(what))
-	}
-	if !utf16.IsSurrogate(r) {
-		s.at += 6
-		return r, nil
-	}
-	low, _ := s.decodeHex(s.at + 6)
-	if r = utf16.DecodeRune(r, low); r == utf8.RuneError {
-		return 0, s.fail("%s contains an incomplete surrogate pair", s.in.fieldName(what))
-	}
-	s.at += 12
-	return r, nil
-}
-
-// decodeHex returns the code of the escape \uXXXX at index i.
-func (s *scanner) decodeHex(i int) (rune, bool) {
-	if i+6 > len(s.data) || s.data[i] != '\\' || s.data[i+1] != 'u' {
-		return 0, false
-	}
-	var r rune
-	for _, c := range s.data[i+2 : i+6] {
-		switch {
-		case '0' <= c && c <= '9':
-			r = r<<4 | rune(c-'0')
-		case 'a' <= c && c <= 'f':
-			r = r<<4 | rune(c-'a'+10)
-		case 'A' <= c && c <= 'F':
-			r = r<<4 | rune(c-'A'+10)
-		default:
-			return 0, false
-		}
-	}
-	return r, true
+	return jsontext.AppendUnquote(nil, quoted)
 }
