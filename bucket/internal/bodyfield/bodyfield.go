@@ -8,7 +8,6 @@ package bodyfield
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -129,8 +128,7 @@ func (b *Body) parse(header map[string][]string, mediaType string, content []byt
 	case mediaType != typeJSON && beginsName(content[0]):
 		b.form, ok = splitForm(text), true
 	default:
-		content = bytes.TrimPrefix(content, []byte(byteOrderMark))
-		if json.Valid(content) && utf8.Valid(content) {
+		if utf8.Valid(content) {
 			b.misread = splitForm(text)
 			b.object, ok = splitObject(strings.TrimPrefix(text, byteOrderMark))
 		}

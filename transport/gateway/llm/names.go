@@ -122,7 +122,7 @@ var commonNames = responseNames{
 func keyOf(name []byte) key {
 	var buffer [jsonscan.NameLen]byte
 	plain := appendNormalized(buffer[:0], name)
-	if k := responseKeys[responseKeys.find(plain)].key; k != noKey {
+	if k := responseKeys[string(plain)]; k != noKey {
 		return k
 	}
 	switch {
@@ -148,44 +148,23 @@ func appendNormalized(dst, name []byte) []byte {
 	return dst
 }
 
-// A keyTable is an open-addressing table of normalized names. Most lookups miss at the first slot;
-// a Go map makes keyOf nearly twice as slow.
-type keyTable [512]struct {
-	name string
-	key  key
-}
-
-// find returns the slot of name, or the empty slot where it belongs.
-func (t *keyTable) find(name []byte) (at int) {
-	if n := len(name); n > 0 {
-		at = (int(name[0])*5 ^ int(name[n/2])*23 ^ int(name[n-1])*89 ^ n*71) % len(t)
-	}
-	for t[at].name != "" && t[at].name != string(name) {
-		at = (at + 1) % len(t)
-	}
-	return at
-}
-
-// responseKeys has the common names, and those of all dialects.
+// responseKeys has the common names, and those of all dialects, in normalized form.
 //
 //nolint:gochecknoglobals // a table that is only read
-var responseKeys = newKeyTable()
+var responseKeys = newResponseKeys()
 
-func newKeyTable() *keyTable {
-	t := new(keyTable)
-	t.addNames(&commonNames)
-	for _, d := range dialects {
-		t.addNames(&d.response)
-	}
-	return t
-}
-
-func (t *keyTable) addNames(all *responseNames) {
-	for k, names := range all {
-		for name := range strings.FieldsSeq(names) {
-			plain := appendNormalized(nil, []byte(name))
-			at := t.find(plain)
-			t[at].name, t[at].key = string(plain), key(k)
+func newResponseKeys() map[string]key {
+	keys := map[string]key{}
+	add := func(all *responseNames) {
+		for k, names := range all {
+			for name := range strings.FieldsSeq(names) {
+				keys[string(appendNormalized(nil, []byte(name)))] = key(k)
+			}
 		}
 	}
+	add(&commonNames)
+	for _, d := range dialects {
+		add(&d.response)
+	}
+	return keys
 }

@@ -3,6 +3,7 @@ package mcp
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"net/http"
 	"slices"
@@ -45,24 +46,30 @@ func toolOf(params []byte) (string, error) {
 	return name, nil
 }
 
+// newDecoder reads text without copying it. Like encoding/json, it allows duplicate names and invalid
+// UTF-8, since tool arguments are the server's concern.
+func newDecoder(text []byte) *jsontext.Decoder {
+	return jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+}
+
 // readFields extracts the named fields. It rejects duplicates and case variants, on which servers
 // differ: a limit could count one tool while the server calls another.
 func readFields(object []byte, names ...string) (map[string]json.RawMessage, error) {
-	d := json.NewDecoder(bytes.NewReader(object))
-	if t, err := d.Token(); err != nil || t != json.Delim('{') {
+	d := newDecoder(object)
+	if t, err := d.ReadToken(); err != nil || t.Kind() != '{' {
 		return nil, invalidMessage("a message is not a JSON object")
 	}
 	found := map[string]json.RawMessage{}
-	for d.More() {
-		var value json.RawMessage
-		t, err := d.Token()
-		if err == nil {
-			err = d.Decode(&value)
-		}
+	for d.PeekKind() != '}' {
+		t, err := d.ReadToken()
 		if err != nil {
 			return nil, invalidMessage("a message is not valid JSON: %v", err)
 		}
-		key, _ := t.(string)
+		key := t.String()
+		value, err := d.ReadValue()
+		if err != nil {
+			return nil, invalidMessage("a message is not valid JSON: %v", err)
+		}
 		i := slices.IndexFunc(names, func(name string) bool { return strings.EqualFold(name, key) })
 		if i < 0 {
 			continue
@@ -70,7 +77,8 @@ func readFields(object []byte, names ...string) (map[string]json.RawMessage, err
 		if name := names[i]; name != key || found[name] != nil {
 			return nil, invalidMessage("field %q appears twice in a message, or differs in case from %q", key, name)
 		}
-		found[key] = value
+		end := int(d.InputOffset())
+		found[key] = object[end-len(value) : end : end] // value is valid only until the next read
 	}
 	return found, nil
 }

@@ -82,14 +82,14 @@ func Read(r *http.Request, body []byte) (Body, error) {
 		return b, b.addMessage(body)
 	}
 	b.Batch = true
-	d := json.NewDecoder(bytes.NewReader(body))
-	_, err := d.Token() // the bracket
-	for err == nil && d.More() {
-		var one json.RawMessage
+	d := newDecoder(body)
+	_, err := d.ReadToken() // the bracket
+	for err == nil && d.PeekKind() != ']' {
+		var one []byte
 		if len(b.Messages) == maxMessages {
 			return b, invalidMessage("the batch has more than %d messages", maxMessages)
 		}
-		if err = d.Decode(&one); err == nil {
+		if one, err = d.ReadValue(); err == nil {
 			err = b.addMessage(one)
 		}
 	}
@@ -136,7 +136,7 @@ func (b *Body) addMessage(text []byte) error {
 		if c := id[0]; c != '"' && c != '-' && (c < '0' || c > '9') {
 			return invalidMessage("field id must be a string or a number")
 		}
-		b.IDs = append(b.IDs, id)
+		b.IDs = append(b.IDs, bytes.Clone(id))
 	}
 	m.Role = roleOf(m.Method, hasID)
 	if m.Method == toolsCall {
