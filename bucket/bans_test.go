@@ -195,7 +195,7 @@ func TestFloodErasesNoSyncFailure(t *testing.T) {
 	for invented := range 200 {
 		r := k.request(2)
 		r.Key = fmt.Sprint("invented", invented)
-		if _, err := k.store.Take(k.now, 0, r); errors.Is(err, bucket.ErrFull) != (invented >= 59) {
+		if _, err := k.store.Take(k.now, 0, r); errors.Is(err, bucket.ErrFull) != (invented >= 56) {
 			t.Fatalf("key %d got %v", invented, err)
 		}
 	}

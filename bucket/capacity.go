@@ -74,6 +74,13 @@ func (cp *capacity) checkQuotaRoom(number planNumber, key string) error {
 	return nil
 }
 
+// isOverShare reports whether a new quota for r would take room that is kept for other limits.
+func (cp *capacity) isOverShare(number planNumber, r *Request) bool {
+	quotas := cp.quotas.Load()
+	share := keysPerFree * min(cp.maxQuotas()-quotas, math.MaxInt64/keysPerFree)
+	return quotas >= share && (r.Durability == Sync || cp.keepQuotas) && cp.keysOf(cp.limitIDOf(number, r.Key)) >= share
+}
+
 // checkImportRoom is checkQuotaRoom for an imported key.
 func (cp *capacity) checkImportRoom(number planNumber, key string) error {
 	if cp.keepQuotas {

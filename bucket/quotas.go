@@ -17,6 +17,10 @@ const (
 	// 1/rateShare of MaxKeys is closed to quotas, so they never crowd out rate buckets and an
 	// eviction sample finds one.
 	rateShare = 16
+
+	// A limit whose quotas cannot be evicted stops at keysPerFree times the room that is left, so
+	// that a flood under some limits always leaves room for the others.
+	keysPerFree = 15
 )
 
 var errQuotaRoom = errors.New("no room for a new key under a quota")
@@ -37,13 +41,14 @@ func (s *Store) checkNewQuota(part int, number planNumber, key string) error {
 
 // checkQuotaRoom also records the durability with which tx uses its limits.
 func (tx *txn) checkQuotaRoom() error {
-	added := int64(0)
+	added, isOverShare := int64(0), false
 	for i := range tx.work {
 		w := &tx.work[i]
 		item := &tx.items[w.item]
 		isNewQuota := w.isNew() && isQuota(item.Request.Limit, item.Request.Key)
 		if isNewQuota {
 			added++
+			isOverShare = isOverShare || tx.s.capacity.isOverShare(item.plan, item.Request)
 		}
 		if isNewQuota || item.Request.Durability == Sync {
 			tx.s.plans.markUse(item.plan, item.Request.Durability)
@@ -53,6 +58,10 @@ func (tx *txn) checkQuotaRoom() error {
 	case added > tx.s.capacity.maxQuotas():
 		return tx.s.capacity.errNoRoom()
 	case !tx.s.capacity.hasQuotaRoom(added):
+		tx.hasAskedForRoom = true
+		return errQuotaRoom
+	case isOverShare && !tx.hasAskedForRoom: // it may still take the place of an evictable quota
+		tx.hasAskedForRoom = true
 		return errQuotaRoom
 	}
 	return nil

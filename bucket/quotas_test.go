@@ -109,7 +109,11 @@ func TestFloodOfQuotasEvictsItself(t *testing.T) {
 func TestSyncQuotasAreKept(t *testing.T) {
 	s := newSmallStore(t)
 	money := Request{Key: "team", Limit: MustParseLimit("quota 1000 per day"), Cost: 1, Durability: Sync}
-	s.fill(money, smallQuotas)
+	for i := range smallQuotas { // spend that has happened may take the last room
+		if err := s.Charge(0, i%4, numbered(money, i)); err != nil {
+			t.Fatal(err)
+		}
+	}
 	other := &Request{Key: "other", Limit: MustParseLimit("quota 5"), Cost: 1}
 	_, take := s.Take(0, 0, numbered(money, -1))
 	_, takeAll := s.TakeAll(0, []Item{{Request: numbered(money, 0)}, {Request: other}}, true)
@@ -130,6 +134,42 @@ func TestSyncQuotasAreKept(t *testing.T) {
 		t.Errorf("on the next day: %+v, %v", d, err)
 	}
 	s.wantReports(3, 4)
+}
+
+// Invented keys under some limits leave room for the new keys of every other.
+func TestFloodOfKeptQuotasLeavesRoom(t *testing.T) {
+	for _, durability := range []Durability{Sync, Async} {
+		for floods, want := range map[int]int{1: 282, 2: 146, 3: 98} {
+			s, admitted := smallStoreOf(t, durability == Async), 0
+			for i := range smallKeys {
+				var items []Item
+				for f := range floods {
+					r := Request{Key: fmt.Sprint("flood", f, "/"), Limit: Limit{Burst: int64(5 + f)}, Cost: 1, Durability: durability}
+					items = append(items, Item{Partition: i % 4, Request: numbered(r, i)})
+				}
+				if _, err := s.TakeAll(0, items, true); err == nil {
+					admitted++
+				} else if !errors.Is(err, ErrFull) {
+					t.Fatal(err)
+				}
+			}
+			if admitted != want {
+				t.Errorf("%d %v limits admit %d keys, want %d", floods, durability, admitted, want)
+			}
+			s.fill(Request{Key: "team", Limit: MustParseLimit("quota 9 per day"), Cost: 1, Durability: durability}, 5)
+			s.wantReports(0, smallKeys-want)
+		}
+	}
+}
+
+// A sync limit is over its share when evictable quotas fill the store, but replaces them one by one.
+func TestSyncQuotaReplacesOneAsyncQuota(t *testing.T) {
+	s := newSmallStore(t)
+	money := Request{Key: "team", Limit: MustParseLimit("quota 1000 per day"), Cost: 1, Durability: Sync}
+	s.fill(money, 60)
+	s.fill(Request{Key: "flood", Limit: MustParseLimit("quota 5"), Cost: 1, Durability: Async}, smallQuotas-62)
+	s.fill(money, 70)
+	s.wantReports(10, 0)
 }
 
 // Imported quotas evict rates first, and then each other. A request evicts none of them before

@@ -29,7 +29,8 @@ type StoreConfig struct {
 	//
 	// Quotas, Sliding windows, and Fixed windows of an hour or more evict other buckets until they
 	// fill 15/16 of MaxKeys, and then each other. If Sync requests use the victim's limit, the new
-	// key gets ErrFull instead. The records of Branch, Restore, SetUnknown and ScanPrevious are
+	// key gets ErrFull instead. Such a limit gets it sooner, at 15 times as many keys as there is
+	// room left. The records of Branch, Restore, SetUnknown and ScanPrevious are
 	// never evicted or counted, even in Stats.Keys. Banned keys are never evicted: see ErrBansFull.
 	MaxKeys int
 

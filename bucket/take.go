@@ -172,6 +172,8 @@ type txn struct {
 	overflowLocked bool
 	checked        int // items validated so far, each referencing its plan
 
+	hasAskedForRoom bool // an earlier try returned errQuotaRoom, so a quota has been evicted
+
 	bansFull *limit.Plan // of the item that got ErrBansFull, or nil
 }
 
@@ -225,7 +227,7 @@ func (tx *txn) runChecked() error {
 }
 
 func (tx *txn) begin(now Instant, items []Item) error {
-	tx.now, tx.items = now, items
+	tx.now, tx.items, tx.hasAskedForRoom = now, items, false
 	for i := range tx.items {
 		item := &tx.items[i]
 		if !tx.s.table.hasPartition(item.Partition) {
