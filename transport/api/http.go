@@ -48,15 +48,6 @@ func NewHTTP(l Limiter, c Config) http.Handler {
 	return h
 }
 
-// Paths returns the paths that NewHTTP serves. Others get 404.
-func Paths() []string {
-	var paths []string
-	for _, r := range routes() {
-		paths = append(paths, r.path)
-	}
-	return paths
-}
-
 type route struct {
 	path string
 	post func(*handler, http.ResponseWriter, *http.Request, *buffers) error // nil for PathStatus, which takes GET

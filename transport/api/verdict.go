@@ -8,6 +8,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/degraded"
+	"github.com/noriahq/noria/transport/internal/describe"
 )
 
 // A verdict is the all-or-nothing decision on a request's checks.
@@ -123,10 +124,10 @@ type jsonResponse struct {
 func newJSONResponse(c *check, d *bucket.Decision) jsonResponse {
 	r := jsonResponse{
 		Allowed: d.Allowed, Limit: c.text, Remaining: d.Remaining, Node: d.Node, Source: sourceOf(d).String(), Undecided: d.Undecided,
-		Banned: d.Banned, Reserved: d.Reserved, ResetAfter: Milliseconds(d.ResetAfter), Delay: Milliseconds(d.Delay),
+		Banned: d.Banned, Reserved: d.Reserved, ResetAfter: describe.Milliseconds(d.ResetAfter), Delay: describe.Milliseconds(d.Delay),
 	}
 	if !d.Allowed {
-		r.DeniedBy, r.RetryAfter = c.label(), Milliseconds(d.RetryAfter)
+		r.DeniedBy, r.RetryAfter = c.label(), describe.Milliseconds(d.RetryAfter)
 	}
 	return r
 }
@@ -140,6 +141,6 @@ func (r *jsonResponse) fill(checks []check, v *verdict, many bool) {
 		}
 	}
 	*r = newJSONResponse(&checks[v.main], &v.decisions[v.main])
-	r.RetryAfter, r.Delay, r.Source, r.Checks = Milliseconds(v.retryAfter), Milliseconds(v.delay), v.source.String(), each
+	r.RetryAfter, r.Delay, r.Source, r.Checks = describe.Milliseconds(v.retryAfter), describe.Milliseconds(v.delay), v.source.String(), each
 	r.Reason = v.reason
 }

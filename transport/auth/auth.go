@@ -16,7 +16,7 @@
 //	Ratelimit: "ip";r=1;t=30
 //	...
 //
-// The status is 200, or 429 with a problem+json body; see api.WriteHeaders for the headers. It is
+// The status is 200, or 429 with a problem+json body; see describe.WriteHeaders for the headers. It is
 // 400 for an invalid or ambiguous target, 401 for invalid credentials, 404 for an unknown route,
 // and 503 if the request could not be checked or a fail-closed limit (on_lost: deny) has lost its
 // holder. With ?deny=403 denials and rejected targets get 403, for nginx, which turns most other

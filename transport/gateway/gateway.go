@@ -161,7 +161,7 @@ func (c Config) withDefaults() Config {
 // millisecond. Client cancellation propagates to the upstream, after up to two seconds if LLM usage
 // is about to arrive.
 //
-// Responses carry the headers of api.WriteHeaders and, on LLM routes, llm.WriteHeaders. The
+// Responses carry the headers of describe.WriteHeaders and, on LLM routes, llm.WriteHeaders. The
 // upstream's own rate limit headers and 429s are preserved. Depending on route and request, gateway
 // errors are RFC 9457 problems, model API errors, JSON-RPC errors or gRPC statuses. Rejections
 // caused by other requests' reservations have a Retry-After under a minute, regardless of refill

@@ -16,7 +16,7 @@ import (
 // logged and yield 500.
 type HTTPLimits func(r *http.Request) ([]Met, error)
 
-// HTTP returns middleware that applies limits and sets the headers of api.WriteHeaders. A denied
+// HTTP returns middleware that applies limits and sets the rate limit headers. A denied
 // request gets 429 with an RFC 9457 problem naming the limit, and one that could not be checked
 // gets 503; see Config.Refuse. Errors wrap ErrConfig.
 //

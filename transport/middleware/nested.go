@@ -10,7 +10,7 @@ import (
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
-// maxListed is the number of limits that the headers list, as in api.WriteHeaders.
+// maxListed is the number of limits that the headers list, as in describe.WriteHeaders.
 const maxListed = 10
 
 // writeHeaders merges v's limits with those that outer middleware wrote to h. Layers communicate

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/api"
+	"github.com/noriahq/noria/transport/internal/describe"
 )
 
 func limitCommands() []command {
@@ -227,12 +227,12 @@ func writeDecision(w *writer, d *bucket.Decision) {
 	if d.Allowed { // a peek at an exhausted sliding window has a RetryAfter
 		w.integer(0)
 	} else {
-		w.integer(api.Milliseconds(d.RetryAfter))
+		w.integer(describe.Milliseconds(d.RetryAfter))
 	}
 	w.text("reset_after_ms")
-	w.integer(api.Milliseconds(d.ResetAfter))
+	w.integer(describe.Milliseconds(d.ResetAfter))
 	w.text("delay_ms")
-	w.integer(api.Milliseconds(d.Delay))
+	w.integer(describe.Milliseconds(d.Delay))
 	w.text("node")
 	w.text(d.Node)
 	w.text("source")

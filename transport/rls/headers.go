@@ -35,7 +35,7 @@ func (h Headers) withDefaults() Headers {
 	return h
 }
 
-// headers returns those of api.WriteHeaders, in order, with three renamed.
+// headers returns those of describe.WriteHeaders, in order, with three renamed.
 func (q *evaluation) headers(names *Headers) (all []*corepb.HeaderValue) {
 	if names.Off {
 		return nil

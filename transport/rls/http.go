@@ -17,7 +17,7 @@ import (
 const Path = "/json"
 
 // ServeHTTP serves RateLimitRequest and RateLimitResponse as JSON over POST. The status is 200 or
-// 429, with the headers of api.WriteHeaders. Errors are RFC 9457 problems.
+// 429, with the headers of describe.WriteHeaders. Errors are RFC 9457 problems.
 func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err := s.servePost(w, r); err != nil {
 		s.logInternalError(r.Context(), err)

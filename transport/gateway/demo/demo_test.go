@@ -61,7 +61,8 @@ func usageOf(t *testing.T, c call, res *http.Response) (u llm.Usage) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	body := llm.NewMeter(c.style, read, res.Header, res.Body, func(final llm.Usage) { u = final })
+	q := llm.Request{Call: read}
+	body := q.NewMeter(res.Header, res.Body, func(r llm.Result) { u = r.Usage() })
 	if _, err := io.ReadAll(body); err != nil {
 		t.Fatal(err)
 	}

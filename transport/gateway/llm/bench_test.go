@@ -71,7 +71,7 @@ func BenchmarkMeter(b *testing.B) {
 			b.SetBytes(int64(len(text)))
 			b.ReportAllocs()
 			for b.Loop() {
-				m := NewMeter(OpenAI, c, h, io.NopCloser(strings.NewReader(text)), func(u Usage) {
+				m := meterOf(c, h, io.NopCloser(strings.NewReader(text)), func(u Usage) {
 					if !u.Exact {
 						b.Error("usage was not read")
 					}

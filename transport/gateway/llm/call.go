@@ -7,11 +7,10 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"net/http"
 	"net/url"
 )
 
-// Options configure ReadCall and ReadRequest. The zero value has the defaults.
+// Options configure ReadCall and Inspect. The zero value has the defaults.
 type Options struct {
 	// MaxOutput is the output tokens reserved for a request without a maximum. Smaller values admit
 	// more concurrent requests, but more exceed their reservation. Default: 4096.
@@ -98,26 +97,6 @@ func ReadBody(body io.Reader, limit int64) ([]byte, error) {
 		return nil, ErrTooLarge
 	}
 	return text, nil
-}
-
-// ReadRequest is like ReadCall, but also accepts forms. It decompresses the encodings in
-// AcceptEncoding and deletes Content-Encoding from h.
-func ReadRequest(s Style, u *url.URL, h http.Header, body []byte, o Options) (Call, []byte, error) {
-	body, err := decompress(h, body, o.withDefaults().MaxBody)
-	if err != nil {
-		return Call{}, nil, err
-	}
-	call, e, err := InspectRequest(s, u, h, body, o)
-	if err != nil {
-		return Call{}, nil, err
-	}
-	return call, e.Apply(body), nil
-}
-
-// InspectRequest is like ReadRequest for an uncompressed body. It returns an Edit to avoid copying the body.
-func InspectRequest(s Style, u *url.URL, h http.Header, body []byte, o Options) (Call, Edit, error) {
-	q, err := Inspect(s, u, h, body, o)
-	return q.Call, q.Edit, err
 }
 
 // ModelOf returns the model that u names in its path or as ?model=, or "". It is for requests without a body.

@@ -302,14 +302,6 @@ func TestReadCallTokenizer(t *testing.T) {
 	if err != nil || call.Prompt <= 1000 || call.Prompt > int64(len(long)) {
 		t.Errorf("a long text: %d tokens, error %v", call.Prompt, err)
 	}
-	for _, tokenizer := range []Tokenizer{Chars, O200k, CL100k} {
-		if got, err := ParseTokenizer(tokenizer.String()); got != tokenizer || err != nil {
-			t.Errorf("ParseTokenizer(%q) = %v, %v", tokenizer.String(), got, err)
-		}
-	}
-	if _, err := ParseTokenizer("p50k"); err == nil {
-		t.Error("ParseTokenizer accepts p50k")
-	}
 }
 
 func TestPrefixLen(t *testing.T) {

@@ -1,7 +1,6 @@
 package llm
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -12,7 +11,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// AcceptEncoding is a header value listing the encodings that ReadRequest decompresses.
+// AcceptEncoding is a header value listing the encodings that NewDecoder supports.
 const AcceptEncoding = "gzip, deflate, br, zstd"
 
 const maxEncodings = 3
@@ -97,27 +96,4 @@ func (d *bodyDecoder) convertError(err error) error {
 // TooLarge returns the error for a decompressed body over limit bytes.
 func TooLarge(limit int64) *RequestError {
 	return &RequestError{Reason: fmt.Sprintf("the decompressed body exceeds %d bytes", limit), Status: http.StatusRequestEntityTooLarge}
-}
-
-// decompress undoes and deletes h's Content-Encoding, applying limit after each step. Errors are
-// *RequestError.
-func decompress(h http.Header, body []byte, limit int64) ([]byte, error) {
-	names, err := Encodings(h)
-	if err != nil {
-		return nil, err
-	}
-	for _, name := range names {
-		text, err := NewDecoder(name, bytes.NewReader(body), LargeDecoder)
-		if err == nil {
-			body, err = ReadBody(text, limit)
-		}
-		if errors.Is(err, ErrTooLarge) {
-			return nil, TooLarge(limit)
-		}
-		if err != nil {
-			return nil, err
-		}
-	}
-	h.Del("Content-Encoding")
-	return body, nil
 }

@@ -17,16 +17,15 @@ func ExampleReadCall() {
 		fmt.Println(err)
 		return
 	}
-	weights := llm.Weights{Output: 4 * llm.One} // an output token counts as four input tokens
-	fmt.Println(call.Model, call.Prompt, call.MaxOutput, weights.Estimate(call))
+	fmt.Println(call.Model, call.Prompt, call.MaxOutput)
 	fmt.Printf("%.60s\n", send)
 	// Output:
-	// gpt-4o 9 100 409
+	// gpt-4o 9 100
 	// {"stream_options":{"include_usage":true},"model":"gpt-4o","s
 }
 
 // A response is forwarded while it is read, and then charged by the usage that the upstream reports.
-func ExampleNewMeter() {
+func ExampleRequest_NewMeter() {
 	stream := `data: {"choices":[{"delta":{"content":"Rayleigh scattering."}}]}
 
 data: {"choices":[],"usage":{"prompt_tokens":14,"completion_tokens":5}}
@@ -34,15 +33,16 @@ data: {"choices":[],"usage":{"prompt_tokens":14,"completion_tokens":5}}
 data: [DONE]
 
 `
-	call := llm.Call{Endpoint: llm.ChatCompletions, Stream: true, Prompt: 9, MaxOutput: 100, Stated: true}
+	q := llm.Request{Call: llm.Call{Endpoint: llm.ChatCompletions, Stream: true, Prompt: 9, MaxOutput: 100, Stated: true}}
 	header := http.Header{"Content-Type": {"text/event-stream"}}
-	body := llm.NewMeter(llm.OpenAI, call, header, io.NopCloser(strings.NewReader(stream)), func(u llm.Usage) {
-		fmt.Println(u.Input, u.Output, u.Exact, llm.Weights{Output: 4 * llm.One}.Cost(u))
+	body := q.NewMeter(header, io.NopCloser(strings.NewReader(stream)), func(r llm.Result) {
+		u := r.Usage()
+		fmt.Println(u.Input, u.Output, u.Exact)
 	})
 	defer body.Close()
 	passed, err := io.ReadAll(body)
 	fmt.Println(strings.Count(string(passed), "data:"), err)
 	// Output:
-	// 14 5 true 34
+	// 14 5 true
 	// 2 <nil>
 }

@@ -27,8 +27,36 @@ func readRequest(t *testing.T, target string, h http.Header, body string, o Opti
 	if err != nil {
 		t.Fatal(err)
 	}
-	call, send, err := ReadRequest(OpenAI, u, h, []byte(body), o)
-	return call, string(send), err
+	text, err := decompress(h, []byte(body), o.withDefaults().MaxBody)
+	if err != nil {
+		return Call{}, "", err
+	}
+	q, err := Inspect(OpenAI, u, h, text, o)
+	if err != nil {
+		return Call{}, "", err
+	}
+	return q.Call, string(q.Edit.Apply(text)), nil
+}
+
+// decompress undoes h's Content-Encoding, applying limit after each step.
+func decompress(h http.Header, body []byte, limit int64) ([]byte, error) {
+	names, err := Encodings(h)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range names {
+		text, err := NewDecoder(name, bytes.NewReader(body), LargeDecoder)
+		if err == nil {
+			body, err = ReadBody(text, limit)
+		}
+		if errors.Is(err, ErrTooLarge) {
+			return nil, TooLarge(limit)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return body, nil
 }
 
 // Forms are parsed like JSON and forwarded unchanged.
@@ -161,8 +189,8 @@ func TestEncodings(t *testing.T) {
 	for name := range encoders {
 		h := http.Header{"Content-Encoding": {name}}
 		call, send, err := readRequest(t, responsesPath, h, encoded(name, body), Options{MaxBody: int64(len(body))})
-		if call.Model != "m" || call.Prompt != 1 || send != body || err != nil || len(h) > 0 {
-			t.Errorf("%s: %+v, body %q, header %v, error %v", name, call, send, h, err)
+		if call.Model != "m" || call.Prompt != 1 || send != body || err != nil {
+			t.Errorf("%s: %+v, body %q, error %v", name, call, send, err)
 		}
 		rejected(name, encoded(name, strings.Repeat(" ", 1<<20)), http.StatusRequestEntityTooLarge)
 		rejected(name, "\x00nothing", 0)

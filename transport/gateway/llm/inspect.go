@@ -98,7 +98,8 @@ func Watch(u *url.URL) Request {
 	return Request{Call: Call{Model: ModelOf(u)}, path: u.Path, isRead: true, cost: free}
 }
 
-// Inspect is like InspectRequest, but returns the full Request.
+// Inspect is like ReadCall, but also accepts forms, and returns an Edit to avoid copying the body.
+// The body must be uncompressed.
 func Inspect(s Style, u *url.URL, h http.Header, body []byte, o Options) (Request, error) {
 	o = o.withDefaults()
 	form, err := readForm(h.Get("Content-Type"), body)

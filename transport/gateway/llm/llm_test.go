@@ -42,16 +42,3 @@ func TestEndpointOf(t *testing.T) {
 		}
 	}
 }
-
-func TestMeterIgnoresRouteStyle(t *testing.T) {
-	for _, s := range streams() {
-		other := Anthropic
-		if s.style() == Anthropic {
-			other = OpenAI
-		}
-		_, u, err := metered(t, other, s.call(), eventStream(), &chunkedBody{text: []byte(s.text)})
-		if err != nil || u != s.want {
-			t.Errorf("%s: error %v, usage %+v, want %+v", s.name, err, u, s.want)
-		}
-	}
-}

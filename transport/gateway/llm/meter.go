@@ -12,7 +12,7 @@ import (
 	"github.com/noriahq/noria/transport/gateway/internal/jsonscan"
 )
 
-// NewMeter wraps body, the response to c. It calls done once with the usage, when body ends, fails
+// NewMeter wraps body, the response to q. It calls done once with the result, when body ends, fails
 // or is closed.
 //
 // Bytes pass through as they arrive, even if compressed. The only exception is the final usage
@@ -20,24 +20,13 @@ import (
 // other fields, such as llama.cpp's timings, are kept.
 //
 // The meter prefers reported usage, in any provider's format. If that is missing or zero, it counts
-// the text read, up to the client's maximum. It falls back to c's estimate for a response that is
+// the text read, up to the client's maximum. It falls back to q's estimate for a response that is
 // truncated and non-streaming, precedes its work, is not text or cannot be decompressed. An error
 // without output is free.
 //
 // The caller must read to the end or call Close, which may be concurrent with Read. done runs in
 // the calling goroutine, before Read returns its error or any Close returns. It must be non-nil and
 // fast, and must not use the reader.
-//
-// The reader also has the method UsageSoFar() Usage; see Meter.
-func NewMeter(_ Style, c Call, header http.Header, body io.ReadCloser, done func(Usage)) io.ReadCloser {
-	q := Request{Call: c}
-	if c.Endpoint == Unknown {
-		q.cost = unknown
-	}
-	return q.NewMeter(header, body, func(r Result) { done(r.Usage()) })
-}
-
-// NewMeter is like the function NewMeter, but done gets usage by kind and model, and any stored objects.
 func (q *Request) NewMeter(header http.Header, body io.ReadCloser, done func(Result)) *Meter {
 	m := &Meter{body: body, done: done, request: *q, format: formatOf(q.Call, header), header: countsOfHeader(header)}
 	isUnknown := q.cost == unknown

@@ -21,10 +21,10 @@ func eventStream() http.Header {
 }
 
 // metered returns a meter's output and usage, and checks that done ran once.
-func metered(t testing.TB, s Style, c Call, h http.Header, body io.ReadCloser) ([]byte, Usage, error) {
+func metered(t testing.TB, c Call, h http.Header, body io.ReadCloser) ([]byte, Usage, error) {
 	t.Helper()
 	var usages []Usage
-	m := NewMeter(s, c, h, body, func(u Usage) { usages = append(usages, u) })
+	m := meterOf(c, h, body, func(u Usage) { usages = append(usages, u) })
 	out, err := io.ReadAll(m)
 	if err := m.Close(); err != nil {
 		t.Errorf("Close: %v", err)
@@ -49,18 +49,14 @@ func FuzzSSE(f *testing.F) {
 		[]byte{4}, uint8(1), false, int64(9))
 	f.Fuzz(func(t *testing.T, text, sizes []byte, endpoint uint8, include bool, most int64) {
 		e := Endpoint(endpoint % 6)
-		style := OpenAI
-		if e == Messages {
-			style = Anthropic
-		}
 		c := Call{
 			Endpoint: e, Stream: true, IncludeUsage: include, Prompt: 11, MaxOutput: max(most, 0), Stated: most >= 0, CharsPerToken: 4,
 		}
-		out, u, err := metered(t, style, c, eventStream(), &chunkedBody{text: bytes.Clone(text)})
+		out, u, err := metered(t, c, eventStream(), &chunkedBody{text: bytes.Clone(text)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		split, splitUsage, _ := metered(t, style, c, eventStream(), &chunkedBody{text: bytes.Clone(text), sizes: sizes})
+		split, splitUsage, _ := metered(t, c, eventStream(), &chunkedBody{text: bytes.Clone(text), sizes: sizes})
 		if !bytes.Equal(out, split) || u != splitUsage {
 			t.Errorf("whole: %q, %+v\nin pieces of %v: %q, %+v", out, u, sizes, split, splitUsage)
 		}
@@ -68,7 +64,7 @@ func FuzzSSE(f *testing.F) {
 			t.Errorf("of %q\ngot  %q, %+v\nwant %q, %+v", text, out, u, want, wantUsage)
 		}
 		broken := errors.New("broken")
-		_, u, err = metered(t, style, c, eventStream(), &chunkedBody{text: bytes.Clone(text), sizes: sizes, end: broken})
+		_, u, err = metered(t, c, eventStream(), &chunkedBody{text: bytes.Clone(text), sizes: sizes, end: broken})
 		if !errors.Is(err, broken) || u.Input < 0 || u.Output < 0 || u.Cached < 0 || u.Cached > u.Input {
 			t.Errorf("a stream that breaks: error %v, usage %+v", err, u)
 		}
@@ -94,11 +90,11 @@ func FuzzResponse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text, sizes []byte, kind, encoding uint8, stream bool) {
 		h := http.Header{"Content-Type": {kinds[int(kind)%len(kinds)]}, "Content-Encoding": {encodings[int(encoding)%len(encodings)]}}
 		c := Call{Stream: stream, Prompt: 11, MaxOutput: 100, CharsPerToken: 4}
-		out, u, err := metered(t, OpenAI, c, h, &chunkedBody{text: bytes.Clone(text)})
+		out, u, err := metered(t, c, h, &chunkedBody{text: bytes.Clone(text)})
 		if err != nil || !bytes.Equal(out, text) || u.Input < 0 || u.Output < 0 || u.Cached < 0 || u.Cached > u.Input {
 			t.Errorf("error %v, %d bytes passed of %d, usage %+v", err, len(out), len(text), u)
 		}
-		if _, split, _ := metered(t, OpenAI, c, h, &chunkedBody{text: bytes.Clone(text), sizes: sizes}); split != u &&
+		if _, split, _ := metered(t, c, h, &chunkedBody{text: bytes.Clone(text), sizes: sizes}); split != u &&
 			(h.Get("Content-Encoding") != "br" || !isDamagedBrotli(text)) {
 			t.Errorf("whole %+v, in pieces of %v %+v", u, sizes, split)
 		}
@@ -128,7 +124,7 @@ func TestDamagedBrotli(t *testing.T) {
 		sizes []byte
 		least int64
 	}{{nil, 100}, {[]byte{1}, 500}} {
-		_, u, err := metered(t, OpenAI, Call{Prompt: 11, MaxOutput: 100, CharsPerToken: 4},
+		_, u, err := metered(t, Call{Prompt: 11, MaxOutput: 100, CharsPerToken: 4},
 			h, &chunkedBody{text: bytes.Clone(compressed.Bytes()), sizes: c.sizes})
 		if err != nil || u.Exact || u.Input != 11 || u.Output < c.least || u.Output > 500 {
 			t.Errorf("in pieces of %v: %+v, %v; want an estimate of %d to 500 tokens of output", c.sizes, u, err, c.least)
@@ -140,7 +136,7 @@ func TestDamagedBrotli(t *testing.T) {
 func TestMeterPassesAll(t *testing.T) {
 	for _, s := range streams() {
 		c := Call{Endpoint: s.endpoint, Stream: true, IncludeUsage: true, CharsPerToken: 4}
-		out, _, err := metered(t, s.style(), c, eventStream(), &chunkedBody{text: []byte(s.text), sizes: []byte{0}})
+		out, _, err := metered(t, c, eventStream(), &chunkedBody{text: []byte(s.text), sizes: []byte{0}})
 		if diff := cmp.Diff(s.text, string(out)); diff != "" || err != nil {
 			t.Errorf("%s: error %v, differs (-want +got):\n%s", s.name, err, diff)
 		}

@@ -23,7 +23,7 @@ func TestMeterStreams(t *testing.T) {
 		for _, end := range []string{"\n", "\r\n", "\r"} {
 			text := strings.ReplaceAll(s.text, "\n", end)
 			want := strings.Replace(text, strings.ReplaceAll(s.removed, "\n", end), "", 1)
-			out, u, err := metered(t, s.style(), s.call(), eventStream(), &chunkedBody{text: []byte(text), sizes: []byte{40}})
+			out, u, err := metered(t, s.call(), eventStream(), &chunkedBody{text: []byte(text), sizes: []byte{40}})
 			if err != nil || u != s.want {
 				t.Errorf("%s with lines that end in %q: error %v, usage %+v, want %+v", s.name, end, err, u, s.want)
 			}
@@ -99,9 +99,8 @@ func TestMeterNonStreaming(t *testing.T) {
 	}
 	for _, c := range cases {
 		call := Call{Endpoint: c.endpoint, Prompt: 7, MaxOutput: estimate, Stated: true, CharsPerToken: 4}
-		style := recorded{endpoint: c.endpoint}.style()
 		header := http.Header{"Content-Type": {"application/json"}}
-		out, u, err := metered(t, style, call, header, &chunkedBody{text: []byte(c.body), sizes: []byte{3, 10}, end: c.end})
+		out, u, err := metered(t, call, header, &chunkedBody{text: []byte(c.body), sizes: []byte{3, 10}, end: c.end})
 		if string(out) != c.body || !errors.Is(err, c.end) || u != c.want {
 			t.Errorf("%s: error %v, body %q\ngot  %+v\nwant %+v", c.name, err, out, u, c.want)
 		}
@@ -120,13 +119,13 @@ func TestMeterEstimatesUnreadableResponse(t *testing.T) {
 	} {
 		h := http.Header{"Content-Type": {c.kind}, "Content-Encoding": {c.encoding}}
 		call := Call{Endpoint: ChatCompletions, Prompt: 7, MaxOutput: 50, CharsPerToken: 4}
-		out, u, err := metered(t, OpenAI, call, h, &chunkedBody{text: []byte(c.body), sizes: []byte{9}})
+		out, u, err := metered(t, call, h, &chunkedBody{text: []byte(c.body), sizes: []byte{9}})
 		if want := (Usage{Input: 7, Output: 50}); err != nil || u != want || string(out) != c.body {
 			t.Errorf("%s: error %v, %d bytes of %d, usage %+v, want %+v", c.name, err, len(out), len(c.body), u, want)
 		}
 	}
 	call := Call{Endpoint: Responses, Background: true, Prompt: 7, MaxOutput: 50, CharsPerToken: 4}
-	_, u, _ := metered(t, OpenAI, call, http.Header{"Content-Type": {"application/json"}},
+	_, u, _ := metered(t, call, http.Header{"Content-Type": {"application/json"}},
 		&chunkedBody{text: []byte(`{"status":"queued","usage":null}`)})
 	if want := (Usage{Input: 7, Output: 50}); u != want {
 		t.Errorf("a response that comes before the work is done: usage %+v, want %+v", u, want)
@@ -136,7 +135,7 @@ func TestMeterEstimatesUnreadableResponse(t *testing.T) {
 func TestMeterChargesOnceOnDisconnect(t *testing.T) {
 	var usages []Usage
 	call := Call{Endpoint: ChatCompletions, Stream: true, Prompt: 7, MaxOutput: 100, CharsPerToken: 4}
-	m := NewMeter(OpenAI, call, eventStream(), &chunkedBody{text: []byte(chatBegin), sizes: []byte{0}},
+	m := meterOf(call, eventStream(), &chunkedBody{text: []byte(chatBegin), sizes: []byte{0}},
 		func(u Usage) { usages = append(usages, u) })
 	if _, err := io.ReadFull(m, make([]byte, len(chatBegin)-200)); err != nil {
 		t.Fatal(err)
@@ -151,7 +150,7 @@ func TestMeterChargesOnceOnDisconnect(t *testing.T) {
 func TestMeterForwardsImmediately(t *testing.T) {
 	from, to := io.Pipe()
 	call := Call{Endpoint: ChatCompletions, Stream: true, CharsPerToken: 4}
-	m := NewMeter(OpenAI, call, eventStream(), from, func(Usage) {})
+	m := meterOf(call, eventStream(), from, func(Usage) {})
 	defer m.Close()
 	for _, piece := range []string{
 		": ping\n", "\n", `data: {"id":"c1","choices":[{"de`, `lta":{}}]}` + "\n", "\n", `data: {"choices":[],"created":1}` + "\n\n",
@@ -192,10 +191,7 @@ func TestMeterIsBounded(t *testing.T) {
 	} {
 		body := io.MultiReader(strings.NewReader(begin), &repeatReader{text: begin, most: most})
 		call := Call{Endpoint: ChatCompletions, Stream: true, CharsPerToken: 4}
-		m, ok := NewMeter(OpenAI, call, eventStream(), io.NopCloser(body), func(Usage) {}).(*Meter)
-		if !ok {
-			t.Fatal("NewMeter returned no *Meter")
-		}
+		m := meterOf(call, eventStream(), io.NopCloser(body), func(Usage) {})
 		n, kept := 0, 0
 		for buffer := make([]byte, 32<<10); ; {
 			got, err := m.Read(buffer)
@@ -213,7 +209,7 @@ func TestMeterIsBounded(t *testing.T) {
 
 func TestMeterFailsWithoutProgress(t *testing.T) {
 	call := Call{Endpoint: ChatCompletions, Stream: true, CharsPerToken: 4}
-	_, _, err := metered(t, OpenAI, call, eventStream(), emptyReader{})
+	_, _, err := metered(t, call, eventStream(), emptyReader{})
 	if !errors.Is(err, io.ErrNoProgress) {
 		t.Errorf("error %v, want %v", err, io.ErrNoProgress)
 	}
@@ -239,14 +235,13 @@ func TestMeterAgreesWithModel(t *testing.T) {
 			IncludeUsage: rapid.Bool().Draw(t, "asked"), Prompt: 7, MaxOutput: rapid.Int64Range(0, 20).Draw(t, "most"),
 			Stated: rapid.Bool().Draw(t, "stated"), CharsPerToken: 4,
 		}
-		style := recorded{endpoint: call.Endpoint}.style()
 		want, wantUsage, known := runReference(call, text)
 		if !known {
 			t.Skip("an event is not JSON")
 		}
 		var u Usage
 		body := &chunkedBody{text: bytes.Clone(text), sizes: rapid.SliceOf(rapid.Byte()).Draw(t, "sizes")}
-		m := NewMeter(style, call, eventStream(), body, func(final Usage) { u = final })
+		m := meterOf(call, eventStream(), body, func(final Usage) { u = final })
 		out, err := io.ReadAll(m)
 		if err != nil || !bytes.Equal(out, want) || u != wantUsage {
 			t.Fatalf("of %q\nerror %v\ngot  %q, %+v\nwant %q, %+v", text, err, out, u, want, wantUsage)
@@ -273,8 +268,17 @@ func streamLines() []string {
 func TestMeterOfLargeEvent(t *testing.T) {
 	text := `data: {"choices":[{"delta":{"content":"` + strings.Repeat("abcd", 10<<18) + `"}}]}` + "\n\n"
 	call := Call{Endpoint: ChatCompletions, Stream: true, CharsPerToken: 4}
-	out, u, err := metered(t, OpenAI, call, eventStream(), &chunkedBody{text: []byte(text + chatUsage)})
+	out, u, err := metered(t, call, eventStream(), &chunkedBody{text: []byte(text + chatUsage)})
 	if want := (Usage{Input: 19, Cached: 16, Output: 10, Exact: true}); err != nil || string(out) != text || u != want {
 		t.Errorf("error %v, %d bytes passed of %d, usage %+v", err, len(out), len(text), u)
 	}
+}
+
+// meterOf meters the response to a request of which only c is known.
+func meterOf(c Call, header http.Header, body io.ReadCloser, done func(Usage)) *Meter {
+	q := Request{Call: c}
+	if c.Endpoint == Unknown {
+		q.cost = unknown
+	}
+	return q.NewMeter(header, body, func(r Result) { done(r.Usage()) })
 }

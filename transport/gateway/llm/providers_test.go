@@ -135,7 +135,7 @@ func (f providerStream) charge(t testing.TB, n, how int, sizes []byte) Usage {
 		body.end = errors.New("broken")
 	}
 	var usages []Usage
-	m := NewMeter(OpenAI, call, http.Header{"Content-Type": {f.kind}}, body, func(u Usage) { usages = append(usages, u) })
+	m := meterOf(call, http.Header{"Content-Type": {f.kind}}, body, func(u Usage) { usages = append(usages, u) })
 	if how == 2 {
 		if _, err := io.ReadFull(m, make([]byte, n)); err != nil {
 			t.Fatalf("%s, %d bytes: %v", f.name, n, err)
@@ -225,7 +225,7 @@ func TestMeterDecompresses(t *testing.T) {
 			h := http.Header{"Content-Type": {f.kind}, "Content-Encoding": {encoding}}
 			call := Call{Endpoint: ChatCompletions, Stream: true, Prompt: 5, MaxOutput: 4096, CharsPerToken: 4}
 			for n, want := range map[int]Usage{compressed.Len(): f.want, begin: before} {
-				out, u, err := metered(t, OpenAI, call, h, &chunkedBody{text: bytes.Clone(compressed.Bytes()[:n]), sizes: []byte{30}})
+				out, u, err := metered(t, call, h, &chunkedBody{text: bytes.Clone(compressed.Bytes()[:n]), sizes: []byte{30}})
 				u.Exact = false
 				if err != nil || u != want || !bytes.Equal(out, compressed.Bytes()[:n]) {
 					t.Errorf("%s of %s, %d bytes of %d: error %v, %d bytes passed, usage %+v, want %+v",
@@ -253,7 +253,7 @@ func TestMeterStopsDecompressionBomb(t *testing.T) {
 		t.Fatal(err)
 	}
 	h := http.Header{"Content-Type": {"application/json"}, "Content-Encoding": {"zstd"}}
-	_, u, _ := metered(t, OpenAI, Call{Prompt: 7, MaxOutput: 1 << 40, CharsPerToken: 4}, h, &chunkedBody{text: compressed.Bytes()})
+	_, u, _ := metered(t, Call{Prompt: 7, MaxOutput: 1 << 40, CharsPerToken: 4}, h, &chunkedBody{text: compressed.Bytes()})
 	if want := (Usage{Input: 7, Output: 1 << 40}); u != want {
 		t.Errorf("usage %+v, want %+v", u, want)
 	}

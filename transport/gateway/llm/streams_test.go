@@ -14,13 +14,6 @@ type recorded struct {
 	want     Usage
 }
 
-func (r recorded) style() Style {
-	if r.endpoint == Messages {
-		return Anthropic
-	}
-	return OpenAI
-}
-
 func (r recorded) call() Call {
 	return Call{Endpoint: r.endpoint, Stream: true, IncludeUsage: r.include, Prompt: 7, MaxOutput: 100, Stated: true, CharsPerToken: 4}
 }

@@ -31,19 +31,6 @@ func (t Tokenizer) String() string {
 	return fmt.Sprintf("tokenizer(%d)", uint8(t))
 }
 
-// ParseTokenizer reverses String. An empty name means Chars.
-func ParseTokenizer(name string) (Tokenizer, error) {
-	switch name {
-	case "", "chars":
-		return Chars, nil
-	case "o200k":
-		return O200k, nil
-	case "cl100k":
-		return CL100k, nil
-	}
-	return 0, fmt.Errorf("unknown tokenizer %q, expected chars, o200k or cl100k", name)
-}
-
 // These bound tokenizer work per request. Time is quadratic in the longest word, which the client
 // controls, and a megabyte would take 200ms of CPU.
 const (

@@ -154,7 +154,7 @@ func TestUsage(t *testing.T) {
 	} {
 		for _, endpoint := range []Endpoint{Other, ChatCompletions, Messages} {
 			call := Call{Endpoint: endpoint, Prompt: 7, MaxOutput: 100, CharsPerToken: 4}
-			_, u, err := metered(t, OpenAI, call, http.Header{"Content-Type": {"application/json"}},
+			_, u, err := metered(t, call, http.Header{"Content-Type": {"application/json"}},
 				&chunkedBody{text: []byte(c.body), sizes: []byte{6}})
 			u.Exact = false // TestMeterStreams checks Exact
 			if err != nil || u != c.want {
@@ -170,7 +170,7 @@ func TestUsageOfHeader(t *testing.T) {
 	for name, value := range map[string]string{"Input": "6", "Output": "9", "Cache-Read-Input": "64", "Cache-Write-Input": "30"} {
 		h.Set("x-amzn-bedrock-"+name+"-token-count", value)
 	}
-	_, u, _ := metered(t, OpenAI, Call{Prompt: 7, CharsPerToken: 4}, h,
+	_, u, _ := metered(t, Call{Prompt: 7, CharsPerToken: 4}, h,
 		&chunkedBody{text: []byte(`{"outputs":[{"text":"Four."}],"content":"` + strings.Repeat("a", 1000) + `"}`)})
 	if want := (Usage{Input: 100, Cached: 64, Output: 9, Exact: true}); u != want {
 		t.Errorf("usage %+v, want %+v", u, want)

@@ -12,15 +12,26 @@ import (
 	"github.com/noriahq/noria/transport/internal/problem"
 )
 
-// A Denial describes why a request was denied. See api.Denial.
+// A Denial describes to a caller why a request was denied.
 type Denial struct {
-	Main   int  // index of the limit that best explains it
-	Lost   bool // that limit could not be checked
+	// Main is the index of the first denying limit. Degraded denials rank last.
+	Main int
+
+	// Lost reports that the holder did not respond and either the check timed out (Undecided) or
+	// the limit fails closed (on_lost: deny). The caller may be within its limit.
+	Lost bool
+
+	// Detail is the human-readable reason. It may include the wait ("Retry in 3s"), so do not group by it.
 	Detail string
-	After  time.Duration
+
+	// After is the longest wait of the denying limits. It is bucket.Never if waiting does not help,
+	// and 1s to 1m if Lost is set.
+	After time.Duration
 }
 
-// Deny explains a denial, and renames the limits whose denials are degraded. See api.Deny.
+// Deny explains why a request was denied. At least one of limits must be a denial. rule returns
+// the on_lost rule and cost for limits[i]. Deny renames degraded denials in limits to
+// degraded-NAME.
 func Deny(limits []Applied, rule func(i int) (onLost bucket.OnLost, cost int64)) Denial {
 	d := Denial{Main: mainApplied(limits), After: longestRetry(limits)}
 	a := &limits[d.Main]

@@ -13,12 +13,17 @@ import (
 	"github.com/noriahq/noria/transport/internal/degraded"
 )
 
-// Applied is a limit that applies to a request, with its decision. See api.Applied.
+// Applied is a limit that applies to a request, together with its decision.
 type Applied struct {
-	Name     string
+	// Name identifies the limit to callers. Bytes that are invalid in a header are percent-encoded.
+	// Empty means "default".
+	Name string
+
 	Limit    bucket.Limit
 	Decision bucket.Decision
-	Unit     string
+
+	// Unit is the qu parameter of RateLimit-Policy, such as "content-bytes". It is empty for requests.
+	Unit string
 }
 
 // These bounds keep the headers within the 4 KiB that common proxies accept.
@@ -47,7 +52,27 @@ const (
 	headerRetryAfter = "Retry-After"
 )
 
-// WriteHeaders sets the rate limit headers. See api.WriteHeaders.
+// WriteHeaders sets the rate limit headers for the limits applied to one request:
+//
+//	RateLimit-Policy: "user";q=100;w=1, "month";q=10000;w=2678400
+//	RateLimit: "user";r=0;t=1, "month";r=812;t=40000
+//	X-RateLimit-Limit: 200          burst of the denying limit, or of the one with the fewest tokens
+//	X-RateLimit-Remaining: 0        its remaining whole tokens
+//	X-RateLimit-Reset: 2            seconds until it is full; absent if never
+//	X-RateLimit-Type: user          name of the denying limit, if any
+//	Retry-After: 1                  seconds, at least 1, on denial; a day if waiting does not help
+//
+// The first two follow draft-ietf-httpapi-ratelimit-headers-11. A policy allows q tokens every w
+// seconds, rounded conservatively; qu names a unit other than requests. In RateLimit, r is the
+// remaining tokens and t the seconds until the bucket is full or, on denial, until a retry. A limit
+// that never refills has no w or t. At most ten limits are listed: the first ones and the denying
+// one.
+//
+// A degraded decision has no bucket state, so it has no RateLimit item, X-RateLimit-Remaining or
+// -Reset. A limit that was skipped because another denied (allowed, without Node or level) is in no
+// header.
+//
+// WriteHeaders sets nothing if limits is empty, and does not retain it.
 func WriteHeaders(h http.Header, limits []Applied) {
 	if len(limits) == 0 {
 		return

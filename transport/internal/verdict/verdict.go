@@ -248,7 +248,7 @@ func sendChecks(ctx context.Context, c *capability.Limiter, limits []Limit, maxD
 }
 
 // Refusal returns the rejection after a denied Check, and the index of the denying limit, or -1. It
-// renames limits in v.Applied as api.Deny does.
+// renames limits in v.Applied as describe.Deny does.
 func (v *Verdict) Refusal() (rejection *problem.Problem, by int) {
 	if t := v.Ticket; t.IsRejected() {
 		if t.rejection.Status == problem.ClientGone {

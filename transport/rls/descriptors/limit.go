@@ -66,11 +66,6 @@ const (
 	maxPer      = 100 * 365 * 24 * time.Hour
 )
 
-// MaxMultiplier is not enforced: a Limit may have any number of Units.
-//
-// Deprecated: It has no use.
-const MaxMultiplier = 1000
-
 // A Limit is a number of requests in a period.
 type Limit struct {
 	Requests uint32 // as sent to Envoy: MaxRequests if there are more
