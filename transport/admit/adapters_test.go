@@ -29,15 +29,15 @@ import (
 // An adapter serves a policy at one entry point.
 type adapter struct {
 	name string
-	open func(*policy.Policy, *cluster.Node) (http.Handler, error)
+	open func(t *testing.T, text string, n *cluster.Node) (http.Handler, error)
 }
 
 func adapters() []adapter {
 	return []adapter{{"gateway", openGateway}, {"auth", openAuth}, {"middleware", openMiddleware}}
 }
 
-func openGateway(p *policy.Policy, n *cluster.Node) (http.Handler, error) {
-	return gateway.New(gateway.Config{Policy: p, Limiter: n, Dial: dialUpstream})
+func openGateway(t *testing.T, text string, n *cluster.Node) (http.Handler, error) {
+	return gateway.New(gateway.Config{Policy: parse(t, text), Limiter: n, Dial: dialUpstream})
 }
 
 // dialUpstream connects to an upstream that returns 200 once.
@@ -52,8 +52,9 @@ func dialUpstream(context.Context, string, string) (net.Conn, error) {
 	return ours, nil
 }
 
-// openAuth returns a proxy that routes exact paths like p, and relays the response to an auth subrequest.
-func openAuth(p *policy.Policy, n *cluster.Node) (http.Handler, error) {
+// openAuth returns a proxy that routes exact paths like the policy, and relays the response to an auth subrequest.
+func openAuth(t *testing.T, text string, n *cluster.Node) (http.Handler, error) {
+	p := parse(t, text)
 	h, err := auth.New(auth.Config{Policy: p, Limiter: n})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		sub := r.Clone(r.Context())
@@ -64,21 +65,27 @@ func openAuth(p *policy.Policy, n *cluster.Node) (http.Handler, error) {
 	}), err
 }
 
-func openMiddleware(p *policy.Policy, n *cluster.Node) (http.Handler, error) {
-	r, err := rules.NewAt(n, p, nil)
+func openMiddleware(t *testing.T, text string, n *cluster.Node) (http.Handler, error) {
+	r, err := rules.OpenBytes(t.Context(), n, "noria.yaml", withKeys(t, text))
 	if err != nil {
 		return nil, err
 	}
-	limit, err := middleware.HTTP(middleware.Config{Checker: n}, r.Limits)
+	limit, err := middleware.HTTP(middleware.Config{Checker: n}, func(in *http.Request) ([]middleware.Met, error) {
+		met, err := r.StrictLimits(in)
+		for i := range met {
+			met[i].Request.Durability = bucket.Async // as in parse
+		}
+		return met, err
+	})
 	if err != nil {
 		return nil, err
 	}
 	return limit(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})), nil
 }
 
-// parse parses a policy in which KEYS stands for a file with the keys of ann (tier pro) and bob
+// withKeys returns a policy in which KEYS stands for a file with the keys of ann (tier pro) and bob
 // (tier free). Each key is its owner's name.
-func parse(t *testing.T, text string) *policy.Policy {
+func withKeys(t *testing.T, text string) []byte {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "keys.yaml")
 	keys := fmt.Appendf(nil, "keys: [{sha256: %s, id: ann, tier: pro}, {sha256: %s, id: bob, tier: free}]\n",
@@ -86,7 +93,13 @@ func parse(t *testing.T, text string) *policy.Policy {
 	if err := os.WriteFile(file, keys, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	p, err := policy.Parse("noria.yaml", []byte(strings.ReplaceAll(text, "KEYS", fmt.Sprintf("{file: %q}", file))), nil)
+	return []byte(strings.ReplaceAll(text, "KEYS", fmt.Sprintf("{file: %q}", file)))
+}
+
+// parse parses the result of withKeys.
+func parse(t *testing.T, text string) *policy.Policy {
+	t.Helper()
+	p, err := policy.Parse("noria.yaml", withKeys(t, text), nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,10 +12,10 @@ import (
 func TestCountWithInvalidCredentials(t *testing.T) {
 	for _, a := range adapters() {
 		bubble.Test(t, func(t *testing.T) {
-			h, err := a.open(parse(t, `
+			h, err := a.open(t, `
 identities: {keys: KEYS, anonymous: deny}
 limits: {paid: {key: client.ip, limit: quota 1, count: [2xx]}, failed: {key: client.ip, limit: quota 2, count: [401]}}
-routes: {web: {upstreams: [http://up], limits: [paid, failed]}}`), clustertest.Start(t, "a").Node("a"))
+routes: {web: {upstreams: [http://up], limits: [paid, failed]}}`, clustertest.Start(t, "a").Node("a"))
 			if err != nil {
 				t.Fatal(err)
 			}

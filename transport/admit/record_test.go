@@ -30,10 +30,9 @@ routes: {web: {path: /, upstreams: ['http://up'], limits: [user, all], queue: {w
 	}
 	for _, a := range adapters() {
 		t.Run(a.name, func(t *testing.T) {
-			p := parse(t, text)
 			bubble.Test(t, func(t *testing.T) {
 				node := clustertest.Start(t, "a").Node("a")
-				h, err := a.open(p, node)
+				h, err := a.open(t, text, node)
 				if err != nil {
 					t.Fatal(err)
 				}

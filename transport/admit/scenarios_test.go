@@ -277,8 +277,9 @@ func (s scenario) run(t *testing.T, a adapter) (responses []string) {
 		s.scheduler, s.route = "schedulers: {api: {"+s.scheduler+"}}\n", "scheduler: api, "+s.route
 	}
 	routes := strings.ReplaceAll("web: {path: /, UP, "+s.route+"}, "+s.others, "UP", "upstreams: ['http://127.0.0.1:1']")
-	p := parse(t, s.scheduler+"trusted_proxies: [127.0.0.0/8]\nidentities: {"+s.identities+"}\nlimits: {"+
-		strings.Join(strings.Fields(s.limits), " ")+"}\nroutes: {"+strings.Join(strings.Fields(routes), " ")+"}\n")
+	text := s.scheduler + "trusted_proxies: [127.0.0.0/8]\nidentities: {" + s.identities + "}\nlimits: {" +
+		strings.Join(strings.Fields(s.limits), " ") + "}\nroutes: {" + strings.Join(strings.Fields(routes), " ") + "}\n"
+	p := parse(t, text)
 	lines := strings.Split(strings.TrimSpace(s.script), "\n")
 	responses = make([]string, len(lines))
 	bubble.Test(t, func(t *testing.T) {
@@ -287,7 +288,7 @@ func (s scenario) run(t *testing.T, a adapter) (responses []string) {
 			names = append(names, "b", "c")
 		}
 		c := clustertest.Start(t, names...)
-		h, err := a.open(p, c.Node("a"))
+		h, err := a.open(t, text, c.Node("a"))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -53,7 +53,7 @@ func (h *Handler) prepareRules(v *admit.Version) (use func(), err error) {
 // routes or its rejection. A subrequest cannot edit r, so it rejects what the gateway would edit.
 func (rs *rules) routingOf(r *http.Request, named *policy.Route) (policy.Routing, *problem.Problem) {
 	reroute := func(g policy.Routing, u *url.URL) policy.Routing { return rs.onNamedRoute(g, named, r, u) }
-	to, rejection := target.Validator{Match: matchOriginal, Reroute: reroute, RejectsUnrouted: true}.Validate(rs.Policy, r)
+	to, rejection := target.Validator{Match: matchOriginal, Reroute: reroute}.Validate(rs.Policy, r)
 	switch name := cmp.Or(strings.ToUpper(target.PathHeader(r)), callerheaders.FindAlias(r.Header, rs.Policy)); {
 	case name != "": // the proxy would pass it on, and replaces only the exact name of an identity header
 		return to.Routing, problem.BadRequest(fmt.Sprintf("The header %q is reserved for the proxy. Send the request without it", name))

@@ -72,11 +72,11 @@ func withLoginFixtures(t *testing.T, text string, test func(*testing.T, *loginFi
 						r.clients = append(r.clients, newFixtureAt(t, n, text, hosts{"up": r}).client)
 						continue
 					}
-					limits, err := rules.NewAt(n, parse(t, text), nil)
+					limits, err := rules.OpenBytes(t.Context(), n, "noria.yaml", []byte(text))
 					if err != nil {
 						t.Fatal(err)
 					}
-					limit, _ := middleware.HTTP(middleware.Config{Checker: n}, limits.Limits)
+					limit, _ := middleware.HTTP(middleware.Config{Checker: n}, limits.StrictLimits)
 					r.clients = append(r.clients,
 						&http.Client{Transport: &http.Transport{DialContext: serve(t, &http.Server{Handler: limit(r)})}})
 				}

@@ -90,7 +90,7 @@ func TestFormMethodAddsGuards(t *testing.T) {
 	large := strings.Repeat("x", 70<<10)
 	bubble.Test(t, func(t *testing.T) {
 		r := newFixture(t, formPolicy, hosts{"up": http.HandlerFunc(echoWholeBody)})
-		limits, err := rules.NewAt(r.node, parse(t, formPolicy), nil)
+		limits, err := rules.OpenBytes(t.Context(), r.node, "noria.yaml", []byte(formPolicy))
 		if err != nil {
 			t.Fatal(err)
 		}

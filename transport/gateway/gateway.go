@@ -382,7 +382,7 @@ func targetOf(h http.Header, p *policy.Policy, r *http.Request, isUsage bool) (t
 
 func validate(p *policy.Policy, r *http.Request, formMethods []string) (target.Target, *problem.Problem) {
 	return target.Validator{
-		Match: matchRoute, FormMethods: formMethods, RejectsUnrouted: true, IsGateway: true, SameMetering: billing.SameMetering,
+		Match: matchRoute, FormMethods: formMethods, IsGateway: true, SameMetering: billing.SameMetering,
 	}.Validate(p, r)
 }
 

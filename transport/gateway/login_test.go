@@ -65,11 +65,11 @@ func TestBodyKeyOnLooseRoute(t *testing.T) {
 			n := startCluster(t, "a").Node("a")
 			client := newFixtureAt(t, n, bodyPolicy, hosts{"up": http.HandlerFunc(echoLogin)}).client
 			if adapter == "middleware" {
-				limits, err := rules.NewAt(n, parse(t, bodyPolicy), nil)
+				limits, err := rules.OpenBytes(t.Context(), n, "noria.yaml", []byte(bodyPolicy))
 				if err != nil {
 					t.Fatal(err)
 				}
-				limit, _ := middleware.HTTP(middleware.Config{Checker: n}, limits.Limits)
+				limit, _ := middleware.HTTP(middleware.Config{Checker: n}, limits.StrictLimits)
 				client = &http.Client{
 					Transport: &http.Transport{DialContext: serve(t, &http.Server{Handler: limit(http.HandlerFunc(echoLogin))})},
 				}

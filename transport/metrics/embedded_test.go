@@ -18,7 +18,6 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/metrics"
@@ -143,15 +142,11 @@ func TestNoHeavyDependencies(t *testing.T) {
 // denial of a policy's shadow limit from OnDecision.
 func TestShadowDenialsAreCountedOnce(t *testing.T) {
 	ofPolicy := func(t *testing.T, f *noria.Fleet) func(http.Handler) http.Handler {
-		p, err := policy.Parse("noria.yaml", []byte("limits: {trial: {limit: 2/h, shadow: true}}\nroutes: {api: {limits: trial}}"), nil)
+		r, err := rules.OpenBytes(t.Context(), f, "noria.yaml", []byte("limits: {trial: {limit: 2/h, shadow: true}}\nroutes: {api: {limits: trial}}"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, err := rules.New(p, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		wrap, err := middleware.HTTP(middleware.Config{Checker: f}, r.Limits)
+		wrap, err := middleware.HTTP(middleware.Config{Checker: f}, r.StrictLimits)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/httpstatus"
 	"github.com/noriahq/noria/cluster/limiter"
 )
 
@@ -50,7 +49,12 @@ type Met struct {
 	// those that reset the key; see ByStatus. They require HTTP, a Checker with cluster.Node's
 	// Settle method, and a limit without a queue. Otherwise requests fail with ErrConfig, even with
 	// FailOpen.
-	Count, Clear *httpstatus.Set
+	Count, Clear StatusSet
+}
+
+// A StatusSet is a set of HTTP status codes. Has is called concurrently.
+type StatusSet interface {
+	Has(status int) bool
 }
 
 // A Queue bounds waiting requests. Its methods are called concurrently.

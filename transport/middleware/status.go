@@ -65,10 +65,10 @@ func (g *guard) checkReservations(met []Met) error {
 				return fmt.Errorf("%w: concurrency limit %q requires a server-side middleware and a Checker with a Settle method", ErrConfig, m.Name)
 			}
 			continue
-		case m.Count == nil || m.Count.IsZero():
+		case m.Count == nil:
 			fix = "a status in Met.Count"
 		case g.settler == nil || !g.isHTTP:
-			fix = "middleware.HTTP and a Checker with a Settle method; elsewhere, use Limiter.Try"
+			fix = "middleware.HTTP and a Checker with a Settle method; elsewhere, use Limiter.TryOutcome"
 		case m.Request.Limit.Queue > 0 || m.Request.Limit.Window == bucket.Concurrency:
 			fix = "a rate, quota or window without a queue"
 		default:

@@ -180,6 +180,9 @@ func (f *Fleet) Node() *cluster.Node {
 	return nil
 }
 
+// Logger returns the logger of the node; see Config.Logger.
+func (f *Fleet) Logger() *slog.Logger { return f.log }
+
 // PeerStats returns peer connection statistics.
 func (f *Fleet) PeerStats() peer.Stats {
 	if r := f.run; r != nil {

@@ -2,10 +2,12 @@ package bypass
 
 import (
 	"context"
+	"log/slog"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 
 	"google.golang.org/grpc/test/bufconn"
@@ -87,35 +89,51 @@ func DeployAuth(t testing.TB, n *cluster.Node, app Dialer) Deployment {
 // DeployMiddleware returns app with policy middleware.
 func DeployMiddleware(t testing.TB, n *cluster.Node, app http.Handler) Deployment {
 	t.Helper()
-	parse := parser(t, "")
-	r, err := rules.NewAt(n, must(t)(parse(Site{})), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	limit, err := middleware.HTTP(middleware.Config{Checker: n}, r.StrictLimits)
+	text := policyText(t, "")
+	var current atomic.Pointer[rules.Rules]
+	limit, err := middleware.HTTP(middleware.Config{Checker: n}, func(r *http.Request) ([]middleware.Met, error) {
+		return current.Load().StrictLimits(r)
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	front := Middleware(t, limit, app)
 	return func(p Policy) (Front, error) {
-		parsed, err := parse(p)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel() // the key file does not change
+		r, err := rules.OpenBytes(ctx, quietFleet{n, n}, "noria.yaml", text(p))
 		if err != nil {
 			return nil, err
 		}
-		return front, r.Replace(parsed)
+		current.Store(r)
+		return front, nil
 	}
 }
 
-// parser writes the key file, and returns a function that parses policies for upstream.
+// A quietFleet discards the warnings about generated policies.
+type quietFleet struct {
+	middleware.Checker
+	node *cluster.Node
+}
+
+func (f quietFleet) Node() *cluster.Node { return f.node }
+func (quietFleet) Logger() *slog.Logger  { return slog.New(slog.DiscardHandler) }
+
+// parser returns a function that parses policies for upstream.
 func parser(t testing.TB, upstream string) func(Policy) (*policy.Policy, error) {
+	t.Helper()
+	text := policyText(t, upstream)
+	return func(p Policy) (*policy.Policy, error) { return policy.Parse("noria.yaml", text(p), nil) }
+}
+
+// policyText writes the key file, and returns a function that formats policies for upstream.
+func policyText(t testing.TB, upstream string) func(Policy) []byte {
 	t.Helper()
 	keys := filepath.Join(t.TempDir(), "keys.yaml")
 	if err := os.WriteFile(keys, []byte(KeyFile()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return func(p Policy) (*policy.Policy, error) {
-		return policy.Parse("noria.yaml", []byte(p.Text(keys, upstream)), nil)
-	}
+	return func(p Policy) []byte { return []byte(p.Text(keys, upstream)) }
 }
 
 func must(t testing.TB) func(*policy.Policy, error) *policy.Policy {

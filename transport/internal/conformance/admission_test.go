@@ -25,11 +25,15 @@ import (
 const validKey = "key-of-ann-0123456789"
 
 func admissionPolicy(t *testing.T, upstreams string) *policy.Policy {
+	return must(policy.Parse("noria.yaml", admissionText(t, upstreams), nil))
+}
+
+func admissionText(t *testing.T, upstreams string) []byte {
 	keys := filepath.Join(t.TempDir(), "keys.yaml")
 	if err := os.WriteFile(keys, fmt.Appendf(nil, "- {id: ann, sha256: %x}\n", sha256.Sum256([]byte(validKey))), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return must(policy.Parse("noria.yaml", fmt.Appendf(nil, `
+	return fmt.Appendf(nil, `
 identities: {keys: {file: %q}, anonymous: deny}
 limits:
   address: {key: client.ip, limit: 4/h}
@@ -38,7 +42,7 @@ limits:
   stricter: {key: identity.id, limit: 1/h, shadow: true}
 routes:
   site: {%s limits: [address, caller, search, stricter]}
-`, keys, upstreams), nil))
+`, keys, upstreams)
 }
 
 func admissionRules(onReject func(http.ResponseWriter, *http.Request, noria.Rejection)) noria.MiddlewareConfig {
@@ -63,7 +67,8 @@ func entryPoints() map[string]func(*testing.T, *noria.Fleet) http.Handler {
 			return gatewayOf(admissionPolicy(t, "upstreams: [http://app],"), f)
 		},
 		"policy middleware": func(t *testing.T, f *noria.Fleet) http.Handler {
-			return must(middleware.HTTP(middleware.Config{Checker: f}, must(rules.New(admissionPolicy(t, ""), nil)).StrictLimits))(app)
+			r := must(rules.OpenBytes(t.Context(), f, "noria.yaml", admissionText(t, "")))
+			return must(middleware.HTTP(middleware.Config{Checker: f}, r.StrictLimits))(app)
 		},
 		"Rule": func(_ *testing.T, f *noria.Fleet) http.Handler {
 			return must(f.NewMiddleware(admissionRules(nil))).HTTP(app)

@@ -21,15 +21,16 @@ import (
 	"github.com/noriahq/noria/transport/middleware/rules"
 )
 
-// policyHandlers returns a constructor for each handler that applies a policy. Admitted requests
+// policyHandlers returns a constructor for each handler that applies the policy text. Admitted requests
 // get 200, or 502 from the gateway, which has no upstream.
-func policyHandlers() map[string]func(*policy.Policy, *cluster.Node, *slog.Logger) (http.Handler, error) {
-	return map[string]func(*policy.Policy, *cluster.Node, *slog.Logger) (http.Handler, error){
-		"gateway": func(p *policy.Policy, n *cluster.Node, log *slog.Logger) (http.Handler, error) {
+func policyHandlers(text string) map[string]func(context.Context, *cluster.Node, *slog.Logger) (http.Handler, error) {
+	p := must(policy.Parse("n.yaml", []byte(text), nil))
+	return map[string]func(context.Context, *cluster.Node, *slog.Logger) (http.Handler, error){
+		"gateway": func(_ context.Context, n *cluster.Node, log *slog.Logger) (http.Handler, error) {
 			dial := func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }
 			return gateway.New(gateway.Config{Policy: p, Limiter: n, Logger: log, Dial: dial})
 		},
-		"auth": func(p *policy.Policy, n *cluster.Node, log *slog.Logger) (http.Handler, error) {
+		"auth": func(_ context.Context, n *cluster.Node, log *slog.Logger) (http.Handler, error) {
 			h, err := auth.New(auth.Config{Policy: p, Limiter: n, Logger: log})
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				sub := httptest.NewRequestWithContext(r.Context(), http.MethodGet, auth.Path+"web?user=proxy", nil)
@@ -38,12 +39,12 @@ func policyHandlers() map[string]func(*policy.Policy, *cluster.Node, *slog.Logge
 				h.ServeHTTP(w, sub)
 			}), err
 		},
-		"middleware": func(p *policy.Policy, n *cluster.Node, log *slog.Logger) (http.Handler, error) {
-			r, err := rules.New(p, log)
+		"middleware": func(ctx context.Context, n *cluster.Node, log *slog.Logger) (http.Handler, error) {
+			r, err := rules.OpenBytes(ctx, loggingFleet{n, n, log}, "n.yaml", []byte(text))
 			if err != nil {
 				return nil, err
 			}
-			limit, err := middleware.HTTP(middleware.Config{Checker: n}, r.Limits)
+			limit, err := middleware.HTTP(middleware.Config{Checker: n}, r.StrictLimits)
 			if err != nil {
 				return nil, err
 			}
@@ -51,6 +52,16 @@ func policyHandlers() map[string]func(*policy.Policy, *cluster.Node, *slog.Logge
 		},
 	}
 }
+
+// A loggingFleet gives a node the methods of a Fleet that package rules uses.
+type loggingFleet struct {
+	middleware.Checker
+	node *cluster.Node
+	log  *slog.Logger
+}
+
+func (f loggingFleet) Node() *cluster.Node  { return f.node }
+func (f loggingFleet) Logger() *slog.Logger { return f.log }
 
 type syncLog struct {
 	mu   sync.Mutex
@@ -107,15 +118,11 @@ routes:
 		{"/list", "", "large"},
 		{"/list?from=2024-01-01T00:00:00Z", "", ""},
 	}
-	for name, open := range policyHandlers() {
+	for name, open := range policyHandlers(text) {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				p, err := policy.Parse("n.yaml", []byte(text), nil)
-				if err != nil {
-					t.Fatal(err)
-				}
 				var log syncLog
-				h, err := open(p, clustertest.Start(t, "a").Node("a"), slog.New(slog.NewTextHandler(&log, nil)))
+				h, err := open(t.Context(), clustertest.Start(t, "a").Node("a"), slog.New(slog.NewTextHandler(&log, nil)))
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -52,13 +52,14 @@ func TestIdentityHeadersAndCustomRejections(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n, p := clustertest.Start(t, "a").Node("a"), must(policy.Parse("noria.yaml", []byte(customPolicy), nil))
 		echo := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { r.Header.Clone().Write(w) })
+		r := must(rules.OpenBytes(t.Context(), n, "noria.yaml", []byte(customPolicy)))
 		for name, c := range map[string]struct {
 			http.Handler
 			prefix string
 		}{
 			"gateway":    {must(gateway.New(gateway.Config{Policy: p, Limiter: n, Wrap: func(http.RoundTripper) http.RoundTripper { return identityEcho{} }})), "/"},
 			"auth":       {must(auth.New(auth.Config{Policy: p, Limiter: n})), auth.Path},
-			"middleware": {must(middleware.HTTP(middleware.Config{Checker: n}, must(rules.New(p, nil)).StrictLimits))(echo), "/"},
+			"middleware": {must(middleware.HTTP(middleware.Config{Checker: n}, r.StrictLimits))(echo), "/"},
 		} {
 			seen := func(route string, headers ...string) string {
 				w := sendAs(c, c.prefix+route, headers...)

@@ -27,10 +27,6 @@ func All() []Exemption {
 				ProxyPreflightLimit + "` per undeclared load balancer; `forward_preflights: false` forwards none",
 		},
 		{
-			Name: "unrouted", Requests: "requests that match no route, in policy middleware", Skips: "identity and limits",
-			Bound: "`Rules.StrictLimits` rejects them",
-		},
-		{
 			Name: "skip", Requests: "paths and gRPC methods in the Go middleware's `Skip`, and gRPC health checks", Skips: "limits",
 			Bound: "only the exact spelling",
 		},

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/httpstatus"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
@@ -28,7 +27,7 @@ type Attempt struct {
 
 type attemptCharge struct {
 	Charge
-	count, clear *httpstatus.Set
+	count, clear interface{ Has(status int) bool }
 }
 
 // Begin makes s renew the reservations of those limits that count by status and have admitted the request.

@@ -29,11 +29,8 @@ type Validator struct {
 	// Reroute, if not nil, changes the routing of the request, and of other paths with the same exact route.
 	Reroute func(g policy.Routing, u *url.URL) policy.Routing
 
-	// RejectsUnrouted is set if a request needs a route.
-	RejectsUnrouted bool
-
 	// IsGateway is set if the entry point forwards requests to the routes' upstreams, and enforces
-	// their size bounds. It requires RejectsUnrouted and SameMetering.
+	// their size bounds. It requires SameMetering.
 	IsGateway bool
 
 	// SameMetering reports whether two decoded paths cost the same on route.
@@ -124,7 +121,7 @@ func (c *validation) route(u *url.URL) (policy.Routing, *problem.Problem) {
 // checkRoutes returns routing with a route that serves it, if it has any, or else its rejection.
 func (c *validation) checkRoutes(routing policy.Routing) (policy.Routing, *problem.Problem) {
 	switch {
-	case routing.IsUnrouted && c.RejectsUnrouted:
+	case routing.IsUnrouted:
 		return routing, problem.NoRoute("No route matches this host, method and path")
 	case routing.HasConflictingOverrides:
 		return routing, problem.BadRequest("The request has a method override with more than one value. Send at most one override")

@@ -41,7 +41,7 @@ func routes(t testing.TB, text string) *policy.Policy {
 
 // gateway meters the paths that end in /paid.
 func gateway() Validator {
-	return Validator{Match: Match, RejectsUnrouted: true, IsGateway: true, SameMetering: func(r *policy.Route, _, a, b string) bool {
+	return Validator{Match: Match, IsGateway: true, SameMetering: func(r *policy.Route, _, a, b string) bool {
 		return r.Kind == policy.HTTP || strings.HasSuffix(a, "/paid") == strings.HasSuffix(b, "/paid")
 	}}
 }

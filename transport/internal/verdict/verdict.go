@@ -15,7 +15,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/httpstatus"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/degraded"
 	"github.com/noriahq/noria/transport/internal/describe"
@@ -59,7 +58,7 @@ type Limit struct {
 
 	// Count has the response statuses that are charged, and Clear those that reset the key. Without
 	// Count, every request is charged.
-	Count, Clear *httpstatus.Set
+	Count, Clear interface{ Has(status int) bool }
 
 	// Models has bit i set if the limit applies to admit.Request.Models[i]. For a request without
 	// that list, admit sets bit 0.

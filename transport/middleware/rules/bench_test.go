@@ -6,7 +6,6 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/middleware/rules"
 	"github.com/noriahq/noria/transport/noria/noriatest"
@@ -21,15 +20,12 @@ func BenchmarkMiddleware(b *testing.B) {
 				for i := range n - 1 {
 					text += fmt.Sprintf("  r%d: {path: /api/r%[1]d, limits: [ip]%s}\n", i, methods)
 				}
-				p, err := policy.Parse("noria.yaml", []byte(text), nil)
+				fleet := noriatest.Start(b)
+				r, err := rules.OpenBytes(b.Context(), fleet, "noria.yaml", []byte(text))
 				if err != nil {
 					b.Fatal(err)
 				}
-				r, err := rules.New(p, nil)
-				if err != nil {
-					b.Fatal(err)
-				}
-				limit, err := middleware.HTTP(middleware.Config{Checker: noriatest.Start(b)}, r.StrictLimits)
+				limit, err := middleware.HTTP(middleware.Config{Checker: fleet}, r.StrictLimits)
 				if err != nil {
 					b.Fatal(err)
 				}

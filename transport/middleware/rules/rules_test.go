@@ -1,38 +1,33 @@
 package rules_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway/identity"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/middleware/rules"
+	"github.com/noriahq/noria/transport/noria"
+	"github.com/noriahq/noria/transport/noria/noriatest"
 )
 
-func parse(t *testing.T, text string) *policy.Policy {
-	t.Helper()
-	p, err := policy.Parse("test.yaml", []byte(text), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return p
-}
-
-// text is a policy. %q is its key file, where "password" is u1's key.
+// text is a policy whose key file is next to it.
 const text = `
 identities:
-  keys: {file: %q, header: X-Api-Key}
+  keys: {file: keys.yaml, header: X-Api-Key}
   anonymous: allow
 limits:
   user: {key: identity.id, tiers: {pro: quota 3, anonymous: quota 1}, on_lost: deny}
@@ -41,142 +36,218 @@ routes:
   api: {path: /api, limits: [user, counted]}
 `
 
-func policyWithKeys(t *testing.T) *policy.Policy {
+// reloadTime is longer than a changed file takes to apply.
+const reloadTime = 3 * time.Second
+
+func write(t *testing.T, file, text string) {
 	t.Helper()
-	file := filepath.Join(t.TempDir(), "keys.yaml")
-	entry := fmt.Sprintf("keys:\n  - {sha256: %s, id: u1, tier: pro}\n", identity.HashKey("password"))
-	if err := os.WriteFile(file, []byte(entry), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return parse(t, fmt.Sprintf(text, file))
 }
 
-func TestLimitsFollowActivePolicy(t *testing.T) {
+// writeKey writes the key file of the policy in file, with one key for the caller u1.
+func writeKey(t *testing.T, file, key string) {
+	t.Helper()
+	write(t, filepath.Join(filepath.Dir(file), "keys.yaml"), fmt.Sprintf("keys: [{sha256: %s, id: u1, tier: pro}]", identity.HashKey(key)))
+}
+
+// writePolicy returns the path of a new policy file, next to a key file with the key "password".
+func writePolicy(t *testing.T, text string) string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "noria.yaml")
+	write(t, file, text)
+	writeKey(t, file, "password")
+	return file
+}
+
+// A loggingFleet is a Fleet that records the log of its Rules.
+type loggingFleet struct {
+	*noria.Fleet
+
+	mu  sync.Mutex
+	log strings.Builder // guarded by mu
+}
+
+func (f *loggingFleet) Logger() *slog.Logger { return slog.New(slog.NewTextHandler(f, nil)) }
+
+func (f *loggingFleet) Write(p []byte) (int, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.log.Write(p)
+}
+
+// takeLog returns the log since the last call.
+func (f *loggingFleet) takeLog() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	defer f.log.Reset()
+	return f.log.String()
+}
+
+// A service is an application behind policy middleware.
+type service struct {
+	*rules.Rules
+	t       *testing.T
+	handler http.Handler
+}
+
+func open(ctx context.Context, t *testing.T, fleet middleware.Checker, file string) service {
+	t.Helper()
+	r, err := rules.Open(ctx, fleet, file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	limit, err := middleware.HTTP(middleware.Config{Checker: fleet}, r.StrictLimits)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return service{r, t, limit(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))}
+}
+
+// expect sends one request for each status.
+func (s service) expect(path, key string, statuses ...int) {
+	s.t.Helper()
+	for i, want := range statuses {
+		q, w := httptest.NewRequest(http.MethodGet, path, http.NoBody), httptest.NewRecorder()
+		if key != "" {
+			q.Header.Set("X-Api-Key", key)
+		}
+		s.handler.ServeHTTP(w, q)
+		if w.Code != want {
+			s.t.Errorf("request %d for %s with key %q: %d %s; want %d", i+1, path, key, w.Code, w.Body, want)
+		}
+	}
+}
+
+func TestNodesShareLimits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		r, err := rules.New(policyWithKeys(t), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		limit, err := middleware.HTTP(middleware.Config{Checker: clustertest.Start(t, "a").Node("a")}, r.Limits)
-		if err != nil {
-			t.Fatal(err)
-		}
-		service := limit(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
-		do := func(path, key string) *httptest.ResponseRecorder {
-			q := httptest.NewRequest(http.MethodGet, path, http.NoBody)
-			if key != "" {
-				q.Header.Set("X-Api-Key", key)
-			}
-			w := httptest.NewRecorder()
-			service.ServeHTTP(w, q)
-			return w
-		}
-		for i, want := range []struct {
-			path, key string
-			status    int
-		}{
-			{"/api", "", 200},
-			{"/api", "", 429},
-			{"/api/x", "password", 200},
-			{"/api/y", "password", 200},
-			{"/api", "password", 200},
-			{"/api", "password", 429},
-			{"/api", "wrong", 401},
-			{"/other", "wrong", 200},
+		fleets, file := noriatest.StartN(t, 2), writePolicy(t, text)
+		a, b := open(t.Context(), t, fleets[0], file), open(t.Context(), t, fleets[1], file)
+		a.expect("/api", "", 200)
+		b.expect("/api", "", 429)
+		a.expect("/api/x", "password", 200, 200)
+		b.expect("/api/y", "password", 200, 429)
+		a.expect("/api", "wrong", 401)
+	})
+}
+
+func TestReloadKeepsLastValidPolicy(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		fleet, file := &loggingFleet{Fleet: noriatest.Start(t)}, writePolicy(t, text)
+		s := open(t.Context(), t, fleet, file)
+		s.expect("/api", "password", 200, 200, 200, 429)
+		for _, bad := range []struct{ text, reason string }{
+			{"limits: [", "noria.yaml:1"},
+			{"", "no routes"},
+			{"limits: {slots: {unit: concurrency, limit: 5}}\nroutes: {all: {limits: [slots]}}", "only a gateway"},
+			{strings.Replace(text, "keys.yaml", "missing.yaml", 1), "missing.yaml"},
 		} {
-			w := do(want.path, want.key)
-			if w.Code != want.status || w.Code == 429 && w.Header().Get("X-RateLimit-Type") != "user" {
-				t.Errorf("request %d, %s with %q: %d with %v; want %d", i, want.path, want.key, w.Code, w.Header(), want.status)
+			write(t, file, bad.text)
+			time.Sleep(reloadTime)
+			s.expect("/api", "password", 429)
+			if log := fleet.takeLog(); strings.Count(log, "keeping the previous policy") != 1 || !strings.Contains(log, bad.reason) {
+				t.Errorf("the log lacks one error with %q:\n%s", bad.reason, log)
 			}
 		}
-		if err := r.Replace(parse(t,
-			"limits: {slots: {unit: concurrency, limit: 5}}\nroutes: {all: {path: /, limits: [slots]}}")); !errors.Is(err,
-			middleware.ErrConfig) {
-			t.Errorf("Replace by a policy that limits concurrency = %v, want ErrConfig", err)
-		}
-		if w := do("/other", "wrong"); w.Code != 200 {
-			t.Errorf("after a policy that was rejected: %d", w.Code)
-		}
-		if err := r.Replace(parse(t,
-			"limits: {ip: {key: client.ip, limit: 1/h}}\nroutes: {other: {path: /other, limits: [ip]}}")); err != nil {
-			t.Fatal(err)
-		}
-		if first, second := do("/other", ""), do("/other", ""); first.Code != 200 || second.Code != 429 {
-			t.Errorf("after Replace: %d, %d; want 200, 429", first.Code, second.Code)
+		write(t, file, strings.Replace(text, "/api", "/v2", 1))
+		time.Sleep(reloadTime)
+		s.expect("/api", "password", 404)
+		s.expect("/v2", "password", 429) // the spend is kept
+		write(t, file, "limits: {ip: {key: client.ip, limit: 1/h}}\nroutes: {all: {limits: [ip]}}")
+		time.Sleep(reloadTime)
+		s.expect("/other", "", 200, 429)
+		if log := fleet.takeLog(); !strings.Contains(log, "orphans") {
+			t.Errorf("the log does not mention the spend of the removed quota:\n%s", log)
 		}
 	})
 }
 
-// Limits passes unrouted requests, and says so once if the policy denies anonymous callers. StrictLimits rejects them.
-func TestUnroutedRequests(t *testing.T) {
+func TestFilesReloadUntilContextEnds(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		node := clustertest.Start(t, "a").Node("a")
-		for anonymous, wantWarnings := range map[string]int{"deny": 1, "allow": 0} {
-			var log strings.Builder
-			r, err := rules.NewAt(node, parse(t, "identities: {keys: {}, anonymous: "+anonymous+"}\nroutes: {api: {path: /api}}"),
-				slog.New(slog.NewTextHandler(&log, nil)))
-			if err != nil {
-				t.Fatal(err)
-			}
-			for _, c := range []struct {
-				limits middleware.HTTPLimits
-				target string
-				want   int
-			}{
-				{r.StrictLimits, "/public", 404},
-				{r.Limits, "/public", 200},
-				{r.Limits, "/other/../public", 200},
-				{r.Limits, "/api/%2e%2e/public", 400},
-			} {
-				limit, err := middleware.HTTP(middleware.Config{Checker: node}, c.limits)
-				if err != nil {
-					t.Fatal(err)
+		fleet, file := &loggingFleet{Fleet: noriatest.Start(t)}, writePolicy(t, text)
+		ctx, cancel := context.WithTimeout(t.Context(), reloadTime+time.Second)
+		defer cancel()
+		s := open(ctx, t, fleet, file)
+		writeKey(t, file, "second")
+		time.Sleep(reloadTime)
+		s.expect("/api", "password", 401)
+		s.expect("/api", "second", 200)
+		time.Sleep(reloadTime)
+		write(t, file, "routes: {other: {path: /other}}")
+		time.Sleep(reloadTime)
+		s.expect("/api", "second", 200)
+		if log := fleet.takeLog(); !strings.Contains(log, "not reloaded") {
+			t.Errorf("the log does not mention the expired context:\n%s", log)
+		}
+	})
+}
+
+func TestUnroutedRequestsAreRejected(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		fleet := noriatest.Start(t)
+		for _, anonymous := range []string{"deny", "allow"} {
+			s := open(t.Context(), t, fleet, writePolicy(t, strings.Replace(text, "allow", anonymous, 1)))
+			s.expect("/public", "", 404)
+			s.expect("/public", "password", 404)
+			s.expect("/other/../public", "", 404)
+			s.expect("/public/%2e%2e/api", "", 400)
+			s.expect("/api/%2e%2e/public", "", 400)
+		}
+	})
+}
+
+func TestOpenRejectsInvalidPolicies(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		fleet := noriatest.Start(t)
+		if _, err := rules.Open(t.Context(), fleet, "missing.yaml"); !errors.Is(err, middleware.ErrConfig) || !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("a missing file: %v", err)
+		}
+		if _, err := rules.Open(t.Context(), nil, writePolicy(t, text)); !errors.Is(err, middleware.ErrConfig) {
+			t.Errorf("no fleet: %v", err)
+		}
+		for _, bad := range []string{"", "limits: [", "limits: {l: {unit: concurrency, limit: 5}}\nroutes: {all: {limits: [l]}}"} {
+			_, fromFile := rules.Open(t.Context(), fleet, writePolicy(t, bad))
+			_, fromBytes := rules.OpenBytes(t.Context(), fleet, "noria.yaml", []byte(bad))
+			for _, err := range []error{fromFile, fromBytes} {
+				if !errors.Is(err, middleware.ErrConfig) || !strings.Contains(err.Error(), "noria.yaml") {
+					t.Errorf("%q: %v; want ErrConfig with the file's name", bad, err)
 				}
-				w := httptest.NewRecorder()
-				limit(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})).ServeHTTP(w, httptest.NewRequest(http.MethodGet, c.target, nil))
-				if w.Code != c.want {
-					t.Errorf("anonymous: %s: %s gets %d, want %d", anonymous, c.target, w.Code, c.want)
-				}
-			}
-			if got := strings.Count(log.String(), "StrictLimits"); got != wantWarnings {
-				t.Errorf("anonymous: %s: %d warnings, want %d:\n%s", anonymous, got, wantWarnings, &log)
 			}
 		}
 	})
 }
 
 func TestRequestCarriesLimitSettings(t *testing.T) {
-	r, err := rules.New(policyWithKeys(t), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	met, err := r.Limits(httptest.NewRequest(http.MethodGet, "/api", http.NoBody))
-	if err != nil || len(met) != 2 || met[0].Request.OnLost != bucket.Deny || met[0].Request.Cost != 1 || !met[1].Shadow {
-		t.Errorf("Limits = %+v, %v", met, err)
-	}
-	if _, err := rules.New(nil, nil); !errors.Is(err, middleware.ErrConfig) {
-		t.Errorf("New of no policy = %v, want ErrConfig", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		s := open(t.Context(), t, noriatest.Start(t), writePolicy(t, text))
+		met, err := s.StrictLimits(httptest.NewRequest(http.MethodGet, "/api", http.NoBody))
+		if err != nil || len(met) != 2 || met[0].Request.OnLost != bucket.Deny || met[0].Request.Cost != 1 || !met[1].Shadow {
+			t.Errorf("StrictLimits = %+v, %v", met, err)
+		}
+	})
 }
 
-// The handler gets the host and path that were checked, also for a request without a route.
+// The handler gets the host and path that were checked.
 func TestHandlerGetsCheckedRequest(t *testing.T) {
-	r, err := rules.New(parse(t, `
+	bubble.Test(t, func(t *testing.T) {
+		r, err := rules.OpenBytes(t.Context(), noriatest.Start(t), "noria.yaml", []byte(`
 limits: {l: {limit: 1/s}}
-routes: {orders: {path: /orders, methods: [DELETE], loose: true, limits: [l]}}`), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for request, want := range map[string]string{
-		"DELETE //a/orders?q": "0 www.test /a/orders /a/orders?q", "DELETE //a/b": "0 www.test //a/b //a/b",
-		"POST /orders?_method=DELETE": "1 www.test /orders /orders?_method=DELETE",
-	} {
-		method, target, _ := strings.Cut(request, " ")
-		in := httptest.NewRequest(method, target, http.NoBody)
-		in.Host, in.Header = "WWW.test", http.Header{"Script_name": {"/a"}}
-		limits, err := r.Limits(in)
-		if got := fmt.Sprint(len(limits), " ", in.Host, " ", in.URL.Path, " ", in.RequestURI); got != want || len(in.Header) > 0 || err != nil {
-			t.Errorf("%s: %s with %v, and %v; want %s", request, got, in.Header, err, want)
+routes: {orders: {path: /orders, methods: [DELETE], loose: true, limits: [l]}, site: {}}`))
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		for request, want := range map[string]string{
+			"DELETE //a/orders?q": "0 www.test /a/orders /a/orders?q", "DELETE //a/b": "0 www.test //a/b //a/b",
+			"POST /orders?_method=DELETE": "1 www.test /orders /orders?_method=DELETE",
+		} {
+			method, target, _ := strings.Cut(request, " ")
+			in := httptest.NewRequest(method, target, http.NoBody)
+			in.Host, in.Header = "WWW.test", http.Header{"Script_name": {"/a"}}
+			limits, err := r.StrictLimits(in)
+			if got := fmt.Sprint(len(limits), " ", in.Host, " ", in.URL.Path, " ", in.RequestURI); got != want || len(in.Header) > 0 || err != nil {
+				t.Errorf("%s: %s with %v, and %v; want %s", request, got, in.Header, err, want)
+			}
+		}
+	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/transport/middleware"
+	"github.com/noriahq/noria/transport/middleware/rules"
 	"github.com/noriahq/noria/transport/noria/noriaadmin"
 	"github.com/noriahq/noria/transport/noria/noriatest"
 )
@@ -82,5 +83,68 @@ func TestEmbeddedAdmin(t *testing.T) {
 	}
 	if !named.Allow(t.Context(), "ann") || !unnamed.Allow(t.Context(), "bob") {
 		t.Error("a bucket is empty after its reset")
+	}
+}
+
+// The commands for callers work with a service that has mounted Rules.Admin, and apply at its other instances.
+func TestEmbeddedPolicyAdmin(t *testing.T) {
+	testtier.Realtime(t)
+	t.Parallel()
+	const token = "0123456789abcdef0123456789abcdef"
+	tokens := filepath.Join(t.TempDir(), "tokens")
+	if err := os.WriteFile(tokens, []byte("admin "+token), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	mux := http.NewServeMux()
+	for i, fleet := range noriatest.StartN(t, 2) {
+		r, err := rules.OpenBytes(t.Context(), fleet, "noria.yaml", []byte(`
+identities: {keys: {}, anonymous: deny}
+limits: {user: {key: identity.id, limit: quota 2}}
+routes: {api: {limits: [user]}}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		admin, adminErr := r.Admin(token)
+		limit, err := middleware.HTTP(middleware.Config{Checker: fleet}, r.StrictLimits)
+		if adminErr != nil || err != nil {
+			t.Fatal(adminErr, err)
+		}
+		if i == 0 {
+			mux.Handle("/policy/", http.StripPrefix("/policy", admin))
+		} else {
+			mux.Handle("/", limit(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})))
+		}
+	}
+	service := httptest.NewServer(mux)
+	defer service.Close()
+	run := func(command string) string {
+		var stdout, stderr strings.Builder
+		p := &cli.Process{Stdout: &stdout, Stderr: &stderr, Program: "noria"}
+		flags := []string{"--admin", service.Listener.Addr().String() + "/policy", "--token-file", tokens}
+		if status := p.Run(newRoot(p), append(strings.Fields(command), flags...)); status != 0 {
+			t.Fatalf("%s: status %d, %q and %q", command, status, &stdout, &stderr)
+		}
+		return stdout.String()
+	}
+	key := strings.TrimSpace(run("api-keys create --id ann"))
+	for _, step := range []struct {
+		command, stdout string
+		status          int // of the next request
+	}{
+		{"api-keys list", "ann", 200},
+		{"limits", "user", 200},
+		{"limits top user", "ann", 429},
+		{"usage ann", "quota 2", 429},
+		{"limits grant user --for identity.id=ann 1", "2 of 2 nodes", 200},
+		{"limits history", "admin", 429},
+		{"api-keys revoke ann", "", 401},
+	} {
+		stdout := run(step.command)
+		q, w := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/orders", nil), httptest.NewRecorder()
+		q.Header.Set("Authorization", "Bearer "+key)
+		mux.ServeHTTP(w, q)
+		if !strings.Contains(stdout, step.stdout) || w.Code != step.status {
+			t.Errorf("got %q and status %d, want %+v", stdout, w.Code, step)
+		}
 	}
 }
