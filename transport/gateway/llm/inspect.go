@@ -57,6 +57,7 @@ type Request struct {
 	input       inputEvidence
 	multiChoice bool
 	images      int64 // requested
+	searches    int64 // the minimum charge: Chat Completions does not report the search of web_search_options
 	densePrompt int64 // extra tokens for digits and non-Latin scripts, not in Prompt
 }
 
@@ -186,6 +187,7 @@ func inspectCall(s Style, path string, body []byte, o Options) (Request, error) 
 		r.readStrictly(&q)
 	}
 	q.Speed, q.Region, q.imageModel, q.Tools = r.speed, r.region, r.imageModel, r.tools
+	q.searches = r.searches
 	if q.Endpoint == Generation || q.Endpoint == Unknown {
 		q.media = mediaOf(path, r.text)
 	}

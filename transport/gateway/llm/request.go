@@ -35,6 +35,7 @@ type requestParser struct {
 	speed, region string
 	imageModel    string
 	tools         BilledTools
+	searches      int64 // see Request.searches
 
 	serviceTier   string
 	noStore       bool // store: false

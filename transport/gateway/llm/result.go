@@ -161,6 +161,7 @@ func (a *response) addEstimate(r *Result, q *Request, end endState) {
 		r.Exact = r.Exact && rest == 0
 	}
 	more := usage.Counts{usage.Output: rest, usage.Images: max(q.images-reported[usage.Images], 0)}
+	more[usage.Searches] = max(q.searches-reported[usage.Searches], 0)
 	more[usage.Seconds] = q.media.unreportedSeconds(a, &reported, end)
 	if in == 0 {
 		more[usage.Input] = q.Prompt + q.densePrompt

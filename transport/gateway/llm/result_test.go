@@ -313,3 +313,23 @@ func TestStrippingUsageKeepsOtherFields(t *testing.T) {
 		}
 	}
 }
+
+// A successful call with web_search_options is charged for at least one search.
+func TestWebSearchOptionsCountAsSearch(t *testing.T) {
+	const tokens = `"usage":{"prompt_tokens":5,"completion_tokens":2`
+	for _, c := range []struct {
+		options, reply string
+		want           int64
+	}{
+		{"{}", "{" + tokens + "}}", 1},
+		{"{}", sse(`{"choices":[{"delta":{"content":"Hi"}}]}`, "[DONE]"), 1},
+		{"{}", "{" + tokens + `,"num_search_queries":3}}`, 3},
+		{"{}", `{"error":{"message":"overloaded"}}`, 0},
+		{"null", "{" + tokens + "}}", 0},
+	} {
+		r := resultOf(t, chatPath, `{"model":"m","web_search_options":`+c.options+"}", c.reply)
+		if got := r.Counts()[usage.Searches]; got != c.want {
+			t.Errorf("options %s, response %s: %d searches, want %d", c.options, c.reply, got, c.want)
+		}
+	}
+}

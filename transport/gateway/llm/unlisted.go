@@ -35,6 +35,11 @@ func (r *requestParser) readUnlisted(key string) {
 			r.readFallbacks(name)
 		case "plugins", "moderation", "routingconfig":
 			r.walk(&r.cursor, name, 0)
+		case "websearchoptions":
+			if r.peekByte() == '{' {
+				r.tools.Searches, r.searches = true, 1
+			}
+			r.readRaw()
 		case "speed":
 			r.speed = strings.ToLower(r.readText())
 		case "inferencegeo":
