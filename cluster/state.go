@@ -33,12 +33,8 @@ type StateStatus struct {
 	Unrecorded     uint64        `json:"unrecorded"`              // sync changes rejected because the journal failed
 }
 
-// Errors of New for a Config.StateDir that cannot be opened. The first is wrapped with any cause.
-var (
-	ErrStateDir     = errors.New("state directory")
-	ErrStateInUse   = snapshot.ErrInUse   // by another node
-	ErrStateVersion = snapshot.ErrVersion // a newer release wrote it
-)
+// ErrStateDir means that New cannot open Config.StateDir.
+var ErrStateDir = protocol.ErrStateDir
 
 // StateOwner returns the name of the node whose state is in dir, or "" if it has none.
 func StateOwner(dir string) string { return snapshot.Owner(dir) }
@@ -48,7 +44,12 @@ func StateOwner(dir string) string { return snapshot.Owner(dir) }
 func (n *Node) openState() (err error) {
 	c := &n.self.config
 	if c.StateDir != "" {
-		if c.State, err = snapshot.Open(c.StateDir, c.Name, c.Label); err != nil {
+		switch c.State, err = snapshot.Open(c.StateDir, c.Name, c.Label); {
+		case errors.Is(err, snapshot.ErrInUse):
+			return fmt.Errorf("%w: %w: each node needs its own directory", ErrStateDir, err)
+		case errors.Is(err, snapshot.ErrVersion):
+			return fmt.Errorf("%w: %w: run that release, or use a different directory", ErrStateDir, err)
+		case err != nil:
 			return fmt.Errorf("%w: %w", ErrStateDir, err)
 		}
 		n.ownState = c.State

@@ -249,8 +249,8 @@ func TestStateDirIsReleasedByClose(t *testing.T) {
 	if err != nil {
 		t.Fatalf("after a failed New: %v", err)
 	}
-	if _, err := New(c); !errors.Is(err, ErrStateDir) || !errors.Is(err, ErrStateInUse) {
-		t.Errorf("a second New = %v, want ErrStateDir and ErrStateInUse", err)
+	if _, err := New(c); !errors.Is(err, ErrStateDir) || !errors.Is(err, snapshot.ErrInUse) {
+		t.Errorf("a second New = %v, want ErrStateDir and ErrInUse", err)
 	}
 	if err := errors.Join(n.Close(), n.Close()); err != nil {
 		t.Fatal(err)

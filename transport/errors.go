@@ -115,6 +115,7 @@ func failureTable() []failureRow {
 			newFailure(codes.FailedPrecondition, http.StatusConflict, "mismatch", "Node is incompatible with this cluster"),
 		},
 		{protocol.ErrConfig, badInput("bad-configuration", "Invalid configuration")},
+		{protocol.ErrStateDir, badInput("bad-configuration", "Invalid configuration")},
 		{protocol.ErrNotLent, newFailure(codes.FailedPrecondition, http.StatusConflict, "not-lent", "Lease not granted")},
 		{protocol.ErrOld, unavailable("old-holder", "Key holder runs an older version")}, //nolint:staticcheck // a released error code
 		{protocol.ErrAskInvalid, newFailure(codes.Internal, http.StatusInternalServerError, "internal", "Internal error")},

@@ -19,6 +19,7 @@ var (
 	ErrNameTaken    = errors.New("name is taken by a live node")
 	ErrMismatch     = errors.New("node is incompatible with this cluster")
 	ErrOlderMembers = errors.New("members run an earlier release")
+	ErrStateDir     = errors.New("cannot open the state directory")
 	ErrNotSaved     = errors.New("buckets could not be saved")
 	ErrBucketsLost  = errors.New("buckets were lost")
 	ErrTooLate      = errors.New("wait would exceed the deadline")

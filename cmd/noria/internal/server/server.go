@@ -92,7 +92,7 @@ func New(s settings.Settings, log *slog.Logger) (*Server, error) {
 	if srv.Node, srv.peers, err = newNode(s, srv.configureNode, log); err != nil {
 		srv.traces.Stop()
 		if errors.Is(err, cluster.ErrStateDir) {
-			return nil, settings.StateError(err)
+			return nil, cli.Usagef("--state: %w", err)
 		}
 		return nil, &cli.Exit{Status: cli.StatusUsage, Err: err}
 	}

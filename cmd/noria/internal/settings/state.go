@@ -1,7 +1,6 @@
 package settings
 
 import (
-	"errors"
 	"fmt"
 	"time"
 
@@ -111,15 +110,4 @@ func (s *persistence) Check(role cluster.Role) error {
 		return cli.Usagef("--state is %s, but a node with --role gateway holds no keys to persist: remove one of the two flags", s.Dir())
 	}
 	return nil
-}
-
-// StateError explains an error of cluster.New that wraps cluster.ErrStateDir.
-func StateError(err error) error {
-	switch {
-	case errors.Is(err, cluster.ErrStateInUse):
-		return cli.Usagef("--state: %w: each node needs its own directory", err)
-	case errors.Is(err, cluster.ErrStateVersion):
-		return cli.Usagef("--state: %w: run that release, or use a different directory", err)
-	}
-	return cli.Usagef("--state: %w", err)
 }
