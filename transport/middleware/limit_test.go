@@ -61,10 +61,10 @@ func TestKeyFuncs(t *testing.T) {
 		"Unix socket":     {proxied, from("@", chain).WithContext(unix), "192.0.2.9"},
 		"unknown network": {proxied, from("pipe", chain), "pipe"},
 		"settings":        {custom, from("10.0.0.1:1", chain, "X-Real-Ip: 2001:db8:1:2::4"), "2001:db8:1::"},
-		"header":          {middleware.ByHeader("x-key"), from("192.0.2.1:1", "X-Key: a", "X-Key: b"), "a"},
-		"host":            {middleware.ByHeader("host"), from("192.0.2.1:1"), "example.com"},
-		"empty header":    {middleware.ByHeader("X-Key"), from("192.0.2.1:1", "X-Key: "), "\n192.0.2.1"},
-		"missing header":  {middleware.ByHeaderOr("X-Key", proxied), from("10.0.0.1:1", chain), "\n192.0.2.9"},
+		"header":          {middleware.ByHashedHeader("x-key", direct), from("192.0.2.1:1", "X-Key: a", "X-Key: b"), middleware.HashValue("a")},
+		"host":            {middleware.ByHashedHeader("host", direct), from("192.0.2.1:1"), middleware.HashValue("example.com")},
+		"empty header":    {middleware.ByHashedHeader("X-Key", direct), from("192.0.2.1:1", "X-Key: "), "192.0.2.1"},
+		"missing header":  {middleware.ByHashedHeader("X-Key", proxied), from("10.0.0.1:1", chain), "192.0.2.9"},
 	} {
 		if got, err := c.key(c.r); got != c.want || err != nil {
 			t.Errorf("%s: key %q, %v, want %q", name, got, err, c.want)
@@ -83,16 +83,11 @@ func TestUntrustedProxyWarnsOnce(t *testing.T) {
 	}
 }
 
-func TestLimitRejectsBadArguments(t *testing.T) {
+func TestKeyFuncsRejectBadArguments(t *testing.T) {
 	ip := middleware.ByIP()
 	for want, call := range map[string]func(){
-		"no Checker":     func() { middleware.Limit(nil, "a", "1/s", ip) },
-		"empty name":     func() { middleware.Limit(contextErrChecker{}, "", "1/s", ip) },
-		`limit "1/s"`:    func() { middleware.Limit(contextErrChecker{}, "1/s", "a", ip) },
-		"NamedSlots":     func() { middleware.Limit(contextErrChecker{}, "a", "concurrency 2", ip) },
-		"no KeyFunc":     func() { middleware.Limit(contextErrChecker{}, "a", "1/s", nil) },
 		"10.0.0.0/33":    func() { middleware.ByIP("10.0.0.0/33") },
-		"X-Key:":         func() { middleware.ByHeader("X-Key:") },
+		"X-Key:":         func() { middleware.ByHashedHeader("X-Key:", ip) },
 		"IPv6Bits":       func() { _, err := middleware.IPConfig{IPv6Bits: 129}.KeyFunc(); panic(err) },
 		"TrustedProxies": func() { _, err := middleware.IPConfig{Header: "Forwarded"}.KeyFunc(); panic(err) },
 	} {
@@ -111,9 +106,16 @@ func TestLimitRejectsBadArguments(t *testing.T) {
 func TestLimitIsSharedAndReset(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := noriatest.StartN(t, 2)
+		hourly := func(f *noria.Fleet, name string, key middleware.KeyFunc) http.Handler {
+			limit, err := middleware.HTTP(middleware.Config{Checker: f}, middleware.PerKey(name, bucket.MustParseLimit("1/h"), key))
+			if err != nil {
+				t.Fatal(err)
+			}
+			return limit(served)
+		}
 		expect := func(f *noria.Fleet, peer string, want int) {
 			t.Helper()
-			if got := respond(middleware.Limit(f, "web", "1/h", middleware.ByIP())(served), from(peer)).Code; got != want {
+			if got := respond(hourly(f, "web", middleware.ByIP()), from(peer)).Code; got != want {
 				t.Errorf("%s gets %d, want %d", peer, got, want)
 			}
 		}
@@ -127,7 +129,7 @@ func TestLimitIsSharedAndReset(t *testing.T) {
 		expect(nodes[0], "192.0.2.2:1", 429)
 
 		unknown := func(*http.Request) (string, error) { return "", middleware.ErrCaller }
-		if got := respond(middleware.Limit(nodes[0], "user", "1/h", unknown)(served), from("")).Code; got != 401 {
+		if got := respond(hourly(nodes[0], "user", unknown), from("")).Code; got != 401 {
 			t.Errorf("an unknown caller gets %d, want 401", got)
 		}
 		unnamed, _ := nodes[0].NewLimiter(limiter.Config{Limit: bucket.MustParseLimit("1/h")})

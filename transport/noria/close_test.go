@@ -33,7 +33,7 @@ func TestNoTokensAreRegrantedAfterClose(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			l := f.Limiter("quota 2")
+			l := noria.Unnamed(f, "quota 2")
 			if got := countAllowed(t, l, "spent", 3); got != 2 {
 				t.Errorf("allows %d requests, want 2", got)
 			}
@@ -51,7 +51,7 @@ func TestNoTokensAreRegrantedAfterClose(t *testing.T) {
 func TestCloseDoesNotRefillLocalBuckets(t *testing.T) {
 	testtier.Realtime(t)
 	f := localOnlyFleet(t)
-	l := f.Limiter("2/d")
+	l := noria.Unnamed(f, "2/d")
 	if got := countAllowed(t, l, "k", 1); got != 1 {
 		t.Error("the first request is denied")
 	}

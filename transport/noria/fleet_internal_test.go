@@ -4,7 +4,9 @@ import (
 	"log/slog"
 	"testing"
 
+	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/peer"
 )
 
@@ -25,4 +27,9 @@ func TestCloseBeforeOpeningIsNoError(t *testing.T) {
 	if err := r.end(); err != nil {
 		t.Errorf("Close: %v", err)
 	}
+}
+
+// Unnamed returns a Limiter without a name, whose keys are those of its buckets.
+func Unnamed(f *Fleet, limit string) *Limiter {
+	return must(f.NewLimiter(limiter.Config{Limit: bucket.MustParseLimit(limit)}))
 }

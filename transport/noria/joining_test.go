@@ -37,7 +37,7 @@ func TestSecondStartTakesPort(t *testing.T) {
 	if err := first.Err(); !errors.Is(err, noria.ErrStopped) || !errors.Is(err, cluster.ErrNotReady) {
 		t.Errorf("the first Fleet's Err = %v, want ErrStopped and ErrNotReady", err)
 	}
-	if limiter := first.Limiter("1/d"); !limiter.Allow(t.Context(), "k") || limiter.Allow(t.Context(), "k") {
+	if limiter := noria.Unnamed(first, "1/d"); !limiter.Allow(t.Context(), "k") || limiter.Allow(t.Context(), "k") {
 		t.Error("the first Fleet does not limit per process")
 	}
 

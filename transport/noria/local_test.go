@@ -48,15 +48,15 @@ func TestLocalBans(t *testing.T) {
 		const limit = "sliding 2 per 1m ban 1h"
 		ctx, log := t.Context(), slog.New(slog.DiscardHandler)
 		before, after := newFleet(log), newFleet(log)
-		l := before.Limiter(limit)
+		l := Unnamed(before, limit)
 		for _, key := range []string{"failed", "banned", "banned"} {
-			l.Try(ctx, key, func() bool { return true })
+			l.TryOutcome(ctx, key, func() Outcome { return Counted })
 		}
 		l.Block(ctx, "blocked", time.Hour)
 		paused := []string{"window 7 per 1d", "7/h", "sliding 7 per 1h"}
 		for _, text := range paused {
-			before.Limiter(text).Take(ctx, text, 2)
-			before.Limiter(text).Block(ctx, text, 5*time.Second)
+			Unnamed(before, text).Take(ctx, text, 2)
+			Unnamed(before, text).Block(ctx, text, 5*time.Second)
 		}
 		n := clustertest.Start(t, "a").Node("a")
 		if failed := before.local.mergeInto(ctx, n); failed > 0 {
@@ -66,7 +66,7 @@ func TestLocalBans(t *testing.T) {
 			r := bucket.Request{Key: key, Limit: bucket.MustParseLimit(limit)}
 			merged, _ := n.Check(ctx, r)
 			after.local.mirror([]bucket.Request{r}, bucket.Decisions{merged})
-			for i, d := range []bucket.Decision{l.Take(ctx, key, 0), merged, after.Limiter(limit).Take(ctx, key, 0)} {
+			for i, d := range []bucket.Decision{l.Take(ctx, key, 0), merged, Unnamed(after, limit).Take(ctx, key, 0)} {
 				if d.Banned == (key == "failed") || !d.Banned && d.Remaining != 1 {
 					t.Errorf("%s, stage %d: %+v", key, i, d)
 				}
@@ -79,7 +79,7 @@ func TestLocalBans(t *testing.T) {
 			}
 		}
 		after.local.emptyAt(time.Now)
-		if d := after.Limiter(limit).Take(ctx, "new", 1); d.Allowed || d.Banned {
+		if d := Unnamed(after, limit).Take(ctx, "new", 1); d.Allowed || d.Banned {
 			t.Errorf("a bucket that starts empty: %+v, expected a denial without a ban", d)
 		}
 	})

@@ -31,7 +31,7 @@ func (w *conflictWarnings) Write(line []byte) (int, error) {
 type checkFactory func(t *testing.T, f *noria.Fleet, name, limit string) func() bool
 
 func byLimiter(t *testing.T, f *noria.Fleet, name, limit string) func() bool {
-	l := f.Limiter(limit)
+	l := noria.Unnamed(f, limit)
 	if name != "" {
 		l = f.NamedLimiter(name, limit)
 	}
@@ -123,8 +123,8 @@ func TestPeekUnderAnotherLimit(t *testing.T) {
 	f, warnings := startWatched(t)
 	passed := 0
 	for range 20 {
-		f.Limiter("1000000000/s").Take(t.Context(), "ann", 0)
-		passed += countAllowed(t, f.Limiter("5/h"), "ann", 1)
+		noria.Unnamed(f, "1000000000/s").Take(t.Context(), "ann", 0)
+		passed += countAllowed(t, noria.Unnamed(f, "5/h"), "ann", 1)
 	}
 	if passed != 5 || warnings.Load() != 0 {
 		t.Errorf("%d requests passed, with %d warnings; want 5 and 0", passed, warnings.Load())
@@ -161,9 +161,13 @@ func TestNamedSlots(t *testing.T) {
 	if err != nil || warnings.Load() != 0 {
 		t.Errorf("another name: %v, with %d warnings", err, warnings.Load())
 	}
+	unnamedSlots, err := f.NewSlots(limiter.Config{Limit: bucket.MustParseLimit("concurrency 1")})
+	if err != nil {
+		t.Fatal(err)
+	}
 	for range 4 {
-		f.Limiter("5/h").Allow(t.Context(), key)
-		_ = f.Slots("concurrency 1").Run(t.Context(), key, nothing) // only the warning matters
+		noria.Unnamed(f, "5/h").Allow(t.Context(), key)
+		_ = unnamedSlots.Run(t.Context(), key, nothing) // only the warning matters
 	}
 	if warnings.Load() != 1 {
 		t.Errorf("%d warnings without names, want 1", warnings.Load())

@@ -105,7 +105,7 @@ func TestOwnSeedStartsCluster(t *testing.T) {
 	if f.Addr() != addr {
 		t.Skipf("somebody else has taken %s", addr)
 	}
-	if got := countAllowed(t, f.Limiter("quota 2"), "k", 3); got != 2 {
+	if got := countAllowed(t, noria.Unnamed(f, "quota 2"), "k", 3); got != 2 {
 		t.Errorf("allows %d requests, want 2", got)
 	}
 }
@@ -181,7 +181,7 @@ func TestStartErrorExplainsFailure(t *testing.T) {
 			if errors.Is(err, noria.ErrStopped) == keepsTrying || errors.Is(f.Err(), noria.ErrStopped) == keepsTrying {
 				t.Errorf("Start = %v and Err = %v; want ErrStopped unless the node keeps trying (%t)", err, f.Err(), keepsTrying)
 			}
-			if got := countAllowed(t, f.Limiter("2/d"), "k", 3); got != 2 {
+			if got := countAllowed(t, noria.Unnamed(f, "2/d"), "k", 3); got != 2 {
 				t.Errorf("after that this process allows %d requests, want 2", got)
 			}
 			if err := f.Close(); err != nil {
@@ -228,7 +228,7 @@ func TestCancelHandsOffAndKeepsLimiting(t *testing.T) {
 func TestOnlyRefillIsGrantedAfterClose(t *testing.T) {
 	testtier.Realtime(t)
 	f := start(t, noria.Config{})
-	spent, fast := f.Limiter("5/h"), f.Limiter("1000/s")
+	spent, fast := noria.Unnamed(f, "5/h"), noria.Unnamed(f, "1000/s")
 	if got := countAllowed(t, spent, "k", 6); got != 5 {
 		t.Errorf("allows %d requests, want 5", got)
 	}
@@ -282,7 +282,7 @@ func TestOnDecision(t *testing.T) {
 		}
 	})
 	once := bucket.MustParseLimit("quota 1")
-	countAllowed(t, f.Limiter("quota 1"), "a", 2)
+	countAllowed(t, noria.Unnamed(f, "quota 1"), "a", 2)
 	if _, err := f.CheckAll(t.Context(), []bucket.Request{{Key: "b", Limit: once, Cost: 1}, {Key: "c", Limit: once, Cost: 1}}); err != nil {
 		t.Error(err)
 	}
@@ -304,7 +304,7 @@ func TestOnDecision(t *testing.T) {
 func TestLimiterEdgeCases(t *testing.T) {
 	testtier.Realtime(t)
 	f := start(t, noria.Config{})
-	l := f.Limiter("quota 1")
+	l := noria.Unnamed(f, "quota 1")
 	for _, key := range []string{"", "\xff", strings.Repeat("x", 300), strings.Repeat("x", 10_000)} {
 		if got := countAllowed(t, l, key, 2); got != 1 {
 			t.Errorf("allows %d requests of %.10q, want 1", got, key)
@@ -332,18 +332,18 @@ func TestLimiterEdgeCases(t *testing.T) {
 			defer func() {
 				err, ok := recover().(error)
 				if !ok || !errors.Is(err, bucket.ErrLimit) && !errors.Is(err, limiter.ErrConfig) || !strings.Contains(err.Error(), wrong) {
-					t.Errorf("Limiter(%q) panics with %v", wrong, err)
+					t.Errorf("NamedLimiter(%q) panics with %v", wrong, err)
 				}
 				t.Log(err)
 			}()
-			f.Limiter(wrong)
+			f.NamedLimiter("l", wrong)
 		}()
 	}
 }
 
 func TestAllowWaitsInQueue(t *testing.T) {
 	testtier.Realtime(t)
-	l := start(t, noria.Config{}).Limiter("100/s burst 1 queue 10")
+	l := noria.Unnamed(start(t, noria.Config{}), "100/s burst 1 queue 10")
 	began := time.Now()
 	if got := countAllowed(t, l, "k", 6); got != 6 {
 		t.Errorf("allows %d requests, want 6", got)

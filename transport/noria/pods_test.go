@@ -131,7 +131,7 @@ func (p *pods) spendRate(f *noria.Fleet, prefix string, n, expected int) {
 func (p *pods) spendUnder(limit string, f *noria.Fleet, prefix string, n, expected int) {
 	p.Helper()
 	for i := range 100 {
-		if got := countAllowed(p.T, f.Limiter(limit), fmt.Sprint(prefix, i), n); got != expected {
+		if got := countAllowed(p.T, noria.Unnamed(f, limit), fmt.Sprint(prefix, i), n); got != expected {
 			p.Fatalf("%s%d: %d of %d admitted, expected %d\n%s", prefix, i, got, n, expected, &p.warnings)
 		}
 	}

@@ -30,7 +30,7 @@ func TestSlots(t *testing.T) {
 	testtier.Realtime(t)
 	first := start(t, noria.Config{Name: "a"})
 	second := start(t, noria.Config{Name: "b", Join: []string{first.Addr()}})
-	here, there := first.Slots("concurrency 1"), second.Slots("concurrency 1")
+	here, there := first.NamedSlots("exports", "concurrency 1"), second.NamedSlots("exports", "concurrency 1")
 	failed := errors.New("the job failed")
 	for name, work := range map[string]func(){"returns": func() {}, "panics": func() { panic("oh") }} {
 		t.Run(name, func(t *testing.T) {

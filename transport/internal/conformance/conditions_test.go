@@ -24,14 +24,14 @@ import (
 // policyHandlers returns a constructor for each handler that applies the policy text. Admitted requests
 // get 200, or 502 from the gateway, which has no upstream.
 func policyHandlers(text string) map[string]func(context.Context, *cluster.Node, *slog.Logger) (http.Handler, error) {
-	p := must(policy.Parse("n.yaml", []byte(text), nil))
+	parse := func() *policy.Policy { return must(policy.Parse("n.yaml", []byte(text), nil)) } // a policy warns only once
 	return map[string]func(context.Context, *cluster.Node, *slog.Logger) (http.Handler, error){
 		"gateway": func(_ context.Context, n *cluster.Node, log *slog.Logger) (http.Handler, error) {
 			dial := func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }
-			return gateway.New(gateway.Config{Policy: p, Limiter: n, Logger: log, Dial: dial})
+			return gateway.New(gateway.Config{Policy: parse(), Limiter: n, Logger: log, Dial: dial})
 		},
 		"auth": func(_ context.Context, n *cluster.Node, log *slog.Logger) (http.Handler, error) {
-			h, err := auth.New(auth.Config{Policy: p, Limiter: n, Logger: log})
+			h, err := auth.New(auth.Config{Policy: parse(), Limiter: n, Logger: log})
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				sub := httptest.NewRequestWithContext(r.Context(), http.MethodGet, auth.Path+"web?user=proxy", nil)
 				sub.Header = r.Header
