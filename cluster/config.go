@@ -201,8 +201,6 @@ type Config struct {
 	// Logger receives the node's log. Default: nothing is logged.
 	Logger *slog.Logger
 
-	newestProtocol uint32 // lets tests run a node of an older protocol version; 0 means this build's newest
-
 	ringFingerprint uint32 // lets tests announce another ring library; 0 means ring.Fingerprint
 }
 

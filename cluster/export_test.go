@@ -30,9 +30,6 @@ func (n *Node) ShiftLedgerClock(d time.Duration) { n.ledger.SetClockSkew(d) }
 // HasLost reports whether the given member has ever counted as silent at n.
 func (n *Node) HasLost(id ring.Member) bool { return n.peers.View().Member(id).LostIn() != nil }
 
-// SetNewestProtocol makes the node speak no protocol version above newest. 0 means this build's newest.
-func SetNewestProtocol(c *Config, newest uint32) { c.newestProtocol = newest }
-
 // SetRingFingerprint makes the node announce the fingerprint of another ring library.
 func SetRingFingerprint(c *Config, fingerprint uint32) { c.ringFingerprint = fingerprint }
 

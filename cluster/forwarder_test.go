@@ -118,7 +118,7 @@ func limitOf(t testing.TB, s string) bucket.Limit {
 
 // ackCoreMessage responds as an empty member that accepts all handoffs.
 func ackCoreMessage(a *Ask) error {
-	msg, err := core.ReadMessage(a.Body)
+	msg, err := new(core.Decoder).ReadMessage(a.Body)
 	if err != nil {
 		return err
 	}

@@ -180,7 +180,7 @@ type evacuationOnlyPeer struct {
 }
 
 func (p evacuationOnlyPeer) Ask(a *cluster.Ask) {
-	switch msg, err := core.ReadMessage(a.Body); {
+	switch msg, err := new(core.Decoder).ReadMessage(a.Body); {
 	case !p.transport.isOn.Load(), a.Op != cluster.OpTell, err != nil, len(msg.Parts) == 0:
 	case msg.Kind != core.Merge:
 		time.AfterFunc(a.Wait, func() { a.Done(cluster.ErrPeerSilent) })
@@ -259,7 +259,7 @@ type watermarkSinkPeer struct {
 }
 
 func (p watermarkSinkPeer) Ask(a *cluster.Ask) {
-	msg, err := core.ReadMessage(a.Body)
+	msg, err := new(core.Decoder).ReadMessage(a.Body)
 	if a.Op != cluster.OpTell || err != nil || msg.Kind != core.Merge || len(msg.Parts) == 0 || !msg.Parts[0].Watermark {
 		p.Peer.Ask(a)
 		return

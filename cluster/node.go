@@ -167,7 +167,7 @@ func (n *Node) gossipConfig(peer string) gossip.Config {
 		Advertise: c.GossipAdvertise, PeerAddr: peer, Label: c.Label,
 		Program: c.Program, SkipOtherLabels: c.AloneAfter > 0,
 		RefuseTakenID: true, Candidate: c.Role == RoleAuto, Domain: shortDomain(c.FailureDomain),
-		Zone: shortDomain(c.Zone), VoterSets: true, History: true, RingFingerprint: c.ringFingerprint,
+		Zone: shortDomain(c.Zone), RingFingerprint: c.ringFingerprint,
 		RingParams: hello.Ring, Protocol: hello.Protocol, Newest: hello.Newest, Transport: c.GossipTransport, Settle: c.Settle,
 		ClientAddr: n.clients, Near: c.Seeds, Find: c.FindSeeds, SkipRefusing: c.SkipRefusing, Keyring: c.GossipKeyring, Logger: n.self.log,
 	}
@@ -175,7 +175,7 @@ func (n *Node) gossipConfig(peer string) gossip.Config {
 
 // Run opens the ports, joins through Config.Seeds and Config.FindSeeds, retrying as needed, and
 // serves. Call it once. It returns nil when ctx ends or Close is called. Errors wrap ErrNameTaken
-// or ErrMismatch if the cluster rejects this node, or runs a release before eb1c8a70.
+// or ErrMismatch if the cluster rejects this node.
 //
 // A panic in the node, even on a caller's goroutine, is contained: the node stops as if it had
 // crashed, and Run logs the stack and returns an error that wraps ErrPanicked.

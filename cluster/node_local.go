@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -47,7 +46,6 @@ func (s *localNode) advise(a advice.Advice) string { return a.For(s.config.Embed
 
 func (s *localNode) hello() Hello {
 	oldest, newest := protocol.Supported()
-	newest = cmp.Or(s.config.newestProtocol, newest)
 	return Hello{Protocol: oldest, Newest: newest, Label: s.config.Label, Ring: s.config.Ring.String(), ID: s.name, Boot: s.boot}
 }
 

@@ -61,14 +61,6 @@ var (
 	ErrOld = protocol.ErrOld //nolint:staticcheck // the released alias
 )
 
-// Protocol and OldestProtocol are the protocol versions of release eb1c8a70. Their values never change.
-//
-// Deprecated: Use protocol.Supported.
-const (
-	Protocol       = 8
-	OldestProtocol = 4
-)
-
 // Bounds of an Ask.
 const (
 	MaxChecks = protocol.MaxChecks // per Ask, CheckAll or Settle

@@ -46,7 +46,7 @@ func (c *commitTransport) Answer(from ring.Member, asks []cluster.Ask) {
 		if bytes.Contains(asks[i].Body, []byte(slowKey)) {
 			c.fixture.replicas.Add(1)
 			c.fixture.calls.Add(int64(bytes.Count(asks[i].Body, []byte("call-"))))
-			if msg, err := core.ReadMessage(asks[i].Body); err == nil && msg.Awaited {
+			if msg, err := new(core.Decoder).ReadMessage(asks[i].Body); err == nil && msg.Awaited {
 				time.Sleep(time.Duration(c.fixture.delay.Load()))
 			}
 		}

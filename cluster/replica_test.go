@@ -17,7 +17,7 @@ import (
 )
 
 // Replication travels in peer requests (Asks) of type OpTell. In the heir's Reply, Known means that
-// it recognizes the sender, and Over lists rejected partitions with their newer holder. HeirWait
+// it recognizes the sender, and DeposedBy lists rejected partitions with their newer holder. HeirWait
 // and MoveWait bound a check's wait for a failover and a handoff.
 
 // A fakeHeir handles replication with a test function.
@@ -28,7 +28,7 @@ type fakeHeir struct {
 
 func (k *fakeHeir) Ask(a *Ask) {
 	if a.Op == OpTell {
-		if msg, err := core.ReadMessage(a.Body); err == nil && msg.Kind == core.Replicate {
+		if msg, err := new(core.Decoder).ReadMessage(a.Body); err == nil && msg.Kind == core.Replicate {
 			k.replicate(a, msg)
 			return
 		}
@@ -55,7 +55,7 @@ func heirRejectsSender(a *Ask, _ *core.Message) {
 func heirKnowsNewerTerm(a *Ask, msg *core.Message) {
 	r := core.Reply{Known: true}
 	for _, part := range msg.Parts {
-		r.Over = append(r.Over, core.Place{Partition: part.Partition, Term: part.Term + 1, Holder: "c"})
+		r.DeposedBy = append(r.DeposedBy, core.Place{Partition: part.Partition, Term: part.Term + 1, Holder: "c"})
 	}
 	a.Answer = Answer{Status: Decided, Body: r.Append(nil)}
 	a.Done(nil)

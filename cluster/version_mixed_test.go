@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -23,65 +24,34 @@ import (
 // A fieldFilter passes a request to serve, and decides which fields get there and back.
 type fieldFilter func(a *cluster.Ask, serve func([]cluster.Ask))
 
-// releasedFields names the fields that a release transmits. Never extend a release's lists.
-type releasedFields struct{ ask, check, answer, result string }
-
-var (
-	fieldsOf9bddbda6 = releasedFields{
-		ask:    "Op Epoch Holder Hop Wait Hold Ticket Rest Back Lease Body",
-		check:  "Partition Term Request BlockFor Outcome",
-		answer: "Status Holder Term Epoch Held Next Ticket Denying Lease Reason Flaw Body",
-		result: "Decision Settled",
-	}
-	fieldsOf39e4be8f = releasedFields{ // also those of d8c31b6a
-		ask:    "Op Epoch Holder Hop Wait Hold Ticket Rest Back Serial Borrower Lease Body",
-		check:  "Partition AllPartitions Term Request BlockFor Renew Outcome",
-		answer: "Status Failure MayRefund Holder Term Epoch Held Next PendingCharges Ticket Denying Lease Reason Flaw Body",
-		result: "Decision Settled",
-	}
-)
-
-// filter is the fieldFilter that carries only f.
-func (f releasedFields) filter(a *cluster.Ask, serve func([]cluster.Ask)) {
-	asks := []cluster.Ask{{Checks: make([]cluster.Check, len(a.Checks))}}
-	b := &asks[0]
-	copyFields(b, a, f.ask)
-	for i := range a.Checks {
-		copyFields(&b.Checks[i], &a.Checks[i], f.check)
-	}
-	serve(asks)
-	copyFields(&a.Answer, &b.Answer, f.answer)
-	for i := range a.Checks {
-		copyFields(&a.Checks[i], &b.Checks[i], f.result)
-	}
-}
-
 func copyFields[T any](to, from *T, names string) {
 	for name := range strings.FieldsSeq(names) {
 		reflect.ValueOf(to).Elem().FieldByName(name).Set(reflect.ValueOf(from).Elem().FieldByName(name))
 	}
 }
 
-// namedFields removes the encodings of version 8, as a release without them would.
-func namedFields(a *cluster.Ask, serve func([]cluster.Ask)) {
+// withDuplicates adds what d8c31b6a sends beside the named fields, in requests and responses.
+func withDuplicates(a *cluster.Ask, serve func([]cluster.Ask)) {
 	asks := []cluster.Ask{*a}
-	switch b := &asks[0]; b.Op {
+	b := &asks[0]
+	b.Checks = slices.Clone(a.Checks)
+	switch b.Op {
 	case cluster.OpLend:
-		b.Hold, b.Checks = 0, b.Checks[:1]
+		b.Hold = b.Serial
+		if b.Borrower != "" {
+			b.Checks = append(b.Checks, cluster.Check{Partition: b.Checks[0].Partition, Request: bucket.Request{Key: b.Borrower}})
+		}
 	case cluster.OpSettle:
-		b.Checks[0].Request.Reserve = 0
+		b.Checks[0].Request.Reserve = b.Checks[0].Renew
 	default:
 	}
 	serve(asks)
-	a.Answer = asks[0].Answer
-	if a.Op != cluster.OpLend {
-		a.Answer.Held = 0
+	a.Answer = b.Answer
+	for i := range a.Checks {
+		copyFields(&a.Checks[i], &b.Checks[i], "Decision Settled")
 	}
-	if a.Answer.Failure != protocol.NoFailure {
-		a.Answer.Reason = ""
-		for i := range a.Checks {
-			a.Checks[i].Decision = bucket.Decision{}
-		}
+	if a.Answer.MayRefund {
+		a.Answer.Held = 1
 	}
 }
 
@@ -102,23 +72,16 @@ func (f *filteredTransport) Answer(from ring.Member, asks []cluster.Ask) {
 	}
 }
 
-// forEachMix runs test in a bubble for each way in which the nodes a, b and c may differ in what they read.
+// forEachMix runs test in a bubble, with the messages of this release and with those of d8c31b6a.
 func forEachMix(t *testing.T, test func(t *testing.T, configure func(*cluster.Config))) {
-	for name, mix := range map[string]struct {
-		newest map[string]uint32
-		filter fieldFilter
-	}{
-		"third-party transport": {nil, fieldsOf9bddbda6.filter},
-		"a speaks 8":            {map[string]uint32{"a": 8}, fieldsOf9bddbda6.filter},
-		"only a speaks 9":       {map[string]uint32{"b": 8, "c": 8}, fieldsOf9bddbda6.filter},
-		"fields of 39e4be8f":    {map[string]uint32{"a": 9}, fieldsOf39e4be8f.filter},
-		"only named fields":     {nil, namedFields},
-	} {
+	for name, filter := range map[string]fieldFilter{"this release": nil, "d8c31b6a": withDuplicates} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				test(t, func(c *cluster.Config) {
-					cluster.SetNewestProtocol(c, mix.newest[c.Name])
-					c.Ring.Partitions, c.Transport = 32, &filteredTransport{Transport: c.Transport, filter: mix.filter}
+					c.Ring.Partitions = 32
+					if filter != nil {
+						c.Transport = &filteredTransport{Transport: c.Transport, filter: filter}
+					}
 				})
 			})
 		})

@@ -1,61 +1,107 @@
 package cluster_test
 
 import (
+	"bytes"
+	"errors"
+	"log/slog"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
-// withVersions gives the named nodes another newest protocol version, as of their next start.
-func withVersions(newest map[string]uint32) clustertest.Setup {
-	return clustertest.Setup{Config: func(c *cluster.Config) {
-		cluster.SetNewestProtocol(c, newest[c.Name])
-		c.Ring.Partitions = 32
-	}}
-}
+const upgradeAdvice = "upgrade all nodes to release d8c31b6a first"
 
-func TestSharedVersionFollowsUpgradeAndRollback(t *testing.T) {
+// d8c31b6a announces the versions 8 to 9, and releases that cannot roll to this one at most 8.
+func TestHandshakeAcceptsOnlyLastRelease(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		newest := map[string]uint32{}
-		c := clustertest.StartWith(t, withVersions(newest), "a", "b")
-		for _, version := range []uint32{8, 9, 8} {
-			newest["c"] = version
-			c.Add("c")
-			for _, want := range []struct {
-				from    string
-				to      ring.Member
-				version uint32
-			}{{"a", "b", 9}, {"a", "c", version}, {"c", "a", version}, {"a", "unknown", 8}} {
-				v := c.Node(want.from).PeerView()
-				if got := v.Member(want.to).Version(); got != want.version {
-					t.Errorf("c speaks %d: %s shares version %d with %s, want %d", version, want.from, got, want.to, want.version)
-				}
-				if got := v.HoldersSpeak(9); got != (version == 9) {
-					t.Errorf("c speaks %d: HoldersSpeak(9) = %t at %s", version, got, want.from)
-				}
-			}
-			c.Kill("c")
+		a := clustertest.Start(t, "a").Node("a")
+		h := protocol.Hello{Protocol: 8, Newest: 9, Label: "noria", Ring: a.Status().Ring, ID: "b"}
+		if err := a.Hello(h); err != nil {
+			t.Error(err)
+		}
+		h.Newest = 0
+		if err := a.Hello(h); !errors.Is(err, cluster.ErrMismatch) || !strings.Contains(err.Error(), upgradeAdvice) {
+			t.Errorf("Hello = %v, want ErrMismatch with the advice", err)
 		}
 	})
 }
 
-func TestHandshakeRevealsRollbackBeforeGossip(t *testing.T) {
+func TestJoiningOlderClusterFailsWithAdvice(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		a := clustertest.Start(t, "a", "b").Node("a")
-		b := a.PeerView().Member("b")
-		for _, step := range []struct {
-			process string
-			boot    uint64
-			want    uint32
-		}{{"an earlier", b.Boot - 1, 9}, {"a later", b.Boot + 1, 8}} {
-			if err := a.Hello(cluster.Hello{Protocol: 8, Label: "noria", Ring: a.Status().Ring, ID: "b", Boot: step.boot}); err != nil {
-				t.Fatal(err)
+		net, params := clustertest.Start(t).Net, ring.Params{Partitions: 32}
+		seed, host := net.Host(), net.Host()
+		seedTransport, err := net.Transport(seed + ":7946")
+		must(t, err)
+		older, err := gossip.New(gossip.Config{
+			ID: "older", Bind: seed + ":7946", PeerAddr: seed + ":7947", Label: "noria", RingParams: params.String(),
+			Protocol: 4, Newest: 8, Transport: seedTransport,
+		})
+		must(t, err)
+		must(t, older.Start())
+		go older.Run(t.Context()) // the join fails otherwise if it does
+
+		transport, err := net.Transport(host + ":7946")
+		must(t, err)
+		n, err := cluster.New(cluster.Config{
+			Name: "new", Gossip: host + ":7946", GossipTransport: transport, Seeds: []string{older.Addr()},
+			Transport: clustertest.NewWires(net).Transport(host), Ring: params,
+		})
+		must(t, err)
+		time.AfterFunc(time.Minute, func() { _ = n.Close() })
+		if err := n.Run(t.Context()); !errors.Is(err, cluster.ErrMismatch) || !strings.Contains(err.Error(), upgradeAdvice) {
+			t.Errorf("Run = %v, want ErrMismatch with the advice", err)
+		}
+	})
+}
+
+func tell(n *cluster.Node, body []byte) protocol.Answer {
+	asks := []protocol.Ask{{Op: protocol.OpTell, Body: body}}
+	n.Answer("b", asks)
+	return asks[0].Answer
+}
+
+// 39e4be8f announces the same versions as d8c31b6a, but does not describe its copies.
+func TestUndescribedCopyIsRejectedWithAdvice(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		a := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
+			c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelError}))
+		}}, "a").Node("a")
+		for _, kind := range []core.Kind{core.Handoff, core.Merge} {
+			msg := core.Message{Kind: kind, Parts: []core.Parcel{{Term: 1, Chunks: 1, Stale: kind == core.Handoff}}}
+			if got := tell(a, msg.Append(nil)); got.Status != protocol.Invalid {
+				t.Errorf("kind %d gets %+v, want it rejected", kind, got)
 			}
-			if got := b.Version(); got != step.want {
-				t.Errorf("after the handshake of %s process, the shared version is %d, want %d", step.process, got, step.want)
+		}
+		if strings.Count(log.String(), upgradeAdvice) != 1 {
+			t.Errorf("the log is %q, want the advice once", &log)
+		}
+	})
+}
+
+// d8c31b6a may briefly send the layout of state files to a member that has restarted. Only that
+// request fails, and not its batch or the connection.
+func TestUntaggedMessageIsRejectedAlone(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, "a", "b")
+		conn, msg := c.Node("a").PeerView().Member("b").Conn, core.Message{Kind: core.Beat}
+		untagged, tagged := protocol.NewAsk(), protocol.NewAsk()
+		untagged.Body, tagged.Body = msg.AppendRecord(nil), msg.Append(nil)
+		for _, a := range []*protocol.Ask{untagged, tagged} {
+			a.Op, a.Wait = protocol.OpTell, time.Second
+			conn.Ask(a)
+		}
+		for a, want := range map[*protocol.Ask]protocol.AnswerStatus{untagged: protocol.Invalid, tagged: protocol.Decided} {
+			if <-a.Finished(); a.Err != nil || a.Answer.Status != want {
+				t.Errorf("%x gets %+v, %v; want the status %d", a.Body, a.Answer, a.Err, want)
 			}
 		}
 	})

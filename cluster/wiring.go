@@ -34,7 +34,7 @@ import (
 func (n *Node) openPeers(params ring.Params) (err error) {
 	n.chargeNow = make(chan struct{}, 1)
 	n.peers, err = peers.New(peers.Config{
-		Self: n.self.name, Ring: params, Transport: n.self.config.Transport, Now: n.self.now, Version: n.self.hello().Newest,
+		Self: n.self.name, Ring: params, Transport: n.self.config.Transport, Now: n.self.now,
 		OnConnect:    func(m *gossip.Member) { n.detector.OnConnect(m) },
 		OnDisconnect: func(m *gossip.Member) { n.detector.OnDisconnect(m) },
 		OnError: func(m *gossip.Member, err error) {

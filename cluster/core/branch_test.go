@@ -29,7 +29,7 @@ func TestDivergingFailoverIsJournaledWithItsBranch(t *testing.T) {
 	for p, before := range branches {
 		next := s.holderOf(p)
 		for _, record := range s.hosts[next.Self].journal {
-			msg, err := ReadMessage(record)
+			msg, err := readRecord(record)
 			if err != nil {
 				t.Fatal(err)
 			}

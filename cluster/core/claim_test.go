@@ -109,16 +109,14 @@ func TestClaimReplyFitsMessage(t *testing.T) {
 		msg.Wanted = append(msg.Wanted, ring.Partition(p))
 	}
 	n.rings.self = noIndex
-	for _, isTagged := range []bool{false, true} {
-		r := &Reply{Places: n.onClaim(m, msg), reports: n.replicas.report(msg.Wanted), isTagged: isTagged}
-		r.fitReports()
-		if got := len(r.Append(nil)); got > 256<<10 {
-			t.Errorf("a response to a claim has %d bytes, want at most %d", got, 256<<10)
-		}
-		free := slices.DeleteFunc(r.Places, func(at Place) bool { return at.Status != Nothing })
-		if len(free) < maxClaim/8 || len(r.reports) != len(free) {
-			t.Errorf("the claimer may start %d partitions, and has %d reports; want many, with one report each", len(free), len(r.reports))
-		}
+	r := &Reply{Places: n.onClaim(m, msg), reports: n.replicas.report(msg.Wanted)}
+	r.fitReports()
+	if got := len(r.Append(nil)); got > 256<<10 {
+		t.Errorf("a response to a claim has %d bytes, want at most %d", got, 256<<10)
+	}
+	free := slices.DeleteFunc(r.Places, func(at Place) bool { return at.Status != Nothing })
+	if len(free) < maxClaim/8 || len(r.reports) != len(free) {
+		t.Errorf("the claimer may start %d partitions, and has %d reports; want many, with one report each", len(free), len(r.reports))
 	}
 }
 

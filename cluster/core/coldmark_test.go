@@ -30,7 +30,9 @@ func TestRecoveredBucketsClearOneLoss(t *testing.T) {
 				a.startOrphan(tc.now, p, nil)
 			}
 			q.claimRound = 999
-			a.receiveParcel(tc.now, b, &Parcel{Partition: ring.Partition(p), Term: term, Round: 999, Chunks: 1, Stale: true})
+			pl := Parcel{Partition: ring.Partition(p), Term: term, Round: 999, Chunks: 1, Stale: true}
+			pl.describe(tc.now, description{Last: versionAt(term, copies.First), Full: versionAt(term, copies.First)})
+			a.receiveParcel(tc.now, b, &pl)
 			if _, cold := a.Store.Cold(p); cold != twice {
 				t.Errorf("partition %d is cold: %[3]v; lost twice: %[2]v", p, twice, cold)
 			}

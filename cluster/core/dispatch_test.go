@@ -48,7 +48,7 @@ func FuzzTell(f *testing.F) {
 		}}).Append(nil))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		msg, err := ReadMessage(b)
+		msg, err := readMessage(b)
 		if err != nil {
 			return
 		}

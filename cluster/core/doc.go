@@ -95,7 +95,7 @@
 //
 // TestSimSlow adds slow nodes and drain deadlines, and permits no loss of sync spend to a timeout.
 //
-// Seeds also vary the message sizes and the nodes' protocol versions. After every step, the simulator
+// Seeds also vary the message sizes. After every step, the simulator
 // checks that each partition has only the groups that its state permits. To show that a refactoring
 // changes no message or journal record, compare the output of this command before and after it:
 //

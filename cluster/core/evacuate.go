@@ -81,8 +81,8 @@ func (e Evacuation) Abandon(now bucket.Instant) []ring.Partition {
 const maxEvacuationMessages = 16
 
 // Pack stops serving permanently, and returns the messages for the first partitions of queue, and
-// the rest of queue. They need protocol version 9. Each copy appears in Reply.Taken once it has
-// arrived whole, and copies is their number.
+// the rest of queue. Each copy appears in Reply.Taken once it has arrived whole, and copies is
+// their number.
 func (e Evacuation) Pack(now bucket.Instant, queue []ring.Partition) (all []*Message, copies int, rest []ring.Partition) {
 	n := e.core
 	n.Seal(now)
@@ -110,7 +110,7 @@ func (q *partition) placesToEvacuate(now bucket.Instant) (all []place) {
 }
 
 func (e Evacuation) newMessage(parts []Parcel) *Message {
-	return &Message{Kind: Merge, Boot: e.core.Boot, Parts: parts, isEvacuation: true, isTagged: true}
+	return &Message{Kind: Merge, Boot: e.core.Boot, Parts: parts, isEvacuation: true}
 }
 
 // LastMessages returns what the staying voters must not lose with this node: its watermarks, the

@@ -16,7 +16,7 @@ func (s *scenarioCluster) evacuate(from, to ring.Member) bool {
 	s.t.Helper()
 	e, taken := EvacuationOf(s.cores[from]), 0
 	send := func(msg *Message) {
-		decoded, err := ReadMessage(msg.Append(nil))
+		decoded, err := readMessage(msg.Append(nil))
 		if err != nil {
 			s.t.Fatal(err)
 		}
@@ -518,7 +518,7 @@ func TestLeaverPassesOnWatermarks(t *testing.T) {
 		s.wait("1s")
 		leaver := others[slices.IndexFunc(others[1:], func(id ring.Member) bool { return id != holder.parts[0].replication.get().heir.id })+1]
 		for _, msg := range EvacuationOf(s.cores[leaver]).LastMessages(nil) {
-			decoded, err := ReadMessage(msg.Append(nil))
+			decoded, err := readMessage(msg.Append(nil))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -100,7 +100,6 @@ func TestStallDoesNotExtendFence(t *testing.T) {
 
 func TestFenceStaysFixed(t *testing.T) {
 	for name, build := range map[string]func() *testCluster{
-		"with a holder on protocol 8": func() *testCluster { return newTestClusterOf(t, 8, "a", "b", "c") },
 		"while a voter is silent": func() *testCluster {
 			tc := newTestCluster(t, "a", "b", "c")
 			tc.split([]ring.Member{"a", "b"}, []ring.Member{"c"})

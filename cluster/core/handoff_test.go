@@ -15,15 +15,9 @@ import (
 // Refilled buckets are omitted from a retry, which shifts others into parcels that have
 // already arrived.
 func TestRetriedHandoffSkipsNoBucket(t *testing.T) {
-	for _, protocol := range []uint32{8, 9} {
-		t.Run(fmt.Sprint("version ", protocol), func(t *testing.T) { testRetriedHandoff(t, protocol) })
-	}
-}
-
-func testRetriedHandoff(t *testing.T, protocol uint32) {
 	const quotas = 3*maxParcelEntries + 50      // four parcels per attempt
 	for _, lost := range [][]int{{1}, {1, 2}} { // two messages per attempt
-		tc := newTestClusterOf(t, protocol, "a", "b")
+		tc := newTestCluster(t, "a", "b")
 		a, b := tc.cores["a"], tc.cores["b"]
 		p := slices.IndexFunc(a.parts, func(q partition) bool { return q.state == holding })
 		for i := range quotas {
@@ -67,7 +61,7 @@ func TestUnacknowledgedHandoffIsOutdated(t *testing.T) {
 			moveTo := func(target, heir ring.Member) {
 				var members []Member
 				for _, id := range sortedKeys(tc.cores) {
-					members = append(members, Member{ID: id, Boot: 1, Protocol: taggedProtocol})
+					members = append(members, Member{ID: id, Boot: 1})
 				}
 				for id, c := range tc.cores {
 					v := View{Members: members, Table: tc.tables.table([]ring.Member{target})}

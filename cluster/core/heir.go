@@ -15,7 +15,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 		p := int(pl.Partition)
 		q := &n.parts[p]
 		if last := max(q.term, q.floor.get().released.Term); last > pl.Term {
-			r.deposedBy = append(r.deposedBy, Place{Partition: pl.Partition, Term: last, Holder: q.holder.name()})
+			r.DeposedBy = append(r.DeposedBy, Place{Partition: pl.Partition, Term: last, Holder: q.holder.name()})
 			continue
 		}
 		if !q.replica.get().Exists() && pl.Term == q.floor.get().released.Term && msg.Round < q.floor.get().released.Seq {
@@ -25,7 +25,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 			continue
 		}
 		if pl.needsFullReplica() && q.hasRival(from, pl.Term) {
-			r.deposedBy = append(r.deposedBy, Place{Partition: pl.Partition, Term: pl.Term})
+			r.DeposedBy = append(r.DeposedBy, Place{Partition: pl.Partition, Term: pl.Term})
 			continue
 		}
 		if q.state == sending && n.provesHandoff(now, from, pl) {
@@ -81,7 +81,7 @@ func (n *Core) provesHandoff(now bucket.Instant, from *member, pl *Parcel) bool 
 	if branch == 0 && q.replica.get().Exists() {
 		branch = n.Replicas.BranchOf(p)
 	}
-	isSameBranch := branch == 0 || branch == n.Store.BranchOf(p) // an older release sends no lineage
+	isSameBranch := branch == 0 || branch == n.Store.BranchOf(p) // changes lack their lineage if the sender expects a full replica here
 	return pl.Chunks == 0 && isSameBranch && q.outgoing().get().makesHolder(from, pl.Term) && n.IsDeciding(now)
 }
 

@@ -44,18 +44,6 @@ func (n *Core) idleFor(now bucket.Instant) time.Duration {
 	return max(n.nextHeartbeat(now, next).Sub(now), n.Config.Tick)
 }
 
-// IsQuiet reports whether the node is idle, has peers but no gateways, and all responded to their
-// last heartbeat. Call it after Rest.
-//
-// Deprecated: Nodes probe at the same rate whether or not the cluster is idle.
-func (n *Core) IsQuiet(now bucket.Instant) bool {
-	if !n.fence.quiet || n.Gateway || len(n.order) == 0 || n.roster.HasGateways() {
-		return false
-	}
-	since := now - bucket.Instant(n.steadyHeartbeat()*3/2)
-	return !slices.ContainsFunc(n.order, func(m *member) bool { return m.ackedAt < since })
-}
-
 // viewsAgree reports whether all members are known to share this node's view. Until then they rely
 // on frequent messages: see awaitFence.
 func (n *Core) viewsAgree() bool {

@@ -144,38 +144,6 @@ func TestStallClosesPartitions(t *testing.T) {
 	}
 }
 
-func TestIsQuiet(t *testing.T) {
-	for _, test := range []struct {
-		name   string
-		ids    []ring.Member
-		happen func(tc *idleCluster)
-		within time.Duration // after which it is not quiet; 0 if it never is
-	}{
-		{name: "alone", ids: []ring.Member{"a"}},
-		{name: "with a gateway", ids: []ring.Member{"a", "b", "G"}},
-		{"a check", []ring.Member{"a", "b"}, func(tc *idleCluster) { tc.takeTokens(0, "key", 1) }, simTick + time.Millisecond},
-		{"a silent member", []ring.Member{"a", "b", "c"}, func(tc *idleCluster) { delete(tc.cores, "c") }, 500 * time.Millisecond},
-	} {
-		tc := newIdleCluster(t, test.ids...)
-		tc.advance(time.Second)
-		a := tc.cores["a"]
-		for range 100 {
-			tc.advance(11 * time.Millisecond)
-			if a.IsQuiet(tc.now) != (test.happen != nil) {
-				t.Fatalf("%s: when idle, IsQuiet = %v", test.name, test.happen == nil)
-			}
-		}
-		if test.happen == nil {
-			continue
-		}
-		test.happen(tc)
-		tc.advance(test.within)
-		if a.IsQuiet(tc.now) {
-			t.Errorf("%v after %s the core is still quiet", test.within, test.name)
-		}
-	}
-}
-
 func TestGatewayIdlesDuringHandoffs(t *testing.T) {
 	tc := newIdleCluster(t, "a", "b", "c", "G")
 	tc.setMembers("a", "b", "-c", "G")

@@ -13,18 +13,8 @@ import (
 // it must stay below their one-second staleness bound.
 const LeaseFor = timing.Lease
 
-// LongFor is the lease lifetime that older releases use for low-traffic keys.
-//
-// Deprecated: Every lease lasts for LeaseFor.
-const LongFor = 8 * time.Second
-
 // LeaseOver returns how long the holder accounts for a lease of duration d, allowing for clock drift.
 func LeaseOver(d time.Duration) time.Duration { return d + d/8 }
-
-// Grace returns how far a lease of an older release may outlast the deadline known to the heir.
-//
-// Deprecated: bucket.Lending.Grace has no effect.
-func (n *Core) Grace() time.Duration { return LeaseOver(LongFor) + n.Fence + n.Config.Tick }
 
 // A Lease holds one key's tokens for local spending. Methods block only briefly. Report, Answered
 // and End must not overlap; the others are safe for concurrent use.

@@ -7,9 +7,9 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// A crash may leave an heir with only changes or, in an earlier release, with some parcels of a full
-// replica. Failover may start from those, so each carries its buckets' bucket.Lineage, unless the
-// receiver has a full replica.
+// A crash may leave an heir with only changes, and a torn journal with some parcels of a full copy.
+// Failover may start from those, so each carries its buckets' bucket.Lineage, unless the receiver has
+// a full replica.
 
 // cutWithLineage returns the first chunk of all, as chunkBySize does, and its records in l, which may be nil.
 // It is no iterator, because that would allocate for each changed partition.

@@ -40,7 +40,7 @@ func (tc *diskCluster) boot(ids ...ring.Member) {
 		c, err := New(Config{
 			Self: id, Boot: tc.boots, Partitions: simPartitions, Store: simStore(), Replicas: simStore(),
 			Saved: simStore(), NewSaved: simStore,
-			Epoch: time.Unix(eraZero+1000, 0), Journal: func(m *Message) { tc.journals[id] = append(tc.journals[id], m.Append(nil)) },
+			Epoch: time.Unix(eraZero+1000, 0), Journal: func(m *Message) { tc.journals[id] = append(tc.journals[id], m.AppendRecord(nil)) },
 		})
 		if err != nil {
 			tc.t.Fatal(err)
@@ -61,7 +61,7 @@ func (tc *diskCluster) boot(ids ...ring.Member) {
 }
 
 func loadRecord(c *Core, now, then bucket.Instant, record []byte) error {
-	msg, err := ReadMessage(record)
+	msg, err := readRecord(record)
 	if err != nil {
 		return err
 	}
@@ -193,7 +193,7 @@ func reproHiddenHeir(t *testing.T, bug string) (shows bool) {
 		o, _ := c.Copy(tc.now, 0, "team 0", "", false)
 		r := tc.cores[o.To].Tell(tc.now, c.Self, o.Msg)
 		c.Done(tc.now, o, r)
-		shows = shows || r.Known && len(r.unconfirmed)+len(r.deposedBy) == 0
+		shows = shows || r.Known && len(r.unconfirmed)+len(r.DeposedBy) == 0
 	}
 	return shows
 }

@@ -37,7 +37,7 @@ func (n *mergeNode) restart() {
 	n.rounds++
 	c, err := New(Config{
 		Self: "a", Boot: n.rounds, Partitions: simPartitions, Store: simStore(), Replicas: simStore(), Saved: simStore(), NewSaved: simStore,
-		Epoch: time.Unix(eraZero+1000, 0), Journal: func(m *Message) { n.journal = append(n.journal, m.Append(nil)) },
+		Epoch: time.Unix(eraZero+1000, 0), Journal: func(m *Message) { n.journal = append(n.journal, m.AppendRecord(nil)) },
 	})
 	if err != nil {
 		n.t.Fatal(err)
@@ -49,14 +49,14 @@ func (n *mergeNode) restart() {
 			n.t.Fatal(err)
 		}
 	}
-	members := []Member{{ID: "a", Boot: c.Boot}, {ID: "b", Boot: 1, Protocol: taggedProtocol}}
+	members := []Member{{ID: "a", Boot: c.Boot}, {ID: "b", Boot: 1}}
 	c.View(historyNow, View{Members: members, Table: n.tables.table([]ring.Member{"a"})})
 }
 
 func (n *mergeNode) saveSnapshot(of *Core) {
 	for _, msg := range of.SaveMessages(historyNow, 0) {
 		msg.Boot = 0 // before all runs
-		n.journal = append(n.journal, msg.Append(nil))
+		n.journal = append(n.journal, msg.AppendRecord(nil))
 	}
 }
 
@@ -78,7 +78,7 @@ func (n *mergeNode) send(keeper *Core, kind Kind) *Message {
 	n.rounds++
 	parcels := keeper.exportTransfer(historyNow, inStore, kind, Parcel{Round: n.rounds, Stale: kind == Handoff})
 	slices.Reverse(parcels)
-	msg, err := ReadMessage((&Message{Kind: kind, Boot: 1, Parts: parcels, isTagged: true}).Append(nil))
+	msg, err := readMessage((&Message{Kind: kind, Boot: 1, Parts: parcels}).Append(nil))
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -118,7 +118,7 @@ func (n *mergeNode) receive(keeper *Core, by way) {
 		n.saveSnapshot(keeper)
 		n.restart()
 	case byOffer:
-		offer, r := newOffer(historyNow, peer, 0, &savedCopy{description: keeper.parts[0].frozen().get().description}), new(Reply)
+		offer, r := newOffer(historyNow, 0, &savedCopy{description: keeper.parts[0].frozen().get().description}), new(Reply)
 		n.onMerge(historyNow, peer, &Message{Parts: []Parcel{offer}}, r)
 		if len(r.wantedOffers) > 0 {
 			n.onMerge(historyNow, peer, n.send(keeper, Merge), r)
@@ -308,7 +308,7 @@ func reproTornCopy(t *testing.T, bug string) (shows bool) {
 		for _, msg := range append([]*Message{record(1, 1, chunk(0, 1, "o"), end)}, c.journal...) {
 			if msg == nil {
 				n.LoadDamage(false)
-			} else if err := loadRecord(n.Core, 0, 0, msg.Append(nil)); err != nil {
+			} else if err := loadRecord(n.Core, 0, 0, msg.AppendRecord(nil)); err != nil {
 				t.Fatal(err)
 			}
 		}

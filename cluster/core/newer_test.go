@@ -99,7 +99,7 @@ func (w *waveCluster) updateViews() {
 		return w.tables.table(names)
 	}
 	for _, id := range sortedKeys(w.cores) {
-		members = append(members, Member{ID: id, Boot: w.boots[id], Draining: w.draining[id], Protocol: taggedProtocol})
+		members = append(members, Member{ID: id, Boot: w.boots[id], Draining: w.draining[id]})
 		if !w.draining[id] {
 			onRing = append(onRing, holder(id))
 		}

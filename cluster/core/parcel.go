@@ -199,19 +199,18 @@ func (k *packer) add(parcels ...Parcel) {
 	}
 }
 
-// keepTogether reports whether parcels fit in one message, and if so makes room for them.
-func (k *packer) keepTogether(parcels []Parcel) bool {
+// keepTogether starts a new message if parcels would otherwise be split, but fit in one.
+func (k *packer) keepTogether(parcels []Parcel) {
 	size := 0
 	for i := range parcels[1:] { // the last parcel may exceed the limit
 		size += parcels[i].size()
 	}
 	if len(parcels) > k.maxParcels || size >= maxMessageBytes {
-		return false
+		return
 	}
 	if len(k.parts)+len(parcels) > k.maxParcels || k.size+size >= maxMessageBytes {
 		k.flush()
 	}
-	return true
 }
 
 // parcelCost is the minimum cost in bytes, since even an empty parcel takes work.

@@ -168,7 +168,7 @@ func (n *Core) becomeHolder(now bucket.Instant, p int, term Term) {
 	q.receipt.clear()
 	q.claim().clear() // other copies for the same round are still accepted, and merged
 	q.floor.update((*versionFloor).clearWatermark)
-	_ = n.Store.Branch(now, p, bucket.Trunk) // copies from older releases may have no branch
+	_ = n.Store.Branch(now, p, bucket.Trunk) // stored data of older releases may have no branch
 	n.recordCopy(now, p)                     // before any request can change the buckets
 	n.Store.Hold(p)
 	n.queueReplica(p)
@@ -232,7 +232,7 @@ func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Ter
 	}
 	isRecorded := !q.outgoing().get().isStale && q.outgoing().get().term == term && !q.replica.get().Exists() && !q.saved().get().Exists()
 	own := q.describeOwn(now)
-	// Stale buckets keep their term, in which an earlier release says nothing about them.
+	// Stale buckets keep their term, so a Release at that term may not cover them.
 	if q.floor.get().released.Term < term || q.outgoing().get().isStale && own.Newest().Compare(q.floor.get().released) > 0 {
 		c := n.exportLocal(now, p, inStore)
 		if first := versionAt(term, copies.First); !q.outgoing().get().isStale || term > c.Term() { // the holder began with these buckets

@@ -31,11 +31,6 @@ func (q *partition) equalsHeirReplica() bool {
 	return q.frozen().get().heirHadAll && q.replication.get().unconfirmed == 0
 }
 
-// isReplica reports whether the buckets are one heir's replica, which no node has served.
-func (f frozenCopy) isReplica() bool {
-	return f.ServedUntil == 0 && f.FullSeq() != copies.Final && !f.IsMixed && !f.IsFromDisk
-}
-
 // onConfirmed records that message seq has confirmed a sync change. Its reply may arrive after freezing,
 // or after the buckets have left.
 func (q *partition) onConfirmed(seq uint64) {

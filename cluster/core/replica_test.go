@@ -314,7 +314,7 @@ func TestOfferIsDeferredOnlyForMissingReplica(t *testing.T) {
 		heir, holder := s.restartUnfilledHeir(), s.holderOf(0)
 		from := holder.members[heir]
 		tt.change(holder, from)
-		offer, r := newOffer(s.now, from, 0, s.cores[heir].parts[0].saved().edit()), new(Reply)
+		offer, r := newOffer(s.now, 0, s.cores[heir].parts[0].saved().edit()), new(Reply)
 		holder.onMerge(s.now, from, &Message{Parts: []Parcel{offer}}, r)
 		if isTaken := len(r.Taken) > 0; isTaken != tt.isTaken || len(r.wantedOffers) > 0 {
 			t.Errorf("%s: the holder has taken %v, and wants %v", name, r.Taken, r.wantedOffers)

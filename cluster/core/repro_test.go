@@ -164,7 +164,7 @@ func reproLateHandoff(t *testing.T, bug string) (shows bool) {
 	}
 	tc.setMembers("a", "b")
 	tc.settle()
-	msg, err := ReadMessage(late)
+	msg, err := readMessage(late)
 	if err != nil {
 		t.Fatal(err)
 	}

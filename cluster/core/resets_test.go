@@ -190,7 +190,7 @@ func TestDuplicateReplicaKeepsLaterChanges(t *testing.T) {
 	tc.settle()
 	var wholes []*Message
 	tc.drop = func(from, to ring.Member, m *Message) bool {
-		if from == "a" && to == "b" && m.Kind == Replicate && m.Parts[0].Supersedes {
+		if from == "a" && to == "b" && m.Kind == Replicate && m.HasCopies() {
 			wholes = append(wholes, m)
 		}
 		return false

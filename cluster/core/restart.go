@@ -150,7 +150,7 @@ func (n *Core) awaitsStragglers(now bucket.Instant) bool {
 // A cluster's ID is its first term, which encodes its bootstrap time. When clusters merge, the
 // earlier ID wins and their spend is summed.
 
-// unknownClusterID marks a cluster bootstrapped by an older release or without saved state.
+// unknownClusterID marks a cluster bootstrapped without saved state, or from stored data without an ID.
 const unknownClusterID Term = 1
 
 func (n *Core) learnClusterID(id Term) {

@@ -70,8 +70,8 @@ func (n *Core) Unsaved() int { return n.saved.unmerged }
 // IsUnsaved reports whether p has unmerged saved buckets.
 func (n *Core) IsUnsaved(p ring.Partition) bool { return n.parts[p].saved().get().Exists() }
 
-// An Upgrade handles pre-journal snapshots, which have a holder count but no names, replicas or
-// empty partitions. A missing holder could have newer spend for any partition, so all start as
+// An Upgrade reads stored data: pre-journal snapshots, which have a holder count but no names,
+// replicas or empty partitions. A missing holder could have newer spend for any partition, so all start as
 // unknown. No single copy ends that: the Loss has the highest term, and the holder count as its
 // round.
 type Upgrade struct{ core *Core }
@@ -97,7 +97,7 @@ func (u Upgrade) PredatesVoters() bool { return u.core.restart.hasOlderFiles }
 // records along unchanged, so replicas in them are outdated, and a holder's buckets must not be
 // summed with their descendants.
 func (Upgrade) FilterCarried(msg *Message) {
-	if msg.Round == 0 { // no record number, so the older release wrote it
+	if msg.Round == 0 { // no record number: stored data of a pre-journal release
 		return
 	}
 	msg.Boot, msg.Round = 0, 0

@@ -42,7 +42,7 @@ func TestReplicaDoesNotOverwriteUnmergedCopyOnDisk(t *testing.T) {
 		t.Fatal("no new full replica has arrived")
 	}
 	for _, record := range tc.journals[heir.Self][before:] {
-		msg, err := ReadMessage(record)
+		msg, err := readRecord(record)
 		if err != nil {
 			t.Fatal(err)
 		}

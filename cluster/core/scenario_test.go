@@ -144,7 +144,7 @@ func (s *scenarioCluster) startHost(h *scenarioHost) {
 	config := Config{Self: h.ID, Boot: h.Boot, Store: simStore(), Replicas: simStore(), Partitions: simPartitions}
 	if s.hasDisks {
 		config.Saved, config.NewSaved, config.Epoch, config.Voters = simStore(), simStore, time.Unix(2*eraZero, 0), h.voters
-		config.Journal = func(m *Message) { h.journal = append(h.journal, m.Append(nil)) }
+		config.Journal = func(m *Message) { h.journal = append(h.journal, m.AppendRecord(nil)) }
 		config.SaveVoters = func(record []byte, seq uint64) { h.unsaved, h.unsavedVotersSeq = record, seq }
 	}
 	c, err := New(config)
@@ -153,7 +153,7 @@ func (s *scenarioCluster) startHost(h *scenarioHost) {
 	}
 	plantIn(c, s.bug)
 	for _, record := range h.journal {
-		if msg, err := ReadMessage(record); err != nil || c.Load(s.now, s.now, msg) != nil {
+		if msg, err := readRecord(record); err != nil || c.Load(s.now, s.now, msg) != nil {
 			s.t.Fatalf("%s cannot load %x", h.ID, record)
 		}
 	}

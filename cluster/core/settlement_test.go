@@ -137,7 +137,7 @@ func TestFullHeirDoesNotConfirm(t *testing.T) {
 		o, _ := a.Copy(tc.now, ring.Partition(k.part), "k", id, false)
 		r := tc.cores["b"].Tell(tc.now, "a", o.Msg)
 		a.Done(tc.now, o, r)
-		return r.Known && len(r.unconfirmed)+len(r.deposedBy) == 0
+		return r.Known && len(r.unconfirmed)+len(r.DeposedBy) == 0
 	}
 	for i := range 5 {
 		k.take(1, fmt.Sprint(i))

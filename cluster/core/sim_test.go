@@ -12,19 +12,18 @@ import (
 // A sim is a deterministic, single-goroutine cluster simulation. Its network delays, drops,
 // duplicates and reorders messages, its membership lags and errs, and its clocks drift.
 type sim struct {
-	rng          *rand.Rand
-	kind         scenario
-	bug          string // see package planted
-	pace         int    // Config.Pace
-	sizes        transferSizes
-	pickProtocol func() uint32 // for each new incarnation
-	hasGateways  bool
-	now          time.Duration // the true time
-	events       events
-	order        int
-	tables       *simTables
-	net          network
-	blocked      map[[2]ring.Member]bool // by sender and receiver
+	rng         *rand.Rand
+	kind        scenario
+	bug         string // see package planted
+	pace        int    // Config.Pace
+	sizes       transferSizes
+	hasGateways bool
+	now         time.Duration // the true time
+	events      events
+	order       int
+	tables      *simTables
+	net         network
+	blocked     map[[2]ring.Member]bool // by sender and receiver
 
 	broken   map[[2]ring.Member]*brokenLink
 	evidence falseEvidence

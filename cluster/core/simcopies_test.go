@@ -36,28 +36,6 @@ type simCopy struct {
 	heldUntil  stamp // the last one that it made as the holder
 
 	passedTo *simNode // the target that took its frozen buckets, without becoming the holder
-
-	replicatedBy *simNode // the sender of its latest replication message, and the term of that
-	term         Term
-	isSetBack    bool // protocol 8 cannot show that it is complete: see onReplicate and passesMixedCopy
-}
-
-func speaksV8(a, b *simNode) bool { return min(a.protocol, b.protocol) < taggedProtocol }
-
-// onReplicate models an heir of protocol 8 whose holder resumes at a later term, after rejected
-// handoffs or a fence. It counts its replica as partial until a full one arrives, whatever the holder sends.
-func (c *simCopy) onReplicate(from, to *simNode, term Term) {
-	if term > c.term {
-		c.isSetBack = c.replicatedBy == from && term <= c.term+failoverStride && speaksV8(from, to)
-		c.replicatedBy, c.term = from, term
-	}
-}
-
-// passesMixedCopy reports whether pl has from's frozen buckets and its replica of their next holder.
-// Protocol 8 has no field for their version, so nobody can tell that they are as new as the announced replica.
-func passesMixedCopy(from, to *simNode, kind Kind, pl *Parcel) bool {
-	c := &from.copies[pl.Partition]
-	return kind == Handoff && pl.Stale && speaksV8(from, to) && c.term == pl.Term && from.core.parts[pl.Partition].state == sending
 }
 
 // hasDroppedReplica reports whether pl made to, the next heir, drop a replica that may have missed changes.
@@ -70,7 +48,7 @@ func hasDroppedReplica(from, to *simNode, pl *Parcel) bool {
 func (c *simCopy) add(r receipt) {
 	c.receipts, c.newest = append(c.receipts, r), max(c.newest, r.upTo)
 	if r.key == "" {
-		c.newestFull, c.isSetBack = max(c.newestFull, r.upTo), false
+		c.newestFull = max(c.newestFull, r.upTo)
 	}
 }
 
@@ -208,11 +186,8 @@ func (s *sim) tell(from, to *simNode, msg *Message, contents [][]receipt) *Reply
 			c.receipts = nil
 		}
 		isTaken := slices.Contains(r.Taken, p) || msg.Kind == Replicate && r.Confirms(p)
-		if isTaken && msg.Kind == Replicate {
-			c.onReplicate(from, to, pl.Term)
-			if wasFull[p] && c.newestFull > 0 && hasDroppedReplica(from, to, pl) {
-				c.receipts, c.newestFull = nil, 0
-			}
+		if isTaken && msg.Kind == Replicate && wasFull[p] && c.newestFull > 0 && hasDroppedReplica(from, to, pl) {
+			c.receipts, c.newestFull = nil, 0
 		}
 		isRefused := !isTaken && !slices.Contains(r.Partly, p) && !(msg.isEvacuation && r.Known)
 		if isRefused || pl.Chunks > 0 && !to.addChunk(transfer{from, msg.Kind, p, pl.Round}, pl) || !isTaken {
@@ -224,9 +199,6 @@ func (s *sim) tell(from, to *simNode, msg *Message, contents [][]receipt) *Reply
 		for _, got := range contents[i] {
 			got.at = s.nextStamp()
 			c.add(got)
-		}
-		if passesMixedCopy(from, to, msg.Kind, pl) {
-			c.isSetBack, from.copies[p].isSetBack = true, true
 		}
 	}
 	return r
@@ -381,8 +353,6 @@ func (s *sim) missingCopies(n *simNode, p ring.Partition) (missing []*simNode) {
 func (s *sim) isMissing(o, n *simNode, p ring.Partition) bool {
 	next, isKept := s.nodes[o.id], slices.ContainsFunc(s.alive, func(k *simNode) bool { return k.hasCopy(p) && !s.isAvailable(k, n) })
 	switch {
-	case o.copies[p].isSetBack:
-		return true
 	case s.isAvailable(o, n), o.disk != nil && next.disk == o.disk && o.disk.isIntact && s.isAvailable(next, n):
 		return false
 	case !o.hasLeft, o.missedDeadline && (s.parts[p].isDiscarded || isKept), o != s.parts[p].holder && o.dropsReplicas:

@@ -60,10 +60,7 @@ func (s *sim) mountDisk(n *simNode, c *Config) {
 	c.Saved = simStore()
 	c.Voters, c.SaveVoters = d.voters, func(record []byte, seq uint64) { s.saveVoters(n, record, seq) }
 	c.Journal = func(msg *Message) {
-		if msg.isTagged {
-			s.fail("%s journals a record that earlier releases cannot read", n.id)
-		}
-		wire := msg.Append(nil)
+		wire := msg.AppendRecord(nil)
 		s.hashIn(xxhash.Sum64(wire))
 		d.buffered = append(d.buffered, simRecord{s.now, wire})
 		if len(d.buffered) == 1 {
@@ -93,7 +90,7 @@ func (s *sim) writeSnapshot(n *simNode) {
 	d.written, d.buffered = nil, nil
 	for p := range ring.Partition(simPartitions) {
 		for _, msg := range n.core.SaveMessages(s.clock(n), p) {
-			d.written = append(d.written, simRecord{s.now, msg.Append(nil)})
+			d.written = append(d.written, simRecord{s.now, msg.AppendRecord(nil)})
 		}
 	}
 	n.core.RecordFleet()

@@ -34,9 +34,7 @@ func (s *sim) sendOutbox(n *simNode) {
 	for _, o := range n.core.Outbox() {
 		s.deliver(n, o)
 	}
-	if fences := n.core.roster.Fences(); n.protocol < taggedProtocol {
-		*fences = n.noFences
-	} else if !n.hasExtended && fences.Own() > timing.Fence {
+	if fences := n.core.roster.Fences(); !n.hasExtended && fences.Own() > timing.Fence {
 		s.trace("%s extends its fence to %v", n.id, fences.Own())
 		n.hasExtended = true
 		s.slowness.extended++
@@ -92,12 +90,6 @@ func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
 	arrive := func() {
 		s.runAt(to, func() {
 			msg := s.decode(wire)
-			if msg.isTagged && to.protocol < taggedProtocol { // it rejects the message
-				if to.boot == o.Boot {
-					s.fail("%s sends version 9 to %s, which speaks version %d", n.id, to.id, to.protocol)
-				}
-				return
-			}
 			s.recordTransit(n, to, msg, s.now-sent)
 			s.recordMerge(to, msg, s.now-sent)
 			r := s.tell(n, to, msg, contents)

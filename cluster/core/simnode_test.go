@@ -15,7 +15,6 @@ import (
 type simNode struct {
 	id            ring.Member
 	boot          uint64
-	protocol      uint32 // its newest
 	core          *Core
 	store         *bucket.Store
 	replicas      *bucket.Store
@@ -51,7 +50,6 @@ type simNode struct {
 	slowUntil, maxLag time.Duration
 	suspectsNobody    bool // its gossip is too slow
 	hasExtended       bool
-	noFences          quorum.Fences // restored after every step on protocol 8, which knows no extensions
 
 	unheard       []*simNode // voters that have not responded since a stall
 	votersAtStall int
@@ -82,7 +80,6 @@ func (s *sim) startAs(id ring.Member, gateway bool) *simNode {
 		drift: (2*s.rng.Float64() - 1) * maxDrift, view: map[ring.Member]Member{},
 		leases: map[*simKey]*simLease{}, chunks: map[transfer]map[int]bool{}, partedUntil: map[*simNode]time.Duration{},
 	}
-	n.protocol = s.pickProtocol()
 	if was := s.nodes[id]; was != nil {
 		n.boot, n.seat = was.boot+1, was.seat
 		if d := s.disks[id]; d != nil && d.last != nil {
@@ -106,7 +103,7 @@ func (s *sim) startAs(id ring.Member, gateway bool) *simNode {
 		panic(err)
 	}
 	plantIn(c, s.bug)
-	n.core, n.noFences, c.sizes = c, *c.roster.Fences(), s.sizes
+	n.core, c.sizes = c, s.sizes
 	s.loadSaved(n)
 	s.loadDisk(n)
 	s.nodes[id] = n
@@ -154,7 +151,7 @@ func (s *sim) tickWithin(n *simNode, wait time.Duration) {
 }
 
 func (n *simNode) member() Member {
-	return Member{ID: n.id, Boot: n.boot, Draining: n.draining, Gateway: n.gateway, Protocol: n.protocol}
+	return Member{ID: n.id, Boot: n.boot, Draining: n.draining, Gateway: n.gateway}
 }
 
 func (s *sim) stopNode(n *simNode, refuses bool) {
@@ -262,7 +259,6 @@ func (s *sim) updateView(n *simNode) {
 	var names []ring.Member
 	for _, id := range sortedKeys(n.view) {
 		m := n.view[id]
-		m.Protocol = min(m.Protocol, n.protocol)
 		v.Members = append(v.Members, m)
 		n.met[id] = m.Boot
 		if m.Draining || m.Gateway || s.isReplaced(n, m) {

@@ -57,7 +57,6 @@ func newSim(seed uint64, bug string, tables *simTables) *sim {
 	}
 	s.pace = []int{0, 32 << 10, 128 << 10}[seed/uint64(scenarios)%3] // a partition has about 100 bytes, and more in longer tests
 	s.pace *= max(int(*faultsFor/(11*time.Second)), 1)
-	s.pickProtocol = randomProtocols(rand.New(rand.NewPCG(seed, 12)))
 	s.hasGateways = seed/uint64(scenarios)%6 == 1
 	s.net.delay = time.Duration(100+s.rng.IntN(2000)) * time.Microsecond
 	if s.kind != moves && s.rng.IntN(2) == 0 {
@@ -74,18 +73,6 @@ func newSim(seed uint64, bug string, tables *simTables) *sim {
 		s.addKey()
 	}
 	return s
-}
-
-// randomProtocols mixes versions 8 and 9 in half of the clusters, where a restart may be an upgrade
-// or a rollback.
-func randomProtocols(rng *rand.Rand) func() uint32 {
-	isMixed := rng.IntN(2) == 0
-	return func() uint32 {
-		if isMixed && rng.IntN(2) == 0 {
-			return 8
-		}
-		return taggedProtocol
-	}
 }
 
 // randomSizes splits the transfers of two clusters in three. A transfer is repeated as a whole if
@@ -200,8 +187,6 @@ func TestSimRareSeeds(t *testing.T) {
 		"a second split brain interrupts a merge":         newSim(1830001427, noBug, tables),
 		"a full replica overtakes the journal":            newSim(1830010025, noBug, tables),
 		"a partition has no holder for two cuts":          newJoinSim(1830002008, noBug, tables),
-		"protocol 8 passes on a mixed copy":               newJoinSim(1830002231, noBug, tables),
-		"protocol 8 has a holder that resumes twice":      newPairSim(1799055699, noBug, tables),
 		"a next heir drops its first replica":             newPairSim(1830002208, noBug, tables),
 		"a restarted heir has only later changes":         newPromotionSim(1830004831, noBug, tables),
 		"a fenced holder resumes, and is cut off again":   newLeaveSim(1830004202, noBug, tables),

@@ -39,7 +39,7 @@ func (s *sim) loadSaved(n *simNode) {
 		rec := s.saves.disks[n.id][p]
 		n.copies[p].add(receipt{at: s.nextStamp(), upTo: rec.upTo})
 		for _, b := range rec.msgs {
-			msg, err := ReadMessage(b)
+			msg, err := readRecord(b)
 			if err == nil {
 				err = n.core.Load(s.clock(n), s.clock(n)-bucket.Instant(s.now-rec.at), msg)
 			}
@@ -80,7 +80,7 @@ func (s *sim) saveState(n *simNode, ends bool) {
 		case len(parcels) > 0:
 			rec := simSaved{at: s.now, upTo: n.copies[p].heldUntil}
 			for _, msg := range Messages(parcels) {
-				rec.msgs = append(rec.msgs, msg.Append(nil))
+				rec.msgs = append(rec.msgs, msg.AppendRecord(nil))
 			}
 			disk[p] = rec
 		case ok && !has && (ends || s.now-n.hadAt[p] <= 3*saveEvery):

@@ -28,7 +28,6 @@ func newSlowSim(seed uint64, bug string, tables *simTables) *sim {
 	s.kind, s.hasGateways, s.pace, s.net = slowNodes, false, 0, network{delay: s.net.delay}
 	s.sizes.messageParcels = max(s.sizes.messageParcels, 64/s.sizes.parcelEntries) // round trips take seconds
 	s.overlap.size = pick(s, []int{3, 4, 5, 5, 5, 6})
-	s.pickProtocol = func() uint32 { return taggedProtocol }
 	s.slowness = simSlowness{hasCrashes: seed%5 == 0, arrivals: map[[2]ring.Member]time.Duration{}}
 	s.after(0, s.probeLoop)
 	return s
@@ -128,9 +127,8 @@ func (s *sim) pausePair() {
 	}
 }
 
-// isolateExtended isolates a holder once its fence is extended, and then restarts other voters,
-// possibly on protocol 8. One of them must still know of the extension: from its disk, or because
-// it keeps running.
+// isolateExtended isolates a holder once its fence is extended, and then restarts other voters.
+// One of them must still know of the extension: from its disk, or because it keeps running.
 func (s *sim) isolateExtended() {
 	holders := s.shuffledHolders()
 	n, others, until := holders[0], holders[1:], s.now+20*time.Second
@@ -140,23 +138,22 @@ func (s *sim) isolateExtended() {
 			n.slowUntil, n.suspectsNobody = s.now, true // or it would stop as soon as its view lacks a quorum
 			s.blockLinksFor(timing.MaxFence+s.randomTime(4*time.Second), func(a, b ring.Member) bool { return (a == n.id) != (b == n.id) })
 			if s.hasJournals && s.rng.IntN(2) == 0 {
-				s.restartSoon(others[0], taggedProtocol)
+				s.restartSoon(others[0])
 			}
 			for _, o := range others[1:] {
 				if s.hasJournals || o == others[1] {
-					s.restartSoon(o, pick(s, []uint32{8, taggedProtocol}))
+					s.restartSoon(o)
 				}
 			}
 		})
 	})
 }
 
-func (s *sim) restartSoon(n *simNode, protocol uint32) {
+func (s *sim) restartSoon(n *simNode) {
 	s.faultAfter(s.randomTime(2*time.Second), func() {
 		s.killNode(n)
 		s.faultAfter(s.randomTime(time.Second), func() {
-			s.trace("%s comes back on protocol %d", n.id, protocol)
-			s.pickProtocol = func() uint32 { return protocol }
+			s.trace("%s comes back", n.id)
 			s.start(n.id)
 		})
 	})

@@ -385,28 +385,25 @@ func TestMinorityKeepsServing(t *testing.T) {
 
 // The sender of a handoff misses its reply, and returns after the receiver has refunded tokens.
 func TestUnacknowledgedHandoffUndoesNoRefund(t *testing.T) {
-	for _, speaksV8 := range []bool{false, true} {
-		s := startFive(t, false)
-		s.speaksV8 = speaksV8
-		s.spendEverywhere(6)
-		s.dropReply = func(_, _ ring.Member, m *Message) bool { return m.Kind == Handoff }
-		const p = 0
-		sender := s.holderOf(p)
-		s.do("start", []string{"f", "g", "h"})
-		s.wait("2s")
-		s.dropReply = nil
-		s.do("isolate", []string{string(sender.Self)})
-		s.wait("3s")
-		r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 4}
-		if _, _, err := s.holderOf(p).Store.Give(s.now, p, &r); err != nil || sender.parts[p].state != stale {
-			t.Fatalf("the sender's state is %d; error: %v", sender.parts[p].state, err)
-		}
-		s.do("repair", []string{string(sender.Self)})
-		s.wait("6s")
-		r.Cost = 0
-		if left := s.takeAt(s.holderOf(p), p, r).Remaining; left != 8 || sender.parts[p].state != absent {
-			t.Errorf("version 8 %t: %d tokens are left, want 8; the sender's state is %d", speaksV8, left, sender.parts[p].state)
-		}
+	s := startFive(t, false)
+	s.spendEverywhere(6)
+	s.dropReply = func(_, _ ring.Member, m *Message) bool { return m.Kind == Handoff }
+	const p = 0
+	sender := s.holderOf(p)
+	s.do("start", []string{"f", "g", "h"})
+	s.wait("2s")
+	s.dropReply = nil
+	s.do("isolate", []string{string(sender.Self)})
+	s.wait("3s")
+	r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 4}
+	if _, _, err := s.holderOf(p).Store.Give(s.now, p, &r); err != nil || sender.parts[p].state != stale {
+		t.Fatalf("the sender's state is %d; error: %v", sender.parts[p].state, err)
+	}
+	s.do("repair", []string{string(sender.Self)})
+	s.wait("6s")
+	r.Cost = 0
+	if left := s.takeAt(s.holderOf(p), p, r).Remaining; left != 8 || sender.parts[p].state != absent {
+		t.Errorf("%d tokens are left, want 8; the sender's state is %d", left, sender.parts[p].state)
 	}
 }
 

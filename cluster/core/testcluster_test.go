@@ -26,7 +26,6 @@ type testCluster struct {
 	shuffle     *rand.Rand                                  // optional; reorders each outbox
 	delay       time.Duration                               // until a message is delivered
 	inTransit   []delayed
-	speaksV8    bool
 	expectsLoad bool     // as in View
 	sent        []string // all messages but heartbeats
 	maxBytes    int      // largest message or reply
@@ -39,14 +38,8 @@ type delayed struct {
 
 func newTestCluster(t *testing.T, ids ...ring.Member) *testCluster {
 	t.Helper()
-	return newTestClusterOf(t, taggedProtocol, ids...)
-}
-
-func newTestClusterOf(t *testing.T, protocol uint32, ids ...ring.Member) *testCluster {
-	t.Helper()
 	tc := &testCluster{
-		speaksV8: protocol == 8,
-		t:        t, now: bucket.Instant(time.Second), tables: newTables(),
+		t: t, now: bucket.Instant(time.Second), tables: newTables(),
 		cores: map[ring.Member]*Core{}, views: map[ring.Member][]Member{},
 	}
 	for i, id := range ids {
@@ -91,10 +84,7 @@ func (tc *testCluster) updateView(self ring.Member) {
 	tc.t.Helper()
 	v := View{Members: tc.views[self], ExpectsLoad: tc.expectsLoad}
 	var names, others []ring.Member
-	for i, m := range v.Members {
-		if !tc.speaksV8 {
-			v.Members[i].Protocol = taggedProtocol
-		}
+	for _, m := range v.Members {
 		if m.Draining || m.Gateway || m.ID == tc.cores[self].SteppedDown() {
 			continue
 		}
@@ -163,7 +153,7 @@ func (tc *testCluster) deliver(from ring.Member, o Out) *Reply {
 		return nil
 	}
 	b := o.Msg.Append(nil)
-	msg, err := ReadMessage(b)
+	msg, err := readMessage(b)
 	if err != nil {
 		tc.t.Fatal(err)
 	}
@@ -245,3 +235,7 @@ func (tc *testCluster) takeTokens(part int, key string, cost int64) bool {
 	tc.t.Fatalf("nobody decides on partition %d", part)
 	return false
 }
+
+func readMessage(b []byte) (*Message, error) { return new(Decoder).ReadMessage(b) }
+
+func readRecord(b []byte) (*Message, error) { return new(Decoder).ReadRecord(b) }

@@ -75,7 +75,7 @@ func TestChangesKeepTheirLineage(t *testing.T) {
 	_ = store.Branch(0, 0, 77)
 	n.parts[0].state = absent
 	pl := Parcel{Term: n.parts[0].term, States: []bucket.State{store.Lineage(0).Branch()}}
-	msg, err := ReadMessage((&Message{Kind: Replicate, Parts: []Parcel{pl}}).Append(nil))
+	msg, err := readMessage((&Message{Kind: Replicate, Parts: []Parcel{pl}}).Append(nil))
 	if err != nil || !slices.Equal(msg.Parts[0].States, pl.States) || n.replicas.lacksLineage(msg) {
 		t.Errorf("got %+v, %v", msg, err)
 	}

@@ -1,123 +1,119 @@
 package core
 
 import (
-	"fmt"
+	"encoding/hex"
+	"errors"
 	"reflect"
 	"slices"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/core/internal/copies"
+	"github.com/noriahq/noria/ring"
 )
 
-// Version 8 and state files carry each field too, in the kinds of message that use it.
-func TestEveryFieldSurvivesVersion8(t *testing.T) {
-	survives := map[string]bool{ // the fields that version 9 added
-		"Message.isTagged": true, "Message.Parts.attempt": true, "Message.Parts.isAsHandedOff": true,
-		"Message.isEvacuation": true, "Message.resigns": true, "Message.Parts.isMixed": true, "Message.Parts.lastSeq": true,
-		"Message.Parts.fillSeq": true, "Message.Parts.baseSeq": true,
+// State files carry each field that is not only for peers, in the kinds of record that use it.
+func TestEveryFieldSurvivesInStateFiles(t *testing.T) {
+	survives := map[string]bool{ // only for peers
+		"Message.Awaited": true, "Message.Stage": true, "Message.Inherits": true, "Message.Quorum": true,
+		"Message.isEvacuation": true, "Message.resigns": true, "Message.Parts.attempt": true,
+		"Message.Parts.LostTerm": true, "Message.Parts.fillSeq": true, "Message.Parts.baseSeq": true,
 		"Message.Parts.ancestors": true, "Message.Parts.description": true, // the latter survives only without buckets
 	}
-	for kind := range kinds {
-		for variant := range 4 { // four fields share ColdFor
-			m := fullMessage(t)
-			pl := &m.Parts[0]
-			m.isTagged, m.Kind, m.Awaited = false, kind, variant == 0
-			pl.Incomplete, pl.LastOfHolder, pl.Cold = variant == 0, variant == 1, variant == 3
-			if variant == 0 {
-				m.Fleet, pl.Chunks = 0, 0
+	for _, kind := range []Kind{Beat, Merge, Release} {
+		m := fullMessage(t)
+		pl := &m.Parts[0]
+		m.Kind = kind
+		if kind == Merge { // some fields share their bytes
+			m.Fleet, pl.IDs[0].Gone = 0, false
+			for _, s := range []*bucket.State{&pl.States[0], &pl.Changes[0].State} {
+				s.Lent, s.Limit.Window = 0, bucket.None
 			}
-			if variant == 3 {
-				pl.Whole = 0
-				for _, s := range []*bucket.State{&pl.States[0], &pl.Changes[0].State} {
-					s.Lent, s.Limit.Window = 0, bucket.None
-				}
-				pl.IDs[0].Gone = false
-			}
-			got, err := ReadMessage(m.Append(nil))
-			if err != nil {
-				t.Fatal(err)
-			}
-			sent := map[string]reflect.Value{}
-			eachField(reflect.ValueOf(*m), "Message", func(path string, v reflect.Value) { sent[path] = v })
-			eachField(reflect.ValueOf(*got), "Message", func(path string, v reflect.Value) {
-				survives[path] = survives[path] || !v.IsZero() && v.Equal(sent[path])
-			})
 		}
+		got, err := readRecord(m.AppendRecord(nil))
+		if err != nil {
+			t.Fatal(err)
+		}
+		sent := map[string]reflect.Value{}
+		eachField(reflect.ValueOf(*m), "Message", func(path string, v reflect.Value) { sent[path] = v })
+		eachField(reflect.ValueOf(*got), "Message", func(path string, v reflect.Value) {
+			survives[path] = survives[path] || !v.IsZero() && v.Equal(sent[path])
+		})
 	}
 	for path, ok := range survives {
 		if !ok {
-			t.Errorf("%s is lost in version 8 and in state files", path)
+			t.Errorf("%s is lost in state files", path)
 		}
 	}
 }
 
-func TestVersion8RejectsTaggedMessage(t *testing.T) {
-	for _, m := range []*Message{{isTagged: true}, fullMessage(t)} {
-		r := reader{all: string(m.Append(nil)), parcels: new(arena[Parcel]), changes: new(arena[bucket.Change])}
-		r.messageV8(new(Message))
-		if r.finish() == nil {
-			t.Errorf("version 8 reads %+v", m)
+func TestRecordRoundTrip(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		pl := drawParcel(t)
+		pl.LostTerm, pl.ColdFor = 0, max(pl.ColdFor, 0)
+		pl.Cold = pl.Cold || pl.ColdFor > 0
+		want := &Message{Kind: Merge, Boot: rapid.Uint64().Draw(t, "boot"), Round: rapid.Uint64().Draw(t, "round"), Parts: []Parcel{pl}}
+		got, err := readRecord(want.AppendRecord(nil))
+		if diff := cmp.Diff(want, got, sameMessage); err != nil || diff != "" {
+			t.Fatalf("decoded with error %v:\n%s", err, diff)
 		}
-	}
+	})
 }
 
-// A reply's named fields travel where earlier releases expect them.
-func TestPackReply(t *testing.T) {
-	full := fullReply(t)
-	for kind, c := range map[Kind]struct{ named, packed Reply }{
-		Claim: {
-			Reply{Epoch: 5, defersFailover: true, reports: full.reports},
-			Reply{Over: []Place{{1, Sends, 4, 5, ""}, {1, Nothing, 2, 3, ""}, {1, Keeps, 8, copies.Final, ""}, {1, Keeps, 6, 7, ""}}},
-		},
-		Handoff: {
-			Reply{awaited: full.awaited, raisedTerms: full.raisedTerms},
-			Reply{Places: []Place{{Partition: full.awaited[0]}}, Over: full.raisedTerms},
-		},
-		Replicate: {
-			Reply{unconfirmed: full.unconfirmed, deposedBy: full.deposedBy},
-			Reply{Over: []Place{{Partition: full.unconfirmed[0]}, full.deposedBy[0]}},
-		},
-		Merge: {
-			Reply{wantedOffers: full.wantedOffers, redirects: full.redirects},
-			Reply{Partly: full.wantedOffers, Over: full.redirects},
-		},
-	} {
-		c.named.pack(kind)
-		expectDecoded(t, ReadReply, c.named.Append(nil), &c.packed)
-		c.packed.unpack(kind)
-		if diff := cmp.Diff(c.named, c.packed, sameMessage); diff != "" {
-			t.Errorf("%s (-sent +received):\n%s", kind.name(), diff)
-		}
-	}
-}
-
-// Only a member that speaks version 8 gets extra parcels.
-func TestPackTransfer(t *testing.T) {
-	for i, c := range []struct {
-		kind         Kind
-		last         int
-		sent, packed []Parcel
+// Packed fields have the bytes that every release's state files have.
+func TestPackedFields(t *testing.T) {
+	for _, c := range []struct {
+		stored     string
+		want       Message
+		isOnlyRead bool
 	}{
-		{Handoff, 1, []Parcel{{attempt: 2}}, []Parcel{{}}},
-		{Handoff, 3, []Parcel{{attempt: 2}, {attempt: 2}}, make([]Parcel, 4)},
-		{Handoff, 2 + maxPadding, make([]Parcel, 2), make([]Parcel, 2)},
-		{Handoff, 0, []Parcel{{Incomplete: true}}, []Parcel{{Incomplete: true, Cold: true}}},
-		{Handoff, 0, []Parcel{{Cold: true, ColdFor: 5, LastOfHolder: true}}, []Parcel{{Cold: true, ColdFor: 5}, {LastOfHolder: true}}},
-		{Merge, 0, []Parcel{{Incomplete: true}}, []Parcel{{Incomplete: true}}},
-		{Merge, 0, []Parcel{{Whole: 4}}, []Parcel{{Whole: 4}}},
-		{Merge, 0, []Parcel{{Cold: true, ColdFor: 5, Whole: 4}}, []Parcel{{Cold: true, ColdFor: 5}, {Whole: 4}}},
+		{"000001090000000000", Message{Kind: Beat, Fleet: 9, SavesVoters: true}, false},
+		{"000701090000000000", Message{Kind: Beat, Fleet: 9, Boot: 7, Epoch: 1}, false},
+		{"050000000000000001000000000000000100000000", Message{Kind: Release, Parts: []Parcel{{Watermark: true}}}, false},
+		{"060000000000000001000000000000000100000000", Message{Kind: Merge, Parts: []Parcel{{Stale: true}}}, false},
+		{"060000000000000001000000000001080000000000", Message{Kind: Merge, Parts: []Parcel{{Cold: true, ColdFor: 4}}}, false},
+		{"060000000000000001000000000001010000000000", Message{Kind: Merge, Parts: []Parcel{{}}}, true},
+		{"060000000000000001000000000000030000000000", Message{Kind: Merge, Parts: []Parcel{{}}}, true},
+		{"060000000000000001000000000000080000000000", Message{Kind: Merge, Parts: []Parcel{{}}}, true},
+		{"060000000000000001000000000000000f030a00000000", Message{Kind: Merge, Parts: []Parcel{{Stale: true}}}, true},
 	} {
-		t.Run(fmt.Sprint(i), func(t *testing.T) {
-			for k := range c.packed {
-				c.packed[k].Chunk, c.packed[k].Chunks = k, len(c.packed)
-			}
-			for m, want := range map[*member][]Parcel{{protocol: 8}: c.packed, {protocol: 9}: c.sent} {
-				msg := Message{Kind: c.kind, isTagged: m.isTagged(), Parts: packTransfer(m, c.kind, slices.Clone(c.sent), c.last)}
-				expectDecoded(t, ReadMessage, msg.Append(nil), &Message{Kind: c.kind, isTagged: m.isTagged(), Parts: want})
-			}
-		})
+		b, _ := hex.DecodeString(c.stored)
+		got, err := readRecord(b)
+		if diff := cmp.Diff(&c.want, got, sameMessage); err != nil || diff != "" {
+			t.Errorf("%s is decoded with error %v:\n%s", c.stored, err, diff)
+		}
+		if written := c.want.AppendRecord(nil); !c.isOnlyRead && !slices.Equal(written, b) {
+			t.Errorf("encoded as %x, expected %s", written, c.stored)
+		}
 	}
+}
+
+func TestInvalidRecordIsRejected(t *testing.T) {
+	whole := (&Message{Kind: Beat, Wanted: []ring.Partition{1, 2}}).AppendRecord(nil)
+	for name, b := range map[string][]byte{
+		"nothing": {}, "an unknown kind": {byte(kinds), 0, 0, 0, 0, 0, 0, 0, 0}, "less": whole[:len(whole)-1], "more": append(whole, 0),
+		"a long list":    {byte(Merge), 0, 0, 0, 0xff, 0xff, 0xff, 0x7f},
+		"a peer message": fullMessage(t).Append(nil),
+	} {
+		if m, err := readRecord(b); !errors.Is(err, ErrMessage) {
+			t.Errorf("ReadRecord of %s = %+v, %v; want ErrMessage", name, m, err)
+		}
+	}
+}
+
+func FuzzReadRecord(f *testing.F) {
+	f.Add(fullMessage(f).AppendRecord(nil))
+	f.Add(historyMessage().AppendRecord(nil))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		m, err := readRecord(b)
+		if err != nil {
+			return
+		}
+		again, err := readRecord(m.AppendRecord(nil))
+		if diff := cmp.Diff(m, again, sameMessage); err != nil || diff != "" {
+			t.Errorf("decoded with error %v:\n%s", err, diff)
+		}
+	})
 }

@@ -1,7 +1,6 @@
 package core
 
 import (
-	"bytes"
 	"math"
 	"strings"
 	"testing"
@@ -15,7 +14,7 @@ func historyMessage() *Message {
 	l := bucket.Limit{Window: bucket.Sliding, Burst: 1 << 53, Per: bucket.MaxBan, Ban: bucket.Ban{First: bucket.MaxBan, Max: bucket.MaxBan}}
 	key := strings.Repeat("k", bucket.MaxKey)
 	return &Message{Kind: Handoff, Parts: []Parcel{{
-		LostTerm: maxTerm, StoppedFor: math.MaxInt64,
+		LostTerm: maxTerm,
 		States: []bucket.State{{
 			Key: key, Limit: l, Debt: l.Burst, Left: l.Per, Steps: strings.Repeat("s", bucket.MaxStepBytes),
 			Penalty: bucket.Penalty{
@@ -43,15 +42,5 @@ func TestSizeEstimatesCoverOptionalFields(t *testing.T) {
 	reservation.reservation(&pl.Reserved[0])
 	if len(state.b) > stateSize(&pl.States[0]) || len(reservation.b) > reservedSize(&pl.Reserved[0]) {
 		t.Errorf("with tags, a state has %d bytes and a reservation %d, which is more than estimated", len(state.b), len(reservation.b))
-	}
-}
-
-func TestAppendWithoutHistory(t *testing.T) {
-	plain := historyMessage()
-	s, r := &plain.Parts[0].States[0], &plain.Parts[0].Reserved[0]
-	s.Steps, s.Penalty, s.Limit.Ban, r.Limit.Ban, r.Step = "", bucket.Penalty{}, bucket.Ban{}, bucket.Ban{}, 0
-	plain.Parts[0].LostTerm, plain.Parts[0].StoppedFor = 0, 0
-	if got, want := historyMessage().AppendWithoutHistory(nil), plain.Append(nil); !bytes.Equal(got, want) {
-		t.Errorf("encoded as %x, expected %x", got, want)
 	}
 }

@@ -66,7 +66,7 @@ func (wc *wideCluster) views() []View {
 	}
 	v := View{Table: tableWithout(nil)}
 	for _, c := range wc.cores {
-		v.Members = append(v.Members, Member{ID: c.Self, Boot: 1, Protocol: taggedProtocol})
+		v.Members = append(v.Members, Member{ID: c.Self, Boot: 1})
 	}
 	var all []View
 	for _, c := range wc.cores {

@@ -16,13 +16,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// localFields are the fields that version 9 does not encode, with the reasons.
+// localFields are the fields that peers do not get, with the reasons.
 var localFields = map[string]string{
 	"Message.SavesVoters": "only in state files",
-	"Message.SeesJoining": "deprecated",
-	"Reply.Seated":        "deprecated",
-	"Reply.Leaving":       "deprecated",
-	"Reply.Over":          "only in version 8",
 	"Parcel.captured":     "arrives in Parcel.Reserved",
 	"Change.IDs":          "arrive in Parcel.IDs",
 	"Change.Reserved":     "arrive in Parcel.Reserved",
@@ -91,17 +87,17 @@ func fill[T any](t testing.TB, of *T) *T {
 }
 
 func fullMessage(t testing.TB) *Message {
-	pl := Parcel{Partition: 7, Changes: []bucket.Change{{Partition: 7}}, attempt: 3, fillSeq: 4, baseSeq: 6, isAsHandedOff: true, isMixed: true, lastSeq: 5}
+	pl := Parcel{Partition: 7, Changes: []bucket.Change{{Partition: 7}}, attempt: 3, fillSeq: 4, baseSeq: 6}
 	pl.description, pl.ancestors = fill(t, new(description)), []version{versionAt(8, 9)}
-	return fill(t, &Message{isTagged: true, isEvacuation: true, resigns: true, Parts: []Parcel{pl}})
+	return fill(t, &Message{isEvacuation: true, resigns: true, Parts: []Parcel{pl}})
 }
 
 func fullReply(t testing.TB) *Reply {
 	places := func(p ring.Partition) []Place { return []Place{*fill(t, &Place{Partition: p})} }
 	return fill(t, &Reply{
-		isTagged: true, defersFailover: true, reports: []replicaReport{{1, versionAt(2, 3), versionAt(4, 5), true, 6, 7, 8}},
+		defersFailover: true, reports: []replicaReport{{1, versionAt(2, 3), versionAt(4, 5), true, 6, 7, 8}},
 		awaited: []ring.Partition{9}, unconfirmed: []ring.Partition{10}, wantedOffers: []ring.Partition{11},
-		raisedTerms: places(12), deposedBy: places(13), redirects: places(14),
+		raisedTerms: places(12), DeposedBy: places(13), redirects: places(14),
 	})
 }
 
@@ -118,15 +114,15 @@ func expectDecoded[T any](t *testing.T, read func([]byte) (*T, error), wire []by
 
 func TestEveryCoreFieldIsEncoded(t *testing.T) {
 	m, r := fullMessage(t), fullReply(t)
-	expectDecoded(t, ReadMessage, m.Append(nil), m)
+	expectDecoded(t, readMessage, m.Append(nil), m)
 	expectDecoded(t, ReadReply, r.Append(nil), r)
 
 	want, pl := fullMessage(t), &m.Parts[0]
 	pl.Changes[0].IDs, pl.Changes[0].Reserved, pl.IDs, pl.Reserved = pl.IDs, pl.Reserved, nil, nil
-	expectDecoded(t, ReadMessage, m.Append(nil), want)
+	expectDecoded(t, readMessage, m.Append(nil), want)
 }
 
-// A field keeps its number. The file may only gain lines, one for each new field.
+// A field keeps its number. The number of a removed field goes into TestRetiredFieldsAreSkipped.
 func TestFieldNumbersStay(t *testing.T) {
 	const golden = "testdata/field-numbers.txt"
 	var got strings.Builder
@@ -165,6 +161,16 @@ func TestFieldNumbersStay(t *testing.T) {
 	}
 }
 
+// d8c31b6a sends the parcel fields that this release has retired, so their numbers must stay unknown.
+func TestRetiredFieldsAreSkipped(t *testing.T) {
+	for _, f := range []field{11, 15, 17, 18, 19, 20, 22, 23, 24, 25} {
+		for _, value := range [][]byte{tagged(f, wireFlag), tagged(f, wireVarint, 1)} {
+			wire := slices.Concat([]byte{taggedMarker}, tagged(10, wireRecords, 1), value, tagged(28, wireVarint, 4), []byte{0, 0})
+			expectDecoded(t, readMessage, wire, &Message{Parts: []Parcel{{fillSeq: 4}}})
+		}
+	}
+}
+
 // A parsedField is a value, or the end of a record.
 type parsedField struct {
 	text  string // the numbers that lead to it, and its bytes
@@ -195,7 +201,7 @@ func parseFields(wire []byte) (all []parsedField) {
 
 // In every record, a field of a later release is skipped if it is ignorable, and an error if it is required.
 func TestUnknownFields(t *testing.T) {
-	testUnknownFields(t, ReadMessage, fullMessage(t).Append(nil), fullMessage(t))
+	testUnknownFields(t, readMessage, fullMessage(t).Append(nil), fullMessage(t))
 	testUnknownFields(t, ReadReply, fullReply(t).Append(nil), fullReply(t))
 }
 
@@ -245,7 +251,7 @@ func TestReadRejectsInvalidFields(t *testing.T) {
 		invalid[fmt.Sprint("only ", length, " bytes")] = whole[:length]
 	}
 	for name, b := range invalid {
-		if _, err := ReadMessage(append([]byte{taggedMarker}, b...)); !errors.Is(err, ErrMessage) {
+		if _, err := readMessage(append([]byte{taggedMarker}, b...)); !errors.Is(err, ErrMessage) {
 			t.Errorf("with %s, the error is %v, want ErrMessage", name, err)
 		}
 	}

@@ -1,8 +1,6 @@
 package core
 
 import (
-	"bytes"
-	"encoding/hex"
 	"errors"
 	"testing"
 	"time"
@@ -76,8 +74,7 @@ func drawParcel(t *rapid.T) Parcel {
 		Chunk: rapid.IntRange(0, maxChunks).Draw(t, "chunk"), Chunks: rapid.IntRange(0, maxChunks).Draw(t, "chunks"),
 		Cold: rapid.Bool().Draw(t, "cold"), ColdFor: time.Duration(rapid.Int64().Draw(t, "for")), Stale: rapid.Bool().Draw(t, "stale"),
 	}
-	p.Fenced = p.Stale && rapid.Bool().Draw(t, "fenced")
-	p.LostTerm, p.StoppedFor = Term(rapid.Uint64Range(0, maxTerm).Draw(t, "lost")), time.Duration(rapid.Int64().Draw(t, "stopped"))
+	p.LostTerm = drawTerm(t)
 	p.States = rapid.SliceOfN(rapid.Custom(drawState), 0, 4).Draw(t, "states")
 	p.Changes = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) bucket.Change {
 		return bucket.Change{Partition: int(p.Partition), State: drawState(t), Replaces: rapid.Bool().Draw(t, "replaces")}
@@ -112,20 +109,14 @@ func drawPlaces(t *rapid.T, name string) []Place {
 }
 
 func drawMessage(t *rapid.T) *Message {
-	m := &Message{
+	return &Message{
 		Kind: Kind(rapid.IntRange(0, int(kinds)-1).Draw(t, "kind")), Boot: rapid.Uint64().Draw(t, "boot"),
 		Epoch: rapid.Uint64().Draw(t, "epoch"), Round: rapid.Uint64().Draw(t, "round"), Wanted: drawPartitions(t, "wanted"),
 		Missed: drawRuns(t, "missed"), Gone: drawRuns(t, "gone"), Gates: drawRuns(t, "gates"),
 		Parts:  rapid.SliceOfN(rapid.Custom(drawParcel), 0, 4).Draw(t, "parts"),
 		Quorum: rapid.String().Draw(t, "quorum"), Stage: drawStage(t),
-		SeesJoining: rapid.Bool().Draw(t, "sees joining"), Inherits: rapid.Bool().Draw(t, "inherits"),
+		Inherits: rapid.Bool().Draw(t, "inherits"),
 	}
-	wire := m.Append(nil)
-	m.unpack()
-	if !bytes.Equal(m.Append(nil), wire) {
-		t.Fatalf("unpacking changes the encoding %x of %+v", wire, m)
-	}
-	return m
 }
 
 func drawStage(t *rapid.T) Stage { return Stage(rapid.IntRange(0, int(stages)-1).Draw(t, "stage")) }
@@ -134,13 +125,7 @@ func TestMessageRoundTrip(t *testing.T) {
 	testtier.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		want := drawMessage(t)
-		if !want.HasHistory() && !bytes.Equal(want.Append(nil), want.AppendWithoutHistory(nil)) {
-			t.Fatal("HasHistory misses a field that older releases cannot read")
-		}
-		if rapid.Bool().Draw(t, "tagged") {
-			want.isTagged, want.SeesJoining, want.SavesVoters = true, false, false
-		}
-		got, err := ReadMessage(want.Append(nil))
+		got, err := readMessage(want.Append(nil))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -150,41 +135,17 @@ func TestMessageRoundTrip(t *testing.T) {
 	})
 }
 
-// Packed fields have the bytes that older releases read and write.
-func TestPackedFields(t *testing.T) {
-	for wire, want := range map[string]*Message{
-		"000001090000000000": {Kind: Beat, Fleet: 9, SavesVoters: true},
-		"000701090000000000": {Kind: Beat, Fleet: 9, Boot: 7, Epoch: 1},
-		"020000090000000001000000000001010100000000": {
-			Kind: Handoff, Fleet: 9, Parts: []Parcel{{Stale: true, Cold: true, Incomplete: true}},
-		},
-		"020000000000000001000000000000030100000000": {Kind: Handoff, Parts: []Parcel{{Stale: true, LastOfHolder: true}}},
-		"040000090000000001000001000000000000000000": {Kind: Replicate, Round: 9, Awaited: true, Parts: []Parcel{{}}},
-		"040000000000000001000001000100000100000000": {Kind: Replicate, Parts: []Parcel{{Round: 1, Chunks: 1, Supersedes: true}}},
-		"050000000000000001000000000000000100000000": {Kind: Release, Parts: []Parcel{{Watermark: true}}},
-		"060000000000000001000000000000010000000000": {Kind: Merge, Parts: []Parcel{{Incomplete: true}}},
-		"060000000000000001000000000000080000000000": {Kind: Merge, Parts: []Parcel{{Whole: 4}}},
-		"060000000000000001000000000001080000000000": {Kind: Merge, Parts: []Parcel{{Cold: true, ColdFor: 4}}},
-	} {
-		b := want.Append(nil)
-		got, err := ReadMessage(b)
-		if diff := cmp.Diff(want, got, sameMessage); hex.EncodeToString(b) != wire || err != nil || diff != "" {
-			t.Errorf("encoded as %x, expected %s; decoded with error %v:\n%s", b, wire, err, diff)
-		}
-	}
-}
-
 func TestReplyRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		want := &Reply{
 			Known: rapid.Bool().Draw(t, "known"), Founded: rapid.Bool().Draw(t, "founded"), Boot: rapid.Uint64().Draw(t, "boot"),
 			Epoch: rapid.Uint64().Draw(t, "epoch"), Missed: drawRuns(t, "missed"), Gone: drawRuns(t, "gone"), Gates: drawRuns(t, "gates"),
-			Places: drawPlaces(t, "places"), Over: drawPlaces(t, "over"), Taken: drawPartitions(t, "taken"),
+			Places: drawPlaces(t, "places"), Taken: drawPartitions(t, "taken"),
 			Partly: drawPartitions(t, "partly"), Never: drawPartitions(t, "never"),
 			Quorum: rapid.String().Draw(t, "quorum"),
-			Stage:  drawStage(t), Inherits: rapid.Bool().Draw(t, "inherits"), Seated: drawRuns(t, "seated"),
+			Stage:  drawStage(t), Inherits: rapid.Bool().Draw(t, "inherits"),
 			Meeting: rapid.Uint64().Draw(t, "meeting"),
-			Leaving: drawRuns(t, "leaving"), Left: drawRuns(t, "left"),
+			Left:    drawRuns(t, "left"),
 		}
 		got, err := ReadReply(want.Append(nil))
 		if err != nil {
@@ -199,11 +160,11 @@ func TestReplyRoundTrip(t *testing.T) {
 func TestReadRejectsInvalidEncoding(t *testing.T) {
 	whole := (&Message{Kind: Claim, Boot: 3, Wanted: []ring.Partition{1, 2}}).Append(nil)
 	for name, b := range map[string][]byte{
-		"nothing": {}, "an unknown kind": {byte(kinds), 0, 0, 0, 0, 0, 0, 0}, "less": whole[:len(whole)-1], "more": append(whole, 0),
-		"a long list":      {byte(Claim), 0, 0, 0, 0xff, 0xff, 0xff, 0x7f},
-		"an unknown stage": append(whole[:len(whole):len(whole)], byte(stages), 0),
+		"nothing": {}, "less": whole[:len(whole)-1], "more": append(whole, 0),
+		"an unknown stage": (&Message{Stage: stages}).Append(nil),
+		"a state record":   (&Message{Kind: Claim}).AppendRecord(nil),
 	} {
-		if m, err := ReadMessage(b); !errors.Is(err, ErrMessage) {
+		if m, err := readMessage(b); !errors.Is(err, ErrMessage) {
 			t.Errorf("ReadMessage of %s = %+v, %v; want ErrMessage", name, m, err)
 		}
 	}
@@ -233,11 +194,11 @@ func FuzzReadMessage(f *testing.F) {
 		Reserved: []bucket.Reserved{slot},
 	}}}).Append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		m, err := ReadMessage(b)
+		m, err := readMessage(b)
 		if err != nil {
 			return
 		}
-		again, err := ReadMessage(m.Append(nil))
+		again, err := readMessage(m.Append(nil))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -86,13 +86,6 @@ type Config struct {
 	// means Protocol. Nodes without a common version reject each other.
 	Protocol, Newest uint32
 
-	// VoterSets is announced as Member.VoterSets. A node that announces it rejects those that do
-	// not: see Gossip.OlderErr.
-	VoterSets bool
-
-	// History is announced as Member.History. A node that announces it rejects those that do not.
-	History bool
-
 	// Transport carries packets and streams. Joins use its DialContext method, if any. The Gossip
 	// shuts it down. Default: UDP and TCP.
 	Transport memberlist.NodeAwareTransport
@@ -262,9 +255,7 @@ func (c Config) checkAddresses() error {
 func (c Config) meta(draining bool, policy uint64) meta {
 	return meta{
 		draining: draining, policy: policy, gateway: c.Gateway || c.Candidate, protocol: c.Protocol, newest: c.Newest,
-		voterSets: c.VoterSets, label: c.Label,
-		history: c.History,
-		ring:    c.RingParams, peer: c.PeerAddr, clients: c.clientAddr(), standing: Standing{Candidate: c.Candidate},
+		label: c.Label, ring: c.RingParams, peer: c.PeerAddr, clients: c.clientAddr(), standing: Standing{Candidate: c.Candidate},
 		domain: c.Domain, zone: c.Zone,
 	}
 }

@@ -31,7 +31,7 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 			}, `advertised address "0.0.0.0:7946": expected the IP at which others reach this node`,
 		},
 		{func(c *Config) { c.Advertise = "host:1" }, `advertised address "host:1": "host" is not an IP: expected IP:port`},
-		{func(c *Config) { c.Label = strings.Repeat("x", 500) }, "take 529 bytes of metadata: expected at most 512"},
+		{func(c *Config) { c.Label = strings.Repeat("x", 500) }, "take 533 bytes of metadata: expected at most 512"},
 		{func(c *Config) { c.SecretKey = []byte("secret") }, "secret key of 6 bytes: expected 16, 24 or 32"},
 		{func(c *Config) { c.Settle = time.Second }, "settle 1s: expected 1ms to 500ms"},
 		{func(c *Config) { c.ProbeTimeout = time.Second }, "probe timeout 1s: expected 1ms to 349.999999ms"},

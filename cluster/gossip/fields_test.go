@@ -24,11 +24,11 @@ func TestUnknownRequiredFieldIsRejected(t *testing.T) {
 	}
 }
 
-// Protocol 8 ignores what follows the fixed layout. Metadata that just fits must stay valid too,
+// The fingerprint is omitted from metadata that just fits without it,
 // because memberlist panics above its limit.
 func TestRingFingerprintOnlyExtendsMetadata(t *testing.T) {
 	encode := func(label string, fingerprint uint32) string {
-		c := Config{Label: label, PeerAddr: "h:1", History: true, RingFingerprint: fingerprint}
+		c := Config{Label: label, PeerAddr: "h:1", RingFingerprint: fingerprint}
 		g := &Gossip{config: c}
 		g.standing.Store(&Standing{})
 		return string(delegate{Gossip: g}.NodeMeta(memberlist.MetaMaxSize))

@@ -45,17 +45,6 @@ type Member struct {
 
 	Standing
 
-	// Protocol is the newest protocol that the node speaks.
-	Protocol uint32
-
-	// VoterSets marks support for numbered voter sets, stepping down and relaying requests,
-	// universal since eb1c8a70.
-	VoterSets bool
-
-	// History marks support for sliding windows, bans, blocks and settlement outcomes, universal
-	// since eb1c8a70.
-	History bool
-
 	// AllHeld reports that every partition has had a holder.
 	AllHeld bool
 

@@ -68,25 +68,26 @@ func FuzzMeta(f *testing.F) {
 	})
 }
 
+// The highest flag and the trailing 0x40 are what d8c31b6a requires of a member.
 func TestMetaEncodingIsStable(t *testing.T) {
 	got := string(meta{draining: true, protocol: 300, label: "prod", ring: "r", peer: "h:1"}.encode())
-	if want := "n\x01\x01\xac\x02\x04prod\x01r\x03h:1"; got != want {
+	if want := "n\x01\xc1\xac\x02\x04prod\x01r\x03h:1\x40\x00\x00\x00"; got != want {
 		t.Errorf("metadata is %q, want %q", got, want)
 	}
 	got = string(meta{gateway: true, protocol: 300, label: "prod", ring: "r", peer: "h:1"}.encode())
-	if want := "n\x01\x02\xac\x02\x04prod\x01r\x03h:1"; got != want {
+	if want := "n\x01\xc2\xac\x02\x04prod\x01r\x03h:1\x40\x00\x00\x00"; got != want {
 		t.Errorf("metadata of a gateway is %q, want %q", got, want)
 	}
 	got = string(meta{protocol: 300, label: "prod", ring: "r", peer: "h:1", policy: 0x0102030405060708}.encode())
-	if want := "n\x01\x04\xac\x02\x04prod\x01r\x03h:1\x01\x02\x03\x04\x05\x06\x07\x08"; got != want {
+	if want := "n\x01\xc4\xac\x02\x04prod\x01r\x03h:1\x01\x02\x03\x04\x05\x06\x07\x08\x40\x00\x00\x00"; got != want {
 		t.Errorf("metadata with a policy is %q, want %q", got, want)
 	}
 	got = string(meta{protocol: 4, newest: 300, label: "prod", ring: "r", peer: "h:1", policy: 0x0102030405060708}.encode())
-	if want := "n\x01\x0c\x04\x04prod\x01r\x03h:1\x01\x02\x03\x04\x05\x06\x07\x08\xac\x02"; got != want {
+	if want := "n\x01\xcc\x04\x04prod\x01r\x03h:1\x01\x02\x03\x04\x05\x06\x07\x08\xac\x02\x40\x00\x00\x00"; got != want {
 		t.Errorf("metadata with several protocols is %q, want %q", got, want)
 	}
 	got = string(meta{protocol: 4, newest: 300, label: "prod", ring: "r", peer: "h:1", clients: "h:2"}.encode())
-	if want := "n\x01\x28\x04\x04prod\x01r\x03h:1\xac\x02\x03h:2"; got != want {
+	if want := "n\x01\xe8\x04\x04prod\x01r\x03h:1\xac\x02\x03h:2\x40\x00\x00\x00"; got != want {
 		t.Errorf("metadata with an address for clients is %q, want %q", got, want)
 	}
 }

@@ -54,13 +54,13 @@ const (
 	standingRetiring  = 1 << 3
 	standingFinishing = 1 << 4
 	standingZone      = 1 << 5
-	standingHistory   = 1 << 6 // the first byte of flags is full
+	standingHistory   = 1 << 6 // always set: in a roll from d8c31b6a, that release rejects a node without it
 )
 
 // appendStanding appends flags (1 byte), Needs (varint), Successor (8 bytes, if flagged), and the
 // length-prefixed seat, domain and, if flagged, zone.
 func appendStanding(b []byte, m *meta) []byte {
-	s, flags := m.standing, byte(0)
+	s, flags := m.standing, byte(standingHistory)
 	if s.Candidate {
 		flags |= standingCandidate
 	}
@@ -75,9 +75,6 @@ func appendStanding(b []byte, m *meta) []byte {
 	}
 	if m.finishing {
 		flags |= standingFinishing
-	}
-	if m.history {
-		flags |= standingHistory
 	}
 	if m.zone != "" {
 		flags |= standingZone
@@ -119,6 +116,6 @@ func parseStanding(b []byte, m *meta) (rest []byte, _ error) {
 		return nil, errShortMeta
 	}
 	s.Seat = ring.Member(seat)
-	m.standing, m.finishing, m.history = s, flags&standingFinishing != 0, flags&standingHistory != 0
+	m.standing, m.finishing = s, flags&standingFinishing != 0
 	return b, nil
 }

@@ -5,14 +5,10 @@
 // in the Answer (the response). Package cluster implements Handler, and transport/peer a gRPC
 // Transport.
 //
-// Nodes also copy the fields that version 9 added into older ones, such as Answer.PendingCharges
-// into Answer.Held: see cluster/internal/version8. So a Transport must carry each field that it
-// knows, whatever the operation.
-//
 // # Adding a field
 //
 // A new fact gets a new, named field, never a special value of an old one. Its zero value means
-// what older nodes do, and is not sent.
+// the behavior without the field, and is not sent. Never reuse a field number.
 //
 //  1. Give it an unused number. A number below [FirstRequiredField] makes it ignorable: a node that
 //     does not know it skips it. A higher one makes it required: such a node rejects that one request
@@ -21,18 +17,17 @@
 //     extend requestwire.go or responsewire.go in transport/peer. Ledger messages, scheduler messages
 //     and gossip metadata use cluster/internal/tagged. Package core encodes the bodies of OpTell.
 //     Tests named TestEvery...FieldIsEncoded fail until the field is encoded or listed as local.
-//  3. For a required field, raise newestVersion, and send the field only to members that share that
-//     version: see Member.Version in cluster/internal/peers. Put it in a response only if the request
-//     asked for it, because rejecting a response does not undo the operation.
+//  3. For a required field, raise newestVersion, and send the field only to members that announce that
+//     version in their gossip metadata. Put it in a response only if the request asked for it, because
+//     rejecting a response does not undo the operation.
 //
-// The rejection is a safety net, not a way to negotiate: version 8 skips every unknown field, and a
-// third-party Transport may drop new fields of an Ask or Answer. All fields of a Hello, and of the
-// JSON body of an OpReport, are ignorable.
+// The rejection is a safety net, not a way to negotiate. All fields of a Hello, and of the JSON body
+// of an OpReport, are ignorable.
 //
 // # Adding an operation
 //
-// Add an Op in ask.go, its encoding in transport/peer, and its handler in cluster/decide.go. Older
-// nodes reject it, so raise newestVersion as for a required field.
+// Add an Op in ask.go, its encoding in transport/peer, and its handler in cluster/decide.go. Nodes
+// without it reject it, so raise newestVersion as for a required field.
 package protocol
 
 import (

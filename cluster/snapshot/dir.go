@@ -44,7 +44,6 @@ type Info struct {
 	Head
 	Partitions int // number of partitions with saved buckets
 	Bytes      int64
-	HasHistory bool // it has sliding windows or bans, so its format is 5
 }
 
 // Open opens or creates a node's directory, blocking while it verifies the files. Errors wrap

@@ -23,10 +23,12 @@
 //
 // # Markers
 //
-// Older releases ignore these one-line files. "ledger.damaged" exists while the ledger may lack
-// confirmed changes. "upgraded" has the member count of the last snapshot saved without a journal.
+// These are one-line files. "ledger.damaged" exists while the ledger may lack confirmed changes.
+// "upgraded" has the member count of the last snapshot saved without a journal.
 //
 // # Format 1
+//
+// Each format adds to the one before. Stored data of every format stays readable.
 //
 // A file is "noria\n", a version byte, and frames. A frame is the body's length and CRC-32C (4
 // bytes each, little-endian), then the body, which begins with a type letter:
@@ -36,13 +38,12 @@
 //	e  last frame: number of p frames
 //
 // Numbers are varints, times are Unix nanoseconds, and strings are length-prefixed. Frames are
-// sorted by partition. Format 1 remains readable by later versions.
+// sorted by partition.
 //
 // # Format 2
 //
-// The file "ledger" is created with the first entry. Snapshots stay at version 1, so older releases
-// load them and ignore the ledger. It has version 2, an h frame (only node and label matter), and
-// any number of:
+// The file "ledger" is created with the first entry. It has version 2, an h frame (only node and
+// label matter), and any number of:
 //
 //	l  batch of entries: a cluster/internal/reconcile message
 //
@@ -52,9 +53,8 @@
 // # Format 3
 //
 // The journal is "journal.1", "journal.2" and so on. Each run and each snapshot starts a new file,
-// whose number ends the snapshot's h frame. Snapshots also include replicas. Older releases load
-// only the snapshot. A file is removed once neither snapshot needs it. It has version 3, an h
-// frame, and any number of:
+// whose number ends the snapshot's h frame. Snapshots also include replicas. A file is removed
+// once neither snapshot needs it. It has an h frame, and any number of:
 //
 //	j  a wall time and a core message
 //
@@ -63,8 +63,7 @@
 //
 // # Format 4
 //
-// The file "voters", ignored by older releases, has version 4, an h frame (only node and label
-// matter), and one:
+// The file "voters" has version 4, an h frame (only node and label matter), and one:
 //
 //	v  the voter set and this node's vote on its successor: a cluster/core/internal/quorum record
 //
@@ -72,11 +71,9 @@
 //
 // # Format 5
 //
-// Core messages may carry history: sliding windows, bans and strikes (ban counts). Older releases
-// would discard such a message as corrupt, with its other buckets. So exactly the files that
-// contain one have version 5, which those releases reject. The byte is overwritten in place, before
-// a snapshot's rename or a journal's first such frame. Snapshots gain a frame type, which e also
-// counts:
+// Core messages may carry history: sliding windows, bans and strikes (ban counts). Snapshots and
+// journals are written with version 5. Stored data may also have snapshots of version 1, journals of
+// version 3, and a frame type that e also counts:
 //
-//	P  like p, for a message with history
+//	P  the same as p
 package snapshot

@@ -15,10 +15,7 @@ import (
 
 const (
 	magic   = "noria\n"
-	version = 1 // of snapshots
-
-	// historyVersion marks files with sliding windows or bans.
-	historyVersion = 5
+	version = 5 // of snapshots and journals
 
 	// maxBodySize is ample: core messages are under 256 KiB.
 	maxBodySize = 1 << 20
@@ -30,7 +27,7 @@ const (
 	frameTypePart = 'p'
 	frameTypeEnd  = 'e'
 
-	frameTypeHistoryPart = 'P'
+	frameTypeHistoryPart = 'P' // only read: stored data may have it in place of frameTypePart
 )
 
 // Errors of Open, except ErrTorn, which Skipped and Read return.
@@ -62,8 +59,6 @@ type Part struct {
 	Partition int
 	Saved     time.Time
 	Message   []byte // a core message; valid only during the callback
-
-	hasHistory bool
 }
 
 func crcTable() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
@@ -80,7 +75,7 @@ type reader struct {
 }
 
 // newReader reads a snapshot's header.
-func newReader(f io.Reader) (*reader, error) { return newReaderUpTo(f, historyVersion) }
+func newReader(f io.Reader) (*reader, error) { return newReaderUpTo(f, version) }
 
 // newReaderUpTo reads a header of format newest or older.
 func newReaderUpTo(f io.Reader, newest byte) (*reader, error) {
@@ -144,7 +139,7 @@ func (r *reader) next() (p Part, err error) {
 	switch letter {
 	case frameTypePart, frameTypeHistoryPart:
 		number := c.uint()
-		p = Part{Partition: int(min(number, math.MaxInt32)), Saved: c.time(), Message: c.rest, hasHistory: letter == frameTypeHistoryPart}
+		p = Part{Partition: int(min(number, math.MaxInt32)), Saved: c.time(), Message: c.rest}
 		r.parts++
 		return p, c.err
 	case frameTypeEnd:
@@ -186,7 +181,7 @@ func (d *Dir) checkFile(path string) (Info, error) {
 		case p.Partition > last:
 			i.Partitions++
 		}
-		last, i.HasHistory = p.Partition, i.HasHistory || p.hasHistory
+		last = p.Partition
 	}
 }
 

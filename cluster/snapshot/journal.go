@@ -34,10 +34,9 @@ type Journal struct {
 	syncing ioLock // lock order: syncing, writing, mu
 	synced  uint64 // durable bytes; guarded by syncing
 
-	writing  ioLock
-	file     *disk.File // changed under both syncing and writing
-	spare    []byte     // guarded by writing
-	isMarked bool       // file has historyVersion; guarded by writing
+	writing ioLock
+	file    *disk.File // changed under both syncing and writing
+	spare   []byte     // guarded by writing
 
 	mu             sync.Mutex
 	pending        []byte // unwritten frames; guarded by mu, like all fields below
@@ -50,8 +49,6 @@ type Journal struct {
 	isUnused       bool   // the file began in a still-open gap, so no response relies on it
 	mustMarkTorn   bool   // the file failed but still looks intact
 	err            error  // the cause of a gap
-
-	pendingHistory bool // pending has a message of AppendHistory
 }
 
 // Journal returns d's journal, which accepts messages after Begin or Rotate.
@@ -60,16 +57,6 @@ func (d *Dir) Journal() *Journal { return &d.journal }
 // Append buffers a message with its state's wall time, without I/O, and reports whether it is the
 // only one awaiting Flush. appendMessage appends the message to its argument, and must not call j.
 func (j *Journal) Append(saved time.Time, appendMessage func([]byte) []byte) (isFirst bool) {
-	return j.append(saved, appendMessage, false)
-}
-
-// AppendHistory is Append for a message with sliding windows or bans. It gives the file format 5,
-// which older releases reject.
-func (j *Journal) AppendHistory(saved time.Time, appendMessage func([]byte) []byte) (isFirst bool) {
-	return j.append(saved, appendMessage, true)
-}
-
-func (j *Journal) append(saved time.Time, appendMessage func([]byte) []byte, hasHistory bool) (isFirst bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.isFailed {
@@ -86,7 +73,6 @@ func (j *Journal) append(saved time.Time, appendMessage func([]byte) []byte, has
 	binary.LittleEndian.PutUint32(b[at:], uint32(len(body)))
 	binary.LittleEndian.PutUint32(b[at+4:], crc32.Checksum(body, j.table))
 	j.pending, j.appended = b, j.appended+uint64(len(b)-at)
-	j.pendingHistory = j.pendingHistory || hasHistory
 	return at == 0
 }
 
@@ -116,14 +102,11 @@ func (j *Journal) isFlushed(end uint64) (bool, error) {
 // write is Flush for a caller that holds j.writing.
 func (j *Journal) write() error {
 	j.mu.Lock()
-	b, end, number, hasHistory := j.pending, j.appended, j.number, j.pendingHistory
-	j.pending, j.pendingHistory = j.spare[:0], false
+	b, end, number := j.pending, j.appended, j.number
+	j.pending = j.spare[:0]
 	j.mu.Unlock()
 	var err error
-	if len(b) > 0 && hasHistory && !j.isMarked {
-		j.isMarked, err = true, j.dir.markHistory(j.dir.journalPath(number))
-	}
-	if len(b) > 0 && err == nil {
+	if len(b) > 0 {
 		_, err = j.file.Write(b)
 	}
 	j.spare = nil
@@ -261,7 +244,7 @@ func (j *Journal) Rotate(h Head) (number uint64, err error) {
 		return 0, cmp.Or(err, next.Close())
 	}
 	j.file, j.number, j.begin, j.isFailed, j.awaitsSnapshot = next, number+1, j.written, false, true
-	j.isUnused, j.isMarked = j.err != nil, false
+	j.isUnused = j.err != nil
 	j.mu.Unlock()
 	j.writing.Unlock()
 	if old == nil {

@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	journalPrefix   = "journal."
-	journalVersion  = 3
-	frameTypeRecord = 'j'
+	journalPrefix       = "journal."
+	firstJournalVersion = 3 // only read, in stored data
+	frameTypeRecord     = 'j'
 )
 
 // A Damage is a gap in the journal.
@@ -85,7 +85,7 @@ func (d *Dir) readHead(path string) (Head, error) {
 		return Head{}, err
 	}
 	defer f.Close()
-	r, err := newReaderUpTo(f, historyVersion)
+	r, err := newReaderUpTo(f, version)
 	if err != nil {
 		return Head{}, err
 	}
@@ -117,7 +117,7 @@ func (d *Dir) readJournalFile(path string, do func(saved time.Time, message []by
 		return err
 	}
 	defer f.Close()
-	return readFrames(bufio.NewReaderSize(f, frameHeaderSize+maxBodySize), journalVersion, frameTypeRecord, func(body []byte) error {
+	return readFrames(bufio.NewReaderSize(f, frameHeaderSize+maxBodySize), firstJournalVersion, frameTypeRecord, func(body []byte) error {
 		c := cursor{rest: body}
 		saved := c.time()
 		return do(saved, c.rest)
@@ -145,7 +145,7 @@ func (d *Dir) createJournal(number uint64, h Head) (*disk.File, error) {
 	}
 	h.Node, h.Label, h.Journal = d.node, d.label, number
 	w := &Writer{to: bufio.NewWriter(f), table: crcTable()}
-	_, w.err = w.to.WriteString(magic + string(rune(journalVersion)))
+	_, w.err = w.to.WriteString(magic + string(rune(version)))
 	w.writeFrame(h.append(nil))
 	if err := cmp.Or(w.err, w.to.Flush(), f.Sync(), d.syncEntries()); err != nil {
 		return nil, cmp.Or(err, f.Close(), d.guard.Remove(path))

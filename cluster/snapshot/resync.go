@@ -10,12 +10,12 @@ import (
 
 // readFrames calls do with the payload of each frame of type letter. After damage, it scans
 // bytewise for an intact frame and calls onSkipped, with isEnd set if there is none.
-func readFrames(r *bufio.Reader, version, letter byte, do func(body []byte) error, onSkipped func(bytes int, isEnd bool)) error {
+func readFrames(r *bufio.Reader, firstVersion, letter byte, do func(body []byte) error, onSkipped func(bytes int, isEnd bool)) error {
 	begin, err := r.Peek(len(magic) + 1)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	if string(begin) == magic+string(rune(version)) || string(begin) == magic+string(rune(historyVersion)) {
+	if string(begin) == magic+string(rune(firstVersion)) || string(begin) == magic+string(rune(version)) {
 		_, _ = r.Discard(len(begin)) // buffered
 	}
 	for table, skipped := crcTable(), 0; ; {

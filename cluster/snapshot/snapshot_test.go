@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -242,7 +243,7 @@ func TestOpenRejectsNewerFormat(t *testing.T) {
 	}
 }
 
-// Format 1 stays readable.
+// Format 1 stays readable, and format 5 differs only in its version byte.
 func TestVersion1(t *testing.T) {
 	path := t.TempDir()
 	want := []part{{1, 1_000_000_007, "\x06\x00\x00\x00"}, {300, 1_000_000_009, "message"}}
@@ -254,17 +255,12 @@ func TestVersion1(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if *update {
-		if err := os.WriteFile(golden, got, 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
 	b, err := os.ReadFile(golden)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if version == 1 && !bytes.Equal(got, b) {
-		t.Errorf("version 1 is written as %q, want %q", got, b)
+	if want := slices.Concat([]byte(magic+"\x05"), b[len(magic)+1:]); !bytes.Equal(got, want) {
+		t.Errorf("the snapshot is written as %q, want %q", got, want)
 	}
 	if err := os.WriteFile(filepath.Join(path, nameCurrent), b, 0o600); err != nil {
 		t.Fatal(err)

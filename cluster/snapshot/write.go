@@ -60,10 +60,7 @@ func (d *Dir) Write(h Head, save func(w *Writer) error) (_ Info, err error) {
 			w.openOld(before)
 		}
 	}
-	if err = w.write(&h, save); err == nil && w.info.HasHistory {
-		err = d.markHistory(path)
-	}
-	if err == nil {
+	if err = w.write(&h, save); err == nil {
 		err = f.Sync()
 	}
 	if err = cmp.Or(err, f.Close()); err == nil {
@@ -79,16 +76,6 @@ func (d *Dir) Write(h Head, save func(w *Writer) error) (_ Info, err error) {
 	defer d.mu.Unlock()
 	d.current, d.info = filepath.Join(d.path, nameCurrent), w.info
 	return w.info, nil
-}
-
-// markHistory sets the file's version to historyVersion, durable at its next sync.
-func (d *Dir) markHistory(path string) error {
-	f, err := d.guard.Open(path, os.O_WRONLY)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(append([]byte(magic), historyVersion))
-	return cmp.Or(err, f.Close())
 }
 
 func ignoreMissing(err error) error {
@@ -153,16 +140,6 @@ func (w *Writer) writeFrame(body []byte) {
 
 // Add writes a core message as part of a partition's state at time saved.
 func (w *Writer) Add(partition int, saved time.Time, message []byte) error {
-	return w.add(partition, saved, message, false)
-}
-
-// AddHistory is Add for a message with sliding windows or bans. It gives the snapshot format 5,
-// which older releases reject.
-func (w *Writer) AddHistory(partition int, saved time.Time, message []byte) error {
-	return w.add(partition, saved, message, true)
-}
-
-func (w *Writer) add(partition int, saved time.Time, message []byte, hasHistory bool) error {
 	if partition < w.last && w.err == nil {
 		w.err = fmt.Errorf("partition %d after %d", partition, w.last)
 	}
@@ -171,11 +148,7 @@ func (w *Writer) add(partition int, saved time.Time, message []byte, hasHistory 
 	}
 	w.last = partition
 	w.parts++
-	letter := byte(frameTypePart)
-	if hasHistory {
-		letter, w.info.HasHistory = frameTypeHistoryPart, true
-	}
-	w.body = binary.AppendUvarint(append(w.body[:0], letter), uint64(partition))
+	w.body = binary.AppendUvarint(append(w.body[:0], frameTypePart), uint64(partition))
 	w.body = binary.AppendVarint(w.body, saved.UnixNano())
 	w.body = append(w.body, message...)
 	w.writeFrame(w.body)
@@ -217,7 +190,7 @@ func (f oldFile) Read(p []byte) (int, error) {
 func (w *Writer) Keep(partition int) error {
 	for w.hasNext && w.next.Partition <= partition && w.err == nil {
 		if w.next.Partition == partition {
-			_ = w.add(partition, w.next.Saved, w.next.Message, w.next.hasHistory) // w keeps the error
+			_ = w.Add(partition, w.next.Saved, w.next.Message) // w keeps the error
 		}
 		w.nextOld()
 	}

@@ -256,6 +256,6 @@ func (f *testPair) forward(a *cluster.Ask) (time.Duration, error) {
 
 // The oldest and newest versions that a cluster.Node accepts.
 const (
-	protocolVersion = 8
-	newestVersion   = 9
+	protocolVersion = 9
+	newestVersion   = 10
 )

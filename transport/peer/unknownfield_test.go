@@ -89,8 +89,9 @@ func TestUnknownResponseFieldIsSkippedUnlessRequired(t *testing.T) {
 	}
 }
 
-func TestUndecidedIsReadInEitherForm(t *testing.T) {
-	for _, sent := range []*peerpb.Decision{{Undecided: true}, {Source: peerpb.Source_SOURCE_DEGRADED}} {
+// d8c31b6a sends an undecided decision without the degraded flag.
+func TestUndecidedImpliesDegraded(t *testing.T) {
+	for _, sent := range []*peerpb.Decision{{Undecided: true}, {Undecided: true, Degraded: true}} {
 		var c protocol.Check
 		if err := decodeDecision(mustMarshal(t, sent), &c.Decision, "b"); err != nil || !c.Decision.Undecided || !c.Decision.Degraded {
 			t.Errorf("%v is read as %+v, %v, want it undecided and degraded", sent, c.Decision, err)

@@ -211,7 +211,7 @@ func responseToProto(a *cluster.Ask) *peerpb.Answer {
 	for _, c := range a.Checks {
 		d := c.Decision
 		p.Decisions = append(p.Decisions, &peerpb.Decision{
-			Allowed: d.Allowed, Degraded: d.Degraded && !d.Undecided, Source: peerpb.Source(d.Source), Remaining: d.Remaining,
+			Allowed: d.Allowed, Degraded: d.Degraded, Source: peerpb.Source(d.Source), Remaining: d.Remaining,
 			RetryAfterNs: int64(d.RetryAfter), ResetAfterNs: int64(d.ResetAfter), DelayNs: int64(d.Delay),
 			Node: strings.TrimPrefix(d.Node, "b"), Reserved: d.Reserved, TooLate: d.TooLate, Banned: d.Banned, Undecided: d.Undecided,
 		})
@@ -477,8 +477,8 @@ func FuzzAnswers(f *testing.F) {
 		}
 		for _, d := range want.Decisions {
 			d.ProtoReflect().SetUnknown(nil) // without its unknown fields, a decision may be empty, and is then ignored
-			if d.Undecided || d.Source == peerpb.Source_SOURCE_DEGRADED && !d.Degraded && !d.Allowed {
-				d.Undecided, d.Degraded = true, false
+			if d.Undecided {
+				d.Degraded = true
 			}
 			d.Node = strings.TrimPrefix(d.Node, "b")
 		}

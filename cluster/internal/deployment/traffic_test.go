@@ -98,7 +98,7 @@ func (m *meter) countRequest(a *cluster.Ask) {
 		m.count(checks, 1)
 		return
 	}
-	msg, err := core.ReadMessage(a.Body)
+	msg, err := new(core.Decoder).ReadMessage(a.Body)
 	if err != nil {
 		panic(err) // a node of this build encoded it
 	}

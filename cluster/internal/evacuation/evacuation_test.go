@@ -63,7 +63,7 @@ func TestResignationFollowsWatermarksOfAllPartitions(t *testing.T) {
 	}
 	watermarks := 0
 	for i, body := range peer.bodies {
-		msg, err := core.ReadMessage(body)
+		msg, err := new(core.Decoder).ReadMessage(body)
 		if err != nil || len(body) > protocol.MaxBody {
 			t.Fatalf("message %d has %d bytes, error %v", i, len(body), err)
 		}

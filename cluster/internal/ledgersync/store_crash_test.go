@@ -127,7 +127,7 @@ func (h *history) confirm(p *disktest.Process, s *store) {
 	for range 10 {
 		if response.Has(reconcile.Saving) {
 			time.Sleep(200 * time.Microsecond)
-			response = s.confirm(response.Done)
+			response = s.confirm(response.Flush)
 		}
 	}
 	if response.Has(reconcile.Saved) {

@@ -47,13 +47,7 @@ func (j *Journal) Rejected() uint64 { return j.rejected.Load() }
 // Record is core.Config.Journal.
 func (j *Journal) Record(msg *core.Message) {
 	j.isDirty.Store(true)
-	var isFirst bool
-	if msg.HasHistory() {
-		isFirst = j.files.AppendHistory(j.WallTime(), msg.Append)
-	} else {
-		isFirst = j.files.Append(j.WallTime(), msg.Append)
-	}
-	if isFirst {
+	if isFirst := j.files.Append(j.WallTime(), msg.AppendRecord); isFirst {
 		wait.Signal(j.hasRecords)
 	}
 }

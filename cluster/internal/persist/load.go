@@ -84,7 +84,7 @@ func (s *Saver) loadFiles(ctx context.Context) (damaged int, err error) {
 	began := s.config.Now() // the same moment, so that the time for loading counts as downtime
 	isOlder := s.hasOlderSnapshot()
 	load := func(saved time.Time, message []byte) error {
-		msg, err := decoder.ReadMessage(message)
+		msg, err := decoder.ReadRecord(message)
 		if err == nil {
 			err = s.loadMessage(began-bucket.Instant(min(max(now.Sub(saved), 0), maxElapsed)), msg, isOlder)
 		}

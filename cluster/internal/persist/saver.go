@@ -229,8 +229,7 @@ func (s *Saver) Save(ctx context.Context, spread time.Duration, isLast bool) err
 	if s.isModified() || head.Members != s.config.Dir.Info().Members {
 		s.fresh = 0
 	}
-	mayHaveExpired := s.isLeaving.Load() && s.config.Dir.Info().HasHistory // expired bans or sliding windows would prevent a rollback
-	if s.fresh >= freshFiles && !isLast && !mayHaveExpired {
+	if s.fresh >= freshFiles && !isLast {
 		s.skipSave()
 		return nil
 	}
@@ -329,12 +328,8 @@ func (s *Saver) writePartition(w *snapshot.Writer, p int) error {
 		return w.Keep(p)
 	}
 	for _, msg := range messages {
-		s.message = msg.Append(s.message[:0])
-		add := w.Add
-		if msg.HasHistory() {
-			add = w.AddHistory
-		}
-		if err := add(p, wall, s.message); err != nil {
+		s.message = msg.AppendRecord(s.message[:0])
+		if err := w.Add(p, wall, s.message); err != nil {
 			return err
 		}
 	}
