@@ -10,7 +10,8 @@ import (
 // This file splits a key's quota spend by the copy of the partition that admitted it, so that a
 // merge after a network partition counts each token once.
 
-// maxShares bounds a key's shares. The oldest are coalesced, and then merge by maximum.
+// maxShares bounds a key's shares (see branch.go). The oldest are coalesced into one, and then
+// merge by maximum instead of adding up.
 const maxShares = 8
 
 // hasAccount reports whether st is a quota or window, whose spend adds up across branches.
@@ -19,7 +20,7 @@ func hasAccount(st *State) bool {
 	return kindOf(st.Key).rules().merge == mergeSum && l.Tokens == 0 && l.Window != Concurrency && l.Window != Sliding
 }
 
-// An account is a key's quota or window spend in one copy.
+// An account is a key's quota or window spend in one copy of a partition, broken down by branch.
 type account struct {
 	debt    State            // of the key; zero if it has no debt
 	records []State          // of its shares
@@ -47,7 +48,8 @@ func (a *account) sumEarlierShares() (sum int64) {
 	return sum
 }
 
-// allShares includes the present branch. Assumed debt is nobody's spend, so it is in no share.
+// allShares returns the spend on each branch, including present, the current one. It omits the debt
+// that a cold start only assumed.
 func (a *account) allShares(present uint64) map[uint64]int64 {
 	all := map[uint64]int64{}
 	maps.Copy(all, a.shares)

@@ -15,7 +15,8 @@ type Attempt struct {
 // The methods below require the shard lock.
 
 // joinCharge adds a duplicate request's hold to the original charge, and returns that charge, or
-// nil if it added none. Without an attempt, it finalizes the charge.
+// nil if it added none. A duplicate outside any attempt makes the charge final, that is, not
+// refundable.
 func (rf *refunds) joinCharge(now Instant, part int, r *Request, by Attempt) *charge {
 	if r.ID == "" || r.Cost == 0 {
 		return nil
@@ -47,10 +48,11 @@ func (rf *refunds) confirmCharge(part int, r *Request) {
 	}
 }
 
-// forgetName keeps later requests with r's ID from joining a charge, after r was charged without an attempt.
+// forgetName removes r's ID from the index of charges, after r was charged outside any attempt.
+// Otherwise a duplicate of r could add a hold to an older charge.
 func (rf *refunds) forgetName(part int, r *Request) {
 	if k := rf.findCharges(part, r.Key); k != nil && r.ID != "" {
-		delete(k.named, chargeName(r.ID)) // an older charge, whose ID was forgotten
+		delete(k.named, chargeName(r.ID)) // an older charge, whose ID left the cache
 	}
 }
 

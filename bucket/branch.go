@@ -11,12 +11,13 @@ import (
 // Copies of a partition can diverge, as in a network partition. A merge must count each quota token
 // once, even if several copies arrive in any order or repeatedly.
 //
-// A diverging copy therefore starts a branch. A key's debt is the sum of its shares, one per
-// branch, and a merge takes the maximum of each, as in a counter CRDT. The current branch's share
-// is the remainder of the debt, so requests need not track it. A share is negative if its branch
-// refunded earlier tokens.
+// A diverging copy therefore starts a branch: a numbered line of history, as in version control. A
+// key's debt is the sum of its shares, the net spend on each branch, and a merge takes the maximum
+// of each share, as in a counter CRDT. The current branch's share is the remainder of the debt, so
+// requests need not track it. A share is negative if its branch refunded spend of an earlier one.
 
-// Trunk is the first branch of buckets that had none.
+// Trunk is the number of the initial branch, which has all spend from before a partition first
+// diverged.
 const Trunk = 1
 
 // BranchOf returns the number of the current branch of partition part, or 0.
@@ -25,7 +26,8 @@ func (s *Store) BranchOf(part int) uint64 {
 	return decodeMetadata(st).branch
 }
 
-// BranchIn is BranchOf for exported states. Some states of a partition have a branch only with their Lineage.
+// BranchIn is BranchOf for exported states. A partial export has a branch only if it includes
+// Lineage.Branch.
 func BranchIn(states []State) uint64 { return decodeMetadata(states...).branch }
 
 // HasBranch reports whether partition part has a branch. Other copies must then be merged by Restore.
@@ -105,7 +107,8 @@ func firstError(errs []error) error {
 	return nil
 }
 
-// restoreAccount raises the local shares to theirs. st is the key's state in their copy.
+// restoreAccount merges one key's shares, keeping the larger of each. st and theirs are the key's
+// state and shares in the incoming copy.
 func (s *Store) restoreAccount(now Instant, part int, id accountID, here *partitionCopy, st State, theirs map[uint64]int64) error {
 	a := here.account(id)
 	upTo := coalesceCutoff(here.branch, a.shares, theirs)
@@ -135,8 +138,8 @@ func (s *Store) restoreAccount(now Instant, part int, id accountID, here *partit
 	return s.importAll(now, part, []State{st}, s.mergeCopy)
 }
 
-// allowReturns returns a copy in which quota reservations stay refundable although their buckets'
-// debt has grown.
+// allowReturns returns a copy of all in which quota reservations stay refundable, although the
+// merge has raised their buckets' debt above Reserved.Debt.
 func allowReturns(all []Reserved) []Reserved {
 	all = slices.Clone(all)
 	for i := range all {
@@ -174,7 +177,8 @@ func (s *Store) shareImporter(key, share string) stateImporter {
 
 // The methods below require the shard lock.
 
-// debtKey returns the key, original or parked, that stores key's debt for the plan's period.
+// debtKey returns the key of the record that has key's debt for the plan's period: its bucket, or a
+// parked record (see parked.go).
 func (s *Store) debtKey(now Instant, part int, key string, number planNumber) string {
 	owner, l := withoutPeriod(key), s.plans.at(number).Limit()
 	r := s.table.find(part, owner)

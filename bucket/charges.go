@@ -40,7 +40,7 @@ type charge struct {
 	perKey       *keyCharges
 	until        Instant // when the last hold expires
 	number       uint64  // sequence number in the shard
-	name         uint64  // identifies it across stores: see chargeName; 0 if it has no ID and is local only
+	name         uint64  // identifies it across stores: a hash of id, or random; 0 if it has no ID and is local only
 	final        bool    // not refundable anymore
 	refunded     bool
 	ephemeral    bool // not replicated
@@ -54,8 +54,8 @@ type charge struct {
 	receipt       limit.Receipt
 	take          steps.TakeID // its sliding window entry; 0 if not refundable
 	credits       credits      // the key's refund and reset totals at the time of the charge
-	leaf          int          // in perKey.rates
-	least         int64        // its maximum refund under a rate, unless it has a leaf
+	leaf          int          // index in the tree of perKey.rates; 0 if it is not listed
+	least         int64        // maximum refund under a refilling limit, while it is not listed
 	round         uint64       // use count of its reservation's ID; 0 without a reservation
 	refundedUnits int64
 	copySlack     int64 // the maximum refund before a merge, in units; 0 once it is known which copies have the charge
@@ -82,7 +82,7 @@ func (c *charge) recordRelease(by Attempt) {
 type keyCharges struct {
 	indexEntry
 	count           int               // charges in the queue
-	rates           debtList[*charge] // see list
+	rates           debtList[*charge] // maximum refunds under a refilling limit; read it through list
 	unlisted        []*charge         // to be added to rates
 	unlistedBuf     [2]*charge        // backing array for unlisted
 	replacedAt      uint64            // chargeQueue.added when a holder's state last replaced the bucket
@@ -125,7 +125,7 @@ func chargeName(id string) uint64 {
 	return max(h.Sum64(), 1)
 }
 
-// holdTime returns the time by which holds expire. It does not pass the last Store.Expire.
+// holdTime returns the clock for hold expiry: now, but no later than the last Store.Expire.
 func (rf *refunds) holdTime(now Instant) Instant { return min(now, Instant(rf.expiredAt.Load())) }
 
 func (rf *refunds) hash(key string) uint64 { return maphash.String(rf.table.seed, key) }

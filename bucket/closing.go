@@ -8,13 +8,14 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// When a calendar budget's period ends, its debt moves to a closing record, which expires after the
-// next period. Unsettled reservations are copied there, so a late settlement refunds the period
-// that reserved, and charges any excess to the current one.
+// When the period of a calendar budget ends, its debt moves to a closing record: the previous
+// period's total, which expires after the next period. Unsettled reservations are copied there, so
+// a late settlement refunds the period in which it reserved, and charges any excess to the current
+// one.
 //
-// Each store closes its own copy of a partition before first changing or exporting it in the new
-// period. The holder also replicates the result, marked as lowered so that it overwrites a lagging
-// replica.
+// Each store rolls over its own copy of a partition before it first changes or exports it in the
+// new period. The holder also replicates the result as a replacement, so that it overwrites a
+// lagging replica.
 
 // needsClosing reports whether key's debt moves to a closing record. It is inlined to keep rate checks fast.
 func needsClosing(p *limit.Plan, key string) bool { return p.HasWindows() && isCalendarBudget(p, key) }

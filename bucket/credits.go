@@ -7,8 +7,9 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// This file bounds the refund of a charge. Under a rate, the bound is the lowest debt since the
-// charge: see debtList. Without refill, only resets and the like reduce it, and credits count those.
+// This file computes the maximum refund of a charge. For a limit that refills, that is the lowest
+// debt since the charge: see debtList. For one that does not, it shrinks only when something else
+// lowers the debt, such as a reset. The credits counters track that.
 
 // credits are wrapping counters of debt reductions other than refill, in tokens, rounded up.
 type credits struct {
@@ -37,7 +38,7 @@ func (k *keyCharges) creditsOf(c *charge) *credits {
 
 func (c *charge) leafIndex() *int { return &c.leaf }
 
-// setRefundable bounds c's refund by its new receipt, which has the given slack.
+// setRefundable replaces c's receipt, and sets its maximum refund to slack units.
 func (c *charge) setRefundable(receipt limit.Receipt, slack int64) {
 	k := c.perKey
 	k.rates.remove(c)
@@ -47,8 +48,8 @@ func (c *charge) setRefundable(receipt limit.Receipt, slack int64) {
 	}
 }
 
-// list returns k.rates, complete. Charges are added as late as possible, because most keys do not
-// change again, and because imports and merges produce them in any order.
+// list inserts the unlisted charges into k.rates, and returns it. Insertion is lazy, because most
+// keys do not change again, and because imports and merges produce charges in any order.
 func (k *keyCharges) list() *debtList[*charge] {
 	slices.SortFunc(k.unlisted, func(a, b *charge) int { return cmp.Compare(a.least, b.least) })
 	for _, c := range k.unlisted {
@@ -61,8 +62,9 @@ func (k *keyCharges) list() *debtList[*charge] {
 	return &k.rates
 }
 
-// lowestDebt returns the lowest debt of a rate's record, excluding leased tokens, before it becomes
-// next. A queued request counts at its turn, which a refund must not give away.
+// lowestDebt returns the lowest debt that r, a refilling bucket, has had before it becomes next,
+// excluding leased tokens. A queued request counts from its scheduled time, so that a refund cannot
+// hand that time to another request.
 func (rf *refunds) lowestDebt(now Instant, i int, r *record, next limit.Bucket) int64 {
 	plan, lent := rf.plans.at(r.plan()), int64(0)
 	if x := rf.extras.find(i, r); x != nil {
@@ -81,8 +83,8 @@ func (rf *refunds) recordDebt(now Instant, i int, r *record, next limit.Bucket) 
 // maxUnlisted is the number of charges that are cheaper to visit than to keep in a debtList.
 const maxUnlisted = 8
 
-// noteOwed bounds the refunds of all charges by a debt. Most keys need no debtList for that,
-// because refill soon leaves their charges nothing to refund.
+// noteOwed caps the refunds of all charges at units, the bucket's debt. Most keys need no debtList
+// for that, because refill soon leaves their charges nothing to refund.
 func (k *keyCharges) noteOwed(units int64) {
 	if !k.rates.isEmpty() || len(k.unlisted) > maxUnlisted {
 		k.list().noteOwed(units)
@@ -94,8 +96,8 @@ func (k *keyCharges) noteOwed(units int64) {
 	})
 }
 
-// maxRefund returns the most that c can refund to r, in units, however few it took. Their plans
-// must be compatible.
+// maxRefund returns the upper bound on c's refund to r, in units. It may exceed what c took. Their
+// plans must be compatible.
 func (rf *refunds) maxRefund(now Instant, r *record, c *charge) int64 {
 	k := c.perKey
 	switch {

@@ -7,8 +7,8 @@ import (
 )
 
 // A refund should leave the bucket as if its tokens had never been taken. The debt would have been
-// lower since then, but never below 0. So a refund returns at most the lowest debt since the take,
-// and in turn lowers the debts recorded since that take.
+// lower ever since, but never below 0: a full bucket discards refill. So a refund returns at most
+// the lowest debt since its tokens were taken, and in turn lowers the debts recorded since then.
 
 // A refundable is a reservation or a charge.
 type refundable interface {
@@ -80,7 +80,7 @@ func (l *debtList[T]) remove(item T) bool {
 // maxRefund is in units. item must be listed.
 func (l *debtList[T]) maxRefund(item T) int64 { return l.tree.debt(*item.leafIndex()) }
 
-// noteOwed records a debt of the bucket.
+// noteOwed records that the bucket's debt is units, which caps every maximum refund.
 func (l *debtList[T]) noteOwed(units int64) {
 	if !l.isEmpty() {
 		l.tree.cut(1, units, limit.MaxDebt)

@@ -41,7 +41,7 @@ const maxHoldChanges = 1 << 12
 
 // The methods below require the shard lock.
 
-// nameCharge makes c identifiable to other stores.
+// nameCharge gives c a name, by which other stores identify it, and marks it as replicated.
 func (rf *refunds) nameCharge(c *charge) {
 	if c.name == 0 {
 		c.name = max(rand.Uint64(), 1)
@@ -188,8 +188,8 @@ func (rf *refunds) stateOfHold(now Instant, c *charge, by Attempt) holdState {
 // exportHolds returns all releasable holds, even overdue ones, whose node may have stalled or
 // waited for a quorum.
 //
-// After a merge, a quota's charges that only one copy had share one refundable amount (see
-// merging.go). An importer would refund it for each, so it is divided among them here.
+// After a merge, the charges of a quota that only one copy had share a single refund cap (see
+// merging.go). An importer would apply the whole cap to each, so it is divided among them here.
 func (rf *refunds) exportHolds(now Instant, part int) (holds []Reserved) {
 	all := rf.byShard[rf.table.shardIndex(part)]
 	if all == nil {
@@ -217,7 +217,7 @@ func (rf *refunds) exportHolds(now Instant, part int) (holds []Reserved) {
 func (rf *refunds) importHold(now Instant, part int, number planNumber, h *holdState) {
 	c, by := rf.findNamed(part, h.key, h.name), h.attempt
 	if c != nil && !c.final && h.round > c.round && c.round > 0 {
-		c.final, c.refunded = true, true // the ID is reserved anew, and the message with the refund is late or lost
+		c.final, c.refunded = true, true // the ID was reserved again, so the message with the refund is late or lost
 	}
 	switch {
 	case c != nil && !c.final && h.round > 0 && h.round < c.round: // a hold of an earlier round
@@ -328,8 +328,8 @@ func (c *charge) unindexImportedHold(by Attempt) {
 	}
 }
 
-// importReceipt sets c's receipt from h. A bucket whose debt exceeds h.debt comes from a copy
-// without the charge, and gets no refund.
+// importReceipt sets c's receipt from h. If the local debt exceeds h.debt, it does not include this
+// charge, so nothing is refundable.
 func (rf *refunds) importReceipt(now Instant, c *charge, h *holdState) {
 	c.credits, c.receipt = c.perKey.importedCredits, new(limit.Bucket).ReceiptOf(now, c.plan, c.plan.Units(h.cost), 0)
 	i, rec := rf.table.shardIndex(c.part), rf.table.find(c.part, h.key)

@@ -37,7 +37,7 @@ func (s *Store) Lineage(part int) *Lineage {
 	return l
 }
 
-// Branch returns the record of the present branch, which belongs to every key.
+// Branch returns the record of the current branch, which every partial copy needs.
 func (l *Lineage) Branch() State { return encodeBranch(l.branch) }
 
 // Shares returns the records of st.Key's spend in earlier branches, one share per branch. Most keys

@@ -8,31 +8,33 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// A merge keeps the larger debt, and a reservation that either copy has settled stays settled. The
-// larger debt may be that of the copy in which the reservation is still open, and then no retry
-// could refund it. So each copy first makes the refunds of the settlements that only the other has.
-// Sliding windows need none of this, because their steps record refunds. A cancellation is not
-// passed on: it frees the ID, so the other copy's reservation may be an admitted retry.
+// A merge keeps the larger debt, and a reservation that either copy has settled stays settled. If
+// the larger debt comes from the copy in which the reservation is still open, its refund would be
+// lost for good. So before the merge, each copy applies the refunds of the settlements that only
+// the other has. Sliding windows are exempt, because their steps record refunds. Cancellations are
+// not exchanged: one frees the ID, so the other copy's reservation may belong to a retry that was
+// admitted.
 //
-// A quota's refund is in the share of the branch on which it was made (see branch.go). It must lower
-// that share in the other copy too: in another one, the sum would count it twice. Stores do not
-// exchange that branch, so an imported refund counts on the branch of its copy. If it was made on an
-// earlier one, that share may stay too large, but none becomes too small.
+// A quota's refund lowers the share of the branch on which it was made (see branch.go). It must
+// lower the same share in the other copy, or the sum would count the refund twice. Stores do not
+// exchange that branch, so an imported refund is attributed to the current branch of its copy. If
+// it was made on an earlier branch, the merge may overcount spend, but never undercounts it.
 
 // A missingRefund is a refund that an incoming copy lacks.
 type missingRefund struct {
 	tokens int64
-	branch uint64 // whose share has it, or 0 for the copy's present branch
+	branch uint64 // the branch that it was made on; 0 for the incoming copy's current one
 }
 
-// A refundExchange prepares one merge.
+// A refundExchange reconciles the settlements of a partition and an incoming copy, before they
+// merge.
 type refundExchange struct {
 	store *Store
 	now   Instant
 	part  int
 
-	// ours and theirs are the present branches of the partition and of the incoming copy. Both are 0
-	// if the merge ignores shares.
+	// ours and theirs are the current branches of the partition and of the incoming copy. Both are
+	// 0 if the merge only takes the larger debt.
 	ours, theirs uint64
 }
 
@@ -74,8 +76,8 @@ func (x *refundExchange) run(states []State, reserved []Reserved) ([]State, []Re
 	return states, reserved
 }
 
-// compare refunds the local reservation if only r, its copy, is settled. In the opposite case, it
-// returns the refund that r lacks.
+// compare reconciles the incoming reservation r with the local one. If only r is settled, it
+// applies the refund locally. If only the local one is, it returns the refund that r's copy lacks.
 func (x *refundExchange) compare(r *Reserved) (m missingRefund) {
 	s := x.store
 	if r.Limit.Window == Sliding || r.check() != nil {
@@ -101,7 +103,7 @@ func (x *refundExchange) compare(r *Reserved) (m missingRefund) {
 	return m
 }
 
-// refundLocal settles res like r, if that refunds tokens. It requires the shard lock.
+// refundLocal settles res at r's final cost, if that refunds tokens. It requires the shard lock.
 func (x *refundExchange) refundLocal(now Instant, res *reservation, r *Reserved) {
 	if !res.perKey.returnable.has(res) || res.cost <= r.Charged {
 		return
@@ -117,8 +119,8 @@ func (x *refundExchange) refundLocal(now Instant, res *reservation, r *Reserved)
 	s.reservations.end(now+Instant(min(r.Left, MaxReserve)), s.table.shardIndex(x.part), res, settled, r.Charged)
 }
 
-// refundIncoming is Store.refundUnused for st, an exported bucket. open has its refundable
-// reservations and holds, and byKey all states of its copy.
+// refundIncoming applies refunds to st, a bucket of the incoming copy, as Store.refundUnused would.
+// open has st's refundable reservations and holds, and byKey all states of that copy.
 func (x *refundExchange) refundIncoming(st *State, byKey map[string]*State, open []*Reserved, refunds map[string]missingRefund) {
 	number, err := x.store.plans.acquire(st.Limit)
 	if err != nil {
@@ -159,7 +161,8 @@ func lowerShare(record *State, units int64) int64 {
 	return units
 }
 
-// markImported sets settledOn in the reservations that the incoming copy had settled, after their import.
+// markImported attributes the incoming copy's settlements to its branch. Call it after importing
+// them.
 func (x *refundExchange) markImported(reserved []Reserved) {
 	if x.theirs == x.ours {
 		return
@@ -178,7 +181,7 @@ func (x *refundExchange) markImported(reserved []Reserved) {
 	}
 }
 
-// markSettledOn sets settledOn in the partition's settled reservations that lack it.
+// markSettledOn attributes the partition's settlements to branch, unless they already have one.
 func (rs *reservations) markSettledOn(part int, branch uint64) {
 	sh := rs.table.shardOf(part)
 	sh.mu.Lock()

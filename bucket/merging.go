@@ -6,15 +6,15 @@ import (
 	"github.com/noriahq/noria/bucket/internal/steps"
 )
 
-// Merging two copies of a bucket after a network partition keeps the larger debt. Refunding a
-// charge that only one copy has can therefore lower the debt only to that of the other copy.
-// Earlier charges are in both, and are refunded in full.
+// When two copies of a bucket merge by keeping the larger debt, a refund must not erase the other
+// copy's spend. So a charge that only one copy has is refunded at most down to the other copy's
+// debt. A charge from before they diverged is in both, and is refunded in full.
 
 // A pendingMerge is a partition import in progress: first buckets, then holds.
 type pendingMerge struct {
 	wasEmpty bool                    // no local buckets, so there is only one copy
-	owed     map[shardKey]int64      // debts of the buckets that were here
-	steps    map[shardKey]*steps.Log // of the copy, for the sliding windows that were here
+	owed     map[shardKey]int64      // local debts before the merge
+	steps    map[shardKey]*steps.Log // incoming logs of the sliding windows that also exist locally
 }
 
 // The methods below, except beginMerge, require the shard lock.
@@ -74,9 +74,9 @@ func (rf *refunds) recordMerge(now Instant, part int, r *record, owed, incoming 
 	}
 }
 
-// A merge of sliding windows keeps the refunds of both copies. A second refund of a charge would
-// return the tokens of other takes in its step. So a hold counts only if its copy knows all refunds
-// of that step.
+// Merging sliding windows keeps the refunds of both copies. Refunding a charge again would return
+// the tokens of other requests in the same step (time slice). So a charge stays refundable only if
+// its copy has seen all refunds of that step.
 
 // recordStepMerge is recordMerge for a sliding window. Call it before merging the logs.
 func (rf *refunds) recordStepMerge(part int, r *record, here, incoming *steps.Log) {
@@ -105,11 +105,13 @@ func (rf *refunds) refundableTake(part int, h *holdState) steps.TakeID {
 	return h.take
 }
 
+// boundRefund sets c's maximum refund to slack units.
 func (rf *refunds) boundRefund(now Instant, r *record, c *charge, slack int64) {
 	c.setRefundable(r.bucket.ReceiptOf(now, c.plan, c.receipt.Units(), slack), slack)
 }
 
-// confirmInBothCopies records that the last merged copy also has c, refundable there up to least units.
+// confirmInBothCopies records that the last merged copy also has c, with a maximum refund of least
+// units.
 func (rf *refunds) confirmInBothCopies(now Instant, c *charge, least int64) {
 	r := rf.table.find(c.part, c.perKey.key.key)
 	if c.copySlack == 0 || r == nil || !compatiblePlans(rf.plans.at(r.plan()), c.plan) {

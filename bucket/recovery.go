@@ -8,8 +8,9 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// The missing buckets of an unknown partition (see unknown.go) may be on a node that is only slow.
-// This file decides which requests wait for them, and when they are written off.
+// A partition is unknown if some of its spend is missing (see unknown.go). Those buckets may be on
+// a node that is only slow. This file decides which requests wait for them, and when they are given
+// up as lost (written off).
 
 // RecoveryWait is how long after a loss strict requests wait for buckets that may return. A strict
 // request is Sync, or has AwaitsCopies or OnLost Deny.
@@ -18,8 +19,8 @@ const RecoveryWait = time.Minute
 // errAwaited makes the caller retry, and apply OnLost meanwhile.
 var errAwaited = fmt.Errorf("%w: its buckets are on nodes that may return", ErrMoved)
 
-// A Recovery says what may become of the buckets that unknown partitions lack. With the zero value,
-// no request waits and nothing is written off.
+// A Recovery is the policy for the missing buckets of unknown partitions. With the zero value, no
+// request waits and nothing is written off.
 type Recovery struct {
 	// MayReturn means that buckets lost at or after Since may be on silent nodes. Strict requests for
 	// their partitions get an error that wraps ErrMoved, for at most RecoveryWait.

@@ -13,7 +13,7 @@ type Hold struct {
 	charge  *charge
 }
 
-// Of returns the partition and the key of the charge.
+// Of returns the partition and the key of the held charge.
 func (h *Hold) Of() (part int, key string) { return h.charge.part, h.charge.perKey.key.key }
 
 // Refund idempotently releases a failed attempt's holds. A charge without other holds is refunded,
@@ -91,7 +91,7 @@ func (s *Store) refundCharge(now Instant, c *charge) {
 		return // the reservation was settled, or has expired
 	}
 	i, r := s.table.shardIndex(c.part), s.table.find(c.part, c.perKey.key.key)
-	if c.id != "" && c.perKey.named[c.name] == c { // otherwise the ID was forgotten, and has been charged again
+	if c.id != "" && c.perKey.named[c.name] == c { // otherwise the ID left the cache, and has been charged again
 		s.ids.forget(c.part, c.id, c.perKey.key.key)
 		if r != nil && !c.ephemeral {
 			s.queueID(c.part, r, c.id)
@@ -123,8 +123,8 @@ func (s *Store) refundCharge(now Instant, c *charge) {
 	}
 }
 
-// holdCharge adds the attempt's hold to item's new charge or, for a duplicate, the original. round
-// is that of a new reservation.
+// holdCharge adds the attempt's hold to item's new charge or, for a duplicate request, to the
+// original. round is the Reserved.Round of the reservation that item made, or 0.
 func (tx *txn) holdCharge(item *Item, round uint64) {
 	r, part := item.Request, item.Partition
 	if item.receipt.Units() == 0 {

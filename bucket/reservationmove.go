@@ -8,8 +8,9 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// This file exports reservations and merges imported ones. Of two with the same ID, the higher
-// round wins, and then the one that is settled or undone.
+// This file exports reservations and merges imported ones. If two have the same key and ID, the
+// higher Reserved.Round wins. Within a round, a settled or canceled reservation wins over an open
+// one.
 
 // export fills in the fields that do not depend on the bucket.
 func (res *reservation) export(now Instant, p *limit.Plan) Reserved {
@@ -43,7 +44,7 @@ func (rs *reservations) export(now Instant, i int, res *reservation) Reserved {
 
 type incomingReservation struct {
 	*Reserved
-	isSameQuota bool // a quota or window whose bucket is replicated here
+	isSameQuota bool // its limit is a quota or fixed window, and this store is the replica
 }
 
 func (rs *reservations) importOne(now Instant, part int, plan planNumber, r *Reserved, isReplica bool) error {
@@ -90,14 +91,14 @@ func (rs *reservations) merge(now Instant, part int, r incomingReservation, old,
 		return
 	}
 	if rec := rs.table.find(part, r.Key); rec != nil && r.isSameQuota && rs.extras.owed(now, i, rec) != r.Debt {
-		return // r belongs to another state of the bucket, perhaps from before a reset or from the last period
+		return // r describes another version of the bucket, such as one from before a reset or from the last period
 	}
 	hasMoved := old.plan != res.plan && !rs.plans.at(old.plan).HasSlots() && !rs.plans.at(res.plan).HasSlots()
 	rs.extras.endReturnable(i, old)
 	if hasMoved {
 		rs.moveToPlan(old, res.plan)
 	}
-	if wasListed || hasMoved || res.take != 0 { // a key back under its former quota is refundable again
+	if wasListed || hasMoved || res.take != 0 { // a key that returns to its former quota can get refunds again
 		rs.importReturnable(now, part, r, old)
 	}
 }
@@ -119,11 +120,12 @@ func (rs *reservations) importNew(now Instant, part int, r incomingReservation, 
 	return nil
 }
 
-// importReturnable records how much of res is refundable. A debt above r.Debt does not include res,
-// so nothing is, except for a replicated quota, whose debt may come from a later message.
+// importReturnable records how much of res is refundable. If the local debt exceeds r.Debt, it does
+// not include this reservation, so nothing is refundable. The exception is the replica of a quota,
+// whose debt may come from a later message.
 func (rs *reservations) importReturnable(now Instant, part int, r incomingReservation, res *reservation) {
 	if r.Least <= 0 && (res.state == expired || rs.plans.at(res.plan).HasWindows()) {
-		return // at the end of the list, it would keep newer reservations from returning tokens
+		return // appending it would cap the refunds of all listed reservations at 0
 	}
 	i, rec := rs.table.shardIndex(part), rs.table.find(part, r.Key)
 	if rs.extras.steps.slides(rec) {

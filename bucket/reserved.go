@@ -26,12 +26,13 @@ type Reserved struct {
 	// Least is the maximum refund, in the units of Limit. It is 0 for slots.
 	Least int64
 
-	// Debt is the bucket's consumed units, set only while the reservation is refundable. A copy
-	// with more debt does not include it.
+	// Debt is the bucket's debt in units at the export, set only while the reservation is
+	// refundable. A copy with a larger debt does not include the reservation.
 	Debt int64
 
-	// Charged is the final cost if Settled. While active, it is how many refunded tokens would go
-	// to State.Waived. An Undone reservation was canceled, and counts as never made.
+	// Charged is the final cost if Settled. While the reservation is active, it is how many
+	// refunded tokens would go to State.Waived. Undone means that it was canceled, and counts as
+	// never made.
 	Charged         int64
 	Settled, Undone bool
 

@@ -2,8 +2,9 @@ package bucket
 
 import "github.com/noriahq/noria/bucket/limit"
 
-// A returnList is the debtList of a key's unsettled reservations, which it makes returnable. So
-// settling for less leaves the bucket as if the final cost had been reserved from the start.
+// A returnList is the debtList of a key's unsettled reservations. A reservation is returnable, that
+// is, refundable, while it is listed. Settling it for less leaves the bucket as if the final cost
+// had been reserved from the start.
 type returnList struct{ debtList[*reservation] }
 
 func (res *reservation) leafIndex() *int { return &res.leaf }
@@ -52,9 +53,10 @@ func (l *returnList) lowerFrom(first *reservation, units int64) {
 	l.noteRefund(l.maxRefund(first), units)
 }
 
-// noteReplaced records that the debt was replaced, from before to owed units. A rate may have
-// refilled any reservation, so the difference counts against all. For a quota it is mostly another
-// reservation's refund, and counting it would leave long calls no refund after a failover.
+// noteReplaced records that an import changed the debt from before to owed units. Under a rate,
+// refill may have replaced the tokens of any reservation, so the difference lowers all maximum
+// refunds. Under a quota it is usually the refund of another reservation, and subtracting it would
+// leave long calls without a refund after a failover.
 func (l *returnList) noteReplaced(p *limit.Plan, before, owed int64) {
 	if hasPeriod(p) {
 		l.noteOwed(owed)
@@ -63,8 +65,8 @@ func (l *returnList) noteReplaced(p *limit.Plan, before, owed int64) {
 	}
 }
 
-// convert rescales the reservations and passes each to done, newest first. was and waived are the
-// waived units under the two plans.
+// convert rescales the reservations to the plan to, and passes each to done, newest first. was and
+// waived are the debt beyond the burst (see limit.Waiver) under the old and the new plan.
 func (l *returnList) convert(from, to *limit.Plan, was, waived int64, done func(*reservation)) {
 	more := waived - to.Rescale(from, was)
 	for res, least := range l.backward {

@@ -2,8 +2,8 @@ package bucket
 
 import "github.com/noriahq/noria/bucket/limit"
 
-// A settlement charges the excess over a reservation, or refunds the unused part if the reservation
-// is still returnable. Undone reservations are ignored.
+// A settlement charges the cost in excess of a reservation, or refunds the unused part if that is
+// still refundable (see returnList). It ignores canceled reservations.
 
 // Settle records a reservation's final cost, or renews it. It returns the errors of st.Check,
 // ErrMoved if the partition is not held here, and ErrFull if an excess cost needs a bucket that
@@ -149,7 +149,8 @@ func (s *Store) settleCopies(now Instant, part int, st *Settlement) {
 // Expire ends expired reservations and returns their number. Other methods notice an expiry anyway. Call it every
 // second or so, to keep memory small and Stats exact.
 //
-// After the first call, Holds expire only by the time of the last one. So an earlier now extends them.
+// After the first call, holds expire by the now of the latest call, not by that of other methods.
+// So the caller can extend them by passing an earlier time.
 func (s *Store) Expire(now Instant) (over int) {
 	s.refunds.expireCharges(now)
 	return s.reservations.endAllOverdue(now)

@@ -7,7 +7,7 @@ import (
 )
 
 // A concurrency limit stores no bucket: its slots in use are the key's active reservations. Freeing
-// them by force marks them undone.
+// them by force cancels those reservations.
 
 // A slotHeap is a dueHeap of one key's active slots, indexed by reservation.slotAt.
 type slotHeap struct{ dueHeap }

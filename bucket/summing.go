@@ -7,36 +7,39 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// A merge of two branches adds their spend (see branch.go), including the charges of checks that are in
-// flight and will roll back. Such a charge must be refunded exactly once.
+// Merging two diverged copies adds up their spend (see branch.go). That includes the charges of
+// in-flight checks that will roll back, and each of those must be refunded exactly once.
 //
-// Charges form a stack, whose bottom is the spend that both copies had. A charge above it is in one
-// copy only, and stays refundable. One within it is refundable only if both copies still hold it,
-// because the sum may already include its refund.
+// Both copies share the spend from before they diverged. A later charge is in one copy only, so it
+// stays refundable. An earlier one is refundable only if it is still open in both, because the
+// other copy may already have refunded it.
 
-// A sum is what a merge did to one key, in units.
+// A sum is the effect of a merge on one key's debt, in units.
 type sum struct {
 	incoming int64 // the other copy's debt
 	added    int64 // the part of it that this copy lacked
 }
 
-// common returns the spend that both copies had.
+// common returns the spend from before the copies diverged.
 func (s sum) common() int64 { return s.incoming - s.added }
 
-// maxCancellations bounds a shard's list. Beyond it the oldest are dropped, and their charges stay.
+// maxCancellations bounds a shard's list. Beyond it the oldest are dropped, and their charges are
+// never refunded.
 const maxCancellations = 1 << 8
 
-// cancellationFor exceeds the time for which a holder without a quorum keeps its holds.
+// cancellationFor is how long a cancellation is kept. It exceeds the time for which a holder
+// without a quorum keeps its charges refundable.
 const cancellationFor = 6 * time.Minute
 
-// A cancellation is a rollback that may have arrived before the copy that has its charge. Requests with
-// an ID have none, because the ID arrives after the hold, and would make a retry free.
+// A cancellation is a tombstone for a rollback, which may arrive before the copy that has its
+// charge. Requests with an ID get none: the ID is imported after the hold, so it would outlive the
+// refund, and a retry would be admitted for free.
 type cancellation struct {
 	attempt Attempt
 	until   Instant
 }
 
-// cancellations lists the recent ones of a shard, oldest first.
+// cancellations lists a shard's recent cancellations, oldest first.
 type cancellations []cancellation
 
 func (cs cancellations) with(now Instant, by Attempt) cancellations {
@@ -54,8 +57,8 @@ func (cs cancellations) haveExpired(now Instant) bool {
 	return len(cs) == 0 || cs[len(cs)-1].until < now
 }
 
-// recordSum bounds the refunds of local charges, and those of the incoming holds in place. It returns the incoming holds
-// whose rollback has already arrived. Call it between beginMerge and endMerge.
+// recordSum caps the refunds of local charges and, in place, of the incoming holds. It returns the
+// incoming holds that were already rolled back here. Call it between beginMerge and endMerge.
 func (rf *refunds) recordSum(now Instant, part int, sums map[string]sum, incoming []Reserved) (canceled []holdState) {
 	sh := rf.table.shardOf(part)
 	sh.mu.Lock()
@@ -92,8 +95,9 @@ func (rf *refunds) recordSum(now Instant, part int, sums map[string]sum, incomin
 	return canceled
 }
 
-// boundBySum limits the refund of c, a local charge, unless confirmInBothCopies follows. refundedAbove
-// is the refunds of later charges, which do not lower c in the stack. The caller holds the shard lock.
+// boundBySum caps the refund of the local charge c. confirmInBothCopies lifts the cap if c is still
+// open in the other copy. refundedAbove is the units refunded for later charges, which do not
+// change how much spend precedes c. The caller holds the shard lock.
 func (rf *refunds) boundBySum(now Instant, c *charge, s sum, refundedAbove int64) {
 	r := rf.table.find(c.part, c.perKey.key.key)
 	if r == nil || !compatiblePlans(rf.plans.at(r.plan()), c.plan) {

@@ -6,8 +6,8 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 )
 
-// maxExactWaivers bounds exact waivers, about 200 bytes each. Further keys get approximate ones.
-// See limit.Waiver.
+// maxExactWaivers bounds exact waivers, about 200 bytes each. Further keys get approximate ones. A
+// waiver is debt beyond a lowered burst: see limit.Waiver.
 const maxExactWaivers = 1 << 18
 
 // An approximate waiver needs no extra memory: the record stores only its bit length, which rounds
@@ -61,11 +61,12 @@ func (xs *extraTable) payWaiver(now Instant, i int, r *record) {
 	}
 }
 
-// refundWithWaiver refunds a reservation's units, and returns how many were still missing. most is
-// a lower bound on the debt since the reservation, including waived units.
+// refundWithWaiver refunds up to units of a reservation, and returns how many it refunded. most is
+// a lower bound on the debt since the reservation, including waived units. first is how many of the
+// units go to the waiver first.
 //
-// Without the reservation, the waiver would be lower by first and the debt by the rest, and a full
-// bucket's refill would have paid the waiver.
+// Without the reservation, the waiver would be lower by first and the debt by the rest, and the
+// refill of a full bucket would have paid off the waiver.
 func (xs *extraTable) refundWithWaiver(now Instant, i int, r *record, units, most, first int64) int64 {
 	units = min(units, most)
 	w, plan := xs.waiverOf(i, r), xs.plans.at(r.plan())
