@@ -26,11 +26,6 @@ type Change struct {
 	// until Store.Arrived acknowledges them, because Debt includes their tokens.
 	Reserved []Reserved
 
-	// Asides is always 0.
-	//
-	// Deprecated: Store.Lent records that tokens for a lease have been replicated.
-	Asides uint64
-
 	// Version is the last reservation change that Reserved covers. Only Store.Arrived uses it.
 	Version uint64
 }

@@ -241,7 +241,7 @@ const (
 	hashedGiveMark = "\x00#"
 	holdMark       = "\x00="
 	costMark       = "\x01"
-	syncKeyID      = "\x02" // if Gone, it lists a sync key: see Store.FreezeChanged. Older releases ignore it
+	syncKeyID      = "\x02" // if Gone, it lists a sync key: see Store.FreezeChanged
 )
 
 // GiveID returns the ID that deduplicates a Give with id, distinct from that of a Take.

@@ -18,7 +18,7 @@ const (
 
 	maxLeaseTime = time.Second
 
-	// maxImportedLease must cover the 8 s leases of older releases.
+	// maxImportedLease must cover the 8 s leases in stored data of older releases.
 	maxImportedLease = 30 * time.Second
 
 	// leaseGrace pads the replica's deadline, because the holder may have extended the lease.

@@ -24,16 +24,6 @@ type Lending struct {
 	// requested more.
 	For time.Duration
 
-	// Part has no effect.
-	//
-	// Deprecated: Limit.MaxLent bounds all leases of a key.
-	Part int64
-
-	// Grace has no effect.
-	//
-	// Deprecated: No lease lasts long enough to need it.
-	Grace time.Duration
-
 	// Lend sets Held to the spendable tokens (Rest plus new ones), and Next to those set aside. The
 	// borrower gets these with its first Lending after Store.Lent.
 	Held, Next int64

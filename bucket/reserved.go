@@ -20,7 +20,7 @@ type Reserved struct {
 	Round uint64
 
 	// Left is the time until expiry or, once ended, until it is forgotten. It is 0 or negative
-	// during SettleGrace, and older releases then ignore the reservation.
+	// during SettleGrace.
 	Left time.Duration
 
 	// Least is the maximum refund, in the units of Limit. It is 0 for slots.

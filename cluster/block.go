@@ -82,13 +82,3 @@ func (b *blockCall) applyLocal(ctx context.Context, end bucket.Instant) error {
 	}
 	return nil
 }
-
-// CheckHistory returns ErrNotReady before the node has joined, and nil afterward.
-//
-// Deprecated: All members support sliding limits, bans, blocks and settlements that clear a key.
-func (n *Node) CheckHistory() error {
-	if n.peers.View() == nil {
-		return ErrNotReady
-	}
-	return nil
-}

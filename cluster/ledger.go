@@ -6,12 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/ledger"
-	"github.com/noriahq/noria/cluster/protocol"
 )
-
-// ErrOlderMembers is wrapped by the errors of a remote client whose node runs an earlier release,
-// or has such members. A Node never returns it.
-var ErrOlderMembers = protocol.ErrOlderMembers
 
 // Ledger returns the node's copy of the replicated overrides and API keys, always the same Map.
 // Only Amend may change it. It finishes loading before the node is ready.

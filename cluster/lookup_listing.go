@@ -21,8 +21,7 @@ type Listing struct {
 	Previous bool           `json:"previous,omitempty"` // the figures of the last period: see bucket.Store.ScanPrevious
 
 	// Batch makes a member stop after about that many keys, and set Findings.HasMore. 0 means all
-	// keys. Skip has the bits of the partitions that earlier batches have searched. eb1c8a70 and
-	// earlier ignore both.
+	// keys. Skip has the bits of the partitions that earlier batches have searched.
 	Batch int    `json:"batch,omitempty"`
 	Skip  []byte `json:"skip,omitempty"`
 }

@@ -56,9 +56,6 @@ var (
 	ErrPeerRefused  = protocol.ErrPeerRefused  // the peer rejects this node
 	ErrAskInvalid   = protocol.ErrAskInvalid   // the peer finds the Ask invalid
 	ErrPeerShutdown = protocol.ErrPeerShutdown // the transport has been closed
-
-	// Deprecated: All members know all operations, so no call returns ErrOld.
-	ErrOld = protocol.ErrOld //nolint:staticcheck // the released alias
 )
 
 // Bounds of an Ask.

@@ -24,7 +24,7 @@ type StateStatus struct {
 	Unmerged   int           `json:"unmerged"`       // loaded partitions not yet merged with other members' buckets
 	Skipped    int           `json:"skipped"`        // torn or corrupt files at startup
 
-	Founded        time.Time     `json:"founded,omitzero"`        // identifies the cluster; zero if an older release created it
+	Founded        time.Time     `json:"founded,omitzero"`        // identifies the cluster; zero if its stored data has no ID
 	Awaited        []ring.Member `json:"awaited,omitempty"`       // saved holders, while the node awaits their quorum
 	Unknown        int           `json:"unknown"`                 // partitions held here whose spend is lost: see Node.BeginAnew
 	JournalBytes   int64         `json:"journal_bytes"`           // since the last save began

@@ -16,14 +16,8 @@ import (
 	"github.com/noriahq/noria/e2e/harness"
 )
 
-// The releases from which a cluster upgrades node by node, and to which it rolls back.
+// lastRelease is the release from which a cluster upgrades node by node, and to which it rolls back.
 const lastRelease = "d8c31b6a8c1498a7fce3e4ddc475d598dd8ae427"
-
-var olderRollingReleases = []string{
-	"39e4be8fe67c48f2b73a54667ec8080e5c922cb6",
-	"9bddbda680e6c11e9a017141b3e49896f8a73302",
-	"eb1c8a70beabac9295a765f63d5dc1f1ce0a1d36",
-}
 
 func binaryOf(t *testing.T, commit string) string {
 	t.Helper()
@@ -37,19 +31,7 @@ func binaryOf(t *testing.T, commit string) string {
 // each token once, even with a full restart halfway.
 func TestRollingUpgrade(t *testing.T) {
 	testtier.Process(t)
-	upgradeAndRollBack(t, lastRelease)
-}
-
-func TestRollingUpgradeFromOlderReleases(t *testing.T) {
-	testtier.Long(t)
-	for _, release := range olderRollingReleases {
-		t.Run(release[:8], func(t *testing.T) { upgradeAndRollBack(t, release) })
-	}
-}
-
-func upgradeAndRollBack(t *testing.T, release string) {
-	t.Helper()
-	old, current := binaryOf(t, release), harness.Build(t) // before t.Parallel, so that the compiler starves no other test
+	old, current := binaryOf(t, lastRelease), harness.Build(t) // before t.Parallel, so that the compiler starves no other test
 	t.Parallel()
 	secret := filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(secret, []byte(rand.Text()+rand.Text()), 0o600); err != nil {

@@ -117,15 +117,10 @@ func failureTable() []failureRow {
 		{protocol.ErrConfig, badInput("bad-configuration", "Invalid configuration")},
 		{protocol.ErrStateDir, badInput("bad-configuration", "Invalid configuration")},
 		{protocol.ErrNotLent, newFailure(codes.FailedPrecondition, http.StatusConflict, "not-lent", "Lease not granted")},
-		{protocol.ErrOld, unavailable("old-holder", "Key holder runs an older version")}, //nolint:staticcheck // a released error code
 		{protocol.ErrAskInvalid, newFailure(codes.Internal, http.StatusInternalServerError, "internal", "Internal error")},
 		{protocol.ErrAlive, newFailure(codes.FailedPrecondition, http.StatusConflict, "member-alive", "Member is alive")},
 		{protocol.ErrNotMissing, newFailure(codes.NotFound, http.StatusNotFound, "not-missing", "Member is not missing")},
 		{protocol.ErrUnsure, newFailure(codes.FailedPrecondition, http.StatusConflict, "may-be-alive", "Member may be alive")},
-		{
-			protocol.ErrOlderMembers,
-			newFailure(codes.FailedPrecondition, http.StatusConflict, "older-members", "Member runs an older version"),
-		},
 		{protocol.ErrBucketsLost, newFailure(codes.Internal, http.StatusInternalServerError, "internal", "Internal error")},
 		{protocol.ErrNotSaved, newFailure(codes.Internal, http.StatusInternalServerError, "internal", "Internal error")},
 

@@ -69,7 +69,7 @@ type Decision struct {
 	Node string
 
 	// Reserved is how much of the shortfall the key's other reservations may refund. It is 0 for
-	// allowed or non-reserving requests, and from older holders.
+	// allowed or non-reserving requests.
 	Reserved int64
 }
 

@@ -99,7 +99,7 @@ func (d *decoder) readField(f field, given strict.Field, path []string) {
 		default: // sets the defaults
 			d.readFields(table, nil, path)
 		}
-		if f.hashed == nil { // otherwise older versions lack the section, and only its fields count
+		if f.hashed == nil { // otherwise only its fields count, so that a roll from d8c31b6a keeps the hash
 			d.lines = append(d.lines, func() string { return strings.Join(path, "\x00") })
 		}
 	case f.entry != nil:

@@ -47,7 +47,7 @@ type field struct {
 }
 
 // omitFromHashIf excludes f from the hash while its canonical text equals unset, so the hash
-// matches older versions during a rolling upgrade.
+// stays the same in a roll from d8c31b6a.
 func omitFromHashIf(f field, unset string) field {
 	f.hashed = func(canon string) (string, bool) { return canon, canon != unset }
 	return f

@@ -43,7 +43,7 @@ func (a *builder) keyFields(to *Identities) ([]field, func(position)) {
 	k := &Keys{}
 	table := []field{
 		a.pathField("file", "key file with the SHA-256 hash of each API key (default: none)", &k.File, &k.Dir),
-		withLegacyHeaderHash(listField("header",
+		withSingleHeaderHash(listField("header",
 			"headers that can carry the key (in Authorization, as a bearer token or Basic password); ?key means a query parameter",
 			valueSpec{kind: "header"}, &k.Headers, strings.Join(KeyHeaders(), ", "), parseHeaderOrParameter), k),
 	}
@@ -58,9 +58,9 @@ func (a *builder) keyFields(to *Identities) ([]field, func(position)) {
 	}
 }
 
-// withLegacyHeaderHash keeps f's hash compatible with single-header versions, which hashed the
+// withSingleHeaderHash keeps f's hash the same in a roll from d8c31b6a: a single header is hashed as its
 // name, or "" for the default.
-func withLegacyHeaderHash(f field, k *Keys) field {
+func withSingleHeaderHash(f field, k *Keys) field {
 	f.hashed = func(canon string) (string, bool) {
 		switch {
 		case slices.Equal(k.Headers, KeyHeaders()):

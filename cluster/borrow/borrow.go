@@ -17,11 +17,6 @@ import (
 // LeaseWays is lease.Ways, the associativity of the lease table.
 const LeaseWays = lease.Ways
 
-// LongPart is the divisor with which holders of older releases bound the lease of a key with few checks.
-//
-// Deprecated: bucket.Limit.MaxLent bounds all leases of a key.
-const LongPart = 64
-
 // ErrHeldHere is the error of Holders.Lend for a key that this node holds.
 var ErrHeldHere = lease.ErrHeldHere
 

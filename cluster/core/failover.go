@@ -51,7 +51,6 @@ func (n *Core) concludeRound(now bucket.Instant) {
 		}
 		fetch[next.at] = append(fetch[next.at], p)
 		q.claim().edit().expect(now, next.at, n.Retry)
-		q.claim().edit().onFetch(next.description)
 	}
 	for _, m := range n.order {
 		if ps := fetch[m]; len(ps) > 0 {

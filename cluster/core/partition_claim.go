@@ -13,20 +13,14 @@ type claimProgress struct { //nolint:recvcheck // readers get a copy from sparse
 	promisedBy    *member        // expected sender of a handoff or a fetched copy
 	promisedUntil bucket.Instant // when to claim again
 
-	fetched     *description         // what promisedBy has reported of the copy that is being fetched, or nil
 	mergedTerms map[ring.Member]Term // of merged copies, by sender
 }
 
 // beginClaim makes this node accept only the handoffs for round.
-func (q *partition) beginClaim(round uint64) {
-	q.claimRound = round
-	q.claim().update((*claimProgress).forgetFetch)
-}
+func (q *partition) beginClaim(round uint64) { q.claimRound = round }
 
 // voidClaim makes this node reject handoffs until it claims again.
 func (q *partition) voidClaim() { q.claimRound = 0 }
-
-func (c *claimProgress) forgetFetch() { c.fetched = nil }
 
 // promiseRetries times Config.Retry is the timeout for a promised handoff.
 const promiseRetries = 10
@@ -42,10 +36,8 @@ func (c claimProgress) isPromised(now bucket.Instant, retry time.Duration) bool 
 	return m != nil && now < max(c.promisedUntil, m.handedAt+bucket.Instant(promiseRetries*retry))+m.backoff.extraWait()
 }
 
-func (c *claimProgress) onFetch(reported description) { c.fetched = &reported }
-
 // onArrived lets this node claim again, after a copy that transferred no ownership.
-func (c *claimProgress) onArrived() { c.promisedBy, c.fetched = nil, nil }
+func (c *claimProgress) onArrived() { c.promisedBy = nil }
 
 func (c *claimProgress) onMerged(from ring.Member, term Term) {
 	if c.mergedTerms == nil {

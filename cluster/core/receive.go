@@ -87,10 +87,7 @@ func (id handoffID) repeats(o handoffID) bool {
 // recognize completes the description of c, a stale copy, with what only its receiver knows.
 func (q *partition) recognize(from *member, c *wholeCopy) {
 	first := versionAt(q.accepted.get().term, copies.First)
-	switch reported := q.claim().get().fetched; {
-	case c.Last.Seq == 0 && reported != nil && q.claim().get().promisedBy == from && reported.Last.Seq != 0 && reported.Term() == c.Term():
-		c.Last, c.Full, c.IsMixed = reported.Last, reported.Full, false // an older release only reports them
-	case q.accepted.get().sender == from.route && c.Term() == first.Term && c.Last.Compare(first) < 0:
+	if q.accepted.get().sender == from.route && c.Term() == first.Term && c.Last.Compare(first) < 0 {
 		c.Last, c.IsMixed = first, c.IsMixed && c.Last.Seq != 0 // its sender has missed the reply to that handoff
 	}
 }

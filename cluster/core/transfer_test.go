@@ -42,18 +42,15 @@ func TestUnfinishedTransferExpires(t *testing.T) {
 	}
 }
 
-// A receiver fills in a description only from the same member's report, or from its own handoff of that term.
+// A receiver fills in a description only from its own handoff of that term.
 func TestRecognizeNeedsSameCopy(t *testing.T) {
 	sender, other := &member{route: 1}, &member{route: 2}
 	unknown := func(term Term) description { return description{Last: versionAt(term, 0), IsMixed: true} }
-	reported := description{Last: versionAt(9, 60), Full: versionAt(9, 50)}
 	q := partition{accepted: sparse[handoffID]{&handoffID{round: 1, sender: sender.route, term: 5}}}
-	q.claim().set(claimProgress{promisedBy: sender, fetched: &reported})
 	for _, c := range []struct {
 		from       *member
 		sent, want description
 	}{
-		{sender, unknown(9), reported},
 		{other, unknown(9), unknown(9)},
 		{sender, unknown(8), unknown(8)},
 		{sender, description{Last: versionAt(9, 70)}, description{Last: versionAt(9, 70)}},

@@ -22,7 +22,6 @@ var localFields = map[string]string{
 	"Parcel.captured":     "arrives in Parcel.Reserved",
 	"Change.IDs":          "arrive in Parcel.IDs",
 	"Change.Reserved":     "arrive in Parcel.Reserved",
-	"Change.Asides":       "deprecated",
 	"Change.Version":      "only for the sender's store",
 	"Decision.Reserved":   "denials are not remembered",
 	"Decision.Undecided":  "denials are not remembered",

@@ -34,7 +34,6 @@ const WrapBytes = 44
 // Live memory sizes in bytes, verified by tests.
 const (
 	BucketBytes = 57        // a bucket without its key
-	NodeBytes   = 9_500_000 // an empty node of an earlier release; use EmptyNodeBytes
 	TableBytes  = 2_000_000 // of an empty node, lazily allocated for leases and cached denials
 
 	streamEndBytes = 72 << 10 // one end of a stream, with its connection and gRPC's goroutines
@@ -44,11 +43,6 @@ const (
 // versionFloor per partition. It is computed from that type's size, not measured. It is an upper bound
 // in small clusters, where the node is the holder or heir of most partitions.
 const floorBytes = 48 * Ring
-
-// EndBytes is a lower bound for the memory of one end of a stream, in bytes.
-//
-// Deprecated: It leaves out what gRPC needs. Use HolderMemory and GatewayMemory.
-const EndBytes = 30 << 10
 
 // Process overhead.
 const (

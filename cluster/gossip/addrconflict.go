@@ -123,11 +123,6 @@ func (g *Gossip) checkAddrConflict(w *joinTransport, m Member, now time.Time) er
 	return addrConflictError(m.ID, own)
 }
 
-// TwinAdvice is the advice to operators about a Twin.
-//
-// Deprecated: cluster.Status.Problems has the advice that fits the program.
-const TwinAdvice = "set --advertise-peer, or --advertise-gossip, on both to the address at which others reach them"
-
 func addrConflictError(id ring.Member, addr string) error {
 	return fmt.Errorf("node %s advertises this node's address, %s: each node must advertise its own", id, addr)
 }

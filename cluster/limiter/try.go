@@ -46,8 +46,7 @@ type attempts struct {
 // out after a second, then retries in the background for at least a minute. An unsettled attempt
 // counts as a failure.
 //
-// Errors are those of Reserve. Once attempt has run, the only error wraps cluster.ErrOlderMembers:
-// the reservation is settled, but an older node could not clear or ban the key.
+// Errors are those of Reserve. There is none once attempt has run.
 func (l *Limiter) Try(ctx context.Context, key string, attempt func() (failed bool)) (bucket.Decision, error) {
 	return l.TryOutcome(ctx, key, outcomeOf(attempt, bucket.NoOutcome))
 }
@@ -71,7 +70,7 @@ func outcomeOf(attempt func() (failed bool), success bucket.Outcome) func() buck
 // TryOutcome is Try for an attempt with three results. bucket.Counted is a failure, and
 // bucket.Cleared a success as in TryAndClear. bucket.NoOutcome neither counts nor clears: it is for
 // an attempt that could not be checked, such as during a database outage.
-func (l *Limiter) TryOutcome(ctx context.Context, key string, attempt func() bucket.Outcome) (_ bucket.Decision, err error) {
+func (l *Limiter) TryOutcome(ctx context.Context, key string, attempt func() bucket.Outcome) (bucket.Decision, error) {
 	if limit := l.config.Limit; limit.Window == bucket.Concurrency || limit.Queue > 0 {
 		return bucket.Decision{},
 			fmt.Errorf("%w: %q cannot count failures; use a limit such as %q", bucket.ErrLimit, limit, "sliding 5 per 15m")
@@ -84,11 +83,11 @@ func (l *Limiter) TryOutcome(ctx context.Context, key string, attempt func() buc
 		return r.Decision, nil
 	}
 	final := bucket.Settlement{Key: r.key, ID: r.id, Cost: 1}
-	if l.config.Limit.HasBan() { // other limits need no outcome, so they work with older nodes
+	if l.config.Limit.HasBan() { // other limits need no outcome
 		final.Outcome = bucket.Counted
 	}
 	ctx = context.WithoutCancel(ctx)
-	defer func() { err = l.settleAttempt(ctx, final, settleRetries) }()
+	defer func() { l.settleAttempt(ctx, final, settleRetries) }()
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	go r.keepRenewing(running)
@@ -141,17 +140,13 @@ func (l *Limiter) reserveAttempt(ctx context.Context, key string) (*Reservation,
 }
 
 // settleAttempt sends s, retrying transient errors in the background.
-func (l *Limiter) settleAttempt(ctx context.Context, s bucket.Settlement, repeats int) error {
+func (l *Limiter) settleAttempt(ctx context.Context, s bucket.Settlement, repeats int) {
 	sending, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	_, err := l.config.Cluster.Settle(sending, s)
-	if errors.Is(err, protocol.ErrOlderMembers) {
-		return err
-	}
 	if err != nil && !errors.Is(err, protocol.ErrNotReady) && repeats > 0 {
 		l.settleLater(ctx, s, repeats-1)
 	}
-	return nil
 }
 
 // settleLater calls settleAttempt after a pause. It drops s if too many settlements are pending.
@@ -163,7 +158,7 @@ func (l *Limiter) settleLater(ctx context.Context, s bucket.Settlement, repeats 
 	}
 	time.AfterFunc(settleBackoff, func() {
 		pending.Add(-1)
-		_ = l.settleAttempt(ctx, s, repeats) // the caller of Try has returned
+		l.settleAttempt(ctx, s, repeats)
 	})
 }
 

@@ -195,7 +195,7 @@ type Answer struct {
 
 	// Failure is set if the operation failed because its change is not durable. An OpTake is then
 	// Decided and denied, and its sender must refund it. An OpTell is Invalid. An OpSettle, OpCharge
-	// or OpBlock gets NotHolder, so that it is repeated; version 8 gives no Failure for those three.
+	// or OpBlock gets NotHolder, so that it is repeated.
 	// A sync OpReset is Decided, because repeating it would erase new spend.
 	Failure ReplicaFailure
 
@@ -269,11 +269,6 @@ func (s AnswerStatus) String() string {
 	}
 	return "unknown"
 }
-
-// ErrOld was the error for an operation that the holder of a key does not know.
-//
-// Deprecated: All members know all operations, so no call returns it.
-var ErrOld = errors.New("the key's holder runs an older version that does not support this")
 
 // A Flaw is an error code, from which the sender reconstructs the holder's error.
 type Flaw uint8

@@ -10,7 +10,7 @@ import (
 // A Lane is a traffic class. A Transport should keep requests ordered within a lane, and avoid
 // head-of-line blocking between lanes, even if Handler.Answer blocks.
 //
-// There are four, because the previous release accepts four connections per member in a large cluster.
+// A roll from d8c31b6a allows no more lanes: it accepts a fixed number of connections per member.
 type Lane uint8
 
 // The lanes.

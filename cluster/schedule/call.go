@@ -74,7 +74,7 @@ type Upstream struct {
 	Demands  []int  // the indexes of the call's demands that apply there
 
 	// IsStandby keeps the call away unless each upstream without it is down, or is avoided for
-	// bucket.Never. Older holders ignore it, so give a standby a worse Priority too.
+	// bucket.Never.
 	IsStandby bool
 
 	// IsDown, if not nil, reports whether this node's health check fails. It must not block.

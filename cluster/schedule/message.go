@@ -168,9 +168,7 @@ func (c *codec) message(m *message) {
 		codeNumbers(c, &m.call.Age, &m.call.MaxWait, &m.pause)
 		codeList(c, &m.call.Demands, c.demand)
 		c.require(len(m.call.Demands) > 0 && m.call.Age >= 0 && m.call.MaxWait >= m.call.Age)
-		if c.hasMore() {
-			c.upstreams(&m.call)
-		}
+		c.upstreams(&m.call)
 	case kindChecked:
 		c.flags(&m.took)
 		codeList(c, &m.decisions, func(d *bucket.Decision) {
@@ -185,21 +183,17 @@ func (c *codec) message(m *message) {
 			c.flags(&l.HasLimit, &l.HasRemaining)
 			codeNumbers(c, &l.Limit, &l.Remaining)
 		})
-		if c.hasMore() {
-			c.flags(&m.feedback.Failed)
-			codeNumbers(c, &m.feedback.Scope)
-			c.text(&m.feedback.Cause)
-		}
+		c.flags(&m.feedback.Failed)
+		codeNumbers(c, &m.feedback.Scope)
+		c.text(&m.feedback.Cause)
 	case kindMove:
 		codeNumbers(c, &m.upstream)
 	case kindDone:
 		codeList(c, &m.used, func(n *int64) { codeNumbers(c, n) })
 	case kindTurn:
 		codeList(c, &m.grants, func(g *order.Grant) { c.cost(&g.Cost, &g.Limit, &g.Learned) })
-		if c.hasMore() {
-			c.flags(&m.hasUpstream)
-			codeNumbers(c, &m.upstream)
-		}
+		c.flags(&m.hasUpstream)
+		codeNumbers(c, &m.upstream)
 	case kindRejected:
 		codeNumbers(c, &m.reason)
 		codeNumbers(c, &m.retryAfter)
@@ -212,9 +206,6 @@ func (c *codec) message(m *message) {
 		}
 	}
 }
-
-// hasMore guards trailing fields that earlier releases do not send.
-func (c *codec) hasMore() bool { return !c.isReading || len(c.data) > 0 }
 
 func (c *codec) upstreams(call *order.Call) {
 	for i := range call.Demands {

@@ -2,7 +2,6 @@ package schedule
 
 import (
 	"context"
-	"encoding/binary"
 	"io"
 	"strconv"
 	"testing"
@@ -120,19 +119,4 @@ func TestPoolSelectsVictimLikeAScan(t *testing.T) {
 			}
 		}
 	})
-}
-
-// The previous release sends no fields about upstreams, each of which takes one byte if it is zero.
-func TestMessagesWithoutUpstreamFields(t *testing.T) {
-	all := sampleMessages()
-	all[0].call.Upstreams = nil
-	for m, fields := range map[*message]int{all[0]: 2, all[2]: 3, all[4]: 2} {
-		batch := appendMessage(newBatch(false), m)
-		batch = batch[:len(batch)-fields]
-		binary.BigEndian.PutUint32(batch[2:], uint32(len(batch)-6))
-		decoded, _, err := decodeBatch(batch)
-		if diff := cmp.Diff([]*message{m}, decoded, cmp.AllowUnexported(message{})); err != nil || diff != "" {
-			t.Errorf("error %v: %s", err, diff)
-		}
-	}
 }

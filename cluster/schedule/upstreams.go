@@ -115,7 +115,7 @@ func (t *Turn) Avoid(upstream int, d time.Duration) {
 }
 
 // AvoidDown keeps the call's later turns away from upstreams that are down. It then neither waits for
-// their recovery nor probes them. Older holders ignore it for the outages that only they know of.
+// their recovery nor probes them.
 func (t *Turn) AvoidDown() {
 	t.service.update(func() {
 		avoid := *cmp.Or(t.avoid, &avoidance{})

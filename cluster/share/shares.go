@@ -76,11 +76,6 @@ func (s *Shares) shareOf(now, lost bucket.Instant, members int, p ring.Partition
 	return sh
 }
 
-// TakenOver does nothing.
-//
-// Deprecated: Shares restart empty at each loss, so failovers need no notification.
-func (s *Shares) TakenOver(bucket.Instant, []ring.Partition) {}
-
 // Take decides req, whose limit is a rate, from this node's 1/members share. lost is when p's
 // holder was lost.
 func (s *Shares) Take(now, lost bucket.Instant, members int, p ring.Partition, req *bucket.Request) bucket.Decision {

@@ -26,8 +26,7 @@ const (
 
 const digestPrefix = "sha256:"
 
-// readOnly marks a read-only token. Older releases reject a third field, so they never treat one as
-// an admin token.
+// readOnly marks a read-only token.
 const readOnly = "read-only"
 
 // A Token is one line of a token file.

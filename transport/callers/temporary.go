@@ -17,8 +17,8 @@ func fallbackOf(e override.Entry) *override.Entry {
 	return &e
 }
 
-// isObsolete reports whether e is a fallback behind a permanent override. An older release or a
-// network partition can leave one.
+// isObsolete reports whether e is a fallback behind a permanent override. A network partition can
+// leave one, and stored data of older releases may have one.
 func isObsolete(v ledger.View, now int64, e override.Entry) bool {
 	if !e.IsFallback {
 		return false

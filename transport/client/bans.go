@@ -2,8 +2,6 @@ package client
 
 import (
 	"context"
-	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -12,7 +10,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/protocol"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -24,36 +21,15 @@ func (c *Client) Block(ctx context.Context, r bucket.Request, d time.Duration) e
 	}
 	m := checkOf(&r)
 	q := &pb.BlockRequest{Key: r.Key, Limit: m.GetLimit(), LimitSpec: m.GetLimitSpec(), Durability: m.GetDurability(), DurationNs: int64(d)}
-	err := c.tryNodes(ctx, func(ctx context.Context, node *grpc.ClientConn) error {
+	return c.tryNodes(ctx, func(ctx context.Context, node *grpc.ClientConn) error {
 		_, err := pb.NewBansClient(node).Block(ctx, q)
 		return err
 	})
-	if status.Code(err) == codes.Unimplemented {
-		return fmt.Errorf("%w: %w", olderNodeError("cannot block keys"), err)
-	}
-	return err
 }
 
-func olderNodeError(lack string) error {
-	return withCause(status.Errorf(codes.FailedPrecondition, "%v: the node %s; upgrade all nodes", protocol.ErrOlderMembers, lack))
-}
-
-// explainUnknownLimit attributes a parse error to an older node, because only valid limits are sent as text.
-func explainUnknownLimit(rs []bucket.Request, err error) error {
-	if status.Code(err) == codes.InvalidArgument && strings.Contains(err.Error(), "].limit: ") &&
-		slices.ContainsFunc(rs, func(r bucket.Request) bool { return r.Limit.KeepsHistory() }) {
-		return fmt.Errorf("%w: %w", olderNodeError("does not support sliding windows or bans"), err)
-	}
-	return err
-}
-
-// withCause restores cluster.ErrOlderMembers or bucket.ErrBansFull from the text, because stream
-// errors have no details.
+// withCause restores bucket.ErrBansFull from the text, because stream errors have no details.
 func withCause(err error) error {
-	switch code := status.Code(err); {
-	case code == codes.FailedPrecondition && strings.Contains(err.Error(), protocol.ErrOlderMembers.Error()):
-		return &causedError{err, []error{protocol.ErrOlderMembers}}
-	case code == codes.Unavailable && strings.Contains(err.Error(), bucket.ErrBansFull.Error()):
+	if status.Code(err) == codes.Unavailable && strings.Contains(err.Error(), bucket.ErrBansFull.Error()) {
 		return &causedError{err, []error{bucket.ErrBansFull, bucket.ErrFull}}
 	}
 	return err

@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
@@ -22,7 +20,6 @@ import (
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/client"
 	"github.com/noriahq/noria/transport/internal/grpctest"
-	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
 // Try runs an attempt, such as a login, and charges it only if it fails. A block is a manual ban.
@@ -119,50 +116,6 @@ func degradingClient(t *testing.T, server *grpc.Server) *client.Client {
 	return c
 }
 
-// An olderServer ignores fields that it does not know, and cannot parse the text of new limits.
-type olderServer struct{ pb.UnimplementedNoriaServer }
-
-func (olderServer) Settle(context.Context, *pb.SettleRequest) (*pb.SettleResponse, error) {
-	return &pb.SettleResponse{Settled: []*pb.Settled{{Known: true}}}, nil
-}
-
-func (olderServer) StreamChecks(s pb.Noria_StreamChecksServer) error {
-	for {
-		m, err := s.Recv()
-		if err != nil {
-			return err
-		}
-		a := &pb.StreamChecksResponse{
-			Sequence: m.GetSequence(), Decision: &pb.CheckAllResponse{Checks: []*pb.CheckResponse{{Allowed: true}}},
-		}
-		if m.GetChecks()[0].GetLimit() != "" {
-			a.Decision, a.Error = nil, &pb.Error{Code: int32(codes.InvalidArgument), Message: "checks[0].limit: bad limit"}
-		}
-		s.Send(a)
-	}
-}
-
-// An older node never drops a ban, an outcome or a block silently. Try under a plain limit works.
-func TestBansAtOlderNode(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		server := grpc.NewServer()
-		pb.RegisterNoriaServer(server, olderServer{})
-		ctx, c := t.Context(), degradingClient(t, server)
-		l, _ := limiter.New(limiter.Config{Cluster: c, Limit: limit(t, "5/h")})
-		_, ban := c.Peek(ctx, "k", limit(t, "5/h ban 1h"))
-		_, sliding := c.Peek(ctx, "k", limit(t, "sliding 5 per 1h"))
-		_, cleared := l.TryAndClear(ctx, "k", func() bool { return false })
-		for i, err := range []error{ban, sliding, cleared, l.Block(ctx, "k", time.Hour)} {
-			if !errors.Is(err, cluster.ErrOlderMembers) || status.Code(err) != codes.FailedPrecondition {
-				t.Errorf("call %d = %v, want ErrOlderMembers", i, err)
-			}
-		}
-		if d, err := l.Try(ctx, "k", func() bool { return true }); err != nil || !d.Allowed {
-			t.Errorf("Try = %+v, %v", d, err)
-		}
-	})
-}
-
 // A failingNode returns an error for each check.
 type failingNode struct {
 	api.Limiter
@@ -177,14 +130,13 @@ func (n failingNode) Check(context.Context, bucket.Request) (bucket.Decision, er
 // a sliding window or of a limit with a ban.
 func TestFallbackAndBans(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		for _, want := range []error{bucket.ErrBansFull, cluster.ErrOlderMembers} {
-			c := degradingClient(t, api.NewGRPC(failingNode{err: fmt.Errorf("%w: details", want)}, api.Config{}))
-			if _, err := c.Peek(t.Context(), "k", limit(t, "5/s ban 1h")); !errors.Is(err, want) ||
-				!strings.HasSuffix(err.Error(), "details") {
-				t.Errorf("Peek = %v, want %v", err, want)
-			}
+		want := bucket.ErrBansFull
+		c := degradingClient(t, api.NewGRPC(failingNode{err: fmt.Errorf("%w: details", want)}, api.Config{}))
+		if _, err := c.Peek(t.Context(), "k", limit(t, "5/s ban 1h")); !errors.Is(err, want) ||
+			!strings.HasSuffix(err.Error(), "details") {
+			t.Errorf("Peek = %v, want %v", err, want)
 		}
-		c := degradingClient(t, api.NewGRPC(failingNode{err: cluster.ErrNotReady}, api.Config{}))
+		c = degradingClient(t, api.NewGRPC(failingNode{err: cluster.ErrNotReady}, api.Config{}))
 		for i, text := range []string{"5/s ban 1h", "5/s ban 1h", "sliding 5 per 1s", "5/s"} {
 			d, err := c.Check(t.Context(), bucket.Request{Key: text, Limit: limit(t, text), Cost: 1})
 			if err != nil || !d.Degraded || d.Banned || d.Allowed != (text == "5/s") {

@@ -217,8 +217,7 @@ func (c *Client) Close() error {
 //     nodes are equally busy.
 //
 // With Config.Degrade, an outage yields a Degraded Decision instead, though a node may have taken
-// the cost. Degrade never hides cluster.ErrOlderMembers (a node is too old for sliding windows or
-// bans), bucket.ErrBansFull, or bucket.ErrFull under a limit with a ban.
+// the cost. Degrade never hides bucket.ErrBansFull, or bucket.ErrFull under a limit with a ban.
 func (c *Client) Check(ctx context.Context, r bucket.Request) (d bucket.Decision, err error) {
 	c.limitConflicts.Observe(&r)
 	if c.leases != nil && c.leases.decide(&r, &d) {
@@ -270,7 +269,7 @@ func (c *Client) checkRemote(ctx context.Context, rs []bucket.Request) (bucket.D
 		return c.fallback.decide(time.Now(), rs, errors.Is(err, context.DeadlineExceeded))
 	}
 	if err != nil {
-		return nil, explainUnknownLimit(rs, err)
+		return nil, err
 	}
 	if c.fallback != nil {
 		c.fallback.onResponse()
@@ -351,16 +350,13 @@ func (c *Client) Wait(ctx context.Context, r bucket.Request) (bucket.Decision, e
 }
 
 // Settle settles 1 to 1,000 reservations, like cluster.Node.Settle. It blocks and fails as Check
-// does, may succeed partially, and is safe to retry. cluster.ErrOlderMembers means that costs were
-// settled but an older node ignored an Outcome.
+// does, may succeed partially, and is safe to retry.
 func (c *Client) Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error) {
 	q := &pb.SettleRequest{Settlements: make([]*pb.Settlement, len(s))}
-	hasOutcome := false
 	for i := range s {
 		q.Settlements[i] = &pb.Settlement{
 			Key: s[i].Key, Id: s[i].ID, Cost: s[i].Cost, RenewNs: int64(s[i].Renew), Outcome: outcomeOf(s[i].Outcome),
 		}
-		hasOutcome = hasOutcome || s[i].Outcome != bucket.NoOutcome
 	}
 	var resp *pb.SettleResponse
 	err := c.tryNodes(ctx, func(ctx context.Context, node *grpc.ClientConn) (err error) {
@@ -370,11 +366,7 @@ func (c *Client) Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.S
 	if err != nil {
 		return nil, err
 	}
-	settled, err := settledOf(resp, len(s))
-	if err == nil && hasOutcome && !resp.GetOutcomesAccepted() {
-		err = olderNodeError("settled the costs but ignored the outcomes")
-	}
-	return settled, err
+	return settledOf(resp, len(s))
 }
 
 // settledOf converts a response that must have want results.

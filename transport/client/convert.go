@@ -28,7 +28,7 @@ func checkOf(r *bucket.Request) *pb.CheckRequest {
 		ColdStart:  coldStartOf(r.ColdStart),
 		ReserveNs:  int64(r.Reserve),
 	}
-	if l.KeepsHistory() { // an older node would ignore a new field, but rejects text that it does not know
+	if l.KeepsHistory() { // LimitSpec has no ban or sliding window
 		m.Limit, m.LimitSpec = l.String(), nil
 	}
 	if r.HasMaxDelay {

@@ -234,7 +234,7 @@ func (l *leases) Lend(ctx context.Context, r lease.Renewal) (lease.Loan, error) 
 	resp, err := l.client.send(ctx, &call{bytes: checkBytes + lendBytes + len(r.Request.Key), idempotent: true, lend: &pb.LendRequest{
 		Borrower: l.name, Check: checkOf(&r.Request), Serial: r.Serial, Rest: r.Rest, Back: r.Back, LeaseNs: int64(r.Lease),
 	}})
-	// an older node finds no checks in the message
+	// The node does not lend to clients, or not under this limit.
 	if code := status.Code(err); code == codes.Unimplemented || code == codes.InvalidArgument {
 		l.pausedUntil.Store(int64(l.Now()) + int64(lendPause))
 	}

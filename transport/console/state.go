@@ -93,7 +93,7 @@ const (
 	Draining Health = "draining" // handing off partitions before leaving
 	Cut      Health = "cut"      // lost quorum
 	Silent   Health = "silent"   // unresponsive
-	Unknown  Health = "unknown"  // its version sends no report
+	Unknown  Health = "unknown"  // it responds without a report
 	Left     Health = "left"     // left gracefully
 	Dead     Health = "dead"     // disappeared
 

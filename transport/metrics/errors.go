@@ -9,7 +9,6 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/internal/unchecked"
 )
@@ -61,8 +60,6 @@ func hintFor(entry string, err error, code codes.Code) string {
 		hint = "lift bans with noria limits reset, raise --max-keys, or add a limit by client.ip against invented keys"
 	case errors.Is(err, bucket.ErrFull):
 		hint = "raise the bound that the error names, such as --max-keys, or add nodes"
-	case errors.Is(err, cluster.ErrOlderMembers):
-		hint = "finish upgrading all members before you use this feature"
 	case code == codes.Unavailable:
 		hint = "send requests only to nodes that pass /readyz, and look at noria status"
 	case code == codes.ResourceExhausted && !errors.Is(err, transport.ErrTooLarge):

@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/metrics"
@@ -20,7 +19,7 @@ import (
 // These errors do not blame the client, and similar earlier errors do not suppress them.
 func TestHintsForOperators(t *testing.T) {
 	for want, err := range map[string]error{
-		"lift bans": fmt.Errorf("%w: %w", bucket.ErrFull, bucket.ErrBansFull), "finish upgrading": cluster.ErrOlderMembers,
+		"lift bans": fmt.Errorf("%w: %w", bucket.ErrFull, bucket.ErrBansFull),
 	} {
 		var log strings.Builder
 		d := metrics.NewDecisions("a")

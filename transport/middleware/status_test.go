@@ -90,17 +90,15 @@ func TestByStatusUnsupported(t *testing.T) {
 	}
 }
 
-// Full bans and older members get a 503 that names the cause, but no node. Full bans never fail open.
+// Full bans get a 503 that names the cause, but no node. They never fail open.
 func TestUnenforceable(t *testing.T) {
-	for cause, err := range map[string]error{"number of bans": bucket.ErrBansFull, "are upgraded": cluster.ErrOlderMembers} {
-		c := middleware.Config{Checker: erringChecker{err}, FailOpen: errors.Is(err, bucket.ErrBansFull)}
-		limit, _ := middleware.HTTP(c, middleware.PerKey("login", bucket.Limit{Burst: 1}, middleware.ByIP()))
-		w := httptest.NewRecorder()
-		limit(http.NotFoundHandler()).ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/", nil))
-		if body := w.Body.String(); w.Code != http.StatusServiceUnavailable || !strings.Contains(body, cause) ||
-			strings.Contains(body, "node-7") {
-			t.Errorf("%v: got %d %s", err, w.Code, body)
-		}
+	c := middleware.Config{Checker: erringChecker{bucket.ErrBansFull}, FailOpen: true}
+	limit, _ := middleware.HTTP(c, middleware.PerKey("login", bucket.Limit{Burst: 1}, middleware.ByIP()))
+	w := httptest.NewRecorder()
+	limit(http.NotFoundHandler()).ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/", nil))
+	if body := w.Body.String(); w.Code != http.StatusServiceUnavailable || !strings.Contains(body, "number of bans") ||
+		strings.Contains(body, "node-7") {
+		t.Errorf("got %d %s", w.Code, body)
 	}
 }
 

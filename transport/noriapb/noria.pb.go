@@ -363,7 +363,7 @@ type CheckRequest struct {
 	// The key that is limited, such as a user or an address: 1 to 512 bytes. Requests with equal keys share one bucket.
 	Key string `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	// The limit as text: "100/s burst 200", "quota 10000 per month in Europe/Berlin". Exactly one of limit and limit_spec
-	// is set. A limit with a ban, such as "sliding 5 per 15m ban 1h", has only this form, which older nodes reject.
+	// is set. A limit with a ban, such as "sliding 5 per 15m ban 1h", has only this form.
 	Limit string `protobuf:"bytes,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	// The limit as numbers.
 	LimitSpec *LimitSpec `protobuf:"bytes,3,opt,name=limit_spec,json=limitSpec,proto3" json:"limit_spec,omitempty"`
@@ -386,7 +386,7 @@ type CheckRequest struct {
 	// and renews it for this long. 0 to 3.6e12. A reservation needs an ID, and a limit without a queue.
 	ReserveNs int64 `protobuf:"varint,10,opt,name=reserve_ns,json=reserveNs,proto3" json:"reserve_ns,omitempty"`
 	// The longest acceptable wait in the limit's queue: any if absent, none if 0 or less. A request whose turn would come
-	// later is denied with too_late, and takes nothing. Nodes of older releases ignore it.
+	// later is denied with too_late, and takes nothing.
 	MaxDelayNs    *int64 `protobuf:"varint,11,opt,name=max_delay_ns,json=maxDelayNs,proto3,oneof" json:"max_delay_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -632,7 +632,7 @@ type SettleResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One result for each settlement, in their order.
 	Settled []*Settled `protobuf:"bytes,1,rep,name=settled,proto3" json:"settled,omitempty"`
-	// Whether the request had outcomes, and the node has read them. Nodes of older releases settle only the costs.
+	// Whether the request had outcomes, and the node has read them.
 	OutcomesAccepted bool `protobuf:"varint,2,opt,name=outcomes_accepted,json=outcomesAccepted,proto3" json:"outcomes_accepted,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache

@@ -11,7 +11,7 @@ import (
 
 // A handler may defer the responses that wait long for an heir: see protocol.DeferringHandler. The
 // server then sends the others and a notice, and reads the next batch. The notice frees the
-// client's slot. Earlier releases ignore it, but accept responses in any order.
+// client's slot.
 
 const (
 	// maxDeferredChecks bounds the checks that a server has deferred for all peers, to about 50 MB.

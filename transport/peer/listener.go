@@ -13,8 +13,8 @@ const minCapacity = 4096
 // capacity returns the effective inbound connection or stream limit; 0 selects the default.
 //
 // Peers open at most one connection per local link. The default doubles that, for unary calls and
-// replacements of half-open streams. A limit sized for the two connections per member of release
-// fa8e2f1a is raised to fit all links.
+// replacements of half-open streams. A limit that fits at least half of the links is raised to fit
+// all of them.
 func (t *Transport) capacity(configured int) int {
 	links := len(*t.links.Load())
 	switch {

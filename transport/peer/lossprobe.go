@@ -59,14 +59,7 @@ const lossProbeKeepalive = keepaliveTime - 2*time.Second
 
 // sendLossProbe sends an empty frame, which only the server echoes. These packets make TCP
 // retransmit a lost tail after one round trip instead of 200 ms.
-//
-// The previous release does not echo, so until an echo arrives, peers also get a costlier call to
-// which any gRPC server responds.
 func (s *session) sendLossProbe() {
-	if s.hasProbed && !s.hasEchoed.Load() {
-		s.conn.Nudge()
-	}
-	s.hasProbed = true
 	s.keepalive.Reset(lossProbeKeepalive)
 	_ = s.conn.Send(nil) // the reader receives the reason
 }

@@ -80,11 +80,10 @@ func TestEmptyFrameIsEchoed(t *testing.T) {
 	})
 }
 
-// A silentPeer ignores requests, and counts empty frames and writes.
+// A silentPeer ignores requests, and echoes and counts empty frames, and counts writes.
 type silentPeer struct {
 	peerpb.UnimplementedPeerServer
 	net.Listener
-	echoes         bool // false for a node of the previous release
 	probes, writes atomic.Int64
 }
 
@@ -114,37 +113,33 @@ func (p *silentPeer) Talk(s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Frame]
 			continue
 		}
 		p.probes.Add(1)
-		if p.echoes {
-			s.Send(f)
-		}
+		s.Send(f)
 	}
 }
 
-// Probes elicit packets with or without echoes, never loop, and keep an idle stream open under
+// Probes elicit packets, never loop, and keep an idle stream open under
 // gRPC's default ping policy.
 func TestLossProbesGetResponses(t *testing.T) {
-	for echoes, wantWrites := range map[bool]int64{true: maxLossProbes, false: maxLossProbes - 1} {
-		bubble.Test(t, func(t *testing.T) {
-			f := newTestPair(t, Config{}, allowAll{})
-			f.kill()
-			p := &silentPeer{Listener: f.net.listen("b", 1<<16), echoes: echoes}
-			server := grpc.NewServer(grpc.StaticConnWindowSize(window)) // no pings to estimate the bandwidth
-			peerpb.RegisterPeerServer(server, p)
-			go server.Serve(p)
-			defer server.Stop()
-			f.peer.Ask(newRequest("k", time.Second))
-			synctest.Wait()
-			p.writes.Store(0)
-			time.Sleep(time.Second)
-			if probes, writes := p.probes.Load(), p.writes.Load(); probes != maxLossProbes || writes != wantWrites {
-				t.Errorf("echoes %t: %d probes and %d responses, want %d and %d", echoes, probes, writes, maxLossProbes, wantWrites)
-			}
-			time.Sleep(10 * time.Minute)
-			if got := f.a.Stats().Opened; got != 1 {
-				t.Errorf("echoes %t: %d streams were opened, want 1", echoes, got)
-			}
-		})
-	}
+	bubble.Test(t, func(t *testing.T) {
+		f := newTestPair(t, Config{}, allowAll{})
+		f.kill()
+		p := &silentPeer{Listener: f.net.listen("b", 1<<16)}
+		server := grpc.NewServer(grpc.StaticConnWindowSize(window)) // no pings to estimate the bandwidth
+		peerpb.RegisterPeerServer(server, p)
+		go server.Serve(p)
+		defer server.Stop()
+		f.peer.Ask(newRequest("k", time.Second))
+		synctest.Wait()
+		p.writes.Store(0)
+		time.Sleep(time.Second)
+		if probes, writes := p.probes.Load(), p.writes.Load(); probes != maxLossProbes || writes != maxLossProbes {
+			t.Errorf("%d probes and %d responses, want %d of each", probes, writes, maxLossProbes)
+		}
+		time.Sleep(10 * time.Minute)
+		if got := f.a.Stats().Opened; got != 1 {
+			t.Errorf("%d streams were opened, want 1", got)
+		}
+	})
 }
 
 // Probes and frequent timeout checks would add to the load that makes the peer slow.

@@ -29,8 +29,6 @@ type session struct {
 
 	lossProbe chan struct{} // signals the writer
 	keepalive *time.Timer   // owned by the writer
-	hasProbed bool          // owned by the writer
-	hasEchoed atomic.Bool   // the peer echoes loss probes
 }
 
 func newSession(l *link, via protocol.Endpoint) *session {
@@ -185,8 +183,7 @@ func (s *session) read() error {
 		if err != nil {
 			return err
 		}
-		if len(b) == 0 {
-			s.hasEchoed.Store(true)
+		if len(b) == 0 { // the echo of a loss probe
 			continue
 		}
 		if err = f.split(b); err == nil {

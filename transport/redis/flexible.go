@@ -133,7 +133,7 @@ func (a *bucketOp) countWithoutLimit(ctx context.Context, l *capability.Limiter)
 // the count. It requires the holder, because a per-node share of that window would admit nearly
 // everything.
 //
-// It tries bucket.MaxBurst first, the counter size in saved state and the previous release. Points
+// It tries bucket.MaxBurst first, the counter size in stored data. Points
 // beyond bucket.MaxQuota are returned but not recorded.
 func addToCounter(ctx context.Context, check checkFunc, r bucket.Request, least int64) (count int64, d bucket.Decision, err error) {
 	r.OnLost, r.Limit.Burst = bucket.Deny, bucket.MaxBurst

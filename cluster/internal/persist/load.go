@@ -36,7 +36,7 @@ func (s *Saver) Load(ctx context.Context) {
 		s.config.Log.Error("skipped unreadable saved buckets", "err", err)
 	}
 	upgraded, upgradeErr := s.config.Dir.RecordUpgrade()
-	if upgradeErr != nil {
+	if upgradeErr != nil { // stored data without a journal
 		s.config.Log.Error("cannot keep the member count of state from an earlier release", "err", upgradeErr)
 	}
 	loaded, predatesVoters := 0, false

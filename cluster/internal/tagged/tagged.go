@@ -1,6 +1,5 @@
 // Package tagged encodes the fields that follow the fixed layout of a ledger message, a scheduler
-// message or gossip metadata. Nodes of protocol version 8 ignore all of them. Package protocol
-// explains how to add a field.
+// message or gossip metadata. Package protocol explains how to add a field.
 //
 // A field is its number and the length of its value, both as unsigned varints, and then the value.
 package tagged

@@ -34,7 +34,7 @@ const (
 	// pastValues sorts after every encoded string of at most MaxText bytes.
 	pastValues = "\xff\xff"
 
-	// moneyMark is an out-of-range number, so older releases skip the entry instead of reading tokens.
+	// moneyMark is an out-of-range number, which tells an amount of money from tokens in stored data.
 	moneyMark = "\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"
 
 	// fallbackID sorts a fallback between its override and the grants, whose IDs have no control characters.

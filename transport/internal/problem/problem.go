@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport"
 )
 
@@ -127,18 +126,14 @@ func Of(err error) *Problem {
 	return &Problem{Type: f.Type, Title: f.Title, Status: f.Status, Detail: Sentence(f.Detail), After: f.RetryAfter}
 }
 
-// Unenforceable returns the problem for err if that is about full bans or older members, and nil
-// otherwise. It names no node.
+// Unenforceable returns the problem for err if that is about full bans, and nil otherwise. It names
+// no node.
 func Unenforceable(err error) *Problem {
-	switch {
-	case errors.Is(err, bucket.ErrBansFull):
-		return New("bans-full", http.StatusServiceUnavailable, "Limit is at its ban capacity",
-			"The rate limiter has reached its maximum number of bans (see --max-keys), and rejects this key until some expire").RetryAfter(time.Second)
-	case errors.Is(err, cluster.ErrOlderMembers):
-		return New("older-members", http.StatusServiceUnavailable, "Member runs an older version",
-			"Sliding windows and bans are unavailable until all nodes of the rate limiter are upgraded").RetryAfter(time.Second)
+	if !errors.Is(err, bucket.ErrBansFull) {
+		return nil
 	}
-	return nil
+	return New("bans-full", http.StatusServiceUnavailable, "Limit is at its ban capacity",
+		"The rate limiter has reached its maximum number of bans (see --max-keys), and rejects this key until some expire").RetryAfter(time.Second)
 }
 
 // NoRoomForBan returns a problem if err means that a ban cannot be stored, and otherwise nil.

@@ -6,13 +6,11 @@ package settle
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/retry"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/ratelog"
@@ -223,12 +221,7 @@ func (s *Settler) callSettle(ctx context.Context, batch []unsettled, timeout tim
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	results, err := s.limiter.SettleOwn(ctx, all...)
-	if errors.Is(err, cluster.ErrOlderMembers) { // the costs are settled, so a retry does not help
-		s.warn.Log("settlement outcomes are ignored", err.Error())
-		return results, nil
-	}
-	return results, err
+	return s.limiter.SettleOwn(ctx, all...)
 }
 
 func (s *Settler) settleLater(u unsettled) {

@@ -5,10 +5,8 @@ import (
 	"errors"
 	"io"
 	"net"
-	"path"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -21,47 +19,25 @@ import (
 
 var errClosed = errors.New("the stream was closed")
 
-// Conn is a gRPC stream that has a connection to itself. One goroutine may call Send while another
-// calls Receive. Any goroutine may call Abort and Nudge.
+// Conn is the client end of a gRPC stream that has a connection to itself. One goroutine may call Send while another
+// calls Receive. Any goroutine may call Abort.
 type Conn struct {
 	conn   *observedConn
 	ctx    context.Context //nolint:containedctx // the stream's lifetime; its cause is that of the first Abort
 	cancel context.CancelCauseFunc
 
 	opened  chan struct{} // closed when stream or openErr is set
-	stream  messageStream
+	stream  grpc.ClientStream
 	openErr error
 
 	sent, received []byte // fields, because gRPC takes their addresses
-
-	// Set by Open.
-	client      *grpc.ClientConn // valid once stream is set
-	probeMethod string
-	isProbing   atomic.Bool
-
-	// Set by Accept.
-	method  string
-	result  chan error // the argument of End
-	endWait time.Duration
-}
-
-// A messageStream is a grpc.ClientStream or a grpc.ServerStream.
-type messageStream interface {
-	SendMsg(m any) error
-	RecvMsg(m any) error
-}
-
-func newConn(conn net.Conn) *Conn {
-	c := &Conn{conn: &observedConn{Conn: conn, closed: make(chan struct{})}, opened: make(chan struct{})}
-	c.ctx, c.cancel = context.WithCancelCause(context.Background())
-	return c
 }
 
 // Open calls method of the gRPC server at the other end of conn and returns the stream, which then
 // owns conn. authority is the server's name. Open does not block.
 func Open(conn net.Conn, authority, method string, config Config) *Conn {
-	c := newConn(conn)
-	c.probeMethod = path.Dir(method) + "/-" // the service is routed, and no method has this name
+	c := &Conn{conn: &observedConn{Conn: conn, closed: make(chan struct{})}, opened: make(chan struct{})}
+	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	go func() {
 		defer close(c.opened)
 		c.stream, c.openErr = c.open(authority, method, config)
@@ -69,9 +45,9 @@ func Open(conn net.Conn, authority, method string, config Config) *Conn {
 	return c
 }
 
-func (c *Conn) open(authority, method string, config Config) (_ grpc.ClientStream, err error) {
+func (c *Conn) open(authority, method string, config Config) (grpc.ClientStream, error) {
 	var isDialed atomic.Bool
-	c.client, err = grpc.NewClient("passthrough:///stream",
+	client, err := grpc.NewClient("passthrough:///stream",
 		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
 			if isDialed.Swap(true) {
 				return nil, errClosed
@@ -95,8 +71,8 @@ func (c *Conn) open(authority, method string, config Config) (_ grpc.ClientStrea
 	if err != nil {
 		return nil, err
 	}
-	context.AfterFunc(c.ctx, func() { _ = c.client.Close() })
-	return c.client.NewStream(c.ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method)
+	context.AfterFunc(c.ctx, func() { _ = client.Close() })
+	return client.NewStream(c.ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method)
 }
 
 // Send sends message without retaining it, blocking on flow control. After a failure, Receive may
@@ -155,21 +131,6 @@ func (c *Conn) reason(err error) error {
 func (c *Conn) Abort(err error) {
 	c.cancel(err)
 	_ = c.conn.Close()
-}
-
-// Nudge sends a tail loss probe, so that TCP retransmits after one round trip instead of 200 ms. It
-// calls a nonexistent method, which every gRPC server rejects, and adds nothing to the stream. It
-// does not block, and does nothing on the server side.
-func (c *Conn) Nudge() {
-	if c.probeMethod == "" || c.isProbing.Swap(true) {
-		return
-	}
-	go func() {
-		defer c.isProbing.Store(false)
-		if c.waitOpen() == nil {
-			_ = c.client.Invoke(c.ctx, c.probeMethod, new([]byte), new([]byte))
-		}
-	}()
 }
 
 // An observedConn keeps the read error, which gRPC flattens to text.

@@ -3,6 +3,6 @@
 //
 // This package is part of Noria's engine. Applications do not need it.
 //
-// A client calls Open. The other end may be any gRPC server, or a caller of Accept. Each end must
-// finish with Abort or End, which release the connection and its goroutines.
+// A client calls Open, and the other end may be any gRPC server. Finish with Abort, which releases
+// the connection and its goroutines.
 package stream

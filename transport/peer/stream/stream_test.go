@@ -5,22 +5,20 @@ import (
 	"errors"
 	"io"
 	"net"
-	"os"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"golang.org/x/net/http2"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/noriahq/noria/transport/peer/internal/rawcodec"
+
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
-
-// Nudge sends a tail loss probe, which adds nothing to the stream. Config.Idle and Config.Wait are
-// the keepalive interval and timeout.
 
 const (
 	method     = "/test.Test/Talk"
@@ -47,48 +45,65 @@ func pipe(t *testing.T) (client, server net.Conn) {
 	return <-dialed, server
 }
 
-func connect(t *testing.T) (client, server *Conn) {
+// connect opens a stream over client, to a gRPC server that runs handle on the other end.
+func connect(t *testing.T, client, server net.Conn, handle func(grpc.ServerStream) error) *Conn {
 	t.Helper()
-	c, s := pipe(t)
-	return connectOver(t, c, s)
-}
-
-func connectOver(t *testing.T, client, server net.Conn) (*Conn, *Conn) {
-	t.Helper()
+	s := grpc.NewServer(
+		grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error { return handle(stream) }),
+		grpc.ForceServerCodecV2(rawcodec.Codec{}),
+		grpc.StaticStreamWindowSize(window),
+		grpc.StaticConnWindowSize(window),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second}),
+	)
+	s.Serve(&oneConnListener{conn: server}) // returns immediately but keeps serving
 	c := Open(client, "[fe80::1%eth0]:7947", method, config())
-	s, other, err := Accept(server, config())
-	if s == nil {
-		t.Fatalf("Accept: %v, %v, want the stream", other, err)
-	}
-	t.Cleanup(func() { c.Abort(errClosed); s.Abort(errClosed) })
-	return c, s
+	t.Cleanup(func() { c.Abort(errClosed); s.Stop() })
+	synctest.Wait()
+	return c
 }
 
-// echo returns every message to its sender, and ends the stream with the first error.
-func echo(c *Conn) {
+// A oneConnListener accepts one connection, and then reports that it is closed.
+type oneConnListener struct {
+	conn       net.Conn
+	isAccepted bool
+}
+
+func (l *oneConnListener) Accept() (net.Conn, error) {
+	if l.isAccepted {
+		return nil, net.ErrClosed
+	}
+	l.isAccepted = true
+	return l.conn, nil
+}
+
+func (l *oneConnListener) Addr() net.Addr { return l.conn.LocalAddr() }
+func (*oneConnListener) Close() error     { return nil }
+
+// echo returns every message to its sender.
+func echo(s grpc.ServerStream) error {
 	for {
-		b, err := c.Receive()
-		if err == nil {
-			err = c.Send(b)
+		var b []byte
+		if err := s.RecvMsg(&b); err != nil {
+			return err
 		}
-		if err != nil {
-			c.End(err)
-			return
+		if err := s.SendMsg(&b); err != nil {
+			return err
 		}
 	}
 }
 
-// Messages up to MaxMessage survive probes and idle periods. Longer ones end the stream.
+// stall neither sends nor receives.
+func stall(s grpc.ServerStream) error {
+	<-s.Context().Done()
+	return nil
+}
+
+// Messages up to MaxMessage survive idle periods. Longer ones end the stream.
 func TestRoundTrip(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c, s := connect(t)
-		if s.Method() != method {
-			t.Errorf("Method: %q, want %q", s.Method(), method)
-		}
-		go echo(s)
+		client, server := pipe(t)
+		c := connect(t, client, server, echo)
 		for _, size := range []int{0, 1, 1000, 0, 100_000, maxMessage, 7} {
-			c.Nudge()
-			s.Nudge()
 			time.Sleep(10 * idle)
 			want := bytes.Repeat([]byte{byte(size), 1, 2}, size/3+1)[:size]
 			if err := c.Send(want); err != nil {
@@ -108,34 +123,17 @@ func TestRoundTrip(t *testing.T) {
 	})
 }
 
-// The client receives the status that the server passes to End. End returns when the client closes
-// the connection, or after Config.Wait.
+// The client receives the status with which the server ends the stream.
 func TestEnd(t *testing.T) {
-	long := strings.Repeat("%", 10*maxStatusText)
-	for _, test := range []struct {
-		err, want  error
-		closeAfter time.Duration
-	}{
-		{nil, io.EOF, time.Second},
-		{errors.New("odd"), status.Error(codes.Unknown, "odd"), time.Second},
-		{status.Error(codes.Unavailable, "busy"), status.Error(codes.Unavailable, "busy"), time.Hour},
-		{status.Error(codes.Aborted, long), status.Error(codes.Aborted, long[:maxStatusText]), time.Hour},
-	} {
+	busy := status.Error(codes.Unavailable, "busy")
+	for _, test := range []struct{ err, want error }{{nil, io.EOF}, {busy, busy}} {
 		bubble.Test(t, func(t *testing.T) {
-			c, s := connect(t)
-			defer time.AfterFunc(test.closeAfter, func() { c.Abort(errClosed) }).Stop()
-			began, ended := time.Now(), make(chan time.Duration)
-			go func() {
-				s.End(test.err)
-				ended <- time.Since(began)
-			}()
+			client, server := pipe(t)
+			c := connect(t, client, server, func(grpc.ServerStream) error { return test.err })
 			for range 2 {
-				if _, err := c.Receive(); err == nil || err.Error() != test.want.Error() {
+				if _, err := c.Receive(); !errors.Is(err, test.want) {
 					t.Errorf("the client receives %v, want %v", err, test.want)
 				}
-			}
-			if took, want := <-ended, min(test.closeAfter, wait); took != want {
-				t.Errorf("End took %v, want %v", took, want)
 			}
 		})
 	}
@@ -159,22 +157,16 @@ func blockingCalls() map[string]func(*Conn) error {
 	}
 }
 
-// forBlockingCalls runs test for each blocking call at each end of a stream. freeze makes the other
-// end stall.
+// forBlockingCalls runs test for each blocking call. freeze makes the server's connection stall.
 func forBlockingCalls(t *testing.T, test func(t *testing.T, c *Conn, call func(*Conn) error, freeze func())) {
 	for name, call := range blockingCalls() {
-		for i, end := range []string{"client", "server"} {
-			t.Run(end+"/"+name, func(t *testing.T) {
-				bubble.Test(t, func(t *testing.T) {
-					client, server := pipe(t)
-					conns, frozen := [2]net.Conn{client, server}, make(chan struct{})
-					conns[1-i] = freezingConn{conns[1-i], frozen, t.Context().Done()}
-					c, s := connectOver(t, conns[0], conns[1])
-					synctest.Wait()
-					test(t, []*Conn{c, s}[i], call, func() { close(frozen) })
-				})
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				client, server := pipe(t)
+				frozen := make(chan struct{})
+				test(t, connect(t, client, freezingConn{server, frozen, t.Context().Done()}, stall), call, func() { close(frozen) })
 			})
-		}
+		})
 	}
 }
 
@@ -250,51 +242,10 @@ func TestConnectionError(t *testing.T) {
 		}
 
 		client, server := pipe(t)
-		open, _ := connectOver(t, client, server)
+		open := connect(t, client, server, stall)
 		server.Close()
 		if _, err := open.Receive(); !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Errorf("on an open stream: %v, want %v", err, io.ErrUnexpectedEOF)
-		}
-	})
-}
-
-// prefaceWith returns the first bytes of an HTTP/2 client.
-func prefaceWith(setting http2.Setting) string {
-	b := bytes.NewBufferString(http2.ClientPreface)
-	http2.NewFramer(b, nil).WriteSettings(setting)
-	return b.String()
-}
-
-// Accept hands back the connections of other clients with all their bytes.
-func TestAcceptOtherClients(t *testing.T) {
-	for _, want := range []string{
-		"", "GET / HTTP/1.1\r\nHost: example.com\r\n\r\n", http2.ClientPreface + strings.Repeat("\xff", 100),
-		prefaceWith(http2.Setting{ID: http2.SettingMaxHeaderListSize, Val: 8 << 10}) + "more",
-	} {
-		client, server := pipe(t)
-		io.WriteString(client, want)
-		client.Close()
-		c, other, err := Accept(server, config())
-		if c != nil || err != nil {
-			t.Fatalf("Accept of %q: %v, %v, want a connection", want, c, err)
-		}
-		if got, _ := io.ReadAll(other); string(got) != want {
-			t.Errorf("the connection has %q, want %q", got, want)
-		}
-	}
-}
-
-// Accept waits for a call only until the connection's deadline.
-func TestAcceptDeadline(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		client, server := net.Pipe()
-		defer client.Close()
-		go io.WriteString(client, prefaceWith(http2.Setting{ID: legacyOpenSetting, Val: 1}))
-		go io.Copy(io.Discard, client)
-		deadline := time.Now().Add(time.Second)
-		server.SetDeadline(deadline)
-		if _, _, err := Accept(server, config()); !errors.Is(err, os.ErrDeadlineExceeded) || !time.Now().Equal(deadline) {
-			t.Errorf("Accept: %v, %v after the deadline, want a timeout", err, time.Since(deadline))
 		}
 	})
 }

@@ -118,8 +118,8 @@ type Loss[T Term] struct {
 	IsCold bool
 	Since  bucket.Instant
 
-	// Version is that of the missing copy. It is zero if an older release did not record it, and has
-	// the term Final if no single copy has all that is missing.
+	// Version is that of the missing copy. It is zero if it was not recorded, as in stored data of
+	// older releases. It has the term Final if no single copy has all that is missing.
 	Version Version[T]
 }
 

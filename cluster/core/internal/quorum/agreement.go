@@ -52,7 +52,7 @@ func NewAgreement(t *Table) *Agreement {
 }
 
 // Start loads the last saved record, if any, and saves a new one. Call it before the first view. If
-// an older release used the disk last, the record is ignored but the node keeps its vote.
+// the stored data is from a release without voter sets, the record is ignored but the node keeps its vote.
 func (a *Agreement) Start(now bucket.Instant, record []byte, hasOlderFiles bool) {
 	t := a.table
 	r, err := readRecord(record)

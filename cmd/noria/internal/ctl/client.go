@@ -222,9 +222,6 @@ func (c *Client) statusError(res reply) error {
 	}
 	e := &cli.Exit{Status: cli.StatusUnreachable, Err: fmt.Errorf("the service at %s is not a node's admin port: %s", c.Admin, res.status)}
 	if json.Unmarshal(res.body, &problem) != nil || problem.Detail == "" {
-		if res.code == http.StatusNotFound {
-			e.Err = fmt.Errorf("%w; or the node runs an earlier release, which lacks this command", e.Err)
-		}
 		return e
 	}
 	e.Err = fmt.Errorf("node at %s: %s", c.Admin, cli.Printable(problem.Detail))

@@ -238,7 +238,7 @@ func healthText(h console.Health) string {
 	case console.Silent:
 		return "unresponsive"
 	case console.Unknown:
-		return "older version"
+		return "no report"
 	case console.Dead:
 		return "down"
 	case console.Well:

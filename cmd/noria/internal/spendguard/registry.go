@@ -17,7 +17,7 @@ import (
 // The ledger keys of a Registry.
 const (
 	budgetPrefix = "b$"        // followed by the stored name of a usd limit
-	unscopedKey  = "bunscoped" // valid while reservations from commit fa8e2f1a or earlier may be open
+	unscopedKey  = "bunscoped" // valid while stored data of fa8e2f1a or earlier may have open reservations
 )
 
 // Exponential backoff for ledger writes.
@@ -96,7 +96,7 @@ func (r *Registry) isBudget(key string) bool {
 	for range v.Scan(budgetPrefix) {
 		return false
 	}
-	return len(own.Limits) == 0 && r.hasOtherPolicy() // earlier releases record nothing
+	return len(own.Limits) == 0 && r.hasOtherPolicy() // that member may not have recorded its budgets yet
 }
 
 func (r *Registry) hasOtherPolicy() bool {

@@ -237,8 +237,8 @@ func (pr *pricer) billed(price *money.Price, c usage.Counts, mode money.Mode) (u
 	return price.WeightsIn(c.InputTokens(), mode), c
 }
 
-// recordedModel returns the name for recording and pricing background work. Earlier releases expect
-// the group, which is used unless its price differs.
+// recordedModel returns the name for recording and pricing background work. That is the group,
+// unless its price differs.
 func (pr *pricer) recordedModel(r *llm.Result) string {
 	l, group := pr.lookup(), pr.admission.Models[0]
 	model := l.firstRequested(pr.request, group)

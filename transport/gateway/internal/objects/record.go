@@ -25,7 +25,7 @@ const (
 	replacedCell  = "replaced"  // by kind: estimates replaced by reported usage
 	sinceCell     = "since"     // Unix time of the oldest open estimate
 
-	// These are like knownCell and nameCell, for Due.OwnModel. Earlier releases lack them, so sizeCell omits them.
+	// These are like knownCell and nameCell, for Due.OwnModel. Stored data may lack them, so sizeCell omits them.
 	ownKnownCell = "ownknown"
 	ownNameCell  = "ownmodel"
 )
