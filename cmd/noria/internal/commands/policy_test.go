@@ -41,6 +41,8 @@ func TestSamplePolicyIsValid(t *testing.T) {
 		r := s.Policy.Route("127.0.0.1:8080", "POST", path)
 		if r == nil || r.Name+" "+r.Kind.String() != want || len(r.Limits) != 4 || r.Upstreams[0].Hostname() != "127.0.0.1" {
 			t.Errorf("the route of %s is %+v, want %s with four limits and an upstream on this machine", path, r, want)
+		} else if !r.LLM.AdaptsToQuotas() {
+			t.Errorf("route %s lets concurrent calls exceed the token quota", r.Name)
 		}
 	}
 }

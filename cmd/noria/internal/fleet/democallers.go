@@ -24,9 +24,9 @@ type demoCall struct {
 func sendFirstCalls(ctx context.Context, addr string) error {
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	for _, c := range []demoCall{
-		{"kim", "", "203.0.113.1", 5, 600},
-		{"raj", "", "203.0.113.2", 5, 2100},
-		{rejectedCaller, "", "203.0.113.3", 5, 2450},
+		{"kim", "", "203.0.113.1", 5, 120_000},
+		{"raj", "", "203.0.113.2", 5, 420_000},
+		{rejectedCaller, "", "203.0.113.3", 8, 499_998},
 		{rejectedCaller, "", "203.0.113.3", 5, 10},
 		{"kim", "sales", "203.0.113.1", 210_400, 8_150},
 		{"raj", "research", "203.0.113.2", 804_300, 27_900},

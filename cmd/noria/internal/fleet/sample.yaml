@@ -25,13 +25,13 @@ limits:
     limit: 500/s
     on_lost: allow # fail open: the upstream sheds its own excess load
 
-  tokens: # LLM tokens per user, counted when the response completes
+  tokens: # LLM tokens per user; a call reserves its maximum, then is charged its actual usage
     unit: llm_tokens
     key: identity.id
     tiers:
-      free: quota 10000 per day
-      pro: 100000/m
-      enterprise: 2000000/m
+      free: quota 2000000 per day
+      pro: 2000000/m
+      enterprise: 20000000/m
 
 routes:
   chat:
@@ -41,7 +41,6 @@ routes:
     # upstream_key: {env: OPENAI_API_KEY} # or {file: PATH}; clients never see it
     limits: [ip, user, global, tokens]
     llm:
-      reserve_at_most: 256 # admits any max_tokens, but lets concurrent calls overshoot; remove it for a hard quota
       weights:
         default: {input: 1, output: 4, cached: 0.1}
 
@@ -50,5 +49,3 @@ routes:
     path: /v1/messages
     upstreams: http://127.0.0.1:9000
     limits: [ip, user, global, tokens]
-    llm:
-      reserve_at_most: 1024
