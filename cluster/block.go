@@ -7,6 +7,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -19,7 +20,7 @@ import (
 // lost, bucket.Share acts as bucket.Deny at the nodes that this call has reached, for up to 10,000
 // keys. bucket.Allow admits the key.
 //
-// If the holder or its heir cannot be reached within Config.HolderWait, the error wraps ErrPeerLost
+// If the holder or its heir cannot be reached within Config.HolderWait, the error wraps protocol.ErrPeerLost
 // or another error of the Transport. The key may then be blocked or not, and the call can be
 // repeated. Other errors wrap ErrNotReady, bucket.ErrFull, an error of bucket.Request.CheckBlock,
 // or ctx's error.
@@ -34,7 +35,7 @@ func (n *Node) Block(ctx context.Context, req bucket.Request, d time.Duration) (
 		return err
 	}
 	limit.ApplyDefaults(&req)
-	b := blockCall{holder: &n.holder, Check: Check{Partition: v.Table.Partition(ring.Hash(req.Key)), Request: req, BlockFor: d}}
+	b := blockCall{holder: &n.holder, Check: protocol.Check{Partition: v.Table.Partition(ring.Hash(req.Key)), Request: req, BlockFor: d}}
 	if err := b.deliver(ctx); err != nil {
 		return err
 	}
@@ -43,7 +44,7 @@ func (n *Node) Block(ctx context.Context, req bucket.Request, d time.Duration) (
 }
 
 type blockCall struct {
-	Check
+	protocol.Check
 	holder *holder
 }
 
@@ -51,7 +52,7 @@ type blockCall struct {
 func (b *blockCall) deliver(ctx context.Context) error {
 	h := b.holder
 	for budget := h.forwarder.newRetryBudget(ctx, h.self.now()); ; {
-		a := h.peers.NewAsk(OpBlock)
+		a := h.peers.NewAsk(protocol.OpBlock)
 		a.Checks = append(a.Checks, b.Check)
 		if err := h.forwarder.forwardToHolder(ctx, a, b.Partition, &budget); !errors.Is(err, errLocalHolder) {
 			return err
@@ -76,7 +77,7 @@ func (b *blockCall) applyLocal(ctx context.Context, end bucket.Instant) error {
 		return err
 	}
 	var outcome bucket.Decision
-	h.replicateAll(ctx, []replica{{part: b.Partition, op: OpBlock, req: &b.Request, d: &outcome, end: end}})
+	h.replicateAll(ctx, []replica{{part: b.Partition, op: protocol.OpBlock, req: &b.Request, d: &outcome, end: end}})
 	if outcome.Degraded {
 		return bucket.ErrMoved
 	}

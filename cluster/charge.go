@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/retry"
 	"github.com/noriahq/noria/cluster/share"
 	"github.com/noriahq/noria/ring"
@@ -26,7 +27,7 @@ import (
 // retries in the background; the cost is lost only if this node crashes first. An ID makes the call
 // idempotent per Key. With Served and Reserve, the cost is reserved instead, for Settle.
 //
-// Errors wrap ErrNotReady, bucket.ErrFull, an error of bucket.Request.CheckGive, or ErrPeerLost if
+// Errors wrap ErrNotReady, bucket.ErrFull, an error of bucket.Request.CheckGive, or protocol.ErrPeerLost if
 // too many charges are pending.
 func (n *Node) Charge(ctx context.Context, req bucket.Request) (err error) {
 	defer n.guard.Catch(&err)
@@ -43,12 +44,12 @@ func (n *Node) Charge(ctx context.Context, req bucket.Request) (err error) {
 	}
 	p := v.Table.Partition(ring.Hash(req.Key))
 	err = n.charger.chargeHolder(ctx, share.Charge{Partition: p, Request: req})
-	if err == nil || errors.Is(err, ErrAskInvalid) || errors.Is(err, bucket.ErrFull) {
+	if err == nil || errors.Is(err, protocol.ErrAskInvalid) || errors.Is(err, bucket.ErrFull) {
 		return err
 	}
 	now := n.self.now()
 	if !n.fallback.shares.AddCost(now, n.driver.LostSince(now, p), max(n.driver.Counted(), 1), p, &req) {
-		return errors.Join(ErrPeerLost, err)
+		return errors.Join(protocol.ErrPeerLost, err)
 	}
 	n.fallback.charges.Add(chargeRound{})
 	return nil
@@ -138,8 +139,8 @@ func (c *charger) deliver(ctx context.Context, charge share.Charge) error {
 }
 
 func (c *charger) chargeHolder(ctx context.Context, charge share.Charge) error {
-	a := c.peers.NewAsk(OpCharge)
-	a.Checks = append(a.Checks, Check{Partition: charge.Partition, Request: charge.Request})
+	a := c.peers.NewAsk(protocol.OpCharge)
+	a.Checks = append(a.Checks, protocol.Check{Partition: charge.Partition, Request: charge.Request})
 	budget := c.forwarder.newShortRetryBudget(ctx)
 	err := c.forwarder.forwardToHolder(ctx, a, charge.Partition, &budget)
 	if err == nil || errors.Is(err, errLocalHolder) { // after other errors the transport may still use the request
@@ -159,10 +160,10 @@ func (c *charger) chargeLocal(ctx context.Context, now bucket.Instant, charge *s
 	}
 	var outcome bucket.Decision
 	c.holder.replicateAll(ctx, []replica{
-		{part: charge.Partition, op: OpCharge, req: &charge.Request, d: &outcome, end: now + bucket.Instant(c.forwarder.slowPeerWait())},
+		{part: charge.Partition, op: protocol.OpCharge, req: &charge.Request, d: &outcome, end: now + bucket.Instant(c.forwarder.slowPeerWait())},
 	})
 	if outcome.Degraded {
-		return ErrPeerSilent // the charge is repeated under its ID
+		return protocol.ErrPeerSilent // the charge is repeated under its ID
 	}
 	return nil
 }

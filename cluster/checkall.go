@@ -10,6 +10,7 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -23,12 +24,12 @@ import (
 //
 // If ctx ends first, CheckAll returns its error immediately, and nothing stays charged. Requests
 // that are sent again with the same IDs, to any node, are charged once, even if the calls overlap.
-// CheckAll accepts at most MaxChecks requests. Other errors are those of Check, and
+// CheckAll accepts at most protocol.MaxChecks requests. Other errors are those of Check, and
 // bucket.ErrConflict.
 func (n *Node) CheckAll(ctx context.Context, reqs []bucket.Request) (_ bucket.Decisions, err error) {
 	defer n.guard.Catch(&err)
-	if len(reqs) > MaxChecks {
-		return nil, fmt.Errorf("%w: %d requests in one check, expected at most %d", bucket.ErrConflict, len(reqs), MaxChecks)
+	if len(reqs) > protocol.MaxChecks {
+		return nil, fmt.Errorf("%w: %d requests in one check, expected at most %d", bucket.ErrConflict, len(reqs), protocol.MaxChecks)
 	}
 	return n.checker.checkAll(ctx, withDefaults(reqs), nil)
 }

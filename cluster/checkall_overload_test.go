@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // A shed check is Undecided: rejected without a verdict on its limit. Continues marks a further
@@ -20,7 +20,7 @@ import (
 func TestShedChecksAreNotCharged(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var wires *clustertest.Wires
-		c := clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) cluster.Transport {
+		c := clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) protocol.Transport {
 			if wires == nil {
 				wires = clustertest.NewWires(n)
 			}

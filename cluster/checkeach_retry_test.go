@@ -7,6 +7,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -14,16 +15,22 @@ import (
 
 // Extra retries could charge a request twice.
 func TestCheckEachRetriesLikeCheck(t *testing.T) {
-	for name, first := range map[string]func(a *Ask) error{
-		"not the holder": func(a *Ask) error { a.Answer = Answer{Status: NotHolder, Holder: "c", Term: 9}; return nil },
-		"invalid":        func(a *Ask) error { a.Answer = Answer{Status: Invalid, Reason: "so"}; return nil },
-		"broken stream":  func(*Ask) error { return ErrPeerLost },
-		"silence":        func(*Ask) error { return ErrPeerSilent },
+	for name, first := range map[string]func(a *protocol.Ask) error{
+		"not the holder": func(a *protocol.Ask) error {
+			a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: "c", Term: 9}
+			return nil
+		},
+		"invalid": func(a *protocol.Ask) error {
+			a.Answer = protocol.Answer{Status: protocol.Invalid, Reason: "so"}
+			return nil
+		},
+		"broken stream": func(*protocol.Ask) error { return protocol.ErrPeerLost },
+		"silence":       func(*protocol.Ask) error { return protocol.ErrPeerSilent },
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				run := func(check func(n *Node, r bucket.Request) (bucket.Decision, error)) string {
-					n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
+					n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 						if to == "b" {
 							return first(a)
 						}

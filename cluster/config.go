@@ -12,6 +12,7 @@ import (
 
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/ring"
 )
@@ -22,7 +23,7 @@ type Config struct {
 	Name string
 
 	// Transport carries checks between nodes. transport/peer implements it over gRPC.
-	Transport Transport
+	Transport protocol.Transport
 
 	// Role determines whether the node holds keys or only forwards checks. Default: RoleHolder
 	// (RoleAuto in noria.Start). Fewer holders make a large cluster cheaper: see Role.
@@ -192,7 +193,7 @@ type Config struct {
 	// Trace, if set, is called with a request's context before each peer message for it. It may
 	// return a callback for the response status or error. Both are called concurrently and must not
 	// block. nil costs nothing.
-	Trace func(ctx context.Context, h Hop) func(s AnswerStatus, err error)
+	Trace func(ctx context.Context, h Hop) func(s protocol.AnswerStatus, err error)
 
 	// RejectedReload, if set, returns one short line on why a configuration reload failed, or "",
 	// for Status.Warnings and reports. It is called concurrently and must not block.

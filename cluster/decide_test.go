@@ -7,6 +7,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -14,7 +15,7 @@ func TestHelloRejectsUnsupportedVersions(t *testing.T) {
 	n := bareNode()
 	n.self.config, n.self.name = Config{Name: "a", Label: "noria"}, "a"
 	hello := func(oldest, newest uint32) error {
-		return n.Hello(Hello{Protocol: oldest, Newest: newest, Label: "noria", Ring: n.self.hello().Ring, ID: "b"})
+		return n.Hello(protocol.Hello{Protocol: oldest, Newest: newest, Label: "noria", Ring: n.self.hello().Ring, ID: "b"})
 	}
 	for _, c := range [][2]uint32{{8, 0}, {4, 8}, {4, 9}, {8, 11}, {9, 10}} {
 		if err := hello(c[0], c[1]); err != nil {
@@ -36,16 +37,16 @@ func TestUnknownOperationIsRejected(t *testing.T) {
 	defer end()
 	tokens(t, n, "quota", "quota 100", 60)
 	msg := (&core.Message{Kind: core.Merge + 1, Boot: 7}).Append(nil)
-	check := Check{Request: bucket.Request{Key: "quota", Limit: bucket.Limit{Burst: 100}, Cost: 1}}
-	asks := []Ask{
-		{Op: OpTell, Body: msg},
-		{Op: OpTell, Body: append((&core.Message{Kind: core.Beat}).Append(nil), 0, 0, 0, 0, 1, 2, 3)},
-		{Op: 99, Checks: []Check{check}},
+	check := protocol.Check{Request: bucket.Request{Key: "quota", Limit: bucket.Limit{Burst: 100}, Cost: 1}}
+	asks := []protocol.Ask{
+		{Op: protocol.OpTell, Body: msg},
+		{Op: protocol.OpTell, Body: append((&core.Message{Kind: core.Beat}).Append(nil), 0, 0, 0, 0, 1, 2, 3)},
+		{Op: 99, Checks: []protocol.Check{check}},
 	}
 	n.Answer("b", asks)
 	for i, want := range []string{"kind 7 is unknown", "3 bytes too many", ""} {
 		a := &asks[i].Answer
-		if i < 2 && a.Status != Invalid || a.Status == Decided || !strings.Contains(a.Reason, want) {
+		if i < 2 && a.Status != protocol.Invalid || a.Status == protocol.Decided || !strings.Contains(a.Reason, want) {
 			t.Errorf("request %d gets %d, %q; want a rejection with %q", i, a.Status, a.Reason, want)
 		}
 	}
@@ -58,21 +59,21 @@ func TestUnknownOperationIsRejected(t *testing.T) {
 func TestRefundAfterCanceledHandoff(t *testing.T) {
 	n, end := stateNode(t, t.TempDir(), testWallTime)
 	defer end()
-	var checks []Check
+	var checks []protocol.Check
 	for _, key := range []string{"stays", "frozen"} {
 		p := ring.Partition(ring.Hash(key) % 16384)
-		checks = append(checks, Check{Partition: p, Request: bucket.Request{Key: key, Limit: bucket.Limit{Burst: 100}, Cost: 1}})
+		checks = append(checks, protocol.Check{Partition: p, Request: bucket.Request{Key: key, Limit: bucket.Limit{Burst: 100}, Cost: 1}})
 	}
-	serve := func(op Op, checks []Check) {
-		if err := n.holder.doOperation(n.self.now(), "b", &Ask{Op: op, Hold: 7, Checks: checks}); err != nil {
+	serve := func(op protocol.Op, checks []protocol.Check) {
+		if err := n.holder.doOperation(n.self.now(), "b", &protocol.Ask{Op: op, Hold: 7, Checks: checks}); err != nil {
 			t.Fatalf("operation %d: %v", op, err)
 		}
 	}
-	serve(OpTake, checks)
+	serve(protocol.OpTake, checks)
 	n.store.Freeze(int(checks[1].Partition))
-	serve(OpRefund, checks[:1])
+	serve(protocol.OpRefund, checks[:1])
 	n.store.Hold(int(checks[1].Partition))
-	serve(OpRefund, checks[1:])
+	serve(protocol.OpRefund, checks[1:])
 	for _, c := range checks {
 		if got := tokens(t, n, c.Request.Key, "quota 100", 0); got != 100 {
 			t.Errorf("%s has %d tokens, want 100", c.Request.Key, got)

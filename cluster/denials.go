@@ -8,6 +8,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -66,8 +67,8 @@ func (h *holder) broadcastForget(p ring.Partition, key string, blockFor time.Dur
 			continue
 		}
 		isSilent := m.IsSilent()
-		a := h.peers.NewAsk(OpForget)
-		a.Checks = append(a.Checks, Check{Partition: p, Request: bucket.Request{Key: key}, BlockFor: blockFor})
+		a := h.peers.NewAsk(protocol.OpForget)
+		a.Checks = append(a.Checks, protocol.Check{Partition: p, Request: bucket.Request{Key: key}, BlockFor: blockFor})
 		a.Wait = timing.MaxDenial
 		isSent := h.guard.Go(func() {
 			<-a.Finished() // after an error the denial stays cached until it expires

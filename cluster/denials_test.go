@@ -13,14 +13,15 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
 // An Ask is a peer request. OpForget invalidates a key's cached denial, and Ask.Hold is the ID by
 // which OpRefund rolls back an OpTake. Status.Repeated counts cached denials served.
 
-func respondDenied(a *Ask, by ring.Member, wait time.Duration) error {
-	a.Answer = Answer{Status: Decided, Holder: by, Term: 3}
+func respondDenied(a *protocol.Ask, by ring.Member, wait time.Duration) error {
+	a.Answer = protocol.Answer{Status: protocol.Decided, Holder: by, Term: 3}
 	for i := range a.Checks {
 		a.Checks[i].Decision = bucket.Decision{RetryAfter: wait, ResetAfter: time.Second}
 	}
@@ -30,7 +31,7 @@ func respondDenied(a *Ask, by ring.Member, wait time.Duration) error {
 // A denial is cached until RetryAfter, but only for requests that the holder could not allow.
 func TestDenialIsCached(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return respondDenied(a, to, 100*time.Millisecond) })
+		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondDenied(a, to, 100*time.Millisecond) })
 		r.Limit, r.Cost = bucket.Limit{Tokens: 10, Per: time.Second, Burst: 10}, 2
 		check := func(change func(*bucket.Request)) (d bucket.Decision, forwarded bool) {
 			t.Helper()
@@ -84,7 +85,7 @@ func TestDenialIsCached(t *testing.T) {
 
 func TestPermanentDenialExpiresFromCache(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return respondDenied(a, to, bucket.Never) })
+		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondDenied(a, to, bucket.Never) })
 		for range 2 {
 			if d, err := n.Check(t.Context(), r); err != nil || d.RetryAfter != bucket.Never {
 				t.Fatalf("Check: %+v, %v, want it denied for ever", d, err)
@@ -106,7 +107,7 @@ func TestPermanentDenialExpiresFromCache(t *testing.T) {
 func TestDenialRefreshIsSingleFlight(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var asked, tokens atomic.Int64
-		n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
+		n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 			asked.Add(1)
 			time.Sleep(5 * time.Millisecond)
 			left := tokens.Add(-1)
@@ -155,7 +156,7 @@ func TestDenialRefreshIsSingleFlight(t *testing.T) {
 
 func TestAbandonedRefreshPassesToNextCaller(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return respondDenied(a, to, 100*time.Millisecond) })
+		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondDenied(a, to, 100*time.Millisecond) })
 		n.Check(t.Context(), r)
 		time.Sleep(100 * time.Millisecond)
 		_, _, expired := n.denials.Deny(t.Context(), ring.Hash(r.Key), &r, n.self.now()+bucket.Instant(time.Second), false)
@@ -183,7 +184,7 @@ func TestAbandonedRefreshPassesToNextCaller(t *testing.T) {
 
 func TestWaitForRefreshTimesOut(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return respondDenied(a, to, 100*time.Millisecond) })
+		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondDenied(a, to, 100*time.Millisecond) })
 		n.Check(t.Context(), r)
 		time.Sleep(100 * time.Millisecond)
 		if _, _, expired := n.denials.Deny(t.Context(), ring.Hash(r.Key), &r, n.self.now()+bucket.Instant(time.Second),
@@ -208,14 +209,14 @@ func TestInvalidationDropsCachedAndInFlightDenials(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var n *Node
 		forget := func(r bucket.Request) {
-			asks := []Ask{{Op: OpForget, Wait: time.Second, Checks: []Check{{Request: bucket.Request{Key: r.Key}}}}}
+			asks := []protocol.Ask{{Op: protocol.OpForget, Wait: time.Second, Checks: []protocol.Check{{Request: bucket.Request{Key: r.Key}}}}}
 			n.Answer("b", asks)
-			if asks[0].Answer.Status != Decided {
+			if asks[0].Answer.Status != protocol.Decided {
 				t.Errorf("OpForget: %+v", asks[0].Answer)
 			}
 		}
 		meanwhile := false
-		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
+		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 			if meanwhile {
 				forget(a.Checks[0].Request)
 			}
@@ -239,8 +240,8 @@ func TestInvalidationDropsCachedAndInFlightDenials(t *testing.T) {
 func TestRefundInvalidatesOnlyDeniedKeys(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var notified []string
-		n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
-			if a.Op == OpForget {
+		n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
+			if a.Op == protocol.OpForget {
 				notified = append(notified, string(to)+" "+a.Checks[0].Request.Key)
 			}
 			return respondAllowed(a, to)
@@ -252,13 +253,13 @@ func TestRefundInvalidatesOnlyDeniedKeys(t *testing.T) {
 				keys[len(keys) == 0] = fmt.Sprint("own", i)
 			}
 		}
-		serve := func(from ring.Member, op Op, hold uint64, cost int64, key string) bucket.Decision {
+		serve := func(from ring.Member, op protocol.Op, hold uint64, cost int64, key string) bucket.Decision {
 			t.Helper()
 			r.Key, r.Cost = key, cost
 			p := n.peers.View().Table.Partition(ring.Hash(r.Key))
-			asks := []Ask{{Op: op, Hold: hold, Wait: time.Second, Checks: []Check{{Partition: p, Request: r}}}}
+			asks := []protocol.Ask{{Op: op, Hold: hold, Wait: time.Second, Checks: []protocol.Check{{Partition: p, Request: r}}}}
 			n.Answer(from, asks)
-			if asks[0].Answer.Status != Decided {
+			if asks[0].Answer.Status != protocol.Decided {
 				t.Fatalf("%+v", asks[0].Answer)
 			}
 			synctest.Wait()
@@ -267,13 +268,13 @@ func TestRefundInvalidatesOnlyDeniedKeys(t *testing.T) {
 		hold := uint64(0)
 		for _, key := range keys {
 			hold++
-			serve("b", OpTake, hold, 8, key)
+			serve("b", protocol.OpTake, hold, 8, key)
 			if key == keys[true] {
-				if d := serve("c", OpTake, 0, 8, key); d.Allowed {
+				if d := serve("c", protocol.OpTake, 0, 8, key); d.Allowed {
 					t.Fatalf("%+v, want it denied", d)
 				}
 			}
-			serve("b", OpRefund, hold, 8, key)
+			serve("b", protocol.OpRefund, hold, 8, key)
 		}
 		slices.Sort(notified)
 		k := keys[true]

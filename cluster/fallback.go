@@ -12,6 +12,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/retry"
 	"github.com/noriahq/noria/cluster/share"
 	"github.com/noriahq/noria/cluster/telemetry"
@@ -99,7 +100,7 @@ func (mc *multiCheck) chargeOnce(g *group) {
 	m.Abandoned.Add(1)
 	f.guard.Go(func() {
 		<-a.Finished()
-		if a.Err == nil && a.Answer.Status == Decided && isAllAllowed(a.Checks) {
+		if a.Err == nil && a.Answer.Status == protocol.Decided && isAllAllowed(a.Checks) {
 			for i := range shared {
 				f.shares.Uncharge(shared[i].Key, shared[i].Cost)
 			}
@@ -145,7 +146,7 @@ func (mc *multiCheck) admitByFallback(hasNoQuorum bool) bool {
 	}
 	for i := range mc.groups {
 		if g := &mc.groups[i]; g.state == stateSent {
-			g.endTrace(Decided, ErrPeerSilent)
+			g.endTrace(protocol.Decided, protocol.ErrPeerSilent)
 			mc.chargeOnce(g)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -62,16 +63,16 @@ func viaCheckAll(n *cluster.Node, r bucket.Request) (d bucket.Decision, err erro
 const chargeDelay = 40 * time.Millisecond
 
 // A slowChargeTransport delays charges, so that they reach a new holder later than checks do.
-type slowChargeTransport struct{ cluster.Transport }
+type slowChargeTransport struct{ protocol.Transport }
 
-func (t slowChargeTransport) Peer(id ring.Member, addr string) cluster.Peer {
+func (t slowChargeTransport) Peer(id ring.Member, addr string) protocol.Peer {
 	return slowChargePeer{t.Transport.Peer(id, addr)}
 }
 
-type slowChargePeer struct{ cluster.Peer }
+type slowChargePeer struct{ protocol.Peer }
 
-func (p slowChargePeer) Ask(a *cluster.Ask) {
-	if a.Op == cluster.OpCharge {
+func (p slowChargePeer) Ask(a *protocol.Ask) {
+	if a.Op == protocol.OpCharge {
 		time.AfterFunc(chargeDelay, func() { p.Peer.Ask(a) })
 		return
 	}

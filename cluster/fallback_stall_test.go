@@ -11,6 +11,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -53,7 +54,7 @@ func TestLateTickDelaysOnlyFastLimits(t *testing.T) {
 		if d, err := n.Check(t.Context(), r); err != nil || !d.Allowed || d.Degraded || time.Since(began) > 0 {
 			t.Errorf("local check: %+v, %v after %v, want it allowed immediately", d, err, time.Since(began))
 		}
-		for limit, want := range map[string]AnswerStatus{"100/m": Decided, "1000/s": NotHolder} {
+		for limit, want := range map[string]protocol.AnswerStatus{"100/m": protocol.Decided, "1000/s": protocol.NotHolder} {
 			r.Limit = limitOf(t, limit)
 			if got := serveTake(n, &r); got != want {
 				t.Errorf("forwarded check under %s: status %v, want %v", limit, got, want)
@@ -70,7 +71,7 @@ func TestAlwaysLateHolderKeepsDeciding(t *testing.T) {
 		hasAnnounced := true
 		for i := range 20 {
 			time.Sleep(330 * time.Millisecond)
-			if got := serveTake(n, &r); got != Decided {
+			if got := serveTake(n, &r); got != protocol.Decided {
 				t.Errorf("before tick %d: status %v, want Decided", i, got)
 			}
 			synctest.Wait()
@@ -83,8 +84,8 @@ func TestAlwaysLateHolderKeepsDeciding(t *testing.T) {
 }
 
 // serveTake has n serve r for a peer.
-func serveTake(n *Node, r *bucket.Request) AnswerStatus {
-	asks := []Ask{{Op: OpTake, Checks: []Check{{Partition: n.peers.View().Table.Partition(ring.Hash(r.Key)), Request: *r}}}}
+func serveTake(n *Node, r *bucket.Request) protocol.AnswerStatus {
+	asks := []protocol.Ask{{Op: protocol.OpTake, Checks: []protocol.Check{{Partition: n.peers.View().Table.Partition(ring.Hash(r.Key)), Request: *r}}}}
 	n.Answer("b", asks)
 	return asks[0].Answer.Status
 }
@@ -94,11 +95,11 @@ func serveTake(n *Node, r *bucket.Request) AnswerStatus {
 func newTickedHolder(t *testing.T) (*Node, bucket.Request, *atomic.Int64) {
 	t.Helper()
 	collects := new(atomic.Int64)
-	n, _, r := scriptedNode(t, func(_ ring.Member, a *Ask) error {
-		if a.Op == OpCollect {
+	n, _, r := scriptedNode(t, func(_ ring.Member, a *protocol.Ask) error {
+		if a.Op == protocol.OpCollect {
 			collects.Add(1)
 		}
-		a.Answer = Answer{Status: Decided}
+		a.Answer = protocol.Answer{Status: protocol.Decided}
 		return nil
 	})
 	hasAnnounced := true

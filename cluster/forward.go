@@ -6,6 +6,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -60,15 +61,15 @@ type forwardedCheck struct {
 	part       ring.Partition
 	expired    *denials.Denial // from decideFromLeaseOrCache; may be nil
 	to         *peers.Member
-	ask        *Ask
+	ask        *protocol.Ask
 	sent       bucket.Instant
-	isFinished bool                            // the Ask is done, not just late
-	onEnd      func(s AnswerStatus, err error) // from Config.Trace; may be nil
+	isFinished bool                                     // the Ask is done, not just late
+	onEnd      func(s protocol.AnswerStatus, err error) // from Config.Trace; may be nil
 }
 
 func (c *checker) prepareAsk(ctx context.Context, k *forwardedCheck, req *bucket.Request, budget *retryBudget) {
 	k.ask = c.forwarder.newTake(k.sent, budget)
-	k.ask.Checks = append(k.ask.Checks, Check{})
+	k.ask.Checks = append(k.ask.Checks, protocol.Check{})
 	k.ask.Checks[0].Partition, k.ask.Checks[0].Request = k.part, *req
 	k.onEnd = c.forwarder.traceAsk(ctx, k.ask, k.to)
 }
@@ -76,7 +77,7 @@ func (c *checker) prepareAsk(ctx context.Context, k *forwardedCheck, req *bucket
 // onCanceled ends k with its context's error. The transport still owns the Ask.
 func (c *checker) onCanceled(k *forwardedCheck, err error) error {
 	if k.onEnd != nil {
-		k.onEnd(Decided, err)
+		k.onEnd(protocol.Decided, err)
 	}
 	c.denials.PassRefresh(k.expired)
 	return err
@@ -87,11 +88,11 @@ func (c *checker) onCanceled(k *forwardedCheck, err error) error {
 // the decision for leases and cached denials.
 func (c *checker) readDecision(k *forwardedCheck, req *bucket.Request, d *bucket.Decision) bool {
 	a := k.ask
-	if !k.isFinished || a.Err != nil || a.Answer.Status != Decided || a.Answer.Ticket != 0 && !a.Checks[0].Decision.Allowed {
+	if !k.isFinished || a.Err != nil || a.Answer.Status != protocol.Decided || a.Answer.Ticket != 0 && !a.Checks[0].Decision.Allowed {
 		return false
 	}
 	if k.onEnd != nil {
-		k.onEnd(Decided, nil)
+		k.onEnd(protocol.Decided, nil)
 	}
 	k.to.OnResponse()
 	*d = a.Checks[0].Decision
@@ -115,7 +116,7 @@ func (c *checker) retryForward(ctx context.Context, k *forwardedCheck, req *buck
 		isFinished: k.isFinished, onEnd: k.onEnd,
 	})
 	if !k.isFinished {
-		c.peers.OnError(k.to, ErrPeerSilent)
+		c.peers.OnError(k.to, protocol.ErrPeerSilent)
 	}
 	mc.renewAfterStall(ctx, k.sent)
 	return storeOnlyDecision(d)(c.runMultiCheck(ctx, mc, k.expired))
@@ -123,15 +124,15 @@ func (c *checker) retryForward(ctx context.Context, k *forwardedCheck, req *buck
 
 // newTake returns an OpTake whose overall timeout (Patience) outlasts the budget, so that this node
 // learns the outcome even after the caller gives up.
-func (f *forwarder) newTake(now bucket.Instant, budget *retryBudget) *Ask {
-	q := f.peers.NewAsk(OpTake)
+func (f *forwarder) newTake(now bucket.Instant, budget *retryBudget) *protocol.Ask {
+	q := f.peers.NewAsk(protocol.OpTake)
 	f.setWaits(q, now, budget)
 	q.Patience = f.self.config.HolderWait
 	return q
 }
 
 // awaitAsk waits until q is done. After ctx's error, the transport still owns q.
-func awaitAsk(ctx context.Context, q *Ask) error {
+func awaitAsk(ctx context.Context, q *protocol.Ask) error {
 	end := ctx.Done()
 	if end == nil { // a receive costs half as much as a select
 		<-q.Finished()
@@ -147,7 +148,7 @@ func awaitAsk(ctx context.Context, q *Ask) error {
 
 // awaitAskOrLate is awaitAsk, but also returns when q is late. The transport owns q until it is
 // finished.
-func awaitAskOrLate(ctx context.Context, q *Ask) (finished bool, err error) {
+func awaitAskOrLate(ctx context.Context, q *protocol.Ask) (finished bool, err error) {
 	select {
 	case <-q.Finished():
 		return true, nil
@@ -162,21 +163,21 @@ func awaitAskOrLate(ctx context.Context, q *Ask) (finished bool, err error) {
 type Hop struct {
 	Peer      ring.Member    // the recipient
 	Number    int            // redirects before this hop, from 0 to 2
-	Op        Op             // OpTake for a check
+	Op        protocol.Op    // OpTake for a check
 	Checks    int            // number of requests in the message
 	Partition ring.Partition // the partition of the first request
 }
 
-func (f *forwarder) traceAsk(ctx context.Context, q *Ask, m *peers.Member) func(s AnswerStatus, err error) {
+func (f *forwarder) traceAsk(ctx context.Context, q *protocol.Ask, m *peers.Member) func(s protocol.AnswerStatus, err error) {
 	if f.self.config.Trace == nil || len(q.Checks) == 0 {
 		return nil
 	}
 	return f.self.config.Trace(ctx, Hop{Peer: m.ID, Number: int(q.Hop), Op: q.Op, Checks: len(q.Checks), Partition: q.Checks[0].Partition})
 }
 
-func traceResult(a *Ask, err error) (AnswerStatus, error) {
+func traceResult(a *protocol.Ask, err error) (protocol.AnswerStatus, error) {
 	if err != nil {
-		return Decided, err
+		return protocol.Decided, err
 	}
 	return a.Answer.Status, a.Err
 }

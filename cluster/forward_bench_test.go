@@ -8,6 +8,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/driver"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -23,8 +24,8 @@ func benchForwarding(b *testing.B, each int) (*Node, map[ring.Member][]string) {
 	for driver.Read(other.driver, (*core.Core).Lacks) { // takes a few rounds
 		other.driver.Step((*core.Core).Tick)
 	}
-	node.self.config.Transport.(*fakeTransport).respond = func(_ ring.Member, a *Ask) error {
-		asks := [1]Ask{*a}
+	node.self.config.Transport.(*fakeTransport).respond = func(_ ring.Member, a *protocol.Ask) error {
+		asks := [1]protocol.Ask{*a}
 		other.Answer("a", asks[:])
 		a.Answer = asks[0].Answer
 		return nil

@@ -31,7 +31,7 @@ var errLocalHolder = errors.New("this node is the holder")
 // unless q is not idempotent and may have been executed.
 //
 // It returns errLocalHolder, a Transport error, or ctx's error, after which the transport still owns q.
-func (f *forwarder) forwardToHolder(ctx context.Context, q *Ask, p ring.Partition, budget *retryBudget) error {
+func (f *forwarder) forwardToHolder(ctx context.Context, q *protocol.Ask, p ring.Partition, budget *retryBudget) error {
 	f.driver.Wake() // the response may bring a lease, which ticks renew
 	var previous ring.Member
 	for q.Hop = 0; ; {
@@ -80,10 +80,10 @@ func noHolderError(ctx context.Context, p ring.Partition, err error) error {
 	case err != nil:
 		return err
 	}
-	return fmt.Errorf("%w: partition %d has no holder yet", ErrPeerLost, p)
+	return fmt.Errorf("%w: partition %d has no holder yet", protocol.ErrPeerLost, p)
 }
 
-func (f *forwarder) mayResend(q *Ask, m *peers.Member, budget *retryBudget, reply peers.Reply) bool {
+func (f *forwarder) mayResend(q *protocol.Ask, m *peers.Member, budget *retryBudget, reply peers.Reply) bool {
 	switch {
 	case reply == peers.Malformed:
 		return false
@@ -94,10 +94,10 @@ func (f *forwarder) mayResend(q *Ask, m *peers.Member, budget *retryBudget, repl
 	return (q.Unsent || isIdempotent(q)) && (budget.waitsForSilent || f.hasJustClosed(m, q.Err))
 }
 
-func (f *forwarder) forwardToMember(ctx context.Context, q *Ask, m *peers.Member, budget *retryBudget) error {
+func (f *forwarder) forwardToMember(ctx context.Context, q *protocol.Ask, m *peers.Member, budget *retryBudget) error {
 	sent := f.self.now()
 	f.setWaits(q, sent, budget)
-	q.Answer, q.Unsent = Answer{}, false
+	q.Answer, q.Unsent = protocol.Answer{}, false
 	onEnd := f.traceAsk(ctx, q, m)
 	m.Conn.Ask(q)
 	err := awaitAsk(ctx, q)
@@ -112,24 +112,24 @@ func (f *forwarder) forwardToMember(ctx context.Context, q *Ask, m *peers.Member
 }
 
 // recordHealth does not count a member as lost if it is only slow with sync work.
-func (f *forwarder) recordHealth(m *peers.Member, q *Ask, sent bucket.Instant) {
-	isSync := q.Op == OpSettle || q.Checks[0].Request.Durability == bucket.Sync
-	isLoaded := errors.Is(q.Err, ErrPeerBusy) || errors.Is(q.Err, ErrPeerSilent) && peers.IsSlow(f.self.now().Sub(sent), q.Most)
+func (f *forwarder) recordHealth(m *peers.Member, q *protocol.Ask, sent bucket.Instant) {
+	isSync := q.Op == protocol.OpSettle || q.Checks[0].Request.Durability == bucket.Sync
+	isLoaded := errors.Is(q.Err, protocol.ErrPeerBusy) || errors.Is(q.Err, protocol.ErrPeerSilent) && peers.IsSlow(f.self.now().Sub(sent), q.Most)
 	if !isSync || !isLoaded {
 		f.peers.RecordHealth(m, q)
 	}
 }
 
 // awaitSlowAsk is peers.AwaitLate for an Ask that may wait for m's heir or disk.
-func (f *forwarder) awaitSlowAsk(ctx context.Context, m *peers.Member, q *Ask, sent bucket.Instant, isWanted func() bool) bool {
+func (f *forwarder) awaitSlowAsk(ctx context.Context, m *peers.Member, q *protocol.Ask, sent bucket.Instant, isWanted func() bool) bool {
 	return peers.AwaitLate(ctx.Done(), q, func() {
 		if !peers.IsSlow(f.self.now().Sub(sent), q.Most) {
-			f.peers.OnError(m, ErrPeerSilent)
+			f.peers.OnError(m, protocol.ErrPeerSilent)
 		}
 	}, isWanted)
 }
 
-func isIdempotent(q *Ask) bool {
+func isIdempotent(q *protocol.Ask) bool {
 	for i := range q.Checks {
 		if r := &q.Checks[i].Request; r.ID == "" && r.Cost != 0 {
 			return false
@@ -141,7 +141,7 @@ func isIdempotent(q *Ask) bool {
 // hasJustClosed reports whether m has probably just exited, so that failover is imminent.
 func (f *forwarder) hasJustClosed(m *peers.Member, err error) bool {
 	now := f.self.now()
-	return errors.Is(err, ErrPeerLost) && now.Sub(m.LostSince(now)) < timing.HeirWait
+	return errors.Is(err, protocol.ErrPeerLost) && now.Sub(m.LostSince(now)) < timing.HeirWait
 }
 
 // isReplaced reports whether p has moved from the unresponsive m to a holder not known to be lost.
@@ -152,9 +152,9 @@ func (f *forwarder) isReplaced(p ring.Partition, m *peers.Member) bool {
 
 // onNotHolder updates the routes from a NotHolder response, and reports whether an immediate retry
 // is useful. previous is the member that was tried before from, or "".
-func (f *forwarder) onNotHolder(from ring.Member, q *Ask, previous ring.Member) (isRedirected bool) {
+func (f *forwarder) onNotHolder(from ring.Member, q *protocol.Ask, previous ring.Member) (isRedirected bool) {
 	p := q.Checks[0].Partition
-	if slices.ContainsFunc(q.Checks, func(c Check) bool { return c.Partition != p }) {
+	if slices.ContainsFunc(q.Checks, func(c protocol.Check) bool { return c.Partition != p }) {
 		return true // the response does not say which partition, so each is retried separately
 	}
 	f.driver.Step(func(c *core.Core, now bucket.Instant) {
@@ -171,7 +171,7 @@ func (f *forwarder) onNotHolder(from ring.Member, q *Ask, previous ring.Member) 
 	return next != from && next != previous && next != ""
 }
 
-func (f *forwarder) onExit(m ring.Member, q *Ask) {
+func (f *forwarder) onExit(m ring.Member, q *protocol.Ask) {
 	f.driver.Step(func(c *core.Core, _ bucket.Instant) {
 		for i := range q.Checks {
 			c.Lost(q.Checks[i].Partition, m)

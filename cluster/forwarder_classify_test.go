@@ -7,6 +7,7 @@ import (
 
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // Classify reduces the response or error of a peer request (Ask) to one outcome.
@@ -19,21 +20,21 @@ func TestClassifyReply(t *testing.T) {
 		draining.Draining = true
 		for i, tt := range []struct {
 			from     *peers.Member
-			status   AnswerStatus
+			status   protocol.AnswerStatus
 			err      error
 			expected peers.Reply
 		}{
-			{draining, Decided, nil, peers.Decided},
-			{staying, NotHolder, nil, peers.NotHolder},
-			{staying, Invalid, nil, peers.Rejected},
-			{staying, Decided, ErrAskInvalid, peers.Malformed},
-			{staying, NotHolder, ErrPeerLost, peers.NoResponse},
-			{draining, Decided, ErrPeerSilent, peers.NoResponse},
-			{draining, Decided, ErrPeerLost, peers.Gone},
-			{departed, Decided, ErrPeerLost, peers.Gone},
-			{staying, Decided, errors.Join(ErrPeerLost, syscall.ECONNREFUSED), peers.Gone},
+			{draining, protocol.Decided, nil, peers.Decided},
+			{staying, protocol.NotHolder, nil, peers.NotHolder},
+			{staying, protocol.Invalid, nil, peers.Rejected},
+			{staying, protocol.Decided, protocol.ErrAskInvalid, peers.Malformed},
+			{staying, protocol.NotHolder, protocol.ErrPeerLost, peers.NoResponse},
+			{draining, protocol.Decided, protocol.ErrPeerSilent, peers.NoResponse},
+			{draining, protocol.Decided, protocol.ErrPeerLost, peers.Gone},
+			{departed, protocol.Decided, protocol.ErrPeerLost, peers.Gone},
+			{staying, protocol.Decided, errors.Join(protocol.ErrPeerLost, syscall.ECONNREFUSED), peers.Gone},
 		} {
-			if got := n.peers.Classify(tt.from, &Ask{Answer: Answer{Status: tt.status}, Err: tt.err}); got != tt.expected {
+			if got := n.peers.Classify(tt.from, &protocol.Ask{Answer: protocol.Answer{Status: tt.status}, Err: tt.err}); got != tt.expected {
 				t.Errorf("case %d: reply %d, expected %d", i, got, tt.expected)
 			}
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -24,22 +25,24 @@ import (
 
 // A fakeTransport serves peer requests (Asks) from a test function.
 type fakeTransport struct {
-	respond    func(to ring.Member, a *Ask) error
-	onTell     func(a *Ask) // optional
+	respond    func(to ring.Member, a *protocol.Ask) error
+	onTell     func(a *protocol.Ask) // optional
 	mu         sync.Mutex
 	recipients []ring.Member // guarded by mu
 }
 
 func (s *fakeTransport) Listen() (string, error) { return "127.0.0.1:1", nil }
 
-func (s *fakeTransport) Serve(ctx context.Context, _ Hello, _ Handler) error {
+func (s *fakeTransport) Serve(ctx context.Context, _ protocol.Hello, _ protocol.Handler) error {
 	<-ctx.Done()
 	return nil
 }
 
-func (s *fakeTransport) Greet(context.Context, string) (Hello, error) { return Hello{}, ErrPeerLost }
-func (s *fakeTransport) Close() error                                 { return nil }
-func (s *fakeTransport) Peer(id ring.Member, _ string) Peer           { return &fakePeer{s, id} }
+func (s *fakeTransport) Greet(context.Context, string) (protocol.Hello, error) {
+	return protocol.Hello{}, protocol.ErrPeerLost
+}
+func (s *fakeTransport) Close() error                                { return nil }
+func (s *fakeTransport) Peer(id ring.Member, _ string) protocol.Peer { return &fakePeer{s, id} }
 
 type fakePeer struct {
 	*fakeTransport
@@ -55,8 +58,8 @@ func (s *fakeTransport) requestCount() int {
 	return len(s.recipients)
 }
 
-func (p *fakePeer) Ask(a *Ask) {
-	if a.Op == OpTell {
+func (p *fakePeer) Ask(a *protocol.Ask) {
+	if a.Op == protocol.OpTell {
 		if p.onTell != nil {
 			p.onTell(a)
 		}
@@ -70,7 +73,7 @@ func (p *fakePeer) Ask(a *Ask) {
 }
 
 // scriptedNode returns node a of members a to e, and a request that it routes to b.
-func scriptedNode(t *testing.T, respond func(to ring.Member, a *Ask) error) (*Node, *fakeTransport, bucket.Request) {
+func scriptedNode(t *testing.T, respond func(to ring.Member, a *protocol.Ask) error) (*Node, *fakeTransport, bucket.Request) {
 	t.Helper()
 	s := &fakeTransport{respond: respond}
 	n, err := New(Config{Name: "a", Transport: s, MoveRate: 1 << 30, Ring: ring.Params{Partitions: 1024}})
@@ -117,7 +120,7 @@ func limitOf(t testing.TB, s string) bucket.Limit {
 }
 
 // ackCoreMessage responds as an empty member that accepts all handoffs.
-func ackCoreMessage(a *Ask) error {
+func ackCoreMessage(a *protocol.Ask) error {
 	msg, err := new(core.Decoder).ReadMessage(a.Body)
 	if err != nil {
 		return err
@@ -129,7 +132,7 @@ func ackCoreMessage(a *Ask) error {
 	for i := range msg.Parts {
 		r.Taken = append(r.Taken, msg.Parts[i].Partition)
 	}
-	a.Answer = Answer{Status: Decided, Body: r.Append(nil)}
+	a.Answer = protocol.Answer{Status: protocol.Decided, Body: r.Append(nil)}
 	return nil
 }
 
@@ -166,8 +169,8 @@ func claimAll(t testing.TB, n *Node) {
 	t.Fatalf("%d partitions are still here, want %d: is MoveRate too low?", held(), table.Count(self))
 }
 
-func respondAllowed(a *Ask, by ring.Member) error {
-	a.Answer = Answer{Status: Decided, Holder: by, Term: 3}
+func respondAllowed(a *protocol.Ask, by ring.Member) error {
+	a.Answer = protocol.Answer{Status: protocol.Decided, Holder: by, Term: 3}
 	for i := range a.Checks {
 		a.Checks[i].Decision = bucket.Decision{Allowed: true, Remaining: 5}
 	}
@@ -185,14 +188,14 @@ func TestRedirects(t *testing.T) {
 		}{
 			{"b", 1, false}, {"c", 2, false}, {"d", 3, false}, {"e", 4, false}, {"nobody", 3, true},
 		} {
-			n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
+			n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 				if a.Hop > maxRedirects {
 					t.Errorf("hop %d, want at most %d", a.Hop, maxRedirects)
 				}
 				if to == tt.holder {
 					return respondAllowed(a, to)
 				}
-				a.Answer = Answer{Status: NotHolder, Holder: next[to], Term: 9}
+				a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: next[to], Term: 9}
 				return nil
 			})
 			d, err := n.Check(context.Background(), r)
@@ -210,11 +213,11 @@ func TestRedirects(t *testing.T) {
 func TestRedirectLoopFallsBackToRingTarget(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		next := map[ring.Member]ring.Member{"c": "d", "d": "c"}
-		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
+		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 			if to == "b" {
 				return respondAllowed(a, to)
 			}
-			a.Answer = Answer{Status: NotHolder, Holder: next[to], Term: 9}
+			a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: next[to], Term: 9}
 			return nil
 		})
 		place, err := n.Where(r.Key)
@@ -235,8 +238,8 @@ func TestRedirectLoopFallsBackToRingTarget(t *testing.T) {
 func TestUselessRedirectsTimeOut(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		for _, hint := range []ring.Member{"a", "b", "", "stranger"} {
-			n, s, r := scriptedNode(t, func(_ ring.Member, a *Ask) error {
-				a.Answer = Answer{Status: NotHolder, Holder: hint}
+			n, s, r := scriptedNode(t, func(_ ring.Member, a *protocol.Ask) error {
+				a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: hint}
 				return nil
 			})
 			d, err := n.Check(context.Background(), r)
@@ -252,8 +255,8 @@ func TestResentTakesAreRefunded(t *testing.T) {
 	for _, isUnsent := range []bool{false, true} {
 		bubble.Test(t, func(t *testing.T) {
 			var holds, refunded []uint64
-			n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
-				if a.Op == OpRefund {
+			n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
+				if a.Op == protocol.OpRefund {
 					refunded = append(refunded, a.Hold)
 					return respondAllowed(a, to)
 				}
@@ -261,7 +264,7 @@ func TestResentTakesAreRefunded(t *testing.T) {
 					return respondAllowed(a, to)
 				}
 				a.Unsent = isUnsent
-				return ErrPeerLost
+				return protocol.ErrPeerLost
 			})
 			if d, err := n.Check(context.Background(), r); err != nil || !d.Allowed || d.Degraded {
 				t.Fatalf("Check = %+v, %v; want the holder's response", d, err)
@@ -280,11 +283,11 @@ func TestResentTakesAreRefunded(t *testing.T) {
 
 func TestInvalidRequestIsNotRetried(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n, s, r := scriptedNode(t, func(_ ring.Member, a *Ask) error {
-			a.Answer = Answer{Status: Invalid, Reason: "the moon is full"}
+		n, s, r := scriptedNode(t, func(_ ring.Member, a *protocol.Ask) error {
+			a.Answer = protocol.Answer{Status: protocol.Invalid, Reason: "the moon is full"}
 			return nil
 		})
-		if d, err := n.Check(context.Background(), r); !errors.Is(err, ErrAskInvalid) || len(s.recipients) != 1 {
+		if d, err := n.Check(context.Background(), r); !errors.Is(err, protocol.ErrAskInvalid) || len(s.recipients) != 1 {
 			t.Errorf("Check = %+v, %v after %d requests, want ErrAskInvalid after one", d, err, len(s.recipients))
 		}
 	})
@@ -293,22 +296,22 @@ func TestInvalidRequestIsNotRetried(t *testing.T) {
 func TestMalformedPeerRequestsAreRejected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n, _, r := scriptedNode(t, nil)
-		good := Check{Request: r}
-		far := Check{Partition: 16384, Request: r}
-		for _, checks := range [][]Check{nil, {far}, {good, far}, make([]Check, MaxChecks+1)} {
-			asks := []Ask{{Op: OpTake, Checks: checks}}
+		good := protocol.Check{Request: r}
+		far := protocol.Check{Partition: 16384, Request: r}
+		for _, checks := range [][]protocol.Check{nil, {far}, {good, far}, make([]protocol.Check, protocol.MaxChecks+1)} {
+			asks := []protocol.Ask{{Op: protocol.OpTake, Checks: checks}}
 			n.Answer("b", asks)
-			if got := asks[0].Answer; got.Status != Invalid || got.Reason == "" {
+			if got := asks[0].Answer; got.Status != protocol.Invalid || got.Reason == "" {
 				t.Errorf("response to %d checks = %+v, want Invalid with a reason", len(checks), got)
 			}
 		}
-		mine := Check{Request: r}
+		mine := protocol.Check{Request: r}
 		for n.peers.View().Table.TargetIndex(mine.Partition) != 0 {
 			mine.Partition++
 		}
-		asks := []Ask{{Op: 99, Checks: []Check{mine}}}
+		asks := []protocol.Ask{{Op: 99, Checks: []protocol.Check{mine}}}
 		n.Answer("b", asks)
-		if got := asks[0].Answer; got.Status != Invalid {
+		if got := asks[0].Answer; got.Status != protocol.Invalid {
 			t.Errorf("response to operation 99 = %+v, want Invalid", got)
 		}
 	})
@@ -318,12 +321,12 @@ func TestMalformedPeerRequestsAreRejected(t *testing.T) {
 func TestRefundBeforeTake(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n, _, r := scriptedNode(t, nil)
-		c := Check{Request: r}
+		c := protocol.Check{Request: r}
 		for n.peers.View().Table.TargetIndex(c.Partition) != 0 {
 			c.Partition++
 		}
-		do := func(op Op, hold uint64) AnswerStatus {
-			asks := []Ask{{Op: op, Hold: hold, Checks: []Check{c}}}
+		do := func(op protocol.Op, hold uint64) protocol.AnswerStatus {
+			asks := []protocol.Ask{{Op: op, Hold: hold, Checks: []protocol.Check{c}}}
 			n.Answer("b", asks)
 			return asks[0].Answer.Status
 		}
@@ -336,14 +339,14 @@ func TestRefundBeforeTake(t *testing.T) {
 			}
 			return d.Remaining
 		}
-		do(OpRefund, 1)
-		if do(OpTake, 1) != Invalid || level() != 10 {
+		do(protocol.OpRefund, 1)
+		if do(protocol.OpTake, 1) != protocol.Invalid || level() != 10 {
 			t.Errorf("take after its refund left %d, want it rejected and 10 left", level())
 		}
-		do(OpTake, 2)
-		do(OpTake, 3)
-		do(OpRefund, 2)
-		do(OpRefund, 2)
+		do(protocol.OpTake, 2)
+		do(protocol.OpTake, 3)
+		do(protocol.OpRefund, 2)
+		do(protocol.OpRefund, 2)
 		if level() != 9 {
 			t.Errorf("two takes and one refund, twice, left %d, want 9", level())
 		}
@@ -373,13 +376,13 @@ func TestLocalCheckAllocatesNothing(t *testing.T) {
 // Lost responses must not charge the cost twice.
 func TestChargeRepeatsWithOneID(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		errs, charged := []error{ErrPeerLost, ErrPeerLost, ErrPeerSilent}, map[string]int64{}
-		n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) (err error) {
+		errs, charged := []error{protocol.ErrPeerLost, protocol.ErrPeerLost, protocol.ErrPeerSilent}, map[string]int64{}
+		n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) (err error) {
 			charged[a.Checks[0].Request.ID] = a.Checks[0].Request.Cost
 			if len(errs) > 0 {
 				err, errs = errs[0], errs[1:]
 			}
-			a.Answer = Answer{Status: Decided, Holder: to}
+			a.Answer = protocol.Answer{Status: protocol.Decided, Holder: to}
 			return err
 		})
 		r.Cost = 30

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/internal/commit"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/denials"
@@ -14,6 +13,8 @@ import (
 	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/persist"
+	"github.com/noriahq/noria/cluster/lease"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -30,7 +31,7 @@ type holder struct {
 	chargeNow chan struct{}
 
 	denials        *denials.Cache
-	borrower       *borrow.Borrower
+	borrower       *lease.Borrower
 	fallback       *fallback
 	grants         *holds.Grants
 	refunds        *holds.Refunds // of this node's own checks
@@ -113,7 +114,7 @@ func (h *holder) takeAllLocal(reqs []bucket.Request) (bucket.Decisions, error) {
 
 // refundLocal refunds taken and the store's recorded charges for checks. It returns false if a
 // partition has moved.
-func (h *holder) refundLocal(now bucket.Instant, id holds.ID, checks []Check, taken []bucket.Hold) bool {
+func (h *holder) refundLocal(now bucket.Instant, id holds.ID, checks []protocol.Check, taken []bucket.Hold) bool {
 	h.store.Refund(now, taken)
 	all, by := true, id.Attempt()
 	for i := range checks {
@@ -162,9 +163,9 @@ func (h *holder) chargeLocal(now bucket.Instant, p ring.Partition, r *bucket.Req
 }
 
 func (h *holder) creditOrDrain(
-	now bucket.Instant, op Op, p ring.Partition, r *bucket.Request,
+	now bucket.Instant, op protocol.Op, p ring.Partition, r *bucket.Request,
 ) (d bucket.Decision, dropped <-chan struct{}, err error) {
-	if op == OpDrain {
+	if op == protocol.OpDrain {
 		// A drain cannot be repeated, so it begins no ban while any token may still be refunded.
 		r.Tentative = r.Limit.HasBan() && h.grants.TicketFor(now, p, r, &bucket.Decision{Remaining: r.Cost - 1}, 0) != 0
 		_, d, err = h.store.Drain(now, int(p), r)

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/lease"
 )
 
 // A renewal reports the leased tokens that the borrower keeps (Rest) and returns (Back). The
@@ -23,7 +23,7 @@ func TestLendToExternalBorrower(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		time.Sleep(100 * time.Millisecond) // tokens stay set aside until a quorum knows the heir
-		r := borrow.Renewal{Request: bucket.Request{Key: c.KeyAt("b", "hot"), Limit: limit(t, "1000/s burst 100000"), Cost: 100}}
+		r := lease.Renewal{Request: bucket.Request{Key: c.KeyAt("b", "hot"), Limit: limit(t, "1000/s burst 100000"), Cost: 100}}
 		if _, err := c.Node("b").Check(t.Context(), bucket.Request{Key: r.Request.Key, Limit: r.Request.Limit, Cost: 99_000}); err != nil {
 			t.Fatal(err)
 		}
@@ -59,21 +59,21 @@ func TestLendRejectsInvalidRenewals(t *testing.T) {
 		c := clustertest.Start(t, "a")
 		for name, bad := range map[string]struct {
 			borrower string
-			change   func(r *borrow.Renewal)
+			change   func(r *lease.Renewal)
 			want     error
 		}{
-			"a short name":     {"a", func(*borrow.Renewal) {}, bucket.ErrID},
-			"a long name":      {strings.Repeat("x", 65), func(*borrow.Renewal) {}, bucket.ErrID},
-			"a name in bytes":  {strings.Repeat("\xff", 20), func(*borrow.Renewal) {}, bucket.ErrID},
-			"less than none":   {externalBorrower, func(r *borrow.Renewal) { r.Rest = -1 }, bucket.ErrCost},
-			"less than back":   {externalBorrower, func(r *borrow.Renewal) { r.Back = -1 }, bucket.ErrCost},
-			"no time":          {externalBorrower, func(r *borrow.Renewal) { r.Lease = -1 }, bucket.ErrCost},
-			"a request's id":   {externalBorrower, func(r *borrow.Renewal) { r.Request.ID = "x" }, bucket.ErrID},
-			"a replica":        {externalBorrower, func(r *borrow.Renewal) { r.Request.Durability = bucket.Sync }, bucket.ErrID},
-			"no key":           {externalBorrower, func(r *borrow.Renewal) { r.Request.Key = "" }, bucket.ErrKey},
-			"more than a full": {externalBorrower, func(r *borrow.Renewal) { r.Request.Cost = 1001 }, bucket.ErrCost},
+			"a short name":     {"a", func(*lease.Renewal) {}, bucket.ErrID},
+			"a long name":      {strings.Repeat("x", 65), func(*lease.Renewal) {}, bucket.ErrID},
+			"a name in bytes":  {strings.Repeat("\xff", 20), func(*lease.Renewal) {}, bucket.ErrID},
+			"less than none":   {externalBorrower, func(r *lease.Renewal) { r.Rest = -1 }, bucket.ErrCost},
+			"less than back":   {externalBorrower, func(r *lease.Renewal) { r.Back = -1 }, bucket.ErrCost},
+			"no time":          {externalBorrower, func(r *lease.Renewal) { r.Lease = -1 }, bucket.ErrCost},
+			"a request's id":   {externalBorrower, func(r *lease.Renewal) { r.Request.ID = "x" }, bucket.ErrID},
+			"a replica":        {externalBorrower, func(r *lease.Renewal) { r.Request.Durability = bucket.Sync }, bucket.ErrID},
+			"no key":           {externalBorrower, func(r *lease.Renewal) { r.Request.Key = "" }, bucket.ErrKey},
+			"more than a full": {externalBorrower, func(r *lease.Renewal) { r.Request.Cost = 1001 }, bucket.ErrCost},
 		} {
-			r := borrow.Renewal{Serial: 1, Request: bucket.Request{Key: "k", Limit: limit(t, "1/h burst 1000"), Cost: 100}}
+			r := lease.Renewal{Serial: 1, Request: bucket.Request{Key: "k", Limit: limit(t, "1/h burst 1000"), Cost: 100}}
 			bad.change(&r)
 			if _, err := c.Node("a").Lend(context.Background(), bad.borrower, r); !errors.Is(err, bad.want) {
 				t.Errorf("%s: %v, want %v", name, err, bad.want)

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/internal/reconcile"
 	"github.com/noriahq/noria/cluster/protocol"
@@ -28,11 +27,11 @@ type ledgerTap struct {
 
 type (
 	tappedTransport struct {
-		cluster.Transport
+		protocol.Transport
 		tap *ledgerTap
 	}
 	tappedPeer struct {
-		cluster.Peer
+		protocol.Peer
 		tap *ledgerTap
 		id  ring.Member
 	}
@@ -40,7 +39,7 @@ type (
 
 func (tap *ledgerTap) setup() clustertest.Setup {
 	var wires *clustertest.Wires
-	return withGateways(clustertest.Setup{Transport: func(n *clustertest.Net, host string) cluster.Transport {
+	return withGateways(clustertest.Setup{Transport: func(n *clustertest.Net, host string) protocol.Transport {
 		if wires == nil {
 			wires = clustertest.NewWires(n)
 		}
@@ -48,17 +47,17 @@ func (tap *ledgerTap) setup() clustertest.Setup {
 	}})
 }
 
-func (t tappedTransport) Peer(id ring.Member, addr string) cluster.Peer {
+func (t tappedTransport) Peer(id ring.Member, addr string) protocol.Peer {
 	return tappedPeer{t.Transport.Peer(id, addr), t.tap, id}
 }
 
-func (p tappedPeer) Ask(a *cluster.Ask) {
+func (p tappedPeer) Ask(a *protocol.Ask) {
 	if a.Op == protocol.OpLedger {
 		p.tap.requests.Add(1)
 		m, _ := reconcile.Decode(a.Body)
 		p.tap.bytes.Add(int64(len(a.Body)))
 		if p.tap.failsTo.Load() == p.id || m.Flags == 0 && p.tap.failsPulls.Load() {
-			a.Done(cluster.ErrPeerBusy)
+			a.Done(protocol.ErrPeerBusy)
 			return
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/peer"
 )
@@ -23,7 +24,7 @@ import (
 // why. Config.Alone lets a node become ready even if no seed responds.
 
 func overPeerTransport(t *testing.T, s clustertest.Setup) clustertest.Setup {
-	s.Transport = func(n *clustertest.Net, host string) cluster.Transport {
+	s.Transport = func(n *clustertest.Net, host string) protocol.Transport {
 		listener, err := n.Listen(host + ":7947")
 		if err != nil {
 			t.Fatal(err)

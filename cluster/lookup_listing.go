@@ -6,6 +6,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/scan"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -55,7 +56,7 @@ func (l *Listing) scan(ctx context.Context, now bucket.Instant, store *bucket.St
 // firstPage returns the longest prefix that is sure to fit in a message.
 func firstPage(keys []ListedKey) []ListedKey {
 	const escapedByte, otherFields = len(`\u0000`), 700 // worst-case JSON sizes
-	room := MaxBody
+	room := protocol.MaxBody
 	for i := range keys {
 		room -= escapedByte*len(keys[i].Key) + len(keys[i].Limit.Zone) + otherFields
 		if room < 0 {

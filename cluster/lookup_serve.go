@@ -6,6 +6,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/scan"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -57,7 +58,7 @@ func (n *Node) onLookup(q lookupRequest) ([]byte, error) {
 	a := n.serveLookup(q)
 	for most := q.Lookup.Most / 2; ; most /= 2 {
 		body, err := json.Marshal(a)
-		if err != nil || len(body) <= MaxBody || most <= 0 || a.Findings == nil {
+		if err != nil || len(body) <= protocol.MaxBody || most <= 0 || a.Findings == nil {
 			return body, err
 		}
 		for i := range a.Findings.Matches {

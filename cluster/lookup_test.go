@@ -10,6 +10,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -51,7 +52,7 @@ func TestScansAreBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		for i := range 16 {
-			asks := []cluster.Ask{{Op: cluster.OpReport, Body: fmt.Appendf(nil, `{"lookup":{"patterns":[{"prefix":"1:l"}]},"scan":%d}`, i)}}
+			asks := []protocol.Ask{{Op: protocol.OpReport, Body: fmt.Appendf(nil, `{"lookup":{"patterns":[{"prefix":"1:l"}]},"scan":%d}`, i)}}
 			c.Node("b").Answer("a", asks)
 			if string(asks[0].Answer.Body) != `{"scanning":true}` {
 				t.Fatalf("scan %d gets %s", i, asks[0].Answer.Body)

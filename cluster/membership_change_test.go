@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // spendEach returns the number of allowed requests by key.
@@ -88,7 +89,7 @@ func TestHolderDies(t *testing.T) {
 func TestChecksWaitForFailover(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var wires *clustertest.Wires
-		c := clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) cluster.Transport {
+		c := clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) protocol.Transport {
 			if wires == nil {
 				wires = clustertest.NewWires(n)
 				wires.ReportsDisconnects = true

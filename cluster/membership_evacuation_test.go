@@ -14,6 +14,7 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -166,24 +167,24 @@ func TestLeaveReportsLossAfterLongNetworkPartition(t *testing.T) {
 // An evacuationOnly transport loses all buckets but those of evacuations, so that neither a handoff
 // nor a replica preserves them. It also loses half the parcels of the first evacuation message.
 type evacuationOnly struct {
-	cluster.Transport
+	protocol.Transport
 	isOn, hasCut atomic.Bool
 }
 
-func (tr *evacuationOnly) Peer(id ring.Member, addr string) cluster.Peer {
+func (tr *evacuationOnly) Peer(id ring.Member, addr string) protocol.Peer {
 	return evacuationOnlyPeer{tr.Transport.Peer(id, addr), tr}
 }
 
 type evacuationOnlyPeer struct {
-	cluster.Peer
+	protocol.Peer
 	transport *evacuationOnly
 }
 
-func (p evacuationOnlyPeer) Ask(a *cluster.Ask) {
+func (p evacuationOnlyPeer) Ask(a *protocol.Ask) {
 	switch msg, err := new(core.Decoder).ReadMessage(a.Body); {
-	case !p.transport.isOn.Load(), a.Op != cluster.OpTell, err != nil, len(msg.Parts) == 0:
+	case !p.transport.isOn.Load(), a.Op != protocol.OpTell, err != nil, len(msg.Parts) == 0:
 	case msg.Kind != core.Merge:
-		time.AfterFunc(a.Wait, func() { a.Done(cluster.ErrPeerSilent) })
+		time.AfterFunc(a.Wait, func() { a.Done(protocol.ErrPeerSilent) })
 		return
 	case !p.transport.hasCut.Swap(true):
 		msg.Parts = msg.Parts[:len(msg.Parts)/2]
@@ -245,27 +246,27 @@ func TestLastNodesReportNoLossAfterHostFailure(t *testing.T) {
 
 // A watermarkSink transport counts the watermarks of evacuations, and leaves them unanswered.
 type watermarkSink struct {
-	cluster.Transport
+	protocol.Transport
 	count atomic.Int64
 }
 
-func (tr *watermarkSink) Peer(id ring.Member, addr string) cluster.Peer {
+func (tr *watermarkSink) Peer(id ring.Member, addr string) protocol.Peer {
 	return watermarkSinkPeer{tr.Transport.Peer(id, addr), tr}
 }
 
 type watermarkSinkPeer struct {
-	cluster.Peer
+	protocol.Peer
 	transport *watermarkSink
 }
 
-func (p watermarkSinkPeer) Ask(a *cluster.Ask) {
+func (p watermarkSinkPeer) Ask(a *protocol.Ask) {
 	msg, err := new(core.Decoder).ReadMessage(a.Body)
-	if a.Op != cluster.OpTell || err != nil || msg.Kind != core.Merge || len(msg.Parts) == 0 || !msg.Parts[0].Watermark {
+	if a.Op != protocol.OpTell || err != nil || msg.Kind != core.Merge || len(msg.Parts) == 0 || !msg.Parts[0].Watermark {
 		p.Peer.Ask(a)
 		return
 	}
 	p.transport.count.Add(int64(len(msg.Parts)))
-	time.AfterFunc(a.Wait, func() { a.Done(cluster.ErrPeerSilent) })
+	time.AfterFunc(a.Wait, func() { a.Done(protocol.ErrPeerSilent) })
 }
 
 // A silent holder may have missed releases. Telling the others must leave time to announce the departure.

@@ -7,6 +7,7 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/members"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // A claim that is sent before the core knows of a crashed member's exit has to be repeated.
@@ -14,7 +15,7 @@ func TestExitIsKnownBeforeViewSendsMessages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n, transport, _ := scriptedNode(t, nil)
 		var sent atomic.Int64
-		transport.onTell = func(*Ask) {
+		transport.onTell = func(*protocol.Ask) {
 			sent.Add(1)
 			if absent := n.driver.Absent(); len(absent) > 0 {
 				t.Errorf("a message is sent while %v may still be running", absent)

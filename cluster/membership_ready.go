@@ -19,6 +19,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/ledgersync"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/wait"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -170,14 +171,14 @@ func (r *readiness) haveSameRing(ctx context.Context) bool {
 	if v == nil {
 		return false
 	}
-	var asks []*Ask
+	var asks []*protocol.Ask
 	for _, m := range v.Holders() {
 		if m.Conn == nil {
 			continue
 		}
-		a := r.peers.NewAsk(OpTake)
+		a := r.peers.NewAsk(protocol.OpTake)
 		a.Epoch, a.Wait = v.Table.Epoch(), r.self.config.PeerWait
-		a.Checks = append(a.Checks, Check{Request: bucket.Request{Key: "?", Limit: bucket.Limit{Burst: 1}}})
+		a.Checks = append(a.Checks, protocol.Check{Request: bucket.Request{Key: "?", Limit: bucket.Limit{Burst: 1}}})
 		m.Conn.Ask(a)
 		asks = append(asks, a)
 	}
@@ -268,12 +269,12 @@ func (r *readiness) problems() []string {
 }
 
 // rejections returns the members that reject this node, or that it rejects.
-func (r *readiness) rejections() map[ring.Member]Refusal {
-	reporter, ok := r.self.config.Transport.(RefusalReporter)
+func (r *readiness) rejections() map[ring.Member]protocol.Refusal {
+	reporter, ok := r.self.config.Transport.(protocol.RefusalReporter)
 	if !ok {
 		return nil
 	}
-	byID := map[ring.Member]Refusal{}
+	byID := map[ring.Member]protocol.Refusal{}
 	for _, rejection := range reporter.Refusals() {
 		byID[rejection.ID] = rejection
 	}
@@ -295,7 +296,7 @@ func (r *readiness) duplicateAddressProblems(v *peers.View, duplicates []gossip.
 
 // isolatingRejections returns nil if any other holder is reachable, or if the only other one is at
 // fault. On mutual distrust, the newer node is at fault.
-func (r *readiness) isolatingRejections(v *peers.View, rejections map[ring.Member]Refusal) (all []Refusal) {
+func (r *readiness) isolatingRejections(v *peers.View, rejections map[ring.Member]protocol.Refusal) (all []protocol.Refusal) {
 	isFaulty := false
 	for _, m := range v.Holders() {
 		if m.Conn == nil {
@@ -306,7 +307,7 @@ func (r *readiness) isolatingRejections(v *peers.View, rejections map[ring.Membe
 			return nil
 		}
 		all = append(all, rejection)
-		isFaulty = isFaulty || rejection.By == RefusedByMember || rejection.By == RefusedByBoth && m.Boot < r.self.boot
+		isFaulty = isFaulty || rejection.By == protocol.RefusedByMember || rejection.By == protocol.RefusedByBoth && m.Boot < r.self.boot
 	}
 	if !isFaulty && len(all) < 2 {
 		return nil

@@ -10,6 +10,7 @@ import (
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -17,7 +18,7 @@ import (
 // (core) has applied. Boot numbers order process starts. A Refuser is the side that rejected a
 // connection, and a Twin is another node that advertises this node's address.
 
-type noPeer struct{ Peer }
+type noPeer struct{ protocol.Peer }
 
 // viewOf returns a view with one holder per letter of names. Boot numbers follow the alphabet from 1.
 func viewOf(self string, names string) (*Node, *peers.View) {
@@ -38,22 +39,22 @@ func viewOf(self string, names string) (*Node, *peers.View) {
 func TestIsolatingRejections(t *testing.T) {
 	for _, c := range []struct {
 		what, self, members string
-		rejections          map[ring.Member]Refuser
+		rejections          map[ring.Member]protocol.Refuser
 		want                int
 	}{
-		{"all reject it", "d", "abcd", map[ring.Member]Refuser{"a": RefusedByMember, "b": RefusedByMember, "c": RefusedByMember}, 3},
-		{"it rejects one of three", "a", "abcd", map[ring.Member]Refuser{"d": RefusedByBoth}, 0},
-		{"the only other one rejects it", "a", "ab", map[ring.Member]Refuser{"b": RefusedByMember}, 1},
-		{"the only other one has an old certificate", "b", "ab", map[ring.Member]Refuser{"a": RefusedByUs}, 0},
-		{"of two that do not trust each other it is the younger one", "b", "ab", map[ring.Member]Refuser{"a": RefusedByBoth}, 1},
-		{"of two that do not trust each other it is the older one", "a", "ab", map[ring.Member]Refuser{"b": RefusedByBoth}, 0},
-		{"it is the oldest, and trusts nobody", "a", "abc", map[ring.Member]Refuser{"b": RefusedByBoth, "c": RefusedByBoth}, 2},
+		{"all reject it", "d", "abcd", map[ring.Member]protocol.Refuser{"a": protocol.RefusedByMember, "b": protocol.RefusedByMember, "c": protocol.RefusedByMember}, 3},
+		{"it rejects one of three", "a", "abcd", map[ring.Member]protocol.Refuser{"d": protocol.RefusedByBoth}, 0},
+		{"the only other one rejects it", "a", "ab", map[ring.Member]protocol.Refuser{"b": protocol.RefusedByMember}, 1},
+		{"the only other one has an old certificate", "b", "ab", map[ring.Member]protocol.Refuser{"a": protocol.RefusedByUs}, 0},
+		{"of two that do not trust each other it is the younger one", "b", "ab", map[ring.Member]protocol.Refuser{"a": protocol.RefusedByBoth}, 1},
+		{"of two that do not trust each other it is the older one", "a", "ab", map[ring.Member]protocol.Refuser{"b": protocol.RefusedByBoth}, 0},
+		{"it is the oldest, and trusts nobody", "a", "abc", map[ring.Member]protocol.Refuser{"b": protocol.RefusedByBoth, "c": protocol.RefusedByBoth}, 2},
 		{"it is alone", "a", "a", nil, 0},
 	} {
 		n, v := viewOf(c.self, c.members)
-		rejections := map[ring.Member]Refusal{}
+		rejections := map[ring.Member]protocol.Refusal{}
 		for id, by := range c.rejections {
-			rejections[id] = Refusal{ID: id, By: by}
+			rejections[id] = protocol.Refusal{ID: id, By: by}
 		}
 		if got := n.readiness.isolatingRejections(v, rejections); len(got) != c.want {
 			t.Errorf("%s: %v, want %d", c.what, got, c.want)
@@ -101,8 +102,8 @@ func TestDuplicateAddressProblems(t *testing.T) {
 
 func TestStartupReturnsNotReadyInsteadOfDenial(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		s := &fakeTransport{respond: func(_ ring.Member, a *Ask) error {
-			a.Answer = Answer{Status: NotHolder}
+		s := &fakeTransport{respond: func(_ ring.Member, a *protocol.Ask) error {
+			a.Answer = protocol.Answer{Status: protocol.NotHolder}
 			return nil
 		}}
 		n, err := New(Config{Name: "a", Transport: s, Ring: ring.Params{Partitions: 1024}})

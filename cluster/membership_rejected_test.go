@@ -14,6 +14,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -21,31 +22,31 @@ import (
 
 // A rejectedTransport is rejected by all peers until accepted is set.
 type rejectedTransport struct {
-	cluster.Transport
+	protocol.Transport
 	accepted  atomic.Bool
 	attempted atomic.Bool
 	known     atomic.Bool // the first attempt to connect has ended
 }
 
-func (s *rejectedTransport) Peer(id ring.Member, addr string) cluster.Peer {
+func (s *rejectedTransport) Peer(id ring.Member, addr string) protocol.Peer {
 	return &rejectingPeer{s.Transport.Peer(id, addr), s}
 }
 
-func (s *rejectedTransport) Refusals() []cluster.Refusal {
+func (s *rejectedTransport) Refusals() []protocol.Refusal {
 	if s.accepted.Load() || !s.known.Load() {
 		return nil
 	}
-	return []cluster.Refusal{
-		{ID: "a", By: cluster.RefusedByMember, Why: "it refuses a"}, {ID: "b", By: cluster.RefusedByMember, Why: "it refuses b"},
+	return []protocol.Refusal{
+		{ID: "a", By: protocol.RefusedByMember, Why: "it refuses a"}, {ID: "b", By: protocol.RefusedByMember, Why: "it refuses b"},
 	}
 }
 
 type rejectingPeer struct {
-	cluster.Peer
+	protocol.Peer
 	s *rejectedTransport
 }
 
-func (p *rejectingPeer) Ask(a *cluster.Ask) {
+func (p *rejectingPeer) Ask(a *protocol.Ask) {
 	if p.s.accepted.Load() {
 		p.Peer.Ask(a)
 		return
@@ -53,7 +54,7 @@ func (p *rejectingPeer) Ask(a *cluster.Ask) {
 	if p.s.attempted.CompareAndSwap(false, true) {
 		time.AfterFunc(time.Second, func() { p.s.known.Store(true) })
 	}
-	a.Done(cluster.ErrPeerRefused)
+	a.Done(protocol.ErrPeerRefused)
 }
 
 type syncBuffer struct {

@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/advice"
@@ -24,6 +23,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/persist"
 	"github.com/noriahq/noria/cluster/internal/scan"
+	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/schedule"
 	"github.com/noriahq/noria/cluster/snapshot"
@@ -75,7 +75,7 @@ type Node struct {
 	forwarder  forwarder
 	checker    checker
 	holder     holder
-	borrower   *borrow.Borrower
+	borrower   *lease.Borrower
 	denials    denials.Cache
 	fallback   fallback
 	refunds    *holds.Refunds // rolls back the charges of failed checks

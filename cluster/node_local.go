@@ -44,9 +44,9 @@ func (s *localNode) isGateway() bool { return s.config.Role != RoleHolder && !s.
 
 func (s *localNode) advise(a advice.Advice) string { return a.For(s.config.Embedded) }
 
-func (s *localNode) hello() Hello {
+func (s *localNode) hello() protocol.Hello {
 	oldest, newest := protocol.Supported()
-	return Hello{Protocol: oldest, Newest: newest, Label: s.config.Label, Ring: s.config.Ring.String(), ID: s.name, Boot: s.boot}
+	return protocol.Hello{Protocol: oldest, Newest: newest, Label: s.config.Label, Ring: s.config.Ring.String(), ID: s.name, Boot: s.boot}
 }
 
 // hasServed reports whether the node has ever been ready.

@@ -16,13 +16,13 @@ import (
 var ErrPanicked = protocol.ErrPanicked
 
 // recoverAsks is Guard.Catch for peer requests. After a panic it redirects their senders.
-func (n *Node) recoverAsks(asks []Ask) {
+func (n *Node) recoverAsks(asks []protocol.Ask) {
 	if value := recover(); value != nil {
 		n.guard.OnRecover(value, nil)
 	}
 	if n.guard.Err() != nil {
 		for i := range asks {
-			asks[i].Answer = Answer{Status: NotHolder}
+			asks[i].Answer = protocol.Answer{Status: protocol.NotHolder}
 		}
 	}
 }
@@ -55,6 +55,6 @@ func (g *responseGroup) recoverDeferred(done *[]protocol.DeferredAsk) {
 	}
 	g.open = nil
 	for _, r := range *done {
-		r.Ask.Answer = Answer{Status: NotHolder}
+		r.Ask.Answer = protocol.Answer{Status: protocol.NotHolder}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -20,7 +21,7 @@ func TestRingConvergencePollBacksOff(t *testing.T) {
 		bubble.Test(t, func(t *testing.T) {
 			var n *Node
 			began := time.Now()
-			n, s, _ := scriptedNode(t, func(_ ring.Member, a *Ask) error {
+			n, s, _ := scriptedNode(t, func(_ ring.Member, a *protocol.Ask) error {
 				if time.Since(began) >= tt.agreesAfter {
 					a.Answer.Epoch = n.peers.View().Table.Epoch()
 				}
@@ -36,7 +37,7 @@ func TestRingConvergencePollBacksOff(t *testing.T) {
 func TestStalledHolderCollectsOnlyFromMembersWithCharges(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var listed [5]atomic.Bool
-		n, _, _ := scriptedNode(t, func(to ring.Member, a *Ask) error {
+		n, _, _ := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 			if a.Checks[0].Term > 0 {
 				listed[to[0]-'a'].Store(true)
 			} else if to == "c" {
@@ -56,10 +57,10 @@ func TestStalledHolderCollectsOnlyFromMembersWithCharges(t *testing.T) {
 
 func TestCollectCoversAllPartitions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n, _, r := scriptedNode(t, func(ring.Member, *Ask) error { return nil })
+		n, _, r := scriptedNode(t, func(ring.Member, *protocol.Ask) error { return nil })
 		r.OnLost = bucket.Share
 		for want := range int64(2) {
-			asks := []Ask{{Op: OpCollect, Checks: []Check{{AllPartitions: true}}}, {Op: OpCollect, Checks: []Check{{}}}}
+			asks := []protocol.Ask{{Op: protocol.OpCollect, Checks: []protocol.Check{{AllPartitions: true}}}, {Op: protocol.OpCollect, Checks: []protocol.Check{{}}}}
 			n.Answer("b", asks)
 			if named, old := asks[0].Answer.PendingCharges, asks[1].Answer.Held; named != want || old != want {
 				t.Errorf("%d charges are reported, and %d to version 8, want %d", named, old, want)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -17,23 +18,23 @@ import (
 // only where users expect it.
 //
 // OnLost does not apply. If the holder is unreachable for Config.HolderWait, the error wraps
-// ErrPeerLost or another Transport error, and the outcome is unknown. An ID makes the call
+// protocol.ErrPeerLost or another Transport error, and the outcome is unknown. An ID makes the call
 // idempotent. If Sync replication times out, the Decision is Degraded: a holder crash may lose the
 // refund. Other errors wrap ErrNotReady, an error of bucket.Request.CheckGive, or ctx's error.
 func (n *Node) GiveBack(ctx context.Context, req bucket.Request) (_ bucket.Decision, err error) {
 	defer n.guard.Catch(&err)
-	return n.checker.creditOrDrain(ctx, OpGive, &req)
+	return n.checker.creditOrDrain(ctx, protocol.OpGive, &req)
 }
 
 // Drain takes up to req.Cost tokens, which may exceed the burst, for callers that charge rejected
 // requests too. The Decision is Allowed if it took them all. Errors are those of GiveBack.
 func (n *Node) Drain(ctx context.Context, req bucket.Request) (_ bucket.Decision, err error) {
 	defer n.guard.Catch(&err)
-	return n.checker.creditOrDrain(ctx, OpDrain, &req)
+	return n.checker.creditOrDrain(ctx, protocol.OpDrain, &req)
 }
 
 // creditOrDrain executes an OpGive (a refund) or OpDrain at the holder.
-func (c *checker) creditOrDrain(ctx context.Context, op Op, r *bucket.Request) (d bucket.Decision, err error) {
+func (c *checker) creditOrDrain(ctx context.Context, op protocol.Op, r *bucket.Request) (d bucket.Decision, err error) {
 	v := c.peers.View()
 	if v == nil {
 		return d, ErrNotReady
@@ -45,7 +46,7 @@ func (c *checker) creditOrDrain(ctx context.Context, op Op, r *bucket.Request) (
 	p := v.Table.Partition(ring.Hash(r.Key))
 	for budget := c.forwarder.newRetryBudget(ctx, c.self.now()); ; {
 		a := c.peers.NewAsk(op)
-		a.Checks = append(a.Checks, Check{Partition: p, Request: *r})
+		a.Checks = append(a.Checks, protocol.Check{Partition: p, Request: *r})
 		err := c.forwarder.forwardToHolder(ctx, a, p, &budget)
 		switch {
 		case err == nil:
@@ -73,7 +74,7 @@ func (c *checker) creditOrDrain(ctx context.Context, op Op, r *bucket.Request) (
 
 // creditOrDrainLocal returns bucket.ErrMoved if this node may not decide.
 func (c *checker) creditOrDrainLocal(
-	ctx context.Context, op Op, p ring.Partition, r *bucket.Request, budget *retryBudget,
+	ctx context.Context, op protocol.Op, p ring.Partition, r *bucket.Request, budget *retryBudget,
 ) (d bucket.Decision, err error) {
 	now := c.self.now()
 	if !c.driver.Decides(now) {

@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 func mustRefund(t *testing.T, n *cluster.Node, r bucket.Request) bucket.Decision {
@@ -195,7 +196,7 @@ func TestRemoteErrorsKeepTheirIdentity(t *testing.T) {
 		if err := reserve(1); err != nil {
 			t.Fatal(err)
 		}
-		if err := reserve(2); !errors.Is(err, bucket.ErrFull) || !errors.Is(err, cluster.ErrAskInvalid) {
+		if err := reserve(2); !errors.Is(err, bucket.ErrFull) || !errors.Is(err, protocol.ErrAskInvalid) {
 			t.Errorf("a reservation too many at another node: %v, want ErrFull", err)
 		}
 	})
@@ -208,7 +209,7 @@ func TestGiveBackFailsWithoutHolder(t *testing.T) {
 		c.Freeze("b")
 		began := time.Now()
 		_, err := c.Node("a").GiveBack(shortDeadline(t), bucket.Request{Key: key, Limit: l, Cost: 1})
-		if !errors.Is(err, cluster.ErrPeerSilent) && !errors.Is(err, cluster.ErrPeerLost) {
+		if !errors.Is(err, protocol.ErrPeerSilent) && !errors.Is(err, protocol.ErrPeerLost) {
 			t.Errorf("GiveBack = %v, want ErrPeerSilent", err)
 		}
 		if took := time.Since(began); took > time.Second {

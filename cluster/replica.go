@@ -14,7 +14,7 @@ import (
 // A replica is a bucket change that must reach the heir before a sync request returns.
 type replica struct {
 	part ring.Partition
-	op   Op
+	op   protocol.Op
 	req  *bucket.Request
 	d    *bucket.Decision
 	end  bucket.Instant // deadline of the response
@@ -28,14 +28,15 @@ func (c *replica) change(soon bucket.Instant) commit.Change {
 	change := commit.Change{
 		SyncChange: core.SyncChange{
 			Partition: c.part, Key: c.req.Key, ID: c.req.ID,
-			Lowers: c.op == OpGive || c.op == OpRefund || c.op == OpReset || c.clears,
+			Lowers: c.op == protocol.OpGive || c.op == protocol.OpRefund || c.op == protocol.OpReset || c.clears,
 		},
-		Deadline: c.end, IsUrgent: c.op != OpTake && c.op != OpDrain,
+		Deadline: c.end, IsUrgent: c.op != protocol.OpTake && c.op != protocol.OpDrain,
 	}
-	if c.op == OpGive {
+	if c.op == protocol.OpGive {
 		change.ID = bucket.GiveID(c.req.ID)
 	}
-	if waits := c.op == OpSettle || c.op == OpBlock || c.op == OpReset || c.op == OpTake && c.req.OnLost != bucket.Allow; !waits {
+	if waits := c.op == protocol.OpSettle || c.op == protocol.OpBlock || c.op == protocol.OpReset ||
+		c.op == protocol.OpTake && c.req.OnLost != bucket.Allow; !waits {
 		change.FailsFast, change.Deadline = true, min(c.end, soon)
 	}
 	return change
@@ -49,17 +50,17 @@ func (h *holder) addSettled(all []replica, p ring.Partition, s *bucket.Settlemen
 	}
 	d := new(bucket.Decision)
 	return append(all, replica{
-		part: p, op: OpSettle, req: &bucket.Request{Key: s.Key, ID: s.ID}, d: d, end: end, clears: s.Outcome == bucket.Cleared,
+		part: p, op: protocol.OpSettle, req: &bucket.Request{Key: s.Key, ID: s.ID}, d: d, end: end, clears: s.Outcome == bucket.Cleared,
 	}), d
 }
 
 // addRefunded appends the replicas that a refund waits for, so that journals do not keep a denied
 // check charged after a full-cluster crash. The wait is short, because the next tick resends.
-func (h *holder) addRefunded(all []replica, checks []Check) []replica {
+func (h *holder) addRefunded(all []replica, checks []protocol.Check) []replica {
 	for i := range checks {
 		if c := &checks[i]; h.journal.IsEnabled() && c.Request.Durability == bucket.Sync && c.Request.Cost > 0 {
 			all = append(all, replica{
-				part: c.Partition, op: OpRefund, req: &c.Request, d: new(bucket.Decision),
+				part: c.Partition, op: protocol.OpRefund, req: &c.Request, d: new(bucket.Decision),
 				end: h.self.now() + bucket.Instant(h.self.config.PeerWait),
 			})
 		}
@@ -101,9 +102,9 @@ func (h *holder) onOutcome(ctx context.Context, c *replica, outcome commit.Outco
 // its OnLost is bucket.Allow, and its sender then rolls it back: see multiCheck.mayRestart.
 func (h *holder) onNoReplica(ctx context.Context, c *replica) (hasFailed bool) {
 	switch {
-	case c.op != OpTake:
+	case c.op != protocol.OpTake:
 		c.d.Degraded = true
-		return c.op != OpGive && c.op != OpDrain // their callers get the degraded decision
+		return c.op != protocol.OpGive && c.op != protocol.OpDrain // their callers get the degraded decision
 	case c.d.BanBegan: // the denial is right anyway, and the next tick sends the ban
 		return false
 	case c.req.OnLost == bucket.Allow && ctx.Err() == nil: // a caller that has gone is not admitted
@@ -114,6 +115,6 @@ func (h *holder) onNoReplica(ctx context.Context, c *replica) (hasFailed bool) {
 	return true
 }
 
-func needsReplica(op Op, r *bucket.Request, d *bucket.Decision) bool {
-	return r.Durability == bucket.Sync && (d.Allowed || d.BanBegan || op == OpDrain) && r.Cost > 0
+func needsReplica(op protocol.Op, r *bucket.Request, d *bucket.Decision) bool {
+	return r.Durability == bucket.Sync && (d.Allowed || d.BanBegan || op == protocol.OpDrain) && r.Cost > 0
 }

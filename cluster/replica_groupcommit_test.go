@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -30,17 +30,17 @@ type commitCluster struct {
 }
 
 type commitTransport struct {
-	cluster.Transport
-	cluster.Handler
+	protocol.Transport
+	protocol.Handler
 	fixture *commitCluster
 }
 
-func (c *commitTransport) Serve(ctx context.Context, self cluster.Hello, h cluster.Handler) error {
+func (c *commitTransport) Serve(ctx context.Context, self protocol.Hello, h protocol.Handler) error {
 	c.Handler = h
 	return c.Transport.Serve(ctx, self, c)
 }
 
-func (c *commitTransport) Answer(from ring.Member, asks []cluster.Ask) {
+func (c *commitTransport) Answer(from ring.Member, asks []protocol.Ask) {
 	for i := range asks {
 		c.fixture.requests[asks[i].Op].Add(1)
 		if bytes.Contains(asks[i].Body, []byte(slowKey)) {
@@ -57,15 +57,15 @@ func (c *commitTransport) Answer(from ring.Member, asks []cluster.Ask) {
 func startCommitCluster(t *testing.T, delay time.Duration, names ...string) *commitCluster {
 	f, setup := new(commitCluster), roles()
 	var wires *clustertest.Wires
-	setup.Transport = func(n *clustertest.Net, host string) cluster.Transport {
+	setup.Transport = func(n *clustertest.Net, host string) protocol.Transport {
 		if wires == nil {
 			wires = clustertest.NewWires(n)
 		}
 		return &commitTransport{Transport: wires.Transport(host), fixture: f}
 	}
 	f.Cluster = clustertest.StartWith(t, setup, names...)
-	time.Sleep(2 * time.Second)         // for the replicas
-	f.requests[cluster.OpTake].Store(0) // nodes probe each other at the start
+	time.Sleep(2 * time.Second)          // for the replicas
+	f.requests[protocol.OpTake].Store(0) // nodes probe each other at the start
 	f.delay.Store(int64(delay))
 	return f
 }
@@ -78,7 +78,7 @@ func (f *commitCluster) call(key, id int, rule bucket.OnLost) bucket.Request {
 	}
 }
 
-func (f *commitCluster) expectRequests(t *testing.T, op cluster.Op, expected int64) {
+func (f *commitCluster) expectRequests(t *testing.T, op protocol.Op, expected int64) {
 	t.Helper()
 	if got := f.requests[op].Load(); got != expected {
 		t.Errorf("%d requests to %v, expected %d", got, op, expected)
@@ -120,9 +120,9 @@ func TestSlowHeirCausesNoRetry(t *testing.T) {
 		if s, err := g.Settle(t.Context(), bucket.Settlement{Key: r.Key, ID: r.ID}); err != nil || !s[0].Known {
 			t.Errorf("Settle: %+v, %v", s, err)
 		}
-		f.expectRequests(t, cluster.OpTake, 1)
-		f.expectRequests(t, cluster.OpSettle, 1)
-		f.expectRequests(t, cluster.OpRefund, 0)
+		f.expectRequests(t, protocol.OpTake, 1)
+		f.expectRequests(t, protocol.OpSettle, 1)
+		f.expectRequests(t, protocol.OpRefund, 0)
 		if g.HasLost("a") {
 			t.Error("the holder has counted as lost")
 		}
@@ -153,8 +153,8 @@ func TestDeadlinesWithLateHeir(t *testing.T) {
 			all.Wait()
 			f.delay.Store(0)
 			time.Sleep(2 * time.Second)
-			f.expectRequests(t, cluster.OpTake, 3*remote)
-			f.expectRequests(t, cluster.OpRefund, 2*remote)
+			f.expectRequests(t, protocol.OpTake, 3*remote)
+			f.expectRequests(t, protocol.OpRefund, 2*remote)
 			r := f.call(0, 0, bucket.Deny)
 			if d, err := f.Node("a").Peek(t.Context(), r.Key, r.Limit); err != nil || d.Remaining != 999 {
 				t.Errorf("at %s: %+v, %v; expected only the admitted call to be charged", at, d, err)
@@ -191,7 +191,7 @@ func TestWaitThroughChangeOfHeir(t *testing.T) {
 		if quick.Load() == 0 || quick.Load() == calls/2 {
 			t.Errorf("%d of %d calls were quick, expected those of the other heir", quick.Load(), calls/2)
 		}
-		f.expectRequests(t, cluster.OpTake, calls/2)
-		f.expectRequests(t, cluster.OpRefund, 0)
+		f.expectRequests(t, protocol.OpTake, calls/2)
+		f.expectRequests(t, protocol.OpRefund, 0)
 	})
 }

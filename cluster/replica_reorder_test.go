@@ -15,6 +15,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -28,22 +29,22 @@ const lostAfter = time.Second
 
 // A slowReplication is a transport that delays replication of keys prefixed with slowKey.
 type slowReplication struct {
-	cluster.Transport
-	cluster.Handler
+	protocol.Transport
+	protocol.Handler
 	delay func() time.Duration
 }
 
-func (s *slowReplication) Serve(ctx context.Context, self cluster.Hello, h cluster.Handler) error {
+func (s *slowReplication) Serve(ctx context.Context, self protocol.Hello, h protocol.Handler) error {
 	s.Handler = h
 	return s.Transport.Serve(ctx, self, s)
 }
 
-func (s *slowReplication) Answer(from ring.Member, asks []cluster.Ask) {
+func (s *slowReplication) Answer(from ring.Member, asks []protocol.Ask) {
 	if bytes.Contains(asks[0].Body, []byte(slowKey)) {
 		delay := s.delay()
 		time.Sleep(delay)
 		if delay >= lostAfter {
-			asks[0].Answer = cluster.Answer{Status: cluster.NotHolder}
+			asks[0].Answer = protocol.Answer{Status: protocol.NotHolder}
 			return
 		}
 	}
@@ -73,7 +74,7 @@ func settleWithSlowHeir(t *testing.T, delay func() time.Duration) {
 		spent, calls   atomic.Int64
 		callers        sync.WaitGroup
 	)
-	c := clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) cluster.Transport {
+	c := clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) protocol.Transport {
 		if wires == nil {
 			wires = clustertest.NewWires(n)
 			wires.Unordered = true

@@ -10,10 +10,10 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -22,21 +22,21 @@ import (
 
 // A stalledHeir is a transport that delays its responses to sync replication.
 type stalledHeir struct {
-	cluster.Transport
-	cluster.Handler
+	protocol.Transport
+	protocol.Handler
 }
 
 const heirStall = 3 * time.Second
 
-func (s *stalledHeir) Serve(ctx context.Context, self cluster.Hello, h cluster.Handler) error {
+func (s *stalledHeir) Serve(ctx context.Context, self protocol.Hello, h protocol.Handler) error {
 	s.Handler = h
 	return s.Transport.Serve(ctx, self, s)
 }
 
-func (s *stalledHeir) Answer(from ring.Member, asks []cluster.Ask) {
-	isAwaited := slices.ContainsFunc(asks, func(a cluster.Ask) bool {
+func (s *stalledHeir) Answer(from ring.Member, asks []protocol.Ask) {
+	isAwaited := slices.ContainsFunc(asks, func(a protocol.Ask) bool {
 		msg, err := new(core.Decoder).ReadMessage(a.Body)
-		return a.Op == cluster.OpTell && err == nil && msg.IsAwaited()
+		return a.Op == protocol.OpTell && err == nil && msg.IsAwaited()
 	})
 	s.Handler.Answer(from, asks)
 	if isAwaited {
@@ -50,7 +50,7 @@ func TestPlainChecksPassStalledHeirs(t *testing.T) {
 	testtier.Slow(t)
 	bubble.Test(t, func(t *testing.T) {
 		var wires *clustertest.Wires
-		c := clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) cluster.Transport {
+		c := clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) protocol.Transport {
 			if wires == nil {
 				wires = clustertest.NewWires(n)
 			}

@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -23,11 +24,11 @@ import (
 // A fakeHeir handles replication with a test function.
 type fakeHeir struct {
 	*fakePeer
-	replicate func(a *Ask, msg *core.Message)
+	replicate func(a *protocol.Ask, msg *core.Message)
 }
 
-func (k *fakeHeir) Ask(a *Ask) {
-	if a.Op == OpTell {
+func (k *fakeHeir) Ask(a *protocol.Ask) {
+	if a.Op == protocol.OpTell {
 		if msg, err := new(core.Decoder).ReadMessage(a.Body); err == nil && msg.Kind == core.Replicate {
 			k.replicate(a, msg)
 			return
@@ -36,35 +37,35 @@ func (k *fakeHeir) Ask(a *Ask) {
 	k.fakePeer.Ask(a)
 }
 
-func heirFails(err error) func(*Ask, *core.Message) {
-	return func(a *Ask, _ *core.Message) { a.Done(err) }
+func heirFails(err error) func(*protocol.Ask, *core.Message) {
+	return func(a *protocol.Ask, _ *core.Message) { a.Done(err) }
 }
 
-func heirTimesOut(a *Ask, _ *core.Message) {
+func heirTimesOut(a *protocol.Ask, _ *core.Message) {
 	go func() {
 		time.Sleep(a.Wait)
-		a.Done(ErrPeerSilent)
+		a.Done(protocol.ErrPeerSilent)
 	}()
 }
 
-func heirRejectsSender(a *Ask, _ *core.Message) {
-	a.Answer = Answer{Status: Decided, Body: (&core.Reply{}).Append(nil)}
+func heirRejectsSender(a *protocol.Ask, _ *core.Message) {
+	a.Answer = protocol.Answer{Status: protocol.Decided, Body: (&core.Reply{}).Append(nil)}
 	a.Done(nil)
 }
 
-func heirKnowsNewerTerm(a *Ask, msg *core.Message) {
+func heirKnowsNewerTerm(a *protocol.Ask, msg *core.Message) {
 	r := core.Reply{Known: true}
 	for _, part := range msg.Parts {
 		r.DeposedBy = append(r.DeposedBy, core.Place{Partition: part.Partition, Term: part.Term + 1, Holder: "c"})
 	}
-	a.Answer = Answer{Status: Decided, Body: r.Append(nil)}
+	a.Answer = protocol.Answer{Status: protocol.Decided, Body: r.Append(nil)}
 	a.Done(nil)
 }
 
 // nodeWithHeir also returns sync requests for local keys.
-func nodeWithHeir(t *testing.T, keep func(*Ask, *core.Message)) (*Node, []bucket.Request) {
+func nodeWithHeir(t *testing.T, keep func(*protocol.Ask, *core.Message)) (*Node, []bucket.Request) {
 	t.Helper()
-	n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return respondAllowed(a, to) })
+	n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondAllowed(a, to) })
 	for _, m := range n.peers.View().Members {
 		if p, ok := m.Conn.(*fakePeer); ok {
 			m.Conn = &fakeHeir{p, keep}
@@ -82,8 +83,8 @@ func nodeWithHeir(t *testing.T, keep func(*Ask, *core.Message)) (*Node, []bucket
 }
 
 func TestSyncKeepsItsDeadline(t *testing.T) {
-	for name, keep := range map[string]func(*Ask, *core.Message){
-		"lost": heirFails(ErrPeerLost), "silent": heirTimesOut, "unknown sender": heirRejectsSender,
+	for name, keep := range map[string]func(*protocol.Ask, *core.Message){
+		"lost": heirFails(protocol.ErrPeerLost), "silent": heirTimesOut, "unknown sender": heirRejectsSender,
 	} {
 		for _, deadline := range []time.Duration{20 * time.Millisecond, 100 * time.Millisecond} {
 			bubble.Test(t, func(t *testing.T) {
@@ -145,29 +146,29 @@ func TestAllowBoundsWaitForHeir(t *testing.T) {
 	testtier.Slow(t)
 	for _, tt := range []struct {
 		name        string
-		keep        func(*Ask, *core.Message)
+		keep        func(*protocol.Ask, *core.Message)
 		wait        time.Duration // how long the peer waits
 		first, then time.Duration // bounds for the first response, and a later one
 	}{
-		{"lost", heirFails(ErrPeerLost), time.Second, timing.HeirWait + 2*timing.MinReplicaPause, 0},
-		{"lost, short", heirFails(ErrPeerLost), 40 * time.Millisecond, 40 * time.Millisecond, 0},
+		{"lost", heirFails(protocol.ErrPeerLost), time.Second, timing.HeirWait + 2*timing.MinReplicaPause, 0},
+		{"lost, short", heirFails(protocol.ErrPeerLost), 40 * time.Millisecond, 40 * time.Millisecond, 0},
 		{"unknown sender", heirRejectsSender, time.Second, timing.MoveWait, timing.MoveWait},
 		{"unknown sender, short", heirRejectsSender, 40 * time.Millisecond, 40 * time.Millisecond, 40 * time.Millisecond},
 		{"silent", heirTimesOut, time.Second, 50 * time.Millisecond, 50 * time.Millisecond},
 		{"silent, short", heirTimesOut, 40 * time.Millisecond, 40 * time.Millisecond, 40 * time.Millisecond},
-		{"busy", heirFails(ErrPeerBusy), time.Second, 0, 0},
-		{"refused", heirFails(ErrPeerRefused), time.Second, 0, 0},
-		{"shut down", heirFails(ErrPeerShutdown), time.Second, 0, 0},
+		{"busy", heirFails(protocol.ErrPeerBusy), time.Second, 0, 0},
+		{"refused", heirFails(protocol.ErrPeerRefused), time.Second, 0, 0},
+		{"shut down", heirFails(protocol.ErrPeerShutdown), time.Second, 0, 0},
 		{"held by another", heirKnowsNewerTerm, time.Second, 2 * timing.MinReplicaPause, 0},
 	} {
 		bubble.Test(t, func(t *testing.T) {
 			n, reqs := nodeWithHeir(t, tt.keep)
 			for i, most := range []time.Duration{tt.first, tt.then} {
-				var asks []Ask
+				var asks []protocol.Ask
 				for _, r := range reqs[:2] {
 					p := n.peers.View().Table.Partition(ring.Hash(r.Key))
 					r.OnLost = bucket.Allow
-					asks = append(asks, Ask{Op: OpTake, Wait: tt.wait, Checks: []Check{{Partition: p, Request: r}}})
+					asks = append(asks, protocol.Ask{Op: protocol.OpTake, Wait: tt.wait, Checks: []protocol.Check{{Partition: p, Request: r}}})
 				}
 				began := time.Now()
 				n.Answer("b", asks)
@@ -178,7 +179,7 @@ func TestAllowBoundsWaitForHeir(t *testing.T) {
 					if tt.name == "held by another" && i > 0 {
 						break // this node is not the holder any more
 					}
-					if a.Answer.Status != Decided || !a.Checks[0].Decision.Degraded {
+					if a.Answer.Status != protocol.Decided || !a.Checks[0].Decision.Degraded {
 						t.Errorf("%s: response %d = %+v, %+v, want it degraded", tt.name, i, a.Answer, a.Checks[0].Decision)
 					}
 				}
@@ -189,10 +190,10 @@ func TestAllowBoundsWaitForHeir(t *testing.T) {
 }
 
 func TestSyncCheckWaitsForNextHeir(t *testing.T) {
-	for name, keep := range map[string]func(*Ask, *core.Message){"lost": heirFails(ErrPeerLost), "unknown sender": heirRejectsSender} {
+	for name, keep := range map[string]func(*protocol.Ask, *core.Message){"lost": heirFails(protocol.ErrPeerLost), "unknown sender": heirRejectsSender} {
 		bubble.Test(t, func(t *testing.T) {
 			began := time.Now()
-			n, reqs := nodeWithHeir(t, func(a *Ask, msg *core.Message) {
+			n, reqs := nodeWithHeir(t, func(a *protocol.Ask, msg *core.Message) {
 				if time.Since(began) < timing.HeirWait/2 {
 					keep(a, msg)
 					return
@@ -209,7 +210,7 @@ func TestSyncCheckWaitsForNextHeir(t *testing.T) {
 
 func TestOnLostSkipsWaitForLongLostHolder(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n, _, r := scriptedNode(t, func(ring.Member, *Ask) error { return ErrPeerLost })
+		n, _, r := scriptedNode(t, func(ring.Member, *protocol.Ask) error { return protocol.ErrPeerLost })
 		r.OnLost = bucket.Allow
 		check := func() time.Duration {
 			began := time.Now()
@@ -231,7 +232,7 @@ func TestOnLostSkipsWaitForLongLostHolder(t *testing.T) {
 
 // A check waits timing.HeirWait for failover before on_lost admits it. Backoff adds at most half.
 func TestHeirOfExitedHolder(t *testing.T) {
-	refused := fmt.Errorf("%w: %w", ErrPeerLost, syscall.ECONNREFUSED)
+	refused := fmt.Errorf("%w: %w", protocol.ErrPeerLost, syscall.ECONNREFUSED)
 	for _, tt := range []struct {
 		comes    time.Duration
 		degraded bool
@@ -239,7 +240,7 @@ func TestHeirOfExitedHolder(t *testing.T) {
 		for _, together := range []bool{false, true} {
 			bubble.Test(t, func(t *testing.T) {
 				var began time.Time
-				n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
+				n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 					if time.Since(began) < tt.comes {
 						return refused
 					}

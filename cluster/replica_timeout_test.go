@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 func TestUnreplicatedSlotIsFreed(t *testing.T) {
@@ -63,7 +63,7 @@ func TestSlotSurvivesLateRenewal(t *testing.T) {
 				c.Net.SetLatency(400 * time.Millisecond)
 				check("1", false)
 				if s, err := c.Node(at).Settle(shortDeadline(t),
-					bucket.Settlement{Key: key, ID: "1", Renew: time.Minute}); !errors.Is(err, cluster.ErrPeerLost) {
+					bucket.Settlement{Key: key, ID: "1", Renew: time.Minute}); !errors.Is(err, protocol.ErrPeerLost) {
 					t.Errorf("renewed by Settle: %+v, %v; want an error, because the next holder would not know of it", s, err)
 				}
 				c.Net.SetLatency(time.Millisecond)
@@ -120,7 +120,7 @@ func TestSettleAgainAfterLateHolder(t *testing.T) {
 			all = append(all, bucket.Settlement{Key: key, ID: "1"})
 		}
 		c.Net.SetLatency(400 * time.Millisecond)
-		if s, err := c.Node("b").Settle(shortDeadline(t), all...); !errors.Is(err, cluster.ErrPeerLost) ||
+		if s, err := c.Node("b").Settle(shortDeadline(t), all...); !errors.Is(err, protocol.ErrPeerLost) ||
 			s[0].Known || s[1].Known || s[2].Known {
 			t.Errorf("Settle while a, the holder or heir of each, is late: %+v, %v; want no responses", s, err)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/schedule"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
@@ -144,10 +145,10 @@ type reportRequest struct {
 }
 
 // onReport serves a Question or a Lookup from another node.
-func (n *Node) onReport(a *Ask) {
+func (n *Node) onReport(a *protocol.Ask) {
 	var q reportRequest
 	if err := json.Unmarshal(a.Body, &q); err != nil {
-		a.Answer.Status, a.Answer.Reason = Invalid, "the query is not JSON: "+err.Error()
+		a.Answer.Status, a.Answer.Reason = protocol.Invalid, "the query is not JSON: "+err.Error()
 		return
 	}
 	var (
@@ -161,11 +162,11 @@ func (n *Node) onReport(a *Ask) {
 	}
 	switch {
 	case err != nil:
-		a.Answer.Status, a.Answer.Reason = Invalid, err.Error()
-	case len(body) > MaxBody:
-		a.Answer.Status, a.Answer.Reason = Invalid, fmt.Sprintf("the report has %d bytes, expected at most %d", len(body), MaxBody)
+		a.Answer.Status, a.Answer.Reason = protocol.Invalid, err.Error()
+	case len(body) > protocol.MaxBody:
+		a.Answer.Status, a.Answer.Reason = protocol.Invalid, fmt.Sprintf("the report has %d bytes, expected at most %d", len(body), protocol.MaxBody)
 	default:
-		a.Answer.Status, a.Answer.Holder, a.Answer.Body = Decided, n.self.name, body
+		a.Answer.Status, a.Answer.Holder, a.Answer.Body = protocol.Decided, n.self.name, body
 	}
 }
 
@@ -173,7 +174,7 @@ func (n *Node) onReport(a *Ask) {
 func (n *Node) encodeReport(q Question) ([]byte, error) {
 	for r := n.Report(q); ; {
 		switch body, err := json.Marshal(r); {
-		case err != nil || len(body) <= MaxBody || len(r.Schedulers)+len(r.Hot) == 0 && len(r.Events) <= 1:
+		case err != nil || len(body) <= protocol.MaxBody || len(r.Schedulers)+len(r.Hot) == 0 && len(r.Events) <= 1:
 			return body, err
 		case len(r.Schedulers) > 0:
 			r.Schedulers = halveSchedulers(r.Schedulers)
@@ -240,10 +241,10 @@ func (f *forwarder) callJSON(ctx context.Context, m *peers.Member, request, resp
 	if err != nil {
 		return true, err
 	}
-	if len(body) > MaxBody {
-		return true, fmt.Errorf("the query has %d bytes, expected at most %d", len(body), MaxBody)
+	if len(body) > protocol.MaxBody {
+		return true, fmt.Errorf("the query has %d bytes, expected at most %d", len(body), protocol.MaxBody)
 	}
-	ask := f.peers.NewAsk(OpReport)
+	ask := f.peers.NewAsk(protocol.OpReport)
 	ask.Body, ask.Wait = body, reportWait
 	m.Conn.Ask(ask)
 	if err := awaitAsk(ctx, ask); err != nil {
@@ -253,7 +254,7 @@ func (f *forwarder) callJSON(ctx context.Context, m *peers.Member, request, resp
 	switch {
 	case ask.Err != nil:
 		return true, ask.Err
-	case ask.Answer.Status != Decided:
+	case ask.Answer.Status != protocol.Decided:
 		return false, fmt.Errorf("its version does not support reports: %s", ask.Answer.Reason)
 	}
 	return true, json.Unmarshal(ask.Answer.Body, response)

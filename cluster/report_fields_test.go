@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/cluster/internal/fieldtest"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 func throughJSON[T any](m *T) (got T, _ error) {
@@ -29,7 +30,7 @@ func TestEveryReportFieldIsEncoded(t *testing.T) {
 func TestReportSkipsUnknownField(t *testing.T) {
 	n, end := stateNode(t, t.TempDir(), testWallTime)
 	defer end()
-	a := &Ask{Op: OpReport, Body: []byte(`{"later": {"field": 1}}`)}
+	a := &protocol.Ask{Op: protocol.OpReport, Body: []byte(`{"later": {"field": 1}}`)}
 	n.onReport(a)
 	var r Report
 	if err := json.Unmarshal(a.Answer.Body, &r); err != nil || r.Node != n.self.name {

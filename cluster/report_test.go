@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/schedule"
 	"github.com/noriahq/noria/ring"
 )
@@ -263,9 +264,9 @@ func TestReportBounds(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a")
 		a := c.Node("a")
-		asks := []cluster.Ask{{Op: cluster.OpReport, Body: []byte("tell me")}}
+		asks := []protocol.Ask{{Op: protocol.OpReport, Body: []byte("tell me")}}
 		a.Answer("b", asks)
-		if asks[0].Answer.Status != cluster.Invalid || !strings.Contains(asks[0].Answer.Reason, "not JSON") {
+		if asks[0].Answer.Status != protocol.Invalid || !strings.Contains(asks[0].Answer.Reason, "not JSON") {
 			t.Errorf("response to nonsense: %+v", asks[0].Answer)
 		}
 		for range 2 {
@@ -283,10 +284,10 @@ func TestReportBounds(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		asks = []cluster.Ask{{Op: cluster.OpReport, Body: body}}
+		asks = []protocol.Ask{{Op: protocol.OpReport, Body: body}}
 		a.Answer("b", asks)
 		var r cluster.Report
-		if err := json.Unmarshal(asks[0].Answer.Body, &r); err != nil || len(asks[0].Answer.Body) > cluster.MaxBody || len(r.Hot) < 20 {
+		if err := json.Unmarshal(asks[0].Answer.Body, &r); err != nil || len(asks[0].Answer.Body) > protocol.MaxBody || len(r.Hot) < 20 {
 			t.Errorf("a report of %d bytes with %d hot keys: %v, %s", len(asks[0].Answer.Body), len(r.Hot), err, asks[0].Answer.Reason)
 		}
 	})
@@ -311,7 +312,7 @@ func TestReportOfLargeScheduler(t *testing.T) {
 			}
 			turn.Done([]int64{1})
 		}
-		asks := []cluster.Ask{{Op: cluster.OpReport, Body: []byte(`{"schedulers":true}`)}}
+		asks := []protocol.Ask{{Op: protocol.OpReport, Body: []byte(`{"schedulers":true}`)}}
 		a.Answer("b", asks)
 		var r cluster.Report
 		if err := json.Unmarshal(asks[0].Answer.Body, &r); err != nil || len(r.Schedulers) != 1 {

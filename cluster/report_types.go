@@ -3,6 +3,7 @@ package cluster
 import (
 	"time"
 
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/schedule"
 	"github.com/noriahq/noria/ring"
 )
@@ -97,7 +98,7 @@ type KeyReport struct {
 	Partition ring.Partition `json:"partition"`
 	Holds     bool           `json:"holds"`   // this node decides on it
 	Holder    ring.Member    `json:"holder"`  // last known
-	Term      Term           `json:"term"`    // last known
+	Term      protocol.Term  `json:"term"`    // last known
 	Replica   bool           `json:"replica"` // the node keeps a replica of the bucket
 
 	// Bucket is nil if the bucket is full or held elsewhere.

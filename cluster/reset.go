@@ -17,7 +17,7 @@ import (
 // respond within Config.PeerWait may keep one for up to a second.
 //
 // If the holder or its heir cannot be reached within Config.HolderWait, or cannot write its journal,
-// the error wraps ErrPeerLost or another Transport error. The key may then be reset or not, and the
+// the error wraps protocol.ErrPeerLost or another Transport error. The key may then be reset or not, and the
 // call can be repeated. Other errors wrap ErrNotReady, bucket.ErrKey, or ctx's error.
 func (n *Node) Reset(ctx context.Context, key string) (err error) {
 	defer n.guard.Catch(&err)
@@ -29,7 +29,7 @@ func (n *Node) Reset(ctx context.Context, key string) (err error) {
 		return err
 	}
 	// A bucket does not record its durability, so every reset is sync.
-	r := resetCall{holder: &n.holder, Check: Check{
+	r := resetCall{holder: &n.holder, Check: protocol.Check{
 		Partition: v.Table.Partition(ring.Hash(key)), Request: bucket.Request{Key: key, Durability: bucket.Sync},
 	}}
 	return r.deliver(ctx)
@@ -38,7 +38,7 @@ func (n *Node) Reset(ctx context.Context, key string) (err error) {
 // A resetCall is one call of Reset. Unlike a block, it is not repeated if replication fails, because
 // each attempt would erase what the key has spent since the last.
 type resetCall struct {
-	Check
+	protocol.Check
 	holder *holder
 }
 
@@ -46,7 +46,7 @@ type resetCall struct {
 func (r *resetCall) deliver(ctx context.Context) error {
 	h, key := r.holder, r.Request.Key
 	for budget := h.forwarder.newRetryBudget(ctx, h.self.now()); ; {
-		a := h.peers.NewAsk(OpReset)
+		a := h.peers.NewAsk(protocol.OpReset)
 		a.Checks = append(a.Checks, r.Check)
 		switch err := h.forwarder.forwardToHolder(ctx, a, r.Partition, &budget); {
 		case err == nil:
@@ -78,7 +78,7 @@ func (r *resetCall) applyLocal(ctx context.Context, end bucket.Instant) error {
 		return err
 	}
 	defer h.awaitInvalidation(ctx, dropped)
-	failure := h.replicateAll(ctx, []replica{{part: r.Partition, op: OpReset, req: &r.Request, d: new(bucket.Decision), end: end}})
+	failure := h.replicateAll(ctx, []replica{{part: r.Partition, op: protocol.OpReset, req: &r.Request, d: new(bucket.Decision), end: end}})
 	return r.replicaError(ctx, failure)
 }
 
@@ -90,7 +90,7 @@ func (r *resetCall) replicaError(ctx context.Context, failure protocol.ReplicaFa
 		return ctx.Err()
 	case failure == protocol.JournalFailed:
 		return fmt.Errorf("%w: the holder or heir of partition %d cannot write its journal, so a crash may undo the reset; repeat it",
-			ErrPeerLost, r.Partition)
+			protocol.ErrPeerLost, r.Partition)
 	}
-	return fmt.Errorf("%w: the heir of partition %d has not confirmed the reset, so a crash may undo it; repeat it", ErrPeerLost, r.Partition)
+	return fmt.Errorf("%w: the heir of partition %d has not confirmed the reset, so a crash may undo it; repeat it", protocol.ErrPeerLost, r.Partition)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // atHolderAndElsewhere runs test for a key of node b, which it resets at b or at the third node.
@@ -100,7 +101,7 @@ func TestResetFailsWithoutJournal(t *testing.T) {
 			atHolderAndElsewhere(t, func(t *testing.T, f *budgetCluster, key, at, heir string) {
 				takeQuota(t, f.Node("b"), key, bucket.Sync)
 				f.breakDisk(map[string]string{"holder": "b", "heir": heir}[broken], fullDisk)
-				if err := f.Node(at).Reset(t.Context(), key); !errors.Is(err, cluster.ErrPeerLost) || !strings.Contains(err.Error(), "journal") {
+				if err := f.Node(at).Reset(t.Context(), key); !errors.Is(err, protocol.ErrPeerLost) || !strings.Contains(err.Error(), "journal") {
 					t.Errorf("Reset: %v, want an error about the journal", err)
 				}
 			})
@@ -110,7 +111,7 @@ func TestResetFailsWithoutJournal(t *testing.T) {
 
 // A reset outwaits the failure of an heir, and refills the bucket once, whether or not it times out.
 func TestResetWaitsForHeirAndAppliesOnce(t *testing.T) {
-	for timeout, want := range map[time.Duration]error{400 * time.Millisecond: cluster.ErrPeerLost, time.Minute: nil} {
+	for timeout, want := range map[time.Duration]error{400 * time.Millisecond: protocol.ErrPeerLost, time.Minute: nil} {
 		t.Run(timeout.String(), func(t *testing.T) {
 			atHolderAndElsewhere(t, func(t *testing.T, f *budgetCluster, key, at, heir string) {
 				takeQuota(t, f.Node("b"), key, bucket.Sync)
@@ -138,7 +139,7 @@ func TestHolderWithoutQuorumRejectsReset(t *testing.T) {
 		key := f.KeyAt("b", "k")
 		f.Cut("b")
 		time.Sleep(1300 * time.Millisecond)
-		if err := f.Node("b").Reset(t.Context(), key); !errors.Is(err, cluster.ErrPeerLost) {
+		if err := f.Node("b").Reset(t.Context(), key); !errors.Is(err, protocol.ErrPeerLost) {
 			t.Errorf("Reset: %v, want ErrPeerLost", err)
 		}
 	})
@@ -150,12 +151,12 @@ func TestVersion8ResetDoesNotWait(t *testing.T) {
 		r := f.request("quota 1", bucket.Sync)
 		f.expect("b", r, "allowed denied")
 		place, _ := f.Node("b").Where(r.Key)
-		asks := []cluster.Ask{{
-			Op: cluster.OpReset, Wait: time.Second, Checks: []cluster.Check{{Partition: place.Partition, Request: bucket.Request{Key: r.Key}}},
+		asks := []protocol.Ask{{
+			Op: protocol.OpReset, Wait: time.Second, Checks: []protocol.Check{{Partition: place.Partition, Request: bucket.Request{Key: r.Key}}},
 		}}
 		began := time.Now()
 		f.Node("b").Answer("a", asks)
-		if took := time.Since(began); took > 0 || asks[0].Answer.Status != cluster.Decided {
+		if took := time.Since(began); took > 0 || asks[0].Answer.Status != protocol.Decided {
 			t.Errorf("the response is %+v after %v", asks[0].Answer, took)
 		}
 		f.expect("b", r, "allowed")

@@ -8,6 +8,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -79,7 +80,7 @@ func (b *retryBudget) extendSoftDeadline(end bucket.Instant) {
 func (f *forwarder) slowPeerWait() time.Duration { return max(f.self.config.PeerWait, timing.MoveWait) }
 
 // setWaits sets q's timeouts: for a silent peer (Wait), a slow one (Most), and overall (Patience).
-func (f *forwarder) setWaits(q *Ask, now bucket.Instant, budget *retryBudget) {
+func (f *forwarder) setWaits(q *protocol.Ask, now bucket.Instant, budget *retryBudget) {
 	left := max(budget.deadline.Sub(now), 1)
 	q.Wait, q.Most = min(f.self.config.PeerWait, left), min(f.slowPeerWait(), left)
 	if budget.waitsForSilent {

@@ -9,6 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -25,7 +26,7 @@ func TestForwardTimeouts(t *testing.T) {
 			{400 * time.Millisecond, wait, 350 * time.Millisecond},
 			{40 * time.Millisecond, 35 * time.Millisecond, 35 * time.Millisecond},
 		} {
-			n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
+			n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 				if a.Wait != tt.wait || a.Most != tt.most {
 					t.Errorf("with %v left the peer was given Wait %v and Most %v, want %v and %v",
 						tt.deadline, a.Wait, a.Most, tt.wait, tt.most)
@@ -50,7 +51,7 @@ func TestForwardTimeouts(t *testing.T) {
 func TestSlowRedirectLeavesNextHopFullTimeout(t *testing.T) {
 	for _, takes := range []time.Duration{200 * time.Millisecond, 480 * time.Millisecond, timing.MoveWait} {
 		bubble.Test(t, func(t *testing.T) {
-			n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
+			n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 				if to == "c" {
 					if a.Wait != 50*time.Millisecond || a.Most != timing.MoveWait {
 						t.Errorf("after %v the next one was given Wait %v and Most %v, want 50ms and %v",
@@ -59,7 +60,7 @@ func TestSlowRedirectLeavesNextHopFullTimeout(t *testing.T) {
 					return respondAllowed(a, to)
 				}
 				time.Sleep(takes)
-				a.Answer = Answer{Status: NotHolder, Holder: "c", Term: 9}
+				a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: "c", Term: 9}
 				return nil
 			})
 			r.OnLost = bucket.Allow
@@ -77,8 +78,8 @@ func TestUndecided(t *testing.T) {
 	for _, tt := range []struct{ deadline, took time.Duration }{{time.Hour, 5 * time.Second}, {time.Second, 875 * time.Millisecond}} {
 		for _, rule := range []bucket.OnLost{bucket.Share, bucket.Deny} {
 			bubble.Test(t, func(t *testing.T) {
-				n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
-					a.Answer = Answer{Status: NotHolder, Holder: to, Term: 9}
+				n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
+					a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: to, Term: 9}
 					return nil
 				})
 				r.Limit, r.OnLost = limitOf(t, "10/d"), rule
@@ -102,9 +103,9 @@ func TestUndecided(t *testing.T) {
 func TestHolderArrivesJustBeforeDeadline(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var began time.Time
-		n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
+		n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 			if time.Since(began) < timing.HolderWait-2*timing.PeerWait {
-				a.Answer = Answer{Status: NotHolder, Holder: to, Term: 9}
+				a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: to, Term: 9}
 				return nil
 			}
 			return respondAllowed(a, to)
@@ -128,12 +129,12 @@ func TestMovingPartition(t *testing.T) {
 	}{{bucket.Allow, timing.MoveWait, timing.MoveWait}, {bucket.Deny, arrives, arrives + 2*maxBackoffStep}} {
 		bubble.Test(t, func(t *testing.T) {
 			var began time.Time
-			n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
+			n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 				switch {
 				case to == "b":
-					a.Answer = Answer{Status: NotHolder, Holder: "c", Term: 9}
+					a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: "c", Term: 9}
 				case time.Since(began) < arrives:
-					a.Answer = Answer{Status: NotHolder, Term: 8}
+					a.Answer = protocol.Answer{Status: protocol.NotHolder, Term: 8}
 				default:
 					return respondAllowed(a, to)
 				}
@@ -151,7 +152,7 @@ func TestMovingPartition(t *testing.T) {
 
 func TestWaitingIsBounded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n, _, r := scriptedNode(t, func(_ ring.Member, a *Ask) error { a.Unsent = true; return ErrPeerSilent })
+		n, _, r := scriptedNode(t, func(_ ring.Member, a *protocol.Ask) error { a.Unsent = true; return protocol.ErrPeerSilent })
 		n.peers.Waiters().Count.Store(maxWaiting - 1)
 		go func() { _, _ = n.Check(t.Context(), r) }()
 		synctest.Wait()
@@ -168,7 +169,7 @@ func TestWaitingIsBounded(t *testing.T) {
 
 func TestRetriesSlowDownWithRoundTrips(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return respondNotHolder(a, to) })
+		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondNotHolder(a, to) })
 		n.peers.SetSlowRoundTrip(2500 * time.Millisecond)
 		if d, err := n.Check(t.Context(), r); err != nil || !d.Undecided || s.requestCount() > 16 {
 			t.Errorf("Check = %+v, %v after %d requests; want it undecided after at most 16", d, err, s.requestCount())

@@ -3,6 +3,7 @@ package cluster
 import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -23,10 +24,10 @@ type group struct {
 	overtakesRefund bool // an earlier refund is still queued, so a denial is uncertain
 
 	// Only in remote groups.
-	ask        *Ask
+	ask        *protocol.Ask
 	sent       bucket.Instant
-	isFinished bool                            // the peer request, ask, is done
-	onEnd      func(s AnswerStatus, err error) // from Config.Trace; may be nil
+	isFinished bool                                     // the peer request, ask, is done
+	onEnd      func(s protocol.AnswerStatus, err error) // from Config.Trace; may be nil
 
 	holds []bucket.Hold // only in the local group
 }
@@ -126,16 +127,16 @@ func (mc *multiCheck) closeHold(g *group) {
 }
 
 // endTrace calls Config.Trace's callback, at most once.
-func (g *group) endTrace(s AnswerStatus, err error) {
+func (g *group) endTrace(s protocol.AnswerStatus, err error) {
 	if g.onEnd != nil {
 		g.onEnd(s, err)
 		g.onEnd = nil
 	}
 }
 
-func (mc *multiCheck) appendChecks(to []Check, g *group) []Check {
+func (mc *multiCheck) appendChecks(to []protocol.Check, g *group) []protocol.Check {
 	for _, i := range g.reqs {
-		to = append(to, Check{Partition: mc.partition(i), Request: mc.reqs[i]})
+		to = append(to, protocol.Check{Partition: mc.partition(i), Request: mc.reqs[i]})
 	}
 	return to
 }

@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -47,7 +47,7 @@ func (mc *multiCheck) takeLocalGroup(ctx context.Context, g *group) error {
 	var replicas []replica
 	for i := range items {
 		it := &items[i]
-		if (g.state == stateTaken || it.Decision.BanBegan) && needsReplica(OpTake, it.Request, &it.Decision) {
+		if (g.state == stateTaken || it.Decision.BanBegan) && needsReplica(protocol.OpTake, it.Request, &it.Decision) {
 			replicas = append(replicas,
 				replica{part: ring.Partition(it.Partition), req: it.Request, d: &it.Decision, end: mc.replicaDeadline(now)})
 		}
@@ -95,7 +95,7 @@ func (mc *multiCheck) copyLocalDecisions(g *group, items []bucket.Item) {
 // A leasedRequest was paid from a lease. Its tokens are put back if another request is denied.
 type leasedRequest struct {
 	req  int // index into multiCheck.reqs
-	hold borrow.Hold
+	hold lease.Hold
 }
 
 // spendLease reports whether a lease paid for request i, whose key has hash h. That needs no hold

@@ -10,6 +10,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -44,8 +45,8 @@ func checkEvery(t *testing.T, n *Node, interval time.Duration, all []bucket.Requ
 	checks.Wait()
 }
 
-func respondNotHolder(a *Ask, to ring.Member) error {
-	a.Answer = Answer{Status: NotHolder, Holder: to, Term: 9}
+func respondNotHolder(a *protocol.Ask, to ring.Member) error {
+	a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: to, Term: 9}
 	return nil
 }
 
@@ -53,7 +54,7 @@ func respondNotHolder(a *Ask, to ring.Member) error {
 func TestWaitingChecksShareOneProbe(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const count = 500
-		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return respondNotHolder(a, to) })
+		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondNotHolder(a, to) })
 		began := time.Now()
 		checkEvery(t, n, 4*time.Millisecond, requestsAtB(n, r, count), func(d bucket.Decision) {
 			if !d.Undecided {
@@ -72,12 +73,12 @@ func TestProbeReleasesParkedChecks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				var recovers time.Time
-				n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
+				n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 					switch {
 					case time.Now().Before(recovers):
 						return respondNotHolder(a, to)
 					case to != successor:
-						a.Answer = Answer{Status: NotHolder, Holder: successor, Term: 10}
+						a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: successor, Term: 10}
 						return nil
 					}
 					return respondAllowed(a, to)
@@ -98,7 +99,7 @@ func TestParkedCheckRetriesBeforeGivingUp(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var lucky string
 		var arrives time.Time
-		n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
+		n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 			if a.Checks[0].Request.Key == lucky && time.Now().After(arrives) {
 				return respondAllowed(a, to)
 			}
@@ -125,7 +126,7 @@ func TestParkedChecksRetryAfterViewChange(t *testing.T) {
 		var changes time.Time
 		var mu sync.Mutex
 		awaited := map[string]bool{} // guarded by mu
-		n, _, r := scriptedNode(t, func(to ring.Member, a *Ask) error {
+		n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 			_ = respondNotHolder(a, to)
 			if since := time.Since(changes); since > 0 {
 				a.Answer.Epoch = 1

@@ -7,6 +7,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -18,7 +19,7 @@ import (
 func (mc *multiCheck) rollBack(ctx context.Context) {
 	type sentRefund struct {
 		g   *group
-		ask *Ask
+		ask *protocol.Ask
 	}
 	var replicas []replica
 	sent := make([]sentRefund, 0, len(mc.groups))
@@ -63,14 +64,14 @@ func (mc *multiCheck) rollBack(ctx context.Context) {
 
 // abandon stops waiting for g's Ask. The holder may still execute it, so a hold gets a refund.
 func (mc *multiCheck) abandon(g *group) {
-	g.endTrace(Decided, ErrPeerSilent)
+	g.endTrace(protocol.Decided, protocol.ErrPeerSilent)
 	mc.refundLater(g)
 	mc.closeHold(g)
 	g.state, g.ask, g.isFinished, mc.needsHolds = stateUndecided, nil, false, true
 }
 
-func (mc *multiCheck) sendRefund(g *group) *Ask {
-	a := mc.checker.peers.NewAsk(OpRefund)
+func (mc *multiCheck) sendRefund(g *group) *protocol.Ask {
+	a := mc.checker.peers.NewAsk(protocol.OpRefund)
 	mc.checker.forwarder.setWaits(a, mc.checker.self.now(), &retryBudget{deadline: mc.budget.deadline})
 	a.Hold, a.Epoch = g.hold, mc.v.Table.Epoch()
 	a.Checks = mc.appendChecks(a.Checks, g)
@@ -102,10 +103,10 @@ func (h *holder) sendQueuedRefund(to ring.Member, r *holds.Refund) (await func(c
 		return func(context.Context) bool {
 			now := h.self.now()
 			return to == h.self.name && h.driver.Decides(now) &&
-				h.refundLocal(now, holds.ID{From: to, Number: r.Hold}, []Check{r.Check}, r.Local)
+				h.refundLocal(now, holds.ID{From: to, Number: r.Hold}, []protocol.Check{r.Check}, r.Local)
 		}
 	}
-	a, m, sent := h.peers.NewAsk(OpRefund), v.Member(to), h.self.now()
+	a, m, sent := h.peers.NewAsk(protocol.OpRefund), v.Member(to), h.self.now()
 	a.Hold, a.Epoch, a.Wait, a.Most = r.Hold, v.Table.Epoch(), h.self.config.PeerWait, timing.MoveWait
 	a.Checks = append(a.Checks, r.Check)
 	if r.Check.Request.Durability == bucket.Sync {
@@ -119,7 +120,7 @@ func (h *holder) sendQueuedRefund(to ring.Member, r *holds.Refund) (await func(c
 
 // onRefundResponse reports whether m's response completes the refund, and releases q. It learns
 // from a redirect.
-func (f *forwarder) onRefundResponse(m *peers.Member, q *Ask, sent bucket.Instant) bool {
+func (f *forwarder) onRefundResponse(m *peers.Member, q *protocol.Ask, sent bucket.Instant) bool {
 	defer f.peers.ReleaseAsk(q)
 	reply := f.peers.Classify(m, q)
 	if reply == peers.NotHolder {
@@ -141,7 +142,7 @@ func (mc *multiCheck) onRefunded(g *group) {
 			continue
 		}
 		mc.checker.refunds.Confirm(mc.checker.self.now(),
-			holds.Refund{Hold: g.hold, Check: Check{Partition: mc.partition(i), Request: *r}, Local: g.holds})
+			holds.Refund{Hold: g.hold, Check: protocol.Check{Partition: mc.partition(i), Request: *r}, Local: g.holds})
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/holds"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -19,8 +20,8 @@ import (
 // one resend; until then the take is open.
 func TestRefundIsRepeatedForInquiry(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n, s, r := scriptedNode(t, func(to ring.Member, a *Ask) error { return respondAllowed(a, to) })
-		done := holds.Refund{Hold: 7, Check: Check{Partition: n.peers.View().Table.Partition(ring.Hash(r.Key)), Request: r}}
+		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondAllowed(a, to) })
+		done := holds.Refund{Hold: 7, Check: protocol.Check{Partition: n.peers.View().Table.Partition(ring.Hash(r.Key)), Request: r}}
 		n.refunds.Confirm(n.self.now(), done)
 		if n.refunds.MayRefund(r.Key, 7) {
 			t.Error("a refund that the holder has confirmed counts as open")

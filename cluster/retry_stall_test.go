@@ -22,7 +22,7 @@ import (
 
 // A lossyTransport loses the response to the first take that can be refunded.
 type lossyTransport struct {
-	cluster.Transport
+	protocol.Transport
 	hasLost *atomic.Bool
 }
 
@@ -65,21 +65,21 @@ func TestStalledCheckIsChargedOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				var hasLost, hasStalled atomic.Bool
-				stall := func(_ cluster.AnswerStatus, err error) {
+				stall := func(_ protocol.AnswerStatus, err error) {
 					if err != nil && !hasStalled.Swap(true) {
 						time.Sleep(tc.stall)
 					}
 				}
 				var wires *clustertest.Wires
 				c := clustertest.StartWith(t, clustertest.Setup{
-					Transport: func(n *clustertest.Net, host string) cluster.Transport {
+					Transport: func(n *clustertest.Net, host string) protocol.Transport {
 						if wires == nil {
 							wires = clustertest.NewWires(n)
 						}
 						return lossyTransport{wires.Transport(host), &hasLost}
 					},
 					Config: func(c *cluster.Config) {
-						c.Trace = func(context.Context, cluster.Hop) func(cluster.AnswerStatus, error) { return stall }
+						c.Trace = func(context.Context, cluster.Hop) func(protocol.AnswerStatus, error) { return stall }
 					},
 				}, "a", "b", "c")
 				time.Sleep(time.Second) // for replication

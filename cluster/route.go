@@ -6,7 +6,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/limit"
-	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/internal/backlog"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/denials"
@@ -14,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/persist"
+	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -29,7 +29,7 @@ type checker struct {
 	forwarder *forwarder
 
 	holder       *holder
-	borrower     *borrow.Borrower
+	borrower     *lease.Borrower
 	denials      *denials.Cache
 	fallback     *fallback
 	refunds      *holds.Refunds

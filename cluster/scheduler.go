@@ -59,7 +59,7 @@ func (s schedulerNetwork) Send(node string, body []byte) ([]byte, error) {
 	}
 	m := v.Member(ring.Member(node))
 	if m == nil || m.Conn == nil {
-		return nil, ErrPeerLost
+		return nil, protocol.ErrPeerLost
 	}
 	a := s.peers.NewAsk(protocol.OpSchedule)
 	defer s.peers.ReleaseAsk(a)
@@ -69,7 +69,7 @@ func (s schedulerNetwork) Send(node string, body []byte) ([]byte, error) {
 	switch {
 	case a.Err != nil:
 		return nil, a.Err
-	case a.Answer.Status != Decided:
+	case a.Answer.Status != protocol.Decided:
 		return nil, fmt.Errorf("%s cannot run schedulers; upgrade it: %s", node, a.Answer.Reason)
 	}
 	return a.Answer.Body, nil
@@ -85,10 +85,10 @@ func (s schedulerNetwork) Go(f func()) {
 	}
 }
 
-func serveSchedule(s *schedule.Service, from ring.Member, body []byte) Answer {
+func serveSchedule(s *schedule.Service, from ring.Member, body []byte) protocol.Answer {
 	reply, err := s.Receive(string(from), body)
 	if err != nil {
-		return Answer{Status: Invalid, Reason: err.Error(), Flaw: FlawOther}
+		return protocol.Answer{Status: protocol.Invalid, Reason: err.Error(), Flaw: protocol.FlawOther}
 	}
-	return Answer{Status: Decided, Body: reply}
+	return protocol.Answer{Status: protocol.Decided, Body: reply}
 }

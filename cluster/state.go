@@ -103,13 +103,13 @@ func (n *Node) stateStatus() *StateStatus {
 
 // commitCoreMessages commits the journal after a batch of core messages. On failure it rejects the
 // awaited sync changes. Handoffs are accepted anyway, because their sender may be leaving.
-func (n *Node) commitCoreMessages(asks []Ask, awaited []int) {
+func (n *Node) commitCoreMessages(asks []protocol.Ask, awaited []int) {
 	err := n.journal.Commit()
 	if err == nil {
 		return
 	}
 	for _, i := range awaited {
 		n.journal.CountRejected()
-		asks[i].Answer = Answer{Status: Invalid, Failure: protocol.JournalFailed, Flaw: FlawOther, Reason: err.Error()}
+		asks[i].Answer = protocol.Answer{Status: protocol.Invalid, Failure: protocol.JournalFailed, Flaw: protocol.FlawOther, Reason: err.Error()}
 	}
 }

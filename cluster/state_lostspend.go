@@ -14,6 +14,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/persist"
 	"github.com/noriahq/noria/cluster/internal/wait"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -21,7 +22,7 @@ import (
 // keys continue from the known spend, regardless of ColdStart, their rule for lost buckets. If the
 // lost files return, their spend is added.
 //
-// If a holder does not respond, the error wraps ErrPeerSilent, and the others still apply it. Other
+// If a holder does not respond, the error wraps protocol.ErrPeerSilent, and the others still apply it. Other
 // errors wrap ErrNotReady.
 func (n *Node) BeginAnew(ctx context.Context) (partitions int, err error) {
 	defer n.guard.Catch(&err)
@@ -30,7 +31,7 @@ func (n *Node) BeginAnew(ctx context.Context) (partitions int, err error) {
 		r := &reports[i]
 		partitions += r.BegunAnew
 		if r.Silent && r.Role != RoleGateway && err == nil {
-			err = fmt.Errorf("%w: %s; try again", ErrPeerSilent, r.Node)
+			err = fmt.Errorf("%w: %s; try again", protocol.ErrPeerSilent, r.Node)
 		}
 	}
 	return partitions, err

@@ -15,6 +15,7 @@ import (
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/ring"
 )
@@ -26,13 +27,15 @@ var testWallTime = time.Date(2026, 3, 5, 12, 0, 0, 0, time.UTC)
 type nullTransport struct{}
 
 func (nullTransport) Listen() (string, error) { return "127.0.0.1:1", nil }
-func (nullTransport) Serve(ctx context.Context, _ Hello, _ Handler) error {
+func (nullTransport) Serve(ctx context.Context, _ protocol.Hello, _ protocol.Handler) error {
 	<-ctx.Done()
 	return ctx.Err()
 }
-func (nullTransport) Peer(ring.Member, string) Peer                { return nil }
-func (nullTransport) Greet(context.Context, string) (Hello, error) { return Hello{}, net.ErrClosed }
-func (nullTransport) Close() error                                 { return nil }
+func (nullTransport) Peer(ring.Member, string) protocol.Peer { return nil }
+func (nullTransport) Greet(context.Context, string) (protocol.Hello, error) {
+	return protocol.Hello{}, net.ErrClosed
+}
+func (nullTransport) Close() error { return nil }
 
 // stateNode returns a node loaded from dir, with a fixed wall clock.
 func stateNode(t *testing.T, dir string, wall time.Time) (n *Node, end func()) {

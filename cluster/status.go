@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/advice"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -272,7 +273,7 @@ type Place struct {
 	Target    ring.Member    `json:"target"` // the member that should hold the key
 	Holder    ring.Member    `json:"holder"` // last known holder, or ""
 	Heir      ring.Member    `json:"heir"`   // keeps the target's replica; "" if none
-	Term      Term           `json:"term"`   // last known
+	Term      protocol.Term  `json:"term"`   // last known
 }
 
 // Where locates key. Errors wrap ErrNotReady or bucket.ErrKey. It may take milliseconds, so do not

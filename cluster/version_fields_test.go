@@ -13,16 +13,16 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/ring"
 )
 
 // A fieldFilter passes a request to serve, and decides which fields get there and back.
-type fieldFilter func(a *cluster.Ask, serve func([]cluster.Ask))
+type fieldFilter func(a *protocol.Ask, serve func([]protocol.Ask))
 
 func copyFields[T any](to, from *T, names string) {
 	for name := range strings.FieldsSeq(names) {
@@ -31,17 +31,17 @@ func copyFields[T any](to, from *T, names string) {
 }
 
 // withDuplicates adds what d8c31b6a sends beside the named fields, in requests and responses.
-func withDuplicates(a *cluster.Ask, serve func([]cluster.Ask)) {
-	asks := []cluster.Ask{*a}
+func withDuplicates(a *protocol.Ask, serve func([]protocol.Ask)) {
+	asks := []protocol.Ask{*a}
 	b := &asks[0]
 	b.Checks = slices.Clone(a.Checks)
 	switch b.Op {
-	case cluster.OpLend:
+	case protocol.OpLend:
 		b.Hold = b.Serial
 		if b.Borrower != "" {
-			b.Checks = append(b.Checks, cluster.Check{Partition: b.Checks[0].Partition, Request: bucket.Request{Key: b.Borrower}})
+			b.Checks = append(b.Checks, protocol.Check{Partition: b.Checks[0].Partition, Request: bucket.Request{Key: b.Borrower}})
 		}
-	case cluster.OpSettle:
+	case protocol.OpSettle:
 		b.Checks[0].Request.Reserve = b.Checks[0].Renew
 	default:
 	}
@@ -56,19 +56,19 @@ func withDuplicates(a *cluster.Ask, serve func([]cluster.Ask)) {
 }
 
 type filteredTransport struct {
-	cluster.Transport
-	cluster.Handler
+	protocol.Transport
+	protocol.Handler
 	filter fieldFilter
 }
 
-func (f *filteredTransport) Serve(ctx context.Context, self cluster.Hello, h cluster.Handler) error {
+func (f *filteredTransport) Serve(ctx context.Context, self protocol.Hello, h protocol.Handler) error {
 	f.Handler = h
 	return f.Transport.Serve(ctx, self, f)
 }
 
-func (f *filteredTransport) Answer(from ring.Member, asks []cluster.Ask) {
+func (f *filteredTransport) Answer(from ring.Member, asks []protocol.Ask) {
 	for i := range asks {
-		f.filter(&asks[i], func(filtered []cluster.Ask) { f.Handler.Answer(from, filtered) })
+		f.filter(&asks[i], func(filtered []protocol.Ask) { f.Handler.Answer(from, filtered) })
 	}
 }
 
@@ -112,7 +112,7 @@ func TestOperationsWorkInMixedClusters(t *testing.T) {
 
 func expectSeparateOrderedLeases(t *testing.T, c *clustertest.Cluster) {
 	t.Helper()
-	r := borrow.Renewal{Request: bucket.Request{Key: c.KeyAt("b", "leased"), Limit: limit(t, "1000/s burst 100000"), Cost: 100}}
+	r := lease.Renewal{Request: bucket.Request{Key: c.KeyAt("b", "leased"), Limit: limit(t, "1000/s burst 100000"), Cost: 100}}
 	for _, step := range []struct {
 		borrower string
 		serial   uint64
@@ -184,24 +184,24 @@ func TestFailedJournalFailsFastInMixedClusters(t *testing.T) {
 
 // An unreadableTransport rejects the responses to requests with an ID, except for refunds.
 type (
-	unreadableTransport struct{ cluster.Transport }
-	unreadablePeer      struct{ cluster.Peer }
+	unreadableTransport struct{ protocol.Transport }
+	unreadablePeer      struct{ protocol.Peer }
 )
 
-func (u unreadableTransport) Peer(id ring.Member, addr string) cluster.Peer {
+func (u unreadableTransport) Peer(id ring.Member, addr string) protocol.Peer {
 	return unreadablePeer{u.Transport.Peer(id, addr)}
 }
 
-func (u unreadablePeer) Ask(a *cluster.Ask) {
-	if len(a.Checks) == 0 || a.Checks[0].Request.ID == "" || a.Op == cluster.OpRefund {
+func (u unreadablePeer) Ask(a *protocol.Ask) {
+	if len(a.Checks) == 0 || a.Checks[0].Request.ID == "" || a.Op == protocol.OpRefund {
 		u.Peer.Ask(a)
 		return
 	}
-	sent := cluster.NewAsk()
+	sent := protocol.NewAsk()
 	copyFields(sent, a, "Op Wait Hold Checks")
 	u.Peer.Ask(sent)
 	<-sent.Finished()
-	a.Done(fmt.Errorf("%w: %w", cluster.ErrAskInvalid, protocol.ErrRequiredField))
+	a.Done(fmt.Errorf("%w: %w", protocol.ErrAskInvalid, protocol.ErrRequiredField))
 }
 
 func TestUnreadableResponseIsReportedAndRefunded(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 	"math"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/advice"
@@ -25,7 +24,9 @@ import (
 	"github.com/noriahq/noria/cluster/internal/scan"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
+	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/cluster/share"
+	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -96,7 +97,7 @@ func (n *Node) connectRequestPath() {
 	shares := share.New(n.self.base, maxKeys)
 	n.forwarder = forwarder{self: &n.self, peers: n.peers, driver: n.driver}
 	n.forwarder.lastHold.Store(n.self.boot) // above every Ask.Hold of earlier runs, which other nodes may still remember
-	n.borrower = borrow.New(lender{&n.forwarder}, n.hot)
+	n.borrower = lease.New(lender{&n.forwarder}, telemetry.SampleEvery, n.hot.AddLeased)
 
 	n.denials = denials.Cache{Routes: n.driver, View: n.peers.View, Now: n.self.now, Hot: n.hot, PeerWait: n.self.config.PeerWait}
 

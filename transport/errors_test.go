@@ -18,6 +18,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 func TestFailureOf(t *testing.T) {
@@ -40,7 +41,7 @@ func TestFailureOf(t *testing.T) {
 		{ErrNotFound, codes.NotFound, 404, "no-such-path", 0},
 		{cluster.ErrNotReady, codes.Unavailable, 503, "not-ready", time.Second},
 		{cluster.ErrClosed, codes.Unavailable, 503, "closed", time.Second},
-		{cluster.ErrPeerSilent, codes.Unavailable, 503, "peer-lost", time.Second},
+		{protocol.ErrPeerSilent, codes.Unavailable, 503, "peer-lost", time.Second},
 		{cluster.ErrTooLate, codes.DeadlineExceeded, 504, "too-late", 0},
 		{context.DeadlineExceeded, codes.DeadlineExceeded, 504, "deadline", 0},
 		{fmt.Errorf("ask b: %w", context.Canceled), codes.Canceled, 499, "canceled", 0},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/snapshot"
 )
 
@@ -26,7 +27,7 @@ type Cluster struct {
 // A Setup configures the nodes of a Cluster.
 type Setup struct {
 	// Transport returns the transport of a node on host of n. Default: Wires.
-	Transport func(n *Net, host string) cluster.Transport
+	Transport func(n *Net, host string) protocol.Transport
 
 	// Config, if not nil, adjusts each node's configuration. The ring defaults to 1,024 partitions;
 	// 0 selects the production default, which would dominate test time.
@@ -53,7 +54,7 @@ func StartWith(t testing.TB, s Setup, names ...string) *Cluster {
 	c := &Cluster{t: t, Net: NewNet(1), setup: s}
 	if c.setup.Transport == nil {
 		wires := NewWires(c.Net)
-		c.setup.Transport = func(_ *Net, host string) cluster.Transport { return wires.Transport(host) }
+		c.setup.Transport = func(_ *Net, host string) protocol.Transport { return wires.Transport(host) }
 	}
 	t.Cleanup(c.stop)
 	c.Add(names...)
@@ -225,7 +226,7 @@ func (c *Cluster) Thaw(name string) { c.Net.Thaw(c.running(name).host) }
 func (c *Cluster) Holder(key string) string {
 	c.t.Helper()
 	var holder string
-	var term cluster.Term
+	var term protocol.Term
 	for i, r := range c.nodes {
 		place, err := r.Where(key)
 		switch {

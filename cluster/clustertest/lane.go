@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -20,13 +19,13 @@ type wireLane struct {
 }
 
 type arrival struct {
-	request *cluster.Ask
+	request *protocol.Ask
 	at      time.Time
 	done    chan struct{}
 }
 
 // handle blocks until h has responded.
-func (l *wireLane) handle(h cluster.Handler, from ring.Member, a *cluster.Ask) {
+func (l *wireLane) handle(h protocol.Handler, from ring.Member, a *protocol.Ask) {
 	done := make(chan struct{})
 	l.mu.Lock()
 	l.waiting = append(l.waiting, arrival{a, time.Now(), done})
@@ -38,9 +37,9 @@ func (l *wireLane) handle(h cluster.Handler, from ring.Member, a *cluster.Ask) {
 	<-done
 }
 
-func (l *wireLane) read(h cluster.Handler, from ring.Member) {
+func (l *wireLane) read(h protocol.Handler, from ring.Member) {
 	for batch := l.nextBatch(); len(batch) > 0; batch = l.nextBatch() {
-		asks := make([]cluster.Ask, len(batch))
+		asks := make([]protocol.Ask, len(batch))
 		for i, a := range batch {
 			asks[i] = *a.request
 			asks[i].Wait = max(a.request.Wait-time.Since(a.at), 1)
@@ -56,7 +55,7 @@ func (l *wireLane) read(h cluster.Handler, from ring.Member) {
 			if !slices.ContainsFunc(deferred, func(d protocol.DeferredAsk) bool { return d.Index == i }) {
 				a.respond(&asks[i])
 			}
-			asks[i] = cluster.Ask{}
+			asks[i] = protocol.Ask{}
 		}
 		if len(deferred) > 0 {
 			go respondLater(batch, next)
@@ -64,7 +63,7 @@ func (l *wireLane) read(h cluster.Handler, from ring.Member) {
 	}
 }
 
-func (a arrival) respond(response *cluster.Ask) {
+func (a arrival) respond(response *protocol.Ask) {
 	*a.request = *response
 	close(a.done)
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"syscall"
 
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -18,15 +17,15 @@ import (
 var errBlocked = errors.New("the network blocks the message")
 
 // Probe implements protocol.Relayer.
-func (w *memTransport) Probe(ctx context.Context, to, via protocol.Endpoint) (cluster.Hello, error) {
+func (w *memTransport) Probe(ctx context.Context, to, via protocol.Endpoint) (protocol.Hello, error) {
 	p := path{from: w, to: to, via: via}
 	target, err := p.travel(ctx.Done())
 	if err != nil {
-		return cluster.Hello{}, err
+		return protocol.Hello{}, err
 	}
 	hello, h := target.serving()
 	if h == nil || hello.ID != to.ID || !p.travelBack(ctx.Done()) {
-		return cluster.Hello{}, cluster.ErrPeerLost
+		return protocol.Hello{}, protocol.ErrPeerLost
 	}
 	return hello, nil
 }
@@ -79,7 +78,7 @@ func (p path) travel(waits <-chan struct{}) (*memTransport, error) {
 	case errors.Is(err, errBlocked):
 		return nil, err
 	case err != nil || !relay.hasDirectPeer(p.to.ID):
-		return nil, cluster.ErrPeerLost
+		return nil, protocol.ErrPeerLost
 	}
 	return relay.hop(p.to.Addr, waits)
 }
@@ -90,7 +89,7 @@ func (w *memTransport) hop(addr string, waits <-chan struct{}) (*memTransport, e
 	}
 	to := w.wires.find(addr)
 	if to == nil || !w.wires.net.accepts(w.host, addr) {
-		return nil, fmt.Errorf("%w: %w", cluster.ErrPeerLost, syscall.ECONNREFUSED)
+		return nil, fmt.Errorf("%w: %w", protocol.ErrPeerLost, syscall.ECONNREFUSED)
 	}
 	return to, nil
 }

@@ -12,7 +12,6 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -41,7 +40,7 @@ type Wires struct {
 func NewWires(n *Net) *Wires { return &Wires{net: n, at: make(map[string]*memTransport)} }
 
 // Transport returns a transport for a node on host.
-func (ws *Wires) Transport(host string) cluster.Transport {
+func (ws *Wires) Transport(host string) protocol.Transport {
 	return &memTransport{wires: ws, host: host, peers: map[*wirePeer]path{}, done: make(chan struct{})}
 }
 
@@ -82,14 +81,14 @@ type memTransport struct {
 	done  chan struct{} // closed by Close
 
 	mu       sync.Mutex
-	listener net.Listener    // guarded by mu
-	self     cluster.Hello   // guarded by mu
-	handler  cluster.Handler // nil before Serve; guarded by mu
+	listener net.Listener     // guarded by mu
+	self     protocol.Hello   // guarded by mu
+	handler  protocol.Handler // nil before Serve; guarded by mu
 
 	peers map[*wirePeer]path // the open peers and their routes; guarded by mu
 }
 
-// Listen implements cluster.Transport.
+// Listen implements protocol.Transport.
 func (w *memTransport) Listen() (string, error) {
 	l, err := w.wires.net.Listen(net.JoinHostPort(w.host, "7947"))
 	if err != nil {
@@ -104,8 +103,8 @@ func (w *memTransport) Listen() (string, error) {
 	return l.Addr().String(), nil
 }
 
-// Serve implements cluster.Transport.
-func (w *memTransport) Serve(ctx context.Context, self cluster.Hello, h cluster.Handler) error {
+// Serve implements protocol.Transport.
+func (w *memTransport) Serve(ctx context.Context, self protocol.Hello, h protocol.Handler) error {
 	w.mu.Lock()
 	w.self, w.handler = self, h
 	w.mu.Unlock()
@@ -117,7 +116,7 @@ func (w *memTransport) Serve(ctx context.Context, self cluster.Hello, h cluster.
 }
 
 // serving returns a nil handler unless w is serving.
-func (w *memTransport) serving() (cluster.Hello, cluster.Handler) {
+func (w *memTransport) serving() (protocol.Hello, protocol.Handler) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	select {
@@ -128,8 +127,8 @@ func (w *memTransport) serving() (cluster.Hello, cluster.Handler) {
 	}
 }
 
-// Peer implements cluster.Transport.
-func (w *memTransport) Peer(id ring.Member, addr string) cluster.Peer {
+// Peer implements protocol.Transport.
+func (w *memTransport) Peer(id ring.Member, addr string) protocol.Peer {
 	e := &wirePeer{wire: w, to: id, addr: addr, done: make(chan struct{})}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -137,25 +136,25 @@ func (w *memTransport) Peer(id ring.Member, addr string) cluster.Peer {
 	return e
 }
 
-// Greet implements cluster.Transport.
-func (w *memTransport) Greet(ctx context.Context, addr string) (cluster.Hello, error) {
+// Greet implements protocol.Transport.
+func (w *memTransport) Greet(ctx context.Context, addr string) (protocol.Hello, error) {
 	c, err := w.wires.net.Dial(ctx, w.host, addr)
 	if err != nil {
-		return cluster.Hello{}, err
+		return protocol.Hello{}, err
 	}
 	defer c.Close()
 	to := w.wires.find(addr)
 	if to == nil {
-		return cluster.Hello{}, cluster.ErrPeerLost
+		return protocol.Hello{}, protocol.ErrPeerLost
 	}
 	hello, h := to.serving()
 	if h == nil {
-		return cluster.Hello{}, cluster.ErrPeerLost
+		return protocol.Hello{}, protocol.ErrPeerLost
 	}
 	return hello, nil
 }
 
-// Close implements cluster.Transport.
+// Close implements protocol.Transport.
 func (w *memTransport) Close() error {
 	w.once.Do(func() {
 		close(w.done)
@@ -206,13 +205,13 @@ func (e *wirePeer) OnDisconnect(f func()) {
 	e.onDisconnect = f
 }
 
-// Ask implements cluster.Peer.
-func (e *wirePeer) Ask(a *cluster.Ask) { go e.exchange(a) }
+// Ask implements protocol.Peer.
+func (e *wirePeer) Ask(a *protocol.Ask) { go e.exchange(a) }
 
-// Back implements cluster.Peer. It would skip the reconnect backoff, but a wirePeer has none.
+// Back implements protocol.Peer. It would skip the reconnect backoff, but a wirePeer has none.
 func (e *wirePeer) Back() {}
 
-// Close implements cluster.Peer.
+// Close implements protocol.Peer.
 func (e *wirePeer) Close() {
 	e.once.Do(func() { close(e.done) })
 	e.wire.mu.Lock()
@@ -221,17 +220,17 @@ func (e *wirePeer) Close() {
 }
 
 // exchange performs the request and calls a.Done.
-func (e *wirePeer) exchange(a *cluster.Ask) {
+func (e *wirePeer) exchange(a *protocol.Ask) {
 	if err := checkBody(a); err != nil {
 		a.Done(err)
 		return
 	}
 	path, isOpen := e.path()
 	if !isOpen {
-		a.Done(cluster.ErrPeerLost)
+		a.Done(protocol.ErrPeerLost)
 		return
 	}
-	responses := make(chan *cluster.Ask, 1)
+	responses := make(chan *protocol.Ask, 1)
 	lost := make(chan error, 1)
 	var waits chan struct{}
 	if a.Patience > 0 || a.Durable { // an evacuation is sent once, and has its whole time in Wait
@@ -244,7 +243,7 @@ func (e *wirePeer) exchange(a *cluster.Ask) {
 
 // await stores the response in a, or returns an error. It waits a.Wait for an unresponsive host and
 // a.Most for a slow one, then calls a.Late and waits until the overall timeout, a.Patience.
-func (e *wirePeer) await(path path, a *cluster.Ask, responses <-chan *cluster.Ask, lost <-chan error) error {
+func (e *wirePeer) await(path path, a *protocol.Ask, responses <-chan *protocol.Ask, lost <-chan error) error {
 	last, end := time.Now().Add(a.Most), time.Now().Add(a.Patience)
 	late := time.NewTimer(a.Wait)
 	defer late.Stop()
@@ -266,33 +265,33 @@ func (e *wirePeer) await(path path, a *cluster.Ask, responses <-chan *cluster.As
 				a.Late()
 				late.Reset(time.Until(end))
 			default:
-				return cluster.ErrPeerSilent
+				return protocol.ErrPeerSilent
 			}
 		case <-path.replaced:
 			path.replaced = nil
 			if !path.responds() {
-				return cluster.ErrPeerLost
+				return protocol.ErrPeerLost
 			}
 		case <-e.done:
-			return cluster.ErrPeerLost
+			return protocol.ErrPeerLost
 		case <-e.wire.done:
-			return cluster.ErrPeerShutdown
+			return protocol.ErrPeerShutdown
 		}
 	}
 }
 
 // checkBody validates the body against the operation.
-func checkBody(a *cluster.Ask) error {
+func checkBody(a *protocol.Ask) error {
 	n, needsBody := len(a.Body), a.Op.Tells()
-	if n > cluster.MaxBody || (n > 0) != needsBody || needsBody && len(a.Checks) > 0 {
+	if n > protocol.MaxBody || (n > 0) != needsBody || needsBody && len(a.Checks) > 0 {
 		return fmt.Errorf("%w: %d bytes of body and %d checks: want 1 to %d bytes and no checks to tell, no bytes to ask",
-			cluster.ErrAskInvalid, n, len(a.Checks), cluster.MaxBody)
+			protocol.ErrAskInvalid, n, len(a.Checks), protocol.MaxBody)
 	}
 	return nil
 }
 
 // deliver runs the remote handler and returns its response. See Net.travel for waits.
-func (e *wirePeer) deliver(path path, l *requestCopy, responses chan<- *cluster.Ask, lost chan<- error, waits <-chan struct{}) {
+func (e *wirePeer) deliver(path path, l *requestCopy, responses chan<- *protocol.Ask, lost chan<- error, waits <-chan struct{}) {
 	to, err := path.travel(waits)
 	if err != nil {
 		if !errors.Is(err, errBlocked) {
@@ -302,7 +301,7 @@ func (e *wirePeer) deliver(path path, l *requestCopy, responses chan<- *cluster.
 	}
 	hello, h := to.serving()
 	if h == nil || hello.ID != e.to {
-		lost <- cluster.ErrPeerLost
+		lost <- protocol.ErrPeerLost
 		return
 	}
 	mine, _ := e.wire.serving()
@@ -312,9 +311,9 @@ func (e *wirePeer) deliver(path path, l *requestCopy, responses chan<- *cluster.
 	}
 	lane.handle(h, mine.ID, &l.request)
 	response := l.release()
-	if size := len(response.Answer.Body); size > cluster.MaxBody {
-		response.Answer = cluster.Answer{
-			Status: cluster.Invalid, Reason: fmt.Sprintf("the answer's body has %d bytes: want at most %d", size, cluster.MaxBody),
+	if size := len(response.Answer.Body); size > protocol.MaxBody {
+		response.Answer = protocol.Answer{
+			Status: protocol.Invalid, Reason: fmt.Sprintf("the answer's body has %d bytes: want at most %d", size, protocol.MaxBody),
 		}
 	}
 	if path.travelBack(waits) {
@@ -372,12 +371,12 @@ func (n *Net) travel(from, to string, waits <-chan struct{}) bool {
 // A requestCopy is the receiver's deep copy of a request. It is overwritten after the response,
 // like a connection buffer, so a handler that retains it sees garbage or a data race.
 type requestCopy struct {
-	request cluster.Ask
+	request protocol.Ask
 	lane    protocol.Lane
 	memory  [][]byte // backs the strings and body
 }
 
-func copyRequest(a *cluster.Ask, lane protocol.Lane) *requestCopy {
+func copyRequest(a *protocol.Ask, lane protocol.Lane) *requestCopy {
 	l := &requestCopy{request: *a, lane: lane}
 	b := &l.request
 	b.Wait, b.Most, b.Patience, b.Durable = max(a.Wait, a.Most), 0, 0, false
@@ -386,7 +385,7 @@ func copyRequest(a *cluster.Ask, lane protocol.Lane) *requestCopy {
 	}
 	b.Holder, b.Body = ring.Member(l.text(string(a.Holder))), l.bytes(string(a.Body))
 	b.Borrower = l.text(a.Borrower)
-	b.Checks = append([]cluster.Check(nil), a.Checks...)
+	b.Checks = append([]protocol.Check(nil), a.Checks...)
 	for i := range b.Checks {
 		r := &b.Checks[i].Request
 		r.Key, r.ID, r.Limit.Zone = l.text(r.Key), l.text(r.ID), l.text(r.Limit.Zone)
@@ -406,15 +405,15 @@ func (l *requestCopy) text(s string) string {
 }
 
 // release overwrites l and returns a copy of its responses.
-func (l *requestCopy) release() *cluster.Ask {
-	response := &cluster.Ask{Answer: l.request.Answer}
+func (l *requestCopy) release() *protocol.Ask {
+	response := &protocol.Ask{Answer: l.request.Answer}
 	response.Answer.Body = bytes.Clone(response.Answer.Body) // the handler owns the original
 	for i := range l.request.Checks {
 		c := &l.request.Checks[i]
-		response.Checks = append(response.Checks, cluster.Check{Decision: c.Decision, Settled: c.Settled})
-		*c = cluster.Check{}
+		response.Checks = append(response.Checks, protocol.Check{Decision: c.Decision, Settled: c.Settled})
+		*c = protocol.Check{}
 	}
-	l.request = cluster.Ask{}
+	l.request = protocol.Ask{}
 	for _, b := range l.memory {
 		copy(b, bytes.Repeat([]byte("?"), len(b)))
 	}

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -23,21 +23,21 @@ type echo struct {
 	delay  time.Duration
 }
 
-func (*echo) Hello(cluster.Hello) error { return nil }
+func (*echo) Hello(protocol.Hello) error { return nil }
 
-func (e *echo) Answer(_ ring.Member, asks []cluster.Ask) {
+func (e *echo) Answer(_ ring.Member, asks []protocol.Ask) {
 	time.Sleep(e.delay)
 	for i := range asks {
 		e.bodies = append(e.bodies, asks[i].Body)
 		for _, c := range asks[i].Checks {
 			e.keys = append(e.keys, c.Request.Key)
 		}
-		asks[i].Answer = cluster.Answer{Holder: "b", Body: asks[i].Body}
+		asks[i].Answer = protocol.Answer{Holder: "b", Body: asks[i].Body}
 	}
 }
 
 // startEcho starts hosts a and b. p connects a to b.
-func startEcho(t *testing.T) (n *Net, a, b string, p cluster.Peer, e *echo) {
+func startEcho(t *testing.T) (n *Net, a, b string, p protocol.Peer, e *echo) {
 	t.Helper()
 	n, e = NewNet(1), &echo{}
 	ws := NewWires(n)
@@ -49,22 +49,22 @@ func startEcho(t *testing.T) (n *Net, a, b string, p cluster.Peer, e *echo) {
 	return n, a, b, p, e
 }
 
-func serve(t *testing.T, ws *Wires, host string, id ring.Member, h cluster.Handler) (tr cluster.Transport, addr string) {
+func serve(t *testing.T, ws *Wires, host string, id ring.Member, h protocol.Handler) (tr protocol.Transport, addr string) {
 	t.Helper()
 	tr = ws.Transport(host)
 	addr, err := tr.Listen()
 	if err != nil {
 		t.Fatalf("Listen of %s: %v", id, err)
 	}
-	go tr.Serve(context.Background(), cluster.Hello{ID: id}, h)
+	go tr.Serve(context.Background(), protocol.Hello{ID: id}, h)
 	t.Cleanup(func() { tr.Close() })
 	return tr, addr
 }
 
 // send makes a peer request (Ask) with an opaque body (OpTell), and waits for the result.
-func send(p cluster.Peer, body []byte) *cluster.Ask {
-	a := cluster.NewAsk()
-	a.Op, a.Body, a.Wait = cluster.OpTell, body, time.Second
+func send(p protocol.Peer, body []byte) *protocol.Ask {
+	a := protocol.NewAsk()
+	a.Op, a.Body, a.Wait = protocol.OpTell, body, time.Second
 	p.Ask(a)
 	<-a.Finished()
 	return a
@@ -85,8 +85,8 @@ func TestRetainedRequestIsOverwritten(t *testing.T) {
 		if got := string(e.bodies[0]); got != "????" {
 			t.Errorf("a handler has %q after its response, want it overwritten", got)
 		}
-		a = cluster.NewAsk()
-		a.Checks, a.Wait = []cluster.Check{{Request: bucket.Request{Key: "key"}}}, time.Second
+		a = protocol.NewAsk()
+		a.Checks, a.Wait = []protocol.Check{{Request: bucket.Request{Key: "key"}}}, time.Second
 		p.Ask(a)
 		<-a.Finished()
 		if a.Err != nil || a.Checks[0].Request.Key != "key" || e.keys[0] != "???" {
@@ -99,16 +99,16 @@ func TestRetainedRequestIsOverwritten(t *testing.T) {
 func TestInvalidRequestIsRejected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		_, _, _, p, _ := startEcho(t)
-		for _, body := range [][]byte{nil, make([]byte, cluster.MaxBody+1)} {
-			if a := send(p, body); !errors.Is(a.Err, cluster.ErrAskInvalid) {
+		for _, body := range [][]byte{nil, make([]byte, protocol.MaxBody+1)} {
+			if a := send(p, body); !errors.Is(a.Err, protocol.ErrAskInvalid) {
 				t.Errorf("request of %d bytes: %v, want ErrAskInvalid", len(body), a.Err)
 			}
 		}
-		a := cluster.NewAsk()
-		a.Checks, a.Body, a.Wait = make([]cluster.Check, 1), bytes.Repeat([]byte("b"), 9), time.Second
+		a := protocol.NewAsk()
+		a.Checks, a.Body, a.Wait = make([]protocol.Check, 1), bytes.Repeat([]byte("b"), 9), time.Second
 		p.Ask(a)
 		<-a.Finished()
-		if !errors.Is(a.Err, cluster.ErrAskInvalid) {
+		if !errors.Is(a.Err, protocol.ErrAskInvalid) {
 			t.Errorf("a check with a body: %v, want ErrAskInvalid", a.Err)
 		}
 	})
@@ -131,10 +131,10 @@ func TestRefusedOrSilent(t *testing.T) {
 			began := time.Now()
 			err := send(p, []byte("b")).Err
 			took := time.Since(began)
-			if c.refused && (!errors.Is(err, cluster.ErrPeerLost) || !errors.Is(err, syscall.ECONNREFUSED) || took > 0) {
+			if c.refused && (!errors.Is(err, protocol.ErrPeerLost) || !errors.Is(err, syscall.ECONNREFUSED) || took > 0) {
 				t.Errorf("%s: %v after %v, want ErrPeerLost and ECONNREFUSED immediately", c.name, err, took)
 			}
-			if !c.refused && (!errors.Is(err, cluster.ErrPeerSilent) || errors.Is(err, syscall.ECONNREFUSED) || took != time.Second) {
+			if !c.refused && (!errors.Is(err, protocol.ErrPeerSilent) || errors.Is(err, syscall.ECONNREFUSED) || took != time.Second) {
 				t.Errorf("%s: %v after %v, want ErrPeerSilent after a second", c.name, err, took)
 			}
 		})
@@ -147,8 +147,8 @@ func TestDurableRequestOutlastsFreeze(t *testing.T) {
 		n, _, b, p, _ := startEcho(t)
 		n.Freeze(b)
 		time.AfterFunc(2*time.Second, func() { n.Thaw(b) })
-		a := cluster.NewAsk()
-		a.Op, a.Body, a.Wait, a.Durable = cluster.OpTell, []byte("copies"), 3*time.Second, true
+		a := protocol.NewAsk()
+		a.Op, a.Body, a.Wait, a.Durable = protocol.OpTell, []byte("copies"), 3*time.Second, true
 		p.Ask(a)
 		<-a.Finished()
 		if a.Err != nil || len(a.Answer.Body) == 0 {
@@ -165,22 +165,22 @@ func TestSlowHostExtendsTimeout(t *testing.T) {
 		err               error
 	}{
 		{takes: 3 * time.Second, most: 5 * time.Second, want: 3 * time.Second},
-		{takes: 6 * time.Second, most: 5 * time.Second, want: 5 * time.Second, err: cluster.ErrPeerSilent},
-		{takes: 3 * time.Second, want: time.Second, err: cluster.ErrPeerSilent},
+		{takes: 6 * time.Second, most: 5 * time.Second, want: 5 * time.Second, err: protocol.ErrPeerSilent},
+		{takes: 3 * time.Second, want: time.Second, err: protocol.ErrPeerSilent},
 		{
-			takes: 3 * time.Second, most: 5 * time.Second, want: time.Second, err: cluster.ErrPeerSilent,
+			takes: 3 * time.Second, most: 5 * time.Second, want: time.Second, err: protocol.ErrPeerSilent,
 			do: func(n *Net, _, b string) { n.Freeze(b) },
 		},
 		{
-			takes: 3 * time.Second, most: 5 * time.Second, want: time.Second, err: cluster.ErrPeerSilent,
+			takes: 3 * time.Second, most: 5 * time.Second, want: time.Second, err: protocol.ErrPeerSilent,
 			do: func(n *Net, a, b string) { n.CutOneWay([]string{b}, []string{a}) },
 		},
 	} {
 		bubble.Test(t, func(t *testing.T) {
 			n, ha, hb, p, e := startEcho(t)
 			e.delay = c.takes
-			a := cluster.NewAsk()
-			a.Op, a.Body, a.Wait, a.Most = cluster.OpTell, []byte("told"), time.Second, c.most
+			a := protocol.NewAsk()
+			a.Op, a.Body, a.Wait, a.Most = protocol.OpTell, []byte("told"), time.Second, c.most
 			began := time.Now()
 			p.Ask(a)
 			synctest.Wait()

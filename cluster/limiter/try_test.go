@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // Try runs an attempt, such as a login, and charges only if it fails. Keep is the TTL of its
@@ -140,7 +140,7 @@ func (c *lossyCluster) Check(ctx context.Context, r bucket.Request) (bucket.Deci
 
 func (c *lossyCluster) Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error) {
 	if c.settlements.Add(-1) >= 0 {
-		return nil, cluster.ErrPeerLost
+		return nil, protocol.ErrPeerLost
 	}
 	return c.Cluster.Settle(ctx, s...)
 }

@@ -37,25 +37,25 @@ type fixture struct {
 type span struct{ began, ended time.Time }
 
 // A tap intercepts scheduler messages to a peer.
-type tap func(p cluster.Peer, a *cluster.Ask)
+type tap func(p protocol.Peer, a *protocol.Ask)
 
 type (
 	tappedTransport struct {
-		cluster.Transport
+		protocol.Transport
 		fixture *fixture
 	}
 	tappedPeer struct {
-		cluster.Peer
+		protocol.Peer
 		id      ring.Member
 		fixture *fixture
 	}
 )
 
-func (t tappedTransport) Peer(id ring.Member, addr string) cluster.Peer {
+func (t tappedTransport) Peer(id ring.Member, addr string) protocol.Peer {
 	return tappedPeer{t.Transport.Peer(id, addr), id, t.fixture}
 }
 
-func (p tappedPeer) Ask(a *cluster.Ask) {
+func (p tappedPeer) Ask(a *protocol.Ask) {
 	if tap := p.fixture.tap.Load(); tap != nil && a.Op == protocol.OpSchedule {
 		a.Holder = p.id
 		(*tap)(p.Peer, a)
@@ -70,7 +70,7 @@ func withFixture(t *testing.T, limit string, test func(*testing.T, *fixture)) {
 	bubble.Test(t, func(t *testing.T) {
 		r := &fixture{t: t, served: map[string]int{}}
 		var wires *clustertest.Wires
-		r.Cluster = clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) cluster.Transport {
+		r.Cluster = clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) protocol.Transport {
 			if wires == nil {
 				wires = clustertest.NewWires(n)
 			}
@@ -200,20 +200,20 @@ func TestWeightsSurviveFaults(t *testing.T) {
 			r.Settle()
 		},
 		"rejecting holder": func(r *fixture) {
-			r.expectFallback(func(_ cluster.Peer, a *cluster.Ask) { a.Answer.Status = cluster.Invalid; a.Done(nil) })
+			r.expectFallback(func(_ protocol.Peer, a *protocol.Ask) { a.Answer.Status = protocol.Invalid; a.Done(nil) })
 		},
 		"one way": func(r *fixture) {
-			r.expectFallback(func(p cluster.Peer, a *cluster.Ask) {
+			r.expectFallback(func(p protocol.Peer, a *protocol.Ask) {
 				if a.Holder == "c" {
 					p.Ask(a)
 				} else {
-					a.Done(cluster.ErrPeerLost)
+					a.Done(protocol.ErrPeerLost)
 				}
 			})
 		},
 		"lost and late batches": func(r *fixture) {
 			var count atomic.Int64
-			r.setTap(func(p cluster.Peer, a *cluster.Ask) {
+			r.setTap(func(p protocol.Peer, a *protocol.Ask) {
 				switch count.Add(1) % 11 {
 				case 0:
 					late := protocol.NewAsk()
@@ -221,7 +221,7 @@ func TestWeightsSurviveFaults(t *testing.T) {
 					time.AfterFunc(400*time.Millisecond, func() { p.Ask(late) })
 					fallthrough
 				case 5:
-					a.Done(cluster.ErrPeerSilent)
+					a.Done(protocol.ErrPeerSilent)
 				default:
 					p.Ask(a)
 				}

@@ -12,6 +12,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/transport/gateway/identity"
 	"github.com/noriahq/noria/transport/internal/apikey"
@@ -272,7 +273,7 @@ func (q *Request) buildVerdict() error {
 		return q.rejectBody(q.matched.BodyError())
 	case err == nil:
 		q.addLimits()
-		if len(q.ends) > 1 && len(q.Verdict.Limits) > cluster.MaxChecks {
+		if len(q.ends) > 1 && len(q.Verdict.Limits) > protocol.MaxChecks {
 			return q.rejectModels()
 		}
 	case errors.Is(err, cluster.ErrNotReady):

@@ -12,7 +12,8 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/borrow"
+	"github.com/noriahq/noria/cluster/lease"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/internal/capability"
 	pb "github.com/noriahq/noria/transport/noriapb"
@@ -20,18 +21,18 @@ import (
 
 type fakeLender struct {
 	borrower string
-	received borrow.Renewal
-	lease    borrow.Loan
+	received lease.Renewal
+	lease    lease.Loan
 	err      error
 }
 
-func (l *fakeLender) Lend(_ context.Context, borrower string, r borrow.Renewal) (borrow.Loan, error) {
+func (l *fakeLender) Lend(_ context.Context, borrower string, r lease.Renewal) (lease.Loan, error) {
 	l.borrower, l.received = borrower, r
 	return l.lease, l.err
 }
 
 func TestLendPassesAllFields(t *testing.T) {
-	lender := &fakeLender{lease: borrow.Loan{Holder: "b", Level: 1, Held: 2, Next: 3, Lease: 4}}
+	lender := &fakeLender{lease: lease.Loan{Holder: "b", Level: 1, Held: 2, Next: 3, Lease: 4}}
 	s := service{lender: lender, limits: newLimitCache()}
 	got, err := s.lend(t.Context(), &pb.LendRequest{
 		Borrower: "me", Serial: 5, Rest: 6, Back: 7, LeaseNs: 8,
@@ -40,7 +41,7 @@ func TestLendPassesAllFields(t *testing.T) {
 	if want := (&pb.LendResponse{Node: "b", Remaining: 1, Held: 2, Next: 3, LeaseNs: 4}); err != nil || !proto.Equal(got, want) {
 		t.Errorf("Lend = %v, %v, want %v", got, err, want)
 	}
-	want := borrow.Renewal{
+	want := lease.Renewal{
 		Request: bucket.Request{
 			Key: "k", Limit: bucket.Limit{Tokens: 100, Per: time.Second, Burst: 200}, Cost: 9, Durability: bucket.Ephemeral,
 		},
@@ -64,7 +65,7 @@ func TestLendErrors(t *testing.T) {
 		{"no limit", &fakeLender{}, &pb.CheckRequest{Key: "k"}, codes.InvalidArgument},
 		{"a bad name", &fakeLender{err: fmt.Errorf("%w: too short", bucket.ErrID)}, check, codes.InvalidArgument},
 		{"a node that starts", &fakeLender{err: cluster.ErrNotReady}, check, codes.Unavailable},
-		{"a lost holder", &fakeLender{err: fmt.Errorf("%w: %w", cluster.ErrNotLent, cluster.ErrPeerLost)}, check, codes.FailedPrecondition},
+		{"a lost holder", &fakeLender{err: fmt.Errorf("%w: %w", cluster.ErrNotLent, protocol.ErrPeerLost)}, check, codes.FailedPrecondition},
 	} {
 		s := service{lender: tt.lender, limits: newLimitCache()}
 		if _, err := s.lend(t.Context(), &pb.LendRequest{Check: tt.check}); status.Code(transport.GRPC(err)) != tt.want {

@@ -9,6 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/callers"
 )
 
@@ -60,7 +61,7 @@ type lossyNode struct{ *cluster.Node }
 
 func (n lossyNode) GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
 	_, _ = n.Node.GiveBack(ctx, r)
-	return bucket.Decision{}, cluster.ErrPeerLost
+	return bucket.Decision{}, protocol.ErrPeerLost
 }
 
 func TestInterruptedAdjustmentCountsOnce(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/callers"
 )
@@ -155,7 +156,7 @@ func TestReportNeverHidesGaps(t *testing.T) {
 			func(all []cluster.Findings) []cluster.Findings { return append(all, all[0]) },
 			func(all []cluster.Findings) []cluster.Findings { scans++; return slices.Delete(all, scans-1, scans) }, // at neither
 			func(all []cluster.Findings) []cluster.Findings {
-				return append(all, cluster.Findings{Node: "gateway", Err: cluster.ErrPeerLost})
+				return append(all, cluster.Findings{Node: "gateway", Err: protocol.ErrPeerLost})
 			},
 		} {
 			wantAll(edited)

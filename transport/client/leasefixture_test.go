@@ -46,7 +46,7 @@ type lazyTransport struct {
 	*peer.Transport
 }
 
-// Listen implements cluster.Transport.
+// Listen implements protocol.Transport.
 func (p *lazyTransport) Listen() (string, error) {
 	listener, err := p.net.Listen(net.JoinHostPort(p.host, "7947"))
 	if err != nil {

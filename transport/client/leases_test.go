@@ -11,9 +11,9 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/client"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
@@ -25,7 +25,7 @@ import (
 func TestLease(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		overGRPC := clustertest.Setup{
-			Transport: func(n *clustertest.Net, host string) cluster.Transport { return &lazyTransport{net: n, host: host} },
+			Transport: func(n *clustertest.Net, host string) protocol.Transport { return &lazyTransport{net: n, host: host} },
 		}
 		f := newLeaseFixtureWith(t, overGRPC, "2000/s burst 1000000", "a", "b", "c")
 		f.spendHalf()

@@ -2,6 +2,7 @@ package clusteradmin
 
 import (
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -64,7 +65,7 @@ type Place struct {
 	Target    ring.Member    `json:"target"`
 	Holder    ring.Member    `json:"holder"`
 	Heir      ring.Member    `json:"heir"`
-	Term      cluster.Term   `json:"term"`
+	Term      protocol.Term  `json:"term"`
 }
 
 // A Share is the number of partitions that the ring assigns to a member.

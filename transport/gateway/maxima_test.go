@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/gateway"
 )
 
@@ -161,7 +162,7 @@ func hasKey(m *sync.Map, key int) bool {
 
 func TestRouteWithTooManyLimitsIsRejected(t *testing.T) {
 	_, err := policy.Parse("noria.yaml", []byte(accountsPolicy(11, 91)), nil)
-	if got := fmt.Sprint(err); !strings.Contains(got, "1001 limits") || !strings.Contains(got, fmt.Sprint("at most ", cluster.MaxChecks, ";")) {
+	if got := fmt.Sprint(err); !strings.Contains(got, "1001 limits") || !strings.Contains(got, fmt.Sprint("at most ", protocol.MaxChecks, ";")) {
 		t.Errorf("got %v, want an error with the count and the bound", err)
 	}
 }

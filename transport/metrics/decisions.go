@@ -16,7 +16,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/borrow"
+	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/internal/capability"
 )
@@ -314,7 +314,7 @@ func (w *entryPoint) Look(ctx context.Context, lookupFor func(ring.Member) *clus
 }
 
 // Lend is cluster.Node.Lend. The error may wrap transport.ErrUnsupported.
-func (w *entryPoint) Lend(ctx context.Context, borrower string, r borrow.Renewal) (borrow.Loan, error) {
+func (w *entryPoint) Lend(ctx context.Context, borrower string, r lease.Renewal) (lease.Loan, error) {
 	return w.ops.Lend(ctx, borrower, r)
 }
 

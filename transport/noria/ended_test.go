@@ -12,6 +12,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/noria"
 )
 
@@ -19,7 +20,7 @@ func TestServiceSurvivesNodePanic(t *testing.T) {
 	testtier.Realtime(t)
 	a, log := start(t, noria.Config{Name: "a"}), new(logBuffer)
 	c := noria.Config{Name: "b", Listen: "127.0.0.1:0", Join: []string{a.Addr()}, Logger: slog.New(slog.NewTextHandler(log, nil))}
-	c.Node.Trace = func(context.Context, cluster.Hop) func(cluster.AnswerStatus, error) { panic("planted") }
+	c.Node.Trace = func(context.Context, cluster.Hop) func(protocol.AnswerStatus, error) { panic("planted") }
 	b, err := noria.Start(context.WithoutCancel(t.Context()), c)
 	if err != nil {
 		t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -70,8 +71,8 @@ func (l *localLimiter) check(r bucket.Request) (bucket.Decision, error) {
 
 // checkAll applies each request's OnLost rule (allow, deny, or a local bucket), taking all costs or none.
 func (l *localLimiter) checkAll(rs []bucket.Request) (bucket.Decisions, error) {
-	if len(rs) > cluster.MaxChecks {
-		return nil, fmt.Errorf("%w: %d requests in one check, expected at most %d", bucket.ErrConflict, len(rs), cluster.MaxChecks)
+	if len(rs) > protocol.MaxChecks {
+		return nil, fmt.Errorf("%w: %d requests in one check, expected at most %d", bucket.ErrConflict, len(rs), protocol.MaxChecks)
 	}
 	ds := make(bucket.Decisions, len(rs))
 	var items []bucket.Item

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	grpcpeer "google.golang.org/grpc/peer"
 
-	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/rpcerror"
 	"github.com/noriahq/noria/transport/internal/verdict"
@@ -89,8 +89,8 @@ func (f *Fleet) NewMiddleware(c MiddlewareConfig) (*Middleware, error) {
 }
 
 func parseRules(rules []Rule) (all []parsedRule, _ error) {
-	if len(rules) == 0 || len(rules) > cluster.MaxChecks {
-		return nil, fmt.Errorf("%w: %d rules; expected 1 to %d", ErrConfig, len(rules), cluster.MaxChecks)
+	if len(rules) == 0 || len(rules) > protocol.MaxChecks {
+		return nil, fmt.Errorf("%w: %d rules; expected 1 to %d", ErrConfig, len(rules), protocol.MaxChecks)
 	}
 	for _, r := range rules {
 		parsed, err := r.parse()

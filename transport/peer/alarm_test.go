@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 
 	"github.com/noriahq/noria/cluster/clock"
 )
@@ -34,8 +34,8 @@ func TestLocalStallIsNotPeerSilence(t *testing.T) {
 		want         error
 	}{
 		{"a stall longer than the wait", 4 * slowWait, slowWait - checkInterval, nil},
-		{"and a peer that is silent after it", 4 * slowWait, 2 * slowWait, cluster.ErrPeerSilent},
-		{"no stall", 0, 2 * slowWait, cluster.ErrPeerSilent},
+		{"and a peer that is silent after it", 4 * slowWait, 2 * slowWait, protocol.ErrPeerSilent},
+		{"no stall", 0, 2 * slowWait, protocol.ErrPeerSilent},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -63,16 +63,16 @@ func TestStallBeforeAlarm(t *testing.T) {
 			t.Fatalf("control message: %v", a.Err)
 		}
 		f.host.freeze()
-		if took, err := f.forward(extendableRequest()); !errors.Is(err, cluster.ErrPeerSilent) || took < slowWait {
+		if took, err := f.forward(extendableRequest()); !errors.Is(err, protocol.ErrPeerSilent) || took < slowWait {
 			t.Fatalf("Ask of a frozen peer: %v after %v, want ErrPeerSilent after %v", err, took, slowWait)
 		}
-		waits := cluster.NewAsk() // keeps the alarm running
-		waits.Op, waits.Wait = cluster.OpTell, time.Hour
+		waits := protocol.NewAsk() // keeps the alarm running
+		waits.Op, waits.Wait = protocol.OpTell, time.Hour
 		f.peer.Ask(waits)
 		time.Sleep(2*probeInterval + checkInterval/2)
 		ahead.Add(int64(longStall))
 		for _, probe := range []string{"the first", "the next"} {
-			if took, err := f.forward(extendableRequest()); !errors.Is(err, cluster.ErrPeerSilent) ||
+			if took, err := f.forward(extendableRequest()); !errors.Is(err, protocol.ErrPeerSilent) ||
 				took < slowWait || took > slowWait+checkInterval+tick {
 				t.Errorf("%s Ask after a stall: %v after %v, want ErrPeerSilent after %v", probe, err, took, slowWait)
 			}
@@ -104,7 +104,7 @@ func TestStallExtensionIsBounded(t *testing.T) {
 					}
 				}
 				took, most := f.a.alarm.time()-began, slowMaxWait+maxStallExtension
-				if !errors.Is(a.Err, cluster.ErrPeerSilent) || took < most || took > most+3*(stall+checkInterval) {
+				if !errors.Is(a.Err, protocol.ErrPeerSilent) || took < most || took > most+3*(stall+checkInterval) {
 					t.Errorf("Ask: %v after %v of real time, want ErrPeerSilent after %v", a.Err, took, most)
 				}
 			})

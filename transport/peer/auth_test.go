@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/grpc/credentials"
 
-	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/peerpb"
@@ -142,12 +142,12 @@ func TestMutualTLS(t *testing.T) {
 			tr, addr := startServing(t, config, c.helloID)
 			err := forward(tr, "b", goodAddr)
 			if (err == nil) != c.accepted ||
-				c.want != "" && (!errors.Is(err, cluster.ErrPeerRefused) || !strings.Contains(err.Error(), c.want) ||
+				c.want != "" && (!errors.Is(err, protocol.ErrPeerRefused) || !strings.Contains(err.Error(), c.want) ||
 					strings.Contains(err.Error(), "\n")) {
 				t.Errorf("outbound: %v, want %q", err, c.want)
 			}
 			if err := forward(good, c.helloID, addr); (err == nil) != c.accepted ||
-				c.wantInbound != "" && (!errors.Is(err, cluster.ErrPeerRefused) || !strings.Contains(err.Error(), c.wantInbound)) {
+				c.wantInbound != "" && (!errors.Is(err, protocol.ErrPeerRefused) || !strings.Contains(err.Error(), c.wantInbound)) {
 				t.Errorf("inbound: %v, want %q", err, c.wantInbound)
 			}
 			if _, err := tr.Greet(t.Context(), goodAddr); (err == nil) != c.greeted {
@@ -164,7 +164,7 @@ func TestMutualTLS(t *testing.T) {
 	a, _ := withCertificate(t, ca, "a")
 	_, goodAddr, _ := serveGood(t)
 	tr, _ := startServing(t, a, "a")
-	if _, err := tr.Keys(t.Context(), "c", goodAddr, &peerpb.KeysRequest{Key: []byte("secret")}); !errors.Is(err, cluster.ErrPeerRefused) {
+	if _, err := tr.Keys(t.Context(), "c", goodAddr, &peerpb.KeysRequest{Key: []byte("secret")}); !errors.Is(err, protocol.ErrPeerRefused) {
 		t.Errorf("a request for c was sent to another node: %v", err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/internal/cputime"
 	"github.com/noriahq/noria/transport/peerpb"
@@ -24,21 +24,21 @@ import (
 // benchHandler allows everything.
 type benchHandler struct{}
 
-func (benchHandler) Hello(cluster.Hello) error { return nil }
+func (benchHandler) Hello(protocol.Hello) error { return nil }
 
-func (benchHandler) Answer(_ ring.Member, asks []cluster.Ask) {
+func (benchHandler) Answer(_ ring.Member, asks []protocol.Ask) {
 	for i := range asks {
-		asks[i].Answer = cluster.Answer{Holder: "b", Term: 3, Epoch: asks[i].Epoch}
+		asks[i].Answer = protocol.Answer{Holder: "b", Term: 3, Epoch: asks[i].Epoch}
 		for j := range asks[i].Checks {
 			asks[i].Checks[j].Decision = bucket.Decision{Allowed: true, Remaining: 99, ResetAfter: 10 * time.Millisecond}
 		}
 	}
 }
 
-func benchRequest(i int) *cluster.Ask {
-	a := cluster.NewAsk()
+func benchRequest(i int) *protocol.Ask {
+	a := protocol.NewAsk()
 	a.Epoch, a.Wait = 0x1234567890abcdef, time.Second
-	a.Checks = []cluster.Check{{
+	a.Checks = []protocol.Check{{
 		Partition: 4711, Term: 3,
 		Request: bucket.Request{
 			Key: fmt.Sprintf("tenant/user:%06d", i), Cost: 1,
@@ -48,7 +48,7 @@ func benchRequest(i int) *cluster.Ask {
 	return a
 }
 
-func tcpPeer(b *testing.B) (cluster.Peer, *Transport) {
+func tcpPeer(b *testing.B) (protocol.Peer, *Transport) {
 	var ts [2]*Transport
 	var addrs [2]string
 	for i, id := range []ring.Member{"a", "b"} {
@@ -59,14 +59,14 @@ func tcpPeer(b *testing.B) (cluster.Peer, *Transport) {
 		if addrs[i], err = t.Listen(); err != nil {
 			b.Fatal(err)
 		}
-		go t.Serve(context.Background(), cluster.Hello{Protocol: protocolVersion, ID: id}, benchHandler{})
+		go t.Serve(context.Background(), protocol.Hello{Protocol: protocolVersion, ID: id}, benchHandler{})
 		b.Cleanup(func() { t.Close() })
 		ts[i] = t
 	}
 	return ts[0].Peer("b", addrs[1]), ts[0]
 }
 
-func forwardAndWait(b *testing.B, p cluster.Peer, a *cluster.Ask) {
+func forwardAndWait(b *testing.B, p protocol.Peer, a *protocol.Ask) {
 	p.Ask(a)
 	<-a.Finished()
 	if a.Err != nil {
@@ -187,8 +187,8 @@ func BenchmarkUnary(b *testing.B) {
 func BenchmarkCodec(b *testing.B) {
 	b.Run("hand", func(b *testing.B) {
 		b.ReportAllocs()
-		r := responder{me: &identity{self: cluster.Hello{ID: "b"}, handler: benchHandler{}}}
-		var asks []*cluster.Ask
+		r := responder{me: &identity{self: protocol.Hello{ID: "b"}, handler: benchHandler{}}}
+		var asks []*protocol.Ask
 		for i := range 64 {
 			asks = append(asks, benchRequest(i))
 		}

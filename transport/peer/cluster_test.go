@@ -11,14 +11,14 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/peer"
 )
 
 // overGRPC runs the real transport on an in-memory network.
-var overGRPC = clustertest.Setup{Transport: func(n *clustertest.Net, host string) cluster.Transport {
+var overGRPC = clustertest.Setup{Transport: func(n *clustertest.Net, host string) protocol.Transport {
 	return &lazyTransport{net: n, host: host}
 }}
 
@@ -31,7 +31,7 @@ type lazyTransport struct {
 	dialed func(from, to string) // called for each connection, unless nil
 }
 
-// Listen implements cluster.Transport.
+// Listen implements protocol.Transport.
 func (l *lazyTransport) Listen() (string, error) {
 	listener, err := l.net.Listen(net.JoinHostPort(l.host, "7947"))
 	if err != nil {

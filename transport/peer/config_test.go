@@ -6,8 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 func TestBadConfig(t *testing.T) {
@@ -76,7 +76,7 @@ func TestLifecycleCallsOutOfOrder(t *testing.T) {
 				t.Errorf("Close: %v", err)
 			}
 		}
-		if _, err := tr.Listen(); !errors.Is(err, cluster.ErrPeerShutdown) {
+		if _, err := tr.Listen(); !errors.Is(err, protocol.ErrPeerShutdown) {
 			t.Errorf("Listen after Close: %v, want ErrPeerShutdown", err)
 		}
 		if err := tr.Serve(t.Context(), helloOf("b"), allowAll{}); err != nil {

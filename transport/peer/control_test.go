@@ -12,7 +12,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -21,14 +20,14 @@ import (
 // A control message is a peer request (Ask) with an opaque Body instead of checks. It uses a
 // separate stream (lane), marked Tells in LinkStats. Config.MaxTold bounds its queue in bytes.
 
-func newControl(body []byte, wait time.Duration) *cluster.Ask {
-	a := cluster.NewAsk()
-	a.Op, a.Body, a.Wait = cluster.OpTell, body, wait
+func newControl(body []byte, wait time.Duration) *protocol.Ask {
+	a := protocol.NewAsk()
+	a.Op, a.Body, a.Wait = protocol.OpTell, body, wait
 	return a
 }
 
 // echo returns the Body of each control message (OpTell).
-var echo = handler{respond: func(_ ring.Member, asks []cluster.Ask) {
+var echo = handler{respond: func(_ ring.Member, asks []protocol.Ask) {
 	for i := range asks {
 		asks[i].Answer.Body = bytes.Clone(asks[i].Body)
 	}
@@ -41,8 +40,8 @@ func bodyOf(seed, n int) []byte { return bytes.Repeat(fmt.Appendf(nil, "%d,", se
 func TestControlMessagesRoundTrip(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, echo)
-		var sent []*cluster.Ask
-		for _, n := range []int{1, 127, 128, 5000, cluster.MaxBody, cluster.MaxBody, cluster.MaxBody, cluster.MaxBody, cluster.MaxBody, 7} {
+		var sent []*protocol.Ask
+		for _, n := range []int{1, 127, 128, 5000, protocol.MaxBody, protocol.MaxBody, protocol.MaxBody, protocol.MaxBody, protocol.MaxBody, 7} {
 			sent = append(sent, newControl(bodyOf(len(sent), n), time.Second))
 		}
 		for range 3 {
@@ -67,12 +66,12 @@ func TestControlMessagesRoundTrip(t *testing.T) {
 
 func TestInvalidResponseBodyKeepsStreamOpen(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []cluster.Ask) {
-			asks[0].Answer.Body = make([]byte, cluster.MaxBody+1)
+		f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
+			asks[0].Answer.Body = make([]byte, protocol.MaxBody+1)
 		}})
-		for what, a := range map[string]*cluster.Ask{"check": newRequest("k", time.Second), "tell": newControl([]byte("b"), time.Second)} {
+		for what, a := range map[string]*protocol.Ask{"check": newRequest("k", time.Second), "tell": newControl([]byte("b"), time.Second)} {
 			_, err := f.forward(a)
-			if err != nil || a.Answer.Status != cluster.Invalid || a.Answer.Reason == "" || a.Answer.Body != nil {
+			if err != nil || a.Answer.Status != protocol.Invalid || a.Answer.Reason == "" || a.Answer.Body != nil {
 				t.Errorf("%s: %v, %+v, want Invalid with a reason", what, err, a.Answer)
 			}
 		}
@@ -85,14 +84,14 @@ func TestInvalidResponseBodyKeepsStreamOpen(t *testing.T) {
 func TestChecksBypassBlockedControlQueue(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		stuck := make(chan struct{})
-		f := newTestPair(t, Config{MaxTold: 4 << 20}, handler{respond: func(_ ring.Member, asks []cluster.Ask) {
-			if asks[0].Op == cluster.OpTell {
+		f := newTestPair(t, Config{MaxTold: 4 << 20}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
+			if asks[0].Op == protocol.OpTell {
 				<-stuck
 			}
 		}})
-		sent := make([]*cluster.Ask, 40)
+		sent := make([]*protocol.Ask, 40)
 		for i := range sent {
-			sent[i] = newControl(bodyOf(i, cluster.MaxBody), time.Second)
+			sent[i] = newControl(bodyOf(i, protocol.MaxBody), time.Second)
 			f.peer.Ask(sent[i])
 		}
 		synctest.Wait()
@@ -104,7 +103,7 @@ func TestChecksBypassBlockedControlQueue(t *testing.T) {
 		for _, a := range sent {
 			<-a.Finished()
 			switch {
-			case errors.Is(a.Err, cluster.ErrPeerBusy):
+			case errors.Is(a.Err, protocol.ErrPeerBusy):
 				busy++
 			case a.Err != nil:
 				t.Errorf("control message: %v", a.Err)
@@ -140,10 +139,10 @@ func TestControlMessagesFailLikeChecks(t *testing.T) {
 		do   func(*testPair)
 		want error
 	}{
-		"killed": {func(f *testPair) { f.host.closeConns(); f.kill() }, cluster.ErrPeerLost},
-		"frozen": {func(f *testPair) { f.host.freeze() }, cluster.ErrPeerSilent},
-		"closed": {func(f *testPair) { f.peer.Close() }, cluster.ErrPeerLost},
-		"shut":   {func(f *testPair) { f.a.Close() }, cluster.ErrPeerShutdown},
+		"killed": {func(f *testPair) { f.host.closeConns(); f.kill() }, protocol.ErrPeerLost},
+		"frozen": {func(f *testPair) { f.host.freeze() }, protocol.ErrPeerSilent},
+		"closed": {func(f *testPair) { f.peer.Close() }, protocol.ErrPeerLost},
+		"shut":   {func(f *testPair) { f.a.Close() }, protocol.ErrPeerShutdown},
 	} {
 		bubble.Test(t, func(t *testing.T) {
 			f := newTestPair(t, Config{}, echo)
@@ -154,7 +153,7 @@ func TestControlMessagesFailLikeChecks(t *testing.T) {
 			for range 8 {
 				running.Go(func() {
 					for range 3 {
-						a := newControl(bodyOf(1, cluster.MaxBody), 100*time.Millisecond)
+						a := newControl(bodyOf(1, protocol.MaxBody), 100*time.Millisecond)
 						if took, err := f.forward(a); err != nil && (!errors.Is(err, c.want) || took > 110*time.Millisecond) {
 							t.Errorf("%s: control message ended after %v with %v, want %v", name, took, err, c.want)
 						}

@@ -6,9 +6,9 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/cost"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -21,11 +21,11 @@ func TestCostBytes(t *testing.T) {
 	testtier.SkipUnderRace(t)
 	key := "user:00000042"
 	limit := bucket.Limit{Tokens: 100, Per: time.Second, Burst: 200}
-	a := cluster.NewAsk()
+	a := protocol.NewAsk()
 	a.Epoch, a.Wait = 1<<63+12345, 50*time.Millisecond
-	a.Checks = []cluster.Check{{Partition: 9000, Request: bucket.Request{Key: key, Limit: limit, Cost: 1}}}
+	a.Checks = []protocol.Check{{Partition: 9000, Request: bucket.Request{Key: key, Limit: limit, Cost: 1}}}
 	request := len(appendRequest(nil, a, a.Wait))
-	a.Answer = cluster.Answer{Status: cluster.Decided, Holder: "node-001", Term: 3, Epoch: a.Epoch}
+	a.Answer = protocol.Answer{Status: protocol.Decided, Holder: "node-001", Term: 3, Epoch: a.Epoch}
 	a.Checks[0].Decision = bucket.Decision{Allowed: true, Remaining: 150, ResetAfter: 500 * time.Millisecond, Node: "node-001"}
 	response := len(appendResponse(nil, a, "node-001"))
 	assertNear(t, "a check", request-len(key), cost.AskBytes)
@@ -72,16 +72,16 @@ func TestCostBytes(t *testing.T) {
 
 // controlSize returns a core message's framed size.
 func controlSize(m *core.Message) int {
-	a := cluster.NewAsk()
-	a.Op, a.Body, a.Wait = cluster.OpTell, m.Append(nil), 500*time.Millisecond
+	a := protocol.NewAsk()
+	a.Op, a.Body, a.Wait = protocol.OpTell, m.Append(nil), 500*time.Millisecond
 	return len(appendRequest(nil, a, a.Wait)) + cost.FrameBytes
 }
 
 // replySize returns a core reply's framed size.
 func replySize(r *core.Reply) int {
-	a := cluster.NewAsk()
-	a.Op = cluster.OpTell
-	a.Answer = cluster.Answer{Status: cluster.Decided, Holder: "node-001", Body: r.Append(nil)}
+	a := protocol.NewAsk()
+	a.Op = protocol.OpTell
+	a.Answer = protocol.Answer{Status: protocol.Decided, Holder: "node-001", Body: r.Append(nil)}
 	return len(appendResponse(nil, a, "node-001")) + cost.FrameBytes
 }
 

@@ -13,7 +13,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -24,7 +23,7 @@ import (
 // request's cost.
 type deferrer struct{ allowAll }
 
-func (d deferrer) AnswerOrDefer(from ring.Member, asks []cluster.Ask) ([]protocol.DeferredAsk, func(context.Context) []protocol.DeferredAsk) {
+func (d deferrer) AnswerOrDefer(from ring.Member, asks []protocol.Ask) ([]protocol.DeferredAsk, func(context.Context) []protocol.DeferredAsk) {
 	d.Answer(from, asks)
 	var all []protocol.DeferredAsk
 	bySecond := map[int][]protocol.DeferredAsk{}
@@ -54,7 +53,7 @@ func (d deferrer) AnswerOrDefer(from ring.Member, asks []cluster.Ask) ([]protoco
 }
 
 // sendKey sends a sync request with some checks of key, in its own batch if possible.
-func (f *testPair) sendKey(key string, checks int) *cluster.Ask {
+func (f *testPair) sendKey(key string, checks int) *protocol.Ask {
 	a := extendableRequest()
 	a.Patience, a.Checks[0].Request.Durability, a.Checks[0].Request.Key = syncTimeout, bucket.Sync, key
 	a.Checks = slices.Repeat(a.Checks, checks)
@@ -75,7 +74,7 @@ func TestDeferredRequestsDoNotBlockTheirLane(t *testing.T) {
 				f := newTestPair(t, Config{}, deferrer{})
 				<-f.sendKey("k", 1).Finished()
 				for range 2 {
-					var all []*cluster.Ask
+					var all []*protocol.Ask
 					for range test.batches {
 						all = append(all, f.sendKey("wait 1", test.checks))
 					}
@@ -104,7 +103,7 @@ func TestDeferredRequestExpires(t *testing.T) {
 		f := newTestPair(t, Config{}, deferrer{})
 		began, a := time.Now(), f.sendKey("wait 7", 1)
 		<-f.sendKey("k", 1).Finished()
-		if <-a.Finished(); !errors.Is(a.Err, cluster.ErrPeerSilent) || time.Since(began) > syncTimeout+tick {
+		if <-a.Finished(); !errors.Is(a.Err, protocol.ErrPeerSilent) || time.Since(began) > syncTimeout+tick {
 			t.Errorf("%v after %v, expected a timeout after %v", a.Err, time.Since(began), syncTimeout)
 		}
 		time.Sleep(3 * time.Second)
@@ -120,7 +119,7 @@ func TestDeferredRequestEndsWithItsStream(t *testing.T) {
 		f := newTestPair(t, Config{}, deferrer{})
 		began, a := time.Now(), f.sendKey("wait 3", 1)
 		f.kill()
-		if <-a.Finished(); !errors.Is(a.Err, cluster.ErrPeerLost) || a.Unsent || time.Since(began) >= time.Second {
+		if <-a.Finished(); !errors.Is(a.Err, protocol.ErrPeerLost) || a.Unsent || time.Since(began) >= time.Second {
 			t.Errorf("%v after %v, unsent: %t, expected the immediate loss of a sent request", a.Err, time.Since(began), a.Unsent)
 		}
 		synctest.Wait()

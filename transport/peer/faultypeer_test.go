@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/peerpb"
 )
 
@@ -42,7 +42,7 @@ func TestMalformedResponseClosesStream(t *testing.T) {
 				f := newTestPair(t, Config{}, allowAll{})
 				f.useFaultyPeer(frame)
 				took, err := f.forward(newRequest("k", time.Second))
-				if !errors.Is(err, cluster.ErrPeerLost) || took > 0 {
+				if !errors.Is(err, protocol.ErrPeerLost) || took > 0 {
 					t.Errorf("Ask: %v after %v, want ErrPeerLost immediately", err, took)
 				}
 			})
@@ -100,7 +100,7 @@ func TestServerWithoutPeerServiceIsRejected(t *testing.T) {
 		s := grpc.NewServer()
 		go s.Serve(f.net.listen("b", 1<<16))
 		defer s.Stop()
-		if _, err := f.forward(newRequest("k", time.Second)); !errors.Is(err, cluster.ErrPeerRefused) {
+		if _, err := f.forward(newRequest("k", time.Second)); !errors.Is(err, protocol.ErrPeerRefused) {
 			t.Errorf("Ask: %v, want ErrPeerRefused", err)
 		}
 	})

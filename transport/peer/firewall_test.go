@@ -11,9 +11,9 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/peer"
 )
 
@@ -39,7 +39,7 @@ func (f *firewall) set(isOn bool) {
 
 func (f *firewall) start(t *testing.T) *clustertest.Cluster {
 	const hostOfC = "10.0.0.3"
-	return clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) cluster.Transport {
+	return clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) protocol.Transport {
 		listener, err := n.Listen(host + ":7947")
 		if err != nil {
 			t.Fatal(err)

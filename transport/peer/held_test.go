@@ -10,9 +10,9 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -67,22 +67,22 @@ func checkWithHeldTokens(t *testing.T, holder, origin string, isRefunded bool) {
 
 // A delayingTransport holds back one key's requests until released.
 type delayingTransport struct {
-	cluster.Transport
+	protocol.Transport
 	key      *string
 	released <-chan struct{}
 }
 
-func (d delayingTransport) Peer(id ring.Member, addr string) cluster.Peer {
+func (d delayingTransport) Peer(id ring.Member, addr string) protocol.Peer {
 	return delayingPeer{d.Transport.Peer(id, addr), d}
 }
 
 type delayingPeer struct {
-	cluster.Peer
+	protocol.Peer
 	of delayingTransport
 }
 
-func (p delayingPeer) Ask(a *cluster.Ask) {
-	if len(a.Checks) == 0 || a.Op != cluster.OpTake || a.Checks[0].Request.Key != *p.of.key {
+func (p delayingPeer) Ask(a *protocol.Ask) {
+	if len(a.Checks) == 0 || a.Op != protocol.OpTake || a.Checks[0].Request.Key != *p.of.key {
 		p.Peer.Ask(a)
 		return
 	}
@@ -97,7 +97,7 @@ func TestHeldTokensMove(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var delayed string
 		released := make(chan struct{})
-		c := clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) cluster.Transport {
+		c := clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) protocol.Transport {
 			return delayingTransport{overGRPC.Transport(n, host), &delayed, released}
 		}}, "a", "b", "c")
 		quota, a := parseLimit(t, "quota 20"), c.Node("a")

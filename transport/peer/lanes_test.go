@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -21,7 +20,7 @@ import (
 const syncTimeout = 5 * time.Second
 
 // sendSync sends a sync check, which uses its own lane (traffic class), in its own batch if possible.
-func (f *testPair) sendSync() *cluster.Ask {
+func (f *testPair) sendSync() *protocol.Ask {
 	a := extendableRequest()
 	a.Patience, a.Checks[0].Request.Durability = syncTimeout, bucket.Sync
 	f.peer.Ask(a)
@@ -42,9 +41,9 @@ func (f *testPair) heartbeatFor(long time.Duration) {
 }
 
 // newDiskPair makes b call disk for each batch of sync checks or replicas.
-func newDiskPair(t *testing.T, disk func(first *cluster.Ask)) *testPair {
+func newDiskPair(t *testing.T, disk func(first *protocol.Ask)) *testPair {
 	t.Helper()
-	return newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []cluster.Ask) {
+	return newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
 		if a := &asks[0]; string(a.Body) == "replica" || len(a.Checks) > 0 && a.Checks[0].Request.Durability == bucket.Sync {
 			disk(a)
 		}
@@ -55,17 +54,17 @@ func newDiskPair(t *testing.T, disk func(first *cluster.Ask)) *testPair {
 func TestStalledDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		end := time.Now().Add(3 * time.Second)
-		f := newDiskPair(t, func(a *cluster.Ask) {
+		f := newDiskPair(t, func(a *protocol.Ask) {
 			if a.Wait < 2*time.Second {
 				t.Errorf("the peer may wait for %v, expected the remaining Patience", a.Wait)
 			}
 			time.Sleep(time.Until(end))
 		})
-		replica := cluster.NewAsk()
-		replica.Op, replica.Body, replica.Durable = cluster.OpTell, []byte("replica"), true
+		replica := protocol.NewAsk()
+		replica.Op, replica.Body, replica.Durable = protocol.OpTell, []byte("replica"), true
 		replica.Wait, replica.Patience = slowMaxWait, syncTimeout
 		f.peer.Ask(replica)
-		asks := []*cluster.Ask{replica}
+		asks := []*protocol.Ask{replica}
 		for range 5 {
 			asks = append(asks, f.sendSync())
 			f.heartbeatFor(slowMaxWait)
@@ -111,7 +110,7 @@ func TestSyncLaneOfFrozenPeer(t *testing.T) {
 // The first sync check survives a handshake longer than its maximum timeout.
 func TestSyncLaneOpensSlowly(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f := newTestPair(t, Config{}, handler{hello: func(cluster.Hello) error {
+		f := newTestPair(t, Config{}, handler{hello: func(protocol.Hello) error {
 			time.Sleep(2 * slowMaxWait)
 			return nil
 		}})
@@ -132,7 +131,7 @@ func TestIsSlow(t *testing.T) {
 		time.Second:            maxSilence,
 	} {
 		bubble.Test(t, func(t *testing.T) {
-			f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []cluster.Ask) { time.Sleep(responseTime) }})
+			f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Ask) { time.Sleep(responseTime) }})
 			lanes := f.peer.(*laneSet)
 			time.Sleep(time.Second) // the instant 0 means "never"
 			if lanes.IsSlow(minSilence, maxSilence) {
@@ -157,7 +156,7 @@ func TestIsSlow(t *testing.T) {
 // A new peer that has accepted the connection counts as slow for a bounded time, until its hello arrives.
 func TestIsSlowDuringFirstHandshake(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f := newTestPair(t, Config{}, handler{hello: func(cluster.Hello) error {
+		f := newTestPair(t, Config{}, handler{hello: func(protocol.Hello) error {
 			time.Sleep(3 * time.Second)
 			return nil
 		}})
@@ -177,12 +176,12 @@ func TestStuckLane(t *testing.T) {
 	for stuckStreams, isAnswered := range map[int32]bool{1: true, 100: false} {
 		bubble.Test(t, func(t *testing.T) {
 			var batches atomic.Int32
-			f := newDiskPair(t, func(*cluster.Ask) {
+			f := newDiskPair(t, func(*protocol.Ask) {
 				if batches.Add(1) <= stuckStreams {
 					<-t.Context().Done()
 				}
 			})
-			var last *cluster.Ask
+			var last *protocol.Ask
 			for range 2 {
 				last = f.sendSync()
 				f.heartbeatFor(syncTimeout + time.Second)

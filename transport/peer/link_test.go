@@ -15,8 +15,8 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -25,24 +25,24 @@ import (
 
 func TestAllFieldsRoundTrip(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		var got []cluster.Ask
+		var got []protocol.Ask
 		decision := bucket.Decision{
 			Allowed: true, Degraded: true, Source: bucket.FromLease, Remaining: 5,
 			RetryAfter: bucket.Never, ResetAfter: 3 * time.Second, Delay: time.Millisecond,
 		}
-		f := newTestPair(t, Config{}, handler{respond: func(from ring.Member, asks []cluster.Ask) {
+		f := newTestPair(t, Config{}, handler{respond: func(from ring.Member, asks []protocol.Ask) {
 			if from != "a" {
 				t.Errorf("sent by %q, want a", from)
 			}
 			got = append(got, cloneRequest(&asks[0]))
-			asks[0].Answer = cluster.Answer{Holder: "b", Term: 9, Epoch: 77}
+			asks[0].Answer = protocol.Answer{Holder: "b", Term: 9, Epoch: 77}
 			asks[0].Checks[0].Decision = decision
 			asks[0].Checks[1].Decision = bucket.Decision{Node: "c"}
 		}})
 		a := newRequest("k", time.Second)
 		a.Epoch, a.Holder, a.Hop, a.Hold = 1<<63, "z", 2, 1<<40
 		a.Checks[0].Request.OnLost, a.Checks[0].Request.Durability = bucket.Allow, bucket.Sync
-		a.Checks = append(a.Checks, cluster.Check{Partition: 65535, Term: 8, Request: bucket.Request{
+		a.Checks = append(a.Checks, protocol.Check{Partition: 65535, Term: 8, Request: bucket.Request{
 			Key: strings.Repeat("ü", 256), ID: "id", ColdStart: bucket.Empty,
 			Limit: bucket.Limit{Burst: 1e9, Window: bucket.Month, Per: 30 * 24 * time.Hour, Zone: "Asia/Tokyo"},
 		}})
@@ -62,21 +62,21 @@ func TestAllFieldsRoundTrip(t *testing.T) {
 		if diff := cmp.Diff([]bucket.Decision{a.Checks[0].Decision, a.Checks[1].Decision}, wantDecisions); diff != "" {
 			t.Errorf("decisions (-got +want):\n%s", diff)
 		}
-		if diff := cmp.Diff(a.Answer, cluster.Answer{Holder: "b", Term: 9, Epoch: 77}); diff != "" {
+		if diff := cmp.Diff(a.Answer, protocol.Answer{Holder: "b", Term: 9, Epoch: 77}); diff != "" {
 			t.Errorf("response (-got +want):\n%s", diff)
 		}
 	})
 }
 
 func TestErrorResponsesRoundTrip(t *testing.T) {
-	for _, want := range []cluster.Answer{
-		{Status: cluster.NotHolder, Holder: "c", Term: 4, Epoch: 5},
-		{Status: cluster.NotHolder, Holder: "b"},
-		{Status: cluster.NotHolder},
-		{Status: cluster.Invalid, Reason: "bad limit"},
+	for _, want := range []protocol.Answer{
+		{Status: protocol.NotHolder, Holder: "c", Term: 4, Epoch: 5},
+		{Status: protocol.NotHolder, Holder: "b"},
+		{Status: protocol.NotHolder},
+		{Status: protocol.Invalid, Reason: "bad limit"},
 	} {
 		bubble.Test(t, func(t *testing.T) {
-			f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []cluster.Ask) { asks[0].Answer = want }})
+			f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []protocol.Ask) { asks[0].Answer = want }})
 			a := newRequest("k", time.Second)
 			if _, err := f.forward(a); err != nil {
 				t.Fatalf("Ask: %v", err)
@@ -91,7 +91,7 @@ func TestErrorResponsesRoundTrip(t *testing.T) {
 func TestRefundAndResetHaveNoDecisions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
-		for _, op := range []cluster.Op{cluster.OpRefund, cluster.OpReset} {
+		for _, op := range []protocol.Op{protocol.OpRefund, protocol.OpReset} {
 			a := newRequest("k", time.Second)
 			a.Op, a.Checks[0].Decision = op, bucket.Decision{Remaining: 42}
 			if _, err := f.forward(a); err != nil {
@@ -107,27 +107,27 @@ func TestRefundAndResetHaveNoDecisions(t *testing.T) {
 func TestInvalidRequestIsNotSent(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
-		for name, spoil := range map[string]func(*cluster.Ask){
-			"no checks": func(a *cluster.Ask) { a.Checks = nil },
-			"too many":  func(a *cluster.Ask) { a.Checks = make([]cluster.Check, cluster.MaxChecks+1) },
-			"long key":  func(a *cluster.Ask) { a.Checks[0].Request.Key = strings.Repeat("k", 513) },
-			"long id":   func(a *cluster.Ask) { a.Checks[0].Request.ID = strings.Repeat("k", 65) },
-			"a body":    func(a *cluster.Ask) { a.Body = []byte("b") },
-			"no body":   func(a *cluster.Ask) { a.Op, a.Checks = cluster.OpTell, nil },
-			"both":      func(a *cluster.Ask) { a.Op, a.Body = cluster.OpTell, []byte("b") },
-			"long body": func(a *cluster.Ask) {
-				a.Op, a.Checks, a.Body = cluster.OpTell, nil, make([]byte, cluster.MaxBody+1)
+		for name, spoil := range map[string]func(*protocol.Ask){
+			"no checks": func(a *protocol.Ask) { a.Checks = nil },
+			"too many":  func(a *protocol.Ask) { a.Checks = make([]protocol.Check, protocol.MaxChecks+1) },
+			"long key":  func(a *protocol.Ask) { a.Checks[0].Request.Key = strings.Repeat("k", 513) },
+			"long id":   func(a *protocol.Ask) { a.Checks[0].Request.ID = strings.Repeat("k", 65) },
+			"a body":    func(a *protocol.Ask) { a.Body = []byte("b") },
+			"no body":   func(a *protocol.Ask) { a.Op, a.Checks = protocol.OpTell, nil },
+			"both":      func(a *protocol.Ask) { a.Op, a.Body = protocol.OpTell, []byte("b") },
+			"long body": func(a *protocol.Ask) {
+				a.Op, a.Checks, a.Body = protocol.OpTell, nil, make([]byte, protocol.MaxBody+1)
 			},
-			"long zone": func(a *cluster.Ask) { a.Checks[0].Request.Limit.Zone = strings.Repeat("k", 65) },
+			"long zone": func(a *protocol.Ask) { a.Checks[0].Request.Limit.Zone = strings.Repeat("k", 65) },
 		} {
 			a := newRequest("k", time.Second)
 			spoil(a)
-			if _, err := f.forward(a); !errors.Is(err, cluster.ErrAskInvalid) {
+			if _, err := f.forward(a); !errors.Is(err, protocol.ErrAskInvalid) {
 				t.Errorf("Ask with %s: %v, want ErrAskInvalid", name, err)
 			}
 		}
 		a := newRequest("k", 0)
-		if _, err := f.forward(a); !errors.Is(err, cluster.ErrPeerSilent) {
+		if _, err := f.forward(a); !errors.Is(err, protocol.ErrPeerSilent) {
 			t.Errorf("Ask with Wait 0: %v, want ErrPeerSilent", err)
 		}
 		if got := f.a.Stats().Asks; got != 0 {
@@ -163,7 +163,7 @@ func TestBatching(t *testing.T) {
 func TestBatchesFillToMaxBatch(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var most atomic.Int64
-		f := newTestPair(t, Config{MaxBatch: 1024}, handler{respond: func(_ ring.Member, asks []cluster.Ask) {
+		f := newTestPair(t, Config{MaxBatch: 1024}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
 			n := 0
 			for i := range asks {
 				n += len(asks[i].Checks)
@@ -176,7 +176,7 @@ func TestBatchesFillToMaxBatch(t *testing.T) {
 				a := newRequest("k", time.Second)
 				key := strings.Repeat("k", bucket.MaxKey)
 				for range 255 {
-					a.Checks = append(a.Checks, cluster.Check{Request: bucket.Request{Key: key}})
+					a.Checks = append(a.Checks, protocol.Check{Request: bucket.Request{Key: key}})
 				}
 				if _, err := f.forward(a); err != nil {
 					t.Errorf("Ask: %v", err)
@@ -192,7 +192,7 @@ func TestBatchesFillToMaxBatch(t *testing.T) {
 
 func TestLargestRequestAndResponse(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []cluster.Ask) {
+		f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
 			for i := range asks[0].Checks {
 				asks[0].Checks[i].Decision = bucket.Decision{
 					Allowed: true, Degraded: true, Source: bucket.FromDegraded, Remaining: 1 << 62, RetryAfter: bucket.Never,
@@ -202,8 +202,8 @@ func TestLargestRequestAndResponse(t *testing.T) {
 		}})
 		a := newRequest("k", time.Second)
 		a.Checks = nil
-		for range cluster.MaxChecks {
-			a.Checks = append(a.Checks, cluster.Check{Partition: 65535, Term: 1 << 63, Request: bucket.Request{
+		for range protocol.MaxChecks {
+			a.Checks = append(a.Checks, protocol.Check{Partition: 65535, Term: 1 << 63, Request: bucket.Request{
 				Key: strings.Repeat("k", bucket.MaxKey), ID: strings.Repeat("i", bucket.MaxID), Cost: bucket.MaxQuota,
 				Limit: bucket.Limit{Tokens: -1, Per: -1, Burst: -1, Queue: -1, Window: bucket.Year, Zone: strings.Repeat("z", maxZone)},
 			}})
@@ -230,7 +230,7 @@ func TestFullQueueFailsFast(t *testing.T) {
 			select {
 			case <-a.Finished():
 				busy++
-				if !errors.Is(a.Err, cluster.ErrPeerBusy) || !a.Unsent {
+				if !errors.Is(a.Err, protocol.ErrPeerBusy) || !a.Unsent {
 					t.Errorf("Ask with a full queue: %v, unsent %v, want ErrPeerBusy and true", a.Err, a.Unsent)
 				}
 			default:
@@ -251,7 +251,7 @@ func TestIncompatiblePeerIsRejectedUntilFixed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				var fits atomic.Bool
-				hello := func(h cluster.Hello) error {
+				hello := func(h protocol.Hello) error {
 					if h.ID == who && !fits.Load() {
 						return errors.New("other ring parameters: 1024/64, expected 16384/512")
 					}
@@ -273,12 +273,12 @@ func TestIncompatiblePeerIsRejectedUntilFixed(t *testing.T) {
 	}
 }
 
-func checkRejected(t *testing.T, p cluster.Peer, fits *atomic.Bool) {
+func checkRejected(t *testing.T, p protocol.Peer, fits *atomic.Bool) {
 	t.Helper()
 	f := &testPair{peer: p}
 	for range 5 {
 		_, err := f.forward(newRequest("k", time.Second))
-		if !errors.Is(err, cluster.ErrPeerRefused) || !strings.Contains(err.Error(), "other ring parameters: 1024/64") {
+		if !errors.Is(err, protocol.ErrPeerRefused) || !strings.Contains(err.Error(), "other ring parameters: 1024/64") {
 			t.Errorf("Ask: %v, want ErrPeerRefused with the reason", err)
 		}
 		time.Sleep(time.Second)
@@ -295,7 +295,7 @@ func TestWrongNodeAtAddressIsRejected(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		f.peer = f.a.Peer("c", "b")
 		_, err := f.forward(newRequest("k", time.Second))
-		if !errors.Is(err, cluster.ErrPeerRefused) || !strings.Contains(err.Error(), `now belongs to "b"`) {
+		if !errors.Is(err, protocol.ErrPeerRefused) || !strings.Contains(err.Error(), `now belongs to "b"`) {
 			t.Errorf("Ask of c at b's address: %v, want ErrPeerRefused", err)
 		}
 	})
@@ -306,8 +306,8 @@ func TestCloseFailsRequests(t *testing.T) {
 		close func(*testPair)
 		want  error
 	}{
-		"peer":      {func(f *testPair) { f.peer.Close() }, cluster.ErrPeerLost},
-		"transport": {func(f *testPair) { f.a.Close() }, cluster.ErrPeerShutdown},
+		"peer":      {func(f *testPair) { f.peer.Close() }, protocol.ErrPeerLost},
+		"transport": {func(f *testPair) { f.a.Close() }, protocol.ErrPeerShutdown},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -322,7 +322,7 @@ func TestCloseFailsRequests(t *testing.T) {
 				if !errors.Is(a.Err, test.want) {
 					t.Errorf("open request: %v, want %v", a.Err, test.want)
 				}
-				for _, p := range []cluster.Peer{f.peer, f.a.Peer("b", "b")} {
+				for _, p := range []protocol.Peer{f.peer, f.a.Peer("b", "b")} {
 					f.peer = p
 					if _, err := f.forward(newRequest("k", time.Second)); name == "transport" && !errors.Is(err, test.want) {
 						t.Errorf("later request: %v, want %v", err, test.want)
@@ -352,10 +352,10 @@ func TestRequestWaitsForServe(t *testing.T) {
 	})
 }
 
-func cloneRequest(a *cluster.Ask) cluster.Ask {
+func cloneRequest(a *protocol.Ask) protocol.Ask {
 	b := *a
 	b.Holder = ring.Member(strings.Clone(string(a.Holder)))
-	b.Checks = append([]cluster.Check(nil), a.Checks...)
+	b.Checks = append([]protocol.Check(nil), a.Checks...)
 	for i := range b.Checks {
 		r := &b.Checks[i].Request
 		r.Key, r.ID, r.Limit.Zone = strings.Clone(r.Key), strings.Clone(r.ID), strings.Clone(r.Limit.Zone)
@@ -364,7 +364,7 @@ func cloneRequest(a *cluster.Ask) cluster.Ask {
 }
 
 var (
-	ignoreDone      = cmpopts.IgnoreUnexported(cluster.Ask{})
+	ignoreDone      = cmpopts.IgnoreUnexported(protocol.Ask{})
 	ignoreResponses = cmp.FilterPath(func(p cmp.Path) bool {
 		return p.Last().String() == ".Answer" || p.Last().String() == ".Decision"
 	}, cmp.Ignore())

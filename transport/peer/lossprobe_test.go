@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -23,7 +22,7 @@ import (
 func TestLossProbesStartWhenLateAndBackOff(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		takes := time.Millisecond
-		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []cluster.Ask) { time.Sleep(takes) }})
+		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Ask) { time.Sleep(takes) }})
 		l := f.peer.(*laneSet).links[protocol.LaneChecks]
 		probes := func() int {
 			l.flightMu.Lock()
@@ -146,7 +145,7 @@ func TestLossProbesGetResponses(t *testing.T) {
 func TestSlowPeerIsAwaitedCheaply(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		takes := 300 * time.Millisecond
-		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []cluster.Ask) { time.Sleep(takes) }})
+		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Ask) { time.Sleep(takes) }})
 		if _, err := f.forward(newRequest("k", 5*time.Second)); err != nil {
 			t.Fatal(err)
 		}

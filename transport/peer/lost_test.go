@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -30,13 +30,13 @@ func TestFrozenPeer(t *testing.T) {
 		}
 		f.host.freeze()
 		took, err := f.forward(newRequest("k", wait))
-		if !errors.Is(err, cluster.ErrPeerSilent) || took < wait || took > wait+tick {
+		if !errors.Is(err, protocol.ErrPeerSilent) || took < wait || took > wait+tick {
 			t.Errorf("first Ask of a frozen peer: %v after %v, want ErrPeerSilent after %v", err, took, wait)
 		}
 		paid, start := 0, time.Now()
 		for range 1000 {
 			took, err := f.forward(newRequest("k", wait))
-			if !errors.Is(err, cluster.ErrPeerSilent) || took > wait+tick {
+			if !errors.Is(err, protocol.ErrPeerSilent) || took > wait+tick {
 				t.Errorf("Ask of a frozen peer: %v after %v, want ErrPeerSilent after at most %v", err, took, wait)
 			}
 			if took > 0 {
@@ -61,7 +61,7 @@ func TestFrozenPeer(t *testing.T) {
 func TestSlowPeerIsNotMarkedSilent(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const wait = 50 * time.Millisecond
-		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []cluster.Ask) { time.Sleep(30 * time.Millisecond) }})
+		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Ask) { time.Sleep(30 * time.Millisecond) }})
 		var answered, late, failedFast atomic.Int64
 		var running sync.WaitGroup
 		for i := range 40 {
@@ -101,7 +101,7 @@ func TestFrozenPeerBlocksWriter(t *testing.T) {
 		for range 5000 {
 			wg.Go(func() {
 				took, err := f.forward(newRequest(key, wait))
-				if !errors.Is(err, cluster.ErrPeerSilent) || took != wait && took != 0 {
+				if !errors.Is(err, protocol.ErrPeerSilent) || took != wait && took != 0 {
 					t.Errorf("Ask: %v after %v, want ErrPeerSilent after %v", err, took, wait)
 				}
 			})
@@ -148,7 +148,7 @@ func TestTimeoutsAreIndependent(t *testing.T) {
 			f.peer.Ask(a)
 			wg.Go(func() {
 				<-a.Finished()
-				if took := time.Since(start); !errors.Is(a.Err, cluster.ErrPeerSilent) || took < wait || took > wait+tick {
+				if took := time.Since(start); !errors.Is(a.Err, protocol.ErrPeerSilent) || took < wait || took > wait+tick {
 					t.Errorf("Ask with Wait %v: %v after %v", wait, a.Err, took)
 				}
 			})
@@ -162,7 +162,7 @@ func TestBlackholedAddressFailsFast(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		f.host.setBlackholed(true)
 		const wait = 50 * time.Millisecond
-		if took, err := f.forward(newRequest("k", wait)); !errors.Is(err, cluster.ErrPeerSilent) || took > wait+tick {
+		if took, err := f.forward(newRequest("k", wait)); !errors.Is(err, protocol.ErrPeerSilent) || took > wait+tick {
 			t.Errorf("first Ask: %v after %v, want ErrPeerSilent after %v", err, took, wait)
 		}
 		start, waited := time.Now(), time.Duration(0)
@@ -195,7 +195,7 @@ func TestConnectionRefusedFailsFast(t *testing.T) {
 		synctest.Wait()
 		for range 100 {
 			took, err := f.forward(newRequest("k", time.Second))
-			if took > 0 || !errors.Is(err, cluster.ErrPeerLost) || !errors.Is(err, syscall.ECONNREFUSED) {
+			if took > 0 || !errors.Is(err, protocol.ErrPeerLost) || !errors.Is(err, syscall.ECONNREFUSED) {
 				t.Errorf("Ask of a dead peer: %v after %v, want ErrPeerLost with ECONNREFUSED immediately", err, took)
 			}
 			time.Sleep(13 * time.Millisecond)
@@ -228,7 +228,7 @@ func TestBackSkipsReconnectBackoff(t *testing.T) {
 func TestStreamBreaks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		seen := map[string]int{}
-		f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []cluster.Ask) {
+		f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
 			for i := range asks {
 				seen[strings.Clone(asks[i].Checks[0].Request.Key)]++
 			}
@@ -236,7 +236,7 @@ func TestStreamBreaks(t *testing.T) {
 		f.forward(newRequest("first", time.Second))
 		time.Sleep(2 * stableStreamAge)
 		f.host.freeze()
-		var asks []*cluster.Ask
+		var asks []*protocol.Ask
 		for i := range 10 { // up to two are in flight, the rest queued
 			asks = append(asks, newRequest(fmt.Sprint(i), time.Second))
 			f.peer.Ask(asks[i])
@@ -249,7 +249,7 @@ func TestStreamBreaks(t *testing.T) {
 		for i, a := range asks {
 			<-a.Finished()
 			switch {
-			case errors.Is(a.Err, cluster.ErrPeerLost):
+			case errors.Is(a.Err, protocol.ErrPeerLost):
 				lost++
 			case a.Err != nil:
 				t.Errorf("request %d: %v", i, a.Err)

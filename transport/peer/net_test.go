@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -141,11 +141,11 @@ type testPair struct {
 	a    *Transport
 	b    *Transport
 	host *host
-	peer cluster.Peer
+	peer protocol.Peer
 }
 
 // newTestPair starts both nodes, with h as b's handler.
-func newTestPair(t *testing.T, c Config, h cluster.Handler) *testPair {
+func newTestPair(t *testing.T, c Config, h protocol.Handler) *testPair {
 	t.Helper()
 	f := &testPair{t: t, net: newNetwork()}
 	c.Listener, c.Dialer = f.net.listen("a", 1<<16), f.net.dial
@@ -158,7 +158,7 @@ func newTestPair(t *testing.T, c Config, h cluster.Handler) *testPair {
 }
 
 // start starts b, or restarts it after kill.
-func (f *testPair) start(h cluster.Handler) {
+func (f *testPair) start(h protocol.Handler) {
 	f.t.Helper()
 	f.host = f.net.listen("b", 1<<16)
 	f.b = mustNew(f.t, Config{Listener: f.host, Dialer: f.net.dial})
@@ -181,12 +181,12 @@ func mustNew(t testing.TB, c Config) *Transport {
 	return tr
 }
 
-func serve(t *testing.T, tr *Transport, id ring.Member, h cluster.Handler) {
+func serve(t *testing.T, tr *Transport, id ring.Member, h protocol.Handler) {
 	t.Helper()
 	serveAs(t, tr, helloOf(id), h)
 }
 
-func serveAs(t *testing.T, tr *Transport, me cluster.Hello, h cluster.Handler) {
+func serveAs(t *testing.T, tr *Transport, me protocol.Hello, h protocol.Handler) {
 	t.Helper()
 	if _, err := tr.Listen(); err != nil {
 		t.Fatalf("Listen of %s: %v", me.ID, err)
@@ -198,18 +198,18 @@ func serveAs(t *testing.T, tr *Transport, me cluster.Hello, h cluster.Handler) {
 	}()
 }
 
-func helloOf(id ring.Member) cluster.Hello {
-	return cluster.Hello{Protocol: protocolVersion, Label: "test", Ring: "16384/512", ID: id, Boot: 1}
+func helloOf(id ring.Member) protocol.Hello {
+	return protocol.Hello{Protocol: protocolVersion, Label: "test", Ring: "16384/512", ID: id, Boot: 1}
 }
 
 // allowAll accepts every node and request.
 type allowAll struct{}
 
-func (allowAll) Hello(cluster.Hello) error { return nil }
+func (allowAll) Hello(protocol.Hello) error { return nil }
 
-func (allowAll) Answer(_ ring.Member, asks []cluster.Ask) {
+func (allowAll) Answer(_ ring.Member, asks []protocol.Ask) {
 	for i := range asks {
-		asks[i].Answer = cluster.Answer{Holder: "b", Term: 1}
+		asks[i].Answer = protocol.Answer{Holder: "b", Term: 1}
 		for j := range asks[i].Checks {
 			asks[i].Checks[j].Decision = bucket.Decision{Allowed: true, Remaining: 1}
 		}
@@ -219,35 +219,35 @@ func (allowAll) Answer(_ ring.Member, asks []cluster.Ask) {
 // handler is allowAll with optional hooks.
 type handler struct {
 	allowAll
-	hello   func(cluster.Hello) error
-	respond func(from ring.Member, asks []cluster.Ask)
+	hello   func(protocol.Hello) error
+	respond func(from ring.Member, asks []protocol.Ask)
 }
 
-func (h handler) Hello(x cluster.Hello) error {
+func (h handler) Hello(x protocol.Hello) error {
 	if h.hello == nil {
 		return nil
 	}
 	return h.hello(x)
 }
 
-func (h handler) Answer(from ring.Member, asks []cluster.Ask) {
+func (h handler) Answer(from ring.Member, asks []protocol.Ask) {
 	h.allowAll.Answer(from, asks)
 	if h.respond != nil {
 		h.respond(from, asks)
 	}
 }
 
-func newRequest(key string, wait time.Duration) *cluster.Ask {
-	a := cluster.NewAsk()
+func newRequest(key string, wait time.Duration) *protocol.Ask {
+	a := protocol.NewAsk()
 	a.Wait = wait
-	a.Checks = []cluster.Check{{Partition: 7, Request: bucket.Request{
+	a.Checks = []protocol.Check{{Partition: 7, Request: bucket.Request{
 		Key: key, Cost: 1, Limit: bucket.Limit{Tokens: 10, Per: time.Second, Burst: 20},
 	}}}
 	return a
 }
 
 // forward sends a request and returns its duration and error.
-func (f *testPair) forward(a *cluster.Ask) (time.Duration, error) {
+func (f *testPair) forward(a *protocol.Ask) (time.Duration, error) {
 	start := time.Now()
 	f.peer.Ask(a)
 	<-a.Finished()

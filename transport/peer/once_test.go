@@ -11,8 +11,8 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -59,7 +59,7 @@ type scenarioRun struct {
 	slow     atomic.Bool
 	reject   atomic.Bool
 	wg       sync.WaitGroup
-	requests []*cluster.Ask
+	requests []*protocol.Ask
 	dones    []*atomic.Int32
 
 	callerMu sync.Mutex // guards finished requests
@@ -75,15 +75,15 @@ func (s *scenarioRun) violation(format string, args ...any) {
 	s.violations = append(s.violations, fmt.Sprintf(format, args...))
 }
 
-func (s *scenarioRun) handler() cluster.Handler {
+func (s *scenarioRun) handler() protocol.Handler {
 	return handler{
-		hello: func(h cluster.Hello) error {
+		hello: func(h protocol.Hello) error {
 			if s.reject.Load() {
 				return errors.New("not now")
 			}
 			return nil
 		},
-		respond: func(_ ring.Member, asks []cluster.Ask) {
+		respond: func(_ ring.Member, asks []protocol.Ask) {
 			if s.slow.Load() {
 				time.Sleep(20 * time.Millisecond)
 			}
@@ -177,7 +177,7 @@ func (s *scenarioRun) apply(x step) {
 }
 
 var knownErrors = []error{
-	nil, cluster.ErrPeerLost, cluster.ErrPeerSilent, cluster.ErrPeerBusy, cluster.ErrPeerRefused, cluster.ErrPeerShutdown,
+	nil, protocol.ErrPeerLost, protocol.ErrPeerSilent, protocol.ErrPeerBusy, protocol.ErrPeerRefused, protocol.ErrPeerShutdown,
 }
 
 // sendOne sends a request and modifies it once done, as a caller may.
@@ -205,7 +205,7 @@ func (s *scenarioRun) sendOne(x step) {
 		s.callerMu.Lock()
 		defer s.callerMu.Unlock()
 		a.Checks[0].Request.Key = "mine"
-		a.Answer, a.Wait, a.Most, a.Err = cluster.Answer{}, 0, 0, nil
+		a.Answer, a.Wait, a.Most, a.Err = protocol.Answer{}, 0, 0, nil
 	})
 }
 
@@ -219,24 +219,24 @@ func isKnown(err error) bool {
 }
 
 func TestExactlyOnceFindsPlantedBugs(t *testing.T) {
-	for name, bug := range map[string]func(*scenarioRun, cluster.Peer, *cluster.Ask){
-		"done 2 times": func(w *scenarioRun, _ cluster.Peer, a *cluster.Ask) {
-			a.Done(cluster.ErrPeerLost)
+	for name, bug := range map[string]func(*scenarioRun, protocol.Peer, *protocol.Ask){
+		"done 2 times": func(w *scenarioRun, _ protocol.Peer, a *protocol.Ask) {
+			a.Done(protocol.ErrPeerLost)
 			time.AfterFunc(time.Second, func() {
 				w.callerMu.Lock() // otherwise the race detector would find the bug first
 				defer w.callerMu.Unlock()
-				a.Done(cluster.ErrPeerLost)
+				a.Done(protocol.ErrPeerLost)
 			})
 		},
-		"was done after": func(_ *scenarioRun, _ cluster.Peer, a *cluster.Ask) {
-			time.AfterFunc(a.Wait+2*tick, func() { a.Done(cluster.ErrPeerSilent) })
+		"was done after": func(_ *scenarioRun, _ protocol.Peer, a *protocol.Ask) {
+			time.AfterFunc(a.Wait+2*tick, func() { a.Done(protocol.ErrPeerSilent) })
 		},
-		"ended with": func(_ *scenarioRun, _ cluster.Peer, a *cluster.Ask) { a.Done(errors.New("some error")) },
-		"was delivered 2 times": func(_ *scenarioRun, p cluster.Peer, a *cluster.Ask) {
+		"ended with": func(_ *scenarioRun, _ protocol.Peer, a *protocol.Ask) { a.Done(errors.New("some error")) },
+		"was delivered 2 times": func(_ *scenarioRun, p protocol.Peer, a *protocol.Ask) {
 			p.Ask(newRequest(a.Checks[0].Request.Key, a.Wait))
 			p.Ask(a)
 		},
-		"has the response": func(_ *scenarioRun, _ cluster.Peer, a *cluster.Ask) { a.Done(nil) },
+		"has the response": func(_ *scenarioRun, _ protocol.Peer, a *protocol.Ask) { a.Done(nil) },
 	} {
 		bubble.Test(t, func(t *testing.T) {
 			s := scenario{buffer: 10, steps: []step{{what: "ask", wait: time.Second, count: 2, key: 20}, {what: "pause"}}}
@@ -249,9 +249,9 @@ func TestExactlyOnceFindsPlantedBugs(t *testing.T) {
 }
 
 type buggyPeer struct {
-	cluster.Peer
+	protocol.Peer
 	w   *scenarioRun
-	bug func(*scenarioRun, cluster.Peer, *cluster.Ask)
+	bug func(*scenarioRun, protocol.Peer, *protocol.Ask)
 }
 
-func (p buggyPeer) Ask(a *cluster.Ask) { p.bug(p.w, p.Peer, a) }
+func (p buggyPeer) Ask(a *protocol.Ask) { p.bug(p.w, p.Peer, a) }

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/internal/cputime"
 )
 
@@ -43,7 +43,7 @@ func servePeer(in io.Reader, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	go t.Serve(context.Background(), cluster.Hello{Protocol: protocolVersion, ID: "b"}, benchHandler{})
+	go t.Serve(context.Background(), protocol.Hello{Protocol: protocolVersion, ID: "b"}, benchHandler{})
 	fmt.Fprintln(out, addr)
 	for lines := bufio.NewScanner(in); lines.Scan(); {
 		fmt.Fprintln(out, int64(cputime.Used()))
@@ -98,7 +98,7 @@ func (o *peerProcess) cpu(b *testing.B) time.Duration {
 	return d
 }
 
-func startNode(b *testing.B, o *peerProcess) (*Transport, cluster.Peer) {
+func startNode(b *testing.B, o *peerProcess) (*Transport, protocol.Peer) {
 	b.Helper()
 	t, err := New(Config{Listen: "127.0.0.1:0"})
 	if err != nil {
@@ -107,7 +107,7 @@ func startNode(b *testing.B, o *peerProcess) (*Transport, cluster.Peer) {
 	if _, err := t.Listen(); err != nil {
 		b.Fatal(err)
 	}
-	go t.Serve(context.Background(), cluster.Hello{Protocol: protocolVersion, ID: "a"}, benchHandler{})
+	go t.Serve(context.Background(), protocol.Hello{Protocol: protocolVersion, ID: "a"}, benchHandler{})
 	b.Cleanup(func() { t.Close() })
 	p := t.Peer("b", o.addr)
 	forwardAndWait(b, p, benchRequest(0))
@@ -158,15 +158,15 @@ func BenchmarkChecksWithControlTraffic(b *testing.B) {
 			all := slices.Sorted(slices.Values(slices.Concat(took...)))
 			b.ReportMetric(float64(all[len(all)/2].Microseconds()), "p50-us")
 			b.ReportMetric(float64(all[len(all)*99/100].Microseconds()), "p99-us")
-			b.ReportMetric(float64(sent.Load())*cluster.MaxBody/(1<<20)/seconds, "MiB/s")
+			b.ReportMetric(float64(sent.Load())*protocol.MaxBody/(1<<20)/seconds, "MiB/s")
 		})
 	}
 }
 
 // sendControlUntil sends maximum-size messages and returns their count.
-func sendControlUntil(b *testing.B, p cluster.Peer, done <-chan struct{}) (n int64) {
-	a := cluster.NewAsk()
-	a.Op, a.Wait, a.Body = cluster.OpTell, 10*time.Second, make([]byte, cluster.MaxBody)
+func sendControlUntil(b *testing.B, p protocol.Peer, done <-chan struct{}) (n int64) {
+	a := protocol.NewAsk()
+	a.Op, a.Wait, a.Body = protocol.OpTell, 10*time.Second, make([]byte, protocol.MaxBody)
 	for {
 		select {
 		case <-done:

@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
-	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // Each queue entry is a peer request (Ask). Wait is its timeout for a silent peer, and Most for a
@@ -20,8 +20,8 @@ func TestQueueMatchesModel(t *testing.T) {
 		t.Repeat(map[string]func(*rapid.T){
 			"push": func(t *rapid.T) {
 				for range rapid.IntRange(1, 50).Draw(t, "n") {
-					a := &cluster.Ask{
-						Checks: make([]cluster.Check, rapid.IntRange(1, 3).Draw(t, "checks")),
+					a := &protocol.Ask{
+						Checks: make([]protocol.Check, rapid.IntRange(1, 3).Draw(t, "checks")),
 						Wait:   time.Duration(rapid.IntRange(1, 10).Draw(t, "wait")),
 						Most:   time.Duration(rapid.IntRange(0, 20).Draw(t, "most")),
 					}
@@ -78,11 +78,11 @@ func countFitting(model []entry, checks, size int) int {
 	return len(model)
 }
 
-func requestsOf(es []entry) (asks []*cluster.Ask) {
+func requestsOf(es []entry) (asks []*protocol.Ask) {
 	for _, e := range es {
 		asks = append(asks, e.request)
 	}
 	return asks
 }
 
-var byPointer = cmp.Comparer(func(a, b *cluster.Ask) bool { return a == b })
+var byPointer = cmp.Comparer(func(a, b *protocol.Ask) bool { return a == b })

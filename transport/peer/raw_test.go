@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/peerpb"
 )
@@ -22,7 +22,7 @@ type rawStream interface {
 	Recv() (*peerpb.Frame, error)
 }
 
-func withRawStream(t *testing.T, h cluster.Handler, test func(*testing.T, *testPair, rawStream)) {
+func withRawStream(t *testing.T, h protocol.Handler, test func(*testing.T, *testPair, rawStream)) {
 	t.Helper()
 	bubble.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, h)

@@ -25,9 +25,9 @@ import (
 func endpoint(id string) protocol.Endpoint { return protocol.Endpoint{ID: ring.Member(id), Addr: id} }
 
 // newRelayed starts a, b and relay r, the only node that a can dial. h is b's handler.
-func newRelayed(t *testing.T, configs map[string]Config, h cluster.Handler) (f *testPair, relay *Transport) {
+func newRelayed(t *testing.T, configs map[string]Config, h protocol.Handler) (f *testPair, relay *Transport) {
 	f = &testPair{t: t, net: newNetwork()}
-	start := func(id string, h cluster.Handler) *Transport {
+	start := func(id string, h protocol.Handler) *Transport {
 		c, host := configs[id], f.net.listen(id, 1<<16)
 		c.Listener, c.Dialer = host, func(ctx context.Context, addr string) (net.Conn, error) {
 			if id == "a" && addr != "r" {
@@ -75,15 +75,15 @@ func TestRelayPreservesRequestsAndSender(t *testing.T) {
 		for name, configs := range map[string]map[string]Config{
 			"plain": nil, "TLS": secured(t, "a", "b", "r"), "mounts": {"b": mounted(), "r": mounted()},
 		} {
-			f, relay := newRelayed(t, configs, handler{respond: func(from ring.Member, asks []cluster.Ask) {
+			f, relay := newRelayed(t, configs, handler{respond: func(from ring.Member, asks []protocol.Ask) {
 				asks[0].Answer.Body = bytes.Clone(asks[0].Body)
 				if from != "a" {
 					t.Errorf("%s: the sender is %q, expected a", name, from)
 				}
 			}})
 			for range 3 {
-				check, control := newRequest("k", time.Second), cluster.NewAsk()
-				control.Op, control.Wait, control.Body = cluster.OpTell, time.Second, bytes.Repeat([]byte("abc"), cluster.MaxBody/3)
+				check, control := newRequest("k", time.Second), protocol.NewAsk()
+				control.Op, control.Wait, control.Body = protocol.OpTell, time.Second, bytes.Repeat([]byte("abc"), protocol.MaxBody/3)
 				f.forward(check)
 				f.forward(control)
 				if !check.Checks[0].Decision.Allowed || !bytes.Equal(control.Answer.Body, control.Body) {
@@ -118,9 +118,9 @@ func TestRelayPreservesRejections(t *testing.T) {
 			"target's certificate": {secured(t, "a", "x", "r"), nil, true},
 			"relay's certificate":  {secured(t, "a", "b", "x"), nil, false},
 		} {
-			f, _ := newRelayed(t, tc.configs, handler{hello: func(cluster.Hello) error { return tc.hello }})
+			f, _ := newRelayed(t, tc.configs, handler{hello: func(protocol.Hello) error { return tc.hello }})
 			if _, err := f.forward(newRequest("k", time.Second)); err == nil ||
-				errors.Is(err, cluster.ErrPeerRefused) != tc.isRefused || f.b.Stats().AsksAnswered > 0 {
+				errors.Is(err, protocol.ErrPeerRefused) != tc.isRefused || f.b.Stats().AsksAnswered > 0 {
 				t.Errorf("%s: the error is %v, expected a rejection: %t", name, err, tc.isRefused)
 			}
 		}
@@ -147,7 +147,7 @@ func TestRelayFailures(t *testing.T) {
 		relay.Route("b", protocol.Endpoint{})
 
 		f.host.freeze()
-		expect("b", cluster.ErrPeerSilent.Error(), false)
+		expect("b", protocol.ErrPeerSilent.Error(), false)
 		time.Sleep(time.Millisecond)
 		f.peer.Ask(newRequest("k", time.Second))
 		expect("b", "too many relayed streams", false)

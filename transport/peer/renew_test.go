@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -16,7 +16,7 @@ import (
 
 func TestRenewLosesNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []cluster.Ask) { time.Sleep(3 * time.Millisecond) }})
+		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Ask) { time.Sleep(3 * time.Millisecond) }})
 		var callers sync.WaitGroup
 		for range 8 {
 			callers.Go(func() {

@@ -14,6 +14,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // A spend is the part of a reservation that one request has used.
@@ -284,7 +285,7 @@ func TestReserveDuringNetworkPartition(t *testing.T) {
 			t.Errorf("Check of a slot = %+v, %v, want a degraded denial: there is no share of slots", d, err)
 		}
 		all := []bucket.Settlement{{Key: key, ID: "known", Cost: 10}, {Key: key, ID: fmt.Sprint("cut off ", bucket.Allow)}}
-		if settled, err := c.Node("a").Settle(t.Context(), all...); !errors.Is(err, cluster.ErrPeerLost) || settled[0].Known {
+		if settled, err := c.Node("a").Settle(t.Context(), all...); !errors.Is(err, protocol.ErrPeerLost) || settled[0].Known {
 			t.Errorf("Settle while cut off = %+v, %v, want ErrPeerLost", settled, err)
 		}
 		c.Heal()

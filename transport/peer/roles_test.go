@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // A mesh counts the connections that each host has opened to each other host.
@@ -40,7 +41,7 @@ func (m *mesh) all() map[[2]string]int {
 // countConnections returns overGRPC with every connection counted in m. Nodes whose names begin with g are gateways.
 func countConnections(m *mesh) clustertest.Setup {
 	return clustertest.Setup{
-		Transport: func(n *clustertest.Net, host string) cluster.Transport {
+		Transport: func(n *clustertest.Net, host string) protocol.Transport {
 			return &lazyTransport{net: n, host: host, dialed: m.record}
 		},
 		Config: func(c *cluster.Config) {

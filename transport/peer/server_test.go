@@ -19,6 +19,7 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/peerpb"
 )
 
@@ -120,11 +121,11 @@ func TestProtocolViolationEndsStream(t *testing.T) {
 		many.Asks = append(many.Asks, &peerpb.Ask{})
 	}
 	full := rawRequest("k")
-	for range cluster.MaxChecks - 1 {
+	for range protocol.MaxChecks - 1 {
 		full.Checks = append(full.Checks, full.Checks[0])
 	}
 	dense := &peerpb.Frame{Seq: 1}
-	for range maxItems/cluster.MaxChecks + 1 {
+	for range maxItems/protocol.MaxChecks + 1 {
 		dense.Asks = append(dense.Asks, full)
 	}
 	for name, test := range map[string]struct {
@@ -163,7 +164,7 @@ func TestProtocolViolationEndsStream(t *testing.T) {
 }
 
 func TestIncompatibleHelloIsRejected(t *testing.T) {
-	h := handler{hello: func(h cluster.Hello) error {
+	h := handler{hello: func(h protocol.Hello) error {
 		if h.ID == "x" {
 			return errors.New("x is of another cluster")
 		}
@@ -182,15 +183,15 @@ func TestIncompatibleHelloIsRejected(t *testing.T) {
 
 func TestDisjointProtocolVersionsAreRejected(t *testing.T) {
 	for name, test := range map[string]struct {
-		says cluster.Hello
+		says protocol.Hello
 		want string
 	}{
-		"too old": {cluster.Hello{Protocol: protocolVersion - 1}, fmt.Sprintf("uses protocol %d, ", protocolVersion-1)},
+		"too old": {protocol.Hello{Protocol: protocolVersion - 1}, fmt.Sprintf("uses protocol %d, ", protocolVersion-1)},
 		"too new": {
-			cluster.Hello{Protocol: newestVersion + 1, Newest: newestVersion + 2},
+			protocol.Hello{Protocol: newestVersion + 1, Newest: newestVersion + 2},
 			fmt.Sprintf("uses protocol %d to %d, ", newestVersion+1, newestVersion+2),
 		},
-		"newer than known": {cluster.Hello{Protocol: 1<<32 - 1, Newest: 1<<32 - 1}, "uses protocol 4294967295, "},
+		"newer than known": {protocol.Hello{Protocol: 1<<32 - 1, Newest: 1<<32 - 1}, "uses protocol 4294967295, "},
 	} {
 		for _, outbound := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/outbound %v", name, outbound), func(t *testing.T) {
@@ -205,7 +206,7 @@ func TestDisjointProtocolVersionsAreRejected(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					mine := cluster.Hello{
+					mine := protocol.Hello{
 						Protocol: protocolVersion, Newest: newestVersion, Label: "test", Ring: node.Status().Ring, ID: "c", Boot: 1,
 					}
 					serveAs(t, tr, mine, handler{hello: node.Hello})
@@ -222,7 +223,7 @@ func TestDisjointProtocolVersionsAreRejected(t *testing.T) {
 					a := newRequest("k", time.Second)
 					peer.Ask(a)
 					<-a.Finished()
-					if want := "x " + test.want + "c uses 8"; !errors.Is(a.Err, cluster.ErrPeerRefused) ||
+					if want := "x " + test.want + "c uses 8"; !errors.Is(a.Err, protocol.ErrPeerRefused) ||
 						!strings.Contains(a.Err.Error(), want) {
 						t.Errorf("the request ended with %v, want %q", a.Err, want)
 					}
@@ -339,7 +340,7 @@ func openStream(t *testing.T, conn *grpc.ClientConn) error {
 // Greet returns the hello of the node at an address, without accepting it as a peer.
 func TestGreet(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f := newTestPair(t, Config{}, handler{hello: func(cluster.Hello) error { return errors.New("no") }})
+		f := newTestPair(t, Config{}, handler{hello: func(protocol.Hello) error { return errors.New("no") }})
 		got, err := f.a.Greet(t.Context(), "b")
 		if diff := cmp.Diff(got, helloOf("b")); err != nil || diff != "" {
 			t.Errorf("Greet: %v (-got +want):\n%s", err, diff)

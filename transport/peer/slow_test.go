@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -24,8 +24,8 @@ const (
 // then calls then.
 func newSlowPair(t *testing.T, takes time.Duration) (f *testPair, heartbeat func(long time.Duration, then func())) {
 	t.Helper()
-	f = newTestPair(t, Config{MaxBatch: cluster.MaxChecks}, handler{respond: func(_ ring.Member, asks []cluster.Ask) {
-		if asks[0].Op == cluster.OpTell {
+	f = newTestPair(t, Config{MaxBatch: protocol.MaxChecks}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
+		if asks[0].Op == protocol.OpTell {
 			return
 		}
 		if w := asks[0].Wait; w <= slowWait || w > slowMaxWait {
@@ -48,15 +48,15 @@ func newSlowPair(t *testing.T, takes time.Duration) (f *testPair, heartbeat func
 }
 
 // sendControl sends a control message and waits for it.
-func sendControl(p cluster.Peer, wait time.Duration) *cluster.Ask {
-	a := cluster.NewAsk()
-	a.Op, a.Body, a.Wait = cluster.OpTell, []byte("b"), wait
+func sendControl(p protocol.Peer, wait time.Duration) *protocol.Ask {
+	a := protocol.NewAsk()
+	a.Op, a.Body, a.Wait = protocol.OpTell, []byte("b"), wait
 	p.Ask(a)
 	<-a.Finished()
 	return a
 }
 
-func extendableRequest() *cluster.Ask {
+func extendableRequest() *protocol.Ask {
 	a := newRequest("k", slowWait)
 	a.Most = slowMaxWait
 	return a
@@ -76,10 +76,10 @@ func TestResponsesExtendQueuedTimeouts(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const takes = 30 * time.Millisecond
 		f, _ := newSlowPair(t, takes)
-		var asks []*cluster.Ask
+		var asks []*protocol.Ask
 		for range 8 {
 			a := extendableRequest()
-			for len(a.Checks) < cluster.MaxChecks { // fill a message
+			for len(a.Checks) < protocol.MaxChecks { // fill a message
 				a.Checks = append(a.Checks, a.Checks[0])
 			}
 			asks = append(asks, a)
@@ -106,10 +106,10 @@ func TestSlowPeerFallsSilent(t *testing.T) {
 			time.Sleep(time.Second)
 			heartbeat(talks, f.host.freeze)
 			took, err := f.forward(extendableRequest())
-			if !errors.Is(err, cluster.ErrPeerSilent) || took < max(talks, slowWait) || took > talks+slowWait+tick {
+			if !errors.Is(err, protocol.ErrPeerSilent) || took < max(talks, slowWait) || took > talks+slowWait+tick {
 				t.Errorf("Ask of a peer that talks for %v: %v after %v, want ErrPeerSilent %v later", talks, err, took, slowWait)
 			}
-			if took, err := f.forward(extendableRequest()); !errors.Is(err, cluster.ErrPeerSilent) || took > 0 {
+			if took, err := f.forward(extendableRequest()); !errors.Is(err, protocol.ErrPeerSilent) || took > 0 {
 				t.Errorf("next Ask of a peer that talks for %v: %v after %v, want ErrPeerSilent immediately", talks, err, took)
 			}
 		})
@@ -127,16 +127,16 @@ func TestMaximumTimeout(t *testing.T) {
 		f.peer.Ask(first)
 		synctest.Wait()
 		for range 3 {
-			if took, err := f.forward(newRequest("k", slowWait)); !errors.Is(err, cluster.ErrPeerSilent) ||
+			if took, err := f.forward(newRequest("k", slowWait)); !errors.Is(err, protocol.ErrPeerSilent) ||
 				took < slowWait || took > slowWait+tick {
 				t.Errorf("Ask without Most: %v after %v, want ErrPeerSilent after %v", err, took, slowWait)
 			}
 		}
 		<-first.Finished()
-		if took := time.Since(began); !errors.Is(first.Err, cluster.ErrPeerSilent) || took < slowMaxWait || took > slowMaxWait+tick {
+		if took := time.Since(began); !errors.Is(first.Err, protocol.ErrPeerSilent) || took < slowMaxWait || took > slowMaxWait+tick {
 			t.Errorf("Ask: %v after %v, want ErrPeerSilent after %v", first.Err, took, slowMaxWait)
 		}
-		if took, err := f.forward(extendableRequest()); !errors.Is(err, cluster.ErrPeerSilent) || took > 0 {
+		if took, err := f.forward(extendableRequest()); !errors.Is(err, protocol.ErrPeerSilent) || took > 0 {
 			t.Errorf("next Ask: %v after %v, want ErrPeerSilent immediately", err, took)
 		}
 	})

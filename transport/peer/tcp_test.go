@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -59,7 +59,7 @@ func TestTCP(t *testing.T) {
 		wg.Go(func() {
 			a := newRequest(fmt.Sprint(i), 10*time.Second)
 			for range 4 * i {
-				a.Checks = append(a.Checks, cluster.Check{Request: bucket.Request{Key: strings.Repeat("k", bucket.MaxKey)}})
+				a.Checks = append(a.Checks, protocol.Check{Request: bucket.Request{Key: strings.Repeat("k", bucket.MaxKey)}})
 			}
 			for range 20 {
 				if _, err := f.forward(a); err != nil {
@@ -83,7 +83,7 @@ func TestTCPCloseUnderLoad(t *testing.T) {
 			a := newRequest(fmt.Sprint(i), 10*time.Second)
 			for n := 0; ; n++ {
 				if _, err := f.forward(a); err != nil {
-					if !errors.Is(err, cluster.ErrPeerShutdown) {
+					if !errors.Is(err, protocol.ErrPeerShutdown) {
 						t.Errorf("Ask: %v, want ErrPeerShutdown", err)
 					}
 					return
@@ -108,7 +108,7 @@ func TestTCPRefused(t *testing.T) {
 	for start := time.Now(); time.Since(start) < 10*time.Second && !errors.Is(err, syscall.ECONNREFUSED); {
 		_, err = f.forward(newRequest("k", 10*time.Second))
 	}
-	if !errors.Is(err, cluster.ErrPeerLost) || !errors.Is(err, syscall.ECONNREFUSED) {
+	if !errors.Is(err, protocol.ErrPeerLost) || !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("Ask of a closed peer: %v, want ErrPeerLost and ECONNREFUSED", err)
 	}
 }

@@ -18,7 +18,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/peerpb"
@@ -33,9 +32,9 @@ var (
 	anyName   = rapid.SampledFrom([]ring.Member{"", "a", "b", "node-c.example:7947"})
 )
 
-var anyRequest = rapid.Custom(func(t *rapid.T) cluster.Ask {
-	a := cluster.Ask{
-		Op:     rapid.SampledFrom([]cluster.Op{0, 1, 2, 3, 4, 5, 6, 7, 9, 10, 15}).Draw(t, "op"),
+var anyRequest = rapid.Custom(func(t *rapid.T) protocol.Ask {
+	a := protocol.Ask{
+		Op:     rapid.SampledFrom([]protocol.Op{0, 1, 2, 3, 4, 5, 6, 7, 9, 10, 15}).Draw(t, "op"),
 		Epoch:  rapid.Uint64().Draw(t, "epoch"),
 		Holder: anyName.Draw(t, "holder"),
 		Hop:    rapid.Uint8().Draw(t, "hop"),
@@ -49,7 +48,7 @@ var anyRequest = rapid.Custom(func(t *rapid.T) cluster.Ask {
 
 		Borrower: anyText.Draw(t, "borrower"),
 	}
-	if a.Op == cluster.OpTell {
+	if a.Op == protocol.OpTell {
 		a.Body = rapid.SliceOfN(rapid.Byte(), 1, 300).Draw(t, "body")
 	} else {
 		a.Checks = rapid.SliceOfN(anyCheck, 1, 5).Draw(t, "checks")
@@ -57,10 +56,10 @@ var anyRequest = rapid.Custom(func(t *rapid.T) cluster.Ask {
 	return a
 })
 
-var anyCheck = rapid.Custom(func(t *rapid.T) cluster.Check {
-	return cluster.Check{
+var anyCheck = rapid.Custom(func(t *rapid.T) protocol.Check {
+	return protocol.Check{
 		Partition: ring.Partition(rapid.Uint16().Draw(t, "partition")),
-		Term:      cluster.Term(rapid.Uint64().Draw(t, "term")),
+		Term:      protocol.Term(rapid.Uint64().Draw(t, "term")),
 		Outcome:   bucket.Outcome(rapid.IntRange(0, 2).Draw(t, "outcome")),
 		BlockFor:  time.Duration(anyAmount.Draw(t, "block_for")),
 		Renew:     time.Duration(rapid.Int64Range(0, int64(bucket.MaxReserve)).Draw(t, "renew")),
@@ -106,20 +105,20 @@ var anyDecision = rapid.Custom(func(t *rapid.T) bucket.Decision {
 })
 
 // anyCompletedRequest has a valid response from b.
-var anyCompletedRequest = rapid.Custom(func(t *rapid.T) cluster.Ask {
+var anyCompletedRequest = rapid.Custom(func(t *rapid.T) protocol.Ask {
 	a := anyRequest.Draw(t, "ask")
-	a.Answer = cluster.Answer{
-		Status: cluster.AnswerStatus(rapid.IntRange(0, 2).Draw(t, "status")),
-		Term:   cluster.Term(rapid.Uint64().Draw(t, "term")), Epoch: rapid.Uint64().Draw(t, "epoch"),
+	a.Answer = protocol.Answer{
+		Status: protocol.AnswerStatus(rapid.IntRange(0, 2).Draw(t, "status")),
+		Term:   protocol.Term(rapid.Uint64().Draw(t, "term")), Epoch: rapid.Uint64().Draw(t, "epoch"),
 		Ticket: rapid.Uint64().Draw(t, "ticket"), Denying: rapid.Bool().Draw(t, "denying"),
 		PendingCharges: anyAmount.Draw(t, "pending_charges"), MayRefund: rapid.Bool().Draw(t, "may_refund"),
 		Failure: protocol.ReplicaFailure(rapid.IntRange(0, 2).Draw(t, "failure")),
 	}
-	if body := rapid.SliceOfN(rapid.Byte(), 0, 300).Draw(t, "body"); a.Op == cluster.OpTell && len(body) > 0 {
+	if body := rapid.SliceOfN(rapid.Byte(), 0, 300).Draw(t, "body"); a.Op == protocol.OpTell && len(body) > 0 {
 		a.Answer.Body = body
 	}
 	switch a.Answer.Status {
-	case cluster.Decided:
+	case protocol.Decided:
 		a.Answer.Held, a.Answer.Next = anyAmount.Draw(t, "held"), anyAmount.Draw(t, "next")
 		a.Answer.Lease = time.Duration(anyAmount.Draw(t, "lent for"))
 		a.Answer.Holder = rapid.SampledFrom([]ring.Member{"b", "c"}).Draw(t, "holder")
@@ -127,22 +126,22 @@ var anyCompletedRequest = rapid.Custom(func(t *rapid.T) cluster.Ask {
 			if hasDecisions(a.Op) {
 				a.Checks[i].Decision = anyDecision.Draw(t, "decision")
 			}
-			if a.Op == cluster.OpSettle {
+			if a.Op == protocol.OpSettle {
 				a.Checks[i].Settled = bucket.Settled{
 					Known: rapid.Bool().Draw(t, "known"), Reserved: anyAmount.Draw(t, "reserved"), Charged: anyAmount.Draw(t, "charged"),
 				}
 			}
 		}
-	case cluster.NotHolder:
+	case protocol.NotHolder:
 		a.Answer.Holder = anyName.Draw(t, "holder")
-	case cluster.Invalid:
+	case protocol.Invalid:
 		a.Answer.Reason = anyText.Draw(t, "reason")
-		a.Answer.Flaw = cluster.Flaw(rapid.Uint8().Draw(t, "flaw"))
+		a.Answer.Flaw = protocol.Flaw(rapid.Uint8().Draw(t, "flaw"))
 	}
 	return a
 })
 
-func requestToProto(a *cluster.Ask) *peerpb.Ask {
+func requestToProto(a *protocol.Ask) *peerpb.Ask {
 	p := &peerpb.Ask{
 		Op: peerpb.Op(a.Op), Epoch: a.Epoch, Holder: string(a.Holder), Hop: uint32(a.Hop), WaitNs: int64(a.Wait), Hold: a.Hold,
 		Body: a.Body, Rest: a.Rest, Back: a.Back, LeaseNs: int64(a.Lease), Ticket: a.Ticket, Serial: a.Serial, Borrower: a.Borrower,
@@ -164,16 +163,16 @@ func requestToProto(a *cluster.Ask) *peerpb.Ask {
 	return p
 }
 
-func requestFromProto(p *peerpb.Ask) cluster.Ask {
-	a := cluster.Ask{
-		Op: cluster.Op(p.Op), Epoch: p.Epoch, Holder: ring.Member(p.Holder), Hop: uint8(p.Hop), Wait: time.Duration(p.WaitNs),
+func requestFromProto(p *peerpb.Ask) protocol.Ask {
+	a := protocol.Ask{
+		Op: protocol.Op(p.Op), Epoch: p.Epoch, Holder: ring.Member(p.Holder), Hop: uint8(p.Hop), Wait: time.Duration(p.WaitNs),
 		Hold: p.Hold, Body: p.Body, Rest: p.Rest, Back: p.Back, Lease: time.Duration(p.LeaseNs),
 		Ticket: p.Ticket, Serial: p.Serial, Borrower: p.Borrower,
 	}
 	for _, c := range p.Checks {
 		l := c.GetLimit()
-		a.Checks = append(a.Checks, cluster.Check{
-			Partition: ring.Partition(c.Partition), Term: cluster.Term(c.Term), Outcome: bucket.Outcome(c.Outcome),
+		a.Checks = append(a.Checks, protocol.Check{
+			Partition: ring.Partition(c.Partition), Term: protocol.Term(c.Term), Outcome: bucket.Outcome(c.Outcome),
 			BlockFor: time.Duration(c.BlockForNs), Renew: time.Duration(c.RenewNs), AllPartitions: c.AllPartitions,
 			Request: bucket.Request{
 				Key: c.Key, Cost: c.Cost, ID: c.Id,
@@ -190,22 +189,22 @@ func requestFromProto(p *peerpb.Ask) cluster.Ask {
 	return a
 }
 
-func responseToProto(a *cluster.Ask) *peerpb.Answer {
+func responseToProto(a *protocol.Ask) *peerpb.Answer {
 	p := &peerpb.Answer{
 		Status: peerpb.Status(a.Answer.Status), Holder: string(a.Answer.Holder), Term: uint64(a.Answer.Term), Epoch: a.Answer.Epoch,
 		Reason: a.Answer.Reason, Flaw: uint32(a.Answer.Flaw), Body: a.Answer.Body, Held: a.Answer.Held, Next: a.Answer.Next,
 		LeaseNs: int64(a.Answer.Lease), Ticket: a.Answer.Ticket, Denying: a.Answer.Denying,
 		Failure: peerpb.ReplicaFailure(a.Answer.Failure), PendingCharges: a.Answer.PendingCharges, MayRefund: a.Answer.MayRefund,
 	}
-	if a.Answer.Status == cluster.Decided && a.Answer.Holder == "b" {
+	if a.Answer.Status == protocol.Decided && a.Answer.Holder == "b" {
 		p.Holder = ""
 	}
-	if a.Answer.Status == cluster.Decided && a.Op == cluster.OpSettle {
+	if a.Answer.Status == protocol.Decided && a.Op == protocol.OpSettle {
 		for _, c := range a.Checks {
 			p.Settled = append(p.Settled, &peerpb.Settled{Known: c.Settled.Known, Reserved: c.Settled.Reserved, Charged: c.Settled.Charged})
 		}
 	}
-	if a.Answer.Status != cluster.Decided || !hasDecisions(a.Op) {
+	if a.Answer.Status != protocol.Decided || !hasDecisions(a.Op) {
 		return p
 	}
 	for _, c := range a.Checks {
@@ -261,9 +260,9 @@ func TestResponseCodecMatchesGenerated(t *testing.T) {
 			t.Fatalf("split: %v", err)
 		}
 		got := cloneRequest(&want)
-		got.Answer = cluster.Answer{Reason: "an older answer"}
+		got.Answer = protocol.Answer{Reason: "an older answer"}
 		for i := range got.Checks {
-			if got.Op == cluster.OpTake && want.Answer.Status == cluster.Decided {
+			if got.Op == protocol.OpTake && want.Answer.Status == protocol.Decided {
 				got.Checks[i].Decision = bucket.Decision{Degraded: true, Node: "old"}
 			}
 		}
@@ -278,7 +277,7 @@ func TestResponseCodecMatchesGenerated(t *testing.T) {
 
 func TestHelloCodecMatchesGenerated(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		want := cluster.Hello{
+		want := protocol.Hello{
 			Protocol: rapid.Uint32().Draw(t, "protocol"), Label: anyText.Draw(t, "label"), Ring: anyText.Draw(t, "ring"),
 			ID: "b", Boot: rapid.Uint64().Draw(t, "boot"), Newest: rapid.Uint32().Draw(t, "newest"),
 		}
@@ -309,25 +308,25 @@ func marshal(t *rapid.T, m proto.Message) []byte {
 func TestGoldenFrames(t *testing.T) {
 	req := newRequest("tenant/42", 50*time.Millisecond)
 	req.Epoch, req.Hold, req.Checks[0].Term = 0x0102030405060708, 300, 5
-	req.Answer = cluster.Answer{Holder: "b", Term: 5, Epoch: 9}
+	req.Answer = protocol.Answer{Holder: "b", Term: 5, Epoch: 9}
 	req.Checks[0].Decision = bucket.Decision{RetryAfter: bucket.Never, ResetAfter: time.Second}
 	lent := newRequest("tenant/42", 50*time.Millisecond)
-	lent.Op, lent.Hold, lent.Rest, lent.Back = cluster.OpLend, 301, 7, 2
-	lent.Answer = cluster.Answer{Holder: "b", Term: 5, Held: 400, Next: 30}
+	lent.Op, lent.Hold, lent.Rest, lent.Back = protocol.OpLend, 301, 7, 2
+	lent.Answer = protocol.Answer{Holder: "b", Term: 5, Held: 400, Next: 30}
 	control := newControl([]byte("what one core says"), 50*time.Millisecond)
-	control.Answer = cluster.Answer{Holder: "b", Body: []byte("what the other does")}
+	control.Answer = protocol.Answer{Holder: "b", Body: []byte("what the other does")}
 	settled := newRequest("tenant/42", 50*time.Millisecond)
-	settled.Op, settled.Checks[0].Request.ID, settled.Checks[0].Request.Reserve = cluster.OpSettle, "req-1", time.Second
-	settled.Answer, settled.Checks[0].Settled = cluster.Answer{Holder: "b", Term: 5}, bucket.Settled{Known: true, Reserved: 300, Charged: 7}
+	settled.Op, settled.Checks[0].Request.ID, settled.Checks[0].Request.Reserve = protocol.OpSettle, "req-1", time.Second
+	settled.Answer, settled.Checks[0].Settled = protocol.Answer{Holder: "b", Term: 5}, bucket.Settled{Known: true, Reserved: 300, Charged: 7}
 	banned := newRequest("login/ann", 50*time.Millisecond)
 	banned.Checks[0].Request.Limit = bucket.Limit{
 		Window: bucket.Sliding, Burst: 5, Per: time.Minute, Ban: bucket.Ban{First: time.Second, Max: time.Hour},
 	}
-	banned.Answer, banned.Checks[0].Decision = cluster.Answer{Holder: "b"}, bucket.Decision{Banned: true, RetryAfter: time.Second}
+	banned.Answer, banned.Checks[0].Decision = protocol.Answer{Holder: "b"}, bucket.Decision{Banned: true, RetryAfter: time.Second}
 	counted, blocked := cloneRequest(settled), cloneRequest(req)
 	counted.Checks[0].Outcome = bucket.Counted
 	blocked.Op, blocked.Checks[0].BlockFor = protocol.OpBlock, time.Minute
-	moved := &cluster.Ask{Answer: cluster.Answer{Status: cluster.NotHolder, Holder: "c", Term: 6}}
+	moved := &protocol.Ask{Answer: protocol.Answer{Status: protocol.NotHolder, Holder: "c", Term: 6}}
 	hello := helloOf("a")
 	hello.Protocol = 4 // the recorded bytes must not follow the current version
 	frames := [][]byte{
@@ -460,7 +459,7 @@ func FuzzAnswers(f *testing.F) {
 		if len(b)%2 == 0 {
 			a = newControl([]byte("tell"), time.Second)
 		} else if len(b)%3 == 0 {
-			a.Op = cluster.OpSettle
+			a.Op = protocol.OpSettle
 		}
 		if decodeResponse(fr.responses[0], a, "b") != nil {
 			return

@@ -11,23 +11,24 @@ import (
 	"google.golang.org/grpc/stats"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // Hop returns the value for cluster.Config.Trace, or nil if tracing is off. Each forwarded request
 // gets a "forward check" span with both node names and the hop number.
-func (s *Sender) Hop() func(ctx context.Context, h cluster.Hop) func(cluster.AnswerStatus, error) {
+func (s *Sender) Hop() func(ctx context.Context, h cluster.Hop) func(protocol.AnswerStatus, error) {
 	if !s.spansOn() {
 		return nil
 	}
 	return s.hop
 }
 
-func (s *Sender) hop(ctx context.Context, h cluster.Hop) func(cluster.AnswerStatus, error) {
-	if h.Op == cluster.OpLend {
+func (s *Sender) hop(ctx context.Context, h cluster.Hop) func(protocol.AnswerStatus, error) {
+	if h.Op == protocol.OpLend {
 		return nil // it serves many requests, and runs in the background
 	}
 	name := "forward " + h.Op.String()
-	if h.Op == cluster.OpTake {
+	if h.Op == protocol.OpTake {
 		name = "forward check"
 	}
 	_, span := s.tracer.Start(ctx, name, trace.WithSpanKind(trace.SpanKindClient))
@@ -42,7 +43,7 @@ func (s *Sender) hop(ctx context.Context, h cluster.Hop) func(cluster.AnswerStat
 		attribute.Int("noria.checks", h.Checks),
 		attribute.Int("noria.partition", int(h.Partition)),
 	)
-	return func(a cluster.AnswerStatus, err error) {
+	return func(a protocol.AnswerStatus, err error) {
 		if err != nil {
 			span.SetAttributes(attribute.String("error.type", errorType(err)))
 			span.SetStatus(codes.Error, errorType(err))
@@ -60,13 +61,13 @@ func errorType(err error) string {
 		return "canceled"
 	case errors.Is(err, context.DeadlineExceeded):
 		return "deadline"
-	case errors.Is(err, cluster.ErrPeerSilent):
+	case errors.Is(err, protocol.ErrPeerSilent):
 		return "silent"
-	case errors.Is(err, cluster.ErrPeerBusy):
+	case errors.Is(err, protocol.ErrPeerBusy):
 		return "busy"
-	case errors.Is(err, cluster.ErrPeerRefused):
+	case errors.Is(err, protocol.ErrPeerRefused):
 		return "refused"
-	case errors.Is(err, cluster.ErrPeerLost):
+	case errors.Is(err, protocol.ErrPeerLost):
 		return "lost"
 	}
 	return "other"

@@ -8,8 +8,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -93,8 +93,8 @@ func (m *meter) take() roleCounts {
 	return c
 }
 
-func (m *meter) countRequest(a *cluster.Ask) {
-	if a.Op != cluster.OpTell {
+func (m *meter) countRequest(a *protocol.Ask) {
+	if a.Op != protocol.OpTell {
 		m.count(checks, 1)
 		return
 	}
@@ -113,43 +113,43 @@ func (m *meter) countRequest(a *cluster.Ask) {
 }
 
 type meteredTransport struct {
-	cluster.Transport
+	protocol.Transport
 	*meter
 }
 
-func (t meteredTransport) Serve(ctx context.Context, self cluster.Hello, h cluster.Handler) error {
+func (t meteredTransport) Serve(ctx context.Context, self protocol.Hello, h protocol.Handler) error {
 	return t.Transport.Serve(ctx, self, meteredHandler{h, t.meter})
 }
 
-func (t meteredTransport) Peer(id ring.Member, addr string) cluster.Peer {
+func (t meteredTransport) Peer(id ring.Member, addr string) protocol.Peer {
 	return meteredPeer{t.Transport.Peer(id, addr), t.meter}
 }
 
-func (t meteredTransport) Greet(ctx context.Context, addr string) (cluster.Hello, error) {
+func (t meteredTransport) Greet(ctx context.Context, addr string) (protocol.Hello, error) {
 	t.count(greetings, 1)
 	return t.Transport.Greet(ctx, addr)
 }
 
 type meteredPeer struct {
-	cluster.Peer
+	protocol.Peer
 	*meter
 }
 
-func (p meteredPeer) Ask(a *cluster.Ask) {
+func (p meteredPeer) Ask(a *protocol.Ask) {
 	p.countRequest(a)
 	p.count(coreBytes, len(a.Body))
 	p.Peer.Ask(a)
 }
 
 type meteredHandler struct {
-	cluster.Handler
+	protocol.Handler
 	*meter
 }
 
-func (h meteredHandler) Answer(from ring.Member, asks []cluster.Ask) {
+func (h meteredHandler) Answer(from ring.Member, asks []protocol.Ask) {
 	h.Handler.Answer(from, asks)
 	for i := range asks {
-		if asks[i].Op == cluster.OpTell { // only holders get such messages
+		if asks[i].Op == protocol.OpTell { // only holders get such messages
 			h.setHolder()
 		}
 		h.countRequest(&asks[i])

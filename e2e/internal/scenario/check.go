@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // A Rule is a group of guarantees that Check verifies.
@@ -109,7 +109,7 @@ func (c *checker) checkResponse(call *Call) {
 	if bound := cmp.Or(call.Timeout, holderWait+peerWait+c.transit()); call.to-call.from > bound {
 		c.report(TimeBound, call.to, "no response within %v: %v", bound, call)
 	}
-	isUnsettled := call.IsSettlement && errors.Is(call.Err, cluster.ErrPeerLost)
+	isUnsettled := call.IsSettlement && errors.Is(call.Err, protocol.ErrPeerLost)
 	isDegraded := slices.ContainsFunc(call.Decisions, func(d bucket.Decision) bool { return d.Degraded })
 	switch {
 	case call.Err != nil && !isUnsettled:

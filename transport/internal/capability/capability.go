@@ -15,7 +15,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/borrow"
+	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/cluster/schedule"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/internal/unchecked"
@@ -104,7 +104,7 @@ type LeftChecker interface {
 
 // A Lender leases tokens to clients.
 type Lender interface {
-	Lend(ctx context.Context, borrower string, r borrow.Renewal) (borrow.Loan, error)
+	Lend(ctx context.Context, borrower string, r lease.Renewal) (lease.Loan, error)
 }
 
 // A Looker reads the levels of buckets.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/borrow"
+	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/cluster/schedule"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport"
@@ -81,8 +81,8 @@ func (fallback) Block(context.Context, bucket.Request, time.Duration) error {
 	return fmt.Errorf("%w: this node cannot block keys", transport.ErrUnsupported)
 }
 
-func (fallback) Lend(context.Context, string, borrow.Renewal) (borrow.Loan, error) {
-	return borrow.Loan{}, fmt.Errorf("%w: this node does not lease tokens to clients", transport.ErrUnsupported)
+func (fallback) Lend(context.Context, string, lease.Renewal) (lease.Loan, error) {
+	return lease.Loan{}, fmt.Errorf("%w: this node does not lease tokens to clients", transport.ErrUnsupported)
 }
 
 func (fallback) Scheduler() *schedule.Service { return nil }

@@ -15,7 +15,7 @@ import (
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/borrow"
+	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/metrics"
@@ -25,7 +25,7 @@ import (
 type Node interface {
 	metrics.Limiter
 	CheckEach(ctx context.Context, checks []*cluster.SingleCheck)
-	Lend(ctx context.Context, borrower string, r borrow.Renewal) (borrow.Loan, error)
+	Lend(ctx context.Context, borrower string, r lease.Renewal) (lease.Loan, error)
 	Block(ctx context.Context, r bucket.Request, d time.Duration) error
 	ExplainUnknown() string
 	// Amend writes the change that plan returns to the ledger, the cluster's replicated settings
@@ -134,9 +134,9 @@ func (g *Guard) GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision
 
 // Lend is cluster.Node.Lend. It declines to lease a budget, because borrowers return tokens. The
 // client then sends checks.
-func (g *Guard) Lend(ctx context.Context, borrower string, r borrow.Renewal) (borrow.Loan, error) {
+func (g *Guard) Lend(ctx context.Context, borrower string, r lease.Renewal) (lease.Loan, error) {
 	if _, ok := g.restricts(ctx, r.Request.Key); ok {
-		return borrow.Loan{}, cluster.ErrNotLent
+		return lease.Loan{}, cluster.ErrNotLent
 	}
 	return g.Node.Lend(ctx, borrower, r)
 }

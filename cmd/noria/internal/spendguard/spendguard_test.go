@@ -8,9 +8,9 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/borrow"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/admit"
 )
@@ -57,7 +57,7 @@ func TestOnlyOwnSettlementLowersSpend(t *testing.T) {
 		}
 		expect(errorOf(g.Check(ctx, bucket.Request{Key: key, Limit: bucket.MustParseLimit("quota 1 per month"), Cost: 1})), nil)
 		expect(errorOf(g.GiveBack(ctx, own)), transport.ErrForbidden)
-		expect(errorOf(g.Lend(ctx, "b", borrow.Renewal{Request: own})), cluster.ErrNotLent)
+		expect(errorOf(g.Lend(ctx, "b", lease.Renewal{Request: own})), cluster.ErrNotLent)
 		expect(g.Reset(ctx, key), transport.ErrForbidden)
 		expect(g.Block(ctx, budget, time.Hour), transport.ErrForbidden)
 		expect(g.Block(ctx, bucket.Request{Key: "plain", Limit: own.Limit}, time.Hour), nil)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // A counter is a monotonic number, stored as a bucket's consumed tokens. Zero takes no memory.
@@ -63,7 +63,7 @@ func (t *Txn) Began() time.Time { return t.now }
 // Load reads the counters with the given keys.
 func (t *Txn) Load(ctx context.Context, keys []string) error {
 	slices.Sort(keys)
-	for some := range slices.Chunk(slices.Compact(keys), cluster.MaxChecks/2) {
+	for some := range slices.Chunk(slices.Compact(keys), protocol.MaxChecks/2) {
 		var rs []bucket.Request
 		for _, key := range some {
 			rs = append(rs, requestFor(key, t.read-1, bucket.MaxQuota, 0), requestFor(key, t.read, bucket.MaxQuota, 0))
@@ -118,5 +118,5 @@ func (t *Txn) Commit(ctx context.Context, payer string, maxAdded int64) error {
 	case !ds[0].Allowed && !ds[0].Degraded:
 		return ErrFull
 	}
-	return fmt.Errorf("write %d buckets: %w", len(rs), cluster.ErrPeerLost)
+	return fmt.Errorf("write %d buckets: %w", len(rs), protocol.ErrPeerLost)
 }
