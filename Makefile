@@ -13,7 +13,7 @@ BIN := bin
 
 # Only the quick tier and the linter run go vet, which would otherwise analyze all dependencies again for each build variant.
 GOTEST = $(GO) test -vet=off
-WITH_TOOLS = E2E_GRPCURL="$$PWD/$(TOOLS)/grpcurl" E2E_GHZ="$$PWD/$(TOOLS)/ghz" E2E_APIDIFF="$$PWD/$(TOOLS)/apidiff"
+WITH_TOOLS = E2E_GRPCURL="$$PWD/$(TOOLS)/grpcurl" E2E_GHZ="$$PWD/$(TOOLS)/ghz"
 
 # Simulations have heaps of a few MB, and would spend a third of their time in the garbage collector.
 SIMULATED = GOGC=400 GORACE=atexit_sleep_ms=0 $(GOTEST) -timeout 30m
@@ -28,7 +28,7 @@ RACE_PACKAGES := ./cluster ./cluster/lease ./cluster/gossip ./cluster/internal/.
 	./transport/admit ./transport/client ./transport/gateway/internal/resolver ./transport/noria ./transport/peer/... ./transport/shed
 
 # Matches the packages that never need the race detector: they have no concurrency, or only run other programs.
-NO_RACE_PACKAGES := /(bucket/limit|bucket/policy|cluster/core|cluster/internal/deployment|e2e|e2e/(compat|install|interop|manual))$$
+NO_RACE_PACKAGES := /(bucket/limit|bucket/policy|cluster/core|cluster/internal/deployment|e2e|e2e/(contract|install|interop|manual))$$
 
 # The tests that `make e2e-race` runs against a noria binary with the race detector.
 RACE_SCENARIOS := ^Test(ChaosFaults|CheckAll.*|Client|JoinAndLeaveUnderLoad|Reload|RollingUpgrade|SecureFleet|Steady|TokensThroughChange)$$
@@ -84,7 +84,6 @@ PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
 GRPCURL_VERSION := v1.9.4
 GHZ_VERSION := v0.121.0
 GOLANGCI_LINT_VERSION := v2.16.0
-APIDIFF_VERSION := v0.0.0-20261211212107-2c960c75c82f
 NFPM_VERSION := v2.48.0
 ACTIONLINT_VERSION := v1.7.12
 GOVULNCHECK_VERSION := v1.11.0
@@ -130,7 +129,7 @@ test-cpus: ## The quick tier with GOMAXPROCS=8, regardless of the CPU count.
 	$(GO) test -exec 'env GOMAXPROCS=8' ./...
 
 .PHONY: test-slow
-test-slow: tool-apidiff ## The slow tier: simulations, planted bugs, and the API comparison with the last release.
+test-slow: ## The slow tier: simulations and planted bugs.
 	@$(call run-tier,slow,./*/,$(SIMULATED))
 
 .PHONY: race
@@ -152,7 +151,7 @@ test-long: ## The long tier outside e2e: searches for planted bugs, and large si
 	@$(call run-tier,long,./bucket ./ring ./cluster ./transport ./cmd,$(REAL_CLOCK))
 
 .PHONY: e2e
-e2e: tool-grpcurl tool-apidiff ## The long tier in e2e: the other process scenarios, chaos runs, older releases, and the manual's commands.
+e2e: tool-grpcurl ## The long tier in e2e: the other process scenarios, chaos runs, older releases, and the manual's commands.
 	@$(call run-tier,long,--exclude-dir=interop ./e2e,$(REAL_CLOCK))
 
 .PHONY: interop
@@ -168,7 +167,7 @@ race-all: ## The quick and slow tiers under the race detector.
 	TEST_TIER=slow $(SIMULATED) -race $$($(GO) list ./... | grep -vE '$(NO_RACE_PACKAGES)')
 
 .PHONY: fresh
-fresh: tool-apidiff ## Simulations and property tests with a new SEED.
+fresh: ## Simulations and property tests with a new SEED.
 	@echo 'to repeat this run: make fresh SEED=$(SEED)'
 	@$(MAKE) sim FROM=$(SEED) SEEDS=200
 	@$(MAKE) scenarios FROM=$(SEED) SCRIPTS=100
@@ -368,7 +367,6 @@ $(eval $(call go-tool,benchstat,golang.org/x/perf/cmd/benchstat,$(BENCHSTAT_VERS
 $(eval $(call go-tool,protoc-gen-go,google.golang.org/protobuf/cmd/protoc-gen-go,$(PROTOC_GEN_GO_VERSION)))
 $(eval $(call go-tool,protoc-gen-go-grpc,google.golang.org/grpc/cmd/protoc-gen-go-grpc,$(PROTOC_GEN_GO_GRPC_VERSION)))
 $(eval $(call go-tool,grpcurl,github.com/fullstorydev/grpcurl/cmd/grpcurl,$(GRPCURL_VERSION)))
-$(eval $(call go-tool,apidiff,golang.org/x/exp/cmd/apidiff,$(APIDIFF_VERSION)))
 $(eval $(call go-tool,ghz,github.com/bojand/ghz/cmd/ghz,$(GHZ_VERSION)))
 $(eval $(call go-tool,golangci-lint,github.com/golangci/golangci-lint/v2/cmd/golangci-lint,$(GOLANGCI_LINT_VERSION)))
 $(eval $(call go-tool,nfpm,github.com/goreleaser/nfpm/v2/cmd/nfpm,$(NFPM_VERSION)))

@@ -132,8 +132,8 @@ routes: {api: {limits: [user]}}`))
 		status          int // of the next request
 	}{
 		{"api-keys list", "ann", 200},
-		{"limits", "user", 200},
-		{"limits top user", "ann", 429},
+		{"limits list", "", 200},
+		{"limits top", "ann", 429},
 		{"usage ann", "quota 2", 429},
 		{"limits grant user --for identity.id=ann 1", "2 of 2 nodes", 200},
 		{"limits history", "admin", 429},

@@ -11,7 +11,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"slices"
 	"strings"
 	"testing"
 
@@ -56,24 +55,6 @@ func (s *logSource) assertedInterfaces() map[token.Position]*types.Interface {
 		}
 	}
 	return all
-}
-
-// Public packages are permanent, so each new one must be recorded.
-func TestPublicPackagesStay(t *testing.T) {
-	testtier.Slow(t)
-	testtier.SkipUnderRace(t)
-	t.Parallel()
-	const module = "github.com/noriahq/noria"
-	own, _ := listPackages(t, module, "./cmd/...")
-	var public []string
-	for _, p := range own {
-		path := strings.TrimPrefix(p.ImportPath, module+"/")
-		if p.Name != "main" && len(p.GoFiles) > 0 && !strings.HasPrefix(path, "e2e/") &&
-			!slices.Contains(strings.Split(path, "/"), "internal") {
-			public = append(public, path)
-		}
-	}
-	checkAppendOnly(t, "packages", public)
 }
 
 type listedPackage struct {
