@@ -1,6 +1,6 @@
 // Package chaos injects faults into a cluster under load, and verifies its guarantees.
 //
-// This package is for applications. It also implements noria chaos, so it must not depend on test code.
+// It implements noria chaos, so it must not depend on test code.
 //
 // A Plan describes the cluster, limits, load and fault schedule. Run executes it on a Fleet (the
 // cluster under test) and records a History. Judge checks the history and returns a Verdict with

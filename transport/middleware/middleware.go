@@ -90,8 +90,7 @@ type Config struct {
 	HideHeaders bool
 
 	// MaxHold is the longest server-side wait under a limit with a queue or Count. Requests that
-	// would wait longer are rejected without queuing or taking tokens. Default: 30s; api.NoHold for
-	// none.
+	// would wait longer are rejected without queuing or taking tokens. Default: 30s; -1 for none.
 	MaxHold time.Duration
 
 	// MaxWaiting limits a client's waiting requests. Further ones fail with limiter.ErrCrowded.
@@ -136,8 +135,8 @@ func (c Config) withDefaults(limitsIsNil bool) (Config, error) {
 		return c, fmt.Errorf("%w: no Checker; expected a *cluster.Node or a *client.Client", ErrConfig)
 	case limitsIsNil:
 		return c, fmt.Errorf("%w: no limits; expected a function that returns the limits for a request", ErrConfig)
-	case c.MaxHold < 0 && c.MaxHold != -1: // api.NoHold
-		return c, fmt.Errorf("%w: MaxHold is %v; expected 0 or more, or api.NoHold", ErrConfig, c.MaxHold)
+	case c.MaxHold < 0 && c.MaxHold != -1:
+		return c, fmt.Errorf("%w: MaxHold is %v; expected 0 or more, or -1 for no waiting", ErrConfig, c.MaxHold)
 	case c.MaxWaiting < 0:
 		return c, fmt.Errorf("%w: MaxWaiting is %d; expected 1 or more, or 0 for %d", ErrConfig, c.MaxWaiting, maxWaiting)
 	}

@@ -41,7 +41,7 @@ func HashValue(value string) string { return middleware.HashValue(value) }
 // Key joins parts, such as an account and an address, into one key. Different parts never give the same key.
 func Key(parts ...string) string { return limiter.Key(parts...) }
 
-// A Decision is the result of a check. Most callers need only these fields; "go doc bucket/limit.Decision" shows all.
+// A Decision is the result of a check. Most callers need only these fields; "go doc bucket.Decision" shows all.
 //
 //	Allowed    bool          // the request may proceed
 //	Remaining  int64         // the tokens that are left
