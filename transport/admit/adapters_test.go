@@ -19,6 +19,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/gateway/identity"
@@ -37,7 +38,7 @@ func adapters() []adapter {
 }
 
 func openGateway(t *testing.T, text string, n *cluster.Node) (http.Handler, error) {
-	return gateway.New(gateway.Config{Policy: parse(t, text), Limiter: n, Dial: dialUpstream})
+	return gateway.New(gateway.Config{Policy: parse(t, text), Limiter: n, Node: n, Dial: dialUpstream})
 }
 
 // dialUpstream connects to an upstream that returns 200 once.
@@ -55,7 +56,11 @@ func dialUpstream(context.Context, string, string) (net.Conn, error) {
 // openAuth returns a proxy that routes exact paths like the policy, and relays the response to an auth subrequest.
 func openAuth(t *testing.T, text string, n *cluster.Node) (http.Handler, error) {
 	p := parse(t, text)
-	h, err := auth.New(auth.Config{Policy: p, Limiter: n})
+	active, err := admit.New(admit.Config{Policy: p}.At(n))
+	if err != nil {
+		return nil, err
+	}
+	h, err := auth.New(auth.Config{Rules: active, Limiter: n})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		sub := r.Clone(r.Context())
 		sub.Method, sub.URL.Path, sub.URL.RawQuery = http.MethodGet, auth.Path+p.Route(r.Host, r.Method, r.URL.Path).Name, ""

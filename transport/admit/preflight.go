@@ -26,7 +26,7 @@ const preflightKey = "9?preflight"
 // credentials, which browsers do not send. The verdict has the limits that deny the client's
 // address, including bans that it finds through c, or else generous limits for that address.
 // needsIdentity reports whether the announced request may require credentials.
-func (q *Request) ResolvePreflight(ctx context.Context, c verdict.Checker, method string) (needsIdentity bool) {
+func (q *Request) ResolvePreflight(ctx context.Context, c capability.Checker, method string) (needsIdentity bool) {
 	q.Attributes.Caller, q.Attributes.Method = nil, strings.ToUpper(method)
 	q.resetVerdict()
 	if errors.Is(q.unknown, cluster.ErrNotReady) {
@@ -44,7 +44,7 @@ func (q *Request) ResolvePreflight(ctx context.Context, c verdict.Checker, metho
 	}
 	meet(q.Attributes)
 	q.addLimits()
-	q.Verdict.Limits = denials(ctx, capability.Of(c, nil), q.Verdict.Limits)
+	q.Verdict.Limits = denials(ctx, c, q.Verdict.Limits)
 	if len(q.Verdict.Limits) == 0 {
 		q.addPreflightLimits()
 	}
@@ -77,7 +77,7 @@ func addressPart(a netip.Addr) string {
 
 // denials returns the limits whose amount is deny, or else those whose key is banned, at no cost.
 // A limit that is merely spent is none, so that the browser can read the 429 of the request itself.
-func denials(ctx context.Context, c *capability.Limiter, limits []verdict.Limit) []verdict.Limit {
+func denials(ctx context.Context, c capability.Checker, limits []verdict.Limit) []verdict.Limit {
 	hasBucket := func(l verdict.Limit) bool { return l.Request.Limit.Window != bucket.DenyAll }
 	if denied := slices.DeleteFunc(slices.Clone(limits), hasBucket); len(denied) > 0 {
 		return denied

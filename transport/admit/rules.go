@@ -16,10 +16,10 @@ import (
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/transport/gateway/identity"
-	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
@@ -41,9 +41,9 @@ type Config struct {
 	FileLogger *slog.Logger
 }
 
-// At returns c with limiter's Ledger and Traffic, if it is a *cluster.Node or *noria.Fleet.
-func (c Config) At(limiter any) Config {
-	if node := capability.Of(limiter, nil).Node; node != nil {
+// At returns c with the Ledger and Traffic of node, unless that is nil.
+func (c Config) At(node *cluster.Node) Config {
+	if node != nil {
 		c.Ledger, c.Traffic = node.Ledger(), node.Traffic()
 	}
 	return c

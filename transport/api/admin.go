@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 // NewAdmin returns the admin handler for l's node:
@@ -21,7 +22,7 @@ import (
 //	/debug/pprof/  profiles
 //
 // The caller may register more paths. Do not expose the handler publicly.
-func NewAdmin(l Limiter) *http.ServeMux {
+func NewAdmin(l capability.Limiter) *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { writeLine(w, http.StatusOK, "ok") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) { writeReadyz(w, l.Status(), r.URL.Query().Has("strict")) })

@@ -8,33 +8,12 @@ package api
 
 import (
 	"cmp"
-	"context"
 	"log/slog"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/shed"
 )
-
-// A Limiter decides requests, as *cluster.Node does. Its methods are called concurrently. Blocking
-// a key is unsupported unless it also has cluster.Node's Block method.
-type Limiter interface {
-	// Check takes r's cost from its bucket, or denies r.
-	Check(ctx context.Context, r bucket.Request) (bucket.Decision, error)
-
-	// CheckAll charges all of rs or none, and returns their decisions in order.
-	CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error)
-
-	// Settle settles reservations and returns their results in order.
-	Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error)
-
-	// Reset refills the key's bucket.
-	Reset(ctx context.Context, key string) error
-
-	// Status returns the node's view of itself and of the cluster.
-	Status() cluster.Status
-}
 
 // MaxChecks is the maximum number of checks in one all-or-nothing request.
 const MaxChecks = 1000
@@ -81,9 +60,8 @@ type Config struct {
 	// they reach this package. Default: nil (no shedding).
 	Gate *shed.Gate
 
-	// Lender grants leases to gRPC clients. Default: the Limiter if it implements Lender, otherwise
-	// no leases.
-	Lender Lender
+	// Meter counts what the calls to the limiter do not show. Default: nothing is counted.
+	Meter capability.Meter
 
 	// HealthNames are additional service names for gRPC health checks.
 	HealthNames []string

@@ -18,7 +18,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/noriahq/noria/transport/internal/capability"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -183,7 +182,7 @@ func BenchmarkGRPCStream(b *testing.B) {
 // BenchmarkService measures the service's part of one Check, without gRPC and the limiter.
 func BenchmarkService(b *testing.B) {
 	c := Config{}.withDefaults()
-	s := &service{limits: newLimitCache(), delayer: newDelayer(c), limiter: capability.Of(newFake(b), nil), log: c.Log}
+	s := &service{limits: newLimitCache(), delayer: newDelayer(c), limiter: newFake(b), log: c.Log}
 	m := benchCheck()
 	b.ReportAllocs()
 	for b.Loop() {

@@ -13,7 +13,7 @@ import (
 )
 
 // block blocks r's key for count times unit. field is the name of count in the request.
-func block(ctx context.Context, l capability.Blocker, r bucket.Request, field string, count int64, unit time.Duration) error {
+func block(ctx context.Context, l capability.Limiter, r bucket.Request, field string, count int64, unit time.Duration) error {
 	if most := int64(bucket.MaxBan / unit); count < 1 || count > most {
 		return fmt.Errorf("%w: %s is %d; expected 1 to %d. To lift a block, reset the key", transport.ErrRequest, field, count, most)
 	}

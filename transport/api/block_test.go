@@ -1,31 +1,21 @@
 package api
 
 import (
-	"context"
 	"fmt"
-	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
-type blockingFake struct{ *fake }
-
-func (f blockingFake) Block(_ context.Context, r bucket.Request, d time.Duration) error {
-	return f.store.Block(f.now(), 0, &r, d)
-}
-
 func TestHTTPBans(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const login = `{"key":"k","limit":"sliding 2 per 1m ban 1h",`
-		h := NewHTTP(blockingFake{newFake(t)}, Config{})
+		h := NewHTTP(newFake(t), Config{})
 		var b strings.Builder
 		for _, call := range [][2]string{
 			{PathCheck, login + `"cost":1}`},
@@ -52,16 +42,13 @@ func TestHTTPBans(t *testing.T) {
 			fmt.Fprintf(&b, "> POST %s %s\n%d %s", call[0], call[1], w.Code, w.Body)
 		}
 		golden(t, "http/bans", b.String())
-		if w := post(NewHTTP(newFake(t), Config{}), PathBlock, login+`"duration_ms":1}`); w.Code != http.StatusNotImplemented {
-			t.Errorf("a Limiter without Block: %d %s", w.Code, w.Body)
-		}
 	})
 }
 
 // A sliding window is the same limit as numbers and as text, and Peek shows its block.
 func TestGRPCBans(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		conn, _ := serve(t, blockingFake{newFake(t)}, Config{})
+		conn, _ := serve(t, newFake(t), Config{})
 		ctx, bans, checks := t.Context(), pb.NewBansClient(conn), pb.NewNoriaClient(conn)
 		spec := &pb.LimitSpec{Window: pb.Window_WINDOW_SLIDING, Burst: 3, PerNs: 60e9}
 		if _, err := bans.Block(ctx, &pb.BlockRequest{Key: "k", LimitSpec: spec, DurationNs: 5e9}); err != nil {

@@ -14,14 +14,15 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-var _ Limiter = (*cluster.Node)(nil)
-
 // A fake is a Limiter backed by a single store.
 type fake struct {
+	capability.Limiter // nil
+
 	store *bucket.Store
 	start time.Time
 
@@ -45,6 +46,12 @@ func newFake(t testing.TB) *fake {
 		Partitions: 16384, Keys: 3, Evicted: 4, Degraded: 5, Policy: "00000000000000f0", Policies: 2, Reservations: 6, Uptime: time.Minute,
 	}}
 }
+
+func (f *fake) Block(_ context.Context, r bucket.Request, d time.Duration) error {
+	return f.store.Block(f.now(), 0, &r, d)
+}
+
+func (*fake) ExplainUnknown() string { return "" }
 
 func (f *fake) now() bucket.Instant { return bucket.Instant(time.Since(f.start)) }
 

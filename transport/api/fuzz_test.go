@@ -110,7 +110,8 @@ func FuzzCheckProto(f *testing.F) {
 		f.Add(b)
 	}
 	c := Config{MaxHold: NoHold}.withDefaults()
-	s := &service{limiter: capability.Of(newFake(f), nil), limits: newLimitCache(), delayer: newDelayer(c), log: c.Log}
+	l := newFake(f)
+	s := &service{limiter: l, meter: capability.MeterOr(nil, l), limits: newLimitCache(), delayer: newDelayer(c), log: c.Log}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var m pb.CheckAllRequest
 		if proto.Unmarshal(b, &m) != nil {

@@ -32,7 +32,7 @@ const (
 
 // NewGRPC returns a server with the public gRPC API over l, health checks and reflection. The caller may register
 // further services before it serves. opts are applied after the server's own options. Shutdown stops it.
-func NewGRPC(l Limiter, c Config, opts ...grpc.ServerOption) *grpc.Server {
+func NewGRPC(l capability.Limiter, c Config, opts ...grpc.ServerOption) *grpc.Server {
 	c = c.withDefaults()
 	own := []grpc.ServerOption{
 		grpc.MaxRecvMsgSize(MaxBody),
@@ -47,13 +47,9 @@ func NewGRPC(l Limiter, c Config, opts ...grpc.ServerOption) *grpc.Server {
 		grpc.NumStreamWorkers(workers),
 	}
 	s := grpc.NewServer(slices.Concat(own, flowcontrol.ServerOptions(), opts)...)
-	limiter := capability.Of(l, c.Log)
-	if c.Lender == nil {
-		c.Lender = limiter
-	}
 	checks := &service{
-		limiter:  limiter,
-		lender:   c.Lender,
+		limiter:  l,
+		meter:    capability.MeterOr(c.Meter, l),
 		limits:   newLimitCache(),
 		delayer:  newDelayer(c),
 		inFlight: int64(c.MaxInFlight),

@@ -14,11 +14,12 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/grpctest"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
-func serve(t *testing.T, f Limiter, c Config) (*grpc.ClientConn, *grpc.Server) {
+func serve(t *testing.T, f capability.Limiter, c Config) (*grpc.ClientConn, *grpc.Server) {
 	t.Helper()
 	s := NewGRPC(f, c)
 	return grpctest.Dial(t, s), s

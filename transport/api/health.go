@@ -9,6 +9,8 @@ import (
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
+
+	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 const healthPollInterval = time.Second
@@ -17,7 +19,7 @@ const healthPollInterval = time.Second
 // not stopping.
 type health struct {
 	healthpb.UnimplementedHealthServer
-	limiter  Limiter
+	limiter  capability.Limiter
 	stopping <-chan struct{}
 	services func() map[string]grpc.ServiceInfo
 	names    []string // further services

@@ -41,9 +41,12 @@ const (
 // decisions, and the top level repeats the first denial, or else the decision with the fewest
 // tokens. Responses to queued requests are delayed. If that is not possible (see Config.MaxHold),
 // the caller must wait for delay_ms. A denial has status 429, or 503 if the limit was not checked.
-func NewHTTP(l Limiter, c Config) http.Handler {
+func NewHTTP(l capability.Limiter, c Config) http.Handler {
 	c = c.withDefaults()
-	h := &handler{limiter: capability.Of(l, c.Log), limits: newLimitCache(), delayer: newDelayer(c), log: c.Log, routes: routes()}
+	h := &handler{
+		limiter: l, meter: capability.MeterOr(c.Meter, l),
+		limits: newLimitCache(), delayer: newDelayer(c), log: c.Log, routes: routes(),
+	}
 	h.buffers.New = func() any { return new(buffers) }
 	return h
 }
@@ -70,7 +73,8 @@ func routes() []route {
 
 // A handler serves the HTTP/JSON API.
 type handler struct {
-	limiter *capability.Limiter
+	limiter capability.Limiter
+	meter   capability.Meter
 	limits  *limitCache
 	delayer *delayer
 	log     *slog.Logger
@@ -111,7 +115,7 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) error {
 	err := fmt.Errorf("%w: %s; expected POST %s, POST %s or GET %s",
 		transport.ErrNotFound, clipText(r.URL.Path), PathCheck, PathReset, PathStatus)
 	if r.Method == http.MethodPost { // probably a check; browsers and probes send GET
-		return unchecked.Count(h.limiter, err)
+		return unchecked.Count(h.meter, err)
 	}
 	return err
 }
@@ -122,15 +126,15 @@ func (h *handler) servePost(
 ) error {
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
-		return unchecked.Count(h.limiter, fmt.Errorf("%w: %s %s; expected POST", transport.ErrMethod, clipText(r.Method), r.URL.Path))
+		return unchecked.Count(h.meter, fmt.Errorf("%w: %s %s; expected POST", transport.ErrMethod, clipText(r.Method), r.URL.Path))
 	}
 	if err := requireJSON(r.Header); err != nil {
-		return unchecked.Count(h.limiter, err)
+		return unchecked.Count(h.meter, err)
 	}
 	k := h.buffers.Get().(*buffers)
 	defer h.recycle(k)
 	if err := k.readBody(w, r); err != nil {
-		return unchecked.Count(h.limiter, err)
+		return unchecked.Count(h.meter, err)
 	}
 	return serve(h, w, r, k)
 }
@@ -221,7 +225,7 @@ func requireJSON(h http.Header) error {
 func (h *handler) serveCheck(w http.ResponseWriter, r *http.Request, k *buffers) error {
 	d := h.decoderOf(k)
 	if err := d.decode(); err != nil {
-		return unchecked.Count(h.limiter, err)
+		return unchecked.Count(h.meter, err)
 	}
 	return h.respondToChecks(w, r, k)
 }

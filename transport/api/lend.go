@@ -13,12 +13,6 @@ import (
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
-// A Lender leases tokens to clients, which then decide checks locally. See cluster.Node.Lend. It is
-// called concurrently.
-type Lender interface {
-	Lend(ctx context.Context, borrower string, r lease.Renewal) (lease.Loan, error)
-}
-
 // lend handles a lease request. These use the stream because it batches: a client may renew
 // thousands of leases every few seconds.
 func (s *service) lend(ctx context.Context, m *pb.LendRequest) (*pb.LendResponse, error) {
@@ -26,7 +20,7 @@ func (s *service) lend(ctx context.Context, m *pb.LendRequest) (*pb.LendResponse
 	if err != nil {
 		return nil, err
 	}
-	loan, err := s.lender.Lend(ctx, m.GetBorrower(), lease.Renewal{
+	loan, err := s.limiter.Lend(ctx, m.GetBorrower(), lease.Renewal{
 		Request: c.req, Serial: m.GetSerial(), Rest: m.GetRest(), Back: m.GetBack(), Lease: time.Duration(m.GetLeaseNs()),
 	})
 	if errors.Is(err, cluster.ErrNotLent) { // UNAVAILABLE would mean that this node is unavailable

@@ -20,6 +20,7 @@ import (
 )
 
 type fakeLender struct {
+	capability.Limiter
 	borrower string
 	received lease.Renewal
 	lease    lease.Loan
@@ -33,7 +34,7 @@ func (l *fakeLender) Lend(_ context.Context, borrower string, r lease.Renewal) (
 
 func TestLendPassesAllFields(t *testing.T) {
 	lender := &fakeLender{lease: lease.Loan{Holder: "b", Level: 1, Held: 2, Next: 3, Lease: 4}}
-	s := service{lender: lender, limits: newLimitCache()}
+	s := service{limiter: lender, limits: newLimitCache()}
 	got, err := s.lend(t.Context(), &pb.LendRequest{
 		Borrower: "me", Serial: 5, Rest: 6, Back: 7, LeaseNs: 8,
 		Check: &pb.CheckRequest{Key: "k", Limit: "100/s burst 200", Cost: proto.Int64(9), Durability: pb.Durability_DURABILITY_NONE},
@@ -48,7 +49,7 @@ func TestLendPassesAllFields(t *testing.T) {
 		Serial: 5, Rest: 6, Back: 7, Lease: 8,
 	}
 	if lender.borrower != "me" || lender.received != want {
-		t.Errorf("the Lender was called by %q for %+v, want me and %+v", lender.borrower, lender.received, want)
+		t.Errorf("Lend was called by %q for %+v, want me and %+v", lender.borrower, lender.received, want)
 	}
 }
 
@@ -56,18 +57,17 @@ func TestLendErrors(t *testing.T) {
 	check := &pb.CheckRequest{Key: "k", Limit: "100/s burst 200"}
 	for _, tt := range []struct {
 		name   string
-		lender Lender
+		lender *fakeLender
 		check  *pb.CheckRequest
 		want   codes.Code
 	}{
-		{"no lender", capability.Of(nil, nil), check, codes.Unimplemented},
 		{"no check", &fakeLender{}, nil, codes.InvalidArgument},
 		{"no limit", &fakeLender{}, &pb.CheckRequest{Key: "k"}, codes.InvalidArgument},
 		{"a bad name", &fakeLender{err: fmt.Errorf("%w: too short", bucket.ErrID)}, check, codes.InvalidArgument},
 		{"a node that starts", &fakeLender{err: cluster.ErrNotReady}, check, codes.Unavailable},
 		{"a lost holder", &fakeLender{err: fmt.Errorf("%w: %w", cluster.ErrNotLent, protocol.ErrPeerLost)}, check, codes.FailedPrecondition},
 	} {
-		s := service{lender: tt.lender, limits: newLimitCache()}
+		s := service{limiter: tt.lender, limits: newLimitCache()}
 		if _, err := s.lend(t.Context(), &pb.LendRequest{Check: tt.check}); status.Code(transport.GRPC(err)) != tt.want {
 			t.Errorf("%s: %v, want %v", tt.name, err, tt.want)
 		}

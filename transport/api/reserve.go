@@ -32,7 +32,7 @@ func (h *handler) serveReservation(w http.ResponseWriter, r *http.Request, k *bu
 	d := h.decoderOf(k)
 	d.reserve, d.slots = ttl, ttl == defaultAcquireTTL
 	if err := d.decode(); err != nil {
-		return unchecked.Count(h.limiter, err)
+		return unchecked.Count(h.meter, err)
 	}
 	return h.respondToChecks(w, r, k)
 }
@@ -63,7 +63,7 @@ func (h *handler) serveSettlement(w http.ResponseWriter, r *http.Request, k *buf
 	d := h.decoderOf(k)
 	s, err := d.readSettlement(withCost)
 	if err != nil {
-		return unchecked.Count(h.limiter, err)
+		return unchecked.Count(h.meter, err)
 	}
 	results, err := h.limiter.Settle(r.Context(), s)
 	if err != nil {

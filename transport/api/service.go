@@ -20,8 +20,8 @@ import (
 // A service implements the gRPC service noria.v1.
 type service struct {
 	pb.UnimplementedNoriaServer
-	limiter  *capability.Limiter
-	lender   Lender
+	limiter  capability.Limiter
+	meter    capability.Meter
 	limits   *limitCache
 	delayer  *delayer
 	inFlight int64               // maximum number of checks in flight on one stream
@@ -35,7 +35,7 @@ type service struct {
 func (s *service) Check(ctx context.Context, m *pb.CheckRequest) (*pb.CheckResponse, error) {
 	c, err := s.limits.readCheck(single, m)
 	if err != nil {
-		return nil, transport.GRPC(unchecked.Count(s.limiter, err))
+		return nil, transport.GRPC(unchecked.Count(s.meter, err))
 	}
 	d, err := s.limiter.Check(ctx, c.req)
 	if err != nil {
@@ -47,7 +47,7 @@ func (s *service) Check(ctx context.Context, m *pb.CheckRequest) (*pb.CheckRespo
 	}
 	subtractWait(&d, d.Delay-left)
 	response := checkResponse(&d)
-	response.Reason = s.limiter.Reason(&c.req.Limit, &d)
+	response.Reason = capability.Reason(s.limiter, &c.req.Limit, &d)
 	return response, nil
 }
 
@@ -68,7 +68,7 @@ func (s *service) CheckAll(ctx context.Context, m *pb.CheckAllRequest) (*pb.Chec
 func (s *service) checkAll(ctx context.Context, ms []*pb.CheckRequest) (verdict, error) {
 	checks, err := s.limits.readChecks(ms)
 	if err != nil {
-		return verdict{}, unchecked.Count(s.limiter, err)
+		return verdict{}, unchecked.Count(s.meter, err)
 	}
 	return decideAll(ctx, s.limiter, checks)
 }
@@ -80,7 +80,7 @@ func (s *service) Peek(ctx context.Context, m *pb.PeekRequest) (*pb.PeekResponse
 		Key: m.GetKey(), Limit: m.GetLimit(), LimitSpec: m.GetLimitSpec(), OnLost: m.GetOnLost(), Cost: &none,
 	})
 	if err != nil {
-		return nil, transport.GRPC(unchecked.Count(s.limiter, err))
+		return nil, transport.GRPC(unchecked.Count(s.meter, err))
 	}
 	d, err := s.limiter.Check(ctx, c.req)
 	if err != nil {
@@ -100,7 +100,7 @@ func (s *service) Peek(ctx context.Context, m *pb.PeekRequest) (*pb.PeekResponse
 func (s *service) Settle(ctx context.Context, m *pb.SettleRequest) (*pb.SettleResponse, error) {
 	all, err := readSettlements(m.GetSettlements())
 	if err != nil {
-		return nil, transport.GRPC(unchecked.Count(s.limiter, err))
+		return nil, transport.GRPC(unchecked.Count(s.meter, err))
 	}
 	results, err := s.limiter.Settle(ctx, all...)
 	if err != nil {

@@ -19,12 +19,12 @@ type verdict struct {
 	source     bucket.Source // degraded if any decision is, else the main check's source
 	retryAfter time.Duration // the longest among the denied checks
 	delay      time.Duration // longest of all checks
-	reason     string        // see capability.Limiter.Reason
+	reason     string        // see capability.Reason
 	decisions  bucket.Decisions
 }
 
 // decideAll requires at least one check.
-func decideAll(ctx context.Context, l *capability.Limiter, checks []check) (verdict, error) {
+func decideAll(ctx context.Context, l capability.Limiter, checks []check) (verdict, error) {
 	if len(checks) == 1 {
 		d, err := l.Check(ctx, checks[0].req)
 		if err != nil {
@@ -46,7 +46,7 @@ func decideAll(ctx context.Context, l *capability.Limiter, checks []check) (verd
 	return newVerdict(l, checks, ds), nil
 }
 
-func newVerdict(l *capability.Limiter, checks []check, ds bucket.Decisions) verdict {
+func newVerdict(l capability.Limiter, checks []check, ds bucket.Decisions) verdict {
 	v := verdict{allowed: true, decisions: ds}
 	for i := range ds {
 		v.delay = max(v.delay, ds[i].Delay)
@@ -58,7 +58,7 @@ func newVerdict(l *capability.Limiter, checks []check, ds bucket.Decisions) verd
 	v.source = ds[v.main].Source
 	if !ds[v.main].Allowed {
 		v.allowed, v.deniedBy = false, checks[v.main].label()
-		v.reason = l.Reason(&checks[v.main].req.Limit, &ds[v.main])
+		v.reason = capability.Reason(l, &checks[v.main].req.Limit, &ds[v.main])
 	}
 	for i := range ds {
 		if ds[i].Degraded {

@@ -48,7 +48,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/admit"
@@ -65,25 +64,20 @@ const Path = "/v1/auth/"
 // ErrConfig is wrapped by errors about a Config or a policy.
 var ErrConfig = errors.New("invalid sub-request configuration")
 
-// A Limiter decides on requests. *cluster.Node is one. Its methods are called concurrently.
-type Limiter interface {
-	// Check takes r's cost from its bucket, or denies r.
-	Check(ctx context.Context, r bucket.Request) (bucket.Decision, error)
-
-	// CheckAll takes the costs of all of rs or of none.
-	CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error)
-}
-
 // Config configures a Handler. Limiter is required.
 type Config struct {
-	// Policy has the routes. Default: nil, no routes.
+	// Policy has the routes. Overrides and API keys in the ledger need Rules instead.
+	// Default: nil, no routes.
 	Policy *policy.Policy
 
 	// Rules, if not nil, override Policy and FileLogger. Other adapters may share them.
 	Rules *admit.Rules
 
 	// Limiter decides.
-	Limiter Limiter
+	Limiter capability.Limiter
+
+	// Meter counts what the calls to Limiter do not show. Default: nothing is counted.
+	Meter capability.Meter
 
 	// MaxHold is the longest that a queued request stays open. A route may set a shorter time. Default: 30s.
 	MaxHold time.Duration
@@ -97,6 +91,7 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
+	c.Meter = capability.MeterOr(c.Meter, c.Limiter)
 	if c.MaxHold <= 0 {
 		c.MaxHold = 30 * time.Second
 	}
@@ -108,9 +103,8 @@ func (c Config) withDefaults() Config {
 
 // A Handler serves sub-requests. It is safe for concurrent use.
 type Handler struct {
-	config  Config
-	limiter *capability.Limiter
-	rules   atomic.Pointer[rules]
+	config Config
+	rules  atomic.Pointer[rules]
 }
 
 // New returns a Handler. It opens only the files that the policy names. The caller has to call Run too. Errors wrap
@@ -120,12 +114,11 @@ func New(c Config) (_ *Handler, err error) {
 		return nil, fmt.Errorf("%w: Limiter is nil, expected a limiter such as *cluster.Node", ErrConfig)
 	}
 	if c.Rules == nil {
-		if c.Rules, err = admit.New(admit.Config{Policy: c.Policy, Logger: c.Logger, FileLogger: c.FileLogger}.At(c.Limiter)); err != nil {
+		if c.Rules, err = admit.New(admit.Config{Policy: c.Policy, Logger: c.Logger, FileLogger: c.FileLogger}); err != nil {
 			return nil, configError(err)
 		}
 	}
 	h := &Handler{config: c.withDefaults()}
-	h.limiter = capability.Of(c.Limiter, h.config.Logger)
 	if err := c.Rules.Attach(h.prepareRules); err != nil {
 		return nil, err
 	}
@@ -198,7 +191,7 @@ func (h *Handler) decide(header http.Header, r *http.Request, custom *policy.Rej
 	q.NeedsCredentials = addsGuards(routing.Exact, named.route) && routing.Exact.DenyAnonymous
 	_ = q.Identify(rules.Version, route, orig.attributes(routing), orig.withCredentials(r)) // the verdict has both errors
 	_ = q.Resolve(r.Context())
-	rejection, err = q.Verdict.Decide(r.Context(), h.limiter, h.config.MaxHold)
+	rejection, err = q.Verdict.Decide(r.Context(), h.config.Limiter, h.config.MaxHold)
 	if err != nil {
 		if rejection = problem.NoRoomForBan(err, q.Verdict.HasBan()); rejection != nil {
 			rejection.Status = denied // proxies may fail open on 503
@@ -252,6 +245,6 @@ func deniedStatus(r *http.Request) (int, error) {
 // countUnchecked counts a misconfigured proxy's sub-request. No limit was checked, and some proxies
 // fail open.
 func (h *Handler) countUnchecked(cause error, rejection *problem.Problem) *problem.Problem {
-	h.limiter.CountUnchecked(unchecked.KindOf(cause), fmt.Errorf("%w: %s", cause, rejection.Detail))
+	h.config.Meter.CountUnchecked(unchecked.KindOf(cause), fmt.Errorf("%w: %s", cause, rejection.Detail))
 	return rejection
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 func parse(t *testing.T, text string) *policy.Policy {
@@ -32,7 +33,7 @@ func parse(t *testing.T, text string) *policy.Policy {
 	return p
 }
 
-func newHandler(t *testing.T, l auth.Limiter, text string) *auth.Handler {
+func newHandler(t *testing.T, l capability.Limiter, text string) *auth.Handler {
 	t.Helper()
 	h, err := auth.New(auth.Config{Policy: parse(t, text), Limiter: l})
 	if err != nil {
@@ -287,7 +288,10 @@ func TestUntrustedProxyIsLoggedOnce(t *testing.T) {
 	})
 }
 
-type failingLimiter struct{ err error }
+type failingLimiter struct {
+	capability.Limiter
+	err error
+}
 
 func (l failingLimiter) Check(context.Context, bucket.Request) (bucket.Decision, error) {
 	return bucket.Decision{}, l.err
@@ -311,7 +315,7 @@ routes: {login: {path: /login, limits: [plain, ban]}, web: {limits: [plain, try]
 		{bucket.ErrFull, "web", "503  1 full"},
 	} {
 		if got := summarize(t,
-			subRequest(t, newHandler(t, failingLimiter{c.err}, text), http.MethodGet, "/v1/auth/"+c.target)); got != c.want {
+			subRequest(t, newHandler(t, failingLimiter{err: c.err}, text), http.MethodGet, "/v1/auth/"+c.target)); got != c.want {
 			t.Errorf("%s after %v: got %q, want %q", c.target, c.err, got, c.want)
 		}
 	}

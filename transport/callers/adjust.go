@@ -11,8 +11,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cluster/ledger"
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/override"
 )
 
@@ -71,11 +69,6 @@ func (p *planner) planAdjust(ctx context.Context, c *Change, r rule, s *step) er
 			r.name(), level.Amount, callersText(s.entry.Selector))
 	case isRecorded: // the level may include the first attempt
 		return nil
-	}
-	if a.request.Limit.KeepsHistory() {
-		if _, err := p.service.blocker(); err != nil {
-			return err
-		}
 	}
 	after := level.Spent + number.Burst
 	if a.isRefund {
@@ -141,9 +134,6 @@ func (a *adjustment) progress(v ledger.View, now time.Time, id string) (isRecord
 }
 
 func (a *adjustment) run(ctx context.Context, service *Service, s *step) (ChangeResult, error) {
-	if !service.limiter.Has(capability.Charge | capability.GiveBack) {
-		return ChangeResult{}, fmt.Errorf("%w: this node cannot adjust spend", transport.ErrUnsupported)
-	}
 	var isRecorded, isConfirmed bool
 	outcome, err := service.amend(ctx, s.entry.Who, func(now time.Time, v ledger.View) (_ ledger.Amendment, err error) {
 		if isRecorded, isConfirmed, err = a.progress(v, now, s.entry.ID); isRecorded {
@@ -155,7 +145,7 @@ func (a *adjustment) run(ctx context.Context, service *Service, s *step) (Change
 		return ChangeResult{}, err
 	}
 	if !isConfirmed {
-		if err = a.apply(ctx, service.limiter); err == nil {
+		if err = a.apply(ctx, service.config.Node); err == nil {
 			_, err = service.config.Node.Amend(ctx, func(now time.Time, _ ledger.View) (ledger.Amendment, error) {
 				return a.amendment(now, a.amount+confirmedMark), nil
 			})
@@ -178,7 +168,7 @@ func (a *adjustment) amendment(now time.Time, value string, records ...ledger.Re
 	}
 }
 
-func (a *adjustment) apply(ctx context.Context, node *capability.Limiter) error {
+func (a *adjustment) apply(ctx context.Context, node Node) error {
 	if !a.isRefund {
 		return node.Charge(ctx, a.request)
 	}

@@ -8,34 +8,21 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 // A ban rejects all requests of a key for a time after it exceeds its limit. Strikes count its
 // recent bans, and lengthen the next one.
 
-// blocker returns the service's node if it supports sliding windows, bans and blocks.
-func (s *Service) blocker() (capability.Blocker, error) {
-	switch l := s.limiter; {
-	case l.Has(capability.Block):
-		return l, nil
-	case l.Node != nil: // unlike the client API, this service is for admins
-		return l.Node, nil
-	}
-	return nil, fmt.Errorf("%w: this node has no sliding windows, bans or blocks", transport.ErrUnsupported)
-}
-
 // A block is a manual ban of one bucket. It is recorded first so that it is always audited.
 type block struct {
-	node    capability.Blocker
+	node    Node
 	request bucket.Request
 	until   time.Time
 }
 
-func (p *planner) planBlock(ctx context.Context, r rule, s *step) (err error) {
+func (p *planner) planBlock(ctx context.Context, r rule, s *step) error {
 	const useDeny = "set the amount deny instead"
-	b, selector := &block{until: s.entry.Until}, s.entry.Selector
+	b, selector := &block{node: p.service.config.Node, until: s.entry.Until}, s.entry.Selector
 	names := r.partNames()
 	inexact := badRequestf("a block requires exactly the key parts %v of %s; to block several buckets, %s", names, r.name(), useDeny)
 	switch {
@@ -46,9 +33,6 @@ func (p *planner) planBlock(ctx context.Context, r rule, s *step) (err error) {
 			int(bucket.MaxBan/day), useDeny)
 	case len(selector) != len(names) && !slices.ContainsFunc(selector, isID): // an ID may replace several parts
 		return inexact
-	}
-	if b.node, err = p.service.blocker(); err != nil {
-		return err
 	}
 	level, err := p.service.newClusterQuery().findBucket(ctx, selection{r, selector}, &b.request)
 	if err != nil {

@@ -14,7 +14,6 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/ledger"
-	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/rls/descriptors"
@@ -29,10 +28,9 @@ var (
 
 // A Node is a cluster member, such as *cluster.Node.
 type Node interface {
+	capability.Limiter
 	Ledger() *ledger.Map
 	Amend(ctx context.Context, plan func(now time.Time, v ledger.View) (ledger.Amendment, error)) (ledger.Receipt, error)
-	Look(ctx context.Context, lookupFor func(ring.Member) *cluster.Lookup) ([]cluster.Findings, error)
-	Reset(ctx context.Context, key string) error
 }
 
 // Config configures a Service. Node and Rules are required.
@@ -49,7 +47,6 @@ type Config struct {
 // A Service shows and changes the limits of callers. It is safe for concurrent use.
 type Service struct {
 	config  Config
-	limiter *capability.Limiter // the operations of config.Node
 	nearest nearestCache
 
 	reportSem chan struct{} // serializes reports
@@ -64,8 +61,7 @@ func New(c Config) (*Service, error) {
 		c.Descriptors = func() *descriptors.Rules { return nil }
 	}
 	return &Service{
-		config: c, limiter: capability.Of(c.Node, nil),
-		nearest: nearestCache{sem: make(chan struct{}, 1)}, reportSem: make(chan struct{}, 1),
+		config: c, nearest: nearestCache{sem: make(chan struct{}, 1)}, reportSem: make(chan struct{}, 1),
 	}, nil
 }
 

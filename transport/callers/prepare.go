@@ -254,11 +254,6 @@ func (p *planner) planSet(ctx context.Context, c *Change, r rule, s *step) (err 
 	if err := r.checkAmount(s.entry.Amount); err != nil {
 		return badRequestf("%q is not a valid amount for %s: %w", strict.Clip(c.Amount), r.name(), err)
 	}
-	if s.entry.Amount.KeepsHistory() {
-		if _, err := p.service.blocker(); err != nil {
-			return err
-		}
-	}
 	warnDroppedBan(r, amounts, s)
 	if s.entry.Amount.Burst > 0 {
 		s.entry.IsMoney = r.unit() == policy.USD

@@ -19,6 +19,7 @@ import (
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/client"
+	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/grpctest"
 )
 
@@ -118,7 +119,7 @@ func degradingClient(t *testing.T, server *grpc.Server) *client.Client {
 
 // A failingNode returns an error for each check.
 type failingNode struct {
-	api.Limiter
+	capability.Limiter
 	err error
 }
 

@@ -15,8 +15,11 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/lease"
+	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/client"
+	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 // A fakeCluster's nodes share one store and serve the real API.
@@ -32,8 +35,9 @@ type fakeCluster struct {
 	requests []bucket.Request // guarded by mu
 }
 
-// A node implements api.Limiter.
+// A node implements capability.Limiter.
 type node struct {
+	capability.Limiter // nil
 	*fakeCluster
 	addr     string
 	listener *bufconn.Listener
@@ -55,6 +59,12 @@ func newFakeCluster(t *testing.T, addrs ...string) *fakeCluster {
 	}
 	return f
 }
+
+func (*node) Lend(context.Context, string, lease.Renewal) (lease.Loan, error) {
+	return lease.Loan{}, transport.ErrUnsupported
+}
+
+func (*node) ExplainUnknown() string { return "" }
 
 func (f *fakeCluster) add(addr string) *node {
 	n := &node{fakeCluster: f, addr: addr, listener: bufconn.Listen(64 << 10), stopping: make(chan struct{})}

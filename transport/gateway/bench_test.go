@@ -175,7 +175,7 @@ func standaloneNode(b testing.TB) *cluster.Node {
 func BenchmarkDenied(b *testing.B) {
 	n := standaloneNode(b)
 	text := strings.Replace(threeLimitPolicy, "192.0.2.0/24", "127.0.0.0/8", 1)
-	g, err := gateway.New(gateway.Config{Policy: parse(b, text), Limiter: n})
+	g, err := gateway.New(gateway.Config{Policy: parse(b, text), Limiter: n, Node: n})
 	if err != nil {
 		b.Fatal(err)
 	}

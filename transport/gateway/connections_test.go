@@ -21,6 +21,7 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/gateway"
+	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 // Connections are reused until the upstream might close them as idle.
@@ -162,4 +163,4 @@ func TestUpstreamTLS(t *testing.T) {
 }
 
 // noLimiter serves routes without limits.
-type noLimiter struct{ gateway.Limiter }
+type noLimiter struct{ capability.Limiter }

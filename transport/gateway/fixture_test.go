@@ -59,7 +59,7 @@ func newFixtureAt(t *testing.T, n *cluster.Node, text string, up hosts, more ...
 		}
 	}
 	config := gateway.Config{
-		Policy: parse(t, text), Limiter: r.node, Logger: slog.New(slog.NewTextHandler(r.log, nil)),
+		Policy: parse(t, text), Limiter: r.node, Node: r.node, Logger: slog.New(slog.NewTextHandler(r.log, nil)),
 		Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
 			if d := dials[addr]; d != nil {
 				r.dialed.Add(1)

@@ -24,7 +24,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/admit"
@@ -46,18 +45,6 @@ var ErrConfig = errors.New("invalid gateway configuration")
 
 var errNoPolicy = fmt.Errorf("%w: Policy is nil; create one with policy.Parse", ErrConfig)
 
-// A Limiter checks requests against limits, as *cluster.Node does. Its methods must be safe for concurrent use.
-type Limiter interface {
-	// Check takes r's cost from its bucket or denies the request.
-	Check(ctx context.Context, r bucket.Request) (bucket.Decision, error)
-
-	// CheckAll takes the costs of all requests in rs, or none.
-	CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error)
-
-	// Settle replaces reserved costs with actual ones, or renews reservations.
-	Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error)
-}
-
 // Config configures a Gateway. Limiter and either Policy or Rules are required.
 type Config struct {
 	// Policy defines routes and limits. It needs at least one route, each with an upstream.
@@ -66,17 +53,18 @@ type Config struct {
 	// Rules, if not nil, replaces Policy. Other adapters may share it.
 	Rules *admit.Rules
 
-	// Limiter checks requests against limits. Without the other methods of *cluster.Node, as with
-	// a *client.Client, the gateway cannot refund requests or charge late usage to an empty bucket,
-	// and it orders queued requests per process. It logs a warning when that affects a request.
-	Limiter Limiter
+	// Limiter checks requests against limits.
+	Limiter capability.Limiter
+
+	// Meter counts what the calls to Limiter do not show. Default: nothing is counted.
+	Meter capability.Meter
 
 	// Callers, if not nil, serves callers their own usage at /.well-known/noria/usage, overriding
 	// any route. It must use the same Rules.
 	Callers *callers.Service
 
-	// Node is the cluster member that checks and reports budget thresholds, if the policy has any.
-	// Default: Limiter, if it is a *cluster.Node or *noria.Fleet.
+	// Node is the cluster member behind Limiter. It checks and reports budget thresholds, and has the
+	// overrides and API keys for Policy. Default: none.
 	Node *cluster.Node
 
 	// Dial connects to upstreams and the webhook, and resolves their hosts itself. Default: TCP to
@@ -199,7 +187,7 @@ func New(c Config) (_ *Gateway, err error) {
 		if c.Policy == nil {
 			return nil, errNoPolicy
 		}
-		if c.Rules, err = admit.New(admit.Config{Policy: c.Policy, Logger: c.Logger}.At(c.Limiter)); err != nil {
+		if c.Rules, err = admit.New(admit.Config{Policy: c.Policy, Logger: c.Logger}.At(c.Node)); err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 		}
 	}
@@ -207,8 +195,14 @@ func New(c Config) (_ *Gateway, err error) {
 		config: c, idPrefix: rand.Text() + "-", bodies: body.NewStore(c.BodyMemory, c.BodyFiles, c.BodyDir, c.Logger),
 		stalls: stallMonitor{open: map[*progress]struct{}{}, warn: ratelog.New(c.Logger), crowded: c.Crowded},
 	}
-	warn, limiter := ratelog.New(c.Logger), capability.Of(c.Limiter, c.Logger)
-	g.services = plugin.Services{Limiter: limiter, Settler: settle.New(limiter, warn), NextID: g.nextID, Logger: c.Logger, Warn: warn}
+	warn := ratelog.New(c.Logger)
+	g.services = plugin.Services{
+		Limiter: c.Limiter, Unmetered: c.Limiter, Settler: settle.New(capability.MeterOr(c.Meter, c.Limiter).SettleOwn, warn),
+		NextID: g.nextID, Logger: c.Logger, Warn: warn,
+	}
+	if c.Node != nil {
+		g.services.Unmetered = c.Node
+	}
 	if g.usageLimiter, err = newUsageLimiter(); err != nil {
 		return nil, err
 	}

@@ -130,7 +130,10 @@ routes:
 // startGateway labels the gateway's goroutines, and expects that none outlives the test.
 func (r *matrixRun) startGateway() {
 	t := r.t
-	config := gateway.Config{Policy: r.policy(0), Limiter: r.fleet, Resolve: r.resolve, Logger: slog.New(slog.NewTextHandler(r.log, nil))}
+	config := gateway.Config{
+		Policy: r.policy(0), Limiter: r.fleet.Node(), Node: r.fleet.Node(), Resolve: r.resolve,
+		Logger: slog.New(slog.NewTextHandler(r.log, nil)),
+	}
 	if r.has(servFail, nxDomain) {
 		gateway.ShortenIntervals(&config, 20*time.Millisecond)
 	}

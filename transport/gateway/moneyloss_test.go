@@ -16,6 +16,7 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
+	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 // A check is undecided if the limiter cannot tell whether it fits, for example because the holder
@@ -40,7 +41,7 @@ func (b *thresholdFixture) wantUndecided(r *fixture) {
 }
 
 // An undecidedLimiter never reaches a decision, as when the spend is unknown.
-type undecidedLimiter struct{ gateway.Limiter }
+type undecidedLimiter struct{ capability.Limiter }
 
 func (u undecidedLimiter) Check(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
 	ds, err := u.CheckAll(ctx, []bucket.Request{r})
@@ -64,7 +65,7 @@ func TestUndecidedBudgetIsNotSpent(t *testing.T) {
 }
 
 // A lateLimiter reserves tokens, but its responses and refunds time out.
-type lateLimiter struct{ gateway.Limiter }
+type lateLimiter struct{ capability.Limiter }
 
 func (u lateLimiter) Check(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
 	ds, err := u.CheckAll(ctx, []bucket.Request{r})

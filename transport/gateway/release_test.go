@@ -215,7 +215,10 @@ func TestStalledHolderDelayIsBounded(t *testing.T) {
 				c.Freeze("b")
 			}
 			fmt.Fprint(w, "hello")
-		})}, func(config *gateway.Config) { config.Limiter = counts.Limiter("gateway", c.Node("a"), nil) })
+		})}, func(config *gateway.Config) {
+			l := counts.Limiter("gateway", c.Node("a"), nil)
+			config.Limiter, config.Meter = l, l
+		})
 		longest := time.Duration(0)
 		for user := range 12 {
 			began := time.Now()

@@ -310,12 +310,8 @@ routes: {all: {upstreams: ["http://up"], scheduler: api, `+route+`}}`,
 	}
 }
 
-// leasedOutLimiter is a custom limiter without a scheduler. Its quotas look empty, as if all their
-// tokens were leased.
-type leasedOutLimiter struct {
-	gateway.Limiter
-	capability.Refunder
-}
+// A leasedOutLimiter's quotas look empty, as if all their tokens were leased.
+type leasedOutLimiter struct{ capability.Limiter }
 
 func (l leasedOutLimiter) CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error) {
 	ds, err := l.Limiter.CheckAll(ctx, rs)
@@ -332,7 +328,7 @@ func (l leasedOutLimiter) CheckAll(ctx context.Context, rs []bucket.Request) (bu
 func TestScheduledLeasedTokens(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newScheduledCluster(t, "used", ownCredential, func(c *gateway.Config) {
-			c.Limiter = leasedOutLimiter{c.Limiter, c.Limiter.(capability.Refunder)}
+			c.Limiter = leasedOutLimiter{c.Limiter}
 		})
 		var all sync.WaitGroup
 		for i := range 4 {

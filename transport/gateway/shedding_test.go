@@ -11,13 +11,14 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 // A shed check is Undecided: it was rejected without consulting its bucket.
 
 // A sheddingLimiter sheds every check, as an overloaded node does.
 type sheddingLimiter struct {
-	Limiter
+	capability.Limiter
 	checks int
 }
 

@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -17,12 +16,11 @@ const thresholdFlushTimeout = 2 * time.Second
 // watchThresholds creates g.services.Thresholds and subscribes it to policy changes.
 func (g *Gateway) watchThresholds() error {
 	c := &g.config
-	node := cmp.Or(c.Node, g.services.Limiter.Node)
-	g.services.Thresholds = thresholds.New(node, webhook.New(c.Dial, c.Logger), c.Logger)
+	g.services.Thresholds = thresholds.New(c.Node, webhook.New(c.Dial, c.Logger), c.Logger)
 	return c.Rules.Attach(func(v *admit.Version) (use func(), _ error) {
 		for _, l := range v.Policy.Limits {
-			if len(l.Thresholds) > 0 && node == nil {
-				return nil, fmt.Errorf("%w: limit %s has thresholds, but Limiter is not a cluster member; set Node to one",
+			if len(l.Thresholds) > 0 && c.Node == nil {
+				return nil, fmt.Errorf("%w: limit %s has thresholds, but Node is nil; set it to a cluster member",
 					ErrConfig, l.Name)
 			}
 		}

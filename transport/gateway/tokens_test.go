@@ -15,9 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
-	"github.com/noriahq/noria/transport/gateway"
 )
 
 const tokenPolicy = `
@@ -424,5 +422,3 @@ func TestSlotsExpireAfterGatewayCrash(t *testing.T) {
 		}
 	})
 }
-
-var _ gateway.Limiter = (*cluster.Node)(nil)

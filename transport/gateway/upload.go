@@ -12,7 +12,6 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/gateway/internal/body"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
-	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/target"
 	"github.com/noriahq/noria/transport/internal/verdict"
@@ -146,9 +145,6 @@ const earlyCheckThreshold = 128 << 10
 // rejectEarly avoids reading a large body if a body-independent limit is exhausted. It reports
 // whether it rejected r. It charges nothing: decide checks all limits again later.
 func (x *exchange) rejectEarly(w http.ResponseWriter, r *http.Request, early plugin.EarlyCheck) bool {
-	if !x.gateway.services.Limiter.Has(capability.GiveBack) { // the early check may have to be undone
-		return false
-	}
 	v := x.shared.Verdict()
 	if x.shared.Admission.ResolveEarly() != nil {
 		x.Reject(w, r, x.decide(r))

@@ -12,7 +12,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket/keyparts"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/callers"
@@ -46,10 +45,10 @@ routes:
 func addCallerService(t *testing.T, c *gateway.Config) (service *callers.Service) {
 	t.Helper()
 	var err error
-	if c.Rules, err = admit.New(admit.Config{Policy: c.Policy}.At(c.Limiter)); err != nil {
+	if c.Rules, err = admit.New(admit.Config{Policy: c.Policy}.At(c.Node)); err != nil {
 		t.Fatal(err)
 	}
-	if service, err = callers.New(callers.Config{Node: c.Limiter.(*cluster.Node), Rules: c.Rules}); err != nil {
+	if service, err = callers.New(callers.Config{Node: c.Node, Rules: c.Rules}); err != nil {
 		t.Fatal(err)
 	}
 	c.Callers = service

@@ -24,7 +24,7 @@ func (s *Server) respond(ctx context.Context, now time.Time, m *pb.RateLimitReq)
 	case m.GetName() == "":
 		return s.rejectEmpty("namespace")
 	case ctx.Err() != nil:
-		s.limiter.CountUnchecked("deadline", ctx.Err())
+		s.meter.CountUnchecked("deadline", ctx.Err())
 		return &pb.RateLimitResp{Error: "Error while iterating request items: " + ctx.Err().Error()}
 	}
 	out, err := s.decide(ctx, now, m)
@@ -33,7 +33,7 @@ func (s *Server) respond(ctx context.Context, now time.Time, m *pb.RateLimitReq)
 	}
 	reason := err.Error()
 	if errors.As(err, new(itemError)) {
-		s.limiter.CountUnchecked("bad-limit", errBadLimit)
+		s.meter.CountUnchecked("bad-limit", errBadLimit)
 	} else {
 		failure := transport.FailureOf(err)
 		reason = failure.Detail
@@ -47,7 +47,7 @@ func (s *Server) respond(ctx context.Context, now time.Time, m *pb.RateLimitReq)
 // rejectEmpty returns Gubernator's error for an empty field.
 func (s *Server) rejectEmpty(field string) *pb.RateLimitResp {
 	reason := "field '" + field + "' cannot be empty"
-	s.limiter.CountUnchecked("bad-key", fmt.Errorf("%w: %s; send a name and a unique_key", bucket.ErrKey, reason))
+	s.meter.CountUnchecked("bad-key", fmt.Errorf("%w: %s; send a name and a unique_key", bucket.ErrKey, reason))
 	return &pb.RateLimitResp{Error: reason}
 }
 
@@ -203,7 +203,7 @@ func (s *Server) checkLock(ctx context.Context, m *pb.RateLimitReq, l bucket.Lim
 	r := requestOf(keyAs(kindLock, m), l, cost)
 	ctx, cancel := degraded.WithShadowTimeout(ctx)
 	defer cancel()
-	return s.limiter.CheckUncounted(ctx, r)
+	return s.meter.CheckUncounted(ctx, r)
 }
 
 func (s *Server) lock(ctx context.Context, m *pb.RateLimitReq, l bucket.Limit) {

@@ -48,8 +48,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport"
 	pb "github.com/noriahq/noria/transport/gubernatorpb"
 	"github.com/noriahq/noria/transport/internal/capability"
@@ -58,42 +56,26 @@ import (
 // MaxRequests is the maximum number of requests in one call.
 const MaxRequests = 1000
 
-// A Limiter decides on requests. *cluster.Node is one. Its methods are called concurrently.
-type Limiter interface {
-	// Check takes r's cost from its bucket, or denies r.
-	Check(ctx context.Context, r bucket.Request) (bucket.Decision, error)
-
-	// GiveBack refunds r's cost, up to a full bucket.
-	GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision, error)
-
-	// Drain takes as much of r's cost as is available, and allows r if that is all of it.
-	Drain(ctx context.Context, r bucket.Request) (bucket.Decision, error)
-
-	// Reset refills the key's bucket.
-	Reset(ctx context.Context, key string) error
-
-	// Status returns the node's view of itself and of the cluster.
-	Status() cluster.Status
-}
-
 // A Server implements pb.gubernator.V1. It is safe for concurrent use.
 type Server struct {
 	pb.UnimplementedV1Server
-	limiter *capability.Limiter
+	limiter capability.Limiter
+	meter   capability.Meter
 	log     *slog.Logger
 	seed    maphash.Seed
 }
 
-// New returns a server over l, for gubernatorpb.RegisterV1Server. Internal errors go to log.
-func New(l Limiter, log *slog.Logger) *Server {
-	return &Server{limiter: capability.Of(l, log), log: log, seed: maphash.MakeSeed()}
+// New returns a server over l, for gubernatorpb.RegisterV1Server. m may be nil. Internal
+// errors go to log.
+func New(l capability.Limiter, m capability.Meter, log *slog.Logger) *Server {
+	return &Server{limiter: l, meter: capability.MeterOr(m, l), log: log, seed: maphash.MakeSeed()}
 }
 
 // GetRateLimits implements pb.V1Server.
 func (s *Server) GetRateLimits(ctx context.Context, m *pb.GetRateLimitsReq) (*pb.GetRateLimitsResp, error) {
 	all := m.GetRequests()
 	if len(all) > MaxRequests {
-		s.limiter.CountUnchecked("too-large", fmt.Errorf("%w: %d requests in one call; send at most %d",
+		s.meter.CountUnchecked("too-large", fmt.Errorf("%w: %d requests in one call; send at most %d",
 			transport.ErrTooLarge, len(all), MaxRequests))
 		return nil, status.Errorf(codes.OutOfRange, "Requests.RateLimits list too large; max size is '%d'", MaxRequests)
 	}

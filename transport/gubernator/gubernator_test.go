@@ -30,7 +30,7 @@ func inBubble(t *testing.T, names string, test func(t *testing.T, client pb.V1Cl
 		smallRing := func(c *cluster.Config) { c.Ring.Partitions, c.Ring.VirtualNodes = 64, 16 }
 		c := clustertest.StartWith(t, clustertest.Setup{Config: smallRing}, strings.Fields(names)...)
 		s := api.NewGRPC(c.Node("a"), api.Config{})
-		pb.RegisterV1Server(s, gubernator.New(c.Node("a"), slog.New(slog.DiscardHandler)))
+		pb.RegisterV1Server(s, gubernator.New(c.Node("a"), nil, slog.New(slog.DiscardHandler)))
 		test(t, pb.NewV1Client(grpctest.Dial(t, s)))
 	})
 }
@@ -337,7 +337,7 @@ func TestLockedEverywhere(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		check := func(node string, hits int64) *pb.RateLimitResp {
-			s := gubernator.New(c.Node(node), slog.New(slog.DiscardHandler))
+			s := gubernator.New(c.Node(node), nil, slog.New(slog.DiscardHandler))
 			got, err := s.GetRateLimits(t.Context(),
 				&pb.GetRateLimitsReq{Requests: []*pb.RateLimitReq{take(pb.Algorithm_TOKEN_BUCKET, hits)}})
 			if err != nil {
@@ -375,7 +375,7 @@ func TestHealth(t *testing.T) {
 func TestJSON(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a")
-		h := gubernator.New(c.Node("a"), slog.New(slog.DiscardHandler))
+		h := gubernator.New(c.Node("a"), nil, slog.New(slog.DiscardHandler))
 		now := time.Now().UnixMilli()
 		for _, s := range []struct {
 			method, path, body string
@@ -435,7 +435,7 @@ func TestBlockedKey(t *testing.T) {
 		if err := n.Block(t.Context(), r, time.Hour); err != nil {
 			t.Fatal(err)
 		}
-		s := gubernator.New(n, slog.New(slog.DiscardHandler))
+		s := gubernator.New(n, nil, slog.New(slog.DiscardHandler))
 		for hits := range int64(2) {
 			got, err := s.GetRateLimits(t.Context(),
 				&pb.GetRateLimitsReq{Requests: []*pb.RateLimitReq{take(pb.Algorithm_TOKEN_BUCKET, hits)}})

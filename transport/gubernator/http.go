@@ -75,7 +75,7 @@ var errSlow = status.Error(codes.DeadlineExceeded, "timed out reading the body; 
 func (s *Server) readAndDecide(w http.ResponseWriter, r *http.Request) (*pb.GetRateLimitsResp, error) {
 	in, err := readRequests(w, r)
 	if err != nil {
-		s.limiter.CountUnchecked("bad-request", errBadBody)
+		s.meter.CountUnchecked("bad-request", errBadBody)
 		return nil, err
 	}
 	return s.GetRateLimits(r.Context(), in)

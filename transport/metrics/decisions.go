@@ -2,8 +2,6 @@ package metrics
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -16,8 +14,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/lease"
-	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/internal/capability"
 )
 
@@ -77,34 +73,18 @@ func (d *Decisions) Describe(to chan<- *prometheus.Desc) { d.took.Describe(to) }
 // Collect implements prometheus.Collector for latency only; a Collector exports the counters.
 func (d *Decisions) Collect(to chan<- prometheus.Metric) { d.took.Collect(to) }
 
-// A Limiter decides and refunds requests, as *cluster.Node does.
-type Limiter interface {
-	// Check takes r's cost from its bucket, or denies r.
-	Check(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+// A Limiter is the interface through which ports decide. *cluster.Node implements it.
+type Limiter = capability.Limiter
 
-	// CheckAll charges all of rs or none, and returns their decisions in order.
-	CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error)
-
-	// Settle settles reservations and returns their results in order.
-	Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error)
-
-	// Reset refills the key's bucket.
-	Reset(ctx context.Context, key string) error
-
-	// Status returns the node's view of itself and of the cluster.
-	Status() cluster.Status
-
-	// GiveBack refunds r's cost.
-	GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision, error)
-
-	// Drain takes r's cost, or as much of it as the bucket has.
-	Drain(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+// An Instrumented is a Limiter that counts its decisions, and the Meter for the same port.
+type Instrumented interface {
+	Limiter
+	capability.Meter
 }
 
 // An entryPoint is an instrumented Limiter. Its name is the metric label "way".
 type entryPoint struct {
 	Limiter
-	ops       *capability.Limiter // the operations of Limiter
 	decisions *Decisions
 	name      string
 	limit     func(key string) string
@@ -117,8 +97,6 @@ type entryPoint struct {
 	failed  sync.Map // from codes to *atomic.Uint64
 	logged  sync.Map // has the kinds of errors that were logged
 }
-
-var _ capability.Counted = (*entryPoint)(nil)
 
 // An outcome is the result for one limit of a request.
 type outcome uint8
@@ -156,7 +134,7 @@ func (s settlement) String() string { return [...]string{"settled", "renewed", "
 
 // Limiter instruments l as the named entry point, or returns the existing one. limit maps a key to
 // its limit's name, or "" if unknown. If limit is nil, everything counts as AdHoc.
-func (d *Decisions) Limiter(name string, l Limiter, limit func(key string) string) Limiter {
+func (d *Decisions) Limiter(name string, l Limiter, limit func(key string) string) Instrumented {
 	return d.getOrAddEntry(name, l, limit)
 }
 
@@ -168,7 +146,6 @@ func (d *Decisions) getOrAddEntry(name string, l Limiter, limit func(key string)
 	}
 	w := newEntryPoint(name)
 	w.Limiter, w.decisions, w.limit = l, d, limit
-	w.ops = capability.Of(l, nil)
 	d.entries = append(d.entries, w)
 	return w
 }
@@ -194,9 +171,9 @@ func (w *entryPoint) Check(ctx context.Context, r bucket.Request) (bucket.Decisi
 	return d, nil
 }
 
-// CheckEach decides checks independently, and sequentially if the Limiter cannot batch.
+// CheckEach implements Limiter.
 func (w *entryPoint) CheckEach(ctx context.Context, checks []*cluster.SingleCheck) {
-	w.ops.CheckEach(ctx, checks)
+	w.Limiter.CheckEach(ctx, checks)
 	var t *tally
 	for _, c := range checks {
 		if c.Err != nil {
@@ -214,9 +191,9 @@ func (w *entryPoint) CheckEach(ctx context.Context, checks []*cluster.SingleChec
 	}
 }
 
-// CheckLeft is cluster.Node.CheckLeft, falling back to Check.
+// CheckLeft implements Limiter.
 func (w *entryPoint) CheckLeft(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
-	d, err := w.ops.CheckLeft(ctx, r)
+	d, err := w.Limiter.CheckLeft(ctx, r)
 	if err != nil {
 		w.countError(err)
 		return d, err
@@ -296,42 +273,23 @@ func (w *entryPoint) GiveBack(ctx context.Context, r bucket.Request) (bucket.Dec
 	return d, nil
 }
 
-// Charge takes r's cost even if that overdraws the bucket. The error may wrap errors.ErrUnsupported.
+// Charge implements Limiter.
 func (w *entryPoint) Charge(ctx context.Context, r bucket.Request) error {
-	if !w.ops.Has(capability.Charge) { // the port takes this for a real Charge, which honors r.ID
-		return fmt.Errorf("charge %T: %w", w.Limiter, errors.ErrUnsupported)
-	}
-	err := w.ops.Charge(ctx, r)
+	err := w.Limiter.Charge(ctx, r)
 	if err != nil {
 		w.countError(err)
 	}
 	return err
 }
 
-// Look is cluster.Node.Look (a bucket lookup). The error may wrap errors.ErrUnsupported.
-func (w *entryPoint) Look(ctx context.Context, lookupFor func(ring.Member) *cluster.Lookup) ([]cluster.Findings, error) {
-	return w.ops.Look(ctx, lookupFor)
-}
-
-// Lend is cluster.Node.Lend. The error may wrap transport.ErrUnsupported.
-func (w *entryPoint) Lend(ctx context.Context, borrower string, r lease.Renewal) (lease.Loan, error) {
-	return w.ops.Lend(ctx, borrower, r)
-}
-
-// Block is cluster.Node.Block. The error may wrap transport.ErrUnsupported.
+// Block implements Limiter.
 func (w *entryPoint) Block(ctx context.Context, r bucket.Request, d time.Duration) error {
-	err := w.ops.Block(ctx, r, d)
+	err := w.Limiter.Block(ctx, r, d)
 	if err != nil {
 		w.countError(err)
 	}
 	return err
 }
-
-// Node implements capability.Wrapper.
-func (w *entryPoint) Node() *cluster.Node { return w.ops.Node }
-
-// ExplainUnknown implements capability.Explainer.
-func (w *entryPoint) ExplainUnknown() string { return w.ops.ExplainUnknown() }
 
 // Drain implements Limiter.
 func (w *entryPoint) Drain(ctx context.Context, r bucket.Request) (bucket.Decision, error) {

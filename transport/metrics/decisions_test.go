@@ -19,7 +19,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/metrics"
 	"github.com/noriahq/noria/transport/rls/descriptors"
@@ -29,7 +28,7 @@ import (
 // decision in time, and TooLate if it would have to wait longer than it allows.
 
 // scripted is a Limiter whose decisions depend on the last part of the key.
-type scripted struct{ api.Limiter }
+type scripted struct{ capability.Limiter }
 
 func (scripted) Check(_ context.Context, r bucket.Request) (bucket.Decision, error) {
 	switch d := (bucket.Decision{Node: "a"}); r.Key[strings.LastIndexByte(r.Key, '/')+1:] {
@@ -86,9 +85,7 @@ func (s scripted) Drain(ctx context.Context, r bucket.Request) (bucket.Decision,
 	return s.Check(ctx, r)
 }
 
-type scriptedBatcher struct{ scripted }
-
-func (s scriptedBatcher) CheckEach(ctx context.Context, checks []*cluster.SingleCheck) {
+func (s scripted) CheckEach(ctx context.Context, checks []*cluster.SingleCheck) {
 	for _, c := range checks {
 		c.Decision, c.Err = s.Check(ctx, c.Request)
 		c.Took = 3 * time.Second
@@ -98,9 +95,9 @@ func (s scriptedBatcher) CheckEach(ctx context.Context, checks []*cluster.Single
 // Batched checks count like single ones, with the limiter's own durations.
 func TestCheckEachIsCounted(t *testing.T) {
 	keys := []string{"ip/here", "ip/there", "user/lease", "user/denial", "user/lost", "user/lost", "ip/"}
-	count := func(l metrics.Limiter, run func(metrics.Limiter)) (string, float64) {
+	count := func(run func(metrics.Limiter)) (string, float64) {
 		d := metrics.NewDecisions("a")
-		run(d.Limiter("redis", l, firstPart))
+		run(d.Limiter("redis", scripted{}, firstPart))
 		m := fullSnapshot()
 		m.Decisions = d
 		var text strings.Builder
@@ -122,30 +119,26 @@ func TestCheckEachIsCounted(t *testing.T) {
 		}
 		return text.String(), took
 	}
-	want, _ := count(scripted{}, func(l metrics.Limiter) {
+	want, _ := count(func(l metrics.Limiter) {
 		for _, key := range keys {
 			_, _ = l.Check(t.Context(), bucket.Request{Key: key, Cost: 1})
 		}
 	})
-	for _, l := range []metrics.Limiter{scripted{}, scriptedBatcher{}} {
-		got, took := count(l, func(l metrics.Limiter) {
-			var checks []*cluster.SingleCheck
-			for _, key := range keys {
-				checks = append(checks, &cluster.SingleCheck{Request: bucket.Request{Key: key, Cost: 1}})
-			}
-			l.(interface {
-				CheckEach(ctx context.Context, checks []*cluster.SingleCheck)
-			}).CheckEach(t.Context(), checks)
-			if d := checks[1].Decision; !d.Allowed || d.Node != "b" || !errors.Is(checks[6].Err, cluster.ErrNotReady) {
-				t.Errorf("%T: the decisions are not those of the limiter: %+v, %v", l, d, checks[6].Err)
-			}
-		})
-		if diff := cmp.Diff(want, got); diff != "" {
-			t.Errorf("%T (-Check +CheckEach):\n%s", l, diff)
+	got, took := count(func(l metrics.Limiter) {
+		var checks []*cluster.SingleCheck
+		for _, key := range keys {
+			checks = append(checks, &cluster.SingleCheck{Request: bucket.Request{Key: key, Cost: 1}})
 		}
-		if _, ok := l.(scriptedBatcher); ok && took != 3*6 {
-			t.Errorf("the durations of 6 checks of 3 s each add up to %v s", took)
+		l.CheckEach(t.Context(), checks)
+		if d := checks[1].Decision; !d.Allowed || d.Node != "b" || !errors.Is(checks[6].Err, cluster.ErrNotReady) {
+			t.Errorf("the decisions are not those of the limiter: %+v, %v", d, checks[6].Err)
 		}
+	})
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("(-Check +CheckEach):\n%s", diff)
+	}
+	if took != 3*6 {
+		t.Errorf("the durations of 6 checks of 3 s each add up to %v s", took)
 	}
 }
 
@@ -360,9 +353,7 @@ func BenchmarkCount(b *testing.B) {
 		}
 	})
 	b.Run("together", func(b *testing.B) {
-		l := metrics.NewDecisions("a").Limiter("redis", scriptedBatcher{}, nil).(interface {
-			CheckEach(ctx context.Context, checks []*cluster.SingleCheck)
-		})
+		l := metrics.NewDecisions("a").Limiter("redis", scripted{}, nil)
 		checks := make([]*cluster.SingleCheck, 16)
 		for i := range checks {
 			checks[i] = &cluster.SingleCheck{Request: r}

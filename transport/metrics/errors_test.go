@@ -9,7 +9,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/metrics"
 )
 
@@ -41,8 +40,8 @@ func TestFirstErrorsAreLogged(t *testing.T) {
 	redis := d.Limiter("redis", scripted{}, nil)
 	for range 3 {
 		_, _ = redis.Check(context.Background(), bucket.Request{Key: "fails"})
-		capability.Of(redis, nil).CountUnchecked("unknown-script", transport.ErrUnsupported)
-		capability.Of(redis, nil).CountUnchecked("unknown-command", transport.ErrUnsupported)
+		redis.CountUnchecked("unknown-script", transport.ErrUnsupported)
+		redis.CountUnchecked("unknown-command", transport.ErrUnsupported)
 		count := d.ErrorCounter("http", scripted{})
 		count(context.Canceled)
 		count(fmt.Errorf("%w: key %q", bucket.ErrConflict, "ann@example.org"))

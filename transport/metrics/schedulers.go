@@ -140,7 +140,3 @@ func mergeUpstreams(s *schedule.Stats) map[string]schedule.UpstreamStats {
 	}
 	return byName
 }
-
-// Scheduler implements capability.Scheduler. It returns nil if the limiter has no service. Node
-// cannot replace it, because that does not find a node that the limiter embeds.
-func (w *entryPoint) Scheduler() *schedule.Service { return w.ops.Scheduler() }

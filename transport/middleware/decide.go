@@ -15,7 +15,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/clienterror"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/ratelog"
@@ -26,9 +25,9 @@ import (
 // A guard enforces limits through a Checker.
 type guard struct {
 	Config
-	limiter *capability.Limiter // the operations of Checker
-	logged  atomic.Int64        // time of the last log line, in Unix seconds
-	free    sync.Pool           // of empty *verdict.Verdict
+	limiter *adapter     // of Checker
+	logged  atomic.Int64 // time of the last log line, in Unix seconds
+	free    sync.Pool    // of empty *verdict.Verdict
 
 	schedulers verdict.Schedulers
 	settler    *settle.Settler // nil if the Checker cannot settle reservations, and in clients
@@ -37,9 +36,9 @@ type guard struct {
 
 // newServerGuard returns a guard for incoming requests.
 func newServerGuard(c Config) *guard {
-	g := &guard{Config: c, limiter: capability.Of(c.Checker, c.Log)}
-	if g.limiter.Has(capability.Settle) {
-		g.settler = settle.NewOnDemand(g.limiter, ratelog.New(c.Log))
+	g := &guard{Config: c, limiter: adapt(c.Checker, c.Log)}
+	if s, ok := c.Checker.(settler); ok {
+		g.settler = settle.NewOnDemand(s.Settle, ratelog.New(c.Log))
 	}
 	return g
 }

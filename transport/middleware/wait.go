@@ -14,7 +14,6 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/problem"
 )
 
@@ -25,7 +24,7 @@ type waiter struct {
 }
 
 func newWaiter(c Config) *waiter {
-	return &waiter{guard: guard{Config: c, limiter: capability.Of(c.Checker, c.Log)}, queues: limiter.NewLines(c.MaxWaiting)}
+	return &waiter{guard: guard{Config: c, limiter: adapt(c.Checker, c.Log)}, queues: limiter.NewLines(c.MaxWaiting)}
 }
 
 // wait blocks until all of the request's limits, one per Met, allow it. Requests with the same

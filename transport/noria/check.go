@@ -8,17 +8,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/degraded"
-)
-
-// capability.Of detects these methods.
-var (
-	_ capability.Wrapper     = (*Fleet)(nil)
-	_ capability.Blocker     = (*Fleet)(nil)
-	_ capability.Charger     = (*Fleet)(nil)
-	_ capability.LeftChecker = (*Fleet)(nil)
-	_ capability.Refunder    = (*Fleet)(nil)
 )
 
 // A hook is a function from OnDecision or OnDryRun.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/redis"
 )
 
@@ -34,12 +35,18 @@ func (r *replay) SetReadDeadline(time.Time) error  { return nil }
 func (r *replay) SetWriteDeadline(time.Time) error { return nil }
 
 // An admitter allows everything.
-type admitter struct{ redis.Limiter }
+type admitter struct{ capability.Limiter }
 
 func (admitter) Status() cluster.Status { return cluster.Status{Node: "a"} }
 
 func (admitter) Check(_ context.Context, r bucket.Request) (bucket.Decision, error) {
 	return bucket.Decision{Allowed: true, Remaining: r.Limit.Burst - 1, ResetAfter: time.Second, Node: "a", Source: bucket.FromHolder}, nil
+}
+
+func (a admitter) CheckEach(ctx context.Context, checks []*cluster.SingleCheck) {
+	for _, c := range checks {
+		c.Decision, c.Err = a.Check(ctx, c.Request)
+	}
 }
 
 // BenchmarkProtocol measures the port without the network and the decision, in pipelines of 16.

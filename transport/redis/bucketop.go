@@ -7,7 +7,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/degraded"
 	"github.com/noriahq/noria/transport/shed"
 )
@@ -27,7 +26,7 @@ type bucketOp struct {
 	keys *keySpace // names the bucket
 
 	// decide runs the operation. Nil means a single check, whose cost may exceed the burst.
-	decide func(a *bucketOp, ctx context.Context, l *capability.Limiter)
+	decide func(a *bucketOp, ctx context.Context, l *limiter)
 
 	reachedLimiter bool    // Err comes from the limiter
 	excess         int64   // a cost above the burst; Request.Cost is 0 meanwhile
@@ -81,13 +80,13 @@ func (c *conn) passGate() error {
 	return nil
 }
 
-func (a *bucketOp) take(ctx context.Context, l *capability.Limiter) {
+func (a *bucketOp) take(ctx context.Context, l *limiter) {
 	a.hideExcess()
 	a.Decision, a.Err = l.Check(ctx, a.Request)
 	a.denyExcess()
 }
 
-func (a *bucketOp) refundCost(ctx context.Context, l *capability.Limiter) {
+func (a *bucketOp) refundCost(ctx context.Context, l *limiter) {
 	a.Decision, a.Err = l.GiveBack(ctx, a.Request)
 }
 

@@ -7,7 +7,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/api"
-	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 // The options in checkAllUsage apply to all checks. ONLOST is the fallback rule while the holder is
@@ -94,7 +93,7 @@ func (c *conn) readOneOfAll(a *bucketOp, words [][]byte) error {
 
 // takeAll charges all ops or none. A cost above its burst is denied permanently, as in NORIA.CHECK,
 // and the others are only peeked.
-func takeAll(ctx context.Context, l *capability.Limiter, ops []bucketOp) error {
+func takeAll(ctx context.Context, l *limiter, ops []bucketOp) error {
 	isDenied := false
 	for i := range ops {
 		ops[i].hideExcess()

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/degraded"
 )
 
@@ -58,7 +57,7 @@ func isOtherDuration(seconds int64, duration []byte) bool {
 
 // countUnderLimit adds a.points and replaces them with the count. It checks the real limit first,
 // so metrics show denials and per-node shares apply in degraded mode.
-func (a *bucketOp) countUnderLimit(ctx context.Context, l *capability.Limiter) {
+func (a *bucketOp) countUnderLimit(ctx context.Context, l *limiter) {
 	r, d, added := &a.Request, &a.Decision, a.points
 	most := r.Limit.Burst
 	switch {
@@ -89,7 +88,7 @@ func (a *bucketOp) countUnderLimit(ctx context.Context, l *capability.Limiter) {
 
 // countBeyondLimit adds the denied points and sets a.points to the count. If the holder does not
 // respond, the first decision stands.
-func (a *bucketOp) countBeyondLimit(ctx context.Context, l *capability.Limiter, added int64) {
+func (a *bucketOp) countBeyondLimit(ctx context.Context, l *limiter, added int64) {
 	r, most, check := a.Request, a.Request.Limit.Burst, l.CheckUncounted
 	r.Cost = 0
 	count, d, err := addToCounter(ctx, check, r, most)
@@ -110,14 +109,14 @@ func (a *bucketOp) countBeyondLimit(ctx context.Context, l *capability.Limiter, 
 
 // restoreLimit puts r's bucket back under r's limit. Otherwise it would escape the limit's key cap
 // and look full to eviction.
-func restoreLimit(ctx context.Context, l *capability.Limiter, r bucket.Request) {
+func restoreLimit(ctx context.Context, l *limiter, r bucket.Request) {
 	r.Cost = 0
-	if r.Limit.Burst > 0 && l.Need(capability.Drain) {
+	if r.Limit.Burst > 0 {
 		_, _ = l.Drain(ctx, r) // after an error, the next check of the key has the same effect
 	}
 }
 
-func (a *bucketOp) countWithoutLimit(ctx context.Context, l *capability.Limiter) {
+func (a *bucketOp) countWithoutLimit(ctx context.Context, l *limiter) {
 	r := a.Request
 	if a.points < 0 {
 		a.Request.Limit.Burst, r.Cost = bucket.MaxBurst, 0

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 // lanes is the number of commands that a connection forwards concurrently.
@@ -16,7 +15,7 @@ const lanes = 32
 // until one is forwarded, and then concurrently. It starts concurrently if the last pipeline
 // forwarded several commands.
 func (c *conn) decide(qs []call) {
-	if len(qs) > 1 && c.server.limiter.Has(capability.CheckEach) && areSingle(qs) {
+	if len(qs) > 1 && areSingle(qs) {
 		c.decideEach(qs)
 		return
 	}

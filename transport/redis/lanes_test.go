@@ -13,7 +13,7 @@ import (
 )
 
 type blockingLimiter struct {
-	Limiter
+	capability.Limiter
 	calls    atomic.Int64
 	released chan struct{}
 }
@@ -28,7 +28,7 @@ func (s *blockingLimiter) Check(context.Context, bucket.Request) (bucket.Decisio
 func TestWorkers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		l := &blockingLimiter{released: make(chan struct{})}
-		c, w := &conn{server: &Server{limiter: capability.Of(l, nil)}, client: t.Context()}, &workers{lanes: make(chan lane)}
+		c, w := &conn{server: &Server{limiter: &limiter{Limiter: l}}, client: t.Context()}, &workers{lanes: make(chan lane)}
 		const many = maxIdleWorkers + 50
 		qs := make([]call, many)
 		var done sync.WaitGroup

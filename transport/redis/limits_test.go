@@ -14,6 +14,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/redis"
 )
 
@@ -192,7 +193,7 @@ func TestCheckAllOptions(t *testing.T) {
 
 // A recorder records the requests of CheckAll.
 type recorder struct {
-	redis.Limiter
+	capability.Limiter
 	requests []bucket.Request
 }
 

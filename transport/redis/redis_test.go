@@ -17,6 +17,7 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/redis"
 )
 
@@ -42,8 +43,9 @@ type client struct {
 }
 
 // serve serves a node until the test ends, and returns a function that connects to it.
-func serve(t *testing.T, l redis.Limiter, config redis.Config) func() *client {
+func serve(t *testing.T, l capability.Limiter, config redis.Config) func() *client {
 	t.Helper()
+	config.Meter, _ = l.(capability.Meter)
 	s, conns, ended := redis.New(l, config), make(pipe), make(chan error, 1)
 	go func() { ended <- s.Serve(conns) }()
 	t.Cleanup(func() {
@@ -139,20 +141,17 @@ func numbers(all ...int64) (list []any) {
 // compared, because cached denials have stale levels.
 func TestThrottleMatchesRedisCell(t *testing.T) {
 	testtier.Slow(t)
-	unbatched := func(l redis.Limiter) redis.Limiter { return struct{ redis.Limiter }{l} } // has no CheckEach
-	batched := func(l redis.Limiter) redis.Limiter { return l }
-	t.Run("one node", func(t *testing.T) { compareWithCell(t, 5, batched, "a") })
-	t.Run("three nodes", func(t *testing.T) { compareWithCell(t, 2, batched, "a", "b", "c") })
-	t.Run("three nodes, a call for each command", func(t *testing.T) { compareWithCell(t, 2, unbatched, "a", "b", "c") })
+	t.Run("one node", func(t *testing.T) { compareWithCell(t, 5, "a") })
+	t.Run("three nodes", func(t *testing.T) { compareWithCell(t, 2, "a", "b", "c") })
 }
 
 // compareWithCell compares the leading numbers of each reply with redis-cell's.
-func compareWithCell(t *testing.T, first int, as func(redis.Limiter) redis.Limiter, nodes ...string) {
+func compareWithCell(t *testing.T, first int, nodes ...string) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, nodes...)
 		var clients []*client
 		for _, name := range c.Names() {
-			clients = append(clients, serve(t, as(c.Node(name)), redis.Config{})())
+			clients = append(clients, serve(t, c.Node(name), redis.Config{})())
 		}
 		random := rand.New(rand.NewPCG(1, 2))
 		type limit struct {

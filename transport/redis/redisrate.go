@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 func redisRateScripts() map[string]*script {
@@ -55,7 +54,7 @@ func readAllowAtMost(a *bucketOp, key []byte, args [][]byte) error {
 }
 
 // peek reads the bucket's level and reports success: no error, and no holder timeout (Undecided).
-func (a *bucketOp) peek(ctx context.Context, l *capability.Limiter) bool {
+func (a *bucketOp) peek(ctx context.Context, l *limiter) bool {
 	r := a.Request
 	r.Cost = 0
 	a.Decision, a.Err = l.Check(ctx, r)
@@ -63,7 +62,7 @@ func (a *bucketOp) peek(ctx context.Context, l *capability.Limiter) bool {
 }
 
 // refund leaves the earlier level in Decision, because the script's reply is based on it.
-func (a *bucketOp) refund(ctx context.Context, l *capability.Limiter) {
+func (a *bucketOp) refund(ctx context.Context, l *limiter) {
 	if a.peek(ctx, l) && a.Request.Cost > 0 {
 		_, a.Err = l.GiveBack(ctx, a.Request)
 	}
@@ -74,7 +73,7 @@ const takeSomeAttempts = 5
 
 // takeSome takes as much of the cost as the bucket has, and sets a.points to that. A bucket without
 // a token denies any cost.
-func (a *bucketOp) takeSome(ctx context.Context, l *capability.Limiter) {
+func (a *bucketOp) takeSome(ctx context.Context, l *limiter) {
 	r := a.Request
 	for range takeSomeAttempts {
 		if !a.peek(ctx, l) || a.Decision.Banned {

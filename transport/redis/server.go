@@ -9,34 +9,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/bearer"
 	"github.com/noriahq/noria/transport/internal/alternation"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/shed"
 )
-
-// A Limiter decides and refunds requests, as *cluster.Node does. Its methods are called concurrently.
-type Limiter interface {
-	// Check takes r's cost from its bucket, or denies r.
-	Check(ctx context.Context, r bucket.Request) (bucket.Decision, error)
-
-	// CheckAll charges all of rs or none, and returns their decisions in order.
-	CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error)
-
-	// GiveBack refunds r's cost.
-	GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision, error)
-
-	// Settle settles reservations and returns their results in order.
-	Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error)
-
-	// Reset refills the key's bucket.
-	Reset(ctx context.Context, key string) error
-
-	// Status returns the node's view of itself and of the cluster.
-	Status() cluster.Status
-}
 
 // Config configures a Server. Its zero value is ready for use.
 type Config struct {
@@ -56,12 +33,15 @@ type Config struct {
 
 	// Log receives internal errors, and warnings about keys with several limits. Default: discard.
 	Log *slog.Logger
+
+	// Meter counts what the calls to the limiter do not show. Default: nothing is counted.
+	Meter capability.Meter
 }
 
 // A Server serves Redis clients. Create it with New.
 type Server struct {
 	Config
-	limiter  *capability.Limiter
+	limiter  *limiter
 	self     string // the node's ID
 	commands map[string]*command
 	scripts  map[string]*script
@@ -81,13 +61,18 @@ type Server struct {
 	running sync.WaitGroup            // one for each of conns; grows only while not closed
 }
 
+type limiter struct {
+	capability.Limiter
+	capability.Meter
+}
+
 // New returns a Server backed by l.
-func New(l Limiter, c Config) *Server {
+func New(l capability.Limiter, c Config) *Server {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
 	s := &Server{
-		Config: c, limiter: capability.Of(l, c.Log), self: string(l.Status().Node),
+		Config: c, limiter: &limiter{l, capability.MeterOr(c.Meter, l)}, self: string(l.Status().Node),
 		seed: maphash.MakeSeed(), commands: newCommands(), scripts: newScripts(),
 		serving: map[net.Listener]struct{}{}, conns: map[*conn]struct{}{}, workers: workers{lanes: make(chan lane)},
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/bearer"
+	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/peer"
 	"github.com/noriahq/noria/transport/redis"
 )
@@ -76,7 +77,7 @@ func TestHandshakeCommands(t *testing.T) {
 }
 
 // A stopping node reports that it is not ready, and still decides.
-type stopping struct{ redis.Limiter }
+type stopping struct{ capability.Limiter }
 
 func (s stopping) Status() cluster.Status {
 	status := s.Limiter.Status()
@@ -89,7 +90,7 @@ func TestLoading(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		ready := clustertest.Start(t, "a").Node("a")
 		for name, tt := range map[string]struct {
-			node              redis.Limiter
+			node              capability.Limiter
 			ping, info, check string
 		}{
 			"ready":      {ready, "PONG", "loading:0", "[0 "},

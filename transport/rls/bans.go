@@ -15,7 +15,7 @@ import (
 // decideDespiteFull is decide, except that a limit with a ban counts as exceeded if its holder is
 // full. Envoy admits requests after an error, so a client could otherwise turn the limit off with
 // invented keys.
-func (q *evaluation) decideDespiteFull(ctx context.Context, l *capability.Limiter) error {
+func (q *evaluation) decideDespiteFull(ctx context.Context, l capability.Limiter) error {
 	for {
 		err := q.decide(ctx, l)
 		p := problem.NoRoomForBan(err, true)
@@ -44,7 +44,7 @@ func (q *evaluation) decideDespiteFull(ctx context.Context, l *capability.Limite
 // findFull returns the item with a ban to which a bucket.ErrFull applies, or nil if there is none.
 // If needsCost is true, it only considers items that were checked with a cost. The error names no
 // key, so of several such items, all but the last are tried alone.
-func (q *evaluation) findFull(ctx context.Context, l *capability.Limiter, needsCost bool) (last *item) {
+func (q *evaluation) findFull(ctx context.Context, l capability.Limiter, needsCost bool) (last *item) {
 	for i := range q.items {
 		it := &q.items[i]
 		if it.kind < shadow || it.isRefund || it.over || !it.bucket.HasBan() || needsCost && it.cost == 0 {
@@ -59,7 +59,7 @@ func (q *evaluation) findFull(ctx context.Context, l *capability.Limiter, needsC
 }
 
 // probeFull reports whether a check of the item alone gets bucket.ErrFull. It refunds what it takes.
-func (it *item) probeFull(ctx context.Context, l *capability.Limiter) bool {
+func (it *item) probeFull(ctx context.Context, l capability.Limiter) bool {
 	r := it.request(it.cost)
 	r.OnLost = bucket.Deny
 	d, err := l.Check(ctx, r)
@@ -72,7 +72,7 @@ func (it *item) probeFull(ctx context.Context, l *capability.Limiter) bool {
 // confirmDenials repeats, with their cost, the denials that were inferred from a check without one.
 // Only a denial at the holder begins a ban, and only the holder knows when a sliding window has
 // room for several tokens.
-func (q *evaluation) confirmDenials(ctx context.Context, l *capability.Limiter) error {
+func (q *evaluation) confirmDenials(ctx context.Context, l capability.Limiter) error {
 	for i := range q.items {
 		it := &q.items[i]
 		needsHolder := it.bucket.HasBan() || it.bucket.Window == bucket.Sliding && it.hits > 1
@@ -100,5 +100,5 @@ func (q *evaluation) confirmDenials(ctx context.Context, l *capability.Limiter) 
 // mustNotBan reports whether the cost of the item at the given index is left to chargeLate. Its
 // request was served, so it is no rejection, but a check that denied the cost would begin a ban.
 func (q *evaluation) mustNotBan(at int) bool {
-	return q.served && q.canCharge && q.items[at].bucket.HasBan()
+	return q.served && q.items[at].bucket.HasBan()
 }

@@ -19,7 +19,7 @@ import (
 // decide charges all limits, or none if the request is denied, usually in one call. It peeks first
 // if only some limits have a cost. It retries without exceeded limits that do not deny, such as
 // shadow limits.
-func (q *evaluation) decide(ctx context.Context, l *capability.Limiter) error {
+func (q *evaluation) decide(ctx context.Context, l capability.Limiter) error {
 	indexes, mixed := q.selectItems()
 	if mixed || q.denied() || slices.ContainsFunc(indexes, q.mustNotBan) {
 		if err := q.peek(ctx, l, indexes); err != nil || q.denied() {
@@ -55,7 +55,7 @@ func (q *evaluation) selectItems() (indexes []int, mixed bool) {
 }
 
 // peek reads the items' levels without charging.
-func (q *evaluation) peek(ctx context.Context, l *capability.Limiter, indexes []int) error {
+func (q *evaluation) peek(ctx context.Context, l capability.Limiter, indexes []int) error {
 	if len(indexes) == 0 {
 		return nil
 	}
@@ -70,7 +70,7 @@ func (q *evaluation) peek(ctx context.Context, l *capability.Limiter, indexes []
 }
 
 // take charges the items unless the request is denied.
-func (q *evaluation) take(ctx context.Context, l *capability.Limiter, indexes []int) error {
+func (q *evaluation) take(ctx context.Context, l capability.Limiter, indexes []int) error {
 	for _, at := range indexes {
 		if it := &q.items[at]; !it.over {
 			it.cost = int64(it.hits)
@@ -110,7 +110,7 @@ func (it *item) request(cost int64) bucket.Request {
 }
 
 // check makes one atomic limiter call for the items.
-func (q *evaluation) check(ctx context.Context, l *capability.Limiter, indexes []int) (bucket.Decisions, error) {
+func (q *evaluation) check(ctx context.Context, l capability.Limiter, indexes []int) (bucket.Decisions, error) {
 	rs := make([]bucket.Request, len(indexes))
 	for i, at := range indexes {
 		it := &q.items[at]
@@ -129,11 +129,11 @@ func (q *evaluation) check(ctx context.Context, l *capability.Limiter, indexes [
 
 // awaitHolders rechecks degraded decisions that would deny a zero-hit item. An empty local share
 // does not prove that the bucket is empty.
-func (q *evaluation) awaitHolders(ctx context.Context, l *capability.Limiter, indexes []int, ds bucket.Decisions) (err error) {
+func (q *evaluation) awaitHolders(ctx context.Context, l capability.Limiter, indexes []int, ds bucket.Decisions) (err error) {
 	var last bucket.Decision
 	for i, at := range indexes {
 		it, d := &q.items[at], &ds[i]
-		if it.hits > 0 || !d.Allowed || !d.Degraded || d.Remaining > 0 || !l.Need(capability.CheckLeft) {
+		if it.hits > 0 || !d.Allowed || !d.Degraded || d.Remaining > 0 {
 			continue
 		}
 		if !last.Undecided { // otherwise the time has run out
@@ -146,7 +146,7 @@ func (q *evaluation) awaitHolders(ctx context.Context, l *capability.Limiter, in
 	return nil
 }
 
-func checkAll(ctx context.Context, l *capability.Limiter, rs []bucket.Request) (bucket.Decisions, error) {
+func checkAll(ctx context.Context, l capability.Limiter, rs []bucket.Request) (bucket.Decisions, error) {
 	if len(rs) == 1 {
 		d, err := l.Check(ctx, rs[0])
 		return bucket.Decisions{d}, err
@@ -160,7 +160,7 @@ func checkAll(ctx context.Context, l *capability.Limiter, rs []bucket.Request) (
 
 // refund applies is_negative_hits. It skips denied requests, which the client will resend, unless
 // the costs were already incurred.
-func (q *evaluation) refund(ctx context.Context, l *capability.Limiter) (err error) {
+func (q *evaluation) refund(ctx context.Context, l capability.Limiter) (err error) {
 	refunds := q.late || !q.denied()
 	for i := range q.items {
 		it := &q.items[i]

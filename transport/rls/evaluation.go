@@ -24,8 +24,6 @@ type evaluation struct {
 	late   bool // the costs were already incurred
 	served bool // the costs are not those of a denied request
 	items  []item
-
-	canCharge bool // the costs are late, and the limiter is a Charger
 }
 
 // An item is one descriptor of a request with its limit.

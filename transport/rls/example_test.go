@@ -8,27 +8,30 @@ import (
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/rls"
 	"github.com/noriahq/noria/transport/rls/descriptors"
 )
 
 // A store is a local Limiter with a frozen clock.
-type store struct{ *bucket.Store }
+type store struct {
+	capability.Limiter // nil
 
-// Check implements rls.Limiter.
+	buckets *bucket.Store
+}
+
 func (s store) Check(_ context.Context, r bucket.Request) (bucket.Decision, error) {
-	d, err := s.Take(0, 0, &r)
+	d, err := s.buckets.Take(0, 0, &r)
 	d.Node = "example"
 	return d, err
 }
 
-// CheckAll implements rls.Limiter.
 func (s store) CheckAll(_ context.Context, rs []bucket.Request) (bucket.Decisions, error) {
 	items := make([]bucket.Item, len(rs))
 	for i := range rs {
 		items[i].Request = &rs[i]
 	}
-	_, err := s.TakeAll(0, items, false)
+	_, err := s.buckets.TakeAll(0, items, false)
 	ds := make(bucket.Decisions, len(rs))
 	for i := range items {
 		ds[i] = items[i].Decision
@@ -37,15 +40,13 @@ func (s store) CheckAll(_ context.Context, rs []bucket.Request) (bucket.Decision
 	return ds, err
 }
 
-// GiveBack implements rls.Limiter.
 func (s store) GiveBack(_ context.Context, r bucket.Request) (bucket.Decision, error) {
-	_, d, err := s.Give(0, 0, &r)
+	_, d, err := s.buckets.Give(0, 0, &r)
 	d.Node = "example"
 	return d, err
 }
 
-// Charge implements rls.Charger.
-func (s store) Charge(_ context.Context, r bucket.Request) error { return s.Overdraw(0, 0, &r) }
+func (s store) Charge(_ context.Context, r bucket.Request) error { return s.buckets.Overdraw(0, 0, &r) }
 
 // A service uses the files of Envoy's ratelimit service. In production its Limiter is a *cluster.Node.
 func Example() {
@@ -67,7 +68,7 @@ descriptors:
 		fmt.Println(err)
 		return
 	}
-	service, err := rls.New(rls.Config{Limiter: store{buckets}, Rules: rules})
+	service, err := rls.New(rls.Config{Limiter: store{buckets: buckets}, Rules: rules})
 	if err != nil {
 		fmt.Println(err)
 		return

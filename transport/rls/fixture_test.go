@@ -31,7 +31,7 @@ type fixture struct {
 
 func newFixture(t *testing.T, n *cluster.Node, text string) *fixture {
 	t.Helper()
-	return newFixtureWith(t, n, rls.Config{Limiter: n, Rules: rules(t, text)})
+	return newFixtureWith(t, n, rls.Config{Limiter: n, Ledger: n.Ledger(), Traffic: n.Traffic(), Rules: rules(t, text)})
 }
 
 func newFixtureWith(t *testing.T, n *cluster.Node, c rls.Config) *fixture {

@@ -64,7 +64,7 @@ func (s *Service) readJSON(w http.ResponseWriter, r *http.Request) (*ratelimitpb
 	}
 	m := &ratelimitpb.RateLimitRequest{}
 	if err := protojson.Unmarshal(escapeBytes(body), m); err != nil {
-		s.limiter.CountUnchecked("unreadable", errUnreadable)
+		s.meter.CountUnchecked("unreadable", errUnreadable)
 		return nil, fmt.Errorf("%w: expected a RateLimitRequest in JSON: %w", transport.ErrRequest, err)
 	}
 	return m, nil

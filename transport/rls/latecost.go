@@ -15,6 +15,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 // CostsHeader is the gRPC metadata or HTTP header that declares when a request's cost is sent:
@@ -30,12 +31,6 @@ import (
 // above 0. The request may have been denied, so such a cost has a lower overdraft cap; see
 // bucket.Request.Overdraft.
 const CostsHeader = "Noria-Costs"
-
-// A Charger takes costs that were already incurred. *cluster.Node and *noria.Fleet implement it.
-type Charger interface {
-	// Charge takes r's cost from its bucket, even if the bucket has less.
-	Charge(ctx context.Context, r bucket.Request) error
-}
 
 // A timing is when a cost is sent, relative to the response.
 type timing uint8
@@ -99,7 +94,7 @@ func hasExplicitHits(m *ratelimitpb.RateLimitRequest) bool {
 }
 
 // chargeLate concurrently charges, in full, the incurred costs that decide did not take.
-func (q *evaluation) chargeLate(ctx context.Context, c Charger) error {
+func (q *evaluation) chargeLate(ctx context.Context, c capability.Limiter) error {
 	var (
 		wg   sync.WaitGroup
 		errs = make([]error, len(q.items))

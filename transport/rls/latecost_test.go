@@ -209,7 +209,7 @@ func TestConfigCostsIsDefaultTiming(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, err := rls.New(rls.Config{Limiter: store{buckets}, Rules: rules(t, budgets), Costs: when})
+		s, err := rls.New(rls.Config{Limiter: store{buckets: buckets}, Rules: rules(t, budgets), Costs: when})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -65,7 +65,8 @@ func withAdminSetup(t *testing.T, setup clustertest.Setup, test func(t *testing.
 		if err != nil {
 			t.Fatal(err)
 		}
-		test(t, adminFixture{newFixtureWith(t, n, rls.Config{Limiter: n, Rules: read}), s, n.Traffic(), n})
+		config := rls.Config{Limiter: n, Ledger: n.Ledger(), Traffic: n.Traffic(), Rules: read}
+		test(t, adminFixture{newFixtureWith(t, n, config), s, n.Traffic(), n})
 	})
 }
 

@@ -38,10 +38,10 @@ func (s *Service) readRequest(receive func(any) error, m proto.Message) error {
 		switch status.Code(err) {
 		case codes.Canceled:
 		case codes.ResourceExhausted:
-			s.limiter.CountUnchecked("too-large", fmt.Errorf("%w: %s; send fewer or shorter descriptors",
+			s.meter.CountUnchecked("too-large", fmt.Errorf("%w: %s; send fewer or shorter descriptors",
 				transport.ErrTooLarge, status.Convert(err).Message()))
 		default:
-			s.limiter.CountUnchecked("unreadable", errUnreadable)
+			s.meter.CountUnchecked("unreadable", errUnreadable)
 		}
 		return err
 	}

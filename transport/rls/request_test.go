@@ -21,6 +21,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/rls"
 	"github.com/noriahq/noria/transport/rls/descriptors"
 )
@@ -154,6 +155,8 @@ func TestLargeWindow(t *testing.T) {
 // A reporter records requests that failed without a decision.
 type reporter struct {
 	*cluster.Node
+	capability.Meter // nil
+
 	mu      sync.Mutex
 	reports []string // guarded by mu
 }
@@ -179,7 +182,7 @@ func TestErrorsAreReported(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		n := &reporter{Node: c.Node("a")}
-		r := newFixtureWith(t, n.Node, rls.Config{Limiter: n, Ledger: n.Ledger(), Awaited: true})
+		r := newFixtureWith(t, n.Node, rls.Config{Limiter: n, Meter: n, Ledger: n.Ledger(), Awaited: true})
 		fails := func(ctx context.Context, kind string, q *ratelimitpb.RateLimitRequest) {
 			t.Helper()
 			if m, err := r.client.ShouldRateLimit(ctx, q); err == nil {
@@ -240,7 +243,7 @@ func keyOf(t *testing.T, text, key, value string) string {
 func TestUnknownDomainIsReported(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := &reporter{Node: clustertest.Start(t, "a").Node("a")}
-		r := newFixtureWith(t, n.Node, rls.Config{Limiter: n, Rules: rules(t, "domain: e\n---\ndomain: d\n")})
+		r := newFixtureWith(t, n.Node, rls.Config{Limiter: n, Meter: n, Rules: rules(t, "domain: e\n---\ndomain: d\n")})
 		r.run([]step{
 			{req: req(desc("user=secret")), want: "OK: OK"},
 			{req: inDomain("typo"+strings.Repeat("o", 10_000), desc("user=secret")), want: "OK: OK"},

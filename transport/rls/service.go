@@ -29,33 +29,22 @@ const MaxDescriptors = api.MaxChecks
 // ErrConfig is wrapped by errors about a Config.
 var ErrConfig = errors.New("invalid rate limit service configuration")
 
-// A Limiter decides on requests, as *cluster.Node and *noria.Fleet do. Its methods are called concurrently.
-type Limiter interface {
-	// Check takes r's cost from its bucket, or denies r.
-	Check(ctx context.Context, r bucket.Request) (bucket.Decision, error)
-
-	// CheckAll charges all of rs or none, and returns their decisions in order.
-	CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error)
-
-	// GiveBack refunds r's cost, up to a full bucket.
-	GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision, error)
-}
-
 // Config configures a Service. Limiter is required.
 type Config struct {
-	// Limiter decides. Incurred costs are charged in full if it is a Charger, and otherwise only
-	// within the limit, with a warning in the log.
-	Limiter Limiter
+	// Limiter decides.
+	Limiter capability.Limiter
+
+	// Meter counts what the calls to Limiter do not show. Default: nothing is counted.
+	Meter capability.Meter
 
 	// Rules are the limits. Default: nil, and every request is OK until Use is called.
 	Rules *descriptors.Rules
 
-	// Ledger holds the replicated overrides and grants, by descriptors.Rule.ID. Default: Limiter's,
-	// if it is a *cluster.Node or *noria.Fleet. Requests fail until the ledger has loaded, unless it
-	// is the default of a Fleet, which must keep deciding while it joins.
+	// Ledger holds the replicated overrides and grants, by descriptors.Rule.ID. Requests fail
+	// until it has loaded. Default: none.
 	Ledger *ledger.Map
 
-	// Traffic records requests and rejections per rule. It defaults like Ledger.
+	// Traffic records requests and rejections per rule. Default: none.
 	Traffic *telemetry.Traffic
 
 	// Awaited fails requests with cluster.ErrNotReady until Rules arrive, as from a control plane.
@@ -67,14 +56,15 @@ type Config struct {
 	// Costs is the default CostsHeader: "before", "after", or "" to infer it.
 	Costs string
 
-	// Logger receives internal errors, and warnings about methods that Limiter lacks. Default: discard.
+	// Logger receives internal errors. Default: discard.
 	Logger *slog.Logger
 }
 
 // A Service serves gRPC (see Register) and POST /json. It is safe for concurrent use.
 type Service struct {
 	ratelimitpb.UnimplementedRateLimitServiceServer
-	limiter *capability.Limiter
+	limiter capability.Limiter
+	meter   capability.Meter
 	ledger  *ledger.Map        // nil for none
 	traffic *telemetry.Traffic // nil for none
 	headers Headers
@@ -84,8 +74,6 @@ type Service struct {
 	rules   atomic.Pointer[descriptors.Rules]
 	domains atomic.Pointer[string] // the domains of rules, for the log
 	counts  counts
-
-	awaitsLedger bool // requests fail while ledger is loading
 }
 
 // New returns a Service. Its error wraps ErrConfig.
@@ -99,13 +87,8 @@ func New(c Config) (*Service, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	l := capability.Of(c.Limiter, c.Logger)
-	awaitsLedger := c.Ledger != nil || c.Limiter == Limiter(l.Node)
-	if n := l.Node; n != nil {
-		c.Ledger, c.Traffic = cmp.Or(c.Ledger, n.Ledger()), cmp.Or(c.Traffic, n.Traffic())
-	}
 	s := &Service{
-		limiter: l, ledger: c.Ledger, awaitsLedger: awaitsLedger, traffic: c.Traffic,
+		limiter: c.Limiter, meter: capability.MeterOr(c.Meter, c.Limiter), ledger: c.Ledger, traffic: c.Traffic,
 		headers: c.Headers.withDefaults(), costs: c.Costs, log: c.Logger, awaited: c.Awaited,
 	}
 	s.Use(c.Rules)
@@ -146,7 +129,7 @@ func (s *Service) evaluate(ctx context.Context, m *ratelimitpb.RateLimitRequest,
 		return nil, s.countError("no-rules",
 			fmt.Errorf("%w: no rate limits have been received yet; check that the node can reach its control plane", cluster.ErrNotReady))
 	}
-	isLoading := s.awaitsLedger && s.ledger.IsLoading()
+	isLoading := s.ledger != nil && s.ledger.IsLoading()
 	q, err := newEvaluation(rules, s.ledger.View(), m)
 	if errors.Is(err, bucket.ErrLimit) {
 		return nil, s.countError("bad-override", err)
@@ -166,12 +149,11 @@ func (s *Service) evaluate(ctx context.Context, m *ratelimitpb.RateLimitRequest,
 			fmt.Errorf("%w: overrides have not been synchronized yet; try another node", cluster.ErrNotReady))
 	}
 	if !q.known { // Envoy's ratelimit service admits such a request too
-		s.limiter.CountUnchecked("unknown-domain",
+		s.meter.CountUnchecked("unknown-domain",
 			fmt.Errorf("%w: the domain %.200q has no rules, so its requests are admitted; expected one of %s",
 				transport.ErrRequest, m.GetDomain(), *s.domains.Load()))
 	}
 	q.late, q.served = when == costGuessed || when == costAfter, when == costAfter
-	q.canCharge = q.late && s.limiter.Need(capability.Charge)
 	if q.late {
 		ctx = context.WithoutCancel(ctx) // Envoy disconnects after some milliseconds, and does not repeat the cost
 	}
@@ -181,7 +163,7 @@ func (s *Service) evaluate(ctx context.Context, m *ratelimitpb.RateLimitRequest,
 	if err := q.confirmDenials(ctx, s.limiter); err != nil {
 		return nil, err
 	}
-	if q.canCharge {
+	if q.late {
 		if err := q.chargeLate(ctx, s.limiter); err != nil {
 			s.log.ErrorContext(ctx, "cost not charged", "domain", m.GetDomain(), "err", err)
 		}
@@ -199,7 +181,7 @@ func (s *Service) evaluate(ctx context.Context, m *ratelimitpb.RateLimitRequest,
 
 // countError counts and returns an error that did not come from the limiter.
 func (s *Service) countError(kind string, err error) error {
-	s.limiter.CountUnchecked(kind, err)
+	s.meter.CountUnchecked(kind, err)
 	return err
 }
 

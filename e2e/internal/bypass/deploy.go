@@ -41,7 +41,7 @@ func DeployGateway(t testing.TB, n *cluster.Node, app Dialer) Deployment {
 	t.Helper()
 	parse, tap := parser(t, anyUpstream), new(Tap)
 	g, err := gateway.New(gateway.Config{
-		Policy: must(t)(parse(Site{})), Limiter: n,
+		Policy: must(t)(parse(Site{})), Limiter: n, Node: n,
 		Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			c, err := app(ctx)
 			if err != nil {

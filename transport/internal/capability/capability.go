@@ -1,12 +1,5 @@
-// Package capability resolves which operations a limiter has.
-//
-// The ports' Limiter interfaces are released and cannot gain methods. So each port's constructor
-// passes its limiter to Of, which detects the other methods and supplies a fallback for each missing
-// one. No other package asserts the type of a limiter. A fallback that loses something returns an
-// error, or the port calls Limiter.Need, which logs a warning.
-//
-// A wrapper that lacks a method would turn a feature off, so wrappers assert at compile time that
-// they implement Node or Counted.
+// Package capability declares the interface through which ports decide requests. A port is a
+// protocol front end, such as HTTP, gRPC or Redis.
 package capability
 
 import (
@@ -14,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/cluster/schedule"
@@ -21,115 +15,74 @@ import (
 	"github.com/noriahq/noria/transport/internal/unchecked"
 )
 
-// A port is a protocol front end, such as HTTP, gRPC or Redis. A denial is TooLate if the request
-// would have to queue for longer than its MaxDelay.
+// A Limiter is a *cluster.Node, which documents the methods, or a wrapper of one. It is safe for
+// concurrent use.
+type Limiter interface {
+	Checker
 
-// Node has all methods of *cluster.Node that ports detect. That type documents them.
-type Node interface {
-	BatchChecker
-	Blocker
-	Charger
-	LeftChecker
-	Lender
-	Looker
-	Scheduler
-	Drainer
-	Explainer
-	Refunder
-	checker
-	allChecker
-	settler
-	resetter
-	statusReporter
-}
-
-var _ Node = (*cluster.Node)(nil)
-
-// Counted has all methods that ports detect in the limiters of package metrics.
-type Counted interface {
-	Node
-	Wrapper
-	UncountedChecker
-	unchecked.Counter
-	OwnSettler
-}
-
-type checker interface {
-	Check(ctx context.Context, r bucket.Request) (bucket.Decision, error)
-}
-
-type allChecker interface {
-	CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error)
-}
-
-type settler interface {
-	Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error)
-}
-
-type resetter interface {
-	Reset(ctx context.Context, key string) error
-}
-
-type statusReporter interface{ Status() cluster.Status }
-
-// A BatchChecker decides independent requests in one call.
-type BatchChecker interface {
 	CheckEach(ctx context.Context, checks []*cluster.SingleCheck)
-}
-
-// A Blocker denies all requests for a key for some time.
-type Blocker interface {
-	Block(ctx context.Context, r bucket.Request, d time.Duration) error
-}
-
-// A Charger takes tokens from buckets, even more than they have.
-type Charger interface {
-	Charge(ctx context.Context, r bucket.Request) error
-}
-
-// A Drainer takes as much of a cost as a bucket has.
-type Drainer interface {
+	CheckLeft(ctx context.Context, r bucket.Request) (bucket.Decision, error)
 	Drain(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+	Settle(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error)
+	Reset(ctx context.Context, key string) error
+	Block(ctx context.Context, r bucket.Request, d time.Duration) error
+	Lend(ctx context.Context, borrower string, r lease.Renewal) (lease.Loan, error)
+	Look(ctx context.Context, lookupFor func(ring.Member) *cluster.Lookup) ([]cluster.Findings, error)
+	Status() cluster.Status
 }
 
-// An Explainer says why the spend of some keys is unknown, or returns "".
-type Explainer interface {
+var _ Limiter = (*cluster.Node)(nil)
+
+// A Checker is the part of a Limiter that admits a request. Package middleware also provides it
+// without a node. Charge may then return errors.ErrUnsupported, and Scheduler nil.
+type Checker interface {
+	Check(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+	CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error)
+	Charge(ctx context.Context, r bucket.Request) error
+	GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+	Scheduler() *schedule.Service
 	ExplainUnknown() string
 }
 
-// A LeftChecker waits for a late holder before it reports that a bucket has no token left.
-type LeftChecker interface {
-	CheckLeft(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+// Reason returns c.ExplainUnknown if d rejects a request because the state of a quota or ban is
+// unknown, and otherwise "". c may be nil.
+func Reason(c Checker, under *bucket.Limit, d *bucket.Decision) string {
+	if d.Allowed || !d.Degraded || d.Shed || c == nil || !limit.IsHard(under) {
+		return ""
+	}
+	return c.ExplainUnknown()
 }
 
-// A Lender leases tokens to clients.
-type Lender interface {
-	Lend(ctx context.Context, borrower string, r lease.Renewal) (lease.Loan, error)
-}
+// A Meter tells the metrics what a port's calls to its Limiter do not show. It is safe for
+// concurrent use.
+type Meter interface {
+	unchecked.Counter
 
-// A Looker reads the levels of buckets.
-type Looker interface {
-	Look(ctx context.Context, ask func(ring.Member) *cluster.Lookup) ([]cluster.Findings, error)
-}
+	// CheckUncounted is Check, but does not count the decision as a client's request.
+	CheckUncounted(ctx context.Context, r bucket.Request) (bucket.Decision, error)
 
-// A Refunder returns tokens to buckets.
-type Refunder interface {
-	GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision, error)
-}
-
-// A Scheduler orders waiting calls across the cluster.
-type Scheduler interface {
-	Scheduler() *schedule.Service
-}
-
-// An OwnSettler does not count failed settlements as client errors.
-type OwnSettler interface {
+	// SettleOwn is Settle, but does not count a failure as a client's error.
 	SettleOwn(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error)
 }
 
-// An UncountedChecker can decide without counting the decision as a client's request.
-type UncountedChecker interface {
-	CheckUncounted(ctx context.Context, r bucket.Request) (bucket.Decision, error)
+// MeterOr returns m, or if that is nil, a Meter for l that counts nothing.
+func MeterOr(m Meter, l Limiter) Meter {
+	if m == nil {
+		return noMeter{l}
+	}
+	return m
+}
+
+type noMeter struct{ limiter Limiter }
+
+func (noMeter) CountUnchecked(string, error) {}
+
+func (m noMeter) CheckUncounted(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
+	return m.limiter.Check(ctx, r)
+}
+
+func (m noMeter) SettleOwn(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error) {
+	return m.limiter.Settle(ctx, s...)
 }
 
 type queuingKey struct{}
@@ -150,9 +103,4 @@ func WithAttemptWait(ctx context.Context) context.Context {
 // IsQueued reports whether d, the result of a check with ctx, only makes its request wait.
 func IsQueued(ctx context.Context, d *bucket.Decision) bool {
 	return d.TooLate && ctx.Value(queuingKey{}) != nil || d.MayReturn(1) && !d.Banned && ctx.Value(attemptWaitKey{}) != nil
-}
-
-// A Wrapper is a limiter in front of a node, such as *noria.Fleet. Node returns nil if there is none.
-type Wrapper interface {
-	Node() *cluster.Node
 }

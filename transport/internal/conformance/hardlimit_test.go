@@ -44,7 +44,7 @@ func quotaFrontends(t *testing.T, n *cluster.Node) map[string]requestFunc {
 		Name: "d.yaml", Text: []byte(`{domain: d, descriptors: [{key: user, rate_limit: {unit: month, requests_per_unit: 1}}]}`),
 	}))
 	must(rls.New(rls.Config{Limiter: n, Costs: "before", Rules: rules})).Register(s)
-	gubernatorpb.RegisterV1Server(s, gubernator.New(n, slog.New(slog.DiscardHandler)))
+	gubernatorpb.RegisterV1Server(s, gubernator.New(n, nil, slog.New(slog.DiscardHandler)))
 	conn := grpctest.Dial(t, s)
 	return map[string]requestFunc{
 		"HTTP":             check("a", ""),

@@ -63,7 +63,7 @@ descriptors:
 	if err != nil {
 		t.Fatal(err)
 	}
-	clients := gubernator.New(n, slog.New(slog.DiscardHandler))
+	clients := gubernator.New(n, nil, slog.New(slog.DiscardHandler))
 	return map[string]takeFunc{
 		"policy": takeByKey(n, func(limit, user string) (string, error) {
 			var met policy.Met

@@ -44,71 +44,72 @@ import (
 	"github.com/noriahq/noria/transport/rls/descriptors"
 )
 
-// A portOperation is a scenario in which a port needs one operation of its limiter. A result lists
-// the operations that the log reports as missing.
-type portOperation struct {
-	name string
-	port port
-	run  func(t *testing.T, limiter any, log *slog.Logger) string
-
-	want   string
-	except map[string]string // by kind of limiter; "" skips it
-}
-
-func portOperations() []portOperation {
-	type results = map[string]string
-	return []portOperation{
-		{"Envoy/late cost", envoyPort(), envoyLateCost, "2 admitted", results{"minimal": "50 admitted, lacks Charge"}},
-		{"Envoy/refund", envoyPort(), envoyRefund, "13 admitted", results{"minimal": "13 admitted, lacks Charge"}},
-		{"gateway/late usage", gatewayPort(), gatewayUsage(300), "698 left", nil},
-		{"gateway/late usage above the limit", gatewayPort(), gatewayUsage(1500), "0 left", nil},
-		{"gateway/refund", gatewayPort(), gatewayUsage(1), "997 left", results{
-			"client": "945 left, lacks GiveBack", "minimal": "945 left, lacks GiveBack",
-		}},
-		{"gateway/lookup", gatewayPort(), gatewayLookup, "exact", results{
-			"client": "estimate, lacks Look", "minimal": "estimate, lacks Look", "local Fleet": "",
-		}},
-		{"sub-request/shadow quota", authPort(), authShadowQuota, "5 spent", results{
-			"client": "2 spent, lacks Charge", "minimal": "2 spent, lacks Charge",
-		}},
-		{"sub-request/queue", authPort(), authQueue, "200 after 1s", results{
-			"client": "200 after 1s, lacks Scheduler", "minimal": "200 after 1s, lacks Scheduler",
-			"local Fleet": "200 after 1s, lacks Scheduler",
-		}},
-		{"middleware/shadow quota", middlewarePort(), middlewareShadowQuota(bucket.Share), "5 spent", results{
-			"client": "2 spent, lacks Charge", "minimal": "2 spent, lacks Charge",
-		}},
-		{"middleware/per-process shadow quota", middlewarePort(), middlewareShadowQuota(noria.PerProcess), "5 spent", results{
-			"node": "", "client": "", "minimal": "",
-		}},
-		{"middleware/refund", middlewarePort(), middlewareRefund, "9 left", results{
-			"client": "8 left, lacks GiveBack", "minimal": "8 left, lacks GiveBack",
-			"local Fleet": "8 left", // degraded decisions are never refunded
-		}},
-		{"middleware/settle", middlewarePort(), middlewareSlots, "200 200", results{"minimal": "500 500"}},
-		{"API/block", apiPort(), apiBlock, "200, then 429", results{"minimal": "501, then 200"}},
-		{"API/lease", apiPort(), apiLease, "OK", results{"minimal": "Unimplemented"}},
-		{"Redis/drain", redisPort(), redisPipeline(
-			"EVALSHA a1de965f42e177aa339706bd580f049065eca79a 1 k 6 86400 10 86400",
-		), ":6 :12", results{"minimal": ":6 :12, lacks Drain"}},
-		{"Redis/batch", redisPort(), redisPipeline("CL.THROTTLE k 0 1 86400"), ":0 :1", nil},
-		{"Gubernator/drain", gubernatorPort(), gubernatorDrain, "0 left", nil},
+// Each port uses the operations of its n beyond Check.
+func TestPortOperations(t *testing.T) {
+	for _, op := range []struct {
+		name string
+		run  func(*testing.T, *cluster.Node) string
+		want string
+	}{
+		{"Envoy/late cost", envoyLateCost, "2 admitted"},
+		{"Envoy/refund", envoyRefund, "13 admitted"},
+		{"gateway/late usage", gatewayUsage(300), "698 left"},
+		{"gateway/late usage above the limit", gatewayUsage(1500), "0 left"},
+		{"gateway/refund", gatewayUsage(1), "997 left"},
+		{"gateway/lookup", gatewayLookup, "exact"},
+		{"sub-request/shadow quota", authShadowQuota, "5 spent"},
+		{"sub-request/queue", authQueue, "200 after 1s"},
+		{"API/block", apiBlock, "200, then 429"},
+		{"API/lease", apiLease, "OK"},
+		{"Redis/drain", redisPipeline("EVALSHA a1de965f42e177aa339706bd580f049065eca79a 1 k 6 86400 10 86400"), ":6 :12"},
+		{"Redis/batch", redisPipeline("CL.THROTTLE k 0 1 86400"), ":0 :1"},
+		{"Gubernator/drain", gubernatorDrain, "0 left"},
+	} {
+		t.Run(op.name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				if got := op.run(t, noriatest.Start(t).Node()); got != op.want {
+					t.Errorf("got %q, want %q", got, op.want)
+				}
+			})
+		})
 	}
 }
 
-// Each port performs each operation with every limiter that it accepts, or reports that it cannot.
-func TestPortOperations(t *testing.T) {
+// The middleware performs each operation with every Checker, or logs that it cannot.
+func TestMiddlewareOperations(t *testing.T) {
+	type results = map[string]string
 	missing := regexp.MustCompile(`msg="limiter lacks an operation" .*? operation=(\w+)`)
-	for _, op := range portOperations() {
-		for _, kind := range limiterKinds(op.port) {
-			want, isException := op.except[kind.name]
-			if isException && want == "" || !op.port.accepts(kind.zero) {
+	for _, op := range []struct {
+		name   string
+		run    func(*testing.T, middleware.Checker, *slog.Logger) string
+		want   string
+		except results // by kind of Checker; "" skips it
+	}{
+		{"shadow quota", middlewareShadowQuota(bucket.Share), "5 spent", results{
+			"client": "2 spent, lacks Charge", "minimal": "2 spent, lacks Charge",
+		}},
+		{"per-process shadow quota", middlewareShadowQuota(noria.PerProcess), "5 spent", results{
+			"node": "", "client": "", "minimal": "",
+		}},
+		{"refund", middlewareRefund, "9 left", results{
+			"client": "8 left, lacks GiveBack", "minimal": "8 left, lacks GiveBack",
+			"local Fleet": "8 left", // degraded decisions are never refunded
+		}},
+		{"queue", middlewareQueue, "200 after 1s", results{
+			"client": "200 after 1s, lacks Scheduler", "minimal": "200 after 1s, lacks Scheduler",
+			"local Fleet": "",
+		}},
+		{"settle", middlewareSlots, "200 200", results{"minimal": "500 500"}},
+	} {
+		for kind, open := range checkerKinds() {
+			want, isException := op.except[kind]
+			if isException && want == "" {
 				continue
 			}
-			t.Run(op.name+"/"+kind.name, func(t *testing.T) {
+			t.Run(op.name+"/"+kind, func(t *testing.T) {
 				bubble.Test(t, func(t *testing.T) {
 					var log syncLog
-					got := op.run(t, kind.open(t), slog.New(slog.NewTextHandler(&log, nil)))
+					got := op.run(t, open(t), slog.New(slog.NewTextHandler(&log, nil)))
 					for _, m := range missing.FindAllStringSubmatch(log.String(), -1) {
 						got += ", lacks " + m[1]
 					}
@@ -135,75 +136,31 @@ func TestLateCostAfterCloseGrantsNothing(t *testing.T) {
 	})
 }
 
-type port struct {
-	accepts func(limiter any) bool
-	minimal func(*cluster.Node) any // hides all methods but those of the port's interface
-}
-
-func is[T any](v any) bool {
-	_, ok := v.(T)
-	return ok
-}
-
-func envoyPort() port {
-	return port{is[rls.Limiter], func(n *cluster.Node) any { return struct{ rls.Limiter }{n} }}
-}
-
-func gatewayPort() port {
-	return port{is[gateway.Limiter], func(n *cluster.Node) any { return struct{ gateway.Limiter }{n} }}
-}
-
-func authPort() port {
-	return port{is[auth.Limiter], func(n *cluster.Node) any { return struct{ auth.Limiter }{n} }}
-}
-
-func middlewarePort() port {
-	return port{is[middleware.Checker], func(n *cluster.Node) any { return struct{ middleware.Checker }{n} }}
-}
-
-func apiPort() port {
-	return port{is[api.Limiter], func(n *cluster.Node) any { return struct{ api.Limiter }{n} }}
-}
-
-func redisPort() port {
-	return port{is[redis.Limiter], func(n *cluster.Node) any { return struct{ redis.Limiter }{n} }}
-}
-
-func gubernatorPort() port {
-	return port{is[gubernator.Limiter], func(n *cluster.Node) any { return struct{ gubernator.Limiter }{n} }}
-}
-
-type limiterKind struct {
-	name string
-	zero any // has the limiter's type
-	open func(*testing.T) any
-}
-
-func limiterKinds(p port) []limiterKind {
-	return []limiterKind{
-		{"node", (*cluster.Node)(nil), func(t *testing.T) any { return noriatest.Start(t).Node() }},
-		{"Fleet", (*noria.Fleet)(nil), func(t *testing.T) any { return noriatest.Start(t) }},
-		{"local Fleet", (*noria.Fleet)(nil), func(t *testing.T) any {
+func checkerKinds() map[string]func(*testing.T) middleware.Checker {
+	return map[string]func(*testing.T) middleware.Checker{
+		"node":  func(t *testing.T) middleware.Checker { return noriatest.Start(t).Node() },
+		"Fleet": func(t *testing.T) middleware.Checker { return noriatest.Start(t) },
+		"local Fleet": func(t *testing.T) middleware.Checker {
 			f, _ := noria.Start(t.Context(), noria.Config{Logger: slog.New(slog.DiscardHandler)}) // fails in a bubble
 			return f
-		}},
-		{"client", (*client.Client)(nil), func(t *testing.T) any {
+		},
+		"client": func(t *testing.T) middleware.Checker {
 			dial := grpctest.Serve(t, api.NewGRPC(noriatest.Start(t).Node(), api.Config{MaxHold: api.NoHold}))
 			c := must(client.New(client.Config{Targets: []string{"node:1"}, DialOptions: []grpc.DialOption{dial}}))
 			t.Cleanup(func() { c.Close() })
 			return c
-		}},
-		{"minimal", p.minimal(nil), func(t *testing.T) any { return p.minimal(noriatest.Start(t).Node()) }},
+		},
+		"minimal": func(t *testing.T) middleware.Checker { return struct{ middleware.Checker }{noriatest.Start(t).Node()} },
 	}
 }
 
 // A hitsFunc sends hits to Envoy's service, as a refund if they are negative, and reports whether the response is OK.
 type hitsFunc func(hits int64) bool
 
-func openHits(t *testing.T, limiter any, log *slog.Logger) hitsFunc {
+func openHits(t *testing.T, n *cluster.Node) hitsFunc {
 	const text = `{domain: d, descriptors: [{key: user, rate_limit: {unit: day, requests_per_unit: 10}}]}`
 	rules := must(descriptors.Parse(descriptors.File{Name: "d.yaml", Text: []byte(text)}))
-	s := must(rls.New(rls.Config{Limiter: limiter.(rls.Limiter), Rules: rules, Logger: log}))
+	s := must(rls.New(rls.Config{Limiter: n, Rules: rules}))
 	return func(hits int64) bool {
 		m := must(s.ShouldRateLimit(t.Context(), &ratelimitpb.RateLimitRequest{Domain: "d", Descriptors: []*commonpb.RateLimitDescriptor{{
 			Entries:    []*commonpb.RateLimitDescriptor_Entry{{Key: "user", Value: "ann"}},
@@ -224,12 +181,12 @@ func (send hitsFunc) admit(hits int64) (admitted int) {
 	return admitted
 }
 
-func envoyLateCost(t *testing.T, limiter any, log *slog.Logger) string {
-	return fmt.Sprint(openHits(t, limiter, log).admit(6), " admitted")
+func envoyLateCost(t *testing.T, n *cluster.Node) string {
+	return fmt.Sprint(openHits(t, n).admit(6), " admitted")
 }
 
-func envoyRefund(t *testing.T, limiter any, log *slog.Logger) string {
-	send := openHits(t, limiter, log)
+func envoyRefund(t *testing.T, n *cluster.Node) string {
+	send := openHits(t, n)
 	admitted := send.admit(1)
 	send(-3)
 	return fmt.Sprint(admitted+send.admit(1), " admitted")
@@ -240,12 +197,12 @@ func parsePolicy(text string) *policy.Policy {
 }
 
 // left returns the remaining tokens of a bucket.
-func left(t *testing.T, limiter any, key, limit string) int64 {
+func left(t *testing.T, limiter middleware.Checker, key, limit string) int64 {
 	rs := []bucket.Request{{Key: key, Limit: bucket.MustParseLimit(limit)}}
 	if _, isFleet := limiter.(*noria.Fleet); isFleet { // without a node, only this mode reads a quota
 		rs[0].OnLost = noria.PerProcess
 	}
-	return must(limiter.(middleware.Checker).CheckAll(t.Context(), rs))[0].Remaining
+	return must(limiter.CheckAll(t.Context(), rs))[0].Remaining
 }
 
 func post(ctx context.Context, h http.Handler, path, body string) *httptest.ResponseRecorder {
@@ -271,10 +228,10 @@ func (u lateUsageUpstream) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // openChat returns a function that streams a chat completion through a gateway with the limit spend.
-func openChat(t *testing.T, limiter any, log *slog.Logger, u lateUsageUpstream, limits string) func() string {
+func openChat(t *testing.T, n *cluster.Node, u lateUsageUpstream, limits string) func() string {
 	g := must(gateway.New(gateway.Config{
 		Policy:  parsePolicy(limits + "\nroutes: {llm: {kind: openai, upstreams: [\"http://up\"], limits: [spend], llm: {reserve: strict}}}"),
-		Limiter: limiter.(gateway.Limiter), Logger: log, Wrap: func(http.RoundTripper) http.RoundTripper { return u },
+		Limiter: n, Node: n, Wrap: func(http.RoundTripper) http.RoundTripper { return u },
 	}))
 	go g.Run(t.Context())
 	return func() string {
@@ -284,20 +241,20 @@ func openChat(t *testing.T, limiter any, log *slog.Logger, u lateUsageUpstream, 
 	}
 }
 
-func gatewayUsage(output lateUsageUpstream) func(*testing.T, any, *slog.Logger) string {
-	return func(t *testing.T, limiter any, log *slog.Logger) string {
-		chat := openChat(t, limiter, log, output, "limits: {spend: {key: client.ip, unit: llm_tokens, limit: 1000/d}}")
+func gatewayUsage(output lateUsageUpstream) func(*testing.T, *cluster.Node) string {
+	return func(t *testing.T, n *cluster.Node) string {
+		chat := openChat(t, n, output, "limits: {spend: {key: client.ip, unit: llm_tokens, limit: 1000/d}}")
 		chat()
-		return fmt.Sprint(left(t, limiter, "5:spend9:192.0.2.1", "1000/d"), " left")
+		return fmt.Sprint(left(t, n, "5:spend9:192.0.2.1", "1000/d"), " left")
 	}
 }
 
-func gatewayLookup(t *testing.T, limiter any, log *slog.Logger) string {
+func gatewayLookup(t *testing.T, n *cluster.Node) string {
 	prices := filepath.Join(t.TempDir(), "prices.yaml")
 	if err := os.WriteFile(prices, []byte("m: {input: 1, output: 1000}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	chat := openChat(t, limiter, log, 500,
+	chat := openChat(t, n, 500,
 		fmt.Sprintf("prices: {file: %q}\nlimits: {spend: {key: client.ip, unit: usd, limit: quota 0.8 per day}}", prices))
 	chat()
 	switch rejection := chat(); {
@@ -310,38 +267,43 @@ func gatewayLookup(t *testing.T, limiter any, log *slog.Logger) string {
 	}
 }
 
-func openAuthWith(limiter any, log *slog.Logger, limit string) http.Handler {
+func openAuthWith(n *cluster.Node, limit string) http.Handler {
 	p := parsePolicy("{limits: {spend: {key: client.ip, " + limit + "}}, routes: {web: {limits: [spend]}}}")
-	return must(auth.New(auth.Config{Policy: p, Limiter: limiter.(auth.Limiter), Logger: log}))
+	return must(auth.New(auth.Config{Policy: p, Limiter: n}))
 }
 
 // shadowSpend sends five requests under a shadow quota of two, and returns the recorded spend.
-func shadowSpend(t *testing.T, limiter any, h http.Handler, key string) string {
+func shadowSpend(t *testing.T, limiter middleware.Checker, h http.Handler, key string) string {
 	for range 5 {
 		post(t.Context(), h, auth.Path+"web", "")
 	}
 	return fmt.Sprint(100-left(t, limiter, key, "quota 100 per day"), " spent")
 }
 
-func authShadowQuota(t *testing.T, limiter any, log *slog.Logger) string {
-	return shadowSpend(t, limiter, openAuthWith(limiter, log, "limit: quota 2 per day, shadow: true"), "5:spend9:192.0.2.1")
+func authShadowQuota(t *testing.T, n *cluster.Node) string {
+	return shadowSpend(t, n, openAuthWith(n, "limit: quota 2 per day, shadow: true"), "5:spend9:192.0.2.1")
 }
 
-func authQueue(t *testing.T, limiter any, log *slog.Logger) string {
-	h, began := openAuthWith(limiter, log, "limit: 1/s queue 5"), time.Now()
+func authQueue(t *testing.T, n *cluster.Node) string {
+	return secondResponse(t, openAuthWith(n, "limit: 1/s queue 5"))
+}
+
+// secondResponse sends two requests, and returns the status and time of the second response.
+func secondResponse(t *testing.T, h http.Handler) string {
+	began := time.Now()
 	post(t.Context(), h, auth.Path+"web", "")
 	code := post(t.Context(), h, auth.Path+"web", "").Code
 	return fmt.Sprint(code, " after ", time.Since(began).Round(time.Second))
 }
 
-func openMiddlewareWith(limiter any, log *slog.Logger, limits ...middleware.Met) http.Handler {
-	limit := must(middleware.HTTP(middleware.Config{Checker: limiter.(middleware.Checker), Log: log},
+func openMiddlewareWith(limiter middleware.Checker, log *slog.Logger, limits ...middleware.Met) http.Handler {
+	limit := must(middleware.HTTP(middleware.Config{Checker: limiter, Log: log},
 		func(*http.Request) ([]middleware.Met, error) { return slices.Clone(limits), nil }))
 	return limit(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 }
 
-func middlewareShadowQuota(mode bucket.OnLost) func(*testing.T, any, *slog.Logger) string {
-	return func(t *testing.T, limiter any, log *slog.Logger) string {
+func middlewareShadowQuota(mode bucket.OnLost) func(*testing.T, middleware.Checker, *slog.Logger) string {
+	return func(t *testing.T, limiter middleware.Checker, log *slog.Logger) string {
 		m := middleware.One("spend", bucket.MustParseLimit("quota 2 per day"), "ann")
 		m.Shadow, m.Request.OnLost = true, mode
 		return shadowSpend(t, limiter, openMiddlewareWith(limiter, log, m), m.Request.Key)
@@ -349,7 +311,7 @@ func middlewareShadowQuota(mode bucket.OnLost) func(*testing.T, any, *slog.Logge
 }
 
 // middlewareRefund cancels a request that was charged on arrival, because it has an ID, and waits for its turn.
-func middlewareRefund(t *testing.T, limiter any, log *slog.Logger) string {
+func middlewareRefund(t *testing.T, limiter middleware.Checker, log *slog.Logger) string {
 	daily, queue := middleware.One("daily", tenADay(), "ann"), middleware.One("queue", bucket.MustParseLimit("1/s queue 5"), "ann")
 	for _, id := range []string{"served", "canceled"} {
 		queue.Request.ID = id
@@ -360,20 +322,24 @@ func middlewareRefund(t *testing.T, limiter any, log *slog.Logger) string {
 	return fmt.Sprint(left(t, limiter, daily.Request.Key, "10/d"), " left")
 }
 
-func middlewareSlots(t *testing.T, limiter any, log *slog.Logger) string {
+func middlewareQueue(t *testing.T, limiter middleware.Checker, log *slog.Logger) string {
+	return secondResponse(t, openMiddlewareWith(limiter, log, middleware.One("queue", bucket.MustParseLimit("1/s queue 5"), "ann")))
+}
+
+func middlewareSlots(t *testing.T, limiter middleware.Checker, log *slog.Logger) string {
 	h := openMiddlewareWith(limiter, log, middleware.One("slots", bucket.Limit{Window: bucket.Concurrency, Burst: 1}, "ann"))
 	defer time.Sleep(time.Minute) // for the settler to stop
 	return fmt.Sprint(post(t.Context(), h, "/", "").Code, post(t.Context(), h, "/", "").Code)
 }
 
-func apiBlock(t *testing.T, limiter any, log *slog.Logger) string {
-	h := api.NewHTTP(limiter.(api.Limiter), api.Config{Log: log})
+func apiBlock(t *testing.T, n *cluster.Node) string {
+	h := api.NewHTTP(n, api.Config{})
 	block := post(t.Context(), h, api.PathBlock, `{"key":"k","limit":"10/d","duration_ms":60000}`)
 	return fmt.Sprint(block.Code, ", then ", post(t.Context(), h, api.PathCheck, `{"key":"k","limit":"10/d"}`).Code)
 }
 
-func apiLease(t *testing.T, limiter any, log *slog.Logger) string {
-	conn := grpctest.Dial(t, api.NewGRPC(limiter.(api.Limiter), api.Config{Log: log}))
+func apiLease(t *testing.T, n *cluster.Node) string {
+	conn := grpctest.Dial(t, api.NewGRPC(n, api.Config{}))
 	stream := must(noriapb.NewNoriaClient(conn).StreamChecks(t.Context()))
 	if err := stream.Send(&noriapb.StreamChecksRequest{Sequence: 1, Lend: &noriapb.LendRequest{
 		Borrower: "a-borrower-with-a-long-name", Check: &noriapb.CheckRequest{Key: "k", Limit: "1000/s"}, Serial: 1, LeaseNs: int64(time.Second),
@@ -384,9 +350,9 @@ func apiLease(t *testing.T, limiter any, log *slog.Logger) string {
 }
 
 // redisPipeline sends command twice in one write, and returns the first element of each reply.
-func redisPipeline(command string) func(*testing.T, any, *slog.Logger) string {
-	return func(t *testing.T, limiter any, log *slog.Logger) string {
-		s, pipe := redis.New(limiter.(redis.Limiter), redis.Config{Log: log}), bufconn.Listen(1<<10)
+func redisPipeline(command string) func(*testing.T, *cluster.Node) string {
+	return func(t *testing.T, n *cluster.Node) string {
+		s, pipe := redis.New(n, redis.Config{}), bufconn.Listen(1<<10)
 		go s.Serve(pipe) // returns after Shutdown
 		defer s.Shutdown(t.Context())
 		conn := must(pipe.Dial())
@@ -402,8 +368,8 @@ func redisPipeline(command string) func(*testing.T, any, *slog.Logger) string {
 	}
 }
 
-func gubernatorDrain(t *testing.T, limiter any, log *slog.Logger) string {
-	s := gubernator.New(limiter.(gubernator.Limiter), log)
+func gubernatorDrain(t *testing.T, n *cluster.Node) string {
+	s := gubernator.New(n, nil, slog.New(slog.DiscardHandler))
 	send := func(hits int64) *gubernatorpb.RateLimitResp {
 		return must(s.GetRateLimits(t.Context(), &gubernatorpb.GetRateLimitsReq{Requests: []*gubernatorpb.RateLimitReq{{
 			Name: "n", UniqueKey: "ann", Hits: hits, Limit: 10, Duration: time.Hour.Milliseconds(), Behavior: gubernatorpb.Behavior_DRAIN_OVER_LIMIT,

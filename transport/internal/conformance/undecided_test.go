@@ -322,7 +322,7 @@ func openEnvoy(hits uint64) func(*testing.T, *cluster.Node) requestFunc {
 
 func openGubernator(t *testing.T, n *cluster.Node) requestFunc {
 	s := api.NewGRPC(n, api.Config{})
-	gubernatorpb.RegisterV1Server(s, gubernator.New(n, slog.New(slog.DiscardHandler)))
+	gubernatorpb.RegisterV1Server(s, gubernator.New(n, nil, slog.New(slog.DiscardHandler)))
 	c := gubernatorpb.NewV1Client(grpctest.Dial(t, s))
 	return func(ctx context.Context, user string) string {
 		m, err := c.GetRateLimits(ctx, &gubernatorpb.GetRateLimitsReq{Requests: []*gubernatorpb.RateLimitReq{{

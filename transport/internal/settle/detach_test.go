@@ -10,7 +10,6 @@ import (
 
 	"github.com/noriahq/noria/bucket/httpstatus"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
-	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/ratelog"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
@@ -32,7 +31,7 @@ func TestDetach(t *testing.T) {
 		"successes count":               {"2xx", 0, second, never, never, second},
 	} {
 		bubble.Test(t, func(t *testing.T) {
-			s := New(capability.Of(partitionedLimiter{}, nil), ratelog.New(slog.New(slog.DiscardHandler)))
+			s := New(partitionedLimiter{}.Settle, ratelog.New(slog.New(slog.DiscardHandler)))
 			s.detached.Store(c.others)
 			count, err := httpstatus.Parse(c.count)
 			if err != nil {

@@ -12,17 +12,19 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/retry"
-	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/ratelog"
 	"github.com/noriahq/noria/transport/internal/sleep"
 	"github.com/noriahq/noria/transport/internal/verdict"
 	"github.com/noriahq/noria/transport/metrics/figures"
 )
 
+// A Func settles reservations, as cluster.Node.Settle does.
+type Func func(ctx context.Context, s ...bucket.Settlement) ([]bucket.Settled, error)
+
 // A Settler renews the reservations of running requests, settles them afterward, and retries failed
 // settlements in the background. It is safe for concurrent use.
 type Settler struct {
-	limiter *capability.Limiter
+	send    Func
 	queue   *retry.Queue[unsettled]
 	pending atomic.Int64 // queued or running settlements
 	dropped atomic.Uint64
@@ -78,15 +80,15 @@ const (
 	DegradedWait = 50 * time.Millisecond  // the same if no reservation was confirmed by its holder
 )
 
-// New returns a Settler for the reservations that l makes.
-func New(l *capability.Limiter, warn *ratelog.Warner) *Settler {
+// New returns a Settler that sends its settlements to settle.
+func New(settle Func, warn *ratelog.Warner) *Settler {
 	queue := retry.New(retry.Config[unsettled]{Capacity: maxUnsettled, Batch: MaxBatch})
-	return &Settler{limiter: l, queue: queue, warn: warn, reservations: map[*Reservation]struct{}{}}
+	return &Settler{send: settle, queue: queue, warn: warn, reservations: map[*Reservation]struct{}{}}
 }
 
 // NewOnDemand is New without the need to call Run. Goroutines run only while there is work.
-func NewOnDemand(l *capability.Limiter, warn *ratelog.Warner) *Settler {
-	s := New(l, warn)
+func NewOnDemand(settle Func, warn *ratelog.Warner) *Settler {
+	s := New(settle, warn)
 	s.isDormant = true
 	return s
 }
@@ -221,7 +223,7 @@ func (s *Settler) callSettle(ctx context.Context, batch []unsettled, timeout tim
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return s.limiter.SettleOwn(ctx, all...)
+	return s.send(ctx, all...)
 }
 
 func (s *Settler) settleLater(u unsettled) {
@@ -318,7 +320,7 @@ func (s *Settler) renewDue(ctx context.Context, now time.Time) {
 	for len(due) > 0 && ctx.Err() == nil {
 		n := min(len(due), MaxBatch)
 		call, cancel := context.WithTimeout(ctx, Timeout)
-		_, err := s.limiter.SettleOwn(call, due[:n]...)
+		_, err := s.send(call, due[:n]...)
 		cancel()
 		if err != nil {
 			s.warn.Log("reservation renewals delayed; retrying", err.Error())

@@ -46,7 +46,7 @@ type attemptWaiter struct {
 }
 
 // checkAttempt is CheckWithin for a request that counts by status.
-func checkAttempt(ctx context.Context, v *Verdict, c *capability.Limiter, maxHold time.Duration) (allowed bool, err error) {
+func checkAttempt(ctx context.Context, v *Verdict, c capability.Checker, maxHold time.Duration) (allowed bool, err error) {
 	w := attemptWaiter{verdict: v, lines: &v.Schedulers.attempts}
 	defer w.leave()
 	waiting := capability.WithAttemptWait(ctx)

@@ -16,6 +16,8 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"github.com/noriahq/noria/cluster/schedule"
+	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/problem"
 )
 
@@ -26,7 +28,7 @@ type fixture struct {
 	*testing.T
 	cluster    *clustertest.Cluster
 	node       *cluster.Node
-	checker    Checker // the node, unless the test wraps it
+	checker    capability.Checker // the node, unless the test wraps it
 	schedulers Schedulers
 	maxHold    time.Duration
 }
@@ -40,8 +42,10 @@ func withNode(t *testing.T, test func(*fixture)) {
 	})
 }
 
-// checkOnly hides a node's optional methods.
-type checkOnly struct{ Checker }
+// noScheduler hides a node's scheduler.
+type noScheduler struct{ *cluster.Node }
+
+func (noScheduler) Scheduler() *schedule.Service { return nil }
 
 // A faultyNode executes checks, and then lets the test replace their results.
 type faultyNode struct {

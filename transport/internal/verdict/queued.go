@@ -45,13 +45,13 @@ const maxQueuedRequests = 1_000_000
 // A queuedRequest waits for limits with a queue. Each such bucket has an implicit first-come-first-served scheduler.
 type queuedRequest struct {
 	verdict *Verdict
-	checker *capability.Limiter
+	checker capability.Checker
 	began   time.Time
 	maxWait time.Duration
 }
 
 // checkQueued charges v's enforced limits at the request's turn. A request that need not wait costs one check.
-func checkQueued(ctx context.Context, v *Verdict, c *capability.Limiter, maxWait time.Duration) (allowed bool, err error) {
+func checkQueued(ctx context.Context, v *Verdict, c capability.Checker, maxWait time.Duration) (allowed bool, err error) {
 	if maxWait <= 0 {
 		return v.checkEnforced(ctx, c, 0)
 	}

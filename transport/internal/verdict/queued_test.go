@@ -38,7 +38,7 @@ func TestQueueKeepsEveryBound(t *testing.T) {
 		t.Run(mode, func(t *testing.T) {
 			withNode(t, func(f *fixture) {
 				if mode == "local scheduler" {
-					f.checker = checkOnly{f.node}
+					f.checker = noScheduler{f.node}
 				}
 				for seed := range uint64(15) {
 					checkQueueBounds(f, mode, seed)

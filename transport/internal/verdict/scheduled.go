@@ -41,19 +41,12 @@ type Schedulers struct {
 	attempts attemptQueues
 }
 
-// Of returns the service of checker's node. Without a node, it returns one that orders the requests of this process.
-func (s *Schedulers) Of(checker Checker) *schedule.Service {
-	c := capability.Of(checker, nil)
+// Of returns the service of c's node. Without a node, it returns one that orders the requests of this process.
+func (s *Schedulers) Of(c capability.Checker) *schedule.Service {
 	if service := c.Scheduler(); service != nil {
 		return service
 	}
-	s.once.Do(func() {
-		config := schedule.Config{CheckAll: c.CheckAll}
-		if c.Has(capability.Charge) {
-			config.Charge = c.Charge
-		}
-		s.local = schedule.New(config)
-	})
+	s.once.Do(func() { s.local = schedule.New(schedule.Config{CheckAll: c.CheckAll}) })
 	return s.local
 }
 
@@ -66,7 +59,7 @@ type Ticket struct {
 
 	upstreams upstreamChoice
 	verdict   *Verdict
-	checker   *capability.Limiter
+	checker   capability.Checker
 	turn      *schedule.Turn   // nil unless the request is admitted and has not ended
 	endProbe  func()           // nil unless the turn is a probe
 	rejection *problem.Problem // why the request got no turn, or nil
@@ -94,7 +87,7 @@ func (t *Ticket) IsRejected() bool { return t != nil && t.rejection != nil }
 func (t *Ticket) IsInterrupted() bool { return t != nil && t.isInterrupted }
 
 // await is Verdict.Check at the request's turn. All calls together wait for at most maxHold.
-func (t *Ticket) await(ctx context.Context, v *Verdict, c *capability.Limiter, maxHold time.Duration) (allowed bool, err error) {
+func (t *Ticket) await(ctx context.Context, v *Verdict, c capability.Checker, maxHold time.Duration) (allowed bool, err error) {
 	if t.IsRejected() {
 		return false, nil
 	}
@@ -165,11 +158,9 @@ func isHopeless(l *Limit) bool {
 func (t *Ticket) refundPrecheck(ctx context.Context) {
 	v := t.verdict
 	v.GiveBack(ctx, t.checker)
-	if t.checker.Has(capability.GiveBack) {
-		for i := range v.Limits {
-			l := &v.Limits[i]
-			l.Charged = l.Charged && (l.Degraded || l.Request.Limit.Queue > 0) // GiveBack leaves these out
-		}
+	for i := range v.Limits {
+		l := &v.Limits[i]
+		l.Charged = l.Charged && (l.Degraded || l.Request.Limit.Queue > 0) // GiveBack leaves these out
 	}
 }
 

@@ -2,6 +2,7 @@ package verdict
 
 import (
 	"context"
+	"errors"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport/internal/capability"
@@ -10,7 +11,7 @@ import (
 
 // checkShadows charges each shadow limit of an admitted request. A rate is a dry run, which takes
 // only what it would have admitted. A quota is also a record of spend, so it takes every cost.
-func (v *Verdict) checkShadows(ctx context.Context, c *capability.Limiter, shadows []Limit) {
+func (v *Verdict) checkShadows(ctx context.Context, c capability.Checker, shadows []Limit) {
 	if len(shadows) == 0 {
 		return
 	}
@@ -21,7 +22,7 @@ func (v *Verdict) checkShadows(ctx context.Context, c *capability.Limiter, shado
 		checked := [...]Limit{*l}
 		r := &checked[0].Request
 		overdraws := recordsSpend(&r.Limit)
-		if overdraws && r.ID == "" && c.Has(capability.Charge) {
+		if overdraws && r.ID == "" {
 			r.ID = bucket.NewCostID() // so that a check that times out, and its overdraft, count once
 		}
 		ds, err := chargeAll(brief, c, checked[:], bucket.Never)
@@ -39,7 +40,7 @@ func (v *Verdict) checkShadows(ctx context.Context, c *capability.Limiter, shado
 				continue
 			}
 		}
-		if overdraws && ctx.Err() == nil && c.Need(capability.Charge) {
+		if overdraws && ctx.Err() == nil {
 			v.overdraw(brief, c, l, *r, err != nil || ds[0].Degraded)
 		}
 	}
@@ -52,13 +53,15 @@ func recordsSpend(l *bucket.Limit) bool {
 
 // overdraw charges or reserves r's cost under l unconditionally. The request is then settled or
 // refunded as if l had admitted it. If ctx ends, the charge is delivered in the background.
-func (v *Verdict) overdraw(ctx context.Context, charger capability.Charger, l *Limit, r bucket.Request, isDegraded bool) {
+func (v *Verdict) overdraw(ctx context.Context, charger capability.Checker, l *Limit, r bucket.Request, isDegraded bool) {
 	r.Served = true
 	if r.Reserve > 0 {
 		r.Cost = min(r.Cost, r.Limit.Burst) // the largest valid reservation; the settlement takes the rest
 	}
 	if err := charger.Charge(ctx, r); err != nil {
-		v.Ignored = err
+		if !errors.Is(err, errors.ErrUnsupported) { // the middleware has warned of that
+			v.Ignored = err
+		}
 		return
 	}
 	l.Charged, l.Degraded = true, isDegraded || ctx.Err() != nil

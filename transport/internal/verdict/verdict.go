@@ -24,12 +24,6 @@ import (
 // A queued request's turn is the time at which it may proceed, and maxHold is the longest that it
 // may wait. A limit's amount is its rate or quota, and its level is what it has left.
 
-// A Checker decides on requests. Ports pass a *capability.Limiter. Programs may pass any other
-// through admit.Request.Verdict, which each call then resolves.
-type Checker interface {
-	CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error)
-}
-
 var errDecisionCount = errors.New("wrong number of decisions")
 
 // A Unit is what a limit counts, as named in RateLimit-Policy.
@@ -107,9 +101,9 @@ type Verdict struct {
 	Delay    time.Duration      // time until the request's turn
 	Queued   time.Duration      // time for which it has waited
 
-	checker  *capability.Limiter // of the last check
-	maxDelay time.Duration       // the longest delay that the last check accepted
-	hasPlace bool                // the request has entered Queue
+	checker  capability.Checker // of the last check
+	maxDelay time.Duration      // the longest delay that the last check accepted
+	hasPlace bool               // the request has entered Queue
 }
 
 // Reset empties v but keeps its memory.
@@ -120,7 +114,7 @@ func (v *Verdict) Reset() {
 }
 
 // Decide is CheckWithin and then AwaitTurn. It returns the rejection, if any, or c's error.
-func (v *Verdict) Decide(ctx context.Context, c Checker, maxHold time.Duration) (*problem.Problem, error) {
+func (v *Verdict) Decide(ctx context.Context, c capability.Checker, maxHold time.Duration) (*problem.Problem, error) {
 	defer v.LeaveQueue()
 	allowed, err := v.CheckWithin(ctx, c, maxHold)
 	switch {
@@ -137,12 +131,12 @@ func (v *Verdict) Decide(ctx context.Context, c Checker, maxHold time.Duration) 
 
 // Check charges all enforced limits atomically and, if they allow the request, each shadow limit
 // separately. Then call AwaitTurn, or Refusal after a denial. A denied Check may be repeated.
-func (v *Verdict) Check(ctx context.Context, c Checker) (allowed bool, err error) {
-	return v.check(ctx, capability.Of(c, nil), bucket.Never)
+func (v *Verdict) Check(ctx context.Context, c capability.Checker) (allowed bool, err error) {
+	return v.check(ctx, c, bucket.Never)
 }
 
 // check is Check for a request that accepts no turn after maxDelay.
-func (v *Verdict) check(ctx context.Context, c *capability.Limiter, maxDelay time.Duration) (allowed bool, err error) {
+func (v *Verdict) check(ctx context.Context, c capability.Checker, maxDelay time.Duration) (allowed bool, err error) {
 	if allowed, err = v.checkEnforced(ctx, c, maxDelay); allowed {
 		v.checkShadows(ctx, c, v.Limits[len(v.Applied):])
 	}
@@ -150,7 +144,7 @@ func (v *Verdict) check(ctx context.Context, c *capability.Limiter, maxDelay tim
 }
 
 // checkEnforced is check without the shadow limits.
-func (v *Verdict) checkEnforced(ctx context.Context, c *capability.Limiter, maxDelay time.Duration) (allowed bool, err error) {
+func (v *Verdict) checkEnforced(ctx context.Context, c capability.Checker, maxDelay time.Duration) (allowed bool, err error) {
 	v.checker, v.maxDelay = c, maxDelay
 	enforced := v.sortShadows()
 	v.Applied = slices.Grow(v.Applied[:0], len(enforced))
@@ -198,7 +192,7 @@ func (v *Verdict) sortShadows() (enforced []Limit) {
 }
 
 // chargeAll charges limits atomically. A cost above the burst is denied permanently.
-func chargeAll(ctx context.Context, c *capability.Limiter, limits []Limit, maxDelay time.Duration) (bucket.Decisions, error) {
+func chargeAll(ctx context.Context, c capability.Checker, limits []Limit, maxDelay time.Duration) (bucket.Decisions, error) {
 	if !slices.ContainsFunc(limits, Limit.ExceedsBurst) {
 		return sendChecks(ctx, c, limits, maxDelay)
 	}
@@ -215,7 +209,7 @@ func chargeAll(ctx context.Context, c *capability.Limiter, limits []Limit, maxDe
 }
 
 // Peek returns the levels of the given limits, and takes nothing.
-func Peek(ctx context.Context, c *capability.Limiter, limits []Limit) (bucket.Decisions, error) {
+func Peek(ctx context.Context, c capability.Checker, limits []Limit) (bucket.Decisions, error) {
 	peeks := slices.Clone(limits)
 	for i := range peeks {
 		r := &peeks[i].Request
@@ -224,11 +218,11 @@ func Peek(ctx context.Context, c *capability.Limiter, limits []Limit) (bucket.De
 	return sendChecks(ctx, c, peeks, bucket.Never)
 }
 
-func sendChecks(ctx context.Context, c *capability.Limiter, limits []Limit, maxDelay time.Duration) (bucket.Decisions, error) {
+func sendChecks(ctx context.Context, c capability.Checker, limits []Limit, maxDelay time.Duration) (bucket.Decisions, error) {
 	if len(limits) == 0 {
 		return nil, nil
 	}
-	if len(limits) == 1 && c.Has(capability.Check) { // cheaper than CheckAll
+	if len(limits) == 1 { // cheaper than CheckAll
 		r := limits[0].Request
 		r.CapDelay(maxDelay)
 		d, err := c.Check(ctx, r)
@@ -290,7 +284,7 @@ func (v *Verdict) Refusal() (rejection *problem.Problem, by int) {
 
 // Reason returns what an operator must do before limit i can be checked again, or "".
 func (v *Verdict) Reason(i int) string {
-	return v.checker.Reason(&v.Applied[i].Limit, &v.Applied[i].Decision)
+	return capability.Reason(v.checker, &v.Applied[i].Limit, &v.Applied[i].Decision)
 }
 
 // WriteHeaders sets the rate limit headers.

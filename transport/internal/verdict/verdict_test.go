@@ -15,6 +15,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/telemetry"
+	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/problem"
 )
 
@@ -186,14 +187,14 @@ func TestBan(t *testing.T) {
 	})
 }
 
-type noDecisions struct{}
+type noDecisions struct{ capability.Checker }
 
 func (noDecisions) CheckAll(context.Context, []bucket.Request) (bucket.Decisions, error) {
 	return nil, nil
 }
 
 func TestMissingDecisionsDoNotAdmit(t *testing.T) {
-	v := Verdict{Limits: []Limit{newLimit("user", "1/s", 1)}}
+	v := Verdict{Limits: []Limit{newLimit("user", "1/s", 1), newLimit("team", "1/s", 1)}}
 	if allowed, err := v.Check(t.Context(), noDecisions{}); allowed || !errors.Is(err, errDecisionCount) {
 		t.Errorf("Check = %v, %v", allowed, err)
 	}

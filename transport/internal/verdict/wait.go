@@ -35,15 +35,15 @@ const refundTimeout = 500 * time.Millisecond
 // CheckWithin is Check at the request's turn. The request takes nothing while it waits, or if the
 // wait would be longer than maxHold, v.Queue or ctx's deadline allow. The caller must call
 // LeaveQueue when the request is decided.
-func (v *Verdict) CheckWithin(ctx context.Context, c Checker, maxHold time.Duration) (allowed bool, err error) {
+func (v *Verdict) CheckWithin(ctx context.Context, c capability.Checker, maxHold time.Duration) (allowed bool, err error) {
 	if v.CountsByStatus() {
-		return checkAttempt(ctx, v, capability.Of(c, nil), maxHold)
+		return checkAttempt(ctx, v, c, maxHold)
 	}
-	return v.checkInTurn(ctx, capability.Of(c, nil), maxHold)
+	return v.checkInTurn(ctx, c, maxHold)
 }
 
 // checkInTurn is CheckWithin without the wait for other attempts.
-func (v *Verdict) checkInTurn(ctx context.Context, c *capability.Limiter, maxHold time.Duration) (allowed bool, err error) {
+func (v *Verdict) checkInTurn(ctx context.Context, c capability.Checker, maxHold time.Duration) (allowed bool, err error) {
 	if v.Ticket.firstLimit(v) >= 0 {
 		return v.Ticket.await(ctx, v, c, maxHold)
 	}
@@ -143,7 +143,7 @@ func (v *Verdict) preferExceededLimits() {
 
 // AwaitTurn sleeps for the remaining delay after CheckWithin. If ctx ends, or the delay exceeds
 // maxHold, v.Queue's bound or ctx's deadline, it refunds the tokens and returns a rejection.
-func (v *Verdict) AwaitTurn(ctx context.Context, c Checker, maxHold time.Duration) *problem.Problem {
+func (v *Verdict) AwaitTurn(ctx context.Context, c capability.Checker, maxHold time.Duration) *problem.Problem {
 	var rejection *problem.Problem
 	if v.Delay > 0 {
 		rejection = v.wait(ctx, maxHold)
@@ -191,14 +191,13 @@ func queueFull(delay time.Duration) *problem.Problem {
 //   - limits with a queue, because later requests have their turns already;
 //   - degraded decisions, because the holder may not have charged them;
 //   - requests with an ID: a reservation is settled instead, and a repeated ID would be admitted for free.
-func (v *Verdict) GiveBack(ctx context.Context, c Checker) {
-	to := capability.Of(c, nil)
+func (v *Verdict) GiveBack(ctx context.Context, c capability.Checker) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), refundTimeout)
 	defer cancel()
 	for i := range v.Limits {
 		l := &v.Limits[i]
-		if r := l.Request; l.Charged && !l.Degraded && r.ID == "" && r.Cost > 0 && r.Limit.Queue == 0 && to.Need(capability.GiveBack) {
-			_, _ = to.GiveBack(ctx, r) // if this fails the tokens stay charged
+		if r := l.Request; l.Charged && !l.Degraded && r.ID == "" && r.Cost > 0 && r.Limit.Queue == 0 {
+			_, _ = c.GiveBack(ctx, r) // if this fails the tokens stay charged
 		}
 	}
 }

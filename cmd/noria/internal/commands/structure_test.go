@@ -18,7 +18,7 @@ import (
 )
 
 // A type assertion in a port could silently turn a feature off for some limiters.
-func TestOnlyCapabilityDetectsOperations(t *testing.T) {
+func TestOnlyMiddlewareDetectsOperations(t *testing.T) {
 	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	t.Parallel()
@@ -33,12 +33,12 @@ func TestOnlyCapabilityDetectsOperations(t *testing.T) {
 	}
 	node := types.NewPointer(lookup("cluster", "Node"))
 	for _, p := range own {
-		if !strings.HasPrefix(p.ImportPath, module+"/transport/") || p.ImportPath == module+"/transport/internal/capability" {
+		if !strings.HasPrefix(p.ImportPath, module+"/transport/") || p.ImportPath == module+"/transport/middleware" {
 			continue
 		}
 		for at, asserted := range readSource(t, p, compiled).assertedInterfaces() {
 			if types.Implements(node, asserted) && !asserted.Empty() {
-				t.Errorf("%s: a limiter may lack %s; resolve it in package capability", at, asserted)
+				t.Errorf("%s: a limiter may lack %s; add it to capability.Limiter", at, asserted)
 			}
 		}
 	}

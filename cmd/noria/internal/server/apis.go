@@ -12,6 +12,7 @@ import (
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/gubernator"
 	"github.com/noriahq/noria/transport/gubernatorpb"
+	"github.com/noriahq/noria/transport/metrics"
 	"github.com/noriahq/noria/transport/noriapb"
 	"github.com/noriahq/noria/transport/redis"
 	"github.com/noriahq/noria/transport/rls"
@@ -26,14 +27,22 @@ func (s *Server) PlainServer(timeout time.Duration) func(http.Handler) *http.Ser
 	return func(h http.Handler) *http.Server { return api.NewServer(h, timeout, s.log) }
 }
 
-func (s *Server) apiConfig() api.Config {
+func (s *Server) apiConfig(l metrics.Instrumented) api.Config {
 	b := &s.Settings.Bounds
-	return api.Config{Stopping: s.ending, Log: s.log, Gate: s.admission.gate, MaxConnAge: b.ConnAge, MaxConnAgeGrace: b.ConnGrace}
+	return api.Config{
+		Meter: l, Stopping: s.ending, Log: s.log, Gate: s.admission.gate, MaxConnAge: b.ConnAge, MaxConnAgeGrace: b.ConnGrace,
+	}
+}
+
+func (s *Server) newGubernator() *gubernator.Server {
+	l := s.instrumented("gubernator")
+	return gubernator.New(l, l, s.log)
 }
 
 // apiPort declares --api.
 func (s *Server) apiPort() (listener.Protocol, error) {
-	own, others := api.NewHTTP(s.instrumented("http"), s.apiConfig()), gubernator.New(s.instrumented("gubernator"), s.log)
+	l := s.instrumented("http")
+	own, others := api.NewHTTP(l, s.apiConfig(l)), s.newGubernator()
 	return listener.HTTP{Server: s.PlainServer(maxQueueDelay), Routes: append([]listener.Route{
 			{Path: api.PathCheck, Access: listener.Caller, Handler: own},
 			{Path: api.PathReserve, Access: listener.Caller, Handler: own},
@@ -81,13 +90,14 @@ func (s *Server) grpcPort() (listener.Protocol, error) {
 
 // NewGRPC returns the server of --grpc.
 func (s *Server) NewGRPC(options []grpc.ServerOption) *grpc.Server {
-	c := s.apiConfig()
+	l := s.instrumented("grpc")
+	c := s.apiConfig(l)
 	if s.rules != nil {
 		c.HealthNames = append(c.HealthNames, rls.HealthName)
 		options = append(options, grpc.MaxRecvMsgSize(4<<20)) // as in Envoy's ratelimit service
 	}
-	g := api.NewGRPC(s.instrumented("grpc"), c, options...)
-	gubernatorpb.RegisterV1Server(g, gubernator.New(s.instrumented("gubernator"), s.log))
+	g := api.NewGRPC(l, c, options...)
+	gubernatorpb.RegisterV1Server(g, s.newGubernator())
 	if s.rules != nil {
 		s.rules.service.Register(g)
 	} else {
@@ -99,8 +109,8 @@ func (s *Server) NewGRPC(options []grpc.ServerOption) *grpc.Server {
 // redisPort declares --redis.
 func (s *Server) redisPort() (listener.Protocol, error) {
 	return listener.TCP(func(g listener.TCPGuard) listener.Server {
-		r := redis.New(s.instrumented("redis"),
-			redis.Config{Greet: g.Handshake, Tokens: g.Tokens, Admin: g.Admins, Gate: g.Gate, Log: s.log})
+		l := s.instrumented("redis")
+		r := redis.New(l, redis.Config{Meter: l, Greet: g.Handshake, Tokens: g.Tokens, Admin: g.Admins, Gate: g.Gate, Log: s.log})
 		return listener.Server{Serve: r.Serve, Stop: r.Shutdown}
 	}), nil
 }

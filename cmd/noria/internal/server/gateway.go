@@ -47,8 +47,9 @@ func (s *Server) gatewayPort() (listener.Protocol, error) {
 	if err := s.Settings.Gateway.CheckProxy(os.Getenv); err != nil {
 		return nil, err
 	}
+	l := s.instrumented("gateway")
 	config := gateway.Config{
-		Rules: s.admit, Limiter: s.instrumented("gateway"), Wrap: s.traces.Upstream, Logger: s.log,
+		Rules: s.admit, Limiter: l, Meter: l, Wrap: s.traces.Upstream, Logger: s.log,
 		BodyMemory: s.Settings.Bounds.BodyMemory,
 		Crowded:    s.admission.gate.IsCrowded, Callers: s.callers, Node: s.Node,
 		Proxy: s.Settings.Gateway.ProxyFunc(os.Getenv),

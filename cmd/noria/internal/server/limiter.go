@@ -22,7 +22,7 @@ type limiter struct {
 	rollsOutSecret bool // --secret-mode is accept or use
 }
 
-// Status implements api.Limiter.
+// Status implements metrics.Limiter.
 func (l *limiter) Status() cluster.Status {
 	s := l.Node.Status()
 	s.Certificate, s.Admin = l.nextExpiry(), l.admin()

@@ -33,7 +33,7 @@ func (s *Server) metricsSnapshot() *metrics.Moment {
 }
 
 // instrumented returns the limiter, with decisions counted under the API's name.
-func (s *Server) instrumented(name string) metrics.Limiter {
+func (s *Server) instrumented(name string) metrics.Instrumented {
 	switch name {
 	case "gateway", "auth":
 		return s.decisions.Limiter(name, s.limiter, func(key string) string {

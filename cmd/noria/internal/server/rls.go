@@ -31,8 +31,9 @@ type rules struct {
 // newRules returns a rate limit service without rules. For the argument, see rls.Config.Awaited.
 func (s *Server) newRules(awaited bool) (*rules, error) {
 	f := &s.Settings.RLS
+	l := s.instrumented("rls")
 	service, err := rls.New(rls.Config{
-		Limiter: s.instrumented("rls"), Ledger: s.Node.Ledger(), Traffic: s.Node.Traffic(),
+		Limiter: l, Meter: l, Ledger: s.Node.Ledger(), Traffic: s.Node.Traffic(),
 		Headers: f.Headers, Costs: f.Costs, Awaited: awaited, Logger: s.log,
 	})
 	return &rules{log: s.log, service: service, publishHash: s.configHash.setRules}, err

@@ -186,7 +186,8 @@ func (s *Server) openListeners() error {
 	s.configHash.publish = s.Node.SetPolicy
 	if s.admit, err = admit.New(admit.Config{Policy: s.policy, Logger: s.log}.At(s.Node)); err == nil {
 		s.budgets.Node, s.budgets.Rules = s.Node, s.admit
-		s.auth, err = auth.New(auth.Config{Rules: s.admit, Limiter: s.instrumented("auth"), Logger: s.log})
+		l := s.instrumented("auth")
+		s.auth, err = auth.New(auth.Config{Rules: s.admit, Limiter: l, Meter: l, Logger: s.log})
 	}
 	if err != nil {
 		return &cli.Exit{Status: cli.StatusUsage, Err: err}

@@ -17,6 +17,8 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/cluster/schedule"
+	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/metrics"
 )
@@ -24,10 +26,6 @@ import (
 // A Node provides the client API's operations, and Amend for audit records.
 type Node interface {
 	metrics.Limiter
-	CheckEach(ctx context.Context, checks []*cluster.SingleCheck)
-	Lend(ctx context.Context, borrower string, r lease.Renewal) (lease.Loan, error)
-	Block(ctx context.Context, r bucket.Request, d time.Duration) error
-	ExplainUnknown() string
 	// Amend writes the change that plan returns to the ledger, the cluster's replicated settings
 	// and their audit history.
 	Amend(ctx context.Context, plan func(time.Time, ledger.View) (ledger.Amendment, error)) (ledger.Receipt, error)
@@ -44,7 +42,7 @@ type Guard struct {
 	AllowsResets bool
 }
 
-// ExplainUnknown is cluster.Node.ExplainUnknown.
+// ExplainUnknown implements metrics.Limiter.
 func (g *Guard) ExplainUnknown() string { return g.Node.ExplainUnknown() }
 
 // Status implements metrics.Limiter.
@@ -66,6 +64,25 @@ func (g *Guard) Drain(ctx context.Context, r bucket.Request) (bucket.Decision, e
 	return g.Node.Drain(ctx, r)
 }
 
+// CheckLeft implements metrics.Limiter.
+func (g *Guard) CheckLeft(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
+	if err := g.confine(ctx, &r); err != nil {
+		return bucket.Decision{}, err
+	}
+	return g.Node.CheckLeft(ctx, r)
+}
+
+// Charge implements metrics.Limiter. It always fails, because no client API overdraws a bucket.
+func (*Guard) Charge(context.Context, bucket.Request) error { return transport.ErrForbidden }
+
+// Look implements metrics.Limiter. It always fails, because a lookup lists the keys of other clients.
+func (*Guard) Look(context.Context, func(ring.Member) *cluster.Lookup) ([]cluster.Findings, error) {
+	return nil, transport.ErrForbidden
+}
+
+// Scheduler implements metrics.Limiter. It returns nil, because a scheduler charges its node directly.
+func (*Guard) Scheduler() *schedule.Service { return nil }
+
 // CheckAll implements metrics.Limiter.
 func (g *Guard) CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisions, error) {
 	if slices.ContainsFunc(rs, func(r bucket.Request) bool { return g.Budgets.isBudget(r.Key) }) {
@@ -79,7 +96,7 @@ func (g *Guard) CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decis
 	return g.Node.CheckAll(ctx, rs)
 }
 
-// CheckEach is cluster.Node.CheckEach.
+// CheckEach implements metrics.Limiter.
 func (g *Guard) CheckEach(ctx context.Context, checks []*cluster.SingleCheck) {
 	if !slices.ContainsFunc(checks, func(c *cluster.SingleCheck) bool { return g.Budgets.isBudget(c.Request.Key) }) {
 		g.Node.CheckEach(ctx, checks)
@@ -132,7 +149,7 @@ func (g *Guard) GiveBack(ctx context.Context, r bucket.Request) (bucket.Decision
 	return g.Node.GiveBack(ctx, r)
 }
 
-// Lend is cluster.Node.Lend. It declines to lease a budget, because borrowers return tokens. The
+// Lend implements metrics.Limiter. It declines to lease a budget, because borrowers return tokens. The
 // client then sends checks.
 func (g *Guard) Lend(ctx context.Context, borrower string, r lease.Renewal) (lease.Loan, error) {
 	if _, ok := g.restricts(ctx, r.Request.Key); ok {
@@ -152,7 +169,7 @@ func (g *Guard) Reset(ctx context.Context, key string) error {
 	return g.Node.Reset(context.WithoutCancel(ctx), key)
 }
 
-// Block is cluster.Node.Block. For a budget it is authorized and recorded like Reset, and its limit
+// Block implements metrics.Limiter. For a budget it is authorized and recorded like Reset, and its limit
 // is restricted as in a check.
 func (g *Guard) Block(ctx context.Context, r bucket.Request, d time.Duration) error {
 	if !g.Budgets.isBudget(r.Key) {

@@ -45,7 +45,7 @@ func New(s *plugin.Services) *Plugin {
 	return &Plugin{
 		services: s, shutdown: newShutdown(), truncations: ratelog.New(s.Logger),
 		objects: &objects.Store{Limiter: s.Limiter, Now: time.Now, NextID: s.NextID, MaxCells: maxObjectCells},
-		history: history.New(s.Limiter),
+		history: history.New(s.Unmetered),
 	}
 }
 

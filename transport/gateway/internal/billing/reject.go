@@ -16,7 +16,6 @@ import (
 	"github.com/noriahq/noria/transport/gateway/internal/body"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
 	"github.com/noriahq/noria/transport/gateway/llm"
-	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
@@ -145,13 +144,9 @@ func resetSentence(now time.Time, l bucket.Limit, wait time.Duration) string {
 
 // levelAt queries a node for the spent and reserved amounts of r's bucket.
 func (mc *modelCall) levelAt(ctx context.Context, node string, r *bucket.Request) (level bucket.Level, ok bool) {
-	at := mc.plugin.services.Limiter
-	if !at.Need(capability.Look) {
-		return level, false
-	}
 	ctx, cancel := context.WithTimeout(ctx, levelTimeout)
 	defer cancel()
-	found, _ := at.Look(ctx, func(m ring.Member) *cluster.Lookup { // empty on error
+	found, _ := mc.plugin.services.Limiter.Look(ctx, func(m ring.Member) *cluster.Lookup { // empty on error
 		if string(m) != node {
 			return nil
 		}

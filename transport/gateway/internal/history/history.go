@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/transport/gateway/internal/fleetstate"
-	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 const (
@@ -83,13 +82,7 @@ type sample struct {
 }
 
 // New returns the history in the buckets of l. It records nothing until Run is called.
-func New(l *capability.Limiter) *History {
-	h := &History{l, make(chan sample, maxQueued)}
-	if l.Node != nil {
-		h.limiter = l.Node // a metrics wrapper would count each write as a decision
-	}
-	return h
-}
+func New(l fleetstate.Limiter) *History { return &History{l, make(chan sample, maxQueued)} }
 
 // Recent returns the summary of the subject's calls, and reports whether there is one. It blocks for up to 500 ms.
 func (h *History) Recent(ctx context.Context, of Subject) (Summary, bool) {

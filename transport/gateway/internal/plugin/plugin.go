@@ -111,7 +111,8 @@ type Finisher interface {
 
 // Services are the gateway components that plugins may use, concurrently.
 type Services struct {
-	Limiter    *capability.Limiter
+	Limiter    capability.Limiter
+	Unmetered  capability.Limiter // Limiter, without counting calls as decisions
 	Settler    *settle.Settler
 	Thresholds *thresholds.Watcher
 	NextID     func() string // unique across gateways

@@ -7,7 +7,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport/admit"
-	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/settle"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
@@ -112,7 +111,7 @@ func (rs *Reservations) Correct(ctx context.Context, r bucket.Request, more int6
 	if l := rs.services.Limiter; more > 0 {
 		err = l.Charge(ctx, r)
 		rs.services.Thresholds.Mark(&r, rs.request.Attributes.Caller, false)
-	} else if l.Need(capability.GiveBack) {
+	} else {
 		_, err = l.GiveBack(ctx, r)
 	}
 	if err != nil {
