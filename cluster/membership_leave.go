@@ -104,7 +104,7 @@ func (n *Node) HandOver(ctx context.Context) (err error) {
 		n.self.log.Warn("leaving before the handoff is complete", "err", cmp.Or(ctx.Err(), errTooSlow))
 	} else if err := n.awaitReplicas(ctx); err != nil {
 		kept := driver.Read(n.driver, (*core.Core).Kept)
-		n.self.log.Warn("leaving before the other nodes have rebuilt all replicas", "replica_count", kept, "replicas", kept)
+		n.self.log.Warn("leaving before the other nodes have rebuilt all replicas", "replica_count", kept)
 	}
 	n.evacuator.SendCopies(guarded)
 	ledger.Wait()

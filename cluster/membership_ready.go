@@ -90,7 +90,7 @@ func (r *readiness) memberAttrs() []any {
 	if v := r.peers.View(); v != nil {
 		count = len(v.Members)
 	}
-	return []any{"members", count, "member_count", count}
+	return []any{"member_count", count}
 }
 
 // awaitMembers waits until the core's view has all gossiped members; a core that believes it is
@@ -123,7 +123,7 @@ func (r *readiness) awaitRole(ctx context.Context) error {
 		return !r.self.isGateway() || !r.election.IsSelected() && driver.Read(r.driver, (*core.Core).AllHeld)
 	})
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		r.self.log.Warn("some keys have no holder yet; serving", "waited", timeout, "took", timeout)
+		r.self.log.Warn("some keys have no holder yet; serving", "waited", timeout)
 		return nil
 	}
 	return err
@@ -160,7 +160,7 @@ func (r *readiness) awaitAgreement(ctx context.Context) error {
 		err = wait.Sleep(soon, max(wait.PollTick, time.Since(began)/4))
 	}
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		r.self.log.Warn("members have not converged on one ring yet; serving", "waited", convergeWait, "took", convergeWait)
+		r.self.log.Warn("members have not converged on one ring yet; serving", "waited", convergeWait)
 		return nil
 	}
 	return err
@@ -204,7 +204,7 @@ func (r *readiness) awaitPartitions(ctx context.Context) (isHealthy bool, err er
 		missing := driver.Read(r.driver, (*core.Core).Wants)
 		if missing >= fewest {
 			took := time.Since(began)
-			r.self.log.Warn("partition transfer timed out; serving", "waited", took, "took", took)
+			r.self.log.Warn("partition transfer timed out; serving", "waited", took)
 			return isHealthy, nil
 		}
 		fewest = missing

@@ -116,7 +116,7 @@ func (n *Node) followWallClock(epoch time.Time) time.Time {
 	n.store.SetEpoch(is)
 	n.replicas.SetEpoch(is)
 	n.fallback.shares.SetEpoch(is)
-	n.self.log.Info("wall clock changed", "step", step, "took", step)
+	n.self.log.Info("wall clock changed", "step", step)
 	return is
 }
 

@@ -133,7 +133,7 @@ func (g *Gossip) refreshFound(ctx context.Context) {
 	}
 	if changed := g.seeds.recordFound(found, err); changed && err != nil {
 		g.config.Logger.Warn("discovery failed for some sources; retrying",
-			"err", err, "retry_in", g.config.RejoinInterval, "took", g.config.RejoinInterval)
+			"err", err, "retry_in", g.config.RejoinInterval)
 	}
 }
 

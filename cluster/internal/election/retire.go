@@ -121,7 +121,7 @@ func (e *Election) AwaitSuccessor(ctx context.Context, v *peers.View, isGateway 
 		if waited >= max(limit-admissionTime, quietPeriod) && !r.isUrgent.Swap(true) {
 			wait.Signal(e.due)
 		} else if waited >= limit || wait.Sleep(ctx, wait.PollTick) != nil {
-			e.config.Log.Warn("no successor took over; handing off keys to the other holders", "waited", waited, "took", waited)
+			e.config.Log.Warn("no successor took over; handing off keys to the other holders", "waited", waited)
 			return
 		}
 	}

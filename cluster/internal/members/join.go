@@ -122,12 +122,12 @@ func (j *Joiner) Join(ctx context.Context, g Gossip) error {
 		isExpected := time.Since(began) < quietStart && !errors.Is(err, gossip.ErrSecret) || len(g.Members()) > 1
 		switch {
 		case errors.Is(err, errOnlySelf):
-			j.log.Info("no other node found yet; retrying", "pause", pause, "took", pause)
+			j.log.Info("no other node found yet; retrying", "pause", pause)
 		case isExpected || servesAlone && time.Since(warned) < aloneWarnInterval:
-			j.log.Info("cannot join any seed; retrying", "err", err, "pause", pause, "took", pause)
+			j.log.Info("cannot join any seed; retrying", "err", err, "pause", pause)
 		default:
 			warned = time.Now()
-			j.log.Warn("cannot join any seed; retrying", "err", err, "pause", pause, "took", pause)
+			j.log.Warn("cannot join any seed; retrying", "err", err, "pause", pause)
 		}
 		if !sleep(ctx, pause) {
 			return ctx.Err()

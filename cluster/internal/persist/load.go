@@ -60,7 +60,7 @@ func (s *Saver) Load(ctx context.Context) {
 	s.status.Skipped += skipped
 	s.statusMu.Unlock()
 	if info.Node != "" {
-		s.config.Log.Info("saved buckets loaded", "partition_count", loaded, "partition", loaded, "took", time.Since(began))
+		s.config.Log.Info("saved buckets loaded", "partition_count", loaded, "took", time.Since(began))
 	}
 }
 

@@ -246,7 +246,7 @@ func (s *Saver) Save(ctx context.Context, spread time.Duration, isLast bool) err
 		s.status.Saved, s.status.Took, s.status.Partitions, s.status.Bytes = s.journal.WallTime(), s.took, info.Partitions, info.Bytes
 		s.statusMu.Unlock()
 		s.longJournal.Store(max(info.Bytes, minLongJournal))
-		s.config.Log.Debug("saved", "partition_count", info.Partitions, "partition", info.Partitions, "took", s.took)
+		s.config.Log.Debug("saved", "partition_count", info.Partitions, "took", s.took)
 	case ctx.Err() == nil:
 		s.statusMu.Lock()
 		s.status.Failures++

@@ -105,8 +105,8 @@ func TestLogIsBounded(t *testing.T) {
 // The end of a step-down is distinguished from the loss of a member.
 func TestReassigned(t *testing.T) {
 	var s State
-	s.observe(`{"msg":"members changed","members":3}`)
-	s.observe(`{"msg":"members changed","members":2,"lost":["b"]}`)
+	s.observe(`{"msg":"members changed","member_count":3}`)
+	s.observe(`{"msg":"members changed","member_count":2,"lost":["b"]}`)
 	if s.Changes != 2 || s.Reassigned != 1 {
 		t.Errorf("%d changes, %d of them reassignments; expected 2 and 1", s.Changes, s.Reassigned)
 	}

@@ -286,7 +286,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejected a configuration reload and is using its previous configuration"
           description: "A restart would fail."
-          runbook: "Run noria config check FILE, or search the node's log for 'configuration refused'. Fix the file, and the node reloads it automatically."
+          runbook: "Run noria config check FILE, or search the node's log for 'reload failed'. Fix the file, and the node reloads it automatically."
       - alert: NoriaCertificateEndsSoon
         expr: |
           noria_certificate_not_after_timestamp_seconds - time() < 30 * 24 * 3600

@@ -46,16 +46,12 @@ func (l Logging) Logger(w io.Writer) *slog.Logger {
 }
 
 // withUnit converts durations to milliseconds under a _ms key, because JSON would show unitless
-// nanoseconds. The key "took" is also kept in nanoseconds, because programs read it.
+// nanoseconds.
 func withUnit(a slog.Attr) slog.Attr {
 	if a.Value.Kind() != slog.KindDuration {
 		return a
 	}
-	ms := slog.Float64(a.Key+"_ms", math.Round(float64(a.Value.Duration())/1e3)/1e3)
-	if a.Key == "took" {
-		return slog.GroupAttrs("", ms, slog.Int64(a.Key, a.Value.Duration().Nanoseconds())) // handlers inline a group without a name
-	}
-	return ms
+	return slog.Float64(a.Key+"_ms", math.Round(float64(a.Value.Duration())/1e3)/1e3)
 }
 
 func redactErrors(_ []string, a slog.Attr) slog.Attr {

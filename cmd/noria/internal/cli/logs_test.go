@@ -9,7 +9,7 @@ import (
 
 func TestLoggedDurationsHaveUnits(t *testing.T) {
 	for format, want := range map[string]string{
-		"json": `"took_ms":23.011,"took":23010996,"waited_ms":600000,"left":3,"err":"gone"}`,
+		"json": `"took_ms":23.011,"waited_ms":600000,"left":3,"err":"gone"}`,
 		"text": `took=23.010996ms waited=10m0s left=3 err=gone`,
 	} {
 		var b strings.Builder
