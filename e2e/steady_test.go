@@ -105,7 +105,7 @@ func (d *keyLoad) verify(t *testing.T, errs *errorList) {
 	}
 	// A denial means that all tokens refilled before its call were taken, by checks that started
 	// before it returned.
-	supply := oracle.Supply(limit, d.admitted, d.denied.Called)
+	supply := harness.Supply(limit, d.admitted, d.denied.Called)
 	var got int64
 	for _, a := range d.admitted {
 		if a.Called <= d.denied.Returned {

@@ -116,3 +116,19 @@ func TestCrossing100MembersMovesMostPartitions(t *testing.T) {
 		t.Errorf("with a fixed virtual node count it moves %.3f of all partitions, want about 1/101", got)
 	}
 }
+
+// A Move is a change of a partition's target.
+type Move struct {
+	Partition Partition
+	From, To  Member
+}
+
+// Moves returns the partitions whose targets differ between two tables of the same size.
+func Moves(from, to *Table) (moves []Move) {
+	for i := range to.slots {
+		if p := Partition(i); from.Target(p) != to.Target(p) {
+			moves = append(moves, Move{p, from.Target(p), to.Target(p)})
+		}
+	}
+	return moves
+}

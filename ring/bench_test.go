@@ -118,12 +118,3 @@ func benchTable(b *testing.B, builder *Builder, set []Member) *Table {
 	}
 	return t
 }
-
-func BenchmarkMoves(b *testing.B) {
-	builder := newBenchBuilder(b)
-	from, to := benchTable(b, builder, makeMembers(10)), benchTable(b, builder, makeMembers(11))
-	b.ReportAllocs()
-	for b.Loop() {
-		Moves(from, to)
-	}
-}

@@ -24,20 +24,6 @@ func ExampleTable_Target() {
 	// Output: partition 4546 should be held by b
 }
 
-// Lists the partitions that move when a node joins: all of them move to that node.
-func ExampleMoves() {
-	b, err := ring.NewBuilder(ring.Params{Partitions: 64})
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	three, _ := b.Table([]ring.Member{"a", "b", "c"})
-	four, _ := b.Table([]ring.Member{"a", "b", "c", "d"})
-	moves := ring.Moves(three, four)
-	fmt.Println(len(moves), "of 64 move, the first is", moves[0])
-	// Output: 15 of 64 move, the first is {15 a d}
-}
-
 // Finds the heirs of a node's partitions: the members that would hold them if the node died.
 func ExampleBuilder_Without() {
 	const self ring.Member = "a"

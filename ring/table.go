@@ -138,37 +138,3 @@ func (t *Table) Params() Params {
 func (t *Table) Epoch() uint64 {
 	return t.epoch
 }
-
-// A Move is a change of a partition's target.
-type Move struct {
-	Partition Partition
-	From, To  Member // "" if the table on that side has no members
-}
-
-// Moves returns the partitions whose targets differ between two tables, in ascending order. A nil table counts as one
-// without members.
-//
-// If the tables have different numbers of partitions, Moves returns all partitions of the second table, with an empty
-// From.
-func Moves(from, to *Table) []Move {
-	if to == nil {
-		return allMoves(from, func(p Partition) Move { return Move{Partition: p, From: from.Target(p)} })
-	}
-	if from == nil || len(from.slots) != len(to.slots) {
-		return allMoves(to, func(p Partition) Move { return Move{Partition: p, To: to.Target(p)} })
-	}
-	return allMoves(to, func(p Partition) Move { return Move{Partition: p, From: from.Target(p), To: to.Target(p)} })
-}
-
-func allMoves(t *Table, move func(Partition) Move) []Move {
-	if t == nil {
-		return nil
-	}
-	var moves []Move
-	for p := range t.slots {
-		if m := move(Partition(p)); m.From != m.To {
-			moves = append(moves, m)
-		}
-	}
-	return moves
-}

@@ -62,7 +62,7 @@ func (cs callers) runOpenLoop(ctx context.Context, j job, d time.Duration) error
 	}
 	rng, rate := rand.New(rand.NewPCG(uint64(j.First), uint64(j.Round)+1)), j.Rate*float64(j.Callers)/float64(j.TotalCallers)
 	p := loadgen.Pacer{
-		Began: time.Now(), For: d, Schedule: loadgen.Poisson(rate, rng),
+		Began: time.Now(), For: d, Schedule: poisson(rate, rng),
 		Sleep: func(_ context.Context, d time.Duration) bool {
 			err = alarm.sleep(d)
 			return err == nil
@@ -133,4 +133,13 @@ func (c *caller) count(allowed bool, err error) {
 		o.Degraded, o.Err = errors.Is(err, errDegraded), err.Error()
 	}
 	c.Count(o)
+}
+
+// poisson returns a schedule of rate requests per second at random times. Only one Pacer may use it.
+func poisson(rate float64, rng *rand.Rand) loadgen.Schedule {
+	var at time.Duration
+	return func(int64) time.Duration {
+		at += time.Duration(rng.ExpFloat64() / rate * float64(time.Second))
+		return at
+	}
 }

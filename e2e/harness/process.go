@@ -137,7 +137,12 @@ func Run(t testing.TB, env []string, args ...string) Result {
 	ctx, cancel := context.WithTimeout(t.Context(), Hang)
 	defer cancel()
 	var stdout, stderr strings.Builder
-	status, err := launch.Run(ctx, launch.Command{Path: Build(t), Args: args, Env: env, Stdout: &stdout, Stderr: &stderr})
+	p, err := launch.Start(launch.Command{Path: Build(t), Args: args, Env: env, Stdout: &stdout, Stderr: &stderr})
+	if err != nil {
+		t.Fatal(err)
+	}
+	status, err := p.Wait(ctx)
+	p.Kill()
 	if err != nil {
 		t.Fatalf("noria %s: %v\n%s%s", strings.Join(args, " "), err, &stdout, &stderr)
 	}

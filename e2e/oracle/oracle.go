@@ -163,31 +163,3 @@ func period(l bucket.Limit) int64 {
 	}
 	return max(1, int64(l.Per))
 }
-
-// Supply returns the whole tokens that an initially full bucket offers in [0, until]: its burst
-// plus the refill while it is not full. A limiter that denies n tokens should have admitted more
-// than the supply minus n.
-//
-// Tokens count as taken at the response, which keeps the bucket full for longest. l must satisfy
-// Worst's requirements.
-func Supply(l bucket.Limit, admissions []Admission, until time.Duration) int64 {
-	per := period(l)
-	full := l.Burst * per
-	level, supply := full, full
-	var now time.Duration
-	gain := func(to time.Duration) {
-		gained := min(l.Tokens*int64(to-now), full-level)
-		level, supply, now = level+gained, supply+gained, to
-	}
-	for _, a := range slices.SortedFunc(slices.Values(admissions), func(a, b Admission) int {
-		return cmp.Compare(a.Returned, b.Returned)
-	}) {
-		if a.Returned > until {
-			break
-		}
-		gain(a.Returned)
-		level -= a.Cost * per
-	}
-	gain(max(now, until))
-	return supply / per
-}

@@ -31,7 +31,7 @@ func TestDirectoryChanges(t *testing.T) {
 			defer mu.Unlock()
 			seen = append(seen, fmt.Sprintf(format, args...))
 		}
-		files := watch.NewFolder(16, func(paths []string, contents [][]byte) error {
+		files := watch.NewTree(16, func(paths []string, contents [][]byte) error {
 			var all []string
 			for i, path := range paths {
 				all = append(all, filepath.Base(path)+"="+string(contents[i]))
@@ -41,7 +41,7 @@ func TestDirectoryChanges(t *testing.T) {
 				return errors.New("bad")
 			}
 			return nil
-		}, dir, ".yaml", ".yml")
+		}, dir, ".*", "*.md")
 		if err := files.Read(); !errors.Is(err, os.ErrNotExist) {
 			t.Fatalf("Read of a directory that is not there returns %v", err)
 		}

@@ -136,28 +136,3 @@ func (t *tree) ignored(at string) bool {
 }
 
 const maxFiles = 1000
-
-// NewFolder is NewListed for the files directly in dir that have one of the suffixes, sorted by
-// name. It ignores dotfiles, which Kubernetes volumes use.
-func NewFolder(maxBytes int64, use func(paths []string, contents [][]byte) error, dir string, suffixes ...string) *Files {
-	return NewListed(maxBytes, use, func() ([]string, error) { return listDir(dir, suffixes) })
-}
-
-func listDir(dir string, suffixes []string) ([]string, error) {
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return nil, err
-	}
-	var paths []string
-	for _, e := range entries {
-		suited := func(suffix string) bool { return strings.HasSuffix(e.Name(), suffix) }
-		if e.IsDir() || strings.HasPrefix(e.Name(), ".") || !slices.ContainsFunc(suffixes, suited) {
-			continue
-		}
-		paths = append(paths, filepath.Join(dir, e.Name()))
-	}
-	if len(paths) > maxFiles {
-		return nil, fmt.Errorf("%s has %d files, expected at most %d", dir, len(paths), maxFiles)
-	}
-	return paths, nil
-}

@@ -80,16 +80,6 @@ func Start(c Command) (p *Process, err error) {
 	return p, nil
 }
 
-// Run runs c until it ends, and returns its exit status. If ctx ends first, Run kills the process.
-func Run(ctx context.Context, c Command) (status int, err error) {
-	p, err := Start(c)
-	if err != nil {
-		return -1, err
-	}
-	defer p.Kill()
-	return p.Wait(ctx)
-}
-
 // Path returns the path of the program.
 func (p *Process) Path() string { return p.cmd.Path }
 

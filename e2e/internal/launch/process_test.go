@@ -3,7 +3,6 @@
 package launch
 
 import (
-	"context"
 	"errors"
 	"regexp"
 	"strings"
@@ -38,8 +37,8 @@ func TestEndsEarly(t *testing.T) {
 	}
 }
 
-// Stop kills a process that ignores SIGTERM, and Run kills one whose context has ended.
-func TestStopAndRunKillProcess(t *testing.T) {
+// Stop kills a process that ignores SIGTERM.
+func TestStopKillsProcess(t *testing.T) {
 	p := shell(t, `trap "" TERM; echo '{"msg":"ready","api":"x:1"}'; read line`)
 	if addrs, err := p.WaitReady(t.Context()); err != nil || addrs.API != "x:1" {
 		t.Fatalf("WaitReady = %v, %v", addrs, err)
@@ -47,10 +46,5 @@ func TestStopAndRunKillProcess(t *testing.T) {
 	p.Stop(time.Millisecond)
 	if status, err := p.Wait(t.Context()); status != -1 || err != nil {
 		t.Errorf("Wait = %d, %v, want -1", status, err)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, err := Run(ctx, Command{Path: "sleep", Args: []string{"3600"}}); !errors.Is(err, context.Canceled) {
-		t.Errorf("Run = %v, want the context's error", err)
 	}
 }

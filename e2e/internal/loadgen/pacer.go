@@ -6,7 +6,6 @@ package loadgen
 
 import (
 	"context"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,15 +23,6 @@ func Even(rate int) Schedule {
 	return func(number int64) time.Duration {
 		whole, part := number/int64(rate), number%int64(rate)
 		return time.Duration(whole)*time.Second + time.Duration(part)*time.Second/time.Duration(rate)
-	}
-}
-
-// Poisson returns a schedule of rate requests per second at random times. Only one Pacer may use it.
-func Poisson(rate float64, rng *rand.Rand) Schedule {
-	var at time.Duration
-	return func(int64) time.Duration {
-		at += time.Duration(rng.ExpFloat64() / rate * float64(time.Second))
-		return at
 	}
 }
 

@@ -1,4 +1,4 @@
-package oracle
+package harness
 
 import (
 	"testing"
@@ -7,13 +7,14 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/e2e/oracle"
 )
 
 // Supply is the most tokens that a bucket could have admitted: its burst, plus the refill while it
 // was not full. A plan is a compiled limit.
 
 // spend takes tokens from a bucket with the limit, and returns the admissions and the time of the last denial.
-func spend(t *rapid.T, limit bucket.Limit, cost int64) (admissions []Admission, denied time.Duration) {
+func spend(t *rapid.T, limit bucket.Limit, cost int64) (admissions []oracle.Admission, denied time.Duration) {
 	plan, err := bucket.NewPlan(limit, time.Unix(0, 0))
 	if err != nil {
 		t.Fatal(err)
@@ -24,7 +25,7 @@ func spend(t *rapid.T, limit bucket.Limit, cost int64) (admissions []Admission, 
 		now += time.Duration(rapid.Int64Range(0, int64(50*time.Millisecond)).Draw(t, "gap"))
 		if b.Take(bucket.Instant(now), plan, cost).Allowed {
 			late := time.Duration(rapid.Int64Range(0, int64(time.Millisecond)).Draw(t, "late"))
-			admissions = append(admissions, Admission{Called: now, Returned: now + late, Cost: cost})
+			admissions = append(admissions, oracle.Admission{Called: now, Returned: now + late, Cost: cost})
 		} else {
 			denied = now
 		}
@@ -40,7 +41,7 @@ func TestBucketWastesNothing(t *testing.T) {
 		}
 		cost := rapid.Int64Range(1, 3).Draw(t, "cost")
 		admissions, denied := spend(t, l, cost)
-		got, supply := Cost(admissions, 0, denied+time.Millisecond), Supply(l, admissions, denied)
+		got, supply := oracle.Cost(admissions, 0, denied+time.Millisecond), Supply(l, admissions, denied)
 		if denied > 0 && got+cost <= supply {
 			t.Fatalf("%v: %d admitted until a denial at %v, of a supply of %d", l, got, denied, supply)
 		}
@@ -53,7 +54,7 @@ func TestWasteIsFound(t *testing.T) {
 		l := bucket.Limit{Tokens: 10, Per: time.Second, Burst: 10}
 		less := bucket.Limit{Tokens: 9, Per: time.Second, Burst: 10}
 		admissions, denied := spend(t, less, 1)
-		got, supply := Cost(admissions, 0, denied+time.Millisecond), Supply(l, admissions, denied)
+		got, supply := oracle.Cost(admissions, 0, denied+time.Millisecond), Supply(l, admissions, denied)
 		if denied > 3*time.Second && float64(got+1) >= 0.98*float64(supply) {
 			t.Fatalf("%d admitted until a denial at %v, of a supply of %d; want a violation", got, denied, supply)
 		}
@@ -63,17 +64,19 @@ func TestWasteIsFound(t *testing.T) {
 // Edge cases: an untouched bucket gains nothing, and a drained one everything.
 func TestSupplyEdges(t *testing.T) {
 	l := bucket.Limit{Tokens: 10, Per: time.Second, Burst: 5}
-	at := func(d time.Duration, cost int64) Admission { return Admission{Called: d, Returned: d, Cost: cost} }
+	at := func(d time.Duration, cost int64) oracle.Admission {
+		return oracle.Admission{Called: d, Returned: d, Cost: cost}
+	}
 	cases := []struct {
 		name       string
-		admissions []Admission
+		admissions []oracle.Admission
 		want       int64 // after 10 seconds
 	}{
 		{"untouched", nil, 5},
-		{"drained at once and left alone", []Admission{at(0, 5)}, 10},
-		{"drained at the end", []Admission{at(10*time.Second, 5)}, 5},
-		{"drained twice", []Admission{at(time.Second, 5), at(2*time.Second, 5)}, 15},
-		{"drained too late", []Admission{at(11*time.Second, 5)}, 5},
+		{"drained at once and left alone", []oracle.Admission{at(0, 5)}, 10},
+		{"drained at the end", []oracle.Admission{at(10*time.Second, 5)}, 5},
+		{"drained twice", []oracle.Admission{at(time.Second, 5), at(2*time.Second, 5)}, 15},
+		{"drained too late", []oracle.Admission{at(11*time.Second, 5)}, 5},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
