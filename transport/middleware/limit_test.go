@@ -150,6 +150,27 @@ func (d decisions) CheckAll(_ context.Context, rs []bucket.Request) (all bucket.
 	return all, nil
 }
 
+// noDecisions is a faulty Checker that returns neither decisions nor an error.
+type noDecisions struct{}
+
+func (noDecisions) CheckAll(context.Context, []bucket.Request) (bucket.Decisions, error) {
+	return nil, nil
+}
+
+func TestMissingDecisionDoesNotAdmit(t *testing.T) {
+	limit, err := middleware.HTTP(middleware.Config{Checker: noDecisions{}}, func(*http.Request) ([]middleware.Met, error) {
+		return []middleware.Met{middleware.One("user", bucket.MustParseLimit("1/s"), "ann")}, nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	w := httptest.NewRecorder()
+	limit(http.NotFoundHandler()).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
+	if w.Code != http.StatusInternalServerError {
+		t.Errorf("the status is %d, want 500", w.Code)
+	}
+}
+
 // Nested middleware sends the same headers as one middleware with all the limits.
 func TestNestedHeaders(t *testing.T) {
 	checker := decisions{
