@@ -135,7 +135,7 @@ routes: {api: {limits: [user]}}`))
 		{"limits list", "", 200},
 		{"limits top", "ann", 429},
 		{"usage ann", "quota 2", 429},
-		{"limits grant user --for identity.id=ann 1", "2 of 2 nodes", 200},
+		{"limits grant user --for identity.id=ann 1 --id t1", "2 of 2 nodes", 200},
 		{"limits history", "admin", 429},
 		{"api-keys revoke ann", "", 401},
 	} {
