@@ -69,7 +69,7 @@ func (s router) respond(w http.ResponseWriter, r *http.Request, a any, err error
 		w.Header().Set("Cache-Control", "no-store")
 		_ = json.NewEncoder(w).Encode(a) // the client disconnected
 	case WriteProblem(w, r, err):
-		s.log.Error("admin request failed", "path", r.URL.Path, "err", err)
+		s.onFault(r, err)
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"net/url"
 	"strings"
@@ -64,14 +63,15 @@ type Route struct {
 type router struct {
 	service  *Service
 	senderOf func(*http.Request) Sender
-	log      *slog.Logger
+	onFault  func(*http.Request, error)
 }
 
 // Routes returns the admin API for usage, limits and API keys. The caller must enforce each route's
-// Needs. log receives internal errors. A new route also needs a row in docs/reference/security.md.
-func (s *Service) Routes(senderOf func(*http.Request) Sender, log *slog.Logger) []Route {
+// Needs. onFault should log the internal errors that responses omit. A new route also needs a row
+// in docs/reference/security.md.
+func (s *Service) Routes(senderOf func(*http.Request) Sender, onFault func(*http.Request, error)) []Route {
 	const get, post = http.MethodGet, http.MethodPost
-	r := router{s, senderOf, log}
+	r := router{s, senderOf, onFault}
 	return []Route{
 		{get, PathWhoami, MayView, queryHandler(r, r.whoami)},
 		{get, PathUsage, MayRead, queryHandler(r, r.usage, "name", "for", "tier", "limit")},

@@ -35,7 +35,10 @@ func (r *Rules) adminRoutes() http.Handler {
 	}
 	mux := http.NewServeMux()
 	admin := func(*http.Request) callers.Sender { return callers.Sender{Name: "admin", Reads: true, Changes: true} }
-	for _, route := range r.callers.Routes(admin, r.log) {
+	logFault := func(in *http.Request, err error) {
+		r.log.Error("admin request failed", "path", in.URL.Path, "err", err)
+	}
+	for _, route := range r.callers.Routes(admin, logFault) {
 		mux.Handle(route.Method+" "+route.Path, route.Handler)
 	}
 	mux.HandleFunc("/", func(w http.ResponseWriter, in *http.Request) {

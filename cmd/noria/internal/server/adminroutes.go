@@ -26,7 +26,7 @@ func (s *Server) adminPort() (listener.Protocol, error) {
 	node, members, console := api.NewAdmin(s.limiter).ServeHTTP, clusteradmin.New(s.Node).ServeHTTP, s.console.ServeHTTP
 	var routes []listener.Route
 	access := [...]listener.Access{callers.MayView: listener.Viewer, callers.MayRead: listener.Reader, callers.MayChange: listener.Writer}
-	for _, r := range s.callers.Routes(s.adminSender, s.log.With("node", s.Settings.Name)) {
+	for _, r := range s.callers.Routes(s.adminSender, s.logAdminFault) {
 		routes = append(routes, route(r.Method, r.Path, access[r.Needs], r.Handler))
 	}
 	return listener.HTTP{Server: s.PlainServer(adminTimeout), Routes: append(routes,
@@ -58,6 +58,10 @@ func (s *Server) adminPort() (listener.Protocol, error) {
 		route("", "/debug/pprof/", listener.Viewer, node),
 		route("", "", listener.Viewer, node), // 404, or a redirect to a clean path
 	)}, nil
+}
+
+func (s *Server) logAdminFault(r *http.Request, err error) {
+	s.log.Error("admin request failed", "node", s.Settings.Name, "path", r.URL.Path, "err", err)
 }
 
 func (s *Server) adminSender(r *http.Request) callers.Sender {
