@@ -199,6 +199,9 @@ func (f *Fleet) start(ctx context.Context, c Config, log *warningLog) error {
 	c.Node.AloneAfter, c.Node.Program = cmp.Or(c.Node.AloneAfter, aloneAfter), cmp.Or(c.Node.Program, defaultProgram())
 	r := &nodeRun{peers: transport, ended: make(chan struct{})}
 	node, err := cluster.New(c.Node)
+	if errors.Is(err, cluster.ErrStateDir) {
+		return fmt.Errorf("StateDir: %w", err)
+	}
 	if err != nil {
 		return err
 	}
