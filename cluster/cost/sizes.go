@@ -10,10 +10,10 @@ const (
 	AnsweredBytes = 47 // an empty response
 	statusBytes   = 34 // the voter status in a heartbeat or its response
 
-	ParcelBytes  = 15 // overhead of one partition in a message
+	ParcelBytes  = 20 // overhead of one partition in a message
 	StateBytes   = 11 // a bucket without its key
 	ChangeBytes  = 12 // a changed bucket without its key
-	LimitBytes   = 12 // a limit, which a message contains once
+	LimitBytes   = 17 // a limit, which a message contains once
 	ClaimedBytes = 1  // a partition in a claim (a handoff request); one more from 64 holders
 	PlaceBytes   = 5  // a partition in a claim response
 )
