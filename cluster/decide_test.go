@@ -17,17 +17,18 @@ func TestHelloRejectsUnsupportedVersions(t *testing.T) {
 	hello := func(oldest, newest uint32) error {
 		return n.Hello(protocol.Hello{Protocol: oldest, Newest: newest, Label: "noria", Ring: n.self.hello().Ring, ID: "b"})
 	}
-	for _, c := range [][2]uint32{{8, 0}, {4, 8}, {4, 9}, {8, 11}, {9, 10}} {
+	for _, c := range [][2]uint32{{9, 0}, {8, 9}, {8, 11}, {9, 10}, {10, 11}} {
 		if err := hello(c[0], c[1]); err != nil {
 			t.Errorf("Hello of %v: %v, want it to be let in", c, err)
 		}
 	}
-	err := hello(4, 7)
-	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b uses protocol 4 to 7, a uses 8 to 9") {
+	err := hello(4, 8)
+	if !errors.Is(err, ErrMismatch) ||
+		!strings.Contains(err.Error(), "b uses protocol 4 to 8, a uses 9 to 10; upgrade all nodes to release d8c31b6a first") {
 		t.Errorf("Hello of one that is too old: %v", err)
 	}
-	err = hello(10, 11)
-	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b uses protocol 10 to 11, a uses 8 to 9") {
+	err = hello(11, 12)
+	if !errors.Is(err, ErrMismatch) || !strings.Contains(err.Error(), "b uses protocol 11 to 12, a uses 9 to 10") {
 		t.Errorf("Hello of one that is too new: %v", err)
 	}
 }
@@ -40,11 +41,11 @@ func TestUnknownOperationIsRejected(t *testing.T) {
 	check := protocol.Check{Request: bucket.Request{Key: "quota", Limit: bucket.Limit{Burst: 100}, Cost: 1}}
 	asks := []protocol.Ask{
 		{Op: protocol.OpTell, Body: msg},
-		{Op: protocol.OpTell, Body: append((&core.Message{Kind: core.Beat}).Append(nil), 0, 0, 0, 0, 1, 2, 3)},
+		{Op: protocol.OpTell, Body: append((&core.Message{Kind: core.Beat}).Append(nil), 1, 2, 3)},
 		{Op: 99, Checks: []protocol.Check{check}},
 	}
 	n.Answer("b", asks)
-	for i, want := range []string{"kind 7 is unknown", "3 bytes too many", ""} {
+	for i, want := range []string{"field 1 is 7", "3 bytes too many", ""} {
 		a := &asks[i].Answer
 		if i < 2 && a.Status != protocol.Invalid || a.Status == protocol.Decided || !strings.Contains(a.Reason, want) {
 			t.Errorf("request %d gets %d, %q; want a rejection with %q", i, a.Status, a.Reason, want)

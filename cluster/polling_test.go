@@ -41,7 +41,7 @@ func TestStalledHolderCollectsOnlyFromMembersWithCharges(t *testing.T) {
 			if a.Checks[0].Term > 0 {
 				listed[to[0]-'a'].Store(true)
 			} else if to == "c" {
-				a.Answer.Held = 1
+				a.Answer.PendingCharges = 1
 			}
 			return nil
 		})
@@ -60,10 +60,10 @@ func TestCollectCoversAllPartitions(t *testing.T) {
 		n, _, r := scriptedNode(t, func(ring.Member, *protocol.Ask) error { return nil })
 		r.OnLost = bucket.Share
 		for want := range int64(2) {
-			asks := []protocol.Ask{{Op: protocol.OpCollect, Checks: []protocol.Check{{AllPartitions: true}}}, {Op: protocol.OpCollect, Checks: []protocol.Check{{}}}}
+			asks := []protocol.Ask{{Op: protocol.OpCollect, Checks: []protocol.Check{{AllPartitions: true}}}}
 			n.Answer("b", asks)
-			if named, old := asks[0].Answer.PendingCharges, asks[1].Answer.Held; named != want || old != want {
-				t.Errorf("%d charges are reported, and %d to version 8, want %d", named, old, want)
+			if got := asks[0].Answer.PendingCharges; got != want {
+				t.Errorf("%d charges are reported, want %d", got, want)
 			}
 			time.Sleep(time.Second)
 			n.fallback.shares.Take(n.self.now(), 0, 5, 7, &r)

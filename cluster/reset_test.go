@@ -144,21 +144,3 @@ func TestHolderWithoutQuorumRejectsReset(t *testing.T) {
 		}
 	})
 }
-
-// Version 8 sends resets in the lane of checks, so waiting for the heir would delay those.
-func TestVersion8ResetDoesNotWait(t *testing.T) {
-	withBanCluster(t, func(t *testing.T, f *banCluster) {
-		r := f.request("quota 1", bucket.Sync)
-		f.expect("b", r, "allowed denied")
-		place, _ := f.Node("b").Where(r.Key)
-		asks := []protocol.Ask{{
-			Op: protocol.OpReset, Wait: time.Second, Checks: []protocol.Check{{Partition: place.Partition, Request: bucket.Request{Key: r.Key}}},
-		}}
-		began := time.Now()
-		f.Node("b").Answer("a", asks)
-		if took := time.Since(began); took > 0 || asks[0].Answer.Status != protocol.Decided {
-			t.Errorf("the response is %+v after %v", asks[0].Answer, took)
-		}
-		f.expect("b", r, "allowed")
-	})
-}

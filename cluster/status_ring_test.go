@@ -53,10 +53,10 @@ func TestOtherRingLibraryIsReported(t *testing.T) {
 	})
 }
 
-// Releases of protocol 8 announce no fingerprint.
+// A member whose metadata is full announces no fingerprint.
 func TestMemberWithoutRingFingerprintIsNotReported(t *testing.T) {
 	var v peers.View
-	for _, m := range []gossip.Member{{ID: "a", RingFingerprint: 1}, {ID: "old"}} {
+	for _, m := range []gossip.Member{{ID: "a", RingFingerprint: 1}, {ID: "b"}} {
 		v.Add(&peers.Member{Member: m}, &m)
 	}
 	for v.Self = range v.Members {

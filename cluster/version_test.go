@@ -19,21 +19,6 @@ import (
 
 const upgradeAdvice = "upgrade all nodes to release d8c31b6a first"
 
-// d8c31b6a announces the versions 8 to 9, and releases that cannot roll to this one at most 8.
-func TestHandshakeAcceptsOnlyLastRelease(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		a := clustertest.Start(t, "a").Node("a")
-		h := protocol.Hello{Protocol: 8, Newest: 9, Label: "noria", Ring: a.Status().Ring, ID: "b"}
-		if err := a.Hello(h); err != nil {
-			t.Error(err)
-		}
-		h.Newest = 0
-		if err := a.Hello(h); !errors.Is(err, cluster.ErrMismatch) || !strings.Contains(err.Error(), upgradeAdvice) {
-			t.Errorf("Hello = %v, want ErrMismatch with the advice", err)
-		}
-	})
-}
-
 func TestJoiningOlderClusterFailsWithAdvice(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		net, params := clustertest.Start(t).Net, ring.Params{Partitions: 32}

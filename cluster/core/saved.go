@@ -93,9 +93,9 @@ func (u Upgrade) Begin(now bucket.Instant, holders int) {
 // PredatesVoters reports whether a release without voter sets wrote last. Call it right after Load.
 func (u Upgrade) PredatesVoters() bool { return u.core.restart.hasOlderFiles }
 
-// FilterCarried prepares a snapshot message for Load. Pre-journal releases carry newer releases'
-// records along unchanged, so replicas in them are outdated, and a holder's buckets must not be
-// summed with their descendants.
+// FilterCarried prepares a message of stored data for Load. Pre-journal releases carry newer
+// releases' records along unchanged, so replicas in them are outdated, and a holder's buckets must not
+// be summed with their descendants.
 func (Upgrade) FilterCarried(msg *Message) {
 	if msg.Round == 0 { // no record number: stored data of a pre-journal release
 		return

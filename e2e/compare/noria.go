@@ -59,8 +59,8 @@ func (c *comparison) startNoria(ctx context.Context, name, binary string, n int,
 	})
 }
 
-// stateOff returns the flags that run binary without persistence. Earlier releases need none, and
-// read off as a directory, which they reject for a gateway.
+// stateOff returns the flags that run binary without persistence. d8c31b6a, the last release,
+// needs none, and reads off as a directory, which it rejects for a gateway.
 func stateOff(ctx context.Context, binary string) []string {
 	if exec.CommandContext(ctx, binary, "config", "check", "--serve-flags=--role=gateway\n--state=off", os.DevNull).Run() != nil {
 		return nil

@@ -39,7 +39,7 @@ func Serve(t testing.TB, name string, seeds, env []string, args ...string) *Node
 // serve is Serve with a given binary.
 func serve(t testing.TB, binary, name string, seeds, env []string, args ...string) *Node {
 	t.Helper()
-	if !isOfCommit(binary) { // earlier releases would create a directory named off
+	if !isOfCommit(binary) { // in a roll from d8c31b6a, that release would create a directory named off
 		env = append([]string{"NORIA_STATE_DIR=off"}, env...)
 	}
 	return &Node{Process: startBinary(t, binary, name, env, launch.ServeArgs(name, "127.0.0.1", seeds, args...)...)}

@@ -223,7 +223,7 @@ func TestDisjointProtocolVersionsAreRejected(t *testing.T) {
 					a := newRequest("k", time.Second)
 					peer.Ask(a)
 					<-a.Finished()
-					if want := "x " + test.want + "c uses 8"; !errors.Is(a.Err, protocol.ErrPeerRefused) ||
+					if want := "x " + test.want + "c uses 9 to 10"; !errors.Is(a.Err, protocol.ErrPeerRefused) ||
 						!strings.Contains(a.Err.Error(), want) {
 						t.Errorf("the request ended with %v, want %q", a.Err, want)
 					}

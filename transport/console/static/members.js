@@ -5,7 +5,7 @@ import { el, color, nodeName, num, rate, span, hue, short, shortName, text } fro
 const words = {
   well: ["Healthy", "good"], moving: ["Rebalancing", "warn"], joining: ["Joining", "warn"], draining: ["Leaving", "warn"],
   stepped_down: ["Stepped down", "warn"], reload_rejected: ["Reload rejected", "warn"],
-  cut: ["No quorum", "bad"], silent: ["Unresponsive", "bad"], unknown: ["Older version", "quiet"], left: ["Left", "quiet"], dead: ["Down", "bad"],
+  cut: ["No quorum", "bad"], silent: ["Unresponsive", "bad"], unknown: ["No report", "quiet"], left: ["Left", "quiet"], dead: ["Down", "bad"],
 };
 const gone = (m) => m.health === "dead" || m.health === "left";
 

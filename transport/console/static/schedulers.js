@@ -8,7 +8,7 @@ export function schedulers(root, state, unlock) {
   const silent = state.members.filter((m) => m.health === "silent").map((m) => m.id);
   const cards = (state.schedulers || []).map((s, i) => card(`scheduler-${i}`, visible(s.name), el("p", { class: "note" }, "Whole cluster, last 10 seconds"),
     silent.length > 0 && warning(`These figures omit members that are not responding: ${silent.join(", ")}.`),
-    s.local > 0 && warning("Some nodes are ordering requests on their own, because the holder is unavailable or runs an older release. Shares apply per node."),
+    s.local > 0 && warning("Some nodes are ordering requests on their own, because the holder is unavailable. Shares apply per node."),
     figures(s),
     state.admin ? (s.queues || []).map(queue) : el("div", { class: "locked" }, el("p", null, "Only admins can view tenants, upstreams and learned limits."), button("Unlock with a token", unlock))));
   patch(root, cards.length ? cards : [el("p", { class: "empty unused" }, "No request has used a scheduler yet.")]);
