@@ -6,6 +6,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/noriahq/noria/cluster/internal/varint"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -90,32 +91,19 @@ func appendStanding(b []byte, m *meta) []byte {
 	return b
 }
 
-// parseStanding reverses appendStanding.
-func parseStanding(b []byte, m *meta) (rest []byte, _ error) {
-	if len(b) == 0 {
-		return nil, errShortMeta
-	}
-	flags := b[0]
-	needs, k := binary.Uvarint(b[1:])
-	if k <= 0 || needs > math.MaxUint16 {
-		return nil, errShortMeta
-	}
-	b = b[1+k:]
-	s := Standing{
+// readStanding reverses appendStanding.
+func readStanding(r *varint.Reader[string], m *meta) {
+	flags := r.Fixed(1)
+	m.finishing = flags&standingFinishing != 0
+	m.standing = Standing{
 		Candidate: flags&standingCandidate != 0, Stranded: flags&standingStranded != 0,
-		Retiring: flags&standingRetiring != 0, Needs: uint16(needs),
+		Retiring: flags&standingRetiring != 0, Needs: uint16(r.UpTo(math.MaxUint16)),
 	}
 	if flags&standingSuccessor != 0 {
-		if len(b) < 8 {
-			return nil, errShortMeta
-		}
-		s.Successor, b = binary.BigEndian.Uint64(b), b[8:]
+		m.standing.Successor = r.Fixed(8)
 	}
-	var seat string
-	if !cutText(&b, &seat) || !cutText(&b, &m.domain) || len(seat) > ring.MaxMember || flags&standingZone != 0 && !cutText(&b, &m.zone) {
-		return nil, errShortMeta
+	m.standing.Seat, m.domain = ring.Member(r.Next(r.UpTo(ring.MaxMember))), r.Prefixed()
+	if flags&standingZone != 0 {
+		m.zone = r.Prefixed()
 	}
-	s.Seat = ring.Member(seat)
-	m.standing, m.finishing = s, flags&standingFinishing != 0
-	return b, nil
 }

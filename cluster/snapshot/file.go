@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/internal/disk"
+	"github.com/noriahq/noria/cluster/internal/varint"
 )
 
 const (
@@ -99,12 +100,12 @@ func newReaderUpTo(f io.Reader, newest byte) (*reader, error) {
 		return nil, tornError("unexpected first frame %q", letter)
 	}
 	r.head = Head{
-		Node: c.text(), Label: c.text(), Ring: c.text(), Boot: c.uint(), Written: c.time(), Members: int(min(c.uint(), math.MaxInt32)),
+		Node: c.text(), Label: c.text(), Ring: c.text(), Boot: c.Uint(), Written: c.time(), Members: int(min(c.Uint(), math.MaxInt32)),
 	}
-	if len(c.rest) > 0 {
-		r.head.Journal = c.uint()
+	if len(c.Rest) > 0 {
+		r.head.Journal = c.Uint()
 	}
-	return r, c.err
+	return r, c.err()
 }
 
 func (r *reader) readFrame() (letter byte, c cursor, err error) {
@@ -127,7 +128,7 @@ func (r *reader) readFrame() (letter byte, c cursor, err error) {
 		return 0, c, tornError("checksum mismatch at %d", r.bytes)
 	}
 	r.bytes += int64(len(head)) + int64(size)
-	return r.body[0], cursor{rest: r.body[1:]}, nil
+	return r.body[0], newCursor(r.body[1:]), nil
 }
 
 // next returns the next part, or io.EOF at an intact end.
@@ -138,12 +139,12 @@ func (r *reader) next() (p Part, err error) {
 	}
 	switch letter {
 	case frameTypePart, frameTypeHistoryPart:
-		number := c.uint()
-		p = Part{Partition: int(min(number, math.MaxInt32)), Saved: c.time(), Message: c.rest}
+		number := c.Uint()
+		p = Part{Partition: int(min(number, math.MaxInt32)), Saved: c.time(), Message: c.Rest}
 		r.parts++
-		return p, c.err
+		return p, c.err()
 	case frameTypeEnd:
-		if count := c.uint(); c.err != nil || count != r.parts {
+		if count := c.Uint(); c.Failed || count != r.parts {
 			return p, tornError("%d parts, expected %d", r.parts, count)
 		}
 		if _, err := r.from.ReadByte(); err == nil {
@@ -185,48 +186,20 @@ func (d *Dir) checkFile(path string) (Info, error) {
 	}
 }
 
-// A cursor reads values from a body. After the first error it returns zeros.
-type cursor struct {
-	rest []byte
-	err  error
-}
+// A cursor reads values from a frame's body.
+type cursor struct{ varint.Reader[[]byte] }
 
-func (c *cursor) fail() {
-	c.rest = nil
-	if c.err == nil {
-		c.err = tornError("truncated frame")
-	}
-}
+func newCursor(body []byte) cursor { return cursor{varint.Reader[[]byte]{Rest: body}} }
 
-func (c *cursor) uint() uint64 {
-	v, n := binary.Uvarint(c.rest)
-	if n <= 0 {
-		c.fail()
-		return 0
-	}
-	c.rest = c.rest[n:]
-	return v
-}
+func (c *cursor) time() time.Time { return time.Unix(0, c.Int()) }
 
-func (c *cursor) time() time.Time {
-	v, n := binary.Varint(c.rest)
-	if n <= 0 {
-		c.fail()
-		return time.Time{}
-	}
-	c.rest = c.rest[n:]
-	return time.Unix(0, v)
-}
+func (c *cursor) text() string { return string(c.Prefixed()) }
 
-func (c *cursor) text() string {
-	n := c.uint()
-	if n > uint64(len(c.rest)) {
-		c.fail()
-		return ""
+func (c *cursor) err() error {
+	if c.Failed {
+		return tornError("truncated frame")
 	}
-	s := string(c.rest[:n])
-	c.rest = c.rest[n:]
-	return s
+	return nil
 }
 
 func appendText(b []byte, s string) []byte {

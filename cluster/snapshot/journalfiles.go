@@ -118,9 +118,9 @@ func (d *Dir) readJournalFile(path string, do func(saved time.Time, message []by
 	}
 	defer f.Close()
 	return readFrames(bufio.NewReaderSize(f, frameHeaderSize+maxBodySize), firstJournalVersion, frameTypeRecord, func(body []byte) error {
-		c := cursor{rest: body}
+		c := newCursor(body)
 		saved := c.time()
-		return do(saved, c.rest)
+		return do(saved, c.Rest)
 	}, func(skipped int, isEnd bool) {
 		onDamage(Damage{Err: fmt.Errorf("%s: %w", path, tornError("%d bytes are skipped", skipped)), IsEnd: isEnd})
 	})

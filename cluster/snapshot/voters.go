@@ -35,7 +35,7 @@ func (d *Dir) loadVoters() error {
 	case err != nil:
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	d.voters = record.rest
+	d.voters = record.Rest
 	return d.checkOwner(&r.head)
 }
 

@@ -7,6 +7,7 @@ import (
 	"iter"
 
 	"github.com/noriahq/noria/cluster/internal/tagged"
+	"github.com/noriahq/noria/cluster/internal/varint"
 	"github.com/noriahq/noria/cluster/ledger"
 )
 
@@ -117,64 +118,31 @@ var errMalformed = errors.New("malformed ledger message")
 // Decode returns the message in b. The message does not use b's memory.
 func Decode(b []byte) (Message, error) {
 	const maxCount = 1<<31 - 1
-	c := cursor{bytes: b, text: string(b)}
-	m := Message{Flags: Flags(c.number()), Done: int(c.upTo(maxCount))}
-	for n := c.number(); n > 0 && !c.isBad; n-- {
+	c := varint.Reader[string]{Rest: string(b)}
+	m := Message{Flags: Flags(c.Uint()), Done: int(c.UpTo(maxCount))}
+	for n := c.Uint(); n > 0 && !c.Failed; n-- {
 		m.Entries = append(m.Entries, ledger.Entry{
-			Key: c.string(), Value: c.string(), State: ledger.State(c.upTo(uint64(ledger.Final))),
-			Stamp: int64(c.number()), Until: int64(c.number()),
+			Key: c.Prefixed(), Value: c.Prefixed(), State: ledger.State(c.UpTo(uint64(ledger.Final))),
+			Stamp: int64(c.Uint()), Until: int64(c.Uint()),
 		})
 	}
-	for n := c.number(); n > 0 && !c.isBad; n-- {
-		m.Spans = append(m.Spans, ledger.Span{From: c.string(), To: c.string(), Count: int(c.upTo(maxCount)), Digest: c.number()})
+	for n := c.Uint(); n > 0 && !c.Failed; n-- {
+		m.Spans = append(m.Spans, ledger.Span{From: c.Prefixed(), To: c.Prefixed(), Count: int(c.UpTo(maxCount)), Digest: c.Uint()})
 	}
-	err := tagged.Read(b[c.at:], func(number uint64, value []byte) bool {
+	err := tagged.Read(b[len(b)-len(c.Rest):], func(number uint64, value []byte) bool {
 		if number != tagFlush {
 			return false
 		}
-		field := cursor{bytes: value}
-		m.Flush = int(field.upTo(maxCount))
-		c.isBad = c.isBad || field.isBad
+		field := varint.Reader[[]byte]{Rest: value}
+		m.Flush = int(field.UpTo(maxCount))
+		c.Failed = c.Failed || field.Failed
 		return true
 	})
-	if c.isBad {
+	if c.Failed {
 		return Message{}, errMalformed
 	}
 	if err != nil {
 		return Message{}, fmt.Errorf("ledger message: %w", err)
 	}
 	return m, nil
-}
-
-type cursor struct {
-	bytes []byte
-	text  string // the same as bytes; the results of string share it
-	at    int
-	isBad bool
-}
-
-func (c *cursor) number() uint64 {
-	n, size := binary.Uvarint(c.bytes[c.at:])
-	if size <= 0 {
-		c.isBad = true
-		return 0
-	}
-	c.at += size
-	return n
-}
-
-func (c *cursor) upTo(most uint64) uint64 {
-	n := c.number()
-	c.isBad = c.isBad || n > most
-	return min(n, most)
-}
-
-func (c *cursor) string() string {
-	size := c.number()
-	if size > uint64(len(c.text)-c.at) {
-		c.isBad = true
-		return ""
-	}
-	c.at += int(size)
-	return c.text[c.at-int(size) : c.at]
 }

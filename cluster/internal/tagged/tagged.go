@@ -8,7 +8,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
+	"github.com/noriahq/noria/cluster/internal/varint"
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
@@ -24,21 +26,15 @@ func Append(b []byte, number uint64, value []byte) []byte {
 // Read passes each field in b to read, with a value that aliases b. A nil read knows no fields.
 // The error for an unknown required field wraps protocol.ErrRequiredField.
 func Read(b []byte, read func(number uint64, value []byte) (isKnown bool)) error {
-	for len(b) > 0 {
-		number, n := binary.Uvarint(b)
-		if n <= 0 {
+	for r := (varint.Reader[[]byte]{Rest: b}); len(r.Rest) > 0; {
+		number, value := r.Uint(), r.Prefixed()
+		if r.Failed {
 			return errTruncated
 		}
-		size, k := binary.Uvarint(b[n:])
-		if k <= 0 || size > uint64(len(b)-n-k) {
-			return errTruncated
-		}
-		b = b[n+k:]
-		isKnown := read != nil && read(number, b[:size:size])
+		isKnown := read != nil && read(number, slices.Clip(value))
 		if !isKnown && number >= protocol.FirstRequiredField {
 			return fmt.Errorf("field %d: %w", number, protocol.ErrRequiredField)
 		}
-		b = b[size:]
 	}
 	return nil
 }

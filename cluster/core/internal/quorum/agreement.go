@@ -111,14 +111,14 @@ func (a *Agreement) Observe(now bucket.Instant, from ring.Member, encoded string
 	if len(encoded) <= digestBytes {
 		return
 	}
-	t, r := a.table, reader{rest: encoded[digestBytes:]}
-	m, digest, seq := t.roster.all[from], encoded[:digestBytes], r.uint()
-	if r.failed || r.rest == "" || seq <= m.status.seq {
+	t, r := a.table, newReader(encoded[digestBytes:])
+	m, digest, seq := t.roster.all[from], encoded[:digestBytes], r.Uint()
+	if r.Failed || r.Rest == "" || seq <= m.status.seq {
 		return
 	}
-	if body := r.rest; body != m.body || digest != m.status.digest {
+	if body := r.Rest; body != m.body || digest != m.status.digest {
 		s := r.status()
-		if r.failed {
+		if r.Failed {
 			return
 		}
 		if s.resigns && !m.status.resigns {

@@ -280,9 +280,9 @@ func TestNewHolderInheritsBoundFromBeforeItsStart(t *testing.T) {
 func TestAckReportsFollowOlderFields(t *testing.T) {
 	for _, silentFor := range []time.Duration{0, time.Second} {
 		s := status{silentFor: silentFor, acks: []ackReport{{"a", time.Second, time.Minute, true}, {id: "b"}}}
-		r := reader{rest: string(s.appendBody(nil))}
+		r := newReader(string(s.appendBody(nil)))
 		got := r.status()
-		if r.failed || got.silentFor != silentFor || !slices.Equal(got.acks, s.acks) {
+		if r.Failed || got.silentFor != silentFor || !slices.Equal(got.acks, s.acks) {
 			t.Errorf("read %+v, want %+v", got, s)
 		}
 		older := status{silentFor: silentFor}

@@ -66,10 +66,10 @@ func (a *Agreement) IsSaved() bool { return a.table.self.status.isSaved }
 // encoded is the sender's Status for a non-member. Its set must be adopted first: without the leavers, a
 // minority of that set may be a quorum of an earlier one.
 func (a *Agreement) OnRenounced(now bucket.Instant, id ring.Member, boot uint64, encoded string) {
-	t, r := a.table, reader{rest: encoded[min(len(encoded), digestBytes):]}
-	r.uint() // the sequence number
+	t, r := a.table, newReader(encoded[min(len(encoded), digestBytes):])
+	r.Uint() // the sequence number
 	s := r.status()
-	if r.failed || s.set == nil {
+	if r.Failed || s.set == nil {
 		return
 	}
 	if s.set.supersedes(s.hasQuorum, t.set, t.self.status.hasQuorum) {

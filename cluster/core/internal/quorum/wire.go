@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/varint"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -81,20 +82,20 @@ func (s *status) appendBody(b []byte) []byte {
 }
 
 func (r *reader) status() (s status) {
-	bits := r.uint()
+	bits := r.Uint()
 	for i, flag := range s.flags() {
 		*flag = bits>>i&1 == 1
 	}
-	s.diskSince, s.set, s.unreachable = r.uint(), r.set(), readList(r, r.id)
+	s.diskSince, s.set, s.unreachable = r.Uint(), r.set(), readList(r, r.id)
 	s.left, s.forgotten = readList(r, r.run), readList(r, r.run)
 	s.ballot, s.proposal, s.vote = r.ballot(), r.set(), r.vote()
-	if r.rest != "" {
-		s.fence = fenceStatus{r.fence(), r.uint(), r.uint(), r.fence(), memberFilter(r.uint())}
+	if r.Rest != "" {
+		s.fence = fenceStatus{r.fence(), r.Uint(), r.Uint(), r.fence(), memberFilter(r.Uint())}
 	}
-	if r.rest != "" {
-		s.silentFor = time.Duration(min(r.uint(), uint64(bucket.RecoveryWait)))
+	if r.Rest != "" {
+		s.silentFor = time.Duration(min(r.Uint(), uint64(bucket.RecoveryWait)))
 	}
-	if r.rest != "" {
+	if r.Rest != "" {
 		s.acks = readList(r, r.ackReport)
 	}
 	return s
@@ -118,12 +119,12 @@ func (r record) encode() []byte {
 }
 
 func readRecord(b []byte) (record, error) {
-	r := reader{rest: string(b)}
-	saved := record{diskSince: r.uint(), set: r.set(), vote: r.vote()}
-	if r.rest != "" {
+	r := newReader(string(b))
+	saved := record{diskSince: r.Uint(), set: r.set(), vote: r.vote()}
+	if r.Rest != "" {
 		saved.longestFence = r.fence()
 	}
-	if r.failed || saved.set == nil {
+	if r.Failed || saved.set == nil {
 		return record{}, errors.New("not a record of voters")
 	}
 	return saved, nil
@@ -185,69 +186,39 @@ func appendVote(b []byte, v vote) []byte {
 	return appendSet(appendBallot(appendBallot(b, v.promised), v.accepted), v.value)
 }
 
-// A reader returns zeros after a failure.
-type reader struct {
-	rest   string
-	failed bool
-}
+type reader struct{ varint.Reader[string] }
 
-func (r *reader) fail() { r.rest, r.failed = "", true }
+func newReader(encoded string) reader { return reader{varint.Reader[string]{Rest: encoded}} }
 
-func (r *reader) uint() uint64 {
-	v, size := binary.Uvarint([]byte(r.rest[:min(len(r.rest), binary.MaxVarintLen64)]))
-	if size <= 0 {
-		r.fail()
-		return 0
-	}
-	r.rest = r.rest[size:]
-	return v
-}
-
-func (r *reader) upTo(most int) int {
-	v := r.uint()
-	if v > uint64(most) {
-		r.fail()
-		return 0
-	}
-	return int(v)
-}
-
-func (r *reader) fence() time.Duration { return time.Duration(min(r.uint(), uint64(maxReportedFence))) }
+func (r *reader) fence() time.Duration { return time.Duration(min(r.Uint(), uint64(maxReportedFence))) }
 
 func readList[T any](r *reader, readOne func() T) (list []T) {
-	for range r.upTo(min(maxVoters, len(r.rest))) {
+	for range r.UpTo(uint64(min(maxVoters, len(r.Rest)))) {
 		list = append(list, readOne())
 	}
 	return list
 }
 
 func (r *reader) id() ring.Member {
-	size := r.upTo(ring.MaxMember)
-	if size > len(r.rest) {
-		r.fail()
-		return ""
-	}
-	id := strings.Clone(r.rest[:size])
-	r.rest = r.rest[size:]
-	return ring.Member(id)
+	return ring.Member(strings.Clone(r.Next(r.UpTo(ring.MaxMember))))
 }
 
-func (r *reader) run() Run { return Run{ID: r.id(), Boot: r.uint()} }
+func (r *reader) run() Run { return Run{ID: r.id(), Boot: r.Uint()} }
 
-func (r *reader) ackReport() ackReport { return ackReport{r.id(), r.fence(), r.fence(), r.uint() == 1} }
+func (r *reader) ackReport() ackReport { return ackReport{r.id(), r.fence(), r.fence(), r.Uint() == 1} }
 
-func (r *reader) voter() Voter { return Voter{r.id(), r.uint(), r.uint() == 1} }
+func (r *reader) voter() Voter { return Voter{r.id(), r.Uint(), r.Uint() == 1} }
 
 func (r *reader) set() *Set {
-	if r.uint() == 0 {
+	if r.Uint() == 0 {
 		return nil
 	}
-	s := &Set{Origin: r.uint(), Forced: r.uint(), Number: r.uint(), Target: r.upTo(maxVoters), Grown: r.uint() == 1, Down: r.voter()}
+	s := &Set{Origin: r.Uint(), Forced: r.Uint(), Number: r.Uint(), Target: int(r.UpTo(maxVoters)), Grown: r.Uint() == 1, Down: r.voter()}
 	s.Voters = readList(r, r.voter)
 	var last ring.Member
 	for _, v := range s.Voters {
 		if v.ID <= last {
-			r.fail()
+			r.Fail()
 		}
 		last = v.ID
 	}
@@ -255,8 +226,8 @@ func (r *reader) set() *Set {
 }
 
 func (r *reader) ballot() ballot {
-	if round := r.uint(); round > 0 {
-		return ballot{round, r.id(), r.uint()}
+	if round := r.Uint(); round > 0 {
+		return ballot{round, r.id(), r.Uint()}
 	}
 	return ballot{}
 }
