@@ -151,7 +151,7 @@ test-long: ## The long tier outside e2e: searches for planted bugs, and large si
 	@$(call run-tier,long,./bucket ./ring ./cluster ./transport ./cmd,$(REAL_CLOCK))
 
 .PHONY: e2e
-e2e: tool-grpcurl ## The long tier in e2e: the other process scenarios, chaos runs, older releases, and the manual's commands.
+e2e: tool-grpcurl ## The long tier in e2e: the other process scenarios, chaos runs, the last release, and the manual's commands.
 	@$(call run-tier,long,--exclude-dir=interop ./e2e,$(REAL_CLOCK))
 
 .PHONY: interop
