@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/crash"
@@ -126,7 +128,7 @@ func awaitOtherLeavers(ctx context.Context, d *driver.Driver) (isTogether bool) 
 	for {
 		mayDrain := true // after a panic Step does nothing
 		d.Step(func(_ *core.Core, now bucket.Instant) { mayDrain, isTogether = shutdown.MayDrain(now) })
-		if mayDrain || wait.Sleep(ctx, wait.PollTick) != nil { // wait.Poll slows down, and a late node would claim all partitions
+		if mayDrain || clock.Sleep(ctx, wait.PollTick) != nil { // wait.Poll slows down, and a late node would claim all partitions
 			return isTogether
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
@@ -157,7 +159,7 @@ func (r *readiness) awaitAgreement(ctx context.Context) error {
 	defer cancel()
 	var err error
 	for began := time.Now(); err == nil && !r.haveSameRing(soon); { // each attempt queries all holders, so back off
-		err = wait.Sleep(soon, max(wait.PollTick, time.Since(began)/4))
+		err = clock.Sleep(soon, max(wait.PollTick, time.Since(began)/4))
 	}
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		r.self.log.Warn("members have not converged on one ring yet; serving", "waited", convergeWait)

@@ -5,9 +5,10 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/timing"
-	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -144,7 +145,7 @@ func (f *forwarder) backOffBriefly(ctx context.Context, end bucket.Instant) bool
 	if f.self.now()+bucket.Instant(delay) >= end {
 		return false
 	}
-	return wait.Sleep(ctx, delay) == nil
+	return clock.Sleep(ctx, delay) == nil
 }
 
 func (f *forwarder) warnTooManyWaiters(now bucket.Instant) {

@@ -7,13 +7,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/advice"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/persist"
-	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -97,7 +98,7 @@ func (u *unknownSpend) watchUnknown(ctx context.Context) error {
 		logged               time.Time
 	)
 	for u.self.config.Role != RoleGateway {
-		if err := wait.Sleep(ctx, unknownPollInterval); err != nil {
+		if err := clock.Sleep(ctx, unknownPollInterval); err != nil {
 			return err
 		}
 		status := u.stateStatus()

@@ -5,9 +5,10 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/timing"
-	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
@@ -31,7 +32,7 @@ func (n *Node) Wait(ctx context.Context, req bucket.Request) (bucket.Decision, e
 			return d, fmt.Errorf("%w: the wait in the queue is %v too long", ErrTooLate, d.RetryAfter)
 		}
 		if d.Allowed {
-			return d, wait.Sleep(ctx, d.Delay)
+			return d, clock.Sleep(ctx, d.Delay)
 		}
 		if d.RetryAfter == bucket.Never {
 			return d, fmt.Errorf("%w: the tokens will never be available", ErrTooLate)
@@ -39,7 +40,7 @@ func (n *Node) Wait(ctx context.Context, req bucket.Request) (bucket.Decision, e
 		if end, ok := ctx.Deadline(); ok && time.Until(end) < d.RetryAfter {
 			return d, fmt.Errorf("%w: %v from now", ErrTooLate, d.RetryAfter)
 		}
-		if err := wait.Sleep(ctx, max(d.RetryAfter, minRetry)); err != nil {
+		if err := clock.Sleep(ctx, max(d.RetryAfter, minRetry)); err != nil {
 			return d, err
 		}
 	}

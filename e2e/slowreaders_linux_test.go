@@ -18,6 +18,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/harness"
 )
@@ -127,15 +129,6 @@ const (
 	streamEnd = "data: [DONE]\n\n"
 )
 
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
 // serveMockLLM starts t and a gateway in front of it.
 func serveMockLLM(tb testing.TB, t *mockLLM, idle time.Duration, args ...string) *harness.Node {
 	tb.Helper()
@@ -168,7 +161,7 @@ func (t *mockLLM) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusBadRequest)
 		return
 	}
-	_ = sleep(r.Context(), rand.N(t.every)) // desynchronizes the streams
+	_ = clock.Sleep(r.Context(), rand.N(t.every)) // desynchronizes the streams
 	w.Header().Set("Content-Type", "text/event-stream")
 	for i := range t.events {
 		size := 40
@@ -178,7 +171,7 @@ func (t *mockLLM) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, err := fmt.Fprintf(w,
 			`data: {"object":"chat.completion.chunk","choices":[{"index":0,"delta":{"content":"%s"}}]}`+"\n\n",
 			strings.Repeat("word", size/4))
-		if err != nil || http.NewResponseController(w).Flush() != nil || sleep(r.Context(), t.every) != nil {
+		if err != nil || http.NewResponseController(w).Flush() != nil || clock.Sleep(r.Context(), t.every) != nil {
 			return
 		}
 	}
@@ -232,7 +225,7 @@ func (t *mockLLM) stream(ctx context.Context, addr string, slow bool) error {
 	defer resp.Body.Close()
 	var text strings.Builder
 	for began := time.Now(); slow && time.Since(began) < time.Duration(t.events)*t.every; {
-		if err := sleep(ctx, time.Second); err != nil {
+		if err := clock.Sleep(ctx, time.Second); err != nil {
 			return err
 		}
 		if _, err := io.CopyN(&text, resp.Body, 2<<10); err != nil {

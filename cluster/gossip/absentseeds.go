@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
@@ -46,7 +48,7 @@ func (g *Gossip) retrySeeds(ctx context.Context) {
 	var probes sync.WaitGroup
 	defer probes.Wait()
 	var absent map[string]*absentSeed
-	for wait.Sleep(ctx, timing.SeedRetry) == nil {
+	for clock.Sleep(ctx, timing.SeedRetry) == nil {
 		fixed, found, live := g.seeds.snapshot()
 		isSignaled := live != nil || len(fixed)+len(found) == 0 // no seed goes absent without a signal
 		if live == nil {

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/ring"
 )
@@ -110,7 +112,7 @@ func (g *Gossip) probeHidden(ctx context.Context) {
 					g.roster.unhide(nameOf(m.ID, m.Boot))
 				}
 			}
-			_ = wait.Sleep(ctx, g.config.ProbeInterval)
+			_ = clock.Sleep(ctx, g.config.ProbeInterval)
 		}
 	}
 }

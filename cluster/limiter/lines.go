@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/protocol"
 )
@@ -148,7 +150,7 @@ func (ls *Lines) waitTurn(
 		if err := ls.setWait(w, wait); err != nil {
 			return d, err
 		}
-		if err := sleep(ctx, wait); err != nil {
+		if err := clock.Sleep(ctx, wait); err != nil {
 			return d, err
 		}
 	}
@@ -234,23 +236,9 @@ func waitDelay(ctx context.Context, delay time.Duration) error {
 	if end, ok := ctx.Deadline(); ok && delay > 0 && time.Until(end) < delay {
 		return lateTurnError(delay - time.Until(end))
 	}
-	return sleep(ctx, delay)
+	return clock.Sleep(ctx, delay)
 }
 
 func lateTurnError(excess time.Duration) error {
 	return fmt.Errorf("%w: the wait in the queue is %v too long", protocol.ErrTooLate, excess)
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
-		return nil
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/protocol"
 )
@@ -164,7 +166,7 @@ func (l *Limiter) settleLater(ctx context.Context, s bucket.Settlement, repeats 
 
 // keepRenewing renews r until ctx ends.
 func (r *Reservation) keepRenewing(ctx context.Context) {
-	for sleep(ctx, max(r.limiter.config.Keep/4, minRetry)) == nil {
+	for clock.Sleep(ctx, max(r.limiter.config.Keep/4, minRetry)) == nil {
 		_ = r.Renew(ctx) // an expired reservation stays charged, and can still be settled
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
@@ -20,7 +22,6 @@ import (
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/persist"
 	"github.com/noriahq/noria/cluster/internal/timing"
-	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/ring"
 )
@@ -272,7 +273,7 @@ func (n *holder) start(onVoteSaved func(uint64)) {
 	n.tasks.Go(func() { n.saver.SyncJournal(ctx) })
 	n.tasks.Go(func() { n.voters.Run(ctx, onVoteSaved) })
 	n.tasks.Go(func() {
-		for wait.Sleep(ctx, timing.Tick) == nil {
+		for clock.Sleep(ctx, timing.Tick) == nil {
 			n.Step((*core.Core).Tick)
 		}
 	})

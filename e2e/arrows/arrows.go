@@ -86,7 +86,7 @@ func layers() []layer {
 				"e2e/chaos", "e2e/oracle", "e2e/internal", "transport", "cluster", "bucket", "ring",
 			}, forbidden: []string{"testing"},
 		},
-		{dir: "e2e/bench", allowed: []string{"e2e/internal", "transport/noriapb"}, forbidden: []string{"testing"}},
+		{dir: "e2e/bench", allowed: []string{"cluster/clock", "e2e/internal", "transport/noriapb"}, forbidden: []string{"testing"}},
 		{dir: "e2e/internal/scenario", allowed: []string{"e2e/oracle", "transport/peer", "cluster", "bucket", "ring"}}, // only for tests
 		{dir: "e2e/internal/bypass", allowed: []string{"transport", "cluster", "bucket"}},                              // only for tests
 		{dir: "e2e/internal", allowed: []string{"cluster", "transport/noriapb"}, forbidden: []string{"testing"}},

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"google.golang.org/grpc"
 
 	"github.com/noriahq/noria/e2e/internal/loadgen"
@@ -133,7 +135,7 @@ func (l *load) work(ctx, until context.Context, p loadgen.Pacer, number int) {
 		}
 		l.shards[number%len(l.shards)].add(got, time.Since(p.Due))
 		if got.Err != "" && l.Rate == 0 {
-			loadgen.Sleep(until, errorPause)
+			clock.Pause(until, errorPause)
 		}
 	}
 }

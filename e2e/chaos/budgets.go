@@ -8,9 +8,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/e2e/internal/launch"
-	"github.com/noriahq/noria/e2e/internal/loadgen"
 	"github.com/noriahq/noria/e2e/oracle"
 )
 
@@ -63,7 +64,7 @@ func (p Plan) canReserve(l Limit) bool {
 // Plan.Timeout.
 func (l *load) settle(run context.Context, record *Record, checks []Check, choice uint32) {
 	pick := rand.New(rand.NewPCG(l.plan.Seed, uint64(choice))) //nolint:gosec // load is no secret
-	loadgen.Sleep(run, time.Duration(pick.Int64N(int64(maxSettleDelay))))
+	clock.Pause(run, time.Duration(pick.Int64N(int64(maxSettleDelay))))
 	for i := range checks {
 		checks[i].Cost -= int64(record.Refund)
 	}

@@ -11,8 +11,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/e2e/internal/launch"
-	"github.com/noriahq/noria/e2e/internal/loadgen"
 	"github.com/noriahq/noria/e2e/internal/nodeapi"
 	"github.com/noriahq/noria/e2e/oracle"
 )
@@ -26,7 +27,7 @@ const replicationTime = 4 * time.Second
 // partition. It returns false if ctx ends. r.stepMu must be held.
 func (r *runner) awaitReplicas(ctx context.Context) bool {
 	left := replicationTime - time.Since(r.restarted)
-	return left <= 0 || loadgen.Sleep(ctx, left)
+	return left <= 0 || clock.Pause(ctx, left)
 }
 
 // loseDisk kills a node, and starts it again with an empty disk. r.stepMu must be held.
@@ -56,7 +57,7 @@ func (r *runner) fillDisk(ctx context.Context, node string, s Step, background *
 	}
 	r.updateFault(fault, func(f *Fault) { f.Down = r.now() })
 	background.Go(func() {
-		loadgen.Sleep(ctx, s.For)
+		clock.Pause(ctx, s.For)
 		err := r.withStepLock(func() error { return disks.SetDiskFull(context.WithoutCancel(ctx), node, false) })
 		if err != nil {
 			r.addUndone(s, oneLine(err))
@@ -109,7 +110,7 @@ func (r *runner) pickDisk(s Step, nodes []string) (string, error) {
 // disk. r.stepMu must be held.
 func (r *runner) restartAll(ctx context.Context, fault int, s Step, nodes []string, lost string) error {
 	for wave := range slices.Chunk(nodes, either(s.How == InOrder, 1, len(nodes))) {
-		if len(r.up) > 0 && !loadgen.Sleep(ctx, s.Every) {
+		if len(r.up) > 0 && !clock.Pause(ctx, s.Every) {
 			return ctx.Err()
 		}
 		if err := r.startWave(ctx, wave); err != nil {

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/noriahq/noria/e2e/internal/loadgen"
+	"github.com/noriahq/noria/cluster/clock"
 )
 
 // This file executes the steps of a Plan. For each Fault it records when it took effect
@@ -148,7 +148,7 @@ const drainWait = 100 * time.Millisecond
 // drainNode stops sending requests to node and waits for those in flight, like a load balancer.
 func (r *runner) drainNode(ctx context.Context, node string) {
 	r.balancer.disable(node)
-	for end := time.Now().Add(r.plan.Timeout); loadgen.Sleep(ctx, drainWait) && r.balancer.isBusy(node) && time.Now().Before(end); {
+	for end := time.Now().Add(r.plan.Timeout); clock.Pause(ctx, drainWait) && r.balancer.isBusy(node) && time.Now().Before(end); {
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/noriahq/noria/e2e/internal/loadgen"
+	"github.com/noriahq/noria/cluster/clock"
 )
 
 // A hostMonitor measures timer delays and CPU steal, so that a stalled machine is not mistaken for
@@ -37,7 +37,7 @@ const (
 func (m *hostMonitor) run(ctx context.Context) {
 	for {
 		due := time.Now().Add(monitorTick)
-		if !loadgen.Sleep(ctx, monitorTick) {
+		if !clock.Pause(ctx, monitorTick) {
 			return
 		}
 		if late := time.Since(due); late > minRecordedStall {

@@ -11,8 +11,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/e2e/internal/loadgen"
 )
 
 // A Joint is a multi-limit check that its client abandoned and retried with the same ID.
@@ -232,7 +233,7 @@ func (s *multiCheckLoad) readLevels(ctx context.Context, h *History) {
 		for i := range keys {
 			s.readLevel(ctx, pick, &keys[i])
 		}
-		if !h.isMischarged() || !loadgen.Sleep(ctx, 500*time.Millisecond) {
+		if !h.isMischarged() || !clock.Pause(ctx, 500*time.Millisecond) {
 			return
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/noriahq/noria/e2e/internal/loadgen"
+	"github.com/noriahq/noria/cluster/clock"
 )
 
 // A network partition is partial if it is one-way or some node reaches both sides. Fault.Hit marks
@@ -113,12 +113,12 @@ func (r *runner) flap(ctx context.Context, node string, s Step) {
 				f.Down = r.now()
 			}
 		})
-		awake := loadgen.Sleep(ctx, s.Every/2)
+		awake := clock.Pause(ctx, s.Every/2)
 		err := r.withStepLock(func() error { return r.fleet.(Cutter).Heal(context.WithoutCancel(ctx)) })
 		if wrong == nil {
 			wrong = err
 		}
-		if !awake || !loadgen.Sleep(ctx, s.Every-time.Since(began)) {
+		if !awake || !clock.Pause(ctx, s.Every-time.Since(began)) {
 			break
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/noriahq/noria/e2e/internal/loadgen"
+	"github.com/noriahq/noria/cluster/clock"
 )
 
 // A frozenSet has the paused nodes. It has its own lock, so that a pause ends on time during a slow
@@ -73,7 +73,7 @@ func (r *runner) pauseNode(ctx context.Context, node string, s Step, background 
 		}
 	})
 	background.Go(func() {
-		loadgen.Sleep(ctx, s.For)
+		clock.Pause(ctx, s.For)
 		err := r.frozen.thaw(node, fault, func() error { return r.fleet.Resume(context.WithoutCancel(ctx), node) })
 		if err != nil {
 			r.addUndone(s, oneLine(err))

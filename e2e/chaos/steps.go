@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/noriahq/noria/e2e/internal/loadgen"
+	"github.com/noriahq/noria/cluster/clock"
 )
 
 // This file schedules the steps of a Plan and accounts for their outcomes. Any error, and any
@@ -63,7 +63,7 @@ func (r *runner) runPlan(ctx context.Context, afterSteps time.Duration) {
 	if afterSteps > 0 {
 		rest = min(rest, afterSteps)
 	}
-	loadgen.Sleep(ctx, min(rest, r.plan.maxLength()-r.now()))
+	clock.Pause(ctx, min(rest, r.plan.maxLength()-r.now()))
 }
 
 // runSteps runs the plan's steps until ctx ends, waits until timed faults are reverted, and returns
@@ -77,7 +77,7 @@ func (r *runner) runSteps(run, ctx context.Context, abort context.CancelCauseFun
 	for _, i := range r.plan.order() {
 		s := r.plan.Steps[i]
 		delay = max(delay, r.now()-s.At)
-		if !loadgen.Sleep(ctx, s.At+delay-r.now()) {
+		if !clock.Pause(ctx, s.At+delay-r.now()) {
 			r.addUndone(s, endReason(ctx)+" before it began")
 			continue
 		}
@@ -103,7 +103,7 @@ func withoutOutput(err error) string {
 
 // awaitTimedStep records s as incomplete unless its fault lasts for the planned time.
 func (r *runner) awaitTimedStep(ctx context.Context, s Step, began time.Time) {
-	if !loadgen.Sleep(ctx, s.For-time.Since(began)) {
+	if !clock.Pause(ctx, s.For-time.Since(began)) {
 		r.addUndone(s, endReason(ctx)+" before it was complete")
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/noriahq/noria/e2e/internal/loadgen"
+	"github.com/noriahq/noria/cluster/clock"
 )
 
 // throttleNode stalls a node for s.Stall in each s.Every, like CPU throttling of a container.
@@ -22,7 +22,7 @@ func (r *runner) throttleNode(ctx context.Context, node string, s Step, backgrou
 		for end := time.Now().Add(s.For); err == nil && time.Now().Before(end); {
 			next := time.Now().Add(s.Every)
 			err = r.withStepLock(func() error { return r.stallOnce(ctx, fault, node, min(s.Stall, time.Until(end))) })
-			if !loadgen.Sleep(ctx, min(time.Until(next), time.Until(end))) {
+			if !clock.Pause(ctx, min(time.Until(next), time.Until(end))) {
 				break
 			}
 		}
@@ -51,7 +51,7 @@ func (r *runner) stallOnce(ctx context.Context, fault int, node string, stall ti
 	if err := r.fleet.Pause(ctx, node); err != nil {
 		return err
 	}
-	loadgen.Sleep(ctx, stall)
+	clock.Pause(ctx, stall)
 	err := r.fleet.Resume(context.WithoutCancel(ctx), node)
 	r.updateFault(fault, func(f *Fault) { f.Stalls = append(f.Stalls, time.Since(began)) })
 	return err

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/noriahq/noria/e2e/internal/loadgen"
+	"github.com/noriahq/noria/cluster/clock"
 )
 
 // resolveNode returns the node that s affects.
@@ -84,7 +84,7 @@ func (r *runner) planKills(ctx context.Context, s Step, node string, background 
 		for _, n := range victims {
 			background.Go(func() {
 				kill := Step{At: s.At + s.After, Do: Kill, Node: n}
-				if !loadgen.Sleep(ctx, s.After) {
+				if !clock.Pause(ctx, s.After) {
 					r.addUndone(kill, endReason(ctx)+" before it began")
 				} else if err := r.killConcurrently(ctx, n, fmt.Sprintf("concurrent with %s %s", s.Do, node)); err != nil {
 					r.addUndone(kill, oneLine(err))

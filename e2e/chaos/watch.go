@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/noriahq/noria/e2e/internal/loadgen"
+	"github.com/noriahq/noria/cluster/clock"
 )
 
 // A Settler reports whether the cluster has converged, and a Witness counts its membership changes.
@@ -21,7 +21,7 @@ func (r *runner) watchCluster(ctx context.Context) {
 	if witness != nil {
 		changes = witness.Changes()
 	}
-	for loadgen.Sleep(ctx, 25*time.Millisecond) {
+	for clock.Pause(ctx, 25*time.Millisecond) {
 		if r.isConverging(ctx, settler) {
 			active = r.now()
 		}
@@ -88,7 +88,7 @@ func (r *runner) reportProgress(ctx context.Context, notify func(Progress)) {
 	if notify == nil {
 		return
 	}
-	for loadgen.Sleep(ctx, 500*time.Millisecond) {
+	for clock.Pause(ctx, 500*time.Millisecond) {
 		r.mu.Lock()
 		doing := r.currentFault
 		r.mu.Unlock()

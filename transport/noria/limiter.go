@@ -11,6 +11,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/limiter"
@@ -117,7 +119,7 @@ func (l *Limiter) Allow(ctx context.Context, key string) bool {
 		l.errors.report(ctx, err)
 		return false
 	}
-	return d.Allowed && (d.Delay == 0 || sleep(ctx, d.Delay) == nil)
+	return d.Allowed && (d.Delay == 0 || clock.Sleep(ctx, d.Delay) == nil)
 }
 
 // Take takes n tokens or none, and returns the full decision. It only peeks if n is 0, and does not
@@ -169,15 +171,4 @@ func keyOf(key string, named bool) string {
 	}
 	sum := sha256.Sum256([]byte(key))
 	return "#" + base64.RawURLEncoding.EncodeToString(sum[:])
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -5,8 +5,9 @@ import (
 	"math"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
 )
@@ -36,7 +37,7 @@ func (d *Cache) Deny(
 			break
 		}
 		if e.permits.Add(-1) >= 0 {
-			_ = wait.Sleep(ctx, min(e.refreshAt, end).Sub(now)) // the forward reports ctx's error
+			_ = clock.Sleep(ctx, min(e.refreshAt, end).Sub(now)) // the forward reports ctx's error
 			return dec, false, e
 		}
 		e.waiting.Add(1)

@@ -5,6 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/peers"
@@ -120,7 +122,7 @@ func (e *Election) AwaitSuccessor(ctx context.Context, v *peers.View, isGateway 
 		limit := waited + min(timeout-waited, timeLeft())
 		if waited >= max(limit-admissionTime, quietPeriod) && !r.isUrgent.Swap(true) {
 			wait.Signal(e.due)
-		} else if waited >= limit || wait.Sleep(ctx, wait.PollTick) != nil {
+		} else if waited >= limit || clock.Sleep(ctx, wait.PollTick) != nil {
 			e.config.Log.Warn("no successor took over; handing off keys to the other holders", "waited", waited)
 			return
 		}

@@ -9,8 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/cluster/internal/peers"
-	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/ring"
 )
@@ -138,7 +139,7 @@ func (s *Syncer) Run(ctx context.Context) error {
 
 func (s *Syncer) awaitRound(ctx context.Context) error {
 	if !s.trust.isTrusted() { // callers are rejected meanwhile
-		return wait.Sleep(ctx, 2*probePause)
+		return clock.Sleep(ctx, 2*probePause)
 	}
 	select {
 	case <-ctx.Done():
@@ -146,7 +147,7 @@ func (s *Syncer) awaitRound(ctx context.Context) error {
 	case <-s.config.NextTick():
 		return nil
 	case <-s.wake:
-		return wait.Sleep(ctx, probePause)
+		return clock.Sleep(ctx, probePause)
 	}
 }
 

@@ -262,11 +262,3 @@ func (t *tasks) start(f func(context.Context)) bool {
 	}
 	return t.spawn != nil
 }
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}

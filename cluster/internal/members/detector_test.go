@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
@@ -42,7 +44,7 @@ func drops(ctx context.Context) error {
 // stalls returns a port of a process that runs only at multiples of the given period.
 func stalls(period time.Duration) port {
 	return func(ctx context.Context) error {
-		if !sleep(ctx, time.Until(time.Now().Truncate(period).Add(period))) {
+		if !clock.Pause(ctx, time.Until(time.Now().Truncate(period).Add(period))) {
 			return protocol.ErrPeerSilent
 		}
 		return nil
@@ -52,7 +54,7 @@ func stalls(period time.Duration) port {
 // endsAfter returns an accepted connection that ends with err.
 func endsAfter(d time.Duration, err error) port {
 	return func(ctx context.Context) error {
-		sleep(ctx, d)
+		clock.Pause(ctx, d)
 		return cmp.Or(ctx.Err(), err)
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/crash"
@@ -147,13 +149,13 @@ func (e *exits) hasExited(ctx context.Context, m *gossip.Member) bool {
 	for left := 1; left > 0 && ctx.Err() == nil; {
 		switch responds, isClosed := e.probes.handshake(ctx, m, e.relayOf(m)); {
 		case responds, !isClosed && e.relayOf(m).ID != "":
-			sleep(ctx, suspectPause)
+			clock.Pause(ctx, suspectPause)
 			return false
 		case !isClosed:
 			return false
 		case e.isAlive(ctx, m, left == 1 && !m.Draining):
 			left = firewalledProbes
-			sleep(ctx, suspectPause)
+			clock.Pause(ctx, suspectPause)
 		default:
 			left--
 		}

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/wait"
@@ -94,7 +96,7 @@ func (j *Joiner) awaitSurvey(ctx context.Context, s *survey) {
 				j.log.Warn("waiting for silent addresses before starting a cluster", "address_count", len(addrs), "err", err)
 			}
 		}
-		if !sleep(ctx, wait.PollTick) {
+		if !clock.Pause(ctx, wait.PollTick) {
 			return
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/known"
@@ -129,7 +131,7 @@ func (j *Joiner) Join(ctx context.Context, g Gossip) error {
 			warned = time.Now()
 			j.log.Warn("cannot join any seed; retrying", "err", err, "pause", pause)
 		}
-		if !sleep(ctx, pause) {
+		if !clock.Pause(ctx, pause) {
 			return ctx.Err()
 		}
 	}
@@ -204,7 +206,7 @@ func (j *Joiner) rejoinOrBootstrap(ctx context.Context, g Gossip) error {
 	}
 	if !hasMet && j.config.HasFixedAddress {
 		soon, cancel := context.WithDeadline(ctx, began.Add(timing.BootstrapWait))
-		for hasMet = len(g.Members()) > 1; !hasMet && sleep(soon, firstTick); {
+		for hasMet = len(g.Members()) > 1; !hasMet && clock.Pause(soon, firstTick); {
 			hasMet = len(g.Members()) > 1
 		}
 		cancel()

@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/protocol"
@@ -50,7 +52,7 @@ func TestFirstNodeWaitsForOthers(t *testing.T) {
 type slowMember struct{ fakeGossip }
 
 func (*slowMember) respond(ctx context.Context) error {
-	sleep(ctx, 4*time.Second)
+	clock.Pause(ctx, 4*time.Second)
 	return ctx.Err()
 }
 

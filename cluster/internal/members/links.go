@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/crash"
@@ -160,7 +162,7 @@ func (l *links) monitor(ctx context.Context, run core.Run) {
 		var was link
 		was, k = l.update(run, func(k *link) { k.record(f, via, began, time.Now()) })
 		l.apply(m, was, k, cause)
-		sleep(ctx, l.interval(m, k)-time.Since(began))
+		clock.Pause(ctx, l.interval(m, k)-time.Since(began))
 		if f == foundDirect {
 			return
 		}
@@ -170,7 +172,7 @@ func (l *links) monitor(ctx context.Context, run core.Run) {
 // awaitSilence returns false if the member responds before a probe is due. Busy members are not
 // probed: up to three handshakes from every node could cost them their quorum.
 func (l *links) awaitSilence(ctx context.Context, run core.Run) (k link, needsProbe bool) {
-	for delay := timing.LinkDelay; sleep(ctx, delay); delay = suspectPause {
+	for delay := timing.LinkDelay; clock.Pause(ctx, delay); delay = suspectPause {
 		k = l.state(run)
 		switch {
 		case k.hasDisconnected:
@@ -240,16 +242,16 @@ func (l *links) probeRound(ctx context.Context, m *gossip.Member, via protocol.E
 		}
 	})
 	f := foundNothing
-	sleep(pending, directLead)
+	clock.Pause(pending, directLead)
 	if ctx.Err() == nil {
 		f, via = l.probeIndirectly(ctx, m, via)
 	}
 	isRestored := false
 	if f == foundRelay {
-		sleep(pending, directGrace/2)
+		clock.Pause(pending, directGrace/2)
 		isRestored = l.probeAgain(pending, m)
 	} else {
-		sleep(pending, max(directGrace, GreetWait-time.Since(began)))
+		clock.Pause(pending, max(directGrace, GreetWait-time.Since(began)))
 	}
 	cancel()
 	direct.Wait()

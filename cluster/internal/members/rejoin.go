@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/wait"
@@ -129,7 +131,7 @@ func (j *Joiner) Rejoin(ctx context.Context, g Gossip) error {
 			return ctx.Err()
 		case <-j.hasNewView:
 		}
-		for j.known.anyNeedsProbe(time.Now()) && sleep(ctx, rejoinInterval) {
+		for j.known.anyNeedsProbe(time.Now()) && clock.Pause(ctx, rejoinInterval) {
 			for _, m := range j.known.takeDue(time.Now()) {
 				crash.Go(ctx, &probing, func() {
 					if j.config.MayRejoin(m.ID) {

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/crash"
@@ -71,7 +73,7 @@ func (s *silences) onResponse(m *gossip.Member) {
 // that responded promptly until it fell silent counts as frozen. The others are left to gossip.
 func (s *silences) watch(ctx context.Context, run core.Run) {
 	wasHeard := s.core.Hears(run.ID)
-	for sleep(ctx, s.probes.scale(suspectPause)) {
+	for clock.Pause(ctx, s.probes.scale(suspectPause)) {
 		e, isOver := s.review(run)
 		switch m := s.probes.byRun(run); {
 		case isOver:
@@ -121,7 +123,7 @@ func (s *silences) probe(ctx context.Context, m *gossip.Member, mayBeBusy bool) 
 	switch {
 	case s.respondsBy(ctx, m, deadline, mayBeBusy):
 		s.onResponse(m)
-		sleep(ctx, s.probes.scale(brokenInterval)) // its requests may keep failing
+		clock.Pause(ctx, s.probes.scale(brokenInterval)) // its requests may keep failing
 	case time.Since(deadline) <= maxProbeLateness && !s.mayRun(m):
 		s.exclude(m)
 	}
@@ -143,7 +145,7 @@ func (s *silences) respondsBy(ctx context.Context, m *gossip.Member, deadline ti
 		})
 	}
 	for {
-		if responds = s.probes.gossip.Probe(ctx, *m); responds || !sleep(ctx, suspectPause) {
+		if responds = s.probes.gossip.Probe(ctx, *m); responds || !clock.Pause(ctx, suspectPause) {
 			break
 		}
 	}

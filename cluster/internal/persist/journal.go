@@ -5,6 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
@@ -81,7 +83,7 @@ func (s *Saver) WriteJournal(ctx context.Context) error {
 			return ctx.Err()
 		case <-s.journal.hasRecords:
 		}
-		if err := wait.Sleep(ctx, timing.Tick); err != nil {
+		if err := clock.Sleep(ctx, timing.Tick); err != nil {
 			return err
 		}
 		wait.Signal(s.hasWritten)
@@ -100,7 +102,7 @@ func (s *Saver) SyncJournal(ctx context.Context) error {
 			return ctx.Err()
 		case <-s.hasWritten:
 		}
-		if err := wait.Sleep(ctx, syncEvery-2*timing.Tick); err != nil {
+		if err := clock.Sleep(ctx, syncEvery-2*timing.Tick); err != nil {
 			return err
 		}
 		if s.journal.files.Sync() != nil {

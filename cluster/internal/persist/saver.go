@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/peers"
@@ -155,7 +157,7 @@ func (s *Saver) Run(ctx context.Context) error {
 			spread = min(spread, time.Second)
 		}
 		if s.Save(ctx, spread, false) != nil { // Save logs and counts the error, and the next save tries again
-			_ = wait.Sleep(ctx, min(every, timing.RepairEvery)) // awaitSaveDue notices the end of ctx
+			_ = clock.Sleep(ctx, min(every, timing.RepairEvery)) // awaitSaveDue notices the end of ctx
 		}
 	}
 }
@@ -301,7 +303,7 @@ func (s *Saver) writePartitions(ctx context.Context, w *snapshot.Writer, spread 
 	count := s.config.Core.Partitions()
 	for p := range count {
 		if p%(count/savePauses+1) == 0 && !s.isLeaving.Load() && !s.journal.IsFailing() {
-			if err := wait.Sleep(ctx, spread/savePauses); err != nil {
+			if err := clock.Sleep(ctx, spread/savePauses); err != nil {
 				return err
 			}
 		}

@@ -1,25 +1,12 @@
-// Package wait has helpers to sleep, poll and signal.
+// Package wait has helpers to poll and signal.
 package wait
 
 import (
 	"context"
 	"time"
-)
 
-// Sleep waits for d, or until ctx ends.
-func Sleep(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
-		return nil
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
+	"github.com/noriahq/noria/cluster/clock"
+)
 
 // Poll sleeps a tenth of the elapsed time, within these bounds, because many nodes poll during a rollout.
 const (
@@ -30,7 +17,7 @@ const (
 // Poll calls isDone until it returns true or ctx ends.
 func Poll(ctx context.Context, isDone func() bool) error {
 	for began := time.Now(); !isDone(); {
-		if err := Sleep(ctx, min(max(time.Since(began)/10, PollTick), maxPollTick)); err != nil {
+		if err := clock.Sleep(ctx, min(max(time.Since(began)/10, PollTick), maxPollTick)); err != nil {
 			return err
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
@@ -67,7 +69,7 @@ func TestStride(t *testing.T) {
 		var dues, starts []int64
 		for p.Next(t.Context()) {
 			dues, starts = append(dues, p.Due.Sub(p.Began).Milliseconds()), append(starts, time.Since(p.Began).Milliseconds())
-			Sleep(t.Context(), 500*time.Millisecond)
+			clock.Pause(t.Context(), 500*time.Millisecond)
 		}
 		if !slices.Equal(dues, []int64{100, 400, 700}) || !slices.Equal(starts, []int64{100, 600, 1100}) {
 			t.Errorf("requests were due at %v ms and began at %v", dues, starts)
@@ -81,11 +83,11 @@ func TestLap(t *testing.T) {
 		p := Pacer{Began: time.Now(), For: time.Hour, Requests: 4}
 		var took []time.Duration
 		for p.Next(t.Context()) {
-			Sleep(t.Context(), 1)
+			clock.Pause(t.Context(), 1)
 			if p.Number != 1 {
 				took = append(took, p.Lap())
 			}
-			Sleep(t.Context(), 10)
+			clock.Pause(t.Context(), 10)
 		}
 		if want := []time.Duration{1, 1, 11}; !slices.Equal(took, want) {
 			t.Errorf("laps are %v, want %v", took, want)

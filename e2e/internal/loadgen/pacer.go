@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/noriahq/noria/cluster/clock"
 )
 
 // A Schedule returns a request's due time, relative to the start of the load.
@@ -72,7 +74,7 @@ func (p *Pacer) Next(ctx context.Context) bool {
 	}
 	at, sleep := p.Schedule(p.Number), p.Sleep
 	if sleep == nil {
-		sleep = Sleep
+		sleep = clock.Pause
 	}
 	p.Due = p.Began.Add(at)
 	return at < p.For && sleep(ctx, time.Until(p.Due))
@@ -85,19 +87,6 @@ func (p *Pacer) Lap() time.Duration {
 	took := now.Sub(p.Due)
 	p.Due, p.lapped = now, true
 	return took
-}
-
-// Sleep waits for d. It returns false if ctx ends first.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	if d <= 0 {
-		return ctx.Err() == nil
-	}
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // Workers calls work in n goroutines, with the numbers from 0. It waits for all and returns the elapsed time.

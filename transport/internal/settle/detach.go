@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/noriahq/noria/transport/internal/sleep"
+	"github.com/noriahq/noria/cluster/clock"
 )
 
 // An Attempt is a request whose reserved cost is kept or refunded by its response status, as under
@@ -41,7 +41,7 @@ func (a *Attempt) Detach(client context.Context) (_ context.Context, stop func()
 			return // ctx ends with the same error
 		}
 		if detached.Add(1) <= maxDetached {
-			sleep.For(unsettled, statusWait)
+			clock.Pause(unsettled, statusWait)
 		}
 		detached.Add(-1)
 		cancel(context.Cause(client))

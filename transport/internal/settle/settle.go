@@ -10,10 +10,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/retry"
 	"github.com/noriahq/noria/transport/internal/ratelog"
-	"github.com/noriahq/noria/transport/internal/sleep"
 	"github.com/noriahq/noria/transport/internal/verdict"
 	"github.com/noriahq/noria/transport/metrics/figures"
 )
@@ -102,7 +103,7 @@ func (s *Settler) runWhileBusy() {
 	defer cancel()
 	go s.Run(ctx)
 	for !s.stopIfIdle() {
-		sleep.For(ctx, renewEvery)
+		clock.Pause(ctx, renewEvery)
 	}
 }
 
@@ -277,7 +278,7 @@ func (s *Settler) sendBatch(ctx context.Context, batch []unsettled) (failed []un
 	results, err := s.callSettle(ctx, batch, Timeout)
 	if err != nil {
 		s.warn.Log("settlements delayed; retrying", err.Error())
-		sleep.For(ctx, settlePause)
+		clock.Pause(ctx, settlePause)
 	}
 	now := time.Now()
 	for i, u := range batch {
@@ -338,7 +339,7 @@ func (s *Settler) renewDue(ctx context.Context, now time.Time) {
 // Drain blocks until all reservations are settled or ctx ends, and returns how many are left.
 func (s *Settler) Drain(ctx context.Context) int {
 	for s.pending.Load() > 0 && ctx.Err() == nil {
-		sleep.For(ctx, 10*time.Millisecond)
+		clock.Pause(ctx, 10*time.Millisecond)
 	}
 	return int(s.pending.Load())
 }

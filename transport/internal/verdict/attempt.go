@@ -6,9 +6,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/describe"
-	"github.com/noriahq/noria/transport/internal/sleep"
 )
 
 // Waiters for one key form a line, a local FIFO queue. maxHold is the longest that a request may
@@ -121,7 +122,7 @@ func (w *attemptWaiter) wait(ctx context.Context, key string, maxWait time.Durat
 	defer func() { w.verdict.Queued += time.Since(began) }()
 	if w.isFirst && w.line.key == key {
 		w.pause = min(max(2*w.pause, firstAttemptPoll), lastAttemptPoll)
-		sleep.For(ctx, w.pause)
+		clock.Pause(ctx, w.pause)
 		return ctx.Err() == nil
 	}
 	w.leave()

@@ -17,6 +17,8 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	corepb "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	discoverypb "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/grpc"
@@ -129,7 +131,7 @@ func (c *Client) Run(ctx context.Context) error {
 		pause := wait/2 + rand.N(wait/2+1) // jitter
 		c.config.Logger.Warn("cannot reach the xDS control plane; keeping the previous limits",
 			"server", c.config.Server, "err", err, "next_try_in", pause)
-		_ = sleep(ctx, pause) // if ctx has ended, the next attempt ends too
+		_ = clock.Sleep(ctx, pause) // if ctx has ended, the next attempt ends too
 	}
 }
 
@@ -154,7 +156,7 @@ func (c *Client) runStream(ctx context.Context) (received bool, err error) {
 	}
 	request, hold := c.last.subscribe(), time.Duration(0)
 	for {
-		if err := sleep(ctx, hold); err != nil {
+		if err := clock.Sleep(ctx, hold); err != nil {
 			return received, err
 		}
 		if err := stream.Send(request); err != nil && !errors.Is(err, io.EOF) { // after io.EOF, Recv returns the reason
@@ -184,16 +186,4 @@ func (c *Client) onResponse(m *discoverypb.DiscoveryResponse) (reply *discoveryp
 		}
 	}
 	return c.last.ackOrNack(m)
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
-		return ctx.Err()
-	}
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }

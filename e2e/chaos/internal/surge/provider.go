@@ -11,8 +11,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket/money"
-	"github.com/noriahq/noria/e2e/internal/loadgen"
 )
 
 // policy gives every caller more money than a run can spend. Its operands are the price file and
@@ -76,7 +77,7 @@ func (p *Provider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	fmt.Fprint(w, `data: {"model":"mock","choices":[{"index":0,"delta":{"content":"Hi"}}]}`+"\n\n")
 	if stream > 0 && http.NewResponseController(w).Flush() == nil {
-		loadgen.Sleep(r.Context(), stream)
+		clock.Pause(r.Context(), stream)
 	}
 	fmt.Fprintf(w, `data: {"model":"mock","choices":[],"usage":{"prompt_tokens":%d,"completion_tokens":%d}}`+
 		"\n\ndata: [DONE]\n\n", promptTokens, output)

@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/e2e/internal/launch"
 	"github.com/noriahq/noria/e2e/internal/loadgen"
 )
@@ -105,7 +107,7 @@ func (g *generator) run(ctx context.Context) *History {
 // probe saturates the gateways in a closed loop until the overload begins, and returns their
 // capacity in calls per second.
 func (g *generator) probe(ctx context.Context) int {
-	loadgen.Sleep(ctx, time.Until(g.began.Add(g.At-ProbeTime)))
+	clock.Pause(ctx, time.Until(g.began.Add(g.At-ProbeTime)))
 	for client := range probeClients {
 		g.running.Go(func() {
 			for p := (loadgen.Pacer{Began: g.began, For: g.At, First: int64(client), Stride: probeClients}); p.Next(ctx); {
@@ -113,7 +115,7 @@ func (g *generator) probe(ctx context.Context) int {
 			}
 		})
 	}
-	loadgen.Sleep(ctx, time.Until(g.began.Add(g.At)))
+	clock.Pause(ctx, time.Until(g.began.Add(g.At)))
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.history.Capacity = g.history.throughput(g.At-ProbeTime, ProbeTime)

@@ -8,10 +8,11 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
 	"github.com/noriahq/noria/transport/gateway/llm"
-	"github.com/noriahq/noria/transport/internal/sleep"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
@@ -97,7 +98,7 @@ func (s *slicer) advance(progress int64) bool {
 			if !mustWait {
 				return false
 			}
-			sleep.For(s.mc.link.client, wait)
+			clock.Pause(s.mc.link.client, wait)
 		}
 		ahead := s.size
 		if s.isShort {

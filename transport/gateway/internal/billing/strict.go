@@ -8,11 +8,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/transport/gateway/internal/objects"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
 	"github.com/noriahq/noria/transport/gateway/llm"
-	"github.com/noriahq/noria/transport/internal/sleep"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
@@ -196,7 +197,7 @@ func (mc *modelCall) Reconsider(r *http.Request) (allowed bool, err error) {
 		return allowed, err
 	}
 	for pause := minRefundPoll; err == nil && mc.MayWait() && mc.shared.Waited < longest; pause = min(2*pause, maxRefundPoll) {
-		sleep.For(ctx, min(pause/2+rand.N(pause/2), longest-mc.shared.Waited)) //nolint:gosec // it only spreads the checks
+		clock.Pause(ctx, min(pause/2+rand.N(pause/2), longest-mc.shared.Waited)) //nolint:gosec // it only spreads the checks
 		mc.shared.Waited = time.Since(began)
 		if ctx.Err() != nil {
 			return false, nil //nolint:nilerr // the client is gone, so the denial stands

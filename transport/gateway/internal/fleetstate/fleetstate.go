@@ -14,9 +14,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
-	"github.com/noriahq/noria/transport/internal/sleep"
 )
 
 // A Limiter has the buckets, as *cluster.Node does.
@@ -47,7 +48,7 @@ func checkUntil(ctx context.Context, l Limiter, rs []bucket.Request, isDone func
 		if err != nil || isDone(ds) {
 			return ds, err
 		}
-		sleep.For(ctx, retryInterval)
+		clock.Pause(ctx, retryInterval)
 		if ctx.Err() != nil {
 			return nil, fmt.Errorf("wait for the holders of %d buckets: %w", len(rs), ctx.Err())
 		}

@@ -10,10 +10,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/transport/gateway/internal/fleetstate"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
 	"github.com/noriahq/noria/transport/internal/settle"
-	"github.com/noriahq/noria/transport/internal/sleep"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
@@ -92,7 +93,7 @@ func (s *cancellables) takeNotes() (all []fleetstate.Note) {
 
 // Run applies cancellations from other gateways until ctx ends.
 func (p *Plugin) Run(ctx context.Context) {
-	for sleep.For(ctx, cancelCheckInterval); ctx.Err() == nil; sleep.For(ctx, cancelCheckInterval) {
+	for clock.Pause(ctx, cancelCheckInterval); ctx.Err() == nil; clock.Pause(ctx, cancelCheckInterval) {
 		var children sync.WaitGroup
 		for notes := range slices.Chunk(p.cancellables.takeNotes(), settle.MaxBatch) {
 			children.Go(func() { p.cancelNoted(ctx, notes) })
@@ -123,7 +124,7 @@ func (rc *rpcCall) cancelCall(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, cancelAckTimeout)
 	defer cancel()
 	for isOpen := true; isOpen && ctx.Err() == nil; {
-		sleep.For(ctx, cancelAckInterval)
+		clock.Pause(ctx, cancelAckInterval)
 		isOpen = p.notes.Read(ctx, n)[0].IsOpen
 	}
 }

@@ -9,10 +9,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/noriahq/noria/cluster/clock"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/transport/internal/settle"
-	"github.com/noriahq/noria/transport/internal/sleep"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
 
@@ -211,7 +212,7 @@ func (m *ByteMeter) reserve(n, rest, want int64) (*credit, error) {
 		if err != nil {
 			return nil, err
 		}
-		sleep.For(m.ctx, pause)
+		clock.Pause(m.ctx, pause)
 	}
 	return nil, m.Err()
 }
